@@ -86,7 +86,7 @@ test-faults: build ## Kill, partition and corrupt real nodes (needs: sudo ./inst
 
 test-faults-smoke: build ## Run a short set of those tests (needs: sudo ./install.sh namespaces)
 	@./install.sh --check namespaces
-	@$(IN_NAMESPACES) test/faults/{netsplit,hinted-handoff,one-node-down,durability,durability-power-loss}.test.ts
+	@$(IN_NAMESPACES) test/faults/{network-partition,hinted-handoff,one-node-down,durability,durability-power-loss}.test.ts
 
 # These two suites load every core, so their files run one at a time.
 test-redis test-volume: JOBS = 1
@@ -100,12 +100,12 @@ test-volume: build ## Test expiry, scans and exports with a million keys (needs:
 	@./install.sh --check namespaces
 	@MOCHA_ARGS="--timeout 40m $$MOCHA_ARGS" $(IN_NAMESPACES) $(call files,volume)
 
-# at-rest comes first, because it measures an operator that has done nothing else.
-AT_REST := test/kubernetes/at-rest.test.ts
+# idle-operator comes first, because it measures an operator that has done nothing else.
+IDLE_OPERATOR := test/kubernetes/idle-operator.test.ts
 test-kubernetes: build ## Test the operator and the chart (needs: root, micromamba, sudo ./install.sh kubernetes)
 	@TEST_LANES=$${TEST_LANES:-$(if $(FILE),1,2)} $(WITH_KUBERNETES) \
 	  bash -c 'test/in-lanes.sh $$TEST_LANES test/kubernetes/harness/in-lane.sh "$$@"' bash \
-	  $(or $(FILE),$(AT_REST) $(filter-out $(AT_REST),$(call files,kubernetes)))
+	  $(or $(FILE),$(IDLE_OPERATOR) $(filter-out $(IDLE_OPERATOR),$(call files,kubernetes)))
 
 test-kubernetes-smoke: build ## Install, put and get, scale, restart (needs the same)
 	@DYNAMOKV_TEST_MATERIAL= $(WITH_KUBERNETES) $(MOCHA) $(ARGS) test/kubernetes/smoke.test.ts

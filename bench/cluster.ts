@@ -4,12 +4,11 @@ import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 import { type Contender, usageOf } from "./contender.ts";
 import { runLoad, wrk } from "./load.ts";
-import { startServers, untilAnswered } from "./servers.ts";
+import { startServers, retryUntilSuccess } from "./servers.ts";
 
 /**
  * Starts the two main contenders: a local DynamoKV cluster, and the minimal prototype that sets the ceiling.
  */
-
 
 /** Avoids the ports of `make up`, so that a running local cluster is not disturbed. */
 export const BENCH_PORT_OFFSET = 650;
@@ -49,11 +48,11 @@ export async function startCluster(
     return {
       name,
       conditions: {
-        version: await commitOf(dist),
+        version: await describeCommit(dist),
         settings: "defaults; 3 nodes, N=3, W=2, R=2",
-        syncsFirst: true,
+        syncsBeforeAck: true,
       },
-      warmups: 1,
+      warmupFactor: 1,
       ...usageOf(nodes.map(({ pid }, i) => ({ pid, dataDir: join(directory, `node-${i + 1}`, "data") }))),
       baseUrls,
       adminUrls: nodes.map(({ admin }) => admin),
@@ -67,7 +66,7 @@ export async function startCluster(
 }
 
 /** The commit of the build's checkout, which published results cite. */
-async function commitOf(dist: string): Promise<string> {
+async function describeCommit(dist: string): Promise<string> {
   const args = ["-C", dist, "describe", "--always", "--dirty"];
   const { stdout } = await promisify(execFile)("git", args);
   return stdout.trim();
@@ -91,22 +90,22 @@ export const CEILING_URLS = [9000, 9001, 9002].map((port) => `http://127.0.0.1:$
 
 /** Starts the minimal prototype, which does quorums and fsync and nothing else. Its ports are fixed. */
 export async function startCeiling(directory: string): Promise<Contender> {
-  const version = await commitOf(OWN_DIST);
+  const version = await describeCommit(OWN_DIST);
   const commands = [0, 1, 2].map((index) => ({
     dataDir: join(directory, `ceiling-${index}`),
     command: [process.execPath, PROTOTYPE, String(index)] as const,
   }));
   const servers = await startServers(commands, async () => {
-    for (const url of CEILING_URLS) await untilAnswered(() => fetch(url));
+    for (const url of CEILING_URLS) await retryUntilSuccess(() => fetch(url));
   });
   return {
     name: "ceiling",
     conditions: {
       version,
       settings: "3 processes, N=3, W=2, R=2",
-      syncsFirst: true,
+      syncsBeforeAck: true,
     },
-    warmups: 1,
+    warmupFactor: 1,
     ...usageOf(servers.processes),
     load: (phase, interrupted) => runLoad(wrk, CEILING_URLS, phase, interrupted),
     stop: servers.stop,

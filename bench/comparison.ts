@@ -1,6 +1,12 @@
 import { availableParallelism, cpus } from "node:os";
-import { type Contender, generatorCpuSeconds, type Memory, type Start, whileRunning } from "./contender.ts";
-import { CONNECTIONS, loadOf, type LoadResult, type PhaseName } from "./load.ts";
+import {
+  type Contender,
+  generatorCpuSeconds,
+  type Memory,
+  type StartContender,
+  withContenders,
+} from "./contender.ts";
+import { CONNECTIONS, buildPhase, type LoadResult, type PhaseName } from "./load.ts";
 
 /**
  * Compares contenders in interleaved runs of a few seconds while all of them stay up. The order alternates
@@ -8,16 +14,15 @@ import { CONNECTIONS, loadOf, type LoadResult, type PhaseName } from "./load.ts"
  * even when the absolute figures are not. CPU time per response is more stable than throughput.
  */
 
-
 /** The default durations of a comparison. */
-export interface Lengths {
+export interface Durations {
   readonly rounds: string;
   readonly seconds: string;
   readonly warmup: string;
 }
 
 /** The `parseArgs` options of a comparison command. */
-export const comparisonOptions = ({ rounds, seconds, warmup }: Lengths) =>
+export const comparisonOptions = ({ rounds, seconds, warmup }: Durations) =>
   ({
     rounds: { type: "string", default: rounds },
     seconds: { type: "string", default: seconds },
@@ -26,51 +31,51 @@ export const comparisonOptions = ({ rounds, seconds, warmup }: Lengths) =>
     help: { type: "boolean", default: false },
   }) as const;
 
-export const comparisonHelp = ({ rounds, seconds, warmup }: Lengths): string =>
-  `  --rounds N      turns of each; the report gives medians (default ${rounds})
-  --seconds N     length of a turn (default ${seconds})
-  --warmup N      seconds of each kind of load before its first round; the first 3 are the cold ones (default ${warmup})
-  --output NAME   text (default): a table in Markdown; json: all that was measured, with the table on stderr`;
+export const comparisonHelp = ({ rounds, seconds, warmup }: Durations): string =>
+  `  --rounds N      runs per contender; the report shows medians (default ${rounds})
+  --seconds N     length of each run (default ${seconds})
+  --warmup N      seconds of each workload before its first round; the first 3 count as cold (default ${warmup})
+  --output NAME   text (default): a Markdown table; json: all measurements, with the table on stderr`;
 
 export interface Comparison {
   /** The first contender is the baseline for all ratios. */
-  readonly starts: readonly Start[];
+  readonly starts: readonly StartContender[];
   readonly phases: readonly PhaseName[];
   /** The command that reproduces the measurement. */
   readonly command: string;
-  readonly values: Lengths;
+  readonly values: Durations;
 }
 
 /** Starts the contenders, measures them in interleaved runs, and stops them. */
 export function compare({ starts, phases, command, values }: Comparison): Promise<Report> {
   const [rounds, seconds, warmup] = [values.rounds, values.seconds, values.warmup].map(Number);
   const progress = (line: string): void => console.error(line);
-  const turns = { phases, rounds: rounds!, seconds: seconds!, warmup: warmup!, progress };
-  return whileRunning(starts, async (contenders, interrupted) => ({
+  const schedule = { phases, rounds: rounds!, seconds: seconds!, warmup: warmup!, progress };
+  return withContenders(starts, async (contenders, interrupted) => ({
     date: new Date().toISOString().slice(0, 10),
-    machine: machineText(),
+    machine: describeMachine(),
     command,
     contenders: contenders.map(({ name, conditions }) => ({ name, conditions })),
-    measurements: await measureInTurns(contenders, turns, interrupted),
+    measurements: await measureInterleaved(contenders, schedule, interrupted),
   }));
 }
 
-export function machineText(): string {
+export function describeMachine(): string {
   return `${availableParallelism()} × ${cpus()[0]?.model ?? "CPU"}, Node.js ${process.version}, load generators on the same cores`;
 }
 
 export type Output = "text" | "json";
 
 export function parseOutput(text: string): Output {
-  if (text !== "text" && text !== "json") throw new Error(`--output is text or json, not ${text}`);
+  if (text !== "text" && text !== "json") throw new Error(`--output must be text or json, got ${text}`);
   return text;
 }
 
 /** Prints the table, plus the raw measurements for JSON output. */
-export function printResult(measured: unknown, table: string, output: Output): void {
+export function printResult(measurements: unknown, table: string, output: Output): void {
   if (output === "text") return console.log(`\n${table}`);
   console.error(`\n${table}`);
-  console.log(JSON.stringify(measured));
+  console.log(JSON.stringify(measurements));
 }
 
 /** All measurements of one comparison, as printed by `--output json`. */
@@ -83,7 +88,7 @@ export interface Report {
   readonly measurements: readonly Measurement[];
 }
 
-export interface Turns {
+export interface Schedule {
   readonly phases: readonly PhaseName[];
   readonly rounds: number;
   readonly seconds: number;
@@ -112,14 +117,14 @@ export interface Measurement extends LoadResult {
 
 const COLD_SECONDS = 3;
 
-export async function measureInTurns(
+export async function measureInterleaved(
   contenders: readonly Contender[],
-  { phases, rounds, seconds, warmup, progress }: Turns,
+  { phases, rounds, seconds, warmup, progress }: Schedule,
   interrupted: AbortSignal,
 ): Promise<Measurement[]> {
   const measurements: Measurement[] = [];
   /** How many keys the put warm-up wrote, for the gets to read. */
-  const known = new Map<Contender, number>();
+  const writtenKeys = new Map<Contender, number>();
   const measure = async (
     contender: Contender,
     phase: PhaseName,
@@ -127,7 +132,7 @@ export async function measureInTurns(
     length: number,
   ): Promise<void> => {
     const prefix = phase === "get" ? "put-warm-up-" : `${phase}-${round}-`;
-    const load = loadOf(phase, { seconds: length, prefix, keysWritten: known.get(contender) ?? 0 });
+    const load = buildPhase(phase, { seconds: length, prefix, keysWritten: writtenKeys.get(contender) ?? 0 });
     const [cpu, generatorCpu] = [contender.cpuSeconds(), generatorCpuSeconds()];
     const result = await contender.load(load, interrupted);
     const measurement: Measurement = {
@@ -141,15 +146,15 @@ export async function measureInTurns(
       diskBytes: contender.diskBytes(),
     };
     measurements.push(measurement);
-    progress(progressOf(measurement));
+    progress(formatProgress(measurement));
     if (phase === "put" && round === "warm-up")
-      known.set(contender, Math.max(1, result.keysWritten - CONNECTIONS));
+      writtenKeys.set(contender, Math.max(1, result.keysWritten - CONNECTIONS));
   };
   // Puts are always warmed up, because gets read what they wrote.
   for (const phase of new Set<PhaseName>(["put", ...phases])) {
     for (const contender of contenders) {
       await measure(contender, phase, "cold", COLD_SECONDS);
-      await measure(contender, phase, "warm-up", Math.max(1, warmup * contender.warmups - COLD_SECONDS));
+      await measure(contender, phase, "warm-up", Math.max(1, warmup * contender.warmupFactor - COLD_SECONDS));
     }
     if (!phases.includes(phase)) continue;
     for (let round = 1; round <= rounds; round += 1)
@@ -159,7 +164,10 @@ export async function measureInTurns(
   return measurements;
 }
 
-function progressOf({ contender, phase, round, requestsPerSecond, cpuUs, bad }: Measurement): string {
-  const turn = typeof round === "number" ? `round ${round}` : round;
-  return `${phase}, ${turn}, ${contender}: ${Math.round(requestsPerSecond)}/s, CPU ${Math.round(cpuUs)} µs, ${bad} bad`;
+function formatProgress({ contender, phase, round, requestsPerSecond, cpuUs, bad }: Measurement): string {
+  const label = typeof round === "number" ? `round ${round}` : round;
+  return (
+    `${phase}, ${label}, ${contender}: ${Math.round(requestsPerSecond)}/s, CPU ${Math.round(cpuUs)} µs, ` +
+    `${bad} errors`
+  );
 }

@@ -5,13 +5,12 @@ import type { LoadPhase, LoadResult } from "./load.ts";
 
 /** The interface of a system under test, its resource usage, and its lifecycle. */
 
-
 /** A running system under test: DynamoKV, the minimal prototype, or another database. */
 export interface Contender {
   readonly name: string;
   readonly conditions: Conditions;
   /** A multiplier for the warm-up time. */
-  readonly warmups: number;
+  readonly warmupFactor: number;
   /** Rejects if the run is interrupted. */
   load(phase: LoadPhase, interrupted: AbortSignal): Promise<LoadResult>;
   /** The CPU seconds used by all processes so far. */
@@ -28,7 +27,7 @@ export interface Conditions {
   readonly version: string;
   readonly settings: string;
   /** Whether writes are on disk before they are acknowledged. */
-  readonly syncsFirst: boolean;
+  readonly syncsBeforeAck: boolean;
 }
 
 export interface Memory {
@@ -49,7 +48,7 @@ export function usageOf(
   return {
     cpuSeconds: () => processes.reduce((sum, { pid }) => sum + cpuSecondsOf(pid), 0),
     memory: () => processes.map(({ pid }) => memoryOf(pid)),
-    diskBytes: () => processes.reduce((sum, { dataDir }) => sum + bytesUnder(dataDir), 0),
+    diskBytes: () => processes.reduce((sum, { dataDir }) => sum + diskUsage(dataDir), 0),
   };
 }
 
@@ -83,11 +82,11 @@ function memoryOf(pid: number): Memory {
 }
 
 /** Counts blocks, because some systems preallocate file space. Files may be deleted during the walk. */
-function bytesUnder(directory: string): number {
+function diskUsage(directory: string): number {
   let bytes = 0;
   for (const entry of readdirSync(directory, { withFileTypes: true })) {
     const path = join(directory, entry.name);
-    if (entry.isDirectory()) bytes += bytesUnder(path);
+    if (entry.isDirectory()) bytes += diskUsage(path);
     else if (entry.isFile() && entry.name !== "ballast")
       bytes += (statSync(path, { throwIfNoEntry: false })?.blocks ?? 0) * 512;
   }
@@ -98,20 +97,20 @@ function bytesUnder(directory: string): number {
  * Where benchmarks install software and write data. It is inside the checkout because on some machines /tmp
  * is in memory, where fsync is free.
  */
-export const LOCAL = fileURLToPath(new URL("../.local", import.meta.url));
+export const BENCH_DIRECTORY = fileURLToPath(new URL("../.local", import.meta.url));
 
 /**
  * Starts a contender with all its data under `directory`. Cleans up after itself if it fails or is
  * interrupted.
  */
-export type Start = (directory: string, interrupted: AbortSignal) => Promise<Contender>;
+export type StartContender = (directory: string, interrupted: AbortSignal) => Promise<Contender>;
 
 /**
  * Starts the contenders, runs `work`, then stops them and deletes their data. It also cleans up on Ctrl-C or
  * when the terminal is closed, and then re-raises the signal.
  */
-export async function whileRunning<T>(
-  starts: readonly Start[],
+export async function withContenders<T>(
+  starts: readonly StartContender[],
   work: (contenders: readonly Contender[], interrupted: AbortSignal) => Promise<T>,
 ): Promise<T> {
   const interruption = new AbortController();
@@ -121,8 +120,8 @@ export async function whileRunning<T>(
     interruption.abort();
   };
   for (const signal of SIGNALS) process.on(signal, interrupt);
-  mkdirSync(LOCAL, { recursive: true });
-  const directory = mkdtempSync(join(LOCAL, "bench-"));
+  mkdirSync(BENCH_DIRECTORY, { recursive: true });
+  const directory = mkdtempSync(join(BENCH_DIRECTORY, "bench-"));
   const running: Contender[] = [];
   try {
     for (const start of starts) {

@@ -8,7 +8,6 @@ import { promisify } from "node:util";
  * closed-loop client; see docs/explanation/benchmarks.md.
  */
 
-
 export interface LoadPhase {
   readonly mode: "put" | "get" | "blind" | "overwrite";
   /** The number of keys per process for get, blind and overwrite. */
@@ -69,22 +68,22 @@ export async function runLoad(
     const [file, ...args] = generator(endpoint, { ...phase, prefix: `${phase.prefix}${index}` });
     const { stdout, stderr } = await promisify(execFile)(file, args, { signal: interrupted });
     if (stderr !== "") console.error(stderr.trimEnd());
-    return lineIn(stdout);
+    return parseGeneratorOutput(stdout);
   });
-  return resultOf(await Promise.all(lines));
+  return combineResults(await Promise.all(lines));
 }
 
-export function lineIn(output: string): GeneratorLine {
+export function parseGeneratorOutput(output: string): GeneratorLine {
   const line = output.split("\n").find((text) => text.startsWith("{"));
   if (line === undefined) throw new Error(`the load generator printed no result:\n${output}`);
   return JSON.parse(line) as GeneratorLine;
 }
 
 /** Sums the rates of all processes and takes the worst of their quantiles. */
-export function resultOf(lines: readonly GeneratorLine[]): LoadResult {
-  const sum = (of: (line: GeneratorLine) => number): number =>
-    lines.reduce((total, line) => total + of(line), 0);
-  const worst = (of: (line: GeneratorLine) => number): number => Math.max(...lines.map(of)) / 1_000;
+export function combineResults(lines: readonly GeneratorLine[]): LoadResult {
+  const sum = (select: (line: GeneratorLine) => number): number =>
+    lines.reduce((total, line) => total + select(line), 0);
+  const worst = (select: (line: GeneratorLine) => number): number => Math.max(...lines.map(select)) / 1_000;
   return {
     good: sum(({ requests, bad }) => requests - bad),
     bad: sum(({ bad, socketErrors }) => bad + socketErrors),
@@ -108,7 +107,7 @@ const MAX_READ_KEYS = 5_000;
 export function parsePhases(list: string): readonly PhaseName[] {
   return list.split(",").map((text) => {
     const phase = PHASES.find((name) => name === text);
-    if (phase === undefined) throw new Error(`unknown phase ${text}; there are ${PHASES.join(", ")}`);
+    if (phase === undefined) throw new Error(`unknown phase ${text}; expected one of ${PHASES.join(", ")}`);
     return phase;
   });
 }
@@ -117,7 +116,7 @@ export function parsePhases(list: string): readonly PhaseName[] {
  * For gets, `prefix` must be that of the puts that wrote the keys, and `keysWritten` is how many each
  * generator wrote.
  */
-export function loadOf(
+export function buildPhase(
   phase: PhaseName,
   { seconds, prefix, keysWritten }: { seconds: number; prefix: string; keysWritten: number },
 ): LoadPhase {

@@ -2,28 +2,28 @@ import { join, resolve } from "node:path";
 import { parseArgs } from "node:util";
 import { BENCH_PORT_OFFSET, OWN_DIST, startCeiling, startCluster } from "./cluster.ts";
 import { compare, comparisonHelp, comparisonOptions, parseOutput, printResult } from "./comparison.ts";
-import type { Start } from "./contender.ts";
+import type { StartContender } from "./contender.ts";
 import { parsePhases, PHASES } from "./load.ts";
 import { markdownReport } from "./report.ts";
 
-const LENGTHS = { rounds: "5", seconds: "5", warmup: "20" };
+const DURATIONS = { rounds: "5", seconds: "5", warmup: "20" };
 
 /** `make bench`: compares a three-node cluster with the minimal prototype on this machine. */
 const HELP = `usage: node bench/main.ts [OPTION…]
 
-Starts the bare prototype and a cluster of three nodes once, and loads them in turns.
+Starts the minimal prototype and a three-node cluster, and measures them in interleaved runs.
 
-${comparisonHelp(LENGTHS)}
-  --phases LIST   which loads (default ${PHASES.join(",")})
-  --against DIST  compare with another build of this project instead of the prototype: DIST is the dist directory
-                  of its checkout, or DIST,DIST for two others, the older first
-Needs wrk.`;
+${comparisonHelp(DURATIONS)}
+  --phases LIST   workloads to run (default ${PHASES.join(",")})
+  --against DIST  compare with another build of DynamoKV instead of the prototype: DIST is the dist directory of
+                  its checkout, or DIST,DIST to compare two other builds, the older one first
+Requires wrk.`;
 
 async function main(args: readonly string[]): Promise<void> {
   const { values } = parseArgs({
     args: [...args],
     options: {
-      ...comparisonOptions(LENGTHS),
+      ...comparisonOptions(DURATIONS),
       phases: { type: "string", default: PHASES.join(",") },
       against: { type: "string" },
     },
@@ -42,12 +42,12 @@ async function main(args: readonly string[]): Promise<void> {
   printResult(report, markdownReport(report), output);
 }
 
-function startBuilds(list: string): Start[] {
+function startBuilds(list: string): StartContender[] {
   const [before, after = OWN_DIST] = list.split(",").map((path) => resolve(path));
   return [startBuild("before", before!), startBuild("after", after, BENCH_PORT_OFFSET + 10)];
 }
 
-function startBuild(name: string, dist: string, portOffset = BENCH_PORT_OFFSET): Start {
+function startBuild(name: string, dist: string, portOffset = BENCH_PORT_OFFSET): StartContender {
   return (directory) => startCluster(join(directory, name), { name, dist }, portOffset);
 }
 

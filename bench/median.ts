@@ -7,7 +7,7 @@ export function median(values: readonly number[]): number {
 }
 
 /** Formats the median with the minimum and maximum, such as "5.2 (4.0 to 9.1)". */
-export function rangeText(values: readonly number[]): string {
-  const [middle, least, greatest] = [median(values), Math.min(...values), Math.max(...values)];
-  return `${middle.toFixed(1)} (${least.toFixed(1)} to ${greatest.toFixed(1)})`;
+export function formatRange(values: readonly number[]): string {
+  const [middle, min, max] = [median(values), Math.min(...values), Math.max(...values)];
+  return `${middle.toFixed(1)} (${min.toFixed(1)} to ${max.toFixed(1)})`;
 }

@@ -3,7 +3,6 @@ import { median } from "./median.ts";
 
 /** Formats benchmark results as Markdown. */
 
-
 /** The rounds of one contender in one phase. The first contender is the baseline for all ratios. */
 interface Row {
   readonly contender: Report["contenders"][number];
@@ -11,38 +10,38 @@ interface Row {
   readonly reference: readonly Measurement[];
   readonly cold: Measurement;
   /** Undefined unless the phase writes new rows and no other phase has written any. */
-  readonly diskBytesPerCopy: number | undefined;
+  readonly diskBytesPerReplica: number | undefined;
 }
 
 /** Reports the medians over the rounds, with a row for each phase and contender. */
 export function markdownReport({ date, machine, command, contenders, measurements }: Report): string {
   const [{ name: reference }] = contenders as [Report["contenders"][number]];
-  const figures = [
+  const numericColumns = [
     "requests/s",
-    `of ${reference}`,
+    `vs. ${reference}`,
     "CPU µs: nodes + generators",
-    `of ${reference}`,
+    `vs. ${reference}`,
     "cold: requests/s",
     "cold: CPU µs",
     "p50 / p99 / p99.9 ms",
-    "bad answers",
-    "MiB of a node (without files)",
-    "disk bytes a copy",
+    "errors",
+    "MiB per node (anonymous)",
+    "disk bytes per replica",
   ];
-  const words = ["on disk before the answer", "version and settings", "command"];
+  const textColumns = ["fsync before ack", "version and settings", "command"];
   const phases = new Set(measurements.filter(isRound).map(({ phase }) => phase));
   const rows = [...phases].flatMap((phase) =>
     contenders.map((contender) => {
-      const ofPhase = measurements.filter((measurement) => measurement.phase === phase);
-      const own = ofPhase.filter((measurement) => measurement.contender === contender.name);
+      const phaseRuns = measurements.filter((measurement) => measurement.phase === phase);
+      const own = phaseRuns.filter((measurement) => measurement.contender === contender.name);
       return [
         phase,
-        ...cellsOf({
+        ...formatCells({
           contender,
           rounds: own.filter(isRound),
-          reference: ofPhase.filter((one) => isRound(one) && one.contender === reference),
+          reference: phaseRuns.filter((run) => isRound(run) && run.contender === reference),
           cold: own.find(({ round }) => round === "cold")!,
-          diskBytesPerCopy: phase === "put" ? diskBytesPerCopy(own) : undefined,
+          diskBytesPerReplica: phase === "put" ? diskBytesPerReplica(own) : undefined,
         }),
         `\`${command}\``,
       ];
@@ -51,54 +50,56 @@ export function markdownReport({ date, machine, command, contenders, measurement
   return [
     `Measured ${date} on ${machine}.`,
     "",
-    line(["phase", "who", ...figures, ...words]),
-    line(["---", "---", ...figures.map(() => "---:"), ...words.map(() => "---")]),
-    ...rows.map(line),
+    markdownRow(["phase", "system", ...numericColumns, ...textColumns]),
+    markdownRow(["---", "---", ...numericColumns.map(() => "---:"), ...textColumns.map(() => "---")]),
+    ...rows.map(markdownRow),
     "",
   ].join("\n");
 }
 
-export const line = (cells: readonly string[]): string => `| ${cells.join(" | ")} |`;
+export const markdownRow = (cells: readonly string[]): string => `| ${cells.join(" | ")} |`;
 
 export const isRound = ({ round }: Measurement): boolean => typeof round === "number";
 
-function cellsOf({ contender, rounds, reference, cold, diskBytesPerCopy: disk }: Row): string[] {
-  const middle = (of: (one: Measurement) => number): number => median(rounds.map(of));
-  const ratio = (of: (one: Measurement) => number): string =>
-    contender.name === reference[0]!.contender ? "" : ratioText(rounds.map(of), reference.map(of));
-  const ms = [middle(({ p50Ms }) => p50Ms), middle(({ p99Ms }) => p99Ms), middle(({ p999Ms }) => p999Ms)].map(
-    (value) => value.toFixed(1),
-  );
+function formatCells({ contender, rounds, reference, cold, diskBytesPerReplica: disk }: Row): string[] {
+  const medianOf = (select: (run: Measurement) => number): number => median(rounds.map(select));
+  const ratio = (select: (run: Measurement) => number): string =>
+    contender.name === reference[0]!.contender ? "" : formatRatio(rounds.map(select), reference.map(select));
+  const ms = [
+    medianOf(({ p50Ms }) => p50Ms),
+    medianOf(({ p99Ms }) => p99Ms),
+    medianOf(({ p999Ms }) => p999Ms),
+  ].map((value) => value.toFixed(1));
   const memory = rounds.flatMap((round) => round.memory);
-  const most = (values: readonly number[]): number => Math.round(Math.max(...values));
-  const { version, settings, syncsFirst } = contender.conditions;
+  const max = (values: readonly number[]): number => Math.round(Math.max(...values));
+  const { version, settings, syncsBeforeAck } = contender.conditions;
   return [
     contender.name,
-    whole(middle(({ requestsPerSecond }) => requestsPerSecond)),
+    formatInteger(medianOf(({ requestsPerSecond }) => requestsPerSecond)),
     ratio(({ requestsPerSecond }) => requestsPerSecond),
-    `${whole(middle(({ cpuUs }) => cpuUs))} + ${whole(middle(({ generatorCpuUs }) => generatorCpuUs))}`,
+    `${formatInteger(medianOf(({ cpuUs }) => cpuUs))} + ${formatInteger(medianOf(({ generatorCpuUs }) => generatorCpuUs))}`,
     ratio(({ cpuUs }) => cpuUs),
-    whole(cold.requestsPerSecond),
-    whole(cold.cpuUs),
+    formatInteger(cold.requestsPerSecond),
+    formatInteger(cold.cpuUs),
     ms.join(" / "),
     String(rounds.reduce((sum, { bad }) => sum + bad, 0)),
-    `${most(memory.map(({ residentMib }) => residentMib))} (${most(memory.map(({ anonymousMib }) => anonymousMib))})`,
-    disk === undefined ? "" : whole(disk),
-    syncsFirst ? "yes" : "no",
+    `${max(memory.map(({ residentMib }) => residentMib))} (${max(memory.map(({ anonymousMib }) => anonymousMib))})`,
+    disk === undefined ? "" : formatInteger(disk),
+    syncsBeforeAck ? "yes" : "no",
     `${version}: ${settings}`,
   ];
 }
 
-export const whole = (value: number): string => String(Math.round(value));
+export const formatInteger = (value: number): string => String(Math.round(value));
 
 /** Formats the median of the per-round ratios, with the minimum and maximum. */
-export function ratioText(own: readonly number[], reference: readonly number[]): string {
+export function formatRatio(own: readonly number[], reference: readonly number[]): string {
   const ratios = own.map((value, index) => value / reference[index]!);
   return `${median(ratios).toFixed(2)} (${Math.min(...ratios).toFixed(2)} to ${Math.max(...ratios).toFixed(2)})`;
 }
 
 /** Takes all put runs since startup, because the rows of all of them are on disk. */
-function diskBytesPerCopy(puts: readonly Measurement[]): number {
+function diskBytesPerReplica(puts: readonly Measurement[]): number {
   const rows = puts.reduce((sum, { good }) => sum + good, 0);
   const last = puts.at(-1)!;
   return last.diskBytes / (rows * last.memory.length);
@@ -108,10 +109,10 @@ function diskBytesPerCopy(puts: readonly Measurement[]): number {
  * Replaces the generated section of a hand-written page: the text between `<!-- generated: NAME -->` and the
  * next `<!-- end -->`. Throws if the page has no such section.
  */
-export function withPart(page: string, name: string, content: string): string {
+export function replaceGeneratedSection(page: string, name: string, content: string): string {
   const [start, end] = [`<!-- generated: ${name} -->`, "<!-- end -->"];
   const from = page.indexOf(start);
   const to = page.indexOf(end, from);
-  if (from < 0 || to < 0) throw new Error(`the page has no part "${start} … ${end}"`);
+  if (from < 0 || to < 0) throw new Error(`the page has no section "${start} … ${end}"`);
   return `${page.slice(0, from + start.length)}\n\n${content}\n\n${page.slice(to)}`;
 }

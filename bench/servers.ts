@@ -4,7 +4,6 @@ import type { RunningProcess } from "./contender.ts";
 
 /** Starts and stops the server processes of other systems. */
 
-
 /** A server process, which runs in its data directory. */
 export interface ServerCommand {
   readonly dataDir: string;
@@ -24,25 +23,25 @@ export async function startServers(
 ): Promise<Servers> {
   const children = commands.map(startServer);
   const stop = async (): Promise<void> => {
-    await Promise.all(children.map(stopped));
+    await Promise.all(children.map(killAndWait));
   };
   try {
-    await Promise.race([untilReady(), ...children.map(failed)]);
+    await Promise.race([untilReady(), ...children.map(rejectOnExit)]);
   } catch (error) {
     await stop();
-    const printed = commands.map(({ dataDir }) => readFileSync(logOf(dataDir), "utf8").slice(-1_000));
-    throw new Error(`servers did not start. They printed last:\n${printed.join("\n")}`, { cause: error });
+    const output = commands.map(({ dataDir }) => readFileSync(logPath(dataDir), "utf8").slice(-1_000));
+    throw new Error(`servers failed to start. Last output:\n${output.join("\n")}`, { cause: error });
   }
   const processes = commands.map(({ dataDir }, index) => ({ pid: children[index]!.pid!, dataDir }));
   return { processes, stop };
 }
 
 /** Retries until `attempt` succeeds, for up to 30 seconds. */
-export async function untilAnswered(ask: () => Promise<unknown>): Promise<void> {
+export async function retryUntilSuccess(attempt: () => Promise<unknown>): Promise<void> {
   const deadline = performance.now() + 30_000;
   for (;;) {
     try {
-      await ask();
+      await attempt();
       return;
     } catch (error) {
       if (performance.now() > deadline) throw error;
@@ -53,7 +52,7 @@ export async function untilAnswered(ask: () => Promise<unknown>): Promise<void> 
 
 function startServer({ dataDir, command: [file, ...args] }: ServerCommand): ChildProcess {
   mkdirSync(dataDir, { recursive: true });
-  const log = openSync(logOf(dataDir), "w");
+  const log = openSync(logPath(dataDir), "w");
   // Some kernels share CPU time per session. Each DynamoKV node has its own session, so every server gets
   // one.
   const child = spawn(file, args, { cwd: dataDir, detached: true, stdio: ["ignore", log, log] });
@@ -61,17 +60,17 @@ function startServer({ dataDir, command: [file, ...args] }: ServerCommand): Chil
   return child;
 }
 
-const logOf = (dataDir: string): string => `${dataDir}.log`;
+const logPath = (dataDir: string): string => `${dataDir}.log`;
 
 /** Rejects when the process exits, and never resolves. */
-function failed(child: ChildProcess): Promise<never> {
+function rejectOnExit(child: ChildProcess): Promise<never> {
   return new Promise((_, reject) => {
     child.once("error", reject);
-    child.once("exit", (code, signal) => reject(new Error(`a server ended with ${code ?? signal}`)));
+    child.once("exit", (code, signal) => reject(new Error(`a server exited with ${code ?? signal}`)));
   });
 }
 
-function stopped(child: ChildProcess): Promise<void> {
+function killAndWait(child: ChildProcess): Promise<void> {
   if (child.pid === undefined || child.exitCode !== null || child.signalCode !== null)
     return Promise.resolve();
   return new Promise((resolve) => {

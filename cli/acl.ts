@@ -1,59 +1,63 @@
 import { setTimeout as delay } from "node:timers/promises";
-import { type AdminClient, askAny } from "../client/admin.ts";
+import { type AdminClient, callAnyNode } from "../client/admin.ts";
 import { DynamoError } from "../client/errors.ts";
 import type { AccessRules, AccessVersion } from "../common/api/auth.ts";
 
-export interface ChangedAccess {
+export interface AclUpdate {
   readonly rules: AccessRules;
   /** The names of members that have not received the change yet and still enforce the previous rules. */
-  readonly late: readonly string[];
+  readonly pendingMembers: readonly string[];
 }
 
 const MAX_ATTEMPTS = 5;
-const AGAIN_MS = 200;
+const RETRY_DELAY_MS = 200;
 /** How long to wait for a change to propagate. Members get it almost immediately unless they are down. */
-const SPREADS_MS = 5_000;
+const PROPAGATION_TIMEOUT_MS = 5_000;
 
 /**
  * Updates the ACL with a read-modify-write, retrying on a version conflict so that no concurrent change is
  * lost. Resolves once all members have the change, or after a timeout. Rejects with DynamoError.
  */
-export function changeAccess(
+export function updateAcl(
   admins: readonly AdminClient[],
   change: (rules: AccessRules) => AccessRules,
-): Promise<ChangedAccess> {
-  return askAny(admins, async (admin) => {
+): Promise<AclUpdate> {
+  return callAnyNode(admins, async (admin) => {
     for (let attempt = 1; ; attempt++) {
       const { version, rules } = await admin.access();
-      const changed = change(rules);
+      const newRules = change(rules);
       try {
-        const stamp = await admin.setAccess(changed, version);
-        return { rules: changed, late: await membersWithout(stamp, admin) };
+        const aclVersion = await admin.setAccess(newRules, version);
+        return { rules: newRules, pendingMembers: await awaitPropagation(aclVersion, admin) };
       } catch (error) {
-        const isPassed = error instanceof DynamoError && error.code === "version_conflict";
-        if (!isPassed || attempt === MAX_ATTEMPTS) throw error;
-        await delay(AGAIN_MS);
+        const isVersionConflict = error instanceof DynamoError && error.code === "version_conflict";
+        if (!isVersionConflict || attempt === MAX_ATTEMPTS) throw error;
+        await delay(RETRY_DELAY_MS);
       }
     }
   });
 }
 
-async function membersWithout(stamp: AccessVersion, admin: AdminClient): Promise<readonly string[]> {
-  const endsMs = performance.now() + SPREADS_MS;
+async function awaitPropagation(aclVersion: AccessVersion, admin: AdminClient): Promise<readonly string[]> {
+  const deadlineMs = performance.now() + PROPAGATION_TIMEOUT_MS;
   const { members } = await admin.members();
-  let late = members.filter(({ state, self }) => state !== "none" && !self);
+  let pendingMembers = members.filter(({ state, self }) => state !== "none" && !self);
   for (;;) {
-    const haveIt = await Promise.all(late.map(({ id }) => hasAccess(id, stamp, admin)));
-    late = late.filter((_, i) => !haveIt[i]);
-    if (late.length === 0 || performance.now() > endsMs) return late.map(({ name, id }) => name || id);
-    await delay(AGAIN_MS);
+    const upToDate = await Promise.all(pendingMembers.map(({ id }) => hasAclVersion(id, aclVersion, admin)));
+    pendingMembers = pendingMembers.filter((_, i) => !upToDate[i]);
+    if (pendingMembers.length === 0 || performance.now() > deadlineMs)
+      return pendingMembers.map(({ name, id }) => name || id);
+    await delay(RETRY_DELAY_MS);
   }
 }
 
-async function hasAccess(node: string, stamp: AccessVersion, admin: AdminClient): Promise<boolean> {
+async function hasAclVersion(node: string, aclVersion: AccessVersion, admin: AdminClient): Promise<boolean> {
   try {
-    const { access } = await admin.statusOf(node);
-    return access.version > stamp.version || (access.version === stamp.version && access.hash >= stamp.hash);
+    const { access } = await admin.nodeStatus(node);
+    return (
+      access.version > aclVersion.version ||
+      (access.version === aclVersion.version && access.hash >= aclVersion.hash)
+    );
   } catch (error) {
     if (error instanceof DynamoError) return false;
     throw error;

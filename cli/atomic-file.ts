@@ -7,16 +7,15 @@ import { link, rm, writeFile } from "node:fs/promises";
  * no fsync, because the content can be regenerated.
  */
 
-
-export function writeWhole(path: string, text: string): void {
-  const temporary = temporaryOf(path);
+export function writeAtomic(path: string, text: string): void {
+  const temporary = temporaryPath(path);
   writeFileSync(temporary, text);
   renameSync(temporary, path);
 }
 
 /** Creates the file, readable only by its owner. Returns false and does nothing if it already exists. */
-export async function createWhole(path: string, text: string): Promise<boolean> {
-  const temporary = temporaryOf(path);
+export async function createAtomic(path: string, text: string): Promise<boolean> {
+  const temporary = temporaryPath(path);
   await writeFile(temporary, text, { mode: 0o600 });
   try {
     // Unlike rename, link never overwrites an existing file.
@@ -30,6 +29,6 @@ export async function createWhole(path: string, text: string): Promise<boolean> 
   }
 }
 
-function temporaryOf(path: string): string {
+function temporaryPath(path: string): string {
   return `${path}.${randomUUID()}.new`;
 }

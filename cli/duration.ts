@@ -1,21 +1,21 @@
 import { InvalidArgumentError } from "commander";
 
-const SECONDS: Readonly<Record<string, number>> = { s: 1, m: 60, h: 3_600, d: 86_400 };
+const SECONDS_PER_UNIT: Readonly<Record<string, number>> = { s: 1, m: 60, h: 3_600, d: 86_400 };
 
 /** Like `parseSeconds`, but parses "never" as 0, as in `ttl_s`. */
-export function parseLife(text: string): number {
+export function parseTtl(text: string): number {
   return text === "never" ? 0 : parseSeconds(text);
 }
 
 /** Formats a positive number of seconds as the shortest text that `parseSeconds` parses back to it. */
-export function exactDuration(seconds: number): string {
-  const [unit, size] = Object.entries(SECONDS).findLast(([, each]) => seconds % each === 0)!;
+export function formatExactDuration(seconds: number): string {
+  const [unit, size] = Object.entries(SECONDS_PER_UNIT).findLast(([, each]) => seconds % each === 0)!;
   return `${seconds / size}${unit}`;
 }
 
 /** Parses "90s", "30m", "12h" or "7d" into seconds, or throws an error for commander to print. */
 export function parseSeconds(text: string): number {
   const [, count, unit] = /^([1-9]\d{0,8})([smhd])$/.exec(text) ?? [];
-  if (count !== undefined && unit !== undefined) return Number(count) * SECONDS[unit]!;
+  if (count !== undefined && unit !== undefined) return Number(count) * SECONDS_PER_UNIT[unit]!;
   throw new InvalidArgumentError("Expected a duration such as 90s, 30m, 12h or 7d.");
 }

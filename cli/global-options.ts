@@ -19,7 +19,6 @@ import { adminTokenFrom, clusterPasswordFrom } from "./secrets.ts";
  * local cluster in the current directory, so trying DynamoKV needs no options.
  */
 
-
 export interface GlobalOptions {
   readonly endpoint: readonly string[] | undefined;
   readonly admin: readonly string[] | undefined;
@@ -46,34 +45,31 @@ export function addGlobalOptions(program: Command): Command {
     .addOption(
       new Option(
         "--secret-file <path>",
-        "the cluster's secret, for commands that change the cluster, and for admin ports with TLS",
+        "cluster secret file, for commands that change the cluster and for admin ports with TLS",
       )
         .env("DYNAMOKV_CLUSTER_SECRET_FILE")
         .default(localSecretFile(LOCAL_DIRECTORY), `${LOCAL_DIRECTORY}/cluster-secret`),
     )
     .addOption(
-      new Option("--ca-file <path>", "the authority of the nodes' certificates, if it is a private one").env(
+      new Option("--ca-file <path>", "CA certificate for verifying the nodes, if they use a private CA").env(
         CLI_ENV.caFile,
       ),
     )
     .addOption(
       new Option(
         "--user <name>",
-        `who reads and writes; the password is in ${CLI_ENV.password} (default: cluster, by the secret)`,
+        `user for reads and writes, with the password in ${CLI_ENV.password} (default: "cluster", ` +
+          "using the secret)",
       ).env(CLI_ENV.user),
     )
     .addOption(
-      new Option("--timeout-ms <ms>", "for each request, with its retries")
+      new Option("--timeout-ms <ms>", "timeout for each request, including retries")
         .env(CLI_ENV.timeoutMs)
         .default(5_000)
         .argParser((text) => parseCount(text, { min: 1, max: 600_000 })),
     )
-    .addOption(
-      new Option("-o, --output <form>", "for people or for programs")
-        .choices(["text", "json"])
-        .default("text"),
-    )
-    .option("--verbose", "in tables, show ids and addresses of nodes too", false);
+    .addOption(new Option("-o, --output <format>", "output format").choices(["text", "json"]).default("text"))
+    .option("--verbose", "include node IDs and addresses in tables", false);
 }
 
 export function globalOptions(command: Command): GlobalOptions {
@@ -82,25 +78,31 @@ export function globalOptions(command: Command): GlobalOptions {
 
 export function openClient(
   options: GlobalOptions,
-  more: Pick<DynamoClientOptions, "retries"> = {},
+  overrides: Pick<DynamoClientOptions, "retries"> = {},
 ): DynamoClient {
   const endpoints = options.endpoint ?? localCluster().map(({ client }) => `http://${client}`);
   const { timeoutMs } = options;
-  return new DynamoClient({ endpoints, timeoutMs, ca: authorityOf(options), ...signInOf(options), ...more });
+  return new DynamoClient({
+    endpoints,
+    timeoutMs,
+    ca: readCa(options),
+    ...resolveCredentials(options),
+    ...overrides,
+  });
 }
 
 /**
  * Without --user, authenticates with the cluster secret, which grants full access. The local cluster's secret
  * is never sent to other endpoints.
  */
-function signInOf({
+function resolveCredentials({
   user,
   secretFile,
   endpoint,
 }: GlobalOptions): Pick<DynamoClientOptions, "user" | "password"> {
   if (user !== undefined) return { user, password: process.env[CLI_ENV.password] };
-  const isFor = endpoint === undefined || secretFile !== localSecretFile(LOCAL_DIRECTORY);
-  if (!isFor || !existsSync(secretFile)) return {};
+  const secretApplies = endpoint === undefined || secretFile !== localSecretFile(LOCAL_DIRECTORY);
+  if (!secretApplies || !existsSync(secretFile)) return {};
   return { user: CLUSTER_USER, password: clusterPasswordFrom(secretFile) };
 }
 
@@ -110,16 +112,16 @@ export async function openAdmins(options: GlobalOptions, token?: string): Promis
   // Over TLS, a node requires the token for reads too.
   if (endpoints.some((endpoint) => endpoint.startsWith("https:"))) token ??= await readAdminToken(options);
   const { timeoutMs } = options;
-  const ca = authorityOf(options);
+  const ca = readCa(options);
   return endpoints.map((endpoint) => new AdminClient({ endpoint, token, timeoutMs, ca }));
 }
 
-function authorityOf({ caFile }: GlobalOptions): string | undefined {
+function readCa({ caFile }: GlobalOptions): string | undefined {
   if (caFile === undefined) return undefined;
   try {
     return readFileSync(caFile, "utf8");
   } catch (cause) {
-    const message = `cannot read the authority ${caFile}: ${String(cause)}; name it with --ca-file`;
+    const message = `cannot read CA file ${caFile}: ${String(cause)}; check --ca-file`;
     throw new DynamoError(message, { code: "invalid_argument", cause });
   }
 }
@@ -127,7 +129,7 @@ function authorityOf({ caFile }: GlobalOptions): string | undefined {
 /**
  * A display name for a node that does not respond: its name in the local cluster, or else its admin endpoint.
  */
-export function nameOfSilent(endpoint: string, { admin }: GlobalOptions): string {
+export function unresponsiveNodeName(endpoint: string, { admin }: GlobalOptions): string {
   const local = admin === undefined ? localCluster() : [];
   return local.find((node) => endpoint === `http://${node.admin}`)?.name ?? endpoint;
 }
@@ -140,12 +142,12 @@ export function readAdminToken(options: GlobalOptions): Promise<string> {
 export function parseCount(text: string, { min, max }: { min: number; max: number }): number {
   const count = /^\d{1,9}$/.test(text) ? Number(text) : Number.NaN;
   if (count >= min && count <= max) return count;
-  throw new InvalidArgumentError(`Expected a whole number from ${min} to ${max}.`);
+  throw new InvalidArgumentError(`Expected an integer from ${min} to ${max}.`);
 }
 
 function collectList(text: string, previous: readonly string[] | undefined): readonly string[] {
   const items = text.split(",").map((item) => item.trim());
-  if (items.includes("")) throw new InvalidArgumentError("Expected addresses separated by commas.");
+  if (items.includes("")) throw new InvalidArgumentError("Expected a comma-separated list of addresses.");
   return [...(previous ?? []), ...items];
 }
 

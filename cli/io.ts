@@ -1,9 +1,8 @@
 import type { AdminClient } from "../client/admin.ts";
 import { DynamoError } from "../client/errors.ts";
-import { visibleText } from "../common/format.ts";
+import { escapeControlCharacters } from "../common/format.ts";
 
 /** The CLI's standard streams, confirmation prompts, error reporting and exit codes. */
-
 
 /** The standard streams of the process. Tests substitute buffers. */
 export interface CliIo {
@@ -25,14 +24,14 @@ export interface CliIo {
 export function withSafeTerminal(io: CliIo): CliIo {
   return {
     ...io,
-    out: io.stdoutIsTerminal ? (bytes) => io.out(shown(bytes)) : io.out,
-    err: io.stderrIsTerminal ? (text) => io.err(shown(text)) : io.err,
-    redraw: (line) => io.redraw(shown(line)),
+    out: io.stdoutIsTerminal ? (bytes) => io.out(escapeControls(bytes)) : io.out,
+    err: io.stderrIsTerminal ? (text) => io.err(escapeControls(text)) : io.err,
+    redraw: (line) => io.redraw(escapeControls(line)),
   };
 }
 
-function shown(bytes: string | Uint8Array): string {
-  return visibleText(typeof bytes === "string" ? bytes : Buffer.from(bytes).toString("utf8"));
+function escapeControls(bytes: string | Uint8Array): string {
+  return escapeControlCharacters(typeof bytes === "string" ? bytes : Buffer.from(bytes).toString("utf8"));
 }
 
 /** Asks the user for confirmation. Without a terminal it throws, so scripts must pass --yes. */
@@ -42,16 +41,19 @@ export async function confirm(
 ): Promise<boolean> {
   if (yes) return true;
   if (!io.stdinIsTerminal || !io.stderrIsTerminal)
-    throw new UsageError("nothing was changed: say --yes to do this without being asked");
+    throw new UsageError("nothing was changed: pass --yes to proceed without confirmation");
   io.err(`${question} [y/N] `);
   for await (const chunk of io.stdin) return /^\s*y(es)?\s*$/i.test(Buffer.from(chunk).toString("utf8"));
   return false;
 }
 
 /** Runs `action`, then closes the admin clients, even if it fails. */
-export async function closing(admins: readonly AdminClient[], act: () => Promise<void>): Promise<void> {
+export async function runAndClose(
+  admins: readonly AdminClient[],
+  action: () => Promise<void>,
+): Promise<void> {
   try {
-    await act();
+    await action();
   } finally {
     for (const admin of admins) admin.close();
   }
@@ -64,8 +66,8 @@ export class UsageError extends Error {
 
 /** Prints the error and a suggested fix to stderr, as text or JSON, and returns the exit code. */
 export function reportError(error: unknown, io: CliIo, output: "text" | "json"): ExitCode {
-  if (output === "json") io.err(`${JSON.stringify({ error: describe(error) })}\n`);
-  else io.err(`dynamokv: ${textOf(error)}\n`);
+  if (output === "json") io.err(`${JSON.stringify({ error: errorToJson(error) })}\n`);
+  else io.err(`dynamokv: ${formatError(error)}\n`);
   if (error instanceof UsageError) return EXIT.usage;
   if (!(error instanceof DynamoError)) return EXIT.failed;
   if (error.maybeApplied) return EXIT.maybeApplied;
@@ -73,43 +75,46 @@ export function reportError(error: unknown, io: CliIo, output: "text" | "json"):
   return error.code === "invalid_argument" ? EXIT.usage : EXIT.failed;
 }
 
-function textOf(error: unknown): string {
+function formatError(error: unknown): string {
   if (!(error instanceof DynamoError)) return messageOf(error);
   const details = [`code ${error.code}`, ...(error.requestId === "" ? [] : [`request ${error.requestId}`])];
-  const advice = adviceFor(error);
-  return `${error.message}\n  (${details.join(", ")})${advice === "" ? "" : `\n  ${advice}`}`;
+  const hint = hintForError(error);
+  return `${error.message}\n  (${details.join(", ")})${hint === "" ? "" : `\n  ${hint}`}`;
 }
 
-function adviceFor(error: DynamoError): string {
-  if (error.code === "undecided" && error.maybeApplied)
-    return "It may still begin or end: see `dynamokv ring show` before you ask again.";
-  if (error.maybeApplied) return "The write may have been applied: get the key before you write again.";
+function hintForError(error: DynamoError): string {
+  if (error.code === "consensus_timeout" && error.maybeApplied)
+    return "The change may still take effect; check `dynamokv ring show` before retrying.";
+  if (error.maybeApplied) return "The write may have been applied; read the key before writing again.";
   switch (error.code) {
     case "unreachable":
-      return "Is the cluster up (`make up`)? Name its nodes with --endpoint, or with --admin for commands about the cluster.";
+      return (
+        "Is the cluster running (`make up`)? Specify its nodes with --endpoint, or with --admin for " +
+        "cluster commands."
+      );
     case "timeout":
-      return "Try again, or allow more time with --timeout-ms.";
+      return "Try again, or increase --timeout-ms.";
     case "no_ring":
-      return "The nodes are not formed into a ring yet: `dynamokv ring bootstrap --cluster-id NAME`.";
+      return "The cluster has not been bootstrapped yet: `dynamokv ring bootstrap --cluster-id NAME`.";
     case "too_many_siblings":
-      return "Resolve the key first: `dynamokv put BUCKET KEY VALUE --resolve`.";
+      return "Resolve the siblings first: `dynamokv put BUCKET KEY VALUE --resolve`.";
     case "change_in_progress":
-      return "See how far it is with `dynamokv ring show`; `dynamokv ring cancel` takes it back.";
+      return "Check its progress with `dynamokv ring show`, or roll it back with `dynamokv ring cancel`.";
     case "stale_epoch":
-    case "overtaken":
-      return "The ring has changed meanwhile: look at it (`dynamokv ring show`) and ask again.";
+    case "concurrent_change":
+      return "The ring changed concurrently; check `dynamokv ring show` and try again.";
     case "majority_survives":
       return "`dynamokv ring leave` and `dynamokv ring replace` work without the lost members.";
     case "unauthenticated":
-      return "Name the cluster's secret with --secret-file, or set DYNAMOKV_USER and DYNAMOKV_PASSWORD.";
+      return "Pass the cluster secret with --secret-file, or set DYNAMOKV_USER and DYNAMOKV_PASSWORD.";
     case "unauthorized":
-      return "Name the cluster's secret with --secret-file.";
+      return "Pass the cluster secret with --secret-file.";
     default:
       return error.retriable ? "Nothing was applied; try again." : "";
   }
 }
 
-function describe(error: unknown): Readonly<Record<string, unknown>> {
+function errorToJson(error: unknown): Readonly<Record<string, unknown>> {
   if (!(error instanceof DynamoError)) {
     return { code: error instanceof UsageError ? "usage" : "failed", message: messageOf(error) };
   }
@@ -129,16 +134,16 @@ export const EXIT = {
   notFound: 3,
   severalValues: 4,
   maybeApplied: 5,
-  notServed: 6,
+  unavailable: 6,
 } as const;
 
 export type ExitCode = (typeof EXIT)[keyof typeof EXIT];
 
 export const exitCodesHelp = `Exit codes:
-  0  done
-  1  failed, and nothing was changed
-  2  wrong usage
-  3  no such key
-  4  several concurrent values where one was asked for (get in text form)
-  5  a write failed but may have been applied: read before you decide
-  6  status, doctor: some keys cannot be read or written`;
+  0  success
+  1  failed; nothing was changed
+  2  invalid usage
+  3  key not found
+  4  the key has several concurrent values (get with text output)
+  5  a write failed but may have been applied; read the key before retrying
+  6  some keys cannot be read or written (status, doctor)`;

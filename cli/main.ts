@@ -10,10 +10,10 @@ const SERVERS = {
 /** The entry point. A server does not load any CLI code, to save memory. */
 const [first = "", ...rest] = process.argv.slice(2);
 
-if (isServer(first)) await becomeServer(first, rest);
+if (isServer(first)) await runServer(first, rest);
 else {
-  const { runAtTerminal } = await import("./terminal.ts");
-  process.exitCode = await runAtTerminal(process.argv.slice(2));
+  const { runInTerminal } = await import("./terminal.ts");
+  process.exitCode = await runInTerminal(process.argv.slice(2));
 }
 
 type ServerName = keyof typeof SERVERS;
@@ -23,7 +23,7 @@ function isServer(text: string): text is ServerName {
 }
 
 /** The server parses its own flags and variables, handles signals and sets the exit code. */
-async function becomeServer(name: ServerName, flags: readonly string[]): Promise<void> {
+async function runServer(name: ServerName, flags: readonly string[]): Promise<void> {
   const entry = SERVERS[name];
   process.argv = [process.execPath, fileURLToPath(entry), ...flags];
   await import(entry.href);

@@ -1,11 +1,10 @@
-import { type AdminClient, askAny } from "../client/admin.ts";
+import { type AdminClient, callAnyNode } from "../client/admin.ts";
 import { DynamoError } from "../client/errors.ts";
 import type { AdminMember, NodeAddress } from "../common/api/admin.ts";
 import type { RingPlan, RingPlanNode } from "../common/api/ring.ts";
-import { type NodeNames, formatBytes, sortedByName } from "../common/format.ts";
+import { type NodeNames, formatBytes, sortByName } from "../common/format.ts";
 
 /** Formats tables and ring plans for text output. */
-
 
 /** Aligns columns with spaces, without trailing padding. */
 export function formatTable(header: readonly string[], rows: readonly (readonly string[])[]): string {
@@ -51,7 +50,7 @@ export function nodeTable(
  */
 export async function knownNodes(admins: readonly AdminClient[]): Promise<readonly AdminMember[]> {
   try {
-    return (await askAny(admins, (admin) => admin.members())).members;
+    return (await callAnyNode(admins, (admin) => admin.members())).members;
   } catch (error) {
     if (error instanceof DynamoError) return [];
     throw error;
@@ -59,27 +58,27 @@ export async function knownNodes(admins: readonly AdminClient[]): Promise<readon
 }
 
 /** Formats a plan for confirmation: each node's share before and after, and the data to be transferred. */
-export function ringPlanText(
+export function formatRingPlan(
   plan: RingPlan,
   names: NodeNames,
   options: { readonly verbose: boolean },
 ): string {
-  const rows = sortedByName(plan.nodes, ({ id }) => names.of(id)).map((node) => ({
+  const rows = sortByName(plan.nodes, ({ id }) => names.of(id)).map((node) => ({
     name: names.of(node.id),
     node,
     cells: [
       node.zone || "-",
-      standing(plan, node),
-      arrow(node.owned),
-      arrow(node.copies),
+      nodeAction(plan, node),
+      formatBeforeAfter(node.owned),
+      formatBeforeAfter(node.replicas),
       node.incomingBytes === null ? "?" : node.incomingBytes === 0 ? "-" : formatBytes(node.incomingBytes),
     ],
   }));
-  const columns = ["ZONE", "THEN", "PRIMARY PARTITIONS", "COPIES", "RECEIVES"];
-  return `${titleOf(plan)}\n${nodeTable(columns, rows, options)}${movesText(plan)}\n`;
+  const columns = ["ZONE", "ACTION", "PRIMARY PARTITIONS", "REPLICAS", "INCOMING"];
+  return `${planTitle(plan)}\n${nodeTable(columns, rows, options)}${formatTransfers(plan)}\n`;
 }
 
-function titleOf({ type, joining, leaving, epoch }: RingPlan): string {
+function planTitle({ type, joining, leaving, epoch }: RingPlan): string {
   const count = (nodes: readonly string[]): string => `${nodes.length} node${nodes.length === 1 ? "" : "s"}`;
   switch (type) {
     case "join":
@@ -91,20 +90,23 @@ function titleOf({ type, joining, leaving, epoch }: RingPlan): string {
   }
 }
 
-function standing({ joining, leaving }: RingPlan, { id }: RingPlanNode): string {
+function nodeAction({ joining, leaving }: RingPlan, { id }: RingPlanNode): string {
   if (joining.includes(id)) return "joins";
   return leaving.includes(id) ? "leaves" : "stays";
 }
 
-function arrow({ before, after }: { before: number; after: number }): string {
+function formatBeforeAfter({ before, after }: { before: number; after: number }): string {
   return before === after ? String(after) : `${before} -> ${after}`;
 }
 
-function movesText({ transfers, minReplicasMoved, bytesMoved }: RingPlan): string {
-  const least =
+function formatTransfers({ transfers, minReplicasMoved, bytesMoved }: RingPlan): string {
+  const minimum =
     minReplicasMoved === transfers.length
-      ? "the least that is possible"
-      : `${minReplicasMoved} is the least for any plan with these loads`;
-  const size = bytesMoved === null ? "their size is not known" : `about ${formatBytes(bytesMoved)}`;
-  return `Moves ${transfers.length} copies of partitions (${least}), ${size}. Reads and writes go on meanwhile.`;
+      ? "the minimum possible"
+      : `the minimum for this distribution is ${minReplicasMoved}`;
+  const size = bytesMoved === null ? "size unknown" : `about ${formatBytes(bytesMoved)}`;
+  return (
+    `Transfers ${transfers.length} partition replicas (${minimum}), ${size}. Reads and writes continue ` +
+    "meanwhile."
+  );
 }

@@ -4,10 +4,10 @@ import { addGlobalOptions } from "./global-options.ts";
 import { type CliIo, EXIT, type ExitCode, exitCodesHelp, reportError, withSafeTerminal } from "./io.ts";
 
 /** Runs the CLI with the given arguments and returns the exit code. Never throws or exits the process. */
-export async function runCli(args: readonly string[], plainIo: CliIo): Promise<ExitCode> {
-  const io = withSafeTerminal(plainIo);
+export async function runCli(args: readonly string[], rawIo: CliIo): Promise<ExitCode> {
+  const io = withSafeTerminal(rawIo);
   let code: ExitCode = EXIT.ok;
-  const program = newProgram(io);
+  const program = createProgram(io);
   try {
     await addCommands(program, args, io, (chosen) => (code = chosen));
     await program.parseAsync(args, { from: "user" });
@@ -19,10 +19,10 @@ export async function runCli(args: readonly string[], plainIo: CliIo): Promise<E
   }
 }
 
-function newProgram(io: CliIo): Command {
+function createProgram(io: CliIo): Command {
   const program = new Command("dynamokv")
-    .description("DynamoKV: an always-writable key-value store. This is its command line.")
-    .version(ownVersion(), "--version", "show the version of this command")
+    .description("Command-line interface for DynamoKV, an always-writable key-value store.")
+    .version(readVersion(), "--version", "print the version")
     .exitOverride()
     .configureOutput({ writeOut: io.out, writeErr: io.err })
     .showHelpAfterError("(see --help)")
@@ -35,13 +35,13 @@ function newProgram(io: CliIo): Command {
  * Loads only the named command, because loading all of them takes longer than a request. Help, completion and
  * suggestions for a mistyped name need every command.
  */
-async function addCommands(program: Command, args: readonly string[], ...rest: Rest): Promise<void> {
-  const named = firstOperand(args);
+async function addCommands(program: Command, args: readonly string[], ...rest: CommandArgs): Promise<void> {
+  const commandName = firstOperand(args);
   const commands = Object.entries(COMMANDS).flatMap(([heading, loaders]) =>
     Object.entries<Loader>(loaders).map(([name, load]) => ({ heading, name, load })),
   );
-  const alone = commands.filter(({ name }) => name === named && name !== "completion");
-  for (const { heading, load } of alone.length > 0 ? alone : commands) {
+  const selected = commands.filter(({ name }) => name === commandName && name !== "completion");
+  for (const { heading, load } of selected.length > 0 ? selected : commands) {
     program.commandsGroup(heading);
     (await load())(program, ...rest);
   }
@@ -65,56 +65,57 @@ function firstOperand(args: readonly string[]): string | undefined {
   }
 }
 
-type Rest = [io: CliIo, exit: (code: ExitCode) => void];
-type Loader = () => Promise<(program: Command, ...rest: Rest) => void>;
+type CommandArgs = [io: CliIo, exit: (code: ExitCode) => void];
+type Loader = () => Promise<(program: Command, ...rest: CommandArgs) => void>;
 
 /** In the order that the help lists them. */
 const COMMANDS = {
-  "One key:": {
+  "Single keys:": {
     put: async () => (await import("./commands/put.ts")).addPutCommand,
     get: async () => (await import("./commands/get.ts")).addGetCommand,
     delete: async () => (await import("./commands/delete.ts")).addDeleteCommand,
     renew: async () => (await import("./commands/renew.ts")).addRenewCommand,
     locate: async () => (await import("./commands/locate.ts")).addLocateCommand,
   },
-  "Many keys:": {
+  "Bulk operations:": {
     list: async () => (await import("./commands/list.ts")).addListCommand,
     count: async () => (await import("./commands/count.ts")).addCountCommand,
     buckets: async () => (await import("./commands/count.ts")).addBucketsCommand,
     export: async () => (await import("./commands/export.ts")).addExportCommand,
     import: async () => (await import("./commands/import.ts")).addImportCommand,
   },
-  "Keep a copy:": {
+  "Backup and restore:": {
     backup: async () => (await import("./commands/backup.ts")).addBackupCommand,
     restore: async () => (await import("./commands/restore.ts")).addRestoreCommand,
   },
-  "Watch a cluster:": {
+  "Monitoring:": {
     status: async () => (await import("./commands/status.ts")).addStatusCommand,
     doctor: async () => (await import("./commands/doctor.ts")).addDoctorCommand,
     console: async () => (await import("./commands/console.ts")).addConsoleCommand,
     members: async () => (await import("./commands/members.ts")).addMembersCommand,
     bench: async () => (await import("./commands/bench.ts")).addBenchCommand,
   },
-  "Change a cluster:": {
+  "Cluster management:": {
     ring: async () => (await import("./commands/ring.ts")).addRingCommand,
     bucket: async () => (await import("./commands/bucket.ts")).addBucketCommand,
     user: async () => (await import("./commands/user.ts")).addUserCommand,
     repair: async () => (await import("./commands/repair.ts")).addRepairCommand,
-    "accept-stale-data": async () => (await import("./commands/accept-stale-data.ts")).addAcceptStaleDataCommand,
+    "accept-stale-data": async () =>
+      (await import("./commands/accept-stale-data.ts")).addAcceptStaleDataCommand,
   },
-  "Start nodes:": {
+  "Running nodes:": {
     local: async () => (await import("./commands/local.ts")).addLocalCommand,
     dev: async () => (await import("./commands/dev.ts")).addDevCommand,
     secret: async () => (await import("./commands/secret.ts")).addSecretCommand,
     node: async () => (await import("./commands/servers.ts")).addNodeCommand,
     operator: async () => (await import("./commands/servers.ts")).addOperatorCommand,
   },
-  "This command line:": {
+  "Other:": {
     completion: async () => (await import("./commands/completion.ts")).addCompletionCommand,
   },
 } satisfies Record<string, Record<string, Loader>>;
 
-function ownVersion(): string {
+function readVersion(): string {
   const root = import.meta.url.endsWith(".ts") ? "../" : "../../";
   const text = readFileSync(new URL(`${root}package.json`, import.meta.url), "utf8");
   return (JSON.parse(text) as { version: string }).version;

@@ -1,4 +1,4 @@
-import { shownDuration } from "../common/format.ts";
+import { formatDuration } from "../common/format.ts";
 import type { CliIo } from "./io.ts";
 
 /**
@@ -7,7 +7,7 @@ import type { CliIo } from "./io.ts";
  */
 export class ProgressBar {
   readonly #io: Pick<CliIo, "err" | "redraw" | "stderrIsTerminal">;
-  #said = "";
+  #lastKey = "";
   #isOpen = false;
 
   constructor(io: Pick<CliIo, "err" | "redraw" | "stderrIsTerminal">) {
@@ -15,20 +15,20 @@ export class ProgressBar {
   }
 
   /** Without `total`, `done` is a fraction from 0 to 1. */
-  show({ what, done, total, note }: { what: string; done: number; total?: number; note: string }): void {
-    const part = total === 0 ? 1 : done / (total ?? 1);
+  show({ label, done, total, note }: { label: string; done: number; total?: number; note: string }): void {
+    const fraction = total === 0 ? 1 : done / (total ?? 1);
     if (!this.#io.stderrIsTerminal) {
-      const key = `${what} ${Math.floor(part * 10)}`;
-      if (key === this.#said) return;
-      this.#said = key;
-      const counted = total === undefined ? percent(part) : `${done} of ${total} (${percent(part)})`;
-      this.#io.err(`${what}: ${counted}${note === "" ? "" : `, ${note}`}\n`);
+      const key = `${label} ${Math.floor(fraction * 10)}`;
+      if (key === this.#lastKey) return;
+      this.#lastKey = key;
+      const count = total === undefined ? percent(fraction) : `${done} of ${total} (${percent(fraction)})`;
+      this.#io.err(`${label}: ${count}${note === "" ? "" : `, ${note}`}\n`);
       return;
     }
-    const filled = Math.round(part * WIDTH);
+    const filled = Math.round(fraction * WIDTH);
     const bar = `[${"#".repeat(filled)}${"-".repeat(WIDTH - filled)}]`;
-    const counted = total === undefined ? "" : ` ${done}/${total}`;
-    const line = `${what} ${bar} ${percent(part)}${counted}  ${note}`.slice(0, MAX_LINE);
+    const count = total === undefined ? "" : ` ${done}/${total}`;
+    const line = `${label} ${bar} ${percent(fraction)}${count}  ${note}`.slice(0, MAX_LINE);
     this.#io.redraw(line);
     this.#isOpen = true;
   }
@@ -40,8 +40,8 @@ export class ProgressBar {
   }
 }
 
-function percent(part: number): string {
-  return `${Math.floor(part * 100)} %`;
+function percent(fraction: number): string {
+  return `${Math.floor(fraction * 100)} %`;
 }
 
 const WIDTH = 30;
@@ -51,27 +51,31 @@ const MAX_LINE = 119;
  * Progress with an estimate of the remaining time, for commands that take from seconds to hours. Shows
  * nothing for a command that finishes quickly.
  */
-export class WalkProgress {
+export class ScanProgress {
   readonly #bar: ProgressBar;
-  readonly #what: string;
-  readonly #beganAt: number;
-  readonly #beganMs = performance.now();
-  #nextMs = this.#beganMs + SILENT_MS;
+  readonly #label: string;
+  readonly #initialFraction: number;
+  readonly #startMs = performance.now();
+  #nextMs = this.#startMs + INITIAL_DELAY_MS;
 
   /** @param fraction how much was already done, from 0 to 1 */
-  constructor(io: CliIo, what: string, part = 0) {
+  constructor(io: CliIo, label: string, fraction = 0) {
     this.#bar = new ProgressBar(io);
-    this.#what = what;
-    this.#beganAt = part;
+    this.#label = label;
+    this.#initialFraction = fraction;
   }
 
   /** Rate-limited, so it can be called often. `note` is evaluated only when the bar is drawn. */
-  show(part: number, note: () => string): void {
+  show(fraction: number, note: () => string): void {
     const nowMs = performance.now();
     if (nowMs < this.#nextMs) return;
     this.#nextMs = nowMs + REDRAW_MS;
-    const left = timeLeft({ before: this.#beganAt, now: part, passedMs: nowMs - this.#beganMs });
-    this.#bar.show({ what: this.#what, done: part, note: `${note()}${left}` });
+    const remaining = formatTimeLeft({
+      before: this.#initialFraction,
+      now: fraction,
+      elapsedMs: nowMs - this.#startMs,
+    });
+    this.#bar.show({ label: this.#label, done: fraction, note: `${note()}${remaining}` });
   }
 
   close(): void {
@@ -80,10 +84,18 @@ export class WalkProgress {
 }
 
 /** Extrapolates from the progress so far. Empty until there is some. */
-function timeLeft({ before, now, passedMs }: { before: number; now: number; passedMs: number }): string {
+function formatTimeLeft({
+  before,
+  now,
+  elapsedMs,
+}: {
+  before: number;
+  now: number;
+  elapsedMs: number;
+}): string {
   if (now <= before || now >= 1) return "";
-  return `, ${shownDuration((passedMs * (1 - now)) / (now - before))} left`;
+  return `, ${formatDuration((elapsedMs * (1 - now)) / (now - before))} left`;
 }
 
-const SILENT_MS = 1_000;
+const INITIAL_DELAY_MS = 1_000;
 const REDRAW_MS = 200;

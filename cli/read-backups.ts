@@ -1,5 +1,5 @@
-import { backupOf, type Manifest, readManifests } from "./backup/manifest.ts";
-import type { BackupPlace } from "./backup/storage.ts";
+import { backupIdOf, type Manifest, readManifests } from "./backup/manifest.ts";
+import type { BackupStorage } from "./backup/storage.ts";
 import type { CliIo } from "./io.ts";
 
 /**
@@ -8,26 +8,26 @@ import type { CliIo } from "./io.ts";
  * @param onSkipped called with the ID of each unreadable backup
  */
 export function readBackups(
-  place: BackupPlace,
+  storage: BackupStorage,
   io: CliIo,
-  onLeftOut?: (id: string) => void,
+  onSkipped?: (id: string) => void,
 ): Promise<Manifest[]> {
-  const onUnread = (name: string): void => {
-    io.err(`${name} is left out: it is gone, damaged, or of another version of dynamokv.\n`);
-    onLeftOut?.(backupOf(name));
+  const onUnreadable = (name: string): void => {
+    io.err(`Skipping ${name}: it is missing, corrupt, or from another version of dynamokv.\n`);
+    onSkipped?.(backupIdOf(name));
   };
-  return readManifests(place, (manifest) => manifest, { onUnread });
+  return readManifests(storage, (manifest) => manifest, { onUnreadable });
 }
 
 /** Warns if the chosen backup is incomplete, or if newer ones were skipped because they are. */
-export function tellIncomplete(
+export function warnIfIncomplete(
   newestFirst: readonly Manifest[],
-  { chosen, isNamed }: { chosen: Manifest; isNamed: boolean },
+  { chosen, isExplicit }: { chosen: Manifest; isExplicit: boolean },
   io: CliIo,
 ): void {
-  const newer = isNamed ? 0 : newestFirst.indexOf(chosen);
-  if (newer > 0) io.err(`Newer backups are not complete: ${newer}. To take one, name it with --backup.\n`);
+  const newer = isExplicit ? 0 : newestFirst.indexOf(chosen);
+  if (newer > 0) io.err(`Newer incomplete backups skipped: ${newer}. To use one, pass it with --backup.\n`);
   if (chosen.complete) return;
-  const doubts = chosen.doubts.map((doubt) => `  ${doubt}\n`).join("");
-  io.err(`${chosen.id} is not complete: writes that were acknowledged may be missing.\n${doubts}`);
+  const warnings = chosen.warnings.map((warning) => `  ${warning}\n`).join("");
+  io.err(`${chosen.id} is incomplete: acknowledged writes may be missing.\n${warnings}`);
 }

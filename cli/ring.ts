@@ -1,6 +1,6 @@
 import { randomBytes } from "node:crypto";
 import { setTimeout as delay } from "node:timers/promises";
-import { type AdminClient, askProposer, mostUsefulError } from "../client/admin.ts";
+import { type AdminClient, callAnyProposer, mostUsefulError } from "../client/admin.ts";
 import type { DynamoClient } from "../client/client.ts";
 import { DynamoError } from "../client/errors.ts";
 import type { AdminMember, AdminRing, BucketSettings } from "../common/api/admin.ts";
@@ -10,15 +10,14 @@ import type {
   RingChangeResult,
   RingPlan,
 } from "../common/api/ring.ts";
-import { NodeNames, sortedByName } from "../common/format.ts";
-import { patiently } from "./export/export.ts";
+import { NodeNames, sortByName } from "../common/format.ts";
+import { withRetries } from "./export/export.ts";
 
 /**
  * Ring operations through the admin API: finding the latest ring, updating bucket settings, and starting,
  * canceling and watching membership changes. The nodes carry out a change on their own, so it continues if
  * the program that requested it exits.
  */
-
 
 const MAX_ATTEMPTS = 5;
 const BUCKET_RETRY_MS = 200;
@@ -27,7 +26,7 @@ const BUCKET_RETRY_MS = 200;
  * Updates the bucket settings with a read-modify-write, retrying if the ring changes meanwhile so that no
  * concurrent update is lost. Resolves to the new list, or rejects with DynamoError.
  */
-export async function changeBuckets(
+export async function updateBuckets(
   admins: readonly AdminClient[],
   change: (buckets: readonly BucketSettings[]) => readonly BucketSettings[],
 ): Promise<readonly BucketSettings[]> {
@@ -35,37 +34,37 @@ export async function changeBuckets(
     const { ring } = await latestRing(admins);
     const buckets = change(ring.buckets);
     try {
-      await askProposer(admins, (admin) => admin.setBuckets({ epoch: ring.epoch, buckets }));
+      await callAnyProposer(admins, (admin) => admin.setBuckets({ epoch: ring.epoch, buckets }));
       return buckets;
     } catch (error) {
-      const isPassed = error instanceof DynamoError && PASSED.includes(error.code);
-      if (!isPassed || attempt === MAX_ATTEMPTS) throw error;
+      const isConflict = error instanceof DynamoError && CONFLICT_CODES.includes(error.code);
+      if (!isConflict || attempt === MAX_ATTEMPTS) throw error;
       await delay(BUCKET_RETRY_MS);
     }
   }
 }
 
-const PASSED: readonly string[] = ["stale_epoch", "overtaken"];
+const CONFLICT_CODES: readonly string[] = ["stale_epoch", "concurrent_change"];
 
 /**
  * Tracks the furthest progress that any node has reported. Each poll may reach a different node, and one that
  * is behind would otherwise make the progress go backward.
  */
-export class FarthestProgress {
+export class MonotonicProgress {
   #farthest: RingChangeProgress | undefined;
 
   /** @returns the progress to display */
-  after(said: RingChangeProgress): RingChangeProgress {
-    const before = this.#farthest;
+  update(report: RingChangeProgress): RingChangeProgress {
+    const previous = this.#farthest;
     const isBehind =
-      before?.changeId === said.changeId &&
-      (before.phase === said.phase ? said.moved < before.moved : said.phase === "transfer");
-    if (before === undefined || !isBehind) this.#farthest = said;
+      previous?.changeId === report.changeId &&
+      (previous.phase === report.phase ? report.moved < previous.moved : report.phase === "transfer");
+    if (previous === undefined || !isBehind) this.#farthest = report;
     return this.#farthest!;
   }
 }
 
-export interface ServedRing {
+export interface RingSource {
   readonly ring: AdminRing;
   /** The admin client of a node that has this ring. */
   readonly admin: AdminClient;
@@ -84,25 +83,25 @@ const MAX_OTHERS_MS = 2_000;
 export async function latestRing(
   admins: readonly AdminClient[],
   maxOthersMs = MAX_OTHERS_MS,
-): Promise<ServedRing> {
-  const found: ServedRing[] = [];
+): Promise<RingSource> {
+  const found: RingSource[] = [];
   const errors: DynamoError[] = [];
-  let tellFound = (): void => undefined;
-  const first = new Promise<void>((resolve) => (tellFound = resolve));
-  const asked = admins.map(async (admin) => {
+  let notifyFound = (): void => undefined;
+  const first = new Promise<void>((resolve) => (notifyFound = resolve));
+  const requests = admins.map(async (admin) => {
     try {
       found.push({ ring: await admin.ring(), admin });
-      tellFound();
+      notifyFound();
     } catch (error) {
       if (!(error instanceof DynamoError)) throw error;
       errors.push(error);
     }
   });
-  const all = Promise.all(asked);
-  const enough = new AbortController();
-  const patience = delay(maxOthersMs, undefined, { signal: enough.signal }).catch(() => undefined);
-  await Promise.race([all, patience]);
-  enough.abort();
+  const all = Promise.all(requests);
+  const timerAbort = new AbortController();
+  const timeout = delay(maxOthersMs, undefined, { signal: timerAbort.signal }).catch(() => undefined);
+  await Promise.race([all, timeout]);
+  timerAbort.abort();
   if (found.length === 0) await Promise.race([all, first]);
   all.catch(() => undefined);
   const [latest] = found.toSorted(({ ring: a }, { ring: b }) => compareRings(b, a));
@@ -119,19 +118,19 @@ export async function latestRing(
  *
  * Throws DynamoError unless exactly one node matches.
  */
-export function nodeByName(members: readonly AdminMember[], given: string): AdminMember {
+export function resolveNode(members: readonly AdminMember[], reference: string): AdminMember {
   const names = new NodeNames(members);
   const exact = members.filter(({ id, address, clientAddress }) =>
-    [id, names.of(id), address, clientAddress].includes(given),
+    [id, names.of(id), address, clientAddress].includes(reference),
   );
-  const isNear = ({ id, name }: AdminMember): boolean =>
-    name === given || (given.length >= 4 && id.startsWith(given.toLowerCase()));
-  const found = exact.length > 0 ? exact : members.filter(isNear);
+  const isPartialMatch = ({ id, name }: AdminMember): boolean =>
+    name === reference || (reference.length >= 4 && id.startsWith(reference.toLowerCase()));
+  const found = exact.length > 0 ? exact : members.filter(isPartialMatch);
   if (found.length === 1) return found[0]!;
-  const near = sortedByName(found.length > 1 ? found : members, ({ id }) => names.of(id));
-  const known = near.map((member) => `  ${describe(member, names)}`);
-  const problem = found.length > 1 ? `${given} fits several nodes` : `no node is called ${given}`;
-  throw new DynamoError(`${problem}; use one of these names or ids:\n${known.join("\n")}`, {
+  const candidates = sortByName(found.length > 1 ? found : members, ({ id }) => names.of(id));
+  const known = candidates.map((member) => `  ${describe(member, names)}`);
+  const problem = found.length > 1 ? `${reference} matches several nodes` : `unknown node ${reference}`;
+  throw new DynamoError(`${problem}; use one of these names or IDs:\n${known.join("\n")}`, {
     code: "invalid_argument",
   });
 }
@@ -140,32 +139,31 @@ function describe({ id, state }: AdminMember, names: NodeNames): string {
   return [names.of(id), id, state === "none" ? "not a member" : state].join("  ");
 }
 
-
-export function drawChangeId(type: RingChangeRequest["type"]): string {
+export function generateChangeId(type: RingChangeRequest["type"]): string {
   return `${type}-${randomBytes(6).toString("hex")}`;
 }
 
-const MAX_DECIDE_MS = 60_000;
-const AGAIN_MS = 500;
+const PROPOSAL_TIMEOUT_MS = 60_000;
+const PROPOSAL_RETRY_MS = 500;
 
 /**
  * Starts a change on exactly the ring it was planned for. If there is no response or no consensus, it retries
  * with the same change ID for a minute. Rejects with DynamoError.
  */
-export function beginPlanned(
+export function startPlannedChange(
   admins: readonly AdminClient[],
   plan: RingPlan,
   changeId: string,
 ): Promise<RingChangeResult> {
   const { type, epoch, joining, leaving } = plan;
   const request: RingChangeRequest = { changeId, type, epoch, joining, leaving };
-  return decided(admins, {
-    ask: (admin) => admin.beginRingChange(request),
-    isPast: ({ code }) => code === "stale_epoch",
-    isOpenIn: () => false,
-    isMadeIn: (ring) => isMade(ring, request),
+  return propose(admins, {
+    send: (admin) => admin.beginRingChange(request),
+    isStale: ({ code }) => code === "stale_epoch",
+    isPendingIn: () => false,
+    isAppliedIn: (ring) => isApplied(ring, request),
     changeId,
-    on: plan,
+    baseRing: plan,
   });
 }
 
@@ -177,73 +175,74 @@ export async function cancelChange(
   const { ring, admin: first } = await latestRing(admins);
   const inState = (state: AdminRing["members"][number]["state"]): string[] =>
     ring.members.filter((member) => member.state === state).map(({ id }) => id);
-  const back = { changeId, joining: inState("leaving"), leaving: inState("joining") };
-  const wasUnderWay = ring.change?.changeId === changeId;
+  const inverse = { changeId, joining: inState("leaving"), leaving: inState("joining") };
+  const wasInProgress = ring.change?.changeId === changeId;
   // Try the member with the latest ring first, because one that is behind may not know of the change.
-  return decided([first, ...admins.filter((admin) => admin !== first)], {
-    ask: (admin) => admin.cancelRingChange(changeId),
-    isPast: ({ code }) => code === "no_change",
-    isOpenIn: (now) => now.change?.changeId === changeId,
-    isMadeIn: (now) => wasUnderWay && now.change === null && isMade(now, back),
+  return propose([first, ...admins.filter((admin) => admin !== first)], {
+    send: (admin) => admin.cancelRingChange(changeId),
+    isStale: ({ code }) => code === "no_change",
+    isPendingIn: (current) => current.change?.changeId === changeId,
+    isAppliedIn: (current) => wasInProgress && current.change === null && isApplied(current, inverse),
     changeId,
-    on: ring,
+    baseRing: ring,
   });
 }
 
-interface Decision {
-  readonly ask: (admin: AdminClient) => Promise<RingChangeResult>;
+interface Proposal {
+  readonly send: (admin: AdminClient) => Promise<RingChangeResult>;
   /** Whether the error means that the ring has advanced past the request. */
-  readonly isPast: (error: DynamoError) => boolean;
+  readonly isStale: (error: DynamoError) => boolean;
   /** Whether the request can still be applied to this ring. */
-  readonly isOpenIn: (ring: AdminRing) => boolean;
+  readonly isPendingIn: (ring: AdminRing) => boolean;
   /** Whether this later ring shows the request's effect, with no other explanation for it. */
-  readonly isMadeIn: (ring: AdminRing) => boolean;
+  readonly isAppliedIn: (ring: AdminRing) => boolean;
   readonly changeId: string;
   /** The ring that the request applies to. */
-  readonly on: Pick<AdminRing, "generation" | "epoch">;
+  readonly baseRing: Pick<AdminRing, "generation" | "epoch">;
 }
 
 /**
  * Submits a proposal until it is decided. An earlier attempt may have succeeded although its response was
  * lost, so if the ring has advanced, this checks whether it shows the effect.
  */
-async function decided(
+async function propose(
   admins: readonly AdminClient[],
-  { ask, isPast, isOpenIn, isMadeIn, changeId, on }: Decision,
+  { send, isStale, isPendingIn, isAppliedIn, changeId, baseRing }: Proposal,
 ): Promise<RingChangeResult> {
-  const deadlineMs = performance.now() + MAX_DECIDE_MS;
-  let mayBeMade = false;
-  const noting = async (admin: AdminClient): Promise<RingChangeResult> => {
+  const deadlineMs = performance.now() + PROPOSAL_TIMEOUT_MS;
+  let maybeApplied = false;
+  const attempt = async (admin: AdminClient): Promise<RingChangeResult> => {
     try {
-      return await ask(admin);
+      return await send(admin);
     } catch (error) {
-      mayBeMade ||= error instanceof DynamoError && error.retriable;
+      maybeApplied ||= error instanceof DynamoError && error.retriable;
       throw error;
     }
   };
   for (;;) {
     try {
-      return await askProposer(admins, noting);
+      return await callAnyProposer(admins, attempt);
     } catch (error) {
       if (!(error instanceof DynamoError)) throw error;
       let isBehind = false;
-      if (mayBeMade && isPast(error)) {
+      if (maybeApplied && isStale(error)) {
         const { ring } = await latestRing(admins);
         const { generation, epoch, hash } = ring;
-        if (compareRings(ring, on) > 0 && isMadeIn(ring)) return { changeId, generation, epoch, hash };
+        if (compareRings(ring, baseRing) > 0 && isAppliedIn(ring))
+          return { changeId, generation, epoch, hash };
         // The responding node has not yet learned the ring that the request applies to.
-        isBehind = compareRings(ring, on) < 0 || isOpenIn(ring);
+        isBehind = compareRings(ring, baseRing) < 0 || isPendingIn(ring);
       }
       if (!(error.retriable || isBehind) || performance.now() >= deadlineMs) throw error;
-      await delay(AGAIN_MS);
+      await delay(PROPOSAL_RETRY_MS);
     }
   }
 }
 
-export type ChangeEnd =
+export type ChangeResult =
   | { readonly kind: "done"; readonly ring: AdminRing }
   /** The change was canceled, or the ring was recovered. */
-  | { readonly kind: "cancelled"; readonly ring: AdminRing };
+  | { readonly kind: "canceled"; readonly ring: AdminRing };
 
 export interface WatchOptions {
   readonly changeId: string;
@@ -253,32 +252,35 @@ export interface WatchOptions {
   readonly epoch: number;
   readonly onProgress: (progress: RingChangeProgress) => void;
   /** Called with the error message while no node responds. */
-  readonly onTrouble: (message: string) => void;
+  readonly onError: (message: string) => void;
 }
 
-const LOOK_MS = 500;
+const POLL_INTERVAL_MS = 500;
 
 /** Resolves when the change has finished. There is no deadline, because the amount of data is unknown. */
-export async function watchChange(admins: readonly AdminClient[], options: WatchOptions): Promise<ChangeEnd> {
-  const { changeId, epoch, onProgress, onTrouble } = options;
-  const farthest = new FarthestProgress();
+export async function watchChange(
+  admins: readonly AdminClient[],
+  options: WatchOptions,
+): Promise<ChangeResult> {
+  const { changeId, epoch, onProgress, onError } = options;
+  const farthest = new MonotonicProgress();
   for (;;) {
     try {
       const { ring, admin } = await latestRing(admins);
       if (ring.epoch >= epoch && ring.change?.changeId !== changeId)
-        return { kind: isMade(ring, options) ? "done" : "cancelled", ring };
+        return { kind: isApplied(ring, options) ? "done" : "canceled", ring };
       const progress = await admin.ringChangeProgress();
-      if (progress?.changeId === changeId) onProgress(farthest.after(progress));
+      if (progress?.changeId === changeId) onProgress(farthest.update(progress));
     } catch (error) {
       if (!(error instanceof DynamoError && error.retriable)) throw error;
-      onTrouble(error.message);
+      onError(error.message);
     }
-    await delay(LOOK_MS);
+    await delay(POLL_INTERVAL_MS);
   }
 }
 
 /** Whether the change is in progress in this ring, or has been applied to it. */
-function isMade(
+function isApplied(
   { members, change }: AdminRing,
   { changeId, joining = [], leaving = [] }: Pick<RingChangeRequest, "changeId" | "joining" | "leaving">,
 ): boolean {
@@ -292,14 +294,16 @@ function isMade(
  * the user specifies only one kind, the other defaults to the local cluster, and a backup would get the keys
  * of one cluster and the ID of another. Throws DynamoError invalid_argument.
  */
-export async function ringOfOneCluster(
+export async function fetchVerifiedRing(
   client: Pick<DynamoClient, "ring">,
   admins: readonly AdminClient[],
 ): Promise<AdminRing> {
   const { ring } = await latestRing(admins);
-  const { clusterId } = await patiently(() => client.ring());
+  const { clusterId } = await withRetries(() => client.ring());
   if (clusterId === ring.clusterId) return ring;
-  const message = `--endpoint leads to the cluster ${clusterId}, and --admin to ${ring.clusterId}: name both of one cluster`;
+  const message =
+    `--endpoint points to cluster ${clusterId} but --admin points to ${ring.clusterId}; both must point ` +
+    "to the same cluster";
   throw new DynamoError(message, { code: "invalid_argument" });
 }
 

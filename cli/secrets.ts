@@ -6,43 +6,42 @@ import {
   clusterPassword,
   parseSecretKeys,
   type Role,
-  secretFileText,
-  signIn,
+  formatSecretFile,
+  createConsoleToken,
 } from "../common/api/credentials.ts";
-import { createWhole } from "./atomic-file.ts";
+import { createAtomic } from "./atomic-file.ts";
 
 /** Creates the cluster secret file and derives credentials from it. */
 
-
 /** The admin token for the current key. Anyone who can read the secret file can administer the cluster. */
 export async function adminTokenFrom(secretFile: string): Promise<string> {
-  return adminToken(currentKeyIn(secretFile));
+  return adminToken(readCurrentKey(secretFile));
 }
 
 /** A login token for the web console; see common/api/credentials.ts. */
-export async function signInFrom(secretFile: string, role: Role): Promise<string> {
-  return signIn(currentKeyIn(secretFile), Date.now(), role);
+export async function consoleTokenFrom(secretFile: string, role: Role): Promise<string> {
+  return createConsoleToken(readCurrentKey(secretFile), Date.now(), role);
 }
 
 /** The password of the built-in cluster user; see common/api/credentials.ts. */
 export function clusterPasswordFrom(secretFile: string): string {
-  return clusterPassword(currentKeyIn(secretFile));
+  return clusterPassword(readCurrentKey(secretFile));
 }
 
-function currentKeyIn(secretFile: string): Uint8Array {
+function readCurrentKey(secretFile: string): Uint8Array {
   let text: string;
   try {
     text = readFileSync(secretFile, "utf8");
   } catch (cause) {
-    throw unusable(
-      `cannot read the cluster secret ${secretFile}: ${String(cause)}; name it with --secret-file`,
+    throw invalidSecret(
+      `cannot read cluster secret ${secretFile}: ${String(cause)}; specify the file with --secret-file`,
       cause,
     );
   }
   const { keys, problems } = parseSecretKeys(text);
   const current = keys.find(({ retiredMs }) => retiredMs === undefined);
   if (problems.length > 0 || current === undefined)
-    throw unusable(`${secretFile} is no cluster secret: ${problems.join("; ")}`);
+    throw invalidSecret(`${secretFile} is not a valid cluster secret: ${problems.join("; ")}`);
   return current.bytes;
 }
 
@@ -50,9 +49,9 @@ function currentKeyIn(secretFile: string): Uint8Array {
  * Creates the file, readable only by its owner. Returns false and leaves it unchanged if it already exists.
  */
 export function ensureClusterSecret(secretFile: string): Promise<boolean> {
-  return createWhole(secretFile, secretFileText(randomBytes(32)));
+  return createAtomic(secretFile, formatSecretFile(randomBytes(32)));
 }
 
-function unusable(message: string, cause?: unknown): DynamoError {
+function invalidSecret(message: string, cause?: unknown): DynamoError {
   return new DynamoError(message, { code: "invalid_argument", cause });
 }

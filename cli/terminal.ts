@@ -2,7 +2,7 @@ import { EXIT, type ExitCode } from "./io.ts";
 import { runCli } from "./program.ts";
 
 /** Runs the CLI on the standard streams of this process. */
-export function runAtTerminal(args: readonly string[]): Promise<ExitCode> {
+export function runInTerminal(args: readonly string[]): Promise<ExitCode> {
   // A reader may close the pipe early (`dynamokv get … | head -c 10`), which is not an error.
   process.stdout.on("error", (error: NodeJS.ErrnoException) => {
     if (error.code === "EPIPE") process.exit(EXIT.ok);

@@ -26,12 +26,12 @@ import type {
 } from "../common/api/ring.ts";
 import { DynamoError } from "./errors.ts";
 import {
-  type Answer,
-  type Asked,
-  errorOfAnswer,
-  errorOfFailure,
-  ExchangeFailed,
-  headerOf,
+  type HttpResponse,
+  type RequestMeta,
+  errorFromResponse,
+  errorFromTransport,
+  TransportError,
+  getHeader,
   HttpConnections,
   isObject,
   parseJson,
@@ -41,10 +41,9 @@ import { parseEndpoint } from "./routing.ts";
 
 /** Client for a node's admin API, and helpers that fail over between several nodes. */
 
-
 type Method = "GET" | "PUT" | "POST";
 
-interface Question {
+interface RequestOptions {
   readonly body?: unknown;
   /** Status codes that count as success. Default: 200. */
   readonly expected?: readonly number[];
@@ -52,7 +51,7 @@ interface Question {
   /**
    * Whether to send the admin token. By default it is sent with every write, and with reads only over TLS.
    */
-  readonly showsToken?: boolean;
+  readonly sendToken?: boolean;
 }
 
 /**
@@ -100,7 +99,7 @@ export class AdminClient {
   /**
    * Fetches another node's status through this node. Rejects with members_unreachable if it does not respond.
    */
-  async statusOf(node: string): Promise<AdminStatus> {
+  async nodeStatus(node: string): Promise<AdminStatus> {
     return (await this.#json("GET", `/admin/v1/status?node=${node}`, {})) as AdminStatus;
   }
 
@@ -122,11 +121,7 @@ export class AdminClient {
    * Fetches the metadata of a key's replica on the given node, without the values. Rejects with no_replica if
    * the node has none, and with members_unreachable if it does not respond.
    */
-  async replicaOf(
-    node: string,
-    bucket: string | Uint8Array,
-    key: string | Uint8Array,
-  ): Promise<AdminReplica> {
+  async replica(node: string, bucket: string | Uint8Array, key: string | Uint8Array): Promise<AdminReplica> {
     const path = `/admin/v1/replica/${pathSegment(bucket, "bucket")}/${pathSegment(key, "key")}?node=${node}`;
     return (await this.#json("GET", path, {})) as AdminReplica;
   }
@@ -173,9 +168,9 @@ export class AdminClient {
 
   /** Returns undefined if no change is in progress. */
   async ringChangeProgress(): Promise<RingChangeProgress | undefined> {
-    const answer = (await this.#json("GET", "/admin/v1/ring/changes/current", {})) as
+    const response = (await this.#json("GET", "/admin/v1/ring/changes/current", {})) as
       RingChangeProgress | Record<string, never>;
-    return "changeId" in answer ? (answer as RingChangeProgress) : undefined;
+    return "changeId" in response ? (response as RingChangeProgress) : undefined;
   }
 
   /** Disaster recovery: use only after a majority of the voters is permanently lost. */
@@ -193,17 +188,17 @@ export class AdminClient {
 
   /** Fetches the ACL. `version` is 0 if it has never been set. */
   async access(): Promise<{ readonly version: number; readonly rules: AccessRules }> {
-    const { parsed, answer } = await this.#ask("GET", "/admin/v1/access", { showsToken: true });
-    return { version: Number(headerOf(answer, "etag").replaceAll('"', "")), rules: parsed as AccessRules };
+    const { parsed, response } = await this.#request("GET", "/admin/v1/access", { sendToken: true });
+    return { version: Number(getHeader(response, "etag").replaceAll('"', "")), rules: parsed as AccessRules };
   }
 
   /**
    * Replaces the ACL. Rejects with version_conflict unless `expectedVersion`, as returned by `access`, is
    * current.
    */
-  async setAccess(rules: AccessRules, seen: number): Promise<AccessVersion> {
-    const headers = { "If-Match": `"${seen}"` };
-    const { parsed } = await this.#ask("PUT", "/admin/v1/access", { body: rules, headers });
+  async setAccess(rules: AccessRules, expectedVersion: number): Promise<AccessVersion> {
+    const headers = { "If-Match": `"${expectedVersion}"` };
+    const { parsed } = await this.#request("PUT", "/admin/v1/access", { body: rules, headers });
     return parsed as AccessVersion;
   }
 
@@ -229,25 +224,28 @@ export class AdminClient {
     return this.endpoint.startsWith("https:");
   }
 
-  async #json(method: Method, path: string, question: Question): Promise<unknown> {
-    return (await this.#ask(method, path, question)).parsed;
+  async #json(method: Method, path: string, options: RequestOptions): Promise<unknown> {
+    return (await this.#request(method, path, options)).parsed;
   }
 
-  async #ask(
+  async #request(
     method: Method,
     path: string,
-    question: Question,
-  ): Promise<{ readonly parsed: unknown; readonly answer: Answer }> {
-    const asked = { endpoint: this.endpoint, requestId: randomUUID(), writes: method !== "GET" };
-    const answer = await this.#send(method, path, { ...question, asked });
-    const parsed = parseJson(answer.body);
-    if (!(question.expected ?? [200]).includes(answer.status)) throw errorOfAnswer(answer, asked);
-    if (isObject(parsed)) return { parsed, answer };
-    throw new DynamoError(`${this.endpoint} is not the admin port of a DynamoKV node: no JSON at ${path}`, {
-      ...asked,
-      code: "invalid_response",
-      status: answer.status,
-    });
+    options: RequestOptions,
+  ): Promise<{ readonly parsed: unknown; readonly response: HttpResponse }> {
+    const meta = { endpoint: this.endpoint, requestId: randomUUID(), writes: method !== "GET" };
+    const response = await this.#send(method, path, { ...options, meta });
+    const parsed = parseJson(response.body);
+    if (!(options.expected ?? [200]).includes(response.status)) throw errorFromResponse(response, meta);
+    if (isObject(parsed)) return { parsed, response };
+    throw new DynamoError(
+      `${this.endpoint} is not the admin port of a DynamoKV node: ${path} did not return JSON`,
+      {
+        ...meta,
+        code: "invalid_response",
+        status: response.status,
+      },
+    );
   }
 
   async #send(
@@ -255,15 +253,15 @@ export class AdminClient {
     path: string,
     {
       body,
-      asked,
-      showsToken = method !== "GET" || this.#isEncrypted,
-      headers: more,
-    }: Question & { asked: Asked },
-  ): Promise<Answer> {
+      meta,
+      sendToken = method !== "GET" || this.#isEncrypted,
+      headers: extraHeaders,
+    }: RequestOptions & { meta: RequestMeta },
+  ): Promise<HttpResponse> {
     const headers = {
-      ...more,
-      [REQUEST_ID_HEADER]: asked.requestId,
-      ...(this.#token !== undefined && showsToken ? { Authorization: `Bearer ${this.#token}` } : {}),
+      ...extraHeaders,
+      [REQUEST_ID_HEADER]: meta.requestId,
+      ...(this.#token !== undefined && sendToken ? { Authorization: `Bearer ${this.#token}` } : {}),
       ...(body === undefined ? {} : { "Content-Type": "application/json" }),
     };
     const bytes = body === undefined ? undefined : Buffer.from(JSON.stringify(body));
@@ -279,8 +277,8 @@ export class AdminClient {
         timeoutMs,
         signal: undefined,
       });
-    } catch (failure) {
-      throw failure instanceof ExchangeFailed ? errorOfFailure(failure, asked) : failure;
+    } catch (error) {
+      throw error instanceof TransportError ? errorFromTransport(error, meta) : error;
     }
   }
 }
@@ -289,46 +287,50 @@ export class AdminClient {
  * Tries each admin port in order until one responds, with either a result or an error. If none responds,
  * rejects with the first retriable error, or else the last error.
  */
-export function askAny<T>(
+export function callAnyNode<T>(
   admins: readonly AdminClient[],
-  ask: (admin: AdminClient) => Promise<T>,
+  call: (admin: AdminClient) => Promise<T>,
 ): Promise<T> {
-  return askUntil(admins, ask, isSilent);
+  return callWithFailover(admins, call, isUnresponsive);
 }
 
 /**
  * Like `callAnyNode`, but also skips nodes that have no ring. During a join, --admin lists the joining nodes
  * as well as the members.
  */
-export function askMember<T>(
+export function callAnyMember<T>(
   admins: readonly AdminClient[],
-  ask: (admin: AdminClient) => Promise<T>,
+  call: (admin: AdminClient) => Promise<T>,
 ): Promise<T> {
-  return askUntil(admins, ask, isNoMember);
+  return callWithFailover(admins, call, isUnavailableMember);
 }
 
 /**
  * Like `callAnyMember`, but also skips members that cannot reach consensus, for example because they are
  * partitioned or have lost their ring store.
  */
-export function askProposer<T>(
+export function callAnyProposer<T>(
   admins: readonly AdminClient[],
-  ask: (admin: AdminClient) => Promise<T>,
+  call: (admin: AdminClient) => Promise<T>,
 ): Promise<T> {
-  return askUntil(admins, ask, (error) => isNoMember(error) || error.code === "undecided");
+  return callWithFailover(
+    admins,
+    call,
+    (error) => isUnavailableMember(error) || error.code === "consensus_timeout",
+  );
 }
 
-async function askUntil<T>(
+async function callWithFailover<T>(
   admins: readonly AdminClient[],
-  ask: (admin: AdminClient) => Promise<T>,
-  isPassedOver: (error: DynamoError) => boolean,
+  call: (admin: AdminClient) => Promise<T>,
+  shouldSkip: (error: DynamoError) => boolean,
 ): Promise<T> {
   const errors: DynamoError[] = [];
   for (const admin of admins) {
     try {
-      return await ask(admin);
+      return await call(admin);
     } catch (error) {
-      if (!(error instanceof DynamoError) || !isPassedOver(error)) throw error;
+      if (!(error instanceof DynamoError) || !shouldSkip(error)) throw error;
       errors.push(error);
     }
   }
@@ -337,31 +339,33 @@ async function askUntil<T>(
 
 /** Picks the error that best shows whether a retry can help. If no node responded, it lists all endpoints. */
 export function mostUsefulError(errors: readonly DynamoError[]): DynamoError {
-  const noAdmin = new DynamoError("no admin endpoint; name one with --admin", { code: "invalid_argument" });
-  const error = errors.find(({ retriable }) => retriable) ?? errors.at(-1) ?? noAdmin;
-  if (errors.length < 2 || !errors.every(isSilent)) return error;
-  const asked = errors.map(({ endpoint }) => endpoint).join(", ");
+  const noEndpointError = new DynamoError("no admin endpoint; specify one with --admin", {
+    code: "invalid_argument",
+  });
+  const error = errors.find(({ retriable }) => retriable) ?? errors.at(-1) ?? noEndpointError;
+  if (errors.length < 2 || !errors.every(isUnresponsive)) return error;
+  const endpoints = errors.map(({ endpoint }) => endpoint).join(", ");
   const { code, requestId, retriable } = error;
-  const message = `none of ${asked} answers: ${error.message}`;
+  const message = `no response from any of ${endpoints}: ${error.message}`;
   return new DynamoError(message, { code, requestId, retriable, cause: error });
 }
 
-function isNoMember(error: DynamoError): boolean {
-  return isSilent(error) || error.code === "no_ring";
+function isUnavailableMember(error: DynamoError): boolean {
+  return isUnresponsive(error) || error.code === "no_ring";
 }
 
-function isSilent({ status, retriable }: DynamoError): boolean {
+function isUnresponsive({ status, retriable }: DynamoError): boolean {
   return status === undefined && retriable;
 }
 
 /** A node without enough free space for the data that a change would move to it. */
-export interface RoomLack {
+export interface CapacityShortfall {
   readonly id: string;
   /** An estimate, from the RingPlan. */
-  readonly gained: number;
-  readonly free: number;
+  readonly incomingBytes: number;
+  readonly freeBytes: number;
   /** The incoming data with a safety margin, plus the reserve that the node always keeps free. */
-  readonly needed: number;
+  readonly requiredBytes: number;
 }
 
 /** Safety margin on the estimate. In addition, a node needs RESERVE_BYTES free or it becomes read-only. */
@@ -375,23 +379,31 @@ const RESERVE_BYTES = 128 * 2 ** 20;
  * @param freeBytesByNode `storage.volumeFreeBytes` by node ID; nodes that are missing are assumed to have
  * enough
  */
-export function roomLacks(
+export function findCapacityShortfalls(
   { nodes }: Pick<RingPlan, "nodes">,
-  freeBytes: ReadonlyMap<string, number>,
-): RoomLack[] {
-  return nodes.flatMap(({ id, incomingBytes }) => {
-    const gained = incomingBytes ?? 0;
-    const free = freeBytes.get(id);
-    const needed = Math.ceil(gained * ESTIMATE_FACTOR) + RESERVE_BYTES;
-    return gained === 0 || free === undefined || free >= needed ? [] : [{ id, gained, free, needed }];
+  freeBytesByNode: ReadonlyMap<string, number>,
+): CapacityShortfall[] {
+  return nodes.flatMap(({ id, incomingBytes: estimate }) => {
+    const incomingBytes = estimate ?? 0;
+    const freeBytes = freeBytesByNode.get(id);
+    const requiredBytes = Math.ceil(incomingBytes * ESTIMATE_FACTOR) + RESERVE_BYTES;
+    return incomingBytes === 0 || freeBytes === undefined || freeBytes >= requiredBytes
+      ? []
+      : [{ id, incomingBytes, freeBytes, requiredBytes }];
   });
 }
 
 /** @param name the node's display name */
-export function roomLackText({ gained, free, needed }: RoomLack, name: string): string {
-  return `${name} would receive about ${mebibytes(gained)} and has ${mebibytes(free)} free, where ${mebibytes(needed)} are needed`;
+export function formatCapacityShortfall(
+  { incomingBytes, freeBytes, requiredBytes }: CapacityShortfall,
+  name: string,
+): string {
+  return (
+    `${name} would receive about ${formatMebibytes(incomingBytes)} and needs ${formatMebibytes(requiredBytes)} free, ` +
+    `but has ${formatMebibytes(freeBytes)}`
+  );
 }
 
-function mebibytes(bytes: number): string {
+function formatMebibytes(bytes: number): string {
   return `${Math.ceil(bytes / 2 ** 20)} MiB`;
 }

@@ -1,16 +1,15 @@
 import { randomUUID } from "node:crypto";
-import { NOTHING_SEEN, REQUEST_ID_HEADER } from "../common/api/http.ts";
+import { EMPTY_CONTEXT_TOKEN, REQUEST_ID_HEADER } from "../common/api/http.ts";
 import { encodeValue, Entry, type OwnersResponded, Sibling, type Value } from "./entry.ts";
 import { DynamoError } from "./errors.ts";
-import { type Asked, isObject, parseJson, pathSegment } from "./http.ts";
+import { type RequestMeta, isObject, parseJson, pathSegment } from "./http.ts";
 import type { Name, ReadOptions, WriteOptions } from "./options.ts";
 import type { Call, CallResult } from "./retry.ts";
 
 /** Encodes batch requests and decodes their responses. */
 
-
 /** Builds the call. All attempts share one request ID, so each write in the batch is applied at most once. */
-export function batchCall(
+export function buildBatchCall(
   operations: readonly BatchOperation[],
   { r, w, pr, pw, signal, requestId = randomUUID() }: BatchOptions,
   timeoutMs: number,
@@ -21,7 +20,7 @@ export function batchCall(
     path: "/v1/batch",
     query: quorum.map(([name, count]) => `${name}=${count}`).join("&"),
     headers: { [REQUEST_ID_HEADER]: requestId, "Content-Type": "application/json" },
-    body: bodyOf(operations),
+    body: encodeBody(operations),
     requestId,
     timeoutMs,
     signal,
@@ -33,33 +32,33 @@ export function batchCall(
 }
 
 /** Throws DynamoError invalid_argument if a name or value cannot be stored. */
-function bodyOf(operations: readonly BatchOperation[]): Uint8Array {
-  const sent = operations.map((operation) => {
+function encodeBody(operations: readonly BatchOperation[]): Uint8Array {
+  const encoded = operations.map((operation) => {
     const names = { bucket: pathSegment(operation.bucket, "bucket"), key: pathSegment(operation.key, "key") };
     if (operation.op !== "put") return { ...operation, ...names, context: contextOf(operation) };
     const { bytes, contentType } = encodeValue(operation.value, operation.contentType);
-    return { ...operation, ...names, context: contextOf(operation), value: base64Of(bytes), contentType };
+    return { ...operation, ...names, context: contextOf(operation), value: toBase64(bytes), contentType };
   });
-  return Buffer.from(JSON.stringify({ operations: sent }));
+  return Buffer.from(JSON.stringify({ operations: encoded }));
 }
 
 /**
  * Returns the results in operation order. Throws DynamoError invalid_response if they do not match the
  * operations.
  */
-export function batchResults(
-  { answer, endpoint }: CallResult,
+export function parseBatchResults(
+  { response, endpoint }: CallResult,
   operations: readonly BatchOperation[],
   requestId: string,
 ): BatchResult[] {
-  const body = parseJson(answer.body);
+  const body = parseJson(response.body);
   const results = isObject(body) && Array.isArray(body["results"]) ? body["results"] : [];
   if (results.length !== operations.length || !operations.every(({ op }, i) => isResult(op, results[i]))) {
-    const message = `${endpoint} answered no result for each operation: is it a DynamoKV node?`;
+    const message = `${endpoint} did not return a result for each operation; is it a DynamoKV node?`;
     throw new DynamoError(message, { code: "invalid_response", requestId, endpoint });
   }
   return operations.map((operation, i) =>
-    resultOf(operation, results[i] as Fields, { endpoint, requestId: `${requestId}.${i}`, writes: false }),
+    parseResult(operation, results[i] as Fields, { endpoint, requestId: `${requestId}.${i}`, writes: false }),
   );
 }
 
@@ -69,39 +68,39 @@ function isResult(op: BatchOperation["op"], result: unknown): boolean {
   return isObject(result) && (op !== "get" || isObject(result["error"]) || Array.isArray(result["siblings"]));
 }
 
-function resultOf(operation: BatchOperation, result: Fields, asked: Asked): BatchResult {
+function parseResult(operation: BatchOperation, result: Fields, meta: RequestMeta): BatchResult {
   const { bucket, key, op } = operation;
-  const { status, error, siblings, owners, context: seen } = result;
+  const { status, error, siblings, owners, context: rawContext } = result;
   // As with a single get, an unknown key has an empty context.
-  const context = typeof seen === "string" && seen !== NOTHING_SEEN ? seen : "";
+  const context = typeof rawContext === "string" && rawContext !== EMPTY_CONTEXT_TOKEN ? rawContext : "";
   if (isObject(error)) {
     const { code, message, maybeApplied } = error;
     const retriable = Number(status) >= 500;
-    const told = { status: Number(status), maybeApplied: maybeApplied === true, retriable };
-    const fields = { ...asked, ...told, code: String(code), context: context || undefined };
+    const details = { status: Number(status), maybeApplied: maybeApplied === true, retriable };
+    const fields = { ...meta, ...details, code: String(code), context: context || undefined };
     return { entry: undefined, expires: undefined, error: new DynamoError(String(message), fields) };
   }
-  const expires = dateIn(result["expires"]);
+  const expires = toDate(result["expires"]);
   if (op === "renew") return { entry: undefined, expires, error: undefined };
-  const shown = op === "get" ? (siblings as readonly Fields[]).map(siblingOf) : [];
+  const values = op === "get" ? (siblings as readonly Fields[]).map(decodeSibling) : [];
   if (op === "put") {
     const encoded = encodeValue(operation.value, operation.contentType);
-    shown.push(new Sibling({ ...encoded, modified: new Date(), expires }));
+    values.push(new Sibling({ ...encoded, modified: new Date(), expires }));
   }
-  const entry = new Entry({ bucket, key, siblings: shown, context, owners: owners as OwnersResponded });
+  const entry = new Entry({ bucket, key, siblings: values, context, owners: owners as OwnersResponded });
   return { entry, expires, error: undefined };
 }
 
-function siblingOf({ value, contentType, modified, expires }: Fields): Sibling {
+function decodeSibling({ value, contentType, modified, expires }: Fields): Sibling {
   return new Sibling({
     bytes: Buffer.from(String(value), "base64"),
     contentType: String(contentType),
-    modified: dateIn(modified),
-    expires: dateIn(expires),
+    modified: toDate(modified),
+    expires: toDate(expires),
   });
 }
 
-function dateIn(text: unknown): Date | undefined {
+function toDate(text: unknown): Date | undefined {
   return typeof text === "string" ? new Date(text) : undefined;
 }
 
@@ -109,7 +108,7 @@ function contextOf(operation: BatchOperation): string | undefined {
   return "context" in operation && operation.context !== "" ? operation.context : undefined;
 }
 
-function base64Of(bytes: Uint8Array): string {
+function toBase64(bytes: Uint8Array): string {
   return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString("base64");
 }
 

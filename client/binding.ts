@@ -18,55 +18,60 @@ export interface Binding {
  */
 export function findBinding(name?: string, env: NodeJS.ProcessEnv = process.env): Binding {
   const root = env["SERVICE_BINDING_ROOT"];
-  const folders =
-    root === undefined ? [] : foldersIn(root).filter((folder) => name === undefined || folder === name);
-  const [folder, ...others] = folders;
-  if (others.length > 0) throw invalid(`${root} has several clusters: name one of ${folders.join(", ")}`);
-  if (root !== undefined && folder !== undefined) return bindingIn(join(root, folder));
-  if (name !== undefined) throw invalid(`there is no binding ${name} for a DynamoKV cluster in ${root}`);
+  const directories =
+    root === undefined
+      ? []
+      : listBindings(root).filter((directory) => name === undefined || directory === name);
+  const [directory, ...others] = directories;
+  if (others.length > 0)
+    throw invalidArgument(`${root} has several DynamoKV bindings; specify one of: ${directories.join(", ")}`);
+  if (root !== undefined && directory !== undefined) return readBinding(join(root, directory));
+  if (name !== undefined) throw invalidArgument(`DynamoKV binding ${name} not found in ${root}`);
   const { [CLI_ENV.endpoints]: endpoints, [CLI_ENV.caFile]: caFile } = env;
   if (endpoints === undefined)
-    throw invalid(`there is neither a service binding for DynamoKV, nor the variable ${CLI_ENV.endpoints}`);
+    throw invalidArgument(`no DynamoKV service binding found, and ${CLI_ENV.endpoints} is not set`);
   return {
     endpoints: endpoints.split(",").map((endpoint) => endpoint.trim()),
-    ca: caFile === undefined ? undefined : textOf(caFile),
+    ca: caFile === undefined ? undefined : readCaFile(caFile),
     user: env[CLI_ENV.user],
     password: env[CLI_ENV.password],
   };
 }
 
-function foldersIn(root: string): string[] {
+function listBindings(root: string): string[] {
   try {
-    return readdirSync(root).filter((folder) => fileIn(join(root, folder), "type") === "dynamokv");
+    return readdirSync(root).filter(
+      (directory) => readOptionalFile(join(root, directory), "type") === "dynamokv",
+    );
   } catch (cause) {
-    throw invalid(`cannot read the bindings in ${root}: ${String(cause)}`);
+    throw invalidArgument(`cannot read the bindings in ${root}: ${String(cause)}`);
   }
 }
 
-function bindingIn(folder: string): Binding {
-  const uri = fileIn(folder, "uri");
-  if (uri === undefined) throw invalid(`${folder} has no file uri`);
+function readBinding(directory: string): Binding {
+  const uri = readOptionalFile(directory, "uri");
+  if (uri === undefined) throw invalidArgument(`binding ${directory} has no uri file`);
   return {
     endpoints: [uri],
-    ca: fileIn(folder, "ca.crt"),
-    user: fileIn(folder, "username"),
-    password: rereadPassword(folder),
+    ca: readOptionalFile(directory, "ca.crt"),
+    user: readOptionalFile(directory, "username"),
+    password: createPasswordReader(directory),
   };
 }
 
-const READ_EVERY_MS = 60_000;
+const PASSWORD_REFRESH_MS = 60_000;
 
 /**
  * Rereads the password periodically, because it can be rotated at runtime. The old one stays valid for a day.
  */
-function rereadPassword(folder: string): () => string {
+function createPasswordReader(directory: string): () => string {
   let password = "";
-  let readMs = -Infinity;
+  let lastReadMs = -Infinity;
   return () => {
-    if (performance.now() - readMs < READ_EVERY_MS) return password;
-    readMs = performance.now();
+    if (performance.now() - lastReadMs < PASSWORD_REFRESH_MS) return password;
+    lastReadMs = performance.now();
     // A file can be missing briefly while the binding is being updated.
-    return (password = fileIn(folder, "password") ?? password);
+    return (password = readOptionalFile(directory, "password") ?? password);
   };
 }
 
@@ -74,22 +79,22 @@ function rereadPassword(folder: string): () => string {
  * Returns the content without surrounding whitespace, such as a trailing newline, or undefined if there is no
  * file.
  */
-function fileIn(folder: string, name: string): string | undefined {
+function readOptionalFile(directory: string, name: string): string | undefined {
   try {
-    return readFileSync(join(folder, name), "utf8").trim();
+    return readFileSync(join(directory, name), "utf8").trim();
   } catch {
     return undefined;
   }
 }
 
-function textOf(path: string): string {
+function readCaFile(path: string): string {
   try {
     return readFileSync(path, "utf8");
   } catch (cause) {
-    throw invalid(`cannot read the authority ${path}: ${String(cause)}`);
+    throw invalidArgument(`cannot read CA file ${path}: ${String(cause)}`);
   }
 }
 
-function invalid(message: string): DynamoError {
+function invalidArgument(message: string): DynamoError {
   return new DynamoError(message, { code: "invalid_argument" });
 }

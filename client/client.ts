@@ -2,31 +2,31 @@ import { randomInt, randomUUID } from "node:crypto";
 import { setMaxListeners } from "node:events";
 import { CONTEXT_HEADER, EXPIRES_HEADER, REQUEST_ID_HEADER, type RoutingTable } from "../common/api/http.ts";
 import {
-  batchCall,
+  buildBatchCall,
   type BatchOperation,
   type BatchOptions,
   type BatchResult,
-  batchResults,
+  parseBatchResults,
 } from "./batch.ts";
 import { findBinding } from "./binding.ts";
-import { dateOf, encodeValue, Entry, nameKey, Sibling, type Value } from "./entry.ts";
+import { parseDate, encodeValue, Entry, withKeyInErrors, Sibling, type Value } from "./entry.ts";
 import { DynamoError } from "./errors.ts";
 import {
-  type Asked,
-  headerOf,
+  type RequestMeta,
+  getHeader,
   HttpConnections,
   isObject,
   keyPath,
   nameBytes,
   parseJson,
-  queryOf,
+  buildQuery,
 } from "./http.ts";
 import {
   assertOptions,
   type CallOptions,
   type KeysOptions,
   type Name,
-  type Named,
+  type BucketKey,
   type Page,
   type PutOptions,
   type ReadOptions,
@@ -35,7 +35,7 @@ import {
   type UpdateOptions,
   type WriteOptions,
 } from "./options.ts";
-import { readAnswer, StoreWalk } from "./responses.ts";
+import { parseReadResponse, Scanner } from "./responses.ts";
 import {
   backoffMs,
   type Call,
@@ -61,7 +61,6 @@ import { EndpointPool, RoutingTableCache } from "./routing.ts";
  *     await client.update("carts", "alice", (siblings) => mergedCart(siblings, "book"));
  */
 
-
 export { DynamoError, Entry };
 export type {
   BatchOperation,
@@ -69,7 +68,7 @@ export type {
   BatchResult,
   Bucket,
   KeysOptions,
-  Named,
+  BucketKey,
   Page,
   RoutingTable,
   ScanOptions,
@@ -95,9 +94,9 @@ export interface DynamoClientOptions {
   /** Maximum number of attempts after the first. Default: 4. */
   readonly retries?: number;
   /** Maximum number of requests in flight; the rest are queued in order. Default: 64. */
-  readonly parallel?: number;
+  readonly maxConcurrency?: number;
   /** How long a request may stay queued before it fails with client_busy. Default: 30,000. */
-  readonly waitMs?: number;
+  readonly queueTimeoutMs?: number;
   /** Extra headers, for example for a proxy or for tracing. A function is called before each attempt. */
   readonly headers?: RequestHeaders | (() => RequestHeaders);
   /**
@@ -139,7 +138,7 @@ export class DynamoClient {
   readonly #caller: RetryingCaller;
   readonly #queue: CallQueue;
   readonly #routes: RoutingTableCache | undefined;
-  readonly #walk = new StoreWalk((path, query, options) => this.#read(path, query, options));
+  readonly #scanner = new Scanner((path, query, options) => this.#read(path, query, options));
 
   /**
    * Creates a client from a service binding or the environment (see binding.ts). `options` take precedence.
@@ -150,19 +149,23 @@ export class DynamoClient {
 
   /** Throws DynamoError invalid_argument if an endpoint is invalid. Connections are opened on first use. */
   constructor(options: DynamoClientOptions) {
-    const { endpoints, parallel = PARALLEL_DEFAULT, waitMs = WAIT_MS_DEFAULT } = options;
+    const {
+      endpoints,
+      maxConcurrency = DEFAULT_MAX_CONCURRENCY,
+      queueTimeoutMs = DEFAULT_QUEUE_TIMEOUT_MS,
+    } = options;
     const pool = new EndpointPool(endpoints, randomInt(1 << 20));
     const limits = { ...defaultRetryLimits, retries: options.retries ?? defaultRetryLimits.retries };
     this.#options = options;
-    this.#queue = new CallQueue({ parallel, waitMs });
-    this.#connections = new HttpConnections(parallel, options);
+    this.#queue = new CallQueue({ maxConcurrency, queueTimeoutMs });
+    this.#connections = new HttpConnections(maxConcurrency, options);
     this.#caller = new RetryingCaller(
       {
         connections: this.#connections,
         pool,
         budget: new RetryBudget(limits),
-        ownHeaders: () => ownHeaders(options),
-        endpointSilent: () => this.#routes?.doubt(performance.now()),
+        getHeaders: () => buildHeaders(options),
+        onEndpointDown: () => this.#routes?.invalidate(performance.now()),
       },
       limits,
     );
@@ -173,13 +176,13 @@ export class DynamoClient {
 
   /** Reads a key. A missing key is not an error: the result is an Entry without siblings. */
   async get(bucket: Name, key: Name, options: ReadOptions = {}): Promise<Entry> {
-    const query = queryOf({ r: options.r, pr: options.pr });
+    const query = buildQuery({ r: options.r, pr: options.pr });
     const call = this.#keyCall({ method: "GET", bucket, key, query, expected: [200, 300, 404] }, options);
-    const { answer, endpoint } = await this.#send(call);
-    const read = readAnswer(answer, { endpoint, requestId: call.requestId, writes: false });
+    const { response, endpoint } = await this.#send(call);
+    const result = parseReadResponse(response, { endpoint, requestId: call.requestId, writes: false });
     const { resolve } = this.#options;
-    if (read.siblings.length < 2 || resolve === undefined) return new Entry({ bucket, key, ...read });
-    return new Entry({ bucket, key, ...read, resolved: resolvedBy(resolve, read.siblings) });
+    if (result.siblings.length < 2 || resolve === undefined) return new Entry({ bucket, key, ...result });
+    return new Entry({ bucket, key, ...result, resolved: resolveSiblings(resolve, result.siblings) });
   }
 
   /**
@@ -189,15 +192,15 @@ export class DynamoClient {
    */
   async put(target: Target, value: Value, options: PutOptions = {}): Promise<Entry> {
     const { bucket, key } = target;
-    if (typeof target === "string") throw new DynamoError(PUT_BY_NAME, { code: "invalid_argument" });
+    if (typeof target === "string") throw new DynamoError(PUT_BY_NAME_MESSAGE, { code: "invalid_argument" });
     const { bytes, contentType } = encodeValue(value, options.contentType);
     const call = this.#write({ method: "PUT", target, contentType, body: bytes }, options);
-    const { answer } = await this.#send(call);
-    const expires = dateOf(headerOf(answer, EXPIRES_HEADER));
+    const { response } = await this.#send(call);
+    const expires = parseDate(getHeader(response, EXPIRES_HEADER));
     return new Entry({
       bucket,
       key,
-      context: headerOf(answer, CONTEXT_HEADER),
+      context: getHeader(response, CONTEXT_HEADER),
       siblings: [new Sibling({ bytes, contentType, modified: new Date(), expires })],
     });
   }
@@ -209,10 +212,10 @@ export class DynamoClient {
    */
   async renew(bucket: Name, key: Name, options: RenewOptions = {}): Promise<Date | undefined> {
     const { r, w, pr, pw, ttlSeconds: ttl_s } = options;
-    const query = queryOf({ r, w, pr, pw, ttl_s });
+    const query = buildQuery({ r, w, pr, pw, ttl_s });
     const call = this.#keyCall({ method: "PATCH", bucket, key, query, expected: [204] }, options);
-    const { answer } = await this.#send(call);
-    return dateOf(headerOf(answer, EXPIRES_HEADER));
+    const { response } = await this.#send(call);
+    return parseDate(getHeader(response, EXPIRES_HEADER));
   }
 
   /**
@@ -230,13 +233,13 @@ export class DynamoClient {
   delete(target: Target, options?: WriteOptions): Promise<Entry>;
   delete(bucket: Name, key: Name, options?: WriteOptions): Promise<Entry>;
   async delete(first: Target | Name, second?: Name | WriteOptions, third?: WriteOptions): Promise<Entry> {
-    const named = typeof first === "string" || first instanceof Uint8Array;
-    const target = named ? { bucket: first, key: second as Name, context: "" } : first;
-    const options = (named ? third : (second as WriteOptions | undefined)) ?? {};
+    const isByName = typeof first === "string" || first instanceof Uint8Array;
+    const target = isByName ? { bucket: first, key: second as Name, context: "" } : first;
+    const options = (isByName ? third : (second as WriteOptions | undefined)) ?? {};
     const call = this.#write({ method: "DELETE", target }, options);
     const { bucket, key } = target;
-    const { answer } = await this.#send(call);
-    return new Entry({ bucket, key, siblings: [], context: headerOf(answer, CONTEXT_HEADER) });
+    const { response } = await this.#send(call);
+    return new Entry({ bucket, key, siblings: [], context: getHeader(response, CONTEXT_HEADER) });
   }
 
   /**
@@ -250,12 +253,12 @@ export class DynamoClient {
   async update(bucket: Name, key: Name, merge: Merge, options: UpdateOptions = {}): Promise<Entry> {
     for (let merges = 1; ; merges++) {
       const entry = await this.get(bucket, key, options);
-      const value = await nameKey(entry, () => merge(entry.siblings, entry));
+      const value = await withKeyInErrors(entry, () => merge(entry.siblings, entry));
       if (value === undefined) return entry;
       try {
         return await this.put(entry, value, options);
       } catch (error) {
-        if (merges === MAX_MERGES || !isCrowded(error)) throw error;
+        if (merges === MAX_MERGES || !isSiblingLimitError(error)) throw error;
         await pause(backoffMs(merges, defaultRetryLimits, Math.random), options.signal);
       }
     }
@@ -266,8 +269,8 @@ export class DynamoClient {
    * transaction: some operations may fail while others succeed. Each key may appear only once.
    */
   async batch(operations: readonly BatchOperation[], options: BatchOptions = {}): Promise<BatchResult[]> {
-    const call = batchCall(operations, options, this.#timeoutMs(options));
-    return batchResults(await this.#send(call), operations, call.requestId);
+    const call = buildBatchCall(operations, options, this.#timeoutMs(options));
+    return parseBatchResults(await this.#send(call), operations, call.requestId);
   }
 
   /**
@@ -282,7 +285,7 @@ export class DynamoClient {
    * reads every key in the store from R replicas, regardless of bucket and prefix.
    */
   keys(bucket: Name, options: KeysOptions = {}): AsyncGenerator<Name, void, undefined> {
-    return this.#walk.keys(bucket, options);
+    return this.#scanner.keys(bucket, options);
   }
 
   /**
@@ -290,22 +293,22 @@ export class DynamoClient {
    * page's `next` until it is undefined. A key that exists throughout the scan is returned exactly once.
    */
   scan(options: ScanOptions = {}): Promise<Page<Entry>> {
-    return this.#walk.records(options);
+    return this.#scanner.records(options);
   }
 
   /** Like `scan`, but cheaper because it omits the values. */
-  scanKeys(options: ScanOptions = {}): Promise<Page<Named>> {
-    return this.#walk.names(options);
+  scanKeys(options: ScanOptions = {}): Promise<Page<BucketKey>> {
+    return this.#scanner.bucketKeys(options);
   }
 
   /** Fetches the routing table: the owners of each partition and their addresses. */
   async ring(options: CallOptions = {}): Promise<RoutingTable> {
-    const { answer, endpoint, requestId } = await this.#read("/v1/ring", "", options);
-    const table = parseJson(answer.body);
+    const { response, endpoint, requestId } = await this.#read("/v1/ring", "", options);
+    const table = parseJson(response.body);
     if (isObject(table) && Array.isArray(table["owners"]) && Array.isArray(table["members"])) {
       return table as unknown as RoutingTable;
     }
-    throw new DynamoError(`${endpoint} answered no routing table`, {
+    throw new DynamoError(`${endpoint} did not return a routing table`, {
       code: "invalid_response",
       requestId,
       endpoint,
@@ -328,7 +331,7 @@ export class DynamoClient {
   }
 
   /** Sends a GET that is not for a single key. */
-  async #read(path: string, query: string, options: CallOptions): Promise<CallResult & Asked> {
+  async #read(path: string, query: string, options: CallOptions): Promise<CallResult & RequestMeta> {
     const call = this.#call({ method: "GET", path, query, expected: [200], preferred: [] }, options);
     return { ...(await this.#send(call)), requestId: call.requestId, writes: false };
   }
@@ -340,7 +343,7 @@ export class DynamoClient {
     const { method, body, contentType, target } = write;
     const { bucket, key, context } = target;
     const { w, pw, ttlSeconds: ttl_s, maxAgeSeconds: max_age_s } = options;
-    const query = queryOf({ w, pw, ttl_s, max_age_s, modified_ms: options.modified?.getTime() });
+    const query = buildQuery({ w, pw, ttl_s, max_age_s, modified_ms: options.modified?.getTime() });
     const headers = {
       ...(context === "" ? {} : { [CONTEXT_HEADER]: context }),
       ...(contentType === undefined ? {} : { "Content-Type": contentType }),
@@ -350,15 +353,15 @@ export class DynamoClient {
     return { ...call, body, writes: true, firstAttempt, headers: { ...call.headers, ...headers } };
   }
 
-  #keyCall({ bucket, key, ...what }: KeyCall, options: CallOptions): Call {
+  #keyCall({ bucket, key, ...fields }: KeyCall, options: CallOptions): Call {
     assertOptions(options);
     const names = { bucket: nameBytes(bucket, "bucket"), key: nameBytes(key, "key") };
     const preferred = this.#routes?.ownersOf(names.bucket, names.key, performance.now()) ?? [];
-    return this.#call({ ...what, path: keyPath(names.bucket, names.key), preferred }, options);
+    return this.#call({ ...fields, path: keyPath(names.bucket, names.key), preferred }, options);
   }
 
   #call(
-    what: Pick<Call, "method" | "path" | "query" | "expected" | "preferred">,
+    fields: Pick<Call, "method" | "path" | "query" | "expected" | "preferred">,
     options: CallOptions,
   ): Call {
     const requestId = options.requestId ?? randomUUID();
@@ -366,7 +369,7 @@ export class DynamoClient {
     const timeoutMs = this.#timeoutMs(options);
     const { signal } = options;
     return {
-      ...what,
+      ...fields,
       headers,
       requestId,
       timeoutMs,
@@ -378,7 +381,7 @@ export class DynamoClient {
   }
 
   #timeoutMs(options: CallOptions): number {
-    return options.timeoutMs ?? this.#options.timeoutMs ?? TIMEOUT_MS_DEFAULT;
+    return options.timeoutMs ?? this.#options.timeoutMs ?? DEFAULT_TIMEOUT_MS;
   }
 }
 
@@ -425,23 +428,22 @@ class Bucket {
   }
 }
 
-
-function ownHeaders({ user, password = "", headers = {} }: DynamoClientOptions): RequestHeaders {
-  const own = typeof headers === "function" ? headers() : headers;
-  if (user === undefined) return own;
+function buildHeaders({ user, password = "", headers = {} }: DynamoClientOptions): RequestHeaders {
+  const extra = typeof headers === "function" ? headers() : headers;
+  if (user === undefined) return extra;
   const secret = typeof password === "function" ? password() : password;
-  return { Authorization: `Basic ${Buffer.from(`${user}:${secret}`).toString("base64")}`, ...own };
+  return { Authorization: `Basic ${Buffer.from(`${user}:${secret}`).toString("base64")}`, ...extra };
 }
 
 type KeyCall = Pick<Call, "method" | "query" | "expected"> & { readonly bucket: Name; readonly key: Name };
 
 /** Without type checking, `put(bucket, key, value)` is a common first mistake. */
-const PUT_BY_NAME =
-  "put(entry, value) replaces what a get has read. To write by name, use update(bucket, key, merge), " +
-  "or putBlind(bucket, key, value) for a new key.";
-const TIMEOUT_MS_DEFAULT = 5_000;
-const WAIT_MS_DEFAULT = 30_000;
-const PARALLEL_DEFAULT = 64;
+const PUT_BY_NAME_MESSAGE =
+  "put(entry, value) takes an entry returned by get. To write by bucket and key, use update(bucket, " +
+  "key, merge), or putBlind(bucket, key, value) for a new key.";
+const DEFAULT_TIMEOUT_MS = 5_000;
+const DEFAULT_QUEUE_TIMEOUT_MS = 30_000;
+const DEFAULT_MAX_CONCURRENCY = 64;
 /** The maximum number of read-merge-write attempts in one update. */
 const MAX_MERGES = 10;
 
@@ -449,12 +451,12 @@ const MAX_MERGES = 10;
  * Whether the key has no capacity for another sibling, so that merging again will help. If the write may have
  * been applied, the application must decide instead, because a second merge could apply the change twice.
  */
-function isCrowded(error: unknown): boolean {
+function isSiblingLimitError(error: unknown): boolean {
   if (!(error instanceof DynamoError) || error.maybeApplied) return false;
   return error.code === "too_many_siblings" || error.code === "record_too_large";
 }
 
-function resolvedBy(resolve: Resolve, siblings: readonly Sibling[]): Sibling {
+function resolveSiblings(resolve: Resolve, siblings: readonly Sibling[]): Sibling {
   const { bytes, contentType } = encodeValue(resolve(siblings), undefined);
   return new Sibling({ bytes, contentType, modified: undefined, expires: undefined });
 }

@@ -3,7 +3,6 @@ import { isObject, pathSegment } from "./http.ts";
 
 /** Entries, siblings and values, and their JSON representation in scans and exports. */
 
-
 /**
  * The result of reading a key: its siblings and the context that covers exactly those. Because the entry
  * carries the context, `put(entry, value)` replaces what was read and nothing else (Dynamo §4.4).
@@ -46,8 +45,8 @@ export class Entry {
   get current(): Sibling | undefined {
     if (this.#resolved !== undefined || this.siblings.length === 0) return this.#resolved;
     throw new DynamoError(
-      `${this.siblings.length} concurrent values of this key: merge them with update(bucket, key, merge), or ` +
-        `give the client a resolve function`,
+      `key has ${this.siblings.length} concurrent values; merge them with update(bucket, key, merge), ` +
+        "or give the client a resolve function",
       { code: "siblings_unresolved" },
     );
   }
@@ -60,19 +59,19 @@ export class Entry {
   /** `current` as text. Also throws DynamoError unreadable_value if the value is not UTF-8. */
   text(): string | undefined {
     const { current } = this;
-    return nameKey(this, () => current?.text());
+    return withKeyInErrors(this, () => current?.text());
   }
 
   /** `current` parsed as JSON. Also throws DynamoError unreadable_value if the value is not JSON. */
   json(): unknown {
     const { current } = this;
-    return nameKey(this, () => current?.json());
+    return withKeyInErrors(this, () => current?.json());
   }
 }
 
 /** Runs `read` and adds the bucket and key to the message of any unreadable_value error. */
-export function nameKey<T>({ bucket, key }: Pick<Entry, "bucket" | "key">, read: () => T): T {
-  const named = (error: unknown): unknown => {
+export function withKeyInErrors<T>({ bucket, key }: Pick<Entry, "bucket" | "key">, read: () => T): T {
+  const annotate = (error: unknown): unknown => {
     if (!(error instanceof DynamoError) || error.code !== "unreadable_value") return error;
     const name = [bucket, key].map((part) => (typeof part === "string" ? part : utf8.decode(part))).join("/");
     if (error.message.startsWith(name)) return error;
@@ -80,9 +79,11 @@ export function nameKey<T>({ bucket, key }: Pick<Entry, "bucket" | "key">, read:
   };
   try {
     const result = read();
-    return result instanceof Promise ? (result.catch((error) => Promise.reject(named(error))) as T) : result;
+    return result instanceof Promise
+      ? (result.catch((error) => Promise.reject(annotate(error))) as T)
+      : result;
   } catch (error) {
-    throw named(error);
+    throw annotate(error);
   }
 }
 
@@ -99,7 +100,7 @@ export interface EntryFields {
 
 /** If a key was not found and fewer than R owners responded, it may exist on the owners that are down. */
 export interface OwnersResponded {
-  readonly answered: number;
+  readonly responded: number;
   readonly total: number;
 }
 
@@ -124,7 +125,7 @@ export class Sibling {
     try {
       return strictUtf8.decode(this.bytes);
     } catch (cause) {
-      throw new DynamoError("the value is not UTF-8 text; read its bytes instead", {
+      throw new DynamoError("the value is not valid UTF-8; use bytes instead", {
         code: "unreadable_value",
         cause,
       });
@@ -137,7 +138,7 @@ export class Sibling {
     try {
       return JSON.parse(text) as unknown;
     } catch (cause) {
-      const message = `the value is not JSON; it was stored as ${this.contentType}: use text() or bytes`;
+      const message = `the value is not JSON (its content type is ${this.contentType}); use text() or bytes`;
       throw new DynamoError(message, { code: "unreadable_value", cause });
     }
   }
@@ -177,19 +178,19 @@ export function encodeValue(value: Value, contentType: string | undefined): Enco
   if (typeof value === "string") {
     return { bytes: Buffer.from(value, "utf8"), contentType: contentType ?? "text/plain; charset=utf-8" };
   }
-  return { bytes: Buffer.from(jsonText(value), "utf8"), contentType: contentType ?? "application/json" };
+  return { bytes: Buffer.from(stringifyJson(value), "utf8"), contentType: contentType ?? "application/json" };
 }
 
-function jsonText(value: unknown): string {
+function stringifyJson(value: unknown): string {
   let text: string | undefined;
   try {
-    text = JSON.stringify(value, refuseLossy);
+    text = JSON.stringify(value, rejectLossyValues);
   } catch (cause) {
     if (cause instanceof DynamoError) throw cause;
-    throw unstorable(`the value cannot be written as JSON: ${String(cause)}`, cause);
+    throw invalidValue(`the value cannot be serialized as JSON: ${String(cause)}`, cause);
   }
   if (text === undefined)
-    throw unstorable(`a value of type ${typeof value} cannot be stored; use delete() to remove a key`);
+    throw invalidValue(`a value of type ${typeof value} cannot be stored; use delete() to remove a key`);
   return text;
 }
 
@@ -198,29 +199,31 @@ function jsonText(value: unknown): string {
  *
  * @param this holds the original field; `field` has been through toJSON, which turns a Buffer into numbers
  */
-function refuseLossy(this: unknown, name: string, field: unknown): unknown {
+function rejectLossyValues(this: unknown, name: string, field: unknown): unknown {
   if (typeof field !== "object" || field === null) return field;
   const original = (this as Readonly<Record<string, unknown>>)[name];
   const kind = original instanceof Uint8Array ? "Uint8Array" : tagOf(field);
   if (kind === undefined) return field;
-  const where = name === "" ? "the value" : name;
-  throw unstorable(`${where}: a ${kind} cannot be stored as JSON. ${ADVICE[kind] ?? ADVICE_ELSE}`);
+  const location = name === "" ? "the value" : name;
+  throw invalidValue(
+    `${location}: a ${kind} cannot be stored as JSON. ${SUGGESTIONS[kind] ?? DEFAULT_SUGGESTION}`,
+  );
 }
 
 function tagOf(value: object): string | undefined {
   return Symbol.toStringTag in value ? String(value[Symbol.toStringTag]) : undefined;
 }
 
-const ADVICE: Readonly<Record<string, string>> = {
+const SUGGESTIONS: Readonly<Record<string, string>> = {
   Set: "Use an array.",
   Map: "Use Object.fromEntries(map).",
   Promise: "Is an await missing?",
   ArrayBuffer: "Wrap an ArrayBuffer: new Uint8Array(buffer).",
-  Uint8Array: "Store bytes as a value of their own, or as text.",
+  Uint8Array: "Store bytes as a separate value, or encode them as text.",
 };
-const ADVICE_ELSE = "Use plain objects and arrays.";
+const DEFAULT_SUGGESTION = "Use plain objects and arrays.";
 
-function unstorable(message: string, cause?: unknown): DynamoError {
+function invalidValue(message: string, cause?: unknown): DynamoError {
   return new DynamoError(message, { code: "invalid_argument", cause });
 }
 
@@ -228,20 +231,20 @@ function unstorable(message: string, cause?: unknown): DynamoError {
  * The JSON form of a key and its values, used in scan pages and export files. Names are percent-encoded so
  * that any byte is preserved, and values are base64.
  */
-export interface ShownRecord {
+export interface RecordJson {
   readonly bucket: string;
   readonly key: string;
-  readonly siblings: readonly ShownSibling[];
+  readonly siblings: readonly SiblingJson[];
 }
 
-export interface ShownSibling {
+export interface SiblingJson {
   readonly value: string;
   readonly contentType: string;
   readonly modified?: string | undefined;
   readonly expires?: string | undefined;
 }
 
-export function recordOf({ bucket, key, siblings }: Entry): ShownRecord {
+export function entryToJson({ bucket, key, siblings }: Entry): RecordJson {
   return {
     bucket: pathSegment(bucket, "bucket"),
     key: pathSegment(key, "key"),
@@ -255,47 +258,47 @@ export function recordOf({ bucket, key, siblings }: Entry): ShownRecord {
 }
 
 /** Returns undefined if the JSON is malformed. */
-export function entryOf(record: unknown): Entry | undefined {
+export function parseEntry(record: unknown): Entry | undefined {
   if (!isObject(record) || !Array.isArray(record["siblings"])) return undefined;
-  const [bucket, key] = [nameOf(record["bucket"]), nameOf(record["key"])];
-  const siblings = record["siblings"].map(siblingOf);
+  const [bucket, key] = [decodeName(record["bucket"]), decodeName(record["key"])];
+  const siblings = record["siblings"].map(parseSibling);
   if (bucket === undefined || key === undefined || siblings.includes(undefined)) return undefined;
   const context = typeof record["context"] === "string" ? record["context"] : "";
   return new Entry({ bucket, key, context, siblings: siblings as Sibling[] });
 }
 
 /** Returns undefined if the JSON is malformed. */
-export function siblingOf(shown: unknown): Sibling | undefined {
-  if (!isObject(shown)) return undefined;
-  const { value, contentType, modified, expires } = shown;
+export function parseSibling(json: unknown): Sibling | undefined {
+  if (!isObject(json)) return undefined;
+  const { value, contentType, modified, expires } = json;
   if (typeof value !== "string" || typeof contentType !== "string") return undefined;
   const bytes = Buffer.from(value, "base64");
-  const ends = dateOf(expires);
+  const expiry = parseDate(expires);
   // Without these checks, a truncated value would pass as complete, and a malformed expiry as no expiry.
   if (bytes.length !== Buffer.byteLength(value, "base64")) return undefined;
-  if (expires !== undefined && ends === undefined) return undefined;
-  return new Sibling({ bytes, contentType, modified: dateOf(modified), expires: ends });
+  if (expires !== undefined && expiry === undefined) return undefined;
+  return new Sibling({ bytes, contentType, modified: parseDate(modified), expires: expiry });
 }
 
 /**
  * Decodes a percent-encoded name to a string if it is UTF-8, or else to bytes. Returns undefined if it is
  * malformed.
  */
-export function nameOf(written: unknown): string | Uint8Array | undefined {
-  if (typeof written !== "string" || !IN_A_PATH.test(written)) return undefined;
+export function decodeName(encoded: unknown): string | Uint8Array | undefined {
+  if (typeof encoded !== "string" || !PERCENT_ENCODED.test(encoded)) return undefined;
   try {
-    return decodeURIComponent(written);
+    return decodeURIComponent(encoded);
   } catch {
-    const bytes = written.replaceAll(/%(..)/g, (_, hex: string) =>
+    const bytes = encoded.replaceAll(/%(..)/g, (_, hex: string) =>
       String.fromCharCode(Number.parseInt(hex, 16)),
     );
     return Buffer.from(bytes, "latin1");
   }
 }
 
-export function dateOf(text: unknown): Date | undefined {
+export function parseDate(text: unknown): Date | undefined {
   const milliseconds = typeof text === "string" ? Date.parse(text) : Number.NaN;
   return Number.isNaN(milliseconds) ? undefined : new Date(milliseconds);
 }
 
-const IN_A_PATH = /^(?:[\w.!~*'()-]|%[0-9A-Fa-f]{2})+$/;
+const PERCENT_ENCODED = /^(?:[\w.!~*'()-]|%[0-9A-Fa-f]{2})+$/;

@@ -14,9 +14,7 @@ import { DynamoError } from "./errors.ts";
  * over the application's `fetch`.
  */
 
-
-
-export interface Exchange {
+export interface HttpRequest {
   readonly method: "GET" | "HEAD" | "PUT" | "PATCH" | "POST" | "DELETE";
   /** As returned by parseEndpoint, such as http://127.0.0.1:8081 or https://shop.example/kv. */
   readonly endpoint: string;
@@ -34,22 +32,22 @@ export interface Exchange {
  */
 type ResponseHeaders = Readonly<Record<string, string | string[] | undefined>>;
 
-export interface Answer {
+export interface HttpResponse {
   readonly status: number;
   readonly headers: ResponseHeaders;
   readonly body: Uint8Array;
 }
 
-export type ExchangeFailure =
+export type TransportErrorReason =
   "unreachable" | "connection_lost" | "timeout" | "aborted" | "invalid_response" | "invalid_argument";
 
 /** No usable response arrived. `sent` is false only if it is certain that no byte of the request was sent. */
-export class ExchangeFailed extends Error {
-  override readonly name = "ExchangeFailed";
-  readonly reason: ExchangeFailure;
+export class TransportError extends Error {
+  override readonly name = "TransportError";
+  readonly reason: TransportErrorReason;
   readonly sent: boolean;
 
-  constructor(reason: ExchangeFailure, sent: boolean, message: string, cause?: unknown) {
+  constructor(reason: TransportErrorReason, sent: boolean, message: string, cause?: unknown) {
     super(message, { cause });
     this.reason = reason;
     this.sent = sent;
@@ -57,7 +55,7 @@ export class ExchangeFailed extends Error {
 }
 
 /** How to verify the server's certificate. */
-export interface Trust {
+export interface TlsOptions {
   /** See `DynamoClientOptions.ca`. */
   readonly ca?: string | undefined;
   /** See `AdminClientOptions.servername`. */
@@ -66,66 +64,66 @@ export interface Trust {
 
 export class HttpConnections {
   readonly #maxPerEndpoint: number;
-  readonly #trust: Trust;
-  readonly #lines = new Map<string, Line>();
-  readonly #life = new AbortController();
+  readonly #tls: TlsOptions;
+  readonly #pools = new Map<string, PoolEntry>();
+  readonly #lifetime = new AbortController();
 
   /**
    * @param maxPerEndpoint the maximum number of connections per endpoint; further requests wait for a free
    * one
    */
-  constructor(maxPerEndpoint: number, { ca, servername }: Trust = {}) {
+  constructor(maxPerEndpoint: number, { ca, servername }: TlsOptions = {}) {
     this.#maxPerEndpoint = maxPerEndpoint;
-    this.#trust = {
+    this.#tls = {
       ...(ca === undefined ? {} : { ca }),
       ...(servername === undefined ? {} : { servername }),
     };
     // Every connection adds a listener, and Node.js warns about a leak above ten.
-    setMaxListeners(0, this.#life.signal);
+    setMaxListeners(0, this.#lifetime.signal);
   }
 
   /** Resolves with the response whatever its status, or rejects with TransportError. */
-  async send(exchange: Exchange): Promise<Answer> {
-    const { endpoint, method, path, headers, body = null } = exchange;
-    if (this.#life.signal.aborted) throw new ExchangeFailed("aborted", false, "the client is closed");
-    if (exchange.signal?.aborted) throw new ExchangeFailed("aborted", false, "aborted by the caller");
-    const line = this.#lines.get(endpoint) ?? this.#open(endpoint);
+  async send(request: HttpRequest): Promise<HttpResponse> {
+    const { endpoint, method, path, headers, body = null } = request;
+    if (this.#lifetime.signal.aborted) throw new TransportError("aborted", false, "the client is closed");
+    if (request.signal?.aborted) throw new TransportError("aborted", false, "aborted by the caller");
+    const entry = this.#pools.get(endpoint) ?? this.#open(endpoint);
     try {
       return await new Promise((resolve, reject) => {
-        const attempt = new Attempt(exchange, { resolve, reject });
-        line.pool.dispatch({ method, path: line.path + path, headers, body }, attempt);
+        const attempt = new Attempt(request, { resolve, reject });
+        entry.pool.dispatch({ method, path: entry.path + path, headers, body }, attempt);
       });
-    } catch (failure) {
-      if (!(failure instanceof ExchangeFailed)) throw failure;
-      if (this.#life.signal.aborted)
-        throw new ExchangeFailed("aborted", failure.sent, "the client was closed", failure);
-      if (failure.reason === "timeout") this.#replace(endpoint, line);
-      throw failure;
+    } catch (error) {
+      if (!(error instanceof TransportError)) throw error;
+      if (this.#lifetime.signal.aborted)
+        throw new TransportError("aborted", error.sent, "the client was closed", error);
+      if (error.reason === "timeout") this.#discard(endpoint, entry);
+      throw error;
     }
   }
 
   /** Closes all connections. In-flight and later requests fail. */
   close(): void {
-    this.#life.abort();
+    this.#lifetime.abort();
   }
 
-  #open(endpoint: string): Line {
+  #open(endpoint: string): PoolEntry {
     const { origin, pathname } = new URL(endpoint);
     const pool = new Pool(origin, {
       connections: this.#maxPerEndpoint,
       maxHeaderSize: MAX_HEADER_BYTES,
-      maxResponseSize: MAX_ANSWER_BYTES,
+      maxResponseSize: MAX_RESPONSE_BYTES,
       // Each attempt has its own timer.
       headersTimeout: 0,
       bodyTimeout: 0,
       // Unlike closing the pool, the signal also aborts connections that are still being established.
-      connect: { signal: this.#life.signal, ...this.#trust },
+      connect: { signal: this.#lifetime.signal, ...this.#tls },
     });
-    const line = { pool, path: pathname === "/" ? "" : pathname };
-    this.#lines.set(endpoint, line);
-    const [oldest] = this.#lines.entries();
-    if (this.#lines.size > MAX_LINES) this.#replace(...oldest!);
-    return line;
+    const entry = { pool, path: pathname === "/" ? "" : pathname };
+    this.#pools.set(endpoint, entry);
+    const [oldest] = this.#pools.entries();
+    if (this.#pools.size > MAX_POOLS) this.#discard(...oldest!);
+    return entry;
   }
 
   /**
@@ -133,44 +131,44 @@ export class HttpConnections {
    * one connection has usually dropped the other idle ones too. Requests in flight on the old pool can still
    * complete.
    */
-  #replace(endpoint: string, line: Line): void {
-    if (this.#lines.get(endpoint) !== line) return;
-    this.#lines.delete(endpoint);
-    line.pool.close(() => undefined);
+  #discard(endpoint: string, entry: PoolEntry): void {
+    if (this.#pools.get(endpoint) !== entry) return;
+    this.#pools.delete(endpoint);
+    entry.pool.close(() => undefined);
   }
 }
 
 /** The connection pool for one endpoint, and the prefix for its request paths. */
-interface Line {
+interface PoolEntry {
   readonly pool: Pool;
   readonly path: string;
 }
 
-interface Outcome {
-  readonly resolve: (answer: Answer) => void;
-  readonly reject: (failure: ExchangeFailed) => void;
+interface Resolvers {
+  readonly resolve: (response: HttpResponse) => void;
+  readonly reject: (error: TransportError) => void;
 }
 
 /** An in-flight request. It settles once, on response, error, timeout or abort, whichever comes first. */
 class Attempt implements Dispatcher.DispatchHandler {
-  readonly #exchange: Exchange;
-  readonly #outcome: Outcome;
+  readonly #request: HttpRequest;
+  readonly #resolvers: Resolvers;
   readonly #timer: NodeJS.Timeout;
   readonly #chunks: Buffer[] = [];
-  #head: Pick<Answer, "status" | "headers"> = { status: 0, headers: {} };
+  #head: Pick<HttpResponse, "status" | "headers"> = { status: 0, headers: {} };
   /** Set when the request is assigned a connection. Until then, nothing has been sent. */
   #connection: Dispatcher.DispatchController | undefined;
   #isSettled = false;
 
-  constructor(exchange: Exchange, outcome: Outcome) {
-    this.#exchange = exchange;
-    this.#outcome = outcome;
-    this.#timer = setTimeout(this.#giveUp, exchange.timeoutMs);
-    exchange.signal?.addEventListener("abort", this.#abort, { once: true });
+  constructor(request: HttpRequest, resolvers: Resolvers) {
+    this.#request = request;
+    this.#resolvers = resolvers;
+    this.#timer = setTimeout(this.#onTimeout, request.timeoutMs);
+    request.signal?.addEventListener("abort", this.#onAbort, { once: true });
   }
 
   onRequestStart(connection: Dispatcher.DispatchController): void {
-    if (this.#isSettled) return connection.abort(new Error("given up before it was sent"));
+    if (this.#isSettled) return connection.abort(new Error("request abandoned before it was sent"));
     this.#connection = connection;
     this.#timer.refresh();
   }
@@ -185,43 +183,44 @@ class Attempt implements Dispatcher.DispatchHandler {
 
   onResponseEnd(): void {
     const body = this.#chunks.length === 1 ? this.#chunks[0]! : Buffer.concat(this.#chunks);
-    this.#settle(() => this.#outcome.resolve({ ...this.#head, body }));
+    this.#settle(() => this.#resolvers.resolve({ ...this.#head, body }));
   }
 
   onResponseError(_: unknown, error: Error): void {
-    const { endpoint } = this.#exchange;
+    const { endpoint } = this.#request;
     const code = codeOf(error);
     const detail = messageOf(error);
-    if (code === "UND_ERR_INVALID_ARG") this.#fail("invalid_argument", `cannot be sent: ${detail}`, error);
+    if (code === "UND_ERR_INVALID_ARG")
+      this.#fail("invalid_argument", `cannot send the request: ${detail}`, error);
     else if (this.#connection === undefined)
       this.#fail("unreachable", `cannot connect to ${endpoint}: ${detail}`, error);
-    else if (NO_ANSWER_OF_OURS.test(code))
-      this.#fail("invalid_response", `${endpoint} gave no usable answer: ${detail}`, error);
+    else if (INVALID_RESPONSE_CODES.test(code))
+      this.#fail("invalid_response", `invalid response from ${endpoint}: ${detail}`, error);
     else {
-      const what = "closed the connection before its answer was complete";
-      this.#fail("connection_lost", `${endpoint} ${what}: ${detail}`, error);
+      const problem = "closed the connection before the response was complete";
+      this.#fail("connection_lost", `${endpoint} ${problem}: ${detail}`, error);
     }
   }
 
-  readonly #giveUp = (): void => {
-    const { endpoint, timeoutMs } = this.#exchange;
-    this.#fail("timeout", `${endpoint} did not answer within ${Math.round(timeoutMs)} ms`);
+  readonly #onTimeout = (): void => {
+    const { endpoint, timeoutMs } = this.#request;
+    this.#fail("timeout", `${endpoint} did not respond within ${Math.round(timeoutMs)} ms`);
   };
 
-  readonly #abort = (): void => this.#fail("aborted", "aborted by the caller");
+  readonly #onAbort = (): void => this.#fail("aborted", "aborted by the caller");
 
-  #fail(reason: ExchangeFailure, message: string, cause?: unknown): void {
+  #fail(reason: TransportErrorReason, message: string, cause?: unknown): void {
     const sent = this.#connection !== undefined;
-    this.#settle(() => this.#outcome.reject(new ExchangeFailed(reason, sent, message, cause)));
+    this.#settle(() => this.#resolvers.reject(new TransportError(reason, sent, message, cause)));
     this.#connection?.abort(new Error(message));
   }
 
-  #settle(tell: () => void): void {
+  #settle(notify: () => void): void {
     if (this.#isSettled) return;
     this.#isSettled = true;
     clearTimeout(this.#timer);
-    this.#exchange.signal?.removeEventListener("abort", this.#abort);
-    tell();
+    this.#request.signal?.removeEventListener("abort", this.#onAbort);
+    notify();
   }
 }
 
@@ -238,12 +237,12 @@ function codeOf(error: Error): string {
 }
 
 /** Error codes for a response that is not HTTP, or is larger than any that a node sends. */
-const NO_ANSWER_OF_OURS = /^HPE_|^UND_ERR_(?:HEADERS_OVERFLOW|RES_EXCEEDED_MAX_SIZE)$/;
+const INVALID_RESPONSE_CODES = /^HPE_|^UND_ERR_(?:HEADERS_OVERFLOW|RES_EXCEEDED_MAX_SIZE)$/;
 /** Fits siblings totaling 16 MiB in base64, with headroom. */
-const MAX_ANSWER_BYTES = 64 * 1024 * 1024;
+const MAX_RESPONSE_BYTES = 64 * 1024 * 1024;
 const MAX_HEADER_BYTES = 256 * 1024;
 /** Bounds memory as the addresses in the routing table change. */
-const MAX_LINES = 1_024;
+const MAX_POOLS = 1_024;
 
 /**
  * Builds the URL path of a key. Buckets and keys are opaque bytes, so every byte that is not unreserved (RFC
@@ -258,27 +257,27 @@ export function keyPath(bucket: string | Uint8Array, key: string | Uint8Array): 
  * Percent-encodes a name. Throws DynamoError invalid_argument if it is empty, contains a lone surrogate, or
  * is neither a string nor bytes.
  */
-export function pathSegment(name: string | Uint8Array, what: "bucket" | "key"): string {
-  const bytes = nameBytes(name, what);
+export function pathSegment(name: string | Uint8Array, kind: "bucket" | "key"): string {
+  const bytes = nameBytes(name, kind);
   let encoded = "";
   for (const byte of bytes) encoded += ENCODED[byte]!;
   return encoded === "." || encoded === ".." ? encoded.replaceAll(".", "%2E") : encoded;
 }
 
 /** Throws the same errors as pathSegment. */
-export function nameBytes(name: string | Uint8Array, what: "bucket" | "key"): Uint8Array {
+export function nameBytes(name: string | Uint8Array, kind: "bucket" | "key"): Uint8Array {
   if (typeof name === "string" && LONE_SURROGATE.test(name)) {
-    throw new DynamoError(`the ${what} is not well-formed text (half a surrogate pair)`, {
+    throw new DynamoError(`the ${kind} is not well-formed Unicode (it contains a lone surrogate)`, {
       code: "invalid_argument",
     });
   }
   const bytes = typeof name === "string" ? Buffer.from(name, "utf8") : name;
   if (!(bytes instanceof Uint8Array)) {
-    throw new DynamoError(`the ${what} must be a string or a Uint8Array, and is of type ${typeof name}`, {
+    throw new DynamoError(`the ${kind} must be a string or a Uint8Array, got ${typeof name}`, {
       code: "invalid_argument",
     });
   }
-  if (bytes.length === 0) throw new DynamoError(`the ${what} is empty`, { code: "invalid_argument" });
+  if (bytes.length === 0) throw new DynamoError(`the ${kind} is empty`, { code: "invalid_argument" });
   return bytes;
 }
 
@@ -292,14 +291,14 @@ const ENCODED: readonly string[] = Array.from({ length: 256 }, (_, byte) => {
 });
 
 /** Builds a query string without the "?", omitting undefined parameters. Values must already be escaped. */
-export function queryOf(parameters: Readonly<Record<string, string | number | undefined>>): string {
+export function buildQuery(parameters: Readonly<Record<string, string | number | undefined>>): string {
   return Object.entries(parameters)
     .flatMap(([name, value]) => (value === undefined ? [] : [`${name}=${value}`]))
     .join("&");
 }
 
 /** The details of a request that are needed to report its errors. */
-export interface Asked {
+export interface RequestMeta {
   readonly endpoint: string;
   readonly requestId: string;
   readonly writes: boolean;
@@ -309,40 +308,45 @@ export interface Asked {
  * Converts an error response. 429 and 5xx are retriable. A 5xx without a DynamoKV error body may have come
  * from a proxy after the node accepted the write.
  */
-export function errorOfAnswer(answer: Answer, asked: Asked): DynamoError {
-  const body = errorBody(answer.body);
-  const status = answer.status;
-  const known = body !== undefined;
+export function errorFromResponse(response: HttpResponse, meta: RequestMeta): DynamoError {
+  const body = parseErrorBody(response.body);
+  const status = response.status;
+  const hasErrorBody = body !== undefined;
   const code = body?.code ?? (status >= 500 ? "server_error" : "invalid_response");
   const message =
-    body?.message ?? `${asked.endpoint} answered ${status} without an explanation: is it a DynamoKV node?`;
+    body?.message ??
+    `${meta.endpoint} returned status ${status} without an error body; is it a DynamoKV node?`;
   return new DynamoError(message, {
     code,
     status,
-    maybeApplied: asked.writes && status >= 500 && (body?.maybeApplied ?? !(known && status === 503)),
-    requestId: body?.requestId || headerOf(answer, REQUEST_ID_HEADER) || asked.requestId,
+    maybeApplied: meta.writes && status >= 500 && (body?.maybeApplied ?? !(hasErrorBody && status === 503)),
+    requestId: body?.requestId || getHeader(response, REQUEST_ID_HEADER) || meta.requestId,
     retriable: status === 429 || status >= 500,
-    context: headerOf(answer, CONTEXT_HEADER) || undefined,
-    endpoint: asked.endpoint,
-    retryAfterMs: retryAfterMs(headerOf(answer, "retry-after")),
+    context: getHeader(response, CONTEXT_HEADER) || undefined,
+    endpoint: meta.endpoint,
+    retryAfterMs: retryAfterMs(getHeader(response, "retry-after")),
   });
 }
 
-export function errorOfFailure(failure: ExchangeFailed, asked: Asked): DynamoError {
-  return new DynamoError(failure.message, {
-    code: failure.reason,
-    maybeApplied: asked.writes && failure.sent,
-    requestId: asked.requestId,
-    retriable: !FINAL.includes(failure.reason),
-    endpoint: asked.endpoint,
-    cause: failure,
+export function errorFromTransport(error: TransportError, meta: RequestMeta): DynamoError {
+  return new DynamoError(error.message, {
+    code: error.reason,
+    maybeApplied: meta.writes && error.sent,
+    requestId: meta.requestId,
+    retriable: !NON_RETRIABLE_REASONS.includes(error.reason),
+    endpoint: meta.endpoint,
+    cause: error,
   });
 }
 
-const FINAL: readonly ExchangeFailure[] = ["aborted", "invalid_response", "invalid_argument"];
+const NON_RETRIABLE_REASONS: readonly TransportErrorReason[] = [
+  "aborted",
+  "invalid_response",
+  "invalid_argument",
+];
 
-export function headerOf(answer: Answer, name: string): string {
-  const value = answer.headers[name.toLowerCase()];
+export function getHeader(response: HttpResponse, name: string): string {
+  const value = response.headers[name.toLowerCase()];
   return Array.isArray(value) ? value.join(", ") : (value ?? "");
 }
 
@@ -354,7 +358,7 @@ interface ParsedErrorBody {
 }
 
 /** Returns undefined unless the body is an ErrorBody; proxies and other servers can return anything. */
-function errorBody(bytes: Uint8Array): ParsedErrorBody | undefined {
+function parseErrorBody(bytes: Uint8Array): ParsedErrorBody | undefined {
   const body = parseJson(bytes);
   if (!isObject(body) || !isObject(body["error"])) return undefined;
   const { code, message, requestId, maybeApplied } = body["error"];

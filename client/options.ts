@@ -66,7 +66,7 @@ export type UpdateOptions = Omit<PutOptions & ReadOptions, "requestId">;
 export function assertOptions(options: UpdateOptions): void {
   for (const name of Object.keys(options)) {
     if (Object.hasOwn(OPTIONS, name)) continue;
-    const message = `there is no option ${JSON.stringify(name)}, only ${Object.keys(OPTIONS).join(", ")}`;
+    const message = `unknown option ${JSON.stringify(name)}; valid options: ${Object.keys(OPTIONS).join(", ")}`;
     throw new DynamoError(message, { code: "invalid_argument" });
   }
 }
@@ -93,7 +93,7 @@ export interface Page<T> {
   readonly next: string | undefined;
 }
 
-export interface Named {
+export interface BucketKey {
   readonly bucket: Name;
   readonly key: Name;
 }
@@ -104,7 +104,7 @@ export interface KeysOptions extends Omit<CallOptions, "requestId"> {
   /** The number of replicas that must respond for each key. With 1, keys may be missed. */
   readonly r?: number;
   /** Called after each page with the fraction of the store scanned so far, from 0 to 1. */
-  readonly onProgress?: (scanned: number) => void;
+  readonly onProgress?: (progress: number) => void;
 }
 
 export interface ScanOptions extends CallOptions {
@@ -116,5 +116,5 @@ export interface ScanOptions extends CallOptions {
   readonly limit?: number;
   readonly r?: number;
   /** Scans only one segment of the store, so that several scans can run in parallel. */
-  readonly part?: { readonly segment: number; readonly segments: number };
+  readonly shard?: { readonly segment: number; readonly segments: number };
 }

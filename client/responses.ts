@@ -1,175 +1,185 @@
 import {
-  CONTENT_TYPE_DEFAULT,
+  DEFAULT_CONTENT_TYPE,
   CONTEXT_HEADER,
   EXPIRES_HEADER,
   MODIFIED_HEADER,
   OWNERS_HEADER,
 } from "../common/api/http.ts";
-import { dateOf, type Entry, entryOf, nameOf, type OwnersResponded, Sibling, siblingOf } from "./entry.ts";
+import {
+  parseDate,
+  type Entry,
+  parseEntry,
+  decodeName,
+  type OwnersResponded,
+  Sibling,
+  parseSibling,
+} from "./entry.ts";
 import { DynamoError } from "./errors.ts";
 import {
-  type Answer,
-  type Asked,
-  errorOfAnswer,
-  headerOf,
+  type HttpResponse,
+  type RequestMeta,
+  errorFromResponse,
+  getHeader,
   isObject,
   parseJson,
   pathSegment,
-  queryOf,
+  buildQuery,
 } from "./http.ts";
-import type { CallOptions, KeysOptions, Name, Named, Page, ScanOptions } from "./options.ts";
+import type { CallOptions, KeysOptions, Name, BucketKey, Page, ScanOptions } from "./options.ts";
 import type { CallResult } from "./retry.ts";
 
 /** Parses the responses to reads, and fetches the pages of scans and key listings. */
-
 
 /**
  * The result of a read: one value (200), several (300) or none (404). A 404 counts only if it came from a
  * node; one from a proxy or the wrong port must never be mistaken for a missing key.
  */
-export interface ReadAnswer {
+export interface ReadResponse {
   readonly siblings: readonly Sibling[];
   readonly context: string;
   readonly owners: OwnersResponded | undefined;
 }
 
-export function readAnswer(answer: Answer, asked: Asked): ReadAnswer {
-  const context = headerOf(answer, CONTEXT_HEADER);
-  const owners = ownersOf(headerOf(answer, OWNERS_HEADER));
-  switch (answer.status) {
+export function parseReadResponse(response: HttpResponse, meta: RequestMeta): ReadResponse {
+  const context = getHeader(response, CONTEXT_HEADER);
+  const owners = parseOwners(getHeader(response, OWNERS_HEADER));
+  switch (response.status) {
     case 200: {
-      const contentType = headerOf(answer, "content-type") || CONTENT_TYPE_DEFAULT;
-      const modified = dateOf(headerOf(answer, MODIFIED_HEADER));
-      if (context === "") throw badAnswer("a value without a context", asked);
-      const expires = dateOf(headerOf(answer, EXPIRES_HEADER));
+      const contentType = getHeader(response, "content-type") || DEFAULT_CONTENT_TYPE;
+      const modified = parseDate(getHeader(response, MODIFIED_HEADER));
+      if (context === "") throw invalidResponse("a value without a context", meta);
+      const expires = parseDate(getHeader(response, EXPIRES_HEADER));
       return {
-        siblings: [new Sibling({ bytes: answer.body, contentType, modified, expires })],
+        siblings: [new Sibling({ bytes: response.body, contentType, modified, expires })],
         context,
         owners,
       };
     }
     case 300:
-      return { siblings: siblingsOf(answer, asked), context, owners };
+      return { siblings: parseSiblings(response, meta), context, owners };
     default: {
-      const error = errorOfAnswer(answer, asked);
+      const error = errorFromResponse(response, meta);
       if (error.code !== "key_not_found") throw error;
       return { siblings: [], context, owners };
     }
   }
 }
 
-function ownersOf(header: string): OwnersResponded | undefined {
+function parseOwners(header: string): OwnersResponded | undefined {
   const match = /^(\d+)\/(\d+)$/.exec(header);
-  return match === null ? undefined : { answered: Number(match[1]), total: Number(match[2]) };
+  return match === null ? undefined : { responded: Number(match[1]), total: Number(match[2]) };
 }
 
-function siblingsOf(answer: Answer, asked: Asked): Sibling[] {
-  const body = parseJson(answer.body);
+function parseSiblings(response: HttpResponse, meta: RequestMeta): Sibling[] {
+  const body = parseJson(response.body);
   const list = isObject(body) ? body["siblings"] : undefined;
-  if (!Array.isArray(list) || list.length < 2) throw badAnswer("300 without a list of siblings", asked);
+  if (!Array.isArray(list) || list.length < 2)
+    throw invalidResponse("status 300 without a list of siblings", meta);
   return list.map((item: unknown) => {
-    const sibling = siblingOf(item);
-    if (sibling === undefined) throw badAnswer("a sibling without value and contentType", asked);
+    const sibling = parseSibling(item);
+    if (sibling === undefined) throw invalidResponse("a sibling without a value or contentType", meta);
     return sibling;
   });
 }
 
-function badAnswer(what: string, asked: Asked): DynamoError {
+function invalidResponse(problem: string, meta: RequestMeta): DynamoError {
   return new DynamoError(
-    `${asked.endpoint} answered ${what}: is it a DynamoKV node of a version that we know?`,
+    `${meta.endpoint} returned ${problem}; is it a DynamoKV node of a supported version?`,
     {
       code: "invalid_response",
-      requestId: asked.requestId,
-      endpoint: asked.endpoint,
+      requestId: meta.requestId,
+      endpoint: meta.endpoint,
     },
   );
 }
 
 interface KeyPage extends Page<string | Uint8Array> {
   /** The fraction of the store scanned so far, from 0 to 1. */
-  readonly scanned: number;
+  readonly progress: number;
 }
 
-function readKeyPage(answer: Answer, asked: Asked): KeyPage {
-  const { page, ...read } = readPage(answer, asked, { list: "keys", itemOf: nameOf });
-  const { scanned } = page;
-  if (typeof scanned !== "number" || !(scanned >= 0 && scanned <= 1)) throw badPage(asked);
-  return { ...read, scanned };
+function parseKeyPage(response: HttpResponse, meta: RequestMeta): KeyPage {
+  const { page, ...rest } = parsePage(response, meta, { list: "keys", parseItem: decodeName });
+  const { progress } = page;
+  if (typeof progress !== "number" || !(progress >= 0 && progress <= 1)) throw invalidPage(meta);
+  return { ...rest, progress };
 }
 
-function readRecordPage(answer: Answer, asked: Asked): Page<Entry> {
-  const { items, next } = readPage(answer, asked, { list: "records", itemOf: entryOf });
+function parseRecordPage(response: HttpResponse, meta: RequestMeta): Page<Entry> {
+  const { items, next } = parsePage(response, meta, { list: "records", parseItem: parseEntry });
   return { items, next };
 }
 
 /** Parses a scan page without values. */
-function readNamePage(answer: Answer, asked: Asked): Page<Named> {
-  const { items, next } = readPage(answer, asked, { list: "records", itemOf: namesOf });
+function parseBucketKeyPage(response: HttpResponse, meta: RequestMeta): Page<BucketKey> {
+  const { items, next } = parsePage(response, meta, { list: "records", parseItem: parseBucketKey });
   return { items, next };
 }
 
-function readPage<T>(
-  answer: Answer,
-  asked: Asked,
-  { list, itemOf }: { list: string; itemOf: (item: unknown) => T | undefined },
+function parsePage<T>(
+  response: HttpResponse,
+  meta: RequestMeta,
+  { list, parseItem }: { list: string; parseItem: (item: unknown) => T | undefined },
 ): Page<T> & { readonly page: Readonly<Record<string, unknown>> } {
-  const page = parseJson(answer.body);
-  if (!isObject(page) || !Array.isArray(page[list])) throw badPage(asked);
+  const page = parseJson(response.body);
+  if (!isObject(page) || !Array.isArray(page[list])) throw invalidPage(meta);
   const { next } = page;
-  if (next !== undefined && (typeof next !== "string" || next === "")) throw badPage(asked);
+  if (next !== undefined && (typeof next !== "string" || next === "")) throw invalidPage(meta);
   const items = page[list].map((item: unknown) => {
-    const read = itemOf(item);
-    if (read === undefined) throw badPage(asked);
-    return read;
+    const parsed = parseItem(item);
+    if (parsed === undefined) throw invalidPage(meta);
+    return parsed;
   });
   return { page, items, next };
 }
 
-function namesOf(record: unknown): Named | undefined {
+function parseBucketKey(record: unknown): BucketKey | undefined {
   if (!isObject(record)) return undefined;
-  const [bucket, key] = [nameOf(record["bucket"]), nameOf(record["key"])];
+  const [bucket, key] = [decodeName(record["bucket"]), decodeName(record["key"])];
   return bucket === undefined || key === undefined ? undefined : { bucket, key };
 }
 
-function badPage({ endpoint, requestId }: Asked): DynamoError {
-  const message = `${endpoint} answered no page of keys: is it a DynamoKV node of a version that we know?`;
+function invalidPage({ endpoint, requestId }: RequestMeta): DynamoError {
+  const message = `${endpoint} did not return a page of keys; is it a DynamoKV node of a supported version?`;
   return new DynamoError(message, { code: "invalid_response", requestId, endpoint });
 }
 
 /** Fetches the pages of scans and key listings. */
-export class StoreWalk {
-  readonly #read: (path: string, query: string, options: CallOptions) => Promise<CallResult & Asked>;
+export class Scanner {
+  readonly #read: (path: string, query: string, options: CallOptions) => Promise<CallResult & RequestMeta>;
 
-  constructor(read: (path: string, query: string, options: CallOptions) => Promise<CallResult & Asked>) {
+  constructor(
+    read: (path: string, query: string, options: CallOptions) => Promise<CallResult & RequestMeta>,
+  ) {
     this.#read = read;
   }
 
   async *keys(bucket: Name, options: KeysOptions): AsyncGenerator<Name, void, undefined> {
-    const { prefix = "", r, onProgress, ...call } = options;
+    const { prefix = "", r, onProgress, ...callOptions } = options;
     const path = `/v1/kv/${pathSegment(bucket, "bucket")}`;
-    const asked = { prefix: prefix.length === 0 ? undefined : pathSegment(prefix, "key"), r };
+    const parameters = { prefix: prefix.length === 0 ? undefined : pathSegment(prefix, "key"), r };
     let after: string | undefined;
     do {
-      const result = await this.#read(path, queryOf({ ...asked, after }), call);
-      const { items, scanned, next } = readKeyPage(result.answer, result);
+      const result = await this.#read(path, buildQuery({ ...parameters, after }), callOptions);
+      const { items, progress, next } = parseKeyPage(result.response, result);
       yield* items;
-      onProgress?.(scanned);
+      onProgress?.(progress);
       after = next;
     } while (after !== undefined);
   }
 
   async records(options: ScanOptions): Promise<Page<Entry>> {
     const result = await this.#read("/v1/scan", scanQuery(options), options);
-    return readRecordPage(result.answer, result);
+    return parseRecordPage(result.response, result);
   }
 
-  async names(options: ScanOptions): Promise<Page<Named>> {
+  async bucketKeys(options: ScanOptions): Promise<Page<BucketKey>> {
     const result = await this.#read("/v1/scan", `${scanQuery(options)}&values=false`, options);
-    return readNamePage(result.answer, result);
+    return parseBucketKeyPage(result.response, result);
   }
 }
 
-function scanQuery({ bucket, after, limit = 1_000, r, part }: ScanOptions): string {
+function scanQuery({ bucket, after, limit = 1_000, r, shard }: ScanOptions): string {
   const escaped = bucket === undefined ? undefined : pathSegment(bucket, "bucket");
-  return queryOf({ limit, bucket: escaped, after, r, ...part });
+  return buildQuery({ limit, bucket: escaped, after, r, ...shard });
 }

@@ -6,11 +6,11 @@ import {
 } from "../common/api/http.ts";
 import { DynamoError } from "./errors.ts";
 import {
-  type Answer,
-  errorOfAnswer,
-  errorOfFailure,
-  type Exchange,
-  ExchangeFailed,
+  type HttpResponse,
+  errorFromResponse,
+  errorFromTransport,
+  type HttpRequest,
+  TransportError,
   type HttpConnections,
 } from "./http.ts";
 import type { EndpointPool } from "./routing.ts";
@@ -27,10 +27,9 @@ import type { EndpointPool } from "./routing.ts";
  * since.
  */
 
-
 /** One logical request from the application. */
 export interface Call {
-  readonly method: Exchange["method"];
+  readonly method: HttpRequest["method"];
   readonly path: string;
   /** Without the leading "?". Each attempt appends timeout_ms. */
   readonly query: string;
@@ -50,20 +49,20 @@ export interface Call {
 }
 
 export interface CallResult {
-  readonly answer: Answer;
+  readonly response: HttpResponse;
   readonly endpoint: string;
 }
 
-export interface CallerPorts {
+export interface RetryingCallerDeps {
   readonly connections: HttpConnections;
   readonly pool: EndpointPool;
   readonly budget: RetryBudget;
   /** Returns the application's headers. Called before each attempt. */
-  readonly ownHeaders: () => Readonly<Record<string, string>>;
+  readonly getHeaders: () => Readonly<Record<string, string>>;
   /**
    * Called when an endpoint does not respond or has no ring, which suggests that the routing table is stale.
    */
-  readonly endpointSilent: () => void;
+  readonly onEndpointDown: () => void;
 }
 
 /**
@@ -73,11 +72,11 @@ export interface CallerPorts {
 const QUICK_RETRIES = 3;
 
 export class RetryingCaller {
-  readonly #ports: CallerPorts;
+  readonly #deps: RetryingCallerDeps;
   readonly #limits: RetryLimits;
 
-  constructor(ports: CallerPorts, limits: RetryLimits) {
-    this.#ports = ports;
+  constructor(deps: RetryingCallerDeps, limits: RetryLimits) {
+    this.#deps = deps;
     this.#limits = limits;
   }
 
@@ -87,14 +86,14 @@ export class RetryingCaller {
     const tried: string[] = [];
     let maybeApplied = false;
     let context: string | undefined;
-    let said: DynamoError | undefined;
-    this.#ports.budget.callStarted();
+    let serverError: DynamoError | undefined;
+    this.#deps.budget.callStarted();
     for (let retry = 0; ; retry++) {
-      const endpoint = this.#ports.pool.pick(call.preferred, tried, performance.now());
+      const endpoint = this.#deps.pool.pick(call.preferred, tried, performance.now());
       const attempt = call.firstAttempt + retry;
       const headers =
-        call.writes && attempt > 1 ? headersOfRetry(call.headers, attempt, context) : call.headers;
-      const outcome = await this.#attempt(
+        call.writes && attempt > 1 ? buildRetryHeaders(call.headers, attempt, context) : call.headers;
+      const result = await this.#attempt(
         { ...call, headers },
         {
           endpoint,
@@ -102,18 +101,18 @@ export class RetryingCaller {
           retriesLeft: this.#limits.retries - retry,
         },
       );
-      if (!(outcome instanceof DynamoError)) return { answer: outcome, endpoint };
-      maybeApplied ||= outcome.maybeApplied;
-      context = outcome.context ?? context;
-      if (outcome.status !== undefined) said = outcome;
+      if (!(result instanceof DynamoError)) return { response: result, endpoint };
+      maybeApplied ||= result.maybeApplied;
+      context = result.context ?? context;
+      if (result.status !== undefined) serverError = result;
       const previous = tried.indexOf(endpoint);
       if (previous >= 0) tried.splice(previous, 1);
       tried.push(endpoint);
-      const waitMs = this.#waitBeforeRetry(outcome, retry, tried);
-      const hopeless = !outcome.retriable || retry >= this.#limits.retries;
-      if (hopeless || performance.now() + waitMs >= deadlineMs || !this.#mayRetry(outcome)) {
+      const waitMs = this.#retryDelayMs(result, retry, tried);
+      const isFinal = !result.retriable || retry >= this.#limits.retries;
+      if (isFinal || performance.now() + waitMs >= deadlineMs || !this.#mayRetry(result)) {
         // An error returned by a node is more informative than another node being down.
-        const last = outcome.code === "unreachable" ? (said ?? outcome) : outcome;
+        const last = result.code === "unreachable" ? (serverError ?? result) : result;
         throw finalError(last, { attempts: retry + 1, tried, maybeApplied, context });
       }
       await pause(waitMs, call.signal);
@@ -123,7 +122,7 @@ export class RetryingCaller {
   async #attempt(
     call: Call,
     attempt: { endpoint: string; deadlineMs: number; retriesLeft: number },
-  ): Promise<Answer | DynamoError> {
+  ): Promise<HttpResponse | DynamoError> {
     const { endpoint, deadlineMs, retriesLeft } = attempt;
     const remainingMs = Math.max(1, deadlineMs - performance.now());
     const timeoutMs = attemptTimeoutMs({ remainingMs, retriesLeft });
@@ -133,9 +132,9 @@ export class RetryingCaller {
     const query = `${call.query}${call.query === "" ? "" : "&"}timeout_ms=${serverMs}`;
     try {
       const { method, body, signal } = call;
-      const headers = { ...this.#ports.ownHeaders(), ...call.headers };
+      const headers = { ...this.#deps.getHeaders(), ...call.headers };
       const path = `${call.path}?${query}`;
-      const answer = await this.#ports.connections.send({
+      const response = await this.#deps.connections.send({
         method,
         endpoint,
         path,
@@ -144,21 +143,21 @@ export class RetryingCaller {
         timeoutMs,
         signal,
       });
-      const isExpected = call.expected.includes(answer.status);
-      const error = isExpected ? undefined : errorOfAnswer(answer, { ...call, endpoint });
-      if (error !== undefined && servesNobody(error)) this.#passOver(endpoint);
-      else this.#ports.pool.answered(endpoint);
-      return error ?? answer;
-    } catch (failure) {
-      if (!(failure instanceof ExchangeFailed)) throw failure;
-      if (failure.reason !== "aborted") this.#passOver(endpoint);
-      return errorOfFailure(failure, { ...call, endpoint });
+      const isExpected = call.expected.includes(response.status);
+      const error = isExpected ? undefined : errorFromResponse(response, { ...call, endpoint });
+      if (error !== undefined && isUnavailable(error)) this.#markDown(endpoint);
+      else this.#deps.pool.markUp(endpoint);
+      return error ?? response;
+    } catch (cause) {
+      if (!(cause instanceof TransportError)) throw cause;
+      if (cause.reason !== "aborted") this.#markDown(endpoint);
+      return errorFromTransport(cause, { ...call, endpoint });
     }
   }
 
-  #passOver(endpoint: string): void {
-    this.#ports.pool.silent(endpoint, performance.now());
-    this.#ports.endpointSilent();
+  #markDown(endpoint: string): void {
+    this.#deps.pool.markDown(endpoint, performance.now());
+    this.#deps.onEndpointDown();
   }
 
   /**
@@ -166,38 +165,40 @@ export class RetryingCaller {
    * Retry-After applies only when retrying the same endpoint, except for the first few no_ring errors, where
    * a load balancer may route the retry to a member.
    */
-  #waitBeforeRetry(error: DynamoError, retry: number, tried: readonly string[]): number {
-    const next = this.#ports.pool.hasUntried(tried);
-    if (next && servesNobody(error)) return 0;
+  #retryDelayMs(error: DynamoError, retry: number, tried: readonly string[]): number {
+    const hasUntried = this.#deps.pool.hasUntried(tried);
+    if (hasUntried && isUnavailable(error)) return 0;
     const backoff = backoffMs(retry, this.#limits, Math.random);
-    const mayMeetAnother = next || (error.code === "no_ring" && retry < QUICK_RETRIES);
-    return mayMeetAnother ? backoff : Math.max(backoff, error.retryAfterMs ?? 0);
+    const mayReachAnotherNode = hasUntried || (error.code === "no_ring" && retry < QUICK_RETRIES);
+    return mayReachAnotherNode ? backoff : Math.max(backoff, error.retryAfterMs ?? 0);
   }
 
   #mayRetry(error: DynamoError): boolean {
-    return servesNobody(error) || this.#ports.budget.take();
+    return isUnavailable(error) || this.#deps.budget.take();
   }
 }
 
 /** `context` comes from a failed attempt that may have been applied. */
-function headersOfRetry(
+function buildRetryHeaders(
   headers: Call["headers"],
   attempt: number,
   context: string | undefined,
 ): Call["headers"] {
-  const again = { ...headers, [ATTEMPT_HEADER]: String(attempt) };
-  if (context === undefined) return again;
+  const retryHeaders = { ...headers, [ATTEMPT_HEADER]: String(attempt) };
+  if (context === undefined) return retryHeaders;
   // Both contexts must fit within the header size limit. Without this one, the nodes look up the first
   // attempt themselves.
-  const bothLength = context.length + (headers[CONTEXT_HEADER]?.length ?? 0);
-  return bothLength > MAX_CONTEXT_HEADER_LENGTH ? again : { ...again, [FAILED_CONTEXT_HEADER]: context };
+  const combinedLength = context.length + (headers[CONTEXT_HEADER]?.length ?? 0);
+  return combinedLength > MAX_CONTEXT_HEADER_LENGTH
+    ? retryHeaders
+    : { ...retryHeaders, [FAILED_CONTEXT_HEADER]: context };
 }
 
 /**
  * Whether nothing listens at the endpoint, or the node is not in a ring. In either case the attempt put no
  * load on the cluster.
  */
-function servesNobody({ code, maybeApplied }: DynamoError): boolean {
+function isUnavailable({ code, maybeApplied }: DynamoError): boolean {
   return code === "unreachable" || (code === "no_ring" && !maybeApplied);
 }
 
@@ -210,10 +211,10 @@ function finalError(
     context,
   }: { attempts: number; tried: readonly string[]; maybeApplied: boolean; context: string | undefined },
 ): DynamoError {
-  const at = tried.length === 1 ? "" : ` at ${tried.join(", ")}`;
-  const tries = attempts === 1 ? "" : ` (after ${attempts} attempts${at})`;
+  const endpointList = tried.length === 1 ? "" : ` at ${tried.join(", ")}`;
+  const suffix = attempts === 1 ? "" : ` (after ${attempts} attempts${endpointList})`;
   const { code, status, requestId, retriable, endpoint, retryAfterMs, cause } = last;
-  return new DynamoError(last.message + tries, {
+  return new DynamoError(last.message + suffix, {
     code,
     status,
     requestId,
@@ -314,8 +315,8 @@ const MIN_ATTEMPT_MS = 50;
  * wait inside the connection pool and time out there as if the node were unresponsive.
  */
 export class CallQueue {
-  readonly #parallel: number;
-  readonly #waitMs: number;
+  readonly #maxConcurrency: number;
+  readonly #queueTimeoutMs: number;
   /** Keyed by ticket number. A call that gave up leaves a gap. */
   readonly #waiting = new Map<number, () => void>();
   #nextTicket = 0;
@@ -323,41 +324,41 @@ export class CallQueue {
   #running = 0;
 
   /** @param queueTimeoutMs how long a call may stay queued */
-  constructor({ parallel, waitMs }: { parallel: number; waitMs: number }) {
-    this.#parallel = parallel;
-    this.#waitMs = waitMs;
+  constructor({ maxConcurrency, queueTimeoutMs }: { maxConcurrency: number; queueTimeoutMs: number }) {
+    this.#maxConcurrency = maxConcurrency;
+    this.#queueTimeoutMs = queueTimeoutMs;
   }
 
   /**
    * Rejects with DynamoError client_busy or aborted if the call never left the queue; nothing was sent then.
    */
   async run<T>(call: () => Promise<T>, signal: AbortSignal | undefined): Promise<T> {
-    if (this.#running < this.#parallel) this.#running += 1;
-    else await this.#turn(signal);
+    if (this.#running < this.#maxConcurrency) this.#running += 1;
+    else await this.#waitForSlot(signal);
     try {
       return await call();
     } finally {
-      this.#passOn();
+      this.#releaseSlot();
     }
   }
 
-  #turn(signal: AbortSignal | undefined): Promise<void> {
+  #waitForSlot(signal: AbortSignal | undefined): Promise<void> {
     return new Promise((resolve, reject) => {
       const ticket = this.#newestTicket++;
-      const leave = (): void => {
+      const dequeue = (): void => {
         clearTimeout(timer);
         signal?.removeEventListener("abort", abort);
         this.#waiting.delete(ticket);
       };
-      const giveUp = (code: "client_busy" | "aborted", message: string): void => {
-        leave();
+      const fail = (code: "client_busy" | "aborted", message: string): void => {
+        dequeue();
         reject(new DynamoError(message, { code, retriable: code === "client_busy" }));
       };
-      const abort = (): void => giveUp("aborted", "aborted by the caller before its turn came");
-      const timer = setTimeout(() => giveUp("client_busy", this.#busyText()), this.#waitMs);
+      const abort = (): void => fail("aborted", "aborted by the caller while queued");
+      const timer = setTimeout(() => fail("client_busy", this.#busyMessage()), this.#queueTimeoutMs);
       signal?.addEventListener("abort", abort, { once: true });
       this.#waiting.set(ticket, () => {
-        leave();
+        dequeue();
         resolve();
       });
       if (signal?.aborted) abort();
@@ -365,18 +366,19 @@ export class CallQueue {
   }
 
   /** Hands the slot of a finished call to the one that has waited longest. */
-  #passOn(): void {
+  #releaseSlot(): void {
     while (this.#nextTicket < this.#newestTicket) {
-      const begin = this.#waiting.get(this.#nextTicket++);
-      if (begin !== undefined) return begin();
+      const wake = this.#waiting.get(this.#nextTicket++);
+      if (wake !== undefined) return wake();
     }
     this.#running -= 1;
   }
 
-  #busyText(): string {
+  #busyMessage(): string {
     return (
-      `the queue of this client is too long: ${this.#parallel} calls are under way, ${this.#waiting.size} more ` +
-      `wait, and this one was not sent within ${this.#waitMs} ms. Make fewer calls at once, or raise waitMs`
+      `client queue timeout: the call was not sent within ${this.#queueTimeoutMs} ms ` +
+      `(${this.#maxConcurrency} calls in flight, ${this.#waiting.size} queued); make fewer concurrent calls ` +
+      "or raise queueTimeoutMs"
     );
   }
 }

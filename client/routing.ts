@@ -4,7 +4,6 @@ import { DynamoError } from "./errors.ts";
 
 /** Chooses the endpoint for each request, from endpoint health and the cached routing table. */
 
-
 /**
  * Picks the next endpoint to try.
  *
@@ -16,21 +15,21 @@ import { DynamoError } from "./errors.ts";
  */
 export class EndpointPool {
   readonly #configured: readonly string[];
-  readonly #rests = new Map<string, { failures: number; untilMs: number }>();
-  #turn: number;
+  readonly #cooldowns = new Map<string, { failures: number; untilMs: number }>();
+  #nextIndex: number;
 
   /**
    * @param startIndex where the round-robin starts; random, so that clients do not all start at the first
    * node
    */
-  constructor(endpoints: readonly string[], firstTurn: number) {
+  constructor(endpoints: readonly string[], startIndex: number) {
     if (!Array.isArray(endpoints) || endpoints.length === 0) {
       throw new DynamoError('endpoints must be a list, such as ["http://127.0.0.1:8081"]', {
         code: "invalid_argument",
       });
     }
     this.#configured = endpoints.map(parseEndpoint);
-    this.#turn = firstTurn;
+    this.#nextIndex = startIndex;
   }
 
   get configured(): readonly string[] {
@@ -40,12 +39,12 @@ export class EndpointPool {
   /** @param tried the endpoints that this call has already tried, oldest first */
   pick(preferred: readonly string[], tried: readonly string[], nowMs: number): string {
     const candidates = [...preferred, ...this.#rotated().filter((endpoint) => !preferred.includes(endpoint))];
-    const fresh = candidates.filter((endpoint) => !tried.includes(endpoint));
-    const awake = fresh.find((endpoint) => this.#isAwake(endpoint, nowMs));
+    const untried = candidates.filter((endpoint) => !tried.includes(endpoint));
+    const available = untried.find((endpoint) => this.#isAvailable(endpoint, nowMs));
     const picked =
-      awake ?? fresh[0] ?? tried.find((endpoint) => candidates.includes(endpoint)) ?? candidates[0]!;
-    const rest = this.#rests.get(picked);
-    if (rest !== undefined) rest.untilMs = Math.max(rest.untilMs, nowMs + PROBE_MS);
+      available ?? untried[0] ?? tried.find((endpoint) => candidates.includes(endpoint)) ?? candidates[0]!;
+    const cooldown = this.#cooldowns.get(picked);
+    if (cooldown !== undefined) cooldown.untilMs = Math.max(cooldown.untilMs, nowMs + PROBE_MS);
     return picked;
   }
 
@@ -53,35 +52,35 @@ export class EndpointPool {
     return this.#configured.some((endpoint) => !tried.includes(endpoint));
   }
 
-  answered(endpoint: string): void {
-    this.#rests.delete(endpoint);
+  markUp(endpoint: string): void {
+    this.#cooldowns.delete(endpoint);
   }
 
-  silent(endpoint: string, nowMs: number): void {
-    const failures = (this.#rests.get(endpoint)?.failures ?? 0) + 1;
-    this.#rests.set(endpoint, {
+  markDown(endpoint: string, nowMs: number): void {
+    const failures = (this.#cooldowns.get(endpoint)?.failures ?? 0) + 1;
+    this.#cooldowns.set(endpoint, {
       failures,
-      untilMs: nowMs + Math.min(MAX_REST_MS, MIN_REST_MS * 2 ** (failures - 1)),
+      untilMs: nowMs + Math.min(MAX_COOLDOWN_MS, MIN_COOLDOWN_MS * 2 ** (failures - 1)),
     });
-    if (this.#rests.size > MAX_RESTS) this.#rests.delete(this.#rests.keys().next().value!);
+    if (this.#cooldowns.size > MAX_COOLDOWNS) this.#cooldowns.delete(this.#cooldowns.keys().next().value!);
   }
 
-  #isAwake(endpoint: string, nowMs: number): boolean {
-    const rest = this.#rests.get(endpoint);
-    return rest === undefined || nowMs >= rest.untilMs;
+  #isAvailable(endpoint: string, nowMs: number): boolean {
+    const cooldown = this.#cooldowns.get(endpoint);
+    return cooldown === undefined || nowMs >= cooldown.untilMs;
   }
 
   #rotated(): string[] {
-    const start = this.#turn++ % this.#configured.length;
+    const start = this.#nextIndex++ % this.#configured.length;
     return [...this.#configured.slice(start), ...this.#configured.slice(0, start)];
   }
 }
 
-const MIN_REST_MS = 200;
-const MAX_REST_MS = 10_000;
+const MIN_COOLDOWN_MS = 200;
+const MAX_COOLDOWN_MS = 10_000;
 const PROBE_MS = 500;
 /** Bounds memory as the addresses in the routing table change. */
-const MAX_RESTS = 1_024;
+const MAX_COOLDOWNS = 1_024;
 
 /**
  * Normalizes an endpoint to `http://host:port` with an optional path and no trailing slash. A bare
@@ -90,9 +89,9 @@ const MAX_RESTS = 1_024;
 export function parseEndpoint(text: string): string {
   const withScheme = /^[a-z]+:\/\//i.test(text) ? text : `http://${text}`;
   const url = URL.canParse(withScheme) ? new URL(withScheme) : undefined;
-  const usable = url !== undefined && (url.protocol === "http:" || url.protocol === "https:");
-  if (!usable || url.search !== "" || url.hash !== "" || url.username !== "") {
-    throw new DynamoError(`not an endpoint: ${JSON.stringify(text)}; write it as http://host:port`, {
+  const isHttp = url !== undefined && (url.protocol === "http:" || url.protocol === "https:");
+  if (!isHttp || url.search !== "" || url.hash !== "" || url.username !== "") {
+    throw new DynamoError(`invalid endpoint ${JSON.stringify(text)}; expected http://host:port`, {
       code: "invalid_argument",
     });
   }
@@ -134,7 +133,7 @@ export class RoutingTableCache {
   }
 
   /** Marks the table as possibly stale, so that a later call refreshes it, at most once per second. */
-  doubt(nowMs: number): void {
+  invalidate(nowMs: number): void {
     this.#loadAtMs = Math.min(this.#loadAtMs, nowMs + MIN_REFRESH_MS);
   }
 

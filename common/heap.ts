@@ -19,9 +19,9 @@ export function heapFlags(execArgv: readonly string[] = []): string[] {
     "--max-semi-space-size": Math.min(limitMib / 128, 4),
     "--max-old-space-size": Math.min(limitMib * 0.75, OLD_SPACE_MIB_FAST_GROWTH - 1),
   };
-  const given = [process.env["NODE_OPTIONS"], ...execArgv].join(" ").replaceAll("_", "-");
+  const existingFlags = [process.env["NODE_OPTIONS"], ...execArgv].join(" ").replaceAll("_", "-");
   return Object.entries(sizesMib)
-    .filter(([flag]) => !given.includes(flag))
+    .filter(([flag]) => !existingFlags.includes(flag))
     .map(([flag, mib]) => `${flag}=${Math.max(1, Math.floor(mib))}`);
 }
 

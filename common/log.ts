@@ -1,6 +1,6 @@
 import { Writable } from "node:stream";
 import winston from "winston";
-import { visibleText } from "./format.ts";
+import { escapeControlCharacters } from "./format.ts";
 
 /**
  * Structured logging for nodes and the operator: one JSON object per line, `{"time", "level", "event",
@@ -18,7 +18,7 @@ export interface LogLine {
   /** One sentence that describes what happened, including names and numbers. */
   readonly message: string;
   /** The recommended action, if any. */
-  readonly advice?: string | undefined;
+  readonly action?: string | undefined;
   /**
    * Limits lines with the same `event` and the same value here, such as a peer ID, to one per 30 s. A peer
    * with the wrong secret reconnects every few seconds, and a port scanner connects thousands of times.
@@ -46,20 +46,20 @@ export function createLog({ level, base, stream }: LogOptions): Log {
   });
   const throttle = new Throttle();
   return (line) => {
-    if (LEVELS[line.level] > LEVELS[level] || throttle.drops(line)) return;
-    logger.log({ level: line.level, message: lineText(line, base) });
+    if (LEVELS[line.level] > LEVELS[level] || throttle.shouldDrop(line)) return;
+    logger.log({ level: line.level, message: formatLine(line, base) });
   };
 }
 
 /** Formats a line without the trailing newline. */
-function lineText({ level, event, message, ...fields }: LogLine, base = {}): string {
+function formatLine({ level, event, message, ...fields }: LogLine, base = {}): string {
   const time = new Date().toISOString();
   const line = { time, level, event, message, ...base, ...fields, throttleBy: undefined };
   // Some fields come from peers and clients, and logs are read in terminals.
-  return visibleText(JSON.stringify(line, shown));
+  return escapeControlCharacters(JSON.stringify(line, jsonReplacer));
 }
 
-function shown(_name: string, value: unknown): unknown {
+function jsonReplacer(_name: string, value: unknown): unknown {
   // An Error would otherwise be serialized as {}.
   if (value instanceof Error) return { message: value.message, stack: value.stack };
   // Clock readings have more digits than are useful.
@@ -71,12 +71,12 @@ function shown(_name: string, value: unknown): unknown {
 export class Throttle {
   readonly #lastMs = new Map<string, number>();
 
-  drops({ event, throttleBy }: LogLine): boolean {
+  shouldDrop({ event, throttleBy }: LogLine): boolean {
     if (throttleBy === undefined) return false;
     const key = `${event} ${throttleBy}`;
     const nowMs = performance.now();
     const lastMs = this.#lastMs.get(key);
-    if (lastMs !== undefined && nowMs - lastMs < REPEAT_MS) return true;
+    if (lastMs !== undefined && nowMs - lastMs < THROTTLE_WINDOW_MS) return true;
     if (this.#lastMs.size >= MAX_KEYS) this.#lastMs.clear();
     this.#lastMs.set(key, nowMs);
     return false;
@@ -84,11 +84,11 @@ export class Throttle {
 }
 
 const MAX_KEYS = 1_000;
-const REPEAT_MS = 30_000;
+const THROTTLE_WINDOW_MS = 30_000;
 
 /** Formats a count with its noun: `1 record`, `2 records`. */
-export function counted(count: number, one: string, more = `${one}s`): string {
-  return `${count} ${count === 1 ? one : more}`;
+export function pluralize(count: number, singular: string, plural = `${singular}s`): string {
+  return `${count} ${count === 1 ? singular : plural}`;
 }
 
 /**
@@ -101,13 +101,13 @@ class LogOutput extends Writable {
   readonly #target: NodeJS.WriteStream;
   #dropped = 0;
   /** Dropped lines that have not been reported in the log yet. */
-  #untold = 0;
+  #unreported = 0;
 
   /** `target` is stdout or stderr. The process must not write to it in any other way. */
   constructor(target: NodeJS.WriteStream) {
     super({ decodeStrings: false });
     this.#target = target;
-    outlive(target);
+    tolerateStreamFailures(target);
   }
 
   /** Lines dropped since the process started. */
@@ -117,29 +117,29 @@ class LogOutput extends Writable {
 
   /** Whether the most recent lines were dropped. */
   get isFailing(): boolean {
-    return this.#untold > 0;
+    return this.#unreported > 0;
   }
 
   override _write(line: string, _encoding: BufferEncoding, done: () => void): void {
     done();
-    if (this.#target.writableLength > MAX_WAITING_BYTES) return this.#drop();
-    const untold = this.#untold;
-    this.#untold = 0;
-    this.#target.write(noticeOf(untold) + line, (error) => {
+    if (this.#target.writableLength > MAX_BUFFERED_BYTES) return this.#drop();
+    const unreported = this.#unreported;
+    this.#unreported = 0;
+    this.#target.write(formatDropNotice(unreported) + line, (error) => {
       if (error === undefined || error === null) return;
-      this.#untold += untold;
+      this.#unreported += unreported;
       this.#drop();
     });
   }
 
   #drop(): void {
     this.#dropped++;
-    this.#untold++;
+    this.#unreported++;
   }
 }
 
 /** Keeps the process running, without blocking, if a standard stream fails or its terminal is paused. */
-export function outlive(stream: NodeJS.WriteStream): void {
+export function tolerateStreamFailures(stream: NodeJS.WriteStream): void {
   // Failures are reported to the callback of each write.
   stream.on("error", () => undefined);
   // Node.js writes to terminals synchronously, unlike pipes, so Ctrl-S would freeze the entire process.
@@ -148,14 +148,16 @@ export function outlive(stream: NodeJS.WriteStream): void {
 }
 
 /** The notice starts with a newline, because a full disk may have truncated the previous line. */
-function noticeOf(lines: number): string {
+function formatDropNotice(lines: number): string {
   if (lines === 0) return "";
-  const message = `${counted(lines, "log line")} dropped: the reader of the log was blocked or gone, or its disk was full`;
-  return `\n${lineText({ level: "warn", event: "log_lines_dropped", message, lines })}\n`;
+  const message =
+    `dropped ${pluralize(lines, "log line")}: the log reader was blocked or had exited, or the log disk ` +
+    "was full";
+  return `\n${formatLine({ level: "warn", event: "log_lines_dropped", message, lines })}\n`;
 }
 
 /** Enough for a few thousand lines. */
-const MAX_WAITING_BYTES = 1024 * 1024;
+const MAX_BUFFERED_BYTES = 1024 * 1024;
 
 /** The log of a process on stdout: the program's own lines, Node.js warnings and fatal errors. */
 export interface ProcessLog {
@@ -165,7 +167,7 @@ export interface ProcessLog {
   /**
    * Returns an error handler that logs `event` with the description and the error, then exits the process.
    */
-  readonly die: (event: string, what: string) => (error: unknown) => void;
+  readonly fatal: (event: string, description: string) => (error: unknown) => void;
 }
 
 export interface ProcessLogOptions {
@@ -180,26 +182,26 @@ export interface ProcessLogOptions {
 export function openProcessLog({ program, level, base }: ProcessLogOptions): ProcessLog {
   const output = new LogOutput(process.stdout);
   const log = createLog({ level, base, stream: output });
-  outlive(process.stderr);
-  const die = (event: string, what: string) => (error: unknown) => {
-    const message = `${what}: ${error instanceof Error ? error.message : String(error)}`;
+  tolerateStreamFailures(process.stderr);
+  const fatal = (event: string, description: string) => (error: unknown) => {
+    const message = `${description}: ${error instanceof Error ? error.message : String(error)}`;
     log({ level: "error", event, message, error });
     // The line is written asynchronously, so exit after a short delay, whatever state the process is in.
     setTimeout(() => {
       if (output.isFailing) process.stderr.write(`${program}: ${message}\n`);
       process.exit(EXIT_FAILED);
-    }, LAST_WORDS_MS);
+    }, EXIT_DELAY_MS);
   };
-  const dieOfBug = die("process_failed", "a bug ends this process");
-  process.on("uncaughtException", dieOfBug);
-  process.on("unhandledRejection", dieOfBug);
+  const onUncaught = fatal("process_failed", "exiting after an unexpected error");
+  process.on("uncaughtException", onUncaught);
+  process.on("unhandledRejection", onUncaught);
   // By default, Node.js writes warnings to stderr as plain text and blocks until they are read.
   process.removeAllListeners("warning");
   process.on("warning", (warning) =>
-    log({ level: "warn", event: "runtime_warning", message: `Node.js warns: ${warning.message}`, warning }),
+    log({ level: "warn", event: "runtime_warning", message: `Node.js warning: ${warning.message}`, warning }),
   );
-  return { log, linesDropped: () => output.dropped, die };
+  return { log, linesDropped: () => output.dropped, fatal };
 }
 
 const EXIT_FAILED = 1;
-const LAST_WORDS_MS = 100;
+const EXIT_DELAY_MS = 100;

@@ -2,12 +2,11 @@ import { collectDefaultMetrics, Counter, Gauge, Histogram, Registry } from "prom
 
 /** Helpers around prom-client, shared by nodes and the operator. */
 
-
 /**
  * Registers metrics whose values are read from existing state at scrape time, so they cost nothing between
  * scrapes.
  */
-export class MetricReadings {
+export class ScrapeTimeMetrics {
   readonly #registry: Registry;
 
   constructor(registry: Registry) {
@@ -28,7 +27,7 @@ export class MetricReadings {
   /**
    * Registers a gauge with one series per label value. A series disappears once `read` stops returning it.
    */
-  gauges(name: string, help: string, { label, read }: LabelledReadings): void {
+  gauges(name: string, help: string, { label, read }: LabeledReader): void {
     new Gauge({
       name,
       help,
@@ -55,7 +54,7 @@ export class MetricReadings {
   }
 
   /** Like `total`, with one series per label value. */
-  totals(name: string, help: string, { label, read }: LabelledReadings): void {
+  totals(name: string, help: string, { label, read }: LabeledReader): void {
     new Counter({
       name,
       help,
@@ -69,7 +68,7 @@ export class MetricReadings {
   }
 }
 
-interface LabelledReadings {
+interface LabeledReader {
   readonly label: string;
   readonly read: () => Iterable<readonly [value: string, reading: number]>;
 }
@@ -81,8 +80,8 @@ interface LabelledReadings {
 export function createRegistry(logLinesDropped: () => number): Registry {
   const registry = new Registry();
   collectDefaultMetrics({ register: registry });
-  const help = "log lines that nothing took";
-  new MetricReadings(registry).total("dynamokv_log_lines_dropped_total", help, logLinesDropped);
+  const help = "log lines dropped because they could not be written";
+  new ScrapeTimeMetrics(registry).total("dynamokv_log_lines_dropped_total", help, logLinesDropped);
   return registry;
 }
 
@@ -92,23 +91,23 @@ export interface MetricsPage {
 }
 
 /** Renders the response to GET /metrics. */
-async function exposeMetrics(registry: Registry): Promise<MetricsPage> {
+async function renderMetrics(registry: Registry): Promise<MetricsPage> {
   return { contentType: registry.contentType, text: await registry.metrics() };
 }
 
-const PAGE_MS = 1_000;
+const CACHE_MS = 1_000;
 
 /**
  * Returns a function that renders the metrics and caches the result for a second. Rendering blocks the event
  * loop, and therefore requests, for several milliseconds.
  */
-export function sharedMetrics(registry: Registry): () => Promise<MetricsPage> {
+export function cachedMetrics(registry: Registry): () => Promise<MetricsPage> {
   let page: Promise<MetricsPage> | undefined;
   let renderedMs = 0;
   return () => {
     const nowMs = performance.now();
-    if (page === undefined || nowMs - renderedMs >= PAGE_MS) {
-      page = exposeMetrics(registry);
+    if (page === undefined || nowMs - renderedMs >= CACHE_MS) {
+      page = renderMetrics(registry);
       renderedMs = nowMs;
     }
     return page;
@@ -119,7 +118,7 @@ export function sharedMetrics(registry: Registry): () => Promise<MetricsPage> {
  * Returns a function that registers a counter. prom-client keeps every series forever, so label values must
  * come from a bounded set (error codes, known commands, authenticated peers), never from client input.
  */
-export function countersIn(registry: Registry) {
+export function counterFactory(registry: Registry) {
   return <Label extends string = never>(name: string, help: string, ...labelNames: Label[]): Counter<Label> =>
     new Counter({ name, help, labelNames, registers: [registry] });
 }

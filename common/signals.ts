@@ -13,8 +13,8 @@ export function ignoreSignals(log: Log): void {
       log({
         level: "warn",
         event: "signal_ignored",
-        message: `this process ignored ${signal}`,
-        advice: "to stop it, send SIGTERM",
+        message: `ignored ${signal}`,
+        action: "send SIGTERM to stop the process",
         signal,
       }),
     );

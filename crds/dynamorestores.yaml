@@ -1,4 +1,4 @@
-# Made of operator/api by `npm run crds`; do not edit.
+# Generated from operator/api by `npm run crds`; do not edit.
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
@@ -27,27 +27,27 @@ spec:
         - name: Cluster
           type: string
           jsonPath: .spec.cluster
-          description: The cluster that gets the keys
+          description: Target DynamoCluster
         - name: Status
           type: string
           jsonPath: .status.phase
-          description: How far it is
+          description: Phase of the restore
         - name: Keys
           type: integer
           jsonPath: .status.keys
-          description: Keys that it wrote
+          description: Number of keys written
         - name: Age
           type: date
           jsonPath: .metadata.creationTimestamp
-          description: Since it was created
+          description: Time since creation
         - name: Message
           type: string
           jsonPath: .status.message
-          description: What happens now, or what to do
+          description: Current state and any required action
       schema:
         openAPIV3Schema:
           type: object
-          description: Writes the keys of a backup into a living DynamoCluster, once.
+          description: A one-time restore of a backup into a running DynamoCluster.
           required:
             - spec
           properties:
@@ -63,30 +63,30 @@ spec:
                   maxLength: 52
             spec:
               type: object
-              description: 'What to restore, and where. It cannot be changed: make another DynamoRestore.'
+              description: 'The backup to restore and the target cluster. Immutable: create a new DynamoRestore instead.'
               required:
                 - cluster
               properties:
                 cluster:
                   type: string
-                  description: The DynamoCluster that gets the keys. It is in the same namespace.
+                  description: Name of the target DynamoCluster, in the same namespace.
                   minLength: 1
                   maxLength: 40
                 s3:
                   type: object
-                  description: A bucket of S3, or of a server that speaks the same.
+                  description: A bucket in S3 or an S3-compatible store.
                   required:
                     - bucket
                   properties:
                     bucket:
                       type: string
-                      description: Name of the bucket. It must exist.
+                      description: Name of an existing bucket.
                       minLength: 1
                       maxLength: 512
                       pattern: ^[a-zA-Z0-9][a-zA-Z0-9._-]+$
                     prefix:
                       type: string
-                      description: What the names of all files begin with.
+                      description: Key prefix for all backup files.
                       minLength: 1
                       maxLength: 512
                       pattern: ^[^/]
@@ -99,45 +99,45 @@ spec:
                       default: us-east-1
                     endpoint:
                       type: string
-                      description: URL of the server. If missing, it is Amazon's.
+                      description: Endpoint URL. Defaults to Amazon S3.
                       minLength: 1
                       maxLength: 512
                       pattern: ^https?://\S+$
                     secretName:
                       type: string
                       description: >-
-                        Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. Leave it out if serviceAccountName has
-                        the rights.
+                        Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. Omit it if serviceAccountName grants
+                        access to the bucket.
                       minLength: 1
                       maxLength: 253
                 volumeClaim:
                   type: string
-                  description: A PersistentVolumeClaim. It must exist, and the Job must be able to mount it.
+                  description: An existing PersistentVolumeClaim that the Job can mount.
                   minLength: 1
                   maxLength: 253
                 backup:
                   type: string
-                  description: Its id, from `dynamokv backup list`. If missing, the latest complete one.
+                  description: Backup ID, as shown by `dynamokv backup list`. Defaults to the latest complete backup.
                   minLength: 1
                   maxLength: 512
                   pattern: ^[\w-]+$
                 privateKeySecretName:
                   type: string
                   description: >-
-                    Secret with the private key of an encrypted backup, in `backup.key`. Delete it when the restore has
-                    ended.
+                    Secret that holds the private key of an encrypted backup under `backup.key`. Delete it after the
+                    restore has finished.
                   minLength: 1
                   maxLength: 253
                 serviceAccountName:
                   type: string
                   description: >-
-                    ServiceAccount of the Job, for clouds that give pods rights by it. By default that of the nodes,
-                    which has none.
+                    ServiceAccount of the Job, for cloud workload identity. Defaults to the nodes' ServiceAccount, which
+                    has no permissions.
                   minLength: 1
                   maxLength: 253
                 buckets:
                   type: array
-                  description: Restores only these buckets. If missing, all.
+                  description: Buckets to restore. Defaults to all buckets.
                   minItems: 1
                   maxItems: 64
                   items:
@@ -148,33 +148,35 @@ spec:
                 mode:
                   type: string
                   description: >-
-                    Missing: writes only keys that the cluster does not know. Replace: also gives changed and deleted
-                    keys the values of the backup.
+                    Missing: write only keys that the cluster has no record of. Replace: also overwrite changed and
+                    deleted keys with the values from the backup.
                   enum:
                     - Missing
                     - Replace
                   default: Missing
               x-kubernetes-validations:
                 - rule: '!has(self.s3) || !has(self.volumeClaim)'
-                  message: spec has both s3 and volumeClaim. Name one, or none to use the place of the cluster's backups
+                  message: >-
+                    s3 and volumeClaim are mutually exclusive. Set one, or neither to use the cluster's backup
+                    destination
                 - rule: self == oldSelf
-                  message: a restore cannot be changed. Make another DynamoRestore
+                  message: spec is immutable. Create a new DynamoRestore
             status:
               type: object
-              description: What became of it.
+              description: Observed state of the restore.
               default:
                 conditions:
                   - type: Ready
                     status: Unknown
                     reason: WaitingForOperator
                     message: >-
-                      no operator has looked at this restore yet. Check that it runs: kubectl get pods --all-namespaces
-                      -l app.kubernetes.io/name=dynamokv,app.kubernetes.io/component=operator
+                      no operator has reconciled this restore yet. Check that it is running: kubectl get pods
+                      --all-namespaces -l app.kubernetes.io/name=dynamokv,app.kubernetes.io/component=operator
                     lastTransitionTime: '1970-01-01T00:00:00Z'
               properties:
                 phase:
                   type: string
-                  description: Pending, Running, Succeeded or Failed. The last two are final.
+                  description: Pending, Running, Succeeded or Failed. Succeeded and Failed are terminal.
                   enum:
                     - Pending
                     - Running
@@ -182,34 +184,34 @@ spec:
                     - Failed
                 message:
                   type: string
-                  description: What happens now, or what to do.
+                  description: Current state and any required action.
                   maxLength: 32768
                 backup:
                   type: string
-                  description: Id of the backup.
+                  description: ID of the backup.
                 keys:
                   type: integer
-                  description: Keys that it wrote.
+                  description: Number of keys written.
                   minimum: 0
                 unchanged:
                   type: integer
-                  description: Keys that stayed as they were.
+                  description: Number of keys left unchanged.
                   minimum: 0
-                started:
+                startTime:
                   type: string
-                  description: When its Job was made.
+                  description: Time at which the Job was created.
                   format: date-time
-                ended:
+                completionTime:
                   type: string
-                  description: When its Job ended.
+                  description: Time at which the Job finished.
                   format: date-time
                 conditions:
                   type: array
-                  description: 'Succeeded: for `kubectl wait`. Ready says the same, for Flux and Helm.'
+                  description: The Succeeded condition, for `kubectl wait`, and an identical Ready condition, for Flux and Helm.
                   maxItems: 8
                   items:
                     type: object
-                    description: One aspect of the cluster's state.
+                    description: One aspect of the resource's current state.
                     required:
                       - type
                       - status
@@ -219,31 +221,31 @@ spec:
                     properties:
                       type:
                         type: string
-                        description: Which aspect.
+                        description: Type of the condition.
                         maxLength: 316
                       status:
                         type: string
-                        description: Whether it holds.
+                        description: Status of the condition.
                         enum:
                           - 'True'
                           - 'False'
                           - Unknown
                       observedGeneration:
                         type: integer
-                        description: The generation of the spec that it is about.
+                        description: The spec generation that the condition is based on.
                         minimum: 0
                       lastTransitionTime:
                         type: string
-                        description: When the status changed last.
+                        description: Time of the last status change.
                         format: date-time
                       reason:
                         type: string
-                        description: Why, as one word.
+                        description: Machine-readable reason, in CamelCase.
                         maxLength: 1024
                         minLength: 1
                       message:
                         type: string
-                        description: What is wrong, and what to do.
+                        description: Human-readable details and any required action.
                         maxLength: 32768
                   x-kubernetes-list-type: map
                   x-kubernetes-list-map-keys:

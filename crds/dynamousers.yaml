@@ -1,4 +1,4 @@
-# Made of operator/api by `npm run crds`; do not edit.
+# Generated from operator/api by `npm run crds`; do not edit.
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
@@ -27,27 +27,27 @@ spec:
         - name: Cluster
           type: string
           jsonPath: .spec.cluster.name
-          description: The cluster that it is for
+          description: Target DynamoCluster
         - name: Secret
           type: string
           jsonPath: .status.binding.name
-          description: The Secret for applications
+          description: Secret that holds the credentials
         - name: Ready
           type: string
           jsonPath: .status.conditions[?(@.type=='Ready')].status
-          description: Whether it can be used
+          description: Whether the credentials can be used
         - name: Age
           type: date
           jsonPath: .metadata.creationTimestamp
-          description: Since it was created
+          description: Time since creation
         - name: Message
           type: string
           jsonPath: .status.conditions[?(@.type=='Ready')].message
-          description: What to do
+          description: Current state and any required action
       schema:
         openAPIV3Schema:
           type: object
-          description: A user of a DynamoCluster, and a Secret with its password for applications.
+          description: A user of a DynamoCluster. The operator stores its credentials in a Secret for applications.
           required:
             - spec
           properties:
@@ -63,53 +63,55 @@ spec:
                   maxLength: 63
             spec:
               type: object
-              description: What the user may do.
+              description: The user's cluster and permissions.
               required:
                 - cluster
               properties:
                 cluster:
                   type: object
-                  description: 'The DynamoCluster that the user is for. Cannot be changed: make another DynamoUser.'
+                  description: 'The DynamoCluster that the user belongs to. Immutable: create a new DynamoUser instead.'
                   required:
                     - name
                   properties:
                     name:
                       type: string
-                      description: Its name.
+                      description: Name of the cluster.
                       minLength: 1
                       maxLength: 40
                     namespace:
                       type: string
-                      description: Its namespace. If missing, that of the DynamoUser.
+                      description: Namespace of the cluster. Defaults to the namespace of the DynamoUser.
                       minLength: 1
                       maxLength: 63
                   x-kubernetes-validations:
                     - rule: self == oldSelf
-                      message: spec.cluster cannot be changed, because the Secret has its address. Make another DynamoUser
+                      message: >-
+                        spec.cluster is immutable because the Secret contains the cluster's address. Create a new
+                        DynamoUser
                 buckets:
                   type: array
-                  description: The buckets that the user may use.
+                  description: Buckets that the user can access.
                   minItems: 1
                   maxItems: 256
                   items:
                     type: object
-                    description: A bucket, or several whose names begin alike.
+                    description: Permissions on one bucket, or on all buckets with a common prefix.
                     required:
                       - name
-                      - can
+                      - permissions
                     properties:
                       name:
                         type: string
-                        description: Name of a bucket, or the beginning of names before one final `*`.
+                        description: A bucket name, or a prefix followed by `*`.
                         minLength: 1
                         maxLength: 255
                         pattern: ^[^*]*[*]?$
                         x-kubernetes-validations:
                           - rule: size(bytes(self)) <= 255
-                            message: a bucket's name has at most 255 bytes. Shorten it
-                      can:
+                            message: a bucket name must be at most 255 bytes
+                      permissions:
                         type: array
-                        description: What the user may do there.
+                        description: Permissions on the matching buckets.
                         minItems: 1
                         maxItems: 2
                         items:
@@ -123,52 +125,52 @@ spec:
                     - name
                 redis:
                   type: object
-                  description: 'Instead of `buckets`: the user is for a Redis client. The Secret then has a URL for it.'
+                  description: Alternative to `buckets` for Redis clients. The Secret then contains a Redis URL.
                   required:
                     - database
                   properties:
                     database:
                       type: integer
-                      description: The database that the client may use. It is the bucket `redis.N`.
+                      description: The database that the client can access. Database N is the bucket `redis.N`.
                       minimum: 0
                       maximum: 15
               x-kubernetes-validations:
                 - rule: has(self.buckets) != has(self.redis)
-                  message: give either spec.buckets or spec.redis
+                  message: exactly one of spec.buckets and spec.redis is required
                 - rule: has(self.redis) == has(oldSelf.redis) && (!has(self.redis) || self.redis == oldSelf.redis)
-                  message: spec.redis cannot be changed, because the Secret has it. Make another DynamoUser
+                  message: spec.redis is immutable because it is stored in the Secret. Create a new DynamoUser
             status:
               type: object
-              description: What the operator reports.
+              description: Observed state of the user.
               default:
                 conditions:
                   - type: Ready
                     status: Unknown
                     reason: WaitingForOperator
                     message: >-
-                      no operator has looked at this user yet. Check that it runs: kubectl get pods --all-namespaces -l
-                      app.kubernetes.io/name=dynamokv,app.kubernetes.io/component=operator
+                      no operator has reconciled this user yet. Check that it is running: kubectl get pods
+                      --all-namespaces -l app.kubernetes.io/name=dynamokv,app.kubernetes.io/component=operator
                     lastTransitionTime: '1970-01-01T00:00:00Z'
               properties:
                 observedGeneration:
                   type: integer
-                  description: The generation of the spec that it is about.
+                  description: The spec generation that this status is based on.
                 username:
                   type: string
-                  description: The name with which clients sign in.
+                  description: The username that clients authenticate with.
                 binding:
                   type: object
-                  description: As the service-binding specification has it.
+                  description: The binding, as defined by the Service Binding specification.
                   properties:
                     name:
                       type: string
-                      description: Name of the Secret for applications.
+                      description: Name of the Secret that holds the credentials.
                 conditions:
                   type: array
                   description: Whether applications can use the Secret.
                   items:
                     type: object
-                    description: One aspect of the cluster's state.
+                    description: One aspect of the resource's current state.
                     required:
                       - type
                       - status
@@ -178,31 +180,31 @@ spec:
                     properties:
                       type:
                         type: string
-                        description: Which aspect.
+                        description: Type of the condition.
                         maxLength: 316
                       status:
                         type: string
-                        description: Whether it holds.
+                        description: Status of the condition.
                         enum:
                           - 'True'
                           - 'False'
                           - Unknown
                       observedGeneration:
                         type: integer
-                        description: The generation of the spec that it is about.
+                        description: The spec generation that the condition is based on.
                         minimum: 0
                       lastTransitionTime:
                         type: string
-                        description: When the status changed last.
+                        description: Time of the last status change.
                         format: date-time
                       reason:
                         type: string
-                        description: Why, as one word.
+                        description: Machine-readable reason, in CamelCase.
                         maxLength: 1024
                         minLength: 1
                       message:
                         type: string
-                        description: What is wrong, and what to do.
+                        description: Human-readable details and any required action.
                         maxLength: 32768
                   x-kubernetes-list-type: map
                   x-kubernetes-list-map-keys:

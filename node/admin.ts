@@ -1,13 +1,13 @@
 import type { Log } from "../common/log.ts";
 import { adoptIdentity } from "./adapters/node-identity.ts";
 import type { PeerTransport } from "./adapters/peers/transport.ts";
-import type { KeyedHash, LifeTimers } from "./adapters/runtime.ts";
+import type { KeyedHash, ScopedTimers } from "./adapters/runtime.ts";
 import type { ClusterSecret } from "./adapters/secret.ts";
 import type { Storage } from "./adapters/sqlite/threads.ts";
 import type { NodeConfig } from "./config/config.ts";
 import { nodeName } from "./core/node-id.ts";
 import type { DynamoNode } from "./core/node.ts";
-import type { AnswerQuestion, PeerDescription } from "./core/ports/transport.ts";
+import type { AdminQueryHandler, PeerDescription } from "./core/ports/transport.ts";
 import type { NodeSettings } from "./core/settings.ts";
 import { ClusterView } from "./http/admin/cluster.ts";
 import { RingAdmin } from "./http/admin/ring.ts";
@@ -15,46 +15,50 @@ import { NodeAdmin } from "./http/admin/routes.ts";
 import { NodeStatus, type StatusDeps } from "./http/admin/status.ts";
 
 /** Wires the components of a running node into the objects behind the admin API. */
-export interface AdministeredNode {
+export interface NodeComponents {
   readonly self: PeerDescription;
   readonly settings: NodeSettings;
   readonly secret: ClusterSecret;
   readonly hash: KeyedHash;
   readonly storage: Storage;
-  readonly timers: LifeTimers;
+  readonly timers: ScopedTimers;
   readonly transport: PeerTransport;
   readonly node: DynamoNode;
 }
 
-interface AdminSurroundings {
+interface AdminHooks {
   readonly log: Log;
   /** Asks the process to shut the node down gracefully and start it again. */
-  readonly onRestartDue: () => void;
+  readonly requestRestart: () => void;
 }
 
-export function ringAdmin({ self, node, transport, storage, timers }: AdministeredNode): RingAdmin {
-  const { ring, membership, ringChanges, transfers } = node;
+export function createRingAdmin({ self, node, transport, storage, timers }: NodeComponents): RingAdmin {
+  const { ring, membership, ringChanges: rebalancing, transfers } = node;
   return new RingAdmin({
     self,
     directory: transport,
     membership,
     ring,
-    changes: ringChanges,
+    changes: rebalancing,
     blockers: () => transfers.blockers(),
     store: storage.store,
-    storage: () => keptIn(storage),
+    storage: () => storageUsage(storage),
     timers,
   });
 }
 
-function keptIn(storage: Storage): { keys: number; bytes: number; volumeFreeBytes: number } {
-  const { dataRows, dataBytes, dataLogBytes, freeBytes } = storage.stats();
-  return { keys: dataRows, bytes: dataBytes + dataLogBytes, volumeFreeBytes: freeBytes };
+function storageUsage(storage: Storage): { keys: number; bytes: number; volumeFreeBytes: number } {
+  const { dataRows, dataBytes, dataWalBytes, freeBytes } = storage.stats();
+  return { keys: dataRows, bytes: dataBytes + dataWalBytes, volumeFreeBytes: freeBytes };
 }
 
-export function nodeStatus(
-  { self, settings, node, transport, storage, timers, secret, hash }: AdministeredNode,
-  { isDraining, history, unserved }: Pick<StatusDeps, "isDraining" | "history" | "unserved">,
+export function createNodeStatus(
+  { self, settings, node, transport, storage, timers, secret, hash }: NodeComponents,
+  {
+    isDraining,
+    history,
+    unsupportedCommands,
+  }: Pick<StatusDeps, "isDraining" | "history" | "unsupportedCommands">,
 ): NodeStatus {
   return new NodeStatus({
     self,
@@ -71,7 +75,7 @@ export function nodeStatus(
     readOnlyReason: () => storage.readOnlyReason(),
     isDraining,
     history,
-    unserved,
+    unsupportedCommands,
     hints: () => {
       const { hintsByOwner, hintMarkers, hintBytesUsed } = storage.stats();
       const pending = Object.fromEntries(hintsByOwner);
@@ -85,34 +89,38 @@ export function nodeStatus(
       };
     },
     tombstones: () => storage.stats().tombstones,
-    seals: node.seals,
-    access: node.access,
-    secret: () => ({ signs: secret.current.id, accepts: secret.accepted.map(({ id }) => id) }),
-    storage: () => keptIn(storage),
+    tombstoneGc: node.tombstoneGc,
+    access: node.acl,
+    secret: () => ({ signingKeyId: secret.current.id, acceptedKeyIds: secret.accepted.map(({ id }) => id) }),
+    storage: () => storageUsage(storage),
     startedMs: performance.now(),
     nowMs: () => performance.now(),
   });
 }
 
-export function clusterView(
-  { node, settings }: AdministeredNode,
-  { status, answer, ringChanges }: { status: NodeStatus; answer: AnswerQuestion; ringChanges: RingAdmin },
+export function createClusterView(
+  { node, settings }: NodeComponents,
+  {
+    status,
+    handleQuery,
+    ringChanges: rebalancing,
+  }: { status: NodeStatus; handleQuery: AdminQueryHandler; ringChanges: RingAdmin },
 ): ClusterView {
   return new ClusterView({
     status,
     ring: node.ring,
-    change: () => ringChanges.progress(),
+    change: () => rebalancing.progress(),
     settings,
-    questions: node.questions,
-    answer,
+    queries: node.adminQueries,
+    handleQuery,
     nowMs: () => performance.now(),
   });
 }
 
-export function nodeAdmin(
-  { self, node, transport, storage }: AdministeredNode,
+export function createNodeAdmin(
+  { self, node, transport, storage }: NodeComponents,
   { dataDir }: Pick<NodeConfig, "dataDir">,
-  { log, onRestartDue }: AdminSurroundings,
+  { log, requestRestart }: AdminHooks,
 ): NodeAdmin {
   return new NodeAdmin({
     self,
@@ -120,13 +128,13 @@ export function nodeAdmin(
     membership: node.membership,
     directory: transport,
     antiEntropy: node.antiEntropy,
-    copies: node.recovery.copies,
+    staleData: node.recovery.staleData,
     rows: () => storage.stats().dataRows + storage.stats().hintRows,
     adopt: (id) => {
       adoptIdentity(dataDir, id);
-      const message = `${nodeName(self.id)} takes the identity of ${nodeName(id)} and starts again`;
+      const message = `${nodeName(self.id)} adopted the identity of ${nodeName(id)} and is restarting`;
       log({ level: "warn", event: "identity_adopted", message, adoptedId: id });
-      onRestartDue();
+      requestRestart();
     },
   });
 }

@@ -22,41 +22,41 @@ export async function runNodeProcess(args: readonly string[]): Promise<void> {
     hostName: hostname(),
     memoryBytes: memoryLimitBytes(),
   });
-  if (!parsed.ok) return refuse([...parsed.problems, "see dynamokv node --help"]);
+  if (!parsed.ok) return reportUsageError([...parsed.problems, "see dynamokv node --help"]);
   const { config, warnings } = parsed;
-  const { log, linesDropped, die } = openProcessLog({
+  const { log, linesDropped, fatal } = openProcessLog({
     program: "dynamokv node",
     level: config.logLevel,
     base: { node: config.name, pid: process.pid },
   });
   ignoreSignals(log);
   for (const message of warnings) log({ level: "warn", event: "config_warning", message });
-  let signalled: Promise<NodeJS.Signals> | undefined;
-  const live = async (): Promise<"ended" | "restarts"> => {
-    let restart!: (due: undefined) => void;
-    const restartDue = new Promise<undefined>((resolve) => (restart = resolve));
+  let shutdownSignal: Promise<NodeJS.Signals> | undefined;
+  const runIncarnation = async (): Promise<"exit" | "restart"> => {
+    let restart!: (value: undefined) => void;
+    const restartRequested = new Promise<undefined>((resolve) => (restart = resolve));
     const node = await startNode(config, {
       version,
       log,
       logLinesDropped: linesDropped,
-      onFatal: die("storage_failed", "this process ends, because its storage failed"),
-      onRestartDue: () => restart(undefined),
+      onFatal: fatal("storage_failed", "exiting because storage failed"),
+      requestRestart: () => restart(undefined),
     });
-    signalled ??= untilSignalled();
-    const signal = await Promise.race([signalled, restartDue]);
-    const reason = signal === undefined ? "it starts again by itself" : `it received ${signal}`;
-    node.log({ level: "info", event: "shutdown_started", message: `the node stops: ${reason}`, signal });
+    shutdownSignal ??= waitForShutdownSignal();
+    const signal = await Promise.race([shutdownSignal, restartRequested]);
+    const reason = signal === undefined ? "restart requested" : `received ${signal}`;
+    node.log({ level: "info", event: "shutdown_started", message: `shutting down: ${reason}`, signal });
     await node.shutDown();
-    node.log({ level: "info", event: "shutdown_finished", message: "the node has stopped" });
-    return signal === undefined ? "restarts" : "ended";
+    node.log({ level: "info", event: "shutdown_finished", message: "shutdown complete" });
+    return signal === undefined ? "restart" : "exit";
   };
   try {
-    while ((await live()) === "restarts");
+    while ((await runIncarnation()) === "restart");
     setTimeout(() => process.exit(0), 100).unref();
   } catch (error) {
     // The secret and certificates are read before anything is started, so there is nothing to clean up.
-    if (error instanceof UnusableFile) return refuse([error.message]);
-    die("node_failed", "the node failed to start or to stop")(error);
+    if (error instanceof UnusableFile) return reportUsageError([error.message]);
+    fatal("node_failed", "the node failed to start or shut down")(error);
   }
 }
 
@@ -65,8 +65,8 @@ function parseFlags(args: readonly string[], version: string): Record<string, st
   const command = new Command("dynamokv node")
     .usage("--data-dir PATH --cluster-secret-file PATH [flags]")
     .description(
-      "Runs one storage node until SIGTERM, logging JSON lines to standard output. " +
-        "Each flag overrides the environment variable that is named with it.",
+      "Runs a storage node until SIGTERM, logging JSON lines to standard output. Each flag overrides " +
+        "the environment variable shown next to it.",
     )
     .version(version, "--version")
     .showHelpAfterError("(see dynamokv node --help)")
@@ -82,12 +82,12 @@ function parseFlags(args: readonly string[], version: string): Record<string, st
 }
 
 /** Reports a usage or configuration error, without a stack trace that would obscure the message. */
-function refuse(lines: readonly string[]): void {
+function reportUsageError(lines: readonly string[]): void {
   process.stderr.write(lines.map((line) => `dynamokv node: ${line}\n`).join(""));
   process.exitCode = EXIT_USAGE;
 }
 
-function untilSignalled(): Promise<NodeJS.Signals> {
+function waitForShutdownSignal(): Promise<NodeJS.Signals> {
   return new Promise((resolve) => {
     process.on("SIGTERM", resolve);
     process.on("SIGINT", resolve);

@@ -6,7 +6,6 @@ import { hostname } from "node:os";
  * the name of its variable.
  */
 
-
 export interface OperatorConfig {
   /** Namespace of the managed clusters; empty for all namespaces. */
   readonly watchNamespace: string;
@@ -43,36 +42,39 @@ export type ParsedOperatorConfig =
 
 export function parseOperatorConfig(env: Readonly<Record<string, string | undefined>>): ParsedOperatorConfig {
   const problems: string[] = [];
-  const text = (name: keyof typeof OPERATOR_ENV, otherwise?: string): string => {
+  const readVariable = (name: keyof typeof OPERATOR_ENV, defaultValue?: string): string => {
     const value = env[OPERATOR_ENV[name]] ?? "";
     if (value !== "") return value;
-    if (otherwise === undefined) problems.push(`set ${OPERATOR_ENV[name]}: it is required`);
-    return otherwise ?? "";
+    if (defaultValue === undefined) problems.push(`${OPERATOR_ENV[name]} is required`);
+    return defaultValue ?? "";
   };
-  const logLevel = text("logLevel", "info");
+  const logLevel = readVariable("logLevel", "info");
   if (!isLogLevel(logLevel))
-    problems.push(`${OPERATOR_ENV.logLevel}=${logLevel} is unknown: use error, warn, info or debug`);
-  const port = Number(text("healthPort", String(HEALTH_PORT)));
+    problems.push(
+      `${OPERATOR_ENV.logLevel}=${logLevel} is not a valid log level: use error, warn, info or debug`,
+    );
+  const port = Number(readVariable("healthPort", String(HEALTH_PORT)));
   if (!Number.isInteger(port) || port < 0 || port > 65_535) {
     problems.push(
-      `${OPERATOR_ENV.healthPort}=${env[OPERATOR_ENV.healthPort]} is not a port: use a number from 0 to 65535`,
+      `${OPERATOR_ENV.healthPort}=${env[OPERATOR_ENV.healthPort]} is not a valid port: use an integer ` +
+        "from 0 to 65535",
     );
   }
-  const pod = text("podName", "");
+  const pod = readVariable("podName", "");
   const config: OperatorConfig = {
     pod,
-    watchNamespace: text("watchNamespace", ""),
-    namespace: text("namespace"),
-    identity: identityIn(pod === "" ? hostname() : pod),
-    image: text("image"),
+    watchNamespace: readVariable("watchNamespace", ""),
+    namespace: readVariable("namespace"),
+    identity: generateIdentity(pod === "" ? hostname() : pod),
+    image: readVariable("image"),
     healthPort: port,
     logLevel: isLogLevel(logLevel) ? logLevel : "info",
   };
   return problems.length === 0 ? { ok: true, config } : { ok: false, problems };
 }
 
-function identityIn(place: string): string {
-  return `${place}-${randomBytes(4).toString("hex")}`;
+function generateIdentity(prefix: string): string {
+  return `${prefix}-${randomBytes(4).toString("hex")}`;
 }
 
 /** Whether `holder` is the identity of an earlier process in the same pod. Always false outside a pod. */

@@ -12,17 +12,17 @@ import { LeaderElection } from "./kube/leader-election.ts";
  */
 
 const EXIT_USAGE = 2;
-const LEASE = "dynamokv-operator";
+const LEASE_NAME = "dynamokv-operator";
 
-const HELP = `dynamokv operator: manages the DynamoClusters of a Kubernetes cluster
+const HELP = `dynamokv operator: manages the DynamoClusters in a Kubernetes cluster
 
-It takes no arguments. Set these environment variables:
-  ${OPERATOR_ENV.namespace}    namespace of its own Lease (required)
-  ${OPERATOR_ENV.image}        its own image, which nodes run too (required)
-  ${OPERATOR_ENV.watchNamespace}       namespace of the clusters that it manages (all namespaces)
-  ${OPERATOR_ENV.podName}          its own pod (none: the host name is its name)
-  ${OPERATOR_ENV.healthPort}  port of /livez, /readyz and /metrics (8081)
-  ${OPERATOR_ENV.logLevel}             error, warn, info or debug (info)
+The operator takes no arguments and is configured with environment variables:
+  ${OPERATOR_ENV.namespace}    namespace of the leader election Lease (required)
+  ${OPERATOR_ENV.image}        operator image, also the default for nodes (required)
+  ${OPERATOR_ENV.watchNamespace}       namespace to watch (default: all namespaces)
+  ${OPERATOR_ENV.podName}          name of the operator's pod (default: the host name)
+  ${OPERATOR_ENV.healthPort}  port of /livez, /readyz and /metrics (default: 8081)
+  ${OPERATOR_ENV.logLevel}             error, warn, info or debug (default: info)
 `;
 
 async function main(args: readonly string[]): Promise<void> {
@@ -39,7 +39,7 @@ async function main(args: readonly string[]): Promise<void> {
     level: parsed.config.logLevel,
     base: {},
   });
-  const { log, die } = processLog;
+  const { log, fatal: die } = processLog;
   ignoreSignals(log);
   try {
     await run(parsed.config, processLog);
@@ -48,22 +48,22 @@ async function main(args: readonly string[]): Promise<void> {
   }
 }
 
-async function run(config: OperatorConfig, { log, linesDropped, die }: ProcessLog): Promise<void> {
+async function run(config: OperatorConfig, { log, linesDropped, fatal: die }: ProcessLog): Promise<void> {
   const api = new ApiConnection(loadKubeConfig());
   const client = new KubeClient(api);
   const controller = new Controller({ ...config, api, client, log });
   const election = new LeaderElection({
     client,
-    lease: { namespace: config.namespace, name: LEASE },
+    lease: { namespace: config.namespace, name: LEASE_NAME },
     identity: config.identity,
-    hasEnded: (holder) => isPredecessor(config, holder),
+    hasExited: (holder) => isPredecessor(config, holder),
     onLeading: () => {
-      const message = `${config.identity} now leads and looks after the clusters`;
+      const message = `${config.identity} acquired leadership`;
       log({ level: "info", event: "leadership_acquired", message, identity: config.identity });
       void controller.start();
     },
-    onLost: (why) => die("lease_lost", "this operator no longer leads and ends")(new Error(why)),
-    onTrouble: (message) => log({ level: "warn", event: "lease_failed", message }),
+    onLost: (reason) => die("lease_lost", "leadership lost; exiting")(new Error(reason)),
+    onError: (message) => log({ level: "warn", event: "lease_failed", message }),
   });
   const health = await startHealthServer(config.healthPort, {
     leading: () => election.isLeading,
@@ -71,13 +71,13 @@ async function run(config: OperatorConfig, { log, linesDropped, die }: ProcessLo
     queueDepth: () => controller.queueDepth,
     clusters: () => controller.clusters,
     backupAges: () => controller.backupAges(),
-    requestsSent: () => api.sent,
+    requestsSent: () => api.requestCounts,
     logLinesDropped: linesDropped,
   });
-  log({ level: "info", event: "operator_started", message: "the operator has started", ...config });
+  log({ level: "info", event: "operator_started", message: "operator started", ...config });
   election.start();
   const stop = (signal: NodeJS.Signals): void => {
-    log({ level: "info", event: "shutdown_started", message: `the operator stops after ${signal}`, signal });
+    log({ level: "info", event: "shutdown_started", message: `received ${signal}; shutting down`, signal });
     void controller
       .stop()
       .then(() => election.stop())

@@ -22,11 +22,11 @@ const HOST_NETWORK = "FAULTS_HOST_NETWORK";
  * The variable that explains why no private network could be created. Tests that need one include it in their
  * error.
  */
-const REFUSED = "FAULTS_NO_PRIVATE_NETWORK";
+const UNAVAILABLE_REASON = "FAULTS_NO_PRIVATE_NETWORK";
 /** `install.sh` installs the packages that provide these. */
 const TOOLS = ["unshare", "mount", "ip", "nft", "cc"];
 
-export interface PlacedCommand {
+export interface WrappedCommand {
   readonly file: string;
   readonly args: readonly string[];
   readonly env: NodeJS.ProcessEnv;
@@ -36,33 +36,35 @@ export interface PlacedCommand {
  * Wraps a command so that it runs in a private network, or in the current one if this machine cannot create
  * namespaces.
  */
-export function placedInPrivateNetwork(file: string, args: readonly string[]): PlacedCommand {
+export function wrapInPrivateNetwork(file: string, args: readonly string[]): WrappedCommand {
   // The PATH of a non-root user lacks the directories of some of the tools.
   const env: NodeJS.ProcessEnv = { ...process.env, PATH: `${process.env["PATH"]}:/usr/sbin:/sbin` };
-  const refusal = refusalOf(env);
-  if (refusal !== undefined) return { file, args, env: { ...env, [REFUSED]: refusal } };
+  const reason = probeNamespaces(env);
+  if (reason !== undefined) return { file, args, env: { ...env, [UNAVAILABLE_REASON]: reason } };
   // No external server is reachable from the namespace, so skip loading the extra CA certificates in every
   // process.
   delete env["NODE_EXTRA_CA_CERTS"];
   const prefix = [...namespaceFlags(), "sh", "-c", 'ip link set lo up && exec "$@"', "sh", file, ...args];
-  return { file: "unshare", args: prefix, env: { ...env, [HOST_NETWORK]: network() } };
+  return { file: "unshare", args: prefix, env: { ...env, [HOST_NETWORK]: currentNetworkNamespace() } };
 }
 
 /**
  * Returns why the command will not get a private network and how to fix that, or undefined if it will get
  * one.
  */
-export function refusalIn({ env }: PlacedCommand): string | undefined {
-  return env[REFUSED];
+export function unavailableReason({ env }: WrappedCommand): string | undefined {
+  return env[UNAVAILABLE_REASON];
 }
 
 /** Throws an error with instructions unless this process runs in a private network. */
 export function assertPrivateNetwork(): void {
   if (isPrivate()) return;
   const reason =
-    process.env[REFUSED] ?? "run it with `make test-faults FILE=…`, or after `node test/private-network.ts`";
+    process.env[UNAVAILABLE_REASON] ??
+    "run it with `make test-faults FILE=…`, or prefix the command with `node test/private-network.ts`";
   throw new Error(
-    `netsplits and small disks are made in a network and mount namespace of the test's own, and there is none: ${reason}`,
+    "this test needs a private network and mount namespace for network partitions and small disks, but " +
+      `there is none: ${reason}`,
   );
 }
 
@@ -71,13 +73,13 @@ export function assertPrivateNetwork(): void {
  */
 export async function enterPrivateNetwork(): Promise<void> {
   if (isPrivate()) return;
-  const placed = placedInPrivateNetwork(process.execPath, [...process.execArgv, ...process.argv.slice(1)]);
-  const refusal = refusalIn(placed);
-  if (refusal !== undefined) throw new Error(`there is no private network: ${refusal}`);
-  await runInstead(placed.file, placed.args, placed.env);
+  const wrapped = wrapInPrivateNetwork(process.execPath, [...process.execArgv, ...process.argv.slice(1)]);
+  const reason = unavailableReason(wrapped);
+  if (reason !== undefined) throw new Error(`cannot create a private network: ${reason}`);
+  await runAndExit(wrapped.file, wrapped.args, wrapped.env);
 }
 
-async function runInstead(file: string, args: readonly string[], env: NodeJS.ProcessEnv): Promise<never> {
+async function runAndExit(file: string, args: readonly string[], env: NodeJS.ProcessEnv): Promise<never> {
   const child = spawn(file, args, { stdio: "inherit", env });
   // A terminal signals both processes, but a supervisor signals only this one, so forward the signal.
   for (const signal of ["SIGINT", "SIGTERM"] as const) process.on(signal, () => child.kill(signal));
@@ -90,10 +92,10 @@ async function runInstead(file: string, args: readonly string[], env: NodeJS.Pro
 
 function isPrivate(): boolean {
   const host = process.env[HOST_NETWORK];
-  return process.platform === "linux" && host !== undefined && host !== network();
+  return process.platform === "linux" && host !== undefined && host !== currentNetworkNamespace();
 }
 
-function network(): string {
+function currentNetworkNamespace(): string {
   return readlinkSync("/proc/self/ns/net");
 }
 
@@ -106,16 +108,17 @@ function namespaceFlags(): string[] {
  * Probes by creating the namespaces, because the kernel, the container or its security profile may forbid
  * them.
  */
-function refusalOf(env: NodeJS.ProcessEnv): string | undefined {
-  if (process.platform !== "linux") return `this is ${process.platform}, and only Linux has them`;
+function probeNamespaces(env: NodeJS.ProcessEnv): string | undefined {
+  if (process.platform !== "linux")
+    return `network namespaces require Linux, but the platform is ${process.platform}`;
   const missing = TOOLS.filter((tool) => spawnSync("sh", ["-c", `command -v ${tool}`], { env }).status !== 0);
   if (missing.length > 0)
-    return `not installed: ${missing.join(", ")}; \`sudo ./install.sh namespaces\` installs what is missing`;
+    return `missing tools: ${missing.join(", ")}; install them with \`sudo ./install.sh namespaces\``;
   const script = "ip link set lo up && nft list ruleset && mount -t tmpfs none /mnt";
-  const tried = spawnSync("unshare", [...namespaceFlags(), "sh", "-c", script], { env, encoding: "utf8" });
-  if (tried.status === 0) return undefined;
-  const may = "root may have one, or whoever the kernel gives user namespaces: try sudo";
-  return `\`unshare ${namespaceFlags().join(" ")} sh -c '${script}'\` says: ${tried.stderr.trim()}; ${may}`;
+  const probe = spawnSync("unshare", [...namespaceFlags(), "sh", "-c", script], { env, encoding: "utf8" });
+  if (probe.status === 0) return undefined;
+  const hint = "this requires root or unprivileged user namespaces, so try sudo";
+  return `\`unshare ${namespaceFlags().join(" ")} sh -c '${script}'\` failed: ${probe.stderr.trim()}; ${hint}`;
 }
 
 async function main(command: readonly string[]): Promise<void> {
@@ -124,13 +127,13 @@ async function main(command: readonly string[]): Promise<void> {
     process.stderr.write("usage: node test/private-network.ts COMMAND…\n");
     process.exit(2);
   }
-  const placed = placedInPrivateNetwork(file, args);
-  const refusal = refusalIn(placed);
-  if (refusal !== undefined) {
-    process.stderr.write(`private-network: ${refusal}\n`);
+  const wrapped = wrapInPrivateNetwork(file, args);
+  const reason = unavailableReason(wrapped);
+  if (reason !== undefined) {
+    process.stderr.write(`private-network: ${reason}\n`);
     process.exit(1);
   }
-  await runInstead(placed.file, placed.args, placed.env);
+  await runAndExit(wrapped.file, wrapped.args, wrapped.env);
 }
 
 if (process.argv[1] === fileURLToPath(import.meta.url)) await main(process.argv.slice(2));

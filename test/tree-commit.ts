@@ -8,14 +8,14 @@ const SOURCES = ["*.ts", "*.c", "package.json", "package-lock.json"];
  * followed by "+ changes" if the sources differ from that commit. Returns "unknown" if `directory` is not a
  * git work tree or git is not installed.
  */
-export function treeCommit(folder: string): string {
-  const commit = git(folder, ["rev-parse", "--short", "HEAD"]);
+export function treeCommit(directory: string): string {
+  const commit = git(directory, ["rev-parse", "--short", "HEAD"]);
   if (commit === undefined) return "unknown";
-  const changed = git(folder, ["status", "--porcelain", "--", ...SOURCES]);
-  return changed === "" ? commit : `${commit} + changes`;
+  const status = git(directory, ["status", "--porcelain", "--", ...SOURCES]);
+  return status === "" ? commit : `${commit} + changes`;
 }
 
-function git(folder: string, args: readonly string[]): string | undefined {
-  const { status, stdout } = spawnSync("git", ["-C", folder, ...args], { encoding: "utf8" });
+function git(directory: string, args: readonly string[]): string | undefined {
+  const { status, stdout } = spawnSync("git", ["-C", directory, ...args], { encoding: "utf8" });
   return status === 0 ? stdout.trim() : undefined;
 }

@@ -9,7 +9,6 @@ import { LoadSender, type SendResult } from "./load-sender.ts";
  * - Open loop: requests are sent on a schedule. This shows what happens beyond the capacity.
  */
 
-
 export interface LoadTarget {
   readonly baseUrls: readonly string[];
   /** The maximum number of connections per node. */
@@ -23,12 +22,12 @@ export interface OpenLoad {
   readonly arrivals: ArrivalProcess;
   readonly random: () => number;
   /** Called at the first request of every step but the first. */
-  readonly stepBegun?: (step: number) => void;
+  readonly onStepStart?: (step: number) => void;
 }
 
 export interface OpenLoadResult {
   readonly steps: readonly StepResult[];
-  readonly slices: GoodSlices;
+  readonly slices: GoodputSlices;
   readonly maxConnections: number;
 }
 
@@ -50,11 +49,11 @@ class OpenRun {
   readonly #sender: LoadSender;
   readonly #arrivals: Arrivals;
   readonly #counts: readonly StepCounts[];
-  readonly #slices = new GoodSlices();
+  readonly #slices = new GoodputSlices();
   readonly #startMs = performance.now();
   #step = 0;
-  #turn = 0;
-  #underWay = 0;
+  #nextNode = 0;
+  #inFlight = 0;
   #maxConnections = 0;
   #finish = (): void => {};
 
@@ -80,40 +79,44 @@ class OpenRun {
 
   #tick(): void {
     const nowMs = performance.now();
-    for (let dueMs = this.#arrivals.nextMs; dueMs !== undefined; dueMs = this.#arrivals.nextMs) {
-      if (this.#startMs + dueMs > nowMs) break;
-      this.#send(dueMs, this.#arrivals.step);
+    for (
+      let scheduledMs = this.#arrivals.nextMs;
+      scheduledMs !== undefined;
+      scheduledMs = this.#arrivals.nextMs
+    ) {
+      if (this.#startMs + scheduledMs > nowMs) break;
+      this.#send(scheduledMs, this.#arrivals.step);
       this.#arrivals.advance();
     }
     this.#sender.sweep(nowMs);
     this.#maxConnections = Math.max(this.#maxConnections, this.#sender.connections);
-    if (this.#arrivals.nextMs === undefined && this.#underWay === 0) this.#finish();
+    if (this.#arrivals.nextMs === undefined && this.#inFlight === 0) this.#finish();
     else setTimeout(() => this.#tick(), this.#pauseMs());
   }
 
   #pauseMs(): number {
-    const untilDueMs = this.#startMs + (this.#arrivals.nextMs ?? Infinity) - performance.now();
-    return Math.max(1, Math.min(SWEEP_EVERY_MS, untilDueMs));
+    const untilNextMs = this.#startMs + (this.#arrivals.nextMs ?? Infinity) - performance.now();
+    return Math.max(1, Math.min(SWEEP_EVERY_MS, untilNextMs));
   }
 
-  #send(dueMs: number, step: number): void {
-    if (step !== this.#step) this.#load.stepBegun?.(step);
+  #send(scheduledMs: number, step: number): void {
+    if (step !== this.#step) this.#load.onStepStart?.(step);
     this.#step = step;
     const counts = this.#counts[step]!;
-    const sinceMs = this.#startMs + dueMs;
-    const done = (told: SendResult): void => {
-      this.#underWay -= 1;
+    const sinceMs = this.#startMs + scheduledMs;
+    const done = (sendResult: SendResult): void => {
+      this.#inFlight -= 1;
       const latencyMs = performance.now() - sinceMs;
       // A response can miss its deadline and still arrive before the sweep times it out.
-      const outcome = latencyMs > this.#target.deadlineMs ? TIMED_OUT : told;
-      counts.done(outcome, latencyMs);
-      this.#slices.count(dueMs, isGood(outcome));
+      const result = latencyMs > this.#target.deadlineMs ? TIMED_OUT : sendResult;
+      counts.done(result, latencyMs);
+      this.#slices.count(scheduledMs, isGood(result));
     };
-    this.#underWay += 1;
+    this.#inFlight += 1;
     counts.sent(performance.now() - sinceMs);
-    this.#turn = (this.#turn + 1) % this.#target.baseUrls.length;
+    this.#nextNode = (this.#nextNode + 1) % this.#target.baseUrls.length;
     const deadlineMs = sinceMs + this.#target.deadlineMs;
-    this.#sender.send({ node: this.#turn, text: this.#target.nextRequest(), deadlineMs, done });
+    this.#sender.send({ node: this.#nextNode, text: this.#target.nextRequest(), deadlineMs, done });
   }
 }
 
@@ -130,8 +133,8 @@ export async function runClosedLoop(
     new Promise((resolve) => {
       const next = (): void => {
         if (performance.now() >= endMs) return resolve();
-        const done = (outcome: SendResult): void => {
-          if (isGood(outcome)) good += 1;
+        const done = (result: SendResult): void => {
+          if (isGood(result)) good += 1;
           next();
         };
         const deadlineMs = performance.now() + target.deadlineMs;
@@ -237,19 +240,19 @@ export const SLICE_MS = 1_000;
 const MIN_GOOD_SHARE = 0.99;
 
 interface Slice {
-  due: number;
+  scheduled: number;
   good: number;
 }
 
-export class GoodSlices {
+export class GoodputSlices {
   readonly #slices: Slice[] = [];
 
   /** `scheduledMs` is relative to the start of the run. */
-  count(dueMs: number, good: boolean): void {
-    const index = Math.floor(dueMs / SLICE_MS);
-    while (this.#slices.length <= index) this.#slices.push({ due: 0, good: 0 });
+  count(scheduledMs: number, good: boolean): void {
+    const index = Math.floor(scheduledMs / SLICE_MS);
+    while (this.#slices.length <= index) this.#slices.push({ scheduled: 0, good: 0 });
     const slice = this.#slices[index]!;
-    slice.due += 1;
+    slice.scheduled += 1;
     if (good) slice.good += 1;
   }
 
@@ -262,15 +265,15 @@ export class GoodSlices {
     const first = Math.floor(fromMs / SLICE_MS);
     const end = Math.min(this.#slices.length, Math.floor(untilMs / SLICE_MS));
     let bad = end - 1;
-    while (bad >= first && isWell(this.#slices[bad]!)) bad -= 1;
+    while (bad >= first && isHealthy(this.#slices[bad]!)) bad -= 1;
     if (bad === end - 1) return undefined;
     return Math.max(0, (bad + 1) * SLICE_MS - fromMs);
   }
 }
 
 /** In a slice with few requests, a single failure does not indicate overload. */
-function isWell({ due, good }: Slice): boolean {
-  return due - good <= Math.max(1, due * (1 - MIN_GOOD_SHARE));
+function isHealthy({ scheduled, good }: Slice): boolean {
+  return scheduled - good <= Math.max(1, scheduled * (1 - MIN_GOOD_SHARE));
 }
 
 /**
@@ -283,19 +286,19 @@ function isWell({ due, good }: Slice): boolean {
 export interface StepResult {
   readonly offeredPerSecond: number;
   readonly seconds: number;
-  readonly due: number;
+  readonly scheduled: number;
   /** 2xx responses within the deadline. */
   readonly good: number;
   readonly goodPerSecond: number;
   /** 503 responses with Retry-After. */
-  readonly refused: number;
+  readonly shed: number;
   /** All other responses by status, including 503 without Retry-After. */
-  readonly otherAnswers: Readonly<Record<string, number>>;
+  readonly otherResponses: Readonly<Record<string, number>>;
   readonly timedOut: number;
   readonly connectionFailed: number;
   /** In milliseconds. Null if there were no such responses. */
   readonly goodMs: Quantiles | null;
-  readonly refusedMs: Quantiles | null;
+  readonly shedMs: Quantiles | null;
   /** How far the generator itself lagged behind the schedule. All latencies above include this delay. */
   readonly sendLagMs: Quantiles | null;
   readonly sentLate: number;
@@ -312,35 +315,35 @@ export interface Quantiles {
 const SENT_LATE_MS = 10;
 
 class StepCounts {
-  #due = 0;
+  #scheduled = 0;
   #good = 0;
-  #refused = 0;
+  #shed = 0;
   #timedOut = 0;
   #connectionFailed = 0;
   #sentLate = 0;
-  readonly #otherAnswers: Record<string, number> = {};
+  readonly #otherResponses: Record<string, number> = {};
   readonly #goodUs = histogram();
-  readonly #refusedUs = histogram();
+  readonly #shedUs = histogram();
   readonly #lagUs = histogram();
 
   sent(lagMs: number): void {
-    this.#due += 1;
+    this.#scheduled += 1;
     if (lagMs > SENT_LATE_MS) this.#sentLate += 1;
     record(this.#lagUs, lagMs);
   }
 
-  done(outcome: SendResult, latencyMs: number): void {
-    if (outcome.kind === "timed_out") this.#timedOut += 1;
-    else if (outcome.kind === "connection_failed") this.#connectionFailed += 1;
-    else if (isGood(outcome)) {
+  done(result: SendResult, latencyMs: number): void {
+    if (result.kind === "timed_out") this.#timedOut += 1;
+    else if (result.kind === "connection_failed") this.#connectionFailed += 1;
+    else if (isGood(result)) {
       this.#good += 1;
       record(this.#goodUs, latencyMs);
-    } else if (outcome.answer.status === 503 && outcome.answer.retryAfter) {
-      this.#refused += 1;
-      record(this.#refusedUs, latencyMs);
+    } else if (result.response.status === 503 && result.response.retryAfter) {
+      this.#shed += 1;
+      record(this.#shedUs, latencyMs);
     } else {
-      const status = String(outcome.answer.status);
-      this.#otherAnswers[status] = (this.#otherAnswers[status] ?? 0) + 1;
+      const status = String(result.response.status);
+      this.#otherResponses[status] = (this.#otherResponses[status] ?? 0) + 1;
     }
   }
 
@@ -348,23 +351,23 @@ class StepCounts {
     return {
       offeredPerSecond: ratePerSecond,
       seconds,
-      due: this.#due,
+      scheduled: this.#scheduled,
       good: this.#good,
       goodPerSecond: this.#good / seconds,
-      refused: this.#refused,
-      otherAnswers: this.#otherAnswers,
+      shed: this.#shed,
+      otherResponses: this.#otherResponses,
       timedOut: this.#timedOut,
       connectionFailed: this.#connectionFailed,
       goodMs: quantiles(this.#goodUs),
-      refusedMs: quantiles(this.#refusedUs),
+      shedMs: quantiles(this.#shedUs),
       sendLagMs: quantiles(this.#lagUs),
       sentLate: this.#sentLate,
     };
   }
 }
 
-function isGood(outcome: SendResult): boolean {
-  return outcome.kind === "answered" && outcome.answer.status >= 200 && outcome.answer.status < 300;
+function isGood(result: SendResult): boolean {
+  return result.kind === "response" && result.response.status >= 200 && result.response.status < 300;
 }
 
 function histogram(): RecordableHistogram {

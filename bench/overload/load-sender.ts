@@ -9,9 +9,8 @@ import { connect, type Socket } from "node:net";
  * beyond that, requests are queued and the wait counts as latency.
  */
 
-
 export type SendResult =
-  | { readonly kind: "answered"; readonly answer: SeenAnswer }
+  | { readonly kind: "response"; readonly response: ResponseSummary }
   | { readonly kind: "timed_out" }
   | { readonly kind: "connection_failed" };
 
@@ -21,7 +20,7 @@ export interface LoadRequest {
   readonly text: string;
   /** On the performance.now() clock. Requests must be sent in deadline order. */
   readonly deadlineMs: number;
-  readonly done: (outcome: SendResult) => void;
+  readonly done: (result: SendResult) => void;
 }
 
 export interface SenderLimits {
@@ -32,29 +31,29 @@ export interface SenderLimits {
 export class LoadSender {
   readonly #pools: readonly NodePool[];
   /** In deadline order. A finished request stays in the list until the sweep passes it. */
-  #underWay: Sent[] = [];
-  #firstUnderWay = 0;
+  #inFlight: PendingRequest[] = [];
+  #firstInFlight = 0;
 
   constructor(baseUrls: readonly string[], limits: SenderLimits) {
     this.#pools = baseUrls.map((url) => new NodePool(new URL(url), limits));
   }
 
   send(request: LoadRequest): void {
-    const sent: Sent = { request, connection: undefined, settled: false };
-    this.#underWay.push(sent);
-    this.#pools[request.node]!.send(sent);
+    const pending: PendingRequest = { request, connection: undefined, settled: false };
+    this.#inFlight.push(pending);
+    this.#pools[request.node]!.send(pending);
   }
 
   /** Times out the requests that are past their deadline. Call it every few milliseconds. */
   sweep(nowMs: number): void {
-    for (; this.#firstUnderWay < this.#underWay.length; this.#firstUnderWay++) {
-      const sent = this.#underWay[this.#firstUnderWay]!;
-      if (!sent.settled && sent.request.deadlineMs > nowMs) break;
-      if (!sent.settled) giveUp(sent);
+    for (; this.#firstInFlight < this.#inFlight.length; this.#firstInFlight++) {
+      const pending = this.#inFlight[this.#firstInFlight]!;
+      if (!pending.settled && pending.request.deadlineMs > nowMs) break;
+      if (!pending.settled) timeOut(pending);
     }
-    if (this.#firstUnderWay < this.#underWay.length / 2) return;
-    this.#underWay = this.#underWay.slice(this.#firstUnderWay);
-    this.#firstUnderWay = 0;
+    if (this.#firstInFlight < this.#inFlight.length / 2) return;
+    this.#inFlight = this.#inFlight.slice(this.#firstInFlight);
+    this.#firstInFlight = 0;
   }
 
   get connections(): number {
@@ -66,21 +65,21 @@ export class LoadSender {
   }
 }
 
-interface Sent {
+interface PendingRequest {
   readonly request: LoadRequest;
   connection: Connection | undefined;
   settled: boolean;
 }
 
-function settle(sent: Sent, outcome: SendResult): void {
-  if (sent.settled) return;
-  sent.settled = true;
-  sent.request.done(outcome);
+function settle(pending: PendingRequest, result: SendResult): void {
+  if (pending.settled) return;
+  pending.settled = true;
+  pending.request.done(result);
 }
 
-function giveUp(sent: Sent): void {
-  settle(sent, { kind: "timed_out" });
-  sent.connection?.drop();
+function timeOut(pending: PendingRequest): void {
+  settle(pending, { kind: "timed_out" });
+  pending.connection?.drop();
 }
 
 class NodePool {
@@ -88,7 +87,7 @@ class NodePool {
   readonly #limits: SenderLimits;
   readonly #connections = new Set<Connection>();
   readonly #idle: Connection[] = [];
-  #waiting: Sent[] = [];
+  #waiting: PendingRequest[] = [];
 
   constructor(url: URL, limits: SenderLimits) {
     this.#url = url;
@@ -99,10 +98,10 @@ class NodePool {
     return this.#connections.size;
   }
 
-  send(sent: Sent): void {
-    const connection = this.#idle.pop() ?? this.#opened();
-    if (connection === undefined) this.#waiting.push(sent);
-    else connection.send(sent);
+  send(pending: PendingRequest): void {
+    const connection = this.#idle.pop() ?? this.#openConnection();
+    if (connection === undefined) this.#waiting.push(pending);
+    else connection.send(pending);
   }
 
   close(): void {
@@ -110,17 +109,17 @@ class NodePool {
     for (const connection of this.#connections) connection.drop();
   }
 
-  #opened(): Connection | undefined {
+  #openConnection(): Connection | undefined {
     if (this.#connections.size >= this.#limits.maxConnections) return undefined;
     const connection: Connection = new Connection(this.#url, {
-      idle: () => this.#idled(connection),
+      idle: () => this.#onIdle(connection),
       gone: () => this.#gone(connection),
     });
     this.#connections.add(connection);
     return connection;
   }
 
-  #idled(connection: Connection): void {
+  #onIdle(connection: Connection): void {
     const next = this.#nextWaiting();
     if (next === undefined) this.#idle.push(connection);
     else connection.send(next);
@@ -128,13 +127,13 @@ class NodePool {
 
   #gone(connection: Connection): void {
     this.#connections.delete(connection);
-    const at = this.#idle.indexOf(connection);
-    if (at !== -1) this.#idle.splice(at, 1);
+    const index = this.#idle.indexOf(connection);
+    if (index !== -1) this.#idle.splice(index, 1);
     const next = this.#nextWaiting();
     if (next !== undefined) this.send(next);
   }
 
-  #nextWaiting(): Sent | undefined {
+  #nextWaiting(): PendingRequest | undefined {
     for (let next = this.#waiting.shift(); next !== undefined; next = this.#waiting.shift()) {
       if (!next.settled) return next;
     }
@@ -144,13 +143,13 @@ class NodePool {
 
 class Connection {
   readonly #socket: Socket;
-  readonly #told: { idle: () => void; gone: () => void };
-  #sent: Sent | undefined;
+  readonly #callbacks: { idle: () => void; gone: () => void };
+  #pending: PendingRequest | undefined;
   #gone = false;
 
-  constructor({ hostname, port }: URL, told: { idle: () => void; gone: () => void }) {
-    this.#told = told;
-    const parser = new AnswerParser((answer) => this.#answered(answer));
+  constructor({ hostname, port }: URL, callbacks: { idle: () => void; gone: () => void }) {
+    this.#callbacks = callbacks;
+    const parser = new ResponseParser((response) => this.#onResponse(response));
     // The buffer can be reused for all reads, because no response bytes are retained after the callback.
     const buffer = Buffer.allocUnsafe(READ_BYTES);
     const onread = {
@@ -165,28 +164,28 @@ class Connection {
     this.#socket.on("close", () => this.drop());
   }
 
-  send(sent: Sent): void {
-    this.#sent = sent;
-    sent.connection = this;
-    this.#socket.write(sent.request.text, "latin1");
+  send(pending: PendingRequest): void {
+    this.#pending = pending;
+    pending.connection = this;
+    this.#socket.write(pending.request.text, "latin1");
   }
 
   drop(): void {
     if (this.#gone) return;
     this.#gone = true;
     this.#socket.destroy();
-    if (this.#sent !== undefined) settle(this.#sent, { kind: "connection_failed" });
-    this.#told.gone();
+    if (this.#pending !== undefined) settle(this.#pending, { kind: "connection_failed" });
+    this.#callbacks.gone();
   }
 
-  #answered(answer: SeenAnswer): void {
-    const sent = this.#sent;
-    if (sent === undefined) throw new Error("a node sent an answer that nobody asked for");
-    this.#sent = undefined;
-    sent.connection = undefined;
-    settle(sent, { kind: "answered", answer });
-    if (answer.closes) this.drop();
-    else this.#told.idle();
+  #onResponse(response: ResponseSummary): void {
+    const pending = this.#pending;
+    if (pending === undefined) throw new Error("a node sent an unsolicited response");
+    this.#pending = undefined;
+    pending.connection = undefined;
+    settle(pending, { kind: "response", response });
+    if (response.closes) this.drop();
+    else this.#callbacks.idle();
   }
 }
 
@@ -196,21 +195,21 @@ const READ_BYTES = 4_096;
  * The parts of a response that a load test counts. The parser supports only what a node's client port sends,
  * a Content-Length or no body, and throws on anything else, such as chunked encoding.
  */
-export interface SeenAnswer {
+export interface ResponseSummary {
   readonly status: number;
   readonly retryAfter: boolean;
   /** Whether the server closes the connection after this response. */
   readonly closes: boolean;
 }
 
-export class AnswerParser {
-  readonly #onAnswer: (answer: SeenAnswer) => void;
+export class ResponseParser {
+  readonly #onResponse: (response: ResponseSummary) => void;
   #rest: Buffer | undefined;
-  #bodyLeft = 0;
-  #answer: SeenAnswer | undefined;
+  #bodyRemaining = 0;
+  #response: ResponseSummary | undefined;
 
-  constructor(onAnswer: (answer: SeenAnswer) => void) {
-    this.#onAnswer = onAnswer;
+  constructor(onResponse: (response: ResponseSummary) => void) {
+    this.#onResponse = onResponse;
   }
 
   /** The caller may overwrite the bytes afterward. */
@@ -218,8 +217,8 @@ export class AnswerParser {
     const chunk = this.#rest === undefined ? received : Buffer.concat([this.#rest, received]);
     this.#rest = undefined;
     let at = 0;
-    while (at < chunk.length || this.#answer !== undefined) {
-      if (this.#answer === undefined) {
+    while (at < chunk.length || this.#response !== undefined) {
+      if (this.#response === undefined) {
         const end = chunk.indexOf("\r\n\r\n", at, "latin1");
         if (end === -1) {
           this.#rest = Buffer.from(chunk.subarray(at));
@@ -228,23 +227,24 @@ export class AnswerParser {
         this.#readHead(chunk.toString("latin1", at, end));
         at = end + 4;
       }
-      const skipped = Math.min(this.#bodyLeft, chunk.length - at);
+      const skipped = Math.min(this.#bodyRemaining, chunk.length - at);
       at += skipped;
-      this.#bodyLeft -= skipped;
-      if (this.#bodyLeft > 0) return;
-      const answer = this.#answer!;
-      this.#answer = undefined;
-      this.#onAnswer(answer);
+      this.#bodyRemaining -= skipped;
+      if (this.#bodyRemaining > 0) return;
+      const response = this.#response!;
+      this.#response = undefined;
+      this.#onResponse(response);
     }
   }
 
   #readHead(head: string): void {
-    if (!head.startsWith("HTTP/1.1 ")) throw new Error(`not an HTTP/1.1 answer: ${head.slice(0, 80)}`);
-    if (/\r\ntransfer-encoding:/i.test(head)) throw new Error("an answer in chunks, which no node sends");
+    if (!head.startsWith("HTTP/1.1 ")) throw new Error(`not an HTTP/1.1 response: ${head.slice(0, 80)}`);
+    if (/\r\ntransfer-encoding:/i.test(head))
+      throw new Error("unexpected chunked response; nodes never send one");
     const status = Number(head.slice(9, 12));
     const length = /\r\ncontent-length: *(\d+)/i.exec(head)?.[1];
-    this.#bodyLeft = status === 204 ? 0 : Number(length ?? 0);
-    this.#answer = {
+    this.#bodyRemaining = status === 204 ? 0 : Number(length ?? 0);
+    this.#response = {
       status,
       retryAfter: /\r\nretry-after:/i.test(head),
       closes: /\r\nconnection: *close/i.test(head),
@@ -273,7 +273,7 @@ export interface RequestTextOptions {
 /** Shared by all runs in this process, because successive rounds use the same cluster. */
 let keysWritten = 0;
 
-export class RequestText {
+export class RequestBuilder {
   readonly #options: RequestTextOptions;
   readonly #putTail: string;
   readonly #getTail: string;

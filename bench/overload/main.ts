@@ -3,7 +3,7 @@ import { cpus, setPriority } from "node:os";
 import { join } from "node:path";
 import { parseArgs } from "node:util";
 import { OWN_DIST, startCluster } from "../cluster.ts";
-import { LOCAL } from "../contender.ts";
+import { BENCH_DIRECTORY } from "../contender.ts";
 import { ARRIVAL_PROCESSES, type ArrivalProcess, type Quantiles, seededRandom } from "./generator.ts";
 import { type Workload, WORKLOADS } from "./load-sender.ts";
 import {
@@ -11,34 +11,34 @@ import {
   measureOverload,
   type OverloadPlan,
   type OverloadResult,
-  runOn,
+  pinToCores,
   splitCores,
 } from "./measure.ts";
 
 /** `make bench-overload`: measures how a cluster behaves when it receives more requests than it can serve. */
 const HELP = `usage: node bench/overload/main.ts [--workload put] [--steps 50,80,100,125,150,200,80,50] [--seconds 10] [--rounds 1]
-                                       [--capacity N] [--deadline-ms 1000] [--output json]
+                                   [--capacity N] [--deadline-ms 1000] [--output json]
 
-Measures the capacity of a three-node cluster by closed loop, then asks for shares of it by open loop: requests come
-when they are due, whatever became of those before, and their latency counts from then.
+Measures the capacity of a three-node cluster in a closed loop, then offers percentages of it in an open loop:
+requests are sent on a schedule regardless of earlier responses, and latency is counted from the scheduled time.
 
-  --workload NAME    put: new keys; get: known keys; mixed: half and half
-  --steps LIST       percent of the capacity, one after the other without a pause
-  --seconds N        length of each step and of the capacity's measurement
-  --rounds N         repeat the whole measurement N times (default 1)
-  --warmup N         seconds of closed loop before it that do not count (default 15)
-  --capacity N       requests a second, instead of measuring it
-  --clients N        clients of the closed loop, at each node (default 64)
-  --connections N    connections of the open loop to each node, at most (default 1024)
-  --deadline-ms N    of each request, told to the node; what comes later does not count
-  --value-bytes N    of puts (default 1024)
+  --workload NAME    put: new keys; get: existing keys; mixed: half of each
+  --steps LIST       percentages of the capacity, run back to back
+  --seconds N        length of each step and of the capacity measurement
+  --rounds N         repeat the entire measurement N times (default 1)
+  --warmup N         seconds of unmeasured closed-loop load beforehand (default 15)
+  --capacity N       use this capacity, in requests per second, instead of measuring it
+  --clients N        closed-loop clients per node (default 64)
+  --connections N    maximum open-loop connections per node (default 1024)
+  --deadline-ms N    request deadline, also sent to the node; later responses count as timeouts
+  --value-bytes N    value size for puts (default 1024)
   --arrivals NAME    poisson (default) or uniform
-  --port-offset N    of the cluster's ports (default 650)
-  --dist PATH        measure the cluster of another checkout, by its dist directory
+  --port-offset N    offset of the cluster's ports (default 650)
+  --dist PATH        measure the build in this dist directory of another checkout
   --output NAME      text (default) or json
 
-If possible, the load generator runs on the last core and the nodes on the others. Disregard a step in which more than
-1 % of the requests were sent late: it shows the limit of the generator.`;
+If possible, the load generator runs on the last core and the nodes on the others. Disregard any step in which more
+than 1 % of the requests were sent late, because it shows the limit of the generator.`;
 
 const OPTIONS = {
   workload: { type: "string", default: "put" },
@@ -79,14 +79,14 @@ async function main(): Promise<void> {
   const maxRounds = positive("rounds", values.rounds);
   const cores = splitCores();
   if (cores === undefined)
-    console.error("the generator shares the nodes' cores: it takes from them what it uses");
-  mkdirSync(LOCAL, { recursive: true });
-  const directory = mkdtempSync(join(LOCAL, "overload-"));
+    console.error("the generator shares its cores with the nodes, which reduces their capacity");
+  mkdirSync(BENCH_DIRECTORY, { recursive: true });
+  const directory = mkdtempSync(join(BENCH_DIRECTORY, "overload-"));
   const build = { name: "dynamokv", dist: values.dist };
-  if (cores !== undefined) runOn(cores.nodes);
+  if (cores !== undefined) pinToCores(cores.nodes);
   const cluster = await startCluster(directory, build, positive("port-offset", values["port-offset"]));
-  if (cores !== undefined) runOn(cores.generator);
-  favourGenerator();
+  if (cores !== undefined) pinToCores(cores.generator);
+  raiseGeneratorPriority();
   try {
     const machine = `${cpus().length} × ${cpus()[0]?.model ?? "CPU"}, Node.js ${process.version}`;
     const rounds: OverloadResult[] = [];
@@ -106,11 +106,11 @@ async function main(): Promise<void> {
  * core until the scheduler's real-time throttling steps in, which stalls the commits of all three nodes for
  * 950 ms every few seconds.
  */
-function favourGenerator(): void {
+function raiseGeneratorPriority(): void {
   try {
     setPriority(GENERATOR_PRIORITY);
   } catch {
-    console.error("the generator runs at the nodes' priority: raising it needs more rights");
+    console.error("the generator runs at the nodes' priority; raising it requires more privileges");
   }
 }
 
@@ -118,13 +118,13 @@ const GENERATOR_PRIORITY = -10;
 
 function oneOf<T extends string>(option: string, text: string, allowed: readonly T[]): T {
   const found = allowed.find((name) => name === text);
-  if (found === undefined) throw new Error(`--${option} is one of ${allowed.join(", ")}, not ${text}`);
+  if (found === undefined) throw new Error(`--${option} must be one of ${allowed.join(", ")}, got ${text}`);
   return found;
 }
 
 function positive(option: string, text: string): number {
   const value = Number(text);
-  if (!(value > 0)) throw new Error(`--${option} needs numbers above 0, not ${text}`);
+  if (!(value > 0)) throw new Error(`--${option} must be positive, got ${text}`);
   return value;
 }
 
@@ -141,51 +141,52 @@ function textReport({ machine, rounds }: Report): string {
 }
 
 function roundLines(result: OverloadResult, number: number): string[] {
-  const { capacityPerSecond, bystanders } = result;
+  const { capacityPerSecond, liveness } = result;
   const peak = Math.max(...result.steps.map(({ goodPerSecond }) => goodPerSecond));
   return [
     "",
-    `Round ${number}. Capacity by closed loop: ${Math.round(capacityPerSecond)} requests/s.`,
+    `Round ${number}. Closed-loop capacity: ${Math.round(capacityPerSecond)} requests/s.`,
     "",
-    "| load | offered/s | good/s | of peak | good p50 / p99 ms | refused/s | refused p50 / p99 ms | timed out | other | sent late | send lag p99 ms | cores: nodes + generator |",
+    "| load | offered/s | good/s | of peak | good p50 / p99 ms | shed/s | shed p50 / p99 ms | timed out | other | sent late | send lag p99 ms | cores: nodes + generator |",
     "| ---: | ---: | ---: | ---: | ---: | ---: | ---: | ---: | ---: | ---: | ---: | ---: |",
     ...result.steps.map((step) => row(step, peak)),
     "",
-    `Recovery after the load fell: ${recoveryText(result.recoveryMs)}. Connections at most: ${result.maxConnections}.`,
-    `Liveness probes: ${bystanders.probes}, failed ${bystanders.probesFailed}, slowest ${bystanders.slowestProbeMs.toFixed(0)} ms. ` +
-      `Links between nodes lost: ${bystanders.peerDisconnects}.`,
+    `Recovery after the load dropped: ${formatRecovery(result.recoveryMs)}. Peak connections: ` +
+      `${result.maxConnections}.`,
+    `Liveness probes: ${liveness.probes}, failed ${liveness.probesFailed}, slowest ` +
+      `${liveness.slowestProbeMs.toFixed(0)} ms. Peer disconnects: ${liveness.peerDisconnects}.`,
   ];
 }
 
 function row(step: MeasuredStep, peak: number): string {
-  const other = Object.values(step.otherAnswers).reduce((sum, count) => sum + count, step.connectionFailed);
+  const other = Object.values(step.otherResponses).reduce((sum, count) => sum + count, step.connectionFailed);
   const cells = [
     `${step.percent} %`,
     Math.round(step.offeredPerSecond),
     Math.round(step.goodPerSecond),
     (step.goodPerSecond / peak).toFixed(2),
     quantiles(step.goodMs),
-    Math.round(step.refused / step.seconds),
-    quantiles(step.refusedMs),
+    Math.round(step.shed / step.seconds),
+    quantiles(step.shedMs),
     step.timedOut,
     other,
-    percent(step.sentLate / Math.max(1, step.due)),
+    percent(step.sentLate / Math.max(1, step.scheduled)),
     step.sendLagMs?.p99.toFixed(1) ?? "",
     `${step.nodeCores.toFixed(2)} + ${step.generatorCores.toFixed(2)}`,
   ];
   return `| ${cells.join(" | ")} |`;
 }
 
-function quantiles(of: Quantiles | null): string {
-  return of === null ? "" : `${of.p50.toFixed(1)} / ${of.p99.toFixed(1)}`;
+function quantiles(values: Quantiles | null): string {
+  return values === null ? "" : `${values.p50.toFixed(1)} / ${values.p99.toFixed(1)}`;
 }
 
 function percent(share: number): string {
   return `${(share * 100).toFixed(1)} %`;
 }
 
-function recoveryText(recoveryMs: OverloadResult["recoveryMs"]): string {
-  if (recoveryMs === undefined) return "not asked for";
+function formatRecovery(recoveryMs: OverloadResult["recoveryMs"]): string {
+  if (recoveryMs === undefined) return "not measured";
   return recoveryMs === "never" ? "not within the run" : `${(recoveryMs / 1_000).toFixed(2)} s`;
 }
 

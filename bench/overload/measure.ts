@@ -9,13 +9,12 @@ import {
   runOpenLoop,
   type StepResult,
 } from "./generator.ts";
-import { LoadSender, RequestText, type Workload } from "./load-sender.ts";
+import { LoadSender, RequestBuilder, type Workload } from "./load-sender.ts";
 
 /**
  * One overload measurement: preload the keys, find the capacity in a closed loop, then run the steps in an
  * open loop.
  */
-
 
 export interface OverloadPlan {
   readonly workload: Workload;
@@ -46,7 +45,7 @@ export interface OverloadResult {
    */
   readonly recoveryMs: number | "never" | undefined;
   readonly maxConnections: number;
-  readonly bystanders: BystanderResult;
+  readonly liveness: LivenessResult;
 }
 
 export interface MeasuredStep extends StepResult {
@@ -61,20 +60,20 @@ export const KEYS = 5_000;
 
 export async function measureOverload(cluster: Cluster, plan: OverloadPlan): Promise<OverloadResult> {
   const { progress, seconds, percents, clients } = plan;
-  const text = new RequestText({ ...plan, keys: KEYS });
+  const text = new RequestBuilder({ ...plan, keys: KEYS });
   const { baseUrls } = cluster;
   const target: LoadTarget = { baseUrls, ...plan, nextRequest: () => text.next() };
   if (plan.workload !== "put") await preload(baseUrls, (index) => text.preload(index));
   await runClosedLoop(target, { clients, seconds: plan.warmupSeconds });
   const capacityPerSecond = plan.capacityPerSecond ?? (await runClosedLoop(target, { clients, seconds }));
   progress(`capacity: ${Math.round(capacityPerSecond)} ${plan.workload} requests/s`);
-  const bystanders = await Bystanders.watch(cluster.adminUrls);
+  const liveness = await LivenessMonitor.watch(cluster.adminUrls);
   const cpu = [cpuSeconds(cluster)];
   const steps = percents.map((percent) => ({ ratePerSecond: (capacityPerSecond * percent) / 100, seconds }));
   const open = await runOpenLoop(target, {
     ...plan,
     steps,
-    stepBegun: (step) => {
+    onStepStart: (step) => {
       cpu.push(cpuSeconds(cluster));
       progress(`${percents[step - 1]} % done`);
     },
@@ -95,7 +94,7 @@ export async function measureOverload(cluster: Cluster, plan: OverloadPlan): Pro
     recoveryMs:
       drop === undefined ? undefined : (open.slices.recoveryMs(drop * seconds * 1_000, totalMs) ?? "never"),
     maxConnections: open.maxConnections,
-    bystanders: await bystanders.stop(),
+    liveness: await liveness.stop(),
   };
 }
 
@@ -106,17 +105,20 @@ function dropAfterOverload(percents: readonly number[]): number | undefined {
 }
 
 /** Writes the keys that gets will read. */
-export async function preload(baseUrls: readonly string[], textOf: (index: number) => string): Promise<void> {
+export async function preload(
+  baseUrls: readonly string[],
+  buildPut: (index: number) => string,
+): Promise<void> {
   const sender = new LoadSender(baseUrls, { maxConnections: PRELOAD_CONNECTIONS });
-  const answers = Array.from({ length: KEYS }, (_, index) => {
+  const results = Array.from({ length: KEYS }, (_, index) => {
     const node = index % baseUrls.length;
     return new Promise<boolean>((resolve) => {
-      const done: Parameters<LoadSender["send"]>[0]["done"] = (outcome) =>
-        resolve(outcome.kind === "answered" && outcome.answer.status === 204);
-      sender.send({ node, text: textOf(index), deadlineMs: Infinity, done });
+      const done: Parameters<LoadSender["send"]>[0]["done"] = (result) =>
+        resolve(result.kind === "response" && result.response.status === 204);
+      sender.send({ node, text: buildPut(index), deadlineMs: Infinity, done });
     });
   });
-  const stored = await Promise.all(answers);
+  const stored = await Promise.all(results);
   sender.close();
   const failed = stored.filter((good) => !good).length;
   if (failed > 0) throw new Error(`${failed} of ${KEYS} keys could not be stored before the measurement`);
@@ -134,7 +136,7 @@ function cpuSeconds(cluster: Contender): { nodes: number; generator: number } {
  * and the peer connections. Each node's /livez is probed four times per second, and disconnects are counted
  * from the metrics before and after the run.
  */
-export interface BystanderResult {
+export interface LivenessResult {
   readonly probes: number;
   readonly probesFailed: number;
   readonly slowestProbeMs: number;
@@ -146,7 +148,7 @@ const PROBE_EVERY_MS = 250;
 /** The kubelet's default. */
 const PROBE_TIMEOUT_MS = 1_000;
 
-class Bystanders {
+class LivenessMonitor {
   readonly #adminUrls: readonly string[];
   readonly #disconnectsBefore: number;
   readonly #timer: NodeJS.Timeout;
@@ -162,11 +164,11 @@ class Bystanders {
     }, PROBE_EVERY_MS);
   }
 
-  static async watch(adminUrls: readonly string[]): Promise<Bystanders> {
-    return new Bystanders(adminUrls, await disconnects(adminUrls));
+  static async watch(adminUrls: readonly string[]): Promise<LivenessMonitor> {
+    return new LivenessMonitor(adminUrls, await disconnects(adminUrls));
   }
 
-  async stop(): Promise<BystanderResult> {
+  async stop(): Promise<LivenessResult> {
     clearInterval(this.#timer);
     return {
       probes: this.#probes,
@@ -180,9 +182,9 @@ class Bystanders {
     const startMs = performance.now();
     this.#probes += 1;
     try {
-      const answer = await fetch(`${url}/livez`, { signal: AbortSignal.timeout(PROBE_TIMEOUT_MS) });
-      await answer.arrayBuffer();
-      if (!answer.ok) this.#failed += 1;
+      const response = await fetch(`${url}/livez`, { signal: AbortSignal.timeout(PROBE_TIMEOUT_MS) });
+      await response.arrayBuffer();
+      if (!response.ok) this.#failed += 1;
     } catch {
       this.#failed += 1;
     }
@@ -214,9 +216,9 @@ export interface CoreSplit {
 /** Returns undefined if only one core is available, or if the CPU affinity cannot be set. */
 export function splitCores(): CoreSplit | undefined {
   try {
-    const allowed = coresAllowed();
-    if (allowed.length > 1) runOn(allowed.join(","));
-    return splitOf(allowed);
+    const allowed = allowedCores();
+    if (allowed.length > 1) pinToCores(allowed.join(","));
+    return partitionCores(allowed);
   } catch {
     return undefined;
   }
@@ -226,29 +228,29 @@ export function splitCores(): CoreSplit | undefined {
  * Gives the last core to the generator and the rest to the nodes. Returns undefined with fewer than two
  * cores.
  */
-export function splitOf(cores: readonly number[]): CoreSplit | undefined {
+export function partitionCores(cores: readonly number[]): CoreSplit | undefined {
   if (cores.length < 2) return undefined;
   return { nodes: cores.slice(0, -1).join(","), generator: String(cores.at(-1)) };
 }
 
 /** The cores that this process may run on. */
-export function coresAllowed(): number[] {
+export function allowedCores(): number[] {
   const status = readFileSync("/proc/self/status", "utf8");
-  return coresOf(/^Cpus_allowed_list:\s*(\S+)$/m.exec(status)?.[1] ?? "");
+  return parseCoreList(/^Cpus_allowed_list:\s*(\S+)$/m.exec(status)?.[1] ?? "");
 }
 
 /** Sets the CPU affinity of all threads of this process. Child processes started later inherit it. */
-export function runOn(cores: string): void {
+export function pinToCores(cores: string): void {
   execFileSync("taskset", ["--all-tasks", "--cpu-list", "--pid", cores, String(process.pid)], {
     stdio: "ignore",
   });
 }
 
 /** Parses "0-2,5" as 0, 1, 2 and 5. */
-export function coresOf(list: string): number[] {
-  return list.split(",").flatMap((part) => {
-    const [first, last = first] = part.split("-").map(Number);
-    if (first === undefined || last === undefined || part === "") return [];
+export function parseCoreList(list: string): number[] {
+  return list.split(",").flatMap((range) => {
+    const [first, last = first] = range.split("-").map(Number);
+    if (first === undefined || last === undefined || range === "") return [];
     return Array.from({ length: last - first + 1 }, (_, index) => first + index);
   });
 }

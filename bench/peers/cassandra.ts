@@ -13,19 +13,22 @@ const LOGGING = `<configuration>
 </configuration>
 `;
 
-const cassandraWith = (settings: string, syncsFirst: boolean, commitLog: object): Peer => ({
+const cassandraWith = (settings: string, syncsBeforeAck: boolean, commitLog: object): Peer => ({
   system: "cassandra",
-  settings: `${settings}; 3 nodes, 3 copies, QUORUM, heaps of 1.5 GiB`,
-  syncsFirst,
+  settings: `${settings}; 3 nodes, 3 replicas, QUORUM, 1.5 GiB heaps`,
+  syncsBeforeAck,
   endpoints: ADDRESSES,
   // On two cores, its gets keep speeding up for about a minute.
-  warmups: 3,
+  warmupFactor: 3,
   servers: (home, directory) =>
     ADDRESSES.map((address) => {
       const dataDir = join(directory, `cassandra-${address}`);
       mkdirSync(dataDir);
       // JSON is valid YAML.
-      writeFileSync(join(dataDir, "cassandra.yaml"), JSON.stringify({ ...configOf(address), ...commitLog }));
+      writeFileSync(
+        join(dataDir, "cassandra.yaml"),
+        JSON.stringify({ ...buildConfig(address), ...commitLog }),
+      );
       writeFileSync(join(dataDir, "logback.xml"), LOGGING);
       const options = [
         `-Dcassandra.config=file://${dataDir}/cassandra.yaml`,
@@ -42,7 +45,7 @@ const cassandraWith = (settings: string, syncsFirst: boolean, commitLog: object)
     }),
 });
 
-const configOf = (address: string): object => ({
+const buildConfig = (address: string): object => ({
   cluster_name: "bench",
   num_tokens: 16,
   partitioner: "org.apache.cassandra.dht.Murmur3Partitioner",

@@ -8,7 +8,7 @@ const peerUrl = (member: number): string => `http://127.0.0.1:2238${member}`;
 export const etcd: Peer = {
   system: "etcd",
   settings: "defaults; 3 members, linearizable gets",
-  syncsFirst: true,
+  syncsBeforeAck: true,
   endpoints: MEMBERS.map((member) => `127.0.0.1:2237${member}`),
   servers: (home, directory) =>
     MEMBERS.map((member) => ({

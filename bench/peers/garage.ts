@@ -2,7 +2,7 @@ import { execFile } from "node:child_process";
 import { mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { promisify } from "node:util";
-import { untilAnswered } from "../servers.ts";
+import { retryUntilSuccess } from "../servers.ts";
 import type { Peer } from "./peer.ts";
 
 const NODES = [1, 2, 3] as const;
@@ -12,26 +12,26 @@ const configFile = (directory: string, node: number): string => join(directory, 
 const KEY_ID = `GK${"0".repeat(24)}`;
 const SECRET_KEY = "0".repeat(64);
 
-const garageWith = (settings: string, syncsFirst: boolean): Peer => ({
+const garageWith = (settings: string, syncsBeforeAck: boolean): Peer => ({
   system: "garage",
-  settings: `${settings}; K2V on LMDB, 3 nodes, 3 copies`,
-  syncsFirst,
+  settings: `${settings}; K2V on LMDB, 3 nodes, 3 replicas`,
+  syncsBeforeAck,
   endpoints: NODES.map((node) => `127.0.0.1:39${node}4`),
   servers: (home, directory) =>
     NODES.map((node) => {
       const dataDir = join(directory, `garage-${node}`);
       mkdirSync(dataDir);
-      writeFileSync(configFile(directory, node), configOf(node, dataDir, syncsFirst));
+      writeFileSync(configFile(directory, node), buildConfigToml(node, dataDir, syncsBeforeAck));
       const program = [join(home, "bin/garage"), "-c", configFile(directory, node), "server"];
       // Otherwise it logs every request.
       return { dataDir, command: ["env", "RUST_LOG=garage=warn", ...program] };
     }),
   join: async (home, directory) => {
     const garage = async (node: number, ...args: string[]): Promise<string> => {
-      const words = ["-c", configFile(directory, node), ...args];
-      return (await promisify(execFile)(join(home, "bin/garage"), words)).stdout.trim();
+      const fullArgs = ["-c", configFile(directory, node), ...args];
+      return (await promisify(execFile)(join(home, "bin/garage"), fullArgs)).stdout.trim();
     };
-    for (const node of NODES) await untilAnswered(() => garage(node, "status"));
+    for (const node of NODES) await retryUntilSuccess(() => garage(node, "status"));
     // Each node generates its own key at startup and is addressed as "KEY@ADDRESS".
     const ids = await Promise.all(NODES.map((node) => garage(node, "node", "id", "--quiet")));
     for (const id of ids.slice(1)) await garage(1, "node", "connect", id);
@@ -44,11 +44,11 @@ const garageWith = (settings: string, syncsFirst: boolean): Peer => ({
   },
 });
 
-const configOf = (node: number, dataDir: string, syncsFirst: boolean): string => `
+const buildConfigToml = (node: number, dataDir: string, syncsBeforeAck: boolean): string => `
 metadata_dir = "${dataDir}/meta"
 data_dir = "${dataDir}/data"
 db_engine = "lmdb"
-metadata_fsync = ${syncsFirst}
+metadata_fsync = ${syncsBeforeAck}
 replication_factor = 3
 rpc_bind_addr = "127.0.0.1:39${node}1"
 rpc_public_addr = "127.0.0.1:39${node}1"

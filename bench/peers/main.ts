@@ -12,7 +12,7 @@ import {
   type Report,
 } from "../comparison.ts";
 import { median } from "../median.ts";
-import { isRound, line, ratioText, whole, withPart } from "../report.ts";
+import { isRound, markdownRow, formatRatio, formatInteger, replaceGeneratedSection } from "../report.ts";
 import { cassandra, cassandraDefault } from "./cassandra.ts";
 import { etcd } from "./etcd.ts";
 import { garage, garageDefault } from "./garage.ts";
@@ -32,8 +32,8 @@ const PEERS: Readonly<Record<string, Peer>> = {
   "garage-default": garageDefault,
 };
 /** Only these give the same durability guarantee as DynamoKV. */
-const DURABLE = Object.keys(PEERS).filter((name) => PEERS[name]!.syncsFirst);
-const LENGTHS = { rounds: "5", seconds: "3", warmup: "15" };
+const DURABLE = Object.keys(PEERS).filter((name) => PEERS[name]!.syncsBeforeAck);
+const DURATIONS = { rounds: "5", seconds: "3", warmup: "15" };
 
 const ROOT = fileURLToPath(new URL("../..", import.meta.url));
 const PAGE = "docs/explanation/comparison.md";
@@ -41,31 +41,32 @@ const PAGE = "docs/explanation/comparison.md";
 /** `npm run bench:peers -- etcd`: compares another system with DynamoKV. */
 const HELP = `usage: npm run bench:peers -- [OPTION…] [NAME…]
 
-Installs other systems below .local/peers. Starts one after another beside a cluster of three nodes, and loads the
-two in turns. They do not run all at once, because they would disturb each other.
+Installs other systems under .local/peers and compares each with a three-node DynamoKV cluster in interleaved runs.
+The systems are measured one at a time, so that they do not interfere with each other.
 
 NAME is one of ${Object.keys(PEERS).join(", ")}.
-A name without -default stands for settings that put each write on disk before the answer. Default: all of these.
+Names without -default sync every write to disk before acknowledging it. The default is all of those.
 
-  --publish       also write the table into ${PAGE}
-${comparisonHelp(LENGTHS)}
-Needs Go. Cassandra needs Java 17 and Maven as well, and 6 GiB of memory. etcd is built from source. The others
-need micromamba.`;
+  --publish       also write the table to ${PAGE}
+${comparisonHelp(DURATIONS)}
+
+Requires Go. Cassandra also requires Java 17, Maven and 6 GiB of memory. etcd is built from source, and the others
+require micromamba.`;
 
 async function main(args: readonly string[]): Promise<void> {
-  const options = { ...comparisonOptions(LENGTHS), publish: { type: "boolean", default: false } } as const;
+  const options = { ...comparisonOptions(DURATIONS), publish: { type: "boolean", default: false } } as const;
   const { values, positionals } = parseArgs({ args: [...args], options, allowPositionals: true });
   if (values.help) return console.log(HELP);
   const output = parseOutput(values.output);
   const names = positionals.length === 0 ? DURABLE : positionals;
   const unknown = names.find((name) => PEERS[name] === undefined);
   if (unknown !== undefined)
-    throw new Error(`there is no ${unknown}; there are ${Object.keys(PEERS).join(", ")}`);
+    throw new Error(`unknown system ${unknown}; expected one of ${Object.keys(PEERS).join(", ")}`);
   const command = ["npm run bench:peers", ...(args.length === 0 ? [] : ["--", ...args])].join(" ");
   const reports: Report[] = [];
   for (const name of names) {
     try {
-      reports.push(await comparisonWith(name, command, values));
+      reports.push(await compareWith(name, command, values));
     } catch (error) {
       // One system failing to start must not discard the results of the others.
       console.error(`${name} was not measured:`, error);
@@ -78,7 +79,7 @@ async function main(args: readonly string[]): Promise<void> {
   if (values.publish) publish(table);
 }
 
-const comparisonWith = (name: string, command: string, values: typeof LENGTHS): Promise<Report> =>
+const compareWith = (name: string, command: string, values: typeof DURATIONS): Promise<Report> =>
   compare({
     starts: [
       startDynamoKV,
@@ -90,7 +91,7 @@ const comparisonWith = (name: string, command: string, values: typeof LENGTHS): 
   });
 
 function publish(table: string): void {
-  writeFileSync(ROOT + PAGE, withPart(readFileSync(ROOT + PAGE, "utf8"), "figures", table));
+  writeFileSync(ROOT + PAGE, replaceGeneratedSection(readFileSync(ROOT + PAGE, "utf8"), "figures", table));
   spawnSync("node_modules/.bin/prettier", ["--write", "--log-level", "warn", PAGE], {
     cwd: ROOT,
     stdio: "inherit",
@@ -108,52 +109,56 @@ function peersTable(reports: readonly Report[]): string {
   return [
     `Measured ${date} by \`${command}\` on ${machine}.`,
     "",
-    line([
+    markdownRow([
       "system",
       "puts/s",
-      "of DynamoKV's",
+      "vs. DynamoKV",
       "gets/s",
-      "of DynamoKV's",
+      "vs. DynamoKV",
       "p99 ms: put / get",
-      "CPU µs of the nodes: put / get",
-      "MiB of a node",
-      "bad answers",
+      "node CPU µs: put / get",
+      "MiB per node",
+      "errors",
     ]),
-    line(["---", ...Array<string>(8).fill("---:")]),
-    rowOf(ours, all),
-    ...reports.map(({ contenders: [, peer], measurements }) => rowOf(peer!, measurements, ours)),
+    markdownRow(["---", ...Array<string>(8).fill("---:")]),
+    formatRow(ours, all),
+    ...reports.map(({ contenders: [, peer], measurements }) => formatRow(peer!, measurements, ours)),
     "",
-    ...[ours, ...reports.map((report) => report.contenders[1]!)].map(conditionsOf),
+    ...[ours, ...reports.map((report) => report.contenders[1]!)].map(formatConditions),
   ].join("\n");
 }
 
 type Contender = Report["contenders"][number];
 
-const conditionsOf = ({ name, conditions: { version, settings, syncsFirst } }: Contender): string =>
-  `- **${name}** ${version}: ${settings}${syncsFirst ? "" : ". **A write is answered before it is on disk**"}.`;
+const formatConditions = ({ name, conditions: { version, settings, syncsBeforeAck } }: Contender): string =>
+  `- **${name}** ${version}: ` +
+  `${settings}${syncsBeforeAck ? "" : ". **Writes are acknowledged before they are on disk**"}.`;
 
-function rowOf({ name }: Contender, measurements: readonly Measurement[], reference?: Contender): string {
+function formatRow({ name }: Contender, measurements: readonly Measurement[], reference?: Contender): string {
   const roundsOf = (contender: string, phase: string): Measurement[] =>
-    measurements.filter((one) => isRound(one) && one.contender === contender && one.phase === phase);
+    measurements.filter(
+      (measurement) =>
+        isRound(measurement) && measurement.contender === contender && measurement.phase === phase,
+    );
   const [puts, gets] = [roundsOf(name, "put"), roundsOf(name, "get")];
-  const both = (of: (one: Measurement) => number, text: (value: number) => string): string =>
-    [puts, gets].map((rounds) => text(median(rounds.map(of)))).join(" / ");
+  const both = (select: (measurement: Measurement) => number, format: (value: number) => string): string =>
+    [puts, gets].map((rounds) => format(median(rounds.map(select)))).join(" / ");
   const rates = [puts, gets].flatMap((rounds) => {
-    const rate = (one: Measurement): number => one.requestsPerSecond;
+    const rate = (measurement: Measurement): number => measurement.requestsPerSecond;
     const references = reference === undefined ? [] : roundsOf(reference.name, rounds[0]!.phase);
-    const ratio = reference === undefined ? "" : ratioText(rounds.map(rate), references.map(rate));
-    return [whole(median(rounds.map(rate))), ratio];
+    const ratio = reference === undefined ? "" : formatRatio(rounds.map(rate), references.map(rate));
+    return [formatInteger(median(rounds.map(rate))), ratio];
   });
   const rounds = [...puts, ...gets];
-  return line([
+  return markdownRow([
     name,
     ...rates,
     both(
       ({ p99Ms }) => p99Ms,
       (value) => value.toFixed(1),
     ),
-    both(({ cpuUs }) => cpuUs, whole),
-    whole(Math.max(...rounds.flatMap(({ memory }) => memory.map(({ residentMib }) => residentMib)))),
+    both(({ cpuUs }) => cpuUs, formatInteger),
+    formatInteger(Math.max(...rounds.flatMap(({ memory }) => memory.map(({ residentMib }) => residentMib)))),
     String(rounds.reduce((sum, { bad }) => sum + bad, 0)),
   ]);
 }

@@ -7,14 +7,14 @@ const MEMBERS = PORTS.map((port) => `127.0.0.1:${port}`).join(",");
 
 export const mongodb: Peer = {
   system: "mongodb",
-  settings: "read and write concern majority; 3 members, caches of 1 GiB, gets from the primary",
-  syncsFirst: true,
+  settings: "read and write concern majority; 3 members, 1 GiB caches, gets from the primary",
+  syncsBeforeAck: true,
   endpoints: [MEMBERS, MEMBERS, MEMBERS],
   servers: (home, directory) =>
     PORTS.map((port) => {
       const dataDir = join(directory, `mongodb-${port}`);
-      const place = ["--dbpath", dataDir, "--bind_ip", "127.0.0.1", "--port", String(port)];
+      const serverArgs = ["--dbpath", dataDir, "--bind_ip", "127.0.0.1", "--port", String(port)];
       const options = ["--replSet", "bench", "--wiredTigerCacheSizeGB", "1", "--quiet"];
-      return { dataDir, command: [join(home, "bin/mongod"), ...place, ...options] };
+      return { dataDir, command: [join(home, "bin/mongod"), ...serverArgs, ...options] };
     }),
 };

@@ -3,7 +3,7 @@ import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 import { OWN_DIST, startCluster } from "../cluster.ts";
-import { type Contender, LOCAL, usageOf } from "../contender.ts";
+import { type Contender, BENCH_DIRECTORY, usageOf } from "../contender.ts";
 import { type Generator, runLoad } from "../load.ts";
 import { type ServerCommand, startServers } from "../servers.ts";
 
@@ -15,18 +15,18 @@ export interface Peer {
   readonly client?: string;
   readonly settings: string;
   /** Whether writes are on disk before they are acknowledged. */
-  readonly syncsFirst: boolean;
+  readonly syncsBeforeAck: boolean;
   /** One per load generator. */
   readonly endpoints: readonly string[];
   /** A multiplier for the warm-up time. Default: 1. */
-  readonly warmups?: number;
+  readonly warmupFactor?: number;
   /** The commands that start its servers. `home` is the installation directory. */
   servers(home: string, directory: string): readonly ServerCommand[];
   /** Joins the servers into a cluster, if they do not do so on their own. */
   join?(home: string, directory: string): Promise<void>;
 }
 
-const PEERS = join(LOCAL, "peers");
+const PEERS = join(BENCH_DIRECTORY, "peers");
 const GENERATOR = join(PEERS, "generator");
 const INSTALL = fileURLToPath(new URL("install.sh", import.meta.url));
 /** Three JVMs starting on two cores need most of this time. */
@@ -38,7 +38,7 @@ export async function startPeer(
   peer: Peer,
   { directory, interrupted }: { directory: string; interrupted: AbortSignal },
 ): Promise<Contender> {
-  const { system, client = system, endpoints, settings, syncsFirst } = peer;
+  const { system, client = system, endpoints, settings, syncsBeforeAck } = peer;
   const run = (file: string, ...args: string[]): Promise<{ stdout: string }> =>
     promisify(execFile)(file, args, { signal: interrupted });
   const version = (await run(INSTALL, system)).stdout.trim();
@@ -49,10 +49,10 @@ export async function startPeer(
   });
   return {
     name,
-    conditions: { version, settings, syncsFirst },
-    warmups: peer.warmups ?? 1,
+    conditions: { version, settings, syncsBeforeAck },
+    warmupFactor: peer.warmupFactor ?? 1,
     ...usageOf(processes),
-    load: loadThrough(client, endpoints),
+    load: createLoadRunner(client, endpoints),
     stop,
   };
 }
@@ -61,10 +61,10 @@ export async function startPeer(
 export async function startDynamoKV(directory: string): Promise<Contender> {
   const cluster = await startCluster(join(directory, "dynamokv"), { name: "DynamoKV", dist: OWN_DIST });
   const endpoints = cluster.baseUrls.map((url) => new URL(url).host);
-  return { ...cluster, load: loadThrough("dynamokv", endpoints) };
+  return { ...cluster, load: createLoadRunner("dynamokv", endpoints) };
 }
 
-function loadThrough(client: string, endpoints: readonly string[]): Contender["load"] {
+function createLoadRunner(client: string, endpoints: readonly string[]): Contender["load"] {
   const generator: Generator = (endpoint, { mode, prefix, keys, valueBytes, connections, seconds }) => {
     const numbers = [keys, valueBytes, connections, seconds].map(String);
     return [GENERATOR, client, endpoint, mode, prefix, ...numbers];

@@ -10,12 +10,12 @@ const replicated = (system: "redis" | "valkey"): Peer => ({
   system,
   client: "redis-synced",
   settings: "appendfsync always, WAITAOF 1 1 after each put; 1 primary, 2 replicas, gets from the primary",
-  syncsFirst: true,
+  syncsBeforeAck: true,
   endpoints: [ENDPOINT, ENDPOINT, ENDPOINT],
   servers: (home, directory) => {
     const server = (port: number, ...options: string[]): ServerCommand =>
       // The AOF has all the data, so snapshots would only add noise.
-      serverOf(system, { home, directory, port }, [...APPEND_ALWAYS, "--save", "", ...options]);
+      serverCommand(system, { home, directory, port }, [...APPEND_ALWAYS, "--save", "", ...options]);
     const follow = ["--replicaof", "127.0.0.1", String(PRIMARY)];
     return [server(PRIMARY), ...REPLICAS.map((port) => server(port, ...follow))];
   },
@@ -23,7 +23,7 @@ const replicated = (system: "redis" | "valkey"): Peer => ({
 
 const APPEND_ALWAYS = ["--appendonly", "yes", "--appendfsync", "always"];
 
-function serverOf(
+function serverCommand(
   system: string,
   { home, directory, port }: { home: string; directory: string; port: number },
   options: readonly string[],
@@ -39,7 +39,7 @@ export const valkey = replicated("valkey");
 export const redisDefault: Peer = {
   system: "redis",
   settings: "defaults; 1 node, no replica",
-  syncsFirst: false,
+  syncsBeforeAck: false,
   endpoints: [ENDPOINT, ENDPOINT, ENDPOINT],
-  servers: (home, directory) => [serverOf("redis", { home, directory, port: PRIMARY }, [])],
+  servers: (home, directory) => [serverCommand("redis", { home, directory, port: PRIMARY }, [])],
 };

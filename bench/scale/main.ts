@@ -1,27 +1,27 @@
 import { parseArgs } from "node:util";
-import { type ClusterFigures, figuresOf } from "../../test/simulator/scale-figures.ts";
+import { type ClusterMetrics, measureCluster } from "../../test/simulator/scale-metrics.ts";
 import { markdownReport } from "./report.ts";
 import { ringCosts } from "./ring-costs.ts";
 
-const HELP = `What a cluster costs as it grows: docs/explanation/scale.md.
+const HELP = `Measures how costs grow with cluster size; see docs/explanation/scale.md.
 
-  npm run scale                       the tables, in Markdown
-      --nodes LIST                      clusters that are simulated (10,30,100), each with N=3 and 256 partitions; 300 take
-                                        many minutes of CPU and some GiB
-      --epochs COUNT                    epochs that spread in each of the two ways (5)
-      --rest SECONDS                    virtual time of rest that is counted (60)
-      --seed N                          another luck (1)
-      --costs LIST                      members of the rings that are planned (10,30,100,300,1000)
-      --partitions LIST                 and their partitions (64,256,1024,4096,16384), where each has one
+  npm run scale             print the tables in Markdown
+      --nodes LIST          cluster sizes to simulate (10,30,100), each with N=3 and 256 partitions; 300 nodes
+                            take many minutes of CPU time and several GiB
+      --epochs COUNT        epochs to propagate by each of the two methods (5)
+      --idle SECONDS        virtual time for measuring idle traffic (60)
+      --seed N              random seed (1)
+      --costs LIST          member counts of the rings to plan (10,30,100,300,1000)
+      --partitions LIST     their partition counts (64,256,1024,4096,16384), if at least the member count
 
-Figures of clusters are of virtual time: a seed gives the same ones everywhere. Milliseconds of plans are of this machine.
+Cluster figures use virtual time, so a seed gives the same results everywhere. Planning times depend on this machine.
 `;
 
 const { values } = parseArgs({
   options: {
     nodes: { type: "string", default: "10,30,100" },
     epochs: { type: "string", default: "5" },
-    rest: { type: "string", default: "60" },
+    idle: { type: "string", default: "60" },
     seed: { type: "string", default: "1" },
     costs: { type: "string", default: "10,30,100,300,1000" },
     partitions: { type: "string", default: "64,256,1024,4096,16384" },
@@ -39,15 +39,15 @@ async function main(): Promise<number> {
     process.stdout.write(HELP);
     return 0;
   }
-  const clusters: ClusterFigures[] = [];
+  const clusters: ClusterMetrics[] = [];
   for (const nodes of counts("nodes")) {
-    const [seed, epochs, restSeconds] = [count("seed"), count("epochs"), count("rest")];
-    const plan = { nodes, seed, epochs, restMs: restSeconds * 1_000, partitions: PARTITIONS };
+    const [seed, epochs, idleSeconds] = [count("seed"), count("epochs"), count("idle")];
+    const plan = { nodes, seed, epochs, restMs: idleSeconds * 1_000, partitions: PARTITIONS };
     const startedMs = performance.now();
-    clusters.push(await figuresOf(plan));
+    clusters.push(await measureCluster(plan));
     const residentMib = process.memoryUsage().rss / 1024 ** 2;
-    const tookSeconds = (performance.now() - startedMs) / 1_000;
-    process.stderr.write(`${nodes} nodes: ${tookSeconds.toFixed(0)} s, ${residentMib.toFixed(0)} MiB\n`);
+    const elapsedSeconds = (performance.now() - startedMs) / 1_000;
+    process.stderr.write(`${nodes} nodes: ${elapsedSeconds.toFixed(0)} s, ${residentMib.toFixed(0)} MiB\n`);
   }
   const costs = counts("costs").flatMap((nodes) =>
     counts("partitions")
@@ -60,17 +60,17 @@ async function main(): Promise<number> {
 
 /** Parses a comma-separated list of integers, which may be empty. */
 function counts(name: "nodes" | "costs" | "partitions"): number[] {
-  const parts = values[name].split(",").filter((part) => part !== "");
-  return parts.map((part) => whole(name, part));
+  const items = values[name].split(",").filter((item) => item !== "");
+  return items.map((item) => parsePositiveInteger(name, item));
 }
 
-function count(name: "epochs" | "rest" | "seed"): number {
-  return whole(name, values[name]);
+function count(name: "epochs" | "idle" | "seed"): number {
+  return parsePositiveInteger(name, values[name]);
 }
 
-function whole(name: string, text: string): number {
+function parsePositiveInteger(name: string, text: string): number {
   const value = Number(text);
   if (Number.isInteger(value) && value > 0) return value;
-  process.stderr.write(`--${name} must be whole numbers above 0, not ${JSON.stringify(text)}\n`);
+  process.stderr.write(`--${name} must be positive integers, got ${JSON.stringify(text)}\n`);
   return process.exit(2);
 }

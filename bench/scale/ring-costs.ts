@@ -2,11 +2,11 @@ import { setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
 import { md5Digester } from "../../node/adapters/runtime.ts";
 import { type ChangeRequest, planChange, previewChange } from "../../node/core/reconfig/plan.ts";
-import { takeStep } from "../../node/core/reconfig/transitions.ts";
-import { formedRing, parseRing, ringBytes, ringDigest } from "../../node/core/ring/document.ts";
-import { routesOf } from "../../node/core/ring/preference-list.ts";
+import { applyStep } from "../../node/core/reconfig/transitions.ts";
+import { createFirstRing, parseRing, encodeRing, ringDigest } from "../../node/core/ring/document.ts";
+import { computeRoutes } from "../../node/core/ring/preference-list.ts";
 import type { Ring } from "../../node/core/ring/ring.ts";
-import { nodeIdOf, zoneOf } from "../../test/simulator/scale-world.ts";
+import { nodeIdOf, zoneOf } from "../../test/simulator/scale-cluster.ts";
 
 /**
  * The single-threaded cost of ring operations at a given size. Times are medians in milliseconds on this
@@ -38,29 +38,29 @@ export function ringCosts(nodes: number, partitions: number): RingCosts {
   const members = Array.from({ length: nodes }, (_, index) => ({ id: nodeIdOf(index), zone: zoneOf(index) }));
   const parameters = { partitions, replicas: 3, hash: "md5", leafFormat: 1 } as const;
   const ringStores = new Map(members.map(({ id }) => [id, STORE]));
-  const form = (): Ring => formedRing({ clusterId: "scale", members, parameters }, ringStores);
-  const ring = form();
+  const bootstrap = (): Ring => createFirstRing({ clusterId: "scale", members, parameters }, ringStores);
+  const ring = bootstrap();
   const joiner = { id: nodeIdOf(nodes), zone: zoneOf(nodes) };
   const join: ChangeRequest = { type: "join", joining: [joiner], leaving: [] };
   const leave: ChangeRequest = { type: "leave", joining: [], leaving: [nodeIdOf(nodes >>> 1)] };
-  const bytes = ringBytes(ring);
-  const changing = begun(ring, join);
-  const plan = planned(ring, join);
+  const bytes = encodeRing(ring);
+  const changing = beginChange(ring, join);
+  const plan = planOrThrow(ring, join);
   return {
     nodes,
     partitions,
-    claimMs: medianMs(form),
-    planJoinMs: medianMs(() => planned(ring, join)),
-    planLeaveMs: medianMs(() => planned(ring, leave)),
+    claimMs: medianMs(bootstrap),
+    planJoinMs: medianMs(() => planOrThrow(ring, join)),
+    planLeaveMs: medianMs(() => planOrThrow(ring, leave)),
     previewMs: medianMs(() => previewChange(ring, plan)),
     digestMs: medianMs(() => ringDigest(ring, md5Digester)),
     parseMs: medianMs(() => parseRing(bytes)),
-    routesMs: medianMs(() => routesOf(ring)),
-    changingRoutesMs: medianMs(() => routesOf(changing)),
+    routesMs: medianMs(() => computeRoutes(ring)),
+    changingRoutesMs: medianMs(() => computeRoutes(changing)),
     documentBytes: bytes.length,
-    heapBytes: heapBytesOf(() => {
+    heapBytes: measureHeapBytes(() => {
       const parsed = parseRing(bytes);
-      return [parsed, routesOf(parsed)];
+      return [parsed, computeRoutes(parsed)];
     }),
     gossipDigestBytes: gossipDigestBytes(ring),
   };
@@ -74,25 +74,25 @@ function gossipDigestBytes(ring: Ring): number {
   const digest = ringDigest(ring, md5Digester);
   const summary = { clusterId, generation, epoch, parameters, digest };
   const stamps = members.map(({ id }) => [id, INCARNATION, 10] as const);
-  return JSON.stringify({ ring: summary, stamps }).length;
+  return JSON.stringify({ ring: summary, versions: stamps }).length;
 }
 
-function begun(ring: Ring, { type, joining, leaving }: ChangeRequest): Ring {
-  const { nextOwners } = planned(ring, { type, joining, leaving });
+function beginChange(ring: Ring, { type, joining, leaving }: ChangeRequest): Ring {
+  const { nextOwners } = planOrThrow(ring, { type, joining, leaving });
   const stored = joining.map((node) => ({ ...node, ringStore: STORE }));
-  return stepped(
-    takeStep(ring, { kind: "begin", changeId: "change", type, joining: stored, leaving, nextOwners }),
+  return unwrapRing(
+    applyStep(ring, { kind: "begin", changeId: "change", type, joining: stored, leaving, nextOwners }),
   );
 }
 
 const STORE = "0123456789abcdef";
 
-function stepped(outcome: ReturnType<typeof takeStep>): Ring {
-  if (outcome.kind === "failed") throw new Error(outcome.message);
-  return outcome.ring;
+function unwrapRing(result: ReturnType<typeof applyStep>): Ring {
+  if (result.kind === "failed") throw new Error(result.message);
+  return result.ring;
 }
 
-function planned(ring: Ring, request: ChangeRequest) {
+function planOrThrow(ring: Ring, request: ChangeRequest) {
   const plan = planChange(ring, request);
   if (plan.kind === "failed") throw new Error(plan.message);
   return plan;
@@ -119,14 +119,14 @@ function medianMs(run: () => unknown): number {
 setFlagsFromString("--expose-gc");
 const collectGarbage = runInNewContext("gc") as () => void;
 
-const COPIES = 4;
+const INSTANCES = 4;
 
 /** The mean heap size of one result of `make`, over a few instances. */
-function heapBytesOf(make: () => unknown): number {
-  const kept: unknown[] = [make()];
+function measureHeapBytes(make: () => unknown): number {
+  const retained: unknown[] = [make()];
   collectGarbage();
   const before = process.memoryUsage().heapUsed;
-  for (let copy = 0; copy < COPIES; copy++) kept.push(make());
+  for (let i = 0; i < INSTANCES; i++) retained.push(make());
   collectGarbage();
-  return Math.max(0, process.memoryUsage().heapUsed - before) / (kept.length - 1);
+  return Math.max(0, process.memoryUsage().heapUsed - before) / (retained.length - 1);
 }

@@ -8,24 +8,23 @@ import { DynamoError } from "../../client/errors.ts";
 import type { Page, ScanOptions } from "../../client/options.ts";
 import type { AdminRing } from "../../common/api/admin.ts";
 import type { AdminCluster } from "../../common/api/cluster.ts";
-import { sharedLookMs } from "../../common/api/deployment.ts";
-import { linesOfEntries, partPassed, placesAtStart, walkSegments } from "../export/export.ts";
+import { clusterViewCacheMs } from "../../common/api/deployment.ts";
+import { encodeEntryLines, scanProgress, initialCursors, scanSegments } from "../export/export.ts";
 import { BackupCipher } from "./crypto.ts";
 import { type BackupFile, dataDirectory, type Manifest, manifestName, newManifest } from "./manifest.ts";
-import type { BackupPlace } from "./storage.ts";
+import type { BackupStorage } from "./storage.ts";
 
 /**
  * Creates an online backup by scanning the cluster, and determines whether the backup is guaranteed to
  * contain every write that was acknowledged before it started.
  */
 
-
-export interface BackupOrder {
+export interface BackupOptions {
   /** Must have retries disabled, because the backup does its own. */
   readonly client: DynamoClient;
-  readonly look: () => Promise<AdminCluster>;
+  readonly fetchCluster: () => Promise<AdminCluster>;
   readonly ring: AdminRing;
-  readonly place: BackupPlace;
+  readonly storage: BackupStorage;
   /** The public keys of those who can read the backup. If empty, the backup is not encrypted. */
   readonly encryptTo: readonly string[];
   readonly onPage: (progress: BackupProgress) => void;
@@ -33,177 +32,183 @@ export interface BackupOrder {
 
 export interface BackupProgress {
   /** The fraction of the store scanned so far, from 0 to 1. */
-  readonly part: number;
+  readonly fraction: number;
   readonly keys: number;
 }
 
 const PAGE_KEYS = 200;
-const PAGES_AT_ONCE = 1;
+const PAGE_CONCURRENCY = 1;
 /** A large cluster can have thousands of these warnings; a few are enough to find the cause. */
-const MAX_UNDELIVERED_TOLD = 5;
+const MAX_HINT_WARNINGS = 5;
 
 /**
  * Copies every key to `storage`. The manifest is written last, so an interrupted backup does not count and
  * the next one starts over. Rejects with the first persistent error.
  */
-export async function takeBackup({
+export async function createBackup({
   client,
-  look,
+  fetchCluster,
   ring,
-  place,
+  storage,
   encryptTo,
   onPage,
-}: BackupOrder): Promise<Manifest> {
-  const secret = encryptTo.length === 0 ? undefined : BackupCipher.forNew(encryptTo);
-  const begun = new Date();
+}: BackupOptions): Promise<Manifest> {
+  const crypto = encryptTo.length === 0 ? undefined : BackupCipher.generate(encryptTo);
+  const startedAt = new Date();
   const { clusterId, buckets, parameters } = ring;
-  const id = `${begun.toISOString().replaceAll(/[-:.]/g, "")}-${randomBytes(3).toString("hex")}`;
-  const cluster = await look();
-  const { undelivered, silent, lookAgain } = await watchMembers({ look, ring }, cluster);
+  const id = `${startedAt.toISOString().replaceAll(/[-:.]/g, "")}-${randomBytes(3).toString("hex")}`;
+  const cluster = await fetchCluster();
+  const { undelivered, unresponsive, recheck } = await watchMembers({ fetchCluster, ring }, cluster);
   // After a ring recovery there can be fewer members than replicas.
   const replicas = Math.min(
     parameters.replicas,
     ring.members.filter(({ state }) => state !== "joining").length,
   );
   const writeQuorum = Math.min(replicas, cluster.ring?.writeQuorum ?? 1);
-  const pages = new OwnerPages((options) => client.scan({ ...options, limit: PAGE_KEYS }), {
+  const pages = new PageReader((options) => client.scan({ ...options, limit: PAGE_KEYS }), {
     replicas,
     writeQuorum,
   });
-  const places = placesAtStart();
-  const writer = new FileWriter(place, { folder: `${dataDirectory(clusterId)}${id}/`, cipher: secret?.cipher });
-  await walkSegments(
-    places,
+  const cursors = initialCursors();
+  const writer = new FileWriter(storage, {
+    directory: `${dataDirectory(clusterId)}${id}/`,
+    cipher: crypto?.cipher,
+  });
+  await scanSegments(
+    cursors,
     (page) => pages.read(page),
     async (entries, segment) => {
-      await writer.add(entries, { segment, isLast: places[segment] === null });
-      if (pages.fewest < replicas) await lookAgain();
-      onPage({ part: partPassed(places), keys: writer.keys });
+      await writer.add(entries, { segment, isLast: cursors[segment] === null });
+      if (pages.fewestOwners < replicas) await recheck();
+      onPage({ fraction: scanProgress(cursors), keys: writer.keys });
     },
-    PAGES_AT_ONCE,
+    PAGE_CONCURRENCY,
   ).catch(async (error: unknown) => {
     // Only a successful backup prunes, so on a full volume these files would make every later backup fail.
     await writer.discard();
     throw error;
   });
   const { files, keys } = writer;
-  const doubts = [
-    ...doubtsAbout(pages.fewest, { replicas, writeQuorum }),
-    ...silent.doubts(writeQuorum),
-    ...undelivered.slice(0, MAX_UNDELIVERED_TOLD),
+  const warnings = [
+    ...quorumWarnings(pages.fewestOwners, { replicas, writeQuorum }),
+    ...unresponsive.warnings(writeQuorum),
+    ...undelivered.slice(0, MAX_HINT_WARNINGS),
   ];
   const manifest = newManifest({
     id,
     clusterId,
-    begun: begun.toISOString(),
-    ended: new Date().toISOString(),
-    complete: doubts.length === 0,
-    doubts,
+    startedAt: startedAt.toISOString(),
+    completedAt: new Date().toISOString(),
+    complete: warnings.length === 0,
+    warnings,
     keys,
     bytes: files.reduce((sum, file) => sum + file.bytes, 0),
     buckets,
-    encryption: secret?.encryption,
+    encryption: crypto?.encryption,
     files,
   });
-  await place.write(manifestName(manifest), Buffer.from(`${JSON.stringify(manifest, undefined, 1)}\n`));
+  await storage.write(manifestName(manifest), Buffer.from(`${JSON.stringify(manifest, undefined, 1)}\n`));
   return manifest;
 }
 
 /**
  * Waits for pending hints. While owners are missing afterward, call `recheck` to record who is unresponsive.
  */
-async function watchMembers({ look, ring }: Pick<BackupOrder, "look" | "ring">, { nodes }: AdminCluster) {
+async function watchMembers(
+  { fetchCluster, ring }: Pick<BackupOptions, "fetchCluster" | "ring">,
+  { nodes }: AdminCluster,
+) {
   const hasFallbacks = ring.members.length > ring.parameters.replicas;
-  const lookMs = sharedLookMs(nodes.length);
+  const cacheMs = clusterViewCacheMs(nodes.length);
   // Let the node's cached cluster view expire; one from before the backup would miss the latest hints.
-  if (hasFallbacks) await pause(lookMs);
-  const silent = new SilentMembers();
+  if (hasFallbacks) await pause(cacheMs);
+  const unresponsive = new UnresponsiveMembers();
   const undelivered = await awaitHints(async () => {
-    const cluster = await look();
-    silent.sawAtStart(cluster);
+    const cluster = await fetchCluster();
+    unresponsive.observeAtStart(cluster);
     return cluster;
   });
-  let lookedMs = -Infinity;
-  const lookAgain = async (): Promise<void> => {
-    if (!hasFallbacks || performance.now() - lookedMs < lookMs) return;
-    silent.sawLater(await look());
-    lookedMs = performance.now();
+  let lastCheckMs = -Infinity;
+  const recheck = async (): Promise<void> => {
+    if (!hasFallbacks || performance.now() - lastCheckMs < cacheMs) return;
+    unresponsive.observeLater(await fetchCluster());
+    lastCheckMs = performance.now();
   };
-  return { undelivered, silent, lookAgain };
+  return { undelivered, unresponsive, recheck };
 }
 
 /** Warns unless every page was read from at least N−W+1 owners, the number that overlaps any write quorum. */
-export function doubtsAbout(
-  fewest: number,
+export function quorumWarnings(
+  fewestOwners: number,
   { replicas, writeQuorum }: { replicas: number; writeQuorum: number },
 ): string[] {
-  if (fewest > replicas - writeQuorum) return [];
-  return [`only ${fewest} of ${replicas} owners answered for some keys`];
+  if (fewestOwners > replicas - writeQuorum) return [];
+  return [`only ${fewestOwners} of ${replicas} owners responded for some keys`];
 }
 
 /** How long a page waits for enough owners before the backup settles for fewer. */
-const FEWER_AFTER_MS = 30_000;
+const DEGRADE_AFTER_MS = 30_000;
 
 /**
  * Reads each page from as many owners as respond, so that it also finds a write that only one owner has
  * because the others are or were down. It throws the errors of a scan; the caller should retry the page.
  */
-export class OwnerPages {
+export class PageReader {
   readonly #scan: (options: ScanOptions) => Promise<Page<Entry>>;
   readonly #replicas: number;
-  readonly #fewerAfterMs: number;
+  readonly #degradeAfterMs: number;
   /** How many owners must respond. Initially N−W+1, which overlaps any write quorum. */
-  #least: number;
+  #requiredOwners: number;
   /** By segment: when its next page first failed for lack of owners. */
   readonly #failingSinceMs = new Map<number, number>();
-  #fewest: number;
+  #fewestOwners: number;
 
   constructor(
     scan: (options: ScanOptions) => Promise<Page<Entry>>,
     { replicas, writeQuorum }: { replicas: number; writeQuorum: number },
-    fewerAfterMs = FEWER_AFTER_MS,
+    degradeAfterMs = DEGRADE_AFTER_MS,
   ) {
     this.#scan = scan;
     this.#replicas = replicas;
-    this.#fewerAfterMs = fewerAfterMs;
-    this.#least = replicas + 1 - writeQuorum;
-    this.#fewest = replicas;
+    this.#degradeAfterMs = degradeAfterMs;
+    this.#requiredOwners = replicas + 1 - writeQuorum;
+    this.#fewestOwners = replicas;
   }
 
   /** The smallest number of owners that responded for any page. */
-  get fewest(): number {
-    return this.#fewest;
+  get fewestOwners(): number {
+    return this.#fewestOwners;
   }
 
   async read(options: ScanOptions): Promise<Page<Entry>> {
-    const segment = options.part?.segment ?? 0;
+    const segment = options.shard?.segment ?? 0;
     for (let r = this.#replicas; ; r--) {
       try {
         const page = await this.#scan({ ...options, r });
         this.#failingSinceMs.delete(segment);
-        this.#fewest = Math.min(this.#fewest, r);
+        this.#fewestOwners = Math.min(this.#fewestOwners, r);
         return page;
       } catch (error) {
         if (!(error instanceof DynamoError) || error.code !== "quorum_unreachable") throw error;
-        if (r > this.#least) continue;
-        this.#needFewer(segment);
+        if (r > this.#requiredOwners) continue;
+        this.#maybeDegrade(segment);
         throw error;
       }
     }
   }
 
   /** Lowers the requirement after a timeout, because a possibly incomplete backup is better than none. */
-  #needFewer(segment: number): void {
+  #maybeDegrade(segment: number): void {
     const nowMs = performance.now();
     const sinceMs = this.#failingSinceMs.get(segment) ?? nowMs;
     this.#failingSinceMs.set(segment, sinceMs);
-    if (nowMs - sinceMs < this.#fewerAfterMs || this.#least === 1) return;
-    this.#least -= 1;
+    if (nowMs - sinceMs < this.#degradeAfterMs || this.#requiredOwners === 1) return;
+    this.#requiredOwners -= 1;
     this.#failingSinceMs.clear();
   }
 }
 
-const MAX_TOLD = 5;
+const MAX_NAMES_LISTED = 5;
 
 /**
  * Tracks the members that could hide a write from the backup. An acknowledged write has W replicas, each on
@@ -211,32 +216,34 @@ const MAX_TOLD = 5;
  * for it are not awaited, or if it is unresponsive when the key is read. W such members can hide the write
  * entirely, even if they are not down at the same time.
  */
-export class SilentMembers {
+export class UnresponsiveMembers {
   readonly #atStart = new Set<string>();
-  #most: ReadonlySet<string> = this.#atStart;
+  #largestSet: ReadonlySet<string> = this.#atStart;
 
   /** Call for each cluster view fetched before the first page. */
-  sawAtStart(cluster: AdminCluster): void {
-    for (const name of silentIn(cluster)) this.#atStart.add(name);
+  observeAtStart(cluster: AdminCluster): void {
+    for (const name of unresponsiveMembers(cluster)) this.#atStart.add(name);
   }
 
-  sawLater(cluster: AdminCluster): void {
-    const both = new Set([...this.#atStart, ...silentIn(cluster)]);
-    if (both.size > this.#most.size) this.#most = both;
+  observeLater(cluster: AdminCluster): void {
+    const union = new Set([...this.#atStart, ...unresponsiveMembers(cluster)]);
+    if (union.size > this.#largestSet.size) this.#largestSet = union;
   }
 
-  doubts(writeQuorum: number): string[] {
-    const { size } = this.#most;
+  warnings(writeQuorum: number): string[] {
+    const { size } = this.#largestSet;
     if (size < writeQuorum) return [];
-    const names = [...this.#most].slice(0, MAX_TOLD);
+    const names = [...this.#largestSet].slice(0, MAX_NAMES_LISTED);
     const others = size > names.length ? ` and ${size - names.length} others` : "";
-    return [`${names.join(", ")}${others} did not answer, and may keep writes for others`];
+    return [`${names.join(", ")}${others} did not respond and may hold hints for other nodes`];
   }
 }
 
-function silentIn({ nodes }: AdminCluster): string[] {
+function unresponsiveMembers({ nodes }: AdminCluster): string[] {
   return nodes
-    .filter(({ answered, member, state }) => member !== "none" && (!answered || state === "recovering"))
+    .filter(
+      ({ responded, membership, state }) => membership !== "none" && (!responded || state === "recovering"),
+    )
     .map(({ name }) => name);
 }
 
@@ -252,27 +259,27 @@ const PAUSE_MS = 1_000;
  * @param fetchCluster fetches the cluster view from a node
  */
 export async function awaitHints(
-  look: () => Promise<AdminCluster>,
+  fetchCluster: () => Promise<AdminCluster>,
   { maxWaitMs = MAX_WAIT_MS, pauseMs = PAUSE_MS } = {},
 ): Promise<string[]> {
-  const endMs = performance.now() + maxWaitMs;
-  let open = undeliveredHints(await look());
-  while (open.length > 0 && performance.now() < endMs) {
+  const deadlineMs = performance.now() + maxWaitMs;
+  let pending = undeliveredHints(await fetchCluster());
+  while (pending.length > 0 && performance.now() < deadlineMs) {
     await pause(pauseMs);
-    const now = new Set(undeliveredHints(await look()));
+    const current = new Set(undeliveredHints(await fetchCluster()));
     // Once a pair has been seen without hints, any that it has now were written after this call started.
-    open = open.filter((each) => now.has(each));
+    pending = pending.filter((each) => current.has(each));
   }
-  return open;
+  return pending;
 }
 
 /** Ignores hints for members that are down, because the other owners have those writes too. */
 export function undeliveredHints({ nodes }: AdminCluster): string[] {
-  const up = new Map(nodes.filter(({ answered }) => answered).map(({ id, name }) => [id, name]));
+  const up = new Map(nodes.filter(({ responded }) => responded).map(({ id, name }) => [id, name]));
   return nodes.flatMap(({ name, report }) =>
-    Object.entries(report?.hintFor ?? {})
-      .filter(([owner, writes]) => writes > 0 && up.has(owner))
-      .map(([owner]) => `${name} keeps writes for ${up.get(owner)}`),
+    Object.entries(report?.hintsByOwner ?? {})
+      .filter(([owner, count]) => count > 0 && up.has(owner))
+      .map(([owner]) => `${name} holds hints for ${up.get(owner)}`),
   );
 }
 
@@ -281,17 +288,20 @@ const FILE_BYTES = 4 * 1024 * 1024;
 
 /** Writes the entries of a backup to files, with a separate open file for each scan segment. */
 class FileWriter {
-  readonly #place: BackupPlace;
-  readonly #folder: string;
+  readonly #storage: BackupStorage;
+  readonly #directory: string;
   readonly #cipher: BackupCipher | undefined;
-  readonly #open = new Map<number, PackedEntries>();
+  readonly #open = new Map<number, CompressedEntries>();
   readonly #files: BackupFile[] = [];
-  #begun = 0;
+  #fileCount = 0;
   #keys = 0;
 
-  constructor(place: BackupPlace, { folder, cipher }: { folder: string; cipher: BackupCipher | undefined }) {
-    this.#place = place;
-    this.#folder = folder;
+  constructor(
+    storage: BackupStorage,
+    { directory, cipher }: { directory: string; cipher: BackupCipher | undefined },
+  ) {
+    this.#storage = storage;
+    this.#directory = directory;
     this.#cipher = cipher;
   }
 
@@ -309,7 +319,7 @@ class FileWriter {
     entries: readonly Entry[],
     { segment, isLast }: { segment: number; isLast: boolean },
   ): Promise<void> {
-    const open = this.#open.get(segment) ?? new PackedEntries();
+    const open = this.#open.get(segment) ?? new CompressedEntries();
     this.#open.set(segment, open);
     await open.add(entries);
     this.#keys += entries.length;
@@ -323,27 +333,27 @@ class FileWriter {
    */
   async discard(): Promise<void> {
     try {
-      for (const { name } of this.#files.splice(0)) await this.#place.remove(name);
+      for (const { name } of this.#files.splice(0)) await this.#storage.remove(name);
     } catch {
       // The caller has a more relevant error to report.
     }
   }
 
-  async #write(entries: PackedEntries): Promise<void> {
-    this.#begun += 1;
-    const ending = this.#cipher === undefined ? "jsonl.gz" : "jsonl.gz.encrypted";
-    const name = `${this.#folder}${String(this.#begun).padStart(6, "0")}.${ending}`;
-    const { bytes, about } = entries.finish((all) => this.#cipher?.encrypt(name, all) ?? all);
-    await this.#place.write(name, bytes);
-    this.#files.push({ name, ...about });
+  async #write(entries: CompressedEntries): Promise<void> {
+    this.#fileCount += 1;
+    const extension = this.#cipher === undefined ? "jsonl.gz" : "jsonl.gz.encrypted";
+    const name = `${this.#directory}${String(this.#fileCount).padStart(6, "0")}.${extension}`;
+    const { bytes, stats } = entries.finish((all) => this.#cipher?.encrypt(name, all) ?? all);
+    await this.#storage.write(name, bytes);
+    this.#files.push({ name, ...stats });
   }
 }
 
-const packed = promisify(gzip);
+const compress = promisify(gzip);
 
 /** The compressed entries of a file that is still being built in memory. */
-class PackedEntries {
-  readonly #pieces: Uint8Array[] = [];
+class CompressedEntries {
+  readonly #chunks: Uint8Array[] = [];
   #keys = 0;
   #bytes = 0;
   #uncompressedBytes = 0;
@@ -355,22 +365,25 @@ class PackedEntries {
   /** Compresses each page separately; gzip tools read concatenated members as one file. */
   async add(entries: readonly Entry[]): Promise<void> {
     if (entries.length === 0) return;
-    const lines = linesOfEntries(entries);
+    const lines = encodeEntryLines(entries);
     // The lowest level is three times as fast and compresses base64 just as well.
-    const piece = await packed(lines, { level: 1 });
-    this.#pieces.push(piece);
+    const chunk = await compress(lines, { level: 1 });
+    this.#chunks.push(chunk);
     this.#keys += entries.length;
-    this.#bytes += piece.length;
+    this.#bytes += chunk.length;
     this.#uncompressedBytes += lines.length;
   }
 
   /** @param encrypt the final transformation of the file's bytes */
   finish(encrypt: (bytes: Uint8Array) => Uint8Array): {
     bytes: Uint8Array;
-    about: Omit<BackupFile, "name">;
+    stats: Omit<BackupFile, "name">;
   } {
-    const bytes = encrypt(Buffer.concat(this.#pieces));
+    const bytes = encrypt(Buffer.concat(this.#chunks));
     const sha256 = createHash("sha256").update(bytes).digest("hex");
-    return { bytes, about: { keys: this.#keys, bytes: bytes.length, uncompressedBytes: this.#uncompressedBytes, sha256 } };
+    return {
+      bytes,
+      stats: { keys: this.#keys, bytes: bytes.length, uncompressedBytes: this.#uncompressedBytes, sha256 },
+    };
   }
 }

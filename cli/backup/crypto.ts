@@ -22,7 +22,6 @@ import { DynamoError } from "../../client/errors.ts";
  * the middle line of its PEM file, so that it is easy to share.
  */
 
-
 /** The encryption section of a manifest. */
 export interface Encryption {
   readonly recipients: readonly Recipient[];
@@ -52,66 +51,72 @@ export class BackupCipher {
   }
 
   /** Generates a new data key. Throws DynamoError invalid_argument if a public key is invalid. */
-  static forNew(publicKeys: readonly string[]): { cipher: BackupCipher; encryption: Encryption } {
+  static generate(publicKeys: readonly string[]): { cipher: BackupCipher; encryption: Encryption } {
     const key = randomBytes(KEY_BYTES);
     const recipients = publicKeys.map((to) => {
-      const once = generateKeyPairSync("x25519");
-      const from = shownPublicKey(once.publicKey);
-      const common = commonKey({ mine: once.privateKey, theirs: parsePublicKey(to) }, { from, to });
-      return { to, from, key: encrypted(common, key, PURPOSE).toString("base64") };
+      const ephemeral = generateKeyPairSync("x25519");
+      const from = encodePublicKey(ephemeral.publicKey);
+      const wrappingKey = deriveWrappingKey(
+        { ownKey: ephemeral.privateKey, peerKey: parsePublicKey(to) },
+        { from, to },
+      );
+      return { to, from, key: aeadEncrypt(wrappingKey, key, PURPOSE).toString("base64") };
     });
     return { cipher: new BackupCipher(key), encryption: { recipients } };
   }
 
   /** Throws DynamoError invalid_argument if the backup was not encrypted for this key. */
   static of({ recipients }: Encryption, privateKey: KeyObject): BackupCipher {
-    const own = shownPublicKey(privateKey);
-    const found = recipients.find(({ to }) => to === own);
-    if (found === undefined) {
+    const publicKey = encodePublicKey(privateKey);
+    const recipient = recipients.find(({ to }) => to === publicKey);
+    if (recipient === undefined) {
       const names = recipients.map(({ to }) => to).join(" or ");
-      const message = `wrong key: the backup can be read with the private key of ${names}. This one is that of ${own}`;
+      const message = `wrong key: the backup was encrypted for ${names}, but this private key belongs to ${publicKey}`;
       throw new DynamoError(message, { code: "invalid_argument" });
     }
-    const common = commonKey({ mine: privateKey, theirs: parsePublicKey(found.from) }, found);
-    const key = decrypted(common, Buffer.from(found.key, "base64"), PURPOSE);
+    const wrappingKey = deriveWrappingKey(
+      { ownKey: privateKey, peerKey: parsePublicKey(recipient.from) },
+      recipient,
+    );
+    const key = aeadDecrypt(wrappingKey, Buffer.from(recipient.key, "base64"), PURPOSE);
     if (key !== undefined) return new BackupCipher(key);
-    throw new DynamoError("the manifest is damaged: the key of the files does not open", {
+    throw new DynamoError("the manifest is corrupt: cannot decrypt the data key", {
       code: "invalid_argument",
     });
   }
 
   /** @param name the file name, which is authenticated so that the content cannot be moved to another file */
   encrypt(name: string, bytes: Uint8Array): Uint8Array {
-    return encrypted(this.#key, bytes, name);
+    return aeadEncrypt(this.#key, bytes, name);
   }
 
   /** Returns undefined if the content was modified or was encrypted under another name. */
   decrypt(name: string, bytes: Uint8Array): Uint8Array | undefined {
-    return decrypted(this.#key, bytes, name);
+    return aeadDecrypt(this.#key, bytes, name);
   }
 }
 
-function commonKey(
-  { mine, theirs }: { mine: KeyObject; theirs: KeyObject },
+function deriveWrappingKey(
+  { ownKey, peerKey }: { ownKey: KeyObject; peerKey: KeyObject },
   { from, to }: Pick<Recipient, "from" | "to">,
 ): Uint8Array {
-  const secret = diffieHellman({ privateKey: mine, publicKey: theirs });
+  const secret = diffieHellman({ privateKey: ownKey, publicKey: peerKey });
   return new Uint8Array(hkdfSync("sha256", secret, `${from} ${to}`, PURPOSE, KEY_BYTES));
 }
 
 /** Returns the nonce, the ciphertext, and the tag that authenticates them and `associatedData`. */
-function encrypted(key: Uint8Array, bytes: Uint8Array, about: string): Buffer {
+function aeadEncrypt(key: Uint8Array, bytes: Uint8Array, associatedData: string): Buffer {
   const nonce = randomBytes(NONCE_BYTES);
   const cipher = createCipheriv(CIPHER, key, nonce, { authTagLength: TAG_BYTES });
-  cipher.setAAD(Buffer.from(about));
+  cipher.setAAD(Buffer.from(associatedData));
   return Buffer.concat([nonce, cipher.update(bytes), cipher.final(), cipher.getAuthTag()]);
 }
 
-function decrypted(key: Uint8Array, bytes: Uint8Array, about: string): Uint8Array | undefined {
+function aeadDecrypt(key: Uint8Array, bytes: Uint8Array, associatedData: string): Uint8Array | undefined {
   if (bytes.length < NONCE_BYTES + TAG_BYTES) return undefined;
   const end = bytes.length - TAG_BYTES;
   const cipher = createDecipheriv(CIPHER, key, bytes.subarray(0, NONCE_BYTES), { authTagLength: TAG_BYTES });
-  cipher.setAAD(Buffer.from(about));
+  cipher.setAAD(Buffer.from(associatedData));
   cipher.setAuthTag(bytes.subarray(end));
   try {
     return Buffer.concat([cipher.update(bytes.subarray(NONCE_BYTES, end)), cipher.final()]);
@@ -120,9 +125,8 @@ function decrypted(key: Uint8Array, bytes: Uint8Array, about: string): Uint8Arra
   }
 }
 
-
 /** Creates a private key file unless it already exists, and returns the public key. */
-export async function keepPrivateKey(path: string): Promise<string> {
+export async function ensurePrivateKey(path: string): Promise<string> {
   if (!existsSync(path)) {
     const { privateKey } = generateKeyPairSync("x25519");
     // Sync the key to disk: if a power failure lost it, the backups made with it could not be read.
@@ -134,7 +138,7 @@ export async function keepPrivateKey(path: string): Promise<string> {
       await file.close();
     }
   }
-  return shownPublicKey(readPrivateKey(path));
+  return encodePublicKey(readPrivateKey(path));
 }
 
 /** Throws DynamoError invalid_argument if the file does not contain an X25519 private key. */
@@ -142,27 +146,27 @@ export function readPrivateKey(path: string): KeyObject {
   try {
     const key = createPrivateKey(readFileSync(path));
     if (key.asymmetricKeyType === "x25519") return key;
-    throw new TypeError(`it has a key of another kind, ${key.asymmetricKeyType}`);
+    throw new TypeError(`unexpected key type ${key.asymmetricKeyType}`);
   } catch (cause) {
-    const message = `${path} is no private key of \`dynamokv backup key\`: ${(cause as Error).message}`;
+    const message = `${path} is not a private key from \`dynamokv backup key\`: ${(cause as Error).message}`;
     throw new DynamoError(message, { code: "invalid_argument", cause });
   }
 }
 
 /** Throws DynamoError invalid_argument unless the text is an encoded X25519 public key. */
-function parsePublicKey(written: string): KeyObject {
+function parsePublicKey(text: string): KeyObject {
   try {
-    const key = createPublicKey({ key: Buffer.from(written, "base64"), type: "spki", format: "der" });
-    if (key.asymmetricKeyType === "x25519" && shownPublicKey(key) === written) return key;
+    const key = createPublicKey({ key: Buffer.from(text, "base64"), type: "spki", format: "der" });
+    if (key.asymmetricKeyType === "x25519" && encodePublicKey(key) === text) return key;
   } catch {
     // Fall through to the same error as for a wrong key type.
   }
-  const message = `not a public key for backups: ${JSON.stringify(written)}. \`dynamokv backup key FILE\` prints one`;
+  const message = `invalid backup public key ${JSON.stringify(text)}; create one with \`dynamokv backup key FILE\``;
   throw new DynamoError(message, { code: "invalid_argument" });
 }
 
 /** @param key a public key, or a private key to derive it from */
-export function shownPublicKey(key: KeyObject): string {
+export function encodePublicKey(key: KeyObject): string {
   const publicKey = key.type === "private" ? createPublicKey(key) : key;
   return publicKey.export({ type: "spki", format: "der" }).toString("base64");
 }

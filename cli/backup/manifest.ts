@@ -3,10 +3,9 @@ import { DynamoError } from "../../client/errors.ts";
 import { isObject, parseJson } from "../../client/http.ts";
 import type { BucketSettings } from "../../common/api/admin.ts";
 import type { Encryption } from "./crypto.ts";
-import type { BackupPlace } from "./storage.ts";
+import type { BackupStorage } from "./storage.ts";
 
 /** Backup manifests: their format and validation, choosing a backup, and retention. */
-
 
 /**
  * A human-readable description of a backup. It is written last, so a backup without a manifest does not
@@ -18,11 +17,11 @@ export interface Manifest {
   readonly id: string;
   readonly clusterId: string;
   /** ISO 8601. */
-  readonly begun: string;
-  readonly ended: string;
+  readonly startedAt: string;
+  readonly completedAt: string;
   /** False if acknowledged writes may be missing; `warnings` gives the reasons. */
   readonly complete: boolean;
-  readonly doubts: readonly string[];
+  readonly warnings: readonly string[];
   readonly keys: number;
   /** The total stored size of all files. */
   readonly bytes: number;
@@ -43,23 +42,23 @@ export interface BackupFile {
 }
 
 const FORMAT = 1;
-const MANIFESTS = "manifests/";
+const MANIFEST_PREFIX = "manifests/";
 
 export function newManifest(fields: Omit<Manifest, "format">): Manifest {
   return { format: FORMAT, ...fields };
 }
 
 export function manifestName({ clusterId, id }: Pick<Manifest, "clusterId" | "id">): string {
-  return `${MANIFESTS}${clusterId}/${id}.json`;
+  return `${MANIFEST_PREFIX}${clusterId}/${id}.json`;
 }
 
 /** Extracts the backup ID from a manifest's file name. */
-export function backupOf(name: string): string {
+export function backupIdOf(name: string): string {
   return path.posix.basename(name, ".json");
 }
 
 /** Returns when a backup started, or NaN if the text is not a backup ID and so belongs to a foreign file. */
-export function timeOf(id: string): number {
+export function parseBackupTime(id: string): number {
   const time = /^(\d{4})(\d\d)(\d\d)T(\d\d)(\d\d)(\d\d)(\d{3})Z-.*$/;
   return time.test(id) ? Date.parse(id.replace(time, "$1-$2-$3T$4:$5:$6.$7Z")) : Number.NaN;
 }
@@ -78,16 +77,18 @@ export function dataDirectory(clusterId: string): string {
  * deleted
  */
 export async function readManifests<T extends Pick<Manifest, "id">>(
-  place: BackupPlace,
-  shown: (manifest: Manifest) => T,
-  { clusterId, onUnread }: { clusterId?: string; onUnread: (name: string) => void },
+  storage: BackupStorage,
+  select: (manifest: Manifest) => T,
+  { clusterId, onUnreadable }: { clusterId?: string; onUnreadable: (name: string) => void },
 ): Promise<T[]> {
-  const names = await place.list(clusterId === undefined ? MANIFESTS : `${MANIFESTS}${clusterId}/`);
+  const names = await storage.list(
+    clusterId === undefined ? MANIFEST_PREFIX : `${MANIFEST_PREFIX}${clusterId}/`,
+  );
   const manifests: T[] = [];
   for (const name of names.filter((each) => each.endsWith(".json"))) {
-    const manifest = parseJson((await place.read(name)) ?? new Uint8Array());
-    if (isManifest(manifest, name)) manifests.push(shown(manifest));
-    else onUnread(name);
+    const manifest = parseJson((await storage.read(name)) ?? new Uint8Array());
+    if (isManifest(manifest, name)) manifests.push(select(manifest));
+    else onUnreadable(name);
   }
   return manifests.sort((a, b) => (a.id < b.id ? 1 : -1));
 }
@@ -95,15 +96,16 @@ export async function readManifests<T extends Pick<Manifest, "id">>(
 /** Also validates the names in the manifest, because they become file paths and the manifest is untrusted. */
 function isManifest(manifest: unknown, name: string): manifest is Manifest {
   if (!isObject(manifest) || manifest["format"] !== FORMAT) return false;
-  const { id, clusterId, ended, files, buckets, doubts, keys, encryption } = manifest as Partial<Manifest>;
-  if (typeof ended !== "string") return false;
+  const { id, clusterId, completedAt, files, buckets, warnings, keys, encryption } =
+    manifest as Partial<Manifest>;
+  if (typeof completedAt !== "string") return false;
   if (encryption !== undefined && !isEncryption(encryption)) return false;
   if (id === undefined || clusterId === undefined || manifestName({ clusterId, id }) !== name) return false;
-  if (!ID.test(id) || !Array.isArray(files) || !Array.isArray(buckets) || !Array.isArray(doubts))
+  if (!ID_PATTERN.test(id) || !Array.isArray(files) || !Array.isArray(buckets) || !Array.isArray(warnings))
     return false;
-  const folder = `${dataDirectory(clusterId)}${id}/`;
-  const own = files.filter((file): file is BackupFile => isFileIn(folder, file));
-  return own.length === files.length && own.reduce((sum, file) => sum + file.keys, 0) === keys;
+  const directory = `${dataDirectory(clusterId)}${id}/`;
+  const validFiles = files.filter((file): file is BackupFile => isFileIn(directory, file));
+  return validFiles.length === files.length && validFiles.reduce((sum, file) => sum + file.keys, 0) === keys;
 }
 
 function isEncryption(encryption: unknown): encryption is Encryption {
@@ -113,15 +115,16 @@ function isEncryption(encryption: unknown): encryption is Encryption {
   return Array.isArray(recipients) && recipients.every(isRecipient);
 }
 
-function isFileIn(folder: string, file: unknown): boolean {
-  if (!isObject(file) || typeof file["name"] !== "string" || !file["name"].startsWith(folder)) return false;
-  return FILE.test(file["name"].slice(folder.length));
+function isFileIn(directory: string, file: unknown): boolean {
+  if (!isObject(file) || typeof file["name"] !== "string" || !file["name"].startsWith(directory))
+    return false;
+  return FILE_NAME_PATTERN.test(file["name"].slice(directory.length));
 }
 
 /** A file name within the backup's directory. */
-const FILE = /^\w[\w.-]*$/;
+const FILE_NAME_PATTERN = /^\w[\w.-]*$/;
 
-const ID = /^[\w-]+$/;
+const ID_PATTERN = /^[\w-]+$/;
 
 /**
  * Returns the backup with the given ID or, without an ID, the latest complete one. Throws DynamoError
@@ -131,18 +134,18 @@ export function chooseBackup(manifests: readonly Manifest[], id: string | undefi
   const found = manifests.find((each) => (id === undefined ? each.complete : each.id === id));
   const clusters = new Set(manifests.map(({ clusterId }) => clusterId));
   if (found !== undefined && (id !== undefined || clusters.size === 1)) return found;
-  throw new DynamoError(refusal(manifests, { id, clusters }), { code: "invalid_argument" });
+  throw new DynamoError(explainNoBackup(manifests, { id, clusters }), { code: "invalid_argument" });
 }
 
-function refusal(
+function explainNoBackup(
   manifests: readonly Manifest[],
   { id, clusters }: { id: string | undefined; clusters: ReadonlySet<string> },
 ): string {
-  const choose = "choose one from `dynamokv backup list`, and name it with --backup";
-  if (manifests.length === 0) return "there is no backup in this place";
-  if (id !== undefined) return `there is no backup ${id} in this place: ${choose}`;
-  if (clusters.size > 1) return `there are backups of ${clusters.size} clusters in this place: ${choose}`;
-  return `no backup in this place is complete: ${choose}`;
+  const hint = "choose one from `dynamokv backup list` and pass it with --backup";
+  if (manifests.length === 0) return "no backups found in this location";
+  if (id !== undefined) return `backup ${id} not found in this location; ${hint}`;
+  if (clusters.size > 1) return `this location has backups of ${clusters.size} clusters; ${hint}`;
+  return `no backup in this location is complete; ${hint}`;
 }
 
 /** Longer than any backup takes, so older files without a manifest were left by an interrupted one. */
@@ -153,25 +156,28 @@ const MAX_UNFINISHED_MS = 7 * 24 * 3_600_000;
  * an interruption never leaves a manifest that refers to a missing file.
  */
 export async function pruneBackups(
-  place: BackupPlace,
-  { clusterId, ...what }: { clusterId: string; keep: number; made: string },
+  storage: BackupStorage,
+  { clusterId, ...retention }: { clusterId: string; keep: number; createdId: string },
   nowMs = Date.now(),
 ): Promise<void> {
-  const unread: string[] = [];
-  const manifests = await readManifests(place, ({ id, complete }) => ({ id, complete }), {
+  const unreadable: string[] = [];
+  const manifests = await readManifests(storage, ({ id, complete }) => ({ id, complete }), {
     clusterId,
-    onUnread: (name) => unread.push(backupOf(name)),
+    onUnreadable: (name) => unreadable.push(backupIdOf(name)),
   });
-  const surplus = surplusOf(manifests, what);
-  for (const { id } of surplus) await place.remove(manifestName({ clusterId, id }));
-  const removed = new Set(surplus.map(({ id }) => id));
+  const expired = selectExpired(manifests, retention);
+  for (const { id } of expired) await storage.remove(manifestName({ clusterId, id }));
+  const removed = new Set(expired.map(({ id }) => id));
   // An unreadable manifest may be from a newer version, so keep its files.
-  const kept = new Set([...manifests.map(({ id }) => id).filter((id) => !removed.has(id)), ...unread]);
-  const folder = dataDirectory(clusterId);
-  for (const name of await place.list(folder)) {
-    const [id = ""] = name.slice(folder.length).split("/");
-    if (kept.has(id)) continue;
-    if (removed.has(id) || nowMs - timeOf(id) > MAX_UNFINISHED_MS) await place.remove(name);
+  const retained = new Set([
+    ...manifests.map(({ id }) => id).filter((id) => !removed.has(id)),
+    ...unreadable,
+  ]);
+  const directory = dataDirectory(clusterId);
+  for (const name of await storage.list(directory)) {
+    const [id = ""] = name.slice(directory.length).split("/");
+    if (retained.has(id)) continue;
+    if (removed.has(id) || nowMs - parseBackupTime(id) > MAX_UNFINISHED_MS) await storage.remove(name);
   }
 }
 
@@ -181,25 +187,25 @@ export async function pruneBackups(
  *
  * @param createdId the ID of the backup just created
  */
-export function surplusOf<T extends Pick<Manifest, "id" | "complete">>(
+export function selectExpired<T extends Pick<Manifest, "id" | "complete">>(
   newestFirst: readonly T[],
-  { keep, made }: { keep: number; made: string },
+  { keep, createdId }: { keep: number; createdId: string },
 ): T[] {
   const latestComplete = newestFirst.find(({ complete }) => complete);
-  return newestFirst.slice(keep).filter((each) => each !== latestComplete && each.id !== made);
+  return newestFirst.slice(keep).filter((each) => each !== latestComplete && each.id !== createdId);
 }
 
 /**
  * Returns the names of buckets whose settings differ. A bucket that is missing from a list has no settings.
  */
-export function otherSettings(
+export function diffBucketSettings(
   left: readonly BucketSettings[],
   right: readonly BucketSettings[],
 ): readonly string[] {
-  const textOf = (buckets: readonly BucketSettings[], name: string): string => {
+  const serialize = (buckets: readonly BucketSettings[], name: string): string => {
     const { ttlSeconds, maxAgeSeconds, conflicts } = buckets.find((each) => each.name === name) ?? { name };
     return JSON.stringify([ttlSeconds, maxAgeSeconds, conflicts]);
   };
   const names = new Set([...left, ...right].map(({ name }) => name));
-  return [...names].filter((name) => textOf(left, name) !== textOf(right, name)).sort();
+  return [...names].filter((name) => serialize(left, name) !== serialize(right, name)).sort();
 }

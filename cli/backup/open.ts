@@ -1,18 +1,19 @@
 import path from "node:path";
 import { DynamoError } from "../../client/errors.ts";
-import { type BackupPlace, DirectoryPlace } from "./storage.ts";
+import { type BackupStorage, DirectoryStorage } from "./storage.ts";
 
 /**
  * Opens `s3://bucket/prefix` or a directory path, and throws DynamoError invalid_argument for anything else.
  * The S3 library is loaded on demand because it costs half a second and 60 MB.
  */
-export async function openPlace(written: string): Promise<BackupPlace> {
-  const s3 = /^s3:\/\/([^/]+)(?:\/(.*))?$/.exec(written);
+export async function openStorage(location: string): Promise<BackupStorage> {
+  const s3 = /^s3:\/\/([^/]+)(?:\/(.*))?$/.exec(location);
   if (s3 !== null) {
-    const { S3Place } = await import("./s3.ts");
-    return new S3Place({ bucket: s3[1]!, folder: (s3[2] ?? "").replace(/\/+$/, "") });
+    const { S3Storage } = await import("./s3.ts");
+    return new S3Storage({ bucket: s3[1]!, directory: (s3[2] ?? "").replace(/\/+$/, "") });
   }
-  if (written !== "" && !/^[\w+.-]+:\/\//.test(written)) return new DirectoryPlace(path.resolve(written));
-  const message = `not a place for backups: ${JSON.stringify(written)}. Name a directory, or s3://BUCKET/PREFIX`;
+  if (location !== "" && !/^[\w+.-]+:\/\//.test(location))
+    return new DirectoryStorage(path.resolve(location));
+  const message = `invalid backup location ${JSON.stringify(location)}; expected a directory or s3://BUCKET/PREFIX`;
   throw new DynamoError(message, { code: "invalid_argument" });
 }

@@ -7,23 +7,23 @@ import {
   PutObjectCommand,
   S3Client,
 } from "@aws-sdk/client-s3";
-import type { BackupPlace } from "./storage.ts";
+import type { BackupStorage } from "./storage.ts";
 
 /**
  * Backup storage in S3 or an S3-compatible server. The region, credentials and endpoint come from the
  * standard AWS variables and files, such as AWS_REGION, AWS_ACCESS_KEY_ID and AWS_ENDPOINT_URL_S3.
  */
-export class S3Place implements BackupPlace {
+export class S3Storage implements BackupStorage {
   readonly #client: S3Client;
   readonly #bucket: string;
   readonly #prefix: string;
 
   /** @param directory the key prefix, without leading or trailing slashes; may be empty */
-  constructor({ bucket, folder }: { bucket: string; folder: string }) {
+  constructor({ bucket, directory }: { bucket: string; directory: string }) {
     // The user of this command has no control over the Node.js version, so the warning is useless.
     process.env["AWS_SDK_JS_NODE_VERSION_SUPPORT_WARNING_DISABLED"] ??= "true";
     this.#bucket = bucket;
-    this.#prefix = folder === "" ? "" : `${folder}/`;
+    this.#prefix = directory === "" ? "" : `${directory}/`;
     this.#client = new S3Client({
       // Not every server supports virtual-hosted-style addressing.
       forcePathStyle: true,
@@ -32,29 +32,29 @@ export class S3Place implements BackupPlace {
       responseChecksumValidation: "WHEN_REQUIRED",
       // The configured region may be only a default, with the bucket in another one.
       followRegionRedirects: true,
-      maxAttempts: ATTEMPTS,
+      maxAttempts: MAX_ATTEMPTS,
       requestHandler: {
-        connectionTimeout: MAX_CONNECT_MS,
-        requestTimeout: MAX_ANSWER_MS,
+        connectionTimeout: CONNECT_TIMEOUT_MS,
+        requestTimeout: REQUEST_TIMEOUT_MS,
         throwOnRequestTimeout: true,
-        socketTimeout: MAX_IDLE_MS,
+        socketTimeout: IDLE_TIMEOUT_MS,
       },
     });
   }
 
   async write(name: string, bytes: Uint8Array): Promise<void> {
     const put = new PutObjectCommand({
-      ...this.#at(name),
+      ...this.#objectParams(name),
       Body: bytes,
       ContentLength: bytes.length,
       // Buckets with Object Lock require a checksum, and every server supports MD5.
       ContentMD5: createHash("md5").update(bytes).digest("base64"),
     });
-    await this.#named("write", name, () => this.#client.send(put));
+    await this.#withErrorContext("write", name, () => this.#client.send(put));
   }
 
   read(name: string): Promise<Uint8Array | undefined> {
-    return this.#named("read", name, async () => {
+    return this.#withErrorContext("read", name, async () => {
       for (let attempt = 1; ; attempt++) {
         const body = await this.#open(name);
         if (body === undefined) return undefined;
@@ -62,33 +62,35 @@ export class S3Place implements BackupPlace {
           return await body.transformToByteArray();
         } catch (error) {
           // The connection broke mid-body. The SDK retries only failures that occur before the body.
-          if (attempt === ATTEMPTS) throw error;
+          if (attempt === MAX_ATTEMPTS) throw error;
         }
       }
     });
   }
 
-  list(folder: string): Promise<string[]> {
-    return this.#named("list", folder, async () => {
+  list(directory: string): Promise<string[]> {
+    return this.#withErrorContext("list", directory, async () => {
       const names: string[] = [];
-      let after: string | undefined;
+      let continuationToken: string | undefined;
       do {
         const page = await this.#client.send(
           new ListObjectsV2Command({
             Bucket: this.#bucket,
-            Prefix: this.#prefix + folder,
-            ContinuationToken: after,
+            Prefix: this.#prefix + directory,
+            ContinuationToken: continuationToken,
           }),
         );
         for (const { Key = "" } of page.Contents ?? []) names.push(Key.slice(this.#prefix.length));
-        after = page.NextContinuationToken;
-      } while (after !== undefined);
+        continuationToken = page.NextContinuationToken;
+      } while (continuationToken !== undefined);
       return names.sort();
     });
   }
 
   async remove(name: string): Promise<void> {
-    await this.#named("remove", name, () => this.#client.send(new DeleteObjectCommand(this.#at(name))));
+    await this.#withErrorContext("remove", name, () =>
+      this.#client.send(new DeleteObjectCommand(this.#objectParams(name))),
+    );
   }
 
   close(): void {
@@ -97,31 +99,31 @@ export class S3Place implements BackupPlace {
 
   async #open(name: string) {
     try {
-      return (await this.#client.send(new GetObjectCommand(this.#at(name)))).Body;
+      return (await this.#client.send(new GetObjectCommand(this.#objectParams(name)))).Body;
     } catch (error) {
       if (error instanceof NoSuchKey) return undefined;
       throw error;
     }
   }
 
-  #at(name: string): { Bucket: string; Key: string } {
+  #objectParams(name: string): { Bucket: string; Key: string } {
     return { Bucket: this.#bucket, Key: this.#prefix + name };
   }
 
   /** Adds the operation and the object name, which the SDK's errors omit. */
-  async #named<T>(what: string, name: string, call: () => Promise<T>): Promise<T> {
+  async #withErrorContext<T>(operation: string, name: string, call: () => Promise<T>): Promise<T> {
     try {
       return await call();
     } catch (cause) {
       const { name: code, message } = cause as Error;
-      const about = `cannot ${what} s3://${this.#bucket}/${this.#prefix}${name}`;
-      throw new Error(`${about}: ${message} (${code})`, { cause });
+      const description = `cannot ${operation} s3://${this.#bucket}/${this.#prefix}${name}`;
+      throw new Error(`${description}: ${message} (${code})`, { cause });
     }
   }
 }
 
-const ATTEMPTS = 5;
-const MAX_CONNECT_MS = 10_000;
+const MAX_ATTEMPTS = 5;
+const CONNECT_TIMEOUT_MS = 10_000;
 /** Covers an entire file, and allows for 5 MiB over a slow link. */
-const MAX_ANSWER_MS = 300_000;
-const MAX_IDLE_MS = 30_000;
+const REQUEST_TIMEOUT_MS = 300_000;
+const IDLE_TIMEOUT_MS = 30_000;

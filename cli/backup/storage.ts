@@ -3,20 +3,20 @@ import { mkdir, open, readdir, readFile, rename, rm, rmdir } from "node:fs/promi
 import path from "node:path";
 
 /** Where backups are stored. File names contain slashes, as in `manifests/carts/1.json`. */
-export interface BackupPlace {
+export interface BackupStorage {
   /** Resolves once the file is durable. The write is atomic: readers see the complete file or none. */
   write(name: string, bytes: Uint8Array): Promise<void>;
   /** Returns undefined if the file does not exist. */
   read(name: string): Promise<Uint8Array | undefined>;
   /** Returns the sorted names under `directory`, which must end with a slash. */
-  list(folder: string): Promise<string[]>;
+  list(directory: string): Promise<string[]>;
   /** Removing a missing file is not an error. */
   remove(name: string): Promise<void>;
   close(): void;
 }
 
 /** Backup storage in a directory, such as a mounted volume. The directory is created if needed. */
-export class DirectoryPlace implements BackupPlace {
+export class DirectoryStorage implements BackupStorage {
   readonly #root: string;
 
   constructor(root: string) {
@@ -25,10 +25,10 @@ export class DirectoryPlace implements BackupPlace {
 
   async write(name: string, bytes: Uint8Array): Promise<void> {
     const target = path.join(this.#root, name);
-    const folder = path.dirname(target);
+    const directory = path.dirname(target);
     const temporary = `${target}.${randomUUID()}.new`;
     // The values may be sensitive.
-    await mkdir(folder, { recursive: true, mode: 0o700 });
+    await mkdir(directory, { recursive: true, mode: 0o700 });
     const file = await open(temporary, "wx", 0o600);
     try {
       await file.writeFile(bytes);
@@ -40,18 +40,18 @@ export class DirectoryPlace implements BackupPlace {
       await file.close();
     }
     await rename(temporary, target);
-    await syncDirectory(folder);
+    await syncDirectory(directory);
   }
 
   read(name: string): Promise<Uint8Array | undefined> {
     return unlessMissing(readFile(path.join(this.#root, name)));
   }
 
-  async list(folder: string): Promise<string[]> {
-    const found = await unlessMissing(
-      readdir(path.join(this.#root, folder), { recursive: true, withFileTypes: true }),
+  async list(directory: string): Promise<string[]> {
+    const entries = await unlessMissing(
+      readdir(path.join(this.#root, directory), { recursive: true, withFileTypes: true }),
     );
-    const files = (found ?? []).filter((entry) => entry.isFile());
+    const files = (entries ?? []).filter((entry) => entry.isFile());
     return files.map((file) => path.relative(this.#root, path.join(file.parentPath, file.name))).sort();
   }
 
@@ -68,8 +68,8 @@ export class DirectoryPlace implements BackupPlace {
 }
 
 /** Makes a rename durable across a power failure. */
-async function syncDirectory(folder: string): Promise<void> {
-  const handle = await open(folder, "r");
+async function syncDirectory(directory: string): Promise<void> {
+  const handle = await open(directory, "r");
   try {
     await handle.sync();
   } finally {
@@ -77,9 +77,9 @@ async function syncDirectory(folder: string): Promise<void> {
   }
 }
 
-async function unlessMissing<T>(found: Promise<T>): Promise<T | undefined> {
+async function unlessMissing<T>(operation: Promise<T>): Promise<T | undefined> {
   try {
-    return await found;
+    return await operation;
   } catch (error) {
     if (error instanceof Error && "code" in error && error.code === "ENOENT") return undefined;
     throw error;

@@ -10,35 +10,36 @@ import { type CliIo, EXIT, type ExitCode, UsageError } from "../io.ts";
 export function addAcceptStaleDataCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
   program
     .command("accept-stale-data")
-    .description(
-      "after all nodes were restored from copies: let the copies of the obsolete nodes of --admin count",
-    )
-    .option("-y, --yes", "do it: without this it only says which nodes it is about")
+    .description("accept the stale data on the --admin nodes, after restoring all nodes from snapshots")
+    .option("-y, --yes", "apply the change; without this, only list the affected nodes")
     .addHelpText(
       "after",
-      "\nA node whose tombstone GC clock is behind quarantines its data and is refilled. If too few other nodes can confirm\n" +
-        "that, it waits (see: dynamokv doctor). This command accepts its data as it is. If the node was restored, deleted\n" +
-        "keys and replaced values can come back. Name every node of the cluster.",
+      "\nA node whose tombstone GC epoch is behind quarantines its data and is refilled from its peers. If too few other\n" +
+        "nodes can confirm that it is behind, it waits (see `dynamokv doctor`). This command accepts its data as is, which\n" +
+        "can bring back deleted keys and overwritten values. Pass every node of the cluster with --admin.",
     )
     .action(async (_: unknown, command: Command) => {
       const options = { ...globalOptions(command), ...command.opts<{ yes?: boolean }>() };
       const admins = await openAdmins(options, await readAdminToken(options));
       try {
-        const found = await Promise.all(admins.map(async (admin) => ({ admin, ...(await admin.status()) })));
-        const obsolete = found.filter(
-          ({ state, recovery }) => state === "obsolete" || recovery.peersAhead.length > 0,
+        const statuses = await Promise.all(
+          admins.map(async (admin) => ({ admin, ...(await admin.status()) })),
         );
-        const known = new NodeNames(found.map(({ node }) => node));
-        const names = obsolete.map(({ node }) => known.of(node.id));
+        const staleNodes = statuses.filter(
+          ({ state, recovery }) => state === "stale" || recovery.peersAhead.length > 0,
+        );
+        const nodeNames = new NodeNames(statuses.map(({ node }) => node));
+        const names = staleNodes.map(({ node }) => nodeNames.of(node.id));
         if (names.length > 0 && options.yes !== true)
           throw new UsageError(
-            `nothing was changed. With --yes the copies of these nodes count:\n  ${names.join("\n  ")}`,
+            "nothing was changed. Pass --yes to accept the stale data on these nodes:\n  " +
+              `${names.join("\n  ")}`,
           );
-        for (const { admin } of obsolete) await admin.acceptStaleData();
+        for (const { admin } of staleNodes) await admin.acceptStaleData();
         io.out(
           options.output === "json"
-            ? `${JSON.stringify({ kept: names })}\n`
-            : `${names.length === 0 ? "no node is obsolete" : `the copies count now: ${names.join(", ")}`}\n`,
+            ? `${JSON.stringify({ accepted: names })}\n`
+            : `${names.length === 0 ? "no node has stale data" : `accepted stale data on: ${names.join(", ")}`}\n`,
         );
         exit(EXIT.ok);
       } finally {

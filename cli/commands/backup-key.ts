@@ -1,5 +1,5 @@
 import type { Command } from "commander";
-import { BackupCipher, keepPrivateKey, readPrivateKey } from "../backup/crypto.ts";
+import { BackupCipher, ensurePrivateKey, readPrivateKey } from "../backup/crypto.ts";
 import type { Manifest } from "../backup/manifest.ts";
 import { globalOptions } from "../global-options.ts";
 import { type CliIo, EXIT, type ExitCode } from "../io.ts";
@@ -8,17 +8,17 @@ import { type CliIo, EXIT, type ExitCode } from "../io.ts";
 export function addBackupKeyCommand(backup: Command, io: CliIo, exit: (code: ExitCode) => void): void {
   backup
     .command("key")
-    .description("make a private key for encrypted backups, and show its public key")
-    .argument("<file>", "of the private key; if it exists, it stays as it is")
+    .description("create a private key for encrypted backups and print its public key")
+    .argument("<file>", "private key file; an existing file is left unchanged")
     .addHelpText(
       "after",
       `
-Give the public key to those who make backups: dynamokv backup --encrypt-to PUBLIC-KEY. They cannot read them.
-A restore needs the file. Keep it, and a copy of it, where neither the cluster nor its backups are. Without it, nobody
-can read the backups.`,
+Creating a backup needs only the public key, which cannot decrypt it: dynamokv backup --encrypt-to PUBLIC-KEY
+Restoring needs the private key file. Store it, and a copy, apart from both the cluster and its backups: without it,
+the backups cannot be read.`,
     )
     .action(async (file: string, _: unknown, command: Command) => {
-      const publicKey = await keepPrivateKey(file);
+      const publicKey = await ensurePrivateKey(file);
       const isJson = globalOptions(command).output === "json";
       io.out(isJson ? `${JSON.stringify({ publicKey })}\n` : `${publicKey}\n`);
       exit(EXIT.ok);

@@ -1,22 +1,22 @@
 import type { Command } from "commander";
-import { askAny } from "../../client/admin.ts";
+import { callAnyNode } from "../../client/admin.ts";
 import { formatBytes } from "../../common/format.ts";
-import { takeBackup } from "../backup/backup.ts";
+import { createBackup } from "../backup/backup.ts";
 import { type Manifest, pruneBackups } from "../backup/manifest.ts";
-import { openPlace } from "../backup/open.ts";
-import type { BackupPlace } from "../backup/storage.ts";
-import { patiently } from "../export/export.ts";
+import { openStorage } from "../backup/open.ts";
+import type { BackupStorage } from "../backup/storage.ts";
+import { withRetries } from "../export/export.ts";
 import { globalOptions, type GlobalOptions, openAdmins, openClient, parseCount } from "../global-options.ts";
 import { type CliIo, EXIT, type ExitCode } from "../io.ts";
 import { formatTable } from "../output.ts";
-import { WalkProgress } from "../progress.ts";
+import { ScanProgress } from "../progress.ts";
 import { readBackups } from "../read-backups.ts";
-import { ringOfOneCluster } from "../ring.ts";
+import { fetchVerifiedRing } from "../ring.ts";
 import { addBackupKeyCommand } from "./backup-key.ts";
 import { addBackupVerifyCommand } from "./backup-verify.ts";
-import { WALK_COST } from "./list.ts";
+import { SCAN_COST_HELP } from "./list.ts";
 
-interface Order {
+interface CreateOptions {
   readonly to: string;
   readonly keep?: number;
   readonly encryptTo?: readonly string[];
@@ -24,66 +24,67 @@ interface Order {
 
 /** `dynamokv backup`: backs up an entire cluster to a directory or an S3 bucket. */
 export function addBackupCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
-  const backup = program.command("backup").description("copy the whole store to a directory or S3");
+  const backup = program.command("backup").description("back up the cluster to a directory or S3");
   backup
-    .command("take", { isDefault: true })
-    .description("copy all keys with their values, while the cluster serves")
-    .requiredOption("--to <place>", "a directory, or s3://BUCKET/PREFIX")
-    .option("--keep <n>", "then remove older backups of this cluster; these many stay", (text) =>
+    .command("create", { isDefault: true })
+    .description("back up all keys and values while the cluster is online")
+    .requiredOption("--to <location>", "a directory or s3://BUCKET/PREFIX")
+    .option("--keep <n>", "afterward, delete all but the newest n backups of this cluster", (text) =>
       parseCount(text, { min: 1, max: 10_000 }),
     )
-    .option("--encrypt-to <key...>", "public keys from `dynamokv backup key`: only their owners can read it")
-    .addHelpText("after", takeHelp)
-    .action(async (given: Order, command: Command) => {
+    .option("--encrypt-to <key...>", "encrypt the backup for these public keys (see `dynamokv backup key`)")
+    .addHelpText("after", createHelp)
+    .action(async (flags: CreateOptions, command: Command) => {
       const options = globalOptions(command);
-      const place = await openPlace(given.to);
+      const storage = await openStorage(flags.to);
       try {
-        const manifest = await take(place, { ...options, encryptTo: given.encryptTo ?? [] }, io);
+        const manifest = await create(storage, { ...options, encryptTo: flags.encryptTo ?? [] }, io);
         // Prune only after success, so that a failed backup never deletes an older one.
-        const olderStay = given.keep === undefined ? undefined : await prune(place, manifest, given.keep);
-        if (olderStay !== undefined) io.err(`The backup is made, but older ones stay: ${olderStay}\n`);
-        const summary = { ...summaryOf(manifest), olderStay };
-        io.out(options.output === "json" ? `${JSON.stringify(summary)}\n` : takenText(manifest));
+        const pruneError = flags.keep === undefined ? undefined : await prune(storage, manifest, flags.keep);
+        if (pruneError !== undefined)
+          io.err(`The backup succeeded, but older backups could not be deleted: ${pruneError}\n`);
+        const summary = { ...summarize(manifest), pruneError };
+        io.out(options.output === "json" ? `${JSON.stringify(summary)}\n` : formatCreated(manifest));
         exit(EXIT.ok);
       } finally {
-        place.close();
+        storage.close();
       }
     });
   backup
     .command("list")
-    .description("show the backups in a place, the newest first")
-    .requiredOption("--from <place>", "a directory, or s3://BUCKET/PREFIX")
-    .action(async (given: { from: string }, command: Command) => {
-      const place = await openPlace(given.from);
+    .description("list the backups in a location, newest first")
+    .requiredOption("--from <location>", "a directory or s3://BUCKET/PREFIX")
+    .action(async (flags: { from: string }, command: Command) => {
+      const storage = await openStorage(flags.from);
       try {
-        const backups = (await readBackups(place, io)).map(summaryOf);
+        const backups = (await readBackups(storage, io)).map(summarize);
         const { output } = globalOptions(command);
-        io.out(output === "json" ? `${JSON.stringify({ backups })}\n` : listText(backups));
+        io.out(output === "json" ? `${JSON.stringify({ backups })}\n` : formatList(backups));
         exit(EXIT.ok);
       } finally {
-        place.close();
+        storage.close();
       }
     });
   addBackupVerifyCommand(backup, io, exit);
   addBackupKeyCommand(backup, io, exit);
 }
 
-async function take(
-  place: BackupPlace,
+async function create(
+  storage: BackupStorage,
   { encryptTo, ...options }: GlobalOptions & { readonly encryptTo: readonly string[] },
   io: CliIo,
 ): Promise<Manifest> {
   const client = openClient(options, { retries: 0 });
   const admins = await openAdmins(options);
-  const progress = new WalkProgress(io, "backing up");
+  const progress = new ScanProgress(io, "backing up");
   try {
-    return await takeBackup({
+    return await createBackup({
       client,
-      look: () => patiently(() => askAny(admins, (admin) => admin.cluster())),
-      ring: await ringOfOneCluster(client, admins),
-      place,
+      fetchCluster: () => withRetries(() => callAnyNode(admins, (admin) => admin.cluster())),
+      ring: await fetchVerifiedRing(client, admins),
+      storage,
       encryptTo,
-      onPage: ({ part, keys }) => progress.show(part, () => `${keys} keys`),
+      onPage: ({ fraction, keys }) => progress.show(fraction, () => `${keys} keys`),
     });
   } finally {
     progress.close();
@@ -97,12 +98,12 @@ async function take(
  * backup is valid, the storage may forbid deletion, and a failed Job would only create yet another backup.
  */
 async function prune(
-  place: BackupPlace,
+  storage: BackupStorage,
   { clusterId, id }: Manifest,
   keep: number,
 ): Promise<string | undefined> {
   try {
-    await pruneBackups(place, { clusterId, keep, made: id });
+    await pruneBackups(storage, { clusterId, keep, createdId: id });
     return undefined;
   } catch (error) {
     return error instanceof Error ? error.message : String(error);
@@ -112,21 +113,30 @@ async function prune(
 /** A manifest without the file list, which can be long. */
 type Summary = Omit<Manifest, "files" | "buckets" | "format">;
 
-function summaryOf({ id, clusterId, begun, ended, complete, doubts, keys, bytes }: Manifest): Summary {
-  return { id, clusterId, begun, ended, complete, doubts, keys, bytes };
+function summarize({
+  id,
+  clusterId,
+  startedAt,
+  completedAt,
+  complete,
+  warnings,
+  keys,
+  bytes,
+}: Manifest): Summary {
+  return { id, clusterId, startedAt, completedAt, complete, warnings, keys, bytes };
 }
 
-function takenText({ id, keys, bytes, doubts }: Manifest): string {
+function formatCreated({ id, keys, bytes, warnings }: Manifest): string {
   const lines = [
     `backup ${id}: ${keys} keys, ${formatBytes(bytes)}`,
-    ...(doubts.length === 0 ? [] : ["It is not complete: writes that were acknowledged may be missing."]),
-    ...doubts.map((doubt) => `  ${doubt}`),
+    ...(warnings.length === 0 ? [] : ["The backup is incomplete: acknowledged writes may be missing."]),
+    ...warnings.map((warning) => `  ${warning}`),
   ];
   return `${lines.join("\n")}\n`;
 }
 
-function listText(backups: readonly Summary[]): string {
-  if (backups.length === 0) return "no backup is there\n";
+function formatList(backups: readonly Summary[]): string {
+  if (backups.length === 0) return "no backups found\n";
   return formatTable(
     ["BACKUP", "CLUSTER", "KEYS", "SIZE", "COMPLETE"],
     backups.map(({ id, clusterId, keys, bytes, complete }) => [
@@ -139,14 +149,14 @@ function listText(backups: readonly Summary[]): string {
   );
 }
 
-const takeHelp = `${WALK_COST}
+const createHelp = `${SCAN_COST_HELP}
 
-A backup has every write that was acknowledged before it began. Each key is as it was at some moment meanwhile.
-If too many nodes are away for that, the backup is made all the same, and says that it is not complete.
-You can end it at any moment. Then there is no new backup, and the next one begins from the start.
+A backup contains every write that was acknowledged before it started. It is not a point-in-time snapshot: each key
+is read at some moment during the backup. If too many nodes are down, the backup is still created but is marked
+incomplete. It is safe to interrupt: no backup is recorded, and the next run starts over.
 
-For S3, region, credentials and server come from the variables and files of AWS: AWS_REGION, AWS_ACCESS_KEY_ID,
-AWS_SECRET_ACCESS_KEY and, for other servers than Amazon's, AWS_ENDPOINT_URL_S3.
+For S3, the region, credentials and endpoint come from the standard AWS variables and files: AWS_REGION,
+AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and, for S3-compatible servers, AWS_ENDPOINT_URL_S3.
 
 Examples:
   dynamokv backup --to backups --keep 14

@@ -1,30 +1,30 @@
 import type { Command } from "commander";
-import { askAny } from "../../client/admin.ts";
-import { SIGN_IN_SECONDS } from "../../common/api/credentials.ts";
+import { callAnyNode } from "../../client/admin.ts";
+import { CONSOLE_TOKEN_TTL_SECONDS } from "../../common/api/credentials.ts";
 import { globalOptions, openAdmins } from "../global-options.ts";
 import { type CliIo, EXIT, type ExitCode } from "../io.ts";
-import { signInFrom } from "../secrets.ts";
+import { consoleTokenFrom } from "../secrets.ts";
 
 /** `dynamokv console`: prints a URL that logs in to the web console. */
 export function addConsoleCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
   program
     .command("console")
-    .description("print an address that opens the web console, and lets it show and change keys")
-    .option("--view", "an address that only shows, and changes nothing", false)
+    .description("print a login URL for the web console")
+    .option("--read-only", "grant read-only access", false)
     .addHelpText(
       "after",
-      `\nFor ${SIGN_IN_SECONDS / 3_600} hours, the address lets anybody read and change all values, and let nodes join and leave.\n` +
-        "In Kubernetes, run `kubectl dynamokv demo console` instead.",
+      `\nThe URL is valid for ${CONSOLE_TOKEN_TTL_SECONDS / 3_600} hours. Anyone who has it can read and change all values, and add and remove nodes.\n` +
+        "On Kubernetes, run `kubectl dynamokv demo console` instead.",
     )
     .action(async (_: unknown, command: Command) => {
       const options = globalOptions(command);
-      const token = await signInFrom(
+      const token = await consoleTokenFrom(
         options.secretFile,
-        command.opts<{ view: boolean }>().view ? "view" : "act",
+        command.opts<{ readOnly: boolean }>().readOnly ? "viewer" : "editor",
       );
       const admins = await openAdmins(options);
       try {
-        const endpoint = await askAny(admins, async (admin) => {
+        const endpoint = await callAnyNode(admins, async (admin) => {
           await admin.readiness();
           return admin.endpoint;
         });

@@ -1,11 +1,10 @@
 import { type Command, Option } from "commander";
 import { globalOptions, openClient } from "../global-options.ts";
 import { type CliIo, EXIT, type ExitCode } from "../io.ts";
-import { quorum } from "./get.ts";
-import { writtenText } from "./put.ts";
+import { parseQuorum } from "./get.ts";
+import { formatWriteResult } from "./put.ts";
 
 /** `dynamokv delete`: deletes the values that a context covers, or else the current values. */
-
 
 interface DeleteOptions {
   readonly context?: string;
@@ -16,19 +15,21 @@ interface DeleteOptions {
 export function addDeleteCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
   program
     .command("delete")
-    .description("remove a key")
+    .description("delete a key")
     .argument("<bucket>")
     .argument("<key>")
     .option(
       "--context <context>",
-      "remove only what the get with this context saw (default: what is there now)",
+      "delete only the values read with this context (default: the current values)",
     )
-    .addOption(new Option("--w <n>", "durable acknowledgements that are awaited").argParser(quorum))
-    .addOption(new Option("--pw <n>", "how many of them must be owners of the key").argParser(quorum))
+    .addOption(new Option("--w <n>", "number of durable acknowledgments to wait for").argParser(parseQuorum))
+    .addOption(
+      new Option("--pw <n>", "how many of those must come from owners of the key").argParser(parseQuorum),
+    )
     .addHelpText(
       "after",
       `
-Deleting what is not there is no error.
+Deleting a missing key is not an error.
 
 Example:
   dynamokv delete carts alice`,
@@ -37,14 +38,14 @@ Example:
       const options = { ...globalOptions(command), ...command.opts<DeleteOptions>() };
       const client = openClient(options);
       try {
-        const removed = await client.delete(
+        const result = await client.delete(
           { bucket, key, context: options.context ?? "" },
           {
             ...(options.w === undefined ? {} : { w: options.w }),
             ...(options.pw === undefined ? {} : { pw: options.pw }),
           },
         );
-        io.out(writtenText("deleted", removed.context, options.output));
+        io.out(formatWriteResult("deleted", result.context, options.output));
         exit(EXIT.ok);
       } finally {
         client.close();

@@ -1,14 +1,14 @@
 import type { Command } from "commander";
-import { type AdminClient, askAny } from "../../client/admin.ts";
+import { type AdminClient, callAnyNode } from "../../client/admin.ts";
 import { DynamoError } from "../../client/errors.ts";
 import type { AdminStatus } from "../../common/api/admin.ts";
-import type { AdminCluster, ClusterNode, Finding } from "../../common/api/cluster.ts";
-import { isAway, withLevel } from "../../common/api/health.ts";
-import { NodeNames, shownDuration, sortedByName } from "../../common/format.ts";
+import type { AdminCluster, ClusterNode, HealthIssue } from "../../common/api/cluster.ts";
+import { isDown, withSeverity } from "../../common/api/health.ts";
+import { NodeNames, formatDuration, sortByName } from "../../common/format.ts";
 import { globalOptions, openAdmins } from "../global-options.ts";
 import type { CliIo, ExitCode } from "../io.ts";
 import { formatTable } from "../output.ts";
-import { clusterSeenBy, EXIT_OF, viewsOf } from "./status.ts";
+import { fetchClusterView, EXIT_BY_HEALTH, fetchAllViews } from "./status.ts";
 
 /**
  * `dynamokv doctor`: lists a cluster's health issues with suggested actions, and the state of background
@@ -17,21 +17,24 @@ import { clusterSeenBy, EXIT_OF, viewsOf } from "./status.ts";
 export function addDoctorCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
   program
     .command("doctor")
-    .description("list all that is wrong with the cluster, and what to do about it; exit codes as for status")
+    .description("diagnose cluster problems and suggest fixes; same exit codes as status")
     .action(async (_: unknown, command: Command) => {
       const options = globalOptions(command);
       const admins = await openAdmins(options);
       try {
-        const cluster = await clusterSeenBy(admins);
-        const [cutOff, views] = await Promise.all([cutOffNodes(cluster, admins), viewsOf(admins)]);
-        const findings = [...cluster.verdict.findings, ...furtherFindings(cluster, cutOff, views)];
-        const statuses = await statusesOf(cluster, admins);
+        const cluster = await fetchClusterView(admins);
+        const [partitioned, views] = await Promise.all([
+          findPartitionedNodes(cluster, admins),
+          fetchAllViews(admins),
+        ]);
+        const issues = [...cluster.health.issues, ...findLatentIssues(cluster, partitioned, views)];
+        const statuses = await fetchStatuses(cluster, admins);
         io.out(
           options.output === "json"
-            ? `${JSON.stringify({ ...cluster.verdict, findings, nodes: statuses })}\n`
-            : doctorText(cluster, findings, statuses),
+            ? `${JSON.stringify({ ...cluster.health, issues, nodes: statuses })}\n`
+            : formatReport(cluster, issues, statuses),
         );
-        exit(EXIT_OF[cluster.verdict.level]);
+        exit(EXIT_BY_HEALTH[cluster.health.status]);
       } finally {
         for (const admin of admins) admin.close();
       }
@@ -42,9 +45,12 @@ export function addDoctorCommand(program: Command, io: CliIo, exit: (code: ExitC
  * Finds nodes that the reporting node has marked down, but that respond to this command and have been running
  * throughout. For those, the network is at fault rather than the node.
  */
-async function cutOffNodes({ nodes }: AdminCluster, admins: readonly AdminClient[]): Promise<ClusterNode[]> {
-  const away = nodes.filter(isAway);
-  if (away.length === 0) return [];
+async function findPartitionedNodes(
+  { nodes }: AdminCluster,
+  admins: readonly AdminClient[],
+): Promise<ClusterNode[]> {
+  const downNodes = nodes.filter(isDown);
+  if (downNodes.length === 0) return [];
   const uptimes = new Map<string, number>();
   await Promise.all(
     admins.map(async (admin) => {
@@ -56,22 +62,25 @@ async function cutOffNodes({ nodes }: AdminCluster, admins: readonly AdminClient
       }
     }),
   );
-  return away.filter(({ id, downSince }) => {
-    const awayMs = downSince === null ? 0 : Date.now() - Date.parse(downSince);
-    return (uptimes.get(id) ?? 0) > Math.max(awayMs, MEETING_MS);
+  return downNodes.filter(({ id, downSince }) => {
+    const downMs = downSince === null ? 0 : Date.now() - Date.parse(downSince);
+    return (uptimes.get(id) ?? 0) > Math.max(downMs, STARTUP_GRACE_MS);
   });
 }
 
 /** How long a node that has just started may take to connect to its peers. */
-const MEETING_MS = 5_000;
+const STARTUP_GRACE_MS = 5_000;
 
 /** Fetches the status of every responding node, through any reachable admin port. */
-async function statusesOf({ nodes }: AdminCluster, admins: readonly AdminClient[]): Promise<AdminStatus[]> {
-  const answering = nodes.filter(({ answered }) => answered);
+async function fetchStatuses(
+  { nodes }: AdminCluster,
+  admins: readonly AdminClient[],
+): Promise<AdminStatus[]> {
+  const responsive = nodes.filter(({ responded }) => responded);
   const statuses = await Promise.all(
-    answering.map(async ({ id }) => {
+    responsive.map(async ({ id }) => {
       try {
-        return await askAny(admins, (admin) => admin.statusOf(id));
+        return await callAnyNode(admins, (admin) => admin.nodeStatus(id));
       } catch (error) {
         if (error instanceof DynamoError) return undefined;
         throw error;
@@ -81,60 +90,61 @@ async function statusesOf({ nodes }: AdminCluster, admins: readonly AdminClient[
   return statuses.filter((status) => status !== undefined);
 }
 
-function doctorText(
-  { verdict, nodes }: AdminCluster,
-  findings: readonly Finding[],
+function formatReport(
+  { health, nodes }: AdminCluster,
+  issues: readonly HealthIssue[],
   statuses: readonly AdminStatus[],
 ): string {
   const names = new NodeNames(nodes.map(({ id, name }) => ({ id, name })));
-  const told = findings.map(({ code, text, next }) =>
-    next === "" ? `- ${code}: ${text}\n` : `- ${code}: ${text}\n  Next: ${next}\n`,
+  const issueLines = issues.map(({ code, message, action }) =>
+    action === "" ? `- ${code}: ${message}\n` : `- ${code}: ${message}\n  Action: ${action}\n`,
   );
-  const sections = [`${verdict.headline}\n`];
-  if (told.length > 0)
-    sections.push(`${told.join("")}More on each: docs/how-to/troubleshooting.md#${findings[0]!.code}\n`);
+  const sections = [`${health.summary}\n`];
+  if (issueLines.length > 0)
+    sections.push(`${issueLines.join("")}Details: docs/how-to/troubleshooting.md#${issues[0]!.code}\n`);
   if (new Set(statuses.map(({ secret }) => JSON.stringify(secret))).size > 1)
-    sections.push(`${SECRETS_DIFFER}\n${secretTable(statuses, names)}`);
+    sections.push(`${SECRET_MISMATCH_NOTE}\n${secretTable(statuses, names)}`);
   const unsupported = new Set(statuses.flatMap(({ redisUnsupported = [] }) => redisUnsupported));
   if (unsupported.size > 0)
     sections.push(
-      `Redis clients in the last hour:\n${[...unsupported].map((each) => `- ${each}\n`).join("")}`,
+      "Unsupported Redis requests in the last " +
+        `hour:\n${[...unsupported].map((each) => `- ${each}\n`).join("")}`,
     );
   const hints = statuses.flatMap((status) => hintRows(status, names));
-  if (hints.length > 0)
-    sections.push(`Writes that wait:\n${formatTable(["HELD BY", "FOR", "WRITES"], hints)}`);
+  if (hints.length > 0) sections.push(`Pending hints:\n${formatTable(["HELD BY", "OWNER", "HINTS"], hints)}`);
   const repairs = statuses.flatMap((status) => repairRows(status, names));
-  const shown = repairs.length <= MAX_REPAIR_ROWS ? repairs : repairs.filter((row) => row[3] !== "equal");
+  const visibleRows =
+    repairs.length <= MAX_REPAIR_ROWS ? repairs : repairs.filter((row) => row[3] !== "in_sync");
   if (repairs.length > 0) {
-    const left = repairs.length - shown.length;
-    const title = left === 0 ? LAST_COMPARISON : `${LAST_COMPARISON} (${left} equal pairs left out)`;
-    const header = ["NODE", "WITH", "AGO", "OUTCOME", "KEYS MOVED", "LAST SYNC", "REASON"];
-    sections.push(`${title}:\n${formatTable(header, shown)}`);
+    const omitted = repairs.length - visibleRows.length;
+    const title =
+      omitted === 0 ? ANTI_ENTROPY_TITLE : `${ANTI_ENTROPY_TITLE} (${omitted} in-sync pairs omitted)`;
+    const header = ["NODE", "PEER", "AGE", "RESULT", "KEYS MOVED", "LAST SYNC", "REASON"];
+    sections.push(`${title}:\n${formatTable(header, visibleRows)}`);
   }
   return sections.join("\n");
 }
 
-const SECRETS_DIFFER =
-  "The nodes have different cluster secrets. Give all of them the same file before you change a key again:";
+const SECRET_MISMATCH_NOTE =
+  "The nodes have different cluster secrets. Give them all the same file before rotating the key again:";
 
 function secretTable(statuses: readonly AdminStatus[], names: NodeNames): string {
   const rows = statuses.map(({ node, secret }) => [
     names.of(node.id),
-    String(secret.signs),
-    secret.accepts.join(", "),
+    String(secret.signingKeyId),
+    secret.acceptedKeyIds.join(", "),
   ]);
   return formatTable(["NODE", "SIGNING KEY", "ACCEPTED KEYS"], rows);
 }
 
 /** An exchange that found differences appears only in the row of the node that started it. */
-const LAST_COMPARISON =
-  "Repair in the background: the last comparison that each node began, or that found it equal";
+const ANTI_ENTROPY_TITLE = "Anti-entropy: the last exchange that each node started, or that found it in sync";
 /** About one screen. Above this, pairs that are in sync are omitted. */
 const MAX_REPAIR_ROWS = 30;
 
 function hintRows({ node, hints }: AdminStatus, names: NodeNames): string[][] {
   const pending = Object.entries(hints.pending).filter(([, count]) => count > 0);
-  return sortedByName(pending, ([owner]) => names.of(owner)).map(([owner, count]) => [
+  return sortByName(pending, ([owner]) => names.of(owner)).map(([owner, count]) => [
     names.of(node.id),
     names.of(owner),
     String(count),
@@ -143,18 +153,18 @@ function hintRows({ node, hints }: AdminStatus, names: NodeNames): string[][] {
 
 function repairRows({ node, antiEntropy }: AdminStatus, names: NodeNames): string[][] {
   const exchanges = Object.entries(antiEntropy.lastExchange);
-  return sortedByName(exchanges, ([peer]) => names.of(peer)).map(([peer, last]) => [
+  return sortByName(exchanges, ([peer]) => names.of(peer)).map(([peer, last]) => [
     names.of(node.id),
     names.of(peer),
-    shownDuration(last.ageMs),
-    last.outcome === "failed" ? "FAILED" : last.outcome,
+    formatDuration(last.ageMs),
+    last.status === "failed" ? "FAILED" : last.status,
     String(last.recordsMoved),
-    last.lastSyncAgeMs === null ? "not since start" : `${shownDuration(last.lastSyncAgeMs)} ago`,
+    last.lastSyncAgeMs === null ? "not since start" : `${formatDuration(last.lastSyncAgeMs)} ago`,
     last.reason || "-",
   ]);
 }
 
-type Found = Omit<Finding, "level">;
+type UnratedIssue = Omit<HealthIssue, "severity">;
 
 /** Allows for a busy node reading its peers' clocks late. */
 const MAX_CLOCK_OFFSET_SECONDS = 5;
@@ -166,87 +176,87 @@ const MAX_SIBLINGS = 10;
  * Finds issues that cause no harm now but could later, and that the cluster's own health check does not
  * report.
  */
-export function furtherFindings(
+export function findLatentIssues(
   { reportedBy, ring, nodes }: Pick<AdminCluster, "reportedBy" | "ring" | "nodes">,
-  cutOff: readonly ClusterNode[],
+  partitioned: readonly ClusterNode[],
   views: readonly AdminCluster[],
-): Finding[] {
-  const found: Found[] = [];
-  const versions = [...new Set(nodes.flatMap(({ answered, version }) => (answered ? [version] : [])))];
+): HealthIssue[] {
+  const issues: UnratedIssue[] = [];
+  const versions = [...new Set(nodes.flatMap(({ responded, version }) => (responded ? [version] : [])))];
   if (versions.length > 1)
-    found.push({
+    issues.push({
       code: "version_skew",
       nodes: [],
-      text: `The nodes run ${versions.length} versions: ${versions.toSorted().join(", ")}.`,
-      next: "Finish the update.",
+      message: `The nodes are running ${versions.length} versions: ${versions.toSorted().join(", ")}.`,
+      action: "Finish the upgrade.",
     });
   if (ring !== null && ring.readQuorum + ring.writeQuorum <= ring.replicas)
-    found.push({
+    issues.push({
       code: "quorums_do_not_overlap",
       nodes: [],
-      text: `R + W is ${ring.readQuorum + ring.writeQuorum}, not more than N = ${ring.replicas}, so a get can miss the latest put.`,
-      next: "Raise the quorums, unless speed matters more to you.",
+      message: `R + W is ${ring.readQuorum + ring.writeQuorum}, not more than N = ${ring.replicas}, so a get can miss the latest put.`,
+      action: "Raise the quorums, unless latency matters more than consistency.",
     });
-  for (const { name, believed, suspectedBy } of nodes)
-    if (believed !== "down" && suspectedBy.length > 0)
-      found.push({
+  for (const { name, status, suspectedBy } of nodes)
+    if (status !== "down" && suspectedBy.length > 0)
+      issues.push({
         code: "network_partition",
         nodes: [name, ...suspectedBy],
-        text: `${suspectedBy.join(", ")} cannot reach ${name}, but others can.`,
-        next: "Check the network between them. `dynamokv members --all` shows each broken link.",
+        message: `${suspectedBy.join(", ")} cannot reach ${name}, but others can.`,
+        action: "Check the network between them. `dynamokv members --all` shows each broken link.",
       });
-  for (const { name } of cutOff)
-    found.push({
+  for (const { name } of partitioned)
+    issues.push({
       code: "network_partition",
       nodes: [name, reportedBy],
-      text: `${name} runs, but ${reportedBy} cannot reach it.`,
-      next: "Mend the network between them. Then both sides exchange what they missed by themselves.",
+      message: `${name} runs, but ${reportedBy} cannot reach it.`,
+      action: "Fix the network between them. Both sides will then catch up automatically.",
     });
-  return [...found, ...differentQuorums(views), ...nodes.flatMap(warningsOf)].map(withLevel);
+  return [...issues, ...checkQuorumSettings(views), ...nodes.flatMap(checkTrends)].map(withSeverity);
 }
 
-function differentQuorums(views: readonly AdminCluster[]): Found[] {
-  const nodeWith = new Map(
+function checkQuorumSettings(views: readonly AdminCluster[]): UnratedIssue[] {
+  const nodeByQuorums = new Map(
     views.flatMap(({ ring, reportedBy }) =>
       ring === null ? [] : [[`R=${ring.readQuorum} W=${ring.writeQuorum}`, reportedBy] as const],
     ),
   );
-  if (nodeWith.size < 2) return [];
-  const text = `${[...nodeWith].map(([quorums, node]) => `${node} has ${quorums}`).join(", ")}.`;
+  if (nodeByQuorums.size < 2) return [];
+  const message = `${[...nodeByQuorums].map(([quorums, node]) => `${node} has ${quorums}`).join(", ")}.`;
   return [
     {
       code: "config_mismatch",
-      nodes: [...nodeWith.values()],
-      text,
-      next: "Start all nodes with the same quorums.",
+      nodes: [...nodeByQuorums.values()],
+      message,
+      action: "Start all nodes with the same quorums.",
     },
   ];
 }
 
-function warningsOf({ name, report }: ClusterNode): Found[] {
+function checkTrends({ name, report }: ClusterNode): UnratedIssue[] {
   if (report?.trends === undefined) return [];
   const { clockOffsetSeconds: offset, certificateDaysRemaining: days, siblings } = report.trends;
-  const found: Found[] = [];
+  const issues: UnratedIssue[] = [];
   if (Math.abs(offset) > MAX_CLOCK_OFFSET_SECONDS)
-    found.push({
+    issues.push({
       code: "clock_skew",
       nodes: [name],
-      text: `The clock of ${name} is ${shownDuration(1_000 * Math.abs(offset))} ${offset > 0 ? "ahead" : "behind"}.`,
-      next: "Mend the time service of its host.",
+      message: `The clock of ${name} is ${formatDuration(1_000 * Math.abs(offset))} ${offset > 0 ? "ahead" : "behind"}.`,
+      action: "Fix time synchronization on its host.",
     });
   if (days !== null && days < MIN_CERTIFICATE_DAYS)
-    found.push({
+    issues.push({
       code: "certificate_expiring",
       nodes: [name],
-      text: `The certificate of ${name} ${days > 0 ? `ends within ${Math.ceil(days)} d` : "has ended"}.`,
-      next: "Renew it. Nothing has to be restarted.",
+      message: `The certificate of ${name} ${days > 0 ? `expires within ${Math.ceil(days)} d` : "has expired"}.`,
+      action: "Renew it. No restart is needed.",
     });
   if (siblings > MAX_SIBLINGS)
-    found.push({
+    issues.push({
       code: "sibling_explosion",
       nodes: [name],
-      text: `Gets at ${name} find keys with more than ${MAX_SIBLINGS} values.`,
-      next: "Let the client that writes them read, merge and write back.",
+      message: `Gets on ${name} are returning keys with more than ${MAX_SIBLINGS} siblings.`,
+      action: "Make the client that writes these keys read, merge and write back.",
     });
-  return found;
+  return issues;
 }

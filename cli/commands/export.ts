@@ -1,27 +1,27 @@
 import type { Command } from "commander";
 import { pathSegment } from "../../client/http.ts";
 import { formatBytes } from "../../common/format.ts";
-import { ExportFile, walkSegments } from "../export/export.ts";
+import { ExportFile, scanSegments } from "../export/export.ts";
 import { globalOptions, openClient } from "../global-options.ts";
 import { type CliIo, EXIT, type ExitCode } from "../io.ts";
-import { WalkProgress } from "../progress.ts";
-import { WALK_COST } from "./list.ts";
+import { ScanProgress } from "../progress.ts";
+import { SCAN_COST_HELP } from "./list.ts";
 
 /** `dynamokv export`: writes all keys and values to a file that `dynamokv import` can read. */
 export function addExportCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
   program
     .command("export")
-    .description("write all keys with their values to a file")
-    .argument("<file>", "must not exist yet")
-    .option("--bucket <bucket>", "only the keys of this bucket")
+    .description("export all keys and values to a file")
+    .argument("<file>", "output file; must not exist")
+    .option("--bucket <bucket>", "export only this bucket")
     .addHelpText(
       "after",
-      `${WALK_COST}
+      `${SCAN_COST_HELP}
 
-You can end it at any moment. The same command then goes on where it was. Until the export is whole, the file is
-called FILE.part. Each key is as a get showed it at some moment meanwhile. Each line is one key:
+It is safe to interrupt: run the same command again to resume. Until the export is complete, the file is named
+FILE.part. Each key is read at some moment during the export and written as one line:
   {"bucket", "key", "siblings": [{"value" (base64), "contentType", "modified", "expires"}]}
-Names are written as in a path: "a%2Fb" is a/b.
+Names are percent-encoded: "a%2Fb" is a/b.
 
 Examples:
   dynamokv export store.jsonl
@@ -31,20 +31,20 @@ Examples:
       const options = { ...globalOptions(command), ...command.opts<{ bucket?: string }>() };
       const bucket = options.bucket === undefined ? undefined : pathSegment(options.bucket, "bucket");
       const client = openClient(options);
-      let progress: WalkProgress | undefined;
+      let progress: ScanProgress | undefined;
       try {
         const { clusterId } = await client.ring();
         const file = new ExportFile(path, { clusterId, bucket });
-        if (file.keys > 0) io.err(`Going on after ${file.keys} keys.\n`);
-        progress = new WalkProgress(io, "exporting", file.part);
+        if (file.keys > 0) io.err(`Resuming after ${file.keys} keys.\n`);
+        progress = new ScanProgress(io, "exporting", file.fraction);
         const note = (): string => `${file.keys} keys, ${formatBytes(file.bytes)}`;
-        const only = options.bucket === undefined ? {} : { bucket: options.bucket };
-        await walkSegments(
-          file.places,
-          (page) => client.scan({ ...page, ...only }),
+        const filter = options.bucket === undefined ? {} : { bucket: options.bucket };
+        await scanSegments(
+          file.cursors,
+          (page) => client.scan({ ...page, ...filter }),
           (entries) => {
             file.add(entries);
-            progress?.show(file.part, note);
+            progress?.show(file.fraction, note);
           },
         );
         progress.close();
@@ -53,7 +53,8 @@ Examples:
         io.out(options.output === "json" ? `${JSON.stringify({ keys, bytes })}\n` : `exported ${note()}\n`);
         exit(EXIT.ok);
       } catch (error) {
-        if (progress !== undefined) io.err("Not done. The same command goes on where it was.\n");
+        if (progress !== undefined)
+          io.err("The export did not finish. Run the same command again to resume.\n");
         throw error;
       } finally {
         progress?.close();

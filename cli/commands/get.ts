@@ -9,7 +9,6 @@ import { type CliIo, EXIT, type ExitCode, UsageError } from "../io.ts";
  * missing key or a conflict is reported on stderr, each with its own exit code.
  */
 
-
 interface GetOptions {
   readonly r?: number;
   readonly pr?: number;
@@ -22,11 +21,13 @@ export function addGetCommand(program: Command, io: CliIo, exit: (code: ExitCode
     .description("write a key's value to stdout")
     .argument("<bucket>")
     .argument("<key>")
-    .addOption(new Option("--r <n>", "replicas whose answer is awaited").argParser(quorum))
-    .addOption(new Option("--pr <n>", "how many of them must be owners of the key").argParser(quorum))
+    .addOption(new Option("--r <n>", "number of replica responses to wait for").argParser(parseQuorum))
     .addOption(
-      new Option("--sibling <i>", "of several concurrent values, write the i-th (from 1)").argParser((text) =>
-        parseCount(text, { min: 1, max: 10_000 }),
+      new Option("--pr <n>", "how many of those must come from owners of the key").argParser(parseQuorum),
+    )
+    .addOption(
+      new Option("--sibling <i>", "if there are concurrent values, write the i-th (starting at 1)").argParser(
+        (text) => parseCount(text, { min: 1, max: 10_000 }),
       ),
     )
     .addHelpText(
@@ -63,7 +64,7 @@ function read(
   return client.get(bucket, key, quorums);
 }
 
-export function quorum(text: string): number {
+export function parseQuorum(text: string): number {
   return parseCount(text, { min: 1, max: 7 });
 }
 
@@ -96,15 +97,15 @@ function showText(entry: Entry, index: number | undefined, io: CliIo): ExitCode 
     const { owners, context } = entry;
     const deleted = context === "" ? "" : " (it was deleted)";
     // If no majority of the owners responded, the key may exist on the others.
-    const weak =
-      owners !== undefined && owners.answered * 2 <= owners.total
-        ? `; only ${owners.answered} of ${owners.total} owners answered`
+    const quorumNote =
+      owners !== undefined && owners.responded * 2 <= owners.total
+        ? `; only ${owners.responded} of ${owners.total} owners responded`
         : "";
-    io.err(`dynamokv: no such key${deleted}${weak}\n`);
+    io.err(`dynamokv: no such key${deleted}${quorumNote}\n`);
     return EXIT.notFound;
   }
   if (index === undefined && siblings.length > 1) {
-    io.err(conflictText(entry));
+    io.err(formatConflict(entry));
     return EXIT.severalValues;
   }
   const sibling = siblings[(index ?? 1) - 1];
@@ -115,30 +116,30 @@ function showText(entry: Entry, index: number | undefined, io: CliIo): ExitCode 
   return EXIT.ok;
 }
 
-function conflictText({ bucket, key, siblings }: Entry): string {
+function formatConflict({ bucket, key, siblings }: Entry): string {
   const lines = siblings.map((sibling, i) => {
-    const when = sibling.modified === undefined ? "" : `  ${sibling.modified.toISOString()}`;
-    return `  [${i + 1}]${when}  ${preview(sibling)}`;
+    const timestamp = sibling.modified === undefined ? "" : `  ${sibling.modified.toISOString()}`;
+    return `  [${i + 1}]${timestamp}  ${preview(sibling)}`;
   });
-  const name = `${shellWord(String(bucket))} ${shellWord(String(key))}`;
+  const name = `${shellQuote(String(bucket))} ${shellQuote(String(key))}`;
   return [
     `dynamokv: ${siblings.length} concurrent values:`,
     ...lines,
     `Print one:  dynamokv get ${name} --sibling 1`,
-    `Settle it:  dynamokv put ${name} MERGED-VALUE --resolve`,
+    `Resolve:    dynamokv put ${name} MERGED-VALUE --resolve`,
     "",
   ].join("\n");
 }
 
 function preview(sibling: Sibling): string {
-  const shown = Buffer.from(sibling.bytes.subarray(0, PREVIEW_BYTES)).toString("utf8");
-  const more = sibling.bytes.length > PREVIEW_BYTES ? "…" : "";
+  const prefix = Buffer.from(sibling.bytes.subarray(0, PREVIEW_BYTES)).toString("utf8");
+  const ellipsis = sibling.bytes.length > PREVIEW_BYTES ? "…" : "";
   // Quoting would make JSON hard to read, but unprintable characters need it.
-  const readable = /^[[{]\P{C}*$/u.test(shown) ? shown : JSON.stringify(shown);
-  return `${readable}${more}  (${sibling.bytes.length} bytes, ${sibling.contentType})`;
+  const readable = /^[[{]\P{C}*$/u.test(prefix) ? prefix : JSON.stringify(prefix);
+  return `${readable}${ellipsis}  (${sibling.bytes.length} bytes, ${sibling.contentType})`;
 }
 
-function shellWord(text: string): string {
+function shellQuote(text: string): string {
   return /^[\w.,:@%/+-]+$/.test(text) ? text : `'${text.replaceAll("'", `'\\''`)}'`;
 }
 

@@ -3,11 +3,10 @@ import { nameBytes, pathSegment } from "../../client/http.ts";
 import type { Name } from "../../client/options.ts";
 import { globalOptions, openClient } from "../global-options.ts";
 import { type CliIo, EXIT, type ExitCode } from "../io.ts";
-import { WalkProgress } from "../progress.ts";
-import { quorum } from "./get.ts";
+import { ScanProgress } from "../progress.ts";
+import { parseQuorum } from "./get.ts";
 
 /** `dynamokv list`: prints the keys in a bucket. */
-
 
 interface ListOptions {
   readonly prefix?: string;
@@ -15,23 +14,26 @@ interface ListOptions {
 }
 
 /** Included in the help of every command that scans the store. */
-export const WALK_COST = `
-This reads every key of the store, whatever the bucket. A million keys cost some 6 s of a core on each of three
-nodes. It takes longer than that, because it gives way to other requests.`;
+export const SCAN_COST_HELP = `
+This scans every key in the store, regardless of bucket. A million keys cost about 6 s of CPU time on each of three
+nodes. The scan takes longer than that, because it yields to other requests.`;
 
 export function addListCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
   program
     .command("list")
-    .description("print the names of the keys in a bucket, sorted")
+    .description("list the keys in a bucket, sorted")
     .argument("<bucket>")
-    .option("--prefix <text>", "only keys that begin with this")
+    .option("--prefix <text>", "list only keys with this prefix")
     .addOption(
-      new Option("--r <n>", "replicas that are asked for each key; 1 may miss keys").argParser(quorum),
+      new Option("--r <n>", "number of replicas to read for each key; 1 may miss keys").argParser(
+        parseQuorum,
+      ),
     )
     .addHelpText(
       "after",
-      `${WALK_COST}
-With --output json: {"keys": ["alice", "a%2Fb"]}. There, names are written as in a path, so each byte is kept.
+      `${SCAN_COST_HELP}
+
+With --output json: {"keys": ["alice", "a%2Fb"]}. Names in JSON are percent-encoded, which preserves every byte.
 
 Examples:
   dynamokv list carts
@@ -40,16 +42,17 @@ Examples:
     .action(async (bucket: string, _: unknown, command: Command) => {
       const options = { ...globalOptions(command), ...command.opts<ListOptions>() };
       const client = openClient(options);
-      const progress = new WalkProgress(io, "listing");
+      const progress = new ScanProgress(io, "listing");
       const names = new SortedNames(options.output === "json" ? jsonOutput(io) : textOutput(io));
       try {
         const { prefix, r } = options;
-        const asked = { ...(prefix === undefined ? {} : { prefix }), ...(r === undefined ? {} : { r }) };
-        const onProgress = (part: number): void => progress.show(part, () => `${names.count} keys`);
-        for await (const key of client.keys(bucket, { ...asked, onProgress })) names.add(key);
+        const filter = { ...(prefix === undefined ? {} : { prefix }), ...(r === undefined ? {} : { r }) };
+        const onProgress = (fraction: number): void => progress.show(fraction, () => `${names.count} keys`);
+        for await (const key of client.keys(bucket, { ...filter, onProgress })) names.add(key);
         progress.close();
         names.end();
-        if (!names.areSorted) io.err("There were too many keys to sort all of them: pass them to `sort`.\n");
+        if (!names.areSorted)
+          io.err("There were too many keys to sort in memory; pipe the output to `sort`.\n");
         exit(EXIT.ok);
       } finally {
         progress.close();
@@ -124,10 +127,10 @@ function onOneLine(name: Uint8Array): string {
 }
 
 function jsonOutput(io: CliIo): NameOutput {
-  let before = '{"keys": [';
+  let separator = '{"keys": [';
   const write = (names: readonly Uint8Array[]): void => {
-    io.out(before + names.map((name) => JSON.stringify(pathSegment(name, "key"))).join(", "));
-    before = ", ";
+    io.out(separator + names.map((name) => JSON.stringify(pathSegment(name, "key"))).join(", "));
+    separator = ", ";
   };
-  return { write, end: () => io.out(before === ", " ? "]}\n" : `${before}]}\n`) };
+  return { write, end: () => io.out(separator === ", " ? "]}\n" : `${separator}]}\n`) };
 }

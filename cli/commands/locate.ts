@@ -1,5 +1,5 @@
 import type { Command } from "commander";
-import { askAny } from "../../client/admin.ts";
+import { callAnyNode } from "../../client/admin.ts";
 import type { AdminPreferenceList } from "../../common/api/admin.ts";
 import { NodeNames } from "../../common/format.ts";
 import { globalOptions, type GlobalOptions, openAdmins } from "../global-options.ts";
@@ -10,7 +10,7 @@ import { nodeTable } from "../output.ts";
 export function addLocateCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
   program
     .command("locate")
-    .description("show the nodes that keep a key: its owners, then the stand-ins")
+    .description("show a key's preference list: its owners, then the fallback nodes")
     .argument("<bucket>")
     .argument("<key>")
     .addHelpText("after", "\nExample:\n  dynamokv locate carts alice")
@@ -18,8 +18,8 @@ export function addLocateCommand(program: Command, io: CliIo, exit: (code: ExitC
       const options = globalOptions(command);
       const admins = await openAdmins(options);
       try {
-        const list = await askAny(admins, (admin) => admin.preferenceList(bucket, key));
-        io.out(options.output === "json" ? `${JSON.stringify(list)}\n` : preferenceListText(list, options));
+        const list = await callAnyNode(admins, (admin) => admin.preferenceList(bucket, key));
+        io.out(options.output === "json" ? `${JSON.stringify(list)}\n` : formatPreferenceList(list, options));
         exit(EXIT.ok);
       } finally {
         for (const admin of admins) admin.close();
@@ -27,17 +27,17 @@ export function addLocateCommand(program: Command, io: CliIo, exit: (code: ExitC
     });
 }
 
-function preferenceListText(
+function formatPreferenceList(
   { position, partition, owners, fallbacks }: AdminPreferenceList,
   options: GlobalOptions,
 ): string {
   const names = new NodeNames([...owners, ...fallbacks]);
-  const rowsOf = (role: string, nodes: AdminPreferenceList["owners"]) =>
+  const buildRows = (role: string, nodes: AdminPreferenceList["owners"]) =>
     nodes.map((node, i) => ({
       name: names.of(node.id),
       node,
       cells: [`${role} ${i + 1}`, node.zone || "-"],
     }));
-  const rows = [...rowsOf("owner", owners), ...rowsOf("stand-in", fallbacks)];
+  const rows = [...buildRows("owner", owners), ...buildRows("fallback", fallbacks)];
   return `position ${position}, partition ${partition}\n${nodeTable(["ROLE", "ZONE"], rows, options)}`;
 }

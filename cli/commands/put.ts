@@ -1,16 +1,15 @@
 import { readFile } from "node:fs/promises";
 import { type Command, Option } from "commander";
 import type { DynamoClient, Target } from "../../client/client.ts";
-import { parseLife, parseSeconds } from "../duration.ts";
+import { parseTtl, parseSeconds } from "../duration.ts";
 import { globalOptions, openClient } from "../global-options.ts";
 import { type CliIo, EXIT, type ExitCode, UsageError } from "../io.ts";
-import { quorum } from "./get.ts";
+import { parseQuorum } from "./get.ts";
 
 /**
  * `dynamokv put`. The value comes from an argument, a file or stdin, and the context from --context or a
  * fresh read.
  */
-
 
 interface PutOptions {
   readonly file?: string;
@@ -26,27 +25,36 @@ interface PutOptions {
 export function addPutCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
   program
     .command("put")
-    .description("store a value (argument, --file or stdin)")
+    .description("store a value from an argument, --file or stdin")
     .argument("<bucket>")
     .argument("<key>")
     .argument("[value]")
     .option("-f, --file <path>", "read the value from a file")
-    .addOption(new Option("--context <context>", "replace what the get with this context saw"))
-    .addOption(new Option("--resolve", "read first, and replace all that is there now").conflicts("context"))
-    .option("--content-type <type>", "text/plain for an argument, application/octet-stream otherwise")
+    .addOption(new Option("--context <context>", "replace the values that were read with this context"))
     .addOption(
-      new Option("--ttl <duration>", "how long the value is shown: 90s, 30m, 12h, 7d or never").argParser(
-        parseLife,
+      new Option("--resolve", "read the key first and replace all its current values").conflicts("context"),
+    )
+    .option(
+      "--content-type <type>",
+      "content type (default: text/plain for an argument, otherwise application/octet-stream)",
+    )
+    .addOption(
+      new Option("--ttl <duration>", "time to live, such as 90s, 30m, 12h, 7d or never").argParser(parseTtl),
+    )
+    .addOption(
+      new Option("--max-age <duration>", "limit on how long renewals can keep the value alive").argParser(
+        parseSeconds,
       ),
     )
-    .addOption(new Option("--max-age <duration>", "how far renewals can go").argParser(parseSeconds))
-    .addOption(new Option("--w <n>", "durable acknowledgements that are awaited").argParser(quorum))
-    .addOption(new Option("--pw <n>", "how many of them must be owners of the key").argParser(quorum))
+    .addOption(new Option("--w <n>", "number of durable acknowledgments to wait for").argParser(parseQuorum))
+    .addOption(
+      new Option("--pw <n>", "how many of those must come from owners of the key").argParser(parseQuorum),
+    )
     .addHelpText(
       "after",
       `
-Without --context or --resolve nothing is replaced: beside another value the new one becomes a sibling.
-Prints the new context, which covers this value and what it replaced.
+Without --context or --resolve, nothing is replaced: the new value becomes a sibling of any existing one.
+Prints the new context, which covers this value and those it replaced.
 
 Examples:
   dynamokv put carts alice '["book"]'
@@ -57,18 +65,18 @@ Examples:
     )
     .action(async (bucket: string, key: string, value: string | undefined, _: unknown, command: Command) => {
       const options = { ...globalOptions(command), ...command.opts<PutOptions>() };
-      const bytes = await valueBytes(value, options.file, io);
+      const bytes = await readValue(value, options.file, io);
       const client = openClient(options);
       try {
-        const target = await targetOf(client, { bucket, key }, options);
-        const written = await client.put(target, bytes, {
+        const target = await resolveTarget(client, { bucket, key }, options);
+        const result = await client.put(target, bytes, {
           contentType: options.contentType ?? (value === undefined ? OCTETS : TEXT),
           ...(options.ttl === undefined ? {} : { ttlSeconds: options.ttl }),
           ...(options.maxAge === undefined ? {} : { maxAgeSeconds: options.maxAge }),
           ...(options.w === undefined ? {} : { w: options.w }),
           ...(options.pw === undefined ? {} : { pw: options.pw }),
         });
-        io.out(writtenText("stored", written.context, options.output));
+        io.out(formatWriteResult("stored", result.context, options.output));
         exit(EXIT.ok);
       } finally {
         client.close();
@@ -77,26 +85,32 @@ Examples:
 }
 
 /** Formats the output of put and delete. */
-export function writtenText(done: "stored" | "deleted", context: string, output: "text" | "json"): string {
+export function formatWriteResult(
+  verb: "stored" | "deleted",
+  context: string,
+  output: "text" | "json",
+): string {
   if (output === "json") return `${JSON.stringify({ context })}\n`;
-  return context === "" ? `${done}\n` : `${done}\ncontext: ${context}\n`;
+  return context === "" ? `${verb}\n` : `${verb}\ncontext: ${context}\n`;
 }
 
-async function valueBytes(
+async function readValue(
   value: string | undefined,
   file: string | undefined,
   io: CliIo,
 ): Promise<Uint8Array> {
-  if (value !== undefined && file !== undefined) throw new UsageError("give the value or --file, not both");
+  if (value !== undefined && file !== undefined)
+    throw new UsageError("pass either a value or --file, not both");
   if (value !== undefined) return Buffer.from(value, "utf8");
   if (file !== undefined) return readFile(file);
-  if (io.stdinIsTerminal) throw new UsageError("no value: give it as an argument, with --file, or on stdin");
+  if (io.stdinIsTerminal)
+    throw new UsageError("no value given; pass it as an argument, with --file, or on stdin");
   const chunks: Uint8Array[] = [];
   for await (const chunk of io.stdin) chunks.push(chunk);
   return Buffer.concat(chunks);
 }
 
-async function targetOf(
+async function resolveTarget(
   client: DynamoClient,
   name: { bucket: string; key: string },
   options: PutOptions,

@@ -7,19 +7,19 @@ import { type CliIo, EXIT, type ExitCode } from "../io.ts";
 export function addRenewCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
   program
     .command("renew")
-    .description("let a value that expires live longer")
+    .description("extend the TTL of a value")
     .argument("<bucket>")
     .argument("<key>")
     .addOption(
-      new Option("--ttl <duration>", "how long at least from now on, such as 90s, 30m, 12h or 7d")
+      new Option("--ttl <duration>", "minimum time to live from now, such as 90s, 30m, 12h or 7d")
         .argParser(parseSeconds)
         .makeOptionMandatory(),
     )
     .addHelpText(
       "after",
       `
-It goes at most as far as the --max-age of the put. A renewal never shortens a life, and never brings back
-what was deleted. Prints when the value expires now.
+The TTL can be extended only up to the --max-age of the put. A renewal never shortens a TTL or restores a deleted
+value. Prints the new expiry time.
 
 Example:
   dynamokv renew sessions s1 --ttl 30m`,

@@ -6,7 +6,7 @@ import { NodeNames } from "../../common/format.ts";
 import {
   globalOptions,
   type GlobalOptions,
-  nameOfSilent,
+  unresponsiveNodeName,
   openAdmins,
   parseCount,
   readAdminToken,
@@ -19,20 +19,18 @@ import { knownNodes, type NodeRow, nodeTable } from "../output.ts";
  * at a time, because two nodes syncing with each other concurrently would transfer the same records twice.
  */
 
-
-type NodeRepair = { readonly endpoint: string; readonly node: string; readonly repair: AdminRepair } | Silent;
+type NodeRepair =
+  { readonly endpoint: string; readonly node: string; readonly repair: AdminRepair } | NodeError;
 
 /** Extra time for the response to arrive after the repair's own timeout. */
-const RETURN_MS = 5_000;
+const RESPONSE_MARGIN_MS = 5_000;
 
 export function addRepairCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
   program
     .command("repair")
-    .description(
-      "make each node of --admin compare its copies with all co-owners and repair what differs; exit code 1 unless all was compared",
-    )
+    .description("run anti-entropy now on each --admin node; exits with 1 unless every exchange completes")
     .addOption(
-      new Option("--repair-timeout-ms <ms>", "how long one node may take")
+      new Option("--repair-timeout-ms <ms>", "time limit for each node")
         .default(60_000)
         .argParser((text) => parseCount(text, { min: 1, max: 3_600_000 })),
     )
@@ -41,75 +39,84 @@ export function addRepairCommand(program: Command, io: CliIo, exit: (code: ExitC
       const { repairTimeoutMs } = options;
       const token = await readAdminToken(options);
       const admins = await openAdmins(options, token);
-      const patient = await openAdmins({ ...options, timeoutMs: repairTimeoutMs + RETURN_MS }, token);
+      const repairAdmins = await openAdmins(
+        { ...options, timeoutMs: repairTimeoutMs + RESPONSE_MARGIN_MS },
+        token,
+      );
       const nodes: NodeRepair[] = [];
       try {
         for (const [i, admin] of admins.entries()) {
-          const found = await idOf(admin);
-          if ("node" in found) io.err(`${found.name} compares its copies\n`);
-          nodes.push("error" in found ? found : await repairOf(patient[i]!, found.node, repairTimeoutMs));
+          const identity = await fetchIdentity(admin);
+          if ("node" in identity) io.err(`repairing ${identity.name}\n`);
+          nodes.push(
+            "error" in identity
+              ? identity
+              : await repairNode(repairAdmins[i]!, identity.node, repairTimeoutMs),
+          );
         }
         if (options.output === "json") io.out(`${JSON.stringify({ nodes })}\n`);
-        else io.out(repairText(nodes, await knownNodes(admins), options));
-        exit(nodes.every(isWhole) ? EXIT.ok : EXIT.failed);
+        else io.out(formatRepairs(nodes, await knownNodes(admins), options));
+        exit(nodes.every(isComplete) ? EXIT.ok : EXIT.failed);
       } finally {
-        for (const admin of [...admins, ...patient]) admin.close();
+        for (const admin of [...admins, ...repairAdmins]) admin.close();
       }
     });
 }
 
-interface Silent {
+interface NodeError {
   readonly endpoint: string;
   readonly error: string;
 }
 
-async function idOf(admin: AdminClient): Promise<{ readonly node: string; readonly name: string } | Silent> {
+async function fetchIdentity(
+  admin: AdminClient,
+): Promise<{ readonly node: string; readonly name: string } | NodeError> {
   try {
     const { node } = await admin.status();
     return { node: node.id, name: node.name };
   } catch (error) {
-    return silent(admin, error);
+    return toNodeError(admin, error);
   }
 }
 
-async function repairOf(admin: AdminClient, node: string, timeoutMs: number): Promise<NodeRepair> {
+async function repairNode(admin: AdminClient, node: string, timeoutMs: number): Promise<NodeRepair> {
   try {
     return { endpoint: admin.endpoint, node, repair: await admin.repair(timeoutMs) };
   } catch (error) {
-    return silent(admin, error);
+    return toNodeError(admin, error);
   }
 }
 
-function silent({ endpoint }: AdminClient, error: unknown): Silent {
+function toNodeError({ endpoint }: AdminClient, error: unknown): NodeError {
   return { endpoint, error: error instanceof Error ? error.message : String(error) };
 }
 
-function isWhole(node: NodeRepair): boolean {
+function isComplete(node: NodeRepair): boolean {
   return (
     "repair" in node &&
-    node.repair.exchanges.every(({ outcome }) => outcome === "equal" || outcome === "repaired")
+    node.repair.exchanges.every(({ status }) => status === "in_sync" || status === "repaired")
   );
 }
 
-function repairText(
+function formatRepairs(
   repairs: readonly NodeRepair[],
-  known: readonly AdminMember[],
+  members: readonly AdminMember[],
   options: GlobalOptions,
 ): string {
-  const names = new NodeNames(known);
+  const names = new NodeNames(members);
   const rows = repairs.flatMap((each): NodeRow[] => {
     if ("error" in each) {
-      const name = nameOfSilent(each.endpoint, options);
+      const name = unresponsiveNodeName(each.endpoint, options);
       return [{ name, node: undefined, cells: ["-", "FAILED", "-", "-", "-", "-", each.error] }];
     }
-    const node = known.find(({ id }) => id === each.node);
-    const rowOf = (...cells: string[]): NodeRow => ({ name: names.of(each.node), node, cells });
+    const node = members.find(({ id }) => id === each.node);
+    const buildRow = (...cells: string[]): NodeRow => ({ name: names.of(each.node), node, cells });
     if (each.repair.exchanges.length === 0)
-      return [rowOf("-", "alone", "0", "0", "0", "0", "no other node owns its partitions")];
+      return [buildRow("-", "alone", "0", "0", "0", "0", "no other node owns its partitions")];
     return each.repair.exchanges.map((exchange) =>
-      rowOf(
+      buildRow(
         names.of(exchange.peer),
-        exchange.outcome,
+        exchange.status,
         String(exchange.rowsDiffering),
         String(exchange.recordsPulled),
         String(exchange.recordsPushed),
@@ -118,6 +125,6 @@ function repairText(
       ),
     );
   });
-  const columns = ["WITH", "OUTCOME", "DIFFERING", "PULLED", "PUSHED", "BYTES", "REASON"];
+  const columns = ["PEER", "RESULT", "DIFFERING", "PULLED", "PUSHED", "BYTES", "REASON"];
   return nodeTable(columns, rows, options);
 }

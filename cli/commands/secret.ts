@@ -9,15 +9,15 @@ import { ensureClusterSecret } from "../secrets.ts";
 export function addSecretCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
   program
     .command("secret")
-    .description("make the secret that the nodes of a cluster share")
+    .description("manage the shared cluster secret")
     .command("new")
-    .description("write a new secret into a file that only you can read")
-    .argument("<file>", "must not exist yet")
+    .description("write a new secret to a file that only you can read")
+    .argument("<file>", "output file; must not exist")
     .addHelpText("after", "\nExample:\n  dynamokv secret new cluster-secret")
     .action(async (file: string) => {
       if (!(await ensureClusterSecret(file)))
-        throw new UsageError(`${file} exists: a secret is never replaced`);
-      io.err(`${file} is the cluster's secret: give every node a copy, and keep one\n`);
+        throw new UsageError(`${file} already exists; a secret is never overwritten`);
+      io.err(`wrote the cluster secret to ${file}; copy it to every node and keep a backup\n`);
       exit(EXIT.ok);
     });
 }

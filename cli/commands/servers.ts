@@ -6,7 +6,6 @@ import { UsageError } from "../io.ts";
  * the first argument, in which case main.ts starts them without loading the CLI.
  */
 
-
 export function addNodeCommand(program: Command): void {
   addServerCommand(
     program,
@@ -30,6 +29,6 @@ function addServerCommand(program: Command, name: string, description: string): 
     .argument("[flags...]")
     .allowUnknownOption()
     .action(() => {
-      throw new UsageError(`\`${name}\` must come first: dynamokv ${name} …`);
+      throw new UsageError(`\`${name}\` must be the first argument: dynamokv ${name} …`);
     });
 }

@@ -1,9 +1,9 @@
 import type { Command } from "commander";
-import { type AdminClient, askMember } from "../../client/admin.ts";
+import { type AdminClient, callAnyMember } from "../../client/admin.ts";
 import { DynamoError } from "../../client/errors.ts";
 import type { AdminCluster, ClusterNode, HealthStatus } from "../../common/api/cluster.ts";
-import { isAway } from "../../common/api/health.ts";
-import { formatBytes, shownDuration } from "../../common/format.ts";
+import { isDown } from "../../common/api/health.ts";
+import { formatBytes, formatDuration } from "../../common/format.ts";
 import { globalOptions, openAdmins } from "../global-options.ts";
 import { type CliIo, EXIT, type ExitCode } from "../io.ts";
 import { nodeTable } from "../output.ts";
@@ -14,92 +14,94 @@ import { nodeTable } from "../output.ts";
 export function addStatusCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
   program
     .command("status")
-    .description("say whether every key is served, and show each node; exit code 1 or 6 if not all is well")
-    .option("--all", "ask each node of --admin, and say where they judge differently", false)
+    .description(
+      "show the health of the cluster and each node; exits with 1 if degraded, 6 if keys are unavailable",
+    )
+    .option("--all", "query every --admin node and show where they disagree", false)
     .action(async (_: unknown, command: Command) => {
       const options = globalOptions(command);
       const admins = await openAdmins(options);
       try {
-        const cluster = await clusterSeenBy(admins);
+        const cluster = await fetchClusterView(admins);
         const { all } = command.opts<{ all: boolean }>();
-        const views = all ? await viewsOf(admins) : [];
-        const verdicts = views.map(({ reportedBy, verdict }) => ({ reportedBy, verdict }));
+        const views = all ? await fetchAllViews(admins) : [];
+        const healthByNode = views.map(({ reportedBy, health }) => ({ reportedBy, health }));
         if (options.output === "json")
-          io.out(`${JSON.stringify({ ...cluster, ...(all && { verdicts }) })}\n`);
-        else io.out(statusText(cluster, options) + (all ? dissentText(cluster, views) : ""));
-        exit(EXIT_OF[cluster.verdict.level]);
+          io.out(`${JSON.stringify({ ...cluster, ...(all && { healthByNode }) })}\n`);
+        else io.out(formatStatus(cluster, options) + (all ? formatDisagreements(cluster, views) : ""));
+        exit(EXIT_BY_HEALTH[cluster.health.status]);
       } finally {
         for (const admin of admins) admin.close();
       }
     });
 }
 
-export const EXIT_OF: Readonly<Record<HealthStatus, ExitCode>> = {
+export const EXIT_BY_HEALTH: Readonly<Record<HealthStatus, ExitCode>> = {
   ok: EXIT.ok,
   degraded: EXIT.failed,
-  down: EXIT.notServed,
+  down: EXIT.unavailable,
 };
 
 /**
  * Fetches the cluster view from the first member that responds. A node that is not in the ring cannot assess
  * the cluster, so its view is used only as a last resort.
  */
-export async function clusterSeenBy(admins: readonly AdminClient[]): Promise<AdminCluster> {
-  let outside: AdminCluster | undefined;
-  const askOne = async (admin: AdminClient): Promise<AdminCluster> => {
+export async function fetchClusterView(admins: readonly AdminClient[]): Promise<AdminCluster> {
+  let nonMemberView: AdminCluster | undefined;
+  const fetchFromMember = async (admin: AdminClient): Promise<AdminCluster> => {
     const cluster = await admin.cluster();
     if (cluster.ring !== null) return cluster;
-    outside ??= cluster;
-    throw new DynamoError(cluster.verdict.headline, { code: "no_ring" });
+    nonMemberView ??= cluster;
+    throw new DynamoError(cluster.health.summary, { code: "no_ring" });
   };
   try {
-    return await askMember(admins, askOne);
+    return await callAnyMember(admins, fetchFromMember);
   } catch (error) {
-    if (outside !== undefined && error instanceof DynamoError) return outside;
+    if (nonMemberView !== undefined && error instanceof DynamoError) return nonMemberView;
     throw error;
   }
 }
 
 /** Fetches the cluster view of every node, omitting those that do not respond. */
-export async function viewsOf(admins: readonly AdminClient[]): Promise<AdminCluster[]> {
-  const answers = await Promise.allSettled(admins.map((admin) => admin.cluster()));
-  return answers.flatMap((answer) => (answer.status === "fulfilled" ? [answer.value] : []));
+export async function fetchAllViews(admins: readonly AdminClient[]): Promise<AdminCluster[]> {
+  const results = await Promise.allSettled(admins.map((admin) => admin.cluster()));
+  return results.flatMap((result) => (result.status === "fulfilled" ? [result.value] : []));
 }
 
 /** Lists the nodes that report different issues, as the two sides of a network partition do. */
-function dissentText(cluster: AdminCluster, views: readonly AdminCluster[]): string {
-  const others = views.filter((view) => troublesIn(view) !== troublesIn(cluster));
-  const lines = others.map(({ reportedBy, verdict }) => `${reportedBy} says: ${verdict.headline}\n`);
-  return `\n${views.length - others.length} of ${views.length} nodes that answer say so.\n${lines.join("")}`;
+function formatDisagreements(cluster: AdminCluster, views: readonly AdminCluster[]): string {
+  const others = views.filter((view) => issueFingerprint(view) !== issueFingerprint(cluster));
+  const lines = others.map(({ reportedBy, health }) => `${reportedBy} reports: ${health.summary}\n`);
+  return `\n${views.length - others.length} of ${views.length} responding nodes agree.\n${lines.join("")}`;
 }
 
 /** Omits the messages, because the durations in them differ between nodes. */
-function troublesIn({ verdict }: AdminCluster): string {
-  return verdict.findings
-    .flatMap(({ level, code, nodes }) => (level === "ok" ? [] : [code, ...nodes]))
+function issueFingerprint({ health }: AdminCluster): string {
+  return health.issues
+    .flatMap(({ severity, code, nodes }) => (severity === "ok" ? [] : [code, ...nodes]))
     .join();
 }
 
-function statusText({ verdict, nodes }: AdminCluster, options: { readonly verbose: boolean }): string {
-  const columns = ["STATE", "KEYS", "DISK FREE", "HINTS", "UP"];
+function formatStatus({ health, nodes }: AdminCluster, options: { readonly verbose: boolean }): string {
+  const columns = ["STATE", "KEYS", "DISK FREE", "HINTS", "UPTIME"];
   const rows = nodes.map((node) => ({
     name: node.name,
     node: { id: node.id, address: node.clientAddress },
-    cells: cellsOf(node),
+    cells: nodeCells(node),
   }));
-  const next = verdict.findings.find((finding) => finding.next !== "")?.next;
-  const advice = next === undefined ? "" : `\nNext: ${next} More: dynamokv doctor\n`;
-  return `${verdict.headline}\n\n${nodeTable(columns, rows, options)}${advice}`;
+  const action = health.issues.find((issue) => issue.action !== "")?.action;
+  const hint = action === undefined ? "" : `\nAction: ${action} Details: dynamokv doctor\n`;
+  return `${health.summary}\n\n${nodeTable(columns, rows, options)}${hint}`;
 }
 
-function cellsOf(node: ClusterNode): string[] {
-  const { state, member, report, pendingHints } = node;
-  const shownState = isAway(node) ? "AWAY" : state || "unknown";
+function nodeCells(node: ClusterNode): string[] {
+  const { state, membership, report, pendingHints } = node;
+  const displayState = isDown(node) ? "DOWN" : state || "unknown";
   return [
-    member === "joining" || member === "leaving" ? `${shownState}, ${member}` : shownState,
+    membership === "joining" || membership === "leaving" ? `${displayState}, ${membership}` : displayState,
     report === null ? "-" : String(report.keys),
     report === null ? "-" : formatBytes(report.freeBytes),
     String(pendingHints),
-    report === null ? "-" : shownDuration(Math.max(1, report.uptimeSeconds) * 1_000),
+    report === null ? "-" : formatDuration(Math.max(1, report.uptimeSeconds) * 1_000),
   ];
 }

@@ -1,45 +1,50 @@
 import { createHash, randomBytes } from "node:crypto";
 import { type Command, Option } from "commander";
-import { askAny } from "../../client/admin.ts";
+import { callAnyNode } from "../../client/admin.ts";
 import type { AccessRules, AccessUser, BucketPermissions } from "../../common/api/auth.ts";
-import { changeAccess, type ChangedAccess } from "../acl.ts";
+import { updateAcl, type AclUpdate } from "../acl.ts";
 import { parseSeconds } from "../duration.ts";
 import { globalOptions, type GlobalOptions, openAdmins, readAdminToken } from "../global-options.ts";
-import { type CliIo, closing, EXIT, type ExitCode, UsageError } from "../io.ts";
+import { type CliIo, runAndClose, EXIT, type ExitCode, UsageError } from "../io.ts";
 import { formatTable } from "../output.ts";
 
 /** `dynamokv user`: manages users and their bucket permissions. */
 export function addUserCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
-  const user = program.command("user").description("show and change who may read and write which buckets");
+  const user = program.command("user").description("manage users and their bucket permissions");
   const commands = new UserCommands(io, exit);
   user
     .command("list", { isDefault: true })
-    .description("show the users, and what each may do")
+    .description("list users and their permissions")
     .action((_: unknown, command: Command) => commands.list(globalOptions(command)));
-  withRights(user.command("add").description("create a user, and print the password").argument("<name>"))
+  withPermissionOptions(
+    user.command("add").description("create a user and print its password").argument("<name>"),
+  )
     .addHelpText("after", addHelp)
-    .action((name: string, given: Given, command: Command) =>
-      commands.add(name, given, globalOptions(command)),
+    .action((name: string, flags: PermissionOptions, command: Command) =>
+      commands.add(name, flags, globalOptions(command)),
     );
-  withRights(
-    user.command("set").description("replace what a user may do; the password stays").argument("<name>"),
+  withPermissionOptions(
+    user
+      .command("set")
+      .description("replace a user's permissions; the password is unchanged")
+      .argument("<name>"),
   )
     .addHelpText("after", "\nExample:\n  dynamokv user set checkout --write 'carts-*'")
-    .action((name: string, given: Given, command: Command) =>
-      commands.set(name, given, globalOptions(command)),
+    .action((name: string, flags: PermissionOptions, command: Command) =>
+      commands.set(name, flags, globalOptions(command)),
     );
   user
     .command("rotate")
-    .description("give a user a new password, and print it")
+    .description("generate and print a new password for a user")
     .argument("<name>")
     .addOption(
-      new Option("--keep <duration>", "how long the old one is good")
+      new Option("--grace-period <duration>", "how long the old password remains valid")
         .default(DAY_SECONDS, "1d")
         .argParser(parseSeconds),
     )
-    .addHelpText("after", "\nExample:\n  dynamokv user rotate checkout --keep 1h")
-    .action((name: string, { keep }: { keep: number }, command: Command) =>
-      commands.rotate(name, keep, globalOptions(command)),
+    .addHelpText("after", "\nExample:\n  dynamokv user rotate checkout --grace-period 1h")
+    .action((name: string, { gracePeriod }: { gracePeriod: number }, command: Command) =>
+      commands.rotate(name, gracePeriod, globalOptions(command)),
     );
   user
     .command("remove")
@@ -49,16 +54,16 @@ export function addUserCommand(program: Command, io: CliIo, exit: (code: ExitCod
     .action((name: string, _: unknown, command: Command) => commands.remove(name, globalOptions(command)));
   user
     .command("anonymous")
-    .description("say what clients without a password may do")
-    .argument("<right>", "none, read or write")
+    .description("set the permission of clients without a password")
+    .argument("<permission>", "none, read or write")
     .addHelpText("after", "\nExample:\n  dynamokv user anonymous none")
-    .action((right: string, _: unknown, command: Command) =>
-      commands.anonymous(right, globalOptions(command)),
+    .action((permission: string, _: unknown, command: Command) =>
+      commands.anonymous(permission, globalOptions(command)),
     );
 }
 
 /** Comma-separated lists of buckets. */
-interface Given {
+interface PermissionOptions {
   readonly read?: string;
   readonly write?: string;
 }
@@ -66,10 +71,10 @@ interface Given {
 const DAY_SECONDS = 86_400;
 const PASSWORD_BYTES = 32;
 
-function withRights(command: Command): Command {
+function withPermissionOptions(command: Command): Command {
   return command
-    .option("--read <bucket,...>", "buckets to read; a final * stands for any ending")
-    .option("--write <bucket,...>", "buckets to read and write");
+    .option("--read <bucket,...>", "buckets the user may read; a trailing * matches any suffix")
+    .option("--write <bucket,...>", "buckets the user may read and write");
 }
 
 class UserCommands {
@@ -83,68 +88,70 @@ class UserCommands {
 
   async list(options: GlobalOptions): Promise<void> {
     const admins = await openAdmins(options, await readAdminToken(options));
-    await closing(admins, async () => {
-      const { rules } = await askAny(admins, (admin) => admin.access());
+    await runAndClose(admins, async () => {
+      const { rules } = await callAnyNode(admins, (admin) => admin.access());
       this.#show(rules, options);
       this.#exit(EXIT.ok);
     });
   }
 
-  async add(name: string, given: Given, options: GlobalOptions): Promise<void> {
-    const buckets = bucketsIn(given);
+  async add(name: string, flags: PermissionOptions, options: GlobalOptions): Promise<void> {
+    const buckets = parsePermissions(flags);
     const password = newPassword();
-    const changed = await this.#change(options, (users) => {
+    const result = await this.#change(options, (users) => {
       if (Object.hasOwn(users, name))
         throw new UsageError(
-          `there is a user ${name}: change it with \`dynamokv user set\` or \`user rotate\``,
+          `user ${name} already exists; change it with \`dynamokv user set\` or \`dynamokv user rotate\``,
         );
-      return { ...users, [name]: { passwords: [{ sha256: hashOf(password) }], buckets } };
+      return { ...users, [name]: { passwords: [{ sha256: hashPassword(password) }], buckets } };
     });
     this.#showPassword(name, password, options);
-    const { anonymous } = changed.rules;
+    const { anonymous } = result.rules;
     if (anonymous !== "none")
       this.#io.err(
-        `Clients without a password can still ${anonymous}. To end that: dynamokv user anonymous none\n`,
+        `Clients without a password can still ${anonymous}. To prevent that, run: dynamokv user ` +
+          "anonymous none\n",
       );
   }
 
-  async set(name: string, given: Given, options: GlobalOptions): Promise<void> {
-    const buckets = bucketsIn(given);
+  async set(name: string, flags: PermissionOptions, options: GlobalOptions): Promise<void> {
+    const buckets = parsePermissions(flags);
     const { rules } = await this.#change(options, (users) => ({
       ...users,
-      [name]: { ...known(users, name), buckets },
+      [name]: { ...requireUser(users, name), buckets },
     }));
     this.#show(rules, options);
   }
 
-  async rotate(name: string, keepSeconds: number, options: GlobalOptions): Promise<void> {
+  async rotate(name: string, graceSeconds: number, options: GlobalOptions): Promise<void> {
     const password = newPassword();
-    const until = new Date(Date.now() + keepSeconds * 1_000).toISOString();
+    const expiresAt = new Date(Date.now() + graceSeconds * 1_000).toISOString();
     await this.#change(options, (users) => {
-      const { buckets, passwords } = known(users, name);
+      const { buckets, passwords } = requireUser(users, name);
       // Keep only the most recent password, and never extend an earlier expiry.
       const [latest] = passwords;
       const old = {
         ...latest!,
-        until: latest!.until !== undefined && latest!.until < until ? latest!.until : until,
+        expiresAt:
+          latest!.expiresAt !== undefined && latest!.expiresAt < expiresAt ? latest!.expiresAt : expiresAt,
       };
-      return { ...users, [name]: { buckets, passwords: [{ sha256: hashOf(password) }, old] } };
+      return { ...users, [name]: { buckets, passwords: [{ sha256: hashPassword(password) }, old] } };
     });
     this.#showPassword(name, password, options);
   }
 
   async remove(name: string, options: GlobalOptions): Promise<void> {
     const { rules } = await this.#change(options, (users) => {
-      known(users, name);
+      requireUser(users, name);
       return Object.fromEntries(Object.entries(users).filter(([each]) => each !== name));
     });
     this.#show(rules, options);
   }
 
-  async anonymous(right: string, options: GlobalOptions): Promise<void> {
-    if (right !== "none" && right !== "read" && right !== "write")
-      throw new UsageError("say what they may do: none, read or write");
-    const { rules } = await this.#change(options, (users) => users, right);
+  async anonymous(permission: string, options: GlobalOptions): Promise<void> {
+    if (permission !== "none" && permission !== "read" && permission !== "write")
+      throw new UsageError("the permission must be none, read or write");
+    const { rules } = await this.#change(options, (users) => users, permission);
     this.#show(rules, options);
   }
 
@@ -152,23 +159,25 @@ class UserCommands {
     options: GlobalOptions,
     change: (users: AccessRules["users"]) => AccessRules["users"],
     anonymous?: AccessRules["anonymous"],
-  ): Promise<ChangedAccess> {
+  ): Promise<AclUpdate> {
     const admins = await openAdmins(options, await readAdminToken(options));
-    let changed!: ChangedAccess;
-    await closing(admins, async () => {
-      changed = await changeAccess(admins, (rules) => ({
+    let result!: AclUpdate;
+    await runAndClose(admins, async () => {
+      result = await updateAcl(admins, (rules) => ({
         anonymous: anonymous ?? rules.anonymous,
         users: change(rules.users),
       }));
     });
-    if (changed.late.length > 0)
-      this.#io.err(`Not there yet: ${changed.late.join(", ")}. It counts there as soon as they are back.\n`);
+    if (result.pendingMembers.length > 0)
+      this.#io.err(
+        `Not yet applied on ${result.pendingMembers.join(", ")}; it will take effect there when they are reachable.\n`,
+      );
     this.#exit(EXIT.ok);
-    return changed;
+    return result;
   }
 
   #show(rules: AccessRules, { output }: GlobalOptions): void {
-    this.#io.out(output === "json" ? `${JSON.stringify(rules)}\n` : tableOf(rules));
+    this.#io.out(output === "json" ? `${JSON.stringify(rules)}\n` : formatUsers(rules));
   }
 
   #showPassword(user: string, password: string, { output }: GlobalOptions): void {
@@ -177,20 +186,20 @@ class UserCommands {
   }
 }
 
-function known(users: AccessRules["users"], name: string): AccessUser {
+function requireUser(users: AccessRules["users"], name: string): AccessUser {
   const user = Object.hasOwn(users, name) ? users[name] : undefined;
-  if (user === undefined) throw new UsageError(`there is no user ${name}: see \`dynamokv user list\``);
+  if (user === undefined) throw new UsageError(`user ${name} not found; see \`dynamokv user list\``);
   return user;
 }
 
-function bucketsIn({ read = "", write = "" }: Given): readonly BucketPermissions[] {
+function parsePermissions({ read = "", write = "" }: PermissionOptions): readonly BucketPermissions[] {
   const names = (text: string): string[] => text.split(",").flatMap((name) => name.trim() || []);
   const buckets = [
-    ...names(write).map((name): BucketPermissions => ({ name, can: ["read", "write"] })),
-    ...names(read).map((name): BucketPermissions => ({ name, can: ["read"] })),
+    ...names(write).map((name): BucketPermissions => ({ name, permissions: ["read", "write"] })),
+    ...names(read).map((name): BucketPermissions => ({ name, permissions: ["read"] })),
   ];
   if (buckets.length === 0)
-    throw new UsageError("name a bucket, such as --write 'carts-*'; --write '*' means all");
+    throw new UsageError("specify at least one bucket, such as --write 'carts-*', or --write '*' for all");
   return buckets;
 }
 
@@ -198,31 +207,37 @@ function newPassword(): string {
   return randomBytes(PASSWORD_BYTES).toString("base64url");
 }
 
-function hashOf(password: string): string {
+function hashPassword(password: string): string {
   return createHash("sha256").update(password).digest("hex");
 }
 
-function tableOf({ anonymous, users }: AccessRules): string {
+function formatUsers({ anonymous, users }: AccessRules): string {
   const rows = Object.entries(users).map(([name, { passwords, buckets }]) => [
     name,
     String(passwords.length),
-    namesOf(buckets, (can) => !can.includes("write")),
-    namesOf(buckets, (can) => can.includes("write")),
+    formatBucketNames(buckets, (permissions) => !permissions.includes("write")),
+    formatBucketNames(buckets, (permissions) => permissions.includes("write")),
   ]);
-  const table =
-    rows.length === 0 ? "" : formatTable(["USER", "PASSWORDS", "READS", "READS AND WRITES"], rows);
-  return `${table}Clients without a password may ${MAY[anonymous]}.\n`;
+  const table = rows.length === 0 ? "" : formatTable(["USER", "PASSWORDS", "READ", "READ-WRITE"], rows);
+  return `${table}Clients without a password ${ANONYMOUS_ACCESS_TEXT[anonymous]}.\n`;
 }
 
-const MAY = { none: "do nothing", read: "read everything", write: "read and write everything" } as const;
+const ANONYMOUS_ACCESS_TEXT = {
+  none: "have no access",
+  read: "can read everything",
+  write: "can read and write everything",
+} as const;
 
-function namesOf(buckets: readonly BucketPermissions[], isMeant: (can: BucketPermissions["can"]) => boolean): string {
-  const names = buckets.filter(({ can }) => isMeant(can)).map(({ name }) => name);
+function formatBucketNames(
+  buckets: readonly BucketPermissions[],
+  matches: (permissions: BucketPermissions["permissions"]) => boolean,
+): string {
+  const names = buckets.filter(({ permissions }) => matches(permissions)).map(({ name }) => name);
   return names.length === 0 ? "-" : names.join(",");
 }
 
 const addHelp = `
-The password is shown only once. Nodes keep its hash.
+The password is shown only once; the nodes store only its hash.
 
 Examples:
   dynamokv user add checkout --write 'carts-*' --read prices

@@ -11,15 +11,14 @@ import {
   rmSync,
   statSync,
 } from "node:fs";
-import { type Entry, recordOf } from "../../client/entry.ts";
+import { type Entry, entryToJson } from "../../client/entry.ts";
 import { DynamoError } from "../../client/errors.ts";
 import { isObject, parseJson } from "../../client/http.ts";
 import type { Page, ScanOptions } from "../../client/options.ts";
 import { backoffMs, defaultRetryLimits, pause } from "../../client/retry.ts";
-import { writeWhole } from "../atomic-file.ts";
+import { writeAtomic } from "../atomic-file.ts";
 
 /** The resumable export file, and the segmented scan that export, backup and count share. */
-
 
 /** What an export reads. It can be resumed only with the same source. */
 export interface ExportSource {
@@ -29,7 +28,7 @@ export interface ExportSource {
 }
 
 interface ExportState extends ExportSource {
-  readonly places: Places;
+  readonly cursors: Cursors;
   /** The length of the partial file that corresponds to `cursors`. */
   readonly bytes: number;
   readonly keys: number;
@@ -43,7 +42,7 @@ export class ExportFile {
   readonly #path: string;
   readonly #source: ExportSource;
   readonly #file: number;
-  readonly places: Places;
+  readonly cursors: Cursors;
   #bytes: number;
   #keys: number;
   readonly #saveMs: number;
@@ -56,16 +55,16 @@ export class ExportFile {
    * @param saveMs the checkpoint interval, which bounds the work lost if the process is killed
    */
   constructor(path: string, source: ExportSource, { saveMs = 1_000 }: { saveMs?: number } = {}) {
-    if (existsSync(path)) throw refusal(`${path} exists: name another file, or remove it`);
-    const begun = stateOf(path, source);
+    if (existsSync(path)) throw invalidArgument(`${path} already exists; choose another file or remove it`);
+    const checkpoint = loadCheckpoint(path, source);
     this.#path = path;
     this.#saveMs = saveMs;
     this.#source = source;
-    this.places = begun?.places ?? placesAtStart();
-    this.#bytes = begun?.bytes ?? 0;
-    this.#keys = begun?.keys ?? 0;
+    this.cursors = checkpoint?.cursors ?? initialCursors();
+    this.#bytes = checkpoint?.bytes ?? 0;
+    this.#keys = checkpoint?.keys ?? 0;
     // The values may be sensitive.
-    this.#file = openSync(partOf(path), "a", 0o600);
+    this.#file = openSync(partialPath(path), "a", 0o600);
     ftruncateSync(this.#file, this.#bytes);
   }
 
@@ -77,13 +76,13 @@ export class ExportFile {
     return this.#keys;
   }
 
-  get part(): number {
-    return partPassed(this.places);
+  get fraction(): number {
+    return scanProgress(this.cursors);
   }
 
   /** Appends a page. `cursors` must already point past it. */
   add(entries: readonly Entry[]): void {
-    const lines = linesOfEntries(entries);
+    const lines = encodeEntryLines(entries);
     appendFileSync(this.#file, lines);
     this.#bytes += lines.length;
     this.#keys += entries.length;
@@ -94,36 +93,43 @@ export class ExportFile {
   finish(): void {
     this.#save();
     closeSync(this.#file);
-    renameSync(partOf(this.#path), this.#path);
-    rmSync(progressOf(this.#path));
+    renameSync(partialPath(this.#path), this.#path);
+    rmSync(checkpointPath(this.#path));
   }
 
   /** Syncs the lines before writing the checkpoint; otherwise a power failure could leave a gap. */
   #save(): void {
     if (fstatSync(this.#file).size !== this.#bytes)
-      throw refusal(`another process writes to ${partOf(this.#path)}: end all but one, and export again`);
+      throw invalidArgument(
+        `another process is writing to ${partialPath(this.#path)}; stop all but one and export again`,
+      );
     fdatasyncSync(this.#file);
-    const state: ExportState = { ...this.#source, places: this.places, bytes: this.#bytes, keys: this.#keys };
-    writeWhole(progressOf(this.#path), JSON.stringify(state));
+    const state: ExportState = {
+      ...this.#source,
+      cursors: this.cursors,
+      bytes: this.#bytes,
+      keys: this.#keys,
+    };
+    writeAtomic(checkpointPath(this.#path), JSON.stringify(state));
     this.#savedMs = performance.now();
   }
 }
 
-const partOf = (path: string): string => `${path}.part`;
-const progressOf = (path: string): string => `${path}.progress`;
+const partialPath = (path: string): string => `${path}.part`;
+const checkpointPath = (path: string): string => `${path}.progress`;
 
 /** Returns undefined if there is nothing to resume. */
-function stateOf(path: string, { clusterId, bucket }: ExportSource): ExportState | undefined {
-  const state = readState<ExportState>(progressOf(path));
-  const written = statSync(partOf(path), { throwIfNoEntry: false })?.size ?? 0;
-  if (state === undefined || written < state.bytes) return undefined;
+function loadCheckpoint(path: string, { clusterId, bucket }: ExportSource): ExportState | undefined {
+  const state = readState<ExportState>(checkpointPath(path));
+  const size = statSync(partialPath(path), { throwIfNoEntry: false })?.size ?? 0;
+  if (state === undefined || size < state.bytes) return undefined;
   if (state.clusterId === clusterId && state.bucket === bucket) return state;
-  const of = state.bucket === undefined ? "all buckets" : `the bucket ${state.bucket}`;
-  const begun = `${partOf(path)} is an unfinished export of ${of} of the cluster ${state.clusterId}`;
-  throw refusal(`${begun}: go on with that, or remove ${progressOf(path)}`);
+  const scope = state.bucket === undefined ? "all buckets" : `bucket ${state.bucket}`;
+  const description = `${partialPath(path)} is an unfinished export of ${scope} from cluster ${state.clusterId}`;
+  throw invalidArgument(`${description}; resume that export, or remove ${checkpointPath(path)}`);
 }
 
-function refusal(message: string): DynamoError {
+function invalidArgument(message: string): DynamoError {
   return new DynamoError(message, { code: "invalid_argument" });
 }
 
@@ -147,14 +153,14 @@ function readState<T>(path: string): T | undefined {
  * The scan position in each segment: "" at the start, then the `next` cursor of the last page, and null when
  * done.
  */
-export type Places = (string | null)[];
+export type Cursors = (string | null)[];
 
 /** The number of segments that a scan is split into. Progress is measured in completed segments. */
 const SEGMENTS = 16;
 /** How many segments are scanned concurrently. A node scans one at a time, so more would only queue there. */
-const PARALLEL = 4;
+const DEFAULT_CONCURRENCY = 4;
 
-export function placesAtStart(): Places {
+export function initialCursors(): Cursors {
   return Array.from({ length: SEGMENTS }, () => "");
 }
 
@@ -168,59 +174,59 @@ export function placesAtStart(): Places {
  *
  * @param concurrency how many segments are scanned at once
  */
-export async function walkSegments<T>(
-  places: Places,
-  ask: (options: ScanOptions) => Promise<Page<T>>,
-  take: (items: readonly T[], segment: number) => void | Promise<void>,
-  parallel = PARALLEL,
+export async function scanSegments<T>(
+  cursors: Cursors,
+  fetchPage: (options: ScanOptions) => Promise<Page<T>>,
+  onPage: (items: readonly T[], segment: number) => void | Promise<void>,
+  concurrency = DEFAULT_CONCURRENCY,
 ): Promise<void> {
-  const waiting = places.flatMap((place, segment) => (place === null ? [] : [segment]));
+  const waiting = cursors.flatMap((cursor, segment) => (cursor === null ? [] : [segment]));
   const failure = new AbortController();
   const { signal } = failure;
-  const walk = async (segment: number): Promise<void> => {
-    const part = { segment, segments: places.length };
-    while (places[segment] !== null) {
-      const after = places[segment] || undefined;
-      const { items, next } = await patiently(() => ask({ part, after, signal }), signal);
+  const scanSegment = async (segment: number): Promise<void> => {
+    const shard = { segment, segments: cursors.length };
+    while (cursors[segment] !== null) {
+      const after = cursors[segment] || undefined;
+      const { items, next } = await withRetries(() => fetchPage({ shard, after, signal }), signal);
       signal.throwIfAborted();
-      places[segment] = next ?? null;
-      await take(items, segment);
+      cursors[segment] = next ?? null;
+      await onPage(items, segment);
     }
   };
-  const walkAll = async (): Promise<void> => {
+  const runWorker = async (): Promise<void> => {
     try {
-      for (let next = waiting.shift(); next !== undefined; next = waiting.shift()) await walk(next);
+      for (let next = waiting.shift(); next !== undefined; next = waiting.shift()) await scanSegment(next);
     } catch (error) {
       failure.abort(error);
       throw error;
     }
   };
-  await Promise.all(Array.from({ length: parallel }, walkAll));
+  await Promise.all(Array.from({ length: concurrency }, runWorker));
 }
 
 /** The fraction of the store scanned so far, from 0 to 1. */
-export function partPassed(places: Places): number {
-  return places.filter((place) => place === null).length / places.length;
+export function scanProgress(cursors: Cursors): number {
+  return cursors.filter((cursor) => cursor === null).length / cursors.length;
 }
 
 /** Encodes entries in the format of exports and backups: one JSON object per line. */
-export function linesOfEntries(entries: readonly Entry[]): Buffer {
-  return Buffer.from(entries.map((entry) => `${JSON.stringify(recordOf(entry))}\n`).join(""));
+export function encodeEntryLines(entries: readonly Entry[]): Buffer {
+  return Buffer.from(entries.map((entry) => `${JSON.stringify(entryToJson(entry))}\n`).join(""));
 }
 
 /** How long an export or import waits for an unavailable cluster, for example during a restart. */
-const PATIENCE_MS = 60_000;
+const RETRY_TIMEOUT_MS = 60_000;
 const LIMITS = { ...defaultRetryLimits, minBackoffMs: 100, maxBackoffMs: 5_000 };
 
 /** Retries `call` with backoff while its errors are retriable. `call` must be idempotent. */
-export async function patiently<T>(call: () => Promise<T>, signal?: AbortSignal): Promise<T> {
-  const endMs = performance.now() + PATIENCE_MS;
+export async function withRetries<T>(call: () => Promise<T>, signal?: AbortSignal): Promise<T> {
+  const deadlineMs = performance.now() + RETRY_TIMEOUT_MS;
   for (let retry = 0; ; retry++) {
     try {
       return await call();
     } catch (error) {
-      const mayPass = error instanceof DynamoError && error.retriable && signal?.aborted !== true;
-      if (!mayPass || performance.now() >= endMs) throw error;
+      const isTransient = error instanceof DynamoError && error.retriable && signal?.aborted !== true;
+      if (!isTransient || performance.now() >= deadlineMs) throw error;
       await pause(Math.max(error.retryAfterMs ?? 0, backoffMs(retry, LIMITS, Math.random)), signal);
     }
   }

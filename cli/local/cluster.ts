@@ -4,9 +4,9 @@ import { AdminClient } from "../../client/admin.ts";
 import { CLI_ENV, ENV } from "../../common/api/deployment.ts";
 import { adminTokenFrom, ensureClusterSecret } from "../secrets.ts";
 import {
-  identitiesOf,
-  keepIdentity,
-  keptRing,
+  resolveNodeIds,
+  ensureIdentity,
+  readRingSize,
   MAX_LOCAL_NODES,
   localClusterFile,
   type LocalNode,
@@ -20,7 +20,7 @@ import {
 import { withDirectoryLock } from "./lock.ts";
 import { isPortFree, portHolder } from "./ports.ts";
 import { clearStale, runningPid, startNode, stopNode } from "./process.ts";
-import { awaitServing, BoundedWait, NotYet, quorumOf } from "./ring.ts";
+import { awaitServing, BoundedWait, NotReadyError, localQuorum } from "./ring.ts";
 
 /**
  * Runs a cluster on one machine, without Kubernetes. Every command is safe to repeat:
@@ -32,7 +32,6 @@ import { awaitServing, BoundedWait, NotYet, quorumOf } from "./ring.ts";
  * The first `up` bootstraps the ring. An `up` with a different node count makes nodes join or leave.
  */
 
-
 export interface LocalClusterOptions {
   readonly directory: string;
   /** Default: the stored size, or 3. */
@@ -42,7 +41,7 @@ export interface LocalClusterOptions {
   readonly progress: (line: string) => void;
 }
 
-const LOCAL_NODES_DEFAULT = 3;
+const DEFAULT_LOCAL_NODES = 3;
 
 /** Resolves once every node is serving. Rejects with an Error that suggests a fix. */
 export function localUp(options: LocalClusterOptions): Promise<readonly LocalNode[]> {
@@ -51,28 +50,29 @@ export function localUp(options: LocalClusterOptions): Promise<readonly LocalNod
 
 async function start(options: LocalClusterOptions): Promise<readonly LocalNode[]> {
   const { directory, progress } = options;
-  const known = readStoredCluster(directory) ?? clusterOfDirectories(options);
-  const size = options.nodes ?? known.nodes;
-  refuseOtherPorts(options, known);
-  if (size < known.replicas)
+  const stored = readStoredCluster(directory) ?? inferCluster(options);
+  const size = options.nodes ?? stored.nodes;
+  assertSamePortOffset(options, stored);
+  if (size < stored.replicas)
     throw new Error(
-      `${known.replicas} copies of each key need ${known.replicas} nodes: nothing was changed; ask for more (make up NODES=${known.replicas})`,
+      `nothing was changed: ${stored.replicas} replicas per key require at least ${stored.replicas} ` +
+        `nodes (make up NODES=${stored.replicas})`,
     );
   // Nodes that are about to leave must be running to hand off their data.
-  const nodes = localNodes(directory, { ...known, nodes: Math.max(size, known.ids.length) });
-  const cluster = { ...known, nodes: size, ids: identitiesOf(nodes, known.ids) };
+  const nodes = localNodes(directory, { ...stored, nodes: Math.max(size, stored.ids.length) });
+  const cluster = { ...stored, nodes: size, ids: resolveNodeIds(nodes, stored.ids) };
   const secretFile = localSecretFile(directory);
-  await stopBereft(nodes, { secretFile, progress });
+  await stopOrphanedNodes(nodes, { secretFile, progress });
   const dead = await clearStale(nodes);
-  await refuseTakenPorts(dead);
+  await assertPortsFree(dead);
   await ensureClusterSecret(secretFile);
   // Persist before starting the nodes, so that the next `up` can complete an interrupted one.
   writeStoredCluster(directory, cluster);
   for (const node of dead) {
-    progress(`starting ${node.name} (log: ${shownPath(node.logFile)})`);
+    progress(`starting ${node.name} (log: ${displayPath(node.logFile)})`);
     startMember(directory, node, cluster);
   }
-  if (dead.length === 0) progress(`all ${nodes.length} nodes are running already`);
+  if (dead.length === 0) progress(`all ${nodes.length} nodes are already running`);
   await awaitServing({ nodes, cluster, token: await adminTokenFrom(secretFile), progress });
   await removeSurplus(options, nodes.slice(size));
   writeStoredCluster(directory, { ...cluster, members: size, ids: cluster.ids.slice(0, size) });
@@ -83,29 +83,29 @@ async function start(options: LocalClusterOptions): Promise<readonly LocalNode[]
  * Describes a new cluster or, if only cluster.json was lost, reconstructs the old one from its directories.
  * The last nodes' directories may be missing too, so the stored ring supplies the node and replica counts.
  */
-function clusterOfDirectories({ directory, nodes, portOffset = 0 }: LocalClusterOptions): StoredCluster {
+function inferCluster({ directory, nodes, portOffset = 0 }: LocalClusterOptions): StoredCluster {
   const possible = localNodes(directory, { nodes: MAX_LOCAL_NODES, portOffset });
   const last = possible.findLast((node) => existsSync(node.dataDir));
-  if (last === undefined) return newCluster({ nodes: nodes ?? LOCAL_NODES_DEFAULT, portOffset });
-  const ring = possible.map(keptRing).find((kept) => kept !== undefined);
+  if (last === undefined) return newCluster({ nodes: nodes ?? DEFAULT_LOCAL_NODES, portOffset });
+  const ring = possible.map(readRingSize).find((storedRing) => storedRing !== undefined);
   // Directories without a ring are not authoritative: a single leftover one must not result in N=1.
-  const size = Math.max(last.index, ring?.members ?? nodes ?? LOCAL_NODES_DEFAULT);
+  const size = Math.max(last.index, ring?.members ?? nodes ?? DEFAULT_LOCAL_NODES);
   const cluster = newCluster({ nodes: size, portOffset });
-  const ids = identitiesOf(possible.slice(0, size), []);
+  const ids = resolveNodeIds(possible.slice(0, size), []);
   return { ...cluster, replicas: ring?.replicas ?? cluster.replicas, ids };
 }
 
 /** Stops nodes that are running although their data directory or the cluster secret has been deleted. */
-async function stopBereft(
+async function stopOrphanedNodes(
   nodes: readonly LocalNode[],
   { secretFile, progress }: { secretFile: string; progress: (line: string) => void },
 ): Promise<void> {
   const isSecretLost = !existsSync(secretFile);
-  const bereft = nodes.filter((node) => isSecretLost || !existsSync(node.dataDir));
+  const orphaned = nodes.filter((node) => isSecretLost || !existsSync(node.dataDir));
   await Promise.all(
-    bereft.map(async (node) => {
+    orphaned.map(async (node) => {
       if ((await stopNode(node)) !== "not_running")
-        progress(`${node.name} ran without its files: stopped it, and it starts again`);
+        progress(`${node.name} was running without its files; restarting it`);
     }),
   );
 }
@@ -119,7 +119,7 @@ async function removeSurplus(
   for (const node of surplus.toReversed()) {
     await stopNode(node);
     rmSync(node.directory, { recursive: true, force: true });
-    progress(`${node.name} has left: stopped, and its files are deleted`);
+    progress(`${node.name} has left the ring; stopped it and deleted its files`);
   }
 }
 
@@ -137,7 +137,7 @@ export async function localWipe(options: DownOptions): Promise<void> {
   const { directory, progress } = options;
   if (!existsSync(directory)) {
     await stop(options);
-    progress("there is no local cluster to delete");
+    progress("no local cluster to delete");
     return;
   }
   await withDirectoryLock(directory, progress, async () => {
@@ -147,19 +147,20 @@ export async function localWipe(options: DownOptions): Promise<void> {
     rmSync(localSecretFile(directory), { force: true });
   });
   if (readdirSync(directory).length === 0) rmdirSync(directory);
-  progress("the local cluster's data is deleted");
+  progress("deleted the local cluster's data");
 }
 
 async function stop({ directory, progress }: DownOptions): Promise<void> {
-  const outcomes = await Promise.all(
+  const results = await Promise.all(
     possibleNodes(directory).map(async (node) => {
-      const outcome = await stopNode(node);
-      if (outcome === "stopped") progress(`${node.name} stopped`);
-      if (outcome === "killed") progress(`${node.name} did not stop in time: killed (see ${node.logFile})`);
-      return outcome;
+      const result = await stopNode(node);
+      if (result === "stopped") progress(`${node.name} stopped`);
+      if (result === "killed")
+        progress(`${node.name} did not stop in time and was killed (see ${node.logFile})`);
+      return result;
     }),
   );
-  if (outcomes.every((outcome) => outcome === "not_running"))
+  if (results.every((result) => result === "not_running"))
     progress("no node of the local cluster is running");
 }
 
@@ -175,35 +176,35 @@ export async function localNodesWithPids(
   );
 }
 
-function refuseOtherPorts({ directory, portOffset }: LocalClusterOptions, known: StoredCluster): void {
-  if (portOffset === undefined || portOffset === known.portOffset) return;
+function assertSamePortOffset({ directory, portOffset }: LocalClusterOptions, stored: StoredCluster): void {
+  if (portOffset === undefined || portOffset === stored.portOffset) return;
   throw new Error(
-    `${directory} was made with --port-offset ${known.portOffset}; use the same, or wipe it first`,
+    `${directory} was created with --port-offset ${stored.portOffset}; use the same offset, or wipe it first`,
   );
 }
 
-async function refuseTakenPorts(nodes: readonly LocalNode[]): Promise<void> {
-  const taken: string[] = [];
+async function assertPortsFree(nodes: readonly LocalNode[]): Promise<void> {
+  const conflicts: string[] = [];
   for (const node of nodes) {
-    for (const [what, address] of [
+    for (const [role, address] of [
       ["clients", node.client],
       ["admin", node.admin],
       ["peers", node.peer],
     ] as const) {
       if (!(await isPortFree(address)))
-        taken.push(`  ${address} (${node.name}, ${what}): ${portHolder(address)}`);
+        conflicts.push(`  ${address} (${node.name}, ${role}): ${portHolder(address)}`);
     }
   }
-  if (taken.length === 0) return;
+  if (conflicts.length === 0) return;
   throw new Error(
-    `nothing was started, because ports are taken:\n${taken.join("\n")}\n` +
-      `Stop what listens there (a local cluster of another directory: \`make down\` there), or choose other ports:\n` +
-      `  ./dynamokv local up --port-offset 100`,
+    `nothing was started because these ports are in use:\n${conflicts.join("\n")}\n` +
+      "Stop those processes (for a local cluster in another directory, run `make down` there), or use other ports:\n" +
+      "  ./dynamokv local up --port-offset 100",
   );
 }
 
 /** Makes a path relative if it is under the current directory. */
-function shownPath(file: string): string {
+function displayPath(file: string): string {
   const relative = path.relative("", file);
   return relative.startsWith("..") ? file : relative;
 }
@@ -214,64 +215,64 @@ function possibleNodes(directory: string): LocalNode[] {
 }
 
 /** Options for stopping or starting a single node, to demonstrate that the others keep serving. */
-export interface OneNodeOptions {
+export interface SingleNodeOptions {
   readonly directory: string;
   /** For example node-2. */
   readonly name: string;
   readonly progress: (line: string) => void;
 }
 
-export function localStop(options: OneNodeOptions): Promise<void> {
+export function localStop(options: SingleNodeOptions): Promise<void> {
   const { directory, progress } = options;
   return withDirectoryLock(directory, progress, async () => {
-    const { node } = find(options);
-    const outcome = await stopNode(node);
-    progress(outcome === "not_running" ? `${node.name} does not run` : `${node.name} stopped`);
+    const { node } = findNode(options);
+    const result = await stopNode(node);
+    progress(result === "not_running" ? `${node.name} is not running` : `${node.name} stopped`);
   });
 }
 
 /** Resolves once the node is ready. */
-export function localStart(options: OneNodeOptions): Promise<void> {
+export function localStart(options: SingleNodeOptions): Promise<void> {
   const { directory, progress } = options;
   return withDirectoryLock(directory, progress, async () => {
-    const { node, cluster } = find(options);
+    const { node, cluster } = findNode(options);
     const [dead] = await clearStale([node]);
     if (dead !== undefined) startMember(directory, node, cluster);
     const admin = new AdminClient({ endpoint: `http://${node.admin}`, timeoutMs: 1_000 });
     try {
-      await new BoundedWait([node], progress).until(`for ${node.name} to serve`, async () => {
+      await new BoundedWait([node], progress).until(`for ${node.name} to become ready`, async () => {
         const { ready, reason } = await admin.readiness();
-        if (!ready) throw new NotYet(reason);
+        if (!ready) throw new NotReadyError(reason);
       });
     } finally {
       admin.close();
     }
-    progress(dead === undefined ? `${node.name} runs already` : `${node.name} serves again`);
+    progress(dead === undefined ? `${node.name} is already running` : `${node.name} is ready`);
   });
 }
 
-function find({ directory, name }: OneNodeOptions): { node: LocalNode; cluster: StoredCluster } {
+function findNode({ directory, name }: SingleNodeOptions): { node: LocalNode; cluster: StoredCluster } {
   const cluster = readStoredCluster(directory);
   const nodes = cluster === undefined ? [] : localNodes(directory, cluster);
   const node = nodes.find((each) => each.name === name);
   if (cluster !== undefined && node !== undefined) return { node, cluster };
-  const known = nodes.length === 0 ? "there is no local cluster here" : `there are ${names(nodes)}`;
-  throw new Error(`no node is called ${name}: ${known}`);
+  const hint = nodes.length === 0 ? "no local cluster found" : `the nodes are ${joinNames(nodes)}`;
+  throw new Error(`unknown node ${name}: ${hint}`);
 }
 
-function names(nodes: readonly LocalNode[]): string {
+function joinNames(nodes: readonly LocalNode[]): string {
   return nodes.map((node) => node.name).join(", ");
 }
 
 /** Starts a node under its stored ID, even if its files have been deleted. */
 function startMember(directory: string, node: LocalNode, cluster: StoredCluster): void {
-  keepIdentity(node, cluster.ids[node.index - 1]!);
+  ensureIdentity(node, cluster.ids[node.index - 1]!);
   startNode(node, nodeFlags(directory, node, cluster));
 }
 
 function nodeFlags(directory: string, node: LocalNode, cluster: StoredCluster): string[] {
   const nodes = localNodes(directory, { ...cluster, nodes: Math.max(cluster.nodes, cluster.ids.length) });
-  const quorum = quorumOf(cluster.replicas);
+  const quorum = localQuorum(cluster.replicas);
   const flags: Readonly<Record<string, string>> = {
     name: node.name,
     "data-dir": node.dataDir,

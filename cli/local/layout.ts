@@ -2,15 +2,14 @@ import { randomBytes, randomUUID } from "node:crypto";
 import { existsSync, mkdirSync, readFileSync } from "node:fs";
 import path from "node:path";
 import { isObject, parseJson } from "../../client/http.ts";
-import { CLI_ENV, NODE_IDENTITY_FILE, nodeIdentityText } from "../../common/api/deployment.ts";
-import { writeWhole } from "../atomic-file.ts";
+import { CLI_ENV, NODE_IDENTITY_FILE, formatNodeIdentity } from "../../common/api/deployment.ts";
+import { writeAtomic } from "../atomic-file.ts";
 
 /**
  * The ports and files of a local cluster; no other module computes them. Node i (starting at 1) listens on
  * 808i for clients, 908i for admin requests, 708i for peers and 638i for Redis clients. Its files are under
  * `node-i/`.
  */
-
 
 export interface LocalNode {
   /** Starts at 1. */
@@ -35,19 +34,19 @@ const HOST = "127.0.0.1";
 /** @param portOffset added to every port, so that several clusters can run on one machine */
 export function localNode(directory: string, index: number, portOffset: number): LocalNode {
   const name = `node-${index}`;
-  const own = path.resolve(directory, name);
-  const at = (base: number): string => `${HOST}:${base + index + portOffset}`;
+  const nodeDirectory = path.resolve(directory, name);
+  const address = (base: number): string => `${HOST}:${base + index + portOffset}`;
   return {
     index,
     name,
-    directory: own,
-    dataDir: path.join(own, "data"),
-    logFile: path.join(own, "log"),
-    pidFile: path.join(own, "pid"),
-    client: at(8_080),
-    admin: at(9_080),
-    peer: at(7_080),
-    redis: at(6_380),
+    directory: nodeDirectory,
+    dataDir: path.join(nodeDirectory, "data"),
+    logFile: path.join(nodeDirectory, "log"),
+    pidFile: path.join(nodeDirectory, "pid"),
+    client: address(8_080),
+    admin: address(9_080),
+    peer: address(7_080),
+    redis: address(6_380),
   };
 }
 
@@ -105,14 +104,15 @@ export function readStoredCluster(directory: string): StoredCluster | undefined 
   const stored = parse(text);
   if (stored === undefined) {
     throw new Error(
-      `${file} does not describe a local cluster; remove it, and \`make up\` writes a new one; or delete all data with \`make wipe\``,
+      `${file} does not describe a local cluster; remove it and run \`make up\` to recreate it, or ` +
+        "delete all data with `make wipe`",
     );
   }
   return stored;
 }
 
 export function writeStoredCluster(directory: string, cluster: StoredCluster): void {
-  writeWhole(localClusterFile(directory), `${JSON.stringify(cluster)}\n`);
+  writeAtomic(localClusterFile(directory), `${JSON.stringify(cluster)}\n`);
 }
 
 function parse(text: string): StoredCluster | undefined {
@@ -138,31 +138,31 @@ function isSize(value: unknown): value is number {
  * Determines the nodes' IDs. They are also stored outside the node directories, so that a node that has lost
  * its files keeps its position in the ring and is refilled by its peers.
  */
-export function identitiesOf(nodes: readonly LocalNode[], remembered: readonly string[]): string[] {
+export function resolveNodeIds(nodes: readonly LocalNode[], storedIds: readonly string[]): string[] {
   return nodes.map((node, i) => {
     const file = identityFile(node);
-    const id = existsSync(file) ? idIn(file) : undefined;
-    if (id === undefined && remembered[i] === undefined && existsSync(file)) {
+    const id = existsSync(file) ? readNodeId(file) : undefined;
+    if (id === undefined && storedIds[i] === undefined && existsSync(file)) {
       throw new Error(
-        `${file} is damaged, and nothing else tells which id ${node.name} had: move ${node.directory} away, ` +
-          `and the other nodes fill a new one`,
+        `${file} is corrupt and the ID of ${node.name} is not recorded elsewhere; move ` +
+          `${node.directory} away, and the other nodes will fill a new one`,
       );
     }
-    return id ?? remembered[i] ?? randomUUID();
+    return id ?? storedIds[i] ?? randomUUID();
   });
 }
 
 /** Writes the node's identity file if needed. Must be called before the node starts. */
-export function keepIdentity(node: LocalNode, id: string): void {
+export function ensureIdentity(node: LocalNode, id: string): void {
   const file = identityFile(node);
-  if (existsSync(file) && idIn(file) === id) return;
+  if (existsSync(file) && readNodeId(file) === id) return;
   // Keep the data private from other users of this machine.
   mkdirSync(node.dataDir, { recursive: true, mode: 0o700 });
-  writeWhole(file, nodeIdentityText(id, new Date().toISOString()));
+  writeAtomic(file, formatNodeIdentity(id, new Date().toISOString()));
 }
 
 /** Reads the ring's size from the node's ring store. Returns undefined if the node has no ring. */
-export function keptRing({ dataDir }: LocalNode): { members: number; replicas: number } | undefined {
+export function readRingSize({ dataDir }: LocalNode): { members: number; replicas: number } | undefined {
   const file = path.join(dataDir, "ring.json");
   if (!existsSync(file)) return undefined;
   const bytes = readFileSync(file);
@@ -178,7 +178,7 @@ function identityFile(node: LocalNode): string {
   return path.join(node.dataDir, NODE_IDENTITY_FILE);
 }
 
-function idIn(file: string): string | undefined {
+function readNodeId(file: string): string | undefined {
   const document = parseJson(readFileSync(file));
   return isObject(document) && typeof document["id"] === "string" ? document["id"] : undefined;
 }

@@ -1,6 +1,6 @@
 import { existsSync, mkdirSync, readFileSync, rmSync } from "node:fs";
 import path from "node:path";
-import { createWhole } from "../atomic-file.ts";
+import { createAtomic } from "../atomic-file.ts";
 import { commandLine } from "./process.ts";
 
 /**
@@ -29,33 +29,36 @@ export async function withDirectoryLock<T>(
  * Removes a stale lock that has this process's PID; call it before taking the first lock. In a container that
  * was killed and restarted, the previous owner may have had the same PID and command line.
  */
-export function dropLockOfNamesake(directory: string): void {
+export function removeLockWithOwnPid(directory: string): void {
   const file = path.resolve(directory, "lock");
-  if (existsSync(file) && keptIn(file)?.startsWith(`${process.pid}\n`) === true)
+  if (existsSync(file) && readLock(file)?.startsWith(`${process.pid}\n`) === true)
     rmSync(file, { force: true });
 }
 
 async function acquire(file: string, progress: (line: string) => void): Promise<void> {
   const deadlineMs = performance.now() + MAX_WAIT_MS;
-  const own = `${process.pid}\n${await commandLine(process.pid)}`;
+  const ownContent = `${process.pid}\n${await commandLine(process.pid)}`;
   for (let attempt = 0; ; attempt++) {
-    if (await createWhole(file, own)) return;
-    const kept = keptIn(file);
-    if (kept === undefined) continue;
-    const [, pid = "", command] = /^(\d{1,10})\n([^]*)$/.exec(kept) ?? [];
+    if (await createAtomic(file, ownContent)) return;
+    const content = readLock(file);
+    if (content === undefined) continue;
+    const [, pid = "", command] = /^(\d{1,10})\n([^]*)$/.exec(content) ?? [];
     if (pid === "" || command === "" || (await commandLine(Number(pid))) !== command) {
       rmSync(file, { force: true });
       continue;
     }
-    if (attempt === 0) progress(`process ${pid} is starting or stopping nodes here: waiting for it`);
+    if (attempt === 0)
+      progress(`waiting for process ${pid}, which is starting or stopping nodes in this directory`);
     if (performance.now() >= deadlineMs)
-      throw new Error(`process ${pid} still starts or stops nodes here: wait for it, or end it`);
+      throw new Error(
+        `process ${pid} is still starting or stopping nodes in this directory; wait for it or kill it`,
+      );
     await new Promise((resolve) => setTimeout(resolve, POLL_MS));
   }
 }
 
 /** Returns undefined if the owner has just released the lock. */
-function keptIn(file: string): string | undefined {
+function readLock(file: string): string | undefined {
   try {
     return readFileSync(file, "utf8");
   } catch (error) {

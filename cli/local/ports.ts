@@ -3,7 +3,6 @@ import net from "node:net";
 
 /** Checks whether a port is free, and identifies the process that is using it. */
 
-
 export async function isPortFree(address: string): Promise<boolean> {
   const { host, port } = hostAndPort(address);
   const server = net.createServer();

@@ -19,7 +19,6 @@ import type { LocalNode } from "./layout.ts";
 
 /** Starts, finds and stops the background processes of a local cluster. */
 
-
 /**
  * Returns the node's PID if it is running. A PID file is not enough, because the PID may be reused after a
  * reboot, so a process counts only if its command line contains the node's data directory. No other process
@@ -28,11 +27,11 @@ import type { LocalNode } from "./layout.ts";
 export async function runningPid(node: LocalNode): Promise<number | undefined> {
   const text = existsSync(node.pidFile) ? readFileSync(node.pidFile, "utf8").trim() : "";
   const pid = /^\d{1,10}$/.test(text) ? Number(text) : 0;
-  if (pid > 1 && (await isOf(node, pid))) return pid;
+  if (pid > 1 && (await isNodeProcess(node, pid))) return pid;
   return pidByCommand(["--data-dir", node.dataDir]);
 }
 
-async function isOf(node: LocalNode, pid: number): Promise<boolean> {
+async function isNodeProcess(node: LocalNode, pid: number): Promise<boolean> {
   return (await commandLine(pid)).includes(node.dataDir);
 }
 
@@ -76,14 +75,14 @@ export async function stopNode(node: LocalNode): Promise<"stopped" | "killed" | 
     return "not_running";
   }
   signal(pid, "SIGTERM");
-  const gentle = await gone(node, pid, MAX_STOP_MS);
-  if (!gentle) {
+  const graceful = await waitForExit(node, pid, STOP_TIMEOUT_MS);
+  if (!graceful) {
     signal(pid, "SIGKILL");
-    if (!(await gone(node, pid, MAX_KILL_MS)))
-      throw new Error(`process ${pid} of ${node.name} outlives SIGKILL`);
+    if (!(await waitForExit(node, pid, KILL_TIMEOUT_MS)))
+      throw new Error(`process ${pid} of ${node.name} is still running after SIGKILL`);
   }
   rmSync(node.pidFile, { force: true });
-  return gentle ? "stopped" : "killed";
+  return graceful ? "stopped" : "killed";
 }
 
 /** The last lines of a node's log, to show when it fails to start. */
@@ -98,16 +97,16 @@ export function logTail(node: LocalNode, lineCount: number): string {
  * has no client TLS.
  */
 function nodeEnvironment(): NodeJS.ProcessEnv {
-  const own = { ...process.env };
+  const env = { ...process.env };
   const { advertiseAddress, advertiseClientAddress, tlsCertificateFile, tlsKeyFile } = ENV;
   for (const name of [advertiseAddress, advertiseClientAddress, tlsCertificateFile, tlsKeyFile])
-    delete own[name];
-  return own;
+    delete env[name];
+  return env;
 }
 
-async function gone(node: LocalNode, pid: number, boundMs: number): Promise<boolean> {
-  const deadlineMs = performance.now() + boundMs;
-  while (await isOf(node, pid)) {
+async function waitForExit(node: LocalNode, pid: number, timeoutMs: number): Promise<boolean> {
+  const deadlineMs = performance.now() + timeoutMs;
+  while (await isNodeProcess(node, pid)) {
     if (performance.now() >= deadlineMs) return false;
     await new Promise((resolve) => setTimeout(resolve, 25));
   }
@@ -125,12 +124,12 @@ function signal(pid: number, name: "SIGTERM" | "SIGKILL"): void {
 
 const NODE_MAIN = fileURLToPath(new URL("../../node/main.js", import.meta.url));
 const MAX_LOG_BYTES = 16 * 1024 * 1024;
-const MAX_STOP_MS = 20_000;
-const MAX_KILL_MS = 5_000;
+const STOP_TIMEOUT_MS = 20_000;
+const KILL_TIMEOUT_MS = 5_000;
 
 /** A process's arguments, with the platform's separator. Empty if it does not exist or is a zombie. */
 export async function commandLine(pid: number): Promise<string> {
-  if (hasProc()) return ofProc(pid);
+  if (hasProc()) return readProcCmdline(pid);
   // ps fails if there is no such process.
   return ps("command=", "-p", String(pid)).catch(() => "");
 }
@@ -138,14 +137,14 @@ export async function commandLine(pid: number): Promise<string> {
 /** Finds a process whose command line contains these consecutive arguments. */
 async function pidByCommand(args: readonly string[]): Promise<number | undefined> {
   if (hasProc()) {
-    const part = `\0${args.join("\0")}\0`;
+    const needle = `\0${args.join("\0")}\0`;
     return readdirSync("/proc")
       .filter((name) => /^\d+$/.test(name))
       .map(Number)
-      .find((pid) => ofProc(pid).includes(part));
+      .find((pid) => readProcCmdline(pid).includes(needle));
   }
-  const part = ` ${args.join(" ")} `;
-  const line = (await ps("pid=,command=", "-ax")).split("\n").find((each) => `${each} `.includes(part));
+  const needle = ` ${args.join(" ")} `;
+  const line = (await ps("pid=,command=", "-ax")).split("\n").find((each) => `${each} `.includes(needle));
   return line === undefined ? undefined : Number.parseInt(line, 10);
 }
 
@@ -154,7 +153,7 @@ function hasProc(): boolean {
   return existsSync("/proc/self/cmdline");
 }
 
-function ofProc(pid: number): string {
+function readProcCmdline(pid: number): string {
   try {
     return readFileSync(`/proc/${pid}/cmdline`, "utf8");
   } catch {
@@ -162,6 +161,6 @@ function ofProc(pid: number): string {
   }
 }
 
-async function ps(columns: string, ...which: string[]): Promise<string> {
-  return (await promisify(execFile)("ps", ["-ww", "-o", columns, ...which])).stdout;
+async function ps(columns: string, ...selectors: string[]): Promise<string> {
+  return (await promisify(execFile)("ps", ["-ww", "-o", columns, ...selectors])).stdout;
 }

@@ -8,18 +8,17 @@
 import { Type } from "typebox";
 import { AccessVersion } from "./auth.ts";
 import { MAX_TTL_SECONDS } from "./http.ts";
-import { closed, described, dictionary, nodeId, nodeIds, type Shape } from "./schema.ts";
-
+import { closed, withDescription, dictionary, nodeId, nodeIds, type Infer } from "./schema.ts";
 
 /** Per-bucket defaults for subsequent writes that do not specify their own values. */
 export const BucketSettings = Type.Object(
   {
-    name: Type.String({ description: "1 to 255 bytes as UTF-8." }),
+    name: Type.String({ description: "1 to 255 bytes of UTF-8." }),
     ttlSeconds: Type.Optional(
       Type.Integer({
         minimum: 1,
         maximum: MAX_TTL_SECONDS,
-        description: "Default `ttl_s`. Without it, values live for ever.",
+        description: "Default `ttl_s`. If omitted, values never expire.",
       }),
     ),
     maxAgeSeconds: Type.Optional(
@@ -27,21 +26,21 @@ export const BucketSettings = Type.Object(
         minimum: 1,
         maximum: MAX_TTL_SECONDS,
         description:
-          "Default `max_age_s`, from `ttlSeconds` on. Without it, a renewal cannot raise the " +
-          "first expiry.",
+          "Default `max_age_s`; must be at least `ttlSeconds`. If omitted, a renewal cannot extend " +
+          "the original expiry time.",
       }),
     ),
     conflicts: Type.Optional(
-      Type.Literal("latest", {
+      Type.Literal("last-write-wins", {
         description:
-          '"latest": readers see the latest value alone, and an acknowledged one can vanish. ' +
-          "Without it, they see all that were written concurrently.",
+          "With `last-write-wins`, reads return only the most recent value, so an acknowledged write " +
+          "can be lost. If omitted, reads return all concurrently written values.",
       }),
     ),
   },
   { title: "BucketSettings", ...closed },
 );
-export type BucketSettings = Shape<typeof BucketSettings>;
+export type BucketSettings = Infer<typeof BucketSettings>;
 
 /**
  * Response of GET /admin/v1/buckets and body of PUT /admin/v1/buckets, which any member accepts. The PUT
@@ -55,47 +54,50 @@ export type BucketSettings = Shape<typeof BucketSettings>;
  */
 export const BucketList = Type.Object(
   {
-    epoch: Type.Integer({ minimum: 1, description: "Epoch of the ring that the caller has seen." }),
-    buckets: Type.Array(BucketSettings, { maxItems: 256, description: "At most 256, each name once." }),
+    epoch: Type.Integer({ minimum: 1, description: "Ring epoch that the client last read." }),
+    buckets: Type.Array(BucketSettings, {
+      maxItems: 256,
+      description: "At most 256 buckets, with unique names.",
+    }),
   },
   { title: "BucketList", ...closed },
 );
-export type BucketList = Shape<typeof BucketList>;
+export type BucketList = Infer<typeof BucketList>;
 
 /** Response of the PUT: identifies the ring that contains the list. */
 export const BucketListResult = Type.Object(
   { generation: Type.Integer(), epoch: Type.Integer(), hash: Type.String() },
   { title: "BucketListResult" },
 );
-export type BucketListResult = Shape<typeof BucketListResult>;
+export type BucketListResult = Infer<typeof BucketListResult>;
 
 /** The last tombstone GC round, as reported by GET /admin/v1/status. */
 export const AdminTombstoneGcRound = Type.Object(
   {
     ageMs: Type.Number(),
-    outcome: Type.String({
+    status: Type.String({
       description:
-        '"sealed": the round succeeded, though maybe for no key. Any other outcome says why ' +
-        "it did not. `changing`: the ring was changing. The others are about a member, or " +
-        "about a node that has left and is still waited for. It was `silent`, `recovering` or " +
-        "`unsteady` (blocked or restarted during the round), had `ring_mismatch`, `declined`, or " +
-        "gave a `malformed` answer.",
+        "`completed`: the round succeeded, possibly without collecting any key. `ring_changing`: a " +
+        "ring change was in progress. The other values blame a member, or a departed node that the " +
+        "cluster still waits for: `timeout`, `recovering`, `interrupted` (it stalled or " +
+        "restarted during the round), `ring_mismatch`, `rejected` or `invalid_response`.",
     }),
-    node: Type.String({ description: "Id of the node that was the reason. Empty if it was not a node." }),
-    asked: Type.Integer({
+    node: Type.String({ description: "ID of the node that caused the round to fail. Empty if no node did." }),
+    candidates: Type.Integer({
       description:
-        "The number of keys asked about. `sealed` counts those that all members were told to forget.",
+        "Number of keys proposed for collection. `collected` counts those that all members were " +
+        "instructed to purge.",
     }),
-    sealed: Type.Integer(),
+    collected: Type.Integer(),
   },
   { title: "AdminTombstoneGcRound" },
 );
-export type AdminTombstoneGcRound = Shape<typeof AdminTombstoneGcRound>;
+export type AdminTombstoneGcRound = Infer<typeof AdminTombstoneGcRound>;
 
 /** GET /admin/v1/ring. Returns 404 `no_ring` if the node has no ring. */
 export const AdminRing = Type.Object(
   {
-    format: Type.Integer({ description: "The format of the document: 1." }),
+    format: Type.Integer({ description: "Format version of the document, currently 1." }),
     clusterId: Type.String(),
     generation: Type.Integer(),
     epoch: Type.Integer(),
@@ -110,18 +112,18 @@ export const AdminRing = Type.Object(
     members: Type.Array(
       Type.Object({
         id: Type.String(),
-        name: Type.String({ description: "Empty if this node has not heard of it yet." }),
+        name: Type.String({ description: "Empty if this node has not learned the name yet." }),
         zone: Type.String(),
         state: Type.String(),
         ringStore: Type.Optional(
           Type.String({
-            description: "Id of the store in which it keeps its promises about rings.",
+            description: "ID of the store in which the member persists its Paxos promises for ring changes.",
           }),
         ),
       }),
     ),
     owners: Type.Array(Type.Integer(), {
-      description: "For each partition, the index into `members` of the node that owns it.",
+      description: "For each partition, the index into `members` of its owner.",
     }),
     change: Type.Union([
       Type.Object({
@@ -129,24 +131,24 @@ export const AdminRing = Type.Object(
         type: Type.String(),
         phase: Type.String(),
         nextOwners: Type.Optional(
-          Type.Array(Type.Integer(), { description: "The `owners` after the change." }),
+          Type.Array(Type.Integer(), { description: "The value of `owners` after the change." }),
         ),
       }),
       Type.Null(),
     ]),
     minAcceptedEpoch: Type.Integer({
-      description: "The oldest epoch of this generation whose requests replicas serve.",
+      description: "The oldest epoch of this generation for which replicas accept requests.",
     }),
     departed: Type.Array(Type.String(), {
       description:
-        "Ids of nodes that were members and may still keep copies or hints. Until they say " +
-        "that they do not, nothing deleted is forgotten.",
+        "IDs of former members that may still hold data or hints. Tombstone GC is suspended until they " +
+        "confirm that they hold none.",
     }),
     buckets: Type.Array(BucketSettings),
   },
   { title: "AdminRing" },
 );
-export type AdminRing = Shape<typeof AdminRing>;
+export type AdminRing = Infer<typeof AdminRing>;
 
 /** The body of every error response, on both the client and the admin port. */
 export const ErrorBody = Type.Object(
@@ -156,55 +158,60 @@ export const ErrorBody = Type.Object(
       message: Type.String(),
       requestId: Type.String(),
       maybeApplied: Type.Optional(
-        Type.Boolean({ description: "Only on 503 and 500. False if the write has certainly left no trace." }),
+        Type.Boolean({
+          description: "Present only on 500 and 503. False if the write was definitely not applied.",
+        }),
       ),
     }),
     ring: Type.Optional(
-      described(AdminRing, {
-        description: "On a 409 of a ring change: the ring as it is now. The caller can decide again with it.",
+      withDescription(AdminRing, {
+        description:
+          "On a 409 from a ring change: the current ring, on which the client can base a new request.",
       }),
     ),
   },
   { title: "ErrorBody" },
 );
-export type ErrorBody = Shape<typeof ErrorBody>;
+export type ErrorBody = Infer<typeof ErrorBody>;
 
 /** GET /readyz. Returns 200 if the node is ready and 503 otherwise. */
 export const Readiness = Type.Object(
   {
     ready: Type.Boolean(),
-    reason: Type.String({ description: 'Why it is not ready, for people. "serving" if it is.' }),
+    reason: Type.String({
+      description: "Human-readable reason why the node is not ready, or `serving` if it is.",
+    }),
   },
   { title: "Readiness" },
 );
-export type Readiness = Shape<typeof Readiness>;
+export type Readiness = Infer<typeof Readiness>;
 
 export const NodeAddress = Type.Object(
   {
     id: Type.String(),
-    name: Type.String({ description: "Empty if this node has not heard of it yet." }),
+    name: Type.String({ description: "Empty if this node has not learned the name yet." }),
     address: Type.String({
-      description: "host:port of its peer listener. Empty if this node has not heard of it yet.",
+      description: "host:port of the peer listener. Empty if this node has not learned it yet.",
     }),
     zone: Type.String(),
   },
   { title: "NodeAddress" },
 );
-export type NodeAddress = Shape<typeof NodeAddress>;
+export type NodeAddress = Infer<typeof NodeAddress>;
 
 export const NodeState = Type.Enum(
-  ["starting", "no_ring", "serving", "recovering", "obsolete", "read_only", "draining", "left"],
+  ["starting", "no_ring", "serving", "recovering", "stale", "read_only", "draining", "left"],
   {
     description:
-      "`no_ring`: waits until a ring is formed, or until a change makes it a member. " +
-      "`left`: was a member. It serves no client, and hands over what it still has. " +
-      "`read_only`: gets are served, writes are refused (disk). `obsolete`: its databases " +
-      "are older than the last tombstone GC round, or its GC clock is ahead of most members. " +
-      "It serves no client until it has been refilled, or an administrator has decided.",
+      "`no_ring`: waiting for the ring to be bootstrapped, or for a ring change to add this node. " +
+      "`left`: a former member that serves no clients and hands off its remaining data. " +
+      "`read_only`: serves reads but rejects writes because of its disk. `stale`: its databases " +
+      "predate the last tombstone GC round, or its GC epoch is ahead of most members. It serves no " +
+      "clients until its data has been rebuilt or an administrator intervenes.",
     title: "NodeState",
   },
 );
-export type NodeState = Shape<typeof NodeState>;
+export type NodeState = Infer<typeof NodeState>;
 
 /**
  * The last anti-entropy exchange that this node initiated, or that the peer replica initiated and that found
@@ -213,27 +220,28 @@ export type NodeState = Shape<typeof NodeState>;
 export const AdminLastExchange = Type.Object(
   {
     ageMs: Type.Number(),
-    outcome: Type.Enum(["equal", "repaired", "failed"], {
+    status: Type.Enum(["in_sync", "repaired", "failed"], {
       description:
-        '"equal": nothing differed. "failed": not all differences could be copied, and ' +
-        "`reason` says why.",
+        "`in_sync`: no differences were found. `failed`: not all differences could be repaired; " +
+        "see `reason`.",
     }),
     reason: Type.String(),
     recordsMoved: Type.Integer(),
     lastSyncAgeMs: Type.Union([Type.Number(), Type.Null()], {
       description:
-        "Time since all that both own was found equal. Null if it never was since this node started.",
+        "Time since all shared partitions were last found in sync. Null if that has not happened since " +
+        "this node started.",
     }),
   },
   { title: "AdminLastExchange" },
 );
-export type AdminLastExchange = Shape<typeof AdminLastExchange>;
+export type AdminLastExchange = Infer<typeof AdminLastExchange>;
 
 export const PeerStatus = Type.Enum(["up", "slow", "down"], {
-  description: "`slow`: it is heard, but is late with reads or writes. It is asked after the others.",
+  description: "`slow`: the peer is reachable but slow to complete reads or writes, so it is tried last.",
   title: "PeerStatus",
 });
-export type PeerStatus = Shape<typeof PeerStatus>;
+export type PeerStatus = Infer<typeof PeerStatus>;
 
 /** GET /admin/v1/status */
 export const AdminStatus = Type.Object(
@@ -241,168 +249,192 @@ export const AdminStatus = Type.Object(
     node: Type.Object({
       ...NodeAddress.properties,
       version: Type.String(),
-      clientAddress: Type.String({ description: "host:port of its client listener." }),
+      clientAddress: Type.String({ description: "host:port of the client listener." }),
     }),
     state: NodeState,
     stateReason: Type.String({
-      description: "Why it is not simply serving, for people. Empty if it is, or if the state says it all.",
+      description:
+        "Human-readable explanation of the state. Empty if the node is serving normally or the state is " +
+        "self-explanatory.",
     }),
     clusterId: Type.String(),
     ring: Type.Object(
       { generation: Type.Integer(), epoch: Type.Integer(), hash: Type.String() },
-      { description: "Without a ring, the numbers are 0 and the hash is empty." },
+      { description: "If the node has no ring, the numbers are 0 and the hash is empty." },
     ),
     hints: Type.Object({
       pending: dictionary(Type.Integer(), {
-        description: "Hints that this node keeps, by the owner that they wait for.",
+        description: "Number of hints stored on this node, by the ID of the owner they are for.",
       }),
-      count: Type.Integer({ description: "The sum of `pending`." }),
+      count: Type.Integer({ description: "Sum of `pending`." }),
       markers: Type.Integer({
-        description: "How many of them are markers: not a copy, but a note that an owner missed one.",
+        description:
+          "Number of hints that are hint markers, which record that an owner missed a write but carry no " +
+          "payload.",
       }),
-      bytes: Type.Number({ description: "Bytes in use in hints.db. At `maxBytes`, new hints are refused." }),
+      bytes: Type.Number({
+        description: "Bytes in use in hints.db. New hints are rejected once this reaches `maxBytes`.",
+      }),
       maxBytes: Type.Integer(),
       lost: Type.Union([Type.Enum(["missing", "replaced", "rolled_back"]), Type.Null()], {
         description:
-          "Why the previous hints.db is gone. Null if it is not, and again when all members compare.",
+          "Why the previous hints.db was lost. Null if it was not, or once all members have started " +
+          "anti-entropy in response.",
       }),
     }),
     tombstones: Type.Integer({
-      description: "Keys of data.db whose siblings are all tombstones, as counted in the last few seconds.",
+      description: "Number of keys in data.db whose siblings are all tombstones. Updated every few seconds.",
     }),
     access: Type.Object(
       {
         ...AccessVersion.properties,
-        problem: Type.String({
-          description: "Why this node lets no client in. Empty unless the document is broken or late.",
+        error: Type.String({
+          description:
+            "Why this node denies all clients. Empty unless its ACL is invalid or not available yet.",
         }),
       },
-      { description: "The access document that counts here. Version 0 and no hash: there is none." },
+      {
+        description: "The ACL in effect on this node. Version 0 with an empty hash means that there is none.",
+      },
     ),
-    seals: Type.Object(
+    tombstoneGc: Type.Object(
       {
         lastRound: Type.Union([AdminTombstoneGcRound, Type.Null()], {
-          description: "How the last one ended. Null before the first.",
+          description: "Result of the most recent round. Null before the first round.",
         }),
       },
       {
         description:
-          "The seal rounds that this node begins. In them, all members agree on what to forget " +
-          "of deleted keys.",
+          "Tombstone GC rounds initiated by this node, in which all members agree on which tombstones " +
+          "to purge.",
       },
     ),
     peers: Type.Object(
       { up: Type.Integer(), slow: Type.Integer(), down: Type.Integer() },
       {
-        description: "The number of other members, by what this node believes of them.",
+        description: "Number of other members in each status, according to this node's failure detector.",
       },
     ),
     antiEntropy: Type.Object({
       lastExchange: dictionary(AdminLastExchange, {
         description:
-          "How the last exchange with each co-owner ended, by its id. Missing if there was no exchange.",
+          "Result of the last exchange with each peer replica, by node ID. Peers with no exchange yet " +
+          "are omitted.",
       }),
     }),
     secret: Type.Object(
       {
-        signs: Type.Integer({ description: "The key of new proofs, tokens and contexts." }),
-        accepts: Type.Array(Type.Integer(), { description: "All keys that still verify." }),
+        signingKeyId: Type.Integer({
+          description: "ID of the key that signs new handshake proofs, tokens and contexts.",
+        }),
+        acceptedKeyIds: Type.Array(Type.Integer(), {
+          description: "IDs of all keys that are still accepted for verification.",
+        }),
       },
-      { description: "The cluster secret that this node has, by the ids of its keys." },
+      { description: "The keys of this node's cluster secret." },
     ),
     storage: Type.Object(
       {
         keys: Type.Integer({
-          description: "Keys in data.db, with tombstones and misplaced copies, without hints.",
+          description: "Number of keys in data.db, including tombstones and misplaced keys but not hints.",
         }),
-        bytes: Type.Number({ description: "Size of data.db and its log." }),
-        volumeFreeBytes: Type.Number({ description: "Free bytes for unprivileged users." }),
+        bytes: Type.Number({ description: "Size of data.db and its write-ahead log." }),
+        volumeFreeBytes: Type.Number({ description: "Bytes available to unprivileged users." }),
       },
-      { description: "Its own copies, and the volume that they are on." },
+      { description: "This node's own data and the volume that stores it." },
     ),
     misplaced: Type.Object(
       {
         keys: Type.Union([Type.Integer(), Type.Null()], {
-          description: "Null until it has looked since the last ring.",
+          description: "Null until the node has counted them for the current ring.",
         }),
         waitingFor: Type.Array(Type.String(), {
-          description: "Owners that are away. Some of the copies stay until they are back.",
+          description: "IDs of owners that are down. Some misplaced keys are retained until these return.",
         }),
       },
-      { description: "Copies in partitions that it does not own." },
+      { description: "Keys stored in partitions that this node does not own." },
     ),
     recovery: Type.Object({
       recovering: Type.Boolean({
         description:
-          "True until this node has back what its disk lost. Its writes count, its answers to " +
-          "reads do not.",
+          "True until this node has recovered the data that its disk lost. Meanwhile it counts toward " +
+          "write quorums but not read quorums.",
       }),
       partitionsRemaining: Type.Integer({
-        description: "Partitions that were not yet compared with every co-owner. 0 if it is not recovering.",
+        description:
+          "Number of partitions not yet synchronized with every peer replica. 0 if the node is not " +
+          "recovering.",
       }),
       waitingFor: Type.Array(Type.String(), {
         description:
-          "Ids of members that must serve before obsolete databases are set aside. Otherwise empty.",
+          "IDs of members that must be serving before this node quarantines its stale databases. " +
+          "Otherwise empty.",
       }),
       peersAhead: Type.Array(Type.String(), {
         description:
-          "Ids of members that have passed a tombstone GC round which this node has not reached. It " +
-          "exchanges no data with them. Normally empty.",
+          "IDs of members that have passed a tombstone GC round that this node has not reached. This " +
+          "node exchanges no data with them. Normally empty.",
       }),
     }),
     redisUnsupported: Type.Optional(
-      Type.Array(Type.String(), { description: "What Redis clients asked for in vain in the last hour." }),
+      Type.Array(Type.String(), {
+        description: "Unsupported commands that Redis clients sent in the last hour.",
+      }),
     ),
     uptimeSeconds: Type.Number(),
   },
   { title: "AdminStatus" },
 );
-export type AdminStatus = Shape<typeof AdminStatus>;
+export type AdminStatus = Infer<typeof AdminStatus>;
 
 export const AdminMember = Type.Object(
   {
     ...NodeAddress.properties,
     version: Type.String(),
-    clientAddress: Type.String({ description: "host:port of its client listener. Empty if unknown." }),
+    clientAddress: Type.String({ description: "host:port of the client listener. Empty if unknown." }),
     state: Type.Enum(["active", "joining", "leaving", "none"], {
-      description: 'Its state in the ring. "none" if it is not a member.',
+      description: "Membership state in the ring, or `none` for a non-member.",
     }),
-    reachable: Type.Boolean({ description: "Whether this node can reach it now. True for itself." }),
+    reachable: Type.Boolean({
+      description: "Whether this node can currently reach the member. Always true for the node itself.",
+    }),
     self: Type.Boolean(),
-    believed: described(PeerStatus, {
-      description: 'What this node believes of it. "up" for itself. Other nodes may believe something else.',
+    status: withDescription(PeerStatus, {
+      description:
+        "Status according to this node's failure detector; other nodes may disagree. Always `up` for " +
+        "the node itself.",
     }),
     reason: Type.String({
       description:
-        "Why: heard, late, never_connected, disconnected, silent (sends nothing) or deaf " +
-        "(never answers).",
+        "Reason for `status`: `responsive`, `high_latency`, `never_connected`, " +
+        "`disconnected`, `timeout` (nothing is received from it) or `one_way_link` (it sends " +
+        "messages but never responds).",
     }),
     downSince: Type.Union([Type.String(), Type.Null()], {
-      description: "ISO 8601. Null if it is not believed down, or if it was never met.",
+      description: "ISO 8601. Null if the member is not marked down or has never been reached.",
     }),
     incarnation: Type.Integer({
       description:
-        "The incarnation that it says of itself. It grows with each start. 0 if nothing was " +
-        "heard of the node.",
+        "Self-reported incarnation number, which increases with every start. 0 if nothing is known " +
+        "about the node.",
     }),
-    condition: Type.String({
+    reportedState: Type.String({
       description:
-        "What it says of its own state (serving, recovering, draining, read_only, no_ring). " +
-        "Empty if unknown.",
+        "Self-reported state: serving, recovering, draining, read_only or no_ring. Empty if unknown.",
     }),
     suspectedBy: Type.Array(Type.String(), {
       description:
-        "Ids of nodes that say that they believe it down. Only nodes that are believed up " +
-        "here are listed.",
+        "IDs of the nodes that report this member as down. Lists only nodes that are up according to " +
+        "this node.",
     }),
   },
   { title: "AdminMember" },
 );
-export type AdminMember = Shape<typeof AdminMember>;
+export type AdminMember = Infer<typeof AdminMember>;
 
 /** GET /admin/v1/members: ring members and other known nodes, including this one, sorted by ID. */
 export const AdminMembers = Type.Object({ members: Type.Array(AdminMember) }, { title: "AdminMembers" });
-export type AdminMembers = Shape<typeof AdminMembers>;
+export type AdminMembers = Infer<typeof AdminMembers>;
 
 /** GET /admin/v1/preference-list/{bucket}/{key} */
 export const AdminPreferenceList = Type.Object(
@@ -414,7 +446,7 @@ export const AdminPreferenceList = Type.Object(
   },
   { title: "AdminPreferenceList" },
 );
-export type AdminPreferenceList = Shape<typeof AdminPreferenceList>;
+export type AdminPreferenceList = Infer<typeof AdminPreferenceList>;
 
 const PARTITION_COUNTS = Array.from({ length: 14 }, (_, i) => 8 * 2 ** i);
 
@@ -423,47 +455,50 @@ export const BootstrapRingRequest = Type.Object(
   {
     clusterId: Type.String({
       pattern: "^[a-z0-9-]{1,63}$",
-      description: "1 to 63 lower-case letters, digits and `-`.",
+      description: "1 to 63 lowercase letters, digits or hyphens.",
     }),
     members: nodeIds({
       minItems: 1,
       maxItems: 1_000,
-      description: "Ids of 1 to 1,000 different nodes, with this one.",
+      description: "IDs of 1 to 1,000 distinct nodes, including this one.",
     }),
     partitions: Type.Optional(
       Type.Unsafe<number>({
         enum: PARTITION_COUNTS,
-        description: "Q: a power of two from 8 to 65,536. The default is 256. Fixed for the cluster's life.",
+        description: "Q: a power of two from 8 to 65,536. Defaults to 256. Cannot be changed later.",
       }),
     ),
     replicas: Type.Optional(
       Type.Integer({
         minimum: 1,
         maximum: 7,
-        description: "N: 1 to 7. The default is 3. Fixed for the cluster's life.",
+        description: "N: 1 to 7. Defaults to 3. Cannot be changed later.",
       }),
     ),
   },
   { title: "BootstrapRingRequest", ...closed },
 );
-export type BootstrapRingRequest = Shape<typeof BootstrapRingRequest>;
+export type BootstrapRingRequest = Infer<typeof BootstrapRingRequest>;
 
 /** The 200 response. Bootstrapping the same ring again returns the same response. */
 export const BootstrapRingResult = Type.Object(
   { clusterId: Type.String(), epoch: Type.Integer(), hash: Type.String() },
   { title: "BootstrapRingResult" },
 );
-export type BootstrapRingResult = Shape<typeof BootstrapRingResult>;
+export type BootstrapRingResult = Infer<typeof BootstrapRingResult>;
 
 /**
  * POST /admin/v1/stale-data/accept: accepts the node's data even though its GC epoch is behind. Idempotent.
  */
-export const AcceptStaleDataResult = Type.Object({ kept: Type.Literal(true) }, { title: "AcceptStaleDataResult" });
-export type AcceptStaleDataResult = Shape<typeof AcceptStaleDataResult>;
+export const AcceptStaleDataResult = Type.Object(
+  { accepted: Type.Literal(true) },
+  { title: "AcceptStaleDataResult" },
+);
+export type AcceptStaleDataResult = Infer<typeof AcceptStaleDataResult>;
 
 /** Request and 200 response of POST /admin/v1/identity, by which an empty node adopts a lost node's ID. */
 export const AdoptedIdentity = Type.Object(
   { id: Type.With(nodeId, { description: "UUID of the member whose volume was lost." }) },
   { title: "AdoptedIdentity", ...closed },
 );
-export type AdoptedIdentity = Shape<typeof AdoptedIdentity>;
+export type AdoptedIdentity = Infer<typeof AdoptedIdentity>;

@@ -1,13 +1,15 @@
 /** JSON schemas for users and their permissions. Part of the admin API contract (see admin.ts). */
 import { Type } from "typebox";
-import { closed, dictionary, type Shape } from "./schema.ts";
+import { closed, dictionary, type Infer } from "./schema.ts";
 
 const AccessPassword = Type.Object(
   {
-    sha256: Type.String({ description: "SHA-256 of the password, as 64 hex digits in lower case." }),
-    until: Type.Optional(
+    sha256: Type.String({ description: "SHA-256 of the password, as 64 lowercase hex digits." }),
+    expiresAt: Type.Optional(
       Type.String({
-        description: "When it ends: ISO 8601 in UTC, such as 2030-01-31T10:00:00Z. Without it, never.",
+        description:
+          "Expiry time as ISO 8601 in UTC, such as 2030-01-31T10:00:00Z. If omitted, the password never " +
+          "expires.",
       }),
     ),
   },
@@ -16,25 +18,25 @@ const AccessPassword = Type.Object(
 
 const BucketPermissions = Type.Object(
   {
-    name: Type.String({ description: "A bucket, or the beginning of names before one final `*`." }),
-    can: Type.Array(Type.Enum(["read", "write"]), { minItems: 1, maxItems: 2 }),
+    name: Type.String({ description: "A bucket name, or a name prefix followed by `*`." }),
+    permissions: Type.Array(Type.Enum(["read", "write"]), { minItems: 1, maxItems: 2 }),
   },
   { title: "BucketPermissions", ...closed },
 );
-export type BucketPermissions = Shape<typeof BucketPermissions>;
+export type BucketPermissions = Infer<typeof BucketPermissions>;
 
 export const AccessUser = Type.Object(
   {
     passwords: Type.Array(AccessPassword, {
       minItems: 1,
       maxItems: 8,
-      description: "Each of them is good, so that one can be replaced without a gap.",
+      description: "All listed passwords are valid, which allows rotation without downtime.",
     }),
     buckets: Type.Array(BucketPermissions, { maxItems: 256 }),
   },
   { title: "AccessUser", ...closed },
 );
-export type AccessUser = Shape<typeof AccessUser>;
+export type AccessUser = Infer<typeof AccessUser>;
 
 /**
  * The ACL: response of GET /admin/v1/access and body of PUT /admin/v1/access, which any node accepts. The
@@ -49,19 +51,19 @@ export type AccessUser = Shape<typeof AccessUser>;
 export const AccessRules = Type.Object(
   {
     anonymous: Type.Enum(["none", "read", "write"], {
-      description: "What requests without credentials may do in every bucket. `write`: read and write.",
+      description: "Permission of unauthenticated requests, in every bucket. `write` includes `read`.",
     }),
     users: dictionary(AccessUser, {
-      description: "By name. The user `cluster` always exists, and is not here.",
+      description: "Users by name. The built-in user `cluster` is not listed.",
     }),
   },
   { title: "AccessRules", ...closed },
 );
-export type AccessRules = Shape<typeof AccessRules>;
+export type AccessRules = Infer<typeof AccessRules>;
 
 /** Identifies one revision of the ACL. The higher version wins, and the higher hash breaks ties. */
 export const AccessVersion = Type.Object(
   { version: Type.Integer(), hash: Type.String() },
   { title: "AccessVersion" },
 );
-export type AccessVersion = Shape<typeof AccessVersion>;
+export type AccessVersion = Infer<typeof AccessVersion>;

@@ -1,83 +1,92 @@
 import { Type } from "typebox";
 import { NodeState, PeerStatus } from "./admin.ts";
-import { FINDING_LEVELS } from "./findings.ts";
+import { ISSUE_SEVERITIES } from "./health-issues.ts";
 import { RingChangeProgress } from "./ring.ts";
-import { described, dictionary, type Shape } from "./schema.ts";
+import { withDescription, dictionary, type Infer } from "./schema.ts";
 
 /** JSON schemas of GET /admin/v1/cluster. Part of the admin API contract (see admin.ts). */
 
-
 export const ClusterRing = Type.Object(
   {
-    generation: Type.Integer({ description: "Counts the recoveries from a lost majority." }),
+    generation: Type.Integer({
+      description: "Number of times the ring was recovered after losing a majority.",
+    }),
     epoch: Type.Integer(),
     hash: Type.String(),
     partitions: Type.Integer(),
     replicas: Type.Integer(),
     members: Type.Integer(),
     readQuorum: Type.Integer({
-      description: "R and W of requests that do not name them, at the asked node.",
+      description: "Default R on the reporting node. `writeQuorum` is its default W.",
     }),
     writeQuorum: Type.Integer(),
     owners: Type.Optional(
       Type.Array(Type.Array(Type.Integer()), {
         description:
-          "Only with `?owners=true`: for each partition, the indexes into `nodes` of those that " +
-          "are read. It is long, and changes only with `hash`.",
+          "Only with `?owners=true`: for each partition, the indexes into `nodes` of the owners " +
+          "that serve reads. The list is large and changes only when `hash` does.",
       }),
     ),
   },
   { title: "ClusterRing" },
 );
-export type ClusterRing = Shape<typeof ClusterRing>;
+export type ClusterRing = Infer<typeof ClusterRing>;
 
 export const NodeTrends = Type.Object(
   {
     shedRatio: Type.Number({
-      description: "Part of the last minute's requests that it refused for load. 0 after a mere burst.",
+      description:
+        "Fraction of the last minute's requests that the node shed. 0 if the overload was only a brief burst.",
     }),
     timeToFullMs: Type.Union([Type.Number(), Type.Null()], {
-      description: "When its disk is full, if it fills as in the last hour. Null if it does not.",
+      description:
+        "Estimated time until the disk is full, at the last hour's growth rate. Null if usage is not growing.",
     }),
-    siblings: Type.Number({ description: "The greatest p99 of values in a get, in the last minute." }),
-    clockOffsetSeconds: Type.Number({ description: "How far it is ahead of the median of the members." }),
+    siblings: Type.Number({ description: "Highest p99 of siblings per get in the last minute." }),
+    clockOffsetSeconds: Type.Number({
+      description: "How far the node's clock is ahead of the median of the members' clocks.",
+    }),
     certificateDaysRemaining: Type.Union([Type.Number(), Type.Null()], {
-      description: "Days until its certificate for clients ends. Null without one.",
+      description: "Days until the certificate on the client port expires. Null if there is none.",
     }),
   },
   { title: "NodeTrends" },
 );
-export type NodeTrends = Shape<typeof NodeTrends>;
+export type NodeTrends = Infer<typeof NodeTrends>;
 
 /** The summary that a node sends about itself to the reporting node. Built from memory; at most 4 KiB. */
 export const NodeReport = Type.Object(
   {
-    ringHash: Type.String({ description: "Empty without a ring." }),
+    ringHash: Type.String({ description: "Empty if the node has no ring." }),
     ringGeneration: Type.Integer(),
     ringEpoch: Type.Integer(),
-    keys: Type.Integer({ description: "With tombstones and misplaced copies." }),
+    keys: Type.Integer({ description: "Includes tombstones and misplaced keys." }),
     tombstones: Type.Integer(),
     bytes: Type.Number(),
     freeBytes: Type.Number(),
-    hintFor: dictionary(Type.Integer(), {
-      description: "Writes that it keeps for others, by id of the owner. The 32 owners with most writes.",
+    hintsByOwner: dictionary(Type.Integer(), {
+      description:
+        "Number of hints stored on this node, by owner ID. Limited to the 32 owners with the most hints.",
     }),
     partitionsRemaining: Type.Integer({
-      description: "Partitions that a disk lost and that are not back yet. 0 if none.",
+      description: "Number of partitions still to be recovered after data loss. 0 if none.",
     }),
-    unequal: Type.Array(Type.Object({ with: Type.String(), ageMs: Type.Number() }), {
-      description: "Ids of co-owners whose copies were not found equal for an hour. The 8 that wait longest.",
+    outOfSync: Type.Array(Type.Object({ peer: Type.String(), lastSyncAgeMs: Type.Number() }), {
+      description:
+        "Peer replicas, by ID, that have not been in sync with this node for over an hour. Limited to " +
+        "the 8 with the oldest sync.",
     }),
     peersAhead: Type.Array(Type.String(), {
-      description: "Ids of up to 8 members whose tombstone GC clock is ahead, so that no data is exchanged.",
+      description:
+        "IDs of up to 8 members whose tombstone GC epoch is ahead, so that no data is exchanged with them.",
     }),
-    aclError: Type.String({ description: "Why it lets no client in. Empty if it does." }),
+    aclError: Type.String({ description: "Why the node denies all clients. Empty if its ACL is usable." }),
     uptimeSeconds: Type.Number(),
     trends: Type.Optional(NodeTrends),
   },
   { title: "NodeReport" },
 );
-export type NodeReport = Shape<typeof NodeReport>;
+export type NodeReport = Infer<typeof NodeReport>;
 
 export const ClusterNode = Type.Object(
   {
@@ -86,65 +95,70 @@ export const ClusterNode = Type.Object(
     zone: Type.String(),
     clientAddress: Type.String({ description: "host:port. Empty if unknown." }),
     version: Type.String(),
-    member: Type.Enum(["active", "joining", "leaving", "none"], {
-      description: 'Its state in the ring. "none" if it is not a member.',
+    membership: Type.Enum(["active", "joining", "leaving", "none"], {
+      description: "Membership state in the ring, or `none` for a non-member.",
     }),
-    answered: Type.Boolean({
-      description: "False if it was silent for 800 ms. Then the fields of `report` are missing.",
+    responded: Type.Boolean({
+      description: "False if the node did not respond within 800 ms, in which case `report` is null.",
     }),
     state: Type.Union([NodeState, Type.Literal("")], {
-      description: "What it says of itself. If it did not answer: what it said last, empty if unknown.",
+      description:
+        "Self-reported state. If the node did not respond, its last known state, or empty if unknown.",
     }),
-    stateReason: Type.String({ description: "Why it is not simply serving, for people." }),
-    believed: described(PeerStatus, {
-      description: "What the asked node believes of it, and why: see AdminMember.",
+    stateReason: Type.String({
+      description: "Human-readable explanation of the state, if the node is not serving normally.",
+    }),
+    status: withDescription(PeerStatus, {
+      description:
+        "Status according to the reporting node's failure detector. See AdminMember for this and for " +
+        "`reason`.",
     }),
     reason: Type.String(),
     downSince: Type.Union([Type.String(), Type.Null()], {
-      description: "ISO 8601. Null if it is not believed down, or if it was never met.",
+      description: "ISO 8601. Null if the node is not marked down or has never been reached.",
     }),
-    suspectedBy: Type.Array(Type.String(), { description: "Other nodes that believe it down." }),
-    pendingHints: Type.Integer({ description: "Writes that others keep for it until it is back." }),
+    suspectedBy: Type.Array(Type.String(), { description: "Other nodes that have marked this node down." }),
+    pendingHints: Type.Integer({ description: "Number of hints that other nodes hold for this node." }),
     report: Type.Union([NodeReport, Type.Null()]),
   },
   { title: "ClusterNode" },
 );
-export type ClusterNode = Shape<typeof ClusterNode>;
+export type ClusterNode = Infer<typeof ClusterNode>;
 
 export const HealthStatus = Type.Enum(["ok", "degraded", "down"], { title: "HealthStatus" });
-export type HealthStatus = Shape<typeof HealthStatus>;
+export type HealthStatus = Infer<typeof HealthStatus>;
 
-export type HealthIssueCode = keyof typeof FINDING_LEVELS;
+export type HealthIssueCode = keyof typeof ISSUE_SEVERITIES;
 export const HealthIssueCode = Type.Unsafe<HealthIssueCode>({
-  enum: Object.keys(FINDING_LEVELS),
+  enum: Object.keys(ISSUE_SEVERITIES),
   title: "HealthIssueCode",
 });
 
-export const Finding = Type.Object(
+export const HealthIssue = Type.Object(
   {
     code: HealthIssueCode,
-    level: HealthStatus,
-    nodes: Type.Array(Type.String(), { description: "Names of the nodes that it is about." }),
-    text: Type.String(),
-    next: Type.String({ description: "What to do about it. Empty if nothing." }),
+    severity: HealthStatus,
+    nodes: Type.Array(Type.String(), { description: "Names of the affected nodes." }),
+    message: Type.String(),
+    action: Type.String({ description: "Recommended action. Empty if none is needed." }),
   },
-  { title: "Finding" },
+  { title: "HealthIssue" },
 );
-export type Finding = Shape<typeof Finding>;
+export type HealthIssue = Infer<typeof HealthIssue>;
 
 export const ClusterHealth = Type.Object(
   {
-    level: described(HealthStatus, {
+    status: withDescription(HealthStatus, {
       description:
-        "`down`: some keys cannot be read or written. `degraded`: all can, but something " +
-        "wants a person.",
+        "`down`: some keys cannot be read or written. `degraded`: all keys are available, but " +
+        "something needs an administrator's attention.",
     }),
-    headline: Type.String({ description: "One sentence or two: first whether users are hurt." }),
-    findings: Type.Array(Finding, { description: "The worst first." }),
+    summary: Type.String({ description: "One or two sentences, starting with the impact on clients." }),
+    issues: Type.Array(HealthIssue, { description: "Sorted by severity, most severe first." }),
   },
   { title: "ClusterHealth" },
 );
-export type ClusterHealth = Shape<typeof ClusterHealth>;
+export type ClusterHealth = Infer<typeof ClusterHealth>;
 
 /**
  * GET /admin/v1/cluster: the entire cluster as seen by the reporting node, which queries all other nodes in
@@ -156,14 +170,14 @@ export type ClusterHealth = Shape<typeof ClusterHealth>;
 export const AdminCluster = Type.Object(
   {
     reportedBy: Type.String(),
-    verdict: ClusterHealth,
-    clusterId: Type.String({ description: "Empty without a ring." }),
+    health: ClusterHealth,
+    clusterId: Type.String({ description: "Empty if there is no ring." }),
     ring: Type.Union([ClusterRing, Type.Null()]),
     change: Type.Union([RingChangeProgress, Type.Null()], {
-      description: "The change of the ring that is under way.",
+      description: "The ring change in progress, if any.",
     }),
-    nodes: Type.Array(ClusterNode, { description: "Members, and other nodes that are connected. By name." }),
+    nodes: Type.Array(ClusterNode, { description: "Members and other connected nodes, sorted by name." }),
   },
   { title: "AdminCluster" },
 );
-export type AdminCluster = Shape<typeof AdminCluster>;
+export type AdminCluster = Infer<typeof AdminCluster>;

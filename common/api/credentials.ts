@@ -7,7 +7,6 @@ import { createHmac, timingSafeEqual } from "node:crypto";
  * accepts yields valid credentials.
  */
 
-
 const ADMIN_TOKEN_LABEL = "dynamokv admin";
 
 /**
@@ -39,29 +38,31 @@ export const MIN_PASSWORD_LENGTH = 32;
  * everything before it.
  */
 const CONSOLE_LABEL = "dynamokv console";
-export const SIGN_IN_SECONDS = 8 * 60 * 60;
+export const CONSOLE_TOKEN_TTL_SECONDS = 8 * 60 * 60;
 
 /**
  * `viewer` can read user data. `editor` can also use the console's actions: replace values, and add or remove
  * nodes. Everything else requires the admin token.
  */
-export type Role = "view" | "act";
+export type Role = "viewer" | "editor";
 
 /** `secretKey` is one key of the cluster secret. */
-export function signIn(secretKey: Uint8Array, nowMs: number, role: Role): string {
-  const said = `${role}.${Math.floor(nowMs / 1_000) + SIGN_IN_SECONDS}`;
-  return `${said}.${macOf(said, secretKey)}`;
+export function createConsoleToken(secretKey: Uint8Array, nowMs: number, role: Role): string {
+  const payload = `${role}.${Math.floor(nowMs / 1_000) + CONSOLE_TOKEN_TTL_SECONDS}`;
+  return `${payload}.${computeMac(payload, secretKey)}`;
 }
 
 /** Returns the token's role, or undefined if the token has expired or was not signed with this key. */
-export function signedInAs(token: string, secretKey: Uint8Array, nowMs: number): Role | undefined {
-  const [, said, role, end, mac] = /^((view|act)\.(\d{1,12}))\.([\w-]{43})$/.exec(token) ?? [];
-  if (said === undefined || mac === undefined || Number(end) * 1_000 <= nowMs) return undefined;
-  return timingSafeEqual(Buffer.from(mac), Buffer.from(macOf(said, secretKey))) ? (role as Role) : undefined;
+export function verifyConsoleToken(token: string, secretKey: Uint8Array, nowMs: number): Role | undefined {
+  const [, payload, role, expiry, mac] = /^((viewer|editor)\.(\d{1,12}))\.([\w-]{43})$/.exec(token) ?? [];
+  if (payload === undefined || mac === undefined || Number(expiry) * 1_000 <= nowMs) return undefined;
+  return timingSafeEqual(Buffer.from(mac), Buffer.from(computeMac(payload, secretKey)))
+    ? (role as Role)
+    : undefined;
 }
 
-function macOf(said: string, secretKey: Uint8Array): string {
-  return createHmac("sha256", secretKey).update(`${CONSOLE_LABEL} ${said}`).digest("base64url");
+function computeMac(payload: string, secretKey: Uint8Array): string {
+  return createHmac("sha256", secretKey).update(`${CONSOLE_LABEL} ${payload}`).digest("base64url");
 }
 
 /**
@@ -89,7 +90,7 @@ const ISO_DATE = /^\d{4}-\d{2}-\d{2}(T\d{2}:\d{2}(:\d{2}(\.\d+)?)?(Z|[+-]\d{2}:\
 export function parseSecretKeys(text: string): { keys: SecretKey[]; problems: string[] } {
   const keys: SecretKey[] = [];
   const problems: string[] = [];
-  const lineOfId = new Map<number, number>();
+  const lineById = new Map<number, number>();
   text.split("\n").forEach((raw, index) => {
     const line = raw.replace(/#.*$/, "").trim();
     if (line === "") return;
@@ -98,37 +99,37 @@ export function parseSecretKeys(text: string): { keys: SecretKey[]; problems: st
       problems.push(`line ${index + 1}: ${parsed}`);
       return;
     }
-    const earlier = lineOfId.get(parsed.id);
-    if (earlier !== undefined)
-      problems.push(`line ${index + 1}: key id ${parsed.id} was given on line ${earlier}`);
-    lineOfId.set(parsed.id, index + 1);
+    const earlierLine = lineById.get(parsed.id);
+    if (earlierLine !== undefined)
+      problems.push(`line ${index + 1}: key ID ${parsed.id} is already defined on line ${earlierLine}`);
+    lineById.set(parsed.id, index + 1);
     keys.push(parsed);
   });
   if (problems.length === 0 && !keys.some((key) => key.retiredMs === undefined)) {
-    problems.push("no key in use (give at least one line without `retired`)");
+    problems.push("no active key (at least one key must not be `retired`)");
   }
   return { keys, problems };
 }
 
 /** Returns the contents of a secret file with a single key. `bytes` should be 32 random bytes. */
-export function secretFileText(bytes: Uint8Array): string {
+export function formatSecretFile(bytes: Uint8Array): string {
   return `1 ${Buffer.from(bytes).toString("base64")}\n`;
 }
 
 /** Returns the key or an error message. The message never includes key material. */
 function parseLine(line: string): SecretKey | string {
   const words = line.split(/\s+/);
-  const isKeyAlone = words.length === 1 && !/^\d{1,3}$/.test(line);
-  const [idText, base64, retired, date, ...rest] = isKeyAlone ? ["1", line] : words;
-  if (!/^\d{1,3}$/.test(idText!) || Number(idText) > 255) return "the key id must be a number from 0 to 255";
-  if (base64 === undefined) return "the key is missing after its id";
-  if (!BASE64.test(base64)) return "the key is not base64 (with padding)";
+  const isBareKey = words.length === 1 && !/^\d{1,3}$/.test(line);
+  const [idText, base64, retired, date, ...rest] = isBareKey ? ["1", line] : words;
+  if (!/^\d{1,3}$/.test(idText!) || Number(idText) > 255) return "key ID must be an integer from 0 to 255";
+  if (base64 === undefined) return "missing key after the key ID";
+  if (!BASE64.test(base64)) return "key is not valid padded base64";
   const bytes = new Uint8Array(Buffer.from(base64, "base64"));
   if (bytes.length < MIN_KEY_BYTES)
-    return `the key has ${bytes.length} bytes, at least ${MIN_KEY_BYTES} are needed`;
+    return `key is ${bytes.length} bytes long; at least ${MIN_KEY_BYTES} are required`;
   if (retired === undefined) return { id: Number(idText), bytes, retiredMs: undefined };
-  if (retired !== "retired" || rest.length > 0) return "after the key only `retired <ISO date>` may follow";
+  if (retired !== "retired" || rest.length > 0) return "only `retired <ISO date>` may follow the key";
   const retiredMs = ISO_DATE.test(date ?? "") ? Date.parse(date!) : NaN;
-  if (Number.isNaN(retiredMs)) return "`retired` needs an ISO date, such as 2026-01-31";
+  if (Number.isNaN(retiredMs)) return "`retired` requires an ISO date, such as 2026-01-31";
   return { id: Number(idText), bytes, retiredMs };
 }

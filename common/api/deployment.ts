@@ -22,7 +22,7 @@ export const SECRET_FIELD = "cluster-secret";
 /** The CA certificate that clients trust. */
 export const CA_FIELD = "ca.crt";
 /** The CA certificate together with its private key. Only nodes get this file. */
-export const AUTHORITY_FIELD = "issuer.pem";
+export const ISSUER_FIELD = "issuer.pem";
 export const CONTAINER_SECRET_FILE = `${CONTAINER_SECRET_DIRECTORY}/${SECRET_FIELD}`;
 export const CONTAINER_TEMPORARY_DIRECTORY = "/tmp";
 
@@ -107,7 +107,7 @@ export const METRICS_PATH = "/metrics";
 export const NODE_IDENTITY_FILE = "node.json";
 
 /** @param createdAt ISO 8601; informational only */
-export function nodeIdentityText(id: string, createdAt: string): string {
+export function formatNodeIdentity(id: string, createdAt: string): string {
   return `${JSON.stringify({ id, createdAt })}\n`;
 }
 
@@ -120,6 +120,6 @@ export function isLoopback(host: string): boolean {
  * How long a node caches its view of the cluster. All clients share the cached view, so a hundred browsers
  * put no more load on the cluster than one.
  */
-export function sharedLookMs(nodes: number): number {
+export function clusterViewCacheMs(nodes: number): number {
   return nodes > 100 ? 5_000 : 1_000;
 }

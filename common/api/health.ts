@@ -1,6 +1,6 @@
-import { shownDuration } from "../format.ts";
-import type { ClusterNode, ClusterRing, ClusterHealth, Finding, HealthStatus } from "./cluster.ts";
-import { FINDING_LEVELS } from "./findings.ts";
+import { formatDuration } from "../format.ts";
+import type { ClusterNode, ClusterRing, ClusterHealth, HealthIssue, HealthStatus } from "./cluster.ts";
+import { ISSUE_SEVERITIES } from "./health-issues.ts";
 import type { RingChangeProgress } from "./ring.ts";
 
 /**
@@ -8,9 +8,8 @@ import type { RingChangeProgress } from "./ring.ts";
  * the impact on clients first, then each issue and its recommended action.
  */
 
-
 /** The input to the health rules: the cluster as seen by one node. */
-export interface ClusterPicture {
+export interface ClusterSnapshot {
   readonly reportedBy: string;
   readonly ring: ClusterRing | null;
   /**
@@ -30,66 +29,71 @@ export interface ClusterPicture {
   readonly nowMs: number;
 }
 
-export function verdictOf(picture: ClusterPicture): ClusterHealth {
-  const findings = RULES.flatMap((rule) => rule(picture))
-    .map(withLevel)
-    .toSorted((a, b) => LEVELS.indexOf(a.level) - LEVELS.indexOf(b.level));
-  const [worst] = findings;
-  if (worst === undefined || worst.level === "ok")
-    return { level: "ok", headline: "Every key is served by all of its owners.", findings };
+export function evaluateHealth(snapshot: ClusterSnapshot): ClusterHealth {
+  const issues = RULES.flatMap((rule) => rule(snapshot))
+    .map(withSeverity)
+    .toSorted((a, b) => SEVERITY_ORDER.indexOf(a.severity) - SEVERITY_ORDER.indexOf(b.severity));
+  const [worst] = issues;
+  if (worst === undefined || worst.severity === "ok")
+    return { status: "ok", summary: "All keys are available on all replicas.", issues };
   // A summary that mentioned only reads would imply that writes still succeed.
-  const alsoWrites = findings.slice(1).some(({ code }) => code === "write_quorum_lost");
-  if (worst.level === "down")
-    return { level: "down", headline: worst.text + (alsoWrites ? " Nothing can be written." : ""), findings };
+  const writesAlsoFail = issues.slice(1).some(({ code }) => code === "write_quorum_lost");
+  if (worst.severity === "down")
+    return {
+      status: "down",
+      summary: worst.message + (writesAlsoFail ? " Writes are unavailable." : ""),
+      issues,
+    };
   // Conditional writes need a majority of the owners themselves, in both replica sets during a ring change.
-  const { failingConditionalPartitions: failing } = picture.writes;
-  const served =
-    failing === 0
-      ? "Every key is served."
-      : `HTTP gets and puts succeed, but Redis writes and requests with pw fail in ${failing} of ${picture.owners.length} partitions.`;
-  return { level: "degraded", headline: `${served} ${worst.text}`, findings };
+  const { failingConditionalPartitions: failingPartitions } = snapshot.writes;
+  const availability =
+    failingPartitions === 0
+      ? "All keys are available."
+      : `HTTP gets and puts succeed, but Redis writes and requests with pw fail in ${failingPartitions} of ` +
+        `${snapshot.owners.length} partitions.`;
+  return { status: "degraded", summary: `${availability} ${worst.message}`, issues };
 }
 
 /** Most severe first. */
-const LEVELS: readonly HealthStatus[] = ["down", "degraded", "ok"];
-const MAX_NAMED = 3;
+const SEVERITY_ORDER: readonly HealthStatus[] = ["down", "degraded", "ok"];
+const MAX_LISTED_NAMES = 3;
 /** For this long after startup, a node that is not serving yet counts as starting rather than unhealthy. */
 const STARTING_SECONDS = 30;
 /** These two thresholds match the corresponding alerts. */
-const MAX_REFUSED_SHARE = 0.01;
-const MIN_FULL_IN_MS = 86_400_000;
+const MAX_SHED_RATIO = 0.01;
+const MIN_TIME_TO_FULL_MS = 86_400_000;
 
-type Found = Omit<Finding, "level">;
-type Rule = (picture: ClusterPicture) => Found[];
+type DetectedIssue = Omit<HealthIssue, "severity">;
+type Rule = (snapshot: ClusterSnapshot) => DetectedIssue[];
 
-export function withLevel(found: Found): Finding {
-  return { ...found, level: FINDING_LEVELS[found.code] };
+export function withSeverity(issue: DetectedIssue): HealthIssue {
+  return { ...issue, severity: ISSUE_SEVERITIES[issue.code] };
 }
 
 const noRing: Rule = ({ ring, reportedBy, nodes }) => {
   if (ring !== null) return [];
   const member = nodes.find(({ report }) => report !== null && report.ringHash !== "");
-  const finding = { code: "no_ring" } as const;
+  const issue = { code: "no_ring" } as const;
   if (member === undefined)
     return [
       {
-        ...finding,
+        ...issue,
         nodes: [],
-        text: "The nodes have not formed a ring yet, so nothing is served.",
-        next: "On Kubernetes the operator forms it. Elsewhere run `dynamokv ring bootstrap`.",
+        message: "The ring has not been bootstrapped yet, so no requests are served.",
+        action: "On Kubernetes, the operator bootstraps the ring. Elsewhere, run `dynamokv ring bootstrap`.",
       },
     ];
   return [
     {
-      ...finding,
+      ...issue,
       nodes: [reportedBy],
-      text: `${reportedBy} is not in the ring, so it cannot judge the cluster.`,
-      next: `Ask ${member.name}, or let ${reportedBy} join with \`dynamokv ring join\`.`,
+      message: `${reportedBy} is not in the ring, so it cannot report on cluster health.`,
+      action: `Query ${member.name} instead, or add ${reportedBy} with \`dynamokv ring join\`.`,
     },
   ];
 };
 
-const twoRings: Rule = ({ ring, nodes }) => {
+const splitBrain: Rule = ({ ring, nodes }) => {
   if (ring === null) return [];
   // A node on an older epoch or generation is merely lagging. Nodes outside this ring are checked too,
   // because if both sides of a network partition were recovered, neither side lists the other.
@@ -99,67 +103,74 @@ const twoRings: Rule = ({ ring, nodes }) => {
       report.ringEpoch === ring.epoch &&
       report.ringHash !== ring.hash,
   );
-  const same = nodes.find(({ report }) => report?.ringHash === ring.hash);
-  if (others.length === 0 || same === undefined) return [];
-  const names = [same, ...others].map(({ name }) => name);
+  const matching = nodes.find(({ report }) => report?.ringHash === ring.hash);
+  if (others.length === 0 || matching === undefined) return [];
+  const names = [matching, ...others].map(({ name }) => name);
   return [
     {
       code: "split_brain",
       nodes: names,
-      text: `${listed(names)} have different rings.`,
-      next: "Keep all volumes, and let clients write to one side only. Then follow the runbook.",
+      message: `${formatList(names)} have conflicting rings.`,
+      action: "Preserve all volumes and direct client writes to one side only. Then follow the runbook.",
     },
   ];
 };
 
 const quorumLost: Rule = ({ ring, owners, nodes }) => {
   if (ring === null) return [];
-  const unserved = unservedPartitions({ ...ring, owners }, (index) => canRead(nodes[index]!));
-  if (unserved === 0) return [];
-  const missing = nodes.filter((node) => node.member !== "none" && !canRead(node)).map(({ name }) => name);
+  const unavailable = countUnavailablePartitions({ ...ring, owners }, (index) => canRead(nodes[index]!));
+  if (unavailable === 0) return [];
+  const missing = nodes
+    .filter((node) => node.membership !== "none" && !canRead(node))
+    .map(({ name }) => name);
   return [
     {
       code: "quorum_lost",
       nodes: missing,
-      text: `Reads in ${unserved} of ${ring.partitions} partitions fail or may be out of date: ${listed(missing)} cannot be read.`,
-      next: `Bring ${listed(missing)} back.`,
+      message:
+        `Reads in ${unavailable} of ${ring.partitions} partitions fail or may return stale data: ` +
+        `${formatList(missing)} cannot serve reads.`,
+      action: `Bring ${formatList(missing)} back online.`,
     },
   ];
 };
 
-const writesRefused: Rule = ({ writes, nodes }) => {
+const writeQuorumLost: Rule = ({ writes, nodes }) => {
   if (writes.failingPartitions === 0) return [];
-  const writable = nodes.filter((node) => node.member !== "none" && canWrite(node)).length;
-  const those = writable === 1 ? "1 node takes writes" : `${writable} nodes take writes`;
+  const writable = nodes.filter((node) => node.membership !== "none" && canWrite(node)).length;
+  const writableText = writable === 1 ? "1 node accepts writes" : `${writable} nodes accept writes`;
   return [
     {
       code: "write_quorum_lost",
-      nodes: nodes.filter((node) => node.member !== "none" && !canWrite(node)).map(({ name }) => name),
-      text: `Nothing can be written: ${those}, and a write needs ${writes.w}.`,
-      next: "Bring nodes back, or free space on their disks.",
+      nodes: nodes.filter((node) => node.membership !== "none" && !canWrite(node)).map(({ name }) => name),
+      message: `Writes are unavailable: ${writableText}, but the write quorum is ${writes.w}.`,
+      action: "Bring nodes back online, or free up space on their disks.",
     },
   ];
 };
 
-const nodeAway: Rule = ({ nodes, nowMs }) => {
-  const away = nodes.filter((node) => node.member !== "none" && isAway(node));
-  const names = away.map(({ name }) => name);
-  const [them, run] = names.length === 1 ? [names[0], "it runs"] : ["them", "they run"];
-  const next = `Start ${them} again, or mend the network if ${run}. A node that is gone for good leaves with \`dynamokv ring leave\`.`;
-  const finding = { code: "node_down", nodes: names, next } as const;
-  const [first, ...more] = away;
+const nodeDown: Rule = ({ nodes, nowMs }) => {
+  const downNodes = nodes.filter((node) => node.membership !== "none" && isDown(node));
+  const names = downNodes.map(({ name }) => name);
+  const [subject, runningText] =
+    names.length === 1 ? [names[0], "it is running"] : ["them", "they are running"];
+  const action =
+    `Restart ${subject}, or fix the network if ${runningText}. Remove a permanently lost node with \`dynamokv ring ` +
+    "leave`.";
+  const issue = { code: "node_down", nodes: names, action } as const;
+  const [first, ...more] = downNodes;
   if (first === undefined) return [];
-  if (more.length > 0) return [{ ...finding, text: `${listed(names)} are away.` }];
+  if (more.length > 0) return [{ ...issue, message: `${formatList(names)} are down.` }];
   const { name, downSince, reason } = first;
-  const since = downSince === null ? "is away" : `has been away for ${sinceText(downSince, nowMs)}`;
-  return [{ ...finding, text: `${name} ${since}: ${REASONS[reason] ?? reason}.` }];
+  const since = downSince === null ? "is down" : `has been down for ${formatElapsed(downSince, nowMs)}`;
+  return [{ ...issue, message: `${name} ${since}: ${DOWN_REASONS[reason] ?? reason}.` }];
 };
 
-const REASONS: Readonly<Record<string, string>> = {
-  never_connected: "it was never reached",
+const DOWN_REASONS: Readonly<Record<string, string>> = {
+  never_connected: "it has never been reached",
   disconnected: "its connection closed",
-  silent: "it sends nothing",
-  deaf: "it does not answer",
+  timeout: "it is unresponsive",
+  one_way_link: "it sends messages but does not respond to requests",
 };
 
 const diskFull: Rule = ({ nodes }) =>
@@ -168,8 +179,9 @@ const diskFull: Rule = ({ nodes }) =>
     .map(({ name, stateReason }) => ({
       code: "disk_full",
       nodes: [name],
-      text: `${name} refuses writes: ${stateReason || "its disk is full"}.`,
-      next: "Free space on its volume, or enlarge it. It then takes writes again by itself.",
+      message: `${name} rejects writes: ${stateReason || "its disk is full"}.`,
+      action:
+        "Free up space on its volume or expand it. The node then resumes accepting writes automatically.",
     }));
 
 const dataRecovering: Rule = ({ nodes, ring }) =>
@@ -178,22 +190,22 @@ const dataRecovering: Rule = ({ nodes, ring }) =>
     .map(({ name, report }) => ({
       code: "data_recovering",
       nodes: [name],
-      text:
-        `${name} lost data and copies it back` +
+      message:
+        `${name} is recovering lost data` +
         (report === null
           ? "."
-          : `: ${report.partitionsRemaining} of ${ring?.partitions ?? "?"} partitions are left.`),
-      next: "Wait, and keep all other nodes running until it is done. Then check its disk.",
+          : `: ${report.partitionsRemaining} of ${ring?.partitions ?? "?"} partitions remaining.`),
+      action: "Keep all other nodes running until recovery finishes, then check this node's disk.",
     }));
 
-const oldCopies: Rule = ({ nodes }) =>
+const staleData: Rule = ({ nodes }) =>
   nodes
-    .filter(({ state }) => state === "obsolete")
+    .filter(({ state }) => state === "stale")
     .map(({ name, stateReason }) => ({
       code: "stale_data",
       nodes: [name],
-      text: `${name} serves nobody: ${stateReason || "its databases are an old copy"}`,
-      next: "Start the nodes that it waits for. If it waits for none, follow the runbook.",
+      message: `${name} is not serving clients: ${stateReason || "its data is stale"}`,
+      action: "Start the nodes that it is waiting for. If there are none, follow the runbook.",
     }));
 
 /**
@@ -202,7 +214,7 @@ const oldCopies: Rule = ({ nodes }) =>
  */
 const gcClockConflict: Rule = ({ nodes }) => {
   const candidates = nodes.filter(
-    (node) => node.member !== "none" && node.state !== "obsolete" && !isAway(node),
+    (node) => node.membership !== "none" && node.state !== "stale" && !isDown(node),
   );
   return candidates.flatMap(({ id, name }) => {
     const behind = candidates
@@ -212,43 +224,49 @@ const gcClockConflict: Rule = ({ nodes }) => {
     return {
       code: "gc_clock_conflict",
       nodes: [name, ...behind],
-      text: `The tombstone GC clock of ${name} is ahead of ${listed(behind)}, so requests that need both sides fail.`,
-      next: "Start all members. If that does not resolve it, follow the runbook: it depends on which node was restored.",
+      message:
+        `The tombstone GC epoch of ${name} is ahead of ${formatList(behind)}, so requests that need both ` +
+        "sides fail.",
+      action:
+        "Start all members. If that does not resolve the conflict, follow the runbook; the fix depends " +
+        "on which node was restored.",
     };
   });
 };
 
-const clientsRefused: Rule = ({ nodes }) =>
+const aclUnavailable: Rule = ({ nodes }) =>
   nodes
     .filter(({ report }) => report !== null && report.aclError !== "")
     .map(({ name, report }) => ({
       code: "acl_unavailable",
       nodes: [name],
-      text: `${name} lets no client in: ${report!.aclError}.`,
-      next: "It takes the users from the other nodes. If none has them, write them again with `dynamokv user`.",
+      message: `${name} denies all clients: ${report!.aclError}.`,
+      action:
+        "The node fetches the ACL from its peers. If none of them has it, recreate the users with " +
+        "`dynamokv user`.",
     }));
 
-const fewCopies: Rule = ({ ring }) => {
+const underReplicated: Rule = ({ ring }) => {
   if (ring === null || ring.members >= ring.replicas) return [];
-  const copies = ring.members === 1 ? "1 copy" : `${ring.members} copies`;
+  const replicasText = ring.members === 1 ? "1 replica" : `${ring.members} replicas`;
   return [
     {
       code: "under_replicated",
       nodes: [],
-      text: `Each key has ${copies}. The cluster was meant to have ${ring.replicas}.`,
-      next: "Start more nodes, and let them join with `dynamokv ring join`.",
+      message: `Each key has only ${replicasText}, but the replication factor is ${ring.replicas}.`,
+      action: "Start more nodes and add them with `dynamokv ring join`.",
     },
   ];
 };
 
-const copiesDiffer: Rule = ({ nodes }) => {
-  const present = new Map(
-    nodes.filter((node) => node.member !== "none" && !isAway(node)).map((node) => [node.id, node]),
+const replicasOutOfSync: Rule = ({ nodes }) => {
+  const liveMembers = new Map(
+    nodes.filter((node) => node.membership !== "none" && !isDown(node)).map((node) => [node.id, node]),
   );
-  const pairs = [...present.values()].flatMap(({ name, report }) =>
-    (report?.unequal ?? []).flatMap((other) => {
-      const coOwner = present.get(other.with);
-      return coOwner === undefined ? [] : [{ names: [name, coOwner.name], ageMs: other.ageMs }];
+  const pairs = [...liveMembers.values()].flatMap(({ name, report }) =>
+    (report?.outOfSync ?? []).flatMap((other) => {
+      const peer = liveMembers.get(other.peer);
+      return peer === undefined ? [] : [{ names: [name, peer.name], ageMs: other.lastSyncAgeMs }];
     }),
   );
   const [worst] = pairs.toSorted((a, b) => b.ageMs - a.ageMs);
@@ -257,65 +275,72 @@ const copiesDiffer: Rule = ({ nodes }) => {
     {
       code: "replicas_out_of_sync",
       nodes: worst.names,
-      text: `${listed(worst.names)} were last equal ${shownDuration(worst.ageMs)} ago.`,
-      next: "Run `dynamokv repair`. If they differ again, look for disk errors on both.",
+      message: `${formatList(worst.names)} were last in sync ${formatDuration(worst.ageMs)} ago.`,
+      action: "Run `dynamokv repair`. If they diverge again, check both nodes for disk errors.",
     },
   ];
 };
 
 const overloaded: Rule = ({ nodes }) =>
   nodes
-    .filter(({ report }) => (report?.trends?.shedRatio ?? 0) > MAX_REFUSED_SHARE)
+    .filter(({ report }) => (report?.trends?.shedRatio ?? 0) > MAX_SHED_RATIO)
     .map(({ name, report }) => ({
       code: "overloaded",
       nodes: [name],
-      text: `${name} refused ${Math.round(100 * report!.trends!.shedRatio)} % of the requests of the last minute.`,
-      next: "Add nodes, or give them more CPU. Check whether one client sends far more than the others.",
+      message: `${name} shed ${Math.round(100 * report!.trends!.shedRatio)}% of its requests in the last minute.`,
+      action:
+        "Add nodes or give them more CPU. Check whether one client sends far more requests than the others.",
     }));
 
-const diskFills: Rule = ({ nodes }) =>
+const diskFilling: Rule = ({ nodes }) =>
   nodes
     .filter(
-      ({ state, report }) => state !== "read_only" && (report?.trends?.timeToFullMs ?? Infinity) < MIN_FULL_IN_MS,
+      ({ state, report }) =>
+        state !== "read_only" && (report?.trends?.timeToFullMs ?? Infinity) < MIN_TIME_TO_FULL_MS,
     )
     .map(({ name, report }) => ({
       code: "disk_filling",
       nodes: [name],
-      text: `The disk of ${name} is full in ${shownDuration(report!.trends!.timeToFullMs!)}, if it fills as in the last hour.`,
-      next: "Enlarge the volume, or add nodes.",
+      message:
+        `The disk of ${name} will be full in ${formatDuration(report!.trends!.timeToFullMs!)} at the last ` +
+        "hour's growth rate.",
+      action: "Expand the volume or add nodes.",
     }));
 
-const writesWait: Rule = ({ nodes }) =>
+const hintsPending: Rule = ({ nodes }) =>
   nodes
     .filter(({ pendingHints }) => pendingHints > 0)
     .map(({ name, pendingHints }) => ({
       code: "hints_pending",
       nodes: [name],
-      text: `${pendingHints} ${pendingHints === 1 ? "write waits" : "writes wait"} for ${name}.`,
-      next: "",
+      message: `${pendingHints} ${pendingHints === 1 ? "hint is" : "hints are"} pending for ${name}.`,
+      action: "",
     }));
 
 const nodeStarting: Rule = ({ nodes }) =>
   nodes.filter(isStarting).map(({ name }) => ({
     code: "node_starting",
     nodes: [name],
-    text: `${name} is starting.`,
-    next: "",
+    message: `${name} is starting.`,
+    action: "",
   }));
 
-const ringChanges: Rule = ({ change, nodes }) => {
+const rebalancing: Rule = ({ change, nodes }) => {
   if (change === null) return [];
   const names = new Map(nodes.map(({ id, name }) => [id, name]));
-  const [movers, verb] = change.joining.length > 0 ? [change.joining, "join"] : [change.leaving, "leave"];
-  const moving = movers.map((id) => names.get(id) ?? id);
-  const orBack = change.phase === "transfer" ? ", or take it back with `dynamokv ring cancel`" : "";
-  const waits = change.waitingFor === "" ? "" : ` It waits: ${change.waitingFor}.`;
+  const [changedIds, verb] =
+    change.joining.length > 0 ? [change.joining, "joining"] : [change.leaving, "leaving"];
+  const changedNames = changedIds.map((id) => names.get(id) ?? id);
+  const cancelHint = change.phase === "transfer" ? ", or cancel the change with `dynamokv ring cancel`" : "";
+  const waitingText = change.waitingFor === "" ? "" : ` Waiting: ${change.waitingFor}.`;
   return [
     {
       code: "rebalancing",
-      nodes: moving,
-      text: `${listed(moving)} ${moving.length === 1 ? `${verb}s` : verb}: ${change.moved} of ${change.total} copies are there.${waits}`,
-      next: nodes.some(isAway) ? `Start the nodes that it waits for${orBack}.` : "",
+      nodes: changedNames,
+      message:
+        `${formatList(changedNames)} ${changedNames.length === 1 ? "is" : "are"} ${verb}: ${change.moved} of ` +
+        `${change.total} partition replicas transferred.${waitingText}`,
+      action: nodes.some(isDown) ? `Start the nodes that the change is waiting for${cancelHint}.` : "",
     },
   ];
 };
@@ -323,36 +348,36 @@ const ringChanges: Rule = ({ change, nodes }) => {
 /** Issues of equal severity are reported in the order of this list. */
 const RULES: readonly Rule[] = [
   noRing,
-  twoRings,
+  splitBrain,
   gcClockConflict,
   quorumLost,
-  writesRefused,
-  nodeAway,
+  writeQuorumLost,
+  nodeDown,
   diskFull,
   dataRecovering,
-  oldCopies,
-  clientsRefused,
-  fewCopies,
-  copiesDiffer,
+  staleData,
+  aclUnavailable,
+  underReplicated,
+  replicasOutOfSync,
   overloaded,
-  diskFills,
-  writesWait,
+  diskFilling,
+  hintsPending,
   nodeStarting,
-  ringChanges,
+  rebalancing,
 ];
 
 /** A node that merely missed this poll is not down; its last reported state still applies. */
-export function isAway({ answered, believed }: ClusterNode): boolean {
-  return !answered && believed === "down";
+export function isDown({ responded, status }: ClusterNode): boolean {
+  return !responded && status === "down";
 }
 
 /** A recovering node has lost data, so its responses do not count toward a read quorum. */
 export function canRead(node: ClusterNode): boolean {
-  return !isAway(node) && (node.state === "serving" || node.state === "read_only");
+  return !isDown(node) && (node.state === "serving" || node.state === "read_only");
 }
 
 export function canWrite(node: ClusterNode): boolean {
-  return !isAway(node) && (node.state === "serving" || node.state === "recovering");
+  return !isDown(node) && (node.state === "serving" || node.state === "recovering");
 }
 
 function isStarting({ report, state }: ClusterNode): boolean {
@@ -361,16 +386,16 @@ function isStarting({ report, state }: ClusterNode): boolean {
   );
 }
 
-function sinceText(since: string, nowMs: number): string {
-  return shownDuration(Math.max(0, nowMs - Date.parse(since)));
+function formatElapsed(since: string, nowMs: number): string {
+  return formatDuration(Math.max(0, nowMs - Date.parse(since)));
 }
 
 /** Formats a list as "a", "a and b", or "a, b, c and 4 more". */
-function listed(names: readonly string[]): string {
-  const named = names.slice(0, MAX_NAMED);
-  const more = names.length - named.length;
-  const parts = more === 0 ? named : [...named, `${more} more`];
-  return parts.length < 2 ? (parts[0] ?? "no node") : `${parts.slice(0, -1).join(", ")} and ${parts.at(-1)}`;
+function formatList(names: readonly string[]): string {
+  const firstNames = names.slice(0, MAX_LISTED_NAMES);
+  const more = names.length - firstNames.length;
+  const items = more === 0 ? firstNames : [...firstNames, `${more} more`];
+  return items.length < 2 ? (items[0] ?? "no node") : `${items.slice(0, -1).join(", ")} and ${items.at(-1)}`;
 }
 
 /**
@@ -390,18 +415,18 @@ export interface Quorums {
 }
 
 /** Returns, for each partition, whether its reads fail or may return stale data. */
-export function arePartitionsUnserved(
+export function flagUnavailablePartitions(
   { owners, readQuorum }: Quorums,
   isReadable: (index: number) => boolean,
 ): boolean[] {
   return owners.map((indexes) => indexes.filter(isReadable).length < Math.min(readQuorum, indexes.length));
 }
 
-export function unservedPartitions(quorums: Quorums, isReadable: (index: number) => boolean): number {
-  return arePartitionsUnserved(quorums, isReadable).filter(Boolean).length;
+export function countUnavailablePartitions(quorums: Quorums, isReadable: (index: number) => boolean): number {
+  return flagUnavailablePartitions(quorums, isReadable).filter(Boolean).length;
 }
 
 /** The number of members that must accept writes for the write quorum to be reachable. */
-export function writersNeeded({ writeQuorum, replicas, members }: Omit<Quorums, "owners">): number {
+export function requiredWriters({ writeQuorum, replicas, members }: Omit<Quorums, "owners">): number {
   return Math.min(writeQuorum, replicas, members);
 }

@@ -4,7 +4,7 @@
 export const CONTEXT_HEADER = "X-Dynamo-Context";
 
 /** The context of a key that does not exist. A write with this context supersedes nothing. */
-export const NOTHING_SEEN = "none";
+export const EMPTY_CONTEXT_TOKEN = "none";
 
 /**
  * A client that accepts this media type gets zero, one or many values in a single format
@@ -54,7 +54,7 @@ export const MAX_CONTEXT_HEADER_LENGTH = 16 * 1024;
 export const MAX_BUCKET_BYTES = 255;
 export const MAX_KEY_BYTES = 1024;
 export const MAX_CONTENT_TYPE_LENGTH = 255;
-export const CONTENT_TYPE_DEFAULT = "application/octet-stream";
+export const DEFAULT_CONTENT_TYPE = "application/octet-stream";
 
 /** GET /v1/ring on the client port: what a client needs to send a request directly to an owner of the key. */
 export interface RoutingTable {

@@ -1,9 +1,9 @@
 /** JSON schemas for a node's replicas and metric history. Part of the admin API contract (see admin.ts). */
 import { Type } from "typebox";
-import { dictionary, type Shape } from "./schema.ts";
+import { dictionary, type Infer } from "./schema.ts";
 
-const measured = Type.Union([Type.Number(), Type.Null()]);
-const series = (description: string) => Type.Array(measured, { description });
+const sample = Type.Union([Type.Number(), Type.Null()]);
+const series = (description: string) => Type.Array(sample, { description });
 
 /**
  * GET /admin/v1/history: a node's metrics for the last hour, or since it started. All series have the same
@@ -11,30 +11,30 @@ const series = (description: string) => Type.Array(measured, { description });
  */
 export const AdminHistory = Type.Object(
   {
-    atMs: Type.Array(Type.Number(), {
-      description: "When each step ended, in milliseconds since 1970.",
+    timestampsMs: Type.Array(Type.Number(), {
+      description: "End of each interval, as Unix time in milliseconds.",
     }),
-    requests: series("Key-value requests answered, each second."),
-    errors: series("Those of them with a 5xx status."),
-    refused: series("Requests refused because of load, each second."),
-    p50Ms: series("How long half of the last minute's requests took at most."),
-    p99Ms: series("How long 99 % of the last minute's requests took at most."),
-    commitP99Ms: series("How long 99 % of the transactions took at most, with their fsync."),
-    siblingsP99: series("How many values 99 % of the gets found at most."),
-    waiting: series("Writes that this node kept for others."),
-    clockOffsetSeconds: series("How far its clock was ahead of the median of the members."),
-    certificateDaysRemaining: series("Days until the certificate ends that it shows to clients."),
-    freeBytes: series("Free bytes on its volume."),
+    requests: series("Key-value requests per second."),
+    errors: series("Key-value requests per second with a 5xx status."),
+    shed: series("Requests shed per second because of overload."),
+    p50Ms: series("Median request latency over the preceding minute."),
+    p99Ms: series("p99 request latency over the preceding minute."),
+    commitP99Ms: series("p99 transaction commit latency, including the fsync."),
+    siblingsP99: series("p99 of the number of siblings per get."),
+    pendingHints: series("Number of hints that this node held for other nodes."),
+    clockOffsetSeconds: series("How far the node's clock was ahead of the median of the members' clocks."),
+    certificateDaysRemaining: series("Days until the certificate on the client port expires."),
+    freeBytes: series("Free bytes on the data volume."),
   },
   { title: "AdminHistory" },
 );
-export type AdminHistory = Shape<typeof AdminHistory>;
-export type Measured = Shape<typeof measured>;
+export type AdminHistory = Infer<typeof AdminHistory>;
+export type Sample = Infer<typeof sample>;
 
 export const AdminDot = Type.Object(
   {
     actor: Type.String(),
-    n: Type.Integer(),
+    counter: Type.Integer(),
     tombstone: Type.Boolean(),
     valueBytes: Type.Number(),
     contentType: Type.String(),
@@ -43,7 +43,7 @@ export const AdminDot = Type.Object(
   },
   { title: "AdminDot" },
 );
-export type AdminDot = Shape<typeof AdminDot>;
+export type AdminDot = Infer<typeof AdminDot>;
 
 /** GET /admin/v1/replica/{bucket}/{key}: the metadata of this node's replica of a key. 404 if it has none. */
 export const AdminReplica = Type.Object(
@@ -54,32 +54,32 @@ export const AdminReplica = Type.Object(
       description: "The highest contiguous counter of each actor.",
     }),
     dotCloud: dictionary(Type.Array(Type.Integer()), {
-      description: "The counters of each actor that are not contiguous yet.",
+      description: "Each actor's counters beyond the contiguous range.",
     }),
-    dots: Type.Array(AdminDot, { description: "The siblings, ascending by dot." }),
+    dots: Type.Array(AdminDot, { description: "The siblings, sorted by dot." }),
     tombstone: Type.Boolean({ description: "True if every sibling is a tombstone." }),
     hintFor: Type.Array(Type.String(), {
-      description: "Ids of the owners that this copy is kept for. Empty for an owner's own copy.",
+      description: "IDs of the owners that this replica is a hint for. Empty on an owner's own replica.",
     }),
   },
   { title: "AdminReplica" },
 );
-export type AdminReplica = Shape<typeof AdminReplica>;
+export type AdminReplica = Infer<typeof AdminReplica>;
 
 export const AdminPartition = Type.Object(
   {
     partition: Type.Integer(),
     role: Type.Enum(["owner", "misplaced"], {
-      description: '"misplaced": the node has rows of it, but does not own it.',
+      description: "`misplaced`: the node stores rows of the partition but does not own it.",
     }),
-    keys: Type.Integer({ description: "Tombstones included." }),
+    keys: Type.Integer({ description: "Includes tombstones." }),
     root: Type.String({
-      description: "32 hex digits. Two owners have equal roots if their copies are equal.",
+      description: "Merkle root, as 32 hex digits. Replicas with the same data have the same root.",
     }),
   },
   { title: "AdminPartition" },
 );
-export type AdminPartition = Shape<typeof AdminPartition>;
+export type AdminPartition = Infer<typeof AdminPartition>;
 
 /**
  * GET /admin/v1/partitions: the partitions on this node, in ascending order. 503 `no_ring` without a ring.
@@ -88,15 +88,15 @@ export const AdminPartitions = Type.Object(
   { partitions: Type.Array(AdminPartition) },
   { title: "AdminPartitions" },
 );
-export type AdminPartitions = Shape<typeof AdminPartitions>;
+export type AdminPartitions = Infer<typeof AdminPartitions>;
 
 export const AdminExchange = Type.Object(
   {
-    peer: Type.String({ description: "Id of the co-owner." }),
-    outcome: Type.Enum(["equal", "repaired", "failed", "postponed"], {
-      description: '"postponed": the co-owner was busy with others until the time was up.',
+    peer: Type.String({ description: "ID of the peer replica." }),
+    status: Type.Enum(["in_sync", "repaired", "failed", "deferred"], {
+      description: "`deferred`: the peer was busy with other exchanges until the timeout.",
     }),
-    reason: Type.String({ description: "Why not. Empty if nothing went wrong." }),
+    reason: Type.String({ description: "Why the exchange did not succeed. Empty if it did." }),
     partitionsCompared: Type.Integer(),
     partitionsDiffering: Type.Integer(),
     leavesDiffering: Type.Integer(),
@@ -106,17 +106,17 @@ export const AdminExchange = Type.Object(
     recordsPushed: Type.Integer(),
     bytesSent: Type.Integer(),
     bytesReceived: Type.Integer(),
-    partitionsCovered: Type.Integer({
-      description: "Partitions in which the node now has all that the co-owner had.",
+    partitionsSynced: Type.Integer({
+      description: "Number of partitions in which this node now has everything that the peer had.",
     }),
     partitionsUnreadable: Type.Integer({
-      description: "How many of these have rows that the co-owner cannot read.",
+      description: "Number of those partitions that contain rows the peer cannot read.",
     }),
     durationMs: Type.Number(),
   },
   { title: "AdminExchange" },
 );
-export type AdminExchange = Shape<typeof AdminExchange>;
+export type AdminExchange = Infer<typeof AdminExchange>;
 
 /**
  * POST /admin/v1/anti-entropy?timeout_ms=60000: the results of an immediate exchange with each peer replica.
@@ -129,4 +129,4 @@ export const AdminRepair = Type.Object(
   },
   { title: "AdminRepair" },
 );
-export type AdminRepair = Shape<typeof AdminRepair>;
+export type AdminRepair = Infer<typeof AdminRepair>;

@@ -1,10 +1,10 @@
 /** JSON schemas for ring changes. Part of the admin API contract (see admin.ts). */
 import { Type } from "typebox";
 import { NodeAddress } from "./admin.ts";
-import { closed, nodeIds, type Shape } from "./schema.ts";
+import { closed, nodeIds, type Infer } from "./schema.ts";
 
 export const RingChangeType = Type.Enum(["join", "leave", "replace"], { title: "RingChangeType" });
-export type RingChangeType = Shape<typeof RingChangeType>;
+export type RingChangeType = Infer<typeof RingChangeType>;
 
 /**
  * POST /admin/v1/ring/plan: computes what a change to the current ring would move. It has no side effects,
@@ -16,88 +16,94 @@ export const PlanRingChangeRequest = Type.Object(
     joining: Type.Optional(
       nodeIds({
         maxItems: 500,
-        description: "Ids of nodes that are not members yet, at most 500. Empty for type leave.",
+        description: "IDs of up to 500 nodes that are not members yet. Empty for a leave.",
       }),
     ),
     leaving: Type.Optional(
       nodeIds({
         maxItems: 500,
         description:
-          "Ids of members. Empty for type join. In a replace, each leaves for the joining node " +
-          "at its index.",
+          "IDs of members. Empty for a join. In a replace, each is replaced by the joining node at the " +
+          "same index.",
       }),
     ),
   },
   { title: "PlanRingChangeRequest", ...closed },
 );
-export type PlanRingChangeRequest = Shape<typeof PlanRingChangeRequest>;
+export type PlanRingChangeRequest = Infer<typeof PlanRingChangeRequest>;
 
 export const RingPlanNode = Type.Object(
   {
     ...NodeAddress.properties,
     owned: Type.Object(
       { before: Type.Integer(), after: Type.Integer() },
-      { description: "Partitions that the ring gives it. 0 before it joins and after it has left." },
+      {
+        description:
+          "Number of partitions assigned to the node in the ring. 0 before it joins and after it leaves.",
+      },
     ),
-    copies: Type.Object(
+    replicas: Type.Object(
       { before: Type.Integer(), after: Type.Integer() },
-      { description: "Partitions that it keeps a copy of." },
+      { description: "Number of partitions of which the node holds a replica." },
     ),
     incomingBytes: Type.Union([Type.Number(), Type.Null()], {
-      description: "What it receives, estimated like `bytesMoved`.",
+      description: "Bytes that the node will receive, estimated in the same way as `bytesMoved`.",
     }),
   },
   { title: "RingPlanNode" },
 );
-export type RingPlanNode = Shape<typeof RingPlanNode>;
+export type RingPlanNode = Infer<typeof RingPlanNode>;
 
 export const RingPlanTransfer = Type.Object(
   {
     partition: Type.Integer(),
     from: Type.Union([Type.String(), Type.Null()], {
       description:
-        "The node that gives up its copy for this one. Null if the partition gets one copy " +
-        "more than before.",
+        "The node whose replica this one replaces. Null if the partition gains an additional replica.",
     }),
     to: Type.String(),
   },
   { title: "RingPlanTransfer" },
 );
-export type RingPlanTransfer = Shape<typeof RingPlanTransfer>;
+export type RingPlanTransfer = Infer<typeof RingPlanTransfer>;
 
 /** The 200 response. Errors use the same codes as RingChangeRequest. */
 export const RingPlan = Type.Object(
   {
-    generation: Type.Integer({ description: "The ring that it is planned on." }),
+    generation: Type.Integer({
+      description: "With `epoch` and `hash`, identifies the ring that the plan is based on.",
+    }),
     epoch: Type.Integer(),
     hash: Type.String(),
     type: RingChangeType,
     joining: Type.Array(Type.String()),
     leaving: Type.Array(Type.String()),
     nodes: Type.Array(RingPlanNode, {
-      description: "Every node before or after the change, ascending by id.",
+      description: "Every node that is a member before or after the change, sorted by ID.",
     }),
     transfers: Type.Array(RingPlanTransfer, {
-      description: "Copies that are made, in the order of partitions.",
+      description: "The replicas to be created, in partition order.",
     }),
     minReplicasMoved: Type.Integer({
-      description: "The fewest copies that any plan moves that has these copies on each node.",
+      description:
+        "The minimum number of replicas that any plan with the same per-node replica counts must move.",
     }),
     ownersMoved: Type.Integer({
       description:
-        "Partitions that change their owner. `minOwnersMoved`: the fewest in any plan with these loads.",
+        "Number of partitions that change owner. `minOwnersMoved` is the minimum for any plan with " +
+        "the same loads.",
     }),
     minOwnersMoved: Type.Integer(),
     bytesMoved: Type.Union([Type.Number(), Type.Null()], {
       description:
-        "An estimate from what the node that was asked keeps. If it keeps nothing of a " +
-        "partition, the mean of the others counts. A key counts as its mean share of data.db. " +
-        "Null if its disk gave no answer.",
+        "Estimated from the data on the responding node, using the average size per key of its " +
+        "data.db. Partitions for which it has no data are assumed to be of average size. Null if its " +
+        "storage could not be read.",
     }),
   },
   { title: "RingPlan" },
 );
-export type RingPlan = Shape<typeof RingPlan>;
+export type RingPlan = Infer<typeof RingPlan>;
 
 /**
  * POST /admin/v1/ring/changes, to any member: starts a membership change. Returns 200 once the start of the
@@ -120,16 +126,18 @@ export const RingChangeRequest = Type.Object(
     ...PlanRingChangeRequest.properties,
     changeId: Type.String({
       pattern: "^[A-Za-z0-9._-]{1,128}$",
-      description: "1 to 128 of `A-Z a-z 0-9 . _ -`. If it is sent again, it is not a second change.",
+      description:
+        "Idempotency key: 1 to 128 characters from `A-Z a-z 0-9 . _ -`. Repeating a request with the " +
+        "same ID does not start a second change.",
     }),
     epoch: Type.Integer({
       minimum: 1,
-      description: "Epoch of the ring that the caller has seen, from GET /admin/v1/ring.",
+      description: "Ring epoch that the client last read from GET /admin/v1/ring.",
     }),
   },
   { title: "RingChangeRequest", ...closed },
 );
-export type RingChangeRequest = Shape<typeof RingChangeRequest>;
+export type RingChangeRequest = Infer<typeof RingChangeRequest>;
 
 /**
  * POST /admin/v1/ring/changes/cancel: reverts to the previous owners. Returns 200 once that has been decided.
@@ -142,14 +150,14 @@ export const CancelRingChangeRequest = Type.Object(
   { changeId: RingChangeRequest.properties.changeId },
   { title: "CancelRingChangeRequest", ...closed },
 );
-export type CancelRingChangeRequest = Shape<typeof CancelRingChangeRequest>;
+export type CancelRingChangeRequest = Infer<typeof CancelRingChangeRequest>;
 
 /** The 200 response to starting or canceling a change: the ring that was decided. */
 export const RingChangeResult = Type.Object(
   { changeId: Type.String(), generation: Type.Integer(), epoch: Type.Integer(), hash: Type.String() },
   { title: "RingChangeResult" },
 );
-export type RingChangeResult = Shape<typeof RingChangeResult>;
+export type RingChangeResult = Infer<typeof RingChangeResult>;
 
 /**
  * GET /admin/v1/ring/changes/current: the change's progress as known to this node, or `{}` if there is none.
@@ -158,27 +166,29 @@ export const RingChangeProgress = Type.Object(
   {
     changeId: Type.String(),
     type: RingChangeType,
-    phase: Type.Enum(["transfer", "flipped"], {
+    phase: Type.Enum(["transfer", "cutover"], {
       description:
-        "transfer: reads go to the previous owners. flipped: reads go to the new ones. Writes " +
-        "go to both.",
+        "In `transfer`, reads go to the previous owners; in `cutover`, to the new owners. Writes " +
+        "go to both in either phase.",
     }),
-    epoch: Type.Integer({ description: "Epoch of the ring that this is about." }),
-    node: Type.String({ description: "The first joining node. If no node joins, the first leaving one." }),
+    epoch: Type.Integer({ description: "Ring epoch that this progress refers to." }),
+    node: Type.String({
+      description: "The first joining node or, if no node is joining, the first leaving node.",
+    }),
     joining: Type.Array(Type.String()),
     leaving: Type.Array(Type.String()),
-    moved: Type.Integer({ description: "Copies that are complete. `total`: copies that must be." }),
+    moved: Type.Integer({ description: "Number of partition replicas transferred so far, out of `total`." }),
     total: Type.Integer(),
     nodes: Type.Array(Type.Object({ id: Type.String(), moved: Type.Integer(), total: Type.Integer() }), {
-      description: "The same for each node that gets copies, ascending by id.",
+      description: "The progress of each node that receives replicas, sorted by ID.",
     }),
     waitingFor: Type.String({
-      description: "What its next step waits for, for people. Empty if the step is due.",
+      description: "Human-readable description of what blocks the next step. Empty if nothing does.",
     }),
   },
   { title: "RingChangeProgress" },
 );
-export type RingChangeProgress = Shape<typeof RingChangeProgress>;
+export type RingChangeProgress = Infer<typeof RingChangeProgress>;
 
 /**
  * POST /admin/v1/ring/recover, to any survivor, after a majority of the voters is permanently lost. The
@@ -195,21 +205,21 @@ export const RecoverRingRequest = Type.Object(
     survivors: nodeIds({
       minItems: 1,
       maxItems: 10_000,
-      description: "Ids of all members that survive, with the node that is asked.",
+      description: "IDs of all surviving members, including the node that receives the request.",
     }),
     generation: Type.Integer({
       minimum: 0,
-      description: "Generation of the ring that the caller has seen, from GET /admin/v1/ring.",
+      description: "Ring generation that the client last read from GET /admin/v1/ring.",
     }),
     epoch: Type.Integer({ minimum: 1, description: "Epoch of the same ring." }),
   },
   { title: "RecoverRingRequest", ...closed },
 );
-export type RecoverRingRequest = Shape<typeof RecoverRingRequest>;
+export type RecoverRingRequest = Infer<typeof RecoverRingRequest>;
 
 /** The 200 response: the ring that all survivors have accepted. */
 export const RecoverRingResult = Type.Object(
   { generation: Type.Integer(), epoch: Type.Integer(), hash: Type.String() },
   { title: "RecoverRingResult" },
 );
-export type RecoverRingResult = Shape<typeof RecoverRingResult>;
+export type RecoverRingResult = Infer<typeof RecoverRingResult>;

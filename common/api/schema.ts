@@ -9,9 +9,9 @@
 import { type Static, type TSchema, type TSchemaOptions, Type } from "typebox";
 
 /** The deeply read-only type that a schema describes. */
-export type Shape<Schema extends TSchema> = ReadOnly<Static<Schema>>;
+export type Infer<Schema extends TSchema> = DeepReadonly<Static<Schema>>;
 
-type ReadOnly<T> = T extends object ? { readonly [Key in keyof T]: ReadOnly<T[Key]> } : T;
+type DeepReadonly<T> = T extends object ? { readonly [Key in keyof T]: DeepReadonly<T[Key]> } : T;
 
 /** An object with arbitrary keys. `Type.Record` emits `patternProperties`, which OpenAPI generators ignore. */
 export function dictionary<Value extends TSchema>(value: Value, options?: TSchemaOptions) {
@@ -23,7 +23,10 @@ export function dictionary<Value extends TSchema>(value: Value, options?: TSchem
 }
 
 /** Adds a description to one use of a titled schema without changing its shared definition. */
-export function described<Schema extends TSchema>(schema: Schema, options: { readonly description: string }) {
+export function withDescription<Schema extends TSchema>(
+  schema: Schema,
+  options: { readonly description: string },
+) {
   return Type.Unsafe<Static<Schema>>({ allOf: [schema], ...options });
 }
 
@@ -35,7 +38,7 @@ export const closed = { additionalProperties: false } as const;
 
 export const nodeId = Type.String({
   pattern: "^[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}$",
-  description: "Id of a node: a UUID in lower case.",
+  description: "Node ID: a lowercase UUID.",
 });
 
 /** A list of distinct node IDs. */

@@ -6,58 +6,58 @@ import type { SecureContext } from "node:tls";
 import * as x509 from "@peculiar/x509";
 import type { Log } from "../../common/log.ts";
 import type { Timers } from "../core/ports/runtime.ts";
-import { PEM_POLL_MS, readPemFile, secureContextOf } from "./pem.ts";
+import { PEM_POLL_MS, readPemFile, createServerContext } from "./pem.ts";
 import { UnusableFile, watchFile } from "./watched-file.ts";
 
 /**
  * A certificate that the node issues to itself with a CA key. It exists only in memory and is reissued
  * halfway through its lifetime, so it needs no manual renewal and cannot expire unnoticed.
  */
-export interface AuthorityOptions {
+export interface IssuerOptions {
   /** A PEM file with the CA's certificate and private key. */
-  readonly authorityFile: string;
+  readonly issuerFile: string;
   /** Host names and IP addresses under which clients reach this node. */
   readonly names: readonly string[];
 }
 
 const DAY_MS = 24 * 60 * 60 * 1_000;
-const LIFE_MS = 30 * DAY_MS;
+const LIFETIME_MS = 30 * DAY_MS;
 /** The certificate is backdated so that clients with slow clocks accept it too. */
-const EARLIER_MS = DAY_MS;
+const BACKDATE_MS = DAY_MS;
 
-interface Content {
+interface CertificateState {
   readonly context: SecureContext;
   readonly certificate: X509Certificate;
-  readonly madeMs: number;
-  readonly authority: Buffer;
+  readonly issuedAtMs: number;
+  readonly issuerPem: Buffer;
 }
 
 export class IssuedCertificate {
-  readonly #options: AuthorityOptions;
-  #content: Content;
+  readonly #options: IssuerOptions;
+  #state: CertificateState;
 
-  private constructor(options: AuthorityOptions, content: Content) {
+  private constructor(options: IssuerOptions, state: CertificateState) {
     this.#options = options;
-    this.#content = content;
+    this.#state = state;
   }
 
   /** Rejects with UnusableFile. */
-  static async open(options: AuthorityOptions): Promise<IssuedCertificate> {
-    const authority = await readPemFile(options.authorityFile);
-    return new IssuedCertificate(options, await issue(options, authority, Date.now()));
+  static async open(options: IssuerOptions): Promise<IssuedCertificate> {
+    const issuerPem = await readPemFile(options.issuerFile);
+    return new IssuedCertificate(options, await issue(options, issuerPem, Date.now()));
   }
 
   get context(): SecureContext {
-    return this.#content.context;
+    return this.#state.context;
   }
 
   /** Unix time in milliseconds. Never later than the expiry of the CA certificate. */
-  get endsMs(): number {
-    return Date.parse(this.#content.certificate.validTo);
+  get expiresAtMs(): number {
+    return Date.parse(this.#state.certificate.validTo);
   }
 
   hasName(name: string): boolean {
-    return this.#content.certificate.checkHost(name) !== undefined;
+    return this.#state.certificate.checkHost(name) !== undefined;
   }
 
   /**
@@ -65,10 +65,10 @@ export class IssuedCertificate {
    * did. Rejects with UnusableFile, leaving the current certificate in place.
    */
   async renew(nowMs: number): Promise<boolean> {
-    const authority = await readPemFile(this.#options.authorityFile);
-    const isYoung = Math.abs(nowMs - this.#content.madeMs) < LIFE_MS / 2;
-    if (isYoung && authority.equals(this.#content.authority)) return false;
-    this.#content = await issue(this.#options, authority, nowMs);
+    const issuerPem = await readPemFile(this.#options.issuerFile);
+    const isFresh = Math.abs(nowMs - this.#state.issuedAtMs) < LIFETIME_MS / 2;
+    if (isFresh && issuerPem.equals(this.#state.issuerPem)) return false;
+    this.#state = await issue(this.#options, issuerPem, nowMs);
     return true;
   }
 }
@@ -77,61 +77,66 @@ export interface IssuedWatchOptions {
   readonly certificate: IssuedCertificate;
   readonly timers: Pick<Timers, "after">;
   readonly log: Log;
-  readonly everyMs?: number;
+  readonly intervalMs?: number;
 }
 
-export function watchIssued({ certificate, timers, log, everyMs = PEM_POLL_MS }: IssuedWatchOptions): void {
+export function watchIssuedCertificate({
+  certificate,
+  timers,
+  log,
+  intervalMs = PEM_POLL_MS,
+}: IssuedWatchOptions): void {
   watchFile({
-    everyMs,
+    intervalMs,
     timers,
-    look: async () => {
+    reload: async () => {
       if (!(await certificate.renew(Date.now()))) return;
-      const until = new Date(certificate.endsMs).toISOString();
-      const message = `this node made itself another certificate, which ends at ${until}`;
+      const validUntil = new Date(certificate.expiresAtMs).toISOString();
+      const message = `issued a new certificate, valid until ${validUntil}`;
       log({ level: "info", event: "certificate_renewed", message });
     },
-    refused: (problem) => {
-      const until = new Date(certificate.endsMs).toISOString();
-      const message = `this node keeps its certificate, which ends at ${until}: ${problem}`;
+    onError: (problem) => {
+      const validUntil = new Date(certificate.expiresAtMs).toISOString();
+      const message = `cannot renew the certificate; keeping the current one, valid until ${validUntil}: ${problem}`;
       log({ level: "error", event: "certificate_rejected", message });
     },
   });
 }
 
 async function issue(
-  { authorityFile, names }: AuthorityOptions,
-  authority: Buffer,
+  { issuerFile, names }: IssuerOptions,
+  issuerPem: Buffer,
   nowMs: number,
-): Promise<Content> {
+): Promise<CertificateState> {
   try {
-    return { ...(await issueCertificate(authority, names, nowMs)), madeMs: nowMs, authority };
+    return { ...(await issueCertificate(issuerPem, names, nowMs)), issuedAtMs: nowMs, issuerPem };
   } catch (error) {
-    const why = error instanceof Error ? error.message : String(error);
+    const reason = error instanceof Error ? error.message : String(error);
     throw new UnusableFile(
-      `${authorityFile} is no authority's certificate with its key, both as PEM without a password: ${why}`,
+      `${issuerFile} must contain a CA certificate and its unencrypted key in PEM format: ${reason}`,
     );
   }
 }
 
 /** Issues a server certificate for `names`. Rejects unless `issuerPem` holds a CA certificate and its key. */
 export async function issueCertificate(
-  authority: Buffer,
+  issuerPem: Buffer,
   names: readonly string[],
   nowMs: number,
-): Promise<Pick<Content, "context" | "certificate">> {
-  const issuer = new X509Certificate(authority);
-  const issuerKey = createPrivateKey(authority);
-  if (!issuer.ca) throw new Error("the certificate is not that of an authority");
-  if (!issuer.checkPrivateKey(issuerKey)) throw new Error("the key belongs to another certificate");
-  const keys = await webcrypto.subtle.generateKey(OWN_KEY, true, ["sign", "verify"]);
-  const signingKey = await signingKeyOf(issuerKey);
-  const made = await x509.X509CertificateGenerator.create({
+): Promise<Pick<CertificateState, "context" | "certificate">> {
+  const issuer = new X509Certificate(issuerPem);
+  const issuerKey = createPrivateKey(issuerPem);
+  if (!issuer.ca) throw new Error("the certificate is not a CA certificate");
+  if (!issuer.checkPrivateKey(issuerKey)) throw new Error("the key does not match the certificate");
+  const keys = await webcrypto.subtle.generateKey(KEY_ALGORITHM, true, ["sign", "verify"]);
+  const signingKey = await importSigningKey(issuerKey);
+  const issued = await x509.X509CertificateGenerator.create({
     issuer: new x509.X509Certificate(issuer.raw).subjectName,
     // Clients check the alternative names below. The subject is limited to 64 characters, too few for a host
     // name.
     subject: [{ CN: ["dynamokv"] }],
-    notBefore: new Date(Math.max(nowMs - EARLIER_MS, Date.parse(issuer.validFrom))),
-    notAfter: new Date(Math.min(nowMs + LIFE_MS, Date.parse(issuer.validTo))),
+    notBefore: new Date(Math.max(nowMs - BACKDATE_MS, Date.parse(issuer.validFrom))),
+    notAfter: new Date(Math.min(nowMs + LIFETIME_MS, Date.parse(issuer.validTo))),
     publicKey: keys.publicKey,
     signingKey,
     signingAlgorithm: { ...signingKey.algorithm, hash: "SHA-256" } as webcrypto.EcdsaParams,
@@ -147,18 +152,18 @@ export async function issueCertificate(
     ],
   });
   const key = await webcrypto.subtle.exportKey("pkcs8", keys.privateKey);
-  const context = secureContextOf({
-    cert: Buffer.from(`${made.toString("pem")}\n${issuer.toString()}`),
+  const context = createServerContext({
+    cert: Buffer.from(`${issued.toString("pem")}\n${issuer.toString()}`),
     key: Buffer.from(x509.PemConverter.encode(key, "PRIVATE KEY")),
   });
-  return { context, certificate: new X509Certificate(Buffer.from(made.rawData)) };
+  return { context, certificate: new X509Certificate(Buffer.from(issued.rawData)) };
 }
 
-const OWN_KEY = { name: "ECDSA", namedCurve: "P-256" };
+const KEY_ALGORITHM = { name: "ECDSA", namedCurve: "P-256" };
 const CURVES: Readonly<Record<string, string>> = { prime256v1: "P-256", secp384r1: "P-384" };
 
 /** Converts a key to the WebCrypto form that @peculiar/x509 requires. */
-function signingKeyOf(key: KeyObject): Promise<webcrypto.CryptoKey> {
+function importSigningKey(key: KeyObject): Promise<webcrypto.CryptoKey> {
   const { namedCurve = "" } = key.asymmetricKeyDetails ?? {};
   const curve = CURVES[namedCurve];
   if (key.asymmetricKeyType !== "rsa" && curve === undefined)

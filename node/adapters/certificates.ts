@@ -5,22 +5,21 @@ import type { NodeConfig } from "../config/config.ts";
 import type { Timers } from "../core/ports/runtime.ts";
 import type { Certificate } from "../server/listener.ts";
 import type { IssuedCertificate } from "./certificate-issuer.ts";
-import { PEM_POLL_MS, readPemFile, secureContextOf } from "./pem.ts";
-import type { LifeTimers } from "./runtime.ts";
+import { PEM_POLL_MS, readPemFile, createServerContext } from "./pem.ts";
+import type { ScopedTimers } from "./runtime.ts";
 import { UnusableFile, watchFile } from "./watched-file.ts";
 
 /** Loads the TLS certificates of a node's client and admin ports and keeps them up to date. */
 
-
-interface Around {
-  readonly timers: LifeTimers;
+interface CertificateDeps {
+  readonly timers: ScopedTimers;
   readonly log: Log;
 }
 
 /** Undefined means that the port serves plaintext HTTP. */
 export interface NodeCertificates {
-  readonly clients: (Certificate & { readonly endsMs: number }) | undefined;
-  readonly administration: Certificate | undefined;
+  readonly clients: (Certificate & { readonly expiresAtMs: number }) | undefined;
+  readonly admin: Certificate | undefined;
 }
 
 /**
@@ -31,35 +30,35 @@ export interface NodeCertificates {
  * Rejects with UnusableFile.
  */
 export async function openCertificates(
-  { certificate: files, authority }: Pick<NodeConfig, "certificate" | "authority">,
-  around: Around,
+  { certificate: files, issuer }: Pick<NodeConfig, "certificate" | "issuer">,
+  deps: CertificateDeps,
 ): Promise<NodeCertificates> {
-  const served = files && (await ServedCertificate.open(files));
-  if (served !== undefined) watchCertificate({ files: files!, certificate: served, ...around });
-  const issued = authority && (await openIssued(authority, around));
-  if (served === undefined || issued === undefined)
-    return { clients: served ?? issued, administration: served ?? issued };
+  const fromFiles = files && (await FileCertificate.open(files));
+  if (fromFiles !== undefined) watchCertificate({ files: files!, certificate: fromFiles, ...deps });
+  const issued = issuer && (await openIssued(issuer, deps));
+  if (fromFiles === undefined || issued === undefined)
+    return { clients: fromFiles ?? issued, admin: fromFiles ?? issued };
   const clients = {
     get context() {
       return issued.context;
     },
     // Report the certificate that an administrator has to renew.
-    get endsMs() {
-      return served.endsMs;
+    get expiresAtMs() {
+      return fromFiles.expiresAtMs;
     },
-    contextFor: (name: string) => (issued.hasName(name) ? issued : served).context,
+    contextFor: (name: string) => (issued.hasName(name) ? issued : fromFiles).context,
   };
-  return { clients, administration: issued };
+  return { clients, admin: issued };
 }
 
 /** Imports the issuer lazily, because its signing library costs memory and startup time. */
 async function openIssued(
-  authority: NonNullable<NodeConfig["authority"]>,
-  around: Around,
+  issuer: NonNullable<NodeConfig["issuer"]>,
+  deps: CertificateDeps,
 ): Promise<IssuedCertificate> {
-  const issuing = await import("./certificate-issuer.ts");
-  const certificate = await issuing.IssuedCertificate.open(authority);
-  issuing.watchIssued({ certificate, ...around });
+  const issuerModule = await import("./certificate-issuer.ts");
+  const certificate = await issuerModule.IssuedCertificate.open(issuer);
+  issuerModule.watchIssuedCertificate({ certificate, ...deps });
   return certificate;
 }
 
@@ -70,11 +69,11 @@ export interface CertificateFiles {
 }
 
 const DAY_MS = 24 * 60 * 60 * 1_000;
-const WARNS_BEFORE_DAYS = 14;
+const EXPIRY_WARNING_DAYS = 14;
 
-interface Content {
+interface CertificateState {
   readonly context: SecureContext;
-  readonly endsMs: number;
+  readonly expiresAtMs: number;
   readonly bytes: Buffer;
 }
 
@@ -82,25 +81,25 @@ interface Content {
  * A certificate that is reloaded when its files change, so that renewal needs no restart. New connections get
  * the new certificate, and open connections are unaffected.
  */
-export class ServedCertificate {
-  #content: Content;
+export class FileCertificate {
+  #state: CertificateState;
 
-  private constructor(content: Content) {
-    this.#content = content;
+  private constructor(state: CertificateState) {
+    this.#state = state;
   }
 
   /** Rejects with UnusableFile. */
-  static async open(files: CertificateFiles): Promise<ServedCertificate> {
-    return new ServedCertificate(await read(files));
+  static async open(files: CertificateFiles): Promise<FileCertificate> {
+    return new FileCertificate(await readCertificate(files));
   }
 
   get context(): SecureContext {
-    return this.#content.context;
+    return this.#state.context;
   }
 
   /** Unix time in milliseconds. */
-  get endsMs(): number {
-    return this.#content.endsMs;
+  get expiresAtMs(): number {
+    return this.#state.expiresAtMs;
   }
 
   /**
@@ -108,62 +107,70 @@ export class ServedCertificate {
    * certificate.
    */
   async renew(files: CertificateFiles): Promise<boolean> {
-    const content = await read(files);
-    if (content.bytes.equals(this.#content.bytes)) return false;
-    this.#content = content;
+    const state = await readCertificate(files);
+    if (state.bytes.equals(this.#state.bytes)) return false;
+    this.#state = state;
     return true;
   }
 }
 
 export interface CertificateWatchOptions {
   readonly files: CertificateFiles;
-  readonly certificate: ServedCertificate;
+  readonly certificate: FileCertificate;
   readonly timers: Pick<Timers, "after">;
   readonly log: Log;
-  readonly everyMs?: number;
+  readonly intervalMs?: number;
 }
 
 export function watchCertificate(options: CertificateWatchOptions): void {
-  const { files, certificate, timers, log, everyMs = PEM_POLL_MS } = options;
-  let daysLeftSaid = WARNS_BEFORE_DAYS;
+  const { files, certificate, timers, log, intervalMs = PEM_POLL_MS } = options;
+  let lastDaysRemaining = EXPIRY_WARNING_DAYS;
   const warnOnceADay = (): void => {
-    const daysRemaining = Math.floor((certificate.endsMs - Date.now()) / DAY_MS);
-    if (daysRemaining < daysLeftSaid) {
-      const until = new Date(certificate.endsMs).toISOString();
-      const message = `the certificate ${files.certificateFile} ${daysRemaining < 0 ? "ended" : "ends"} at ${until}: renew it, and clients go on`;
-      log({ level: daysRemaining < 0 ? "error" : "warn", event: "certificate_renewal_overdue", message, daysRemaining });
+    const daysRemaining = Math.floor((certificate.expiresAtMs - Date.now()) / DAY_MS);
+    if (daysRemaining < lastDaysRemaining) {
+      const validUntil = new Date(certificate.expiresAtMs).toISOString();
+      const message =
+        `certificate ${files.certificateFile} ${daysRemaining < 0 ? "expired" : "expires"} at ${validUntil}; ` +
+        "renew it to keep serving clients";
+      log({
+        level: daysRemaining < 0 ? "error" : "warn",
+        event: "certificate_renewal_overdue",
+        message,
+        daysRemaining,
+      });
     }
-    daysLeftSaid = Math.min(WARNS_BEFORE_DAYS, daysRemaining);
+    lastDaysRemaining = Math.min(EXPIRY_WARNING_DAYS, daysRemaining);
   };
   warnOnceADay();
   watchFile({
-    everyMs,
+    intervalMs,
     timers,
-    look: async () => {
+    reload: async () => {
       if (await certificate.renew(files)) {
-        const until = new Date(certificate.endsMs).toISOString();
-        const message = `new connections get the certificate that ends at ${until}`;
+        const validUntil = new Date(certificate.expiresAtMs).toISOString();
+        const message = `reloaded the certificate for new connections, valid until ${validUntil}`;
         log({ level: "info", event: "certificate_renewed", message });
       }
       warnOnceADay();
     },
-    refused: (problem) => {
-      const message = `this node keeps the certificate that it has: ${problem}`;
+    onError: (problem) => {
+      const message = `cannot reload the certificate; keeping the current one: ${problem}`;
       log({ level: "error", event: "certificate_rejected", message });
     },
   });
 }
 
-async function read({ certificateFile, keyFile }: CertificateFiles): Promise<Content> {
+async function readCertificate({ certificateFile, keyFile }: CertificateFiles): Promise<CertificateState> {
   const cert = await readPemFile(certificateFile);
   const key = await readPemFile(keyFile);
   try {
-    const endsMs = Date.parse(new X509Certificate(cert).validTo);
-    return { context: secureContextOf({ cert, key }), endsMs, bytes: Buffer.concat([cert, key]) };
+    const expiresAtMs = Date.parse(new X509Certificate(cert).validTo);
+    return { context: createServerContext({ cert, key }), expiresAtMs, bytes: Buffer.concat([cert, key]) };
   } catch (error) {
-    const why = error instanceof Error ? error.message : String(error);
+    const reason = error instanceof Error ? error.message : String(error);
     throw new UnusableFile(
-      `${certificateFile} and ${keyFile} are no certificate and its key, both as PEM without a password: ${why}`,
+      `${certificateFile} and ${keyFile} must contain a certificate and its unencrypted key in PEM ` +
+        `format: ${reason}`,
     );
   }
 }

@@ -2,10 +2,9 @@ import { createHash } from "node:crypto";
 import { existsSync, readFileSync } from "node:fs";
 import { open, rename, rm, writeFile } from "node:fs/promises";
 import { dirname } from "node:path";
-import type { AccessStore, AcknowledgementStore, RingStore } from "../core/ports/runtime.ts";
+import type { AclStore, AckLogStore, RingStore } from "../core/ports/runtime.ts";
 
 /** File-backed stores for the ring state, the ACL and the ack log. */
-
 
 /**
  * A checksummed file that is replaced atomically. A header line with the checksum and length precedes the
@@ -15,7 +14,7 @@ import type { AccessStore, AcknowledgementStore, RingStore } from "../core/ports
  * because a power loss could otherwise undo the rename. A reader therefore sees either the old or the new
  * content.
  */
-class CheckedFile {
+class ChecksummedFile {
   readonly #path: string;
   readonly #kind: string;
   #lastSave: Promise<unknown> = Promise.resolve();
@@ -31,12 +30,12 @@ class CheckedFile {
     const file = readFileSync(this.#path);
     const header = HEADER.exec(file.toString("latin1", 0, MAX_HEADER_BYTES));
     if (header?.[1] !== this.#kind)
-      throw new FileDamaged(`its first line does not begin with dynamokv-${this.#kind}`);
+      throw new CorruptFileError(`header does not start with dynamokv-${this.#kind}`);
     const bytes = file.subarray(header[0].length);
     if (bytes.length !== Number(header[3])) {
-      throw new FileDamaged(`it has ${bytes.length} of ${header[3]} bytes`);
+      throw new CorruptFileError(`expected ${header[3]} bytes but found ${bytes.length}`);
     }
-    if (sha256(bytes) !== header[2]) throw new FileDamaged("its checksum does not match its content");
+    if (sha256(bytes) !== header[2]) throw new CorruptFileError("checksum mismatch");
     return new Uint8Array(bytes);
   }
 
@@ -65,10 +64,10 @@ class CheckedFile {
 }
 
 /** The message describes the corruption but does not name the file. */
-class FileDamaged extends Error {
+class CorruptFileError extends Error {
   constructor(problem: string) {
     super(problem);
-    this.name = "FileDamaged";
+    this.name = "CorruptFileError";
   }
 }
 
@@ -86,11 +85,11 @@ async function writeDurably(path: string, bytes: Uint8Array): Promise<void> {
 }
 
 async function syncDirectory(path: string): Promise<void> {
-  const folder = await open(path, "r");
+  const directory = await open(path, "r");
   try {
-    await folder.sync();
+    await directory.sync();
   } finally {
-    await folder.close();
+    await directory.close();
   }
 }
 
@@ -99,14 +98,14 @@ function sha256(bytes: Uint8Array): string {
 }
 
 /** Stores the ACL in a file, which is created on the first save. */
-export class FileAccessStore implements AccessStore {
+export class FileAccessStore implements AclStore {
   readonly #path: string;
-  readonly #file: CheckedFile;
+  readonly #file: ChecksummedFile;
 
   /** The directory of `path` must exist. */
   constructor(path: string) {
     this.#path = path;
-    this.#file = new CheckedFile(path, "access");
+    this.#file = new ChecksummedFile(path, "access");
   }
 
   /** Throws an error that names the file if it is corrupt or unreadable. */
@@ -128,7 +127,7 @@ export class FileAccessStore implements AccessStore {
  * Stores ack-log.json in the data directory. Writes a temporary file and renames it, so that a reader never
  * sees a partial file. Does not fsync, because falling back to an older version is harmless.
  */
-export class FileAcknowledgementStore implements AcknowledgementStore {
+export class FileAcknowledgementStore implements AckLogStore {
   readonly #path: string;
 
   /** The directory of `path` must exist. Saves go through `<path>.new`. */
@@ -158,24 +157,24 @@ export class FileAcknowledgementStore implements AcknowledgementStore {
 }
 
 /** A corrupt ring file is fatal, because a node must not forget its Paxos promises. */
-export class RingFileDamaged extends Error {
+export class CorruptRingFileError extends Error {
   constructor(path: string, problem: string) {
     super(
-      `${path} is damaged: ${problem}. It has this node's ring and votes. Remove it, and the node gets the ring ` +
-        `from the other nodes.`,
+      `${path} is corrupt: ${problem}. It holds this node's ring and Paxos state. Remove it, and the ` +
+        "node will fetch the ring from its peers.",
     );
-    this.name = "RingFileDamaged";
+    this.name = "CorruptRingFileError";
   }
 }
 
 /** Stores the ring state in a file. */
 export class FileRingStore implements RingStore {
   readonly #path: string;
-  readonly #file: CheckedFile;
+  readonly #file: ChecksummedFile;
 
   private constructor(path: string) {
     this.#path = path;
-    this.#file = new CheckedFile(path, "ring");
+    this.#file = new ChecksummedFile(path, "ring");
   }
 
   /**
@@ -193,7 +192,7 @@ export class FileRingStore implements RingStore {
     try {
       return this.#file.load();
     } catch (error) {
-      if (error instanceof FileDamaged) throw new RingFileDamaged(this.#path, error.message);
+      if (error instanceof CorruptFileError) throw new CorruptRingFileError(this.#path, error.message);
       throw error;
     }
   }

@@ -1,7 +1,7 @@
 import { randomUUID } from "node:crypto";
 import { closeSync, fsyncSync, mkdirSync, openSync, readFileSync, renameSync, writeSync } from "node:fs";
 import { join } from "node:path";
-import { NODE_IDENTITY_FILE, nodeIdentityText } from "../../common/api/deployment.ts";
+import { NODE_IDENTITY_FILE, formatNodeIdentity } from "../../common/api/deployment.ts";
 import { type NodeId, parseNodeId } from "../core/node-id.ts";
 
 /**
@@ -31,7 +31,7 @@ export function openNodeIdentity(dataDir: string): NodeIdentity {
     text = readFileSync(path, "utf8");
   } catch (error) {
     if ((error as NodeJS.ErrnoException).code === "ENOENT") return createIdentity(dataDir, path);
-    throw new Error(`cannot read this node's identity ${path}: ${(error as Error).message}`, {
+    throw new Error(`cannot read node identity ${path}: ${(error as Error).message}`, {
       cause: error,
     });
   }
@@ -39,22 +39,21 @@ export function openNodeIdentity(dataDir: string): NodeIdentity {
 }
 
 function parseIdentity(path: string, text: string): NodeIdentity {
-  const advice =
-    "restore it from a backup, or empty the whole data directory and replace this node in the ring";
+  const remedy = "restore it from a backup, or empty the data directory and replace this node in the ring";
   let document: unknown;
   try {
     document = JSON.parse(text);
   } catch {
-    throw new Error(`${path} is not JSON (${text.length} characters): ${advice}`);
+    throw new Error(`${path} is not valid JSON (${text.length} characters): ${remedy}`);
   }
   const { id, createdAt } = (document ?? {}) as { id?: unknown; createdAt?: unknown };
   if (typeof id !== "string" || typeof createdAt !== "string") {
-    throw new Error(`${path} must hold {"id", "createdAt"}: ${advice}`);
+    throw new Error(`${path} must contain {"id", "createdAt"}: ${remedy}`);
   }
   try {
     return { id: parseNodeId(id), createdAt, created: false };
   } catch (error) {
-    throw new Error(`${path}: ${(error as Error).message}: ${advice}`, { cause: error });
+    throw new Error(`${path}: ${(error as Error).message}: ${remedy}`, { cause: error });
   }
 }
 
@@ -78,7 +77,7 @@ function writeIdentity(dataDir: string, path: string, id: NodeId): string {
   const temporary = `${path}.${process.pid}.new`;
   const file = openSync(temporary, "w", 0o600);
   try {
-    writeSync(file, nodeIdentityText(id, createdAt));
+    writeSync(file, formatNodeIdentity(id, createdAt));
     fsyncSync(file);
   } finally {
     closeSync(file);

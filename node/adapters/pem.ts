@@ -11,12 +11,12 @@ export async function readPemFile(path: string): Promise<Buffer> {
   try {
     return (await readSmallFile(path, MAX_FILE_BYTES)).bytes;
   } catch (error) {
-    throw new UnusableFile(`${path} cannot be read: ${(error as Error).message}`);
+    throw new UnusableFile(`cannot read ${path}: ${(error as Error).message}`);
   }
 }
 
 /** Creates a server context from a PEM certificate and key. Throws if they do not match. */
-export function secureContextOf(pair: { readonly cert: Buffer; readonly key: Buffer }): SecureContext {
+export function createServerContext(pair: { readonly cert: Buffer; readonly key: Buffer }): SecureContext {
   // Renegotiation would let a client force expensive handshakes repeatedly.
   const secureOptions = constants.SSL_OP_NO_RENEGOTIATION;
   return createSecureContext({ ...pair, minVersion: "TLSv1.2", secureOptions });

@@ -5,7 +5,6 @@ import type { ClusterSecret } from "./secret.ts";
 
 /** The production implementations of the core's runtime ports: random numbers, hashes, timers and clocks. */
 
-
 /** Cryptographically secure random numbers. */
 export class CryptoRandom implements Random {
   bytes(length: number): Uint8Array {
@@ -30,7 +29,7 @@ export class KeyedHash implements Hash {
   }
 
   mac(keyId: number, bytes: Uint8Array): Uint8Array | undefined {
-    const key = this.#secret.verifying(keyId);
+    const key = this.#secret.verificationKey(keyId);
     return key && first16Bytes(createHmac("sha256", key.bytes).update(bytes).digest());
   }
 
@@ -67,8 +66,8 @@ export const nodeTimers: Timers = {
 /**
  * Timers scoped to one incarnation of a node, which may restart within its process. None fires after `stop`.
  */
-export class LifeTimers implements Timers {
-  #isOver = false;
+export class ScopedTimers implements Timers {
+  #isStopped = false;
 
   after(delayMs: number, run: () => void): () => void {
     return nodeTimers.after(delayMs, () => this.#run(run));
@@ -78,12 +77,12 @@ export class LifeTimers implements Timers {
     nodeTimers.soon(() => this.#run(run));
   }
 
-  end(): void {
-    this.#isOver = true;
+  stop(): void {
+    this.#isStopped = true;
   }
 
   #run(run: () => void): void {
-    if (!this.#isOver) run();
+    if (!this.#isStopped) run();
   }
 }
 

@@ -5,7 +5,7 @@ import type { Timers } from "../core/ports/runtime.ts";
 import { readSmallFile, UnusableFile, watchFile } from "./watched-file.ts";
 
 const MAX_FILE_BYTES = 64 * 1024;
-const RETIRED_VERIFIES_MS = 30 * 24 * 60 * 60 * 1000;
+const RETIRED_KEY_GRACE_MS = 30 * 24 * 60 * 60 * 1000;
 
 /**
  * The cluster secret; common/api/credentials.ts describes its file format. The keys can be replaced at any
@@ -26,7 +26,7 @@ export class ClusterSecret {
   /** Replaces all keys, with the same requirements as the constructor. */
   replace(keys: readonly SecretKey[]): void {
     const current = keys.find((key) => key.retiredMs === undefined);
-    if (current === undefined) throw new TypeError("a cluster secret needs a key that is not retired");
+    if (current === undefined) throw new TypeError("the cluster secret must have a key that is not retired");
     this.#current = current;
     this.#keys = keys;
     this.#byId = new Map(keys.map((key) => [key.id, key]));
@@ -43,26 +43,26 @@ export class ClusterSecret {
 
   /** The keys that are accepted for verification, in file order. */
   get accepted(): readonly SecretKey[] {
-    return this.#keys.filter(({ id }) => this.verifying(id) !== undefined);
+    return this.#keys.filter(({ id }) => this.verificationKey(id) !== undefined);
   }
 
   /**
    * Returns the key with this ID for verification, or undefined if it is unknown or was retired too long ago.
    */
-  verifying(id: number): SecretKey | undefined {
+  verificationKey(id: number): SecretKey | undefined {
     const key = this.#byId.get(id);
     if (key?.retiredMs === undefined) return key;
-    return this.#wallMs() - key.retiredMs <= RETIRED_VERIFIES_MS ? key : undefined;
+    return this.#wallMs() - key.retiredMs <= RETIRED_KEY_GRACE_MS ? key : undefined;
   }
 }
 
 /** Lists every problem in a secret file with its line number. */
-export class BadSecretFile extends UnusableFile {
+export class InvalidSecretFile extends UnusableFile {
   readonly problems: readonly string[];
 
   constructor(path: string, problems: readonly string[]) {
     const remedy =
-      "Use a copy of the file that the other nodes have, or make the first: dynamokv secret new FILE";
+      "Copy the file from another node, or create one for a new cluster with: dynamokv secret new FILE";
     super(`cluster secret ${path}: ${problems.join("; ")}. ${remedy}`);
     this.problems = problems;
   }
@@ -76,12 +76,12 @@ export async function readSecretFile(
   path: string,
 ): Promise<{ keys: readonly SecretKey[]; warnings: readonly string[] }> {
   const { bytes, mode } = await readSmallFile(path, MAX_FILE_BYTES).catch((error: unknown) => {
-    throw new BadSecretFile(path, [`cannot be read (${(error as Error).message})`]);
+    throw new InvalidSecretFile(path, [`cannot read the file (${(error as Error).message})`]);
   });
   const warnings: string[] = [];
-  if ((mode & 0o004) !== 0) warnings.push(`every user of this machine can read ${path}: run chmod 600 on it`);
+  if ((mode & 0o004) !== 0) warnings.push(`${path} is world-readable; run chmod 600 on it`);
   const { keys, problems } = parseSecretKeys(bytes.toString());
-  if (problems.length > 0) throw new BadSecretFile(path, problems);
+  if (problems.length > 0) throw new InvalidSecretFile(path, problems);
   return { keys, warnings };
 }
 
@@ -90,30 +90,30 @@ export interface SecretWatchOptions {
   readonly secret: ClusterSecret;
   readonly timers: Pick<Timers, "after">;
   readonly log: Log;
-  readonly everyMs?: number;
+  readonly intervalMs?: number;
 }
 
-const EVERY_MS = 5_000;
+const POLL_INTERVAL_MS = 5_000;
 
 /**
  * Reloads the secret file when it changes, so that keys can be rotated without a restart and without dropping
  * peer connections. An invalid file is logged and ignored.
  */
 export function watchSecretFile(options: SecretWatchOptions): void {
-  const { path, secret, timers, log, everyMs = EVERY_MS } = options;
+  const { path, secret, timers, log, intervalMs = POLL_INTERVAL_MS } = options;
   watchFile({
-    everyMs,
+    intervalMs,
     timers,
-    look: async () => {
+    reload: async () => {
       const { keys } = await readSecretFile(path);
       if (isDeepStrictEqual(keys, secret.keys)) return;
       secret.replace(keys);
-      const [signs, accepts] = [secret.current.id, secret.accepted.map(({ id }) => id)];
-      const message = `the cluster secret has changed: this node signs with key ${signs} and accepts ${accepts.join(", ")}`;
-      log({ level: "info", event: "secret_changed", message, signs, accepts });
+      const [signingKeyId, acceptedKeyIds] = [secret.current.id, secret.accepted.map(({ id }) => id)];
+      const message = `reloaded the cluster secret: signing with key ${signingKeyId}, accepting keys ${acceptedKeyIds.join(", ")}`;
+      log({ level: "info", event: "secret_changed", message, signingKeyId, acceptedKeyIds });
     },
-    refused: (problem) => {
-      const message = `this node keeps the cluster secret that it has: ${problem}`;
+    onError: (problem) => {
+      const message = `cannot reload the cluster secret; keeping the current one: ${problem}`;
       log({ level: "error", event: "secret_file_rejected", message });
     },
   });

@@ -3,7 +3,6 @@ import type { Timers } from "../core/ports/runtime.ts";
 
 /** Reads and polls the files that an administrator provides and may change while the node is running. */
 
-
 export class UnusableFile extends Error {
   /** `message` names the file, the problem and the remedy. */
   constructor(message: string) {
@@ -18,34 +17,34 @@ export async function readSmallFile(
   maxBytes: number,
 ): Promise<{ readonly bytes: Buffer; readonly mode: number }> {
   const { size, mode } = await stat(path);
-  if (size > maxBytes) throw new Error(`${size} bytes, more than ${maxBytes}`);
+  if (size > maxBytes) throw new Error(`file size of ${size} bytes exceeds the limit of ${maxBytes}`);
   return { bytes: await readFile(path), mode };
 }
 
 export interface FileWatch {
-  readonly everyMs: number;
+  readonly intervalMs: number;
   /** Polling stops when these timers do. */
   readonly timers: Pick<Timers, "after">;
   /** Applies any changes in the file. Rejects with UnusableFile, in which case nothing was changed. */
-  readonly look: () => Promise<void>;
+  readonly reload: () => Promise<void>;
   /** Called once per distinct problem. */
-  readonly refused: (problem: string) => void;
+  readonly onError: (problem: string) => void;
 }
 
 /** Calls `reload` periodically, never concurrently. */
-export function watchFile({ everyMs, timers, look, refused }: FileWatch): void {
-  let problem = "";
-  const again = (): void => void timers.after(everyMs, () => void next());
-  const next = async (): Promise<void> => {
+export function watchFile({ intervalMs, timers, reload, onError }: FileWatch): void {
+  let lastProblem = "";
+  const schedule = (): void => void timers.after(intervalMs, () => void poll());
+  const poll = async (): Promise<void> => {
     try {
-      await look();
-      problem = "";
+      await reload();
+      lastProblem = "";
     } catch (error) {
       if (!(error instanceof UnusableFile)) throw error;
-      if (error.message !== problem) refused(error.message);
-      problem = error.message;
+      if (error.message !== lastProblem) onError(error.message);
+      lastProblem = error.message;
     }
-    again();
+    schedule();
   };
-  again();
+  schedule();
 }

@@ -3,7 +3,7 @@ import { CLI_ENV, isLoopback, type SettingName } from "../../common/api/deployme
 import { invariant } from "../core/errors.ts";
 import { isNodeName } from "../core/node-id.ts";
 import { defaultSettings, type NodeSettings, SAFE_TOMBSTONE_GC_GRACE_MS } from "../core/settings.ts";
-import { MIN_MEMORY_BYTES, type MemoryShares, memoryShares } from "./memory.ts";
+import { MIN_MEMORY_BYTES, type MemoryLimits, computeMemoryLimits } from "./memory.ts";
 import { type SettingDescription, settingsTable } from "./settings.ts";
 
 /**
@@ -17,7 +17,7 @@ export interface NodeConfig {
   readonly clusterSecretFile: string;
   /** PEM files. Without this or an issuer, the client and admin ports do not use TLS. */
   readonly certificate: { readonly certificateFile: string; readonly keyFile: string } | undefined;
-  readonly authority: { readonly authorityFile: string; readonly names: readonly string[] } | undefined;
+  readonly issuer: { readonly issuerFile: string; readonly names: readonly string[] } | undefined;
   readonly clientListen: HostAndPort;
   readonly adminListen: HostAndPort;
   readonly peerListen: HostAndPort;
@@ -71,70 +71,71 @@ export interface ConfigSource {
 
 export function parseNodeConfig(source: ConfigSource): ConfigResult {
   const reader = new SettingReader(source);
-  const config = readAll(reader, memoryShares(source.memoryBytes));
+  const config = readAll(reader, computeMemoryLimits(source.memoryBytes));
   if ((source.memoryBytes ?? Infinity) < MIN_MEMORY_BYTES)
-    reader.problems.push(tooLittle(source.memoryBytes!));
+    reader.problems.push(insufficientMemoryMessage(source.memoryBytes!));
   crossCheck(config, reader);
   if (reader.problems.length > 0) return { ok: false, problems: reader.problems };
-  const warnings = [...unknownVariables(source), ...unsafeSettings(config)];
+  const warnings = [...unknownVariableWarnings(source), ...unsafeSettingWarnings(config)];
   return { ok: true, config: deepFreeze(config), warnings };
 }
 
-function unsafeSettings({ settings: { tombstoneGcGraceMs } }: NodeConfig): string[] {
+function unsafeSettingWarnings({ settings: { tombstoneGcGraceMs } }: NodeConfig): string[] {
   if (tombstoneGcGraceMs >= SAFE_TOMBSTONE_GC_GRACE_MS) return [];
   return [
-    `tombstone-gc-grace-ms ${tombstoneGcGraceMs} is for tests: below ${SAFE_TOMBSTONE_GC_GRACE_MS}, deleted values can come back`,
+    `tombstone-gc-grace-ms ${tombstoneGcGraceMs} is only safe in tests: below ` +
+      `${SAFE_TOMBSTONE_GC_GRACE_MS}, deleted values can reappear`,
   ];
 }
 
 const ZONE = /^[A-Za-z0-9._-]{0,63}$/;
 
-function readAll(reader: SettingReader, shares: MemoryShares): NodeConfig {
+function readAll(reader: SettingReader, limits: MemoryLimits): NodeConfig {
   const clientListen = reader.address("clientListen");
   const peerListen = reader.address("peerListen");
   const advertise = reader.advertised("advertiseAddress", peerListen);
   const clientFallback = { host: advertise.host, port: clientListen.port };
   const certificate = reader.certificate();
   const advertiseClient = reader.advertised("advertiseClientAddress", clientFallback);
-  const authority = reader.authority(advertiseClient.host);
-  const speaksTls = certificate !== undefined || authority !== undefined;
-  const plaintextClientListen = reader.sideAddress("plaintextClientListen", speaksTls);
+  const issuer = reader.issuer(advertiseClient.host);
+  const usesTls = certificate !== undefined || issuer !== undefined;
+  const plaintextClientListen = reader.plaintextAddress("plaintextClientListen", usesTls);
   const redisListen = reader.optionalAddress("redisListen");
-  const forClients = [clientListen, plaintextClientListen, redisListen];
-  const maxConnections = speaksTls ? shares.maxTlsConnections : shares.maxConnections;
+  const clientListeners = [clientListen, plaintextClientListen, redisListen];
+  const maxConnections = usesTls ? limits.maxTlsConnections : limits.maxConnections;
   return {
     name: reader.name(),
     dataDir: reader.required("dataDir"),
     clusterSecretFile: reader.required("clusterSecretFile"),
     certificate,
-    authority,
+    issuer,
     clientListen,
     adminListen: reader.address("adminListen"),
     peerListen,
     plaintextClientListen,
     redisListen,
     redisAddress: reader.optionalAdvertised("redisAddress"),
-    probeListen: reader.sideAddress("probeListen", speaksTls),
-    consoleListen: reader.sideAddress("consoleListen", speaksTls),
+    probeListen: reader.plaintextAddress("probeListen", usesTls),
+    consoleListen: reader.plaintextAddress("consoleListen", usesTls),
     advertise,
     advertiseClient,
     allowedHosts: reader.value("allowedHosts", parseAllowedHosts, []),
-    anonymous: reader.value("anonymous", parseAnonymous, "none") ?? loopbackOnly(forClients),
+    anonymous: reader.value("anonymous", parseAnonymous, "none") ?? defaultAnonymousAccess(clientListeners),
     seeds: reader.value("seeds", parseAddresses, []),
     zone: reader.value("zone", parseZone, ""),
     logLevel: reader.value("logLevel", parseLogLevel, "info"),
     settings: {
       ...defaultSettings,
       ...reader.coreCounts(),
-      maxInflightBytes: reader.optionalCount("maxInflightBytes") ?? shares.maxInflightBytes,
-      readCacheBytes: reader.optionalCount("readCacheBytes") ?? shares.readCacheBytes,
+      maxInflightBytes: reader.optionalCount("maxInflightBytes") ?? limits.maxInflightBytes,
+      readCacheBytes: reader.optionalCount("readCacheBytes") ?? limits.readCacheBytes,
     },
     maxHintBytes: reader.optionalCount("maxHintBytes"),
     maxValueBytes: reader.count("maxValueBytes"),
     maxRequests: reader.count("maxRequests"),
-    maxWriteQueueBytes: shares.maxWriteQueueBytes,
-    writerCacheBytes: shares.writerCacheBytes,
-    readerCacheBytes: shares.readerCacheBytes,
+    maxWriteQueueBytes: limits.maxWriteQueueBytes,
+    writerCacheBytes: limits.writerCacheBytes,
+    readerCacheBytes: limits.readerCacheBytes,
     maxConnections: reader.optionalCount("maxConnections") ?? maxConnections,
     readers: reader.count("readers"),
     shutdownDelayMs: reader.count("shutdownDelayMs"),
@@ -144,14 +145,15 @@ function readAll(reader: SettingReader, shares: MemoryShares): NodeConfig {
 function crossCheck(config: NodeConfig, reader: SettingReader): void {
   const { settings, maxValueBytes, consoleListen } = config;
   if (consoleListen !== undefined && !isLoopback(consoleListen.host))
-    reader.refuse(
+    reader.reject(
       "consoleListen",
-      "is not on the loopback, and everyone who reaches it could read the state",
+      "must be a loopback address, because anyone who can reach it can read the cluster state",
     );
   if (settings.requestTimeoutMs > settings.maxRequestTimeoutMs) {
     reader.conflict("requestTimeoutMs", "exceeds", "maxRequestTimeoutMs");
   }
-  if (maxValueBytes > settings.maxInflightBytes) reader.conflict("maxValueBytes", "exceeds", "maxInflightBytes");
+  if (maxValueBytes > settings.maxInflightBytes)
+    reader.conflict("maxValueBytes", "exceeds", "maxInflightBytes");
   if (maxValueBytes > settings.maxRecordBytes) reader.conflict("maxValueBytes", "exceeds", "maxRecordBytes");
 }
 
@@ -166,59 +168,64 @@ class SettingReader {
   }
 
   required(name: SettingName): string {
-    const { text } = this.#look(name);
+    const { text } = this.#lookUp(name);
     const { env, flag, description } = this.#row(name);
-    if (text === "") this.problems.push(`${env} (or ${flag}) is missing: ${description}`);
+    if (text === "") this.problems.push(`${env} (or ${flag}) is required: ${description}`);
     return text;
   }
 
   certificate(): NodeConfig["certificate"] {
-    const [certificateFile, keyFile] = [this.#look("tlsCertificateFile").text, this.#look("tlsKeyFile").text];
+    const [certificateFile, keyFile] = [
+      this.#lookUp("tlsCertificateFile").text,
+      this.#lookUp("tlsKeyFile").text,
+    ];
     if (certificateFile === "" && keyFile === "") return undefined;
     if (certificateFile === "" || keyFile === "") {
       const { env, flag } = this.#row(keyFile === "" ? "tlsKeyFile" : "tlsCertificateFile");
-      this.problems.push(`${env} (or ${flag}) is missing: a certificate and its key belong together`);
+      this.problems.push(
+        `${env} (or ${flag}) is required: a certificate and its key must be configured together`,
+      );
     }
     return { certificateFile, keyFile };
   }
 
-  authority(advertisedHost: string): NodeConfig["authority"] {
-    const { text: authorityFile } = this.#look("tlsIssuerFile");
+  issuer(advertisedHost: string): NodeConfig["issuer"] {
+    const { text: issuerFile } = this.#lookUp("tlsIssuerFile");
     const names = this.value("tlsNames", parseTlsNames, []);
-    if (authorityFile === "") return undefined;
+    if (issuerFile === "") return undefined;
     const own = ["localhost", "127.0.0.1", "::1", advertisedHost];
-    return { authorityFile, names: [...new Set([...own, ...names])] };
+    return { issuerFile, names: [...new Set([...own, ...names])] };
   }
 
-  sideAddress(name: SettingName, speaksTls: boolean): HostAndPort | undefined {
-    if (this.#look(name).text === "") return undefined;
-    if (!speaksTls) this.refuse(name, "is for nodes with TLS: this one has no certificate and no authority");
+  plaintextAddress(name: SettingName, usesTls: boolean): HostAndPort | undefined {
+    if (this.#lookUp(name).text === "") return undefined;
+    if (!usesTls) this.reject(name, "requires TLS, but neither a certificate nor an issuer is configured");
     return this.address(name);
   }
 
   optionalAddress(name: SettingName): HostAndPort | undefined {
-    return this.#look(name).text === "" ? undefined : this.address(name);
+    return this.#lookUp(name).text === "" ? undefined : this.address(name);
   }
 
   /** Defaults to the host name. */
   name(): string {
-    const { text, shown } = this.#look("name");
+    const { text, label } = this.#lookUp("name");
     const { hostName } = this.#source;
     const name = text === "" ? hostName : text;
     if (isNodeName(name)) return name;
-    const found = text === "" ? `${this.#row("name").env} is missing, and the host name ${hostName}` : shown;
+    const subject = text === "" ? `${this.#row("name").env} is not set, so the host name ${hostName}` : label;
     this.problems.push(
-      `${found} is not 1 to 64 letters, digits, '.', '_' or '-' that begin with a letter or digit`,
+      `${subject} must be 1 to 64 letters, digits, '.', '_' or '-', starting with a letter or digit`,
     );
     return name;
   }
 
-  value<T>(name: SettingName, parse: (text: string) => Parsed<T>, standIn: T): T {
-    const { text, shown } = this.#look(name);
+  value<T>(name: SettingName, parse: (text: string) => Parsed<T>, fallback: T): T {
+    const { text, label } = this.#lookUp(name);
     const parsed = parse(text);
     if (parsed.ok) return parsed.value;
-    this.problems.push(`${shown} ${parsed.problem}`);
-    return standIn;
+    this.problems.push(`${label} ${parsed.problem}`);
+    return fallback;
   }
 
   count(name: SettingName): number {
@@ -230,7 +237,7 @@ class SettingReader {
 
   /** Returns undefined if the setting is not set. */
   optionalCount(name: SettingName): number | undefined {
-    return this.#look(name).text === "" ? undefined : this.count(name);
+    return this.#lookUp(name).text === "" ? undefined : this.count(name);
   }
 
   /** Reads the core settings that have a default in the settings table. */
@@ -247,33 +254,35 @@ class SettingReader {
 
   /** Reads an advertised address, which must not be a wildcard even if it defaults to another setting. */
   advertised(name: SettingName, fallback: HostAndPort): HostAndPort {
-    const { text, shown } = this.#look(name);
+    const { text, label } = this.#lookUp(name);
     const address = text === "" ? fallback : this.address(name);
     if (isWildcard(address.host)) {
-      const found = text === "" ? `${this.#row(name).env} is missing, and the address listened on` : shown;
-      this.problems.push(`${found} (${formatHostAndPort(address)}) is no address that others can connect to`);
+      const subject = text === "" ? `${this.#row(name).env} is not set, and the listen address` : label;
+      this.problems.push(
+        `${subject} (${formatHostAndPort(address)}) is a wildcard address that cannot be advertised`,
+      );
     }
     return address;
   }
 
   optionalAdvertised(name: SettingName): string | undefined {
-    if (this.#look(name).text === "") return undefined;
+    if (this.#lookUp(name).text === "") return undefined;
     return formatHostAndPort(this.advertised(name, { host: "", port: 0 }));
   }
 
   conflict(left: SettingName, relation: string, right: SettingName): void {
-    this.problems.push(`${this.#look(left).shown} ${relation} ${this.#look(right).shown}`);
+    this.problems.push(`${this.#lookUp(left).label} ${relation} ${this.#lookUp(right).label}`);
   }
 
-  refuse(name: SettingName, why: string): void {
-    this.problems.push(`${this.#look(name).shown} ${why}`);
+  reject(name: SettingName, reason: string): void {
+    this.problems.push(`${this.#lookUp(name).label} ${reason}`);
   }
 
-  #look(name: SettingName): { text: string; shown: string } {
+  #lookUp(name: SettingName): { text: string; label: string } {
     const { env, flag, defaultText } = this.#row(name);
-    const given = this.#source.flags[flag];
-    const text = (given ?? this.#source.env[env] ?? "").trim() || (defaultText ?? "");
-    return { text, shown: `${given === undefined ? env : flag}=${text}` };
+    const flagValue = this.#source.flags[flag];
+    const text = (flagValue ?? this.#source.env[env] ?? "").trim() || (defaultText ?? "");
+    return { text, label: `${flagValue === undefined ? env : flag}=${text}` };
   }
 
   #row(name: SettingName): SettingDescription {
@@ -281,31 +290,31 @@ class SettingReader {
   }
 }
 
-function tooLittle(memoryBytes: number): string {
+function insufficientMemoryMessage(memoryBytes: number): string {
   const mebibytes = (bytes: number): number => Math.floor(bytes / 1024 ** 2);
   return (
-    `this process may use ${mebibytes(memoryBytes)} MiB of memory, and a node needs ${mebibytes(MIN_MEMORY_BYTES)} MiB: ` +
-    "raise the container's memory limit"
+    `the memory limit of ${mebibytes(memoryBytes)} MiB is below the ${mebibytes(MIN_MEMORY_BYTES)} MiB ` +
+    "that a node requires; raise the container's memory limit"
   );
 }
 
 function parseZone(text: string): Parsed<string> {
   if (ZONE.test(text)) return { ok: true, value: text };
-  return { ok: false, problem: "is not at most 63 letters, digits, '.', '_' or '-'" };
+  return { ok: false, problem: "must be at most 63 letters, digits, '.', '_' or '-'" };
 }
 
 /** Empty text parses to undefined. */
 function parseAnonymous(text: string): Parsed<NodeConfig["anonymous"] | undefined> {
   if (text === "") return { ok: true, value: undefined };
   if (text === "none" || text === "read" || text === "write") return { ok: true, value: text };
-  return { ok: false, problem: "is not none, read or write" };
+  return { ok: false, problem: "must be none, read or write" };
 }
 
 /**
  * Allows anonymous writes only if all client listeners are on loopback, since only local programs are
  * trusted.
  */
-function loopbackOnly(addresses: readonly NodeConfig["redisListen"][]): "none" | "write" {
+function defaultAnonymousAccess(addresses: readonly NodeConfig["redisListen"][]): "none" | "write" {
   return addresses.every((each) => each === undefined || isLoopback(each.host)) ? "write" : "none";
 }
 
@@ -317,7 +326,7 @@ function parseLogLevel(text: string): Parsed<LogLevel> {
     case "debug":
       return { ok: true, value: text };
     default:
-      return { ok: false, problem: "is not error, warn, info or debug" };
+      return { ok: false, problem: "must be error, warn, info or debug" };
   }
 }
 
@@ -325,11 +334,11 @@ function parseLogLevel(text: string): Parsed<LogLevel> {
  * An unknown variable is only a warning, because Kubernetes injects variables named after Services, and a
  * Service name may produce the same prefix.
  */
-function unknownVariables({ env }: ConfigSource): string[] {
+function unknownVariableWarnings({ env }: ConfigSource): string[] {
   const known = new Set<string>([...settingsTable.map((row) => row.env), ...Object.values(CLI_ENV)]);
   return Object.keys(env)
     .filter((name) => name.startsWith("DYNAMOKV_") && !known.has(name))
-    .map((name) => `${name} is set but is not a setting of a node`);
+    .map((name) => `ignoring ${name}, which is not a node setting`);
 }
 
 function deepFreeze(config: NodeConfig): NodeConfig {
@@ -355,7 +364,7 @@ function parseHostAndPort(text: string): Parsed<HostAndPort> {
   const host = text.slice(0, Math.max(colon, 0));
   const port = parseCount(text.slice(colon + 1), { min: 0, max: 65_535 });
   if (!HOST.test(host) || !port.ok)
-    return { ok: false, problem: "is not host:port (an IPv6 host in brackets)" };
+    return { ok: false, problem: "must be host:port, with an IPv6 host in brackets" };
   return { ok: true, value: { host: host.replace(/^\[|\]$/g, ""), port: port.value } };
 }
 
@@ -366,11 +375,11 @@ export function formatHostAndPort({ host, port }: HostAndPort): string {
 /** Parses a comma-separated, possibly empty list of host:port addresses. */
 function parseAddresses(text: string): Parsed<readonly string[]> {
   const addresses: string[] = [];
-  for (const part of text.split(",").map((piece) => piece.trim())) {
+  for (const part of text.split(",").map((item) => item.trim())) {
     if (part === "") continue;
     const address = parseHostAndPort(part);
     if (!address.ok || address.value.port === 0) {
-      return { ok: false, problem: `has ${JSON.stringify(part)}, which is not host:port` };
+      return { ok: false, problem: `contains ${JSON.stringify(part)}, which is not host:port` };
     }
     addresses.push(formatHostAndPort(address.value));
   }
@@ -379,18 +388,22 @@ function parseAddresses(text: string): Parsed<readonly string[]> {
 
 /** Parses a comma-separated, possibly empty list of host names without ports. */
 function parseAllowedHosts(text: string): Parsed<readonly string[]> {
-  const names = text.split(",").map((piece) => piece.trim());
-  const bad = names.find((name) => name !== "" && (!HOST.test(name) || name.startsWith("[")));
-  if (bad !== undefined) return { ok: false, problem: `has ${JSON.stringify(bad)}, which is no host name` };
+  const names = text.split(",").map((item) => item.trim());
+  const invalid = names.find((name) => name !== "" && (!HOST.test(name) || name.startsWith("[")));
+  if (invalid !== undefined)
+    return { ok: false, problem: `contains ${JSON.stringify(invalid)}, which is not a host name` };
   return { ok: true, value: names.filter((name) => name !== "") };
 }
 
 /** Parses the names for a certificate: host names, optionally starting with `*.`, or IP addresses. */
 function parseTlsNames(text: string): Parsed<readonly string[]> {
-  const names = text.split(",").flatMap((piece) => piece.trim() || []);
-  const bad = names.find((name) => isIP(name) === 0 && !TLS_NAME.test(name));
-  if (bad === undefined) return { ok: true, value: names };
-  return { ok: false, problem: `has ${JSON.stringify(bad)}, which is no host name and no IP address` };
+  const names = text.split(",").flatMap((item) => item.trim() || []);
+  const invalid = names.find((name) => isIP(name) === 0 && !TLS_NAME.test(name));
+  if (invalid === undefined) return { ok: true, value: names };
+  return {
+    ok: false,
+    problem: `contains ${JSON.stringify(invalid)}, which is not a host name or IP address`,
+  };
 }
 
 const TLS_NAME = /^(?:\*\.)?[A-Za-z0-9](?:[A-Za-z0-9.-]{0,250}[A-Za-z0-9])?$/;
@@ -399,7 +412,7 @@ const TLS_NAME = /^(?:\*\.)?[A-Za-z0-9](?:[A-Za-z0-9.-]{0,250}[A-Za-z0-9])?$/;
 function parseCount(text: string, { min, max }: { min: number; max: number }): Parsed<number> {
   const value = /^[0-9]{1,15}$/.test(text) ? Number(text) : NaN;
   if (value >= min && value <= max) return { ok: true, value };
-  return { ok: false, problem: `is not an integer from ${min} to ${max}` };
+  return { ok: false, problem: `must be an integer from ${min} to ${max}` };
 }
 
 /** Whether the host means "all interfaces", which a node can listen on but others cannot connect to. */

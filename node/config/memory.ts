@@ -5,7 +5,7 @@ import { defaultSettings } from "../core/settings.ts";
  * heap and peer messages need a roughly fixed amount, and the remainder is divided proportionally. Memory
  * beyond `FULL_MEMORY_BYTES` would not make the node faster.
  */
-export interface MemoryShares {
+export interface MemoryLimits {
   readonly maxInflightBytes: number;
   readonly readCacheBytes: number;
   /** Writes queued for the disk. Peers send entire records regardless of how little memory this node has. */
@@ -25,9 +25,9 @@ const MEBIBYTE = 1024 * 1024;
 export const MIN_MEMORY_BYTES = 384 * MEBIBYTE;
 /** Code, heaps, peer send queues, and buffers that the threads have not garbage-collected yet. */
 const FIXED_BYTES = 256 * MEBIBYTE;
-const MEMORY_BYTES_FULL = 1024 * MEBIBYTE;
+const FULL_MEMORY_BYTES = 1024 * MEBIBYTE;
 
-const FULL: MemoryShares = {
+const FULL_LIMITS: MemoryLimits = {
   maxInflightBytes: defaultSettings.maxInflightBytes,
   readCacheBytes: defaultSettings.readCacheBytes,
   maxWriteQueueBytes: 64 * MEBIBYTE,
@@ -39,17 +39,17 @@ const FULL: MemoryShares = {
 };
 
 /** `memoryBytes` is undefined if there is no limit. */
-export function memoryShares(memoryBytes = MEMORY_BYTES_FULL): MemoryShares {
-  const sharedBytes = Math.max(memoryBytes, MIN_MEMORY_BYTES) - FIXED_BYTES;
-  const share = Math.min(1, sharedBytes / (MEMORY_BYTES_FULL - FIXED_BYTES));
-  const of = (most: number): number => Math.floor(most * share);
+export function computeMemoryLimits(memoryBytes = FULL_MEMORY_BYTES): MemoryLimits {
+  const variableBytes = Math.max(memoryBytes, MIN_MEMORY_BYTES) - FIXED_BYTES;
+  const ratio = Math.min(1, variableBytes / (FULL_MEMORY_BYTES - FIXED_BYTES));
+  const scale = (max: number): number => Math.floor(max * ratio);
   return {
-    maxInflightBytes: of(FULL.maxInflightBytes),
-    readCacheBytes: of(FULL.readCacheBytes),
-    maxWriteQueueBytes: of(FULL.maxWriteQueueBytes),
-    writerCacheBytes: of(FULL.writerCacheBytes),
-    readerCacheBytes: of(FULL.readerCacheBytes),
-    maxConnections: of(FULL.maxConnections),
-    maxTlsConnections: of(FULL.maxTlsConnections),
+    maxInflightBytes: scale(FULL_LIMITS.maxInflightBytes),
+    readCacheBytes: scale(FULL_LIMITS.readCacheBytes),
+    maxWriteQueueBytes: scale(FULL_LIMITS.maxWriteQueueBytes),
+    writerCacheBytes: scale(FULL_LIMITS.writerCacheBytes),
+    readerCacheBytes: scale(FULL_LIMITS.readerCacheBytes),
+    maxConnections: scale(FULL_LIMITS.maxConnections),
+    maxTlsConnections: scale(FULL_LIMITS.maxTlsConnections),
   };
 }

@@ -34,162 +34,169 @@ const GIBIBYTE = 1024 ** 3;
 const DAY_MS = 86_400_000;
 
 const ROWS: Readonly<Record<SettingName, Row>> = {
-  name: ["name", "", "what people call this node in commands, logs and metrics; if empty, the host name"],
-  dataDir: ["path", undefined, "directory for all data of this node; created if missing"],
-  clusterSecretFile: ["path", undefined, "file with the secret that all nodes of the cluster share"],
+  name: ["name", "", "node name shown in commands, logs and metrics; defaults to the host name"],
+  dataDir: ["path", undefined, "directory for all of this node's data; created if missing"],
+  clusterSecretFile: ["path", undefined, "file with the secret shared by all nodes of the cluster"],
   tlsCertificateFile: [
     "path",
     "",
-    "PEM file with the certificate for clients; client and admin port then speak TLS only",
+    "PEM certificate to present to clients; the client and admin ports then require TLS",
   ],
-  tlsKeyFile: ["path", "", "PEM file with the key of that certificate"],
+  tlsKeyFile: ["path", "", "PEM private key of that certificate"],
   tlsIssuerFile: [
     "path",
     "",
-    "PEM file with an authority's certificate and key; the node then makes its own certificate",
+    "PEM file with a CA certificate and key, with which the node issues its own certificate",
   ],
-  tlsNames: ["name,…", "", "more host names and IP addresses for the certificate that the node makes"],
-  plaintextClientListen: ["host:port", "", "with TLS: a second address for clients, without it; if empty, none"],
-  redisListen: ["host:port", "", "address for clients of Redis; if empty, none"],
+  tlsNames: ["name,…", "", "additional host names and IP addresses for the certificate that the node issues"],
+  plaintextClientListen: [
+    "host:port",
+    "",
+    "with TLS: additional plaintext listen address for clients; disabled if empty",
+  ],
+  redisListen: ["host:port", "", "listen address for Redis clients; disabled if empty"],
   redisAddress: [
     "host:port",
     "",
-    "load balancer to which Redis clients are sent before a stop; if empty, none",
+    "load balancer to redirect Redis clients to before shutdown; disabled if empty",
   ],
   probeListen: [
     "host:port",
     "",
-    "with TLS: an address without it, for probes and metrics alone; if empty, none",
+    "with TLS: plaintext listen address for probes and metrics only; disabled if empty",
   ],
   consoleListen: [
     "host:port",
     "",
-    "with TLS: an address on the loopback without it, for administration; if empty, none",
+    "with TLS: plaintext loopback listen address for the admin API; disabled if empty",
   ],
-  clientListen: ["host:port", `127.0.0.1:${CLIENT_PORT}`, "address for clients"],
-  adminListen: ["host:port", `127.0.0.1:${ADMIN_PORT}`, "address for health, metrics and the admin API"],
-  peerListen: ["host:port", `127.0.0.1:${PEER_PORT}`, "address for other nodes"],
-  advertiseAddress: ["host:port", "", "how other nodes reach peer-listen; if empty, that address itself"],
+  clientListen: ["host:port", `127.0.0.1:${CLIENT_PORT}`, "listen address for clients"],
+  adminListen: [
+    "host:port",
+    `127.0.0.1:${ADMIN_PORT}`,
+    "listen address for health checks, metrics and the admin API",
+  ],
+  peerListen: ["host:port", `127.0.0.1:${PEER_PORT}`, "listen address for other nodes"],
+  advertiseAddress: [
+    "host:port",
+    "",
+    "address at which other nodes reach this node; defaults to peer-listen",
+  ],
   advertiseClientAddress: [
     "host:port",
     "",
-    "how clients reach client-listen; if empty, the host of advertise-address",
+    "address at which clients reach client-listen; defaults to the host of advertise-address",
   ],
   allowedHosts: [
     "name,…",
     "",
-    "the host names that a node serves, besides localhost; if empty, all, but on the loopback none",
+    "host names accepted besides localhost; if empty, any name, but on loopback no others",
   ],
   anonymous: [
-    "right",
+    "permission",
     "",
-    "what clients without a password may do until there are users; if empty, write on the loopback, else none",
+    "permission of anonymous clients until users exist; defaults to write on loopback, otherwise none",
   ],
-  seeds: ["host:port,…", "", "peer addresses to find the other nodes; may include this node's own"],
-  zone: ["name", "", "failure domain; copies of a key go to different zones if there are enough"],
+  seeds: ["host:port,…", "", "peer addresses used to discover the other nodes; may include this node's own"],
+  zone: ["name", "", "failure domain; a key's replicas are placed in different zones where possible"],
   logLevel: ["level", "info", "error, warn, info or debug"],
   readQuorum: [
     "count",
     String(defaultSettings.readQuorum),
-    "default R of a request; must be equal on all members during a ring change",
+    "default read quorum R; must be the same on all members during a ring change",
     [1, 7],
   ],
   writeQuorum: [
     "count",
     String(defaultSettings.writeQuorum),
-    "default W of a request; must be equal on all members during a ring change",
+    "default write quorum W; must be the same on all members during a ring change",
     [1, 7],
   ],
-  requestTimeoutMs: [
-    "ms",
-    String(defaultSettings.requestTimeoutMs),
-    "default timeout of a request",
-    [1, DAY_MS],
-  ],
+  requestTimeoutMs: ["ms", String(defaultSettings.requestTimeoutMs), "default request timeout", [1, DAY_MS]],
   maxRequestTimeoutMs: [
     "ms",
     String(defaultSettings.maxRequestTimeoutMs),
-    "longest timeout; a request with a longer one gets this",
+    "maximum request timeout; longer timeouts are capped to this",
     [1, DAY_MS],
   ],
-  maxValueBytes: ["bytes", String(MEBIBYTE), "largest value", [1, GIBIBYTE / 16]],
+  maxValueBytes: ["bytes", String(MEBIBYTE), "maximum size of a value", [1, GIBIBYTE / 16]],
   maxSiblings: [
     "count",
     String(defaultSettings.maxSiblings),
-    "most siblings of a key; a put that would leave more is refused",
+    "maximum siblings per key; a put that would exceed it is rejected",
     [1, 100_000],
   ],
   maxRecordBytes: [
     "bytes",
     String(defaultSettings.maxRecordBytes),
-    "most bytes of all siblings of a key; a larger put is refused",
+    "maximum total size of a key's siblings; a put that would exceed it is rejected",
     [1_024, GIBIBYTE / 4],
   ],
   maxHintBytes: [
     "bytes",
     "",
-    "most bytes of hints; if empty, a quarter of the volume, at most 4 GiB",
+    "maximum size of stored hints; defaults to a quarter of the volume, up to 4 GiB",
     [MEBIBYTE, 1024 * GIBIBYTE],
   ],
   maxRequests: [
     "count",
     "256",
-    "concurrency limit for reads, and for writes; four times as many may queue",
+    "concurrency limit, for reads and writes separately; four times as many may queue",
     [1, 1_000_000],
   ],
   maxInflightBytes: [
     "bytes",
     "",
-    "most memory for request bodies and answers; if empty, by memory; more requests get 503",
+    "memory limit for request and response bodies, above which requests get 503; default scales with memory",
     [1, 64 * GIBIBYTE],
   ],
   maxConnections: [
     "count",
     "",
-    "most client connections; a new one then closes the longest idle one; if empty, by memory",
+    "maximum client connections, above which the longest idle one is closed; default scales with memory",
     [1, 1_000_000],
   ],
   antiEntropyIntervalMs: [
     "ms",
     String(defaultSettings.antiEntropyIntervalMs),
-    "time between two comparisons with each other owner",
+    "interval between anti-entropy exchanges with each peer replica",
     [100, DAY_MS],
   ],
   scrubIntervalMs: [
     "ms",
     String(defaultSettings.scrubIntervalMs),
-    "time in which the node checks every row on disk once",
+    "period in which the scrub verifies every row on disk",
     [100, 7 * DAY_MS],
   ],
   tombstoneGcIntervalMs: [
     "ms",
     String(defaultSettings.tombstoneGcIntervalMs),
-    "time between two searches for tombstones to remove; 0: never",
+    "interval between tombstone GC scans; 0 disables them",
     [0, 7 * DAY_MS],
   ],
   tombstoneGcGraceMs: [
     "ms",
     String(defaultSettings.tombstoneGcGraceMs),
-    "time between the two questions before tombstones are removed; at least twice max-request-timeout-ms",
+    "grace period between the two confirmations of a GC round; at least twice max-request-timeout-ms",
     [1_000, DAY_MS],
   ],
   departedNodeTimeoutMs: [
     "ms",
     String(defaultSettings.departedNodeTimeoutMs),
-    "how long the cluster waits for a node that left the ring with copies",
+    "how long the cluster waits for a node that left the ring while still holding data",
     [1_000, 365 * DAY_MS],
   ],
-  readers: ["count", "2", "threads that read the database", [1, 64]],
+  readers: ["count", "2", "number of database reader threads", [1, 64]],
   readCacheBytes: [
     "bytes",
     "",
-    "cache for recently read records; 0: none; if empty, by memory",
+    "size of the cache of recently read records; 0 disables it; default scales with memory",
     [0, 64 * GIBIBYTE],
   ],
   shutdownDelayMs: [
     "ms",
     "5000",
-    "how long the node still serves after SIGTERM, while it is not ready",
+    "how long the node keeps serving after SIGTERM while reporting not ready",
     [0, DAY_MS],
   ],
 };
@@ -197,11 +204,11 @@ const ROWS: Readonly<Record<SettingName, Row>> = {
 export const settingsTable: readonly SettingDescription[] = Object.entries(ROWS).map(([key, row]) => {
   const name = key as SettingName;
   const [placeholder, defaultText, description, bounds] = row;
-  return { name, env: ENV[name], flag: flagOf(ENV[name]), placeholder, defaultText, description, bounds };
+  return { name, env: ENV[name], flag: toFlagName(ENV[name]), placeholder, defaultText, description, bounds };
 });
 
 /** DYNAMOKV_DATA_DIR → --data-dir */
-function flagOf(env: string): string {
+function toFlagName(env: string): string {
   return `--${env
     .replace(/^DYNAMOKV_/, "")
     .toLowerCase()

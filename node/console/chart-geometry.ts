@@ -1,4 +1,4 @@
-import type { Measured } from "../../common/api/replicas.ts";
+import type { Sample } from "../../common/api/replicas.ts";
 
 /** The size of a chart in SVG units. The newest sample is at the right edge. */
 export const CHART_WIDTH = 600;
@@ -8,10 +8,10 @@ export const CHART_HEIGHT = 120;
 const MIN_SPAN_MS = 60_000;
 
 /** A node takes a sample every ten seconds. */
-const MAX_VALUE_AGE_MS = 25_000;
+const MAX_SAMPLE_AGE_MS = 25_000;
 
 /** The time range shared by all charts on a page. It ends at `nowMs`. */
-export interface Span {
+export interface TimeRange {
   readonly nowMs: number;
   readonly lengthMs: number;
 }
@@ -19,28 +19,28 @@ export interface Span {
 /**
  * The range from the first to the last timestamp, but at least MIN_SPAN_MS long. Undefined if there are none.
  */
-export function spanOf(moments: readonly number[]): Span | undefined {
-  if (moments.length === 0) return undefined;
-  const nowMs = Math.max(...moments);
-  return { nowMs, lengthMs: Math.max(nowMs - Math.min(...moments), MIN_SPAN_MS) };
+export function computeTimeRange(timestampsMs: readonly number[]): TimeRange | undefined {
+  if (timestampsMs.length === 0) return undefined;
+  const nowMs = Math.max(...timestampsMs);
+  return { nowMs, lengthMs: Math.max(nowMs - Math.min(...timestampsMs), MIN_SPAN_MS) };
 }
 
 /** The x coordinate of a timestamp. */
-export function placeOf(atMs: number, { nowMs, lengthMs }: Span): number {
-  return CHART_WIDTH * (1 - (nowMs - atMs) / lengthMs);
+export function timeToX(timeMs: number, { nowMs, lengthMs }: TimeRange): number {
+  return CHART_WIDTH * (1 - (nowMs - timeMs) / lengthMs);
 }
 
 /** The SVG path of one series, with gaps for missing samples. `top` is the value at the upper edge. */
 export function linePath(
-  atMs: readonly number[],
-  values: readonly Measured[],
-  span: Span,
+  timestampsMs: readonly number[],
+  values: readonly Sample[],
+  range: TimeRange,
   top: number,
 ): string {
   let path = "";
   let isDrawing = false;
   for (const [i, value] of values.entries()) {
-    const x = placeOf(atMs[i]!, span);
+    const x = timeToX(timestampsMs[i]!, range);
     if (value !== null) {
       const y = CHART_HEIGHT * (1 - value / top);
       // An isolated sample is a zero-length line, which its round caps make visible.
@@ -52,7 +52,7 @@ export function linePath(
 }
 
 /** The upper end of the y axis: a round number no less than any value, whose half is also round. */
-export function topOf(values: readonly number[]): number {
+export function computeAxisMax(values: readonly number[]): number {
   const greatest = Math.max(0, ...values);
   if (greatest === 0) return 1;
   const power = 10 ** Math.floor(Math.log10(greatest));
@@ -60,7 +60,7 @@ export function topOf(values: readonly number[]): number {
 }
 
 /** The latest sample at or before `timeMs`, or null if there is no recent one. */
-export function valueAt(atMs: readonly number[], values: readonly Measured[], momentMs: number): Measured {
-  const i = atMs.findLastIndex((at) => at <= momentMs);
-  return i < 0 || momentMs - atMs[i]! > MAX_VALUE_AGE_MS ? null : (values[i] ?? null);
+export function valueAt(timestampsMs: readonly number[], values: readonly Sample[], timeMs: number): Sample {
+  const i = timestampsMs.findLastIndex((at) => at <= timeMs);
+  return i < 0 || timeMs - timestampsMs[i]! > MAX_SAMPLE_AGE_MS ? null : (values[i] ?? null);
 }

@@ -1,19 +1,19 @@
 import { useEffect, useRef, useState } from "preact/hooks";
-import { ask, isSignedIn } from "./ask.tsx";
+import { apiGet, isSignedIn } from "./api.tsx";
 import { KeyView } from "./key-view.tsx";
-import { type KeyPage, nameShown } from "./values.ts";
+import { type KeyPage, decodeName } from "./values.ts";
 
 /** The most keys that the page lists. Use `dynamokv list` for larger buckets. */
 const MAX_KEYS = 10_000;
 /** A page can be short or empty before the end of the listing, so a few more are fetched automatically. */
-const MAX_PAGES_UNASKED = 10;
-const KEYS_ENOUGH = 100;
+const MAX_AUTO_PAGES = 10;
+const TARGET_KEY_COUNT = 100;
 
-interface Listed {
+interface Listing {
   readonly bucket: string;
   readonly prefix: string;
   readonly keys: readonly string[];
-  readonly scanned: number;
+  readonly progress: number;
   readonly next: string | undefined;
 }
 
@@ -21,31 +21,33 @@ interface Listed {
 export function DataPage() {
   const [bucket, setBucket] = useState("");
   const [prefix, setPrefix] = useState("");
-  const [listed, setListed] = useState<Listed>();
-  const [chosen, setChosen] = useState<{ readonly bucket: string; readonly key: string }>();
-  const [problem, setProblem] = useState("");
+  const [listing, setListing] = useState<Listing>();
+  const [selected, setSelected] = useState<{ readonly bucket: string; readonly key: string }>();
+  const [error, setError] = useState("");
   /** The current listing. Responses that belong to an earlier one are discarded. */
-  const latest = useRef<Listed | undefined>(undefined);
-  if (!isSignedIn()) return <SignIn problem={problem} />;
+  const latest = useRef<Listing | undefined>(undefined);
+  if (!isSignedIn()) return <SignIn error={error} />;
 
-  const more = async (from: Listed, pages = 1): Promise<void> => {
+  const loadMore = async (from: Listing, pages = 1): Promise<void> => {
     latest.current = from;
     const after = from.next === undefined ? "" : `&after=${from.next}`;
-    const start = from.prefix === "" ? "" : `&prefix=${encodeURIComponent(from.prefix)}`;
-    const page = await ask<KeyPage>(`/v1/kv/${encodeURIComponent(from.bucket)}?limit=1000${start}${after}`);
+    const prefixParam = from.prefix === "" ? "" : `&prefix=${encodeURIComponent(from.prefix)}`;
+    const page = await apiGet<KeyPage>(
+      `/v1/kv/${encodeURIComponent(from.bucket)}?limit=1000${prefixParam}${after}`,
+    );
     if (latest.current !== from) return;
-    if ("error" in page) return setProblem(page.error);
-    setProblem("");
-    const keys = [...from.keys, ...page.keys].toSorted((a, b) => nameShown(a).localeCompare(nameShown(b)));
-    const now = { ...from, keys, scanned: page.scanned, next: page.next };
-    setListed(now);
-    if (now.next !== undefined && keys.length < KEYS_ENOUGH && pages < MAX_PAGES_UNASKED)
-      await more(now, pages + 1);
+    if ("error" in page) return setError(page.error);
+    setError("");
+    const keys = [...from.keys, ...page.keys].toSorted((a, b) => decodeName(a).localeCompare(decodeName(b)));
+    const updated = { ...from, keys, progress: page.progress, next: page.next };
+    setListing(updated);
+    if (updated.next !== undefined && keys.length < TARGET_KEY_COUNT && pages < MAX_AUTO_PAGES)
+      await loadMore(updated, pages + 1);
   };
   const open = (name: string): void => {
     setBucket(name);
-    setChosen(undefined);
-    void more({ bucket: name, prefix, keys: [], scanned: 0, next: undefined });
+    setSelected(undefined);
+    void loadMore({ bucket: name, prefix, keys: [], progress: 0, next: undefined });
   };
   const list = (event: Event): void => {
     event.preventDefault();
@@ -55,7 +57,7 @@ export function DataPage() {
     <main class="data-page">
       <div class="side">
         <section class="card">
-          <h2>Keys of a bucket</h2>
+          <h2>Browse a bucket</h2>
 
           <form onSubmit={list}>
             <label>
@@ -67,7 +69,7 @@ export function DataPage() {
               />
             </label>
             <label>
-              Key, or its start
+              Key or prefix
               <input
                 value={prefix}
                 onInput={({ currentTarget }) => setPrefix(currentTarget.value)}
@@ -79,78 +81,78 @@ export function DataPage() {
               <button
                 type="button"
                 disabled={bucket === "" || prefix === ""}
-                onClick={() => setChosen({ bucket, key: encodeURIComponent(prefix) })}
+                onClick={() => setSelected({ bucket, key: encodeURIComponent(prefix) })}
               >
                 Open
               </button>
             </span>
           </form>
-          <BucketChoice choose={open} />
-          {problem !== "" && (
+          <BucketPicker onSelect={open} />
+          {error !== "" && (
             <p class="trouble" role="alert">
-              {problem}
+              {error}
             </p>
           )}
-          {listed !== undefined && <Progress listed={listed} more={() => void more(listed)} />}
+          {listing !== undefined && <Progress listing={listing} loadMore={() => void loadMore(listing)} />}
         </section>
-        {listed !== undefined && (
+        {listing !== undefined && (
           <ul class="keys">
-            {listed.keys.map((key) => (
+            {listing.keys.map((key) => (
               <li key={key}>
                 <button
                   type="button"
-                  aria-pressed={key === chosen?.key}
-                  onClick={() => setChosen({ bucket: listed.bucket, key })}
+                  aria-pressed={key === selected?.key}
+                  onClick={() => setSelected({ bucket: listing.bucket, key })}
                 >
-                  {nameShown(key)}
+                  {decodeName(key)}
                 </button>
               </li>
             ))}
           </ul>
         )}
       </div>
-      {chosen !== undefined ? (
+      {selected !== undefined ? (
         <KeyView
-          key={`${chosen.bucket}/${chosen.key}`}
-          bucket={encodeURIComponent(chosen.bucket)}
-          name={chosen.key}
+          key={`${selected.bucket}/${selected.key}`}
+          bucket={encodeURIComponent(selected.bucket)}
+          name={selected.key}
         />
       ) : (
-        <p class="empty">Choose a key to see its values.</p>
+        <p class="empty">Select a key to see its values.</p>
       )}
     </main>
   );
 }
 
 /** Listing keys scans the entire store, so it continues only when the user asks for more. */
-function Progress({ listed, more }: { readonly listed: Listed; readonly more: () => void }) {
-  const { keys, scanned, next } = listed;
+function Progress({ listing, loadMore }: { readonly listing: Listing; readonly loadMore: () => void }) {
+  const { keys, progress, next } = listing;
   const count = `${keys.length} ${keys.length === 1 ? "key" : "keys"}`;
-  if (next === undefined) return <p role="status">{count}. That is all.</p>;
+  if (next === undefined) return <p role="status">{count}. End of list.</p>;
   return (
     <p role="status">
-      {count} in {Math.round(scanned * 100)} % of the store.{" "}
+      {count} found in {Math.round(progress * 100)} % of the store.{" "}
       {keys.length < MAX_KEYS ? (
-        <button type="button" class="action" onClick={more}>
-          Go on
+        <button type="button" class="action" onClick={loadMore}>
+          Load more
         </button>
       ) : (
         <>
-          For more, use <code>dynamokv list</code>.
+          To list more, use <code>dynamokv list</code>.
         </>
       )}
     </p>
   );
 }
 
-function SignIn({ problem }: { readonly problem: string }) {
+function SignIn({ error }: { readonly error: string }) {
   return (
     <main class="card sign-in">
-      <h2>Sign in to see keys and values</h2>
-      {problem !== "" && <p class="trouble">{problem}</p>}
+      <h2>Sign in to view keys and values</h2>
+      {error !== "" && <p class="trouble">{error}</p>}
       <p>
-        Run <code>./dynamokv console</code> where the cluster's secret is, and open the address that it
-        prints. It is good for eight hours. With <code>--view</code> it changes nothing.
+        Run <code>./dynamokv console</code> on a machine that has the cluster secret, and open the URL that it
+        prints. The URL is valid for eight hours. Add <code>--read-only</code> to prevent changes.
       </p>
     </main>
   );
@@ -158,7 +160,7 @@ function SignIn({ problem }: { readonly problem: string }) {
 
 const MAX_BUCKETS = 24;
 
-interface Scanned {
+interface ScanPage {
   readonly records: readonly { readonly bucket: string }[];
   readonly next?: string;
 }
@@ -166,25 +168,27 @@ interface Scanned {
 /**
  * Offers the buckets on the first page of a scan, which is a fair sample because keys are ordered by hash.
  */
-function BucketChoice({ choose }: { readonly choose: (bucket: string) => void }) {
-  const [scanned, setScanned] = useState<Scanned>();
+function BucketPicker({ onSelect }: { readonly onSelect: (bucket: string) => void }) {
+  const [firstPage, setFirstPage] = useState<ScanPage>();
   useEffect(() => {
-    void ask<Scanned>("/v1/scan?values=false").then((page) => setScanned("error" in page ? undefined : page));
+    void apiGet<ScanPage>("/v1/scan?values=false").then((page) =>
+      setFirstPage("error" in page ? undefined : page),
+    );
   }, []);
-  if (scanned === undefined) return null;
-  const buckets = [...new Set(scanned.records.map(({ bucket }) => nameShown(bucket)))].toSorted();
+  if (firstPage === undefined) return null;
+  const buckets = [...new Set(firstPage.records.map(({ bucket }) => decodeName(bucket)))].toSorted();
   return (
     <>
       <p class="choice">
         {buckets.slice(0, MAX_BUCKETS).map((bucket) => (
-          <button key={bucket} type="button" onClick={() => choose(bucket)}>
+          <button key={bucket} type="button" onClick={() => onSelect(bucket)}>
             {bucket}
           </button>
         ))}
       </p>
-      {(scanned.next !== undefined || buckets.length > MAX_BUCKETS) && (
+      {(firstPage.next !== undefined || buckets.length > MAX_BUCKETS) && (
         <p class="note">
-          There may be more: <code>dynamokv buckets</code> finds all.
+          There may be more buckets. Run <code>dynamokv buckets</code> to list them all.
         </p>
       )}
     </>

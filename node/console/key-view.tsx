@@ -1,8 +1,8 @@
 import { useEffect, useState } from "preact/hooks";
 import type { AdminPreferenceList } from "../../common/api/admin.ts";
 import type { AdminReplica } from "../../common/api/replicas.ts";
-import { ask, replaceKey } from "./ask.tsx";
-import { differences, nameShown, proposedValue, shownValue, type StoredKey } from "./values.ts";
+import { apiGet, replaceKey } from "./api.tsx";
+import { diffLines, decodeName, suggestMergedValue, formatValue, type StoredKey } from "./values.ts";
 
 interface KeyViewProps {
   /** Both are percent-encoded as in a URL path. */
@@ -10,7 +10,7 @@ interface KeyViewProps {
   readonly name: string;
 }
 
-interface Copy {
+interface ReplicaSummary {
   readonly node: string;
   /** Identifies the versions on this owner. Empty if it has none, and undefined if it did not respond. */
   readonly versions: string | undefined;
@@ -21,64 +21,64 @@ interface Copy {
 /** Shows the values of one key, and which versions each owner has. */
 export function KeyView({ bucket, name }: KeyViewProps) {
   const [stored, setStored] = useState<StoredKey>();
-  const [copies, setCopies] = useState<readonly Copy[]>([]);
-  const [problem, setProblem] = useState("");
+  const [replicas, setReplicas] = useState<readonly ReplicaSummary[]>([]);
+  const [error, setError] = useState("");
   const path = `/v1/kv/${bucket}/${name}`;
   const load = async (): Promise<void> => {
     // Browsers treat these as dot segments of the path, even when percent-encoded.
-    if (/^\.\.?$/.test(nameShown(name)))
-      return setProblem("A browser cannot ask for this key: use dynamokv get.");
+    if (/^\.\.?$/.test(decodeName(name)))
+      return setError("A browser cannot request this key. Use dynamokv get instead.");
     // Fetch the replicas first, because the get triggers read repair.
-    const before = await copiesOf(bucket, name);
-    const found = await ask<StoredKey>(path);
-    setProblem("error" in found ? found.error : "");
-    setCopies(before);
-    if (!("error" in found)) setStored(found);
+    const replicasBeforeRead = await fetchReplicas(bucket, name);
+    const result = await apiGet<StoredKey>(path);
+    setError("error" in result ? result.error : "");
+    setReplicas(replicasBeforeRead);
+    if (!("error" in result)) setStored(result);
   };
   useEffect(() => void load(), []);
-  const values = stored?.siblings.map(shownValue) ?? [];
-  const pieces = differences(values.map(({ text }) => text));
+  const values = stored?.siblings.map(formatValue) ?? [];
+  const segments = diffLines(values.map(({ text }) => text));
   return (
     <section class="key-view">
-      <h2>{nameShown(name)}</h2>
-      {problem !== "" && <p class="trouble">{problem}</p>}
-      {stored !== undefined && stored.siblings.length === 0 && <p>There is no value under this key now.</p>}
+      <h2>{decodeName(name)}</h2>
+      {error !== "" && <p class="trouble">{error}</p>}
+      {stored !== undefined && stored.siblings.length === 0 && <p>This key currently has no value.</p>}
       {stored !== undefined && stored.siblings.length > 1 && (
-        <p class="trouble">{stored.siblings.length} values, written without knowing of one another.</p>
+        <p class="trouble">{stored.siblings.length} siblings were written concurrently.</p>
       )}
       <div class="values">
         {stored?.siblings.map((sibling, i) => {
-          const { about } = values[i]!;
+          const { details } = values[i]!;
           return (
             <article class="card" key={sibling.modified + sibling.value.slice(0, 64)}>
               <pre tabIndex={0}>
-                {pieces[i]!.map(({ text, differs }, line) =>
+                {segments[i]!.map(({ text, differs }, line) =>
                   differs ? <mark key={line}>{text}</mark> : text,
                 )}
               </pre>
               <p class="note">
-                {about}
+                {details}
                 <br />
-                written {shownTime(sibling.modified)}
-                {sibling.expires !== undefined && `, expires ${shownTime(sibling.expires)}`}
+                written {formatTime(sibling.modified)}
+                {sibling.expires !== undefined && `, expires ${formatTime(sibling.expires)}`}
               </p>
             </article>
           );
         })}
       </div>
-      {stored !== undefined && <KeyEditor key={stored.context} {...{ path, stored }} changed={load} />}
-      {copies.length > 0 && (
+      {stored !== undefined && <KeyEditor key={stored.context} {...{ path, stored }} onChange={load} />}
+      {replicas.length > 0 && (
         <section class="card">
-          <h2>{agreementOf(copies)}</h2>
+          <h2>{describeAgreement(replicas)}</h2>
           <table>
             <thead>
               <tr>
                 <th scope="col">Owner</th>
-                <th scope="col">Its copy</th>
+                <th scope="col">Replica</th>
               </tr>
             </thead>
             <tbody>
-              {copies.map(({ node, versions, text }) => (
+              {replicas.map(({ node, versions, text }) => (
                 <tr key={node}>
                   <th scope="row">{node}</th>
                   <td class={(versions ?? "") === "" ? "trouble" : ""}>{text}</td>
@@ -92,26 +92,27 @@ export function KeyView({ bucket, name }: KeyViewProps) {
   );
 }
 
-function agreementOf(copies: readonly Copy[]): string {
-  const known = copies.flatMap(({ versions }) => versions ?? []);
-  if (new Set(known).size > 1) return "The owners differed before this read";
-  if (known.length === copies.length) return "All owners have the same";
-  return `${known.length} of ${copies.length} owners answered`;
+function describeAgreement(replicas: readonly ReplicaSummary[]): string {
+  const known = replicas.flatMap(({ versions }) => versions ?? []);
+  if (new Set(known).size > 1) return "The replicas differed before this read";
+  if (known.length === replicas.length) return "All replicas are in sync";
+  return `${known.length} of ${replicas.length} owners responded`;
 }
 
-async function copiesOf(bucket: string, name: string): Promise<Copy[]> {
-  const list = await ask<AdminPreferenceList>(`/admin/v1/preference-list/${bucket}/${name}`);
+async function fetchReplicas(bucket: string, name: string): Promise<ReplicaSummary[]> {
+  const list = await apiGet<AdminPreferenceList>(`/admin/v1/preference-list/${bucket}/${name}`);
   if ("error" in list) return [];
   return Promise.all(
     list.owners.map(async ({ id, name: node }) => {
-      const copy = await ask<AdminReplica>(`/admin/v1/replica/${bucket}/${name}?node=${id}`);
-      if ("error" in copy) return { node, versions: copy.status === 404 ? "" : undefined, text: copy.error };
-      const text = copy.dots.map(
-        ({ modified, tombstone }) => `${tombstone ? "deleted" : "written"} ${shownTime(modified)}`,
+      const replica = await apiGet<AdminReplica>(`/admin/v1/replica/${bucket}/${name}?node=${id}`);
+      if ("error" in replica)
+        return { node, versions: replica.status === 404 ? "" : undefined, text: replica.error };
+      const text = replica.dots.map(
+        ({ modified, tombstone }) => `${tombstone ? "deleted" : "written"} ${formatTime(modified)}`,
       );
       return {
         node,
-        versions: copy.dots.map(({ actor, n }) => `${actor} ${n}`).join(),
+        versions: replica.dots.map(({ actor, counter }) => `${actor} ${counter}`).join(),
         text: text.join("; "),
       };
     }),
@@ -119,7 +120,7 @@ async function copiesOf(bucket: string, name: string): Promise<Copy[]> {
 }
 
 /** Formats an ISO 8601 time in the user's locale. */
-function shownTime(iso: string): string {
+function formatTime(iso: string): string {
   return new Date(iso).toLocaleString([], { dateStyle: "medium", timeStyle: "medium" });
 }
 
@@ -128,22 +129,22 @@ const MAX_ROWS = 16;
 interface KeyEditorProps {
   readonly path: string;
   readonly stored: StoredKey;
-  readonly changed: () => Promise<void>;
+  readonly onChange: () => Promise<void>;
 }
 
 /**
  * Replaces the displayed values with a single one, or deletes them. A value written concurrently by someone
  * else survives as a sibling.
  */
-function KeyEditor({ path, stored: { siblings, context }, changed }: KeyEditorProps) {
+function KeyEditor({ path, stored: { siblings, context }, onChange }: KeyEditorProps) {
   const newest = siblings.toSorted((a, b) => b.modified.localeCompare(a.modified))[0];
-  const [text, setText] = useState(() => proposedValue(siblings));
+  const [text, setText] = useState(() => suggestMergedValue(siblings));
   const [isDeleting, setIsDeleting] = useState(false);
-  const [problem, setProblem] = useState("");
+  const [error, setError] = useState("");
   const replace = async (value?: { text: string; contentType: string }): Promise<void> => {
-    const answer = await replaceKey(path, context, value);
-    setProblem("error" in answer ? answer.error : "");
-    if (!("error" in answer)) await changed();
+    const result = await replaceKey(path, context, value);
+    setError("error" in result ? result.error : "");
+    if (!("error" in result)) await onChange();
   };
   const write = (event: Event): void => {
     event.preventDefault();
@@ -151,10 +152,10 @@ function KeyEditor({ path, stored: { siblings, context }, changed }: KeyEditorPr
     const isText = newest?.text !== undefined;
     void replace({ text, contentType: (isText && newest.contentType) || "text/plain" });
   };
-  const many = siblings.length > 1;
+  const hasSiblings = siblings.length > 1;
   return (
-    <details class="card" open={many}>
-      <summary>{many ? "Merge them into one value" : "Change it"}</summary>
+    <details class="card" open={hasSiblings}>
+      <summary>{hasSiblings ? "Merge siblings" : "Edit value"}</summary>
       <form onSubmit={write}>
         <label class="wide">
           New value
@@ -164,15 +165,15 @@ function KeyEditor({ path, stored: { siblings, context }, changed }: KeyEditorPr
             onInput={({ currentTarget }) => setText(currentTarget.value)}
           />
         </label>
-        <button type="submit">{many ? "Write in place of all" : "Write"}</button>
+        <button type="submit">{hasSiblings ? "Replace all siblings" : "Write"}</button>
         {siblings.length > 0 &&
           (isDeleting ? (
             <>
               <button type="button" class="danger" onClick={() => void replace()}>
-                Delete it now
+                Confirm delete
               </button>
               <button type="button" onClick={() => setIsDeleting(false)}>
-                Keep it
+                Cancel
               </button>
             </>
           ) : (
@@ -181,15 +182,17 @@ function KeyEditor({ path, stored: { siblings, context }, changed }: KeyEditorPr
             </button>
           ))}
       </form>
-      {many && (
-        <p class="note">Only lists are joined for you. Of other values, this begins as the newest one.</p>
+      {hasSiblings && (
+        <p class="note">
+          Only JSON arrays are merged automatically. Otherwise the newest value is prefilled.
+        </p>
       )}
       {newest?.expires !== undefined && (
-        <p class="note">A value that you write here lives as long as the settings of its bucket say.</p>
+        <p class="note">A value written here gets the bucket's default TTL.</p>
       )}
-      {problem !== "" && (
+      {error !== "" && (
         <p class="trouble" role="alert">
-          {problem}
+          {error}
         </p>
       )}
     </details>

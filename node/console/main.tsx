@@ -1,11 +1,11 @@
 import { render } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import type { AdminCluster, ClusterHealth } from "../../common/api/cluster.ts";
-import { ask, keepSignIn } from "./ask.tsx";
+import { apiGet, storeTokenFromUrl } from "./api.tsx";
 import { DataPage } from "./data-page.tsx";
 import { MetricsPage } from "./metrics-page.tsx";
 import { NodesPage } from "./nodes-page.tsx";
-import { nodeColours } from "./nodes.ts";
+import { nodeColors } from "./nodes.ts";
 import { RepairPage } from "./repair-page.tsx";
 import { RingPage } from "./ring-page.tsx";
 
@@ -14,36 +14,36 @@ const PAGES = { ring: "Ring", nodes: "Nodes", data: "Data", repair: "Repair", me
 type Page = keyof typeof PAGES;
 
 /** The logo's colors: three replicas around a ring. */
-const MARK = nodeColours([{ zone: "" }, { zone: "" }, { zone: "" }]);
+const LOGO_COLORS = nodeColors([{ zone: "" }, { zone: "" }, { zone: "" }]);
 
 const POLL_MS = 2_000;
 
-interface Seen {
+interface ClusterState {
   readonly cluster: AdminCluster;
   readonly owners: readonly (readonly number[])[];
 }
 
 function Console() {
-  const [seen, setSeen] = useState<Seen>();
-  const [problem, setProblem] = useState("");
+  const [state, setState] = useState<ClusterState>();
+  const [error, setError] = useState("");
   const page = usePage();
   useEffect(() => {
-    let last: Seen | undefined;
-    const look = async (): Promise<void> => {
+    let last: ClusterState | undefined;
+    const poll = async (): Promise<void> => {
       if (document.hidden) return;
-      const found = await see(last);
-      setProblem("error" in found ? found.error : "");
-      if ("error" in found) return;
-      last = found;
-      setSeen(found);
+      const result = await fetchClusterState(last);
+      setError("error" in result ? result.error : "");
+      if ("error" in result) return;
+      last = result;
+      setState(result);
     };
-    const begin = (): void => void look();
-    begin();
-    const timer = setInterval(begin, POLL_MS);
-    document.addEventListener("visibilitychange", begin);
+    const startPoll = (): void => void poll();
+    startPoll();
+    const timer = setInterval(startPoll, POLL_MS);
+    document.addEventListener("visibilitychange", startPoll);
     return () => {
       clearInterval(timer);
-      document.removeEventListener("visibilitychange", begin);
+      document.removeEventListener("visibilitychange", startPoll);
     };
   }, []);
   return (
@@ -51,11 +51,11 @@ function Console() {
       <header>
         <h1>
           <svg viewBox="0 0 20 20" aria-hidden="true">
-            {MARK.map((colour, i) => (
+            {LOGO_COLORS.map((color, i) => (
               <path
-                key={colour}
+                key={color}
                 d="M10 2A8 8 0 0 1 16.9 14"
-                stroke={colour}
+                stroke={color}
                 transform={`rotate(${5 + 120 * i} 10 10)`}
               />
             ))}
@@ -69,29 +69,29 @@ function Console() {
             </a>
           ))}
         </nav>
-        {seen !== undefined && (
+        {state !== undefined && (
           <p class="seen-from">
-            {seen.cluster.clusterId !== "" && <strong>{seen.cluster.clusterId}</strong>} as{" "}
-            {seen.cluster.reportedBy} sees it
+            {state.cluster.clusterId !== "" && <strong>{state.cluster.clusterId}</strong>} as seen by{" "}
+            {state.cluster.reportedBy}
           </p>
         )}
       </header>
-      {problem !== "" && (
+      {error !== "" && (
         <p class="problem" role="alert">
-          <strong>{problem}</strong>{" "}
-          {seen !== undefined && "What you see below is old. Open the console of another node."}
+          <strong>{error}</strong>{" "}
+          {state !== undefined && "The information below is out of date. Open the console on another node."}
         </p>
       )}
-      {seen === undefined ? (
-        <p class="empty">Asking the nodes…</p>
+      {state === undefined ? (
+        <p class="empty">Loading cluster state…</p>
       ) : (
         <>
-          {problem === "" && <VerdictBanner verdict={seen.cluster.verdict} />}
-          {page === "ring" && <RingPage {...seen} />}
-          {page === "nodes" && <NodesPage cluster={seen.cluster} />}
+          {error === "" && <HealthBanner health={state.cluster.health} />}
+          {page === "ring" && <RingPage {...state} />}
+          {page === "nodes" && <NodesPage cluster={state.cluster} />}
           {page === "data" && <DataPage />}
-          {page === "repair" && <RepairPage cluster={seen.cluster} />}
-          {page === "metrics" && <MetricsPage cluster={seen.cluster} />}
+          {page === "repair" && <RepairPage cluster={state.cluster} />}
+          {page === "metrics" && <MetricsPage cluster={state.cluster} />}
         </>
       )}
     </>
@@ -99,19 +99,19 @@ function Console() {
 }
 
 function usePage(): Page {
-  const [page, setPage] = useState(pageInAddress);
+  const [page, setPage] = useState(pageFromUrl);
   useEffect(() => {
-    const changed = (): void => {
-      keepSignIn();
-      setPage(pageInAddress());
+    const onHashChange = (): void => {
+      storeTokenFromUrl();
+      setPage(pageFromUrl());
     };
-    window.addEventListener("hashchange", changed);
-    return () => window.removeEventListener("hashchange", changed);
+    window.addEventListener("hashchange", onHashChange);
+    return () => window.removeEventListener("hashchange", onHashChange);
   }, []);
   return page;
 }
 
-function pageInAddress(): Page {
+function pageFromUrl(): Page {
   const name = window.location.hash.slice(1);
   return Object.hasOwn(PAGES, name) ? (name as Page) : "ring";
 }
@@ -120,58 +120,60 @@ function pageInAddress(): Page {
  * Fetches the cluster state. The owner list is large, so it is refetched only if the ring or the nodes
  * changed.
  */
-async function see(last: Seen | undefined): Promise<Seen | { readonly error: string }> {
+async function fetchClusterState(
+  last: ClusterState | undefined,
+): Promise<ClusterState | { readonly error: string }> {
   if (last !== undefined) {
-    const cluster = await ask<AdminCluster>("/admin/v1/cluster");
+    const cluster = await apiGet<AdminCluster>("/admin/v1/cluster");
     if ("error" in cluster) return cluster;
-    if (drawnFrom(cluster) === drawnFrom(last.cluster)) return { cluster, owners: last.owners };
+    if (layoutKey(cluster) === layoutKey(last.cluster)) return { cluster, owners: last.owners };
   }
-  const cluster = await ask<AdminCluster>("/admin/v1/cluster?owners=true");
+  const cluster = await apiGet<AdminCluster>("/admin/v1/cluster?owners=true");
   return "error" in cluster ? cluster : { cluster, owners: cluster.ring?.owners ?? [] };
 }
 
-function drawnFrom({ ring, nodes }: AdminCluster): string {
+function layoutKey({ ring, nodes }: AdminCluster): string {
   return [ring?.hash, ...nodes.map(({ id }) => id)].join();
 }
 
-keepSignIn();
+storeTokenFromUrl();
 render(<Console />, document.getElementById("console")!);
 
 /** A network partition in a large cluster produces one issue for each node with pending hints. */
-const MAX_FINDINGS_SHOWN = 12;
+const MAX_VISIBLE_ISSUES = 12;
 
 /**
  * The health summary and recommended action at the top of every page. Screen readers announce its changes.
  */
-function VerdictBanner({ verdict }: { readonly verdict: ClusterHealth }) {
-  const { level, headline, findings } = verdict;
-  const [worst] = findings;
-  const more = findings.length - MAX_FINDINGS_SHOWN;
+function HealthBanner({ health }: { readonly health: ClusterHealth }) {
+  const { status, summary, issues } = health;
+  const [worst] = issues;
+  const hiddenCount = issues.length - MAX_VISIBLE_ISSUES;
   return (
-    <section class={`verdict ${level}`} aria-label="Verdict">
+    <section class={`verdict ${status}`} aria-label="Cluster health">
       <p role="status">
-        <span class="level">{LEVELS[level]}</span> <strong>{headline}</strong>
+        <span class="level">{STATUS_LABELS[status]}</span> <strong>{summary}</strong>
       </p>
-      {level !== "ok" && worst !== undefined && worst.next !== "" && (
-        <p class="next">{withCommands(worst.next)}</p>
+      {status !== "ok" && worst !== undefined && worst.action !== "" && (
+        <p class="next">{renderInlineCode(worst.action)}</p>
       )}
-      {findings.length > 0 && (
+      {issues.length > 0 && (
         <details>
-          <summary>{findings.length === 1 ? "1 finding" : `${findings.length} findings`}</summary>
+          <summary>{issues.length === 1 ? "1 issue" : `${issues.length} issues`}</summary>
           <ul>
-            {findings.slice(0, MAX_FINDINGS_SHOWN).map(({ code, nodes, text, next }) => (
+            {issues.slice(0, MAX_VISIBLE_ISSUES).map(({ code, nodes, message, action }) => (
               <li key={code + nodes.join()}>
-                <code>{code}</code> {text} <span class="next">{withCommands(next)}</span>
+                <code>{code}</code> {message} <span class="next">{renderInlineCode(action)}</span>
               </li>
             ))}
-            {more > 0 && (
+            {hiddenCount > 0 && (
               <li>
-                <code>dynamokv doctor</code> lists {more} more.
+                <code>dynamokv doctor</code> lists {hiddenCount} more.
               </li>
             )}
           </ul>
           <p class="note">
-            The page <code>docs/how-to/troubleshooting.md</code> has a heading for each of these names.
+            See <code>docs/how-to/troubleshooting.md</code> for a section on each issue code.
           </p>
         </details>
       )}
@@ -180,8 +182,8 @@ function VerdictBanner({ verdict }: { readonly verdict: ClusterHealth }) {
 }
 
 /** Renders text between backticks as code. */
-function withCommands(text: string) {
-  return text.split("`").map((part, i) => (i % 2 === 1 ? <code key={i}>{part}</code> : part));
+function renderInlineCode(message: string) {
+  return message.split("`").map((part, i) => (i % 2 === 1 ? <code key={i}>{part}</code> : part));
 }
 
-const LEVELS = { ok: "Healthy", degraded: "Degraded", down: "Outage" } as const;
+const STATUS_LABELS = { ok: "Healthy", degraded: "Degraded", down: "Outage" } as const;

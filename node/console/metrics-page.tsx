@@ -1,24 +1,24 @@
 import { useEffect, useState } from "preact/hooks";
 import type { AdminCluster, ClusterNode } from "../../common/api/cluster.ts";
-import type { AdminHistory, Measured } from "../../common/api/replicas.ts";
-import { formatBytes, shownDuration } from "../../common/format.ts";
-import { ask } from "./ask.tsx";
+import type { AdminHistory, Sample } from "../../common/api/replicas.ts";
+import { formatBytes, formatDuration } from "../../common/format.ts";
+import { apiGet } from "./api.tsx";
 import {
   CHART_HEIGHT,
   CHART_WIDTH,
   linePath,
-  placeOf,
-  type Span,
-  spanOf,
-  topOf,
+  timeToX,
+  type TimeRange,
+  computeTimeRange,
+  computeAxisMax,
   valueAt,
 } from "./chart-geometry.ts";
 import { NodeChip } from "./node-chip.tsx";
-import { nodeColours, MAX_NODES_APART, troubledFirst } from "./nodes.ts";
+import { nodeColors, MAX_DISTINCT_NODES, sortUnhealthyFirst } from "./nodes.ts";
 
-type Series = Exclude<keyof AdminHistory, "atMs">;
+type Series = Exclude<keyof AdminHistory, "timestampsMs">;
 
-interface Measure {
+interface ChartSpec {
   readonly series: Series;
   readonly title: string;
   readonly text: (value: number) => string;
@@ -26,118 +26,119 @@ interface Measure {
   readonly unit?: number;
 }
 
-const CHARTS: readonly Measure[] = [
-  { series: "requests", title: "Requests a second", text: plain },
-  { series: "p99Ms", title: "Time of a request, p99", text: inMs },
-  { series: "p50Ms", title: "Time of a request, p50", text: inMs },
-  { series: "errors", title: "Failed requests a second", text: plain },
-  { series: "refused", title: "Refused for load, a second", text: plain },
-  { series: "commitP99Ms", title: "Time of a commit, p99", text: inMs },
-  { series: "waiting", title: "Writes kept for absent nodes", text: plain },
-  { series: "siblingsP99", title: "Values of a key, p99", text: plain },
-  { series: "freeBytes", title: "Free space on the disk", text: formatBytes, unit: 2 ** 30 },
+const CHARTS: readonly ChartSpec[] = [
+  { series: "requests", title: "Requests per second", text: formatNumber },
+  { series: "p99Ms", title: "Request latency, p99", text: formatMs },
+  { series: "p50Ms", title: "Request latency, p50", text: formatMs },
+  { series: "errors", title: "Errors per second", text: formatNumber },
+  { series: "shed", title: "Requests shed per second", text: formatNumber },
+  { series: "commitP99Ms", title: "Commit latency, p99", text: formatMs },
+  { series: "pendingHints", title: "Pending hints", text: formatNumber },
+  { series: "siblingsP99", title: "Siblings per get, p99", text: formatNumber },
+  { series: "freeBytes", title: "Free disk space", text: formatBytes, unit: 2 ** 30 },
 ];
 
-const SHOWN_AT_FIRST = 5;
+const INITIAL_NODE_COUNT = 5;
 /** A node takes a sample every ten seconds. */
 const POLL_MS = 10_000;
 
 interface Line {
   readonly node: ClusterNode;
-  readonly colour: string;
+  readonly color: string;
   readonly history: AdminHistory;
 }
 
 /** The Metrics page: charts of each node's last hour. */
 export function MetricsPage({ cluster }: { readonly cluster: AdminCluster }) {
   const { nodes } = cluster;
-  const [chosen, setChosen] = useState(() => shownAtFirst(nodes).map(({ id }) => id));
+  const [selected, setSelected] = useState(() => initialNodes(nodes).map(({ id }) => id));
   const histories = useHistories(
-    nodes.flatMap(({ id, answered }) => (answered && chosen.includes(id) ? [id] : [])),
+    nodes.flatMap(({ id, responded }) => (responded && selected.includes(id) ? [id] : [])),
   );
   /** The time under the pointer, which is highlighted in all charts. */
-  const [momentMs, setMomentMs] = useState<number>();
-  const shown = nodes.filter(({ id }) => chosen.includes(id));
+  const [hoverMs, setHoverMs] = useState<number>();
+  const visibleNodes = nodes.filter(({ id }) => selected.includes(id));
   // Nodes keep their colors from the other pages, unless there are too many to have distinct ones.
-  const colours =
-    nodes.length <= MAX_NODES_APART
-      ? nodeColours(nodes).filter((_, i) => shown.includes(nodes[i]!))
-      : nodeColours(shown);
-  const lines = shown.flatMap((node, i): Line[] => {
+  const colors =
+    nodes.length <= MAX_DISTINCT_NODES
+      ? nodeColors(nodes).filter((_, i) => visibleNodes.includes(nodes[i]!))
+      : nodeColors(visibleNodes);
+  const lines = visibleNodes.flatMap((node, i): Line[] => {
     const history = histories.get(node.id);
-    return history === undefined ? [] : [{ node, colour: colours[i]!, history }];
+    return history === undefined ? [] : [{ node, color: colors[i]!, history }];
   });
-  const span = spanOf(
-    lines.flatMap(({ history }) => [history.atMs[0] ?? [], history.atMs.at(-1) ?? []].flat()),
+  const range = computeTimeRange(
+    lines.flatMap(({ history }) => [history.timestampsMs[0] ?? [], history.timestampsMs.at(-1) ?? []].flat()),
   );
   const toggle = (id: string): void =>
-    setChosen(chosen.includes(id) ? chosen.filter((other) => other !== id) : [...chosen, id]);
+    setSelected(selected.includes(id) ? selected.filter((other) => other !== id) : [...selected, id]);
   return (
     <main class="metrics-page">
-      <section class="choice" aria-label="Nodes that are shown">
+      <section class="choice" aria-label="Nodes to display">
         {nodes.map(({ id, name }) => (
           <button
             key={id}
             type="button"
-            aria-pressed={chosen.includes(id)}
-            disabled={!chosen.includes(id) && chosen.length >= MAX_NODES_APART}
+            aria-pressed={selected.includes(id)}
+            disabled={!selected.includes(id) && selected.length >= MAX_DISTINCT_NODES}
             onClick={() => toggle(id)}
           >
-            {chosen.includes(id) ? (
-              <NodeChip name={name} colour={colours[shown.findIndex((node) => node.id === id)]} />
+            {selected.includes(id) ? (
+              <NodeChip name={name} color={colors[visibleNodes.findIndex((node) => node.id === id)]} />
             ) : (
               name
             )}
           </button>
         ))}
       </section>
-      {span === undefined ? (
-        <p class="empty">The first values come after twenty seconds.</p>
+      {range === undefined ? (
+        <p class="empty">The first samples appear after twenty seconds.</p>
       ) : (
         <div class="charts">
-          {CHARTS.map((measure) => (
-            <Chart key={measure.series} {...{ measure, lines, span, momentMs, setMomentMs }} />
+          {CHARTS.map((spec) => (
+            <Chart key={spec.series} {...{ spec, lines, range, hoverMs, setHoverMs }} />
           ))}
         </div>
       )}
       <p class="note">
-        p99: 99 % have at most this much. The last hour, since each node's start at most. Prometheus keeps
-        more: each node answers at /metrics.
+        Charts cover the last hour, or the time since the node started. For a longer history, have Prometheus
+        scrape /metrics on each node.
       </p>
     </main>
   );
 }
 
 /** In a large cluster, starts with a few responsive nodes, because more lines would obscure each other. */
-function shownAtFirst(nodes: readonly ClusterNode[]): readonly ClusterNode[] {
-  if (nodes.length <= MAX_NODES_APART) return nodes;
-  return troubledFirst(nodes)
-    .filter(({ answered }) => answered)
-    .slice(0, SHOWN_AT_FIRST);
+function initialNodes(nodes: readonly ClusterNode[]): readonly ClusterNode[] {
+  if (nodes.length <= MAX_DISTINCT_NODES) return nodes;
+  return sortUnhealthyFirst(nodes)
+    .filter(({ responded }) => responded)
+    .slice(0, INITIAL_NODE_COUNT);
 }
 
 interface ChartProps {
-  readonly measure: Measure;
+  readonly spec: ChartSpec;
   readonly lines: readonly Line[];
-  readonly span: Span;
-  readonly momentMs: number | undefined;
-  readonly setMomentMs: (momentMs: number | undefined) => void;
+  readonly range: TimeRange;
+  readonly hoverMs: number | undefined;
+  readonly setHoverMs: (hoverMs: number | undefined) => void;
 }
 
-function Chart({ measure, lines, span, momentMs, setMomentMs }: ChartProps) {
-  const { series, title, text, unit = 1 } = measure;
+function Chart({ spec, lines, range, hoverMs, setHoverMs }: ChartProps) {
+  const { series, title, text, unit = 1 } = spec;
   const top =
-    unit * topOf(lines.flatMap(({ history }) => history[series]).map((value) => (value ?? 0) / unit));
-  const shown = (value: Measured): string => (value === null ? "–" : text(value));
-  const point = ({ currentTarget, offsetX }: PointerEvent): void => {
+    unit *
+    computeAxisMax(lines.flatMap(({ history }) => history[series]).map((value) => (value ?? 0) / unit));
+  const formatSample = (value: Sample): string => (value === null ? "–" : text(value));
+  const onPointerMove = ({ currentTarget, offsetX }: PointerEvent): void => {
     const { clientWidth } = currentTarget as Element;
-    setMomentMs(span.nowMs - span.lengthMs * (1 - offsetX / clientWidth));
+    setHoverMs(range.nowMs - range.lengthMs * (1 - offsetX / clientWidth));
   };
-  const at = momentMs === undefined ? undefined : placeOf(momentMs, span);
+  const hoverX = hoverMs === undefined ? undefined : timeToX(hoverMs, range);
   const values = lines.map(({ history }) =>
-    shown(valueAt(history.atMs, history[series], momentMs ?? span.nowMs)),
+    formatSample(valueAt(history.timestampsMs, history[series], hoverMs ?? range.nowMs)),
   );
-  const areSame = values.length > 1 && new Set(values).size === 1;
+  const allEqual = values.length > 1 && new Set(values).size === 1;
   return (
     <section class="card chart">
       <header>
@@ -148,38 +149,38 @@ function Chart({ measure, lines, span, momentMs, setMomentMs }: ChartProps) {
         viewBox={`0 0 ${CHART_WIDTH} ${CHART_HEIGHT}`}
         preserveAspectRatio="none"
         role="img"
-        aria-label={`${title}. The latest values are below.`}
-        onPointerMove={point}
-        onPointerLeave={() => setMomentMs(undefined)}
+        aria-label={`${title}. The latest values are listed below.`}
+        onPointerMove={onPointerMove}
+        onPointerLeave={() => setHoverMs(undefined)}
       >
-        {[0, 0.5, 1].map((part) => (
-          <path key={part} class="grid" d={`M0 ${CHART_HEIGHT * part}H${CHART_WIDTH}`} />
+        {[0, 0.5, 1].map((fraction) => (
+          <path key={fraction} class="grid" d={`M0 ${CHART_HEIGHT * fraction}H${CHART_WIDTH}`} />
         ))}
-        {lines.map(({ node, colour, history }) => (
+        {lines.map(({ node, color, history }) => (
           <path
             key={node.id}
             class="line"
-            stroke={colour}
-            d={linePath(history.atMs, history[series], span, top)}
+            stroke={color}
+            d={linePath(history.timestampsMs, history[series], range, top)}
           />
         ))}
-        {at !== undefined && <path class="moment" d={`M${at} 0V${CHART_HEIGHT}`} />}
+        {hoverX !== undefined && <path class="moment" d={`M${hoverX} 0V${CHART_HEIGHT}`} />}
       </svg>
       <p class="times">
-        <span>{shownDuration(span.lengthMs)} ago</span>
-        <span>{momentMs === undefined ? "now" : new Date(momentMs).toLocaleTimeString()}</span>
+        <span>{formatDuration(range.lengthMs)} ago</span>
+        <span>{hoverMs === undefined ? "now" : new Date(hoverMs).toLocaleTimeString()}</span>
       </p>
       <ul class="legend">
-        {areSame ? (
+        {allEqual ? (
           <li>
-            Each node <span class="number">{values[0]}</span>
+            All nodes <span class="number">{values[0]}</span>
           </li>
         ) : (
           lines.map(
-            ({ node, colour }, i) =>
-              (momentMs !== undefined || values[i] !== shown(null)) && (
+            ({ node, color }, i) =>
+              (hoverMs !== undefined || values[i] !== formatSample(null)) && (
                 <li key={node.id}>
-                  <NodeChip name={node.name} colour={colour} />
+                  <NodeChip name={node.name} color={color} />
                   <span class="number">{values[i]}</span>
                 </li>
               ),
@@ -194,25 +195,27 @@ function Chart({ measure, lines, span, momentMs, setMomentMs }: ChartProps) {
 function useHistories(ids: readonly string[]): ReadonlyMap<string, AdminHistory> {
   const [histories, setHistories] = useState<ReadonlyMap<string, AdminHistory>>(new Map());
   useEffect(() => {
-    const look = async (): Promise<void> => {
+    const poll = async (): Promise<void> => {
       if (document.hidden) return;
-      const answers = await Promise.all(
-        ids.map(async (id) => [id, await ask<AdminHistory>(`/admin/v1/history?node=${id}`)] as const),
+      const responses = await Promise.all(
+        ids.map(async (id) => [id, await apiGet<AdminHistory>(`/admin/v1/history?node=${id}`)] as const),
       );
-      const found = answers.flatMap(([id, answer]) => ("error" in answer ? [] : [[id, answer] as const]));
-      setHistories((before) => new Map([...before, ...found]));
+      const entries = responses.flatMap(([id, response]) =>
+        "error" in response ? [] : [[id, response] as const],
+      );
+      setHistories((previous) => new Map([...previous, ...entries]));
     };
-    void look();
-    const timer = setInterval(() => void look(), POLL_MS);
+    void poll();
+    const timer = setInterval(() => void poll(), POLL_MS);
     return () => clearInterval(timer);
   }, [ids.join()]);
   return histories;
 }
 
-function plain(value: number): string {
+function formatNumber(value: number): string {
   return value.toLocaleString("en");
 }
 
-function inMs(value: number): string {
-  return `${plain(value)} ms`;
+function formatMs(value: number): string {
+  return `${formatNumber(value)} ms`;
 }

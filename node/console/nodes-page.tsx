@@ -1,86 +1,86 @@
 import type { AdminCluster, ClusterNode } from "../../common/api/cluster.ts";
-import { isAway } from "../../common/api/health.ts";
-import { formatBytes, shownDuration } from "../../common/format.ts";
+import { isDown } from "../../common/api/health.ts";
+import { formatBytes, formatDuration } from "../../common/format.ts";
 import { NodeChip } from "./node-chip.tsx";
 import {
-  beliefOf,
-  isWell,
-  nodeColours,
-  MAX_NODES_APART,
-  stateShown,
-  troubledFirst,
-  unreachedGroups,
+  linkStatus,
+  isHealthy,
+  nodeColors,
+  MAX_DISTINCT_NODES,
+  formatState,
+  sortUnhealthyFirst,
+  findUnreachableGroups,
 } from "./nodes.ts";
 
-interface Fact {
+interface NodeField {
   readonly title: string;
   readonly isNumber?: true;
   /** Returns null if the value is unknown, such as the key count of a node that is down. */
-  readonly of: (node: ClusterNode) => string | null;
+  readonly format: (node: ClusterNode) => string | null;
 }
 
-const FACTS: readonly Fact[] = [
-  { title: "Keys", isNumber: true, of: ({ report }) => report && report.keys.toLocaleString("en") },
-  { title: "Data", isNumber: true, of: ({ report }) => report && formatBytes(report.bytes) },
-  { title: "Disk free", isNumber: true, of: ({ report }) => report && formatBytes(report.freeBytes) },
-  { title: "Writes wait for it", isNumber: true, of: (node) => node.pendingHints.toLocaleString("en") },
+const NODE_FIELDS: readonly NodeField[] = [
+  { title: "Keys", isNumber: true, format: ({ report }) => report && report.keys.toLocaleString("en") },
+  { title: "Data", isNumber: true, format: ({ report }) => report && formatBytes(report.bytes) },
+  { title: "Disk free", isNumber: true, format: ({ report }) => report && formatBytes(report.freeBytes) },
+  { title: "Pending hints", isNumber: true, format: (node) => node.pendingHints.toLocaleString("en") },
   {
-    title: "Up for",
+    title: "Uptime",
     isNumber: true,
-    of: ({ report }) => report && shownDuration(report.uptimeSeconds * 1_000),
+    format: ({ report }) => report && formatDuration(report.uptimeSeconds * 1_000),
   },
-  { title: "Zone", of: ({ zone }) => zone || "none" },
-  { title: "Version", of: ({ version }) => version || null },
-  { title: "Clients", of: ({ clientAddress }) => clientAddress || null },
+  { title: "Zone", format: ({ zone }) => zone || "none" },
+  { title: "Version", format: ({ version }) => version || null },
+  { title: "Client address", format: ({ clientAddress }) => clientAddress || null },
 ];
 
 /** The Nodes page: the state of each node and the connectivity between them. */
 export function NodesPage({ cluster }: { readonly cluster: AdminCluster }) {
   const { nodes } = cluster;
-  const colours = new Map(nodeColours(nodes).map((colour, i) => [nodes[i]!.id, colour]));
+  const colors = new Map(nodeColors(nodes).map((color, i) => [nodes[i]!.id, color]));
   return (
     <main class="nodes-page">
-      {nodes.length <= MAX_NODES_APART ? (
+      {nodes.length <= MAX_DISTINCT_NODES ? (
         <>
           <div class="cards">
             {nodes.map((node) => (
-              <NodeCard key={node.id} node={node} colour={colours.get(node.id)} />
+              <NodeCard key={node.id} node={node} color={colors.get(node.id)} />
             ))}
           </div>
-          <ReachTable cluster={cluster} colours={colours} />
+          <ConnectivityMatrix cluster={cluster} colors={colors} />
         </>
       ) : (
         <>
-          <UnreachedList cluster={cluster} />
-          <NodeTable nodes={troubledFirst(nodes)} colours={colours} />
+          <UnreachableList cluster={cluster} />
+          <NodeTable nodes={sortUnhealthyFirst(nodes)} colors={colors} />
         </>
       )}
     </main>
   );
 }
 
-export type Colours = ReadonlyMap<string, string>;
+export type ColorMap = ReadonlyMap<string, string>;
 
-function NodeCard({ node, colour }: { readonly node: ClusterNode; readonly colour: string | undefined }) {
+function NodeCard({ node, color }: { readonly node: ClusterNode; readonly color: string | undefined }) {
   return (
-    <article class={`card ${isAway(node) ? "away" : ""}`}>
+    <article class={`card ${isDown(node) ? "away" : ""}`}>
       <header>
         <h2>
-          <NodeChip name={node.name} colour={colour} />
+          <NodeChip name={node.name} color={color} />
         </h2>
-        <span class={isWell(node) ? "state" : "state trouble"}>{stateShown(node)}</span>
+        <span class={isHealthy(node) ? "state" : "state trouble"}>{formatState(node)}</span>
       </header>
-      {isAway(node) && node.downSince !== null && (
+      {isDown(node) && node.downSince !== null && (
         <p class="note">since {new Date(node.downSince).toLocaleString()}</p>
       )}
       {node.stateReason !== "" && <p class="note">{node.stateReason}</p>}
       <dl>
-        {FACTS.map(({ title, of }) => {
-          const known = of(node);
-          return known === null ? null : (
+        {NODE_FIELDS.map(({ title, format }) => {
+          const value = format(node);
+          return value === null ? null : (
             <div key={title}>
               <dt>{title}</dt>
-              <dd>{known}</dd>
+              <dd>{value}</dd>
             </div>
           );
         })}
@@ -90,13 +90,7 @@ function NodeCard({ node, colour }: { readonly node: ClusterNode; readonly colou
 }
 
 /** The compact alternative to cards, for large clusters. */
-function NodeTable({
-  nodes,
-  colours,
-}: {
-  readonly nodes: readonly ClusterNode[];
-  readonly colours: Colours;
-}) {
+function NodeTable({ nodes, colors }: { readonly nodes: readonly ClusterNode[]; readonly colors: ColorMap }) {
   return (
     <div class="scroll" tabIndex={0}>
       <table class="dense">
@@ -104,7 +98,7 @@ function NodeTable({
           <tr>
             <th scope="col">Node</th>
             <th scope="col">State</th>
-            {FACTS.map(({ title, isNumber }) => (
+            {NODE_FIELDS.map(({ title, isNumber }) => (
               <th key={title} scope="col" class={isNumber && "number"}>
                 {title}
               </th>
@@ -115,14 +109,14 @@ function NodeTable({
           {nodes.map((node) => (
             <tr key={node.id}>
               <th scope="row">
-                <NodeChip name={node.name} colour={colours.get(node.id)} />
+                <NodeChip name={node.name} color={colors.get(node.id)} />
               </th>
-              <td class={isWell(node) ? "" : "trouble"} title={node.stateReason}>
-                {stateShown(node)}
+              <td class={isHealthy(node) ? "" : "trouble"} title={node.stateReason}>
+                {formatState(node)}
               </td>
-              {FACTS.map(({ title, isNumber, of }) => (
+              {NODE_FIELDS.map(({ title, isNumber, format }) => (
                 <td key={title} class={isNumber && "number"}>
-                  {of(node) ?? "–"}
+                  {format(node) ?? "–"}
                 </td>
               ))}
             </tr>
@@ -133,22 +127,22 @@ function NodeTable({
   );
 }
 
-const MAX_NAMED = 12;
+const MAX_LISTED_NAMES = 12;
 
 /** A matrix of how each node sees every other node, which shows a network partition at a glance. */
-function ReachTable({
+function ConnectivityMatrix({
   cluster: { reportedBy, nodes },
-  colours,
+  colors,
 }: {
   readonly cluster: AdminCluster;
-  readonly colours: Colours;
+  readonly colors: ColorMap;
 }) {
   // Group the nodes by side, so that a network partition appears as two blocks.
-  const sorted = nodes.toSorted((a, b) => Number(isAway(a)) - Number(isAway(b)));
-  const chip = (id: string, name: string) => <NodeChip name={name} colour={colours.get(id)} />;
+  const sorted = nodes.toSorted((a, b) => Number(isDown(a)) - Number(isDown(b)));
+  const chip = (id: string, name: string) => <NodeChip name={name} color={colors.get(id)} />;
   return (
     <section class="card">
-      <h2>Who reaches whom?</h2>
+      <h2>Connectivity</h2>
       <div class="scroll" tabIndex={0}>
         <table class="matrix">
           <thead>
@@ -165,11 +159,11 @@ function ReachTable({
             {sorted.map((from) => (
               <tr key={from.id}>
                 <th scope="row">{chip(from.id, from.name)}</th>
-                {sorted.map((of) => {
-                  const belief = beliefOf(reportedBy, from, of);
+                {sorted.map((to) => {
+                  const status = linkStatus(reportedBy, from, to);
                   return (
-                    <td key={of.id} class={belief}>
-                      {belief}
+                    <td key={to.id} class={status}>
+                      {status}
                     </td>
                   );
                 })}
@@ -178,26 +172,29 @@ function ReachTable({
           </tbody>
         </table>
       </div>
-      <p class="note">As {reportedBy} has heard it. A node that is away can tell it nothing.</p>
+      <p class="note">
+        As reported to {reportedBy} by each node. The view from a node that is down is unknown.
+      </p>
     </section>
   );
 }
 
 /** The alternative to the matrix for large clusters: lists only the unreachable nodes. */
-function UnreachedList({ cluster }: { readonly cluster: AdminCluster }) {
-  const groups = unreachedGroups(cluster);
-  const present = cluster.nodes.filter((node) => !isAway(node)).map(({ name }) => name);
+function UnreachableList({ cluster }: { readonly cluster: AdminCluster }) {
+  const groups = findUnreachableGroups(cluster);
+  const liveNames = cluster.nodes.filter((node) => !isDown(node)).map(({ name }) => name);
   return (
     <section class="card">
-      <h2>
-        {groups.length === 0 ? "Every node reaches every other one" : "Which nodes do not reach each other?"}
-      </h2>
-      {groups.map(({ nodes, by }) => {
-        const others = present.filter((name) => !nodes.includes(name));
+      <h2>{groups.length === 0 ? "All nodes can reach each other" : "Unreachable nodes"}</h2>
+      {groups.map(({ nodes, unreachableFrom }) => {
+        const others = liveNames.filter((name) => !nodes.includes(name));
         return (
-          <p key={by.join()}>
-            <strong>{named(nodes)}</strong> {nodes.length === 1 ? "is" : "are"} not reached by{" "}
-            {by.length >= others.length ? `any of the ${others.length} other nodes` : named(by)}.
+          <p key={unreachableFrom.join()}>
+            <strong>{formatNames(nodes)}</strong> {nodes.length === 1 ? "is" : "are"} unreachable from{" "}
+            {unreachableFrom.length >= others.length
+              ? `all ${others.length} other nodes`
+              : formatNames(unreachableFrom)}
+            .
           </p>
         );
       })}
@@ -205,7 +202,7 @@ function UnreachedList({ cluster }: { readonly cluster: AdminCluster }) {
   );
 }
 
-function named(names: readonly string[]): string {
-  const more = names.length - MAX_NAMED;
-  return names.slice(0, MAX_NAMED).join(", ") + (more > 0 ? ` and ${more} more` : "");
+function formatNames(names: readonly string[]): string {
+  const more = names.length - MAX_LISTED_NAMES;
+  return names.slice(0, MAX_LISTED_NAMES).join(", ") + (more > 0 ? ` and ${more} more` : "");
 }

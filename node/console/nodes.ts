@@ -1,55 +1,56 @@
 import type { AdminCluster, ClusterNode } from "../../common/api/cluster.ts";
-import { isAway } from "../../common/api/health.ts";
+import { isDown } from "../../common/api/health.ts";
 
 /** Helpers for presenting nodes in the console: state labels, connectivity and colors. */
 
-
 /** A short label for the node's state. */
-export function stateShown(node: ClusterNode): string {
-  const state = isAway(node) ? "away" : node.state.replace("_", " ") || "unknown";
-  if (node.member === "active") return state;
-  return `${state}, ${node.member === "none" ? "not a member" : node.member}`;
+export function formatState(node: ClusterNode): string {
+  const state = isDown(node) ? "down" : node.state.replace("_", " ") || "unknown";
+  if (node.membership === "active") return state;
+  return `${state}, ${node.membership === "none" ? "not a member" : node.membership}`;
 }
 
-export function isWell(node: ClusterNode): boolean {
-  return !isAway(node) && node.state === "serving";
+export function isHealthy(node: ClusterNode): boolean {
+  return !isDown(node) && node.state === "serving";
 }
 
 /** Sorts unhealthy nodes first, so that they are easy to find in a large cluster. */
-export function troubledFirst(nodes: readonly ClusterNode[]): ClusterNode[] {
-  return nodes.toSorted((a, b) => Number(isWell(a)) - Number(isWell(b)));
+export function sortUnhealthyFirst(nodes: readonly ClusterNode[]): ClusterNode[] {
+  return nodes.toSorted((a, b) => Number(isHealthy(a)) - Number(isHealthy(b)));
 }
 
 /** One node's status for another, as known to the reporting node. Empty for the node itself. */
-export type Belief = ClusterNode["believed"] | "unknown" | "";
+export type LinkStatus = ClusterNode["status"] | "unknown" | "";
 
-export function beliefOf(reportedBy: string, from: ClusterNode, of: ClusterNode): Belief {
-  if (from.id === of.id) return "";
-  if (from.name === reportedBy) return of.believed;
-  if (isAway(from)) return "unknown";
-  return of.suspectedBy.includes(from.name) ? "down" : "up";
+export function linkStatus(reportedBy: string, from: ClusterNode, to: ClusterNode): LinkStatus {
+  if (from.id === to.id) return "";
+  if (from.name === reportedBy) return to.status;
+  if (isDown(from)) return "unknown";
+  return to.suspectedBy.includes(from.name) ? "down" : "up";
 }
 
 /**
  * A group of nodes that are unreachable from the same other nodes, such as one side of a network partition.
  */
-export interface Unreached {
+export interface UnreachableGroup {
   readonly nodes: readonly string[];
-  readonly by: readonly string[];
+  readonly unreachableFrom: readonly string[];
 }
 
 /** Returns the groups, largest first. */
-export function unreachedGroups({
+export function findUnreachableGroups({
   reportedBy,
   nodes,
-}: Pick<AdminCluster, "reportedBy" | "nodes">): Unreached[] {
-  const groups = new Map<string, { nodes: string[]; by: string[] }>();
-  for (const of of nodes) {
-    const by = nodes.filter((from) => beliefOf(reportedBy, from, of) === "down").map(({ name }) => name);
-    if (by.length === 0) continue;
-    const group = groups.get(by.join()) ?? { nodes: [], by };
-    group.nodes.push(of.name);
-    groups.set(by.join(), group);
+}: Pick<AdminCluster, "reportedBy" | "nodes">): UnreachableGroup[] {
+  const groups = new Map<string, { nodes: string[]; unreachableFrom: string[] }>();
+  for (const to of nodes) {
+    const unreachableFrom = nodes
+      .filter((from) => linkStatus(reportedBy, from, to) === "down")
+      .map(({ name }) => name);
+    if (unreachableFrom.length === 0) continue;
+    const group = groups.get(unreachableFrom.join()) ?? { nodes: [], unreachableFrom };
+    group.nodes.push(to.name);
+    groups.set(unreachableFrom.join(), group);
   }
   return [...groups.values()].toSorted((a, b) => b.nodes.length - a.nodes.length);
 }
@@ -74,11 +75,11 @@ const PALETTE = [
 ];
 
 /** With more nodes than this, the nodes of a zone share a color. */
-export const MAX_NODES_APART = PALETTE.length;
+export const MAX_DISTINCT_NODES = PALETTE.length;
 
 /** Returns one color per node, in the same order. */
-export function nodeColours(nodes: readonly Pick<ClusterNode, "zone">[]): string[] {
-  if (nodes.length <= MAX_NODES_APART) return PALETTE.slice(0, nodes.length);
+export function nodeColors(nodes: readonly Pick<ClusterNode, "zone">[]): string[] {
+  if (nodes.length <= MAX_DISTINCT_NODES) return PALETTE.slice(0, nodes.length);
   const zones = [...new Set(nodes.map(({ zone }) => zone))].toSorted();
   return nodes.map(({ zone }) => PALETTE[zones.indexOf(zone) % PALETTE.length]!);
 }

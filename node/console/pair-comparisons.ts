@@ -20,20 +20,20 @@ export function pairComparisons(
   for (const { node, antiEntropy } of statuses)
     for (const [other, last] of Object.entries(antiEntropy.lastExchange)) {
       const nodes: [string, string] = node.id < other ? [node.id, other] : [other, node.id];
-      const before = pairs.get(nodes.join());
+      const existing = pairs.get(nodes.join());
       pairs.set(nodes.join(), {
         nodes,
-        last: before !== undefined && before.last.ageMs < last.ageMs ? before.last : last,
-        lastSyncAgeMs: earlier(before?.lastSyncAgeMs ?? null, last.lastSyncAgeMs),
+        last: existing !== undefined && existing.last.ageMs < last.ageMs ? existing.last : last,
+        lastSyncAgeMs: minAge(existing?.lastSyncAgeMs ?? null, last.lastSyncAgeMs),
       });
     }
-  return [...pairs.values()].toSorted((a, b) => ageOf(b) - ageOf(a));
+  return [...pairs.values()].toSorted((a, b) => syncAgeMs(b) - syncAgeMs(a));
 }
 
-function earlier(a: number | null, b: number | null): number | null {
+function minAge(a: number | null, b: number | null): number | null {
   return a === null || b === null ? (a ?? b) : Math.min(a, b);
 }
 
-function ageOf({ lastSyncAgeMs }: PairComparison): number {
+function syncAgeMs({ lastSyncAgeMs }: PairComparison): number {
   return lastSyncAgeMs ?? Infinity;
 }

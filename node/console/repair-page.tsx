@@ -1,58 +1,61 @@
 import { useEffect, useRef, useState } from "preact/hooks";
 import type { AdminStatus } from "../../common/api/admin.ts";
 import type { AdminCluster } from "../../common/api/cluster.ts";
-import { isAway } from "../../common/api/health.ts";
-import { shownDuration } from "../../common/format.ts";
-import { act, ask, isSignedIn } from "./ask.tsx";
+import { isDown } from "../../common/api/health.ts";
+import { formatDuration } from "../../common/format.ts";
+import { apiPost, apiGet, isSignedIn } from "./api.tsx";
 import { NodeChip } from "./node-chip.tsx";
-import { nodeColours, MAX_NODES_APART } from "./nodes.ts";
+import { nodeColors, MAX_DISTINCT_NODES } from "./nodes.ts";
 import { type PairComparison, pairComparisons } from "./pair-comparisons.ts";
 
 const POLL_MS = 5_000;
 /**
  * Querying more nodes would overload the page and the forwarding node. `dynamokv doctor` covers all of them.
  */
-const MAX_ASKED = 40;
-const MAX_PAIRS_SHOWN = 30;
+const MAX_QUERIED_NODES = 40;
+const MAX_VISIBLE_PAIRS = 30;
 /** A pair counts as in sync for this long. Anti-entropy runs about once a minute. */
-const EQUAL_MS = 10 * 60_000;
+const IN_SYNC_WINDOW_MS = 10 * 60_000;
 
 /** The Repair page: hinted handoff, tombstone GC and anti-entropy. */
 export function RepairPage({ cluster }: { readonly cluster: AdminCluster }) {
   const { nodes } = cluster;
-  const statuses = useStatuses(nodes.flatMap(({ id, answered }) => (answered ? [id] : [])));
-  const colours = nodeColours(nodes);
+  const statuses = useStatuses(nodes.flatMap(({ id, responded }) => (responded ? [id] : [])));
+  const colors = nodeColors(nodes);
   const chip = (id: string) => {
     const i = nodes.findIndex((node) => node.id === id);
-    return <NodeChip name={nodes[i]?.name ?? id.slice(0, 8)} colour={colours[i]} />;
+    return <NodeChip name={nodes[i]?.name ?? id.slice(0, 8)} color={colors[i]} />;
   };
   const pairs = pairComparisons(statuses);
   // Skip pairs with a node that is down. They cannot sync, and the health banner already reports the node.
-  const away = new Set(nodes.filter(isAway).map(({ id }) => id));
-  const present = pairs.filter((pair) => !pair.nodes.some((id) => away.has(id)));
-  const equal = present.filter(isEqual).length;
-  const notable = present.filter((pair) => !isEqual(pair) || pair.last.outcome !== "equal");
+  const downIds = new Set(nodes.filter(isDown).map(({ id }) => id));
+  const livePairs = pairs.filter((pair) => !pair.nodes.some((id) => downIds.has(id)));
+  const inSyncCount = livePairs.filter(isInSync).length;
+  const outOfSyncPairs = livePairs.filter((pair) => !isInSync(pair) || pair.last.status !== "in_sync");
   return (
     <main class="repair-page">
-      <Waiting cluster={cluster} chip={chip} />
-      <Forgetting statuses={statuses} chip={chip} />
+      <HandoffCard cluster={cluster} chip={chip} />
+      <TombstoneGcCard statuses={statuses} chip={chip} />
       <section class="card wide">
         <h2>
-          {present.length === 0
-            ? "No two nodes have compared their copies yet"
-            : `${equal} of ${present.length} pairs of nodes were equal in the last ten minutes`}
+          {livePairs.length === 0
+            ? "No anti-entropy exchanges yet"
+            : `${inSyncCount} of ${livePairs.length} node pairs were in sync within the last ten minutes`}
         </h2>
         <p class="note">
-          Two nodes that keep the same keys compare them every minute, and copy what differs.
+          Nodes that replicate the same keys run anti-entropy every minute and repair any differences.
         </p>
-        <CompareNow />
-        {nodes.length <= MAX_NODES_APART && pairs.length > 0 && (
-          <PairMatrix ids={nodes.map(({ id }) => id)} pairs={pairs} away={away} chip={chip} />
+        <RunAntiEntropyButton />
+        {nodes.length <= MAX_DISTINCT_NODES && pairs.length > 0 && (
+          <PairMatrix ids={nodes.map(({ id }) => id)} pairs={pairs} downIds={downIds} chip={chip} />
         )}
-        {notable.length > 0 && <PairTable pairs={notable.slice(0, MAX_PAIRS_SHOWN)} chip={chip} />}
-        {notable.length > MAX_PAIRS_SHOWN && (
+        {outOfSyncPairs.length > 0 && (
+          <PairTable pairs={outOfSyncPairs.slice(0, MAX_VISIBLE_PAIRS)} chip={chip} />
+        )}
+        {outOfSyncPairs.length > MAX_VISIBLE_PAIRS && (
           <p class="note">
-            Those that were equal longest ago. <code>dynamokv doctor</code> lists all.
+            Showing the pairs that have been out of sync the longest. Run <code>dynamokv doctor</code> to list
+            them all.
           </p>
         )}
       </section>
@@ -62,23 +65,23 @@ export function RepairPage({ cluster }: { readonly cluster: AdminCluster }) {
 
 type Chip = (id: string) => preact.JSX.Element;
 
-function isEqual({ lastSyncAgeMs }: PairComparison): boolean {
-  return lastSyncAgeMs !== null && lastSyncAgeMs < EQUAL_MS;
+function isInSync({ lastSyncAgeMs }: PairComparison): boolean {
+  return lastSyncAgeMs !== null && lastSyncAgeMs < IN_SYNC_WINDOW_MS;
 }
 
 /** A matrix of the time since each pair of nodes was last in sync. */
 function PairMatrix({
   ids,
   pairs,
-  away,
+  downIds,
   chip,
 }: {
   ids: readonly string[];
   pairs: readonly PairComparison[];
-  away: ReadonlySet<string>;
+  downIds: ReadonlySet<string>;
   chip: Chip;
 }) {
-  const found = new Map(pairs.map((pair) => [pair.nodes.join(), pair]));
+  const pairsByKey = new Map(pairs.map((pair) => [pair.nodes.join(), pair]));
   return (
     <div class="scroll" tabIndex={0}>
       <table class="matrix">
@@ -97,14 +100,16 @@ function PairMatrix({
             <tr key={id}>
               <th scope="row">{chip(id)}</th>
               {ids.map((other) => {
-                const pair = found.get([id, other].toSorted().join());
+                const pair = pairsByKey.get([id, other].toSorted().join());
                 if (pair === undefined) return <td key={other} />;
                 return (
                   <td
                     key={other}
-                    class={away.has(id) || away.has(other) ? "unknown" : isEqual(pair) ? "well" : "down"}
+                    class={
+                      downIds.has(id) || downIds.has(other) ? "unknown" : isInSync(pair) ? "well" : "down"
+                    }
                   >
-                    {pair.lastSyncAgeMs === null ? "not yet" : shownDuration(pair.lastSyncAgeMs)}
+                    {pair.lastSyncAgeMs === null ? "not yet" : formatDuration(pair.lastSyncAgeMs)}
                   </td>
                 );
               })}
@@ -124,10 +129,10 @@ function PairTable({ pairs, chip }: { readonly pairs: readonly PairComparison[];
         <thead>
           <tr>
             <th scope="col">Nodes</th>
-            <th scope="col">Last equal</th>
-            <th scope="col">Last comparison</th>
+            <th scope="col">Last sync</th>
+            <th scope="col">Last exchange</th>
             <th scope="col" class="number">
-              Keys copied
+              Keys repaired
             </th>
           </tr>
         </thead>
@@ -140,11 +145,11 @@ function PairTable({ pairs, chip }: { readonly pairs: readonly PairComparison[];
                   {chip(nodes[0])}
                   {chip(nodes[1])}
                 </th>
-                <td class={isEqual(pair) ? "" : "trouble"}>
-                  {lastSyncAgeMs === null ? "not since start" : `${shownDuration(lastSyncAgeMs)} ago`}
+                <td class={isInSync(pair) ? "" : "trouble"}>
+                  {lastSyncAgeMs === null ? "not since startup" : `${formatDuration(lastSyncAgeMs)} ago`}
                 </td>
-                <td class={last.outcome === "failed" ? "trouble" : ""}>
-                  {last.outcome}, {shownDuration(last.ageMs)} ago{last.reason !== "" && `: ${last.reason}`}
+                <td class={last.status === "failed" ? "trouble" : ""}>
+                  {last.status}, {formatDuration(last.ageMs)} ago{last.reason !== "" && `: ${last.reason}`}
                 </td>
                 <td class="number">{last.recordsMoved}</td>
               </tr>
@@ -157,28 +162,26 @@ function PairTable({ pairs, chip }: { readonly pairs: readonly PairComparison[];
 }
 
 /** Shows each node's pending hints and the partitions that it still has to recover. */
-function Waiting({ cluster, chip }: { readonly cluster: AdminCluster; readonly chip: Chip }) {
+function HandoffCard({ cluster, chip }: { readonly cluster: AdminCluster; readonly chip: Chip }) {
   /** The peak number of pending hints since the page was opened, which scales the progress bar. */
-  const most = useRef(new Map<string, number>());
+  const peaks = useRef(new Map<string, number>());
   const rows = cluster.nodes.flatMap(({ id, pendingHints, report }) => {
-    const peak = Math.max(pendingHints, most.current.get(id) ?? 0);
-    most.current.set(id, peak);
+    const peak = Math.max(pendingHints, peaks.current.get(id) ?? 0);
+    peaks.current.set(id, peak);
     const partitionsRemaining = report?.partitionsRemaining ?? 0;
     return peak === 0 && partitionsRemaining === 0 ? [] : [{ id, pendingHints, peak, partitionsRemaining }];
   });
   return (
     <section class="card">
-      <h2>Writes that wait for a node</h2>
-      {rows.length === 0 && <p>None. Every node has had all writes that were meant for it.</p>}
+      <h2>Pending hints</h2>
+      {rows.length === 0 && <p>None. All hints have been delivered.</p>}
       {rows.map(({ id, pendingHints, peak, partitionsRemaining }) => (
         <div key={id} class="waits">
           {chip(id)}
-          {peak > 0 && (
-            <progress max={peak} value={peak - pendingHints} aria-label="Writes that it has had" />
-          )}
+          {peak > 0 && <progress max={peak} value={peak - pendingHints} aria-label="Hints delivered" />}
           <span class="number">
-            {pendingHints === 0 ? "has all" : `${pendingHints.toLocaleString("en")} left`}
-            {partitionsRemaining > 0 && `, ${partitionsRemaining} partitions to copy back`}
+            {pendingHints === 0 ? "all delivered" : `${pendingHints.toLocaleString("en")} remaining`}
+            {partitionsRemaining > 0 && `, ${partitionsRemaining} partitions to recover`}
           </span>
         </div>
       ))}
@@ -187,62 +190,72 @@ function Waiting({ cluster, chip }: { readonly cluster: AdminCluster; readonly c
 }
 
 /** Shows the state of tombstone GC, which needs the agreement of all nodes. */
-function Forgetting({ statuses, chip }: { readonly statuses: readonly AdminStatus[]; readonly chip: Chip }) {
-  const rounds = statuses.flatMap(({ seals }) => seals.lastRound ?? []).toSorted((a, b) => a.ageMs - b.ageMs);
+function TombstoneGcCard({
+  statuses,
+  chip,
+}: {
+  readonly statuses: readonly AdminStatus[];
+  readonly chip: Chip;
+}) {
+  const rounds = statuses
+    .flatMap(({ tombstoneGc }) => tombstoneGc.lastRound ?? [])
+    .toSorted((a, b) => a.ageMs - b.ageMs);
   const tombstones = statuses.reduce((sum, status) => sum + status.tombstones, 0);
   const [last] = rounds;
   return (
     <section class="card">
-      <h2>Deleted keys</h2>
+      <h2>Tombstone GC</h2>
       <p>
         {tombstones === 0
-          ? "None takes space any longer."
-          : `${tombstones} copies of deleted keys take space.`}
+          ? "No tombstones are stored."
+          : `${tombstones} tombstones are stored across all replicas.`}
       </p>
-      {last === undefined && <p class="note">The nodes have not agreed on what to forget yet.</p>}
-      {last?.outcome === "sealed" && (
+      {last === undefined && <p class="note">No GC round has run yet.</p>}
+      {last?.status === "completed" && (
         <p class="note">
-          {shownDuration(last.ageMs)} ago, the nodes agreed to forget {last.sealed}.
+          {formatDuration(last.ageMs)} ago, the last GC round collected {last.collected}.
         </p>
       )}
-      {last !== undefined && last.outcome !== "sealed" && (
+      {last !== undefined && last.status !== "completed" && (
         <p class="note">
-          They stay for now: {last.node === "" ? "the ring" : chip(last.node)}{" "}
-          {ROUNDS[last.outcome] ?? last.outcome}.
+          GC is suspended: {last.node === "" ? "the ring" : chip(last.node)}{" "}
+          {GC_FAILURE_REASONS[last.status] ?? last.status}.
         </p>
       )}
     </section>
   );
 }
 
-const ROUNDS: Readonly<Record<string, string>> = {
-  changing: "is changing",
-  silent: "did not answer",
+const GC_FAILURE_REASONS: Readonly<Record<string, string>> = {
+  ring_changing: "is changing",
+  timeout: "did not respond",
   recovering: "is recovering",
-  unsteady: "was blocked or has restarted",
-  ring_mismatch: "has another ring",
-  declined: "could not take part",
-  malformed: "gave an answer that nobody could read",
+  interrupted: "stalled or restarted",
+  ring_mismatch: "has a different ring",
+  rejected: "rejected the round",
+  invalid_response: "sent an invalid response",
 };
 
-function CompareNow() {
-  const [said, setSaid] = useState("");
-  const begin = async (): Promise<void> => {
-    const answer = await act<{ nodes: readonly string[] }>("/admin/v1/anti-entropy?all=true");
-    setSaid("error" in answer ? answer.error : `${answer.nodes.length} nodes compare their copies now.`);
+function RunAntiEntropyButton() {
+  const [message, setMessage] = useState("");
+  const start = async (): Promise<void> => {
+    const response = await apiPost<{ nodes: readonly string[] }>("/admin/v1/anti-entropy?all=true");
+    setMessage(
+      "error" in response ? response.error : `Started anti-entropy on ${response.nodes.length} nodes.`,
+    );
   };
   if (!isSignedIn())
     return (
       <p class="note">
-        To let them do so now, sign in with the address that <code>dynamokv console</code> prints.
+        To run it now, sign in using the URL that <code>dynamokv console</code> prints.
       </p>
     );
   return (
     <p>
-      <button type="button" class="action" onClick={() => void begin()}>
-        Compare now
+      <button type="button" class="action" onClick={() => void start()}>
+        Run anti-entropy now
       </button>{" "}
-      <span role="status">{said}</span>
+      <span role="status">{message}</span>
     </p>
   );
 }
@@ -250,14 +263,16 @@ function CompareNow() {
 function useStatuses(ids: readonly string[]): readonly AdminStatus[] {
   const [statuses, setStatuses] = useState<readonly AdminStatus[]>([]);
   useEffect(() => {
-    const look = async (): Promise<void> => {
+    const poll = async (): Promise<void> => {
       if (document.hidden) return;
-      const asked = ids.slice(0, MAX_ASKED);
-      const answers = await Promise.all(asked.map((id) => ask<AdminStatus>(`/admin/v1/status?node=${id}`)));
-      setStatuses(answers.flatMap((answer) => ("error" in answer ? [] : [answer])));
+      const queriedIds = ids.slice(0, MAX_QUERIED_NODES);
+      const responses = await Promise.all(
+        queriedIds.map((id) => apiGet<AdminStatus>(`/admin/v1/status?node=${id}`)),
+      );
+      setStatuses(responses.flatMap((response) => ("error" in response ? [] : [response])));
     };
-    void look();
-    const timer = setInterval(() => void look(), POLL_MS);
+    void poll();
+    const timer = setInterval(() => void poll(), POLL_MS);
     return () => clearInterval(timer);
   }, [ids.join()]);
   return statuses;

@@ -1,6 +1,6 @@
 import type { ClusterNode } from "../../common/api/cluster.ts";
-import { isAway } from "../../common/api/health.ts";
-import { MAX_NODES_APART } from "./nodes.ts";
+import { isDown } from "../../common/api/health.ts";
+import { MAX_DISTINCT_NODES } from "./nodes.ts";
 
 /**
  * Geometry of the ring diagram, as paths in an SVG of `SIZE` × `SIZE`. The circle starts at the top and runs
@@ -8,24 +8,24 @@ import { MAX_NODES_APART } from "./nodes.ts";
  */
 export const SIZE = 640;
 
-const CENTRE = SIZE / 2;
+const CENTER = SIZE / 2;
 /** The outermost band shows the first owner of each partition. */
 const BAND_OUTER = 300;
 const BAND_WIDTH = 22;
 const BAND_GAP = 3;
 /** Up to this many partitions, each is wide enough to be drawn with a gap around it. */
-const MAX_GAPS = 512;
+const MAX_PARTITIONS_WITH_GAPS = 512;
 
 export type Point = readonly [x: number, y: number];
 
 export function pointAt(radius: number, turn: number): Point {
   const angle = 2 * Math.PI * turn;
-  return [CENTRE + radius * Math.sin(angle), CENTRE - radius * Math.cos(angle)];
+  return [CENTER + radius * Math.sin(angle), CENTER - radius * Math.cos(angle)];
 }
 
 /** The radii of the band for the nth owners, counting from 0. */
-export function bandRadii(copy: number): { readonly inner: number; readonly outer: number } {
-  const outer = BAND_OUTER - copy * (BAND_WIDTH + BAND_GAP);
+export function bandRadii(replica: number): { readonly inner: number; readonly outer: number } {
+  const outer = BAND_OUTER - replica * (BAND_WIDTH + BAND_GAP);
   return { inner: outer - BAND_WIDTH, outer };
 }
 
@@ -36,88 +36,88 @@ export function bandRadii(copy: number): { readonly inner: number; readonly oute
  */
 export function bandPaths(
   owners: readonly (readonly number[])[],
-  { copy, band, nodes }: { readonly copy: number; readonly band: number; readonly nodes: number },
+  { replica, band, nodes }: { readonly replica: number; readonly band: number; readonly nodes: number },
 ): string[] {
   const paths = Array.from({ length: nodes }, () => "");
-  const gap = owners.length <= MAX_GAPS ? 0.06 / owners.length : 0;
+  const gap = owners.length <= MAX_PARTITIONS_WITH_GAPS ? 0.06 / owners.length : 0;
   const { inner, outer } = bandRadii(band);
   // Without gaps, adjacent partitions of the same owner merge into one segment of at most a quarter circle.
   const maxLength = gap === 0 ? owners.length / 4 : 1;
   for (let from = 0; from < owners.length;) {
-    const owner = owners[from]![copy];
+    const owner = owners[from]![replica];
     let to = from + 1;
-    while (to < owners.length && owners[to]![copy] === owner && to - from < maxLength) to += 1;
+    while (to < owners.length && owners[to]![replica] === owner && to - from < maxLength) to += 1;
     if (owner !== undefined)
-      paths[owner] += part(from / owners.length + gap, to / owners.length - gap, inner, outer);
+      paths[owner] += segmentPath(from / owners.length + gap, to / owners.length - gap, inner, outer);
     from = to;
   }
   return paths;
 }
 
 /** The outline of one partition across all bands. */
-export function partitionOutline(partition: number, partitions: number, copies: number): string {
-  const { inner } = bandRadii(copies - 1);
-  return part(partition / partitions, (partition + 1) / partitions, inner - 4, BAND_OUTER + 4);
+export function partitionOutline(partition: number, partitions: number, replicas: number): string {
+  const { inner } = bandRadii(replicas - 1);
+  return segmentPath(partition / partitions, (partition + 1) / partitions, inner - 4, BAND_OUTER + 4);
 }
 
 /** A segment of a band. It must span less than half of the circle. */
-function part(from: number, to: number, inner: number, outer: number): string {
+function segmentPath(from: number, to: number, inner: number, outer: number): string {
   const arc = (radius: number, sweep: 0 | 1, end: Point): string =>
-    `A${radius} ${radius} 0 0 ${sweep} ${text(end)}`;
-  const back = arc(inner, 0, pointAt(inner, from));
-  return `M${text(pointAt(outer, from))}${arc(outer, 1, pointAt(outer, to))}L${text(pointAt(inner, to))}${back}Z`;
+    `A${radius} ${radius} 0 0 ${sweep} ${formatPoint(end)}`;
+  const innerArc = arc(inner, 0, pointAt(inner, from));
+  return `M${formatPoint(pointAt(outer, from))}${arc(outer, 1, pointAt(outer, to))}L${formatPoint(pointAt(inner, to))}${innerArc}Z`;
 }
 
 /** The positions of the markers inside a ring with `replicas` bands. */
-export function seats(count: number, copies: number): Point[] {
-  const radius = count === 1 ? 0 : 0.6 * bandRadii(copies - 1).inner;
+export function markerPositions(count: number, replicas: number): Point[] {
+  const radius = count === 1 ? 0 : 0.6 * bandRadii(replicas - 1).inner;
   return Array.from({ length: count }, (_, i) => pointAt(radius, (i + 0.5) / count));
 }
 
 /** A curve from a key's position to the marker of one of its owners. */
-export function chord(turn: number, copies: number, seat: Point): string {
-  const { inner } = bandRadii(copies - 1);
+export function chord(turn: number, replicas: number, marker: Point): string {
+  const { inner } = bandRadii(replicas - 1);
   const start = pointAt(inner - 6, turn);
   // Bend earlier for a nearby marker, or the curve would overshoot it.
-  const bend = pointAt(inner - 0.7 * Math.hypot(seat[0] - start[0], seat[1] - start[1]), turn);
-  return `M${text(start)}Q${text(bend)} ${text(seat)}`;
+  const bend = pointAt(inner - 0.7 * Math.hypot(marker[0] - start[0], marker[1] - start[1]), turn);
+  return `M${formatPoint(start)}Q${formatPoint(bend)} ${formatPoint(marker)}`;
 }
 
-export function text([x, y]: Point): string {
+export function formatPoint([x, y]: Point): string {
   return `${x.toFixed(1)} ${y.toFixed(1)}`;
 }
 
 /** A marker inside the ring. It represents one node or, if there are too many nodes, an entire zone. */
-export interface RingSeat {
+export interface RingMarker {
   readonly name: string;
   /** The text below the name. May be empty. */
-  readonly about: string;
+  readonly caption: string;
   /** Whether `caption` describes a problem. */
-  readonly isTroubled: boolean;
+  readonly hasWarning: boolean;
   /** Indexes of the nodes that the marker represents. */
   readonly nodes: readonly number[];
 }
 
 /** Returns no markers if there are too many zones as well. */
-export function seatsIn(nodes: readonly ClusterNode[]): RingSeat[] {
-  if (nodes.length <= MAX_NODES_APART)
+export function buildMarkers(nodes: readonly ClusterNode[]): RingMarker[] {
+  if (nodes.length <= MAX_DISTINCT_NODES)
     return nodes.map(({ name, pendingHints }, i) => ({
       name,
-      about: pendingHints === 0 ? "" : `${pendingHints.toLocaleString("en")} wait`,
-      isTroubled: pendingHints > 0,
+      caption: pendingHints === 0 ? "" : `${pendingHints.toLocaleString("en")} hints`,
+      hasWarning: pendingHints > 0,
       nodes: [i],
     }));
   const zones = [...new Set(nodes.map(({ zone }) => zone))].toSorted();
-  if (zones.length > MAX_NODES_APART) return [];
+  if (zones.length > MAX_DISTINCT_NODES) return [];
   return zones.map((zone) => {
-    const inside = nodes.flatMap((node, i) => (node.zone === zone ? [i] : []));
-    const away = inside.filter((i) => isAway(nodes[i]!)).length;
-    const count = `${inside.length} nodes`;
+    const indexes = nodes.flatMap((node, i) => (node.zone === zone ? [i] : []));
+    const downCount = indexes.filter((i) => isDown(nodes[i]!)).length;
+    const count = `${indexes.length} nodes`;
     return {
       name: zone || "no zone",
-      about: away === 0 ? count : `${count}, ${away} away`,
-      isTroubled: away > 0,
-      nodes: inside,
+      caption: downCount === 0 ? count : `${count}, ${downCount} down`,
+      hasWarning: downCount > 0,
+      nodes: indexes,
     };
   });
 }

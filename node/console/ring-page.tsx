@@ -1,11 +1,11 @@
 import { useState } from "preact/hooks";
 import type { AdminPreferenceList } from "../../common/api/admin.ts";
 import type { AdminCluster, ClusterNode } from "../../common/api/cluster.ts";
-import { ask } from "./ask.tsx";
+import { apiGet } from "./api.tsx";
 import { NodeChip } from "./node-chip.tsx";
-import { isWell, nodeColours, MAX_NODES_APART, stateShown, troubledFirst } from "./nodes.ts";
+import { isHealthy, nodeColors, MAX_DISTINCT_NODES, formatState, sortUnhealthyFirst } from "./nodes.ts";
 import { RingChanges } from "./ring-changes.tsx";
-import { type Place, RingPicture } from "./ring-picture.tsx";
+import { type KeyLocation, RingDiagram } from "./ring-diagram.tsx";
 
 interface RingPageProps {
   readonly cluster: AdminCluster;
@@ -14,33 +14,33 @@ interface RingPageProps {
 
 /** The Ring page: which node owns which partitions. */
 export function RingPage({ cluster, owners }: RingPageProps) {
-  const [place, setPlace] = useState<Place>();
-  const [chosen, setChosen] = useState<string>();
+  const [location, setLocation] = useState<KeyLocation>();
+  const [selected, setSelected] = useState<string>();
   const { ring, nodes } = cluster;
-  if (ring === null) return <p class="empty">Without a ring there is nothing to show yet.</p>;
-  const choose = (id: string): void => setChosen(id === chosen ? undefined : id);
+  if (ring === null) return <p class="empty">There is no ring to show yet.</p>;
+  const onSelect = (id: string): void => setSelected(id === selected ? undefined : id);
   return (
     <main class="ring-page">
       <figure>
-        <RingPicture {...{ nodes, ring, owners, place, chosen, choose }} />
+        <RingDiagram {...{ nodes, ring, owners, location, selected, onSelect }} />
         <figcaption class="note">
-          Each step around the ring is a partition. The outer band shows its first owner, the inner ones the
-          next. Faint: that node is away.
-          {cluster.verdict.findings.some(({ code }) => code === "quorum_lost") &&
-            " Red, inside: reads fail there."}
+          Each segment of the ring is a partition. The outer band shows its first owner and the inner bands
+          the following owners. Faded segments belong to nodes that are down.
+          {cluster.health.issues.some(({ code }) => code === "quorum_lost") &&
+            " Red marks on the inside show where reads fail."}
         </figcaption>
       </figure>
       <div class="side">
-        <KeyFinder cluster={cluster} found={place} setFound={setPlace} />
+        <KeyFinder cluster={cluster} location={location} setLocation={setLocation} />
         <section class="card">
-          <h2>Who has what?</h2>
-          <OwnerTable {...{ nodes, owners, chosen, choose }} />
+          <h2>Ownership</h2>
+          <OwnerTable {...{ nodes, owners, selected, onSelect }} />
           <p class="note">
-            {ring.partitions} partitions with {ring.replicas} copies each. A read asks {ring.readQuorum} of
-            them, a write {ring.writeQuorum}. Epoch {ring.epoch}.
+            {ring.partitions} partitions with {ring.replicas} replicas each. Read quorum {ring.readQuorum} and
+            write quorum {ring.writeQuorum}. Epoch {ring.epoch}.
           </p>
         </section>
-        <RingChanges cluster={cluster} chosen={chosen} />
+        <RingChanges cluster={cluster} selected={selected} />
       </div>
     </main>
   );
@@ -49,14 +49,14 @@ export function RingPage({ cluster, owners }: RingPageProps) {
 interface OwnerTableProps {
   readonly nodes: readonly ClusterNode[];
   readonly owners: readonly (readonly number[])[];
-  readonly chosen: string | undefined;
-  readonly choose: (id: string) => void;
+  readonly selected: string | undefined;
+  readonly onSelect: (id: string) => void;
 }
 
 /** The diagram's information as a table. Selecting a node here highlights it in the diagram. */
-function OwnerTable({ nodes, owners, chosen, choose }: OwnerTableProps) {
-  const colours = nodeColours(nodes);
-  const rows = nodes.length <= MAX_NODES_APART ? nodes : troubledFirst(nodes);
+function OwnerTable({ nodes, owners, selected, onSelect }: OwnerTableProps) {
+  const colors = nodeColors(nodes);
+  const rows = nodes.length <= MAX_DISTINCT_NODES ? nodes : sortUnhealthyFirst(nodes);
   return (
     <div class="scroll rows">
       <table>
@@ -65,7 +65,7 @@ function OwnerTable({ nodes, owners, chosen, choose }: OwnerTableProps) {
             <th scope="col">Node</th>
             <th scope="col">State</th>
             <th scope="col" class="number">
-              Writes wait
+              Pending hints
             </th>
             <th scope="col" class="number">
               Keys
@@ -79,13 +79,13 @@ function OwnerTable({ nodes, owners, chosen, choose }: OwnerTableProps) {
           {rows.map((node) => {
             const i = nodes.indexOf(node);
             return (
-              <tr key={node.id} class={node.id === chosen ? "chosen" : ""}>
+              <tr key={node.id} class={node.id === selected ? "chosen" : ""}>
                 <th scope="row">
-                  <button type="button" aria-pressed={node.id === chosen} onClick={() => choose(node.id)}>
-                    <NodeChip name={node.name} colour={colours[i]} />
+                  <button type="button" aria-pressed={node.id === selected} onClick={() => onSelect(node.id)}>
+                    <NodeChip name={node.name} color={colors[i]} />
                   </button>
                 </th>
-                <td class={isWell(node) ? "" : "trouble"}>{stateShown(node)}</td>
+                <td class={isHealthy(node) ? "" : "trouble"}>{formatState(node)}</td>
                 <td class="number">{node.pendingHints.toLocaleString("en")}</td>
                 <td class="number">{node.report?.keys.toLocaleString("en") ?? "–"}</td>
                 <td class="number">{owners.filter((indexes) => indexes.includes(i)).length}</td>
@@ -100,20 +100,20 @@ function OwnerTable({ nodes, owners, chosen, choose }: OwnerTableProps) {
 
 interface KeyFinderProps {
   readonly cluster: AdminCluster;
-  readonly found: Place | undefined;
-  readonly setFound: (place: Place | undefined) => void;
+  readonly location: KeyLocation | undefined;
+  readonly setLocation: (location: KeyLocation | undefined) => void;
 }
 
-function KeyFinder({ cluster, found, setFound }: KeyFinderProps) {
+function KeyFinder({ cluster, location, setLocation }: KeyFinderProps) {
   const [bucket, setBucket] = useState("carts");
   const [key, setKey] = useState("");
-  const [problem, setProblem] = useState("");
+  const [error, setError] = useState("");
   const find = async (event: Event): Promise<void> => {
     event.preventDefault();
     const path = `/admin/v1/preference-list/${encodeURIComponent(bucket)}/${encodeURIComponent(key)}`;
-    const list = await ask<AdminPreferenceList>(path);
-    setProblem("error" in list ? list.error : "");
-    setFound(
+    const list = await apiGet<AdminPreferenceList>(path);
+    setError("error" in list ? list.error : "");
+    setLocation(
       "error" in list
         ? undefined
         : {
@@ -123,10 +123,10 @@ function KeyFinder({ cluster, found, setFound }: KeyFinderProps) {
           },
     );
   };
-  const colours = nodeColours(cluster.nodes);
+  const colors = nodeColors(cluster.nodes);
   return (
     <section class="card">
-      <h2>Where is a key?</h2>
+      <h2>Locate a key</h2>
       <form onSubmit={(event) => void find(event)}>
         <label>
           Bucket
@@ -141,16 +141,16 @@ function KeyFinder({ cluster, found, setFound }: KeyFinderProps) {
             required
           />
         </label>
-        <button type="submit">Show</button>
+        <button type="submit">Locate</button>
       </form>
       <p role="status">
-        {problem !== "" && <span class="trouble">{problem}</span>}
-        {found !== undefined && (
+        {error !== "" && <span class="trouble">{error}</span>}
+        {location !== undefined && (
           <>
-            Partition {found.partition}, kept by{" "}
-            {found.owners.map((id) => {
+            Partition {location.partition}, stored on{" "}
+            {location.owners.map((id) => {
               const i = cluster.nodes.findIndex((node) => node.id === id);
-              return <NodeChip key={id} name={cluster.nodes[i]?.name ?? id} colour={colours[i]} />;
+              return <NodeChip key={id} name={cluster.nodes[i]?.name ?? id} color={colors[i]} />;
             })}
           </>
         )}

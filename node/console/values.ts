@@ -7,7 +7,7 @@
 export interface KeyPage {
   readonly keys: readonly string[];
   /** Fraction of the store scanned so far, from 0 to 1. */
-  readonly scanned: number;
+  readonly progress: number;
   /** Omitted on the last page. */
   readonly next?: string;
 }
@@ -29,7 +29,7 @@ export interface SiblingJson {
 }
 
 /** Decodes a name for display. A name that is not valid UTF-8 stays percent-encoded. */
-export function nameShown(escaped: string): string {
+export function decodeName(escaped: string): string {
   try {
     return decodeURIComponent(escaped);
   } catch {
@@ -41,44 +41,44 @@ export function nameShown(escaped: string): string {
  * Formats a value for display: JSON is indented, other text is unchanged, and binary data shows only its
  * size.
  */
-export function shownValue({ text, value, contentType }: SiblingJson): {
+export function formatValue({ text, value, contentType }: SiblingJson): {
   readonly text: string;
-  readonly about: string;
+  readonly details: string;
 } {
   const bytes = Math.floor((value.length * 3) / 4) - (value.endsWith("==") ? 2 : value.endsWith("=") ? 1 : 0);
-  const about = `${contentType || "no content type"}, ${bytes} ${bytes === 1 ? "byte" : "bytes"}`;
-  if (text === undefined) return { text: "(not text)", about };
-  return { text: indented(text), about };
+  const details = `${contentType || "no content type"}, ${bytes} ${bytes === 1 ? "byte" : "bytes"}`;
+  if (text === undefined) return { text: "(not text)", details };
+  return { text: indentJson(text), details };
 }
 
 /**
  * Suggests the new value of a key. JSON arrays are merged into their union. Anything else needs a human
  * decision, so the suggestion is the newest value, or empty if that is not text.
  */
-export function proposedValue(siblings: readonly SiblingJson[]): string {
+export function suggestMergedValue(siblings: readonly SiblingJson[]): string {
   const byAge = siblings.toSorted((a, b) => a.modified.localeCompare(b.modified));
-  const lists = byAge.map(({ text = "" }) => itemsOf(text));
+  const lists = byAge.map(({ text = "" }) => splitArrayItems(text));
   if (lists.length > 1 && lists.every((list) => list !== undefined))
-    return indented(`[${[...new Set(lists.flat())].join()}]`);
-  return indented(byAge.at(-1)?.text ?? "");
+    return indentJson(`[${[...new Set(lists.flat())].join()}]`);
+  return indentJson(byAge.at(-1)?.text ?? "");
 }
 
 /** Highlighting more lines would make the page slow. */
-const MAX_MARKED_LINES = 500;
+const MAX_HIGHLIGHTED_LINES = 500;
 
 /** Splits each text into lines, and flags those that at least one of the other texts lacks. */
-export function differences(texts: readonly string[]): { text: string; differs: boolean }[][] {
-  const all = texts.map((text) => text.split(/(?<=\n)/));
-  const known = all.map((lines) => new Set(lines.map(bare)));
-  return all.map((lines) =>
-    lines.length > MAX_MARKED_LINES
+export function diffLines(texts: readonly string[]): { text: string; differs: boolean }[][] {
+  const linesByText = texts.map((text) => text.split(/(?<=\n)/));
+  const lineSets = linesByText.map((lines) => new Set(lines.map(normalizeLine)));
+  return linesByText.map((lines) =>
+    lines.length > MAX_HIGHLIGHTED_LINES
       ? [{ text: lines.join(""), differs: false }]
-      : lines.map((text) => ({ text, differs: !known.every((other) => other.has(bare(text))) })),
+      : lines.map((text) => ({ text, differs: !lineSets.every((other) => other.has(normalizeLine(text))) })),
   );
 }
 
 /** Strips the trailing comma, so that an array item matches whether or not it is the last one. */
-function bare(line: string): string {
+function normalizeLine(line: string): string {
   return line.replace(/,?\n$/, "");
 }
 
@@ -91,34 +91,34 @@ const TOKEN = /"[^"\\]*(?:\\.[^"\\]*)*"|\[\s*\]|\{\s*\}|[[\]{},:]|[^\s[\]{},:"]+
 const MAX_INDENTS = 16;
 
 /** Indents JSON objects and arrays. Any other text is returned unchanged. */
-function indented(text: string): string {
+function indentJson(text: string): string {
   let depth = 0;
-  const line = (): string => `\n${"  ".repeat(Math.min(depth, MAX_INDENTS))}`;
-  const pieces = tokensOf(text)?.map((token) => {
-    const step = stepOf(token);
+  const newline = (): string => `\n${"  ".repeat(Math.min(depth, MAX_INDENTS))}`;
+  const chunks = tokenize(text)?.map((token) => {
+    const step = depthChange(token);
     depth += step;
-    if (step < 0) return line() + token;
-    if (step > 0 || token === ",") return token + line();
+    if (step < 0) return newline() + token;
+    if (step > 0 || token === ",") return token + newline();
     return token === ":" ? ": " : token;
   });
-  return pieces?.join("") ?? text;
+  return chunks?.join("") ?? text;
 }
 
 /** Returns the text of each array item, or undefined if this is not a JSON array. */
-function itemsOf(text: string): string[] | undefined {
-  const tokens = tokensOf(text);
+function splitArrayItems(text: string): string[] | undefined {
+  const tokens = tokenize(text);
   if (tokens?.[0]?.startsWith("[") !== true) return undefined;
   const items = [""];
   let depth = 0;
   for (const token of tokens.slice(1, -1)) {
-    depth += stepOf(token);
+    depth += depthChange(token);
     if (depth === 0 && token === ",") items.push("");
     else items[items.length - 1] += token;
   }
   return items.filter((item) => item !== "");
 }
 
-function tokensOf(text: string): string[] | undefined {
+function tokenize(text: string): string[] | undefined {
   try {
     return typeof JSON.parse(text) === "object" ? text.match(TOKEN)! : undefined;
   } catch {
@@ -126,6 +126,6 @@ function tokensOf(text: string): string[] | undefined {
   }
 }
 
-function stepOf(token: string): number {
+function depthChange(token: string): number {
   return Number(token === "[" || token === "{") - Number(token === "]" || token === "}");
 }

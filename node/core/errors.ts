@@ -15,7 +15,7 @@ export function isError(value: unknown): value is CoreError {
   return typeof value === "object" && value !== null && "kind" in value && value.kind === "failed";
 }
 
-export function refuse<Code extends string>(code: Code, message: string): CoreError<Code> {
+export function coreError<Code extends string>(code: Code, message: string): CoreError<Code> {
   return { kind: "failed", code, message };
 }
 
@@ -24,12 +24,12 @@ export function refuse<Code extends string>(code: Code, message: string): CoreEr
  * state, so the error is fatal. Never use this for expected failures such as a timeout or invalid input.
  */
 export function invariant(condition: boolean, explanation: string): asserts condition {
-  if (!condition) throw new InvariantBroken(explanation);
+  if (!condition) throw new InvariantViolation(explanation);
 }
 
-export class InvariantBroken extends Error {
+export class InvariantViolation extends Error {
   constructor(explanation: string) {
-    super(`invariant broken: ${explanation}`);
-    this.name = "InvariantBroken";
+    super(`invariant violated: ${explanation}`);
+    this.name = "InvariantViolation";
   }
 }

@@ -1,7 +1,7 @@
 /** Requests up to this size count as small. */
 const MAX_SMALL_BYTES = 64 * 1024;
 /** The share of the budget that only small requests may use, so that a few large ones cannot starve them. */
-const KEPT_FOR_SMALL = 1 / 8;
+const SMALL_REQUEST_SHARE = 1 / 8;
 
 /**
  * Limits the memory that a node uses for in-flight client requests: request bodies, the records read to serve
@@ -10,18 +10,18 @@ const KEPT_FOR_SMALL = 1 / 8;
  */
 export class MemoryBudget {
   readonly maxBytes: number;
-  #held = 0;
+  #usedBytes = 0;
 
   constructor(maxBytes: number) {
     this.maxBytes = maxBytes;
   }
 
-  get heldBytes(): number {
-    return this.#held;
+  get inflightBytes(): number {
+    return this.#usedBytes;
   }
 
-  hasRoomFor(bytes: number): boolean {
-    return this.#fits(bytes, this.#held);
+  hasCapacityFor(bytes: number): boolean {
+    return this.#fits(bytes, this.#usedBytes);
   }
 
   /**
@@ -29,16 +29,16 @@ export class MemoryBudget {
    * most half of the budget. Otherwise a key's siblings could outgrow the budget, and no client could read
    * them to reconcile them.
    */
-  open(): Reservation {
+  createReservation(): Reservation {
     return new Reservation((bytes, own) => {
-      this.#held += bytes;
-      return this.#fits(own, this.#held - own);
+      this.#usedBytes += bytes;
+      return this.#fits(own, this.#usedBytes - own);
     });
   }
 
   /** Whether a request of `own` bytes fits while all other requests use `others` bytes. */
   #fits(own: number, others: number): boolean {
-    const share = own <= MAX_SMALL_BYTES ? 1 : 1 - KEPT_FOR_SMALL;
+    const share = own <= MAX_SMALL_BYTES ? 1 : 1 - SMALL_REQUEST_SHARE;
     return own + others <= share * this.maxBytes || others <= this.maxBytes / 2;
   }
 }
@@ -52,7 +52,7 @@ export class Reservation {
   /** Charges `bytes` to the budget and returns whether the request still fits. `own` is its new total. */
   readonly #add: (bytes: number, own: number) => boolean;
   #bytes = 0;
-  #isOver = false;
+  #isExceeded = false;
   #isReleased = false;
 
   constructor(add: (bytes: number, own: number) => boolean) {
@@ -62,14 +62,14 @@ export class Reservation {
   /**
    * Whether the request has exceeded the budget. If so, the caller must discard what it read and reject it.
    */
-  get isOver(): boolean {
-    return this.#isOver;
+  get isExceeded(): boolean {
+    return this.#isExceeded;
   }
 
   grow(bytes: number): void {
     if (this.#isReleased) return;
     this.#bytes += bytes;
-    if (!this.#add(bytes, this.#bytes)) this.#isOver = true;
+    if (!this.#add(bytes, this.#bytes)) this.#isExceeded = true;
   }
 
   release(): void {

@@ -10,7 +10,8 @@ const UUID = /^[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}$/;
 
 /** Throws TypeError if the text is not a lowercase UUID. */
 export function parseNodeId(text: string): NodeId {
-  if (!UUID.test(text)) throw new TypeError(`not a node id (lower-case UUID): ${JSON.stringify(text)}`);
+  if (!UUID.test(text))
+    throw new TypeError(`invalid node ID (expected a lowercase UUID): ${JSON.stringify(text)}`);
   return text as NodeId;
 }
 

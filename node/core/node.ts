@@ -1,8 +1,8 @@
 import { AclReplicator } from "./auth/acl-replicator.ts";
 import type { Anonymous } from "./auth/acl.ts";
-import type { AskedChange, ChangeResult } from "./coordinator/conditional-write.ts";
+import type { ClientConditionalWrite, ConditionalWriteResult } from "./coordinator/conditional-write.ts";
 import { Coordinator } from "./coordinator/coordinator.ts";
-import { failure } from "./coordinator/plan.ts";
+import { requestError } from "./coordinator/plan.ts";
 import type {
   DeleteRequest,
   GetRequest,
@@ -16,17 +16,17 @@ import type {
 } from "./coordinator/types.ts";
 import { ClusterClock } from "./membership/cluster-clock.ts";
 import type { MemberCondition, OwnDescription } from "./membership/member-table.ts";
-import { HealthWatch, Membership } from "./membership/membership.ts";
+import { HealthMonitor, Membership } from "./membership/membership.ts";
 import { MemoryBudget } from "./memory-budget.ts";
 import type { NodeId } from "./node-id.ts";
 import type { VolumePart } from "./ports/database.ts";
-import type { AccessStore, AcknowledgementStore, RingStore, Runtime } from "./ports/runtime.ts";
-import type { AnswerQuestion, PassedQuestions, PeerDirectory, Transport } from "./ports/transport.ts";
+import type { AclStore, AckLogStore, RingStore, Runtime } from "./ports/runtime.ts";
+import type { AdminQueryHandler, AdminQueryRelay, PeerDirectory, Transport } from "./ports/transport.ts";
 import { isStoreLost } from "./reconfig/changes.ts";
 import { RingChanges } from "./reconfig/reconfig.ts";
 import { RingManager } from "./reconfig/ring-manager.ts";
 import { AntiEntropy } from "./repair/anti-entropy/scheduler.ts";
-import { Sweeps } from "./repair/expiry.ts";
+import { ExpirySweeper } from "./repair/expiry.ts";
 import { HintLosses } from "./repair/hint-loss.ts";
 import { HintedHandoff } from "./repair/hinted-handoff.ts";
 import { RingTransfers } from "./repair/rebalance/driver.ts";
@@ -39,24 +39,24 @@ import { Rpc } from "./rpc/rpc.ts";
 import { Throttle } from "./scheduling.ts";
 import type { NodeSettings } from "./settings.ts";
 import { RecordCache } from "./storage/cache.ts";
-import { PacedPages, type StoreClient } from "./storage/client.ts";
-import { storedWithin } from "./storage/timeouts.ts";
+import { ThrottledPageStore, type StoreClient } from "./storage/client.ts";
+import { withWriteTimeout } from "./storage/timeouts.ts";
 
 /** The ports through which a node reaches the outside world. */
 export interface NodePorts extends Runtime {
   /** The node's failure domain, or empty if it has none. */
   readonly zone: string;
   /** The node's configured name, addresses (host:port) and software version. */
-  readonly about: Pick<OwnDescription, "name" | "address" | "clientAddress" | "software">;
+  readonly description: Pick<OwnDescription, "name" | "address" | "clientAddress" | "software">;
   /** The state that this node reports to its peers. */
   readonly condition: () => "serving" | "read_only" | "draining";
   readonly settings: NodeSettings;
   readonly transport: Transport;
   readonly directory: PeerDirectory;
   readonly store: StoreClient;
-  readonly acknowledgements: AcknowledgementStore;
+  readonly ackLogStore: AckLogStore;
   readonly ringStore: RingStore;
-  readonly accessStore: AccessStore;
+  readonly aclStore: AclStore;
   /** The permissions of unauthenticated requests while the cluster has no ACL. */
   readonly anonymous: Anonymous;
   /**
@@ -64,8 +64,8 @@ export interface NodePorts extends Runtime {
    * repair/recovery/stale-data.ts). The process shuts down gracefully and moves the files aside. The next
    * process starts without them and logs their location.
    */
-  readonly setCopiesAside: (parts: readonly VolumePart[]) => void;
-  readonly answerQuestion: AnswerQuestion;
+  readonly quarantineData: (parts: readonly VolumePart[]) => void;
+  readonly handleAdminQuery: AdminQueryHandler;
 }
 
 /**
@@ -78,7 +78,7 @@ export class DynamoNode {
   /** Proposes new ring epochs. */
   readonly ringChanges: RingChanges;
   readonly membership: Membership;
-  readonly access: AclReplicator;
+  readonly acl: AclReplicator;
   readonly clusterClock: ClusterClock;
   /**
    * Limits the memory of in-flight client requests. The HTTP servers also charge their bodies and responses
@@ -90,12 +90,12 @@ export class DynamoNode {
   readonly recovery: Recovery;
   readonly hintLosses: HintLosses;
   readonly transfers: RingTransfers;
-  readonly seals: TombstoneGc;
-  readonly sweeps: Sweeps;
-  readonly questions: PassedQuestions;
+  readonly tombstoneGc: TombstoneGc;
+  readonly sweeps: ExpirySweeper;
+  readonly adminQueries: AdminQueryRelay;
   readonly #ports: NodePorts;
   readonly #throttle: Throttle;
-  readonly #health: HealthWatch;
+  readonly #health: HealthMonitor;
   readonly #rpc: Rpc;
   readonly #coordinator: Coordinator;
   readonly #handoff: HintedHandoff;
@@ -105,44 +105,44 @@ export class DynamoNode {
     this.#ports = ports;
     const { self, clock, timers, random, hash, observer, zone, settings, transport, directory, store } =
       ports;
-    const world: Runtime = { self, clock, timers, random, hash, observer };
+    const runtime: Runtime = { self, clock, timers, random, hash, observer };
 
     const isConnected = (peer: NodeId): boolean => transport.isConnected(peer);
     const isHealthy = (node: NodeId): boolean => this.membership.isHealthy(node);
-    const mayExchangeData = (peer: NodeId): boolean => this.recovery.copies.mayExchange(peer);
+    const mayExchangeData = (peer: NodeId): boolean => this.recovery.staleData.mayExchange(peer);
     const isReachable = (peer: NodeId): boolean =>
       isConnected(peer) && mayExchangeData(peer) && isHealthy(peer);
-    const isVoter = (node: NodeId): boolean =>
-      this.recovery.isVoter(node) && (node !== self || this.ring.mayAcknowledge());
+    const countsForQuorum = (node: NodeId): boolean =>
+      this.recovery.countsForQuorum(node) && (node !== self || this.ring.mayAcknowledge());
     const onCorrupt = (position: Uint8Array): void => this.antiEntropy.corruptRowFound(position);
     const compareSoon = (peer: NodeId): void => this.antiEntropy.compareSoon(peer);
 
     // Storage and peers
     this.budget = new MemoryBudget(settings.maxInflightBytes);
     this.cache = new RecordCache(store, settings.readCacheBytes);
-    const throttle = new Throttle(world);
+    const throttle = new Throttle(runtime);
     this.#throttle = throttle;
-    const pages = new PacedPages({ ...world, throttle, store });
-    this.#health = new HealthWatch(world);
+    const pages = new ThrottledPageStore({ ...runtime, throttle, store });
+    this.#health = new HealthMonitor(runtime);
     this.#rpc = new Rpc({
-      ...world,
+      ...runtime,
       transport,
       budget: this.budget,
       mayExchangeData,
-      maxCallsPerPeer: settings.callsPerPeerMax,
+      maxCallsPerPeer: settings.maxCallsPerPeer,
       watch: this.#health.detector,
       onPeerClocks: (peer, { monotonicMs, wallMs }) => {
         // A node that was paused receives old messages first, and the sender's clock has advanced since.
-        const ageMs = this.#coordinator.forwarder.heard(peer, monotonicMs);
-        this.clusterClock.heard(peer, wallMs + ageMs);
+        const ageMs = this.#coordinator.forwarder.recordMessage(peer, monotonicMs);
+        this.clusterClock.recordSample(peer, wallMs + ageMs);
       },
     });
     const rpc = this.#rpc;
-    this.questions = relayAdminQueries(rpc, ports.answerQuestion);
+    this.adminQueries = relayAdminQueries(rpc, ports.handleAdminQuery);
 
     // Ring and membership
     this.ring = new RingManager({
-      ...world,
+      ...runtime,
       rpc,
       zone,
       directory,
@@ -151,50 +151,50 @@ export class DynamoNode {
       isStoreLost: (member, inRing) => isStoreLost(inRing, member, this.membership.entry(member)),
     });
     const { ring } = this;
-    this.clusterClock = new ClusterClock({ ...world, ring });
-    this.access = new AclReplicator({
-      ...world,
+    this.clusterClock = new ClusterClock({ ...runtime, ring });
+    this.acl = new AclReplicator({
+      ...runtime,
       rpc,
-      store: ports.accessStore,
+      store: ports.aclStore,
       anonymous: ports.anonymous,
-      others: () => this.membership.accessElsewhere(),
-      tellAll: () => this.membership.tellAll(),
+      peerVersions: () => this.membership.peerAclVersions(),
+      gossipNow: () => this.membership.gossipNow(),
     });
     this.membership = new Membership({
-      ...world,
+      ...runtime,
       rpc,
       ring,
-      access: this.access,
+      access: this.acl,
       health: this.#health,
       directory,
       settings,
-      about: { ...ports.about, zone },
+      about: { ...ports.description, zone },
       condition: () => this.#condition(),
-      keepsCopies: () => this.#keepsCopies(),
+      holdsData: () => this.#holdsData(),
     });
     const { departedNodeTimeoutMs, writeQuorum } = settings;
     this.ringChanges = new RingChanges({
-      ...world,
+      ...runtime,
       rpc,
       ring,
       membership: this.membership,
       departedNodeTimeoutMs,
     });
     this.recovery = new Recovery({
-      ...world,
+      ...runtime,
       rpc,
       ring,
       store,
       writeQuorum,
       isConnected,
       compareSoon,
-      acknowledgements: ports.acknowledgements,
-      setCopiesAside: ports.setCopiesAside,
+      ackLog: ports.ackLogStore,
+      quarantineData: ports.quarantineData,
     });
 
     // Client requests
     new Replica({
-      ...world,
+      ...runtime,
       rpc,
       ring,
       pages,
@@ -202,16 +202,16 @@ export class DynamoNode {
       store: this.cache,
       // A node without a ring does not count for a quorum. It may be a member that has lost its ring and does
       // not yet know what else it has lost.
-      isVoter: () => ring.kept().state !== "none" && isVoter(self),
+      countsForQuorum: () => ring.ringState().state !== "none" && countsForQuorum(self),
     });
     this.#coordinator = new Coordinator({
-      ...world,
+      ...runtime,
       rpc,
       ring,
       pages,
       settings,
       isHealthy,
-      isVoter,
+      countsForQuorum,
       store: this.cache,
       isSlow: (node) => this.membership.isSlow(node),
       probe: (node) => this.membership.probe(node),
@@ -221,7 +221,7 @@ export class DynamoNode {
 
     // Repair
     this.antiEntropy = new AntiEntropy({
-      ...world,
+      ...runtime,
       throttle,
       rpc,
       ring,
@@ -229,10 +229,10 @@ export class DynamoNode {
       isReachable,
       store: this.cache,
       merkle: store,
-      lacksOwnCopies: () => this.recovery.lacksOwnCopies,
+      lacksOwnedData: () => this.recovery.lacksOwnedData,
     });
     this.hintLosses = new HintLosses({
-      ...world,
+      ...runtime,
       rpc,
       ring,
       store,
@@ -240,20 +240,20 @@ export class DynamoNode {
       compareSoon: () => this.antiEntropy.compareWithAll(),
     });
     this.#handoff = new HintedHandoff({
-      ...world,
+      ...runtime,
       throttle,
       rpc,
       ring,
       store,
       settings,
       isReachable,
-      keepOwn: (incoming) => storedWithin(this.cache.store(incoming), timers),
+      storeLocally: (incoming) => withWriteTimeout(this.cache.store(incoming), timers),
       onCompleted: compareSoon,
-      onLost: (place) => this.hintLosses.lost(place),
+      onLost: (hint) => this.hintLosses.lost(hint),
       onCorruptRow: onCorrupt,
     });
     this.transfers = new RingTransfers({
-      ...world,
+      ...runtime,
       throttle,
       rpc,
       ring,
@@ -263,25 +263,30 @@ export class DynamoNode {
       onCorrupt,
       store: this.cache,
       merkle: store,
-      hasOwnCopies: (node) => this.recovery.hasOwnCopies(node),
+      hasOwnedData: (node) => this.recovery.hasOwnedData(node),
       isFencing: (node) => this.#isFencing(node),
       exchange: (peer, partitions, limits) => this.antiEntropy.exchange(peer, partitions, limits),
       propose: (step) => this.ringChanges.propose(step),
       hasHints: () => store.hintOwners().length > 0,
-      setCopiesAside: () => ports.setCopiesAside(["data", "hints"]),
+      quarantineData: () => ports.quarantineData(["data", "hints"]),
     });
-    this.sweeps = new Sweeps({ ...world, throttle, clusterClock: this.clusterClock, store: this.cache });
-    this.seals = new TombstoneGc({
-      ...world,
+    this.sweeps = new ExpirySweeper({
+      ...runtime,
+      throttle,
+      clusterClock: this.clusterClock,
+      store: this.cache,
+    });
+    this.tombstoneGc = new TombstoneGc({
+      ...runtime,
       throttle,
       rpc,
       ring,
       store,
       settings,
       isReachable,
-      seal: (rows) => this.cache.seal(rows),
-      overMs: () => this.sweeps.overMs,
-      stamp: (gcClock) => this.recovery.copies.stamp(gcClock),
+      purge: (rows) => this.cache.purge(rows),
+      expiredBeforeMs: () => this.sweeps.expiredBeforeMs,
+      advanceEpoch: (gcClock) => this.recovery.staleData.advanceEpoch(gcClock),
       // hints.db may have been restored from an old backup, with records that were collected since.
       isRecovering: () => this.recovery.isRecovering || this.hintLosses.databaseLoss !== undefined,
       steadyMs: () => this.#health.detector.steadyMs(),
@@ -295,19 +300,19 @@ export class DynamoNode {
    */
   start(): void {
     this.ring.load();
-    this.access.load();
+    this.acl.load();
     this.recovery.start();
     this.hintLosses.start();
-    this.#ports.transport.onMessage((from, message, lane) => {
-      this.#health.detector.heard(from);
+    this.#ports.transport.onMessage((from, message, priority) => {
+      this.#health.detector.received(from);
       // Only client requests cause foreground messages.
-      if (lane === "foreground") this.#throttle.recordRequest();
-      this.#rpc.receive(from, message, lane);
+      if (priority === "foreground") this.#throttle.recordRequest();
+      this.#rpc.receive(from, message, priority);
     });
     this.#ports.transport.onPeer(({ kind, peer }) =>
-      kind === "connected" ? this.#connected(peer) : this.#disconnected(peer),
+      kind === "connected" ? this.#onPeerConnected(peer) : this.#onPeerDisconnected(peer),
     );
-    this.recovery.copies.onHeard((peer) => this.#catchUpWith(peer));
+    this.recovery.staleData.onGateOpened((peer) => this.#catchUpWith(peer));
     this.ring.onInstalled(() => {
       this.antiEntropy.ringChanged();
       this.recovery.ringChanged();
@@ -320,7 +325,7 @@ export class DynamoNode {
     this.#handoff.start();
     this.antiEntropy.start();
     this.transfers.ringChanged();
-    this.seals.start();
+    this.tombstoneGc.start();
     this.sweeps.start();
   }
 
@@ -333,34 +338,46 @@ export class DynamoNode {
 
   put(request: PutRequest): Promise<WriteResult> {
     this.#throttle.recordRequest();
-    return this.recovery.copies.isExcluded ? Promise.resolve(obsolete) : this.#coordinator.put(request);
+    return this.recovery.staleData.isExcluded
+      ? Promise.resolve(staleDataError)
+      : this.#coordinator.put(request);
   }
 
   get(request: GetRequest): Promise<ReadResult> {
     this.#throttle.recordRequest();
-    return this.recovery.copies.isExcluded ? Promise.resolve(obsolete) : this.#coordinator.get(request);
+    return this.recovery.staleData.isExcluded
+      ? Promise.resolve(staleDataError)
+      : this.#coordinator.get(request);
   }
 
   page(request: PageRequest): Promise<PageResult> {
-    return this.recovery.copies.isExcluded ? Promise.resolve(obsolete) : this.#coordinator.page(request);
+    return this.recovery.staleData.isExcluded
+      ? Promise.resolve(staleDataError)
+      : this.#coordinator.page(request);
   }
 
   renew(request: RenewRequest): Promise<RenewResult> {
     this.#throttle.recordRequest();
-    return this.recovery.copies.isExcluded ? Promise.resolve(obsolete) : this.#coordinator.renew(request);
+    return this.recovery.staleData.isExcluded
+      ? Promise.resolve(staleDataError)
+      : this.#coordinator.renew(request);
   }
 
-  change(request: AskedChange): Promise<ChangeResult> {
+  conditionalWrite(request: ClientConditionalWrite): Promise<ConditionalWriteResult> {
     this.#throttle.recordRequest();
-    return this.recovery.copies.isExcluded ? Promise.resolve(obsolete) : this.#coordinator.change(request);
+    return this.recovery.staleData.isExcluded
+      ? Promise.resolve(staleDataError)
+      : this.#coordinator.conditionalWrite(request);
   }
 
   delete(request: DeleteRequest): Promise<WriteResult> {
     this.#throttle.recordRequest();
-    return this.recovery.copies.isExcluded ? Promise.resolve(obsolete) : this.#coordinator.delete(request);
+    return this.recovery.staleData.isExcluded
+      ? Promise.resolve(staleDataError)
+      : this.#coordinator.delete(request);
   }
 
-  #connected(peer: NodeId): void {
+  #onPeerConnected(peer: NodeId): void {
     this.#health.detector.connected(peer);
     this.recovery.peerConnected(peer);
     this.ring.peerConnected(peer);
@@ -368,7 +385,7 @@ export class DynamoNode {
     this.#catchUpWith(peer);
   }
 
-  #disconnected(peer: NodeId): void {
+  #onPeerDisconnected(peer: NodeId): void {
     this.#health.detector.disconnected(peer);
     this.#coordinator.forwarder.disconnected(peer);
     this.transfers.disconnected(peer);
@@ -391,7 +408,7 @@ export class DynamoNode {
    * Whether a non-member may still hold data or hints. A node without a ring has not scanned for misplaced
    * rows, so its data.db is known to be empty only if it is new.
    */
-  #keepsCopies(): boolean {
+  #holdsData(): boolean {
     const { store } = this.#ports;
     if (store.hintOwners().length > 0) return true;
     return this.ring.current() === undefined ? !store.opened().isNew : this.transfers.misplaced().keys !== 0;
@@ -401,11 +418,11 @@ export class DynamoNode {
   #isFencing(node: NodeId): boolean {
     const ring = this.ring.current();
     if (ring === undefined) return false;
-    return this.membership.serves(node, { generation: ring.generation, epoch: ring.minAcceptedEpoch });
+    return this.membership.hasRing(node, { generation: ring.generation, epoch: ring.minAcceptedEpoch });
   }
 }
 
-const obsolete = failure(
+const staleDataError = requestError(
   "storage_failed",
-  "this node does not serve, because its tombstone GC clock disagrees with the cluster: use another node",
+  "this node is not serving because its tombstone GC epoch conflicts with the cluster's: use another node",
 );

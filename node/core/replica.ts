@@ -1,14 +1,14 @@
 import type { Reservation } from "./memory-budget.ts";
 import type { NodeId } from "./node-id.ts";
 import type { PageStore } from "./ports/node-store.ts";
-import type { ReplicaRead, ReplicaStore, Stored } from "./ports/replica-store.ts";
+import type { ReplicaRead, ReplicaStore, StoreResult } from "./ports/replica-store.ts";
 import type { Runtime } from "./ports/runtime.ts";
 import type { PageQuery, PageRead } from "./ports/scan.ts";
 import type { PlanningRing } from "./ring/preference-list.ts";
-import { fence, type RingNumber } from "./ring/ring.ts";
+import { fence, type RingVersion } from "./ring/ring.ts";
 import {
   PAGE,
-  type Planned,
+  type FencedRequest,
   READ,
   type ReadRequest,
   REPLICATE,
@@ -33,102 +33,104 @@ export interface ReplicaDeps extends Runtime {
   readonly store: ReplicaStore;
   readonly pages: PageStore;
   /** False while this node is recovering from data loss. */
-  readonly isVoter: () => boolean;
+  readonly countsForQuorum: () => boolean;
   /** Called for each corrupt row that a read finds, so that it can be repaired from another replica. */
   readonly onCorrupt: (position: Uint8Array) => void;
 }
 
 export class Replica {
-  readonly #parts: ReplicaDeps;
+  readonly #deps: ReplicaDeps;
 
-  constructor(parts: ReplicaDeps) {
-    this.#parts = parts;
-    parts.rpc.handle(REPLICATE, (request, from) => this.#replicate(request, from));
-    parts.rpc.handle(READ, (request, from, reservation) => this.#read(request, from, reservation));
-    parts.rpc.handle(PAGE, (request, from, reservation) => this.#list(request, from, reservation));
+  constructor(deps: ReplicaDeps) {
+    this.#deps = deps;
+    deps.rpc.handle(REPLICATE, (request, from) => this.#replicate(request, from));
+    deps.rpc.handle(READ, (request, from, reservation) => this.#read(request, from, reservation));
+    deps.rpc.handle(PAGE, (request, from, reservation) => this.#readPage(request, from, reservation));
   }
 
   /** Responds only when the record is durable. */
   async #replicate(
-    { planned, body: request }: Planned<ReplicateRequest>,
+    { ringVersion: senderRing, body: request }: FencedRequest<ReplicateRequest>,
     from: NodeId,
-  ): Promise<Stored | StaleRing> {
-    let verdict = this.#verdict(planned);
-    if (verdict === "fetch") verdict = await this.#caughtUp(from, planned);
-    if (verdict === "stale") return this.#refuse(from);
-    if (verdict === "fetch") return { ok: false, code: "storage_failed", message: behind(planned) };
-    if (!this.#parts.ring.mayAcknowledge()) return { ok: false, code: "storage_failed", message: unadmitted };
-    const stored = await this.#parts.store.store(request);
+  ): Promise<StoreResult | StaleRing> {
+    let decision = this.#checkFence(senderRing);
+    if (decision === "fetch") decision = await this.#catchUpAndCheck(from, senderRing);
+    if (decision === "stale") return this.#rejectStale(from);
+    if (decision === "fetch")
+      return { ok: false, code: "storage_failed", message: ringFetchFailed(senderRing) };
+    if (!this.#deps.ring.mayAcknowledge())
+      return { ok: false, code: "storage_failed", message: NOT_ADMITTED };
+    const result = await this.#deps.store.store(request);
     // The ring may have changed during the disk write.
-    if (stored.ok && this.#verdict(planned) === "stale") return this.#refuse(from);
-    if (stored.ok && request.handedOver === true)
-      this.#parts.observer.event({ kind: "hint_received", peerId: from });
-    return stored;
+    if (result.ok && this.#checkFence(senderRing) === "stale") return this.#rejectStale(from);
+    if (result.ok && request.isHandoff === true)
+      this.#deps.observer.event({ kind: "hint_received", peerId: from });
+    return result;
   }
 
   /** The record is charged to `reservation` until the response has been sent. */
   async #read(
-    { planned, body: request }: Planned<ReadRequest>,
+    { ringVersion: senderRing, body: request }: FencedRequest<ReadRequest>,
     from: NodeId,
     reservation: Reservation,
   ): Promise<ReplicaRead | StaleRing> {
-    let verdict = this.#verdict(planned);
-    if (verdict === "fetch") verdict = await this.#caughtUp(from, planned);
-    if (verdict === "stale") return this.#refuse(from);
-    if (verdict === "fetch") return { status: "failed", message: behind(planned) };
-    const read = await this.#parts.store.read(request);
-    if (this.#verdict(planned) === "stale") return this.#refuse(from);
+    let decision = this.#checkFence(senderRing);
+    if (decision === "fetch") decision = await this.#catchUpAndCheck(from, senderRing);
+    if (decision === "stale") return this.#rejectStale(from);
+    if (decision === "fetch") return { status: "failed", message: ringFetchFailed(senderRing) };
+    const read = await this.#deps.store.read(request);
+    if (this.#checkFence(senderRing) === "stale") return this.#rejectStale(from);
     if (read.status === "found" && read.record !== undefined) reservation.grow(read.record.length);
-    if (reservation.isOver) return { status: "failed", message: NO_ROOM };
-    if (read.status === "corrupt") this.#parts.onCorrupt(request.position);
-    const isSilent = read.status === "corrupt" || read.status === "failed" || this.#parts.isVoter();
-    return isSilent ? read : { ...read, recovering: true };
+    if (reservation.isExceeded) return { status: "failed", message: OVERLOADED };
+    if (read.status === "corrupt") this.#deps.onCorrupt(request.position);
+    const needsNoFlag = read.status === "corrupt" || read.status === "failed" || this.#deps.countsForQuorum();
+    return needsNoFlag ? read : { ...read, recovering: true };
   }
 
   /** Serves one page of a scan. Fails while recovering, because rows may be missing. */
-  async #list(
-    { planned, body: query }: Planned<PageQuery>,
+  async #readPage(
+    { ringVersion: senderRing, body: query }: FencedRequest<PageQuery>,
     from: NodeId,
     reservation: Reservation,
   ): Promise<PageRead | StaleRing> {
-    let verdict = this.#verdict(planned);
-    if (verdict === "fetch") verdict = await this.#caughtUp(from, planned);
-    if (verdict === "stale") return this.#refuse(from);
-    if (verdict === "fetch") return { status: "failed", message: behind(planned) };
-    const read = await this.#parts.pages.readPage(query);
-    if (this.#verdict(planned) === "stale") return this.#refuse(from);
-    if (!this.#parts.isVoter()) return { status: "failed", message: RECOVERING };
+    let decision = this.#checkFence(senderRing);
+    if (decision === "fetch") decision = await this.#catchUpAndCheck(from, senderRing);
+    if (decision === "stale") return this.#rejectStale(from);
+    if (decision === "fetch") return { status: "failed", message: ringFetchFailed(senderRing) };
+    const read = await this.#deps.pages.readPage(query);
+    if (this.#checkFence(senderRing) === "stale") return this.#rejectStale(from);
+    if (!this.#deps.countsForQuorum()) return { status: "failed", message: RECOVERING };
     if (read.status === "failed") return read;
-    for (const position of read.corrupt) this.#parts.onCorrupt(position);
+    for (const position of read.corrupt) this.#deps.onCorrupt(position);
     for (const { record } of read.rows) reservation.grow(record?.length ?? 0);
-    if (reservation.isOver) return { status: "failed", message: NO_ROOM };
+    if (reservation.isExceeded) return { status: "failed", message: OVERLOADED };
     return read;
   }
 
-  async #caughtUp(from: NodeId, planned: RingNumber): Promise<ReturnType<typeof fence>> {
-    await this.#parts.ring.catchUp(from, planned);
-    return this.#verdict(planned);
+  async #catchUpAndCheck(from: NodeId, senderRing: RingVersion): Promise<ReturnType<typeof fence>> {
+    await this.#deps.ring.catchUp(from, senderRing);
+    return this.#checkFence(senderRing);
   }
 
-  #verdict(planned: RingNumber): ReturnType<typeof fence> {
-    const { ring } = this.#parts;
+  #checkFence(senderRing: RingVersion): ReturnType<typeof fence> {
+    const { ring } = this.#deps;
     const current = ring.current();
     // Other members may install the first ring before this node does.
     if (current === undefined) return "fetch";
-    const verdict = fence(current, planned);
-    return verdict === "serve" && !ring.isMember() ? "stale" : verdict;
+    const decision = fence(current, senderRing);
+    return decision === "serve" && !ring.isMember() ? "stale" : decision;
   }
 
-  #refuse(from: NodeId): StaleRing {
-    this.#parts.observer.event({ kind: "stale_epoch_rejected", peerId: from });
-    return { status: "stale", theirs: this.#parts.ring.current()! };
+  #rejectStale(from: NodeId): StaleRing {
+    this.#deps.observer.event({ kind: "stale_epoch_rejected", peerId: from });
+    return { status: "stale", replicaRing: this.#deps.ring.current()! };
   }
 }
 
-const NO_ROOM = "this node holds as many bytes for clients as it may";
-const RECOVERING = "this node has lost data, and is recovering";
-const unadmitted = "it has a new ring store, and is not admitted yet";
+const OVERLOADED = "node overloaded: in-flight request memory limit reached";
+const RECOVERING = "this node is recovering from data loss";
+const NOT_ADMITTED = "this node has a new ring store and has not been admitted to the ring yet";
 
-function behind({ generation, epoch }: RingNumber): string {
-  return `could not get the ring of epoch ${epoch}, generation ${generation}, from the sender of the request`;
+function ringFetchFailed({ generation, epoch }: RingVersion): string {
+  return `could not fetch the ring (generation ${generation}, epoch ${epoch}) from the sender of the request`;
 }

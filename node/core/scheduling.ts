@@ -35,10 +35,10 @@ export function every(
   timers: Pick<Timers, "after">,
   task: () => void | Promise<void>,
 ): CancelTimer {
-  let isCancelled = false;
+  let isCanceled = false;
   let cancelTimer: CancelTimer;
   const schedule = (): void => {
-    if (isCancelled) return;
+    if (isCanceled) return;
     cancelTimer = timers.after(intervalMs, () => {
       const running = task();
       if (running === undefined) schedule();
@@ -47,7 +47,7 @@ export function every(
   };
   schedule();
   return () => {
-    isCancelled = true;
+    isCanceled = true;
     cancelTimer();
   };
 }

@@ -24,11 +24,11 @@ export interface NodeSettings {
    * The longest that a forwarded request waits for an unresponsive node before failing over
    * (coordinator/forward.ts).
    */
-  readonly maxHandOnDelayMs: number;
+  readonly maxFailoverDelayMs: number;
   /** The limit on concurrent read repairs. Further ones are dropped and counted. */
   readonly maxReadRepairs: number;
   /** The limit on in-flight calls to one peer. Further calls fail without being sent. */
-  readonly callsPerPeerMax: number;
+  readonly maxCallsPerPeer: number;
   /** How often this node checks for hints to deliver. It also checks whenever an owner connects. */
   readonly handoffIntervalMs: number;
   /** How many hints are sent to one owner concurrently. Each counts toward `maxCallsPerPeer`. */
@@ -85,9 +85,9 @@ export const defaultSettings: NodeSettings = {
   maxRecordBytes: 16 * 1024 * 1024,
   minHedgeDelayMs: 20,
   maxHedgeDelayMs: 250,
-  maxHandOnDelayMs: 75,
+  maxFailoverDelayMs: 75,
   maxReadRepairs: 64,
-  callsPerPeerMax: 1_024,
+  maxCallsPerPeer: 1_024,
   handoffIntervalMs: 10_000,
   handoffBatchRows: 128,
   gossipIntervalMs: 1_000,

@@ -1,17 +1,17 @@
 import {
   FAILED_CONTEXT_HEADER,
-  NOTHING_SEEN,
+  EMPTY_CONTEXT_TOKEN,
   REQUEST_ID_HEADER,
   MAX_REQUEST_ID_LENGTH,
   SIBLINGS_TYPE,
   MAX_TTL_SECONDS,
 } from "../../common/api/http.ts";
-import type { Caller } from "../core/auth/acl.ts";
+import type { Principal } from "../core/auth/acl.ts";
 import { parseBoundedJson } from "../core/codec/json.ts";
 import type {
-  AskedTimeToLive,
-  Failure,
-  KeyOfBucket,
+  RequestedTimeToLive,
+  RequestError,
+  BucketKey,
   ReadResult,
   RenewResult,
   RequestOptions,
@@ -19,14 +19,14 @@ import type {
 } from "../core/coordinator/types.ts";
 import { OverloadedError, type Slot } from "../server/admission.ts";
 import { authorize } from "./auth.ts";
-import { type ErrorAnswer, failureAnswer, HttpError } from "./errors.ts";
-import type { Exchange, KvRequest } from "./exchange.ts";
+import { type ErrorResponse, toErrorResponse, HttpError } from "./errors.ts";
+import type { RequestContext, KvRequest } from "./request-context.ts";
 import type { KvDeps } from "./kv.ts";
 import {
   type Attempt,
-  attemptOf,
-  contentTypeOf,
-  contextOf,
+  parseAttempt,
+  parseContentType,
+  parseContext,
   NO_CONTEXT,
   parseBucketAndKey,
   parseKvQuery,
@@ -36,27 +36,26 @@ import {
   base64url,
   checkNotSiblingsBody,
   isoTime,
-  MAX_ONE_TEXT_BYTES,
+  MAX_BUFFERED_VALUE_BYTES,
   type SiblingsBody,
-  siblingsText,
+  serializeSiblings,
 } from "./responses.ts";
 
 /** The batch endpoint, `POST /v1/batch`: parsing, execution and the combined response. */
 
-
 const TARGET = /^\/v1\/batch(?:\?(.*))?$/;
 const MAX_BODY_BYTES = 8 * 1024 * 1024;
 /** The number of operations of one batch that run concurrently. */
-const AT_ONCE = 16;
+const MAX_CONCURRENT_OPERATIONS = 16;
 
 interface Batch {
-  readonly exchange: Exchange;
-  readonly caller: Caller;
+  readonly ctx: RequestContext;
+  readonly principal: Principal;
   readonly options: RequestOptions;
   readonly attempt: Attempt;
   /** On the `performance.now()` clock. */
   readonly deadlineMs: number;
-  readonly answer: BatchAnswer;
+  readonly response: BatchResponse;
 }
 
 export function isBatchRequest({ method, url = "" }: KvRequest): boolean {
@@ -67,98 +66,102 @@ export function isBatchRequest({ method, url = "" }: KvRequest): boolean {
  * Runs several independent operations from one request, with no atomicity or ordering. Each operation passes
  * admission control like a single request and has its own result. Never rejects.
  */
-export async function handleBatch(exchange: Exchange, caller: Caller, deps: KvDeps): Promise<void> {
+export async function handleBatch(ctx: RequestContext, principal: Principal, deps: KvDeps): Promise<void> {
   try {
-    const { options, attempt } = parseHead(exchange, deps.maxRequestTimeoutMs);
+    const { options, attempt } = parseHead(ctx, deps.maxRequestTimeoutMs);
     const deadlineMs = performance.now() + (options.timeoutMs ?? deps.requestTimeoutMs);
 
     // The operations are not known yet, so the request is admitted as a read.
-    const reservation = exchange.admit(
+    const reservation = ctx.admit(
       "read",
-      caller.name,
-      declaredLength(exchange.request, MAX_BODY_BYTES, tooLarge),
+      principal.name,
+      declaredLength(ctx.request, MAX_BODY_BYTES, tooLarge),
     );
-    const body = await exchange.readBody(MAX_BODY_BYTES, tooLarge);
+    const body = await ctx.readBody(MAX_BODY_BYTES, tooLarge);
     const pending = parseBatch(body, deps.maxValueBytes).entries();
     // The decoded values are copies, and the body also stays in memory.
     reservation.grow(body.length);
-    if (reservation.isOver) throw new OverloadedError("inflight_bytes");
-    if (exchange.isBlocked) await exchange.waitForTurn();
+    if (reservation.isExceeded) throw new OverloadedError("inflight_bytes");
+    if (ctx.isBlocked) await ctx.waitUntilUnblocked();
 
-    const batch = { exchange, caller, options, attempt, deadlineMs, answer: new BatchAnswer(exchange) };
+    const batch = { ctx, principal, options, attempt, deadlineMs, response: new BatchResponse(ctx) };
     const worker = async (): Promise<void> => {
       for (const [i, operation] of pending) await runOperation(batch, i, operation, deps);
     };
-    await Promise.all(Array.from({ length: AT_ONCE }, worker));
-    batch.answer.send();
+    await Promise.all(Array.from({ length: MAX_CONCURRENT_OPERATIONS }, worker));
+    batch.response.send();
   } catch (error) {
-    exchange.fail(error);
+    ctx.fail(error);
   } finally {
-    exchange.release();
+    ctx.release();
   }
 }
 
 /** Records the operation's result in `batch.response`. Never rejects. */
 async function runOperation(
-  { exchange, caller, options, attempt, deadlineMs, answer }: Batch,
+  { ctx, principal, options, attempt, deadlineMs, response }: Batch,
   i: number,
   operation: BatchOperation | HttpError,
   { service, admission }: KvDeps,
 ): Promise<void> {
-  if (operation instanceof HttpError) return answer.error(i, operation);
+  if (operation instanceof HttpError) return response.setError(i, operation);
   const requestClass = operation.op === "get" ? "read" : "write";
   let slot: Slot | undefined;
   try {
-    authorize(caller, requestClass, operation.bucket);
+    authorize(principal, requestClass, operation.bucket);
     const timeoutMs = deadlineMs - performance.now();
-    if (timeoutMs < 1 || exchange.request.socket.destroyed) throw new OverloadedError("queue_timeout");
-    slot = await admission.acquire(requestClass, caller.name, timeoutMs);
+    if (timeoutMs < 1 || ctx.request.socket.destroyed) throw new OverloadedError("queue_timeout");
+    slot = await admission.acquire(requestClass, principal.name, timeoutMs);
     const request = {
       ...operation,
-      requestId: `${exchange.requestId}.${i}`,
+      requestId: `${ctx.requestId}.${i}`,
       options: { ...options, timeoutMs: slot.timeoutMs },
-      reservation: exchange.openReservation(),
+      reservation: ctx.openReservation(),
     };
     switch (request.op) {
       case "get":
-        return answer.read(i, await service.get(request));
+        return response.setRead(i, await service.get(request));
       case "put":
-        return answer.written(i, await service.put({ ...request, ...attempt }));
+        return response.setWrite(i, await service.put({ ...request, ...attempt }));
       case "delete":
-        return answer.written(i, await service.delete({ ...request, ...attempt }));
+        return response.setWrite(i, await service.delete({ ...request, ...attempt }));
       case "renew":
-        return answer.written(i, await service.renew(request));
+        return response.setWrite(i, await service.renew(request));
     }
   } catch (error) {
-    answer.error(i, exchange.report(error, requestClass === "write"));
+    response.setError(i, ctx.report(error, requestClass === "write"));
   } finally {
     slot?.release();
   }
 }
 
 function parseHead(
-  { request, requestId }: Exchange,
+  { request, requestId }: RequestContext,
   maxTimeoutMs: number,
 ): Pick<Batch, "options" | "attempt"> {
   checkSupported(request);
-  if (mayBeOfAnotherSite(request)) {
+  if (mayBeCrossSite(request)) {
     const message =
-      "any web page could have sent this batch: with an Origin, send Content-Type: application/json";
+      "possible cross-site request: a batch with an Origin header requires Content-Type: application/json";
     throw new HttpError(403, "forbidden", message);
   }
   if (requestId.length > MAX_REQUEST_ID_LENGTH - 3) {
-    const message = `${REQUEST_ID_HEADER} of a batch has at most ${MAX_REQUEST_ID_LENGTH - 3} characters`;
+    const message = `${REQUEST_ID_HEADER} of a batch must be at most ${MAX_REQUEST_ID_LENGTH - 3} characters`;
     throw new HttpError(400, "invalid_request_id", message);
   }
   const [, query = ""] = TARGET.exec(request.url ?? "")!;
   const { options, timeToLive, modifiedMs } = parseKvQuery(query, maxTimeoutMs);
   if (Object.keys(timeToLive).length > 0)
-    throw new HttpError(400, "invalid_ttl", "say ttlSeconds in each operation of a batch");
+    throw new HttpError(
+      400,
+      "invalid_ttl",
+      "a batch does not accept a TTL in the query: set ttlSeconds on each operation",
+    );
   if (modifiedMs !== undefined)
-    throw new HttpError(400, "invalid_query", "modified_ms is for one key, not for a batch");
-  const attempt = attemptOf(request.headers);
+    throw new HttpError(400, "invalid_query", "modified_ms is not supported in a batch");
+  const attempt = parseAttempt(request.headers);
   if (attempt.failedContext !== undefined)
-    throw new HttpError(400, "invalid_attempt", `${FAILED_CONTEXT_HEADER} is for one key, not for a batch`);
+    throw new HttpError(400, "invalid_attempt", `${FAILED_CONTEXT_HEADER} is not supported in a batch`);
   return { options, attempt };
 }
 
@@ -167,19 +170,23 @@ function parseHead(
  * requires a CORS preflight, which a node never approves. Browsers send Origin with every POST, and other
  * clients do not.
  */
-function mayBeOfAnotherSite({ headers }: KvRequest): boolean {
+function mayBeCrossSite({ headers }: KvRequest): boolean {
   return headers.origin !== undefined && !/^application\/json\s*(?:;|$)/i.test(headers["content-type"] ?? "");
 }
 
 function tooLarge(): HttpError {
-  return new HttpError(413, "batch_too_large", `a batch has at most ${MAX_BODY_BYTES} bytes: send several`);
+  return new HttpError(
+    413,
+    "batch_too_large",
+    `batch exceeds the limit of ${MAX_BODY_BYTES} bytes: split it into several batches`,
+  );
 }
 
 /**
  * One parsed operation. Its fields correspond to the path, headers and query of a single request, and are
  * validated by the same functions.
  */
-type BatchOperation = KeyOfBucket &
+type BatchOperation = BucketKey &
   (
     | { readonly op: "get" }
     | {
@@ -187,7 +194,7 @@ type BatchOperation = KeyOfBucket &
         readonly value: Uint8Array;
         readonly contentType: string;
         readonly context: Uint8Array;
-        readonly timeToLive: AskedTimeToLive;
+        readonly timeToLive: RequestedTimeToLive;
       }
     | { readonly op: "delete"; readonly context: Uint8Array | undefined }
     | { readonly op: "renew"; readonly ttlMs: number | undefined }
@@ -197,10 +204,10 @@ const MAX_BATCH_OPERATIONS = 100;
 
 /** An invalid operation is returned as its error. Throws HttpError if the entire batch is invalid. */
 function parseBatch(body: Uint8Array, maxValueBytes: number): readonly (BatchOperation | HttpError)[] {
-  const list = listIn(body);
+  const list = parseOperationList(body);
   if (list === undefined || list.length < 1 || list.length > MAX_BATCH_OPERATIONS) {
-    const shape = `{"operations": […]} with 1 to ${MAX_BATCH_OPERATIONS} operations`;
-    throw new HttpError(400, "invalid_batch", `the body is not JSON in UTF-8 such as ${shape}`);
+    const expectedForm = `{"operations": […]} with 1 to ${MAX_BATCH_OPERATIONS} operations`;
+    throw new HttpError(400, "invalid_batch", `the body must be UTF-8 JSON of the form ${expectedForm}`);
   }
   const operations = list.map((item) => {
     try {
@@ -210,26 +217,28 @@ function parseBatch(body: Uint8Array, maxValueBytes: number): readonly (BatchOpe
       throw error;
     }
   });
-  const places = new Map<string, number>();
+  const indexByKey = new Map<string, number>();
   for (const [i, operation] of operations.entries()) {
     if (operation instanceof HttpError) continue;
     const name = `${base64url(operation.bucket)}/${base64url(operation.key)}`;
-    const earlier = places.get(name);
+    const earlier = indexByKey.get(name);
     if (earlier !== undefined) {
-      const message = `operations ${earlier} and ${i} have the same key, and a batch has no order: send two batches`;
+      const message =
+        `operations ${earlier} and ${i} have the same key, but a batch is unordered: send them in ` +
+        "separate batches";
       throw new HttpError(400, "duplicate_key", message);
     }
-    places.set(name, i);
+    indexByKey.set(name, i);
   }
   return operations;
 }
 
-type Fields = Readonly<Record<string, unknown>>;
+type JsonObject = Readonly<Record<string, unknown>>;
 
-function listIn(body: Uint8Array): readonly unknown[] | undefined {
+function parseOperationList(body: Uint8Array): readonly unknown[] | undefined {
   try {
-    const batch = parseBoundedJson(body, MAX_PARTS);
-    const list = isFields(batch) ? batch["operations"] : undefined;
+    const batch = parseBoundedJson(body, MAX_JSON_ELEMENTS);
+    const list = isJsonObject(batch) ? batch["operations"] : undefined;
     return Array.isArray(list) ? list : undefined;
   } catch {
     return undefined;
@@ -237,7 +246,7 @@ function listIn(body: Uint8Array): readonly unknown[] | undefined {
 }
 
 /** An operation has at most eight fields. The margin lets a malformed operation get its own error. */
-const MAX_PARTS = 32 * MAX_BATCH_OPERATIONS;
+const MAX_JSON_ELEMENTS = 32 * MAX_BATCH_OPERATIONS;
 
 /**
  * The fields allowed in addition to op, bucket and key. Unknown fields are rejected, because ignoring a
@@ -251,65 +260,69 @@ const FIELDS = {
 } as const;
 
 function parseOperation(item: unknown, maxValueBytes: number): BatchOperation {
-  if (!isFields(item)) throw invalid("an operation is a JSON object");
+  if (!isJsonObject(item)) throw invalid("an operation must be a JSON object");
   const { op, bucket, key } = item;
   if (op !== "get" && op !== "put" && op !== "delete" && op !== "renew")
-    throw invalid("op is not get, put, delete or renew");
+    throw invalid("op must be get, put, delete or renew");
   const known: readonly string[] = ["op", "bucket", "key", ...FIELDS[op]];
   const unknown = Object.keys(item).find((name) => !known.includes(name));
   if (unknown !== undefined)
-    throw invalid(`${op} has no field ${JSON.stringify(unknown.slice(0, 40))}; it has ${known.join(", ")}`);
-  if (typeof bucket !== "string" || typeof key !== "string") throw invalid("bucket and key are not text");
+    throw invalid(
+      `unknown field ${JSON.stringify(unknown.slice(0, 40))} for ${op}; valid fields are ${known.join(", ")}`,
+    );
+  if (typeof bucket !== "string" || typeof key !== "string") throw invalid("bucket and key must be strings");
   if (/[/?]/.test(bucket + key))
-    throw invalid("names are written as in a path: a slash is %2F, and a question mark %3F");
+    throw invalid(
+      "bucket and key must be percent-encoded as in a path: use %2F for a slash and %3F for a question mark",
+    );
   const names = parseBucketAndKey(`${bucket}/${key}`);
-  const context = contextIn(item);
+  const context = parseContextField(item);
   switch (op) {
     case "get":
       return { op, ...names };
     case "delete":
       return { op, ...names, context };
     case "renew":
-      return { op, ...names, ttlMs: lifeIn(item).ttlMs };
+      return { op, ...names, ttlMs: parseTtl(item).ttlMs };
     case "put":
-      return putOf(item, { ...names, context: context ?? NO_CONTEXT }, maxValueBytes);
+      return parsePut(item, { ...names, context: context ?? NO_CONTEXT }, maxValueBytes);
   }
 }
 
-function putOf(
-  item: Fields,
-  target: KeyOfBucket & { readonly context: Uint8Array },
+function parsePut(
+  item: JsonObject,
+  target: BucketKey & { readonly context: Uint8Array },
   maxValueBytes: number,
 ): BatchOperation {
   const { value: text, contentType: type = "" } = item;
-  const value = typeof text === "string" ? base64In(text) : undefined;
-  if (value === undefined) throw invalid("value is not text in base64, with padding");
+  const value = typeof text === "string" ? decodeBase64(text) : undefined;
+  if (value === undefined) throw invalid("value must be a padded base64 string");
   if (value.length > maxValueBytes) throw valueTooLarge(maxValueBytes);
   checkNotSiblingsBody(value);
-  if (typeof type !== "string") throw invalid("contentType is not text");
-  const contentType = contentTypeOf({ headers: { "content-type": type }, rawHeaders: [] });
-  const timeToLive = lifeIn(item);
+  if (typeof type !== "string") throw invalid("contentType must be a string");
+  const contentType = parseContentType({ headers: { "content-type": type }, rawHeaders: [] });
+  const timeToLive = parseTtl(item);
   return { op: "put", ...target, value, contentType, timeToLive };
 }
 
 /**
  * Node.js silently skips invalid characters, so they are detected by comparing the input and output lengths.
  */
-function base64In(text: string): Uint8Array | undefined {
+function decodeBase64(text: string): Uint8Array | undefined {
   const bytes = Buffer.from(text, "base64");
   const padding = text.endsWith("==") ? 2 : text.endsWith("=") ? 1 : 0;
   return 4 * (bytes.length + padding) === 3 * text.length ? bytes : undefined;
 }
 
-function contextIn({ context }: Fields): Uint8Array | undefined {
+function parseContextField({ context }: JsonObject): Uint8Array | undefined {
   if (context === undefined) return undefined;
-  if (typeof context !== "string") throw invalid("context is not text");
-  return contextOf({ "x-dynamo-context": context });
+  if (typeof context !== "string") throw invalid("context must be a string");
+  return parseContext({ "x-dynamo-context": context });
 }
 
-function lifeIn({ ttlSeconds, maxAgeSeconds }: Fields): AskedTimeToLive {
+function parseTtl({ ttlSeconds, maxAgeSeconds }: JsonObject): RequestedTimeToLive {
   if (!isSeconds(ttlSeconds) || !isSeconds(maxAgeSeconds)) {
-    const message = `ttlSeconds and maxAgeSeconds are whole numbers from 0 to ${MAX_TTL_SECONDS}`;
+    const message = `ttlSeconds and maxAgeSeconds must be integers from 0 to ${MAX_TTL_SECONDS}`;
     throw new HttpError(400, "invalid_ttl", message);
   }
   return {
@@ -323,7 +336,7 @@ function isSeconds(value: unknown): value is number | undefined {
   return typeof value === "number" && Number.isInteger(value) && value >= 0 && value <= MAX_TTL_SECONDS;
 }
 
-function isFields(value: unknown): value is Fields {
+function isJsonObject(value: unknown): value is JsonObject {
   return typeof value === "object" && value !== null && !Array.isArray(value);
 }
 
@@ -347,35 +360,36 @@ type Result =
  * A get always uses the siblings format, whatever its number of values. The methods take the operation's
  * index.
  */
-class BatchAnswer {
-  readonly #exchange: Exchange;
+class BatchResponse {
+  readonly #ctx: RequestContext;
   readonly #results: Result[] = [];
   #valueBytes = 0;
 
-  constructor(exchange: Exchange) {
-    this.#exchange = exchange;
+  constructor(ctx: RequestContext) {
+    this.#ctx = ctx;
   }
 
-  read(i: number, outcome: ReadResult): void {
-    if (outcome.kind === "failed") return this.#failed(i, outcome, false);
-    const { siblings, ownersAnswered, ownersTotal } = outcome;
+  setRead(i: number, result: ReadResult): void {
+    if (result.kind === "failed") return this.#setFailure(i, result, false);
+    const { siblings, ownersResponded, ownersTotal } = result;
     const bytes = siblings.reduce((sum, { value }) => sum + value.length, 0);
     // The first value is always included, so a client that retries the remaining gets makes progress.
     if (this.#valueBytes > 0 && this.#valueBytes + bytes > MAX_VALUE_BYTES) {
-      const message = "the values of this batch are too long together: get this key again";
-      return this.error(i, { status: 503, code: "response_too_large", message, maybeApplied: false });
+      const message =
+        "the values in this batch exceed the response size limit: get this key in another request";
+      return this.setError(i, { status: 503, code: "response_too_large", message, maybeApplied: false });
     }
     this.#valueBytes += bytes;
-    const { accept = "" } = this.#exchange.request.headers;
+    const { accept = "" } = this.#ctx.request.headers;
     const withText = accept.toLowerCase().includes(SIBLINGS_TYPE);
-    const context = base64url(outcome.context) || NOTHING_SEEN;
-    this.#results[i] = { siblings, context, ownersAnswered, ownersTotal, withText };
+    const context = base64url(result.context) || EMPTY_CONTEXT_TOKEN;
+    this.#results[i] = { siblings, context, ownersResponded, ownersTotal, withText };
   }
 
-  written(i: number, outcome: WriteResult | RenewResult): void {
-    if (outcome.kind === "failed") return this.#failed(i, outcome, true);
-    const { expiresAtMs } = outcome;
-    const context = outcome.kind === "written" ? base64url(outcome.context) : "";
+  setWrite(i: number, result: WriteResult | RenewResult): void {
+    if (result.kind === "failed") return this.#setFailure(i, result, true);
+    const { expiresAtMs } = result;
+    const context = result.kind === "written" ? base64url(result.context) : "";
     this.#results[i] = {
       status: 204,
       ...(context === "" ? {} : { context }),
@@ -383,7 +397,7 @@ class BatchAnswer {
     };
   }
 
-  error(i: number, { status, code, message, maybeApplied }: ErrorAnswer, context = ""): void {
+  setError(i: number, { status, code, message, maybeApplied }: ErrorResponse, context = ""): void {
     this.#results[i] = {
       status,
       error: { code, message, maybeApplied },
@@ -392,38 +406,38 @@ class BatchAnswer {
   }
 
   send(): void {
-    const headers = [REQUEST_ID_HEADER, this.#exchange.requestId, "Cache-Control", "no-store"];
+    const headers = [REQUEST_ID_HEADER, this.#ctx.requestId, "Cache-Control", "no-store"];
     headers.push("Vary", "Accept", "Content-Type", "application/json", "X-Content-Type-Options", "nosniff");
-    if (this.#valueBytes > MAX_ONE_TEXT_BYTES) {
-      this.#exchange.endInPieces(200, headers, this.#text());
+    if (this.#valueBytes > MAX_BUFFERED_VALUE_BYTES) {
+      this.#ctx.endStreaming(200, headers, this.#text());
       return;
     }
     const text = [...this.#text()].join("");
     headers.push("Content-Length", String(Buffer.byteLength(text)));
-    this.#exchange.end(200, headers, text);
+    this.#ctx.end(200, headers, text);
   }
 
-  #failed(i: number, failure: Failure, isWrite: boolean): void {
-    this.error(i, failureAnswer(failure, isWrite), base64url(failure.context));
+  #setFailure(i: number, error: RequestError, isWrite: boolean): void {
+    this.setError(i, toErrorResponse(error, isWrite), base64url(error.context));
   }
 
   *#text(): Generator<string, void, void> {
-    let before = '{"results":[';
+    let prefix = '{"results":[';
     for (const result of this.#results) {
-      yield before;
-      before = ",";
+      yield prefix;
+      prefix = ",";
       if ("status" in result) {
         yield JSON.stringify(result);
         continue;
       }
       // The status comes last, so that `checkNotSiblingsBody` still recognizes the result if a client stores
       // it.
-      let held = "";
-      for (const piece of siblingsText(result)) {
-        yield held;
-        held = piece;
+      let previous = "";
+      for (const chunk of serializeSiblings(result)) {
+        yield previous;
+        previous = chunk;
       }
-      yield `${held.slice(0, -1)},"status":200}`;
+      yield `${previous.slice(0, -1)},"status":200}`;
     }
     yield "]}";
   }

@@ -2,7 +2,7 @@ import { randomUUID } from "node:crypto";
 import { type IncomingMessage, type Server, type ServerResponse, STATUS_CODES } from "node:http";
 import type { Socket } from "node:net";
 import type { Duplex } from "node:stream";
-import { type ErrorAnswer, errorHeaders, errorText } from "./errors.ts";
+import { type ErrorResponse, errorHeaders, formatErrorBody } from "./errors.ts";
 import type { HttpLimits, HttpObserver } from "./limits.ts";
 import { type ConnectionState, connectionState, endAndLinger, LINGER_MS, requestIdFor } from "./request.ts";
 
@@ -10,7 +10,6 @@ import { type ConnectionState, connectionState, endAndLinger, LINGER_MS, request
  * Connection management for the HTTP ports: the connection limit, slow-client timeouts, responses to protocol
  * errors, and fair scheduling of the parser.
  */
-
 
 /**
  * Tracks the open connections of one port and enforces `maxConnections`.
@@ -26,17 +25,17 @@ import { type ConnectionState, connectionState, endAndLinger, LINGER_MS, request
  */
 export class Connections {
   readonly #limits: HttpLimits;
-  readonly #observer: Pick<HttpObserver, "connectionRefused">;
+  readonly #observer: Pick<HttpObserver, "connectionRejected">;
   readonly #open = new Set<Socket>();
   /** The connections that had been idle longest at the last scan. The last element is evicted first. */
-  #idleLongest: Socket[] = [];
-  #lookedMs = 0;
+  #evictionCandidates: Socket[] = [];
+  #lastScanMs = 0;
 
   /** `server` must not be listening yet. */
-  constructor(server: Server, limits: HttpLimits, observer: Pick<HttpObserver, "connectionRefused">) {
+  constructor(server: Server, limits: HttpLimits, observer: Pick<HttpObserver, "connectionRejected">) {
     this.#limits = limits;
     this.#observer = observer;
-    server.on("connection", (socket) => this.#takeIn(socket));
+    server.on("connection", (socket) => this.#onConnection(socket));
     server.on("timeout", (socket) => this.#onTimeout(socket));
   }
 
@@ -48,21 +47,21 @@ export class Connections {
     return this.#open;
   }
 
-  #takeIn(socket: Socket): void {
+  #onConnection(socket: Socket): void {
     if (this.#open.size >= this.#limits.maxConnections) {
-      const other = this.#nextIdle() ?? this.#longestAwaited();
-      this.#observer.connectionRefused("max_connections");
-      (other ?? socket).destroy();
-      if (other === undefined) return;
-      this.#open.delete(other);
+      const victim = this.#nextIdle() ?? this.#slowestClient();
+      this.#observer.connectionRejected("max_connections");
+      (victim ?? socket).destroy();
+      if (victim === undefined) return;
+      this.#open.delete(victim);
     }
     this.#open.add(socket);
     // This creates the connection's state, which marks it as active now.
-    const { leaving } = connectionState(socket);
+    const { unflushed } = connectionState(socket);
     socket.once("close", () => {
       this.#open.delete(socket);
       // Node.js does not notify a response that is queued behind another one when the connection closes.
-      for (const gone of leaving.keys()) gone();
+      for (const onFlushed of unflushed.keys()) onFlushed();
     });
   }
 
@@ -73,15 +72,18 @@ export class Connections {
    */
   #onTimeout(socket: Socket): void {
     const state = connectionState(socket);
-    const isHurried = socket.timeout === this.#limits.tightSilenceMs;
+    const isUnderPressure = socket.timeout === this.#limits.pressureIdleTimeoutMs;
     if (isIdle(state)) {
       socket.destroy();
-    } else if (awaitedSinceMs(state) === Infinity || (state.cutBody !== undefined && !isHurried)) {
+    } else if (
+      waitingForClientSinceMs(state) === Infinity ||
+      (state.abortBody !== undefined && !isUnderPressure)
+    ) {
       // Node.js has its own timeout for a stalled body. The socket timeout fires only once, so it must be
       // rearmed.
-      socket.setTimeout(this.#limits.answerTimeoutMs);
+      socket.setTimeout(this.#limits.responseIdleTimeoutMs);
     } else {
-      this.#refuse(socket, isHurried ? "too_slow" : "response_unread");
+      this.#reject(socket, isUnderPressure ? "too_slow" : "response_unread");
     }
   }
 
@@ -89,69 +91,80 @@ export class Connections {
    * Call this frequently under memory pressure. It shortens the timeouts of the clients that the node is
    * waiting for, because a few slow clients could otherwise hold the entire memory budget.
    */
-  hurry(nowMs: number): void {
-    const { tightTimeoutMs, tightSilenceMs } = this.#limits;
+  evictSlowClients(nowMs: number): void {
+    const { pressureTimeoutMs, pressureIdleTimeoutMs } = this.#limits;
     for (const socket of this.#open) {
-      const sinceMs = awaitedSinceMs(connectionState(socket));
+      const sinceMs = waitingForClientSinceMs(connectionState(socket));
       if (sinceMs === Infinity) continue;
-      if (sinceMs <= nowMs - tightTimeoutMs) this.#refuse(socket, "too_slow");
-      else if (socket.timeout !== tightSilenceMs) socket.setTimeout(tightSilenceMs);
+      if (sinceMs <= nowMs - pressureTimeoutMs) this.#reject(socket, "too_slow");
+      else if (socket.timeout !== pressureIdleTimeoutMs) socket.setTimeout(pressureIdleTimeoutMs);
     }
   }
 
-  #refuse(socket: Socket, why: "too_slow" | "response_unread"): void {
-    const { cutBody } = connectionState(socket);
-    this.#observer.connectionRefused(why);
-    if (cutBody === undefined) socket.destroy();
-    else cutBody("insufficient_capacity");
+  #reject(socket: Socket, reason: "too_slow" | "response_unread"): void {
+    const { abortBody } = connectionState(socket);
+    this.#observer.connectionRejected(reason);
+    if (abortBody === undefined) socket.destroy();
+    else abortBody("insufficient_capacity");
   }
 
   #nextIdle(): Socket | undefined {
-    for (let next = this.#idleLongest.pop(); next !== undefined; next = this.#idleLongest.pop()) {
+    for (
+      let next = this.#evictionCandidates.pop();
+      next !== undefined;
+      next = this.#evictionCandidates.pop()
+    ) {
       const state = connectionState(next);
-      if (this.#open.has(next) && isIdle(state) && state.heardMs <= this.#lookedMs) return next;
+      if (this.#open.has(next) && isIdle(state) && state.lastActiveMs <= this.#lastScanMs) return next;
     }
-    this.#lookedMs = performance.now();
+    this.#lastScanMs = performance.now();
     const idle = [...this.#open].filter((socket) => isIdle(connectionState(socket)));
     // Scanning all connections takes milliseconds, so one scan selects candidates for many evictions.
-    this.#idleLongest = idle
-      .sort((a, b) => connectionState(a).heardMs - connectionState(b).heardMs)
+    this.#evictionCandidates = idle
+      .sort((a, b) => connectionState(a).lastActiveMs - connectionState(b).lastActiveMs)
       .slice(0, Math.ceil(this.#limits.maxConnections / 8))
       .reverse();
-    return this.#idleLongest.pop();
+    return this.#evictionCandidates.pop();
   }
 
-  #longestAwaited(): Socket | undefined {
+  #slowestClient(): Socket | undefined {
     let longest: Socket | undefined;
     let sinceMs = Infinity;
     for (const socket of this.#open) {
-      const awaitedMs = awaitedSinceMs(connectionState(socket));
-      if (awaitedMs >= sinceMs) continue;
+      const waitingSinceMs = waitingForClientSinceMs(connectionState(socket));
+      if (waitingSinceMs >= sinceMs) continue;
       longest = socket;
-      sinceMs = awaitedMs;
+      sinceMs = waitingSinceMs;
     }
     return longest;
   }
 }
 
 /** Whether the response to every request on the connection has been flushed. */
-function isIdle({ last, isAnswering }: ConnectionState): boolean {
-  return !isAnswering && (last === undefined || last.response.writableFinished);
+function isIdle({ last, isFastPathBusy }: ConnectionState): boolean {
+  return !isFastPathBusy && (last === undefined || last.response.writableFinished);
 }
 
 /**
  * The time since which the node has been waiting for the client to send the rest of a body or to read a
  * response. Infinity if it is not waiting for the client.
  */
-function awaitedSinceMs({ last, isAnswering, cutBody, pipeline, leaving, heardMs }: ConnectionState): number {
+function waitingForClientSinceMs({
+  last,
+  isFastPathBusy,
+  abortBody,
+  pipeline,
+  unflushed,
+  lastActiveMs,
+}: ConnectionState): number {
   // A request whose body is still arriving also counts toward the pipeline length.
-  if (pipeline.length > (cutBody === undefined ? 0 : 1)) return Infinity;
-  if (cutBody !== undefined) return heardMs;
-  const [leavingMs] = leaving.values();
-  if (leavingMs !== undefined) return leavingMs;
-  const isUntaken =
-    isAnswering || (last !== undefined && last.response.writableEnded && !last.response.writableFinished);
-  return isUntaken ? heardMs : Infinity;
+  if (pipeline.length > (abortBody === undefined ? 0 : 1)) return Infinity;
+  if (abortBody !== undefined) return lastActiveMs;
+  const [unflushedSinceMs] = unflushed.values();
+  if (unflushedSinceMs !== undefined) return unflushedSinceMs;
+  const isUnflushed =
+    isFastPathBusy || (last !== undefined && last.response.writableEnded && !last.response.writableFinished);
+  return isUnflushed ? lastActiveMs : Infinity;
 }
 
 /**
@@ -162,46 +175,47 @@ function awaitedSinceMs({ last, isAnswering, cutBody, pipeline, leaving, heardMs
  * Invariant: earlier requests on the connection get their responses first, because their writes have been
  * applied and the client must know that.
  */
-export function answerConnectionErrors(server: Server, observer: HttpObserver): void {
+export function handleConnectionErrors(server: Server, observer: HttpObserver): void {
   server.on("clientError", (error: NodeJS.ErrnoException, socket: Duplex) => {
     const state = connectionState(socket);
     // The parser raises an error for every further chunk of a malformed stream. Those chunks are discarded.
-    if (state.isBroken) return;
-    observer.connectionRefused(error.code ?? "unknown");
-    if (socket.writable) answerBrokenInput(socket, state, ANSWERS.get(error.code ?? "") ?? NOT_HTTP);
+    if (state.isMalformed) return;
+    observer.connectionRejected(error.code ?? "unknown");
+    if (socket.writable)
+      handleMalformedInput(socket, state, PARSER_ERRORS.get(error.code ?? "") ?? MALFORMED_REQUEST);
     else socket.destroy();
   });
   server.on("connect", (_request, socket) => {
-    observer.connectionRefused("CONNECT");
+    observer.connectionRejected("CONNECT");
     // Allow is empty because no method is allowed for a target on another server.
-    const answer = {
+    const errorResponse = {
       status: 405,
       code: "method_not_allowed",
-      message: "this is not a proxy",
+      message: "CONNECT is not supported: this server is not a proxy",
       headers: ["Allow", ""],
     };
     // Node.js has detached its parser from the socket and may already have reused it for another connection,
     // so no more bytes may reach it, from this chunk or a later one. The socket must still be read, or its
     // end would go unnoticed.
-    connectionState(socket).isBroken = true;
+    connectionState(socket).isMalformed = true;
     for (const event of ["data", "end"]) socket.removeAllListeners(event);
     // Node.js has removed its error listener, and an unhandled error would crash the process.
     socket.on("error", () => socket.destroy());
     // An earlier response may still be unflushed, so the slow-client timeout must continue to apply.
     socket.on("timeout", () => server.emit("timeout", socket));
     socket.resume();
-    afterwards(connectionState(socket).last?.response, () => refuse(socket, answer));
+    afterFlush(connectionState(socket).last?.response, () => rejectConnection(socket, errorResponse));
   });
 }
 
-const ANSWERS: ReadonlyMap<string, ErrorAnswer> = new Map([
+const PARSER_ERRORS: ReadonlyMap<string, ErrorResponse> = new Map([
   [
     "HPE_HEADER_OVERFLOW",
-    { status: 431, code: "headers_too_large", message: "request line and headers are too long" },
+    { status: 431, code: "headers_too_large", message: "request line and headers exceed the size limit" },
   ],
   [
     "HPE_CHUNK_EXTENSIONS_OVERFLOW",
-    { status: 413, code: "value_too_large", message: "chunk extensions are too long" },
+    { status: 413, code: "value_too_large", message: "chunk extensions exceed the size limit" },
   ],
   // Which transfer codings the parser rejects by itself depends on the Node.js version.
   [
@@ -209,32 +223,32 @@ const ANSWERS: ReadonlyMap<string, ErrorAnswer> = new Map([
     {
       status: 400,
       code: "encoding_unsupported",
-      message: "the only Transfer-Encoding accepted is chunked, once and without Content-Length",
+      message: "Transfer-Encoding must be chunked, given once, and not combined with Content-Length",
     },
   ],
   [
     "ERR_HTTP_REQUEST_TIMEOUT",
-    { status: 408, code: "request_timeout", message: "the request was not complete in time" },
+    { status: 408, code: "request_timeout", message: "timed out waiting for the complete request" },
   ],
 ]);
 
-const NOT_HTTP: ErrorAnswer = {
+const MALFORMED_REQUEST: ErrorResponse = {
   status: 400,
   code: "invalid_request",
-  message: "this is not valid HTTP/1.1",
+  message: "malformed HTTP/1.1 request",
 };
 
-function answerBrokenInput(socket: Duplex, state: ConnectionState, answer: ErrorAnswer): void {
-  state.isBroken = true;
+function handleMalformedInput(socket: Duplex, state: ConnectionState, errorResponse: ErrorResponse): void {
+  state.isMalformed = true;
   const { last } = state;
   if (last === undefined || last.request.complete) {
-    afterwards(last?.response, () => refuse(socket, answer));
+    afterFlush(last?.response, () => rejectConnection(socket, errorResponse));
   } else if (last.response.headersSent) {
     // The malformed bytes belong to a request whose response was sent before its body was complete.
-    afterwards(last.response, () => hangUp(socket));
+    afterFlush(last.response, () => closeWithLinger(socket));
   } else {
-    refuseRequest(last.request, last.response, answer);
-    state.cutBody?.("cut_short");
+    rejectRequest(last.request, last.response, errorResponse);
+    state.abortBody?.("aborted");
   }
 }
 
@@ -242,42 +256,50 @@ function answerBrokenInput(socket: Duplex, state: ConnectionState, answer: Error
  * Runs `callback` once `last` has been flushed. Responses are sent in order, so all earlier ones have been
  * too.
  */
-function afterwards(last: ServerResponse | undefined, act: () => void): void {
-  if (last === undefined || last.writableFinished) act();
-  else last.once("finish", act);
+function afterFlush(last: ServerResponse | undefined, callback: () => void): void {
+  if (last === undefined || last.writableFinished) callback();
+  else last.once("finish", callback);
 }
 
-function refuse(socket: Duplex, answer: ErrorAnswer): void {
+function rejectConnection(socket: Duplex, errorResponse: ErrorResponse): void {
   if (!socket.writable) return;
   const requestId = randomUUID();
-  const text = errorText(answer, requestId);
-  const headers = [...errorHeaders(answer, requestId, text), "Connection", "close"];
-  let head = `HTTP/1.1 ${answer.status} ${STATUS_CODES[answer.status]!}\r\nDate: ${new Date().toUTCString()}\r\n`;
+  const text = formatErrorBody(errorResponse, requestId);
+  const headers = [...errorHeaders(errorResponse, requestId, text), "Connection", "close"];
+  let head = `HTTP/1.1 ${errorResponse.status} ${STATUS_CODES[errorResponse.status]!}\r\nDate: ${new Date().toUTCString()}\r\n`;
   for (let i = 0; i < headers.length; i += 2) head += `${headers[i]}: ${headers[i + 1]}\r\n`;
   socket.write(`${head}\r\n${text}`);
-  hangUp(socket);
+  closeWithLinger(socket);
 }
 
-function hangUp(socket: Duplex): void {
+function closeWithLinger(socket: Duplex): void {
   socket.on("error", () => socket.destroy());
   socket.end();
   setTimeout(() => socket.destroy(), LINGER_MS).unref();
 }
 
 /** Rejects a request before it reaches any handler, and closes its connection. */
-export function refuseRequest(request: IncomingMessage, response: ServerResponse, answer: ErrorAnswer): void {
+export function rejectRequest(
+  request: IncomingMessage,
+  response: ServerResponse,
+  errorResponse: ErrorResponse,
+): void {
   const requestId = requestIdFor(request.headers);
-  const text = errorText(answer, requestId);
-  response.writeHead(answer.status, [...errorHeaders(answer, requestId, text), "Connection", "close"]);
+  const text = formatErrorBody(errorResponse, requestId);
+  response.writeHead(errorResponse.status, [
+    ...errorHeaders(errorResponse, requestId, text),
+    "Connection",
+    "close",
+  ]);
   if (request.complete) response.end(text);
   else endAndLinger(request, response, text);
 }
 
 /** The most that the parser is given at once: about a hundred requests. */
-const MAX_PIECE_BYTES = 2 * 1024;
+const MAX_CHUNK_BYTES = 2 * 1024;
 
 /** The same limit while a body is arriving. Further requests may follow the body in the same chunk. */
-const MAX_BODY_PIECE_BYTES = 16 * 1024;
+const MAX_BODY_CHUNK_BYTES = 16 * 1024;
 
 /** Listeners for a socket's `data` and `end` events. */
 interface SocketReader {
@@ -289,27 +311,31 @@ interface SocketReader {
 export interface ParserSource {
   readonly server: Server;
   /** Node's own `connection` listener, which attaches a parser to the socket. */
-  readonly takeIn: (socket: Socket) => void;
-  readonly turns: ParserTurns;
+  readonly onConnection: (socket: Socket) => void;
+  readonly scheduler: ParserScheduler;
 }
 
 /**
  * Stops the server from attaching a parser to new connections. Call this before adding any `connection`
  * listener.
  */
-export function takeParsers(server: Server, observer: Pick<HttpObserver, "connectionRefused">): ParserSource {
-  const [takeIn] = server.listeners("connection") as ((socket: Socket) => void)[];
-  if (takeIn === undefined) throw new Error("this Node.js has no listener for the connections of a server");
-  server.removeListener("connection", takeIn);
-  return { server, takeIn, turns: new ParserTurns(observer) };
+export function detachParsers(
+  server: Server,
+  observer: Pick<HttpObserver, "connectionRejected">,
+): ParserSource {
+  const [onConnection] = server.listeners("connection") as ((socket: Socket) => void)[];
+  if (onConnection === undefined)
+    throw new Error("unsupported Node.js version: http.Server has no built-in connection listener");
+  server.removeListener("connection", onConnection);
+  return { server, onConnection, scheduler: new ParserScheduler(observer) };
 }
 
 /** Enables time-sliced parsing for all connections. Call this before adding any `connection` listener. */
-export function parseInTurns(server: Server, observer: Pick<HttpObserver, "connectionRefused">): void {
-  const parsers = takeParsers(server, observer);
+export function enableFairParsing(server: Server, observer: Pick<HttpObserver, "connectionRejected">): void {
+  const parsers = detachParsers(server, observer);
   server.on("connection", (socket) => {
     const feed: ParserFeed = new ParserFeed(socket, parsers, {
-      data: (chunk) => void feed.take(chunk),
+      data: (chunk) => void feed.consume(chunk),
       end: () => feed.end(),
     });
   });
@@ -319,15 +345,15 @@ export function parseInTurns(server: Server, observer: Pick<HttpObserver, "conne
 export class ParserFeed {
   readonly #socket: Socket;
   readonly #state: ConnectionState;
-  readonly #turns: ParserTurns;
+  readonly #scheduler: ParserScheduler;
   readonly #parser: SocketReader;
 
   /** Redirects the socket's events to `reader`, which forwards whatever is meant for the parser. */
-  constructor(socket: Socket, { server, takeIn, turns }: ParserSource, reader: SocketReader) {
+  constructor(socket: Socket, { server, onConnection, scheduler }: ParserSource, reader: SocketReader) {
     this.#socket = socket;
     this.#state = connectionState(socket);
-    this.#turns = turns;
-    takeIn.call(server, socket);
+    this.#scheduler = scheduler;
+    onConnection.call(server, socket);
     this.#parser = {
       data: socket.listeners("data").at(-1) as SocketReader["data"],
       end: socket.listeners("end").at(-1) as SocketReader["end"],
@@ -342,25 +368,25 @@ export class ParserFeed {
   }
 
   /** Returns the number of bytes that the parser consumed. The rest is pushed back onto the socket. */
-  take(chunk: Buffer): number {
+  consume(chunk: Buffer): number {
     const socket = this.#socket;
-    let taken = 0;
-    for (let pieces = 0; taken < chunk.length; pieces++) {
+    let consumed = 0;
+    for (let chunks = 0; consumed < chunk.length; chunks++) {
       // The remaining bytes are not needed, and the parser may have been reused for another connection.
-      if (socket.destroyed || this.#state.isBroken) return chunk.length;
-      if (!this.#turns.mayWork(pieces)) {
-        this.#turns.wait(socket, chunk.length - taken > MAX_PIECE_BYTES);
+      if (socket.destroyed || this.#state.isMalformed) return chunk.length;
+      if (!this.#scheduler.canParse(chunks)) {
+        this.#scheduler.wait(socket, chunk.length - consumed > MAX_CHUNK_BYTES);
         break;
       }
       const isBody = this.#state.last?.request.complete === false;
-      const piece = chunk.subarray(taken, taken + (isBody ? MAX_BODY_PIECE_BYTES : MAX_PIECE_BYTES));
-      this.#turns.work(() => this.#parser.data.call(socket, piece));
-      taken += piece.length;
+      const slice = chunk.subarray(consumed, consumed + (isBody ? MAX_BODY_CHUNK_BYTES : MAX_CHUNK_BYTES));
+      this.#scheduler.run(() => this.#parser.data.call(socket, slice));
+      consumed += slice.length;
       // Node.js pauses a client that is not reading its responses, and resumes it later by itself.
       if (socket.isPaused()) break;
     }
-    if (taken < chunk.length && !socket.destroyed) socket.unshift(chunk.subarray(taken));
-    return taken;
+    if (consumed < chunk.length && !socket.destroyed) socket.unshift(chunk.subarray(consumed));
+    return consumed;
   }
 
   /** Signals that the client has finished sending. */
@@ -370,7 +396,7 @@ export class ParserFeed {
 }
 
 /** The approximate time per event loop iteration for parsing, including the handlers that it starts. */
-const MAX_TURN_MS = 10;
+const TIME_SLICE_MS = 10;
 
 /** The number of connections resumed per event loop iteration. */
 const MAX_RESUMED = 64;
@@ -385,24 +411,24 @@ const MAX_WAITING = 1_024;
  * would starve other clients for seconds. So each connection gets a time slice and then waits until the
  * others have had theirs. Unread bytes apply backpressure to the client.
  */
-export class ParserTurns {
-  readonly #observer: Pick<HttpObserver, "connectionRefused">;
+export class ParserScheduler {
+  readonly #observer: Pick<HttpObserver, "connectionRejected">;
   readonly #waiting = new Set<Socket>();
   #spentMs = 0;
   #isScheduled = false;
 
-  constructor(observer: Pick<HttpObserver, "connectionRefused">) {
+  constructor(observer: Pick<HttpObserver, "connectionRejected">) {
     this.#observer = observer;
   }
 
   /**
    * Whether the parser may consume another chunk, given how many it has just consumed from this connection.
    */
-  mayWork(pieces: number): boolean {
-    return this.#spentMs < MAX_TURN_MS && (pieces === 0 || this.#waiting.size === 0);
+  canParse(chunks: number): boolean {
+    return this.#spentMs < TIME_SLICE_MS && (chunks === 0 || this.#waiting.size === 0);
   }
 
-  work(parse: () => void): void {
+  run(parse: () => void): void {
     this.#schedule();
     const startMs = performance.now();
     parse();
@@ -412,9 +438,9 @@ export class ParserTurns {
   /**
    * Pauses the socket until its next time slice. `hasBacklog` means that it has buffered more than one chunk.
    */
-  wait(socket: Socket, hasMuch: boolean): void {
-    if (hasMuch && this.#waiting.size >= MAX_WAITING && !this.#waiting.has(socket)) {
-      this.#observer.connectionRefused("flood");
+  wait(socket: Socket, hasBacklog: boolean): void {
+    if (hasBacklog && this.#waiting.size >= MAX_WAITING && !this.#waiting.has(socket)) {
+      this.#observer.connectionRejected("flood");
       socket.destroy();
       return;
     }
@@ -426,10 +452,10 @@ export class ParserTurns {
   #schedule(): void {
     if (this.#isScheduled) return;
     this.#isScheduled = true;
-    setImmediate(this.#begin);
+    setImmediate(this.#startTimeSlice);
   }
 
-  readonly #begin = (): void => {
+  readonly #startTimeSlice = (): void => {
     this.#isScheduled = false;
     this.#spentMs = 0;
     let resumed = 0;

@@ -1,6 +1,6 @@
 import type { AdminRing, ErrorBody } from "../../common/api/admin.ts";
 import { REQUEST_ID_HEADER } from "../../common/api/http.ts";
-import type { Failure, FailureCode } from "../core/coordinator/types.ts";
+import type { RequestError, RequestErrorCode } from "../core/coordinator/types.ts";
 import type { OverloadedError } from "../server/admission.ts";
 
 /**
@@ -9,8 +9,7 @@ import type { OverloadedError } from "../server/admission.ts";
  * Retry-After, on any node, with the same request ID.
  */
 
-
-export interface ErrorAnswer {
+export interface ErrorResponse {
   readonly status: number;
   readonly code: string;
   readonly message: string;
@@ -25,7 +24,7 @@ export interface ErrorAnswer {
 /**
  * A client error (4xx) detected before the coordinator is called. Parsers throw it, and handlers catch it.
  */
-export class HttpError extends Error implements ErrorAnswer {
+export class HttpError extends Error implements ErrorResponse {
   readonly status: number;
   readonly code: BadRequestCode | AdminRequestCode;
   readonly headers: readonly string[];
@@ -70,25 +69,28 @@ export type BadRequestCode =
 
 type AdminRequestCode = "unauthorized" | "tls_required" | "body_too_large";
 
-export function overloadedAnswer({ message }: OverloadedError): ErrorAnswer {
+export function overloadedResponse({ message }: OverloadedError): ErrorResponse {
   return { status: 503, code: "overloaded", message, maybeApplied: false };
 }
 
-export const INTERNAL_ERROR: ErrorAnswer = {
+export const INTERNAL_ERROR: ErrorResponse = {
   status: 500,
   code: "internal_error",
-  message: "this request failed because of a bug in the node: its log has the reason under this request id",
+  message: "internal error: see the node's log for this request ID",
 };
 
 /**
  * Converts a coordinator error. `maybeApplied` is always false for a read, whatever the coordinator reported.
  */
-export function failureAnswer({ code, message, maybeApplied }: Failure, isWrite: boolean): ErrorAnswer {
-  const status = statusOf(code);
+export function toErrorResponse(
+  { code, message, maybeApplied }: RequestError,
+  isWrite: boolean,
+): ErrorResponse {
+  const status = httpStatusFor(code);
   return { status, code, message, ...(status === 503 && { maybeApplied: isWrite && maybeApplied }) };
 }
 
-function statusOf(code: FailureCode): number {
+function httpStatusFor(code: RequestErrorCode): number {
   switch (code) {
     case "invalid_context":
     case "context_mismatch":
@@ -113,8 +115,8 @@ function statusOf(code: FailureCode): number {
   }
 }
 
-export function errorText(answer: ErrorAnswer, requestId: string): string {
-  const { code, message, maybeApplied, ring } = answer;
+export function formatErrorBody(response: ErrorResponse, requestId: string): string {
+  const { code, message, maybeApplied, ring } = response;
   const error = { code, message, requestId };
   const body: ErrorBody = {
     error: maybeApplied === undefined ? error : { ...error, maybeApplied },
@@ -125,7 +127,7 @@ export function errorText(answer: ErrorAnswer, requestId: string): string {
 
 /** Returns flat name-value pairs, for `writeHead` or for writing directly to a socket. */
 export function errorHeaders(
-  { status, headers: extra = [] }: ErrorAnswer,
+  { status, headers: extra = [] }: ErrorResponse,
   requestId: string,
   text: string,
 ): string[] {

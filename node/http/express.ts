@@ -5,12 +5,12 @@ import type { Express, NextFunction, Request, Response } from "express";
 import { REQUEST_ID_HEADER } from "../../common/api/http.ts";
 import { OverloadedError } from "../server/admission.ts";
 import {
-  type ErrorAnswer,
+  type ErrorResponse,
   errorHeaders,
-  errorText,
+  formatErrorBody,
   HttpError,
   INTERNAL_ERROR,
-  overloadedAnswer,
+  overloadedResponse,
 } from "./errors.ts";
 import {
   checkNoBody,
@@ -23,7 +23,6 @@ import {
 } from "./request.ts";
 
 /** The Express setup shared by both ports, and a concurrency limit for the reads that it serves. */
-
 
 /**
  * Creates an Express app without the default lax routing and HTML errors. Routes match exactly, including
@@ -40,12 +39,12 @@ export function createApp({ versioned = [] }: { readonly versioned?: readonly st
   app.enable("strict routing");
   app.use((request, response, next) => {
     response.locals["requestId"] = requestIdFor(request.headers);
-    response.set(REQUEST_ID_HEADER, requestIdIn(response));
+    response.set(REQUEST_ID_HEADER, getRequestId(response));
     response.set("Cache-Control", "no-store");
     checkSupported(request, { isVersioned: versioned.includes(request.url) });
     // Express would parse such a target differently from the checks and handlers.
     if (request.url.includes("#"))
-      throw new HttpError(400, "invalid_target", "a request target has no #: write it as %23");
+      throw new HttpError(400, "invalid_target", "the request target must not contain #: encode it as %23");
     if (isSafeMethod(request.method)) checkNoBody(request);
     next();
   });
@@ -63,30 +62,30 @@ export function addOpenApi(app: Express, document: () => object): void {
 }
 
 /** Middleware for routes that take no body. An unread body would block the connection. */
-export function refuseBody(request: Request, _response: Response, next: NextFunction): void {
+export function requireNoBody(request: Request, _response: Response, next: NextFunction): void {
   checkNoBody(request);
   next();
 }
 
 /** Adds the handlers for unmatched requests and thrown errors. Call this after the last route. */
-export function addFallbacks(app: Express, onFailure: (error: unknown, requestId: string) => void): void {
+export function addErrorHandlers(app: Express, onError: (error: unknown, requestId: string) => void): void {
   app.use((request: Request, response: Response) => {
-    const message = `nothing is served at ${request.method} ${request.path.slice(0, 200)} on this port; GET /openapi.json lists what is`;
+    const message = `no route for ${request.method} ${request.path.slice(0, 200)} on this port; see GET /openapi.json`;
     sendError(response, { status: 404, code: "not_found", message });
   });
   app.use((error: unknown, _request: Request, response: Response, _next: NextFunction) => {
     if (error instanceof RequestAborted) return;
-    const status = statusIn(error);
+    const status = getErrorStatus(error);
     if (response.headersSent) {
       response.destroy();
     } else if (error instanceof HttpError) {
       sendError(response, error);
     } else if (error instanceof OverloadedError) {
-      sendError(response, overloadedAnswer(error));
+      sendError(response, overloadedResponse(error));
     } else if (status !== undefined && status >= 400 && status < 500) {
-      sendError(response, { status: 400, code: "invalid_request", message: "the request could not be read" });
+      sendError(response, { status: 400, code: "invalid_request", message: "malformed request" });
     } else {
-      onFailure(error, requestIdIn(response));
+      onError(error, getRequestId(response));
       sendError(response, INTERNAL_ERROR);
     }
   });
@@ -96,17 +95,17 @@ export function addFallbacks(app: Express, onFailure: (error: unknown, requestId
 export function methodNotAllowed(...allowed: readonly string[]) {
   return (request: Request, response: Response): void => {
     response.set("Allow", allowed.join(", "));
-    const message = `${request.method} is not a method of ${request.path}; allowed: ${allowed.join(", ")}`;
+    const message = `method ${request.method} is not allowed for ${request.path}; allowed: ${allowed.join(", ")}`;
     sendError(response, { status: 405, code: "method_not_allowed", message });
   };
 }
 
-export function sendError(response: Response, answer: ErrorAnswer): void {
-  const requestId = requestIdIn(response);
-  const text = errorText(answer, requestId);
-  const headers = errorHeaders(answer, requestId, text);
+export function sendError(response: Response, error: ErrorResponse): void {
+  const requestId = getRequestId(response);
+  const text = formatErrorBody(error, requestId);
+  const headers = errorHeaders(error, requestId, text);
   for (let i = 0; i < headers.length; i += 2) response.setHeader(headers[i]!, headers[i + 1]!);
-  response.statusCode = answer.status;
+  response.statusCode = error.status;
   const request = response.req;
   if (request.complete || !hasBody(request)) {
     response.end(text);
@@ -116,12 +115,12 @@ export function sendError(response: Response, answer: ErrorAnswer): void {
   }
 }
 
-function requestIdIn(response: Response): string {
+function getRequestId(response: Response): string {
   return String(response.locals["requestId"]);
 }
 
 /** Errors thrown by Express itself carry a status. */
-function statusIn(error: unknown): number | undefined {
+function getErrorStatus(error: unknown): number | undefined {
   if (typeof error !== "object" || error === null || !("status" in error)) return undefined;
   return typeof error.status === "number" ? error.status : undefined;
 }
@@ -132,12 +131,12 @@ function statusIn(error: unknown): number | undefined {
  * (admission.ts). A read holds its slot until its response is flushed and the current event loop iteration
  * has ended, because most reads complete within one iteration.
  */
-export const MAX_READS_AT_ONCE = 16;
+export const MAX_CONCURRENT_READS = 16;
 
-export function readGate(
-  maxReads = MAX_READS_AT_ONCE,
+export function limitConcurrentReads(
+  maxReads = MAX_CONCURRENT_READS,
 ): (request: Request, response: Response, next: NextFunction) => void {
-  const message = `this node answers at most ${maxReads} such reads at once: retry, or ask another node`;
+  const message = `node overloaded: limit of ${maxReads} concurrent status reads reached; retry or use another node`;
   let reads = 0;
   return (request, response, next) => {
     if (request.method !== "GET" && request.method !== "HEAD") {
@@ -146,35 +145,35 @@ export function readGate(
       sendError(response, { status: 503, code: "overloaded", message });
     } else {
       reads += 1;
-      whenOver(response, () => setImmediate(() => (reads -= 1)));
+      onResponseDone(response, () => setImmediate(() => (reads -= 1)));
       next();
     }
   };
 }
 
 /** The pending callbacks of each connection. They share one `close` listener. */
-const waiting = new WeakMap<Socket, Set<() => void>>();
+const pendingBySocket = new WeakMap<Socket, Set<() => void>>();
 
 /**
  * Calls `callback` once, when the response has been flushed or never will be. The response's `close` event is
  * not enough, because Node.js does not emit it for a response that is queued behind another one.
  */
-function whenOver(response: ServerResponse, over: () => void): void {
+function onResponseDone(response: ServerResponse, callback: () => void): void {
   const { socket } = response.req;
-  if (socket.destroyed) return over();
-  const ends = waiting.get(socket) ?? watch(socket);
-  const end = (): void => {
-    if (ends.delete(end)) over();
+  if (socket.destroyed) return callback();
+  const pending = pendingBySocket.get(socket) ?? watch(socket);
+  const finish = (): void => {
+    if (pending.delete(finish)) callback();
   };
-  ends.add(end);
-  response.once("close", end);
+  pending.add(finish);
+  response.once("close", finish);
 }
 
 function watch(socket: Socket): Set<() => void> {
-  const ends = new Set<() => void>();
-  waiting.set(socket, ends);
+  const pending = new Set<() => void>();
+  pendingBySocket.set(socket, pending);
   socket.once("close", () => {
-    for (const end of ends) end();
+    for (const finish of pending) finish();
   });
-  return ends;
+  return pending;
 }

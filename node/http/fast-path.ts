@@ -1,6 +1,6 @@
 import { type IncomingHttpHeaders, type IncomingMessage, type Server, STATUS_CODES } from "node:http";
 import type { Socket } from "node:net";
-import { ParserFeed, type ParserSource, takeParsers } from "./connections.ts";
+import { ParserFeed, type ParserSource, detachParsers } from "./connections.ts";
 import { MAX_HEADERS, type HttpLimits, type HttpObserver } from "./limits.ts";
 import { type ConnectionState, connectionState } from "./request.ts";
 
@@ -12,12 +12,11 @@ import { type ConnectionState, connectionState } from "./request.ts";
  * KiB values). A second parser risks request smuggling, so fast-path.test.ts fuzzes it against node:http.
  */
 
-
 /**
  * A GET or PUT of a key that filled exactly one chunk and has no headers that affect framing. It implements
  * the subset of IncomingMessage that the handlers use.
  */
-export interface PlainRequest {
+export interface FastRequest {
   readonly socket: Socket;
   readonly method: "GET" | "PUT";
   readonly url: string;
@@ -34,7 +33,7 @@ export interface PlainRequest {
 const MAX_CHUNK_BYTES = 64 * 1024;
 const MAX_HEAD_BYTES = 4 * 1024;
 const HEAD_END = Buffer.from("\r\n\r\n");
-const FIRST_LINE = /^(GET|PUT) (\/v1\/kv\/[\x21-\x7e]+) HTTP\/1\.1\r\n/;
+const REQUEST_LINE = /^(GET|PUT) (\/v1\/kv\/[\x21-\x7e]+) HTTP\/1\.1\r\n/;
 /**
  * A header line of printable characters, without folding or bare CR or LF. The pattern is unambiguous,
  * because with backtracking a header full of spaces would take a third of a second to match.
@@ -42,50 +41,57 @@ const FIRST_LINE = /^(GET|PUT) (\/v1\/kv\/[\x21-\x7e]+) HTTP\/1\.1\r\n/;
 const HEADER_LINE = /([A-Za-z0-9-]+):([\t\x20-\x7e]*)\r\n/y;
 const LENGTH = /^\d{1,6}$/;
 /** Headers that affect framing or the state of the connection. */
-const UNUSUAL = new Set(["transfer-encoding", "expect", "upgrade", "trailer", "te", "proxy-connection"]);
-const NOTHING: readonly string[] = [];
+const UNSUPPORTED_HEADERS = new Set([
+  "transfer-encoding",
+  "expect",
+  "upgrade",
+  "trailer",
+  "te",
+  "proxy-connection",
+]);
+const NO_RAW_HEADERS: readonly string[] = [];
 
 /**
  * Parses a chunk if it is exactly one simple request, from the method to the last byte of the body. This is
  * deliberately strict and leaves everything else to Node's parser. The caller must ensure that the chunk
  * starts at a request boundary, because part of a body can also look like a request.
  */
-export function plainRequest(chunk: Buffer, socket: Socket): PlainRequest | undefined {
+export function parseFastRequest(chunk: Buffer, socket: Socket): FastRequest | undefined {
   if (chunk.length > MAX_CHUNK_BYTES) return undefined;
   const headEnd = chunk.indexOf(HEAD_END);
   if (headEnd === -1 || headEnd > MAX_HEAD_BYTES) return undefined;
   const head = chunk.toString("latin1", 0, headEnd + 2);
-  const first = FIRST_LINE.exec(head);
-  if (first === null) return undefined;
-  const headers = headersOf(head, first[0].length);
+  const requestLine = REQUEST_LINE.exec(head);
+  if (requestLine === null) return undefined;
+  const headers = parseHeaders(head, requestLine[0].length);
   if (headers === undefined) return undefined;
-  const method = first[1] as "GET" | "PUT";
+  const method = requestLine[1] as "GET" | "PUT";
   const length = headers["content-length"];
   if (length === undefined ? method === "PUT" : method === "GET" || !LENGTH.test(length)) return undefined;
-  const bodyAt = headEnd + 4;
-  if (chunk.length !== bodyAt + Number(length ?? 0)) return undefined;
+  const bodyStart = headEnd + 4;
+  if (chunk.length !== bodyStart + Number(length ?? 0)) return undefined;
   return {
     socket,
     method,
-    url: first[2]!,
+    url: requestLine[2]!,
     httpVersionMinor: 1,
     headers,
-    rawHeaders: NOTHING,
+    rawHeaders: NO_RAW_HEADERS,
     complete: true,
-    body: chunk.subarray(bodyAt),
+    body: chunk.subarray(bodyStart),
   };
 }
 
-function headersOf(head: string, from: number): IncomingHttpHeaders | undefined {
+function parseHeaders(head: string, from: number): IncomingHttpHeaders | undefined {
   const headers: IncomingHttpHeaders = {};
   let lines = 0;
-  for (let at = from; at < head.length; at = HEADER_LINE.lastIndex) {
-    HEADER_LINE.lastIndex = at;
+  for (let offset = from; offset < head.length; offset = HEADER_LINE.lastIndex) {
+    HEADER_LINE.lastIndex = offset;
     const line = HEADER_LINE.exec(head);
     if (line === null || ++lines > MAX_HEADERS) return undefined;
     const name = line[1]!.toLowerCase();
     // This also rejects names inherited from Object.prototype, such as "constructor".
-    if (headers[name] !== undefined || UNUSUAL.has(name)) return undefined;
+    if (headers[name] !== undefined || UNSUPPORTED_HEADERS.has(name)) return undefined;
     headers[name] = line[2]!.trim();
   }
   const { host, connection } = headers;
@@ -93,12 +99,12 @@ function headersOf(head: string, from: number): IncomingHttpHeaders | undefined 
   return connection === undefined || connection.toLowerCase() === "keep-alive" ? headers : undefined;
 }
 
-interface PlainService {
-  readonly limits: Pick<HttpLimits, "answerTimeoutMs" | "headersTimeoutMs" | "keepAliveTimeoutMs">;
+interface FastPathDeps {
+  readonly limits: Pick<HttpLimits, "responseIdleTimeoutMs" | "headersTimeoutMs" | "keepAliveTimeoutMs">;
   /** False while responses must close their connections, in which case the parser handles every request. */
-  readonly isOpen: () => boolean;
-  readonly serve: (request: PlainRequest, answer: PlainAnswer) => void;
-  readonly observer: Pick<HttpObserver, "connectionRefused">;
+  readonly isEnabled: () => boolean;
+  readonly serve: (request: FastRequest, response: FastResponse) => void;
+  readonly observer: Pick<HttpObserver, "connectionRejected">;
 }
 
 /**
@@ -114,47 +120,51 @@ interface PlainService {
  * - Responses stay in order. All responses from the parser's path have been flushed beforehand, and the next
  *   chunk waits until this response has been flushed.
  */
-export function servePlainRequests(server: Server, service: PlainService): void {
-  const parsers = takeParsers(server, service.observer);
-  server.on("connection", (socket) => new PlainConnection(socket, service, parsers));
+export function enableFastPath(server: Server, deps: FastPathDeps): void {
+  const parsers = detachParsers(server, deps.observer);
+  server.on("connection", (socket) => new FastPathConnection(socket, deps, parsers));
 }
 
 /** The most that Node.js reads from a socket at once. */
 const MAX_READ_BYTES = 64 * 1024;
 
-class PlainConnection {
+class FastPathConnection {
   readonly #socket: Socket;
-  readonly #service: PlainService;
+  readonly #deps: FastPathDeps;
   readonly #parsers: ParserSource;
   readonly #state: ConnectionState;
-  readonly #answerOptions: ConstructorParameters<typeof PlainAnswer>[1];
+  readonly #responseOptions: ConstructorParameters<typeof FastResponse>[1];
   /** Undefined until the first chunk that the fast path cannot serve. */
   #parser: ParserFeed | undefined;
   /** Whether the next byte is known to start a request. */
   #isAtBoundary = true;
   /** The client half-closed the connection before its last response was flushed. */
-  #hasEnded = false;
+  #isHalfClosed = false;
   #isPaused = false;
 
-  constructor(socket: Socket, service: PlainService, parsers: ParserSource) {
+  constructor(socket: Socket, deps: FastPathDeps, parsers: ParserSource) {
     this.#socket = socket;
-    this.#service = service;
+    this.#deps = deps;
     this.#parsers = parsers;
     this.#state = connectionState(socket);
     this.#state.hasParser = false;
-    const { answerTimeoutMs, headersTimeoutMs, keepAliveTimeoutMs } = service.limits;
-    this.#answerOptions = { answerTimeoutMs, keepAliveTimeoutMs, left: (isLast) => this.#left(isLast) };
+    const { responseIdleTimeoutMs, headersTimeoutMs, keepAliveTimeoutMs } = deps.limits;
+    this.#responseOptions = {
+      responseIdleTimeoutMs,
+      keepAliveTimeoutMs,
+      onFlushed: (closesConnection) => this.#onFlushed(closesConnection),
+    };
     // A client that sends nothing gets the same timeout as one that sends its headers slowly.
     socket.setTimeout(headersTimeoutMs);
-    socket.on("timeout", this.#timedOut);
-    socket.on("error", this.#failed);
-    socket.on("data", this.#receive);
-    socket.on("end", this.#end);
+    socket.on("timeout", this.#onTimeout);
+    socket.on("error", this.#onError);
+    socket.on("data", this.#onData);
+    socket.on("end", this.#onEnd);
   }
 
-  readonly #receive = (chunk: Buffer): void => {
+  readonly #onData = (chunk: Buffer): void => {
     const socket = this.#socket;
-    if (this.#state.isAnswering) {
+    if (this.#state.isFastPathBusy) {
       // The client is pipelining, so push the chunk back until the response is flushed. Node.js may read one
       // more chunk before it pauses. Both are charged to the request in flight.
       if (!this.#isPaused) this.#state.reservation?.grow(chunk.length + MAX_READ_BYTES);
@@ -163,67 +173,68 @@ class PlainConnection {
       socket.unshift(chunk);
       return;
     }
-    const request = plainRequest(chunk, socket);
-    if (request !== undefined && this.#mayServe()) {
-      this.#state.isAnswering = true;
-      this.#state.heardMs = performance.now();
-      this.#service.serve(request, new PlainAnswer(socket, this.#answerOptions));
+    const request = parseFastRequest(chunk, socket);
+    if (request !== undefined && this.#canServe()) {
+      this.#state.isFastPathBusy = true;
+      this.#state.lastActiveMs = performance.now();
+      this.#deps.serve(request, new FastResponse(socket, this.#responseOptions));
       return;
     }
-    this.#parser ??= this.#openParser();
-    const { answerTimeoutMs, keepAliveTimeoutMs } = this.#service.limits;
+    this.#parser ??= this.#attachParser();
+    const { responseIdleTimeoutMs, keepAliveTimeoutMs } = this.#deps.limits;
     // Node.js clears the keep-alive timeout only if it has set it itself.
-    if (socket.timeout === keepAliveTimeoutMs) socket.setTimeout(answerTimeoutMs);
+    if (socket.timeout === keepAliveTimeoutMs) socket.setTimeout(responseIdleTimeoutMs);
     const requestsBefore = this.#state.requests;
-    const taken = this.#parser.take(chunk);
+    const consumed = this.#parser.consume(chunk);
     // The whole chunk will be delivered again, so the boundary state is unchanged.
-    if (taken === 0) return;
-    const isWhole = taken === chunk.length;
-    const found = this.#state.requests === requestsBefore + 1 ? this.#state.last?.request : undefined;
-    this.#isAtBoundary = isWhole && request !== undefined && found !== undefined && isThat(request, found);
+    if (consumed === 0) return;
+    const isFullyConsumed = consumed === chunk.length;
+    const parsed = this.#state.requests === requestsBefore + 1 ? this.#state.last?.request : undefined;
+    this.#isAtBoundary =
+      isFullyConsumed && request !== undefined && parsed !== undefined && isSameRequest(request, parsed);
   };
 
-  readonly #end = (): void => {
-    if (this.#state.isAnswering) this.#hasEnded = true;
+  readonly #onEnd = (): void => {
+    if (this.#state.isFastPathBusy) this.#isHalfClosed = true;
     // The parser closes the socket on `end` unless it knows of a pending response.
     else if (this.#parser === undefined) this.#socket.end();
     else this.#parser.end();
   };
 
   /** Until a parser is attached, timeouts and errors are forwarded to the server from here. */
-  readonly #timedOut = (): void => void this.#parsers.server.emit("timeout", this.#socket);
-  readonly #failed = (error: Error): void =>
+  readonly #onTimeout = (): void => void this.#parsers.server.emit("timeout", this.#socket);
+  readonly #onError = (error: Error): void =>
     void this.#parsers.server.emit("clientError", error, this.#socket);
 
   /** Attaches Node's parser, while continuing to inspect every chunk first. */
-  #openParser(): ParserFeed {
+  #attachParser(): ParserFeed {
     const socket = this.#socket;
-    socket.removeListener("timeout", this.#timedOut);
-    socket.removeListener("error", this.#failed);
+    socket.removeListener("timeout", this.#onTimeout);
+    socket.removeListener("error", this.#onError);
     this.#state.hasParser = true;
-    return new ParserFeed(socket, this.#parsers, { data: this.#receive, end: this.#end });
+    return new ParserFeed(socket, this.#parsers, { data: this.#onData, end: this.#onEnd });
   }
 
-  #mayServe(): boolean {
+  #canServe(): boolean {
     const { last } = this.#state;
-    const haveAllLeft = last === undefined || last.response.writableFinished;
-    return this.#isAtBoundary && haveAllLeft && this.#service.isOpen();
+    const isFlushed = last === undefined || last.response.writableFinished;
+    return this.#isAtBoundary && isFlushed && this.#deps.isEnabled();
   }
 
-  #left(isLast: boolean): void {
+  #onFlushed(closesConnection: boolean): void {
     const socket = this.#socket;
     // The parser of a closed socket may already have been reused for another connection.
     if (socket.destroyed) return;
-    if (isLast) {
+    if (closesConnection) {
       // Leave `isFastPathBusy` set, so that nothing is served after the final response (RFC 9112, section
       // 9.6).
       socket.destroySoon();
       return;
     }
-    this.#state.isAnswering = false;
-    const { keepAliveTimeoutMs } = this.#service.limits;
+    this.#state.isFastPathBusy = false;
+    const { keepAliveTimeoutMs } = this.#deps.limits;
     if (socket.timeout !== keepAliveTimeoutMs) socket.setTimeout(keepAliveTimeoutMs);
-    if (this.#hasEnded) this.#end();
+    if (this.#isHalfClosed) this.#onEnd();
     else if (this.#isPaused) {
       this.#isPaused = false;
       socket.resume();
@@ -236,42 +247,47 @@ class PlainConnection {
  * extra header lines. The lengths must match too, because a body could contain a shorter request followed by
  * the start of another.
  */
-function isThat({ method, url, headers }: PlainRequest, found: IncomingMessage): boolean {
-  const isSame = found.method === method && found.url === url;
-  const isAsLong = found.headers["content-length"] === headers["content-length"];
-  return isSame && isAsLong && found.complete && found.rawHeaders.length === 2 * Object.keys(headers).length;
+function isSameRequest({ method, url, headers }: FastRequest, parsed: IncomingMessage): boolean {
+  const hasSameTarget = parsed.method === method && parsed.url === url;
+  const hasSameLength = parsed.headers["content-length"] === headers["content-length"];
+  return (
+    hasSameTarget &&
+    hasSameLength &&
+    parsed.complete &&
+    parsed.rawHeaders.length === 2 * Object.keys(headers).length
+  );
 }
 
-interface PlainAnswerOptions {
+interface FastResponseOptions {
   /** How long a client may go without reading any of a response. */
-  readonly answerTimeoutMs: number;
+  readonly responseIdleTimeoutMs: number;
   readonly keepAliveTimeoutMs: number;
   /** Called once, when the response has been flushed to the kernel or never will be. */
-  readonly left: (isLast: boolean) => void;
+  readonly onFlushed: (closesConnection: boolean) => void;
 }
 
 /**
  * The response to a FastRequest, written directly to the socket. It implements the subset of ServerResponse
  * that the handlers use, and produces the same bytes.
  */
-export class PlainAnswer {
+export class FastResponse {
   readonly #socket: Socket;
   readonly #keepAlive: string;
-  readonly #answerTimeoutMs: number;
-  readonly #left: (isLast: boolean) => void;
-  #finished: (() => void) | undefined;
+  readonly #responseIdleTimeoutMs: number;
+  readonly #onFlushed: (closesConnection: boolean) => void;
+  #onFinish: (() => void) | undefined;
   #head = "";
-  #isLast = false;
+  #closesConnection = false;
   /** A body without Content-Length uses chunked encoding (RFC 9112, section 7.1). */
   #isChunked = false;
   headersSent = false;
   writableEnded = false;
 
-  constructor(socket: Socket, { answerTimeoutMs, keepAliveTimeoutMs, left }: PlainAnswerOptions) {
+  constructor(socket: Socket, { responseIdleTimeoutMs, keepAliveTimeoutMs, onFlushed }: FastResponseOptions) {
     this.#socket = socket;
     this.#keepAlive = `Connection: keep-alive\r\nKeep-Alive: timeout=${Math.floor(keepAliveTimeoutMs / 1_000)}`;
-    this.#answerTimeoutMs = answerTimeoutMs;
-    this.#left = left;
+    this.#responseIdleTimeoutMs = responseIdleTimeoutMs;
+    this.#onFlushed = onFlushed;
   }
 
   /** Bytes not yet flushed to the kernel. */
@@ -287,14 +303,15 @@ export class PlainAnswer {
     let hasLength = status === 204 || status === 304;
     for (let i = 0; i < headers.length; i += 2) {
       const value = headers[i + 1]!;
-      if (UNSAFE.test(value)) throw new TypeError(`the value of ${headers[i]} is no header value`);
-      if (headers[i] === "Connection") this.#isLast = true;
+      if (INVALID_HEADER_BYTE.test(value))
+        throw new TypeError(`invalid character in the value of header ${headers[i]}`);
+      if (headers[i] === "Connection") this.#closesConnection = true;
       if (headers[i] === "Content-Length") hasLength = true;
       head += `${headers[i]}: ${value}\r\n`;
     }
     this.#isChunked = !hasLength;
     const chunked = hasLength ? "" : "Transfer-Encoding: chunked\r\n";
-    this.#head = `${head}Date: ${date()}\r\n${this.#isLast ? "" : `${this.#keepAlive}\r\n`}${chunked}\r\n`;
+    this.#head = `${head}Date: ${date()}\r\n${this.#closesConnection ? "" : `${this.#keepAlive}\r\n`}${chunked}\r\n`;
   }
 
   write(text: string, encoding: "latin1" | "utf8" = "utf8"): boolean {
@@ -323,7 +340,7 @@ export class PlainAnswer {
     }
     this.writableEnded = true;
     if (this.#socket.writableLength === 0) return this.#finish();
-    this.#awaitClient();
+    this.#startIdleTimeout();
     // The callback of an empty write runs once all earlier writes are flushed.
     this.#socket.write("", () => this.#finish());
   }
@@ -332,8 +349,8 @@ export class PlainAnswer {
    * "finish" fires once, when the response has been flushed or never will be. It supports only one listener.
    */
   once(event: "finish" | "drain", listener: () => void): void {
-    if (event === "finish") this.#finished = listener;
-    else this.#awaitClient().once("drain", listener);
+    if (event === "finish") this.#onFinish = listener;
+    else this.#startIdleTimeout().once("drain", listener);
   }
 
   destroy(): void {
@@ -341,13 +358,13 @@ export class PlainAnswer {
   }
 
   /** Called only when the client falls behind, so that most responses avoid the cost of a timer. */
-  #awaitClient(): Socket {
-    return this.#socket.setTimeout(this.#answerTimeoutMs);
+  #startIdleTimeout(): Socket {
+    return this.#socket.setTimeout(this.#responseIdleTimeoutMs);
   }
 
   #finish(): void {
-    this.#left(this.#isLast);
-    this.#finished?.();
+    this.#onFlushed(this.#closesConnection);
+    this.#onFinish?.();
   }
 
   #sendHead(): void {
@@ -357,7 +374,7 @@ export class PlainAnswer {
 }
 
 /** Bytes that would end a header line, and the others that Node.js rejects. */
-const UNSAFE = /[^\t\x20-\x7e\x80-\xff]/;
+const INVALID_HEADER_BYTE = /[^\t\x20-\x7e\x80-\xff]/;
 
 let dateSecond = 0;
 let dateText = "";

@@ -1,22 +1,22 @@
-import type { Caller } from "../core/auth/acl.ts";
+import type { Principal } from "../core/auth/acl.ts";
 import type {
   DeleteRequest,
-  KeyOfBucket,
+  BucketKey,
   PutRequest,
   RenewRequest,
   RequestOptions,
 } from "../core/coordinator/types.ts";
 import type { Reservation } from "../core/memory-budget.ts";
 import { type Admission, OverloadedError, type RequestClass, type Slot } from "../server/admission.ts";
-import { withRoundEnd } from "../server/scan-cursor.ts";
+import { roundCursor } from "../server/scan-cursor.ts";
 import type { KeyValueService } from "../server/service.ts";
 import { authorize } from "./auth.ts";
 import { HttpError } from "./errors.ts";
-import type { Exchange, KvRequest } from "./exchange.ts";
+import type { RequestContext, KvRequest } from "./request-context.ts";
 import {
-  attemptOf,
-  contentTypeOf,
-  contextOf,
+  parseAttempt,
+  parseContentType,
+  parseContext,
   isKvTarget,
   isPageRequest,
   NO_CONTEXT,
@@ -26,7 +26,7 @@ import {
   parsePageTarget,
 } from "./params.ts";
 import { checkNoBody, checkSupported, declaredLength, RequestAborted, valueTooLarge } from "./request.ts";
-import { answerPage, answerRead, answerWrite, checkNotSiblingsBody } from "./responses.ts";
+import { sendPage, sendReadResult, sendWriteResult, checkNotSiblingsBody } from "./responses.ts";
 
 export interface KvDeps {
   readonly service: KeyValueService;
@@ -42,7 +42,7 @@ export interface KvDeps {
 
 /** A parsed request head. `params` are the fields that go to the coordinator unchanged. */
 type Operation = { readonly options: RequestOptions } & (
-  | { readonly type: "get"; readonly params: KeyOfBucket }
+  | { readonly type: "get"; readonly params: BucketKey }
   | { readonly type: "put"; readonly params: Omit<PutRequest, "value" | keyof CallContext> }
   | { readonly type: "delete"; readonly params: Omit<DeleteRequest, keyof CallContext> }
   | { readonly type: "renew"; readonly params: Omit<RenewRequest, keyof CallContext> }
@@ -74,41 +74,41 @@ export function isKvRequest(request: KvRequest): boolean {
  * has already authenticated `principal`. Everything that can be validated from the headers is checked before
  * the body is read. Never rejects.
  */
-export async function handleKv(exchange: Exchange, caller: Caller, deps: KvDeps): Promise<void> {
-  const { request, requestId } = exchange;
+export async function handleKv(ctx: RequestContext, principal: Principal, deps: KvDeps): Promise<void> {
+  const { request, requestId } = ctx;
   const { admission, maxValueBytes } = deps;
   let slot: Slot | undefined;
   try {
     const operation = parseOperation(request, deps);
     const requestClass = REQUEST_CLASSES[operation.type];
-    authorize(caller, requestClass === "write" ? "write" : "read", operation.params.bucket);
+    authorize(principal, requestClass === "write" ? "write" : "read", operation.params.bucket);
 
     const isPut = operation.type === "put";
     if (!isPut) checkNoBody(request);
     const tooLarge = (): HttpError => valueTooLarge(maxValueBytes);
     const bodyBytes = isPut ? declaredLength(request, maxValueBytes, tooLarge) : 0;
-    const reservation = exchange.admit(requestClass, caller.name, bodyBytes);
-    const value = isPut ? await exchange.readBody(maxValueBytes, tooLarge) : NO_BODY;
+    const reservation = ctx.admit(requestClass, principal.name, bodyBytes);
+    const value = isPut ? await ctx.readBody(maxValueBytes, tooLarge) : NO_BODY;
     checkNotSiblingsBody(value);
 
     // Waiting for earlier pipelined requests counts against the client's timeout. If the client specified
     // none, the wait is bounded by the maximum timeout.
     let timeoutMs = operation.options.timeoutMs ?? deps.requestTimeoutMs;
-    if (exchange.isBlocked) {
-      const waitedMs = await exchange.waitForTurn();
+    if (ctx.isBlocked) {
+      const waitedMs = await ctx.waitUntilUnblocked();
       timeoutMs = Math.min(timeoutMs, (operation.options.timeoutMs ?? deps.maxRequestTimeoutMs) - waitedMs);
       if (timeoutMs < 1) throw new OverloadedError("pipeline");
     }
-    slot = await admission.acquire(requestClass, caller.name, timeoutMs);
+    slot = await admission.acquire(requestClass, principal.name, timeoutMs);
     if (request.socket.destroyed) throw new RequestAborted();
 
     const options = { ...operation.options, timeoutMs: slot.timeoutMs };
-    await execute(exchange, deps.service, operation, value, { requestId, options, reservation });
+    await execute(ctx, deps.service, operation, value, { requestId, options, reservation });
   } catch (error) {
-    exchange.fail(error);
+    ctx.fail(error);
   } finally {
     slot?.release();
-    exchange.release();
+    ctx.release();
   }
 }
 
@@ -127,30 +127,39 @@ function parseOperation(request: KvRequest, { maxRequestTimeoutMs, nowMs }: KvDe
     case "HEAD":
       return { type: "get", options, params: { bucket, key } };
     case "PUT": {
-      const context = contextOf(headers) ?? NO_CONTEXT;
-      const { attempt, failedContext } = attemptOf(headers);
-      const contentType = contentTypeOf(request);
+      const context = parseContext(headers) ?? NO_CONTEXT;
+      const { attempt, failedContext } = parseAttempt(headers);
+      const contentType = parseContentType(request);
       if (modifiedMs !== undefined && context.length === 0) {
         const message =
-          "modified_ms needs a context, or the old value would replace a newer one: get the key first";
+          "modified_ms requires a context, or the old value could replace a newer one: get the key first";
         throw new HttpError(400, "invalid_context", message);
       }
       // A timestamp in the future would let this value hide later writes.
       const stampMs = modifiedMs && Math.min(modifiedMs, nowMs());
-      const params = { bucket, key, context, contentType, timeToLive, stampMs, attempt, failedContext };
+      const params = {
+        bucket,
+        key,
+        context,
+        contentType,
+        timeToLive,
+        timestampMs: stampMs,
+        attempt,
+        failedContext,
+      };
       return { type: "put", options, params };
     }
     case "DELETE":
       return {
         type: "delete",
         options,
-        params: { bucket, key, context: contextOf(headers), ...attemptOf(headers) },
+        params: { bucket, key, context: parseContext(headers), ...parseAttempt(headers) },
       };
     case "PATCH":
       // A renewal is idempotent, so it needs neither a context nor an attempt number.
       return { type: "renew", options, params: { bucket, key, ttlMs: timeToLive.ttlMs } };
     default: {
-      const message = `${method} is not a method of /v1/kv/{bucket}/{key}; PUT stores a value`;
+      const message = `method ${method} is not allowed for /v1/kv/{bucket}/{key}; use PUT to store a value`;
       throw new HttpError(405, "method_not_allowed", message, ["Allow", "GET, HEAD, PUT, PATCH, DELETE"]);
     }
   }
@@ -158,7 +167,7 @@ function parseOperation(request: KvRequest, { maxRequestTimeoutMs, nowMs }: KvDe
 
 /** Calls the coordinator and sends its result. */
 async function execute(
-  exchange: Exchange,
+  ctx: RequestContext,
   service: KeyValueService,
   { type, params }: Operation,
   value: Uint8Array,
@@ -166,14 +175,14 @@ async function execute(
 ): Promise<void> {
   switch (type) {
     case "get":
-      return answerRead(exchange, await service.get({ ...params, ...call }));
+      return sendReadResult(ctx, await service.get({ ...params, ...call }));
     case "put":
-      return answerWrite(exchange, await service.put({ ...params, ...call, value }));
+      return sendWriteResult(ctx, await service.put({ ...params, ...call, value }));
     case "delete":
-      return answerWrite(exchange, await service.delete({ ...params, ...call }));
+      return sendWriteResult(ctx, await service.delete({ ...params, ...call }));
     case "renew":
-      return answerWrite(exchange, await service.renew({ ...params, ...call }));
+      return sendWriteResult(ctx, await service.renew({ ...params, ...call }));
     case "scan":
-      return answerPage(exchange, withRoundEnd(await service.page({ ...params, ...call }), params), params);
+      return sendPage(ctx, roundCursor(await service.page({ ...params, ...call }), params), params);
   }
 }

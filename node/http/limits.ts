@@ -13,13 +13,13 @@ export interface HttpLimits {
   /** The time allowed to receive a request, from its first byte to its last. */
   readonly requestTimeoutMs: number;
   /** How long a client may go without reading any of its response. */
-  readonly answerTimeoutMs: number;
+  readonly responseIdleTimeoutMs: number;
   /** The time allowed to read an entire response. */
-  readonly wholeAnswerTimeoutMs: number;
+  readonly responseTimeoutMs: number;
   /** Under memory pressure, the time allowed to send a body or to read a response. */
-  readonly tightTimeoutMs: number;
+  readonly pressureTimeoutMs: number;
   /** Under memory pressure, how long a client may stall while sending a body or reading a response. */
-  readonly tightSilenceMs: number;
+  readonly pressureIdleTimeoutMs: number;
   readonly keepAliveTimeoutMs: number;
   readonly maxHeaderBytes: number;
 }
@@ -35,10 +35,10 @@ export const defaultHttpLimits: HttpLimits = {
   maxPipelinedRequests: 64,
   headersTimeoutMs: 10_000,
   requestTimeoutMs: 30_000,
-  answerTimeoutMs: 30_000,
-  wholeAnswerTimeoutMs: 60_000,
-  tightTimeoutMs: 5_000,
-  tightSilenceMs: 500,
+  responseIdleTimeoutMs: 30_000,
+  responseTimeoutMs: 60_000,
+  pressureTimeoutMs: 5_000,
+  pressureIdleTimeoutMs: 500,
   keepAliveTimeoutMs: 60_000,
   maxHeaderBytes: 24 * 1024,
 };
@@ -61,17 +61,17 @@ export interface HttpObserver {
    * A key-value request completed. `durationMs` runs from the end of its headers until its response is
    * written.
    */
-  answered(method: string, status: number, durationMs: number, requestId?: string): void;
+  responded(method: string, status: number, durationMs: number, requestId?: string): void;
   /** Admission control rejected a request. */
   shed(reason: ShedReason): void;
   /** A request without credentials was admitted. */
-  letInAnonymously(): void;
+  recordAnonymousAccess(): void;
   /** A request or batch operation failed authentication or authorization. */
   denied(code: "unauthenticated" | "forbidden"): void;
   /** A connection to the client port was opened. */
   connected(): void;
   /** A connection was closed because of the client's behavior or the connection limit. */
-  connectionRefused(code: string): void;
+  connectionRejected(code: string): void;
   /** A handler threw an unexpected error. This is a bug, and the client receives a 500. */
   handlerFailed(error: unknown, requestId: string): void;
 }

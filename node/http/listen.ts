@@ -1,13 +1,12 @@
 import { once } from "node:events";
 import http, { type Server } from "node:http";
 import net, { type AddressInfo, type Socket } from "node:net";
-import { acceptTls, BACKLOG, type Certificate, Listener, showing } from "../server/listener.ts";
+import { acceptTls, BACKLOG, type Certificate, Listener, tlsOptionsFor } from "../server/listener.ts";
 import type { Connections } from "./connections.ts";
 import { MAX_HEADERS, type HttpLimits } from "./limits.ts";
-import { connectionState, type ConnectionState, ServedHosts } from "./request.ts";
+import { connectionState, type ConnectionState, AllowedHosts } from "./request.ts";
 
 /** Lifecycle of the HTTP ports: creating a server, listening with or without TLS, and graceful shutdown. */
-
 
 export interface HostPort {
   readonly host: string;
@@ -20,7 +19,7 @@ export interface PortOptions {
   readonly allowedHosts?: readonly string[];
   /** If set, the port accepts only TLS. Otherwise it serves plain HTTP. */
   readonly certificate?: Certificate | undefined;
-  readonly sideDoors?: readonly SideDoor[];
+  readonly plaintextListeners?: readonly PlaintextListener[];
 }
 
 /** Creates an http.Server with the given limits. */
@@ -44,7 +43,7 @@ export function createServer(limits: HttpLimits): Server {
   // option is missing from Node's type definitions.
   Object.assign(server, { httpAllowHalfOpen: true });
   // Connections handles this timeout, because it knows whether the node or the client is causing the delay.
-  server.timeout = limits.answerTimeoutMs;
+  server.timeout = limits.responseIdleTimeoutMs;
   return server;
 }
 
@@ -60,7 +59,7 @@ export async function listen(
   { host, port }: HostPort,
   { certificate }: PortOptions = {},
 ): Promise<HostPort> {
-  if (certificate !== undefined) speakTls(server, certificate);
+  if (certificate !== undefined) enableTls(server, certificate);
   server.listen({ port, backlog: BACKLOG, ...(host === "::" ? {} : { host }) });
   await once(server, "listening");
   return { host, port: (server.address() as AddressInfo).port };
@@ -78,13 +77,13 @@ export async function closeGracefully(
   const { server } = listener;
   if (!server.listening) return;
   const closed = listener.close();
-  const sweep = setInterval(() => closeIdle(server, connections), IDLE_SWEEP_MS);
-  const force = setTimeout(() => cutAll(connections), graceMs);
+  const sweepTimer = setInterval(() => closeIdle(server, connections), IDLE_SWEEP_MS);
+  const forceTimer = setTimeout(() => destroyAll(connections), graceMs);
   try {
     await closed;
   } finally {
-    clearInterval(sweep);
-    clearTimeout(force);
+    clearInterval(sweepTimer);
+    clearTimeout(forceTimer);
     // Stops http.Server's connection-checking timer. The error that the server is already closed is ignored.
     server.close(() => undefined);
   }
@@ -100,16 +99,16 @@ export async function closeGracefully(
  * which it considers busy, and those without a parser, which it does not track.
  */
 function closeIdle(server: Server, connections: Connections): void {
-  let mayNodeClose = true;
+  let canCloseIdle = true;
   for (const socket of connections.all()) {
-    const { hasParser, isAnswering } = connectionState(socket);
-    if (socket.bytesRead === 0 || (!hasParser && !isAnswering)) socket.destroy();
-    else if (hasParser && (isAnswering || socket.writableLength > 0)) mayNodeClose = false;
+    const { hasParser, isFastPathBusy } = connectionState(socket);
+    if (socket.bytesRead === 0 || (!hasParser && !isFastPathBusy)) socket.destroy();
+    else if (hasParser && (isFastPathBusy || socket.writableLength > 0)) canCloseIdle = false;
   }
-  if (mayNodeClose) server.closeIdleConnections();
+  if (canCloseIdle) server.closeIdleConnections();
 }
 
-function cutAll(connections: Connections): void {
+function destroyAll(connections: Connections): void {
   for (const socket of connections.all()) socket.destroy();
 }
 
@@ -119,36 +118,36 @@ const IDLE_SWEEP_MS = 20;
  * An additional address on which a TLS port accepts plain HTTP. Its connections count toward the port's
  * limits.
  */
-export interface SideDoor {
+export interface PlaintextListener {
   readonly address: { readonly host: string; readonly port: number };
   /** `probes` restricts the listener to health probes and metrics. */
   readonly serves: "all" | "probes";
 }
 
 /** Call this after all `connection` listeners are registered, and before TLS is enabled. */
-export async function openSideDoors(
+export async function openPlaintextListeners(
   port: Listener<Server>,
-  { sideDoors = [], allowedHosts = [] }: Pick<PortOptions, "sideDoors" | "allowedHosts">,
+  { plaintextListeners = [], allowedHosts = [] }: Pick<PortOptions, "plaintextListeners" | "allowedHosts">,
 ): Promise<void> {
-  for (const { address, serves } of sideDoors) {
-    const hosts = new ServedHosts(address.host, allowedHosts);
-    port.sides.push(await openSideDoor(port.server, address, { serves, hosts }));
+  for (const { address, serves } of plaintextListeners) {
+    const hosts = new AllowedHosts(address.host, allowedHosts);
+    port.secondaries.push(await openPlaintextListener(port.server, address, { serves, hosts }));
   }
 }
 
-async function openSideDoor(
+async function openPlaintextListener(
   server: Server,
-  { host, port }: SideDoor["address"],
-  sideDoor: NonNullable<ConnectionState["sideDoor"]>,
+  { host, port }: PlaintextListener["address"],
+  listenerInfo: NonNullable<ConnectionState["plaintextListener"]>,
 ): Promise<Listener> {
   const listeners = server.listeners("connection") as ((socket: Socket) => void)[];
-  const door = net.createServer({ allowHalfOpen: true, noDelay: true }, (socket) => {
-    connectionState(socket).sideDoor = sideDoor;
-    for (const takeIn of listeners) takeIn.call(server, socket);
+  const plaintextServer = net.createServer({ allowHalfOpen: true, noDelay: true }, (socket) => {
+    connectionState(socket).plaintextListener = listenerInfo;
+    for (const onConnection of listeners) onConnection.call(server, socket);
   });
-  door.listen({ port, backlog: BACKLOG, ...(host === "::" ? {} : { host }) });
-  await once(door, "listening");
-  return new Listener(door, { allowHalfOpen: true });
+  plaintextServer.listen({ port, backlog: BACKLOG, ...(host === "::" ? {} : { host }) });
+  await once(plaintextServer, "listening");
+  return new Listener(plaintextServer, { allowHalfOpen: true });
 }
 
 /**
@@ -156,32 +155,37 @@ async function openSideDoor(
  * receive the TLS socket before its handshake, so the limits on idle and slow clients also apply to
  * handshakes.
  */
-function speakTls(server: Server, certificate: Certificate): void {
+function enableTls(server: Server, certificate: Certificate): void {
   const listeners = server.listeners("connection") as ((socket: Socket) => void)[];
   server.removeAllListeners("connection");
   server.on("connection", (socket) => {
-    const secure = acceptTls(socket, { ...showing(certificate), ALPNProtocols: ["http/1.1"] });
-    for (const takeIn of listeners) takeIn.call(server, secure);
+    const secure = acceptTls(socket, { ...tlsOptionsFor(certificate), ALPNProtocols: ["http/1.1"] });
+    for (const onConnection of listeners) onConnection.call(server, secure);
   });
 }
 
 interface ShutdownSteps {
   /** Makes the readiness probe fail. */
-  readonly becomeUnready: () => void;
+  readonly markNotReady: () => void;
   /** How long to keep serving after that. */
-  readonly serveMs: number;
+  readonly delayMs: number;
   /** Stops accepting connections and finishes in-flight requests, within its own grace period. */
   readonly stopClients: () => Promise<void>;
   /**
    * Closes peer connections, storage and the ring, in order. The admin port closes last, so that probes keep
    * working.
    */
-  readonly closeRest: () => Promise<void>;
+  readonly closeRemaining: () => Promise<void>;
 }
 
+/**
+ * Stops a node without failing client requests. Closing the port first would drop requests already sent to
+ * it, so the node fails its readiness probe and keeps serving until load balancers and peers have noticed.
+ * It then drains in-flight requests, and only then closes what they depend on.
+ */
 export async function shutDownGracefully(steps: ShutdownSteps): Promise<void> {
-  steps.becomeUnready();
-  await new Promise((resolve) => setTimeout(resolve, steps.serveMs));
+  steps.markNotReady();
+  await new Promise((resolve) => setTimeout(resolve, steps.delayMs));
   await steps.stopClients();
-  await steps.closeRest();
+  await steps.closeRemaining();
 }

@@ -2,34 +2,33 @@ import type { IncomingHttpHeaders, IncomingMessage } from "node:http";
 import {
   ATTEMPT_HEADER,
   MAX_BUCKET_BYTES,
-  CONTENT_TYPE_DEFAULT,
+  DEFAULT_CONTENT_TYPE,
   MAX_CONTENT_TYPE_LENGTH,
   CONTEXT_HEADER,
   MAX_CONTEXT_HEADER_LENGTH,
   FAILED_CONTEXT_HEADER,
   MAX_KEY_BYTES,
-  NOTHING_SEEN,
+  EMPTY_CONTEXT_TOKEN,
   REQUEST_ID_HEADER,
   MAX_TTL_SECONDS,
 } from "../../common/api/http.ts";
 import type {
-  AskedTimeToLive,
-  KeyOfBucket,
+  RequestedTimeToLive,
+  BucketKey,
   PageRequest,
   PutRequest,
   RequestOptions,
 } from "../core/coordinator/types.ts";
-import { endOfShare } from "../core/ring/ring.ts";
+import { endOfShard } from "../core/ring/ring.ts";
 import { HttpError, type BadRequestCode } from "./errors.ts";
 
 /**
  * Parsers for the target, query and headers of key-value requests. They throw HttpError for invalid input.
  */
 
-
 const PREFIX = "/v1/kv/";
 
-interface KvTarget extends KeyOfBucket {
+interface KvTarget extends BucketKey {
   /** The text after the question mark, or "" if there is none. */
   readonly query: string;
 }
@@ -47,23 +46,23 @@ export function isKvTarget(target: string): boolean {
  * and reject `%ff`.
  */
 export function parseKvTarget(target: string): KvTarget {
-  const mark = target.indexOf("?", PREFIX.length);
-  const path = mark === -1 ? target : target.slice(0, mark);
+  const queryStart = target.indexOf("?", PREFIX.length);
+  const path = queryStart === -1 ? target : target.slice(0, queryStart);
   const slash = path.indexOf("/", PREFIX.length);
   if (slash === -1 || path.indexOf("/", slash + 1) !== -1) {
     throw new HttpError(
       404,
       "not_found",
-      "expected /v1/kv/{bucket}/{key}; write a slash inside a key as %2F",
+      "expected /v1/kv/{bucket}/{key}; encode a slash inside a key as %2F",
     );
   }
   const bucket = decodeSegment(path.slice(PREFIX.length, slash), bucketRules);
   const key = decodeSegment(path.slice(slash + 1), keyRules);
-  return { bucket, key, query: mark === -1 ? "" : target.slice(mark + 1) };
+  return { bucket, key, query: queryStart === -1 ? "" : target.slice(queryStart + 1) };
 }
 
 /** Parses `{bucket}/{key}`, as used by admin routes and batches. */
-export function parseBucketAndKey(path: string): KeyOfBucket {
+export function parseBucketAndKey(path: string): BucketKey {
   const { bucket, key } = parseKvTarget(PREFIX + path);
   return { bucket, key };
 }
@@ -85,51 +84,55 @@ const keyRules: SegmentRules = { code: "invalid_key", name: "key", maxBytes: MAX
 const prefixRules: SegmentRules = { code: "invalid_query", name: "prefix", maxBytes: MAX_KEY_BYTES };
 
 /** Printable ASCII except `#`, which would start a fragment. A request target must not have one. */
-const PLAIN = /^[\x21\x22\x24-\x7e]*$/;
+const PRINTABLE = /^[\x21\x22\x24-\x7e]*$/;
 
 function decodeSegment(text: string, rules: SegmentRules): Uint8Array {
-  if (text.length === 0) throw new HttpError(400, rules.code, `the ${rules.name} is empty`);
+  if (text.length === 0) throw new HttpError(400, rules.code, `the ${rules.name} must not be empty`);
   if (text.length > 3 * rules.maxBytes) throw tooLong(rules);
-  if (!PLAIN.test(text)) {
-    const message = `the ${rules.name} has a byte that must be percent-encoded (not printable ASCII, or #)`;
+  if (!PRINTABLE.test(text)) {
+    const message = `the ${rules.name} contains a byte that must be percent-encoded (# or outside printable ASCII)`;
     throw new HttpError(400, rules.code, message);
   }
   const bytes = Buffer.allocUnsafe(text.length);
   const length = text.includes("%") ? percentDecode(text, bytes) : bytes.write(text, "latin1");
   if (length === -1) {
-    throw new HttpError(400, rules.code, `the ${rules.name} has a % that two hex digits do not follow`);
+    throw new HttpError(
+      400,
+      rules.code,
+      `the ${rules.name} contains a % that is not followed by two hex digits`,
+    );
   }
   if (length > rules.maxBytes) throw tooLong(rules);
   return length === bytes.length ? bytes : bytes.subarray(0, length);
 }
 
 /** Returns the number of bytes written, or −1 for a malformed escape. */
-function percentDecode(text: string, into: Uint8Array): number {
+function percentDecode(text: string, output: Uint8Array): number {
   let length = 0;
   for (let i = 0; i < text.length; i++) {
-    const unit = text.charCodeAt(i);
-    if (unit !== 0x25) {
-      into[length++] = unit;
+    const charCode = text.charCodeAt(i);
+    if (charCode !== 0x25) {
+      output[length++] = charCode;
       continue;
     }
     const high = hexDigit(text.charCodeAt(i + 1));
     const low = hexDigit(text.charCodeAt(i + 2));
     if (high === -1 || low === -1) return -1;
-    into[length++] = high * 16 + low;
+    output[length++] = high * 16 + low;
     i += 2;
   }
   return length;
 }
 
 /** `charCode` is NaN past the end of the string. */
-function hexDigit(unit: number): number {
-  if (unit >= 0x30 && unit <= 0x39) return unit - 0x30;
-  const lower = unit | 0x20;
+function hexDigit(charCode: number): number {
+  if (charCode >= 0x30 && charCode <= 0x39) return charCode - 0x30;
+  const lower = charCode | 0x20;
   return lower >= 0x61 && lower <= 0x66 ? lower - 0x57 : -1;
 }
 
 function tooLong({ code, name, maxBytes }: SegmentRules): HttpError {
-  return new HttpError(400, code, `the ${name} is longer than ${maxBytes} bytes`);
+  return new HttpError(400, code, `the ${name} exceeds the limit of ${maxBytes} bytes`);
 }
 
 /**
@@ -140,12 +143,12 @@ function tooLong({ code, name, maxBytes }: SegmentRules): HttpError {
  */
 interface KvQuery {
   readonly options: RequestOptions;
-  readonly timeToLive: AskedTimeToLive;
+  readonly timeToLive: RequestedTimeToLive;
   /** For a put, the time at which the value was originally written. */
   readonly modifiedMs?: number | undefined;
 }
 
-const noQuery: KvQuery = {
+const EMPTY_QUERY: KvQuery = {
   options: { r: undefined, w: undefined, pr: undefined, pw: undefined, timeoutMs: undefined },
   timeToLive: {},
 };
@@ -157,9 +160,9 @@ type Writable<T> = { -readonly [K in keyof T]: T[K] };
 
 /** The timeout is clamped to `maxTimeoutMs`. */
 export function parseKvQuery(query: string, maxTimeoutMs: number): KvQuery {
-  if (query === "") return noQuery;
-  const options: Writable<RequestOptions> = { ...noQuery.options };
-  const timeToLive: Writable<AskedTimeToLive> = {};
+  if (query === "") return EMPTY_QUERY;
+  const options: Writable<RequestOptions> = { ...EMPTY_QUERY.options };
+  const timeToLive: Writable<RequestedTimeToLive> = {};
   let modifiedMs: number | undefined;
   for (const part of query.split("&")) {
     const equals = part.indexOf("=");
@@ -167,44 +170,45 @@ export function parseKvQuery(query: string, maxTimeoutMs: number): KvQuery {
     const text = equals === -1 ? "" : part.slice(equals + 1);
     if (name === "ttl_s" || name === "max_age_s") {
       const field = name === "ttl_s" ? "ttlMs" : "maxAgeMs";
-      if (timeToLive[field] !== undefined) throw new HttpError(400, "invalid_ttl", `${name} is given twice`);
+      if (timeToLive[field] !== undefined)
+        throw new HttpError(400, "invalid_ttl", `${name} is specified more than once`);
       const seconds = parseInteger(text);
       if (seconds === undefined || seconds > MAX_TTL_SECONDS)
-        throw new HttpError(400, "invalid_ttl", `${name} is not an integer from 0 to ${MAX_TTL_SECONDS}`);
+        throw new HttpError(400, "invalid_ttl", `${name} must be an integer from 0 to ${MAX_TTL_SECONDS}`);
       timeToLive[field] = 1_000 * seconds;
       continue;
     }
     if (name === "modified_ms") {
       if (modifiedMs !== undefined || !parseInteger(text))
-        throw invalid("modified_ms is not one time, in milliseconds since 1970");
+        throw invalid("modified_ms must be a single timestamp, in milliseconds since the Unix epoch");
       modifiedMs = Number(text);
       continue;
     }
-    const field = fieldOf(name);
+    const field = optionName(name);
     if (field === undefined) {
       const known = "r, w, pr, pw, timeout_ms, ttl_s, max_age_s, modified_ms";
       throw new HttpError(
         400,
         "invalid_query",
-        `unknown query parameter ${quoted(name)}; known are ${known}`,
+        `unknown query parameter ${quoted(name)}; valid parameters are ${known}`,
       );
     }
     const code: BadRequestCode = field === "timeoutMs" ? "invalid_timeout" : "invalid_quorum";
-    if (options[field] !== undefined) throw new HttpError(400, code, `${name} is given twice`);
+    if (options[field] !== undefined) throw new HttpError(400, code, `${name} is specified more than once`);
     const value = parseInteger(text);
     if (value === undefined || value < 1 || (field !== "timeoutMs" && value > MAX_QUORUM)) {
       const range =
         field === "timeoutMs"
-          ? "a whole number of milliseconds from 1"
+          ? "a positive integer number of milliseconds"
           : `an integer from 1 to ${MAX_QUORUM}`;
-      throw new HttpError(400, code, `${name} is not ${range}`);
+      throw new HttpError(400, code, `${name} must be ${range}`);
     }
     options[field] = field === "timeoutMs" ? Math.min(value, maxTimeoutMs) : value;
   }
   return { options, timeToLive, modifiedMs };
 }
 
-function fieldOf(name: string): keyof RequestOptions | undefined {
+function optionName(name: string): keyof RequestOptions | undefined {
   switch (name) {
     case "r":
     case "w":
@@ -237,20 +241,20 @@ const BASE64URL = /^[A-Za-z0-9_-]+$/;
 /** The attempt number of a write, and the context that an earlier, failed attempt returned. */
 export type Attempt = Pick<PutRequest, "attempt" | "failedContext">;
 
-export function attemptOf(headers: IncomingHttpHeaders): Attempt {
+export function parseAttempt(headers: IncomingHttpHeaders): Attempt {
   const attempt = headers["x-dynamo-attempt"] as string | undefined;
-  const failedContext = contextOf(headers, FAILED_CONTEXT_HEADER);
+  const failedContext = parseContext(headers, FAILED_CONTEXT_HEADER);
   if (attempt === undefined || attempt === "1") {
     if (failedContext === undefined) return { attempt: 1 };
-    const message = `${FAILED_CONTEXT_HEADER} needs ${ATTEMPT_HEADER}, from 2 on`;
+    const message = `${FAILED_CONTEXT_HEADER} requires an ${ATTEMPT_HEADER} of 2 or more`;
     throw new HttpError(400, "invalid_attempt", message);
   }
   if (!ATTEMPT.test(attempt)) {
-    const message = `${ATTEMPT_HEADER} is not a number from 1 to 999: the first attempt of a write is 1`;
+    const message = `${ATTEMPT_HEADER} must be an integer from 1 to 999, where 1 is the first attempt of a write`;
     throw new HttpError(400, "invalid_attempt", message);
   }
   if (headers["x-dynamo-request-id"] !== undefined) return { attempt: Number(attempt), failedContext };
-  const message = `${ATTEMPT_HEADER} needs ${REQUEST_ID_HEADER}: send the id of the first attempt again`;
+  const message = `${ATTEMPT_HEADER} requires ${REQUEST_ID_HEADER}: reuse the ID of the first attempt`;
   throw new HttpError(400, "invalid_attempt", message);
 }
 
@@ -258,20 +262,20 @@ export function attemptOf(headers: IncomingHttpHeaders): Attempt {
 export const NO_CONTEXT = new Uint8Array(0);
 
 /** Returns the signed context, or undefined if the client sent none. Only the encoding is validated here. */
-export function contextOf(
+export function parseContext(
   headers: IncomingHttpHeaders,
   name: typeof CONTEXT_HEADER | typeof FAILED_CONTEXT_HEADER = CONTEXT_HEADER,
 ): Uint8Array | undefined {
   const text = headers[name.toLowerCase()] as string | undefined;
   if (text === undefined) return undefined;
-  if (text === NOTHING_SEEN) return NO_CONTEXT;
+  if (text === EMPTY_CONTEXT_TOKEN) return NO_CONTEXT;
   if (text.length > MAX_CONTEXT_HEADER_LENGTH) {
-    throw invalidContext(name, `is longer than ${MAX_CONTEXT_HEADER_LENGTH} characters`);
+    throw invalidContext(name, `exceeds the limit of ${MAX_CONTEXT_HEADER_LENGTH} characters`);
   }
   if (!BASE64URL.test(text) || text.length % 4 === 1 || hasStrayBits(text)) {
     throw invalidContext(
       name,
-      "is not base64url without padding; send back exactly what a get answered, or leave it out",
+      "must be unpadded base64url; send exactly what a get returned, or omit the header",
     );
   }
   return Buffer.from(text, "base64url");
@@ -292,23 +296,23 @@ function invalidContext(name: string, reason: string): HttpError {
   return new HttpError(400, "invalid_context", `${name} ${reason}`);
 }
 
-export function contentTypeOf({ headers, rawHeaders }: HeadersAsSent): string {
+export function parseContentType({ headers, rawHeaders }: RequestHeaders): string {
   const type = headers["content-type"];
-  if (type === undefined || type === "") return CONTENT_TYPE_DEFAULT;
+  if (type === undefined || type === "") return DEFAULT_CONTENT_TYPE;
   // Duplicate headers are joined with a comma, but a parameter in a single header may also contain one.
-  if (type.includes(",") && countOf("content-type", rawHeaders) > 1)
-    throw new HttpError(400, "invalid_content_type", "Content-Type is given twice");
+  if (type.includes(",") && countHeaders("content-type", rawHeaders) > 1)
+    throw new HttpError(400, "invalid_content_type", "Content-Type is specified more than once");
   if (CONTENT_TYPE.test(type)) return type;
   const rule = `at most ${MAX_CONTENT_TYPE_LENGTH} printable ASCII characters`;
-  throw new HttpError(400, "invalid_content_type", `Content-Type is not ${rule}`);
+  throw new HttpError(400, "invalid_content_type", `Content-Type must be ${rule}`);
 }
 
-interface HeadersAsSent extends Pick<IncomingMessage, "headers"> {
+interface RequestHeaders extends Pick<IncomingMessage, "headers"> {
   readonly rawHeaders: readonly string[];
 }
 
 /** `rawHeaders` alternates names and values. */
-function countOf(name: string, rawHeaders: readonly string[]): number {
+function countHeaders(name: string, rawHeaders: readonly string[]): number {
   return rawHeaders.filter((text, i) => i % 2 === 0 && text.toLowerCase() === name).length;
 }
 
@@ -318,7 +322,7 @@ function countOf(name: string, rawHeaders: readonly string[]): number {
  */
 export type PageTarget = Omit<PageRequest, "reservation">;
 
-const LIMIT_DEFAULT = 1_000;
+const DEFAULT_LIMIT = 1_000;
 const MAX_LIMIT = 10_000;
 const MAX_LIMIT_WITH_VALUES = 1_000;
 const MAX_SEGMENTS = 1_024;
@@ -351,72 +355,77 @@ export function isPageRequest({
 /** `target` must satisfy `isPageRequest`. The timeout is clamped to `maxTimeoutMs`. */
 export function parsePageTarget(target: string, maxTimeoutMs: number): PageTarget {
   const [, bucket, query = ""] = PAGE.exec(target)!;
-  const given = parametersOf(query, bucket === undefined ? SCAN_PARAMETERS : LIST_PARAMETERS);
-  const text = (name: Parameter): string | undefined => given.get(name);
-  const ofCore = (["r", "timeout_ms"] as const).filter((name) => given.has(name));
-  const core = parseKvQuery(ofCore.map((name) => `${name}=${text(name)}`).join("&"), maxTimeoutMs);
+  const params = parseParameters(query, bucket === undefined ? SCAN_PARAMETERS : LIST_PARAMETERS);
+  const text = (name: Parameter): string | undefined => params.get(name);
+  const kvParamNames = (["r", "timeout_ms"] as const).filter((name) => params.has(name));
+  const kvQuery = parseKvQuery(kvParamNames.map((name) => `${name}=${text(name)}`).join("&"), maxTimeoutMs);
   const bucketText = bucket ?? text("bucket");
-  const named = bucketText === undefined ? undefined : decodeSegment(bucketText, bucketRules);
+  const bucketName = bucketText === undefined ? undefined : decodeSegment(bucketText, bucketRules);
   const prefix = decodePrefix(text("prefix") ?? "");
   const values = text("values") ?? "true";
-  if (values !== "true" && values !== "false") throw invalid("values is neither true nor false");
-  const shows = bucket !== undefined ? "keys" : values === "true" ? "records" : "outlines";
-  const limit = numberIn(given, "limit", { most: shows === "records" ? MAX_LIMIT_WITH_VALUES : MAX_LIMIT });
-  const place = placeOf(given);
-  const { options } = core;
-  return { bucket: named, prefix, ...place, limit: limit ?? LIMIT_DEFAULT, shows, options };
+  if (values !== "true" && values !== "false") throw invalid("values must be true or false");
+  const projection = bucket !== undefined ? "keys" : values === "true" ? "records" : "metadata";
+  const limit = parseIntegerParam(params, "limit", {
+    max: projection === "records" ? MAX_LIMIT_WITH_VALUES : MAX_LIMIT,
+  });
+  const cursor = parseCursor(params);
+  const { options } = kvQuery;
+  return { bucket: bucketName, prefix, ...cursor, limit: limit ?? DEFAULT_LIMIT, projection, options };
 }
 
 /**
  * Returns the raw values by name. Unknown names are rejected, because ignoring a typo would change the
  * results.
  */
-function parametersOf(query: string, known: readonly Parameter[]): Map<Parameter, string> {
-  const given = new Map<Parameter, string>();
+function parseParameters(query: string, known: readonly Parameter[]): Map<Parameter, string> {
+  const params = new Map<Parameter, string>();
   for (const part of query === "" ? [] : query.split("&")) {
     const equals = part.indexOf("=");
     const text = equals === -1 ? part : part.slice(0, equals);
     const name = known.find((each) => each === text);
     if (name === undefined)
-      throw invalid(`unknown query parameter ${quoted(text)}; known are ${known.join(", ")}`);
-    if (given.has(name)) throw invalid(`${name} is given twice`);
+      throw invalid(`unknown query parameter ${quoted(text)}; valid parameters are ${known.join(", ")}`);
+    if (params.has(name)) throw invalid(`${name} is specified more than once`);
     const value = equals === -1 ? "" : part.slice(equals + 1);
     // A plus is ambiguous: it means a space in a form, but a literal plus in a path.
-    if (value.includes("+")) throw invalid(`${name} has a +: write %20 for a space, or %2B for a plus`);
-    given.set(name, value);
+    if (value.includes("+"))
+      throw invalid(`${name} contains an ambiguous +: use %20 for a space, or %2B for a plus`);
+    params.set(name, value);
   }
-  return given;
+  return params;
 }
 
-function placeOf(given: ReadonlyMap<Parameter, string>): Pick<PageRequest, "after" | "segment"> {
-  const of = numberIn(given, "segments", { most: MAX_SEGMENTS });
-  if ((of === undefined) !== !given.has("segment")) throw invalid("segment and segments need each other");
-  const index = numberIn(given, "segment", { least: 0, most: (of ?? 1) - 1 });
+function parseCursor(params: ReadonlyMap<Parameter, string>): Pick<PageRequest, "after" | "segment"> {
+  const of = parseIntegerParam(params, "segments", { max: MAX_SEGMENTS });
+  if ((of === undefined) !== !params.has("segment"))
+    throw invalid("segment and segments must be specified together");
+  const index = parseIntegerParam(params, "segment", { min: 0, max: (of ?? 1) - 1 });
   const segment = of === undefined || index === undefined ? undefined : { index, of };
-  const token = given.get("after");
+  const token = params.get("after");
   if (token === undefined) return { after: undefined, segment };
-  if (!TOKEN.test(token)) throw invalid("after is not the `next` of an earlier page");
+  if (!CURSOR.test(token)) throw invalid("after must be the `next` value of an earlier page");
   const after = Buffer.from(token, "hex");
-  if (segment !== undefined && !isIn(segment, after)) throw invalid("after is the `next` of another segment");
+  if (segment !== undefined && !isInSegment(segment, after))
+    throw invalid("after belongs to a different segment");
   return { after, segment };
 }
 
-function isIn({ index, of }: NonNullable<PageRequest["segment"]>, position: Buffer): boolean {
-  return position.compare(endOfShare(index - 1, of)) > 0 && position.compare(endOfShare(index, of)) <= 0;
+function isInSegment({ index, of }: NonNullable<PageRequest["segment"]>, position: Buffer): boolean {
+  return position.compare(endOfShard(index - 1, of)) > 0 && position.compare(endOfShard(index, of)) <= 0;
 }
 
-const TOKEN = /^[0-9a-f]{32}$/;
+const CURSOR = /^[0-9a-f]{32}$/;
 
-function numberIn(
-  given: ReadonlyMap<Parameter, string>,
+function parseIntegerParam(
+  params: ReadonlyMap<Parameter, string>,
   name: Parameter,
-  { least = 1, most }: { least?: number; most: number },
+  { min = 1, max }: { min?: number; max: number },
 ): number | undefined {
-  const text = given.get(name);
+  const text = params.get(name);
   if (text === undefined) return undefined;
   const value = parseInteger(text);
-  if (value !== undefined && value >= least && value <= most) return value;
-  throw invalid(`${name} is not an integer from ${least} to ${most}`);
+  if (value !== undefined && value >= min && value <= max) return value;
+  throw invalid(`${name} must be an integer from ${min} to ${max}`);
 }
 
 function invalid(message: string): HttpError {

@@ -3,7 +3,7 @@ import type { IncomingHttpHeaders, IncomingMessage, ServerResponse } from "node:
 import type { Duplex } from "node:stream";
 import { isLoopback } from "../../common/api/deployment.ts";
 import { CONTEXT_HEADER, REQUEST_ID_HEADER, MAX_REQUEST_ID_LENGTH } from "../../common/api/http.ts";
-import type { Access, Caller } from "../core/auth/acl.ts";
+import type { Access, Principal } from "../core/auth/acl.ts";
 import type { Reservation } from "../core/memory-budget.ts";
 import { OverloadedError } from "../server/admission.ts";
 import { HttpError } from "./errors.ts";
@@ -14,14 +14,13 @@ import { MAX_DRAINED_BYTES, MAX_HEADERS } from "./limits.ts";
  * header validation and reading bodies.
  */
 
-
 /** The cached result of a successful authentication. */
-interface RememberedSignIn {
+interface CachedAuth {
   /** The complete Authorization header. */
   readonly authorization: string;
   /** The ACL that was in effect. The credentials are verified again when it changes. */
   readonly access: Access;
-  readonly caller: Caller;
+  readonly principal: Principal;
   /** On the `performance.now()` clock. */
   readonly untilMs: number;
 }
@@ -33,14 +32,14 @@ export class ConnectionState {
    * For each unflushed response: the callback to run when it is flushed or the connection closes, and the
    * time at which it was written. See request-context.ts.
    */
-  readonly leaving = new Map<() => void, number>();
+  readonly unflushed = new Map<() => void, number>();
 
   /** The number of requests that Node's parser has read. `last` is the most recent one, with its response. */
   requests = 0;
   /**
    * When the last request arrived through either parser, or when the client connected if it has sent none.
    */
-  heardMs = performance.now();
+  lastActiveMs = performance.now();
   last: { readonly request: IncomingMessage; readonly response: ServerResponse } | undefined;
   /** False until the fast path attaches Node's parser to the connection (fast-path.ts). */
   hasParser = true;
@@ -48,23 +47,23 @@ export class ConnectionState {
    * Set if the connection arrived through a plaintext listener instead of the port's main address
    * (listen.ts).
    */
-  sideDoor: { readonly serves: "all" | "probes"; readonly hosts: ServedHosts } | undefined;
+  plaintextListener: { readonly serves: "all" | "probes"; readonly hosts: AllowedHosts } | undefined;
   /** The last Host header that was accepted. */
-  servedHost: string | undefined;
+  acceptedHost: string | undefined;
   /** The last valid credentials. */
-  signIn: RememberedSignIn | undefined;
+  cachedAuth: CachedAuth | undefined;
   /** Aborts the body that is being read. Node.js does not notify the reader when a response is sent early. */
-  cutBody: ((why: "cut_short" | "insufficient_capacity") => void) | undefined;
+  abortBody: ((reason: "aborted" | "insufficient_capacity") => void) | undefined;
   /** The input is malformed, so the start of the next request is unknown and the connection must close. */
-  isBroken = false;
+  isMalformed = false;
   /** The fast path is serving a request whose response has not been flushed yet (fast-path.ts). */
-  isAnswering = false;
+  isFastPathBusy = false;
   /** The memory reservation of the last admitted request. It is released when the response is flushed. */
   reservation: Pick<Reservation, "grow"> | undefined;
 
-  found(request: IncomingMessage, response: ServerResponse): void {
+  recordRequest(request: IncomingMessage, response: ServerResponse): void {
     this.requests += 1;
-    this.heardMs = performance.now();
+    this.lastActiveMs = performance.now();
     this.last = { request, response };
   }
 }
@@ -91,7 +90,7 @@ export class Pipeline {
   #running = 0;
   /** Whether the running request is a write, which runs alone. */
   #exclusive = false;
-  readonly #waiting: Place[] = [];
+  readonly #waiting: PipelineEntry[] = [];
 
   /** The number of running and waiting requests. */
   get length(): number {
@@ -99,45 +98,45 @@ export class Pipeline {
   }
 
   /** Call this when a request's headers have been read, without waiting for its body. */
-  enter(isSafe: boolean): Place {
-    const place = new Place(isSafe);
-    if (this.#waiting.length === 0 && this.#fits(place)) this.#admit(place);
-    else this.#waiting.push(place);
-    return place;
+  enter(isSafe: boolean): PipelineEntry {
+    const entry = new PipelineEntry(isSafe);
+    if (this.#waiting.length === 0 && this.#canRun(entry)) this.#admit(entry);
+    else this.#waiting.push(entry);
+    return entry;
   }
 
   /** Call exactly once per entry, when its response has been sent or the request is abandoned. */
-  leave(place: Place): void {
-    if (place.isFirst) {
+  leave(entry: PipelineEntry): void {
+    if (entry.isRunning) {
       this.#running -= 1;
       this.#exclusive = false;
     } else {
-      this.#waiting.splice(this.#waiting.lastIndexOf(place), 1);
+      this.#waiting.splice(this.#waiting.lastIndexOf(entry), 1);
     }
-    while (this.#waiting.length > 0 && this.#fits(this.#waiting[0]!)) {
+    while (this.#waiting.length > 0 && this.#canRun(this.#waiting[0]!)) {
       const next = this.#waiting.shift()!;
       this.#admit(next);
-      next.begin?.();
+      next.onStart?.();
     }
   }
 
-  #fits({ isSafe }: Place): boolean {
+  #canRun({ isSafe }: PipelineEntry): boolean {
     return this.#running === 0 || (isSafe && !this.#exclusive);
   }
 
-  #admit(place: Place): void {
-    place.isFirst = true;
+  #admit(entry: PipelineEntry): void {
+    entry.isRunning = true;
     this.#running += 1;
-    this.#exclusive = !place.isSafe;
+    this.#exclusive = !entry.isSafe;
   }
 }
 
-export class Place {
+export class PipelineEntry {
   readonly isSafe: boolean;
   /** True when no earlier request blocks this one. */
-  isFirst = false;
+  isRunning = false;
   /** Called when the entry starts running. Set only if it had to wait. */
-  begin: (() => void) | undefined;
+  onStart: (() => void) | undefined;
 
   constructor(isSafe: boolean) {
     this.isSafe = isSafe;
@@ -158,13 +157,13 @@ export function isSafeMethod(method: string): boolean {
  * Neither does a node with configured names, because it may run in a container whose ports are published on a
  * loopback address.
  */
-export class ServedHosts {
-  readonly #isOpen: boolean;
+export class AllowedHosts {
+  readonly #allowsAny: boolean;
   readonly #names: ReadonlySet<string>;
 
   /** `listen` is the listen address. `names` are accepted in addition to IP addresses and localhost. */
   constructor(listen: string, names: readonly string[] = []) {
-    this.#isOpen = !isLoopback(listen) && names.length === 0;
+    this.#allowsAny = !isLoopback(listen) && names.length === 0;
     this.#names = new Set(names.map((name) => name.toLowerCase()));
   }
 
@@ -175,11 +174,15 @@ export class ServedHosts {
   check(host: string): void {
     const name = HOST.exec(host)?.[1]?.toLowerCase();
     if (name === undefined)
-      throw new HttpError(400, "invalid_request", "the Host header is not one host and port");
-    if (this.#isOpen || OWN_NAME.test(name) || this.#names.has(name)) return;
+      throw new HttpError(
+        400,
+        "invalid_request",
+        "the Host header must be a single host with an optional port",
+      );
+    if (this.#allowsAny || LOCAL_HOST.test(name) || this.#names.has(name)) return;
     const message =
-      `this node serves only this machine, and refuses the host name ${JSON.stringify(name.slice(0, 100))}. ` +
-      "Use localhost or an IP address, or allow the name with DYNAMOKV_ALLOWED_HOSTS.";
+      `host name ${JSON.stringify(name.slice(0, 100))} is not allowed on this node. Use localhost or ` +
+      "an IP address, or add the name to DYNAMOKV_ALLOWED_HOSTS.";
     throw new HttpError(421, "misdirected_request", message);
   }
 }
@@ -188,7 +191,7 @@ const HOST = /^(\[[0-9a-f:.]+\]|[a-z0-9._~!$&'()*+;=%-]*)(?::\d{0,5})?$/i;
 /**
  * IP addresses, and names that resolve to the loopback by definition (RFC 6761). No domain ends in a number.
  */
-const OWN_NAME = /^(?:\[.*\]|[\d.]+|(?:.*\.)?localhost\.?)$/;
+const LOCAL_HOST = /^(?:\[.*\]|[\d.]+|(?:.*\.)?localhost\.?)$/;
 
 /**
  * The validation that both ports apply to every request. Throws HttpError. Also rewrites an absolute-form
@@ -199,7 +202,7 @@ export function checkHead(
     readonly rawHeaders: readonly string[];
   },
   connection: ConnectionState,
-  hosts: ServedHosts,
+  hosts: AllowedHosts,
 ): void {
   if (request.rawHeaders.length > 2 * MAX_HEADERS) {
     // Node.js silently drops headers beyond its limit, and they could include a context, a precondition or a
@@ -209,27 +212,27 @@ export function checkHead(
   const { host } = request.headers;
   if (request.httpVersionMinor === 0 && request.headers["transfer-encoding"] !== undefined) {
     // An older proxy may have framed the body differently (RFC 9112, section 6.1).
-    throw new HttpError(400, "invalid_request", "HTTP/1.0 has no Transfer-Encoding");
+    throw new HttpError(400, "invalid_request", "Transfer-Encoding is not allowed in HTTP/1.0");
   }
   const { url = "" } = request;
-  if (!url.startsWith("/")) request.url = pathOf(url, host);
+  if (!url.startsWith("/")) request.url = toOriginForm(url, host);
   if (host === undefined) {
     if (request.httpVersionMinor === 0) return;
-    throw new HttpError(400, "invalid_request", "HTTP/1.1 needs a Host header");
+    throw new HttpError(400, "invalid_request", "HTTP/1.1 requires a Host header");
   }
-  if (host === connection.servedHost) return;
-  (connection.sideDoor?.hosts ?? hosts).check(host);
-  connection.servedHost = host;
+  if (host === connection.acceptedHost) return;
+  (connection.plaintextListener?.hosts ?? hosts).check(host);
+  connection.acceptedHost = host;
 }
 
 const ABSOLUTE = /^https?:\/\/([^/?#]+)(\/.*)?$/i;
 
 /** The target and Host must name the same server. Otherwise the client is treating this node as a proxy. */
-function pathOf(url: string, host: string | undefined): string {
+function toOriginForm(url: string, host: string | undefined): string {
   const [, authority, path = "/"] = ABSOLUTE.exec(url) ?? [];
   if (authority !== undefined && authority.toLowerCase() === host?.toLowerCase()) return path;
   const message =
-    "the request target must be a path, or a URL of the server that Host names; this is not a proxy";
+    "the request target must be a path, or a URL that matches the Host header; this server is not a proxy";
   throw new HttpError(400, "invalid_target", message);
 }
 
@@ -255,28 +258,28 @@ export function checkSupported(
   const id = headers["x-dynamo-request-id"] as string | undefined;
   if (id !== undefined && !REQUEST_ID.test(id)) {
     const rule = `1 to ${MAX_REQUEST_ID_LENGTH} printable ASCII characters without spaces`;
-    throw new HttpError(400, "invalid_request_id", `${REQUEST_ID_HEADER} is not ${rule}`);
+    throw new HttpError(400, "invalid_request_id", `${REQUEST_ID_HEADER} must be ${rule}`);
   }
   if (headers["if-match"] !== undefined && !isVersioned) throw unsupportedPrecondition("If-Match");
-  const known = headers["if-none-match"];
+  const ifNoneMatch = headers["if-none-match"];
   // If-None-Match is supported only on reads, and only with specific entity tags.
-  if (known !== undefined && (known === "*" || !isSafeMethod(method)))
+  if (ifNoneMatch !== undefined && (ifNoneMatch === "*" || !isSafeMethod(method)))
     throw unsupportedPrecondition("If-None-Match");
   if (headers["if-unmodified-since"] !== undefined) throw unsupportedPrecondition("If-Unmodified-Since");
   if (headers["content-range"] !== undefined) {
-    throw new HttpError(400, "invalid_request", "Content-Range: a value is written whole");
+    throw new HttpError(400, "invalid_request", "Content-Range is not supported: send the complete value");
   }
   if (headers.expect !== undefined && headers.expect.toLowerCase() !== "100-continue") {
-    throw new HttpError(417, "expectation_failed", "the only expectation met is 100-continue");
+    throw new HttpError(417, "expectation_failed", "the only supported expectation is 100-continue");
   }
   const coding = headers["transfer-encoding"];
   if (coding !== undefined && coding.toLowerCase() !== "chunked") {
-    throw new HttpError(400, "encoding_unsupported", "the only Transfer-Encoding accepted is chunked");
+    throw new HttpError(400, "encoding_unsupported", "the only supported Transfer-Encoding is chunked");
   }
   const encoding = headers["content-encoding"];
   if (encoding !== undefined && encoding.toLowerCase() !== "identity") {
     const message =
-      "Content-Encoding is not supported: send the bytes without it, or name the encoding in Content-Type";
+      "Content-Encoding is not supported: omit the header, or indicate the encoding in Content-Type";
     throw new HttpError(415, "encoding_unsupported", message);
   }
   // An upgrade to HTTP/2 (offered by curl --http2 and Java) can be ignored. Any other protocol must be
@@ -308,7 +311,7 @@ export function declaredLength(
     throw new HttpError(
       411,
       "length_required",
-      "a PUT needs Content-Length (0 for an empty value) or chunks",
+      "the request requires Content-Length (0 for an empty value) or chunked encoding",
     );
   }
   const bytes = Number(text);
@@ -317,7 +320,7 @@ export function declaredLength(
 }
 
 export function valueTooLarge(maxValueBytes: number): HttpError {
-  return new HttpError(413, "value_too_large", `the value is longer than ${maxValueBytes} bytes`);
+  return new HttpError(413, "value_too_large", `the value exceeds the limit of ${maxValueBytes} bytes`);
 }
 
 /** Whether the request has a body, which must be consumed before the next request on the connection. */
@@ -327,7 +330,8 @@ export function hasBody({ headers }: Pick<IncomingMessage, "headers">): boolean 
 }
 
 export function checkNoBody(request: Pick<IncomingMessage, "method" | "headers">): void {
-  if (hasBody(request)) throw new HttpError(400, "invalid_request", `${request.method} takes no body`);
+  if (hasBody(request))
+    throw new HttpError(400, "invalid_request", `this ${request.method} request must not have a body`);
 }
 
 /** The client disconnected or sent a malformed body. The handler must not respond. */
@@ -345,7 +349,7 @@ const EMPTY = new Uint8Array(0);
 /**
  * Chunks are merged at this count, because each has about 400 bytes of overhead and may hold a single byte.
  */
-const MAX_PIECES = 1_024;
+const MAX_CHUNKS = 1_024;
 
 /**
  * Reads a request body. A body that arrives in one chunk, the usual case, is not copied. Rejects with the
@@ -364,27 +368,30 @@ export function readBody(
       isSettled = true;
       chunks.length = 0;
       // If the next request is already being read, `abortBody` belongs to that request.
-      if (connection.cutBody === cut) connection.cutBody = undefined;
+      if (connection.abortBody === abort) connection.abortBody = undefined;
       if (result instanceof Error) reject(result);
       else resolve(result);
     };
-    const cut: ConnectionState["cutBody"] = (why) => {
-      if (!isSettled) settle(why === "insufficient_capacity" ? new OverloadedError("inflight_bytes") : new RequestAborted());
+    const abort: ConnectionState["abortBody"] = (reason) => {
+      if (!isSettled)
+        settle(
+          reason === "insufficient_capacity" ? new OverloadedError("inflight_bytes") : new RequestAborted(),
+        );
     };
-    connection.cutBody = cut;
+    connection.abortBody = abort;
     request.on("data", (chunk: Buffer) => {
       if (isSettled) return;
       length += chunk.length;
       chunks.push(chunk);
       reservation?.grow(chunk.length);
-      if (chunks.length === MAX_PIECES) chunks.splice(0, MAX_PIECES, Buffer.concat(chunks));
+      if (chunks.length === MAX_CHUNKS) chunks.splice(0, MAX_CHUNKS, Buffer.concat(chunks));
       if (length > maxBytes) settle(tooLarge());
-      else if (reservation?.isOver === true) cut("insufficient_capacity");
+      else if (reservation?.isExceeded === true) abort("insufficient_capacity");
     });
     request.on("end", () => {
       if (!isSettled) settle(chunks.length > 1 ? Buffer.concat(chunks, length) : (chunks[0] ?? EMPTY));
     });
-    request.on("close", () => cut("cut_short"));
+    request.on("close", () => abort("aborted"));
   });
 }
 
@@ -402,15 +409,15 @@ export function endAndLinger(
   text: string,
 ): void {
   response.write(text);
-  let bytesLeft = MAX_DRAINED_BYTES * 16;
+  let remainingBytes = MAX_DRAINED_BYTES * 16;
   const close = (): void => {
     clearTimeout(timer);
     response.end();
   };
   const timer = setTimeout(close, LINGER_MS);
   request.on("data", (chunk: Buffer) => {
-    bytesLeft -= chunk.length;
-    if (bytesLeft < 0) close();
+    remainingBytes -= chunk.length;
+    if (remainingBytes < 0) close();
   });
   request.once("end", close);
   request.once("close", close);

@@ -5,23 +5,23 @@ import {
   CONTEXT_HEADER,
   EXPIRES_HEADER,
   MODIFIED_HEADER,
-  NOTHING_SEEN,
+  EMPTY_CONTEXT_TOKEN,
   OWNERS_HEADER,
   REQUEST_ID_HEADER,
   SIBLINGS_TYPE,
 } from "../../common/api/http.ts";
 import type {
-  Failure,
-  ListedRecord,
+  RequestError,
+  ScannedRecord,
   PageResult,
   PageRequest,
   ReadResult,
   RenewResult,
-  ShownSibling,
+  VisibleSibling,
   WriteResult,
 } from "../core/coordinator/types.ts";
-import { failureAnswer, HttpError } from "./errors.ts";
-import type { Exchange } from "./exchange.ts";
+import { toErrorResponse, HttpError } from "./errors.ts";
+import type { RequestContext } from "./request-context.ts";
 
 /**
  * Converts coordinator results to HTTP responses. A read returns the context of all the siblings in its
@@ -29,24 +29,23 @@ import type { Exchange } from "./exchange.ts";
  * response provides what the client needs for its next write.
  */
 
-
 /**
  * Responds with 200 for one value, 300 for several and 404 for none. The 404 for a deleted key carries a
  * context. A client that accepts SIBLINGS_TYPE gets 200 and the siblings format in all three cases, and a
  * client whose If-None-Match matches gets 304.
  */
-export function answerRead(exchange: Exchange, outcome: ReadResult): void {
-  if (outcome.kind === "failed") {
-    answerFailure(exchange, outcome, false);
+export function sendReadResult(ctx: RequestContext, result: ReadResult): void {
+  if (result.kind === "failed") {
+    sendFailure(ctx, result, false);
     return;
   }
-  const { siblings, ownersAnswered, ownersTotal } = outcome;
-  const { accept, "if-none-match": known } = exchange.request.headers;
+  const { siblings, ownersResponded, ownersTotal } = result;
+  const { accept, "if-none-match": ifNoneMatch } = ctx.request.headers;
   const withText = accept !== undefined && accept.toLowerCase().includes(SIBLINGS_TYPE);
-  const context = outcome.context.length > 0 ? base64url(outcome.context) : withText ? NOTHING_SEEN : "";
-  const tag = tagOf(siblings);
-  const headers = [REQUEST_ID_HEADER, exchange.requestId, "Cache-Control", "no-store"];
-  headers.push("Vary", "Accept", "ETag", tag, OWNERS_HEADER, `${ownersAnswered}/${ownersTotal}`);
+  const context = result.context.length > 0 ? base64url(result.context) : withText ? EMPTY_CONTEXT_TOKEN : "";
+  const etag = computeEtag(siblings);
+  const headers = [REQUEST_ID_HEADER, ctx.requestId, "Cache-Control", "no-store"];
+  headers.push("Vary", "Accept", "ETag", etag, OWNERS_HEADER, `${ownersResponded}/${ownersTotal}`);
   if (context !== "") headers.push(CONTEXT_HEADER, context);
   const expiresAtMs = siblings.reduce(
     (earliest, { lifetime }) => Math.min(earliest, lifetime.expiresAtMs),
@@ -55,20 +54,20 @@ export function answerRead(exchange: Exchange, outcome: ReadResult): void {
   if (expiresAtMs < Infinity) headers.push(EXPIRES_HEADER, isoTime(expiresAtMs));
   const first = siblings[0];
   // Proxies may strip the tag's "W/" prefix.
-  if (known?.includes(tag.slice(2)) === true) {
-    exchange.end(304, headers);
+  if (ifNoneMatch?.includes(etag.slice(2)) === true) {
+    ctx.end(304, headers);
   } else if (withText || siblings.length > 1) {
-    const body = { siblings, context, ownersAnswered, ownersTotal, withText };
-    answerSiblings(exchange, withText ? 200 : 300, headers, body);
+    const body = { siblings, context, ownersResponded, ownersTotal, withText };
+    sendSiblings(ctx, withText ? 200 : 300, headers, body);
   } else if (first === undefined) {
-    exchange.endWithError({
+    ctx.endWithError({
       status: 404,
       code: "key_not_found",
       message: "no value is stored under this key",
       headers: headers.slice(4),
     });
   } else {
-    answerValue(exchange, headers, first);
+    sendValue(ctx, headers, first);
   }
 }
 
@@ -76,7 +75,7 @@ export function answerRead(exchange: Exchange, outcome: ReadResult): void {
  * An entity tag that changes exactly when the visible versions change. In the common case of a single version
  * the tag is its dot, which saves a hash on every read.
  */
-function tagOf(siblings: readonly ShownSibling[]): string {
+function computeEtag(siblings: readonly VisibleSibling[]): string {
   const [first] = siblings;
   if (first === undefined) return 'W/"none"';
   if (siblings.length === 1) return `W/"${first.dot.actor}.${first.dot.n}"`;
@@ -85,68 +84,68 @@ function tagOf(siblings: readonly ShownSibling[]): string {
 }
 
 /** A stored value is untrusted user data, so a browser must neither sniff its type nor execute it. */
-function answerValue(exchange: Exchange, headers: string[], sibling: ShownSibling): void {
+function sendValue(ctx: RequestContext, headers: string[], sibling: VisibleSibling): void {
   const { contentType, value, modifiedMs } = sibling;
   headers.push("Content-Type", contentType, "Content-Length", String(value.length));
   headers.push(MODIFIED_HEADER, isoTime(modifiedMs));
   headers.push("X-Content-Type-Options", "nosniff", "Content-Security-Policy", "sandbox");
-  exchange.end(200, headers, sibling.value);
+  ctx.end(200, headers, sibling.value);
 }
 
 /** If the values total more than this, the body is streamed. */
-export const MAX_ONE_TEXT_BYTES = 64 * 1024;
+export const MAX_BUFFERED_VALUE_BYTES = 64 * 1024;
 
-function answerSiblings(exchange: Exchange, status: number, headers: string[], body: SiblingsBody): void {
+function sendSiblings(ctx: RequestContext, status: number, headers: string[], body: SiblingsBody): void {
   headers.push("Content-Type", SIBLINGS_TYPE, "X-Content-Type-Options", "nosniff");
   let valueBytes = 0;
   for (const { value } of body.siblings) valueBytes += value.length;
-  if (valueBytes <= MAX_ONE_TEXT_BYTES) {
-    const text = [...siblingsText(body)].join("");
+  if (valueBytes <= MAX_BUFFERED_VALUE_BYTES) {
+    const text = [...serializeSiblings(body)].join("");
     headers.push("Content-Length", String(Buffer.byteLength(text)));
-    exchange.end(status, headers, text);
+    ctx.end(status, headers, text);
     return;
   }
   // The length of the escaped text is known only after generating it, and generating it twice would block the
   // event loop for too long. So a body with text uses chunked encoding.
   if (!body.withText) headers.push("Content-Length", String(siblingsLength(body)));
-  exchange.endInPieces(status, headers, siblingsText(body));
+  ctx.endStreaming(status, headers, serializeSiblings(body));
 }
 
-export function answerPage(
-  exchange: Exchange,
-  outcome: PageResult,
-  { shows }: Pick<PageRequest, "shows">,
+export function sendPage(
+  ctx: RequestContext,
+  result: PageResult,
+  { projection }: Pick<PageRequest, "projection">,
 ): void {
-  if (outcome.kind === "failed") {
-    answerFailure(exchange, outcome, false);
+  if (result.kind === "failed") {
+    sendFailure(ctx, result, false);
     return;
   }
-  const headers = [REQUEST_ID_HEADER, exchange.requestId, "Cache-Control", "no-store"];
+  const headers = [REQUEST_ID_HEADER, ctx.requestId, "Cache-Control", "no-store"];
   headers.push("Content-Type", "application/json", "X-Content-Type-Options", "nosniff");
-  if (shows !== "keys") {
-    exchange.endInPieces(200, headers, recordsText(outcome, { withValues: shows === "records" }));
+  if (projection !== "keys") {
+    ctx.endStreaming(200, headers, serializeRecords(result, { withValues: projection === "records" }));
     return;
   }
-  const text = keysText(outcome);
+  const text = serializeKeys(result);
   headers.push("Content-Length", String(text.length));
-  exchange.end(200, headers, text);
+  ctx.end(200, headers, text);
 }
 
-export function answerWrite(exchange: Exchange, outcome: WriteResult | RenewResult): void {
-  if (outcome.kind === "failed") {
-    answerFailure(exchange, outcome, true);
+export function sendWriteResult(ctx: RequestContext, result: WriteResult | RenewResult): void {
+  if (result.kind === "failed") {
+    sendFailure(ctx, result, true);
     return;
   }
-  const headers = [REQUEST_ID_HEADER, exchange.requestId, "Cache-Control", "no-store"];
-  if (outcome.kind === "written" && outcome.context.length > 0)
-    headers.push(CONTEXT_HEADER, base64url(outcome.context));
-  if (outcome.expiresAtMs !== undefined) headers.push(EXPIRES_HEADER, isoTime(outcome.expiresAtMs));
-  exchange.end(204, headers);
+  const headers = [REQUEST_ID_HEADER, ctx.requestId, "Cache-Control", "no-store"];
+  if (result.kind === "written" && result.context.length > 0)
+    headers.push(CONTEXT_HEADER, base64url(result.context));
+  if (result.expiresAtMs !== undefined) headers.push(EXPIRES_HEADER, isoTime(result.expiresAtMs));
+  ctx.end(204, headers);
 }
 
-function answerFailure(exchange: Exchange, failure: Failure, isWrite: boolean): void {
-  const headers = failure.context.length > 0 ? [CONTEXT_HEADER, base64url(failure.context)] : [];
-  exchange.endWithError({ ...failureAnswer(failure, isWrite), headers });
+function sendFailure(ctx: RequestContext, error: RequestError, isWrite: boolean): void {
+  const headers = error.context.length > 0 ? [CONTEXT_HEADER, base64url(error.context)] : [];
+  ctx.endWithError({ ...toErrorResponse(error, isWrite), headers });
 }
 
 /**
@@ -154,99 +153,100 @@ function answerFailure(exchange: Exchange, failure: Failure, isWrite: boolean): 
  * node can recognize it when a client tries to store it by mistake.
  */
 export interface SiblingsBody {
-  readonly siblings: readonly ShownSibling[];
+  readonly siblings: readonly VisibleSibling[];
   /** Encoded as in the context header. */
   readonly context: string;
-  readonly ownersAnswered: number;
+  readonly ownersResponded: number;
   readonly ownersTotal: number;
   /** Whether values that are valid UTF-8 are also included as text. */
   readonly withText: boolean;
 }
 
 /** Long values are escaped in chunks, because a control character expands to six bytes in JSON. */
-const PIECE_BYTES = 64 * 1024;
+const CHUNK_BYTES = 64 * 1024;
 
 /**
  * Generates the body incrementally, because building a long one up front would keep several copies in memory.
  */
-export function* siblingsText(
+export function* serializeSiblings(
   body: SiblingsBody,
-  base64Of: (value: Uint8Array) => string = base64,
+  encodeValue: (value: Uint8Array) => string = base64,
 ): Generator<string, void, void> {
-  const { siblings, withText, context, ownersAnswered: answered, ownersTotal: total } = body;
+  const { siblings, withText, context, ownersResponded: responded, ownersTotal: total } = body;
   let text = '{"dynamokv":"siblings","siblings":[';
-  let before = "";
+  let prefix = "";
   for (const { value, contentType, modifiedMs, lifetime } of siblings) {
-    text += `${before}{"value":"${base64Of(value)}",`;
+    text += `${prefix}{"value":"${encodeValue(value)}",`;
     if (withText && isUtf8(value)) {
       text += '"text":"';
-      for (const piece of utf8Pieces(value)) {
-        yield text + JSON.stringify(piece).slice(1, -1);
+      for (const chunk of decodeUtf8Chunks(value)) {
+        yield text + JSON.stringify(chunk).slice(1, -1);
         text = "";
       }
       text += '",';
     }
     const expires = lifetime.expiresAtMs < Infinity ? isoTime(lifetime.expiresAtMs) : undefined;
-    const about = JSON.stringify({ contentType, modified: isoTime(modifiedMs), expires });
-    yield text + about.slice(1);
+    const metadata = JSON.stringify({ contentType, modified: isoTime(modifiedMs), expires });
+    yield text + metadata.slice(1);
     text = "";
-    before = ",";
+    prefix = ",";
   }
-  yield `${text}],${JSON.stringify({ context, owners: { answered, total } }).slice(1)}`;
+  yield `${text}],${JSON.stringify({ context, owners: { responded, total } }).slice(1)}`;
 }
 
 /** The length in bytes of a body without text, computed without encoding the values. */
 function siblingsLength(body: SiblingsBody): number {
   let bytes = 0;
-  for (const piece of siblingsText(body, () => "")) bytes += piece.length;
+  for (const chunk of serializeSiblings(body, () => "")) bytes += chunk.length;
   for (const { value } of body.siblings) bytes += 4 * Math.ceil(value.length / 3);
   return bytes;
 }
 
 /** Matches the start of the siblings format, with any whitespace that a JSON library might add. */
-const OPENING = /^\{\s*"dynamokv"\s*:\s*"siblings"/;
-const MAX_OPENING_BYTES = 32;
+const SIBLINGS_PREFIX = /^\{\s*"dynamokv"\s*:\s*"siblings"/;
+const MAX_PREFIX_BYTES = 32;
 
 /** Throws HttpError if a client tries to store a siblings response as a value. */
 export function checkNotSiblingsBody(value: Uint8Array): void {
-  if (value[0] !== 0x7b || !OPENING.test(asBuffer(value).toString("latin1", 0, MAX_OPENING_BYTES))) return;
-  const message = "this is the answer of a GET, not a value: merge its siblings first, and put the result";
+  if (value[0] !== 0x7b || !SIBLINGS_PREFIX.test(asBuffer(value).toString("latin1", 0, MAX_PREFIX_BYTES)))
+    return;
+  const message = "the value is an unmerged GET response: merge its siblings and put the result";
   throw new HttpError(400, "unmerged_siblings", message);
 }
 
-function* utf8Pieces(value: Uint8Array): Generator<string, void, void> {
+function* decodeUtf8Chunks(value: Uint8Array): Generator<string, void, void> {
   const decoder = new StringDecoder("utf8");
-  for (let at = 0; at < value.length; at += PIECE_BYTES)
-    yield decoder.write(asBuffer(value.subarray(at, at + PIECE_BYTES)));
+  for (let offset = 0; offset < value.length; offset += CHUNK_BYTES)
+    yield decoder.write(asBuffer(value.subarray(offset, offset + CHUNK_BYTES)));
 }
 
 type Page = Extract<PageResult, { kind: "page" }>;
 
-function keysText({ records, next }: Page): string {
-  const keys = records.map(({ key }) => nameText(key));
+function serializeKeys({ records, next }: Page): string {
+  const keys = records.map(({ key }) => encodeName(key));
   // Positions are uniformly distributed, so the cursor's position approximates the fraction scanned.
-  const scanned = next === undefined ? 1 : asBuffer(next).readUInt32BE() / 2 ** 32;
-  return JSON.stringify({ keys, scanned: Math.round(scanned * 1e4) / 1e4, next: tokenOf(next) });
+  const progress = next === undefined ? 1 : asBuffer(next).readUInt32BE() / 2 ** 32;
+  return JSON.stringify({ keys, progress: Math.round(progress * 1e4) / 1e4, next: encodeCursor(next) });
 }
 
 /** Generates the body one record at a time. */
-function* recordsText(
+function* serializeRecords(
   { records, next }: Page,
   { withValues }: { withValues: boolean },
 ): Generator<string, void, void> {
-  let before = '{"records":[';
+  let prefix = '{"records":[';
   for (const record of records) {
-    yield before + JSON.stringify(shown(record, withValues));
-    before = ",";
+    yield prefix + JSON.stringify(recordToJson(record, withValues));
+    prefix = ",";
   }
-  if (records.length === 0) yield before;
-  yield next === undefined ? "]}" : `],"next":"${tokenOf(next)}"}`;
+  if (records.length === 0) yield prefix;
+  yield next === undefined ? "]}" : `],"next":"${encodeCursor(next)}"}`;
 }
 
-function shown({ bucket, key, context, siblings }: ListedRecord, withValues: boolean): object {
+function recordToJson({ bucket, key, context, siblings }: ScannedRecord, withValues: boolean): object {
   return {
-    bucket: nameText(bucket),
-    key: nameText(key),
+    bucket: encodeName(bucket),
+    key: encodeName(key),
     context: base64url(context),
     siblings: siblings.map(({ value, contentType, modifiedMs, lifetime: { expiresAtMs } }) => ({
       value: withValues ? base64(value) : undefined,
@@ -257,7 +257,7 @@ function shown({ bucket, key, context, siblings }: ListedRecord, withValues: boo
   };
 }
 
-function tokenOf(position: Uint8Array | undefined): string | undefined {
+function encodeCursor(position: Uint8Array | undefined): string | undefined {
   return position === undefined ? undefined : asBuffer(position).toString("hex");
 }
 
@@ -268,7 +268,7 @@ function tokenOf(position: Uint8Array | undefined): string | undefined {
  */
 const ESCAPED = /[^A-Za-z0-9\-_.!~*'()]/g;
 
-function nameText(name: Uint8Array): string {
+function encodeName(name: Uint8Array): string {
   const escape = (character: string): string =>
     `%${character.charCodeAt(0).toString(16).toUpperCase().padStart(2, "0")}`;
   return asBuffer(name).toString("latin1").replace(ESCAPED, escape);

@@ -1,15 +1,27 @@
 import type { IncomingMessage, Server, ServerResponse } from "node:http";
 import type { Express } from "express";
 import { clientDocument } from "../../common/api/openapi/client-api.ts";
-import type { Caller } from "../core/auth/acl.ts";
-import type { SignIns } from "../server/authenticator.ts";
+import type { Principal } from "../core/auth/acl.ts";
+import type { Authenticator } from "../server/authenticator.ts";
 import { Listener } from "../server/listener.ts";
 import { authenticate } from "./auth.ts";
 import { handleBatch, isBatchRequest } from "./batch.ts";
-import { answerConnectionErrors, Connections } from "./connections.ts";
-import { Exchange, type ExchangeDeps, type KvRequest, type KvResponse } from "./exchange.ts";
-import { addFallbacks, addOpenApi, createApp, methodNotAllowed, readGate, sendError } from "./express.ts";
-import { servePlainRequests } from "./fast-path.ts";
+import { handleConnectionErrors, Connections } from "./connections.ts";
+import {
+  RequestContext,
+  type RequestContextDeps,
+  type KvRequest,
+  type KvResponse,
+} from "./request-context.ts";
+import {
+  addErrorHandlers,
+  addOpenApi,
+  createApp,
+  methodNotAllowed,
+  limitConcurrentReads,
+  sendError,
+} from "./express.ts";
+import { enableFastPath } from "./fast-path.ts";
 import { handleKv, isKvRequest, type KvDeps } from "./kv.ts";
 import type { HttpLimits, HttpObserver } from "./limits.ts";
 import {
@@ -17,16 +29,16 @@ import {
   createServer,
   type HostPort,
   listen,
-  openSideDoors,
+  openPlaintextListeners,
   type PortOptions,
 } from "./listen.ts";
-import { checkHead, connectionState, ServedHosts } from "./request.ts";
+import { checkHead, connectionState, AllowedHosts } from "./request.ts";
 
 interface ClientServerOptions {
   readonly kv: KvDeps;
   /** Returns the routing table as JSON, or undefined if the node has no ring. */
   readonly routingTable: () => string | undefined;
-  readonly signIns: SignIns;
+  readonly authenticator: Authenticator;
   readonly limits: HttpLimits;
   /** Whether this node has left the ring. */
   readonly hasLeft: () => boolean;
@@ -43,26 +55,26 @@ const SLOW_CLIENT_CHECK_MS = 50;
 export class ClientServer {
   readonly listener: Listener<Server>;
   readonly #options: ClientServerOptions;
-  readonly #exchangeDeps: ExchangeDeps;
+  readonly #requestDeps: RequestContextDeps;
   readonly #connections: Connections;
   readonly #app: Express;
-  #hosts = new ServedHosts("localhost");
+  #hosts = new AllowedHosts("localhost");
   #isDraining = false;
   #slowClientCheck: NodeJS.Timeout | undefined;
 
   constructor(options: ClientServerOptions) {
     const { kv, limits, observer, hasLeft } = options;
     // A load balancer does not move open connections, so clients would keep using a node that has left.
-    const closesAfterwards = (): boolean => this.#isDraining || hasLeft();
+    const mustCloseConnection = (): boolean => this.#isDraining || hasLeft();
     this.#options = options;
-    this.#exchangeDeps = { admission: kv.admission, limits, observer, closesAfterwards };
-    this.#app = clientApp(options);
+    this.#requestDeps = { admission: kv.admission, limits, observer, mustCloseConnection };
+    this.#app = createClientApp(options);
     const server = createServer(limits);
     this.listener = new Listener(server, { allowHalfOpen: true });
-    servePlainRequests(server, {
+    enableFastPath(server, {
       limits,
       observer,
-      isOpen: () => !closesAfterwards(),
+      isEnabled: () => !mustCloseConnection(),
       serve: (request, response) => this.#route(request, response),
     });
     this.#connections = new Connections(server, limits, observer);
@@ -70,19 +82,19 @@ export class ClientServer {
     // Listening for expectations stops Node.js from sending "100 Continue" before admission.
     for (const event of ["request", "checkContinue", "checkExpectation"])
       server.on(event, (request: IncomingMessage, response: ServerResponse) => {
-        connectionState(request.socket).found(request, response);
+        connectionState(request.socket).recordRequest(request, response);
         if (!this.#route(request, response)) this.#app(request, response);
       });
-    answerConnectionErrors(server, observer);
+    handleConnectionErrors(server, observer);
   }
 
   /** Resolves with the bound address. Rejects if the port is in use. */
   async start(address: HostPort, options: PortOptions = {}): Promise<HostPort> {
-    this.#hosts = new ServedHosts(address.host, options.allowedHosts);
-    await openSideDoors(this.listener, options);
+    this.#hosts = new AllowedHosts(address.host, options.allowedHosts);
+    await openPlaintextListeners(this.listener, options);
     const bound = await listen(this.listener.server, address, options);
     this.#slowClientCheck = setInterval(() => {
-      if (this.#options.kv.admission.isTight) this.#connections.hurry(performance.now());
+      if (this.#options.kv.admission.isUnderPressure) this.#connections.evictSlowClients(performance.now());
     }, SLOW_CLIENT_CHECK_MS).unref();
     return bound;
   }
@@ -107,26 +119,26 @@ export class ClientServer {
    * false for an authenticated request that is left to Express.
    */
   #route(request: KvRequest, response: KvResponse): boolean {
-    const { kv, signIns } = this.#options;
+    const { kv, authenticator } = this.#options;
     const connection = connectionState(request.socket);
-    let caller: Caller;
+    let principal: Principal;
     try {
       checkHead(request, connection, this.#hosts);
-      caller = authenticate(request.headers, connection, signIns, kv.nowMs);
+      principal = authenticate(request.headers, connection, authenticator, kv.nowMs);
     } catch (error) {
-      new Exchange(request, response, this.#exchangeDeps).fail(error);
+      new RequestContext(request, response, this.#requestDeps).fail(error);
       return true;
     }
     const handle = isKvRequest(request) ? handleKv : isBatchRequest(request) ? handleBatch : undefined;
     if (handle === undefined) return false;
-    void handle(new Exchange(request, response, this.#exchangeDeps), caller, kv);
+    void handle(new RequestContext(request, response, this.#requestDeps), principal, kv);
     return true;
   }
 }
 
-function clientApp({ routingTable, observer }: ClientServerOptions): Express {
+function createClientApp({ routingTable, observer }: ClientServerOptions): Express {
   const app = createApp();
-  app.get("/v1/ring", readGate(), (_request, response) => {
+  app.get("/v1/ring", limitConcurrentReads(), (_request, response) => {
     const table = routingTable();
     if (table !== undefined) response.type("json").end(table);
     else sendError(response, { status: 503, code: "no_ring", message: "this node is not in a ring yet" });
@@ -134,6 +146,6 @@ function clientApp({ routingTable, observer }: ClientServerOptions): Express {
   addOpenApi(app, clientDocument);
   for (const path of ["/v1/ring", "/v1/scan"]) app.all(path, methodNotAllowed("GET", "HEAD"));
   app.all("/v1/batch", methodNotAllowed("POST"));
-  addFallbacks(app, (error, requestId) => observer.handlerFailed(error, requestId));
+  addErrorHandlers(app, (error, requestId) => observer.handlerFailed(error, requestId));
   return app;
 }

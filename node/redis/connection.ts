@@ -1,20 +1,20 @@
 import type { Socket } from "node:net";
 import type { Reservation } from "../core/memory-budget.ts";
 import {
-  checkRights,
-  commandFor,
+  checkPermissions,
+  lookupCommand,
   type CommandGroup,
   describeCommands,
-  groupOf,
+  commandGroup,
   isShortWrite,
-  keysOf,
-  labelOf,
-  UNSERVED,
+  extractKeys,
+  metricLabel,
+  UNSUPPORTED_COMMANDS,
 } from "./commands/table.ts";
-import { Keys, LongAnswer, type NodeBehind } from "./keyspace.ts";
-import { type Asked, KeyCommands, Transaction } from "./pipeline.ts";
+import { Keyspace, ReplySizeLimit, type RedisBackend } from "./keyspace.ts";
+import { type ParsedCommand, KeyCommands, Transaction } from "./pipeline.ts";
 import {
-  BUFFER_BYTES,
+  BUFFER_OVERHEAD_BYTES,
   CLIENT_LIMITS,
   CommandReader,
   encodePush,
@@ -22,53 +22,58 @@ import {
   ProtocolError,
   RedisError,
   type Reply,
-  STRANGER_LIMITS,
+  UNAUTHENTICATED_LIMITS,
 } from "./resp.ts";
-import { BEFORE_SIGN_IN, checkTalk, isSmallTalk, Session, type SessionDeps } from "./session.ts";
+import {
+  PRE_AUTH_COMMANDS,
+  checkSessionCommand,
+  isSessionCommand,
+  Session,
+  type SessionDeps,
+} from "./session.ts";
 
 /** One Redis client connection: reading commands, transactions, ordered replies and flow control. */
-
 
 /** Events from the Redis listener, for metrics and logs. */
 export interface RedisObserver {
   /** `result` is "ok", or the error code in lowercase. */
-  answered(command: string, outcome: string, durationMs: number, group: CommandGroup): void;
+  replied(command: string, result: string, durationMs: number, group: CommandGroup): void;
   /** A client sent a valid Redis command that is not supported. */
-  askedInVain(command: string, client: string): void;
-  connectionRefused(code: string): void;
+  unsupportedCommand(command: string, client: string): void;
+  connectionRejected(code: string): void;
   /** A command threw something other than a RedisError. This is a bug. */
   commandFailed(error: unknown, command: string): void;
 }
 
 export interface ConnectionDeps extends SessionDeps {
-  readonly node: NodeBehind;
+  readonly node: RedisBackend;
   readonly observer: RedisObserver;
-  readonly turns: CommandTurns;
+  readonly scheduler: CommandScheduler;
   /** Called when a command fails with LOADING. */
   readonly onLoading: () => void;
 }
 
 /** Reading pauses while more than this many reply bytes are unflushed. */
-const MAX_UNTAKEN_BYTES = 1024 * 1024;
+const MAX_UNFLUSHED_BYTES = 1024 * 1024;
 
 /** The estimated memory overhead of a reply until it is flushed. */
-const ANSWER_BYTES = 512;
+const REPLY_OVERHEAD_BYTES = 512;
 /** An incomplete command is charged to the memory budget once it exceeds this size. */
 const MAX_UNCOUNTED_BYTES = 16 * 1024;
 
 /** A single-key command always finishes within this time, so anything slower is long-running. */
-const LONG_MS = 2_500;
+const LONG_RUNNING_MS = 2_500;
 
 /** Inside MULTI, these run immediately. Other commands are queued until EXEC. */
 const ENDS_TRANSACTION: ReadonlySet<string> = new Set(["QUIT", "RESET"]);
 
 type Reservations = Pick<Reservation, "release">[];
 
-interface Answer {
-  parts: readonly (string | Uint8Array)[] | undefined;
-  readonly sinceMs: number;
+interface PendingReply {
+  chunks: readonly (string | Uint8Array)[] | undefined;
+  readonly startMs: number;
   /** The size of its command. Undefined for a push message. */
-  readonly askedBytes: number | undefined;
+  readonly commandBytes: number | undefined;
   readonly release: () => void;
 }
 
@@ -76,63 +81,63 @@ interface Answer {
 export class RedisConnection {
   readonly session: Session;
   readonly #socket: Socket;
-  readonly #parts: ConnectionDeps;
+  readonly #deps: ConnectionDeps;
   #reader = new CommandReader();
   readonly #commands = new KeyCommands();
   readonly #window = new CommandWindow();
-  readonly #stranger = new StrangerBounds();
-  readonly #pace: ReadingPace;
-  readonly #answers: Answer[] = [];
+  readonly #preAuthLimiter = new PreAuthLimiter();
+  readonly #throttle: ReadThrottle;
+  readonly #replies: PendingReply[] = [];
   /** The commands queued since MULTI. */
   #transaction: Transaction | undefined;
   /** The connection closes as soon as nothing is in flight, and is served normally until then. */
-  #isEnding = false;
+  #isClosing = false;
   /** No more commands are read, because the client sent QUIT or its input is malformed. */
-  #isOver = false;
+  #isInputClosed = false;
   /** The memory reservation for the incomplete command. */
-  #unfinished: Reservation | undefined;
-  #unfinishedSinceMs = Infinity;
+  #partialReservation: Reservation | undefined;
+  #partialSinceMs = Infinity;
   /** The last time at which all replies had been flushed. */
-  #tookMs = performance.now();
+  #lastFlushedMs = performance.now();
   /** When the last command arrived while the client was authenticated. Initially, when it connected. */
-  heardMs = performance.now();
+  lastActiveMs = performance.now();
 
-  constructor(socket: Socket, id: number, parts: ConnectionDeps) {
+  constructor(socket: Socket, id: number, deps: ConnectionDeps) {
     this.#socket = socket;
-    this.#parts = parts;
-    this.#pace = new ReadingPace(parts, this.#goOn);
-    this.session = new Session(id, parts);
-    socket.on("data", (piece) => this.#receive(piece));
-    socket.on("drain", () => this.#goOn());
+    this.#deps = deps;
+    this.#throttle = new ReadThrottle(deps, this.#resume);
+    this.session = new Session(id, deps);
+    socket.on("data", (chunk) => this.#receive(chunk));
+    socket.on("drain", () => this.#resume());
     socket.on("end", () => this.end());
     socket.on("close", () => {
-      this.#unfinished?.release();
+      this.#partialReservation?.release();
       this.#commands.abandon();
     });
   }
 
   get isIdle(): boolean {
-    return this.#answers.length === 0 && this.#socket.writableLength === 0;
+    return this.#replies.length === 0 && this.#socket.writableLength === 0;
   }
 
   /**
    * The time since which the node has been waiting for the client to read a reply, complete a command or
    * close its side. Infinity if it is not waiting for the client.
    */
-  get awaitedSinceMs(): number {
-    if (this.#socket.writableLength > 0 || this.#socket.writableEnded) return this.#tookMs;
-    return this.#isCrowded ? Infinity : this.#unfinishedSinceMs;
+  get waitingForClientSinceMs(): number {
+    if (this.#socket.writableLength > 0 || this.#socket.writableEnded) return this.#lastFlushedMs;
+    return this.#isSaturated ? Infinity : this.#partialSinceMs;
   }
 
   /** Closes the connection once every received command has its reply. */
   end(): void {
-    this.#isEnding = true;
-    this.#goOn();
+    this.#isClosing = true;
+    this.#resume();
   }
 
   /** Sends MOVING, which asks the client to reconnect. The client is still served until it disconnects. */
-  sendAway(message: readonly Reply[]): void {
-    this.session.askedForMovingMs = Infinity;
+  sendMoving(message: readonly Reply[]): void {
+    this.session.movingSubscribedMs = Infinity;
     this.#push(message);
   }
 
@@ -141,86 +146,91 @@ export class RedisConnection {
    * resends the command, so a long flush would never complete. Only redis-py gets the message, because it is
    * known to ignore unknown push messages.
    */
-  showLife(nowMs: number): void {
-    const { knowsPushes, library } = this.session;
-    const isLong = nowMs - (this.#answers[0]?.sinceMs ?? nowMs) > LONG_MS;
-    if (isLong && knowsPushes && library.startsWith("redis-py")) this.#push([Buffer.from("WORKING")]);
+  sendKeepalive(nowMs: number): void {
+    const { supportsPush, library } = this.session;
+    const isLong = nowMs - (this.#replies[0]?.startMs ?? nowMs) > LONG_RUNNING_MS;
+    if (isLong && supportsPush && library.startsWith("redis-py")) this.#push([Buffer.from("WORKING")]);
   }
 
   /** A push message is sent ahead of pending replies. */
   #push(message: readonly Reply[]): void {
-    if (this.#isOver || this.session.version !== 3) return;
-    const parts = encodePush(message);
-    this.#answers.unshift({ parts, sinceMs: Infinity, askedBytes: undefined, release: () => undefined });
+    if (this.#isInputClosed || this.session.version !== 3) return;
+    const chunks = encodePush(message);
+    this.#replies.unshift({ chunks, startMs: Infinity, commandBytes: undefined, release: () => undefined });
     this.#send();
   }
 
-  #receive(piece: Buffer): void {
-    if (this.#isOver) return;
-    this.#reader.add(piece);
-    this.#goOn();
+  #receive(chunk: Buffer): void {
+    if (this.#isInputClosed) return;
+    this.#reader.add(chunk);
+    this.#resume();
   }
 
   /**
    * Starts as many buffered commands as the limits allow, then pauses, resumes or closes the socket
    * accordingly.
    */
-  readonly #goOn = (): void => {
+  readonly #resume = (): void => {
     if (this.#socket.destroyed) return;
-    this.#noteIfAllTaken();
-    let hasMore = !this.#isOver;
+    this.#updateLastFlushed();
+    let hasMore = !this.#isInputClosed;
     // An unauthenticated client is never deferred. It may send only a few commands, and must not make the
     // node buffer more.
-    const mayWait = hasMore && this.#reader.heldBytes > 0 && this.isWelcome;
-    if (hasMore && !this.#isCrowded && (!mayWait || this.#pace.mayTake(this.#socket.writableLength))) {
-      while (hasMore && !this.#isCrowded) hasMore = this.#takeNext();
+    const canDefer = hasMore && this.#reader.bufferedBytes > 0 && this.isAuthenticated;
+    if (
+      hasMore &&
+      !this.#isSaturated &&
+      (!canDefer || this.#throttle.canProceed(this.#socket.writableLength))
+    ) {
+      while (hasMore && !this.#isSaturated) hasMore = this.#startNext();
       // The window must not separate a write from the EXPIRE that follows it.
-      if (hasMore && this.#commands.awaitsExpire) hasMore = this.#takeNext();
+      if (hasMore && this.#commands.awaitsExpire) hasMore = this.#startNext();
     }
-    const hasRoom = this.#countUnfinished();
-    if (hasMore || !hasRoom) this.#socket.pause();
+    const hasCapacity = this.#reservePartialInput();
+    if (hasMore || !hasCapacity) this.#socket.pause();
     else this.#socket.resume();
-    if (hasMore || this.#answers.length > 0 || !this.#mayClose) return;
-    this.#isOver = true;
+    if (hasMore || this.#replies.length > 0 || !this.#canClose) return;
+    this.#isInputClosed = true;
     this.#socket.end();
   };
 
-  #noteIfAllTaken(): void {
-    if (this.#socket.writableLength === 0 && !this.#socket.writableEnded) this.#tookMs = performance.now();
+  #updateLastFlushed(): void {
+    if (this.#socket.writableLength === 0 && !this.#socket.writableEnded)
+      this.#lastFlushedMs = performance.now();
   }
 
   /** An incomplete command delays closing, unless the client has closed its side. */
-  get #mayClose(): boolean {
-    const isBetween = this.#reader.heldBytes === 0 && this.#transaction === undefined;
-    return this.#isOver || (this.#isEnding && (isBetween || this.#socket.readableEnded));
+  get #canClose(): boolean {
+    const isBetweenCommands = this.#reader.bufferedBytes === 0 && this.#transaction === undefined;
+    return this.#isInputClosed || (this.#isClosing && (isBetweenCommands || this.#socket.readableEnded));
   }
 
   /** Starts the next buffered command. Returns whether another one may follow. */
-  #takeNext(): boolean {
-    const { isWelcome } = this;
-    this.#reader.limits = isWelcome ? CLIENT_LIMITS : STRANGER_LIMITS;
+  #startNext(): boolean {
+    const { isAuthenticated } = this;
+    this.#reader.limits = isAuthenticated ? CLIENT_LIMITS : UNAUTHENTICATED_LIMITS;
     try {
       const command = this.#reader.next();
-      if (!isWelcome) this.#stranger.heard(command !== undefined, this.#reader.heldBytes);
+      if (!isAuthenticated) this.#preAuthLimiter.check(command !== undefined, this.#reader.bufferedBytes);
       if (command === undefined) return false;
-      if (isWelcome) this.#stranger.reset();
-      if (this.#queuedBytes === 0) this.#unfinishedSinceMs = Infinity;
+      if (isAuthenticated) this.#preAuthLimiter.reset();
+      if (this.#queuedBytes === 0) this.#partialSinceMs = Infinity;
       // Unauthenticated commands are not activity, so such clients can neither stay connected nor displace
       // idle users.
-      if (isWelcome) this.heardMs = performance.now();
-      this.#take({ name: command[0]!.toString("latin1").toUpperCase(), args: command.slice(1) });
+      if (isAuthenticated) this.lastActiveMs = performance.now();
+      this.#start({ name: command[0]!.toString("latin1").toUpperCase(), args: command.slice(1) });
     } catch (error) {
       if (!(error instanceof ProtocolError)) throw error;
-      this.#isOver = true;
+      this.#isInputClosed = true;
       this.#reader = new CommandReader();
-      this.#parts.observer.connectionRefused("protocol");
-      this.#answer(Promise.resolve(new RedisError("ERR", `Protocol error: ${error.message}`)), "");
+      this.#deps.observer.connectionRejected("protocol");
+      this.#enqueueReply(Promise.resolve(new RedisError("ERR", `Protocol error: ${error.message}`)), "");
     }
-    return !this.#isOver;
+    return !this.#isInputClosed;
   }
 
-  get #isCrowded(): boolean {
-    return this.#window.isFull || this.#socket.writableLength > MAX_UNTAKEN_BYTES;
+  get #isSaturated(): boolean {
+    return this.#window.isFull || this.#socket.writableLength > MAX_UNFLUSHED_BYTES;
   }
 
   /**
@@ -228,103 +238,113 @@ export class RedisConnection {
    * typing it.
    */
   get #queuedBytes(): number {
-    const bytes = this.#transaction?.heldBytes ?? 0;
+    const bytes = this.#transaction?.bufferedBytes ?? 0;
     return bytes > MAX_UNCOUNTED_BYTES ? bytes : 0;
   }
 
   /** Charges incomplete input to the memory budget. Returns whether there is capacity for more. */
-  #countUnfinished(): boolean {
-    this.#unfinished?.release();
-    this.#unfinished = undefined;
-    const heldBytes = this.#isOver ? 0 : this.#reader.heldBytes + this.#queuedBytes;
-    if (heldBytes === 0) this.#unfinishedSinceMs = Infinity;
-    else if (this.#unfinishedSinceMs === Infinity) this.#unfinishedSinceMs = performance.now();
-    if (heldBytes <= MAX_UNCOUNTED_BYTES) return true;
-    this.#unfinished = this.#parts.node.admission.openReservation();
-    this.#unfinished.grow(heldBytes);
-    if (this.#unfinished.isOver) this.#pace.lookForRoom();
-    return !this.#unfinished.isOver;
+  #reservePartialInput(): boolean {
+    this.#partialReservation?.release();
+    this.#partialReservation = undefined;
+    const bufferedBytes = this.#isInputClosed ? 0 : this.#reader.bufferedBytes + this.#queuedBytes;
+    if (bufferedBytes === 0) this.#partialSinceMs = Infinity;
+    else if (this.#partialSinceMs === Infinity) this.#partialSinceMs = performance.now();
+    if (bufferedBytes <= MAX_UNCOUNTED_BYTES) return true;
+    this.#partialReservation = this.#deps.node.admission.openReservation();
+    this.#partialReservation.grow(bufferedBytes);
+    if (this.#partialReservation.isExceeded) this.#throttle.pollForMemory();
+    return !this.#partialReservation.isExceeded;
   }
 
   /**
    * Starts a command with the current user, database and protocol version, which later commands may change.
    */
-  #take(asked: Asked): void {
-    const own = this.#parts.node.admission.openReservation();
-    const queuedBytes = asked.name === "EXEC" ? this.#queuedBytes : 0;
-    const askedBytes = asked.args.reduce((sum, { length }) => sum + length + BUFFER_BYTES, queuedBytes);
-    own.grow(askedBytes + ANSWER_BYTES);
-    this.#window.enter(askedBytes);
-    const footprints: Reservations = [own];
+  #start(request: ParsedCommand): void {
+    const reservation = this.#deps.node.admission.openReservation();
+    const queuedBytes = request.name === "EXEC" ? this.#queuedBytes : 0;
+    const commandBytes = request.args.reduce(
+      (sum, { length }) => sum + length + BUFFER_OVERHEAD_BYTES,
+      queuedBytes,
+    );
+    reservation.grow(commandBytes + REPLY_OVERHEAD_BYTES);
+    this.#window.enter(commandBytes);
+    const reservations: Reservations = [reservation];
     let reply;
     try {
-      reply = this.#run(asked, footprints);
+      reply = this.#run(request, reservations);
       // Other replies are either short or already charged when their values are read.
-      if (asked.name === "COMMAND") own.grow(Array.isArray(reply) ? reply.length * ANSWER_BYTES : 0);
+      if (request.name === "COMMAND")
+        reservation.grow(Array.isArray(reply) ? reply.length * REPLY_OVERHEAD_BYTES : 0);
     } catch (error) {
-      reply = this.#errorOf(error, asked.name);
+      reply = this.#toRedisError(error, request.name);
     }
-    this.#answer(Promise.resolve(reply), asked.name, askedBytes, () => {
-      for (const each of footprints) each.release();
+    this.#enqueueReply(Promise.resolve(reply), request.name, commandBytes, () => {
+      for (const each of reservations) each.release();
     });
-    if (asked.name === "RESET") this.#transaction = undefined;
-    if (asked.name === "QUIT") this.#isOver = true;
+    if (request.name === "RESET") this.#transaction = undefined;
+    if (request.name === "QUIT") this.#isInputClosed = true;
   }
 
   /** Whether the client is authenticated, or allowed in anonymously. */
-  get isWelcome(): boolean {
+  get isAuthenticated(): boolean {
     try {
-      return this.session.caller() !== undefined;
+      return this.session.principal() !== undefined;
     } catch {
       return false;
     }
   }
 
-  #run(asked: Asked, footprints: Reservations): Reply | Promise<Reply> {
-    const { name } = asked;
-    if (!BEFORE_SIGN_IN.has(name)) this.session.letIn();
-    if (name === "MULTI") return this.#begin();
-    if (name === "EXEC") return this.#execute(footprints);
+  #run(request: ParsedCommand, reservations: Reservations): Reply | Promise<Reply> {
+    const { name } = request;
+    if (!PRE_AUTH_COMMANDS.has(name)) this.session.requireAuth();
+    if (name === "MULTI") return this.#beginTransaction();
+    if (name === "EXEC") return this.#execute(reservations);
     if (name === "DISCARD") return this.#discard();
     if (this.#transaction !== undefined && !ENDS_TRANSACTION.has(name))
-      return this.#queue(asked, this.#transaction);
-    return this.#runAlone(asked, footprints);
+      return this.#queue(request, this.#transaction);
+    return this.#runCommand(request, reservations);
   }
 
   /** Must not await anything before the command is enqueued, or commands could be reordered. */
-  #runAlone({ name, args }: Asked, footprints: Reservations, whole?: LongAnswer): Reply | Promise<Reply> {
+  #runCommand(
+    { name, args }: ParsedCommand,
+    reservations: Reservations,
+    execReplySize?: ReplySizeLimit,
+  ): Reply | Promise<Reply> {
     if (name === "COMMAND") return describeCommands(args);
-    const said = this.session.answer(name, args);
-    if (said !== undefined) return said;
-    const command = commandFor(name, args);
+    const sessionReply = this.session.runCommand(name, args);
+    if (sessionReply !== undefined) return sessionReply;
+    const command = lookupCommand(name, args);
     const { database } = this.session;
-    const caller = this.session.caller();
-    checkRights(command, args, { caller, database });
-    const keys = new Keys(this.#parts.node, database, caller?.name ?? "");
-    footprints.push(keys);
-    const named = keysOf(command, args);
-    const places = named === "all" ? named : named.map((key) => `${database} ${key.toString("latin1")}`);
-    this.#window.endsWithWrite = whole === undefined && isShortWrite(command, args, named);
-    return this.#commands.run({ command, args, keys, places }, whole);
+    const principal = this.session.principal();
+    checkPermissions(command, args, { principal, database });
+    const keyspace = new Keyspace(this.#deps.node, database, principal?.name ?? "");
+    reservations.push(keyspace);
+    const keyArgs = extractKeys(command, args);
+    const orderKeys =
+      keyArgs === "all" ? keyArgs : keyArgs.map((key) => `${database} ${key.toString("latin1")}`);
+    this.#window.endsWithWrite = execReplySize === undefined && isShortWrite(command, args, keyArgs);
+    return this.#commands.run({ command, args, keyspace, orderKeys }, execReplySize);
   }
 
-  #begin(): Reply {
+  #beginTransaction(): Reply {
     if (this.#transaction !== undefined) throw new RedisError("ERR", "MULTI calls can not be nested");
     this.#transaction = new Transaction();
     return "OK";
   }
 
-  #queue(asked: Asked, transaction: Transaction): Reply {
+  #queue(request: ParsedCommand, transaction: Transaction): Reply {
     try {
       // Its reply is a hundred times the size of the command, and would not be charged to the memory budget.
-      if (asked.name === "COMMAND") throw new RedisError("UNSUPPORTED", "COMMAND is not served in a MULTI");
-      if (isSmallTalk(asked.name)) checkTalk(asked.name, asked.args);
-      else commandFor(asked.name, asked.args);
+      if (request.name === "COMMAND")
+        throw new RedisError("UNSUPPORTED", "COMMAND is not supported inside MULTI");
+      if (isSessionCommand(request.name)) checkSessionCommand(request.name, request.args);
+      else lookupCommand(request.name, request.args);
     } catch (error) {
-      transaction.break();
+      transaction.abort();
       throw error;
     }
-    transaction.add(asked);
+    transaction.add(request);
     return "QUEUED";
   }
 
@@ -338,41 +358,47 @@ export class RedisConnection {
    * EXEC runs like a pipeline: other clients see intermediate states, and an error does not stop later
    * commands.
    */
-  async #execute(footprints: Reservations): Promise<Reply> {
-    const waited = this.#transaction;
+  async #execute(reservations: Reservations): Promise<Reply> {
+    const transaction = this.#transaction;
     this.#transaction = undefined;
-    if (waited === undefined) throw new RedisError("ERR", "EXEC without MULTI");
-    const whole = new LongAnswer();
-    const replies = waited.commands().map(async (asked) => this.#runAlone(asked, footprints, whole));
-    return Promise.all(replies.map((reply) => reply.catch((error: unknown) => this.#errorOf(error, "EXEC"))));
+    if (transaction === undefined) throw new RedisError("ERR", "EXEC without MULTI");
+    const execReplySize = new ReplySizeLimit();
+    const replies = transaction
+      .commands()
+      .map(async (request) => this.#runCommand(request, reservations, execReplySize));
+    return Promise.all(
+      replies.map((reply) => reply.catch((error: unknown) => this.#toRedisError(error, "EXEC"))),
+    );
   }
 
-  #answer(reply: Promise<Reply>, name: string, askedBytes?: number, release = (): void => undefined): void {
+  #enqueueReply(
+    reply: Promise<Reply>,
+    name: string,
+    commandBytes?: number,
+    release = (): void => undefined,
+  ): void {
     const startMs = performance.now();
     const { version } = this.session;
-    const answer: Answer = { parts: undefined, sinceMs: startMs, askedBytes, release };
-    this.#answers.push(answer);
-    const say = (said: Reply): void => {
+    const pending: PendingReply = { chunks: undefined, startMs, commandBytes, release };
+    this.#replies.push(pending);
+    const complete = (value: Reply): void => {
       // An error inside a transaction counts as a failure of the EXEC.
-      const failure = name === "EXEC" && Array.isArray(said) ? (said as Reply[]).find(isError) : said;
-      const outcome = isError(failure) ? failure.code.toLowerCase() : "ok";
-      this.#parts.observer.answered(labelOf(name), outcome, performance.now() - startMs, groupOf(name));
-      if (outcome === "unsupported" && UNSERVED.has(name))
-        this.#parts.observer.askedInVain(name, this.session.description);
-      answer.parts = encodeReply(said, version);
-      if (outcome === "loading") this.#parts.onLoading();
+      const failure = name === "EXEC" && Array.isArray(value) ? (value as Reply[]).find(isError) : value;
+      const result = isError(failure) ? failure.code.toLowerCase() : "ok";
+      this.#deps.observer.replied(metricLabel(name), result, performance.now() - startMs, commandGroup(name));
+      if (result === "unsupported" && UNSUPPORTED_COMMANDS.has(name))
+        this.#deps.observer.unsupportedCommand(name, this.session.description);
+      pending.chunks = encodeReply(value, version);
+      if (result === "loading") this.#deps.onLoading();
       this.#send();
     };
-    void reply.then(say, (error: unknown) => say(this.#errorOf(error, name)));
+    void reply.then(complete, (error: unknown) => complete(this.#toRedisError(error, name)));
   }
 
-  #errorOf(error: unknown, name: string): RedisError {
+  #toRedisError(error: unknown, name: string): RedisError {
     if (error instanceof RedisError) return error;
-    this.#parts.observer.commandFailed(error, name);
-    return new RedisError(
-      "FAILED",
-      "this command failed because of a bug in the node: its log has the reason",
-    );
+    this.#deps.observer.commandFailed(error, name);
+    return new RedisError("FAILED", "internal error: see the node's log");
   }
 
   /**
@@ -381,21 +407,21 @@ export class RedisConnection {
   #send(): void {
     const socket = this.#socket;
     // The node's own processing time must not count against the client.
-    this.#noteIfAllTaken();
-    const hasSeveral = this.#answers.length > 1 || (this.#answers[0]?.parts?.length ?? 0) > 1;
+    this.#updateLastFlushed();
+    const hasSeveral = this.#replies.length > 1 || (this.#replies[0]?.chunks?.length ?? 0) > 1;
     if (hasSeveral && socket.writableCorked === 0) {
       // One group commit completes many commands, so send their replies in one packet.
       socket.cork();
       process.nextTick(() => socket.uncork());
     }
-    for (let first = this.#answers[0]; first?.parts !== undefined; first = this.#answers[0]) {
-      this.#answers.shift();
-      if (first.askedBytes !== undefined)
-        this.#window.leave(first.askedBytes, performance.now() - first.sinceMs);
+    for (let first = this.#replies[0]; first?.chunks !== undefined; first = this.#replies[0]) {
+      this.#replies.shift();
+      if (first.commandBytes !== undefined)
+        this.#window.leave(first.commandBytes, performance.now() - first.startMs);
       if (socket.destroyed) first.release();
-      else writeAll(socket, first.parts, first.release);
+      else writeAll(socket, first.chunks, first.release);
     }
-    this.#goOn();
+    this.#resume();
   }
 }
 
@@ -404,12 +430,12 @@ function isError(reply: Reply | undefined): reply is RedisError {
 }
 
 /** `onFlushed` is called when everything has been flushed to the kernel, or the connection has closed. */
-function writeAll(socket: Socket, parts: readonly (string | Uint8Array)[], left: () => void): void {
-  const last = parts.length - 1;
-  for (const [at, part] of parts.entries()) {
-    const done = at === last ? left : undefined;
-    if (typeof part === "string") socket.write(part, "latin1", done);
-    else socket.write(part, done);
+function writeAll(socket: Socket, chunks: readonly (string | Uint8Array)[], onFlushed: () => void): void {
+  const last = chunks.length - 1;
+  for (const [i, chunk] of chunks.entries()) {
+    const done = i === last ? onFlushed : undefined;
+    if (typeof chunk === "string") socket.write(chunk, "latin1", done);
+    else socket.write(chunk, done);
   }
 }
 
@@ -420,12 +446,12 @@ const MAX_COMMANDS = 64;
  */
 const MAX_WRITES = 256;
 /** A quarter of a command's timeout (keyspace.ts). */
-const QUICK_MS = 200;
+const FAST_REPLY_MS = 200;
 /**
  * The limit on argument bytes in flight. Without it, a pipeline of large values would use up the memory that
  * its own writes need.
  */
-const MAX_BYTES = 2 * 1024 * 1024;
+const MAX_WINDOW_BYTES = 2 * 1024 * 1024;
 
 /** Limits the in-flight commands of one connection. The socket is not read while the window is full. */
 export class CommandWindow {
@@ -438,7 +464,8 @@ export class CommandWindow {
 
   get isFull(): boolean {
     return (
-      this.#bytes >= MAX_BYTES || this.#commands >= (this.endsWithWrite ? this.#maxWrites : MAX_COMMANDS)
+      this.#bytes >= MAX_WINDOW_BYTES ||
+      this.#commands >= (this.endsWithWrite ? this.#maxWrites : MAX_COMMANDS)
     );
   }
 
@@ -448,86 +475,86 @@ export class CommandWindow {
     this.endsWithWrite = false;
   }
 
-  leave(bytes: number, tookMs: number): void {
-    const maxWrites = tookMs < QUICK_MS ? this.#maxWrites + 1 : this.#maxWrites / 2;
+  leave(bytes: number, latencyMs: number): void {
+    const maxWrites = latencyMs < FAST_REPLY_MS ? this.#maxWrites + 1 : this.#maxWrites / 2;
     this.#maxWrites = Math.max(MAX_COMMANDS, Math.min(MAX_WRITES, maxWrites));
     this.#commands -= 1;
     this.#bytes -= bytes;
   }
 }
 
-const ROOM_AGAIN_MS = 20;
+const MEMORY_POLL_MS = 20;
 
-interface PaceDeps {
-  readonly turns: CommandTurns;
-  readonly node: Pick<NodeBehind, "admission">;
+interface ReadThrottleDeps {
+  readonly scheduler: CommandScheduler;
+  readonly node: Pick<RedisBackend, "admission">;
 }
 
 /** Defers reading from one connection until it has a time slice and memory is available. */
-class ReadingPace {
-  readonly #parts: PaceDeps;
-  readonly #goOn: () => void;
-  #looksForRoom = false;
+class ReadThrottle {
+  readonly #deps: ReadThrottleDeps;
+  readonly #resume: () => void;
+  #isPolling = false;
 
   /** `resume` is called when a wait ends. */
-  constructor(parts: PaceDeps, goOn: () => void) {
-    this.#parts = parts;
-    this.#goOn = goOn;
+  constructor(deps: ReadThrottleDeps, resume: () => void) {
+    this.#deps = deps;
+    this.#resume = resume;
   }
 
   /**
    * Under memory pressure, a client must read its pending replies before more of its commands are started.
    */
-  mayTake(untakenBytes: number): boolean {
-    const mustTakeFirst = untakenBytes > 0 && this.#parts.node.admission.isTight;
-    if (mustTakeFirst) this.lookForRoom();
-    return !mustTakeFirst && this.#parts.turns.mayTake(this.#goOn);
+  canProceed(unflushedBytes: number): boolean {
+    const mustFlushFirst = unflushedBytes > 0 && this.#deps.node.admission.isUnderPressure;
+    if (mustFlushFirst) this.pollForMemory();
+    return !mustFlushFirst && this.#deps.scheduler.canProceed(this.#resume);
   }
 
-  lookForRoom(): void {
-    if (this.#looksForRoom) return;
-    this.#looksForRoom = true;
+  pollForMemory(): void {
+    if (this.#isPolling) return;
+    this.#isPolling = true;
     setTimeout(() => {
-      this.#looksForRoom = false;
-      this.#goOn();
-    }, ROOM_AGAIN_MS).unref();
+      this.#isPolling = false;
+      this.#resume();
+    }, MEMORY_POLL_MS).unref();
   }
 }
 
 /** The approximate time per event loop iteration for commands and their replies. */
-const MAX_TURN_MS = 10;
+const TIME_SLICE_MS = 10;
 
 /**
  * Shares event loop time fairly among Redis connections. Commands such as PING complete without I/O, so a
  * long pipeline of them would run in a single iteration and starve other clients for seconds. Once the time
  * slice is used up, connections wait and are resumed in FIFO order.
  */
-export class CommandTurns {
+export class CommandScheduler {
   readonly #waiting = new Set<() => void>();
   /** Undefined until the first call in this event loop iteration. */
   #endMs: number | undefined;
 
   /** Whether a connection may start commands now. If not, `resume` is called once, in a later iteration. */
-  mayTake(goOn: () => void): boolean {
-    if (this.#waiting.has(goOn)) return false;
-    if (!this.#isOver()) return true;
-    this.#waiting.add(goOn);
+  canProceed(resume: () => void): boolean {
+    if (this.#waiting.has(resume)) return false;
+    if (!this.#isSliceExhausted()) return true;
+    this.#waiting.add(resume);
     return false;
   }
 
-  #isOver(): boolean {
+  #isSliceExhausted(): boolean {
     if (this.#endMs !== undefined) return performance.now() >= this.#endMs;
-    this.#endMs = performance.now() + MAX_TURN_MS;
-    setImmediate(this.#begin);
+    this.#endMs = performance.now() + TIME_SLICE_MS;
+    setImmediate(this.#startTimeSlice);
     return false;
   }
 
-  readonly #begin = (): void => {
+  readonly #startTimeSlice = (): void => {
     this.#endMs = undefined;
-    for (const goOn of this.#waiting) {
-      if (this.#isOver()) return;
-      this.#waiting.delete(goOn);
-      goOn();
+    for (const resume of this.#waiting) {
+      if (this.#isSliceExhausted()) return;
+      this.#waiting.delete(resume);
+      resume();
     }
   };
 }
@@ -535,18 +562,19 @@ export class CommandTurns {
 /** Clients authenticate within their first few commands. Allowing more would only cost time and memory. */
 const MAX_UNAUTHENTICATED_COMMANDS = 32;
 /** Enough for the largest unauthenticated command, unless it arrives in thousands of chunks. */
-const MAX_HELD_BYTES = 2 * STRANGER_LIMITS.maxBytes;
+const MAX_UNAUTHENTICATED_BYTES = 2 * UNAUTHENTICATED_LIMITS.maxBytes;
 
 /** Limits how much a connection may send before it authenticates. */
-class StrangerBounds {
+class PreAuthLimiter {
   #commands = 0;
 
   /** `bufferedBytes` is the memory used by incomplete input. Throws ProtocolError if a limit is exceeded. */
-  heard(hasCommand: boolean, heldBytes: number): void {
-    const isTooMuch = hasCommand
+  check(hasCommand: boolean, bufferedBytes: number): void {
+    const isExceeded = hasCommand
       ? ++this.#commands > MAX_UNAUTHENTICATED_COMMANDS
-      : heldBytes > MAX_HELD_BYTES;
-    if (isTooMuch) throw new ProtocolError("too much without a user: send AUTH USER PASSWORD first");
+      : bufferedBytes > MAX_UNAUTHENTICATED_BYTES;
+    if (isExceeded)
+      throw new ProtocolError("too much input before authentication: send AUTH USER PASSWORD first");
   }
 
   /** Called once the client has authenticated. */

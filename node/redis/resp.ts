@@ -9,7 +9,11 @@ interface CommandLimits {
 }
 
 /** Limits before authentication, so that an unknown client cannot make the node buffer much. */
-export const STRANGER_LIMITS: CommandLimits = { minArguments: 1, maxArguments: 10, maxBytes: 16 * 1024 };
+export const UNAUTHENTICATED_LIMITS: CommandLimits = {
+  minArguments: 1,
+  maxArguments: 10,
+  maxBytes: 16 * 1024,
+};
 /** Generous, because session stores name all their sessions in one command. */
 export const CLIENT_LIMITS: CommandLimits = {
   minArguments: 0,
@@ -26,33 +30,39 @@ const MAX_LINE_BYTES = 12;
 const MAX_COPIED_BYTES = 4 * 1024;
 
 /** The memory overhead of a Buffer. Without it, 100,000 empty arguments would count as zero bytes. */
-export const BUFFER_BYTES = 128;
+export const BUFFER_OVERHEAD_BYTES = 128;
 
 export class CommandReader {
-  limits = STRANGER_LIMITS;
+  limits = UNAUTHENTICATED_LIMITS;
   #bytes: Buffer = Buffer.alloc(0);
-  #at = 0;
+  #offset = 0;
   /** Chunks received since `#bytes` was last assembled. */
-  #pieces: Buffer[] = [];
-  #pieceBytes = 0;
+  #chunks: Buffer[] = [];
+  #chunkBytes = 0;
   /** Parsing cannot advance until this many bytes are available. */
   #bytesNeeded = 1;
   /** The arguments of the current command so far. */
   #arguments: Buffer[] = [];
-  #argumentsLeft = 0;
+  #remainingArguments = 0;
   #argumentBytes = 0;
   /** The length of the argument that is being read. */
   #length: number | undefined;
 
   /** The memory used by input that is not yet part of a complete command. */
-  get heldBytes(): number {
-    const buffers = this.#pieces.length + this.#arguments.length;
-    return this.#bytes.length - this.#at + this.#pieceBytes + this.#argumentBytes + buffers * BUFFER_BYTES;
+  get bufferedBytes(): number {
+    const buffers = this.#chunks.length + this.#arguments.length;
+    return (
+      this.#bytes.length -
+      this.#offset +
+      this.#chunkBytes +
+      this.#argumentBytes +
+      buffers * BUFFER_OVERHEAD_BYTES
+    );
   }
 
-  add(piece: Buffer): void {
-    if (piece.length > 0) this.#pieces.push(piece);
-    this.#pieceBytes += piece.length;
+  add(chunk: Buffer): void {
+    if (chunk.length > 0) this.#chunks.push(chunk);
+    this.#chunkBytes += chunk.length;
   }
 
   /**
@@ -61,77 +71,77 @@ export class CommandReader {
    * bytes are buffered. Throws ProtocolError.
    */
   next(): readonly Buffer[] | undefined {
-    if (this.#pieceBytes > 0 && this.#bytes.length - this.#at + this.#pieceBytes >= this.#bytesNeeded)
-      this.#join();
-    while (this.#argumentsLeft === 0) {
-      const count = this.#number("*", this.limits.maxArguments, "arguments");
+    if (this.#chunkBytes > 0 && this.#bytes.length - this.#offset + this.#chunkBytes >= this.#bytesNeeded)
+      this.#joinChunks();
+    while (this.#remainingArguments === 0) {
+      const count = this.#readLength("*", this.limits.maxArguments, "arguments");
       if (count === undefined) return undefined;
-      if (count < this.limits.minArguments) throw new ProtocolError("a command has no name");
+      if (count < this.limits.minArguments) throw new ProtocolError("empty command");
       // Like Redis, ignore an empty command.
-      this.#argumentsLeft = count;
+      this.#remainingArguments = count;
     }
-    while (this.#argumentsLeft > 0) if (!this.#argument()) return undefined;
-    const found = this.#arguments;
+    while (this.#remainingArguments > 0) if (!this.#readArgument()) return undefined;
+    const command = this.#arguments;
     this.#arguments = [];
     this.#argumentBytes = 0;
-    return found;
+    return command;
   }
 
   /** Returns false if more input is needed. */
-  #argument(): boolean {
+  #readArgument(): boolean {
     if (this.#length === undefined) {
-      const left = this.limits.maxBytes - this.#argumentBytes;
-      this.#length = this.#number("$", left, "bytes");
+      const remainingBytes = this.limits.maxBytes - this.#argumentBytes;
+      this.#length = this.#readLength("$", remainingBytes, "bytes");
       if (this.#length === undefined) return false;
     }
-    const [start, end] = [this.#at, this.#at + this.#length];
-    if (this.#bytes.length < end + 2) return this.#await(end + 2 - start);
+    const [start, end] = [this.#offset, this.#offset + this.#length];
+    if (this.#bytes.length < end + 2) return this.#needMore(end + 2 - start);
     if (this.#bytes[end] !== CR || this.#bytes[end + 1] !== LF)
       throw new ProtocolError(`an argument of ${this.#length} bytes is not followed by CR and LF`);
-    const found = this.#bytes.subarray(start, end);
-    this.#arguments.push(found.length <= MAX_COPIED_BYTES ? Buffer.from(found) : found);
-    this.#argumentBytes += found.length;
-    this.#argumentsLeft -= 1;
+    const value = this.#bytes.subarray(start, end);
+    this.#arguments.push(value.length <= MAX_COPIED_BYTES ? Buffer.from(value) : value);
+    this.#argumentBytes += value.length;
+    this.#remainingArguments -= 1;
     this.#length = undefined;
-    this.#at = end + 2;
+    this.#offset = end + 2;
     return true;
   }
 
   /** Returns undefined if the line is incomplete. */
-  #number(sign: "*" | "$", max: number, what: string): number | undefined {
-    const line = this.#bytes.toString("latin1", this.#at, this.#at + MAX_LINE_BYTES);
-    if (line !== "" && line[0] !== sign)
-      throw new ProtocolError(`expected '${sign}', got ${JSON.stringify(line[0])}`);
+  #readLength(typeByte: "*" | "$", max: number, unit: string): number | undefined {
+    const line = this.#bytes.toString("latin1", this.#offset, this.#offset + MAX_LINE_BYTES);
+    if (line !== "" && line[0] !== typeByte)
+      throw new ProtocolError(`expected '${typeByte}', got ${JSON.stringify(line[0])}`);
     const end = line.indexOf("\r\n");
     if (end === -1 && line.length < MAX_LINE_BYTES) {
-      this.#await(line.length + 1);
+      this.#needMore(line.length + 1);
       return undefined;
     }
     const digits = line.slice(1, Math.max(1, end));
-    if (!/^\d+$/.test(digits)) throw new ProtocolError(`the length after '${sign}' is no number`);
-    if (Number(digits) > max) throw new ProtocolError(`more than ${max} ${what} in one command`);
-    this.#at += end + 2;
+    if (!/^\d+$/.test(digits)) throw new ProtocolError(`invalid length after '${typeByte}'`);
+    if (Number(digits) > max) throw new ProtocolError(`more than ${max} ${unit} in one command`);
+    this.#offset += end + 2;
     return Number(digits);
   }
 
-  #await(bytes: number): false {
+  #needMore(bytes: number): false {
     this.#bytesNeeded = bytes;
     // Compact the buffer, so that an idle connection does not keep its last large command in memory.
-    if (this.#at > MAX_COPIED_BYTES) {
-      this.#bytes = Buffer.from(this.#bytes.subarray(this.#at));
-      this.#at = 0;
+    if (this.#offset > MAX_COPIED_BYTES) {
+      this.#bytes = Buffer.from(this.#bytes.subarray(this.#offset));
+      this.#offset = 0;
     }
     return false;
   }
 
-  #join(): void {
-    const isOnePiece = this.#at === this.#bytes.length && this.#pieces.length === 1;
-    this.#bytes = isOnePiece
-      ? this.#pieces[0]!
-      : Buffer.concat([this.#bytes.subarray(this.#at), ...this.#pieces]);
-    this.#at = 0;
-    this.#pieces = [];
-    this.#pieceBytes = 0;
+  #joinChunks(): void {
+    const isSingleChunk = this.#offset === this.#bytes.length && this.#chunks.length === 1;
+    this.#bytes = isSingleChunk
+      ? this.#chunks[0]!
+      : Buffer.concat([this.#bytes.subarray(this.#offset), ...this.#chunks]);
+    this.#offset = 0;
+    this.#chunks = [];
+    this.#chunkBytes = 0;
     this.#bytesNeeded = 1;
   }
 }
@@ -194,28 +204,28 @@ const MAX_TEXT_LENGTH = 1024 * 1024;
 
 /** Encodes a reply as chunks to write in order. Strings are Latin-1, with one byte per character. */
 export function encodeReply(reply: Reply, version: ProtocolVersion): (string | Uint8Array)[] {
-  const parts: (string | Uint8Array)[] = [];
+  const chunks: (string | Uint8Array)[] = [];
   let text = "";
-  const add = (part: Reply): void => {
-    if (typeof part === "string") text += `+${part}\r\n`;
-    else if (typeof part === "number" || typeof part === "bigint") text += `:${part}\r\n`;
-    else if (part === null) text += version === 3 ? "_\r\n" : "$-1\r\n";
-    else if (part instanceof RedisError) text += `-${part.code} ${oneLine(part.message)}\r\n`;
-    else if (part instanceof Uint8Array) addBytes(part);
-    else if (part instanceof Map) addMap(part as ReadonlyMap<string, Reply>);
-    else addArray(part as readonly Reply[]);
+  const add = (value: Reply): void => {
+    if (typeof value === "string") text += `+${value}\r\n`;
+    else if (typeof value === "number" || typeof value === "bigint") text += `:${value}\r\n`;
+    else if (value === null) text += version === 3 ? "_\r\n" : "$-1\r\n";
+    else if (value instanceof RedisError) text += `-${value.code} ${oneLine(value.message)}\r\n`;
+    else if (value instanceof Uint8Array) addBytes(value);
+    else if (value instanceof Map) addMap(value as ReadonlyMap<string, Reply>);
+    else addArray(value as readonly Reply[]);
   };
   const addBytes = (bytes: Uint8Array): void => {
     // Start a new string, because strings are limited to a few hundred MB.
     if (text.length > MAX_TEXT_LENGTH) {
-      parts.push(text);
+      chunks.push(text);
       text = "";
     }
     text += `$${bytes.length}\r\n`;
     if (bytes.length <= MAX_INLINE_BYTES) {
       text += Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString("latin1");
     } else {
-      parts.push(text, bytes);
+      chunks.push(text, bytes);
       text = "";
     }
     text += "\r\n";
@@ -232,8 +242,8 @@ export function encodeReply(reply: Reply, version: ProtocolVersion): (string | U
     }
   };
   add(reply);
-  parts.push(text);
-  return parts;
+  chunks.push(text);
+  return chunks;
 }
 
 /** Encodes an out-of-band push message, which exists only in RESP3. */

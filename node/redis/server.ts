@@ -1,15 +1,14 @@
 import { once } from "node:events";
 import net, { type AddressInfo, type Server, type Socket } from "node:net";
-import { acceptTls, BACKLOG, type Certificate, Listener, showing } from "../server/listener.ts";
-import { CommandTurns, type ConnectionDeps, RedisConnection } from "./connection.ts";
+import { acceptTls, BACKLOG, type Certificate, Listener, tlsOptionsFor } from "../server/listener.ts";
+import { CommandScheduler, type ConnectionDeps, RedisConnection } from "./connection.ts";
 import { encodePush, type Reply } from "./resp.ts";
 
 /** The Redis listener: accepting and evicting connections, and moving clients to other nodes with MOVING. */
 
-
-interface RedisServerOptions extends Omit<ConnectionDeps, "onLoading" | "turns"> {
+interface RedisServerOptions extends Omit<ConnectionDeps, "onLoading" | "scheduler"> {
   /** Whether this node cannot reach a majority of the members, or has left the ring. */
-  readonly isCutOff: () => boolean;
+  readonly isIsolated: () => boolean;
   readonly maxConnections: number;
 }
 
@@ -19,25 +18,25 @@ interface RedisPort {
   /** Undefined disables TLS. */
   readonly certificate?: Certificate | undefined;
   /** Whether clients may connect without TLS. */
-  readonly isPlainAllowed: boolean;
+  readonly allowPlaintext: boolean;
 }
 
 /** The time that a client has to authenticate, or to send its first byte. */
-const MAX_STRANGER_MS = 10_000;
+const AUTH_TIMEOUT_MS = 10_000;
 /** The time that a client has to read its replies, or to complete a command. */
-const MAX_AWAITED_MS = 60_000;
+const SLOW_CLIENT_TIMEOUT_MS = 60_000;
 /** The same limit under memory pressure. */
-const MAX_TIGHT_MS = 5_000;
+const PRESSURE_TIMEOUT_MS = 5_000;
 /** Up to this share of all connections is assumed to be legitimate clients that are about to authenticate. */
-const STRANGERS_SHARE = 1 / 8;
-const LOOK_EVERY_MS = 1_000;
-const SEND_AWAY_EVERY_MS = 100;
+const UNAUTHENTICATED_SHARE = 1 / 8;
+const CHECK_INTERVAL_MS = 1_000;
+const MOVING_INTERVAL_MS = 100;
 /** TCP keepalive, to detect dead clients. */
 const KEEP_ALIVE_MS = 60_000;
 
 /** The first byte of a TLS handshake, and of a RESP command. */
 const TLS_RECORD = 0x16;
-const COMMAND = 0x2a;
+const RESP_ARRAY = 0x2a;
 
 /**
  * Presents the entire cluster to Redis clients as a single standalone server. The first byte of a connection
@@ -47,18 +46,23 @@ const COMMAND = 0x2a;
 export class RedisServer {
   readonly listener: Listener;
   readonly #options: RedisServerOptions;
-  readonly #open = new Map<Socket, RedisConnection | { readonly heardMs: number; readonly isIdle: true }>();
-  #port: Omit<RedisPort, "host" | "port"> = { isPlainAllowed: true };
-  readonly #turns = new CommandTurns();
+  readonly #open = new Map<
+    Socket,
+    RedisConnection | { readonly lastActiveMs: number; readonly isIdle: true }
+  >();
+  #port: Omit<RedisPort, "host" | "port"> = { allowPlaintext: true };
+  readonly #scheduler = new CommandScheduler();
   #lastId = 0;
   /** When a command last failed with LOADING. */
-  #loadingMs = -Infinity;
-  #looks: NodeJS.Timeout | undefined;
-  #sendsAway: NodeJS.Timeout | undefined;
+  #lastLoadingMs = -Infinity;
+  #checkTimer: NodeJS.Timeout | undefined;
+  #movingTimer: NodeJS.Timeout | undefined;
 
   constructor(options: RedisServerOptions) {
     this.#options = options;
-    const server = net.createServer({ allowHalfOpen: true, noDelay: true }, (socket) => this.#takeIn(socket));
+    const server = net.createServer({ allowHalfOpen: true, noDelay: true }, (socket) =>
+      this.#onConnection(socket),
+    );
     this.listener = new Listener(server, { allowHalfOpen: true });
   }
 
@@ -67,23 +71,23 @@ export class RedisServer {
   }
 
   /** Resolves with the bound port. Rejects if the port is in use. */
-  async start({ host, port, ...how }: RedisPort): Promise<number> {
-    this.#port = how;
+  async start({ host, port, ...tlsOptions }: RedisPort): Promise<number> {
+    this.#port = tlsOptions;
     const server: Server = this.listener.server;
     server.listen({ port, backlog: BACKLOG, ...(host === "::" ? {} : { host }) });
     await once(server, "listening");
-    this.#looks = setInterval(() => this.look(performance.now()), LOOK_EVERY_MS).unref();
+    this.#checkTimer = setInterval(() => this.checkConnections(performance.now()), CHECK_INTERVAL_MS).unref();
     return (server.address() as AddressInfo).port;
   }
 
   /** Moves clients to other nodes. Call this when the node becomes unready, `delayMs` before it stops. */
-  drain(serveMs: number): void {
-    this.#sendAway(leavingBeforeStop(performance.now(), serveMs), () => false);
+  drain(delayMs: number): void {
+    this.#startMoving(movePeriodBeforeStop(performance.now(), delayMs), () => false);
   }
 
   #onLoading(): void {
-    this.#loadingMs = performance.now();
-    this.#leaveIfCutOff();
+    this.#lastLoadingMs = performance.now();
+    this.#moveClientsIfIsolated();
   }
 
   /**
@@ -91,30 +95,33 @@ export class RedisServer {
    * ready but serves few keys or none, so an application with a single connection would fail until the
    * partition heals. The load balancer may route a client back here, so this continues for a while.
    */
-  #leaveIfCutOff(): void {
-    const { isCutOff } = this.#options;
-    if (this.#sendsAway !== undefined || !isCutOff()) return;
-    const fromMs = performance.now();
-    const untilMs = fromMs + LEAVE_MS;
-    this.#sendAway({ fromMs, untilMs }, () => performance.now() > untilMs || !isCutOff());
+  #moveClientsIfIsolated(): void {
+    const { isIsolated } = this.#options;
+    if (this.#movingTimer !== undefined || !isIsolated()) return;
+    const startMs = performance.now();
+    const deadlineMs = startMs + MOVE_TIMEOUT_MS;
+    this.#startMoving({ startMs, deadlineMs }, () => performance.now() > deadlineMs || !isIsolated());
   }
 
-  #sendAway(leaving: Leaving, isOver: () => boolean): void {
+  #startMoving(period: MovePeriod, isFinished: () => boolean): void {
     const { address } = this.#options;
     if (address === undefined || !this.listener.server.listening) return;
-    clearInterval(this.#sendsAway);
-    this.#sendsAway = setInterval(() => {
-      if (isOver()) {
-        clearInterval(this.#sendsAway);
-        this.#sendsAway = undefined;
+    clearInterval(this.#movingTimer);
+    this.#movingTimer = setInterval(() => {
+      if (isFinished()) {
+        clearInterval(this.#movingTimer);
+        this.#movingTimer = undefined;
         return;
       }
       const nowMs = performance.now();
-      const message = movingMessage(Math.floor(this.#options.nowMs()), leaving.untilMs - nowMs, address);
-      for (const each of this.#open.values())
-        if (each instanceof RedisConnection && isTimeToMove(leaving, each.session.askedForMovingMs, nowMs))
-          each.sendAway(message);
-    }, SEND_AWAY_EVERY_MS).unref();
+      const message = movingMessage(Math.floor(this.#options.nowMs()), period.deadlineMs - nowMs, address);
+      for (const connection of this.#open.values())
+        if (
+          connection instanceof RedisConnection &&
+          isTimeToMove(period, connection.session.movingSubscribedMs, nowMs)
+        )
+          connection.sendMoving(message);
+    }, MOVING_INTERVAL_MS).unref();
   }
 
   /**
@@ -123,59 +130,59 @@ export class RedisServer {
    */
   async stop(graceMs: number): Promise<void> {
     if (!this.listener.server.listening) return;
-    clearInterval(this.#looks);
-    clearInterval(this.#sendsAway);
+    clearInterval(this.#checkTimer);
+    clearInterval(this.#movingTimer);
     const closed = this.listener.close();
     for (const [socket, connection] of this.#open)
       if (connection instanceof RedisConnection) connection.end();
       else socket.destroy();
-    const force = setTimeout(() => {
+    const forceTimer = setTimeout(() => {
       for (const socket of this.#open.keys()) socket.destroy();
     }, graceMs);
     await closed;
-    clearTimeout(force);
+    clearTimeout(forceTimer);
   }
 
-  #takeIn(socket: Socket): void {
-    this.#makeRoom();
+  #onConnection(socket: Socket): void {
+    this.#evictIfFull();
     socket.setKeepAlive(true, KEEP_ALIVE_MS);
-    this.#open.set(socket, { heardMs: performance.now(), isIdle: true });
+    this.#open.set(socket, { lastActiveMs: performance.now(), isIdle: true });
     socket.on("error", () => socket.destroy());
     socket.once("close", () => this.#open.delete(socket));
-    socket.once("data", (piece: Buffer) => this.#begin(socket, piece));
+    socket.once("data", (chunk: Buffer) => this.#detectProtocol(socket, chunk));
     socket.once("end", () => socket.end());
-    if (this.#port.isPlainAllowed) this.#awaitFirstWord(socket);
+    if (this.#port.allowPlaintext) this.#watchForSilence(socket);
   }
 
-  #awaitFirstWord(stream: Socket): void {
+  #watchForSilence(stream: Socket): void {
     const { address, nowMs } = this.#options;
     if (address !== undefined)
-      sendAwayIfSilent(stream, () => movingMessage(Math.floor(nowMs()), LEAVE_MS, address));
+      sendMovingIfSilent(stream, () => movingMessage(Math.floor(nowMs()), MOVE_TIMEOUT_MS, address));
   }
 
-  #begin(socket: Socket, piece: Buffer): void {
-    const { certificate, isPlainAllowed } = this.#port;
+  #detectProtocol(socket: Socket, chunk: Buffer): void {
+    const { certificate, allowPlaintext } = this.#port;
     socket.removeAllListeners("end");
     socket.pause();
-    socket.unshift(piece);
-    if (piece[0] === TLS_RECORD && certificate !== undefined) {
-      const secure = acceptTls(socket, showing(certificate));
+    socket.unshift(chunk);
+    if (chunk[0] === TLS_RECORD && certificate !== undefined) {
+      const secure = acceptTls(socket, tlsOptionsFor(certificate));
       secure.on("error", () => secure.destroy());
-      secure.once("secure", () => this.#awaitFirstWord(secure));
+      secure.once("secure", () => this.#watchForSilence(secure));
       this.#serve(socket, secure);
-    } else if (piece[0] === COMMAND && isPlainAllowed) {
+    } else if (chunk[0] === RESP_ARRAY && allowPlaintext) {
       this.#serve(socket, socket);
     } else {
-      this.#options.observer.connectionRefused(piece[0] === COMMAND ? "plaintext" : "not_redis");
-      socket.end(piece[0] === COMMAND ? "-NOAUTH this server speaks TLS: use rediss://\r\n" : "");
+      this.#options.observer.connectionRejected(chunk[0] === RESP_ARRAY ? "plaintext" : "not_redis");
+      socket.end(chunk[0] === RESP_ARRAY ? "-NOAUTH this server requires TLS: use rediss://\r\n" : "");
       socket.resume();
     }
   }
 
   #serve(socket: Socket, stream: Socket): void {
     this.#lastId += 1;
-    const parts = { ...this.#options, turns: this.#turns, onLoading: () => this.#onLoading() };
-    this.#open.set(socket, new RedisConnection(stream, this.#lastId, parts));
+    const deps = { ...this.#options, scheduler: this.#scheduler, onLoading: () => this.#onLoading() };
+    this.#open.set(socket, new RedisConnection(stream, this.#lastId, deps));
     stream.resume();
   }
 
@@ -184,44 +191,47 @@ export class RedisServer {
    * the others. If many connections are unauthenticated, the oldest of those is evicted instead, because
    * pooled connections of real users have always been idle for longer.
    */
-  #makeRoom(): void {
+  #evictIfFull(): void {
     if (this.#open.size < this.#options.maxConnections) return;
-    let longest: Socket | undefined;
-    let heardMs = Infinity;
-    const strangers: Socket[] = [];
+    let idlest: Socket | undefined;
+    let lastActiveMs = Infinity;
+    const unauthenticated: Socket[] = [];
     for (const [socket, connection] of this.#open) {
-      if (!(connection instanceof RedisConnection && connection.isWelcome)) strangers.push(socket);
-      if (!connection.isIdle || connection.heardMs >= heardMs) continue;
-      longest = socket;
-      ({ heardMs } = connection);
+      if (!(connection instanceof RedisConnection && connection.isAuthenticated))
+        unauthenticated.push(socket);
+      if (!connection.isIdle || connection.lastActiveMs >= lastActiveMs) continue;
+      idlest = socket;
+      ({ lastActiveMs } = connection);
     }
-    this.#options.observer.connectionRefused("max_connections");
-    const areMany = strangers.length > STRANGERS_SHARE * this.#open.size;
-    const leaving = areMany ? strangers[0] : (longest ?? this.#open.keys().next().value);
-    if (leaving === undefined) return;
-    leaving.destroy();
+    this.#options.observer.connectionRejected("max_connections");
+    const hasManyUnauthenticated = unauthenticated.length > UNAUTHENTICATED_SHARE * this.#open.size;
+    const victim = hasManyUnauthenticated ? unauthenticated[0] : (idlest ?? this.#open.keys().next().value);
+    if (victim === undefined) return;
+    victim.destroy();
     // Free the slot now, because another client may connect before the `close` event.
-    this.#open.delete(leaving);
+    this.#open.delete(victim);
   }
 
   /**
    * Closes connections that have not authenticated in time, are too slow, or belong to a removed user. Sends
    * keepalives on the others where needed. Call this periodically.
    */
-  look(nowMs: number): void {
+  checkConnections(nowMs: number): void {
     // The first errors of a network partition may occur before the node detects that it is isolated.
-    if (nowMs - this.#loadingMs < LEAVE_MS) this.#leaveIfCutOff();
-    const maxAwaitedMs = this.#options.node.admission.isTight ? MAX_TIGHT_MS : MAX_AWAITED_MS;
+    if (nowMs - this.#lastLoadingMs < MOVE_TIMEOUT_MS) this.#moveClientsIfIsolated();
+    const slowTimeoutMs = this.#options.node.admission.isUnderPressure
+      ? PRESSURE_TIMEOUT_MS
+      : SLOW_CLIENT_TIMEOUT_MS;
     for (const [socket, connection] of this.#open) {
       if (!(connection instanceof RedisConnection)) {
-        if (nowMs - connection.heardMs > MAX_STRANGER_MS) socket.destroy();
-      } else if (!connection.isWelcome) {
-        if (nowMs - connection.heardMs > MAX_STRANGER_MS || connection.session.hasUser) socket.destroy();
-      } else if (nowMs - connection.awaitedSinceMs > maxAwaitedMs) {
-        this.#options.observer.connectionRefused("too_slow");
+        if (nowMs - connection.lastActiveMs > AUTH_TIMEOUT_MS) socket.destroy();
+      } else if (!connection.isAuthenticated) {
+        if (nowMs - connection.lastActiveMs > AUTH_TIMEOUT_MS || connection.session.hasUser) socket.destroy();
+      } else if (nowMs - connection.waitingForClientSinceMs > slowTimeoutMs) {
+        this.#options.observer.connectionRejected("too_slow");
         socket.destroy();
       } else {
-        connection.showLife(nowMs);
+        connection.sendKeepalive(nowMs);
       }
     }
   }
@@ -231,11 +241,11 @@ export class RedisServer {
  * The period in which a node sends MOVING, for example before a planned stop. The client then reconnects,
  * while waiting for its outstanding replies on the old connection, so no command is lost.
  */
-interface Leaving {
+interface MovePeriod {
   /** When to start notifying clients. */
-  readonly fromMs: number;
+  readonly startMs: number;
   /** When all clients should have moved. */
-  readonly untilMs: number;
+  readonly deadlineMs: number;
 }
 
 /**
@@ -250,23 +260,28 @@ const NOTICE_SHARE = 2 / 5;
 const SETTLE_MS = 1_000;
 const MAX_SILENT_MS = 2_000;
 /** The time that a client is given to move away from a node that is not stopping. */
-const LEAVE_MS = 5_000;
+const MOVE_TIMEOUT_MS = 5_000;
 
 /** For a node that has just become unready and stops in `delayMs`. */
-function leavingBeforeStop(nowMs: number, serveMs: number): Leaving {
-  return { fromMs: nowMs + serveMs * NOTICE_SHARE, untilMs: nowMs + serveMs };
+function movePeriodBeforeStop(nowMs: number, delayMs: number): MovePeriod {
+  return { startMs: nowMs + delayMs * NOTICE_SHARE, deadlineMs: nowMs + delayMs };
 }
 
 /** `subscribedMs` is when the client subscribed to maintenance notifications. */
-function isTimeToMove({ fromMs }: Leaving, askedMs: number, nowMs: number): boolean {
-  return nowMs >= Math.max(fromMs, askedMs + SETTLE_MS);
+function isTimeToMove({ startMs }: MovePeriod, subscribedMs: number, nowMs: number): boolean {
+  return nowMs >= Math.max(startMs, subscribedMs + SETTLE_MS);
 }
 
 /**
  * Clients ignore a `sequence` number that they have just seen, even from another node. They retain `address`.
  */
-function movingMessage(number: number, leftMs: number, address: string): readonly Reply[] {
-  return [Buffer.from("MOVING"), number, Math.max(1, Math.round(leftMs / 1_000)), Buffer.from(address)];
+function movingMessage(sequence: number, remainingMs: number, address: string): readonly Reply[] {
+  return [
+    Buffer.from("MOVING"),
+    sequence,
+    Math.max(1, Math.round(remainingMs / 1_000)),
+    Buffer.from(address),
+  ];
 }
 
 /**
@@ -275,18 +290,18 @@ function movingMessage(number: number, leftMs: number, address: string): readonl
  * that sends nothing receives MOVING. The connection is then closed, so that no other client can mistake the
  * message for a reply.
  */
-function sendAwayIfSilent(stream: Socket, message: () => readonly Reply[]): void {
+function sendMovingIfSilent(stream: Socket, message: () => readonly Reply[]): void {
   let isSilent = true;
-  const sendAway = (): void => {
+  const sendMoving = (): void => {
     if (!isSilent || !stream.writable) return;
     stream.pause();
     stream.end(encodePush(message()).join(""), "latin1", () => stream.destroy());
   };
   // After an event loop stall, timers run before sockets are read, so wait for one more poll phase.
-  const timer = setTimeout(() => setImmediate(sendAway), MAX_SILENT_MS).unref();
-  const forget = (): void => {
+  const timer = setTimeout(() => setImmediate(sendMoving), MAX_SILENT_MS).unref();
+  const cancel = (): void => {
     isSilent = false;
     clearTimeout(timer);
   };
-  stream.once("data", forget).once("close", forget);
+  stream.once("data", cancel).once("close", cancel);
 }

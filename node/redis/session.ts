@@ -1,20 +1,19 @@
 import { MIN_PASSWORD_LENGTH } from "../../common/api/credentials.ts";
-import type { Access, Caller, SignedIn } from "../core/auth/acl.ts";
+import type { Access, Principal, Authentication } from "../core/auth/acl.ts";
 import { REDIS_DATABASES } from "../core/ring/ring.ts";
-import { hashPassword, type SignIns } from "../server/authenticator.ts";
-import { checkArity, integerOf, syntaxError, wordOf, wrongCount } from "./commands/command.ts";
+import { hashPassword, type Authenticator } from "../server/authenticator.ts";
+import { checkArity, parseInteger, syntaxError, toKeyword, wrongArityError } from "./commands/command.ts";
 import { type ProtocolVersion, RedisError, type Reply } from "./resp.ts";
 
 /** The state of a Redis connection, and the commands that do not access keys. */
-
 
 /** The version reported to clients, which use it for feature detection. */
 const REDIS_VERSION = "7.2.0";
 
 export interface SessionDeps {
-  readonly signIns: Pick<SignIns, "access" | "check" | "letInAnonymously">;
+  readonly authenticator: Pick<Authenticator, "access" | "check" | "recordAnonymousAccess">;
   /** Reported as `loading` in INFO, which clients wait on. */
-  readonly servesRing: () => boolean;
+  readonly hasRing: () => boolean;
   readonly nowMs: () => number;
   /** The address to which clients are redirected when this node stops. Undefined disables MOVING. */
   readonly address: string | undefined;
@@ -25,7 +24,7 @@ export interface SessionDeps {
  */
 export class Session {
   readonly id: number;
-  readonly #parts: SessionDeps;
+  readonly #deps: SessionDeps;
   version: ProtocolVersion = 2;
   database = 0;
   name = "";
@@ -35,95 +34,96 @@ export class Session {
    * When the client subscribed to maintenance notifications. Infinity if it has not, or has already received
    * MOVING.
    */
-  askedForMovingMs = Infinity;
+  movingSubscribedMs = Infinity;
   /**
    * A client that tried to subscribe can distinguish push messages from replies, even if the subscription
    * failed.
    */
-  knowsPushes = false;
-  #signedIn:
-    (SignedIn & { readonly name: string; readonly sha256: string; readonly access: Access }) | undefined;
+  supportsPush = false;
+  #user:
+    | (Authentication & { readonly name: string; readonly sha256: string; readonly access: Access })
+    | undefined;
 
-  constructor(id: number, parts: SessionDeps) {
+  constructor(id: number, deps: SessionDeps) {
     this.id = id;
-    this.#parts = parts;
+    this.#deps = deps;
   }
 
   /**
    * Undefined if the client is unauthenticated and anonymous access is disabled. Throws if its password is no
    * longer valid. This is rechecked because a connection can stay open for weeks while the ACL changes.
    */
-  caller(): Caller | undefined {
-    const access = this.#parts.signIns.access();
-    const known = this.#signedIn;
-    if (known === undefined) return access.anonymous;
-    if (known.access === access && this.#parts.nowMs() < known.untilMs) return known.caller;
-    return this.#signIn(known.name, known.sha256);
+  principal(): Principal | undefined {
+    const access = this.#deps.authenticator.access();
+    const user = this.#user;
+    if (user === undefined) return access.anonymous;
+    if (user.access === access && this.#deps.nowMs() < user.untilMs) return user.principal;
+    return this.#verify(user.name, user.sha256);
   }
 
   /** Call this for each command that requires authentication. Throws NOAUTH if there is no principal. */
-  letIn(): void {
-    if (this.caller() === undefined) throw NOT_SIGNED_IN;
-    if (!this.hasUser) this.#parts.signIns.letInAnonymously();
+  requireAuth(): void {
+    if (this.principal() === undefined) throw AUTH_REQUIRED;
+    if (!this.hasUser) this.#deps.authenticator.recordAnonymousAccess();
   }
 
-  signIn(name: string, password: string): void {
+  authenticate(name: string, password: string): void {
     if (password.length < MIN_PASSWORD_LENGTH) throw WRONG_PASSWORD;
-    this.#signIn(name, hashPassword(password));
+    this.#verify(name, hashPassword(password));
   }
 
-  #signIn(name: string, sha256: string): Caller {
-    const access = this.#parts.signIns.access();
-    const found = this.#parts.signIns.check(name, sha256);
+  #verify(name: string, sha256: string): Principal {
+    const access = this.#deps.authenticator.access();
+    const found = this.#deps.authenticator.check(name, sha256);
     if (found === undefined) throw WRONG_PASSWORD;
-    this.#signedIn = { name, sha256, access, ...found };
-    return found.caller;
+    this.#user = { name, sha256, access, ...found };
+    return found.principal;
   }
 
   /** Whether a user has authenticated on this connection, even if the password has since expired. */
   get hasUser(): boolean {
-    return this.#signedIn !== undefined;
+    return this.#user !== undefined;
   }
 
   /** A description for administrators, such as "checkout.shop (ioredis)". */
   get description(): string {
-    const user = this.#signedIn?.name ?? "a client without a user";
+    const user = this.#user?.name ?? "an anonymous client";
     return this.library === "" ? user : `${user} (${this.library})`;
   }
 
   reset(): void {
-    this.#signedIn = undefined;
+    this.#user = undefined;
     this.version = 2;
     this.database = 0;
     this.name = "";
-    this.askedForMovingMs = Infinity;
+    this.movingSubscribedMs = Infinity;
   }
 
   /** Runs a session command. Returns undefined if `command` is not one. */
-  answer(command: string, args: readonly Buffer[]): Reply | undefined {
-    const found = SMALL_TALK.get(command);
+  runCommand(command: string, args: readonly Buffer[]): Reply | undefined {
+    const found = SESSION_COMMANDS.get(command);
     if (found === undefined) return undefined;
-    const [arity, talk] = found;
+    const [arity, handler] = found;
     checkArity(command, arity, args);
-    return talk(this, args, this.#parts);
+    return handler(this, args, this.#deps);
   }
 }
 
-type SmallTalk = (session: Session, args: readonly Buffer[], parts: SessionDeps) => Reply;
+type SessionHandler = (session: Session, args: readonly Buffer[], deps: SessionDeps) => Reply;
 
 function hello(session: Session, args: readonly Buffer[]): Reply {
-  const [asked, ...options] = args;
-  if (asked !== undefined && !["2", "3"].includes(asked.toString("latin1")))
+  const [versionArg, ...options] = args;
+  if (versionArg !== undefined && !["2", "3"].includes(versionArg.toString("latin1")))
     throw new RedisError("NOPROTO", "unsupported protocol version");
-  for (let at = 0; at < options.length; at++) {
-    const word = wordOf(options[at]);
-    if (word === "AUTH" && at + 2 < options.length)
-      session.signIn(textOf(options[++at]), textOf(options[++at]));
-    else if (word === "SETNAME" && at + 1 < options.length) session.name = nameOf(options[++at]);
+  for (let i = 0; i < options.length; i++) {
+    const keyword = toKeyword(options[i]);
+    if (keyword === "AUTH" && i + 2 < options.length)
+      session.authenticate(toUtf8(options[++i]), toUtf8(options[++i]));
+    else if (keyword === "SETNAME" && i + 1 < options.length) session.name = parseName(options[++i]);
     else throw syntaxError();
   }
-  if (session.caller() === undefined) throw NOT_SIGNED_IN;
-  if (asked !== undefined) session.version = Number(asked.toString("latin1")) as ProtocolVersion;
+  if (session.principal() === undefined) throw AUTH_REQUIRED;
+  if (versionArg !== undefined) session.version = Number(versionArg.toString("latin1")) as ProtocolVersion;
   return new Map<string, Reply>([
     ["server", Buffer.from("redis")],
     ["version", Buffer.from(REDIS_VERSION)],
@@ -136,21 +136,22 @@ function hello(session: Session, args: readonly Buffer[]): Reply {
 }
 
 function auth(session: Session, args: readonly Buffer[]): Reply {
-  if (args.length === 1) throw new RedisError("WRONGPASS", "this server needs a user name too");
+  if (args.length === 1)
+    throw new RedisError("WRONGPASS", "this server requires a user name as well as a password");
   if (args.length !== 2) throw syntaxError();
-  session.signIn(textOf(args[0]), textOf(args[1]));
+  session.authenticate(toUtf8(args[0]), toUtf8(args[1]));
   return "OK";
 }
 
 function select(session: Session, [database]: readonly Buffer[]): Reply {
-  const number = integerOf(database);
+  const number = parseInteger(database);
   if (number < 0 || number >= REDIS_DATABASES) throw new RedisError("ERR", "DB index is out of range");
   session.database = number;
   return "OK";
 }
 
-function ping(_session: Session, [text, ...more]: readonly Buffer[]): Reply {
-  if (more.length > 0) throw wrongCount("PING");
+function ping(_session: Session, [text, ...extra]: readonly Buffer[]): Reply {
+  if (extra.length > 0) throw wrongArityError("PING");
   return text ?? "PONG";
 }
 
@@ -159,15 +160,19 @@ function reset(session: Session): Reply {
   return "RESET";
 }
 
-function client(session: Session, [what, argument, value]: readonly Buffer[], parts: SessionDeps): Reply {
-  switch (wordOf(what)) {
+function client(
+  session: Session,
+  [subcommand, argument, value]: readonly Buffer[],
+  deps: SessionDeps,
+): Reply {
+  switch (toKeyword(subcommand)) {
     case "SETNAME":
-      session.name = nameOf(argument);
+      session.name = parseName(argument);
       return "OK";
     case "GETNAME":
       return session.name === "" ? null : Buffer.from(session.name);
     case "SETINFO":
-      if (wordOf(argument) === "LIB-NAME") session.library = nameOf(value);
+      if (toKeyword(argument) === "LIB-NAME") session.library = parseName(value);
       return "OK";
     case "NO-EVICT":
     case "NO-TOUCH":
@@ -175,30 +180,33 @@ function client(session: Session, [what, argument, value]: readonly Buffer[], pa
     case "ID":
       return session.id;
     case "MAINT_NOTIFICATIONS":
-      return askForMoving(session, wordOf(argument), parts);
+      return setMaintNotifications(session, toKeyword(argument), deps);
     default:
-      throw new RedisError("UNSUPPORTED", `CLIENT ${wordOf(what)} is not served`);
+      throw new RedisError("UNSUPPORTED", `CLIENT ${toKeyword(subcommand)} is not supported`);
   }
 }
 
-function askForMoving(session: Session, word: string, { address }: SessionDeps): Reply {
-  session.knowsPushes = true;
+function setMaintNotifications(session: Session, keyword: string, { address }: SessionDeps): Reply {
+  session.supportsPush = true;
   // Redis versions without maintenance notifications also reply ERR, after which clients continue without
   // them.
   if (address === undefined)
-    throw new RedisError("ERR", "this node has no DYNAMOKV_REDIS_ADDRESS to which it could send clients");
-  if (word !== "ON" && word !== "OFF") throw syntaxError();
-  session.askedForMovingMs = word === "ON" ? performance.now() : Infinity;
+    throw new RedisError(
+      "ERR",
+      "maintenance notifications require DYNAMOKV_REDIS_ADDRESS to be set on this node",
+    );
+  if (keyword !== "ON" && keyword !== "OFF") throw syntaxError();
+  session.movingSubscribedMs = keyword === "ON" ? performance.now() : Infinity;
   return "OK";
 }
 
-function info(_session: Session, _args: readonly Buffer[], { servesRing }: SessionDeps): Reply {
+function info(_session: Session, _args: readonly Buffer[], { hasRing }: SessionDeps): Reply {
   const lines = [
     "# Server",
     `redis_version:${REDIS_VERSION}`,
     "redis_mode:standalone",
     "# Persistence",
-    `loading:${servesRing() ? 0 : 1}`,
+    `loading:${hasRing() ? 0 : 1}`,
     "# Replication",
     "role:master",
     "connected_slaves:0",
@@ -209,11 +217,14 @@ function info(_session: Session, _args: readonly Buffer[], { servesRing }: Sessi
 }
 
 /** Libraries read maxmemory-policy to warn about servers that evict keys. This one never does. */
-function config(_session: Session, [what, name]: readonly Buffer[]): Reply {
-  if (wordOf(what) !== "GET")
-    throw new RedisError("UNSUPPORTED", "nodes are set up by `dynamokv node`, not by CONFIG");
-  const isPolicy = textOf(name).toLowerCase() === "maxmemory-policy";
-  return new Map(isPolicy ? [["maxmemory-policy", Buffer.from("noeviction")]] : []);
+function config(_session: Session, [subcommand, name]: readonly Buffer[]): Reply {
+  if (toKeyword(subcommand) !== "GET")
+    throw new RedisError(
+      "UNSUPPORTED",
+      "only CONFIG GET is supported: configure nodes through `dynamokv node`",
+    );
+  const isEvictionPolicy = toUtf8(name).toLowerCase() === "maxmemory-policy";
+  return new Map(isEvictionPolicy ? [["maxmemory-policy", Buffer.from("noeviction")]] : []);
 }
 
 function time(_session: Session, _args: readonly Buffer[], { nowMs }: SessionDeps): Reply {
@@ -224,39 +235,39 @@ function time(_session: Session, _args: readonly Buffer[], { nowMs }: SessionDep
 const MAX_NAME_BYTES = 256;
 
 /** The length is limited because a connection can retain its name for weeks. */
-function nameOf(argument: Buffer | undefined): string {
-  const name = textOf(argument);
+function parseName(argument: Buffer | undefined): string {
+  const name = toUtf8(argument);
   if (name.length > MAX_NAME_BYTES)
-    throw new RedisError("TOOLARGE", `a name has at most ${MAX_NAME_BYTES} bytes`);
+    throw new RedisError("TOOLARGE", `name exceeds the limit of ${MAX_NAME_BYTES} bytes`);
   if (!/^[!-~]*$/.test(name))
     throw new RedisError("ERR", "Client names cannot contain spaces, newlines or special characters.");
   return name;
 }
 
-function textOf(argument: Buffer | undefined): string {
+function toUtf8(argument: Buffer | undefined): string {
   return argument?.toString("utf8") ?? "";
 }
 
 const WRONG_PASSWORD = new RedisError("WRONGPASS", "invalid username-password pair or user is disabled.");
-const NOT_SIGNED_IN = new RedisError("NOAUTH", "Authentication required: AUTH USER PASSWORD");
+const AUTH_REQUIRED = new RedisError("NOAUTH", "Authentication required: AUTH USER PASSWORD");
 
 /** The commands that are allowed before authentication. */
-export const BEFORE_SIGN_IN: ReadonlySet<string> = new Set(["HELLO", "AUTH", "QUIT", "RESET"]);
+export const PRE_AUTH_COMMANDS: ReadonlySet<string> = new Set(["HELLO", "AUTH", "QUIT", "RESET"]);
 
 /** Validates a session command before it is queued in a transaction. Throws if its arity is wrong. */
-export function checkTalk(command: string, args: readonly Buffer[]): void {
-  checkArity(command, SMALL_TALK.get(command)?.[0] ?? -1, args);
+export function checkSessionCommand(command: string, args: readonly Buffer[]): void {
+  checkArity(command, SESSION_COMMANDS.get(command)?.[0] ?? -1, args);
 }
 
 /** Whether this is a command that does not access keys. RedisConnection handles some of them itself. */
-export function isSmallTalk(command: string): boolean {
-  return SMALL_TALK.has(command) || ["COMMAND", "MULTI", "EXEC", "DISCARD"].includes(command);
+export function isSessionCommand(command: string): boolean {
+  return SESSION_COMMANDS.has(command) || ["COMMAND", "MULTI", "EXEC", "DISCARD"].includes(command);
 }
 
 /** The arity has the same meaning as in Command. */
-const SMALL_TALK: ReadonlyMap<string, readonly [arity: number, talk: SmallTalk]> = new Map<
+const SESSION_COMMANDS: ReadonlyMap<string, readonly [arity: number, talk: SessionHandler]> = new Map<
   string,
-  readonly [number, SmallTalk]
+  readonly [number, SessionHandler]
 >([
   ["HELLO", [-1, hello]],
   ["AUTH", [-2, auth]],

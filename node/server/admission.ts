@@ -9,7 +9,6 @@ import type { MemoryBudget, Reservation } from "../core/memory-budget.ts";
  * docs/explanation/decisions/0010-overload-and-memory.md.
  */
 
-
 export type RequestClass = "read" | "write" | "scan";
 
 /** A request's share of the concurrency limit. */
@@ -48,7 +47,7 @@ const OVERLOAD_WAIT_MS = 100;
 /** The share of the concurrency limit that a user gets even while other users hold every slot. */
 const GUARANTEED_SHARE = 1 / 16;
 /** Above this share of the memory budget, the node is under memory pressure and disconnects slow clients. */
-const TIGHT_SHARE = 0.75;
+const PRESSURE_THRESHOLD = 0.75;
 
 /**
  * Storage reads one page at a time, so a higher limit would only add latency. A parallel scan keeps this
@@ -80,7 +79,7 @@ export class Admission {
    */
   check(requestClass: RequestClass, user: string, bodyBytes = 0): void {
     if (this.#queues[requestClass].isFullFor(user)) throw new OverloadedError("queue_full");
-    if (!this.#budget.hasRoomFor(Math.max(1, bodyBytes))) throw new OverloadedError("inflight_bytes");
+    if (!this.#budget.hasCapacityFor(Math.max(1, bodyBytes))) throw new OverloadedError("inflight_bytes");
   }
 
   /**
@@ -93,19 +92,19 @@ export class Admission {
 
   /** Starts counting one request's bytes against the memory budget. */
   openReservation(): Reservation {
-    return this.#budget.open();
+    return this.#budget.createReservation();
   }
 
-  get isTight(): boolean {
-    return this.#budget.heldBytes > TIGHT_SHARE * this.#budget.maxBytes;
+  get isUnderPressure(): boolean {
+    return this.#budget.inflightBytes > PRESSURE_THRESHOLD * this.#budget.maxBytes;
   }
 
   /** For metrics. `requests` counts both running and queued requests. */
-  load(): { requests: number; queued: number; heldBytes: number } {
+  load(): { requests: number; queued: number; inflightBytes: number } {
     const queues = Object.values(this.#queues);
     const running = queues.reduce((sum, queue) => sum + queue.running, 0);
     const queued = queues.reduce((sum, queue) => sum + queue.queued, 0);
-    return { requests: running + queued, queued, heldBytes: this.#budget.heldBytes };
+    return { requests: running + queued, queued, inflightBytes: this.#budget.inflightBytes };
   }
 }
 

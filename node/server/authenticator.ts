@@ -1,36 +1,36 @@
 import { hash } from "node:crypto";
 import { CLUSTER_USER, clusterPassword } from "../../common/api/credentials.ts";
-import type { Access, SignedIn } from "../core/auth/acl.ts";
+import type { Access, Authentication } from "../core/auth/acl.ts";
 
-interface SignInDeps {
+interface AuthenticatorDeps {
   readonly access: () => Access;
   /** The currently valid keys of the cluster secret. */
   readonly clusterKeys: () => readonly Uint8Array[];
   /** Cluster time, in milliseconds since the Unix epoch. */
   readonly nowMs: () => number;
-  readonly observer: { letInAnonymously(): void };
+  readonly observer: { recordAnonymousAccess(): void };
 }
 
 /**
  * Results may be cached only this long, because the cluster secret can change without a change to the ACL.
  */
-const REMEMBERED_MS = 60_000;
+const MAX_CACHE_MS = 60_000;
 
 /** Verifies the passwords of HTTP and Redis clients against the ACL and the cluster secret. */
-export class SignIns {
-  readonly #parts: SignInDeps;
+export class Authenticator {
+  readonly #deps: AuthenticatorDeps;
 
-  constructor(parts: SignInDeps) {
-    this.#parts = parts;
+  constructor(deps: AuthenticatorDeps) {
+    this.#deps = deps;
   }
 
   access(): Access {
-    return this.#parts.access();
+    return this.#deps.access();
   }
 
   /** Counts an anonymous request, so that administrators can see the impact of disabling anonymous access. */
-  letInAnonymously(): void {
-    this.#parts.observer.letInAnonymously();
+  recordAnonymousAccess(): void {
+    this.#deps.observer.recordAnonymousAccess();
   }
 
   /**
@@ -39,17 +39,17 @@ export class SignIns {
    *
    * @param sha256 The hash of the password, in hex.
    */
-  check(name: string, sha256: string): SignedIn | undefined {
-    const found = this.#find(name, sha256);
-    const untilMs = this.#parts.nowMs() + REMEMBERED_MS;
-    return found === undefined ? undefined : { ...found, untilMs: Math.min(found.untilMs, untilMs) };
+  check(name: string, sha256: string): Authentication | undefined {
+    const user = this.#find(name, sha256);
+    const untilMs = this.#deps.nowMs() + MAX_CACHE_MS;
+    return user === undefined ? undefined : { ...user, untilMs: Math.min(user.untilMs, untilMs) };
   }
 
-  #find(name: string, sha256: string): SignedIn | undefined {
-    const access = this.#parts.access();
-    if (name !== CLUSTER_USER) return access.signIn(name, sha256, this.#parts.nowMs());
-    const isRight = this.#parts.clusterKeys().some((key) => hashPassword(clusterPassword(key)) === sha256);
-    return isRight ? { caller: access.cluster, untilMs: Infinity } : undefined;
+  #find(name: string, sha256: string): Authentication | undefined {
+    const access = this.#deps.access();
+    if (name !== CLUSTER_USER) return access.authenticate(name, sha256, this.#deps.nowMs());
+    const isValid = this.#deps.clusterKeys().some((key) => hashPassword(clusterPassword(key)) === sha256);
+    return isValid ? { principal: access.cluster, untilMs: Infinity } : undefined;
   }
 }
 

@@ -8,7 +8,6 @@ import { fileURLToPath } from "node:url";
 
 /** Listening sockets and server-side TLS, shared by all of a node's ports. */
 
-
 /**
  * The kernel's accept queue. It is short because under overload the clients at the end of a longer queue have
  * already timed out, yet each costs the node as much as a client that is served.
@@ -19,7 +18,7 @@ export const BACKLOG = 256;
 export class Listener<Kind extends Server = Server> {
   readonly server: Kind;
   /** Listeners on additional addresses of the same port, which are closed together with this one. */
-  readonly sides: Listener[] = [];
+  readonly secondaries: Listener[] = [];
   readonly #allowHalfOpen: boolean;
   readonly #copies: Server[] = [];
   #closed = false;
@@ -32,8 +31,8 @@ export class Listener<Kind extends Server = Server> {
 
   /** Adds another handle on the same socket, and forwards the connections that it accepts to the server. */
   add(handle: unknown): void {
-    const takeIn = (socket: Socket): void => void this.server.emit("connection", socket);
-    const copy = net.createServer({ allowHalfOpen: this.#allowHalfOpen, noDelay: true }, takeIn);
+    const onConnection = (socket: Socket): void => void this.server.emit("connection", socket);
+    const copy = net.createServer({ allowHalfOpen: this.#allowHalfOpen, noDelay: true }, onConnection);
     copy.listen(handle, BACKLOG);
     if (this.#closed) copy.close();
     else this.#copies.push(copy);
@@ -44,11 +43,11 @@ export class Listener<Kind extends Server = Server> {
     this.#closed = true;
     const handles = [this.server, ...this.#copies];
     const closed = Promise.all([
-      ...handles.map((each) => once(each, "close")),
-      ...this.sides.map((side) => side.close()),
+      ...handles.map((handle) => once(handle, "close")),
+      ...this.secondaries.map((secondary) => secondary.close()),
     ]);
     // http.Server's own `close` would destroy connections whose responses are still being flushed.
-    for (const each of handles) net.Server.prototype.close.call(each);
+    for (const handle of handles) net.Server.prototype.close.call(handle);
     await closed;
   }
 }
@@ -73,31 +72,31 @@ const TIMEOUT_MS = 10_000;
 export function copyListeners(listeners: readonly Listener[], copies: number): Promise<number> {
   return new Promise((resolve) => {
     let missing = listeners.length * copies;
-    let isOver = false;
+    let isFinished = false;
     const child = fork(COPIER, { stdio: "ignore", execArgv: [], env: {} });
     const timer = setTimeout(() => child.kill("SIGKILL"), TIMEOUT_MS);
     const finish = (): void => {
-      isOver = true;
+      isFinished = true;
       if (child.connected) child.disconnect();
     };
-    const ended = (): void => {
+    const onExit = (): void => {
       clearTimeout(timer);
       finish();
       resolve(missing);
     };
     // Never remove this listener, because Node.js fails if it has read a message that has no listener.
     child.on("message", (index: Serializable, handle: unknown) => {
-      if (isOver) return void (handle as Server | undefined)?.close();
+      if (isFinished) return void (handle as Server | undefined)?.close();
       listeners[index as number]!.add(handle);
       missing -= 1;
       if (missing === 0) finish();
     });
     child.on("error", () => {
       child.kill("SIGKILL");
-      if (child.pid === undefined) ended();
+      if (child.pid === undefined) onExit();
       else finish();
     });
-    child.once("exit", ended);
+    child.once("exit", onExit);
     const send = child.send.bind(child) as (message: Serializable, handle: unknown) => boolean;
     for (const [index, { server }] of listeners.entries())
       send({ index, copies }, (server as unknown as { _handle: unknown })._handle);
@@ -112,7 +111,7 @@ export interface Certificate {
 }
 
 /** The TLS options for one connection. */
-export function showing({ context, contextFor }: Certificate): TLSSocketOptions {
+export function tlsOptionsFor({ context, contextFor }: Certificate): TLSSocketOptions {
   if (contextFor === undefined) return { secureContext: context };
   return { secureContext: context, SNICallback: (name, done) => done(null, contextFor(name)) };
 }

@@ -1,9 +1,9 @@
 import { hash } from "node:crypto";
-import { endOfShare, positionOf } from "../core/ring/ring.ts";
+import { endOfShard, positionOf } from "../core/ring/ring.ts";
 import type { PageResult, PageRequest } from "../core/coordinator/types.ts";
 
 /** Rounding makes the next page re-read at most 1/64 of this page's range. */
-const PARTS = 64n;
+const ROUNDING_DIVISOR = 64n;
 
 /**
  * Rounds down a page's cursor so that it does not leak a key from another bucket. A page of one bucket can
@@ -11,24 +11,27 @@ const PARTS = 64n;
  * allowed to know. The cursor is never rounded below the page's last record, and no record of the bucket lies
  * between the rounded and the exact position, so the next page is the same either way.
  */
-export function withRoundEnd(
-  outcome: PageResult,
+export function roundCursor(
+  result: PageResult,
   { bucket, after, segment = { index: 0, of: 1 } }: Pick<PageRequest, "bucket" | "after" | "segment">,
 ): PageResult {
-  if (outcome.kind !== "page" || outcome.next === undefined || bucket === undefined) return outcome;
-  const end = numberOf(outcome.next);
-  const part = (end - numberOf(after ?? endOfShare(segment.index - 1, segment.of))) / PARTS;
-  const bits = BigInt(part.toString(2).length - 1);
-  const last = outcome.records.at(-1);
-  const shown = last === undefined ? 0n : numberOf(positionOf(last, digester));
-  if (shown >= end || part <= 0n) return outcome;
-  const round = (end >> bits) << bits;
-  const next = Buffer.from((round > shown ? round : shown).toString(16).padStart(32, "0"), "hex");
-  return { ...outcome, next };
+  if (result.kind !== "page" || result.next === undefined || bucket === undefined) return result;
+  const end = toBigInt(result.next);
+  const maxRounding = (end - toBigInt(after ?? endOfShard(segment.index - 1, segment.of))) / ROUNDING_DIVISOR;
+  const bits = BigInt(maxRounding.toString(2).length - 1);
+  const last = result.records.at(-1);
+  const lastPosition = last === undefined ? 0n : toBigInt(positionOf(last, digester));
+  if (lastPosition >= end || maxRounding <= 0n) return result;
+  const rounded = (end >> bits) << bits;
+  const next = Buffer.from(
+    (rounded > lastPosition ? rounded : lastPosition).toString(16).padStart(32, "0"),
+    "hex",
+  );
+  return { ...result, next };
 }
 
 const digester = { md5: (bytes: Uint8Array): Uint8Array => hash("md5", bytes, "buffer") };
 
-function numberOf(position: Uint8Array): bigint {
+function toBigInt(position: Uint8Array): bigint {
   return BigInt(`0x${Buffer.from(position).toString("hex")}`);
 }

@@ -1,38 +1,37 @@
 import type { Registry } from "prom-client";
-import { countersIn } from "../../common/metrics.ts";
+import { counterFactory } from "../../common/metrics.ts";
 import { nodeName } from "../core/node-id.ts";
 import type { MembershipEvent, RingEvent } from "../core/ports/events.ts";
 import type { EventTable } from "./event-table.ts";
 
 /** Metrics and log lines for membership and ring events. */
 
-
 /** Events between nodes: RPC timeouts, rejected messages, gossip and peer status changes. */
 export const membershipEvents: EventTable<MembershipEvent, ReturnType<typeof membershipMetrics>> = {
   peer_up: {
-    count: ({ beliefs }, { peerId, reason }) => beliefs.inc({ peer: peerId, reason }),
-    log: ({ peerId, reason, before, previousStateMs }) => ({
+    count: ({ stateChanges }, { peerId, reason }) => stateChanges.inc({ peer: peerId, reason }),
+    log: ({ peerId, reason, previousReason, previousStateMs }) => ({
       level: "info",
       message:
-        before === "never_connected"
+        previousReason === "never_connected"
           ? `${nodeName(peerId)} is up`
           : `${nodeName(peerId)} is up again after ${Math.round(previousStateMs / 1_000)} s`,
       throttleBy: `${peerId} ${reason}`,
     }),
   },
   peer_slow: {
-    count: ({ beliefs }, { peerId, reason }) => beliefs.inc({ peer: peerId, reason }),
+    count: ({ stateChanges }, { peerId, reason }) => stateChanges.inc({ peer: peerId, reason }),
     log: ({ peerId, reason }) => ({
       level: "warn",
-      message: `${nodeName(peerId)} answers late and is asked last`,
+      message: `${nodeName(peerId)} is slow and will be tried last`,
       throttleBy: `${peerId} ${reason}`,
     }),
   },
   peer_down: {
-    count: ({ beliefs }, { peerId, reason }) => beliefs.inc({ peer: peerId, reason }),
+    count: ({ stateChanges }, { peerId, reason }) => stateChanges.inc({ peer: peerId, reason }),
     log: ({ peerId, reason }) => ({
       level: "warn",
-      message: `${nodeName(peerId)} is down: ${WHY_DOWN[reason] ?? reason}`,
+      message: `${nodeName(peerId)} is down: ${DOWN_REASONS[reason] ?? reason}`,
       throttleBy: `${peerId} ${reason}`,
     }),
   },
@@ -40,8 +39,8 @@ export const membershipEvents: EventTable<MembershipEvent, ReturnType<typeof mem
     count: ({ stalls }) => stalls.inc(),
     log: ({ durationMs }) => ({
       level: "warn",
-      message: `this process was blocked for ${Math.round(durationMs)} ms`,
-      advice: "check its CPU limit, and whether the machine swaps or was suspended",
+      message: `the event loop stalled for ${Math.round(durationMs)} ms`,
+      action: "check the CPU limit, and whether the machine is swapping or was suspended",
       throttleBy: "",
     }),
   },
@@ -50,8 +49,8 @@ export const membershipEvents: EventTable<MembershipEvent, ReturnType<typeof mem
       level: "warn",
       message:
         `this node's clock is ${Math.round(Math.abs(offsetMs) / 1_000)} s ` +
-        `${offsetMs > 0 ? "ahead of" : "behind"} the median of the members`,
-      advice: "check its time service (NTP); the cluster goes by the median",
+        `${offsetMs > 0 ? "ahead of" : "behind"} the cluster median`,
+      action: "check its time synchronization (NTP); the cluster uses the median of the members' clocks",
       throttleBy: "",
     }),
   },
@@ -59,52 +58,49 @@ export const membershipEvents: EventTable<MembershipEvent, ReturnType<typeof mem
     count: ({ timeouts }, { peerId }) => timeouts.inc({ peer: peerId }),
     log: ({ peerId }) => ({
       level: "warn",
-      message: `${nodeName(peerId)} did not answer a call in time`,
+      message: `a request to ${nodeName(peerId)} timed out`,
       throttleBy: peerId,
     }),
   },
   peer_message_rejected: {
-    count: ({ refused }, { peerId }) => refused.inc({ peer: peerId }),
+    count: ({ rejected }, { peerId }) => rejected.inc({ peer: peerId }),
     log: ({ peerId, reason }) => ({
       level: "warn",
-      message: `this node refused a message of ${nodeName(peerId)}: ${reason}`,
+      message: `rejected a message from ${nodeName(peerId)}: ${reason}`,
       throttleBy: `${peerId} ${reason}`,
     }),
   },
-  gossip_finished: { count: ({ gossip }, { outcome }) => gossip.inc({ outcome }) },
+  gossip_finished: { count: ({ gossip }, { result }) => gossip.inc({ result }) },
 };
 
 export function membershipMetrics(registry: Registry) {
-  const counter = countersIn(registry);
+  const counter = counterFactory(registry);
   return {
-    beliefs: counter(
+    stateChanges: counter(
       "dynamokv_peer_state_changes_total",
-      "changes of what this node believes of a member",
+      "changes of a member's status in this node's failure detector",
       "peer",
       "reason",
     ),
-    stalls: counter(
-      "dynamokv_node_stalls_total",
-      "times that this node's event loop was blocked for 500 ms or more",
-    ),
-    timeouts: counter("dynamokv_peer_call_timeouts_total", "calls that were not answered in time", "peer"),
-    refused: counter(
+    stalls: counter("dynamokv_node_stalls_total", "event loop stalls of 500 ms or more"),
+    timeouts: counter("dynamokv_peer_call_timeouts_total", "requests to this peer that timed out", "peer"),
+    rejected: counter(
       "dynamokv_peer_messages_rejected_total",
-      "messages that could not be read or were not allowed",
+      "messages from this peer that were malformed or not allowed",
       "peer",
     ),
     gossip: counter(
       "dynamokv_gossip_rounds_total",
-      "gossip rounds that this node began, one each second",
-      "outcome",
+      "gossip rounds initiated by this node, one per second",
+      "result",
     ),
   };
 }
 
-const WHY_DOWN: Readonly<Record<string, string>> = {
+const DOWN_REASONS: Readonly<Record<string, string>> = {
   disconnected: "its connection closed",
-  silent: "it was asked and sends nothing",
-  deaf: "it sends messages but answers nothing",
+  timeout: "it is unresponsive",
+  one_way_link: "it sends messages but does not respond to requests",
 };
 
 /** Ring installations and this node's proposals. The progress of a change is exposed by gauges. */
@@ -112,75 +108,80 @@ export const ringEvents: EventTable<RingEvent, ReturnType<typeof ringMetrics>> =
   ring_installed: {
     log: ({ epoch, members }) => ({
       level: "info",
-      message: `this node now serves epoch ${epoch} of the ring, with ${members} members`,
+      message: `installed ring epoch ${epoch} with ${members} members`,
     }),
   },
   ring_conflict: {
     count: ({ conflicts }) => conflicts.inc(),
     log: ({ epoch, peerId }) => ({
       level: "error",
-      message: `${nodeName(peerId)} has another ring with the same epoch ${epoch}`,
-      advice: "do not remove data: find out with `dynamokv ring` on both nodes which ring the cluster serves",
+      message: `${nodeName(peerId)} has a different ring for epoch ${epoch}`,
+      action:
+        "do not delete any data; run `dynamokv ring` on both nodes to find out which ring the cluster " +
+        "is using",
       throttleBy: peerId,
     }),
   },
   epoch_proposed: {
     log: ({ step, changeId, epoch }) => ({
       level: "debug",
-      message: `this node proposes epoch ${epoch}: ${changeName(step, changeId)}`,
+      message: `proposing epoch ${epoch}: ${describeStep(step, changeId)}`,
     }),
   },
   epoch_proposal_finished: {
-    count: ({ proposals, ballots }, { step, outcome, ballots: begun }) => {
-      proposals.inc({ step, outcome });
-      ballots.inc(begun);
+    count: ({ proposals, ballots }, { step, result, ballots: ballotCount }) => {
+      proposals.inc({ step, result });
+      ballots.inc(ballotCount);
     },
-    log: ({ step, changeId, epoch, outcome, message }) => {
-      const what = changeName(step, changeId);
-      if (outcome === "decided") return { level: "info", message: `epoch ${epoch} is decided: ${what}` };
-      if (outcome === "overtaken")
-        return { level: "info", message: `another ring was decided as epoch ${epoch}, not this: ${what}` };
+    log: ({ step, changeId, epoch, result, message }) => {
+      const proposal = describeStep(step, changeId);
+      if (result === "decided") return { level: "info", message: `epoch ${epoch} decided: ${proposal}` };
+      if (result === "concurrent_change")
+        return { level: "info", message: `a concurrent proposal won epoch ${epoch} over ${proposal}` };
       return {
         level: "warn",
-        message: `${what}: ${message}`,
-        throttleBy: `${step} ${changeId} ${outcome}`,
+        message: `${proposal}: ${message}`,
+        throttleBy: `${step} ${changeId} ${result}`,
       };
     },
   },
   ring_change_waiting: {
-    log: ({ changeId, moved, total, partition, peerId, has, needs }) => ({
+    log: ({ changeId, moved, total, partition, peerId, actual, required }) => ({
       level: "info",
       message:
         peerId === ""
-          ? `ring change ${changeId} waits: ${has} of ${needs} owners of partition ${partition} serve this epoch`
-          : `ring change ${changeId} waits for ${nodeName(peerId)}: ${moved} of ${total} copies moved`,
-      advice:
+          ? `ring change ${changeId} is waiting: ${actual} of ${required} required owners of partition ` +
+            `${partition} have installed this epoch`
+          : `ring change ${changeId} is waiting for ${nodeName(peerId)}: ${moved} of ${total} partition ` +
+            "replicas transferred",
+      action:
         peerId === ""
-          ? "check that its previous owners run and reach each other"
-          : `check that the previous owners of partition ${partition} run and reach ${nodeName(peerId)}`,
+          ? "check that the partition's previous owners are running and can reach each other"
+          : `check that the previous owners of partition ${partition} are running and can reach ` +
+            `${nodeName(peerId)}`,
       throttleBy: changeId,
     }),
   },
 };
 
 export function ringMetrics(registry: Registry) {
-  const counter = countersIn(registry);
+  const counter = counterFactory(registry);
   return {
     proposals: counter(
       "dynamokv_ring_proposals_total",
-      "next epochs that this node proposed",
+      "ring epochs proposed by this node",
       "step",
-      "outcome",
+      "result",
     ),
-    ballots: counter(
-      "dynamokv_ring_ballots_total",
-      "ballots that this node began for its proposals of an epoch",
+    ballots: counter("dynamokv_ring_ballots_total", "Paxos ballots started by this node for its proposals"),
+    conflicts: counter(
+      "dynamokv_ring_conflicts_total",
+      "times that a peer had a different ring for the same epoch",
     ),
-    conflicts: counter("dynamokv_ring_conflicts_total", "peers that have another ring with the same epoch"),
   };
 }
 
 /** Some steps are not part of a ring change and have no change ID. */
-function changeName(step: string, changeId: string): string {
+function describeStep(step: string, changeId: string): string {
   return changeId === "" ? step : `${step} of ring change ${changeId}`;
 }

@@ -15,7 +15,7 @@ export type EventTable<Event extends CoreEvent, Metrics> = {
   };
 };
 
-export type EventLine = Pick<LogLine, "level" | "message" | "advice" | "throttleBy"> & {
+export type EventLine = Pick<LogLine, "level" | "message" | "action" | "throttleBy"> & {
   /** Defaults to the event's kind. */
   readonly event?: string;
 };

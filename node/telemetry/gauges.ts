@@ -1,18 +1,17 @@
 import { Gauge, type Registry } from "prom-client";
-import { MetricReadings } from "../../common/metrics.ts";
+import { ScrapeTimeMetrics } from "../../common/metrics.ts";
 import type { TransportCounters } from "../adapters/peers/connection.ts";
 import type { PeerTransport } from "../adapters/peers/transport.ts";
-import type { SetAside } from "../adapters/sqlite/data-dir.ts";
+import type { QuarantinedData } from "../adapters/sqlite/data-dir.ts";
 import type { Storage } from "../adapters/sqlite/threads.ts";
 import type { DynamoNode } from "../core/node.ts";
-import { orphanedHints } from "../core/repair/hinted-handoff.ts";
+import { countOrphanedHints } from "../core/repair/hinted-handoff.ts";
 import type { ClusterView } from "../http/admin/cluster.ts";
 import type { NodeStatus } from "../http/admin/status.ts";
 import type { RedisServer } from "../redis/server.ts";
 import type { Admission } from "../server/admission.ts";
 
 /** Metrics that are read from the node's current state at scrape time. */
-
 
 /** The components that provide the values. They are read only during a scrape, and none of them blocks. */
 export interface GaugeDeps {
@@ -24,36 +23,38 @@ export interface GaugeDeps {
   readonly admission: Admission;
   readonly redis: Pick<RedisServer, "connections">;
   /** Undefined if the client port does not use TLS. */
-  readonly certificate: { readonly endsMs: number } | undefined;
-  readonly cluster: Pick<ClusterView, "ownFindings">;
+  readonly certificate: { readonly expiresAtMs: number } | undefined;
+  readonly cluster: Pick<ClusterView, "localIssues">;
   /** Measured when the node started. */
-  readonly setAside: SetAside;
+  readonly quarantined: QuarantinedData;
 }
 
 /** Keyed by metric name. */
-type Readings<From> = Readonly<Record<string, readonly [help: string, read: (from: From) => number]>>;
+type MetricTable<Source> = Readonly<
+  Record<string, readonly [help: string, read: (source: Source) => number]>
+>;
 
-const GAUGES: Readings<GaugeDeps> = {
-  dynamokv_node_ready: ["1 while /readyz says ready", ({ status }) => Number(status.ready().ready)],
+const GAUGES: MetricTable<GaugeDeps> = {
+  dynamokv_node_ready: ["1 if /readyz reports ready", ({ status }) => Number(status.ready().ready)],
   dynamokv_certificate_expiry_timestamp_seconds: [
-    "when the certificate for clients ends, in seconds since 1970; 0 without one",
-    ({ certificate }) => (certificate?.endsMs ?? 0) / 1_000,
+    "expiry of the certificate on the client port, in Unix seconds; 0 if there is none",
+    ({ certificate }) => (certificate?.expiresAtMs ?? 0) / 1_000,
   ],
-  dynamokv_redis_connections: ["open connections of Redis clients", ({ redis }) => redis.connections],
+  dynamokv_redis_connections: ["open Redis client connections", ({ redis }) => redis.connections],
   dynamokv_clock_offset_seconds: [
     "how far this node's clock is ahead of the median of the members' clocks",
     ({ node }) => node.clusterClock.offsetMs() / 1_000,
   ],
   dynamokv_ring_epoch: [
-    "epoch of the ring that the node serves; 0 without one",
+    "epoch of the active ring; 0 if there is none",
     ({ node }) => node.ring.current()?.epoch ?? 0,
   ],
   dynamokv_ring_members: [
-    "members of the ring that the node serves",
+    "members of the active ring",
     ({ node }) => node.ring.current()?.members.length ?? 0,
   ],
   dynamokv_ring_change_blockers: [
-    "how many copies or partitions the next step of a ring change waits for",
+    "replicas or partitions that block the next step of a ring change",
     ({ node }) => node.transfers.blockerCount,
   ],
   dynamokv_misplaced_keys: [
@@ -62,169 +63,171 @@ const GAUGES: Readings<GaugeDeps> = {
   ],
   dynamokv_quarantined_bytes: [
     "bytes in the quarantine-… directories when the process started",
-    ({ setAside }) => setAside.bytes,
+    ({ quarantined }) => quarantined.bytes,
   ],
   dynamokv_recovering: [
-    "1 while this node does not have all data that its disk lost",
+    "1 while this node is recovering lost data",
     ({ node }) => Number(node.recovery.isRecovering),
   ],
   dynamokv_recovery_partitions_remaining: [
-    "partitions that a recovering node has not yet compared with every co-owner",
+    "partitions that a recovering node has not yet synchronized with every peer replica",
     ({ node }) => node.recovery.partitionsRemaining() ?? 0,
   ],
   dynamokv_handoff_hints_orphaned: [
     "hints for nodes that are not in the ring",
-    ({ node, storage }) => orphanedHints(storage.stats().hintsByOwner, node.ring.current()),
+    ({ node, storage }) => countOrphanedHints(storage.stats().hintsByOwner, node.ring.current()),
   ],
   dynamokv_storage_read_only: [
-    "1 while the disk is too full to write",
+    "1 while the node is read-only because its disk is full",
     ({ storage }) => Number(storage.mode() === "read_only"),
   ],
   dynamokv_storage_oldest_write_age_seconds: [
-    "age of the oldest write not yet on disk",
+    "age of the oldest write that is not yet durable",
     ({ storage }) => storage.store.oldestWriteAgeMs() / 1_000,
   ],
   dynamokv_storage_read_cache_bytes: [
-    "memory that the cached records use",
+    "memory used by the read cache",
     ({ node }) => node.cache.counts().bytes,
   ],
   dynamokv_peer_connected: [
-    "peers connected now; in a healthy cluster the members minus one",
+    "connected peers; one less than the number of members in a healthy cluster",
     ({ transport }) => transport.counters().peers.filter(({ connected }) => connected).length,
   ],
   dynamokv_peer_queued_bytes: [
-    "bytes that wait to be sent to peers",
+    "bytes queued for sending to peers",
     ({ transport }) => transport.counters().peers.reduce((sum, { queuedBytes }) => sum + queuedBytes, 0),
   ],
   dynamokv_peer_unauthenticated_connections: [
-    "connections to the peer port that are not authenticated yet",
-    ({ transport }) => transport.counters().strangers,
+    "connections to the peer port that have not authenticated yet",
+    ({ transport }) => transport.counters().unauthenticated,
   ],
 };
 
-const OF_STORAGE: Readings<ReturnType<Storage["stats"]>> = {
+const STORAGE_GAUGES: MetricTable<ReturnType<Storage["stats"]>> = {
   dynamokv_handoff_hints_pending: [
-    "keys kept here for other owners; /admin/v1/status has them by owner",
+    "hints stored for other owners; see /admin/v1/status for counts by owner",
     ({ hintRows }) => hintRows,
   ],
   dynamokv_handoff_markers_pending: [
-    "pending hints that are markers: notes that an owner missed a write",
+    "pending hint markers, which record a missed write without its payload",
     ({ hintMarkers }) => hintMarkers,
   ],
   dynamokv_handoff_hints_bytes: [
-    "bytes in use in hints.db; at max-hint-bytes new hints are refused",
+    "bytes in use in hints.db; new hints are rejected at max-hint-bytes",
     ({ hintBytesUsed }) => hintBytesUsed,
   ],
-  dynamokv_storage_data_rows: ["keys in data.db, tombstones included", ({ dataRows }) => dataRows],
+  dynamokv_storage_data_rows: ["keys in data.db, including tombstones", ({ dataRows }) => dataRows],
   dynamokv_storage_tombstones: ["deleted keys in data.db", ({ tombstones }) => tombstones],
   dynamokv_storage_hint_rows: ["keys in hints.db", ({ hintRows }) => hintRows],
   dynamokv_storage_data_bytes: ["size of data.db", ({ dataBytes }) => dataBytes],
   dynamokv_storage_data_wal_bytes: [
     "size of the write-ahead log of data.db",
-    ({ dataLogBytes }) => dataLogBytes,
+    ({ dataWalBytes }) => dataWalBytes,
   ],
   dynamokv_storage_hint_bytes: ["size of hints.db", ({ hintBytes }) => hintBytes],
   dynamokv_storage_hint_wal_bytes: [
     "size of the write-ahead log of hints.db",
-    ({ hintLogBytes }) => hintLogBytes,
+    ({ hintWalBytes }) => hintWalBytes,
   ],
-  dynamokv_storage_free_bytes: ["free space of the volume", ({ freeBytes }) => freeBytes],
+  dynamokv_storage_free_bytes: ["free space on the data volume", ({ freeBytes }) => freeBytes],
 };
 
-const OF_CLIENTS: Readings<ReturnType<Admission["load"]>> = {
+const CLIENT_GAUGES: MetricTable<ReturnType<Admission["load"]>> = {
   dynamokv_http_requests_active: [
-    "running and queued requests of HTTP and Redis clients",
+    "HTTP and Redis requests that are running or queued",
     ({ requests }) => requests,
   ],
   dynamokv_http_requests_queued: [
-    "requests that wait because DYNAMOKV_MAX_REQUESTS are running",
+    "requests queued because DYNAMOKV_MAX_REQUESTS are already running",
     ({ queued }) => queued,
   ],
   dynamokv_http_inflight_bytes: [
-    "bytes held for clients; at DYNAMOKV_MAX_INFLIGHT_BYTES more requests are refused",
-    ({ heldBytes }) => heldBytes,
+    "memory reserved by client requests; more are rejected at DYNAMOKV_MAX_INFLIGHT_BYTES",
+    ({ inflightBytes }) => inflightBytes,
   ],
 };
 
 /** Counters with one series per peer. */
-const OF_PEERS: Readings<TransportCounters["peers"][number]> = {
+const PEER_COUNTERS: MetricTable<TransportCounters["peers"][number]> = {
   dynamokv_peer_messages_sent_total: ["messages sent to this peer", (peer) => peer.messagesSent],
   dynamokv_peer_messages_received_total: [
     "messages received from this peer",
     (peer) => peer.messagesReceived,
   ],
-  dynamokv_peer_sent_bytes_total: ["bytes of messages to this peer", (peer) => peer.bytesSent],
-  dynamokv_peer_received_bytes_total: ["bytes of messages from this peer", (peer) => peer.bytesReceived],
-  dynamokv_peer_disconnects_total: ["connections lost", (peer) => peer.disconnects],
+  dynamokv_peer_sent_bytes_total: ["message bytes sent to this peer", (peer) => peer.bytesSent],
+  dynamokv_peer_received_bytes_total: ["message bytes received from this peer", (peer) => peer.bytesReceived],
+  dynamokv_peer_disconnects_total: ["connections to this peer that were lost", (peer) => peer.disconnects],
   dynamokv_peer_window_full_total: [
-    "messages not sent, because too many were unanswered",
-    (peer) => peer.refusedWindowFull,
+    "messages not sent because the send window was full",
+    (peer) => peer.rejectedWindowFull,
   ],
 };
 
-export function registerGauges(registry: Registry, parts: GaugeDeps): void {
-  const { version, node, storage, transport, admission } = parts;
-  const readings = new MetricReadings(registry);
-  const gauges = <From>(table: Readings<From>, from: () => From): void => {
-    for (const [name, [help, read]] of Object.entries(table)) readings.gauge(name, help, () => read(from()));
+export function registerGauges(registry: Registry, deps: GaugeDeps): void {
+  const { version, node, storage, transport, admission } = deps;
+  const metrics = new ScrapeTimeMetrics(registry);
+  const gauges = <Source>(table: MetricTable<Source>, source: () => Source): void => {
+    for (const [name, [help, read]] of Object.entries(table)) metrics.gauge(name, help, () => read(source()));
   };
-  const info = { name: "dynamokv_node_info", help: "1; the label version has the version" };
+  const info = { name: "dynamokv_node_info", help: "always 1; the software version is in the label" };
   new Gauge({ ...info, labelNames: ["version"], registers: [registry] }).set({ version }, 1);
-  gauges(GAUGES, () => parts);
-  gauges(OF_STORAGE, () => storage.stats());
-  gauges(OF_CLIENTS, () => admission.load());
-  readings.total(
+  gauges(GAUGES, () => deps);
+  gauges(STORAGE_GAUGES, () => storage.stats());
+  gauges(CLIENT_GAUGES, () => admission.load());
+  metrics.total(
     "dynamokv_storage_read_cache_hits_total",
-    "reads answered from memory, or by a read already under way",
+    "reads served from the cache or by joining a read in flight",
     () => node.cache.counts().hits,
   );
-  readings.total(
+  metrics.total(
     "dynamokv_storage_read_cache_misses_total",
-    "reads that went to a reader thread",
+    "reads sent to a reader thread",
     () => node.cache.counts().misses,
   );
-  for (const [name, [meaning, read]] of Object.entries(OF_PEERS))
-    readings.totals(name, meaning, {
+  for (const [name, [help, read]] of Object.entries(PEER_COUNTERS))
+    metrics.totals(name, help, {
       label: "peer",
       read: () => transport.counters().peers.map((peer) => [peer.id, read(peer)]),
     });
-  readings.totals(
+  metrics.totals(
     "dynamokv_peer_handshakes_failed_total",
-    "connections refused during the handshake: wrong secret, other cluster, garbage",
+    "failed handshakes, for example because of a wrong secret, another cluster or invalid data",
     { label: "code", read: () => transport.counters().handshakesFailed },
   );
-  readings.gauges(
+  metrics.gauges(
     "dynamokv_anti_entropy_last_sync_age_seconds",
-    "time since this node and the peer were last found equal",
-    { label: "peer", read: () => sinceEqual(node) },
+    "time since this node was last in sync with the peer",
+    { label: "peer", read: () => lastSyncAges(node) },
   );
   registerMembers(registry, node);
-  registerFindings(registry, parts);
+  registerHealthIssues(registry, deps);
 }
 
 /**
  * Exposes the health issues of `GET /admin/v1/cluster` that this node can detect locally. The alerts use
  * them.
  */
-function registerFindings(registry: Registry, { cluster }: GaugeDeps): void {
+function registerHealthIssues(registry: Registry, { cluster }: GaugeDeps): void {
   new Gauge({
     name: "dynamokv_health_issue",
-    help: "1 for each trouble that this node finds now, and each node that it is about",
-    labelNames: ["code", "level", "node"],
+    help: "1 for each health issue that this node currently detects, per affected node",
+    labelNames: ["code", "severity", "node"],
     registers: [registry],
     async collect() {
-      const findings = await cluster.ownFindings();
+      const issues = await cluster.localIssues();
       this.reset();
-      for (const { code, level, nodes } of findings)
-        for (const node of nodes.length === 0 ? [""] : nodes) this.set({ code, level, node }, 1);
+      for (const { code, severity, nodes } of issues)
+        for (const node of nodes.length === 0 ? [""] : nodes) this.set({ code, severity, node }, 1);
     },
   });
 }
 
-function sinceEqual({ antiEntropy }: DynamoNode): (readonly [peer: string, seconds: number])[] {
+function lastSyncAges({ antiEntropy }: DynamoNode): (readonly [peer: string, seconds: number])[] {
   return antiEntropy
     .lastExchanges()
-    .flatMap(({ peer, lastSyncAgeMs }) => (lastSyncAgeMs === undefined ? [] : [[peer, lastSyncAgeMs / 1_000]]));
+    .flatMap(({ peer, lastSyncAgeMs }) =>
+      lastSyncAgeMs === undefined ? [] : [[peer, lastSyncAgeMs / 1_000]],
+    );
 }
 
 const PEER_STATES = ["up", "slow", "down"] as const;
@@ -244,14 +247,14 @@ function registerMembers(registry: Registry, node: DynamoNode): void {
   });
   new Gauge({
     name: "dynamokv_peer_state",
-    help: "1 if this node believes that the member is up, slow or down, else 0",
+    help: "1 for the member's current status (up, slow or down) on this node, otherwise 0",
     labelNames: ["peer", "state"],
     registers: [registry],
     collect() {
       this.reset();
       for (const { id } of others()) {
-        const { belief } = node.membership.view(id);
-        for (const state of PEER_STATES) this.set({ peer: id, state }, Number(state === belief));
+        const { status } = node.membership.view(id);
+        for (const state of PEER_STATES) this.set({ peer: id, state }, Number(state === status));
       }
     },
   });

@@ -1,5 +1,5 @@
 import type { Registry } from "prom-client";
-import type { AdminHistory, Measured } from "../../common/api/replicas.ts";
+import type { AdminHistory, Sample } from "../../common/api/replicas.ts";
 import type { Clock, Timers } from "../core/ports/runtime.ts";
 
 /**
@@ -8,7 +8,7 @@ import type { Clock, Timers } from "../core/ports/runtime.ts";
  */
 const STEP_MS = 10_000;
 const MAX_STEPS = 360;
-const STEPS_OF_MINUTE = 6;
+const STEPS_PER_MINUTE = 6;
 const DAY_MS = 86_400_000;
 
 export interface HistoryDeps {
@@ -20,44 +20,45 @@ export interface HistoryDeps {
 type Step = { readonly [Series in keyof AdminHistory]: AdminHistory[Series][number] };
 
 export class History {
-  readonly #parts: HistoryDeps;
+  readonly #deps: HistoryDeps;
   readonly #steps: Step[] = [];
   /** The readings of the last minute, oldest first. */
   readonly #readings: Reading[] = [];
 
-  constructor(parts: HistoryDeps) {
-    this.#parts = parts;
+  constructor(deps: HistoryDeps) {
+    this.#deps = deps;
   }
 
   /** Samples until the timers are stopped. */
   start(): this {
-    const again = (): void => void this.#parts.timers.after(STEP_MS, next);
+    const schedule = (): void => void this.#deps.timers.after(STEP_MS, next);
     // A failed step leaves a gap. GET /metrics fails for the same reason, and logs it.
-    const next = (): void => void this.step().then(again, again);
+    const next = (): void => void this.step().then(schedule, schedule);
     next();
     return this;
   }
 
   async step(): Promise<void> {
     const now = await this.#read();
-    if (this.#readings.length > 0) this.#steps.push(stepOf(this.#readings, now, this.#parts.clock.wallMs()));
+    if (this.#readings.length > 0)
+      this.#steps.push(computeStep(this.#readings, now, this.#deps.clock.wallMs()));
     if (this.#steps.length > MAX_STEPS) this.#steps.shift();
-    if (this.#readings.push(now) > STEPS_OF_MINUTE) this.#readings.shift();
+    if (this.#readings.push(now) > STEPS_PER_MINUTE) this.#readings.shift();
   }
 
   read(): AdminHistory {
     const list = <Series extends keyof Step>(series: Series): Step[Series][] =>
       this.#steps.map((step) => step[series]);
     return {
-      atMs: list("atMs"),
+      timestampsMs: list("timestampsMs"),
       requests: list("requests"),
       errors: list("errors"),
-      refused: list("refused"),
+      shed: list("shed"),
       p50Ms: list("p50Ms"),
       p99Ms: list("p99Ms"),
       commitP99Ms: list("commitP99Ms"),
       siblingsP99: list("siblingsP99"),
-      waiting: list("waiting"),
+      pendingHints: list("pendingHints"),
       clockOffsetSeconds: list("clockOffsetSeconds"),
       certificateDaysRemaining: list("certificateDaysRemaining"),
       freeBytes: list("freeBytes"),
@@ -65,36 +66,37 @@ export class History {
   }
 
   async #read(): Promise<Reading> {
-    const [answers, shed, requests, commits, siblings, hints, free, offset, certificate] = await Promise.all(
-      [
-        "dynamokv_http_requests_total",
-        "dynamokv_http_requests_shed_total",
-        "dynamokv_http_request_duration_seconds",
-        "dynamokv_storage_commit_duration_seconds",
-        "dynamokv_coordinator_get_siblings",
-        "dynamokv_handoff_hints_pending",
-        "dynamokv_storage_free_bytes",
-        "dynamokv_clock_offset_seconds",
-        "dynamokv_certificate_expiry_timestamp_seconds",
-      ].map((name) => this.#valuesOf(name)),
-    );
+    const [responses, shed, requests, commits, siblings, hints, free, offset, certificate] =
+      await Promise.all(
+        [
+          "dynamokv_http_requests_total",
+          "dynamokv_http_requests_shed_total",
+          "dynamokv_http_request_duration_seconds",
+          "dynamokv_storage_commit_duration_seconds",
+          "dynamokv_coordinator_get_siblings",
+          "dynamokv_handoff_hints_pending",
+          "dynamokv_storage_free_bytes",
+          "dynamokv_clock_offset_seconds",
+          "dynamokv_certificate_expiry_timestamp_seconds",
+        ].map((name) => this.#metricValues(name)),
+      );
     return {
-      atMs: this.#parts.clock.monotonicMs(),
-      answers: sum(answers!),
-      errors: sum(answers!.filter(({ labels }) => String(labels["status"]).startsWith("5"))),
-      refused: sum(shed!),
-      requests: bucketsOf(requests!),
-      commits: bucketsOf(commits!),
-      siblings: bucketsOf(siblings!),
-      waiting: sum(hints!),
+      atMs: this.#deps.clock.monotonicMs(),
+      responses: sum(responses!),
+      errors: sum(responses!.filter(({ labels }) => String(labels["status"]).startsWith("5"))),
+      shed: sum(shed!),
+      requests: sumBuckets(requests!),
+      commits: sumBuckets(commits!),
+      siblings: sumBuckets(siblings!),
+      pendingHints: sum(hints!),
       freeBytes: sum(free!),
       clockOffsetSeconds: sum(offset!),
-      certificateEndMs: 1_000 * sum(certificate!),
+      certificateExpiryMs: 1_000 * sum(certificate!),
     };
   }
 
-  async #valuesOf(name: string): Promise<readonly Value[]> {
-    const metric = await this.#parts.registry.getSingleMetric(name)?.get();
+  async #metricValues(name: string): Promise<readonly Value[]> {
+    const metric = await this.#deps.registry.getSingleMetric(name)?.get();
     return metric?.values ?? [];
   }
 }
@@ -107,38 +109,39 @@ interface Value {
 /** Cumulative values since the process started, except the last four, which are gauges. */
 interface Reading {
   readonly atMs: number;
-  readonly answers: number;
+  readonly responses: number;
   readonly errors: number;
-  readonly refused: number;
+  readonly shed: number;
   readonly requests: Buckets;
   readonly commits: Buckets;
   readonly siblings: Buckets;
-  readonly waiting: number;
+  readonly pendingHints: number;
   readonly freeBytes: number;
   readonly clockOffsetSeconds: number;
   /** 0 if there is no certificate. */
-  readonly certificateEndMs: number;
+  readonly certificateExpiryMs: number;
 }
 
-function stepOf(before: readonly Reading[], to: Reading, wallMs: number): Step {
-  const from = before.at(-1)!;
-  const perSecond = (total: "answers" | "errors" | "refused"): number =>
-    short((to[total] - from[total]) / ((to.atMs - from.atMs) / 1_000))!;
+function computeStep(previous: readonly Reading[], to: Reading, wallMs: number): Step {
+  const from = previous.at(-1)!;
+  const perSecond = (total: "responses" | "errors" | "shed"): number =>
+    roundToThreeDigits((to[total] - from[total]) / ((to.atMs - from.atMs) / 1_000))!;
   // Use the last minute, because ten seconds often contain too few requests for a p99.
-  const requests = risen(before[0]!.requests, to.requests);
+  const requests = bucketIncrease(previous[0]!.requests, to.requests);
   return {
-    atMs: Math.round(wallMs),
-    requests: perSecond("answers"),
+    timestampsMs: Math.round(wallMs),
+    requests: perSecond("responses"),
     errors: perSecond("errors"),
-    refused: perSecond("refused"),
-    p50Ms: inMs(quantile(0.5, requests)),
-    p99Ms: inMs(quantile(0.99, requests)),
-    commitP99Ms: inMs(quantile(0.99, risen(from.commits, to.commits))),
-    siblingsP99: whole(quantile(0.99, risen(from.siblings, to.siblings))),
-    waiting: to.waiting,
+    shed: perSecond("shed"),
+    p50Ms: toMs(quantile(0.5, requests)),
+    p99Ms: toMs(quantile(0.99, requests)),
+    commitP99Ms: toMs(quantile(0.99, bucketIncrease(from.commits, to.commits))),
+    siblingsP99: roundUp(quantile(0.99, bucketIncrease(from.siblings, to.siblings))),
+    pendingHints: to.pendingHints,
     freeBytes: to.freeBytes,
-    clockOffsetSeconds: short(to.clockOffsetSeconds),
-    certificateDaysRemaining: to.certificateEndMs === 0 ? null : short((to.certificateEndMs - wallMs) / DAY_MS),
+    clockOffsetSeconds: roundToThreeDigits(to.clockOffsetSeconds),
+    certificateDaysRemaining:
+      to.certificateExpiryMs === 0 ? null : roundToThreeDigits((to.certificateExpiryMs - wallMs) / DAY_MS),
   };
 }
 
@@ -147,7 +150,7 @@ function sum(values: readonly Value[]): number {
 }
 
 /** Sums a histogram's buckets across all labels except `le`. */
-function bucketsOf(values: readonly Value[]): Buckets {
+function sumBuckets(values: readonly Value[]): Buckets {
   const buckets = new Map<number, number>();
   for (const { labels, value } of values) {
     const { le } = labels;
@@ -158,17 +161,17 @@ function bucketsOf(values: readonly Value[]): Buckets {
   return buckets;
 }
 
-function inMs(seconds: number | undefined): Measured {
-  return short(seconds === undefined ? undefined : seconds * 1_000);
+function toMs(seconds: number | undefined): Sample {
+  return roundToThreeDigits(seconds === undefined ? undefined : seconds * 1_000);
 }
 
 /** Rounds up, because sibling counts are integers. */
-function whole(value: number | undefined): Measured {
+function roundUp(value: number | undefined): Sample {
   return value === undefined ? null : Math.ceil(value);
 }
 
 /** Three significant digits are enough for a chart and keep the response small. */
-function short(value: number | undefined): Measured {
+function roundToThreeDigits(value: number | undefined): Sample {
   return value === undefined ? null : Number(value.toPrecision(3));
 }
 
@@ -176,7 +179,7 @@ function short(value: number | undefined): Measured {
 export type Buckets = ReadonlyMap<number, number>;
 
 /** The samples added between two readings. */
-function risen(from: Buckets, to: Buckets): Buckets {
+function bucketIncrease(from: Buckets, to: Buckets): Buckets {
   return new Map([...to].map(([bound, count]) => [bound, count - (from.get(bound) ?? 0)]));
 }
 

@@ -1,19 +1,18 @@
 import type { Registry } from "prom-client";
-import { counted } from "../../common/log.ts";
-import { countersIn, histogram } from "../../common/metrics.ts";
+import { pluralize } from "../../common/log.ts";
+import { counterFactory, histogram } from "../../common/metrics.ts";
 import { nodeName } from "../core/node-id.ts";
 import type { LossReason, StorageEvent } from "../core/ports/events.ts";
 import type { EventTable } from "./event-table.ts";
 
 /** Metrics and log lines for storage and data recovery. */
 
-
-const LOSSES: Readonly<Record<LossReason, string>> = {
+const LOSS_REASONS: Readonly<Record<LossReason, string>> = {
   new_database: "data.db is new or has lost its identity, but this node was a member before",
-  replaced_database: "data.db is not the file that acknowledged earlier writes",
-  rolled_back: "data.db lost acknowledged writes",
+  replaced_database: "data.db is not the database that acknowledged earlier writes",
+  rolled_back: "data.db has lost acknowledged writes",
   ring_state_lost: "ring.json is missing, but this node is a member",
-  restarted: "this process continues the recovery of an earlier one",
+  restarted: "resuming a recovery that was interrupted by a restart",
 };
 
 /** Events of this node's databases: commits, corruption and recovery from data loss. */
@@ -28,19 +27,20 @@ export const storageEvents: EventTable<StorageEvent, ReturnType<typeof storageMe
     count: ({ failedCommits }, { code }) => failedCommits.inc({ code }),
     log: ({ code, message }) => ({
       level: "error",
-      message: `a transaction failed, and its writes were not acknowledged: ${message}`,
+      message: `a transaction failed and its writes were not acknowledged: ${message}`,
       throttleBy: code,
     }),
   },
   row_corrupt: {
-    count: ({ corruptRows }, { database }) => corruptRows.inc({ database }),
+    count: ({ corruptRows: corruptRowEvents }, { database }) => corruptRowEvents.inc({ database }),
     log: ({ database }) => ({
       level: "error",
       message:
         database === "data"
-          ? "a row of data.db has a wrong checksum; the node does not serve it and copies it from another owner"
-          : "a row of hints.db has a wrong checksum; the node repairs it or removes it (hint_lost)",
-      advice: "check the disk",
+          ? "checksum mismatch in a row of data.db; the row is not served and will be repaired from " +
+            "another replica"
+          : "checksum mismatch in a row of hints.db; the row will be repaired or deleted (see hint_lost)",
+      action: "check the disk",
       throttleBy: database,
     }),
   },
@@ -50,64 +50,73 @@ export const storageEvents: EventTable<StorageEvent, ReturnType<typeof storageMe
     count: ({ indexRebuilds }, { database }) => indexRebuilds.inc({ database }),
     log: ({ database, rowsDisplaced }) => ({
       level: "error",
-      message: `rebuilt a corrupt index of ${database}.db from its rows, and found ${counted(rowsDisplaced, "hidden row")} again`,
-      advice: "check the disk",
+      message: `rebuilt a corrupt index of ${database}.db and recovered ${pluralize(rowsDisplaced, "displaced row")}`,
+      action: "check the disk",
     }),
   },
   recovery_started: {
     count: ({ recoveries }, { reason }) => recoveries.inc({ reason }),
     log: ({ reason }) => ({
       level: "error",
-      message: `${LOSSES[reason]}; copying everything from the other owners`,
-      advice:
-        "check the disk; until recovery_finished, writes go on and reads do not count this node's answers",
+      message: `${LOSS_REASONS[reason]}; recovering all data from the other replicas`,
+      action:
+        "check the disk; until recovery_finished, this node accepts writes but does not count toward " +
+        "read quorums",
     }),
   },
   recovery_finished: {
-    log: () => ({ level: "info", message: "this node has all its data again" }),
+    log: () => ({ level: "info", message: "recovery finished; this node has all of its data" }),
   },
   stale_data_detected: {
-    count: ({ recoveries }) => recoveries.inc({ reason: "obsolete" }),
-    log: ({ databases, reached, passed }) => ({
+    count: ({ recoveries }) => recoveries.inc({ reason: "stale_data" }),
+    log: ({ databases, localGcEpoch, peerGcEpoch }) => ({
       level: "error",
-      message: `${filesOf(databases)} reached seal round ${timeOf(reached)} and missed ${timeOf(passed)}; this node stops serving`,
-      advice:
-        "stale data could bring deleted keys back, so the node quarantines it once the other replicas confirm that they can refill it; if this takes long, run dynamokv doctor",
+      message:
+        `stale data in ${formatFileNames(databases)}: the local GC epoch ${formatGcEpoch(localGcEpoch)} is behind ` +
+        `${formatGcEpoch(peerGcEpoch)}; this node has stopped serving`,
+      action:
+        "stale data could resurrect deleted keys, so the node quarantines it once the other replicas " +
+        "confirm that they can rebuild it; if this takes long, run dynamokv doctor",
     }),
   },
   gc_clock_conflict: {
-    log: ({ peerId, reached, passed }) => ({
+    log: ({ peerId, localGcEpoch, peerGcEpoch }) => ({
       level: "warn",
-      message: `${nodeName(peerId)} has passed GC round ${timeOf(passed)}, but this node has only reached ${timeOf(reached)}; they exchange no data`,
-      advice:
-        "either this node was restored or that node's metadata is wrong; if this lasts, run dynamokv doctor",
+      message:
+        `${nodeName(peerId)} has passed GC epoch ${formatGcEpoch(peerGcEpoch)}, but this node has only reached ` +
+        `${formatGcEpoch(localGcEpoch)}; no data is exchanged between them`,
+      action:
+        "either this node was restored or that node's metadata is wrong; if this persists, run " +
+        "dynamokv doctor",
       throttleBy: peerId,
     }),
   },
   identity_corrupt: {
-    count: ({ corruptRows }) => corruptRows.inc({ database: "data" }),
+    count: ({ corruptRows: corruptRowEvents }) => corruptRowEvents.inc({ database: "data" }),
     log: () => ({
       level: "error",
       message: "the identity row of data.db is corrupt, so the age of its data is unknown",
-      advice:
+      action:
         "check the disk; the node recovers from the other replicas, and dynamokv doctor reports if it cannot",
     }),
   },
   stale_data_accepted: {
     log: ({ databases }) => ({
       level: "warn",
-      message: `${filesOf(databases)} count again, as asked; keys that were deleted since may be back`,
+      message:
+        `accepted the stale data in ${formatFileNames(databases)} as requested; keys deleted in the meantime may ` +
+        "reappear",
     }),
   },
   ack_log_unreadable: {
     log: () => ({
       level: "warn",
-      message: "ack-log.json is corrupt and is ignored",
-      advice: "check the disk; the file is rebuilt as the other nodes respond",
+      message: "ignoring ack-log.json because it is corrupt",
+      action: "check the disk; the file is rebuilt as the other nodes respond",
     }),
   },
   ack_log_save_failed: {
-    count: ({ notSaved }) => notSaved.inc(),
+    count: ({ saveFailures }) => saveFailures.inc(),
     log: ({ message }) => ({
       level: "warn",
       message: `could not write ack-log.json: ${message}; will retry every second`,
@@ -117,46 +126,50 @@ export const storageEvents: EventTable<StorageEvent, ReturnType<typeof storageMe
 };
 
 export function storageMetrics(registry: Registry) {
-  const counter = countersIn(registry);
+  const counter = counterFactory(registry);
   return {
     commits: histogram(registry, {
       name: "dynamokv_storage_commit_duration_seconds",
-      help: "one transaction with its fsync; no put is faster",
+      help: "duration of a transaction including its fsync; a lower bound on put latency",
     }),
     batchWrites: histogram(registry, {
       name: "dynamokv_storage_batch_writes",
-      help: "writes in one transaction",
+      help: "writes per transaction",
       buckets: [1, 2, 4, 8, 16, 32, 64, 128, 256],
     }),
     failedCommits: counter(
       "dynamokv_storage_commit_failures_total",
-      "transactions that failed; their writes were not acknowledged",
+      "failed transactions, whose writes were not acknowledged",
       "code",
     ),
     droppedRetries: counter(
       "dynamokv_storage_dropped_retries_total",
-      "retries that came after their first attempt was replaced",
+      "delayed retries dropped because their write had been superseded",
     ),
-    expiredRows: counter("dynamokv_storage_expired_rows_total", "rows of data.db that the clock has removed"),
+    expiredRows: counter("dynamokv_storage_expired_rows_total", "expired rows removed from data.db"),
     corruptRows: counter(
       "dynamokv_storage_corrupt_rows_total",
-      "rows with a wrong checksum; above 0, suspect the disk",
+      "rows with a checksum mismatch; any increase suggests a failing disk",
       "database",
     ),
     indexRebuilds: counter(
       "dynamokv_storage_index_rebuilds_total",
-      "times that a corrupt index was rebuilt; above 0, suspect the disk",
+      "rebuilds of a corrupt index; any increase suggests a failing disk",
       "database",
     ),
-    recoveries: counter("dynamokv_recoveries_total", "losses of data that were found", "reason"),
-    notSaved: counter(
+    recoveries: counter(
+      "dynamokv_recoveries_total",
+      "recoveries started after data loss was detected",
+      "reason",
+    ),
+    saveFailures: counter(
       "dynamokv_recovery_save_failures_total",
-      "failed writes of ack-log.json; see the log",
+      "failed writes of ack-log.json; see the log for the reason",
     ),
   };
 }
 
-function filesOf(databases: readonly string[]): string {
+function formatFileNames(databases: readonly string[]): string {
   return databases.map((name) => `${name}.db`).join(" and ");
 }
 
@@ -164,7 +177,7 @@ function filesOf(databases: readonly string[]): string {
  * Formats a GC epoch, which is a timestamp, though it can be slightly later than the actual time of its
  * round.
  */
-function timeOf(round: number): string {
+function formatGcEpoch(gcEpoch: number): string {
   // A wrong clock can produce a value outside the range of Date.
-  return round === 0 ? "none" : (new Date(round).toJSON() ?? String(round));
+  return gcEpoch === 0 ? "none" : (new Date(gcEpoch).toJSON() ?? String(gcEpoch));
 }

@@ -11,9 +11,8 @@ import { USER_KIND, USER_PLURAL, userSpecSchema, userStatusSchema } from "./v1al
  * to disk, and a test checks that the files are up to date.
  */
 
-
 /** The parts that differ between the project's CRDs. */
-export interface DefinedKind {
+export interface CrdOptions {
   readonly kind: string;
   readonly plural: string;
   readonly shortNames?: readonly string[];
@@ -40,17 +39,17 @@ const column = (name: string, type: string, jsonPath: string, description: strin
  * Deleting a CRD deletes every object of its kind. These annotations make Helm, Argo CD and Flux retain the
  * CRD when they uninstall the operator.
  */
-const KEPT = {
+const RETAIN_ANNOTATIONS = {
   "helm.sh/resource-policy": "keep",
   "argocd.argoproj.io/sync-options": "Prune=false,Delete=false",
   "kustomize.toolkit.fluxcd.io/prune": "disabled",
 };
 
-function definitionOf({ kind, plural, shortNames, scale, columns, rules, ...defined }: DefinedKind) {
+function buildCrd({ kind, plural, shortNames, scale, columns, rules, ...schemas }: CrdOptions) {
   return {
     apiVersion: "apiextensions.k8s.io/v1",
     kind: "CustomResourceDefinition",
-    metadata: { name: `${plural}.${API_GROUP}`, annotations: KEPT },
+    metadata: { name: `${plural}.${API_GROUP}`, annotations: RETAIN_ANNOTATIONS },
     spec: {
       group: API_GROUP,
       scope: "Namespaced",
@@ -72,14 +71,14 @@ function definitionOf({ kind, plural, shortNames, scale, columns, rules, ...defi
           schema: {
             openAPIV3Schema: {
               type: "object",
-              description: defined.description,
+              description: schemas.description,
               required: ["spec"],
               properties: {
                 apiVersion: { type: "string" },
                 kind: { type: "string" },
-                metadata: { type: "object", properties: { name: { type: "string", ...defined.name } } },
-                spec: defined.spec,
-                status: defined.status,
+                metadata: { type: "object", properties: { name: { type: "string", ...schemas.name } } },
+                spec: schemas.spec,
+                status: schemas.status,
               },
               ...(rules && { "x-kubernetes-validations": rules }),
             },
@@ -99,7 +98,7 @@ const wideColumn = (...[name, type, jsonPath, description]: Parameters<typeof co
   priority: 1,
 });
 
-const customResourceDefinition = definitionOf({
+const clusterDefinition = buildCrd({
   kind: KIND,
   plural: PLURAL,
   shortNames: ["dyn"],
@@ -109,17 +108,17 @@ const customResourceDefinition = definitionOf({
     labelSelectorPath: ".status.selector",
   },
   columns: [
-    column("Nodes", "integer", ".spec.size", "Nodes that you want"),
-    column("Ready", "integer", ".status.readyNodes", "Nodes that serve"),
+    column("Nodes", "integer", ".spec.size", "Desired number of nodes"),
+    column("Ready", "integer", ".status.readyNodes", "Number of ready nodes"),
     column("Status", "string", ".status.phase", "Summary of the conditions"),
     column("Version", "string", ".status.version", "Software version of the nodes"),
-    column("Age", "date", ".metadata.creationTimestamp", "Since it was created"),
-    wideColumn("N/R/W", "string", ".status.quorum", "Copies, and how many must answer a read and a write"),
-    wideColumn("Ring", "integer", ".status.ring.epoch", "Epoch of the ring"),
-    wideColumn("Operation", "string", ".status.operation.type", "What the operator does now"),
-    wideColumn("Message", "string", ".status.message", "What happens now, and what to do"),
+    column("Age", "date", ".metadata.creationTimestamp", "Time since creation"),
+    wideColumn("N/R/W", "string", ".status.quorum", "Replication factor, read quorum and write quorum"),
+    wideColumn("Ring", "integer", ".status.ring.epoch", "Ring epoch"),
+    wideColumn("Operation", "string", ".status.operation.type", "Operation in progress"),
+    wideColumn("Message", "string", ".status.message", "Current state and any required action"),
   ],
-  description: "An always-writable key-value store after Amazon's Dynamo.",
+  description: "An always-writable key-value store based on Amazon's Dynamo.",
   name: { maxLength: 40, pattern: "^[a-z]([-a-z0-9]*[a-z0-9])?$" },
   spec: specSchema,
   status: statusSchema,
@@ -129,17 +128,17 @@ const customResourceDefinition = definitionOf({
 const READY = ".status.conditions[?(@.type=='Ready')]";
 
 /** A separate kind, so that teams can create users in their own namespaces without access to the cluster. */
-const userDefinition = definitionOf({
+const userDefinition = buildCrd({
   kind: USER_KIND,
   plural: USER_PLURAL,
   columns: [
-    column("Cluster", "string", ".spec.cluster.name", "The cluster that it is for"),
-    column("Secret", "string", ".status.binding.name", "The Secret for applications"),
-    column("Ready", "string", `${READY}.status`, "Whether it can be used"),
-    column("Age", "date", ".metadata.creationTimestamp", "Since it was created"),
-    column("Message", "string", `${READY}.message`, "What to do"),
+    column("Cluster", "string", ".spec.cluster.name", "Target DynamoCluster"),
+    column("Secret", "string", ".status.binding.name", "Secret that holds the credentials"),
+    column("Ready", "string", `${READY}.status`, "Whether the credentials can be used"),
+    column("Age", "date", ".metadata.creationTimestamp", "Time since creation"),
+    column("Message", "string", `${READY}.message`, "Current state and any required action"),
   ],
-  description: "A user of a DynamoCluster, and a Secret with its password for applications.",
+  description: "A user of a DynamoCluster. The operator stores its credentials in a Secret for applications.",
   // The name is used as a label value on the Secret.
   name: { maxLength: 63 },
   spec: userSpecSchema,
@@ -147,37 +146,38 @@ const userDefinition = definitionOf({
 });
 
 /** A separate kind, so that RBAC can grant restores independently of changes to clusters. */
-const restoreDefinition = definitionOf({
+const restoreDefinition = buildCrd({
   kind: RESTORE_KIND,
   plural: RESTORE_PLURAL,
   columns: [
-    column("Cluster", "string", ".spec.cluster", "The cluster that gets the keys"),
-    column("Status", "string", ".status.phase", "How far it is"),
-    column("Keys", "integer", ".status.keys", "Keys that it wrote"),
-    column("Age", "date", ".metadata.creationTimestamp", "Since it was created"),
-    column("Message", "string", ".status.message", "What happens now, or what to do"),
+    column("Cluster", "string", ".spec.cluster", "Target DynamoCluster"),
+    column("Status", "string", ".status.phase", "Phase of the restore"),
+    column("Keys", "integer", ".status.keys", "Number of keys written"),
+    column("Age", "date", ".metadata.creationTimestamp", "Time since creation"),
+    column("Message", "string", ".status.message", "Current state and any required action"),
   ],
-  description: "Writes the keys of a backup into a living DynamoCluster, once.",
+  description: "A one-time restore of a backup into a running DynamoCluster.",
   // The Job has the same name, which is used as a label value on its pods.
   name: { maxLength: 52 },
   spec: restoreSpecSchema,
   status: restoreStatusSchema,
 });
 
-const HEADER = "# Made of operator/api by `npm run crds`; do not edit.\n";
+const HEADER = "# Generated from operator/api by `npm run crds`; do not edit.\n";
 
-export const CRDS = [customResourceDefinition, userDefinition, restoreDefinition] as const;
+export const CRDS = [clusterDefinition, userDefinition, restoreDefinition] as const;
 type Definition = (typeof CRDS)[number];
 
+/** The chart needs its own copy because it cannot read files outside its directory. */
 export function crdFiles({ spec }: Definition): readonly string[] {
   return [`crds/${spec.names.plural}.yaml`, `charts/dynamokv/files/${spec.names.plural}.yaml`];
 }
 
-export function crdText(definition: Definition): string {
+export function renderCrd(definition: Definition): string {
   return HEADER + dump(definition, { lineWidth: 120, noRefs: true });
 }
 
 export function writeCrds(root: URL): void {
   for (const definition of CRDS)
-    for (const file of crdFiles(definition)) writeFileSync(new URL(file, root), crdText(definition));
+    for (const file of crdFiles(definition)) writeFileSync(new URL(file, root), renderCrd(definition));
 }

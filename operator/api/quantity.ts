@@ -3,9 +3,9 @@
  * and may return a quantity in a different form: "1.4Gi" comes back as "1503238553600m".
  */
 
-const BINARY = ["Ki", "Mi", "Gi", "Ti", "Pi", "Ei"];
+const BINARY_SUFFIXES = ["Ki", "Mi", "Gi", "Ti", "Pi", "Ei"];
 /** Decimal suffixes and their powers of ten. */
-const DECIMAL: Readonly<Record<string, number>> = {
+const DECIMAL_SUFFIXES: Readonly<Record<string, number>> = {
   n: -9,
   u: -6,
   m: -3,
@@ -23,15 +23,15 @@ const MAX_EXPONENT = 24;
  * Converts a storage quantity to bytes, rounding up as Kubernetes does. Returns NaN for invalid input, so
  * that every comparison with the result is false.
  */
-export function bytesOf(quantity: string): number {
+export function parseQuantity(quantity: string): number {
   const match = /^\+?(\d+\.?\d*|\.\d+)(?:[eE]([+-]?\d+)|([numkMGTPE]|[KMGTPE]i))?$/.exec(quantity);
   if (match === null) return NaN;
   const [, mantissa = "", power, unit = ""] = match;
-  const [whole = "", fraction = ""] = mantissa.split(".");
-  const binary = BINARY.indexOf(unit) + 1;
-  const exponent = Number(power ?? DECIMAL[unit] ?? 0) - fraction.length;
+  const [integer = "", fraction = ""] = mantissa.split(".");
+  const binary = BINARY_SUFFIXES.indexOf(unit) + 1;
+  const exponent = Number(power ?? DECIMAL_SUFFIXES[unit] ?? 0) - fraction.length;
   if (Math.abs(exponent) > MAX_EXPONENT + fraction.length) return NaN;
-  const amount = BigInt(whole + fraction) << BigInt(10 * binary);
+  const amount = BigInt(integer + fraction) << BigInt(10 * binary);
   if (exponent >= 0) return Number(amount * 10n ** BigInt(exponent));
   const divisor = 10n ** BigInt(-exponent);
   return Number((amount + divisor - 1n) / divisor);

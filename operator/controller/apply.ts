@@ -4,10 +4,10 @@ import { isNotFound } from "../kube/api-connection.ts";
 import { type KubeClient, type ResourceKind, RESOURCES } from "../kube/client.ts";
 import type { ClusterCaches } from "../kube/informer.ts";
 import type { ObservedState } from "../observe/state.ts";
-import { budgetedNodes } from "../plan/scale.ts";
-import { digestOf, disruptionBudgetName } from "../resources/metadata.ts";
+import { countBudgetedNodes } from "../plan/scale.ts";
+import { computeDigest, disruptionBudgetName } from "../resources/metadata.ts";
 import { type DesiredObject, disruptionBudget } from "../resources/resources.ts";
-import { isOwn } from "./name-check.ts";
+import { belongsToCluster } from "./name-check.ts";
 
 /**
  * Applies desired objects with server-side apply. Applying is idempotent but costs a request, so an object is
@@ -17,7 +17,7 @@ import { isOwn } from "./name-check.ts";
 export class ObjectApplier {
   readonly #client: KubeClient;
   readonly #caches: ClusterCaches;
-  readonly #applied = new Map<string, { readonly wanted: string; readonly live: string }>();
+  readonly #applied = new Map<string, { readonly desired: string; readonly live: string }>();
 
   constructor(client: KubeClient, caches: ClusterCaches) {
     this.#client = client;
@@ -27,12 +27,12 @@ export class ObjectApplier {
   /** The caller must first check the name with NameCheck. Rejects with ApiError. */
   async apply(object: DesiredObject): Promise<void> {
     const key = `${object.kind} ${object.metadata!.namespace}/${object.metadata!.name}`;
-    const wanted = digestOf(object);
+    const desired = computeDigest(object);
     const live = this.#caches.find(object);
-    const before = this.#applied.get(key);
-    if (live !== undefined && before?.wanted === wanted && before.live === substanceOf(live)) return;
-    const result = await this.#client.apply(live === undefined ? object : asSeen(object, live));
-    this.#applied.set(key, { wanted, live: substanceOf(result) });
+    const previous = this.#applied.get(key);
+    if (live !== undefined && previous?.desired === desired && previous.live === contentDigest(live)) return;
+    const result = await this.#client.apply(live === undefined ? object : withResourceVersion(object, live));
+    this.#applied.set(key, { desired, live: contentDigest(result) });
   }
 
   /**
@@ -42,7 +42,7 @@ export class ObjectApplier {
   async remove(cluster: DynamoCluster, resource: ResourceKind, name: string): Promise<void> {
     const { namespace } = cluster.metadata;
     const live = this.#caches.find({ kind: resource.kind, metadata: { namespace, name } });
-    if (live?.metadata?.uid === undefined || !isOwn(live, cluster)) return;
+    if (live?.metadata?.uid === undefined || !belongsToCluster(live, cluster)) return;
     const preconditions = { uid: live.metadata.uid };
     await this.#client.delete(resource, { namespace, name }, { preconditions }).catch((error: unknown) => {
       if (!isNotFound(error)) throw error;
@@ -64,15 +64,15 @@ export class ObjectApplier {
  * The desired state can depend on the observed one (a StatefulSet's replica count, for example), so an
  * unconditional apply could revert newer changes.
  */
-function asSeen(object: DesiredObject, { metadata }: KubernetesObject): DesiredObject {
+function withResourceVersion(object: DesiredObject, { metadata }: KubernetesObject): DesiredObject {
   return { ...object, metadata: { ...object.metadata, resourceVersion: metadata?.resourceVersion ?? "" } };
 }
 
 /** Digest of the fields that can drift. Excludes the status and server-managed metadata. */
-function substanceOf(object: KubernetesObject): string {
+function contentDigest(object: KubernetesObject): string {
   const { metadata, status: _status, ...rest } = object as KubernetesObject & { status?: unknown };
   const { labels, annotations, ownerReferences } = metadata ?? {};
-  return digestOf({ ...rest, labels, annotations, ownerReferences });
+  return computeDigest({ ...rest, labels, annotations, ownerReferences });
 }
 
 /**
@@ -89,15 +89,15 @@ export class DisruptionBudgets {
   }
 
   /** Rejects with ApiError. */
-  async keep(observed: ObservedState): Promise<void> {
+  async reconcile(observed: ObservedState): Promise<void> {
     const { metadata, spec } = observed.cluster;
     const name = { namespace: metadata.namespace, name: disruptionBudgetName(observed.cluster) };
     const live = this.#caches.disruptionBudgets.get(name.namespace, name.name);
-    const nodes = budgetedNodes(observed);
-    const wanted = disruptionBudget(observed.cluster, nodes ?? spec.size);
-    if (wanted !== undefined) {
+    const nodes = countBudgetedNodes(observed);
+    const desired = disruptionBudget(observed.cluster, nodes ?? spec.size);
+    if (desired !== undefined) {
       // Leave the existing budget unchanged if no node can report the member count.
-      if (nodes !== undefined || live === undefined) await this.#applier.apply(wanted);
+      if (nodes !== undefined || live === undefined) await this.#applier.apply(desired);
       return;
     }
     await this.#applier.remove(observed.cluster, RESOURCES.disruptionBudgets, name.name);

@@ -1,17 +1,17 @@
 import type { V1Pod } from "@kubernetes/client-node";
 import type { DynamoCluster } from "../api/v1alpha1/cluster.ts";
-import { isNotFound, isRefused } from "../kube/api-connection.ts";
+import { isNotFound, isRejected } from "../kube/api-connection.ts";
 import { type KubeClient, RESOURCES } from "../kube/client.ts";
 import type { ClusterCaches } from "../kube/informer.ts";
-import { backupRuns, type ObservedState, openPod } from "../observe/state.ts";
+import { backupRuns, type ObservedState, activePod } from "../observe/state.ts";
 import { BACKUP_CONTAINER, backupJobName, backupLabels } from "../resources/metadata.ts";
 import type { DesiredObject } from "../resources/resources.ts";
 import type { ObjectApplier } from "./apply.ts";
-import { RefusedPods } from "./diagnose.ts";
+import { PodCreationErrors } from "./diagnose.ts";
 import { clusterKey } from "./errors.ts";
-import { isOwn } from "./name-check.ts";
+import { belongsToCluster } from "./name-check.ts";
 
-type Backups = Pick<ObservedState, "backups" | "openBackup" | "backupPodRefusal">;
+type BackupState = Pick<ObservedState, "backups" | "activeBackup" | "backupPodError">;
 
 /**
  * Manages a cluster's backup CronJob and observes its runs. Pods are listed only when the CronJob has
@@ -22,10 +22,10 @@ export class BackupJobs {
   readonly #client: KubeClient;
   readonly #caches: ClusterCaches;
   /** The last observation per cluster, with the CronJob's resourceVersion at that time. */
-  readonly #seen = new Map<string, { readonly version: string; readonly found: Backups }>();
+  readonly #cache = new Map<string, { readonly version: string; readonly state: BackupState }>();
 
   /** The API server's error per cluster, if it rejected the CronJob. */
-  readonly #refusals = new Map<string, string>();
+  readonly #errors = new Map<string, string>();
 
   constructor(client: KubeClient, caches: ClusterCaches) {
     this.#client = client;
@@ -40,43 +40,47 @@ export class BackupJobs {
     const key = clusterKey(cluster);
     try {
       await applier.apply(job);
-      this.#refusals.delete(key);
+      this.#errors.delete(key);
     } catch (error) {
-      if (!isRefused(error)) throw error;
-      this.#refusals.set(key, error.message);
+      if (!isRejected(error)) throw error;
+      this.#errors.set(key, error.message);
     }
   }
 
-  refusalOf(cluster: DynamoCluster): string | undefined {
-    return this.#refusals.get(clusterKey(cluster));
+  getCronJobError(cluster: DynamoCluster): string | undefined {
+    return this.#errors.get(clusterKey(cluster));
   }
 
   /** Returns an empty object if there is no CronJob. Rejects with ApiError. */
-  async of(cluster: DynamoCluster): Promise<Backups> {
-    const live = this.#live(cluster);
+  async observe(cluster: DynamoCluster): Promise<BackupState> {
+    const live = this.#getCronJob(cluster);
     const version = live?.metadata?.resourceVersion;
     if (version === undefined) return {};
     const key = clusterKey(cluster);
-    const seen = this.#seen.get(key);
+    const cached = this.#cache.get(key);
     const [job] = live?.status?.active ?? [];
-    if (seen?.version === version && job === undefined) return seen.found;
+    if (cached?.version === version && job === undefined) return cached.state;
     const labels = Object.entries(backupLabels(cluster)).map(([name, value]) => `${name}=${value}`);
     const { namespace } = cluster.metadata;
     const pods = await this.#client.list<V1Pod>(RESOURCES.pods, { namespace, labels: labels.join(",") });
-    const openBackup = openPod(pods, BACKUP_CONTAINER);
-    const backupPodRefusal =
-      job?.uid === undefined || openBackup !== undefined
+    const activeBackup = activePod(pods, BACKUP_CONTAINER);
+    const backupPodError =
+      job?.uid === undefined || activeBackup !== undefined
         ? undefined
-        : await new RefusedPods(this.#client).ofJob(namespace, job.uid);
-    const found = { backups: backupRuns(pods), openBackup, backupPodRefusal };
-    this.#seen.set(key, { version, found });
-    return found;
+        : await new PodCreationErrors(this.#client).findForJob(namespace, job.uid);
+    const state = { backups: backupRuns(pods), activeBackup, backupPodError };
+    this.#cache.set(key, { version, state });
+    return state;
   }
 
   /** Deletes the CronJob if `spec.backup` is unset. Existing backups are retained. Rejects with ApiError. */
-  async removeUnasked(cluster: DynamoCluster): Promise<void> {
-    const live = this.#live(cluster);
-    if (cluster.spec.backup !== undefined || live?.metadata?.uid === undefined || !isOwn(live, cluster))
+  async removeIfDisabled(cluster: DynamoCluster): Promise<void> {
+    const live = this.#getCronJob(cluster);
+    if (
+      cluster.spec.backup !== undefined ||
+      live?.metadata?.uid === undefined ||
+      !belongsToCluster(live, cluster)
+    )
       return;
     const name = { namespace: cluster.metadata.namespace, name: backupJobName(cluster) };
     await this.#client
@@ -87,11 +91,11 @@ export class BackupJobs {
   }
 
   forget(key: string): void {
-    this.#seen.delete(key);
-    this.#refusals.delete(key);
+    this.#cache.delete(key);
+    this.#errors.delete(key);
   }
 
-  #live(cluster: DynamoCluster) {
+  #getCronJob(cluster: DynamoCluster) {
     return this.#caches.cronJobs.get(cluster.metadata.namespace, backupJobName(cluster));
   }
 }

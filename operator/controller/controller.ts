@@ -6,7 +6,7 @@ import type { ApiConnection } from "../kube/api-connection.ts";
 import type { KubeClient } from "../kube/client.ts";
 import { EventRecorder } from "../kube/event-recorder.ts";
 import { ClusterCaches } from "../kube/informer.ts";
-import { NodeInquiry } from "../kube/node-inquiry.ts";
+import { NodeClients } from "../kube/node-clients.ts";
 import { clusterKey } from "./errors.ts";
 import { Reconciler } from "./reconciler.ts";
 import { RestoreController } from "./restore-controller.ts";
@@ -16,7 +16,6 @@ import { WorkQueue } from "./work-queue.ts";
  * The controller that runs while this operator is the leader. It connects the informer caches to a work queue
  * of clusters, and requeues every cluster every five minutes in case a change was missed.
  */
-
 
 export interface ControllerOptions {
   readonly api: ApiConnection;
@@ -28,7 +27,7 @@ export interface ControllerOptions {
   readonly namespace: string;
   readonly log: Log;
   readonly clock?: Clock;
-  readonly nodes?: NodeInquiry;
+  readonly nodes?: NodeClients;
 }
 
 const WORKERS = 4;
@@ -38,9 +37,9 @@ export class Controller {
   readonly #caches: ClusterCaches;
   readonly #queue: WorkQueue;
   readonly #restores: RestoreController;
-  readonly #nodes: NodeInquiry;
+  readonly #nodes: NodeClients;
   #resync: NodeJS.Timeout | undefined;
-  #complete = false;
+  #hasSynced = false;
 
   constructor({
     api,
@@ -51,7 +50,7 @@ export class Controller {
     namespace,
     log,
     clock = processClock,
-    nodes = new NodeInquiry(),
+    nodes = new NodeClients(),
   }: ControllerOptions) {
     this.#nodes = nodes;
     this.#caches = new ClusterCaches({
@@ -60,9 +59,9 @@ export class Controller {
       // Wait until all caches have synced. Otherwise a pod that has not been listed yet would appear to be
       // missing.
       onChange: (key) => {
-        if (this.#complete) this.#queue.add(key);
+        if (this.#hasSynced) this.#queue.add(key);
       },
-      onTrouble: (message) => log({ level: "warn", event: "watch_failed", message }),
+      onError: (message) => log({ level: "warn", event: "watch_failed", message }),
       clock,
     });
     const events = new EventRecorder(client, identity, (message) =>
@@ -74,7 +73,7 @@ export class Controller {
       namespace: watchNamespace,
       image,
       events,
-      clusterOf: (place, name) => this.#caches.clusters.get(place, name),
+      getCluster: (clusterNamespace, name) => this.#caches.clusters.get(clusterNamespace, name),
       onChange: (key) => this.#queue.add(key),
       log,
       clock,
@@ -97,7 +96,7 @@ export class Controller {
         log({
           level: "warn",
           event: "reconcile_failed",
-          message: `work on cluster ${cluster} failed: ${String(error)}; will retry in ${retryMs} ms`,
+          message: `failed to reconcile cluster ${cluster}: ${String(error)}; retrying in ${retryMs} ms`,
           cluster,
           error,
           retryMs,
@@ -107,10 +106,10 @@ export class Controller {
 
   async start(): Promise<void> {
     await this.#caches.start();
-    this.#complete = true;
+    this.#hasSynced = true;
     this.#restores.start();
-    this.#addAll();
-    this.#resync = setInterval(() => this.#addAll(), RESYNC_MS);
+    this.#enqueueAll();
+    this.#resync = setInterval(() => this.#enqueueAll(), RESYNC_MS);
   }
 
   async stop(): Promise<void> {
@@ -146,7 +145,7 @@ export class Controller {
     });
   }
 
-  #addAll(): void {
+  #enqueueAll(): void {
     for (const cluster of this.#caches.clusters.list()) this.#queue.add(clusterKey(cluster));
   }
 }

@@ -1,18 +1,17 @@
 import { DynamoError } from "../../client/errors.ts";
 import type { DynamoCluster } from "../api/v1alpha1/cluster.ts";
-import { EvictionRefused } from "../kube/client.ts";
+import { EvictionBlockedError } from "../kube/client.ts";
 import type { Step } from "../plan/step.ts";
-import type { Failure, FailureReason } from "../status/facts.ts";
+import type { Failure, FailureReason } from "../status/cluster-summary.ts";
 
 /** Classifies reconcile errors and converts them for the status. */
-
 
 /**
  * An error that blocks reconciliation until an administrator acts or the cause goes away. It carries its own
  * condition reason; all other errors are reported as `Failed` or `Retrying`.
  */
-export class ReconcileFailure extends Error {
-  override readonly name = "ReconcileFailure";
+export class ReconcileError extends Error {
+  override readonly name = "ReconcileError";
   readonly reason: FailureReason;
 
   constructor(reason: FailureReason, message: string) {
@@ -22,17 +21,17 @@ export class ReconcileFailure extends Error {
 }
 
 /** The step that the status reports in place of one that failed or was skipped because of the error. */
-export function stepAfter(failure: Error): Step {
+export function stepForError(failure: Error): Step {
   const { message } = failure;
-  if (isPassing(failure)) return { kind: "wait", reason: "WaitingForNodes", message, afterMs: 1_000 };
+  if (isTransient(failure)) return { kind: "wait", reason: "WaitingForNodes", message, afterMs: 1_000 };
   return { kind: "none", reason: "Blocked", message };
 }
 
 /** `isPersistent` means that retries have not resolved the error. */
-export function failureOf(error: Error, { isLasting }: { readonly isLasting: boolean }): Failure {
+export function toFailure(error: Error, { isPersistent }: { readonly isPersistent: boolean }): Failure {
   const { message } = error;
-  if (error instanceof ReconcileFailure) return { reason: error.reason, message };
-  return { reason: isLasting ? "Failed" : "Retrying", message };
+  if (error instanceof ReconcileError) return { reason: error.reason, message };
+  return { reason: isPersistent ? "Failed" : "Retrying", message };
 }
 
 /** Returns "namespace/name", the key of a cluster in the work queue and in all per-cluster state. */
@@ -41,7 +40,7 @@ export function clusterKey({ metadata }: DynamoCluster): string {
 }
 
 /** Transient error codes from ring reconfiguration (node/core/reconfig), including a lack of consensus. */
-const PASSING: ReadonlySet<string> = new Set([
+const TRANSIENT_CODES: ReadonlySet<string> = new Set([
   "change_in_progress",
   "already_member",
   "unknown_node",
@@ -49,9 +48,9 @@ const PASSING: ReadonlySet<string> = new Set([
   "change_id_mismatch",
   "invalid_phase",
   "stale_epoch",
-  "overtaken",
+  "concurrent_change",
   "not_joinable",
-  "undecided",
+  "consensus_timeout",
   "no_ring",
 ]);
 
@@ -62,6 +61,8 @@ const PASSING: ReadonlySet<string> = new Set([
  * - A node rejects a ring change that was planned from stale state, or that it cannot accept yet.
  * - The API server rejects an eviction because a drain has exhausted the disruption budget.
  */
-export function isPassing(error: Error): boolean {
-  return error instanceof EvictionRefused || (error instanceof DynamoError && PASSING.has(error.code));
+export function isTransient(error: Error): boolean {
+  return (
+    error instanceof EvictionBlockedError || (error instanceof DynamoError && TRANSIENT_CODES.has(error.code))
+  );
 }

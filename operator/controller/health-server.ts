@@ -2,10 +2,9 @@ import { once } from "node:events";
 import type { Server } from "node:http";
 import express from "express";
 import { Gauge, type Registry } from "prom-client";
-import { createRegistry, MetricReadings, sharedMetrics } from "../../common/metrics.ts";
+import { createRegistry, ScrapeTimeMetrics, cachedMetrics } from "../../common/metrics.ts";
 
 /** Serves the operator's liveness, readiness and metrics endpoints. */
-
 
 /** The fields of a DynamoCluster that the metrics use. */
 interface ObservedCluster {
@@ -31,7 +30,7 @@ export interface HealthSources {
 const MAX_STALE_MS = 600_000;
 
 export async function startHealthServer(port: number, sources: HealthSources): Promise<Server> {
-  const metrics = sharedMetrics(metricsOf(sources));
+  const metrics = cachedMetrics(createOperatorMetrics(sources));
   const app = express();
   app.disable("x-powered-by");
   app.get("/livez", (_request, response) => {
@@ -40,11 +39,11 @@ export async function startHealthServer(port: number, sources: HealthSources): P
     response
       .status(503)
       .type("text")
-      .send(`the API server has been silent for ${Math.round(staleMs / 1_000)} s\n`);
+      .send(`no response from the API server for ${Math.round(staleMs / 1_000)} s\n`);
   });
   // A standby is ready too, so that a rollout of the Deployment does not wait for the Lease.
   app.get("/readyz", (_request, response) => {
-    response.type("text").send(sources.leading() ? "leading\n" : "waiting to lead\n");
+    response.type("text").send(sources.leading() ? "leading\n" : "standby\n");
   });
   app.get("/metrics", (_request, response, next) => {
     metrics().then(({ contentType, text }) => response.type(contentType).send(text), next);
@@ -54,36 +53,38 @@ export async function startHealthServer(port: number, sources: HealthSources): P
   return server;
 }
 
-export function metricsOf(sources: HealthSources): Registry {
+export function createOperatorMetrics(sources: HealthSources): Registry {
   const registry = createRegistry(sources.logLinesDropped);
-  const readings = new MetricReadings(registry);
-  readings.gauge("dynamokv_operator_is_leader", "1 while this operator leads", () => Number(sources.leading()));
+  const readings = new ScrapeTimeMetrics(registry);
+  readings.gauge("dynamokv_operator_is_leader", "1 if this operator is the leader, otherwise 0", () =>
+    Number(sources.leading()),
+  );
   readings.gauge(
     "dynamokv_operator_clusters",
-    "DynamoClusters that it looks after",
+    "number of DynamoClusters that this operator manages",
     () => sources.clusters().length,
   );
-  readings.gauges("dynamokv_operator_backup_age_seconds", "time since a backup of the cluster succeeded", {
+  readings.gauges("dynamokv_operator_backup_age_seconds", "time since the cluster's last successful backup", {
     label: "cluster",
     read: sources.backupAges,
   });
   readings.gauge(
     "dynamokv_operator_queue_depth",
-    "clusters that wait for the operator, or that it works on",
+    "number of objects that are queued or being reconciled",
     sources.queueDepth,
   );
   readings.gauge(
     "dynamokv_operator_watch_stale_seconds",
-    "time since the quietest watch heard from the API server",
+    "longest time that any watch has gone without contact with the API server",
     () => (sources.staleMs() ?? 0) / 1_000,
   );
-  readings.totals("dynamokv_operator_api_requests_total", "requests sent to the API server since the start", {
+  readings.totals("dynamokv_operator_api_requests_total", "requests sent to the API server", {
     label: "method",
     read: sources.requestsSent,
   });
   new Gauge({
     name: "dynamokv_cluster_condition",
-    help: "1 while this condition of the DynamoCluster is True, 0 while it is False",
+    help: "1 if this condition of the DynamoCluster is True, 0 if it is False",
     labelNames: ["namespace", "cluster", "condition"],
     registers: [registry],
     collect() {

@@ -1,12 +1,12 @@
 import type { KubernetesObject } from "@kubernetes/client-node";
 import { type DynamoCluster, KIND } from "../api/v1alpha1/cluster.ts";
 import { isNotFound } from "../kube/api-connection.ts";
-import { type KubeClient, resourceOf, RESOURCES } from "../kube/client.ts";
+import { type KubeClient, findResourceKind, RESOURCES } from "../kube/client.ts";
 import type { ClusterCaches } from "../kube/informer.ts";
 import type { ObservedState } from "../observe/state.ts";
 import { claimName, objectLabels, zoneShares } from "../resources/metadata.ts";
-import { desiredObjects, disruptionBudget, type OperatorItself } from "../resources/resources.ts";
-import { ReconcileFailure } from "./errors.ts";
+import { desiredObjects, disruptionBudget, type OperatorInfo } from "../resources/resources.ts";
+import { ReconcileError } from "./errors.ts";
 
 /**
  * Detects name conflicts before anything is created. Objects are force-applied, so without this check the
@@ -16,38 +16,38 @@ import { ReconcileFailure } from "./errors.ts";
 export class NameCheck {
   readonly #client: KubeClient;
   readonly #caches: ClusterCaches;
-  readonly #operator: OperatorItself;
+  readonly #operator: OperatorInfo;
 
-  constructor(client: KubeClient, caches: ClusterCaches, operator: OperatorItself) {
+  constructor(client: KubeClient, caches: ClusterCaches, operator: OperatorInfo) {
     this.#client = client;
     this.#caches = caches;
     this.#operator = operator;
   }
 
   /** Rejects with ReconcileError if a name that the cluster needs is already in use, or with ApiError. */
-  async refuseTaken(observed: ObservedState): Promise<void> {
+  async checkConflicts(observed: ObservedState): Promise<void> {
     const { cluster } = observed;
     const budget = disruptionBudget(cluster, cluster.spec.size);
-    const wanted: readonly KubernetesObject[] = [
+    const desired: readonly KubernetesObject[] = [
       ...desiredObjects(observed, this.#operator),
       ...(budget === undefined ? [] : [budget]),
-      ...claimsToCome(observed),
+      ...futureClaims(observed),
     ];
-    const live = await Promise.all(wanted.map((object) => this.#live(object)));
-    const taken = live.find((object) => object !== undefined && !isOwn(object, cluster));
-    if (taken !== undefined) throw nameTaken(taken, cluster);
+    const live = await Promise.all(desired.map((object) => this.#getLive(object)));
+    const conflict = live.find((object) => object !== undefined && !belongsToCluster(object, cluster));
+    if (conflict !== undefined) throw nameConflictError(conflict, cluster);
   }
 
   /**
    * Falls back to the API server, because the caches can lag and hold only objects with the operator's
    * labels.
    */
-  async #live(object: KubernetesObject): Promise<KubernetesObject | undefined> {
+  async #getLive(object: KubernetesObject): Promise<KubernetesObject | undefined> {
     const cached = this.#caches.find(object);
     if (cached !== undefined) return cached;
     const { namespace, name } = object.metadata!;
     try {
-      const found = await this.#client.get(resourceOf(object), { namespace: namespace!, name: name! });
+      const found = await this.#client.get(findResourceKind(object), { namespace: namespace!, name: name! });
       return { ...found, kind: object.kind! };
     } catch (error) {
       if (isNotFound(error)) return undefined;
@@ -60,7 +60,7 @@ export class NameCheck {
  * Whether the object belongs to the cluster, according to its owner reference. Falls back to its labels,
  * because objects can be orphaned and retained PVCs have no owner.
  */
-export function isOwn({ metadata }: KubernetesObject, cluster: DynamoCluster): boolean {
+export function belongsToCluster({ metadata }: KubernetesObject, cluster: DynamoCluster): boolean {
   const owner = metadata?.ownerReferences?.find(({ kind }) => kind === KIND);
   if (owner !== undefined) return owner.name === cluster.metadata.name;
   return Object.entries(objectLabels(cluster)).every(([name, value]) => metadata?.labels?.[name] === value);
@@ -70,7 +70,7 @@ export function isOwn({ metadata }: KubernetesObject, cluster: DynamoCluster): b
  * The PVCs that future pods will use. If a PVC with such a name already exists, Kubernetes attaches it to the
  * pod along with any data on it.
  */
-function claimsToCome({ cluster, statefulSets }: ObservedState): readonly KubernetesObject[] {
+function futureClaims({ cluster, statefulSets }: ObservedState): readonly KubernetesObject[] {
   const { apiVersion, kind } = RESOURCES.claims;
   const { namespace } = cluster.metadata;
   return zoneShares(cluster).flatMap(({ statefulSet, nodes }) => {
@@ -82,17 +82,21 @@ function claimsToCome({ cluster, statefulSets }: ObservedState): readonly Kubern
   });
 }
 
-export function nameTaken({ kind, metadata }: KubernetesObject, cluster: DynamoCluster): ReconcileFailure {
+export function nameConflictError(
+  { kind, metadata }: KubernetesObject,
+  cluster: DynamoCluster,
+): ReconcileError {
   const { namespace, name } = cluster.metadata;
   const owner = metadata?.ownerReferences?.find((each) => each.kind === KIND);
-  const whose = owner === undefined ? "another application" : `DynamoCluster ${owner.name}`;
+  const ownerName = owner === undefined ? "another application" : `DynamoCluster ${owner.name}`;
   const labels = Object.entries(objectLabels(cluster)).map(([label, value]) => `${label}=${value}`);
   // The object may have been created for this cluster on purpose, such as a PVC restored from a snapshot.
   // These labels let the cluster adopt it.
-  const isOurs = `kubectl -n ${namespace} label ${kind} ${metadata?.name} ${labels.join(" ")}`;
-  return new ReconcileFailure(
+  const labelCommand = `kubectl -n ${namespace} label ${kind} ${metadata?.name} ${labels.join(" ")}`;
+  return new ReconcileError(
     "NameConflict",
-    `${kind} ${metadata?.name} exists and belongs to ${whose}, but this cluster needs the name. Nothing is changed. ` +
-      `Create the cluster under another name than ${name}. If the ${kind} was made for this cluster, run \`${isOurs}\``,
+    `${kind} ${metadata?.name} exists and belongs to ${ownerName}, but this cluster needs the name. No ` +
+      `changes were made. Create the cluster with a name other than ${name}. If the ${kind} was created ` +
+      `for this cluster, run \`${labelCommand}\``,
   );
 }

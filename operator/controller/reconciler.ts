@@ -10,38 +10,38 @@ import type { Clock } from "../clock.ts";
 import { isConflict } from "../kube/api-connection.ts";
 import { type KubeClient, RESOURCES } from "../kube/client.ts";
 import type { EventRecorder } from "../kube/event-recorder.ts";
-import { type ClusterCaches, ofCluster } from "../kube/informer.ts";
-import type { NodeAccess, NodeInquiry } from "../kube/node-inquiry.ts";
-import { nodeViews, type ObservedState, statefulSetOf } from "../observe/state.ts";
+import { type ClusterCaches, filterByCluster } from "../kube/informer.ts";
+import type { NodeCredentials, NodeClients } from "../kube/node-clients.ts";
+import { buildNodeViews, type ObservedState, statefulSetOf } from "../observe/state.ts";
 import { isPaused, nextStep } from "../plan/next-step.ts";
-import { existingPods } from "../plan/pods.ts";
+import { expectedPods } from "../plan/pods.ts";
 import { leaveToPreview } from "../plan/scale.ts";
 import type { Step } from "../plan/step.ts";
-import { isOfCluster } from "../plan/volumes.ts";
-import { firstRestore } from "../resources/jobs.ts";
+import { isNodeClaim } from "../plan/volumes.ts";
+import { initialRestore } from "../resources/jobs.ts";
 import {
   clientServiceName,
-  digestOf,
-  firstRestoreName,
+  computeDigest,
+  initialRestoreName,
   networkPolicyName,
-  ownerOf,
+  ownerReference,
   zoneShares,
 } from "../resources/metadata.ts";
-import { holdsClients } from "../resources/network.ts";
-import { desiredObjects, type OperatorItself } from "../resources/resources.ts";
-import { templateFor, templateHash } from "../resources/statefulset.ts";
-import { eventsOf } from "../status/cluster-events.ts";
-import { clusterStatus } from "../status/cluster-status.ts";
-import { factsOf, type Failure, isTold } from "../status/facts.ts";
+import { shouldBlockClients } from "../resources/network.ts";
+import { desiredObjects, type OperatorInfo } from "../resources/resources.ts";
+import { resolveTemplate, templateHash } from "../resources/statefulset.ts";
+import { deriveEvents } from "../status/cluster-events.ts";
+import { buildClusterStatus } from "../status/cluster-status.ts";
+import { summarizeCluster, type Failure, isPersistentFailure } from "../status/cluster-summary.ts";
 import { DisruptionBudgets, ObjectApplier } from "./apply.ts";
 import { BackupJobs } from "./backup-jobs.ts";
-import { LostVolumes, RefusedPods } from "./diagnose.ts";
-import { clusterKey, failureOf, isPassing, stepAfter } from "./errors.ts";
+import { LostVolumeDetector, PodCreationErrors } from "./diagnose.ts";
+import { clusterKey, toFailure, isTransient, stepForError } from "./errors.ts";
 import { NameCheck } from "./name-check.ts";
 import type { RestoreController } from "./restore-controller.ts";
 import { ClusterSecrets } from "./secrets.ts";
-import { StepTaker } from "./step-taker.ts";
-import { ClusterAccess } from "./users.ts";
+import { StepExecutor } from "./step-executor.ts";
+import { UserReconciler } from "./users.ts";
 import type { WorkResult } from "./work-queue.ts";
 
 /**
@@ -52,134 +52,139 @@ import type { WorkResult } from "./work-queue.ts";
  * or conditional on the exact object that was observed.
  */
 
-
 export interface ReconcilerDeps {
   readonly client: KubeClient;
   readonly caches: ClusterCaches;
   readonly restores: Pick<RestoreController, "find" | "isRestoring">;
-  readonly nodes: NodeInquiry;
+  readonly nodes: NodeClients;
   readonly events: EventRecorder;
-  readonly operator: OperatorItself;
+  readonly operator: OperatorInfo;
   readonly log: Log;
   readonly clock: Clock;
 }
 
 /** Requeue delays after executing a step and for an idle cluster. */
 const AFTER_STEP_MS = 500;
-const AT_REST_MS = 30_000;
+const IDLE_MS = 30_000;
 /** Requeue delay while hints are pending, so that their count in the status stays current. */
-const DELIVERING_MS = 3_000;
+const HINTS_PENDING_MS = 3_000;
 /** Requeue delay while an ACL change propagates to the nodes. */
-const PENDING_MS = 1_000;
+const USERS_PENDING_MS = 1_000;
 const RECENT_MS = 120_000;
 const DAY_MS = 24 * 3_600_000;
 /** An error that lasts this long is considered persistent. */
-const LASTING_MS = 5_000;
+const PERSISTENT_ERROR_MS = 5_000;
 
 export class Reconciler {
-  readonly #parts: ReconcilerDeps;
+  readonly #deps: ReconcilerDeps;
   readonly #names: NameCheck;
   readonly #applier: ObjectApplier;
   readonly #budgets: DisruptionBudgets;
-  readonly #steps: StepTaker;
+  readonly #steps: StepExecutor;
   readonly #secrets: ClusterSecrets;
-  readonly #lostVolumes: LostVolumes;
-  readonly #refusedPods: RefusedPods;
+  readonly #lostVolumes: LostVolumeDetector;
+  readonly #podErrors: PodCreationErrors;
   readonly #backups: BackupJobs;
-  readonly #access: ClusterAccess;
+  readonly #users: UserReconciler;
   /** When each cluster's current run of failures began. */
   readonly #failingSinceMs = new Map<string, number>();
 
-  constructor(parts: ReconcilerDeps) {
-    this.#parts = parts;
-    this.#names = new NameCheck(parts.client, parts.caches, parts.operator);
-    this.#applier = new ObjectApplier(parts.client, parts.caches);
-    this.#budgets = new DisruptionBudgets(parts.caches, this.#applier);
-    this.#lostVolumes = new LostVolumes(parts.client);
-    this.#refusedPods = new RefusedPods(parts.client);
-    this.#backups = new BackupJobs(parts.client, parts.caches);
-    this.#access = new ClusterAccess({ ...parts, nowMs: parts.clock.nowMs });
-    this.#steps = new StepTaker(parts.client, parts.nodes, parts.events);
-    this.#secrets = new ClusterSecrets(parts.client, {
+  constructor(deps: ReconcilerDeps) {
+    this.#deps = deps;
+    this.#names = new NameCheck(deps.client, deps.caches, deps.operator);
+    this.#applier = new ObjectApplier(deps.client, deps.caches);
+    this.#budgets = new DisruptionBudgets(deps.caches, this.#applier);
+    this.#lostVolumes = new LostVolumeDetector(deps.client);
+    this.#podErrors = new PodCreationErrors(deps.client);
+    this.#backups = new BackupJobs(deps.client, deps.caches);
+    this.#users = new UserReconciler({ ...deps, nowMs: deps.clock.nowMs });
+    this.#steps = new StepExecutor(deps.client, deps.nodes, deps.events);
+    this.#secrets = new ClusterSecrets(deps.client, {
       onRestored: (cluster, name) => {
-        const note = `Secret ${name} was deleted. The operator restored it with the same content`;
-        parts.events.record(cluster, { type: "Warning", reason: "SecretRestored", note });
+        const note = `Secret ${name} was deleted; the operator recreated it with the same data`;
+        deps.events.record(cluster, { type: "Warning", reason: "SecretRestored", note });
       },
-      nowMs: parts.clock.nowMs,
+      nowMs: deps.clock.nowMs,
     });
   }
 
   /** `key` is "namespace/name". */
   async reconcile(key: string): Promise<WorkResult> {
     const [namespace = "", name = ""] = key.split("/");
-    const cluster = this.#parts.caches.clusters.get(namespace, name);
+    const cluster = this.#deps.caches.clusters.get(namespace, name);
     if (cluster === undefined || cluster.metadata.deletionTimestamp !== undefined) {
       this.#secrets.forget(key);
       this.#failingSinceMs.delete(key);
       this.#applier.forget(key);
       this.#backups.forget(key);
-      this.#parts.nodes.forget(key);
-      await this.#access.forget(key);
-      return { againAfterMs: undefined };
+      this.#deps.nodes.forget(key);
+      await this.#users.forget(key);
+      return { requeueAfterMs: undefined };
     }
-    const observedBefore = this.#observed(cluster, []);
-    let obstacle: Error | undefined;
-    let access: NodeAccess | undefined;
+    const initialState = this.#observe(cluster, []);
+    let setupError: Error | undefined;
+    let credentials: NodeCredentials | undefined;
     try {
-      if (!isPaused(observedBefore)) await this.#names.refuseTaken(observedBefore);
-      access = await this.#secrets.access(observedBefore);
-      if (!isPaused(observedBefore)) await this.#applyAll(observedBefore);
+      if (!isPaused(initialState)) await this.#names.checkConflicts(initialState);
+      credentials = await this.#secrets.getCredentials(initialState);
+      if (!isPaused(initialState)) await this.#applyAll(initialState);
     } catch (error) {
-      obstacle = asError(error);
-      access ??= this.#secrets.last(key);
+      setupError = asError(error);
+      credentials ??= this.#secrets.cached(key);
     }
-    const seen = this.#observed(
+    const stateWithReports = this.#observe(
       cluster,
-      access && (await this.#parts.nodes.reports(key, podsOfSets(observedBefore), access)),
+      credentials && (await this.#deps.nodes.fetchReports(key, ownedPods(initialState), credentials)),
     );
-    const lostClaims = await this.#lostVolumes.of(seen);
-    const refusals = await this.#refusedPods.of(seen);
-    const ownedSecret = this.#secrets.owned(cluster);
-    const backups = await this.#backups.of(cluster);
-    const backupRefusal = this.#backups.refusalOf(cluster);
-    const mayKeep = obstacle === undefined && access !== undefined && !isPaused(seen);
-    const users = mayKeep ? await this.#access.keep(seen, access!) : undefined;
+    const lostClaims = await this.#lostVolumes.find(stateWithReports);
+    const podCreationErrors = await this.#podErrors.find(stateWithReports);
+    const ownedSecret = this.#secrets.findOwnedSecret(cluster);
+    const backups = await this.#backups.observe(cluster);
+    const cronJobError = this.#backups.getCronJobError(cluster);
+    const canSyncUsers = setupError === undefined && credentials !== undefined && !isPaused(stateWithReports);
+    const users = canSyncUsers ? await this.#users.reconcile(stateWithReports, credentials!) : undefined;
     const observed = await this.#withPreview(
-      { ...seen, users, lostClaims, refusals, ownedSecret, ...backups, backupRefusal },
-      access,
+      { ...stateWithReports, users, lostClaims, podCreationErrors, ownedSecret, ...backups, cronJobError },
+      credentials,
     );
     const { step, failure } =
-      obstacle === undefined ? await this.#takeNext(observed, access!) : outcomeOf(obstacle, observed);
-    await this.#report(observed, step, failure);
-    if (failure === undefined) return { againAfterMs: againAfterMs(step, observed) };
-    if (isConflict(failure)) return { againAfterMs: AFTER_STEP_MS };
+      setupError === undefined
+        ? await this.#executeNextStep(observed, credentials!)
+        : resultForError(setupError, observed);
+    await this.#updateStatus(observed, step, failure);
+    if (failure === undefined) return { requeueAfterMs: requeueAfterMs(step, observed) };
+    if (isConflict(failure)) return { requeueAfterMs: AFTER_STEP_MS };
     if (step.kind === "none") throw failure;
-    return { againAfterMs: Math.max(againAfterMs(step, observed), LASTING_MS) };
+    return { requeueAfterMs: Math.max(requeueAfterMs(step, observed), PERSISTENT_ERROR_MS) };
   }
 
-  async #takeNext(observed: ObservedState, access: NodeAccess): Promise<Outcome> {
+  async #executeNextStep(observed: ObservedState, credentials: NodeCredentials): Promise<ReconcileResult> {
     const step = nextStep(observed);
-    const failure = await this.#take(step, observed, access);
+    const failure = await this.#execute(step, observed, credentials);
     if (failure === undefined) return { step, failure };
-    if (step.kind !== "expand_claim") return outcomeOf(failure, observed);
+    if (step.kind !== "expand_claim") return resultForError(failure, observed);
     // Some storage classes do not support expansion, which must not block the other steps.
-    const { step: other, failure: another } = await this.#takeNext(
-      { ...observed, isGrowthRefused: true },
-      access,
+    const { step: nextBestStep, failure: nextBestError } = await this.#executeNextStep(
+      { ...observed, isExpansionRejected: true },
+      credentials,
     );
-    return other.kind === "none" || another !== undefined
-      ? outcomeOf(failure, observed)
-      : { step: other, failure };
+    return nextBestStep.kind === "none" || nextBestError !== undefined
+      ? resultForError(failure, observed)
+      : { step: nextBestStep, failure };
   }
 
-  async #take(step: Step, observed: ObservedState, access: NodeAccess): Promise<Error | undefined> {
+  async #execute(
+    step: Step,
+    observed: ObservedState,
+    credentials: NodeCredentials,
+  ): Promise<Error | undefined> {
     try {
-      if (!isPaused(observed)) await this.#budgets.keep(observed);
-      await this.#steps.take(step, observed, access);
+      if (!isPaused(observed)) await this.#budgets.reconcile(observed);
+      await this.#steps.execute(step, observed, credentials);
       const { kind, message } = step;
       if (kind !== "none" && kind !== "wait") {
         const cluster = clusterKey(observed.cluster);
-        this.#parts.log({ level: "info", event: "step_executed", message, cluster, step: kind });
+        this.#deps.log({ level: "info", event: "step_executed", message, cluster, step: kind });
       }
       return undefined;
     } catch (error) {
@@ -188,85 +193,93 @@ export class Reconciler {
   }
 
   /** If a scale-down is about to start, adds a node's estimate of the data that it would move. */
-  async #withPreview(observed: ObservedState, access: NodeAccess | undefined): Promise<ObservedState> {
-    const leave = leaveToPreview(observed, nodeViews(observed, existingPods(observed)));
+  async #withPreview(
+    observed: ObservedState,
+    credentials: NodeCredentials | undefined,
+  ): Promise<ObservedState> {
+    const leave = leaveToPreview(observed, buildNodeViews(observed, expectedPods(observed)));
     const pod = observed.pods.find(({ metadata }) => metadata?.name === leave?.via);
-    if (access === undefined || leave === undefined || pod === undefined || isPaused(observed))
+    if (credentials === undefined || leave === undefined || pod === undefined || isPaused(observed))
       return observed;
     const { leaving } = leave;
-    const preview = await this.#parts.nodes.preview(clusterKey(observed.cluster), pod, { access, leaving });
+    const preview = await this.#deps.nodes.previewLeave(clusterKey(observed.cluster), pod, {
+      credentials,
+      leaving,
+    });
     return { ...observed, preview };
   }
 
   /** `reports` is undefined if the nodes could not be queried. */
-  #observed(cluster: DynamoCluster, reports: ObservedState["reports"] | undefined): ObservedState {
-    const { pods, claims, services } = this.#parts.caches;
+  #observe(cluster: DynamoCluster, reports: ObservedState["reports"] | undefined): ObservedState {
+    const { pods, claims, services } = this.#deps.caches;
     const { namespace } = cluster.metadata;
-    const statefulSets = ofCluster(this.#parts.caches.statefulSets.list(), cluster).filter(
+    const statefulSets = filterByCluster(this.#deps.caches.statefulSets.list(), cluster).filter(
       ({ metadata }) => metadata?.deletionTimestamp === undefined,
     );
-    const restore = this.#parts.restores.find(namespace, firstRestoreName(cluster));
-    const wanted = this.#templates(cluster, statefulSets);
+    const restore = this.#deps.restores.find(namespace, initialRestoreName(cluster));
+    const desired = this.#buildTemplates(cluster, statefulSets);
     return {
       cluster,
       statefulSets,
-      templates: new Map(wanted.map(({ name, template }) => [name, templateHash(template)!])),
-      heldBack: wanted.filter(({ isHeldBack }) => isHeldBack).map(({ name }) => name),
-      pods: ofCluster(pods.list(), cluster),
-      claims: ofCluster(claims.list(), cluster),
+      templates: new Map(desired.map(({ name, template }) => [name, templateHash(template)!])),
+      deferredUpdates: desired.filter(({ isDeferred }) => isDeferred).map(({ name }) => name),
+      pods: filterByCluster(pods.list(), cluster),
+      claims: filterByCluster(claims.list(), cluster),
       reports: reports ?? [],
-      isBlind: reports === undefined,
-      refusals: new Map(),
-      isHeld: holdsClients(cluster, services.get(namespace, clientServiceName(cluster))),
-      isRestoring: this.#parts.restores.isRestoring(cluster),
-      firstRestore: restore,
+      lacksCredentials: reports === undefined,
+      podCreationErrors: new Map(),
+      areClientsBlocked: shouldBlockClients(cluster, services.get(namespace, clientServiceName(cluster))),
+      isRestoring: this.#deps.restores.isRestoring(cluster),
+      initialRestore: restore,
       isRestoreOutdated:
-        restore !== undefined && digestOf(restore.spec) !== digestOf(firstRestore(cluster).spec),
+        restore !== undefined && computeDigest(restore.spec) !== computeDigest(initialRestore(cluster).spec),
       now: timestamp(0),
-      recently: timestamp(RECENT_MS),
+      recentCutoff: timestamp(RECENT_MS),
       yesterday: timestamp(DAY_MS),
     };
   }
 
   async #applyAll(observed: ObservedState): Promise<void> {
     const { cluster } = observed;
-    for (const object of desiredObjects(observed, this.#parts.operator))
+    for (const object of desiredObjects(observed, this.#deps.operator))
       if (object.kind === "CronJob") await this.#backups.apply(cluster, object, this.#applier);
       else await this.#applier.apply(object);
-    await this.#backups.removeUnasked(cluster);
+    await this.#backups.removeIfDisabled(cluster);
     if (!cluster.spec.network.policy)
       await this.#applier.remove(cluster, RESOURCES.networkPolicies, networkPolicyName(cluster));
     for (const claim of observed.claims)
-      if (isOfCluster(claim.metadata!.name!, observed)) await this.#ownClaim(claim, cluster);
+      if (isNodeClaim(claim.metadata!.name!, observed)) await this.#reconcileClaimOwner(claim, cluster);
   }
 
   /**
    * Makes the cluster the PVC's owner only if reclaimPolicy is Delete, so that it is garbage collected with
    * it.
    */
-  async #ownClaim({ metadata }: V1PersistentVolumeClaim, cluster: DynamoCluster): Promise<void> {
+  async #reconcileClaimOwner({ metadata }: V1PersistentVolumeClaim, cluster: DynamoCluster): Promise<void> {
     const owners = metadata?.ownerReferences ?? [];
     const isOwned = owners.some(({ uid }) => uid === cluster.metadata.uid);
     const mustBeOwned = cluster.spec.storage.reclaimPolicy === "Delete";
     if (isOwned === mustBeOwned) return;
     const others = owners.filter(({ kind }) => kind !== cluster.kind);
-    const patch = { metadata: { ownerReferences: mustBeOwned ? [...others, ownerOf(cluster)] : others } };
+    const patch = {
+      metadata: { ownerReferences: mustBeOwned ? [...others, ownerReference(cluster)] : others },
+    };
     const name = { namespace: cluster.metadata.namespace, name: metadata!.name! };
-    await this.#parts.client.mergePatch(RESOURCES.claims, name, patch);
+    await this.#deps.client.mergePatch(RESOURCES.claims, name, patch);
   }
 
-  async #report(observed: ObservedState, step: Step, failure: Error | undefined): Promise<void> {
+  async #updateStatus(observed: ObservedState, step: Step, failure: Error | undefined): Promise<void> {
     const { cluster } = observed;
-    const told = this.#told(clusterKey(cluster), failure);
-    const facts = factsOf({ observed, step, failure: told });
-    const status = clusterStatus(facts);
-    for (const event of eventsOf(cluster.status, status)) this.#parts.events.record(cluster, event);
-    if (isTold(told)) {
-      const reason = told.reason === "Failed" ? "ReconcileFailed" : told.reason;
-      this.#parts.events.record(cluster, { type: "Warning", reason, note: told.message });
+    const reportedFailure = this.#classifyError(clusterKey(cluster), failure);
+    const summary = summarizeCluster({ observed, step, failure: reportedFailure });
+    const status = buildClusterStatus(summary);
+    for (const event of deriveEvents(cluster.status, status)) this.#deps.events.record(cluster, event);
+    if (isPersistentFailure(reportedFailure)) {
+      const reason = reportedFailure.reason === "Failed" ? "ReconcileFailed" : reportedFailure.reason;
+      this.#deps.events.record(cluster, { type: "Warning", reason, note: reportedFailure.message });
     }
-    if (digestOf(status) === digestOf(cluster.status)) return;
-    await this.#parts.client.applyStatus(withStatus(cluster, status));
+    if (computeDigest(status) === computeDigest(cluster.status)) return;
+    await this.#deps.client.applyStatus(withStatus(cluster, status));
   }
 
   /**
@@ -274,43 +287,43 @@ export class Reconciler {
    * reconcile will retry. Other errors count as failures only once they persist, because some also occur
    * during a normal startup.
    */
-  #told(key: string, failure: Error | undefined): Failure | undefined {
+  #classifyError(key: string, failure: Error | undefined): Failure | undefined {
     if (failure === undefined || isConflict(failure)) {
       this.#failingSinceMs.delete(key);
       return undefined;
     }
-    const nowMs = this.#parts.clock.nowMs();
+    const nowMs = this.#deps.clock.nowMs();
     const sinceMs = this.#failingSinceMs.get(key) ?? nowMs;
     this.#failingSinceMs.set(key, sinceMs);
-    return failureOf(failure, { isLasting: nowMs - sinceMs >= LASTING_MS });
+    return toFailure(failure, { isPersistent: nowMs - sinceMs >= PERSISTENT_ERROR_MS });
   }
 
-  #templates(cluster: DynamoCluster, statefulSets: readonly V1StatefulSet[]) {
-    const image = cluster.spec.image ?? this.#parts.operator.image;
+  #buildTemplates(cluster: DynamoCluster, statefulSets: readonly V1StatefulSet[]) {
+    const image = cluster.spec.image ?? this.#deps.operator.image;
     return zoneShares(cluster).map(({ zone, statefulSet: name }) => {
       const live = statefulSets.find(({ metadata }) => metadata?.name === name);
-      return { name, ...templateFor(cluster, { zone, image, live }) };
+      return { name, ...resolveTemplate(cluster, { zone, image, live }) };
     });
   }
 }
 
 /** The step and the error, if any, that the status reports for a reconcile. */
-interface Outcome {
+interface ReconcileResult {
   readonly step: Step;
   readonly failure: Error | undefined;
 }
 
-function outcomeOf(failure: Error, observed: ObservedState): Outcome {
+function resultForError(failure: Error, observed: ObservedState): ReconcileResult {
   // After a conflict, the next reconcile plans the same step from newer objects.
   if (isPaused(observed) || isConflict(failure)) return { step: nextStep(observed), failure };
-  return { step: stepAfter(failure), failure: isPassing(failure) ? undefined : failure };
+  return { step: stepForError(failure), failure: isTransient(failure) ? undefined : failure };
 }
 
 /**
  * Only these pods are queried. Another application could run pods with the same labels, and they must not
  * receive the nodes' admin token.
  */
-function podsOfSets({ pods, cluster }: ObservedState): readonly V1Pod[] {
+function ownedPods({ pods, cluster }: ObservedState): readonly V1Pod[] {
   const names = zoneShares(cluster).map(({ statefulSet }) => statefulSet);
   return pods.filter((pod) => names.includes(statefulSetOf(pod) ?? ""));
 }
@@ -320,14 +333,14 @@ function withStatus({ apiVersion, kind, metadata }: DynamoCluster, status: Dynam
   return { apiVersion, kind, metadata: { namespace, name }, status } as KubernetesObject;
 }
 
-function againAfterMs(step: Step, { reports, users }: ObservedState): number {
+function requeueAfterMs(step: Step, { reports, users }: ObservedState): number {
   if (step.kind === "wait") return step.afterMs;
   if (step.kind !== "none") return AFTER_STEP_MS;
-  if (users?.kind === "pending") return PENDING_MS;
-  if (users?.kind === "refused") return LASTING_MS;
-  return reports.some((report) => report.answered && report.status.hints.count > 0)
-    ? DELIVERING_MS
-    : AT_REST_MS;
+  if (users?.kind === "pending") return USERS_PENDING_MS;
+  if (users?.kind === "failed") return PERSISTENT_ERROR_MS;
+  return reports.some((report) => report.responded && report.status.hints.count > 0)
+    ? HINTS_PENDING_MS
+    : IDLE_MS;
 }
 
 function timestamp(ageMs: number): string {

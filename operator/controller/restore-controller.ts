@@ -3,15 +3,15 @@ import type { Log } from "../../common/log.ts";
 import type { DynamoCluster } from "../api/v1alpha1/cluster.ts";
 import type { DynamoRestore, DynamoRestoreStatus } from "../api/v1alpha1/restore.ts";
 import type { Clock } from "../clock.ts";
-import { type ApiConnection, isConflict, isNotFound, isRefused } from "../kube/api-connection.ts";
+import { type ApiConnection, isConflict, isNotFound, isRejected } from "../kube/api-connection.ts";
 import { type KubeClient, RESOURCES } from "../kube/client.ts";
 import type { EventRecorder } from "../kube/event-recorder.ts";
-import { ResourceWatcher } from "../kube/informer.ts";
-import { endedPods, openPod } from "../observe/state.ts";
-import { type ObservedRestore, planRestore, withoutJob } from "../plan/restore.ts";
-import { placeOfRestore, restoreJob } from "../resources/jobs.ts";
-import { digestOf, RESTORE_CONTAINER } from "../resources/metadata.ts";
-import { RefusedPods } from "./diagnose.ts";
+import { Informer } from "../kube/informer.ts";
+import { finishedPods, activePod } from "../observe/state.ts";
+import { type ObservedRestore, planRestore, jobRejectedStatus } from "../plan/restore.ts";
+import { resolveRestoreLocation, restoreJob } from "../resources/jobs.ts";
+import { computeDigest, RESTORE_CONTAINER } from "../resources/metadata.ts";
+import { PodCreationErrors } from "./diagnose.ts";
 import { WorkQueue, type WorkResult } from "./work-queue.ts";
 
 export interface RestoreControllerOptions {
@@ -20,7 +20,7 @@ export interface RestoreControllerOptions {
   readonly namespace: string;
   readonly image: string;
   readonly events: EventRecorder;
-  readonly clusterOf: (namespace: string, name: string) => DynamoCluster | undefined;
+  readonly getCluster: (namespace: string, name: string) => DynamoCluster | undefined;
   /** Called when a restore that targets this cluster changes. */
   readonly onChange: (clusterKey: string) => void;
   readonly log: Log;
@@ -29,8 +29,8 @@ export interface RestoreControllerOptions {
 
 const WORKERS = 2;
 /** Poll interval while a restore is pending or running. */
-const LOOK_MS = 5_000;
-const JOBS = "app.kubernetes.io/name=dynamokv,app.kubernetes.io/component=restore";
+const POLL_INTERVAL_MS = 5_000;
+const JOB_SELECTOR = "app.kubernetes.io/name=dynamokv,app.kubernetes.io/component=restore";
 
 /**
  * Reconciles DynamoRestores by creating their Job and reporting its result. A reconcile can be interrupted at
@@ -38,28 +38,28 @@ const JOBS = "app.kubernetes.io/name=dynamokv,app.kubernetes.io/component=restor
  */
 export class RestoreController {
   readonly #options: RestoreControllerOptions;
-  readonly #restores: ResourceWatcher<DynamoRestore & KubernetesObject>;
-  readonly #jobs: ResourceWatcher<V1Job>;
+  readonly #restores: Informer<DynamoRestore & KubernetesObject>;
+  readonly #jobs: Informer<V1Job>;
   readonly #queue: WorkQueue;
-  #isComplete = false;
+  #hasSynced = false;
 
   constructor(options: RestoreControllerOptions) {
     const { api, namespace, clock, log } = options;
     this.#options = options;
-    const onTrouble = (message: string): void => log({ level: "warn", event: "watch_failed", message });
+    const onError = (message: string): void => log({ level: "warn", event: "watch_failed", message });
     const onChange = ({ metadata }: KubernetesObject): void => {
-      if (this.#isComplete) this.#queue.add(`${metadata!.namespace}/${metadata!.name}`);
+      if (this.#hasSynced) this.#queue.add(`${metadata!.namespace}/${metadata!.name}`);
     };
-    const common = { api, namespace, clock, onTrouble, onChange };
-    this.#restores = new ResourceWatcher({
+    const common = { api, namespace, clock, onError, onChange };
+    this.#restores = new Informer({
       ...common,
       resource: RESOURCES.dynamoRestores,
       onChange: (restore) => {
         onChange(restore);
-        if (this.#isComplete) this.#tellCluster(restore as DynamoRestore & KubernetesObject);
+        if (this.#hasSynced) this.#notifyCluster(restore as DynamoRestore & KubernetesObject);
       },
     });
-    this.#jobs = new ResourceWatcher({ ...common, resource: RESOURCES.jobs, labelSelector: JOBS });
+    this.#jobs = new Informer({ ...common, resource: RESOURCES.jobs, labelSelector: JOB_SELECTOR });
     this.#queue = new WorkQueue({
       workers: WORKERS,
       clock,
@@ -68,7 +68,7 @@ export class RestoreController {
         log({
           level: "warn",
           event: "reconcile_failed",
-          message: `work on restore ${restore} failed: ${String(error)}; will retry in ${retryMs} ms`,
+          message: `failed to reconcile restore ${restore}: ${String(error)}; retrying in ${retryMs} ms`,
           restore,
           error,
           retryMs,
@@ -83,10 +83,10 @@ export class RestoreController {
     this.#restores.start();
     this.#jobs.start();
     void Promise.all([this.#restores.synced, this.#jobs.synced]).then(() => {
-      this.#isComplete = true;
+      this.#hasSynced = true;
       for (const restore of this.#restores.list()) {
         this.#queue.add(`${restore.metadata.namespace}/${restore.metadata.name}`);
-        this.#tellCluster(restore);
+        this.#notifyCluster(restore);
       }
     });
   }
@@ -122,22 +122,22 @@ export class RestoreController {
     const [namespace = "", name = ""] = key.split("/");
     const restore = this.#restores.get(namespace, name);
     if (restore === undefined || restore.metadata.deletionTimestamp !== undefined)
-      return { againAfterMs: undefined };
+      return { requeueAfterMs: undefined };
     const observed = await this.#observe(restore);
     const plan = planRestore(observed);
-    const refusal = plan.makesJob ? await this.#makeJob(observed) : undefined;
-    const status = refusal === undefined ? plan.status : withoutJob(observed, refusal);
-    await this.#report(restore, status);
-    const isOver = status.phase === "Succeeded" || status.phase === "Failed";
-    return { againAfterMs: isOver ? undefined : LOOK_MS };
+    const jobError = plan.shouldCreateJob ? await this.#createJob(observed) : undefined;
+    const status = jobError === undefined ? plan.status : jobRejectedStatus(observed, jobError);
+    await this.#updateStatus(restore, status);
+    const isFinished = status.phase === "Succeeded" || status.phase === "Failed";
+    return { requeueAfterMs: isFinished ? undefined : POLL_INTERVAL_MS };
   }
 
   async #observe(restore: DynamoRestore): Promise<ObservedRestore> {
-    const { client, clusterOf } = this.#options;
+    const { client, getCluster } = this.#options;
     const { namespace, name } = restore.metadata;
-    const cluster = clusterOf(namespace, restore.spec.cluster);
+    const cluster = getCluster(namespace, restore.spec.cluster);
     // The cache can lag, and a Job that was just created must not be mistaken for a deleted one.
-    const job = this.#jobs.get(namespace, name) ?? (await this.#liveJob(restore));
+    const job = this.#jobs.get(namespace, name) ?? (await this.#fetchJob(restore));
     const pods =
       job === undefined
         ? []
@@ -145,21 +145,23 @@ export class RestoreController {
             namespace,
             labels: `batch.kubernetes.io/job-name=${name}`,
           });
-    const open = openPod(pods, RESTORE_CONTAINER);
-    const lacksPod = job !== undefined && open === undefined && restore.status?.phase === "Running";
+    const active = activePod(pods, RESTORE_CONTAINER);
+    const lacksPod = job !== undefined && active === undefined && restore.status?.phase === "Running";
     return {
       restore,
       cluster,
-      hasPlace: cluster !== undefined && placeOfRestore(restore, cluster) !== undefined,
+      hasLocation: cluster !== undefined && resolveRestoreLocation(restore, cluster) !== undefined,
       job,
-      endedPods: endedPods(pods, RESTORE_CONTAINER),
-      openPod: open,
-      podRefusal: lacksPod ? await new RefusedPods(client).ofJob(namespace, job.metadata!.uid!) : undefined,
+      finishedPods: finishedPods(pods, RESTORE_CONTAINER),
+      activePod: active,
+      podError: lacksPod
+        ? await new PodCreationErrors(client).findForJob(namespace, job.metadata!.uid!)
+        : undefined,
       now: `${new Date().toISOString().slice(0, 19)}Z`,
     };
   }
 
-  async #liveJob({ metadata: { namespace, name } }: DynamoRestore): Promise<V1Job | undefined> {
+  async #fetchJob({ metadata: { namespace, name } }: DynamoRestore): Promise<V1Job | undefined> {
     try {
       return await this.#options.client.get<V1Job>(RESOURCES.jobs, { namespace, name });
     } catch (error) {
@@ -169,7 +171,7 @@ export class RestoreController {
   }
 
   /** Returns the API server's error message if it rejects the Job. */
-  async #makeJob({ restore, cluster }: ObservedRestore): Promise<string | undefined> {
+  async #createJob({ restore, cluster }: ObservedRestore): Promise<string | undefined> {
     const { client, image } = this.#options;
     const job = restoreJob(restore, cluster!, cluster!.spec.image ?? image);
     try {
@@ -177,14 +179,14 @@ export class RestoreController {
     } catch (error) {
       // A conflict means that the Job exists, perhaps from an interrupted reconcile. The next one checks its
       // owner.
-      if (isRefused(error)) return error.message;
+      if (isRejected(error)) return error.message;
       if (!isConflict(error)) throw error;
     }
     return undefined;
   }
 
-  async #report(restore: DynamoRestore, status: DynamoRestoreStatus): Promise<void> {
-    if (digestOf(status) === digestOf(restore.status)) return;
+  async #updateStatus(restore: DynamoRestore, status: DynamoRestoreStatus): Promise<void> {
+    if (computeDigest(status) === computeDigest(restore.status)) return;
     const { apiVersion, kind, metadata } = restore;
     // The resourceVersion prevents a late update from landing on a newer restore with the same name. A UID
     // would not work, because the API server ignores it in status updates of custom resources.
@@ -201,7 +203,7 @@ export class RestoreController {
     if (event !== undefined) this.#options.events.record(restore, { ...event, note: status.message ?? "" });
   }
 
-  #tellCluster({ metadata: { namespace }, spec }: DynamoRestore): void {
+  #notifyCluster({ metadata: { namespace }, spec }: DynamoRestore): void {
     this.#options.onChange(`${namespace}/${spec.cluster}`);
   }
 }

@@ -9,7 +9,6 @@ import type { Clock } from "../clock.ts";
  * - A key that fails is retried with exponential backoff, which a success resets.
  */
 
-
 export interface WorkQueueOptions {
   readonly work: (key: string) => Promise<WorkResult>;
   /** Maximum number of keys processed concurrently. */
@@ -20,7 +19,7 @@ export interface WorkQueueOptions {
 
 /** `requeueAfterMs` is the delay before the key is requeued, or undefined to wait for the next `add`. */
 export interface WorkResult {
-  readonly againAfterMs: number | undefined;
+  readonly requeueAfterMs: number | undefined;
 }
 
 const MIN_BACKOFF_MS = 1_000;
@@ -28,13 +27,13 @@ const MAX_BACKOFF_MS = 300_000;
 
 export class WorkQueue {
   readonly #options: WorkQueueOptions;
-  readonly #waiting = new Set<string>();
-  readonly #working = new Set<string>();
+  readonly #queued = new Set<string>();
+  readonly #processing = new Set<string>();
   /** The cancel function of each key's pending timer. */
   readonly #timers = new Map<string, () => void>();
   readonly #failures = new Map<string, number>();
   #stopped = false;
-  #idle: (() => void) | undefined;
+  #onIdle: (() => void) | undefined;
 
   constructor(options: WorkQueueOptions) {
     this.#options = options;
@@ -42,19 +41,19 @@ export class WorkQueue {
 
   /** Number of keys that are queued or being processed. */
   get depth(): number {
-    return this.#waiting.size + this.#working.size;
+    return this.#queued.size + this.#processing.size;
   }
 
   add(key: string): void {
     if (this.#stopped) return;
     this.#cancelTimer(key);
-    this.#waiting.add(key);
-    this.#begin();
+    this.#queued.add(key);
+    this.#dispatch();
   }
 
   /** Adds the key after the delay, unless `add` is called first. */
   addAfter(key: string, delayMs: number): void {
-    if (this.#stopped || this.#waiting.has(key)) return;
+    if (this.#stopped || this.#queued.has(key)) return;
     this.#cancelTimer(key);
     this.#timers.set(
       key,
@@ -68,27 +67,27 @@ export class WorkQueue {
   /** Stops accepting keys. Resolves when the work in progress has finished. */
   async stop(): Promise<void> {
     this.#stopped = true;
-    this.#waiting.clear();
+    this.#queued.clear();
     for (const cancel of this.#timers.values()) cancel();
     this.#timers.clear();
-    if (this.#working.size > 0) await new Promise<void>((resolve) => (this.#idle = resolve));
+    if (this.#processing.size > 0) await new Promise<void>((resolve) => (this.#onIdle = resolve));
   }
 
-  #begin(): void {
-    for (const key of this.#waiting) {
-      if (this.#working.size >= this.#options.workers) return;
-      if (this.#working.has(key)) continue;
-      this.#waiting.delete(key);
-      this.#working.add(key);
-      void this.#workOn(key);
+  #dispatch(): void {
+    for (const key of this.#queued) {
+      if (this.#processing.size >= this.#options.workers) return;
+      if (this.#processing.has(key)) continue;
+      this.#queued.delete(key);
+      this.#processing.add(key);
+      void this.#process(key);
     }
   }
 
-  async #workOn(key: string): Promise<void> {
+  async #process(key: string): Promise<void> {
     try {
-      const { againAfterMs } = await this.#options.work(key);
+      const { requeueAfterMs } = await this.#options.work(key);
       this.#failures.delete(key);
-      if (againAfterMs !== undefined) this.addAfter(key, againAfterMs);
+      if (requeueAfterMs !== undefined) this.addAfter(key, requeueAfterMs);
     } catch (error) {
       const failures = (this.#failures.get(key) ?? 0) + 1;
       this.#failures.set(key, failures);
@@ -96,9 +95,9 @@ export class WorkQueue {
       this.#options.onFailure(key, error, retryMs);
       this.addAfter(key, retryMs);
     } finally {
-      this.#working.delete(key);
-      if (this.#stopped && this.#working.size === 0) this.#idle?.();
-      else this.#begin();
+      this.#processing.delete(key);
+      if (this.#stopped && this.#processing.size === 0) this.#onIdle?.();
+      else this.#dispatch();
     }
   }
 

@@ -11,7 +11,6 @@ import { KubeConfig } from "@kubernetes/client-node";
  * deadline and objects are left exactly as the API server sent them.
  */
 
-
 export interface ApiRequest {
   readonly method: "GET" | "POST" | "PUT" | "PATCH" | "DELETE";
   /** Includes the query string, e.g. "/api/v1/pods?limit=500". */
@@ -22,7 +21,7 @@ export interface ApiRequest {
 }
 
 const REQUEST_TIMEOUT_MS = 15_000;
-const MAX_ANSWER_BYTES = 64 * 1024 * 1024;
+const MAX_RESPONSE_BYTES = 64 * 1024 * 1024;
 
 /** The API server rejected a request or, with status 0, could not be reached. */
 export class ApiError extends Error {
@@ -44,24 +43,24 @@ export function isConflict(error: unknown): boolean {
 }
 
 /** Whether the error is 400 Bad Request, 403 Forbidden (a quota or policy) or 422 Invalid. */
-export function isRefused(error: unknown): error is ApiError {
+export function isRejected(error: unknown): error is ApiError {
   return error instanceof ApiError && [400, 403, 422].includes(error.status);
 }
 
 export class ApiConnection {
   readonly #config: KubeConfig;
   /** Number of requests sent, by method, for metrics. */
-  readonly sent = new Map<string, number>();
+  readonly requestCounts = new Map<string, number>();
 
   constructor(config: KubeConfig) {
     this.#config = config;
-    keepAgents(config);
+    reuseAgents(config);
   }
 
   /** Resolves with the parsed response body. Rejects with ApiError. */
-  async json<T>(asked: ApiRequest): Promise<T> {
-    const answer = await this.open({ ...asked, timeoutMs: asked.timeoutMs ?? REQUEST_TIMEOUT_MS });
-    return JSON.parse(await textOf(answer)) as T;
+  async json<T>(request: ApiRequest): Promise<T> {
+    const response = await this.open({ ...request, timeoutMs: request.timeoutMs ?? REQUEST_TIMEOUT_MS });
+    return JSON.parse(await readBody(response)) as T;
   }
 
   /** Resolves as soon as the response headers arrive, so the body can be streamed. Rejects with ApiError. */
@@ -72,11 +71,11 @@ export class ApiConnection {
     contentType = "application/json",
     timeoutMs,
   }: ApiRequest): Promise<IncomingMessage> {
-    this.sent.set(method, (this.sent.get(method) ?? 0) + 1);
+    this.requestCounts.set(method, (this.requestCounts.get(method) ?? 0) + 1);
     const server = this.#config.getCurrentCluster()?.server;
     if (server === undefined) {
       throw new ApiError(
-        "no API server is configured. Set KUBECONFIG, or run the operator inside a cluster",
+        "no API server is configured. Set KUBECONFIG or run the operator inside a Kubernetes cluster",
         { status: 0 },
       );
     }
@@ -90,57 +89,59 @@ export class ApiConnection {
       "user-agent": "dynamokv-operator",
       ...(payload === undefined ? {} : { "content-type": contentType, "content-length": payload.length }),
     };
-    const answer = await exchange(url, { ...options, method, headers }, payload, timeoutMs);
-    const status = answer.statusCode ?? 0;
-    if (status < 300) return answer;
-    throw errorOf(status, await textOf(answer), `${method} ${path}`);
+    const response = await sendRequest(url, { ...options, method, headers }, payload, timeoutMs);
+    const status = response.statusCode ?? 0;
+    if (status < 300) return response;
+    throw toApiError(status, await readBody(response), `${method} ${path}`);
   }
 }
 
-function exchange(
+function sendRequest(
   url: URL,
   options: RequestOptions,
   payload: Buffer | undefined,
   timeoutMs: number | undefined,
 ): Promise<IncomingMessage> {
   return new Promise((resolve, reject) => {
-    const what = `${options.method} ${url.pathname}`;
+    const description = `${options.method} ${url.pathname}`;
     const send = url.protocol === "https:" ? httpsRequest : httpRequest;
-    const outgoing = send(url, options, (answer) => {
-      if (timeoutMs !== undefined) answer.once("close", () => clearTimeout(timer));
+    const outgoing = send(url, options, (response) => {
+      if (timeoutMs !== undefined) response.once("close", () => clearTimeout(timer));
       else clearTimeout(timer);
-      resolve(answer);
+      resolve(response);
     });
     // A streamed body has no deadline, but the headers must still arrive in time.
     const timer = setTimeout(
-      () => outgoing.destroy(new Error(`no answer within ${timeoutMs ?? REQUEST_TIMEOUT_MS} ms`)),
+      () => outgoing.destroy(new Error(`request timed out after ${timeoutMs ?? REQUEST_TIMEOUT_MS} ms`)),
       timeoutMs ?? REQUEST_TIMEOUT_MS,
     );
     outgoing.once("error", (cause) => {
       clearTimeout(timer);
-      reject(new ApiError(`${what}: cannot reach the API server: ${cause.message}`, { status: 0, cause }));
+      reject(
+        new ApiError(`${description}: cannot reach the API server: ${cause.message}`, { status: 0, cause }),
+      );
     });
     outgoing.end(payload);
   });
 }
 
-async function textOf(answer: IncomingMessage): Promise<string> {
+async function readBody(response: IncomingMessage): Promise<string> {
   const chunks: Buffer[] = [];
   let bytes = 0;
   try {
-    for await (const chunk of answer as AsyncIterable<Buffer>) {
+    for await (const chunk of response as AsyncIterable<Buffer>) {
       bytes += chunk.length;
-      if (bytes > MAX_ANSWER_BYTES) throw new Error(`it has more than ${MAX_ANSWER_BYTES} bytes`);
+      if (bytes > MAX_RESPONSE_BYTES) throw new Error(`the body exceeds ${MAX_RESPONSE_BYTES} bytes`);
       chunks.push(chunk);
     }
   } catch (cause) {
-    const why = cause instanceof Error ? cause.message : String(cause);
-    throw new ApiError(`could not read the API server's answer: ${why}`, { status: 0, cause });
+    const reason = cause instanceof Error ? cause.message : String(cause);
+    throw new ApiError(`failed to read the API server's response: ${reason}`, { status: 0, cause });
   }
   return Buffer.concat(chunks).toString("utf8");
 }
 
-function errorOf(status: number, text: string, request: string): ApiError {
+function toApiError(status: number, text: string, request: string): ApiError {
   let message = text.slice(0, 1_000);
   try {
     const parsed = JSON.parse(text) as { message?: unknown };
@@ -155,7 +156,7 @@ function errorOf(status: number, text: string, request: string): ApiError {
  * The library creates an agent, and therefore a TLS connection, per request. This patches it to reuse one
  * agent per set of credentials.
  */
-function keepAgents(config: KubeConfig): void {
+function reuseAgents(config: KubeConfig): void {
   type CreateAgent = (cluster: unknown, options: Record<string, unknown>) => unknown;
   const inner = config as unknown as { createAgent: CreateAgent };
   const create = inner.createAgent.bind(config);

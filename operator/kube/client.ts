@@ -7,14 +7,13 @@ import { type ApiConnection, ApiError } from "./api-connection.ts";
  * object that was observed.
  */
 
-
 const FIELD_MANAGER = "dynamokv-operator";
 /**
  * The status has a separate field manager, so that applying an object and its status never remove each
  * other's fields.
  */
 const STATUS_MANAGER = "dynamokv-operator-status";
-const APPLY = "application/apply-patch+yaml";
+const APPLY_CONTENT_TYPE = "application/apply-patch+yaml";
 
 /** The object must still have this UID and, if given, this resourceVersion. */
 export interface Preconditions {
@@ -23,11 +22,11 @@ export interface Preconditions {
 }
 
 /** The PodDisruptionBudget is exhausted, for example by a drain. */
-export class EvictionRefused extends Error {
-  override readonly name = "EvictionRefused";
+export class EvictionBlockedError extends Error {
+  override readonly name = "EvictionBlockedError";
 
   constructor(pod: string) {
-    super(`${pod} is replaced later, because its PodDisruptionBudget allows no eviction now`);
+    super(`waiting to restart ${pod}: its PodDisruptionBudget does not currently allow an eviction`);
   }
 }
 
@@ -56,20 +55,20 @@ export class KubeClient {
   }
 
   create<T extends KubernetesObject>(object: T): Promise<T> {
-    const path = collectionPath(resourceOf(object), object.metadata?.namespace ?? "");
+    const path = collectionPath(findResourceKind(object), object.metadata?.namespace ?? "");
     return this.#api.json<T>({ method: "POST", path: `${path}?fieldManager=${FIELD_MANAGER}`, body: object });
   }
 
   /** Creates or updates the object with a forced server-side apply. */
   apply<T extends KubernetesObject>(object: T): Promise<T> {
-    const path = `${objectPath(resourceOf(object), nameOf(object))}?fieldManager=${FIELD_MANAGER}&force=true`;
-    return this.#api.json<T>({ method: "PATCH", path, body: object, contentType: APPLY });
+    const path = `${objectPath(findResourceKind(object), nameOf(object))}?fieldManager=${FIELD_MANAGER}&force=true`;
+    return this.#api.json<T>({ method: "PATCH", path, body: object, contentType: APPLY_CONTENT_TYPE });
   }
 
   /** Applies the status subresource. */
   applyStatus<T extends KubernetesObject>(object: T): Promise<T> {
-    const path = `${objectPath(resourceOf(object), nameOf(object))}/status?fieldManager=${STATUS_MANAGER}&force=true`;
-    return this.#api.json<T>({ method: "PATCH", path, body: object, contentType: APPLY });
+    const path = `${objectPath(findResourceKind(object), nameOf(object))}/status?fieldManager=${STATUS_MANAGER}&force=true`;
+    return this.#api.json<T>({ method: "PATCH", path, body: object, contentType: APPLY_CONTENT_TYPE });
   }
 
   /** Replaces the entire object. Rejects with a conflict if it has changed since it was read. */
@@ -124,7 +123,7 @@ export class KubeClient {
     try {
       await this.#api.json({ method: "POST", path, body });
     } catch (error) {
-      if (error instanceof ApiError && error.status === 429) throw new EvictionRefused(name.name);
+      if (error instanceof ApiError && error.status === 429) throw new EvictionBlockedError(name.name);
       throw error;
     }
   }
@@ -182,8 +181,8 @@ export interface ObjectName {
   readonly name: string;
 }
 
-export function resourceOf({ apiVersion, kind }: { apiVersion?: string; kind?: string }): ResourceKind {
+export function findResourceKind({ apiVersion, kind }: { apiVersion?: string; kind?: string }): ResourceKind {
   const found = Object.values(RESOURCES).find((each) => each.apiVersion === apiVersion && each.kind === kind);
-  if (found === undefined) throw new TypeError(`the operator does not use ${apiVersion} ${kind}`);
+  if (found === undefined) throw new TypeError(`unsupported resource type ${apiVersion} ${kind}`);
   return found;
 }

@@ -26,8 +26,7 @@ import { collectionPath, type ResourceKind, RESOURCES } from "./client.ts";
  * library's informer is not used because it silently stops after a single 5xx response.
  */
 
-
-export interface WatcherOptions {
+export interface InformerOptions {
   readonly api: ApiConnection;
   readonly resource: ResourceKind;
   /** Empty for all namespaces. */
@@ -35,39 +34,39 @@ export interface WatcherOptions {
   readonly labelSelector?: string;
   /** Called when an object is added, modified or deleted. */
   readonly onChange: (object: KubernetesObject) => void;
-  readonly onTrouble: (message: string) => void;
+  readonly onError: (message: string) => void;
   readonly clock: Clock;
 }
 
-const PAGE = 500;
+const PAGE_SIZE = 500;
 /**
  * The API server closes a watch after this time. A stream that is idle for 30 seconds longer is considered
  * dead.
  */
 const WATCH_SECONDS = 290;
-const MAX_SILENCE_MS = (WATCH_SECONDS + 30) * 1_000;
-const MIN_PAUSE_MS = 500;
-const MAX_PAUSE_MS = 30_000;
+const WATCH_IDLE_TIMEOUT_MS = (WATCH_SECONDS + 30) * 1_000;
+const MIN_BACKOFF_MS = 500;
+const MAX_BACKOFF_MS = 30_000;
 
 interface WatchEvent {
   readonly type: "ADDED" | "MODIFIED" | "DELETED" | "BOOKMARK" | "ERROR";
   readonly object: KubernetesObject & { readonly code?: number; readonly message?: string };
 }
 
-export class ResourceWatcher<T extends KubernetesObject> {
-  readonly #options: WatcherOptions;
+export class Informer<T extends KubernetesObject> {
+  readonly #options: InformerOptions;
   readonly #objects = new Map<string, T>();
   #version: string | undefined;
   #stopped = false;
   #abort: (() => void) | undefined;
-  #heardMs: number;
+  #lastContactMs: number;
   #synced: (() => void) | undefined;
   /** Resolves after the first complete list. */
   readonly synced: Promise<void>;
 
-  constructor(options: WatcherOptions) {
+  constructor(options: InformerOptions) {
     this.#options = options;
-    this.#heardMs = options.clock.nowMs();
+    this.#lastContactMs = options.clock.nowMs();
     this.synced = new Promise((resolve) => (this.#synced = resolve));
   }
 
@@ -90,7 +89,7 @@ export class ResourceWatcher<T extends KubernetesObject> {
 
   /** Milliseconds since the last contact with the API server, which bounds the staleness of the cache. */
   staleMs(): number {
-    return this.#options.clock.nowMs() - this.#heardMs;
+    return this.#options.clock.nowMs() - this.#lastContactMs;
   }
 
   async #run(): Promise<void> {
@@ -107,37 +106,42 @@ export class ResourceWatcher<T extends KubernetesObject> {
           continue;
         }
         failures += 1;
-        const why = error instanceof Error ? error.message : String(error);
-        this.#options.onTrouble(`lost the watch of ${this.#options.resource.plural}, and will retry: ${why}`);
-        await this.#pause(failures);
+        const reason = error instanceof Error ? error.message : String(error);
+        this.#options.onError(
+          `watch of ${this.#options.resource.plural} failed and will be retried: ${reason}`,
+        );
+        await this.#backOff(failures);
       }
     }
   }
 
   async #listAll(): Promise<void> {
     const found = new Map<string, T>();
-    let continued = "";
+    let continueToken = "";
     do {
-      const answer = await this.#options.api.json<{
+      const response = await this.#options.api.json<{
         metadata: { resourceVersion: string; continue?: string };
         items: T[];
       }>({
         method: "GET",
-        path: this.#path({ limit: String(PAGE), ...(continued === "" ? {} : { continue: continued }) }),
+        path: this.#path({
+          limit: String(PAGE_SIZE),
+          ...(continueToken === "" ? {} : { continue: continueToken }),
+        }),
       });
-      for (const item of answer.items) found.set(keyOf(item), { ...item, ...this.#kind() });
-      continued = answer.metadata.continue ?? "";
-      if (continued === "") this.#version = answer.metadata.resourceVersion;
-    } while (continued !== "");
-    this.#heard();
-    const before = new Map(this.#objects);
+      for (const item of response.items) found.set(objectKey(item), { ...item, ...this.#kind() });
+      continueToken = response.metadata.continue ?? "";
+      if (continueToken === "") this.#version = response.metadata.resourceVersion;
+    } while (continueToken !== "");
+    this.#recordContact();
+    const previous = new Map(this.#objects);
     this.#objects.clear();
     for (const [key, object] of found) this.#objects.set(key, object);
     for (const [key, object] of found) {
-      if (before.get(key)?.metadata?.resourceVersion !== object.metadata?.resourceVersion)
-        this.#changed(object);
+      if (previous.get(key)?.metadata?.resourceVersion !== object.metadata?.resourceVersion)
+        this.#notify(object);
     }
-    for (const [key, object] of before) if (!found.has(key)) this.#changed(object);
+    for (const [key, object] of previous) if (!found.has(key)) this.#notify(object);
     this.#synced?.();
   }
 
@@ -152,14 +156,14 @@ export class ResourceWatcher<T extends KubernetesObject> {
       resourceVersion: this.#version!,
     };
     const stream = await this.#options.api.open({ method: "GET", path: this.#path(query) });
-    this.#heard();
+    this.#recordContact();
     this.#abort = () => stream.destroy();
     const watchdog = setInterval(() => {
-      if (this.staleMs() > MAX_SILENCE_MS)
-        stream.destroy(new Error("the API server sent nothing for too long"));
+      if (this.staleMs() > WATCH_IDLE_TIMEOUT_MS)
+        stream.destroy(new Error("timed out waiting for data from the API server"));
     }, 10_000);
     try {
-      for await (const line of linesOf(stream)) this.#take(JSON.parse(line) as WatchEvent);
+      for await (const line of readLines(stream)) this.#handleEvent(JSON.parse(line) as WatchEvent);
     } finally {
       clearInterval(watchdog);
       this.#abort = undefined;
@@ -167,31 +171,31 @@ export class ResourceWatcher<T extends KubernetesObject> {
     }
   }
 
-  #take({ type, object }: WatchEvent): void {
-    this.#heard();
+  #handleEvent({ type, object }: WatchEvent): void {
+    this.#recordContact();
     if (type === "ERROR") {
       const status = object.code ?? 500;
       throw new ApiError(object.message ?? `status ${status}`, { status });
     }
     this.#version = object.metadata?.resourceVersion ?? this.#version;
     if (type === "BOOKMARK") return;
-    if (type === "DELETED") this.#objects.delete(keyOf(object));
-    else this.#objects.set(keyOf(object), object as T);
-    this.#changed(object);
+    if (type === "DELETED") this.#objects.delete(objectKey(object));
+    else this.#objects.set(objectKey(object), object as T);
+    this.#notify(object);
   }
 
-  #changed(object: KubernetesObject): void {
+  #notify(object: KubernetesObject): void {
     try {
       this.#options.onChange(object);
     } catch (error) {
-      this.#options.onTrouble(
-        `could not handle a change of ${this.#options.resource.plural}: ${String(error)}`,
+      this.#options.onError(
+        `failed to handle a change to ${this.#options.resource.plural}: ${String(error)}`,
       );
     }
   }
 
-  #heard(): void {
-    this.#heardMs = this.#options.clock.nowMs();
+  #recordContact(): void {
+    this.#lastContactMs = this.#options.clock.nowMs();
   }
 
   /** List items omit their apiVersion and kind. */
@@ -206,8 +210,8 @@ export class ResourceWatcher<T extends KubernetesObject> {
     return `${collectionPath(resource, namespace)}?${all.toString()}`;
   }
 
-  #pause(failures: number): Promise<void> {
-    const ceilingMs = Math.min(MAX_PAUSE_MS, MIN_PAUSE_MS * 2 ** Math.min(failures - 1, 10));
+  #backOff(failures: number): Promise<void> {
+    const ceilingMs = Math.min(MAX_BACKOFF_MS, MIN_BACKOFF_MS * 2 ** Math.min(failures - 1, 10));
     const delayMs = ceilingMs * (0.5 + Math.random() / 2);
     return new Promise((resolve) => {
       const cancel = this.#options.clock.after(delayMs, resolve);
@@ -223,7 +227,7 @@ export class ResourceWatcher<T extends KubernetesObject> {
  * Splits a stream into lines. Throws if the stream is interrupted or destroyed, which Node.js's readline does
  * not detect.
  */
-async function* linesOf(stream: AsyncIterable<Buffer>): AsyncGenerator<string> {
+async function* readLines(stream: AsyncIterable<Buffer>): AsyncGenerator<string> {
   const decoder = new StringDecoder("utf8");
   let rest = "";
   for await (const chunk of stream) {
@@ -233,7 +237,7 @@ async function* linesOf(stream: AsyncIterable<Buffer>): AsyncGenerator<string> {
   }
 }
 
-function keyOf({ metadata }: KubernetesObject): string {
+function objectKey({ metadata }: KubernetesObject): string {
   return `${metadata?.namespace ?? ""}/${metadata?.name ?? ""}`;
 }
 
@@ -247,64 +251,64 @@ export interface CachesOptions {
   /** Empty for all namespaces. */
   readonly namespace: string;
   readonly onChange: (clusterKey: string) => void;
-  readonly onTrouble: (message: string) => void;
+  readonly onError: (message: string) => void;
   readonly clock: Clock;
 }
 
-const OURS = "app.kubernetes.io/name=dynamokv,app.kubernetes.io/component=node";
+const NODE_SELECTOR = "app.kubernetes.io/name=dynamokv,app.kubernetes.io/component=node";
 
 export class ClusterCaches {
-  readonly clusters: ResourceWatcher<DynamoCluster & KubernetesObject>;
-  readonly statefulSets: ResourceWatcher<V1StatefulSet>;
-  readonly pods: ResourceWatcher<V1Pod>;
-  readonly claims: ResourceWatcher<V1PersistentVolumeClaim>;
-  readonly services: ResourceWatcher<V1Service>;
-  readonly configMaps: ResourceWatcher<V1ConfigMap>;
-  readonly serviceAccounts: ResourceWatcher<V1ServiceAccount>;
-  readonly disruptionBudgets: ResourceWatcher<V1PodDisruptionBudget>;
-  readonly cronJobs: ResourceWatcher<V1CronJob>;
-  readonly networkPolicies: ResourceWatcher<V1NetworkPolicy>;
-  readonly users: ResourceWatcher<DynamoUser & KubernetesObject>;
-  readonly #byKind = new Map<string, ResourceWatcher<KubernetesObject>>();
+  readonly clusters: Informer<DynamoCluster & KubernetesObject>;
+  readonly statefulSets: Informer<V1StatefulSet>;
+  readonly pods: Informer<V1Pod>;
+  readonly claims: Informer<V1PersistentVolumeClaim>;
+  readonly services: Informer<V1Service>;
+  readonly configMaps: Informer<V1ConfigMap>;
+  readonly serviceAccounts: Informer<V1ServiceAccount>;
+  readonly disruptionBudgets: Informer<V1PodDisruptionBudget>;
+  readonly cronJobs: Informer<V1CronJob>;
+  readonly networkPolicies: Informer<V1NetworkPolicy>;
+  readonly users: Informer<DynamoUser & KubernetesObject>;
+  readonly #byKind = new Map<string, Informer<KubernetesObject>>();
 
   constructor(options: CachesOptions) {
-    const watcher = <T extends KubernetesObject>(resource: ResourceKind, labelSelector?: string) => {
-      const made = new ResourceWatcher<T>({
+    const createInformer = <T extends KubernetesObject>(resource: ResourceKind, labelSelector?: string) => {
+      const informer = new Informer<T>({
         api: options.api,
         resource,
         namespace: options.namespace,
         ...(labelSelector === undefined ? {} : { labelSelector }),
         onChange: (object) => {
-          const key = clusterKeyOf(object, resource);
+          const key = findClusterKey(object, resource);
           if (key !== undefined) options.onChange(key);
         },
-        onTrouble: options.onTrouble,
+        onError: options.onError,
         clock: options.clock,
       });
-      this.#byKind.set(resource.kind, made);
-      return made;
+      this.#byKind.set(resource.kind, informer);
+      return informer;
     };
-    this.clusters = watcher(RESOURCES.dynamoClusters);
-    this.statefulSets = watcher(RESOURCES.statefulSets, OURS);
-    this.pods = watcher(RESOURCES.pods, OURS);
-    this.claims = watcher(RESOURCES.claims, OURS);
-    this.services = watcher(RESOURCES.services, OURS);
-    this.configMaps = watcher(RESOURCES.configMaps, OURS);
-    this.serviceAccounts = watcher(RESOURCES.serviceAccounts, OURS);
-    this.disruptionBudgets = watcher(RESOURCES.disruptionBudgets, OURS);
-    this.cronJobs = watcher(RESOURCES.cronJobs, OURS);
-    this.networkPolicies = watcher(RESOURCES.networkPolicies, OURS);
-    this.users = watcher(RESOURCES.dynamoUsers);
+    this.clusters = createInformer(RESOURCES.dynamoClusters);
+    this.statefulSets = createInformer(RESOURCES.statefulSets, NODE_SELECTOR);
+    this.pods = createInformer(RESOURCES.pods, NODE_SELECTOR);
+    this.claims = createInformer(RESOURCES.claims, NODE_SELECTOR);
+    this.services = createInformer(RESOURCES.services, NODE_SELECTOR);
+    this.configMaps = createInformer(RESOURCES.configMaps, NODE_SELECTOR);
+    this.serviceAccounts = createInformer(RESOURCES.serviceAccounts, NODE_SELECTOR);
+    this.disruptionBudgets = createInformer(RESOURCES.disruptionBudgets, NODE_SELECTOR);
+    this.cronJobs = createInformer(RESOURCES.cronJobs, NODE_SELECTOR);
+    this.networkPolicies = createInformer(RESOURCES.networkPolicies, NODE_SELECTOR);
+    this.users = createInformer(RESOURCES.dynamoUsers);
   }
 
   /** Resolves when all caches have synced. */
   async start(): Promise<void> {
-    for (const watcher of this.#byKind.values()) watcher.start();
+    for (const informer of this.#byKind.values()) informer.start();
     await Promise.all([...this.#byKind.values()].map(({ synced }) => synced));
   }
 
   stop(): void {
-    for (const watcher of this.#byKind.values()) watcher.stop();
+    for (const informer of this.#byKind.values()) informer.stop();
   }
 
   /** Looks up an object by kind and name. Objects without the operator's labels are not cached. */
@@ -314,12 +318,12 @@ export class ClusterCaches {
 
   /** The staleness of the stalest cache, in milliseconds. */
   staleMs(): number {
-    return Math.max(...[...this.#byKind.values()].map((watcher) => watcher.staleMs()));
+    return Math.max(...[...this.#byKind.values()].map((informer) => informer.staleMs()));
   }
 }
 
 /** Selects the objects that are labeled as belonging to the cluster. */
-export function ofCluster<T extends KubernetesObject>(
+export function filterByCluster<T extends KubernetesObject>(
   objects: readonly T[],
   { metadata }: DynamoCluster,
 ): T[] {
@@ -331,12 +335,12 @@ export function ofCluster<T extends KubernetesObject>(
 }
 
 /** The key of the cluster that a user refers to. */
-export function clusterOfUser({ metadata, spec: { cluster } }: DynamoUser): string {
+export function userClusterKey({ metadata, spec: { cluster } }: DynamoUser): string {
   return `${cluster.namespace ?? metadata.namespace}/${cluster.name}`;
 }
 
-function clusterKeyOf(object: KubernetesObject, resource: ResourceKind): string | undefined {
-  if (resource === RESOURCES.dynamoUsers) return clusterOfUser(object as unknown as DynamoUser);
+function findClusterKey(object: KubernetesObject, resource: ResourceKind): string | undefined {
+  if (resource === RESOURCES.dynamoUsers) return userClusterKey(object as unknown as DynamoUser);
   const { metadata } = object;
   const name = resource === RESOURCES.dynamoClusters ? metadata?.name : metadata?.labels?.[CLUSTER_LABEL];
   return name === undefined ? undefined : `${metadata?.namespace}/${name}`;

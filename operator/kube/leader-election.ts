@@ -11,7 +11,6 @@ import { type KubeClient, type ObjectName, RESOURCES } from "./client.ts";
  * former leader never resumes with stale state.
  */
 
-
 export interface LeaderElectionOptions {
   readonly client: Pick<KubeClient, "get" | "create" | "replace">;
   readonly lease: ObjectName;
@@ -21,19 +20,19 @@ export interface LeaderElectionOptions {
    * Whether the holder is known to have exited because it was an earlier process in this pod. If so, the
    * Lease is taken over without waiting for it to expire.
    */
-  readonly hasEnded?: (holder: string) => boolean;
+  readonly hasExited?: (holder: string) => boolean;
   readonly onLeading: () => void;
   /** Called when leadership is lost. The process must exit immediately. */
-  readonly onLost: (why: string) => void;
-  readonly onTrouble: (message: string) => void;
+  readonly onLost: (reason: string) => void;
+  readonly onError: (message: string) => void;
   readonly clock?: Clock;
 }
 
 /** Nodes keep serving without an operator, so a low request rate matters more than fast failover. */
 export const LEASE_SECONDS = 20;
 /** A leader that cannot renew for this long steps down. Must be shorter than the lease duration. */
-const RENEW_WITHIN_MS = 14_000;
-const RENEW_EVERY_MS = 5_000;
+const RENEW_DEADLINE_MS = 14_000;
+const RETRY_PERIOD_MS = 5_000;
 
 interface Lease extends KubernetesObject {
   readonly spec?: {
@@ -52,12 +51,12 @@ export class LeaderElection {
    * The other holder's latest record and when this process first observed it. Clocks of different machines
    * are never compared.
    */
-  #seen: { readonly record: string; readonly atMs: number } | undefined;
+  #observedRecord: { readonly record: string; readonly atMs: number } | undefined;
   /** The Lease as this process last wrote it, which saves a read on each renewal. */
-  #written: Lease | undefined;
+  #lastWritten: Lease | undefined;
   #renewedMs: number | undefined;
-  #cancelTurn = (): void => undefined;
-  #cancelGivingUp = (): void => undefined;
+  #cancelTick = (): void => undefined;
+  #cancelDeadline = (): void => undefined;
   #stopped = false;
 
   constructor(options: LeaderElectionOptions) {
@@ -70,16 +69,16 @@ export class LeaderElection {
   }
 
   start(): void {
-    void this.#turn();
+    void this.#tick();
   }
 
   /** Releases the Lease, so that the next operator does not have to wait for it to expire. */
   async stop(): Promise<void> {
-    const led = this.isLeading;
+    const wasLeader = this.isLeading;
     this.#stopped = true;
-    this.#cancelTurn();
-    this.#cancelGivingUp();
-    if (!led) return;
+    this.#cancelTick();
+    this.#cancelDeadline();
+    if (!wasLeader) return;
     try {
       const { client, lease, identity } = this.#options;
       const current = await client.get<Lease>(RESOURCES.leases, lease);
@@ -93,58 +92,61 @@ export class LeaderElection {
     }
   }
 
-  async #turn(): Promise<void> {
+  async #tick(): Promise<void> {
     if (this.#stopped) return;
     const startedMs = this.#clock.nowMs();
-    const held = await this.#acquireOrRenew();
+    const isHolder = await this.#acquireOrRenew();
     if (this.#stopped) return;
-    if (held) {
-      const first = this.#renewedMs === undefined;
+    if (isHolder) {
+      const isFirstRenewal = this.#renewedMs === undefined;
       // Measure from before the request, because other operators cannot have observed the renewal any
       // earlier.
       this.#renewedMs = startedMs;
-      this.#giveUpAt(startedMs + RENEW_WITHIN_MS);
-      if (first) this.#options.onLeading();
+      this.#setRenewDeadline(startedMs + RENEW_DEADLINE_MS);
+      if (isFirstRenewal) this.#options.onLeading();
     }
-    const pauseMs = RENEW_EVERY_MS * (0.9 + Math.random() / 5);
-    this.#cancelTurn = this.#clock.after(pauseMs, () => void this.#turn());
+    const delayMs = RETRY_PERIOD_MS * (0.9 + Math.random() / 5);
+    this.#cancelTick = this.#clock.after(delayMs, () => void this.#tick());
   }
 
   /** Uses a timer that is independent of the requests, so that a hung request cannot extend leadership. */
-  #giveUpAt(atMs: number): void {
-    this.#cancelGivingUp();
-    this.#cancelGivingUp = this.#clock.after(atMs - this.#clock.nowMs(), () => {
+  #setRenewDeadline(atMs: number): void {
+    this.#cancelDeadline();
+    this.#cancelDeadline = this.#clock.after(atMs - this.#clock.nowMs(), () => {
       if (!this.isLeading) return;
       this.#stopped = true;
-      this.#cancelTurn();
-      this.#options.onLost(`could not renew the Lease for ${RENEW_WITHIN_MS / 1_000} s`);
+      this.#cancelTick();
+      this.#options.onLost(`failed to renew the Lease within ${RENEW_DEADLINE_MS / 1_000} s`);
     });
   }
 
   async #acquireOrRenew(): Promise<boolean> {
     const { client, lease, identity } = this.#options;
     try {
-      const current = this.#written ?? (await this.#read());
+      const current = this.#lastWritten ?? (await this.#read());
       if (current === undefined) {
-        this.#written = await client.create<Lease>({ ...header(lease), spec: this.#record(undefined) });
+        this.#lastWritten = await client.create<Lease>({
+          ...header(lease),
+          spec: this.#buildSpec(undefined),
+        });
         return true;
       }
       const { spec } = current;
-      const isMine = spec?.holderIdentity === identity;
-      if (!isMine && !this.#hasRunOut(current)) {
+      const isHolder = spec?.holderIdentity === identity;
+      if (!isHolder && !this.#isExpired(current)) {
         if (this.#renewedMs !== undefined) {
           this.#stopped = true;
-          this.#options.onLost(`the Lease now belongs to ${spec?.holderIdentity ?? "another operator"}`);
+          this.#options.onLost(`the Lease is now held by ${spec?.holderIdentity ?? "another operator"}`);
         }
         return false;
       }
-      const renewed = { ...current, spec: this.#record(isMine ? spec : undefined, spec) };
+      const renewed = { ...current, spec: this.#buildSpec(isHolder ? spec : undefined, spec) };
       // If another operator wrote first, the resourceVersion in `renewed` causes a conflict.
-      this.#written = await client.replace(RESOURCES.leases, lease, renewed);
+      this.#lastWritten = await client.replace(RESOURCES.leases, lease, renewed);
       return true;
     } catch (error) {
-      this.#written = undefined;
-      if (!isConflict(error)) this.#options.onTrouble(`could not get or renew the Lease: ${String(error)}`);
+      this.#lastWritten = undefined;
+      if (!isConflict(error)) this.#options.onError(`failed to acquire or renew the Lease: ${String(error)}`);
       return false;
     }
   }
@@ -159,24 +161,24 @@ export class LeaderElection {
     }
   }
 
-  #hasRunOut({ spec }: Lease): boolean {
+  #isExpired({ spec }: Lease): boolean {
     if (spec?.holderIdentity === undefined || spec.holderIdentity === "") return true;
-    if (this.#options.hasEnded?.(spec.holderIdentity) === true) return true;
+    if (this.#options.hasExited?.(spec.holderIdentity) === true) return true;
     const record = `${spec.holderIdentity} ${spec.renewTime} ${spec.leaseTransitions}`;
     const nowMs = this.#clock.nowMs();
-    if (this.#seen?.record !== record) this.#seen = { record, atMs: nowMs };
-    return nowMs - this.#seen.atMs > (spec.leaseDurationSeconds ?? LEASE_SECONDS) * 1_000;
+    if (this.#observedRecord?.record !== record) this.#observedRecord = { record, atMs: nowMs };
+    return nowMs - this.#observedRecord.atMs > (spec.leaseDurationSeconds ?? LEASE_SECONDS) * 1_000;
   }
 
-  #record(mine: Lease["spec"], before?: Lease["spec"]): NonNullable<Lease["spec"]> {
+  #buildSpec(ownSpec: Lease["spec"], previousSpec?: Lease["spec"]): NonNullable<Lease["spec"]> {
     const now = new Date().toISOString().replace("Z", "000Z");
     return {
       holderIdentity: this.#options.identity,
       leaseDurationSeconds: LEASE_SECONDS,
-      acquireTime: mine?.acquireTime ?? now,
+      acquireTime: ownSpec?.acquireTime ?? now,
       renewTime: now,
       leaseTransitions:
-        (before?.leaseTransitions ?? 0) + (mine === undefined && before !== undefined ? 1 : 0),
+        (previousSpec?.leaseTransitions ?? 0) + (ownSpec === undefined && previousSpec !== undefined ? 1 : 0),
     };
   }
 }

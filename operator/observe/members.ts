@@ -1,10 +1,9 @@
 import type { AdminRing } from "../../common/api/admin.ts";
-import { routesOf } from "../../node/core/ring/preference-list.ts";
+import { computeRoutes } from "../../node/core/ring/preference-list.ts";
 import { compareRings, type Ring } from "../../node/core/ring/ring.ts";
-import { type AnsweredReport, isUnbound, type NodeView, type ObservedState } from "./state.ts";
+import { type SuccessfulReport, isUnbound, type NodeView, type ObservedState } from "./state.ts";
 
 /** Maps pods to ring members, including the pods whose nodes are not responding. */
-
 
 /**
  * A node's relation to the ring.
@@ -14,11 +13,11 @@ import { type AnsweredReport, isUnbound, type NodeView, type ObservedState } fro
  * - `left`: it has left the ring, or its join was canceled.
  * - `unknown`: it does not respond, and no member is known to have its address.
  */
-export type NodeStanding = "member" | "spare" | "left" | "unknown";
+export type MembershipState = "member" | "unjoined" | "left" | "unknown";
 
-export interface StandingNode {
+export interface NodeMembership {
   readonly node: NodeView;
-  readonly standing: NodeStanding;
+  readonly membership: MembershipState;
   /** ID of the member or of the responding node. Undefined if unknown. */
   readonly id: string | undefined;
   readonly statefulSet: string;
@@ -27,32 +26,32 @@ export interface StandingNode {
    * Whether the node may hold data. An unknown node may be a member, or may have left and still be handing
    * off data. Nodes track peer addresses only in memory, so after a power outage no node may be able to tell.
    */
-  readonly mayKeepCopies: boolean;
+  readonly mayHoldData: boolean;
 }
 
 /** Determines the membership of each node, preserving their order. */
-export function standings(nodes: readonly NodeView[], ring: AdminRing): readonly StandingNode[] {
-  const silent = silentNodes(nodes, ring);
+export function resolveMemberships(nodes: readonly NodeView[], ring: AdminRing): readonly NodeMembership[] {
+  const unresponsive = locateUnresponsiveNodes(nodes, ring);
   return nodes.map((node) => {
     const dash = node.pod.lastIndexOf("-");
-    const place = { statefulSet: node.pod.slice(0, dash), ordinal: Number(node.pod.slice(dash + 1)) };
-    if (node.report !== undefined) return { node, ...place, ...standingOf(node.report, ring) };
-    const id = silent.memberAt.get(node.pod);
-    if (id !== undefined) return { node, ...place, id, standing: "member", mayKeepCopies: true };
-    return { node, ...place, id, standing: "unknown", mayKeepCopies: silent.mayBeAt(node.pod) };
+    const position = { statefulSet: node.pod.slice(0, dash), ordinal: Number(node.pod.slice(dash + 1)) };
+    if (node.report !== undefined) return { node, ...position, ...membershipFromReport(node.report, ring) };
+    const id = unresponsive.memberAt.get(node.pod);
+    if (id !== undefined) return { node, ...position, id, membership: "member", mayHoldData: true };
+    return { node, ...position, id, membership: "unknown", mayHoldData: unresponsive.mayBeAt(node.pod) };
   });
 }
 
-function standingOf(
-  { status, ring: own }: AnsweredReport,
+function membershipFromReport(
+  { status, ring: ownRing }: SuccessfulReport,
   { members }: AdminRing,
-): Pick<StandingNode, "id" | "standing" | "mayKeepCopies"> {
+): Pick<NodeMembership, "id" | "membership" | "mayHoldData"> {
   const { id } = status.node;
-  if (members.some((member) => member.id === id)) return { id, standing: "member", mayKeepCopies: true };
-  return { id, standing: own === undefined ? "spare" : "left", mayKeepCopies: own !== undefined };
+  if (members.some((member) => member.id === id)) return { id, membership: "member", mayHoldData: true };
+  return { id, membership: ownRing === undefined ? "unjoined" : "left", mayHoldData: ownRing !== undefined };
 }
 
-interface SilentNodes {
+interface UnresponsiveNodes {
   /**
    * IDs of unresponsive members, by pod. A member is mapped to a pod if its peers last saw it there, or by
    * elimination if it is the only member without a known address and only one candidate pod remains.
@@ -62,51 +61,57 @@ interface SilentNodes {
   readonly mayBeAt: (pod: string) => boolean;
 }
 
-function silentNodes(nodes: readonly NodeView[], { members, departed }: AdminRing): SilentNodes {
-  const answering = answeringIds(nodes);
+function locateUnresponsiveNodes(
+  nodes: readonly NodeView[],
+  { members, departed }: AdminRing,
+): UnresponsiveNodes {
+  const responding = respondingIds(nodes);
   // If a different member now responds at a pod, the node that was last seen there must be elsewhere.
-  const taken = nodes.filter(({ report }) => members.some((member) => member.id === report?.status.node.id));
-  const heardAt = (id: string): string[] =>
-    podsHeardOf(nodes, id).filter((pod) => !taken.some((node) => node.pod === pod));
-  const silent = members.map(({ id }) => id).filter((id) => !answering.has(id));
-  const memberAt = new Map(silent.flatMap((id) => heardAt(id).map((pod) => [pod, id] as const)));
-  const unheard = silent.filter((id) => heardAt(id).length === 0);
-  const away = departed.filter((id) => !answering.has(id)).map(heardAt);
+  const occupied = nodes.filter(({ report }) =>
+    members.some((member) => member.id === report?.status.node.id),
+  );
+  const knownPods = (id: string): string[] =>
+    lastKnownPods(nodes, id).filter((pod) => !occupied.some((node) => node.pod === pod));
+  const unresponsive = members.map(({ id }) => id).filter((id) => !responding.has(id));
+  const memberAt = new Map(unresponsive.flatMap((id) => knownPods(id).map((pod) => [pod, id] as const)));
+  const unlocated = unresponsive.filter((id) => knownPods(id).length === 0);
+  const departedPods = departed.filter((id) => !responding.has(id)).map(knownPods);
   const mayBeDeparted = (pod: string): boolean =>
-    away.some((pods) => pods.length === 0 || pods.includes(pod));
+    departedPods.some((pods) => pods.length === 0 || pods.includes(pod));
   // A pod without a volume has never stored data.
-  const places = nodes.filter(
+  const candidates = nodes.filter(
     ({ pod, report, claim }) =>
       report === undefined && !memberAt.has(pod) && !(claim !== undefined && isUnbound(claim)),
   );
-  const [place, ...others] = places.map(({ pod }) => pod);
-  if (unheard.length === 1 && place !== undefined && others.length === 0 && !mayBeDeparted(place)) {
-    memberAt.set(place, unheard[0]!);
+  const [candidate, ...others] = candidates.map(({ pod }) => pod);
+  if (unlocated.length === 1 && candidate !== undefined && others.length === 0 && !mayBeDeparted(candidate)) {
+    memberAt.set(candidate, unlocated[0]!);
     return { memberAt, mayBeAt: () => false };
   }
   // Unless a majority of the members respond, their ring may be stale.
-  const areFew = 2 * (members.length - silent.length) <= members.length;
+  const lacksMajority = 2 * (members.length - unresponsive.length) <= members.length;
   return {
     memberAt,
     mayBeAt: (pod) =>
-      areFew || (places.some((each) => each.pod === pod) && (unheard.length > 0 || mayBeDeparted(pod))),
+      lacksMajority ||
+      (candidates.some((each) => each.pod === pod) && (unlocated.length > 0 || mayBeDeparted(pod))),
   };
 }
 
 /** IDs of all responding nodes, whether or not they are members. */
-export function answeringIds(nodes: readonly NodeView[]): ReadonlySet<string> {
+export function respondingIds(nodes: readonly NodeView[]): ReadonlySet<string> {
   return new Set(nodes.flatMap(({ report }) => report?.status.node.id ?? []));
 }
 
 /** The pods at which peers last saw a node. Empty if all the peers that knew have restarted. */
-export function podsHeardOf(nodes: readonly NodeView[], id: string): string[] {
-  const heard = nodes.flatMap(({ report }) => report?.members ?? []);
+export function lastKnownPods(nodes: readonly NodeView[], id: string): string[] {
+  const peers = nodes.flatMap(({ report }) => report?.members ?? []);
   // A node reports an empty address for a member that it has not had contact with.
-  return [...new Set(heard.filter((member) => member.id === id && member.address !== "").map(podAt))];
+  return [...new Set(peers.filter((member) => member.id === id && member.address !== "").map(podNameOf))];
 }
 
 /** Nodes advertise their DNS name in the headless Service, whose first label is the pod name. */
-export function podAt({ address }: { readonly address: string }): string {
+export function podNameOf({ address }: { readonly address: string }): string {
   return address.split(".")[0]!;
 }
 
@@ -120,12 +125,12 @@ export function latestRing(nodes: readonly NodeView[]): AdminRing | undefined {
 }
 
 /** Whether this DynamoCluster has ever had a ring. The `Bootstrapped` condition never reverts to False. */
-export function wasFormed(observed: ObservedState): boolean {
-  return formedSince(observed) !== undefined;
+export function wasBootstrapped(observed: ObservedState): boolean {
+  return bootstrapTime(observed) !== undefined;
 }
 
 /** When the operator first observed a ring, as an RFC 3339 timestamp. Undefined if it never has. */
-export function formedSince({ cluster }: ObservedState): string | undefined {
+export function bootstrapTime({ cluster }: ObservedState): string | undefined {
   return cluster.status?.conditions?.find(({ type, status }) => type === "Bootstrapped" && status === "True")
     ?.lastTransitionTime;
 }
@@ -136,5 +141,5 @@ export function formedSince({ cluster }: ObservedState): string | undefined {
  */
 export function readOwners(ring: AdminRing): (readonly string[])[] {
   // The admin API returns the ring document itself, only with looser types.
-  return routesOf(ring as unknown as Ring).map(({ read }) => read.owners);
+  return computeRoutes(ring as unknown as Ring).map(({ read }) => read.owners);
 }

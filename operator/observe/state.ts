@@ -7,14 +7,13 @@ import type {
 } from "@kubernetes/client-node";
 import type { AdminMember, AdminRing, AdminStatus, NodeState } from "../../common/api/admin.ts";
 import type { RingChangeProgress, RingPlan } from "../../common/api/ring.ts";
-import { LEFT_CLAIM, TEMPLATE_HASH } from "../api/v1alpha1/annotations.ts";
+import { DECOMMISSIONED_ANNOTATION, TEMPLATE_HASH } from "../api/v1alpha1/annotations.ts";
 import type { DynamoCluster } from "../api/v1alpha1/cluster.ts";
 import { NODE_CONTAINER } from "../api/v1alpha1/pod.ts";
 import type { DynamoRestore } from "../api/v1alpha1/restore.ts";
 import { BACKUP_CONTAINER, claimName } from "../resources/metadata.ts";
 
 /** The observed state of a cluster, and helpers that interpret its pods, PVCs and Jobs. */
-
 
 /**
  * A snapshot of a cluster: its spec, its Kubernetes objects and each node's report. The plan, the desired
@@ -29,16 +28,16 @@ export interface ObservedState {
   /** Digest of the desired pod template, by StatefulSet. */
   readonly templates: ReadonlyMap<string, string>;
   /** StatefulSets whose new template is deferred until the spec changes. */
-  readonly heldBack: readonly string[];
+  readonly deferredUpdates: readonly string[];
   /** Pods of the cluster's StatefulSets, including terminating ones. */
   readonly pods: readonly V1Pod[];
   readonly claims: readonly V1PersistentVolumeClaim[];
   /** The API server's errors for pods that could not be created, by pod name. */
-  readonly refusals: ReadonlyMap<string, string>;
+  readonly podCreationErrors: ReadonlyMap<string, string>;
   /** One report per running pod. Pods without an IP address have none. */
   readonly reports: readonly NodeReport[];
   /** The operator could not read the cluster's Secrets, so it cannot query the nodes. */
-  readonly isBlind?: boolean;
+  readonly lacksCredentials?: boolean;
   /** Whether the nodes have the desired users. Undefined if users were not reconciled. */
   readonly users?: UsersState | undefined;
   /** A Secret that would be garbage collected with the cluster even though reclaimPolicy is Retain. */
@@ -48,44 +47,43 @@ export interface ObservedState {
   /** Finished backups, newest first. Undefined if there is no backup CronJob. */
   readonly backups?: readonly BackupRun[] | undefined;
   /** The API server's error, if it rejected the CronJob. */
-  readonly backupRefusal?: string | undefined;
+  readonly cronJobError?: string | undefined;
   /** The API server's error, if it rejected the pod of the active backup Job. */
-  readonly backupPodRefusal?: string | undefined;
+  readonly backupPodError?: string | undefined;
   /** The backup in progress. */
-  readonly openBackup?: OpenPod | undefined;
+  readonly activeBackup?: ActivePod | undefined;
   /** Clients are blocked until the cluster has been restored from `spec.restoreFrom`. */
-  readonly isHeld: boolean;
+  readonly areClientsBlocked: boolean;
   /** A DynamoRestore is currently writing to the cluster. */
   readonly isRestoring: boolean;
   /** The DynamoRestore created for `spec.restoreFrom`. */
-  readonly firstRestore?: DynamoRestore | undefined;
+  readonly initialRestore?: DynamoRestore | undefined;
   /** The initial restore no longer matches `spec.restoreFrom`. */
   readonly isRestoreOutdated?: boolean;
   /** The dry run of the pending scale-down (operator/plan/scale.ts), if there is one. */
   readonly preview?: LeavePreview | undefined;
   /** The API server rejected a volume expansion in this reconcile. */
-  readonly isGrowthRefused?: boolean;
+  readonly isExpansionRejected?: boolean;
   /** An RFC 3339 timestamp as used in conditions, e.g. "2026-01-01T00:00:00Z". */
   readonly now: string;
   /** Two minutes before `now`. A problem that began after this time may be transient. */
-  readonly recently: string;
+  readonly recentCutoff: string;
   /** 24 hours before `now`. */
   readonly yesterday: string;
 }
 
 export type UsersState =
-  | { readonly kind: "set" | "pending" }
-  | { readonly kind: "refused"; readonly message: string };
+  { readonly kind: "synced" | "pending" } | { readonly kind: "failed"; readonly message: string };
 
 export type LeavePreview =
   | { readonly kind: "planned"; readonly plan: RingPlan }
   /** The node could not plan the leave, or rejected it. */
-  | { readonly kind: "refused"; readonly message: string };
+  | { readonly kind: "failed"; readonly message: string };
 
 export type NodeReport =
   | {
       readonly pod: string;
-      readonly answered: true;
+      readonly responded: true;
       readonly status: AdminStatus;
       /** Undefined if the node has no ring. */
       readonly ring: AdminRing | undefined;
@@ -93,16 +91,16 @@ export type NodeReport =
       /** Progress of the current ring change, if the node knows of one. */
       readonly progress?: RingChangeProgress | undefined;
       /** For a node that has left, the number of keys that it has yet to hand off. */
-      readonly keysKept?: number | undefined;
+      readonly remainingKeys?: number | undefined;
     }
   | {
       readonly pod: string;
-      readonly answered: false;
+      readonly responded: false;
       /** A human-readable cause. */
       readonly reason: string;
     };
 
-export type AnsweredReport = Extract<NodeReport, { answered: true }>;
+export type SuccessfulReport = Extract<NodeReport, { responded: true }>;
 
 /** A node's pod, PVC and report, joined by pod name. */
 export interface NodeView {
@@ -110,17 +108,17 @@ export interface NodeView {
   /** Undefined if the pod does not exist. */
   readonly object: V1Pod | undefined;
   readonly claim: V1PersistentVolumeClaim | undefined;
-  readonly report: AnsweredReport | undefined;
+  readonly report: SuccessfulReport | undefined;
   /** The API server's error, if the pod could not be created. */
-  readonly refusal: string | undefined;
+  readonly creationError: string | undefined;
   /** Why the node has no report. Empty if it has one. */
-  readonly silence: string;
+  readonly noReportReason: string;
   readonly isReady: boolean;
   readonly isTerminating: boolean;
 }
 
 /** Returns one view per pod name, in the same order. Other pods are ignored. */
-export function nodeViews(observed: ObservedState, podNames: readonly string[]): readonly NodeView[] {
+export function buildNodeViews(observed: ObservedState, podNames: readonly string[]): readonly NodeView[] {
   const pods = new Map(observed.pods.map((pod) => [pod.metadata?.name, pod]));
   const claims = new Map(observed.claims.map((claim) => [claim.metadata?.name, claim]));
   const reports = new Map(observed.reports.map((report) => [report.pod, report]));
@@ -131,9 +129,9 @@ export function nodeViews(observed: ObservedState, podNames: readonly string[]):
       pod,
       object,
       claim: claims.get(claimName(pod)),
-      report: report?.answered === true ? report : undefined,
-      refusal: object === undefined ? observed.refusals.get(pod) : undefined,
-      silence: silenceOf(object, report, observed.refusals.get(pod)),
+      report: report?.responded === true ? report : undefined,
+      creationError: object === undefined ? observed.podCreationErrors.get(pod) : undefined,
+      noReportReason: explainNoReport(object, report, observed.podCreationErrors.get(pod)),
       isReady: isPodReady(object),
       isTerminating: object?.metadata?.deletionTimestamp !== undefined,
     };
@@ -165,142 +163,148 @@ export function isRunning({ object, report }: NodeView): boolean {
 }
 
 /** Why a node is unhealthy, as a clause that follows its pod name. */
-export function whyUnwell({ silence, report }: NodeView): string {
-  return report === undefined ? silence : STATES[report.status.state];
+export function describeUnhealthy({ noReportReason, report }: NodeView): string {
+  return report === undefined ? noReportReason : STATE_DESCRIPTIONS[report.status.state];
 }
 
-const STATES: Readonly<Record<NodeState, string>> = {
+const STATE_DESCRIPTIONS: Readonly<Record<NodeState, string>> = {
   starting: "it is starting",
   no_ring: "it has no ring yet",
-  serving: "it serves, but its pod is not ready yet",
-  recovering: "it is getting lost data back from other nodes",
-  obsolete: "its volume was restored from an old copy",
-  read_only: "its disk is full, so it refuses writes",
+  serving: "it is serving, but its pod is not ready yet",
+  recovering: "it is recovering lost data from other nodes",
+  stale: "its data is stale because its volume was restored from an old snapshot",
+  read_only: "its disk is full, so it rejects writes",
   draining: "it is shutting down",
   left: "it has left the ring",
 };
 
-function silenceOf(
+function explainNoReport(
   pod: V1Pod | undefined,
   report: ObservedState["reports"][number] | undefined,
-  refusal: string | undefined,
+  creationError: string | undefined,
 ): string {
-  if (report?.answered === true) return "";
+  if (report?.responded === true) return "";
   if (pod === undefined)
-    return refusal === undefined
+    return creationError === undefined
       ? "its pod does not exist yet"
-      : `Kubernetes cannot create its pod: ${refusal}`;
-  return troubleOf(pod) ?? (report === undefined ? whyUnasked(pod) : `it does not answer: ${report.reason}`);
+      : `Kubernetes cannot create its pod: ${creationError}`;
+  return (
+    describePodProblem(pod) ??
+    (report === undefined ? explainNotQueried(pod) : `it is not responding: ${report.reason}`)
+  );
 }
 
-function whyUnasked({ metadata, status }: V1Pod): string {
-  if (metadata?.deletionTimestamp !== undefined) return "its pod is being stopped";
-  if (status?.podIP === undefined) return "its pod has no address yet";
-  return "its pod belongs to no StatefulSet of this cluster, so it is not asked";
+function explainNotQueried({ metadata, status }: V1Pod): string {
+  if (metadata?.deletionTimestamp !== undefined) return "its pod is terminating";
+  if (status?.podIP === undefined) return "its pod has no IP address yet";
+  return "its pod is not owned by a StatefulSet of this cluster, so it is not queried";
 }
 
 /** Only the PVC's own events explain why it is unbound. */
-function lookAtClaim({ metadata }: V1Pod): string {
-  return `. To see why, run \`kubectl describe pvc ${claimName(metadata!.name!)}\``;
+function claimHint({ metadata }: V1Pod): string {
+  return `. For details, run \`kubectl describe pvc ${claimName(metadata!.name!)}\``;
 }
 
 /** The problem that Kubernetes reports for a pod, if any. */
-export function troubleOf(pod: V1Pod): string | undefined {
+export function describePodProblem(pod: V1Pod): string | undefined {
   const unscheduled = pod.status?.conditions?.find(
     ({ type, status }) => type === "PodScheduled" && status === "False",
   );
   if (unscheduled !== undefined) {
     const { message, reason = "no reason given" } = unscheduled;
-    const why = message?.includes("PersistentVolumeClaim") === true ? lookAtClaim(pod) : "";
-    return `its pod cannot be scheduled: ${message ?? reason}${why}`;
+    const hint = message?.includes("PersistentVolumeClaim") === true ? claimHint(pod) : "";
+    return `its pod cannot be scheduled: ${message ?? reason}${hint}`;
   }
   const { initContainerStatuses = [], containerStatuses = [] } = pod.status ?? {};
   for (const { state, lastState } of [...initContainerStatuses, ...containerStatuses]) {
     const waiting = state?.waiting;
-    if (waiting?.reason === undefined || ORDINARY_WAITS.includes(waiting.reason)) continue;
-    const ended = lastState?.terminated;
-    const last = ended === undefined ? "" : `. It ended with code ${ended.exitCode}${lastWords(ended)}`;
-    return `its container waits: ${waiting.reason}${waiting.message === undefined ? "" : `: ${waiting.message}`}${last}`;
+    if (waiting?.reason === undefined || NORMAL_WAITING_REASONS.includes(waiting.reason)) continue;
+    const termination = lastState?.terminated;
+    const lastExit =
+      termination === undefined
+        ? ""
+        : `. It exited with code ${termination.exitCode}${formatTerminationMessage(termination)}`;
+    return `its container is waiting: ${waiting.reason}${waiting.message === undefined ? "" : `: ${waiting.message}`}${lastExit}`;
   }
   return undefined;
 }
 
-const ORDINARY_WAITS = ["ContainerCreating", "PodInitializing"];
+const NORMAL_WAITING_REASONS = ["ContainerCreating", "PodInitializing"];
 
 /**
  * Kubernetes keeps up to 2 KiB of the log, which is too long for a table. The end is the most useful part.
  */
-const MAX_LAST_WORDS = 400;
+const MAX_TERMINATION_MESSAGE_LENGTH = 400;
 
-function lastWords({ message = "" }: V1ContainerStateTerminated): string {
-  const words = message.trim().replaceAll(/\s+/g, " ").slice(-MAX_LAST_WORDS);
-  return words === "" ? "" : `: ${words}`;
+function formatTerminationMessage({ message = "" }: V1ContainerStateTerminated): string {
+  const tail = message.trim().replaceAll(/\s+/g, " ").slice(-MAX_TERMINATION_MESSAGE_LENGTH);
+  return tail === "" ? "" : `: ${tail}`;
 }
 
 /** A Job's pod whose container has terminated. */
-export interface EndedPod {
+export interface FinishedPod {
   readonly pod: string;
   /** An RFC 3339 timestamp. */
-  readonly ended: string;
+  readonly finishedAt: string;
   readonly exitCode: number;
   /** The termination message. */
   readonly message: string;
 }
 
 /** Returns the newest first. The container is selected by name because a service mesh may inject others. */
-export function endedPods(pods: readonly V1Pod[], container: string): readonly EndedPod[] {
-  const ended = pods.flatMap(({ metadata, status }) => {
-    const own = status?.containerStatuses?.find(({ name }) => name === container);
-    const end = own?.state?.terminated;
-    if (end === undefined) return [];
-    const { exitCode, message = "", finishedAt } = end;
+export function finishedPods(pods: readonly V1Pod[], container: string): readonly FinishedPod[] {
+  const finished = pods.flatMap(({ metadata, status }) => {
+    const containerStatus = status?.containerStatuses?.find(({ name }) => name === container);
+    const termination = containerStatus?.state?.terminated;
+    if (termination === undefined) return [];
+    const { exitCode, message = "", finishedAt } = termination;
     // Timestamps are strings at runtime, despite the declared type.
-    const at = String(finishedAt ?? "");
-    return [{ pod: metadata?.name ?? "", ended: at, exitCode, message: message.trim() }];
+    const time = String(finishedAt ?? "");
+    return [{ pod: metadata?.name ?? "", finishedAt: time, exitCode, message: message.trim() }];
   });
-  return ended.toSorted((a, b) => (a.ended < b.ended ? 1 : -1));
+  return finished.toSorted((a, b) => (a.finishedAt < b.finishedAt ? 1 : -1));
 }
 
 /** A Job's pod that has not finished yet. */
-export interface OpenPod {
+export interface ActivePod {
   readonly pod: string;
   /** Creation time, as an RFC 3339 timestamp. */
   readonly since: string;
   /** Why the pod is not running. Undefined if it is running or Kubernetes has not reported a cause yet. */
-  readonly trouble: string | undefined;
+  readonly problem: string | undefined;
 }
 
 /** Returns the oldest active pod. */
-export function openPod(pods: readonly V1Pod[], container: string): OpenPod | undefined {
-  const open = pods.filter(
+export function activePod(pods: readonly V1Pod[], container: string): ActivePod | undefined {
+  const active = pods.filter(
     ({ spec, status }) =>
       spec?.containers.some(({ name }) => name === container) === true &&
       status?.phase !== "Succeeded" &&
       status?.phase !== "Failed",
   );
-  const looks = open.map((pod) => ({
+  const summaries = active.map((pod) => ({
     pod: pod.metadata?.name ?? "",
     since: String(pod.metadata?.creationTimestamp ?? ""),
-    trouble: whyNotRunning(pod),
+    problem: explainNotRunning(pod),
   }));
-  return looks.toSorted((a, b) => (a.since < b.since ? -1 : 1))[0];
+  return summaries.toSorted((a, b) => (a.since < b.since ? -1 : 1))[0];
 }
 
-function whyNotRunning(pod: V1Pod): string | undefined {
+function explainNotRunning(pod: V1Pod): string | undefined {
   const { conditions = [], phase } = pod.status ?? {};
   const unscheduled = conditions.find(({ type, status }) => type === "PodScheduled" && status === "False");
   if (unscheduled !== undefined)
     return `its pod cannot be scheduled: ${unscheduled.message ?? "no reason given"}`;
-  const trouble = troubleOf(pod);
-  if (trouble !== undefined || phase !== "Pending") return trouble;
-  return `its pod has not started yet. If this lasts, run \`kubectl describe pod ${pod.metadata?.name}\``;
+  const problem = describePodProblem(pod);
+  if (problem !== undefined || phase !== "Pending") return problem;
+  return `its pod has not started yet. If this persists, run \`kubectl describe pod ${pod.metadata?.name}\``;
 }
 
 /** A finished backup, as reported by its Job's pod. */
 export interface BackupRun {
   readonly pod: string;
   /** An RFC 3339 timestamp. */
-  readonly ended: string;
+  readonly finishedAt: string;
   /** Undefined if the backup failed. */
   readonly summary: BackupSummary | undefined;
   /** The termination message. */
@@ -311,22 +315,22 @@ export interface BackupRun {
 export interface BackupSummary {
   readonly id: string;
   readonly complete: boolean;
-  readonly doubts: readonly string[];
+  readonly warnings: readonly string[];
   readonly keys: number;
   readonly bytes: number;
   /** The error, if older backups could not be deleted. */
-  readonly olderStay?: string;
+  readonly pruneError?: string;
 }
 
 /** Returns the finished backups, newest first. */
 export function backupRuns(pods: readonly V1Pod[]): readonly BackupRun[] {
-  return endedPods(pods, BACKUP_CONTAINER).map(({ pod, ended, exitCode, message }) => {
-    const summary = exitCode === 0 ? summaryOf(message) : undefined;
-    return { pod, ended, summary, message };
+  return finishedPods(pods, BACKUP_CONTAINER).map(({ pod, finishedAt, exitCode, message }) => {
+    const summary = exitCode === 0 ? parseSummary(message) : undefined;
+    return { pod, finishedAt, summary, message };
   });
 }
 
-function summaryOf(message: string): BackupSummary | undefined {
+function parseSummary(message: string): BackupSummary | undefined {
   try {
     const summary = JSON.parse(message) as Partial<BackupSummary> | null;
     return typeof summary?.id === "string" ? (summary as BackupSummary) : undefined;
@@ -335,10 +339,9 @@ function summaryOf(message: string): BackupSummary | undefined {
   }
 }
 
-
 /** The ID of the decommissioned node that the PVC is annotated with, if any. */
-export function notedNode({ metadata }: V1PersistentVolumeClaim): string | undefined {
-  return metadata?.annotations?.[LEFT_CLAIM];
+export function decommissionedNodeId({ metadata }: V1PersistentVolumeClaim): string | undefined {
+  return metadata?.annotations?.[DECOMMISSIONED_ANNOTATION];
 }
 
 /** Whether the PVC has no volume yet, in which case no node has ever stored data in it. */
@@ -351,8 +354,8 @@ export function isUnbound({ spec }: V1PersistentVolumeClaim): boolean {
  * annotated during a scale-down and then join after all, in which case the ring lists it as a member. If it
  * later leaves, the ring lists it as departed until it has handed off all its data.
  */
-export function isOfLeft(claim: V1PersistentVolumeClaim, { members, departed }: AdminRing): boolean {
-  const node = notedNode(claim);
+export function isDecommissioned(claim: V1PersistentVolumeClaim, { members, departed }: AdminRing): boolean {
+  const node = decommissionedNodeId(claim);
   return node !== undefined && !members.some(({ id }) => id === node) && !departed.includes(node);
 }
 

@@ -1,15 +1,20 @@
 import type { BucketSettings } from "../../common/api/admin.ts";
 import type { DynamoCluster } from "../api/v1alpha1/cluster.ts";
-import { latestRing, wasFormed } from "../observe/members.ts";
-import { isUnbound, type NodeView, notedNode, type ObservedState, unreadySince } from "../observe/state.ts";
+import { latestRing, wasBootstrapped } from "../observe/members.ts";
+import {
+  isUnbound,
+  type NodeView,
+  decommissionedNodeId,
+  type ObservedState,
+  unreadySince,
+} from "../observe/state.ts";
 import { claimName, zoneShares } from "../resources/metadata.ts";
 import { decisionRequired, discardVolumesCommand, isKnownEmpty } from "./data-safety.ts";
-import { marked, scaled } from "./pods.ts";
+import { markClaimStep, scaleStatefulSetStep } from "./pods.ts";
 import type { Step } from "./step.ts";
-import { isLost, isOfCluster, isVolumeGoing } from "./volumes.ts";
+import { isLost, isNodeClaim, isVolumeTerminating } from "./volumes.ts";
 
 /** Steps for a cluster that has no ring yet, plus ring conflict detection and bucket settings. */
-
 
 /**
  * Plans the next step while no node reports a ring. It always returns a step in that case, so later planners
@@ -20,35 +25,38 @@ import { isLost, isOfCluster, isVolumeGoing } from "./volumes.ts";
  * DynamoCluster. Its ring has a different cluster ID, so old nodes cannot join it and its backups do not
  * expire the old ones.
  */
-export function formationStep(observed: ObservedState, nodes: readonly NodeView[]): Step | undefined {
+export function bootstrapStep(observed: ObservedState, nodes: readonly NodeView[]): Step | undefined {
   if (latestRing(nodes) !== undefined) return undefined;
-  if (wasFormed(observed)) return awaitMembers(observed, nodes);
-  return decideOnVolumes(observed, nodes) ?? formFirstRing(observed.cluster, nodes);
+  if (wasBootstrapped(observed)) return awaitMembers(observed, nodes);
+  return decideOnVolumes(observed, nodes) ?? bootstrapFirstRing(observed.cluster, nodes);
 }
 
 /** Waits as long as any node may still come back by itself, as after a restart, then requests a decision. */
 function awaitMembers(observed: ObservedState, nodes: readonly NodeView[]): Step {
-  const silent = nodes.filter(({ report }) => report === undefined);
-  const expected = silent.find((node) => !isLost(observed, node) && !isLongDown(node, observed.recently));
+  const unresponsive = nodes.filter(({ report }) => report === undefined);
+  const expected = unresponsive.find(
+    (node) => !isLost(observed, node) && !isLongDown(node, observed.recentCutoff),
+  );
   if (expected !== undefined) {
-    const message = `no member of the ring responds. ${expected.pod}: ${expected.silence}`;
+    const message = `no ring member is responding. ${expected.pod}: ${expected.noReportReason}`;
     return { kind: "wait", reason: "WaitingForPods", message, afterMs: 1_000 };
   }
-  const lost = silent.find((node) => isLost(observed, node));
-  const [first] = silent;
+  const lost = unresponsive.find((node) => isLost(observed, node));
+  const [first] = unresponsive;
   const cause =
     lost !== undefined
       ? `The volume of ${lost.pod} is lost or its host is gone`
       : first !== undefined
-        ? `${first.pod}: ${first.silence}`
-        : "All nodes run, but their volumes no longer have the ring";
+        ? `${first.pod}: ${first.noReportReason}`
+        : "All nodes are running, but their volumes no longer have the ring";
   const { namespace, name } = observed.cluster.metadata;
   const claims = clusterClaims(observed).map(({ metadata }) => `pvc/${metadata!.name}`);
-  const startOver = ["kubectl -n", namespace, `delete dyn/${name}`, ...claims.toSorted()].join(" ");
+  const startOverCommand = ["kubectl -n", namespace, `delete dyn/${name}`, ...claims.toSorted()].join(" ");
   return decisionRequired(
-    `no member of the ring responds, so the operator deletes nothing and forms no new ring. ${cause}. ` +
-      "You must decide: bring the nodes back with their hosts and volumes, and the cluster returns with its data. " +
-      `Or give up all data with \`${startOver}\`, then create the DynamoCluster again, with spec.restoreFrom if you have a backup`,
+    "no ring member is responding, so the operator will not delete anything or bootstrap a new ring. " +
+      `${cause}. You must decide: bring the nodes back with their hosts and volumes to recover the ` +
+      `cluster with its data, or discard all data with \`${startOverCommand}\` and recreate the DynamoCluster, ` +
+      "with spec.restoreFrom if you have a backup",
   );
 }
 
@@ -61,61 +69,68 @@ function isLongDown({ object, isReady }: NodeView, recently: string): boolean {
 
 /** Requests a decision about volumes that may hold data and that waiting cannot prove to be empty. */
 function decideOnVolumes(observed: ObservedState, nodes: readonly NodeView[]): Step | undefined {
-  const doubtful = clusterClaims(observed).flatMap((claim) => {
+  const possiblyNonEmpty = clusterClaims(observed).flatMap((claim) => {
     const pod = claim.metadata!.name!.slice(claimName("").length);
     const node = nodes.find((each) => each.pod === pod);
-    if (node === undefined) return isUnbound(claim) || notedNode(claim) !== undefined ? [] : [pod];
-    const isWaitingFutile = node.report !== undefined || isLost(observed, node) || isVolumeGoing(node);
+    if (node === undefined) return isUnbound(claim) || decommissionedNodeId(claim) !== undefined ? [] : [pod];
+    const isWaitingFutile = node.report !== undefined || isLost(observed, node) || isVolumeTerminating(node);
     return isWaitingFutile && !isKnownEmpty(node) ? [pod] : [];
   });
-  if (doubtful.length === 0) return undefined;
+  if (possiblyNonEmpty.length === 0) return undefined;
   return decisionRequired(
-    `no ring is formed, because the volumes of ${doubtful.join(", ")} may hold data of an earlier cluster. ` +
-      "You must decide: to keep that data, bring back their hosts and set size so that it includes these pods. " +
-      `To give it up, or if there is none, run ${discardVolumesCommand(observed, doubtful)}`,
+    `cannot bootstrap the ring because the volumes of ${possiblyNonEmpty.join(", ")} may hold data from an ` +
+      "earlier cluster. You must decide: to keep that data, bring back their hosts and set size to " +
+      "include these pods. To discard it, or if there is none, run " +
+      `${discardVolumesCommand(observed, possiblyNonEmpty)}`,
   );
 }
 
 function clusterClaims(observed: ObservedState): ObservedState["claims"] {
-  return observed.claims.filter(({ metadata }) => isOfCluster(metadata!.name!, observed));
+  return observed.claims.filter(({ metadata }) => isNodeClaim(metadata!.name!, observed));
 }
 
-function formFirstRing(cluster: DynamoCluster, nodes: readonly NodeView[]): Step {
+function bootstrapFirstRing(cluster: DynamoCluster, nodes: readonly NodeView[]): Step {
   if (nodes.length === 0) {
-    return { kind: "wait", reason: "WaitingForPods", message: "the pods are being created", afterMs: 1_000 };
+    return {
+      kind: "wait",
+      reason: "WaitingForPods",
+      message: "waiting for the pods to be created",
+      afterMs: 1_000,
+    };
   }
-  const silent = nodes.filter(({ report }) => report === undefined);
-  if (silent.length > 0) {
-    const first = silent[0]!;
-    const answer = `${nodes.length - silent.length} of ${nodes.length} nodes answer`;
-    const message = `${answer}. The ring is formed when all do. ${first.pod}: ${first.silence}`;
+  const unresponsive = nodes.filter(({ report }) => report === undefined);
+  if (unresponsive.length > 0) {
+    const first = unresponsive[0]!;
+    const progress = `${nodes.length - unresponsive.length} of ${nodes.length} nodes are responding`;
+    const message = `${progress}; bootstrap requires all of them. ${first.pod}: ${first.noReportReason}`;
     return { kind: "wait", reason: "WaitingForPods", message, afterMs: 1_000 };
   }
   const ids = nodes.map(({ report }) => report!.status.node.id);
   // The proposer must be able to reach all other nodes. Nodes discover each other through the seeds.
   const proposer = nodes.find(({ report }) => {
-    const met = new Set(report!.members.filter(({ reachable }) => reachable).map(({ id }) => id));
-    return ids.every((id) => met.has(id));
+    const reachableIds = new Set(report!.members.filter(({ reachable }) => reachable).map(({ id }) => id));
+    return ids.every((id) => reachableIds.has(id));
   });
   if (proposer === undefined) {
     const message =
-      "the nodes have not met each other yet. If this lasts, check that a NetworkPolicy lets them connect";
+      "the nodes have not discovered each other yet. If this persists, check that no NetworkPolicy " +
+      "blocks their connections";
     return { kind: "wait", reason: "WaitingForNodes", message, afterMs: 500 };
   }
   return {
     kind: "bootstrap_ring",
     via: proposer.pod,
     members: ids,
-    clusterId: clusterIdOf(cluster),
+    clusterId: deriveClusterId(cluster),
     reason: "BootstrappingRing",
-    message: `${ids.length} nodes form the first ring`,
-    operation: { type: "Formation", node: proposer.pod },
+    message: `bootstrapping the ring with ${ids.length} nodes`,
+    operation: { type: "Bootstrap", node: proposer.pod },
     event: { type: "Normal", reason: "Bootstrapped" },
   };
 }
 
 /** Includes part of the UID, to differ from a deleted cluster with the same name. At most 63 characters. */
-export function clusterIdOf({ metadata }: DynamoCluster): string {
+export function deriveClusterId({ metadata }: DynamoCluster): string {
   return `${metadata.name}-${metadata.uid.slice(0, 8)}`;
 }
 
@@ -125,56 +140,62 @@ export function clusterIdOf({ metadata }: DynamoCluster): string {
  *
  * If the cluster has had a ring and no member responds, pods are only added, because any pod may be a member.
  */
-export function unformedSizeStep(observed: ObservedState, nodes: readonly NodeView[]): Step | undefined {
+export function preBootstrapScaleStep(observed: ObservedState, nodes: readonly NodeView[]): Step | undefined {
   if (latestRing(nodes) !== undefined) return undefined;
   const { cluster, statefulSets, claims } = observed;
-  const viewOf = new Map(nodes.map((node) => [node.pod, node]));
-  const wanted = zoneShares(cluster).flatMap(({ statefulSet, nodes: count }) =>
-    Array.from({ length: count }, (_, ordinal) => viewOf.get(`${statefulSet}-${ordinal}`)),
+  const viewsByPod = new Map(nodes.map((node) => [node.pod, node]));
+  const desired = zoneShares(cluster).flatMap(({ statefulSet, nodes: count }) =>
+    Array.from({ length: count }, (_, ordinal) => viewsByPod.get(`${statefulSet}-${ordinal}`)),
   );
-  const areWantedHere = wanted.every((node) => node?.report !== undefined);
+  const areDesiredResponding = desired.every((node) => node?.report !== undefined);
   for (const { statefulSet, nodes: size } of zoneShares(cluster)) {
     const set = statefulSets.find(({ metadata }) => metadata?.name === statefulSet);
     const replicas = set?.spec?.replicas;
     if (set === undefined || replicas === undefined) continue;
     let to = replicas;
     // A new node must not reuse the volume of a decommissioned one.
-    while (to < size && !isLeftAt(`${statefulSet}-${to}`, claims)) to++;
+    while (to < size && !hasDecommissionedClaim(`${statefulSet}-${to}`, claims)) to++;
     while (
       to > size &&
-      !wasFormed(observed) &&
-      mayRemovePod(viewOf.get(`${statefulSet}-${to - 1}`)!, areWantedHere)
+      !wasBootstrapped(observed) &&
+      mayRemovePod(viewsByPod.get(`${statefulSet}-${to - 1}`)!, areDesiredResponding)
     )
       to--;
-    const going = Array.from({ length: replicas - to }, (_, i) => viewOf.get(`${statefulSet}-${to + i}`)!);
-    const unmarked = going.map(markOf).find((mark) => mark !== undefined);
-    if (unmarked !== undefined) return unmarked;
-    if (to !== replicas) return scaled(set, replicas, to);
+    const removedNodes = Array.from({ length: replicas - to }, (_, i) =>
+      viewsByPod.get(`${statefulSet}-${to + i}`)!,
+    );
+    const markStep = removedNodes.map(markStepIfNeeded).find((mark) => mark !== undefined);
+    if (markStep !== undefined) return markStep;
+    if (to !== replicas) return scaleStatefulSetStep(set, replicas, to);
   }
   return undefined;
 }
 
-function isLeftAt(pod: string, claims: ObservedState["claims"]): boolean {
-  return claims.some((claim) => claim.metadata?.name === claimName(pod) && notedNode(claim) !== undefined);
+function hasDecommissionedClaim(pod: string, claims: ObservedState["claims"]): boolean {
+  return claims.some(
+    (claim) => claim.metadata?.name === claimName(pod) && decommissionedNodeId(claim) !== undefined,
+  );
 }
 
 /**
  * An unresponsive surplus pod is removed once all desired pods respond. Its PVC is not annotated, so it is
  * never deleted automatically and `bootstrapStep` asks an administrator about it.
  */
-function mayRemovePod(node: NodeView, areWantedHere: boolean): boolean {
-  return isKnownEmpty(node) || (node.report === undefined && areWantedHere && !isVolumeGoing(node));
+function mayRemovePod(node: NodeView, areDesiredResponding: boolean): boolean {
+  return (
+    isKnownEmpty(node) || (node.report === undefined && areDesiredResponding && !isVolumeTerminating(node))
+  );
 }
 
 /** Annotates the PVC as decommissioned, so that `storage.whenScaled` decides whether it is deleted. */
-function markOf({ claim, report }: NodeView): Step | undefined {
+function markStepIfNeeded({ claim, report }: NodeView): Step | undefined {
   const id = report?.status.node.id;
-  if (claim === undefined || id === undefined || notedNode(claim) === id) return undefined;
-  return marked(claim, id);
+  if (claim === undefined || id === undefined || decommissionedNodeId(claim) === id) return undefined;
+  return markClaimStep(claim, id);
 }
 
 /** Describes a disagreement between the nodes' rings. Undefined if all nodes that have a ring agree. */
-export function ringConflict(nodes: readonly NodeView[]): string | undefined {
+export function findRingConflict(nodes: readonly NodeView[]): string | undefined {
   const seen = new Map<string, { readonly pod: string; readonly hash: string }>();
   let clusterId: { readonly pod: string; readonly id: string } | undefined;
   for (const { pod, report } of nodes) {
@@ -183,16 +204,20 @@ export function ringConflict(nodes: readonly NodeView[]): string | undefined {
     clusterId ??= { pod, id: ring.clusterId };
     if (clusterId.id !== ring.clusterId) {
       return (
-        `${clusterId.pod} belongs to cluster ${clusterId.id}, and ${pod} to cluster ${ring.clusterId}. ` +
-        "One of them has the volume of another cluster. Delete the claim and the pod that do not belong here"
+        `${clusterId.pod} belongs to cluster ${clusterId.id}, but ${pod} belongs to cluster ` +
+        `${ring.clusterId}. One of them is using another cluster's volume. Delete the PVC and pod that ` +
+        "do not belong here"
       );
     }
-    const number = `${ring.generation}.${ring.epoch}`;
-    const other = seen.get(number);
+    const version = `${ring.generation}.${ring.epoch}`;
+    const other = seen.get(version);
     if (other !== undefined && other.hash !== ring.hash) {
-      return `${other.pod} and ${pod} have different rings with the same epoch ${ring.epoch}. The operator changes nothing. Compare \`dynamokv ring\` on both`;
+      return (
+        `${other.pod} and ${pod} have different rings with the same epoch ${ring.epoch}, so the operator ` +
+        "makes no changes. Compare the output of `dynamokv ring` on both"
+      );
     }
-    seen.set(number, other ?? { pod, hash: ring.hash });
+    seen.set(version, other ?? { pod, hash: ring.hash });
   }
   return undefined;
 }
@@ -205,22 +230,22 @@ export function ringConflict(nodes: readonly NodeView[]): string | undefined {
 export function bucketStep({ cluster }: ObservedState, nodes: readonly NodeView[]): Step | undefined {
   const ring = latestRing(nodes);
   const { buckets = [] } = cluster.spec;
-  if (ring === undefined || ring.change !== null || isSame(ring.buckets, buckets)) return undefined;
+  if (ring === undefined || ring.change !== null || areSettingsEqual(ring.buckets, buckets)) return undefined;
   const members = new Set(ring.members.map(({ id }) => id));
-  const able = nodes.filter(
+  const eligible = nodes.filter(
     ({ report }) =>
       report?.status.state === "serving" &&
       report.ring?.hash === ring.hash &&
       members.has(report.status.node.id),
   );
-  if (able.length <= members.size / 2) return undefined;
+  if (eligible.length <= members.size / 2) return undefined;
   return {
     kind: "set_buckets",
-    via: able[0]!.pod,
+    via: eligible[0]!.pod,
     epoch: ring.epoch,
     buckets,
     reason: "ConfiguringBuckets",
-    message: "the ring gets the bucket settings of the spec",
+    message: "applying the bucket settings from the spec",
     event: { type: "Normal", reason: "BucketsConfigured" },
   };
 }
@@ -233,9 +258,9 @@ const SETTINGS = [
 ] as const satisfies readonly (keyof BucketSettings)[];
 
 /** Order matters, because the ring preserves the order of the spec. */
-function isSame(ours: readonly BucketSettings[], theirs: readonly BucketSettings[]): boolean {
+function areSettingsEqual(actual: readonly BucketSettings[], desired: readonly BucketSettings[]): boolean {
   return (
-    ours.length === theirs.length &&
-    ours.every((mine, i) => SETTINGS.every((setting) => mine[setting] === theirs[i]![setting]))
+    actual.length === desired.length &&
+    actual.every((bucket, i) => SETTINGS.every((setting) => bucket[setting] === desired[i]![setting]))
   );
 }

@@ -1,5 +1,5 @@
 import type { AdminRing } from "../../common/api/admin.ts";
-import { answeringIds, standings } from "../observe/members.ts";
+import { respondingIds, resolveMemberships } from "../observe/members.ts";
 import { isUnbound, type NodeView, type ObservedState } from "../observe/state.ts";
 import { claimName } from "../resources/metadata.ts";
 import type { Step } from "./step.ts";
@@ -8,7 +8,6 @@ import type { Step } from "./step.ts";
  * The evidence that the operator requires before any step that destroys a volume. Only responses count,
  * because an unresponsive node may hold any data and any ring, and its host may come back.
  */
-
 
 /** Whether the node has no volume yet, or reports that it has neither a ring nor keys. */
 export function isKnownEmpty({ report, claim }: NodeView): boolean {
@@ -33,13 +32,13 @@ export function countConfirmingMembers(nodes: readonly NodeView[], { members, ha
  * other node that the ring lists responds, including departed nodes, which may still hold hints. The caller
  * must check their states.
  */
-export function whyNotReplicated(
+export function explainReplicationRisk(
   node: NodeView,
   nodes: readonly NodeView[],
   ring: AdminRing,
 ): string | undefined {
-  const ownId = standings(nodes, ring).find((each) => each.node === node)!.id;
-  const responding = answeringIds(nodes);
+  const ownId = resolveMemberships(nodes, ring).find((each) => each.node === node)!.id;
+  const responding = respondingIds(nodes);
   const isMissing = (id: string): boolean => id !== ownId && !responding.has(id);
   if (ring.members.some(({ id }) => isMissing(id)))
     return `all ${ring.members.length} members must have a pod`;

@@ -1,9 +1,9 @@
 import type { AdminRing } from "../../common/api/admin.ts";
-import { answeringIds, latestRing, podsHeardOf } from "../observe/members.ts";
-import { isOfLeft, isUnbound, type NodeView, type ObservedState } from "../observe/state.ts";
+import { respondingIds, latestRing, lastKnownPods } from "../observe/members.ts";
+import { isDecommissioned, isUnbound, type NodeView, type ObservedState } from "../observe/state.ts";
 import { claimName } from "../resources/metadata.ts";
 import type { Step } from "./step.ts";
-import { isLost, isOfCluster } from "./volumes.ts";
+import { isLost, isNodeClaim } from "./volumes.ts";
 
 /**
  * Lets a node rejoin after losing its volume. The node comes back with a new ID and no ring, so this step
@@ -25,18 +25,18 @@ export function identityStep(observed: ObservedState, nodes: readonly NodeView[]
   const witnesses = nodes.filter(
     ({ report }) => report?.ring !== undefined && isMember(report.status.node.id),
   );
-  const answering = answeringIds(nodes);
-  const strangers = nodes.filter(
+  const responding = respondingIds(nodes);
+  const newNodes = nodes.filter(
     // A member without a ring is excluded, because the ring has simply not reached it yet.
     ({ report }) => report !== undefined && report.ring === undefined && !isMember(report.status.node.id),
   );
-  const silent = ring.members.map(({ id }) => id).filter((id) => !answering.has(id));
-  for (const { pod, report, isTerminating } of strangers) {
+  const unresponsive = ring.members.map(({ id }) => id).filter((id) => !responding.has(id));
+  for (const { pod, report, isTerminating } of newNodes) {
     if (isTerminating) continue;
     const lost =
-      lostMemberAt(pod, silent, witnesses) ??
-      (strangers.length === 1
-        ? onlyOneLeft(silent, { observed, nodes, ring, zone: report!.status.node.zone })
+      findLostMember(pod, unresponsive, witnesses) ??
+      (newNodes.length === 1
+        ? inferLostMember(unresponsive, { observed, nodes, ring, zone: report!.status.node.zone })
         : undefined);
     if (lost === undefined) continue;
     const others = ring.members.filter(
@@ -48,46 +48,53 @@ export function identityStep(observed: ObservedState, nodes: readonly NodeView[]
         pod,
         id: lost,
         reason: "NodeRejoining",
-        message: `${pod} came back with an empty volume. It becomes member ${lost} again, and the others fill it`,
-        operation: { type: "Return", node: pod },
+        message:
+          `${pod} came back with an empty volume. It rejoins as member ${lost} and recovers its data ` +
+          "from the other nodes",
+        operation: { type: "Rejoin", node: pod },
         event: { type: "Warning", reason: "NodeRejoined" },
       };
     }
-    const silentToo = silent.filter((id) => id !== lost);
-    const lostToo = nodes.find(
+    const otherUnresponsive = unresponsive.filter((id) => id !== lost);
+    const otherLost = nodes.find(
       (other) =>
-        (strangers.includes(other) || isLost(observed, other)) &&
-        lostMemberAt(other.pod, silentToo, witnesses) !== undefined,
+        (newNodes.includes(other) || isLost(observed, other)) &&
+        findLostMember(other.pod, otherUnresponsive, witnesses) !== undefined,
     );
     const message =
-      lostToo === undefined
-        ? `${pod} came back with an empty volume. It is filled when the other ${others.length} members answer`
-        : `${pod} and ${lostToo.pod} lost their volumes, so some keys may be lost. ${wayOut(witnesses.length, ring, { lost, id: report!.status.node.id })}`;
+      otherLost === undefined
+        ? `${pod} came back with an empty volume. It can rejoin once the other ${others.length} members ` +
+          "respond"
+        : `${pod} and ${otherLost.pod} lost their volumes, so some keys may be lost. ${recoveryAdvice(witnesses.length, ring, { lost, id: report!.status.node.id })}`;
     return { kind: "wait", reason: "WaitingForNodes", message, afterMs: 2_000 };
   }
   return undefined;
 }
 
 /** The operator cannot recover these members, so this tells the administrator how to proceed. */
-function wayOut(
-  present: number,
+function recoveryAdvice(
+  respondingCount: number,
   { members }: AdminRing,
   { lost, id }: { readonly lost: string; readonly id: string },
 ): string {
-  return 2 * present > members.length
-    ? `Give their places to the new nodes, one after the other. First run \`dynamokv ring replace ${lost} ${id}\``
-    : "Most members are lost. To continue with the others, see `dynamokv ring recover --help`";
+  return 2 * respondingCount > members.length
+    ? "Replace the lost members with the new nodes one at a time, starting with `dynamokv ring replace " +
+        `${lost} ${id}\``
+    : "A majority of the members is lost. To continue with the remaining ones, see `dynamokv ring " +
+        "recover --help`";
 }
 
-function lostMemberAt(
+function findLostMember(
   pod: string,
-  silent: readonly string[],
+  unresponsive: readonly string[],
   witnesses: readonly NodeView[],
 ): string | undefined {
-  for (const id of silent) {
-    const seen = witnesses.flatMap(({ report }) => report!.members.filter((member) => member.id === id));
-    if (seen.some(({ reachable }) => reachable)) continue;
-    if (seen.some(({ address }) => address.startsWith(`${pod}.`))) return id;
+  for (const id of unresponsive) {
+    const peerEntries = witnesses.flatMap(({ report }) =>
+      report!.members.filter((member) => member.id === id),
+    );
+    if (peerEntries.some(({ reachable }) => reachable)) continue;
+    if (peerEntries.some(({ address }) => address.startsWith(`${pod}.`))) return id;
   }
   return undefined;
 }
@@ -97,8 +104,8 @@ function lostMemberAt(
  * This requires that every pod responds, only this pod's node is new, exactly one member is missing and it is
  * in the same zone, and no other volume exists on which that member could come back.
  */
-function onlyOneLeft(
-  silent: readonly string[],
+function inferLostMember(
+  unresponsive: readonly string[],
   {
     observed,
     nodes,
@@ -106,14 +113,16 @@ function onlyOneLeft(
     zone,
   }: { observed: ObservedState; nodes: readonly NodeView[]; ring: AdminRing; zone: string },
 ): string | undefined {
-  const [id, ...others] = silent;
-  if (id === undefined || others.length > 0 || podsHeardOf(nodes, id).length > 0) return undefined;
+  const [id, ...others] = unresponsive;
+  if (id === undefined || others.length > 0 || lastKnownPods(nodes, id).length > 0) return undefined;
   if (ring.members.find((member) => member.id === id)!.zone !== zone) return undefined;
   if (ring.change !== null || nodes.some(({ report }) => report === undefined)) return undefined;
   const pods = new Set(nodes.map(({ pod }) => claimName(pod)));
   const mayComeBack = observed.claims.some((claim) => {
     const name = claim.metadata!.name!;
-    return isOfCluster(name, observed) && !pods.has(name) && !isUnbound(claim) && !isOfLeft(claim, ring);
+    return (
+      isNodeClaim(name, observed) && !pods.has(name) && !isUnbound(claim) && !isDecommissioned(claim, ring)
+    );
   });
   return mayComeBack ? undefined : id;
 }

@@ -1,15 +1,20 @@
 import type { V1PersistentVolumeClaim, V1StatefulSet } from "@kubernetes/client-node";
 import type { AdminRing } from "../../common/api/admin.ts";
 import { RESTARTED_AT, TEMPLATE_HASH } from "../api/v1alpha1/annotations.ts";
-import { answeringIds, podsHeardOf } from "../observe/members.ts";
-import { isOfLeft, isUnbound, type NodeView, type ObservedState, statefulSetOf } from "../observe/state.ts";
-import { claimName, podsLeftBy, type ZoneShare, zoneShares } from "../resources/metadata.ts";
+import { respondingIds, lastKnownPods } from "../observe/members.ts";
+import {
+  isDecommissioned,
+  isUnbound,
+  type NodeView,
+  type ObservedState,
+  statefulSetOf,
+} from "../observe/state.ts";
+import { claimName, impliedReplicas, type ZoneShare, zoneShares } from "../resources/metadata.ts";
 import type { Step } from "./step.ts";
 
 /** Determines which pods a cluster needs and which of them are outdated. */
 
-
-export interface Ring {
+export interface RingView {
   readonly ring: AdminRing;
   readonly nodes: readonly NodeView[];
 }
@@ -19,9 +24,9 @@ export interface Ring {
  * every departed node that is still handing off data, so this also restores pods that were scaled away
  * manually.
  */
-export function grownSets(
+export function scaleUpStep(
   { statefulSets, claims, cluster }: ObservedState,
-  { ring, nodes }: Ring,
+  { ring, nodes }: RingView,
   { toSize }: { readonly toSize: boolean },
 ): Step | undefined {
   const needed = neededPods(claims, { ring, nodes });
@@ -29,11 +34,11 @@ export function grownSets(
     const set = statefulSets.find(({ metadata }) => metadata?.name === share.statefulSet);
     const replicas = set?.spec?.replicas;
     if (set === undefined || replicas === undefined) continue;
-    const wanted = Math.max(toSize ? share.nodes : 0, highestOrdinal(share, needed) + 1);
+    const desired = Math.max(toSize ? share.nodes : 0, highestOrdinal(share, needed) + 1);
     let to = replicas;
     // The ordinal of a decommissioned node is reused only after its PVC has been deleted.
-    while (to < wanted && claimLeftAt(share, to, { claims, ring }) === undefined) to++;
-    if (to > replicas) return scaled(set, replicas, to);
+    while (to < desired && findDecommissionedClaim(share, to, { claims, ring }) === undefined) to++;
+    if (to > replicas) return scaleStatefulSetStep(set, replicas, to);
   }
   return undefined;
 }
@@ -43,32 +48,40 @@ export function grownSets(
  * that it hands off from still exists. If a node's address is unknown and no unresponsive pod can account for
  * it, any volume could be that node's.
  */
-function neededPods(claims: readonly V1PersistentVolumeClaim[], { ring, nodes }: Ring): readonly string[] {
-  const heard = (ids: readonly string[]): readonly string[] => ids.flatMap((id) => podsHeardOf(nodes, id));
-  const silent = silentListed(ring, nodes);
-  const members = silent.filter((id) => ring.members.some((member) => member.id === id));
-  const departed = silent.filter((id) => !members.includes(id));
+function neededPods(
+  claims: readonly V1PersistentVolumeClaim[],
+  { ring, nodes }: RingView,
+): readonly string[] {
+  const podsOf = (ids: readonly string[]): readonly string[] => ids.flatMap((id) => lastKnownPods(nodes, id));
+  const unresponsive = unresponsiveRingIds(ring, nodes);
+  const members = unresponsive.filter((id) => ring.members.some((member) => member.id === id));
+  const departed = unresponsive.filter((id) => !members.includes(id));
   const volumes = claims
-    .filter((claim) => !isUnbound(claim) && !isOfLeft(claim, ring))
+    .filter((claim) => !isUnbound(claim) && !isDecommissioned(claim, ring))
     .map((claim) => claim.metadata!.name!.slice(claimName("").length));
-  const unheard = silent.filter((id) => podsHeardOf(nodes, id).length === 0);
-  const places = nodes.filter(({ pod, report }) => report === undefined && !heard(silent).includes(pod));
-  const ofDeparted = heard(departed).filter((pod) => volumes.includes(pod));
-  return [...heard(members), ...ofDeparted, ...(unheard.length > places.length ? volumes : [])];
+  const unlocated = unresponsive.filter((id) => lastKnownPods(nodes, id).length === 0);
+  const candidates = nodes.filter(
+    ({ pod, report }) => report === undefined && !podsOf(unresponsive).includes(pod),
+  );
+  const departedPods = podsOf(departed).filter((pod) => volumes.includes(pod));
+  return [...podsOf(members), ...departedPods, ...(unlocated.length > candidates.length ? volumes : [])];
 }
 
 /**
  * The last known pods of the ring's unresponsive nodes. Responding nodes are excluded because their actual
  * location overrides what peers remember.
  */
-export function listedPods(ring: AdminRing, nodes: readonly NodeView[]): readonly string[] {
-  return silentListed(ring, nodes).flatMap((id) => podsHeardOf(nodes, id));
+export function unresponsiveRingPods(ring: AdminRing, nodes: readonly NodeView[]): readonly string[] {
+  return unresponsiveRingIds(ring, nodes).flatMap((id) => lastKnownPods(nodes, id));
 }
 
 /** IDs of unresponsive members and of unresponsive departed nodes, which may still hold data. */
-function silentListed({ members, departed }: AdminRing, nodes: readonly NodeView[]): readonly string[] {
-  const answering = answeringIds(nodes);
-  return [...members.map(({ id }) => id), ...departed].filter((id) => !answering.has(id));
+function unresponsiveRingIds(
+  { members, departed }: AdminRing,
+  nodes: readonly NodeView[],
+): readonly string[] {
+  const responding = respondingIds(nodes);
+  return [...members.map(({ id }) => id), ...departed].filter((id) => !responding.has(id));
 }
 
 /** Returns -1 if the StatefulSet has none of these pods. */
@@ -80,17 +93,18 @@ function highestOrdinal({ statefulSet }: ZoneShare, pods: readonly string[]): nu
   return Math.max(-1, ...ordinals);
 }
 
-export function claimLeftAt(
+export function findDecommissionedClaim(
   { statefulSet }: ZoneShare,
   ordinal: number,
   { claims, ring }: { readonly claims: readonly V1PersistentVolumeClaim[]; readonly ring: AdminRing },
 ): V1PersistentVolumeClaim | undefined {
   return claims.find(
-    (claim) => claim.metadata?.name === claimName(`${statefulSet}-${ordinal}`) && isOfLeft(claim, ring),
+    (claim) =>
+      claim.metadata?.name === claimName(`${statefulSet}-${ordinal}`) && isDecommissioned(claim, ring),
   );
 }
 
-export function scaled({ metadata }: V1StatefulSet, from: number, to: number): Step {
+export function scaleStatefulSetStep({ metadata }: V1StatefulSet, from: number, to: number): Step {
   const { name, uid, resourceVersion } = metadata!;
   const type = to > from ? "ScaleUp" : "ScaleDown";
   return {
@@ -100,14 +114,14 @@ export function scaled({ metadata }: V1StatefulSet, from: number, to: number): S
     resourceVersion: resourceVersion ?? "",
     to,
     reason: "ScalingInProgress",
-    message: `StatefulSet ${name} goes from ${from} to ${to} pods`,
+    message: `scaling StatefulSet ${name} from ${from} to ${to} pods`,
     operation: { type, phase: "pods", message: `${name}: ${to} pods` },
     event: { type: "Normal", reason: "PodsScaled" },
   };
 }
 
 /** Annotates a PVC to record that its node holds no unique data. `storage.whenScaled` then applies to it. */
-export function marked({ metadata }: V1PersistentVolumeClaim, node: string): Step {
+export function markClaimStep({ metadata }: V1PersistentVolumeClaim, node: string): Step {
   const { name, uid } = metadata!;
   return {
     kind: "mark_claim",
@@ -115,7 +129,7 @@ export function marked({ metadata }: V1PersistentVolumeClaim, node: string): Ste
     uid: uid!,
     node,
     reason: "ScalingInProgress",
-    message: `claim ${name} is no longer needed: its node has no data that others lack`,
+    message: `PVC ${name} is no longer needed because its node holds no unique data`,
     operation: { type: "ScaleDown", phase: "volume", message: name! },
   };
 }
@@ -127,21 +141,24 @@ export function marked({ metadata }: V1PersistentVolumeClaim, node: string): Ste
  * The pods of a StatefulSet that is being recreated are included, because they keep running and will be
  * adopted.
  */
-export function existingPods(
+export function expectedPods(
   observed: Pick<ObservedState, "cluster" | "statefulSets" | "pods">,
 ): readonly string[] {
   const present = observed.statefulSets.map(({ metadata, spec }) => ({
     name: metadata!.name!,
     replicas: spec?.replicas ?? 0,
   }));
-  const missing = missingSets(observed).map((name) => ({ name, replicas: podsLeftBy(name, observed) }));
+  const missing = missingStatefulSets(observed).map((name) => ({
+    name,
+    replicas: impliedReplicas(name, observed),
+  }));
   return [...present, ...missing]
     .toSorted((a, b) => (a.name < b.name ? -1 : 1))
     .flatMap(({ name, replicas }) => Array.from({ length: replicas }, (_, ordinal) => `${name}-${ordinal}`));
 }
 
 /** Names of the desired StatefulSets that do not exist. */
-export function missingSets({
+export function missingStatefulSets({
   cluster,
   statefulSets,
 }: Pick<ObservedState, "cluster" | "statefulSets">): readonly string[] {
@@ -160,13 +177,13 @@ export function isOutdated(
   { templates, statefulSets }: Pick<ObservedState, "templates" | "statefulSets">,
 ): boolean {
   const owner = object === undefined ? undefined : statefulSetOf(object);
-  const wanted = templates.get(owner ?? "");
-  if (wanted === undefined) return false;
+  const desired = templates.get(owner ?? "");
+  if (desired === undefined) return false;
   const { annotations = {} } = object!.metadata!;
   const set = statefulSets.find(({ metadata }) => metadata?.name === owner);
   const restartedAt = set?.spec?.template.metadata?.annotations?.[RESTARTED_AT];
   return (
-    annotations[TEMPLATE_HASH] !== wanted ||
+    annotations[TEMPLATE_HASH] !== desired ||
     (restartedAt !== undefined && annotations[RESTARTED_AT] !== restartedAt)
   );
 }

@@ -1,13 +1,12 @@
 import type { V1Job } from "@kubernetes/client-node";
 import type { DynamoCluster } from "../api/v1alpha1/cluster.ts";
 import type { DynamoRestore, DynamoRestoreStatus, RestorePhase } from "../api/v1alpha1/restore.ts";
-import type { EndedPod, OpenPod } from "../observe/state.ts";
+import type { FinishedPod, ActivePod } from "../observe/state.ts";
 import { isPaused } from "./next-step.ts";
 
 /**
  * The planner for DynamoRestores: a pure function from the observed state to the next action and the status.
  */
-
 
 /** A snapshot of one DynamoRestore and its related objects. */
 export interface ObservedRestore {
@@ -15,20 +14,20 @@ export interface ObservedRestore {
   /** Undefined if the target cluster does not exist. */
   readonly cluster: DynamoCluster | undefined;
   /** Whether the restore or the cluster specifies a backup location. */
-  readonly hasPlace: boolean;
+  readonly hasLocation: boolean;
   /** The Job with the restore's name, even if something else owns it. */
   readonly job: V1Job | undefined;
   /** The Job's finished pods, newest first. */
-  readonly endedPods: readonly EndedPod[];
-  readonly openPod: OpenPod | undefined;
+  readonly finishedPods: readonly FinishedPod[];
+  readonly activePod: ActivePod | undefined;
   /** The API server's error, if it rejected the Job's pod. */
-  readonly podRefusal?: string | undefined;
+  readonly podError?: string | undefined;
   /** An RFC 3339 timestamp. */
   readonly now: string;
 }
 
 export interface RestorePlan {
-  readonly makesJob: boolean;
+  readonly shouldCreateJob: boolean;
   readonly status: DynamoRestoreStatus;
 }
 
@@ -36,141 +35,156 @@ export interface RestorePlan {
 export function planRestore(observed: ObservedRestore): RestorePlan {
   const { restore, job } = observed;
   const { status, metadata } = restore;
-  if (status?.phase === "Succeeded" || status?.phase === "Failed") return { makesJob: false, status };
+  if (status?.phase === "Succeeded" || status?.phase === "Failed") return { shouldCreateJob: false, status };
   if (job !== undefined) {
     if (job.metadata?.ownerReferences?.some(({ uid }) => uid === metadata.uid) !== true)
-      return pending(
+      return pendingPlan(
         observed,
-        `Job ${metadata.name} exists, and is not of this restore. Delete it, or give the DynamoRestore another name`,
+        `Job ${metadata.name} exists but does not belong to this restore. Delete it, or use a ` +
+          "different name for the DynamoRestore",
       );
-    return { makesJob: false, status: statusOfJob(observed, job) };
+    return { shouldCreateJob: false, status: statusFromJob(observed, job) };
   }
   if (status?.phase === "Running")
-    return failed(
+    return failedPlan(
       observed,
-      "its Job was deleted before it ended, so keys may be missing. Make another DynamoRestore",
+      "the Job was deleted before it finished, so keys may be missing. Create a new DynamoRestore",
     );
-  const obstacle = obstacleOf(observed);
-  if (obstacle !== undefined) return pending(observed, obstacle);
+  const blocker = findBlocker(observed);
+  if (blocker !== undefined) return pendingPlan(observed, blocker);
   return {
-    makesJob: true,
-    status: statusAs(observed, "Running", { message: "the Job begins", started: observed.now }),
+    shouldCreateJob: true,
+    status: buildStatus(observed, "Running", { message: "starting the Job", startTime: observed.now }),
   };
 }
 
-function obstacleOf({ restore, cluster, hasPlace }: ObservedRestore): string | undefined {
-  if (cluster === undefined) return `there is no DynamoCluster ${restore.spec.cluster} in this namespace`;
-  if (!hasPlace)
-    return "nobody says where the backups are: neither this spec nor spec.backup of the cluster. Make a DynamoRestore that names s3 or volumeClaim";
+function findBlocker({ restore, cluster, hasLocation }: ObservedRestore): string | undefined {
+  if (cluster === undefined) return `DynamoCluster ${restore.spec.cluster} not found in this namespace`;
+  if (!hasLocation)
+    return (
+      "no backup location is specified in this spec or in the cluster's spec.backup. Create a " +
+      "DynamoRestore with s3 or volumeClaim"
+    );
   if (isPaused({ cluster })) return "the cluster is paused";
   const available = cluster.status?.conditions?.find(({ type }) => type === "Available");
   if (available?.status !== "True")
-    return `it waits until the cluster is available: ${available?.message ?? "nobody has looked at it yet"}`;
+    return `waiting for the cluster to become available: ${available?.message ?? "it has not been reconciled yet"}`;
   return undefined;
 }
 
-function statusOfJob(observed: ObservedRestore, job: V1Job): DynamoRestoreStatus {
+function statusFromJob(observed: ObservedRestore, job: V1Job): DynamoRestoreStatus {
   const {
-    endedPods: [last],
-    openPod,
-    podRefusal,
+    finishedPods: [last],
+    activePod,
+    podError,
     restore,
   } = observed;
-  const ends = (type: string) =>
+  const findTrueCondition = (type: string) =>
     job.status?.conditions?.find((condition) => condition.type === type && condition.status === "True");
-  const started = restore.status?.started ?? String(job.metadata?.creationTimestamp ?? observed.now);
-  const ended = last?.ended ?? observed.now;
-  const summary = last === undefined ? undefined : summaryOf(last.message);
-  const counts = { started, ...countsOf(summary) };
-  if (ends("Complete") !== undefined) {
-    const message = summary === undefined ? "done" : `${summary.stored} keys were written`;
-    return statusAs(observed, "Succeeded", { message, ended, ...counts });
+  const startTime = restore.status?.startTime ?? String(job.metadata?.creationTimestamp ?? observed.now);
+  const completionTime = last?.finishedAt ?? observed.now;
+  const summary = last === undefined ? undefined : parseSummary(last.message);
+  const counts = { startTime, ...summaryToStatus(summary) };
+  if (findTrueCondition("Complete") !== undefined) {
+    const message = summary === undefined ? "done" : `restored ${summary.stored} keys`;
+    return buildStatus(observed, "Succeeded", { message, completionTime, ...counts });
   }
-  const failure = ends("Failed");
+  const failure = findTrueCondition("Failed");
   if (failure !== undefined) {
-    const words =
+    const failureMessage =
       last === undefined
         ? (failure.message ?? failure.reason ?? "no reason given")
-        : whyFailed(last, summary);
-    return statusAs(observed, "Failed", { message: words, ended, ...counts });
+        : describeFailure(last, summary);
+    return buildStatus(observed, "Failed", { message: failureMessage, completionTime, ...counts });
   }
-  if (podRefusal !== undefined)
-    return statusAs(observed, "Running", {
-      message: `the API server refuses its pod: ${podRefusal}`,
-      started,
+  if (podError !== undefined)
+    return buildStatus(observed, "Running", {
+      message: `the API server rejected the Job's pod: ${podError}`,
+      startTime,
     });
-  if (openPod?.trouble !== undefined)
-    return statusAs(observed, "Running", { message: `${openPod.pod}: ${openPod.trouble}`, started });
-  const before = last === undefined ? "" : `. An earlier attempt failed: ${whyFailed(last, summary)}`;
-  return statusAs(observed, "Running", { message: `keys are written${before}`, started });
+  if (activePod?.problem !== undefined)
+    return buildStatus(observed, "Running", { message: `${activePod.pod}: ${activePod.problem}`, startTime });
+  const previousAttempt =
+    last === undefined ? "" : `. An earlier attempt failed: ${describeFailure(last, summary)}`;
+  return buildStatus(observed, "Running", { message: `restoring keys${previousAttempt}`, startTime });
 }
 
 /** The output of `dynamokv restore --output json`. */
-interface Summary {
+interface RestoreSummary {
   readonly backup: string;
   readonly stored: number;
   readonly same: number;
   readonly changed: number;
   readonly deleted: number;
   readonly expired: number;
-  readonly refused: number;
-  readonly damaged: number;
+  readonly rejected: number;
+  readonly corrupt: number;
 }
 
-function summaryOf(message: string): Summary | undefined {
+function parseSummary(message: string): RestoreSummary | undefined {
   try {
-    const summary = JSON.parse(message) as Partial<Summary> | null;
-    return typeof summary?.stored === "number" ? (summary as Summary) : undefined;
+    const summary = JSON.parse(message) as Partial<RestoreSummary> | null;
+    return typeof summary?.stored === "number" ? (summary as RestoreSummary) : undefined;
   } catch {
     return undefined;
   }
 }
 
-function countsOf(summary: Summary | undefined): Pick<DynamoRestoreStatus, "backup" | "keys" | "unchanged"> {
+function summaryToStatus(
+  summary: RestoreSummary | undefined,
+): Pick<DynamoRestoreStatus, "backup" | "keys" | "unchanged"> {
   if (summary === undefined) return {};
   const { backup, stored, same, changed, deleted, expired } = summary;
   return { backup, keys: stored, unchanged: same + changed + deleted + expired };
 }
 
-function whyFailed({ pod, message }: EndedPod, summary: Summary | undefined): string {
-  if (summary === undefined) return message === "" ? `${pod} ended without a word` : message;
-  const { refused, damaged } = summary;
-  return `${refused} keys were refused, and ${damaged} are in damaged files. The others are there. \`kubectl logs ${pod}\` names them`;
+function describeFailure({ pod, message }: FinishedPod, summary: RestoreSummary | undefined): string {
+  if (summary === undefined) return message === "" ? `${pod} exited without a termination message` : message;
+  const { rejected, corrupt } = summary;
+  return (
+    `${rejected} keys were rejected and ${corrupt} are in corrupt files; the rest were restored. For ` +
+    `details, run \`kubectl logs ${pod}\``
+  );
 }
 
 /** The status after the Job was rejected. It stays Pending and is retried, because a quota may free up. */
-export function withoutJob(observed: ObservedRestore, reason: string): DynamoRestoreStatus {
-  return pending(observed, `the API server refuses the Job: ${reason}`).status;
+export function jobRejectedStatus(observed: ObservedRestore, reason: string): DynamoRestoreStatus {
+  return pendingPlan(observed, `the API server rejected the Job: ${reason}`).status;
 }
 
-function pending(observed: ObservedRestore, message: string): RestorePlan {
-  return { makesJob: false, status: statusAs(observed, "Pending", { message }) };
+function pendingPlan(observed: ObservedRestore, message: string): RestorePlan {
+  return { shouldCreateJob: false, status: buildStatus(observed, "Pending", { message }) };
 }
 
-function failed(observed: ObservedRestore, message: string): RestorePlan {
-  const { started } = observed.restore.status ?? {};
-  const status = statusAs(observed, "Failed", {
+function failedPlan(observed: ObservedRestore, message: string): RestorePlan {
+  const { startTime } = observed.restore.status ?? {};
+  const status = buildStatus(observed, "Failed", {
     message,
-    ended: observed.now,
-    ...(started === undefined ? {} : { started }),
+    completionTime: observed.now,
+    ...(startTime === undefined ? {} : { startTime }),
   });
-  return { makesJob: false, status };
+  return { shouldCreateJob: false, status };
 }
 
-function statusAs(
+function buildStatus(
   { restore, now }: ObservedRestore,
   phase: RestorePhase,
-  more: Omit<DynamoRestoreStatus, "phase" | "conditions"> & { readonly message: string },
+  fields: Omit<DynamoRestoreStatus, "phase" | "conditions"> & { readonly message: string },
 ): DynamoRestoreStatus {
-  const isDone = { Pending: "Unknown", Running: "Unknown", Succeeded: "True", Failed: "False" } as const;
-  const before = restore.status?.conditions?.find(({ type }) => type === "Succeeded");
+  const statusByPhase = {
+    Pending: "Unknown",
+    Running: "Unknown",
+    Succeeded: "True",
+    Failed: "False",
+  } as const;
+  const previous = restore.status?.conditions?.find(({ type }) => type === "Succeeded");
   const condition = {
     type: "Succeeded",
-    status: isDone[phase],
+    status: statusByPhase[phase],
     reason: phase,
-    message: more.message,
-    lastTransitionTime: before?.status === isDone[phase] ? before.lastTransitionTime : now,
+    message: fields.message,
+    lastTransitionTime: previous?.status === statusByPhase[phase] ? previous.lastTransitionTime : now,
     observedGeneration: restore.metadata.generation,
   };
-  return { phase, ...more, conditions: [condition, { ...condition, type: "Ready" }] };
+  return { phase, ...fields, conditions: [condition, { ...condition, type: "Ready" }] };
 }

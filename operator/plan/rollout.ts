@@ -1,17 +1,17 @@
 import type { AdminRing, NodeState } from "../../common/api/admin.ts";
-import { latestRing, readOwners, standings } from "../observe/members.ts";
+import { latestRing, readOwners, resolveMemberships } from "../observe/members.ts";
 import {
   isRunning,
   type NodeView,
-  notedNode,
+  decommissionedNodeId,
   type ObservedState,
   unreadySince,
-  whyUnwell,
+  describeUnhealthy,
 } from "../observe/state.ts";
-import { hasSingleReplica, isKnownEmpty, whyNotReplicated } from "./data-safety.ts";
+import { hasSingleReplica, isKnownEmpty, explainReplicationRisk } from "./data-safety.ts";
 import { outdatedNodes } from "./pods.ts";
 import type { Step } from "./step.ts";
-import { isVolumeGoing } from "./volumes.ts";
+import { isVolumeTerminating } from "./volumes.ts";
 
 /**
  * Rolling updates: replaces outdated pods one at a time.
@@ -24,25 +24,29 @@ import { isVolumeGoing } from "./volumes.ts";
  * does not block its replacement, because the new template may be the fix.
  */
 
-
 export function rolloutStep(observed: ObservedState, nodes: readonly NodeView[]): Step | undefined {
   const outdated = outdatedNodes(observed, nodes);
   const [first] = outdated;
   const ring = latestRing(nodes);
   if (first === undefined || ring === undefined) return undefined;
-  if (hasSingleReplica(ring) && outdated.some(isVolumeGoing)) {
-    const message = `the claim of ${outdated.find(isVolumeGoing)!.pod} was deleted, so its volume goes with its pod. There is no other copy. Copy the data to another cluster, then delete the pod yourself`;
-    return waiting(message, 10_000);
+  if (hasSingleReplica(ring) && outdated.some(isVolumeTerminating)) {
+    const message =
+      `the PVC of ${outdated.find(isVolumeTerminating)!.pod} was deleted, so restarting the pod would delete ` +
+      "its volume. There is no other replica. Copy the data to another cluster, then delete the pod " +
+      "manually";
+    return waitStep(message, 10_000);
   }
-  if (nodes.length === 1 && !isVolumeGoing(first)) return restart(first, "delete", outdated);
-  const keepers = nodesWithCopies(nodes, ring);
-  const obstacle = (node: NodeView): string | undefined => {
-    const risk = isVolumeGoing(node) ? whyNotReplicated(node, nodes, ring) : undefined;
-    return risk === undefined ? obstacleTo(node, keepers) : `Its volume goes with it, so ${risk}`;
+  if (nodes.length === 1 && !isVolumeTerminating(first)) return restartStep(first, "delete", outdated);
+  const dataNodes = nodesWithData(nodes, ring);
+  const blocker = (node: NodeView): string | undefined => {
+    const risk = isVolumeTerminating(node) ? explainReplicationRisk(node, nodes, ring) : undefined;
+    return risk === undefined
+      ? findRestartBlocker(node, dataNodes)
+      : `Its volume will be deleted with it, so ${risk}`;
   };
-  const next = outdated.find((node) => obstacle(node) === undefined);
-  if (next !== undefined) return restart(next, "evict", outdated);
-  return waiting(`${first.pod} is replaced later. ${obstacle(first)}`, 1_000);
+  const next = outdated.find((node) => blocker(node) === undefined);
+  if (next !== undefined) return restartStep(next, "evict", outdated);
+  return waitStep(`waiting to restart ${first.pod}. ${blocker(first)}`, 1_000);
 }
 
 /**
@@ -54,61 +58,62 @@ export function brokenPodStep(observed: ObservedState, nodes: readonly NodeView[
   const mayHaveData = (node: NodeView): boolean => latestRing(nodes) !== undefined || !isKnownEmpty(node);
   const outdated = outdatedNodes(observed, nodes);
   const broken = outdated.find(
-    (node) => isBroken(node, observed.recently) && !(isVolumeGoing(node) && mayHaveData(node)),
+    (node) => isBroken(node, observed.recentCutoff) && !(isVolumeTerminating(node) && mayHaveData(node)),
   );
-  return broken === undefined ? undefined : restart(broken, "delete", outdated);
+  return broken === undefined ? undefined : restartStep(broken, "delete", outdated);
 }
 
 /** States in which a node serves its peers, even if its pod is not ready. */
-const TAKES_PART: readonly NodeState[] = ["serving", "recovering", "read_only"];
+const PARTICIPATING_STATES: readonly NodeState[] = ["serving", "recovering", "read_only"];
 
 /** A running node that has been unresponsive only briefly may just be busy. */
-function isBroken(node: NodeView, recently: string): boolean {
+function isBroken(node: NodeView, recentCutoff: string): boolean {
   const { isReady, report, object } = node;
   if (isReady || object === undefined) return false;
-  if (report !== undefined) return !TAKES_PART.includes(report.status.state);
-  return !isRunning(node) || unreadySince(object) <= recently;
+  if (report !== undefined) return !PARTICIPATING_STATES.includes(report.status.state);
+  return !isRunning(node) || unreadySince(object) <= recentCutoff;
 }
 
 /**
  * Members, and departed nodes that are still handing off data. Excludes unjoined nodes and departed nodes
  * that do not respond.
  */
-function nodesWithCopies(nodes: readonly NodeView[], ring: AdminRing): readonly NodeView[] {
-  const placed = standings(nodes, ring);
-  const areAllKnown = placed.filter(({ standing }) => standing === "member").length === ring.members.length;
-  const keepers = placed.filter(({ node: { claim }, id, standing, mayKeepCopies }) => {
-    if (standing === "left") return claim === undefined || notedNode(claim) !== id;
-    return standing === "member" || (mayKeepCopies && !areAllKnown);
+function nodesWithData(nodes: readonly NodeView[], ring: AdminRing): readonly NodeView[] {
+  const memberships = resolveMemberships(nodes, ring);
+  const areAllKnown =
+    memberships.filter(({ membership }) => membership === "member").length === ring.members.length;
+  const dataNodes = memberships.filter(({ node: { claim }, id, membership, mayHoldData }) => {
+    if (membership === "left") return claim === undefined || decommissionedNodeId(claim) !== id;
+    return membership === "member" || (mayHoldData && !areAllKnown);
   });
-  return keepers.map(({ node }) => node);
+  return dataNodes.map(({ node }) => node);
 }
 
 /** Why this node cannot be restarted now, as a sentence. Undefined if it can. */
-function obstacleTo(leaving: NodeView, keepers: readonly NodeView[]): string | undefined {
-  const others = keepers.filter((node) => node !== leaving);
+function findRestartBlocker(target: NodeView, dataNodes: readonly NodeView[]): string | undefined {
+  const others = dataNodes.filter((node) => node !== target);
   for (const node of others) {
-    const { pod, isTerminating, isReady, report, silence } = node;
+    const { pod, isTerminating, isReady, report, noReportReason } = node;
     if (isTerminating || node.object === undefined) return `${pod} is being replaced`;
     // A node that has left only hands off data. Its hints are checked below.
     if (report?.status.state === "left") continue;
     // Two pods that are both not ready must not wait for each other.
-    if (!isReady && leaving.isReady) return `${pod} must be ready first: ${whyUnwell(node)}`;
-    if (report === undefined) return `${pod} must answer first: ${silence}`;
-    if (report.status.state !== "serving") return `${pod} must serve first: ${whyUnwell(node)}`;
+    if (!isReady && target.isReady) return `${pod} must be ready first: ${describeUnhealthy(node)}`;
+    if (report === undefined) return `${pod} must respond first: ${noReportReason}`;
+    if (report.status.state !== "serving") return `${pod} must be serving first: ${describeUnhealthy(node)}`;
   }
-  if (leaving.report === undefined && others.some((node) => uptimeOf(node) < SETTLED_SECONDS))
-    return `${leaving.pod} does not answer, and may have writes for nodes that started a moment ago`;
+  if (target.report === undefined && others.some((node) => uptimeOf(node) < SETTLED_SECONDS))
+    return `${target.pod} is not responding and may hold hints for nodes that started recently`;
   const members = others.filter(({ report }) => report!.status.state !== "left");
   const hashes = new Set(members.map(({ report }) => report!.status.ring.hash));
-  if (hashes.size > 1) return "The other nodes do not have the same ring yet";
-  const answering = keepers.filter(({ report }) => report !== undefined);
-  for (const { pod, report } of answering) {
+  if (hashes.size > 1) return "The other nodes do not agree on the ring yet";
+  const responding = dataNodes.filter(({ report }) => report !== undefined);
+  for (const { pod, report } of responding) {
     const { count, pending } = report!.status.hints;
-    const toOthers = count - (pending[leaving.report?.status.node.id ?? ""] ?? 0);
-    if (toOthers > 0) return `${pod} still delivers ${toOthers} writes that other nodes missed`;
+    const hintsForOthers = count - (pending[target.report?.status.node.id ?? ""] ?? 0);
+    if (hintsForOthers > 0) return `${pod} still has ${hintsForOthers} hints to deliver to other nodes`;
   }
-  return unequalTo(leaving, answering);
+  return findUnsyncedNode(target, responding);
 }
 
 /**
@@ -122,11 +127,11 @@ const SETTLED_SECONDS = 300;
  * longer-running peer replica since it started. If two nodes started in the same second, either can count as
  * the older one.
  */
-function unequalTo(leaving: NodeView, nodes: readonly NodeView[]): string | undefined {
+function findUnsyncedNode(target: NodeView, nodes: readonly NodeView[]): string | undefined {
   const ring = latestRing(nodes);
   if (ring === undefined) return undefined;
   const replicaSets = readOwners(ring);
-  for (const node of nodes.filter((each) => each !== leaving)) {
+  for (const node of nodes.filter((each) => each !== target)) {
     const seconds = uptimeOf(node);
     // Anti-entropy runs only between nodes that share a partition.
     const peers = new Set(replicaSets.filter((owners) => owners.includes(idOf(node))).flat());
@@ -134,10 +139,10 @@ function unequalTo(leaving: NodeView, nodes: readonly NodeView[]): string | unde
       (other) => other !== node && peers.has(idOf(other)) && uptimeOf(other) >= seconds,
     );
     for (const other of older) {
-      const isTold =
-        isComparedSince(node, other) || (uptimeOf(other) === seconds && isComparedSince(other, node));
-      if (!isTold)
-        return `${node.pod} started ${seconds} s ago and has not compared its keys with ${other.pod} yet`;
+      const isSynced =
+        hasSyncedSinceStart(node, other) || (uptimeOf(other) === seconds && hasSyncedSinceStart(other, node));
+      if (!isSynced)
+        return `${node.pod} started ${seconds} s ago and has not completed anti-entropy with ${other.pod} yet`;
     }
   }
   return undefined;
@@ -149,10 +154,10 @@ function unequalTo(leaving: NodeView, nodes: readonly NodeView[]): string | unde
  * report an exchange instead. The older node's report alone is not enough: uptime has a resolution of one
  * second, so an exchange just after the start can appear to precede it.
  */
-function isComparedSince(node: NodeView, older: NodeView): boolean {
-  if (node.report!.status.antiEntropy.lastExchange[idOf(older)]?.outcome === "equal") return true;
+function hasSyncedSinceStart(node: NodeView, older: NodeView): boolean {
+  if (node.report!.status.antiEntropy.lastExchange[idOf(older)]?.status === "in_sync") return true;
   const exchange = older.report!.status.antiEntropy.lastExchange[idOf(node)];
-  return exchange !== undefined && exchange.outcome !== "failed" && exchange.ageMs < uptimeOf(node) * 1_000;
+  return exchange !== undefined && exchange.status !== "failed" && exchange.ageMs < uptimeOf(node) * 1_000;
 }
 
 function uptimeOf({ report }: NodeView): number {
@@ -163,14 +168,14 @@ function idOf({ report }: NodeView): string {
   return report!.status.node.id;
 }
 
-function waiting(message: string, afterMs: number): Step {
+function waitStep(message: string, afterMs: number): Step {
   const operation = { type: "Rollout", message };
   return { kind: "wait", afterMs, reason: "WaitingForConvergence", message, operation };
 }
 
-function restart(
+function restartStep(
   { pod, object }: NodeView,
-  how: "evict" | "delete",
+  method: "evict" | "delete",
   { length: outdated }: readonly NodeView[],
 ): Step {
   const { uid, resourceVersion } = object!.metadata!;
@@ -179,10 +184,10 @@ function restart(
     pod,
     uid: uid!,
     resourceVersion: resourceVersion!,
-    how,
+    method,
     reason: "RollingUpdate",
-    message: `${pod} is replaced, because it is out of date`,
-    operation: { type: "Rollout", node: pod, message: `${outdated} to go` },
+    message: `restarting ${pod} because it is outdated`,
+    operation: { type: "Rollout", node: pod, message: `${outdated} remaining` },
     event: { type: "Normal", reason: "NodeRestarted" },
   };
 }

@@ -1,22 +1,30 @@
 import type { V1PersistentVolumeClaim, V1StatefulSet } from "@kubernetes/client-node";
-import { roomLacks, roomLackText } from "../../client/admin.ts";
+import { findCapacityShortfalls, formatCapacityShortfall } from "../../client/admin.ts";
 import type { AdminRing, NodeState } from "../../common/api/admin.ts";
 import type { DynamoClusterSpec } from "../api/v1alpha1/cluster.ts";
-import { latestRing, type StandingNode, standings } from "../observe/members.ts";
+import { latestRing, type NodeMembership, resolveMemberships } from "../observe/members.ts";
 import {
-  isOfLeft,
+  isDecommissioned,
   isUnbound,
   type LeavePreview,
   type NodeView,
-  nodeViews,
-  notedNode,
+  buildNodeViews,
+  decommissionedNodeId,
   type ObservedState,
 } from "../observe/state.ts";
 import { claimName, zoneShares } from "../resources/metadata.ts";
 import { countConfirmingMembers } from "./data-safety.ts";
-import { claimLeftAt, existingPods, grownSets, listedPods, marked, type Ring, scaled } from "./pods.ts";
+import {
+  findDecommissionedClaim,
+  expectedPods,
+  scaleUpStep,
+  unresponsiveRingPods,
+  markClaimStep,
+  type RingView,
+  scaleStatefulSetStep,
+} from "./pods.ts";
 import type { SizeChange, Step } from "./step.ts";
-import { isChangeStuck, isOfCluster, whyLost } from "./volumes.ts";
+import { isChangeStuck, isNodeClaim, explainLoss } from "./volumes.ts";
 
 /**
  * Scales the ring to the desired size, one step at a time. Each step depends only on the observed state, so
@@ -29,28 +37,27 @@ import { isChangeStuck, isOfCluster, whyLost } from "./volumes.ts";
  * that has already left is removed completely and a new node takes over its name.
  */
 
-
-export function sizeStep(observed: ObservedState, nodes: readonly NodeView[]): Step | undefined {
+export function scaleStep(observed: ObservedState, nodes: readonly NodeView[]): Step | undefined {
   const ring = latestRing(nodes);
   if (ring === undefined) return undefined;
-  const placed = placedNodes(observed, nodes, ring);
-  const larger = (): Step | undefined =>
-    grownSets(observed, { ring, nodes }, { toSize: true }) ?? beginning(observed, placed, ring);
+  const scalingNodes = toScalingNodes(observed, nodes, ring);
+  const scaleUp = (): Step | undefined =>
+    scaleUpStep(observed, { ring, nodes }, { toSize: true }) ?? beginChangeStep(observed, scalingNodes, ring);
   return (
-    changeUnderWay(placed, ring) ??
+    waitForChangeStep(scalingNodes, ring) ??
     // New nodes may need these PVC names.
-    unusedClaims(observed, { ring, nodes }) ??
+    deleteUnusedClaimStep(observed, { ring, nodes }) ??
     // Departed nodes cannot hand off to full disks, so add nodes first.
-    (isFull(placed) ? larger() : undefined) ??
-    handover(placed, ring) ??
-    shrunkSets(observed, placed) ??
-    larger()
+    (hasFullDisk(scalingNodes) ? scaleUp() : undefined) ??
+    decommissionStep(scalingNodes, ring) ??
+    scaleDownStep(observed, scalingNodes) ??
+    scaleUp()
   );
 }
 
-function isFull(placed: readonly Placed[]): boolean {
-  return placed.some(
-    ({ node, standing }) => standing === "member" && node.report?.status.state === "read_only",
+function hasFullDisk(scalingNodes: readonly ScalingNode[]): boolean {
+  return scalingNodes.some(
+    ({ node, membership }) => membership === "member" && node.report?.status.state === "read_only",
   );
 }
 
@@ -59,69 +66,80 @@ function isFull(placed: readonly Placed[]): boolean {
  * none of them: canceling a ring change that is no longer desired and restoring pods that were scaled away
  * manually.
  */
-export function restoringStep(observed: ObservedState, nodes: readonly NodeView[]): Step | undefined {
+export function unblockStep(observed: ObservedState, nodes: readonly NodeView[]): Step | undefined {
   const ring = latestRing(nodes);
   if (ring === undefined) return undefined;
   return (
-    cancelled(observed, placedNodes(observed, nodes, ring), ring) ??
-    grownSets(observed, { ring, nodes }, { toSize: false })
+    cancelChangeStep(observed, toScalingNodes(observed, nodes, ring), ring) ??
+    scaleUpStep(observed, { ring, nodes }, { toSize: false })
   );
 }
 
 /** A reason why scaling cannot proceed until an administrator acts. */
-export interface SizeObstacle {
+export interface ScaleBlocker {
   readonly reason: "InsufficientCapacity" | "ClaimRetained" | "NodeLeft";
   readonly message: string;
 }
 
-export function sizeObstacle(observed: ObservedState, nodes: readonly NodeView[]): SizeObstacle | undefined {
+export function findScaleBlocker(
+  observed: ObservedState,
+  nodes: readonly NodeView[],
+): ScaleBlocker | undefined {
   const ring = latestRing(nodes);
   if (ring === undefined || ring.change !== null) return undefined;
-  const placed = placedNodes(observed, nodes, ring);
-  return leftInTheMiddle(placed) ?? retainedClaim(observed, ring) ?? noRoom(observed, placed, ring);
+  const scalingNodes = toScalingNodes(observed, nodes, ring);
+  return (
+    findOrdinalGap(scalingNodes) ??
+    findRetainedClaim(observed, ring) ??
+    findCapacityBlocker(observed, scalingNodes, ring)
+  );
 }
 
 /** The join or leave that the desired size requires, if the nodes are healthy enough to start it. */
-function dueChange(observed: ObservedState, nodes: readonly NodeView[]): SizeChange | undefined {
+function pendingChange(observed: ObservedState, nodes: readonly NodeView[]): SizeChange | undefined {
   const ring = latestRing(nodes);
   if (ring === undefined || ring.change !== null) return undefined;
-  const placed = placedNodes(observed, nodes, ring);
+  const scalingNodes = toScalingNodes(observed, nodes, ring);
   const { replication } = observed.cluster.spec;
-  return mayBegin(placed, ring, replication) ? sizeChange(placed, ring) : undefined;
+  return canBeginChange(scalingNodes, ring, replication) ? planSizeChange(scalingNodes, ring) : undefined;
 }
 
 /** The pending leave, if any. It cannot start until a node has estimated how much data it would move. */
 export function leaveToPreview(observed: ObservedState, nodes: readonly NodeView[]): SizeChange | undefined {
-  const change = dueChange(observed, nodes);
+  const change = pendingChange(observed, nodes);
   return change?.type === "leave" ? change : undefined;
 }
 
-function placedNodes(
+function toScalingNodes(
   observed: ObservedState,
   nodes: readonly NodeView[],
   ring: AdminRing,
-): readonly Placed[] {
+): readonly ScalingNode[] {
   const shares = zoneShares(observed.cluster);
-  return standings(nodes, ring).map((standing) => {
-    const share = shares.find(({ statefulSet }) => statefulSet === standing.statefulSet);
-    return { ...standing, isWanted: standing.ordinal < (share?.nodes ?? 0) };
+  return resolveMemberships(nodes, ring).map((membership) => {
+    const share = shares.find(({ statefulSet }) => statefulSet === membership.statefulSet);
+    return { ...membership, isDesired: membership.ordinal < (share?.nodes ?? 0) };
   });
 }
 
-function cancelled(observed: ObservedState, placed: readonly Placed[], ring: AdminRing): Step | undefined {
+function cancelChangeStep(
+  observed: ObservedState,
+  scalingNodes: readonly ScalingNode[],
+  ring: AdminRing,
+): Step | undefined {
   const { change, hash } = ring;
-  if (change?.phase !== "transfer" || !change.changeId.startsWith(OPERATOR_CHANGE)) return undefined;
+  if (change?.phase !== "transfer" || !change.changeId.startsWith(OPERATOR_CHANGE_PREFIX)) return undefined;
   const { changeId } = change;
-  const via = bestConnected(placed, hash);
-  const why = whyCancelled(observed, placed, ring);
-  if (via === undefined || why === undefined) return undefined;
+  const via = pickBestConnected(scalingNodes, hash);
+  const reason = findCancelReason(observed, scalingNodes, ring);
+  if (via === undefined || reason === undefined) return undefined;
   return {
     kind: "cancel_change",
     changeId,
     via: via.node.pod,
     reason: "ScalingInProgress",
-    message: `ring change ${changeId} is cancelled: ${why}`,
-    operation: { type: "Cancel", message: why, phase: "cancel" },
+    message: `canceling ring change ${changeId}: ${reason}`,
+    operation: { type: "Cancel", message: reason, phase: "cancel" },
     event: { type: "Normal", reason: "ScalingCanceled" },
   };
 }
@@ -130,38 +148,44 @@ function cancelled(observed: ObservedState, placed: readonly Placed[], ring: Adm
  * The member most likely to reach consensus. One that has a stale ring, cannot write or is isolated would
  * fail on every attempt.
  */
-function bestConnected(placed: readonly Placed[], hash: string): Placed | undefined {
-  const rank = ({ node: { report } }: Placed): readonly number[] => [
+function pickBestConnected(scalingNodes: readonly ScalingNode[], hash: string): ScalingNode | undefined {
+  const rank = ({ node: { report } }: ScalingNode): readonly number[] => [
     Number(report!.ring?.hash === hash),
     Number(report!.status.state === "serving"),
     report!.members.filter(({ reachable }) => reachable).length,
   ];
-  const members = placed.filter(({ node, standing }) => standing === "member" && node.report !== undefined);
-  return members.toSorted((a, b) => inOrder(rank(b), rank(a)))[0];
+  const members = scalingNodes.filter(
+    ({ node, membership }) => membership === "member" && node.report !== undefined,
+  );
+  return members.toSorted((a, b) => compareRanks(rank(b), rank(a)))[0];
 }
 
-function inOrder(left: readonly number[], right: readonly number[]): number {
+function compareRanks(left: readonly number[], right: readonly number[]): number {
   return left.map((each, index) => each - right[index]!).find((difference) => difference !== 0) ?? 0;
 }
 
-function changeUnderWay(placed: readonly Placed[], { change, members }: AdminRing): Step | undefined {
+function waitForChangeStep(
+  scalingNodes: readonly ScalingNode[],
+  { change, members }: AdminRing,
+): Step | undefined {
   if (change === null) return undefined;
   const { changeId, type, phase } = change;
-  const progress = placed
+  const progress = scalingNodes
     .flatMap(({ node }) => node.report?.progress ?? [])
     .find((each) => each.changeId === changeId);
-  const far = progress === undefined ? "" : `: ${progress.moved} of ${progress.total} copies are complete`;
-  const waits = progress === undefined || progress.waitingFor === "" ? "" : `; ${progress.waitingFor}`;
-  const message = `ring change ${changeId} is in phase ${phase}${far}${waits}`;
+  const progressText =
+    progress === undefined ? "" : `: ${progress.moved} of ${progress.total} replicas transferred`;
+  const waitingText = progress === undefined || progress.waitingFor === "" ? "" : `; ${progress.waitingFor}`;
+  const message = `ring change ${changeId} is in phase ${phase}${progressText}${waitingText}`;
   const changing = members.find(({ state }) => state !== "active")?.id;
-  const pod = placed.find(({ id }) => id === changing)?.node.pod;
+  const pod = scalingNodes.find(({ id }) => id === changing)?.node.pod;
   return {
     kind: "wait",
     afterMs: 1_000,
     reason: "WaitingForRingChange",
     message,
     operation: {
-      type: operationOf(type),
+      type: operationType(type),
       phase,
       message,
       ...(pod === undefined ? {} : { node: pod }),
@@ -170,30 +194,33 @@ function changeUnderWay(placed: readonly Placed[], { change, members }: AdminRin
 }
 
 /** The operation type for a ring change. A replace is only ever started by an administrator. */
-function operationOf(change: string): string {
+function operationType(change: string): string {
   return change === "join" ? "ScaleUp" : change === "leave" ? "ScaleDown" : "Replace";
 }
 
 /** Why the ring change must be canceled: it is no longer desired or can never finish. Undefined otherwise. */
-function whyCancelled(
+function findCancelReason(
   observed: ObservedState,
-  placed: readonly Placed[],
+  scalingNodes: readonly ScalingNode[],
   ring: AdminRing,
 ): string | undefined {
-  const stateOf = new Map(ring.members.map(({ id, state }) => [id, state]));
-  const unwanted = placed.filter(({ id, isWanted }) => {
-    const state = stateOf.get(id ?? "");
-    return (state === "joining" && !isWanted) || (state === "leaving" && isWanted);
+  const statesById = new Map(ring.members.map(({ id, state }) => [id, state]));
+  const undesired = scalingNodes.filter(({ id, isDesired }) => {
+    const state = statesById.get(id ?? "");
+    return (state === "joining" && !isDesired) || (state === "leaving" && isDesired);
   });
-  if (unwanted.length > 0)
-    return `size was changed, so ${unwanted.map(({ node }) => node.pod).join(", ")} must not ${ring.change!.type}`;
-  const isStuck = isChangeStuck(observed, placed, ring);
-  for (const { id, node } of placed) {
-    const state = stateOf.get(id ?? "");
-    const why = node.report === undefined ? whyLost(observed, node) : undefined;
-    if (why === undefined || state === undefined) continue;
-    if (state === "joining") return `${why}. ${node.pod} joins when it has a new one`;
-    if (isStuck) return `${why}. The change begins again when ${node.pod} has a new one`;
+  if (undesired.length > 0)
+    return (
+      `size has changed, so ${undesired.map(({ node }) => node.pod).join(", ")} should no longer ` +
+      `${ring.change!.type}`
+    );
+  const isStuck = isChangeStuck(observed, scalingNodes, ring);
+  for (const { id, node } of scalingNodes) {
+    const state = statesById.get(id ?? "");
+    const reason = node.report === undefined ? explainLoss(observed, node) : undefined;
+    if (reason === undefined || state === undefined) continue;
+    if (state === "joining") return `${reason}. ${node.pod} will join once it has a new volume`;
+    if (isStuck) return `${reason}. The change will restart once ${node.pod} has a new volume`;
   }
   return undefined;
 }
@@ -203,77 +230,83 @@ function whyCancelled(
  * unique data and the ring no longer lists it as departed. While it is listed, tombstone GC on the members
  * waits for it.
  */
-function handover(placed: readonly Placed[], { departed }: AdminRing): Step | undefined {
-  const remedy = isFull(placed)
-    ? `. Disks of members are full. Raise storage.size, or set size to more than ${placed.length}`
+function decommissionStep(scalingNodes: readonly ScalingNode[], { departed }: AdminRing): Step | undefined {
+  const advice = hasFullDisk(scalingNodes)
+    ? `. Some members have full disks. Increase storage.size, or set size to more than ${scalingNodes.length}`
     : "";
-  for (const { node, standing, isWanted, id } of placed) {
-    const isSurplus = standing === "left" || (standing === "spare" && !isWanted);
+  for (const { node, membership, isDesired, id } of scalingNodes) {
+    const isSurplus = membership === "left" || (membership === "unjoined" && !isDesired);
     if (!isSurplus) continue;
     const { report } = node;
-    const keys = standing === "left" ? report!.keysKept : report!.status.storage.keys;
+    const keys = membership === "left" ? report!.remainingKeys : report!.status.storage.keys;
     const hints = report!.status.hints.count;
     if (keys === undefined || keys + hints > 0)
-      return handingOver(
-        `${node.pod} is not in the ring, and still delivers ${keys ?? "its"} keys and ${hints} writes that others missed${remedy}`,
+      return waitForHandoffStep(
+        `${node.pod} is not in the ring and is still handing off ${keys ?? "its"} keys and ${hints} ` +
+          `hints${advice}`,
       );
     if (departed.includes(id!))
-      return handingOver(`${node.pod} has delivered all its data, but not all members know that yet`);
+      return waitForHandoffStep(`${node.pod} has handed off all its data, but not all members know that yet`);
     const { claim } = node;
-    if (claim !== undefined && notedNode(claim) !== id) return marked(claim, id!);
+    if (claim !== undefined && decommissionedNodeId(claim) !== id) return markClaimStep(claim, id!);
   }
   return undefined;
 }
 
-function handingOver(message: string): Step {
-  const operation = { type: "ScaleDown", phase: "handover", message };
+function waitForHandoffStep(message: string): Step {
+  const operation = { type: "ScaleDown", phase: "decommission", message };
   return { kind: "wait", afterMs: 1_000, reason: "Decommissioning", message, operation };
 }
 
 /** Removes pods from the highest ordinal down, as long as each has handed off all its data. */
-function shrunkSets({ statefulSets, cluster }: ObservedState, placed: readonly Placed[]): Step | undefined {
+function scaleDownStep(
+  { statefulSets, cluster }: ObservedState,
+  scalingNodes: readonly ScalingNode[],
+): Step | undefined {
   for (const { statefulSet } of zoneShares(cluster)) {
     const set = statefulSets.find(({ metadata }) => metadata?.name === statefulSet);
-    const ofSet = placed.filter((each) => each.statefulSet === statefulSet);
+    const setNodes = scalingNodes.filter((each) => each.statefulSet === statefulSet);
     const replicas = set?.spec?.replicas;
     if (set === undefined || replicas === undefined) continue;
     let to = replicas;
-    while (to > 0 && isRemovable(ofSet, to - 1)) to--;
-    const firstLeft = ofSet.find(({ standing }) => standing === "left")?.ordinal ?? replicas;
-    const firstUnwanted = ofSet.find(({ isWanted }) => !isWanted)?.ordinal ?? replicas;
-    to = Math.max(to, Math.min(firstLeft, firstUnwanted));
-    if (to < replicas) return scaled(set, replicas, to);
+    while (to > 0 && isRemovable(setNodes, to - 1)) to--;
+    const firstLeft = setNodes.find(({ membership }) => membership === "left")?.ordinal ?? replicas;
+    const firstSurplus = setNodes.find(({ isDesired }) => !isDesired)?.ordinal ?? replicas;
+    to = Math.max(to, Math.min(firstLeft, firstSurplus));
+    if (to < replicas) return scaleStatefulSetStep(set, replicas, to);
   }
   return undefined;
 }
 
-function isRemovable(ofSet: readonly Placed[], ordinal: number): boolean {
-  const placed = ofSet.find((each) => each.ordinal === ordinal);
-  if (placed === undefined) return false;
-  const { claim } = placed.node;
+function isRemovable(setNodes: readonly ScalingNode[], ordinal: number): boolean {
+  const scalingNode = setNodes.find((each) => each.ordinal === ordinal);
+  if (scalingNode === undefined) return false;
+  const { claim } = scalingNode.node;
   // A pod that never started, which may be why the size was reduced.
-  if (placed.standing === "unknown") return !placed.isWanted && !placed.mayKeepCopies;
-  if (placed.standing === "member") return false;
+  if (scalingNode.membership === "unknown") return !scalingNode.isDesired && !scalingNode.mayHoldData;
+  if (scalingNode.membership === "member") return false;
   // An unjoined node above a departed one is removed with it and recreated later. It has no data yet.
-  if (placed.standing === "spare" && placed.isWanted) return placed.node.report?.status.storage.keys === 0;
-  return claim === undefined || notedNode(claim) === placed.id;
+  if (scalingNode.membership === "unjoined" && scalingNode.isDesired)
+    return scalingNode.node.report?.status.storage.keys === 0;
+  return claim === undefined || decommissionedNodeId(claim) === scalingNode.id;
 }
 
-function unusedClaims(
+function deleteUnusedClaimStep(
   { claims, pods, statefulSets, cluster }: ObservedState,
-  { ring, nodes }: Ring,
+  { ring, nodes }: RingView,
 ): Step | undefined {
   if (cluster.spec.storage.whenScaled !== "Delete") return undefined;
   // A minority's ring may be stale and omit an annotated node that has joined since.
   if (2 * countConfirmingMembers(nodes, ring) <= ring.members.length) return undefined;
-  const listed = listedPods(ring, nodes);
+  const ringPods = unresponsiveRingPods(ring, nodes);
   for (const claim of claims) {
-    const why = whyUnused(claim, ring);
-    if (why === undefined || claim.metadata?.deletionTimestamp !== undefined) continue;
-    if (!isOfCluster(claim.metadata!.name!, { statefulSets })) continue;
+    const reason = explainUnused(claim, ring);
+    if (reason === undefined || claim.metadata?.deletionTimestamp !== undefined) continue;
+    if (!isNodeClaim(claim.metadata!.name!, { statefulSets })) continue;
     const pod = claim.metadata!.name!.slice(claimName("").length);
-    const isInUse = pods.some(({ metadata }) => metadata?.name === pod) || isAskedFor(pod, statefulSets);
-    if (isInUse || listed.includes(pod)) continue;
+    const isInUse =
+      pods.some(({ metadata }) => metadata?.name === pod) || isWithinReplicas(pod, statefulSets);
+    if (isInUse || ringPods.includes(pod)) continue;
     const { name, uid, resourceVersion } = claim.metadata!;
     return {
       kind: "delete_claim",
@@ -281,7 +314,7 @@ function unusedClaims(
       uid: uid!,
       resourceVersion: resourceVersion!,
       reason: "ScalingInProgress",
-      message: `claim ${name} is deleted, because ${why}`,
+      message: `deleting PVC ${name} because ${reason}`,
       operation: { type: "ScaleDown", phase: "volume", message: name! },
       event: { type: "Normal", reason: "VolumeDeleted" },
     };
@@ -289,23 +322,27 @@ function unusedClaims(
   return undefined;
 }
 
-function beginning(observed: ObservedState, placed: readonly Placed[], ring: AdminRing): Step | undefined {
-  const change = sizeChange(placed, ring);
+function beginChangeStep(
+  observed: ObservedState,
+  scalingNodes: readonly ScalingNode[],
+  ring: AdminRing,
+): Step | undefined {
+  const change = planSizeChange(scalingNodes, ring);
   const { replication } = observed.cluster.spec;
-  if (change === undefined || !mayBegin(placed, ring, replication)) return undefined;
+  if (change === undefined || !canBeginChange(scalingNodes, ring, replication)) return undefined;
   if (change.type === "leave") {
     const { preview } = observed;
-    if (preview === undefined || roomObstacle(placed, preview) !== undefined) return undefined;
+    if (preview === undefined || checkCapacity(scalingNodes, preview) !== undefined) return undefined;
   }
   const { type, pods } = change;
-  const changeId = changeIdOf(change);
+  const changeId = deriveChangeId(change);
   return {
     kind: "begin_change",
     changeId,
     ...change,
     reason: "ScalingInProgress",
     message: `${type === "join" ? "joining" : "leaving"} the ring: ${pods.join(", ")} (${changeId})`,
-    operation: { type: operationOf(type), node: pods[0]!, phase: "begin" },
+    operation: { type: operationType(type), node: pods[0]!, phase: "begin" },
     event: { type: "Normal", reason: "ScalingStarted" },
   };
 }
@@ -315,87 +352,91 @@ function beginning(observed: ObservedState, placed: readonly Placed[], ring: Adm
  * an administrator removed it, or the size was increased again before its handoff finished. It is reported
  * only once its volume holds no unique data; until then the operator waits for the handoff.
  */
-function leftInTheMiddle(placed: readonly Placed[]): SizeObstacle | undefined {
-  const left = placed.find(
+function findOrdinalGap(scalingNodes: readonly ScalingNode[]): ScaleBlocker | undefined {
+  const left = scalingNodes.find(
     (each) =>
-      each.standing === "left" &&
-      (each.node.claim === undefined || notedNode(each.node.claim) === each.id) &&
-      placed.some(
+      each.membership === "left" &&
+      (each.node.claim === undefined || decommissionedNodeId(each.node.claim) === each.id) &&
+      scalingNodes.some(
         (other) =>
           other.statefulSet === each.statefulSet &&
           other.ordinal > each.ordinal &&
-          other.standing === "member",
+          other.membership === "member",
       ),
   );
   if (left === undefined) return undefined;
   const { pod } = left.node;
-  const message = `${pod} has left the ring, but size needs it. To replace it by a new node, run \`kubectl delete pvc/data-${pod} pod/${pod} --wait=false\``;
+  const message =
+    `${pod} has left the ring but is required by size. To replace it with a new node, run \`kubectl ` +
+    `delete pvc/data-${pod} pod/${pod} --wait=false\``;
   return { reason: "NodeLeft", message };
 }
 
-function retainedClaim(
+function findRetainedClaim(
   { claims, statefulSets, cluster }: ObservedState,
   ring: AdminRing,
-): SizeObstacle | undefined {
+): ScaleBlocker | undefined {
   if (cluster.spec.storage.whenScaled === "Delete") return undefined;
   for (const share of zoneShares(cluster)) {
     const set = statefulSets.find(({ metadata }) => metadata?.name === share.statefulSet);
     for (let ordinal = set?.spec?.replicas ?? share.nodes; ordinal < share.nodes; ordinal++) {
-      const claim = claimLeftAt(share, ordinal, { claims, ring });
+      const claim = findDecommissionedClaim(share, ordinal, { claims, ring });
       if (claim === undefined) continue;
       const name = claim.metadata!.name!;
-      const message = `a new node needs the name of claim ${name}, which an old node left behind. All its data was delivered. Run \`kubectl delete pvc/${name}\`, or set storage.whenScaled: Delete`;
+      const message =
+        `a new node needs the name of PVC ${name}, which was retained from a decommissioned node. All ` +
+        `its data has been handed off. Run \`kubectl delete pvc/${name}\`, or set storage.whenScaled: ` +
+        "Delete";
       return { reason: "ClaimRetained", message };
     }
   }
   return undefined;
 }
 
-function noRoom(
+function findCapacityBlocker(
   { preview }: ObservedState,
-  placed: readonly Placed[],
+  scalingNodes: readonly ScalingNode[],
   ring: AdminRing,
-): SizeObstacle | undefined {
-  if (preview === undefined || sizeChange(placed, ring)?.type !== "leave") return undefined;
-  const message = roomObstacle(placed, preview);
+): ScaleBlocker | undefined {
+  if (preview === undefined || planSizeChange(scalingNodes, ring)?.type !== "leave") return undefined;
+  const message = checkCapacity(scalingNodes, preview);
   return message === undefined ? undefined : { reason: "InsufficientCapacity", message };
 }
 
 /**
  * Why the PVC can be deleted, provided that no pod or member uses it. Undefined if its data may be needed.
  */
-function whyUnused(claim: V1PersistentVolumeClaim, ring: AdminRing): string | undefined {
-  if (isOfLeft(claim, ring)) return "its node has left and delivered all its data";
-  return isUnbound(claim) ? "its pod never came up" : undefined;
+function explainUnused(claim: V1PersistentVolumeClaim, ring: AdminRing): string | undefined {
+  if (isDecommissioned(claim, ring)) return "its node has left and handed off all its data";
+  return isUnbound(claim) ? "its pod never started" : undefined;
 }
 
-function isAskedFor(pod: string, statefulSets: readonly V1StatefulSet[]): boolean {
+function isWithinReplicas(pod: string, statefulSets: readonly V1StatefulSet[]): boolean {
   return statefulSets.some(({ metadata, spec }) =>
     Array.from({ length: spec?.replicas ?? 0 }, (_, ordinal) => `${metadata!.name}-${ordinal}`).includes(pod),
   );
 }
 
-
 /** Prefix of the operator's own ring change IDs. It waits for all other changes and never cancels them. */
-const OPERATOR_CHANGE = "operator-";
+const OPERATOR_CHANGE_PREFIX = "operator-";
 
-export interface Placed extends StandingNode {
+export interface ScalingNode extends NodeMembership {
   /** Whether this pod's ordinal is within the desired size. */
-  readonly isWanted: boolean;
+  readonly isDesired: boolean;
 }
 
 /**
  * The next ring change: first all desired unjoined nodes join together, then all surplus members leave
  * together. Undefined if the ring has the desired size or no member can take the request.
  */
-function sizeChange(placed: readonly Placed[], ring: AdminRing): SizeChange | undefined {
-  const joining = placed.filter(({ standing, isWanted }) => standing === "spare" && isWanted);
-  const leaving = placed.filter(({ standing, isWanted }) => standing === "member" && !isWanted);
+function planSizeChange(scalingNodes: readonly ScalingNode[], ring: AdminRing): SizeChange | undefined {
+  const joining = scalingNodes.filter(({ membership, isDesired }) => membership === "unjoined" && isDesired);
+  const leaving = scalingNodes.filter(({ membership, isDesired }) => membership === "member" && !isDesired);
   const type = joining.length > 0 ? "join" : "leave";
   const changing = type === "join" ? joining : leaving;
-  const via = placed.find(
-    ({ node, standing, isWanted }) =>
-      standing === "member" && isWanted && node.report?.ring?.hash === ring.hash && node.isReady,
+  const via = scalingNodes.find(
+    ({ node, membership, isDesired }) =>
+      membership === "member" && isDesired && node.report?.ring?.hash === ring.hash && node.isReady,
   );
   if (changing.length === 0 || via === undefined) return undefined;
   const ids = changing.map(({ id }) => id!);
@@ -411,31 +452,31 @@ function sizeChange(placed: readonly Placed[], ring: AdminRing): SizeChange | un
 }
 
 /** The ID is derived from the ring version, so the request is idempotent, even across operators. */
-function changeIdOf({ type, generation, epoch }: SizeChange): string {
-  return `${OPERATOR_CHANGE}${type}-${generation}.${epoch}`;
+function deriveChangeId({ type, generation, epoch }: SizeChange): string {
+  return `${OPERATOR_CHANGE_PREFIX}${type}-${generation}.${epoch}`;
 }
 
 /**
  * Whether a ring change can start. All new nodes must respond, because they join together, and every member
  * must have a pod, be serving and have this ring.
  */
-function mayBegin(
-  placed: readonly Placed[],
+function canBeginChange(
+  scalingNodes: readonly ScalingNode[],
   ring: AdminRing,
   replication: DynamoClusterSpec["replication"],
 ): boolean {
-  if (placed.some(({ standing, isWanted }) => standing === "unknown" && isWanted)) return false;
-  const isJoin = placed.some(({ standing, isWanted }) => standing === "spare" && isWanted);
-  const members = placed.filter(({ standing }) => standing === "member");
-  const dispensable = isJoin ? undefined : silentLeaver(members, replication);
+  if (scalingNodes.some(({ membership, isDesired }) => membership === "unknown" && isDesired)) return false;
+  const isJoin = scalingNodes.some(({ membership, isDesired }) => membership === "unjoined" && isDesired);
+  const members = scalingNodes.filter(({ membership }) => membership === "member");
+  const dispensable = isJoin ? undefined : findUnresponsiveLeaver(members, replication);
   // A node with a full disk can still transfer data out, and adding nodes is the fix for it.
   const states: readonly (NodeState | undefined)[] = isJoin ? ["serving", "read_only"] : ["serving"];
-  const areWell = members.every(
+  const areHealthy = members.every(
     (each) =>
       each === dispensable ||
       (states.includes(each.node.report?.status.state) && each.node.report!.ring!.hash === ring.hash),
   );
-  return areWell && members.length >= ring.members.length;
+  return areHealthy && members.length >= ring.members.length;
 }
 
 /**
@@ -443,28 +484,28 @@ function mayBegin(
  * change without it if both quorums exceed one, because another owner then has every write that it
  * acknowledged.
  */
-function silentLeaver(
-  members: readonly Placed[],
+function findUnresponsiveLeaver(
+  members: readonly ScalingNode[],
   { readQuorum, writeQuorum }: DynamoClusterSpec["replication"],
-): Placed | undefined {
+): ScalingNode | undefined {
   if (Math.min(readQuorum, writeQuorum) < 2) return undefined;
-  return members.find(({ node, isWanted }) => !isWanted && node.report === undefined);
+  return members.find(({ node, isDesired }) => !isDesired && node.report === undefined);
 }
 
 /** Why the remaining nodes cannot store the data of the leaving ones. Undefined if they can. */
-function roomObstacle(placed: readonly Placed[], preview: LeavePreview): string | undefined {
-  if (preview.kind === "refused") return preview.message;
-  const free = placed.flatMap(({ node, id }) => {
+function checkCapacity(scalingNodes: readonly ScalingNode[], preview: LeavePreview): string | undefined {
+  if (preview.kind === "failed") return preview.message;
+  const free = scalingNodes.flatMap(({ node, id }) => {
     const bytes = node.report?.status.storage.volumeFreeBytes;
     return id === undefined || bytes === undefined ? [] : [[id, bytes] as const];
   });
-  const [lack] = roomLacks(preview.plan, new Map(free));
-  if (lack !== undefined) {
-    const { node } = placed.find(({ id }) => id === lack.id)!;
-    return `${roomLackText(lack, node.pod)}. Raise storage.size, or keep more nodes`;
+  const [shortage] = findCapacityShortfalls(preview.plan, new Map(free));
+  if (shortage !== undefined) {
+    const { node } = scalingNodes.find(({ id }) => id === shortage.id)!;
+    return `${formatCapacityShortfall(shortage, node.pod)}. Increase storage.size or keep more nodes`;
   }
   if (preview.plan.bytesMoved === null)
-    return "it is not known how much data would move. Check the nodes' logs for disk errors";
+    return "cannot determine how much data would move. Check the node logs for disk errors";
   return undefined;
 }
 
@@ -475,9 +516,9 @@ function roomObstacle(placed: readonly Placed[], preview: LeavePreview): string 
  *
  * Undefined if no responding node has a ring.
  */
-export function budgetedNodes(observed: ObservedState): number | undefined {
-  const nodes = nodeViews(observed, existingPods(observed));
+export function countBudgetedNodes(observed: ObservedState): number | undefined {
+  const nodes = buildNodeViews(observed, expectedPods(observed));
   const ring = latestRing(nodes);
   if (ring === undefined) return undefined;
-  return ring.members.length + (dueChange(observed, nodes)?.joining.length ?? 0);
+  return ring.members.length + (pendingChange(observed, nodes)?.joining.length ?? 0);
 }

@@ -6,10 +6,10 @@ import type { DynamoClusterStatus } from "../api/v1alpha1/cluster.ts";
  * and can be interrupted by a crash at any point, because the next reconcile observes the result and plans
  * again.
  */
-export type Step = StepWords & StepAction;
+export type Step = StepDescription & StepAction;
 
 /** The human-readable side of a step, which is copied to conditions, status, events and the log. */
-export interface StepWords {
+export interface StepDescription {
   /** The reason of the `Progressing` condition. */
   readonly reason: StepReason;
   /**
@@ -85,7 +85,7 @@ export type StepAction =
       readonly pod: string;
       readonly uid: string;
       readonly resourceVersion: string;
-      readonly how: "evict" | "delete";
+      readonly method: "evict" | "delete";
     }
   /** Changes the storage request of a PVC. */
   | { readonly kind: "expand_claim"; readonly claim: string; readonly size: string }

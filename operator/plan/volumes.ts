@@ -1,22 +1,21 @@
 import type { V1PersistentVolumeClaim, V1StatefulSet } from "@kubernetes/client-node";
 import type { AdminRing } from "../../common/api/admin.ts";
-import { bytesOf } from "../api/quantity.ts";
-import { LOST_CLAIM, STORAGE_HASH } from "../api/v1alpha1/annotations.ts";
+import { parseQuantity } from "../api/quantity.ts";
+import { LOST_ANNOTATION, STORAGE_HASH } from "../api/v1alpha1/annotations.ts";
 import type { DynamoCluster } from "../api/v1alpha1/cluster.ts";
-import { latestRing, podAt, type StandingNode, standings } from "../observe/members.ts";
-import { isUnbound, type NodeView, type ObservedState, whyUnwell } from "../observe/state.ts";
+import { latestRing, podNameOf, type NodeMembership, resolveMemberships } from "../observe/members.ts";
+import { isUnbound, type NodeView, type ObservedState, describeUnhealthy } from "../observe/state.ts";
 import { claimName } from "../resources/metadata.ts";
 import { type Storage, storageHash, storageOf } from "../resources/statefulset.ts";
 import {
   decisionRequired,
   discardVolumesCommand,
   hasSingleReplica,
-  whyNotReplicated,
+  explainReplicationRisk,
 } from "./data-safety.ts";
 import type { Step } from "./step.ts";
 
 /** Steps that expand volumes and replace lost ones. */
-
 
 /**
  * Expands volumes in two stages. Each existing PVC is expanded first. The PVC template is then updated, which
@@ -27,31 +26,33 @@ import type { Step } from "./step.ts";
  * healthy. If the requested size cannot be provisioned, the user lowers it and the same two stages follow.
  */
 export function volumeStep(observed: ObservedState): Step | undefined {
-  const { cluster, claims, statefulSets, isGrowthRefused = false } = observed;
-  if (isGrowthRefused) return undefined;
-  const wanted = cluster.spec.storage.size;
+  const { cluster, claims, statefulSets, isExpansionRejected = false } = observed;
+  if (isExpansionRejected) return undefined;
+  const desired = cluster.spec.storage.size;
   for (const claim of claims) {
-    const asked = claim.spec?.resources?.requests?.["storage"];
+    const requested = claim.spec?.resources?.requests?.["storage"];
     const name = claim.metadata?.name;
-    if (asked === undefined || name === undefined || !isOfCluster(name, observed)) continue;
+    if (requested === undefined || name === undefined || !isNodeClaim(name, observed)) continue;
     // Kubernetes does not allow changing an unbound PVC. See `unboundClaimStep`.
     if (isUnbound(claim) || claim.status?.phase === "Pending") continue;
-    const isTooLittle = bytesOf(asked) < bytesOf(wanted);
-    if (!isTooLittle && !isTakenBack(claim, wanted)) continue;
+    const isTooSmall = parseQuantity(requested) < parseQuantity(desired);
+    if (!isTooSmall && !canReduceRequest(claim, desired)) continue;
     return {
       kind: "expand_claim",
       claim: name,
-      size: wanted,
+      size: desired,
       ...RESIZING,
-      message: `claim ${name} asks for ${wanted}`,
+      message: `resizing PVC ${name} to ${desired}`,
       event: { type: "Normal", reason: "VolumeResizing" },
     };
   }
   for (const set of statefulSets) {
-    const asked = storageOf(set);
-    if (asked === undefined || storageHash(asked) === storageHash(cluster.spec.storage)) continue;
+    const requested = storageOf(set);
+    if (requested === undefined || storageHash(requested) === storageHash(cluster.spec.storage)) continue;
     const { name, uid } = set.metadata!;
-    const message = `StatefulSet ${name} is replaced, so that new pods get ${inWords(cluster.spec.storage)}, not ${inWords(asked)}. Its pods stay`;
+    const message =
+      `recreating StatefulSet ${name} so that new pods get ${formatStorage(cluster.spec.storage)} instead of ` +
+      `${formatStorage(requested)}; its pods keep running`;
     return { kind: "replace_stateful_set", name: name!, uid: uid!, ...RESIZING, message };
   }
   return unboundClaimStep(observed);
@@ -70,7 +71,7 @@ function unboundClaimStep(observed: ObservedState): Step | undefined {
     const { name = "", uid, resourceVersion, annotations, deletionTimestamp } = claim.metadata!;
     const hash = annotations?.[STORAGE_HASH];
     if (!isUnbound(claim) || hash === undefined || hash === storageHash(storage)) continue;
-    if (!isOfCluster(name, observed)) continue;
+    if (!isNodeClaim(name, observed)) continue;
     const pod = name.slice(claimName("").length);
     const object = observed.pods.find(({ metadata }) => metadata?.name === pod);
     const isPodGone = object === undefined || object.metadata?.deletionTimestamp !== undefined;
@@ -83,14 +84,14 @@ function unboundClaimStep(observed: ObservedState): Step | undefined {
       claimUid: uid!,
       claimVersion: resourceVersion!,
       reason: "VolumeReplacing",
-      message: `claim ${name} has no volume yet. A new one asks for ${inWords(storage)}`,
+      message: `recreating unbound PVC ${name} to request ${formatStorage(storage)}`,
       operation: { type: "VolumeResize", node: pod },
     };
   }
   return undefined;
 }
 
-function inWords({ className, size }: Storage): string {
+function formatStorage({ className, size }: Storage): string {
   return className === undefined ? size : `${size} of class ${className}`;
 }
 
@@ -100,17 +101,17 @@ const RESIZING = { reason: "VolumeResizing", operation: { type: "VolumeResize" }
  * Whether the PVC requests more than the desired size while its volume is still smaller than that size. Only
  * then does Kubernetes allow reducing the request.
  */
-function isTakenBack({ spec, status }: V1PersistentVolumeClaim, wanted: string): boolean {
-  const asked = bytesOf(spec?.resources?.requests?.["storage"] ?? "");
-  const has = bytesOf(status?.capacity?.["storage"] ?? "");
-  return asked > bytesOf(wanted) && has < bytesOf(wanted);
+function canReduceRequest({ spec, status }: V1PersistentVolumeClaim, desired: string): boolean {
+  const requested = parseQuantity(spec?.resources?.requests?.["storage"] ?? "");
+  const capacity = parseQuantity(status?.capacity?.["storage"] ?? "");
+  return requested > parseQuantity(desired) && capacity < parseQuantity(desired);
 }
 
 /**
  * Whether the volume will be deleted with its pod because someone deleted its PVC. Kubernetes defers the
  * deletion until the pod terminates for any reason.
  */
-export function isVolumeGoing({ object, claim, isTerminating }: NodeView): boolean {
+export function isVolumeTerminating({ object, claim, isTerminating }: NodeView): boolean {
   if (object === undefined || isTerminating || claim === undefined) return false;
   return claim.metadata?.deletionTimestamp !== undefined || claim.status?.phase === "Lost";
 }
@@ -118,31 +119,31 @@ export function isVolumeGoing({ object, claim, isTerminating }: NodeView): boole
 /** The capacity of the largest volume. Undefined if there are no volumes yet. */
 export function volumeSize({ claims }: ObservedState): string | undefined {
   const sizes = claims.flatMap(({ status }) => status?.capacity?.["storage"] ?? []);
-  return sizes.toSorted((a, b) => bytesOf(b) - bytesOf(a))[0];
+  return sizes.toSorted((a, b) => parseQuantity(b) - parseQuantity(a))[0];
 }
 
 /**
  * PVCs whose volumes have not reached the desired size. PVCs that no pod mounts are excluded, because their
  * file systems cannot be expanded.
  */
-export function growingClaims({ claims, cluster, statefulSets }: ObservedState): readonly string[] {
+export function expandingClaims({ claims, cluster, statefulSets }: ObservedState): readonly string[] {
   return claims.flatMap(({ metadata, status }) => {
-    const has = status?.capacity?.["storage"];
-    const isSmall = has !== undefined && bytesOf(has) < bytesOf(sizeOf(cluster));
+    const capacity = status?.capacity?.["storage"];
+    const isSmall = capacity !== undefined && parseQuantity(capacity) < parseQuantity(desiredSize(cluster));
     const name = metadata?.name;
-    return isSmall && name !== undefined && !isKeptForLater(name, statefulSets) ? [name] : [];
+    return isSmall && name !== undefined && !isUnmounted(name, statefulSets) ? [name] : [];
   });
 }
 
-function sizeOf(cluster: DynamoCluster): string {
+function desiredSize(cluster: DynamoCluster): string {
   return cluster.spec.storage.size;
 }
 
 /** Whether the PVC's ordinal is beyond its StatefulSet's replica count. */
-function isKeptForLater(claim: string, statefulSets: readonly V1StatefulSet[]): boolean {
+function isUnmounted(claim: string, statefulSets: readonly V1StatefulSet[]): boolean {
   return statefulSets.some(({ metadata, spec }) => {
-    const start = claimName(`${metadata!.name}-`);
-    return claim.startsWith(start) && Number(claim.slice(start.length)) >= (spec?.replicas ?? 0);
+    const prefix = claimName(`${metadata!.name}-`);
+    return claim.startsWith(prefix) && Number(claim.slice(prefix.length)) >= (spec?.replicas ?? 0);
   });
 }
 
@@ -150,9 +151,9 @@ function isKeptForLater(claim: string, statefulSets: readonly V1StatefulSet[]): 
  * Whether the PVC belongs to a node pod. This checks the name, because a user may have put the same labels on
  * a PVC of their own.
  */
-export function isOfCluster(claim: string, { statefulSets }: Pick<ObservedState, "statefulSets">): boolean {
-  const ofPods = statefulSets.map(({ metadata }) => claimName(`${metadata?.name}-`));
-  return ofPods.some((start) => claim.startsWith(start) && /^\d+$/.test(claim.slice(start.length)));
+export function isNodeClaim(claim: string, { statefulSets }: Pick<ObservedState, "statefulSets">): boolean {
+  const prefixes = statefulSets.map(({ metadata }) => claimName(`${metadata?.name}-`));
+  return prefixes.some((prefix) => claim.startsWith(prefix) && /^\d+$/.test(claim.slice(prefix.length)));
 }
 
 /**
@@ -173,15 +174,16 @@ export function lostVolumeStep(observed: ObservedState, nodes: readonly NodeView
   const lost = nodes.find((node) => isLost(observed, node));
   const ring = latestRing(nodes);
   if (lost?.claim === undefined || ring === undefined) return undefined;
-  if (ring.change !== null && !isChangeStuck(observed, standings(nodes, ring), ring)) return undefined;
-  const why = whyLost(observed, lost)!;
-  const isGoing = lost.claim.metadata?.deletionTimestamp !== undefined;
-  if (isGoing && (lost.object === undefined || lost.isTerminating)) return undefined;
-  const decision = decisionOn(lost, { observed, nodes, ring });
-  if (decision !== undefined) return decisionRequired(`${lost.pod}: ${why}. You must decide: ${decision}`);
-  const obstacle = obstacleTo(lost, nodes, ring);
-  if (obstacle !== undefined) {
-    const message = `${lost.pod}: ${why}. Before it gets a new one, ${obstacle}`;
+  if (ring.change !== null && !isChangeStuck(observed, resolveMemberships(nodes, ring), ring))
+    return undefined;
+  const reason = explainLoss(observed, lost)!;
+  const isClaimTerminating = lost.claim.metadata?.deletionTimestamp !== undefined;
+  if (isClaimTerminating && (lost.object === undefined || lost.isTerminating)) return undefined;
+  const decision = describeRequiredDecision(lost, { observed, nodes, ring });
+  if (decision !== undefined) return decisionRequired(`${lost.pod}: ${reason}. You must decide: ${decision}`);
+  const blocker = findReplacementBlocker(lost, nodes, ring);
+  if (blocker !== undefined) {
+    const message = `${lost.pod}: ${reason}. Before it can be replaced, ${blocker}`;
     return { kind: "wait", reason: "WaitingForNodes", message, afterMs: 2_000 };
   }
   const { name, uid, resourceVersion } = lost.claim.metadata!;
@@ -193,23 +195,23 @@ export function lostVolumeStep(observed: ObservedState, nodes: readonly NodeView
     claimUid: uid!,
     claimVersion: resourceVersion!,
     reason: "VolumeReplacing",
-    message: `${lost.pod} gets a new volume: ${why}`,
-    operation: { type: "Return", node: lost.pod, phase: "volume", message: why },
+    message: `replacing the volume of ${lost.pod}: ${reason}`,
+    operation: { type: "Rejoin", node: lost.pod, phase: "volume", message: reason },
     event: { type: "Warning", reason: "VolumeReplaced" },
   };
 }
 
 /** A node that responds still has its volume, regardless of what Kubernetes or an annotation indicates. */
 export function isLost(observed: ObservedState, node: NodeView): boolean {
-  return node.report === undefined && whyLost(observed, node) !== undefined;
+  return node.report === undefined && explainLoss(observed, node) !== undefined;
 }
 
 /** Returns undefined if the volume is not lost. */
-export function whyLost({ lostClaims = [] }: ObservedState, node: NodeView): string | undefined {
+export function explainLoss({ lostClaims = [] }: ObservedState, node: NodeView): string | undefined {
   const name = node.claim?.metadata?.name;
   if (name === undefined) return undefined;
-  if (isMarkedLost(node)) return `claim ${name} is marked as lost`;
-  return lostClaims.includes(name) ? `the volume of claim ${name} is lost with its host` : undefined;
+  if (isMarkedLost(node)) return `PVC ${name} is marked as lost`;
+  return lostClaims.includes(name) ? `the volume of PVC ${name} was lost with its host` : undefined;
 }
 
 /**
@@ -220,62 +222,75 @@ export function whyLost({ lostClaims = [] }: ObservedState, node: NodeView): str
  */
 export function isChangeStuck(
   observed: ObservedState,
-  placed: readonly StandingNode[],
+  memberships: readonly NodeMembership[],
   { change, members }: AdminRing,
 ): boolean {
   const { readQuorum, writeQuorum } = observed.cluster.spec.replication;
   const owners = members.filter(({ state }) => state !== "joining").map(({ id }) => id);
-  const lost = placed.filter(({ node, id }) => owners.includes(id ?? "") && isLost(observed, node));
-  const isStaying = ({ id }: StandingNode): boolean =>
+  const lost = memberships.filter(({ node, id }) => owners.includes(id ?? "") && isLost(observed, node));
+  const isStaying = ({ id }: NodeMembership): boolean =>
     members.some((member) => member.id === id && member.state === "active");
   if (change?.type === "leave" && change.phase === "transfer" && lost.some(isStaying)) return true;
-  return lost.length >= (change?.phase === "flipped" ? readQuorum : writeQuorum);
+  return lost.length >= (change?.phase === "cutover" ? readQuorum : writeQuorum);
 }
 
 const SEE_TWO_LOST = 'See "Two volumes are lost" in docs/how-to/operate-in-kubernetes.md';
 
 /** Describes the administrator's options if replacing the volume could lose data. Undefined if it is safe. */
-function decisionOn(
+function describeRequiredDecision(
   lost: NodeView,
   { observed, nodes, ring }: { observed: ObservedState; nodes: readonly NodeView[]; ring: AdminRing },
 ): string | undefined {
-  const choice = "Bring its host back, or give that data up with";
+  const choice = "Bring its host back, or discard that data with";
   if (hasSingleReplica(ring))
     return `there is no other replica of its data. ${choice} ${discardVolumesCommand(observed, [lost.pod])}`;
-  const lostToo = standings(nodes, ring).find(
-    ({ node, standing }) => node !== lost && standing === "member" && isLost(observed, node),
+  const otherLost = resolveMemberships(nodes, ring).find(
+    ({ node, membership }) => node !== lost && membership === "member" && isLost(observed, node),
   );
-  if (lostToo !== undefined)
-    return `${lostToo.node.pod} is lost too, so some keys may be lost unless a host returns. ${SEE_TWO_LOST}`;
+  if (otherLost !== undefined)
+    return (
+      `the volume of ${otherLost.node.pod} is also lost, so some keys may be lost unless a host comes ` +
+      `back. ${SEE_TWO_LOST}`
+    );
   const { metadata, spec } = observed.cluster;
   if (spec.replication.writeQuorum < 2 && !isMarkedLost(lost)) {
-    const mark = `kubectl -n ${metadata.namespace} annotate pvc ${claimName(lost.pod)} ${LOST_CLAIM}=true`;
-    return `writeQuorum is 1, so its latest writes may have no other replica. ${choice} \`${mark}\``;
+    const markCommand = `kubectl -n ${metadata.namespace} annotate pvc ${claimName(lost.pod)} ${LOST_ANNOTATION}=true`;
+    return `writeQuorum is 1, so its latest writes may have no other replica. ${choice} \`${markCommand}\``;
   }
   return undefined;
 }
 
 function isMarkedLost({ claim }: NodeView): boolean {
-  return claim?.metadata?.annotations?.[LOST_CLAIM] === "true";
+  return claim?.metadata?.annotations?.[LOST_ANNOTATION] === "true";
 }
 
 /** What must happen before the volume can be replaced, as a clause. Undefined if nothing blocks it. */
-function obstacleTo(lost: NodeView, nodes: readonly NodeView[], ring: AdminRing): string | undefined {
+function findReplacementBlocker(
+  lost: NodeView,
+  nodes: readonly NodeView[],
+  ring: AdminRing,
+): string | undefined {
   // The operator has already canceled its own change (scale.ts). A change past its cutover needs the node.
   if (ring.change?.phase === "transfer")
-    return `you must cancel ring change ${ring.change.changeId}, which waits for it: \`dynamokv ring cancel\``;
-  for (const { node, standing } of standings(nodes, ring)) {
-    if (node === lost || standing !== "member") continue;
+    return (
+      `you must cancel ring change ${ring.change.changeId}, which is waiting for this node: \`dynamokv ` +
+      "ring cancel`"
+    );
+  for (const { node, membership } of resolveMemberships(nodes, ring)) {
+    if (node === lost || membership !== "member") continue;
     const { state } = node.report?.status ?? {};
     // Such a node waits for its peer replicas, and never finishes if it needs the lost one.
-    if (state === "recovering" || state === "obsolete")
-      return `${node.pod} must serve: ${whyUnwell(node)}. It may need ${lost.pod} for that. If it gets no further, you must decide: some keys may be lost. ${SEE_TWO_LOST}`;
+    if (state === "recovering" || state === "stale")
+      return (
+        `${node.pod} must be serving: ${describeUnhealthy(node)}. It may need ${lost.pod} to recover. If it ` +
+        `makes no progress, you must decide whether to accept that some keys may be lost. ${SEE_TWO_LOST}`
+      );
     // A node with a full disk can still transfer data out.
     if (node.report === undefined || (state !== "serving" && state !== "read_only"))
-      return `${node.pod} must serve: ${whyUnwell(node)}`;
+      return `${node.pod} must be serving: ${describeUnhealthy(node)}`;
     if (node.report.ring!.hash !== ring.hash) return `${node.pod} must receive ring epoch ${ring.epoch}`;
-    if (node.report.members.some((other) => other.reachable && podAt(other) === lost.pod))
-      return `the old node must be gone, but ${node.pod} still reaches it`;
+    if (node.report.members.some((other) => other.reachable && podNameOf(other) === lost.pod))
+      return `the old node must be gone, but ${node.pod} can still reach it`;
   }
-  return whyNotReplicated(lost, nodes, ring);
+  return explainReplicationRisk(lost, nodes, ring);
 }

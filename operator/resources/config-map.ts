@@ -8,13 +8,13 @@ import {
   TLS_ADMIN_PORT,
 } from "../../common/api/deployment.ts";
 import type { DynamoCluster } from "../api/v1alpha1/cluster.ts";
-import { OFFERED_SETTINGS } from "../api/v1alpha1/pod.ts";
+import { SPEC_SETTINGS } from "../api/v1alpha1/pod.ts";
 import {
   clientEndpoint,
   configMapName,
   nodesServiceName,
   objectLabels,
-  ownerOf,
+  ownerReference,
   podNames,
   zoneShares,
 } from "./metadata.ts";
@@ -33,12 +33,12 @@ export function configMap(cluster: DynamoCluster): V1ConfigMap {
       name: configMapName(cluster),
       namespace: cluster.metadata.namespace,
       labels: { ...objectLabels(cluster) },
-      ownerReferences: [ownerOf(cluster)],
+      ownerReferences: [ownerReference(cluster)],
     },
     data: {
       ...nodeSettings(cluster),
       [ENV.seeds]: seeds(cluster).join(","),
-      ...commandSettings(cluster),
+      ...cliSettings(cluster),
     },
   };
 }
@@ -46,12 +46,12 @@ export function configMap(cluster: DynamoCluster): V1ConfigMap {
 /** The URLs of all nodes on this port, as the comma-separated list that the dynamokv CLI expects. */
 export function nodeUrls(cluster: DynamoCluster, port: number): string {
   return podNames(cluster)
-    .map((pod) => `https://${pod}.${domainOf(cluster)}:${port}`)
+    .map((pod) => `https://${pod}.${nodesDomain(cluster)}:${port}`)
     .join(",");
 }
 
 /** Environment of the dynamokv CLI in node pods and backup pods. */
-export function commandSettings(cluster: DynamoCluster): Readonly<Record<string, string>> {
+export function cliSettings(cluster: DynamoCluster): Readonly<Record<string, string>> {
   return {
     [CLI_ENV.endpoints]: clientEndpoint(cluster),
     [CLI_ENV.adminEndpoints]: nodeUrls(cluster, TLS_ADMIN_PORT),
@@ -66,7 +66,7 @@ export function nodeSettings(cluster: DynamoCluster): Readonly<Record<string, st
     [ENV.readQuorum]: String(replication.readQuorum),
     [ENV.writeQuorum]: String(replication.writeQuorum),
   };
-  for (const name of OFFERED_SETTINGS) {
+  for (const name of SPEC_SETTINGS) {
     const value = settings[name];
     if (value !== undefined) data[ENV[name]] = String(value);
   }
@@ -80,11 +80,11 @@ function seeds(cluster: DynamoCluster): string[] {
   return zoneShares(cluster).flatMap(({ statefulSet, nodes }) =>
     Array.from(
       { length: Math.min(nodes, SEEDS_PER_ZONE) },
-      (_, ordinal) => `${statefulSet}-${ordinal}.${domainOf(cluster)}:${PEER_PORT}`,
+      (_, ordinal) => `${statefulSet}-${ordinal}.${nodesDomain(cluster)}:${PEER_PORT}`,
     ),
   );
 }
 
-function domainOf(cluster: DynamoCluster): string {
+function nodesDomain(cluster: DynamoCluster): string {
   return `${nodesServiceName(cluster)}.${cluster.metadata.namespace}.svc`;
 }

@@ -23,15 +23,15 @@ import {
 } from "../api/v1alpha1/cluster.ts";
 import { SECRET_VOLUME, TEMPORARY_VOLUME } from "../api/v1alpha1/pod.ts";
 import { type DynamoRestore, RESTORE_KIND } from "../api/v1alpha1/restore.ts";
-import { commandSettings, nodeUrls } from "./config-map.ts";
+import { cliSettings, nodeUrls } from "./config-map.ts";
 import {
   BACKUP_CONTAINER,
   backupJobName,
   backupLabels,
-  firstRestoreName,
+  initialRestoreName,
   type Labels,
   objectLabels,
-  ownerOf,
+  ownerReference,
   RESTORE_CONTAINER,
   restoreLabels,
   serviceAccountName,
@@ -40,18 +40,17 @@ import { podSecurity, secretVolume } from "./pod.ts";
 
 /** Builds the backup CronJob and the restore Jobs. */
 
-
 type Backup = NonNullable<DynamoClusterSpec["backup"]>;
 
 /** The parameters of a backup or restore pod. */
-export interface JobOrder {
+export interface JobOptions {
   readonly image: string;
   /** Name of the container. */
   readonly name: string;
   readonly labels: Labels;
   /** Arguments to `dynamokv`. */
   readonly args: readonly string[];
-  readonly to: Backup["to"];
+  readonly location: Backup["destination"];
   readonly serviceAccountName: string | undefined;
   /** The Secret that holds the private key of encrypted backups. */
   readonly privateKeySecretName?: string | undefined;
@@ -64,9 +63,9 @@ const KEY_PATH = "/private-key";
 /** The key within that Secret. */
 const KEY_FILE = "backup.key";
 /** A Job is terminated after this time. `dynamokv backup` relies on this bound (cli/backup/manifest.ts). */
-const MAX_SECONDS = 3 * 24 * 3_600;
+const ACTIVE_DEADLINE_SECONDS = 3 * 24 * 3_600;
 /** A scheduled backup is skipped if its Job cannot start within this time. */
-const MAX_LATE_SECONDS = 3_600;
+const STARTING_DEADLINE_SECONDS = 3_600;
 /**
  * Redirects the result to the termination message, where the operator reads it, so the Job needs no API
  * permissions. Errors go to the log, which Kubernetes uses as the fallback termination message.
@@ -80,14 +79,27 @@ export function backupJob(
 ): V1CronJob | undefined {
   const { backup } = cluster.spec;
   if (backup === undefined) return undefined;
-  const { to, serviceAccountName: account, keep, encryptTo = [] } = backup;
-  const args = ["backup", "--to", placeOf(backup), "--keep", String(keep), "--output", "json"];
+  const {
+    destination: location,
+    serviceAccountName: account,
+    retentionCount,
+    encryptionRecipients = [],
+  } = backup;
+  const args = [
+    "backup",
+    "--to",
+    formatLocation({ location }),
+    "--keep",
+    String(retentionCount),
+    "--output",
+    "json",
+  ];
   const template = jobPod(cluster, {
     image,
     name: BACKUP_CONTAINER,
     labels: backupLabels(cluster),
-    args: [...args, ...encryptTo.map((key) => `--encrypt-to=${key}`)],
-    to,
+    args: [...args, ...encryptionRecipients.map((key) => `--encrypt-to=${key}`)],
+    location,
     serviceAccountName: account,
   });
   return {
@@ -97,7 +109,7 @@ export function backupJob(
       name: backupJobName(cluster),
       namespace: cluster.metadata.namespace,
       labels: { ...objectLabels(cluster) },
-      ownerReferences: [ownerOf(cluster)],
+      ownerReferences: [ownerReference(cluster)],
     },
     spec: {
       schedule: backup.schedule,
@@ -106,25 +118,25 @@ export function backupJob(
       // being restored.
       ...(isSuspended ? { suspend: true } : {}),
       concurrencyPolicy: "Forbid",
-      startingDeadlineSeconds: MAX_LATE_SECONDS,
+      startingDeadlineSeconds: STARTING_DEADLINE_SECONDS,
       successfulJobsHistoryLimit: 1,
       failedJobsHistoryLimit: 1,
-      jobTemplate: { spec: { backoffLimit: 2, activeDeadlineSeconds: MAX_SECONDS, template } },
+      jobTemplate: { spec: { backoffLimit: 2, activeDeadlineSeconds: ACTIVE_DEADLINE_SECONDS, template } },
     },
   };
 }
 
 /** The pod template of a backup or restore Job. */
-function jobPod(cluster: DynamoCluster, order: JobOrder): V1PodTemplateSpec {
+function jobPod(cluster: DynamoCluster, options: JobOptions): V1PodTemplateSpec {
   const { imagePullSecrets = [], pod } = cluster.spec;
   return {
     metadata: {
-      labels: { ...order.labels },
-      annotations: { "kubectl.kubernetes.io/default-container": order.name },
+      labels: { ...options.labels },
+      annotations: { "kubectl.kubernetes.io/default-container": options.name },
     },
     spec: {
       restartPolicy: "Never",
-      serviceAccountName: order.serviceAccountName ?? serviceAccountName(cluster),
+      serviceAccountName: options.serviceAccountName ?? serviceAccountName(cluster),
       enableServiceLinks: false,
       securityContext: podSecurity(cluster),
       // The affinity is not inherited, because it often keeps pods off the nodes' hosts.
@@ -133,32 +145,36 @@ function jobPod(cluster: DynamoCluster, order: JobOrder): V1PodTemplateSpec {
       ...(imagePullSecrets.length === 0
         ? {}
         : { imagePullSecrets: imagePullSecrets.map((name) => ({ name })) }),
-      containers: [container(cluster, order)],
+      containers: [container(cluster, options)],
       volumes: [
         // The Job needs the cluster secret to authenticate to the nodes, but not the CA's private key.
         secretVolume(cluster, [CA_FIELD]),
         { name: TEMPORARY_VOLUME, emptyDir: { sizeLimit: "64Mi" } },
-        ...volumeOf(order),
-        ...keyVolumeOf(order),
+        ...backupVolumes(options),
+        ...privateKeyVolumes(options),
       ],
     },
   };
 }
 
-function container(cluster: DynamoCluster, order: JobOrder): V1Container {
-  const { name, image, args } = order;
-  const { secretName } = order.to.s3 ?? {};
+function container(cluster: DynamoCluster, options: JobOptions): V1Container {
+  const { name, image, args } = options;
+  const { secretName } = options.location.s3 ?? {};
   const mounts = [
-    ...volumeOf(order).map((volume) => ({ name: volume.name, mountPath: VOLUME_PATH })),
-    ...keyVolumeOf(order).map((volume) => ({ name: volume.name, mountPath: KEY_PATH, readOnly: true })),
+    ...backupVolumes(options).map((volume) => ({ name: volume.name, mountPath: VOLUME_PATH })),
+    ...privateKeyVolumes(options).map((volume) => ({
+      name: volume.name,
+      mountPath: KEY_PATH,
+      readOnly: true,
+    })),
   ];
   return {
     name,
     image,
     imagePullPolicy: cluster.spec.imagePullPolicy,
     command: COMMAND,
-    args: [...args, ...keyVolumeOf(order).map(() => `--key=${KEY_PATH}/${KEY_FILE}`)],
-    env: environment(cluster, order),
+    args: [...args, ...privateKeyVolumes(options).map(() => `--key=${KEY_PATH}/${KEY_FILE}`)],
+    env: environment(cluster, options),
     ...(secretName === undefined ? {} : { envFrom: [{ secretRef: { name: secretName } }] }),
     // Measured usage is below 200 MiB regardless of the data size. A 16 MiB record adds about 100 MiB.
     resources: { requests: { cpu: "100m", memory: "256Mi" }, limits: { memory: "512Mi" } },
@@ -176,24 +192,24 @@ function container(cluster: DynamoCluster, order: JobOrder): V1Container {
   };
 }
 
-function keyVolumeOf({ privateKeySecretName }: JobOrder): V1Volume[] {
+function privateKeyVolumes({ privateKeySecretName }: JobOptions): V1Volume[] {
   if (privateKeySecretName === undefined) return [];
   return [{ name: KEY_VOLUME, secret: { secretName: privateKeySecretName } }];
 }
 
 /** The location in the format of `dynamokv backup --to`. */
-function placeOf({ to: { s3 } }: Pick<Backup, "to">): string {
+function formatLocation({ location: { s3 } }: Pick<JobOptions, "location">): string {
   return s3 === undefined ? VOLUME_PATH : `s3://${s3.bucket}/${s3.prefix ?? ""}`;
 }
 
-function volumeOf({ to: { volumeClaim } }: Pick<Backup, "to">): V1Volume[] {
+function backupVolumes({ location: { volumeClaim } }: Pick<JobOptions, "location">): V1Volume[] {
   if (volumeClaim === undefined) return [];
   return [{ name: VOLUME, persistentVolumeClaim: { claimName: volumeClaim } }];
 }
 
-function environment(cluster: DynamoCluster, { to: { s3 } }: Pick<Backup, "to">): V1EnvVar[] {
+function environment(cluster: DynamoCluster, { location: { s3 } }: Pick<JobOptions, "location">): V1EnvVar[] {
   const settings = {
-    ...commandSettings(cluster),
+    ...cliSettings(cluster),
     // Bypass the client Service, which has no endpoints while a new cluster is being restored.
     [CLI_ENV.endpoints]: nodeUrls(cluster, TLS_CLIENT_PORT),
     [ENV.clusterSecretFile]: CONTAINER_SECRET_FILE,
@@ -210,10 +226,10 @@ function environment(cluster: DynamoCluster, { to: { s3 } }: Pick<Backup, "to">)
 /** The exit code of `dynamokv` for errors that a retry cannot fix, such as a wrong key. */
 const EXIT_USAGE = 2;
 /** A restore checks every key again, so it is safe to retry. */
-const MAX_REPEATS = 4;
+const MAX_RETRIES = 4;
 
 /** The DynamoRestore for `spec.restoreFrom`. */
-export function firstRestore(cluster: DynamoCluster): Omit<DynamoRestore, "metadata"> & {
+export function initialRestore(cluster: DynamoCluster): Omit<DynamoRestore, "metadata"> & {
   readonly metadata: object;
 } {
   const { name, namespace } = cluster.metadata;
@@ -221,10 +237,10 @@ export function firstRestore(cluster: DynamoCluster): Omit<DynamoRestore, "metad
     apiVersion: `${API_GROUP}/${API_VERSION}`,
     kind: RESTORE_KIND,
     metadata: {
-      name: firstRestoreName(cluster),
+      name: initialRestoreName(cluster),
       namespace,
       labels: { ...restoreLabels(cluster) },
-      ownerReferences: [ownerOf(cluster)],
+      ownerReferences: [ownerReference(cluster)],
     },
     spec: { cluster: name, mode: "Missing", ...cluster.spec.restoreFrom },
   };
@@ -234,18 +250,18 @@ export function firstRestore(cluster: DynamoCluster): Omit<DynamoRestore, "metad
  * The backup location of a restore, which defaults to the cluster's backup destination. Undefined if neither
  * is set.
  */
-export function placeOfRestore({ spec }: DynamoRestore, cluster: DynamoCluster) {
+export function resolveRestoreLocation({ spec }: DynamoRestore, cluster: DynamoCluster) {
   const { s3, volumeClaim } = spec;
   if (s3 !== undefined) return { s3 };
-  return volumeClaim === undefined ? cluster.spec.backup?.to : { volumeClaim };
+  return volumeClaim === undefined ? cluster.spec.backup?.destination : { volumeClaim };
 }
 
 /** Returns undefined if no backup location is specified. */
 export function restoreJob(restore: DynamoRestore, cluster: DynamoCluster, image: string): V1Job | undefined {
   const { name, namespace, uid, creationTimestamp } = restore.metadata;
   const { backup, buckets = [], mode, privateKeySecretName } = restore.spec;
-  const to = placeOfRestore(restore, cluster);
-  if (to === undefined) return undefined;
+  const location = resolveRestoreLocation(restore, cluster);
+  if (location === undefined) return undefined;
   const labels = restoreLabels(cluster);
   const owner = { apiVersion: restore.apiVersion, kind: restore.kind, name, uid, controller: true };
   return {
@@ -254,8 +270,8 @@ export function restoreJob(restore: DynamoRestore, cluster: DynamoCluster, image
     metadata: { name, namespace, labels: { ...labels }, ownerReferences: [owner] },
     spec: {
       // A retry would overwrite what clients have written since the first attempt.
-      backoffLimit: mode === "Replace" ? 0 : MAX_REPEATS,
-      activeDeadlineSeconds: MAX_SECONDS,
+      backoffLimit: mode === "Replace" ? 0 : MAX_RETRIES,
+      activeDeadlineSeconds: ACTIVE_DEADLINE_SECONDS,
       podFailurePolicy: {
         rules: [
           {
@@ -271,7 +287,7 @@ export function restoreJob(restore: DynamoRestore, cluster: DynamoCluster, image
         args: [
           "restore",
           "--from",
-          placeOf({ to }),
+          formatLocation({ location }),
           "--output",
           "json",
           // A retry must not pick a backup taken after the restore began, because it would be missing keys.
@@ -279,7 +295,7 @@ export function restoreJob(restore: DynamoRestore, cluster: DynamoCluster, image
           ...buckets.map((bucket) => `--bucket=${bucket}`),
           ...(mode === "Replace" ? ["--replace"] : []),
         ],
-        to,
+        location,
         serviceAccountName: restore.spec.serviceAccountName ?? cluster.spec.backup?.serviceAccountName,
         privateKeySecretName,
       }),

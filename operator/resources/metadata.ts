@@ -42,7 +42,7 @@ export function secretName(cluster: DynamoCluster): string {
 }
 
 /** The Secret that holds the CA of the node certificates. */
-export function authorityName(cluster: DynamoCluster): string {
+export function caSecretName(cluster: DynamoCluster): string {
   return `${cluster.metadata.name}-ca`;
 }
 
@@ -66,7 +66,7 @@ export function networkPolicyName(cluster: DynamoCluster): string {
 export const RESTORE_CONTAINER = "restore";
 
 /** The DynamoRestore that is created for `spec.restoreFrom`. */
-export function firstRestoreName(cluster: DynamoCluster): string {
+export function initialRestoreName(cluster: DynamoCluster): string {
   return `${cluster.metadata.name}-restore`;
 }
 
@@ -88,7 +88,7 @@ export function claimName(pod: string): string {
  * The replica count that covers this StatefulSet's existing pods (their highest ordinal plus one), even if
  * the StatefulSet itself does not exist.
  */
-export function podsLeftBy(name: string, { pods }: { readonly pods: readonly V1Pod[] }): number {
+export function impliedReplicas(name: string, { pods }: { readonly pods: readonly V1Pod[] }): number {
   const ordinals = pods.flatMap(({ metadata }) => {
     const pod = metadata?.name ?? "";
     const ordinal = pod.startsWith(`${name}-`) ? pod.slice(name.length + 1) : "";
@@ -130,7 +130,7 @@ export function restoreLabels(cluster: DynamoCluster): Labels {
 }
 
 /** The selector as a string, as the scale subresource requires. */
-export function selectorText(cluster: DynamoCluster): string {
+export function formatSelector(cluster: DynamoCluster): string {
   return Object.entries(selectorLabels(cluster))
     .map(([name, value]) => `${name}=${value}`)
     .join(",");
@@ -140,7 +140,7 @@ export function selectorText(cluster: DynamoCluster): string {
  * Objects with this owner reference are garbage collected with the cluster. There is no finalizer, so
  * deletion never blocks.
  */
-export function ownerOf(cluster: DynamoCluster): V1OwnerReference {
+export function ownerReference(cluster: DynamoCluster): V1OwnerReference {
   return {
     apiVersion: `${API_GROUP}/${API_VERSION}`,
     kind: KIND,
@@ -154,17 +154,17 @@ export function ownerOf(cluster: DynamoCluster): V1OwnerReference {
 /**
  * A hash of the value's canonical JSON, as 16 hex digits. Field order and undefined fields do not affect it.
  */
-export function digestOf(value: unknown): string {
-  return createHash("sha256").update(canonical(value)).digest("hex").slice(0, 16);
+export function computeDigest(value: unknown): string {
+  return createHash("sha256").update(toCanonicalJson(value)).digest("hex").slice(0, 16);
 }
 
-function canonical(value: unknown): string {
-  if (Array.isArray(value)) return `[${value.map(canonical).join(",")}]`;
+function toCanonicalJson(value: unknown): string {
+  if (Array.isArray(value)) return `[${value.map(toCanonicalJson).join(",")}]`;
   if (typeof value !== "object" || value === null) return JSON.stringify(value) ?? "null";
   const fields = Object.entries(value)
     .filter(([, field]) => field !== undefined)
     .sort(([a], [b]) => (a < b ? -1 : 1))
-    .map(([name, field]) => `${JSON.stringify(name)}:${canonical(field)}`);
+    .map(([name, field]) => `${JSON.stringify(name)}:${toCanonicalJson(field)}`);
   return `{${fields.join(",")}}`;
 }
 

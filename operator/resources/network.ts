@@ -13,33 +13,35 @@ import {
   TLS_ADMIN_PORT,
   TLS_CLIENT_PORT,
 } from "../../common/api/deployment.ts";
-import { CLUSTER_LABEL, HELD_LABEL } from "../api/v1alpha1/annotations.ts";
+import { CLUSTER_LABEL, RESTORING_LABEL } from "../api/v1alpha1/annotations.ts";
 import type { DynamoCluster } from "../api/v1alpha1/cluster.ts";
 import {
   clientServiceName,
   networkPolicyName,
   nodesServiceName,
   objectLabels,
-  ownerOf,
+  ownerReference,
   selectorLabels,
 } from "./metadata.ts";
 
 /** Builds a cluster's Services and its NetworkPolicy. */
 
-
 /**
  * The Service that routes clients to any ready node. While clients are blocked it selects no pods, because an
  * application that started on partially restored data would write its own defaults, and those would persist.
  */
-export function clientService(cluster: DynamoCluster, { isHeld }: { readonly isHeld: boolean }): V1Service {
-  const { metadata, ...header } = headerOf(cluster, clientServiceName(cluster));
+export function clientService(
+  cluster: DynamoCluster,
+  { areClientsBlocked }: { readonly areClientsBlocked: boolean },
+): V1Service {
+  const { metadata, ...header } = serviceHeader(cluster, clientServiceName(cluster));
   const { type, annotations } = cluster.spec.service;
   return {
     ...header,
     metadata: { ...metadata, ...(annotations === undefined ? {} : { annotations: { ...annotations } }) },
     spec: {
       type,
-      selector: { ...selectorLabels(cluster), ...(isHeld ? { [HELD_LABEL]: "true" } : {}) },
+      selector: { ...selectorLabels(cluster), ...(areClientsBlocked ? { [RESTORING_LABEL]: "true" } : {}) },
       ports: clientPorts(cluster),
     },
   };
@@ -49,9 +51,9 @@ export function clientService(cluster: DynamoCluster, { isHeld }: { readonly isH
  * Whether clients are blocked by the initial restore. The Service's selector records that they have been
  * admitted, which happens only once.
  */
-export function holdsClients({ spec }: DynamoCluster, live: V1Service | undefined): boolean {
+export function shouldBlockClients({ spec }: DynamoCluster, live: V1Service | undefined): boolean {
   if (spec.restoreFrom === undefined) return false;
-  return live === undefined || live.spec?.selector?.[HELD_LABEL] !== undefined;
+  return live === undefined || live.spec?.selector?.[RESTORING_LABEL] !== undefined;
 }
 
 /**
@@ -60,30 +62,30 @@ export function holdsClients({ spec }: DynamoCluster, live: V1Service | undefine
  */
 export function nodesService(cluster: DynamoCluster): V1Service {
   return {
-    ...headerOf(cluster, nodesServiceName(cluster)),
+    ...serviceHeader(cluster, nodesServiceName(cluster)),
     spec: {
       clusterIP: "None",
       publishNotReadyAddresses: true,
       selector: { ...selectorLabels(cluster) },
-      ports: [...clientPorts(cluster), portOf("admin", TLS_ADMIN_PORT), portOf("peer", PEER_PORT)],
+      ports: [...clientPorts(cluster), servicePort("admin", TLS_ADMIN_PORT), servicePort("peer", PEER_PORT)],
     },
   };
 }
 
 function clientPorts({ spec }: DynamoCluster): V1ServicePort[] {
   return [
-    portOf("client", TLS_CLIENT_PORT),
-    ...(spec.access.plaintext ? [portOf("plain", CLIENT_PORT)] : []),
-    ...(spec.redis.enabled ? [portOf("redis", REDIS_PORT)] : []),
+    servicePort("client", TLS_CLIENT_PORT),
+    ...(spec.access.plaintext ? [servicePort("plain", CLIENT_PORT)] : []),
+    ...(spec.redis.enabled ? [servicePort("redis", REDIS_PORT)] : []),
   ];
 }
 
 /** Targets the container port with the same name. */
-function portOf(name: string, port: number): V1ServicePort {
+function servicePort(name: string, port: number): V1ServicePort {
   return { name, port, targetPort: name, protocol: "TCP" };
 }
 
-function headerOf(cluster: DynamoCluster, name: string) {
+function serviceHeader(cluster: DynamoCluster, name: string) {
   return {
     apiVersion: "v1",
     kind: "Service",
@@ -91,7 +93,7 @@ function headerOf(cluster: DynamoCluster, name: string) {
       name,
       namespace: cluster.metadata.namespace,
       labels: { ...objectLabels(cluster) },
-      ownerReferences: [ownerOf(cluster)],
+      ownerReferences: [ownerReference(cluster)],
     },
   };
 }
@@ -108,7 +110,7 @@ export function networkPolicy(
   if (!policy) return undefined;
   const { "app.kubernetes.io/name": name } = selectorLabels(cluster);
   // The cluster's nodes and Jobs.
-  const own: V1NetworkPolicyPeer = {
+  const clusterPods: V1NetworkPolicyPeer = {
     podSelector: {
       matchLabels: { "app.kubernetes.io/name": name!, [CLUSTER_LABEL]: cluster.metadata.name },
     },
@@ -126,20 +128,22 @@ export function networkPolicy(
       name: networkPolicyName(cluster),
       namespace: cluster.metadata.namespace,
       labels: { ...objectLabels(cluster) },
-      ownerReferences: [ownerOf(cluster)],
+      ownerReferences: [ownerReference(cluster)],
     },
     spec: {
       podSelector: { matchLabels: { ...selectorLabels(cluster) } },
       policyTypes: ["Ingress"],
       ingress: [
-        rule([PEER_PORT], [own]),
-        rule([TLS_ADMIN_PORT], [own, operator]),
-        rule(
+        ingressRule([PEER_PORT], [clusterPods]),
+        ingressRule([TLS_ADMIN_PORT], [clusterPods, operator]),
+        ingressRule(
           [TLS_CLIENT_PORT, CLIENT_PORT, REDIS_PORT],
-          clients && [...(clients as V1NetworkPolicyPeer[]), own],
+          clients && [...(clients as V1NetworkPolicyPeer[]), clusterPods],
         ),
         // Kubernetes treats an empty list as "allow all", so denying all requires omitting the rule.
-        ...(metrics?.length === 0 ? [] : [rule([ADMIN_PORT], metrics as V1NetworkPolicyPeer[] | undefined)]),
+        ...(metrics?.length === 0
+          ? []
+          : [ingressRule([ADMIN_PORT], metrics as V1NetworkPolicyPeer[] | undefined)]),
       ],
     },
   };
@@ -149,7 +153,10 @@ export function networkPolicy(
  * An undefined `from` allows all sources. The API calls this field `from`, whereas the library calls it
  * `_from`.
  */
-function rule(ports: readonly number[], from: V1NetworkPolicyPeer[] | undefined): V1NetworkPolicyIngressRule {
+function ingressRule(
+  ports: readonly number[],
+  from: V1NetworkPolicyPeer[] | undefined,
+): V1NetworkPolicyIngressRule {
   return {
     ports: ports.map((port) => ({ port, protocol: "TCP" })),
     ...(from === undefined ? {} : { from }),

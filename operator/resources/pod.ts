@@ -11,7 +11,7 @@ import type {
 } from "@kubernetes/client-node";
 import {
   ADMIN_PORT,
-  AUTHORITY_FIELD,
+  ISSUER_FIELD,
   CA_FIELD,
   CLIENT_PORT,
   CONSOLE_PORT,
@@ -29,7 +29,7 @@ import {
   TLS_ADMIN_PORT,
   TLS_CLIENT_PORT,
 } from "../../common/api/deployment.ts";
-import { bytesOf } from "../api/quantity.ts";
+import { parseQuantity } from "../api/quantity.ts";
 import { TEMPLATE_HASH, ZONE_LABEL } from "../api/v1alpha1/annotations.ts";
 import type { DynamoCluster } from "../api/v1alpha1/cluster.ts";
 import {
@@ -42,11 +42,11 @@ import {
 } from "../api/v1alpha1/pod.ts";
 import { nodeSettings } from "./config-map.ts";
 import {
-  authorityName,
+  caSecretName,
   clientHost,
   clientServiceName,
   configMapName,
-  digestOf,
+  computeDigest,
   nodesServiceName,
   objectLabels,
   secretName,
@@ -61,14 +61,13 @@ import {
  * The template is annotated with a digest of itself and the node settings, which rollouts compare.
  */
 
-
 export interface PodTemplateInput {
   readonly zone: string;
   readonly image: string;
 }
 
 /** Fields that are passed through from `spec.pod`. The API server validates them as part of the pod. */
-interface AddedByUser {
+interface PodOverrides {
   readonly env?: V1EnvVar[];
   readonly volumeMounts?: V1VolumeMount[];
   readonly volumes?: V1Volume[];
@@ -78,8 +77,8 @@ interface AddedByUser {
   readonly securityContext?: V1PodSecurityContext;
 }
 
-function addedTo(cluster: DynamoCluster): AddedByUser {
-  return cluster.spec.pod as unknown as AddedByUser;
+function podOverrides(cluster: DynamoCluster): PodOverrides {
+  return cluster.spec.pod as unknown as PodOverrides;
 }
 
 const SECURITY: V1PodSecurityContext = {
@@ -95,7 +94,7 @@ const SECURITY: V1PodSecurityContext = {
  * themselves.
  */
 export function podSecurity(cluster: DynamoCluster): V1PodSecurityContext {
-  return addedTo(cluster).securityContext ?? SECURITY;
+  return podOverrides(cluster).securityContext ?? SECURITY;
 }
 
 /** Makes `kubectl logs` and `kubectl exec` default to the node container even if the user adds sidecars. */
@@ -103,7 +102,7 @@ const DEFAULT_CONTAINER = { "kubectl.kubernetes.io/default-container": NODE_CONT
 
 export function podTemplate(cluster: DynamoCluster, input: PodTemplateInput): V1PodTemplateSpec {
   const { pod } = cluster.spec;
-  const added = addedTo(cluster);
+  const overrides = podOverrides(cluster);
   const template: V1PodTemplateSpec = {
     metadata: {
       labels: {
@@ -119,18 +118,18 @@ export function podTemplate(cluster: DynamoCluster, input: PodTemplateInput): V1
       enableServiceLinks: false,
       terminationGracePeriodSeconds: pod.terminationGracePeriodSeconds,
       securityContext: podSecurity(cluster),
-      topologySpreadConstraints: spreading(cluster),
-      ...(added.initContainers === undefined ? {} : { initContainers: added.initContainers }),
-      containers: [container(cluster, input), ...(added.containers ?? [])],
+      topologySpreadConstraints: spreadConstraints(cluster),
+      ...(overrides.initContainers === undefined ? {} : { initContainers: overrides.initContainers }),
+      containers: [container(cluster, input), ...(overrides.containers ?? [])],
       volumes: [
-        secretVolume(cluster, [CA_FIELD, AUTHORITY_FIELD], cluster.spec.tls.secretName),
+        secretVolume(cluster, [CA_FIELD, ISSUER_FIELD], cluster.spec.tls.secretName),
         { name: TEMPORARY_VOLUME, emptyDir: { sizeLimit: "64Mi" } },
-        ...(added.volumes ?? []),
+        ...(overrides.volumes ?? []),
       ],
       ...placement(cluster, input.zone),
     },
   };
-  const hash = digestOf({ template, settings: nodeSettings(cluster) });
+  const hash = computeDigest({ template, settings: nodeSettings(cluster) });
   return {
     ...template,
     metadata: {
@@ -142,13 +141,13 @@ export function podTemplate(cluster: DynamoCluster, input: PodTemplateInput): V1
 
 function container(cluster: DynamoCluster, { zone, image }: PodTemplateInput): V1Container {
   const { imagePullPolicy, resources } = cluster.spec;
-  const added = addedTo(cluster);
+  const overrides = podOverrides(cluster);
   return {
     name: NODE_CONTAINER,
     image,
     imagePullPolicy,
     args: [NODE_COMMAND],
-    env: [...environment(cluster, zone), ...(added.env ?? [])],
+    env: [...environment(cluster, zone), ...(overrides.env ?? [])],
     envFrom: [{ configMapRef: { name: configMapName(cluster) } }],
     ports: [
       { name: "client", containerPort: TLS_CLIENT_PORT },
@@ -173,22 +172,22 @@ function container(cluster: DynamoCluster, { zone, image }: PodTemplateInput): V
       { name: DATA_VOLUME, mountPath: CONTAINER_DATA_DIRECTORY },
       { name: SECRET_VOLUME, mountPath: CONTAINER_SECRET_DIRECTORY, readOnly: true },
       { name: TEMPORARY_VOLUME, mountPath: CONTAINER_TEMPORARY_DIRECTORY },
-      ...(added.volumeMounts ?? []),
+      ...(overrides.volumeMounts ?? []),
     ],
   };
 }
 
 /** Below this limit, nodes reduce their memory usage (node/config/memory.ts). */
-const MEMORY_BYTES_FULL = 1024 ** 3;
+const LOW_MEMORY_THRESHOLD_BYTES = 1024 ** 3;
 
 /**
  * With a low memory limit, pins malloc's mmap threshold so that large buffers are returned to the kernel as
  * soon as they are freed. Otherwise the C library raises the threshold to the largest buffer it has seen and
  * retains the memory that large values used.
  */
-function memoryReturn({ limits }: DynamoCluster["spec"]["resources"]): V1EnvVar[] {
-  const isShort = bytesOf(String(limits?.["memory"])) < MEMORY_BYTES_FULL;
-  return isShort ? [{ name: MMAP_THRESHOLD_ENV, value: String(256 * 1024) }] : [];
+function mallocEnv({ limits }: DynamoCluster["spec"]["resources"]): V1EnvVar[] {
+  const isLowMemory = parseQuantity(String(limits?.["memory"])) < LOW_MEMORY_THRESHOLD_BYTES;
+  return isLowMemory ? [{ name: MMAP_THRESHOLD_ENV, value: String(256 * 1024) }] : [];
 }
 
 /** The advertised address contains the pod's name, which peers may learn before it resolves in DNS. */
@@ -201,11 +200,11 @@ function environment(cluster: DynamoCluster, zone: string): V1EnvVar[] {
     { name: ENV.clusterSecretFile, value: CONTAINER_SECRET_FILE },
     { name: ENV.clientListen, value: `[::]:${TLS_CLIENT_PORT}` },
     ...(spec.access.plaintext ? [{ name: ENV.plaintextClientListen, value: `[::]:${CLIENT_PORT}` }] : []),
-    ...redisDoor(cluster),
+    ...redisEnv(cluster),
     { name: ENV.adminListen, value: `[::]:${TLS_ADMIN_PORT}` },
     { name: ENV.probeListen, value: `[::]:${ADMIN_PORT}` },
     { name: ENV.consoleListen, value: `127.0.0.1:${CONSOLE_PORT}` },
-    ...certificates(cluster),
+    ...tlsEnv(cluster),
     { name: ENV.peerListen, value: `[::]:${PEER_PORT}` },
     {
       name: ENV.advertiseAddress,
@@ -216,7 +215,7 @@ function environment(cluster: DynamoCluster, zone: string): V1EnvVar[] {
       value: `$(POD_NAME).${nodesServiceName(cluster)}.${namespace}.svc:${TLS_CLIENT_PORT}`,
     },
     { name: ENV.zone, value: zone },
-    ...memoryReturn(cluster.spec.resources),
+    ...mallocEnv(cluster.spec.resources),
   ];
 }
 
@@ -224,7 +223,7 @@ function environment(cluster: DynamoCluster, zone: string): V1EnvVar[] {
  * A node that shuts down redirects its Redis clients to the Service, and they keep using that address. It is
  * therefore set only if no client can have connected by a name from outside Kubernetes.
  */
-function redisDoor(cluster: DynamoCluster): V1EnvVar[] {
+function redisEnv(cluster: DynamoCluster): V1EnvVar[] {
   const { redis, access, tls } = cluster.spec;
   if (!redis.enabled) return [];
   const hasOtherNames = access.plaintext || tls.secretName !== undefined || (tls.names ?? []).length > 0;
@@ -238,16 +237,16 @@ function redisDoor(cluster: DynamoCluster): V1EnvVar[] {
  * Each node issues its own certificate for all DNS names of the Services. The cluster domain is unknown, so
  * the near-universal default is assumed.
  */
-function certificates(cluster: DynamoCluster): V1EnvVar[] {
+function tlsEnv(cluster: DynamoCluster): V1EnvVar[] {
   const { namespace } = cluster.metadata;
   const { secretName: tlsSecret, names = [] } = cluster.spec.tls;
   const services = [clientServiceName(cluster), `*.${nodesServiceName(cluster)}`];
   const domains = ["", `.${namespace}`, `.${namespace}.svc`, `.${namespace}.svc.cluster.local`];
-  const own = services.flatMap((service) => domains.map((domain) => service + domain));
+  const serviceNames = services.flatMap((service) => domains.map((domain) => service + domain));
   const file = (name: string): string => `${CONTAINER_SECRET_DIRECTORY}/${name}`;
   return [
-    { name: ENV.tlsIssuerFile, value: file(AUTHORITY_FIELD) },
-    { name: ENV.tlsNames, value: [...own, ...names].join(",") },
+    { name: ENV.tlsIssuerFile, value: file(ISSUER_FIELD) },
+    { name: ENV.tlsNames, value: [...serviceNames, ...names].join(",") },
     ...(tlsSecret === undefined
       ? []
       : [
@@ -258,21 +257,23 @@ function certificates(cluster: DynamoCluster): V1EnvVar[] {
 }
 
 /** Prefers distinct hosts unless the user specifies other constraints. */
-function spreading(cluster: DynamoCluster): V1TopologySpreadConstraint[] {
+function spreadConstraints(cluster: DynamoCluster): V1TopologySpreadConstraint[] {
   const labelSelector = { matchLabels: { ...selectorLabels(cluster) } };
   const preferred = {
     maxSkew: 1,
     topologyKey: "kubernetes.io/hostname",
     whenUnsatisfiable: "ScheduleAnyway",
   };
-  const wanted = addedTo(cluster).topologySpreadConstraints ?? [preferred];
-  return wanted.map((constraint) => ({ labelSelector, ...constraint }));
+  const constraints = podOverrides(cluster).topologySpreadConstraints ?? [preferred];
+  return constraints.map((constraint) => ({ labelSelector, ...constraint }));
 }
 
 function placement(cluster: DynamoCluster, zone: string) {
   const { pod, imagePullSecrets = [] } = cluster.spec;
   const affinity =
-    zone === "" ? (pod.affinity as V1Affinity | undefined) : inZone(pod.affinity as V1Affinity, zone);
+    zone === ""
+      ? (pod.affinity as V1Affinity | undefined)
+      : addZoneAffinity(pod.affinity as V1Affinity, zone);
   return {
     ...(affinity === undefined ? {} : { affinity }),
     ...(pod.nodeSelector === undefined ? {} : { nodeSelector: { ...pod.nodeSelector } }),
@@ -285,8 +286,8 @@ function placement(cluster: DynamoCluster, zone: string) {
 }
 
 /** Node selector terms are ORed, so the zone requirement is added to each of them. */
-function inZone(affinity: V1Affinity | undefined, zone: string): V1Affinity {
-  const wanted = { key: "topology.kubernetes.io/zone", operator: "In", values: [zone] };
+function addZoneAffinity(affinity: V1Affinity | undefined, zone: string): V1Affinity {
+  const requirement = { key: "topology.kubernetes.io/zone", operator: "In", values: [zone] };
   const required = affinity?.nodeAffinity?.requiredDuringSchedulingIgnoredDuringExecution;
   const terms = required?.nodeSelectorTerms ?? [{}];
   return {
@@ -296,7 +297,7 @@ function inZone(affinity: V1Affinity | undefined, zone: string): V1Affinity {
       requiredDuringSchedulingIgnoredDuringExecution: {
         nodeSelectorTerms: terms.map((term) => ({
           ...term,
-          matchExpressions: [...(term.matchExpressions ?? []), wanted],
+          matchExpressions: [...(term.matchExpressions ?? []), requirement],
         })),
       },
     },
@@ -309,11 +310,11 @@ function probe(path: string, timing: Omit<V1Probe, "httpGet">): V1Probe {
 
 /** Converts numbers to strings as the API server does, so that a second apply sees no difference. */
 function asQuantities({ requests, limits }: DynamoCluster["spec"]["resources"]) {
-  const texts = (amounts: Readonly<Record<string, string | number>>) =>
+  const stringify = (amounts: Readonly<Record<string, string | number>>) =>
     Object.fromEntries(Object.entries(amounts).map(([name, amount]) => [name, String(amount)]));
   return {
-    ...(requests === undefined ? {} : { requests: texts(requests) }),
-    ...(limits === undefined ? {} : { limits: texts(limits) }),
+    ...(requests === undefined ? {} : { requests: stringify(requests) }),
+    ...(limits === undefined ? {} : { limits: stringify(limits) }),
   };
 }
 
@@ -323,7 +324,7 @@ function asQuantities({ requests, limits }: DynamoCluster["spec"]["resources"]) 
  */
 export function secretVolume(
   cluster: DynamoCluster,
-  authorityFields: readonly string[],
+  caFields: readonly string[],
   certificate?: string,
 ): V1Volume {
   const source = (name: string, fields: readonly string[]) => ({
@@ -335,7 +336,7 @@ export function secretVolume(
       defaultMode: 0o440,
       sources: [
         source(secretName(cluster), [SECRET_FIELD]),
-        source(authorityName(cluster), authorityFields),
+        source(caSecretName(cluster), caFields),
         ...(certificate === undefined ? [] : [source(certificate, ["tls.crt", "tls.key"])]),
       ],
     },

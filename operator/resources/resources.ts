@@ -16,8 +16,8 @@ import { backupJob } from "./jobs.ts";
 import {
   disruptionBudgetName,
   objectLabels,
-  ownerOf,
-  podsLeftBy,
+  ownerReference,
+  impliedReplicas,
   selectorLabels,
   serviceAccountName,
   zoneShares,
@@ -30,7 +30,6 @@ import { statefulSet } from "./statefulset.ts";
  * operator/controller/secrets.ts.
  */
 
-
 export type DesiredObject =
   | V1ServiceAccount
   | V1ConfigMap
@@ -41,7 +40,7 @@ export type DesiredObject =
   | V1CronJob;
 
 /** The properties of the operator that a cluster's objects depend on. */
-export interface OperatorItself {
+export interface OperatorInfo {
   /** The default image of the nodes. */
   readonly image: string;
   readonly namespace: string;
@@ -52,22 +51,27 @@ export interface OperatorItself {
  * on the ring.
  */
 export function desiredObjects(
-  observed: Pick<ObservedState, "cluster" | "statefulSets" | "pods" | "isHeld" | "isRestoring">,
-  operator: OperatorItself,
+  observed: Pick<ObservedState, "cluster" | "statefulSets" | "pods" | "areClientsBlocked" | "isRestoring">,
+  operator: OperatorInfo,
 ): readonly DesiredObject[] {
-  const { cluster, statefulSets, isHeld, isRestoring } = observed;
+  const { cluster, statefulSets, areClientsBlocked, isRestoring } = observed;
   const image = cluster.spec.image ?? operator.image;
-  const backups = backupJob(cluster, { image, isSuspended: isHeld || isRestoring });
+  const backups = backupJob(cluster, { image, isSuspended: areClientsBlocked || isRestoring });
   const policy = networkPolicy(cluster, operator.namespace);
   return [
     serviceAccount(cluster),
     configMap(cluster),
     nodesService(cluster),
-    clientService(cluster, { isHeld }),
+    clientService(cluster, { areClientsBlocked }),
     ...(policy === undefined ? [] : [policy]),
     ...zoneShares(cluster).map((share) => {
       const live = statefulSets.find(({ metadata }) => metadata?.name === share.statefulSet);
-      return statefulSet(cluster, { share, image, live, podsLeft: podsLeftBy(share.statefulSet, observed) });
+      return statefulSet(cluster, {
+        share,
+        image,
+        live,
+        orphanedPods: impliedReplicas(share.statefulSet, observed),
+      });
     }),
     ...(backups === undefined ? [] : [backups]),
   ];
@@ -82,7 +86,7 @@ function serviceAccount(cluster: DynamoCluster): V1ServiceAccount {
       name: serviceAccountName(cluster),
       namespace: cluster.metadata.namespace,
       labels: { ...objectLabels(cluster) },
-      ownerReferences: [ownerOf(cluster)],
+      ownerReferences: [ownerReference(cluster)],
     },
     automountServiceAccountToken: false,
   };
@@ -97,8 +101,8 @@ function serviceAccount(cluster: DynamoCluster): V1ServiceAccount {
  * that are not ready can always be evicted.
  */
 export function disruptionBudget(cluster: DynamoCluster, nodes: number): V1PodDisruptionBudget | undefined {
-  const { size, replication, disruptionBudget: wanted } = cluster.spec;
-  if (!wanted || size === 1 || replication.factor === 1) return undefined;
+  const { size, replication, disruptionBudget: isEnabled } = cluster.spec;
+  if (!isEnabled || size === 1 || replication.factor === 1) return undefined;
   return {
     apiVersion: "policy/v1",
     kind: "PodDisruptionBudget",
@@ -106,7 +110,7 @@ export function disruptionBudget(cluster: DynamoCluster, nodes: number): V1PodDi
       name: disruptionBudgetName(cluster),
       namespace: cluster.metadata.namespace,
       labels: { ...objectLabels(cluster) },
-      ownerReferences: [ownerOf(cluster)],
+      ownerReferences: [ownerReference(cluster)],
     },
     spec: {
       minAvailable: nodes - 1,
@@ -120,7 +124,7 @@ export function disruptionBudget(cluster: DynamoCluster, nodes: number): V1PodDi
  * Whether the Secret would be garbage collected with the cluster even though reclaimPolicy is Retain. This
  * happens if the policy was Delete when the Secret was created, because the operator may not update Secrets.
  */
-export function secretGoesWith(
+export function isSecretWronglyOwned(
   { metadata, spec }: DynamoCluster,
   owners: readonly V1OwnerReference[] = [],
 ): boolean {
@@ -131,7 +135,7 @@ export function secretGoesWith(
  * A Secret with the same lifetime as the volumes (operator/controller/secrets.ts). Client contexts, peer
  * authentication and clients' trust in the nodes depend on it. The values in `data` are base64.
  */
-export function keptSecret(
+export function managedSecret(
   cluster: DynamoCluster,
   name: string,
   data: Readonly<Record<string, string>>,
@@ -143,7 +147,9 @@ export function keptSecret(
       name,
       namespace: cluster.metadata.namespace,
       labels: { ...objectLabels(cluster) },
-      ...(cluster.spec.storage.reclaimPolicy === "Delete" ? { ownerReferences: [ownerOf(cluster)] } : {}),
+      ...(cluster.spec.storage.reclaimPolicy === "Delete"
+        ? { ownerReferences: [ownerReference(cluster)] }
+        : {}),
     },
     type: "Opaque",
     data: { ...data },

@@ -1,13 +1,13 @@
 import type { V1PersistentVolumeClaim, V1PodTemplateSpec, V1StatefulSet } from "@kubernetes/client-node";
-import { bytesOf } from "../api/quantity.ts";
+import { parseQuantity } from "../api/quantity.ts";
 import { SPEC_HASH, STORAGE_HASH, TEMPLATE_HASH, ZONE_LABEL } from "../api/v1alpha1/annotations.ts";
 import type { DynamoCluster } from "../api/v1alpha1/cluster.ts";
 import { DATA_VOLUME } from "../api/v1alpha1/pod.ts";
 import {
-  digestOf,
+  computeDigest,
   nodesServiceName,
   objectLabels,
-  ownerOf,
+  ownerReference,
   selectorLabels,
   type ZoneShare,
 } from "./metadata.ts";
@@ -22,7 +22,6 @@ import { podTemplate } from "./pod.ts";
  *   StatefulSet manually therefore loses no data.
  */
 
-
 export interface StatefulSetInput {
   readonly share: ZoneShare;
   readonly image: string;
@@ -31,15 +30,15 @@ export interface StatefulSetInput {
   /**
    * Number of pods orphaned by a deleted StatefulSet. They may include members, whatever the current size is.
    */
-  readonly podsLeft?: number;
+  readonly orphanedPods?: number;
 }
 
 export function statefulSet(
   cluster: DynamoCluster,
-  { share, image, live, podsLeft = 0 }: StatefulSetInput,
+  { share, image, live, orphanedPods = 0 }: StatefulSetInput,
 ): V1StatefulSet {
   const { zone } = share;
-  const template = templateFor(cluster, { zone, image, live });
+  const template = resolveTemplate(cluster, { zone, image, live });
   return {
     apiVersion: "apps/v1",
     kind: "StatefulSet",
@@ -48,11 +47,11 @@ export function statefulSet(
       namespace: cluster.metadata.namespace,
       labels: { ...objectLabels(cluster), ...(zone === "" ? {} : { [ZONE_LABEL]: zone }) },
       annotations: { [SPEC_HASH]: template.specHash },
-      ownerReferences: [ownerOf(cluster)],
+      ownerReferences: [ownerReference(cluster)],
     },
     spec: {
       // Keep the live count. The planner adjusts it as nodes join and leave (operator/plan/scale.ts).
-      replicas: live?.spec?.replicas ?? Math.max(share.nodes, podsLeft),
+      replicas: live?.spec?.replicas ?? Math.max(share.nodes, orphanedPods),
       serviceName: nodesServiceName(cluster),
       podManagementPolicy: "Parallel",
       updateStrategy: { type: "OnDelete" },
@@ -75,28 +74,28 @@ export function templateHash(template: V1PodTemplateSpec | undefined): string | 
  * A new operator version may build a different template from the same spec. Unless updatePolicy is Automatic,
  * the live template is kept until the spec changes, so upgrading the operator does not restart nodes.
  */
-export function templateFor(
+export function resolveTemplate(
   cluster: DynamoCluster,
   { zone, image, live }: { zone: string; image: string; live: V1StatefulSet | undefined },
-): { template: V1PodTemplateSpec; specHash: string; isHeldBack: boolean } {
-  const wanted = podTemplate(cluster, { zone, image });
-  const specHash = specHashOf(cluster);
+): { template: V1PodTemplateSpec; specHash: string; isDeferred: boolean } {
+  const desired = podTemplate(cluster, { zone, image });
+  const specHash = computeSpecHash(cluster);
   const current = live?.spec?.template;
   const isSpecUnchanged = live?.metadata?.annotations?.[SPEC_HASH] === specHash;
-  const differs = templateHash(current) !== templateHash(wanted);
+  const differs = templateHash(current) !== templateHash(desired);
   if (current === undefined || !differs || !isSpecUnchanged || cluster.spec.updatePolicy === "Automatic") {
-    return { template: wanted, specHash, isHeldBack: false };
+    return { template: desired, specHash, isDeferred: false };
   }
-  return { template: current, specHash, isHeldBack: true };
+  return { template: current, specHash, isDeferred: true };
 }
 
 /** Digest of the spec fields that the pod template is built from. */
-function specHashOf({ spec }: DynamoCluster): string {
+function computeSpecHash({ spec }: DynamoCluster): string {
   const { replication, settings, resources, image, imagePullPolicy, imagePullSecrets, pod, tls, access } =
     spec;
   const { plaintext } = access;
-  const ofContainer = { replication, settings, resources, image, imagePullPolicy, tls, plaintext };
-  return digestOf({ ...ofContainer, imagePullSecrets, pod });
+  const containerFields = { replication, settings, resources, image, imagePullPolicy, tls, plaintext };
+  return computeDigest({ ...containerFields, imagePullSecrets, pod });
 }
 
 // Kubernetes creates each new pod's PVC from the PVC template. Every PVC carries a digest of its request, so
@@ -110,7 +109,7 @@ export interface Storage {
 
 /** Hashes the size in bytes, because the API server may rewrite the quantity in another form. */
 export function storageHash({ className, size }: Storage): string {
-  return digestOf({ className, bytes: bytesOf(size) });
+  return computeDigest({ className, bytes: parseQuantity(size) });
 }
 
 /** The storage request in the StatefulSet's PVC template. */

@@ -5,10 +5,9 @@ import { MAX_BUCKET_BYTES } from "../../common/api/http.ts";
 import { CLUSTER_LABEL, ROTATE_ANNOTATION, USER_LABEL } from "../api/v1alpha1/annotations.ts";
 import type { DynamoCluster } from "../api/v1alpha1/cluster.ts";
 import type { DynamoUser } from "../api/v1alpha1/user.ts";
-import { appSecretName, clientEndpoint, clientHost, ownerOf } from "./metadata.ts";
+import { appSecretName, clientEndpoint, clientHost, ownerReference } from "./metadata.ts";
 
 /** Builds a cluster's ACL and its users' Secrets. */
-
 
 /** A user of a cluster and the Secret that provides its password to applications. */
 export interface ClusterUser {
@@ -24,50 +23,53 @@ export interface ClusterUser {
   /** The rotate annotation. Changing it makes the operator reread the Secret. */
   readonly rotation: string;
   /** Undefined for the built-in user `app`. */
-  readonly asked: DynamoUser | undefined;
+  readonly resource: DynamoUser | undefined;
 }
 
 const APP = "app";
 
 /** `resources` are the DynamoUsers that refer to this cluster. */
-export function clusterUsers(cluster: DynamoCluster, asked: readonly DynamoUser[]): readonly ClusterUser[] {
+export function clusterUsers(
+  cluster: DynamoCluster,
+  resources: readonly DynamoUser[],
+): readonly ClusterUser[] {
   const app: ClusterUser = {
     name: APP,
-    buckets: [{ name: "*", can: ["read", "write"] }],
+    buckets: [{ name: "*", permissions: ["read", "write"] }],
     secret: { namespace: cluster.metadata.namespace, name: appSecretName(cluster) },
     label: APP,
-    owner: ownerOf(cluster),
+    owner: ownerReference(cluster),
     rotation: cluster.metadata.annotations?.[ROTATE_ANNOTATION] ?? "",
-    asked: undefined,
+    resource: undefined,
   };
   return [
     ...(cluster.spec.access.app ? [app] : []),
-    ...asked.filter((user) => isAdmitted(cluster, user)).map(userOf),
+    ...resources.filter((user) => isNamespaceAllowed(cluster, user)).map(toClusterUser),
   ];
 }
 
 /** Whether the cluster accepts users from this user's namespace. */
-export function isAdmitted({ metadata, spec }: DynamoCluster, user: DynamoUser): boolean {
+export function isNamespaceAllowed({ metadata, spec }: DynamoCluster, user: DynamoUser): boolean {
   const { namespaces = [metadata.namespace] } = spec.access;
   return namespaces.includes("*") || namespaces.includes(user.metadata.namespace);
 }
 
-function userOf(user: DynamoUser): ClusterUser {
+function toClusterUser(user: DynamoUser): ClusterUser {
   const { metadata, spec, apiVersion, kind } = user;
   const buckets: readonly BucketPermissions[] =
     spec.redis === undefined
       ? (spec.buckets ?? [])
-      : [{ name: `redis.${spec.redis.database}`, can: ["read", "write"] }];
+      : [{ name: `redis.${spec.redis.database}`, permissions: ["read", "write"] }];
   const { namespace, name, uid } = metadata;
   return {
     // Namespace names cannot contain dots, so usernames are unique.
     name: `${name}.${namespace}`,
-    buckets: buckets.map((bucket) => ({ name: bucket.name, can: [...bucket.can] })),
+    buckets: buckets.map((bucket) => ({ name: bucket.name, permissions: [...bucket.permissions] })),
     secret: { namespace, name },
     label: name,
     owner: { apiVersion, kind, name, uid, controller: true, blockOwnerDeletion: true },
     rotation: metadata.annotations?.[ROTATE_ANNOTATION] ?? "",
-    asked: user,
+    resource: user,
   };
 }
 
@@ -93,9 +95,9 @@ export function bindingSecret(
       },
       ownerReferences: [user.owner],
     },
-    type: `servicebinding.io/${user.asked?.spec.redis === undefined ? "dynamokv" : "redis"}`,
+    type: `servicebinding.io/${user.resource?.spec.redis === undefined ? "dynamokv" : "redis"}`,
     stringData: {
-      ...addressFor(cluster, user, password),
+      ...connectionFields(cluster, user, password),
       provider: "dynamokv",
       host: clientHost(cluster),
       username: user.name,
@@ -107,12 +109,12 @@ export function bindingSecret(
 }
 
 /** Redis clients are configured with a single URL, so it includes the password. */
-function addressFor(
+function connectionFields(
   cluster: DynamoCluster,
-  { name, asked }: ClusterUser,
+  { name, resource }: ClusterUser,
   password: string,
 ): Record<string, string> {
-  const redis = asked?.spec.redis;
+  const redis = resource?.spec.redis;
   if (redis === undefined)
     return { type: "dynamokv", port: String(TLS_CLIENT_PORT), uri: clientEndpoint(cluster) };
   const [port, database] = [String(REDIS_PORT), String(redis.database)];
@@ -124,12 +126,12 @@ function addressFor(
  * A user and the hash of its current or future password. The hash is undefined if the Secret could not be
  * read, in which case the user keeps its existing passwords.
  */
-export type RuledUser = Pick<ClusterUser, "name" | "buckets"> & { readonly sha256: string | undefined };
+export type AclUser = Pick<ClusterUser, "name" | "buckets"> & { readonly sha256: string | undefined };
 
 /** The most passwords per user that a node accepts. */
 const MAX_PASSWORDS = 8;
 /** The limit if the ACL would be too large. `findRejectedUsers` reserves space for two passwords per user. */
-const MAX_PASSWORDS_OF_FULL = 2;
+const MAX_PASSWORDS_WHEN_FULL = 2;
 /** Nodes accept 1 MiB, including the version. */
 const MAX_RULES_BYTES = 1023 * 1024;
 
@@ -140,37 +142,38 @@ const MAX_RULES_BYTES = 1023 * 1024;
  * When a user's password changes, the previous ones stay valid for a day, so applications that read the old
  * Secret keep working until they restart.
  */
-export function accessRules(
+export function buildAcl(
   { spec }: DynamoCluster,
-  users: readonly RuledUser[],
+  users: readonly AclUser[],
   {
-    present,
+    current,
     now,
     tomorrow,
-  }: { readonly present: AccessRules; readonly now: string; readonly tomorrow: string },
+  }: { readonly current: AccessRules; readonly now: string; readonly tomorrow: string },
 ): AccessRules {
-  const formerOf = (before: AccessUser["passwords"], sha256: string): AccessUser["passwords"] =>
-    before
+  const previousPasswords = (existing: AccessUser["passwords"], sha256: string): AccessUser["passwords"] =>
+    existing
       .filter((password) => password.sha256 !== sha256)
-      .map((password) => ({ sha256: password.sha256, until: password.until ?? tomorrow }))
-      .filter(({ until }) => until > now);
+      .map((password) => ({ sha256: password.sha256, expiresAt: password.expiresAt ?? tomorrow }))
+      .filter(({ expiresAt }) => expiresAt > now);
   const sorted = users.toSorted((a, b) => (a.name < b.name ? -1 : 1));
   const rulesWith = (maxPasswords: number): AccessRules => ({
     anonymous: spec.access.anonymous,
     users: Object.fromEntries(
       sorted.flatMap(({ name, buckets, sha256 }) => {
-        const before = present.users[name]?.passwords ?? [];
-        const passwords = sha256 === undefined ? before : [{ sha256 }, ...formerOf(before, sha256)];
-        const rights = buckets.map((bucket) => ({ ...bucket }));
+        const existing = current.users[name]?.passwords ?? [];
+        const passwords =
+          sha256 === undefined ? existing : [{ sha256 }, ...previousPasswords(existing, sha256)];
+        const permissions = buckets.map((bucket) => ({ ...bucket }));
         return passwords.length === 0
           ? []
-          : [[name, { passwords: passwords.slice(0, maxPasswords), buckets: rights }] as const];
+          : [[name, { passwords: passwords.slice(0, maxPasswords), buckets: permissions }] as const];
       }),
     ),
   });
   const rules = rulesWith(MAX_PASSWORDS);
   const fits = new TextEncoder().encode(JSON.stringify(rules)).length <= MAX_RULES_BYTES;
-  return fits ? rules : rulesWith(MAX_PASSWORDS_OF_FULL);
+  return fits ? rules : rulesWith(MAX_PASSWORDS_WHEN_FULL);
 }
 
 /** Nodes accept 1 MiB. The remainder is for users with more than two passwords. */
@@ -183,32 +186,39 @@ const PASSWORDS_BYTES = 210;
  * because otherwise one DynamoUser could prevent all others from being added or removed. Users that are
  * already in the ACL take precedence, unless they outgrow the remaining space.
  */
-export function unfitUsers(users: readonly ClusterUser[]): ReadonlyMap<ClusterUser, string> {
-  const unfit = new Map<ClusterUser, string>();
+export function findRejectedUsers(users: readonly ClusterUser[]): ReadonlyMap<ClusterUser, string> {
+  const rejections = new Map<ClusterUser, string>();
   let bytes = 0;
-  for (const user of users.toSorted((a, b) => (rankOf(a) < rankOf(b) ? -1 : 1))) {
+  for (const user of users.toSorted((a, b) => (sortKey(a) < sortKey(b) ? -1 : 1))) {
     // The API server counts characters, whereas nodes count bytes.
-    const long = user.buckets.findIndex(({ name }) => bytesOf(name.replace(/\*$/, "")) > MAX_BUCKET_BYTES);
-    const own = bytesOf(JSON.stringify({ [user.name]: { buckets: user.buckets } })) + PASSWORDS_BYTES;
-    if (long >= 0)
-      unfit.set(user, `spec.buckets[${long}].name has more than ${MAX_BUCKET_BYTES} bytes. Shorten it`);
-    else if (bytes + own > MAX_USERS_BYTES) unfit.set(user, NO_ROOM);
-    else bytes += own;
+    const tooLongIndex = user.buckets.findIndex(
+      ({ name }) => byteLength(name.replace(/\*$/, "")) > MAX_BUCKET_BYTES,
+    );
+    const userBytes =
+      byteLength(JSON.stringify({ [user.name]: { buckets: user.buckets } })) + PASSWORDS_BYTES;
+    if (tooLongIndex >= 0)
+      rejections.set(
+        user,
+        `spec.buckets[${tooLongIndex}].name exceeds ${MAX_BUCKET_BYTES} bytes. Shorten it`,
+      );
+    else if (bytes + userBytes > MAX_USERS_BYTES) rejections.set(user, ACL_FULL);
+    else bytes += userBytes;
   }
-  return unfit;
+  return rejections;
 }
 
-const NO_ROOM =
-  "the cluster has no room for more users and rights. Delete some, or name many buckets with one `*`";
+const ACL_FULL =
+  "the cluster's ACL has reached its size limit. Delete some users or permissions, or cover several " +
+  "buckets with one `*` pattern";
 
 /** Sort key: users with a Secret and unchanged permissions, then those with changed ones, then the rest. */
-function rankOf({ asked, name }: ClusterUser): string {
-  if (asked === undefined) return "";
-  const { metadata, status } = asked;
+function sortKey({ resource, name }: ClusterUser): string {
+  if (resource === undefined) return "";
+  const { metadata, status } = resource;
   const group = status?.binding === undefined ? 2 : status.observedGeneration === metadata.generation ? 0 : 1;
   return `${group} ${metadata.creationTimestamp} ${name}`;
 }
 
-function bytesOf(text: string): number {
+function byteLength(text: string): number {
   return new TextEncoder().encode(text).length;
 }

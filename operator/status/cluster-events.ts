@@ -6,7 +6,6 @@ import type { StepEventReason } from "../plan/step.ts";
  * whereas conditions report ongoing state. Steps record their own events.
  */
 
-
 export type EventReason =
   | StepEventReason
   | "ClusterCreated"
@@ -37,90 +36,95 @@ export interface ClusterEvent {
   readonly note: string;
 }
 
-export function eventsOf(
+export function deriveEvents(
   before: DynamoClusterStatus | undefined,
   after: DynamoClusterStatus,
 ): readonly ClusterEvent[] {
   if (before?.observedGeneration === undefined) {
-    return [normal("ClusterCreated", `the cluster is being created (N/R/W: ${after.quorum ?? ""})`)];
+    return [normal("ClusterCreated", `creating the cluster (N/R/W: ${after.quorum ?? ""})`)];
   }
   return [
-    ...availability(before, after),
-    ...newDegradation("RingConflict", before, after),
-    ...newDegradation("DecisionRequired", before, after),
-    ...newRisk({ type: "VolumesRetained", reason: "VolumesTerminating" }, before, after),
-    ...newRisk({ type: "SecretRetained", reason: "SecretOwned" }, before, after),
-    ...pause(before, after),
-    ...rollout(before, after),
-    ...size(before, after),
+    ...availabilityEvents(before, after),
+    ...degradationEvents("RingConflict", before, after),
+    ...degradationEvents("DecisionRequired", before, after),
+    ...riskEvents({ type: "VolumesRetained", reason: "VolumesTerminating" }, before, after),
+    ...riskEvents({ type: "SecretRetained", reason: "SecretOwned" }, before, after),
+    ...pauseEvents(before, after),
+    ...rolloutEvents(before, after),
+    ...scalingEvents(before, after),
   ];
 }
 
-function availability(before: DynamoClusterStatus, after: DynamoClusterStatus): readonly ClusterEvent[] {
-  const was = conditionOf(before, "Available");
-  const is = conditionOf(after, "Available");
-  if (is?.reason === "QuorumLost" && was?.reason !== "QuorumLost") return [warning("QuorumLost", is.message)];
-  if (is?.status === "True" && was?.reason === "QuorumLost") return [normal("QuorumRestored", is.message)];
+function availabilityEvents(
+  before: DynamoClusterStatus,
+  after: DynamoClusterStatus,
+): readonly ClusterEvent[] {
+  const previous = findCondition(before, "Available");
+  const current = findCondition(after, "Available");
+  if (current?.reason === "QuorumLost" && previous?.reason !== "QuorumLost")
+    return [warning("QuorumLost", current.message)];
+  if (current?.status === "True" && previous?.reason === "QuorumLost")
+    return [normal("QuorumRestored", current.message)];
   return [];
 }
 
-function newDegradation(
+function degradationEvents(
   reason: EventReason,
   before: DynamoClusterStatus,
   after: DynamoClusterStatus,
 ): readonly ClusterEvent[] {
-  const is = conditionOf(after, "Degraded");
-  const isNew = is?.reason === reason && conditionOf(before, "Degraded")?.reason !== reason;
-  return isNew ? [warning(reason, is.message)] : [];
+  const current = findCondition(after, "Degraded");
+  const isNew = current?.reason === reason && findCondition(before, "Degraded")?.reason !== reason;
+  return isNew ? [warning(reason, current.message)] : [];
 }
 
-function newRisk(
+function riskEvents(
   { type, reason }: { readonly type: string; readonly reason: EventReason },
   before: DynamoClusterStatus,
   after: DynamoClusterStatus,
 ): readonly ClusterEvent[] {
-  const is = conditionOf(after, type);
-  const isNew = is?.status === "False" && conditionOf(before, type)?.message !== is.message;
-  return isNew ? [warning(reason, is.message)] : [];
+  const current = findCondition(after, type);
+  const isNew = current?.status === "False" && findCondition(before, type)?.message !== current.message;
+  return isNew ? [warning(reason, current.message)] : [];
 }
 
-function pause(before: DynamoClusterStatus, after: DynamoClusterStatus): readonly ClusterEvent[] {
-  const was = conditionOf(before, "Paused")?.status;
-  const is = conditionOf(after, "Paused");
-  if (is === undefined || was === is.status || was === undefined) return [];
-  return [is.status === "True" ? normal("Paused", is.message) : normal("Resumed", is.message)];
+function pauseEvents(before: DynamoClusterStatus, after: DynamoClusterStatus): readonly ClusterEvent[] {
+  const previous = findCondition(before, "Paused")?.status;
+  const current = findCondition(after, "Paused");
+  if (current === undefined || previous === current.status || previous === undefined) return [];
+  return [current.status === "True" ? normal("Paused", current.message) : normal("Resumed", current.message)];
 }
 
-function rollout(before: DynamoClusterStatus, after: DynamoClusterStatus): readonly ClusterEvent[] {
-  if (isHeld(after)) return [];
-  const was = isHeld(before) ? 0 : outdated(before);
-  const is = outdated(after);
-  if (is > 0 && was === 0)
-    return [normal("RolloutStarted", `${is} pods are out of date. They are replaced one at a time`)];
-  if (is === 0 && was > 0) return [normal("RolloutCompleted", "all pods are up to date")];
+function rolloutEvents(before: DynamoClusterStatus, after: DynamoClusterStatus): readonly ClusterEvent[] {
+  if (isRolloutSuspended(after)) return [];
+  const previous = isRolloutSuspended(before) ? 0 : countOutdated(before);
+  const current = countOutdated(after);
+  if (current > 0 && previous === 0)
+    return [normal("RolloutStarted", `${current} pods are outdated and will be restarted one at a time`)];
+  if (current === 0 && previous > 0) return [normal("RolloutCompleted", "all pods are up to date")];
   return [];
 }
 
 /** Whether the operator is not restarting pods right now, even if some are outdated. */
-function isHeld(status: DynamoClusterStatus): boolean {
-  return ["Paused", "Blocked"].includes(conditionOf(status, "Progressing")?.reason ?? "");
+function isRolloutSuspended(status: DynamoClusterStatus): boolean {
+  return ["Paused", "Blocked"].includes(findCondition(status, "Progressing")?.reason ?? "");
 }
 
-const BLOCKED = ["InsufficientCapacity", "ClaimRetained", "NodeLeft"];
+const SCALING_BLOCKED_REASONS = ["InsufficientCapacity", "ClaimRetained", "NodeLeft"];
 
-function size(before: DynamoClusterStatus, after: DynamoClusterStatus): readonly ClusterEvent[] {
-  const was = conditionOf(before, "Scaled");
-  const is = conditionOf(after, "Scaled");
-  if (is === undefined || was === undefined || is.reason === was.reason) return [];
-  if (BLOCKED.includes(is.reason)) return [warning("ScalingBlocked", is.message)];
-  return is.status === "True" ? [normal("ScalingCompleted", is.message)] : [];
+function scalingEvents(before: DynamoClusterStatus, after: DynamoClusterStatus): readonly ClusterEvent[] {
+  const previous = findCondition(before, "Scaled");
+  const current = findCondition(after, "Scaled");
+  if (current === undefined || previous === undefined || current.reason === previous.reason) return [];
+  if (SCALING_BLOCKED_REASONS.includes(current.reason)) return [warning("ScalingBlocked", current.message)];
+  return current.status === "True" ? [normal("ScalingCompleted", current.message)] : [];
 }
 
-function outdated({ nodes = [] }: DynamoClusterStatus): number {
+function countOutdated({ nodes = [] }: DynamoClusterStatus): number {
   return nodes.filter(({ upToDate }) => upToDate === false).length;
 }
 
-function conditionOf({ conditions = [] }: DynamoClusterStatus, type: string) {
+function findCondition({ conditions = [] }: DynamoClusterStatus, type: string) {
   return conditions.find((condition) => condition.type === type);
 }
 

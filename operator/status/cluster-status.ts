@@ -1,53 +1,58 @@
 import { ZONE_LABEL } from "../api/v1alpha1/annotations.ts";
 import type { ClusterCondition, DynamoClusterStatus, NodeStatus } from "../api/v1alpha1/cluster.ts";
-import { wasFormed } from "../observe/members.ts";
+import { wasBootstrapped } from "../observe/members.ts";
 import { isRunning } from "../observe/state.ts";
 import { volumeSize } from "../plan/volumes.ts";
-import { clientEndpoint, selectorText } from "../resources/metadata.ts";
-import { judge, type Judgement } from "./conditions.ts";
-import { type Facts, isJustFormed, isServing, isTold } from "./facts.ts";
+import { clientEndpoint, formatSelector } from "../resources/metadata.ts";
+import { evaluateConditions, type ConditionResult } from "./conditions.ts";
+import {
+  type ClusterSummary,
+  isJustBootstrapped,
+  isServing,
+  isPersistentFailure,
+} from "./cluster-summary.ts";
 
 /**
  * Builds a cluster's status from its summary. The previous status supplies only the transition times of
  * unchanged conditions and, while no member responds, `clusterId` and `Bootstrapped`.
  */
-export function clusterStatus(facts: Facts): DynamoClusterStatus {
-  const { cluster } = facts.observed;
-  const judgements = judge(facts);
+export function buildClusterStatus(summary: ClusterSummary): DynamoClusterStatus {
+  const { cluster } = summary.observed;
+  const conditions = evaluateConditions(summary);
   const { factor: n, readQuorum: r, writeQuorum: w } = cluster.spec.replication;
-  const { ring, nodes } = facts;
-  const reached = volumeSize(facts.observed);
+  const { ring, nodes } = summary;
+  const largestVolume = volumeSize(summary.observed);
   const versions = [...new Set(nodes.flatMap(({ report }) => report?.status.node.version ?? []))].sort();
   return {
     observedGeneration: cluster.metadata.generation,
-    phase: phaseOf(facts, judgements),
-    message: messageFor(facts, judgements),
+    phase: computePhase(summary, conditions),
+    message: selectMessage(summary, conditions),
     clusterId: ring?.clusterId ?? cluster.status?.clusterId ?? "",
     size: nodes.length,
     readyNodes: nodes.filter((node) => node.isReady && isServing(node)).length,
-    selector: selectorText(cluster),
+    selector: formatSelector(cluster),
     quorum: `${n}/${r}/${w}`,
     version: versions.join(","),
-    ...(reached === undefined ? {} : { volumeSize: reached }),
+    ...(largestVolume === undefined ? {} : { volumeSize: largestVolume }),
     endpoint: clientEndpoint(cluster),
     ring: { epoch: ring?.epoch ?? 0, hash: ring?.hash ?? "", members: ring?.members.length ?? 0 },
-    ...backupStatus(facts.observed),
-    ...(facts.step.operation === undefined ? {} : { operation: facts.step.operation }),
-    nodes: nodes.map((node) => nodeStatus(node, facts)),
-    conditions: judgements.map((judgement) => conditionOf(judgement, facts)),
+    ...backupStatus(summary.observed),
+    ...(summary.step.operation === undefined ? {} : { operation: summary.step.operation }),
+    nodes: nodes.map((node) => nodeStatus(node, summary)),
+    conditions: conditions.map((condition) => toClusterCondition(condition, summary)),
   };
 }
 
-function backupStatus({ backups = [] }: Facts["observed"]): Pick<DynamoClusterStatus, "backup"> {
+function backupStatus({ backups = [] }: ClusterSummary["observed"]): Pick<DynamoClusterStatus, "backup"> {
   const latest = backups.find(({ summary }) => summary !== undefined);
   if (latest?.summary === undefined) return {};
   const { id, complete, keys, bytes } = latest.summary;
-  return { backup: { last: latest.ended, id, complete, keys, bytes } };
+  return { backup: { completionTime: latest.finishedAt, id, complete, keys, bytes } };
 }
 
 export type Phase =
   | "Pending"
-  | "Forming"
+  | "Bootstrapping"
   | "Restoring"
   | "Starting"
   | "Ready"
@@ -58,51 +63,63 @@ export type Phase =
   | "Paused";
 
 /** Reduces the conditions to one word for `kubectl get`. */
-function phaseOf(facts: Facts, judgements: readonly Judgement[]): Phase {
-  const holds = (type: Judgement["type"]): boolean =>
-    judgements.some((judgement) => judgement.type === type && judgement.status === "True");
-  const isFormed = facts.ring !== undefined || wasFormed(facts.observed);
-  if (isFormed && facts.observed.isBlind === true) return "Degraded";
+function computePhase(summary: ClusterSummary, conditions: readonly ConditionResult[]): Phase {
+  const isTrue = (type: ConditionResult["type"]): boolean =>
+    conditions.some((condition) => condition.type === type && condition.status === "True");
+  const isBootstrapped = summary.ring !== undefined || wasBootstrapped(summary.observed);
+  if (isBootstrapped && summary.observed.lacksCredentials === true) return "Degraded";
   // Problems take precedence, so that a pause or a rollout cannot hide them.
-  if (isFormed && !holds("Available")) return isJustFormed(facts.observed) ? "Starting" : "Unavailable";
-  if (isFormed && (holds("Degraded") || judgements.some(isAtRisk) || isTold(facts.failure)))
+  if (isBootstrapped && !isTrue("Available"))
+    return isJustBootstrapped(summary.observed) ? "Starting" : "Unavailable";
+  if (
+    isBootstrapped &&
+    (isTrue("Degraded") || conditions.some(isAtRisk) || isPersistentFailure(summary.failure))
+  )
     return "Degraded";
-  if (facts.paused) return "Paused";
+  if (summary.paused) return "Paused";
   // Based on pods rather than responses, so that one missed response does not revert the phase to Pending.
-  if (!isFormed) return facts.nodes.length > 0 && facts.nodes.every(isRunning) ? "Forming" : "Pending";
-  if (facts.observed.isHeld) return "Restoring";
-  if (facts.outdated.length > 0 || facts.nodes.some(({ isTerminating }) => isTerminating)) return "Updating";
-  if (holds("Ready")) return "Ready";
-  if (!holds("Scaled")) return "Scaling";
-  return facts.nodes.some((node) => !node.isReady || !isServing(node)) ? "Starting" : "Updating";
+  if (!isBootstrapped)
+    return summary.nodes.length > 0 && summary.nodes.every(isRunning) ? "Bootstrapping" : "Pending";
+  if (summary.observed.areClientsBlocked) return "Restoring";
+  if (summary.outdated.length > 0 || summary.nodes.some(({ isTerminating }) => isTerminating))
+    return "Updating";
+  if (isTrue("Ready")) return "Ready";
+  if (!isTrue("Scaled")) return "Scaling";
+  return summary.nodes.some((node) => !node.isReady || !isServing(node)) ? "Starting" : "Updating";
 }
 
 /** Whether something is still intact but would be lost by the next restart or deletion. */
-function isAtRisk({ type, status }: Judgement): boolean {
+function isAtRisk({ type, status }: ConditionResult): boolean {
   return (type === "VolumesRetained" || type === "SecretRetained") && status === "False";
 }
 
-function messageFor({ outdated, sizeObstacle, failure }: Facts, judgements: readonly Judgement[]): string {
-  const progressing = judgements.find(({ type, status }) => type === "Progressing" && status === "True");
-  if (isTold(failure)) return failure.message;
+function selectMessage(
+  { outdated, scaleBlocker, failure }: ClusterSummary,
+  conditions: readonly ConditionResult[],
+): string {
+  const progressing = conditions.find(({ type, status }) => type === "Progressing" && status === "True");
+  if (isPersistentFailure(failure)) return failure.message;
   // One node is always down during a rollout, so what the rollout is waiting for is more informative.
   if (outdated.length > 0 && progressing !== undefined) return progressing.message;
-  const worth =
-    judgements.find(({ type, status }) => type === "Degraded" && status === "True") ??
-    judgements.find(isAtRisk);
+  const problem =
+    conditions.find(({ type, status }) => type === "Degraded" && status === "True") ??
+    conditions.find(isAtRisk);
   // A required action takes precedence over what the operator is waiting for.
-  return (worth ?? sizeObstacle ?? progressing ?? judgements[0]!).message;
+  return (problem ?? scaleBlocker ?? progressing ?? conditions[0]!).message;
 }
 
-function nodeStatus(node: Facts["nodes"][number], { memberPods, outdated }: Facts): NodeStatus {
-  const { pod, report, object, isReady, silence } = node;
+function nodeStatus(
+  node: ClusterSummary["nodes"][number],
+  { memberPods, outdated }: ClusterSummary,
+): NodeStatus {
+  const { pod, report, object, isReady, noReportReason } = node;
   const id = report?.status.node.id;
   return {
     pod,
     ...(id === undefined ? {} : { id }),
     zone: object?.metadata?.labels?.[ZONE_LABEL] ?? "",
     ...(object?.spec?.nodeName === undefined ? {} : { host: object.spec.nodeName }),
-    state: report?.status.state ?? silence,
+    state: report?.status.state ?? noReportReason,
     ready: isReady,
     member: memberPods.has(pod),
     ...(report === undefined
@@ -112,10 +129,10 @@ function nodeStatus(node: Facts["nodes"][number], { memberPods, outdated }: Fact
   };
 }
 
-function conditionOf(judgement: Judgement, { observed }: Facts): ClusterCondition {
-  const { type, status, reason, message } = judgement;
-  const before = observed.cluster.status?.conditions?.find((condition) => condition.type === type);
-  const lastTransitionTime = before?.status === status ? before.lastTransitionTime : observed.now;
+function toClusterCondition(result: ConditionResult, { observed }: ClusterSummary): ClusterCondition {
+  const { type, status, reason, message } = result;
+  const previous = observed.cluster.status?.conditions?.find((condition) => condition.type === type);
+  const lastTransitionTime = previous?.status === status ? previous.lastTransitionTime : observed.now;
   return {
     type,
     status,

@@ -1,17 +1,22 @@
 import type { ClusterCondition } from "../api/v1alpha1/cluster.ts";
-import { wasFormed } from "../observe/members.ts";
-import { type NodeView, type OpenPod, whyUnwell } from "../observe/state.ts";
+import { wasBootstrapped } from "../observe/members.ts";
+import { type NodeView, type ActivePod, describeUnhealthy } from "../observe/state.ts";
 import { hasSingleReplica } from "../plan/data-safety.ts";
-import { firstRestoreStep } from "../plan/next-step.ts";
+import { initialRestoreStep } from "../plan/next-step.ts";
 import { backupJobName } from "../resources/metadata.ts";
-import { type Facts, isJustFormed, isServing, isStarting, quorumState } from "./facts.ts";
+import {
+  type ClusterSummary,
+  isJustBootstrapped,
+  isServing,
+  isStarting,
+  quorumState,
+} from "./cluster-summary.ts";
 
 /**
  * Evaluates a cluster's conditions, each as a pure function of the same summary. Reasons are
  * machine-readable; messages state the problem and then the fix. docs/reference/operator.md documents every
  * condition and reason.
  */
-
 
 export type ConditionType =
   | "Ready"
@@ -32,59 +37,61 @@ export type ConditionType =
   | "BackedUp"
   | "Restored";
 
-export interface Judgement {
+export interface ConditionResult {
   readonly type: ConditionType;
   readonly status: ClusterCondition["status"];
   readonly reason: string;
   readonly message: string;
 }
 
-export function judge(facts: Facts): readonly Judgement[] {
+export function evaluateConditions(summary: ClusterSummary): readonly ConditionResult[] {
   const all = [
-    available(facts),
-    progressing(facts),
-    degraded(facts),
-    ringFormed(facts),
-    volumesKept(facts),
-    secretKept(facts),
-    volumesResized(facts),
-    sizeAsAsked(facts),
-    zonesUnbalanced(facts),
-    quorumsOverlap(facts),
-    requiresUpdate(facts),
-    paused(facts),
-    reconciled(facts),
-    secured(facts),
-    ...(facts.observed.cluster.spec.backup === undefined ? [] : [backedUp(facts)]),
-    ...(facts.observed.cluster.spec.restoreFrom === undefined ? [] : [restored(facts)]),
+    available(summary),
+    progressing(summary),
+    degraded(summary),
+    bootstrapped(summary),
+    volumesRetained(summary),
+    secretRetained(summary),
+    volumesResized(summary),
+    scaled(summary),
+    zonesUnbalanced(summary),
+    quorumsOverlap(summary),
+    requiresUpdate(summary),
+    paused(summary),
+    reconciled(summary),
+    secured(summary),
+    ...(summary.observed.cluster.spec.backup === undefined ? [] : [backedUp(summary)]),
+    ...(summary.observed.cluster.spec.restoreFrom === undefined ? [] : [restored(summary)]),
   ];
-  const seen = all.map((judgement) => (isUnknown(judgement, facts) ? unseen(judgement) : judgement));
-  return [ready(facts, seen), ...seen];
+  const masked = all.map((condition) => (isUnknown(condition, summary) ? toUnknown(condition) : condition));
+  return [ready(summary, masked), ...masked];
 }
 
 /** Conditions that depend on reports from the nodes. */
-const SAID_BY_NODES: readonly ConditionType[] = ["Available", "Degraded", "Scaled"];
+const NODE_REPORTED_CONDITIONS: readonly ConditionType[] = ["Available", "Degraded", "Scaled"];
 
 /**
  * A bootstrapped cluster may well be healthy while the operator cannot query it, so report Unknown, not a
  * failure.
  */
-function isUnknown({ type }: Judgement, { observed }: Facts): boolean {
-  return observed.isBlind === true && wasFormed(observed) && SAID_BY_NODES.includes(type);
+function isUnknown({ type }: ConditionResult, { observed }: ClusterSummary): boolean {
+  return (
+    observed.lacksCredentials === true && wasBootstrapped(observed) && NODE_REPORTED_CONDITIONS.includes(type)
+  );
 }
 
-function unseen({ type }: Judgement): Judgement {
-  const message = "the operator cannot ask the nodes, because it cannot read the cluster's Secrets";
-  return { type, status: "Unknown", reason: NOT_ASKED, message };
+function toUnknown({ type }: ConditionResult): ConditionResult {
+  const message = "the operator cannot query the nodes because it cannot read the cluster's Secrets";
+  return { type, status: "Unknown", reason: NODES_NOT_QUERIED, message };
 }
 
-const NOT_ASKED = "NodesNotQueried";
+const NODES_NOT_QUERIED = "NodesNotQueried";
 
-function isFailure({ type, status }: Judgement): boolean {
+function isFailure({ type, status }: ConditionResult): boolean {
   return type === "Reconciled" && status === "False";
 }
 
-const MUST_HOLD: readonly ConditionType[] = [
+const REQUIRED_FOR_READY: readonly ConditionType[] = [
   "Available",
   "Scaled",
   "Reconciled",
@@ -95,85 +102,91 @@ const MUST_HOLD: readonly ConditionType[] = [
 ];
 
 /** True when the cluster fully matches its spec. `kubectl wait --for=condition=Ready` relies on this. */
-function ready(facts: Facts, others: readonly Judgement[]): Judgement {
-  const unready = facts.serving.find((node) => !node.isReady || !isServing(node));
-  if (facts.ring === undefined && !wasFormed(facts.observed))
+function ready(summary: ClusterSummary, others: readonly ConditionResult[]): ConditionResult {
+  const unready = summary.serving.find((node) => !node.isReady || !isServing(node));
+  if (summary.ring === undefined && !wasBootstrapped(summary.observed))
     return no("Ready", "NoRing", messageOf(others, "Bootstrapped"));
-  const unknown = others.find(({ reason }) => reason === NOT_ASKED);
+  const unknown = others.find(({ reason }) => reason === NODES_NOT_QUERIED);
   if (unknown !== undefined) {
     const { reason, message } = others.find(isFailure) ?? unknown;
     return no("Ready", reason, message);
   }
   if (unready !== undefined) {
-    return no("Ready", "NodesNotReady", `${unready.pod}: ${whyUnwell(unready)}`);
+    return no("Ready", "NodesNotReady", `${unready.pod}: ${describeUnhealthy(unready)}`);
   }
   const blocking = others.find(
     ({ type, status }) =>
-      (MUST_HOLD.includes(type) && status === "False") || (type === "Degraded" && status === "True"),
+      (REQUIRED_FOR_READY.includes(type) && status === "False") || (type === "Degraded" && status === "True"),
   );
   if (blocking !== undefined) return no("Ready", blocking.reason, blocking.message);
   // `kubectl wait` must wait for this generation's access settings, but users added later do not affect
   // readiness.
-  const users = usersUnset(facts.observed);
-  if (users !== undefined && !wasReady(facts.observed)) return { ...users, type: "Ready" };
-  const { outdated, nodes } = facts;
+  const users = usersNotSynced(summary.observed);
+  if (users !== undefined && !wasReady(summary.observed)) return { ...users, type: "Ready" };
+  const { outdated, nodes } = summary;
   if (outdated.length > 0) {
-    const how = facts.paused ? "but the operator is paused" : "one at a time";
-    const message = `${outdated.length} of ${nodes.length} pods must be replaced, ${how}`;
-    return no("Ready", facts.paused ? "Paused" : "RollingUpdate", message);
+    const qualifier = summary.paused ? "but the operator is paused" : "one at a time";
+    const message = `${outdated.length} of ${nodes.length} pods must be restarted, ${qualifier}`;
+    return no("Ready", summary.paused ? "Paused" : "RollingUpdate", message);
   }
-  return yes("Ready", "AllNodesReady", `all ${facts.nodes.length} nodes serve`);
+  return yes("Ready", "AllNodesReady", `all ${summary.nodes.length} nodes are serving`);
 }
 
-function wasReady({ cluster: { status, metadata } }: Facts["observed"]): boolean {
+function wasReady({ cluster: { status, metadata } }: ClusterSummary["observed"]): boolean {
   if (status?.observedGeneration !== metadata.generation) return false;
-  return status.conditions?.some(({ type, status: is }) => type === "Ready" && is === "True") === true;
+  return status.conditions?.some(({ type, status: value }) => type === "Ready" && value === "True") === true;
 }
 
-function available(facts: Facts): Judgement {
-  const { ring, observed, nodes } = facts;
-  const silent = nodes.filter(({ report }) => report === undefined);
+function available(summary: ClusterSummary): ConditionResult {
+  const { ring, observed, nodes } = summary;
+  const unresponsive = nodes.filter(({ report }) => report === undefined);
   if (ring === undefined) {
-    if (!wasFormed(observed)) return no("Available", "NoRing", "the cluster has no ring yet");
-    return no("Available", "QuorumLost", `no node that has the ring answers${firstOf(silent)}`);
+    if (!wasBootstrapped(observed)) return no("Available", "NoRing", "the cluster has no ring yet");
+    return no(
+      "Available",
+      "QuorumLost",
+      `no node that has the ring is responding${describeFirst(unresponsive)}`,
+    );
   }
-  const { held, partitionsWithout, serving } = quorumState(facts);
-  const servingNow = `${serving} of ${ring.members.length} nodes can serve`;
-  if (held) return yes("Available", "QuorumAvailable", `every key can be read and written: ${servingNow}`);
-  if (isJustFormed(observed)) return no("Available", "NodesStarting", `the first ring is new: ${servingNow}`);
-  const lost =
-    partitionsWithout === 0
+  const { hasQuorum, unreadablePartitions, serving } = quorumState(summary);
+  const servingText = `${serving} of ${ring.members.length} nodes are serving`;
+  if (hasQuorum)
+    return yes("Available", "QuorumAvailable", `every key can be read and written: ${servingText}`);
+  if (isJustBootstrapped(observed))
+    return no("Available", "NodesStarting", `the ring was just bootstrapped: ${servingText}`);
+  const impact =
+    unreadablePartitions === 0
       ? "writes fail"
-      : `reads fail in ${partitionsWithout} of ${ring.parameters.partitions} partitions`;
-  const absent = facts.serving.filter((node) => !isServing(node));
-  return no("Available", "QuorumLost", `${lost}: only ${servingNow}${firstOf(absent)}`);
+      : `reads fail in ${unreadablePartitions} of ${ring.parameters.partitions} partitions`;
+  const absent = summary.serving.filter((node) => !isServing(node));
+  return no("Available", "QuorumLost", `${impact}: only ${servingText}${describeFirst(absent)}`);
 }
 
 /**
  * A sentence about the first of these nodes, as the place to start investigating. Empty if there are none.
  */
-function firstOf([first]: readonly NodeView[]): string {
-  return first === undefined ? "" : `. ${first.pod}: ${whyUnwell(first)}`;
+function describeFirst([first]: readonly NodeView[]): string {
+  return first === undefined ? "" : `. ${first.pod}: ${describeUnhealthy(first)}`;
 }
 
-function progressing({ step: { kind, reason, message } }: Facts): Judgement {
+function progressing({ step: { kind, reason, message } }: ClusterSummary): ConditionResult {
   return { type: "Progressing", status: kind === "none" ? "False" : "True", reason, message };
 }
 
-function degraded(facts: Facts): Judgement {
-  if (facts.conflict !== undefined) return yes("Degraded", "RingConflict", facts.conflict);
-  if (facts.step.reason === "DecisionRequired")
-    return yes("Degraded", "DecisionRequired", facts.step.message);
-  if (facts.ring === undefined && !wasFormed(facts.observed))
+function degraded(summary: ClusterSummary): ConditionResult {
+  if (summary.conflict !== undefined) return yes("Degraded", "RingConflict", summary.conflict);
+  if (summary.step.reason === "DecisionRequired")
+    return yes("Degraded", "DecisionRequired", summary.step.message);
+  if (summary.ring === undefined && !wasBootstrapped(summary.observed))
     return no("Degraded", "NotBootstrapped", "the cluster has no ring yet");
-  const absent = facts.serving.filter((node) => !isServing(node));
-  const impaired = absent.filter((node) => !isStarting(node, facts.observed));
-  const missing = membersMissing(facts);
+  const absent = summary.serving.filter((node) => !isServing(node));
+  const impaired = absent.filter((node) => !isStarting(node, summary.observed));
+  const missing = membersMissing(summary);
   if (impaired.length === 0 && missing !== undefined) return yes("Degraded", "MembersMissing", missing);
   if (absent.length > 0 && impaired.length === 0)
     return no("Degraded", "NodesStarting", `starting: ${absent.map(({ pod }) => pod).join(", ")}`);
-  if (impaired.length === 0) return no("Degraded", "AllNodesReady", "all nodes serve");
-  const message = `${impaired.length} of ${facts.serving.length} nodes cannot serve${firstOf(impaired)}`;
+  if (impaired.length === 0) return no("Degraded", "AllNodesReady", "all nodes are serving");
+  const message = `${impaired.length} of ${summary.serving.length} nodes are not serving${describeFirst(impaired)}`;
   return yes("Degraded", "NodesDown", message);
 }
 
@@ -181,72 +194,84 @@ function degraded(facts: Facts): Judgement {
  * Reports members that have no known pod, even if all known nodes are serving. They are not reported during a
  * ring change, which may be replacing them.
  */
-function membersMissing({ ring, memberPods, step }: Facts): string | undefined {
+function membersMissing({ ring, memberPods, step }: ClusterSummary): string | undefined {
   if (ring === undefined || ring.change !== null) return undefined;
   const missing = ring.members.length - memberPods.size;
   if (missing <= 0) return undefined;
-  const remedy = ["NodeRejoining", "WaitingForNodes"].includes(step.reason)
+  const advice = ["NodeRejoining", "WaitingForNodes"].includes(step.reason)
     ? step.message
-    : "start them again. If a volume is lost for good, give the place to a new node with `dynamokv ring replace`";
-  return `${missing} of ${ring.members.length} members cannot be found: ${remedy}`;
+    : "restart them. If a volume is permanently lost, replace its member with a new node using " +
+      "`dynamokv ring replace`";
+  return `${missing} of ${ring.members.length} members cannot be found: ${advice}`;
 }
 
-function ringFormed({ ring, step, observed }: Facts): Judgement {
+function bootstrapped({ ring, step, observed }: ClusterSummary): ConditionResult {
   if (ring !== undefined) {
-    return yes("Bootstrapped", "Formed", `the ring has ${ring.members.length} members (epoch ${ring.epoch})`);
+    return yes(
+      "Bootstrapped",
+      "Bootstrapped",
+      `the ring has ${ring.members.length} members (epoch ${ring.epoch})`,
+    );
   }
-  if (wasFormed(observed)) return yes("Bootstrapped", "Formed", "no node that has the ring answers");
+  if (wasBootstrapped(observed))
+    return yes("Bootstrapped", "Bootstrapped", "no node that has the ring is responding");
   return no("Bootstrapped", "Waiting", step.message);
 }
 
-function volumesKept({ doomed, observed, ring }: Facts): Judgement {
-  if (doomed.length === 0) return yes("VolumesRetained", "Kept", "no volume will be deleted with its pod");
+function volumesRetained({ terminatingVolumes, observed, ring }: ClusterSummary): ConditionResult {
+  if (terminatingVolumes.length === 0)
+    return yes("VolumesRetained", "Retained", "no volume is pending deletion");
   const sets = observed.statefulSets.map(({ metadata }) => metadata!.name).join(" ");
   const isReplicated =
     ring === undefined ? observed.cluster.spec.replication.factor > 1 : !hasSingleReplica(ring);
-  const remedy = isReplicated
-    ? `Run \`kubectl rollout restart statefulset ${sets}\`. It gives one node after the other a new volume, and the others fill it`
-    : "There is no other copy, so copy the data to another cluster first";
-  const message = `the claims of ${doomed.join(", ")} were deleted, and each volume goes when its pod ends. Restart no pod by hand. ${remedy}`;
+  const advice = isReplicated
+    ? `Run \`kubectl rollout restart statefulset ${sets}\`, which gives the nodes new volumes one at a ` +
+      "time and recovers their data from the other nodes"
+    : "There is no other replica, so copy the data to another cluster first";
+  const message =
+    `the PVCs of ${terminatingVolumes.join(", ")} were deleted, and each volume will be deleted when its pod ` +
+    `terminates. Do not restart pods manually. ${advice}`;
   return no("VolumesRetained", "ClaimsDeleted", message);
 }
 
-function secretKept({ observed: { cluster, ownedSecret } }: Facts): Judgement {
+function secretRetained({ observed: { cluster, ownedSecret } }: ClusterSummary): ConditionResult {
   if (ownedSecret === undefined)
-    return yes("SecretRetained", "AsExpected", "the Secret lives as long as the volumes");
+    return yes("SecretRetained", "AsExpected", "the Secret has the same lifetime as the volumes");
   const { namespace, uid } = cluster.metadata;
-  const place = `/metadata/ownerReferences/${ownedSecret.owners.findIndex((owner) => owner.uid === uid)}`;
-  const patch = JSON.stringify([{ op: "remove", path: place }]);
-  const remedy = `kubectl -n ${namespace} patch secret ${ownedSecret.name} --type=json -p '${patch}'`;
-  const message = `the volumes are retained, but their Secret would be deleted with the cluster, because the policy was Delete before. Run \`${remedy}\``;
+  const pointer = `/metadata/ownerReferences/${ownedSecret.owners.findIndex((owner) => owner.uid === uid)}`;
+  const patch = JSON.stringify([{ op: "remove", path: pointer }]);
+  const patchCommand = `kubectl -n ${namespace} patch secret ${ownedSecret.name} --type=json -p '${patch}'`;
+  const message =
+    "the volumes are retained, but their Secret would be deleted with the cluster because reclaimPolicy " +
+    `used to be Delete. Run \`${patchCommand}\``;
   return no("SecretRetained", "OwnedByCluster", message);
 }
 
-function volumesResized({ growing, replaced, observed }: Facts): Judgement {
+function volumesResized({ expanding, recreatedSets, observed }: ClusterSummary): ConditionResult {
   const { size } = observed.cluster.spec.storage;
-  if (growing.length > 0) {
-    const message = `not ${size} yet: ${growing.join(", ")}. See \`kubectl describe pvc ${growing[0]}\``;
+  if (expanding.length > 0) {
+    const message = `not yet resized to ${size}: ${expanding.join(", ")}. See \`kubectl describe pvc ${expanding[0]}\``;
     return no("VolumesResized", "Resizing", message);
   }
-  if (replaced.length > 0) {
-    const message = `StatefulSet ${replaced.join(", ")} is replaced, so that new pods get ${size}, too`;
+  if (recreatedSets.length > 0) {
+    const message = `recreating StatefulSet ${recreatedSets.join(", ")} so that new pods also get ${size}`;
     return no("VolumesResized", "Resizing", message);
   }
-  return yes("VolumesResized", "AsExpected", "all volumes have the size that you asked for");
+  return yes("VolumesResized", "AsExpected", "all volumes have the requested size");
 }
 
-function sizeAsAsked({ observed, ring, nodes, sizeObstacle, step }: Facts): Judgement {
+function scaled({ observed, ring, nodes, scaleBlocker, step }: ClusterSummary): ConditionResult {
   const { size } = observed.cluster.spec;
-  if (sizeObstacle !== undefined) return no("Scaled", sizeObstacle.reason, sizeObstacle.message);
+  if (scaleBlocker !== undefined) return no("Scaled", scaleBlocker.reason, scaleBlocker.message);
   const members = ring?.members.length ?? nodes.length;
   const isSettled = ring === undefined || (ring.change === null && nodes.length === size);
   if (members === 0 || (members === size && isSettled)) return yes("Scaled", "AsExpected", `${size} nodes`);
-  const gap = members === size ? [] : [`the ring has ${members} members, and size asks for ${size}`];
-  return no("Scaled", "Changing", [...gap, step.message].join(": "));
+  const gap = members === size ? [] : [`the ring has ${members} members, but size is ${size}`];
+  return no("Scaled", "ScalingInProgress", [...gap, step.message].join(": "));
 }
 
 /** Informational: does not affect Ready. */
-function zonesUnbalanced({ observed, ring }: Facts): Judgement {
+function zonesUnbalanced({ observed, ring }: ClusterSummary): ConditionResult {
   const { zones } = observed.cluster.spec;
   if (zones === undefined || ring === undefined)
     return no("ZonesUnbalanced", "NoZones", "the spec has no zones, or there is no ring yet");
@@ -254,127 +279,153 @@ function zonesUnbalanced({ observed, ring }: Facts): Judgement {
   if (Math.min(...counts) === Math.max(...counts))
     return no("ZonesUnbalanced", "Balanced", `each zone has ${counts[0]} nodes`);
   const shares = zones.map((zone, index) => `${zone} ${counts[index]}`).join(", ");
-  const message = `the zones have different numbers of nodes: ${shares}. Nodes in smaller zones keep more data. To change that, set size to a multiple of ${zones.length}`;
+  const message =
+    `the zones have different numbers of nodes: ${shares}. Nodes in smaller zones store more data. To ` +
+    `balance them, set size to a multiple of ${zones.length}`;
   return yes("ZonesUnbalanced", "UnequalZones", message);
 }
 
 /** Informational: does not affect Ready. */
-function quorumsOverlap({ observed }: Facts): Judgement {
+function quorumsOverlap({ observed }: ClusterSummary): ConditionResult {
   const { factor: n, readQuorum: r, writeQuorum: w } = observed.cluster.spec.replication;
   if (r + w > n)
     return yes(
       "QuorumsOverlap",
       "Overlap",
-      `R + W = ${r + w} is more than N = ${n}, so a read sees the latest write`,
+      `R + W = ${r + w} is greater than N = ${n}, so a read sees the latest write`,
     );
-  const message = `R + W = ${r + w} is not more than N = ${n}, so a read may miss the latest write. If you do not want that, raise readQuorum or writeQuorum`;
+  const message =
+    `R + W = ${r + w} is not greater than N = ${n}, so a read may miss the latest write. To prevent ` +
+    "this, increase readQuorum or writeQuorum";
   return no("QuorumsOverlap", "ReadsMayBeStale", message);
 }
 
-function requiresUpdate({ observed }: Facts): Judgement {
-  if (observed.heldBack.length === 0)
-    return no("RequiresUpdate", "UpToDate", "the pods are as this operator makes them");
+function requiresUpdate({ observed }: ClusterSummary): ConditionResult {
+  if (observed.deferredUpdates.length === 0)
+    return no("RequiresUpdate", "UpToDate", "the pod template is up to date with this operator version");
   const message =
-    "this version of the operator makes different pods. They are replaced with the next change of the spec. To replace them now, set updatePolicy: Automatic";
+    "this operator version generates a different pod template, which will be rolled out with the next " +
+    "spec change. To roll it out now, set updatePolicy: Automatic";
   return yes("RequiresUpdate", "OperatorChanged", message);
 }
 
-function paused({ paused: isPaused, step }: Facts): Judgement {
-  if (isPaused) return yes("Paused", "Asked", step.message);
+function paused({ paused: isPaused, step }: ClusterSummary): ConditionResult {
+  if (isPaused) return yes("Paused", "Requested", step.message);
   return no("Paused", "NotRequested", "the operator is not paused");
 }
 
-function reconciled({ failure }: Facts): Judgement {
-  if (failure === undefined) return yes("Reconciled", "Applied", "the spec is applied");
+function reconciled({ failure }: ClusterSummary): ConditionResult {
+  if (failure === undefined) return yes("Reconciled", "Applied", "the spec has been applied");
   return no("Reconciled", failure.reason, failure.message);
 }
 
 /** Informational: a cluster can be Ready without being Secured. */
-function secured({ observed }: Facts): Judgement {
+function secured({ observed }: ClusterSummary): ConditionResult {
   const { cluster, users } = observed;
   const { anonymous, plaintext } = cluster.spec.access;
-  if (users?.kind === "refused") return usersUnset(observed)!;
+  if (users?.kind === "failed") return usersNotSynced(observed)!;
   if (anonymous !== "none") {
-    const what = anonymous === "write" ? "read and write" : "read";
-    const remedy = "To close it, give the applications their Secrets, then set access.anonymous: none";
-    return no("Secured", "AnonymousAccess", `everyone who reaches the cluster can ${what} all keys. ${remedy}`);
+    const operations = anonymous === "write" ? "read and write" : "read";
+    const advice =
+      "To require authentication, give the applications their Secrets, then set access.anonymous: none";
+    return no(
+      "Secured",
+      "AnonymousAccess",
+      `anyone who can reach the cluster can ${operations} all keys. ${advice}`,
+    );
   }
   if (plaintext) {
     const message =
-      "port 8080 serves clients without TLS, so everyone on the way can read passwords and values";
+      "port 8080 serves clients without TLS, so anyone on the network path can read passwords and values";
     return no("Secured", "Plaintext", message);
   }
-  const before = cluster.status?.conditions?.find(({ type }) => type === "Secured");
-  if (users === undefined && before?.status === "False")
-    return no("Secured", "UsersPending", "the operator is paused or blocked, so access is as it was");
-  return usersUnset(observed) ?? yes("Secured", "Closed", "only users read and write, and only over TLS");
+  const previous = cluster.status?.conditions?.find(({ type }) => type === "Secured");
+  if (users === undefined && previous?.status === "False")
+    return no(
+      "Secured",
+      "UsersPending",
+      "the operator is paused or blocked, so the access settings have not been applied",
+    );
+  return (
+    usersNotSynced(observed) ??
+    yes("Secured", "AuthenticationRequired", "clients must authenticate and use TLS")
+  );
 }
 
-function usersUnset({ users }: Facts["observed"]): Judgement | undefined {
-  if (users?.kind === "refused")
-    return no("Secured", "UserSyncFailed", `the users are not as you asked: ${users.message}`);
+function usersNotSynced({ users }: ClusterSummary["observed"]): ConditionResult | undefined {
+  if (users?.kind === "failed")
+    return no("Secured", "UserSyncFailed", `failed to sync users: ${users.message}`);
   return users?.kind === "pending"
-    ? no("Secured", "UsersPending", "the nodes learn of the users")
+    ? no("Secured", "UsersPending", "user changes are propagating to the nodes")
     : undefined;
 }
 
 /** Does not affect Ready, because a cluster serves without backups. */
-function backedUp({ observed }: Facts): Judgement {
-  const { backups: [latest] = [], backupRefusal, backupPodRefusal, openBackup, cluster } = observed;
-  if (backupRefusal !== undefined)
-    return no("BackedUp", "Refused", `the API server refuses what spec.backup asks for: ${backupRefusal}`);
-  if (backupPodRefusal !== undefined)
-    return no("BackedUp", "Stuck", `the API server refuses the pod of the backup: ${backupPodRefusal}`);
-  if (openBackup !== undefined && isStuck(openBackup, observed))
+function backedUp({ observed }: ClusterSummary): ConditionResult {
+  const { backups: [latest] = [], cronJobError, backupPodError, activeBackup, cluster } = observed;
+  if (cronJobError !== undefined)
     return no(
       "BackedUp",
-      "Stuck",
-      `the backup that began at ${openBackup.since} has not ended. ${openBackup.pod}: ${openBackup.trouble ?? "it still runs, and its log says more"}. No other one begins before it ends`,
+      "CronJobRejected",
+      `the API server rejected the CronJob for spec.backup: ${cronJobError}`,
     );
-  if (latest === undefined && openBackup !== undefined)
+  if (backupPodError !== undefined)
+    return no("BackedUp", "Stalled", `the API server rejected the backup pod: ${backupPodError}`);
+  if (activeBackup !== undefined && isStalled(activeBackup, observed))
+    return no(
+      "BackedUp",
+      "Stalled",
+      `the backup that started at ${activeBackup.since} has not finished. ${activeBackup.pod}: ` +
+        `${activeBackup.problem ?? "it is still running; check its log"}. No other backup can start until ` +
+        "it finishes",
+    );
+  if (latest === undefined && activeBackup !== undefined)
     return {
       type: "BackedUp",
       status: "Unknown",
       reason: "Running",
-      message: `the first backup runs since ${openBackup.since}`,
+      message: `the first backup has been running since ${activeBackup.since}`,
     };
   if (latest === undefined) {
-    const now = `kubectl -n ${cluster.metadata.namespace} create job backup-now --from=cronjob/${backupJobName(cluster)}`;
-    const message = `no backup has ended yet. To make one now, run \`${now}\``;
+    const createJobCommand = `kubectl -n ${cluster.metadata.namespace} create job backup-now --from=cronjob/${backupJobName(cluster)}`;
+    const message = `no backup has finished yet. To start one now, run \`${createJobCommand}\``;
     return { type: "BackedUp", status: "Unknown", reason: "NoBackupYet", message };
   }
-  const { ended, pod, summary } = latest;
+  const { finishedAt, pod, summary } = latest;
   if (summary === undefined)
-    return no("BackedUp", "BackupFailed", `the backup of ${ended} failed in ${pod}: ${latest.message}`);
-  const { complete, keys, olderStay } = summary;
+    return no("BackedUp", "BackupFailed", `the backup in ${pod} failed at ${finishedAt}: ${latest.message}`);
+  const { complete, keys, pruneError } = summary;
   if (complete) {
-    const kept = olderStay === undefined ? "" : `. Older backups stay: ${olderStay}`;
-    return yes("BackedUp", "Complete", `${keys} keys at ${ended}${kept}`);
+    const pruneNote = pruneError === undefined ? "" : `. Failed to delete older backups: ${pruneError}`;
+    return yes("BackedUp", "Complete", `backed up ${keys} keys at ${finishedAt}${pruneNote}`);
   }
-  const message = `the backup of ${ended} may lack writes that were acknowledged: ${summary.doubts.join(", ")}`;
+  const message = `the backup that finished at ${finishedAt} may be missing acknowledged writes: ${summary.warnings.join(", ")}`;
   return no("BackedUp", "Incomplete", message);
 }
 
 /** A backup is stalled if its pod has been unable to start for two minutes, or has been running for a day. */
-function isStuck({ since, trouble }: OpenPod, { yesterday, recently }: Facts["observed"]): boolean {
-  return since <= (trouble === undefined ? yesterday : recently);
+function isStalled(
+  { since, problem }: ActivePod,
+  { yesterday, recentCutoff }: ClusterSummary["observed"],
+): boolean {
+  return since <= (problem === undefined ? yesterday : recentCutoff);
 }
 
-function restored({ observed, nodes }: Facts): Judgement {
-  if (!observed.isHeld) return yes("Restored", "ClientsAdmitted", "clients are admitted");
-  const step = firstRestoreStep(observed, nodes);
+function restored({ observed, nodes }: ClusterSummary): ConditionResult {
+  if (!observed.areClientsBlocked) return yes("Restored", "ClientsAdmitted", "clients are admitted");
+  const step = initialRestoreStep(observed, nodes);
   if (step?.reason === "RestoreFailed") return no("Restored", step.reason, step.message);
-  return no("Restored", "Restoring", step?.message ?? "the restore begins when the first ring is formed");
+  return no("Restored", "Restoring", step?.message ?? "the restore will start once the ring is bootstrapped");
 }
 
-function messageOf(judgements: readonly Judgement[], type: ConditionType): string {
-  return judgements.find((judgement) => judgement.type === type)?.message ?? "";
+function messageOf(conditions: readonly ConditionResult[], type: ConditionType): string {
+  return conditions.find((condition) => condition.type === type)?.message ?? "";
 }
 
-function yes(type: ConditionType, reason: string, message: string): Judgement {
+function yes(type: ConditionType, reason: string, message: string): ConditionResult {
   return { type, status: "True", reason, message };
 }
 
-function no(type: ConditionType, reason: string, message: string): Judgement {
+function no(type: ConditionType, reason: string, message: string): ConditionResult {
   return { type, status: "False", reason, message };
 }

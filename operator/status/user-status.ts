@@ -15,7 +15,7 @@ export interface UserResult {
 }
 
 /** `now` is an RFC 3339 timestamp. */
-export function userStatus(
+export function buildUserStatus(
   { metadata, status }: DynamoUser,
   { reason, message }: UserResult,
   now: string,
@@ -23,8 +23,8 @@ export function userStatus(
   const isReady = reason === "Applied";
   // Keep the binding while a permission change propagates.
   const isBound = isReady || (reason === "Pending" && status?.binding !== undefined);
-  const before = status?.conditions?.find(({ type }) => type === "Ready");
-  const is = isReady ? "True" : "False";
+  const previous = status?.conditions?.find(({ type }) => type === "Ready");
+  const readyStatus = isReady ? "True" : "False";
   return {
     observedGeneration: metadata.generation,
     username: `${metadata.name}.${metadata.namespace}`,
@@ -32,10 +32,10 @@ export function userStatus(
     conditions: [
       {
         type: "Ready",
-        status: is,
+        status: readyStatus,
         reason,
         message,
-        lastTransitionTime: before?.status === is ? before.lastTransitionTime : now,
+        lastTransitionTime: previous?.status === readyStatus ? previous.lastTransitionTime : now,
         observedGeneration: metadata.generation,
       },
     ],

@@ -16,7 +16,7 @@ export interface AlertCase {
   readonly quiet: readonly Series[];
 }
 
-function finding(code: string, instance: string, node = ""): string {
+function healthIssue(code: string, instance: string, node = ""): string {
   return `dynamokv_health_issue{code="${code}",cluster="c",instance="${instance}",node="${node}"}`;
 }
 
@@ -35,19 +35,23 @@ const THREE_MEMBERS = {
  * Fires if two of three nodes report the issue. Stays quiet if only one does, because that node is the
  * isolated one.
  */
-function foundByMost(code: string): AlertCase {
-  const one = { ...THREE_MEMBERS, [finding(code, "a", "b")]: "1x200", [finding(code, "a", "c")]: "1x200" };
-  return { fires: [{ ...one, [finding(code, "b")]: "1x200" }], quiet: [one] };
+function reportedByMajority(code: string): AlertCase {
+  const minority = {
+    ...THREE_MEMBERS,
+    [healthIssue(code, "a", "b")]: "1x200",
+    [healthIssue(code, "a", "c")]: "1x200",
+  };
+  return { fires: [{ ...minority, [healthIssue(code, "b")]: "1x200" }], quiet: [minority] };
 }
 
 /** Fires if the issue persists. Stays quiet if it clears after a few minutes. */
-function lasting(code: string): AlertCase {
-  const found = finding(code, "a", "b");
-  return { fires: [{ [found]: "1x200" }], quiet: [{ [found]: "1x20 _x180" }] };
+function persistentIssue(code: string): AlertCase {
+  const series = healthIssue(code, "a", "b");
+  return { fires: [{ [series]: "1x200" }], quiet: [{ [series]: "1x20 _x180" }] };
 }
 
 /** Fires if the counter appears or increases. Stays quiet if its last increase was long ago. */
-function counted(series: string): AlertCase {
+function counterIncrease(series: string): AlertCase {
   return {
     fires: [{ [series]: "_x140 1x60" }, { [series]: "1x140 2x60" }],
     quiet: [{ [series]: "0x10 5x190" }],
@@ -72,34 +76,34 @@ export const ALERT_CASES: Readonly<Record<string, AlertCase>> = {
   },
   quorum_lost: {
     fires: [
-      ...foundByMost("quorum_lost").fires,
+      ...reportedByMajority("quorum_lost").fires,
       // All nodes are down, so only the operator can report it.
       { [condition("Available")]: "0x200", [condition("Bootstrapped")]: "1x200" },
     ],
     quiet: [
-      ...foundByMost("quorum_lost").quiet,
+      ...reportedByMajority("quorum_lost").quiet,
       { [condition("Available")]: "0x200", [condition("Bootstrapped")]: "0x200" },
       { [condition("Available")]: "1x200", [condition("Bootstrapped")]: "1x200" },
     ],
   },
-  write_quorum_lost: foundByMost("write_quorum_lost"),
+  write_quorum_lost: reportedByMajority("write_quorum_lost"),
   request_errors: {
     fires: [
       {
-        'dynamokv_redis_commands_total{cluster="c",outcome="ok"}': "0+98x200",
-        'dynamokv_redis_commands_total{cluster="c",outcome="loading"}': "0+2x200",
+        'dynamokv_redis_commands_total{cluster="c",result="ok"}': "0+98x200",
+        'dynamokv_redis_commands_total{cluster="c",result="loading"}': "0+2x200",
       },
       { [REQUESTS]: "0+98x200", 'dynamokv_http_requests_total{cluster="c",status="503"}': "0+2x200" },
     ],
     quiet: [
       {
-        'dynamokv_redis_commands_total{cluster="c",outcome="ok"}': "0+98x200",
-        'dynamokv_redis_commands_total{cluster="c",outcome="noperm"}': "0+2x200",
+        'dynamokv_redis_commands_total{cluster="c",result="ok"}': "0+98x200",
+        'dynamokv_redis_commands_total{cluster="c",result="noperm"}': "0+2x200",
       },
       { [REQUESTS]: "0+998x200", 'dynamokv_http_requests_total{cluster="c",status="503"}': "0+2x200" },
     ],
   },
-  data_lost: counted('dynamokv_anti_entropy_corrupt_rows_total{instance="a",result="lost"}'),
+  data_lost: counterIncrease('dynamokv_anti_entropy_corrupt_rows_total{instance="a",result="lost"}'),
   hints_rejected: {
     fires: [{ 'dynamokv_handoff_hints_rejected_total{instance="a"}': "0x140 7x60" }],
     quiet: [{ 'dynamokv_handoff_hints_rejected_total{instance="a"}': "0x10 7x190" }],
@@ -109,19 +113,19 @@ export const ALERT_CASES: Readonly<Record<string, AlertCase>> = {
     fires: [
       {
         ...THREE_MEMBERS,
-        [finding("node_down", "a", "c")]: "1x200",
-        [finding("node_down", "b", "c")]: "1x200",
+        [healthIssue("node_down", "a", "c")]: "1x200",
+        [healthIssue("node_down", "b", "c")]: "1x200",
       },
     ],
     quiet: [
       {
         ...THREE_MEMBERS,
-        [finding("node_down", "a", "b")]: "1x200",
-        [finding("node_down", "a", "c")]: "1x200",
+        [healthIssue("node_down", "a", "b")]: "1x200",
+        [healthIssue("node_down", "a", "c")]: "1x200",
       },
     ],
   },
-  disk_full: lasting("disk_full"),
+  disk_full: persistentIssue("disk_full"),
   certificate_expiring: {
     fires: [{ dynamokv_certificate_expiry_timestamp_seconds: "1000000x200" }],
     // A recently issued certificate, and a node without TLS.
@@ -135,16 +139,16 @@ export const ALERT_CASES: Readonly<Record<string, AlertCase>> = {
     fires: [{ 'dynamokv_storage_free_bytes{instance="a"}': "1000-1x500" }],
     quiet: [{ 'dynamokv_storage_free_bytes{instance="a"}': "9000-1x500" }],
   },
-  data_corruption: counted('dynamokv_storage_corrupt_rows_total{instance="a",database="data"}'),
-  data_recovering: lasting("data_recovering"),
+  data_corruption: counterIncrease('dynamokv_storage_corrupt_rows_total{instance="a",database="data"}'),
+  data_recovering: persistentIssue("data_recovering"),
   gc_clock_conflict: {
-    fires: lasting("gc_clock_conflict").fires,
-    quiet: [{ [finding("gc_clock_conflict", "a", "b")]: "1x2 _x198" }],
+    fires: persistentIssue("gc_clock_conflict").fires,
+    quiet: [{ [healthIssue("gc_clock_conflict", "a", "b")]: "1x2 _x198" }],
   },
-  stale_data: lasting("stale_data"),
-  acl_unavailable: lasting("acl_unavailable"),
-  under_replicated: lasting("under_replicated"),
-  replicas_out_of_sync: lasting("replicas_out_of_sync"),
+  stale_data: persistentIssue("stale_data"),
+  acl_unavailable: persistentIssue("acl_unavailable"),
+  under_replicated: persistentIssue("under_replicated"),
+  replicas_out_of_sync: persistentIssue("replicas_out_of_sync"),
   rebalancing: {
     fires: [{ dynamokv_ring_change_blockers: "9x200" }],
     quiet: [{ dynamokv_ring_change_blockers: "900-1x200" }],

@@ -5,7 +5,7 @@
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect } from "chai";
-import { FINDING_LEVELS } from "../../common/api/findings.ts";
+import { ISSUE_SEVERITIES } from "../../common/api/health-issues.ts";
 import { ALERT_CASES } from "./alert-cases.ts";
 import { allMetrics } from "./all-metrics.ts";
 import { ALERTS, dashboardQueries } from "./chart-queries.ts";
@@ -17,50 +17,51 @@ const ADDED_LABELS = ["namespace", "cluster", "instance", "pod", "le"];
 describe("architecture: alerts", () => {
   const names = ALERTS.map(({ alert }) => alert);
 
-  it("there is one for each finding that is not normal", () => {
-    const findings = Object.entries(FINDING_LEVELS).filter(([, level]) => level !== "ok");
-    expect(names).to.include.members(findings.map(([code]) => code));
+  it("has an alert for every health issue whose severity is not ok", () => {
+    const issues = Object.entries(ISSUE_SEVERITIES).filter(([, level]) => level !== "ok");
+    expect(names).to.include.members(issues.map(([code]) => code));
   });
 
-  it("the runbook has a section for each finding and each alert, and no other", () => {
+  it("has exactly one runbook section for each health issue and each alert", () => {
     const runbook = readFileSync(join(projectRoot(), "docs/how-to/troubleshooting.md"), "utf8");
-    const codes = new Set([...Object.keys(FINDING_LEVELS), ...names]);
+    const codes = new Set([...Object.keys(ISSUE_SEVERITIES), ...names]);
     expect(runbook.match(/(?<=^### ).*/gm)).to.have.members([...codes]);
   });
 
-  it("rules and dashboard use only metrics and labels that exist", () => {
+  it("uses only existing metrics and labels in the rules and the dashboard", () => {
     const texts = [...ALERTS.map(({ expr }) => expr), ...dashboardQueries()];
-    expect(texts.flatMap(unknownNames)).to.deep.equal([]);
-    expect(unknownNames('dynamokv_node_redy{x="1"} + dynamokv_health_issue{kode="a", level=~"b"}')).to.deep.equal([
-      "dynamokv_node_redy",
-      "dynamokv_health_issue{kode}",
-    ]);
-    expect(unknownNames("sum by (peer, kode) (dynamokv_peer_state)")).to.deep.equal(["by (kode)"]);
+    expect(texts.flatMap(findUnknownNames)).to.deep.equal([]);
+    expect(
+      findUnknownNames('dynamokv_node_redy{x="1"} + dynamokv_health_issue{kode="a", severity=~"b"}'),
+    ).to.deep.equal(["dynamokv_node_redy", "dynamokv_health_issue{kode}"]);
+    expect(findUnknownNames("sum by (peer, kode) (dynamokv_peer_state)")).to.deep.equal(["by (kode)"]);
   });
 
-  it("each has a case in which it fires, and one in which it does not", () => {
+  it("has a firing and a non-firing test case for every alert", () => {
     expect(Object.keys(ALERT_CASES)).to.have.members(names);
   });
 });
 
 /** Returns the metrics in a query that do not exist, and the labels that their metric does not declare. */
-function unknownNames(query: string): string[] {
+function findUnknownNames(query: string): string[] {
   const metrics = new Map(allMetrics().map(({ name, labelNames }) => [name, labelNames]));
-  const inQuery = [...query.matchAll(/dynamokv_\w+?(?=(?:_bucket)?\b)/g)].flatMap(
+  const declaredLabels = [...query.matchAll(/dynamokv_\w+?(?=(?:_bucket)?\b)/g)].flatMap(
     ([name]) => metrics.get(name) ?? [],
   );
-  const grouped = [...query.matchAll(/\b(?:by|on) \(([^)]*)\)/g)].flatMap(([, labels]) =>
+  const groupingLabels = [...query.matchAll(/\b(?:by|on) \(([^)]*)\)/g)].flatMap(([, labels]) =>
     labels!.split(",").map((label) => label.trim()),
   );
   const unknownLabels = new Set(
-    grouped.filter((label) => label !== "" && !inQuery.includes(label) && !ADDED_LABELS.includes(label)),
+    groupingLabels.filter(
+      (label) => label !== "" && !declaredLabels.includes(label) && !ADDED_LABELS.includes(label),
+    ),
   );
   const unknownMetrics = [...query.matchAll(/\b(dynamokv_\w+?)(?:_bucket)?\b(?!_)(?:\{([^}]*)\})?/g)].flatMap(
     ([, name, selector = ""]) => {
       const labels = metrics.get(name!);
       if (labels === undefined) return [name!];
-      const used = [...selector.matchAll(/(\w+)\s*(?:=|!=|=~|!~)\s*"/g)].map(([, label]) => label!);
-      return used
+      const usedLabels = [...selector.matchAll(/(\w+)\s*(?:=|!=|=~|!~)\s*"/g)].map(([, label]) => label!);
+      return usedLabels
         .filter((label) => !labels.includes(label) && !ADDED_LABELS.includes(label))
         .map((label) => `${name}{${label}}`);
     },

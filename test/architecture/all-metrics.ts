@@ -2,8 +2,8 @@ import type { Registry } from "prom-client";
 import { createRegistry } from "../../common/metrics.ts";
 import { type GaugeDeps, registerGauges } from "../../node/telemetry/gauges.ts";
 import { TelemetryObserver } from "../../node/telemetry/observer.ts";
-import { httpEvents, redisEvents, UnservedAsks } from "../../node/telemetry/requests.ts";
-import { type HealthSources, metricsOf } from "../../operator/controller/health-server.ts";
+import { httpEvents, redisEvents, UnsupportedCommands } from "../../node/telemetry/requests.ts";
+import { type HealthSources, createOperatorMetrics } from "../../operator/controller/health-server.ts";
 
 export interface KnownMetric {
   readonly name: string;
@@ -14,7 +14,7 @@ export interface KnownMetric {
 
 /** Returns the metrics that the node and the operator declare in code. */
 export function allMetrics(): KnownMetric[] {
-  const registries = [nodeRegistry(), metricsOf({} as HealthSources)];
+  const registries = [nodeRegistry(), createOperatorMetrics({} as HealthSources)];
   return registries
     .flatMap((registry) => registry.getMetricsAsArray() as unknown as KnownMetric[])
     .filter(({ name }) => name.startsWith("dynamokv_"));
@@ -25,7 +25,7 @@ function nodeRegistry(): Registry {
   const log = (): void => undefined;
   new TelemetryObserver(registry, log);
   httpEvents(registry, log);
-  redisEvents(registry, log, new UnservedAsks());
+  redisEvents(registry, log, new UnsupportedCommands());
   registerGauges(registry, { version: "1.2.3" } as GaugeDeps);
   return registry;
 }

@@ -8,25 +8,25 @@ describe("architecture: documentation", () => {
   const files = projectFiles();
   const paths = files.map(({ path }) => path);
 
-  it("the project's documents, settings and lockfile are seen", () => {
+  it("finds the project's documents, configuration files and lockfile", () => {
     const known = ["README.md", "package.json", "package-lock.json", "Makefile", ".ci/run"];
     expect(known.filter((path) => !paths.includes(path))).to.deep.equal([]);
     expect(paths.filter((path) => path.startsWith("docs/")).length).to.be.greaterThan(3);
   });
 
-  it("every environment variable is documented, and every documented one is read", () => {
+  it("documents every environment variable, and only variables that the code reads", () => {
     expect(undocumentedVariables(files, Object.values(ENV))).to.deep.equal([]);
   });
 
-  it("links of documents lead to files and headings that exist", () => {
+  it("links only to files and headings that exist", () => {
     expect(danglingLinks(files)).to.deep.equal([]);
   });
 
-  it("source files that documents name exist", () => {
+  it("mentions only source files that exist", () => {
     expect(missingSources(files)).to.deep.equal([]);
   });
 
-  it("refuses a variable that only the code or only the document knows", () => {
+  it("reports a variable that appears only in the code or only in the documentation", () => {
     const code = sourceFile("node/config/env.ts", `read("DYNAMOKV_A"); read("DYNAMOKV_B");`);
     expect(
       undocumentedVariables(
@@ -34,14 +34,14 @@ describe("architecture: documentation", () => {
         ["DYNAMOKV_SET"],
       ),
     ).to.deep.equal([
-      "DYNAMOKV_A is explained neither in README.md nor in docs/",
-      "DYNAMOKV_SET is explained neither in README.md nor in docs/",
-      "DYNAMOKV_OLD is in the documents, but nothing reads it",
+      "DYNAMOKV_A is not documented in README.md or docs/",
+      "DYNAMOKV_SET is not documented in README.md or docs/",
+      "DYNAMOKV_OLD is documented but never read",
     ]);
     expect(undocumentedVariables([], [])).to.have.lengthOf(1);
   });
 
-  it("refuses a link to a missing file or heading, and no other", () => {
+  it("reports links to missing files or headings and accepts valid links", () => {
     const other = sourceFile("docs/API.md", "# Put, and get\n## `GET /v1/ring`\n## Twice\n## Twice\n");
     const good =
       "[a](docs/API.md) [b](docs/API.md#put-and-get) [c](docs/API.md#get-v1ring) [d](docs/) [e](#top)";
@@ -50,16 +50,16 @@ describe("architecture: documentation", () => {
     expect(danglingLinks([sourceFile("README.md", `# Top\n${good}\n${more}`), other])).to.deep.equal([]);
     const bad = sourceFile("docs/a.md", "[a](none.md)\n\n[b](API.md#none) ![c](d.png) [e](../)");
     expect(danglingLinks([bad, other])).to.deep.equal([
-      "docs/a.md:1: none.md: there is no docs/none.md",
+      "docs/a.md:1: none.md: docs/none.md does not exist",
       "docs/a.md:3: API.md#none: docs/API.md has no such heading",
-      "docs/a.md:3: d.png: there is no docs/d.png",
+      "docs/a.md:3: d.png: docs/d.png does not exist",
     ]);
   });
 
-  it("refuses the name of a source file that is gone, and no other", () => {
+  it("reports a mention of a source file only if the file does not exist", () => {
     const code = sourceFile("node/a/put.ts", "");
     const document = sourceFile("docs/a.md", "`node/a/put.ts`\n[put](../node/a/put.ts) `put.test.ts`");
-    expect(missingSources([code, document])).to.deep.equal(["docs/a.md:2: there is no put.test.ts"]);
+    expect(missingSources([code, document])).to.deep.equal(["docs/a.md:2: put.test.ts does not exist"]);
   });
 });
 
@@ -74,34 +74,32 @@ function sourceFile(path: string, text: string): SourceFile {
  * @param settingVariables variables whose names are derived from settings and so do not appear literally in
  * the code
  */
-function undocumentedVariables(files: readonly SourceFile[], ofSettings: readonly string[]): string[] {
+function undocumentedVariables(files: readonly SourceFile[], settingVariables: readonly string[]): string[] {
   const variable = /\bDYNAMOKV_[A-Z0-9_]*[A-Z0-9]\b/g;
-  const spelt = (wanted: (path: string) => boolean): Set<string> => {
-    const names = namesIn(
-      files.filter(({ path }) => wanted(path)),
+  const findVariables = (matchesPath: (path: string) => boolean): Set<string> => {
+    const names = findMatches(
+      files.filter(({ path }) => matchesPath(path)),
       variable,
     );
-    return new Set([...ofSettings, ...names]);
+    return new Set([...settingVariables, ...names]);
   };
-  const inCode = spelt((path) => /^(?:node\/config|common|client|cli)\/.*\.ts$/.test(path));
-  const everywhere = spelt((path) => !path.endsWith(".md"));
+  const inCode = findVariables((path) => /^(?:node\/config|common|client|cli)\/.*\.ts$/.test(path));
+  const everywhere = findVariables((path) => !path.endsWith(".md"));
   const documents = files.filter(
     ({ path }) => path === "README.md" || /^docs\/(?!.*decisions).+\.md$/.test(path),
   );
-  const inDocuments = namesIn(documents, variable);
+  const inDocuments = findMatches(documents, variable);
   if (inCode.size === 0) return ["no variable found in node/config, common, client and cli"];
   return [
-    ...difference(inCode, inDocuments).map(
-      (name) => `${name} is explained neither in README.md nor in docs/`,
-    ),
-    ...difference(inDocuments, everywhere).map((name) => `${name} is in the documents, but nothing reads it`),
+    ...difference(inCode, inDocuments).map((name) => `${name} is not documented in README.md or docs/`),
+    ...difference(inDocuments, everywhere).map((name) => `${name} is documented but never read`),
   ];
 }
 
 /** Finds Markdown links to files or headings that do not exist. External links are not checked. */
 function danglingLinks(files: readonly SourceFile[]): string[] {
   const byPath = new Map(files.map((file) => [file.path, file]));
-  const folders = new Set(files.flatMap(({ path }) => ancestors(path)));
+  const directories = new Set(files.flatMap(({ path }) => ancestors(path)));
   const links = /(?<!!)\[[^\]\n]*\]\(<?([^)\s>]+)>?(?:\s+"[^"]*")?\)|!\[[^\]\n]*\]\(([^)\s]+)\)/g;
   return files
     .filter(({ path }) => path.endsWith(".md"))
@@ -112,11 +110,13 @@ function danglingLinks(files: readonly SourceFile[]): string[] {
         const [name = "", heading] = link.split("#");
         const target =
           name === "" ? file.path : posix.join(posix.dirname(file.path), decodeURI(name)).replace(/\/$/, "");
-        const at = `${file.path}:${lineAt(file.text, match.index)}: ${link}`;
-        const found = byPath.get(target);
-        if (found === undefined) return folders.has(target) ? [] : [`${at}: there is no ${target}`];
-        if (heading === undefined || !target.endsWith(".md") || headings(found.text).has(heading)) return [];
-        return [`${at}: ${target} has no such heading`];
+        const location = `${file.path}:${lineAt(file.text, match.index)}: ${link}`;
+        const targetFile = byPath.get(target);
+        if (targetFile === undefined)
+          return directories.has(target) ? [] : [`${location}: ${target} does not exist`];
+        if (heading === undefined || !target.endsWith(".md") || listAnchors(targetFile.text).has(heading))
+          return [];
+        return [`${location}: ${target} has no such heading`];
       }),
     );
 }
@@ -126,14 +126,15 @@ function danglingLinks(files: readonly SourceFile[]): string[] {
  * directories.
  */
 function missingSources(files: readonly SourceFile[]): string[] {
-  const endings = new Set(files.flatMap(({ path }) => endingsOf(path)));
-  const named = /(?<![\w.*/@-])(?:\.{1,2}\/)*((?:[\w.-]+\/)*[\w-][\w.-]*\.(?:ts|c|cjs|lua|sh))(?![\w*-])/g;
+  const suffixes = new Set(files.flatMap(({ path }) => listPathSuffixes(path)));
+  const mentionPattern =
+    /(?<![\w.*/@-])(?:\.{1,2}\/)*((?:[\w.-]+\/)*[\w-][\w.-]*\.(?:ts|c|cjs|lua|sh))(?![\w*-])/g;
   return files
     .filter(({ path }) => path.endsWith(".md"))
     .flatMap(({ path, text }) =>
-      [...text.matchAll(named)]
-        .filter(([, name = ""]) => !endings.has(name))
-        .map((match) => `${path}:${lineAt(text, match.index)}: there is no ${match[1]}`),
+      [...text.matchAll(mentionPattern)]
+        .filter(([, name = ""]) => !suffixes.has(name))
+        .map((match) => `${path}:${lineAt(text, match.index)}: ${match[1]} does not exist`),
     );
 }
 
@@ -145,12 +146,12 @@ function lineAt(text: string, index: number): number {
  * Returns every suffix of the path that starts at a segment boundary, from the full path down to the file
  * name.
  */
-function endingsOf(path: string): string[] {
-  const parts = path.split("/");
-  return parts.map((_, index) => parts.slice(index).join("/"));
+function listPathSuffixes(path: string): string[] {
+  const segments = path.split("/");
+  return segments.map((_, index) => segments.slice(index).join("/"));
 }
 
-function namesIn(files: readonly SourceFile[], pattern: RegExp): Set<string> {
+function findMatches(files: readonly SourceFile[], pattern: RegExp): Set<string> {
   return new Set(files.flatMap(({ text }) => text.match(pattern) ?? []));
 }
 
@@ -159,8 +160,10 @@ function difference(left: ReadonlySet<string>, right: ReadonlySet<string>): stri
 }
 
 function ancestors(path: string): string[] {
-  const parts = path.split("/").slice(0, -1);
-  return ["", ...parts.map((_, index) => parts.slice(0, index + 1).join("/"))].map((folder) => folder || ".");
+  const segments = path.split("/").slice(0, -1);
+  return ["", ...segments.map((_, index) => segments.slice(0, index + 1).join("/"))].map(
+    (directory) => directory || ".",
+  );
 }
 
 /** Replaces fenced and inline code with spaces, so that offsets are preserved. */
@@ -172,7 +175,7 @@ function withoutCode(markdown: string): string {
  * Returns the anchors that GitHub generates for the headings. Duplicate headings get the suffixes -1, -2 and
  * so on.
  */
-function headings(markdown: string): Set<string> {
+function listAnchors(markdown: string): Set<string> {
   const fenced = markdown.replaceAll(/^(```|~~~)[\s\S]*?^\1/gm, "");
   const anchors = new Set<string>();
   for (const match of fenced.matchAll(/^#{1,6}\s+(.+?)\s*#*$/gm)) {

@@ -29,24 +29,24 @@ function readJson(name: string): unknown {
 describe("architecture: packages", () => {
   const { packages } = readJson("package-lock.json") as { packages: Record<string, LockedPackage> };
 
-  it("has an entry for every package that another names, optional ones of other platforms included", () => {
+  it("has a lockfile entry for every dependency, including optional ones for other platforms", () => {
     const names = new Set(Object.keys(packages).map((path) => path.replace(/^.*node_modules\//, "")));
-    const wanted = Object.values(packages).flatMap((entry) => [
+    const dependencyNames = Object.values(packages).flatMap((entry) => [
       ...Object.keys(entry.dependencies ?? {}),
       ...Object.keys(entry.devDependencies ?? {}),
       ...Object.keys(entry.optionalDependencies ?? {}),
     ]);
-    expect(wanted.length).to.be.greaterThan(100);
-    expect(wanted.filter((name) => !names.has(name))).to.deep.equal([]);
+    expect(dependencyNames.length).to.be.greaterThan(100);
+    expect(dependencyNames.filter((name) => !names.has(name))).to.deep.equal([]);
   });
 
-  it("has a hash of every package, and no registry's address: a mirror cannot give anybody another package", () => {
+  it("has an integrity hash and no registry URL for every package, so a mirror cannot substitute one", () => {
     const entries = Object.entries(packages).filter(([path]) => path !== "");
     expect(entries.filter(([, entry]) => entry.integrity === undefined)).to.deep.equal([]);
     expect(entries.filter(([, entry]) => entry.resolved !== undefined)).to.deep.equal([]);
   });
 
-  it("pins exactly what package.json pins, and package.json pins exactly", () => {
+  it("pins exact versions in package.json and the same versions in the lockfile", () => {
     const manifest = readJson("package.json") as LockedPackage;
     const pinned = { ...manifest.dependencies, ...manifest.devDependencies };
     expect(Object.keys(pinned).length).to.be.greaterThan(10);
@@ -56,7 +56,7 @@ describe("architecture: packages", () => {
     }
   });
 
-  it("the client's package has the same version as the repository and the chart, and the same undici", () => {
+  it("gives the client package and the chart the repository's version, and the client the same undici", () => {
     const { version, dependencies } = readJson("package.json") as LockedPackage;
     const client = readJson("client/package.json") as LockedPackage;
     const chart = readFileSync(join(projectRoot(), "charts/dynamokv/Chart.yaml"), "utf8");
@@ -69,7 +69,7 @@ describe("architecture: packages", () => {
     expect(client.dependencies).to.deep.equal({ undici: dependencies!["undici"] });
   });
 
-  it("the Python package has the same version, no dependencies, and a py.typed marker", () => {
+  it("gives the Python package the same version, no dependencies and a py.typed marker", () => {
     const { version } = readJson("package.json") as LockedPackage;
     const manifest = readFileSync(join(projectRoot(), "client/python/pyproject.toml"), "utf8");
     expect(manifest).to.include(`\nversion = "${version}"\n`).and.to.include("\ndependencies = []\n");

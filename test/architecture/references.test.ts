@@ -18,7 +18,7 @@ import { projectFiles, projectRoot } from "./source-tree.ts";
  * Returns the table rows whose first cell starts with `prefix`, as plain text and reduced to the given
  * columns.
  */
-function rowsOf(markdown: string, prefix: string, columns: readonly string[]): string[] {
+function readTableRows(markdown: string, prefix: string, columns: readonly string[]): string[] {
   let header: readonly string[] = [];
   return markdown.split("\n").flatMap((line) => {
     const plain = line.replaceAll(/\[([^\]]*)\]\([^)]*\)/g, "$1").replaceAll(/[`*]/g, "");
@@ -38,24 +38,24 @@ function read(page: string): string {
   return readFileSync(join(projectRoot(), page), "utf8");
 }
 
-describe("architecture: tables of the reference", () => {
-  it("docs/reference/command-line.md has what `./dynamokv --help` prints", () => {
+describe("architecture: reference tables", () => {
+  it("docs/reference/command-line.md contains the output of `./dynamokv --help`", () => {
     const help = execFileSync(join(projectRoot(), "dynamokv"), ["--help"], { encoding: "utf8" });
     expect(/```text\n([^]*)```/.exec(read("docs/reference/command-line.md"))?.[1]).to.equal(help);
   });
 
-  it("docs/reference/metrics.md has every metric of nodes and operator, and no other", () => {
+  it("docs/reference/metrics.md lists exactly the metrics of the node and the operator", () => {
     const metrics = allMetrics().map(({ name, help, type, labelNames }) =>
       [name, type, labelNames.join(", "), help].join(" | "),
     );
     expect(metrics).to.have.length.above(90);
     expectSame(
-      rowsOf(read("docs/reference/metrics.md"), "dynamokv_", ["metric", "type", "labels", "meaning"]),
+      readTableRows(read("docs/reference/metrics.md"), "dynamokv_", ["metric", "type", "labels", "meaning"]),
       metrics,
     );
   });
 
-  it("the OpenAPI documents in docs/ are what nodes serve (npm run openapi)", () => {
+  it("the OpenAPI documents in docs/ match the ones that nodes serve (npm run openapi)", () => {
     for (const [page, document] of [
       ["docs/reference/openapi-client.json", clientDocument()],
       ["docs/reference/openapi-admin.json", adminDocument()],
@@ -63,19 +63,19 @@ describe("architecture: tables of the reference", () => {
       expect(JSON.parse(read(page)), page).to.deep.equal(JSON.parse(JSON.stringify(document)));
   });
 
-  it("docs/reference/settings.md has every setting of a node, and no other", () => {
-    const [forNodes] = read("docs/reference/settings.md").split("\n## The cluster secret\n");
+  it("docs/reference/settings.md lists exactly the node's settings", () => {
+    const [nodeSection] = read("docs/reference/settings.md").split("\n## The cluster secret\n");
     expectSame(
-      rowsOf(forNodes!, "DYNAMOKV_", ["variable", "flag", "default", "meaning"]),
+      readTableRows(nodeSection!, "DYNAMOKV_", ["variable", "flag", "default", "meaning"]),
       settingsTable.map(({ env, flag, defaultText = "required", description }) =>
         [env, flag, defaultText, description].join(" | "),
       ),
     );
   });
 
-  it("docs/reference/http-api.md has every path of the admin port, and no other", () => {
+  it("docs/reference/http-api.md lists exactly the paths of the admin port", () => {
     const rows = ["GET", "POST"].flatMap((method) =>
-      rowsOf(read("docs/reference/http-api.md"), `${method} /admin/`, ["request"]),
+      readTableRows(read("docs/reference/http-api.md"), `${method} /admin/`, ["request"]),
     );
     const routes = projectFiles((path) => path.startsWith("node/http/admin/"));
     const inCode = routes.flatMap(({ text }) => [...text.matchAll(/"(\/admin\/v1\/[a-z/-]+)"/g)]);
@@ -85,22 +85,24 @@ describe("architecture: tables of the reference", () => {
     );
   });
 
-  it("docs/reference/http-api.md has every error code of the client port", () => {
+  it("docs/reference/http-api.md lists every error code of the client port", () => {
     const columns = ["status", "code", "meaning", "what to do"];
-    const rows = ["4", "5"].flatMap((status) => rowsOf(read("docs/reference/http-api.md"), status, columns));
+    const rows = ["4", "5"].flatMap((status) =>
+      readTableRows(read("docs/reference/http-api.md"), status, columns),
+    );
     const types = {
       BadRequestCode: "node/http/errors.ts",
       FailureCode: "node/core/coordinator/types.ts",
     };
     const codes = Object.entries(types).flatMap(([type, file]) => {
-      const declared = new RegExp(`type ${type} =([^;]*);`).exec(read(file))![1]!;
-      return [...declared.matchAll(/"(\w+)"/g)].map(([, code]) => code!);
+      const union = new RegExp(`type ${type} =([^;]*);`).exec(read(file))![1]!;
+      return [...union.matchAll(/"(\w+)"/g)].map(([, code]) => code!);
     });
     expect(codes).to.include.members(["invalid_ttl", "storage_failed"]);
     expect(codes.filter((code) => !rows.some((row) => row.includes(code)))).to.deep.equal([]);
   });
 
-  it("docs/reference/nodejs-client.md has every option, method and error code of the client", () => {
+  it("docs/reference/nodejs-client.md lists every option, method and error code of the client", () => {
     const interfaces = ["client.ts", "options.ts"].map((file) => read(`client/${file}`)).join("");
     const options = interfaces.matchAll(/^ {2}readonly (\w+)\?:/gm);
     const codes = /type ClientErrorCode =([^;]*);/.exec(read("client/errors.ts"))![1]!;
@@ -109,7 +111,7 @@ describe("architecture: tables of the reference", () => {
       ...Object.getOwnPropertyNames(DynamoClient.prototype).filter((name) => name !== "constructor"),
       ...codes.match(/\w+/g)!,
     ];
-    expect(names).to.include.members(["waitMs", "signal", "putBlind", "client_busy"]);
+    expect(names).to.include.members(["queueTimeoutMs", "signal", "putBlind", "client_busy"]);
     const rows = read("docs/reference/nodejs-client.md")
       .match(/^\| `.*/gm)!
       .join("\n");
@@ -125,13 +127,13 @@ describe("architecture: tables of the reference", () => {
 const operatorPage = read("docs/reference/operator.md");
 
 /** Returns the members of the union `type NAME = "a" | "b"` in a file. */
-function wordsOf(path: string, name: string): string[] {
+function readUnionMembers(path: string, name: string): string[] {
   const union = new RegExp(`type ${name} =([^;]+);`).exec(read(path))?.[1] ?? "";
-  return [...union.matchAll(/"(\w+)"/g)].map(([, word]) => word!);
+  return [...union.matchAll(/"(\w+)"/g)].map(([, term]) => term!);
 }
 
-function missing(words: readonly string[]): string[] {
-  return words.filter((word) => !new RegExp(`\`(?:[a-z]+)?\\.?${word}\``).test(operatorPage));
+function findUndocumented(terms: readonly string[]): string[] {
+  return terms.filter((term) => !new RegExp(`\`(?:[a-z]+)?\\.?${term}\``).test(operatorPage));
 }
 
 interface AnySchema {
@@ -140,41 +142,43 @@ interface AnySchema {
 }
 
 /** Returns the names of the schema's leaf fields. */
-function leaves({ properties = {} }: AnySchema): string[] {
+function listLeafFields({ properties = {} }: AnySchema): string[] {
   return Object.entries(properties).flatMap(([name, field]) => {
-    const below = leaves(field);
-    return below.length > 0 && name !== "resources" ? below : [name];
+    const nestedFields = listLeafFields(field);
+    return nestedFields.length > 0 && name !== "resources" ? nestedFields : [name];
   });
 }
 
 describe("architecture: docs/reference/operator.md", () => {
-  it("has every field of the spec", () => {
-    expect(missing(leaves(specSchema))).to.deep.equal([]);
+  it("documents every field of the spec", () => {
+    expect(findUndocumented(listLeafFields(specSchema))).to.deep.equal([]);
   });
 
-  it("has every phase", () => {
-    const phases = wordsOf("operator/status/cluster-status.ts", "Phase");
+  it("documents every phase", () => {
+    const phases = readUnionMembers("operator/status/cluster-status.ts", "Phase");
     expect(phases).to.have.length.above(5);
-    expect(missing(phases)).to.deep.equal([]);
+    expect(findUndocumented(phases)).to.deep.equal([]);
   });
 
-  it("has every condition and each of its reasons", () => {
-    const types = wordsOf("operator/status/conditions.ts", "ConditionType");
+  it("documents every condition and its reasons", () => {
+    const types = readUnionMembers("operator/status/conditions.ts", "ConditionType");
     expect(types).to.have.length.above(8);
-    const judgements = read("operator/status/conditions.ts").matchAll(/\b(?:yes|no)\(\s*"(\w+)",\s*"(\w+)"/g);
-    const reasons = [...judgements].map(([, , reason]) => reason!);
-    const failures = wordsOf("operator/status/facts.ts", "FailureReason");
-    const steps = wordsOf("operator/plan/step.ts", "StepReason");
+    const conditionCalls = read("operator/status/conditions.ts").matchAll(
+      /\b(?:yes|no)\(\s*"(\w+)",\s*"(\w+)"/g,
+    );
+    const reasons = [...conditionCalls].map(([, , reason]) => reason!);
+    const failures = readUnionMembers("operator/status/cluster-summary.ts", "FailureReason");
+    const steps = readUnionMembers("operator/plan/step.ts", "StepReason");
     expect(reasons).to.have.length.above(15);
     expect(steps).to.have.length.above(10);
-    expect(missing([...types, ...reasons, ...failures, ...steps])).to.deep.equal([]);
+    expect(findUndocumented([...types, ...reasons, ...failures, ...steps])).to.deep.equal([]);
   });
 
-  it("has every event", () => {
-    const events = wordsOf("operator/status/cluster-events.ts", "EventReason");
-    const ofSteps = wordsOf("operator/plan/step.ts", "StepEventReason");
+  it("documents every event", () => {
+    const events = readUnionMembers("operator/status/cluster-events.ts", "EventReason");
+    const stepEvents = readUnionMembers("operator/plan/step.ts", "StepEventReason");
     expect(events).to.have.length.above(10);
-    expect(ofSteps).to.have.length.above(5);
-    expect(missing([...events, ...ofSteps])).to.deep.equal([]);
+    expect(stepEvents).to.have.length.above(5);
+    expect(findUndocumented([...events, ...stepEvents])).to.deep.equal([]);
   });
 });

@@ -14,26 +14,26 @@ export interface SourceFile {
 }
 
 /** The names in the root `.gitignore`, plus `.git`, which is a file in a linked worktree. */
-const LEFT_OUT = new Set(["node_modules", "dist", "coverage", ".local", ".git"]);
+const IGNORED_NAMES = new Set(["node_modules", "dist", "coverage", ".local", ".git"]);
 
 export function projectRoot(): string {
   return dirname(fileURLToPath(new URL("../../package.json", import.meta.url)));
 }
 
 /** Returns the project's text files. A file that contains a NUL byte is considered binary and skipped. */
-export function projectFiles(wanted: (path: string) => boolean = () => true): SourceFile[] {
+export function projectFiles(matchesPath: (path: string) => boolean = () => true): SourceFile[] {
   const root = projectRoot();
-  return pathsUnder(root, "")
-    .filter(wanted)
+  return listPaths(root, "")
+    .filter(matchesPath)
     .map((path) => ({ path, text: readFileSync(join(root, path), "utf8") }))
     .filter((file) => !file.text.includes("\0"));
 }
 
-function pathsUnder(root: string, folder: string): string[] {
-  return readdirSync(join(root, folder), { withFileTypes: true }).flatMap((entry) => {
-    const path = folder === "" ? entry.name : `${folder}/${entry.name}`;
-    if (LEFT_OUT.has(entry.name)) return [];
-    if (entry.isDirectory()) return pathsUnder(root, path);
+function listPaths(root: string, directory: string): string[] {
+  return readdirSync(join(root, directory), { withFileTypes: true }).flatMap((entry) => {
+    const path = directory === "" ? entry.name : `${directory}/${entry.name}`;
+    if (IGNORED_NAMES.has(entry.name)) return [];
+    if (entry.isDirectory()) return listPaths(root, path);
     return entry.isFile() && !entry.name.endsWith(".tsbuildinfo") ? [path] : [];
   });
 }

@@ -7,40 +7,43 @@ import { dump } from "js-yaml";
 import { ALERT_CASES, type Series } from "../architecture/alert-cases.ts";
 import { type Alert, ALERTS, dashboardQueries } from "../architecture/chart-queries.ts";
 
-describe("the chart's alerts and dashboard in promtool", () => {
-  it("Prometheus understands the dashboard, and its verdict is that of most nodes", () => {
+describe("the chart's alerts and dashboard, evaluated by promtool", () => {
+  it("every dashboard query is valid PromQL, and the health panel shows the status that most nodes report", () => {
     const queries = dashboardQueries().filter((query) => !query.startsWith("label_values"));
-    const verdict = queries[0]!;
+    const healthQuery = queries[0]!;
     const members = Object.fromEntries(
       ["a", "b", "c"].flatMap((node) => [
         [`dynamokv_ring_epoch{cluster="c",instance="${node}"}`, "4x9"],
         [`dynamokv_node_ready{cluster="c",instance="${node}"}`, "1x9"],
       ]),
     );
-    const found = (level: string, ...by: readonly string[]): Series =>
+    const issues = (level: string, ...reporters: readonly string[]): Series =>
       Object.fromEntries(
-        by.map((node) => [`dynamokv_health_issue{cluster="c",level="${level}",instance="${node}"}`, "1x9"]),
+        reporters.map((node) => [
+          `dynamokv_health_issue{cluster="c",severity="${level}",instance="${node}"}`,
+          "1x9",
+        ]),
       );
     const cases: readonly (readonly [Series, number])[] = [
       [members, 0],
-      [{ ...members, ...found("degraded", "a") }, 1],
+      [{ ...members, ...issues("degraded", "a") }, 1],
       // A network partition isolates c.
-      [{ ...members, ...found("degraded", "a", "b"), ...found("down", "c") }, 1],
-      [{ ...members, ...found("down", "a", "b") }, 2],
+      [{ ...members, ...issues("degraded", "a", "b"), ...issues("down", "c") }, 1],
+      [{ ...members, ...issues("down", "a", "b") }, 2],
     ];
     const tests = cases.map(([series, value]) => ({
       interval: "1m",
       input_series: Object.entries(series).map(([name, values]) => ({ series: name, values })),
       promql_expr_test: [
-        { expr: verdict, eval_time: "5m", exp_samples: [{ labels: "{}", value }] },
+        { expr: healthQuery, eval_time: "5m", exp_samples: [{ labels: "{}", value }] },
         // The other queries have no input series here, so this only checks that Prometheus can evaluate them.
         ...queries.slice(1).map((query) => ({ expr: `(${query}) unless on () vector(1)`, eval_time: "5m" })),
       ],
     }));
-    askPromtool({ dashboard: { tests } });
+    runPromtool({ dashboard: { tests } });
   });
 
-  it("Prometheus itself fires them in these cases", () => {
+  it("each alert fires in its firing cases and stays inactive in its quiet cases", () => {
     // One rule file per alert, so that each case evaluates only its own rule.
     const files = ALERTS.map((alert) => {
       const { minutes = 150, fires, quiet } = ALERT_CASES[alert.alert]!;
@@ -50,7 +53,7 @@ describe("the chart's alerts and dashboard in promtool", () => {
       ];
       return [alert.alert, { rule: alert, tests }] as const;
     });
-    askPromtool(Object.fromEntries(files));
+    runPromtool(Object.fromEntries(files));
   });
 });
 
@@ -60,7 +63,7 @@ interface PromtoolFile {
 }
 
 /** Runs `promtool test rules` on these files. Fails with promtool's output unless every test passes. */
-function askPromtool(files: Readonly<Record<string, PromtoolFile>>): void {
+function runPromtool(files: Readonly<Record<string, PromtoolFile>>): void {
   const directory = mkdtempSync(join(tmpdir(), "dynamokv-alerts-"));
   try {
     const paths = Object.entries(files).map(([name, { rule, tests }]) => {

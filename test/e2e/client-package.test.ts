@@ -20,7 +20,7 @@ const run = promisify(execFile);
 /**
  * Tests the client as users receive it: packed, installed into an empty directory and imported from there.
  */
-describe("the package dynamokv", function () {
+describe("the dynamokv npm package", function () {
   this.timeout(120_000);
   const harness = new LocalClusterHarness();
   const [first] = harness.nodes(1);
@@ -51,27 +51,31 @@ describe("the package dynamokv", function () {
   }
 
   /** Runs a program in the directory where the package is installed. */
-  async function program(source: string, type: "module" | "commonjs" = "module"): Promise<string> {
+  async function runProgram(source: string, type: "module" | "commonjs" = "module"): Promise<string> {
     const args = [`--input-type=${type}`, "--eval", source];
     return (await run(CLIENT_NODE, args, { cwd: shop })).stdout.trim();
   }
 
-  it("brings undici alone, and needs no compiler", () => {
-    const folders = readdirSync(path.join(shop, "node_modules")).filter((name) => !name.startsWith("."));
-    expect(folders).to.have.members(["dynamokv", "undici"]);
+  it("depends only on undici and has no install scripts", () => {
+    const installedPackages = readdirSync(path.join(shop, "node_modules")).filter(
+      (name) => !name.startsWith("."),
+    );
+    expect(installedPackages).to.have.members(["dynamokv", "undici"]);
     const lockfile = readFileSync(path.join(shop, "package-lock.json"), "utf8");
     expect(lockfile).not.to.include("hasInstallScript");
   });
 
   it("can be imported and required", async () => {
-    const show = "console.log(typeof DynamoClient, typeof DynamoError, typeof Entry)";
+    const printTypes = "console.log(typeof DynamoClient, typeof DynamoError, typeof Entry)";
     const names = "{ DynamoClient, DynamoError, Entry }";
-    expect(await program(`import ${names} from "dynamokv"; ${show}`)).to.equal("function function function");
-    const required = await program(`const ${names} = require("dynamokv"); ${show}`, "commonjs");
+    expect(await runProgram(`import ${names} from "dynamokv"; ${printTypes}`)).to.equal(
+      "function function function",
+    );
+    const required = await runProgram(`const ${names} = require("dynamokv"); ${printTypes}`, "commonjs");
     expect(required).to.equal("function function function");
   });
 
-  it("the README's example merges two blind puts, and has types that fit", async () => {
+  it("the README's example type-checks and merges two blind puts", async () => {
     const example = /```js\n([^]*?)```/.exec(readFileSync(path.join(ROOT, "README.md"), "utf8"))![1]!;
     const runnable = example.replace(/\["http[^\]]+\]/, JSON.stringify([endpoint]));
     writeFileSync(path.join(shop, "cart.mjs"), runnable);
@@ -91,7 +95,7 @@ describe("the package dynamokv", function () {
     }
   });
 
-  it("everything works behind a proxy with a path, which asks for a header", async () => {
+  it("works behind a proxy that uses a path prefix and requires a header", async () => {
     const proxy = http.createServer((request, response) => {
       const { method, headers, url = "" } = request;
       if (headers.authorization !== "Bearer shop" || !url.startsWith("/kv/")) {
@@ -99,9 +103,9 @@ describe("the package dynamokv", function () {
         return;
       }
       const forwarded = http.request(`${endpoint}/`, { method, headers, path: url.slice("/kv".length) });
-      forwarded.on("response", (answer) => {
-        response.writeHead(answer.statusCode!, answer.headers);
-        answer.pipe(response);
+      forwarded.on("response", (upstream) => {
+        response.writeHead(upstream.statusCode!, upstream.headers);
+        upstream.pipe(response);
       });
       request.pipe(forwarded);
     });

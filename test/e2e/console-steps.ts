@@ -6,16 +6,16 @@ import type { DynamoClient } from "../../client/client.ts";
  * User interactions with the console. test/faults/console.test.ts injects mutants that these steps must
  * catch.
  */
-export const AWAY = /Every key is served\. node-3 has been away/;
+export const NODE_DOWN_SUMMARY = /Every key is served\. node-3 has been away/;
 const HTML = "<img src=x onerror=alert(1)>";
 const MAX_TABS = 30;
 
-export async function seeNodeAway(page: Page): Promise<void> {
-  await page.getByText(AWAY).waitFor();
+export async function expectNodeDown(page: Page): Promise<void> {
+  await page.getByText(NODE_DOWN_SUMMARY).waitFor();
 }
 
 /** Creates two siblings in the bucket, one of which contains HTML, and navigates to them by keyboard. */
-export async function seeConflict(page: Page, client: DynamoClient, bucket: string): Promise<void> {
+export async function expectConflictShown(page: Page, client: DynamoClient, bucket: string): Promise<void> {
   for (const value of [HTML, "other"]) await client.putBlind(bucket, "a/b", value, { w: 3 });
   await page.getByLabel("Bucket").waitFor();
   await tabTo(page, "Bucket");
@@ -52,5 +52,5 @@ async function tabTo(page: Page, name: string): Promise<void> {
     );
     if (String(focused).startsWith(name)) return;
   }
-  throw new Error(`${MAX_TABS} times Tab did not lead to ${name}`);
+  throw new Error(`did not reach ${name} after pressing Tab ${MAX_TABS} times`);
 }

@@ -5,10 +5,10 @@ import { expect } from "chai";
 import { type Browser, chromium, type Page, type Response } from "playwright-core";
 import { DynamoClient } from "../../client/client.ts";
 import type { AdminPreferenceList } from "../../common/api/admin.ts";
-import { endAtOnce, signalAtOnce } from "../faults/harness/node-signals.ts";
-import { adminAnswer } from "../integration/admin-answer.ts";
+import { terminateNodes, signalNodes } from "../faults/harness/node-signals.ts";
+import { fetchAdmin } from "../integration/fetch-admin.ts";
 import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
-import { AWAY, mergeConflict, seeConflict, seeNodeAway } from "./console-steps.ts";
+import { NODE_DOWN_SUMMARY, mergeConflict, expectConflictShown, expectNodeDown } from "./console-steps.ts";
 
 /** Drives the console of a real four-node cluster in a real browser. */
 const WAIT_MS = 60_000;
@@ -23,7 +23,7 @@ describe("cluster: the web console", function () {
   const fifth = harness.nodes(5)[4]!;
   const address = `http://${nodes[0]!.admin}`;
   /** Errors and warnings from the browser, such as Content Security Policy violations. */
-  const complaints: string[] = [];
+  const browserErrors: string[] = [];
   let browser: Browser;
   let page: Page;
 
@@ -32,9 +32,9 @@ describe("cluster: the web console", function () {
     browser = await chromium.launch({ executablePath: CHROMIUM, args: ["--no-sandbox"] });
     page = await browser.newPage();
     page.setDefaultTimeout(WAIT_MS);
-    page.on("pageerror", (error) => complaints.push(String(error)));
+    page.on("pageerror", (error) => browserErrors.push(String(error)));
     page.on("console", (message) => {
-      if (["warning", "error"].includes(message.type())) complaints.push(message.text());
+      if (["warning", "error"].includes(message.type())) browserErrors.push(message.text());
     });
   });
   after(async () => {
@@ -42,91 +42,91 @@ describe("cluster: the web console", function () {
     await harness.remove();
   });
 
-  it("opens where people look first, from this node alone, and says that every key is served", async () => {
+  it("opens at the root of the admin port, loads assets only from that node, and reports a healthy cluster", async () => {
     const bodies: Promise<Buffer>[] = [];
-    const strangers: string[] = [];
-    const look = (answer: Response): void => {
-      if (!answer.url().startsWith(address)) strangers.push(answer.url());
-      if (answer.url().includes("/console/")) bodies.push(answer.body());
+    const externalUrls: string[] = [];
+    const onResponse = (response: Response): void => {
+      if (!response.url().startsWith(address)) externalUrls.push(response.url());
+      if (response.url().includes("/console/")) bodies.push(response.body());
     };
-    page.on("response", look);
+    page.on("response", onResponse);
     await page.goto(address);
     await page.getByText("Every key is served by all of its owners.").waitFor();
-    page.off("response", look);
+    page.off("response", onResponse);
     expect(page.url()).to.equal(`${address}/console/`);
-    expect(strangers).to.deep.equal([]);
+    expect(externalUrls).to.deep.equal([]);
     const sizes = (await Promise.all(bodies)).map((body) => gzipSync(body).length);
     expect(sizes.length).to.be.greaterThan(10);
     expect(sizes.reduce((sum, size) => sum + size)).to.be.lessThan(MAX_CONSOLE_BYTES);
     expect((await fetch(`${address}/console/node/console/none.js`)).status).to.equal(404);
   });
 
-  it("shows a key at the nodes that keep it, by keyboard alone", async () => {
+  it("shows the owners of a key, using only the keyboard", async () => {
     await page.getByLabel("Bucket").fill("carts");
     await page.getByLabel("Key", { exact: true }).fill("a/b");
     await page.keyboard.press("Enter");
-    const shown = await page.getByText(/^Partition \d+, kept by/).innerText();
-    const list = await adminAnswer<AdminPreferenceList>(nodes[0]!, "preference-list/carts/a%2Fb");
-    expect(shown).to.include(`Partition ${list.partition},`);
-    expect(shown.match(/node-\d/g)).to.deep.equal(list.owners.map(({ name }) => name));
+    const description = await page.getByText(/^Partition \d+, kept by/).innerText();
+    const list = await fetchAdmin<AdminPreferenceList>(nodes[0]!, "preference-list/carts/a%2Fb");
+    expect(description).to.include(`Partition ${list.partition},`);
+    expect(description.match(/node-\d/g)).to.deep.equal(list.owners.map(({ name }) => name));
   });
 
-  it("says who is away while a node is dead, as `status` and `doctor` do", async () => {
+  it("reports a killed node as down, as `status` and `doctor` do", async () => {
     await page.goto(`${address}/console/#nodes`);
-    await endAtOnce([nodes[2]!], "SIGKILL");
-    await seeNodeAway(page);
+    await terminateNodes([nodes[2]!], "SIGKILL");
+    await expectNodeDown(page);
     await page.getByRole("cell", { name: "down" }).first().waitFor();
     for (const command of ["status", "doctor"])
-      expect(expectCode(await harness.command(4, [command]), 1).out, command).to.match(AWAY);
+      expect(expectCode(await harness.command(4, [command]), 1).out, command).to.match(NODE_DOWN_SUMMARY);
     // The alert is based on this series.
     const metrics = await (await fetch(`${address}/metrics`)).text();
-    expect(metrics).to.include('dynamokv_health_issue{code="node_down",level="degraded",node="node-3"} 1');
+    expect(metrics).to.include('dynamokv_health_issue{code="node_down",severity="degraded",node="node-3"} 1');
   });
 
-  it("shows how a node catches up with a thousand writes that it missed", async () => {
+  it("shows the progress of hinted handoff to a node that missed a thousand writes", async () => {
     await page.goto(`${address}/console/#repair`);
-    const client = clientOfOthers();
+    const client = connectToSurvivors();
     await Promise.all(Array.from({ length: 1_000 }, (_, i) => client.putBlind("missed", `key-${i}`, i)));
     client.close();
-    const waits = page.locator(".waits").filter({ hasText: "node-3" });
-    await waits.getByText(/^\d[\d,]* left$/).waitFor();
+    const hintProgress = page.locator(".waits").filter({ hasText: "node-3" });
+    await hintProgress.getByText(/^\d[\d,]* left$/).waitFor();
     expectCode(await harness.up(), 0);
-    await waits.getByText("has all").waitFor();
+    await hintProgress.getByText("has all").waitFor();
     await page.getByText("Every key is served by all of its owners.").waitFor();
   });
 
-  it("shows keys and values to who signs in, as text", async () => {
+  it("requires authentication to show keys and values, and renders values as text", async () => {
     expect((await fetch(`${address}/v1/scan`)).status).to.equal(401);
     await page.goto(`${address}/console/#data`);
     await page.getByRole("heading", { name: "Sign in to see keys and values" }).waitFor();
     await page.goto(expectCode(await harness.command(4, ["console"]), 0).out.trim());
     await page.getByRole("button", { name: "missed" }).waitFor();
-    const client = clientOfOthers();
-    await seeConflict(page, client, "pages").finally(() => client.close());
+    const client = connectToSurvivors();
+    await expectConflictShown(page, client, "pages").finally(() => client.close());
     await page.evaluate(readFileSync(AXE, "utf8"));
     for (const colorScheme of ["dark", "light"] as const) {
       await page.emulateMedia({ colorScheme });
-      const found = await page.evaluate(
+      const violations = await page.evaluate(
         "axe.run({ preload: false }).then(({ violations }) => violations.map(({ id }) => id))",
       );
-      expect(found, colorScheme).to.deep.equal([]);
+      expect(violations, colorScheme).to.deep.equal([]);
     }
     await page.getByText("All owners have the same").waitFor();
     expect(page.url()).to.equal(`${address}/console/#data`);
   });
 
-  it("merges the values that it shows into one by keyboard, and deletes it; a later write stays beside it", async () => {
-    const client = clientOfOthers();
+  it("merges the displayed siblings by keyboard without losing a concurrent write, then deletes the key", async () => {
+    const client = connectToSurvivors();
     await mergeConflict(page, client, "pages").finally(() => client.close());
     await page.getByRole("button", { name: "Delete…" }).click();
     await page.getByRole("button", { name: "Delete it now" }).click();
     await page.getByText("There is no value under this key now.").waitFor();
   });
 
-  it("takes a ring change back while it waits for a node", async () => {
+  it("cancels a ring change that is waiting for a paused node", async () => {
     await page.goto(`${address}/console/#ring`);
     await page.getByRole("button", { name: "node-4", exact: true }).click();
-    await signalAtOnce([nodes[2]!], "SIGSTOP");
+    await signalNodes([nodes[2]!], "SIGSTOP");
     try {
       await page.getByRole("button", { name: "Let node-4 leave…" }).click();
       await page.getByText(/^node-4 leaves: \d+ copies of partitions move/).waitFor();
@@ -138,14 +138,14 @@ describe("cluster: the web console", function () {
       await page.getByRole("button", { name: "Take it back" }).click();
       await page.getByRole("button", { name: "Let node-4 leave…" }).waitFor();
     } finally {
-      await signalAtOnce([nodes[2]!], "SIGCONT");
+      await signalNodes([nodes[2]!], "SIGCONT");
     }
     await page.getByText("Every key is served by all of its owners.").waitFor();
   });
 
-  it("lets a node join while clients write", async () => {
-    harness.startAlone(fifth, [...nodes, fifth], {});
-    const client = clientOfOthers();
+  it("joins a node while clients are writing", async () => {
+    harness.startOne(fifth, [...nodes, fifth], {});
+    const client = connectToSurvivors();
     const joined = new AbortController();
     const writing = (async () => {
       for (let i = 0; !joined.signal.aborted; i++) await client.putBlind("meanwhile", `key-${i % 100}`, i);
@@ -159,20 +159,20 @@ describe("cluster: the web console", function () {
     client.close();
   });
 
-  it("shows when copies were equal, and lets all nodes compare them now", async () => {
+  it("starts anti-entropy on all nodes and shows which pairs are in sync", async () => {
     await page.goto(`${address}/console/#repair`);
     await page.getByRole("button", { name: "Compare now" }).click();
     await page.getByText("5 nodes compare their copies now.").waitFor();
     await page.getByText(/^(\d+) of \1 pairs of nodes were equal/).waitFor();
   });
 
-  it("draws what each node did since its start", async () => {
+  it("charts the metrics history of each node", async () => {
     await page.goto(`${address}/console/#metrics`);
     await page.getByRole("img", { name: /^Requests a second/ }).waitFor();
     for (const { name } of nodes) await page.getByRole("button", { name, pressed: true }).waitFor();
   });
 
-  it("can be read by everybody: axe finds nothing on any page, light or dark", async () => {
+  it("has no axe accessibility violations on any page, in light or dark mode", async () => {
     for (const colorScheme of ["light", "dark"] as const) {
       const context = await browser.newContext({ colorScheme, bypassCSP: true });
       const other = await context.newPage();
@@ -183,21 +183,21 @@ describe("cluster: the web console", function () {
       for (const name of ["Ring", "Nodes", "Data", "Repair", "Metrics"]) {
         await other.getByRole("link", { name }).click({ timeout: WAIT_MS });
         await other.locator("main").waitFor({ timeout: WAIT_MS });
-        const found = await other.evaluate(
+        const violations = await other.evaluate(
           `axe.run(${rules}).then(({ violations }) => violations.map(({ id }) => id))`,
         );
-        expect(found, `${name}, ${colorScheme}`).to.deep.equal([]);
+        expect(violations, `${name}, ${colorScheme}`).to.deep.equal([]);
       }
       await context.close();
     }
   });
 
-  it("is answered without a complaint of the browser", () => {
-    expect(complaints).to.deep.equal([]);
+  it("causes no errors or warnings in the browser", () => {
+    expect(browserErrors).to.deep.equal([]);
   });
 
   /** Creates a client of the two nodes that no test kills. */
-  function clientOfOthers(): DynamoClient {
+  function connectToSurvivors(): DynamoClient {
     return new DynamoClient({ endpoints: [nodes[0]!, nodes[1]!].map((node) => `http://${node.client}`) });
   }
 });

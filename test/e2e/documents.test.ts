@@ -5,7 +5,7 @@ import os from "node:os";
 import path from "node:path";
 import { fileURLToPath } from "node:url";
 import { expect } from "chai";
-import { shellBlocksOf } from "../shell-blocks.ts";
+import { readShellBlocks } from "../shell-blocks.ts";
 
 const ROOT = fileURLToPath(new URL("../..", import.meta.url));
 
@@ -27,7 +27,7 @@ const THREE_MACHINES = "docs/how-to/three-machines.md";
 const IN_KUBERNETES = "docs/how-to/operate-in-kubernetes.md";
 
 /** Runs all `sh` blocks of a page in order in one shell, against a fresh cluster on the default ports. */
-describe("the commands of a page run as they are written", function () {
+describe("the commands in the documentation run as written", function () {
   this.timeout(180_000);
   let checkout: string;
 
@@ -64,20 +64,20 @@ describe("the commands of a page run as they are written", function () {
     return out;
   }
 
-  it("every tutorial and how-to page with commands is among them", () => {
-    const pages = ["docs/tutorials", "docs/how-to"].flatMap((folder) =>
-      readdirSync(path.join(ROOT, folder)).map((name) => `${folder}/${name}`),
+  it("covers every tutorial and how-to page that has commands", () => {
+    const pages = ["docs/tutorials", "docs/how-to"].flatMap((directory) =>
+      readdirSync(path.join(ROOT, directory)).map((name) => `${directory}/${name}`),
     );
-    const withCommands = pages.filter((page) => shellBlocksOf(page).length > 0);
+    const withCommands = pages.filter((page) => readShellBlocks(page).length > 0);
     expect([...Object.keys(PAGES), THREE_MACHINES, IN_KUBERNETES]).to.have.members([
       "README.md",
       ...withCommands,
     ]);
   });
 
-  for (const [page, last] of Object.entries(PAGES)) {
+  for (const [page, lastLine] of Object.entries(PAGES)) {
     it(page, async () => {
-      const commands = shellBlocksOf(page)
+      const commands = readShellBlocks(page)
         .join("")
         // Everything is already compiled.
         .replaceAll("mkdir shop", "true")
@@ -88,7 +88,7 @@ describe("the commands of a page run as they are written", function () {
         .replaceAll("bench --seconds 10", "bench --seconds 2")
         // This command demonstrates a conflict, which has exit code 4.
         .replaceAll("get carts bob\n", "get carts bob 2>&1 || [ $? = 4 ]\n");
-      expect((await shell(commands)).trimEnd().split("\n").at(-1)).to.match(last);
+      expect((await shell(commands)).trimEnd().split("\n").at(-1)).to.match(lastLine);
     });
   }
 });

@@ -13,7 +13,7 @@ const ROOT = fileURLToPath(new URL("../..", import.meta.url));
 const run = promisify(execFile);
 
 /** Runs the examples that users copy, exactly as they are in the repository. */
-describe("examples on a cluster of three nodes", function () {
+describe("examples on a three-node cluster", function () {
   this.timeout(120_000);
   const harness = new LocalClusterHarness();
   const nodes = harness.nodes(3);
@@ -28,7 +28,7 @@ describe("examples on a cluster of three nodes", function () {
     await harness.remove();
   });
 
-  describe("the cart", () => {
+  describe("the shopping cart", () => {
     const example = (name: string): string => path.join(ROOT, "examples/cart", name);
     const env = {
       ...process.env,
@@ -51,24 +51,24 @@ describe("examples on a cluster of three nodes", function () {
       await run("go", ["build", "-o", path.join(scratch, "cart-in-go"), example("cart.go")]);
     });
 
-    it("loses no item in any language, while all write at once and a node is killed", async () => {
+    it("loses no item when clients in all languages write concurrently and a node is killed", async () => {
       const items = Array.from({ length: 6 }, (_, i) => i);
-      const killed = Number(readFileSync(nodes[1]!.pidFile, "utf8"));
+      const victimPid = Number(readFileSync(nodes[1]!.pidFile, "utf8"));
       await Promise.all(
         commands.map(async ([file, ...args], language) => {
           for (const i of items) {
-            if (language === 0 && i === 2) process.kill(killed, "SIGKILL");
+            if (language === 0 && i === 2) process.kill(victimPid, "SIGKILL");
             await run(file, [...args, "party", `item-${language}-${i}`], { env });
           }
         }),
       );
       const { stdout } = await run(commands[0]![0], [...commands[0]!.slice(1), "party"], { env });
-      const wanted = commands.flatMap((_, language) => items.map((i) => `item-${language}-${i}`));
-      expect(stdout.trim().split(" ")).to.have.members(wanted);
+      const expected = commands.flatMap((_, language) => items.map((i) => `item-${language}-${i}`));
+      expect(stdout.trim().split(" ")).to.have.members(expected);
       expectCode(await harness.up(), 0);
     });
 
-    it("brings back nothing that was removed or paid, while others add to the cart", async () => {
+    it("does not resurrect removed or paid items when others add to the cart concurrently", async () => {
       const shop = async (...changes: string[]): Promise<string> => {
         const { stdout } = await run(
           process.execPath,
@@ -85,7 +85,7 @@ describe("examples on a cluster of three nodes", function () {
     });
   });
 
-  describe("the service with sessions", () => {
+  describe("the session service", () => {
     const apps: ChildProcess[] = [];
     afterEach(() => apps.splice(0).forEach((app) => app.kill()));
 
@@ -101,24 +101,24 @@ describe("examples on a cluster of three nodes", function () {
       return line.toString().trim();
     }
 
-    it("knows who is logged in, on each of its processes, and until the logout", async () => {
-      const settings = ["--ttl", "30m", "--max-age", "12h", "--conflicts", "latest"];
+    it("shares a login between its processes until logout", async () => {
+      const settings = ["--ttl", "30m", "--max-age", "12h", "--conflicts", "last-write-wins"];
       expectCode(await harness.command(1, ["bucket", "set", "sessions", ...settings]), 0);
       const [one, other] = await Promise.all([start(), start()]);
       const login = await fetch(`${one}/login`, { method: "POST", body: "ada" });
       const cookie = login.headers.get("set-cookie")!.split(";")[0]!;
-      const me = async (url: string, headers = { cookie }): Promise<[number, string]> => {
-        const answer = await fetch(`${url}/me`, { headers });
-        return [answer.status, (await answer.json()) as string];
+      const fetchUser = async (url: string, headers = { cookie }): Promise<[number, string]> => {
+        const response = await fetch(`${url}/me`, { headers });
+        return [response.status, (await response.json()) as string];
       };
-      expect(await me(other)).to.deep.equal([200, "ada"]);
-      expect(await me(one, { cookie: "session=guessed" })).to.deep.equal([401, "log in first"]);
+      expect(await fetchUser(other)).to.deep.equal([200, "ada"]);
+      expect(await fetchUser(one, { cookie: "session=guessed" })).to.deep.equal([401, "log in first"]);
       expect((await fetch(`${other}/login`, { method: "DELETE", headers: { cookie } })).status).to.equal(200);
-      expect(await me(one)).to.deep.equal([401, "log in first"]);
+      expect(await fetchUser(one)).to.deep.equal([401, "log in first"]);
     });
   });
 
-  describe("the settings for proxies", () => {
+  describe("the proxy configurations", () => {
     const page = readFileSync(path.join(ROOT, "docs/how-to/behind-a-proxy.md"), "utf8");
     const proxies = {
       nginx: { endpoint: "http://127.0.0.1:8080/kv", args: ["-g", "daemon off;", "-c"] },
@@ -128,7 +128,7 @@ describe("examples on a cluster of three nodes", function () {
     afterEach(() => proxy?.kill());
 
     for (const [name, { endpoint, args }] of Object.entries(proxies)) {
-      it(`${name} passes everything on, also while a node is away`, async () => {
+      it(`${name} forwards all requests, including while a node is down`, async () => {
         const settings = nodes.reduce(
           (text, { index, client, admin }) =>
             text

@@ -7,17 +7,17 @@ import { until } from "../unit/until.ts";
 describe("peer transport", () => {
   afterEach(stopAll);
 
-  it("dials from the host that it listens on", async () => {
-    let from: string | undefined;
+  it("uses its listen address as the source address of outgoing connections", async () => {
+    let sourceAddress: string | undefined;
     const server = createServer((socket) => {
-      from = socket.remoteAddress;
+      sourceAddress = socket.remoteAddress;
       socket.destroy();
     });
     await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));
     const { port } = server.address() as { port: number };
     await startNode({ listen: { host: "127.0.0.3", port: 0 }, seeds: [`127.0.0.1:${port}`] });
-    await until("it dialled", () => from !== undefined);
+    await until("the node connects", () => sourceAddress !== undefined);
     server.close();
-    expect(from).to.equal("127.0.0.3");
+    expect(sourceAddress).to.equal("127.0.0.3");
   });
 });

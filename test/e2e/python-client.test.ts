@@ -18,7 +18,7 @@ describe("the Python client on three nodes", () => {
   describeClientCases(harness, () => new PythonRunner());
 
   describe("with users", () => {
-    it("finds the cluster and its password in a service binding", async () => {
+    it("reads the endpoint and credentials from a service binding", async () => {
       const { out } = expectCode(await harness.command(1, ["user", "add", "shop", "--write", "carts"]), 0);
       const password = /PASSWORD=(\S{43}\n)$/.exec(out)![1]!;
       const root = path.join(harness.directory, "bindings");

@@ -76,7 +76,7 @@ def take(step, client, bucket, target):
         return client.update(bucket, key, lambda carts: sorted({i for cart in carts for i in cart.json()} | {item}))
 
     items = items_of(step["items"])
-    with ThreadPoolExecutor(len(items) if step.get("atOnce") else 1) as threads:
+    with ThreadPoolExecutor(len(items) if step.get("concurrent") else 1) as threads:
         return list(threads.map(add, items))[-1]
 
 

@@ -6,10 +6,10 @@ export interface RedisCase {
   readonly name: string;
   readonly commands: readonly (readonly string[])[];
   /** The replies that differ from those of Redis, by command index. */
-  readonly differs?: Readonly<Record<number, unknown>>;
+  readonly differences?: Readonly<Record<number, unknown>>;
 }
 
-const UNSERVED = "UNSUPPORTED";
+const UNSUPPORTED = "UNSUPPORTED";
 
 export const REDIS_CASES: readonly RedisCase[] = [
   {
@@ -30,7 +30,7 @@ export const REDIS_CASES: readonly RedisCase[] = [
     ],
   },
   {
-    name: "several keys",
+    name: "multi-key commands",
     commands: [
       ["MSET", "a", "1", "b", "2", "a", "3"],
       ["MGET", "a", "b", "none", "a"],
@@ -71,7 +71,7 @@ export const REDIS_CASES: readonly RedisCase[] = [
       ["SETEX", "b", "0", "1"],
     ],
     // The TTL is capped at ten years.
-    differs: { 10: "ten years from now" },
+    differences: { 10: "ten years from now" },
   },
   {
     name: "expiry",
@@ -128,7 +128,7 @@ export const REDIS_CASES: readonly RedisCase[] = [
     ],
   },
   {
-    name: "SET with an end that is over",
+    name: "SET with an expiry time in the past",
     commands: [
       ["SET", "a", "1"],
       ["SET", "a", "2", "NX", "EXAT", "1"],
@@ -174,7 +174,7 @@ export const REDIS_CASES: readonly RedisCase[] = [
     ],
   },
   {
-    name: "walks",
+    name: "scans",
     commands: [
       ["SCAN", "0"],
       ["MSET", "a:1", "1", "a:2", "2", "b:1", "3"],
@@ -211,7 +211,7 @@ export const REDIS_CASES: readonly RedisCase[] = [
     ],
   },
   {
-    name: "small talk",
+    name: "connection commands",
     commands: [
       ["PING"],
       ["PING", "hello"],
@@ -229,13 +229,13 @@ export const REDIS_CASES: readonly RedisCase[] = [
     ],
   },
   {
-    name: "what is not served",
+    name: "unsupported commands",
     commands: [
       ["RPUSH", "q", "1"],
       ["HSET", "h", "a", "1"],
       ["WATCH", "a"],
       ["RENAMENX", "a", "b"],
     ],
-    differs: { 0: UNSERVED, 1: UNSERVED, 2: UNSERVED, 3: UNSERVED },
+    differences: { 0: UNSUPPORTED, 1: UNSUPPORTED, 2: UNSUPPORTED, 3: UNSUPPORTED },
   },
 ];

@@ -28,21 +28,24 @@ describe("the Redis listener replies as a real Redis server does", () => {
     await harness.remove();
   });
 
-  for (const { name, commands, differs = {} } of REDIS_CASES)
+  for (const { name, commands, differences = {} } of REDIS_CASES)
     it(name, async () => {
       for (const client of [real, ours]) await client.call("FLUSHDB");
       const startMs = performance.now();
-      for (const [number, [command, ...args]] of commands.entries()) {
-        const [expected, given] = [await said(real, command!, args), await said(ours, command!, args)];
-        const what = `${number}: ${[command, ...args].join(" ")}`;
-        const other = differs[number];
+      for (const [index, [command, ...args]] of commands.entries()) {
+        const [expected, actual] = [
+          await sendCommand(real, command!, args),
+          await sendCommand(ours, command!, args),
+        ];
+        const label = `${index}: ${[command, ...args].join(" ")}`;
+        const difference = differences[index];
         // TTL rounds to seconds, so the replies may differ once the case has run for half a second.
-        const passed = Math.round((performance.now() - startMs) / 1_000);
-        if (other === undefined && command === "TTL" && Number(expected) > 0)
-          expect(given, what).to.be.closeTo(Number(expected), passed);
-        else if (other === undefined) expect(given, what).to.deep.equal(expected);
-        else expect(given, what).to.not.deep.equal(expected);
-        if (other === "UNSUPPORTED") expect(given, what).to.match(/^UNSUPPORTED /);
+        const elapsedSeconds = Math.round((performance.now() - startMs) / 1_000);
+        if (difference === undefined && command === "TTL" && Number(expected) > 0)
+          expect(actual, label).to.be.closeTo(Number(expected), elapsedSeconds);
+        else if (difference === undefined) expect(actual, label).to.deep.equal(expected);
+        else expect(actual, label).to.not.deep.equal(expected);
+        if (difference === "UNSUPPORTED") expect(actual, label).to.match(/^UNSUPPORTED /);
       }
     });
 });
@@ -51,13 +54,13 @@ describe("the Redis listener replies as a real Redis server does", () => {
  * Returns the reply or the error message. A SCAN is followed to its end, because intermediate pages may be
  * empty.
  */
-async function said(client: Redis, command: string, args: readonly string[]): Promise<unknown> {
+async function sendCommand(client: Redis, command: string, args: readonly string[]): Promise<unknown> {
   try {
-    const answer = await client.call(command, ...args);
-    if (command !== "SCAN") return answer;
-    const [cursor, keys] = answer as [string, string[]];
+    const reply = await client.call(command, ...args);
+    if (command !== "SCAN") return reply;
+    const [cursor, keys] = reply as [string, string[]];
     if (cursor === "0") return keys.sort();
-    const more = (await said(client, command, [cursor, ...args.slice(1)])) as string[];
+    const more = (await sendCommand(client, command, [cursor, ...args.slice(1)])) as string[];
     return [...keys, ...more].sort();
   } catch (error) {
     return (error as Error).message.toLowerCase().startsWith("unsupported")

@@ -8,7 +8,7 @@ import path from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 
 const KEY = { id: "dynamokv", secret: "a-secret-of-the-test" };
-const LOOK_MS = 20;
+const POLL_MS = 20;
 /** How much of a body is forwarded before the connection is dropped. */
 const CUT_AFTER_BYTES = 1_000;
 
@@ -19,8 +19,8 @@ const CUT_AFTER_BYTES = 1_000;
  */
 export class S3Server {
   readonly bucket = "backups";
-  readonly #folder = mkdtempSync(path.join(os.tmpdir(), "dynamokv-s3-"));
-  readonly #proxy = http.createServer((request, response) => void this.#pass(request, response));
+  readonly #directory = mkdtempSync(path.join(os.tmpdir(), "dynamokv-s3-"));
+  readonly #proxy = http.createServer((request, response) => void this.#forward(request, response));
   readonly #attempts = new Map<string, number>();
   #server: ChildProcess | undefined;
   #port = 0;
@@ -31,11 +31,11 @@ export class S3Server {
   faults = 0;
 
   async start(): Promise<void> {
-    mkdirSync(path.join(this.#folder, this.bucket));
+    mkdirSync(path.join(this.#directory, this.bucket));
     this.#port = await freePort();
     const flags = ["--addr", `127.0.0.1:${this.#port}`, "--auth-key", `${KEY.id},${KEY.secret}`];
-    this.#server = spawn("rclone", ["serve", "s3", ...flags, this.#folder], { stdio: "ignore" });
-    while (!(await answers(this.#port))) await pause(LOOK_MS);
+    this.#server = spawn("rclone", ["serve", "s3", ...flags, this.#directory], { stdio: "ignore" });
+    while (!(await isListening(this.#port))) await pause(POLL_MS);
     await once(this.#proxy.listen(0, "127.0.0.1"), "listening");
   }
 
@@ -53,10 +53,10 @@ export class S3Server {
     this.#proxy.closeAllConnections();
     this.#proxy.close();
     if (this.#server?.kill("SIGKILL") === true) await once(this.#server, "exit");
-    rmSync(this.#folder, { recursive: true });
+    rmSync(this.#directory, { recursive: true });
   }
 
-  async #pass(request: http.IncomingMessage, response: http.ServerResponse): Promise<void> {
+  async #forward(request: http.IncomingMessage, response: http.ServerResponse): Promise<void> {
     const { method = "", url = "", headers } = request;
     const name = `${method} ${url}`;
     const attempt = (this.#attempts.get(name) ?? 0) + 1;
@@ -65,30 +65,30 @@ export class S3Server {
     if (fault === 1 || fault === 2) this.faults += 1;
     const isUnchecked = method === "PUT" && headers["content-md5"] === undefined;
     const isLocked = this.isWriteOnce && (method === "DELETE" || isUnchecked);
-    const refusal = fault === 1 ? 503 : isLocked ? 403 : undefined;
-    if (refusal !== undefined) {
+    const errorStatus = fault === 1 ? 503 : isLocked ? 403 : undefined;
+    if (errorStatus !== undefined) {
       request.resume();
-      response.writeHead(refusal).end();
+      response.writeHead(errorStatus).end();
       return;
     }
-    const sent = http.request({ port: this.#port, host: "127.0.0.1", method, path: url, headers });
+    const upstream = http.request({ port: this.#port, host: "127.0.0.1", method, path: url, headers });
     const cut = (): void => {
-      sent.destroy();
+      upstream.destroy();
       response.destroy();
     };
-    sent.on("error", cut);
-    request.on("error", () => sent.destroy());
-    sent.on("response", (answer) => {
-      response.writeHead(answer.statusCode!, answer.headers);
-      answer.on("error", cut);
-      void passOn(answer, response, { isSlow: fault === 3, cut: fault === 2 ? cut : undefined });
+    upstream.on("error", cut);
+    request.on("error", () => upstream.destroy());
+    upstream.on("response", (upstreamResponse) => {
+      response.writeHead(upstreamResponse.statusCode!, upstreamResponse.headers);
+      upstreamResponse.on("error", cut);
+      void pipeBody(upstreamResponse, response, { isSlow: fault === 3, cut: fault === 2 ? cut : undefined });
     });
     const isCut = fault === 2 && method === "PUT";
-    await passOn(request, sent, { isSlow: fault === 3, cut: isCut ? cut : undefined });
+    await pipeBody(request, upstream, { isSlow: fault === 3, cut: isCut ? cut : undefined });
   }
 }
 
-async function passOn(
+async function pipeBody(
   from: http.IncomingMessage,
   to: http.ClientRequest | http.ServerResponse,
   { isSlow, cut }: { isSlow: boolean; cut: (() => void) | undefined },
@@ -116,10 +116,10 @@ async function freePort(): Promise<number> {
   return port;
 }
 
-function answers(port: number): Promise<boolean> {
+function isListening(port: number): Promise<boolean> {
   return new Promise((resolve) => {
-    const request = http.get({ port, host: "127.0.0.1" }, (answer) => {
-      answer.resume();
+    const request = http.get({ port, host: "127.0.0.1" }, (response) => {
+      response.resume();
       resolve(true);
     });
     request.on("error", () => resolve(false));

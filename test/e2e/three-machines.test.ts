@@ -8,12 +8,12 @@ import { expect } from "chai";
 const ROOT = fileURLToPath(new URL("../..", import.meta.url));
 
 /** Runs the commands of the page as written, with three loopback addresses in place of the three machines. */
-describe("the page on three machines without Kubernetes", function () {
+describe("the how-to for three machines without Kubernetes", function () {
   this.timeout(120_000);
   const scratch = mkdtempSync(path.join(os.tmpdir(), "dynamokv-machines-"));
   const machines = [1, 2, 3].map((n) => path.join(scratch, String(n)));
   const nodes: ChildProcess[] = [];
-  const [secret, start, form, use] = [
+  const [secret, start, bootstrap, use] = [
     ...readFileSync(path.join(ROOT, "docs/how-to/three-machines.md"), "utf8").matchAll(/```sh\n([^]*?)```/g),
   ].map(([, block]) =>
     block!.replaceAll("10.0.0.", "127.0.3.").replaceAll("./dynamokv", path.join(ROOT, "dynamokv")),
@@ -22,9 +22,9 @@ describe("the page on three machines without Kubernetes", function () {
   after(async () => {
     await Promise.all(
       nodes.map((node) => {
-        const ended = new Promise((resolve) => node.once("exit", resolve));
+        const exit = new Promise((resolve) => node.once("exit", resolve));
         node.kill("SIGKILL");
-        return ended;
+        return exit;
       }),
     );
     rmSync(scratch, { recursive: true });
@@ -33,12 +33,12 @@ describe("the page on three machines without Kubernetes", function () {
   function run(block: string): string {
     // Nodes take longer to start on a busy machine.
     const env = { ...process.env, DYNAMOKV_TIMEOUT_MS: "60000" };
-    const done = spawnSync("sh", ["-ec", block], { cwd: machines[0], env, encoding: "utf8" });
-    expect(done.status, done.stderr).to.equal(0);
-    return done.stdout;
+    const result = spawnSync("sh", ["-ec", block], { cwd: machines[0], env, encoding: "utf8" });
+    expect(result.status, result.stderr).to.equal(0);
+    return result.stdout;
   }
 
-  it("ends in a ring of three, though one address is named", () => {
+  it("bootstraps a three-node ring from a single address", () => {
     for (const machine of machines) mkdirSync(machine);
     run(secret);
     for (const machine of machines.slice(1))
@@ -47,7 +47,7 @@ describe("the page on three machines without Kubernetes", function () {
       const script = start.replace("here=127.0.3.1", `here=127.0.3.${i + 1}`).replace(ROOT, `exec ${ROOT}`);
       nodes.push(spawn("sh", ["-ec", script], { cwd, stdio: "ignore" }));
     });
-    expect(run(form)).to.equal("formed ring shop: 3 nodes, 3 copies of each key\n");
+    expect(run(bootstrap)).to.equal("formed ring shop: 3 nodes, 3 copies of each key\n");
     expect(run(use)).to.match(/two apples$/);
   });
 });

@@ -6,7 +6,7 @@ import { runningPid } from "../../cli/local/process.ts";
 import { DynamoClient } from "../../client/client.ts";
 import type { AdminStatus } from "../../common/api/admin.ts";
 import { expectCode, LocalClusterHarness, startNode } from "../integration/local-cluster-harness.ts";
-import { endAtOnce } from "./harness/node-signals.ts";
+import { terminateNodes } from "./harness/node-signals.ts";
 
 /**
  * A node keeps its identity but loses its databases or has them rolled back. The node or its peers must
@@ -29,135 +29,144 @@ describe("cluster: amnesia: N=3 R=2 W=2 on three nodes", function () {
   });
   after(() => harness.remove());
 
-  it("is not recovering in a new cluster, nor after all of it restarted", async () => {
-    for (const node of nodes) expect((await status(node)).recovery.recovering).to.equal(false);
-    await endAtOnce(nodes, "SIGKILL");
+  it("does not start recovery in a new cluster or after a full restart", async () => {
+    for (const node of nodes) expect((await fetchStatus(node)).recovery.recovering).to.equal(false);
+    await terminateNodes(nodes, "SIGKILL");
     expectCode(await harness.up(), 0);
     await putAll(nodes, "new");
     for (const node of nodes) {
-      expect(await status(node)).to.deep.include({
+      expect(await fetchStatus(node)).to.deep.include({
         state: "serving",
         recovery: { recovering: false, partitionsRemaining: 0, waitingFor: [], peersAhead: [] },
       });
-      expect(logOf(node)).not.to.include("recovery_started");
+      expect(readLog(node)).not.to.include("recovery_started");
     }
   });
 
-  it("says so and is no vote while a co-owner is away, and takes writes", async () => {
-    const flags = await flagsOf(third);
-    const flagsOfSecond = await flagsOf(second);
-    await endAtOnce([second, third], "SIGKILL");
-    for (const name of databasesOf(third)) rmSync(path.join(third.dataDir, name));
+  it("reports recovery, does not count toward R while a peer replica is down, and accepts writes", async () => {
+    const flags = await readFlags(third);
+    const secondFlags = await readFlags(second);
+    await terminateNodes([second, third], "SIGKILL");
+    for (const name of listDatabases(third)) rmSync(path.join(third.dataDir, name));
     startNode(third, flags);
-    await until("third is recovering", async () => (await status(third)).state === "recovering");
-    expect(await ready(third)).to.equal(200);
-    const { recovery, stateReason } = await status(third);
+    await until("node 3 is recovering", async () => (await fetchStatus(third)).state === "recovering");
+    expect(await fetchReadiness(third)).to.equal(200);
+    const { recovery, stateReason } = await fetchStatus(third);
     expect(recovery.partitionsRemaining).to.be.greaterThan(0);
     expect(stateReason).to.include("lost acknowledged data");
-    expect(await metric(third, "dynamokv_recovering")).to.equal(1);
+    expect(await fetchMetric(third, "dynamokv_recovering")).to.equal(1);
     const read = await fetch(`http://${third.client}/v1/kv/carts/key-0?timeout_ms=1000`);
-    expect(read.status, "one vote of two").to.equal(503);
+    expect(read.status, "only one of two replicas counts toward R").to.equal(503);
     const one = await fetch(`http://${third.client}/v1/kv/carts/key-0?r=1&timeout_ms=1000`);
-    expect([one.status, await one.text()], "the vote is the one that knows").to.deep.equal([200, "new"]);
+    expect([one.status, await one.text()], "the replica that has the data serves the read").to.deep.equal([
+      200,
+      "new",
+    ]);
     const put = await fetch(`http://${third.client}/v1/kv/carts/other`, { method: "PUT", body: "x" });
     expect(put.status).to.equal(204);
 
-    await endAtOnce([third], "SIGKILL");
+    await terminateNodes([third], "SIGKILL");
     startNode(third, flags);
-    await until("third goes on", async () => (await status(third)).state === "recovering");
+    await until("node 3 resumes its recovery", async () => (await fetchStatus(third)).state === "recovering");
 
-    startNode(second, flagsOfSecond);
-    await until("third has got all back", async () => (await status(third)).state === "serving");
-    expect(logOf(third)).to.include("recovery_finished");
-    expect(await metric(third, "dynamokv_recovering")).to.equal(0);
+    startNode(second, secondFlags);
+    await until("node 3 has recovered", async () => (await fetchStatus(third)).state === "serving");
+    expect(readLog(third)).to.include("recovery_finished");
+    expect(await fetchMetric(third, "dynamokv_recovering")).to.equal(0);
     await expectAll([third], "new");
   });
 
-  it("recognises databases of the day before, also where its own notes are as old", async () => {
-    await until("all serve", async () => (await statuses()).every(({ state }) => state === "serving"));
+  it("detects rolled-back databases even if its ack log was rolled back too", async () => {
+    await until("all nodes are serving", async () =>
+      (await fetchStatuses()).every(({ state }) => state === "serving"),
+    );
     const backup = mkdtempSync(path.join(harness.directory, "backup-"));
-    await endAtOnce([third], "SIGKILL");
-    for (const name of [...databasesOf(third), "ack-log.json"])
+    await terminateNodes([third], "SIGKILL");
+    for (const name of [...listDatabases(third), "ack-log.json"])
       cpSync(path.join(third.dataDir, name), path.join(backup, name));
     expectCode(await harness.up(), 0);
     await putAll(nodes, "newest");
-    const told = countOf(logOf(third), "rolled_back");
-    await endAtOnce([third], "SIGKILL");
-    for (const name of databasesOf(third)) rmSync(path.join(third.dataDir, name));
+    const earlierRollbacks = countOccurrences(readLog(third), "rolled_back");
+    await terminateNodes([third], "SIGKILL");
+    for (const name of listDatabases(third)) rmSync(path.join(third.dataDir, name));
     mkdirSync(third.dataDir, { recursive: true });
     cpSync(backup, third.dataDir, { recursive: true });
     expectCode(await harness.up(), 0);
-    await until("its peers told it", async () => countOf(logOf(third), "rolled_back") > told);
-    await until("third has got all back", async () => (await status(third)).state === "serving");
+    await until(
+      "its peers report the rollback",
+      async () => countOccurrences(readLog(third), "rolled_back") > earlierRollbacks,
+    );
+    await until("node 3 has recovered", async () => (await fetchStatus(third)).state === "serving");
     await expectAll([third], "newest");
 
-    const { length } = logOf(third);
-    await endAtOnce([third], "SIGKILL");
+    const { length } = readLog(third);
+    await terminateNodes([third], "SIGKILL");
     expectCode(await harness.up(), 0);
     await putAll(nodes, "last");
-    expect(logOf(third).slice(length), "that is over").not.to.include("recovery_started");
+    expect(readLog(third).slice(length), "recovery does not start again").not.to.include("recovery_started");
   });
 
-  async function putAll(to: readonly LocalNode[], value: string): Promise<void> {
-    const client = clientOf(to);
+  async function putAll(endpoints: readonly LocalNode[], value: string): Promise<void> {
+    const client = createClient(endpoints);
     for (const key of keys) await client.put(await client.get("carts", key), value);
     client.close();
   }
 
-  async function expectAll(of: readonly LocalNode[], value: string): Promise<void> {
-    const client = clientOf(of);
+  async function expectAll(endpoints: readonly LocalNode[], value: string): Promise<void> {
+    const client = createClient(endpoints);
     for (const key of keys) expect((await client.get("carts", key)).text(), key).to.equal(value);
     client.close();
   }
 
-  function statuses(): Promise<AdminStatus[]> {
-    return Promise.all(nodes.map(status));
+  function fetchStatuses(): Promise<AdminStatus[]> {
+    return Promise.all(nodes.map(fetchStatus));
   }
 });
 
-function clientOf(nodes: readonly LocalNode[]): DynamoClient {
+function createClient(nodes: readonly LocalNode[]): DynamoClient {
   const endpoints = nodes.map((node) => `http://${node.client}`);
   return new DynamoClient({ endpoints, timeoutMs: 30_000 });
 }
 
-async function status(node: LocalNode): Promise<AdminStatus> {
+async function fetchStatus(node: LocalNode): Promise<AdminStatus> {
   return (await (await fetch(`http://${node.admin}/admin/v1/status`)).json()) as AdminStatus;
 }
 
-async function ready(node: LocalNode): Promise<number> {
+async function fetchReadiness(node: LocalNode): Promise<number> {
   return (await fetch(`http://${node.admin}/readyz`)).status;
 }
 
-async function metric(node: LocalNode, name: string): Promise<number> {
+async function fetchMetric(node: LocalNode, name: string): Promise<number> {
   const text = await (await fetch(`http://${node.admin}/metrics`)).text();
   return Number(new RegExp(`^${name} (\\d+)$`, "m").exec(text)?.[1]);
 }
 
 /** Polls until `condition` is true. An error counts as false, because the node may still be starting. */
-async function until(what: string, isSo: () => Promise<boolean>): Promise<void> {
+async function until(what: string, condition: () => Promise<boolean>): Promise<void> {
   const deadlineMs = performance.now() + MAX_STATE_MS;
   for (;;) {
-    const now = await isSo().catch(() => false);
-    if (now) return;
-    if (performance.now() > deadlineMs) throw new Error(`not within ${MAX_STATE_MS} ms: ${what}`);
+    const isMet = await condition().catch(() => false);
+    if (isMet) return;
+    if (performance.now() > deadlineMs)
+      throw new Error(`timed out after ${MAX_STATE_MS} ms waiting until ${what}`);
     await new Promise((resolve) => setTimeout(resolve, POLL_MS));
   }
 }
 
-function databasesOf(node: LocalNode): string[] {
+function listDatabases(node: LocalNode): string[] {
   return readdirSync(node.dataDir).filter((name) => /^(data|hints)\.db/.test(name));
 }
 
-function logOf(node: LocalNode): string {
+function readLog(node: LocalNode): string {
   return readFileSync(node.logFile, "utf8");
 }
 
-function countOf(text: string, part: string): number {
+function countOccurrences(text: string, part: string): number {
   return text.split(part).length - 1;
 }
 
 /** Returns the flags of the node's running process, so that the test can restart only this node. */
-async function flagsOf(node: LocalNode): Promise<string[]> {
+async function readFlags(node: LocalNode): Promise<string[]> {
   const pid = await runningPid(node);
   if (pid === undefined) throw new Error(`node ${node.index} is not running`);
   return readFileSync(`/proc/${pid}/cmdline`, "utf8").split("\0").slice(2, -1);

@@ -5,17 +5,17 @@ import type { LocalNode } from "../../cli/local/layout.ts";
 import { DynamoClient } from "../../client/client.ts";
 import type { AdminStatus } from "../../common/api/admin.ts";
 import type { AdminPartitions, AdminRepair, AdminReplica } from "../../common/api/replicas.ts";
-import { adminAnswer } from "../integration/admin-answer.ts";
+import { fetchAdmin } from "../integration/fetch-admin.ts";
 import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
-import { endAtOnce } from "./harness/node-signals.ts";
+import { terminateNodes } from "./harness/node-signals.ts";
 
 /**
  * Replicas converge without reads or hints after a node restarts with missing or rolled-back databases. Equal
  * Merkle roots prove convergence, and the metrics show how much data was transferred.
  */
-const MAX_EQUAL_MS = 120_000;
+const MAX_SYNC_MS = 120_000;
 const POLL_MS = 200;
-const PUTS_AT_ONCE = 32;
+const PUT_CONCURRENCY = 32;
 
 describe("cluster: anti-entropy: N=3 on three nodes", function () {
   this.timeout(240_000);
@@ -31,12 +31,12 @@ describe("cluster: anti-entropy: N=3 on three nodes", function () {
       endpoints: nodes.map((node) => `http://${node.client}`),
       timeoutMs: 30_000,
     });
-    const left = [...names];
-    const putOn = async (): Promise<void> => {
-      for (let name = left.pop(); name !== undefined; name = left.pop())
+    const pending = [...names];
+    const worker = async (): Promise<void> => {
+      for (let name = pending.pop(); name !== undefined; name = pending.pop())
         await client.putBlind("carts", name, value);
     };
-    await Promise.all(Array.from({ length: PUTS_AT_ONCE }, putOn));
+    await Promise.all(Array.from({ length: PUT_CONCURRENCY }, worker));
     client.close();
   }
 
@@ -45,58 +45,61 @@ describe("cluster: anti-entropy: N=3 on three nodes", function () {
     return (JSON.parse(run.out) as { nodes: { repair: AdminRepair }[] }).nodes.map(({ repair }) => repair);
   }
 
-  it("brings a node without its databases to equal roots, and tells what it moved", async () => {
+  it("refills a node that lost its databases and reports how much it transferred", async () => {
     const names = Array.from({ length: 800 }, (_, i) => `key-${i}`);
     await put(names, "the value of a cart");
     await put(["twice", "twice"], "concurrent");
     expectCode(await harness.command(3, ["delete", "carts", "key-0"]), 0);
-    await untilEqual(nodes);
-    const before = await dotsOf(first, "twice");
+    await untilInSync(nodes);
+    const before = await fetchDots(first, "twice");
 
-    await endAtOnce([third], "SIGKILL");
+    await terminateNodes([third], "SIGKILL");
     const lost = readdirSync(third.dataDir).filter((name) => /^(data|hints)\.db/.test(name));
     expect(lost).to.include.members(["data.db", "hints.db"]);
     for (const name of lost) rmSync(path.join(third.dataDir, name));
     expectCode(await harness.up(), 0);
-    const partitions = await untilEqual(nodes);
+    const partitions = await untilInSync(nodes);
     expect(partitions.every(({ role }) => role === "owner")).to.equal(true);
     expect(partitions.reduce((sum, { keys }) => sum + keys, 0)).to.equal(801);
 
-    expect(await movedRecords(nodes, 801)).to.be.within(801, 2 * 801);
-    expect(await sumOf(nodes, "dynamokv_anti_entropy_bytes_total")).to.be.within(801 * 100, 2 * 801 * 1_000);
-    expect(await dotsOf(third, "twice")).to.deep.equal(before);
+    expect(await waitForMovedRecords(nodes, 801)).to.be.within(801, 2 * 801);
+    expect(await sumMetric(nodes, "dynamokv_anti_entropy_bytes_total")).to.be.within(
+      801 * 100,
+      2 * 801 * 1_000,
+    );
+    expect(await fetchDots(third, "twice")).to.deep.equal(before);
     expect((await replica(third, "key-0")).tombstone).to.equal(true);
   });
 
-  it("then has nothing to repair, and every node says of both others that they are equal", async () => {
+  it("then has nothing left to repair, and every node reports both peers in sync", async () => {
     for (const { exchanges, recordsMoved, bytesMoved } of await repairAll()) {
-      expect(exchanges.map(({ outcome }) => outcome)).to.deep.equal(["equal", "equal"]);
+      expect(exchanges.map(({ status: outcome }) => outcome)).to.deep.equal(["in_sync", "in_sync"]);
       expect(recordsMoved).to.equal(0);
       expect(bytesMoved).to.be.lessThan(20_000);
     }
     for (const node of nodes) {
-      const last = Object.values((await adminAnswer<AdminStatus>(node, "status")).antiEntropy.lastExchange);
-      expect(last.map(({ outcome }) => outcome)).to.deep.equal(["equal", "equal"]);
+      const last = Object.values((await fetchAdmin<AdminStatus>(node, "status")).antiEntropy.lastExchange);
+      expect(last.map(({ status: outcome }) => outcome)).to.deep.equal(["in_sync", "in_sync"]);
     }
   });
 
-  it("moves some 10 records where a backup is put back in which 10 keys of 10,811 are missing", async () => {
+  it("transfers about 10 records after a restore from a backup that lacks 10 of 10,811 keys", async () => {
     await put(
       Array.from({ length: 10_000 }, (_, i) => `many-${i}`),
       "v".repeat(200),
     );
-    await untilEqual(nodes);
+    await untilInSync(nodes);
     const backup = path.join(harness.directory, "backup");
-    await endAtOnce([third], "SIGTERM");
+    await terminateNodes([third], "SIGTERM");
     cpSync(third.dataDir, backup, { recursive: true });
     expectCode(await harness.up(), 0);
     await put(
       Array.from({ length: 10 }, (_, i) => `late-${i}`),
       "v".repeat(200),
     );
-    await untilEqual(nodes);
+    await untilInSync(nodes);
 
-    await endAtOnce(nodes, "SIGTERM");
+    await terminateNodes(nodes, "SIGTERM");
     for (const name of readdirSync(third.dataDir)) {
       if (!/^(data|hints)\.db/.test(name)) continue;
       rmSync(path.join(third.dataDir, name));
@@ -105,25 +108,25 @@ describe("cluster: anti-entropy: N=3 on three nodes", function () {
       if (/^(data|hints)\.db/.test(name)) cpSync(path.join(backup, name), path.join(third.dataDir, name));
     }
     expectCode(await harness.up(), 0);
-    await untilEqual(nodes);
+    await untilInSync(nodes);
     for (let i = 0; i < 10; i++) expect((await replica(third, `late-${i}`)).dots.length).to.equal(1);
     // Both peers may start an exchange at the same time and send the same ten records.
-    expect(await movedRecords(nodes, 10)).to.be.within(10, 30);
-    expect(await sumOf(nodes, "dynamokv_anti_entropy_bytes_total")).to.be.lessThan(400_000);
+    expect(await waitForMovedRecords(nodes, 10)).to.be.within(10, 30);
+    expect(await sumMetric(nodes, "dynamokv_anti_entropy_bytes_total")).to.be.lessThan(400_000);
   });
 
-  it("refuses to repair for whoever lacks the cluster's secret", async () => {
-    const answer = await fetch(`http://${second.admin}/admin/v1/anti-entropy`, { method: "POST" });
-    expect(answer.status).to.equal(401);
+  it("rejects a repair request without the admin token", async () => {
+    const response = await fetch(`http://${second.admin}/admin/v1/anti-entropy`, { method: "POST" });
+    expect(response.status).to.equal(401);
   });
 });
 
 /** Waits until all nodes have the same key counts and Merkle roots. Returns the first node's partitions. */
-async function untilEqual(nodes: readonly LocalNode[]): Promise<AdminPartitions["partitions"]> {
-  const deadlineMs = performance.now() + MAX_EQUAL_MS;
+async function untilInSync(nodes: readonly LocalNode[]): Promise<AdminPartitions["partitions"]> {
+  const deadlineMs = performance.now() + MAX_SYNC_MS;
   for (;;) {
     const [one, ...others] = await Promise.all(
-      nodes.map((node) => adminAnswer<AdminPartitions>(node, "partitions")),
+      nodes.map((node) => fetchAdmin<AdminPartitions>(node, "partitions")),
     );
     const differing = others.flatMap(({ partitions }) =>
       partitions.filter(
@@ -132,7 +135,7 @@ async function untilEqual(nodes: readonly LocalNode[]): Promise<AdminPartitions[
     );
     if (differing.length === 0) return one!.partitions;
     if (performance.now() > deadlineMs)
-      throw new Error(`${differing.length} partitions still differ after ${MAX_EQUAL_MS} ms`);
+      throw new Error(`${differing.length} partitions still differ after ${MAX_SYNC_MS} ms`);
     await new Promise((resolve) => setTimeout(resolve, POLL_MS));
   }
 }
@@ -141,17 +144,17 @@ async function untilEqual(nodes: readonly LocalNode[]): Promise<AdminPartitions[
  * Waits until the metric reaches `expected` and returns its value. An exchange is counted when it finishes,
  * slightly after its last row has made the roots equal.
  */
-async function movedRecords(nodes: readonly LocalNode[], expected: number): Promise<number> {
-  const deadlineMs = performance.now() + MAX_EQUAL_MS;
-  let moved = await sumOf(nodes, "dynamokv_anti_entropy_records_total");
+async function waitForMovedRecords(nodes: readonly LocalNode[], expected: number): Promise<number> {
+  const deadlineMs = performance.now() + MAX_SYNC_MS;
+  let moved = await sumMetric(nodes, "dynamokv_anti_entropy_records_total");
   while (moved < expected && performance.now() < deadlineMs) {
     await new Promise((resolve) => setTimeout(resolve, POLL_MS));
-    moved = await sumOf(nodes, "dynamokv_anti_entropy_records_total");
+    moved = await sumMetric(nodes, "dynamokv_anti_entropy_records_total");
   }
   return moved;
 }
 
-async function sumOf(nodes: readonly LocalNode[], metric: string): Promise<number> {
+async function sumMetric(nodes: readonly LocalNode[], metric: string): Promise<number> {
   let sum = 0;
   for (const node of nodes) {
     const text = await (await fetch(`http://${node.admin}/metrics`)).text();
@@ -161,10 +164,10 @@ async function sumOf(nodes: readonly LocalNode[], metric: string): Promise<numbe
   return sum;
 }
 
-async function dotsOf(node: LocalNode, key: string): Promise<string[]> {
-  return (await replica(node, key)).dots.map(({ actor, n }) => `${actor}:${n}`);
+async function fetchDots(node: LocalNode, key: string): Promise<string[]> {
+  return (await replica(node, key)).dots.map(({ actor, counter: n }) => `${actor}:${n}`);
 }
 
 function replica(node: LocalNode, key: string): Promise<AdminReplica> {
-  return adminAnswer<AdminReplica>(node, `replica/carts/${key}`);
+  return fetchAdmin<AdminReplica>(node, `replica/carts/${key}`);
 }

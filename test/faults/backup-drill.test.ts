@@ -19,16 +19,16 @@ const PAUSE_MS = 200;
  * The restore drill from docs/how-to/backups.md: an entire cluster is lost and restored into one of a
  * different size.
  */
-describe("cluster: a lost cluster comes back from its backup, in another size", function () {
+describe("cluster: restoring a lost cluster from its backup at a different size", function () {
   this.timeout(120_000 + KEYS * 60);
   const clusters = [new LocalClusterHarness(), new LocalClusterHarness()] as const;
-  const place = mkdtempSync(path.join(os.tmpdir(), "dynamokv-drill-"));
+  const location = mkdtempSync(path.join(os.tmpdir(), "dynamokv-drill-"));
   const clients: DynamoClient[] = [];
 
   after(async () => {
     for (const client of clients) client.close();
     await Promise.all(clusters.map((cluster) => cluster.remove()));
-    rmSync(place, { recursive: true });
+    rmSync(location, { recursive: true });
   });
 
   async function start(cluster: LocalClusterHarness, nodes: number): Promise<DynamoClient> {
@@ -42,7 +42,10 @@ describe("cluster: a lost cluster comes back from its backup, in another size", 
   /**
    * Increments counters by read-modify-write until stopped, and tracks the last acknowledged value of each.
    */
-  function countUp(client: DynamoClient): { readonly acknowledged: number[]; stop: () => Promise<void> } {
+  function startIncrementing(client: DynamoClient): {
+    readonly acknowledged: number[];
+    stop: () => Promise<void>;
+  } {
     const acknowledged = Array.from({ length: COUNTERS }, () => 0);
     const end = new AbortController();
     const count = async (counter: number): Promise<void> => {
@@ -62,32 +65,35 @@ describe("cluster: a lost cluster comes back from its backup, in another size", 
     return { acknowledged, stop };
   }
 
-  it("has what was acknowledged before the backup, all siblings too, and applications go on", async () => {
+  it("restores every write acknowledged before the backup, including siblings, and applications resume", async () => {
     const first = await start(clusters[0], 3);
-    const load = countUp(first);
+    const load = startIncrementing(first);
     await forEachKey(async (i) => {
       await first.putBlind("kept", `k${i}`, `value ${i}`);
       if (i % 50 === 0) await first.putBlind("kept", `k${i}`, `also ${i}`);
     });
     const before = [...load.acknowledged];
-    const taken = await clusters[0].command(3, ["backup", "--to", place, "-o", "json"]);
-    expect(JSON.parse(expectCode(taken, 0).out)).to.include({ complete: true, keys: KEYS + COUNTERS });
+    const backupRun = await clusters[0].command(3, ["backup", "--to", location, "-o", "json"]);
+    expect(JSON.parse(expectCode(backupRun, 0).out)).to.include({ complete: true, keys: KEYS + COUNTERS });
     await load.stop();
     expectCode(await clusters[0].local("wipe"), 0);
 
     const second = await start(clusters[1], 4);
-    const restored = expectCode(await clusters[1].command(4, ["restore", "--from", place, "-o", "json"]), 0);
-    expect(JSON.parse(restored.out)).to.include({ stored: KEYS + COUNTERS, refused: 0, damaged: 0 });
+    const restored = expectCode(
+      await clusters[1].command(4, ["restore", "--from", location, "-o", "json"]),
+      0,
+    );
+    expect(JSON.parse(restored.out)).to.include({ stored: KEYS + COUNTERS, rejected: 0, corrupt: 0 });
     await forEachKey(async (i) => {
       const { siblings } = await second.get("kept", `k${i}`);
       const values = siblings.map((sibling) => sibling.text()).sort();
       expect(values).to.deep.equal(i % 50 === 0 ? [`also ${i}`, `value ${i}`] : [`value ${i}`]);
     });
-    const again = countUp(second);
-    while (again.acknowledged.includes(0)) await second.get("counts", "c0");
-    await again.stop();
+    const resumedLoad = startIncrementing(second);
+    while (resumedLoad.acknowledged.includes(0)) await second.get("counts", "c0");
+    await resumedLoad.stop();
     for (const [counter, count] of before.entries())
-      expect(again.acknowledged[counter], `c${counter}`).to.be.greaterThan(count);
+      expect(resumedLoad.acknowledged[counter], `c${counter}`).to.be.greaterThan(count);
   });
 });
 

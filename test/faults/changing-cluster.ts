@@ -4,10 +4,10 @@ import { AdminClient } from "../../client/admin.ts";
 import { DynamoError } from "../../client/errors.ts";
 import type { AdminRing } from "../../common/api/admin.ts";
 import type { RingChangeResult, RingChangeType } from "../../common/api/ring.ts";
-import { convergedAfter } from "./harness/convergence.ts";
+import { waitForConvergence } from "./harness/convergence.ts";
 import { FaultCluster } from "./harness/fault-cluster.ts";
 import type { FaultNode } from "./harness/fault-node.ts";
-import { ringOf } from "./harness/ring-change-load.ts";
+import { fetchRing } from "./harness/ring-change-load.ts";
 import { readBack, Workload } from "./harness/workload.ts";
 
 /**
@@ -21,20 +21,20 @@ const MAX_THINK_MS = 40;
 /** With this many partitions a change takes several seconds, so a test can inject a fault midway. */
 const PARTITIONS = 128;
 /** The number of acknowledged writes to wait for after each change. */
-const STEP = 40;
+const ACKS_PER_STEP = 40;
 const MAX_ADMIN_MS = 30_000;
 const MAX_WAIT_MS = 120_000;
 /** Each poll costs CPU time on every node, which other tests need. */
 const POLL_MS = 200;
 /** Shorter, because a stage of a change can be brief. */
-const MOMENT_POLL_MS = 20;
+const STAGE_POLL_MS = 20;
 /** Less than the duration of a transfer. */
 const MAX_MOVING_MS = 500;
 /**
  * Transient rejections. `not_joinable`: the joining node has not yet reported its ring store. `stale_epoch`:
  * the ring has just advanced its epoch to drop a departed node.
  */
-const EARLY = ["not_joinable", "stale_epoch"];
+const TRANSIENT_ERRORS = ["not_joinable", "stale_epoch"];
 
 /**
  * The stages of a ring change:
@@ -42,9 +42,9 @@ const EARLY = ["not_joinable", "stale_epoch"];
  * - moved: all replicas are complete and the cutover is next.
  * - cutover: the new owners take over.
  */
-export type Moment = "moving" | "moved" | "flipped";
+export type Stage = "moving" | "moved" | "cutover";
 
-export interface Asked {
+export interface ChangeSpec {
   readonly type: RingChangeType;
   readonly joining?: readonly FaultNode[];
   readonly leaving?: readonly FaultNode[];
@@ -57,19 +57,19 @@ export class ChangingCluster {
   #changes = 0;
 
   constructor(partitions = PARTITIONS) {
-    this.cluster = new FaultCluster({ members: 3, spares: 2, partitions });
+    this.cluster = new FaultCluster({ members: 3, unjoined: 2, partitions });
     this.load = new Workload({
       name: "changing",
       endpoints: this.cluster.nodes.map(({ client }) => `http://${client}`),
       clients: CLIENTS,
       maxThinkMs: MAX_THINK_MS,
-      loaded: KEYS,
+      preloadedKeys: KEYS,
     });
   }
 
   /** Starts the nodes and bootstraps the ring without starting the clients. */
-  async form(): Promise<void> {
-    await this.cluster.form();
+  async bootstrap(): Promise<void> {
+    await this.cluster.bootstrap();
     const { token } = this.cluster;
     for (const node of this.nodes)
       this.#admins.set(
@@ -79,10 +79,10 @@ export class ChangingCluster {
   }
 
   async start(): Promise<void> {
-    await this.form();
-    await this.load.load();
+    await this.bootstrap();
+    await this.load.preload();
     this.load.start();
-    await this.load.history.moreAcknowledged(STEP);
+    await this.load.history.waitForAcks(ACKS_PER_STEP);
   }
 
   async remove(): Promise<void> {
@@ -114,9 +114,9 @@ export class ChangingCluster {
 
   /** Returns the latest ring that any running node has. */
   async ring(): Promise<AdminRing> {
-    const rings = (await Promise.all(this.nodes.map(ringOf))).filter((ring) => ring !== undefined);
+    const rings = (await Promise.all(this.nodes.map(fetchRing))).filter((ring) => ring !== undefined);
     const [latest] = rings.toSorted((a, b) => b.generation - a.generation || b.epoch - a.epoch);
-    if (latest === undefined) throw new Error("no node answers with its ring");
+    if (latest === undefined) throw new Error("no node returned a ring");
     return latest;
   }
 
@@ -124,21 +124,25 @@ export class ChangingCluster {
    * Submits a change of the latest ring to `node`, retrying transient rejections. Any other rejection is
    * thrown as a DynamoError.
    */
-  async ask(node: FaultNode, asked: Asked): Promise<RingChangeResult> {
+  async submit(node: FaultNode, change: ChangeSpec): Promise<RingChangeResult> {
     const endMs = performance.now() + MAX_WAIT_MS;
     for (;;) {
       try {
         const { epoch } = await this.ring();
-        return await this.askOn(node, asked, epoch);
+        return await this.submitAtEpoch(node, change, epoch);
       } catch (error) {
-        const isEarly = error instanceof DynamoError && EARLY.includes(error.code);
-        if (!isEarly || performance.now() > endMs) throw error;
+        const isTransient = error instanceof DynamoError && TRANSIENT_ERRORS.includes(error.code);
+        if (!isTransient || performance.now() > endMs) throw error;
       }
       await new Promise((resolve) => setTimeout(resolve, POLL_MS));
     }
   }
 
-  askOn(node: FaultNode, { type, joining, leaving }: Asked, epoch: number): Promise<RingChangeResult> {
+  submitAtEpoch(
+    node: FaultNode,
+    { type, joining, leaving }: ChangeSpec,
+    epoch: number,
+  ): Promise<RingChangeResult> {
     this.#changes += 1;
     return this.admin(node).beginRingChange({
       changeId: `${type}-${this.#changes}`,
@@ -153,19 +157,19 @@ export class ChangingCluster {
    * Resolves when `node` reports that the change has reached this stage, and rejects if the change finishes
    * first. Polling a node for progress also makes it drive the change.
    */
-  async untilMoment(moment: Moment, node: FaultNode): Promise<void> {
-    let begun = false;
-    const look = async (): Promise<boolean | "over"> => {
+  async untilStage(stage: Stage, node: FaultNode): Promise<void> {
+    let hasStarted = false;
+    const poll = async (): Promise<boolean | "finished"> => {
       const progress = await this.admin(node).ringChangeProgress();
-      if (progress === undefined) return begun ? "over" : false;
-      begun = true;
+      if (progress === undefined) return hasStarted ? "finished" : false;
+      hasStarted = true;
       const { phase, moved, total } = progress;
-      if (moment === "moving") return phase === "transfer" && moved < total;
-      return phase === "flipped" || (moment === "moved" && moved === total);
+      if (stage === "moving") return phase === "transfer" && moved < total;
+      return phase === "cutover" || (stage === "moved" && moved === total);
     };
-    const isOver = await this.until(`the change is ${moment}`, look, MOMENT_POLL_MS);
-    if (isOver === "over") throw new Error(`the change was over before it was seen to be ${moment}`);
-    if (moment === "moving") await new Promise((resolve) => setTimeout(resolve, randomInt(MAX_MOVING_MS)));
+    const result = await this.until(`the change reaches the stage ${stage}`, poll, STAGE_POLL_MS);
+    if (result === "finished") throw new Error(`the change finished before the stage ${stage} was observed`);
+    if (stage === "moving") await new Promise((resolve) => setTimeout(resolve, randomInt(MAX_MOVING_MS)));
   }
 
   /**
@@ -174,26 +178,26 @@ export class ChangingCluster {
    */
   async untilSettled(members: readonly FaultNode[]): Promise<void> {
     const ids = this.idsOf(members).toSorted();
-    await this.until(`the ring is settled on ${ids.join(", ")}`, async () => {
-      const rings = await Promise.all(members.filter((node) => node.isRunning).map(ringOf));
+    await this.until(`the ring has settled on ${ids.join(", ")}`, async () => {
+      const rings = await Promise.all(members.filter((node) => node.isRunning).map(fetchRing));
       return rings.every(
         (ring) =>
           ring?.change === null && String(ring.members.map(({ id }) => id).toSorted()) === String(ids),
       );
     });
-    this.cluster.settled(ids);
+    this.cluster.setMembers(ids);
   }
 
   /** Checks that writes are still being acknowledged and that clients have seen no errors or violations. */
-  async expectUnnoticed(): Promise<void> {
-    await this.load.history.moreAcknowledged(STEP);
+  async expectNoClientImpact(): Promise<void> {
+    await this.load.history.waitForAcks(ACKS_PER_STEP);
     expect(this.load.history.errors).to.deep.equal([]);
     expect(this.load.violations).to.deep.equal([]);
   }
 
   /** Resolves when a departed node holds no keys or hints, after which it can rejoin. */
   async untilEmpty(node: FaultNode): Promise<void> {
-    await this.until(`node ${node.index} keeps nothing`, async () => {
+    await this.until(`node ${node.index} holds no data`, async () => {
       const { storage, hints } = await this.cluster.status(node);
       return storage.keys === 0 && Object.keys(hints.pending).length === 0;
     });
@@ -203,20 +207,21 @@ export class ChangingCluster {
    * Stops the load and checks the final state: no acknowledged write is lost, no deleted or superseded value
    * is resurrected, all replicas are in sync, and only owners hold them.
    */
-  async expectWhole(): Promise<void> {
+  async expectConverged(): Promise<void> {
     await this.load.stop();
-    await convergedAfter(this.cluster, MAX_WAIT_MS);
+    await waitForConvergence(this.cluster, MAX_WAIT_MS);
     const endpoints = this.cluster.members.map(({ client }) => `http://${client}`);
     expect(await readBack(this.load.history, endpoints)).to.deep.equal([]);
   }
 
   /** Polls until the result is not false and returns it. An error counts as false. */
-  async until<T>(what: string, ask: () => Promise<T | false>, pollMs = POLL_MS): Promise<T> {
+  async until<T>(what: string, poll: () => Promise<T | false>, pollMs = POLL_MS): Promise<T> {
     const endMs = performance.now() + MAX_WAIT_MS;
     for (;;) {
-      const answer = await ask().catch((): false => false);
-      if (answer !== false) return answer;
-      if (performance.now() > endMs) throw new Error(`not within ${MAX_WAIT_MS} ms: ${what}`);
+      const result = await poll().catch((): false => false);
+      if (result !== false) return result;
+      if (performance.now() > endMs)
+        throw new Error(`timed out after ${MAX_WAIT_MS} ms waiting until ${what}`);
       await new Promise((resolve) => setTimeout(resolve, pollMs));
     }
   }

@@ -1,6 +1,6 @@
 import { expect } from "chai";
 import { DynamoClient } from "../../client/client.ts";
-import { comparedCopies, convergedAfter } from "./harness/convergence.ts";
+import { compareReplicas, waitForConvergence } from "./harness/convergence.ts";
 import { FaultCluster } from "./harness/fault-cluster.ts";
 import type { FaultNode } from "./harness/fault-node.ts";
 import { deleteDatabases } from "./harness/node-disks.ts";
@@ -12,44 +12,44 @@ import { deleteDatabases } from "./harness/node-disks.ts";
 const BUCKET = "convergence";
 const KEYS = 1_000;
 const MAX_CONVERGE_MS = 120_000;
-const PARALLEL = 16;
+const CONCURRENCY = 16;
 
 describe("cluster: convergence without reads: three nodes, N=3 W=2", function () {
   this.timeout(180_000);
-  const cluster = new FaultCluster({ members: 3, spares: 0 });
+  const cluster = new FaultCluster({ members: 3, unjoined: 0 });
   const [first, second, third] = cluster.nodes as [FaultNode, FaultNode, FaultNode];
   const keys = Array.from({ length: KEYS }, (_, i) => `key-${i}`);
   let client: DynamoClient;
 
   before(async () => {
-    await cluster.form();
+    await cluster.bootstrap();
     client = new DynamoClient({ endpoints: [first, second].map((node) => `http://${node.client}`) });
   });
   after(() => cluster.remove());
   after(() => client.close());
 
   async function inParallel(work: (key: string) => Promise<unknown>): Promise<void> {
-    const open = [...keys];
+    const pending = [...keys];
     const worker = async (): Promise<void> => {
-      for (let key = open.pop(); key !== undefined; key = open.pop()) await work(key);
+      for (let key = pending.pop(); key !== undefined; key = pending.pop()) await work(key);
     };
-    await Promise.all(Array.from({ length: PARALLEL }, worker));
+    await Promise.all(Array.from({ length: CONCURRENCY }, worker));
   }
 
-  it(`${KEYS} keys written while a node was dead are at all three after its start`, async () => {
-    await third.end("SIGKILL");
+  it(`${KEYS} keys written while a node was down reach all three replicas after it restarts`, async () => {
+    await third.terminate("SIGKILL");
     await inParallel((key) => client.putBlind(BUCKET, key, `the value of ${key}`));
     await third.start();
-    await convergedAfter(cluster, MAX_CONVERGE_MS);
-    expect(await comparedCopies(cluster, BUCKET, keys)).to.deep.equal({ differing: [], rotten: [] });
+    await waitForConvergence(cluster, MAX_CONVERGE_MS);
+    expect(await compareReplicas(cluster, BUCKET, keys)).to.deep.equal({ differing: [], corrupt: [] });
   });
 
-  it("a node whose databases were deleted has all of them again, and nothing was lost", async () => {
-    await third.end("SIGKILL");
+  it("a node whose databases were deleted recovers every key", async () => {
+    await third.terminate("SIGKILL");
     deleteDatabases(third);
     await third.start();
-    await convergedAfter(cluster, MAX_CONVERGE_MS);
-    expect(await comparedCopies(cluster, BUCKET, keys)).to.deep.equal({ differing: [], rotten: [] });
+    await waitForConvergence(cluster, MAX_CONVERGE_MS);
+    expect(await compareReplicas(cluster, BUCKET, keys)).to.deep.equal({ differing: [], corrupt: [] });
     await inParallel(async (key) => {
       const entry = await client.get(BUCKET, key, { r: 3, pr: 3 });
       expect(entry.text()).to.equal(`the value of ${key}`);

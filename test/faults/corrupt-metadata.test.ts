@@ -10,7 +10,7 @@ import type { AdminStatus } from "../../common/api/admin.ts";
 import { md5Digester } from "../../node/adapters/runtime.ts";
 import { IDENTITY_SEQ } from "../../node/adapters/sqlite/tables.ts";
 import { decodeIdentity, encodeIdentity } from "../../node/core/storage/identity-codec.ts";
-import { adminAnswer } from "../integration/admin-answer.ts";
+import { fetchAdmin } from "../integration/fetch-admin.ts";
 import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
 import { countTombstones } from "./tombstones.ts";
 
@@ -50,7 +50,7 @@ class Fixture {
   async restart(nodes: readonly LocalNode[], whileDown: () => void): Promise<void> {
     await Promise.all(nodes.map((node) => stopNode(node)));
     whileDown();
-    for (const node of nodes) this.harness.startAlone(node, this.nodes, this.#env);
+    for (const node of nodes) this.harness.startOne(node, this.nodes, this.#env);
   }
 }
 
@@ -64,17 +64,17 @@ for (const writeQuorum of [2, 3]) {
     function expectUnaffected(): void {
       for (const node of healthy) {
         expect(countEvents(node, "stale_data_detected"), `${node.name} stopped serving`).to.equal(0);
-        expect(countEvents(node, "recovery_started"), `${node.name} began a recovery`).to.equal(0);
+        expect(countEvents(node, "recovery_started"), `${node.name} started a recovery`).to.equal(0);
         expect(quarantines(node)).to.deep.equal([]);
       }
     }
 
     /** Like `until`, but fails as soon as a healthy node is affected. */
-    async function untilUnharmed(what: string, condition: () => Promise<boolean>): Promise<void> {
+    async function untilWithoutImpact(what: string, condition: () => Promise<boolean>): Promise<void> {
       await until(what, condition, expectUnaffected);
     }
 
-    it("ignores ack-log.json with a flipped bit in each store id", async () => {
+    it("ignores ack-log.json with a flipped bit in each store ID", async () => {
       // A node ignores data loss reports about its current incarnation, so the healthy nodes must restart
       // too.
       await cluster.restart(cluster.nodes, () => {
@@ -83,13 +83,13 @@ for (const writeQuorum of [2, 3]) {
         const text = readFileSync(file, "utf8");
         writeFileSync(file, text.replaceAll(/(?<="storeId":"[a-f]*)\d/g, flip));
       });
-      await untilUnharmed("all nodes to serve", () => allServe(cluster.nodes));
+      await untilWithoutImpact("all nodes to serve", () => allServe(cluster.nodes));
       expect(countEvents(faulty, "ack_log_unreadable")).to.equal(1);
       await expectAllKeys(cluster.nodes);
       expectUnaffected();
     });
 
-    it("refills a node with a flipped bit in its GC clock", async () => {
+    it("refills a node with a flipped bit in its GC epoch", async () => {
       await cluster.restart([faulty], () =>
         editIdentity(faulty, (row) => {
           // Changes the leading digit of the timestamp to 3.
@@ -97,27 +97,27 @@ for (const writeQuorum of [2, 3]) {
           return row;
         }),
       );
-      await untilUnharmed("the quarantine", async () => quarantines(faulty).length === 1);
+      await untilWithoutImpact("the quarantine", async () => quarantines(faulty).length === 1);
       await expectAllKeys(healthy);
-      await untilUnharmed("all nodes to serve", () => allServe(cluster.nodes));
+      await untilWithoutImpact("all nodes to serve", () => allServe(cluster.nodes));
       expect(countEvents(faulty, "identity_corrupt")).to.equal(1);
       expect((await status(faulty)).storage.keys).to.equal(KEYS.length);
       await expectAllKeys(cluster.nodes);
       expectUnaffected();
     });
 
-    it("isolates a node whose GC clock is false but has a valid checksum, until accept-stale-data", async () => {
+    it("isolates a node whose GC epoch is wrong but has a valid checksum, until accept-stale-data", async () => {
       const { length } = quarantines(faulty);
       await cluster.restart([faulty], () =>
         editIdentity(faulty, (row) => {
           const identity = decodeIdentity(row, md5Digester)!;
-          const round = 2 * identity.seals.reached;
-          return encodeIdentity({ ...identity, seals: { reached: round, passed: round } }, md5Digester);
+          const round = 2 * identity.gcEpoch.reached;
+          return encodeIdentity({ ...identity, gcEpoch: { reached: round, passed: round } }, md5Digester);
         }),
       );
-      await untilUnharmed("it to stop serving", async () => (await status(faulty)).state === "obsolete");
+      await untilWithoutImpact("it to stop serving", async () => (await status(faulty)).state === "stale");
       await expectAllKeys(healthy);
-      await untilUnharmed("doctor to name it", async () => {
+      await untilWithoutImpact("doctor to report it", async () => {
         const { out } = await cluster.harness.command(1, ["doctor"]);
         return out
           .replaceAll(/\s+/g, " ")
@@ -125,7 +125,7 @@ for (const writeQuorum of [2, 3]) {
       });
 
       expectCode(await cluster.harness.command(3, ["accept-stale-data", "--yes"]), 0);
-      await untilUnharmed("all nodes to serve", () => allServe(cluster.nodes));
+      await untilWithoutImpact("all nodes to serve", () => allServe(cluster.nodes));
       await expectAllKeys(cluster.nodes);
       await withClient(first, (client) => client.putBlind("carts", "later", "v"));
       await cluster.collectTombstone("later");
@@ -142,7 +142,7 @@ describe("cluster: the only node has a corrupt identity row", function () {
 
   it("keeps its data, fails reads instead of returning 404, and serves after accept-stale-data", async () => {
     await cluster.restart([node], () => editIdentity(node, (row) => row.fill(0, 20, 21)));
-    await until("it to stop serving", async () => (await status(node)).state === "obsolete");
+    await until("it to stop serving", async () => (await status(node)).state === "stale");
     expect((await fetch(`http://${node.client}/v1/kv/carts/${KEYS[0]}`)).status).to.equal(503);
     expectCode(await cluster.harness.command(1, ["accept-stale-data", "--yes"]), 0);
     await expectAllKeys([node]);
@@ -181,7 +181,7 @@ async function allServe(nodes: readonly LocalNode[]): Promise<boolean> {
 }
 
 function status(node: LocalNode): Promise<AdminStatus> {
-  return adminAnswer<AdminStatus>(node, "status");
+  return fetchAdmin<AdminStatus>(node, "status");
 }
 
 function quarantines(node: LocalNode): string[] {
@@ -197,7 +197,8 @@ async function until(what: string, condition: () => Promise<boolean>, invariant?
   const deadlineMs = performance.now() + MAX_WAIT_MS;
   while (!(await condition().catch(() => false))) {
     invariant?.();
-    if (performance.now() > deadlineMs) throw new Error(`waited ${MAX_WAIT_MS} ms for ${what}`);
+    if (performance.now() > deadlineMs)
+      throw new Error(`timed out after ${MAX_WAIT_MS} ms waiting for ${what}`);
     await delay(100);
   }
   invariant?.();

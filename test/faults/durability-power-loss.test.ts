@@ -1,7 +1,7 @@
 import { randomInt } from "node:crypto";
 import { expect } from "chai";
 import type { History } from "./harness/history.ts";
-import { endAtOnce } from "./harness/node-signals.ts";
+import { terminateNodes } from "./harness/node-signals.ts";
 import { VolatileDisks } from "./harness/power-loss.ts";
 import type { Violation } from "./harness/checker.ts";
 import { readBack, Workload } from "./harness/workload.ts";
@@ -29,38 +29,38 @@ function powerLoss(this: Mocha.Suite): void {
 
   async function loadAndLosePower(
     name: string,
-    { forget }: { forget: string },
+    { ignoredSuffix }: { ignoredSuffix: string },
   ): Promise<{ history: History; violations: Violation[]; isBroken: boolean }> {
-    const env = disks.environment({ forget });
+    const env = disks.environment({ ignoredSuffix });
     expectCode(await harness.upWith(env, "--nodes", "3"), 0);
     const load = new Workload({ name, endpoints, ...CLIENTS });
     load.start();
     try {
       await load.runFor(300 + randomInt(500));
-      await endAtOnce(nodes, "SIGKILL");
+      await terminateNodes(nodes, "SIGKILL");
     } finally {
       await load.stop();
     }
-    disks.lose();
-    const started = await harness.upWith(env);
-    if (forget !== "" && /malformed|SQLITE_CORRUPT/.test(started.err)) {
+    disks.dropUnsynced();
+    const restart = await harness.upWith(env);
+    if (ignoredSuffix !== "" && /malformed|SQLITE_CORRUPT/.test(restart.err)) {
       return { history: load.history, violations: [], isBroken: true };
     }
-    expectCode(started, 0);
+    expectCode(restart, 0);
     const violations = [...load.violations, ...(await readBack(load.history, endpoints))];
     return { history: load.history, violations, isBroken: false };
   }
 
   for (let round = 1; round <= ROUNDS; round++) {
     it(`every acknowledged write is read back, round ${round} of ${ROUNDS}`, async () => {
-      const { violations } = await loadAndLosePower(`power${round}`, { forget: "" });
+      const { violations } = await loadAndLosePower(`power${round}`, { ignoredSuffix: "" });
       expect(violations).to.deep.equal([]);
     });
   }
 
-  it("on disks that do not keep the log's syncs the same loses acknowledged writes: this test can fail", async () => {
+  it("negative control: loses acknowledged writes if the disk ignores fsyncs of the WAL", async () => {
     expectCode(await harness.local("down"), 0);
-    const { history, violations, isBroken } = await loadAndLosePower("lying", { forget: "-wal" });
+    const { history, violations, isBroken } = await loadAndLosePower("lying", { ignoredSuffix: "-wal" });
     // Such a disk may persist half a checkpoint. No node can then open its database, so all data is lost.
     if (isBroken) return;
     const lost = violations.filter(({ kind }) => kind === "lost");

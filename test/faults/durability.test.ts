@@ -1,6 +1,6 @@
 import { randomInt } from "node:crypto";
 import { expect } from "chai";
-import { endAtOnce } from "./harness/node-signals.ts";
+import { terminateNodes } from "./harness/node-signals.ts";
 import { readBack, Workload } from "./harness/workload.ts";
 import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
 
@@ -24,7 +24,7 @@ describe("cluster: durability: N=3 W=2 R=2, kill -9 of all three nodes at once",
       load.start();
       try {
         await load.runFor(300 + randomInt(500));
-        await endAtOnce(nodes, "SIGKILL");
+        await terminateNodes(nodes, "SIGKILL");
       } finally {
         await load.stop();
       }

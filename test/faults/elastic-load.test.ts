@@ -3,16 +3,16 @@ import { expect } from "chai";
 import type { LocalNode } from "../../cli/local/layout.ts";
 import type { AdminRing } from "../../common/api/admin.ts";
 import type { RingChangeProgress } from "../../common/api/ring.ts";
-import { adminAnswer } from "../integration/admin-answer.ts";
+import { fetchAdmin } from "../integration/fetch-admin.ts";
 import { type CommandRun, expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
 import {
   bytesTransferred,
-  copiesAt,
-  gained,
-  misplacedGone,
-  movesLeast,
+  fetchOwnership,
+  gainedPartitions,
+  untilNoMisplacedKeys,
+  minMoves,
   recordBytes,
-} from "./moved-copies.ts";
+} from "./data-movement.ts";
 import { readBack, Workload } from "./harness/workload.ts";
 
 /**
@@ -24,12 +24,12 @@ import { readBack, Workload } from "./harness/workload.ts";
  * measurements.
  */
 const KEYS = Number(process.env["TEST_ELASTIC_KEYS"] ?? 2_000);
-const TELLS = process.env["TEST_ELASTIC_KEYS"] !== undefined;
+const VERBOSE = process.env["TEST_ELASTIC_KEYS"] !== undefined;
 const CLIENTS = 8;
 const MAX_THINK_MS = 20;
 const MAX_PADDING = 2_000;
 /** The number of acknowledged writes to wait for before, between and after the changes. */
-const STEP = 500;
+const ACKS_PER_STEP = 500;
 const MOVES_FACTOR = 1.1;
 /**
  * The limit on transferred bytes, as a multiple of the size of the records that must move. The overhead
@@ -37,7 +37,7 @@ const MOVES_FACTOR = 1.1;
  */
 const BYTES_FACTOR = 1.1;
 
-describe(`cluster: three nodes with ${KEYS} keys grow to five and shrink to three under load, N=3 W=2 R=2`, function () {
+describe(`cluster: three nodes with ${KEYS} keys scale to five and back under load, N=3 W=2 R=2`, function () {
   this.timeout(900_000);
   const harness = new LocalClusterHarness();
   const nodes = harness.nodes(5);
@@ -50,60 +50,61 @@ describe(`cluster: three nodes with ${KEYS} keys grow to five and shrink to thre
     endpoints,
     clients: CLIENTS,
     maxThinkMs: MAX_THINK_MS,
-    loaded: KEYS,
+    preloadedKeys: KEYS,
     maxPadding: MAX_PADDING,
   });
 
   before(async () => {
     expectCode(await harness.up("--nodes", "3"), 0);
-    await load.load();
+    await load.preload();
     load.start();
-    await load.history.moreAcknowledged(STEP);
+    await load.history.waitForAcks(ACKS_PER_STEP);
   });
   after(() => load.stop());
   after(() => harness.remove());
 
-  it("three to five: no request fails, no read misses a write, and little more moves than has to", async () => {
+  it("three to five: no request fails, no read is stale, and data movement is near the minimum", async () => {
     await resize(three, nodes);
   });
 
-  it("what the three do not own any more is gone from them", async () => {
+  it("the original nodes delete the partitions that they no longer own", async () => {
     const startedMs = performance.now();
-    await misplacedGone(nodes);
-    tell(`gone in ${secondsSince(startedMs)} s`);
+    await untilNoMisplacedKeys(nodes);
+    report(`deleted in ${secondsSince(startedMs)} s`);
   });
 
-  it("five to three: the same", async () => {
+  it("five to three: no request fails, no read is stale, and data movement is near the minimum", async () => {
     await resize(nodes, three);
   });
 
-  it("all that was acknowledged is there, and nothing that was replaced or deleted", async () => {
+  it("no acknowledged write is lost, and no superseded or deleted value is resurrected", async () => {
     await load.stop();
     expect(await readBack(load.history, endpoints)).to.deep.equal([]);
   });
 
   async function resize(from: readonly LocalNode[], to: readonly LocalNode[]): Promise<void> {
     const startedMs = performance.now();
-    const before = await copiesAt(from);
-    const earlier = await bytesTransferred(three);
-    const changed = harness.up("--nodes", String(to.length));
-    const bytesOf = await bytesAtBegin(from, changed);
-    expectCode(await changed, 0);
-    const after = await copiesAt(to);
-    const took = callsSince(startedMs).toSorted((a, b) => a - b);
-    const p99 = took[Math.floor(took.length * 0.99)]!;
-    const moves = gained(before, after);
-    const moved = (await bytesTransferred(to)) - earlier;
-    const least = moves.reduce((sum, partition) => sum + (bytesOf.get(partition) ?? 0), 0);
-    tell(
-      `${from.length} to ${to.length} in ${secondsSince(startedMs)} s: ${moves.length} copies, ${moved} bytes, ` +
-        `${(moved / least).toFixed(3)} times the least; ${took.length} calls, ` +
-        `p50 ${took[took.length >> 1]!.toFixed(0)} ms, p99 ${p99.toFixed(0)} ms, slowest ${took.at(-1)!.toFixed(0)} ms`,
+    const before = await fetchOwnership(from);
+    const bytesBefore = await bytesTransferred(three);
+    const resizing = harness.up("--nodes", String(to.length));
+    const partitionBytes = await measureSizesAtStart(from, resizing);
+    expectCode(await resizing, 0);
+    const after = await fetchOwnership(to);
+    const latencies = latenciesSince(startedMs).toSorted((a, b) => a - b);
+    const p99 = latencies[Math.floor(latencies.length * 0.99)]!;
+    const moves = gainedPartitions(before, after);
+    const movedBytes = (await bytesTransferred(to)) - bytesBefore;
+    const minBytes = moves.reduce((sum, partition) => sum + (partitionBytes.get(partition) ?? 0), 0);
+    report(
+      `${from.length} to ${to.length} in ${secondsSince(startedMs)} s: ${moves.length} replicas, ` +
+        `${movedBytes} bytes, ${(movedBytes / minBytes).toFixed(3)} times the minimum; ${latencies.length} calls, p50 ` +
+        `${latencies[latencies.length >> 1]!.toFixed(0)} ms, p99 ${p99.toFixed(0)} ms, slowest ` +
+        `${latencies.at(-1)!.toFixed(0)} ms`,
     );
-    expect(moves.length).to.be.within(1, MOVES_FACTOR * movesLeast(before, after));
-    expect(moved).to.be.at.most(BYTES_FACTOR * least);
+    expect(moves.length).to.be.within(1, MOVES_FACTOR * minMoves(before, after));
+    expect(movedBytes).to.be.at.most(BYTES_FACTOR * minBytes);
     await expectEvenShares(to.length);
-    await load.history.moreAcknowledged(STEP);
+    await load.history.waitForAcks(ACKS_PER_STEP);
     expect(load.history.errors).to.deep.equal([]);
     expect(load.violations).to.deep.equal([]);
   }
@@ -112,27 +113,28 @@ describe(`cluster: three nodes with ${KEYS} keys grow to five and shrink to thre
    * Returns the size of each partition when the transfer starts. Later writes go to both the old and the new
    * owners.
    */
-  async function bytesAtBegin(
+  async function measureSizesAtStart(
     from: readonly LocalNode[],
-    changed: Promise<CommandRun>,
+    resizing: Promise<CommandRun>,
   ): Promise<ReadonlyMap<number, number>> {
-    const over = changed.then(() => true);
+    const finished = resizing.then(() => true);
     for (;;) {
-      const { phase } = await adminAnswer<Partial<RingChangeProgress>>(three[0]!, "ring/changes/current");
+      const { phase } = await fetchAdmin<Partial<RingChangeProgress>>(three[0]!, "ring/changes/current");
       if (phase === "transfer") return recordBytes(from);
-      if (await Promise.race([over, delay(20)])) throw new Error("no copies moved");
+      if (await Promise.race([finished, delay(20)]))
+        throw new Error("the ring change finished before a transfer was observed");
     }
   }
 
   /** Returns the latency in milliseconds of each finished call that started at or after `startedMs`. */
-  function callsSince(startedMs: number): number[] {
+  function latenciesSince(startedMs: number): number[] {
     return [...load.history.writes(), ...load.history.reads]
       .filter((call) => call.startedMs >= startedMs && Number.isFinite(call.endedMs))
       .map((call) => call.endedMs - call.startedMs);
   }
 
   async function expectEvenShares(members: number): Promise<void> {
-    const ring = await adminAnswer<AdminRing>(nodes[0]!, "ring");
+    const ring = await fetchAdmin<AdminRing>(nodes[0]!, "ring");
     expect(ring.change).to.equal(null);
     const shares = ring.members.map((_, i) => ring.owners.filter((owner) => owner === i).length);
     expect(shares).to.have.length(members);
@@ -144,6 +146,6 @@ function secondsSince(startedMs: number): string {
   return ((performance.now() - startedMs) / 1_000).toFixed(1);
 }
 
-function tell(line: string): void {
-  if (TELLS) process.stdout.write(`      ${line}\n`);
+function report(line: string): void {
+  if (VERBOSE) process.stdout.write(`      ${line}\n`);
 }

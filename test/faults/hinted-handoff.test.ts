@@ -3,9 +3,9 @@ import type { LocalNode } from "../../cli/local/layout.ts";
 import { DynamoClient } from "../../client/client.ts";
 import type { AdminPreferenceList, AdminStatus } from "../../common/api/admin.ts";
 import type { AdminReplica } from "../../common/api/replicas.ts";
-import { adminAnswer } from "../integration/admin-answer.ts";
+import { fetchAdmin } from "../integration/fetch-admin.ts";
 import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
-import { endAtOnce } from "./harness/node-signals.ts";
+import { terminateNodes } from "./harness/node-signals.ts";
 
 /**
  * Two of a key's three owners are killed, writes continue, and the owners restart. The test reads no key
@@ -15,7 +15,7 @@ import { endAtOnce } from "./harness/node-signals.ts";
 const KEYS = 300;
 const keys = ["ada", ...Array.from({ length: KEYS }, (_, i) => `key-${i}`)];
 /** Keys that are written before the kill. */
-const earlier = Array.from({ length: 100 }, (_, i) => `earlier-${i}`);
+const earlierKeys = Array.from({ length: 100 }, (_, i) => `earlier-${i}`);
 const MAX_DRAIN_MS = 60_000;
 const POLL_MS = 100;
 
@@ -26,23 +26,23 @@ describe("cluster: hinted handoff: N=3 W=2 on five nodes", function () {
   const byId = new Map<string, LocalNode>();
   let dead: LocalNode[];
   let deadIds: string[];
-  let standIns: LocalNode[];
+  let survivors: LocalNode[];
 
   before(async () => {
     expectCode(await harness.up("--nodes", "5"), 0);
-    for (const node of nodes) byId.set((await status(node)).node.id, node);
-    const { owners } = await adminAnswer<AdminPreferenceList>(nodes[0]!, "preference-list/carts/ada");
+    for (const node of nodes) byId.set((await fetchStatus(node)).node.id, node);
+    const { owners } = await fetchAdmin<AdminPreferenceList>(nodes[0]!, "preference-list/carts/ada");
     deadIds = owners.slice(0, 2).map(({ id }) => id);
     dead = deadIds.map((id) => byId.get(id)!);
-    standIns = nodes.filter((node) => !dead.includes(node));
+    survivors = nodes.filter((node) => !dead.includes(node));
   });
   after(() => harness.remove());
 
   /** Counts the pending hints on these nodes, by owner. */
-  async function pending(of: readonly LocalNode[]): Promise<Record<string, number>> {
+  async function countHints(holders: readonly LocalNode[]): Promise<Record<string, number>> {
     const sums: Record<string, number> = {};
-    for (const node of of) {
-      for (const [owner, count] of Object.entries((await status(node)).hints.pending)) {
+    for (const node of holders) {
+      for (const [owner, count] of Object.entries((await fetchStatus(node)).hints.pending)) {
         sums[owner] = (sums[owner] ?? 0) + count;
       }
     }
@@ -50,28 +50,28 @@ describe("cluster: hinted handoff: N=3 W=2 on five nodes", function () {
   }
 
   /** Returns the nodes that hold the key, by index, and whether they hold it as a replica or as a hint. */
-  async function copiesOf(key: string): Promise<Record<number, "own" | "for others">> {
-    const copies: Record<number, "own" | "for others"> = {};
+  async function findHolders(key: string): Promise<Record<number, "own" | "hint">> {
+    const holders: Record<number, "own" | "hint"> = {};
     for (const node of nodes) {
-      const answer = await fetch(`http://${node.admin}/admin/v1/replica/carts/${key}`);
-      if (answer.status === 404) continue;
-      const { hintFor } = (await answer.json()) as AdminReplica;
-      copies[node.index] = hintFor.length === 0 ? "own" : "for others";
+      const response = await fetch(`http://${node.admin}/admin/v1/replica/carts/${key}`);
+      if (response.status === 404) continue;
+      const { hintFor } = (await response.json()) as AdminReplica;
+      holders[node.index] = hintFor.length === 0 ? "own" : "hint";
     }
-    return copies;
+    return holders;
   }
 
   async function ownersOf(key: string): Promise<Record<number, "own">> {
-    const { owners } = await adminAnswer<AdminPreferenceList>(nodes[0]!, `preference-list/carts/${key}`);
+    const { owners } = await fetchAdmin<AdminPreferenceList>(nodes[0]!, `preference-list/carts/${key}`);
     return Object.fromEntries(owners.map(({ id }) => [byId.get(id)!.index, "own"]));
   }
 
-  it("serves what was written before two of three owners died: no key is not found", async () => {
-    const client = clientOf(standIns);
+  it("still serves every existing key after two of three owners are killed", async () => {
+    const client = createClient(survivors);
     try {
-      for (const key of earlier) await client.putBlind("carts", key, `the cart ${key}`);
-      await endAtOnce(dead, "SIGKILL");
-      for (const key of earlier) {
+      for (const key of earlierKeys) await client.putBlind("carts", key, `the cart ${key}`);
+      await terminateNodes(dead, "SIGKILL");
+      for (const key of earlierKeys) {
         expect((await client.get("carts", key)).text(), key).to.equal(`the cart ${key}`);
       }
     } finally {
@@ -79,40 +79,38 @@ describe("cluster: hinted handoff: N=3 W=2 on five nodes", function () {
     }
   });
 
-  it("takes writes while two of three owners are dead, and keeps a hint for each of them", async () => {
-    const client = clientOf(standIns);
+  it("accepts writes while two of three owners are down and stores hints for both", async () => {
+    const client = createClient(survivors);
     try {
       for (const key of keys) await client.putBlind("carts", key, `the cart ${key}`);
     } finally {
       client.close();
     }
-    const counts = await pending(standIns);
+    const counts = await countHints(survivors);
     // There may also be hints for a live owner that was briefly slow, so check only the dead ones.
     for (const id of deadIds) expect(counts[id], id).to.be.greaterThan(0);
   });
 
-  it("hands all of them over when the two come back, and forgets them", async () => {
+  it("delivers and deletes all hints when the two owners restart", async () => {
     expectCode(await harness.up(), 0);
     const deadline = performance.now() + MAX_DRAIN_MS;
-    while (Object.keys(await pending(nodes)).length > 0 && performance.now() < deadline) {
+    while (Object.keys(await countHints(nodes)).length > 0 && performance.now() < deadline) {
       await new Promise((resolve) => setTimeout(resolve, POLL_MS));
     }
-    expect(await pending(nodes)).to.deep.equal({});
+    expect(await countHints(nodes)).to.deep.equal({});
   });
 
-  it("leaves each key at its three owners and nowhere else, without a read of it", async () => {
+  it("leaves each key on exactly its three owners, without any read", async () => {
     for (const key of keys) {
-      expect(await copiesOf(key), key).to.deep.equal(await ownersOf(key));
+      expect(await findHolders(key), key).to.deep.equal(await ownersOf(key));
     }
   });
 
-  it("tells of it in the metrics", async () => {
+  it("reports the handoff in the metrics", async () => {
     let delivered = 0;
-    for (const node of standIns) {
+    for (const node of survivors) {
       const text = await (await fetch(`http://${node.admin}/metrics`)).text();
-      delivered += Number(
-        /^dynamokv_handoff_hints_total\{outcome="delivered"\} (\d+)$/m.exec(text)?.[1] ?? 0,
-      );
+      delivered += Number(/^dynamokv_handoff_hints_total\{result="delivered"\} (\d+)$/m.exec(text)?.[1] ?? 0);
       expect(text).to.match(/^dynamokv_handoff_hints_pending 0$/m);
       expect(text).to.match(/^dynamokv_handoff_hints_orphaned 0$/m);
     }
@@ -121,10 +119,10 @@ describe("cluster: hinted handoff: N=3 W=2 on five nodes", function () {
 });
 
 /** Retries are disabled so that the test sees each node's own response. */
-function clientOf(nodes: readonly LocalNode[]): DynamoClient {
+function createClient(nodes: readonly LocalNode[]): DynamoClient {
   return new DynamoClient({ endpoints: nodes.map((node) => `http://${node.client}`), retries: 0 });
 }
 
-function status(node: LocalNode): Promise<AdminStatus> {
-  return adminAnswer<AdminStatus>(node, "status");
+function fetchStatus(node: LocalNode): Promise<AdminStatus> {
+  return fetchAdmin<AdminStatus>(node, "status");
 }

@@ -2,7 +2,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { expect } from "chai";
 import { Redis } from "ioredis";
 import { AdminClient } from "../../client/admin.ts";
-import { convergedAfter } from "./harness/convergence.ts";
+import { waitForConvergence } from "./harness/convergence.ts";
 import { FaultCluster } from "./harness/fault-cluster.ts";
 import { type FaultNode, PORTS } from "./harness/fault-node.ts";
 import { between } from "./harness/packet-filter.ts";
@@ -14,11 +14,11 @@ const CONVERGENCE_TIMEOUT_MS = 120_000;
 
 describe("faults: a write that follows a delete in a last-write-wins bucket", function () {
   this.timeout(360_000);
-  const cluster = new FaultCluster({ members: 3, spares: 0 });
+  const cluster = new FaultCluster({ members: 3, unjoined: 0 });
   const [node1, node2, node3] = cluster.nodes as [FaultNode, FaultNode, FaultNode];
 
   before(async () => {
-    await cluster.form();
+    await cluster.bootstrap();
     const admin = new AdminClient({
       endpoint: `http://${node1.admin}`,
       token: cluster.token,
@@ -26,7 +26,7 @@ describe("faults: a write that follows a delete in a last-write-wins bucket", fu
     });
     const { epoch } = await cluster.admin<{ epoch: number }>(node1, "buckets");
     await admin
-      .setBuckets({ epoch, buckets: [{ name: "s", conflicts: "latest" }] })
+      .setBuckets({ epoch, buckets: [{ name: "s", conflicts: "last-write-wins" }] })
       .finally(() => admin.close());
     for (const node of cluster.nodes)
       while ((await cluster.admin<{ epoch: number }>(node, "buckets")).epoch === epoch) await sleep(50);
@@ -76,7 +76,7 @@ describe("faults: a write that follows a delete in a last-write-wins bucket", fu
   }
 
   async function expectEverywhere(path: string, value: string | undefined): Promise<void> {
-    await convergedAfter(cluster, CONVERGENCE_TIMEOUT_MS);
+    await waitForConvergence(cluster, CONVERGENCE_TIMEOUT_MS);
     for (const node of cluster.nodes) {
       const response = await http(node, "GET", `${path}?r=3&timeout_ms=30000`);
       expect(response, `${path} at ${node.name}`).to.include(
@@ -91,13 +91,13 @@ describe("faults: a write that follows a delete in a last-write-wins bucket", fu
     await expectEverywhere("s/default", "new");
   });
 
-  it("survives it with pr=2 and pw=2", async () => {
+  it("survives a short network partition with pr=2 and pw=2", async () => {
     await put("s/strict?w=3", "old");
     await deleteThenWrite("s/strict", () => put("s/strict?pr=2&pw=2", "new"));
     await expectEverywhere("s/strict", "new");
   });
 
-  it("survives it over Redis", async () => {
+  it("survives a short network partition over Redis", async () => {
     await put("redis.0/short?w=3", "old");
     await deleteThenWrite("redis.0/short", () => redis(node3, "SET", "short", "new"), REDIS_PARTITION_MS);
     await expectEverywhere("redis.0/short", "new");
@@ -110,13 +110,13 @@ describe("faults: a write that follows a delete in a last-write-wins bucket", fu
     await expectEverywhere("s/session", undefined);
   });
 
-  it("survives the return of a node with a tombstone that the others have swept", async () => {
+  it("survives the return of a node with a tombstone that the others have purged", async () => {
     const keys = ["set", "created", "filled"];
     for (const key of keys) {
       await redis(node1, "SET", key, "old", "EX", "5");
       expect(await http(node1, "DELETE", `redis.0/${key}?w=3`)).to.include({ status: 204 });
     }
-    await node3.end("SIGTERM");
+    await node3.terminate("SIGTERM");
     for (const key of keys)
       for (const node of [node1, node2])
         while (await cluster.replica(node, "redis.0", key)) await sleep(1_000);

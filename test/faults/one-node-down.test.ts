@@ -1,9 +1,9 @@
 import { expect } from "chai";
 import type { AdminCluster } from "../../common/api/cluster.ts";
-import { adminAnswer } from "../integration/admin-answer.ts";
+import { fetchAdmin } from "../integration/fetch-admin.ts";
 import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
 import type { History } from "./harness/history.ts";
-import { endAtOnce, signalAtOnce } from "./harness/node-signals.ts";
+import { terminateNodes, signalNodes } from "./harness/node-signals.ts";
 import { readBack, Workload } from "./harness/workload.ts";
 
 /**
@@ -16,7 +16,7 @@ import { readBack, Workload } from "./harness/workload.ts";
  * In every case, each read reflects all writes acknowledged before it, and no acknowledged write is lost.
  */
 const STOP_MS = 5_000;
-const STEP = 150;
+const ACKS_PER_STEP = 150;
 /**
  * The number of clients of the stopping node. Each has one connection, which may close just as it sends a
  * request.
@@ -36,7 +36,7 @@ describe("cluster: one node down: N=3 W=2 R=2, steady load", function () {
   /** Runs `scenario` under both loads and then checks their histories. */
   async function underLoad(
     name: string,
-    story: (loads: { all: History; others: History; step: () => Promise<unknown> }) => Promise<void>,
+    scenario: (loads: { all: History; others: History; step: () => Promise<unknown> }) => Promise<void>,
   ): Promise<void> {
     const all = new Workload({ name: `${name}-all`, endpoints, clients: 8, maxThinkMs: 20 });
     const others = new Workload({
@@ -49,10 +49,10 @@ describe("cluster: one node down: N=3 W=2 R=2, steady load", function () {
     const loads = [all, others];
     for (const load of loads) load.start();
     const step = (): Promise<unknown> =>
-      Promise.all(loads.map(({ history }) => history.moreAcknowledged(STEP)));
+      Promise.all(loads.map(({ history }) => history.waitForAcks(ACKS_PER_STEP)));
     try {
       await step();
-      await story({ all: all.history, others: others.history, step });
+      await scenario({ all: all.history, others: others.history, step });
     } finally {
       await Promise.all(loads.map((load) => load.stop()));
     }
@@ -63,9 +63,9 @@ describe("cluster: one node down: N=3 W=2 R=2, steady load", function () {
     }
   }
 
-  it("kill -9, then its restart: no caller sees an error, nothing acknowledged is lost", async () => {
+  it("kill -9 and restart: no client sees an error, and no acknowledged write is lost", async () => {
     await underLoad("kill", async ({ all, step }) => {
-      await endAtOnce([victim], "SIGKILL");
+      await terminateNodes([victim], "SIGKILL");
       // Which calls hit the dead node is random, so keep going until at least one was retried.
       do await step();
       while (all.writes().every(({ attempts }) => attempts <= 1));
@@ -74,7 +74,7 @@ describe("cluster: one node down: N=3 W=2 R=2, steady load", function () {
     });
   });
 
-  it("SIGTERM, then its restart: no caller sees an error, and what the leaving node answered holds", async () => {
+  it("SIGTERM and restart: no client sees an error, and writes acknowledged by the stopping node survive", async () => {
     const leaving = new Workload({
       name: "term-leaving",
       endpoints: endpoints.slice(2),
@@ -85,8 +85,8 @@ describe("cluster: one node down: N=3 W=2 R=2, steady load", function () {
     await underLoad("term", async ({ step }) => {
       leaving.start();
       try {
-        await leaving.history.moreAcknowledged(STEP);
-        await endAtOnce([victim], "SIGTERM");
+        await leaving.history.waitForAcks(ACKS_PER_STEP);
+        await terminateNodes([victim], "SIGTERM");
       } finally {
         await leaving.stop();
       }
@@ -94,24 +94,24 @@ describe("cluster: one node down: N=3 W=2 R=2, steady load", function () {
       expectCode(await harness.up(), 0);
       await step();
     });
-    const cut = leaving.history.errors.filter((error) => !error.includes(": unreachable "));
-    expect(cut.filter((error) => !error.includes(": connection_lost "))).to.deep.equal([]);
-    expect(cut.length, cut.join("\n")).to.be.at.most(LEAVING_CLIENTS);
+    const connectionErrors = leaving.history.errors.filter((error) => !error.includes(": unreachable "));
+    expect(connectionErrors.filter((error) => !error.includes(": connection_lost "))).to.deep.equal([]);
+    expect(connectionErrors.length, connectionErrors.join("\n")).to.be.at.most(LEAVING_CLIENTS);
     expect(leaving.violations).to.deep.equal([]);
     expect(await readBack(leaving.history, endpoints)).to.deep.equal([]);
   });
 
-  it(`SIGSTOP for ${STOP_MS / 1_000} s: no caller sees an error`, async () => {
+  it(`SIGSTOP for ${STOP_MS / 1_000} s: no client sees an error`, async () => {
     await underLoad("stop", async ({ others, step }) => {
-      await signalAtOnce([victim], "SIGSTOP");
+      await signalNodes([victim], "SIGSTOP");
       try {
         await new Promise((resolve) => setTimeout(resolve, STOP_MS));
-        await others.moreAcknowledged(STEP);
-        const { verdict, nodes: seen } = await adminAnswer<AdminCluster>(nodes[0]!, "cluster");
-        expect([verdict.level, verdict.findings[0]?.code]).to.deep.equal(["degraded", "node_down"]);
-        expect(seen.map(({ answered }) => answered)).to.deep.equal([true, true, false]);
+        await others.waitForAcks(ACKS_PER_STEP);
+        const { health, nodes: reports } = await fetchAdmin<AdminCluster>(nodes[0]!, "cluster");
+        expect([health.status, health.issues[0]?.code]).to.deep.equal(["degraded", "node_down"]);
+        expect(reports.map(({ responded }) => responded)).to.deep.equal([true, true, false]);
       } finally {
-        await signalAtOnce([victim], "SIGCONT");
+        await signalNodes([victim], "SIGCONT");
       }
       await step();
     });

@@ -14,121 +14,129 @@ import { readBack, Workload } from "./harness/workload.ts";
 describe("faults: restores", function () {
   this.timeout(240_000);
   const [three, five] = [new LocalClusterHarness(), new LocalClusterHarness()];
-  const [older, newer] = [three.nodes(3), five.nodes(5)].map((nodes) =>
+  const [sourceUrls, targetUrls] = [three.nodes(3), five.nodes(5)].map((nodes) =>
     nodes.map(({ client }) => `http://${client}`),
   ) as [string[], string[]];
-  const place = path.join(three.directory, "backups");
-  const pace = { clients: 4, maxThinkMs: 40, retries: 0, timeoutMs: 30_000, loaded: 500 };
-  const first = new Workload({ name: "first", endpoints: older, ...pace });
-  const source = new DynamoClient({ endpoints: older, timeoutMs: 30_000 });
-  const target = new DynamoClient({ endpoints: newer, timeoutMs: 30_000 });
+  const location = path.join(three.directory, "backups");
+  const loadOptions = { clients: 4, maxThinkMs: 40, retries: 0, timeoutMs: 30_000, preloadedKeys: 500 };
+  const first = new Workload({ name: "first", endpoints: sourceUrls, ...loadOptions });
+  const source = new DynamoClient({ endpoints: sourceUrls, timeoutMs: 30_000 });
+  const target = new DynamoClient({ endpoints: targetUrls, timeoutMs: 30_000 });
   const KEYS = ["unknown", "changed", "deleted", "raced"];
-  const CELLS = ["siblings", "latest"].flatMap((kind) =>
+  const CASES = ["siblings", "last-write-wins"].flatMap((kind) =>
     [false, true].map((replaces) => ({
       bucket: `${kind}-${replaces}`,
-      isLww: kind === "latest",
+      isLww: kind === "last-write-wins",
       replaces,
     })),
   );
   let puts = 0;
 
   /** A proxy that writes the key `raced` between the restore's get and its put. */
-  const relay = http.createServer((request, response) => {
+  const proxy = http.createServer((request, response) => {
     const { method, url = "", headers } = request;
     const raced = method === "PUT" ? /^\/v1\/kv\/([^/]+)\/raced/.exec(url)?.[1] : undefined;
     if (method === "PUT") puts += 1;
     void Promise.resolve(raced && target.update(raced, "raced", () => "new")).then(() => {
-      const sent = http.request(newer[0]! + url, { method, headers, agent: false }, (answer) =>
-        answer.pipe(response.writeHead(answer.statusCode!, answer.headers)),
+      const upstream = http.request(
+        targetUrls[0]! + url,
+        { method, headers, agent: false },
+        (upstreamResponse) =>
+          upstreamResponse.pipe(response.writeHead(upstreamResponse.statusCode!, upstreamResponse.headers)),
       );
-      request.pipe(sent.on("error", () => response.destroy()));
+      request.pipe(upstream.on("error", () => response.destroy()));
     });
   });
 
-  function restore(more: readonly string[], killWhen = (): boolean => false) {
-    const endpoint = `http://127.0.0.1:${(relay.address() as AddressInfo).port}`;
-    const at = ["--endpoint", endpoint, "--admin", `http://${five.nodes(1)[0]!.admin}`];
-    return dynamokv(["restore", "--from", place, "-o", "json", ...at, ...more], { killWhen });
+  function restore(extraFlags: readonly string[], killWhen = (): boolean => false) {
+    const endpoint = `http://127.0.0.1:${(proxy.address() as AddressInfo).port}`;
+    const connectionFlags = ["--endpoint", endpoint, "--admin", `http://${five.nodes(1)[0]!.admin}`];
+    return dynamokv(["restore", "--from", location, "-o", "json", ...connectionFlags, ...extraFlags], {
+      killWhen,
+    });
   }
 
-  const valuesOf = async (bucket: string, key: string): Promise<string[]> =>
+  const readValues = async (bucket: string, key: string): Promise<string[]> =>
     (await target.get(bucket, key)).siblings.map((sibling) => sibling.text()).sort();
 
   before(async () => {
-    await once(relay.listen(0, "127.0.0.1"), "listening");
+    await once(proxy.listen(0, "127.0.0.1"), "listening");
     expectCode(await three.up(), 0);
     expectCode(await five.up("--nodes", "5"), 0);
-    for (const { bucket, isLww } of CELLS) {
+    for (const { bucket, isLww } of CASES) {
       for (const key of KEYS) await source.putBlind(bucket, key, "old", { ttlSeconds: 3_600 });
-      if (isLww) expectCode(await five.command(5, ["bucket", "set", bucket, "--conflicts", "latest"]), 0);
+      if (isLww)
+        expectCode(await five.command(5, ["bucket", "set", bucket, "--conflicts", "last-write-wins"]), 0);
       else await source.putBlind(bucket, "unknown", "old too");
     }
-    await first.load();
+    await first.preload();
     first.start();
     await first.runFor(300);
     await first.stop();
-    expectCode(await three.command(3, ["backup", "--to", place]), 0);
+    expectCode(await three.command(3, ["backup", "--to", location]), 0);
   });
   after(async () => {
-    relay.close().closeAllConnections();
+    proxy.close().closeAllConnections();
     for (const client of [source, target]) client.close();
     await Promise.all([three.remove(), five.remove()]);
   });
 
-  for (const { bucket, isLww, replaces } of CELLS)
-    it(`the table holds ${replaces ? "with --replace" : "by default"}, where readers see ${isLww ? "the latest value" : "siblings"}`, async () => {
+  for (const { bucket, isLww, replaces } of CASES)
+    it(`matches the documented table ${replaces ? "with --replace" : "by default"} in a bucket with ${isLww ? "last-write-wins" : "siblings"}`, async () => {
       await target.putBlind(bucket, "changed", "new");
       await target.delete(await target.putBlind(bucket, "deleted", "new"));
       if (replaces) await target.putBlind(bucket, "raced", "between");
-      const order = ["--bucket", bucket, ...(replaces ? ["--replace"] : [])];
+      const flags = ["--bucket", bucket, ...(replaces ? ["--replace"] : [])];
       // The second round covers keys that have already received these writes.
       for (let round = 1; round <= 2; round++) {
-        expectCode(await restore(order), 0);
-        expect(await Promise.all(KEYS.map((key) => valuesOf(bucket, key))), `round ${round}`).to.deep.equal([
-          isLww ? ["old"] : ["old", "old too"],
-          replaces ? ["old"] : ["new"],
-          replaces ? ["old"] : [],
-          isLww ? ["new"] : ["new", "old"],
-        ]);
+        expectCode(await restore(flags), 0);
+        expect(await Promise.all(KEYS.map((key) => readValues(bucket, key))), `round ${round}`).to.deep.equal(
+          [
+            isLww ? ["old"] : ["old", "old too"],
+            replaces ? ["old"] : ["new"],
+            replaces ? ["old"] : [],
+            isLww ? ["new"] : ["new", "old"],
+          ],
+        );
         await target.update(bucket, "changed", () => "new");
         await target.delete(await target.get(bucket, "deleted"));
       }
-      const endOf = async (client: DynamoClient): Promise<number> =>
+      const readExpiry = async (client: DynamoClient): Promise<number> =>
         (await client.get(bucket, "unknown")).siblings
           .find((each) => each.text() === "old")!
           .expires!.getTime();
-      expect(await endOf(target)).to.be.closeTo(await endOf(source), 60_000);
+      expect(await readExpiry(target)).to.be.closeTo(await readExpiry(source), 60_000);
     });
 
-  it("one that is killed three times under load loses no write, of the backup or of the clients", async () => {
-    const second = new Workload({ name: "second", endpoints: newer, ...pace, loaded: 0 });
+  it("a restore that is killed three times under load loses no write from the backup or the clients", async () => {
+    const second = new Workload({ name: "second", endpoints: targetUrls, ...loadOptions, preloadedKeys: 0 });
     second.start();
     try {
       for (const more of [1, 100, 200]) {
-        const enough = puts + more;
-        expect((await restore(["--bucket", "faults"], () => puts >= enough)).code).to.equal(null);
+        const killAt = puts + more;
+        expect((await restore(["--bucket", "faults"], () => puts >= killAt)).code).to.equal(null);
       }
       expectCode(await restore(["--bucket", "faults"]), 0);
     } finally {
       await second.stop();
     }
-    for (const { history } of [first, second]) expect(await readBack(history, newer)).to.deep.equal([]);
+    for (const { history } of [first, second]) expect(await readBack(history, targetUrls)).to.deep.equal([]);
   });
 
-  it("one into the living cluster loses and revives nothing, while clients change the same keys", async () => {
-    const load = new Workload({ name: "living", endpoints: older, ...pace, loaded: 100 });
-    const own = path.join(three.directory, "living");
-    await load.load();
+  it("a restore into a live cluster loses and resurrects nothing while clients modify the same keys", async () => {
+    const load = new Workload({ name: "living", endpoints: sourceUrls, ...loadOptions, preloadedKeys: 100 });
+    const liveBackups = path.join(three.directory, "living");
+    await load.preload();
     load.start();
     try {
-      expectCode(await three.command(3, ["backup", "--to", own]), 0);
+      expectCode(await three.command(3, ["backup", "--to", liveBackups]), 0);
       await load.runFor(400);
-      const { out } = expectCode(await three.command(3, ["restore", "--from", own, "-o", "json"]), 0);
+      const { out } = expectCode(await three.command(3, ["restore", "--from", liveBackups, "-o", "json"]), 0);
       const { changed, deleted } = JSON.parse(out) as { changed: number; deleted: number };
       expect(Math.min(changed, deleted), out).to.be.greaterThan(0);
     } finally {
       await load.stop();
     }
-    expect([...load.violations, ...(await readBack(load.history, older))]).to.deep.equal([]);
+    expect([...load.violations, ...(await readBack(load.history, sourceUrls))]).to.deep.equal([]);
   });
 });

@@ -1,10 +1,10 @@
 import { expect } from "chai";
 import type { AdminCluster } from "../../common/api/cluster.ts";
-import { type Asked, ChangingCluster } from "./changing-cluster.ts";
-import { convergedAfter } from "./harness/convergence.ts";
+import { type ChangeSpec, ChangingCluster } from "./changing-cluster.ts";
+import { waitForConvergence } from "./harness/convergence.ts";
 import type { FaultNode } from "./harness/fault-node.ts";
 import { between, type Cut } from "./harness/packet-filter.ts";
-import { ringOf } from "./harness/ring-change-load.ts";
+import { fetchRing } from "./harness/ring-change-load.ts";
 
 const KEYS = 100;
 const CONCURRENCY = 4;
@@ -35,7 +35,7 @@ describe("cluster: any W members accept writes during a ring change: N=3 W=2 R=2
   /** The keys of all acknowledged puts. Each key is its own value. */
   const acknowledged: string[] = [];
 
-  before(() => changing.form());
+  before(() => changing.bootstrap());
   after(() => changing.remove());
 
   /**
@@ -44,22 +44,22 @@ describe("cluster: any W members accept writes during a ring change: N=3 W=2 R=2
   async function sendAll(
     method: "PUT" | "GET",
     keys: readonly string[],
-    through: readonly FaultNode[],
+    receivers: readonly FaultNode[],
     query = "",
   ): Promise<string[]> {
-    const passed: string[] = [];
+    const succeeded: string[] = [];
     const queue = keys.entries();
     const work = async (): Promise<void> => {
       for (const [i, key] of queue) {
-        const { client } = through[i % through.length]!;
+        const { client } = receivers[i % receivers.length]!;
         const url = `http://${client}/v1/kv/b/${key}?timeout_ms=${TIMEOUT_MS}${query}`;
         const response = await fetch(url, method === "PUT" ? { method, body: key } : {});
         const body = await response.text();
-        if (method === "PUT" ? response.status === 204 : body === key) passed.push(key);
+        if (method === "PUT" ? response.status === 204 : body === key) succeeded.push(key);
       }
     };
     await Promise.all(Array.from({ length: CONCURRENCY }, work));
-    return passed;
+    return succeeded;
   }
 
   /**
@@ -71,7 +71,7 @@ describe("cluster: any W members accept writes during a ring change: N=3 W=2 R=2
       const ids = changing.idsOf(side);
       const views = await Promise.all(side.map((node) => cluster.admin<AdminCluster>(node, "cluster")));
       return views.every((view) =>
-        view.nodes.every(({ id, believed }) => ids.includes(id) !== (believed === "down")),
+        view.nodes.every(({ id, status }) => ids.includes(id) !== (status === "down")),
       );
     });
     const keys = Array.from({ length: KEYS }, (_, i) => `${name}-${side[0]!.index}-${i}`);
@@ -85,18 +85,18 @@ describe("cluster: any W members accept writes during a ring change: N=3 W=2 R=2
    * Starts the change while nodes 2 and 3 have the only link between the sides. That is enough for every
    * member to learn about it, but not for the transfer to finish before the test injects its fault.
    */
-  async function begin(change: Asked): Promise<void> {
+  async function begin(change: ChangeSpec): Promise<void> {
     await cluster.network.cut([...links([first], sides[1]), ...links([second], [fourth, fifth])], "drop");
-    await changing.ask(third, change);
+    await changing.submit(third, change);
     const members = await changing.members();
     await changing.until("all members know of the change", async () => {
-      const rings = await Promise.all(members.map(ringOf));
+      const rings = await Promise.all(members.map(fetchRing));
       return rings.every((ring) => ring?.change?.phase === "transfer");
     });
   }
 
   async function cancel(): Promise<void> {
-    await changing.until("the change is cancelled", async () => {
+    await changing.until("the change is canceled", async () => {
       const { change } = await changing.ring();
       if (change !== null) await changing.admin(first).cancelRingChange(change.changeId);
       return change === null;
@@ -107,12 +107,12 @@ describe("cluster: any W members accept writes during a ring change: N=3 W=2 R=2
   async function expectNoLoss(members: readonly FaultNode[]): Promise<void> {
     await changing.untilSettled(members);
     for (const node of nodes) if (!members.includes(node)) await changing.untilEmpty(node);
-    await convergedAfter(cluster, 120_000);
+    await waitForConvergence(cluster, 120_000);
     const keys = acknowledged.splice(0);
     expect(await sendAll("GET", keys, members, "&pr=2")).to.have.length(keys.length);
   }
 
-  async function measurePartitioned(name: string, change: Asked | undefined) {
+  async function measurePartitioned(name: string, change: ChangeSpec | undefined) {
     if (change !== undefined) await begin(change);
     await cluster.network.cut(links(...sides), "drop");
     const members = await changing.members();
@@ -133,18 +133,18 @@ describe("cluster: any W members accept writes during a ring change: N=3 W=2 R=2
 
   it("two joining nodes are killed", async () => {
     await begin({ type: "join", joining: [fourth, fifth] });
-    await Promise.all([fourth.end("SIGKILL"), fifth.end("SIGKILL")]);
+    await Promise.all([fourth.terminate("SIGKILL"), fifth.terminate("SIGKILL")]);
     await cluster.network.heal();
     const result = await measure("killed", three);
-    const { verdict } = await cluster.admin<AdminCluster>(first, "cluster");
+    const { health } = await cluster.admin<AdminCluster>(first, "cluster");
     await cancel();
     await cluster.startAll();
     await expectNoLoss(three);
     expect(result).to.deep.equal(ALL);
-    expect(verdict.headline).to.match(/^HTTP gets and puts succeed, but Redis writes .* fail in \d+ of 32/);
+    expect(health.summary).to.match(/^HTTP gets and puts succeed, but Redis writes .* fail in \d+ of 32/);
   });
 
-  it("nodes 4 and 5 join, the network is partitioned, and the join is cancelled", async () => {
+  it("nodes 4 and 5 join, the network is partitioned, and the join is canceled", async () => {
     const results = await measurePartitioned("join-4-5", { type: "join", joining: [fourth, fifth] });
     // Nodes 1 and 2 are a majority. The joining nodes learn only afterwards that they hold hints as non-members.
     await cancel();
@@ -155,7 +155,7 @@ describe("cluster: any W members accept writes during a ring change: N=3 W=2 R=2
 
   const rows: {
     name: string;
-    change: Asked | undefined;
+    change: ChangeSpec | undefined;
     from: readonly FaultNode[];
     to: readonly FaultNode[];
   }[] = [
@@ -178,7 +178,7 @@ describe("cluster: any W members accept writes during a ring change: N=3 W=2 R=2
     it(`${name}, and the network is partitioned`, async () => {
       const members = await changing.members();
       const joining = from.filter((node) => !members.includes(node));
-      if (joining.length > 0) await changing.ask(first, { type: "join", joining });
+      if (joining.length > 0) await changing.submit(first, { type: "join", joining });
       await changing.untilSettled(from);
       const results = await measurePartitioned(name.replaceAll(" ", "-"), change);
       await cluster.network.heal();

@@ -1,4 +1,4 @@
-import { type Asked, ChangingCluster, type Moment } from "./changing-cluster.ts";
+import { type ChangeSpec, ChangingCluster, type Stage } from "./changing-cluster.ts";
 import type { FaultNode } from "./harness/fault-node.ts";
 
 /**
@@ -14,68 +14,68 @@ type Victim = "joining" | "source" | "leader";
  */
 const CASES: readonly {
   readonly victim: Victim;
-  readonly moment: Moment;
+  readonly stage: Stage;
   readonly join?: 4 | 5;
   readonly leave?: 4 | 5;
 }[] = [
-  { join: 4, victim: "joining", moment: "moving" },
-  { join: 5, victim: "joining", moment: "moved" },
-  { leave: 5, victim: "source", moment: "moving" },
-  { leave: 4, victim: "source", moment: "moved" },
-  { join: 4, victim: "joining", moment: "flipped" },
-  { join: 5, victim: "leader", moment: "moving" },
-  { leave: 5, victim: "source", moment: "flipped" },
-  { leave: 4, victim: "leader", moment: "moved" },
-  { join: 4, victim: "leader", moment: "flipped" },
+  { join: 4, victim: "joining", stage: "moving" },
+  { join: 5, victim: "joining", stage: "moved" },
+  { leave: 5, victim: "source", stage: "moving" },
+  { leave: 4, victim: "source", stage: "moved" },
+  { join: 4, victim: "joining", stage: "cutover" },
+  { join: 5, victim: "leader", stage: "moving" },
+  { leave: 5, victim: "source", stage: "cutover" },
+  { leave: 4, victim: "leader", stage: "moved" },
+  { join: 4, victim: "leader", stage: "cutover" },
 ];
 
 const NAMES: Readonly<Record<Victim, string>> = {
   joining: "it",
   source: "a source",
-  leader: "whoever leads",
+  leader: "the leader",
 };
-const MOMENTS: Readonly<Record<Moment, string>> = {
-  moving: "copies move",
-  moved: "all copies have moved",
-  flipped: "the new owners take over",
+const STAGES: Readonly<Record<Stage, string>> = {
+  moving: "the transfer is in progress",
+  moved: "the transfer is complete",
+  cutover: "the cutover starts",
 };
 
-describe("cluster: nodes die while the ring changes under load: N=3 W=2 R=2", function () {
+describe("cluster: nodes are killed during a ring change under load: N=3 W=2 R=2", function () {
   this.timeout(300_000);
   const changing = new ChangingCluster();
 
   before(() => changing.start());
   after(() => changing.remove());
 
-  for (const { victim, moment, join, leave } of CASES) {
+  for (const { victim, stage, join, leave } of CASES) {
     const what = join === undefined ? `node ${leave} leaves` : `node ${join} joins`;
-    it(`${what}, and ${NAMES[victim]} is killed when ${MOMENTS[moment]}`, async () => {
+    it(`${what}, and ${NAMES[victim]} is killed when ${STAGES[stage]}`, async () => {
       const members = await changing.members();
       const moving = changing.nodes[(join ?? leave)! - 1]!;
-      const asked: Asked =
+      const change: ChangeSpec =
         join === undefined ? { type: "leave", leaving: [moving] } : { type: "join", joining: [moving] };
       const after = join === undefined ? members.filter((node) => node !== moving) : [...members, moving];
       if (join !== undefined) await changing.untilEmpty(moving);
-      const killed = victimOf(victim, moving, members);
-      await changing.ask(members[0]!, asked);
-      await changing.untilMoment(moment, killed);
-      await killed.end("SIGKILL");
+      const victimNode = selectVictim(victim, moving, members);
+      await changing.submit(members[0]!, change);
+      await changing.untilStage(stage, victimNode);
+      await victimNode.terminate("SIGKILL");
       // A node that gains data must restart first. Otherwise the others finish the change without it.
-      const isGaining = killed === moving ? join !== undefined : join === undefined;
-      if (!isGaining || moment === "flipped") await changing.untilSettled(after);
-      await killed.start();
+      const isGaining = victimNode === moving ? join !== undefined : join === undefined;
+      if (!isGaining || stage === "cutover") await changing.untilSettled(after);
+      await victimNode.start();
       await changing.untilSettled(after);
-      await changing.expectUnnoticed();
+      await changing.expectNoClientImpact();
     });
   }
 
-  it("afterwards every acknowledged write is there, and copies are equal and where they belong", async () => {
-    await changing.expectWhole();
+  it("afterward no acknowledged write is lost, and replicas are in sync and only on their owners", async () => {
+    await changing.expectConverged();
   });
 });
 
 /** @param members the members before the change, leader first */
-function victimOf(victim: Victim, moving: FaultNode, members: readonly FaultNode[]): FaultNode {
+function selectVictim(victim: Victim, moving: FaultNode, members: readonly FaultNode[]): FaultNode {
   if (victim === "joining") return moving;
   if (victim === "leader") return members[0]!;
   return members.includes(moving) ? moving : members.find((node) => node !== members[0])!;

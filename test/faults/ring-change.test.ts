@@ -6,7 +6,7 @@ import { DynamoClient } from "../../client/client.ts";
 import type { AdminMembers, AdminRing, AdminStatus } from "../../common/api/admin.ts";
 import type { AdminPartitions } from "../../common/api/replicas.ts";
 import type { RingPlan } from "../../common/api/ring.ts";
-import { adminAnswer } from "../integration/admin-answer.ts";
+import { fetchAdmin } from "../integration/fetch-admin.ts";
 import { type CommandRun, expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
 import { RedisSocket } from "../unit/node/redis/redis-harness.ts";
 import { until } from "../unit/until.ts";
@@ -22,7 +22,7 @@ class SteadyWrites {
   readonly failures: string[] = [];
   readonly #client: DynamoClient;
   readonly #name: string;
-  readonly #ended = new AbortController();
+  readonly #stop = new AbortController();
   readonly #done: Promise<void>;
 
   constructor(client: DynamoClient, name: string) {
@@ -36,20 +36,20 @@ class SteadyWrites {
     try {
       return await work;
     } finally {
-      this.#ended.abort();
+      this.#stop.abort();
       await this.#done;
     }
   }
 
   async #write(): Promise<void> {
-    for (let i = 0; !this.#ended.signal.aborted; i++) {
+    for (let i = 0; !this.#stop.signal.aborted; i++) {
       const key = `${this.#name}-${i}`;
       try {
         await this.#client.putBlind("demo", key, `value of ${key}`);
         this.acknowledged.push(key);
         const read = this.acknowledged[Math.floor(i / 2)]!;
         if ((await this.#client.get("demo", read)).text() !== `value of ${read}`)
-          this.failures.push(`${read}: another value`);
+          this.failures.push(`${read}: unexpected value`);
       } catch (error) {
         this.failures.push(`${key}: ${String(error)}`);
       }
@@ -57,7 +57,7 @@ class SteadyWrites {
   }
 }
 
-describe("a local cluster of three that grows and shrinks", function () {
+describe("scaling a local three-node cluster out and in", function () {
   this.timeout(300_000);
   const harness = new LocalClusterHarness();
   const nodes = harness.nodes(5);
@@ -81,27 +81,27 @@ describe("a local cluster of three that grows and shrinks", function () {
       expect((await client.get("demo", `old-${i}`)).text()).to.equal("x".repeat(1_000));
   }
 
-  it("make up NODES=5 joins two new nodes under load: nothing fails, each has an even share", async () => {
+  it("make up NODES=5 joins two nodes under load, without failures and with even ownership", async () => {
     const writes = new SteadyWrites(client, "growing");
     const behindBalancer = { DYNAMOKV_REDIS_ADDRESS: "balancer:6379" };
     const up = expectCode(await writes.during(harness.upWith(behindBalancer, "--nodes", "5")), 0);
     expect(up.err).to.include("starting node-4").and.include("2 nodes join the ring");
     expect(writes.failures).to.deep.equal([]);
     expect(writes.acknowledged.length).to.be.greaterThan(0);
-    const ring = await adminAnswer<AdminRing>(nodes[0]!, "ring");
+    const ring = await fetchAdmin<AdminRing>(nodes[0]!, "ring");
     expect(ring.members.map(({ state }) => state)).to.deep.equal(Array.from({ length: 5 }, () => "active"));
     expect(ring.change).to.equal(null);
     const counts = ring.members.map((_, i) => ring.owners.filter((owner) => owner === i).length);
     expect(Math.max(...counts) - Math.min(...counts)).to.be.at.most(1);
-    const { state, storage } = await adminAnswer<AdminStatus>(nodes[4]!, "status");
+    const { state, storage } = await fetchAdmin<AdminStatus>(nodes[4]!, "status");
     expect(state).to.equal("serving");
     expect(storage.keys).to.be.greaterThan(50);
     await expectAll(writes.acknowledged);
     expect(expectCode(await harness.up(), 0).err).to.include("running already");
   });
 
-  it("ring plan shows what a leave would move, and changes nothing", async () => {
-    const { epoch } = await adminAnswer<AdminRing>(nodes[0]!, "ring");
+  it("ring plan shows what a leave would move without changing anything", async () => {
+    const { epoch } = await fetchAdmin<AdminRing>(nodes[0]!, "ring");
     const text = expectCode(await run("ring", "plan", "leave", nodes[4]!.client), 0);
     expect(text.out)
       .to.match(/node-5 .* leaves /)
@@ -110,24 +110,24 @@ describe("a local cluster of three that grows and shrinks", function () {
     const plan = JSON.parse(json.out) as RingPlan;
     expect(plan.bytesMoved).to.be.greaterThan(10_000);
     expect(plan.transfers.length).to.be.at.most(1.1 * plan.minReplicasMoved);
-    expect((await adminAnswer<AdminRing>(nodes[0]!, "ring")).epoch).to.equal(epoch);
+    expect((await fetchAdmin<AdminRing>(nodes[0]!, "ring")).epoch).to.equal(epoch);
   });
 
-  it("ring leave moves everything away under load, and the node that left serves no client", async () => {
+  it("ring leave transfers all data under load, and the departed node rejects clients", async () => {
     const writes = new SteadyWrites(client, "leaving");
-    const left = expectCode(await writes.during(run("ring", "leave", nodes[4]!.client, "--yes")), 0);
-    expect(left.out).to.match(/change leave-[0-9a-f]+ is done/);
+    const leaveRun = expectCode(await writes.during(run("ring", "leave", nodes[4]!.client, "--yes")), 0);
+    expect(leaveRun.out).to.match(/change leave-[0-9a-f]+ is done/);
     expect(writes.failures).to.deep.equal([]);
     // The node learns about the final epoch in the next gossip round.
-    while ((await adminAnswer<AdminStatus>(nodes[4]!, "status")).state !== "left") await delay(50);
+    while ((await fetchAdmin<AdminStatus>(nodes[4]!, "status")).state !== "left") await delay(50);
     const { status, headers } = await fetch(`http://${nodes[4]!.client}/v1/kv/demo/old-1`);
     expect([status, headers.get("connection")]).to.deep.equal([503, "close"]);
-    const { members } = await adminAnswer<AdminMembers>(nodes[0]!, "members");
+    const { members } = await fetchAdmin<AdminMembers>(nodes[0]!, "members");
     expect(members.filter(({ state }) => state === "active")).to.have.length(4);
     await expectAll(writes.acknowledged);
   });
 
-  it("the node that left sends a Redis client away", async () => {
+  it("the departed node redirects a Redis client", async () => {
     const redis = new RedisSocket(connect(Number(nodes[4]!.redis.split(":")[1]), "127.0.0.1"));
     try {
       redis.send(["HELLO", "3"], ["CLIENT", "MAINT_NOTIFICATIONS", "ON"], ["GET", "a"]);
@@ -137,24 +137,24 @@ describe("a local cluster of three that grows and shrinks", function () {
     }
   });
 
-  it("make up NODES=3 lets the rest leave, waits until they keep nothing, and deletes their files", async () => {
+  it("make up NODES=3 decommissions the extra nodes, waits until they are empty, and deletes their files", async () => {
     const writes = new SteadyWrites(client, "shrinking");
     expectCode(await writes.during(harness.up("--nodes", "3")), 0);
     expect(writes.failures).to.deep.equal([]);
     for (const node of nodes.slice(3)) expect(existsSync(node.directory)).to.equal(false);
-    expect((await adminAnswer<AdminRing>(nodes[0]!, "ring")).members).to.have.length(3);
+    expect((await fetchAdmin<AdminRing>(nodes[0]!, "ring")).members).to.have.length(3);
     for (let index = 0; index < 3; index++) {
-      const { partitions } = await adminAnswer<AdminPartitions>(nodes[index]!, "partitions");
+      const { partitions } = await fetchAdmin<AdminPartitions>(nodes[index]!, "partitions");
       expect(partitions.filter(({ role }) => role === "misplaced")).to.deep.equal([]);
     }
     await expectAll(writes.acknowledged);
     expectCode(await harness.local("status"), 0);
   });
 
-  it("a size with fewer nodes than copies is refused, and says what to do", async () => {
-    const refused = await harness.up("--nodes", "2");
-    expect(refused.code).to.equal(1);
-    expect(refused.err).to.include("3 copies of each key need 3 nodes").and.include("NODES=3");
-    expect((await adminAnswer<AdminRing>(nodes[0]!, "ring")).members).to.have.length(3);
+  it("rejects a size below the replication factor and suggests a fix", async () => {
+    const failedRun = await harness.up("--nodes", "2");
+    expect(failedRun.code).to.equal(1);
+    expect(failedRun.err).to.include("3 copies of each key need 3 nodes").and.include("NODES=3");
+    expect((await fetchAdmin<AdminRing>(nodes[0]!, "ring")).members).to.have.length(3);
   });
 });

@@ -23,8 +23,8 @@ describe("faults: no request fails under load while", function () {
   const harness = new LocalClusterHarness();
   const nodes = harness.nodes(3);
   const fileOf = (name: string): string => path.join(harness.directory, name);
-  const { ca: authority, caFile } = certificate("first");
-  const ca = authority.toString();
+  const { ca: caCertificate, caFile } = certificate("first");
+  const ca = caCertificate.toString();
   let password = "";
 
   function replace(name: string, text: string | Buffer): void {
@@ -32,40 +32,43 @@ describe("faults: no request fails under load while", function () {
     renameSync(fileOf("next"), fileOf(name));
   }
 
-  function show(name: "first" | "second"): void {
+  function installCertificate(name: "first" | "second"): void {
     replace("tls.crt", certificate(name).cert);
     replace("tls.key", certificate(name).key);
   }
 
-  const clientOf = ({ client }: LocalNode, own = (): string => password): DynamoClient =>
+  const createClient = ({ client }: LocalNode, getPassword = (): string => password): DynamoClient =>
     new DynamoClient({
       endpoints: [`https://${client}`],
       ca,
       user: "shop",
-      password: own,
+      password: getPassword,
       retries: 0,
       timeoutMs: 20_000,
     });
 
-  async function statusOf({ admin }: LocalNode): Promise<AdminStatus> {
+  async function fetchStatus({ admin }: LocalNode): Promise<AdminStatus> {
     const token = await adminTokenFrom(fileOf("cluster-secret"));
     const client = new AdminClient({ endpoint: `https://${admin}`, token, ca, timeoutMs: 20_000 });
     return client.status().finally(() => client.close());
   }
 
-  async function untilAllSay(expected: unknown, ask: (node: LocalNode) => Promise<unknown>): Promise<void> {
+  async function untilAllReport(
+    expected: unknown,
+    query: (node: LocalNode) => Promise<unknown>,
+  ): Promise<void> {
     const endMs = performance.now() + MAX_WAIT_MS;
     for (const node of nodes)
-      for (let said = await ask(node); !isDeepStrictEqual(said, expected); said = await ask(node)) {
-        expect(performance.now(), `${node.name}: ${JSON.stringify(said)}`).to.be.below(endMs);
+      for (let actual = await query(node); !isDeepStrictEqual(actual, expected); actual = await query(node)) {
+        expect(performance.now(), `${node.name}: ${JSON.stringify(actual)}`).to.be.below(endMs);
         await pause(250);
       }
   }
 
   const readsWith =
-    (own: string) =>
+    (candidate: string) =>
     (node: LocalNode): Promise<string> => {
-      const client = clientOf(node, () => own);
+      const client = createClient(node, () => candidate);
       return client
         .get("counts", "none", { r: 3 })
         .then(
@@ -82,15 +85,15 @@ describe("faults: no request fails under load while", function () {
   async function underLoad(change: () => Promise<void>): Promise<void> {
     const failures: string[] = [];
     let requests = 0;
-    let enough = Infinity;
-    const goesOn = (): boolean => requests < enough && failures.length === 0;
-    const work = async (at: number): Promise<void> => {
-      const writer = clientOf(nodes[(at + 1) % 3]!);
-      while (goesOn()) {
-        const reader = clientOf(nodes[at % 3]!);
+    let stopAfter = Infinity;
+    const shouldContinue = (): boolean => requests < stopAfter && failures.length === 0;
+    const work = async (index: number): Promise<void> => {
+      const writer = createClient(nodes[(index + 1) % 3]!);
+      while (shouldContinue()) {
+        const reader = createClient(nodes[index % 3]!);
         try {
           for (let i = 0; i < 10; i++) {
-            const entry = await reader.get("counts", `c${at}`, { r: 3 });
+            const entry = await reader.get("counts", `c${index}`, { r: 3 });
             await pause(50);
             await writer.put(entry, String(i), { w: 3 });
             requests += 2;
@@ -102,57 +105,57 @@ describe("faults: no request fails under load while", function () {
       }
       writer.close();
     };
-    const load = Promise.all(Array.from({ length: 6 }, (_, at) => work(at)));
+    const load = Promise.all(Array.from({ length: 6 }, (_, index) => work(index)));
     try {
       await change();
     } finally {
-      enough = requests + 200;
+      stopAfter = requests + 200;
       await load;
     }
     expect(failures).to.deep.equal([]);
     process.stdout.write(`    ${requests} requests\n`);
   }
 
-  const passwordIn = (out: string): string => /PASSWORD=(\S+)/.exec(out)![1]!;
+  const parsePassword = (out: string): string => /PASSWORD=(\S+)/.exec(out)![1]!;
 
   before(async () => {
     expectCode(await harness.up(), 0);
-    password = passwordIn(
+    password = parsePassword(
       expectCode(await harness.command(3, ["user", "add", "shop", "--write", "counts"]), 0).out,
     );
     expectCode(await harness.command(3, ["user", "anonymous", "none"]), 0);
     expectCode(await harness.local("down"), 0);
-    show("first");
+    installCertificate("first");
     const env = {
       DYNAMOKV_TLS_CERTIFICATE_FILE: fileOf("tls.crt"),
       DYNAMOKV_TLS_KEY_FILE: fileOf("tls.key"),
     };
-    for (const node of nodes) harness.startAlone(node, nodes, env);
-    await untilAllSay("ok", readsWith(password));
+    for (const node of nodes) harness.startOne(node, nodes, env);
+    await untilAllReport("ok", readsWith(password));
   });
   after(() => harness.remove());
 
-  it("the cluster secret is replaced", () =>
+  it("the cluster secret is rotated", () =>
     underLoad(async () => {
       const old = readFileSync(fileOf("cluster-secret"), "utf8").trim();
       const next = `2 ${randomBytes(32).toString("base64")}`;
       for (const [lines, secret] of [
-        [[old, next], { signs: 1, accepts: [1, 2] }],
-        [[next, old], { signs: 2, accepts: [2, 1] }],
+        [[old, next], { signingKeyId: 1, acceptedKeyIds: [1, 2] }],
+        [[next, old], { signingKeyId: 2, acceptedKeyIds: [2, 1] }],
         // Retired long ago, so it is no longer accepted.
-        [[next, `${old} retired 2020-01-01`], { signs: 2, accepts: [2] }],
+        [[next, `${old} retired 2020-01-01`], { signingKeyId: 2, acceptedKeyIds: [2] }],
       ] as const) {
         replace("cluster-secret", lines.join("\n"));
-        await untilAllSay(secret, async (node) => (await statusOf(node)).secret);
+        await untilAllReport(secret, async (node) => (await fetchStatus(node)).secret);
         // Gives clients time to use the contexts that they hold.
         await pause(1_000);
       }
     }));
 
-  it("a password is replaced, and the old one ends", () =>
+  it("a password is rotated and the old one expires", () =>
     underLoad(async () => {
       const old = password;
-      const at = [
+      const connectionFlags = [
         "--admin",
         `https://${nodes[0]!.admin}`,
         "--ca-file",
@@ -160,16 +163,17 @@ describe("faults: no request fails under load while", function () {
         "--secret-file",
         fileOf("cluster-secret"),
       ];
-      password = passwordIn(
-        expectCode(await dynamokv(["user", "rotate", "shop", "--keep", "8s", ...at]), 0).out,
+      password = parsePassword(
+        expectCode(await dynamokv(["user", "rotate", "shop", "--grace-period", "8s", ...connectionFlags]), 0)
+          .out,
       );
-      await untilAllSay("unauthenticated", readsWith(old));
+      await untilAllReport("unauthenticated", readsWith(old));
     }));
 
-  it("the certificate is replaced", () =>
+  it("the certificate is rotated", () =>
     underLoad(async () => {
-      show("second");
-      await untilAllSay("second", async ({ client }) => {
+      installCertificate("second");
+      await untilAllReport("second", async ({ client }) => {
         const socket = connect({ host: "127.0.0.1", port: Number(client.split(":")[1]), ca });
         await once(socket, "secureConnect");
         const { subject } = socket.getPeerCertificate();

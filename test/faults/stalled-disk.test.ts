@@ -29,11 +29,11 @@ describe("cluster: a stalled disk: N=3 on four nodes", function () {
   });
   after(() => harness.remove());
 
-  async function placesOf(key: string): Promise<{ owners: LocalNode[]; outside: LocalNode }> {
-    const answer = await fetch(`http://${nodes[0]!.admin}/admin/v1/preference-list/carts/${key}`);
-    const list = (await answer.json()) as AdminPreferenceList;
+  async function locate(key: string): Promise<{ owners: LocalNode[]; nonOwner: LocalNode }> {
+    const response = await fetch(`http://${nodes[0]!.admin}/admin/v1/preference-list/carts/${key}`);
+    const list = (await response.json()) as AdminPreferenceList;
     const owners = list.owners.map(({ id }) => byId.get(id)!);
-    return { owners, outside: nodes.find((node) => !owners.includes(node))! };
+    return { owners, nonOwner: nodes.find((node) => !owners.includes(node))! };
   }
 
   /** Locks the node's data.db for `stallMs`, so that the node cannot write to it. */
@@ -47,23 +47,23 @@ describe("cluster: a stalled disk: N=3 on four nodes", function () {
   }
 
   for (const stallMs of [150, 1_500]) {
-    it(`brings no deleted value back that was put while it lasted (${stallMs} ms)`, async () => {
+    it(`does not resurrect a deleted value that was written during a ${stallMs} ms stall`, async () => {
       for (let run = 1; run <= RUNS; run++) {
         const key = `stalled-${stallMs}-${run}`;
-        const { owners, outside } = await placesOf(key);
+        const { owners, nonOwner } = await locate(key);
         const stalled = stall(owners[0]!, stallMs);
-        const through = (node: LocalNode): DynamoClient =>
+        const connectTo = (node: LocalNode): DynamoClient =>
           new DynamoClient({ endpoints: [`http://${node.client}`], retries: 0 });
-        const [putter, deleter] = [through(outside), through(owners[1]!)];
+        const [writer, deleter] = [connectTo(nonOwner), connectTo(owners[1]!)];
         try {
-          const put = await putter.putBlind("carts", key, "one apple");
+          const put = await writer.putBlind("carts", key, "one apple");
           await deleter.delete(put);
           await stalled;
           await pause(500);
           expect((await deleter.get("carts", key, { r: 3, pr: 3 })).siblings, key).to.deep.equal([]);
         } finally {
           await stalled;
-          putter.close();
+          writer.close();
           deleter.close();
         }
       }

@@ -8,9 +8,14 @@ import type { AdminRing, AdminStatus } from "../../common/api/admin.ts";
 import type { AdminCluster } from "../../common/api/cluster.ts";
 import type { AdminPartitions } from "../../common/api/replicas.ts";
 import type { RingChangeProgress } from "../../common/api/ring.ts";
-import { adminAnswer } from "../integration/admin-answer.ts";
-import { type CommandRun, expectCode, LocalClusterHarness, startNode } from "../integration/local-cluster-harness.ts";
-import { endAtOnce, signalAtOnce } from "./harness/node-signals.ts";
+import { fetchAdmin } from "../integration/fetch-admin.ts";
+import {
+  type CommandRun,
+  expectCode,
+  LocalClusterHarness,
+  startNode,
+} from "../integration/local-cluster-harness.ts";
+import { terminateNodes, signalNodes } from "./harness/node-signals.ts";
 
 /**
  * Kills and pauses nodes during partition transfers. No acknowledged write may be lost, and the replicas must
@@ -19,7 +24,7 @@ import { endAtOnce, signalAtOnce } from "./harness/node-signals.ts";
 const KEYS = 2_000;
 const MAX_WAIT_MS = 120_000;
 
-describe("cluster: copies that move while nodes die: N=3 R=2 W=2", function () {
+describe("cluster: node failures during transfers: N=3 R=2 W=2", function () {
   this.timeout(400_000);
   const harness = new LocalClusterHarness();
   const nodes = harness.nodes(5);
@@ -36,7 +41,7 @@ describe("cluster: copies that move while nodes die: N=3 R=2 W=2", function () {
     const names = Array.from({ length: KEYS }, (_, i) => `old-${i}`);
     for (let at = 0; at < KEYS; at += 50)
       await Promise.all(names.slice(at, at + 50).map((name) => put(name, `${name} `.repeat(50))));
-    writes = writeOn();
+    writes = writeContinuously();
   });
   after(async () => {
     load.abort();
@@ -51,7 +56,7 @@ describe("cluster: copies that move while nodes die: N=3 R=2 W=2", function () {
   }
 
   /** A put may fail while a node is killed, and nothing is guaranteed about such a put. */
-  async function writeOn(): Promise<void> {
+  async function writeContinuously(): Promise<void> {
     while (!load.signal.aborted) {
       written += 1;
       await put(`new-${written}`, `value ${written}`).catch(() => undefined);
@@ -59,10 +64,11 @@ describe("cluster: copies that move while nodes die: N=3 R=2 W=2", function () {
     }
   }
 
-  async function until(what: string, isTrue: () => Promise<boolean>): Promise<void> {
+  async function until(what: string, condition: () => Promise<boolean>): Promise<void> {
     const endMs = performance.now() + MAX_WAIT_MS;
-    while (!(await isTrue().catch(() => false))) {
-      if (performance.now() > endMs) throw new Error(`not within ${MAX_WAIT_MS} ms: ${what}`);
+    while (!(await condition().catch(() => false))) {
+      if (performance.now() > endMs)
+        throw new Error(`timed out after ${MAX_WAIT_MS} ms waiting until ${what}`);
       await delay(20);
     }
   }
@@ -72,35 +78,35 @@ describe("cluster: copies that move while nodes die: N=3 R=2 W=2", function () {
    * needs longer pauses a node.
    */
   function untilTransfer(): Promise<void> {
-    return until("a change is in its transfer, and not all copies are complete", async () => {
+    return until("a transfer is in progress and incomplete", async () => {
       const { phase, moved, total } = await progress();
       return phase === "transfer" && moved < total;
     });
   }
 
   const progress = (): Promise<RingChangeProgress> =>
-    adminAnswer<RingChangeProgress>(first, "ring/changes/current");
+    fetchAdmin<RingChangeProgress>(first, "ring/changes/current");
 
   const untilSettled = (node: LocalNode, members: number): Promise<void> =>
-    until(`the ring is settled with ${members} members`, async () => {
-      const ring = await adminAnswer<AdminRing>(node, "ring");
+    until(`the ring has settled with ${members} members`, async () => {
+      const ring = await fetchAdmin<AdminRing>(node, "ring");
       return ring.change === null && ring.members.length === members;
     });
 
-  async function flagsOf(node: LocalNode): Promise<string[]> {
+  async function readFlags(node: LocalNode): Promise<string[]> {
     return readFileSync(`/proc/${await runningPid(node)}/cmdline`, "utf8")
       .split("\0")
       .slice(2, -1);
   }
 
   /** Reads back every acknowledged value and waits until each partition is identical on all of its owners. */
-  async function expectWhole(owners: readonly LocalNode[]): Promise<void> {
+  async function expectConverged(owners: readonly LocalNode[]): Promise<void> {
     for (const [key, value] of acknowledged)
       expect((await client.get("demo", key)).text(), key).to.equal(value);
-    await until("the owners' copies are equal, and nobody keeps another's", async () => {
+    await until("the replicas are in sync and none is misplaced", async () => {
       const roots = new Map<number, Set<string>>();
       for (const node of owners) {
-        for (const { partition, role, root } of (await adminAnswer<AdminPartitions>(node, "partitions"))
+        for (const { partition, role, root } of (await fetchAdmin<AdminPartitions>(node, "partitions"))
           .partitions) {
           if (role === "misplaced") return false;
           roots.set(partition, (roots.get(partition) ?? new Set()).add(root));
@@ -110,78 +116,78 @@ describe("cluster: copies that move while nodes die: N=3 R=2 W=2", function () {
     });
   }
 
-  async function quiet(): Promise<void> {
+  async function stopWrites(): Promise<void> {
     load.abort();
     await writes;
   }
 
-  function resume(): void {
+  function resumeWrites(): void {
     load = new AbortController();
-    writes = writeOn();
+    writes = writeContinuously();
   }
 
-  it("a node that joins is killed in the middle, and goes on where it was", async () => {
+  it("a joining node that is killed during the transfer resumes it after a restart", async () => {
     const up = harness.up("--nodes", "4");
     await untilTransfer();
-    const flags = await flagsOf(fourth);
-    await until("it has copies of some keys", async () => {
-      const { storage } = await adminAnswer<AdminStatus>(fourth, "status");
+    const flags = await readFlags(fourth);
+    await until("it has received some keys", async () => {
+      const { storage } = await fetchAdmin<AdminStatus>(fourth, "status");
       return storage.keys > 0;
     });
-    await endAtOnce([fourth], "SIGKILL");
+    await terminateNodes([fourth], "SIGKILL");
     await delay(1_000);
     startNode(fourth, flags);
     await up;
     await untilSettled(first, 4);
-    await quiet();
-    await expectWhole(nodes.slice(0, 4));
-    resume();
+    await stopWrites();
+    await expectConverged(nodes.slice(0, 4));
+    resumeWrites();
   });
 
-  it("a node that leaves keeps its copies while an owner is silent, and lets go of them afterwards", async () => {
+  it("a leaving node keeps its data while an owner is unresponsive and deletes it afterward", async () => {
     const leave: Promise<CommandRun> = harness.command(3, ["ring", "leave", fourth.client, "--yes"]);
     await untilTransfer();
-    await signalAtOnce([third], "SIGSTOP");
+    await signalNodes([third], "SIGSTOP");
     await delay(3_000);
-    await signalAtOnce([third], "SIGCONT");
+    await signalNodes([third], "SIGCONT");
     expectCode(await leave, 0);
-    await signalAtOnce([third], "SIGSTOP");
-    const status = () => adminAnswer<AdminStatus>(fourth, "status");
-    await until("it waits for the silent owner", async () => {
+    await signalNodes([third], "SIGSTOP");
+    const status = () => fetchAdmin<AdminStatus>(fourth, "status");
+    await until("it waits for the unresponsive owner", async () => {
       const { misplaced } = await status();
       return misplaced.waitingFor.length > 0;
     });
     const { storage } = await status();
     expect(storage.keys).to.be.above(0);
-    await signalAtOnce([third], "SIGCONT");
-    await until("it keeps nothing any more", async () => (await status()).storage.keys === 0);
-    await quiet();
-    await expectWhole(nodes.slice(0, 3));
-    resume();
+    await signalNodes([third], "SIGCONT");
+    await until("it holds no keys", async () => (await status()).storage.keys === 0);
+    await stopWrites();
+    await expectConverged(nodes.slice(0, 3));
+    resumeWrites();
   });
 
-  it("a change that is cancelled in the middle leaves no copy where none belongs", async () => {
+  it("a change that is canceled midway leaves no misplaced data", async () => {
     expectCode(await harness.up("--nodes", "3"), 0);
     expectCode(await harness.up("--nodes", "4"), 0);
     // A departed node had the same name and address. The name must resolve to the current member.
     const leave = harness.command(3, ["ring", "leave", fourth.name, "--yes"]);
     await untilTransfer();
     // This node receives data, so the change cannot reach its cutover while the node is paused.
-    await signalAtOnce([third], "SIGSTOP");
-    await until("some copies are complete, and some are not", async () => {
+    await signalNodes([third], "SIGSTOP");
+    await until("the transfer is partially complete", async () => {
       const { moved, total } = await progress();
       return moved > 0 && moved < total;
     });
-    await until("the verdict says for whom the change waits", async () => {
-      const { verdict } = await adminAnswer<AdminCluster>(first, "cluster");
-      const change = verdict.findings.find(({ code }) => code === "rebalancing");
-      return change?.text.includes("It waits") === true && change.text.includes(third.name);
+    await until("the health issue names the node that the change is waiting for", async () => {
+      const { health } = await fetchAdmin<AdminCluster>(first, "cluster");
+      const change = health.issues.find(({ code }) => code === "rebalancing");
+      return change?.message.includes("It waits") === true && change.message.includes(third.name);
     });
     expectCode(await harness.command(2, ["ring", "cancel"]), 0);
-    await signalAtOnce([third], "SIGCONT");
+    await signalNodes([third], "SIGCONT");
     expectCode(await leave, 1);
     await untilSettled(first, 4);
-    await quiet();
-    await expectWhole(nodes.slice(0, 4));
+    await stopWrites();
+    await expectConverged(nodes.slice(0, 4));
   });
 });

@@ -1,10 +1,10 @@
 import { join } from "node:path";
 import { adminTokenFrom } from "../../cli/secrets.ts";
 import { describeBadAdminInput } from "../unit/node/http/admin/admin-input.ts";
-import { describeBadInput } from "../unit/node/http/bad-input-catalogue.ts";
+import { describeBadInput } from "../unit/node/http/bad-input-catalog.ts";
 import type { RawTarget } from "../unit/node/http/raw-http.ts";
-import { DocumentedAnswers } from "./documented-answers.ts";
-import { askAdminPort, askClientPort } from "./documented-requests.ts";
+import { ValidatingClient } from "./validating-client.ts";
+import { exerciseAdminApi, exerciseClientApi } from "./openapi-requests.ts";
 import { expectCode, LocalClusterHarness } from "./local-cluster-harness.ts";
 
 describe("cluster: bad input: N=3 W=2 R=2, three real nodes", () => {
@@ -23,15 +23,15 @@ describe("cluster: bad input: N=3 W=2 R=2, three real nodes", () => {
 
   after(() => harness.remove());
 
-  it("what it answers to good input is what its OpenAPI documents say, field by field", async () => {
+  it("responses to valid requests match the OpenAPI documents field by field", async () => {
     const node = harness.nodes(3)[0]!;
-    await askClientPort(await DocumentedAnswers.of(`http://${node.client}`));
+    await exerciseClientApi(await ValidatingClient.create(`http://${node.client}`));
     const headers = { Authorization: `Bearer ${token}`, "Content-Type": "application/json" };
-    await askAdminPort(await DocumentedAnswers.of(`http://${node.admin}`, headers));
+    await exerciseAdminApi(await ValidatingClient.create(`http://${node.admin}`, headers));
   });
 
   describeBadInput(() => target);
-  describe("and at an admin port", () =>
+  describe("on the admin port", () =>
     describeBadAdminInput(
       () => admin,
       () => token,

@@ -18,12 +18,18 @@ describe("dynamokv on a real cluster", () => {
       expectCode(await dynamokv(["put", "carts", `c-${node.index}`, '["book"]', ...at]), 0);
     }
     for (const node of harness.nodes(3)) {
-      const got = await dynamokv(["get", "carts", `c-${node.index}`, "--endpoint", `http://${node.client}`]);
-      expect(got).to.deep.equal({ code: 0, out: '["book"]', err: "" });
+      const result = await dynamokv([
+        "get",
+        "carts",
+        `c-${node.index}`,
+        "--endpoint",
+        `http://${node.client}`,
+      ]);
+      expect(result).to.deep.equal({ code: 0, out: '["book"]', err: "" });
     }
   });
 
-  it("shows a conflict, and settles it", async () => {
+  it("shows siblings and resolves them with a context", async () => {
     expectCode(await run("put", "carts", "bob", "pen"), 0);
     expectCode(await run("put", "carts", "bob", "ink"), 0);
     const conflict = expectCode(await run("get", "carts", "bob"), 4);
@@ -37,7 +43,7 @@ describe("dynamokv on a real cluster", () => {
     expect((await run("get", "carts", "bob")).out).to.equal("pen and ink");
   });
 
-  it("stores bytes from stdin unchanged, also under keys that look like paths", async () => {
+  it("stores bytes from stdin unchanged, including under keys that look like paths", async () => {
     const value = "line 1\nline 2 \u0000 ü\n";
     for (const key of ["..", "a/b?c#d%", "schlüssel"]) {
       expectCode(await harness.command(3, ["put", "blobs", key], { stdin: value }), 0);
@@ -45,14 +51,14 @@ describe("dynamokv on a real cluster", () => {
     }
   });
 
-  it("a deleted key is code 3 and keeps its context", async () => {
+  it("a get of a deleted key exits with code 3 and reports the deletion", async () => {
     expectCode(await run("put", "carts", "gone", "x"), 0);
     expectCode(await run("delete", "carts", "gone"), 0);
     expect(expectCode(await run("get", "carts", "gone"), 3).err).to.match(/it was deleted/);
     expectCode(await run("delete", "carts", "never-there"), 0);
   });
 
-  it("a wrong context is refused with its reason and code 1", async () => {
+  it("rejects an invalid context with exit code 1 and the reason", async () => {
     expect(
       expectCode(await run("put", "carts", "bob", "x", "--context", "bm90LWEtY29udGV4dA"), 1).err,
     ).to.match(/invalid_context|context_mismatch/);
@@ -84,21 +90,23 @@ describe("dynamokv on a real cluster", () => {
     expect(nodes.every(({ state }) => state === "serving")).to.equal(true);
     for (const command of [["locate", "carts", "bob"], ["ring"], ["members"], ["status"]]) {
       const { out } = expectCode(await run(...command, "--verbose"), 0);
-      for (const told of [...ids, "node-1", "node-2", "node-3"])
-        expect(out, command.join(" ")).to.include(told);
+      for (const identifier of [...ids, "node-1", "node-2", "node-3"])
+        expect(out, command.join(" ")).to.include(identifier);
     }
   });
 
-  it("forming the ring that is there answers the same; another one is refused", async () => {
+  it("bootstrapping the existing ring again succeeds, but a different cluster ID is rejected", async () => {
     const { clusterId } = JSON.parse((await run("ring", "-o", "json")).out) as { clusterId: string };
     expectCode(await run("ring", "bootstrap", "--cluster-id", clusterId), 0);
-    expect(expectCode(await run("ring", "bootstrap", "--cluster-id", "other"), 1).err).to.match(/ring_exists/);
+    expect(expectCode(await run("ring", "bootstrap", "--cluster-id", "other"), 1).err).to.match(
+      /ring_exists/,
+    );
     const [first] = harness.nodes(1);
     const wrong = ["ring", "bootstrap", "--cluster-id", clusterId, "--admin", `http://${first!.admin}`];
     expectCode(await dynamokv([...wrong, "--secret-file", "/dev/null"]), 2);
   });
 
-  it("a node with a bad secret file says in one line what is wrong and what to do", async () => {
+  it("a node with an invalid secret file prints the cause and the fix in one line", async () => {
     const file = path.join(harness.directory, "bad-secret");
     writeFileSync(file, "hunter2\n");
     const flags = ["--data-dir", path.join(harness.directory, "no-node"), "--cluster-secret-file", file];
@@ -110,7 +118,7 @@ describe("dynamokv on a real cluster", () => {
     ]);
   });
 
-  it("the node's help lists every flag with its variable", async () => {
+  it("the node's help lists every flag with its environment variable", async () => {
     const { out } = expectCode(await dynamokv(["node", "--help"]), 0);
     for (const name of ["--data-dir", "DYNAMOKV_DATA_DIR", "--seeds", "DYNAMOKV_CLUSTER_SECRET_FILE"]) {
       expect(out).to.include(name);

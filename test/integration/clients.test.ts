@@ -2,13 +2,13 @@ import { expect } from "chai";
 import { DynamoClient } from "../../client/client.ts";
 import { SIBLINGS_TYPE } from "../../common/api/http.ts";
 import { RawConnection, request } from "../unit/node/http/raw-http.ts";
-import { compared } from "./checked-answers.ts";
+import { validatedCounts } from "./response-validation.ts";
 import { describeClientCases } from "./clients/client-suite.ts";
 import { TypeScriptRunner } from "./clients/typescript-runner.ts";
 import { expectCode, LocalClusterHarness } from "./local-cluster-harness.ts";
 
 const POLLS = 1_000;
-const POLLS_AT_ONCE = 50;
+const PIPELINE_DEPTH = 50;
 
 describe("cluster: clients: N=3 W=2 R=2, three real nodes", () => {
   const harness = new LocalClusterHarness();
@@ -18,60 +18,62 @@ describe("cluster: clients: N=3 W=2 R=2, three real nodes", () => {
   before(async () => void expectCode(await harness.up(), 0));
   after(() => harness.remove());
 
-  interface Shown {
+  interface SiblingsDocument {
     readonly siblings: readonly { readonly text: string }[];
     readonly context: string;
   }
 
-  it("the tests compare each answer with the OpenAPI documents", async () => {
-    const before = { ...compared };
+  it("the harness validates responses against the OpenAPI documents", async () => {
+    const before = { ...validatedCounts };
     const client = new DynamoClient({ endpoints: nodes.map((node) => `http://${node.client}`) });
     await client.putBlind("http", "compared", ["milk"]);
     await client.get("http", "compared");
     await (await fetch(`${first}/http/compared`)).text();
     client.close();
-    expect(compared.client).to.be.above(before.client);
-    expect(compared.fetch).to.be.above(before.fetch);
+    expect(validatedCounts.client).to.be.above(before.client);
+    expect(validatedCounts.fetch).to.be.above(before.fetch);
   });
 
-  it("one way of writing serves a new key, one value and five siblings over plain HTTP", async () => {
+  it("the same read-modify-write over plain HTTP works for zero, one and five siblings", async () => {
     for (const count of [0, 1, 5]) {
       const url = `${first}/http/cart-${count}`;
       for (let i = 0; i < count; i++)
         await fetch(url, { method: "PUT", body: JSON.stringify([`item ${i}`]) });
-      const answer = (await (await fetch(url, { headers: { Accept: SIBLINGS_TYPE } })).json()) as Shown;
-      const cart = answer.siblings.flatMap(({ text }) => JSON.parse(text) as string[]);
+      const document = (await (
+        await fetch(url, { headers: { Accept: SIBLINGS_TYPE } })
+      ).json()) as SiblingsDocument;
+      const cart = document.siblings.flatMap(({ text }) => JSON.parse(text) as string[]);
       expect(cart).to.have.length(count);
-      const headers = { "X-Dynamo-Context": answer.context };
+      const headers = { "X-Dynamo-Context": document.context };
       const written = await fetch(url, { method: "PUT", headers, body: JSON.stringify([...cart, "milk"]) });
       expect(written.status).to.equal(204);
       expect(await (await fetch(url)).json()).to.deep.equal([...cart, "milk"]);
     }
   });
 
-  it("who takes a conflict for the value, changes it and puts it back gets an error", async () => {
+  it("rejects a put of a modified siblings document that the client mistook for the value", async () => {
     const url = `${first}/http/mistaken`;
     for (const item of ["milk", "bread"]) await fetch(url, { method: "PUT", body: JSON.stringify([item]) });
-    const mistaken = { ...((await (await fetch(url)).json()) as Shown), butter: 1 };
-    const refused = await fetch(url, { method: "PUT", body: JSON.stringify(mistaken) });
-    expect([refused.status, await refused.text()].join()).to.match(/^400,.*unmerged_siblings/);
+    const mistaken = { ...((await (await fetch(url)).json()) as SiblingsDocument), butter: 1 };
+    const response = await fetch(url, { method: "PUT", body: JSON.stringify(mistaken) });
+    expect([response.status, await response.text()].join()).to.match(/^400,.*unmerged_siblings/);
   });
 
-  it(`${POLLS} polls of an unchanged key get no value; a write on another node changes the tag`, async () => {
+  it(`${POLLS} polls of an unchanged key return 304, and a write on another node changes the ETag`, async () => {
     const [here, there] = [first, second].map((node) => `${node}/http/flags`);
     await fetch(there!, { method: "PUT", body: "on" });
     const tag = (await fetch(here!)).headers.get("etag")!;
     const poll = request("GET", new URL(here!).pathname, [`If-None-Match: ${tag}`]);
     const [host, port] = nodes[0]!.client.split(":");
     const connection = new RawConnection({ host: host!, port: Number(port) });
-    for (let polled = 0; polled < POLLS; polled += POLLS_AT_ONCE) {
-      connection.write(poll.repeat(POLLS_AT_ONCE));
-      for (let i = 0; i < POLLS_AT_ONCE; i++) expect((await connection.answer()).status).to.equal(304);
+    for (let polled = 0; polled < POLLS; polled += PIPELINE_DEPTH) {
+      connection.write(poll.repeat(PIPELINE_DEPTH));
+      for (let i = 0; i < PIPELINE_DEPTH; i++) expect((await connection.readResponse()).status).to.equal(304);
       expect(connection.unread).to.equal("");
     }
     await fetch(there!, { method: "PUT", body: "off" });
     connection.write(poll);
-    const changed = await connection.answer();
+    const changed = await connection.readResponse();
     connection.destroy();
     expect(changed.status).to.equal(300);
     expect(changed.headers.get("etag")).to.not.equal(tag);

@@ -1,29 +1,29 @@
 import { expect } from "chai";
 import { setTimeout as pause } from "node:timers/promises";
-import { endAtOnce } from "../faults/harness/node-signals.ts";
+import { terminateNodes } from "../faults/harness/node-signals.ts";
 import { expectCode, LocalClusterHarness } from "./local-cluster-harness.ts";
 
 /** Expiry on real nodes with real clocks. The simulator checks that no fault resurrects an expired value. */
-describe("cluster: values that expire: N=3 W=2 R=2, three real nodes", () => {
+describe("cluster: values with a TTL: N=3 W=2 R=2, three real nodes", () => {
   const harness = new LocalClusterHarness();
   const nodes = harness.nodes(3);
 
   before(async () => void expectCode(await harness.up("--nodes", "3"), 0));
   after(() => harness.remove());
 
-  async function ask(node: number, method: string, target: string, body?: string): Promise<Response> {
+  async function send(node: number, method: string, target: string, body?: string): Promise<Response> {
     const url = `http://${nodes[node]!.client}/v1/kv/sessions/${target}`;
-    const answer = await fetch(url, { method, ...(body === undefined ? {} : { body }) });
-    await answer.arrayBuffer();
-    return answer;
+    const response = await fetch(url, { method, ...(body === undefined ? {} : { body }) });
+    await response.arrayBuffer();
+    return response;
   }
 
   async function statuses(key: string): Promise<number[]> {
-    return Promise.all(nodes.map(async (_, node) => (await ask(node, "GET", key)).status));
+    return Promise.all(nodes.map(async (_, node) => (await send(node, "GET", key)).status));
   }
 
-  function expiresMs(answer: Response): number {
-    return Date.parse(answer.headers.get("x-dynamo-expires") ?? "");
+  function expiresMs(response: Response): number {
+    return Date.parse(response.headers.get("x-dynamo-expires") ?? "");
   }
 
   /** Sends a write and checks that its value expires `ttlMs` after some moment during the request. */
@@ -36,36 +36,42 @@ describe("cluster: values that expire: N=3 W=2 R=2, three real nodes", () => {
     return response;
   }
 
-  it("are shown by every node until their time, and by none afterwards", async () => {
-    await expectTtl(600_000, () => ask(0, "PUT", "long?ttl_s=600", "v"));
-    expect((await ask(0, "PUT", "short?ttl_s=1&w=3", "v")).status).to.equal(204);
+  it("are visible on every node until they expire, and on none afterward", async () => {
+    await expectTtl(600_000, () => send(0, "PUT", "long?ttl_s=600", "v"));
+    expect((await send(0, "PUT", "short?ttl_s=1&w=3", "v")).status).to.equal(204);
     while ((await statuses("short")).some((status) => status !== 404)) await pause(50);
     expect(await statuses("long")).to.deep.equal([200, 200, 200]);
-    expect((await ask(1, "PUT", "short", "again")).status).to.equal(204);
+    expect((await send(1, "PUT", "short", "again")).status).to.equal(204);
     expect(await statuses("short")).to.deep.equal([200, 200, 200]);
   });
 
-  it("live longer when they are renewed, up to their greatest age", async () => {
-    expect((await ask(0, "PUT", "kept?ttl_s=600&max_age_s=3600", "v")).status).to.equal(204);
-    const renewed = await expectTtl(1_200_000, () => ask(1, "PATCH", "kept?ttl_s=1200"));
+  it("can be renewed up to their maximum age", async () => {
+    expect((await send(0, "PUT", "kept?ttl_s=600&max_age_s=3600", "v")).status).to.equal(204);
+    const renewed = await expectTtl(1_200_000, () => send(1, "PATCH", "kept?ttl_s=1200"));
     for (const node of [0, 1, 2])
-      expect(expiresMs(await ask(node, "GET", "kept"))).to.equal(expiresMs(renewed));
-    const last = await ask(2, "PATCH", "kept?ttl_s=36000");
+      expect(expiresMs(await send(node, "GET", "kept"))).to.equal(expiresMs(renewed));
+    const last = await send(2, "PATCH", "kept?ttl_s=36000");
     expect([last.status, expiresMs(last) < Date.now() + 3_600_000]).to.deep.equal([204, true]);
-    const more = await ask(0, "PATCH", "kept?ttl_s=36000");
-    expect([more.status, expiresMs(more)], "it cannot live longer").to.deep.equal([204, expiresMs(last)]);
+    const more = await send(0, "PATCH", "kept?ttl_s=36000");
+    expect([more.status, expiresMs(more)], "the maximum age is reached").to.deep.equal([
+      204,
+      expiresMs(last),
+    ]);
   });
 
-  it("expire by the setting of their bucket where a put says nothing", async () => {
+  it("use the bucket's TTL if the put specifies none", async () => {
     expectCode(await harness.command(1, ["bucket", "set", "sessions", "--ttl", "30m"]), 0);
-    await expectTtl(1_800_000, () => ask(0, "PUT", "default", "v"));
-    expect((await ask(0, "PUT", "for-ever?ttl_s=0", "v")).headers.get("x-dynamo-expires")).to.equal(null);
+    await expectTtl(1_800_000, () => send(0, "PUT", "default", "v"));
+    expect((await send(0, "PUT", "for-ever?ttl_s=0", "v")).headers.get("x-dynamo-expires")).to.equal(null);
     expectCode(await harness.command(1, ["bucket", "reset", "sessions"]), 0);
-    expect((await ask(0, "PUT", "again", "v")).headers.get("x-dynamo-expires")).to.equal(null);
+    expect((await send(0, "PUT", "again", "v")).headers.get("x-dynamo-expires")).to.equal(null);
   });
 
-  it("are one or none in a bucket that shows the latest, however many clients write at once", async () => {
-    expectCode(await harness.command(3, ["bucket", "set", "logins", "--conflicts", "latest", "--ttl", "1h"]), 0);
+  it("have no visible siblings in a last-write-wins bucket, however many clients write concurrently", async () => {
+    expectCode(
+      await harness.command(3, ["bucket", "set", "logins", "--conflicts", "last-write-wins", "--ttl", "1h"]),
+      0,
+    );
     const at = (node: number, method: string, headers: Record<string, string> = {}) =>
       fetch(`http://${nodes[node]!.client}/v1/kv/logins/hot`, {
         method,
@@ -84,25 +90,27 @@ describe("cluster: values that expire: N=3 W=2 R=2, three real nodes", () => {
     const context = (await at(1, "GET")).headers.get("x-dynamo-context")!;
     expect((await at(0, "DELETE")).status).to.equal(204);
     expect((await at(2, "PUT", { "x-dynamo-context": context })).status).to.equal(204);
-    expect(await all("GET"), "who has logged out stays out").to.deep.equal([404, 404, 404]);
+    expect(await all("GET"), "a write with a context from before the delete is ignored").to.deep.equal([
+      404, 404, 404,
+    ]);
     const list = await fetch(`http://${nodes[0]!.client}/v1/kv/logins`);
-    expect(await list.json(), "and is in no list")
-      .to.include({ scanned: 1 })
+    expect(await list.json(), "the key is not listed")
+      .to.include({ progress: 1 })
       .and.deep.include({ keys: [] });
     expect((await at(1, "PUT")).status).to.equal(204);
-    expect(await all("GET"), "until the next login").to.deep.equal([200, 200, 200]);
+    expect(await all("GET"), "a new blind put is visible").to.deep.equal([200, 200, 200]);
   });
 
-  it("stay deleted, though a renewal comes after the delete", async () => {
-    expect((await ask(0, "PUT", "out?ttl_s=600", "v")).status).to.equal(204);
-    expect((await ask(1, "DELETE", "out")).status).to.equal(204);
-    expect((await ask(2, "PATCH", "out?ttl_s=600")).status).to.equal(404);
+  it("stay deleted if a renewal follows the delete", async () => {
+    expect((await send(0, "PUT", "out?ttl_s=600", "v")).status).to.equal(204);
+    expect((await send(1, "DELETE", "out")).status).to.equal(204);
+    expect((await send(2, "PATCH", "out?ttl_s=600")).status).to.equal(404);
     expect(await statuses("out")).to.deep.equal([404, 404, 404]);
   });
 
-  it("are not shown by a node that was dead when they expired", async () => {
-    const put = await ask(0, "PUT", "missed?ttl_s=3", "v");
-    await endAtOnce([nodes[2]!], "SIGKILL");
+  it("are not returned by a node that was down when they expired", async () => {
+    const put = await send(0, "PUT", "missed?ttl_s=3", "v");
+    await terminateNodes([nodes[2]!], "SIGKILL");
     await pause(expiresMs(put) - Date.now() + 100);
     expectCode(await harness.up("--nodes", "3"), 0);
     expect(await statuses("missed")).to.deep.equal([404, 404, 404]);

@@ -12,9 +12,9 @@ const MAX_ATTEMPTS = 100;
  * locked by a listening socket above END_PORT.
  */
 export function reservePorts(bases: readonly number[]): number {
-  const [least, end] = [FIRST_PORT - Math.min(...bases), END_PORT - Math.max(...bases)];
+  const [minOffset, endOffset] = [FIRST_PORT - Math.min(...bases), END_PORT - Math.max(...bases)];
   for (let attempt = 0; attempt < MAX_ATTEMPTS; attempt++) {
-    const offset = BLOCK * randomInt(least / BLOCK, end / BLOCK);
+    const offset = BLOCK * randomInt(minOffset / BLOCK, endOffset / BLOCK);
     const blocks = bases.map((base) => base + offset);
     const locks = blocks.map((block) => listen(END_PORT + (block - FIRST_PORT) / BLOCK));
     if (locks.every((lock) => lock.listening) && blocks.every(isFree)) return offset;

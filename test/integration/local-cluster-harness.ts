@@ -5,7 +5,7 @@ import path from "node:path";
 import { fileURLToPath } from "node:url";
 import { type LocalNode, localNodes } from "../../cli/local/layout.ts";
 import type * as NodeProcess from "../../cli/local/process.ts";
-import "./checked-answers.ts";
+import "./response-validation.ts";
 import { reservePorts } from "./free-ports.ts";
 
 /**
@@ -17,7 +17,7 @@ const MAIN = fileURLToPath(new URL("../../dist/cli/main.js", import.meta.url));
 export const { startNode } = (await import(
   new URL("../../dist/cli/local/process.js", import.meta.url).href
 )) as typeof NodeProcess;
-const LOOK_MS = 5;
+const POLL_MS = 5;
 
 /** The Redis, peer, client and admin ports of cli/local/layout.ts. */
 const PORT_BASES = [6_380, 7_080, 8_080, 9_080];
@@ -52,10 +52,10 @@ export function dynamokv(
   child.stdout.on("data", (bytes: Buffer) => (out += bytes.toString()));
   child.stderr.on("data", (bytes: Buffer) => (err += bytes.toString()));
   child.stdin.end(stdin);
-  const look = setInterval(() => killWhen?.() === true && child.kill("SIGKILL"), LOOK_MS);
+  const killTimer = setInterval(() => killWhen?.() === true && child.kill("SIGKILL"), POLL_MS);
   return new Promise((resolve) =>
     child.once("close", (code) => {
-      clearInterval(look);
+      clearInterval(killTimer);
       resolve({ code, out, err });
     }),
   );
@@ -65,25 +65,28 @@ export class LocalClusterHarness {
   readonly directory = mkdtempSync(path.join(os.tmpdir(), "dynamokv-cluster-"));
   readonly portOffset = reservePorts(PORT_BASES);
 
-  up(...more: string[]): Promise<CommandRun> {
-    return this.upWith({}, ...more);
+  up(...extraArgs: string[]): Promise<CommandRun> {
+    return this.upWith({}, ...extraArgs);
   }
 
-  upWith(env: Readonly<Record<string, string>>, ...more: string[]): Promise<CommandRun> {
+  upWith(env: Readonly<Record<string, string>>, ...extraArgs: string[]): Promise<CommandRun> {
     const offset = ["--port-offset", String(this.portOffset)];
-    return dynamokv(["local", "up", "--dir", this.directory, ...offset, ...more], { env });
+    return dynamokv(["local", "up", "--dir", this.directory, ...offset, ...extraArgs], { env });
   }
 
-  local(command: string, ...more: string[]): Promise<CommandRun> {
-    return dynamokv(["local", command, "--dir", this.directory, ...more]);
+  local(command: string, ...extraArgs: string[]): Promise<CommandRun> {
+    return dynamokv(["local", command, "--dir", this.directory, ...extraArgs]);
   }
 
   /** Runs a CLI command against the first `count` nodes. */
   command(count: number, args: readonly string[], options: CommandOptions = {}): Promise<CommandRun> {
     const nodes = this.nodes(count);
-    const at = (port: "client" | "admin"): string => nodes.map((node) => `http://${node[port]}`).join(",");
-    const to = ["--endpoint", at("client"), "--admin", at("admin")];
-    return dynamokv([...args, ...to, "--secret-file", path.join(this.directory, "cluster-secret")], options);
+    const urls = (port: "client" | "admin"): string => nodes.map((node) => `http://${node[port]}`).join(",");
+    const connectionFlags = ["--endpoint", urls("client"), "--admin", urls("admin")];
+    return dynamokv(
+      [...args, ...connectionFlags, "--secret-file", path.join(this.directory, "cluster-secret")],
+      options,
+    );
   }
 
   nodes(count: number): LocalNode[] {
@@ -91,7 +94,7 @@ export class LocalClusterHarness {
   }
 
   /** Starts only `node`, configured as `upWith(env)` would, with `nodes` as its seeds. */
-  startAlone(node: LocalNode, nodes: readonly LocalNode[], env: Readonly<Record<string, string>>): void {
+  startOne(node: LocalNode, nodes: readonly LocalNode[], env: Readonly<Record<string, string>>): void {
     const flags: Record<string, string> = {
       name: node.name,
       "data-dir": node.dataDir,
@@ -117,6 +120,7 @@ export class LocalClusterHarness {
 
 /** Throws with the command's output unless it exited with `code`. */
 export function expectCode(run: CommandRun, code: number): CommandRun {
-  if (run.code !== code) throw new Error(`exit code ${run.code} instead of ${code}\n${run.out}\n${run.err}`);
+  if (run.code !== code)
+    throw new Error(`expected exit code ${code} but got ${run.code}\n${run.out}\n${run.err}`);
   return run;
 }

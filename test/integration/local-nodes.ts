@@ -2,19 +2,19 @@
 import { readFileSync } from "node:fs";
 import type { LocalNode } from "../../cli/local/layout.ts";
 
-interface Spoken {
+interface KeyResponse {
   readonly status: number;
   readonly context: string | null;
   readonly body: string;
 }
 
-export async function ask(
+export async function sendRequest(
   node: LocalNode,
   key: string,
   init: { method?: string; body?: string; context?: string } = {},
-): Promise<Spoken> {
+): Promise<KeyResponse> {
   const { method = "GET", body, context } = init;
-  const answer = await fetch(`http://${node.client}/v1/kv/demo/${key}`, {
+  const response = await fetch(`http://${node.client}/v1/kv/demo/${key}`, {
     method,
     ...(body === undefined ? {} : { body }),
     headers: {
@@ -23,9 +23,9 @@ export async function ask(
     },
   });
   return {
-    status: answer.status,
-    context: answer.headers.get("x-dynamo-context"),
-    body: await answer.text(),
+    status: response.status,
+    context: response.headers.get("x-dynamo-context"),
+    body: await response.text(),
   };
 }
 
@@ -34,7 +34,7 @@ export function pidOf(node: LocalNode): number {
 }
 
 /** A process that has exited may remain as a zombie with an empty command line until init reaps it. */
-export function hasEnded(pid: number): boolean {
+export function hasExited(pid: number): boolean {
   try {
     process.kill(pid, 0);
   } catch {

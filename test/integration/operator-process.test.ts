@@ -11,12 +11,12 @@ import { reservePorts } from "./free-ports.ts";
 
 const MAIN = fileURLToPath(new URL("../../dist/operator/main.js", import.meta.url));
 
-describe("the operator's process", () => {
-  it("goes on while the disk of its log is full, and counts what it could not say", async () => {
+describe("the operator process", () => {
+  it("keeps running while the log's disk is full and counts the dropped lines", async () => {
     const scratch = mkdtempSync(path.join(os.tmpdir(), "dynamokv-operator-"));
-    const [health, nobody] = [reservePorts([0]), 2];
+    const [health, closedPort] = [reservePorts([0]), 2];
     const kubeConfig = path.join(scratch, "config");
-    writeFileSync(kubeConfig, JSON.stringify(configOf(`http://127.0.0.1:${nobody}`)));
+    writeFileSync(kubeConfig, JSON.stringify(makeKubeConfig(`http://127.0.0.1:${closedPort}`)));
     // macOS has no /dev/full, but writes to a read-only descriptor fail too.
     const full = process.platform === "linux" ? openSync("/dev/full", "a") : openSync("/dev/null", "r");
     const operator = spawn(process.execPath, [MAIN], {
@@ -34,27 +34,27 @@ describe("the operator's process", () => {
       // The operator logs two lines: that it has started, and that the API server is unreachable.
       for (let dropped = 0; dropped < 2; await pause(50)) {
         expect(operator.exitCode).to.equal(null);
-        const metrics = await textOf(`http://127.0.0.1:${health}/metrics`);
+        const metrics = await fetchText(`http://127.0.0.1:${health}/metrics`);
         dropped = Number(/^dynamokv_log_lines_dropped_total (\d+)$/m.exec(metrics)?.[1] ?? 0);
       }
-      expect(await textOf(`http://127.0.0.1:${health}/livez`)).to.equal("ok\n");
+      expect(await fetchText(`http://127.0.0.1:${health}/livez`)).to.equal("ok\n");
     } finally {
-      const ended = once(operator, "exit");
-      if (operator.exitCode === null && operator.kill("SIGKILL")) await ended;
+      const exit = once(operator, "exit");
+      if (operator.exitCode === null && operator.kill("SIGKILL")) await exit;
       rmSync(scratch, { recursive: true });
     }
   });
 });
 
 /** Returns an empty string if the server is not listening yet. */
-function textOf(url: string): Promise<string> {
+function fetchText(url: string): Promise<string> {
   return fetch(url).then(
-    (answer) => answer.text(),
+    (response) => response.text(),
     () => "",
   );
 }
 
-function configOf(server: string): unknown {
+function makeKubeConfig(server: string): unknown {
   return {
     apiVersion: "v1",
     kind: "Config",

@@ -25,7 +25,7 @@ describe("cluster: a node with more clients than it admits", function () {
       const connection = new RawConnection({ host, port: Number(port) });
       while (!flood.signal.aborted) {
         connection.write(request("PUT", `/v1/kv/flood/${nextKey++}`, [], "v"));
-        const { status } = await connection.answer();
+        const { status } = await connection.readResponse();
         statuses.add(status);
         if (status === 503) await sleep(100);
       }

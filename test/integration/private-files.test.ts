@@ -1,16 +1,16 @@
 import { expect } from "chai";
 import { readdirSync, statSync } from "node:fs";
 import path from "node:path";
-import { LoneNode } from "./lone-node.ts";
+import { SingleNode } from "./single-node.ts";
 
-describe("cluster: files of a node", () => {
-  const node = new LoneNode();
+describe("cluster: a node's files", () => {
+  const node = new SingleNode();
   after(() => node.remove());
 
-  it("are for its own user alone, whatever the shell that started it gives to new files", async () => {
+  it("are accessible only to its own user, regardless of the inherited umask", async () => {
     await node.spawn({ shell: "umask 022;" });
-    await node.serves();
-    expect(await node.holds("private")).to.equal(true);
+    await node.waitUntilServing();
+    expect(await node.roundTrips("private")).to.equal(true);
     const files = readdirSync(node.dataDir);
     expect(files).to.include.members(["data.db", "data.db-wal", "hints.db", "node.json", "ring.json"]);
     const paths = [node.dataDir, ...files.map((file) => path.join(node.dataDir, file))];

@@ -11,7 +11,7 @@ import session from "express-session";
 import { Redis } from "ioredis";
 import { createClient } from "redis";
 
-import { untilAnswered } from "../../bench/servers.ts";
+import { retryUntilSuccess } from "../../bench/servers.ts";
 import { expectCode, LocalClusterHarness } from "./local-cluster-harness.ts";
 
 interface ClientOptions {
@@ -46,7 +46,7 @@ describe("Redis clients", () => {
   }
 
   for (const RESP of [2, 3] as const)
-    it(`speak version ${RESP} with node-redis, and share one store`, async () => {
+    it(`can use RESP${RESP} with node-redis and share the data with other clients`, async () => {
       const client = createClient({ url: `redis://127.0.0.1:${portOf(2)}/5`, RESP });
       client.on("error", () => undefined);
       await client.connect();
@@ -57,7 +57,7 @@ describe("Redis clients", () => {
       await client.close();
     });
 
-  it("empty the databases with FLUSHALL, and no other bucket", async () => {
+  it("can empty all databases with FLUSHALL without affecting other buckets", async () => {
     const clients = [0, 15].map((db) => connect(portOf(1), { db }));
     const others = ["carts", "redis.16"].map(
       (bucket) => `http://${harness.nodes(1)[0]!.client}/v1/kv/${bucket}/a`,
@@ -69,15 +69,17 @@ describe("Redis clients", () => {
     for (const url of others) expect(await (await fetch(url)).text()).to.equal("tea");
   });
 
-  it("count and empty a database of several pages", async () => {
+  it("can count and flush a database that spans several scan pages", async () => {
     const client = connect(portOf(1), { db: 6 });
-    await untilAnswered(() => client.mset(Array.from({ length: 1_100 }, (_, i) => [`k${i}`, "v"]).flat()));
+    await retryUntilSuccess(() =>
+      client.mset(Array.from({ length: 1_100 }, (_, i) => [`k${i}`, "v"]).flat()),
+    );
     expect(await client.dbsize()).to.equal(1_100);
     await client.flushdb();
     expect(await client.dbsize()).to.equal(0);
   });
 
-  it("count in few writes where INCRs wait, and each gets its own number", async () => {
+  it("have queued INCRs coalesced into few writes, each with its own result", async () => {
     const client = connect(portOf(1));
     const writes = async (): Promise<number> => {
       const counts = await Promise.all(
@@ -89,28 +91,28 @@ describe("Redis clients", () => {
       return Math.max(...counts);
     };
     const numbers = Array.from({ length: 500 }, (_, i) => i + 1);
-    const earlier = await writes();
+    const writesBefore = await writes();
     expect(await Promise.all(numbers.map(() => client.incr("many")))).to.deep.equal(numbers);
     // Scrapes within the same second return cached values.
-    await untilAnswered(async () => expect(await writes()).to.be.above(earlier));
-    expect((await writes()) - earlier).to.be.at.most(100);
+    await retryUntilSuccess(async () => expect(await writes()).to.be.above(writesBefore));
+    expect((await writes()) - writesBefore).to.be.at.most(100);
   });
 
-  it("get the same answers from counts that travel together", async () => {
+  it("get the usual replies when pipelined counter commands are coalesced", async () => {
     const client = connect(portOf(1));
-    const together = async (...lines: string[]): Promise<unknown[]> => {
-      const answers = await client.pipeline(lines.map((line) => line.split(" "))).exec();
-      return answers!.map(([error, answer]) => error?.message.split(" ")[0] ?? answer);
+    const pipeline = async (...lines: string[]): Promise<unknown[]> => {
+      const replies = await client.pipeline(lines.map((line) => line.split(" "))).exec();
+      return replies!.map(([error, reply]) => error?.message.split(" ")[0] ?? reply);
     };
     const limited = ["incrby limit 2", "incr limit", "expire limit 10000 NX"];
-    expect(await together(...limited, ...limited, "decr limit")).to.deep.equal([2, 3, 1, 5, 6, 0, 5]);
+    expect(await pipeline(...limited, ...limited, "decr limit")).to.deep.equal([2, 3, 1, 5, 6, 0, 5]);
     expect(await client.ttl("limit")).to.be.within(9_000, 10_000);
-    const full = await together("set n 9223372036854775806", "incr n", "incr n", "get n");
+    const full = await pipeline("set n 9223372036854775806", "incr n", "incr n", "get n");
     expect(full.slice(2)).to.deep.equal(["ERR", "9223372036854775807"]);
-    expect(await together("set n 1", "ttl n", "expire n 100")).to.deep.equal(["OK", -1, 1]);
+    expect(await pipeline("set n 1", "ttl n", "expire n 100")).to.deep.equal(["OK", -1, 1]);
   });
 
-  describe("change a counter while another client counts", () => {
+  describe("changing a counter while another client increments it", () => {
     const keysOf = (name: string): string[] => Array.from({ length: 10 }, (_, i) => `${name}-${i}`);
 
     before(async () => {
@@ -118,7 +120,7 @@ describe("Redis clients", () => {
       const keys = ["SET", "EXPIRE", "PEXPIRE", "PERSIST"].flatMap(keysOf);
       for (const key of keys) await client.set(key, 1_000_000, "EX", 1_000);
       // Wait, because the nodes' clocks would decide the order of nearly simultaneous writes.
-      await untilAnswered(async () => expect(await client.pttl("SET-9")).to.be.below(999_500));
+      await retryUntilSuccess(async () => expect(await client.pttl("SET-9")).to.be.below(999_500));
     });
 
     /**
@@ -139,44 +141,44 @@ describe("Redis clients", () => {
       return keys;
     }
 
-    it("a SET holds", async () => {
+    it("a SET is not lost", async () => {
       const client = connect(portOf(1));
       const keys = await whileCounting("SET", (key) => client.set(key, 0));
       for (const number of await client.mget(keys)) expect(Number(number)).to.be.below(1_000_000);
     });
 
-    for (const [command, args, least, most] of [
+    for (const [command, args, minTtl, maxTtl] of [
       ["EXPIRE", [400], 1, 430],
       ["PEXPIRE", [1_500_000], 1_200, 1_600],
       ["PERSIST", [], -1, -1],
     ] as const)
-      it(`the life from ${command} holds`, async () => {
+      it(`the TTL set by ${command} is not lost`, async () => {
         const client = connect(portOf(1));
         const keys = await whileCounting(command, (key) => client.call(command, key, ...args));
-        for (const key of keys) expect(await client.ttl(key), key).to.be.within(least, most);
+        for (const key of keys) expect(await client.ttl(key), key).to.be.within(minTtl, maxTtl);
       });
   });
 
-  it("are named by doctor if they ask for what is not served", async () => {
-    await said(connect(portOf(2)), "LPUSH", ["jobs", "1"]);
+  it("are reported by doctor if they send an unsupported command", async () => {
+    await sendCommand(connect(portOf(2)), "LPUSH", ["jobs", "1"]);
     const { out } = await harness.command(1, ["doctor"]);
     expect(out).to.include("- a client without a user (ioredis) asks for LPUSH, which is not served");
   });
 
-  it("are told of trouble, and never that a key is not there", async () => {
+  it("get an error, never nil, while the quorum is unreachable", async () => {
     const client = connect(portOf(1));
     await client.set("session", "user");
     await harness.local("stop", "node-2");
     expect(await client.get("session")).to.equal("user");
     await harness.local("stop", "node-3");
     for (const key of ["session", "none"])
-      expect(await said(client, "GET", [key]), key).to.match(/^LOADING /);
+      expect(await sendCommand(client, "GET", [key]), key).to.match(/^LOADING /);
     for (const node of ["node-2", "node-3"]) await harness.local("start", node);
-    while ((await said(client, "GET", ["session"])) !== "user") await pause(100);
+    while ((await sendCommand(client, "GET", ["session"])) !== "user") await pause(100);
     expect(await client.get("session")).to.equal("user");
   });
 
-  it("keep the sessions of an Express application, and a logout stays", async () => {
+  it("can store Express sessions, and a logout is not undone", async () => {
     const client = createClient({ url: `redis://127.0.0.1:${portOf(1)}` });
     client.on("error", () => undefined);
     await client.connect();
@@ -202,44 +204,44 @@ describe("Redis clients", () => {
     const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
     const login = await fetch(`${url}/login`, { method: "POST" });
     const headers = { cookie: login.headers.get("set-cookie")!.split(";")[0]! };
-    const shown = async (): Promise<string> => (await fetch(url, { headers })).text();
-    expect(await shown()).to.equal("alice");
+    const fetchUser = async (): Promise<string> => (await fetch(url, { headers })).text();
+    expect(await fetchUser()).to.equal("alice");
     const [touches] = await Promise.all([
-      Promise.all(Array.from({ length: 10 }, shown)),
+      Promise.all(Array.from({ length: 10 }, fetchUser)),
       fetch(`${url}/logout`, { method: "POST", headers }),
     ]);
     for (const each of touches) expect(each).to.be.oneOf(["alice", "nobody"]);
-    expect(await shown()).to.equal("nobody");
+    expect(await fetchUser()).to.equal("nobody");
     server.closeAllConnections();
     server.close();
     await client.close();
   });
 
-  it("lose no value that is set while another client takes the one before", async () => {
+  it("lose no value that is set concurrently with a GETDEL", async () => {
     const [taker, setter] = [connect(portOf(1)), connect(portOf(2))];
     for (let round = 0; round < 30; round++) {
       const key = `taken-${round}`;
       await setter.set(key, "old");
       const [taken] = await Promise.all([taker.getdel(key), setter.set(key, "new")]);
-      expect(await taker.get(key), `${taken} was taken`).to.equal(taken === "new" ? null : "new");
+      expect(await taker.get(key), `GETDEL returned ${taken}`).to.equal(taken === "new" ? null : "new");
     }
   });
 
-  it("may do what their user may, and leave when the user has gone", async () => {
-    const made = expectCode(await harness.command(1, ["user", "add", "sessions", "--write", "redis.3"]), 0);
-    const password = /PASSWORD=(\S{43})\n$/.exec(made.out)![1]!;
+  it("are limited to their user's permissions and are disconnected when the user is removed", async () => {
+    const addRun = expectCode(await harness.command(1, ["user", "add", "sessions", "--write", "redis.3"]), 0);
+    const password = /PASSWORD=(\S{43})\n$/.exec(addRun.out)![1]!;
     const client = connect(portOf(1), { username: "sessions", password, db: 3 });
     expect(await client.set("a", "1")).to.equal("OK");
     const other = connect(portOf(1), { username: "sessions", password, db: 4 });
-    expect(await said(other, "GET", ["a"])).to.match(/^NOPERM /);
-    expect(await said(connect(portOf(1)), "AUTH", ["sessions", "wrong"])).to.match(/^WRONGPASS /);
-    const gone = once(client, "close");
+    expect(await sendCommand(other, "GET", ["a"])).to.match(/^NOPERM /);
+    expect(await sendCommand(connect(portOf(1)), "AUTH", ["sessions", "wrong"])).to.match(/^WRONGPASS /);
+    const disconnected = once(client, "close");
     expectCode(await harness.command(1, ["user", "remove", "sessions"]), 0);
-    await gone;
+    await disconnected;
   });
 });
 
 /** Returns the reply or the error message. */
-function said(client: Redis, command: string, args: readonly string[]): Promise<unknown> {
+function sendCommand(client: Redis, command: string, args: readonly string[]): Promise<unknown> {
   return client.call(command, ...args).catch((error: Error) => error.message);
 }

@@ -1,13 +1,13 @@
 import { expect } from "chai";
 import { createInterface } from "node:readline";
-import { LoneNode } from "./lone-node.ts";
+import { SingleNode } from "./single-node.ts";
 
 /** Scripts that rotate logs or reload daemons send signals that a node does not use. */
-describe("cluster: a node that gets signals meant for others", () => {
-  const node = new LoneNode();
+describe("cluster: a node that receives unrelated signals", () => {
+  const node = new SingleNode();
   after(() => node.remove());
 
-  it("serves on, opens no port for debuggers, and says which signal it ignored", async () => {
+  it("keeps serving, opens no debugger port, and logs each ignored signal", async () => {
     const { stdout, stderr } = await node.spawn({ stdio: ["ignore", "pipe", "pipe"] });
     let errors = "";
     stderr!.on("data", (bytes: Buffer) => (errors += bytes.toString()));
@@ -16,12 +16,12 @@ describe("cluster: a node that gets signals meant for others", () => {
       const { event, signal } = JSON.parse(line) as Record<string, unknown>;
       if (event === "signal_ignored") ignored.add(signal);
     });
-    await node.serves();
+    await node.waitUntilServing();
     for (const signal of ["SIGHUP", "SIGUSR1", "SIGUSR2", "SIGPIPE"] as const) node.child!.kill(signal);
     while (node.isRunning && ignored.size < 3) await new Promise((resolve) => setTimeout(resolve, 20));
-    expect(await node.holds("signals")).to.equal(true);
+    expect(await node.roundTrips("signals")).to.equal(true);
     expect([...ignored]).to.have.members(["SIGHUP", "SIGUSR1", "SIGUSR2"]);
     expect(errors).to.equal("");
-    expect(await node.end("SIGTERM")).to.equal(0);
+    expect(await node.terminate("SIGTERM")).to.equal(0);
   });
 });

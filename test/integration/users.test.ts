@@ -6,7 +6,7 @@ import { DynamoClient } from "../../client/client.ts";
 import { type CommandRun, expectCode, LocalClusterHarness } from "./local-cluster-harness.ts";
 
 /** How long an ACL change may take to propagate to all reachable nodes. */
-const SPREADS_MS = 60_000;
+const PROPAGATION_MS = 60_000;
 
 describe("cluster: users on three nodes", () => {
   const harness = new LocalClusterHarness();
@@ -31,34 +31,34 @@ describe("cluster: users on three nodes", () => {
     const headers: Record<string, string> =
       as === "" ? {} : { Authorization: `Basic ${Buffer.from(as).toString("base64")}` };
     const body = method === "PUT" ? "v" : null;
-    const answer = await fetch(`http://${client}/v1/kv/${bucket}/a`, { method, headers, body });
-    await answer.arrayBuffer();
-    return answer.status;
+    const response = await fetch(`http://${client}/v1/kv/${bucket}/a`, { method, headers, body });
+    await response.arrayBuffer();
+    return response.status;
   }
 
   /** Polls each node until it responds with `expected`, and fails after `PROPAGATION_MS`. */
-  async function soon(at: readonly LocalNode[], expected: number, as = ""): Promise<void> {
-    const endsMs = performance.now() + SPREADS_MS;
-    for (const node of at) {
+  async function expectEventually(targets: readonly LocalNode[], expected: number, as = ""): Promise<void> {
+    const deadlineMs = performance.now() + PROPAGATION_MS;
+    for (const node of targets) {
       let status = await statusAt(node, { as });
-      while (status !== expected && performance.now() < endsMs) status = await statusAt(node, { as });
+      while (status !== expected && performance.now() < deadlineMs) status = await statusAt(node, { as });
       expect(status, node.name).to.equal(expected);
     }
   }
 
-  it("a user has the same rights at every node, and clients without a password are shut out everywhere", async () => {
+  it("a user has the same permissions on every node, and disabling anonymous access applies everywhere", async () => {
     const as = `shop:${password}`;
-    await soon(nodes, 404, as);
+    await expectEventually(nodes, 404, as);
     expect(await statusAt(second, { method: "PUT", as })).to.equal(204);
     expect(await statusAt(third, { as })).to.equal(200);
     expect(await statusAt(third, { method: "PUT", bucket: "prices", as })).to.equal(403);
     expect(await statusAt(third, { bucket: "other", as })).to.equal(403);
     expect(await statusAt(third)).to.equal(200);
     expectCode(await user("anonymous", "none"), 0);
-    await soon(nodes, 401);
+    await expectEventually(nodes, 401);
   });
 
-  it("the client finds the cluster in a service binding", async () => {
+  it("the client reads the endpoint and credentials from a service binding", async () => {
     const root = path.join(harness.directory, "bindings");
     const files = {
       type: "dynamokv",
@@ -76,34 +76,34 @@ describe("cluster: users on three nodes", () => {
     client.close();
   });
 
-  it("a node that was away while a user was removed forgets him when it is back", async () => {
+  it("a node that was down while a user was removed rejects that user after it restarts", async () => {
     expectCode(await harness.local("stop", "node-3"), 0);
     const run = expectCode(await user("remove", "shop"), 0);
     expect(run.err).to.include("Not there yet: node-3");
     expect(await statusAt(second, { as: `shop:${password}` })).to.equal(401);
     expectCode(await harness.up(), 0);
-    await soon(nodes, 401, `shop:${password}`);
+    await expectEventually(nodes, 401, `shop:${password}`);
     // The removal also survives a restart of all nodes.
     expectCode(await harness.local("down"), 0);
     expectCode(await harness.up(), 0);
-    await soon(nodes, 401);
+    await expectEventually(nodes, 401);
   });
 
-  it("a node with a damaged file lets nobody in, says so, and takes the users of another node", async () => {
+  it("a node with a corrupt ACL file denies all clients, reports it, and recovers the ACL from a peer", async () => {
     expectCode(await harness.local("down"), 0);
     appendFileSync(path.join(third.dataDir, "access.json"), " ");
-    harness.startAlone(third, nodes, {});
+    harness.startOne(third, nodes, {});
     const doctor = async (): Promise<string> => (await harness.command(3, ["doctor"])).out;
-    let said = await doctor();
-    while (!said.includes("node-3 lets no client in")) said = await doctor();
-    expect(said).to.include("access.json");
+    let output = await doctor();
+    while (!output.includes("node-3 lets no client in")) output = await doctor();
+    expect(output).to.include("access.json");
     expect(await statusAt(third)).to.equal(401);
     expect(readFileSync(path.join(harness.directory, "node-3", "log"), "utf8")).to.include(
       '"event":"acl_invalid"',
     );
     expectCode(await harness.up(), 0);
-    do said = await doctor();
-    while (said.includes("lets no client in"));
+    do output = await doctor();
+    while (output.includes("lets no client in"));
     expectCode(await harness.command(3, ["put", "carts-1", "b", "v"]), 0);
   });
 });

@@ -10,7 +10,7 @@ import { kubectl, run } from "./harness/kubectl.ts";
 import { QUICK_STOP } from "./harness/quick-stop.ts";
 import { TestNamespace } from "./harness/test-namespace.ts";
 import { until } from "./harness/until.ts";
-import { askNode } from "./workload/pods.ts";
+import { fetchFromNode } from "./workload/pods.ts";
 
 const SINGLE = { size: 1, replication: { factor: 1, readQuorum: 1, writeQuorum: 1 }, pod: QUICK_STOP };
 const SPECS = { triple: { size: 3, pod: QUICK_STOP }, single: SINGLE, abandoned: SINGLE };
@@ -49,13 +49,13 @@ if (faultProgram() !== undefined)
       await namespace.delete();
     });
 
-    it("deletes no claim and asks for a decision", async () => {
+    it("deletes no PersistentVolumeClaim and reports DecisionRequired", async () => {
       for (const host of lostHosts) await run(faultProgram()!, ["kill", host]);
       await kubectl(["delete", "node", ...lostHosts]);
       // Kubernetes deletes the pods of a missing Node after about a minute and cannot schedule their
       // replacements.
       await until("no pod is on a lost host", TIMEOUT_MS, async () => {
-        const pods = await namespace.labelled<V1Pod>("pod");
+        const pods = await namespace.listByLabels<V1Pod>("pod");
         const isDone =
           pods.length === 5 && pods.every(({ spec }) => !lostHosts.includes(spec?.nodeName ?? ""));
         return isDone ? true : undefined;
@@ -70,10 +70,10 @@ if (faultProgram() !== undefined)
       expect(await claims()).to.deep.equal(originalClaims);
     });
 
-    it("forms no second ring on an empty volume, and starts over with the command in the status", async () => {
+    it("does not bootstrap a second ring on an empty volume, and starts over with the command from the status", async () => {
       await namespace.kubectl(["delete", "pvc/data-abandoned-0", "pod/abandoned-0"]);
       const { message = "" } = await untilDecision("abandoned", "no longer have the ring");
-      const { state } = await askNode<{ state: string }>(namespace, "abandoned-0", "/admin/v1/status");
+      const { state } = await fetchFromNode<{ state: string }>(namespace, "abandoned-0", "/admin/v1/status");
       expect(state).to.equal("no_ring");
       await run("bash", ["-c", /`([^`]+)`/.exec(message)![1]!], { timeoutMs: TIMEOUT_MS });
       await namespace.applyCluster("abandoned", SPECS.abandoned);
@@ -81,7 +81,7 @@ if (faultProgram() !== undefined)
       expect(status?.clusterId).to.not.equal(clusterIds.get("abandoned"));
     });
 
-    it("returns with its data when the hosts register again", async () => {
+    it("recovers with its data when the hosts register again", async () => {
       await startHosts();
       for (const name of ["triple", "single"]) {
         const { status } = await namespace.untilSettled(name, TIMEOUT_MS);
@@ -104,7 +104,7 @@ if (faultProgram() !== undefined)
     }
 
     function untilDecision(name: string, cause: string): Promise<DynamoClusterStatus> {
-      return until(`${name} asks for a decision`, TIMEOUT_MS, async () => {
+      return until(`${name} reports DecisionRequired`, TIMEOUT_MS, async () => {
         const { status } = await namespace.cluster(name);
         const degraded = status?.conditions?.find(({ type }) => type === "Degraded");
         if (degraded?.reason === "DecisionRequired" && status?.message?.includes(cause) === true)

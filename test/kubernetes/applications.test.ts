@@ -8,12 +8,12 @@ import type { CoreV1Event, V1Pod } from "@kubernetes/client-node";
 import { expect } from "chai";
 import { load } from "js-yaml";
 
-import { shellBlocksOf } from "../shell-blocks.ts";
+import { readShellBlocks } from "../shell-blocks.ts";
 import { installOperator, projectFile } from "./harness/installed-operator.ts";
 import { kubectl, run } from "./harness/kubectl.ts";
 import { TestNamespace } from "./harness/test-namespace.ts";
 import { until } from "./harness/until.ts";
-import { LoadPod, type MountedDeps, ShellPod } from "./workload/pods.ts";
+import { LoadPod, type PodMounts, ShellPod } from "./workload/pods.ts";
 import { copyShopFiles, SHOP } from "./workload/shop-files.ts";
 
 const data = new TestNamespace("data");
@@ -51,18 +51,18 @@ const VISITORS = `
 describe("kubernetes: applications in another namespace", function () {
   this.timeout(400_000);
   const pod = new ShellPod(shop);
-  const nodes = () => data.labelled<V1Pod>("pods", "app.kubernetes.io/component=node");
+  const nodes = () => data.listByLabels<V1Pod>("pods", "app.kubernetes.io/component=node");
 
   before(async () => {
     await Promise.all([installOperator(), data.create(), shop.create()]);
     const input = [OPERATOR_PAGE, REDIS_PAGE]
-      .map((page) => blockOf(page, "kind: DynamoUser"))
+      .map((page) => findCodeBlock(page, "kind: DynamoUser"))
       .join("---\n")
       .replaceAll(/namespace: (data|dynamokv)\b/g, `namespace: ${data.name}`)
       .replaceAll(/\bshop\b/g, shop.name);
     await kubectl(["apply", "-f", "-"], { input });
     await data.untilSettled("demo", 120_000);
-    await pod.start(documentedParts());
+    await pod.start(documentedMounts());
     await copyShopFiles(pod);
   });
 
@@ -73,39 +73,41 @@ describe("kubernetes: applications in another namespace", function () {
     ["Python", [`${SHOP}/python/bin/python3`, `${SHOP}/cart.py`], "pears"],
     ["Go", [`${SHOP}/cart-go`], "grapes"],
   ] as const) {
-    it(`put and get with their Secret in ${language}`, async () => {
-      expect((await pod.connected(...command)).trim()).to.equal(value);
+    it(`can put and get with their Secret in ${language}`, async () => {
+      expect((await pod.runWithRetry(...command)).trim()).to.equal(value);
     });
   }
 
-  it("have no failed request while an open cluster is closed", async () => {
+  it("see no failed request while anonymous access is turned off", async () => {
     const withSecret = new LoadPod(data);
-    await letStrangers("write");
-    expect(await putsOfStranger()).to.equal("204 204 204");
+    await setAnonymousAccess("write");
+    expect(await putAnonymously()).to.equal("204 204 204");
     await withSecret.start("demo");
-    const morePuts = async (): Promise<void> => {
+    const waitForMorePuts = async (): Promise<void> => {
       const puts = await withSecret.puts();
-      await until("more puts", 60_000, async () =>
+      await until("more puts are acknowledged", 60_000, async () =>
         (await withSecret.puts()) > puts + 30 ? true : undefined,
       );
     };
-    await morePuts();
+    await waitForMorePuts();
     for (const { status } of await nodes()) {
       const metrics = await pod.fetch(`http://${status!.podIP}:9080/metrics`);
-      expect(metrics, "the count stands still").to.match(/^dynamokv_http_anonymous_requests_total\S* 1$/m);
+      expect(metrics, "the anonymous request count does not grow").to.match(
+        /^dynamokv_http_anonymous_requests_total\S* 1$/m,
+      );
     }
-    await letStrangers("none");
-    expect(await putsOfStranger()).to.equal("401 401 401");
-    await morePuts();
+    await setAnonymousAccess("none");
+    expect(await putAnonymously()).to.equal("401 401 401");
+    await waitForMorePuts();
     expect(await withSecret.stop()).to.deep.include({ failed: 0, failures: [], lost: [] });
   });
 
-  it("keep the sessions of Express through a rolling update, with no failed request and no alarm", async () => {
-    const program = blockOf(REDIS_PAGE, "connect-redis") + VISITORS;
+  it("keep their Express sessions through a rolling update, with no failed request and no warning event", async () => {
+    const program = findCodeBlock(REDIS_PAGE, "connect-redis") + VISITORS;
     const node = ["env", "-C", SHOP, "SESSION_SECRET=any", "node", "--input-type=module", "--eval", program];
     const visits = shop.kubectl(["exec", "shell", "--", ...node], { timeoutMs: 350_000 });
-    const [said, phases] = await Promise.all([visits, update()]);
-    const { requests, failures } = JSON.parse(said) as { requests: number; failures: string[] };
+    const [output, phases] = await Promise.all([visits, rollingUpdate()]);
+    const { requests, failures } = JSON.parse(output) as { requests: number; failures: string[] };
     process.stdout.write(`      ${requests} requests; ${phases.join(", ")}\n`);
     expect(failures).to.deep.equal([]);
     expect(["Updating", "Starting", "Ready"]).to.include.members(phases);
@@ -115,50 +117,52 @@ describe("kubernetes: applications in another namespace", function () {
     );
   });
 
-  it("go on after all commands of the page on operations, of which the last replace a volume", async () => {
+  it("still work after all commands of the operations guide, the last of which replace a volume", async () => {
     const volume = () => data.kubectl(["get", "pvc", "data-demo-1", "-o", "jsonpath={.metadata.uid}"]);
     const before = await volume();
     // The guide assumes a healthy cluster, but a rolling update has only just finished.
-    await until("all is well", 60_000, () => data.kubectl(["exec", "demo-0", "--", "dynamokv", "doctor"]));
+    await until("the cluster is healthy", 60_000, () =>
+      data.kubectl(["exec", "demo-0", "--", "dynamokv", "doctor"]),
+    );
     const commands = `
       own=$(mktemp -d) && trap 'rm -r "$own"' EXIT
       kubectl config view --flatten --minify >"$own/config"
       export KUBECONFIG=$own/config PATH=$own:$PATH
       kubectl config set-context --current --namespace ${data.name}
-      ${shellBlocksOf(OPERATIONS_PAGE).join("").replace("sudo ", "").replace("/usr/local/bin/", '"$own"')}`;
+      ${readShellBlocks(OPERATIONS_PAGE).join("").replace("sudo ", "").replace("/usr/local/bin/", '"$own"')}`;
     await run("bash", ["-euo", "pipefail", "-c", commands], { directory: projectFile("") });
-    await until("the node is back", 120_000, async () => {
+    await until("the node has rejoined", 120_000, async () => {
       const events = await data.list("events", "--field-selector", "reason=NodeRejoined");
       return events[0];
     });
     await data.untilSettled("demo", 120_000);
     expect(await volume()).to.not.equal(before);
-    expect((await pod.connected("node", `${SHOP}/cart.mjs`)).trim()).to.equal("apples");
+    expect((await pod.runWithRetry("node", `${SHOP}/cart.mjs`)).trim()).to.equal("apples");
   });
 
   /**
    * Triggers a rolling update while the visitors are active. Resolves with the phases that the cluster went
    * through.
    */
-  async function update(): Promise<string[]> {
+  async function rollingUpdate(): Promise<string[]> {
     await pod.run("sh", "-c", `until [ -e ${SHOP}/begun ]; do sleep 0.2; done`);
     const before = (await nodes()).map(({ metadata }) => metadata!.uid);
     await data.patchCluster("demo", { settings: { logLevel: "warn" } });
     const phases = new Set<string>();
-    const isOver = (phase: string): boolean => phases.add(phase).has("Updating") && phase === "Ready";
-    await data.firstSeen({ kind: "dyn", name: "demo" }, "{.status.phase}", isOver, 240_000);
+    const isFinished = (phase: string): boolean => phases.add(phase).has("Updating") && phase === "Ready";
+    await data.watchUntil({ kind: "dyn", name: "demo" }, "{.status.phase}", isFinished, 240_000);
     expect((await nodes()).filter(({ metadata }) => !before.includes(metadata!.uid))).to.have.length(3);
     await pod.run("touch", `${SHOP}/stop`);
     return [...phases];
   }
 
-  async function letStrangers(anonymous: string): Promise<void> {
+  async function setAnonymousAccess(anonymous: string): Promise<void> {
     await data.patchCluster("demo", { access: { anonymous } });
     await data.kubectl(["wait", "dyn/demo", "--for=condition=Ready", "--timeout=50s"]);
   }
 
   /** Returns each node's status code for an anonymous put. */
-  async function putsOfStranger(): Promise<string> {
+  async function putAnonymously(): Promise<string> {
     const program = `
       const url = (i) => "https://demo-" + i + ".demo-nodes.${data.name}.svc:8443/v1/kv/open/" + i;
       const answers = await Promise.all([0, 1, 2].map((i) => fetch(url(i), { method: "PUT", body: "x" })));
@@ -168,20 +172,20 @@ describe("kubernetes: applications in another namespace", function () {
 });
 
 /** Returns the first code block on the page that contains `text`. */
-function blockOf(page: string, words: string): string {
+function findCodeBlock(page: string, text: string): string {
   const blocks = readFileSync(projectFile(page), "utf8").matchAll(/^```\w+\n([^]*?)^```/gm);
-  const found = [...blocks].find(([, code]) => code!.includes(words));
-  if (found === undefined) throw new Error(`${page} has no block with "${words}"`);
+  const found = [...blocks].find(([, code]) => code!.includes(text));
+  if (found === undefined) throw new Error(`${page} has no code block that contains "${text}"`);
   return found[1]!;
 }
 
 /** Returns the variables and volumes that the two pages add to an application's pod. */
-function documentedParts(): MountedDeps {
+function documentedMounts(): PodMounts {
   const { spec } = load(
-    blockOf(OPERATOR_PAGE, "SERVICE_BINDING_ROOT").replace("demo-app", "checkout"),
+    findCodeBlock(OPERATOR_PAGE, "SERVICE_BINDING_ROOT").replace("demo-app", "checkout"),
   ) as V1Pod;
   const [, volumes = ""] = /`(volumes: .*?)`/.exec(readFileSync(projectFile(REDIS_PAGE), "utf8")) ?? [];
-  const redis = load(blockOf(REDIS_PAGE, "secretKeyRef") + volumes) as Required<MountedDeps>;
+  const redis = load(findCodeBlock(REDIS_PAGE, "secretKeyRef") + volumes) as Required<PodMounts>;
   const { env = [], volumeMounts = [] } = spec!.containers[0]!;
   return {
     env: [...env, ...redis.env],

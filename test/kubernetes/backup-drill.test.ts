@@ -18,7 +18,7 @@ const STORAGE = { size: "1Gi", reclaimPolicy: "Delete" };
 /** How long a backup or restore Job may take on a busy machine. */
 const MAX_COPY_MS = 120_000 + KEYS * 40;
 
-describe("kubernetes: a cluster that comes back from its backup", function () {
+describe("kubernetes: a cluster that is restored from its backup", function () {
   this.timeout(300_000 + 2 * MAX_COPY_MS);
   const namespace = new TestNamespace("drill");
   const shell = new ShellPod(namespace);
@@ -36,17 +36,17 @@ describe("kubernetes: a cluster that comes back from its backup", function () {
       metadata: { name: "backups" },
       spec: claim,
     });
-    const made = await shell.run(
+    const keyPair = await shell.run(
       "sh",
       "-c",
       "cd /tmp && dynamokv backup key backup.key >public && cat public backup.key",
     );
-    publicKey = made.slice(0, made.indexOf("\n"));
+    publicKey = keyPair.slice(0, keyPair.indexOf("\n"));
     await namespace.apply({
       apiVersion: "v1",
       kind: "Secret",
       metadata: { name: "backup-key" },
-      stringData: { "backup.key": made.slice(made.indexOf("\n") + 1) },
+      stringData: { "backup.key": keyPair.slice(keyPair.indexOf("\n") + 1) },
     });
   });
 
@@ -54,16 +54,16 @@ describe("kubernetes: a cluster that comes back from its backup", function () {
 
   /** Runs a program in the shell pod with a `client` for the cluster, and parses its JSON output. */
   async function withClient<T>(program: string): Promise<T> {
-    const whole = `
+    const source = `
       import { DynamoClient } from "/app/dist/client/client.js";
       const client = DynamoClient.fromBinding({ timeoutMs: 20_000 });
       const print = (found) => console.log(JSON.stringify(found));
       ${program}
       client.close();`;
-    return JSON.parse(await shell.program(NAME, whole, { timeoutMs: MAX_COPY_MS })) as T;
+    return JSON.parse(await shell.program(NAME, source, { timeoutMs: MAX_COPY_MS })) as T;
   }
 
-  function countsOfLoad(): Promise<Record<string, number>> {
+  function readCounters(): Promise<Record<string, number>> {
     return withClient(`
       const counts = {};
       for (let i = 0; i < 64; i++) {
@@ -73,8 +73,12 @@ describe("kubernetes: a cluster that comes back from its backup", function () {
       print(counts);`);
   }
 
-  it("has a backup that was made under load", async () => {
-    const backup = { schedule: "0 3 1 1 *", to: { volumeClaim: "backups" }, encryptTo: [publicKey] };
+  it("is backed up under load", async () => {
+    const backup = {
+      schedule: "0 3 1 1 *",
+      destination: { volumeClaim: "backups" },
+      encryptionRecipients: [publicKey],
+    };
     await namespace.applyCluster(NAME, { size: 3, storage: STORAGE, pod: QUICK_STOP, backup });
     await namespace.untilSettled(NAME, 120_000);
     await load.start(NAME);
@@ -86,7 +90,7 @@ describe("kubernetes: a cluster that comes back from its backup", function () {
       await Promise.all(Array.from({ length: 8 }, write));
       print(next);`);
     expect(written).to.equal(KEYS);
-    counts = await countsOfLoad();
+    counts = await readCounters();
     await namespace.kubectl(["create", "job", "backup-now", `--from=cronjob/${NAME}-backup`]);
     const { status } = await namespace.untilCondition(NAME, "BackedUp", "True", MAX_COPY_MS);
     expect(status?.backup).to.include({ complete: true }).and.to.have.property("keys").that.is.least(KEYS);
@@ -94,22 +98,22 @@ describe("kubernetes: a cluster that comes back from its backup", function () {
     expect({ failed, lost }, failures.join()).to.deep.equal({ failed: 0, lost: [] });
   });
 
-  it("is deleted with its volumes, and a larger one gets everything before clients come in", async () => {
+  it("is deleted with its volumes and restored into a larger cluster before clients are admitted", async () => {
     await namespace.kubectl(["delete", "dyn", NAME, "--timeout=10s"]);
-    await until("no volume of it", 90_000, async () =>
-      (await namespace.labelled("pvc", `dynamokv.io/cluster=${NAME}`)).length === 0 ? true : undefined,
+    await until("its claims are deleted", 90_000, async () =>
+      (await namespace.listByLabels("pvc", `dynamokv.io/cluster=${NAME}`)).length === 0 ? true : undefined,
     );
     const restoreFrom = { volumeClaim: "backups", privateKeySecretName: "backup-key" };
     await namespace.applyCluster(NAME, { size: 4, storage: STORAGE, pod: QUICK_STOP, restoreFrom });
     const isRestoring = (line: string): boolean => line === "Restoring";
-    await namespace.firstSeen({ kind: "dyn", name: NAME }, "{.status.phase}", isRestoring, 180_000);
+    await namespace.watchUntil({ kind: "dyn", name: NAME }, "{.status.phase}", isRestoring, 180_000);
     const service = await namespace.get<V1Service>("service", NAME);
     expect(service?.spec?.selector).to.have.property("dynamokv.io/restoring");
 
     await namespace.untilSettled(NAME, MAX_COPY_MS);
     // The new cluster has a different CA and different passwords.
     await shell.start();
-    const wrong = await withClient(`
+    const mismatches = await withClient(`
       const wrong = [];
       let next = 0;
       const read = async () => {
@@ -121,19 +125,21 @@ describe("kubernetes: a cluster that comes back from its backup", function () {
       };
       await Promise.all(Array.from({ length: 8 }, read));
       print(wrong);`);
-    expect(wrong).to.deep.equal([]);
-    const restored = await countsOfLoad();
+    expect(mismatches).to.deep.equal([]);
+    const restored = await readCounters();
     for (const [key, count] of Object.entries(counts)) expect(restored[key], key).to.be.least(count);
   });
 
   it("serves the applications as before", async () => {
     await load.start(NAME);
-    await until("some puts", 60_000, async () => ((await load.puts()) > 100 ? true : undefined));
+    await until("100 puts are acknowledged", 60_000, async () =>
+      (await load.puts()) > 100 ? true : undefined,
+    );
     const { failed, failures, lost } = await load.stop();
     expect({ failed, lost }, failures.join()).to.deep.equal({ failed: 0, lost: [] });
   });
 
-  it("gets single buckets back while it serves, and tells why a restore cannot begin", async () => {
+  it("restores individual buckets while serving, and reports why a restore cannot start", async () => {
     await shell.dynamokv(NAME, "put", "kept", "k0", "changed by mistake");
     await shell.dynamokv(NAME, "delete", "kept", "k1");
     const restore = (name: string, spec: object) =>
@@ -152,14 +158,16 @@ describe("kubernetes: a cluster that comes back from its backup", function () {
     expect((await namespace.get<DynamoRestore>("dynamorestore", "kept"))?.status).to.include({ keys: 2 });
     expect(await shell.dynamokv(NAME, "get", "kept", "k0")).to.include("value 0");
 
-    const told = (name: string, phase: string, words: string) =>
-      until(`${name} is ${phase}: ${words}`, 60_000, async () => {
+    const untilRestorePhase = (name: string, phase: string, text: string) =>
+      until(`${name} is ${phase}: ${text}`, 60_000, async () => {
         const status = (await namespace.get<DynamoRestore>("dynamorestore", name))?.status;
-        if (status?.phase === phase && status.message?.includes(words) === true) return true;
+        if (status?.phase === phase && status.message?.includes(text) === true) return true;
         throw new Error(JSON.stringify(status));
       });
-    await told("no-key", "Failed", "is encrypted");
-    expect((await namespace.get<V1Job>("job", "no-key"))?.status?.failed, "it is not repeated").to.equal(1);
-    await told("no-secret", "Running", "kubectl describe pod no-secret");
+    await untilRestorePhase("no-key", "Failed", "is encrypted");
+    expect((await namespace.get<V1Job>("job", "no-key"))?.status?.failed, "the Job is not retried").to.equal(
+      1,
+    );
+    await untilRestorePhase("no-secret", "Running", "kubectl describe pod no-secret");
   });
 });

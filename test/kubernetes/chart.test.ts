@@ -12,7 +12,7 @@ import { loadAll } from "js-yaml";
 import { projectFile } from "./harness/installed-operator.ts";
 import { CommandFailed, helm, run } from "./harness/kubectl.ts";
 
-interface Rendered {
+interface Manifest {
   readonly kind: string;
   readonly metadata: { readonly name: string; readonly annotations?: Record<string, string> };
   readonly rules?: readonly { readonly resources: readonly string[]; readonly verbs: readonly string[] }[];
@@ -28,7 +28,7 @@ const NOT_PRUNED = {
 describe("kubernetes: the chart", function () {
   this.timeout(60_000);
 
-  it("is deploy/operator.yaml without Helm; else run deploy/render.sh", async () => {
+  it("matches deploy/operator.yaml (if not, run deploy/render.sh)", async () => {
     const directory = await mkdtemp(join(tmpdir(), "dynamokv-chart-"));
     try {
       await run(projectFile("deploy/render.sh"), [join(directory, "operator.yaml")]);
@@ -39,50 +39,50 @@ describe("kubernetes: the chart", function () {
     }
   });
 
-  it("tells who installed it the next command", async () => {
-    const said = await notes();
-    expect(said).to.contain("kubectl -n n rollout status deploy/t-operator");
-    expect(said).to.contain("kubectl apply -n n -f -").and.to.contain("name: demo");
-    expect(said).to.contain("kubectl exec -n n demo-1 -- dynamokv get greetings first");
+  it("prints the next steps in its NOTES", async () => {
+    const output = await renderNotes();
+    expect(output).to.contain("kubectl -n n rollout status deploy/t-operator");
+    expect(output).to.contain("kubectl apply -n n -f -").and.to.contain("name: demo");
+    expect(output).to.contain("kubectl exec -n n demo-1 -- dynamokv get greetings first");
   });
 
-  it("keeps the CRD, and with it every cluster, when it is uninstalled", async () => {
-    const crd = (await rendered()).find(({ kind }) => kind === "CustomResourceDefinition");
+  it("retains the CRD, and therefore every cluster, when it is uninstalled", async () => {
+    const crd = (await render()).find(({ kind }) => kind === "CustomResourceDefinition");
     expect(crd?.metadata.annotations).to.deep.include({ "helm.sh/resource-policy": "keep", ...NOT_PRUNED });
   });
 
-  it("keeps the namespace, and with it the clusters there, when Argo CD or Flux removes the operator", async () => {
+  it("retains the namespace, and therefore its clusters, when Argo CD or Flux removes the operator", async () => {
     const text = await readFile(projectFile("deploy/operator.yaml"), "utf8");
-    const namespace = (loadAll(text) as Rendered[]).find(({ kind }) => kind === "Namespace");
+    const namespace = (loadAll(text) as Manifest[]).find(({ kind }) => kind === "Namespace");
     expect(namespace?.metadata.annotations).to.deep.equal(NOT_PRUNED);
   });
 
-  it("asks for no right on Secrets but to read and create them by name", async () => {
-    const rights = (await rendered()).flatMap(({ rules = [] }) => rules);
-    const onSecrets = rights.filter(({ resources }) => resources.includes("secrets"));
+  it("requests only get and create on Secrets, and no wildcard permissions", async () => {
+    const allRules = (await render()).flatMap(({ rules = [] }) => rules);
+    const onSecrets = allRules.filter(({ resources }) => resources.includes("secrets"));
     expect(onSecrets.map(({ verbs }) => verbs)).to.deep.equal([["get", "create"]]);
-    expect(rights.some(({ resources, verbs }) => resources.includes("*") || verbs.includes("*"))).to.equal(
+    expect(allRules.some(({ resources, verbs }) => resources.includes("*") || verbs.includes("*"))).to.equal(
       false,
     );
   });
 
-  it("asks for nothing outside of its namespace where it is told to stay there", async () => {
-    const kinds = (await rendered("--set", "scope=namespace")).map(({ kind }) => kind);
+  it("requests no cluster-wide permissions with scope=namespace", async () => {
+    const kinds = (await render("--set", "scope=namespace")).map(({ kind }) => kind);
     expect(kinds).to.include("Role").and.to.not.include("ClusterRole");
   });
 
-  it("names the image by its digest where one is given", async () => {
-    const deployment = (await rendered("--set", `image.digest=sha256:${"0".repeat(64)}`)).find(
+  it("references the image by digest if one is given", async () => {
+    const deployment = (await render("--set", `image.digest=sha256:${"0".repeat(64)}`)).find(
       ({ kind }) => kind === "Deployment",
     );
     expect(JSON.stringify(deployment?.spec)).to.contain(`dynamokv@sha256:${"0".repeat(64)}`);
   });
 
-  it("adds alerts that link to the runbook, but only where it is asked to", async () => {
-    expect((await rendered()).map(({ kind }) => kind)).to.not.include.members(["PodMonitor"]);
+  it("adds alerts that link to the runbook, but only if monitoring is enabled", async () => {
+    expect((await render()).map(({ kind }) => kind)).to.not.include.members(["PodMonitor"]);
     const url = "https://example.com/troubles";
-    const asked = ["--set", "monitoring.enabled=true", "--set", `monitoring.runbookUrl=${url}`];
-    const objects = await rendered(...asked);
+    const flags = ["--set", "monitoring.enabled=true", "--set", `monitoring.runbookUrl=${url}`];
+    const objects = await render(...flags);
     expect(objects.map(({ kind }) => kind)).to.include.members(["PodMonitor", "PrometheusRule", "ConfigMap"]);
     const rules = JSON.stringify(objects.find(({ kind }) => kind === "PrometheusRule")?.spec);
     expect(rules)
@@ -90,25 +90,25 @@ describe("kubernetes: the chart", function () {
       .and.to.contain("{{ $labels.node }} is away.");
   });
 
-  it("refuses to be installed without an image, and says how to make one", async () => {
-    const said = await rendered("--set", "image.repository=").catch((error: unknown) => String(error));
-    expect(said).to.contain("make image IMAGE=registry.example.com/team/dynamokv");
+  it("fails to render without an image and explains how to build one", async () => {
+    const output = await render("--set", "image.repository=").catch((error: unknown) => String(error));
+    expect(output).to.contain("make image IMAGE=registry.example.com/team/dynamokv");
   });
 
   for (const [what, value] of [
     ["an unknown scope", "scope=planet"],
-    ["a log level that does not exist", "logLevel=loud"],
-    ["a value that does not exist", "imagine.repository=x"],
+    ["an unknown log level", "logLevel=loud"],
+    ["an unknown value", "imagine.repository=x"],
   ] as const) {
-    it(`refuses ${what}`, async () => {
+    it(`rejects ${what}`, async () => {
       try {
-        await rendered("--set", value);
+        await render("--set", value);
       } catch (error) {
         if (!(error instanceof CommandFailed)) throw error;
         expect(error.output).to.contain("values don't meet the specifications of the schema");
         return;
       }
-      throw new Error("it was accepted");
+      throw new Error("the chart accepted the value");
     });
   }
 });
@@ -118,24 +118,25 @@ describe("kubernetes: the chart", function () {
  * skaffold.yaml.
  */
 const hasSkaffold = spawnSync("skaffold", ["version"]).status === 0;
-if (!hasSkaffold) process.stdout.write("left out: skaffold.yaml, because there is no skaffold\n");
+if (!hasSkaffold)
+  process.stdout.write("skipping the skaffold.yaml tests because skaffold is not installed\n");
 
 describe("kubernetes: skaffold.yaml", function () {
   this.timeout(120_000);
   if (!hasSkaffold) return;
 
-  it("is understood: skaffold diagnose finds the image and the release", async () => {
-    const said = await skaffold("diagnose", "--yaml-only");
-    expect(said).to.contain("image: dynamokv");
-    expect(said).to.match(/chartPath: \S*charts\/dynamokv\n/);
-    expect(said).to.match(/hooks:\n +after:[\s\S]+ apply --filename examples\/cluster\.yaml\n/);
+  it("passes skaffold diagnose, which finds the image and the release", async () => {
+    const output = await skaffold("diagnose", "--yaml-only");
+    expect(output).to.contain("image: dynamokv");
+    expect(output).to.match(/chartPath: \S*charts\/dynamokv\n/);
+    expect(output).to.match(/hooks:\n +after:[\s\S]+ apply --filename examples\/cluster\.yaml\n/);
   });
 
-  it("renders the chart with the image that it builds, and nothing that a fresh Kubernetes refuses", async () => {
+  it("renders the chart with the image that it builds, and nothing that a fresh Kubernetes would reject", async () => {
     const text = await skaffold("render", "--offline=true", "--digest-source=none", "--images=dynamokv:test");
     // Skaffold prints its own messages before the manifests.
     const manifests = loadAll(text.slice(text.indexOf("apiVersion:")));
-    const objects = manifests.filter((object) => object !== null && object !== undefined) as Rendered[];
+    const objects = manifests.filter((object) => object !== null && object !== undefined) as Manifest[];
     const operator = objects.find(({ kind }) => kind === "Deployment");
     expect(JSON.stringify(operator?.spec)).to.match(/"image":"dynamokv(:[^"]+)?"/);
     // Helm validates every kind before it creates the CRD, so the first DynamoCluster must be applied
@@ -156,7 +157,7 @@ function skaffold(...args: string[]): Promise<string> {
  * Returns the NOTES that helm prints after an installation. Helm first queries the cluster for its version
  * and for the owner of the CRD.
  */
-async function notes(): Promise<string> {
+async function renderNotes(): Promise<string> {
   const chart = projectFile("charts/dynamokv");
   const install = [
     "install",
@@ -169,13 +170,13 @@ async function notes(): Promise<string> {
     "crds.install=false",
     ...IMAGE,
   ];
-  const said = await helm(install);
-  return said.slice(said.indexOf("NOTES:"));
+  const output = await helm(install);
+  return output.slice(output.indexOf("NOTES:"));
 }
 
-async function rendered(...options: string[]): Promise<readonly Rendered[]> {
+async function render(...options: string[]): Promise<readonly Manifest[]> {
   const chart = projectFile("charts/dynamokv");
-  const plain = ["template", "t", chart, "--namespace", "n", "--kube-version", "1.29", ...IMAGE];
-  const text = await helm([...plain, ...options]);
-  return loadAll(text).filter((object) => object !== null && object !== undefined) as Rendered[];
+  const baseArgs = ["template", "t", chart, "--namespace", "n", "--kube-version", "1.29", ...IMAGE];
+  const text = await helm([...baseArgs, ...options]);
+  return loadAll(text).filter((object) => object !== null && object !== undefined) as Manifest[];
 }

@@ -4,36 +4,32 @@ import { expect } from "chai";
 import { CRDS } from "../../operator/api/crds.ts";
 import { clusterRules, specSchema } from "../../operator/api/v1alpha1/cluster.ts";
 import type { Schema } from "../../operator/api/v1alpha1/schema-type.ts";
-import { missingFrom } from "./missing-fields.ts";
-import { REFUSED_DATA } from "./refused-data.ts";
+import { findMissingFields } from "./missing-fields.ts";
+import { INVALID_DATA_SPECS } from "./invalid-data-specs.ts";
 import { installOperator } from "./harness/installed-operator.ts";
 import { CommandFailed, kubectl } from "./harness/kubectl.ts";
 import { TestNamespace } from "./harness/test-namespace.ts";
-import { beyondLimits } from "./schema-limits.ts";
+import { generateLimitViolations } from "./schema-limits.ts";
 
 const FACTOR_1 = { factor: 1, readQuorum: 1, writeQuorum: 1 };
 
 /** Each entry has a description, an invalid spec and the expected error. */
-const REFUSED: readonly (readonly [string, object, string])[] = [
-  ["no size", {}, "spec.size: Required value"],
-  ["a size of none", { size: 0 }, "spec.size in body should be greater than or equal to 1"],
+const INVALID_SPECS: readonly (readonly [string, object, string])[] = [
+  ["a missing size", {}, "spec.size: Required value"],
+  ["a size of zero", { size: 0 }, "spec.size in body should be greater than or equal to 1"],
+  ["a size below the replication factor", { size: 2 }, "size is less than replication.factor. Increase size"],
   [
-    "a size below the factor",
-    { size: 2 },
-    "size is less than replication.factor, the number of copies. Raise size",
-  ],
-  [
-    "a read quorum above the factor",
+    "a read quorum above the replication factor",
     { size: 3, replication: { readQuorum: 4 } },
-    "replication.readQuorum is larger than replication.factor, the number of copies. Lower it",
+    "replication.readQuorum must not exceed replication.factor. Lower it",
   ],
   [
-    "a write quorum above the factor",
+    "a write quorum above the replication factor",
     { size: 3, replication: { writeQuorum: 4 } },
-    "replication.writeQuorum is larger than replication.factor, the number of copies. Lower it",
+    "replication.writeQuorum must not exceed replication.factor. Lower it",
   ],
   [
-    "a factor of none",
+    "a replication factor of zero",
     { size: 3, replication: { factor: 0 } },
     "spec.replication.factor in body should be greater than or equal to 1",
   ],
@@ -42,13 +38,13 @@ const REFUSED: readonly (readonly [string, object, string])[] = [
     { size: 3, zones: ["a", "b", "c", "d"] },
     "size is less than the number of zones, but each zone needs a node",
   ],
-  ["no zone in the list of zones", { size: 3, zones: [] }, "spec.zones in body should have at least 1 items"],
-  ["a zone twice", { size: 3, zones: ["a", "a"] }, "Duplicate value"],
-  ["a zone that no host can have", { size: 3, zones: ["Zone A"] }, "spec.zones[0] in body should match"],
+  ["an empty list of zones", { size: 3, zones: [] }, "spec.zones in body should have at least 1 items"],
+  ["a duplicate zone", { size: 3, zones: ["a", "a"] }, "Duplicate value"],
+  ["an invalid zone name", { size: 3, zones: ["Zone A"] }, "spec.zones[0] in body should match"],
   [
-    "partitions that are no power of two",
+    "a partition count that is not a power of two",
     { size: 3, partitions: 100 },
-    "partitions is not a power of two. If in doubt, use 256",
+    "partitions must be a power of two. If in doubt, use 256",
   ],
   [
     "too few partitions",
@@ -56,16 +52,16 @@ const REFUSED: readonly (readonly [string, object, string])[] = [
     "spec.partitions in body should be greater than or equal to 8",
   ],
   [
-    "a storage size that is no amount",
+    "a storage size that is not a quantity",
     { size: 3, storage: { size: "ten" } },
-    "not a quantity: use a number with a unit, such as 10Gi",
+    "invalid quantity: use a number with a unit, such as 10Gi",
   ],
   [
-    "a volume in which no node can work",
+    "a volume that is too small for a node",
     { size: 3, storage: { size: "1Mi" } },
-    "storage.size is below 64Mi, which is too little for a node. Use at least 64Mi",
+    "storage.size must be at least 64Mi",
   ],
-  ...REFUSED_DATA,
+  ...INVALID_DATA_SPECS,
   [
     "an unknown reclaim policy",
     { size: 3, storage: { reclaimPolicy: "Keep" } },
@@ -83,64 +79,64 @@ const REFUSED: readonly (readonly [string, object, string])[] = [
   ],
   ["an image with a space", { size: 3, image: "dynamo kv" }, "spec.image in body should match"],
   [
-    "a label that the operator needs",
+    "a label that the operator reserves",
     { size: 3, pod: { labels: { "app.kubernetes.io/name": "mine" } } },
-    "pod.labels must not begin with app.kubernetes.io/ or dynamokv.io/. The operator finds its pods by these labels. Choose other names",
+    "pod.labels must not use the prefixes app.kubernetes.io/ or dynamokv.io/, which the operator reserves for selecting its pods",
   ],
   [
-    "a label that no pod can have",
+    "an invalid label value",
     { size: 3, pod: { labels: { team: "a b" } } },
     "spec.pod.labels.team in body should match",
   ],
   [
-    "an annotation that the operator needs",
+    "an annotation that the operator reserves",
     { size: 3, pod: { annotations: { "dynamokv.io/template-hash": "0" } } },
-    "pod.annotations must not begin with dynamokv.io/. The operator uses these annotations. Choose other names",
+    "pod.annotations must not use the prefix dynamokv.io/, which the operator reserves",
   ],
   [
-    "a memory limit in which no node can work",
+    "a memory limit that is too low for a node",
     { size: 3, resources: { limits: { memory: "200Mi" } } },
-    "resources.limits.memory is below 384Mi, so the node would be killed under load. Use at least 384Mi",
+    "resources.limits.memory must be at least 384Mi, or the node would be OOM-killed under load",
   ],
   [
-    "a request for too little memory, as a number",
+    "a numeric memory request that is too low",
     { size: 3, resources: { requests: { memory: 1_000_000 } } },
-    "resources.requests.memory is below 256Mi, which is too little for a node. Use at least 256Mi",
+    "resources.requests.memory must be at least 256Mi",
   ],
   [
     "a request above the limit",
     { size: 3, resources: { requests: { cpu: "100m", memory: "512Mi" }, limits: { memory: "384Mi" } } },
-    "resources.requests has more than resources.limits, so Kubernetes would make no pod. Lower the request, or raise the limit",
+    "resources.requests must not exceed resources.limits, or Kubernetes would reject the pods. Lower the request or raise the limit",
   ],
   [
-    "values that are too long for the memory",
+    "a maximum value size that is too large for the memory limit",
     { size: 3, resources: { limits: { memory: "384Mi" } }, settings: { maxValueBytes: 16_777_216 } },
-    "settings.maxValueBytes is too large for resources.limits.memory, so no node would start. The limit must be at least 256Mi, plus 12 times maxValueBytes",
+    "settings.maxValueBytes is too large for resources.limits.memory, so the nodes would fail to start. The limit must be at least 256Mi plus 12 times maxValueBytes",
   ],
   [
-    "an amount that is none",
+    "a resource limit that is not a quantity",
     { size: 3, resources: { limits: { cpu: "much" } } },
-    "not a quantity: use a number with a unit, such as 512Mi",
+    "invalid quantity: use a number with a unit, such as 512Mi",
   ],
   [
     "a variable that the operator sets",
     { size: 3, pod: { env: [{ name: "DYNAMOKV_LOG_LEVEL", value: "debug" }] } },
-    "pod.env has a variable that the operator sets. If spec.settings or spec.replication has a field for it, use that",
+    "pod.env contains a variable that the operator sets. Use the matching field in spec.settings or spec.replication",
   ],
   [
-    "a container of the node's name",
+    "a container with the name of the node container",
     { size: 3, pod: { containers: [{ name: "node", image: "x" }] } },
-    "pod.containers has the name node, which is DynamoKV's own container. Choose another name",
+    "pod.containers must not use the name node, which is reserved for the DynamoKV container",
   ],
   [
-    "an init container of the node's name",
+    "an init container with the name of the node container",
     { size: 3, pod: { initContainers: [{ name: "node", image: "x" }] } },
-    "pod.initContainers has the name node, which is DynamoKV's own container. Choose another name",
+    "pod.initContainers must not use the name node, which is reserved for the DynamoKV container",
   ],
   [
-    "a volume of the node's",
+    "a volume name that the operator reserves",
     { size: 3, pod: { volumes: [{ name: "data", emptyDir: {} }] } },
-    "pod.volumes has a name that the operator uses (data, cluster-secret, tmp). Choose another name",
+    "pod.volumes must not use a reserved name (data, cluster-secret, tmp)",
   ],
   ...[
     "/var/lib/dynamokv",
@@ -153,29 +149,29 @@ const REFUSED: readonly (readonly [string, object, string])[] = [
       [
         `a mount at ${mountPath}`,
         { size: 3, pod: { volumeMounts: [{ name: "x", mountPath }] } },
-        "pod.volumeMounts has a path with .. in it, or one that the operator uses (/var/lib/dynamokv, /etc/dynamokv, /tmp). Choose another path",
+        "pod.volumeMounts must not use a path that contains .. or lies in a reserved directory (/var/lib/dynamokv, /etc/dynamokv, /tmp)",
       ] as const,
   ),
   [
-    "a type that a Service cannot have",
+    "an invalid Service type",
     { size: 3, service: { type: "Public" } },
     'supported values: "ClusterIP", "NodePort", "LoadBalancer"',
   ],
   [
-    "too little time to stop",
+    "a termination grace period that is too short",
     { size: 3, pod: { terminationGracePeriodSeconds: 1 } },
     "spec.pod.terminationGracePeriodSeconds in body should be greater than or equal to 10",
   ],
-  ["a field that does not exist", { size: 3, replicas: 3 }, 'unknown field "spec.replicas"'],
+  ["an unknown field", { size: 3, replicas: 3 }, 'unknown field "spec.replicas"'],
 ];
 
 /** Names that are too long for pods. Each entry has the name, the zones and the expected error. */
-const REFUSED_NAMES: readonly (readonly [string, readonly string[] | undefined, string])[] = [
+const INVALID_NAMES: readonly (readonly [string, readonly string[] | undefined, string])[] = [
   ["n".repeat(41), undefined, "metadata.name: Too long: may not be more than 40 bytes"],
   [
     "n".repeat(40),
     ["europe-west1-b", "a"],
-    "metadata.name and the longest zone have more than 51 characters together, which is too long for a pod. Choose a shorter name",
+    "metadata.name and the longest zone name together exceed 51 characters, which is too long for a pod. Choose a shorter name",
   ],
 ];
 
@@ -186,47 +182,47 @@ const BEFORE = {
   replication: { factor: 3 },
   storage: { size: "2Gi", className: "one" },
 };
-const UNCHANGEABLE: readonly (readonly [string, object, string])[] = [
+const IMMUTABLE_CHANGES: readonly (readonly [string, object, string])[] = [
   [
-    "the factor",
+    "the replication factor",
     { replication: FACTOR_1 },
-    "replication.factor cannot be changed. Create a new cluster, and copy the data",
+    "replication.factor is immutable. Create a new cluster and copy the data",
   ],
   [
-    "the partitions",
+    "the partition count",
     { partitions: 512 },
-    "partitions cannot be changed. Create a new cluster, and copy the data",
+    "partitions is immutable. Create a new cluster and copy the data",
   ],
   [
     "the zones",
     { zones: ["a", "b"] },
-    "zones cannot be changed, because nodes cannot move between zones. Create a new cluster",
+    "zones is immutable because nodes cannot move between zones. Create a new cluster",
   ],
   [
-    "a living cluster to one that is restored",
+    "restoreFrom on an existing cluster",
     { restoreFrom: { volumeClaim: "backups" } },
-    "restoreFrom is for a new cluster, and cannot be added later",
+    "restoreFrom can only be set when the cluster is created",
   ],
   [
     "the storage class",
     { storage: { className: "two" } },
-    "storage.className cannot be changed, because volumes cannot move to another class. Create a new cluster",
+    "storage.className is immutable because volumes cannot move to another class. Create a new cluster",
   ],
   [
-    "a volume to a smaller one",
+    "the storage size to a smaller one",
     { storage: { size: "1Gi" } },
-    "storage.size cannot shrink, because volumes only grow",
+    "storage.size cannot be reduced because volumes can only be expanded",
   ],
 ];
 
 /** Valid specs that resemble invalid ones. */
-const ACCEPTED: readonly (readonly [string, object])[] = [
+const VALID_SPECS: readonly (readonly [string, object])[] = [
   [
-    "mounts beside the node's own",
+    "mount paths that are similar to the reserved ones",
     { pod: { volumeMounts: ["/var/lib/dynamokv-more", "/logs/tmp/", "/etc/..x"].map(mountAt) } },
   ],
   [
-    "values for which the memory is just enough",
+    "a maximum value size that just fits the memory limit",
     { resources: { limits: { memory: "448Mi" } }, settings: { maxValueBytes: 16_777_216 } },
   ],
   ["requests that equal the limits", { resources: { requests: { cpu: 1 }, limits: { cpu: "1000m" } } }],
@@ -246,61 +242,67 @@ describe("kubernetes: the CRD", function () {
 
   after(() => namespace.delete());
 
-  for (const [what, spec, sentence] of REFUSED) {
-    it(`refuses ${what}`, async () => {
+  for (const [what, spec, expectedError] of INVALID_SPECS) {
+    it(`rejects ${what}`, async () => {
       const manifest = { ...header("bad"), spec };
-      const said = await refusal(
+      const output = await expectRejection(
         namespace.kubectl(["create", "--dry-run=server", "--validate=strict", "-f", "-"], {
           input: JSON.stringify(manifest),
         }),
       );
-      expect(said).to.contain(sentence);
+      expect(output).to.contain(expectedError);
     });
   }
 
-  for (const [what, spec] of ACCEPTED) {
+  for (const [what, spec] of VALID_SPECS) {
     it(`accepts ${what}`, async () => {
       const input = JSON.stringify({ ...header("good"), spec: { size: 3, ...spec } });
       await namespace.kubectl(["create", "--dry-run=server", "-f", "-"], { input });
     });
   }
 
-  it("is asked for something bad for each rule of its schema, by the tests above", () => {
-    const told = [...REFUSED, ...REFUSED_NAMES, ...UNCHANGEABLE].map(([, , sentence]) => sentence);
-    const rules = [...messagesOf(specSchema), ...clusterRules.map(({ message }) => message)];
+  it("has a failing case above for every validation rule in its schema", () => {
+    const coveredErrors = [...INVALID_SPECS, ...INVALID_NAMES, ...IMMUTABLE_CHANGES].map(
+      ([, , expectedError]) => expectedError,
+    );
+    const rules = [...collectMessages(specSchema), ...clusterRules.map(({ message }) => message)];
     expect(rules).to.have.length.above(12);
-    expect(rules.filter((message) => !told.some((sentence) => message.includes(sentence)))).to.deep.equal([]);
+    expect(
+      rules.filter((message) => !coveredErrors.some((expectedError) => message.includes(expectedError))),
+    ).to.deep.equal([]);
   });
 
-  it("refuses what is beyond any limit, and names the limit", async () => {
-    const cases = beyondLimits();
+  it("rejects every value that exceeds a schema limit, and names the limit", async () => {
+    const cases = generateLimitViolations();
     expect(cases).to.have.length.above(30);
     const input = cases
       .map(({ spec }, index) => JSON.stringify({ ...header(`bad-${index}`), spec }))
       .join("\n---\n");
-    const said = await refusal(namespace.kubectl(["create", "--dry-run=server", "-f", "-"], { input }));
-    expect(said).to.not.contain(" created ");
-    expect(cases.filter(({ sentence }) => !said.includes(sentence))).to.deep.equal([]);
+    const output = await expectRejection(
+      namespace.kubectl(["create", "--dry-run=server", "-f", "-"], { input }),
+    );
+    expect(output).to.not.contain(" created ");
+    expect(cases.filter(({ expectedError }) => !output.includes(expectedError))).to.deep.equal([]);
   });
 
-  it("refuses names that its pods could not have, and none that they can", async () => {
+  it("rejects exactly the names that would be too long for its pods", async () => {
     const create = (name: string, zones: readonly string[] | undefined): Promise<string> => {
       const input = JSON.stringify({ ...header(name), spec: { size: 3, zones } });
       return namespace.kubectl(["create", "--dry-run=server", "-f", "-"], { input });
     };
-    for (const [name, zones, sentence] of REFUSED_NAMES)
-      expect(await refusal(create(name, zones))).to.contain(sentence);
+    for (const [name, zones, expectedError] of INVALID_NAMES)
+      expect(await expectRejection(create(name, zones))).to.contain(expectedError);
     await create("n".repeat(37), ["europe-west1-b"]);
   });
 
-  it("lets a wrong class and a wrong size of the volumes be corrected before there is one", async () => {
+  it("allows the storage class and size to be corrected before any volume exists", async () => {
     const storage = { size: "100Ti", className: "typo" };
     await namespace.applyCluster("wrong", { size: 3, storage, paused: true });
     await namespace.patchCluster("wrong", { storage: { className: "two" } });
     await namespace.patchCluster("wrong", { storage: { size: "1Gi", className: null } });
   });
 
-  describe("of a cluster that has volumes", () => {
+  describe("for a cluster that has volumes", () => {
     before(async () => {
       // Paused, because this tests the API server and needs no pods.
       await namespace.applyCluster("fixed", { ...BEFORE, paused: true });
@@ -316,16 +318,17 @@ describe("kubernetes: the CRD", function () {
       ]);
     });
 
-    for (const [what, change, sentence] of UNCHANGEABLE) {
-      it(`refuses to change ${what}`, async () => {
-        expect(await refusal(namespace.patchCluster("fixed", change))).to.contain(sentence);
+    for (const [what, change, expectedError] of IMMUTABLE_CHANGES) {
+      it(`rejects changing ${what}`, async () => {
+        expect(await expectRejection(namespace.patchCluster("fixed", change))).to.contain(expectedError);
       });
     }
 
-    it("lets a volume grow", () => namespace.patchCluster("fixed", { storage: { size: "3Gi" } }));
+    it("allows the storage size to grow", () =>
+      namespace.patchCluster("fixed", { storage: { size: "3Gi" } }));
   });
 
-  it("fills in every default of a spec that only says how many", async () => {
+  it("fills in all defaults for a spec that sets only the size", async () => {
     await namespace.applyCluster("defaults", { size: 3, paused: true });
     const { spec } = await namespace.cluster("defaults");
     expect(spec).to.deep.include({
@@ -338,14 +341,14 @@ describe("kubernetes: the CRD", function () {
     });
   });
 
-  it("is kept by the API server as it is written: else it is out of sync for ever where it comes from Git", async () => {
+  it("is stored by the API server unchanged, so GitOps tools never see it as out of sync", async () => {
     for (const definition of CRDS) {
-      const kept = await kubectl(["get", "crd", definition.metadata.name, "--output", "json"]);
-      expect(missingFrom(JSON.parse(kept), definition)).to.deep.equal([]);
+      const stored = await kubectl(["get", "crd", definition.metadata.name, "--output", "json"]);
+      expect(findMissingFields(JSON.parse(stored), definition)).to.deep.equal([]);
     }
   });
 
-  it("lets no cluster take over what another application has, and makes nothing for it", async () => {
+  it("neither takes over another application's Service nor creates any objects for the conflicting cluster", async () => {
     await namespace.kubectl(["create", "service", "clusterip", "taken", "--tcp=80:80"]);
     const before = await namespace.get<V1Service>("service", "taken");
     await namespace.applyCluster("taken", { size: 3, storage: { size: "1Gi" } });
@@ -364,7 +367,7 @@ describe("kubernetes: the CRD", function () {
     expect(await namespace.get("service", "taken")).to.deep.equal(before);
   });
 
-  it("is known to kubectl by its short name and explains its fields", async () => {
+  it("supports kubectl explain by its short name", async () => {
     expect(await kubectl(["explain", "dyn.spec.storage.reclaimPolicy"])).to.contain(
       "outlive the DynamoCluster",
     );
@@ -378,18 +381,18 @@ function header(name: string) {
 /**
  * Returns the messages of all validation rules in the schema. The API server returns one when its rule fails.
  */
-function messagesOf(schema: Schema): readonly string[] {
+function collectMessages(schema: Schema): readonly string[] {
   const own = (schema["x-kubernetes-validations"] ?? []).map(({ message }) => message);
-  return [...own, ...Object.values(schema.properties ?? {}).flatMap(messagesOf)];
+  return [...own, ...Object.values(schema.properties ?? {}).flatMap(collectMessages)];
 }
 
 /** Returns the API server's error for a request that must be rejected. Throws if the request is accepted. */
-async function refusal(asked: Promise<unknown>): Promise<string> {
+async function expectRejection(request: Promise<unknown>): Promise<string> {
   try {
-    await asked;
+    await request;
   } catch (error) {
     if (error instanceof CommandFailed) return error.output;
     throw error;
   }
-  throw new Error("it was accepted");
+  throw new Error("the API server accepted the request");
 }

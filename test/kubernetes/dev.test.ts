@@ -5,8 +5,8 @@ import { TestNamespace } from "./harness/test-namespace.ts";
 
 const IMAGE = process.env["DYNAMOKV_TEST_IMAGE"]!;
 /** The memory limit for all three idle nodes plus the command that started them. */
-const MAX_BYTES_AT_REST = 600 * 1000 * 1000;
-const REST_MS = 10_000;
+const MAX_IDLE_BYTES = 600 * 1000 * 1000;
+const IDLE_MS = 10_000;
 
 /**
  * Retries a put until it succeeds, then prints the milliseconds since the container's first process started.
@@ -41,7 +41,7 @@ describe("kubernetes: the image with `dynamokv dev`", function () {
   const inPod = (...command: string[]): Promise<string> =>
     namespace.kubectl(["exec", "kv", "--", ...command]);
 
-  it("serves three nodes in one container, in less than 600 MB", async () => {
+  it("runs three nodes in one container in less than 600 MB", async () => {
     const securityContext = {
       allowPrivilegeEscalation: false,
       capabilities: { drop: ["ALL"] },
@@ -69,11 +69,11 @@ describe("kubernetes: the image with `dynamokv dev`", function () {
     expect(await inPod("dynamokv", "get", "carts", "eve")).to.equal("milk");
     await inPod("dynamokv", "local", "start", "node-2");
 
-    await new Promise((resolve) => setTimeout(resolve, REST_MS));
+    await new Promise((resolve) => setTimeout(resolve, IDLE_MS));
     const bytes = Number(await inPod("node", "-e", MEMORY));
     process.stdout.write(
-      `      the first put ${(firstPutMs / 1000).toFixed(1)} s after the start; ${(bytes / 1e6).toFixed(0)} MB at rest\n`,
+      `      first put ${(firstPutMs / 1000).toFixed(1)} s after start; ${(bytes / 1e6).toFixed(0)} MB when idle\n`,
     );
-    expect(bytes).to.be.within(1, MAX_BYTES_AT_REST);
+    expect(bytes).to.be.within(1, MAX_IDLE_BYTES);
   });
 });

@@ -10,7 +10,7 @@ import { expect } from "chai";
 import {
   installOperator,
   killOperator,
-  operatorLeads,
+  isOperatorLeader,
   operatorPods,
   projectFile,
   uninstallOperator,
@@ -35,14 +35,14 @@ describe("kubernetes: a new user", function () {
 
   after(() => namespace.delete());
 
-  it("applies ten lines and has a cluster that becomes ready", async () => {
+  it("applies a ten-line manifest and gets a cluster that becomes ready", async () => {
     const manifest = await readFile(projectFile("examples/cluster.yaml"), "utf8");
     expect(manifest.trim().split("\n")).to.have.length.at.most(10);
     const isReady = (phase: string): boolean => {
       if (phase !== "" && phases.at(-1) !== phase) phases.push(phase);
       return phase === "Ready";
     };
-    const ready = namespace.firstSeen({ kind: "dyn" }, "{.status.phase}", isReady, MAX_READY_MS);
+    const ready = namespace.watchUntil({ kind: "dyn" }, "{.status.phase}", isReady, MAX_READY_MS);
     const startedMs = performance.now();
     await namespace.apply(manifest);
     await ready;
@@ -50,19 +50,19 @@ describe("kubernetes: a new user", function () {
     process.stdout.write(`      ready after ${(elapsedMs / 1_000).toFixed(1)} s: ${phases.join(", ")}\n`);
   });
 
-  it("was told the truth meanwhile: one phase after the other, none twice", () => {
-    const order = ["WaitingForOperator", "Pending", "Forming", "Starting", "Ready"];
+  it("sees the phases in order, with none repeated", () => {
+    const order = ["WaitingForOperator", "Pending", "Bootstrapping", "Starting", "Ready"];
     expect(phases).to.deep.equal(order.filter((phase) => phases.includes(phase)));
     expect(phases).to.include("Pending");
   });
 
-  it("was warned of nothing in an ordinary start", async () => {
+  it("sees no warning events during a normal start", async () => {
     const events = await namespace.list<CoreV1Event>("events", "--field-selector", "type=Warning");
-    const ofCluster = events.filter(({ involvedObject }) => involvedObject.kind === "DynamoCluster");
-    expect(ofCluster.map(({ reason, message }) => `${reason}: ${message}`)).to.deep.equal([]);
+    const clusterEvents = events.filter(({ involvedObject }) => involvedObject.kind === "DynamoCluster");
+    expect(clusterEvents.map(({ reason, message }) => `${reason}: ${message}`)).to.deep.equal([]);
   });
 
-  it("puts and gets from a pod by the name of the Service, with curl's means alone", async () => {
+  it("puts and gets from a pod through the Service name, with plain HTTP requests", async () => {
     const program = `
       const url = "https://${NAME}.${namespace.name}.svc:8443/v1/kv/greetings/first";
       const { DYNAMOKV_USER: user, DYNAMOKV_PASSWORD: password } = process.env;
@@ -70,11 +70,11 @@ describe("kubernetes: a new user", function () {
       const put = await fetch(url, { method: "PUT", body: "hello", headers });
       const get = await fetch(url, { headers });
       console.log(put.status, get.status, await get.text());`;
-    const said = await shell.program(NAME, program);
-    expect(said.trim()).to.equal("204 200 hello");
+    const output = await shell.program(NAME, program);
+    expect(output.trim()).to.equal("204 200 hello");
   });
 
-  it("asks all nodes from inside a node's pod, without options", async () => {
+  it("lists all nodes from inside a node's pod without connection options", async () => {
     const members = await namespace.kubectl([
       "exec",
       `${NAME}-0`,
@@ -87,7 +87,7 @@ describe("kubernetes: a new user", function () {
     for (const ordinal of [0, 1, 2]) expect(members).to.contain(`${NAME}-${ordinal}.${NAME}-nodes`);
   });
 
-  it("tells how the cluster is, and opens its console, by kubectl dynamokv", async () => {
+  it("checks the cluster's health and opens its console with kubectl dynamokv", async () => {
     const plugin = projectFile("deploy/kubectl-dynamokv");
     const status = await run(plugin, ["-n", namespace.name, NAME, "status"]);
     expect(status).to.contain("Every key is served by all of its owners.");
@@ -96,27 +96,27 @@ describe("kubernetes: a new user", function () {
     try {
       const [line] = (await once(createInterface(forward.stdout), "line")) as [string];
       const [, url, token] = /^Open (http:.*)\/console\/#token=(.+)$/.exec(line) ?? [];
-      const shown = await fetch(`${url}/v1/kv/greetings/first`, {
+      const response = await fetch(`${url}/v1/kv/greetings/first`, {
         headers: { Authorization: `Bearer ${token}` },
       });
-      expect(await shown.text()).to.contain("hello");
+      expect(await response.text()).to.contain("hello");
     } finally {
       process.kill(-forward.pid!, "SIGTERM");
     }
   });
 
-  it("is answered over IPv6 too", async () => {
+  it("can connect over IPv6", async () => {
     const get = ["dynamokv", "--endpoint", "https://[::1]:8443", "get", "greetings", "first"];
     expect((await namespace.kubectl(["exec", `${NAME}-0`, "--", ...get])).trim()).to.equal("hello");
   });
 
-  it("sees a table that says it all", async () => {
+  it("sees the size, status and version in kubectl get", async () => {
     const table = await namespace.kubectl(["get", "dyn"]);
     expect(table).to.match(/NAME +NODES +READY +STATUS +VERSION +AGE/);
     expect(table).to.match(/demo +3 +3 +Ready +\d+\.\d+\.\d+/);
   });
 
-  it("can wait for it with kubectl, and has each condition judged by the present spec", async () => {
+  it("can use kubectl wait, and every condition refers to the current generation", async () => {
     await namespace.kubectl(["wait", `dyn/${NAME}`, "--for=condition=Ready", "--timeout=20s"]);
     const { metadata, status } = await namespace.cluster(NAME);
     expect(status?.conditions).to.not.be.empty;
@@ -125,40 +125,40 @@ describe("kubernetes: a new user", function () {
     }
   });
 
-  it("finds everything as it was after the operator has gone over it once more, and after another one has", async () => {
+  it("sees no object change after another reconciliation or an operator restart", async () => {
     // The metadata change triggers a reconciliation, which must change nothing.
     await namespace.kubectl(["annotate", "dyn", NAME, "example.org/touched=yes"]);
     await namespace.untilSettled(NAME, 120_000);
-    const before = await versions(namespace);
+    const before = await fetchVersions(namespace);
     await namespace.kubectl(["label", "configmap", `${NAME}-nodes`, "example.org/touched=yes"]);
-    const touched = await versions(namespace);
+    const touched = await fetchVersions(namespace);
     await new Promise((resolve) => setTimeout(resolve, 3_000));
-    expect(await versions(namespace)).to.deep.equal(touched);
+    expect(await fetchVersions(namespace)).to.deep.equal(touched);
     expect(Object.keys(before).filter((name) => before[name] !== touched[name])).to.deep.equal([
       `ConfigMap/${NAME}-nodes`,
     ]);
     await killOperator();
-    await until("another process leads", 60_000, async () => {
+    await until("a new process is the leader", 60_000, async () => {
       const [pod = ""] = await operatorPods();
-      return (await operatorLeads(pod)) ? true : undefined;
+      return (await isOperatorLeader(pod)) ? true : undefined;
     });
     await new Promise((resolve) => setTimeout(resolve, 3_000));
-    expect(await versions(namespace)).to.deep.equal(touched);
+    expect(await fetchVersions(namespace)).to.deep.equal(touched);
   });
 
-  it("runs two operators, and one leads", async () => {
+  it("runs two operators, of which one is the leader", async () => {
     await installOperator({ replicas: 2 });
-    const pods = await until("two operators", 60_000, async () => {
+    const pods = await until("two operator pods exist", 60_000, async () => {
       const found = await operatorPods();
       return found.length === 2 ? found : undefined;
     });
-    await until("exactly one leads", 60_000, async () => {
-      const leads = await Promise.all(pods.map(operatorLeads));
-      return leads.filter(Boolean).length === 1 ? true : undefined;
+    await until("exactly one is the leader", 60_000, async () => {
+      const leaders = await Promise.all(pods.map(isOperatorLeader));
+      return leaders.filter(Boolean).length === 1 ? true : undefined;
     });
   });
 
-  it("loses neither CRD nor cluster nor data when the chart is uninstalled, and nothing is missed meanwhile", async () => {
+  it("keeps the CRD, the cluster and its data when the chart is uninstalled, and the cluster keeps serving", async () => {
     await shell.dynamokv(NAME, "put", "greetings", "second", "still here");
     await uninstallOperator();
     await kubectl(["get", "crd", "dynamoclusters.dynamokv.io"]);
@@ -171,7 +171,7 @@ describe("kubernetes: a new user", function () {
 /**
  * Returns the versions of the cluster and of all objects that the operator creates for it, by kind and name.
  */
-async function versions(namespace: TestNamespace): Promise<Record<string, string>> {
+async function fetchVersions(namespace: TestNamespace): Promise<Record<string, string>> {
   const kinds =
     "statefulsets,services,configmaps,serviceaccounts,poddisruptionbudgets,persistentvolumeclaims,secrets,pods";
   const selector = "app.kubernetes.io/component=node";

@@ -8,9 +8,9 @@ import { expect } from "chai";
 import type { AdminRing } from "../../common/api/admin.ts";
 import type { DynamoCluster } from "../../operator/api/v1alpha1/cluster.ts";
 import { installOperator, killOperator, operatorRestarts } from "./harness/installed-operator.ts";
-import { TestNamespace, type Watched } from "./harness/test-namespace.ts";
+import { TestNamespace, type WatchTarget } from "./harness/test-namespace.ts";
 import { until } from "./harness/until.ts";
-import { askNode, ShellPod } from "./workload/pods.ts";
+import { fetchFromNode, ShellPod } from "./workload/pods.ts";
 
 const NAME = "hardy";
 const NODES = "app.kubernetes.io/component=node";
@@ -28,32 +28,35 @@ describe("kubernetes: an operator that is killed", function () {
 
   after(() => namespace.delete());
 
-  it("makes a cluster all the same, killed at its first object, its StatefulSet, its pods and its ring", async () => {
-    const moments: readonly (readonly [what: string, seen: Promise<unknown>])[] = [
-      ["the Secret is there", seen({ kind: "secrets" }, "{.metadata.name}", /^hardy-secret$/)],
-      ["the StatefulSet is there", seen({ kind: "statefulsets" }, "{.metadata.name}", /^hardy$/)],
-      ["a node runs", seen({ kind: "pods", labels: NODES }, "{.status.phase}", /^Running$/)],
+  it("creates a cluster despite being killed at the Secret, the StatefulSet, the pods and the bootstrap", async () => {
+    const killPoints: readonly (readonly [what: string, seen: Promise<unknown>])[] = [
+      ["the Secret exists", watchFor({ kind: "secrets" }, "{.metadata.name}", /^hardy-secret$/)],
+      ["the StatefulSet exists", watchFor({ kind: "statefulsets" }, "{.metadata.name}", /^hardy$/)],
+      ["a node is running", watchFor({ kind: "pods", labels: NODES }, "{.status.phase}", /^Running$/)],
       // The killed operator may have bootstrapped the ring without reporting it, so the later phases count
       // too.
-      ["the ring is being formed", seen({ kind: "dyn" }, "{.status.phase}", /^(Forming|Starting|Ready)$/)],
+      [
+        "the ring is being bootstrapped",
+        watchFor({ kind: "dyn" }, "{.status.phase}", /^(Bootstrapping|Starting|Ready)$/),
+      ],
     ];
     await namespace.applyCluster(NAME, { size: 3, storage: { size: "1Gi" } });
     const restarts = await operatorRestarts();
-    for (const [what, moment] of moments) {
-      await moment.catch((error: unknown) => {
-        throw new Error(`not seen: ${what}`, { cause: error });
+    for (const [what, reached] of killPoints) {
+      await reached.catch((error: unknown) => {
+        throw new Error(`never observed: ${what}`, { cause: error });
       });
       await killOperator();
     }
     await namespace.untilSettled(NAME, 120_000);
-    await until("each kill counted as a restart", 20_000, async () =>
-      (await operatorRestarts()) === restarts + moments.length ? true : undefined,
+    await until("each kill is counted as a restart", 20_000, async () =>
+      (await operatorRestarts()) === restarts + killPoints.length ? true : undefined,
     );
     await expectOneRing(NAME);
     await shell.dynamokv(NAME, "put", "kept", "through", "kills");
   });
 
-  it("makes three at once while it is killed again and again", async () => {
+  it("creates three clusters concurrently while being killed repeatedly", async () => {
     const names = ["hardy-a", "hardy-b", "hardy-c"];
     const spec = { size: 3, partitions: 8, storage: { size: "64Mi", reclaimPolicy: "Delete" } };
     await namespace.applyClusters(names, spec);
@@ -68,36 +71,40 @@ describe("kubernetes: an operator that is killed", function () {
     await namespace.kubectl(["delete", "dyn", ...names]);
   });
 
-  it("grows all volumes, killed when it has asked for the first", async () => {
-    const grown = "{.spec.resources.requests.storage}";
-    const asked = seen({ kind: "pvc", labels: `dynamokv.io/cluster=${NAME}` }, grown, /^2Gi$/);
+  it("expands all volumes if it is killed after requesting the first expansion", async () => {
+    const requestedStorage = "{.spec.resources.requests.storage}";
+    const expansionRequested = watchFor(
+      { kind: "pvc", labels: `dynamokv.io/cluster=${NAME}` },
+      requestedStorage,
+      /^2Gi$/,
+    );
     await namespace.patchCluster(NAME, { storage: { size: "2Gi" } });
-    await asked;
+    await expansionRequested;
     await killOperator();
-    await until("all volumes", 60_000, async () => {
-      const claims = await claimsOf(NAME);
+    await until("all volumes are expanded", 60_000, async () => {
+      const claims = await listClaims(NAME);
       return claims.every(({ status }) => status?.capacity?.["storage"] === "2Gi") ? true : undefined;
     });
     await namespace.untilSettled(NAME, 60_000);
   });
 
-  it("gives a lost volume's place back, killed when the empty node runs", async () => {
+  it("rejoins a node that lost its volume if it is killed once the empty node is running", async () => {
     const pod = `${NAME}-1`;
     const before = (await namespace.cluster(NAME)).status;
-    const old = (await namespace.get<V1Pod>("pod", pod))!.metadata!.uid!;
-    const runs = seen(
+    const oldUid = (await namespace.get<V1Pod>("pod", pod))!.metadata!.uid!;
+    const podRunning = watchFor(
       { kind: "pods", labels: NODES },
       "{.metadata.name} {.metadata.uid} {.status.phase}",
       (line) => {
         const [name, uid, phase] = line.split(" ");
-        return name === pod && uid !== old && phase === "Running";
+        return name === pod && uid !== oldUid && phase === "Running";
       },
     );
     await namespace.kubectl(["delete", "pvc", `data-${pod}`, "--wait=false"]);
     await namespace.kubectl(["delete", "pod", pod, "--grace-period=0", "--force"]);
-    await runs;
+    await podRunning;
     await killOperator();
-    await until(`${pod} has its id again`, 90_000, async () => {
+    await until(`${pod} has its old ID again`, 90_000, async () => {
       const idOf = ({ status }: DynamoCluster) => status?.nodes?.find((node) => node.pod === pod)?.id;
       const now = await namespace.cluster(NAME);
       return idOf(now) === before?.nodes?.find((node) => node.pod === pod)?.id ? true : undefined;
@@ -111,7 +118,7 @@ describe("kubernetes: an operator that is killed", function () {
     expect(ring.members).to.equal(3);
   });
 
-  it("takes retained volumes over, killed while the cluster is deleted and while it is made again", async () => {
+  it("adopts retained volumes if it is killed while the cluster is deleted and recreated", async () => {
     const before = (await namespace.cluster(NAME)).status;
     await namespace.kubectl(["delete", "dyn", NAME, "--wait=false"]);
     await killOperator();
@@ -124,10 +131,10 @@ describe("kubernetes: an operator that is killed", function () {
     expect((await shell.dynamokv(NAME, "get", "kept", "through")).trim()).to.equal("kills");
   });
 
-  it("leaves nothing of a cluster whose volumes go with it, killed at once after the deletion", async () => {
+  it("leaves nothing behind under reclaimPolicy Delete if it is killed right after the deletion", async () => {
     await namespace.patchCluster(NAME, { storage: { reclaimPolicy: "Delete" } });
-    await until("the volumes belong to the cluster", 30_000, async () => {
-      const claims = await claimsOf(NAME);
+    await until("the claims are owned by the cluster", 30_000, async () => {
+      const claims = await listClaims(NAME);
       return claims.every(({ metadata }) => metadata?.ownerReferences?.[0]?.kind === "DynamoCluster")
         ? true
         : undefined;
@@ -137,19 +144,19 @@ describe("kubernetes: an operator that is killed", function () {
     // The Secret was created under `Retain` and remains, because the operator may not update Secrets.
     const kinds =
       "statefulsets,pods,services,configmaps,serviceaccounts,poddisruptionbudgets,persistentvolumeclaims";
-    await until("nothing is left", 90_000, async () => {
-      const left = await namespace.list(kinds, "--selector", `dynamokv.io/cluster=${NAME}`);
-      return left.length === 0 ? true : undefined;
+    await until("all objects are deleted", 90_000, async () => {
+      const remaining = await namespace.list(kinds, "--selector", `dynamokv.io/cluster=${NAME}`);
+      return remaining.length === 0 ? true : undefined;
     });
   });
 
-  function seen(
-    what: Watched,
+  function watchFor(
+    target: WatchTarget,
     jsonpath: string,
-    wanted: RegExp | ((line: string) => boolean),
+    pattern: RegExp | ((line: string) => boolean),
   ): Promise<void> {
-    const matches = wanted instanceof RegExp ? (line: string) => wanted.test(line) : wanted;
-    return namespace.firstSeen(what, jsonpath, matches, 120_000);
+    const matches = pattern instanceof RegExp ? (line: string) => pattern.test(line) : pattern;
+    return namespace.watchUntil(target, jsonpath, matches, 120_000);
   }
 
   /**
@@ -157,24 +164,26 @@ describe("kubernetes: an operator that is killed", function () {
    * once.
    */
   async function expectOneRing(name: string): Promise<void> {
-    const wanted = new RegExp(`^${name}-[0-9a-f]{8} 1 [0-9a-f]+ 3$`);
-    await until(`one ring of ${name}`, 30_000, async () => {
-      const answers = await Promise.all(
-        [0, 1, 2].map((ordinal) => askNode<AdminRing>(namespace, `${name}-${ordinal}`, "/admin/v1/ring")),
+    const pattern = new RegExp(`^${name}-[0-9a-f]{8} 1 [0-9a-f]+ 3$`);
+    await until(`${name} has a single ring`, 30_000, async () => {
+      const responses = await Promise.all(
+        [0, 1, 2].map((ordinal) =>
+          fetchFromNode<AdminRing>(namespace, `${name}-${ordinal}`, "/admin/v1/ring"),
+        ),
       );
       const rings = [
         ...new Set(
-          answers.map(
+          responses.map(
             ({ clusterId, epoch, hash, members }) => `${clusterId} ${epoch} ${hash} ${members.length}`,
           ),
         ),
       ].join();
-      if (wanted.test(rings)) return true;
+      if (pattern.test(rings)) return true;
       throw new Error(rings);
     });
   }
 
-  function claimsOf(name: string): Promise<readonly V1PersistentVolumeClaim[]> {
-    return namespace.labelled("pvc", `dynamokv.io/cluster=${name}`);
+  function listClaims(name: string): Promise<readonly V1PersistentVolumeClaim[]> {
+    return namespace.listByLabels("pvc", `dynamokv.io/cluster=${name}`);
   }
 });

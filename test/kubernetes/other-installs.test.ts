@@ -6,27 +6,22 @@ import { readFile } from "node:fs/promises";
 
 import { expect } from "chai";
 
-import {
-  fromEnvironment,
-  installOperator,
-  projectFile,
-  uninstallOperator,
-} from "./harness/installed-operator.ts";
+import { requireEnv, installOperator, projectFile, uninstallOperator } from "./harness/installed-operator.ts";
 import { helm, kubectl, run } from "./harness/kubectl.ts";
 import { TestNamespace } from "./harness/test-namespace.ts";
 import { until } from "./harness/until.ts";
 
 const NAME = "demo";
 
-describe("kubernetes: other ways to install it", function () {
+describe("kubernetes: other installation methods", function () {
   this.timeout(300_000);
 
   before(() => uninstallOperator());
 
-  describe("from the quickstart alone", () => {
+  describe("following only the quickstart", () => {
     /** The cluster name and the namespace that the quickstart uses. */
     const [QUICKSTART_CLUSTER, QUICKSTART_NAMESPACE] = ["demo", "dynamokv"];
-    const image = (): string => `${fromEnvironment("DYNAMOKV_TEST_REGISTRY")}/dynamokv`;
+    const image = (): string => `${requireEnv("DYNAMOKV_TEST_REGISTRY")}/dynamokv`;
     const inNamespace = (...args: string[]): Promise<string> =>
       kubectl(["--namespace", QUICKSTART_NAMESPACE, ...args]);
 
@@ -46,25 +41,25 @@ describe("kubernetes: other ways to install it", function () {
     after(async () => {
       await inNamespace("delete", "dyn", QUICKSTART_CLUSTER, "--ignore-not-found");
       await kubectl(["delete", "namespace", QUICKSTART_NAMESPACE, "--ignore-not-found", "--wait=false"]);
-      const wide = "clusterrole/dynamokv-operator,clusterrolebinding/dynamokv-operator".split(",");
-      await kubectl(["delete", "--ignore-not-found", ...wide]);
+      const clusterScoped = "clusterrole/dynamokv-operator,clusterrolebinding/dynamokv-operator".split(",");
+      await kubectl(["delete", "--ignore-not-found", ...clusterScoped]);
     });
 
-    it("makes and pushes the image, installs the chart, and has a cluster that puts and gets", async () => {
+    it("builds and pushes the image, installs the chart, and gets a cluster that serves puts and gets", async () => {
       const page = await readFile(projectFile("docs/reference/operator.md"), "utf8");
       const [, commands = ""] = /## Quickstart\n[\s\S]*?```sh\n([\s\S]*?)```/.exec(page) ?? [];
       // The image is the only value that a reader must replace.
-      const mine = commands.replace(/^IMAGE=.*$/m, `IMAGE=${image()}`);
-      expect(mine).to.not.equal(commands);
-      const said = await run("bash", ["-euo", "pipefail", "-c", mine], {
+      const script = commands.replace(/^IMAGE=.*$/m, `IMAGE=${image()}`);
+      expect(script).to.not.equal(commands);
+      const output = await run("bash", ["-euo", "pipefail", "-c", script], {
         directory: projectFile(""),
         env: { ARGS: process.env["DYNAMOKV_TEST_BUILD_OPTIONS"] ?? "" },
         timeoutMs: 280_000,
       });
-      expect(said.trim().split("\n").at(-1)).to.equal("hello");
+      expect(output.trim().split("\n").at(-1)).to.equal("hello");
     });
 
-    it("goes on without Helm: the same cluster, with one kubectl apply", async () => {
+    it("switches from Helm to a single kubectl apply and keeps the same cluster", async () => {
       await helm(["uninstall", "dynamokv", "--namespace", QUICKSTART_NAMESPACE, "--wait"]);
       const manifests = (await readFile(projectFile("deploy/operator.yaml"), "utf8")).replace(
         /dynamokv:/g,
@@ -72,7 +67,7 @@ describe("kubernetes: other ways to install it", function () {
       );
       expect(
         manifests.split(`${image()}:`),
-        "the operator's image, and the one that it gives to nodes",
+        "the operator's image and the default node image",
       ).to.have.length(3);
       // docs/how-to/install-in-kubernetes.md describes this switch from Helm to kubectl.
       await kubectl(["apply", "--server-side", "--force-conflicts", "-f", "-"], { input: manifests });
@@ -85,13 +80,13 @@ describe("kubernetes: other ways to install it", function () {
         "--patch",
         '{"spec":{"disruptionBudget":false}}',
       );
-      await until("the budget is gone", 60_000, async () =>
+      await until("the PodDisruptionBudget is deleted", 60_000, async () =>
         (await inNamespace("get", "poddisruptionbudgets", "--output", "name")) === "" ? true : undefined,
       );
     });
   });
 
-  describe("with rights in its own namespace only", () => {
+  describe("with permissions only in its own namespace", () => {
     const namespace = new TestNamespace("scoped");
     const elsewhere = new TestNamespace("scoped-not");
 
@@ -107,38 +102,40 @@ describe("kubernetes: other ways to install it", function () {
       await elsewhere.delete();
     });
 
-    it("cares for the clusters there, and for no others", async () => {
+    it("manages only the clusters in that namespace", async () => {
       const spec = { size: 3, storage: { size: "1Gi", reclaimPolicy: "Delete" } };
       await elsewhere.applyCluster(NAME, spec);
       await namespace.applyCluster(NAME, spec);
       await namespace.untilSettled(NAME, 90_000);
       // The CRD sets this status by default, so that tools do not consider the cluster ready.
       const { status } = await elsewhere.cluster(NAME);
-      expect(status?.message).to.contain("no operator has looked at this cluster yet. Check that it runs");
-      expect(status?.conditions?.map(({ type, status: is }) => `${type} ${is}`)).to.deep.equal([
+      expect(status?.message).to.contain(
+        "no operator has reconciled this cluster yet. Check that it is running",
+      );
+      expect(status?.conditions?.map(({ type, status: value }) => `${type} ${value}`)).to.deep.equal([
         "Ready Unknown",
       ]);
       expect(await elsewhere.kubectl(["get", "dyn"])).to.match(/demo +3 +WaitingForOperator /);
       expect(await elsewhere.list("statefulsets")).to.deep.equal([]);
     });
 
-    it("may do nothing in other namespaces", async () => {
+    it("has no permissions in other namespaces", async () => {
       const as = `system:serviceaccount:${namespace.name}:dynamokv-operator`;
-      const may = (verb: string, what: string, where: TestNamespace): Promise<boolean> =>
-        where.kubectl(["auth", "can-i", verb, what, "--as", as]).then(
+      const can = (verb: string, resource: string, where: TestNamespace): Promise<boolean> =>
+        where.kubectl(["auth", "can-i", verb, resource, "--as", as]).then(
           () => true,
           () => false,
         );
-      expect(await may("create", "statefulsets", namespace)).to.equal(true);
-      for (const [verb, what] of [
+      expect(await can("create", "statefulsets", namespace)).to.equal(true);
+      for (const [verb, resource] of [
         ["list", "dynamoclusters"],
         ["create", "statefulsets"],
         ["get", "secrets"],
         ["delete", "pods"],
       ] as const) {
-        expect(await may(verb, what, elsewhere), `${verb} ${what}`).to.equal(false);
+        expect(await can(verb, resource, elsewhere), `${verb} ${resource}`).to.equal(false);
       }
-      expect(await may("list", "secrets", namespace), "list secrets").to.equal(false);
+      expect(await can("list", "secrets", namespace), "list secrets").to.equal(false);
     });
   });
 });

@@ -11,7 +11,7 @@ import { LoadPod } from "./workload/pods.ts";
 
 const NAME = "rolled";
 
-describe("kubernetes: a change that replaces every pod", function () {
+describe("kubernetes: a rolling update", function () {
   this.timeout(600_000);
   const namespace = new TestNamespace("rollout");
   const load = new LoadPod(namespace);
@@ -29,33 +29,37 @@ describe("kubernetes: a change that replaces every pod", function () {
     const before = await uids(namespace);
     await load.start(NAME);
     await namespace.patchCluster(NAME, { image: testImage() });
-    const ready = isReadyWithin(namespace, 240).then(() => allRun(namespace, testImage()));
-    const missing = await mostMissing(namespace, () => allRun(namespace, testImage()));
+    const ready = isReadyWithin(namespace, 240).then(() => allPodsRunImage(namespace, testImage()));
+    const maxUnavailable = await trackMaxUnavailable(namespace, () =>
+      allPodsRunImage(namespace, testImage()),
+    );
     await namespace.untilSettled(NAME, 60_000);
-    expect(await ready, "kubectl wait returned with old pods").to.equal(true);
+    expect(await ready, "kubectl wait returned while old pods were running").to.equal(true);
     const report = await load.stop();
     process.stdout.write(`      ${report.puts} puts, ${report.gets} gets, slowest ${report.slowestMs} ms\n`);
     expect(report.failures).to.deep.equal([]);
     expect(report.failed).to.equal(0);
     expect(report.lost).to.deep.equal([]);
-    expect(missing).to.equal(1);
+    expect(maxUnavailable).to.equal(1);
     expect(await uids(namespace)).to.not.include.members(before);
   });
 
-  it("goes on where it was when the operator is killed at one stage after the other", async () => {
+  it("resumes where it left off when the operator is killed at each stage", async () => {
     await load.start(NAME);
     // The pods that stop now still have the default shutdown delay, and no client uses the new ones while
     // they stop.
     await namespace.patchCluster(NAME, { settings: { logLevel: "warn" }, pod: QUICK_STOP });
     for (let stage = 0; stage < 3; stage++) {
-      const seen = await until("a pod is being replaced", 150_000, async () => {
+      const state = await until("a pod is being replaced", 150_000, async () => {
         if ((await readyPods(namespace)) < 3) return "replacing";
         // The test may have missed a replacement that happened while it was killing the operator.
-        return stage > 0 && (await isUpToDate(namespace)) ? "over" : undefined;
+        return stage > 0 && (await isUpToDate(namespace)) ? "finished" : undefined;
       });
-      if (seen === "over") break;
+      if (state === "finished") break;
       await killOperator();
-      await until("it is back", 150_000, async () => ((await readyPods(namespace)) === 3 ? true : undefined));
+      await until("the pod is ready again", 150_000, async () =>
+        (await readyPods(namespace)) === 3 ? true : undefined,
+      );
     }
     await namespace.untilSettled(NAME, 180_000);
     const report = await load.stop();
@@ -64,22 +68,22 @@ describe("kubernetes: a change that replaces every pod", function () {
     expect(await isUpToDate(namespace)).to.equal(true);
   });
 
-  it("stops at the first pod of a broken image, and applying the old one mends it with no pod deleted by hand", async () => {
+  it("halts at the first pod of a broken image and recovers on rollback, without deleting any pod manually", async () => {
     await namespace.patchCluster(NAME, { image: "localhost/no-such-image:1", imagePullPolicy: "Never" });
     const ready = isReadyWithin(namespace, 5);
-    const broken = await until("the trouble is told", 90_000, async () => {
+    const broken = await until("the status reports the error", 90_000, async () => {
       const { status } = await namespace.cluster(NAME);
       return status?.message?.includes("ErrImageNeverPull") ? status : undefined;
     });
-    expect(await ready, "kubectl wait says that a broken image is there").to.equal(false);
+    expect(await ready, "kubectl wait reported a broken image as ready").to.equal(false);
     expect(broken.readyNodes).to.equal(2);
     expect(await readyPods(namespace)).to.equal(2);
     await namespace.patchCluster(NAME, { image: testImage(), imagePullPolicy: "IfNotPresent" });
     await namespace.untilSettled(NAME, 240_000);
-    await until("the old image", 5_000, () => allRun(namespace, testImage()));
+    await until("all pods run the old image", 5_000, () => allPodsRunImage(namespace, testImage()));
   });
 
-  it("leaves pods alone when only the operator is upgraded, says so, and follows with the next change", async () => {
+  it("reports RequiresUpdate without restarting pods after an operator upgrade, and updates them with the next change", async () => {
     // The nodes already run this image. From here on, they run it because it is the operator's default.
     await namespace.kubectl([
       "patch",
@@ -95,7 +99,7 @@ describe("kubernetes: a change that replaces every pod", function () {
     await namespace.untilCondition(NAME, "RequiresUpdate", "True", 60_000);
     expect(await uids(namespace)).to.deep.equal(before);
     await namespace.patchCluster(NAME, { updatePolicy: "Automatic" });
-    await until("the new image", 240_000, () => allRun(namespace, nextTestImage()));
+    await until("all pods run the new image", 240_000, () => allPodsRunImage(namespace, nextTestImage()));
   });
 });
 
@@ -117,7 +121,7 @@ async function uids(namespace: TestNamespace): Promise<string[]> {
 }
 
 function pods(namespace: TestNamespace): Promise<readonly V1Pod[]> {
-  return namespace.labelled<V1Pod>("pods", "app.kubernetes.io/component=node");
+  return namespace.listByLabels<V1Pod>("pods", "app.kubernetes.io/component=node");
 }
 
 async function readyPods(namespace: TestNamespace): Promise<number> {
@@ -131,7 +135,7 @@ function isReady({ metadata, status }: V1Pod): boolean {
   return ready === true && metadata?.deletionTimestamp === undefined;
 }
 
-async function allRun(namespace: TestNamespace, image: string): Promise<true | undefined> {
+async function allPodsRunImage(namespace: TestNamespace, image: string): Promise<true | undefined> {
   const found = await pods(namespace);
   const all =
     found.length === 3 && found.every((pod) => isReady(pod) && pod.spec?.containers[0]?.image === image);
@@ -139,16 +143,16 @@ async function allRun(namespace: TestNamespace, image: string): Promise<true | u
 }
 
 /** Returns the maximum number of pods that were unready at the same time, polling until `isDone`. */
-async function mostMissing(
+async function trackMaxUnavailable(
   namespace: TestNamespace,
   isDone: () => Promise<true | undefined>,
 ): Promise<number> {
-  let most = 0;
+  let max = 0;
   await until("all pods are replaced", 240_000, async () => {
-    most = Math.max(most, 3 - (await readyPods(namespace)));
+    max = Math.max(max, 3 - (await readyPods(namespace)));
     return isDone();
   });
-  return most;
+  return max;
 }
 
 async function isUpToDate(namespace: TestNamespace): Promise<boolean> {

@@ -2,45 +2,45 @@
 import { specSchema } from "../../operator/api/v1alpha1/cluster.ts";
 import type { Schema } from "../../operator/api/v1alpha1/schema-type.ts";
 
-export interface BeyondLimit {
+export interface LimitViolation {
   /** For example "spec.settings.maxSiblings: below its minimum". */
-  readonly what: string;
+  readonly description: string;
   readonly spec: object;
   /** The expected error from the API server. */
-  readonly sentence: string;
+  readonly expectedError: string;
 }
 
 /** Returns a violation for each minimum, maximum, enum and length limit in the spec. */
-export function beyondLimits(): readonly BeyondLimit[] {
-  return limitsOf(specSchema, []).map(({ path, what, value, says }) => ({
-    what: `${dotted(path)}: ${what}`,
+export function generateLimitViolations(): readonly LimitViolation[] {
+  return collectLimits(specSchema, []).map(({ path, description, value, errorSuffix }) => ({
+    description: `${dotted(path)}: ${description}`,
     spec: { size: 3, ...(nested(path, value) as object) },
-    sentence: `${dotted(path)}${says}`,
+    expectedError: `${dotted(path)}${errorSuffix}`,
   }));
 }
 
 interface Limit {
   readonly path: readonly string[];
-  readonly what: string;
+  readonly description: string;
   readonly value: unknown;
-  readonly says: string;
+  readonly errorSuffix: string;
 }
 
-function limitsOf(schema: Schema, path: readonly string[]): readonly Limit[] {
+function collectLimits(schema: Schema, path: readonly string[]): readonly Limit[] {
   const { minimum, maximum, maxLength, maxItems } = schema;
   const limits: Limit[] = [];
-  const add = (what: string, value: unknown, says: string): unknown =>
-    limits.push({ path, what, value, says });
+  const add = (description: string, value: unknown, errorSuffix: string): unknown =>
+    limits.push({ path, description, value, errorSuffix });
   if (minimum !== undefined)
     add("below its minimum", minimum - 1, ` in body should be greater than or equal to ${minimum}`);
   if (maximum !== undefined)
     add("above its maximum", maximum + 1, ` in body should be less than or equal to ${maximum}`);
   if (schema.enum !== undefined) {
-    const words = schema.enum.map((word) => `"${word}"`).join(", ");
+    const allowed = schema.enum.map((option) => `"${option}"`).join(", ");
     add(
-      "no word of its list",
+      "not in its enum",
       "no-such-word",
-      `: Unsupported value: "no-such-word": supported values: ${words}`,
+      `: Unsupported value: "no-such-word": supported values: ${allowed}`,
     );
   }
   if (maxLength !== undefined)
@@ -51,10 +51,10 @@ function limitsOf(schema: Schema, path: readonly string[]): readonly Limit[] {
     );
     add("too many", items, `: Too many: ${maxItems + 1}: must have at most ${maxItems} items`);
   }
-  const deeper = Object.entries(schema.properties ?? {}).flatMap(([name, each]) =>
-    limitsOf(each, [...path, name]),
+  const nestedLimits = Object.entries(schema.properties ?? {}).flatMap(([name, each]) =>
+    collectLimits(each, [...path, name]),
   );
-  return [...limits, ...deeper];
+  return [...limits, ...nestedLimits];
 }
 
 function nested(path: readonly string[], value: unknown): unknown {

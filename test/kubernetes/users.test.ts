@@ -26,7 +26,7 @@ kind: DynamoUser
 metadata: { name: checkout }
 spec:
   cluster: { name: demo, namespace: ${data.name} }
-  buckets: [{ name: "carts-*", can: [read, write] }]`;
+  buckets: [{ name: "carts-*", permissions: [read, write] }]`;
 
 const REDIS_USER = `
 apiVersion: dynamokv.io/v1alpha1
@@ -69,64 +69,68 @@ describe("kubernetes: users", function () {
     const prelude = `
       import { DynamoClient } from "/app/dist/client/client.js";
       const client = DynamoClient.fromBinding();`;
-    return shell.connected("node", "--input-type=module", "--eval", `${prelude}${code};client.close();`);
+    return shell.runWithRetry("node", "--input-type=module", "--eval", `${prelude}${code};client.close();`);
   };
 
-  async function passwordOf(secret: string): Promise<string> {
-    const found = await until(`Secret ${secret}`, 60_000, () => shop.get<V1Secret>("secret", secret));
+  async function readPassword(secret: string): Promise<string> {
+    const found = await until(`Secret ${secret} exists`, 60_000, () => shop.get<V1Secret>("secret", secret));
     return Buffer.from(found.data!["password"]!, "base64").toString();
   }
 
-  it("need ten lines, and their pod starts when it can put and get", async () => {
+  it("take ten lines of YAML, and their pod starts only once it can put and get", async () => {
     expect(`${CLUSTER}${USER}`.trim().split("\n")).to.have.length.at.most(10);
     await Promise.all([data.apply(CLUSTER), shop.apply(USER)]);
     // The pod waits for its Secret, which is created once the nodes know the password.
-    await until("the application runs", 120_000, () => shell.start({ binding: "checkout" }).then(() => true));
-    const said = await program(`
+    await until("the application is running", 120_000, () =>
+      shell.start({ binding: "checkout" }).then(() => true),
+    );
+    const output = await program(`
       await client.putBlind("carts-1", "ada", "apples");
       console.log((await client.get("carts-1", "ada")).text())`);
-    expect(said.trim()).to.equal("apples");
+    expect(output.trim()).to.equal("apples");
     const ready = ["wait", "dynamouser/checkout", "--for=condition=Ready", "--timeout=10s"];
     await shop.kubectl(ready);
   });
 
-  it("get one URL for their Redis client", async () => {
+  it("get a single URL for their Redis client", async () => {
     await shop.apply(REDIS_USER);
-    const secret = await until("Secret sessions", 60_000, () => shop.get<V1Secret>("secret", "sessions"));
+    const secret = await until("Secret sessions exists", 60_000, () =>
+      shop.get<V1Secret>("secret", "sessions"),
+    );
     const url = Buffer.from(secret.data!["uri"]!, "base64").toString();
-    const said = await shell.connected("node", "--input-type=module", "--eval", REDIS_CLIENT, url);
-    expect(said).to.match(/^\+OK \+OK \+OK \$3 ada \+OK -NOPERM .* \+OK/);
+    const output = await shell.runWithRetry("node", "--input-type=module", "--eval", REDIS_CLIENT, url);
+    expect(output).to.match(/^\+OK \+OK \+OK \$3 ada \+OK -NOPERM .* \+OK/);
   });
 
-  it("reach only their buckets, and strangers none", async () => {
-    const said = await program(`
+  it("can access only their own buckets, and anonymous clients none", async () => {
+    const output = await program(`
       const codeOf = (failed) => failed.catch((error) => error.code);
       const stranger = DynamoClient.fromBinding({ user: undefined, password: undefined });
       console.log(await codeOf(client.get("prices", "tea")), await codeOf(stranger.get("carts-1", "ada")));
       stranger.close()`);
-    expect(said.trim()).to.equal("forbidden unauthenticated");
+    expect(output.trim()).to.equal("forbidden unauthenticated");
     await data.untilCondition("demo", "Secured", "True", 10_000);
   });
 
-  it("get another password when a person asks for it, and the old one still works", async () => {
-    const before = await passwordOf("checkout");
+  it("get a new password on request while the old one keeps working", async () => {
+    const before = await readPassword("checkout");
     await shop.kubectl(["delete", "secret", "checkout"]);
     await shop.kubectl(["annotate", "dynamouser", "checkout", "dynamokv.io/rotate=1"]);
-    const after = await passwordOf("checkout");
+    const after = await readPassword("checkout");
     expect(after).to.not.equal(before);
-    const said = await program(`
+    const output = await program(`
       const renewed = DynamoClient.fromBinding({ password: "${after}" });
       const former = DynamoClient.fromBinding({ password: "${before}" });
       console.log((await renewed.get("carts-1", "ada")).text(), (await former.get("carts-1", "ada")).text());
       renewed.close(); former.close()`);
-    expect(said.trim()).to.equal("apples apples");
+    expect(output.trim()).to.equal("apples apples");
   });
 
-  it("are not needed where the spec opens the cluster, and no pod restarts for that", async () => {
+  it("are not needed if the spec allows anonymous access, which changes without a pod restart", async () => {
     const uids = async (): Promise<readonly unknown[]> =>
-      (await data.labelled<V1Pod>("pods")).map(({ metadata }) => metadata?.uid);
+      (await data.listByLabels<V1Pod>("pods")).map(({ metadata }) => metadata?.uid);
     const before = await uids();
-    const asStranger = `
+    const anonymousGet = `
       const stranger = DynamoClient.fromBinding({ user: undefined, password: undefined });
       console.log(await stranger.get("carts-1", "ada").then((entry) => entry.text(), (error) => error.code));
       stranger.close()`;
@@ -135,20 +139,20 @@ describe("kubernetes: users", function () {
       ["none", "unauthenticated"],
     ] as const) {
       await data.patchCluster("demo", { access: { anonymous } });
-      await until(`anonymous: ${anonymous}`, 30_000, async () =>
-        (await program(asStranger)).trim() === expected ? true : undefined,
+      await until(`anonymous access is ${anonymous}`, 30_000, async () =>
+        (await program(anonymousGet)).trim() === expected ? true : undefined,
       );
     }
     await data.untilSettled("demo", 60_000);
     expect(await uids()).to.deep.equal(before);
   });
 
-  it("stay with their cluster, because the Secret has its address", async () => {
-    const refused = await shop.apply(USER.replace("name: demo", "name: other")).catch(String);
-    expect(refused).to.contain("spec.cluster cannot be changed, because the Secret has its address");
+  it("cannot move to another cluster, because the Secret contains its address", async () => {
+    const error = await shop.apply(USER.replace("name: demo", "name: other")).catch(String);
+    expect(error).to.contain("spec.cluster is immutable because the Secret contains the cluster's address");
   });
 
-  it("are refused if the nodes would refuse their bucket, and are not ready before an operator has looked", async () => {
+  it("are rejected if their bucket name is invalid, and are not ready until an operator has reconciled them", async () => {
     const create = [
       "create",
       "--dry-run=server",
@@ -162,7 +166,7 @@ describe("kubernetes: users", function () {
     expect(await shop.kubectl(create, long).catch(String)).to.contain("at most 255 bytes");
   });
 
-  it("need no operator that can list or change Secrets", async () => {
+  it("do not require the operator to list or modify Secrets", async () => {
     const accounts = await kubectl(["get", "serviceaccounts", "-n", OPERATOR_NAMESPACE, "-o", "name"]);
     const account = accounts
       .split("\n")
@@ -174,9 +178,9 @@ describe("kubernetes: users", function () {
         (text) => text.trim(),
         () => "no",
       );
-    const answers = await Promise.all(
+    const results = await Promise.all(
       ["get", "create", "list", "watch", "update", "patch", "delete"].map(can),
     );
-    expect(answers).to.deep.equal(["yes", "yes", "no", "no", "no", "no", "no"]);
+    expect(results).to.deep.equal(["yes", "yes", "no", "no", "no", "no", "no"]);
   });
 });

@@ -1,7 +1,12 @@
 import { expect } from "chai";
 import fc from "fast-check";
 import { emptyRecord, type KeyRecord, merge, put, visibleSiblings } from "../../node/core/version/record.ts";
-import { ActorMint, type VectorClock, emptyVectorClock, withDot } from "../../node/core/version/vector-clock.ts";
+import {
+  ActorAllocator,
+  type VectorClock,
+  emptyVectorClock,
+  withDot,
+} from "../../node/core/version/vector-clock.ts";
 
 /**
  * The example application of Dynamo §4.4: a shopping cart. The client reconciles siblings by taking their
@@ -10,17 +15,17 @@ import { ActorMint, type VectorClock, emptyVectorClock, withDot } from "../../no
  */
 class CartReplica {
   record: KeyRecord = emptyRecord({ bucket: new Uint8Array([1]), key: new Uint8Array([2]) });
-  #mine = "";
-  readonly #mint: ActorMint;
+  #localActor = "";
+  readonly #dots: ActorAllocator;
 
   constructor(number: number) {
-    this.#mint = new ActorMint(number.toString(16).padStart(16, "0"));
+    this.#dots = new ActorAllocator(number.toString(16).padStart(16, "0"));
   }
 
   /** Returns the union of all branches and the context that covers them. */
   read(): { cart: Set<string>; context: VectorClock } {
-    const branches = visibleSiblings(this.record, 0).map(({ value }) => itemsOf(value));
-    return { cart: new Set(branches.flat()), context: this.record.coverage };
+    const branches = visibleSiblings(this.record, 0).map(({ value }) => parseItems(value));
+    return { cart: new Set(branches.flat()), context: this.record.vectorClock };
   }
 
   write(cart: ReadonlySet<string>, context: VectorClock, requestId: string): VectorClock {
@@ -36,20 +41,24 @@ class CartReplica {
   }
 
   #put(content: string, tombstone: boolean, seen: VectorClock, requestId: string): VectorClock {
-    const dot = this.#mint.nextDot({ mine: this.#mine, coverage: this.record.coverage, seen });
+    const dot = this.#dots.nextDot({
+      localActor: this.#localActor,
+      vectorClock: this.record.vectorClock,
+      seen,
+    });
     const value = new TextEncoder().encode(content);
-    const written = { tombstone, value, contentType: "application/json", modifiedMs: 0, requestId };
-    this.record = put(this.record, { seen, dot, value: written });
-    this.#mine = dot.actor;
+    const newValue = { tombstone, value, contentType: "application/json", modifiedMs: 0, requestId };
+    this.record = put(this.record, { seen, dot, value: newValue });
+    this.#localActor = dot.actor;
     return withDot(seen, dot);
   }
 }
 
-function itemsOf(value: Uint8Array): string[] {
+function parseItems(value: Uint8Array): string[] {
   return JSON.parse(new TextDecoder().decode(value)) as string[];
 }
 
-function replicas(): [CartReplica, CartReplica, CartReplica] {
+function createReplicas(): [CartReplica, CartReplica, CartReplica] {
   return [new CartReplica(1), new CartReplica(2), new CartReplica(3)];
 }
 
@@ -59,19 +68,19 @@ function add(replica: CartReplica, item: string): void {
 }
 
 describe("§4.4 the shopping cart", () => {
-  it('§4.4 an "add to cart" is never forgotten or rejected, whatever the netsplits', () => {
+  it('§4.4 an "add to cart" is never forgotten or rejected, regardless of network partitions', () => {
     const step = fc.oneof(
       fc.record({ kind: fc.constant("add" as const), at: fc.nat({ max: 2 }) }),
       fc.record({ kind: fc.constant("exchange" as const), at: fc.nat({ max: 2 }), with: fc.nat({ max: 2 }) }),
     );
     fc.assert(
       fc.property(fc.array(step, { maxLength: 30 }), (steps) => {
-        const nodes = replicas();
+        const nodes = createReplicas();
         const added = new Set<string>();
-        for (const [i, one] of steps.entries()) {
-          if (one.kind === "add") add(nodes[one.at]!, `item ${i}`);
-          else nodes[one.at]!.exchangeWith(nodes[one.with]!);
-          if (one.kind === "add") added.add(`item ${i}`);
+        for (const [i, action] of steps.entries()) {
+          if (action.kind === "add") add(nodes[action.at]!, `item ${i}`);
+          else nodes[action.at]!.exchangeWith(nodes[action.with]!);
+          if (action.kind === "add") added.add(`item ${i}`);
         }
         nodes[0].exchangeWith(nodes[1]);
         nodes[0].exchangeWith(nodes[2]);
@@ -80,8 +89,8 @@ describe("§4.4 the shopping cart", () => {
     );
   });
 
-  it("§4.4 where the latest version is not available, the item goes into the older one and both are kept", () => {
-    const [here, there] = replicas();
+  it("§4.4 when the latest version is unavailable, the item is added to the older version and both are kept", () => {
+    const [here, there] = createReplicas();
     add(here, "book");
     here.exchangeWith(there);
     add(here, "pen");
@@ -92,7 +101,7 @@ describe("§4.4 the shopping cart", () => {
   });
 
   it("§4.4 the branches collapse into one version when a client writes with the context of all of them", () => {
-    const [here, there, elsewhere] = replicas();
+    const [here, there, elsewhere] = createReplicas();
     add(here, "book");
     add(there, "pen");
     here.exchangeWith(there);
@@ -100,14 +109,14 @@ describe("§4.4 the shopping cart", () => {
     here.write(cart, context, "reconcile");
     for (const node of [there, elsewhere]) {
       node.exchangeWith(here);
-      expect(visibleSiblings(node.record, 0).map(({ value }) => itemsOf(value))).to.deep.equal([
+      expect(visibleSiblings(node.record, 0).map(({ value }) => parseItems(value))).to.deep.equal([
         ["book", "pen"],
       ]);
     }
   });
 
-  it("§4.4 a removed item can resurface where another branch still had it: the union's price, not the store's", () => {
-    const [here, there] = replicas();
+  it("§4.4 a removed item can resurface if another branch still has it, because the client merges by union", () => {
+    const [here, there] = createReplicas();
     add(here, "book");
     here.exchangeWith(there);
     const { cart, context } = here.read();
@@ -119,7 +128,7 @@ describe("§4.4 the shopping cart", () => {
   });
 
   it("a deleted cart stays deleted when a replica that missed the delete comes back", () => {
-    const [here, there] = replicas();
+    const [here, there] = createReplicas();
     add(here, "book");
     here.exchangeWith(there);
     here.delete(here.read().context, "empty the cart");
@@ -128,8 +137,8 @@ describe("§4.4 the shopping cart", () => {
     expect(visibleSiblings(there.record, 0)).to.deep.equal([]);
   });
 
-  it("a write concurrent with a delete survives it and is shown as one value", () => {
-    const [here, there] = replicas();
+  it("a write that is concurrent with a delete survives it and is returned as the only value", () => {
+    const [here, there] = createReplicas();
     add(here, "book");
     here.exchangeWith(there);
     here.delete(here.read().context, "empty the cart");
@@ -139,8 +148,8 @@ describe("§4.4 the shopping cart", () => {
     expect(here.read().cart).to.deep.equal(new Set(["book", "pen"]));
   });
 
-  it("a client that goes on writing with its puts' contexts never overwrites what it was not shown", () => {
-    const [here] = replicas();
+  it("a client that chains the contexts of its own puts never overwrites a value that it has not read", () => {
+    const [here] = createReplicas();
     let context = here.write(new Set(["book"]), emptyVectorClock, "first");
     here.write(new Set(["pen"]), emptyVectorClock, "of another client");
     context = here.write(new Set(["book", "ink"]), context, "second");

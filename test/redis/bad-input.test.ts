@@ -7,7 +7,7 @@ import { usageOf } from "../../bench/contender.ts";
 import { median } from "../../bench/median.ts";
 import { REDIS_CASES } from "../e2e/redis-cases.ts";
 import { PORTS } from "../faults/harness/fault-node.ts";
-import { encoded } from "../unit/node/redis/redis-harness.ts";
+import { encodeCommand } from "../unit/node/redis/redis-harness.ts";
 import { BalancedCluster } from "./harness/balanced-cluster.ts";
 import { report, sized } from "./harness/run-size.ts";
 import { PROPERTY_SEED } from "../property-defaults.ts";
@@ -15,22 +15,31 @@ import { mulberry } from "../unit/node/core/ring/seeded.ts";
 
 const SECONDS = sized(30, 600);
 const COMMANDS = REDIS_CASES.flatMap(({ commands }) => commands);
-const ODD_WORDS = ["", "-1", "0", "9".repeat(19), "-9223372036854775808", "NX", "\r\n", "*a".repeat(600)];
+const EDGE_CASE_ARGUMENTS = [
+  "",
+  "-1",
+  "0",
+  "9".repeat(19),
+  "-9223372036854775808",
+  "NX",
+  "\r\n",
+  "*a".repeat(600),
+];
 const random = mulberry(PROPERTY_SEED);
 const randomInt = (bound: number): number => Math.floor(random() * bound);
 const pick = <T>(items: readonly T[]): T => items[randomInt(items.length)]!;
 
-function oddCommands(): Buffer {
-  const odd = (word: string): string => (randomInt(5) === 0 ? pick(ODD_WORDS) : word);
-  return Buffer.concat(Array.from({ length: 5 }, () => encoded(pick(COMMANDS).map(odd))));
+function fuzzCommands(): Buffer {
+  const mutate = (word: string): string => (randomInt(5) === 0 ? pick(EDGE_CASE_ARGUMENTS) : word);
+  return Buffer.concat(Array.from({ length: 5 }, () => encodeCommand(pick(COMMANDS).map(mutate))));
 }
 
-const BROKEN: readonly (() => Uint8Array | string)[] = [
-  oddCommands,
-  () => oddCommands().map((byte) => (randomInt(40) === 0 ? randomInt(256) : byte)),
-  () => oddCommands().subarray(0, randomInt(100)),
+const MALFORMED: readonly (() => Uint8Array | string)[] = [
+  fuzzCommands,
+  () => fuzzCommands().map((byte) => (randomInt(40) === 0 ? randomInt(256) : byte)),
+  () => fuzzCommands().subarray(0, randomInt(100)),
   () => Uint8Array.from({ length: 1 + randomInt(2_000) }, () => randomInt(256)),
-  () => `*${pick(ODD_WORDS)}\r\n$${pick(ODD_WORDS)}\r\n`,
+  () => `*${pick(EDGE_CASE_ARGUMENTS)}\r\n$${pick(EDGE_CASE_ARGUMENTS)}\r\n`,
 ];
 
 /** Never-ending inputs, each as a prefix and a chunk that is repeated. */
@@ -38,8 +47,8 @@ const ENDLESS: readonly (readonly [Buffer | string, Buffer | string])[] = [
   ["*", "1".repeat(60_000)],
   ["*2\r\n$4\r\nECHO\r\n$16000000\r\n", Buffer.alloc(200_000)],
   ["*100000\r\n", "$0\r\n\r\n".repeat(1_000)],
-  [encoded(["MULTI"]), encoded(["SET", "a", Buffer.alloc(200_000)])],
-  ["", encoded(["ECHO", Buffer.alloc(200_000)])],
+  [encodeCommand(["MULTI"]), encodeCommand(["SET", "a", Buffer.alloc(200_000)])],
+  ["", encodeCommand(["ECHO", Buffer.alloc(200_000)])],
 ];
 
 describe("redis: bad input", () => {
@@ -48,14 +57,14 @@ describe("redis: bad input", () => {
   before(() => cluster.start());
   after(() => cluster.remove());
 
-  it("a page in a browser that posts FLUSHALL does nothing", async () => {
+  it("ignores a FLUSHALL that a web page posts from a browser", async () => {
     const client = await cluster.connect();
     await client.set("kept", "tea");
     const browser = await chromium.launch({ executablePath: "/usr/bin/chromium", args: ["--no-sandbox"] });
     try {
       const page = await browser.newPage({ bypassCSP: true });
       await page.goto(`http://${node.admin}/readyz`);
-      for (const body of ["FLUSHALL\r\n", encoded(["FLUSHALL"]).toString()]) {
+      for (const body of ["FLUSHALL\r\n", encodeCommand(["FLUSHALL"]).toString()]) {
         const post = JSON.stringify({ method: "POST", mode: "no-cors", body });
         await page.evaluate(`fetch("http://${node.redis}/", ${post}).catch(() => 0)`);
       }
@@ -67,26 +76,30 @@ describe("redis: bad input", () => {
     expect(await client.get("kept")).to.equal("tea");
   });
 
-  it(`${SECONDS} s of broken and endless input leave memory level, and another client is served`, async () => {
+  it(`memory stays flat and another client is served during ${SECONDS} s of malformed and endless input`, async () => {
     const client = await cluster.connect(node.redis, 12);
     const usage = usageOf([{ pid: Number(readFileSync(node.pidFile, "utf8")), dataDir: node.dataDir }]);
     const endMs = performance.now() + SECONDS * 1_000;
     const sent = { connections: 0, bytes: 0 };
-    const [mib, tookMs]: [number[], number[]] = [[], []];
+    const [mib, latenciesMs]: [number[], number[]] = [[], []];
     const failures: string[] = [];
     /** Sends input without ever reading a reply. */
-    const send = async (first: Uint8Array | string, again: Buffer | string, times: number): Promise<void> => {
+    const send = async (
+      prefix: Uint8Array | string,
+      chunk: Buffer | string,
+      times: number,
+    ): Promise<void> => {
       const socket = connect(PORTS.redis, node.host).on("error", () => undefined);
-      socket.write(first);
+      socket.write(prefix);
       for (let i = 0; i < times && socket.writable; i++) {
-        if (socket.writableLength === 0) socket.write(again);
+        if (socket.writableLength === 0) socket.write(chunk);
         await pause(100);
       }
       sent.connections += 1;
       sent.bytes += socket.bytesWritten;
       socket.destroy();
     };
-    const useWell = async (): Promise<void> => {
+    const runValidClient = async (): Promise<void> => {
       const startMs = performance.now();
       try {
         await client.set("good", startMs, "EX", 60);
@@ -94,15 +107,15 @@ describe("redis: bad input", () => {
       } catch (error) {
         failures.push(`${new Date().toISOString()} ${String(error)}`);
       }
-      tookMs.push(performance.now() - startMs);
+      latenciesMs.push(performance.now() - startMs);
       mib.push(usage.memory()[0]!.anonymousMib);
       await pause(500);
     };
-    let turn = 0;
+    let next = 0;
     const loops = [
-      useWell,
-      () => send(pick(BROKEN)(), "", 1),
-      () => send(...ENDLESS[turn++ % ENDLESS.length]!, 110),
+      runValidClient,
+      () => send(pick(MALFORMED)(), "", 1),
+      () => send(...ENDLESS[next++ % ENDLESS.length]!, 110),
     ];
     await Promise.all(
       loops.map(async (step) => {
@@ -112,12 +125,12 @@ describe("redis: bad input", () => {
     const thirds = [0, 1, 2].map((i) =>
       Math.round(median(mib.slice((i * mib.length) / 3, ((i + 1) * mib.length) / 3))),
     );
-    const slowestMs = Math.round(Math.max(...tookMs));
+    const slowestMs = Math.round(Math.max(...latenciesMs));
     report("fuzzer", {
       ...sent,
       mibInThirds: thirds,
-      goodPairs: tookMs.length,
-      medianMs: Math.round(median(tookMs)),
+      goodPairs: latenciesMs.length,
+      medianMs: Math.round(median(latenciesMs)),
       slowestMs,
     });
     // A large command is in memory twice while it is being assembled.

@@ -2,7 +2,7 @@ import { setTimeout as pause } from "node:timers/promises";
 import { expect } from "chai";
 import { Redis } from "ioredis";
 import { createClient } from "redis";
-import { untilAnswered } from "../../bench/servers.ts";
+import { retryUntilSuccess } from "../../bench/servers.ts";
 import { REDIS_CASES } from "../e2e/redis-cases.ts";
 import { slowDown } from "../faults/harness/node-disks.ts";
 import { BalancedCluster, REDIS_URL } from "./harness/balanced-cluster.ts";
@@ -26,76 +26,77 @@ describe("redis: libraries and frameworks", () => {
   const slowDisks = (syncMs: number): void => cluster.nodes.forEach((node) => slowDown(node, syncMs));
 
   before(async () => {
-    cluster.run({ words: ["redis-server", "--bind", "127.0.0.1", "--port", "16379", "--save", ""] });
+    cluster.run({ argv: ["redis-server", "--bind", "127.0.0.1", "--port", "16379", "--save", ""] });
     await cluster.start();
     await cluster.connect(REAL_REDIS);
   });
   afterEach(() => slowDisks(0));
   after(() => cluster.remove());
 
-  const steps = REDIS_CASES.flatMap(({ commands, differs = {} }) => [
-    { words: ["FLUSHDB"], isSame: true },
-    ...commands.map((words, number) => ({ words, isSame: !(number in differs) })),
+  const steps = REDIS_CASES.flatMap(({ commands, differences = {} }) => [
+    { argv: ["FLUSHDB"], isSame: true },
+    ...commands.map((words, number) => ({ argv: words, isSame: !(number in differences) })),
   ]);
 
   for (const [library, words] of Object.entries(LIBRARIES))
-    it(`${library} gets the answers of a Redis`, async () => {
-      const input = steps.map((step) => `${step.words.join("\t")}\n`).join("");
-      const answersOf = async (url: string): Promise<string[]> => {
-        const lines = (await cluster.run({ words }, { REDIS_URL: url }).output(input)).split("\n");
+    it(`${library} gets the same replies as from a real Redis server`, async () => {
+      const input = steps.map((step) => `${step.argv.join("\t")}\n`).join("");
+      const collectReplies = async (url: string): Promise<string[]> => {
+        const lines = (await cluster.run({ argv: words }, { REDIS_URL: url }).output(input)).split("\n");
         // Error messages quote the command in different ways.
         return lines.map((line) => (line.startsWith("error ") ? line.split("'")[0]! : line));
       };
-      const [real, ours] = [await answersOf(`redis://${REAL_REDIS}`), await answersOf(REDIS_URL)];
+      const [real, ours] = [await collectReplies(`redis://${REAL_REDIS}`), await collectReplies(REDIS_URL)];
       expect(ours).to.have.length(steps.length);
-      const wrong = steps.flatMap(({ words: asked, isSame }, i) => {
+      const mismatches = steps.flatMap(({ argv: command, isSame }, i) => {
         // Each server paginates differently. test/integration/redis.test.ts follows a SCAN to its end.
-        const isPage = asked[0] === "SCAN" && ![real[i]!, ours[i]!].some((line) => line.startsWith("error "));
+        const isPage =
+          command[0] === "SCAN" && ![real[i]!, ours[i]!].some((line) => line.startsWith("error "));
         return isPage || (real[i] === ours[i]) === isSame
           ? []
-          : [`${asked.join(" ")}: ${ours[i]}, Redis: ${real[i]}`];
+          : [`${command.join(" ")}: ${ours[i]}, Redis: ${real[i]}`];
       });
-      expect(wrong).to.deep.equal([]);
+      expect(mismatches).to.deep.equal([]);
     });
 
   function run(command: Command, argument: string, database: number): Promise<string> {
-    const words = [...command.words, argument];
-    return cluster.run({ ...command, words }, { REDIS_URL: `${REDIS_URL}/${database}` }).output();
+    const words = [...command.argv, argument];
+    return cluster.run({ ...command, argv: words }, { REDIS_URL: `${REDIS_URL}/${database}` }).output();
   }
 
-  for (const [database, framework, command, printed] of [
+  for (const [database, framework, command, expectedOutput] of [
     [1, "cache-manager", CACHE_MANAGER, "green gone"],
     [2, "Django", CACHES.Django, "green gone 2"],
     [3, "Rails", CACHES.Rails, "green gone 2 ada nobody"],
     [4, "Laravel", CACHES.Laravel, "green gone 2 ada nobody"],
   ] as const)
     it(`the example for ${framework} works`, async () => {
-      expect(await run(command, "use", database)).to.equal(printed);
+      expect(await run(command, "use", database)).to.equal(expectedOutput);
       expect(await (await cluster.connect(undefined, database)).keys("*tea")).to.have.length(1);
     });
 
-  it("no call of ioredis, node-redis and redis-py fails in a rolling restart", async () => {
+  it("no ioredis, node-redis or redis-py call fails during a rolling restart", async () => {
     // Slow disks keep calls in flight at all times, even under a light load.
     slowDisks(50);
     const ioredis = new Redis(REDIS_URL, { maxRetriesPerRequest: 0 }).on("error", () => undefined);
     const nodeRedis = await createClient({ url: REDIS_URL })
       .on("error", () => undefined)
       .connect();
-    const python = cluster.run({ words: [PYTHON, "test/redis/libraries/redis_py_load.py"] });
+    const python = cluster.run({ argv: [PYTHON, "test/redis/libraries/redis_py_load.py"] });
     const restart = { isOver: false };
     const load = async (library: string, call: (...words: [string, ...string[]]) => Promise<unknown>) => {
-      const seen = { calls: 0, failures: [] as string[] };
+      const stats = { calls: 0, failures: [] as string[] };
       const work = async (key: string): Promise<void> => {
         while (!restart.isOver) {
-          const value = String((seen.calls += 2));
+          const value = String((stats.calls += 2));
           await Promise.all([call("SET", key, value, "EX", "60"), call("GET", key)])
-            .then((answers) => expect(answers).to.deep.equal(["OK", value]))
-            .catch((error: unknown) => seen.failures.push(String(error)));
+            .then((replies) => expect(replies).to.deep.equal(["OK", value]))
+            .catch((error: unknown) => stats.failures.push(String(error)));
           await pause(Math.random() * 20);
         }
       };
       await Promise.all(Array.from({ length: 10 }, (_, i) => work(`${library}-${i}`)));
-      return seen;
+      return stats;
     };
     const loads = Promise.all([
       load("ioredis", (command, ...args) => ioredis.call(command, ...args)),
@@ -120,13 +121,13 @@ describe("redis: libraries and frameworks", () => {
 
   async function fill(client: Redis, count: number): Promise<void> {
     for (let first = 0; first < count; first += 1_000)
-      await untilAnswered(() =>
+      await retryUntilSuccess(() =>
         Promise.all(Array.from({ length: 1_000 }, (_, i) => client.set(`k${first + i}`, "v", "EX", 3_600))),
       );
   }
 
   for (const [number, [framework, command]] of Object.entries(CACHES).entries())
-    it(`${framework} clears a cache of ${CACHED_KEYS} keys, and the carts stay`, async () => {
+    it(`${framework} clears a cache of ${CACHED_KEYS} keys without affecting other buckets`, async () => {
       const cart = `http://${cluster.nodes[0]!.client}/v1/kv/carts/${framework}`;
       await fetch(cart, { method: "PUT", body: "tea" });
       const client = await cluster.connect(undefined, 5 + number);

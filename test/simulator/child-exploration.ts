@@ -10,7 +10,6 @@ import {
 
 /** Runs ranges of seeds in child processes. */
 
-
 /**
  * The maximum number of seeds per child. The first fifty run at half speed while the JIT compiler warms up.
  */
@@ -28,7 +27,7 @@ const NODE_OPTIONS = ["--max-semi-space-size=32", "--single-threaded-gc"];
 const MAX_STOP_MS = 10_000;
 
 interface Progress {
-  readonly progress?: (so: ExplorationProgress) => void;
+  readonly progress?: (snapshot: ExplorationProgress) => void;
 }
 
 /**
@@ -38,42 +37,43 @@ interface Progress {
 export async function exploreInChildren(
   range: Omit<ExplorationRange, "progress">,
   jobs: number,
-  progress: (so: ExplorationProgress) => void,
+  progress: (snapshot: ExplorationProgress) => void,
 ): Promise<Exploration> {
   const main = fileURLToPath(new URL("main.ts", import.meta.url));
-  const sum = emptyExploration();
+  const totals = emptyExploration();
   const running = new Map<number, ExplorationProgress>();
-  const tell = (): void => {
-    const parts = [...running.values(), { seeds: sum.seeds, violated: sum.failed.length }];
-    progress({ seeds: total(parts, "seeds"), violated: total(parts, "violated") });
+  const reportProgress = (): void => {
+    const snapshots = [...running.values(), { seeds: totals.seeds, violated: totals.failed.length }];
+    progress({ seeds: total(snapshots, "seeds"), violated: total(snapshots, "violated") });
   };
-  const died = new AbortController();
-  const signal = range.signal === undefined ? died.signal : AbortSignal.any([range.signal, died.signal]);
+  const abortOnCrash = new AbortController();
+  const signal =
+    range.signal === undefined ? abortOnCrash.signal : AbortSignal.any([range.signal, abortOnCrash.signal]);
   let next = range.from;
   const end = range.from + range.count;
   const seedsPerChild = Math.min(MAX_SEEDS_PER_CHILD, Math.ceil(range.count / jobs));
-  const work = async (): Promise<void> => {
-    while (next < end && !signal.aborted && !(range.stopAtFirst && sum.failed.length > 0)) {
+  const runWorker = async (): Promise<void> => {
+    while (next < end && !signal.aborted && !(range.stopAtFirst && totals.failed.length > 0)) {
       const from = next;
       next = Math.min(end, from + seedsPerChild);
-      const part = { from, count: next - from, stopAtFirst: range.stopAtFirst, signal };
-      const childProgress = (so: ExplorationProgress): void => {
-        running.set(from, so);
-        tell();
+      const childRange = { from, count: next - from, stopAtFirst: range.stopAtFirst, signal };
+      const childProgress = (snapshot: ExplorationProgress): void => {
+        running.set(from, snapshot);
+        reportProgress();
       };
       try {
-        addExploration(sum, await exploreInChild(main, { ...part, progress: childProgress }));
+        addExploration(totals, await exploreInChild(main, { ...childRange, progress: childProgress }));
       } catch (error) {
         process.stderr.write(`${error instanceof Error ? error.message : String(error)}\n`);
-        died.abort();
+        abortOnCrash.abort();
       }
       running.delete(from);
-      tell();
+      reportProgress();
     }
   };
-  await Promise.all(Array.from({ length: jobs }, work));
-  sum.failed.sort((a, b) => a.seed - b.seed);
-  return sum;
+  await Promise.all(Array.from({ length: jobs }, runWorker));
+  totals.failed.sort((a, b) => a.seed - b.seed);
+  return totals;
 }
 
 /** Runs seeds in one child process. Throws if the child crashes or has to be killed. */
@@ -87,26 +87,27 @@ export async function exploreInChild(
   const child = spawn(process.execPath, args, { stdio: ["ignore", "pipe", "inherit", "ipc"] });
   let output = "";
   child.stdout!.setEncoding("utf8").on("data", (text: string) => (output += text));
-  if (progress !== undefined) child.on("message", (so) => progress(so as ExplorationProgress));
-  let killing: NodeJS.Timeout | undefined;
+  if (progress !== undefined) child.on("message", (snapshot) => progress(snapshot as ExplorationProgress));
+  let killTimer: NodeJS.Timeout | undefined;
   const stop = (): void => {
     child.kill("SIGTERM");
-    killing = setTimeout(() => child.kill("SIGKILL"), MAX_STOP_MS);
+    killTimer = setTimeout(() => child.kill("SIGKILL"), MAX_STOP_MS);
   };
   if (signal?.aborted === true) stop();
   signal?.addEventListener("abort", stop, { once: true });
   try {
     const status = await new Promise<number | string | null>((resolve, reject) =>
-      child.on("close", (code, by) => resolve(code ?? by)).on("error", reject),
+      child.on("close", (code, exitSignal) => resolve(code ?? exitSignal)).on("error", reject),
     );
-    if (status !== 0 && status !== 1) throw new Error(`seeds from ${from}: the process ended with ${status}`);
+    if (status !== 0 && status !== 1)
+      throw new Error(`the child process for the seeds from ${from} exited with ${status}`);
   } finally {
-    clearTimeout(killing);
+    clearTimeout(killTimer);
     signal?.removeEventListener("abort", stop);
   }
   return JSON.parse(output) as Exploration;
 }
 
-function total(parts: readonly ExplorationProgress[], what: keyof ExplorationProgress): number {
-  return parts.reduce((sum, part) => sum + part[what], 0);
+function total(snapshots: readonly ExplorationProgress[], field: keyof ExplorationProgress): number {
+  return snapshots.reduce((sum, snapshot) => sum + snapshot[field], 0);
 }

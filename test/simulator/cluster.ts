@@ -4,32 +4,32 @@ import type { CoreEvent } from "../../node/core/ports/events.ts";
 import type { PartitionRoutes } from "../../node/core/ring/preference-list.ts";
 import {
   compareRings,
-  FORMED,
+  FIRST_RING_VERSION,
   partitionOf,
   positionOf,
   type PreferenceList,
-  type RingNumber,
+  type RingVersion,
 } from "../../node/core/ring/ring.ts";
 import { decodeEnvelope, decodeRequest, KIND } from "../../node/core/rpc/messages.ts";
 import { defaultSettings } from "../../node/core/settings.ts";
 import { type VectorClock, join } from "../../node/core/version/vector-clock.ts";
-import { ComparisonLedger } from "./checkers/comparisons.ts";
-import { ConvictionChecker } from "./checkers/convictions.ts";
-import { DropLedger } from "./checkers/dropped-rows.ts";
-import { placeOfKey } from "./checkers/durable-copies.ts";
-import { EndLedger } from "./checkers/ended-records.ts";
+import { AntiEntropyChecker } from "./checkers/anti-entropy.ts";
+import { FailureDetectionChecker } from "./checkers/failure-detection.ts";
+import { DroppedRowChecker } from "./checkers/dropped-rows.ts";
+import { rowKeyFor } from "./checkers/durable-records.ts";
+import { ExpiryChecker } from "./checkers/expiry.ts";
 import { ClaimChecker } from "./checkers/false-claims.ts";
-import { GossipLedger } from "./checkers/gossip.ts";
-import { HintLedger } from "./checkers/hints.ts";
-import { PileLedger } from "./checkers/latest.ts";
-import { LossLedger } from "./checkers/losses.ts";
-import { MoveLedger } from "./checkers/moved-copies.ts";
-import { RingLedger } from "./checkers/rings.ts";
-import { SealLedger } from "./checkers/seals.ts";
-import { soundRecord } from "./checkers/sound-record.ts";
+import { GossipChecker } from "./checkers/gossip.ts";
+import { HintChecker } from "./checkers/hints.ts";
+import { SiblingLimitChecker } from "./checkers/sibling-limit.ts";
+import { DataLossChecker } from "./checkers/data-loss.ts";
+import { RingChangeChecker } from "./checkers/ring-changes.ts";
+import { RingChecker } from "./checkers/rings.ts";
+import { TombstoneGcChecker } from "./checkers/tombstone-gc.ts";
+import { decodeValidRecord } from "./checkers/valid-record.ts";
 import type { CoverageMarks } from "./coverage-marks.ts";
-import { ChangeDeps, markEvent, markMarkers } from "./event-marks.ts";
-import { RingWatch } from "./ring-watch.ts";
+import { ChangeRoleTracker, markEvent, markHintMarkers } from "./event-marks.ts";
+import { RingObserver } from "./ring-observer.ts";
 import type { Scenario } from "./scenario.ts";
 import type { Violation } from "./violation.ts";
 import { bucketAndKey } from "./workload/bucket.ts";
@@ -56,118 +56,123 @@ export class Cluster {
   readonly hosts: readonly SimulatedHost[];
   readonly registry: DotRegistry;
   readonly history = new History();
-  readonly hints = new HintLedger({
+  readonly hints = new HintChecker({
     host: (node) => this.host(node),
-    hasLost: (node) => this.#destroyedMs.has(node),
-    setsLately: (keeper, place) => this.#ringWatch.setsLately(keeper, place),
-    isOver: (record) => this.ends.isOver(record),
-    violated: (kind, detail) => this.violated(kind, detail),
+    hasLostData: (node) => this.#lastDataLossMs.has(node),
+    recentOwnerSets: (holder, rowKey) => this.#ringObserver.recentOwnerSets(holder, rowKey),
+    isPurgeable: (record) => this.expiry.isPurgeable(record),
+    reportViolation: (kind, detail) => this.reportViolation(kind, detail),
   });
-  readonly #comparisons = new ComparisonLedger({
+  readonly #antiEntropy = new AntiEntropyChecker({
     host: (node) => this.host(node),
     keys: () => this.history.keys(),
     preferenceList: (key) => this.preferenceList(key),
     // An exchange uses the ring that was active when it started, which this checker cannot determine.
-    isSpoilt: (node) => this.changesRing || this.#destroyedMs.has(node) || this.treeSpoilt.has(node),
-    violated: (kind, detail) => this.violated(kind, detail),
-    concurrent: () => this.marks.hit("anti-entropy merged concurrent copies"),
+    isCorrupt: (node) => this.changesRing || this.#lastDataLossMs.has(node) || this.corruptTrees.has(node),
+    reportViolation: (kind, detail) => this.reportViolation(kind, detail),
+    onConcurrentVersions: () => this.marks.hit("anti-entropy merged concurrent versions"),
   });
-  readonly ends: EndLedger = new EndLedger({
+  readonly expiry: ExpiryChecker = new ExpiryChecker({
     hosts: () => this.hosts,
     nowMs: () => this.loop.nowMs,
     changesRing: () => this.changesRing,
-    expires: () => this.scenario.expiry !== undefined,
+    hasExpiry: () => this.scenario.expiry !== undefined,
     write: (id) => this.history.write(id),
     wasRetried: (id) => this.registry.wasRetried(id),
-    violated: (kind, detail) => this.violated(kind, detail),
+    reportViolation: (kind, detail) => this.reportViolation(kind, detail),
   });
-  readonly seals = new SealLedger({
-    timeMs: () => this.ends.timeMs,
+  readonly tombstoneGc = new TombstoneGcChecker({
+    timeMs: () => this.expiry.timeMs,
     hosts: () => this.hosts,
-    isOver: (record) => this.ends.isOver(record),
-    violated: (kind, detail) => this.violated(kind, detail),
+    isPurgeable: (record) => this.expiry.isPurgeable(record),
+    reportViolation: (kind, detail) => this.reportViolation(kind, detail),
     changesRing: () => this.changesRing,
-    destroyedAgoMs: ({ id }) => this.loop.nowMs - (this.#destroyedMs.get(id) ?? -Infinity),
-    writtenAgain: () => this.marks.hit("key written after it was sealed"),
+    msSinceDataLoss: ({ id }) => this.loop.nowMs - (this.#lastDataLossMs.get(id) ?? -Infinity),
+    onWriteAfterPurge: () => this.marks.hit("key written after a purge"),
   });
-  readonly rings = new RingLedger();
-  readonly moves: MoveLedger;
-  readonly #drops = new DropLedger({
+  readonly rings = new RingChecker();
+  readonly ringChanges: RingChangeChecker;
+  readonly #droppedRows = new DroppedRowChecker({
     host: (node) => this.host(node),
-    hasLost: (node) => this.#destroyedMs.has(node),
-    ownersFor: (dropper, place) => [
-      ...this.#ringWatch.setsLately(dropper, place).map((sets) => sets.flat()),
-      ...this.#ownersOfPlace(place),
+    hasLostData: (node) => this.#lastDataLossMs.has(node),
+    ownerSetsFor: (deletingNode, rowKey) => [
+      ...this.#ringObserver.recentOwnerSets(deletingNode, rowKey).map((sets) => sets.flat()),
+      ...this.#ownerSetsForRow(rowKey),
     ],
-    violated: (kind, detail) => this.violated(kind, detail),
+    reportViolation: (kind, detail) => this.reportViolation(kind, detail),
   });
-  readonly losses: LossLedger = new LossLedger({
+  readonly losses: DataLossChecker = new DataLossChecker({
     hosts: () => this.hosts,
     host: (node) => this.host(node),
     keys: () => this.history.keys(),
     dotsOf: (key) => this.registry.all(key),
     preferenceList: (key) => this.preferenceList(key),
-    hasLost: (node) => this.#destroyedMs.has(node),
-    ringNow: () => this.servedRings()[0]?.node?.ring.hash() ?? "",
-    isCalmSince: (durationMs) => this.isCalmSince(durationMs),
-    isTreeSpoilt: (node) => this.treeSpoilt.has(node),
-    violated: (kind, detail) => this.violated(kind, detail),
-    checked: () => this.marks.hit("recovered copies checked"),
+    hasLostData: (node) => this.#lastDataLossMs.has(node),
+    currentRingHash: () => this.hostsByActiveRing()[0]?.node?.ring.hash() ?? "",
+    isStableFor: (durationMs) => this.isStableFor(durationMs),
+    isTreeCorrupt: (node) => this.corruptTrees.has(node),
+    reportViolation: (kind, detail) => this.reportViolation(kind, detail),
+    onChecked: () => this.marks.hit("recovered data checked"),
   });
-  readonly claims = new ClaimChecker((detail) => this.violated("intact_node_excluded", detail));
-  readonly #gossip = new GossipLedger();
-  readonly #piles = new PileLedger((detail) => this.violated("latest_piled_up", detail));
+  readonly claims = new ClaimChecker((detail) => this.reportViolation("intact_node_excluded", detail));
+  readonly #gossip = new GossipChecker();
+  readonly #siblingLimit = new SiblingLimitChecker((detail) =>
+    this.reportViolation("lww_sibling_limit_exceeded", detail),
+  );
   /**
    * Nodes that lost a row or have a corrupt leaf. Their Merkle trees are inconsistent until a scrub finishes.
    */
-  readonly treeSpoilt = new Set<NodeId>();
+  readonly corruptTrees = new Set<NodeId>();
   readonly violations: Violation[] = [];
-  readonly #parts = new ChangeDeps();
-  readonly #lateOrders = new LateOrders(this);
-  readonly #ringWatch: RingWatch = new RingWatch(this);
+  readonly #changeRoles = new ChangeRoleTracker();
+  readonly #purgeDelayer = new PurgeDelayer(this);
+  readonly #ringObserver: RingObserver = new RingObserver(this);
   readonly #ids: readonly NodeId[];
-  readonly #disturbedMs = new Map<NodeId, number>();
-  readonly #destroyedMs = new Map<NodeId, number>();
+  readonly #lastDisruptionMs = new Map<NodeId, number>();
+  readonly #lastDataLossMs = new Map<NodeId, number>();
   readonly #preferenceLists = new Map<string, PreferenceList>();
-  readonly #convictions = new ConvictionChecker((kind, detail) => this.violated(kind, detail));
+  readonly #failureDetection = new FailureDetectionChecker((kind, detail) =>
+    this.reportViolation(kind, detail),
+  );
   #requestsUntilMs = 0;
-  #onCommitting: (host: SimulatedHost, durationMs: number) => void = () => undefined;
+  #commitHandler: (host: SimulatedHost, durationMs: number) => void = () => undefined;
 
   constructor(scenario: Scenario, trace: Trace, marks: CoverageMarks) {
     this.scenario = scenario;
     this.#ids = scenario.nodes.map(({ id }) => id);
-    this.random = SeededRandom.ofSeed(scenario.seed);
+    this.random = SeededRandom.fromSeed(scenario.seed);
     this.trace = trace;
     this.marks = marks;
     this.loop = new EventLoop(this.random);
     this.registry = new DotRegistry(
       () => this.loop.nowMs,
-      ({ kind, detail }) => this.violated(kind, detail),
+      ({ kind, detail }) => this.reportViolation(kind, detail),
     );
-    this.moves = new MoveLedger({
+    this.ringChanges = new RingChangeChecker({
       ...scenario,
       host: (node) => this.host(node),
       keys: () => this.history.keys(),
-      hasLost: (node) => this.#destroyedMs.has(node),
-      violated: (kind, detail) => this.violated(kind, detail),
-      checked: () => this.marks.hit("moved copies checked"),
+      hasLostData: (node) => this.#lastDataLossMs.has(node),
+      reportViolation: (kind, detail) => this.reportViolation(kind, detail),
+      onChecked: () => this.marks.hit("acknowledged writes checked at cutover"),
     });
-    this.network = new SimulatedNetwork(this.loop, this.random, scenario.weather, {
-      sent: (from, to, message) => this.#sent(from, to, message),
-      disturbed: (what, nodes) => {
-        if (what === "connection lost" || what === "message lost or doubled") marks.hit(what);
-        this.disturbed(what, nodes);
+    this.network = new SimulatedNetwork(this.loop, this.random, scenario.networkConditions, {
+      sent: (from, to, message) => this.#onSend(from, to, message),
+      disrupted: (description, nodes) => {
+        if (description === "connection lost" || description === "message lost or duplicated")
+          marks.hit(description);
+        this.recordDisruption(description, nodes);
       },
       connected: (from, to) => {
-        trace.line(this.loop.nowMs, `${from.slice(-2)} is connected to ${to.slice(-2)}`);
-        this.#convictions.heard(this.host(from), to);
+        trace.line(this.loop.nowMs, `${from.slice(-2)} connected to ${to.slice(-2)}`);
+        this.#failureDetection.onReceive(this.host(from), to);
       },
       received: (from, to, message) => {
-        this.#convictions.heard(this.host(to), from);
-        this.claims.received(this.host(to), from, message);
+        this.#failureDetection.onReceive(this.host(to), from);
+        this.claims.onReceive(this.host(to), from, message);
       },
     });
-    this.hosts = scenario.nodes.map((node) => this.#hostOf(node));
+    this.hosts = scenario.nodes.map((node) => this.#createHost(node));
   }
 
   /** The keys of all workloads that run during fault injection. */
@@ -177,15 +182,15 @@ export class Cluster {
   }
 
   get changesRing(): boolean {
-    return this.scenario.spares !== undefined;
+    return this.scenario.unjoinedNodes !== undefined;
   }
 
-  get hasSeals(): boolean {
-    return this.scenario.restMs !== undefined;
+  get hasTombstoneGc(): boolean {
+    return this.scenario.idleMs !== undefined;
   }
 
   /** Records that a node received a request and may work on it until `untilMs`. */
-  requested(untilMs: number): void {
+  recordRequest(untilMs: number): void {
     this.#requestsUntilMs = Math.max(this.#requestsUntilMs, untilMs);
   }
 
@@ -196,43 +201,43 @@ export class Cluster {
   }
 
   onCommitting(handler: (host: SimulatedHost, durationMs: number) => void): void {
-    this.#onCommitting = handler;
+    this.#commitHandler = handler;
   }
 
-  violated(kind: Violation["kind"], detail: string): void {
+  reportViolation(kind: Violation["kind"], detail: string): void {
     this.trace.line(this.loop.nowMs, `VIOLATION ${kind}: ${detail}`);
     if (this.violations.length < 20) this.violations.push({ kind, atMs: this.loop.nowMs, detail });
   }
 
   /** Records an event that may cause these nodes to lose a message or miss a response. */
-  disturbed(what: string, nodes: readonly NodeId[]): void {
-    for (const node of nodes) this.#disturbedMs.set(node, this.loop.nowMs);
-    this.trace.line(this.loop.nowMs, `${what}: ${nodes.map((node) => node.slice(-2)).join(" ")}`);
+  recordDisruption(description: string, nodes: readonly NodeId[]): void {
+    for (const node of nodes) this.#lastDisruptionMs.set(node, this.loop.nowMs);
+    this.trace.line(this.loop.nowMs, `${description}: ${nodes.map((node) => node.slice(-2)).join(" ")}`);
   }
 
   /**
    * Whether the node has been up, connected and intact since the given time, in which case any node that sent
    * it a request must have waited for the response.
    */
-  isUndisturbedSince(node: NodeId, sinceMs: number): boolean {
+  isUndisruptedSince(node: NodeId, sinceMs: number): boolean {
     const pausedUntilMs = this.host(node).incarnation?.pausedUntilMs ?? Infinity;
-    if ((this.#disturbedMs.get(node) ?? -1) >= sinceMs || pausedUntilMs >= sinceMs) return false;
-    return this.#destroyedMs.get(node) === undefined && this.network.isReachable(node);
+    if ((this.#lastDisruptionMs.get(node) ?? -1) >= sinceMs || pausedUntilMs >= sinceMs) return false;
+    return this.#lastDataLossMs.get(node) === undefined && this.network.isReachable(node);
   }
 
   /** Whether all nodes have been up, connected and free of disruptions for this long. */
-  isCalmSince(durationMs: number): boolean {
+  isStableFor(durationMs: number): boolean {
     const sinceMs = this.loop.nowMs - durationMs;
     return this.hosts.every(
       ({ id, incarnation }) =>
-        (this.#disturbedMs.get(id) ?? -1) < sinceMs &&
+        (this.#lastDisruptionMs.get(id) ?? -1) < sinceMs &&
         (incarnation?.pausedUntilMs ?? Infinity) < sinceMs &&
         this.network.isReachable(id),
     );
   }
 
   /** Whether every running node considers this node healthy. */
-  isBelievedUp(node: NodeId): boolean {
+  isConsideredUp(node: NodeId): boolean {
     return this.hosts.every((host) => host.node?.membership.isHealthy(node) ?? true);
   }
 
@@ -240,41 +245,42 @@ export class Cluster {
    * Whether every running node counts this node's responses toward a quorum: it is not recovering and its
    * ring store is admitted.
    */
-  isVoter(node: NodeId): boolean {
+  countsForQuorum(node: NodeId): boolean {
     const isAdmitted = this.host(node).node?.ring.mayAcknowledge() ?? true;
-    return isAdmitted && this.hosts.every((host) => host.node?.recovery.isVoter(node) ?? true);
+    return isAdmitted && this.hosts.every((host) => host.node?.recovery.countsForQuorum(node) ?? true);
   }
 
   /** Called when the survivors of a lost majority have recovered the ring. */
-  recovered(): void {
+  onRingRecovered(): void {
     this.marks.hit("ring recovered");
-    this.moves.end();
+    this.ringChanges.disable();
   }
 
   /** Called just before a running host crashes, to mark its role in any membership change. */
-  falls(host: SimulatedHost): void {
-    if (this.changesRing) for (const mark of this.#parts.of(host, this.loop.nowMs)) this.marks.hit(mark);
+  beforeCrash(host: SimulatedHost): void {
+    if (this.changesRing)
+      for (const mark of this.#changeRoles.crashMarks(host, this.loop.nowMs)) this.marks.hit(mark);
   }
 
   /** Records that this host has lost some of its durable data. */
-  destroyed(host: SimulatedHost): void {
-    this.#destroyedMs.set(host.id, this.loop.nowMs);
-    this.disturbed("copies destroyed", [host.id]);
+  recordDataLoss(host: SimulatedHost): void {
+    this.#lastDataLossMs.set(host.id, this.loop.nowMs);
+    this.recordDisruption("data lost", [host.id]);
   }
 
   /** The virtual time at which the node last lost data, or undefined if it never did. */
-  destroyedMs(node: NodeId): number | undefined {
-    return this.#destroyedMs.get(node);
+  dataLossMs(node: NodeId): number | undefined {
+    return this.#lastDataLossMs.get(node);
   }
 
   /** Returns one host for each distinct active ring, newest ring first. */
-  servedRings(): readonly SimulatedHost[] {
-    const served = new Map<string, SimulatedHost>();
+  hostsByActiveRing(): readonly SimulatedHost[] {
+    const hostByRing = new Map<string, SimulatedHost>();
     for (const host of this.hosts) {
       const ring = host.node?.ring;
-      if (ring?.current() !== undefined && !served.has(ring.hash())) served.set(ring.hash(), host);
+      if (ring?.current() !== undefined && !hostByRing.has(ring.hash())) hostByRing.set(ring.hash(), host);
     }
-    return [...served.values()].sort((a, b) => compareRings(ringOf(b), ringOf(a)));
+    return [...hostByRing.values()].sort((a, b) => compareRings(ringOf(b), ringOf(a)));
   }
 
   /** Returns the read and write routes of a key under this host's active ring. */
@@ -289,13 +295,13 @@ export class Cluster {
    */
   preferenceList(key: string): PreferenceList {
     if (this.changesRing) {
-      const [latest] = this.servedRings();
+      const [latest] = this.hostsByActiveRing();
       if (latest !== undefined) this.#preferenceLists.set(key, this.routesAt(latest, key).read);
     }
     let list = this.#preferenceLists.get(key);
     if (list === undefined) {
       const node = this.hosts.find((host) => host.node?.ring.current() !== undefined)?.node;
-      if (node === undefined) throw new Error("no node that is up has a ring");
+      if (node === undefined) throw new Error("cannot compute a preference list: no running node has a ring");
       const position = positionOf(bucketAndKey(key), simulatedHash);
       list = node.ring.preferenceList(partitionOf(position, this.scenario.partitions));
       this.#preferenceLists.set(key, list);
@@ -305,21 +311,21 @@ export class Cluster {
 
   /** Returns the owners that receive writes for a key under each active ring. */
   ownerSets(key: string): (readonly NodeId[])[] {
-    return this.servedRings().map((host) => this.routesAt(host, key).writeOwners);
+    return this.hostsByActiveRing().map((host) => this.routesAt(host, key).writeOwners);
   }
 
   /** Returns the vector clock and write IDs of a key that tombstone GC or expiry may have purged by now. */
-  forgotten(key: string): { coverage: VectorClock; writes: Set<string> } {
-    const { seals, ends } = this;
-    const place = placeOfKey(key);
+  purgedWrites(key: string): { vectorClock: VectorClock; writes: Set<string> } {
+    const { tombstoneGc, expiry } = this;
+    const rowKey = rowKeyFor(key);
     return {
-      coverage: join(seals.coverageAt(place), ends.coverageAt(place)),
-      writes: new Set([...seals.writesAt(place), ...ends.writesAt(place)]),
+      vectorClock: join(tombstoneGc.vectorClockAt(rowKey), expiry.vectorClockAt(rowKey)),
+      writes: new Set([...tombstoneGc.writesAt(rowKey), ...expiry.writesAt(rowKey)]),
     };
   }
 
-  #ownersOfPlace(place: string): (readonly NodeId[])[] {
-    const key = this.keys.find((each) => placeOfKey(each) === place);
+  #ownerSetsForRow(rowKey: string): (readonly NodeId[])[] {
+    const key = this.keys.find((each) => rowKeyFor(each) === rowKey);
     return key === undefined ? [] : this.ownerSets(key);
   }
 
@@ -327,10 +333,10 @@ export class Cluster {
     return this.hosts.find((host) => host.id === id)!;
   }
 
-  #hostOf({ id, zone }: Scenario["nodes"][number]): SimulatedHost {
+  #createHost({ id, zone }: Scenario["nodes"][number]): SimulatedHost {
     const { scenario, loop, network, registry, trace, marks } = this;
     const random = this.random.fork("host", id);
-    const clock = random.fork("quartz");
+    const clockRandom = random.fork("quartz");
     const host: SimulatedHost = new SimulatedHost({
       id,
       zone,
@@ -346,126 +352,134 @@ export class Cluster {
         ...scenario.settings,
       },
       changesPerFold: scenario.changesPerFold,
-      quartz: {
-        rate: clock.between(1 - scenario.clockDrift, 1 + scenario.clockDrift),
-        wallOffsetMs: clock.between(-5_000, 5_000),
+      hardwareClock: {
+        rate: clockRandom.between(1 - scenario.clockDrift, 1 + scenario.clockDrift),
+        wallOffsetMs: clockRandom.between(-5_000, 5_000),
       },
       maxPipeDelayMs: scenario.maxPipeDelayMs,
-      observer: { event: (event) => this.#observed(id, event) },
+      observer: { event: (event) => this.#onEvent(id, event) },
       hooks: {
-        wrote: (row) => {
+        onWrite: (row) => {
           // A corrupt hint may be written back for its remaining owners.
-          const record = soundRecord(row);
+          const record = decodeValidRecord(row);
           if (record === undefined) return;
-          registry.stored(record, Buffer.from(row.mine).toString());
-          this.#piles.wrote(record);
+          registry.onStore(record, Buffer.from(row.localActor).toString());
+          this.#siblingLimit.onWrite(record);
         },
-        committing: (durationMs) => {
+        onCommitStart: (durationMs) => {
           trace.line(loop.nowMs, `${id.slice(-2)} commits for ${durationMs.toFixed(3)} ms`);
-          this.hints.committing(host, loop.nowMs);
-          this.#onCommitting(host, durationMs);
+          this.hints.onCommitStart(host, loop.nowMs);
+          this.#commitHandler(host, durationMs);
         },
-        commitFailed: () => {
+        onCommitFailed: () => {
           marks.hit("commit failed");
-          trace.line(loop.nowMs, `a commit fails at ${id.slice(-2)}`);
+          trace.line(loop.nowMs, `commit failed on ${id.slice(-2)}`);
         },
       },
     });
     host.disk.data.onSynced = (changes) => {
-      if (this.hasSeals) this.seals.dataDurable(host, changes);
-      this.#drops.dataDurable(host, changes);
-      this.hints.dataDurable(host, changes, loop.nowMs);
-      this.#comparisons.dataDurable(host, changes, loop.nowMs);
+      if (this.hasTombstoneGc) this.tombstoneGc.onDataCommit(host, changes);
+      this.#droppedRows.onDataCommit(host, changes);
+      this.hints.onDataCommit(host, changes, loop.nowMs);
+      this.#antiEntropy.onDataCommit(host, changes, loop.nowMs);
     };
     host.disk.hints.onSynced = (changes) => {
-      markMarkers(host, changes, marks);
-      if (this.hasSeals) this.seals.hintsDurable(host, changes);
-      this.hints.hintsDurable(host, changes, loop.nowMs);
+      markHintMarkers(host, changes, marks);
+      if (this.hasTombstoneGc) this.tombstoneGc.onHintsCommit(host, changes);
+      this.hints.onHintsCommit(host, changes, loop.nowMs);
     };
     return host;
   }
 
-  #sent(from: NodeId, to: NodeId, message: Uint8Array): void {
+  #onSend(from: NodeId, to: NodeId, message: Uint8Array): void {
     this.trace.line(
       this.loop.nowMs,
       `${from.slice(-2)} -> ${to.slice(-2)} kind ${message[0]}, ${message.length} bytes`,
     );
     this.trace.bytes(message);
-    if (message[0] !== KIND.reply && message[0] !== KIND.error) this.#convictions.asks(this.host(from), to);
-    this.registry.sent(message);
-    if (this.changesRing) this.#parts.sent(this.host(from), message, this.loop.nowMs);
-    if (this.hasSeals && this.seals.sent(message)) this.#lateOrders.given(from, to);
+    if (message[0] !== KIND.response && message[0] !== KIND.error)
+      this.#failureDetection.onRequest(this.host(from), to);
+    this.registry.onSend(message);
+    if (this.changesRing) this.#changeRoles.onSend(this.host(from), message, this.loop.nowMs);
+    if (this.hasTombstoneGc && this.tombstoneGc.onSend(message)) this.#purgeDelayer.onPurgeRequest(from, to);
     if (message[0] === KIND.forward) checkForwarded(this, from, message);
   }
 
   /** From now on, `by` routes around the peer and no longer waits for it. */
-  #believedDown(by: NodeId, peer: NodeId, reason: string): void {
-    this.disturbed(`believed down by ${by.slice(-2)}, ${reason}`, [peer]);
-    if (reason === "silent") this.#convictions.convicted(this.host(by), peer);
+  #onMarkedDown(by: NodeId, peer: NodeId, reason: string): void {
+    this.recordDisruption(`marked down by ${by.slice(-2)}, ${reason}`, [peer]);
+    if (reason === "timeout") this.#failureDetection.onMarkedDown(this.host(by), peer);
   }
 
-  #observed(id: NodeId, event: CoreEvent): void {
+  #onEvent(id: NodeId, event: CoreEvent): void {
     this.trace.line(this.loop.nowMs, `${id.slice(-2)} ${event.kind}`);
-    this.ends.look();
+    this.expiry.poll();
     markEvent(event, this.marks, this.scenario);
-    if (event.kind === "fallback_used" && event.standInId === id) this.marks.hit("stand-in coordinated");
-    if (event.kind === "peer_down") this.#believedDown(id, event.peerId as NodeId, event.reason);
+    if (event.kind === "fallback_used" && event.fallbackId === id)
+      this.marks.hit("fallback node coordinated");
+    if (event.kind === "peer_down") this.#onMarkedDown(id, event.peerId as NodeId, event.reason);
     // The node was evicted from the ring, so it restarts with empty databases.
-    if (event.kind === "data_abandoned") this.destroyed(this.host(id));
-    this.claims.check(this.host(id), this.rings.everLost(id));
-    if (event.kind === "recovery_started" || event.kind === "stale_data_detected") lossFound(this, id, event);
-    if (event.kind === "recovery_finished") this.losses.recovered(id);
-    if (event.kind === "anti_entropy_exchange_finished") this.#comparisons.exchanged(id, event, this.loop.nowMs);
-    if (event.kind === "ring_installed" && this.rings.hasLost(id)) this.marks.hit("ring learnt from a peer");
-    if (event.kind === "ring_installed" && this.changesRing) this.#ringWatch.installed(this.host(id));
-    const wrong =
+    if (event.kind === "data_abandoned") this.recordDataLoss(this.host(id));
+    this.claims.check(this.host(id), this.rings.hasEverLostStore(id));
+    if (event.kind === "recovery_started" || event.kind === "stale_data_detected")
+      checkDetectedLoss(this, id, event);
+    if (event.kind === "recovery_finished") this.losses.onRecovered(id);
+    if (event.kind === "anti_entropy_exchange_finished")
+      this.#antiEntropy.onExchangeFinished(id, event, this.loop.nowMs);
+    if (event.kind === "ring_installed" && this.rings.isWithoutRing(id))
+      this.marks.hit("ring learned from a peer");
+    if (event.kind === "ring_installed" && this.changesRing) this.#ringObserver.onInstalled(this.host(id));
+    const violation =
       event.kind === "ring_installed"
-        ? this.rings.installed(id, event, event.hash)
+        ? this.rings.onInstalled(id, event, event.hash)
         : event.kind === "gossip_finished"
-          ? this.#gossip.look(this.host(id), this.#ids)
+          ? this.#gossip.check(this.host(id), this.#ids)
           : undefined;
-    if (wrong !== undefined) this.violated(wrong.kind, wrong.detail);
+    if (violation !== undefined) this.reportViolation(violation.kind, violation.detail);
   }
 }
 
-function ringOf({ node }: SimulatedHost): RingNumber {
-  return node?.ring.current() ?? FORMED;
+function ringOf({ node }: SimulatedHost): RingVersion {
+  return node?.ring.current() ?? FIRST_RING_VERSION;
 }
 
-type Found = Extract<CoreEvent, { kind: "recovery_started" | "stale_data_detected" }>;
+type LossEvent = Extract<CoreEvent, { kind: "recovery_started" | "stale_data_detected" }>;
 
 /**
  * I13, first half: only a node that actually lost data may detect a loss, because otherwise every restart
  * would remove a replica from read quorums. A node with stale data restarts without the affected databases,
  * and also without its ring store if data.db is among them.
  */
-function lossFound(cluster: Cluster, id: NodeId, event: Found): void {
+function checkDetectedLoss(cluster: Cluster, id: NodeId, event: LossEvent): void {
   if (event.kind === "stale_data_detected") {
     // checkers/false-claims.ts checks whether the node was allowed to do this.
-    cluster.destroyed(cluster.host(id));
-    if (event.databases.includes("data")) cluster.rings.lost(id);
-  } else if (cluster.destroyedMs(id) !== undefined) cluster.marks.hit("loss found");
-  else if (cluster.rings.everLost(id)) cluster.marks.hit("ring found lost");
-  else if (!cluster.claims.excusesRecovery(cluster.host(id), event.reason))
-    cluster.violated("loss_made_up", `${id.slice(-2)} lost nothing and is recovering: ${event.reason}`);
+    cluster.recordDataLoss(cluster.host(id));
+    if (event.databases.includes("data")) cluster.rings.onRingStoreLost(id);
+  } else if (cluster.dataLossMs(id) !== undefined) cluster.marks.hit("data loss detected");
+  else if (cluster.rings.hasEverLostStore(id)) cluster.marks.hit("ring store loss detected");
+  else if (!cluster.claims.allowsRecovery(cluster.host(id), event.reason))
+    cluster.reportViolation(
+      "false_data_loss",
+      `${id.slice(-2)} started recovery without having lost data: ${event.reason}`,
+    );
 }
 
 /** Clogs the links that carry purge requests, so that new writes can overtake a purge. */
-class LateOrders {
+class PurgeDelayer {
   readonly #cluster: Cluster;
-  #orders = 0;
+  #purgeCount = 0;
 
   constructor(cluster: Cluster) {
     this.#cluster = cluster;
   }
 
   /** Must be called before the purge request is sent. */
-  given(from: NodeId, to: NodeId): void {
+  onPurgeRequest(from: NodeId, to: NodeId): void {
     const { scenario, network, random, loop } = this.#cluster;
-    const { maxLateSealsMs = 0 } = scenario;
-    if (maxLateSealsMs === 0 || !network.isStormy) return;
-    const heldMs = random.fork("order", ++this.#orders).between(0, maxLateSealsMs);
-    network.clog(from, to, loop.nowMs + heldMs);
+    const { maxPurgeDelayMs = 0 } = scenario;
+    if (maxPurgeDelayMs === 0 || !network.areFaultsEnabled) return;
+    const delayMs = random.fork("order", ++this.#purgeCount).between(0, maxPurgeDelayMs);
+    network.clog(from, to, loop.nowMs + delayMs);
   }
 }
 
@@ -473,7 +487,7 @@ class LateOrders {
 function checkForwarded(cluster: Cluster, from: NodeId, message: Uint8Array): void {
   const { operation, request } = decodeRequest(FORWARD, decodeEnvelope(message)).request.body;
   const write = cluster.history.write(request.requestId);
-  if (operation === "get" || write === undefined || write.asked.has(from)) return;
-  const detail = `${write.id} was handed on by ${from.slice(-2)}, which no client had asked`;
-  cluster.violated("forwarded_twice", detail);
+  if (operation === "get" || write === undefined || write.contactedNodes.has(from)) return;
+  const detail = `${write.id} was forwarded by ${from.slice(-2)}, which did not receive it from a client`;
+  cluster.reportViolation("forwarded_twice", detail);
 }

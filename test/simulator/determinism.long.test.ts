@@ -1,9 +1,9 @@
 import { expect } from "chai";
-import { DESTRUCTIVE_FAULTS, FAULT_KINDS, scenarioOf } from "./scenario.ts";
+import { DESTRUCTIVE_FAULTS, FAULT_KINDS, generateScenario } from "./scenario.ts";
 import { simulate } from "./simulation.ts";
 
 describe("simulator: determinism", () => {
-  it("gives the same trace for the same seed, another one for another seed", async () => {
+  it("produces the same trace for the same seed and different traces for different seeds", async () => {
     const hashes = new Set<string>();
     for (const seed of [2, 7, 11]) {
       const first = await simulate(seed);
@@ -15,33 +15,33 @@ describe("simulator: determinism", () => {
     expect(hashes.size).to.equal(3);
   });
 
-  it("prints the trace that it hashes, and printing changes nothing", async () => {
+  it("produces the same trace hash whether or not the trace is printed", async () => {
     const lines: string[] = [];
-    const silent = await simulate(5);
+    const untraced = await simulate(5);
     const printed = await simulate(5, (line) => lines.push(line));
-    expect(printed.traceHash).to.equal(silent.traceHash);
+    expect(printed.traceHash).to.equal(untraced.traceHash);
     expect(lines.length).to.be.greaterThan(100);
   });
 
-  it("draws each kind of fault in about half of the seeds, and none at all in some", () => {
+  it("enables each fault kind in about half of the seeds, and no faults at all in some", () => {
     const counts = new Map<string, number>();
-    let calm = 0;
+    let faultFreeSeeds = 0;
     for (let seed = 1; seed <= 400; seed++) {
-      const { faults } = scenarioOf(seed);
-      if (faults.size === 0) calm += 1;
+      const { faults } = generateScenario(seed);
+      if (faults.size === 0) faultFreeSeeds += 1;
       for (const kind of faults) counts.set(kind, (counts.get(kind) ?? 0) + 1);
     }
     // Some seeds with tombstone GC or ring changes have no destructive faults, and targeted scenarios have
     // few faults.
     for (const kind of FAULT_KINDS)
       expect(counts.get(kind), kind).to.be.within(DESTRUCTIVE_FAULTS.has(kind) ? 70 : 100, 220);
-    expect(calm).to.be.greaterThan(10);
+    expect(faultFreeSeeds).to.be.greaterThan(10);
   });
 
-  it("never lets a disk lose rows that hold the last copy of an acknowledged write", () => {
+  it("allows data loss on fewer than W nodes, so one replica of every acknowledged write survives", () => {
     for (let seed = 1; seed <= 400; seed++) {
-      const { fragile, writeQuorum } = scenarioOf(seed);
-      expect(fragile.size, `seed ${seed}`).to.be.lessThan(writeQuorum);
+      const { dataLossNodes, writeQuorum } = generateScenario(seed);
+      expect(dataLossNodes.size, `seed ${seed}`).to.be.lessThan(writeQuorum);
     }
   });
 });

@@ -9,88 +9,85 @@ import type { SimulatedHost } from "./world/simulated-host.ts";
 
 /** Derives coverage marks from node events, hint commits and crashes. */
 
-
 /** Hits the marks that correspond to a node event. */
 export function markEvent(event: CoreEvent, marks: CoverageMarks, scenario: Scenario): void {
   // TypeScript cannot infer that the handler for a kind accepts events of that kind.
-  const situations = SITUATIONS[event.kind] as ((event: CoreEvent, scenario: Scenario) => Told) | undefined;
-  const told = situations?.(event, scenario);
-  if (typeof told === "string") marks.hit(told);
-  else if (Array.isArray(told)) for (const mark of told) if (mark !== false) marks.hit(mark);
+  const handler = MARK_HANDLERS[event.kind] as
+    ((event: CoreEvent, scenario: Scenario) => MarkHits) | undefined;
+  const hits = handler?.(event, scenario);
+  if (typeof hits === "string") marks.hit(hits);
+  else if (Array.isArray(hits)) for (const mark of hits) if (mark !== false) marks.hit(mark);
 }
 
-type Told = Mark | false | readonly (Mark | false)[];
-type Situations = {
+type MarkHits = Mark | false | readonly (Mark | false)[];
+type MarkHandlers = {
   readonly [Kind in CoreEvent["kind"]]?: (
     event: Extract<CoreEvent, { kind: Kind }>,
     scenario: Scenario,
-  ) => Told;
+  ) => MarkHits;
 };
 
-const SITUATIONS: Situations = {
-  fallback_used: () => "stand-in used",
+const MARK_HANDLERS: MarkHandlers = {
+  fallback_used: () => "fallback node used",
   hedge_sent: ({ operation }) => (operation === "put" ? "hedged put" : "hedged get"),
   request_forwarded: () => "request forwarded",
-  request_failed_over: () => "silent node's request handed on",
-  write_missed: ({ outcome }) =>
-    outcome === "marked"
-      ? "owner remembered that missed a put"
-      : outcome === "failed" && "owner missed a put and was not remembered",
-  scan_record_reread: () => "listed record read again",
+  request_failed_over: () => "forwarded request failed over",
+  write_missed: ({ result }) =>
+    result === "hinted" ? "missed write hinted" : result === "failed" && "missed write not hinted",
+  scan_record_reread: () => "scanned record reread",
   read_repaired: ({ ok }) => ok && "read repaired",
-  hints_sent: ({ fates }) => [
-    fates.includes("delivered") && "hint delivered",
-    fates.includes("failed") && "hint not acknowledged",
+  hints_sent: ({ results }) => [
+    results.includes("delivered") && "hint delivered",
+    results.includes("failed") && "hint not acknowledged",
   ],
-  hints_rejected: () => "hint refused by limit",
+  hints_rejected: () => "hint rejected by limit",
   handoff_interrupted: () => "handoff interrupted",
   handoff_completed: ({ delivered }, { settings }) =>
     delivered > settings.handoffBatchRows && "handoff in several batches",
-  hint_marker_dropped: () => "marker without its record dropped",
+  hint_marker_dropped: () => "hint marker without a record dropped",
   peer_down: ({ reason }) => {
     if (reason === "disconnected") return "peer disconnected";
-    return reason === "silent"
-      ? "peer believed down for its silence"
-      : "peer believed down for leaving all unanswered";
+    return reason === "timeout" ? "peer marked down after a timeout" : "peer marked down for a one-way link";
   },
-  peer_up: ({ before }) => [
-    (before === "silent" || before === "deaf") && "convicted peer acquitted",
-    before === "late" && "slow peer is prompt again",
+  peer_up: ({ previousReason: before }) => [
+    (before === "timeout" || before === "one_way_link") && "peer marked up after a timeout",
+    before === "high_latency" && "slow peer recovered",
   ],
-  peer_slow: () => "peer believed slow",
-  node_stalled: () => "node noticed its own stall",
-  gossip_finished: ({ outcome }) => outcome === "exchanged" && "gossip exchanged",
-  stale_data_detected: () => "obsolete copies found",
-  gc_clock_conflict: () => "GC clocks in conflict",
-  recovery_finished: () => "loss recovered from",
-  row_corrupt: () => "rotten row found",
-  rows_expired: () => "expired rows removed",
+  peer_slow: () => "peer marked slow",
+  node_stalled: () => "node detected its own stall",
+  gossip_finished: ({ result }) => result === "ok" && "gossip exchanged",
+  stale_data_detected: () => "stale data detected",
+  gc_clock_conflict: () => "GC epoch conflict",
+  recovery_finished: () => "data loss recovery finished",
+  row_corrupt: () => "corrupt row detected",
+  rows_expired: () => "expired rows purged",
   batch_committed: ({ writes }) => writes > 1 && "two writes in one commit",
-  anti_entropy_exchange_finished: ({ outcome, recordsPulled, recordsPushed }) => [
+  anti_entropy_exchange_finished: ({ result, recordsPulled, recordsPushed }) => [
     recordsPulled > 0 && "anti-entropy pulled a record",
     recordsPushed > 0 && "anti-entropy pushed a record",
-    outcome === "equal" && "anti-entropy found all equal",
-    outcome === "failed" && "anti-entropy failed",
-    outcome === "postponed" && "anti-entropy postponed",
+    result === "in_sync" && "anti-entropy found replicas in sync",
+    result === "failed" && "anti-entropy failed",
+    result === "deferred" && "anti-entropy deferred",
   ],
   scrub_batch_finished: ({ corrupt, leavesRebuilt }) => [
-    corrupt > 0 && "scrub found a rotten row",
+    corrupt > 0 && "scrub found a corrupt row",
     leavesRebuilt > 0 && "scrub rebuilt a leaf",
   ],
-  hints_database_lost: () => "loss of hints found",
-  tree_roots_rebuilt: () => "wrong root found by an exchange",
-  corrupt_rows_repaired: () => "rotten row fetched from a co-owner",
-  corrupt_rows_repair_failed: () => "rotten row that a co-owner could not give",
-  corrupt_row_lost: () => "rotten row lost for good",
+  hints_database_lost: () => "hint loss detected",
+  tree_roots_rebuilt: () => "corrupt Merkle root detected by anti-entropy",
+  corrupt_rows_repaired: () => "corrupt row repaired from a peer replica",
+  corrupt_rows_repair_failed: () => "corrupt row repair failed",
+  corrupt_row_lost: () => "corrupt row permanently lost",
   scrub_failed: () => "scrub read failed",
-  hint_lost: () => "rotten hint struck off",
-  tombstone_gc_round_finished: ({ outcome, sealed }) => [
-    outcome === "sealed" && sealed > 0 && "tombstones sealed",
-    outcome !== "sealed" && "seal round given up",
+  hint_lost: () => "corrupt hint dropped",
+  tombstone_gc_round_finished: ({ result, collected }) => [
+    result === "completed" && collected > 0 && "tombstones purged",
+    result !== "completed" && "GC round aborted",
   ],
-  stale_epoch_rejected: () => "plan refused by the fence",
-  stale_ring_retried: () => "request planned anew",
-  misplaced_handoff_completed: ({ rowsDropped }) => rowsDropped > 0 && "misplaced copies handed over and removed",
+  stale_epoch_rejected: () => "stale epoch rejected by the fence",
+  stale_ring_retried: () => "request retried with a newer ring",
+  misplaced_handoff_completed: ({ rowsDropped }) =>
+    rowsDropped > 0 && "misplaced data handed off and deleted",
   peer_call_timed_out: () => "peer call timed out",
 };
 
@@ -98,11 +95,11 @@ const SITUATIONS: Situations = {
  * Hits the marks for hint markers that a hints.db commit stores or deletes. Must be called before the changes
  * are applied to the file.
  */
-export function markMarkers({ disk }: SimulatedHost, changes: Changes, marks: CoverageMarks): void {
-  for (const [place, row] of changes) {
-    const before = disk.hints.rows.get(place);
-    if (row !== undefined && isMarker(row)) marks.hit("marker stored");
-    if (row === undefined && before !== undefined && isMarker(before)) marks.hit("marker removed");
+export function markHintMarkers({ disk }: SimulatedHost, changes: Changes, marks: CoverageMarks): void {
+  for (const [rowKey, row] of changes) {
+    const before = disk.hints.rows.get(rowKey);
+    if (row !== undefined && isMarker(row)) marks.hit("hint marker stored");
+    if (row === undefined && before !== undefined && isMarker(before)) marks.hit("hint marker deleted");
   }
 }
 
@@ -110,16 +107,16 @@ export function markMarkers({ disk }: SimulatedHost, changes: Changes, marks: Co
  * Tracks each node's role in a membership change, so that the marks show whether every role has been killed
  * in every phase.
  */
-export class ChangeDeps {
+export class ChangeRoleTracker {
   /** When each proposer last requested votes. */
   readonly #proposedMs = new Map<NodeId, number>();
 
-  sent({ id }: SimulatedHost, message: Uint8Array, nowMs: number): void {
+  onSend({ id }: SimulatedHost, message: Uint8Array, nowMs: number): void {
     if (message[0] === KIND["ring.vote"]) this.#proposedMs.set(id, nowMs);
   }
 
   /** Returns the marks to hit if this running node is killed now. */
-  of({ id, node }: SimulatedHost, nowMs: number): readonly Mark[] {
+  crashMarks({ id, node }: SimulatedHost, nowMs: number): readonly Mark[] {
     const ring = node?.ring.current();
     if (ring === undefined) return [];
     const phase = ring.change?.phase ?? "settled";
@@ -135,15 +132,15 @@ export class ChangeDeps {
 const BALLOT_MS = 200;
 
 const PROPOSER_KILLED = {
-  settled: "proposer of a begin killed",
-  transfer: "proposer of a flip or cancel killed",
-  flipped: "proposer of an end killed",
+  settled: "proposer killed while starting a change",
+  transfer: "proposer killed during cutover or cancellation",
+  cutover: "proposer killed while completing a change",
 } as const;
 const JOINING_KILLED = {
   transfer: "joining node killed in transfer",
-  flipped: "joining node killed after the flip",
+  cutover: "joining node killed after cutover",
 } as const;
 const SOURCE_KILLED = {
   transfer: "source killed in transfer",
-  flipped: "source killed after the flip",
+  cutover: "source killed after cutover",
 } as const;

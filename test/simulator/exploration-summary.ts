@@ -4,7 +4,6 @@ import { type Exploration, missingMarks } from "./exploration.ts";
 
 /** Summarizes an exploration, decides whether it passed, and stores the summary in exploration.json. */
 
-
 /** An exploration of this many seeds must hit every mark that is not rare. */
 export const SEEDS_FOR_MARKS = 1_000;
 /**
@@ -32,11 +31,11 @@ export interface ExplorationSummary {
   readonly marksNeverHit: readonly Mark[];
 }
 
-export function summaryOf(
+export function summarize(
   result: Exploration,
-  asked: { readonly from: number; readonly count: number; readonly at: string; readonly commit: string },
+  run: { readonly from: number; readonly count: number; readonly at: string; readonly commit: string },
 ): ExplorationSummary {
-  const { from, count, at, commit } = asked;
+  const { from, count, at, commit } = run;
   return {
     at,
     commit,
@@ -51,22 +50,22 @@ export function summaryOf(
   };
 }
 
-export function isCutShort({ firstSeed, lastSeed, seeds }: ExplorationSummary): boolean {
+export function wasInterrupted({ firstSeed, lastSeed, seeds }: ExplorationSummary): boolean {
   return seeds < lastSeed - firstSeed + 1;
 }
 
 /** Returns one line for each reason why the exploration failed, or an empty list if it passed. */
-export function shortcomings(summary: ExplorationSummary): string[] {
+export function listFailures(summary: ExplorationSummary): string[] {
   const { seeds, violated, marksNeverHit, firstSeed, lastSeed } = summary;
   const lines: string[] = [];
-  if (violated.length > 0) lines.push(`${violated.length} of ${seeds} seeds violated`);
-  if (isCutShort(summary)) lines.push(`cut short: ${seeds} of ${lastSeed - firstSeed + 1} seeds were run`);
-  const due = marksNeverHit.filter(
+  if (violated.length > 0) lines.push(`${violated.length} of ${seeds} seeds failed`);
+  if (wasInterrupted(summary)) lines.push(`interrupted: ${seeds} of ${lastSeed - firstSeed + 1} seeds ran`);
+  const missedMarks = marksNeverHit.filter(
     (mark) => seeds >= (isRare(mark) ? SEEDS_FOR_RARE_MARKS : SEEDS_FOR_MARKS),
   );
-  if (due.length > 0) {
+  if (missedMarks.length > 0) {
     lines.push(
-      `never in ${due.length} of the situations that so many seeds must be in (coverage-marks.ts): ${due.join(", ")}`,
+      `missed ${missedMarks.length} of the required coverage marks (coverage-marks.ts): ${missedMarks.join(", ")}`,
     );
   }
   return lines;
@@ -79,10 +78,11 @@ function isRare(mark: Mark): boolean {
 /** Formats the summary as one line. */
 export function summaryLine(summary: ExplorationSummary): string {
   const { seeds, firstSeed, lastSeed, commit, operations, acknowledgedWrites, events } = summary;
-  const never = summary.marksNeverHit.length === 0 ? "none" : summary.marksNeverHit.join(", ");
+  const missedMarks = summary.marksNeverHit.length === 0 ? "none" : summary.marksNeverHit.join(", ");
   return (
-    `${seeds} seeds (${firstSeed} to ${lastSeed}) on ${commit}: ${operations} operations, ${acknowledgedWrites} ` +
-    `acknowledged writes, ${events} events; violated: ${summary.violated.length}; marks never hit: ${never}`
+    `${seeds} seeds (${firstSeed} to ${lastSeed}) on ${commit}: ${operations} operations, ` +
+    `${acknowledgedWrites} acknowledged writes, ${events} events; failed seeds: ` +
+    `${summary.violated.length}; marks never hit: ${missedMarks}`
   );
 }
 

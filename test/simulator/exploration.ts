@@ -4,7 +4,6 @@ import type { Violation } from "./violation.ts";
 
 /** Runs a range of seeds in this process and aggregates the results. */
 
-
 /** The aggregate result of many seeds. It is plain data so that a child process can send it to its parent. */
 export interface Exploration {
   seeds: number;
@@ -27,7 +26,7 @@ export interface ExplorationRange {
   /** Stops the exploration after the current seed. The result covers the seeds that ran until then. */
   readonly signal?: AbortSignal | undefined;
   /** Called after each seed. */
-  readonly progress: (so: Exploration) => void;
+  readonly progress: (totals: Exploration) => void;
 }
 
 export interface ExplorationProgress {
@@ -57,47 +56,48 @@ export async function explore({
   signal,
   progress,
 }: ExplorationRange): Promise<Exploration> {
-  const sum = emptyExploration();
+  const totals = emptyExploration();
   for (let seed = from; seed < from + count; seed++) {
     const report = await simulate(seed);
-    sum.seeds += 1;
-    sum.operations += report.operations;
-    sum.acknowledged += report.acknowledged;
-    sum.events += report.events;
-    sum.virtualMs += report.virtualMs;
-    sum.reads += report.reads;
-    sum.staleReads += report.staleReads;
-    if (report.convergedMs !== undefined) sum.convergedMs.push(Math.round(report.convergedMs));
-    addMarks(sum.marks, report.marks.counts());
-    if (report.violations.length > 0) sum.failed.push({ seed, violations: report.violations });
-    progress(sum);
-    if (stopAtFirst && sum.failed.length > 0) break;
+    totals.seeds += 1;
+    totals.operations += report.operations;
+    totals.acknowledged += report.acknowledged;
+    totals.events += report.events;
+    totals.virtualMs += report.virtualMs;
+    totals.reads += report.reads;
+    totals.staleReads += report.staleReads;
+    if (report.convergedMs !== undefined) totals.convergedMs.push(Math.round(report.convergedMs));
+    addMarks(totals.marks, report.marks.counts());
+    if (report.violations.length > 0) totals.failed.push({ seed, violations: report.violations });
+    progress(totals);
+    if (stopAtFirst && totals.failed.length > 0) break;
     if (signal === undefined) continue;
     // A seed runs almost entirely in microtasks, so yield to the event loop to let signal handlers run.
     await new Promise((resolve) => setImmediate(resolve));
     if (signal.aborted) break;
   }
-  return sum;
+  return totals;
 }
 
-export function addExploration(sum: Exploration, part: Exploration): void {
-  sum.seeds += part.seeds;
-  sum.operations += part.operations;
-  sum.acknowledged += part.acknowledged;
-  sum.events += part.events;
-  sum.virtualMs += part.virtualMs;
-  sum.reads += part.reads;
-  sum.staleReads += part.staleReads;
-  sum.convergedMs.push(...part.convergedMs);
-  sum.failed.push(...part.failed);
-  addMarks(sum.marks, part.marks);
+export function addExploration(totals: Exploration, part: Exploration): void {
+  totals.seeds += part.seeds;
+  totals.operations += part.operations;
+  totals.acknowledged += part.acknowledged;
+  totals.events += part.events;
+  totals.virtualMs += part.virtualMs;
+  totals.reads += part.reads;
+  totals.staleReads += part.staleReads;
+  totals.convergedMs.push(...part.convergedMs);
+  totals.failed.push(...part.failed);
+  addMarks(totals.marks, part.marks);
 }
 
-function addMarks(sum: Partial<Record<Mark, number>>, part: Partial<Record<Mark, number>>): void {
-  for (const [mark, count] of Object.entries(part) as [Mark, number][]) sum[mark] = (sum[mark] ?? 0) + count;
+function addMarks(totals: Partial<Record<Mark, number>>, part: Partial<Record<Mark, number>>): void {
+  for (const [mark, count] of Object.entries(part) as [Mark, number][])
+    totals[mark] = (totals[mark] ?? 0) + count;
 }
 
 /** Returns the required marks that the exploration never hit. */
-export function missingMarks({ marks }: Exploration, wanted: readonly Mark[]): Mark[] {
-  return wanted.filter((mark) => (marks[mark] ?? 0) === 0);
+export function missingMarks({ marks }: Exploration, required: readonly Mark[]): Mark[] {
+  return required.filter((mark) => (marks[mark] ?? 0) === 0);
 }

@@ -5,17 +5,17 @@ import { exploreInChildren } from "./child-exploration.ts";
 import { type Exploration, type ExplorationProgress, explore } from "./exploration.ts";
 import {
   type ExplorationSummary,
-  isCutShort,
+  wasInterrupted,
   SEEDS_FOR_MARKS,
-  shortcomings,
+  listFailures,
   summaryLine,
-  summaryOf,
+  summarize,
   writeSummary,
 } from "./exploration-summary.ts";
-import { huntMutants } from "./mutants/hunt.ts";
+import { runMutants } from "./mutants/runner.ts";
 import { ROOT } from "./mutants/mutated-build.ts";
 import { shrinkMutant } from "./mutants/shrink-mutant.ts";
-import { describe, scenarioOf } from "./scenario.ts";
+import { describe, generateScenario } from "./scenario.ts";
 import { describeRegression, readRegression, writeRegression } from "./regression.ts";
 import type { Schedule } from "./schedule.ts";
 import { shrink } from "./shrink.ts";
@@ -23,36 +23,36 @@ import { simulate } from "./simulation.ts";
 
 /** The simulator's command line: replays, explores and shrinks seeds, and runs the mutants. */
 
+const HELP = `DynamoKV's deterministic simulator: runs the core with simulated time, network, disks and threads.
 
-const HELP = `DynamoKV's simulator: the core on virtual time, networks, disks and threads.
+  npm run sim -- --seed N             replay one seed and print its trace and violations
+  npm run sim -- --seeds COUNT        explore seeds; exit with 1 if a seed fails, the run is interrupted,
+                                      or a run of ${SEEDS_FOR_MARKS} seeds or more misses a required coverage mark
+      [--from N] [--jobs J]             first seed (1), number of processes (1)
+      [--write]                         save the summary in test/simulator/exploration.json
+  npm run sim -- --mutants            apply each mutant to a copy of the sources; all must be detected
+      [--seeds COUNT] [--only A,B]      maximum seeds per mutant (1000), only these mutants
+      [--jobs J]                        number of mutants to run in parallel (1)
+      [--write]                         save the results in test/simulator/mutants/detections.json
+  npm run sim -- --shrink N           minimize the failing seed N
+      [--out FILE] [--only NAME]        save it as a regression, apply this mutant first
+  npm run sim -- --replay FILE        replay a regression
+  --quiet                             with --seed: do not print the trace
+  --json                              print the result as one line of JSON
 
-  npm run sim -- --seed N             replay one seed and print its trace and verdict
-  npm run sim -- --seeds COUNT        explore seeds; exits with 1 where one is violated, where it was cut short, and where
-                                      ${SEEDS_FOR_MARKS} seeds or more were never in one of the situations they must be in
-      [--from N] [--jobs J]             the first seed (1), processes (1)
-      [--write]                         keep the summary in test/simulator/exploration.json
-  npm run sim -- --mutants            plant each known bug in a copy of the sources: all must be caught
-      [--seeds COUNT] [--only A,B]      seeds to try on each (1000), these bugs only
-      [--jobs J] [--write]              bugs at once (1); put it into test/simulator/mutants/detections.json
-  npm run sim -- --shrink N           make the failing seed N small
-      [--out FILE] [--only NAME]        keep it as a regression; with this bug planted
-  npm run sim -- --replay FILE        run a regression
-  --quiet                             with --seed: no trace
-  --json                              the result as one line of JSON
-
-An exploration or hunt that gets SIGINT or SIGTERM ends after the seeds under way and tells what it has seen.
+On SIGINT or SIGTERM, --seeds and --mutants finish the running seeds and report the results so far.
 `;
 
 /** The maximum number of failed seeds that are listed individually. */
-const MAX_SHOWN = 20;
+const MAX_LISTED_FAILURES = 20;
 const MAX_SHRINK_RUNS = 1_500;
 const EXPLORATION = join(ROOT, "test/simulator/exploration.json");
 /** The interval between progress lines. On a terminal, each line overwrites the previous one. */
 const [TERMINAL_PROGRESS_MS, LOG_PROGRESS_MS] = [250, 15_000];
 /** A child process reports its progress to the parent after this many seeds. */
 const SEEDS_PER_MESSAGE = 10;
-let failuresShown = 0;
-let progressShownMs = 0;
+let printedFailures = 0;
+let lastProgressMs = 0;
 
 const { values } = parseArgs({
   options: {
@@ -78,27 +78,27 @@ process.exitCode = await main();
 
 async function main(): Promise<number> {
   if (values.mutants === true)
-    return huntMutants({
-      seeds: count("seeds", 1_000),
+    return runMutants({
+      seeds: integerOption("seeds", 1_000),
       only: values.only?.split(","),
-      jobs: Math.max(1, count("jobs", 1)),
+      jobs: Math.max(1, integerOption("jobs", 1)),
       write: values.write === true,
       signal: stopSignal(),
     });
-  if (values.shrink !== undefined) return shrinkSeed(count("shrink", 1));
+  if (values.shrink !== undefined) return shrinkSeed(integerOption("shrink", 1));
   if (values.replay !== undefined) return replay(readRegression(values.replay).schedule);
-  if (values.seed !== undefined) return replay(count("seed", 1));
-  if (values.seeds !== undefined) return run();
+  if (values.seed !== undefined) return replay(integerOption("seed", 1));
+  if (values.seeds !== undefined) return runExploration();
   process.stdout.write(HELP);
   return values.help === true ? 0 : 2;
 }
 
 async function shrinkSeed(seed: number): Promise<number> {
   if (values.only !== undefined) return shrinkMutant(values.only, seed, values.out);
-  const progress = (parts: number, runs: number): void =>
-    void process.stderr.write(`${parts} operations and faults left after ${runs} runs\n`);
+  const progress = (steps: number, runs: number): void =>
+    void process.stderr.write(`${steps} operations and faults remain after ${runs} runs\n`);
   const shrunk = await shrink(seed, { maxRuns: MAX_SHRINK_RUNS, progress });
-  if (shrunk === undefined) process.stderr.write(`seed ${seed} breaks no promise\n`);
+  if (shrunk === undefined) process.stderr.write(`cannot shrink seed ${seed}: it has no violation\n`);
   else {
     const regression = { seed, mutant: undefined, ...shrunk };
     process.stdout.write(`${describeRegression(regression)}\n`);
@@ -107,11 +107,11 @@ async function shrinkSeed(seed: number): Promise<number> {
   return shrunk === undefined ? 1 : 0;
 }
 
-async function replay(what: number | Schedule): Promise<number> {
+async function replay(source: number | Schedule): Promise<number> {
   const print = (line: string): void => void process.stdout.write(`${line}\n`);
-  const name = typeof what === "number" ? `seed ${what}` : "schedule";
-  print(`${name}: ${describe(typeof what === "number" ? scenarioOf(what) : what.scenario)}`);
-  const report = await simulate(what, values.quiet === true ? undefined : print);
+  const name = typeof source === "number" ? `seed ${source}` : "schedule";
+  print(`${name}: ${describe(typeof source === "number" ? generateScenario(source) : source.scenario)}`);
+  const report = await simulate(source, values.quiet === true ? undefined : print);
   print(`trace ${report.traceHash}, ${report.events} events, ${report.operations} operations`);
   for (const { kind, atMs, detail } of report.violations)
     print(`VIOLATED at ${atMs.toFixed(3)} ms ${kind}: ${detail}`);
@@ -129,88 +129,97 @@ function stopSignal(): AbortSignal {
   return stop.signal;
 }
 
-async function run(): Promise<number> {
+async function runExploration(): Promise<number> {
   const startedMs = performance.now();
   const commit = treeCommit(ROOT);
   const range = {
-    from: count("from", 1),
-    count: count("seeds", 100),
+    from: integerOption("from", 1),
+    count: integerOption("seeds", 100),
     stopAtFirst: values["stop-at-first"] === true,
     signal: stopSignal(),
   };
   if (values.write === true && range.count < SEEDS_FOR_MARKS) {
-    process.stderr.write(`--write keeps explorations of ${SEEDS_FOR_MARKS} seeds or more\n`);
+    process.stderr.write(`--write requires --seeds ${SEEDS_FOR_MARKS} or more\n`);
     return 2;
   }
-  const jobs = count("jobs", 1);
-  const show = (so: ExplorationProgress): void =>
-    showProgress(so, range.count, performance.now() - startedMs);
-  const progress = (so: Exploration): void => {
+  const jobs = integerOption("jobs", 1);
+  const reportProgress = (snapshot: ExplorationProgress): void =>
+    printProgress(snapshot, range.count, performance.now() - startedMs);
+  const progress = (snapshot: Exploration): void => {
     // Child processes print their own failed seeds as soon as they find them.
-    showFailures(so);
-    show({ seeds: so.seeds, violated: so.failed.length });
+    printFailures(snapshot);
+    reportProgress({ seeds: snapshot.seeds, violated: snapshot.failed.length });
   };
-  const result = await (jobs > 1 ? exploreInChildren(range, jobs, show) : explore({ ...range, progress }));
-  const summary = summaryOf(result, { ...range, at: new Date().toISOString(), commit });
+  const result = await (jobs > 1
+    ? exploreInChildren(range, jobs, reportProgress)
+    : explore({ ...range, progress }));
+  const summary = summarize(result, { ...range, at: new Date().toISOString(), commit });
   if (values.json === true) process.stdout.write(`${JSON.stringify(result)}\n`);
-  else tell(result, summary, performance.now() - startedMs);
-  if (values.write === true) keep(summary);
-  return shortcomings(summary).length === 0 ? 0 : 1;
+  else printReport(result, summary, performance.now() - startedMs);
+  if (values.write === true) saveSummary(summary);
+  return listFailures(summary).length === 0 ? 0 : 1;
 }
 
 /** An interrupted exploration is not saved, because the stored summary may cover more seeds. */
-function keep(summary: ExplorationSummary): void {
-  if (isCutShort(summary)) process.stderr.write(`cut short: ${EXPLORATION} is left as it is\n`);
+function saveSummary(summary: ExplorationSummary): void {
+  if (wasInterrupted(summary)) process.stderr.write(`interrupted: ${EXPLORATION} was not updated\n`);
   else writeSummary(EXPLORATION, summary);
 }
 
 /** Prints failed seeds immediately, because a long exploration may be interrupted. */
-function showFailures({ failed }: Exploration): void {
-  for (const { seed, violations } of failed.slice(failuresShown))
+function printFailures({ failed }: Exploration): void {
+  for (const { seed, violations } of failed.slice(printedFailures))
     process.stderr.write(`seed ${seed} ${violations[0]!.kind}: ${violations[0]!.detail}\n`);
-  failuresShown = failed.length;
+  printedFailures = failed.length;
 }
 
-function showProgress({ seeds, violated }: ExplorationProgress, asked: number, elapsedMs: number): void {
+function printProgress(
+  { seeds, violated }: ExplorationProgress,
+  totalSeeds: number,
+  elapsedMs: number,
+): void {
   // Only a child process has a parent to report to.
   if (process.connected && seeds % SEEDS_PER_MESSAGE === 0) process.send?.({ seeds, violated });
   const everyMs = process.stderr.isTTY ? TERMINAL_PROGRESS_MS : LOG_PROGRESS_MS;
-  if (values.json === true || elapsedMs - progressShownMs < everyMs) return;
-  progressShownMs = elapsedMs;
-  const line = `${seeds} of ${asked} seeds, ${(seeds / (elapsedMs / 1_000)).toFixed(1)}/s, ${violated} violated`;
+  if (values.json === true || elapsedMs - lastProgressMs < everyMs) return;
+  lastProgressMs = elapsedMs;
+  const line = `${seeds} of ${totalSeeds} seeds, ${(seeds / (elapsedMs / 1_000)).toFixed(1)}/s, ${violated} failed`;
   process.stderr.write(process.stderr.isTTY ? `\r${line} ` : `${line}\n`);
 }
 
-function tell(result: Exploration, summary: ExplorationSummary, elapsedMs: number): void {
+function printReport(result: Exploration, summary: ExplorationSummary, elapsedMs: number): void {
   const print = (line: string): void => void process.stdout.write(`${line}\n`);
   const { virtualMs, failed, marks } = result;
   print(`\n${(elapsedMs / 1_000).toFixed(0)} s, ${(virtualMs / 3_600_000).toFixed(1)} virtual hours`);
   for (const [mark, hits] of Object.entries(marks).sort(([a], [b]) => (a < b ? -1 : 1)))
     print(`  sometimes ${mark}: ${hits}`);
   for (const mark of summary.marksNeverHit) print(`  NEVER ${mark}`);
-  print(`stale reads: ${result.staleReads} of ${result.reads}; ${convergence(result.convergedMs)}`);
-  for (const { seed, violations } of failed.slice(0, MAX_SHOWN)) {
+  print(`stale reads: ${result.staleReads} of ${result.reads}; ${formatConvergence(result.convergedMs)}`);
+  for (const { seed, violations } of failed.slice(0, MAX_LISTED_FAILURES)) {
     const first = violations[0]!;
     print(`seed ${seed} VIOLATED ${first.kind}: ${first.detail}`);
     print(`  replay: npm run sim -- --seed ${seed}`);
   }
   print(summaryLine(summary));
-  const trouble = shortcomings(summary);
-  print(trouble.length === 0 ? "no violation" : trouble.join("\n"));
+  const failures = listFailures(summary);
+  print(failures.length === 0 ? "no violation" : failures.join("\n"));
 }
 
-function convergence(timesMs: readonly number[]): string {
+function formatConvergence(timesMs: readonly number[]): string {
   const sorted = [...timesMs].sort((a, b) => a - b);
-  const at = (share: number): number =>
-    sorted[Math.min(sorted.length - 1, Math.floor(share * sorted.length))] ?? 0;
-  return `converged after the last fault in ${at(0.5)} ms (median), ${at(0.99)} ms (99 %), ${at(1)} ms (longest)`;
+  const percentile = (fraction: number): number =>
+    sorted[Math.min(sorted.length - 1, Math.floor(fraction * sorted.length))] ?? 0;
+  return (
+    `time to converge after the last fault: ${percentile(0.5)} ms (median), ${percentile(0.99)} ms (p99), ${percentile(1)} ms ` +
+    "(maximum)"
+  );
 }
 
-function count(name: "seed" | "seeds" | "from" | "jobs" | "shrink", otherwise: number): number {
+function integerOption(name: "seed" | "seeds" | "from" | "jobs" | "shrink", defaultValue: number): number {
   const text = values[name];
-  if (text === undefined) return otherwise;
+  if (text === undefined) return defaultValue;
   const value = Number(text);
   if (Number.isInteger(value) && value >= 0) return value;
-  process.stderr.write(`--${name} must be a whole number, not ${JSON.stringify(text)}\n`);
+  process.stderr.write(`--${name} must be a non-negative integer, not ${JSON.stringify(text)}\n`);
   return process.exit(2);
 }

@@ -36,9 +36,10 @@ export function describeRegression({ violation, seed, schedule }: Regression): s
     ...operations.map(({ atMs, client, n, kind, key }) => ({ atMs, text: `c${client}.${n} ${kind} ${key}` })),
     ...faults.timed.map(({ atMs, fault }) => ({ atMs, text: JSON.stringify(fault) })),
   ].sort((a, b) => a.atMs - b.atMs);
-  const crashes = faults.commits.map((crash) => `  in a commit: ${JSON.stringify(crash)}`);
+  const crashes = faults.commits.map((crash) => `  during a commit: ${JSON.stringify(crash)}`);
   return [
-    `${violation}, of seed ${seed}: ${operations.length} operations, ${faults.timed.length + crashes.length} faults`,
+    `${violation}, from seed ${seed}: ${operations.length} operations, ` +
+      `${faults.timed.length + crashes.length} faults`,
     ...lines.map(({ atMs, text }) => `${atMs.toFixed(3).padStart(12)} ${text}`),
     ...crashes,
   ].join("\n");

@@ -2,7 +2,7 @@ import { type NodeId, parseNodeId } from "../../node/core/node-id.ts";
 import type { NodeSettings } from "../../node/core/settings.ts";
 import { LWW_PREFIX } from "./workload/bucket.ts";
 import { SeededRandom } from "./world/seeded-random.ts";
-import type { NetworkWeather } from "./world/simulated-network.ts";
+import type { NetworkConditions } from "./world/simulated-network.ts";
 
 /**
  * Generates a scenario from a seed: the cluster, the network conditions, the clients and the enabled fault
@@ -44,7 +44,7 @@ export const FAULT_KINDS = [
  * - corrupt_metadata: a node restarts with a corrupt identity row or corrupt acknowledgements.
  */
 export type FaultKind =
-  (typeof FAULT_KINDS)[number] | "ring_change" | "lost_majority" | "old_copy" | "corrupt_metadata";
+  (typeof FAULT_KINDS)[number] | "ring_change" | "lost_majority" | "pre_gc_restore" | "corrupt_metadata";
 
 /**
  * Faults that permanently destroy durable data. They target only `Scenario.dataLossNodes`, so that a copy of
@@ -55,14 +55,14 @@ export const DESTRUCTIVE_FAULTS: ReadonlySet<FaultKind> = new Set([
   "lost_row",
   "lost_database",
   "old_snapshot",
-  "old_copy",
+  "pre_gc_restore",
   "ring_state_lost",
 ]);
 
 /**
  * Faults that neither lose data nor kill a process, so no node loses track of which owners missed a write.
  */
-export const HARMLESS_FAULTS: ReadonlySet<FaultKind> = new Set([
+export const LOSSLESS_FAULTS: ReadonlySet<FaultKind> = new Set([
   "netsplit",
   "one_way_netsplit",
   "isolation",
@@ -76,7 +76,7 @@ export const HARMLESS_FAULTS: ReadonlySet<FaultKind> = new Set([
  * Faults that make a replica lose data, or that cut it off from the peers that could detect and repair the
  * loss.
  */
-const FORGETFUL_FAULTS: ReadonlySet<FaultKind> = new Set([
+const RECOVERY_FAULTS: ReadonlySet<FaultKind> = new Set([
   "lost_database",
   "old_snapshot",
   "isolation",
@@ -107,9 +107,9 @@ export interface Scenario {
   readonly seed: number;
   readonly nodes: readonly { readonly id: NodeId; readonly zone: string }[];
   /** Nodes that are not in the initial ring and may join it. If undefined, the ring never changes. */
-  readonly spares?: readonly NodeId[];
+  readonly unjoinedNodes?: readonly NodeId[];
   /** If set, a member crashes during bootstrap. */
-  readonly fallWhileForming?: FallWhileForming;
+  readonly bootstrapCrash?: BootstrapCrash;
   readonly replicas: number;
   readonly partitions: number;
   readonly readQuorum: number;
@@ -123,7 +123,7 @@ export interface Scenario {
    * How long all clients are idle halfway through the run, so that GC rounds can succeed. Set only if
    * tombstone GC is enabled.
    */
-  readonly restMs?: number;
+  readonly idleMs?: number;
   /** Last-write-wins keys that additional clients write concurrently (workload/lww-clients.ts). */
   readonly lwwKeys?: readonly string[];
   /** Last-write-wins keys that are written around a long outage at the end of the run (phases/long-outage.ts). */
@@ -133,22 +133,22 @@ export interface Scenario {
   /** If set, some values have a TTL, and clients renew them. */
   readonly expiry?: ExpiryScenario;
   /** If set, the maximum delay of purge requests and of later messages on the same link. */
-  readonly maxLateSealsMs?: number;
+  readonly maxPurgeDelayMs?: number;
   /**
    * If set, the time at which a node is killed for longer than a GC round. No other fault is injected then.
    */
-  readonly absentFromMs?: number;
+  readonly longDowntimeAtMs?: number;
   /**
    * If set, the time at which a disk snapshot is taken, to be restored after a GC round. No other fault is
    * injected then.
    */
-  readonly copiedFromMs?: number;
+  readonly snapshotAtMs?: number;
   /** The maximum padding of a value, in bytes. */
   readonly maxPadding: number;
   /** The probabilities that a client omits its context, and that it sends a stale one. */
   readonly dropsContext: number;
   readonly replaysContext: number;
-  readonly weather: NetworkWeather;
+  readonly networkConditions: NetworkConditions;
   readonly maxPipeDelayMs: number;
   readonly settings: ScenarioSettings;
   /** The number of leaf changes that the Merkle tree accumulates before folding them into a block. */
@@ -162,17 +162,17 @@ export interface Scenario {
    * The fault budget: the nodes whose disks may lose or corrupt rows. An acknowledged write is on W nodes, so
    * one replica survives if there are at most W-1 of these. With W=1, no disk may lose anything.
    */
-  readonly fragile: ReadonlySet<NodeId>;
+  readonly dataLossNodes: ReadonlySet<NodeId>;
 }
 
 export interface ExpiryScenario {
   /** The maximum TTL of a value, excluding renewals. */
   readonly maxTtlMs: number;
   /** How long all clients are idle halfway through the run, so that nodes purge expired records. */
-  readonly restMs: number;
+  readonly idleMs: number;
 }
 
-export interface FallWhileForming {
+export interface BootstrapCrash {
   readonly node: NodeId;
   /** Relative to the first bootstrap request. */
   readonly afterMs: number;
@@ -181,67 +181,84 @@ export interface FallWhileForming {
   readonly losesRing: boolean;
 }
 
-export function scenarioOf(seed: number): Scenario {
-  const random = SeededRandom.ofSeed(seed).fork("scenario");
-  const drawn = clusterOf(random.fork("cluster"));
-  const seals = sealsOf(random.fork("seals"));
-  // With N=1, a change could leave a single node, which purges without sending messages (checkers/seals.ts).
-  const some = drawn.replicas === 1 ? [] : sparesOf(random.fork("spares"), drawn.nodes);
-  const changes = some.length === 0 ? undefined : changesOf(random.fork("changes"), seals !== undefined);
-  const expiry = seals === undefined ? expiryOf(random.fork("expiry")) : undefined;
-  const focus =
-    some.length > 0
-      ? patienceOf(random.fork("patience"))
-      : seals && (forgettingOf(random.fork("forgetting")) ?? restoringOf(random.fork("restoring")));
-  const spares = focus?.spares ?? some;
-  const cluster = { ...drawn, ...focus?.cluster };
+export function generateScenario(seed: number): Scenario {
+  const random = SeededRandom.fromSeed(seed).fork("scenario");
+  const baseCluster = generateCluster(random.fork("cluster"));
+  const tombstoneGc = generateTombstoneGc(random.fork("seals"));
+  // With N=1, a change could leave a single node, which purges without sending messages (checkers/tombstone-gc.ts).
+  const extraNodes =
+    baseCluster.replicas === 1 ? [] : generateUnjoinedNodes(random.fork("spares"), baseCluster.nodes);
+  const changes =
+    extraNodes.length === 0
+      ? undefined
+      : generateRingChanges(random.fork("changes"), tombstoneGc !== undefined);
+  const expiry = tombstoneGc === undefined ? generateExpiry(random.fork("expiry")) : undefined;
+  const overrides =
+    extraNodes.length > 0
+      ? targetLongRequests(random.fork("patience"))
+      : tombstoneGc &&
+        (targetGcRaces(random.fork("forgetting")) ?? targetPreGcRestore(random.fork("restoring")));
+  const unjoinedNodes = overrides?.unjoinedNodes ?? extraNodes;
+  const cluster = { ...baseCluster, ...overrides?.cluster };
   const { nodes, writeQuorum } = cluster;
-  const faults = focus?.faults ?? faultsOf(random.fork("faults"));
-  const hasHarmfulFaults = focus === undefined && [...faults].some((kind) => !HARMLESS_FAULTS.has(kind));
+  const faults = overrides?.faults ?? generateFaultKinds(random.fork("faults"));
+  const hasLossyFaults = overrides === undefined && [...faults].some((kind) => !LOSSLESS_FAULTS.has(kind));
   // More likely with tombstone GC, because only then does a corrupt identity row lead to a quarantine.
   const corruptsMetadata =
-    hasHarmfulFaults && random.fork("metadata").chance(seals === undefined ? 0.35 : 0.7);
+    hasLossyFaults && random.fork("metadata").chance(tombstoneGc === undefined ? 0.35 : 0.7);
   const clients = random.fork("clients");
   // A recovered ring may have fewer than W owners. A write is then stored only on those, so none of them may
   // lose data.
-  const recovers = changes?.faults.includes("lost_majority") === true;
-  const fragileCount = recovers ? 0 : Math.min(writeQuorum - 1, nodes.length);
+  const losesMajority = changes?.faults.includes("lost_majority") === true;
+  const dataLossCount = losesMajority ? 0 : Math.min(writeQuorum - 1, nodes.length);
   return {
     seed,
     ...cluster,
-    nodes: [...nodes, ...spares],
-    ...(spares.length > 0 && { spares: spares.map(({ id }) => id) }),
-    ...fallOf(random.fork("formation"), nodes),
-    keys: Array.from({ length: focus?.keys ?? clients.pick([1, 1, 2, 3, 5]) }, (_, i) => `k${i}`),
-    clients: focus?.clients ?? clients.pick([2, 3, 4, 6]),
-    operationsPerClient: focus?.operationsPerClient ?? 15 + clients.below(45),
-    maxThinkMs: focus?.maxThinkMs ?? clients.pick([5, 40, 150, 400]),
+    nodes: [...nodes, ...unjoinedNodes],
+    ...(unjoinedNodes.length > 0 && { unjoinedNodes: unjoinedNodes.map(({ id }) => id) }),
+    ...generateBootstrapCrash(random.fork("formation"), nodes),
+    keys: Array.from({ length: overrides?.keys ?? clients.pick([1, 1, 2, 3, 5]) }, (_, i) => `k${i}`),
+    clients: overrides?.clients ?? clients.pick([2, 3, 4, 6]),
+    operationsPerClient: overrides?.operationsPerClient ?? 15 + clients.below(45),
+    maxThinkMs: overrides?.maxThinkMs ?? clients.pick([5, 40, 150, 400]),
     maxPadding: clients.pick([0, 20, 20, 200, 3_000]),
     dropsContext: clients.pick([0, 0.1, 0.5]),
     replaysContext: clients.pick([0, 0, 0.1, 0.3]),
-    weather: { ...weatherOf(random.fork("weather")), ...focus?.weather },
+    networkConditions: {
+      ...generateNetworkConditions(random.fork("weather")),
+      ...overrides?.networkConditions,
+    },
     maxPipeDelayMs: random.fork("pipes").pick([0.05, 0.5, 5]),
-    ...(seals && { restMs: seals.restMs }),
-    ...focus?.seals,
+    ...(tombstoneGc && { idleMs: tombstoneGc.idleMs }),
+    ...overrides?.tombstoneGc,
     ...(expiry && { expiry }),
     ...(random.fork("scans").chance(0.25) && { scans: true }),
-    ...(!recovers && Math.min(cluster.replicas, nodes.length) > 1 && lwwKeysOf(random.fork("lww"))),
-    settings: { ...settingsOf(random.fork("settings")), ...changes?.settings, ...seals?.settings },
+    ...(!losesMajority &&
+      Math.min(cluster.replicas, nodes.length) > 1 &&
+      generateLwwKeys(random.fork("lww"))),
+    settings: {
+      ...generateSettings(random.fork("settings")),
+      ...changes?.settings,
+      ...tombstoneGc?.settings,
+    },
     changesPerFold: random.fork("folds").pick([undefined, 1, 3]),
     clockDrift: random.fork("drift").pick([0.0001, 0.001, 0.003]),
     // No GC round succeeds if disks are frequently rolled back by a few seconds, so only "pre_gc_restore"
     // rolls them back here.
     faults: new Set([
       ...(changes?.faults ?? []),
-      ...(seals === undefined ? faults : without(faults, "old_snapshot")),
+      ...(tombstoneGc === undefined ? faults : without(faults, "old_snapshot")),
       ...(corruptsMetadata ? (["corrupt_metadata"] as const) : []),
     ]),
-    faultEveryMs: focus?.faultEveryMs ?? seals?.faultEveryMs ?? paceOf(random.fork("pace"), expiry),
-    fragile: new Set(
+    faultEveryMs:
+      overrides?.faultEveryMs ??
+      tombstoneGc?.faultEveryMs ??
+      generateFaultInterval(random.fork("pace"), expiry),
+    dataLossNodes: new Set(
       random
         .fork("fragile")
-        .shuffled([...nodes, ...spares].map(({ id }) => id))
-        .slice(0, fragileCount),
+        .shuffled([...nodes, ...unjoinedNodes].map(({ id }) => id))
+        .slice(0, dataLossCount),
     ),
   };
 }
@@ -250,7 +267,7 @@ export function scenarioOf(seed: number): Scenario {
  * Of the seeds with several replicas, three in ten write these keys during fault injection, and one in twelve
  * ends with a long outage.
  */
-function lwwKeysOf(random: SeededRandom): Pick<Scenario, "lwwKeys" | "outageKeys"> {
+function generateLwwKeys(random: SeededRandom): Pick<Scenario, "lwwKeys" | "outageKeys"> {
   const keys = (name: string, length: number): string[] =>
     Array.from({ length }, (_, i) => `${LWW_PREFIX}-${name}${i}`);
   return {
@@ -263,15 +280,18 @@ function lwwKeysOf(random: SeededRandom): Pick<Scenario, "lwwKeys" | "outageKeys
  * Adds a crash to one in four seeds. The ring store is lost only with three or more members, because
  * otherwise the node could not be readmitted.
  */
-function fallOf(random: SeededRandom, nodes: Scenario["nodes"]): Pick<Scenario, "fallWhileForming"> {
+function generateBootstrapCrash(
+  random: SeededRandom,
+  nodes: Scenario["nodes"],
+): Pick<Scenario, "bootstrapCrash"> {
   if (!random.chance(0.25)) return {};
   const losesRing = nodes.length > 2 && random.chance(0.5);
   const [afterMs, downMs] = [random.between(0, 60), random.between(50, 1_500)];
-  return { fallWhileForming: { node: random.pick(nodes).id, afterMs, downMs, losesRing } };
+  return { bootstrapCrash: { node: random.pick(nodes).id, afterMs, downMs, losesRing } };
 }
 
 /** Adds up to three unjoined nodes to one in four seeds. */
-function sparesOf(random: SeededRandom, nodes: Scenario["nodes"]): Scenario["nodes"] {
+function generateUnjoinedNodes(random: SeededRandom, nodes: Scenario["nodes"]): Scenario["nodes"] {
   if (!random.chance(0.25)) return [];
   const zones = new Set(nodes.map(({ zone }) => zone)).size;
   return Array.from({ length: 1 + random.below(3) }, (_, i) => {
@@ -284,17 +304,17 @@ function sparesOf(random: SeededRandom, nodes: Scenario["nodes"]): Scenario["nod
  * Generates the additional faults and settings of a seed with ring changes. A few of these seeds lose a
  * majority.
  */
-function changesOf(random: SeededRandom, hasSeals: boolean) {
+function generateRingChanges(random: SeededRandom, hasTombstoneGc: boolean) {
   // GC rounds do not consult a node that a ring recovery removed, so it could resurrect purged values.
-  const recovers = !hasSeals && random.chance(0.12);
-  const faults: readonly FaultKind[] = recovers ? ["ring_change", "lost_majority"] : ["ring_change"];
+  const losesMajority = !hasTombstoneGc && random.chance(0.12);
+  const faults: readonly FaultKind[] = losesMajority ? ["ring_change", "lost_majority"] : ["ring_change"];
   // Delays handoff so that hints outlive the ownership that they were written for.
   const settings = random.chance(0.15) ? { handoffIntervalMs: 60_000 } : {};
   return { faults, settings };
 }
 
 /** Enables tombstone GC in one in five seeds. */
-function sealsOf(random: SeededRandom) {
+function generateTombstoneGc(random: SeededRandom) {
   if (!random.chance(0.2)) return undefined;
   const tombstoneGcIntervalMs = random.pick([1_000, 5_000]);
   const settings = {
@@ -308,26 +328,30 @@ function sealsOf(random: SeededRandom) {
   return {
     settings,
     // The last option ends while a GC round is purging, so that clients write deleted keys at that moment.
-    restMs: random.pick([70_000, 110_000, random.fork("rest").between(TOMBSTONE_GC_GRACE_MS, TOMBSTONE_GC_GRACE_MS + 6_000)]),
+    idleMs: random.pick([
+      70_000,
+      110_000,
+      random.fork("rest").between(TOMBSTONE_GC_GRACE_MS, TOMBSTONE_GC_GRACE_MS + 6_000),
+    ]),
     faultEveryMs: random.pick([400, 5_000, 20_000]),
   };
 }
 
 /** Enables TTLs in one in five seeds without tombstone GC. */
-function expiryOf(random: SeededRandom): ExpiryScenario | undefined {
+function generateExpiry(random: SeededRandom): ExpiryScenario | undefined {
   if (!random.chance(0.2)) return undefined;
-  return { maxTtlMs: random.pick([2_000, 10_000, 30_000]), restMs: random.pick([0, 150_000]) };
+  return { maxTtlMs: random.pick([2_000, 10_000, 30_000]), idleMs: random.pick([0, 150_000]) };
 }
 
-function paceOf(random: SeededRandom, expiry: ExpiryScenario | undefined): number {
-  return random.pick((expiry?.restMs ?? 0) > 0 ? [5_000, 10_000, 20_000] : [150, 400, 1_000]);
+function generateFaultInterval(random: SeededRandom, expiry: ExpiryScenario | undefined): number {
+  return random.pick((expiry?.idleMs ?? 0) > 0 ? [5_000, 10_000, 20_000] : [150, 400, 1_000]);
 }
 
 function without(faults: ReadonlySet<FaultKind>, kind: FaultKind): ReadonlySet<FaultKind> {
   return new Set([...faults].filter((each) => each !== kind));
 }
 
-function settingsOf(random: SeededRandom): ScenarioSettings {
+function generateSettings(random: SeededRandom): ScenarioSettings {
   return {
     handoffIntervalMs: random.fork("handoff").pick([300, 2_000, 10_000]),
     handoffBatchRows: random.fork("batch").pick([1, 2, 128]),
@@ -341,7 +365,7 @@ function settingsOf(random: SeededRandom): ScenarioSettings {
   };
 }
 
-function clusterOf(random: SeededRandom) {
+function generateCluster(random: SeededRandom) {
   const count = random.pick([1, 3, 3, 3, 5, 5, 5, 7]);
   const zones = random.pick([0, 0, 3]);
   const nodes = Array.from({ length: count }, (_, i) => ({
@@ -370,14 +394,14 @@ function clusterOf(random: SeededRandom) {
   };
 }
 
-function faultsOf(random: SeededRandom): ReadonlySet<FaultKind> {
+function generateFaultKinds(random: SeededRandom): ReadonlySet<FaultKind> {
   if (random.chance(0.1)) return new Set();
-  const focus = random.fork("focus").unit();
-  const kinds = focus < 0.1 ? HARMLESS_FAULTS : focus < 0.2 ? FORGETFUL_FAULTS : FAULT_KINDS;
+  const selector = random.fork("focus").unit();
+  const kinds = selector < 0.1 ? LOSSLESS_FAULTS : selector < 0.2 ? RECOVERY_FAULTS : FAULT_KINDS;
   return new Set([...kinds].filter((kind) => random.fork(kind).chance(0.45)));
 }
 
-function weatherOf(random: SeededRandom): NetworkWeather {
+function generateNetworkConditions(random: SeededRandom): NetworkConditions {
   const kind = random.pick(["connections", "connections", "datagrams"] as const);
   return {
     kind,
@@ -392,28 +416,29 @@ function weatherOf(random: SeededRandom): NetworkWeather {
 
 /** Describes a scenario in one line. */
 export function describe(scenario: Scenario): string {
-  const { nodes, replicas, readQuorum, writeQuorum, weather, clients, operationsPerClient } = scenario;
+  const { nodes, replicas, readQuorum, writeQuorum, networkConditions, clients, operationsPerClient } =
+    scenario;
   const zones = new Set(nodes.map(({ zone }) => zone)).size;
   return (
     `${nodes.length} nodes in ${zones} zones, N=${replicas} R=${readQuorum} W=${writeQuorum}, ` +
-    `${weather.kind} up to ${weather.maxLatencyMs} ms, ${clients} clients x ${operationsPerClient} operations on ` +
-    `${scenario.keys.length} keys, faults: ${[...scenario.faults].join(" ") || "none"}, ` +
-    `fragile: ${[...scenario.fragile].map((id) => id.slice(-2)).join(" ") || "none"}`
+    `${networkConditions.kind} up to ${networkConditions.maxLatencyMs} ms, ${clients} clients x ${operationsPerClient} ` +
+    `operations on ${scenario.keys.length} keys, faults: ${[...scenario.faults].join(" ") || "none"}, ` +
+    `may lose data: ${[...scenario.dataLossNodes].map((id) => id.slice(-2)).join(" ") || "none"}`
   );
 }
 
 /** Scenario overrides that target one situation that random scenarios rarely reach. */
-interface Focus {
+interface ScenarioOverrides {
   readonly cluster: Pick<Scenario, "nodes" | "replicas" | "readQuorum" | "writeQuorum" | "requestTimeoutMs">;
-  readonly spares: Scenario["nodes"];
+  readonly unjoinedNodes: Scenario["nodes"];
   readonly faults: ReadonlySet<FaultKind>;
   readonly keys: number;
   readonly clients: number;
   readonly operationsPerClient: number;
   readonly maxThinkMs: number;
   readonly faultEveryMs: number;
-  readonly weather: Pick<NetworkWeather, "kind" | "maxLatencyMs">;
-  readonly seals?: Pick<Scenario, "restMs" | "maxLateSealsMs" | "absentFromMs" | "copiedFromMs">;
+  readonly networkConditions: Pick<NetworkConditions, "kind" | "maxLatencyMs">;
+  readonly tombstoneGc?: Pick<Scenario, "idleMs" | "maxPurgeDelayMs" | "longDowntimeAtMs" | "snapshotAtMs">;
 }
 
 /**
@@ -421,23 +446,23 @@ interface Focus {
  * message may have been planned with an outdated ring. There are only three members, so no fallback node can
  * replace a delayed owner.
  */
-function patienceOf(random: SeededRandom): Focus | undefined {
+function targetLongRequests(random: SeededRandom): ScenarioOverrides | undefined {
   if (!random.chance(0.3)) return undefined;
   const [readQuorum, writeQuorum] = random.pick<[number, number]>([
     [2, 2],
     [1, 3],
     [1, 3],
   ]);
-  const nodes = plainNodes(5);
+  const nodes = nodesWithoutZones(5);
   return {
     cluster: {
       nodes: nodes.slice(0, 3),
       replicas: 3,
       readQuorum,
       writeQuorum,
-      requestTimeoutMs: PATIENCE_MS,
+      requestTimeoutMs: LONG_TIMEOUT_MS,
     },
-    spares: nodes.slice(3),
+    unjoinedNodes: nodes.slice(3),
     faults: new Set(random.chance(0.5) ? [] : ["clog", "pause"]),
     keys: random.pick([2, 5]),
     clients: 6,
@@ -445,7 +470,7 @@ function patienceOf(random: SeededRandom): Focus | undefined {
     // Long think times keep the clients active until the ring changes.
     maxThinkMs: 1_500,
     faultEveryMs: 4_000,
-    weather: { kind: "connections", maxLatencyMs: random.pick([1, 10, 60]) },
+    networkConditions: { kind: "connections", maxLatencyMs: random.pick([1, 10, 60]) },
   };
 }
 
@@ -454,29 +479,32 @@ function patienceOf(random: SeededRandom): Focus | undefined {
  * round and has missed the deletes when the clients go idle, so the round must not succeed. In the second,
  * deleted keys are written again while their purge requests are in flight.
  */
-function forgettingOf(random: SeededRandom): Focus | undefined {
+function targetGcRaces(random: SeededRandom): ScenarioOverrides | undefined {
   if (!random.chance(0.5)) return undefined;
-  const isAbsence = random.chance(0.5);
+  const isLongDowntime = random.chance(0.5);
   const count = random.pick([3, 3, 5]);
   return {
     cluster: {
-      nodes: plainNodes(count),
+      nodes: nodesWithoutZones(count),
       replicas: 3,
       readQuorum: 2,
       writeQuorum: 2,
       requestTimeoutMs: 1_000,
     },
-    spares: [],
-    faults: new Set(isAbsence ? ["kill"] : random.chance(0.5) ? [] : ["clog", "pause"]),
+    unjoinedNodes: [],
+    faults: new Set(isLongDowntime ? ["kill"] : random.chance(0.5) ? [] : ["clog", "pause"]),
     keys: random.pick([1, 3]),
     clients: 4,
     operationsPerClient: 30 + random.below(20),
     maxThinkMs: 150,
     faultEveryMs: 20_000,
-    weather: { kind: "connections", maxLatencyMs: random.pick([1, 10, 60]) },
-    seals: isAbsence
-      ? { restMs: 70_000, absentFromMs: random.between(300, 1_500) }
-      : { restMs: random.between(TOMBSTONE_GC_GRACE_MS, TOMBSTONE_GC_GRACE_MS + 9_000), maxLateSealsMs: 3_000 },
+    networkConditions: { kind: "connections", maxLatencyMs: random.pick([1, 10, 60]) },
+    tombstoneGc: isLongDowntime
+      ? { idleMs: 70_000, longDowntimeAtMs: random.between(300, 1_500) }
+      : {
+          idleMs: random.between(TOMBSTONE_GC_GRACE_MS, TOMBSTONE_GC_GRACE_MS + 9_000),
+          maxPurgeDelayMs: 3_000,
+        },
   };
 }
 
@@ -484,34 +512,34 @@ function forgettingOf(random: SeededRandom): Focus | undefined {
  * In some seeds with tombstone GC, a disk is restored once or twice from a snapshot taken before a GC round,
  * after all other nodes have purged the keys that were deleted since.
  */
-function restoringOf(random: SeededRandom): Focus | undefined {
+function targetPreGcRestore(random: SeededRandom): ScenarioOverrides | undefined {
   if (!random.chance(0.4)) return undefined;
   return {
     cluster: {
-      nodes: plainNodes(random.pick([3, 3, 4, 5])),
+      nodes: nodesWithoutZones(random.pick([3, 3, 4, 5])),
       replicas: 3,
       readQuorum: 2,
       writeQuorum: 2,
       requestTimeoutMs: 1_000,
     },
-    spares: [],
-    faults: new Set(["old_copy"]),
+    unjoinedNodes: [],
+    faults: new Set(["pre_gc_restore"]),
     keys: random.pick([2, 5]),
     clients: 4,
     operationsPerClient: 30 + random.below(20),
     maxThinkMs: 150,
     faultEveryMs: 20_000,
-    weather: { kind: "connections", maxLatencyMs: random.pick([1, 10, 60]) },
-    seals: { restMs: 90_000, copiedFromMs: random.between(300, 1_500) },
+    networkConditions: { kind: "connections", maxLatencyMs: random.pick([1, 10, 60]) },
+    tombstoneGc: { idleMs: 90_000, snapshotAtMs: random.between(300, 1_500) },
   };
 }
 
-function plainNodes(count: number): Scenario["nodes"] {
+function nodesWithoutZones(count: number): Scenario["nodes"] {
   return Array.from({ length: count }, (_, i) => ({ id: nodeIdOf(i), zone: "" }));
 }
 
 /** The request timeout of those seeds, which is the most that seeds with tombstone GC allow. */
-const PATIENCE_MS = 8_000;
+const LONG_TIMEOUT_MS = 8_000;
 
 /** Longer than a row can be in flight, even if an anti-entropy exchange pushes it in its last attempt. */
 export const TOMBSTONE_GC_GRACE_MS = 40_000;

@@ -21,35 +21,35 @@ export interface ScheduledFaults {
 
 /** Converts sets to arrays, because JSON has no sets. */
 export function scheduleToJson(schedule: Schedule): object {
-  const { faults, fragile, changesPerFold, ...scenario } = schedule.scenario;
+  const { faults, dataLossNodes, changesPerFold, ...scenario } = schedule.scenario;
   return {
     ...schedule,
     scenario: {
       ...scenario,
       changesPerFold: changesPerFold ?? null,
       faults: [...faults],
-      fragile: [...fragile],
+      dataLossNodes: [...dataLossNodes],
     },
   };
 }
 
 /** Does not validate its input, which `scheduleToJson` wrote and which is part of the repository. */
 export function scheduleFromJson(json: unknown): Schedule {
-  const { scenario, ...rest } = json as Omit<Schedule, "scenario"> & { scenario: WrittenScenario };
-  const { changesPerFold, faults, fragile } = scenario;
+  const { scenario, ...rest } = json as Omit<Schedule, "scenario"> & { scenario: ScenarioJson };
+  const { changesPerFold, faults, dataLossNodes } = scenario;
   return {
     ...rest,
     scenario: {
       ...scenario,
       changesPerFold: changesPerFold ?? undefined,
       faults: new Set(faults),
-      fragile: new Set(fragile),
+      dataLossNodes: new Set(dataLossNodes),
     },
   };
 }
 
-type WrittenScenario = Omit<Scenario, "faults" | "fragile" | "changesPerFold"> & {
+type ScenarioJson = Omit<Scenario, "faults" | "dataLossNodes" | "changesPerFold"> & {
   readonly changesPerFold: number | null;
   readonly faults: readonly FaultKind[];
-  readonly fragile: readonly NodeId[];
+  readonly dataLossNodes: readonly NodeId[];
 };

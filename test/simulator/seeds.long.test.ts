@@ -1,7 +1,7 @@
 import { expect } from "chai";
 import { REQUIRED_MARKS } from "./coverage-marks.ts";
 import { type Exploration, addExploration, emptyExploration, explore, missingMarks } from "./exploration.ts";
-import { describe as describeScenario, scenarioOf } from "./scenario.ts";
+import { describe as describeScenario, generateScenario } from "./scenario.ts";
 
 /** The number of seeds that run on every change. A failure prints the command to replay it. */
 const FIXED_SEEDS = 60;
@@ -22,39 +22,37 @@ const SEEDS_PER_TEST = 12;
  * - 14444: a node that has sampled only its own, wrong clock coordinates a scan.
  * - 16029: a paused node reads with an older ring, and R + W ≤ N guarantees nothing.
  */
-const FURTHER_SEEDS = [
-  105, 157, 208, 1610, 6148, 6698, 6986, 10647, 11369, 11692, 12215, 13402, 14444, 16029,
-];
+const EXTRA_SEEDS = [105, 157, 208, 1610, 6148, 6698, 6986, 10647, 11369, 11692, 12215, 13402, 14444, 16029];
 
 describe("simulator: fixed seeds", () => {
-  const sum: Exploration = emptyExploration();
+  const totals: Exploration = emptyExploration();
 
   const ranges = Array.from({ length: FIXED_SEEDS / SEEDS_PER_TEST }, (_, i) => ({
     from: 1 + i * SEEDS_PER_TEST,
     count: SEEDS_PER_TEST,
   }));
-  for (const { from, count } of [...ranges, ...FURTHER_SEEDS.map((seed) => ({ from: seed, count: 1 }))]) {
-    const which = count === 1 ? `seed ${from}` : `seeds ${from} to ${from + count - 1}`;
-    it(`keeps every promise in ${which}`, async () => {
-      const part = await explore({
+  for (const { from, count } of [...ranges, ...EXTRA_SEEDS.map((seed) => ({ from: seed, count: 1 }))]) {
+    const label = count === 1 ? `seed ${from}` : `seeds ${from} to ${from + count - 1}`;
+    it(`finds no violation in ${label}`, async () => {
+      const result = await explore({
         from,
         count,
         stopAtFirst: false,
         progress: () => undefined,
       });
-      addExploration(sum, part);
-      const told = part.failed.map(
+      addExploration(totals, result);
+      const failures = result.failed.map(
         ({ seed, violations }) =>
-          `${describeScenario(scenarioOf(seed))}\n${violations[0]!.kind}: ${violations[0]!.detail}\n` +
+          `${describeScenario(generateScenario(seed))}\n${violations[0]!.kind}: ${violations[0]!.detail}\n` +
           `replay: npm run sim -- --seed ${seed}`,
       );
-      expect(told).to.deep.equal([]);
+      expect(failures).to.deep.equal([]);
     });
   }
 
-  it("was in every situation that it is there for", () => {
-    expect(sum.seeds).to.equal(FIXED_SEEDS + FURTHER_SEEDS.length);
-    expect(missingMarks(sum, REQUIRED_MARKS)).to.deep.equal([]);
-    expect(sum.acknowledged).to.be.greaterThan(FIXED_SEEDS * 20);
+  it("hits every required coverage mark", () => {
+    expect(totals.seeds).to.equal(FIXED_SEEDS + EXTRA_SEEDS.length);
+    expect(missingMarks(totals, REQUIRED_MARKS)).to.deep.equal([]);
+    expect(totals.acknowledged).to.be.greaterThan(FIXED_SEEDS * 20);
   });
 });

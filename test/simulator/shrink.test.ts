@@ -6,42 +6,42 @@ import { simulate } from "./simulation.ts";
 import { scaled } from "../property-defaults.ts";
 
 describe("simulator: shrinking", () => {
-  it("leaves exactly the items that a failure needs", async () => {
-    const needs = fc.uniqueArray(fc.nat(39), { minLength: 1, maxLength: 6 });
+  it("keeps exactly the items that the failure requires", async () => {
+    const requiredItems = fc.uniqueArray(fc.nat(39), { minLength: 1, maxLength: 6 });
     await fc.assert(
-      fc.asyncProperty(needs, async (needed) => {
+      fc.asyncProperty(requiredItems, async (required) => {
         const all = Array.from({ length: 40 }, (_, i) => i);
-        const left = await ddmin(all, (items) =>
-          Promise.resolve(needed.every((each) => items.includes(each))),
+        const remaining = await ddmin(all, (items) =>
+          Promise.resolve(required.every((each) => items.includes(each))),
         );
-        expect(left).to.have.members(needed);
+        expect(remaining).to.have.members(required);
       }),
       { numRuns: scaled(50) },
     );
   });
 
-  it("ends with nothing where nothing is needed", async () => {
+  it("returns an empty list if the failure requires no items", async () => {
     expect(await ddmin([1, 2, 3], () => Promise.resolve(true))).to.deep.equal([]);
   });
 
-  it("replays a run from what was written down of it, event by event", async () => {
+  it("replays a run event for event from its saved schedule", async () => {
     for (const seed of [3, 5, 11]) {
-      const drawn = await simulate(seed);
-      const written: unknown = JSON.parse(JSON.stringify(scheduleToJson(drawn.schedule)));
-      const replayed = await simulate(scheduleFromJson(written));
-      expect(replayed.traceHash, `seed ${seed}`).to.equal(drawn.traceHash);
-      expect(replayed.schedule).to.deep.equal(drawn.schedule);
+      const original = await simulate(seed);
+      const json: unknown = JSON.parse(JSON.stringify(scheduleToJson(original.schedule)));
+      const replayed = await simulate(scheduleFromJson(json));
+      expect(replayed.traceHash, `seed ${seed}`).to.equal(original.traceHash);
+      expect(replayed.schedule).to.deep.equal(original.schedule);
     }
   });
 
-  it("leaves the rest of a run as it is where an operation is taken away", async () => {
+  it("leaves the rest of a run unchanged when operations are removed", async () => {
     const { schedule } = await simulate(3);
     const operations = schedule.operations.filter((_, i) => i % 3 !== 0);
-    const without = await simulate({ ...schedule, operations });
-    expect(without.schedule.operations.map(({ client, n }) => `${client}.${n}`)).to.have.members(
+    const reduced = await simulate({ ...schedule, operations });
+    expect(reduced.schedule.operations.map(({ client, n }) => `${client}.${n}`)).to.have.members(
       operations.map(({ client, n }) => `${client}.${n}`),
     );
-    expect(without.schedule.faults).to.deep.equal(schedule.faults);
-    expect(without.violations).to.deep.equal([]);
+    expect(reduced.schedule.faults).to.deep.equal(schedule.faults);
+    expect(reduced.violations).to.deep.equal([]);
   });
 });

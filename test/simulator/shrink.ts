@@ -1,7 +1,7 @@
 import type { Schedule, ScheduledFaults } from "./schedule.ts";
 import { simulate } from "./simulation.ts";
 import type { ScheduledOperation } from "./workload/history.ts";
-import type { NetworkWeather } from "./world/simulated-network.ts";
+import type { NetworkConditions } from "./world/simulated-network.ts";
 import type { ViolationKind } from "./violation.ts";
 
 /**
@@ -9,14 +9,14 @@ import type { ViolationKind } from "./violation.ts";
  * and faults, first in halves and quarters and finally one at a time, as long as the same violation still
  * occurs, and then simplifies the network conditions. What remains is mostly what the failure requires.
  */
-export interface Shrunk {
+export interface ShrinkResult {
   readonly violation: ViolationKind;
   readonly schedule: Schedule;
   readonly runs: number;
 }
 
 /** A removable element of a schedule. */
-type Part =
+type Step =
   | { readonly kind: "operation"; readonly operation: ScheduledOperation }
   | { readonly kind: "fault"; readonly fault: ScheduledFaults["timed"][number] }
   | { readonly kind: "commit"; readonly crash: ScheduledFaults["commits"][number] };
@@ -24,8 +24,8 @@ type Part =
 /** Returns undefined if the seed has no violation. */
 export async function shrink(
   seed: number,
-  { maxRuns, progress }: { maxRuns: number; progress: (parts: number, runs: number) => void },
-): Promise<Shrunk | undefined> {
+  { maxRuns, progress }: { maxRuns: number; progress: (steps: number, runs: number) => void },
+): Promise<ShrinkResult | undefined> {
   const first = await simulate(seed);
   const violation = first.violations[0]?.kind;
   if (violation === undefined) return undefined;
@@ -35,78 +35,78 @@ export async function shrink(
     runs += 1;
     return (await simulate(schedule)).violations.some(({ kind }) => kind === violation);
   };
-  const parts = await ddmin(partsOf(first.schedule), async (left) => {
-    const fails = await stillFails(scheduleOf(first.schedule, left));
-    if (fails) progress(left.length, runs);
+  const steps = await ddmin(listSteps(first.schedule), async (remaining) => {
+    const fails = await stillFails(buildSchedule(first.schedule, remaining));
+    if (fails) progress(remaining.length, runs);
     return fails;
   });
-  const schedule = await calmed(scheduleOf(first.schedule, parts), stillFails);
+  const schedule = await simplifyScenario(buildSchedule(first.schedule, steps), stillFails);
   return { violation, schedule, runs };
 }
 
 /** Returns a sublist for which `fails` is true and from which no single item can be removed. */
 export async function ddmin<T>(
   items: readonly T[],
-  fails: (left: readonly T[]) => Promise<boolean>,
+  fails: (remaining: readonly T[]) => Promise<boolean>,
 ): Promise<readonly T[]> {
-  let left = items;
+  let remaining = items;
   let chunks = 2;
-  while (left.length >= 1) {
-    const size = Math.ceil(left.length / chunks);
+  while (remaining.length >= 1) {
+    const size = Math.ceil(remaining.length / chunks);
     let smaller: readonly T[] | undefined;
-    for (let at = 0; at < left.length && smaller === undefined; at += size) {
-      const rest = [...left.slice(0, at), ...left.slice(at + size)];
-      if (await fails(rest)) smaller = rest;
+    for (let at = 0; at < remaining.length && smaller === undefined; at += size) {
+      const candidate = [...remaining.slice(0, at), ...remaining.slice(at + size)];
+      if (await fails(candidate)) smaller = candidate;
     }
     if (smaller !== undefined) {
-      left = smaller;
-      chunks = Math.max(2, Math.min(chunks - 1, left.length));
+      remaining = smaller;
+      chunks = Math.max(2, Math.min(chunks - 1, remaining.length));
     } else if (size <= 1) break;
-    else chunks = Math.min(left.length, chunks * 2);
+    else chunks = Math.min(remaining.length, chunks * 2);
   }
-  return left;
+  return remaining;
 }
 
 /** Lists the steps latest first, because the end of a run is usually irrelevant to the failure. */
-function partsOf({ operations, faults }: Schedule): Part[] {
+function listSteps({ operations, faults }: Schedule): Step[] {
   const timed = [
     ...operations.map((operation) => ({
       atMs: operation.atMs,
-      part: { kind: "operation", operation } as const,
+      step: { kind: "operation", operation } as const,
     })),
-    ...faults.timed.map((fault) => ({ atMs: fault.atMs, part: { kind: "fault", fault } as const })),
+    ...faults.timed.map((fault) => ({ atMs: fault.atMs, step: { kind: "fault", fault } as const })),
   ];
-  const latestFirst = timed.sort((a, b) => b.atMs - a.atMs).map(({ part }) => part);
+  const latestFirst = timed.sort((a, b) => b.atMs - a.atMs).map(({ step }) => step);
   return [...latestFirst, ...faults.commits.map((crash) => ({ kind: "commit", crash }) as const)];
 }
 
-function scheduleOf({ scenario }: Schedule, parts: readonly Part[]): Schedule {
-  const inOrder = [...parts].reverse();
+function buildSchedule({ scenario }: Schedule, steps: readonly Step[]): Schedule {
+  const inOrder = [...steps].reverse();
   return {
     scenario,
-    operations: inOrder.flatMap((part) => (part.kind === "operation" ? [part.operation] : [])),
+    operations: inOrder.flatMap((step) => (step.kind === "operation" ? [step.operation] : [])),
     faults: {
-      timed: inOrder.flatMap((part) => (part.kind === "fault" ? [part.fault] : [])),
-      commits: inOrder.flatMap((part) => (part.kind === "commit" ? [part.crash] : [])),
+      timed: inOrder.flatMap((step) => (step.kind === "fault" ? [step.fault] : [])),
+      commits: inOrder.flatMap((step) => (step.kind === "commit" ? [step.crash] : [])),
     },
   };
 }
 
-async function calmed(
+async function simplifyScenario(
   schedule: Schedule,
   stillFails: (schedule: Schedule) => Promise<boolean>,
 ): Promise<Schedule> {
-  let calm = schedule;
-  for (const change of CALMER) {
-    const weather = { ...calm.scenario.weather, ...change };
-    const next = { ...calm, scenario: { ...calm.scenario, weather } };
-    if (await stillFails(next)) calm = next;
+  let simplest = schedule;
+  for (const change of NETWORK_SIMPLIFICATIONS) {
+    const networkConditions = { ...simplest.scenario.networkConditions, ...change };
+    const next = { ...simplest, scenario: { ...simplest.scenario, networkConditions } };
+    if (await stillFails(next)) simplest = next;
   }
-  const plain = { ...calm, scenario: { ...calm.scenario, maxPadding: 0, clockDrift: 0.0001 } };
-  return (await stillFails(plain)) ? plain : calm;
+  const plain = { ...simplest, scenario: { ...simplest.scenario, maxPadding: 0, clockDrift: 0.0001 } };
+  return (await stillFails(plain)) ? plain : simplest;
 }
 
-const CALMER: readonly Partial<NetworkWeather>[] = [
+const NETWORK_SIMPLIFICATIONS: readonly Partial<NetworkConditions>[] = [
   { kind: "connections" },
   { lossRate: 0 },
   { duplicateRate: 0 },

@@ -4,13 +4,13 @@ import { CoverageMarks } from "./coverage-marks.ts";
 import { Nemesis } from "./faults/nemesis.ts";
 import { checkAvailability } from "./phases/availability.ts";
 import { converge } from "./phases/converge.ts";
-import { decide } from "./phases/decide.ts";
-import { bootstrapRing } from "./phases/form-ring.ts";
-import { storm } from "./phases/latest.ts";
-import { checkLwwKeys, longOutage } from "./phases/long-outage.ts";
+import { checkConditionalWrites } from "./phases/conditional-writes.ts";
+import { bootstrapRing } from "./phases/bootstrap.ts";
+import { checkLwwContention } from "./phases/lww-contention.ts";
+import { checkLwwKeys, checkLongOutage } from "./phases/long-outage.ts";
 import { checkServes } from "./phases/serve.ts";
 import { settle } from "./phases/settle.ts";
-import { type Scenario, scenarioOf } from "./scenario.ts";
+import { type Scenario, generateScenario } from "./scenario.ts";
 import type { Schedule } from "./schedule.ts";
 import type { Violation } from "./violation.ts";
 import { Client } from "./workload/client.ts";
@@ -19,7 +19,6 @@ import { LwwClients } from "./workload/lww-clients.ts";
 import { Trace } from "./world/trace.ts";
 
 /** Runs one simulation through all of its phases. */
-
 
 /** A workload that has not finished by this time is considered hung, which is a violation. */
 const VIRTUAL_LIMIT_MS = 600_000;
@@ -50,29 +49,29 @@ export interface RunReport {
  * checks the final state. `source` is either a seed, which determines everything, or a recorded schedule.
  */
 export async function simulate(
-  what: Schedule | number,
+  source: Schedule | number,
   listener?: (line: string) => void,
 ): Promise<RunReport> {
-  const planned = typeof what === "number" ? undefined : what;
-  const drawn = typeof what === "number" ? scenarioOf(what) : what.scenario;
+  const recorded = typeof source === "number" ? undefined : source;
+  const scenario = typeof source === "number" ? generateScenario(source) : source.scenario;
   const trace = new Trace(listener);
   const marks = new CoverageMarks();
-  const cluster = new Cluster(drawn, trace, marks);
-  const unhandled = (error: unknown): void => cluster.violated("core_threw", errorText(error));
-  process.on("unhandledRejection", unhandled);
-  process.on("uncaughtException", unhandled);
-  const nemesis = new Nemesis(cluster, planned?.faults);
+  const cluster = new Cluster(scenario, trace, marks);
+  const onUnhandledError = (error: unknown): void => cluster.reportViolation("core_threw", errorText(error));
+  process.on("unhandledRejection", onUnhandledError);
+  process.on("uncaughtException", onUnhandledError);
+  const nemesis = new Nemesis(cluster, recorded?.faults);
   let convergedMs: number | undefined;
   try {
-    convergedMs = await run(cluster, nemesis, planned?.operations);
+    convergedMs = await run(cluster, nemesis, recorded?.operations);
   } catch (error) {
-    cluster.violated("core_threw", errorText(error));
+    cluster.reportViolation("core_threw", errorText(error));
   } finally {
-    process.off("unhandledRejection", unhandled);
-    process.off("uncaughtException", unhandled);
+    process.off("unhandledRejection", onUnhandledError);
+    process.off("uncaughtException", onUnhandledError);
   }
   return {
-    scenario: drawn,
+    scenario,
     violations: cluster.violations,
     marks,
     traceHash: trace.hash(),
@@ -83,44 +82,47 @@ export async function simulate(
     convergedMs,
     reads: cluster.history.reads,
     staleReads: cluster.history.staleReads,
-    schedule: { scenario: drawn, operations: cluster.history.operations, faults: nemesis.done },
+    schedule: { scenario, operations: cluster.history.operations, faults: nemesis.injected },
   };
 }
 
 async function run(
   cluster: Cluster,
   nemesis: Nemesis,
-  planned: readonly ScheduledOperation[] | undefined,
+  recorded: readonly ScheduledOperation[] | undefined,
 ): Promise<number | undefined> {
   const { loop, hosts, scenario } = cluster;
   for (const host of hosts)
     loop.after(cluster.random.fork("boot", host.id).between(0, 100), () => host.start());
   if (!(await bootstrapRing(cluster))) {
-    cluster.violated("wrongly_refused", "the ring could not be formed");
+    cluster.reportViolation("wrongly_rejected", "the ring could not be bootstrapped");
     return undefined;
   }
-  cluster.onCommitting((host, durationMs) => nemesis.committing(host, durationMs));
+  cluster.onCommitting((host, durationMs) => nemesis.onCommitStart(host, durationMs));
   nemesis.start();
   const startedMs = loop.nowMs;
-  let working = scenario.clients;
-  const clients = Array.from({ length: scenario.clients }, (_, i) => new Client(cluster, i, planned));
-  for (const client of clients) void client.run().finally(() => (working -= 1));
+  let activeClients = scenario.clients;
+  const clients = Array.from({ length: scenario.clients }, (_, i) => new Client(cluster, i, recorded));
+  for (const client of clients) void client.run().finally(() => (activeClients -= 1));
   const lwwClients = (scenario.lwwKeys ?? []).map((key) => new LwwClients(cluster, key));
-  working += lwwClients.length;
+  activeClients += lwwClients.length;
   for (const each of lwwClients)
-    void each.run((random) => random.between(0, LWW_SPAN_MS)).finally(() => (working -= 1));
-  await loop.runUntil(startedMs + VIRTUAL_LIMIT_MS, () => working === 0);
-  if (working > 0)
-    cluster.violated("answer_overdue", `${working} clients still wait after ${VIRTUAL_LIMIT_MS} ms`);
+    void each.run((random) => random.between(0, LWW_SPAN_MS)).finally(() => (activeClients -= 1));
+  await loop.runUntil(startedMs + VIRTUAL_LIMIT_MS, () => activeClients === 0);
+  if (activeClients > 0)
+    cluster.reportViolation(
+      "deadline_missed",
+      `${activeClients} clients are still waiting after ${VIRTUAL_LIMIT_MS} ms`,
+    );
   nemesis.stop();
   await settle(cluster);
   const convergedMs = await converge(cluster);
   checkFinalStates(cluster);
   await checkLwwKeys(cluster, lwwClients);
   await checkServes(cluster, clients);
-  await storm(cluster);
-  await decide(cluster);
-  if (scenario.outageKeys !== undefined) await longOutage(cluster, scenario.outageKeys);
+  await checkLwwContention(cluster);
+  await checkConditionalWrites(cluster);
+  if (scenario.outageKeys !== undefined) await checkLongOutage(cluster, scenario.outageKeys);
   await checkAvailability(cluster);
   return convergedMs;
 }

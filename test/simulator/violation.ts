@@ -16,17 +16,17 @@ export type ViolationKind =
   /** I3: a value survives a write that had observed it. */
   | "superseded_value_resurrected"
   /** I3: a tombstone was purged while a disk still had a value that it deleted. */
-  | "sealed_too_early"
+  | "tombstone_purged_too_early"
   /** I3: a deleted value was stored again after its tombstone was purged. */
-  | "sealed_value_resurrected"
+  | "purged_value_resurrected"
   /** I3: a record became purgeable by expiry while a disk still had a visible value that it superseded. */
-  | "forgotten_too_early"
+  | "purgeable_too_early"
   /** A value was returned after it expired according to the median clock. */
-  | "expired_value_shown"
+  | "expired_value_returned"
   /** A value expired before the time that was acknowledged for its put or renewal. */
   | "expired_too_early"
   /** Long after healing, an expired row has not been purged, or a row is missing from the expiry index. */
-  | "expired_row_left"
+  | "expired_row_not_purged"
   /** I4: long after healing, a tombstone has not been purged. */
   | "tombstone_not_collected"
   /** A response contains the same write twice. */
@@ -58,14 +58,14 @@ export type ViolationKind =
   /**
    * I9: at cutover, too few of the new read owners have a previously acknowledged write, although R + W > N.
    */
-  | "flipped_too_early"
+  | "cutover_too_early"
   /**
    * I9: owners in an earlier ring acknowledged a write that reads in the latest ring can miss, although R + W
    * > N.
    */
   | "acknowledged_by_too_few_owners"
   /** I13: a node detected data loss although it lost nothing. */
-  | "loss_made_up"
+  | "false_data_loss"
   /** A node with intact, current data stopped serving or quarantined its data because of another node. */
   | "intact_node_excluded"
   /**
@@ -74,18 +74,18 @@ export type ViolationKind =
    */
   | "not_converged"
   /** I4: all hints were delivered and no data was lost, but an owner lacks a write that the others have. */
-  | "owner_left_behind"
+  | "owner_missed_by_handoff"
   /** I4: the data changed without a write after the cluster had converged. */
-  | "did_not_rest"
+  | "changed_after_convergence"
   /** A Merkle leaf does not match its rows although no disk was corrupted. */
-  | "tree_wrong"
+  | "merkle_tree_inconsistent"
   /** I8: two different rings have the same generation and epoch, or a node returned to an older ring. */
   | "ring_forked"
   | "ring_regressed"
   /** Bucket settings changed during a membership change. */
-  | "config_mismatch"
+  | "buckets_changed_during_ring_change"
   /** In a last-write-wins bucket, a coordinated write left more than four siblings. */
-  | "latest_piled_up"
+  | "lww_sibling_limit_exceeded"
   /**
    * A write is hidden by one that was acknowledged before it started, although it carried no older context.
    */
@@ -95,35 +95,35 @@ export type ViolationKind =
   /** A counter's value differs from the number of acknowledged increments. */
   | "increment_lost"
   /** Two clients both created the same key without a delete in between. */
-  | "two_holders"
+  | "key_created_twice"
   /**
    * Gossip: an older entry for a node replaced a newer one, or a node's current incarnation did not reach all
    * nodes.
    */
   | "gossip_regressed"
-  | "gossip_not_spread"
+  | "gossip_not_propagated"
   /** I13: a replica that had lost data counted toward R. */
-  | "amnesiac_voted"
+  | "recovering_replica_counted"
   /** I13: a node finished recovery but lacks a lost write that a peer replica had throughout. */
-  | "whole_too_early"
+  | "recovered_too_early"
   /**
    * I4: an anti-entropy exchange reported no remaining differences, but the initiator lacks data that the
    * peer had.
    */
-  | "compared_and_left"
+  | "anti_entropy_incomplete"
   /** A write was rejected as definitely not applied, but was applied. */
-  | "refused_write_applied"
+  | "rejected_write_applied"
   /** A node forwarded a write that had been forwarded to it. */
   | "forwarded_twice"
   /** A node marked a peer down based on time during which the node itself was paused. */
-  | "convicted_too_early"
+  | "marked_down_too_early"
   /** A running node still considers a peer up long after its last message. */
-  | "silent_peer_believed_up"
+  | "unresponsive_peer_not_detected"
   /** I14: a request got no response by its deadline. */
-  | "answer_overdue"
+  | "deadline_missed"
   /** A request with default quorums failed during a stable outage although a quorum was reachable. */
   | "unavailable_with_quorum"
   /** A valid request was rejected as invalid, or a healed cluster does not serve requests. */
-  | "wrongly_refused"
+  | "wrongly_rejected"
   /** The core threw an error, either a failed invariant or an unhandled promise rejection. */
   | "core_threw";

@@ -15,10 +15,10 @@ type Condition = () => boolean;
  * source code.
  */
 export async function until(...args: [holds: Condition] | [what: string, holds: Condition]): Promise<void> {
-  const [what, holds] = args.length === 2 ? args : [String(args[0]), args[0]];
+  const [description, condition] = args.length === 2 ? args : [String(args[0]), args[0]];
   const deadlineMs = realNow() + HANG_MS;
-  while (!holds()) {
-    if (realNow() > deadlineMs) throw new Error(`timed out after ${HANG_MS} ms waiting for: ${what}`);
+  while (!condition()) {
+    if (realNow() > deadlineMs) throw new Error(`timed out after ${HANG_MS} ms waiting for: ${description}`);
     await new Promise((resolve) => realSetTimeout(resolve, 5));
   }
 }

@@ -11,7 +11,7 @@ export interface Result {
   readonly siblings?: readonly unknown[];
 }
 
-interface Port {
+interface Target {
   readonly client: string;
 }
 
@@ -25,26 +25,26 @@ export class BulkClient {
   readonly #agent = new Agent({ headersTimeout: 60_000 });
   #batches = 0;
 
-  async ask(
-    { client }: Port,
+  async request(
+    { client }: Target,
     line: `${"GET" | "PUT" | "PATCH" | "DELETE" | "POST"} /${string}`,
-    more: { readonly body?: string; readonly headers?: Record<string, string> } = {},
+    options: { readonly body?: string; readonly headers?: Record<string, string> } = {},
   ): Promise<{ readonly status: number; readonly text: string }> {
     const [method, path] = line.split(" ") as [string, string];
     const { statusCode, body } = await this.#agent.request({
       origin: `http://${client}`,
       method,
       path,
-      ...more,
+      ...options,
     });
     return { status: statusCode, text: await body.text() };
   }
 
   /** Retries the batch while any of its operations gets a 503. Throws after `MAX_ATTEMPTS`. */
-  async batch(node: Port, operations: readonly object[]): Promise<readonly Result[]> {
+  async batch(node: Target, operations: readonly object[]): Promise<readonly Result[]> {
     const id = `batch-${this.#batches++}`;
     for (let attempt = 1; ; attempt++) {
-      const { status, text } = await this.ask(node, "POST /v1/batch?timeout_ms=20000", {
+      const { status, text } = await this.request(node, "POST /v1/batch?timeout_ms=20000", {
         body: JSON.stringify({ operations }),
         headers: {
           "content-type": "application/json",
@@ -55,14 +55,14 @@ export class BulkClient {
       const { results } = JSON.parse(text) as { results?: Result[] };
       if (results?.every((result) => result.status !== 503) === true) return results;
       if (attempt === MAX_ATTEMPTS)
-        throw new Error(`a batch was answered with ${status}: ${text.slice(0, 500)}`);
+        throw new Error(`batch failed with status ${status}: ${text.slice(0, 500)}`);
       await pause(RETRY_MS);
     }
   }
 
   /** Runs the operations 0 to `count` - 1 as fast as the nodes allow. Throws unless every one returns 204. */
-  async fill(nodes: readonly Port[], count: number, operation: (index: number) => object): Promise<void> {
-    await inParallel({ count: count / BATCH_OPERATIONS, atOnce: 8 * nodes.length }, async (batch) => {
+  async fill(nodes: readonly Target[], count: number, operation: (index: number) => object): Promise<void> {
+    await inParallel({ count: count / BATCH_OPERATIONS, concurrency: 8 * nodes.length }, async (batch) => {
       const results = await this.batch(nodes[batch % nodes.length]!, indexesOf(batch).map(operation));
       const failed = results.find(({ status }) => status !== 204);
       if (failed !== undefined) throw new Error(`batch ${batch}: ${JSON.stringify(failed)}`);
@@ -80,12 +80,12 @@ export function indexesOf(batch: number): number[] {
 }
 
 export async function inParallel(
-  { count, atOnce }: { readonly count: number; readonly atOnce: number },
+  { count, concurrency }: { readonly count: number; readonly concurrency: number },
   run: (index: number) => Promise<void>,
 ): Promise<void> {
   let next = 0;
-  const lane = async (): Promise<void> => {
+  const worker = async (): Promise<void> => {
     while (next < count) await run(next++);
   };
-  await Promise.all(Array.from({ length: atOnce }, lane));
+  await Promise.all(Array.from({ length: concurrency }, worker));
 }

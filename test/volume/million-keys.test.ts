@@ -4,22 +4,22 @@ import { Worker } from "node:worker_threads";
 import { expect } from "chai";
 import { AdminClient } from "../../client/admin.ts";
 import { FaultCluster } from "../faults/harness/fault-cluster.ts";
-import { ringOf } from "../faults/harness/ring-change-load.ts";
+import { fetchRing } from "../faults/harness/ring-change-load.ts";
 import { BulkClient } from "./bulk-client.ts";
-import type { Turn } from "./other-clients.ts";
+import type { LoadJob } from "./other-clients.ts";
 
 const KEYS = Number(process.env["SCAN_KEYS"] ?? "1000000");
 const LOAD_SECONDS = 30;
 const value = Buffer.alloc(100, "v").toString("base64");
 
 describe(`volume: a scan of ${KEYS} keys while two nodes join three`, () => {
-  const cluster = new FaultCluster({ members: 3, spares: 2 });
+  const cluster = new FaultCluster({ members: 3, unjoined: 2 });
   const http = new BulkClient();
   const timesSeen = new Uint8Array(KEYS);
-  const scan = { after: "", isOver: false, keys: 0, pages: 0, refused: 0 };
+  const scan = { after: "", isOver: false, keys: 0, pages: 0, rejected: 0 };
 
   before(async () => {
-    await cluster.form();
+    await cluster.bootstrap();
     await http.fill(cluster.members, KEYS, (index) => ({
       op: "put",
       bucket: "all",
@@ -29,11 +29,11 @@ describe(`volume: a scan of ${KEYS} keys while two nodes join three`, () => {
   });
   after(() => Promise.all([http.close(), cluster.remove()]));
 
-  async function scanWhile(goesOn: () => boolean): Promise<void> {
-    while (!scan.isOver && goesOn()) {
+  async function scanWhile(shouldContinue: () => boolean): Promise<void> {
+    while (!scan.isOver && shouldContinue()) {
       const node = cluster.members[scan.pages++ % cluster.members.length]!;
-      const { status, text } = await http.ask(node, `GET /v1/scan?bucket=all${scan.after}`);
-      if (status === 503 && scan.refused++ < 100) continue;
+      const { status, text } = await http.request(node, `GET /v1/scan?bucket=all${scan.after}`);
+      if (status === 503 && scan.rejected++ < 100) continue;
       expect(status, text.slice(0, 300)).to.equal(200);
       const { records, next } = JSON.parse(text) as { records: { key: string }[]; next?: string };
       for (const { key } of records) timesSeen[Number(key)]! += 1;
@@ -44,12 +44,12 @@ describe(`volume: a scan of ${KEYS} keys while two nodes join three`, () => {
   }
 
   /** Scans while other clients generate load, and prints the scan rate and their p99 latency. */
-  async function scanBesideOtherClients(): Promise<void> {
+  async function scanUnderLoad(): Promise<void> {
     const others = new Worker(new URL("other-clients.ts", import.meta.url));
     const baseUrls = cluster.members.map(({ client }) => `http://${client}`);
     const startedMs = Date.now();
     try {
-      others.postMessage({ baseUrls, seconds: LOAD_SECONDS, keys: KEYS } satisfies Turn);
+      others.postMessage({ baseUrls, seconds: LOAD_SECONDS, keys: KEYS } satisfies LoadJob);
       // Leave the remaining keys for the scan across the ring change.
       const scanning = scanWhile(
         () => Date.now() < startedMs + LOAD_SECONDS * 1_000 && scan.keys < 0.5 * KEYS,
@@ -68,10 +68,10 @@ describe(`volume: a scan of ${KEYS} keys while two nodes join three`, () => {
     }
   }
 
-  const isMoving = async (): Promise<boolean> =>
-    (await ringOf(cluster.nodes[0]!))?.change?.phase === "transfer";
+  const isTransferring = async (): Promise<boolean> =>
+    (await fetchRing(cluster.nodes[0]!))?.change?.phase === "transfer";
 
-  it("begins the join", async () => {
+  it("starts the join", async () => {
     const [first] = cluster.nodes;
     const admin = new AdminClient({
       endpoint: `http://${first!.admin}`,
@@ -79,30 +79,30 @@ describe(`volume: a scan of ${KEYS} keys while two nodes join three`, () => {
       timeoutMs: 30_000,
     });
     const joining = cluster.nodes.slice(3).map((node) => cluster.idOf(node));
-    const { epoch } = (await ringOf(first!))!;
+    const { epoch } = (await fetchRing(first!))!;
     await admin
       .beginRingChange({ changeId: "join", type: "join", epoch, joining })
       .finally(() => admin.close());
-    expect(await isMoving()).to.equal(true);
+    expect(await isTransferring()).to.equal(true);
   });
 
   it("fails no request of other clients", async () => {
-    await scanBesideOtherClients();
+    await scanUnderLoad();
   });
 
-  it("shows every key once, though the owners change in the middle", async () => {
+  it("returns every key exactly once, although the owners change midway", async () => {
     await scanWhile(() => scan.keys < 0.6 * KEYS);
-    while (await isMoving()) {
+    while (await isTransferring()) {
       const { pages } = scan;
       await scanWhile(() => scan.pages === pages && scan.keys < 0.9 * KEYS);
       await pause(1_000);
     }
-    const keysAtFlip = scan.keys;
+    const keysAtCutover = scan.keys;
     await scanWhile(() => true);
     process.stdout.write(
-      `      ${scan.pages} pages, ${scan.refused} refused; ${keysAtFlip} keys before the flip\n`,
+      `      ${scan.pages} pages, ${scan.rejected} rejected; ${keysAtCutover} keys before the cutover\n`,
     );
     expect(timesSeen.filter((times) => times !== 1).length).to.equal(0);
-    expect((await ringOf(cluster.nodes[0]!))?.members).to.have.length(5);
+    expect((await fetchRing(cluster.nodes[0]!))?.members).to.have.length(5);
   });
 });

@@ -7,7 +7,7 @@ import { runOpenLoop } from "../../bench/overload/generator.ts";
  * latency in milliseconds, or Infinity if a request failed. On the test's own thread, the requests would
  * stall while it processes a scan page.
  */
-export interface Turn {
+export interface LoadJob {
   readonly baseUrls: readonly string[];
   readonly seconds: number;
   /** The number of keys in the bucket `all`, which are numbered from 0. */
@@ -16,7 +16,7 @@ export interface Turn {
 
 const PER_SECOND = 400;
 
-async function p99Of({ baseUrls, seconds, keys }: Turn): Promise<number> {
+async function measureP99({ baseUrls, seconds, keys }: LoadJob): Promise<number> {
   const nextRequest = (): string =>
     randomInt(2) === 0
       ? `GET /v1/kv/all/${randomInt(keys)} HTTP/1.1\r\nHost: localhost\r\n\r\n`
@@ -25,8 +25,11 @@ async function p99Of({ baseUrls, seconds, keys }: Turn): Promise<number> {
     { baseUrls, maxConnections: 256, deadlineMs: 5_000, nextRequest },
     { steps: [{ ratePerSecond: PER_SECOND, seconds }], arrivals: "poisson", random: Math.random },
   );
-  const { due, good, goodMs } = steps[0]!;
+  const { scheduled: due, good, goodMs } = steps[0]!;
   return good === due ? goodMs!.p99 : Infinity;
 }
 
-parentPort!.on("message", (turn: Turn) => void p99Of(turn).then((p99Ms) => parentPort!.postMessage(p99Ms)));
+parentPort!.on(
+  "message",
+  (job: LoadJob) => void measureP99(job).then((p99Ms) => parentPort!.postMessage(p99Ms)),
+);

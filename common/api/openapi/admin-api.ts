@@ -35,29 +35,34 @@ import { type Api, json, openApiDocument, type Operation, type Parameter } from 
 /** The OpenAPI description of the admin port, except the web console. See docs/reference/http-api.md. */
 
 /** Describes a read-only operation that returns JSON. */
-function reads(operationId: string, summary: string, answer: TSchema, parameters: readonly Parameter[] = []) {
-  const responses = { 200: { description: "As asked.", content: json(answer) } };
+function readOperation(
+  operationId: string,
+  summary: string,
+  response: TSchema,
+  parameters: readonly Parameter[] = [],
+) {
+  const responses = { 200: { description: "Success.", content: json(response) } };
   return { operationId, summary, parameters, responses } satisfies Operation;
 }
 
-function changes(
+function writeOperation(
   operationId: string,
   summary: string,
-  { body, answer }: { body?: TSchema; answer: TSchema },
+  { body, response }: { body?: TSchema; response: TSchema },
 ): Operation {
   const requestBody =
     body === undefined ? {} : { requestBody: { required: true, content: json(body) } as const };
-  return { ...reads(operationId, summary, answer), ...requestBody, needsToken: true };
+  return { ...readOperation(operationId, summary, response), ...requestBody, needsToken: true };
 }
 
 /** Describes a put or delete like the one on the client port, except that the context is required. */
-function replaces(operationId: string, summary: string): Operation {
+function keyWriteOperation(operationId: string, summary: string): Operation {
   const parameters = [BUCKET, KEY, { ...CONTEXT, required: true }];
   return {
     operationId,
     summary,
     parameters,
-    responses: { 204: { description: "It is done." } },
+    responses: { 204: { description: "Success." } },
     needsToken: true,
   };
 }
@@ -71,70 +76,92 @@ const query = (name: string, description: string, schema: TSchema): Parameter =>
 /** On the operations that take this parameter, the receiving node forwards the request to the named node. */
 const NODE = query(
   "node",
-  "Name or id of the node that the question is for. By default the asked one.",
+  "Name or ID of the node to query. Defaults to the node that receives the request.",
   Type.String(),
 );
 
 const TRUE = Type.Literal(true);
 
-const ready = reads("ready", "Whether this node serves clients", Readiness);
-const repair = changes("repair", "Compare copies with every co-owner now, and copy what differs", {
-  answer: AdminRepair,
+const ready = readOperation("ready", "Check whether this node is ready to serve clients", Readiness);
+const repair = writeOperation("repair", "Run anti-entropy with every peer replica now", {
+  response: AdminRepair,
 });
 const metrics = {
   operationId: "metrics",
-  summary: "Metrics for Prometheus",
+  summary: "Get Prometheus metrics",
   responses: {
-    200: { description: "In its text format.", content: { "text/plain": { schema: Type.String() } } },
+    200: {
+      description: "Metrics in the Prometheus text format.",
+      content: { "text/plain": { schema: Type.String() } },
+    },
   },
 };
 
 const adminApi: Api = {
-  title: "DynamoKV, admin port",
-  description: "Health, metrics and administration. Keep clients away from this port.",
+  title: "DynamoKV admin API",
+  description: "Health, metrics and administration. Do not expose this port to clients.",
   paths: {
     "/livez": {
-      get: reads("live", "Whether the process answers", Type.Object({ live: Type.Literal(true) })),
+      get: readOperation(
+        "live",
+        "Check whether the process is responsive",
+        Type.Object({ live: Type.Literal(true) }),
+      ),
     },
     "/readyz": {
       get: {
         ...ready,
-        responses: { ...ready.responses, 503: { description: "Not now.", content: json(Readiness) } },
+        responses: {
+          ...ready.responses,
+          503: { description: "The node is not ready.", content: json(Readiness) },
+        },
       },
     },
     "/metrics": { get: metrics },
     "/admin/v1/cluster": {
-      get: reads("cluster", "The whole cluster, with a verdict in words", AdminCluster, [
-        query("owners", "Adds the owners of each partition.", TRUE),
+      get: readOperation("cluster", "Get the state and health of the cluster", AdminCluster, [
+        query("owners", "Include the owners of each partition.", TRUE),
       ]),
     },
-    "/admin/v1/status": { get: reads("status", "The node, its state, ring and hints", AdminStatus, [NODE]) },
+    "/admin/v1/status": {
+      get: readOperation("status", "Get the node's state, ring and hints", AdminStatus, [NODE]),
+    },
     "/admin/v1/members": {
-      get: reads("members", "What this node believes of each member and of other nodes", AdminMembers, [
-        NODE,
-      ]),
+      get: readOperation(
+        "members",
+        "List the members and other known nodes, with their status as seen by this node",
+        AdminMembers,
+        [NODE],
+      ),
     },
     "/admin/v1/history": {
-      get: reads("history", "How the node did in the last hour, in steps of ten seconds", AdminHistory, [
-        NODE,
-      ]),
+      get: readOperation(
+        "history",
+        "Get the node's metrics for the last hour, at ten-second intervals",
+        AdminHistory,
+        [NODE],
+      ),
     },
-    "/admin/v1/ring": { get: reads("ring", "The whole ring document", AdminRing) },
+    "/admin/v1/ring": { get: readOperation("ring", "Get the ring document", AdminRing) },
     "/admin/v1/preference-list/{bucket}/{key}": {
-      get: reads(
+      get: readOperation(
         "preferenceList",
-        "Position, partition, owners and fallbacks of a key",
+        "Get the position, partition, owners and fallback nodes of a key",
         AdminPreferenceList,
         [BUCKET, KEY],
       ),
     },
     "/admin/v1/replica/{bucket}/{key}": {
-      get: reads("replica", "This node's own copy, without its values", AdminReplica, [BUCKET, KEY, NODE]),
+      get: readOperation("replica", "Get the metadata of this node's replica of a key", AdminReplica, [
+        BUCKET,
+        KEY,
+        NODE,
+      ]),
     },
     "/admin/v1/partitions": {
-      get: reads(
+      get: readOperation(
         "partitions",
-        "Role, number of keys and root of each partition that this node holds",
+        "List the role, key count and Merkle root of each partition on this node",
         AdminPartitions,
       ),
     },
@@ -142,87 +169,112 @@ const adminApi: Api = {
       post: {
         ...repair,
         parameters: [
-          query("timeout_ms", "By default a minute.", Type.Integer({ minimum: 1, maximum: 3_600_000 })),
+          query(
+            "timeout_ms",
+            "Timeout in milliseconds. Defaults to one minute.",
+            Type.Integer({ minimum: 1, maximum: 3_600_000 }),
+          ),
           query(
             "all",
-            "All members that can be reached begin to compare, and the answer comes at once.",
+            "Start anti-entropy on all reachable members and respond without waiting for it to finish.",
             TRUE,
           ),
         ],
         responses: {
           ...repair.responses,
           202: {
-            description: "These nodes have begun.",
+            description: "The nodes that have started anti-entropy.",
             content: json(Type.Object({ nodes: Type.Array(Type.String()) })),
           },
         },
       },
     },
     "/admin/v1/stale-data/accept": {
-      post: changes("acceptStaleData", "Make the restored copies of this node count", { answer: AcceptStaleDataResult }),
+      post: writeOperation("acceptStaleData", "Accept this node's stale data after a restore", {
+        response: AcceptStaleDataResult,
+      }),
     },
     "/admin/v1/identity": {
-      post: changes("adoptIdentity", "Give an empty node the id of a member whose volume is lost", {
+      post: writeOperation("adoptIdentity", "Assign an empty node the ID of a member whose volume was lost", {
         body: AdoptedIdentity,
-        answer: AdoptedIdentity,
+        response: AdoptedIdentity,
       }),
     },
     "/admin/v1/ring/bootstrap": {
-      post: changes("bootstrapRing", "Form the ring", { body: BootstrapRingRequest, answer: BootstrapRingResult }),
-    },
-    "/admin/v1/ring/plan": {
-      post: changes("planRingChange", "Say what a change of members would move; change nothing", {
-        body: PlanRingChangeRequest,
-        answer: RingPlan,
+      post: writeOperation("bootstrapRing", "Bootstrap the ring", {
+        body: BootstrapRingRequest,
+        response: BootstrapRingResult,
       }),
     },
+    "/admin/v1/ring/plan": {
+      post: writeOperation(
+        "planRingChange",
+        "Preview the data movement of a membership change without applying it",
+        {
+          body: PlanRingChangeRequest,
+          response: RingPlan,
+        },
+      ),
+    },
     "/admin/v1/ring/changes": {
-      post: changes("changeRing", "Begin a change of members: join, leave or replace", {
+      post: writeOperation("changeRing", "Start a membership change: join, leave or replace", {
         body: RingChangeRequest,
-        answer: RingChangeResult,
+        response: RingChangeResult,
       }),
     },
     "/admin/v1/ring/changes/cancel": {
-      post: changes("cancelRingChange", "Take back the change under way, before it has flipped", {
+      post: writeOperation("cancelRingChange", "Cancel the current membership change before its cutover", {
         body: CancelRingChangeRequest,
-        answer: RingChangeResult,
+        response: RingChangeResult,
       }),
     },
     "/admin/v1/ring/changes/current": {
-      get: reads(
+      get: readOperation(
         "ringChange",
-        "How far the change under way is",
+        "Get the progress of the current membership change",
         Type.Union([
           RingChangeProgress,
-          Type.Object({}, { ...closed, description: "No change is under way." }),
+          Type.Object({}, { ...closed, description: "No change is in progress." }),
         ]),
       ),
     },
     "/admin/v1/ring/recover": {
-      post: changes("recoverRing", "Continue with the survivors after most members are lost for good", {
-        body: RecoverRingRequest,
-        answer: RecoverRingResult,
-      }),
+      post: writeOperation(
+        "recoverRing",
+        "Recover the ring from the surviving members after a majority is permanently lost",
+        {
+          body: RecoverRingRequest,
+          response: RecoverRingResult,
+        },
+      ),
     },
     "/admin/v1/buckets": {
-      get: reads("buckets", "The settings of buckets", BucketList),
-      put: changes("setBuckets", "Set the whole list of these settings", {
+      get: readOperation("buckets", "Get the bucket settings", BucketList),
+      put: writeOperation("setBuckets", "Replace all bucket settings", {
         body: BucketList,
-        answer: BucketListResult,
+        response: BucketListResult,
       }),
     },
     "/admin/v1/access": {
       get: {
-        ...reads("access", "Users and their rights, with the version as ETag", AccessRules),
+        ...readOperation(
+          "access",
+          "Get the users and their permissions, with the ACL version as ETag",
+          AccessRules,
+        ),
         needsToken: true,
       },
       put: {
-        ...changes("setAccess", "Set all users and their rights", { body: AccessRules, answer: AccessVersion }),
+        ...writeOperation("setAccess", "Replace all users and their permissions", {
+          body: AccessRules,
+          response: AccessVersion,
+        }),
         parameters: [
           {
             name: "If-Match",
             in: "header",
-            description: 'The version that you have read, such as "12". "0" if there was none.',
+            description:
+              'The ACL version that this update is based on, such as "12", or "0" if there is no ACL yet.',
             schema: Type.String(),
           },
         ],
@@ -232,15 +284,15 @@ const adminApi: Api = {
     "/v1/kv/{bucket}": { get: { ...LIST_KEYS, needsToken: true } },
     "/v1/kv/{bucket}/{key}": {
       get: {
-        ...reads("showKey", "Show a key in one shape", Siblings, [BUCKET, KEY]),
-        responses: { 200: { description: "As asked.", content: { [SIBLINGS_TYPE]: { schema: Siblings } } } },
+        ...readOperation("getKey", "Get all values of a key in the siblings format", Siblings, [BUCKET, KEY]),
+        responses: { 200: { description: "Success.", content: { [SIBLINGS_TYPE]: { schema: Siblings } } } },
         needsToken: true,
       },
       put: {
-        ...replaces("replaceKey", "Write a value in the place of those that were shown"),
+        ...keyWriteOperation("replaceKey", "Replace the values covered by the context"),
         requestBody: { required: true, content: VALUE },
       },
-      delete: replaces("deleteKey", "Delete the values that were shown"),
+      delete: keyWriteOperation("deleteKey", "Delete the values covered by the context"),
     },
   },
 };

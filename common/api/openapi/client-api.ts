@@ -12,7 +12,7 @@ import {
   MAX_TTL_SECONDS,
 } from "../http.ts";
 import {
-  BatchAnswer,
+  BatchResponse,
   BatchRequest,
   ClientError,
   KeyPage,
@@ -21,7 +21,7 @@ import {
   Siblings,
 } from "./client-schemas.ts";
 import {
-  type Answer,
+  type OperationResponse,
   type Api,
   type Content,
   json,
@@ -36,7 +36,7 @@ const path = (name: string, description: string): Parameter => ({
   name,
   in: "path",
   required: true,
-  description: `${description} Bytes that are not printable ASCII are written as %XX.`,
+  description: `${description} Bytes other than printable ASCII must be percent-encoded.`,
   schema: Type.String({ minLength: 1 }),
 });
 const header = (name: string, description: string): Parameter => ({
@@ -58,71 +58,97 @@ const query = (
 
 export const BUCKET = path("bucket", "1 to 255 bytes.");
 export const KEY = path("key", "1 to 1,024 bytes.");
-const R = query("r", "How many replicas must answer a read. By default the node's: 2.", {
-  minimum: 1,
-  maximum: 7,
-});
-const W = query("w", "How many replicas must have the write on stable storage. By default the node's: 2.", {
-  minimum: 1,
-  maximum: 7,
-});
-const PR = query("pr", "How many of `r` must be owners of the key, not stand-ins.", {
-  minimum: 1,
-  maximum: 7,
-});
-const PW = query("pw", "How many of `w` must be owners of the key, not stand-ins.", {
-  minimum: 1,
-  maximum: 7,
-});
-const TIMEOUT = query("timeout_ms", "Milliseconds until an answer is due. By default 2,000.", { minimum: 1 });
-const TTL = query("ttl_s", "Seconds until the value expires. 0: never. By default the bucket's.", {
+const R = query(
+  "r",
+  "Number of replicas that must respond to a read. Defaults to the node's setting, normally 2.",
+  {
+    minimum: 1,
+    maximum: 7,
+  },
+);
+const W = query(
+  "w",
+  "Number of replicas that must persist the write. Defaults to the node's setting, normally 2.",
+  {
+    minimum: 1,
+    maximum: 7,
+  },
+);
+const PR = query(
+  "pr",
+  "How many of the `r` responses must come from owners of the key rather than fallback nodes.",
+  {
+    minimum: 1,
+    maximum: 7,
+  },
+);
+const PW = query(
+  "pw",
+  "How many of the `w` acknowledgments must come from owners of the key rather than fallback nodes.",
+  {
+    minimum: 1,
+    maximum: 7,
+  },
+);
+const TIMEOUT = query("timeout_ms", "Request timeout in milliseconds. Defaults to 2,000.", { minimum: 1 });
+const TTL = query("ttl_s", "Time to live in seconds, or 0 for no expiry. Defaults to the bucket's setting.", {
   minimum: 0,
   maximum: MAX_TTL_SECONDS,
 });
-const MAX_AGE = query("max_age_s", "Seconds from the put, beyond which no renewal goes. At least `ttl_s`.", {
-  minimum: 1,
-  maximum: MAX_TTL_SECONDS,
-});
-const FIRST_WRITTEN = query(
+const MAX_AGE = query(
+  "max_age_s",
+  "Maximum lifetime in seconds from the put, which renewals cannot extend. Must be at least `ttl_s`.",
+  {
+    minimum: 1,
+    maximum: MAX_TTL_SECONDS,
+  },
+);
+const MODIFIED = query(
   "modified_ms",
-  "In a bucket that shows the latest value: when this one was first written, in milliseconds since 1970.",
+  "In a last-write-wins bucket: when this value was originally written, as Unix time in milliseconds.",
   { minimum: 1 },
 );
 const REQUEST_ID: Parameter = {
-  ...header(REQUEST_ID_HEADER, "Names the request. A retry with the same name is the same write."),
+  ...header(
+    REQUEST_ID_HEADER,
+    "Identifies the request. A retry with the same ID is treated as the same write.",
+  ),
   schema: Type.String({ pattern: `^[!-~]{1,${MAX_REQUEST_ID_LENGTH}}$` }),
 };
 export const CONTEXT = header(
   CONTEXT_HEADER,
-  "The context of the answer that this write is based on. Without it, the write replaces nothing.",
+  "The context from the response that this write is based on. Without it, the write supersedes nothing.",
 );
-const OF_WRITES = [
+const WRITE_HEADERS = [
   CONTEXT,
   REQUEST_ID,
   {
-    ...header(ATTEMPT_HEADER, "Which attempt of the write this is."),
+    ...header(ATTEMPT_HEADER, "The attempt number of this write."),
     schema: Type.Integer({ minimum: 1, maximum: 999 }),
   },
-  header(FAILED_CONTEXT_HEADER, "The context that a failed attempt was answered with."),
+  header(FAILED_CONTEXT_HEADER, "The context from the response to a failed attempt."),
 ];
 
-const shown = (name: string, description: string): Required<Answer>["headers"] => ({
+const responseHeader = (name: string, description: string): Required<OperationResponse>["headers"] => ({
   [name]: { description, schema: Type.String() },
 });
-const NEW_CONTEXT = shown(CONTEXT_HEADER, "Send it with the next write of this key.");
-const EXPIRES = shown(EXPIRES_HEADER, "When the value expires (ISO 8601). Missing if it does not.");
-const OF_READS = {
+const NEW_CONTEXT = responseHeader(CONTEXT_HEADER, "Send this context with the next write to the key.");
+const EXPIRES = responseHeader(
+  EXPIRES_HEADER,
+  "When the value expires (ISO 8601). Omitted if it never expires.",
+);
+const READ_HEADERS = {
   ...NEW_CONTEXT,
   ...EXPIRES,
-  ...shown(OWNERS_HEADER, "`answered/total`: how many owners of the key have answered."),
-  ...shown("ETag", "Changes exactly if other values are shown."),
+  ...responseHeader(OWNERS_HEADER, "`responded/total`: how many of the key's owners responded."),
+  ...responseHeader("ETag", "Changes if and only if the returned values change."),
 };
 
 /** Older OpenAPI tools recognize this type as a file. */
 const BYTES = Type.Unsafe<Uint8Array>({
   type: "string",
   format: "binary",
-  description: "The bytes of the value.",
+  description: "The raw value.",
 });
 
 /** Any media type is stored and returned as is, but client generators use only the first one listed. */
@@ -131,7 +157,7 @@ export const VALUE: Content = { "application/octet-stream": { schema: BYTES }, "
 const get: Operation = {
   operationId: "get",
   summary: "Read a value",
-  description: `Ask for \`${SIBLINGS_TYPE}\`. Then none, one and many values come in one shape.`,
+  description: `Accept \`${SIBLINGS_TYPE}\` to get zero, one or many values in a single format.`,
   parameters: [
     BUCKET,
     KEY,
@@ -139,23 +165,27 @@ const get: Operation = {
     PR,
     TIMEOUT,
     REQUEST_ID,
-    header("If-None-Match", "The ETag of an earlier answer."),
+    header("If-None-Match", "The ETag of an earlier response."),
   ],
   responses: {
     200: {
-      description: "The value. Or all values in one shape, if that was asked for.",
-      headers: { ...OF_READS, ...shown(MODIFIED_HEADER, "When the value was written (ISO 8601).") },
+      description: "The value, or all values in the siblings format if the client requested it.",
+      headers: {
+        ...READ_HEADERS,
+        ...responseHeader(MODIFIED_HEADER, "When the value was written (ISO 8601)."),
+      },
       content: { ...VALUE, [SIBLINGS_TYPE]: { schema: Siblings } },
     },
     300: {
-      description: "Several values that were written concurrently. Merge them, and put the result.",
-      headers: OF_READS,
+      description: "Several concurrently written values. Merge them and put the result.",
+      headers: READ_HEADERS,
       content: { [SIBLINGS_TYPE]: { schema: Siblings } },
     },
-    304: { description: "Nothing has changed.", headers: OF_READS },
+    304: { description: "Not modified.", headers: READ_HEADERS },
     404: {
-      description: "No value. There is a context if the key was deleted or has expired.",
-      headers: OF_READS,
+      description:
+        "The key has no value. The response includes a context if the key was deleted or has expired.",
+      headers: READ_HEADERS,
       content: json(ClientError),
     },
   },
@@ -165,99 +195,106 @@ const put: Operation = {
   operationId: "put",
   summary: "Write a value",
   description:
-    "A put without a context replaces nothing: the value becomes a sibling of those that are there.",
-  parameters: [BUCKET, KEY, W, PW, TTL, MAX_AGE, FIRST_WRITTEN, TIMEOUT, ...OF_WRITES],
+    "A put without a context supersedes nothing, so its value becomes a sibling of any existing values.",
+  parameters: [BUCKET, KEY, W, PW, TTL, MAX_AGE, MODIFIED, TIMEOUT, ...WRITE_HEADERS],
   requestBody: { required: true, content: VALUE },
   responses: {
-    204: { description: "W replicas have it on stable storage.", headers: { ...NEW_CONTEXT, ...EXPIRES } },
+    204: { description: "W replicas have persisted the value.", headers: { ...NEW_CONTEXT, ...EXPIRES } },
   },
 };
 
 const renew: Operation = {
   operationId: "renew",
-  summary: "Let a value that expires live longer",
+  summary: "Extend the TTL of a value",
   parameters: [BUCKET, KEY, TTL, W, PW, TIMEOUT, REQUEST_ID],
   responses: {
-    204: { description: "W replicas have the later expiry on stable storage.", headers: EXPIRES },
+    204: { description: "W replicas have persisted the new expiry time.", headers: EXPIRES },
   },
 };
 
 const remove: Operation = {
   operationId: "delete",
   summary: "Delete a key",
-  description: "With a context, only what that context has seen is deleted.",
-  parameters: [BUCKET, KEY, R, W, PR, PW, TIMEOUT, ...OF_WRITES],
+  description: "With a context, deletes only the values that the context covers.",
+  parameters: [BUCKET, KEY, R, W, PR, PW, TIMEOUT, ...WRITE_HEADERS],
   responses: {
-    204: { description: "Everything that the delete has seen is deleted.", headers: NEW_CONTEXT },
+    204: { description: "All values covered by the delete have been deleted.", headers: NEW_CONTEXT },
   },
 };
 
-const text = (name: string, description: string): Parameter => ({
+const stringQuery = (name: string, description: string): Parameter => ({
   name,
   in: "query",
   description,
   schema: Type.String(),
 });
-const AFTER = text("after", "The `next` of the page before.");
+const AFTER = stringQuery("after", "The `next` cursor from the previous page.");
 
 export const LIST_KEYS: Operation = {
   operationId: "listKeys",
   summary: "List the keys of a bucket",
   description:
-    "For people and small tools: a whole list reads every row of the store. Go on until `next` is missing.",
+    "Intended for interactive use and small tools, because a complete listing reads every row in the " +
+    "store. Request pages until `next` is absent.",
   parameters: [
     BUCKET,
-    text("prefix", "The first bytes of the keys."),
-    query("limit", "Keys of a page. By default 1,000.", { minimum: 1, maximum: 10_000 }),
+    stringQuery("prefix", "Return only keys that start with these bytes."),
+    query("limit", "Maximum number of keys per page. Defaults to 1,000.", { minimum: 1, maximum: 10_000 }),
     AFTER,
     R,
     TIMEOUT,
   ],
-  responses: { 200: { description: "A page.", content: json(KeyPage) } },
+  responses: { 200: { description: "One page of keys.", content: json(KeyPage) } },
 };
 
 export const SCAN: Operation = {
   operationId: "scan",
-  summary: "Read all records",
+  summary: "Scan all records",
   description:
-    "Every key that exists during the whole scan is there exactly once. Go on until `next` is missing.",
+    "Every key that exists for the entire duration of the scan is returned exactly once. Request pages " +
+    "until `next` is absent.",
   parameters: [
-    text("bucket", "If it is missing, the scan reads all buckets."),
-    query("limit", "Records of a page: 1 to 1,000, without values 10,000.", { minimum: 1, maximum: 10_000 }),
-    { ...text("values", "`false` leaves out the values."), schema: Type.Boolean() },
+    stringQuery("bucket", "The bucket to scan. Defaults to all buckets."),
+    query("limit", "Maximum number of records per page: up to 1,000, or 10,000 without values.", {
+      minimum: 1,
+      maximum: 10_000,
+    }),
+    { ...stringQuery("values", "Set to `false` to omit the values."), schema: Type.Boolean() },
     AFTER,
-    query("segment", "Which of `segments` equal parts is read, counted from 0.", {
+    query("segment", "Zero-based index of the segment to scan.", {
       minimum: 0,
       maximum: 1_023,
     }),
-    query("segments", "The number of parts.", { minimum: 1, maximum: 1_024 }),
+    query("segments", "Number of equal segments to split the scan into.", { minimum: 1, maximum: 1_024 }),
     R,
     TIMEOUT,
   ],
-  responses: { 200: { description: "A page.", content: json(ScanPage) } },
+  responses: { 200: { description: "One page of records.", content: json(ScanPage) } },
 };
 
 const batch: Operation = {
   operationId: "batch",
-  summary: "Up to 100 operations in one request",
-  description: "It is no transaction, and it has no order. Look at the `status` of each result.",
+  summary: "Run up to 100 operations in one request",
+  description:
+    "A batch is not a transaction, and its operations run in no particular order. Check the `status` " +
+    "of each result.",
   parameters: [R, W, PR, PW, TIMEOUT, REQUEST_ID],
   requestBody: { required: true, content: json(BatchRequest) },
   responses: {
-    200: { description: "The results in the order of the operations.", content: json(BatchAnswer) },
+    200: { description: "The results, in the order of the operations.", content: json(BatchResponse) },
   },
 };
 
 const ring: Operation = {
   operationId: "ring",
-  summary: "The routing table, to send a key straight to an owner",
-  responses: { 200: { description: "The table.", content: json(RoutingTableSchema) } },
+  summary: "Get the routing table, to send requests directly to an owner",
+  responses: { 200: { description: "The routing table.", content: json(RoutingTableSchema) } },
 };
 
 const clientApi: Api = {
-  title: "DynamoKV, client port",
+  title: "DynamoKV client API",
   hasUsers: true,
-  description: "Keys and values. Every node answers every request.",
+  description: "Reads and writes keys. Any node can serve any request.",
   paths: {
     "/v1/kv/{bucket}/{key}": { get, put, patch: renew, delete: remove },
     "/v1/kv/{bucket}": { get: LIST_KEYS },

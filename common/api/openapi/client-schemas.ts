@@ -1,7 +1,7 @@
 import { Type } from "typebox";
 import { ErrorBody } from "../admin.ts";
 import type { RoutingTable } from "../http.ts";
-import { closed, type Shape } from "../schema.ts";
+import { closed, type Infer } from "../schema.ts";
 
 /**
  * JSON schemas of the client API. They are for documentation only: the data path uses its own, faster code
@@ -14,14 +14,19 @@ const time = (description: string) => Type.String({ format: "date-time", descrip
 const Sibling = Type.Object(
   {
     value: Type.Optional(
-      Type.String({ contentEncoding: "base64", description: "In base64. Missing in a scan without values." }),
+      Type.String({
+        contentEncoding: "base64",
+        description: "Base64-encoded. Omitted in a scan without values.",
+      }),
     ),
     text: Type.Optional(
-      Type.String({ description: "The value, if it is valid UTF-8 and one shape was asked for." }),
+      Type.String({
+        description: "The value as text, if it is valid UTF-8 and the client requested the siblings format.",
+      }),
     ),
     contentType: Type.String(),
-    modified: time("When it was written."),
-    expires: Type.Optional(time("When it expires. Missing if it does not.")),
+    modified: time("When the value was written."),
+    expires: Type.Optional(time("When the value expires. Omitted if it never expires.")),
   },
   { title: "Sibling" },
 );
@@ -30,21 +35,25 @@ export const Siblings = Type.Object(
   {
     dynamokv: Type.Literal("siblings"),
     siblings: Type.Array(Sibling, { description: "Empty if the key does not exist." }),
-    context: Type.String({ description: "Send it with the write that is based on this answer." }),
+    context: Type.String({ description: "Send this context with a write that is based on this response." }),
     owners: Type.Object(
-      { answered: Type.Integer(), total: Type.Integer() },
-      { description: "How many owners of the key have answered." },
+      { responded: Type.Integer(), total: Type.Integer() },
+      { description: "How many of the key's owners responded." },
     ),
   },
   { title: "Siblings" },
 );
 
-const next = Type.Optional(Type.String({ description: "Send it as `after`. Missing on the last page." }));
+const next = Type.Optional(
+  Type.String({ description: "Cursor to pass as `after` for the next page. Omitted on the last page." }),
+);
 
 export const KeyPage = Type.Object(
   {
-    keys: Type.Array(Type.String(), { description: "Written as in a path, in the order of positions." }),
-    scanned: Type.Number({ description: "Which part of the store this walk has passed, from 0 to 1." }),
+    keys: Type.Array(Type.String(), {
+      description: "Percent-encoded as in a URL path, and ordered by ring position.",
+    }),
+    progress: Type.Number({ description: "Fraction of the store scanned so far, from 0 to 1." }),
     next,
   },
   { title: "KeyPage" },
@@ -68,22 +77,22 @@ export const ScanPage = Type.Object(
   { title: "ScanPage" },
 );
 
-const ofKey = {
-  bucket: Type.String({ description: "Written as in a path." }),
-  key: Type.String({ description: "Written as in a path." }),
+const keyFields = {
+  bucket: Type.String({ description: "Percent-encoded as in a URL path." }),
+  key: Type.String({ description: "Percent-encoded as in a URL path." }),
 };
-const context = Type.Optional(Type.String({ description: "Without it, a put replaces nothing." }));
+const context = Type.Optional(Type.String({ description: "Without a context, a put supersedes nothing." }));
 const ttlSeconds = Type.Optional(Type.Integer({ minimum: 0 }));
 
 export const BatchRequest = Type.Object(
   {
     operations: Type.Array(
       Type.Union([
-        Type.Object({ op: Type.Literal("get"), ...ofKey }, { title: "BatchGet", ...closed }),
+        Type.Object({ op: Type.Literal("get"), ...keyFields }, { title: "BatchGet", ...closed }),
         Type.Object(
           {
             op: Type.Literal("put"),
-            ...ofKey,
+            ...keyFields,
             value: Type.String({ contentEncoding: "base64" }),
             contentType: Type.Optional(Type.String()),
             context,
@@ -92,18 +101,26 @@ export const BatchRequest = Type.Object(
           },
           { title: "BatchPut", ...closed },
         ),
-        Type.Object({ op: Type.Literal("delete"), ...ofKey, context }, { title: "BatchDelete", ...closed }),
-        Type.Object({ op: Type.Literal("renew"), ...ofKey, ttlSeconds }, { title: "BatchRenew", ...closed }),
+        Type.Object(
+          { op: Type.Literal("delete"), ...keyFields, context },
+          { title: "BatchDelete", ...closed },
+        ),
+        Type.Object(
+          { op: Type.Literal("renew"), ...keyFields, ttlSeconds },
+          { title: "BatchRenew", ...closed },
+        ),
       ]),
-      { minItems: 1, maxItems: 100, description: "Each key at most once." },
+      { minItems: 1, maxItems: 100, description: "Each key may appear at most once." },
     ),
   },
   { title: "BatchRequest", ...closed },
 );
 
-const status = Type.Integer({ description: "As that of the single request." });
+const status = Type.Integer({
+  description: "The HTTP status that the equivalent single request would return.",
+});
 
-export const BatchAnswer = Type.Object(
+export const BatchResponse = Type.Object(
   {
     results: Type.Array(
       Type.Union([
@@ -126,7 +143,7 @@ export const BatchAnswer = Type.Object(
       ]),
     ),
   },
-  { title: "BatchAnswer" },
+  { title: "BatchResponse" },
 );
 
 export const RoutingTableSchema = Type.Object(
@@ -136,20 +153,21 @@ export const RoutingTableSchema = Type.Object(
     hash: Type.String(),
     partitions: Type.Integer({
       description:
-        "A key's position is md5(LEB128 length of bucket · bucket · key). Its top bits are the partition.",
+        "A key's position is md5(LEB128 length of bucket · bucket · key). The top bits select the " +
+        "partition.",
     }),
     replicas: Type.Integer(),
     members: Type.Array(
       Type.Object({
         id: Type.String(),
-        address: Type.String({ description: "host:port of its client listener. Empty if unknown." }),
+        address: Type.String({ description: "host:port of the client listener. Empty if unknown." }),
         zone: Type.String(),
-        reachable: Type.Boolean({ description: "Whether the node that was asked believes it up." }),
+        reachable: Type.Boolean({ description: "Whether the responding node considers this member up." }),
       }),
     ),
     owners: Type.Array(Type.Array(Type.Integer()), {
       description:
-        "For each partition, the indexes into `members` of its owners, the first coordinator first.",
+        "For each partition, the indexes into `members` of its owners, preferred coordinator first.",
     }),
   },
   { title: "RoutingTable" },
@@ -159,5 +177,5 @@ export const RoutingTableSchema = Type.Object(
  * A compile-time check that the schema matches RoutingTable, which is declared separately because the client
  * package does not depend on TypeBox.
  */
-type Same<A, B> = [A, B] extends [B, A] ? true : never;
-export const ROUTING_TABLE_IS_SAME: Same<Shape<typeof RoutingTableSchema>, RoutingTable> = true;
+type IsSameType<A, B> = [A, B] extends [B, A] ? true : never;
+export const ROUTING_TABLE_MATCHES_SCHEMA: IsSameType<Infer<typeof RoutingTableSchema>, RoutingTable> = true;

@@ -16,7 +16,7 @@ export interface Operation {
   readonly parameters?: readonly Parameter[];
   readonly requestBody?: { readonly required: true; readonly content: Content };
   /** By HTTP status. Any other response is an error. */
-  readonly responses: Readonly<Record<string, Answer>>;
+  readonly responses: Readonly<Record<string, OperationResponse>>;
   /** Whether the operation requires the admin token. */
   readonly needsToken?: boolean;
 }
@@ -29,7 +29,7 @@ export interface Parameter {
   readonly schema: TSchema;
 }
 
-export interface Answer {
+export interface OperationResponse {
   readonly description: string;
   readonly headers?: Readonly<Record<string, { readonly description: string; readonly schema: TSchema }>>;
   readonly content?: Content;
@@ -46,17 +46,24 @@ export function openApiDocument(
   error: TSchema,
 ): object {
   const schemas: Record<string, unknown> = {};
-  const failed: Answer = { description: "An error. `code` is for programs.", content: json(error) };
-  const operationOf = ({ needsToken = false, responses, ...operation }: Operation): object => ({
+  const errorResponse: OperationResponse = {
+    description: "An error. `code` is machine-readable.",
+    content: json(error),
+  };
+  const toOpenApiOperation = ({ needsToken = false, responses, ...operation }: Operation): object => ({
     ...operation,
     ...(needsToken ? { security: [{ token: [] }] } : {}),
-    responses: { ...responses, "4XX": failed, "5XX": failed },
+    responses: { ...responses, "4XX": errorResponse, "5XX": errorResponse },
   });
-  const needToken = Object.values(paths).some((path) => Object.values(path).some((one) => one.needsToken));
-  const schemes = { ...(needToken ? { token: TOKEN } : {}), ...(hasUsers ? { user: USER } : {}) };
+  const anyNeedsToken = Object.values(paths).some((path) =>
+    Object.values(path).some((operation) => operation.needsToken),
+  );
+  const schemes = { ...(anyNeedsToken ? { token: TOKEN } : {}), ...(hasUsers ? { user: USER } : {}) };
   const operations = Object.entries(paths).map(([path, methods]) => [
     path,
-    Object.fromEntries(Object.entries(methods).map(([method, one]) => [method, operationOf(one)])),
+    Object.fromEntries(
+      Object.entries(methods).map(([method, operation]) => [method, toOpenApiOperation(operation)]),
+    ),
   ]);
   return {
     openapi: "3.1.0",
@@ -64,7 +71,7 @@ export function openApiDocument(
     // The node that serves the document.
     servers: [{ url: "/" }],
     security: hasUsers ? [{ user: [] }, {}] : [],
-    paths: withReferences(Object.fromEntries(operations), schemas),
+    paths: extractSchemas(Object.fromEntries(operations), schemas),
     components: { schemas, ...(Object.keys(schemes).length === 0 ? {} : { securitySchemes: schemes }) },
   };
 }
@@ -72,24 +79,24 @@ export function openApiDocument(
 const TOKEN = {
   type: "http",
   scheme: "bearer",
-  description: "Made from the cluster secret: see docs/reference/http-api.md.",
+  description: "The admin token, derived from the cluster secret. See docs/reference/http-api.md.",
 };
 
 const USER = {
   type: "http",
   scheme: "basic",
-  description: "A user of the cluster: see docs/how-to/users.md.",
+  description: "The name and password of a cluster user. See docs/how-to/users.md.",
 };
 
 /**
  * Moves each titled schema into `schemas` and replaces it with a `$ref`, so that generated clients get named
  * types.
  */
-function withReferences(value: unknown, schemas: Record<string, unknown>): unknown {
-  if (Array.isArray(value)) return value.map((item) => withReferences(item, schemas));
+function extractSchemas(value: unknown, schemas: Record<string, unknown>): unknown {
+  if (Array.isArray(value)) return value.map((item) => extractSchemas(item, schemas));
   if (typeof value !== "object" || value === null) return value;
   const fields = Object.fromEntries(
-    Object.entries(value).map(([name, field]) => [name, withReferences(field, schemas)]),
+    Object.entries(value).map(([name, field]) => [name, extractSchemas(field, schemas)]),
   );
   const { title } = fields;
   if (typeof title !== "string") return fields;

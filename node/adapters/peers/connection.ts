@@ -1,7 +1,7 @@
 import type { Socket } from "node:net";
 import { MalformedBytes } from "../../core/codec/bytes.ts";
 import type { NodeId } from "../../core/node-id.ts";
-import type { Lane } from "../../core/ports/transport.ts";
+import type { Priority } from "../../core/ports/transport.ts";
 import {
   FRAME,
   FrameQueue,
@@ -11,7 +11,7 @@ import {
   MAX_MESSAGE_BYTES,
 } from "../../core/rpc/frames.ts";
 import type { Hello } from "../../core/rpc/handshake.ts";
-import { lingeringClose, linkFailure } from "./handshake.ts";
+import { lingeringClose, describeLinkError } from "./handshake.ts";
 
 /**
  * An established connection to a peer, with a send queue in front of the socket and a frame reader behind it.
@@ -25,9 +25,9 @@ export interface PeerLinkOptions {
   readonly socket: Socket;
   /** The peer's authenticated hello. */
   readonly peer: Hello;
-  readonly dialled: boolean;
+  readonly dialed: boolean;
   readonly limits: PeerLimits;
-  message(lane: Lane, bytes: Uint8Array): void;
+  message(priority: Priority, bytes: Uint8Array): void;
   pong(roundTripMs: number): void;
   /** Called when the peer announces that it has joined a cluster. */
   cluster(link: PeerLink, clusterId: string): void;
@@ -40,36 +40,36 @@ export const TICKS_PER_PING = 4;
 
 export class PeerLink implements FrameSink {
   readonly peer: Hello;
-  readonly dialled: boolean;
+  readonly dialed: boolean;
   /** Whether the transport has scheduled this link for a flush. */
   dirty = false;
   readonly #options: PeerLinkOptions;
   readonly #socket: Socket;
   readonly #queue: FrameQueue;
   readonly #reader: FrameReader;
-  readonly #maxSilentTicks: number;
+  readonly #maxIdleTicks: number;
   #open = true;
   #bytesReceived = 0;
   #bytesAtTick = 0;
-  #silentTicks = 0;
+  #idleTicks = 0;
   #ticks = 0;
   #pingSentMs: number | undefined;
-  #challenge: { ticksLeft: number; readonly alive: () => void } | undefined;
+  #challenge: { ticksRemaining: number; readonly onAlive: () => void } | undefined;
 
   constructor(options: PeerLinkOptions) {
     const { socket, peer, limits } = options;
     this.#options = options;
     this.#socket = socket;
     this.peer = peer;
-    this.dialled = options.dialled;
+    this.dialed = options.dialed;
     const maxMessageBytes = Math.min(limits.maxMessageBytes, peer.maxMessageBytes);
     this.#queue = new FrameQueue({ ...limits, maxMessageBytes }, Buffer.allocUnsafe);
     this.#reader = new FrameReader(this, limits.maxMessageBytes);
-    this.#maxSilentTicks = Math.ceil((limits.silenceMs * TICKS_PER_PING) / limits.pingIntervalMs);
+    this.#maxIdleTicks = Math.ceil((limits.idleTimeoutMs * TICKS_PER_PING) / limits.pingIntervalMs);
     socket.on("data", (chunk) => this.receive(chunk));
     socket.on("drain", () => this.flush());
-    socket.on("error", (error) => this.#end(linkFailure(error)));
-    socket.on("close", () => this.#end("the connection was closed"));
+    socket.on("error", (error) => this.#destroy(describeLinkError(error)));
+    socket.on("close", () => this.#destroy("connection closed"));
   }
 
   get queuedBytes(): number {
@@ -81,21 +81,21 @@ export class PeerLink implements FrameSink {
   }
 
   /** Only queues the message. The transport calls flush() once per event loop iteration. */
-  offer(message: Uint8Array, lane: Lane): boolean {
-    return this.#open && this.#queue.offer(message, lane);
+  offer(message: Uint8Array, priority: Priority): boolean {
+    return this.#open && this.#queue.offer(message, priority);
   }
 
   flush(): void {
     const socket = this.#socket;
     while (this.#open && socket.writableLength < this.#options.limits.maxSocketBytes) {
-      const pieces = this.#queue.take();
-      if (pieces.length === 0) return;
-      if (pieces.length === 1) {
-        socket.write(pieces[0]!);
+      const chunks = this.#queue.take();
+      if (chunks.length === 0) return;
+      if (chunks.length === 1) {
+        socket.write(chunks[0]!);
         continue;
       }
       socket.cork();
-      for (const piece of pieces) socket.write(piece);
+      for (const chunk of chunks) socket.write(chunk);
       socket.uncork();
     }
   }
@@ -106,7 +106,7 @@ export class PeerLink implements FrameSink {
       this.#reader.push(chunk);
     } catch (error) {
       if (!(error instanceof MalformedBytes)) throw error;
-      this.close(`bytes that break the protocol: ${error.message}`);
+      this.close(`protocol violation: ${error.message}`);
     }
   }
 
@@ -117,12 +117,12 @@ export class PeerLink implements FrameSink {
    */
   tick(): void {
     if (!this.#open) return;
-    const heard = this.#bytesReceived !== this.#bytesAtTick;
+    const hasReceived = this.#bytesReceived !== this.#bytesAtTick;
     this.#bytesAtTick = this.#bytesReceived;
-    this.#silentTicks = heard ? 0 : this.#silentTicks + 1;
-    if (this.#challenge !== undefined) this.#judgeChallenge(heard, this.#challenge);
-    if (this.#silentTicks >= this.#maxSilentTicks) {
-      this.close(`no byte from the peer for ${this.#options.limits.silenceMs} ms`);
+    this.#idleTicks = hasReceived ? 0 : this.#idleTicks + 1;
+    if (this.#challenge !== undefined) this.#checkChallenge(hasReceived, this.#challenge);
+    if (this.#idleTicks >= this.#maxIdleTicks) {
+      this.close(`nothing received from the peer for ${this.#options.limits.idleTimeoutMs} ms`);
     } else if (this.#ticks++ % TICKS_PER_PING === 0) {
       this.#ping();
     }
@@ -132,13 +132,13 @@ export class PeerLink implements FrameSink {
    * Checks that the peer is alive, because another connection claims its identity. Calls `onAlive` if
    * anything arrives within two ping intervals, and closes this link otherwise.
    */
-  challenge(alive: () => void): void {
-    this.#challenge ??= { ticksLeft: 2 * TICKS_PER_PING, alive };
+  challenge(onAlive: () => void): void {
+    this.#challenge ??= { ticksRemaining: 2 * TICKS_PER_PING, onAlive };
     this.#bytesAtTick = this.#bytesReceived;
     this.#ping();
   }
 
-  tellCluster(clusterId: string): void {
+  announceCluster(clusterId: string): void {
     this.#queue.offerLinkFrame(linkFrame(FRAME.cluster, new TextEncoder().encode(clusterId)));
     this.flush();
   }
@@ -152,8 +152,8 @@ export class PeerLink implements FrameSink {
     this.#options.closed(this, reason);
   }
 
-  message(lane: Lane, bytes: Uint8Array): void {
-    this.#options.message(lane, bytes);
+  message(priority: Priority, bytes: Uint8Array): void {
+    this.#options.message(priority, bytes);
   }
 
   ping(token: Uint8Array): void {
@@ -168,7 +168,7 @@ export class PeerLink implements FrameSink {
   }
 
   closing(reason: string): void {
-    this.#end(`the peer closed: ${reason}`);
+    this.#destroy(`closed by the peer: ${reason}`);
   }
 
   cluster(clusterId: string): void {
@@ -182,16 +182,16 @@ export class PeerLink implements FrameSink {
     this.flush();
   }
 
-  #judgeChallenge(heard: boolean, challenge: { ticksLeft: number; alive: () => void }): void {
-    if (heard) {
+  #checkChallenge(hasReceived: boolean, challenge: { ticksRemaining: number; onAlive: () => void }): void {
+    if (hasReceived) {
       this.#challenge = undefined;
-      challenge.alive();
-    } else if (--challenge.ticksLeft === 0) {
-      this.close("another process claims this peer's place, and this connection is silent");
+      challenge.onAlive();
+    } else if (--challenge.ticksRemaining === 0) {
+      this.close("connection is unresponsive and another process claims this peer's identity");
     }
   }
 
-  #end(reason: string): void {
+  #destroy(reason: string): void {
     if (!this.#open) return;
     this.#open = false;
     this.#reader.stop();
@@ -207,8 +207,8 @@ export interface PeerCounters {
   messagesReceived: number;
   bytesReceived: number;
   /** Messages that `send` rejected. "Window full" includes messages that exceed the peer's size limit. */
-  refusedNotConnected: number;
-  refusedWindowFull: number;
+  rejectedNotConnected: number;
+  rejectedWindowFull: number;
   /** Foreground connections established. */
   connects: number;
   disconnects: number;
@@ -218,7 +218,7 @@ export interface PeerCounters {
 
 export interface TransportCounters {
   /** Inbound connections that have not authenticated yet. */
-  readonly strangers: number;
+  readonly unauthenticated: number;
   /** Failed handshakes, by rejection code or by "garbage", "timeout" or "closed". */
   readonly handshakesFailed: ReadonlyMap<string, number>;
   readonly peers: readonly (PeerCounters & {
@@ -235,8 +235,8 @@ export function newPeerCounters(): PeerCounters {
     bytesSent: 0,
     messagesReceived: 0,
     bytesReceived: 0,
-    refusedNotConnected: 0,
-    refusedWindowFull: 0,
+    rejectedNotConnected: 0,
+    rejectedWindowFull: 0,
     connects: 0,
     disconnects: 0,
     pingMs: undefined,
@@ -260,18 +260,18 @@ export interface PeerLimits {
   /**
    * Maximum unauthenticated inbound connections, including rejected ones that are still reading the reason.
    */
-  readonly maxStrangers: number;
+  readonly maxUnauthenticated: number;
   /** Maximum bytes that an unauthenticated connection may send. */
-  readonly maxStrangerBytes: number;
+  readonly maxUnauthenticatedBytes: number;
   /** Maximum known peers, whether connected or not. */
   readonly maxPeers: number;
   /** A non-member that has been disconnected for this long is evicted and no longer dialed. */
-  readonly forgetAfterMs: number;
+  readonly evictAfterMs: number;
   /** Maximum addresses to dial. */
   readonly maxAddresses: number;
   readonly pingIntervalMs: number;
   /** A connection that receives nothing for this long is closed. */
-  readonly silenceMs: number;
+  readonly idleTimeoutMs: number;
   readonly minBackoffMs: number;
   readonly maxBackoffMs: number;
   /** How often seed host names are resolved again. */
@@ -285,13 +285,13 @@ export const defaultPeerLimits: PeerLimits = {
   maxMessageBytes: MAX_MESSAGE_BYTES,
   handshakeMs: 3_000,
   firstByteMs: 250,
-  maxStrangers: 1_024,
-  maxStrangerBytes: 16 * 1024,
+  maxUnauthenticated: 1_024,
+  maxUnauthenticatedBytes: 16 * 1024,
   maxPeers: 1_024,
-  forgetAfterMs: 60 * 60_000,
+  evictAfterMs: 60 * 60_000,
   maxAddresses: 2_048,
   pingIntervalMs: 1_000,
-  silenceMs: 5_000,
+  idleTimeoutMs: 5_000,
   minBackoffMs: 100,
   maxBackoffMs: 5_000,
   resolveIntervalMs: 5_000,

@@ -23,13 +23,13 @@ export type DialResult =
   /**
    * The remote side rejected the connection for a lasting reason, such as a wrong secret or another cluster.
    */
-  | { readonly kind: "refused" }
+  | { readonly kind: "rejected" }
   | { readonly kind: "failed" };
 
 export interface DialerOptions {
   readonly limits: PeerLimits;
   readonly log: Log;
-  dial(target: DialTarget, done: (outcome: DialResult) => void): void;
+  dial(target: DialTarget, done: (result: DialResult) => void): void;
   isConnected(peer: NodeId): boolean;
   /** Whether the peer is a member of the active ring. */
   isMember(peer: NodeId): boolean;
@@ -48,12 +48,12 @@ interface Target extends DialTarget {
    */
   seed: boolean;
   /** Learned from a peer's hello or from gossip. */
-  learnt: boolean;
+  learned: boolean;
   peer: NodeId | undefined;
-  dialling: boolean;
+  dialing: boolean;
   failures: number;
   /** When the peer was last connected, or when its address was last learned. */
-  seenMs: number;
+  lastSeenMs: number;
   timer: NodeJS.Timeout | undefined;
 }
 
@@ -90,17 +90,17 @@ export class PeerDialer {
     const key = formatHostAndPort(address);
     const target = this.#targets.get(key);
     if (target === undefined || target.peer !== peer) return;
-    target.learnt = false;
+    target.learned = false;
     if (!target.seed) this.#remove(key, target);
   }
 
   /** Redials the addresses of `peer` promptly after its connection was lost. */
   wake(peer: NodeId): void {
     for (const target of this.#targets.values()) {
-      if (target.peer !== peer || target.dialling) continue;
+      if (target.peer !== peer || target.dialing) continue;
       target.failures = 0;
-      target.seenMs = performance.now();
-      this.#schedule(target, this.#pauseMs(0));
+      target.lastSeenMs = performance.now();
+      this.#schedule(target, this.#backoffMs(0));
     }
   }
 
@@ -111,22 +111,22 @@ export class PeerDialer {
     this.#targets.clear();
   }
 
-  #add(address: PeerAddress, about: { seed: boolean; peer: NodeId | undefined }): void {
+  #add(address: PeerAddress, origin: { seed: boolean; peer: NodeId | undefined }): void {
     if (this.#closed) return;
     const key = formatHostAndPort(address);
-    const known = this.#targets.get(key);
-    if (known !== undefined) {
-      known.seed ||= about.seed;
-      known.learnt ||= !about.seed;
-      known.peer ??= about.peer;
-      known.seenMs = performance.now();
+    const existing = this.#targets.get(key);
+    if (existing !== undefined) {
+      existing.seed ||= origin.seed;
+      existing.learned ||= !origin.seed;
+      existing.peer ??= origin.peer;
+      existing.lastSeenMs = performance.now();
       return;
     }
     if (this.#targets.size >= this.#options.limits.maxAddresses) {
       this.#options.log({
         level: "warn",
         event: "peer_address_ignored",
-        message: `ignored the address ${key}: this node already knows ${this.#targets.size} addresses`,
+        message: `ignored address ${key}: the limit of ${this.#targets.size} peer addresses has been reached`,
         throttleBy: "",
         address: key,
       });
@@ -134,11 +134,11 @@ export class PeerDialer {
     }
     const target: Target = {
       address,
-      ...about,
-      learnt: !about.seed,
-      dialling: false,
+      ...origin,
+      learned: !origin.seed,
+      dialing: false,
       failures: 0,
-      seenMs: performance.now(),
+      lastSeenMs: performance.now(),
       timer: undefined,
     };
     this.#targets.set(key, target);
@@ -158,35 +158,35 @@ export class PeerDialer {
   #attempt(target: Target): void {
     target.timer = undefined;
     const key = formatHostAndPort(target.address);
-    if (this.#closed || target.dialling || this.#targets.get(key) !== target) return;
+    if (this.#closed || target.dialing || this.#targets.get(key) !== target) return;
     // wake() schedules the next attempt when the connection to that peer is lost.
     if (target.peer !== undefined && this.#options.isConnected(target.peer)) return;
-    target.dialling = true;
-    this.#options.dial(target, (outcome) => {
-      target.dialling = false;
-      if (!this.#closed && this.#targets.get(key) === target) this.#after(key, target, outcome);
+    target.dialing = true;
+    this.#options.dial(target, (result) => {
+      target.dialing = false;
+      if (!this.#closed && this.#targets.get(key) === target) this.#onDialResult(key, target, result);
     });
   }
 
-  #after(key: string, target: Target, outcome: DialResult): void {
+  #onDialResult(key: string, target: Target, result: DialResult): void {
     const { maxBackoffMs } = this.#options.limits;
-    switch (outcome.kind) {
+    switch (result.kind) {
       case "connected":
-        target.peer = outcome.peer;
+        target.peer = result.peer;
         target.failures = 0;
         return;
       case "already_connected":
-        target.peer = outcome.peer;
-        return this.#schedule(target, this.#pauseMs(3));
+        target.peer = result.peer;
+        return this.#schedule(target, this.#backoffMs(3));
       case "self":
         if (target.seed) return this.#schedule(target, SELF_RETRY_MS);
         return this.#remove(key, target);
-      case "refused":
-        if (this.#isGone(target)) return this.#remove(key, target);
+      case "rejected":
+        if (this.#isAbandoned(target)) return this.#remove(key, target);
         return this.#schedule(target, maxBackoffMs * (0.75 + Math.random() / 2));
       case "failed":
-        if (this.#isGone(target)) return this.#remove(key, target);
-        return this.#schedule(target, this.#pauseMs(target.failures++));
+        if (this.#isAbandoned(target)) return this.#remove(key, target);
+        return this.#schedule(target, this.#backoffMs(target.failures++));
     }
   }
 
@@ -194,16 +194,16 @@ export class PeerDialer {
    * Whether the address belongs to a node that left without ever joining. If it returns, it dials its own
    * seeds.
    */
-  #isGone({ seed, peer, seenMs }: Target): boolean {
+  #isAbandoned({ seed, peer, lastSeenMs }: Target): boolean {
     if (seed || (peer !== undefined && this.#options.isMember(peer))) return false;
-    return performance.now() - seenMs > this.#options.limits.forgetAfterMs;
+    return performance.now() - lastSeenMs > this.#options.limits.evictAfterMs;
   }
 
   /** Exponential backoff (100 ms, 200 ms, … 5 s by default), with jitter between 50% and 100%. */
-  #pauseMs(failures: number): number {
+  #backoffMs(failures: number): number {
     const { minBackoffMs, maxBackoffMs } = this.#options.limits;
-    const whole = Math.min(maxBackoffMs, minBackoffMs * 2 ** Math.min(failures, 16));
-    return whole * (0.5 + Math.random() / 2);
+    const ceilingMs = Math.min(maxBackoffMs, minBackoffMs * 2 ** Math.min(failures, 16));
+    return ceilingMs * (0.5 + Math.random() / 2);
   }
 
   async #resolveNames(): Promise<void> {
@@ -221,23 +221,24 @@ export class PeerDialer {
       this.#options.log({
         level: "warn",
         event: "peer_seed_resolution_failed",
-        message: `found no address for the seed ${seed}: ${(error as Error).message}; will retry`,
+        message: `cannot resolve seed ${seed}: ${(error as Error).message}; will retry`,
         throttleBy: name.host,
         seed,
       });
       return;
     }
     const text = formatHostAndPort(name);
-    const before = this.#resolved.get(text) ?? new Set();
-    const now = new Set(hosts.map((host) => formatHostAndPort({ host, port: name.port })));
-    this.#resolved.set(text, now);
+    const previous = this.#resolved.get(text) ?? new Set();
+    const current = new Set(hosts.map((host) => formatHostAndPort({ host, port: name.port })));
+    this.#resolved.set(text, current);
     for (const host of hosts) this.#add({ host, port: name.port }, { seed: true, peer: undefined });
-    for (const gone of before) {
-      if (now.has(gone) || [...this.#resolved.values()].some((each) => each.has(gone))) continue;
-      const target = this.#targets.get(gone);
+    for (const previousKey of previous) {
+      if (current.has(previousKey) || [...this.#resolved.values()].some((each) => each.has(previousKey)))
+        continue;
+      const target = this.#targets.get(previousKey);
       if (target === undefined) continue;
       target.seed = false;
-      if (!target.learnt) this.#remove(gone, target);
+      if (!target.learned) this.#remove(previousKey, target);
     }
   }
 }

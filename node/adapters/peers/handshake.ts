@@ -2,7 +2,7 @@ import { constants, createHmac, timingSafeEqual } from "node:crypto";
 import type { Socket, TcpSocketConnectOpts } from "node:net";
 import { connect, createSecureContext, type TLSSocket } from "node:tls";
 import { MalformedBytes } from "../../core/codec/bytes.ts";
-import type { HandshakeRefusal, HandshakeRole, Hello, LinkLane } from "../../core/rpc/handshake.ts";
+import type { HandshakeRejection, HandshakeRole, Hello, LinkChannel } from "../../core/rpc/handshake.ts";
 import * as exchange from "../../core/rpc/handshake.ts";
 import { acceptTls } from "../../server/listener.ts";
 import type { ClusterSecret } from "../secret.ts";
@@ -23,12 +23,12 @@ export interface HandshakeOptions {
    * The channel that a dialer opens. Undefined for a listener, which uses the channel that the dialer
    * requests.
    */
-  readonly lane: LinkLane | undefined;
-  readonly helloFor: (lane: LinkLane) => OwnHello;
+  readonly channel: LinkChannel | undefined;
+  readonly createHello: (channel: LinkChannel) => OwnHello;
   readonly secret: ClusterSecret;
   readonly timeoutMs: number;
   /** Decides whether to admit an authenticated peer. A returned rejection is sent to the peer. */
-  admit(theirs: Hello): HandshakeRefusal | undefined;
+  admit(peerHello: Hello): HandshakeRejection | undefined;
   done(result: HandshakeResult): void;
 }
 
@@ -39,17 +39,21 @@ export interface OwnHello {
 }
 
 export type HandshakeResult =
-  | { readonly ok: true; readonly theirs: Hello; /** Frame bytes that followed the handshake. */ readonly rest: Uint8Array }
+  | {
+      readonly ok: true;
+      readonly peerHello: Hello;
+      /** Frame bytes that followed the handshake. */ readonly rest: Uint8Array;
+    }
   | HandshakeFailure;
 
 export interface HandshakeFailure {
   readonly ok: false;
-  readonly code: exchange.RefusalCode | "garbage" | "timeout" | "closed";
+  readonly code: exchange.RejectionCode | "garbage" | "timeout" | "closed";
   readonly reason: string;
   /** The side that ended the handshake. */
-  readonly by: "us" | "them";
+  readonly closedBy: "local" | "remote";
   /** The peer's hello, which may not have been authenticated. */
-  readonly theirs?: Hello | undefined;
+  readonly peerHello?: Hello | undefined;
 }
 
 /** How long a rejected peer is given to read the reason. */
@@ -60,16 +64,19 @@ export class PeerHandshake {
   readonly #options: HandshakeOptions;
   readonly #reader = new exchange.HandshakeReader();
   readonly #timer: NodeJS.Timeout;
-  #mine: OwnHello | undefined;
-  #theirs: OwnHello | undefined;
-  #theirProof = false;
+  #ownHello: OwnHello | undefined;
+  #peerHello: OwnHello | undefined;
+  #isPeerAuthenticated = false;
   #finished = false;
 
   constructor(socket: TLSSocket, options: HandshakeOptions) {
     this.#socket = socket;
     this.#options = options;
     const { timeoutMs } = options;
-    this.#timer = setTimeout(() => this.#drop("timeout", `no handshake within ${timeoutMs} ms`), timeoutMs);
+    this.#timer = setTimeout(
+      () => this.#drop("timeout", `handshake timed out after ${timeoutMs} ms`),
+      timeoutMs,
+    );
     socket.on("data", this.#onData);
     socket.on("error", this.#onError);
     socket.on("close", this.#onClose);
@@ -80,24 +87,24 @@ export class PeerHandshake {
    * Aborts the handshake without notifying the remote side. If it has already finished, destroys the socket,
    * even if a rejection is still being sent.
    */
-  turnAway(reason: string): void {
+  abort(reason: string): void {
     if (this.#finished) this.#socket.destroy();
     else this.#drop("busy", reason);
   }
 
   /** Ends the handshake and sends the reason to the remote side. */
-  refuse(refusal: HandshakeRefusal): void {
+  reject(rejection: HandshakeRejection): void {
     if (this.#finished) return;
     this.#detach();
-    lingeringClose(this.#socket, exchange.refusalMessage(refusal));
-    this.#fail(refusal.code, refusal.reason, "us");
+    lingeringClose(this.#socket, exchange.rejectionMessage(rejection));
+    this.#fail(rejection.code, rejection.reason, "local");
   }
 
   /** Only a dialer's socket emits this. */
   readonly #onSecure = (): void => {
     // Node.js has already checked both. Check again so that a misconfiguration cannot leak a hello.
-    if (this.#socket.authorized && this.#socket.isSessionReused()) this.#sendHello(this.#options.lane!);
-    else this.#drop("garbage", "the listener has not proven that it knows the cluster secret");
+    if (this.#socket.authorized && this.#socket.isSessionReused()) this.#sendHello(this.#options.channel!);
+    else this.#drop("garbage", "the listener did not prove knowledge of the cluster secret");
   };
 
   readonly #onData = (chunk: Uint8Array): void => {
@@ -106,78 +113,80 @@ export class PeerHandshake {
       while (!this.#finished) {
         const message = this.#reader.next();
         if (message === undefined) return;
-        this.#take(message);
+        this.#handleMessage(message);
       }
     } catch (error) {
       if (!(error instanceof MalformedBytes)) throw error;
-      this.refuse({ code: "malformed", reason: error.message });
+      this.reject({ code: "malformed", reason: error.message });
     }
   };
 
   readonly #onError = (error: Error): void => {
     this.#detach();
     this.#socket.destroy();
-    const { code, reason, by } = tlsFailure(error);
-    this.#fail(code, reason, by);
+    const { code, reason, closedBy } = classifyTlsError(error);
+    this.#fail(code, reason, closedBy);
   };
 
   readonly #onClose = (): void => {
     this.#detach();
-    this.#fail("closed", "the connection was closed during the handshake", "them");
+    this.#fail("closed", "connection closed during the handshake", "remote");
   };
 
   #drop(code: "garbage" | "timeout" | "busy", reason: string): void {
     this.#detach();
     this.#socket.destroy();
-    this.#fail(code, reason, "us");
+    this.#fail(code, reason, "local");
   }
 
-  #take(message: exchange.HandshakeMessage): void {
+  #handleMessage(message: exchange.HandshakeMessage): void {
     switch (message.kind) {
       case "hello":
-        return this.#takeHello(message.hello, message.body);
+        return this.#handleHello(message.hello, message.body);
       case "proof":
-        return this.#takeProof(message.keyId, message.mac);
+        return this.#handleProof(message.keyId, message.mac);
       case "accept":
-        if (this.#options.role !== "dialer" || !this.#theirProof)
-          throw new MalformedBytes("accept out of turn");
+        if (this.#options.role !== "dialer" || !this.#isPeerAuthenticated)
+          throw new MalformedBytes("unexpected accept message");
         return this.#succeed();
-      case "refusal":
+      case "rejection":
         this.#detach();
         this.#socket.destroy();
-        return this.#fail(message.refusal.code, message.refusal.reason, "them");
+        return this.#fail(message.rejection.code, message.rejection.reason, "remote");
     }
   }
 
-  #takeHello(hello: Hello, body: Uint8Array): void {
-    if (this.#theirs !== undefined) throw new MalformedBytes("second hello");
-    this.#theirs = { hello, body };
-    const mine = this.#mine?.hello ?? this.#options.helloFor(hello.lane).hello;
-    const refusal = exchange.mismatch(mine, hello);
-    if (refusal !== undefined) return this.refuse(refusal);
-    if (hello.lane !== mine.lane) throw new MalformedBytes("the listener answered for another lane");
-    if (this.#mine !== undefined) return;
-    this.#sendHello(hello.lane);
+  #handleHello(hello: Hello, body: Uint8Array): void {
+    if (this.#peerHello !== undefined) throw new MalformedBytes("duplicate hello");
+    this.#peerHello = { hello, body };
+    const ownHello = this.#ownHello?.hello ?? this.#options.createHello(hello.channel).hello;
+    const rejection = exchange.findMismatch(ownHello, hello);
+    if (rejection !== undefined) return this.reject(rejection);
+    if (hello.channel !== ownHello.channel)
+      throw new MalformedBytes("the listener responded for a different channel");
+    if (this.#ownHello !== undefined) return;
+    this.#sendHello(hello.channel);
     this.#sendProof();
   }
 
-  #sendHello(lane: LinkLane): void {
-    this.#mine = this.#options.helloFor(lane);
-    this.#socket.write(exchange.helloMessage(this.#mine.body));
+  #sendHello(channel: LinkChannel): void {
+    this.#ownHello = this.#options.createHello(channel);
+    this.#socket.write(exchange.helloMessage(this.#ownHello.body));
   }
 
-  #takeProof(keyId: number, mac: Uint8Array): void {
-    if (this.#theirs === undefined || this.#theirProof) throw new MalformedBytes("proof out of turn");
+  #handleProof(keyId: number, mac: Uint8Array): void {
+    if (this.#peerHello === undefined || this.#isPeerAuthenticated)
+      throw new MalformedBytes("unexpected proof message");
     const { role, secret } = this.#options;
-    const key = secret.verifying(keyId);
+    const key = secret.verificationKey(keyId);
     const prover = role === "dialer" ? "listener" : "dialer";
     if (key === undefined || !timingSafeEqual(this.#proof(key.bytes, prover), mac)) {
-      const detail = key === undefined ? `key ${keyId} is not known here` : `key ${keyId} holds other bytes`;
-      return this.refuse({ code: "secret", reason: `cluster secret differs: ${detail}` });
+      const detail = key === undefined ? `unknown key ${keyId}` : `key ${keyId} has a different value`;
+      return this.reject({ code: "secret", reason: `cluster secret mismatch: ${detail}` });
     }
-    this.#theirProof = true;
-    const refusal = this.#options.admit(this.#theirs.hello);
-    if (refusal !== undefined) return this.refuse(refusal);
+    this.#isPeerAuthenticated = true;
+    const rejection = this.#options.admit(this.#peerHello.hello);
+    if (rejection !== undefined) return this.reject(rejection);
     if (role === "dialer") return this.#sendProof();
     this.#socket.write(exchange.acceptMessage());
     this.#succeed();
@@ -189,9 +198,9 @@ export class PeerHandshake {
   }
 
   #proof(key: Uint8Array, prover: HandshakeRole): Uint8Array {
-    const mine = this.#mine!.body;
-    const theirs = this.#theirs!.body;
-    const [dialer, listener] = this.#options.role === "dialer" ? [mine, theirs] : [theirs, mine];
+    const ownBody = this.#ownHello!.body;
+    const peerBody = this.#peerHello!.body;
+    const [dialer, listener] = this.#options.role === "dialer" ? [ownBody, peerBody] : [peerBody, ownBody];
     return createHmac("sha256", key)
       .update(exchange.proofInput(prover, dialer, listener))
       .digest();
@@ -201,17 +210,17 @@ export class PeerHandshake {
     if (this.#finished) return;
     this.#detach();
     this.#finished = true;
-    this.#options.done({ ok: true, theirs: this.#theirs!.hello, rest: this.#reader.rest });
+    this.#options.done({ ok: true, peerHello: this.#peerHello!.hello, rest: this.#reader.rest });
   }
 
   #fail(
-    code: exchange.RefusalCode | "garbage" | "timeout" | "closed",
+    code: exchange.RejectionCode | "garbage" | "timeout" | "closed",
     reason: string,
-    by: "us" | "them",
+    closedBy: "local" | "remote",
   ): void {
     if (this.#finished) return;
     this.#finished = true;
-    this.#options.done({ ok: false, code, reason, by, theirs: this.#theirs?.hello });
+    this.#options.done({ ok: false, code, reason, closedBy, peerHello: this.#peerHello?.hello });
   }
 
   #detach(): void {
@@ -227,20 +236,20 @@ export class PeerHandshake {
  * Sends a final message and closes the socket, discarding further input until then. Closing with unread data
  * would reset the connection, and the final message could be lost.
  */
-export function lingeringClose(socket: Socket, lastWords: Uint8Array): void {
+export function lingeringClose(socket: Socket, finalMessage: Uint8Array): void {
   const timer = setTimeout(() => socket.destroy(), LINGER_MS);
   socket.on("error", () => socket.destroy());
   socket.on("close", () => clearTimeout(timer));
   socket.resume();
-  socket.end(lastWords);
+  socket.end(finalMessage);
 }
 
 // Peers use TLS 1.3 with a pre-shared key derived from the cluster secret, so there is no certificate to
 // expire. Each connection also performs an ephemeral key exchange, which provides forward secrecy.
 // Invariant: the pre-shared key is the only way to authenticate. No context has a certificate, and a dialer
 // accepts none.
-const LABEL = "dynamokv peer tls 1";
-const IDENTITY = /^dkv1:(\d{1,3})$/;
+const PSK_LABEL = "dynamokv peer tls 1";
+const PSK_IDENTITY = /^dkv1:(\d{1,3})$/;
 /** The first byte of every TLS connection: the content type of a handshake record. */
 export const TLS_FIRST_BYTE = 0x16;
 
@@ -263,69 +272,74 @@ export function dialTls(target: TcpSocketConnectOpts, secret: ClusterSecret): TL
   const socket = connect({
     ...target,
     secureContext,
-    pskCallback: () => ({ identity: `dkv1:${secret.current.id}`, psk: keyFrom(secret.current.bytes) }),
+    pskCallback: () => ({ identity: `dkv1:${secret.current.id}`, psk: derivePsk(secret.current.bytes) }),
     // Called only if the listener ignored the pre-shared key and presented a certificate.
-    checkServerIdentity: () => new Error("it shows a certificate, and no peer has one"),
+    checkServerIdentity: () => new Error("the server presented a certificate, which peers never do"),
   });
   return socket.setNoDelay(true);
 }
 
 /** Wraps an inbound socket in TLS. `firstBytes` are the bytes already read from it. */
-export function answerTls(socket: Socket, first: Uint8Array, secret: ClusterSecret): TLSSocket {
+export function acceptPeerTls(socket: Socket, firstBytes: Uint8Array, secret: ClusterSecret): TLSSocket {
   socket.pause();
-  socket.unshift(first);
+  socket.unshift(firstBytes);
   return acceptTls(socket, {
     secureContext,
     pskCallback: (_, identity) => {
-      const key = secret.verifying(Number(IDENTITY.exec(identity)?.[1] ?? -1));
-      return key === undefined ? null : keyFrom(key.bytes);
+      const key = secret.verificationKey(Number(PSK_IDENTITY.exec(identity)?.[1] ?? -1));
+      return key === undefined ? null : derivePsk(key.bytes);
     },
   });
 }
 
-function keyFrom(secretKey: Uint8Array): Buffer {
-  return createHmac("sha256", secretKey).update(LABEL).digest();
+function derivePsk(secretKey: Uint8Array): Buffer {
+  return createHmac("sha256", secretKey).update(PSK_LABEL).digest();
 }
 
 export interface TlsFailure {
   readonly code: "secret" | "garbage" | "closed";
   readonly reason: string;
   /** The side that ended the connection. */
-  readonly by: "us" | "them";
+  readonly closedBy: "local" | "remote";
 }
 
 /**
  * Suffixes of the OpenSSL error codes for a secret mismatch. The prefixes, and one alert, vary between
  * versions.
  */
-const SECRET_DIFFERS = [
-  ["ALERT_HANDSHAKE_FAILURE", "them", "the other node does not know the key that this one signs with"],
-  ["ALERT_ILLEGAL_PARAMETER", "them", "the other node has a key with the same id and other bytes"],
-  ["ALERT_DECRYPT_ERROR", "them", "the other node has a key with the same id and other bytes"],
-  ["BINDER_DOES_NOT_VERIFY", "us", "the other side has a key with an id that is known here, and other bytes"],
-  ["NO_SUITABLE_SIGNATURE_ALGORITHM", "us", "the other side has shown no key that is known here"],
+const SECRET_MISMATCH_ERRORS = [
+  ["ALERT_HANDSHAKE_FAILURE", "remote", "the remote node does not know this node's signing key"],
+  ["ALERT_ILLEGAL_PARAMETER", "remote", "the remote node has a different key with the same ID"],
+  ["ALERT_DECRYPT_ERROR", "remote", "the remote node has a different key with the same ID"],
+  ["BINDER_DOES_NOT_VERIFY", "local", "the remote side used a known key ID with a different key"],
+  ["NO_SUITABLE_SIGNATURE_ALGORITHM", "local", "the remote side offered no known key"],
 ] as const;
 
 type SocketError = Error & { readonly code?: string };
 
 /** Classifies an error that occurred before TLS was established. */
-function tlsFailure(error: SocketError): TlsFailure {
+function classifyTlsError(error: SocketError): TlsFailure {
   const { code = "" } = error;
   // Operating system error codes are a single word, such as ECONNRESET.
-  if (/^E[A-Z]+$/.test(code)) return { code: "closed", reason: error.message, by: "them" };
-  for (const [end, by, what] of SECRET_DIFFERS)
-    if (code.endsWith(end)) return { code: "secret", reason: `cluster secret differs: ${what}`, by };
-  return { code: "garbage", reason: `the other side is not a DynamoKV peer: ${plainText(error)}`, by: "us" };
+  if (/^E[A-Z]+$/.test(code)) return { code: "closed", reason: error.message, closedBy: "remote" };
+  for (const [suffix, closedBy, detail] of SECRET_MISMATCH_ERRORS)
+    if (code.endsWith(suffix))
+      return { code: "secret", reason: `cluster secret mismatch: ${detail}`, closedBy };
+  return {
+    code: "garbage",
+    reason: `the remote side is not a DynamoKV peer: ${describeOpenSslError(error)}`,
+    closedBy: "local",
+  };
 }
 
 /** Describes an error on an established TLS connection. */
-export function linkFailure(error: SocketError): string {
+export function describeLinkError(error: SocketError): string {
   return error.code?.startsWith("ERR_SSL_") === true
-    ? `bytes that are not of the peer: ${plainText(error)}`
+    ? `invalid TLS data on the connection: ${describeOpenSslError(error)}`
     : error.message;
 }
 
 /** Derives the text from the error code, because OpenSSL's own messages include source file names. */
-function plainText({ code = "", message }: SocketError): string {
+function describeOpenSslError({ code = "", message }: SocketError): string {
   return code === "" ? message : code.replace("ERR_SSL_", "").toLowerCase().replaceAll("_", " ");
 }

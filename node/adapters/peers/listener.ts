@@ -3,12 +3,12 @@ import type { TLSSocket } from "node:tls";
 import type { Log } from "../../../common/log.ts";
 import { formatHostAndPort, isWildcard } from "../../config/config.ts";
 import type { NodeId } from "../../core/node-id.ts";
-import type { HandshakeRefusal, Hello, LinkLane } from "../../core/rpc/handshake.ts";
+import type { HandshakeRejection, Hello, LinkChannel } from "../../core/rpc/handshake.ts";
 import type { ClusterSecret } from "../secret.ts";
 import type { PeerLimits } from "./connection.ts";
 import type { DialResult, DialTarget, PeerAddress } from "./dialer.ts";
 import {
-  answerTls,
+  acceptPeerTls,
   dialTls,
   type HandshakeFailure,
   type HandshakeResult,
@@ -23,47 +23,47 @@ import {
  * Invariant: unauthenticated connections are limited in number (maxUnauthenticated), in duration
  * (handshakeMs) and in bytes received (maxUnauthenticatedBytes). Every rejection is counted.
  */
-export interface PeerDoorOptions {
+export interface PeerConnectorOptions {
   readonly self: NodeId;
   readonly server: Server;
   readonly limits: PeerLimits;
   readonly log: Log;
   readonly secret: ClusterSecret;
-  helloFor(lane: LinkLane): OwnHello;
+  createHello(channel: LinkChannel): OwnHello;
   /** See HandshakeOptions.admit. */
-  admit(theirs: Hello, socket: Socket, dialled: boolean): HandshakeRefusal | undefined;
+  admit(peerHello: Hello, socket: Socket, dialed: boolean): HandshakeRejection | undefined;
   /** Called when a handshake ends, to release the slot that `admit` may have reserved. */
-  release(theirs: Hello, socket: Socket): void;
+  release(peerHello: Hello, socket: Socket): void;
   /**
    * Called when a handshake succeeds, before `dial` reports its result. `rest` holds frame bytes already
    * read.
    */
-  takeIn(socket: Socket, theirs: Hello, dialled: boolean, rest: Uint8Array): void;
+  onEstablished(socket: Socket, peerHello: Hello, dialed: boolean, rest: Uint8Array): void;
 }
 
 /** These failures occur occasionally between healthy peers, so they are logged at debug level. */
-const QUIET: ReadonlySet<string> = new Set(["already_connected", "self", "no_session"]);
+const BENIGN_FAILURES: ReadonlySet<string> = new Set(["already_connected", "self", "no_session"]);
 
-export class PeerDoor {
+export class PeerConnector {
   /** The bound address, with the actual port if port 0 was requested. */
   readonly listening: PeerAddress;
-  readonly #options: PeerDoorOptions;
+  readonly #options: PeerConnectorOptions;
   readonly #sockets = new Set<Socket>();
   readonly #failures = new Map<string, number>();
   /** Inbound connections that have not sent anything yet, oldest first. */
-  readonly #silent = new Map<Socket, FirstBytes>();
+  readonly #awaitingFirstBytes = new Map<Socket, FirstBytesWaiter>();
   /** Inbound connections that have sent data but not authenticated, oldest first. */
-  readonly #strangers = new Map<Socket, PeerHandshake>();
+  readonly #handshaking = new Map<Socket, PeerHandshake>();
   #closed = false;
 
   /** `server` must be listening. */
-  constructor(options: PeerDoorOptions) {
+  constructor(options: PeerConnectorOptions) {
     this.#options = options;
     const bound = options.server.address() as { address: string; port: number };
     this.listening = { host: bound.address, port: bound.port };
     options.server.on("connection", (socket) => this.#onInbound(socket));
     options.server.on("error", (error) => {
-      const message = `the listener of the peer port failed: ${error.message}`;
+      const message = `peer listener failed: ${error.message}`;
       options.log({ level: "error", event: "peer_listener_failed", message });
     });
   }
@@ -73,22 +73,22 @@ export class PeerDoor {
     return this.#failures;
   }
 
-  get strangers(): number {
-    return this.#silent.size + this.#strangers.size;
+  get unauthenticated(): number {
+    return this.#awaitingFirstBytes.size + this.#handshaking.size;
   }
 
-  dial({ address, peer }: DialTarget, lane: LinkLane, done: (outcome: DialResult) => void): void {
-    const from = this.#localHostFor(address);
+  dial({ address, peer }: DialTarget, channel: LinkChannel, done: (result: DialResult) => void): void {
+    const localHost = this.#localHostFor(address);
     const target = {
       host: address.host,
       port: address.port,
       autoSelectFamily: false,
-      ...(from === undefined ? {} : { localAddress: from, family: isIP(from) }),
+      ...(localHost === undefined ? {} : { localAddress: localHost, family: isIP(localHost) }),
     };
     const socket = dialTls(target, this.#options.secret);
-    this.#shake(socket, lane, (result) => {
-      if (!result.ok) this.#noteFailure(result, formatHostAndPort(address), peer);
-      done(outcomeOf(result));
+    this.#startHandshake(socket, channel, (result) => {
+      if (!result.ok) this.#recordFailure(result, formatHostAndPort(address), peer);
+      done(toDialResult(result));
     });
   }
 
@@ -97,15 +97,15 @@ export class PeerDoor {
    * first message before validating it, and uses twice that much memory.
    */
   tick(): void {
-    for (const [socket, handshake] of this.#strangers)
-      if (socket.bytesRead > this.#options.limits.maxStrangerBytes)
-        handshake.turnAway("its handshake is longer than that of a peer");
+    for (const [socket, handshake] of this.#handshaking)
+      if (socket.bytesRead > this.#options.limits.maxUnauthenticatedBytes)
+        handshake.abort("handshake is too large");
   }
 
   /** Destroys all connections that are not already closing. */
   close(): void {
     this.#closed = true;
-    for (const first of this.#silent.values()) first.turnAway("this node is shutting down");
+    for (const waiter of this.#awaitingFirstBytes.values()) waiter.abort("this node is shutting down");
     for (const socket of this.#sockets) if (!socket.writableEnded) socket.destroy();
   }
 
@@ -126,102 +126,103 @@ export class PeerDoor {
       return;
     }
     const { limits, secret } = this.#options;
-    if (this.strangers >= limits.maxStrangers) this.#turnOneAway();
+    if (this.unauthenticated >= limits.maxUnauthenticated) this.#evictUnauthenticated();
     const remote = socket.remoteAddress ?? "?";
-    const first = new FirstBytes(socket, limits.firstByteMs, (result) => {
-      this.#silent.delete(socket);
-      if (result.ok) this.#meet(socket, answerTls(socket, result.bytes, secret), remote);
-      else this.#noteFailure(result, remote);
+    const waiter = new FirstBytesWaiter(socket, limits.firstByteMs, (result) => {
+      this.#awaitingFirstBytes.delete(socket);
+      if (result.ok) this.#acceptHandshake(socket, acceptPeerTls(socket, result.bytes, secret), remote);
+      else this.#recordFailure(result, remote);
     });
-    this.#silent.set(socket, first);
+    this.#awaitingFirstBytes.set(socket, waiter);
   }
 
   /** `secure` is the TLS socket that wraps `socket`. */
-  #meet(socket: Socket, secure: TLSSocket, remote: string): void {
-    const handshake = this.#shake(secure, undefined, (result) => {
-      if (result.ok) this.#strangers.delete(socket);
-      else this.#noteFailure(result, remote);
+  #acceptHandshake(socket: Socket, secure: TLSSocket, remote: string): void {
+    const handshake = this.#startHandshake(secure, undefined, (result) => {
+      if (result.ok) this.#handshaking.delete(socket);
+      else this.#recordFailure(result, remote);
     });
-    this.#strangers.set(socket, handshake);
-    secure.once("close", () => this.#strangers.delete(socket));
+    this.#handshaking.set(socket, handshake);
+    secure.once("close", () => this.#handshaking.delete(socket));
   }
 
   /**
    * Closes one unauthenticated connection. A real peer sends immediately and finishes in milliseconds, so
    * connections that have sent nothing go first, then the oldest.
    */
-  #turnOneAway(): void {
-    const reason = "too many connections wait for their handshake";
-    for (const first of this.#silent.values()) return first.turnAway(reason);
-    for (const [socket, handshake] of this.#strangers) {
-      this.#strangers.delete(socket);
-      return handshake.turnAway(reason);
+  #evictUnauthenticated(): void {
+    const reason = "too many pending handshakes";
+    for (const waiter of this.#awaitingFirstBytes.values()) return waiter.abort(reason);
+    for (const [socket, handshake] of this.#handshaking) {
+      this.#handshaking.delete(socket);
+      return handshake.abort(reason);
     }
   }
 
   /** Never calls `done` synchronously. */
-  #shake(
+  #startHandshake(
     socket: TLSSocket,
-    lane: LinkLane | undefined,
+    channel: LinkChannel | undefined,
     done: (result: HandshakeResult) => void,
   ): PeerHandshake {
-    const { helloFor, secret, limits, admit, release, takeIn } = this.#options;
-    const dialled = lane !== undefined;
+    const { createHello, secret, limits, admit, release, onEstablished } = this.#options;
+    const dialed = channel !== undefined;
     this.#sockets.add(socket);
     socket.on("close", () => this.#sockets.delete(socket));
     return new PeerHandshake(socket, {
-      role: dialled ? "dialer" : "listener",
-      lane,
-      helloFor,
+      role: dialed ? "dialer" : "listener",
+      channel,
+      createHello,
       secret,
       timeoutMs: limits.handshakeMs,
-      admit: (theirs) => admit(theirs, socket, dialled),
+      admit: (peerHello) => admit(peerHello, socket, dialed),
       done: (result) => {
-        if (result.theirs !== undefined) release(result.theirs, socket);
-        if (result.ok && !this.#closed) takeIn(socket, result.theirs, dialled, result.rest);
+        if (result.peerHello !== undefined) release(result.peerHello, socket);
+        if (result.ok && !this.#closed) onEstablished(socket, result.peerHello, dialed, result.rest);
         done(result);
       },
     });
   }
 
   /** `expectedPeer` is the peer that an outbound connection was meant to reach. */
-  #noteFailure(result: HandshakeFailure, remote: string, dialled?: NodeId): void {
+  #recordFailure(result: HandshakeFailure, remote: string, expectedPeer?: NodeId): void {
     if (this.#closed) return;
-    const { code, reason, by, theirs } = result;
+    const { code, reason, closedBy, peerHello } = result;
     this.#failures.set(code, (this.#failures.get(code) ?? 0) + 1);
-    const isRefused = code !== "closed" && code !== "timeout";
-    const what = !isRefused
-      ? `no connection with ${remote}`
-      : by === "us"
-        ? `this node refused a connection with ${remote}`
-        : `${remote} refused a connection with this node`;
+    const isRejected = code !== "closed" && code !== "timeout";
+    const summary = !isRejected
+      ? `cannot establish a connection with ${remote}`
+      : closedBy === "local"
+        ? `rejected a connection with ${remote}`
+        : `${remote} rejected a connection with this node`;
     // Log an error if this process is one of the duplicates. If another node is duplicated, the registry logs
     // it after verifying that both processes are alive.
-    const alarm = code === "duplicate_identity" && (by === "them" || theirs?.nodeId === this.#options.self);
+    const isSelfDuplicated =
+      code === "duplicate_identity" && (closedBy === "remote" || peerHello?.nodeId === this.#options.self);
     this.#options.log({
-      level: QUIET.has(code) ? "debug" : alarm ? "error" : "warn",
-      event: isRefused ? "peer_rejected" : "peer_unreachable",
-      message: `${what}: ${reason}`,
+      level: BENIGN_FAILURES.has(code) ? "debug" : isSelfDuplicated ? "error" : "warn",
+      event: isRejected ? "peer_rejected" : "peer_unreachable",
+      message: `${summary}: ${reason}`,
       throttleBy: `${remote} ${code}`,
       remote,
       code,
       reason,
-      peerId: theirs?.nodeId ?? dialled,
+      peerId: peerHello?.nodeId ?? expectedPeer,
       // For a peer that has never connected, the hello is the only source of its name.
-      ...(theirs === undefined ? {} : { peer: theirs.name }),
+      ...(peerHello === undefined ? {} : { peer: peerHello.name }),
     });
   }
 }
 
-function outcomeOf(result: HandshakeResult): DialResult {
-  if (result.ok) return { kind: "connected", peer: result.theirs.nodeId };
+function toDialResult(result: HandshakeResult): DialResult {
+  if (result.ok) return { kind: "connected", peer: result.peerHello.nodeId };
   switch (result.code) {
     case "self":
       return { kind: "self" };
     case "already_connected":
-      return result.theirs === undefined
+      return result.peerHello === undefined
         ? { kind: "failed" }
-        : { kind: "already_connected", peer: result.theirs.nodeId };
+        : { kind: "already_connected", peer: result.peerHello.nodeId };
     case "closed":
     case "timeout":
     case "busy":
@@ -235,7 +236,7 @@ function outcomeOf(result: HandshakeResult): DialResult {
     case "auth_method":
     case "duplicate_identity":
     case "other":
-      return { kind: "refused" };
+      return { kind: "rejected" };
   }
 }
 
@@ -248,42 +249,44 @@ function outcomeOf(result: HandshakeResult): DialResult {
  */
 export type FirstBytesResult = { readonly ok: true; readonly bytes: Uint8Array } | HandshakeFailure;
 
-class FirstBytes {
+class FirstBytesWaiter {
   readonly #socket: Socket;
   readonly #timer: NodeJS.Timeout;
   readonly #done: (result: FirstBytesResult) => void;
   #finished = false;
 
-  constructor(socket: Socket, withinMs: number, done: (result: FirstBytesResult) => void) {
+  constructor(socket: Socket, timeoutMs: number, done: (result: FirstBytesResult) => void) {
     this.#socket = socket;
     this.#done = done;
     // Data may have arrived while this process was busy. `setImmediate` lets it be read first.
     this.#timer = setTimeout(
-      () => setImmediate(() => this.#fail("timeout", `not a byte within ${withinMs} ms`, "us")),
-      withinMs,
+      () => setImmediate(() => this.#fail("timeout", `nothing received within ${timeoutMs} ms`, "local")),
+      timeoutMs,
     );
     socket.on("data", this.#onData);
     socket.on("error", this.#onError);
     socket.on("close", this.#onClose);
   }
 
-  turnAway(reason: string): void {
-    this.#fail("busy", reason, "us");
+  abort(reason: string): void {
+    this.#fail("busy", reason, "local");
   }
 
   readonly #onData = (bytes: Uint8Array): void => {
     if (bytes[0] === TLS_FIRST_BYTE) this.#finish({ ok: true, bytes });
-    else this.#fail("garbage", "not a DynamoKV peer (does another program dial the peer port?)", "us");
+    else
+      this.#fail("garbage", "not a DynamoKV peer (is another program connecting to the peer port?)", "local");
   };
 
-  readonly #onError = (error: Error): void => this.#fail("closed", error.message, "them");
+  readonly #onError = (error: Error): void => this.#fail("closed", error.message, "remote");
 
-  readonly #onClose = (): void => this.#fail("closed", "the connection was closed without a byte", "them");
+  readonly #onClose = (): void =>
+    this.#fail("closed", "connection closed before any data was received", "remote");
 
-  #fail(code: HandshakeFailure["code"], reason: string, by: HandshakeFailure["by"]): void {
+  #fail(code: HandshakeFailure["code"], reason: string, closedBy: HandshakeFailure["closedBy"]): void {
     if (this.#finished) return;
     this.#socket.destroy();
-    this.#finish({ ok: false, code, reason, by });
+    this.#finish({ ok: false, code, reason, closedBy });
   }
 
   #finish(result: FirstBytesResult): void {

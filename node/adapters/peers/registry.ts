@@ -3,7 +3,7 @@ import type { Log } from "../../../common/log.ts";
 import { formatHostAndPort, isWildcard } from "../../config/config.ts";
 import { type NodeId, nodeName } from "../../core/node-id.ts";
 import type { PeerDescription } from "../../core/ports/transport.ts";
-import type { HandshakeRefusal, Hello } from "../../core/rpc/handshake.ts";
+import type { HandshakeRejection, Hello } from "../../core/rpc/handshake.ts";
 import { newPeerCounters, type PeerCounters, type PeerLink } from "./connection.ts";
 import { parsePeerAddress, type PeerAddress } from "./dialer.ts";
 
@@ -26,7 +26,7 @@ export interface Peer {
   bulk: PeerLink | undefined;
   bulkTimer: NodeJS.Timeout | undefined;
   /** When the peer was last connected. Meaningful only while it is disconnected. */
-  seenMs: number;
+  lastSeenMs: number;
   readonly counters: PeerCounters;
 }
 
@@ -54,27 +54,27 @@ export class PeerRegistry {
   }
 
   /** Admits or rejects an authenticated peer. May reserve the peer's slot if this node dialed. */
-  admit(theirs: Hello, socket: Socket, dialled: boolean): HandshakeRefusal | undefined {
-    const peer = this.#peers.get(theirs.nodeId);
+  admit(peerHello: Hello, socket: Socket, dialed: boolean): HandshakeRejection | undefined {
+    const peer = this.#peers.get(peerHello.nodeId);
     const live = peer?.foreground;
-    if (live !== undefined && live.peer.incarnation !== theirs.incarnation)
-      return this.#refuseDuplicate(live, theirs, socket);
-    if (theirs.lane === "bulk") {
-      const partner = live !== undefined && live.dialled === dialled;
-      return partner
+    if (live !== undefined && live.peer.incarnation !== peerHello.incarnation)
+      return this.#rejectDuplicate(live, peerHello, socket);
+    if (peerHello.channel === "bulk") {
+      const hasForeground = live !== undefined && live.dialed === dialed;
+      return hasForeground
         ? undefined
-        : { code: "no_session", reason: "no foreground connection of yours to go with it" };
+        : { code: "no_session", reason: "bulk connection has no matching foreground connection" };
     }
     if (peer === undefined && this.#peers.size >= this.#maxPeers) {
-      return { code: "busy", reason: `this node knows ${this.#maxPeers} peers already` };
+      return { code: "busy", reason: `limit of ${this.#maxPeers} peers reached` };
     }
-    if (this.#self > theirs.nodeId) return undefined;
-    if (live !== undefined || this.#reserved.has(theirs.nodeId)) {
+    if (this.#self > peerHello.nodeId) return undefined;
+    if (live !== undefined || this.#reserved.has(peerHello.nodeId)) {
       // The peer may have lost the existing connection even though it still appears open here.
       live?.challenge(() => {});
-      return { code: "already_connected", reason: "you are connected to this node already" };
+      return { code: "already_connected", reason: "already connected" };
     }
-    if (dialled) this.#reserved.set(theirs.nodeId, socket);
+    if (dialed) this.#reserved.set(peerHello.nodeId, socket);
     return undefined;
   }
 
@@ -84,43 +84,43 @@ export class PeerRegistry {
   }
 
   /** Stores a connected peer's hello. Returns the peer, and its previous address if that has changed. */
-  record(theirs: Hello, socket: Socket): { peer: Peer; addressBefore: PeerAddress | undefined } {
-    this.changed();
-    const address = reachableAddress(theirs.address, socket);
-    const known = this.#peers.get(theirs.nodeId);
-    if (known !== undefined) {
-      const addressBefore = known.address === address ? undefined : parsePeerAddress(known.address);
-      known.hello = theirs;
-      known.address = address;
-      return { peer: known, addressBefore };
+  record(peerHello: Hello, socket: Socket): { peer: Peer; previousAddress: PeerAddress | undefined } {
+    this.invalidateDescriptions();
+    const address = reachableAddress(peerHello.address, socket);
+    const existing = this.#peers.get(peerHello.nodeId);
+    if (existing !== undefined) {
+      const previousAddress = existing.address === address ? undefined : parsePeerAddress(existing.address);
+      existing.hello = peerHello;
+      existing.address = address;
+      return { peer: existing, previousAddress };
     }
     const peer: Peer = {
-      id: theirs.nodeId,
-      hello: theirs,
+      id: peerHello.nodeId,
+      hello: peerHello,
       address,
       foreground: undefined,
       bulk: undefined,
       bulkTimer: undefined,
-      seenMs: performance.now(),
+      lastSeenMs: performance.now(),
       counters: newPeerCounters(),
     };
     this.#peers.set(peer.id, peer);
-    return { peer, addressBefore: undefined };
+    return { peer, previousAddress: undefined };
   }
 
   /**
    * Evicts non-members that have been disconnected for longer than `afterMs`, to make room for other peers.
    */
-  forgetGone(afterMs: number, isMember: (id: NodeId) => boolean): void {
+  evictStale(afterMs: number, isMember: (id: NodeId) => boolean): void {
     const nowMs = performance.now();
-    for (const { id, foreground, seenMs } of this.#peers.values()) {
-      if (foreground !== undefined || nowMs - seenMs <= afterMs || isMember(id)) continue;
+    for (const { id, foreground, lastSeenMs } of this.#peers.values()) {
+      if (foreground !== undefined || nowMs - lastSeenMs <= afterMs || isMember(id)) continue;
       this.#peers.delete(id);
-      this.changed();
+      this.invalidateDescriptions();
     }
   }
 
-  changed(): void {
+  invalidateDescriptions(): void {
     this.#descriptions = undefined;
   }
 
@@ -129,7 +129,7 @@ export class PeerRegistry {
     return this.#descriptions;
   }
 
-  #refuseDuplicate(live: PeerLink, theirs: Hello, socket: Socket): HandshakeRefusal {
+  #rejectDuplicate(live: PeerLink, peerHello: Hello, socket: Socket): HandshakeRejection {
     const remote = `${socket.remoteAddress ?? "?"}:${socket.remotePort ?? 0}`;
     const liveRemote = live.remote;
     // Often the older process has just died and its connection only appears open. If it responds, both are
@@ -138,17 +138,20 @@ export class PeerRegistry {
       this.#log({
         level: "error",
         event: "peer_duplicate_identity",
-        message: `two processes are ${nodeName(theirs.nodeId)}: ${liveRemote} and ${remote}, which was refused`,
-        advice: "they run on copies of one data directory: stop one and give it an empty directory",
-        throttleBy: theirs.nodeId,
-        peerId: theirs.nodeId,
-        older: { remote: liveRemote, address: live.peer.address, incarnation: live.peer.incarnation },
-        refused: { remote, address: theirs.address, incarnation: theirs.incarnation },
+        message:
+          `two processes claim to be ${nodeName(peerHello.nodeId)}: ${liveRemote} and ${remote}; rejected ` +
+          "the latter",
+        action:
+          "they are running on copies of the same data directory; stop one and give it an empty directory",
+        throttleBy: peerHello.nodeId,
+        peerId: peerHello.nodeId,
+        existing: { remote: liveRemote, address: live.peer.address, incarnation: live.peer.incarnation },
+        rejected: { remote, address: peerHello.address, incarnation: peerHello.incarnation },
       });
     });
     return {
       code: "duplicate_identity",
-      reason: `another process, ${liveRemote}, is node ${theirs.nodeId}; if it has just died, try again`,
+      reason: `node ${peerHello.nodeId} is already connected from ${liveRemote}; retry if that process has just died`,
     };
   }
 }

@@ -5,7 +5,7 @@ import type { Log } from "../../../common/log.ts";
 import { formatHostAndPort, isWildcard } from "../../config/config.ts";
 import { type NodeId, nodeName } from "../../core/node-id.ts";
 import type {
-  Lane,
+  Priority,
   PeerDescription,
   PeerDirectory,
   PeerEvent,
@@ -16,7 +16,7 @@ import {
   clustersDiffer,
   currentHello,
   type Hello,
-  type LinkLane,
+  type LinkChannel,
 } from "../../core/rpc/handshake.ts";
 import { Listener } from "../../server/listener.ts";
 import type { ClusterSecret } from "../secret.ts";
@@ -35,7 +35,7 @@ import {
   PeerDialer,
 } from "./dialer.ts";
 import type { OwnHello } from "./handshake.ts";
-import { PeerDoor } from "./listener.ts";
+import { PeerConnector } from "./listener.ts";
 import { type Peer, PeerRegistry } from "./registry.ts";
 
 /**
@@ -83,7 +83,7 @@ export async function startPeerTransport(options: PeerTransportOptions): Promise
     if (seed === undefined) malformed.push(JSON.stringify(text));
     else seeds.push(seed);
   }
-  if (malformed.length > 0) throw new TypeError(`seeds must be host:port, not ${malformed.join(", ")}`);
+  if (malformed.length > 0) throw new TypeError(`invalid seeds ${malformed.join(", ")}: expected host:port`);
   const server = createServer({ noDelay: true });
   const { host, port } = options.listen;
   // For `::`, listen on both IPv4 and IPv6, or on whichever is available. See node/http/listen.ts.
@@ -92,7 +92,7 @@ export async function startPeerTransport(options: PeerTransportOptions): Promise
   return new PeerTransport(server, seeds, options);
 }
 
-type MessageHandler = (from: NodeId, message: Uint8Array, lane: Lane) => void;
+type MessageHandler = (from: NodeId, message: Uint8Array, priority: Priority) => void;
 
 export class PeerTransport implements Transport, PeerDirectory {
   readonly #options: PeerTransportOptions;
@@ -101,15 +101,15 @@ export class PeerTransport implements Transport, PeerDirectory {
   readonly listener: Listener;
   readonly #registry: PeerRegistry;
   readonly #dialer: PeerDialer;
-  readonly #door: PeerDoor;
+  readonly #connector: PeerConnector;
   readonly #advertised: string;
   readonly #ticker: NodeJS.Timeout;
   /** The latest address of each peer according to gossip. */
-  readonly #hearsay = new Map<NodeId, PeerAddress>();
+  readonly #gossipedAddresses = new Map<NodeId, PeerAddress>();
   #onMessage: MessageHandler = () => {};
   #onPeer: (event: PeerEvent) => void = () => {};
   #dirty: PeerLink[] = [];
-  #toldClusterId: string;
+  #announcedClusterId: string;
   #closed = false;
 
   /** `server` must be listening. Use startPeerTransport. */
@@ -118,20 +118,20 @@ export class PeerTransport implements Transport, PeerDirectory {
     this.#limits = { ...defaultPeerLimits, ...options.limits };
     this.#log = options.log;
     this.listener = new Listener(server, { allowHalfOpen: false });
-    this.#toldClusterId = options.clusterId();
+    this.#announcedClusterId = options.clusterId();
     this.#registry = new PeerRegistry(options.self, this.#limits.maxPeers, this.#log);
-    this.#door = new PeerDoor({
+    this.#connector = new PeerConnector({
       self: options.self,
       server,
       limits: this.#limits,
       log: this.#log,
       secret: options.secret,
-      helloFor: (lane) => this.#helloFor(lane),
-      admit: (theirs, socket, dialled) => this.#registry.admit(theirs, socket, dialled),
-      release: (theirs, socket) => this.#registry.release(theirs.nodeId, socket),
-      takeIn: (socket, theirs, dialled, rest) => this.#takeIn(socket, theirs, dialled, rest),
+      createHello: (channel) => this.#createHello(channel),
+      admit: (peerHello, socket, dialed) => this.#registry.admit(peerHello, socket, dialed),
+      release: (peerHello, socket) => this.#registry.release(peerHello.nodeId, socket),
+      onEstablished: (socket, peerHello, dialed, rest) => this.#attach(socket, peerHello, dialed, rest),
     });
-    this.#advertised = options.advertise ?? formatHostAndPort(this.#door.listening);
+    this.#advertised = options.advertise ?? formatHostAndPort(this.#connector.listening);
     this.#dialer = new PeerDialer(
       {
         limits: this.#limits,
@@ -147,18 +147,18 @@ export class PeerTransport implements Transport, PeerDirectory {
 
   /** The bound address, with the actual port if port 0 was requested. */
   get listening(): PeerAddress {
-    return this.#door.listening;
+    return this.#connector.listening;
   }
 
-  send(to: NodeId, message: Uint8Array, lane: Lane): boolean {
+  send(to: NodeId, message: Uint8Array, priority: Priority): boolean {
     const peer = this.#registry.get(to);
-    const link = lane === "bulk" ? peer?.bulk : peer?.foreground;
+    const link = priority === "bulk" ? peer?.bulk : peer?.foreground;
     if (peer === undefined || link === undefined) {
-      if (peer !== undefined) peer.counters.refusedNotConnected++;
+      if (peer !== undefined) peer.counters.rejectedNotConnected++;
       return false;
     }
-    if (!link.offer(message, lane)) {
-      peer.counters.refusedWindowFull++;
+    if (!link.offer(message, priority)) {
+      peer.counters.rejectedWindowFull++;
       return false;
     }
     peer.counters.messagesSent++;
@@ -199,13 +199,13 @@ export class PeerTransport implements Transport, PeerDirectory {
   }
 
   /** Called by gossip. If the peer has moved, its previous address is no longer dialed. */
-  learn(peer: NodeId, address: string): void {
+  addAddress(peer: NodeId, address: string): void {
     const parsed = parsePeerAddress(address);
     if (parsed === undefined || !this.learnAddress(peer, address)) return;
-    const before = this.#hearsay.get(peer);
-    if (before !== undefined && formatHostAndPort(before) !== formatHostAndPort(parsed))
-      this.#dialer.forget(peer, before);
-    this.#hearsay.set(peer, parsed);
+    const previous = this.#gossipedAddresses.get(peer);
+    if (previous !== undefined && formatHostAndPort(previous) !== formatHostAndPort(parsed))
+      this.#dialer.forget(peer, previous);
+    this.#gossipedAddresses.set(peer, parsed);
   }
 
   counters(): TransportCounters {
@@ -215,7 +215,11 @@ export class PeerTransport implements Transport, PeerDirectory {
       connected: peer.foreground !== undefined,
       queuedBytes: (peer.foreground?.queuedBytes ?? 0) + (peer.bulk?.queuedBytes ?? 0),
     }));
-    return { strangers: this.#door.strangers, handshakesFailed: this.#door.failures, peers };
+    return {
+      unauthenticated: this.#connector.unauthenticated,
+      handshakesFailed: this.#connector.failures,
+      peers,
+    };
   }
 
   /** Notifies all peers and closes all connections. Resolves when the port has been released. */
@@ -224,14 +228,14 @@ export class PeerTransport implements Transport, PeerDirectory {
     this.#closed = true;
     clearInterval(this.#ticker);
     this.#dialer.close();
-    const freed = this.listener.close();
+    const listenerClosed = this.listener.close();
     for (const peer of this.#registry.all()) {
       clearTimeout(peer.bulkTimer);
       peer.bulk?.close("this node is shutting down");
       peer.foreground?.close("this node is shutting down");
     }
-    this.#door.close();
-    await freed;
+    this.#connector.close();
+    await listenerClosed;
   }
 
   readonly #flush = (): void => {
@@ -245,18 +249,18 @@ export class PeerTransport implements Transport, PeerDirectory {
 
   #tick(): void {
     const clusterId = this.#options.clusterId();
-    const joined = clusterId !== this.#toldClusterId;
-    this.#toldClusterId = clusterId;
-    this.#registry.forgetGone(this.#limits.forgetAfterMs, this.#options.isMember);
-    this.#door.tick();
+    const clusterChanged = clusterId !== this.#announcedClusterId;
+    this.#announcedClusterId = clusterId;
+    this.#registry.evictStale(this.#limits.evictAfterMs, this.#options.isMember);
+    this.#connector.tick();
     for (const peer of this.#registry.all()) {
-      if (joined && clusterId !== "") peer.foreground?.tellCluster(clusterId);
+      if (clusterChanged && clusterId !== "") peer.foreground?.announceCluster(clusterId);
       peer.bulk?.tick();
       peer.foreground?.tick();
     }
   }
 
-  #helloFor(lane: LinkLane): OwnHello {
+  #createHello(channel: LinkChannel): OwnHello {
     const { self, name, incarnation, zone, version, clusterId } = this.#options;
     const own = {
       clusterId: clusterId(),
@@ -269,84 +273,84 @@ export class PeerTransport implements Transport, PeerDirectory {
       version,
       authMethod: AUTH_HMAC_SHA256,
       nonce: randomBytes(32),
-      lane,
+      channel,
       maxMessageBytes: this.#limits.maxMessageBytes,
     };
     return currentHello(own);
   }
 
-  #dialForeground(target: DialTarget, done: (outcome: DialResult) => void): void {
-    this.#door.dial(target, "foreground", (outcome) => {
-      if (outcome.kind === "connected") this.#dialBulk(outcome.peer, target.address, 0);
-      done(outcome);
+  #dialForeground(target: DialTarget, done: (result: DialResult) => void): void {
+    this.#connector.dial(target, "foreground", (result) => {
+      if (result.kind === "connected") this.#dialBulk(result.peer, target.address, 0);
+      done(result);
     });
   }
 
-  #takeIn(socket: Socket, theirs: Hello, dialled: boolean, rest: Uint8Array): void {
-    if (theirs.lane === "bulk") this.#takeBulkIn(socket, theirs, dialled, rest);
-    else this.#takeForegroundIn(socket, theirs, dialled, rest);
+  #attach(socket: Socket, peerHello: Hello, dialed: boolean, rest: Uint8Array): void {
+    if (peerHello.channel === "bulk") this.#attachBulk(socket, peerHello, dialed, rest);
+    else this.#attachForeground(socket, peerHello, dialed, rest);
   }
 
-  #takeForegroundIn(socket: Socket, theirs: Hello, dialled: boolean, rest: Uint8Array): void {
-    const { peer, addressBefore } = this.#registry.record(theirs, socket);
-    if (addressBefore !== undefined) this.#dialer.forget(peer.id, addressBefore);
-    peer.foreground?.close("replaced by a newer connection of yours");
-    const link = this.#open(peer, socket, theirs, dialled);
+  #attachForeground(socket: Socket, peerHello: Hello, dialed: boolean, rest: Uint8Array): void {
+    const { peer, previousAddress } = this.#registry.record(peerHello, socket);
+    if (previousAddress !== undefined) this.#dialer.forget(peer.id, previousAddress);
+    peer.foreground?.close("replaced by a newer connection");
+    const link = this.#openLink(peer, socket, peerHello, dialed);
     peer.foreground = link;
     // This node may have joined a cluster after sending its hello, and announced that before this link
     // existed.
-    if (this.#toldClusterId !== "") link.tellCluster(this.#toldClusterId);
-    this.#connected(peer, dialled);
+    if (this.#announcedClusterId !== "") link.announceCluster(this.#announcedClusterId);
+    this.#onConnected(peer, dialed);
     if (rest.length > 0) link.receive(rest);
   }
 
-  #takeBulkIn(socket: Socket, theirs: Hello, dialled: boolean, rest: Uint8Array): void {
-    const peer = this.#registry.get(theirs.nodeId);
+  #attachBulk(socket: Socket, peerHello: Hello, dialed: boolean, rest: Uint8Array): void {
+    const peer = this.#registry.get(peerHello.nodeId);
     // The foreground connection may have closed since the bulk connection was admitted.
-    if (peer?.foreground?.peer.incarnation !== theirs.incarnation) {
+    if (peer?.foreground?.peer.incarnation !== peerHello.incarnation) {
       socket.destroy();
       return;
     }
-    peer.bulk?.close("replaced by a newer connection of yours");
-    const link = this.#open(peer, socket, theirs, dialled);
+    peer.bulk?.close("replaced by a newer connection");
+    const link = this.#openLink(peer, socket, peerHello, dialed);
     peer.bulk = link;
     if (rest.length > 0) link.receive(rest);
   }
 
-  #open(peer: Peer, socket: Socket, theirs: Hello, dialled: boolean): PeerLink {
+  #openLink(peer: Peer, socket: Socket, peerHello: Hello, dialed: boolean): PeerLink {
     const { counters } = peer;
     return new PeerLink({
       socket,
-      peer: theirs,
-      dialled,
+      peer: peerHello,
+      dialed,
       limits: this.#limits,
-      message: (lane, bytes) => {
+      message: (priority, bytes) => {
         counters.messagesReceived++;
         counters.bytesReceived += bytes.length;
-        this.#onMessage(peer.id, bytes, lane);
+        this.#onMessage(peer.id, bytes, priority);
       },
       pong: (roundTripMs) => {
         counters.pingMs = roundTripMs;
       },
-      cluster: (from, clusterId) => this.#judgeCluster(peer, from, clusterId),
-      closed: (ended, reason) => this.#onLinkClosed(peer, ended, reason),
+      cluster: (from, clusterId) => this.#checkCluster(peer, from, clusterId),
+      closed: (link, reason) => this.#onLinkClosed(peer, link, reason),
     });
   }
 
-  #connected(peer: Peer, dialled: boolean): void {
-    this.#registry.changed();
+  #onConnected(peer: Peer, dialed: boolean): void {
+    this.#registry.invalidateDescriptions();
     peer.counters.connects++;
     this.learnAddress(peer.id, peer.address);
     const { id, address, hello } = peer;
     this.#log({
       level: "info",
       event: "peer_connected",
-      message: `connected with ${nodeName(id)} at ${address}`,
+      message: `connected to ${nodeName(id)} at ${address}`,
       peerId: id,
       address,
       zone: hello.zone,
       version: hello.version,
-      dialled,
+      dialed,
     });
     this.#onPeer({ kind: "connected", peer: id });
   }
@@ -358,15 +362,15 @@ export class PeerTransport implements Transport, PeerDirectory {
     }
     if (peer.foreground !== link) return;
     peer.foreground = undefined;
-    peer.seenMs = performance.now();
-    peer.bulk?.close("its foreground connection closed");
+    peer.lastSeenMs = performance.now();
+    peer.bulk?.close("foreground connection closed");
     clearTimeout(peer.bulkTimer);
     peer.counters.disconnects++;
-    this.#registry.changed();
+    this.#registry.invalidateDescriptions();
     this.#log({
       level: this.#closed ? "debug" : "warn",
       event: "peer_disconnected",
-      message: `lost the connection with ${nodeName(peer.id)}: ${reason}`,
+      message: `lost connection to ${nodeName(peer.id)}: ${reason}`,
       peerId: peer.id,
       address: peer.address,
       reason,
@@ -382,35 +386,35 @@ export class PeerTransport implements Transport, PeerDirectory {
   #dialBulk(id: NodeId, address: PeerAddress, failures: number): void {
     const peer = this.#registry.get(id);
     const session = peer?.foreground;
-    if (peer === undefined || session?.dialled !== true || this.#closed) return;
-    const again = (count: number): void => {
+    if (peer === undefined || session?.dialed !== true || this.#closed) return;
+    const scheduleRetry = (count: number): void => {
       if (peer.foreground !== session || this.#closed) return;
       const { minBackoffMs, maxBackoffMs } = this.#limits;
-      const pauseMs =
+      const delayMs =
         Math.min(maxBackoffMs, minBackoffMs * 2 ** Math.min(count, 16)) * (0.5 + Math.random() / 2);
       clearTimeout(peer.bulkTimer);
-      peer.bulkTimer = setTimeout(() => this.#dialBulk(id, address, count), pauseMs);
+      peer.bulkTimer = setTimeout(() => this.#dialBulk(id, address, count), delayMs);
     };
     if (peer.bulk !== undefined) {
-      again(failures);
+      scheduleRetry(failures);
       return;
     }
-    this.#door.dial({ address, peer: id }, "bulk", (outcome) =>
-      again(outcome.kind === "connected" ? 4 : failures + 1),
+    this.#connector.dial({ address, peer: id }, "bulk", (result) =>
+      scheduleRetry(result.kind === "connected" ? 4 : failures + 1),
     );
   }
 
-  #judgeCluster(peer: Peer, link: PeerLink, clusterId: string): void {
-    const mine = this.#options.clusterId();
-    if (!clustersDiffer(mine, clusterId)) return;
+  #checkCluster(peer: Peer, link: PeerLink, clusterId: string): void {
+    const localClusterId = this.#options.clusterId();
+    if (!clustersDiffer(localClusterId, clusterId)) return;
     this.#log({
       level: "error",
       event: "peer_cluster_mismatch",
-      message: `${nodeName(peer.id)} belongs to cluster ${clusterId}, and this node to ${mine}`,
+      message: `${nodeName(peer.id)} belongs to cluster ${clusterId}, but this node belongs to ${localClusterId}`,
       peerId: peer.id,
-      ours: mine,
-      theirs: clusterId,
+      localClusterId,
+      peerClusterId: clusterId,
     });
-    link.close(`other cluster: this node is of ${mine}, you are of ${clusterId}`);
+    link.close(`cluster mismatch: this node belongs to ${localClusterId}, you belong to ${clusterId}`);
   }
 }

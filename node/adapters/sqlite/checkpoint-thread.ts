@@ -16,34 +16,34 @@ interface CheckpointThreadData {
   readonly shared: Int32Array;
 }
 
-const BUSY_LOOK_MS = 50;
+const BUSY_POLL_MS = 50;
 /** At 500 ms, a fast disk wrote 37 MiB of WAL before the first poll noticed a burst. */
-const IDLE_LOOK_MS = 100;
+const IDLE_POLL_MS = 100;
 
 const { dataDir, minPages, descriptors, shared } = workerData as CheckpointThreadData;
 
 serveThread(() => {
   const files = storageFiles(dataDir);
-  const open = (file: "data" | "hints", word: number): Checkpointer =>
+  const open = (file: "data" | "hints", flagIndex: number): Checkpointer =>
     new Checkpointer({
       path: files[file],
       descriptor: descriptors[file],
       minPages,
-      askForRestart: () => void Atomics.store(shared, word, 1),
+      requestRestart: () => void Atomics.store(shared, flagIndex, 1),
     });
   const data = open("data", SHARED.restartData);
   const hints = open("hints", SHARED.restartHints);
   Atomics.store(shared, SHARED.freePages, data.freePages());
-  let timer = setTimeout(look, IDLE_LOOK_MS);
+  let timer = setTimeout(poll, IDLE_POLL_MS);
 
-  function look(): void {
-    const inUse = [data, hints].map(tryLook).includes(true);
+  function poll(): void {
+    const isBusy = [data, hints].map(tryPoll).includes(true);
     Atomics.store(shared, SHARED.freePages, data.freePages());
-    timer = setTimeout(look, inUse ? BUSY_LOOK_MS : IDLE_LOOK_MS);
+    timer = setTimeout(poll, isBusy ? BUSY_POLL_MS : IDLE_POLL_MS);
   }
 
   return {
-    facts: {},
+    info: {},
     close: () => {
       clearTimeout(timer);
       data.close();
@@ -55,9 +55,9 @@ serveThread(() => {
 /**
  * A failed checkpoint loses nothing, because the pages stay in the WAL. Disk errors surface as failed writes.
  */
-function tryLook(checkpointer: Checkpointer): boolean {
+function tryPoll(checkpointer: Checkpointer): boolean {
   try {
-    return checkpointer.look();
+    return checkpointer.poll();
   } catch (error) {
     if (error instanceof Sqlite.SqliteError) return false;
     throw error;

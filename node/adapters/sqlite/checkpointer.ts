@@ -22,10 +22,10 @@ interface CheckpointerOptions {
   /** Number of pending WAL pages that makes a checkpoint worthwhile. */
   readonly minPages: number;
   /** Asks the writer to restart the WAL from its beginning. */
-  askForRestart(): void;
+  requestRestart(): void;
 }
 
-interface LogState {
+interface WalState {
   /** Pages in the WAL, and how many of them have been copied to the database. */
   readonly log: number;
   readonly checkpointed: number;
@@ -42,15 +42,15 @@ const SHRINK_PAGES = 256;
 export class Checkpointer {
   readonly #options: CheckpointerOptions;
   readonly #connection: Sqlite.Database;
-  readonly #shrinks: boolean;
+  readonly #isShrinkable: boolean;
   readonly #freePages: Sqlite.Statement;
-  #lastLog = -1;
+  #lastWalPages = -1;
 
-  /** Throws DatabaseFailure. */
+  /** Throws DatabaseError. */
   constructor(options: CheckpointerOptions) {
     this.#options = options;
     this.#connection = openConnection({ path: options.path, role: "checkpoint", cacheBytes: CACHE_BYTES });
-    this.#shrinks = this.#connection.pragma("auto_vacuum", { simple: true }) === INCREMENTAL;
+    this.#isShrinkable = this.#connection.pragma("auto_vacuum", { simple: true }) === INCREMENTAL;
     this.#freePages = this.#connection.prepare("PRAGMA freelist_count").pluck();
   }
 
@@ -58,15 +58,15 @@ export class Checkpointer {
    * Checkpoints if enough pages are pending or the writer has been idle since the last poll. Returns true
    * while there is work to do. A full disk or a busy database is not an error; the next poll retries.
    */
-  look(): boolean {
+  poll(): boolean {
     const { log, checkpointed } = this.#run("NOOP");
-    const paused = log === this.#lastLog;
-    this.#lastLog = log;
-    const waiting = log - checkpointed;
-    if (waiting === 0) return this.#shrink();
-    if (waiting < this.#options.minPages && !paused) return true;
-    const after = this.#run("PASSIVE");
-    if (after.log >= this.#options.minPages) this.#prepareRestart();
+    const isIdle = log === this.#lastWalPages;
+    this.#lastWalPages = log;
+    const pendingPages = log - checkpointed;
+    if (pendingPages === 0) return this.#shrink();
+    if (pendingPages < this.#options.minPages && !isIdle) return true;
+    const state = this.#run("PASSIVE");
+    if (state.log >= this.#options.minPages) this.#prepareRestart();
     return true;
   }
 
@@ -79,7 +79,7 @@ export class Checkpointer {
     this.#sync();
     this.#run("PASSIVE");
     this.#sync();
-    this.#options.askForRestart();
+    this.#options.requestRestart();
   }
 
   #sync(): void {
@@ -102,7 +102,7 @@ export class Checkpointer {
 
   /** Returns true if it freed pages, in which case there may be more. */
   #shrink(): boolean {
-    if (!this.#shrinks || this.freePages() < SHRINK_PAGES) return false;
+    if (!this.#isShrinkable || this.freePages() < SHRINK_PAGES) return false;
     this.#connection.exec(`PRAGMA incremental_vacuum(${SHRINK_PAGES})`);
     this.#run("PASSIVE");
     return true;
@@ -112,8 +112,8 @@ export class Checkpointer {
     this.#connection.close();
   }
 
-  #run(mode: "NOOP" | "PASSIVE"): LogState {
-    const [state] = this.#connection.pragma(`wal_checkpoint(${mode})`) as [LogState];
+  #run(mode: "NOOP" | "PASSIVE"): WalState {
+    const [state] = this.#connection.pragma(`wal_checkpoint(${mode})`) as [WalState];
     return state;
   }
 }

@@ -11,8 +11,8 @@ import {
 } from "node:fs";
 import { basename, join } from "node:path";
 import Sqlite from "better-sqlite3";
-import { DatabaseFailure, type VolumePart } from "../../core/ports/database.ts";
-import { isDamage, toDatabaseFailure } from "./schema.ts";
+import { DatabaseError, type VolumePart } from "../../core/ports/database.ts";
+import { isCorruptionError, toDatabaseFailure } from "./schema.ts";
 
 /** The layout of a node's data directory, its lock, and the quarantine of stale data. */
 export interface StorageFiles {
@@ -42,7 +42,7 @@ export function storageFiles(dataDir: string): StorageFiles {
 }
 
 /** The path of a database's write-ahead log. */
-export function logOf(database: string): string {
+export function walPath(database: string): string {
   return `${database}-wal`;
 }
 
@@ -68,19 +68,19 @@ export const PAGE_BYTES = 4_096;
 export class StorageLock {
   readonly #connection: Sqlite.Database;
 
-  /** Throws a DatabaseFailure with code not_writable if another process holds the lock. */
+  /** Throws a DatabaseError with code not_writable if another process holds the lock. */
   constructor(path: string) {
     const connection = openLock(path);
     try {
-      begin(connection, path);
+      acquireLock(connection, path);
     } catch (error) {
       connection.close();
       const busy = error instanceof Sqlite.SqliteError && error.code.startsWith("SQLITE_BUSY");
       if (!busy) throw toDatabaseFailure(error, path);
-      const advice = "Stop it, or give this node its own data directory.";
-      throw new DatabaseFailure(
+      const remedy = "Stop that process, or give this node its own data directory.";
+      throw new DatabaseError(
         "not_writable",
-        `another process uses this data directory (${path} is locked). ${advice}`,
+        `data directory is in use by another process (${path} is locked). ${remedy}`,
       );
     }
     this.#connection = connection;
@@ -95,11 +95,11 @@ export class StorageLock {
  * The file holds no data, so a corrupt one is truncated. Truncating in place preserves another process's
  * lock.
  */
-function begin(connection: Sqlite.Database, path: string): void {
+function acquireLock(connection: Sqlite.Database, path: string): void {
   try {
     connection.exec("BEGIN EXCLUSIVE");
   } catch (error) {
-    if (!isDamage(error)) throw error;
+    if (!isCorruptionError(error)) throw error;
     truncateSync(path);
     connection.exec("BEGIN EXCLUSIVE");
   }
@@ -119,15 +119,16 @@ function openLock(path: string): Sqlite.Database {
  * ring store that was restored with them, where an administrator can still inspect them. The node never
  * deletes them.
  */
-export interface SetAside {
+export interface QuarantinedData {
   readonly directories: readonly string[];
   readonly bytes: number;
 }
 
-export const SET_ASIDE_ADVICE =
-  "nothing reads these copies, because other nodes have replaced them: check that no data is missing, then remove them";
+export const QUARANTINE_ACTION =
+  "the quarantined data is unused because other replicas have replaced it; verify that nothing is " +
+  "missing, then delete it";
 
-const PREFIX = "quarantine-";
+const QUARANTINE_PREFIX = "quarantine-";
 
 /**
  * Moves the given files to a new quarantine directory and returns its path. The databases must be closed, and
@@ -136,22 +137,22 @@ const PREFIX = "quarantine-";
  * A crash midway leaves some files in place for the next call to move. That can leave a database without its
  * WAL, but never a WAL without its database.
  */
-export function setCopiesAside(dataDir: string, parts: readonly VolumePart[], now: string): string {
-  const directory = join(dataDir, PREFIX + now.replaceAll(":", "-"));
+export function quarantineFiles(dataDir: string, fileKinds: readonly VolumePart[], now: string): string {
+  const directory = join(dataDir, QUARANTINE_PREFIX + now.replaceAll(":", "-"));
   mkdirSync(directory, { recursive: true });
   const files = storageFiles(dataDir);
   // Move the WAL first. If it were left behind alone, SQLite would replay it into the next database.
-  const moved = parts.flatMap((name) => [`${files[name]}-shm`, logOf(files[name]), files[name]]);
-  for (const file of moved) if (existsSync(file)) renameSync(file, join(directory, basename(file)));
-  for (const folder of [directory, dataDir]) syncDirectory(folder);
+  const paths = fileKinds.flatMap((name) => [`${files[name]}-shm`, walPath(files[name]), files[name]]);
+  for (const file of paths) if (existsSync(file)) renameSync(file, join(directory, basename(file)));
+  for (const path of [directory, dataDir]) syncDirectory(path);
   return directory;
 }
 
 /** Lists the quarantine directories and their total size. Reads the disk synchronously, so call it rarely. */
-export function setAsideIn(dataDir: string): SetAside {
+export function listQuarantinedData(dataDir: string): QuarantinedData {
   // An administrator may have archived a directory into a file with the same prefix.
   const directories = readdirSync(dataDir, { withFileTypes: true })
-    .filter((entry) => entry.name.startsWith(PREFIX) && entry.isDirectory())
+    .filter((entry) => entry.name.startsWith(QUARANTINE_PREFIX) && entry.isDirectory())
     .map(({ name }) => name)
     .sort();
   const files = directories.flatMap((name) =>

@@ -1,7 +1,7 @@
 import Sqlite from "better-sqlite3";
 import {
   type Database,
-  DatabaseFailure,
+  DatabaseError,
   type HintCounts,
   type RebuiltIndexes,
   type StoredRow,
@@ -12,9 +12,9 @@ import { addTo, isTombstoneRecord } from "../../core/storage/rows.ts";
 import { compareBytes } from "../../core/version/record.ts";
 import {
   type ConnectionOptions,
-  damagedFile,
+  corruptFileError,
   DROP_INDEXES,
-  isDamage,
+  isCorruptionError,
   openConnection,
   READ_DISPLACED,
   REBUILD_INDEXES,
@@ -22,14 +22,14 @@ import {
 } from "./schema.ts";
 import {
   isPosition,
-  MARKER,
-  ownersOf,
+  MARKER_PREFIX,
+  decodeHintOwners,
   SideTable,
-  SqliteDue,
+  SqliteExpiryTable,
   SqliteIdentity,
-  SqliteReplaced,
+  SqliteSupersededTable,
   SqliteTree,
-  textOf,
+  encodeHintOwners,
   toDigests,
   toRow,
   toRows,
@@ -41,8 +41,8 @@ import {
  */
 export class SqliteDatabase implements Database {
   readonly tree: SqliteTree;
-  readonly due: SqliteDue;
-  readonly replaced: SqliteReplaced;
+  readonly expiry: SqliteExpiryTable;
+  readonly superseded: SqliteSupersededTable;
   readonly #sideTables: readonly SideTable[];
   readonly #file: string;
   readonly #connection: Sqlite.Database;
@@ -68,16 +68,16 @@ export class SqliteDatabase implements Database {
   /**
    * A rebuild did not help because rows are corrupt too. Further rebuilds would only read every row again.
    */
-  #isBeyondRebuilding = false;
+  #isRebuildFutile = false;
   /**
    * Rows displaced by an index rebuild in the open transaction, because a newer row has the same position.
    */
   #displaced: StoredRow[] | undefined;
-  readonly #countKeptFor: Sqlite.Statement;
-  readonly #nextKeptFor: Sqlite.Statement;
-  readonly #positionsKeptFor: Sqlite.Statement;
+  readonly #countHints: Sqlite.Statement;
+  readonly #nextOwnerSet: Sqlite.Statement;
+  readonly #hintPositions: Sqlite.Statement;
 
-  /** Throws DatabaseFailure. */
+  /** Throws DatabaseError. */
   constructor(options: ConnectionOptions) {
     const connection = openConnection(options);
     this.#file = options.path;
@@ -87,7 +87,7 @@ export class SqliteDatabase implements Database {
     // A reader has nothing to commit, and a transaction that hit a corrupt page cannot be committed.
     this.#commit = connection.prepare(options.role === "write" ? "COMMIT" : "ROLLBACK");
     this.#rollback = connection.prepare("ROLLBACK");
-    const columns = "position, digest, mine, hint_for, record";
+    const columns = "position, digest, local_actor, hint_for, record";
     this.#read = connection.prepare(`SELECT ${columns} FROM record WHERE position = ?`).raw(true);
     // Reads the row by rowid, because SQLite would serve a query by position from the index rather than the
     // row.
@@ -96,7 +96,7 @@ export class SqliteDatabase implements Database {
       .pluck();
     this.#write = connection.prepare(
       `INSERT INTO record (${columns}, tombstone) VALUES (?, ?, ?, ?, ?, ?)
-       ON CONFLICT (position) DO UPDATE SET digest = excluded.digest, mine = excluded.mine,
+       ON CONFLICT (position) DO UPDATE SET digest = excluded.digest, local_actor = excluded.local_actor,
        hint_for = excluded.hint_for, record = excluded.record, tombstone = excluded.tombstone`,
     );
     this.#remove = connection.prepare("DELETE FROM record WHERE position = ?");
@@ -114,13 +114,13 @@ export class SqliteDatabase implements Database {
       .pluck();
     // Reads in file order, because position order would cost a random page read per row.
     const hints = "record INDEXED BY record_hint_for WHERE hint_for <> ''";
-    this.#countKeptFor = connection
+    this.#countHints = connection
       .prepare(`SELECT hint_for, count(*) FROM ${hints} GROUP BY hint_for`)
       .raw(true);
-    this.#nextKeptFor = connection
+    this.#nextOwnerSet = connection
       .prepare(`SELECT hint_for FROM ${hints} AND hint_for > ? ORDER BY hint_for LIMIT 1`)
       .pluck();
-    this.#positionsKeptFor = connection
+    this.#hintPositions = connection
       .prepare(`SELECT position FROM ${hints} AND hint_for = ? AND position > ? ORDER BY position LIMIT ?`)
       .pluck();
     this.#identity = new SqliteIdentity(connection, options.path);
@@ -135,36 +135,39 @@ export class SqliteDatabase implements Database {
       .prepare("SELECT count(*) FROM record INDEXED BY record_tombstone WHERE tombstone = 1")
       .pluck();
     this.tree = new SqliteTree(connection, options.path);
-    const of = { file: options.path, isWriter: this.#isWriter };
-    const [due, replaced] = [new SideTable(connection, "due", of), new SideTable(connection, "replaced", of)];
-    this.#sideTables = [due, replaced];
-    this.due = new SqliteDue(connection, due);
-    this.replaced = new SqliteReplaced(connection, replaced);
+    const tableOptions = { file: options.path, isWriter: this.#isWriter };
+    const [expiry, superseded] = [
+      new SideTable(connection, "expiry", tableOptions),
+      new SideTable(connection, "superseded", tableOptions),
+    ];
+    this.#sideTables = [expiry, superseded];
+    this.expiry = new SqliteExpiryTable(connection, expiry);
+    this.superseded = new SqliteSupersededTable(connection, superseded);
   }
 
   begin(): void {
     this.#run(this.#begin);
-    for (const table of this.#sideTables) if (table.isDamaged) this.#renew(table);
+    for (const table of this.#sideTables) if (table.isCorrupt) this.#recreateTable(table);
     if (!this.#areIndexesSuspect) return;
     this.#areIndexesSuspect = false;
     try {
       this.rebuildIndexes();
     } catch (error) {
       this.rollback();
-      if (!(error instanceof DatabaseFailure)) throw error;
-      this.#isBeyondRebuilding = true;
+      if (!(error instanceof DatabaseError)) throw error;
+      this.#isRebuildFutile = true;
       this.#run(this.#begin);
     }
   }
 
-  #renew(table: SideTable): void {
+  #recreateTable(table: SideTable): void {
     try {
-      table.renew();
+      table.recreate();
     } catch (error) {
       this.rollback();
-      if (!(error instanceof DatabaseFailure)) throw error;
+      if (!(error instanceof DatabaseError)) throw error;
       this.#run(this.#begin);
-      if (table.isDamaged) table.renew();
+      if (table.isCorrupt) table.recreate();
     }
   }
 
@@ -187,8 +190,8 @@ export class SqliteDatabase implements Database {
       const columns = this.#read.get(position) as unknown[] | undefined;
       return columns === undefined ? undefined : toRow(columns, position);
     } catch (error) {
-      if (!this.#isWriter && isDamage(error)) return unreadableRow(position);
-      throw this.#failureOf(error);
+      if (!this.#isWriter && isCorruptionError(error)) return unreadableRow(position);
+      throw this.#handleError(error);
     }
   }
 
@@ -197,24 +200,32 @@ export class SqliteDatabase implements Database {
       const found = this.#positionInRow.get(position);
       return isPosition(found) ? found : undefined;
     } catch (error) {
-      throw this.#failureOf(error);
+      throw this.#handleError(error);
     }
   }
 
-  write({ position, digest, mine, hintFor, record }: StoredRow): void {
+  write({ position, digest, localActor, hintFor, record }: StoredRow): void {
     const tombstone = Number(isTombstoneRecord(record));
-    this.#change(this.#write, position, digest, mine, textOf(hintFor, record), record, tombstone);
+    this.#mutate(
+      this.#write,
+      position,
+      digest,
+      localActor,
+      encodeHintOwners(hintFor, record),
+      record,
+      tombstone,
+    );
   }
 
   remove(position: Uint8Array): void {
-    this.#change(this.#remove, position);
+    this.#mutate(this.#remove, position);
   }
 
   scan(after: Uint8Array | undefined, limit: number): StoredRow[] {
     try {
-      return toRows(this.#scan.all(after ?? beforeAll, limit) as unknown[][]);
+      return toRows(this.#scan.all(after ?? MIN_POSITION, limit) as unknown[][]);
     } catch (error) {
-      throw this.#failureOf(error);
+      throw this.#handleError(error);
     }
   }
 
@@ -222,21 +233,25 @@ export class SqliteDatabase implements Database {
    * All owners of a hint share one column, so this skip-scans the index, one step per distinct set of owners,
    * and reads the positions of the sets that include `owner`.
    */
-  positionsKeptFor(owner: string, after: Uint8Array | undefined, limit: number): Uint8Array[] {
+  hintPositions(owner: string, after: Uint8Array | undefined, limit: number): Uint8Array[] {
     const positions: Uint8Array[] = [];
     const seen = new Set<unknown>();
     try {
-      for (let set = this.#setAfter(""); set !== undefined; set = this.#setAfter(set)) {
+      for (
+        let ownerSet = this.#ownerSetAfter("");
+        ownerSet !== undefined;
+        ownerSet = this.#ownerSetAfter(ownerSet)
+      ) {
         // A corrupt index order would otherwise make this loop forever.
-        if (typeof set !== "string" || seen.has(set)) throw this.#ownersDamaged();
-        seen.add(set);
-        if (!isSetOf(ownersOf(set), owner)) continue;
-        const found = this.#positionsKeptFor.all(set, after ?? beforeAll, limit);
-        if (!found.every(isPosition)) throw this.#ownersDamaged();
+        if (typeof ownerSet !== "string" || seen.has(ownerSet)) throw this.#ownerIndexError();
+        seen.add(ownerSet);
+        if (!matchesOwner(decodeHintOwners(ownerSet), owner)) continue;
+        const found = this.#hintPositions.all(ownerSet, after ?? MIN_POSITION, limit);
+        if (!found.every(isPosition)) throw this.#ownerIndexError();
         positions.push(...found);
       }
     } catch (error) {
-      throw this.#failureOf(error);
+      throw this.#handleError(error);
     }
     return positions.sort(compareBytes).slice(0, limit);
   }
@@ -245,7 +260,7 @@ export class SqliteDatabase implements Database {
     try {
       return (this.#digests.all(after, before, limit) as unknown[][]).flatMap(toDigests);
     } catch (error) {
-      throw this.#failureOf(error);
+      throw this.#handleError(error);
     }
   }
 
@@ -253,7 +268,7 @@ export class SqliteDatabase implements Database {
     try {
       return this.#positions.all(after, before, limit).filter(isPosition);
     } catch (error) {
-      throw this.#failureOf(error);
+      throw this.#handleError(error);
     }
   }
 
@@ -261,7 +276,7 @@ export class SqliteDatabase implements Database {
     try {
       return Number(this.#count.get());
     } catch (error) {
-      throw this.#failureOf(error);
+      throw this.#handleError(error);
     }
   }
 
@@ -269,7 +284,7 @@ export class SqliteDatabase implements Database {
     try {
       return Number(this.#countTombstones.get());
     } catch (error) {
-      throw this.#failureOf(error);
+      throw this.#handleError(error);
     }
   }
 
@@ -284,7 +299,7 @@ export class SqliteDatabase implements Database {
     }
   }
 
-  forgetPages(): void {
+  dropPageCache(): void {
     this.#connection.pragma("shrink_memory");
   }
 
@@ -298,7 +313,7 @@ export class SqliteDatabase implements Database {
     try {
       return Number(this.#usedBytes.get());
     } catch (error) {
-      throw this.#failureOf(error);
+      throw this.#handleError(error);
     }
   }
 
@@ -310,17 +325,17 @@ export class SqliteDatabase implements Database {
     this.#identity.write(identity);
   }
 
-  countKept(): Omit<HintCounts, "hints"> {
+  countHints(): Omit<HintCounts, "hints"> {
     const hintsByOwner = new Map<string, number>();
     let markers = 0;
     try {
-      for (const [hintFor, count] of this.#countKeptFor.all() as [unknown, number][]) {
+      for (const [hintFor, count] of this.#countHints.all() as [unknown, number][]) {
         if (typeof hintFor !== "string") continue;
-        if (hintFor.startsWith(MARKER)) markers += count;
-        for (const owner of ownersOf(hintFor) ?? []) addTo(hintsByOwner, owner, count);
+        if (hintFor.startsWith(MARKER_PREFIX)) markers += count;
+        for (const owner of decodeHintOwners(hintFor) ?? []) addTo(hintsByOwner, owner, count);
       }
     } catch (error) {
-      throw this.#failureOf(error);
+      throw this.#handleError(error);
     }
     return { markers, hintsByOwner };
   }
@@ -329,14 +344,14 @@ export class SqliteDatabase implements Database {
    * Completes a checkpoint that another connection has nearly finished, so that the next commit restarts the
    * WAL from its beginning. Gives up after `waitMs` if a reader still needs the WAL.
    */
-  restartLog(waitMs: number): void {
+  restartWal(waitMs: number): void {
     try {
       const timeoutMs = Number(this.#connection.pragma("busy_timeout", { simple: true }));
       this.#connection.pragma(`busy_timeout = ${waitMs}`);
       this.#connection.pragma("wal_checkpoint(RESTART)");
       this.#connection.pragma(`busy_timeout = ${timeoutMs}`);
     } catch (error) {
-      throw this.#failureOf(error);
+      throw this.#handleError(error);
     }
   }
 
@@ -348,49 +363,49 @@ export class SqliteDatabase implements Database {
    * Runs a write, rebuilding the indexes if necessary. A bit flip in an index or an indexed column makes the
    * two disagree, and every update or delete of that row would fail until the rebuild.
    */
-  #change(statement: Sqlite.Statement, ...values: readonly unknown[]): void {
+  #mutate(statement: Sqlite.Statement, ...values: readonly unknown[]): void {
     try {
       statement.run(...values);
     } catch (error) {
-      if (!isIndexDamaged(error) || this.#isBeyondRebuilding) throw this.#failureOf(error);
+      if (!isIndexCorrupt(error) || this.#isRebuildFutile) throw this.#handleError(error);
       this.rebuildIndexes();
       this.#run(statement, ...values);
     }
   }
 
   /** A transaction cannot write after SQLITE_CORRUPT, so the index rebuild is left to the next one. */
-  #failureOf(error: unknown): unknown {
-    if (isDamage(error)) {
-      if (this.#displaced !== undefined) this.#isBeyondRebuilding = true;
-      this.#areIndexesSuspect = this.#isWriter && !this.#isBeyondRebuilding;
+  #handleError(error: unknown): unknown {
+    if (isCorruptionError(error)) {
+      if (this.#displaced !== undefined) this.#isRebuildFutile = true;
+      this.#areIndexesSuspect = this.#isWriter && !this.#isRebuildFutile;
     }
     return toDatabaseFailure(error, this.#file);
   }
 
-  #setAfter(set: string): unknown {
-    return this.#nextKeptFor.get(set);
+  #ownerSetAfter(ownerSet: string): unknown {
+    return this.#nextOwnerSet.get(ownerSet);
   }
 
-  #ownersDamaged(): DatabaseFailure {
-    return damagedFile(this.#file, "the index of owners");
+  #ownerIndexError(): DatabaseError {
+    return corruptFileError(this.#file, "the hint owner index");
   }
 
   #run(statement: Sqlite.Statement, ...parameters: unknown[]): void {
     try {
       statement.run(...parameters);
     } catch (error) {
-      throw this.#failureOf(error);
+      throw this.#handleError(error);
     }
   }
 }
 
 /** The empty owner matches owner sets that are corrupt. */
-function isSetOf(owners: readonly string[] | undefined, owner: string): boolean {
+function matchesOwner(owners: readonly string[] | undefined, owner: string): boolean {
   return owner === "" ? owners === undefined : owners?.includes(owner) === true;
 }
 
-function isIndexDamaged(error: unknown): boolean {
+function isIndexCorrupt(error: unknown): boolean {
   return error instanceof Sqlite.SqliteError && error.code === "SQLITE_CORRUPT_INDEX";
 }
 
-const beforeAll = new Uint8Array(0);
+const MIN_POSITION = new Uint8Array(0);

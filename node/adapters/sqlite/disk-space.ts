@@ -24,7 +24,7 @@ interface WatermarkOptions {
   /** Called on every mode change. `reason` explains the read-only mode to clients and administrators. */
   onChange(mode: StorageMode, reason: string): void;
   /** Called after every poll. */
-  onLook(freeBytes: number): Promise<void>;
+  onPoll(freeBytes: number): Promise<void>;
   /** Bytes inside data.db that later writes can reuse. */
   readonly reusableBytes: () => number;
   /** Returns the bytes available to unprivileged users. Defaults to statfs on the volume. */
@@ -33,14 +33,14 @@ interface WatermarkOptions {
 
 export type StorageMode = "read_write" | "read_only";
 
-const LOOK_MS = 1_000;
-const SETTLE_MS = 10_000;
-const COMEBACK_FACTOR = 1.25;
+const POLL_INTERVAL_MS = 1_000;
+const COOLDOWN_MS = 10_000;
+const RESUME_FACTOR = 1.25;
 /**
  * Fractions of the watermark that must be free on the volume itself to stay writable and to become so again.
  */
-const VOLUME_SHARE = 0.25;
-const COMEBACK_VOLUME_SHARE = 0.5;
+const MIN_VOLUME_RATIO = 0.25;
+const RESUME_VOLUME_RATIO = 0.5;
 
 export class DiskWatermark {
   readonly #options: WatermarkOptions;
@@ -65,15 +65,15 @@ export class DiskWatermark {
 
   /** Resolves after the first poll. */
   async start(): Promise<void> {
-    await this.#look();
-    if (this.#mode === "read_write") await this.#layBallast();
+    await this.#poll();
+    if (this.#mode === "read_write") await this.#createBallast();
     this.#schedule();
   }
 
   /** Reports that a commit ran out of space. The disk then counts as full, whatever the measurements show. */
   reportFull(message: string): void {
     this.#lastFullMs = this.#options.clock.monotonicMs();
-    void this.#turnReadOnly(`the disk is full: ${message}`);
+    void this.#enterReadOnly(`disk full: ${message}`);
   }
 
   stop(): void {
@@ -83,52 +83,53 @@ export class DiskWatermark {
 
   #schedule(): void {
     if (this.#stopped) return;
-    this.#cancel = this.#options.timers.after(LOOK_MS, () => {
-      void this.#look().then(() => this.#schedule());
+    this.#cancel = this.#options.timers.after(POLL_INTERVAL_MS, () => {
+      void this.#poll().then(() => this.#schedule());
     });
   }
 
-  async #look(): Promise<void> {
-    const { minFreeBytes, ballastBytes, clock, onLook } = this.#options;
+  async #poll(): Promise<void> {
+    const { minFreeBytes, ballastBytes, clock, onPoll } = this.#options;
     const free = await this.#freeBytes();
     if (free === undefined || this.#stopped) return;
-    await onLook(free);
+    await onPoll(free);
     if (this.#mode === "read_write") {
-      if (this.#room(free, VOLUME_SHARE) < minFreeBytes) await this.#turnReadOnly(this.#explain(free));
+      if (this.#availableBytes(free, MIN_VOLUME_RATIO) < minFreeBytes)
+        await this.#enterReadOnly(this.#describeLowSpace(free));
       return;
     }
-    const settled = clock.monotonicMs() - this.#lastFullMs >= SETTLE_MS;
-    const room = this.#room(free - ballastBytes, COMEBACK_VOLUME_SHARE);
-    if (settled && room >= minFreeBytes * COMEBACK_FACTOR) await this.#turnReadWrite();
+    const hasCooledDown = clock.monotonicMs() - this.#lastFullMs >= COOLDOWN_MS;
+    const availableBytes = this.#availableBytes(free - ballastBytes, RESUME_VOLUME_RATIO);
+    if (hasCooledDown && availableBytes >= minFreeBytes * RESUME_FACTOR) await this.#enterReadWrite();
   }
 
   /**
    * Bytes available for writes. Reusable pages count only if `volumeRatio` of the watermark is free on the
    * volume.
    */
-  #room(free: number, volumeShare: number): number {
+  #availableBytes(free: number, volumeRatio: number): number {
     const { minFreeBytes, reusableBytes } = this.#options;
-    return free < volumeShare * minFreeBytes ? free : free + reusableBytes();
+    return free < volumeRatio * minFreeBytes ? free : free + reusableBytes();
   }
 
-  async #turnReadOnly(reason: string): Promise<void> {
+  async #enterReadOnly(reason: string): Promise<void> {
     if (this.#mode === "read_only") return;
     this.#mode = "read_only";
     this.#readOnlyReason = reason;
     this.#options.onChange("read_only", reason);
-    await dropBallast(this.#options.ballastPath).catch(ignoreUnlessUnexpected);
+    await removeBallast(this.#options.ballastPath).catch(ignoreFileSystemError);
   }
 
-  async #turnReadWrite(): Promise<void> {
-    await this.#layBallast();
+  async #enterReadWrite(): Promise<void> {
+    await this.#createBallast();
     this.#mode = "read_write";
     this.#readOnlyReason = "";
-    this.#options.onChange("read_write", "the volume has free space again");
+    this.#options.onChange("read_write", "the volume has enough free space");
   }
 
-  async #layBallast(): Promise<void> {
+  async #createBallast(): Promise<void> {
     const { ballastPath, ballastBytes } = this.#options;
-    await layBallast(ballastPath, ballastBytes).catch(ignoreUnlessUnexpected);
+    await createBallast(ballastPath, ballastBytes).catch(ignoreFileSystemError);
   }
 
   /**
@@ -141,15 +142,15 @@ export class DiskWatermark {
       const { bavail, bsize } = await statfs(dataDir);
       return bavail * bsize;
     } catch (error) {
-      ignoreUnlessUnexpected(error);
+      ignoreFileSystemError(error);
       return undefined;
     }
   }
 
-  #explain(free: number): string {
+  #describeLowSpace(free: number): string {
     const { dataDir, minFreeBytes } = this.#options;
-    const numbers = `only ${free} bytes are free in ${dataDir}, and ${minFreeBytes} must stay free`;
-    return `${numbers}. Free space or enlarge the volume: then the node takes writes again.`;
+    const detail = `only ${free} bytes are free in ${dataDir}, below the minimum of ${minFreeBytes}`;
+    return `${detail}. Free up space or expand the volume to resume writes.`;
   }
 }
 
@@ -157,7 +158,7 @@ export class DiskWatermark {
  * Swallows file system errors, recognized by their code, because failed commits already report a failing
  * disk. Any other error is a bug and is rethrown.
  */
-function ignoreUnlessUnexpected(error: unknown): void {
+function ignoreFileSystemError(error: unknown): void {
   if (!(error instanceof Error && "code" in error)) throw error;
 }
 
@@ -166,12 +167,12 @@ function ignoreUnlessUnexpected(error: unknown): void {
 // sparse or compressed file would reserve nothing.
 const CHUNK_BYTES = 1024 * 1024;
 
-async function layBallast(path: string, bytes: number): Promise<void> {
-  const present = await stat(path).then(
+async function createBallast(path: string, bytes: number): Promise<void> {
+  const existingBytes = await stat(path).then(
     ({ size }) => size,
     () => 0,
   );
-  if (present === bytes) return;
+  if (existingBytes === bytes) return;
   const file = await open(path, "w");
   try {
     for (let written = 0; written < bytes; written += CHUNK_BYTES) {
@@ -183,7 +184,7 @@ async function layBallast(path: string, bytes: number): Promise<void> {
   }
 }
 
-async function dropBallast(path: string): Promise<void> {
+async function removeBallast(path: string): Promise<void> {
   await rm(path, { force: true });
 }
 
@@ -192,19 +193,19 @@ async function dropBallast(path: string): Promise<void> {
  * node then rejects further hints and other fallback nodes take them. Without a limit, hints could fill the
  * disk and make the node reject its own writes.
  */
-export function hintRoom(volumeBytes: number, maxBytes: number): number {
-  return Math.min(maxBytes, Math.max(1, Math.floor(volumeBytes / VOLUME_PARTS)));
+export function defaultHintLimit(volumeBytes: number, maxBytes: number): number {
+  return Math.min(maxBytes, Math.max(1, Math.floor(volumeBytes / HINT_VOLUME_DIVISOR)));
 }
 
 /** Computes `defaultHintLimit` for the volume of `directory`. Returns `maxBytes` if it cannot be queried. */
-export async function hintRoomIn(directory: string, maxBytes: number): Promise<number> {
+export async function measureHintLimit(directory: string, maxBytes: number): Promise<number> {
   try {
     const { blocks, bsize } = await statfs(directory);
-    return hintRoom(blocks * bsize, maxBytes);
+    return defaultHintLimit(blocks * bsize, maxBytes);
   } catch (error) {
     if (!(error instanceof Error && "code" in error)) throw error;
     return maxBytes;
   }
 }
 
-const VOLUME_PARTS = 4;
+const HINT_VOLUME_DIVISOR = 4;

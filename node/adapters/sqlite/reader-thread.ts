@@ -21,7 +21,7 @@ serveThread(() => {
   const clock = { monotonicMs: () => performance.now() };
   new ReplicaReader({ data, hints, pipe: new PortPipe(port), hash: md5Digester, clock });
   return {
-    facts: {},
+    info: {},
     close: () => {
       data.close();
       hints.close();

@@ -1,6 +1,6 @@
 import { basename } from "node:path";
 import Sqlite from "better-sqlite3";
-import { DatabaseFailure, type DatabaseFailureCode } from "../../core/ports/database.ts";
+import { DatabaseError, type DatabaseErrorCode } from "../../core/ports/database.ts";
 
 /**
  * The schema shared by data.db and hints.db, connection setup, and the translation of SQLite errors.
@@ -9,7 +9,6 @@ import { DatabaseFailure, type DatabaseFailureCode } from "../../core/ports/data
  * only the small index is written randomly. This measured four times the insert rate of a table clustered on
  * the position. The small columns precede the record so that they never land on overflow pages.
  */
-
 
 const SCHEMA_VERSION = 1;
 
@@ -33,7 +32,7 @@ const INDEXES = `
 export const DROP_INDEXES =
   "DROP INDEX record_position; DROP INDEX record_hint_for; DROP INDEX record_tombstone;";
 export const READ_DISPLACED = `
-  SELECT position, digest, mine, hint_for, record FROM record
+  SELECT position, digest, local_actor, hint_for, record FROM record
   WHERE id NOT IN (SELECT max(id) FROM record GROUP BY position) ORDER BY id`;
 export const REBUILD_INDEXES = `
   DELETE FROM record WHERE id NOT IN (SELECT max(id) FROM record GROUP BY position);
@@ -46,8 +45,8 @@ const SIDE_TABLES = {
    * When each row can be purged (node/core/storage/writer/gc.ts). Clustered, so that rows that expire
    * together are stored together.
    */
-  due: `
-    CREATE TABLE IF NOT EXISTS due (
+  expiry: `
+    CREATE TABLE IF NOT EXISTS expiry (
       minute INTEGER NOT NULL,
       position BLOB NOT NULL,
       PRIMARY KEY (minute, position)
@@ -56,8 +55,8 @@ const SIDE_TABLES = {
    * See node/core/storage/writer/superseded-log.ts. The constraint is an anonymous index, so it follows the
    * table when that is dropped or renamed.
    */
-  replaced: `
-    CREATE TABLE IF NOT EXISTS replaced (
+  superseded: `
+    CREATE TABLE IF NOT EXISTS superseded (
       id INTEGER PRIMARY KEY,
       latest_ms REAL NOT NULL,
       entries BLOB NOT NULL,
@@ -71,12 +70,12 @@ const CREATE_SIDE_TABLES = Object.values(SIDE_TABLES).join("");
  * The two merkle_ tables hold the Merkle tree of data.db (node/core/storage/merkle/tree.ts). They are empty
  * in hints.db.
  */
-const CREATE = `
+const CREATE_SCHEMA = `
   CREATE TABLE record (
     id INTEGER PRIMARY KEY,
     position BLOB NOT NULL,
     digest BLOB NOT NULL,
-    mine BLOB NOT NULL,
+    local_actor BLOB NOT NULL,
     tombstone INTEGER NOT NULL,
     hint_for TEXT NOT NULL,
     record BLOB NOT NULL
@@ -84,7 +83,7 @@ const CREATE = `
   ${INDEXES}
   CREATE TABLE merkle_block (
     block INTEGER PRIMARY KEY,
-    through INTEGER NOT NULL,
+    applied_seq INTEGER NOT NULL,
     keys INTEGER NOT NULL,
     root BLOB NOT NULL,
     leaves BLOB NOT NULL
@@ -98,9 +97,9 @@ const CREATE = `
   PRAGMA application_id = ${APPLICATION_ID};
 `;
 
-/** Creates the schema in an empty file. Throws DatabaseFailure if this release cannot use the file. */
+/** Creates the schema in an empty file. Throws DatabaseError if this release cannot use the file. */
 function prepareSchema(connection: Sqlite.Database, file: string): void {
-  if (isEmpty(connection)) connection.transaction(() => connection.exec(CREATE)).exclusive();
+  if (isEmpty(connection)) connection.transaction(() => connection.exec(CREATE_SCHEMA)).exclusive();
   else {
     checkSchema(connection, file);
     connection.exec(CREATE_SIDE_TABLES);
@@ -111,36 +110,36 @@ function prepareSchema(connection: Sqlite.Database, file: string): void {
  * Replaces a corrupt side table with an empty one. Must be called in a transaction. Use "rename" if SQLite
  * cannot traverse the old table to free its pages, which then remain in the file.
  */
-export function renewTable(
+export function recreateSideTable(
   connection: Sqlite.Database,
   name: SideTableName,
-  old: "drop" | "set_aside",
+  disposal: "drop" | "rename",
 ): void {
   const page: unknown = connection
     .prepare("SELECT rootpage FROM sqlite_schema WHERE name = ?")
     .pluck()
     .get(name);
   connection.exec(
-    old === "drop" ? `DROP TABLE ${name}` : `ALTER TABLE ${name} RENAME TO ${name}_damaged_${Number(page)}`,
+    disposal === "drop"
+      ? `DROP TABLE ${name}`
+      : `ALTER TABLE ${name} RENAME TO ${name}_corrupt_${Number(page)}`,
   );
   connection.exec(SIDE_TABLES[name]);
 }
 
-/** Throws DatabaseFailure if this release cannot use the file. */
+/** Throws DatabaseError if this release cannot use the file. */
 function checkSchema(connection: Sqlite.Database, file: string): void {
-  if (numberOf(connection, "application_id") !== APPLICATION_ID) {
-    throw new DatabaseFailure(
+  if (readPragma(connection, "application_id") !== APPLICATION_ID) {
+    throw new DatabaseError(
       "not_writable",
-      `${file} is from a development build, or from another program: run \`make wipe\`, or move the file away`,
+      `${file} was created by a development build or another program; run \`make wipe\` or move the ` +
+        "file away",
     );
   }
-  const version = numberOf(connection, "user_version");
+  const version = readPragma(connection, "user_version");
   if (version !== SCHEMA_VERSION) {
-    const explanation = `${file} has schema version ${version}, but this release reads only ${SCHEMA_VERSION}`;
-    throw new DatabaseFailure(
-      "schema_newer",
-      `${explanation}: start the release that wrote it, or a later one`,
-    );
+    const explanation = `${file} has schema version ${version}, but this release supports only version ${SCHEMA_VERSION}`;
+    throw new DatabaseError("schema_newer", `${explanation}; run the release that wrote it or a later one`);
   }
 }
 
@@ -148,7 +147,7 @@ function isEmpty(connection: Sqlite.Database): boolean {
   return connection.prepare("SELECT count(*) FROM sqlite_schema").pluck().get() === 0;
 }
 
-function numberOf(connection: Sqlite.Database, pragma: string): number {
+function readPragma(connection: Sqlite.Database, pragma: string): number {
   return Number(connection.pragma(pragma, { simple: true }));
 }
 
@@ -162,19 +161,19 @@ export interface ConnectionOptions {
    * Lets the file return free pages to the volume (see Checkpointer). Takes effect only when the file is
    * created.
    */
-  readonly shrinks?: boolean;
+  readonly isShrinkable?: boolean;
   /** A quota beyond which writes fail as if the disk were full. Undefined means no limit. */
   readonly maxFileBytes?: number | undefined;
 }
 
-const FULL = 2;
+const SYNCHRONOUS_FULL = 2;
 /**
  * How long a connection waits for another's lock, such as a checkpoint's final step or a reader's last page.
  */
 const BUSY_TIMEOUT_MS = 5_000;
 
 /**
- * Opens a database file. Throws DatabaseFailure.
+ * Opens a database file. Throws DatabaseError.
  *
  * `synchronous` is set and verified on every open, because it is a property of the connection, not the file.
  * This build of SQLite reopens a WAL file with NORMAL, which loses acknowledged commits on power loss.
@@ -200,20 +199,20 @@ export function openConnection(options: ConnectionOptions): Sqlite.Database {
 
 function configure(
   connection: Sqlite.Database,
-  { path, role, cacheBytes, maxFileBytes, shrinks = false }: ConnectionOptions,
+  { path, role, cacheBytes, maxFileBytes, isShrinkable = false }: ConnectionOptions,
 ): void {
   // This must precede setting the journal mode, which writes the first page.
-  if (role === "write" && shrinks && isNew(connection)) connection.pragma("auto_vacuum = INCREMENTAL");
+  if (role === "write" && isShrinkable && isNew(connection)) connection.pragma("auto_vacuum = INCREMENTAL");
   if (role === "write") connection.pragma("journal_mode = WAL");
   const journal = connection.pragma("journal_mode", { simple: true });
   if (journal !== "wal")
-    throw new DatabaseFailure("not_writable", `${path} has journal mode ${String(journal)}, not wal`);
+    throw new DatabaseError("not_writable", `${path} has journal mode ${String(journal)}; expected wal`);
   connection.pragma("synchronous = FULL");
   const synchronous = connection.pragma("synchronous", { simple: true });
-  if (synchronous !== FULL) {
-    throw new DatabaseFailure(
+  if (synchronous !== SYNCHRONOUS_FULL) {
+    throw new DatabaseError(
       "not_writable",
-      `${path} runs with synchronous=${String(synchronous)}, not FULL (2)`,
+      `${path} has synchronous=${String(synchronous)}; expected FULL (2)`,
     );
   }
   connection.pragma("wal_autocheckpoint = 0");
@@ -233,55 +232,64 @@ function isNew(connection: Sqlite.Database): boolean {
 }
 
 /**
- * Translates a SQLite error into a DatabaseFailure whose message names the file and the remedy. Other errors
+ * Translates a SQLite error into a DatabaseError whose message names the file and the remedy. Other errors
  * are bugs and are returned unchanged.
  */
 export function toDatabaseFailure(error: unknown, file: string): unknown {
   if (!(error instanceof Sqlite.SqliteError)) return error;
-  const code = codeOf(error.code);
-  const advice = code === "damaged" ? adviceOfDamage(file) : ADVICE[code];
-  return new DatabaseFailure(code, `${file}: ${error.message} (${error.code}). ${advice}`);
+  const code = toFailureCode(error.code);
+  const remedy = code === "corrupt" ? corruptionRemedy(file) : REMEDIES[code];
+  return new DatabaseError(code, `${file}: ${error.message} (${error.code}). ${remedy}`);
 }
 
 /** The error for content that SQLite reads successfully but that the node cannot have written. */
-export function damagedFile(file: string, what: string): DatabaseFailure {
-  return new DatabaseFailure("damaged", `${file}: ${what} cannot be read. ${adviceOfDamage(file)}`);
+export function corruptFileError(file: string, subject: string): DatabaseError {
+  return new DatabaseError("corrupt", `${file}: cannot read ${subject}. ${corruptionRemedy(file)}`);
 }
 
 /** Whether SQLite reported corruption, which a retry would not fix. */
-export function isDamage(error: unknown): boolean {
-  return error instanceof Sqlite.SqliteError && isDamaged(error.code);
+export function isCorruptionError(error: unknown): boolean {
+  return error instanceof Sqlite.SqliteError && isCorruptionCode(error.code);
 }
 
-function isDamaged(code: string): boolean {
+function isCorruptionCode(code: string): boolean {
   return code.startsWith("SQLITE_CORRUPT") || code === "SQLITE_NOTADB";
 }
 
-const DAMAGED =
-  "The file is damaged. Stop this node, move the file with its -wal and -shm away, and start it again. The other owners " +
-  "fill it. Delete the old file when the log says recovery_finished, and check the disk.";
+const CORRUPT_DATA_REMEDY =
+  "The file is corrupt. Stop this node, move the file and its -wal and -shm files away, and restart " +
+  "the node; it recovers its data from the other replicas. Delete the old file once recovery_finished " +
+  "is logged, and check the disk.";
 
 /** Unlike data.db, hints.db cannot be recovered from other replicas. */
-const DAMAGED_HINTS =
-  "The file is damaged. Stop this node, move the file with its -wal and -shm away, and start it again. Keep the old file: " +
-  "it may have the only copy of writes for absent owners. All members then compare their copies. Check the disk.";
+const CORRUPT_HINTS_REMEDY =
+  "The file is corrupt. Stop this node, move the file and its -wal and -shm files away, and restart " +
+  "the node; all members then run anti-entropy. Keep the old file, because it may hold the only copy " +
+  "of writes for owners that are down. Check the disk.";
 
-function adviceOfDamage(file: string): string {
-  return basename(file) === "hints.db" ? DAMAGED_HINTS : DAMAGED;
+function corruptionRemedy(file: string): string {
+  return basename(file) === "hints.db" ? CORRUPT_HINTS_REMEDY : CORRUPT_DATA_REMEDY;
 }
 
-const ADVICE: Readonly<Record<Exclude<DatabaseFailureCode, "damaged">, string>> = {
+const REMEDIES: Readonly<Record<Exclude<DatabaseErrorCode, "corrupt">, string>> = {
   disk_full:
-    "Free space on this volume, or enlarge it. Until then this node serves reads and refuses writes.",
-  io_error: "Look for disk errors in the kernel's log. If they continue, replace the volume.",
+    "Free up space on this volume or expand it. Until then, this node serves reads but rejects writes.",
+  io_error: "Check the kernel log for disk errors. If they persist, replace the volume.",
   schema_newer: "Run the version of DynamoKV that wrote this file, or a later one.",
-  not_writable: "Check the owner and mode of the data directory, and that no other process uses it.",
+  not_writable:
+    "Check the owner and permissions of the data directory, and that no other process is using it.",
 };
 
-function codeOf(code: string): DatabaseFailureCode {
+function toFailureCode(code: string): DatabaseErrorCode {
   if (code === "SQLITE_FULL") return "disk_full";
-  if (isDamaged(code)) return "damaged";
+  if (isCorruptionCode(code)) return "corrupt";
   const primary = code.split("_", 2).join("_");
-  const refused = ["SQLITE_READONLY", "SQLITE_CANTOPEN", "SQLITE_PERM", "SQLITE_BUSY", "SQLITE_LOCKED"];
-  return refused.includes(primary) ? "not_writable" : "io_error";
+  const notWritableCodes = [
+    "SQLITE_READONLY",
+    "SQLITE_CANTOPEN",
+    "SQLITE_PERM",
+    "SQLITE_BUSY",
+    "SQLITE_LOCKED",
+  ];
+  return notWritableCodes.includes(primary) ? "not_writable" : "io_error";
 }

@@ -1,10 +1,10 @@
 import { createHash } from "node:crypto";
 import type Sqlite from "better-sqlite3";
 import {
-  type DueEntry,
-  type DueTable,
-  type ReplacedPage,
-  type ReplacedTable,
+  type ExpiryEntry,
+  type ExpiryTable,
+  type SupersededPage,
+  type SupersededTable,
   type StoredRow,
   type StoreIdentity,
   type TreeBlock,
@@ -16,16 +16,21 @@ import {
 import type { RowDigest } from "../../core/ports/replica-store.ts";
 import { decodeIdentity, encodeIdentity } from "../../core/storage/identity-codec.ts";
 import { md5Digester } from "../runtime.ts";
-import { damagedFile, isDamage, renewTable, type SideTableName, toDatabaseFailure } from "./schema.ts";
+import {
+  corruptFileError,
+  isCorruptionError,
+  recreateSideTable,
+  type SideTableName,
+  toDatabaseFailure,
+} from "./schema.ts";
 
 /** Row conversion, and the SQLite implementations of the tables that accompany the records. */
 
-
 const POSITION_BYTES = 16;
 const DIGEST_BYTES = 16;
-const nothing = new Uint8Array(0);
-const noDigest = new Uint8Array(DIGEST_BYTES);
-const nobody: readonly string[] = [];
+const EMPTY_BYTES = new Uint8Array(0);
+const ZERO_DIGEST = new Uint8Array(DIGEST_BYTES);
+const NO_OWNERS: readonly string[] = [];
 
 /**
  * Converts a row from SQLite. A bit flip in a row header changes a column's type, so a blob can come back as
@@ -35,16 +40,23 @@ const nobody: readonly string[] = [];
  * @param columns position, digest, local_actor, hint_for, record
  */
 export function toRow(columns: readonly unknown[], position: Uint8Array): StoredRow {
-  const [, digest, mine, owners, record] = columns;
-  const hintFor = typeof owners === "string" ? ownersOf(owners) : undefined;
-  const isWhole = isBytes(digest, DIGEST_BYTES) && isBytes(mine) && isBytes(record) && hintFor !== undefined;
-  if (isWhole) return { position, digest, mine, hintFor, record };
-  return { ...unreadableRow(position), hintFor: hintFor ?? nobody };
+  const [, digest, localActor, owners, record] = columns;
+  const hintFor = typeof owners === "string" ? decodeHintOwners(owners) : undefined;
+  const isValid =
+    isBytes(digest, DIGEST_BYTES) && isBytes(localActor) && isBytes(record) && hintFor !== undefined;
+  if (isValid) return { position, digest, localActor, hintFor, record };
+  return { ...unreadableRow(position), hintFor: hintFor ?? NO_OWNERS };
 }
 
 /** A placeholder that fails validation, for a row at this position that cannot be read. */
 export function unreadableRow(position: Uint8Array): StoredRow {
-  return { position, digest: noDigest, mine: nothing, hintFor: nobody, record: UNREADABLE_RECORD };
+  return {
+    position,
+    digest: ZERO_DIGEST,
+    localActor: EMPTY_BYTES,
+    hintFor: NO_OWNERS,
+    record: UNREADABLE_RECORD,
+  };
 }
 
 /** Skips rows without a valid position, because no request can address them. */
@@ -55,37 +67,39 @@ export function toRows(rows: readonly (readonly unknown[])[]): StoredRow[] {
 /** @param columns position, digest */
 export function toDigests([position, digest]: readonly unknown[]): RowDigest[] {
   if (!isPosition(position)) return [];
-  return [{ position, digest: isBytes(digest, DIGEST_BYTES) ? digest : noDigest }];
+  return [{ position, digest: isBytes(digest, DIGEST_BYTES) ? digest : ZERO_DIGEST }];
 }
 
 /** Precedes the owners of a hint marker, so that markers can be counted from the index alone. */
-export const MARKER = "marker ";
+export const MARKER_PREFIX = "marker ";
 
 /** Separates the owners from their checksum. */
-const SEAL = " #";
-const SEAL_HEX = 8;
+const CHECKSUM_SEPARATOR = " #";
+const CHECKSUM_HEX_DIGITS = 8;
 
 /** Encodes the hint_for column: "marker "? · owners · " #" · checksum. The row's digest does not cover it. */
-export function textOf(hintFor: readonly string[], record: Uint8Array): string {
+export function encodeHintOwners(hintFor: readonly string[], record: Uint8Array): string {
   if (hintFor.length === 0) return "";
   const owners = hintFor.join(" ");
-  return sealed(record.length === 0 ? MARKER + owners : owners);
+  return appendChecksum(record.length === 0 ? MARKER_PREFIX + owners : owners);
 }
 
 /** The checksum depends only on the owners, so rows with the same owners stay adjacent in the index. */
-export function sealed(owners: string): string {
-  return owners + SEAL + createHash("md5").update(owners).digest("hex").slice(0, SEAL_HEX);
+export function appendChecksum(owners: string): string {
+  return (
+    owners + CHECKSUM_SEPARATOR + createHash("md5").update(owners).digest("hex").slice(0, CHECKSUM_HEX_DIGITS)
+  );
 }
 
 /**
  * Decodes the hint_for column. Returns undefined if it is corrupt, in which case the row's owners are
  * unknown.
  */
-export function ownersOf(hintFor: string): readonly string[] | undefined {
-  if (hintFor === "") return nobody;
-  const owners = hintFor.slice(0, -(SEAL.length + SEAL_HEX));
-  if (sealed(owners) !== hintFor) return undefined;
-  return (owners.startsWith(MARKER) ? owners.slice(MARKER.length) : owners).split(" ");
+export function decodeHintOwners(hintFor: string): readonly string[] | undefined {
+  if (hintFor === "") return NO_OWNERS;
+  const owners = hintFor.slice(0, -(CHECKSUM_SEPARATOR.length + CHECKSUM_HEX_DIGITS));
+  if (appendChecksum(owners) !== hintFor) return undefined;
+  return (owners.startsWith(MARKER_PREFIX) ? owners.slice(MARKER_PREFIX.length) : owners).split(" ");
 }
 
 export function isPosition(value: unknown): value is Uint8Array {
@@ -97,56 +111,56 @@ function isBytes(value: unknown, length?: number): value is Uint8Array {
 }
 
 /** The expiry index. If it is recreated after corruption, the scrub repopulates it. */
-export class SqliteDue implements DueTable {
+export class SqliteExpiryTable implements ExpiryTable {
   readonly #table: SideTable;
   readonly #add: Sqlite.Statement;
   readonly #remove: Sqlite.Statement;
   readonly #has: Sqlite.Statement;
-  readonly #through: Sqlite.Statement;
-  readonly #forSeals: Sqlite.Statement;
+  readonly #listExpired: Sqlite.Statement;
+  readonly #listGcCandidates: Sqlite.Statement;
 
   constructor(connection: Sqlite.Database, table: SideTable) {
     this.#table = table;
-    this.#add = connection.prepare("INSERT OR IGNORE INTO due (minute, position) VALUES (?, ?)");
-    this.#remove = connection.prepare("DELETE FROM due WHERE minute = ? AND position = ?");
-    this.#has = connection.prepare("SELECT 1 FROM due WHERE minute = ? AND position = ?").pluck();
-    this.#through = connection
+    this.#add = connection.prepare("INSERT OR IGNORE INTO expiry (minute, position) VALUES (?, ?)");
+    this.#remove = connection.prepare("DELETE FROM expiry WHERE minute = ? AND position = ?");
+    this.#has = connection.prepare("SELECT 1 FROM expiry WHERE minute = ? AND position = ?").pluck();
+    this.#listExpired = connection
       .prepare(
-        "SELECT minute, position FROM due WHERE minute BETWEEN 1 AND ? ORDER BY minute, position LIMIT ?",
+        "SELECT minute, position FROM expiry WHERE minute BETWEEN 1 AND ? ORDER BY minute, position LIMIT ?",
       )
       .raw(true);
-    this.#forSeals = connection
+    this.#listGcCandidates = connection
       .prepare(
-        `SELECT position FROM due WHERE minute = 0 AND position > ? AND position < ?
+        `SELECT position FROM expiry WHERE minute = 0 AND position > ? AND position < ?
          ORDER BY position LIMIT ?`,
       )
       .pluck();
   }
 
-  add({ minute, position }: DueEntry): void {
+  add({ minute, position }: ExpiryEntry): void {
     this.#table.run(() => this.#add.run(minute, position), undefined);
   }
 
-  remove({ minute, position }: DueEntry): void {
+  remove({ minute, position }: ExpiryEntry): void {
     this.#table.run(() => this.#remove.run(minute, position), undefined);
   }
 
-  has({ minute, position }: DueEntry): boolean {
+  has({ minute, position }: ExpiryEntry): boolean {
     return this.#table.run(() => this.#has.get(minute, position), undefined) !== undefined;
   }
 
-  through(minute: number, limit: number): DueEntry[] {
-    const rows = this.#table.run(() => this.#through.all(minute, limit), []) as [number, Uint8Array][];
+  dueBy(minute: number, limit: number): ExpiryEntry[] {
+    const rows = this.#table.run(() => this.#listExpired.all(minute, limit), []) as [number, Uint8Array][];
     return rows.map(([at, position]) => ({ minute: at, position }));
   }
 
-  forSeals(after: Uint8Array, before: Uint8Array, limit: number): Uint8Array[] {
-    return this.#table.run(() => this.#forSeals.all(after, before, limit), []).filter(isPosition);
+  gcCandidates(after: Uint8Array, before: Uint8Array, limit: number): Uint8Array[] {
+    return this.#table.run(() => this.#listGcCandidates.all(after, before, limit), []).filter(isPosition);
   }
 }
 
 /** The log of superseded writes. Row 0 is the tail, and pages are numbered from 1. */
-export class SqliteReplaced implements ReplacedTable {
+export class SqliteSupersededTable implements SupersededTable {
   readonly #table: SideTable;
   readonly #tail: Sqlite.Statement;
   readonly #writeTail: Sqlite.Statement;
@@ -156,16 +170,16 @@ export class SqliteReplaced implements ReplacedTable {
 
   constructor(connection: Sqlite.Database, table: SideTable) {
     this.#table = table;
-    this.#tail = connection.prepare("SELECT entries FROM replaced WHERE id = 0").pluck();
+    this.#tail = connection.prepare("SELECT entries FROM superseded WHERE id = 0").pluck();
     // Does not touch the index, so it adds only one page to a commit.
     this.#writeTail = connection.prepare(
-      `INSERT INTO replaced (id, latest_ms, entries) VALUES (0, 0, ?)
+      `INSERT INTO superseded (id, latest_ms, entries) VALUES (0, 0, ?)
        ON CONFLICT (id) DO UPDATE SET entries = excluded.entries`,
     );
-    this.#addPage = connection.prepare("INSERT INTO replaced (latest_ms, entries) VALUES (?, ?)");
-    this.#dropPages = connection.prepare("DELETE FROM replaced WHERE id BETWEEN 1 AND ?");
+    this.#addPage = connection.prepare("INSERT INTO superseded (latest_ms, entries) VALUES (?, ?)");
+    this.#dropPages = connection.prepare("DELETE FROM superseded WHERE id BETWEEN 1 AND ?");
     this.#pagesWith = connection
-      .prepare("SELECT entries FROM replaced WHERE latest_ms > ? AND instr(entries, ?) > 0")
+      .prepare("SELECT entries FROM superseded WHERE latest_ms > ? AND instr(entries, ?) > 0")
       .pluck();
   }
 
@@ -178,7 +192,7 @@ export class SqliteReplaced implements ReplacedTable {
     this.#table.run(() => this.#writeTail.run(entries), undefined);
   }
 
-  addPage({ latestMs, entries }: ReplacedPage, maxPages: number): void {
+  addPage({ latestMs, entries }: SupersededPage, maxPages: number): void {
     this.#table.run(() => {
       const { lastInsertRowid } = this.#addPage.run(latestMs, entries);
       this.#dropPages.run(Number(lastInsertRowid) - maxPages);
@@ -207,16 +221,16 @@ export class SqliteTree implements TreeTables {
   constructor(connection: Sqlite.Database, file: string) {
     this.#file = file;
     this.#block = connection
-      .prepare("SELECT through, keys, root, leaves FROM merkle_block WHERE block = ?")
+      .prepare("SELECT applied_seq, keys, root, leaves FROM merkle_block WHERE block = ?")
       .raw(true);
     this.#heads = connection
       .prepare(
-        "SELECT block, through, keys, root FROM merkle_block WHERE block BETWEEN 0 AND 255 ORDER BY block",
+        "SELECT block, applied_seq, keys, root FROM merkle_block WHERE block BETWEEN 0 AND 255 ORDER BY block",
       )
       .raw(true);
     this.#writeBlock = connection.prepare(
-      `INSERT INTO merkle_block (block, through, keys, root, leaves) VALUES (?, ?, ?, ?, ?)
-       ON CONFLICT (block) DO UPDATE SET through = excluded.through, keys = excluded.keys,
+      `INSERT INTO merkle_block (block, applied_seq, keys, root, leaves) VALUES (?, ?, ?, ?, ?)
+       ON CONFLICT (block) DO UPDATE SET applied_seq = excluded.applied_seq, keys = excluded.keys,
        root = excluded.root, leaves = excluded.leaves`,
     );
     this.#changes = connection
@@ -233,23 +247,23 @@ export class SqliteTree implements TreeTables {
 
   block(block: number): TreeBlock | undefined {
     const columns = this.#try(() => this.#block.get(block)) as
-      [through: number, keys: number, root: Uint8Array, leaves: Uint8Array] | undefined;
+      [appliedSeq: number, keys: number, root: Uint8Array, leaves: Uint8Array] | undefined;
     if (columns === undefined) return undefined;
-    const [through, keys, root, leaves] = columns;
+    const [appliedSeq, keys, root, leaves] = columns;
     this.#requireBytes(root, leaves);
-    return { block, through, keys, root, leaves };
+    return { block, appliedSeq, keys, root, leaves };
   }
 
   heads(): TreeBlockHead[] {
     const rows = this.#try(() => this.#heads.all()) as [number, number, number, Uint8Array][];
-    return rows.map(([block, through, keys, root]) => {
+    return rows.map(([block, appliedSeq, keys, root]) => {
       this.#requireBytes(root);
-      return { block, through, keys, root };
+      return { block, appliedSeq, keys, root };
     });
   }
 
-  writeBlock({ block, through, keys, root, leaves }: TreeBlock): void {
-    this.#try(() => this.#writeBlock.run(block, through, keys, root, leaves));
+  writeBlock({ block, appliedSeq, keys, root, leaves }: TreeBlock): void {
+    this.#try(() => this.#writeBlock.run(block, appliedSeq, keys, root, leaves));
   }
 
   changes(after: number): TreeChanges[] {
@@ -264,13 +278,14 @@ export class SqliteTree implements TreeTables {
     this.#try(() => this.#writeChanges.run(seq, changes));
   }
 
-  dropChanges(through: number): void {
-    this.#try(() => this.#dropChanges.run(through));
+  dropChanges(appliedSeq: number): void {
+    this.#try(() => this.#dropChanges.run(appliedSeq));
   }
 
   /** A bit flip in a row header changes the types of its columns. */
   #requireBytes(...values: readonly unknown[]): void {
-    if (!values.every((value) => value instanceof Uint8Array)) throw damagedFile(this.#file, "its hash tree");
+    if (!values.every((value) => value instanceof Uint8Array))
+      throw corruptFileError(this.#file, "the Merkle tree");
   }
 
   #try<T>(run: () => T): T {
@@ -305,7 +320,7 @@ export class SqliteIdentity {
 
   /**
    * Returns undefined if the identity is missing or corrupt, so that the file counts as new. Throws
-   * DatabaseFailure.
+   * DatabaseError.
    */
   read(): StoreIdentity | undefined {
     try {
@@ -316,7 +331,7 @@ export class SqliteIdentity {
     }
   }
 
-  /** Throws DatabaseFailure. */
+  /** Throws DatabaseError. */
   write(identity: StoreIdentity): void {
     try {
       this.#write.run(encodeIdentity(identity, md5Digester));
@@ -336,39 +351,43 @@ export class SideTable {
   readonly #file: string;
   readonly #isWriter: boolean;
   /** How the next transaction disposes of the corrupt table. Undefined if the table is intact. */
-  #renewal: "drop" | "set_aside" | undefined;
+  #disposal: "drop" | "rename" | undefined;
 
-  constructor(connection: Sqlite.Database, name: SideTableName, of: { file: string; isWriter: boolean }) {
+  constructor(
+    connection: Sqlite.Database,
+    name: SideTableName,
+    options: { file: string; isWriter: boolean },
+  ) {
     this.#connection = connection;
     this.#name = name;
-    this.#file = of.file;
-    this.#isWriter = of.isWriter;
+    this.#file = options.file;
+    this.#isWriter = options.isWriter;
   }
 
   /** Whether the next transaction must start with `recreate`. */
-  get isDamaged(): boolean {
-    return this.#renewal !== undefined;
+  get isCorrupt(): boolean {
+    return this.#disposal !== undefined;
   }
 
-  /** Throws DatabaseFailure, in which case the caller should roll back and call it once more. */
-  renew(): void {
-    const how = this.#renewal!;
-    this.#renewal = how === "drop" ? "set_aside" : undefined;
-    this.run(() => renewTable(this.#connection, this.#name, how), undefined);
-    this.#renewal = undefined;
+  /** Throws DatabaseError, in which case the caller should roll back and call it once more. */
+  recreate(): void {
+    const disposal = this.#disposal!;
+    this.#disposal = disposal === "drop" ? "rename" : undefined;
+    this.run(() => recreateSideTable(this.#connection, this.#name, disposal), undefined);
+    this.#disposal = undefined;
   }
 
   /**
-   * Runs statements on the table. Throws DatabaseFailure.
+   * Runs statements on the table. Throws DatabaseError.
    * @param fallback what a reader returns if the table is corrupt
    */
-  run<T>(statements: () => T, ifDamaged: T): T {
+  run<T>(statements: () => T, fallback: T): T {
     try {
       return statements();
     } catch (error) {
-      if (isDamage(error)) {
-        if (!this.#isWriter) return ifDamaged;
-        this.#renewal ??= "drop";
+      if (isCorruptionError(error)) {
+        if (!this.#isWriter) return fallback;
+        this.#disposal ??= "drop";
       }
       throw toDatabaseFailure(error, this.#file);
     }

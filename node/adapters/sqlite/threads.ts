@@ -6,7 +6,7 @@ import type { CancelTimer, Clock, Timers } from "../../core/ports/runtime.ts";
 import { every, sleep } from "../../core/scheduling.ts";
 import { defaultStoreClientLimits, StoreClient } from "../../core/storage/client.ts";
 import type { StorageLimits } from "../../core/storage/writer/apply.ts";
-import { logOf, PAGE_BYTES, SHARED, type StorageFiles, storageFiles, StorageLock } from "./data-dir.ts";
+import { walPath, PAGE_BYTES, SHARED, type StorageFiles, storageFiles, StorageLock } from "./data-dir.ts";
 import { DiskWatermark, type StorageMode } from "./disk-space.ts";
 import { PortPipe, startThread, type StorageThread } from "./worker.ts";
 
@@ -31,7 +31,7 @@ export interface StorageOptions {
    */
   onFatal(error: Error): void;
   /** Called when the node becomes read-only or writable again, for logging and alerting. */
-  onMode?(mode: StorageMode, reason: string): void;
+  onModeChange?(mode: StorageMode, reason: string): void;
   /** The node becomes read-only below this much free space. */
   readonly minFreeBytes?: number;
   readonly ballastBytes?: number;
@@ -71,9 +71,9 @@ interface StorageStats {
   /** Hint rows by owner. One row can be a hint for several owners. */
   readonly hintsByOwner: ReadonlyMap<string, number>;
   readonly dataBytes: number;
-  readonly dataLogBytes: number;
+  readonly dataWalBytes: number;
   readonly hintBytes: number;
-  readonly hintLogBytes: number;
+  readonly hintWalBytes: number;
   readonly freeBytes: number;
 }
 
@@ -92,27 +92,27 @@ const DEFAULTS = {
 
 const TOMBSTONE_COUNT_INTERVAL_MS = 3_000;
 const MAX_DRAIN_MS = 5_000;
-const DRAIN_LOOK_MS = 5;
+const DRAIN_POLL_MS = 5;
 
-/** Rejects with DatabaseFailure if the directory is in use, a file is too new, or the disk fails. */
+/** Rejects with DatabaseError if the directory is in use, a file is too new, or the disk fails. */
 export async function startStorage(options: StorageOptions): Promise<Storage> {
   await mkdir(options.dataDir, { recursive: true });
   const files = storageFiles(options.dataDir);
   const lock = new StorageLock(files.lock);
   const fatal = new FatalRelay(options.onFatal);
-  const opened: Opened = { threads: [], handles: [] };
+  const resources: OpenResources = { threads: [], handles: [] };
   try {
     const shared = new Int32Array(new SharedArrayBuffer(SHARED.words * Int32Array.BYTES_PER_ELEMENT));
-    await startThreads(options, { ...opened, shared }, (error) => fatal.raise(error));
-    return await Running.start(options, { ...opened, files, lock, shared, fatal });
+    await startThreads(options, { ...resources, shared }, (error) => fatal.raise(error));
+    return await RunningStorage.start(options, { ...resources, files, lock, shared, fatal });
   } catch (error) {
-    await closeAll(opened);
+    await closeAll(resources);
     lock.release();
     throw error;
   }
 }
 
-interface Opened {
+interface OpenResources {
   readonly threads: StorageThread[];
   /** Used by the checkpoint thread to sync the database files. */
   readonly handles: FileHandle[];
@@ -121,7 +121,7 @@ interface Opened {
 /** The writer starts first, because it creates the files that the others open. */
 async function startThreads(
   options: StorageOptions,
-  { threads, handles, shared }: Opened & { readonly shared: Int32Array },
+  { threads, handles, shared }: OpenResources & { readonly shared: Int32Array },
   onFatal: (error: Error) => void,
 ): Promise<void> {
   const { dataDir, limits, maxFileBytes } = options;
@@ -147,7 +147,7 @@ async function startThreads(
 }
 
 /** Closes in reverse order, so that the writer closes last and leaves no WAL behind. */
-async function closeAll({ threads, handles }: Opened): Promise<void> {
+async function closeAll({ threads, handles }: OpenResources): Promise<void> {
   for (const thread of threads.toReversed()) await thread.close();
   // These must be closed last, because closing any handle of a file drops all of the process's locks on it.
   for (const handle of handles) await handle.close();
@@ -171,7 +171,7 @@ class FatalRelay {
   }
 }
 
-interface Parts extends Opened {
+interface StorageDeps extends OpenResources {
   readonly files: StorageFiles;
   readonly lock: StorageLock;
   /** See SHARED in data-dir.ts. */
@@ -179,33 +179,33 @@ interface Parts extends Opened {
   readonly fatal: FatalRelay;
 }
 
-class Running implements Storage {
+class RunningStorage implements Storage {
   readonly store: StoreClient;
   readonly #options: StorageOptions;
-  readonly #parts: Parts;
+  readonly #deps: StorageDeps;
   readonly #watermark: DiskWatermark;
-  #bytes = { dataBytes: 0, dataLogBytes: 0, hintBytes: 0, hintLogBytes: 0, freeBytes: 0 };
+  #bytes = { dataBytes: 0, dataWalBytes: 0, hintBytes: 0, hintWalBytes: 0, freeBytes: 0 };
   #tombstones = 0;
   #stopCounting: CancelTimer | undefined;
 
-  private constructor(options: StorageOptions, parts: Parts) {
+  private constructor(options: StorageOptions, deps: StorageDeps) {
     const { clock, timers } = options;
     const settings = { ...DEFAULTS, ...withoutUndefined(options) };
     this.#options = options;
-    this.#parts = parts;
+    this.#deps = deps;
     this.#watermark = new DiskWatermark({
       dataDir: options.dataDir,
-      ballastPath: parts.files.ballast,
+      ballastPath: deps.files.ballast,
       ballastBytes: settings.ballastBytes,
       minFreeBytes: settings.minFreeBytes,
       timers,
       clock,
       measureFreeBytes: options.measureFreeBytes,
-      reusableBytes: () => PAGE_BYTES * Atomics.load(parts.shared, SHARED.freePages),
+      reusableBytes: () => PAGE_BYTES * Atomics.load(deps.shared, SHARED.freePages),
       onChange: (mode, reason) => this.#changeMode(mode, reason),
-      onLook: (freeBytes) => this.#measure(freeBytes),
+      onPoll: (freeBytes) => this.#measure(freeBytes),
     });
-    const [writer, ...others] = parts.threads.map((thread) => new PortPipe(thread.port));
+    const [writer, ...others] = deps.threads.map((thread) => new PortPipe(thread.port));
     const limits = defaultStoreClientLimits;
     this.store = new StoreClient({
       writer: writer!,
@@ -214,19 +214,19 @@ class Running implements Storage {
       timers,
       observer: { event: (event) => this.#observe(event) },
       limits: { ...limits, writes: { ...limits.writes, maxBytes: settings.maxWriteQueueBytes } },
-      ...openedBy(parts.threads[0]!),
+      ...writerStartupInfo(deps.threads[0]!),
     });
-    parts.fatal.store = this.store;
+    deps.fatal.store = this.store;
   }
 
-  static async start(options: StorageOptions, parts: Parts): Promise<Running> {
-    const running = new Running(options, parts);
-    await running.#watermark.start();
-    await running.#countTombstones();
-    running.#stopCounting = every(TOMBSTONE_COUNT_INTERVAL_MS, options.timers, () =>
-      running.#countTombstones(),
+  static async start(options: StorageOptions, deps: StorageDeps): Promise<RunningStorage> {
+    const storage = new RunningStorage(options, deps);
+    await storage.#watermark.start();
+    await storage.#countTombstones();
+    storage.#stopCounting = every(TOMBSTONE_COUNT_INTERVAL_MS, options.timers, () =>
+      storage.#countTombstones(),
     );
-    return running;
+    return storage;
   }
 
   mode(): StorageMode {
@@ -254,18 +254,18 @@ class Running implements Storage {
   async close(): Promise<void> {
     this.#watermark.stop();
     this.#stopCounting?.();
-    this.store.refuseWrites({ ok: false, code: "storage_failed", message: "this node is shutting down" });
-    await this.#drained();
-    await closeAll(this.#parts);
+    this.store.rejectWrites({ ok: false, code: "storage_failed", message: "this node is shutting down" });
+    await this.#drain();
+    await closeAll(this.#deps);
     this.store.fail("this node is shutting down");
-    this.#parts.lock.release();
+    this.#deps.lock.release();
   }
 
-  async #drained(): Promise<void> {
+  async #drain(): Promise<void> {
     const { clock, timers } = this.#options;
-    const untilMs = clock.monotonicMs() + MAX_DRAIN_MS;
-    while (this.store.pending > 0 && clock.monotonicMs() < untilMs) {
-      await sleep(DRAIN_LOOK_MS, timers);
+    const deadlineMs = clock.monotonicMs() + MAX_DRAIN_MS;
+    while (this.store.pending > 0 && clock.monotonicMs() < deadlineMs) {
+      await sleep(DRAIN_POLL_MS, timers);
     }
   }
 
@@ -282,36 +282,39 @@ class Running implements Storage {
   }
 
   #changeMode(mode: StorageMode, reason: string): void {
-    this.store.refuseWrites(
+    this.store.rejectWrites(
       mode === "read_write" ? undefined : { ok: false, code: "read_only", message: reason },
     );
-    this.#options.onMode?.(mode, reason);
+    this.#options.onModeChange?.(mode, reason);
   }
 
   async #measure(freeBytes: number): Promise<void> {
-    const { data, hints } = this.#parts.files;
-    const [dataBytes, dataLogBytes, hintBytes, hintLogBytes] = await Promise.all(
-      [data, logOf(data), hints, logOf(hints)].map(sizeOf),
+    const { data, hints } = this.#deps.files;
+    const [dataBytes, dataWalBytes, hintBytes, hintWalBytes] = await Promise.all(
+      [data, walPath(data), hints, walPath(hints)].map(fileSize),
     );
     this.#bytes = {
       dataBytes: dataBytes!,
-      dataLogBytes: dataLogBytes!,
+      dataWalBytes: dataWalBytes!,
       hintBytes: hintBytes!,
-      hintLogBytes: hintLogBytes!,
+      hintWalBytes: hintWalBytes!,
       freeBytes,
     };
   }
 }
 
 /** Returns what the writer reported when it opened the databases. */
-function openedBy({ facts }: StorageThread) {
-  const { rows, hintBytes, opened } = facts;
-  invariant(opened !== undefined, "the first storage thread is the writer, and says what it opened");
+function writerStartupInfo({ info }: StorageThread) {
+  const { rows, hintBytes, opened } = info;
+  invariant(
+    opened !== undefined,
+    "the first storage thread must be the writer, which reports the opened store",
+  );
   return { rows, hintBytes, opened };
 }
 
 /** Returns 0 if the file does not exist, because a clean close deletes the WAL. */
-async function sizeOf(path: string): Promise<number> {
+async function fileSize(path: string): Promise<number> {
   return stat(path).then(
     ({ size }) => size,
     () => 0,

@@ -5,23 +5,22 @@ import {
   receiveMessageOnPort,
   Worker,
 } from "node:worker_threads";
-import { DatabaseFailure, type DatabaseFailureCode, type OpenedStore } from "../../core/ports/database.ts";
+import { DatabaseError, type DatabaseErrorCode, type OpenedStore } from "../../core/ports/database.ts";
 import type { MessagePipe } from "../../core/ports/runtime.ts";
 import type { RowCounts } from "../../core/storage/rows.ts";
 
 /** Worker thread plumbing for the storage threads: startup, shutdown and message passing, on both sides. */
 
-
 /** The network thread's handle to a running storage thread. */
 export interface StorageThread {
   /** This side of the channel for encoded commands and replies. */
   readonly port: MessagePort;
-  readonly facts: ThreadFacts;
+  readonly info: ThreadStartupInfo;
   /** Resolves when the thread has closed its files and exited. */
   close(): Promise<void>;
 }
 
-interface StartThread {
+interface ThreadOptions {
   readonly name: string;
   readonly script: URL;
   /** Passed to the thread as workerData, along with `port`. */
@@ -38,10 +37,10 @@ interface StartThread {
  * them.
  */
 const RESOURCE_LIMITS = { maxYoungGenerationSizeMb: 3 };
-const ADVICE = "All acknowledged writes are on disk: start the node again";
+const REMEDY = "All acknowledged writes are on disk; restart the node";
 
-/** Resolves when the thread has opened its files. Rejects with DatabaseFailure if it cannot. */
-export async function startThread({ name, script, data, onFatal }: StartThread): Promise<StorageThread> {
+/** Resolves when the thread has opened its files. Rejects with DatabaseError if it cannot. */
+export async function startThread({ name, script, data, onFatal }: ThreadOptions): Promise<StorageThread> {
   const { port1, port2 } = new MessageChannel();
   const workerData = { ...data, port: port2 };
   const worker = new Worker(script, {
@@ -51,13 +50,14 @@ export async function startThread({ name, script, data, onFatal }: StartThread):
     resourceLimits: RESOURCE_LIMITS,
   });
   const exited = new Promise<void>((resolve) => worker.once("exit", () => resolve()));
-  const facts = await opened(worker, name);
+  const info = await waitUntilReady(worker, name);
   let closing = false;
   worker.on("error", (error) =>
-    onFatal(new Error(`storage thread ${name} crashed: ${error.message}. ${ADVICE}`, { cause: error })),
+    onFatal(new Error(`storage thread ${name} crashed: ${error.message}. ${REMEDY}`, { cause: error })),
   );
   worker.on("exit", (code) => {
-    if (!closing) onFatal(new Error(`storage thread ${name} ended by itself with code ${code}. ${ADVICE}`));
+    if (!closing)
+      onFatal(new Error(`storage thread ${name} exited unexpectedly with code ${code}. ${REMEDY}`));
   });
   const close = async (): Promise<void> => {
     closing = true;
@@ -65,21 +65,21 @@ export async function startThread({ name, script, data, onFatal }: StartThread):
     await exited;
     port1.close();
   };
-  return { port: port1, facts, close };
+  return { port: port1, info, close };
 }
 
-function opened(worker: Worker, name: string): Promise<ThreadFacts> {
+function waitUntilReady(worker: Worker, name: string): Promise<ThreadStartupInfo> {
   return new Promise((resolve, reject) => {
     const onError = (error: Error): void => reject(error);
     const onExit = (code: number): void =>
-      reject(new Error(`storage thread ${name} ended with code ${code} at start`));
+      reject(new Error(`storage thread ${name} exited with code ${code} during startup`));
     worker.once("error", onError);
     worker.once("exit", onExit);
-    worker.once("message", (message: ThreadOpened) => {
+    worker.once("message", (message: StartupMessage) => {
       worker.off("error", onError);
       worker.off("exit", onExit);
-      if (message.kind === "ready") resolve(message.facts);
-      else reject(new DatabaseFailure(message.code as DatabaseFailureCode, message.message));
+      if (message.kind === "ready") resolve(message.info);
+      else reject(new DatabaseError(message.code as DatabaseErrorCode, message.message));
     });
   });
 }
@@ -88,12 +88,12 @@ function opened(worker: Worker, name: string): Promise<ThreadFacts> {
  * The message with which a storage thread reports whether it could open its files. Later errors are not
  * caught, because the process must exit if a thread's state is unknown.
  */
-type ThreadOpened =
-  | { readonly kind: "ready"; readonly facts: ThreadFacts }
+type StartupMessage =
+  | { readonly kind: "ready"; readonly info: ThreadStartupInfo }
   | { readonly kind: "failed"; readonly code: string; readonly message: string };
 
 /** What a thread found when it opened its files. Only the writer reports anything. */
-interface ThreadFacts {
+interface ThreadStartupInfo {
   readonly rows?: RowCounts;
   /** Bytes in use in hints.db. */
   readonly hintBytes?: number;
@@ -102,25 +102,25 @@ interface ThreadFacts {
 
 const CLOSE = "close";
 
-interface ServedThread {
-  readonly facts: ThreadFacts;
+interface ThreadService {
+  readonly info: ThreadStartupInfo;
   close(): void;
 }
 
-export function serveThread(open: () => ServedThread): void {
+export function serveThread(open: () => ThreadService): void {
   const port = parentPort;
-  if (port === null) throw new Error("a storage thread runs in a worker only");
+  if (port === null) throw new Error("storage threads must run in a worker");
   try {
-    const served = open();
+    const service = open();
     port.on("message", (message: unknown) => {
       if (message !== CLOSE) return;
-      served.close();
+      service.close();
       process.exit(0);
     });
-    port.postMessage({ kind: "ready", facts: served.facts } satisfies ThreadOpened);
+    port.postMessage({ kind: "ready", info: service.info } satisfies StartupMessage);
   } catch (error) {
-    if (!(error instanceof DatabaseFailure)) throw error;
-    port.postMessage({ kind: "failed", code: error.code, message: error.message } satisfies ThreadOpened);
+    if (!(error instanceof DatabaseError)) throw error;
+    port.postMessage({ kind: "failed", code: error.code, message: error.message } satisfies StartupMessage);
     port.close();
   }
 }

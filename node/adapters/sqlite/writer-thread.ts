@@ -32,7 +32,7 @@ serveThread(() => {
     role: "write",
     cacheBytes,
     maxFileBytes,
-    shrinks: true,
+    isShrinkable: true,
   });
   const pipe = new PortPipe(port, commitAll);
   const engine = new GroupCommit({
@@ -48,15 +48,15 @@ serveThread(() => {
   function commitAll(): void {
     while (engine.apply()) {
       engine.commit();
-      if (Atomics.exchange(shared, SHARED.restartData, 0) === 1) data.restartLog(RESTART_WAIT_MS);
-      if (Atomics.exchange(shared, SHARED.restartHints, 0) === 1) hints.restartLog(RESTART_WAIT_MS);
+      if (Atomics.exchange(shared, SHARED.restartData, 0) === 1) data.restartWal(RESTART_WAIT_MS);
+      if (Atomics.exchange(shared, SHARED.restartHints, 0) === 1) hints.restartWal(RESTART_WAIT_MS);
       pipe.drain();
     }
   }
 
   return {
-    facts: {
-      rows: { data: data.count(), hints: hints.count(), ...hints.countKept() },
+    info: {
+      rows: { data: data.count(), hints: hints.count(), ...hints.countHints() },
       hintBytes: hints.usedBytes(),
       opened: engine.opened,
     },

@@ -1,13 +1,13 @@
 import * as Type from "typebox/type";
-import { type CoreError, refuse } from "../errors.ts";
+import { type CoreError, coreError } from "../errors.ts";
 import type { NodeId } from "../node-id.ts";
-import type { AccessStore, Runtime } from "../ports/runtime.ts";
+import type { AclStore, Runtime } from "../ports/runtime.ts";
 import { empty, endpoint, json } from "../rpc/endpoint.ts";
 import type { Rpc } from "../rpc/rpc.ts";
 import {
   Access,
   MAX_ACCESS_BYTES,
-  accessBytes,
+  encodeAccess,
   type AccessDocument,
   AccessInvalid,
   type AccessRules,
@@ -16,7 +16,7 @@ import {
   checkAccess,
   compareAccess,
   parseAccess,
-  stampOfAccess,
+  computeAccessVersion,
 } from "./acl.ts";
 
 /**
@@ -30,28 +30,27 @@ import {
  * with access.
  */
 
-
 interface AclReplicatorDeps extends Runtime {
-  readonly store: AccessStore;
+  readonly store: AclStore;
   /** The permissions of unauthenticated requests while the cluster has no ACL. */
   readonly anonymous: Anonymous;
   readonly rpc: Rpc;
   /** The ACL versions that healthy peers advertise. */
-  readonly others: () => readonly HeldAccess[];
+  readonly peerVersions: () => readonly PeerAclVersion[];
   /** Gossips with all peers immediately, so that an update does not wait for the next round. */
-  readonly tellAll: () => void;
+  readonly gossipNow: () => void;
 }
 
-interface HeldAccess {
+interface PeerAclVersion {
   readonly node: NodeId;
-  readonly stamp: AccessVersion;
+  readonly version: AccessVersion;
 }
 
-type AccessRefusal = CoreError<"version_conflict" | "invalid_request" | "storage_failed" | "busy">;
+type AclUpdateError = CoreError<"version_conflict" | "invalid_request" | "storage_failed" | "busy">;
 
-interface Kept {
+interface VersionedAcl {
   readonly document: AccessDocument;
-  readonly stamp: AccessVersion;
+  readonly version: AccessVersion;
 }
 
 /** The caller validates the document itself, so that it can stop fetching a version that it cannot parse. */
@@ -60,38 +59,38 @@ const GET_ACCESS = endpoint("access.get", empty, json(Type.Object({ document: Ty
 const FETCH_TIMEOUT_MS = 2_000;
 /** Limits the updates waiting for the disk, each of which can be up to 1 MiB. */
 const MAX_WAITING = 16;
-const CLOSED: AccessRules = { anonymous: "none", users: {} };
+const DENY_ALL: AccessRules = { anonymous: "none", users: {} };
 
 export class AclReplicator {
-  readonly #parts: AclReplicatorDeps;
-  #kept: Kept | undefined;
+  readonly #deps: AclReplicatorDeps;
+  #active: VersionedAcl | undefined;
   /** The document that is on disk. */
   #stored: AccessDocument | undefined;
   #isStoring = false;
   #current: Access;
-  #problem = "";
+  #error = "";
   /** The last version that failed validation. It is not fetched again. */
-  #refused: AccessVersion | undefined;
+  #invalidVersion: AccessVersion | undefined;
   #isFetching = false;
-  #lastChange: Promise<unknown> = Promise.resolve();
+  #lastUpdate: Promise<unknown> = Promise.resolve();
   #waiting = 0;
 
-  constructor(parts: AclReplicatorDeps) {
-    this.#parts = parts;
+  constructor(deps: AclReplicatorDeps) {
+    this.#deps = deps;
     this.#current = new Access(this.rules());
-    parts.rpc.handle(GET_ACCESS, () => ({ document: this.#kept?.document ?? null }));
+    deps.rpc.handle(GET_ACCESS, () => ({ document: this.#active?.document ?? null }));
   }
 
   /** Loads the persisted ACL. If the file is corrupt, the node fails closed and denies all access. */
   load(): void {
     try {
-      const bytes = this.#parts.store.load();
+      const bytes = this.#deps.store.load();
       if (bytes === undefined) return;
       this.#stored = parseAccess(bytes);
-      this.#use(this.#stored);
+      this.#activate(this.#stored);
     } catch (error) {
-      this.#close(error instanceof Error ? error.message : "its file cannot be read");
-      this.#parts.observer.event({ kind: "acl_invalid", reason: this.#problem });
+      this.#denyAll(error instanceof Error ? error.message : "cannot read the ACL file");
+      this.#deps.observer.event({ kind: "acl_invalid", reason: this.#error });
     }
   }
 
@@ -102,79 +101,87 @@ export class AclReplicator {
 
   /** The rules from which `current` was built. */
   rules(): AccessRules {
-    if (this.#kept !== undefined) return this.#kept.document;
-    return this.#problem === "" ? { anonymous: this.#parts.anonymous, users: {} } : CLOSED;
+    if (this.#active !== undefined) return this.#active.document;
+    return this.#error === "" ? { anonymous: this.#deps.anonymous, users: {} } : DENY_ALL;
   }
 
   /** Undefined if this node has no ACL. */
-  stamp(): AccessVersion | undefined {
-    return this.#kept?.stamp;
+  version(): AccessVersion | undefined {
+    return this.#active?.version;
   }
 
   /** Explains why this node lacks an ACL although the cluster has one. Empty if there is no problem. */
-  get problem(): string {
-    return this.#problem;
+  get error(): string {
+    return this.#error;
   }
 
   /**
    * Replaces the rules and increments the version. `expectedVersion` is the version that the client read, or
    * 0 if there was none. Submitting the rules already in force is a no-op, so the request can be retried.
    */
-  async replace(rules: AccessRules, seen: number): Promise<AccessVersion | AccessRefusal> {
-    await this.#fetchLater();
+  async replace(rules: AccessRules, expectedVersion: number): Promise<AccessVersion | AclUpdateError> {
+    await this.#fetchNewer();
     if (this.#waiting >= MAX_WAITING)
-      return refuse("busy", `this node still has to store ${MAX_WAITING} changes: retry in a second`);
-    const changed = await this.#oneByOne(async () => {
-      const version = this.#kept?.document.version ?? 0;
+      return coreError(
+        "busy",
+        `${MAX_WAITING} ACL updates are already waiting to be saved on this node; retry in a second`,
+      );
+    const result = await this.#serialize(async () => {
+      const version = this.#active?.document.version ?? 0;
       // An update based on an outdated document would be lost, or would undo one that its author never saw.
       if (this.#isBehind())
-        return refuse(
+        return coreError(
           "version_conflict",
-          `another node has a later access document than ${version}, and this node has not got it yet: read it again`,
+          `this node has ACL version ${version} and has not yet fetched a newer one from its peers; ` +
+            "read the ACL again and retry",
         );
-      if (this.#kept !== undefined && sameRules(this.#kept.document, rules)) return this.#kept.stamp;
-      if (seen !== version)
-        return refuse(
+      if (this.#active !== undefined && sameRules(this.#active.document, rules)) return this.#active.version;
+      if (expectedVersion !== version)
+        return coreError(
           "version_conflict",
-          `the access document has version ${version}, not ${seen}: read it again`,
+          `the ACL is at version ${version}, not ${expectedVersion}; read it again and retry`,
         );
       const document = { version: version + 1, ...rules };
-      const { length } = accessBytes(document);
+      const { length } = encodeAccess(document);
       if (length > MAX_ACCESS_BYTES)
-        return refuse("invalid_request", `the document has ${length} bytes, more than ${MAX_ACCESS_BYTES}`);
-      const refusal = await this.#save(document);
-      if (refusal !== undefined) return refusal;
-      return this.#isLater(document)
-        ? this.#use(document)
-        : refuse(
+        return coreError(
+          "invalid_request",
+          `ACL too large: ${length} bytes exceeds the limit of ${MAX_ACCESS_BYTES}`,
+        );
+      const saveError = await this.#save(document);
+      if (saveError !== undefined) return saveError;
+      return this.#isNewer(document)
+        ? this.#activate(document)
+        : coreError(
             "version_conflict",
-            "another node has taken another change meanwhile: read the document again",
+            "another node accepted a concurrent ACL update; read the ACL again and retry",
           );
     });
-    if (!("kind" in changed)) this.#parts.tellAll();
-    return changed;
+    if (!("kind" in result)) this.#deps.gossipNow();
+    return result;
   }
 
   /** Called after gossip arrives. Fetches a newer ACL if a peer has one, and retries a failed save. */
-  heard(): void {
-    void this.#fetchLater();
-    void this.#storeKept();
+  onGossip(): void {
+    void this.#fetchNewer();
+    void this.#persistActive();
   }
 
   /** Never rejects. */
-  async #fetchLater(): Promise<void> {
-    const others = this.#parts.others();
-    if (this.#kept === undefined && this.#problem === "" && others.length > 0)
-      this.#close("other nodes have an access document, and this node has not got it yet");
-    const later = this.#latestOf(others);
-    if (later.length === 0 || this.#isFetching) return;
+  async #fetchNewer(): Promise<void> {
+    const peerVersions = this.#deps.peerVersions();
+    if (this.#active === undefined && this.#error === "" && peerVersions.length > 0)
+      this.#denyAll("other nodes have an ACL that this node has not fetched yet");
+    const newer = this.#findNewest(peerVersions);
+    if (newer.length === 0 || this.#isFetching) return;
     this.#isFetching = true;
     try {
-      const { node, stamp } = later[this.#parts.random.below(later.length)]!;
-      const { response } = await this.#parts.rpc.call(node, GET_ACCESS, undefined, {
+      const { node, version } = newer[this.#deps.random.below(newer.length)]!;
+      const { response } = await this.#deps.rpc.call(node, GET_ACCESS, undefined, {
         timeoutMs: FETCH_TIMEOUT_MS,
       });
-      if (response !== undefined && response.document !== null) this.#take(response.document, node, stamp);
+      if (response !== undefined && response.document !== null)
+        this.#applyFetched(response.document, node, version);
     } finally {
       this.#isFetching = false;
     }
@@ -182,76 +189,80 @@ export class AclReplicator {
 
   /** Whether a healthy peer has a newer ACL, including one that this node could not parse. */
   #isBehind(): boolean {
-    const own = this.#kept?.stamp;
-    return this.#parts.others().some(({ stamp }) => own === undefined || compareAccess(stamp, own) > 0);
+    const own = this.#active?.version;
+    return this.#deps
+      .peerVersions()
+      .some(({ version }) => own === undefined || compareAccess(version, own) > 0);
   }
 
   /** Returns the peers that have the newest ACL, if it is newer than this node's. */
-  #latestOf(others: readonly HeldAccess[]): readonly HeldAccess[] {
-    const passed = [this.#kept?.stamp, this.#refused].filter((stamp) => stamp !== undefined);
-    const later = others.filter(({ stamp }) => passed.every((each) => compareAccess(stamp, each) > 0));
-    return later.filter(({ stamp }) => later.every((other) => compareAccess(other.stamp, stamp) <= 0));
+  #findNewest(peerVersions: readonly PeerAclVersion[]): readonly PeerAclVersion[] {
+    const known = [this.#active?.version, this.#invalidVersion].filter((version) => version !== undefined);
+    const newer = peerVersions.filter(({ version }) =>
+      known.every((each) => compareAccess(version, each) > 0),
+    );
+    return newer.filter(({ version }) => newer.every((other) => compareAccess(other.version, version) <= 0));
   }
 
-  #take(fetched: unknown, from: NodeId, said: AccessVersion): void {
+  #applyFetched(payload: unknown, from: NodeId, advertisedVersion: AccessVersion): void {
     try {
-      const document = checkAccess(fetched);
-      if (this.#isLater(document)) this.#use(document);
-      void this.#storeKept();
+      const document = checkAccess(payload);
+      if (this.#isNewer(document)) this.#activate(document);
+      void this.#persistActive();
     } catch (error) {
       if (!(error instanceof AccessInvalid)) throw error;
-      this.#refused = said;
-      const reason = `access document: ${error.message}`;
-      this.#parts.observer.event({ kind: "peer_message_rejected", peerId: from, reason });
+      this.#invalidVersion = advertisedVersion;
+      const reason = `invalid ACL: ${error.message}`;
+      this.#deps.observer.event({ kind: "peer_message_rejected", peerId: from, reason });
     }
   }
 
-  #isLater(document: AccessDocument): boolean {
-    const own = this.#kept?.stamp;
-    return own === undefined || compareAccess(stampOfAccess(document, this.#parts.hash), own) > 0;
+  #isNewer(document: AccessDocument): boolean {
+    const own = this.#active?.version;
+    return own === undefined || compareAccess(computeAccessVersion(document, this.#deps.hash), own) > 0;
   }
 
   /** Brings the file up to date. A failure is retried after the next gossip message. Never rejects. */
-  async #storeKept(): Promise<void> {
-    if (this.#isStoring || this.#stored === this.#kept?.document) return;
+  async #persistActive(): Promise<void> {
+    if (this.#isStoring || this.#stored === this.#active?.document) return;
     this.#isStoring = true;
-    await this.#oneByOne(() => this.#save(this.#kept!.document));
+    await this.#serialize(() => this.#save(this.#active!.document));
     this.#isStoring = false;
   }
 
   /** Resolves to undefined on success and never rejects. Call only within `#serialize`. */
-  async #save(document: AccessDocument): Promise<AccessRefusal | undefined> {
+  async #save(document: AccessDocument): Promise<AclUpdateError | undefined> {
     try {
-      await this.#parts.store.save(accessBytes(document));
+      await this.#deps.store.save(encodeAccess(document));
       this.#stored = document;
       return undefined;
     } catch (error) {
       const reason = error instanceof Error ? error.message : "unknown error";
-      this.#parts.observer.event({ kind: "acl_save_failed", reason });
-      return refuse("storage_failed", `this node could not store the access document: ${reason}`);
+      this.#deps.observer.event({ kind: "acl_save_failed", reason });
+      return coreError("storage_failed", `failed to save the ACL on this node: ${reason}`);
     }
   }
 
-  #use(document: AccessDocument): AccessVersion {
-    const stamp = stampOfAccess(document, this.#parts.hash);
-    this.#kept = { document, stamp };
-    this.#problem = "";
+  #activate(document: AccessDocument): AccessVersion {
+    const aclVersion = computeAccessVersion(document, this.#deps.hash);
+    this.#active = { document, version: aclVersion };
+    this.#error = "";
     this.#current = new Access(document);
     const { anonymous, users } = document;
     const count = Object.keys(users).length;
-    this.#parts.observer.event({ kind: "acl_changed", version: stamp.version, anonymous, users: count });
-    return stamp;
+    this.#deps.observer.event({ kind: "acl_changed", version: aclVersion.version, anonymous, users: count });
+    return aclVersion;
   }
 
-  #close(problem: string): void {
-    this.#problem = problem;
-    this.#current = new Access(CLOSED);
+  #denyAll(reason: string): void {
+    this.#error = reason;
+    this.#current = new Access(DENY_ALL);
   }
 
-  #oneByOne<T>(change: () => Promise<T>): Promise<T> {
+  #serialize<T>(update: () => Promise<T>): Promise<T> {
     this.#waiting += 1;
-    const done = this.#lastChange.then(change).finally(() => (this.#waiting -= 1));
-    this.#lastChange = done.catch(() => undefined);
+    const done = this.#lastUpdate.then(update).finally(() => (this.#waiting -= 1));
+    this.#lastUpdate = done.catch(() => undefined);
     return done;
   }
 }

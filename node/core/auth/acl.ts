@@ -28,7 +28,7 @@ export interface AccessRules {
 
 /** "write" includes "read". */
 export type Anonymous = "none" | "read" | "write";
-export type Right = "read" | "write";
+export type Permission = "read" | "write";
 
 export interface AccessUser {
   /** Any of them is accepted, so that a password can be rotated without downtime. */
@@ -40,13 +40,13 @@ export interface AccessPassword {
   /** The hex SHA-256 of the password. A fast hash suffices because passwords are long and random. */
   readonly sha256: string;
   /** ISO 8601 in UTC. Without it, the password is valid until it is removed. */
-  readonly until?: string;
+  readonly expiresAt?: string;
 }
 
 export interface BucketPermissions {
   /** A bucket name, or a prefix followed by `*`. */
   readonly name: string;
-  readonly can: readonly Right[];
+  readonly permissions: readonly Permission[];
 }
 
 /** Identifies one version of the ACL in gossip. */
@@ -61,34 +61,34 @@ export function compareAccess(a: AccessVersion, b: AccessVersion): number {
 }
 
 /** Equal documents in canonical form have equal bytes. */
-export function accessBytes(document: AccessDocument): Uint8Array {
+export function encodeAccess(document: AccessDocument): Uint8Array {
   return utf8.encode(JSON.stringify(document));
 }
 
-export function stampOfAccess(document: AccessDocument, hash: Digester): AccessVersion {
-  return { version: document.version, hash: toHex(hash.md5(accessBytes(document))) };
+export function computeAccessVersion(document: AccessDocument, hash: Digester): AccessVersion {
+  return { version: document.version, hash: toHex(hash.md5(encodeAccess(document))) };
 }
 
 /** The identity on whose behalf a request runs. */
-export class Caller {
+export class Principal {
   /** Empty for an unauthenticated request. */
   readonly name: string;
   readonly #grants: readonly Grant[];
 
   constructor(name: string, buckets: readonly BucketPermissions[]) {
     this.name = name;
-    this.#grants = buckets.map(grantOf);
+    this.#grants = buckets.map(toGrant);
   }
 
   /** `bucket` is the bucket's name, or undefined if the request concerns all buckets. */
-  may(right: Right, bucket: Uint8Array | undefined): boolean {
-    return this.#grants.some((grant) => grant[right] && isNamedBy(grant, bucket));
+  hasPermission(permission: Permission, bucket: Uint8Array | undefined): boolean {
+    return this.#grants.some((grant) => grant[permission] && matchesBucket(grant, bucket));
   }
 }
 
 /** The result of a successful authentication. */
-export interface SignedIn {
-  readonly caller: Caller;
+export interface Authentication {
+  readonly principal: Principal;
   /** When the password expires, in milliseconds since the Unix epoch, or Infinity. */
   readonly untilMs: number;
 }
@@ -96,32 +96,32 @@ export interface SignedIn {
 /** An immutable, compiled form of one ACL version, used for authentication and authorization. */
 export class Access {
   /** The principal for unauthenticated requests, or undefined if they have no permissions. */
-  readonly anonymous: Caller | undefined;
+  readonly anonymous: Principal | undefined;
   /** The built-in user (common/api/credentials.ts). */
-  readonly cluster = new Caller("cluster", everywhere("write"));
-  readonly #users: ReadonlyMap<string, { passwords: readonly AccessPassword[]; caller: Caller }>;
+  readonly cluster = new Principal("cluster", allBuckets("write"));
+  readonly #users: ReadonlyMap<string, { passwords: readonly AccessPassword[]; principal: Principal }>;
 
   constructor({ anonymous, users }: AccessRules) {
-    this.anonymous = anonymous === "none" ? undefined : new Caller("", everywhere(anonymous));
+    this.anonymous = anonymous === "none" ? undefined : new Principal("", allBuckets(anonymous));
     this.#users = new Map(
       Object.entries(users).map(([name, { passwords, buckets }]) => [
         name,
-        { passwords, caller: new Caller(name, buckets) },
+        { passwords, principal: new Principal(name, buckets) },
       ]),
     );
   }
 
   /** `sha256` is the hex hash of the presented password. Returns undefined if the credentials are invalid. */
-  signIn(name: string, sha256: string, nowMs: number): SignedIn | undefined {
+  authenticate(name: string, sha256: string, nowMs: number): Authentication | undefined {
     const user = this.#users.get(name);
-    const ends = user?.passwords.filter((password) => password.sha256 === sha256).map(endOf) ?? [];
-    const untilMs = Math.max(...ends, -Infinity);
-    return user === undefined || untilMs <= nowMs ? undefined : { caller: user.caller, untilMs };
+    const expiries = user?.passwords.filter((password) => password.sha256 === sha256).map(expiryMs) ?? [];
+    const untilMs = Math.max(...expiries, -Infinity);
+    return user === undefined || untilMs <= nowMs ? undefined : { principal: user.principal, untilMs };
   }
 }
 
-function everywhere(right: Exclude<Anonymous, "none">): readonly BucketPermissions[] {
-  return [{ name: "*", can: right === "write" ? ["read", "write"] : ["read"] }];
+function allBuckets(permission: Exclude<Anonymous, "none">): readonly BucketPermissions[] {
+  return [{ name: "*", permissions: permission === "write" ? ["read", "write"] : ["read"] }];
 }
 
 interface Grant {
@@ -132,21 +132,21 @@ interface Grant {
   readonly isPrefix: boolean;
 }
 
-function grantOf({ name, can }: BucketPermissions): Grant {
+function toGrant({ name, permissions }: BucketPermissions): Grant {
   const isPrefix = name.endsWith("*");
   const bytes = utf8.encode(isPrefix ? name.slice(0, -1) : name);
-  return { read: can.includes("read"), write: can.includes("write"), bytes, isPrefix };
+  return { read: permissions.includes("read"), write: permissions.includes("write"), bytes, isPrefix };
 }
 
-function isNamedBy({ bytes, isPrefix }: Grant, bucket: Uint8Array | undefined): boolean {
+function matchesBucket({ bytes, isPrefix }: Grant, bucket: Uint8Array | undefined): boolean {
   if (bucket === undefined) return isPrefix && bytes.length === 0;
   if (isPrefix ? bucket.length < bytes.length : bucket.length !== bytes.length) return false;
   for (let i = 0; i < bytes.length; i++) if (bucket[i] !== bytes[i]) return false;
   return true;
 }
 
-function endOf({ until }: AccessPassword): number {
-  return until === undefined ? Infinity : (utcMs(until) ?? -Infinity);
+function expiryMs({ expiresAt }: AccessPassword): number {
+  return expiresAt === undefined ? Infinity : (parseUtcMs(expiresAt) ?? -Infinity);
 }
 
 export class AccessInvalid extends InvalidField {
@@ -157,44 +157,44 @@ export const MAX_ACCESS_BYTES = 1024 * 1024;
 /** The built-in user, whose password is derived from the cluster secret (common/api/credentials.ts). */
 const CLUSTER_USER = "cluster";
 const USER_NAME = /^[A-Za-z0-9][A-Za-z0-9._-]{0,319}$/;
-const RIGHTS = ["read", "write"] as const;
+const PERMISSIONS = ["read", "write"] as const;
 
 /** Unknown fields are rejected, because ignoring a restriction from a newer version would grant access. */
-const closed = { additionalProperties: false };
+const strict = { additionalProperties: false };
 
 const passwordSchema = Type.Object(
   {
     sha256: stringWhere(/^[0-9a-f]{64}$/, "the SHA-256 of a password, as 64 hex digits"),
-    until: Type.Optional(
-      stringWhere((text) => utcMs(text) !== undefined, "a time in UTC, such as 2030-01-31T10:00:00Z"),
+    expiresAt: Type.Optional(
+      stringWhere((text) => parseUtcMs(text) !== undefined, "a time in UTC, such as 2030-01-31T10:00:00Z"),
     ),
   },
-  closed,
+  strict,
 );
 
-const bucketRightsSchema = Type.Object(
+const bucketPermissionsSchema = Type.Object(
   {
     name: stringWhere(
       (name) => name === "*" || isBucketName(name.replace(/\*$/, "")),
       `1 to ${MAX_BUCKET_BYTES} bytes of UTF-8, or a prefix followed by "*"`,
     ),
-    can: Type.Array(Type.Enum([...RIGHTS]), { minItems: 1, maxItems: 2 }),
+    permissions: Type.Array(Type.Enum([...PERMISSIONS]), { minItems: 1, maxItems: 2 }),
   },
-  closed,
+  strict,
 );
 
 const userSchema = Type.Object(
   {
     passwords: Type.Array(passwordSchema, { minItems: 1, maxItems: 8 }),
-    buckets: Type.Array(bucketRightsSchema, { maxItems: 256 }),
+    buckets: Type.Array(bucketPermissionsSchema, { maxItems: 256 }),
   },
-  closed,
+  strict,
 );
 
 const ruleFields = { anonymous: Type.Enum(["none", "read", "write"]), users: dictionary(userSchema) };
-const checkRuleFields = validator(Type.Object(ruleFields, closed), AccessInvalid);
+const checkRuleFields = validator(Type.Object(ruleFields, strict), AccessInvalid);
 const checkDocumentFields = validator(
-  Type.Object({ version: integer(1, 2 ** 52), ...ruleFields }, closed),
+  Type.Object({ version: integer(1, 2 ** 52), ...ruleFields }, strict),
   AccessInvalid,
 );
 
@@ -221,12 +221,12 @@ function canonicalize({ anonymous, users }: AccessRules): AccessRules {
     .map(([userName, { passwords, buckets }]): [string, AccessUser] => [
       checkUserName(userName),
       {
-        passwords: passwords.map(({ sha256, until }) =>
-          until === undefined ? { sha256 } : { sha256, until },
+        passwords: passwords.map(({ sha256, expiresAt }) =>
+          expiresAt === undefined ? { sha256 } : { sha256, expiresAt },
         ),
-        buckets: buckets.map(({ name, can }) => ({
+        buckets: buckets.map(({ name, permissions }) => ({
           name,
-          can: RIGHTS.filter((right) => can.includes(right)),
+          permissions: PERMISSIONS.filter((permission) => permissions.includes(permission)),
         })),
       },
     ]);
@@ -235,10 +235,10 @@ function canonicalize({ anonymous, users }: AccessRules): AccessRules {
 
 function checkUserName(name: string): string {
   if (name === CLUSTER_USER)
-    throw new AccessInvalid("users", `${CLUSTER_USER} always exists, and cannot be described here`);
+    throw new AccessInvalid("users", `the name ${CLUSTER_USER} is reserved for the built-in user`);
   if (USER_NAME.test(name)) return name;
-  const rule = `1 to 320 letters, digits, ".", "_" and "-" that begin with a letter or digit`;
-  throw new AccessInvalid("users", `the name ${quote(name)} is not ${rule}`);
+  const rule = '1 to 320 letters, digits, ".", "_" and "-", starting with a letter or digit';
+  throw new AccessInvalid("users", `invalid user name ${quote(name)}: must be ${rule}`);
 }
 
 /** ISO 8601 timestamps are parsed by hand, because the core does not use `Date`. */
@@ -248,18 +248,18 @@ const DAY_MS = 86_400_000;
 /**
  * Returns milliseconds since the Unix epoch, or undefined unless the text is a valid ISO 8601 time in UTC.
  */
-export function utcMs(text: string): number | undefined {
-  const parts = UTC_TIME.exec(text);
-  if (parts === null) return undefined;
-  const [year, month, day, hour, minute, second] = parts.slice(1, 7).map(Number) as Six;
+export function parseUtcMs(text: string): number | undefined {
+  const match = UTC_TIME.exec(text);
+  if (match === null) return undefined;
+  const [year, month, day, hour, minute, second] = match.slice(1, 7).map(Number) as DateTimeFields;
   if (month < 1 || month > 12 || day < 1 || hour > 23 || minute > 59 || second > 59) return undefined;
   const first = daysUntil(year, month);
   if (day > daysUntil(month === 12 ? year + 1 : year, (month % 12) + 1) - first) return undefined;
   const seconds = (hour * 60 + minute) * 60 + second;
-  return (first + day - 1) * DAY_MS + seconds * 1_000 + Number((parts[7] ?? "").padEnd(3, "0"));
+  return (first + day - 1) * DAY_MS + seconds * 1_000 + Number((match[7] ?? "").padEnd(3, "0"));
 }
 
-type Six = [number, number, number, number, number, number];
+type DateTimeFields = [number, number, number, number, number, number];
 
 /** Days from 1970 to the first of the month. Years start in March here, so that the leap day comes last. */
 function daysUntil(year: number, month: number): number {

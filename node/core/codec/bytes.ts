@@ -12,7 +12,7 @@ export class MalformedBytes extends Error {
 }
 
 /** Returns the result of `decode`, or undefined if it throws MalformedBytes. */
-export function unlessMalformed<T>(decode: () => T): T | undefined {
+export function tryDecode<T>(decode: () => T): T | undefined {
   try {
     return decode();
   } catch (error) {
@@ -36,7 +36,7 @@ export class ByteReader {
   /** Reads the range [offset, end). Throws RangeError if it is not within the buffer. */
   constructor(buffer: Uint8Array, offset = 0, end = buffer.length) {
     if (!(offset >= 0 && offset <= end && end <= buffer.length)) {
-      throw new RangeError(`bytes ${offset}…${end} of a buffer of ${buffer.length}`);
+      throw new RangeError(`range ${offset}…${end} is outside a buffer of ${buffer.length} bytes`);
     }
     this.#buffer = buffer;
     this.#offset = offset;
@@ -52,7 +52,7 @@ export class ByteReader {
   }
 
   u8(): number {
-    if (this.#offset >= this.#end) this.#cutShort(1);
+    if (this.#offset >= this.#end) this.#throwTruncated(1);
     return this.#buffer[this.#offset++]!;
   }
 
@@ -72,7 +72,7 @@ export class ByteReader {
       const byte = this.u8();
       value += (byte & 0x7f) * scale;
       if (byte < 0x80) {
-        if (byte === 0) throw new MalformedBytes("varint has a needless byte");
+        if (byte === 0) throw new MalformedBytes("varint has a redundant trailing byte");
         if (value > Number.MAX_SAFE_INTEGER) break;
         return value;
       }
@@ -95,13 +95,13 @@ export class ByteReader {
   text(maxBytes: number): string {
     const length = this.#length(maxBytes);
     const at = this.#advance(length);
-    const ascii = length <= MAX_ASCII_BYTES ? asciiText(this.#buffer, at, at + length) : undefined;
+    const ascii = length <= MAX_ASCII_BYTES ? decodeAscii(this.#buffer, at, at + length) : undefined;
     return ascii ?? decodeUtf8(this.#buffer.subarray(at, at + length));
   }
 
   /** Throws if unread bytes remain, which means that reader and writer disagree on the format. */
   end(): void {
-    if (this.remaining !== 0) throw new MalformedBytes(`${this.remaining} bytes too many`);
+    if (this.remaining !== 0) throw new MalformedBytes(`${this.remaining} unexpected trailing bytes`);
   }
 
   #length(max: number): number {
@@ -113,13 +113,13 @@ export class ByteReader {
   /** Skips `count` bytes and returns the offset at which they start. */
   #advance(count: number): number {
     const at = this.#offset;
-    if (count > this.#end - at) this.#cutShort(count);
+    if (count > this.#end - at) this.#throwTruncated(count);
     this.#offset = at + count;
     return at;
   }
 
-  #cutShort(count: number): never {
-    throw new MalformedBytes(`cut short: ${count} bytes needed, ${this.remaining} left`);
+  #throwTruncated(count: number): never {
+    throw new MalformedBytes(`truncated input: ${count} bytes needed, ${this.remaining} remaining`);
   }
 }
 
@@ -129,7 +129,7 @@ const MAX_ASCII_BYTES = 64;
 /**
  * Returns undefined if any byte is not ASCII. Decoding eight bytes per step is three times faster than one.
  */
-function asciiText(buffer: Uint8Array, start: number, end: number): string | undefined {
+function decodeAscii(buffer: Uint8Array, start: number, end: number): string | undefined {
   let text = "";
   let bits = 0;
   let at = start;
@@ -160,7 +160,7 @@ export function decodeUtf8(bytes: Uint8Array): string {
   try {
     return utf8Decoder.decode(bytes);
   } catch {
-    throw new MalformedBytes("text is not UTF-8");
+    throw new MalformedBytes("text is not valid UTF-8");
   }
 }
 
@@ -202,7 +202,8 @@ export class ByteWriter {
       this.#buffer[this.#length++] = value;
       return this;
     }
-    if (!(Number.isSafeInteger(value) && value >= 0)) throw new RangeError(`not a natural number: ${value}`);
+    if (!(Number.isSafeInteger(value) && value >= 0))
+      throw new RangeError(`varint must be a non-negative safe integer, got ${value}`);
     // Reserve only what this value needs, so that an exactly sized buffer does not have to grow.
     if (this.#buffer.length - this.#length < 8) this.#reserve(varintBytes(value));
     let rest = value;
@@ -229,7 +230,7 @@ export class ByteWriter {
 
   /** Writes the text as a length-prefixed UTF-8 byte string. */
   text(text: string): this {
-    if (text.length <= MAX_ASCII_LENGTH && this.#ascii(text)) return this;
+    if (text.length <= MAX_ASCII_LENGTH && this.#tryWriteAscii(text)) return this;
     return this.bytes(utf8.encode(text));
   }
 
@@ -240,7 +241,7 @@ export class ByteWriter {
   }
 
   /** Fast path for ASCII text. Writes nothing and returns false if any character is not ASCII. */
-  #ascii(text: string): boolean {
+  #tryWriteAscii(text: string): boolean {
     const start = this.#length;
     this.varint(text.length);
     this.#reserve(text.length);
@@ -302,20 +303,20 @@ export function varintBytes(value: number): number {
  *
  * The input must not exceed 64 KiB, because every byte is passed as an argument on the stack.
  */
-export function latin1Of(bytes: Uint8Array): string {
+export function toLatin1(bytes: Uint8Array): string {
   // This is on the hot path, and spread syntax would run an iterator.
   return Reflect.apply(String.fromCharCode, undefined, bytes) as string;
 }
 
 /** The inverse of `toLatin1`. */
-export function bytesOfLatin1(text: string): Uint8Array {
+export function fromLatin1(text: string): Uint8Array {
   const bytes = new Uint8Array(text.length);
   for (let i = 0; i < text.length; i++) bytes[i] = text.charCodeAt(i);
   return bytes;
 }
 
 /** Equivalent to `toLatin1(bytes) === text`, but does not allocate a string. */
-export function isLatin1Of(text: string, bytes: Uint8Array): boolean {
+export function equalsLatin1(text: string, bytes: Uint8Array): boolean {
   if (text.length !== bytes.length) return false;
   for (let i = 0; i < bytes.length; i++) if (text.charCodeAt(i) !== bytes[i]) return false;
   return true;

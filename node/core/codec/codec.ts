@@ -10,7 +10,7 @@ import { ByteReader, ByteWriter, MalformedBytes, varintBytes } from "./bytes.ts"
  * Fields are written in declaration order, without names. Messages on the hot path have handwritten codecs,
  * which are twice as fast.
  */
-export interface Shape<T> {
+export interface Codec<T> {
   readonly write: (writer: ByteWriter, value: T) => void;
   /** Throws MalformedBytes. Byte strings in the result are views into the input. */
   readonly read: (reader: ByteReader) => T;
@@ -18,56 +18,56 @@ export interface Shape<T> {
   readonly maxBytes: (value: T) => number;
 }
 
-interface AnyShape extends Omit<Shape<never>, "read"> {
+interface AnyCodec extends Omit<Codec<never>, "read"> {
   readonly read: (reader: ByteReader) => unknown;
 }
 
 /** The type of the values that a codec reads and writes. */
-export type TypeOf<S extends AnyShape> = ReturnType<S["read"]>;
+export type TypeOf<S extends AnyCodec> = ReturnType<S["read"]>;
 
 /** Encodes into a new buffer, which can be transferred to another thread. */
-export function encode<T>(shape: Shape<T>, value: T): Uint8Array {
-  const writer = new ByteWriter(shape.maxBytes(value));
-  shape.write(writer, value);
+export function encode<T>(codec: Codec<T>, value: T): Uint8Array {
+  const writer = new ByteWriter(codec.maxBytes(value));
+  codec.write(writer, value);
   return writer.finish();
 }
 
 /** Throws MalformedBytes if the input is invalid or has trailing bytes. */
-export function decode<T>(shape: Shape<T>, bytes: Uint8Array): T {
+export function decode<T>(codec: Codec<T>, bytes: Uint8Array): T {
   const reader = new ByteReader(bytes);
-  const value = shape.read(reader);
+  const value = codec.read(reader);
   reader.end();
   return value;
 }
 
 /** An integer from 0 to 2^53−1. */
-export const varint: Shape<number> = {
+export const varint: Codec<number> = {
   write: (writer, value) => writer.varint(value),
   read: (reader) => reader.varint(),
   maxBytes: () => 8,
 };
 
-export const bool: Shape<boolean> = {
+export const bool: Codec<boolean> = {
   write: (writer, value) => writer.u8(value ? 1 : 0),
   read: (reader) => {
     const byte = reader.u8();
-    if (byte > 1) throw new MalformedBytes(`${byte} is neither true nor false`);
+    if (byte > 1) throw new MalformedBytes(`invalid boolean: ${byte}`);
     return byte === 1;
   },
   maxBytes: () => 1,
 };
 
 /** An MD5 hash, such as a ring position or a record digest: exactly 16 bytes. */
-export const md5: Shape<Uint8Array> = {
+export const md5: Codec<Uint8Array> = {
   write: (writer, value) => writer.raw(value),
   read: (reader) => reader.raw(16),
   maxBytes: () => 16,
 };
 
-export function byteString(most: number): Shape<Uint8Array> {
+export function byteString(maxLength: number): Codec<Uint8Array> {
   return {
     write: (writer, value) => writer.bytes(value),
-    read: (reader) => reader.bytes(most),
+    read: (reader) => reader.bytes(maxLength),
     maxBytes: (value) => 8 + value.length,
   };
 }
@@ -76,29 +76,29 @@ export function byteString(most: number): Shape<Uint8Array> {
  * UTF-8 text of at most `maxLength` bytes. A type argument is an unchecked cast: the reader does not validate
  * it.
  */
-export function text(most: number): Shape<string>;
-export function text<T extends string>(most: number): Shape<T>;
-export function text<T extends string>(most: number): Shape<T> {
+export function text(maxLength: number): Codec<string>;
+export function text<T extends string>(maxLength: number): Codec<T>;
+export function text<T extends string>(maxLength: number): Codec<T> {
   return {
     write: (writer, value) => writer.text(value),
-    read: (reader) => reader.text(most) as T,
+    read: (reader) => reader.text(maxLength) as T,
     maxBytes: (value) => 8 + 3 * value.length,
   };
 }
 
 /** A human-readable message, truncated to 1,000 characters. */
-export const sentence: Shape<string> = {
+export const messageText: Codec<string> = {
   ...text(4_096),
   write: (writer, value) => writer.text(value.slice(0, 1_000)),
 };
 
 /** A constant, which takes no bytes on the wire. */
-export function literal<const T extends string | boolean | undefined>(value: T): Shape<T> {
+export function literal<const T extends string | boolean | undefined>(value: T): Codec<T> {
   return { write: () => {}, read: () => value, maxBytes: () => 0 };
 }
 
 /** A list of at most `maxLength` items. With Infinity, it is bounded only by the size of the message. */
-export function list<T>(item: Shape<T>, most: number): Shape<readonly T[]> {
+export function list<T>(item: Codec<T>, maxLength: number): Codec<readonly T[]> {
   return {
     write: (writer, values) => {
       writer.varint(values.length);
@@ -106,7 +106,8 @@ export function list<T>(item: Shape<T>, most: number): Shape<readonly T[]> {
     },
     read: (reader) => {
       const count = reader.varint();
-      if (count > most) throw new MalformedBytes(`a list of ${count} exceeds ${most}`);
+      if (count > maxLength)
+        throw new MalformedBytes(`list of ${count} items exceeds the limit of ${maxLength}`);
       // The array is not preallocated, so that a bogus count cannot exhaust memory.
       const values: T[] = [];
       while (values.length < count) values.push(item.read(reader));
@@ -116,21 +117,21 @@ export function list<T>(item: Shape<T>, most: number): Shape<readonly T[]> {
   };
 }
 
-type Fields = Readonly<Record<string, AnyShape>>;
+type Fields = Readonly<Record<string, AnyCodec>>;
 
-export function struct<F extends Fields>(fields: F): Shape<{ readonly [K in keyof F]: TypeOf<F[K]> }> {
+export function struct<F extends Fields>(fields: F): Codec<{ readonly [K in keyof F]: TypeOf<F[K]> }> {
   const names: readonly (keyof F)[] = Object.keys(fields);
-  const shapes = Object.values(fields) as unknown as readonly Shape<unknown>[];
+  const codecs = Object.values(fields) as unknown as readonly Codec<unknown>[];
   return {
     write: (writer, value) => {
-      for (let i = 0; i < names.length; i++) shapes[i]!.write(writer, value[names[i]!]);
+      for (let i = 0; i < names.length; i++) codecs[i]!.write(writer, value[names[i]!]);
     },
     read: (reader) => {
       const value: Partial<Record<keyof F, unknown>> = {};
-      for (let i = 0; i < names.length; i++) value[names[i]!] = shapes[i]!.read(reader);
+      for (let i = 0; i < names.length; i++) value[names[i]!] = codecs[i]!.read(reader);
       return value as { readonly [K in keyof F]: TypeOf<F[K]> };
     },
-    maxBytes: (value) => names.reduce((sum, name, i) => sum + shapes[i]!.maxBytes(value[name]), 0),
+    maxBytes: (value) => names.reduce((sum, name, i) => sum + codecs[i]!.maxBytes(value[name]), 0),
   };
 }
 
@@ -141,41 +142,42 @@ export function struct<F extends Fields>(fields: F): Shape<{ readonly [K in keyo
 export function oneOf<F extends Fields>(
   alternatives: F,
   nameOf: (value: TypeOf<F[keyof F]>) => keyof F,
-): Shape<TypeOf<F[keyof F]>> {
+): Codec<TypeOf<F[keyof F]>> {
   const names: readonly (keyof F)[] = Object.keys(alternatives);
-  const shapes = Object.values(alternatives) as unknown as readonly Shape<unknown>[];
+  const codecs = Object.values(alternatives) as unknown as readonly Codec<unknown>[];
   return {
     write: (writer, value) => {
       const index = names.indexOf(nameOf(value));
-      shapes[index]!.write(writer.u8(index), value);
+      codecs[index]!.write(writer.u8(index), value);
     },
     read: (reader) => {
       const index = reader.u8();
-      if (index >= names.length) throw new MalformedBytes(`${index} is not one of ${names.join(", ")}`);
-      return shapes[index]!.read(reader) as TypeOf<F[keyof F]>;
+      if (index >= names.length)
+        throw new MalformedBytes(`invalid union tag ${index}: the alternatives are ${names.join(", ")}`);
+      return codecs[index]!.read(reader) as TypeOf<F[keyof F]>;
     },
-    maxBytes: (value) => 1 + shapes[names.indexOf(nameOf(value))]!.maxBytes(value),
+    maxBytes: (value) => 1 + codecs[names.indexOf(nameOf(value))]!.maxBytes(value),
   };
 }
 
-export function optional<T>(shape: Shape<T>): Shape<T | undefined> {
+export function optional<T>(codec: Codec<T>): Codec<T | undefined> {
   return {
     write: (writer, value) => {
       writer.u8(value === undefined ? 0 : 1);
-      if (value !== undefined) shape.write(writer, value);
+      if (value !== undefined) codec.write(writer, value);
     },
-    read: (reader) => (bool.read(reader) ? shape.read(reader) : undefined),
-    maxBytes: (value) => 1 + (value === undefined ? 0 : shape.maxBytes(value)),
+    read: (reader) => (bool.read(reader) ? codec.read(reader) : undefined),
+    maxBytes: (value) => 1 + (value === undefined ? 0 : codec.maxBytes(value)),
   };
 }
 
 /** Adds validation to a codec: reading a value that fails `isValid` throws MalformedBytes with `message`. */
-export function checked<T>(shape: Shape<T>, isSound: (value: T) => boolean, fault: string): Shape<T> {
+export function checked<T>(codec: Codec<T>, isValid: (value: T) => boolean, message: string): Codec<T> {
   return {
-    ...shape,
+    ...codec,
     read: (reader) => {
-      const value = shape.read(reader);
-      if (!isSound(value)) throw new MalformedBytes(fault);
+      const value = codec.read(reader);
+      if (!isValid(value)) throw new MalformedBytes(message);
       return value;
     },
   };
@@ -184,7 +186,7 @@ export function checked<T>(shape: Shape<T>, isSound: (value: T) => boolean, faul
 /**
  * Identifies one commit of a data.db. Everything that was acknowledged up to this commit must never be lost.
  */
-export interface StorePoint {
+export interface CommitPoint {
   /**
    * Identifies the data.db: 16 random hex digits, generated when it is created and after a detected rollback.
    */
@@ -198,7 +200,7 @@ export interface StorePoint {
 const MAX_ID_BYTES = 64;
 
 /** Handwritten and exactly sized, because every acknowledgment contains a commit point. */
-export const pointShape: Shape<StorePoint> = {
+export const commitPointCodec: Codec<CommitPoint> = {
   write: (writer, { storeId, runId, sequence }) => writer.text(storeId).text(runId).varint(sequence),
   read: (reader) => ({
     storeId: reader.text(MAX_ID_BYTES),

@@ -3,7 +3,6 @@ import { decodeUtf8, MalformedBytes, toHex } from "./bytes.ts";
 
 /** JSON helpers: bounded parsing of untrusted input, and checksummed documents for storage. */
 
-
 /** Deeper than any document that DynamoKV uses, and shallow enough to traverse recursively. */
 export const MAX_JSON_DEPTH = 64;
 
@@ -15,19 +14,21 @@ export const MAX_JSON_DEPTH = 64;
  * @param maxElements limits the total number of arrays, objects and commas. `JSON.parse` allocates an object
  * for each pair of brackets, so 8 MiB of brackets would take 600 MiB of memory and two seconds.
  */
-export function parseBoundedJson(bytes: Uint8Array, maxParts = Infinity): unknown {
-  checkSize(bytes, maxParts);
+export function parseBoundedJson(bytes: Uint8Array, maxElements = Infinity): unknown {
+  checkSize(bytes, maxElements);
   try {
     return JSON.parse(decodeUtf8(bytes));
   } catch (error) {
-    throw new MalformedBytes(`not JSON in UTF-8 (${error instanceof Error ? error.message : "unreadable"})`);
+    throw new MalformedBytes(
+      `invalid JSON or UTF-8 (${error instanceof Error ? error.message : "unreadable"})`,
+    );
   }
 }
 
 /** Counts brackets and commas outside strings. The count is exact for valid JSON. */
-function checkSize(bytes: Uint8Array, maxParts: number): void {
+function checkSize(bytes: Uint8Array, maxElements: number): void {
   let depth = 0;
-  let parts = 0;
+  let elements = 0;
   let inString = false;
   for (let i = 0; i < bytes.length; i++) {
     const byte = bytes[i];
@@ -38,8 +39,8 @@ function checkSize(bytes: Uint8Array, maxParts: number): void {
     else if (byte === CLOSE_BRACKET || byte === CLOSE_BRACE) depth -= 1;
     else if (byte === OPEN_BRACKET || byte === OPEN_BRACE || byte === COMMA) {
       if (byte !== COMMA && ++depth > MAX_JSON_DEPTH)
-        throw new MalformedBytes(`JSON nested ${depth} deep, more than ${MAX_JSON_DEPTH}`);
-      if (++parts > maxParts) throw new MalformedBytes(`JSON of more than ${maxParts} parts`);
+        throw new MalformedBytes(`JSON nesting depth ${depth} exceeds the limit of ${MAX_JSON_DEPTH}`);
+      if (++elements > maxElements) throw new MalformedBytes(`JSON has more than ${maxElements} elements`);
     }
   }
 }

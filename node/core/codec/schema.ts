@@ -72,7 +72,8 @@ type Tagged<Tag extends string, Variants extends Record<string, Type.TSchema>> =
 
 /** Parses a document of at most `maxBytes`, without validating it. Throws `Invalid`. */
 export function parseDocument(bytes: Uint8Array, maxBytes: number, Invalid: typeof InvalidField): unknown {
-  if (bytes.length > maxBytes) throw new Invalid("document", `${bytes.length} bytes exceed ${maxBytes}`);
+  if (bytes.length > maxBytes)
+    throw new Invalid("document", `size of ${bytes.length} bytes exceeds the limit of ${maxBytes}`);
   try {
     return parseBoundedJson(bytes);
   } catch (error) {

@@ -1,10 +1,21 @@
 import { isError } from "../errors.ts";
 import type { CoreEvent } from "../ports/events.ts";
 import { type BucketSettings, BucketTable } from "../ring/ring.ts";
-import { type AskedChange, type ChangeResult, ConditionalWrites } from "./conditional-write.ts";
-import { canFailOver, type ForwardedRequest, Forwarder, type Outcome } from "./forward.ts";
+import {
+  type ClientConditionalWrite,
+  type ConditionalWriteResult,
+  ConditionalWrites,
+} from "./conditional-write.ts";
+import { canFailOver, type ForwardedRequest, Forwarder, type OperationResult } from "./forward.ts";
 import { coordinateGet } from "./get.ts";
-import { failure, planRequest, type RequestPlan, timeToLiveOf, ttlMissing, ttlMsOf } from "./plan.ts";
+import {
+  requestError,
+  planRequest,
+  type RequestPlan,
+  resolveTimeToLive,
+  ttlMissing,
+  resolveTtlMs,
+} from "./plan.ts";
 import { coordinatePut, prepareWrite, type Write, type WriteDeps, type WriteRequest } from "./put.ts";
 import { ReadRepair } from "./read-repair.ts";
 import { coordinateRenewal } from "./renew.ts";
@@ -13,7 +24,7 @@ import { deduplicateRetry, DotAllocator } from "./retry.ts";
 import { type PageDeps, readPage } from "./scan.ts";
 import type {
   DeleteRequest,
-  Failure,
+  RequestError,
   GetRequest,
   PageResult,
   PageRequest,
@@ -32,14 +43,14 @@ import type {
 export class Coordinator {
   readonly forwarder: Forwarder;
   readonly #conditionalWrites: ConditionalWrites;
-  readonly #parts: PageDeps & WriteDeps;
+  readonly #deps: PageDeps & WriteDeps;
   readonly #dots: DotAllocator;
   readonly #buckets = new BucketTable();
 
-  constructor(parts: PageDeps) {
-    const shared = { ...parts, readRepair: new ReadRepair(parts), ownerMarks: new MissedWrites(parts) };
-    this.#parts = shared;
-    this.#dots = new DotAllocator(parts.random);
+  constructor(deps: PageDeps) {
+    const shared = { ...deps, readRepair: new ReadRepair(deps), missedWrites: new MissedWrites(deps) };
+    this.#deps = shared;
+    this.#dots = new DotAllocator(deps.random);
     this.forwarder = new Forwarder(shared, (operation, plan) => this.#coordinate(operation, plan));
     this.#conditionalWrites = new ConditionalWrites(shared);
   }
@@ -58,34 +69,34 @@ export class Coordinator {
 
   get(request: GetRequest): Promise<ReadResult> {
     return this.#withPlan("get_finished", request, (plan, bucket) => {
-      const isLww = bucket?.conflicts === "latest";
+      const isLww = bucket?.conflicts === "last-write-wins";
       return this.#execute("read", { operation: "get", request: { ...request, isLww } }, plan);
     });
   }
 
   renew(request: RenewRequest): Promise<RenewResult> {
     return this.#withPlan("put_finished", request, async (plan, bucket) => {
-      const ttlMs = ttlMsOf(request.ttlMs, bucket);
+      const ttlMs = resolveTtlMs(request.ttlMs, bucket);
       if (ttlMs === 0) return ttlMissing;
-      const isLww = bucket?.conflicts === "latest";
-      const renewal = { ...request, ttlMs: ttlMs + this.#parts.ttlMarginMs(), isLww };
+      const isLww = bucket?.conflicts === "last-write-wins";
+      const renewal = { ...request, ttlMs: ttlMs + this.#deps.ttlMarginMs(), isLww };
       return this.#execute("renewed", { operation: "renew", request: renewal }, plan);
     });
   }
 
   /** Reads one page of a scan. A page spans partitions, so it is never forwarded. */
   page(request: PageRequest): Promise<PageResult> {
-    return this.#timed("scan_page_finished", () => readPage(request, this.#parts));
+    return this.#timed("scan_page_finished", () => readPage(request, this.#deps));
   }
 
   /** A conditional write is not idempotent, so it goes to a single owner and never fails over. */
-  async change(request: AskedChange): Promise<ChangeResult> {
+  async conditionalWrite(request: ClientConditionalWrite): Promise<ConditionalWriteResult> {
     const plan = this.#conditionalWrites.plan(request, request.timeoutMs);
     if (isError(plan)) return plan;
     const { change } = request;
     if (!("timeToLive" in change)) return this.#conditionalWrites.submit({ ...request, change }, plan);
     const bucket = this.#buckets.find(request.bucket, plan.ring.buckets);
-    const timeToLive = timeToLiveOf(change.timeToLive, bucket, this.#parts.ttlMarginMs());
+    const timeToLive = resolveTimeToLive(change.timeToLive, bucket, this.#deps.ttlMarginMs());
     if (isError(timeToLive)) return timeToLive;
     return this.#conditionalWrites.submit({ ...request, change: { ...change, timeToLive } }, plan);
   }
@@ -93,24 +104,24 @@ export class Coordinator {
   #write(request: WriteRequest): Promise<WriteResult> {
     return this.#withPlan("put_finished", request, async (plan, bucket) => {
       // Apply the bucket's TTL and conflict policy, and determine which versions the write supersedes.
-      const prepared = await prepareWrite(request, bucket, plan, this.#parts);
+      const prepared = await prepareWrite(request, bucket, plan, this.#deps);
       if (prepared.kind !== "ready") return prepared; // invalid, or nothing left to write
 
       // A retry must resolve to the same write as its first attempt, or a deleted value could reappear.
-      const write = await deduplicateRetry(prepared, plan, this.#parts);
+      const write = await deduplicateRetry(prepared, plan, this.#deps);
       if (isError(write)) return write;
       return this.#execute("written", { operation: "write", request: write }, plan);
     });
   }
 
   /** Coordinates locally if this node owns the key; otherwise, or after a node-local error, forwards. */
-  async #execute<K extends Outcome["kind"]>(
+  async #execute<K extends OperationResult["kind"]>(
     expected: K,
     operation: Operation,
     plan: RequestPlan,
-  ): Promise<Extract<Outcome, { kind: K }> | Failure> {
-    let localError: Failure | undefined;
-    if (plan.routes.read.owners.includes(this.#parts.self)) {
+  ): Promise<Extract<OperationResult, { kind: K }> | RequestError> {
+    let localError: RequestError | undefined;
+    if (plan.routes.read.owners.includes(this.#deps.self)) {
       const result = await this.#coordinate(operation, plan);
       if (!canFailOver(result)) return checkKind(expected, result);
       localError = result;
@@ -118,14 +129,14 @@ export class Coordinator {
     return checkKind(expected, await this.forwarder.forward(this.#assignDot(operation), plan, localError));
   }
 
-  #coordinate({ operation, request }: Operation, plan: RequestPlan): Promise<Outcome> {
+  #coordinate({ operation, request }: Operation, plan: RequestPlan): Promise<OperationResult> {
     switch (operation) {
       case "write":
-        return coordinatePut(request, plan, this.#parts);
+        return coordinatePut(request, plan, this.#deps);
       case "get":
-        return coordinateGet(request, plan, this.#parts);
+        return coordinateGet(request, plan, this.#deps);
       case "renew":
-        return coordinateRenewal(request, plan, this.#parts);
+        return coordinateRenewal(request, plan, this.#deps);
     }
   }
 
@@ -136,30 +147,30 @@ export class Coordinator {
   #assignDot(operation: Operation): ForwardedRequest {
     if (operation.operation !== "write") return operation;
     const write = operation.request;
-    const handed = write.handed ?? {
+    const assigned = write.assigned ?? {
       dot: this.#dots.next(write.seen),
-      modifiedMs: this.#parts.clusterTimeMs(),
+      modifiedMs: this.#deps.clusterTimeMs(),
     };
-    return { operation: "write", request: { ...write, handed } };
+    return { operation: "write", request: { ...write, assigned } };
   }
 
   /** Resolves the preference list, quorum, deadline and bucket settings of a request, and runs it. */
-  #withPlan<R extends Outcome>(
+  #withPlan<R extends OperationResult>(
     event: FinishedEvent["kind"],
     request: GetRequest,
     run: (plan: RequestPlan, bucket: BucketSettings | undefined) => Promise<R>,
-  ): Promise<R | Failure> {
-    return this.#timed<R | Failure>(event, () => {
-      const plan = planRequest(request, this.#parts);
+  ): Promise<R | RequestError> {
+    return this.#timed<R | RequestError>(event, () => {
+      const plan = planRequest(request, this.#deps);
       return isError(plan) ? plan : run(plan, this.#buckets.find(request.bucket, plan.ring.buckets));
     });
   }
 
-  async #timed<R extends Outcome | PageResult>(
+  async #timed<R extends OperationResult | PageResult>(
     event: FinishedEvent["kind"],
     run: () => R | Promise<R>,
   ): Promise<R> {
-    const { clock, observer } = this.#parts;
+    const { clock, observer } = this.#deps;
     const startedMs = clock.monotonicMs();
     const result = await run();
     observer.event(finishedEvent(event, result, clock.monotonicMs() - startedMs));
@@ -176,27 +187,32 @@ type FinishedEvent = Extract<CoreEvent, { kind: "put_finished" | "get_finished" 
 
 function finishedEvent(
   kind: FinishedEvent["kind"],
-  result: Outcome | PageResult,
+  result: OperationResult | PageResult,
   durationMs: number,
 ): FinishedEvent {
-  const outcome = result.kind === "failed" ? result.code : "ok";
+  const code = result.kind === "failed" ? result.code : "ok";
   switch (kind) {
     case "put_finished":
-      return { kind, outcome, durationMs };
+      return { kind, result: code, durationMs };
     case "get_finished":
-      return { kind, outcome, durationMs, siblings: result.kind === "read" ? result.siblings.length : 0 };
+      return {
+        kind,
+        result: code,
+        durationMs,
+        siblings: result.kind === "read" ? result.siblings.length : 0,
+      };
     case "scan_page_finished":
-      return { kind, outcome, durationMs, records: result.kind === "page" ? result.records.length : 0 };
+      return { kind, result: code, durationMs, records: result.kind === "page" ? result.records.length : 0 };
   }
 }
 
 /** A peer's response can be well-formed and still be the result of another kind of operation. */
-function checkKind<K extends Outcome["kind"]>(
+function checkKind<K extends OperationResult["kind"]>(
   expected: K,
-  result: Outcome,
-): Extract<Outcome, { kind: K }> | Failure {
+  result: OperationResult,
+): Extract<OperationResult, { kind: K }> | RequestError {
   if (result.kind === "failed") return result;
-  if (result.kind === expected) return result as Extract<Outcome, { kind: K }>;
-  const message = `a peer answered with "${result.kind}" where "${expected}" was expected`;
-  return { ...failure("coordinator_lost", message), maybeApplied: expected === "written" };
+  if (result.kind === expected) return result as Extract<OperationResult, { kind: K }>;
+  const message = `unexpected response from a peer: got "${result.kind}", expected "${expected}"`;
+  return { ...requestError("coordinator_lost", message), maybeApplied: expected === "written" };
 }

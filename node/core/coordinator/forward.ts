@@ -5,7 +5,7 @@ import {
   literal,
   oneOf,
   optional,
-  type Shape,
+  type Codec,
   struct,
   text,
   varint,
@@ -15,56 +15,66 @@ import type { Reservation } from "../memory-budget.ts";
 import type { NodeId } from "../node-id.ts";
 import type { CancelTimer } from "../ports/runtime.ts";
 import { endpoint } from "../rpc/endpoint.ts";
-import { type Planned, withRing } from "../rpc/replica-endpoints.ts";
-import { coverageShape, dotShape } from "../version/codec.ts";
+import { type FencedRequest, withRing } from "../rpc/replica-endpoints.ts";
+import { vectorClockCodec, dotCodec } from "../version/codec.ts";
 import { signContext } from "../version/context.ts";
-import { timeShape } from "../version/record.ts";
+import { timeCodec } from "../version/record.ts";
 import { withDot } from "../version/vector-clock.ts";
 import {
-  bestFirst,
+  rankNodes,
   catchUpWithSender,
   type CoordinatorDeps,
-  failure,
-  handOnDelayMs,
-  noRoom,
+  requestError,
+  failoverDelayMs,
+  memoryBudgetExceeded,
   planRequest,
   remainingMs,
   type RequestPlan,
 } from "./plan.ts";
-import { type HandedWrite, timestampsOf } from "./put.ts";
+import { type AssignedWrite, contextTimestamps } from "./put.ts";
 import type { Renewal } from "./renew.ts";
-import type { Failure, FailureCode, GetRequest, ReadResult, RenewResult, WriteResult } from "./types.ts";
+import type {
+  RequestError,
+  RequestErrorCode,
+  GetRequest,
+  ReadResult,
+  RenewResult,
+  WriteResult,
+} from "./types.ts";
 
 /**
  * Request forwarding (Dynamo §5): finds a coordinator for a request that this node cannot coordinate, fails
  * over when that node is unresponsive, and accepts the requests that other nodes forward.
  */
 
-
-export type Outcome = WriteResult | ReadResult | RenewResult;
+export type OperationResult = WriteResult | ReadResult | RenewResult;
 
 /** Executes a request on this node. */
-type Coordinate = (request: ForwardedRequest, plan: RequestPlan) => Promise<Outcome>;
+type Coordinate = (request: ForwardedRequest, plan: RequestPlan) => Promise<OperationResult>;
 
 /** Sends client requests to another coordinator, and receives those that other nodes send. */
 export class Forwarder {
-  readonly #parts: CoordinatorDeps;
+  readonly #deps: CoordinatorDeps;
   readonly #coordinate: Coordinate;
   readonly #ages = new MessageAges();
 
-  constructor(parts: CoordinatorDeps, coordinate: Coordinate) {
-    this.#parts = parts;
+  constructor(deps: CoordinatorDeps, coordinate: Coordinate) {
+    this.#deps = deps;
     this.#coordinate = coordinate;
-    parts.rpc.handle(FORWARD, (request, from, reservation) => this.accept(request, from, reservation));
+    deps.rpc.handle(FORWARD, (request, from, reservation) => this.accept(request, from, reservation));
   }
 
   /** `localError` is why this node could not coordinate the request, or undefined if it has not tried. */
-  forward(request: ForwardedRequest, plan: RequestPlan, localError: Failure | undefined): Promise<Outcome> {
-    const own = {
-      coordinate: (ownPlan: RequestPlan) => this.#coordinate(request, ownPlan),
-      failed: localError,
+  forward(
+    request: ForwardedRequest,
+    plan: RequestPlan,
+    localError: RequestError | undefined,
+  ): Promise<OperationResult> {
+    const local = {
+      coordinate: (localPlan: RequestPlan) => this.#coordinate(request, localPlan),
+      error: localError,
     };
-    return new RequestRoute(request, plan, this.#parts, own).run();
+    return new FailoverRequest(request, plan, this.#deps, local).run();
   }
 
   /**
@@ -72,23 +82,24 @@ export class Forwarder {
    * it reads is charged to `reservation` until the response has been sent.
    */
   async accept(
-    { planned, body: forwarded }: Planned<ForwardedMessage>,
+    { ringVersion: senderRing, body: forwarded }: FencedRequest<ForwardedMessage>,
     from: NodeId,
     reservation?: Reservation,
-  ): Promise<Outcome> {
+  ): Promise<OperationResult> {
     const { sentAtMs, beginWithinMs } = forwarded.timing;
-    const nowMs = this.#parts.clock.monotonicMs();
+    const nowMs = this.#deps.clock.monotonicMs();
     const ageMs = this.#ages.observe(from, sentAtMs, nowMs);
     // The sender may have failed over to another node by now. A write that started this late could be applied
     // after a delete that never saw it.
-    if (forwarded.operation === "write" && ageMs > beginWithinMs + AGE_ERROR_MS) return writeTooLate(ageMs);
-    const waitedMs = await catchUpWithSender(from, planned, this.#parts);
-    const plan = planRequest({ ...forwarded.request, reservation }, this.#parts);
+    if (forwarded.operation === "write" && ageMs > beginWithinMs + AGE_TOLERANCE_MS)
+      return writeTooLate(ageMs);
+    const waitedMs = await catchUpWithSender(from, senderRing, this.#deps);
+    const plan = planRequest({ ...forwarded.request, reservation }, this.#deps);
     if (isError(plan)) return plan;
     const deadlineMs = plan.deadlineMs - waitedMs;
     if (forwarded.operation === "write") {
-      const mintBeforeMs = Math.floor(nowMs - ageMs + MINT_WITHIN_MS);
-      return this.#coordinate(forwarded, { ...plan, deadlineMs, mintBeforeMs });
+      const startDeadlineMs = Math.floor(nowMs - ageMs + START_WITHIN_MS);
+      return this.#coordinate(forwarded, { ...plan, deadlineMs, startDeadlineMs });
     }
     // Gets and renewals may run twice, so they are rejected only if their client has stopped waiting.
     if (deadlineMs - ageMs <= nowMs + waitedMs) return requestTooLate(ageMs + waitedMs);
@@ -99,13 +110,13 @@ export class Forwarder {
    * Records a message that carries its send time, as a baseline for forwarded requests from that peer. Returns
    * how long the message was in transit, in milliseconds.
    */
-  heard(from: NodeId, sentAtMs: number): number {
-    return this.#ages.observe(from, sentAtMs, this.#parts.clock.monotonicMs());
+  recordMessage(from: NodeId, sentAtMs: number): number {
+    return this.#ages.observe(from, sentAtMs, this.#deps.clock.monotonicMs());
   }
 
   /** If the peer reconnects, it may be a new process with a new clock. */
   disconnected(peer: NodeId): void {
-    this.#ages.forget(peer);
+    this.#ages.reset(peer);
   }
 }
 
@@ -114,35 +125,40 @@ export class Forwarder {
  * another node. Exceeding the memory budget does not qualify, because the same record would exceed it again
  * when another node returned it.
  */
-export function canFailOver(result: Outcome): result is Failure {
-  if (result.kind !== "failed" || result.maybeApplied || result === noRoom) return false;
-  return OWN_TROUBLE.includes(result.code);
+export function canFailOver(result: OperationResult): result is RequestError {
+  if (result.kind !== "failed" || result.maybeApplied || result === memoryBudgetExceeded) return false;
+  return NODE_LOCAL_ERRORS.includes(result.code);
 }
 
 /** Allowance for the drift of two nodes' clocks since the last measurement. */
-const AGE_ERROR_MS = 10;
+const AGE_TOLERANCE_MS = 10;
 
-function writeTooLate(ageMs: number): Failure {
-  const message = `the write arrived ${Math.round(ageMs)} ms late and was not begun, because another node may have it: retry`;
-  return failure("overloaded", message);
+function writeTooLate(ageMs: number): RequestError {
+  const message =
+    `forwarded write rejected: it arrived ${Math.round(ageMs)} ms late, so it may have failed over to ` +
+    "another node; retry";
+  return requestError("overloaded", message);
 }
 
-function requestTooLate(ageMs: number): Failure {
-  return failure("overloaded", `the request arrived ${Math.round(ageMs)} ms after its timeout: retry`);
+function requestTooLate(ageMs: number): RequestError {
+  return requestError(
+    "overloaded",
+    `forwarded request rejected: it arrived ${Math.round(ageMs)} ms after its timeout; retry`,
+  );
 }
 
 /** The option of coordinating the request on this node. */
-interface OwnAttempt {
-  readonly coordinate: (plan: RequestPlan) => Promise<Outcome>;
+interface LocalAttempt {
+  readonly coordinate: (plan: RequestPlan) => Promise<OperationResult>;
   /** Why this node could not coordinate, or undefined if it has not tried. */
-  readonly failed: Failure | undefined;
+  readonly error: RequestError | undefined;
 }
 
 /**
  * "lost" means that a write was sent but its result is unknown. "not_started" means that the node definitely
  * did not start the request, or that the request is not a write and can safely run twice.
  */
-type Attempted = Outcome | "not_taken" | "lost";
+type AttemptResult = OperationResult | "not_started" | "lost";
 
 /**
  * Finds a coordinator for a request that this node does not own or cannot coordinate. It tries the best
@@ -163,66 +179,67 @@ type Attempted = Outcome | "not_taken" | "lost";
  * The total is below 500 ms with disks that sync in 20 ms, and typically 100 ms. For an owner that was
  * already found unresponsive here, replication.ts hedges to a fallback node immediately.
  */
-class RequestRoute {
-  readonly #asked: ForwardedRequest;
+class FailoverRequest {
+  readonly #forwarded: ForwardedRequest;
   readonly #plan: RequestPlan;
-  readonly #parts: CoordinatorDeps;
-  readonly #own: OwnAttempt;
+  readonly #deps: CoordinatorDeps;
+  readonly #local: LocalAttempt;
   /** The nodes that have not been tried yet, best first. */
   readonly #candidates: NodeId[];
   /** All candidates so far, including those already tried. */
-  readonly #listed: NodeId[];
-  readonly #silent = new Set<NodeId>();
-  #failure: Failure | undefined;
+  readonly #allCandidates: NodeId[];
+  readonly #unresponsive = new Set<NodeId>();
+  #error: RequestError | undefined;
   /** Whether a node may have received the write without reporting a result. */
-  #mayBeTaken = false;
+  #mayBeApplied = false;
   /** The number of the latest attempt, and how many attempts are in flight. */
-  #latest = 0;
-  #underWay = 0;
+  #latestAttempt = 0;
+  #inFlight = 0;
   #timer: CancelTimer | undefined;
-  #finish: ((outcome: Outcome) => void) | undefined;
-  #broken: ((error: unknown) => void) | undefined;
+  #finish: ((result: OperationResult) => void) | undefined;
+  #reject: ((error: unknown) => void) | undefined;
 
-  constructor(asked: ForwardedRequest, plan: RequestPlan, parts: CoordinatorDeps, own: OwnAttempt) {
-    this.#asked = asked;
+  constructor(forwarded: ForwardedRequest, plan: RequestPlan, deps: CoordinatorDeps, local: LocalAttempt) {
+    this.#forwarded = forwarded;
     this.#plan = plan;
-    this.#parts = parts;
-    this.#own = own;
-    this.#failure = own.failed;
-    this.#candidates = candidates(plan, parts, own);
-    this.#listed = [...this.#candidates];
+    this.#deps = deps;
+    this.#local = local;
+    this.#error = local.error;
+    this.#candidates = listCandidates(plan, deps, local);
+    this.#allCandidates = [...this.#candidates];
   }
 
-  run(): Promise<Outcome> {
+  run(): Promise<OperationResult> {
     return new Promise((resolve, reject) => {
-      this.#broken = reject;
-      this.#finish = (outcome) => {
+      this.#reject = reject;
+      this.#finish = (result) => {
         this.#timer?.();
         this.#finish = undefined;
-        resolve(outcome);
+        resolve(result);
       };
-      this.#next();
+      this.#tryNext();
     });
   }
 
-  #next(): void {
+  #tryNext(): void {
     this.#timer?.();
     this.#timer = undefined;
-    const node = remainingMs(this.#plan, this.#parts) > 0 ? this.#pick() : undefined;
+    const node = remainingMs(this.#plan, this.#deps) > 0 ? this.#pickCandidate() : undefined;
     if (node === undefined) {
-      if (this.#underWay === 0) this.#finish?.(this.#failed());
+      if (this.#inFlight === 0) this.#finish?.(this.#finalError());
       return;
     }
-    const attempt = ++this.#latest;
-    this.#underWay += 1;
-    const ended = node === this.#parts.self ? this.#coordinateHere() : this.#forward(node, attempt);
-    void ended.then((attempted) => this.#ended(attempt, attempted), this.#broken);
+    const attempt = ++this.#latestAttempt;
+    this.#inFlight += 1;
+    const pending = node === this.#deps.self ? this.#coordinateLocally() : this.#forward(node, attempt);
+    void pending.then((result) => this.#onAttemptFinished(attempt, result), this.#reject);
   }
 
   /** After two unresponsive nodes, prefers this node over waiting for a third. */
-  #pick(): NodeId | undefined {
-    const own = this.#silent.size < MAX_SILENCES ? -1 : this.#candidates.indexOf(this.#parts.self);
-    return own < 0 ? this.#candidates.shift() : this.#candidates.splice(own, 1)[0];
+  #pickCandidate(): NodeId | undefined {
+    const localIndex =
+      this.#unresponsive.size < MAX_UNRESPONSIVE ? -1 : this.#candidates.indexOf(this.#deps.self);
+    return localIndex < 0 ? this.#candidates.shift() : this.#candidates.splice(localIndex, 1)[0];
   }
 
   /**
@@ -230,58 +247,58 @@ class RequestRoute {
    * found. An overloaded node is not replaced, because that would spread the overload.
    */
   #addFallback(): void {
-    const { self, isHealthy } = this.#parts;
+    const { self, isHealthy } = this.#deps;
     const next = this.#plan.routes.read.fallbacks.find(
-      (node) => node !== self && isHealthy(node) && !this.#listed.includes(node),
+      (node) => node !== self && isHealthy(node) && !this.#allCandidates.includes(node),
     );
     if (next === undefined) return;
-    this.#listed.push(next);
+    this.#allCandidates.push(next);
     this.#candidates.push(next);
   }
 
-  #coordinateHere(): Promise<Outcome> {
-    return this.#own.coordinate({ ...this.#plan, silent: this.#silent });
+  #coordinateLocally(): Promise<OperationResult> {
+    return this.#local.coordinate({ ...this.#plan, unresponsive: this.#unresponsive });
   }
 
-  #ended(attempt: number, attempted: Attempted): void {
-    this.#underWay -= 1;
+  #onAttemptFinished(attempt: number, result: AttemptResult): void {
+    this.#inFlight -= 1;
     if (this.#finish === undefined) return;
-    let goesOn = true;
-    if (attempted === "lost") this.#mayBeTaken = true;
-    else if (attempted !== "not_taken") {
-      if (attempted.kind !== "failed" || attempted === noRoom) return this.#finish(attempted);
-      if (DECISIVE.includes(attempted.code)) return this.#finish(this.#inDoubt(attempted));
-      if (attempted.maybeApplied || this.#failure?.maybeApplied !== true) this.#failure = attempted;
+    let shouldFailOver = true;
+    if (result === "lost") this.#mayBeApplied = true;
+    else if (result !== "not_started") {
+      if (result.kind !== "failed" || result === memoryBudgetExceeded) return this.#finish(result);
+      if (NON_RETRYABLE_ERRORS.includes(result.code)) return this.#finish(this.#markIfMaybeApplied(result));
+      if (result.maybeApplied || this.#error?.maybeApplied !== true) this.#error = result;
       // Failing over is safe even if the write may have been applied, because the next node uses the same
       // dot.
-      goesOn = OWN_TROUBLE.includes(attempted.code);
-      if (goesOn && attempted.code !== "overloaded") this.#addFallback();
+      shouldFailOver = NODE_LOCAL_ERRORS.includes(result.code);
+      if (shouldFailOver && result.code !== "overloaded") this.#addFallback();
     }
-    if (goesOn && attempt === this.#latest) this.#next();
-    else if (this.#underWay === 0) this.#finish(this.#failed());
+    if (shouldFailOver && attempt === this.#latestAttempt) this.#tryNext();
+    else if (this.#inFlight === 0) this.#finish(this.#finalError());
   }
 
-  async #forward(node: NodeId, attempt: number): Promise<Attempted> {
-    const { rpc, clock, observer } = this.#parts;
-    const timeoutMs = Math.floor(remainingMs(this.#plan, this.#parts));
-    if (timeoutMs <= 0) return "not_taken";
+  async #forward(node: NodeId, attempt: number): Promise<AttemptResult> {
+    const { rpc, clock, observer } = this.#deps;
+    const timeoutMs = Math.floor(remainingMs(this.#plan, this.#deps));
+    if (timeoutMs <= 0) return "not_started";
     // Give the coordinator a shorter timeout, so that even a last-moment response arrives here in time.
     const returnMs = Math.min(MAX_RETURN_MS, Math.ceil(timeoutMs / 10));
-    const { operation, request } = this.#asked;
+    const { operation, request } = this.#forwarded;
     const options = { ...request.options, timeoutMs: timeoutMs - returnMs };
-    const delayMs = handOnDelayMs(this.#parts);
+    const delayMs = failoverDelayMs(this.#deps);
     const sentAtMs = clock.monotonicMs();
     const timing = { sentAtMs: Math.floor(sentAtMs), beginWithinMs: Math.ceil(delayMs) };
     const body = { operation, request: { ...request, options }, timing } as ForwardedMessage;
     observer.event({ kind: "request_forwarded", peerId: node });
-    const call = rpc.call(node, FORWARD, { planned: this.#plan.ring, body }, { timeoutMs });
-    this.#handOnLater(node, attempt, { delayMs, sentAtMs });
+    const call = rpc.call(node, FORWARD, { ringVersion: this.#plan.ring, body }, { timeoutMs });
+    this.#scheduleFailover(node, attempt, { delayMs, sentAtMs });
     const result = await call;
     if (result.status !== "ok")
-      return result.status !== "not_sent" && operation === "write" ? "lost" : "not_taken";
+      return result.status !== "not_sent" && operation === "write" ? "lost" : "not_started";
     const { reservation } = this.#plan;
     reservation?.grow(result.responseBytes);
-    return reservation?.isOver === true && operation !== "write" ? noRoom : result.response;
+    return reservation?.isExceeded === true && operation !== "write" ? memoryBudgetExceeded : result.response;
   }
 
   /**
@@ -289,32 +306,34 @@ class RequestRoute {
    * is busy rather than down, and failing over would only add load, on three nodes in the case of a write.
    * For that reason a write also probes a quiet node before giving up on it.
    */
-  #handOnLater(node: NodeId, attempt: number, waited: { delayMs: number; sentAtMs: number }): void {
-    const { timers, clock, rpc } = this.#parts;
-    const isOver = (): boolean => this.#finish === undefined || attempt !== this.#latest;
-    const lookedMs = clock.monotonicMs();
-    const look = (): void => {
-      if (isOver()) return;
-      const isBusy = rpc.hasAnsweredSince(node, lookedMs);
-      if (isBusy && clock.monotonicMs() - waited.sentAtMs < MAX_BUSY_MS)
-        return this.#handOnLater(node, attempt, waited);
-      this.#silent.add(node);
+  #scheduleFailover(node: NodeId, attempt: number, timing: { delayMs: number; sentAtMs: number }): void {
+    const { timers, clock, rpc } = this.#deps;
+    const isObsolete = (): boolean => this.#finish === undefined || attempt !== this.#latestAttempt;
+    const checkedAtMs = clock.monotonicMs();
+    const check = (): void => {
+      if (isObsolete()) return;
+      const isBusy = rpc.hasRespondedSince(node, checkedAtMs);
+      if (isBusy && clock.monotonicMs() - timing.sentAtMs < MAX_BUSY_MS)
+        return this.#scheduleFailover(node, attempt, timing);
+      this.#unresponsive.add(node);
       if (this.#candidates.length === 0) return;
-      this.#parts.observer.event({ kind: "request_failed_over", peerId: node });
-      this.#next();
+      this.#deps.observer.event({ kind: "request_failed_over", peerId: node });
+      this.#tryNext();
     };
-    const quietMs = waited.delayMs * PROBE_AFTER;
+    const quietMs = timing.delayMs * PROBE_AFTER;
     this.#timer = timers.after(quietMs, () => {
-      if (isOver()) return;
-      if (this.#asked.operation === "write" && !rpc.hasAnsweredSince(node, lookedMs)) this.#parts.probe(node);
-      this.#timer = timers.after(waited.delayMs - quietMs, look);
+      if (isObsolete()) return;
+      if (this.#forwarded.operation === "write" && !rpc.hasRespondedSince(node, checkedAtMs))
+        this.#deps.probe(node);
+      this.#timer = timers.after(timing.delayMs - quietMs, check);
     });
   }
 
-  #failed(): Failure {
-    const known = this.#failure;
-    if (known !== undefined && (known.maybeApplied || !this.#mayBeTaken)) return this.#inDoubt(known);
-    return this.#inDoubt(this.#mayBeTaken ? coordinatorLost : nobodyCoordinates);
+  #finalError(): RequestError {
+    const error = this.#error;
+    if (error !== undefined && (error.maybeApplied || !this.#mayBeApplied))
+      return this.#markIfMaybeApplied(error);
+    return this.#markIfMaybeApplied(this.#mayBeApplied ? coordinatorLost : noCoordinator);
   }
 
   /**
@@ -322,19 +341,19 @@ class RequestRoute {
    * context with the write's dot. A later write with that context supersedes this one, wherever it was
    * stored.
    */
-  #inDoubt(known: Failure): Failure {
-    if (this.#asked.operation !== "write") return known;
-    const isElsewhere = this.#mayBeTaken || this.#underWay > 0 || this.#failure?.maybeApplied === true;
-    if (!known.maybeApplied && !isElsewhere) return known;
-    const { request } = this.#asked;
+  #markIfMaybeApplied(error: RequestError): RequestError {
+    if (this.#forwarded.operation !== "write") return error;
+    const mayBeOnOtherNode = this.#mayBeApplied || this.#inFlight > 0 || this.#error?.maybeApplied === true;
+    if (!error.maybeApplied && !mayBeOnOtherNode) return error;
+    const { request } = this.#forwarded;
     // No node has reported what the write superseded, so there is no time limit.
-    const shown = {
-      coverage: withDot(request.seen, request.handed.dot),
+    const writeContext = {
+      vectorClock: withDot(request.seen, request.assigned.dot),
       untilMs: Infinity,
-      ...timestampsOf(request),
+      ...contextTimestamps(request),
     };
-    const context = signContext(shown, this.#plan, this.#parts.hash, request);
-    return { ...known, maybeApplied: true, context };
+    const context = signContext(writeContext, this.#plan, this.#deps.hash, request);
+    return { ...error, maybeApplied: true, context };
   }
 }
 
@@ -342,18 +361,23 @@ class RequestRoute {
  * The nodes that can coordinate, best first: the healthy owners, this node (unless it has already failed),
  * and the first other healthy fallback node.
  */
-function candidates(plan: RequestPlan, parts: CoordinatorDeps, own: OwnAttempt): NodeId[] {
+function listCandidates(plan: RequestPlan, deps: CoordinatorDeps, local: LocalAttempt): NodeId[] {
   const { owners, fallbacks } = plan.routes.read;
-  const others = bestFirst(owners, plan, parts).filter((node) => node !== parts.self);
-  if (own.failed === undefined) others.push(parts.self);
-  const standIn = fallbacks.find((node) => node !== parts.self && parts.isHealthy(node));
-  return standIn === undefined ? others : [...others, standIn];
+  const others = rankNodes(owners, plan, deps).filter((node) => node !== deps.self);
+  if (local.error === undefined) others.push(deps.self);
+  const fallback = fallbacks.find((node) => node !== deps.self && deps.isHealthy(node));
+  return fallback === undefined ? others : [...others, fallback];
 }
 
-const OWN_TROUBLE: readonly FailureCode[] = ["read_only", "storage_failed", "overloaded", "no_ring"];
+const NODE_LOCAL_ERRORS: readonly RequestErrorCode[] = [
+  "read_only",
+  "storage_failed",
+  "overloaded",
+  "no_ring",
+];
 
 /** Errors caused by the request itself, which every other node would return too. */
-const DECISIVE: readonly FailureCode[] = [
+const NON_RETRYABLE_ERRORS: readonly RequestErrorCode[] = [
   "invalid_context",
   "context_mismatch",
   "invalid_quorum",
@@ -363,35 +387,36 @@ const DECISIVE: readonly FailureCode[] = [
   "key_not_found",
 ];
 
-const MAX_SILENCES = 2;
+const MAX_UNRESPONSIVE = 2;
 /** The share of the failover delay after which a quiet node is probed. The remainder is for its response. */
 const PROBE_AFTER = 0.6;
 /**
  * A forwarded write must start within this time after it was sent. It allows for the queue of a slow disk.
  */
-export const MINT_WITHIN_MS = 600;
+export const START_WITHIN_MS = 600;
 /**
  * How long a busy node, one that responds to other calls, gets before the request fails over. By then it has
  * either missed the start deadline, or has had time for a hedge delay and a commit on a slow disk.
  */
-const MAX_BUSY_MS = MINT_WITHIN_MS + 300;
+const MAX_BUSY_MS = START_WITHIN_MS + 300;
 /** The time reserved for the response to a forwarded request to travel back. */
 const MAX_RETURN_MS = 50;
 
-const nothing = new Uint8Array(0);
+const EMPTY = new Uint8Array(0);
 
-const nobodyCoordinates = failure(
+const noCoordinator = requestError(
   "quorum_unreachable",
-  "no owner of this key and no stand-in answered in time: retry",
+  "no coordinator available: no owner or fallback node for this key responded in time; retry",
 );
 
-const coordinatorLost: Failure = {
+const coordinatorLost: RequestError = {
   kind: "failed",
   code: "coordinator_lost",
   message:
-    "the node that got this write went away or is silent. The write may be applied: retry with the same request id.",
+    "the node coordinating this write disconnected or did not respond. The write may have been " +
+    "applied; retry with the same request ID.",
   maybeApplied: true,
-  context: nothing,
+  context: EMPTY,
 };
 
 /**
@@ -401,7 +426,7 @@ const coordinatorLost: Failure = {
 export type ForwardedRequest =
   | { readonly operation: "get"; readonly request: GetRequest }
   | { readonly operation: "renew"; readonly request: Renewal }
-  | { readonly operation: "write"; readonly request: HandedWrite };
+  | { readonly operation: "write"; readonly request: AssignedWrite };
 
 /** Tells the receiver by when it must start, because the sender fails over after that. */
 export interface ForwardTiming {
@@ -416,7 +441,7 @@ export type ForwardedMessage = ForwardedRequest & { readonly timing: ForwardTimi
 const MAX_NAME_BYTES = 64 * 1024;
 const payload = byteString(256 * 1024 * 1024);
 const optionalNumber = optional(varint);
-const timingShape = struct({ sentAtMs: varint, beginWithinMs: varint });
+const timingCodec = struct({ sentAtMs: varint, beginWithinMs: varint });
 
 const requestFields = {
   bucket: byteString(MAX_NAME_BYTES),
@@ -431,62 +456,62 @@ const requestFields = {
   }),
 };
 
-const writeShape = struct({
+const writeCodec = struct({
   ...requestFields,
   tombstone: bool,
-  stampMs: optionalNumber,
+  timestampMs: optionalNumber,
   originMs: optionalNumber,
-  handed: struct({ dot: dotShape, modifiedMs: varint }),
+  assigned: struct({ dot: dotCodec, modifiedMs: varint }),
   timeToLive: optional(struct({ ttlMs: varint, maxAgeMs: varint })),
-  seen: coverageShape,
-  seenUntilMs: timeShape,
+  seen: vectorClockCodec,
+  seenUntilMs: timeCodec,
   contentType: text(MAX_NAME_BYTES),
   value: payload,
 });
 
-const messageShape = oneOf(
+const messageCodec = oneOf(
   {
     get: struct({
       operation: literal("get"),
-      timing: timingShape,
+      timing: timingCodec,
       request: struct({ ...requestFields, isLww: bool }),
     }),
     renew: struct({
       operation: literal("renew"),
-      timing: timingShape,
+      timing: timingCodec,
       request: struct({ ...requestFields, isLww: bool, ttlMs: varint }),
     }),
-    write: struct({ operation: literal("write"), timing: timingShape, request: writeShape }),
+    write: struct({ operation: literal("write"), timing: timingCodec, request: writeCodec }),
   },
   ({ operation }) => operation,
 );
 
-const siblingShape = struct({
-  dot: dotShape,
+const siblingCodec = struct({
+  dot: dotCodec,
   contentType: text(MAX_NAME_BYTES),
   modifiedMs: varint,
   value: payload,
-  lifetime: struct({ expiresAtMs: timeShape }),
+  lifetime: struct({ expiresAtMs: timeCodec }),
 });
 
-const outcomeShape = oneOf(
+const resultCodec = oneOf(
   {
     failed: struct({
       kind: literal("failed"),
-      code: text<FailureCode>(MAX_NAME_BYTES),
+      code: text<RequestErrorCode>(MAX_NAME_BYTES),
       message: text(MAX_NAME_BYTES),
       maybeApplied: bool,
       context: payload,
     }),
-    written: struct({ kind: literal("written"), context: payload, expiresAtMs: optional(timeShape) }),
+    written: struct({ kind: literal("written"), context: payload, expiresAtMs: optional(timeCodec) }),
     read: struct({
       kind: literal("read"),
       context: payload,
-      ownersAnswered: varint,
+      ownersResponded: varint,
       ownersTotal: varint,
-      siblings: list(siblingShape, Infinity),
+      siblings: list(siblingCodec, Infinity),
     }),
-    renewed: struct({ kind: literal("renewed"), expiresAtMs: optional(timeShape) }),
+    renewed: struct({ kind: literal("renewed"), expiresAtMs: optional(timeCodec) }),
   },
   ({ kind }) => kind,
 );
@@ -494,8 +519,8 @@ const outcomeShape = oneOf(
 // The casts allow optional fields to be absent: they are written as undefined or false.
 export const FORWARD = endpoint(
   "forward",
-  withRing(messageShape satisfies Pick<Shape<ForwardedMessage>, "read"> as Shape<ForwardedMessage>),
-  outcomeShape satisfies Pick<Shape<Outcome>, "read"> as Shape<Outcome>,
+  withRing(messageCodec satisfies Pick<Codec<ForwardedMessage>, "read"> as Codec<ForwardedMessage>),
+  resultCodec satisfies Pick<Codec<OperationResult>, "read"> as Codec<OperationResult>,
   "foreground",
 );
 
@@ -518,20 +543,20 @@ export class MessageAges {
    */
   observe(from: NodeId, sentAtMs: number, nowMs: number): number {
     const offsetMs = nowMs - sentAtMs;
-    const known = this.#peers.get(from);
-    if (known === undefined) {
-      this.#peers.set(from, { sinceMs: nowMs, leastMs: offsetMs, earlierMs: offsetMs });
+    const offsets = this.#peers.get(from);
+    if (offsets === undefined) {
+      this.#peers.set(from, { windowStartMs: nowMs, minMs: offsetMs, previousMinMs: offsetMs });
       return 0;
     }
-    const quickestMs = Math.min(known.leastMs, known.earlierMs);
-    if (nowMs - known.sinceMs > WINDOW_MS) {
-      this.#peers.set(from, { sinceMs: nowMs, leastMs: offsetMs, earlierMs: known.leastMs });
-    } else if (offsetMs < known.leastMs) known.leastMs = offsetMs;
-    return Math.max(0, offsetMs - quickestMs);
+    const fastestMs = Math.min(offsets.minMs, offsets.previousMinMs);
+    if (nowMs - offsets.windowStartMs > WINDOW_MS) {
+      this.#peers.set(from, { windowStartMs: nowMs, minMs: offsetMs, previousMinMs: offsets.minMs });
+    } else if (offsetMs < offsets.minMs) offsets.minMs = offsetMs;
+    return Math.max(0, offsetMs - fastestMs);
   }
 
   /** Call this when the peer disconnects, because it may return as a new process with a new clock. */
-  forget(peer: NodeId): void {
+  reset(peer: NodeId): void {
     this.#peers.delete(peer);
   }
 }
@@ -540,7 +565,7 @@ const WINDOW_MS = 5_000;
 
 /** The minimum offset, local arrival time minus remote send time, in the current and the previous window. */
 interface Offsets {
-  readonly sinceMs: number;
-  leastMs: number;
-  readonly earlierMs: number;
+  readonly windowStartMs: number;
+  minMs: number;
+  readonly previousMinMs: number;
 }

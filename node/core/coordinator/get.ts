@@ -1,11 +1,17 @@
 import type { NodeId } from "../node-id.ts";
-import { contextOfMiss, type KnownRecord, nothingSeen, signContext } from "../version/context.ts";
+import { contextForMiss, type EncodedRecord, emptyContext, signContext } from "../version/context.ts";
 import { compareBytes } from "../version/record.ts";
-import { type CoordinatorDeps, failure, noRoom, ownersOf, type RequestPlan } from "./plan.ts";
+import {
+  type CoordinatorDeps,
+  requestError,
+  memoryBudgetExceeded,
+  formatOwnerCount,
+  type RequestPlan,
+} from "./plan.ts";
 import { readReplicas, type ReadRoundResult } from "./quorum-read.ts";
 import { WriteQuorumTracker } from "./quorum.ts";
 import type { ReadRepair } from "./read-repair.ts";
-import type { Failure, GetRequest, KeyOfBucket, ReadResult } from "./types.ts";
+import type { RequestError, GetRequest, BucketKey, ReadResult } from "./types.ts";
 
 export type ReadDeps = CoordinatorDeps & { readonly readRepair: ReadRepair };
 
@@ -18,21 +24,21 @@ export type ReadDeps = CoordinatorDeps & { readonly readRepair: ReadRepair };
 export async function coordinateGet(
   request: GetRequest,
   plan: RequestPlan,
-  parts: ReadDeps,
+  deps: ReadDeps,
 ): Promise<ReadResult> {
-  const read = await readMerged(request, plan, parts);
+  const read = await readMerged(request, plan, deps);
   if (read.kind === "failed") return read;
   const { isLww = false } = request;
-  const nowMs = parts.clusterTimeMs();
-  const shown = read.found?.show(plan, parts.hash, nowMs, isLww);
+  const nowMs = deps.clusterTimeMs();
+  const view = read.found?.view(plan, deps.hash, nowMs, isLww);
   // This context keeps a cache from refilling a key that was deleted after the read.
-  const ofNothing = (): Uint8Array =>
-    isLww ? signContext(contextOfMiss(nothingSeen, nowMs), plan, parts.hash) : new Uint8Array(0);
+  const missContext = (): Uint8Array =>
+    isLww ? signContext(contextForMiss(emptyContext, nowMs), plan, deps.hash) : new Uint8Array(0);
   return {
     kind: "read",
-    siblings: shown?.siblings ?? [],
-    context: shown?.context ?? ofNothing(),
-    ownersAnswered: read.ownersAnswered,
+    siblings: view?.siblings ?? [],
+    context: view?.context ?? missContext(),
+    ownersResponded: read.ownersResponded,
     ownersTotal: read.plan.routes.read.owners.length,
   };
 }
@@ -47,57 +53,63 @@ export type MergedRead =
   | {
       readonly kind: "merged";
       /** Undefined if none of the replicas that were counted has the key. */
-      readonly found: KnownRecord | undefined;
+      readonly found: EncodedRecord | undefined;
       /** The nodes that returned exactly this record. The others lack part of it. */
       readonly holders: readonly Holder[];
-      readonly ownersAnswered: number;
+      readonly ownersResponded: number;
       /**
        * The plan of the final round, which differs from the initial plan if the ring changed during the read.
        */
       readonly plan: RequestPlan;
     }
-  | Failure;
+  | RequestError;
 
 /** Performs a quorum read with read repair. Used by gets, renewals and writes that must read first. */
 export async function readMerged(
-  request: KeyOfBucket,
-  first: RequestPlan,
-  parts: ReadDeps,
+  request: BucketKey,
+  initialPlan: RequestPlan,
+  deps: ReadDeps,
 ): Promise<MergedRead> {
-  let plan = first;
-  let round = await readReplicas(request, plan, parts);
+  let plan = initialPlan;
+  let round = await readReplicas(request, plan, deps);
   while (round.replanned !== undefined) {
     plan = round.replanned;
-    round = await readReplicas(request, plan, parts);
+    round = await readReplicas(request, plan, deps);
   }
-  if (round.isTooMuch) return noRoom;
+  if (round.isOverBudget) return memoryBudgetExceeded;
   if (!round.reached) {
     const { r, pr } = plan.quorum;
-    return failure(
+    return requestError(
       "quorum_unreachable",
-      `only ${round.answered} of r=${r} nodes${ownersOf("pr", round.ownersAnswered, pr)} answered in time: retry, or read with a smaller r and perhaps get an older value`,
+      `read quorum not reached: ${round.responded} of r=${r} ` +
+        `replicas${formatOwnerCount("pr", round.ownersResponded, pr)} responded before the timeout; retry, or use ` +
+        "a smaller r and accept a possibly stale value",
     );
   }
-  parts.readRepair.repairStale(round, plan);
-  const { merged, ownersAnswered } = round;
-  return { kind: "merged", found: merged?.known, holders: holdersOf(round), ownersAnswered, plan };
+  deps.readRepair.repairStale(round, plan);
+  const { merged, ownersResponded } = round;
+  return { kind: "merged", found: merged?.record, holders: findHolders(round), ownersResponded, plan };
 }
 
 /**
  * Whether W owners hold exactly the record that was read. Hints do not count, because their owner may have
  * received a newer value since.
  */
-export function isKept(holders: readonly Holder[], { quorum, routes }: RequestPlan): boolean {
-  const tally = new WriteQuorumTracker(quorum, routes.writeSets);
-  for (const { node, hintFor } of holders) if (hintFor.length === 0) tally.acked(node);
-  return tally.reached;
+export function isOnWriteQuorum(holders: readonly Holder[], { quorum, routes }: RequestPlan): boolean {
+  const tracker = new WriteQuorumTracker(quorum, routes.writeSets);
+  for (const { node, hintFor } of holders) if (hintFor.length === 0) tracker.recordAck(node);
+  return tracker.reached;
 }
 
-function holdersOf({ votes, merged }: ReadRoundResult): Holder[] {
+function findHolders({ responses, merged }: ReadRoundResult): Holder[] {
   const holders: Holder[] = [];
-  for (const [node, vote] of votes) {
-    if (vote.kind === "found" && merged !== undefined && compareBytes(vote.digest, merged.digest) === 0)
-      holders.push({ node, hintFor: vote.hintFor });
+  for (const [node, response] of responses) {
+    if (
+      response.kind === "found" &&
+      merged !== undefined &&
+      compareBytes(response.digest, merged.digest) === 0
+    )
+      holders.push({ node, hintFor: response.hintFor });
   }
   return holders;
 }

@@ -7,21 +7,21 @@ import {
   type BucketSettings,
   compareRings,
   fence,
-  isGivenUp,
+  isEvicted,
   partitionOf,
   positionOf,
   type Ring,
-  type RingNumber,
+  type RingVersion,
 } from "../ring/ring.ts";
 import type { Rpc } from "../rpc/rpc.ts";
 import { withTimeout } from "../scheduling.ts";
 import type { NodeSettings } from "../settings.ts";
 import { type Quorum, resolveQuorumFor } from "./quorum.ts";
 import type {
-  AskedTimeToLive,
-  Failure,
-  FailureCode,
-  KeyOfBucket,
+  RequestedTimeToLive,
+  RequestError,
+  RequestErrorCode,
+  BucketKey,
   RequestOptions,
   TimeToLive,
 } from "./types.ts";
@@ -30,7 +30,6 @@ import type {
  * Request planning: resolves a request's replicas, quorum, deadline and TTL from the ring and the settings.
  * Also has the dependencies and helpers that all coordinator modules share.
  */
-
 
 export interface CoordinatorDeps extends Runtime {
   readonly settings: NodeSettings;
@@ -54,11 +53,11 @@ export interface CoordinatorDeps extends Runtime {
    * False while the node may have lost data (repair/recovery/), in which case its reads do not count toward
    * R.
    */
-  readonly isVoter: (node: NodeId) => boolean;
+  readonly countsForQuorum: (node: NodeId) => boolean;
 }
 
 /** The replicas, quorum and deadline of one request. */
-export interface RequestPlan extends RingPart {
+export interface RequestPlan extends RingPlan {
   readonly clusterId: string;
   readonly position: Uint8Array;
   readonly options: RequestOptions;
@@ -67,47 +66,47 @@ export interface RequestPlan extends RingPart {
   /** On the coordinator's monotonic clock. */
   readonly deadlineMs: number;
   /** Nodes that did not respond to this request. They still appear connected, but may be down. */
-  readonly silent: ReadonlySet<NodeId>;
+  readonly unresponsive: ReadonlySet<NodeId>;
   /** Set if the sender may fail over to another node. This node must start the write before this time. */
-  readonly mintBeforeMs?: number;
+  readonly startDeadlineMs?: number;
   /** How many times the request has been replanned. */
   readonly replans: number;
 }
 
 /** The part of a plan that depends on the ring. */
-interface RingPart {
+interface RingPlan {
   readonly ring: Ring;
   readonly routes: PartitionRoutes;
   readonly zoneOf: (node: NodeId) => string;
   readonly quorum: Quorum;
 }
 
-const nobody: ReadonlySet<NodeId> = new Set();
+const noNodes: ReadonlySet<NodeId> = new Set();
 
 export function planRequest(
-  request: KeyOfBucket & { options: RequestOptions; reservation?: Reservation | undefined },
-  parts: CoordinatorDeps,
-): RequestPlan | Failure {
-  const ring = parts.ring.current();
+  request: BucketKey & { options: RequestOptions; reservation?: Reservation | undefined },
+  deps: CoordinatorDeps,
+): RequestPlan | RequestError {
+  const ring = deps.ring.current();
   if (ring === undefined) {
     const message =
-      "this node is not in a ring yet: form one with `dynamokv ring bootstrap`, or wait for the operator";
-    return failure("no_ring", message);
+      "this node is not in a ring yet: run `dynamokv ring bootstrap`, or wait for the operator to do so";
+    return requestError("no_ring", message);
   }
-  if (!parts.ring.isMember()) {
+  if (!deps.ring.isMember()) {
     const message =
-      `this node is not a member of the ring, as of its epoch ${ring.epoch}: send requests to a member ` +
-      "(`dynamokv members` names them)";
-    return failure("no_ring", message);
+      `this node is not a member of the ring as of epoch ${ring.epoch}: send requests to a member (see ` +
+      "`dynamokv members`)";
+    return requestError("no_ring", message);
   }
   const { options, reservation } = request;
-  const position = positionOf(request, parts.hash);
-  const routes = parts.ring.routes(partitionOf(position, ring.parameters.partitions));
-  const resolved = resolveQuorumFor(routes, options, parts.settings);
-  if (!resolved.ok) return failure("invalid_quorum", resolved.message);
+  const position = positionOf(request, deps.hash);
+  const routes = deps.ring.routes(partitionOf(position, ring.parameters.partitions));
+  const resolved = resolveQuorumFor(routes, options, deps.settings);
+  if (!resolved.ok) return requestError("invalid_quorum", resolved.message);
   const timeoutMs = Math.min(
-    options.timeoutMs ?? parts.settings.requestTimeoutMs,
-    parts.settings.maxRequestTimeoutMs,
+    options.timeoutMs ?? deps.settings.requestTimeoutMs,
+    deps.settings.maxRequestTimeoutMs,
   );
   return {
     clusterId: ring.clusterId,
@@ -116,10 +115,10 @@ export function planRequest(
     reservation,
     ring,
     routes,
-    zoneOf: zonesOf(ring),
+    zoneOf: createZoneLookup(ring),
     quorum: resolved.quorum,
-    deadlineMs: parts.clock.monotonicMs() + timeoutMs,
-    silent: nobody,
+    deadlineMs: deps.clock.monotonicMs() + timeoutMs,
+    unresponsive: noNodes,
     replans: 0,
   };
 }
@@ -133,21 +132,21 @@ export function planRequest(
  * - the newer ring has evicted this node; or
  * - the request has already been replanned `MAX_REPLANS` times.
  */
-export function replan(plan: RequestPlan, parts: CoordinatorDeps): RequestPlan | undefined {
-  const ring = parts.ring.current();
+export function replan(plan: RequestPlan, deps: CoordinatorDeps): RequestPlan | undefined {
+  const ring = deps.ring.current();
   if (ring === undefined || ring === plan.ring || plan.replans >= MAX_REPLANS) return undefined;
   // An evicted node's record may contain values whose tombstones have since been purged.
-  if (isGivenUp(ring, parts.self)) return undefined;
+  if (isEvicted(ring, deps.self)) return undefined;
   const { position, options, replans } = plan;
-  const routes = parts.ring.routes(partitionOf(position, ring.parameters.partitions));
-  const resolved = resolveQuorumFor(routes, options, parts.settings);
+  const routes = deps.ring.routes(partitionOf(position, ring.parameters.partitions));
+  const resolved = resolveQuorumFor(routes, options, deps.settings);
   if (!resolved.ok) return undefined;
-  parts.observer.event({ kind: "stale_ring_retried" });
+  deps.observer.event({ kind: "stale_ring_retried" });
   return {
     ...plan,
     ring,
     routes,
-    zoneOf: zonesOf(ring),
+    zoneOf: createZoneLookup(ring),
     quorum: resolved.quorum,
     replans: replans + 1,
   };
@@ -161,10 +160,10 @@ const MAX_REPLANS = 2;
  * node that has left the ring, because it may already have reported that it holds no data, or have been
  * evicted.
  */
-export function isFencedHere({ ring }: Pick<RequestPlan, "ring">, parts: CoordinatorDeps): boolean {
-  const current = parts.ring.current();
+export function isFencedLocally({ ring }: Pick<RequestPlan, "ring">, deps: CoordinatorDeps): boolean {
+  const current = deps.ring.current();
   if (current === undefined) return false;
-  return !parts.ring.isMember() || (current !== ring && fence(current, ring) === "stale");
+  return !deps.ring.isMember() || (current !== ring && fence(current, ring) === "stale");
 }
 
 /**
@@ -173,52 +172,52 @@ export function isFencedHere({ ring }: Pick<RequestPlan, "ring">, parts: Coordin
  */
 export async function catchUpWithSender(
   sender: NodeId,
-  planned: RingNumber,
+  senderRing: RingVersion,
   { ring, clock }: CoordinatorDeps,
 ): Promise<number> {
   const current = ring.current();
-  if (current !== undefined && compareRings(planned, current) <= 0) return 0;
+  if (current !== undefined && compareRings(senderRing, current) <= 0) return 0;
   const startedMs = clock.monotonicMs();
-  await ring.catchUp(sender, planned);
+  await ring.catchUp(sender, senderRing);
   return clock.monotonicMs() - startedMs;
 }
 
 /** The map is built lazily, because zones are not needed while all owners are healthy. */
-function zonesOf({ members }: Ring): (node: NodeId) => string {
+function createZoneLookup({ members }: Ring): (node: NodeId) => string {
   let zones: Map<NodeId, string> | undefined;
   return (node) => (zones ??= new Map(members.map(({ id, zone }) => [id, zone]))).get(node) ?? "";
 }
 
-export function remainingMs(plan: Pick<RequestPlan, "deadlineMs">, parts: CoordinatorDeps): number {
-  return plan.deadlineMs - parts.clock.monotonicMs();
+export function remainingMs(plan: Pick<RequestPlan, "deadlineMs">, deps: CoordinatorDeps): number {
+  return plan.deadlineMs - deps.clock.monotonicMs();
 }
 
 /** Resolves to the promise's value, or to undefined if the request's deadline passes first. */
 export function beforeDeadline<T>(
   promise: Promise<T>,
   plan: Pick<RequestPlan, "deadlineMs">,
-  parts: CoordinatorDeps,
+  deps: CoordinatorDeps,
 ): Promise<T | undefined> {
-  return withTimeout(promise, remainingMs(plan, parts), parts.timers, undefined);
+  return withTimeout(promise, remainingMs(plan, deps), deps.timers, undefined);
 }
 
 /**
  * Returns the healthy nodes in order of preference: this node first, because it needs no message, then the
  * others in their given order, then slow nodes, and finally those that did not respond to this request.
  */
-export function bestFirst(
+export function rankNodes(
   nodes: readonly NodeId[],
-  { silent }: Pick<RequestPlan, "silent">,
-  parts: Pick<CoordinatorDeps, "self" | "isHealthy" | "isSlow">,
+  { unresponsive }: Pick<RequestPlan, "unresponsive">,
+  deps: Pick<CoordinatorDeps, "self" | "isHealthy" | "isSlow">,
 ): NodeId[] {
   const best: NodeId[] = [];
   let slow: NodeId[] | undefined;
   let last: NodeId[] | undefined;
   for (const node of nodes) {
-    if (!parts.isHealthy(node)) continue;
-    if (node === parts.self) best.unshift(node);
-    else if (silent.has(node)) (last ??= []).push(node);
-    else if (parts.isSlow(node)) (slow ??= []).push(node);
+    if (!deps.isHealthy(node)) continue;
+    if (node === deps.self) best.unshift(node);
+    else if (unresponsive.has(node)) (last ??= []).push(node);
+    else if (deps.isSlow(node)) (slow ??= []).push(node);
     else best.push(node);
   }
   // This runs for every request and almost always all nodes are fast, so avoid the extra allocation.
@@ -226,9 +225,9 @@ export function bestFirst(
 }
 
 /** How long to wait for a replica before also sending to another one: a recent latency quantile, clamped. */
-export function hedgeDelayMs(kind: "replicate" | "read", parts: CoordinatorDeps): number {
-  const recent = parts.rpc.latencyMs(kind, kind === "replicate" ? 0.99 : 0.95) ?? 0;
-  return Math.min(parts.settings.maxHedgeDelayMs, Math.max(parts.settings.minHedgeDelayMs, recent));
+export function hedgeDelayMs(kind: "replicate" | "read", deps: CoordinatorDeps): number {
+  const recent = deps.rpc.latencyMs(kind, kind === "replicate" ? 0.99 : 0.95) ?? 0;
+  return Math.min(deps.settings.maxHedgeDelayMs, Math.max(deps.settings.minHedgeDelayMs, recent));
 }
 
 /**
@@ -236,32 +235,32 @@ export function hedgeDelayMs(kind: "replicate" | "read", parts: CoordinatorDeps)
  * node's hedge delay, or the node would be given up on while it is itself waiting for an unresponsive
  * replica.
  */
-export function handOnDelayMs(parts: CoordinatorDeps): number {
-  const { minHedgeDelayMs, maxHandOnDelayMs } = parts.settings;
+export function failoverDelayMs(deps: CoordinatorDeps): number {
+  const { minHedgeDelayMs, maxFailoverDelayMs } = deps.settings;
   // Without latency samples, use the maximum, because the first request on a cold path is slow.
-  const recentMs = parts.rpc.latencyMs("forward", 0.99) ?? maxHandOnDelayMs;
-  const hedgedMs = hedgeDelayMs("replicate", parts) + minHedgeDelayMs;
-  return Math.min(maxHandOnDelayMs, Math.max(hedgedMs, recentMs));
+  const recentMs = deps.rpc.latencyMs("forward", 0.99) ?? maxFailoverDelayMs;
+  const hedgedMs = hedgeDelayMs("replicate", deps) + minHedgeDelayMs;
+  return Math.min(maxFailoverDelayMs, Math.max(hedgedMs, recentMs));
 }
 
 /**
  * The record exceeds this node's memory budget. Failing over would not help, since the response would too.
  */
-export const noRoom: Failure = {
+export const memoryBudgetExceeded: RequestError = {
   kind: "failed",
   code: "overloaded",
-  message: "this node holds as many bytes for clients as it may: retry, or ask another node",
+  message: "node overloaded: in-flight request memory limit reached; retry with backoff or use another node",
   maybeApplied: false,
   context: new Uint8Array(0),
 };
 
 /** Formats the owner count for a quorum error. Empty if the request did not require any owners. */
-export function ownersOf(name: "pr" | "pw", answered: number, wanted: number): string {
-  return wanted === 0 ? "" : ` (owners: ${answered} of ${name}=${wanted})`;
+export function formatOwnerCount(name: "pr" | "pw", actual: number, required: number): string {
+  return required === 0 ? "" : ` (owners: ${actual} of ${name}=${required})`;
 }
 
 /** Creates an error for a request that was definitely not applied on any node. */
-export function failure(code: FailureCode, message: string): Failure {
+export function requestError(code: RequestErrorCode, message: string): RequestError {
   return { kind: "failed", code, message, maybeApplied: false, context: new Uint8Array(0) };
 }
 
@@ -269,29 +268,29 @@ export function failure(code: FailureCode, message: string): Failure {
  * Resolves the TTL of a put, where undefined means no expiry. The bucket's defaults fill in what the request
  * omits, and are adjusted so that they never contradict it. For `marginMs`, see `ClusterClock.ttlMarginMs`.
  */
-export function timeToLiveOf(
-  asked: AskedTimeToLive | undefined,
+export function resolveTimeToLive(
+  requested: RequestedTimeToLive | undefined,
   settings: BucketSettings | undefined,
   marginMs = 0,
-): TimeToLive | undefined | Failure {
+): TimeToLive | undefined | RequestError {
   const defaultMs = 1_000 * (settings?.ttlSeconds ?? 0);
-  const ttlMs = asked?.ttlMs ?? Math.min(defaultMs, asked?.maxAgeMs ?? Infinity);
-  if (asked?.maxAgeMs !== undefined && (ttlMs === 0 || asked.maxAgeMs < ttlMs)) return invalid;
+  const ttlMs = requested?.ttlMs ?? Math.min(defaultMs, requested?.maxAgeMs ?? Infinity);
+  if (requested?.maxAgeMs !== undefined && (ttlMs === 0 || requested.maxAgeMs < ttlMs)) return invalidMaxAge;
   if (ttlMs === 0) return undefined;
-  const maxAgeMs = asked?.maxAgeMs ?? Math.max(ttlMs, 1_000 * (settings?.maxAgeSeconds ?? 0));
+  const maxAgeMs = requested?.maxAgeMs ?? Math.max(ttlMs, 1_000 * (settings?.maxAgeSeconds ?? 0));
   return { ttlMs: ttlMs + marginMs, maxAgeMs: maxAgeMs + marginMs };
 }
 
 /** Returns 0 for no expiry. */
-export function ttlMsOf(askedMs: number | undefined, settings: BucketSettings | undefined): number {
-  return askedMs ?? 1_000 * (settings?.ttlSeconds ?? 0);
+export function resolveTtlMs(requestedMs: number | undefined, settings: BucketSettings | undefined): number {
+  return requestedMs ?? 1_000 * (settings?.ttlSeconds ?? 0);
 }
 
-const invalid = failure(
+const invalidMaxAge = requestError(
   "invalid_ttl",
-  "max_age_s is from 1 on, and not less than ttl_s, which must be from 1 on too: here or in the bucket's settings",
+  "max_age_s requires a positive ttl_s (from the request or the bucket) and must be at least ttl_s",
 );
-export const ttlMissing = failure(
+export const ttlMissing = requestError(
   "invalid_ttl",
-  "a PATCH needs a ttl_s from 1 on, given here or set for the bucket",
+  "PATCH requires a positive ttl_s, from the request or the bucket",
 );

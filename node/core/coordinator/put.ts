@@ -1,17 +1,23 @@
 import { isError } from "../errors.ts";
 import type { NodeId } from "../node-id.ts";
-import type { Merged, Stored, StoreError } from "../ports/replica-store.ts";
+import type { MergeResult, StoreResult, StoreError } from "../ports/replica-store.ts";
 import { type BucketSettings, isRedisBucket } from "../ring/ring.ts";
 import { decodeRecord, encodeVectorClock } from "../version/codec.ts";
 import {
-  nothingSeen,
-  openContext,
-  type OpenedContext,
+  emptyContext,
+  verifyContext,
+  type ContextVerification,
   signContext,
-  type Shown,
-  shownBy,
+  type CausalContext,
+  contextForRecord,
 } from "../version/context.ts";
-import { boundOf, boundOfSibling, dotOfRetry, type NamedValue, siblingOfWrite } from "../version/record.ts";
+import {
+  recordVisibleUntil,
+  siblingVisibleUntil,
+  retryDot,
+  type WriteIdentity,
+  findAttempt,
+} from "../version/record.ts";
 import {
   type VectorClock,
   covers,
@@ -21,24 +27,24 @@ import {
   sameDot,
   withDot,
 } from "../version/vector-clock.ts";
-import { isKept, type MergedRead, readMerged, type ReadDeps } from "./get.ts";
+import { isOnWriteQuorum, type MergedRead, readMerged, type ReadDeps } from "./get.ts";
 import {
   beforeDeadline,
   type CoordinatorDeps,
-  failure,
-  noRoom,
-  ownersOf,
+  requestError,
+  memoryBudgetExceeded,
+  formatOwnerCount,
   remainingMs,
   type RequestPlan,
-  timeToLiveOf,
+  resolveTimeToLive,
 } from "./plan.ts";
 import { type Quorum, WriteQuorumTracker } from "./quorum.ts";
 import { replicate, type ReplicationDeps } from "./replication.ts";
 import { type QuorumMember, writeTargets } from "./sloppy-quorum.ts";
 import type {
   DeleteRequest,
-  Failure,
-  KeyOfBucket,
+  RequestError,
+  BucketKey,
   PutRequest,
   RequestOptions,
   TimeToLive,
@@ -50,7 +56,6 @@ import type {
  * and replicates it.
  */
 
-
 export type WriteDeps = ReadDeps & ReplicationDeps;
 
 /** A put or a delete as its client sent it. */
@@ -58,7 +63,7 @@ export type WriteRequest = Omit<PutRequest, "context"> &
   Pick<DeleteRequest, "context"> & { readonly tombstone: boolean };
 
 /** A put or a delete whose context has been verified. */
-export interface Write extends KeyOfBucket {
+export interface Write extends BucketKey {
   /** The versions that the client has seen. The write supersedes exactly these. */
   readonly seen: VectorClock;
   /** Until when another replica may still return a value that `seen` covers. */
@@ -70,7 +75,7 @@ export interface Write extends KeyOfBucket {
   readonly requestId: string;
   readonly options: RequestOptions;
   /** The write's timestamp. Set only in last-write-wins buckets (version/record.ts). */
-  readonly stampMs?: number | undefined;
+  readonly timestampMs?: number | undefined;
   /**
    * The origin that a last-write-wins put inherits from its context. Undefined if it begins a new history.
    */
@@ -78,16 +83,16 @@ export interface Write extends KeyOfBucket {
   /** Preserves unseen siblings even in a last-write-wins bucket (conditional-write.ts). */
   readonly keepsUnseen?: boolean;
   /** Set if several nodes may execute the write. Otherwise the coordinator assigns the dot and the time. */
-  readonly handed?: HandedName;
+  readonly assigned?: AssignedVersion;
 }
 
 /** Values that are assigned in advance, because they would differ if two nodes executed the same write. */
-export interface HandedName {
+export interface AssignedVersion {
   readonly dot: Dot;
   readonly modifiedMs: number;
 }
 
-export type HandedWrite = Write & { readonly handed: HandedName };
+export type AssignedWrite = Write & { readonly assigned: AssignedVersion };
 
 /** A write, and what `deduplicateRetry` needs to know about its earlier attempts. */
 export interface PreparedWrite {
@@ -101,7 +106,7 @@ export interface PreparedWrite {
   readonly seenFrom: "client" | "failed_attempt" | "read";
 }
 
-type VerifiedContext = Extract<OpenedContext, { ok: true }>;
+type VerifiedContext = Extract<ContextVerification, { ok: true }>;
 
 /**
  * Applies the bucket's TTL and conflict policy, and determines which versions the write supersedes. That takes
@@ -112,13 +117,15 @@ export async function prepareWrite(
   request: WriteRequest,
   settings: BucketSettings | undefined,
   plan: RequestPlan,
-  parts: WriteDeps,
+  deps: WriteDeps,
 ): Promise<PreparedWrite | WriteResult> {
   const { bucket, key, requestId, options, tombstone, value, contentType, attempt } = request;
-  const isLww = settings?.conflicts === "latest";
-  const timeToLive = tombstone ? undefined : timeToLiveOf(request.timeToLive, settings, parts.ttlMarginMs());
+  const isLww = settings?.conflicts === "last-write-wins";
+  const timeToLive = tombstone
+    ? undefined
+    : resolveTimeToLive(request.timeToLive, settings, deps.ttlMarginMs());
   if (isError(timeToLive)) return timeToLive;
-  const failedContext = verifyContext(request.failedContext ?? new Uint8Array(0), plan, parts);
+  const failedContext = verifyRequestContext(request.failedContext ?? new Uint8Array(0), plan, deps);
   if (isError(failedContext)) return failedContext;
 
   // The retry of a delete without a context deletes what its first attempt read. In a last-write-wins bucket
@@ -126,8 +133,8 @@ export async function prepareWrite(
   const context = request.context ?? (isLww ? undefined : request.failedContext);
   const isBlind = context === undefined || (isLww && !tombstone && context.length === 0);
   const superseded = isBlind
-    ? await readSuperseded(request, { isLww, failedContext }, plan, parts)
-    : verifyContext(context, plan, parts);
+    ? await readSuperseded(request, { isLww, failedContext }, plan, deps)
+    : verifyRequestContext(context, plan, deps);
   if ("kind" in superseded) return superseded;
 
   const write: Write = {
@@ -139,14 +146,13 @@ export async function prepareWrite(
     value,
     contentType,
     timeToLive,
-    seen: superseded.coverage,
+    seen: superseded.vectorClock,
     // A last-write-wins delete may defeat a write that its read could not see, such as a hint behind a network
     // partition. Then no expiry time is safe for the tombstone, and it is left to tombstone GC.
-    seenUntilMs:
-      isLww && tombstone && !quorumsOverlap(plan, settings.name) ? Infinity : superseded.untilMs,
+    seenUntilMs: isLww && tombstone && !quorumsOverlap(plan, settings.name) ? Infinity : superseded.untilMs,
     // The timestamp is chosen once, however many nodes execute the write.
-    stampMs: isLww
-      ? (request.stampMs ?? Math.max(parts.clusterTimeMs(), superseded.newestMs + 1))
+    timestampMs: isLww
+      ? (request.timestampMs ?? Math.max(deps.clusterTimeMs(), superseded.newestMs + 1))
       : undefined,
     originMs: isLww && !isBlind && !tombstone ? superseded.originMs : undefined,
   };
@@ -154,13 +160,13 @@ export async function prepareWrite(
   return { kind: "ready", write, attempt, failedContext, seenFrom };
 }
 
-function verifyContext(
+function verifyRequestContext(
   context: Uint8Array,
   plan: RequestPlan,
   { hash }: CoordinatorDeps,
-): VerifiedContext | Failure {
-  const opened = openContext(context, plan, hash);
-  return opened.ok ? opened : failure(opened.code, opened.message);
+): VerifiedContext | RequestError {
+  const verification = verifyContext(context, plan, hash);
+  return verification.ok ? verification : requestError(verification.code, verification.message);
 }
 
 /**
@@ -182,15 +188,25 @@ function quorumsOverlap({ quorum: { n, r, w, pr, pw }, ring }: RequestPlan, buck
 export async function coordinatePut(
   write: Write,
   plan: RequestPlan,
-  parts: ReplicationDeps,
+  deps: ReplicationDeps,
 ): Promise<WriteResult> {
-  if (parts.store.oldestWriteAgeMs() > maxStoreQueueAgeMs(plan, parts)) return diskBehind;
-  const members = healthyOf(plan, parts);
-  const hintFor = ownerStoodInFor(parts.self, members, plan);
-  const { bucket, key, tombstone, value, contentType, requestId, seenUntilMs, timeToLive, handed, stampMs } =
-    write;
-  const modifiedMs = stampMs ?? handed?.modifiedMs ?? parts.clusterTimeMs();
-  const { merged, durable } = parts.store.coordinate({
+  if (deps.store.oldestWriteAgeMs() > maxStoreQueueAgeMs(plan, deps)) return diskOverloaded;
+  const targets = selectReplicas(plan, deps);
+  const hintFor = findHintOwner(deps.self, targets, plan);
+  const {
+    bucket,
+    key,
+    tombstone,
+    value,
+    contentType,
+    requestId,
+    seenUntilMs,
+    timeToLive,
+    assigned,
+    timestampMs,
+  } = write;
+  const modifiedMs = timestampMs ?? assigned?.modifiedMs ?? deps.clusterTimeMs();
+  const { merged, durable } = deps.store.coordinate({
     bucket,
     key,
     tombstone,
@@ -202,53 +218,59 @@ export async function coordinatePut(
     seenUntilMs,
     modifiedMs,
     originMs: write.originMs,
-    isLww: stampMs !== undefined && write.keepsUnseen !== true,
+    isLww: timestampMs !== undefined && write.keepsUnseen !== true,
     expiry: timeToLive && {
       expiresAtMs: modifiedMs + timeToLive.ttlMs,
       renewableUntilMs: modifiedMs + timeToLive.maxAgeMs,
     },
     hintFor: hintFor === undefined ? [] : [hintFor],
-    ...(handed === undefined ? {} : { dot: handed.dot }),
-    ...(plan.mintBeforeMs === undefined ? {} : { mintBeforeMs: plan.mintBeforeMs }),
+    ...(assigned === undefined ? {} : { dot: assigned.dot }),
+    ...(plan.startDeadlineMs === undefined ? {} : { startDeadlineMs: plan.startDeadlineMs }),
   });
-  const local = await beforeDeadline(merged, plan, parts);
+  const local = await beforeDeadline(merged, plan, deps);
   if (local === undefined) {
-    void rememberOthers({ merged, durable, hintFor }, plan, parts);
-    return diskTooSlow;
+    void hintAfterLateCommit({ merged, durable, hintFor }, plan, deps);
+    return diskTimedOut;
   }
-  if (!local.ok) return refused(local);
+  if (!local.ok) return toRequestError(local);
   // The write is already merged, so it is not rejected for its size, but later requests must see the memory
   // in use.
   plan.reservation?.grow(local.record.length);
-  const replicated = replicate({ record: local.record, durable, members, hintFor }, plan, parts);
-  const { expiresAtMs, untilMs } = lifeOf(write, local);
-  const shown = {
-    coverage: withDot(write.seen, local.dot),
+  const replication = replicate({ record: local.record, durable, targets, hintFor }, plan, deps);
+  const { expiresAtMs, untilMs } = readLifetime(write, local);
+  const causalContext = {
+    vectorClock: withDot(write.seen, local.dot),
     untilMs: Math.max(seenUntilMs, untilMs),
-    ...timestampsOf(write),
+    ...contextTimestamps(write),
   };
-  const context = signContext(shown, plan, parts.hash);
-  const ended = await replicated;
-  const tally = ended instanceof WriteQuorumTracker ? ended : await storeAndReplicate(local.record, ended, parts);
-  if (tally.reached) return { kind: "written", context, expiresAtMs };
-  return unreached(tally, plan, signContext(shown, plan, parts.hash, write));
+  const context = signContext(causalContext, plan, deps.hash);
+  const result = await replication;
+  const tracker =
+    result instanceof WriteQuorumTracker ? result : await storeAndReplicate(local.record, result, deps);
+  if (tracker.reached) return { kind: "written", context, expiresAtMs };
+  return writeQuorumError(tracker, plan, signContext(causalContext, plan, deps.hash, write));
 }
 
 /** The last-write-wins timestamps in the context that a write returns. Both are 0 in other buckets. */
-export function timestampsOf({
-  stampMs = 0,
-  originMs = stampMs,
-}: Write): Pick<Shown, "newestMs" | "originMs"> {
-  return { newestMs: Math.max(stampMs, originMs), originMs };
+export function contextTimestamps({
+  timestampMs = 0,
+  originMs = timestampMs,
+}: Write): Pick<CausalContext, "newestMs" | "originMs"> {
+  return { newestMs: Math.max(timestampMs, originMs), originMs };
 }
 
-function unreached(tally: WriteQuorumTracker, { quorum: { w, pw } }: RequestPlan, context: Uint8Array): Failure {
+function writeQuorumError(
+  tracker: WriteQuorumTracker,
+  { quorum: { w, pw } }: RequestPlan,
+  context: Uint8Array,
+): RequestError {
   return {
     kind: "failed",
     code: "quorum_unreachable",
     message:
-      `only ${tally.ackedCount} of w=${w} copies${ownersOf("pw", tally.ackedOwnerCount, pw)} were stored in time. ` +
-      "The write may be applied: retry with the same request id.",
+      `write quorum not reached: ${tracker.ackedCount} of w=${w} ` +
+      `replicas${formatOwnerCount("pw", tracker.ackedOwnerCount, pw)} acknowledged before the timeout. The write ` +
+      "may have been applied; retry with the same request ID.",
     maybeApplied: true,
     context,
   };
@@ -258,16 +280,16 @@ function unreached(tally: WriteQuorumTracker, { quorum: { w, pw } }: RequestPlan
  * Returns when the written value expires, and until when a replica may return it or what it superseded. Both
  * are read from the merged record, because the store may already have had the write.
  */
-function lifeOf(
+function readLifetime(
   { tombstone, timeToLive }: Write,
-  { record, dot }: Extract<Merged, { ok: true }>,
+  { record, dot }: Extract<MergeResult, { ok: true }>,
 ): { readonly expiresAtMs: number | undefined; readonly untilMs: number } {
   if (!tombstone && timeToLive === undefined) return { expiresAtMs: undefined, untilMs: Infinity };
   const merged = decodeRecord(record);
-  const written = merged.siblings.find((sibling) => sameDot(sibling.dot, dot));
+  const newSibling = merged.siblings.find((sibling) => sameDot(sibling.dot, dot));
   return {
-    expiresAtMs: tombstone ? undefined : written?.lifetime.expiresAtMs,
-    untilMs: written === undefined ? boundOf(merged) : boundOfSibling(written),
+    expiresAtMs: tombstone ? undefined : newSibling?.lifetime.expiresAtMs,
+    untilMs: newSibling === undefined ? recordVisibleUntil(merged) : siblingVisibleUntil(newSibling),
   };
 }
 
@@ -278,79 +300,83 @@ function lifeOf(
  */
 export async function storeAndReplicate(
   record: Uint8Array,
-  first: RequestPlan,
-  parts: ReplicationDeps,
+  initialPlan: RequestPlan,
+  deps: ReplicationDeps,
 ): Promise<WriteQuorumTracker> {
-  for (let plan = first; ;) {
-    const members = healthyOf(plan, parts);
-    const hintFor = ownerStoodInFor(parts.self, members, plan);
+  for (let plan = initialPlan; ;) {
+    const targets = selectReplicas(plan, deps);
+    const hintFor = findHintOwner(deps.self, targets, plan);
     const { position } = plan;
-    const durable = parts.store.store({ position, record, hintFor: hintFor === undefined ? [] : [hintFor] });
-    const ended = await replicate({ record, durable, members, hintFor }, plan, parts);
-    if (ended instanceof WriteQuorumTracker) return ended;
-    plan = ended;
+    const durable = deps.store.store({ position, record, hintFor: hintFor === undefined ? [] : [hintFor] });
+    const result = await replicate({ record, durable, targets, hintFor }, plan, deps);
+    if (result instanceof WriteQuorumTracker) return result;
+    plan = result;
   }
 }
 
 /** The nodes that receive the write: the healthy owners, and fallback nodes for the others. */
-function healthyOf({ routes, zoneOf }: RequestPlan, { isHealthy }: ReplicationDeps): QuorumMember[] {
-  return writeTargets(routes.writeSets, { zoneOf, isHealthy });
+function selectReplicas(
+  { routes, zoneOf: getZone }: RequestPlan,
+  { isHealthy }: ReplicationDeps,
+): QuorumMember[] {
+  return writeTargets(routes.writeSets, { zoneOf: getZone, isHealthy });
 }
 
 /**
  * A write that would miss its start deadline in the queue is rejected immediately, so that its sender can
  * fail over.
  */
-function maxStoreQueueAgeMs({ mintBeforeMs = Infinity }: RequestPlan, parts: ReplicationDeps): number {
-  return Math.min(parts.settings.maxStoreQueueAgeMs, mintBeforeMs - parts.clock.monotonicMs());
+function maxStoreQueueAgeMs({ startDeadlineMs = Infinity }: RequestPlan, deps: ReplicationDeps): number {
+  return Math.min(deps.settings.maxStoreQueueAgeMs, startDeadlineMs - deps.clock.monotonicMs());
 }
 
-const diskBehind = failure("overloaded", "this node's disk is behind with its writes: retry");
+const diskOverloaded = requestError("overloaded", "node overloaded: the disk write queue is too long; retry");
 
-const diskTooSlow: Failure = {
+const diskTimedOut: RequestError = {
   kind: "failed",
   code: "storage_failed",
   message:
-    "this node's disk did not store the write in time. It may be applied: retry with the same request id.",
+    "timed out waiting for this node's disk. The write may have been applied; retry with the same " +
+    "request ID.",
   maybeApplied: true,
   context: new Uint8Array(0),
 };
 
 /** The owner for which this node stores the write as a hint, or undefined if this node is an owner itself. */
-function ownerStoodInFor(
+function findHintOwner(
   self: NodeId,
-  members: readonly QuorumMember[],
-  { routes: { writeOwners: owners }, silent }: RequestPlan,
+  targets: readonly QuorumMember[],
+  { routes: { writeOwners: owners }, unresponsive }: RequestPlan,
 ): NodeId | undefined {
   if (owners.includes(self)) return undefined;
-  const mine = members.find(({ node }) => node === self)?.fallbackFor;
-  return mine ?? owners.find((owner) => silent.has(owner)) ?? owners[0]!;
+  const assignedOwner = targets.find(({ node }) => node === self)?.fallbackFor;
+  return assignedOwner ?? owners.find((owner) => unresponsive.has(owner)) ?? owners[0]!;
 }
 
 /**
  * The local write may still commit after the request has timed out, in which case all other owners have
  * missed it.
  */
-async function rememberOthers(
-  late: { merged: Promise<Merged>; durable: Promise<Stored>; hintFor: NodeId | undefined },
+async function hintAfterLateCommit(
+  pending: { merged: Promise<MergeResult>; durable: Promise<StoreResult>; hintFor: NodeId | undefined },
   { position, routes }: RequestPlan,
-  { self, ownerMarks }: ReplicationDeps,
+  { self, missedWrites }: ReplicationDeps,
 ): Promise<void> {
-  const local = await late.merged;
-  if (!local.ok || !(await late.durable).ok) return;
-  const others = routes.writeOwners.filter((owner) => owner !== self && owner !== late.hintFor);
-  const kept = { position, record: local.record, isHint: late.hintFor !== undefined };
-  if (others.length > 0) ownerMarks.remember(others, kept);
+  const local = await pending.merged;
+  if (!local.ok || !(await pending.durable).ok) return;
+  const others = routes.writeOwners.filter((owner) => owner !== self && owner !== pending.hintFor);
+  const localCopy = { position, record: local.record, isHint: pending.hintFor !== undefined };
+  if (others.length > 0) missedWrites.add(others, localCopy);
 }
 
-function refused(merged: StoreError): Failure {
-  if (merged.code === "storage_lost")
-    return { ...failure("storage_failed", merged.message), maybeApplied: true };
-  if (merged.code === "hints_full" || merged.code === "deadline_exceeded")
-    return failure("overloaded", merged.message);
-  if (merged.code === "invalid_record" || merged.code === "hint_lost")
-    return failure("storage_failed", merged.message);
-  return failure(merged.code, merged.message);
+function toRequestError(error: StoreError): RequestError {
+  if (error.code === "storage_lost")
+    return { ...requestError("storage_failed", error.message), maybeApplied: true };
+  if (error.code === "hints_full" || error.code === "deadline_exceeded")
+    return requestError("overloaded", error.message);
+  if (error.code === "invalid_record" || error.code === "hint_lost")
+    return requestError("storage_failed", error.message);
+  return requestError(error.code, error.message);
 }
 
 /**
@@ -362,12 +388,12 @@ async function readSuperseded(
   request: WriteRequest,
   { isLww, failedContext }: { readonly isLww: boolean; readonly failedContext: VerifiedContext },
   plan: RequestPlan,
-  parts: WriteDeps,
-): Promise<Shown | WriteResult> {
-  if (!request.tombstone || (isLww && failedContext.failed !== undefined))
-    return readBeforeWrite(request, failedContext, plan, parts);
-  const read = await readBeforeDelete({ ...request, isLww }, plan, parts);
-  return read.kind === "seen" ? verifyContext(read.context, plan, parts) : read;
+  deps: WriteDeps,
+): Promise<CausalContext | WriteResult> {
+  if (!request.tombstone || (isLww && failedContext.failedDot !== undefined))
+    return readBeforeWrite(request, failedContext, plan, deps);
+  const read = await readBeforeDelete({ ...request, isLww }, plan, deps);
+  return read.kind === "seen" ? verifyRequestContext(read.context, plan, deps) : read;
 }
 
 /**
@@ -386,35 +412,36 @@ async function readSuperseded(
  * since the client has not seen the later writes.
  */
 async function readBeforeWrite(
-  write: KeyOfBucket & NamedValue & Pick<PutRequest, "attempt">,
+  write: BucketKey & WriteIdentity & Pick<PutRequest, "attempt">,
   failedContext: VerifiedContext,
   plan: RequestPlan,
-  parts: WriteDeps,
-): Promise<Shown | WriteResult> {
+  deps: WriteDeps,
+): Promise<CausalContext | WriteResult> {
   const readFrom = (quorum: Quorum): Promise<MergedRead> => {
-    const deadlineMs = parts.clock.monotonicMs() + remainingMs(plan, parts) * READ_SHARE;
-    return readMerged(write, { ...plan, quorum, deadlineMs }, parts);
+    const deadlineMs = deps.clock.monotonicMs() + remainingMs(plan, deps) * READ_SHARE;
+    return readMerged(write, { ...plan, quorum, deadlineMs }, deps);
   };
   const isQuorumRequired = plan.options.r !== undefined || plan.quorum.pr > 0;
-  let read = await (isQuorumRequired ? readMerged(write, plan, parts) : readFrom(plan.quorum));
-  if (read.kind === "failed" && (isQuorumRequired || read === noRoom)) return read;
+  let read = await (isQuorumRequired ? readMerged(write, plan, deps) : readFrom(plan.quorum));
+  if (read.kind === "failed" && (isQuorumRequired || read === memoryBudgetExceeded)) return read;
   if (read.kind === "failed") read = await readFrom({ ...plan.quorum, r: 1 });
-  const retry = write.attempt > 1 ? dotOfRetry(write) : undefined;
+  const retry = write.attempt > 1 ? retryDot(write) : undefined;
   const isFailedAttempt =
-    retry !== undefined && failedContext.failed !== undefined && sameDot(failedContext.failed, retry);
+    retry !== undefined && failedContext.failedDot !== undefined && sameDot(failedContext.failedDot, retry);
   if (read.kind === "failed" || read.found === undefined)
-    return isFailedAttempt ? failedContext : nothingSeen;
+    return isFailedAttempt ? failedContext : emptyContext;
   const record = read.found.decode();
-  const shown = shownBy(record, true);
-  const isOfRetry = retry !== undefined && covers(record.coverage, retry);
-  const wasStored = isOfRetry || (isFailedAttempt && includes(record.coverage, failedContext.coverage));
-  if (!wasStored || siblingOfWrite(record, write) !== undefined) return shown;
-  const tally = await storeAndReplicate(read.found.bytes, plan, parts);
+  const causalContext = contextForRecord(record, true);
+  const coversRetry = retry !== undefined && covers(record.vectorClock, retry);
+  const wasStored =
+    coversRetry || (isFailedAttempt && includes(record.vectorClock, failedContext.vectorClock));
+  if (!wasStored || findAttempt(record, write) !== undefined) return causalContext;
+  const tracker = await storeAndReplicate(read.found.bytes, plan, deps);
   const earlier = isFailedAttempt
     ? failedContext
-    : { ...shown, coverage: withDot(emptyVectorClock, retry), originMs: 0 };
-  if (tally.reached) return { kind: "written", context: signContext(earlier, plan, parts.hash) };
-  return unreached(tally, plan, signContext(earlier, plan, parts.hash, write));
+    : { ...causalContext, vectorClock: withDot(emptyVectorClock, retry), originMs: 0 };
+  if (tracker.reached) return { kind: "written", context: signContext(earlier, plan, deps.hash) };
+  return writeQuorumError(tracker, plan, signContext(earlier, plan, deps.hash, write));
 }
 
 /** The share of the remaining time that a read may use. The rest is reserved for the write. */
@@ -439,32 +466,35 @@ const READ_SHARE = 0.25;
  * tombstone also defeats values that it has not seen.
  */
 async function readBeforeDelete(
-  request: KeyOfBucket & { readonly isLww: boolean; readonly attempt: number },
-  first: RequestPlan,
-  parts: ReadDeps,
+  request: BucketKey & { readonly isLww: boolean; readonly attempt: number },
+  initialPlan: RequestPlan,
+  deps: ReadDeps,
 ): Promise<{ readonly kind: "seen"; readonly context: Uint8Array } | WriteResult> {
-  const read = await readMerged(request, first, parts);
+  const read = await readMerged(request, initialPlan, deps);
   if (read.kind === "failed") return read;
-  const { found, holders, ownersAnswered, plan } = read;
-  const restsOnOwners = ownersAnswered >= plan.quorum.r;
+  const { found, holders, ownersResponded, plan } = read;
+  const hasOwnerQuorum = ownersResponded >= plan.quorum.r;
   const alwaysWrites = request.isLww || request.attempt > 1;
   if (found === undefined) {
-    if (!restsOnOwners && !request.isLww) return ownersMayHaveIt(ownersAnswered, plan);
+    if (!hasOwnerQuorum && !request.isLww) return tooFewOwnersError(ownersResponded, plan);
     return { kind: alwaysWrites ? "seen" : "written", context: new Uint8Array(0) };
   }
-  const { context, isDeleted } = found.show(plan, parts.hash, parts.clusterTimeMs(), request.isLww);
+  const { context, isDeleted } = found.view(plan, deps.hash, deps.clusterTimeMs(), request.isLww);
   // A tombstone on fewer than W owners could be lost with them, so in that case it is written again.
-  if (!alwaysWrites && isDeleted && restsOnOwners && isKept(holders, plan))
+  if (!alwaysWrites && isDeleted && hasOwnerQuorum && isOnWriteQuorum(holders, plan))
     return { kind: "written", context };
-  if (remainingMs(plan, parts) <= 0)
-    return failure("quorum_unreachable", "the timeout ended after the read, and nothing was deleted: retry");
+  if (remainingMs(plan, deps) <= 0)
+    return requestError(
+      "quorum_unreachable",
+      "delete timed out after reading the key, and nothing was deleted: retry",
+    );
   return { kind: "seen", context };
 }
 
-function ownersMayHaveIt(ownersAnswered: number, { quorum: { r } }: RequestPlan): Failure {
-  return failure(
+function tooFewOwnersError(ownersResponded: number, { quorum: { r } }: RequestPlan): RequestError {
+  return requestError(
     "quorum_unreachable",
-    `nothing was deleted: only ${ownersAnswered} of r=${r} owners answered, and the others may have a value. ` +
-      "Retry when they are back, or send the context of an earlier answer.",
+    `nothing was deleted: only ${ownersResponded} of r=${r} owners responded, and the others may have a ` +
+      "value. Retry when they are back, or send the context from an earlier response.",
   );
 }

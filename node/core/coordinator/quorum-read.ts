@@ -1,30 +1,29 @@
 import type { NodeId } from "../node-id.ts";
 import type { ReplicaRead } from "../ports/replica-store.ts";
 import type { CancelTimer } from "../ports/runtime.ts";
-import type { RingNumber } from "../ring/ring.ts";
+import type { RingVersion } from "../ring/ring.ts";
 import { READ, type ReadRequest, type StaleRing } from "../rpc/replica-endpoints.ts";
 import { decodeRecord, encodeRecord } from "../version/codec.ts";
-import { KnownRecord } from "../version/context.ts";
+import { EncodedRecord } from "../version/context.ts";
 import { compareBytes, merge } from "../version/record.ts";
 import {
   beforeDeadline,
-  bestFirst,
+  rankNodes,
   type CoordinatorDeps,
   hedgeDelayMs,
-  isFencedHere,
+  isFencedLocally,
   remainingMs,
   replan,
   type RequestPlan,
 } from "./plan.ts";
-import { ReadQuorumTracker, type Vote } from "./quorum.ts";
-import { standIns } from "./sloppy-quorum.ts";
-import type { KeyOfBucket } from "./types.ts";
+import { ReadQuorumTracker, type ReadResponse } from "./quorum.ts";
+import { selectSloppyQuorum } from "./sloppy-quorum.ts";
+import type { BucketKey } from "./types.ts";
 
 /**
  * The I/O of a quorum read: queries replicas, hedges slow ones, and merges their records. quorum.ts decides
  * which responses count.
  */
-
 
 /** The merged responses of the replicas of one key. */
 export interface ReadRoundResult {
@@ -32,14 +31,14 @@ export interface ReadRoundResult {
   /** The new plan, if a replica rejected this one's ring. The rest of the result is then meaningless. */
   readonly replanned: RequestPlan | undefined;
   /** Whether the records exceeded this node's memory budget. */
-  readonly isTooMuch: boolean;
-  readonly answered: number;
-  readonly ownersAnswered: number;
-  readonly votes: ReadonlyMap<NodeId, Vote>;
+  readonly isOverBudget: boolean;
+  readonly responded: number;
+  readonly ownersResponded: number;
+  readonly responses: ReadonlyMap<NodeId, ReadResponse>;
   /** Nodes whose replica is corrupt. They do not count toward R, but need repair. */
   readonly corrupt: ReadonlySet<NodeId>;
   /** Undefined if none of the nodes that were counted has the key. */
-  readonly merged: { readonly known: KnownRecord; readonly digest: Uint8Array } | undefined;
+  readonly merged: { readonly record: EncodedRecord; readonly digest: Uint8Array } | undefined;
 }
 
 /**
@@ -48,25 +47,25 @@ export interface ReadRoundResult {
  * responses count and all their records are known.
  */
 export async function readReplicas(
-  key: KeyOfBucket,
+  key: BucketKey,
   plan: RequestPlan,
-  parts: CoordinatorDeps,
+  deps: CoordinatorDeps,
 ): Promise<ReadRoundResult> {
-  const round = new ReadRound(key, plan, parts);
+  const round = new ReadRound(key, plan, deps);
   for (;;) {
-    const reached = await round.quorum();
+    const reached = await round.awaitQuorum();
     if (!reached) return round.result(false);
-    const unknown = round.votersWithUnknownRecord();
+    const unknown = round.nodesWithUnknownRecord();
     if (unknown.length === 0) return round.result(true);
     await round.fetchRecords(unknown);
   }
 }
 
 class ReadRound {
-  readonly #key: KeyOfBucket;
+  readonly #key: BucketKey;
   readonly #plan: RequestPlan;
-  readonly #parts: CoordinatorDeps;
-  readonly #tally: ReadQuorumTracker;
+  readonly #deps: CoordinatorDeps;
+  readonly #tracker: ReadQuorumTracker;
   /**
    * The nodes to query, in order: this node if it is an owner, healthy owners, a write's fallback nodes, the
    * rest.
@@ -76,29 +75,31 @@ class ReadRound {
    * True until the fallback nodes are appended. That list can be long, and is rarely needed if all owners are
    * healthy.
    */
-  #lacksOthers = false;
+  #hasUnlistedFallbacks = false;
   readonly #corrupt = new Set<NodeId>();
   #started = false;
   #timer: CancelTimer | undefined;
-  #wake: ((reached: boolean) => void) | undefined;
+  #finish: ((reached: boolean) => void) | undefined;
   #replanned: RequestPlan | undefined;
 
-  constructor(key: KeyOfBucket, plan: RequestPlan, parts: CoordinatorDeps) {
+  constructor(key: BucketKey, plan: RequestPlan, deps: CoordinatorDeps) {
     this.#key = key;
     this.#plan = plan;
-    this.#parts = parts;
-    const { routes, zoneOf, quorum } = plan;
+    this.#deps = deps;
+    const { routes, zoneOf: getZone, quorum } = plan;
     const list = routes.read;
-    const healthyOwners = list.owners.filter(parts.isHealthy);
-    this.#tally = new ReadQuorumTracker(quorum, { owners: list.owners, healthyOwners });
-    const owners = bestFirst(partnerFirst(list.owners, parts.self), plan, parts);
+    const healthyOwners = list.owners.filter(deps.isHealthy);
+    this.#tracker = new ReadQuorumTracker(quorum, { owners: list.owners, healthyOwners });
+    const owners = rankNodes(partnerFirst(list.owners, deps.self), plan, deps);
     this.#candidates = owners;
-    this.#lacksOthers = owners.length === list.owners.length;
-    if (this.#lacksOthers) return;
-    const others = bestFirst(list.fallbacks, plan, parts);
+    this.#hasUnlistedFallbacks = owners.length === list.owners.length;
+    if (this.#hasUnlistedFallbacks) return;
+    const others = rankNodes(list.fallbacks, plan, deps);
     // Reads must use the same first N healthy nodes as writes, or R + W > N would not hold while an owner is
     // down.
-    const firstN = standIns({ list, zoneOf, isHealthy: parts.isHealthy }).map(({ node }) => node);
+    const firstN = selectSloppyQuorum({ list, zoneOf: getZone, isHealthy: deps.isHealthy }).map(
+      ({ node }) => node,
+    );
     this.#candidates = [...new Set([...owners, ...firstN, ...others])];
   }
 
@@ -106,39 +107,39 @@ class ReadRound {
    * Resolves to true when R responses count, or to false on a timeout or if the read must be aborted or
    * replanned.
    */
-  quorum(): Promise<boolean> {
+  awaitQuorum(): Promise<boolean> {
     return new Promise((resolve) => {
-      this.#wake = (reached) => {
+      this.#finish = (reached) => {
         this.#timer?.();
-        this.#wake = undefined;
+        this.#finish = undefined;
         resolve(reached);
       };
-      if (!this.#started) this.#askFirst();
-      this.#hedgeLater();
+      if (!this.#started) this.#sendInitial();
+      this.#scheduleHedge();
       this.#check();
     });
   }
 
-  #askFirst(): void {
+  #sendInitial(): void {
     this.#started = true;
     const count = Math.max(this.#plan.quorum.r, this.#plan.quorum.pr);
     const first = this.#candidates.splice(0, count);
-    first.forEach((node, index) => this.#ask(node, index === 0 ? "record" : "digest"));
+    first.forEach((node, index) => this.#send(node, index === 0 ? "record" : "digest"));
   }
 
-  #ask(node: NodeId, want: "record" | "digest"): void {
-    this.#tally.asked(node);
+  #send(node: NodeId, want: "record" | "digest"): void {
+    this.#tracker.recordSent(node);
     void this.#read(node, want).then((read) => {
-      void this.#heard(node, read);
+      void this.#onResponse(node, read);
       this.#check();
     });
   }
 
   /** Counts the response. Returns a promise if a newer ring has to be fetched first. */
-  #heard(node: NodeId, read: ReplicaRead | StaleRing): Promise<void> | undefined {
-    if (read.status === "stale") return this.#refused(node, read.theirs);
-    if (node === this.#parts.self && isFencedHere(this.#plan, this.#parts))
-      return this.#refused(node, this.#plan.ring);
+  #onResponse(node: NodeId, read: ReplicaRead | StaleRing): Promise<void> | undefined {
+    if (read.status === "stale") return this.#onStaleRing(node, read.replicaRing);
+    if (node === this.#deps.self && isFencedLocally(this.#plan, this.#deps))
+      return this.#onStaleRing(node, this.#plan.ring);
     const { reservation } = this.#plan;
     if (read.status === "found" && read.record !== undefined) reservation?.grow(read.record.length);
     this.#count(node, read);
@@ -146,26 +147,26 @@ class ReadRound {
   }
 
   /** If the node's newer ring cannot be fetched, the round continues without that node. */
-  async #refused(node: NodeId, theirs: RingNumber): Promise<void> {
-    await this.#parts.ring.catchUp(node, theirs);
-    this.#replanned ??= replan(this.#plan, this.#parts);
+  async #onStaleRing(node: NodeId, peerRing: RingVersion): Promise<void> {
+    await this.#deps.ring.catchUp(node, peerRing);
+    this.#replanned ??= replan(this.#plan, this.#deps);
     this.#count(node, { status: "failed", message: "stale ring" });
     this.#check();
   }
 
   #count(node: NodeId, read: ReplicaRead): void {
-    const isVote = !("recovering" in read && read.recovering) && this.#parts.isVoter(node);
+    const countsForQuorum = !("recovering" in read && read.recovering) && this.#deps.countsForQuorum(node);
     if (read.status === "found") {
-      const { digest, record, known, hintFor } = read;
-      const found = { kind: "found", digest, record, known, hintFor: hintFor as NodeId[] } as const;
-      if (isVote) this.#tally.voted(node, found);
-      else this.#tally.shown(node, found);
+      const { digest, record, cached, hintFor } = read;
+      const found = { kind: "found", digest, record, cached, hintFor: hintFor as NodeId[] } as const;
+      if (countsForQuorum) this.#tracker.recordResponse(node, found);
+      else this.#tracker.recordRecovering(node, found);
     } else if (read.status === "not_found") {
-      if (isVote) this.#tally.voted(node, { kind: "not_found" });
-      else this.#tally.shown(node, undefined);
+      if (countsForQuorum) this.#tracker.recordResponse(node, { kind: "not_found" });
+      else this.#tracker.recordRecovering(node, undefined);
     } else {
-      this.#tally.lost(node);
-      this.#tally.dropUnhealthyOwners(this.#parts.isHealthy);
+      this.#tracker.recordFailure(node);
+      this.#tracker.dropUnhealthyOwners(this.#deps.isHealthy);
     }
     if (read.status === "corrupt") this.#corrupt.add(node);
   }
@@ -173,19 +174,19 @@ class ReadRound {
   #read(node: NodeId, want: "record" | "digest"): Promise<ReplicaRead | StaleRing> {
     const { bucket, key } = this.#key;
     const query = { bucket, key, position: this.#plan.position, want };
-    if (node === this.#parts.self) {
-      return this.#parts.store.read(query);
+    if (node === this.#deps.self) {
+      return this.#deps.store.read(query);
     }
     return this.#readFromPeer(node, query);
   }
 
   async #readFromPeer(node: NodeId, body: ReadRequest): Promise<ReplicaRead | StaleRing> {
-    const { rpc, hash, observer } = this.#parts;
-    const timeoutMs = remainingMs(this.#plan, this.#parts);
+    const { rpc, hash, observer } = this.#deps;
+    const timeoutMs = remainingMs(this.#plan, this.#deps);
     const { status, response: read } = await rpc.call(
       node,
       READ,
-      { planned: this.#plan.ring, body },
+      { ringVersion: this.#plan.ring, body },
       { timeoutMs },
     );
     if (read === undefined) return { status: "failed", message: status };
@@ -198,62 +199,62 @@ class ReadRound {
       peerId: node,
       reason: "record does not match its digest",
     });
-    return { status: "failed", message: "damaged" };
+    return { status: "failed", message: "corrupt" };
   }
 
   #check(): void {
-    if (this.#wake === undefined) return;
-    if (this.#replanned !== undefined || this.#isTooMuch) return this.#wake(false);
-    while (!this.#tally.reached && this.#needsAnother()) {
+    if (this.#finish === undefined) return;
+    if (this.#replanned !== undefined || this.#isOverBudget) return this.#finish(false);
+    while (!this.#tracker.reached && this.#needsAnother()) {
       const next = this.#nextCandidate();
       if (next === undefined) break;
-      this.#ask(next, "digest");
+      this.#send(next, "digest");
     }
-    if (this.#tally.reached) this.#wake(true);
-    else if (this.#tally.waitingCount === 0) this.#wake(false);
+    if (this.#tracker.reached) this.#finish(true);
+    else if (this.#tracker.waitingCount === 0) this.#finish(false);
   }
 
-  get #isTooMuch(): boolean {
-    return this.#plan.reservation?.isOver === true;
+  get #isOverBudget(): boolean {
+    return this.#plan.reservation?.isExceeded === true;
   }
 
   #nextCandidate(): NodeId | undefined {
-    if (this.#candidates.length === 0 && this.#lacksOthers) {
-      this.#lacksOthers = false;
+    if (this.#candidates.length === 0 && this.#hasUnlistedFallbacks) {
+      this.#hasUnlistedFallbacks = false;
       const { fallbacks } = this.#plan.routes.read;
-      this.#candidates.push(...bestFirst(fallbacks, this.#plan, this.#parts));
+      this.#candidates.push(...rankNodes(fallbacks, this.#plan, this.#deps));
     }
     return this.#candidates.shift();
   }
 
   /** Whether too few nodes remain to reach R, because some have failed or do not count. */
   #needsAnother(): boolean {
-    const { votes, waitingCount } = this.#tally;
-    return waitingCount === 0 || votes.size + waitingCount < this.#plan.quorum.r;
+    const { responses, waitingCount } = this.#tracker;
+    return waitingCount === 0 || responses.size + waitingCount < this.#plan.quorum.r;
   }
 
-  #hedgeLater(): void {
-    const delayMs = Math.min(hedgeDelayMs("read", this.#parts), remainingMs(this.#plan, this.#parts));
-    this.#timer = this.#parts.timers.after(Math.max(0, delayMs), () => {
-      if (remainingMs(this.#plan, this.#parts) <= 0) return this.#wake?.(false);
+  #scheduleHedge(): void {
+    const delayMs = Math.min(hedgeDelayMs("read", this.#deps), remainingMs(this.#plan, this.#deps));
+    this.#timer = this.#deps.timers.after(Math.max(0, delayMs), () => {
+      if (remainingMs(this.#plan, this.#deps) <= 0) return this.#finish?.(false);
       const next = this.#nextCandidate();
       if (next !== undefined) {
-        this.#parts.observer.event({ kind: "hedge_sent", operation: "get" });
-        this.#ask(next, "digest");
+        this.#deps.observer.event({ kind: "hedge_sent", operation: "get" });
+        this.#send(next, "digest");
       }
-      this.#tally.dropUnhealthyOwners(this.#parts.isHealthy);
-      this.#hedgeLater();
+      this.#tracker.dropUnhealthyOwners(this.#deps.isHealthy);
+      this.#scheduleHedge();
       this.#check();
     });
   }
 
   /** Returns one node for each digest whose record has not been read yet. */
-  votersWithUnknownRecord(): NodeId[] {
-    const known = this.#recordVotes().map(({ digest }) => digest);
+  nodesWithUnknownRecord(): NodeId[] {
+    const knownDigests = this.#foundRecords().map(({ digest }) => digest);
     const unknown: NodeId[] = [];
-    this.#tally.forEachFound((node, { record, digest }) => {
-      if (record !== undefined || known.some((other) => compareBytes(other, digest) === 0)) return;
-      known.push(digest);
+    this.#tracker.forEachFound((node, { record, digest }) => {
+      if (record !== undefined || knownDigests.some((other) => compareBytes(other, digest) === 0)) return;
+      knownDigests.push(digest);
       unknown.push(node);
     });
     return unknown;
@@ -265,36 +266,40 @@ class ReadRound {
    * node does not count but may hold the only copy, so the round waits for it until the deadline.
    */
   async fetchRecords(nodes: readonly NodeId[]): Promise<void> {
-    const awaited = new Set(nodes);
-    const fetched = nodes.map(async (node) => {
+    const pending = new Set(nodes);
+    const fetches = nodes.map(async (node) => {
       const read = await this.#read(node, "record");
-      awaited.delete(node);
-      await this.#heard(node, read);
+      pending.delete(node);
+      await this.#onResponse(node, read);
       this.#check();
     });
-    const { clock, settings } = this.#parts;
-    const leftMs = remainingMs(this.#plan, this.#parts);
-    const areVoters = nodes.every((node) => this.#tally.votes.has(node));
-    const soonMs = clock.monotonicMs() + Math.min(settings.maxHedgeDelayMs, leftMs / 2);
-    await beforeDeadline(Promise.all(fetched), areVoters ? { deadlineMs: soonMs } : this.#plan, this.#parts);
-    for (const node of awaited) {
-      this.#tally.lost(node);
-      this.#tally.asked(node);
+    const { clock, settings } = this.#deps;
+    const timeLeftMs = remainingMs(this.#plan, this.#deps);
+    const allCountForQuorum = nodes.every((node) => this.#tracker.responses.has(node));
+    const shortDeadlineMs = clock.monotonicMs() + Math.min(settings.maxHedgeDelayMs, timeLeftMs / 2);
+    await beforeDeadline(
+      Promise.all(fetches),
+      allCountForQuorum ? { deadlineMs: shortDeadlineMs } : this.#plan,
+      this.#deps,
+    );
+    for (const node of pending) {
+      this.#tracker.recordFailure(node);
+      this.#tracker.recordSent(node);
     }
-    if (remainingMs(this.#plan, this.#parts) > 0) return;
-    for (let late = this.votersWithUnknownRecord(); late.length > 0; late = this.votersWithUnknownRecord())
-      for (const node of late) this.#tally.lost(node);
+    if (remainingMs(this.#plan, this.#deps) > 0) return;
+    for (let late = this.nodesWithUnknownRecord(); late.length > 0; late = this.nodesWithUnknownRecord())
+      for (const node of late) this.#tracker.recordFailure(node);
   }
 
   result(reached: boolean): ReadRoundResult {
-    const { votes, ownersAnswered } = this.#tally;
+    const { responses, ownersResponded } = this.#tracker;
     return {
       reached,
       replanned: this.#replanned,
-      isTooMuch: this.#isTooMuch,
-      answered: votes.size,
-      ownersAnswered,
-      votes,
+      isOverBudget: this.#isOverBudget,
+      responded: responses.size,
+      ownersResponded,
+      responses,
       corrupt: this.#corrupt,
       merged: reached ? this.#merged() : undefined,
     };
@@ -302,23 +307,24 @@ class ReadRound {
 
   #merged(): ReadRoundResult["merged"] {
     const distinct: FoundRecord[] = [];
-    for (const vote of this.#recordVotes()) {
-      if (!distinct.some((other) => compareBytes(other.digest, vote.digest) === 0)) distinct.push(vote);
+    for (const response of this.#foundRecords()) {
+      if (!distinct.some((other) => compareBytes(other.digest, response.digest) === 0))
+        distinct.push(response);
     }
     if (distinct.length === 0) return undefined;
     const [first, ...others] = distinct;
-    const known = first!.known ?? new KnownRecord(first!.record);
-    if (others.length === 0) return { known, digest: first!.digest };
-    let record = known.decode();
+    const encoded = first!.cached ?? new EncodedRecord(first!.record);
+    if (others.length === 0) return { record: encoded, digest: first!.digest };
+    let record = encoded.decode();
     for (const other of others) record = merge(record, decodeRecord(other.record));
     const bytes = encodeRecord(record);
-    return { known: new KnownRecord(bytes), digest: this.#parts.hash.md5(bytes) };
+    return { record: new EncodedRecord(bytes), digest: this.#deps.hash.md5(bytes) };
   }
 
-  #recordVotes(): FoundRecord[] {
+  #foundRecords(): FoundRecord[] {
     const found: FoundRecord[] = [];
-    this.#tally.forEachFound((_, { record, known, digest }) => {
-      if (record !== undefined) found.push({ record, known, digest });
+    this.#tracker.forEachFound((_, { record, cached, digest }) => {
+      if (record !== undefined) found.push({ record, cached, digest });
     });
     return found;
   }
@@ -338,6 +344,6 @@ function partnerFirst(owners: readonly NodeId[], self: NodeId): readonly NodeId[
 
 interface FoundRecord {
   readonly record: Uint8Array;
-  readonly known: KnownRecord | undefined;
+  readonly cached: EncodedRecord | undefined;
   readonly digest: Uint8Array;
 }

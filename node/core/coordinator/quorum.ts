@@ -1,13 +1,12 @@
 import type { NodeId } from "../node-id.ts";
 import type { PartitionRoutes } from "../ring/preference-list.ts";
 import type { PreferenceList } from "../ring/ring.ts";
-import type { KnownRecord } from "../version/context.ts";
+import type { EncodedRecord } from "../version/context.ts";
 
 /**
  * Quorum arithmetic without I/O: resolves the quorum of a request, and counts read responses and write
  * acknowledgments toward it.
  */
-
 
 /**
  * N, R and W (Dynamo §4.5): how many replicas a key has, and how many responses a read or write waits for.
@@ -50,12 +49,12 @@ export function resolveQuorum(
   writeN = n,
 ): ResolvedQuorum {
   const { r, w, pr, pw } = overrides;
-  const problem =
-    outOfRange("r", r, 1, n) ??
-    outOfRange("w", w, 1, writeN) ??
-    outOfRange("pr", pr, 0, n) ??
-    outOfRange("pw", pw, 0, writeN);
-  if (problem !== undefined) return { ok: false, message: problem };
+  const error =
+    checkRange("r", r, 1, n) ??
+    checkRange("w", w, 1, writeN) ??
+    checkRange("pr", pr, 0, n) ??
+    checkRange("pw", pw, 0, writeN);
+  if (error !== undefined) return { ok: false, message: error };
   return {
     ok: true,
     quorum: {
@@ -84,9 +83,9 @@ export function majorityQuorum({ read }: PartitionRoutes): QuorumOverrides {
   return { r: majority, w: majority, pr: majority, pw: majority };
 }
 
-function outOfRange(name: string, value: number | undefined, least: number, n: number): string | undefined {
-  if (value === undefined || (Number.isInteger(value) && value >= least && value <= n)) return undefined;
-  return `${name}=${value} is not a whole number from ${least} to ${n} (a key of this cluster has ${n} copies)`;
+function checkRange(name: string, value: number | undefined, min: number, n: number): string | undefined {
+  if (value === undefined || (Number.isInteger(value) && value >= min && value <= n)) return undefined;
+  return `${name}=${value} must be an integer from ${min} to ${n} (keys in this cluster have ${n} replicas)`;
 }
 
 /**
@@ -114,11 +113,11 @@ export class ReadQuorumTracker {
   readonly #owners: readonly NodeId[];
   #healthyOwners: readonly NodeId[];
   readonly #waiting = new Set<NodeId>();
-  readonly #votes = new Map<NodeId, Vote>();
+  readonly #responses = new Map<NodeId, ReadResponse>();
   /** Records from recovering nodes. They are merged into the result but do not count toward R. */
-  #extras: Map<NodeId, FoundVote> | undefined;
+  #recoveringRecords: Map<NodeId, FoundResponse> | undefined;
   /** Recovering nodes that do not have the key, possibly because they lost it. */
-  #forgetful: Set<NodeId> | undefined;
+  #recoveringMisses: Set<NodeId> | undefined;
 
   constructor(
     quorum: Pick<Quorum, "r" | "pr">,
@@ -129,20 +128,20 @@ export class ReadQuorumTracker {
     this.#healthyOwners = healthyOwners;
   }
 
-  asked(node: NodeId): void {
+  recordSent(node: NodeId): void {
     this.#waiting.add(node);
   }
 
-  voted(node: NodeId, vote: Vote): void {
+  recordResponse(node: NodeId, response: ReadResponse): void {
     this.#waiting.delete(node);
-    this.#votes.set(node, vote);
+    this.#responses.set(node, response);
   }
 
   /** Records the response of a recovering node. `found` is undefined if it does not have the key. */
-  shown(node: NodeId, found: FoundVote | undefined): void {
-    this.lost(node);
-    if (found === undefined) (this.#forgetful ??= new Set()).add(node);
-    else (this.#extras ??= new Map()).set(node, found);
+  recordRecovering(node: NodeId, found: FoundResponse | undefined): void {
+    this.recordFailure(node);
+    if (found === undefined) (this.#recoveringMisses ??= new Set()).add(node);
+    else (this.#recoveringRecords ??= new Map()).set(node, found);
   }
 
   /** Stops waiting for owners that are now marked down. If one responds anyway, it still counts. */
@@ -153,29 +152,29 @@ export class ReadQuorumTracker {
   /**
    * The node timed out, failed, has a corrupt row, or returned a digest and then failed to send the record.
    */
-  lost(node: NodeId): void {
+  recordFailure(node: NodeId): void {
     this.#waiting.delete(node);
-    this.#votes.delete(node);
-    this.#extras?.delete(node);
+    this.#responses.delete(node);
+    this.#recoveringRecords?.delete(node);
   }
 
   get reached(): boolean {
     let counted = 0;
-    let ownerVotes = 0;
-    let ignorant = 0;
-    for (const [node, vote] of this.#votes) {
+    let ownerResponses = 0;
+    let uninformed = 0;
+    for (const [node, response] of this.#responses) {
       const isOwner = this.#owners.includes(node);
-      if (isOwner) ownerVotes += 1;
-      if (isOwner || isHint(vote)) counted += 1;
-      else ignorant += 1;
+      if (isOwner) ownerResponses += 1;
+      if (isOwner || isHint(response)) counted += 1;
+      else uninformed += 1;
     }
-    if (counted < this.#quorum.r && ignorant > 0 && this.#allOwnersHeard()) counted += ignorant;
-    return counted >= this.#quorum.r && ownerVotes >= this.#quorum.pr;
+    if (counted < this.#quorum.r && uninformed > 0 && this.#allOwnersResponded()) counted += uninformed;
+    return counted >= this.#quorum.r && ownerResponses >= this.#quorum.pr;
   }
 
-  get ownersAnswered(): number {
+  get ownersResponded(): number {
     let count = 0;
-    for (const node of this.#votes.keys()) if (this.#owners.includes(node)) count += 1;
+    for (const node of this.#responses.keys()) if (this.#owners.includes(node)) count += 1;
     return count;
   }
 
@@ -183,50 +182,50 @@ export class ReadQuorumTracker {
     return this.#waiting.size;
   }
 
-  get votes(): ReadonlyMap<NodeId, Vote> {
-    return this.#votes;
+  get responses(): ReadonlyMap<NodeId, ReadResponse> {
+    return this.#responses;
   }
 
   /** Visits every replica that was found, including those of recovering nodes. */
-  forEachFound(visit: (node: NodeId, found: FoundVote) => void): void {
-    this.#votes.forEach((vote, node) => vote.kind === "found" && visit(node, vote));
-    this.#extras?.forEach((found, node) => visit(node, found));
+  forEachFound(visit: (node: NodeId, found: FoundResponse) => void): void {
+    this.#responses.forEach((response, node) => response.kind === "found" && visit(node, response));
+    this.#recoveringRecords?.forEach((found, node) => visit(node, found));
   }
 
   /** A recovering owner's not-found counts as a response only if another node has the key. */
-  #allOwnersHeard(): boolean {
+  #allOwnersResponded(): boolean {
     for (const owner of this.#healthyOwners) {
-      if (this.#votes.has(owner) || this.#extras?.has(owner)) continue;
-      if (!this.#forgetful?.has(owner) || !this.#somethingIsFound()) return false;
+      if (this.#responses.has(owner) || this.#recoveringRecords?.has(owner)) continue;
+      if (!this.#recoveringMisses?.has(owner) || !this.#isKeyFound()) return false;
     }
     return true;
   }
 
-  #somethingIsFound(): boolean {
-    if ((this.#extras?.size ?? 0) > 0) return true;
-    for (const vote of this.#votes.values()) if (vote.kind === "found") return true;
+  #isKeyFound(): boolean {
+    if ((this.#recoveringRecords?.size ?? 0) > 0) return true;
+    for (const response of this.#responses.values()) if (response.kind === "found") return true;
     return false;
   }
 }
 
-function isHint(vote: Vote): boolean {
-  return vote.kind === "found" && vote.hintFor.length > 0;
+function isHint(response: ReadResponse): boolean {
+  return response.kind === "found" && response.hintFor.length > 0;
 }
 
-export interface FoundVote {
+export interface FoundResponse {
   readonly kind: "found";
   readonly digest: Uint8Array;
   /** Undefined if only the digest was requested. */
   readonly record: Uint8Array | undefined;
   /** See `ReplicaRead`. */
-  readonly known?: KnownRecord | undefined;
+  readonly cached?: EncodedRecord | undefined;
   /**
    * The owners for which a fallback node holds this record as a hint. Empty for current and previous owners.
    */
   readonly hintFor: readonly NodeId[];
 }
 
-export type Vote = FoundVote | { readonly kind: "not_found" };
+export type ReadResponse = FoundResponse | { readonly kind: "not_found" };
 
 /** A record on one node: the node's own replica if `owner` is `node`, and otherwise a hint for `owner`. */
 export interface Copy {
@@ -257,7 +256,7 @@ export class WriteQuorumTracker {
   }
 
   /** Records that the node stored the record durably, as its own replica or as a hint for `owner`. */
-  acked(node: NodeId, owner = node): void {
+  recordAck(node: NodeId, owner = node): void {
     if (!this.#stored.some((copy) => copy.node === node && copy.owner === owner))
       this.#stored.push({ node, owner });
   }

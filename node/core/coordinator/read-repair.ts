@@ -10,53 +10,57 @@ import type { ReadRoundResult } from "./quorum-read.ts";
  * concurrently; further ones are dropped and counted, and left to anti-entropy.
  */
 export class ReadRepair {
-  readonly #parts: CoordinatorDeps;
-  #underWay = 0;
+  readonly #deps: CoordinatorDeps;
+  #inFlight = 0;
 
-  constructor(parts: CoordinatorDeps) {
-    this.#parts = parts;
+  constructor(deps: CoordinatorDeps) {
+    this.#deps = deps;
   }
 
   repairStale(round: ReadRoundResult, plan: RequestPlan): void {
     const { merged } = round;
     if (merged === undefined) return;
     const { owners } = plan.routes.read;
-    for (const [node, vote] of round.votes) {
-      if (vote.kind === "found" && compareBytes(vote.digest, merged.digest) === 0) continue;
+    for (const [node, response] of round.responses) {
+      if (response.kind === "found" && compareBytes(response.digest, merged.digest) === 0) continue;
       // Owners are always repaired, and fallback nodes only if they already hold a hint for the key.
-      if (owners.includes(node)) this.#begin(node, { bytes: merged.known.bytes, hintFor: [] }, plan);
-      else if (vote.kind === "found" && vote.hintFor.length > 0)
-        this.#begin(node, { bytes: merged.known.bytes, hintFor: vote.hintFor }, plan);
+      if (owners.includes(node)) this.#start(node, { bytes: merged.record.bytes, hintFor: [] }, plan);
+      else if (response.kind === "found" && response.hintFor.length > 0)
+        this.#start(node, { bytes: merged.record.bytes, hintFor: response.hintFor }, plan);
     }
     for (const node of round.corrupt) {
-      if (owners.includes(node)) this.#begin(node, { bytes: merged.known.bytes, hintFor: [] }, plan);
+      if (owners.includes(node)) this.#start(node, { bytes: merged.record.bytes, hintFor: [] }, plan);
     }
   }
 
-  #begin(node: NodeId, copy: Copy, plan: RequestPlan): void {
-    if (this.#underWay >= this.#parts.settings.maxReadRepairs) {
-      this.#parts.observer.event({ kind: "read_repair_dropped" });
+  #start(node: NodeId, record: RepairRecord, plan: RequestPlan): void {
+    if (this.#inFlight >= this.#deps.settings.maxReadRepairs) {
+      this.#deps.observer.event({ kind: "read_repair_dropped" });
       return;
     }
-    this.#underWay += 1;
-    void this.#repair(node, copy, plan).then((ok) => {
-      this.#underWay -= 1;
-      this.#parts.observer.event({ kind: "read_repaired", peerId: node, ok });
+    this.#inFlight += 1;
+    void this.#repair(node, record, plan).then((ok) => {
+      this.#inFlight -= 1;
+      this.#deps.observer.event({ kind: "read_repaired", peerId: node, ok });
     });
   }
 
-  async #repair(node: NodeId, { bytes, hintFor }: Copy, { position, ring }: RequestPlan): Promise<boolean> {
+  async #repair(
+    node: NodeId,
+    { bytes, hintFor }: RepairRecord,
+    { position, ring }: RequestPlan,
+  ): Promise<boolean> {
     const body = { position, record: bytes, hintFor };
-    if (node === this.#parts.self) return (await this.#parts.store.store(body)).ok;
-    const options = { timeoutMs: REPAIR_TIMEOUT_MS, lane: "bulk" } as const;
-    const { response } = await this.#parts.rpc.call(node, REPLICATE, { planned: ring, body }, options);
+    if (node === this.#deps.self) return (await this.#deps.store.store(body)).ok;
+    const options = { timeoutMs: REPAIR_TIMEOUT_MS, priority: "bulk" } as const;
+    const { response } = await this.#deps.rpc.call(node, REPLICATE, { ringVersion: ring, body }, options);
     return response !== undefined && !isStale(response) && response.ok;
   }
 }
 
 const REPAIR_TIMEOUT_MS = 5_000;
 
-interface Copy {
+interface RepairRecord {
   readonly bytes: Uint8Array;
   /** The owners for which a fallback node holds the hint. Empty for an owner's replica. */
   readonly hintFor: readonly NodeId[];

@@ -1,9 +1,9 @@
 import { encodeRecord } from "../version/codec.ts";
-import { latestValue, renewed, visibleSiblings } from "../version/record.ts";
-import { isKept, readMerged } from "./get.ts";
-import { failure, ownersOf, type RequestPlan } from "./plan.ts";
+import { resolveLww, renewRecord, visibleSiblings } from "../version/record.ts";
+import { isOnWriteQuorum, readMerged } from "./get.ts";
+import { requestError, formatOwnerCount, type RequestPlan } from "./plan.ts";
 import { storeAndReplicate, type WriteDeps } from "./put.ts";
-import type { RenewResult, RenewRequest, ShownSibling } from "./types.ts";
+import type { RenewResult, RenewRequest, VisibleSibling } from "./types.ts";
 
 /** A renewal request whose TTL has been resolved. */
 export type Renewal = RenewRequest & { readonly ttlMs: number };
@@ -21,46 +21,47 @@ export type Renewal = RenewRequest & { readonly ttlMs: number };
  */
 export async function coordinateRenewal(
   request: Renewal,
-  first: RequestPlan,
-  parts: WriteDeps,
+  initialPlan: RequestPlan,
+  deps: WriteDeps,
 ): Promise<RenewResult> {
-  const read = await readMerged(request, first, parts);
+  const read = await readMerged(request, initialPlan, deps);
   if (read.kind === "failed") return read;
   const { found, holders, plan } = read;
   const record = found?.decode();
-  const nowMs = parts.clusterTimeMs();
-  const visible = request.isLww === true ? latestValue : visibleSiblings;
-  const shown = record === undefined ? [] : visible(record, nowMs);
-  if (record === undefined || shown.length === 0) return notFound;
-  const isLongEnough = earliestOf(shown) >= nowMs + request.ttlMs;
-  if (isLongEnough && isKept(holders, plan)) return renewedUntil(shown);
-  const after = renewed(record, nowMs, nowMs + Math.ceil(request.ttlMs * (1 + RESERVE)));
-  const shownAfter = visible(after, nowMs);
+  const nowMs = deps.clusterTimeMs();
+  const findVisible = request.isLww === true ? resolveLww : visibleSiblings;
+  const siblings = record === undefined ? [] : findVisible(record, nowMs);
+  if (record === undefined || siblings.length === 0) return notFound;
+  const isLongEnough = earliestExpiry(siblings) >= nowMs + request.ttlMs;
+  if (isLongEnough && isOnWriteQuorum(holders, plan)) return toRenewResult(siblings);
+  const renewedRecord = renewRecord(record, nowMs, nowMs + Math.ceil(request.ttlMs * (1 + TTL_SLACK)));
+  const renewedSiblings = findVisible(renewedRecord, nowMs);
   // Hidden values may have been extended too, but that alone does not justify a write.
-  const isRaised = shownAfter.some((sibling, i) => sibling !== shown[i]);
-  if (!isRaised && isKept(holders, plan)) return renewedUntil(shown);
-  const tally = await storeAndReplicate(encodeRecord(after), plan, parts);
-  if (tally.reached) return renewedUntil(shownAfter);
+  const isExtended = renewedSiblings.some((sibling, i) => sibling !== siblings[i]);
+  if (!isExtended && isOnWriteQuorum(holders, plan)) return toRenewResult(siblings);
+  const tracker = await storeAndReplicate(encodeRecord(renewedRecord), plan, deps);
+  if (tracker.reached) return toRenewResult(renewedSiblings);
   const { w, pw } = plan.quorum;
   return {
-    ...failure(
+    ...requestError(
       "quorum_unreachable",
-      `only ${tally.ackedCount} of w=${w} copies${ownersOf("pw", tally.ackedOwnerCount, pw)} were renewed in time: retry`,
+      `renewal quorum not reached: ${tracker.ackedCount} of w=${w} ` +
+        `replicas${formatOwnerCount("pw", tracker.ackedOwnerCount, pw)} acknowledged before the timeout; retry`,
     ),
     maybeApplied: true,
   };
 }
 
 /** The extra share of the TTL that a renewal adds, so that the next renewals need not write. */
-const RESERVE = 1 / 16;
+const TTL_SLACK = 1 / 16;
 
-function earliestOf(siblings: readonly Pick<ShownSibling, "lifetime">[]): number {
+function earliestExpiry(siblings: readonly Pick<VisibleSibling, "lifetime">[]): number {
   return siblings.reduce((earliest, { lifetime }) => Math.min(earliest, lifetime.expiresAtMs), Infinity);
 }
 
-function renewedUntil(siblings: readonly ShownSibling[]): RenewResult {
-  const expiresAtMs = earliestOf(siblings);
+function toRenewResult(siblings: readonly VisibleSibling[]): RenewResult {
+  const expiresAtMs = earliestExpiry(siblings);
   return { kind: "renewed", expiresAtMs: expiresAtMs === Infinity ? undefined : expiresAtMs };
 }
 
-const notFound = failure("key_not_found", "no value is stored under this key");
+const notFound = requestError("key_not_found", "no value is stored under this key");

@@ -1,14 +1,14 @@
 import type { NodeId } from "../node-id.ts";
 import type { Observer } from "../ports/events.ts";
-import type { ReplicaStore, Stored } from "../ports/replica-store.ts";
+import type { ReplicaStore, StoreResult } from "../ports/replica-store.ts";
 import type { CancelTimer } from "../ports/runtime.ts";
-import type { PreferenceList, RingNumber } from "../ring/ring.ts";
+import type { PreferenceList, RingVersion } from "../ring/ring.ts";
 import { isStale, REPLICATE } from "../rpc/replica-endpoints.ts";
 import {
-  bestFirst,
+  rankNodes,
   type CoordinatorDeps,
   hedgeDelayMs,
-  isFencedHere,
+  isFencedLocally,
   remainingMs,
   replan,
   type RequestPlan,
@@ -18,12 +18,11 @@ import type { QuorumMember } from "./sloppy-quorum.ts";
 
 /** Replicates a write to a sloppy quorum, and stores hints for the owners that missed it. */
 
-
 interface ReplicatedWrite {
   readonly record: Uint8Array;
-  readonly durable: Promise<Stored>;
+  readonly durable: Promise<StoreResult>;
   /** The first N healthy nodes. While a ring change moves the partition, those of both replica sets. */
-  readonly members: readonly QuorumMember[];
+  readonly targets: readonly QuorumMember[];
   /**
    * The owner for which this node holds the record as a hint, or undefined if this node is an owner itself.
    */
@@ -51,12 +50,12 @@ interface ReplicatedWrite {
 export async function replicate(
   write: ReplicatedWrite,
   plan: RequestPlan,
-  parts: ReplicationDeps,
+  deps: ReplicationDeps,
 ): Promise<WriteQuorumTracker | RequestPlan> {
-  return new Replication(write, plan, parts).run();
+  return new Replication(write, plan, deps).run();
 }
 
-export type ReplicationDeps = CoordinatorDeps & { readonly ownerMarks: MissedWrites };
+export type ReplicationDeps = CoordinatorDeps & { readonly missedWrites: MissedWrites };
 
 /** A request to one node to store the record for one owner. */
 interface Attempt extends Copy {
@@ -75,25 +74,25 @@ function isInFlight({ state }: Attempt): boolean {
 class Replication {
   readonly #write: ReplicatedWrite;
   readonly #plan: RequestPlan;
-  readonly #parts: ReplicationDeps;
-  readonly #tally: WriteQuorumTracker;
+  readonly #deps: ReplicationDeps;
+  readonly #tracker: WriteQuorumTracker;
   /** The local write, which was started before replication. */
-  readonly #own: Attempt;
+  readonly #localAttempt: Attempt;
   /** At most one for each pair of node and owner. */
   readonly #attempts: Attempt[];
-  #marked: Set<NodeId> | undefined;
+  #missedOwners: Set<NodeId> | undefined;
   #timer: CancelTimer | undefined;
   #finish: (() => void) | undefined;
   /** The plan for a newer ring. Once it is set, responses to the current plan no longer count. */
   #replanned: RequestPlan | undefined;
 
-  constructor(write: ReplicatedWrite, plan: RequestPlan, parts: ReplicationDeps) {
+  constructor(write: ReplicatedWrite, plan: RequestPlan, deps: ReplicationDeps) {
     this.#write = write;
     this.#plan = plan;
-    this.#parts = parts;
-    this.#tally = new WriteQuorumTracker(plan.quorum, plan.routes.writeSets);
-    this.#own = { node: parts.self, owner: write.hintFor ?? parts.self, state: "pending" };
-    this.#attempts = [this.#own];
+    this.#deps = deps;
+    this.#tracker = new WriteQuorumTracker(plan.quorum, plan.routes.writeSets);
+    this.#localAttempt = { node: deps.self, owner: write.hintFor ?? deps.self, state: "pending" };
+    this.#attempts = [this.#localAttempt];
   }
 
   run(): Promise<WriteQuorumTracker | RequestPlan> {
@@ -101,14 +100,14 @@ class Replication {
       this.#finish = () => {
         this.#timer?.();
         this.#finish = undefined;
-        resolve(this.#replanned ?? this.#tally);
-        if (this.#replanned === undefined) this.#markMissed();
+        resolve(this.#replanned ?? this.#tracker);
+        if (this.#replanned === undefined) this.#recordMissedOwners();
       };
-      this.#awaitDisk(this.#own, this.#write.durable);
-      for (const { node, fallbackFor } of this.#write.members) this.#start(node, fallbackFor ?? node);
-      const { silent } = this.#plan;
-      if (silent.size > 0) this.#hedge((node) => silent.has(node));
-      this.#hedgeLater();
+      this.#awaitDisk(this.#localAttempt, this.#write.durable);
+      for (const { node, fallbackFor } of this.#write.targets) this.#start(node, fallbackFor ?? node);
+      const { unresponsive } = this.#plan;
+      if (unresponsive.size > 0) this.#hedge((node) => unresponsive.has(node));
+      this.#scheduleHedge();
     });
   }
 
@@ -120,35 +119,35 @@ class Replication {
   }
 
   #send(attempt: Attempt): void {
-    const [plan, parts] = [this.#plan, this.#parts];
+    const [plan, deps] = [this.#plan, this.#deps];
     const { node, owner } = attempt;
     const hintFor = owner === node ? [] : [owner];
     const body = { position: plan.position, record: this.#write.record, hintFor };
     attempt.state = "pending";
-    if (node === parts.self) {
+    if (node === deps.self) {
       // A node that has left the ring may already have reported that it holds no hints.
-      if (isFencedHere(plan, parts)) this.#refused(attempt, plan.ring);
-      else this.#awaitDisk(attempt, parts.store.store(body));
+      if (isFencedLocally(plan, deps)) this.#onStaleRing(attempt, plan.ring);
+      else this.#awaitDisk(attempt, deps.store.store(body));
       return;
     }
-    const call = parts.rpc.call(
+    const call = deps.rpc.call(
       node,
       REPLICATE,
-      { planned: plan.ring, body },
-      { timeoutMs: remainingMs(plan, parts) },
+      { ringVersion: plan.ring, body },
+      { timeoutMs: remainingMs(plan, deps) },
     );
-    void call.then(({ status, response: stored }) => {
-      if (stored === undefined)
-        this.#settle(attempt, status === "not_sent" && parts.isHealthy(node) ? "unsent" : "failed");
-      else if (isStale(stored)) this.#refused(attempt, stored.theirs);
-      else this.#settle(attempt, stored.ok ? "stored" : "failed");
+    void call.then(({ status, response: result }) => {
+      if (result === undefined)
+        this.#settle(attempt, status === "not_sent" && deps.isHealthy(node) ? "unsent" : "failed");
+      else if (isStale(result)) this.#onStaleRing(attempt, result.replicaRing);
+      else this.#settle(attempt, result.ok ? "stored" : "failed");
     });
   }
 
-  #awaitDisk(attempt: Attempt, durable: Promise<Stored>): void {
-    void durable.then((stored) => {
-      if (!stored.ok || !this.#parts.ring.mayAcknowledge()) this.#settle(attempt, "failed");
-      else if (isFencedHere(this.#plan, this.#parts)) this.#refused(attempt, this.#plan.ring);
+  #awaitDisk(attempt: Attempt, durable: Promise<StoreResult>): void {
+    void durable.then((result) => {
+      if (!result.ok || !this.#deps.ring.mayAcknowledge()) this.#settle(attempt, "failed");
+      else if (isFencedLocally(this.#plan, this.#deps)) this.#onStaleRing(attempt, this.#plan.ring);
       else this.#settle(attempt, "stored");
     });
   }
@@ -157,9 +156,9 @@ class Replication {
    * The attempt stays in flight while the node's ring is fetched, and permanently if the write is then
    * replanned, so that no owner is recorded as having missed the abandoned plan.
    */
-  #refused(attempt: Attempt, theirs: RingNumber): void {
-    void this.#parts.ring.catchUp(attempt.node, theirs).then(() => {
-      if (this.#finish !== undefined) this.#replanned = replan(this.#plan, this.#parts);
+  #onStaleRing(attempt: Attempt, peerRing: RingVersion): void {
+    void this.#deps.ring.catchUp(attempt.node, peerRing).then(() => {
+      if (this.#finish !== undefined) this.#replanned = replan(this.#plan, this.#deps);
       if (this.#replanned === undefined) this.#settle(attempt, "failed");
       else this.#finish?.();
     });
@@ -169,15 +168,15 @@ class Replication {
     const { node, owner } = attempt;
     attempt.state = state;
     if (state === "stored") {
-      this.#tally.acked(node, owner);
+      this.#tracker.recordAck(node, owner);
       if (node !== owner)
-        this.#parts.observer.event({ kind: "fallback_used", peerId: owner, standInId: node });
+        this.#deps.observer.event({ kind: "fallback_used", peerId: owner, fallbackId: node });
     }
     if (this.#finish === undefined) {
-      if (!this.#attempts.some(isInFlight)) this.#markMissed();
+      if (!this.#attempts.some(isInFlight)) this.#recordMissedOwners();
       return;
     }
-    if (this.#tally.reached) return this.#finish();
+    if (this.#tracker.reached) return this.#finish();
     if (state !== "stored") this.#addFallbacks();
     this.#reuseFallbacks();
     if (this.#attempts.every((each) => each.state === "stored" || each.state === "failed")) this.#finish();
@@ -188,8 +187,8 @@ class Replication {
    * set has not used yet. Returns the number of requests sent.
    */
   #addFallbacks(): number {
-    const [plan, parts, attempts] = [this.#plan, this.#parts, this.#attempts];
-    if (remainingMs(plan, parts) <= 0) return 0;
+    const [plan, deps, attempts] = [this.#plan, this.#deps, this.#attempts];
+    if (remainingMs(plan, deps) <= 0) return 0;
     const countBefore = attempts.length;
     for (const set of plan.routes.writeSets) {
       const expected = attempts.filter(({ state }) => state === "stored" || state === "pending");
@@ -197,7 +196,7 @@ class Replication {
       if (uncovered.length === 0) continue;
       const used = new Set(attempts.filter((each) => belongsTo(set, each)).map(({ node }) => node));
       const unused = set.fallbacks.filter((node) => !used.has(node));
-      const fallbacks = bestFirst(unused, plan, parts).slice(0, uncovered.length);
+      const fallbacks = rankNodes(unused, plan, deps).slice(0, uncovered.length);
       fallbacks.forEach((node, i) => this.#start(node, uncovered[i]!));
     }
     return attempts.length - countBefore;
@@ -209,9 +208,9 @@ class Replication {
    */
   #reuseFallbacks(): void {
     const hints = this.#attempts.filter(({ node, owner, state }) => node !== owner && state === "stored");
-    if (hints.length === 0 || remainingMs(this.#plan, this.#parts) <= 0) return;
+    if (hints.length === 0 || remainingMs(this.#plan, this.#deps) <= 0) return;
     for (const set of this.#plan.routes.writeSets) {
-      if (this.#tally.hasW(set)) continue;
+      if (this.#tracker.hasW(set)) continue;
       const holders = new Set(hints.filter((hint) => belongsTo(set, hint)).map(({ node }) => node));
       // A holder's later request counts in any state, so that it is not repeated after a failure.
       const expected = this.#attempts.filter(({ node, state }) => state === "stored" || holders.has(node));
@@ -223,7 +222,7 @@ class Replication {
   }
 
   #hedge(isOverdue: (node: NodeId) => boolean): void {
-    const { self, observer } = this.#parts;
+    const { self, observer } = this.#deps;
     for (const attempt of this.#attempts)
       if (attempt.state === "pending" && attempt.node !== self && isOverdue(attempt.node))
         attempt.state = "overdue";
@@ -231,13 +230,13 @@ class Replication {
       observer.event({ kind: "hedge_sent", operation: "put" });
   }
 
-  #hedgeLater(): void {
-    const delayMs = Math.min(hedgeDelayMs("replicate", this.#parts), remainingMs(this.#plan, this.#parts));
-    this.#timer = this.#parts.timers.after(Math.max(0, delayMs), () => {
-      if (remainingMs(this.#plan, this.#parts) <= 0) return this.#finish?.();
+  #scheduleHedge(): void {
+    const delayMs = Math.min(hedgeDelayMs("replicate", this.#deps), remainingMs(this.#plan, this.#deps));
+    this.#timer = this.#deps.timers.after(Math.max(0, delayMs), () => {
+      if (remainingMs(this.#plan, this.#deps) <= 0) return this.#finish?.();
       this.#hedge(() => true);
       for (const attempt of this.#attempts) if (attempt.state === "unsent") this.#send(attempt);
-      this.#hedgeLater();
+      this.#scheduleHedge();
     });
   }
 
@@ -245,19 +244,19 @@ class Replication {
    * Runs when the response is sent, and again when all attempts have finished. Skips owners with one in
    * flight.
    */
-  #markMissed(): void {
-    if (isInFlight(this.#own)) return;
+  #recordMissedOwners(): void {
+    if (isInFlight(this.#localAttempt)) return;
     const missed = this.#plan.routes.writeOwners.filter(
       (owner) =>
-        !this.#marked?.has(owner) &&
+        !this.#missedOwners?.has(owner) &&
         !this.#attempts.some((each) => each.owner === owner && (each.state === "stored" || isInFlight(each))),
     );
     if (missed.length === 0) return;
-    this.#marked ??= new Set();
-    for (const owner of missed) this.#marked.add(owner);
+    this.#missedOwners ??= new Set();
+    for (const owner of missed) this.#missedOwners.add(owner);
     const { record, hintFor } = this.#write;
-    const kept = { position: this.#plan.position, record, isHint: hintFor !== undefined };
-    this.#parts.ownerMarks.remember(missed, this.#own.state === "stored" ? kept : undefined);
+    const localCopy = { position: this.#plan.position, record, isHint: hintFor !== undefined };
+    this.#deps.missedWrites.add(missed, this.#localAttempt.state === "stored" ? localCopy : undefined);
   }
 }
 
@@ -274,34 +273,35 @@ function uncoveredOwners({ owners }: PreferenceList, matched: readonly Copy[]): 
  * are written at once; further ones are dropped and counted, and left to anti-entropy.
  */
 export class MissedWrites {
-  readonly #parts: { readonly store: ReplicaStore; readonly observer: Observer };
-  #underWay = 0;
+  readonly #deps: { readonly store: ReplicaStore; readonly observer: Observer };
+  #inFlight = 0;
 
-  constructor(parts: { readonly store: ReplicaStore; readonly observer: Observer }) {
-    this.#parts = parts;
+  constructor(deps: { readonly store: ReplicaStore; readonly observer: Observer }) {
+    this.#deps = deps;
   }
 
   /** `localCopy` is the record that this node has stored durably, or undefined if it has none. */
-  remember(owners: readonly NodeId[], kept: KeptWrite | undefined): void {
-    if (kept === undefined || this.#underWay >= MAX_MARKS) return this.#tell(owners, "dropped");
-    this.#underWay += 1;
-    const { store } = this.#parts;
-    const { position, record } = kept;
-    const marked = kept.isHint
+  add(owners: readonly NodeId[], localCopy: LocalCopy | undefined): void {
+    if (localCopy === undefined || this.#inFlight >= MAX_CONCURRENT_HINTS)
+      return this.#report(owners, "dropped");
+    this.#inFlight += 1;
+    const { store } = this.#deps;
+    const { position, record } = localCopy;
+    const hintWrite = localCopy.isHint
       ? store.store({ position, record, hintFor: owners })
-      : store.mark({ position, owners });
-    void marked.then(({ ok }) => {
-      this.#underWay -= 1;
-      this.#tell(owners, ok ? "marked" : "failed");
+      : store.addHintMarker({ position, owners });
+    void hintWrite.then(({ ok }) => {
+      this.#inFlight -= 1;
+      this.#report(owners, ok ? "hinted" : "failed");
     });
   }
 
-  #tell(owners: readonly NodeId[], outcome: "marked" | "failed" | "dropped"): void {
-    for (const peerId of owners) this.#parts.observer.event({ kind: "write_missed", peerId, outcome });
+  #report(owners: readonly NodeId[], result: "hinted" | "failed" | "dropped"): void {
+    for (const peerId of owners) this.#deps.observer.event({ kind: "write_missed", peerId, result });
   }
 }
 
-interface KeptWrite {
+interface LocalCopy {
   readonly position: Uint8Array;
   readonly record: Uint8Array;
   /** Whether this node holds the record as a hint. */
@@ -309,4 +309,4 @@ interface KeptWrite {
 }
 
 /** Enough for 10,000 writes per second on a disk that takes 100 ms per commit. */
-const MAX_MARKS = 1_024;
+const MAX_CONCURRENT_HINTS = 1_024;

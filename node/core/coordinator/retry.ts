@@ -1,26 +1,31 @@
-import { drawId, type Random } from "../ports/runtime.ts";
-import { dotOfRetry, type KeyRecord, namedAfterRetry, namedAnew, siblingOfWrite } from "../version/record.ts";
+import { generateId, type Random } from "../ports/runtime.ts";
+import {
+  retryDot,
+  type KeyRecord,
+  renameAfterRetry,
+  renameIfRetrySeen,
+  findAttempt,
+} from "../version/record.ts";
 import {
   type ActorId,
   type VectorClock,
   covers,
   type Dot,
-  dotBeyond,
+  findExtraDot,
   MAX_EPOCH,
   isEmptyVectorClock,
   sameDot,
   withoutActor,
 } from "../version/vector-clock.ts";
 import { readMerged, type ReadDeps } from "./get.ts";
-import { failure, remainingMs, type RequestPlan } from "./plan.ts";
-import type { HandedWrite, PreparedWrite, Write } from "./put.ts";
-import type { Failure } from "./types.ts";
+import { requestError, remainingMs, type RequestPlan } from "./plan.ts";
+import type { AssignedWrite, PreparedWrite, Write } from "./put.ts";
+import type { RequestError } from "./types.ts";
 
 /**
  * Retry deduplication and the preassignment of dots, which together ensure that a write executed more than
  * once yields a single version (docs/explanation/decisions/0002).
  */
-
 
 /**
  * Makes all attempts of a client's write resolve to one write. A retry is returned with its dot assigned. A
@@ -29,19 +34,19 @@ import type { Failure } from "./types.ts";
 export async function deduplicateRetry(
   prepared: PreparedWrite,
   plan: RequestPlan,
-  parts: ReadDeps,
-): Promise<Write | Failure> {
+  deps: ReadDeps,
+): Promise<Write | RequestError> {
   const { attempt, seenFrom } = prepared;
   // A write that reads first finds its own earlier attempts. Unlike when the client has seen them, it is
   // still the same write, so it keeps its request ID.
-  const write = attempt > 1 && seenFrom !== "client" ? prepared.write : namedAnew(prepared.write);
+  const write = attempt > 1 && seenFrom !== "client" ? prepared.write : renameIfRetrySeen(prepared.write);
   // This first attempt was delayed until after its retry, and would supersede the later writes that it has
   // read.
   if (seenFrom === "read" && write !== prepared.write) return alreadyRetried;
-  return attempt === 1 ? write : namedRetry(write, prepared, plan, parts);
+  return attempt === 1 ? write : assignRetryDot(write, prepared, plan, deps);
 }
 
-const alreadyRetried = failure(
+const alreadyRetried = requestError(
   "duplicate_request",
   "write not applied: a retry with the same request ID has already been applied. Use a new request ID for a new write.",
 );
@@ -60,43 +65,44 @@ const alreadyRetried = failure(
  * A failed context that belongs to a different write, or to none, is ignored. Otherwise two values could
  * share a dot and be mistaken for the same version.
  */
-async function namedRetry(
+async function assignRetryDot(
   write: Write,
   { attempt, failedContext, seenFrom }: PreparedWrite,
   plan: RequestPlan,
-  parts: ReadDeps,
-): Promise<HandedWrite> {
-  const dotOfAll = dotOfRetry(write);
-  const isOfWrite = failedContext.failed !== undefined && sameDot(failedContext.failed, dotOfAll);
-  const known = isOfWrite ? dotBeyond(write.seen, failedContext.coverage) : undefined;
-  if (known !== undefined) return { ...write, handed: { dot: known, modifiedMs: parts.clusterTimeMs() } };
-  const mayGoOn = seenFrom === "client" && !isEmptyVectorClock(write.seen);
-  const found = attempt === 2 || mayGoOn ? await look(write, plan, parts) : undefined;
-  const first = found && siblingOfWrite(found, write);
+  deps: ReadDeps,
+): Promise<AssignedWrite> {
+  const sharedDot = retryDot(write);
+  const isSameWrite = failedContext.failedDot !== undefined && sameDot(failedContext.failedDot, sharedDot);
+  const failedAttemptDot = isSameWrite ? findExtraDot(write.seen, failedContext.vectorClock) : undefined;
+  if (failedAttemptDot !== undefined)
+    return { ...write, assigned: { dot: failedAttemptDot, modifiedMs: deps.clusterTimeMs() } };
+  const maySupersedeFirst = seenFrom === "client" && !isEmptyVectorClock(write.seen);
+  const found = attempt === 2 || maySupersedeFirst ? await readCurrent(write, plan, deps) : undefined;
+  const first = found && findAttempt(found, write);
   const isUnseen = first !== undefined && !covers(write.seen, first.dot);
   if (isUnseen && attempt === 2)
-    return { ...write, handed: { dot: first.dot, modifiedMs: first.modifiedMs } };
-  if (found !== undefined && mayGoOn && !isUnseen) {
-    const next = namedAfterRetry(write);
-    const dot = dotOfRetry(next);
+    return { ...write, assigned: { dot: first.dot, modifiedMs: first.modifiedMs } };
+  if (found !== undefined && maySupersedeFirst && !isUnseen) {
+    const next = renameAfterRetry(write);
+    const dot = retryDot(next);
     // An earlier attempt may already have superseded the first one.
-    if (first !== undefined || covers(found.coverage, dot))
-      return { ...next, handed: { dot, modifiedMs: parts.clusterTimeMs() } };
+    if (first !== undefined || covers(found.vectorClock, dot))
+      return { ...next, assigned: { dot, modifiedMs: deps.clusterTimeMs() } };
   }
-  const seen = withoutActor(write.seen, dotOfAll.actor);
-  return { ...write, seen, handed: { dot: dotOfAll, modifiedMs: parts.clusterTimeMs() } };
+  const seen = withoutActor(write.seen, sharedDot.actor);
+  return { ...write, seen, assigned: { dot: sharedDot, modifiedMs: deps.clusterTimeMs() } };
 }
 
 /** Reads the key with R. Returns undefined if it is not found or the read fails. */
-async function look(write: Write, plan: RequestPlan, parts: ReadDeps): Promise<KeyRecord | undefined> {
-  const lookMs = remainingMs(plan, parts) * LOOK_SHARE;
-  const inTime = { ...plan, deadlineMs: parts.clock.monotonicMs() + lookMs };
-  const read = await readMerged(write, inTime, parts);
+async function readCurrent(write: Write, plan: RequestPlan, deps: ReadDeps): Promise<KeyRecord | undefined> {
+  const readTimeoutMs = remainingMs(plan, deps) * READ_SHARE;
+  const readPlan = { ...plan, deadlineMs: deps.clock.monotonicMs() + readTimeoutMs };
+  const read = await readMerged(write, readPlan, deps);
   return read.kind === "failed" ? undefined : read.found?.decode();
 }
 
 /** The share of the remaining time that the read may use. The rest is reserved for the write. */
-const LOOK_SHARE = 0.25;
+const READ_SHARE = 0.25;
 
 /**
  * Allocates dots for the writes that this node forwards. The dot is assigned before any node executes the
@@ -112,10 +118,10 @@ const LOOK_SHARE = 0.25;
 export class DotAllocator {
   readonly #random: Random;
   /** Generated along with the first epoch. */
-  #process = "nobody";
+  #processId = "unassigned";
   #lastEpoch = MAX_EPOCH;
   /** The latest counter of each epoch, indexed by the epoch modulo the array's length. */
-  #latest = new Uint32Array(1_024);
+  #counters = new Uint32Array(1_024);
 
   constructor(random: Random) {
     this.#random = random;
@@ -124,10 +130,10 @@ export class DotAllocator {
   /** Returns a new dot that `seen`, the vector clock of the client's context, does not cover. */
   next(seen: VectorClock): Dot {
     for (const [actor, n] of seen.vector) {
-      if (!actor.startsWith(this.#process) || seen.loose.has(actor)) continue;
-      const epoch = Number(actor.slice(this.#process.length + 1));
-      if (!this.#isKnown(epoch) || this.#latest[this.#slot(epoch)] !== n || n >= MAX_COUNTER) continue;
-      this.#latest[this.#slot(epoch)] = n + 1;
+      if (!actor.startsWith(this.#processId) || seen.dotCloud.has(actor)) continue;
+      const epoch = Number(actor.slice(this.#processId.length + 1));
+      if (!this.#isTracked(epoch) || this.#counters[this.#slot(epoch)] !== n || n >= MAX_COUNTER) continue;
+      this.#counters[this.#slot(epoch)] = n + 1;
       return { actor, n: n + 1 };
     }
     return { actor: this.#newActor(), n: 1 };
@@ -135,30 +141,30 @@ export class DotAllocator {
 
   #newActor(): ActorId {
     if (this.#lastEpoch === MAX_EPOCH) {
-      this.#process = drawId(this.#random);
+      this.#processId = generateId(this.#random);
       this.#lastEpoch = 0;
     }
     const epoch = ++this.#lastEpoch;
-    if (epoch >= this.#latest.length && this.#latest.length < MAX_EPOCHS_KNOWN) this.#grow();
-    this.#latest[this.#slot(epoch)] = 1;
-    return `${this.#process}#${epoch}` as ActorId;
+    if (epoch >= this.#counters.length && this.#counters.length < MAX_TRACKED_EPOCHS) this.#grow();
+    this.#counters[this.#slot(epoch)] = 1;
+    return `${this.#processId}#${epoch}` as ActorId;
   }
 
   /** Called only before the array has wrapped around, so no entries need to move. */
   #grow(): void {
-    const longer = new Uint32Array(this.#latest.length * 2);
-    longer.set(this.#latest);
-    this.#latest = longer;
+    const grown = new Uint32Array(this.#counters.length * 2);
+    grown.set(this.#counters);
+    this.#counters = grown;
   }
 
-  #isKnown(epoch: number): boolean {
-    return epoch >= 1 && epoch <= this.#lastEpoch && epoch > this.#lastEpoch - this.#latest.length;
+  #isTracked(epoch: number): boolean {
+    return epoch >= 1 && epoch <= this.#lastEpoch && epoch > this.#lastEpoch - this.#counters.length;
   }
 
   #slot(epoch: number): number {
-    return epoch % this.#latest.length;
+    return epoch % this.#counters.length;
   }
 }
 
-const MAX_EPOCHS_KNOWN = 2 ** 20;
+const MAX_TRACKED_EPOCHS = 2 ** 20;
 const MAX_COUNTER = 0xffff_ffff;

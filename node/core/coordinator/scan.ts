@@ -2,23 +2,23 @@ import { isError } from "../errors.ts";
 import type { NodeId } from "../node-id.ts";
 import type { PageStore } from "../ports/node-store.ts";
 import type { PageContent, PageQuery, PageRange, PageRead, PageRow } from "../ports/scan.ts";
-import { BucketTable, endOfShare, partitionOf } from "../ring/ring.ts";
+import { BucketTable, endOfShard, partitionOf } from "../ring/ring.ts";
 import { isStale, PAGE } from "../rpc/replica-endpoints.ts";
-import { KnownRecord } from "../version/context.ts";
-import { compareBytes, latestValue, visibleSiblings } from "../version/record.ts";
+import { EncodedRecord } from "../version/context.ts";
+import { compareBytes, resolveLww, visibleSiblings } from "../version/record.ts";
 import { readMerged, type ReadDeps } from "./get.ts";
 import {
   beforeDeadline,
-  bestFirst,
+  rankNodes,
   type CoordinatorDeps,
-  failure,
-  isFencedHere,
-  noRoom,
+  requestError,
+  isFencedLocally,
+  memoryBudgetExceeded,
   planRequest,
   remainingMs,
   type RequestPlan,
 } from "./plan.ts";
-import type { Failure, KeyOfBucket, ListedRecord, PageResult, PageRequest } from "./types.ts";
+import type { RequestError, BucketKey, ScannedRecord, PageResult, PageRequest } from "./types.ts";
 
 /**
  * Coordinates one page of a scan, in position order. Any member can do this. R owners of each partition list
@@ -28,8 +28,8 @@ import type { Failure, KeyOfBucket, ListedRecord, PageResult, PageRequest } from
  * Positions never change, so a scan that resumes after its last position misses no key, however the ring
  * changes.
  */
-export function readPage(request: PageRequest, parts: PageDeps & ReadDeps): Promise<PageResult> {
-  return new PageReading(request, parts).run();
+export function readPage(request: PageRequest, deps: PageDeps & ReadDeps): Promise<PageResult> {
+  return new PageScan(request, deps).run();
 }
 
 const MAX_ROUNDS = 4;
@@ -38,51 +38,51 @@ const MAX_ROUNDS = 4;
  * it.
  */
 const MAX_PAGE_BYTES = 1024 * 1024;
-const GETS_AT_ONCE = 16;
+const MAX_CONCURRENT_GETS = 16;
 /** A scan yields to the event loop after running for this long. */
-const MAX_TURN_MS = 2;
+const TIME_SLICE_MS = 2;
 
-class PageReading {
+class PageScan {
   readonly #request: PageRequest;
-  readonly #parts: PageDeps & ReadDeps;
+  readonly #deps: PageDeps & ReadDeps;
   readonly #first: Uint8Array;
   readonly #through: Uint8Array;
   readonly #buckets = new BucketTable();
-  readonly #records: ListedRecord[] = [];
+  readonly #records: ScannedRecord[] = [];
   /** The cursor: the page is complete up to this position. */
   #after: Uint8Array;
   #bytes = 0;
-  #turnSinceMs = 0;
+  #sliceStartMs = 0;
 
-  constructor(request: PageRequest, parts: PageDeps & ReadDeps) {
+  constructor(request: PageRequest, deps: PageDeps & ReadDeps) {
     const { after, segment = { index: 0, of: 1 } } = request;
     this.#request = request;
-    this.#parts = parts;
-    this.#first = after ?? endOfShare(segment.index - 1, segment.of);
+    this.#deps = deps;
+    this.#first = after ?? endOfShard(segment.index - 1, segment.of);
     this.#after = this.#first;
-    this.#through = endOfShare(segment.index, segment.of);
+    this.#through = endOfShard(segment.index, segment.of);
   }
 
   async run(): Promise<PageResult> {
-    const { clock, ring, settings } = this.#parts;
+    const { clock, ring, settings } = this.#deps;
     const timeoutMs = Math.min(
       this.#request.options.timeoutMs ?? settings.requestTimeoutMs,
       settings.maxRequestTimeoutMs,
     );
     const startedMs = clock.monotonicMs();
-    let failed: Failure | undefined;
+    let error: RequestError | undefined;
     for (let round = 1; round <= MAX_ROUNDS && !this.#isFull; round++) {
-      const leftMs = timeoutMs - (clock.monotonicMs() - startedMs);
-      if (round > 1 && leftMs < timeoutMs / 2) break;
-      const planned = ring.current();
-      failed = await this.#round(leftMs);
-      if (failed === noRoom) return noRoom;
+      const timeLeftMs = timeoutMs - (clock.monotonicMs() - startedMs);
+      if (round > 1 && timeLeftMs < timeoutMs / 2) break;
+      const initialRing = ring.current();
+      error = await this.#round(timeLeftMs);
+      if (error === memoryBudgetExceeded) return memoryBudgetExceeded;
       if (this.#isAtEnd) return { kind: "page", records: this.#records, next: undefined };
       // If a replica rejected the query because it has a newer ring, this node has fetched it by now and can
       // retry.
-      if (failed !== undefined && planned === ring.current()) break;
+      if (error !== undefined && initialRing === ring.current()) break;
     }
-    if (failed !== undefined && this.#after === this.#first) return failed;
+    if (error !== undefined && this.#after === this.#first) return error;
     return { kind: "page", records: this.#records, next: this.#after };
   }
 
@@ -95,95 +95,100 @@ class PageReading {
   }
 
   /** Continues the page from `#after`. Returns the error that stopped it early, if any. */
-  async #round(timeoutMs: number): Promise<Failure | undefined> {
+  async #round(timeoutMs: number): Promise<RequestError | undefined> {
     const plan = this.#plan(anyKey, timeoutMs);
     if (isError(plan)) return plan;
-    const { bucket, prefix, limit, shows, reservation } = this.#request;
+    const { bucket, prefix, limit, projection, reservation } = this.#request;
     const span = {
       after: this.#after,
       through: this.#through,
       bucket,
       prefix,
-      content: shows === "records" ? shows : "outlines",
+      content: projection === "records" ? projection : "metadata",
       maxRows: limit - this.#records.length,
     } as const;
-    const { lists, complete } = await askOwners(span, plan, this.#parts);
+    const { lists, complete } = await queryOwners(span, plan, this.#deps);
     for (const { rows } of lists) for (const { record } of rows) reservation?.grow(record?.length ?? 0);
-    if (reservation?.isOver === true) return noRoom;
-    const end = endOfPage(lists, complete);
-    const failed = await this.#take(mergeLists(lists, { end, r: plan.quorum.r }), plan);
-    if (failed !== undefined || this.#isFull) return failed;
+    if (reservation?.isExceeded === true) return memoryBudgetExceeded;
+    const end = findPageEnd(lists, complete);
+    const error = await this.#appendRows(mergeLists(lists, { end, r: plan.quorum.r }), plan);
+    if (error !== undefined || this.#isFull) return error;
     if (compareBytes(end, this.#after) > 0) this.#after = end;
-    return complete === span.after ? tooFewOwners(plan) : undefined;
+    return complete === span.after ? scanQuorumError(plan) : undefined;
   }
 
-  async #take(rows: readonly MergedRow[], plan: RequestPlan): Promise<Failure | undefined> {
-    this.#turnSinceMs = this.#parts.clock.monotonicMs();
-    for (let i = 0; i < rows.length; i += GETS_AT_ONCE) {
-      const some = rows.slice(i, i + GETS_AT_ONCE);
-      const found = await Promise.all(some.map((row) => this.#recordOf(row, plan)));
-      for (const [j, row] of some.entries()) {
+  async #appendRows(rows: readonly MergedRow[], plan: RequestPlan): Promise<RequestError | undefined> {
+    this.#sliceStartMs = this.#deps.clock.monotonicMs();
+    for (let i = 0; i < rows.length; i += MAX_CONCURRENT_GETS) {
+      const batch = rows.slice(i, i + MAX_CONCURRENT_GETS);
+      const found = await Promise.all(batch.map((row) => this.#resolveRecord(row, plan)));
+      for (const [j, row] of batch.entries()) {
         const record = found[j];
         if (isError(record)) return record;
-        if (record !== undefined) this.#show(row, record, plan);
+        if (record !== undefined) this.#appendRecord(row, record, plan);
         this.#after = row.position;
         if (this.#isFull) return undefined;
       }
-      await this.#giveWay();
+      await this.#yieldIfDue();
     }
     return undefined;
   }
 
   /** Returns undefined if no replica has the key. */
-  async #recordOf({ bucket, key, record }: MergedRow, plan: RequestPlan) {
-    if (record !== undefined) return new KnownRecord(record);
-    this.#parts.observer.event({ kind: "scan_record_reread" });
-    const leftMs = plan.deadlineMs - this.#parts.clock.monotonicMs();
+  async #resolveRecord({ bucket, key, record }: MergedRow, plan: RequestPlan) {
+    if (record !== undefined) return new EncodedRecord(record);
+    this.#deps.observer.event({ kind: "scan_record_reread" });
+    const timeLeftMs = plan.deadlineMs - this.#deps.clock.monotonicMs();
     // PR = R, because fallback nodes do not count here either.
-    const keyPlan = this.#plan({ bucket, key }, leftMs, plan.quorum.r);
+    const keyPlan = this.#plan({ bucket, key }, timeLeftMs, plan.quorum.r);
     if (isError(keyPlan)) return keyPlan;
-    const read = await readMerged({ bucket, key }, keyPlan, this.#parts);
+    const read = await readMerged({ bucket, key }, keyPlan, this.#deps);
     return read.kind === "failed" ? read : read.found;
   }
 
-  #show({ bucket, key, position }: MergedRow, record: KnownRecord, { clusterId, ring }: RequestPlan): void {
-    const { hash } = this.#parts;
-    const nowMs = this.#parts.clusterTimeMs();
-    const isLww = this.#buckets.find(bucket, ring.buckets)?.conflicts === "latest";
-    if (this.#request.shows === "keys") {
-      const visible = isLww ? latestValue : visibleSiblings;
-      if (visible(record.decode(), nowMs).length === 0) return;
-      this.#records.push({ bucket, key, siblings: [], context: nothing });
+  #appendRecord(
+    { bucket, key, position }: MergedRow,
+    record: EncodedRecord,
+    { clusterId, ring }: RequestPlan,
+  ): void {
+    const { hash } = this.#deps;
+    const nowMs = this.#deps.clusterTimeMs();
+    const isLww = this.#buckets.find(bucket, ring.buckets)?.conflicts === "last-write-wins";
+    if (this.#request.projection === "keys") {
+      const findVisible = isLww ? resolveLww : visibleSiblings;
+      if (findVisible(record.decode(), nowMs).length === 0) return;
+      this.#records.push({ bucket, key, siblings: [], context: EMPTY });
       this.#bytes += bucket.length + key.length;
       return;
     }
-    const { siblings, context } = record.show({ clusterId, position }, hash, nowMs, isLww);
+    const { siblings, context } = record.view({ clusterId, position }, hash, nowMs, isLww);
     if (siblings.length === 0) return;
     this.#records.push({ bucket, key, siblings, context });
     this.#bytes += record.bytes.length;
   }
 
-  #plan(key: KeyOfBucket, timeoutMs: number, pr?: number) {
+  #plan(key: BucketKey, timeoutMs: number, pr?: number) {
     const { reservation, options } = this.#request;
-    return planRequest({ ...key, options: { ...options, pr, timeoutMs }, reservation }, this.#parts);
+    return planRequest({ ...key, options: { ...options, pr, timeoutMs }, reservation }, this.#deps);
   }
 
-  async #giveWay(): Promise<void> {
-    const { clock, timers } = this.#parts;
-    if (clock.monotonicMs() - this.#turnSinceMs < MAX_TURN_MS) return;
+  async #yieldIfDue(): Promise<void> {
+    const { clock, timers } = this.#deps;
+    if (clock.monotonicMs() - this.#sliceStartMs < TIME_SLICE_MS) return;
     await new Promise<void>((resolve) => timers.soon(resolve));
-    this.#turnSinceMs = clock.monotonicMs();
+    this.#sliceStartMs = clock.monotonicMs();
   }
 }
 
-const nothing = new Uint8Array(0);
+const EMPTY = new Uint8Array(0);
 /** A placeholder for planning, since R and the deadline are the same for every key. */
-const anyKey: KeyOfBucket = { bucket: nothing, key: nothing };
+const anyKey: BucketKey = { bucket: EMPTY, key: EMPTY };
 
-function tooFewOwners({ quorum: { r } }: RequestPlan): Failure {
-  return failure(
+function scanQuorumError({ quorum: { r } }: RequestPlan): RequestError {
+  return requestError(
     "quorum_unreachable",
-    `fewer than r=${r} owners of the next keys answered in time: retry, or read with a smaller r and perhaps miss keys`,
+    `scan quorum not reached: fewer than r=${r} owners of the next keys responded before the timeout; ` +
+      "retry, or use a smaller r and accept that keys may be missed",
   );
 }
 
@@ -198,18 +203,18 @@ interface PageSpan extends Pick<PageQuery, "bucket" | "prefix"> {
 }
 
 /** The intersection of one partition with the span. */
-interface Part extends Pick<PageSpan, "after" | "through"> {
+interface PartitionSpan extends Pick<PageSpan, "after" | "through"> {
   /** The owners that have not been queried yet, best first. */
   readonly candidates: NodeId[];
   /** The number of owners that have responded. */
-  answered: number;
+  responded: number;
   /** Whether any of them sent more than digests. */
-  isShown: boolean;
+  hasContent: boolean;
 }
 
 /** The maximum fan-out of one round, which keeps the cost of a page independent of the cluster size. */
 const MAX_NODES = 16;
-const MAX_PARTS = 4_096;
+const MAX_PARTITIONS = 4_096;
 const MAX_BYTES = 1024 * 1024;
 
 /**
@@ -218,82 +223,88 @@ const MAX_BYTES = 1024 * 1024;
  * must not silently miss keys. `complete` is the position up to which R owners responded, which is
  * `span.after` if the first partition has too few.
  */
-async function askOwners(
+async function queryOwners(
   span: PageSpan,
   plan: RequestPlan,
-  parts: PageDeps,
+  deps: PageDeps,
 ): Promise<{ lists: OwnerList[]; complete: Uint8Array }> {
   const { r } = plan.quorum;
-  const pending = partsOf(span, plan, parts);
+  const pending = splitByPartition(span, plan, deps);
   const lists: OwnerList[] = [];
   let complete = pending.at(-1)?.through ?? span.through;
   for (;;) {
-    const lacking = pending.findIndex(({ answered, candidates }) => answered + candidates.length < r);
-    if (lacking >= 0) {
-      complete = pending[lacking]!.after;
-      pending.length = lacking;
+    const unavailableIndex = pending.findIndex(
+      ({ responded, candidates }) => responded + candidates.length < r,
+    );
+    if (unavailableIndex >= 0) {
+      complete = pending[unavailableIndex]!.after;
+      pending.length = unavailableIndex;
     }
-    const questions = questionsFor(pending, span, r);
-    if (questions.size === 0) return { lists, complete };
+    const assignments = assignOwners(pending, span, r);
+    if (assignments.size === 0) return { lists, complete };
     // Each node may return twice its even share of the rows, because keys are not distributed exactly evenly.
-    const share = Math.min(1, (2 * r) / questions.size);
+    const share = Math.min(1, (2 * r) / assignments.size);
     const { bucket, prefix, maxRows } = span;
     const limits = { maxRows: Math.ceil(maxRows * share), maxBytes: Math.ceil(MAX_BYTES * share) };
-    const asked = [...questions].map(async ([node, question]) => {
-      const query = { ranges: rangesOf(question), bucket, prefix, ...limits };
-      const read = await askOwner(node, query, plan, parts);
+    const calls = [...assignments].map(async ([node, assignment]) => {
+      const query = { ranges: coalesceRanges(assignment), bucket, prefix, ...limits };
+      const read = await queryOwner(node, query, plan, deps);
       if (read.status !== "read") return;
       lists.push(read);
-      for (const { part, content } of question) {
-        part.answered += 1;
-        part.isShown ||= content !== "digests";
+      for (const { partition, content } of assignment) {
+        partition.responded += 1;
+        partition.hasContent ||= content !== "digests";
       }
     });
-    await Promise.all(asked);
+    await Promise.all(calls);
   }
 }
 
-function partsOf({ after, through }: PageSpan, plan: RequestPlan, parts: PageDeps): Part[] {
+function splitByPartition({ after, through }: PageSpan, plan: RequestPlan, deps: PageDeps): PartitionSpan[] {
   const { partitions } = plan.ring.parameters;
-  const found: Part[] = [];
+  const spans: PartitionSpan[] = [];
   const nodes = new Set<NodeId>();
   let from = after;
   for (let partition = partitionOf(after, partitions); compareBytes(from, through) < 0; partition++) {
-    const end = endOfShare(partition, partitions);
+    const end = endOfShard(partition, partitions);
     if (compareBytes(from, end) >= 0) continue;
-    const { owners } = parts.ring.routes(partition).read;
-    const candidates = bestFirst(owners, plan, parts).filter(parts.isVoter);
+    const { owners } = deps.ring.routes(partition).read;
+    const candidates = rankNodes(owners, plan, deps).filter(deps.countsForQuorum);
     for (const node of candidates) nodes.add(node);
-    if (found.length > 0 && (nodes.size > MAX_NODES || found.length >= MAX_PARTS)) break;
+    if (spans.length > 0 && (nodes.size > MAX_NODES || spans.length >= MAX_PARTITIONS)) break;
     const until = compareBytes(end, through) < 0 ? end : through;
-    found.push({ after: from, through: until, candidates, answered: 0, isShown: false });
+    spans.push({ after: from, through: until, candidates, responded: 0, hasContent: false });
     from = until;
   }
-  return found;
+  return spans;
 }
 
-type Question = { readonly part: Part; readonly content: PageContent }[];
+type Assignment = { readonly partition: PartitionSpan; readonly content: PageContent }[];
 
 /** One owner of each partition is asked for records, and the others for digests. */
-function questionsFor(pending: readonly Part[], { content }: PageSpan, r: number): Map<NodeId, Question> {
-  const questions = new Map<NodeId, Question>();
-  for (const part of pending) {
-    const nodes = part.candidates.splice(0, r - part.answered);
+function assignOwners(
+  pending: readonly PartitionSpan[],
+  { content }: PageSpan,
+  r: number,
+): Map<NodeId, Assignment> {
+  const assignments = new Map<NodeId, Assignment>();
+  for (const partition of pending) {
+    const nodes = partition.candidates.splice(0, r - partition.responded);
     for (const [i, node] of nodes.entries()) {
-      const asked = { part, content: i === 0 && !part.isShown ? content : "digests" } as const;
-      const question = questions.get(node);
-      if (question === undefined) questions.set(node, [asked]);
-      else question.push(asked);
+      const item = { partition, content: i === 0 && !partition.hasContent ? content : "digests" } as const;
+      const assignment = assignments.get(node);
+      if (assignment === undefined) assignments.set(node, [item]);
+      else assignment.push(item);
     }
   }
-  return questions;
+  return assignments;
 }
 
 /** Coalesces adjacent partitions into one range. */
-function rangesOf(question: Question): PageRange[] {
+function coalesceRanges(assignment: Assignment): PageRange[] {
   const ranges: PageRange[] = [];
-  for (const { part, content } of question) {
-    const { after, through } = part;
+  for (const { partition, content } of assignment) {
+    const { after, through } = partition;
     const last = ranges.at(-1);
     if (last?.through === after && last.content === content) ranges[ranges.length - 1] = { ...last, through };
     else ranges.push({ after, through, content });
@@ -302,35 +313,35 @@ function rangesOf(question: Question): PageRange[] {
 }
 
 /** An owner gets half of the remaining time, which leaves enough to try another one. */
-async function askOwner(
+async function queryOwner(
   node: NodeId,
   query: PageQuery,
   plan: RequestPlan,
-  parts: PageDeps,
+  deps: PageDeps,
 ): Promise<PageRead> {
-  const timeoutMs = remainingMs(plan, parts) / 2;
-  const deadlineMs = parts.clock.monotonicMs() + timeoutMs;
-  const isOwn = node === parts.self;
+  const timeoutMs = remainingMs(plan, deps) / 2;
+  const deadlineMs = deps.clock.monotonicMs() + timeoutMs;
+  const isLocal = node === deps.self;
   const readFromPeer = async (): Promise<PageRead> => {
-    const { status, response } = await parts.rpc.call(
+    const { status, response } = await deps.rpc.call(
       node,
       PAGE,
-      { planned: plan.ring, body: query },
+      { ringVersion: plan.ring, body: query },
       { timeoutMs },
     );
     if (response === undefined) return { status: "failed", message: status };
     if (!isStale(response)) return response;
     // The failure is reported once this node has the owner's ring, so that the next attempt uses it.
-    await parts.ring.catchUp(node, response.theirs);
+    await deps.ring.catchUp(node, response.replicaRing);
     return { status: "failed", message: response.status };
   };
-  const asked = isOwn ? parts.pages.readPage(query) : readFromPeer();
-  const read = await beforeDeadline(asked, { deadlineMs }, parts);
-  if (read === undefined) return notNow;
-  return isOwn && (isFencedHere(plan, parts) || !parts.isVoter(node)) ? notNow : read;
+  const pending = isLocal ? deps.pages.readPage(query) : readFromPeer();
+  const read = await beforeDeadline(pending, { deadlineMs }, deps);
+  if (read === undefined) return unavailable;
+  return isLocal && (isFencedLocally(plan, deps) || !deps.countsForQuorum(node)) ? unavailable : read;
 }
 
-const notNow = { status: "failed", message: "this node cannot answer now" } as const;
+const unavailable = { status: "failed", message: "this node cannot serve the scan right now" } as const;
 
 /** The rows that one owner returned. Each partition of a page is listed by R owners. */
 export type OwnerList = Pick<Extract<PageRead, { status: "read" }>, "rows" | "through">;
@@ -345,10 +356,10 @@ export interface MergedRow extends Pick<PageRow, "position" | "bucket" | "key"> 
  * A page ends at the lowest `through`, because beyond it one owner has not yet listed rows that another may
  * be missing. `limit` is the end if no list is truncated.
  */
-export function endOfPage(lists: readonly OwnerList[], most: Uint8Array): Uint8Array {
+export function findPageEnd(lists: readonly OwnerList[], limit: Uint8Array): Uint8Array {
   return lists.reduce(
     (end, { through }) => (through !== undefined && compareBytes(through, end) < 0 ? through : end),
-    most,
+    limit,
   );
 }
 

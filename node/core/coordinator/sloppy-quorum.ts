@@ -16,7 +16,6 @@ import {
  * hint.
  */
 
-
 export interface QuorumMember {
   readonly node: NodeId;
   /** The owner for which this fallback node stores a hint. Undefined if the node is an owner itself. */
@@ -39,7 +38,11 @@ interface SloppyQuorumInput {
  * Invariant: the nodes are distinct and healthy, every healthy owner is included, and each missing owner has
  * at most one fallback node. Without zones, the result is exactly the first N healthy nodes in list order.
  */
-export function standIns({ list, isHealthy, zoneOf = () => "" }: SloppyQuorumInput): QuorumMember[] {
+export function selectSloppyQuorum({
+  list,
+  isHealthy,
+  zoneOf: getZone = () => "",
+}: SloppyQuorumInput): QuorumMember[] {
   const quorum: QuorumMember[] = [];
   const missing: NodeId[] = [];
   for (const owner of list.owners) {
@@ -47,15 +50,15 @@ export function standIns({ list, isHealthy, zoneOf = () => "" }: SloppyQuorumInp
     else missing.push(owner);
   }
   if (missing.length === 0) return quorum;
-  const takenZones = new Set(quorum.map(({ node }) => zoneOf(node)));
+  const takenZones = new Set(quorum.map(({ node }) => getZone(node)));
   const available = list.fallbacks.filter(isHealthy);
   for (const owner of missing) {
-    const apart = available.findIndex(
-      (node) => zoneOf(node) === zoneOf(owner) || !takenZones.has(zoneOf(node)),
+    const preferredIndex = available.findIndex(
+      (node) => getZone(node) === getZone(owner) || !takenZones.has(getZone(node)),
     );
-    const [node] = available.splice(Math.max(apart, 0), 1);
+    const [node] = available.splice(Math.max(preferredIndex, 0), 1);
     if (node === undefined) break;
-    takenZones.add(zoneOf(node));
+    takenZones.add(getZone(node));
     quorum.push({ node, fallbackFor: owner });
   }
   return quorum;
@@ -69,11 +72,11 @@ export function writeTargets(
   sets: readonly PreferenceList[],
   health: Omit<SloppyQuorumInput, "list">,
 ): QuorumMember[] {
-  const targets = standIns({ list: sets[0]!, ...health });
+  const targets = selectSloppyQuorum({ list: sets[0]!, ...health });
   if (sets.length === 1) return targets;
   const isNew = ({ node, fallbackFor }: QuorumMember): boolean =>
     !targets.some((target) => target.node === node && target.fallbackFor === fallbackFor);
-  return [...targets, ...standIns({ list: sets[1]!, ...health }).filter(isNew)];
+  return [...targets, ...selectSloppyQuorum({ list: sets[1]!, ...health }).filter(isNew)];
 }
 
 interface WriteAvailability {
@@ -102,9 +105,9 @@ export function predictWrites(
     const dryRun = (overrides: QuorumOverrides) => {
       const resolved = resolveQuorumFor(routes, overrides, defaults);
       invariant(resolved.ok, "a default or majority quorum is out of range");
-      const tally = new WriteQuorumTracker(resolved.quorum, routes.writeSets);
-      for (const { node, fallbackFor } of targets) tally.acked(node, fallbackFor);
-      return { w: resolved.quorum.w, succeeds: tally.reached };
+      const tracker = new WriteQuorumTracker(resolved.quorum, routes.writeSets);
+      for (const { node, fallbackFor } of targets) tracker.recordAck(node, fallbackFor);
+      return { w: resolved.quorum.w, succeeds: tracker.reached };
     };
     const put = dryRun(NO_OVERRIDES);
     result.w = Math.max(result.w, put.w);

@@ -8,7 +8,7 @@ import type { Dot } from "../version/vector-clock.ts";
  * differently.
  */
 
-export interface KeyOfBucket {
+export interface BucketKey {
   readonly bucket: Uint8Array;
   readonly key: Uint8Array;
 }
@@ -32,13 +32,13 @@ export interface TimeToLive {
 }
 
 /** The TTL that a request specifies. The bucket's settings supply what is undefined (plan.ts). */
-export interface AskedTimeToLive {
+export interface RequestedTimeToLive {
   /** 0 means no expiry. */
   readonly ttlMs?: number | undefined;
   readonly maxAgeMs?: number | undefined;
 }
 
-interface ClientRequest extends KeyOfBucket {
+interface ClientRequest extends BucketKey {
   readonly requestId: string;
   readonly options: RequestOptions;
   /** Whether the bucket is last-write-wins (version/record.ts). Set by the node that received the request. */
@@ -52,12 +52,12 @@ export interface PutRequest extends ClientRequest {
   readonly context: Uint8Array;
   readonly value: Uint8Array;
   readonly contentType: string;
-  readonly timeToLive?: AskedTimeToLive | undefined;
+  readonly timeToLive?: RequestedTimeToLive | undefined;
   /**
    * Last-write-wins buckets only: rewrites the value that has this timestamp with a different TTL, so that
    * every newer write still wins. The TTL is measured from this timestamp.
    */
-  readonly stampMs?: number | undefined;
+  readonly timestampMs?: number | undefined;
   /**
    * Starts at 1. A higher number means that the client sent this request ID before and does not know the
    * result.
@@ -89,7 +89,7 @@ export interface PageRequest {
   readonly segment?: { readonly index: number; readonly of: number } | undefined;
   readonly limit: number;
   /** "metadata" returns the siblings without their values. */
-  readonly shows: "keys" | "outlines" | "records";
+  readonly projection: "keys" | "metadata" | "records";
   readonly options: RequestOptions;
   /** See `ClientRequest`. */
   readonly reservation?: Reservation | undefined;
@@ -103,7 +103,7 @@ export interface DeleteRequest extends ClientRequest {
   readonly failedContext?: Uint8Array | undefined;
 }
 
-export interface ShownSibling {
+export interface VisibleSibling {
   /** Identifies this version, so that a reader can tell whether it already has it. */
   readonly dot: Dot;
   readonly value: Uint8Array;
@@ -120,25 +120,25 @@ export type WriteResult =
       /** When the written value expires. Undefined for a delete or a value without a TTL. */
       readonly expiresAtMs?: number | undefined;
     }
-  | Failure;
+  | RequestError;
 
 export type ReadResult =
   | {
       /** No sibling means not found. Several are concurrent versions that the client must reconcile. */
       readonly kind: "read";
-      readonly siblings: readonly ShownSibling[];
+      readonly siblings: readonly VisibleSibling[];
       /** Empty if the key is unknown. A deleted key has a context but no siblings. */
       readonly context: Uint8Array;
       /** How many of the key's N owners responded. */
-      readonly ownersAnswered: number;
+      readonly ownersResponded: number;
       readonly ownersTotal: number;
     }
-  | Failure;
+  | RequestError;
 
 /** A key that has at least one visible value. */
-export interface ListedRecord extends KeyOfBucket {
+export interface ScannedRecord extends BucketKey {
   /** As returned by a get. The siblings and the context are empty in a key listing. */
-  readonly siblings: readonly ShownSibling[];
+  readonly siblings: readonly VisibleSibling[];
   readonly context: Uint8Array;
 }
 
@@ -146,11 +146,11 @@ export type PageResult =
   | {
       readonly kind: "page";
       /** In position order. */
-      readonly records: readonly ListedRecord[];
+      readonly records: readonly ScannedRecord[];
       /** The cursor for the next page, or undefined at the end of the scan. */
       readonly next: Uint8Array | undefined;
     }
-  | Failure;
+  | RequestError;
 
 export type RenewResult =
   | {
@@ -158,9 +158,9 @@ export type RenewResult =
       /** The earliest expiry among the visible values, or undefined if none of them expires. */
       readonly expiresAtMs: number | undefined;
     }
-  | Failure;
+  | RequestError;
 
-export type FailureCode =
+export type RequestErrorCode =
   | "invalid_context"
   | "context_mismatch"
   | "invalid_quorum"
@@ -178,7 +178,7 @@ export type FailureCode =
   | "coordinator_lost"
   | "storage_failed";
 
-export interface Failure extends CoreError<FailureCode> {
+export interface RequestError extends CoreError<RequestErrorCode> {
   /** False only if the write was definitely not applied on any node. */
   readonly maybeApplied: boolean;
   /** If the write was assigned a dot, a context that covers it, with which the client can overwrite it. */

@@ -1,6 +1,6 @@
 import type { NodeId } from "../node-id.ts";
 import type { Runtime } from "../ports/runtime.ts";
-import type { RingState } from "../ring/preference-list.ts";
+import type { RingView } from "../ring/preference-list.ts";
 import { sleep } from "../scheduling.ts";
 
 /**
@@ -11,47 +11,46 @@ import { sleep } from "../scheduling.ts";
  * clock. Every control request carries a sample, and the first ones arrive when a peer connects.
  */
 
-
 interface ClusterClockDeps extends Runtime {
-  readonly ring: Pick<RingState, "current">;
+  readonly ring: Pick<RingView, "current">;
 }
 
-interface HeardClock {
+interface ClockSample {
   /** The member's wall clock minus this node's monotonic clock. */
   readonly differenceMs: number;
-  readonly heardMs: number;
+  readonly receivedAtMs: number;
 }
 
 /** The maximum age of the cached median. A new sample invalidates it immediately. */
-const MEASURED_EVERY_MS = 1_000;
+const MEASURE_INTERVAL_MS = 1_000;
 /** A local clock that is off by more than this is logged as skewed. */
-const OFF_MS = 1_000;
-const LATELY_MS = 300_000;
+const MAX_SKEW_MS = 1_000;
+const MAX_SAMPLE_AGE_MS = 300_000;
 const SETTLE_MS = 1_000;
-const LOOK_MS = 20;
-const ENOUGH_CLOCKS = 50;
-const MAX_MOVED_MS = 30_000;
+const POLL_INTERVAL_MS = 20;
+const MAX_REQUIRED_CLOCKS = 50;
+const MAX_JUMP_MS = 30_000;
 const MINUTE_MS = 60_000;
 const HOUR_MS = 3_600_000;
 
 export class ClusterClock {
-  readonly #parts: ClusterClockDeps;
-  readonly #heard = new Map<NodeId, HeardClock>();
+  readonly #deps: ClusterClockDeps;
+  readonly #samples = new Map<NodeId, ClockSample>();
   #differenceMs = 0;
   #measuredMs = Number.NEGATIVE_INFINITY;
   /** One measurement per minute of the last hour, taken only while enough clocks had recent samples. */
-  #hour: readonly { readonly atMs: number; readonly differenceMs: number }[] = [];
-  #isOff = false;
+  #history: readonly { readonly atMs: number; readonly differenceMs: number }[] = [];
+  #isSkewed = false;
   #ttlMarginMs = 0;
 
-  constructor(parts: ClusterClockDeps) {
-    this.#parts = parts;
+  constructor(deps: ClusterClockDeps) {
+    this.#deps = deps;
   }
 
   /** Records a sample of another node's current wall clock. */
-  heard(node: NodeId, wallMs: number): void {
-    const heardMs = this.#parts.clock.monotonicMs();
-    this.#heard.set(node, { differenceMs: wallMs - heardMs, heardMs });
+  recordSample(node: NodeId, wallMs: number): void {
+    const receivedAtMs = this.#deps.clock.monotonicMs();
+    this.#samples.set(node, { differenceMs: wallMs - receivedAtMs, receivedAtMs });
     this.#measuredMs = Number.NEGATIVE_INFINITY;
   }
 
@@ -60,21 +59,21 @@ export class ClusterClock {
    * until then only the local clock counts, and if that is wrong, values would expire at the wrong time.
    */
   async settled(timers: Pick<Runtime["timers"], "after">): Promise<void> {
-    for (let looks = SETTLE_MS / LOOK_MS; looks > 0; looks--) {
-      if (this.hasHeardAll()) return;
-      await sleep(LOOK_MS, timers);
+    for (let polls = SETTLE_MS / POLL_INTERVAL_MS; polls > 0; polls--) {
+      if (this.hasAllSamples()) return;
+      await sleep(POLL_INTERVAL_MS, timers);
     }
   }
 
   /** Whether this process has received a sample from every member. */
-  hasHeardAll(): boolean {
-    return this.#others().every((id) => this.#heard.has(id));
+  hasAllSamples(): boolean {
+    return this.#others().every((id) => this.#samples.has(id));
   }
 
   /** Integer milliseconds since the Unix epoch. */
   nowMs(): number {
-    const monotonicMs = this.#parts.clock.monotonicMs();
-    if (monotonicMs - this.#measuredMs >= MEASURED_EVERY_MS) this.#measure(monotonicMs);
+    const monotonicMs = this.#deps.clock.monotonicMs();
+    if (monotonicMs - this.#measuredMs >= MEASURE_INTERVAL_MS) this.#measure(monotonicMs);
     return Math.max(0, Math.floor(monotonicMs + this.#differenceMs));
   }
 
@@ -90,7 +89,7 @@ export class ClusterClock {
 
   /** How far the local wall clock is ahead of cluster time; negative if it is behind. */
   offsetMs(): number {
-    return this.#parts.clock.wallMs() - this.nowMs();
+    return this.#deps.clock.wallMs() - this.nowMs();
   }
 
   /**
@@ -98,43 +97,45 @@ export class ClusterClock {
    * and it must not have jumped within the last hour. Until then, a wrong time can produce wrong responses
    * but cannot destroy data.
    */
-  isSure(): boolean {
-    const nowMs = this.#parts.clock.monotonicMs();
+  isReliable(): boolean {
+    const nowMs = this.#deps.clock.monotonicMs();
     this.#measure(nowMs);
-    const moved = this.#hour.some(
-      ({ differenceMs }) => Math.abs(differenceMs - this.#differenceMs) > MAX_MOVED_MS,
+    const hasJumped = this.#history.some(
+      ({ differenceMs }) => Math.abs(differenceMs - this.#differenceMs) > MAX_JUMP_MS,
     );
-    return this.#isBacked(nowMs) && !moved;
+    return this.#hasEnoughSamples(nowMs) && !hasJumped;
   }
 
   #measure(monotonicMs: number): void {
-    const own = this.#parts.clock.wallMs() - monotonicMs;
-    const others = this.#others().flatMap((id) => this.#heard.get(id)?.differenceMs ?? []);
+    const own = this.#deps.clock.wallMs() - monotonicMs;
+    const others = this.#others().flatMap((id) => this.#samples.get(id)?.differenceMs ?? []);
     const differences = [own, ...others].sort((a, b) => a - b);
     this.#differenceMs = differences[(differences.length - 1) >> 1]!;
     this.#measuredMs = monotonicMs;
     const offsetMs = own - this.#differenceMs;
     const isTie = own === differences[differences.length >> 1];
-    this.#ttlMarginMs = isTie && offsetMs > MAX_MOVED_MS ? Math.ceil(offsetMs) : 0;
-    const isOff = Math.abs(offsetMs) > OFF_MS;
-    if (isOff && !this.#isOff) this.#parts.observer.event({ kind: "clock_skew_detected", offsetMs });
-    this.#isOff = isOff;
-    const lastMs = this.#hour.at(-1)?.atMs ?? Number.NEGATIVE_INFINITY;
-    if (monotonicMs - lastMs < MINUTE_MS || !this.#isBacked(monotonicMs)) return;
-    const kept = this.#hour.filter(({ atMs }) => monotonicMs - atMs <= HOUR_MS);
-    this.#hour = [...kept, { atMs: monotonicMs, differenceMs: this.#differenceMs }];
+    this.#ttlMarginMs = isTie && offsetMs > MAX_JUMP_MS ? Math.ceil(offsetMs) : 0;
+    const isSkewed = Math.abs(offsetMs) > MAX_SKEW_MS;
+    if (isSkewed && !this.#isSkewed) this.#deps.observer.event({ kind: "clock_skew_detected", offsetMs });
+    this.#isSkewed = isSkewed;
+    const lastMs = this.#history.at(-1)?.atMs ?? Number.NEGATIVE_INFINITY;
+    if (monotonicMs - lastMs < MINUTE_MS || !this.#hasEnoughSamples(monotonicMs)) return;
+    const recent = this.#history.filter(({ atMs }) => monotonicMs - atMs <= HOUR_MS);
+    this.#history = [...recent, { atMs: monotonicMs, differenceMs: this.#differenceMs }];
   }
 
   /** Whether a majority of the members have recent samples. In a large cluster, 50 are enough. */
-  #isBacked(nowMs: number): boolean {
+  #hasEnoughSamples(nowMs: number): boolean {
     const others = this.#others();
-    const lately = others.filter((id) => nowMs - (this.#heard.get(id)?.heardMs ?? -Infinity) <= LATELY_MS);
+    const recent = others.filter(
+      (id) => nowMs - (this.#samples.get(id)?.receivedAtMs ?? -Infinity) <= MAX_SAMPLE_AGE_MS,
+    );
     const majority = Math.floor((others.length + 1) / 2) + 1;
-    return 1 + lately.length >= Math.min(majority, ENOUGH_CLOCKS);
+    return 1 + recent.length >= Math.min(majority, MAX_REQUIRED_CLOCKS);
   }
 
   #others(): NodeId[] {
-    const members = this.#parts.ring.current()?.members ?? [];
-    return members.flatMap(({ id }) => (id === this.#parts.self ? [] : [id]));
+    const members = this.#deps.ring.current()?.members ?? [];
+    return members.flatMap(({ id }) => (id === this.#deps.self ? [] : [id]));
   }
 }

@@ -23,7 +23,6 @@ import { CALL_LATE_MS, type CallWatch } from "../rpc/rpc.ts";
  * marks it up again.
  */
 
-
 export const DETECTOR = {
   tickMs: 200,
   /** A tick that is later than this means that the local node has stalled. */
@@ -33,8 +32,8 @@ export const DETECTOR = {
   /** After this many ticks without a message (600–800 ms), the peer is marked down. */
   silentTicks: 4,
   /** A peer that sends messages but no responses is first probed every second, and then marked down. */
-  unansweredProbeTicks: 5,
-  deafTicks: 15,
+  noResponseProbeTicks: 5,
+  oneWayTicks: 15,
   /** An idle peer is probed after this many ticks (2 s), so that a frozen one is detected within 3 s. */
   idleTicks: 10,
   /**
@@ -46,13 +45,13 @@ export const DETECTOR = {
   /** A peer that is connected but marked down is probed after 1, 2, 4 and 8 s, and then every 10 s. */
   downProbeTicks: [5, 10, 20, 40, 50],
   /** A peer is marked slow after this many consecutive late reads, or consecutive late writes. */
-  lateInARow: 3,
+  maxConsecutiveLate: 3,
   /** A peer is no longer slow after this many ticks without a late call. */
   slowTicks: 50,
 } as const;
 
 /** The local status of a peer. A slow peer is a member like any other, but is tried last. */
-export type Belief = "up" | "slow" | "down";
+export type PeerStatus = "up" | "slow" | "down";
 
 /**
  * The reason for a peer's status:
@@ -62,16 +61,17 @@ export type Belief = "up" | "slow" | "down";
  * - `high_latency`: the peer responds, but is late on calls that need its disk.
  * - `responsive`: the peer is up.
  */
-type BeliefReason = "never_connected" | "disconnected" | "silent" | "deaf" | "late" | "heard";
+type PeerStatusReason =
+  "never_connected" | "disconnected" | "timeout" | "one_way_link" | "high_latency" | "responsive";
 
 export interface PeerHealth {
-  readonly belief: Belief;
-  readonly reason: BeliefReason;
+  readonly status: PeerStatus;
+  readonly reason: PeerStatusReason;
   /** When the status was set, on the local monotonic clock. */
   readonly sinceMs: number;
 }
 
-export interface BeliefChange extends PeerHealth {
+export interface PeerStatusChange extends PeerHealth {
   readonly peer: NodeId;
   readonly before: PeerHealth;
 }
@@ -85,11 +85,11 @@ interface Peer {
   /**
    * The tick of the first call since the peer's last message (or response, below); NONE if there was none.
    */
-  silentSince: number;
-  unansweredSince: number;
-  heardTick: number;
+  awaitingMessageSince: number;
+  awaitingResponseSince: number;
+  lastMessageTick: number;
   /** Set when a timed-out peer sends a message again, until it responds to a call. */
-  onTrial: boolean;
+  onProbation: boolean;
   probeTick: number;
   /** The number of probes since the status was set. */
   probes: number;
@@ -103,23 +103,23 @@ interface DetectorDeps {
   /** Monotonic. */
   readonly nowMs: () => number;
   /** Called synchronously by the event that changed the status. */
-  readonly onChange: (change: BeliefChange) => void;
+  readonly onChange: (change: PeerStatusChange) => void;
 }
 
 export class FailureDetector implements CallWatch {
-  readonly #parts: DetectorDeps;
+  readonly #deps: DetectorDeps;
   readonly #peers = new Map<NodeId, Peer>();
   /** The number of connected peers. */
   #connected = 0;
   /** Counts the ticks during which this node was not stalled. */
   #tick = 0;
   /** The time of the last tick, or of `start` before the first tick. */
-  #tickedMs: number | undefined;
+  #lastTickMs: number | undefined;
   #startedMs: number | undefined;
   #stallEndMs = Number.NEGATIVE_INFINITY;
 
-  constructor(parts: DetectorDeps) {
-    this.#parts = parts;
+  constructor(deps: DetectorDeps) {
+    this.#deps = deps;
   }
 
   connected(id: NodeId): void {
@@ -127,7 +127,7 @@ export class FailureDetector implements CallWatch {
     if (!peer.connected) this.#connected += 1;
     peer.connected = true;
     this.#clear(peer);
-    this.#believe(id, peer, "up", "heard");
+    this.#setStatus(id, peer, "up", "responsive");
   }
 
   disconnected(id: NodeId): void {
@@ -136,40 +136,40 @@ export class FailureDetector implements CallWatch {
     if (peer.connected) this.#connected -= 1;
     peer.connected = false;
     this.#clear(peer);
-    this.#believe(id, peer, "down", "disconnected");
+    this.#setStatus(id, peer, "down", "disconnected");
   }
 
   /** Records that a request was sent. */
   sent(id: NodeId): void {
     const peer = this.#peers.get(id);
     if (peer === undefined) return;
-    if (peer.silentSince === NONE) peer.silentSince = this.#tick;
-    if (peer.unansweredSince === NONE) peer.unansweredSince = this.#tick;
+    if (peer.awaitingMessageSince === NONE) peer.awaitingMessageSince = this.#tick;
+    if (peer.awaitingResponseSince === NONE) peer.awaitingResponseSince = this.#tick;
   }
 
   /** Records that a message of any kind arrived. */
-  heard(id: NodeId): void {
+  received(id: NodeId): void {
     const peer = this.#peers.get(id);
     if (peer === undefined) return;
-    peer.silentSince = NONE;
-    peer.heardTick = this.#tick;
-    if (peer.health.reason !== "silent") return;
+    peer.awaitingMessageSince = NONE;
+    peer.lastMessageTick = this.#tick;
+    if (peer.health.reason !== "timeout") return;
     // Calls sent before the timeout may be lost for good, which does not indicate a one-way link.
-    peer.unansweredSince = NONE;
-    peer.onTrial = true;
-    this.#believe(id, peer, "up", "heard");
+    peer.awaitingResponseSince = NONE;
+    peer.onProbation = true;
+    this.#setStatus(id, peer, "up", "responsive");
   }
 
   /** Records a response. `measured` is set for foreground calls to a replica. */
-  answered(id: NodeId, waitedMs: number, measured: MeasuredCall | undefined): void {
+  responded(id: NodeId, waitedMs: number, measured: MeasuredCall | undefined): void {
     const peer = this.#peers.get(id);
     if (peer === undefined) return;
-    peer.unansweredSince = NONE;
-    peer.onTrial = false;
-    if (peer.health.reason === "deaf") this.#believe(id, peer, "up", "heard");
+    peer.awaitingResponseSince = NONE;
+    peer.onProbation = false;
+    if (peer.health.reason === "one_way_link") this.#setStatus(id, peer, "up", "responsive");
     if (measured === undefined || waitedMs > CALL_LATE_MS) return;
     peer.late[measured] = 0;
-    if (peer.health.belief === "slow" && !isSlow(peer)) this.#believe(id, peer, "up", "heard");
+    if (peer.health.status === "slow" && !isSlow(peer)) this.#setStatus(id, peer, "up", "responsive");
   }
 
   /** Records a foreground call to a replica that is still pending after `CALL_LATE_MS`, once per call. */
@@ -179,13 +179,13 @@ export class FailureDetector implements CallWatch {
     if (peer === undefined || sentAtMs < this.#stallEndMs) return;
     peer.late[measured] += 1;
     peer.lateTick = this.#tick;
-    if (peer.health.belief === "up" && isSlow(peer)) this.#believe(id, peer, "slow", "late");
+    if (peer.health.status === "up" && isSlow(peer)) this.#setStatus(id, peer, "slow", "high_latency");
   }
 
   /** The first tick is expected `tickMs` from now, so a stall before it is detected too. */
   start(): void {
-    this.#startedMs = this.#parts.nowMs();
-    this.#tickedMs = this.#startedMs;
+    this.#startedMs = this.#deps.nowMs();
+    this.#lastTickMs = this.#startedMs;
   }
 
   /**
@@ -193,9 +193,9 @@ export class FailureDetector implements CallWatch {
    * (normally 0).
    */
   tick(): { probe: NodeId[]; stalledMs: number } {
-    const nowMs = this.#parts.nowMs();
-    const lateMs = nowMs - (this.#tickedMs ?? nowMs) - DETECTOR.tickMs;
-    this.#tickedMs = nowMs;
+    const nowMs = this.#deps.nowMs();
+    const lateMs = nowMs - (this.#lastTickMs ?? nowMs) - DETECTOR.tickMs;
+    this.#lastTickMs = nowMs;
     if (lateMs > DETECTOR.stallMs) {
       this.#stallEndMs = nowMs;
       return { probe: [], stalledMs: lateMs };
@@ -205,7 +205,7 @@ export class FailureDetector implements CallWatch {
     const idleTicks = Math.max(DETECTOR.idleTicks, Math.ceil(this.#connected / DETECTOR.idleProbesPerTick));
     for (const [id, peer] of this.#peers) {
       if (!peer.connected) continue;
-      this.#judge(id, peer);
+      this.#updateStatus(id, peer);
       if (!this.#isProbeDue(peer, idleTicks)) continue;
       peer.probeTick = this.#tick;
       peer.probes += 1;
@@ -216,24 +216,24 @@ export class FailureDetector implements CallWatch {
 
   /** How long this node has run without a stall, counting one that no tick has seen yet. 0 before `start`. */
   steadyMs(): number {
-    const nowMs = this.#parts.nowMs();
-    if (this.#startedMs === undefined || this.#tickedMs === undefined) return 0;
-    if (nowMs - this.#tickedMs - DETECTOR.tickMs > DETECTOR.stallMs) return 0;
+    const nowMs = this.#deps.nowMs();
+    if (this.#startedMs === undefined || this.#lastTickMs === undefined) return 0;
+    if (nowMs - this.#lastTickMs - DETECTOR.tickMs > DETECTOR.stallMs) return 0;
     return nowMs - Math.max(this.#startedMs, this.#stallEndMs);
   }
 
   /** The reason is "never_connected" for a peer that this process has never been connected to. */
   health(id: NodeId): PeerHealth {
-    return this.#peers.get(id)?.health ?? STRANGER;
+    return this.#peers.get(id)?.health ?? NEVER_CONNECTED;
   }
 
   isHealthy(id: NodeId): boolean {
     const peer = this.#peers.get(id);
-    return peer !== undefined && peer.health.belief !== "down";
+    return peer !== undefined && peer.health.status !== "down";
   }
 
   isSlow(id: NodeId): boolean {
-    return this.#peers.get(id)?.health.belief === "slow";
+    return this.#peers.get(id)?.health.status === "slow";
   }
 
   /** The connected peers, in the order in which they first connected. */
@@ -246,11 +246,11 @@ export class FailureDetector implements CallWatch {
   #newPeer(id: NodeId): Peer {
     const peer: Peer = {
       connected: false,
-      health: STRANGER,
-      silentSince: NONE,
-      unansweredSince: NONE,
-      heardTick: this.#tick,
-      onTrial: false,
+      health: NEVER_CONNECTED,
+      awaitingMessageSince: NONE,
+      awaitingResponseSince: NONE,
+      lastMessageTick: this.#tick,
+      onProbation: false,
       probeTick: this.#tick,
       probes: 0,
       late: { replicate: 0, read: 0 },
@@ -261,41 +261,43 @@ export class FailureDetector implements CallWatch {
   }
 
   #clear(peer: Peer): void {
-    peer.silentSince = NONE;
-    peer.unansweredSince = NONE;
-    peer.heardTick = this.#tick;
-    peer.onTrial = false;
+    peer.awaitingMessageSince = NONE;
+    peer.awaitingResponseSince = NONE;
+    peer.lastMessageTick = this.#tick;
+    peer.onProbation = false;
     peer.late.replicate = 0;
     peer.late.read = 0;
   }
 
-  #judge(id: NodeId, peer: Peer): void {
-    if (peer.health.belief === "down") return;
-    if (this.#ticksSince(peer.silentSince) >= DETECTOR.silentTicks) {
-      this.#believe(id, peer, "down", "silent");
+  #updateStatus(id: NodeId, peer: Peer): void {
+    if (peer.health.status === "down") return;
+    if (this.#ticksSince(peer.awaitingMessageSince) >= DETECTOR.silentTicks) {
+      this.#setStatus(id, peer, "down", "timeout");
     } else if (
-      this.#ticksSince(peer.unansweredSince) >= (peer.onTrial ? DETECTOR.silentTicks : DETECTOR.deafTicks)
+      this.#ticksSince(peer.awaitingResponseSince) >=
+      (peer.onProbation ? DETECTOR.silentTicks : DETECTOR.oneWayTicks)
     ) {
-      this.#believe(id, peer, "down", "deaf");
-    } else if (peer.health.belief === "slow" && this.#ticksSince(peer.lateTick) >= DETECTOR.slowTicks) {
+      this.#setStatus(id, peer, "down", "one_way_link");
+    } else if (peer.health.status === "slow" && this.#ticksSince(peer.lateTick) >= DETECTOR.slowTicks) {
       peer.late.replicate = 0;
       peer.late.read = 0;
-      this.#believe(id, peer, "up", "heard");
+      this.#setStatus(id, peer, "up", "responsive");
     }
   }
 
   #isProbeDue(peer: Peer, idleTicks: number): boolean {
     const sinceProbe = this.#tick - peer.probeTick;
-    if (peer.health.belief === "down") {
-      const pauses = DETECTOR.downProbeTicks;
+    if (peer.health.status === "down") {
+      const intervals = DETECTOR.downProbeTicks;
       // The peer's messages are arriving, so the other direction may have recovered too.
-      if (peer.health.reason === "deaf" && peer.heardTick > peer.probeTick) return sinceProbe >= pauses[0];
-      return sinceProbe >= pauses[Math.min(peer.probes, pauses.length - 1)]!;
+      if (peer.health.reason === "one_way_link" && peer.lastMessageTick > peer.probeTick)
+        return sinceProbe >= intervals[0];
+      return sinceProbe >= intervals[Math.min(peer.probes, intervals.length - 1)]!;
     }
-    if (peer.onTrial || this.#ticksSince(peer.silentSince) >= DETECTOR.suspectTicks) return true;
-    if (this.#ticksSince(peer.unansweredSince) >= DETECTOR.unansweredProbeTicks)
-      return sinceProbe >= DETECTOR.unansweredProbeTicks;
-    return this.#tick - peer.heardTick >= idleTicks && sinceProbe >= idleTicks;
+    if (peer.onProbation || this.#ticksSince(peer.awaitingMessageSince) >= DETECTOR.suspectTicks) return true;
+    if (this.#ticksSince(peer.awaitingResponseSince) >= DETECTOR.noResponseProbeTicks)
+      return sinceProbe >= DETECTOR.noResponseProbeTicks;
+    return this.#tick - peer.lastMessageTick >= idleTicks && sinceProbe >= idleTicks;
   }
 
   /** Returns 0 for NONE. */
@@ -303,20 +305,20 @@ export class FailureDetector implements CallWatch {
     return tick === NONE ? 0 : this.#tick - tick;
   }
 
-  #believe(id: NodeId, peer: Peer, belief: PeerHealth["belief"], reason: BeliefReason): void {
+  #setStatus(id: NodeId, peer: Peer, status: PeerHealth["status"], reason: PeerStatusReason): void {
     const before = peer.health;
-    if (before.belief === belief && before.reason === reason) return;
-    peer.health = { belief, reason, sinceMs: this.#parts.nowMs() };
+    if (before.status === status && before.reason === reason) return;
+    peer.health = { status, reason, sinceMs: this.#deps.nowMs() };
     peer.probes = 0;
-    if (belief === "down") peer.probeTick = this.#tick;
+    if (status === "down") peer.probeTick = this.#tick;
     // Earlier late calls are irrelevant once the peer has recovered.
-    if (belief === "up") peer.late.replicate = peer.late.read = 0;
-    this.#parts.onChange({ peer: id, before, ...peer.health });
+    if (status === "up") peer.late.replicate = peer.late.read = 0;
+    this.#deps.onChange({ peer: id, before, ...peer.health });
   }
 }
 
-const STRANGER: PeerHealth = { belief: "down", reason: "never_connected", sinceMs: 0 };
+const NEVER_CONNECTED: PeerHealth = { status: "down", reason: "never_connected", sinceMs: 0 };
 
 function isSlow({ late }: Peer): boolean {
-  return late.replicate >= DETECTOR.lateInARow || late.read >= DETECTOR.lateInARow;
+  return late.replicate >= DETECTOR.maxConsecutiveLate || late.read >= DETECTOR.maxConsecutiveLate;
 }

@@ -4,7 +4,7 @@ import { type Infer, integer, nodeIdSchema } from "../codec/schema.ts";
 import type { NodeId } from "../node-id.ts";
 import type { Runtime } from "../ports/runtime.ts";
 import type { PeerDirectory } from "../ports/transport.ts";
-import type { RingState } from "../ring/preference-list.ts";
+import type { RingView } from "../ring/preference-list.ts";
 import { empty, endpoint, json } from "../rpc/endpoint.ts";
 import type { Rpc } from "../rpc/rpc.ts";
 import type { NodeSettings } from "../settings.ts";
@@ -14,7 +14,7 @@ import {
   type MemberEntry,
   type MemberTable,
   type OwnDescription,
-  stampSchema,
+  entryVersionSchema,
 } from "./member-table.ts";
 
 /**
@@ -28,11 +28,10 @@ import {
  * two.
  */
 
-
 interface GossipDeps extends Runtime {
   readonly table: MemberTable;
   readonly detector: FailureDetector;
-  readonly ring: RingState & { peerConnected(id: NodeId): void };
+  readonly ring: RingView & { peerConnected(id: NodeId): void };
   readonly rpc: Rpc;
   readonly directory: PeerDirectory;
   readonly settings: NodeSettings;
@@ -51,7 +50,7 @@ const CALL_OPTIONS = { timeoutMs: 1_000 };
 const MAX_ENTRIES_BYTES = 40 * 1024;
 const MAX_WANTED = 400;
 /** Larger than any cluster. */
-const MAX_STAMPS = 12_000;
+const MAX_VERSIONS = 12_000;
 const utf8 = new TextEncoder();
 
 const shortText = Type.String({ maxLength: 64 });
@@ -74,12 +73,12 @@ type RingSummary = Infer<typeof summarySchema>;
 
 const digestSchema = Type.Object({
   ring: Type.Optional(summarySchema),
-  stamps: Type.Array(stampSchema, { maxItems: MAX_STAMPS }),
+  versions: Type.Array(entryVersionSchema, { maxItems: MAX_VERSIONS }),
 });
 const deltaSchema = Type.Object({
   ring: Type.Optional(summarySchema),
   entries: entriesSchema,
-  wanted: Type.Array(nodeIdSchema, { maxItems: MAX_STAMPS }),
+  wanted: Type.Array(nodeIdSchema, { maxItems: MAX_VERSIONS }),
 });
 
 /**
@@ -98,18 +97,18 @@ export const GOSSIP_PUSH = endpoint(
 );
 
 export class Gossip {
-  readonly #parts: GossipDeps;
+  readonly #deps: GossipDeps;
   #rounds = 0;
 
-  constructor(parts: GossipDeps) {
-    this.#parts = parts;
-    parts.rpc.handle(GOSSIP_DIGEST, (digest, from) => this.#handleDigest(digest, from));
-    parts.rpc.handle(GOSSIP_PUSH, ({ entries }) => this.#takeOver(entries));
+  constructor(deps: GossipDeps) {
+    this.#deps = deps;
+    deps.rpc.handle(GOSSIP_DIGEST, (digest, from) => this.#handleDigest(digest, from));
+    deps.rpc.handle(GOSSIP_PUSH, ({ entries }) => this.#mergeEntries(entries));
   }
 
   /** Runs until the process exits. */
   start(): void {
-    const { timers, random, settings } = this.#parts;
+    const { timers, random, settings } = this.#deps;
     const spreadMs = Math.max(1, Math.round(settings.gossipIntervalMs * JITTER * 2));
     const delayMs = settings.gossipIntervalMs * (1 - JITTER) + random.below(spreadMs);
     timers.after(delayMs, () => {
@@ -120,16 +119,16 @@ export class Gossip {
 
   /** Only the node with the lower ID initiates, because an exchange updates both sides. */
   peerConnected(id: NodeId): void {
-    if (this.#parts.self < id) void this.#exchange(id);
+    if (this.#deps.self < id) void this.#exchange(id);
   }
 
   /** Gossips with all connected peers immediately, for updates that should not wait for the next round. */
-  tellAll(): void {
-    for (const peer of this.#parts.detector.connectedPeers()) void this.#exchange(peer);
+  gossipNow(): void {
+    for (const peer of this.#deps.detector.connectedPeers()) void this.#exchange(peer);
   }
 
   #round(): void {
-    const { detector } = this.#parts;
+    const { detector } = this.#deps;
     const connected = detector.connectedPeers();
     const live = connected.filter((peer) => detector.isHealthy(peer));
     this.#exchangeWithOneOf(live);
@@ -140,85 +139,91 @@ export class Gossip {
 
   #exchangeWithOneOf(peers: readonly NodeId[]): void {
     if (peers.length === 0) return;
-    void this.#exchange(peers[this.#parts.random.below(peers.length)]!);
+    void this.#exchange(peers[this.#deps.random.below(peers.length)]!);
   }
 
   async #exchange(peer: NodeId): Promise<void> {
-    const { table, rpc, observer } = this.#parts;
-    table.describeSelf(this.#parts.describeSelf());
+    const { table, rpc, observer } = this.#deps;
+    table.describeSelf(this.#deps.describeSelf());
     const ring = this.#ringSummary();
-    const digest = { ...(ring && { ring }), stamps: table.stamps() };
+    const digest = { ...(ring && { ring }), versions: table.versions() };
     const { status, response: delta } = await rpc.call(peer, GOSSIP_DIGEST, digest, CALL_OPTIONS);
     if (delta === undefined)
       return observer.event({
         kind: "gossip_finished",
-        outcome: status === "invalid" ? "refused" : "unanswered",
+        result: status === "invalid" ? "rejected" : "timeout",
       });
-    const difference = ringsDiffer(this.#ringSummary(), delta.ring);
-    if (difference !== undefined) {
-      observer.event({ kind: "peer_message_rejected", peerId: peer, reason: difference });
-      return observer.event({ kind: "gossip_finished", outcome: "refused" });
+    const mismatch = findRingMismatch(this.#ringSummary(), delta.ring);
+    if (mismatch !== undefined) {
+      observer.event({ kind: "peer_message_rejected", peerId: peer, reason: mismatch });
+      return observer.event({ kind: "gossip_finished", result: "rejected" });
     }
     this.#compareRings(peer, delta.ring);
-    this.#takeOver(delta.entries);
+    this.#mergeEntries(delta.entries);
     const wanted = delta.wanted.flatMap((id) => table.get(id) ?? []);
-    if (wanted.length > 0) await rpc.call(peer, GOSSIP_PUSH, { entries: fitting(wanted) }, CALL_OPTIONS);
-    observer.event({ kind: "gossip_finished", outcome: "exchanged" });
+    if (wanted.length > 0)
+      await rpc.call(peer, GOSSIP_PUSH, { entries: truncateToFit(wanted) }, CALL_OPTIONS);
+    observer.event({ kind: "gossip_finished", result: "ok" });
   }
 
   #handleDigest(
-    { ring: theirs, stamps }: Infer<typeof digestSchema>,
+    { ring: theirs, versions }: Infer<typeof digestSchema>,
     from: NodeId,
   ): Infer<typeof deltaSchema> {
-    const { table } = this.#parts;
+    const { table } = this.#deps;
     const ring = this.#ringSummary();
-    const difference = ringsDiffer(ring, theirs);
-    if (difference !== undefined) throw new MalformedBytes(difference);
+    const mismatch = findRingMismatch(ring, theirs);
+    if (mismatch !== undefined) throw new MalformedBytes(mismatch);
     this.#compareRings(from, theirs);
-    table.describeSelf(this.#parts.describeSelf());
-    const { news, wanted } = table.compare(stamps);
-    return { ...(ring && { ring }), entries: fitting(news), wanted: wanted.slice(0, MAX_WANTED) };
+    table.describeSelf(this.#deps.describeSelf());
+    const { newer, wanted } = table.compare(versions);
+    return { ...(ring && { ring }), entries: truncateToFit(newer), wanted: wanted.slice(0, MAX_WANTED) };
   }
 
   /** The ring manager determines which node is behind, or that two different rings have the same version. */
   #compareRings(peer: NodeId, theirs: RingSummary | undefined): void {
-    if (theirs !== undefined && theirs.digest !== this.#parts.ring.hash())
-      this.#parts.ring.peerConnected(peer);
+    if (theirs !== undefined && theirs.digest !== this.#deps.ring.hash()) this.#deps.ring.peerConnected(peer);
   }
 
-  #takeOver(entries: readonly MemberEntry[]): void {
-    const { table, directory, onEntries } = this.#parts;
-    for (const { id, address } of table.merge(entries)) if (address !== "") directory.learn(id, address);
+  #mergeEntries(entries: readonly MemberEntry[]): void {
+    const { table, directory, onEntries } = this.#deps;
+    for (const { id, address } of table.merge(entries)) if (address !== "") directory.addAddress(id, address);
     onEntries();
   }
 
   #ringSummary(): RingSummary | undefined {
-    const ring = this.#parts.ring.current();
+    const ring = this.#deps.ring.current();
     if (ring === undefined) return undefined;
     const { clusterId, generation, epoch, parameters } = ring;
-    return { clusterId, generation, epoch, parameters, digest: this.#parts.ring.hash() };
+    return { clusterId, generation, epoch, parameters, digest: this.#deps.ring.hash() };
   }
 }
 
 /** Returns the reason why two nodes must not gossip, if any. A node without a ring may gossip with anyone. */
-function ringsDiffer(ours: RingSummary | undefined, theirs: RingSummary | undefined): string | undefined {
+function findRingMismatch(
+  ours: RingSummary | undefined,
+  theirs: RingSummary | undefined,
+): string | undefined {
   if (ours === undefined || theirs === undefined) return undefined;
   if (ours.clusterId !== theirs.clusterId)
-    return `other cluster: ${theirs.clusterId} instead of ${ours.clusterId}`;
+    return `cluster mismatch: expected ${ours.clusterId}, got ${theirs.clusterId}`;
   const names = Object.keys(ours.parameters) as (keyof RingSummary["parameters"])[];
   const differing = names.find((name) => ours.parameters[name] !== theirs.parameters[name]);
   if (differing === undefined) return undefined;
-  return `other parameters: ${differing} is ${theirs.parameters[differing]} instead of ${ours.parameters[differing]}`;
+  return (
+    `ring parameter mismatch: ${differing} is ${theirs.parameters[differing]}, expected ` +
+    `${ours.parameters[differing]}`
+  );
 }
 
 /** Returns the longest prefix of the entries that fits in one message. */
-function fitting(entries: readonly MemberEntry[]): MemberEntry[] {
-  const taken: MemberEntry[] = [];
+function truncateToFit(entries: readonly MemberEntry[]): MemberEntry[] {
+  const prefix: MemberEntry[] = [];
   let bytes = 0;
   for (const entry of entries) {
     bytes += utf8.encode(JSON.stringify(entry)).length;
     if (bytes > MAX_ENTRIES_BYTES) break;
-    taken.push(entry);
+    prefix.push(entry);
   }
-  return taken;
+  return prefix;
 }

@@ -3,7 +3,7 @@ import type { AccessVersion } from "../auth/acl.ts";
 import { integer, nodeIdSchema, stringWhere } from "../codec/schema.ts";
 import { isNodeName, type NodeId } from "../node-id.ts";
 import type { Runtime } from "../ports/runtime.ts";
-import type { RingNumber } from "../ring/ring.ts";
+import type { RingVersion } from "../ring/ring.ts";
 
 /**
  * The member table: the newest gossip entry of every known node, including this one. It does no I/O;
@@ -17,7 +17,6 @@ import type { RingNumber } from "../ring/ring.ts";
  * The table is bounded by the members of the ring plus `MAX_NON_MEMBERS` other nodes, of which the most
  * recently started are retained.
  */
-
 
 /**
  * A node's description of itself, spread by gossip. Only that node writes it, and the newest entry wins.
@@ -49,9 +48,9 @@ export interface MemberEntry {
   /** Its ring store ID, or undefined if no ring may list it yet (`RingManager.ringStore`). */
   readonly ringStore?: string | undefined;
   /** The version of its active, persisted ring, if it has one. */
-  readonly ring?: RingNumber | undefined;
+  readonly ring?: RingVersion | undefined;
   /** For a non-member, true if it has data or hints or does not know yet. Undefined for members. */
-  readonly keepsCopies?: boolean | undefined;
+  readonly holdsData?: boolean | undefined;
   /** The version of the ACL that it enforces, if it has one. */
   readonly access?: AccessVersion | undefined;
 }
@@ -65,7 +64,7 @@ export type OwnDescription = Omit<MemberEntry, "id" | "incarnation" | "version" 
 };
 
 /** Identifies one version of one entry. */
-export type Stamp = readonly [id: NodeId, incarnation: number, version: number];
+export type EntryVersion = readonly [id: NodeId, incarnation: number, version: number];
 
 export const MAX_DOWN = 32;
 /** Measured as JSON. 200 entries of this size do not fit in one message; see gossip.ts. */
@@ -86,24 +85,24 @@ interface MemberTableDeps extends Pick<Runtime, "self"> {
  * (reconfig/plan.ts). Before bootstrap no node is a member, so the future members need this capacity too. An
  * entry typically takes 200 to 400 bytes, and at most 4 KiB.
  */
-export const MAX_STRANGERS = 512;
+export const MAX_NON_MEMBERS = 512;
 
 interface Differences {
   /** Entries that the peer lacks or has an older version of. */
-  readonly news: readonly MemberEntry[];
+  readonly newer: readonly MemberEntry[];
   /** Nodes whose entry is missing locally or is newer on the peer. */
   readonly wanted: readonly NodeId[];
 }
 
 export class MemberTable {
-  readonly #parts: MemberTableDeps;
+  readonly #deps: MemberTableDeps;
   readonly #others = new Map<NodeId, MemberEntry>();
   #own: MemberEntry;
 
-  constructor(parts: MemberTableDeps, about: OwnDescription) {
-    this.#parts = parts;
-    const incarnation = Math.max(1, Math.floor(parts.incarnation));
-    this.#own = { id: parts.self, incarnation, version: 1, ...about };
+  constructor(deps: MemberTableDeps, description: OwnDescription) {
+    this.#deps = deps;
+    const incarnation = Math.max(1, Math.floor(deps.incarnation));
+    this.#own = { id: deps.self, incarnation, version: 1, ...description };
   }
 
   own(): MemberEntry {
@@ -111,16 +110,16 @@ export class MemberTable {
   }
 
   /** Updates this node's own entry, and increments its version if anything changed. */
-  describeSelf(about: OwnDescription): void {
+  describeSelf(description: OwnDescription): void {
     const { id, incarnation, version } = this.#own;
-    const next = { id, incarnation, version, ...about };
+    const next = { id, incarnation, version, ...description };
     if (JSON.stringify(next) === JSON.stringify(this.#own)) return;
     this.#own = { ...next, version: version + 1 };
   }
 
   /** Undefined if no entry has been received for that node. */
   get(id: NodeId): MemberEntry | undefined {
-    return id === this.#parts.self ? this.#own : this.#others.get(id);
+    return id === this.#deps.self ? this.#own : this.#others.get(id);
   }
 
   /** This node's own entry comes first. */
@@ -128,81 +127,88 @@ export class MemberTable {
     return [this.#own, ...this.#others.values()];
   }
 
-  stamps(): Stamp[] {
-    return this.entries().map(stampOf);
+  versions(): EntryVersion[] {
+    return this.entries().map(entryVersionOf);
   }
 
   /** Compares a peer's entry versions with this table. */
-  compare(theirs: readonly Stamp[]): Differences {
-    const known = new Map(theirs.map((stamp) => [stamp[0], stamp]));
-    for (const stamp of theirs) if (stamp[0] === this.#parts.self) this.#goAbove(stamp);
-    const news = this.entries().filter((entry) => {
-      const stamp = known.get(entry.id);
-      return stamp === undefined || compareStamps(stampOf(entry), stamp) > 0;
+  compare(peerVersions: readonly EntryVersion[]): Differences {
+    const known = new Map(peerVersions.map((entryVersion) => [entryVersion[0], entryVersion]));
+    for (const entryVersion of peerVersions)
+      if (entryVersion[0] === this.#deps.self) this.#supersede(entryVersion);
+    const newer = this.entries().filter((entry) => {
+      const entryVersion = known.get(entry.id);
+      return entryVersion === undefined || compareEntryVersions(entryVersionOf(entry), entryVersion) > 0;
     });
-    const wanted = theirs.filter((stamp) => {
-      if (stamp[0] === this.#parts.self) return false;
-      const entry = this.#others.get(stamp[0]);
-      return entry === undefined ? this.#hasRoomFor(stamp) : compareStamps(stamp, stampOf(entry)) > 0;
+    const wanted = peerVersions.filter((entryVersion) => {
+      if (entryVersion[0] === this.#deps.self) return false;
+      const entry = this.#others.get(entryVersion[0]);
+      return entry === undefined
+        ? this.#hasCapacityFor(entryVersion)
+        : compareEntryVersions(entryVersion, entryVersionOf(entry)) > 0;
     });
-    return { news, wanted: wanted.map(([id]) => id) };
+    return { newer, wanted: wanted.map(([id]) => id) };
   }
 
   /** Stores the entries that are newer than the known ones, and returns them. */
   merge(entries: readonly MemberEntry[]): MemberEntry[] {
     const accepted: MemberEntry[] = [];
     for (const entry of entries) {
-      const stamp = stampOf(entry);
-      if (entry.id === this.#parts.self) {
-        this.#goAbove(stamp);
+      const entryVersion = entryVersionOf(entry);
+      if (entry.id === this.#deps.self) {
+        this.#supersede(entryVersion);
         continue;
       }
       const known = this.#others.get(entry.id);
-      if (known === undefined ? !this.#hasRoomFor(stamp) : compareStamps(stamp, stampOf(known)) <= 0)
+      if (
+        known === undefined
+          ? !this.#hasCapacityFor(entryVersion)
+          : compareEntryVersions(entryVersion, entryVersionOf(known)) <= 0
+      )
         continue;
       this.#others.set(entry.id, entry);
-      if (known === undefined) this.#makeRoom();
+      if (known === undefined) this.#evictOldest();
       accepted.push(entry);
     }
     return accepted;
   }
 
-  #goAbove(remembered: Stamp): void {
-    if (compareStamps(remembered, stampOf(this.#own)) <= 0) return;
+  #supersede(remembered: EntryVersion): void {
+    if (compareEntryVersions(remembered, entryVersionOf(this.#own)) <= 0) return;
     this.#own = { ...this.#own, incarnation: Math.min(remembered[1] + 1, MAX_NUMBER) };
   }
 
-  #hasRoomFor([id, incarnation]: Stamp): boolean {
-    if (this.#parts.isMember(id)) return true;
-    const strangers = this.#strangers();
-    return strangers.length < MAX_STRANGERS || strangers.some((entry) => entry.incarnation < incarnation);
+  #hasCapacityFor([id, incarnation]: EntryVersion): boolean {
+    if (this.#deps.isMember(id)) return true;
+    const nonMembers = this.#nonMembers();
+    return nonMembers.length < MAX_NON_MEMBERS || nonMembers.some((entry) => entry.incarnation < incarnation);
   }
 
-  #makeRoom(): void {
-    const strangers = this.#strangers();
-    if (strangers.length <= MAX_STRANGERS) return;
-    const oldest = strangers.reduce((a, b) => (b.incarnation < a.incarnation ? b : a));
+  #evictOldest(): void {
+    const nonMembers = this.#nonMembers();
+    if (nonMembers.length <= MAX_NON_MEMBERS) return;
+    const oldest = nonMembers.reduce((a, b) => (b.incarnation < a.incarnation ? b : a));
     this.#others.delete(oldest.id);
   }
 
-  #strangers(): MemberEntry[] {
-    return [...this.#others.values()].filter(({ id }) => !this.#parts.isMember(id));
+  #nonMembers(): MemberEntry[] {
+    return [...this.#others.values()].filter(({ id }) => !this.#deps.isMember(id));
   }
 }
 
-export function stampOf({ id, incarnation, version }: MemberEntry): Stamp {
+export function entryVersionOf({ id, incarnation, version }: MemberEntry): EntryVersion {
   return [id, incarnation, version];
 }
 
 /** Positive if `a` is newer. Both must belong to the same node. */
-export function compareStamps(a: Stamp, b: Stamp): number {
+export function compareEntryVersions(a: EntryVersion, b: EntryVersion): number {
   return a[1] - b[1] || a[2] - b[2];
 }
 
 const counter = integer(1, MAX_NUMBER);
 const shortText = Type.String({ maxLength: 256 });
 
-export const stampSchema = Type.Tuple([nodeIdSchema, counter, counter]);
+export const entryVersionSchema = Type.Tuple([nodeIdSchema, counter, counter]);
 
 export const entrySchema = Type.Unsafe<MemberEntry>(
   Type.Refine(
@@ -220,7 +226,7 @@ export const entrySchema = Type.Unsafe<MemberEntry>(
       features: Type.Array(shortText, { maxItems: 32 }),
       ringStore: Type.Optional(shortText),
       ring: Type.Optional(Type.Object({ generation: integer(0), epoch: integer(0) })),
-      keepsCopies: Type.Optional(Type.Boolean()),
+      holdsData: Type.Optional(Type.Boolean()),
       access: Type.Optional(Type.Object({ version: counter, hash: shortText })),
     }),
     // Unknown fields are stored and relayed, so they need a bound too.

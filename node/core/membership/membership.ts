@@ -2,14 +2,14 @@ import type { AccessVersion } from "../auth/acl.ts";
 import type { NodeId } from "../node-id.ts";
 import type { Runtime } from "../ports/runtime.ts";
 import type { PeerDirectory } from "../ports/transport.ts";
-import type { RingState } from "../ring/preference-list.ts";
-import { compareRings, departedOf, type Ring, type RingNumber } from "../ring/ring.ts";
+import type { RingView } from "../ring/preference-list.ts";
+import { compareRings, departedOf, type Ring, type RingVersion } from "../ring/ring.ts";
 import { empty, endpoint } from "../rpc/endpoint.ts";
 import type { Rpc } from "../rpc/rpc.ts";
 import type { NodeSettings } from "../settings.ts";
 import {
-  type Belief,
-  type BeliefChange,
+  type PeerStatus,
+  type PeerStatusChange,
   DETECTOR,
   FailureDetector,
   type PeerHealth,
@@ -32,19 +32,18 @@ import {
  * false positive does not spread.
  */
 
-
 interface MembershipDeps extends Runtime {
   /** The part of this node's description that comes from its configuration. */
   readonly about: Pick<OwnDescription, "name" | "address" | "clientAddress" | "zone" | "software">;
   /** This node's current state. Called whenever the node describes itself. */
   readonly condition: () => MemberCondition;
   /** True if this node has data or hints, or does not know yet. Called only while it is not a member. */
-  readonly keepsCopies: () => boolean;
-  readonly ring: RingState & { peerConnected(id: NodeId): void; ringStore(): string | undefined };
+  readonly holdsData: () => boolean;
+  readonly ring: RingView & { peerConnected(id: NodeId): void; ringStore(): string | undefined };
   /** This node's ACL replicator. */
-  readonly access: { stamp(): AccessVersion | undefined; heard(): void };
+  readonly access: { version(): AccessVersion | undefined; onGossip(): void };
   readonly rpc: Rpc;
-  readonly health: HealthWatch;
+  readonly health: HealthMonitor;
   readonly directory: PeerDirectory;
   readonly settings: NodeSettings;
 }
@@ -60,40 +59,40 @@ interface MemberView extends PeerHealth {
 }
 
 export class Membership {
-  readonly #parts: MembershipDeps;
+  readonly #deps: MembershipDeps;
   readonly #table: MemberTable;
   readonly #gossip: Gossip;
   /** The cached member IDs of `#cachedRing`. */
   #memberIds: ReadonlySet<NodeId> = new Set();
-  #membersOf: Ring | undefined;
+  #cachedRing: Ring | undefined;
   readonly #startedMs: number;
 
-  constructor(parts: MembershipDeps) {
-    this.#parts = parts;
-    const { self, clock, health } = parts;
+  constructor(deps: MembershipDeps) {
+    this.#deps = deps;
+    const { self, clock, health } = deps;
     this.#startedMs = clock.monotonicMs();
     this.#table = new MemberTable(
       { self, incarnation: clock.wallMs(), isMember: (id) => this.isMember(id) },
       this.#describeSelf(),
     );
     this.#gossip = new Gossip({
-      ...parts,
+      ...deps,
       table: this.#table,
       detector: health.detector,
       describeSelf: () => this.#describeSelf(),
-      onEntries: () => parts.access.heard(),
+      onEntries: () => deps.access.onGossip(),
     });
-    parts.rpc.handle(PING, () => {});
+    deps.rpc.handle(PING, () => {});
   }
 
   start(): void {
-    this.#parts.health.start(this.#parts.rpc);
+    this.#deps.health.start(this.#deps.rpc);
     this.#gossip.start();
   }
 
   /** Pings the node now. */
   probe(id: NodeId): void {
-    this.#parts.health.probe(id, this.#parts.rpc);
+    this.#deps.health.probe(id, this.#deps.rpc);
   }
 
   peerConnected(id: NodeId): void {
@@ -101,21 +100,21 @@ export class Membership {
   }
 
   /** Gossips with all connected peers now. */
-  tellAll(): void {
-    this.#gossip.tellAll();
+  gossipNow(): void {
+    this.#gossip.gossipNow();
   }
 
   /** Whether the node is not marked down; always true for this node. Costs one map lookup. */
   isHealthy(id: NodeId): boolean {
-    return id === this.#parts.self || this.#parts.health.detector.isHealthy(id);
+    return id === this.#deps.self || this.#deps.health.detector.isHealthy(id);
   }
 
   /**
    * Whether the node should be tried last, because it is slow or reports that it is draining or recovering.
    */
   isSlow(id: NodeId): boolean {
-    if (id === this.#parts.self) return false;
-    if (this.#parts.health.detector.isSlow(id)) return true;
+    if (id === this.#deps.self) return false;
+    if (this.#deps.health.detector.isSlow(id)) return true;
     const condition = this.#table.get(id)?.condition;
     return condition === "draining" || condition === "recovering";
   }
@@ -124,9 +123,9 @@ export class Membership {
    * Whether the node has reported that it has persisted this ring version or a later one. From then on, it
    * rejects requests that were planned with older rings (`fence` in ring/ring.ts).
    */
-  serves(id: NodeId, number: RingNumber): boolean {
-    const ring = id === this.#parts.self ? this.#parts.ring.current() : this.#table.get(id)?.ring;
-    return ring !== undefined && compareRings(ring, number) >= 0;
+  hasRing(id: NodeId, version: RingVersion): boolean {
+    const ring = id === this.#deps.self ? this.#deps.ring.current() : this.#table.get(id)?.ring;
+    return ring !== undefined && compareRings(ring, version) >= 0;
   }
 
   /**
@@ -134,16 +133,16 @@ export class Membership {
    * longer if the node was already down when this process started. Also 0 unless every healthy member reports
    * it as down: a departed node that stays down for long is evicted, and one broken link must not cause that.
    */
-  awayMs(id: NodeId): number {
+  downMs(id: NodeId): number {
     if (this.isHealthy(id)) return 0;
-    const { self, ring } = this.#parts;
+    const { self, ring } = this.#deps;
     const others = (ring.current()?.members ?? []).filter(
       (each) => each.id !== self && this.isHealthy(each.id),
     );
     const suspecting = this.#suspectedBy(id);
     if (others.some((each) => !suspecting.includes(each.id))) return 0;
     const { reason, sinceMs } = this.view(id);
-    return this.#parts.clock.monotonicMs() - (reason === "never_connected" ? this.#startedMs : sinceMs);
+    return this.#deps.clock.monotonicMs() - (reason === "never_connected" ? this.#startedMs : sinceMs);
   }
 
   /** All nodes in the member table, unsorted, including non-members and this node. */
@@ -153,7 +152,7 @@ export class Membership {
 
   /** The node's current gossip entry, or undefined if none has been received. */
   entry(id: NodeId): MemberEntry | undefined {
-    if (id === this.#parts.self) this.#table.describeSelf(this.#describeSelf());
+    if (id === this.#deps.self) this.#table.describeSelf(this.#describeSelf());
     return this.#table.get(id);
   }
 
@@ -162,18 +161,18 @@ export class Membership {
   }
 
   /** The ACL versions that healthy peers advertise. */
-  accessElsewhere(): { readonly node: NodeId; readonly stamp: AccessVersion }[] {
-    const { self } = this.#parts;
+  peerAclVersions(): { readonly node: NodeId; readonly version: AccessVersion }[] {
+    const { self } = this.#deps;
     return this.#table
       .entries()
       .flatMap(({ id, access }) =>
-        id === self || access === undefined || !this.isHealthy(id) ? [] : [{ node: id, stamp: access }],
+        id === self || access === undefined || !this.isHealthy(id) ? [] : [{ node: id, version: access }],
       );
   }
 
   view(id: NodeId): MemberView {
     return {
-      ...this.#parts.health.describe(id),
+      ...this.#deps.health.describe(id),
       entry: this.#table.get(id),
       suspectedBy: this.#suspectedBy(id),
     };
@@ -181,10 +180,10 @@ export class Membership {
 
   /** Called for every incoming entry, so a linear search would make each gossip round quadratic. */
   isMember(id: NodeId): boolean {
-    const ring = this.#parts.ring.current();
+    const ring = this.#deps.ring.current();
     if (ring === undefined) return false;
-    if (this.#membersOf !== ring) {
-      this.#membersOf = ring;
+    if (this.#cachedRing !== ring) {
+      this.#cachedRing = ring;
       this.#memberIds = new Set(ring.members.map((member) => member.id));
     }
     return this.#memberIds.has(id);
@@ -192,25 +191,25 @@ export class Membership {
 
   #suspectedBy(id: NodeId): NodeId[] {
     const suspecting = this.#table.entries().filter(({ id: author, down }) => {
-      return author !== this.#parts.self && down.includes(id) && this.isHealthy(author);
+      return author !== this.#deps.self && down.includes(id) && this.isHealthy(author);
     });
     return suspecting.map((entry) => entry.id).sort();
   }
 
   #describeSelf(): OwnDescription {
-    const ring = this.#parts.ring.current();
+    const ring = this.#deps.ring.current();
     const members = ring?.members ?? [];
     const down = [...members.map(({ id }) => id), ...departedOf(ring)].filter((id) => !this.isHealthy(id));
-    const condition = members.length === 0 ? "no_ring" : this.#parts.condition();
+    const condition = members.length === 0 ? "no_ring" : this.#deps.condition();
     return {
-      ...this.#parts.about,
+      ...this.#deps.about,
       condition,
       down: down.sort().slice(0, MAX_DOWN),
       features: [],
-      ringStore: this.#parts.ring.ringStore(),
+      ringStore: this.#deps.ring.ringStore(),
       ring: ring && { generation: ring.generation, epoch: ring.epoch },
-      keepsCopies: this.isMember(this.#parts.self) ? undefined : this.#parts.keepsCopies(),
-      access: this.#parts.access.stamp(),
+      holdsData: this.isMember(this.#deps.self) ? undefined : this.#deps.holdsData(),
+      access: this.#deps.access.version(),
     };
   }
 }
@@ -221,7 +220,7 @@ const PING = endpoint("gossip.ping", empty, empty, "control");
 const PROBE_TIMEOUT_MS = 1_000;
 
 const EVENT = { up: "peer_up", slow: "peer_slow", down: "peer_down" } as const satisfies Record<
-  Belief,
+  PeerStatus,
   string
 >;
 
@@ -232,34 +231,34 @@ const EVENT = { up: "peer_up", slow: "peer_slow", down: "peer_down" } as const s
  * A probe is a control message that the peer's network thread handles by itself, so it bypasses queued data
  * and never waits for the disk.
  */
-export class HealthWatch {
+export class HealthMonitor {
   readonly detector: FailureDetector;
-  readonly #parts: Runtime;
+  readonly #deps: Runtime;
   readonly #recoveredHandlers: ((peer: NodeId) => void)[] = [];
   /** The wall time at which each peer's status was set, for display. */
   readonly #sinceWallMs = new Map<NodeId, number>();
 
-  constructor(parts: Runtime) {
-    this.#parts = parts;
+  constructor(deps: Runtime) {
+    this.#deps = deps;
     this.detector = new FailureDetector({
-      nowMs: () => parts.clock.monotonicMs(),
-      onChange: (change) => this.#changed(change),
+      nowMs: () => deps.clock.monotonicMs(),
+      onChange: (change) => this.#onStatusChange(change),
     });
   }
 
   /** Runs until the process exits. */
   start(rpc: Rpc): void {
     this.detector.start();
-    this.#tickLater(rpc);
+    this.#scheduleTick(rpc);
   }
 
-  #tickLater(rpc: Rpc): void {
-    const { timers, observer } = this.#parts;
+  #scheduleTick(rpc: Rpc): void {
+    const { timers, observer } = this.#deps;
     timers.after(DETECTOR.tickMs, () => {
       const { probe, stalledMs } = this.detector.tick();
       if (stalledMs > 0) observer.event({ kind: "node_stalled", durationMs: stalledMs });
       for (const peer of probe) this.probe(peer, rpc);
-      this.#tickLater(rpc);
+      this.#scheduleTick(rpc);
     });
   }
 
@@ -277,14 +276,20 @@ export class HealthWatch {
     return { ...this.detector.health(peer), sinceWallMs: this.#sinceWallMs.get(peer) };
   }
 
-  #changed({ peer, before, belief, reason, sinceMs }: BeliefChange): void {
-    const { clock, observer } = this.#parts;
+  #onStatusChange({ peer, before, status, reason, sinceMs }: PeerStatusChange): void {
+    const { clock, observer } = this.#deps;
     this.#sinceWallMs.set(peer, clock.wallMs());
     const previousStateMs = before.reason === "never_connected" ? 0 : sinceMs - before.sinceMs;
-    observer.event({ kind: EVENT[belief], peerId: peer, reason, before: before.reason, previousStateMs });
-    const isBack = before.belief === "down" && belief !== "down";
+    observer.event({
+      kind: EVENT[status],
+      peerId: peer,
+      reason,
+      previousReason: before.reason,
+      previousStateMs,
+    });
+    const hasRecovered = before.status === "down" && status !== "down";
     // A new connection is reported through its own event.
-    if (!isBack || before.reason === "disconnected" || before.reason === "never_connected") return;
+    if (!hasRecovered || before.reason === "disconnected" || before.reason === "never_connected") return;
     for (const handler of this.#recoveredHandlers) handler(peer);
   }
 }

@@ -1,8 +1,7 @@
-import type { StorePoint } from "../codec/codec.ts";
-import type { RowDigest, Stored } from "./replica-store.ts";
+import type { CommitPoint } from "../codec/codec.ts";
+import type { RowDigest, StoreResult } from "./replica-store.ts";
 
 /** The storage engine's interface to a database file, and the types of the rows and metadata stored in it. */
-
 
 /**
  * One SQLite file. The interface is deliberately synchronous: nothing can interleave with a read-merge-write,
@@ -30,7 +29,7 @@ export interface Database {
    * ascending order. The cost is proportional to the result, not to the table. An empty `owner` selects the
    * rows whose owner list is corrupt.
    */
-  positionsKeptFor(owner: string, after: Uint8Array | undefined, limit: number): Uint8Array[];
+  hintPositions(owner: string, after: Uint8Array | undefined, limit: number): Uint8Array[];
   /**
    * Returns the positions and digests of up to `limit` rows with after < position < before, in ascending
    * order. The bounds may have any length: comparison is lexicographic, so a prefix sorts first.
@@ -45,7 +44,7 @@ export interface Database {
    * Counts the hint markers and the hints for each owner, by scanning the entire owner index. Rows with a
    * corrupt owner list are not counted; `hintPositions("")` finds them.
    */
-  countKept(): Omit<HintCounts, "hints">;
+  countHints(): Omit<HintCounts, "hints">;
   /**
    * Rebuilds the indexes from the rows, because a corrupt index hides rows from lookups. Must be called in a
    * transaction. The database also rebuilds them automatically when a write hits a corrupt index, and in the
@@ -54,7 +53,7 @@ export interface Database {
    */
   rebuildIndexes(): void;
   /** Forces pages to be read from disk again, because a valid cached page can mask corruption on disk. */
-  forgetPages(): void;
+  dropPageCache(): void;
   /**
    * Returns and clears the result of an index rebuild in this transaction, or undefined if there was none.
    */
@@ -72,27 +71,27 @@ export interface Database {
    * hints.db.
    */
   readonly tree: TreeTables;
-  readonly due: DueTable;
-  readonly replaced: ReplacedTable;
+  readonly expiry: ExpiryTable;
+  readonly superseded: SupersededTable;
 }
 
 /**
  * The log of superseded writes (storage/writer/superseded-log.ts), updated in the same transactions as the
  * rows. Empty in hints.db.
  */
-export interface ReplacedTable {
+export interface SupersededTable {
   /** The entries that do not fill a page yet. */
   tail(): Uint8Array;
   writeTail(entries: Uint8Array): void;
   /** Appends a copy of the page, and deletes the oldest pages in excess of `maxPages`. */
-  addPage(page: ReplacedPage, maxPages: number): void;
+  addPage(page: SupersededPage, maxPages: number): void;
   /**
    * Returns the entries of every page that has latestMs > `afterMs` and contains the byte sequence `name`.
    */
   pagesWith(name: Uint8Array, afterMs: number): Uint8Array[];
 }
 
-export interface ReplacedPage {
+export interface SupersededPage {
   readonly entries: Uint8Array;
   /** The latest timestamp among the entries. */
   readonly latestMs: number;
@@ -102,22 +101,22 @@ export interface ReplacedPage {
  * The expiry index: when a sweep must examine each row (storage/writer/gc.ts). It is updated in the same
  * transactions as the rows.
  */
-export interface DueTable {
+export interface ExpiryTable {
   /** Does nothing if the entry already exists. */
-  add(entry: DueEntry): void;
+  add(entry: ExpiryEntry): void;
   /** Does nothing if the entry does not exist. */
-  remove(entry: DueEntry): void;
-  has(entry: DueEntry): boolean;
+  remove(entry: ExpiryEntry): void;
+  has(entry: ExpiryEntry): boolean;
   /** Returns up to `limit` entries that are due by `minute`, earliest first. Excludes minute 0. */
-  through(minute: number, limit: number): DueEntry[];
+  dueBy(minute: number, limit: number): ExpiryEntry[];
   /**
    * Returns up to `limit` positions of minute 0 with after < position < before, ascending. Bounds as in
    * `digests`.
    */
-  forSeals(after: Uint8Array, before: Uint8Array, limit: number): Uint8Array[];
+  gcCandidates(after: Uint8Array, before: Uint8Array, limit: number): Uint8Array[];
 }
 
-export interface DueEntry {
+export interface ExpiryEntry {
   /** Cluster time in minutes since the Unix epoch. Minute 0 lists the candidates for tombstone GC. */
   readonly minute: number;
   readonly position: Uint8Array;
@@ -137,17 +136,17 @@ export interface RebuiltIndexes {
   readonly displaced: readonly StoredRow[];
 }
 
-export interface StoreIdentity extends KeptIdentity {
+export interface StoreIdentity extends PersistedIdentity {
   /** The number of non-empty commits so far. */
   readonly sequence: number;
-  readonly seals: SealClock;
+  readonly gcEpoch: GcEpoch;
   /** data.db only: true until the first `saveIdentity`, and absent afterwards. See `OpenedStore`. */
   readonly isNew?: boolean | undefined;
   /** data.db only: a commit that hints.db is known to have reached (storage/writer/identity.ts). */
-  readonly hints?: HintsPoint | undefined;
+  readonly hints?: HintsCommitPoint | undefined;
 }
 
-export interface HintsPoint {
+export interface HintsCommitPoint {
   readonly storeId: string;
   readonly sequence: number;
 }
@@ -163,13 +162,13 @@ export interface TreeTables {
   /** Inserts the change list, or replaces the one with the same `seq`. */
   writeChanges(changes: TreeChanges): void;
   /** Deletes the change lists with seq <= `maxSeq`. */
-  dropChanges(through: number): void;
+  dropChanges(maxSeq: number): void;
 }
 
 export interface TreeBlockHead {
   readonly block: number;
   /** The block reflects exactly the change lists up to this sequence number. */
-  readonly through: number;
+  readonly appliedSeq: number;
   /** The number of rows in the block's range of positions. */
   readonly keys: number;
   /** The XOR of the block's leaves (16 bytes). */
@@ -207,19 +206,19 @@ export interface StoredRow {
    * The actor under which this process last coordinated a write to the row, or empty. It allows the actor's
    * counter to continue (version/vector-clock.ts), and is never replicated.
    */
-  readonly mine: Uint8Array;
+  readonly localActor: Uint8Array;
   /** The owners for which this row is a hint, sorted. Empty in data.db. */
   readonly hintFor: readonly string[];
 }
 
 /** "corrupt" means that the data just read is invalid. Other parts of the same file may be intact. */
-export type DatabaseFailureCode = "disk_full" | "io_error" | "damaged" | "schema_newer" | "not_writable";
+export type DatabaseErrorCode = "disk_full" | "io_error" | "corrupt" | "schema_newer" | "not_writable";
 
-export class DatabaseFailure extends Error {
-  readonly code: DatabaseFailureCode;
-  constructor(code: DatabaseFailureCode, message: string) {
+export class DatabaseError extends Error {
+  readonly code: DatabaseErrorCode;
+  constructor(code: DatabaseErrorCode, message: string) {
     super(message);
-    this.name = "DatabaseFailure";
+    this.name = "DatabaseError";
     this.code = code;
   }
 }
@@ -232,16 +231,16 @@ export interface IdentityStore {
   /** The identity as it was when this process opened the file. */
   opened(): OpenedStore;
   /** The last commit that the writer has reported. */
-  point(): StorePoint;
+  commitPoint(): CommitPoint;
   /** Persists the identity in data.db. Resolves when it is durable. */
-  keepIdentity(identity: KeptIdentity): Promise<Stored>;
+  saveIdentity(identity: PersistedIdentity): Promise<StoreResult>;
   /**
    * Records that the loss of hints.db has been announced, so that data.db tracks the current file from now
    * on.
    */
-  acceptHints(): Promise<Stored>;
+  acceptHintsLoss(): Promise<StoreResult>;
   /** Advances the GC epoch of both databases, which never moves backwards. Resolves when it is durable. */
-  reachSeals(clock: SealClock): Promise<Stored>;
+  advanceGcEpoch(gcEpoch: GcEpoch): Promise<StoreResult>;
   /** The row counts that the writer last reported. */
   rows(): Readonly<Record<DatabaseName, number>>;
 }
@@ -257,7 +256,7 @@ export type VolumePart = DatabaseName | "ring";
  * (repair/recovery/stale-data.ts). Both fields are GC round numbers (repair/tombstone-gc.ts), and 0 before
  * the first round.
  */
-export interface SealClock {
+export interface GcEpoch {
   /**
    * The latest round that this database took part in. It contains nothing that was purged up to that round.
    */
@@ -266,13 +265,13 @@ export interface SealClock {
   readonly passed: number;
 }
 
-export const NO_SEALS: SealClock = { reached: 0, passed: 0 };
+export const INITIAL_GC_EPOCH: GcEpoch = { reached: 0, passed: 0 };
 
 /**
  * Returns undefined unless the value is a GC epoch with `passed <= reached`, which the protocol guarantees.
  */
-export function parseSealClock(value: unknown): SealClock | undefined {
-  const { reached, passed } = (value ?? {}) as Partial<Record<keyof SealClock, unknown>>;
+export function parseGcEpoch(value: unknown): GcEpoch | undefined {
+  const { reached, passed } = (value ?? {}) as Partial<Record<keyof GcEpoch, unknown>>;
   return isRound(reached) && isRound(passed) && passed <= reached ? { reached, passed } : undefined;
 }
 
@@ -280,14 +279,14 @@ function isRound(value: unknown): value is number {
   return typeof value === "number" && Number.isSafeInteger(value) && value >= 0;
 }
 
-export function laterSeals(one: SealClock, other: SealClock): SealClock {
+export function maxGcEpoch(left: GcEpoch, right: GcEpoch): GcEpoch {
   return {
-    reached: Math.max(one.reached, other.reached),
-    passed: Math.max(one.passed, other.passed),
+    reached: Math.max(left.reached, right.reached),
+    passed: Math.max(left.passed, right.passed),
   };
 }
 
-export interface KeptIdentity {
+export interface PersistedIdentity {
   /** 16 hex digits. A file that is found to be rolled back gets a new ID. */
   readonly storeId: string;
   /** The IDs of earlier, lost stores for whose acknowledged writes this one is responsible, oldest first. */
@@ -298,7 +297,7 @@ export interface KeptIdentity {
   readonly hasLocalEvidence: boolean;
 }
 
-export interface OpenedStore extends StorePoint, KeptIdentity {
+export interface OpenedStore extends CommitPoint, PersistedIdentity {
   /**
    * True until the first `saveIdentity`. A new file next to an existing ring means that the previous file was
    * lost. The flag is persistent so that the loss is detected again if the process dies before recording it.
@@ -306,7 +305,7 @@ export interface OpenedStore extends StorePoint, KeptIdentity {
   readonly isNew: boolean;
   /** Set if hints.db is not the file that data.db expects. It is also "missing" if both files are new. */
   readonly hintsLost: HintsLoss | undefined;
-  readonly seals: Readonly<Record<DatabaseName, SealClock>>;
+  readonly gcEpoch: Readonly<Record<DatabaseName, GcEpoch>>;
 }
 
 /** hints.db does not exist, is a different file, or lacks commits that it once had. */

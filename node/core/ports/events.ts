@@ -7,33 +7,33 @@ export interface Observer {
   event(event: CoreEvent): void;
 }
 
-export type CoreEvent = EventsOf[keyof EventsOf];
+export type CoreEvent = EventsBySubject[keyof EventsBySubject];
 
 /** Every event belongs to exactly one subject. */
-export interface EventsOf {
+export interface EventsBySubject {
   readonly requests: RequestEvent;
   readonly handoff: HandoffEvent;
   readonly antiEntropy: AntiEntropyEvent;
   readonly transfer: TransferEvent;
-  readonly seals: SealEvent;
+  readonly tombstoneGc: TombstoneGcEvent;
   readonly ring: RingEvent;
   readonly membership: MembershipEvent;
   readonly storage: StorageEvent;
-  readonly access: AccessEvent;
+  readonly acl: AclEvent;
 }
 
 /** Emitted by the coordinator of a request, unless noted otherwise. */
 export type RequestEvent =
-  | { readonly kind: "put_finished"; readonly outcome: string; readonly durationMs: number }
+  | { readonly kind: "put_finished"; readonly result: string; readonly durationMs: number }
   | {
       readonly kind: "get_finished";
-      readonly outcome: string;
+      readonly result: string;
       readonly siblings: number;
       readonly durationMs: number;
     }
   | {
       readonly kind: "scan_page_finished";
-      readonly outcome: string;
+      readonly result: string;
       readonly records: number;
       readonly durationMs: number;
     }
@@ -50,10 +50,10 @@ export type RequestEvent =
   | {
       readonly kind: "write_missed";
       readonly peerId: string;
-      readonly outcome: "marked" | "failed" | "dropped";
+      readonly result: "hinted" | "failed" | "dropped";
     }
   /** A fallback node, possibly this one, durably stored a hint for the owner `peerId`. */
-  | { readonly kind: "fallback_used"; readonly peerId: string; readonly standInId: string }
+  | { readonly kind: "fallback_used"; readonly peerId: string; readonly fallbackId: string }
   | { readonly kind: "hedge_sent"; readonly operation: "put" | "get" }
   | { readonly kind: "read_repaired"; readonly peerId: string; readonly ok: boolean }
   | { readonly kind: "read_repair_dropped" };
@@ -63,14 +63,14 @@ export type HandoffEvent =
   | {
       readonly kind: "hints_sent";
       readonly peerId: string;
-      readonly fates: readonly string[];
+      readonly results: readonly string[];
       readonly durationMs: number;
     }
   /** A batch of hints for a former member was sent to the current owners of their partitions. */
   | {
       readonly kind: "orphaned_hints_sent";
       readonly peerId: string;
-      readonly fates: readonly string[];
+      readonly results: readonly string[];
       readonly durationMs: number;
     }
   /** All hints for a former member have been delivered to the current owners of their partitions. */
@@ -103,9 +103,9 @@ export type HandoffEvent =
   | { readonly kind: "hints_database_lost"; readonly reason: "missing" | "replaced" | "rolled_back" };
 
 /** The result of an exchange that this node initiated. repair/anti-entropy/client.ts explains the counts. */
-export interface ExchangeEnd {
+export interface ExchangeSummary {
   readonly peerId: string;
-  readonly outcome: "equal" | "repaired" | "failed" | "postponed";
+  readonly result: "in_sync" | "repaired" | "failed" | "deferred";
   /** Why the exchange failed or was deferred; otherwise empty. */
   readonly reason: string;
   readonly recordsPulled: number;
@@ -116,7 +116,7 @@ export interface ExchangeEnd {
 }
 
 export type AntiEntropyEvent =
-  | (ExchangeEnd & {
+  | (ExchangeSummary & {
       readonly kind: "anti_entropy_exchange_finished";
       readonly partitionsDiffering: number;
       readonly rowsDiffering: number;
@@ -125,9 +125,9 @@ export type AntiEntropyEvent =
   | {
       readonly kind: "anti_entropy_request_served";
       readonly peerId: string;
-      readonly question: string;
+      readonly request: string;
       /** "ok", or the reason why the request was rejected. */
-      readonly answer: string;
+      readonly result: string;
       /** The size of the response. */
       readonly bytes: number;
     }
@@ -151,10 +151,10 @@ export type TransferEvent =
    * An exchange fetched data that a ring change moves to this node. Of the `partitions` compared, `inSync`
    * are those for which this node now has everything that the peer has.
    */
-  | (ExchangeEnd & {
+  | (ExchangeSummary & {
       readonly kind: "partitions_transferred";
       readonly partitions: number;
-      readonly equal: number;
+      readonly inSync: number;
     })
   /** Misplaced rows were handed off to their owners, and deleted here if all owners have them. */
   | {
@@ -173,20 +173,27 @@ export type TransferEvent =
  * "completed" means that the round succeeded, even if it collected nothing. The others say why it was
  * aborted.
  */
-export type SealResult =
-  "sealed" | "changing" | "silent" | "declined" | "ring_mismatch" | "recovering" | "malformed" | "unsteady";
+export type GcRoundResult =
+  | "completed"
+  | "ring_changing"
+  | "timeout"
+  | "rejected"
+  | "ring_mismatch"
+  | "recovering"
+  | "invalid_response"
+  | "interrupted";
 
-export type SealEvent =
+export type TombstoneGcEvent =
   /**
    * A GC round that this node initiated has finished (repair/tombstone-gc.ts). `peerId` is the node that
    * caused it to be aborted, or empty.
    */
   | {
       readonly kind: "tombstone_gc_round_finished";
-      readonly outcome: SealResult;
+      readonly result: GcRoundResult;
       readonly peerId: string;
-      readonly asked: number;
-      readonly sealed: number;
+      readonly candidates: number;
+      readonly collected: number;
     }
   /** After a GC round, this node purged `dropped` rows and pruned the vector clocks of `pruned` rows. */
   | { readonly kind: "tombstones_purged"; readonly dropped: number; readonly pruned: number };
@@ -203,8 +210,8 @@ export type RingEvent =
   | {
       readonly kind: "ring_conflict";
       readonly epoch: number;
-      readonly ours: string;
-      readonly theirs: string;
+      readonly localHash: string;
+      readonly peerHash: string;
       readonly peerId: string;
     }
   /**
@@ -222,7 +229,7 @@ export type RingEvent =
       readonly step: string;
       readonly changeId: string;
       readonly epoch: number;
-      readonly outcome: "decided" | "overtaken" | "unable" | "undecided";
+      readonly result: "decided" | "concurrent_change" | "ineligible" | "consensus_timeout";
       readonly ballots: number;
       /** Why the proposal failed. Empty if it was decided or lost to a concurrent change. */
       readonly message: string;
@@ -241,35 +248,35 @@ export type RingEvent =
        */
       readonly partition: number;
       readonly peerId: string;
-      readonly has: number;
-      readonly needs: number;
+      readonly actual: number;
+      readonly required: number;
       /** How long this node has been in this phase. */
       readonly durationMs: number;
     };
 
 /** The failure detector changed a peer's status. membership/failure-detector.ts lists the reasons. */
-export interface BeliefChange<Kind> {
+export interface PeerStateChange<Kind> {
   readonly kind: Kind;
   readonly peerId: string;
   readonly reason: string;
-  readonly before: string;
+  readonly previousReason: string;
   /** How long the peer had its previous status, or 0 for a new peer. */
   readonly previousStateMs: number;
 }
 
 export type MembershipEvent =
-  | BeliefChange<"peer_up">
-  | BeliefChange<"peer_slow">
-  | BeliefChange<"peer_down">
+  | PeerStateChange<"peer_up">
+  | PeerStateChange<"peer_slow">
+  | PeerStateChange<"peer_down">
   /** This node's event loop was blocked for `durationMs`. That time does not count toward peer timeouts. */
   | { readonly kind: "node_stalled"; readonly durationMs: number }
   /** This node's wall clock differs from cluster time; `offsetMs` is positive if it is ahead. */
   | { readonly kind: "clock_skew_detected"; readonly offsetMs: number }
   | { readonly kind: "peer_call_timed_out"; readonly peerId: string }
   | { readonly kind: "peer_message_rejected"; readonly peerId: string; readonly reason: string }
-  | { readonly kind: "gossip_finished"; readonly outcome: "exchanged" | "unanswered" | "refused" };
+  | { readonly kind: "gossip_finished"; readonly result: "ok" | "timeout" | "rejected" };
 
-export type AccessEvent =
+export type AclEvent =
   /** This version of the ACL is now in effect on this node. */
   | {
       readonly kind: "acl_changed";
@@ -282,7 +289,8 @@ export type AccessEvent =
   | { readonly kind: "acl_save_failed"; readonly reason: string };
 
 /** How a node detected that it lost data. "restarted": a previous process exited before recovery finished. */
-export type LossReason = "new_database" | "replaced_database" | "rolled_back" | "ring_state_lost" | "restarted";
+export type LossReason =
+  "new_database" | "replaced_database" | "rolled_back" | "ring_state_lost" | "restarted";
 
 export type StorageEvent =
   /**
@@ -316,15 +324,15 @@ export type StorageEvent =
   | {
       readonly kind: "stale_data_detected";
       readonly databases: readonly string[];
-      readonly reached: number;
-      readonly passed: number;
+      readonly localGcEpoch: number;
+      readonly peerGcEpoch: number;
     }
   /** A peer has passed a GC round that this node has not reached, and nothing corroborates that yet. */
   | {
       readonly kind: "gc_clock_conflict";
       readonly peerId: string;
-      readonly reached: number;
-      readonly passed: number;
+      readonly localGcEpoch: number;
+      readonly peerGcEpoch: number;
     }
   /** data.db has rows, but its identity row is corrupt. The node proceeds as after a restore of unknown age. */
   | { readonly kind: "identity_corrupt" }

@@ -1,7 +1,7 @@
 import type { NodeId } from "../node-id.ts";
-import type { SealedRow, WatchMark } from "../version/gc.ts";
+import type { GcCandidateRow, WatchMark } from "../version/gc.ts";
 import type { IdentityStore } from "./database.ts";
-import type { CacheableStore, MerkleStore, ReadError, RowDigest, Stored } from "./replica-store.ts";
+import type { CacheableStore, MerkleStore, ReadError, RowDigest, StoreResult } from "./replica-store.ts";
 import type { PageQuery, PageRead } from "./scan.ts";
 
 /**
@@ -13,7 +13,7 @@ export type NodeStore = CacheableStore &
   MerkleStore &
   MisplacedStore &
   IdentityStore &
-  SealStore &
+  TombstoneGcStore &
   SweepStore &
   PageStore;
 
@@ -30,22 +30,22 @@ export interface HintStore {
    * The number of hints for `owner`, as last reported by the writer. `hintsFor` finds fewer if the index is
    * corrupt.
    */
-  hintsCounted(owner: NodeId): number;
+  hintCount(owner: NodeId): number;
   /**
    * Removes the owner from a delivered hint, and deletes the hint if no owner remains. If the pending record
    * has changed since it was delivered, the call succeeds without effect, because the new record has yet to
    * be delivered. Resolves when the change is durable.
    */
-  forgetHint(delivered: DeliveredHint): Promise<Stored>;
+  deleteHint(delivered: DeliveredHint): Promise<StoreResult>;
   /**
    * Repairs a hint that a batch listed in `corruptHints`. The writer rewrites the row if it still has a valid
    * copy, and moves it back if it is stored at the wrong position. Otherwise there is nothing left to
    * deliver, so the owner is removed and the result is `hint_lost`. Resolves when the change is durable.
    */
-  mendHint(place: HintPlace): Promise<Stored>;
+  repairHint(hint: HintRef): Promise<StoreResult>;
 }
 
-export interface HintPlace {
+export interface HintRef {
   readonly position: Uint8Array;
   /** NO_OWNER if the row's owners are unknown. */
   readonly owner: NodeId;
@@ -55,12 +55,12 @@ export interface HintPlace {
  * Reported as the position of a corrupt hint if the index itself is corrupt. No known key hashes to all
  * zeros.
  */
-export const FIRST_PLACE = new Uint8Array(16);
+export const CORRUPT_INDEX_POSITION = new Uint8Array(16);
 
 /** Selects the hints whose owner list is unreadable, all of which are corrupt. */
 export const NO_OWNER = "" as NodeId;
 
-export interface RottenHint {
+export interface CorruptHint {
   readonly position: Uint8Array;
   /** "data" means that the hint marker is valid but its record in data.db is corrupt. */
   readonly database: "data" | "hints";
@@ -82,18 +82,18 @@ export interface HintBatchLimits {
 export type HintBatch =
   | {
       readonly status: "read";
-      readonly hints: readonly KeptHint[];
+      readonly hints: readonly PendingHint[];
       /**
        * Corrupt rows, and indexed positions that have no row. Pass them to `repairHint` instead of delivering
        * them.
        */
-      readonly rotten: readonly RottenHint[];
+      readonly corruptHints: readonly CorruptHint[];
       /** The `after` for the next batch, or undefined if this is the last one. */
       readonly next: Uint8Array | undefined;
     }
   | ReadError;
 
-export interface KeptHint {
+export interface PendingHint {
   readonly position: Uint8Array;
   /**
    * Everything that this node currently has for the key. Undefined for a hint marker whose record is missing,
@@ -125,12 +125,12 @@ export interface MisplacedStore {
    * the change is durable.
    * @param rows at most MAX_ROWS_PER_DROP; an empty list just waits for earlier commands
    */
-  dropRows(rows: readonly DroppedRow[]): Promise<Stored>;
+  dropRows(rows: readonly DroppedRow[]): Promise<StoreResult>;
 }
 
 export interface DroppedRow extends RowDigest {
   /** No reader could read the row, so its content was not handed off to any node. */
-  readonly isUnread?: boolean;
+  readonly isUnreadable?: boolean;
 }
 
 /** Takes the writer a few milliseconds if records are small. See repair/rebalance/cleanup.ts. */
@@ -140,23 +140,23 @@ export const MAX_ROWS_PER_DROP = 256;
  * The storage operations of tombstone GC (repair/gc-protocol.ts). Promises never reject: errors are returned
  * as values. Operations that run on the writer have no timeout.
  */
-export interface SealStore {
+export interface TombstoneGcStore {
   /**
    * Reads the rows of data.db that are indexed as GC candidates. Returns fewer than `maxRows` if they are
    * large.
    */
-  sealableRows(query: SealableQuery): Promise<SealableRead>;
+  collectableRows(query: CollectableQuery): Promise<CollectableRead>;
   /**
    * Checks for each candidate that neither data.db nor hints.db holds any other version of its key. The
    * result reflects all writes submitted earlier and only durable state. The writer watches the rows from
    * then on.
    */
-  askSealed(question: SealedQuestion): Promise<SealedAnswer>;
+  checkCandidates(request: GcCheckRequest): Promise<GcCheckResult>;
   /**
    * Purges or prunes each candidate that is still collectable on this node. Resolves when the change is
    * durable.
    */
-  seal(rows: readonly SealedRow[]): Promise<Sealing>;
+  purge(rows: readonly GcCandidateRow[]): Promise<PurgeResult>;
 }
 
 /** The storage operation behind scans. Promises never reject. */
@@ -168,17 +168,17 @@ export interface PageStore {
 /** Deletes expired rows that no node needs anymore (storage/writer/gc.ts). Promises never reject. */
 export interface SweepStore {
   /** Resolves when the change is durable. Works even while the disk is too full for other writes. */
-  sweep(sweep: Sweep): Promise<Swept>;
+  sweep(request: SweepRequest): Promise<SweepResult>;
 }
 
-export interface Sweep {
+export interface SweepRequest {
   /** Values that expired by this cluster time count as expired, in this sweep and in all later writes. */
-  readonly overMs: number;
+  readonly expiredBeforeMs: number;
   /** The maximum number of rows to examine. */
   readonly maxRows: number;
 }
 
-export type Swept =
+export type SweepResult =
   | {
       readonly status: "swept";
       /** The positions of the rows deleted from data.db. */
@@ -188,46 +188,46 @@ export type Swept =
     }
   | ReadError;
 
-export interface SealableQuery {
+export interface CollectableQuery {
   /** Exclusive lower bound of the positions. */
   readonly after: Uint8Array;
   /** Exclusive upper bound. As in `Database.digests`, the bounds may have any length. */
   readonly before: Uint8Array;
   readonly maxRows: number;
   /** Values that expired by this cluster time count as expired. */
-  readonly overMs: number;
+  readonly expiredBeforeMs: number;
 }
 
-export type SealableRead =
+export type CollectableRead =
   | {
       readonly status: "read";
       /** In ascending order of position. */
-      readonly rows: readonly SealedRow[];
+      readonly rows: readonly GcCandidateRow[];
       /** The `after` for the next call, or undefined if there are no more rows. */
       readonly next: Uint8Array | undefined;
     }
   | ReadError;
 
-export interface SealedQuestion {
-  readonly rows: readonly SealedRow[];
+export interface GcCheckRequest {
+  readonly rows: readonly GcCandidateRow[];
   /**
    * The mark from the first pass. If set, a row is covered only if it has been watched and unmodified since.
    */
   readonly since: WatchMark | undefined;
 }
 
-export type SealedAnswer =
+export type GcCheckResult =
   | {
-      readonly status: "answered";
+      readonly status: "checked";
       /** One entry per row, in request order. */
       readonly covered: readonly boolean[];
       readonly mark: WatchMark;
     }
   | ReadError;
 
-export type Sealing =
+export type PurgeResult =
   | {
-      readonly status: "sealed";
+      readonly status: "purged";
       /** The number of tombstones deleted from data.db, plus the hints for them deleted from hints.db. */
       readonly dropped: number;
       /** The number of rows in data.db whose vector clock was pruned. */

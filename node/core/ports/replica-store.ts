@@ -1,6 +1,6 @@
-import type { StorePoint } from "../codec/codec.ts";
+import type { CommitPoint } from "../codec/codec.ts";
 import type { NodeId } from "../node-id.ts";
-import type { KnownRecord } from "../version/context.ts";
+import type { EncodedRecord } from "../version/context.ts";
 import type { Expiry } from "../version/record.ts";
 import type { Dot } from "../version/vector-clock.ts";
 
@@ -13,16 +13,16 @@ export interface ReplicaStore {
    * Applies a client's write as its coordinator: reads the row, merges the write into it under a new dot, and
    * stores the result. `merged` resolves first, and `durable` after the commit.
    */
-  coordinate(write: CoordinatedWrite): { merged: Promise<Merged>; durable: Promise<Stored> };
+  coordinate(write: CoordinatedWrite): { merged: Promise<MergeResult>; durable: Promise<StoreResult> };
   /** Merges a record from another node into the local replica. Resolves when the result is durable. */
-  store(incoming: IncomingRecord): Promise<Stored>;
+  store(incoming: IncomingRecord): Promise<StoreResult>;
   /**
    * Durably stores a hint marker: a hint without a payload, which records that the owners missed a write to a
    * key in this node's data.db. Hinted handoff later delivers the record that this node has at that time. A
    * marker is not a replica and counts toward no quorum. Fails with `hints_full` only if hints.db is 10% over
    * its limit.
    */
-  mark(missed: MissedByOwners): Promise<Stored>;
+  addHintMarker(marker: HintMarker): Promise<StoreResult>;
   /** Reads committed data only. */
   read(query: ReplicaQuery): Promise<ReplicaRead>;
   /** The age of the oldest pending write in milliseconds, which indicates whether the disk is overloaded. */
@@ -69,7 +69,7 @@ export interface CoordinatedWrite {
    * `deadline_exceeded`, because its sender may have failed over to another node. Undefined if no other node
    * can get the write.
    */
-  readonly mintBeforeMs?: number;
+  readonly startDeadlineMs?: number;
 }
 
 export interface IncomingRecord {
@@ -84,7 +84,7 @@ export interface IncomingRecord {
   readonly rewrite?: true;
 }
 
-export interface MissedByOwners {
+export interface HintMarker {
   readonly position: Uint8Array;
   /** Not empty, and never includes this node. */
   readonly owners: readonly NodeId[];
@@ -97,7 +97,7 @@ export interface ReplicaQuery {
   readonly want: "record" | "digest";
 }
 
-export type StoreFailureCode =
+export type StoreErrorCode =
   | "too_many_siblings"
   | "record_too_large"
   | "read_only"
@@ -117,7 +117,7 @@ export type StoreFailureCode =
 /** A write that the store rejected or could not complete. */
 export interface StoreError {
   readonly ok: false;
-  readonly code: StoreFailureCode;
+  readonly code: StoreErrorCode;
   readonly message: string;
 }
 
@@ -131,14 +131,14 @@ export interface ReadError {
  * The record as it will be committed. It is returned before the commit so that all replicas fsync in
  * parallel.
  */
-export type Merged = { readonly ok: true; readonly record: Uint8Array; readonly dot: Dot } | StoreError;
+export type MergeResult = { readonly ok: true; readonly record: Uint8Array; readonly dot: Dot } | StoreError;
 
 /** Whether the write is durable. */
-export type Stored =
+export type StoreResult =
   | {
       readonly ok: true;
       /** The commit that the store had reached, for detecting data loss. Absent if no store was involved. */
-      readonly at?: StorePoint;
+      readonly at?: CommitPoint;
     }
   | StoreError;
 
@@ -148,7 +148,7 @@ export type ReplicaRead =
       /** Present if the query asked for the record. */
       readonly record: Uint8Array | undefined;
       /** The cache's object for `record`, on a cache hit. */
-      readonly known?: KnownRecord;
+      readonly cached?: EncodedRecord;
       readonly digest: Uint8Array;
       /** Non-empty if the record is held as a hint for these owners. */
       readonly hintFor: readonly string[];
@@ -175,7 +175,7 @@ export interface MerkleStore {
   /** Returns the hashes of the non-empty leaves in [first, first + count), in ascending order. */
   leafHashes(range: LeafRange): Promise<LeavesRead>;
   /** Returns the positions and digests of the data.db rows in these leaves, in ascending order. */
-  rowsOfLeaves(query: LeafRowsQuery): Promise<LeafRowsRead>;
+  leafRows(query: LeafRowsQuery): Promise<LeafRowsRead>;
   /** Reads complete records from data.db. */
   recordsAt(query: RecordsQuery): Promise<RecordsRead>;
   /**
@@ -187,16 +187,16 @@ export interface MerkleStore {
    * Recomputes the leaves from their rows, each within a single transaction. Resolves when they are durable,
    * or to `storage_lost` if the disk hangs for 30 s.
    */
-  rebuildLeaves(leaves: readonly number[]): Promise<Stored>;
+  rebuildLeaves(leaves: readonly number[]): Promise<StoreResult>;
   /**
    * Handles rows that `verifyRows` cannot read, by having the writer read some rows from disk starting at
    * `leaf`. If the writer also hits the corruption, it rebuilds the indexes, as it would for a write.
    * Resolves when that is durable, to `storage_failed` if it did not help, or to `storage_lost` if the disk
    * hangs for 30 s.
    */
-  rereadRows(leaf: number): Promise<Stored>;
+  rereadRows(leaf: number): Promise<StoreResult>;
   /** Recomputes the expiry index entries of these rows. Resolves like `rebuildLeaves`. */
-  relistRows(positions: readonly Uint8Array[]): Promise<Stored>;
+  reindexExpiry(positions: readonly Uint8Array[]): Promise<StoreResult>;
 }
 
 export const LEAF_BITS = 18;
@@ -233,7 +233,7 @@ export type LeavesRead =
        * One leaf from each block whose stored root is corrupt, meaning that it does not match the block's
        * leaves. Rebuilding that leaf rewrites the root.
        */
-      readonly rootsWrong: readonly number[];
+      readonly invalidRoots: readonly number[];
     }
   | ReadError;
 
@@ -299,9 +299,9 @@ export type VerifyRead =
        * Leaves to rebuild because their hash, key count or block root is wrong, or they contain another
        * leaf's row.
        */
-      readonly leavesWrong: readonly number[];
+      readonly invalidLeaves: readonly number[];
       /** Positions whose expiry index entry may be missing or spurious (storage/writer/gc.ts). */
-      readonly mislisted: readonly Uint8Array[];
+      readonly misindexed: readonly Uint8Array[];
       /** The `after` for the next call, or undefined at the end of the hash space. */
       readonly next: Uint8Array | undefined;
     }

@@ -7,7 +7,6 @@ import type { Observer } from "./events.ts";
  * is what lets the simulator run it deterministically.
  */
 
-
 export interface Clock {
   /** Milliseconds since an arbitrary origin. It never goes backwards, so use it for deadlines and delays. */
   monotonicMs(): number;
@@ -26,7 +25,7 @@ export interface Random {
 }
 
 /** Returns 64 random bits as 16 hex digits. */
-export function drawId(random: Random): string {
+export function generateId(random: Random): string {
   return toHex(random.bytes(8));
 }
 
@@ -93,7 +92,7 @@ export interface RingStore {
 }
 
 /** Stores the ACL durably (auth/acl-replicator.ts). */
-export interface AccessStore {
+export interface AclStore {
   /** Returns the bytes that were last saved, or undefined if there are none. Throws if they are corrupt. */
   load(): Uint8Array | undefined;
   /** Replaces the content atomically. Resolves when it is durable. */
@@ -104,7 +103,7 @@ export interface AccessStore {
  * Stores the log of what peers have acknowledged to this node (repair/recovery/ack-log.ts). It is a separate
  * small file so that it survives the loss of the databases. Losing only this file is harmless.
  */
-export interface AcknowledgementStore {
+export interface AckLogStore {
   /** Returns undefined if the file is missing or unreadable. */
   load(): Uint8Array | undefined;
   /** Replaces the entire file. It may reject, in which case the next call tries again. */

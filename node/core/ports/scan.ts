@@ -5,7 +5,7 @@ import {
   md5,
   oneOf,
   optional,
-  sentence,
+  messageText,
   struct,
   type TypeOf,
   varint,
@@ -26,12 +26,12 @@ const name = byteString(MAX_NAME_BYTES);
  * values removed, which is enough to tell which keys exist.
  */
 const content = oneOf(
-  { records: literal("records"), outlines: literal("outlines"), digests: literal("digests") },
+  { records: literal("records"), metadata: literal("metadata"), digests: literal("digests") },
   (kind) => kind,
 );
 export type PageContent = TypeOf<typeof content>;
 
-export const pageQueryShape = struct({
+export const pageQueryCodec = struct({
   // In ascending order. A range contains the positions with after < position <= through.
   ranges: list(struct({ after: md5, through: md5, content }), MAX_RANGES),
   // Undefined selects all buckets.
@@ -42,10 +42,10 @@ export const pageQueryShape = struct({
   // The result ends with the row that exceeds this size.
   maxBytes: varint,
 });
-export type PageQuery = TypeOf<typeof pageQueryShape>;
+export type PageQuery = TypeOf<typeof pageQueryCodec>;
 export type PageRange = PageQuery["ranges"][number];
 
-const rowShape = struct({
+const rowCodec = struct({
   position: md5,
   digest: md5,
   bucket: name,
@@ -53,21 +53,21 @@ const rowShape = struct({
   // Undefined if only digests were requested.
   record: optional(byteString(MAX_RECORD_BYTES)),
 });
-export type PageRow = TypeOf<typeof rowShape>;
+export type PageRow = TypeOf<typeof rowCodec>;
 
-export const pageReadShape = oneOf(
+export const pageReadCodec = oneOf(
   {
     read: struct({
       status: literal("read"),
       // In ascending order of position, including deleted and expired records.
-      rows: list(rowShape, Infinity),
+      rows: list(rowCodec, Infinity),
       // If the result is truncated, the position up to which it is complete.
       through: optional(md5),
       // The positions of the rows that failed verification.
       corrupt: list(md5, Infinity),
     }),
-    failed: struct({ status: literal("failed"), message: sentence }),
+    failed: struct({ status: literal("failed"), message: messageText }),
   },
   ({ status }) => status,
 );
-export type PageRead = TypeOf<typeof pageReadShape>;
+export type PageRead = TypeOf<typeof pageReadCodec>;

@@ -2,12 +2,11 @@ import type { NodeId } from "../node-id.ts";
 
 /** Ports for communicating with peers. */
 
-
 /**
  * The priority of a message. "control" (gossip and ring messages) never waits behind data, "foreground"
  * carries client requests, and "bulk" carries repair and handoff on a separate connection.
  */
-export type Lane = "control" | "foreground" | "bulk";
+export type Priority = "control" | "foreground" | "bulk";
 
 export type PeerEvent =
   | { kind: "connected"; peer: NodeId }
@@ -23,21 +22,21 @@ export interface Transport {
    * Queues a message. Returns false without sending it if the peer is disconnected or its send window is
    * full.
    */
-  send(to: NodeId, message: Uint8Array, lane: Lane): boolean;
+  send(to: NodeId, message: Uint8Array, priority: Priority): boolean;
   isConnected(peer: NodeId): boolean;
   /** Set each handler once, before the first event. The handler takes ownership of the bytes. */
-  onMessage(handler: (from: NodeId, message: Uint8Array, lane: Lane) => void): void;
+  onMessage(handler: (from: NodeId, message: Uint8Array, priority: Priority) => void): void;
   onPeer(handler: (event: PeerEvent) => void): void;
 }
 
 /** Relays an administrator's query about another node to that node (rpc/admin-queries.ts). */
-export interface PassedQuestions {
+export interface AdminQueryRelay {
   /** Resolves to undefined on a timeout or if the peer does not support the query. Never rejects. */
-  ask(peer: NodeId, question: string, timeoutMs: number): Promise<object | undefined>;
+  query(peer: NodeId, name: string, timeoutMs: number): Promise<object | undefined>;
 }
 
 /** Resolves to a JSON-serializable response, or to undefined if this node does not support the query. */
-export type AnswerQuestion = (question: string) => Promise<object | undefined>;
+export type AdminQueryHandler = (name: string) => Promise<object | undefined>;
 
 /** What a peer announced in its handshake: its current addresses and software version. */
 export interface PeerDescription {
@@ -63,5 +62,5 @@ export interface PeerDirectory {
    * Adds an address (host:port) that another node reported for `peer`. It is dialed while the peer is
    * disconnected.
    */
-  learn(peer: NodeId, address: string): void;
+  addAddress(peer: NodeId, address: string): void;
 }

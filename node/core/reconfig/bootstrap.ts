@@ -1,12 +1,18 @@
-import { type CoreError, refuse } from "../errors.ts";
+import { type CoreError, coreError } from "../errors.ts";
 import { type NodeId, nodeName } from "../node-id.ts";
 import type { Runtime } from "../ports/runtime.ts";
 import type { PeerDirectory } from "../ports/transport.ts";
-import { type Formation, formedRing, RingInvalid, withDigest } from "../ring/document.ts";
-import { compareRings, describe, FORMED, type NumberedRing, type Ring } from "../ring/ring.ts";
+import { type BootstrapRequest, createFirstRing, RingInvalid, withDigest } from "../ring/document.ts";
+import {
+  compareRings,
+  describeRing,
+  FIRST_RING_VERSION,
+  type RingWithDigest,
+  type Ring,
+} from "../ring/ring.ts";
 import type { CallOptions, Rpc } from "../rpc/rpc.ts";
 import {
-  type Answer,
+  type RingResult,
   fromAck,
   fromReport,
   RING_COMMIT,
@@ -15,7 +21,7 @@ import {
   type RingReport,
   toReport,
 } from "./messages.ts";
-import { conflictMessage, type RingState, type RingRefusal, sameParameters } from "./ring-state.ts";
+import { conflictMessage, type RingState, type RingError, sameParameters } from "./ring-state.ts";
 
 /**
  * Bootstrap gives a cluster its first ring. An administrator or the operator sends the request to one node,
@@ -37,19 +43,18 @@ import { conflictMessage, type RingState, type RingRefusal, sameParameters } fro
  * (ring-state.ts), and no node activates a ring before all members have accepted it.
  */
 
-
-export type FormResult =
+export type BootstrapResult =
   | {
-      readonly kind: "formed";
+      readonly kind: "bootstrapped";
       readonly ring: Ring;
       readonly digest: string;
       /** Members that accepted the ring but did not confirm the commit. They learn it from their peers. */
       readonly unconfirmed: readonly NodeId[];
     }
-  | FormRefusal;
+  | BootstrapError;
 
 /** The request can be retried after `member_unreachable`, `storage_failed` and `busy`. */
-interface FormRefusal extends CoreError<RingRefusal["code"] | "member_unreachable"> {
+interface BootstrapError extends CoreError<RingError["code"] | "member_unreachable"> {
   /** The node that caused the error, if any. */
   readonly member: NodeId | undefined;
 }
@@ -58,133 +63,143 @@ interface FormRefusal extends CoreError<RingRefusal["code"] | "member_unreachabl
 interface Proposer extends Runtime {
   readonly rpc: Rpc;
   readonly directory: Pick<PeerDirectory, "peers">;
-  kept(): RingState;
+  ringState(): RingState;
   /** A dry run of `accept` that persists nothing. */
-  wouldAccept(proposal: NumberedRing): Answer;
-  accept(proposal: NumberedRing): Promise<Answer>;
-  commit(ring: NumberedRing): Promise<Answer>;
+  wouldAccept(proposal: RingWithDigest): RingResult;
+  accept(proposal: RingWithDigest): Promise<RingResult>;
+  commit(ring: RingWithDigest): Promise<RingResult>;
 }
 
 /** Takes at most `timeoutMs`. An interrupted bootstrap is completed by repeating the request. */
-export function bootstrapRing(proposer: Proposer, request: Formation, timeoutMs: number): Promise<FormResult> {
-  return new FormationRound(proposer, request, Math.floor(timeoutMs / 4)).form();
+export function bootstrapRing(
+  proposer: Proposer,
+  request: BootstrapRequest,
+  timeoutMs: number,
+): Promise<BootstrapResult> {
+  return new BootstrapRound(proposer, request, Math.floor(timeoutMs / 4)).run();
 }
 
-class FormationRound {
+class BootstrapRound {
   readonly #proposer: Proposer;
-  readonly #request: Formation;
+  readonly #request: BootstrapRequest;
   readonly #others: readonly NodeId[];
   readonly #phaseMs: number;
   /** The ring store ID of each member that has no ring. */
   readonly #ringStores = new Map<NodeId, string>();
   /** A first ring that a member has already accepted for an identical request. */
-  #begun: NumberedRing | undefined;
+  #existingProposal: RingWithDigest | undefined;
 
-  constructor(proposer: Proposer, request: Formation, phaseMs: number) {
+  constructor(proposer: Proposer, request: BootstrapRequest, phaseMs: number) {
     this.#proposer = proposer;
     this.#request = request;
     this.#others = request.members.map(({ id }) => id).filter((id) => id !== proposer.self);
     this.#phaseMs = phaseMs;
   }
 
-  async form(): Promise<FormResult> {
+  async run(): Promise<BootstrapResult> {
     const { self } = this.#proposer;
-    const kept = this.#proposer.kept();
+    const ringState = this.#proposer.ringState();
     // This may be a retry after a lost response, and the ring may have advanced since.
-    if (kept.state === "serving" && isAskedFor(kept.ring, this.#request)) return this.#announce(kept);
-    const own = this.#look(self, toReport(kept, { withRing: true }), "listed");
-    const refusal =
-      refusalIn([{ node: self, answer: own }]) ??
-      refusalIn((await Promise.all([this.#ask(this.#others, "listed"), this.#askUnlisted()])).flat());
-    if (refusal !== undefined) return refusal;
-    const proposal = this.#begun ?? this.#firstRing();
+    if (ringState.state === "serving" && matchesRequest(ringState.ring, this.#request))
+      return this.#commitAll(ringState);
+    const own = this.#checkRingState(self, toReport(ringState, { withRing: true }), "listed");
+    const failure =
+      findError([{ node: self, result: own }]) ??
+      findError(
+        (await Promise.all([this.#queryNodes(this.#others, "listed"), this.#queryUnlisted()])).flat(),
+      );
+    if (failure !== undefined) return failure;
+    const proposal = this.#existingProposal ?? this.#firstRing();
     if ("kind" in proposal) return proposal;
     return (
-      refusalIn([{ node: self, answer: this.#proposer.wouldAccept(proposal) }]) ??
-      refusalIn(await this.#propose(proposal)) ??
-      refusalIn(await this.#askUnlisted()) ??
-      this.#announce(proposal)
+      findError([{ node: self, result: this.#proposer.wouldAccept(proposal) }]) ??
+      findError(await this.#propose(proposal)) ??
+      findError(await this.#queryUnlisted()) ??
+      this.#commitAll(proposal)
     );
   }
 
-  #firstRing(): NumberedRing | FormRefusal {
+  #firstRing(): RingWithDigest | BootstrapError {
     try {
-      return withDigest(formedRing(this.#request, this.#ringStores), this.#proposer.hash);
+      return withDigest(createFirstRing(this.#request, this.#ringStores), this.#proposer.hash);
     } catch (error) {
       if (!(error instanceof RingInvalid)) throw error;
-      return { ...refuse("invalid_request", error.message), member: undefined };
+      return { ...coreError("invalid_request", error.message), member: undefined };
     }
   }
 
-  async #announce({ ring, digest }: NumberedRing): Promise<FormResult> {
+  async #commitAll({ ring, digest }: RingWithDigest): Promise<BootstrapResult> {
     const { self, rpc } = this.#proposer;
-    const own = refusalIn([{ node: self, answer: await this.#proposer.commit({ ring, digest }) }]);
+    const own = findError([{ node: self, result: await this.#proposer.commit({ ring, digest }) }]);
     if (own !== undefined) return own;
     // Retried, because a member that misses the commit stays idle until it next contacts a peer.
     const options = { timeoutMs: Math.floor(this.#phaseMs / 2), retries: 1 };
-    const said = await askAll(rpc, this.#others, RING_COMMIT, { ring, digest }, options);
-    const unconfirmed = said.filter(({ answer }) => answer.kind !== "done").map(({ node }) => node);
-    return { kind: "formed", ring, digest, unconfirmed };
+    const results = await callAll(rpc, this.#others, RING_COMMIT, { ring, digest }, options);
+    const unconfirmed = results.filter(({ result }) => result.kind !== "done").map(({ node }) => node);
+    return { kind: "bootstrapped", ring, digest, unconfirmed };
   }
 
-  async #propose(proposal: NumberedRing): Promise<Said[]> {
+  async #propose(proposal: RingWithDigest): Promise<NodeResult[]> {
     const { self, rpc } = this.#proposer;
-    const others = askAll(rpc, this.#others, RING_PROPOSE, proposal, { timeoutMs: this.#phaseMs });
-    const answer = await this.#proposer.accept(proposal);
-    return [{ node: self, answer }, ...(await others)];
+    const others = callAll(rpc, this.#others, RING_PROPOSE, proposal, { timeoutMs: this.#phaseMs });
+    const result = await this.#proposer.accept(proposal);
+    return [{ node: self, result }, ...(await others)];
   }
 
   /** Queries the connected non-members, which must neither have a ring nor have accepted a proposal. */
-  async #askUnlisted(): Promise<Said[]> {
+  async #queryUnlisted(): Promise<NodeResult[]> {
     const members = new Set(this.#request.members.map(({ id }) => id));
     const peers = this.#proposer.directory
       .peers()
       .filter(({ id, connected }) => connected && !members.has(id));
-    const said = await this.#ask(
+    const results = await this.#queryNodes(
       peers.map(({ id }) => id),
       "unlisted",
     );
     // An unresponsive node may be gone for good, and must not block a ring that does not list it.
-    return said.filter(({ answer }) => answer.kind !== "silent");
+    return results.filter(({ result }) => result.kind !== "no_response");
   }
 
-  async #ask(nodes: readonly NodeId[], as: "listed" | "unlisted"): Promise<Said[]> {
+  async #queryNodes(nodes: readonly NodeId[], role: "listed" | "unlisted"): Promise<NodeResult[]> {
     // Reporting that this node has no ring makes each peer return its full ring document.
-    const question = toReport({ state: "none", store: this.#proposer.kept().store }, { withRing: false });
-    const asked = nodes.map(async (node): Promise<Said> => {
-      const result = await this.#proposer.rpc.call(node, RING_STATE, question, { timeoutMs: this.#phaseMs });
-      if (result.status === "ok") return { node, answer: this.#look(node, result.response, as) };
-      if (result.status !== "invalid") return { node, answer: { kind: "silent" } };
+    const request = toReport({ state: "none", store: this.#proposer.ringState().store }, { withRing: false });
+    const calls = nodes.map(async (node): Promise<NodeResult> => {
+      const callResult = await this.#proposer.rpc.call(node, RING_STATE, request, {
+        timeoutMs: this.#phaseMs,
+      });
+      if (callResult.status === "ok")
+        return { node, result: this.#checkRingState(node, callResult.response, role) };
+      if (callResult.status !== "invalid") return { node, result: { kind: "no_response" } };
       return {
         node,
-        answer: refuse("busy", `could not read the ring of ${nodeName(node)}: ${result.reason}`),
+        result: coreError("busy", `failed to read the ring of ${nodeName(node)}: ${callResult.reason}`),
       };
     });
-    return Promise.all(asked);
+    return Promise.all(calls);
   }
 
   /** Records a node's ring state, and checks that it is compatible with the requested ring. */
-  #look(node: NodeId, report: RingReport, as: "listed" | "unlisted"): Answer {
-    const theirs = fromReport(report, this.#proposer.hash);
-    if (theirs.state === "none") {
-      this.#ringStores.set(node, theirs.ringStore);
+  #checkRingState(node: NodeId, report: RingReport, role: "listed" | "unlisted"): RingResult {
+    const peerRing = fromReport(report, this.#proposer.hash);
+    if (peerRing.state === "none") {
+      this.#ringStores.set(node, peerRing.ringStore);
       return { kind: "done" };
     }
-    const { numbered } = theirs;
-    const isFirst = as === "listed" && compareRings(theirs, FORMED) === 0;
-    if (isFirst && numbered !== undefined && isAskedFor(numbered.ring, this.#request)) {
-      this.#begun ??= numbered;
+    const { document } = peerRing;
+    const isFirst = role === "listed" && compareRings(peerRing, FIRST_RING_VERSION) === 0;
+    if (isFirst && document !== undefined && matchesRequest(document.ring, this.#request)) {
+      this.#existingProposal ??= document;
       return { kind: "done" };
     }
-    if (theirs.state === "proposed" && numbered !== undefined)
-      return { kind: "failed", code: "proposal_conflict", message: conflictMessage(node, numbered.ring) };
-    const message = `${nodeName(node)} already serves ${describe(theirs)}`;
+    if (peerRing.state === "proposed" && document !== undefined)
+      return { kind: "failed", code: "proposal_conflict", message: conflictMessage(node, document.ring) };
+    const message = `${nodeName(node)} already has ${describeRing(peerRing)}`;
     return { kind: "failed", code: "ring_exists", message };
   }
 }
 
 /** Whether the ring matches the request. A later epoch with the same members matches too. */
-function isAskedFor(ring: Ring, { clusterId, members, parameters }: Formation): boolean {
+function matchesRequest(ring: Ring, { clusterId, members, parameters }: BootstrapRequest): boolean {
   const zones = new Map(members.map(({ id, zone }) => [id, zone]));
   return (
     ring.change === null &&
@@ -195,43 +210,44 @@ function isAskedFor(ring: Ring, { clusterId, members, parameters }: Formation): 
   );
 }
 
-function refusalIn(said: readonly Said[]): FormRefusal | undefined {
-  const objection = objectionIn(said);
-  if (objection === undefined) return undefined;
-  const { node, answer } = objection;
-  if (answer.kind === "failed")
-    return { ...refuse(answer.code, answer.message), member: answer.because ?? node };
+function findError(results: readonly NodeResult[]): BootstrapError | undefined {
+  const failure = findFailure(results);
+  if (failure === undefined) return undefined;
+  const { node, result } = failure;
+  if (result.kind === "failed")
+    return { ...coreError(result.code, result.message), member: result.causedBy ?? node };
   const message =
-    `node ${node} did not answer: check that it runs and that its peer port can be reached, ` +
-    `then repeat the same request`;
-  return { ...refuse("member_unreachable", message), member: node };
+    `node ${node} did not respond; check that it is running and that its peer port is reachable, then ` +
+    "repeat the same request";
+  return { ...coreError("member_unreachable", message), member: node };
 }
 
 /** One member's result in a round that needs the consent of all: a bootstrap or a forced recovery. */
-export interface Said {
+export interface NodeResult {
   readonly node: NodeId;
-  readonly answer: Answer;
+  readonly result: RingResult;
 }
 
 /** Proposes or commits a ring on all the nodes, and waits for every result. */
-export function askAll(
+export function callAll(
   rpc: Rpc,
   nodes: readonly NodeId[],
   endpoint: typeof RING_PROPOSE,
-  { ring, digest }: NumberedRing,
+  { ring, digest }: RingWithDigest,
   options: CallOptions,
-): Promise<Said[]> {
+): Promise<NodeResult[]> {
   return Promise.all(
     nodes.map(async (node) => ({
       node,
-      answer: fromAck(await rpc.call(node, endpoint, { ring }, options), digest),
+      result: fromAck(await rpc.call(node, endpoint, { ring }, options), digest),
     })),
   );
 }
 
 /** Returns the first rejection, or else the first timeout. Rejections come first because they are final. */
-export function objectionIn(said: readonly Said[]): Said | undefined {
+export function findFailure(results: readonly NodeResult[]): NodeResult | undefined {
   return (
-    said.find(({ answer }) => answer.kind === "failed") ?? said.find(({ answer }) => answer.kind === "silent")
+    results.find(({ result }) => result.kind === "failed") ??
+    results.find(({ result }) => result.kind === "no_response")
   );
 }

@@ -1,13 +1,19 @@
-import { type CoreError, refuse } from "../errors.ts";
+import { type CoreError, coreError } from "../errors.ts";
 import { type NodeId, nodeName } from "../node-id.ts";
 import type { Runtime } from "../ports/runtime.ts";
 import { withDigest } from "../ring/document.ts";
-import type { NumberedRing, Ring } from "../ring/ring.ts";
+import type { RingWithDigest, Ring } from "../ring/ring.ts";
 import type { Rpc } from "../rpc/rpc.ts";
-import { askAll, objectionIn, type Said } from "./bootstrap.ts";
-import { decidedOf, noRing, type RecoveryAttempt, type Reports, type SubmittedRecovery } from "./changes.ts";
-import { type Answer, RING_COMMIT, RING_PROPOSE } from "./messages.ts";
-import { recoveredRing, type RingRefusal, type ServingRing, type Survivor } from "./ring-state.ts";
+import { callAll, findFailure, type NodeResult } from "./bootstrap.ts";
+import {
+  toDecidedRing,
+  noRing,
+  type RecoveryAttempt,
+  type ReportLookup,
+  type SubmittedRecovery,
+} from "./changes.ts";
+import { type RingResult, RING_COMMIT, RING_PROPOSE } from "./messages.ts";
+import { createRecoveredRing, type RingError, type ServingRing, type Survivor } from "./ring-state.ts";
 
 /**
  * Forced recovery: the survivors of a lost majority agree on a new ring. As in a bootstrap, every survivor
@@ -15,13 +21,12 @@ import { recoveredRing, type RingRefusal, type ServingRing, type Survivor } from
  * ring that this node has already accepted. See `createRecoveredRing` in ring-state.ts for when this is safe.
  */
 
-
-interface RecoveryAgreementDeps extends Runtime {
+interface ForcedRecoveryDeps extends Runtime {
   readonly rpc: Rpc;
-  readonly reported: Reports;
+  readonly getReport: ReportLookup;
   readonly serving: () => ServingRing | undefined;
-  readonly accept: (proposal: NumberedRing) => Promise<Answer>;
-  readonly serve: (ring: NumberedRing, from: NodeId) => Promise<Answer>;
+  readonly accept: (proposal: RingWithDigest) => Promise<RingResult>;
+  readonly activate: (ring: RingWithDigest, from: NodeId) => Promise<RingResult>;
 }
 
 const PHASE_TIMEOUT_MS = 2_500;
@@ -31,95 +36,104 @@ const PHASE_TIMEOUT_MS = 2_500;
  */
 const MAX_GENERATIONS_TRIED = 8;
 
-export class RecoveryAgreement {
-  readonly #parts: RecoveryAgreementDeps;
+export class ForcedRecovery {
+  readonly #deps: ForcedRecoveryDeps;
 
-  constructor(parts: RecoveryAgreementDeps) {
-    this.#parts = parts;
+  constructor(deps: ForcedRecoveryDeps) {
+    this.#deps = deps;
   }
 
   /** Never rejects. Takes slightly more than 20 s at most. */
   async recover({ survivors, generation, epoch }: SubmittedRecovery): Promise<RecoveryAttempt> {
-    const served = this.#parts.serving();
-    if (served === undefined) return noRing;
-    const { ring } = served;
+    const active = this.#deps.serving();
+    if (active === undefined) return noRing;
+    const { ring } = active;
     // The survivors have already agreed. Repeat the commit for any that missed it.
-    if (ring.generation > generation && isRingOf(ring.members, survivors)) return this.#announce(served);
+    if (ring.generation > generation && hasExactMembers(ring.members, survivors))
+      return this.#commitAll(active);
     if (ring.generation !== generation || ring.epoch !== epoch) {
-      const now = `epoch ${ring.epoch} of generation ${ring.generation}`;
-      const message = `the recovery was planned for epoch ${epoch} of generation ${generation}, but the ring is at ${now}. Look at it, then retry.`;
-      return refuse("stale_epoch", message);
+      const current = `epoch ${ring.epoch} of generation ${ring.generation}`;
+      const message =
+        `the recovery was planned for epoch ${epoch} of generation ${generation}, but the ring is at ` +
+        `${current}. Review the current ring and retry.`;
+      return coreError("stale_epoch", message);
     }
-    const stores = this.#storesOf(survivors);
+    const stores = this.#resolveSurvivors(survivors);
     if ("kind" in stores) return stores;
-    const outcome = recoveredRing(ring, stores);
-    if (outcome.kind === "failed") return outcome;
-    return this.#agree(served, outcome.ring);
+    const result = createRecoveredRing(ring, stores);
+    if (result.kind === "failed") return result;
+    return this.#agree(active, result.ring);
   }
 
   /** Proposes increasing generations until one is higher than any that a survivor has accepted. */
-  async #agree({ ballots: { recovery } }: ServingRing, recovered: Ring): Promise<RecoveryAttempt> {
+  async #agree({ acceptor: { recovery } }: ServingRing, recovered: Ring): Promise<RecoveryAttempt> {
     const accepted = recovery?.ring;
     const from = Math.max(recovered.generation, (accepted?.generation ?? 0) + 1);
-    const again = accepted && { ...recovered, generation: accepted.generation };
+    const resumed = accepted && { ...recovered, generation: accepted.generation };
     const first =
-      again !== undefined && this.#numbered(again).digest === recovery?.digest ? again.generation : from;
+      resumed !== undefined && this.#withDigest(resumed).digest === recovery?.digest
+        ? resumed.generation
+        : from;
     let message = "";
     for (let generation = first; generation < first + MAX_GENERATIONS_TRIED; generation++) {
-      const proposal = this.#numbered({ ...recovered, generation });
-      const refusal = await this.#propose(proposal);
-      if (refusal === undefined) return this.#announce(proposal);
-      message = refusal.message;
-      if (refusal.code !== "proposal_conflict") break;
+      const proposal = this.#withDigest({ ...recovered, generation });
+      const error = await this.#propose(proposal);
+      if (error === undefined) return this.#commitAll(proposal);
+      message = error.message;
+      if (error.code !== "proposal_conflict") break;
     }
-    return { kind: "undecided", message };
+    return { kind: "consensus_timeout", message };
   }
 
   /** Resolves to undefined once every survivor, including this node, has persisted the proposal. */
-  async #propose(proposal: NumberedRing): Promise<Pick<RingRefusal, "code" | "message"> | undefined> {
-    const own = await this.#parts.accept(proposal);
+  async #propose(proposal: RingWithDigest): Promise<Pick<RingError, "code" | "message"> | undefined> {
+    const own = await this.#deps.accept(proposal);
     if (own.kind === "failed") return own;
-    const objection = objectionIn(await this.#askOthers(RING_PROPOSE, proposal));
-    if (objection === undefined) return undefined;
-    const { node, answer } = objection;
-    if (answer.kind === "failed") return answer;
-    const message = `${nodeName(node)} did not answer. Check that it runs, or leave it out, then retry.`;
+    const failure = findFailure(await this.#callOthers(RING_PROPOSE, proposal));
+    if (failure === undefined) return undefined;
+    const { node, result } = failure;
+    if (result.kind === "failed") return result;
+    const message =
+      `${nodeName(node)} did not respond. Check that it is running or remove it from the survivors, then ` +
+      "retry.";
     return { code: "busy", message };
   }
 
-  async #announce(proposal: NumberedRing): Promise<RecoveryAttempt> {
-    const own = await this.#parts.serve(proposal, this.#parts.self);
+  async #commitAll(proposal: RingWithDigest): Promise<RecoveryAttempt> {
+    const own = await this.#deps.activate(proposal, this.#deps.self);
     // A node that misses the commit learns the ring through gossip, like any later ring.
-    await this.#askOthers(RING_COMMIT, proposal);
-    if (own.kind === "failed") return { kind: "undecided", message: own.message };
-    return { kind: "recovered", decided: decidedOf(proposal) };
+    await this.#callOthers(RING_COMMIT, proposal);
+    if (own.kind === "failed") return { kind: "consensus_timeout", message: own.message };
+    return { kind: "recovered", decided: toDecidedRing(proposal) };
   }
 
-  #askOthers(endpoint: typeof RING_PROPOSE, proposal: NumberedRing): Promise<Said[]> {
-    const { self, rpc } = this.#parts;
+  #callOthers(endpoint: typeof RING_PROPOSE, proposal: RingWithDigest): Promise<NodeResult[]> {
+    const { self, rpc } = this.#deps;
     const others = proposal.ring.members.map(({ id }) => id).filter((id) => id !== self);
-    return askAll(rpc, others, endpoint, proposal, { timeoutMs: PHASE_TIMEOUT_MS });
+    return callAll(rpc, others, endpoint, proposal, { timeoutMs: PHASE_TIMEOUT_MS });
   }
 
-  #storesOf(survivors: readonly NodeId[]): Survivor[] | CoreError<"members_unreachable"> {
+  #resolveSurvivors(survivors: readonly NodeId[]): Survivor[] | CoreError<"members_unreachable"> {
     const stores: Survivor[] = [];
     for (const id of survivors) {
-      const node = this.#parts.reported(id);
+      const node = this.#deps.getReport(id);
       if (node?.isHealthy !== true || node.ringStore === undefined) {
-        const message = `${nodeName(id)} does not answer or is still starting. Check that it runs, or leave it out, then retry.`;
-        return refuse("members_unreachable", message);
+        const message =
+          `${nodeName(id)} is not responding or is still starting. Check that it is running or remove it ` +
+          "from the survivors, then retry.";
+        return coreError("members_unreachable", message);
       }
       stores.push({ id, ringStore: node.ringStore });
     }
     return stores;
   }
 
-  #numbered(ring: Ring): NumberedRing {
-    return withDigest(ring, this.#parts.hash);
+  #withDigest(ring: Ring): RingWithDigest {
+    return withDigest(ring, this.#deps.hash);
   }
 }
 
-function isRingOf(members: readonly { readonly id: NodeId }[], survivors: readonly NodeId[]): boolean {
-  const named = new Set(survivors);
-  return members.length === named.size && members.every(({ id }) => named.has(id));
+function hasExactMembers(members: readonly { readonly id: NodeId }[], survivors: readonly NodeId[]): boolean {
+  const survivorIds = new Set(survivors);
+  return members.length === survivorIds.size && members.every(({ id }) => survivorIds.has(id));
 }

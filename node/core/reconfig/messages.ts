@@ -2,17 +2,16 @@ import * as Type from "typebox/type";
 import { integer, nodeIdSchema, randomIdSchema, taggedValidator } from "../codec/schema.ts";
 import type { Digester } from "../ports/runtime.ts";
 import { ringSchema, withDigest } from "../ring/document.ts";
-import type { NumberedRing, RingNumber } from "../ring/ring.ts";
+import type { RingWithDigest, RingVersion } from "../ring/ring.ts";
 import { checkedJson, endpoint, json } from "../rpc/endpoint.ts";
 import type { CallResult } from "../rpc/rpc.ts";
-import type { Acceptance, PaxosAnswer, PaxosQuestion } from "./paxos.ts";
-import type { RingState, RefusalCode, RingRefusal } from "./ring-state.ts";
+import type { Acceptance, PaxosResponse, PaxosRequest } from "./paxos.ts";
+import type { RingState, RingErrorCode, RingError } from "./ring-state.ts";
 
 /**
  * The endpoints with which nodes exchange rings and agree on new ones. Unknown fields are ignored. The
  * receiver always computes the digest of a ring in a message itself.
  */
-
 
 const digestSchema = Type.String({ maxLength: 64 });
 
@@ -30,10 +29,10 @@ const checkReport = taggedValidator("state", {
 });
 export type RingReport = ReturnType<typeof checkReport>;
 
-const refusalSchema = Type.Object({ code: Type.String(), message: Type.String() });
+const errorSchema = Type.Object({ code: Type.String(), message: Type.String() });
 const checkAck = taggedValidator("kind", {
   done: Type.Object({ digest: digestSchema }),
-  failed: refusalSchema,
+  failed: errorSchema,
 });
 export type RingAck = ReturnType<typeof checkAck>;
 
@@ -50,10 +49,10 @@ const checkVoteRequest = taggedValidator("kind", {
 const checkVoteResponse = taggedValidator("kind", {
   promised: Type.Object({ ...ballotFields, accepted: Type.Optional(acceptanceSchema) }),
   accepted: Type.Object(ballotFields),
-  overtaken: Type.Object({ ...ballotFields, promised: ballotSchema }),
+  preempted: Type.Object({ ...ballotFields, promised: ballotSchema }),
   abstained: Type.Object({ ...ballotFields, reason: Type.String() }),
   decided: Type.Object({ ring: ringSchema }),
-  failed: refusalSchema,
+  failed: errorSchema,
 });
 type VoteRequest = ReturnType<typeof checkVoteRequest>;
 type VoteResponse = ReturnType<typeof checkVoteResponse>;
@@ -92,27 +91,27 @@ export type PeerRing =
       readonly state: "proposed" | "serving";
       readonly clusterId: string;
       readonly digest: string;
-      readonly numbered: NumberedRing | undefined;
-    } & RingNumber);
+      readonly document: RingWithDigest | undefined;
+    } & RingVersion);
 
 /** `withRing` adds the entire document, which can be several hundred KiB. */
-export function toReport(kept: RingState, { withRing }: { withRing: boolean }): RingReport {
-  if (kept.state === "none") return { state: "none", ringStore: kept.store };
-  const { state, ring, digest } = kept;
+export function toReport(ringState: RingState, { withRing }: { withRing: boolean }): RingReport {
+  if (ringState.state === "none") return { state: "none", ringStore: ringState.store };
+  const { state, ring, digest } = ringState;
   const { clusterId, generation, epoch } = ring;
   return { state, clusterId, generation, epoch, digest, ...(withRing && { ring }) };
 }
 
 export function fromReport(report: RingReport, hash: Digester): PeerRing {
   if (report.state === "none") return { state: "none", ringStore: report.ringStore };
-  const numbered = report.ring && withDigest(report.ring, hash);
+  const document = report.ring && withDigest(report.ring, hash);
   const { clusterId, generation, epoch } = report.ring ?? report;
-  return { state: report.state, clusterId, generation, epoch, digest: (numbered ?? report).digest, numbered };
+  return { state: report.state, clusterId, generation, epoch, digest: (document ?? report).digest, document };
 }
 
-export type Answer = { readonly kind: "done" } | RingRefusal | { readonly kind: "silent" };
+export type RingResult = { readonly kind: "done" } | RingError | { readonly kind: "no_response" };
 
-const REFUSAL_CODES: readonly RefusalCode[] = [
+const ERROR_CODES: readonly RingErrorCode[] = [
   "invalid_request",
   "ring_exists",
   "proposal_conflict",
@@ -122,28 +121,28 @@ const REFUSAL_CODES: readonly RefusalCode[] = [
 /** Text from a peer is truncated to this length, because it ends up in logs and error messages. */
 const MAX_TEXT_LENGTH = 4_096;
 
-export function toAck(answer: Answer, digest: string): RingAck {
-  return answer.kind === "failed"
-    ? { kind: "failed", code: answer.code, message: answer.message }
+export function toAck(result: RingResult, digest: string): RingAck {
+  return result.kind === "failed"
+    ? { kind: "failed", code: result.code, message: result.message }
     : { kind: "done", digest };
 }
 
 /** Returns "no_response" if there was no response, or if it acknowledges a ring with a different digest. */
-export function fromAck(result: CallResult<RingAck>, digest: string): Answer {
+export function fromAck(result: CallResult<RingAck>, digest: string): RingResult {
   if (result.status === "invalid") return { kind: "failed", code: "invalid_request", message: result.reason };
   const ack = result.response;
-  if (ack?.kind !== "failed") return { kind: ack?.digest === digest ? "done" : "silent" };
-  const code = REFUSAL_CODES.find((known) => known === ack.code) ?? "busy";
+  if (ack?.kind !== "failed") return { kind: ack?.digest === digest ? "done" : "no_response" };
+  const code = ERROR_CODES.find((known) => known === ack.code) ?? "busy";
   return { kind: "failed", code, message: ack.message.slice(0, MAX_TEXT_LENGTH) };
 }
 
-export function toVoteRequest(question: PaxosQuestion): VoteRequest {
-  if (question.kind === "prepare") return question;
-  const { kind, base, ballot, value } = question;
+export function toVoteRequest(request: PaxosRequest): VoteRequest {
+  if (request.kind === "prepare") return request;
+  const { kind, base, ballot, value } = request;
   return { kind, base, ballot, ring: value.ring };
 }
 
-export function fromVoteRequest(request: VoteRequest, hash: Digester): PaxosQuestion {
+export function fromVoteRequest(request: VoteRequest, hash: Digester): PaxosRequest {
   const { base } = request;
   // The ballot is persisted, so unknown fields are dropped.
   const ballot = { round: request.ballot.round, node: request.ballot.node };
@@ -152,15 +151,15 @@ export function fromVoteRequest(request: VoteRequest, hash: Digester): PaxosQues
     : { kind: "accept", base, ballot, value: withDigest(request.ring, hash) };
 }
 
-export function toVoteResponse(answer: PaxosAnswer | RingRefusal): VoteResponse {
-  if (answer.kind === "decided") return { kind: "decided", ring: answer.ring.ring };
-  if (answer.kind !== "promised") return answer;
-  const { accepted, ...promise } = answer;
+export function toVoteResponse(response: PaxosResponse | RingError): VoteResponse {
+  if (response.kind === "decided") return { kind: "decided", ring: response.ring.ring };
+  if (response.kind !== "promised") return response;
+  const { accepted, ...promise } = response;
   return { ...promise, ...(accepted && { accepted: toAcceptanceJson(accepted) }) };
 }
 
 /** Undefined for a rejection, which does not count as a vote. */
-export function fromVoteResponse(response: VoteResponse, hash: Digester): PaxosAnswer | undefined {
+export function fromVoteResponse(response: VoteResponse, hash: Digester): PaxosResponse | undefined {
   if (response.kind === "failed") return undefined;
   if (response.kind === "decided") return { kind: "decided", ring: withDigest(response.ring, hash) };
   if (response.kind === "abstained")

@@ -1,5 +1,5 @@
 import { type NodeId, nodeName } from "../node-id.ts";
-import { compareRings, isAdmitted, type NumberedRing, type RingNumber, votersOf } from "../ring/ring.ts";
+import { compareRings, isAdmitted, type RingWithDigest, type RingVersion, votersOf } from "../ring/ring.ts";
 import { stepBetween } from "./transitions.ts";
 
 /**
@@ -7,7 +7,6 @@ import { stepBetween } from "./transitions.ts";
  * the acceptor and proposer state machines and does no I/O: ring-store.ts persists the acceptor state, and
  * proposer.ts sends the messages.
  */
-
 
 /**
  * A Paxos proposal number. Ballots are totally ordered and unique to a node. A node never reuses one, because
@@ -25,8 +24,8 @@ export function compareBallots(a: Ballot, b: Ballot): number {
 }
 
 /** Returns this node's ballot for the round after the highest one seen. */
-function ballotAbove(seen: Ballot | undefined, node: NodeId): Ballot {
-  return { round: (seen?.round ?? 0) + 1, node };
+function ballotAbove(highestSeen: Ballot | undefined, node: NodeId): Ballot {
+  return { round: (highestSeen?.round ?? 0) + 1, node };
 }
 
 function higherBallot(a: Ballot | undefined, b: Ballot | undefined): Ballot | undefined {
@@ -38,15 +37,15 @@ function higherBallot(a: Ballot | undefined, b: Ballot | undefined): Ballot | un
  * Identifies a Paxos instance by the version and digest of the ring whose successor is being decided, so a
  * vote applies only to the epoch after exactly that document.
  */
-type Base = RingNumber & { readonly digest: string };
+type Base = RingVersion & { readonly digest: string };
 
-export type PaxosMessage = PaxosQuestion | PaxosAnswer;
+export type PaxosMessage = PaxosRequest | PaxosResponse;
 
-export type PaxosQuestion =
+export type PaxosRequest =
   | { readonly kind: "prepare"; readonly base: Base; readonly ballot: Ballot }
-  | { readonly kind: "accept"; readonly base: Base; readonly ballot: Ballot; readonly value: NumberedRing };
+  | { readonly kind: "accept"; readonly base: Base; readonly ballot: Ballot; readonly value: RingWithDigest };
 
-export type PaxosAnswer =
+export type PaxosResponse =
   /** The acceptor will not vote for a lower ballot. `accepted` is its highest-ballot vote so far. */
   | {
       readonly kind: "promised";
@@ -56,19 +55,19 @@ export type PaxosAnswer =
     }
   | { readonly kind: "accepted"; readonly base: Base; readonly ballot: Ballot }
   /** The acceptor has promised a higher ballot. */
-  | { readonly kind: "overtaken"; readonly base: Base; readonly ballot: Ballot; readonly promised: Ballot }
+  | { readonly kind: "preempted"; readonly base: Base; readonly ballot: Ballot; readonly promised: Ballot }
   /** The acceptor does not vote in this instance. `reason` is for the proposer's log. */
   | { readonly kind: "abstained"; readonly base: Base; readonly ballot: Ballot; readonly reason: string }
   /** A later ring has already been decided. */
-  | { readonly kind: "decided"; readonly ring: NumberedRing };
+  | { readonly kind: "decided"; readonly ring: RingWithDigest };
 
 /** A vote. Of all accepted values, the one with the highest ballot may already have been decided. */
 export interface Acceptance {
   readonly ballot: Ballot;
-  readonly value: NumberedRing;
+  readonly value: RingWithDigest;
 }
 
-export function baseOf({ ring, digest }: NumberedRing): Base {
+export function baseOf({ ring, digest }: RingWithDigest): Base {
   return { generation: ring.generation, epoch: ring.epoch, digest };
 }
 
@@ -88,9 +87,9 @@ function sameBase(a: Base, b: Base): boolean {
  * - A member that has lost its ring store may have forgotten promises, so it abstains until a decided epoch
  *   lists its new store.
  */
-export interface Ballots {
+export interface AcceptorState {
   /** This node's active ring, at epoch e. */
-  readonly served: NumberedRing;
+  readonly active: RingWithDigest;
   /** The ID of this node's ring store (`RingMember` in ring/ring.ts). */
   readonly store: string;
   /** For epoch e + 1, no lower ballot gets a vote. This node's own ballots never exceed it. */
@@ -99,75 +98,81 @@ export interface Ballots {
   /**
    * A higher-generation ring that this node has accepted as a survivor but not activated (force-recover.ts).
    */
-  readonly recovery?: NumberedRing | undefined;
+  readonly recovery?: RingWithDigest | undefined;
 }
 
-interface Reaction {
+interface AcceptorResult {
   /** Must be persisted before the response is sent, unless it is the same object as before. */
-  readonly next: Ballots;
-  readonly answer: PaxosAnswer;
+  readonly next: AcceptorState;
+  readonly response: PaxosResponse;
 }
 
 /** Handles a `prepare` or an `accept`. A duplicate gets the same response, or reports a higher promise. */
-export function answerBallot(ballots: Ballots, message: PaxosQuestion, self: NodeId): Reaction {
-  const { served } = ballots;
+export function handlePaxosRequest(
+  acceptor: AcceptorState,
+  message: PaxosRequest,
+  self: NodeId,
+): AcceptorResult {
+  const { active } = acceptor;
   const { base, ballot } = message;
-  const answered = (answer: PaxosAnswer): Reaction => ({ next: ballots, answer });
-  if (compareRings(base, served.ring) < 0) return answered({ kind: "decided", ring: served });
-  const reason = reasonToAbstain(ballots, message, self);
-  if (reason !== undefined) return answered({ kind: "abstained", base, ballot, reason });
-  const { promised, accepted } = ballots;
+  const unchanged = (response: PaxosResponse): AcceptorResult => ({ next: acceptor, response });
+  if (compareRings(base, active.ring) < 0) return unchanged({ kind: "decided", ring: active });
+  const reason = reasonToAbstain(acceptor, message, self);
+  if (reason !== undefined) return unchanged({ kind: "abstained", base, ballot, reason });
+  const { promised, accepted } = acceptor;
   if (promised !== undefined && compareBallots(ballot, promised) < 0)
-    return answered({ kind: "overtaken", base, ballot, promised });
+    return unchanged({ kind: "preempted", base, ballot, promised });
   if (message.kind === "prepare") {
-    return { next: withPromise(ballots, ballot), answer: { kind: "promised", base, ballot, accepted } };
+    return { next: withPromise(acceptor, ballot), response: { kind: "promised", base, ballot, accepted } };
   }
-  const next = { ...ballots, promised: ballot, accepted: { ballot, value: message.value } };
-  return { next, answer: { kind: "accepted", base, ballot } };
+  const next = { ...acceptor, promised: ballot, accepted: { ballot, value: message.value } };
+  return { next, response: { kind: "accepted", base, ballot } };
 }
 
 function reasonToAbstain(
-  { served, store }: Ballots,
-  message: PaxosQuestion,
+  { active, store }: AcceptorState,
+  message: PaxosRequest,
   self: NodeId,
 ): string | undefined {
-  if (compareRings(message.base, served.ring) > 0)
-    return `${nodeName(self)} is behind, at epoch ${served.ring.epoch} of generation ${served.ring.generation}`;
-  if (!sameBase(message.base, baseOf(served)))
-    return `${nodeName(self)} serves another ring of epoch ${served.ring.epoch}: ${served.digest}`;
-  if (!votersOf(served.ring).some(({ id }) => id === self))
-    return `${nodeName(self)} is not a voter at epoch ${served.ring.epoch}`;
-  if (!isAdmitted(served.ring, self, store))
-    return `${nodeName(self)} has a new ring store, ${store}, and cannot vote before it is admitted`;
-  if (message.kind === "accept" && stepBetween(served.ring, message.value.ring) === undefined)
-    return `the proposed ring does not follow epoch ${served.ring.epoch}`;
+  if (compareRings(message.base, active.ring) > 0)
+    return `${nodeName(self)} is behind, at epoch ${active.ring.epoch} of generation ${active.ring.generation}`;
+  if (!sameBase(message.base, baseOf(active)))
+    return `${nodeName(self)} has a different ring at epoch ${active.ring.epoch} (digest ${active.digest})`;
+  if (!votersOf(active.ring).some(({ id }) => id === self))
+    return `${nodeName(self)} is not a voter at epoch ${active.ring.epoch}`;
+  if (!isAdmitted(active.ring, self, store))
+    return `${nodeName(self)} has a new ring store (${store}) and cannot vote until it is admitted`;
+  if (message.kind === "accept" && stepBetween(active.ring, message.value.ring) === undefined)
+    return `the proposed ring is not a valid successor of epoch ${active.ring.epoch}`;
   return undefined;
 }
 
 /**
  * Returns the same object if the promise already exists, so that a duplicate message causes no disk write.
  */
-function withPromise(ballots: Ballots, ballot: Ballot): Ballots {
-  const { promised } = ballots;
+function withPromise(acceptor: AcceptorState, ballot: Ballot): AcceptorState {
+  const { promised } = acceptor;
   return promised !== undefined && compareBallots(promised, ballot) === 0
-    ? ballots
-    : { ...ballots, promised: ballot };
+    ? acceptor
+    : { ...acceptor, promised: ballot };
 }
 
 /**
  * Allocates a ballot for a local proposal by promising it to this node's own acceptor. Once that promise is
  * persisted, the ballot cannot be reused.
  */
-export function takeBallot(
-  ballots: Ballots,
-  seen: Ballot | undefined,
+export function allocateBallot(
+  acceptor: AcceptorState,
+  highestSeen: Ballot | undefined,
   self: NodeId,
-): { next: Ballots; ballot: Ballot } {
-  const { promised } = ballots;
+): { next: AcceptorState; ballot: Ballot } {
+  const { promised } = acceptor;
   const highest =
-    promised === undefined || (seen !== undefined && compareBallots(seen, promised) > 0) ? seen : promised;
+    promised === undefined || (highestSeen !== undefined && compareBallots(highestSeen, promised) > 0)
+      ? highestSeen
+      : promised;
   const ballot = ballotAbove(highest, self);
-  return { next: withPromise(ballots, ballot), ballot };
+  return { next: withPromise(acceptor, ballot), ballot };
 }
 
 /**
@@ -177,12 +182,12 @@ export function takeBallot(
  * Returns undefined unless the ring is later than the active one. A ring with the same version but a
  * different digest is a fork, which ring-manager.ts reports.
  */
-export function serveDecided(ballots: Ballots, ring: NumberedRing): Ballots | undefined {
-  if (compareRings(ring.ring, ballots.served.ring) <= 0) return undefined;
-  const { store, recovery } = ballots;
+export function applyDecided(acceptor: AcceptorState, ring: RingWithDigest): AcceptorState | undefined {
+  if (compareRings(ring.ring, acceptor.active.ring) <= 0) return undefined;
+  const { store, recovery } = acceptor;
   const isOpen = recovery !== undefined && compareRings(recovery.ring, ring.ring) > 0;
   const votes = { promised: undefined, accepted: undefined };
-  return { served: ring, store, ...votes, ...(isOpen && { recovery }) };
+  return { active: ring, store, ...votes, ...(isOpen && { recovery }) };
 }
 
 /**
@@ -201,29 +206,29 @@ export function serveDecided(ballots: Ballots, ring: NumberedRing): Ballots | un
  */
 export class Proposal {
   /** The ring whose successor is being decided. */
-  readonly served: NumberedRing;
+  readonly active: RingWithDigest;
   readonly #self: NodeId;
   readonly #base: Base;
-  readonly #wanted: NumberedRing;
+  readonly #wanted: RingWithDigest;
   readonly #voters: readonly NodeId[];
   #ballot: Ballot | undefined;
-  #seen: Ballot | undefined;
+  #highestSeen: Ballot | undefined;
   /** Undefined during the prepare phase. */
-  #value: NumberedRing | undefined;
+  #value: RingWithDigest | undefined;
   readonly #promises = new Map<NodeId, Acceptance | undefined>();
   readonly #acceptedBy = new Set<NodeId>();
   readonly #abstained = new Map<NodeId, string>();
-  #decided: NumberedRing | undefined;
+  #decided: RingWithDigest | undefined;
   #attempts = 0;
   #wasOffered = false;
 
   /** `wanted` must be a valid successor of the active ring (transitions.ts). */
-  constructor({ self, served, wanted }: { self: NodeId; served: NumberedRing; wanted: NumberedRing }) {
+  constructor({ self, active, wanted }: { self: NodeId; active: RingWithDigest; wanted: RingWithDigest }) {
     this.#self = self;
-    this.served = served;
-    this.#base = baseOf(served);
+    this.active = active;
+    this.#base = baseOf(active);
     this.#wanted = wanted;
-    this.#voters = votersOf(served.ring).map(({ id }) => id);
+    this.#voters = votersOf(active.ring).map(({ id }) => id);
   }
 
   /**
@@ -237,12 +242,14 @@ export class Proposal {
    * - this node is not a member or has lost its ring store. It may then have used the ballot before for a
    *   different value, so another member must propose.
    */
-  attempt(ballots: Ballots): { readonly next: Ballots; readonly message: PaxosMessage } | undefined {
+  attempt(
+    acceptor: AcceptorState,
+  ): { readonly next: AcceptorState; readonly message: PaxosMessage } | undefined {
     if (this.#decided !== undefined || this.#attempts >= MAX_ATTEMPTS) return undefined;
-    if (!sameBase(baseOf(ballots.served), this.#base)) return undefined;
-    if (!isAdmitted(ballots.served.ring, this.#self, ballots.store)) return undefined;
+    if (!sameBase(baseOf(acceptor.active), this.#base)) return undefined;
+    if (!isAdmitted(acceptor.active.ring, this.#self, acceptor.store)) return undefined;
     this.#attempts++;
-    const { next, ballot } = takeBallot(ballots, this.#seen, this.#self);
+    const { next, ballot } = allocateBallot(acceptor, this.#highestSeen, this.#self);
     this.#ballot = ballot;
     this.#value = undefined;
     this.#promises.clear();
@@ -252,22 +259,22 @@ export class Proposal {
   }
 
   /** Records one voter's response. Returns the next message to send to all `voters`, if one is due. */
-  answered(from: NodeId, answer: PaxosAnswer): PaxosMessage | undefined {
+  handleResponse(from: NodeId, response: PaxosResponse): PaxosMessage | undefined {
     if (this.#decided !== undefined) return undefined;
-    if (answer.kind === "decided") {
-      if (isAfter(answer.ring, this.#base)) this.#decided = answer.ring;
+    if (response.kind === "decided") {
+      if (isAfter(response.ring, this.#base)) this.#decided = response.ring;
       return undefined;
     }
-    if (answer.kind === "overtaken") this.#seen = higherBallot(this.#seen, answer.promised);
+    if (response.kind === "preempted") this.#highestSeen = higherBallot(this.#highestSeen, response.promised);
     const ballot = this.#ballot;
-    if (ballot === undefined || !this.#voters.includes(from) || !sameBase(answer.base, this.#base))
+    if (ballot === undefined || !this.#voters.includes(from) || !sameBase(response.base, this.#base))
       return undefined;
-    if (compareBallots(answer.ballot, ballot) !== 0) return undefined;
-    switch (answer.kind) {
+    if (compareBallots(response.ballot, ballot) !== 0) return undefined;
+    switch (response.kind) {
       case "promised":
-        this.#promises.set(from, answer.accepted);
+        this.#promises.set(from, response.accepted);
         if (this.#value !== undefined || this.#promises.size < this.majority) return undefined;
-        this.#value = this.#valueFound() ?? this.#wanted;
+        this.#value = this.#highestAcceptedValue() ?? this.#wanted;
         this.#wasOffered ||= this.#value.digest === this.#wanted.digest;
         return { kind: "accept", base: this.#base, ballot, value: this.#value };
       case "accepted":
@@ -275,9 +282,9 @@ export class Proposal {
         if (this.#acceptedBy.size >= this.majority) this.#decided = this.#value;
         return undefined;
       case "abstained":
-        this.#abstained.set(from, answer.reason);
+        this.#abstained.set(from, response.reason);
         return undefined;
-      case "overtaken":
+      case "preempted":
         return undefined;
     }
   }
@@ -292,7 +299,7 @@ export class Proposal {
   }
 
   /** The decided epoch, or a later ring that a voter reported. The caller must activate and announce it. */
-  get decided(): NumberedRing | undefined {
+  get decided(): RingWithDigest | undefined {
     return this.#decided;
   }
 
@@ -317,7 +324,7 @@ export class Proposal {
   }
 
   /** Returns the highest-ballot value among the votes reported with the promises. */
-  #valueFound(): NumberedRing | undefined {
+  #highestAcceptedValue(): RingWithDigest | undefined {
     let highest: Acceptance | undefined;
     for (const accepted of this.#promises.values()) {
       if (accepted === undefined) continue;
@@ -330,7 +337,7 @@ export class Proposal {
 /** A proposal that needs more ballots than this is being preempted repeatedly or cannot reach a majority. */
 export const MAX_ATTEMPTS = 16;
 
-function isAfter({ ring }: NumberedRing, base: Base): boolean {
+function isAfter({ ring }: RingWithDigest, base: Base): boolean {
   return (
     ring.generation > base.generation || (ring.generation === base.generation && ring.epoch > base.epoch)
   );

@@ -1,4 +1,4 @@
-import { type CoreError, refuse } from "../errors.ts";
+import { type CoreError, coreError } from "../errors.ts";
 import { type NodeId, nodeName } from "../node-id.ts";
 import { claim } from "../ring/claim.ts";
 import { preferenceLists } from "../ring/preference-list.ts";
@@ -16,7 +16,6 @@ import type { PreferenceList, Ring, RingMember } from "../ring/ring.ts";
  * owners, never on the request alone (transitions.ts).
  */
 
-
 export interface ChangePlan {
   readonly kind: "planned";
   readonly request: ChangeRequest;
@@ -31,36 +30,36 @@ export interface ChangePlan {
  * consecutive changes, a larger budget improved the replica balance by at most 3%, but raised the replicas
  * moved from 1.04 to 1.07 times the minimum, and from 1.35 to 1.94 times in the worst case (decision 15).
  */
-const REPAIR_PART = 0.05;
+const MAX_REPAIR_RATIO = 0.05;
 
 export function planChange(
   ring: Pick<Ring, "members" | "owners" | "change" | "parameters">,
   request: ChangeRequest,
-): ChangePlan | ChangeRefusal {
-  const refusal = refusalOf(ring, request);
-  if (refusal !== undefined) return refusal;
+): ChangePlan | ChangeError {
+  const error = validateChange(ring, request);
+  if (error !== undefined) return error;
   const leaving = new Set(request.leaving);
   const members = [...ring.members.filter(({ id }) => !leaving.has(id)), ...request.joining]
     .map(({ id, zone }) => ({ id, zone }))
     .sort((a, b) => (a.id < b.id ? -1 : 1));
-  return { kind: "planned", request, members, nextOwners: plannedOwners(ring, request, members) };
+  return { kind: "planned", request, members, nextOwners: planOwners(ring, request, members) };
 }
 
-function plannedOwners(
+function planOwners(
   { members: before, owners, parameters }: Pick<Ring, "members" | "owners" | "parameters">,
   { type, joining, leaving }: ChangeRequest,
   members: ChangePlan["members"],
 ): readonly NodeId[] {
   const zoneOf = new Map(before.map(({ id, zone }) => [id, zone]));
-  const successors = new Map(type === "replace" ? leaving.map((id, place) => [id, joining[place]!.id]) : []);
+  const successors = new Map(type === "replace" ? leaving.map((id, index) => [id, joining[index]!.id]) : []);
   const previousOwners = owners.map((owner) => {
     const { id } = before[owner]!;
     return successors.get(id) ?? id;
   });
-  const keepsZones = leaving.every((id, place) => joining[place]?.zone === zoneOf.get(id));
+  const keepsZones = leaving.every((id, index) => joining[index]?.zone === zoneOf.get(id));
   if (type === "replace" && keepsZones) return previousOwners;
   const { partitions, replicas } = parameters;
-  const claimed = claim({ partitions, replicas, members, previousOwners, repairPart: REPAIR_PART });
+  const claimed = claim({ partitions, replicas, members, previousOwners, maxRepairRatio: MAX_REPAIR_RATIO });
   return claimed.map((index) => members[index]!.id);
 }
 
@@ -75,7 +74,7 @@ export interface ChangeRequest {
   readonly leaving: readonly NodeId[];
 }
 
-export type ChangeRefusal = CoreError<
+export type ChangeError = CoreError<
   | "change_in_progress"
   | "nothing_to_change"
   | "invalid_change_type"
@@ -94,73 +93,81 @@ export type ChangeRefusal = CoreError<
 export const MAX_CHANGED_NODES = 500;
 
 /** Returns the first reason why the request cannot be planned on this ring, or undefined if it is valid. */
-export function refusalOf(
+export function validateChange(
   ring: Pick<Ring, "members" | "change" | "parameters">,
   request: ChangeRequest,
-): ChangeRefusal | undefined {
-  return refusedByRing(ring) ?? refusedByShape(request) ?? refusedByMembers(ring, request);
+): ChangeError | undefined {
+  return checkRingIsStable(ring) ?? checkRequest(request) ?? checkMembers(ring, request);
 }
 
-function refusedByRing({ change }: Pick<Ring, "change">): ChangeRefusal | undefined {
+function checkRingIsStable({ change }: Pick<Ring, "change">): ChangeError | undefined {
   if (change === null) return undefined;
-  return refuse(
+  return coreError(
     "change_in_progress",
-    `change ${change.changeId} (${change.type}) is under way. Wait for its end or cancel it, then retry.`,
+    `change ${change.changeId} (${change.type}) is in progress. Wait for it to finish or cancel it, ` +
+      "then retry.",
   );
 }
 
-function refusedByShape({ type, joining, leaving }: ChangeRequest): ChangeRefusal | undefined {
-  if (joining.length + leaving.length === 0) return refuse("nothing_to_change", `the ${type} names no node`);
+function checkRequest({ type, joining, leaving }: ChangeRequest): ChangeError | undefined {
+  if (joining.length + leaving.length === 0)
+    return coreError("nothing_to_change", `the ${type} request lists no nodes`);
   if (type === "join" && leaving.length > 0)
-    return refuse("invalid_change_type", `a join cannot remove nodes (${namesOf(leaving)}): use replace`);
+    return coreError(
+      "invalid_change_type",
+      `a join cannot remove nodes (${formatNames(leaving)}); use replace`,
+    );
   if (type === "leave" && joining.length > 0) {
-    const names = namesOf(joining.map(({ id }) => id));
-    return refuse("invalid_change_type", `a leave cannot add nodes (${names}): use replace`);
+    const names = formatNames(joining.map(({ id }) => id));
+    return coreError("invalid_change_type", `a leave cannot add nodes (${names}); use replace`);
   }
   if (type === "replace" && joining.length !== leaving.length) {
     const counts = `${leaving.length} leaving and ${joining.length} joining nodes`;
-    return refuse(
+    return coreError(
       "replacement_count_mismatch",
-      `a replace needs as many joining nodes as leaving ones, not ${counts}. Use join or leave for the rest.`,
+      `a replace needs equal numbers of leaving and joining nodes, but got ${counts}. Use join or ` +
+        "leave for the rest.",
     );
   }
-  const twice = repeated([...joining.map(({ id }) => id), ...leaving]);
-  if (twice !== undefined) return refuse("duplicate_node", `${nodeName(twice)} is named twice`);
-  const changed = Math.max(joining.length, leaving.length);
-  if (changed > MAX_CHANGED_NODES) {
-    return refuse(
+  const duplicate = findDuplicate([...joining.map(({ id }) => id), ...leaving]);
+  if (duplicate !== undefined) return coreError("duplicate_node", `${nodeName(duplicate)} is listed twice`);
+  const changedCount = Math.max(joining.length, leaving.length);
+  if (changedCount > MAX_CHANGED_NODES) {
+    return coreError(
       "too_many_members",
-      `one change has at most ${MAX_CHANGED_NODES} nodes, not ${changed}: split it`,
+      `a change can include at most ${MAX_CHANGED_NODES} nodes, but got ${changedCount}; split it into ` +
+        "several changes",
     );
   }
   return undefined;
 }
 
-function refusedByMembers(
+function checkMembers(
   { members, parameters: { replicas } }: Pick<Ring, "members" | "parameters">,
   { joining, leaving }: ChangeRequest,
-): ChangeRefusal | undefined {
+): ChangeError | undefined {
   const ids = new Set(members.map(({ id }) => id));
   const known = joining.find(({ id }) => ids.has(id));
-  if (known !== undefined) return refuse("already_member", `${nodeName(known.id)} is already a member`);
+  if (known !== undefined) return coreError("already_member", `${nodeName(known.id)} is already a member`);
   const unknown = leaving.find((id) => !ids.has(id));
   if (unknown !== undefined)
-    return refuse("unknown_node", `${nodeName(unknown)} is not a member of this ring`);
-  const left = members.length - leaving.length;
-  if (leaving.length > joining.length && left < replicas) {
-    return refuse(
+    return coreError("unknown_node", `${nodeName(unknown)} is not a member of this ring`);
+  const remaining = members.length - leaving.length;
+  if (leaving.length > joining.length && remaining < replicas) {
+    return coreError(
       "too_few_members",
-      `only ${left} members would be left for ${replicas} copies of each key. Let others join first, or use replace.`,
+      `only ${remaining} members would remain for ${replicas} replicas of each key. Add nodes first, or use ` +
+        "replace.",
     );
   }
   return undefined;
 }
 
-function namesOf(ids: readonly NodeId[]): string {
+function formatNames(ids: readonly NodeId[]): string {
   return ids.map(nodeName).join(", ");
 }
 
-function repeated(ids: readonly NodeId[]): NodeId | undefined {
+function findDuplicate(ids: readonly NodeId[]): NodeId | undefined {
   const seen = new Set<NodeId>();
   return ids.find((id) => seen.size === seen.add(id).size);
 }
@@ -198,7 +205,7 @@ interface NodeShare {
   /** The partitions that the ring assigns to it. */
   readonly owned: { readonly before: number; readonly after: number };
   /** The partitions of which it stores a replica. */
-  readonly copies: { readonly before: number; readonly after: number };
+  readonly replicas: { readonly before: number; readonly after: number };
 }
 
 /** `partitionBytes` has the size of one replica of each partition, where it was measured. */
@@ -215,16 +222,16 @@ export function previewChange(
     owners: nextOwners.map((id) => indexOf.get(id)!),
   });
   const ownersBefore = ring.owners.map((owner) => ring.members[owner]!.id);
-  const owned = { before: countsOf(ownersBefore), after: countsOf(nextOwners) };
-  const copies = { before: countsOf(copiesOf(before)), after: countsOf(copiesOf(after)) };
+  const owned = { before: countById(ownersBefore), after: countById(nextOwners) };
+  const replicas = { before: countById(listReplicas(before)), after: countById(listReplicas(after)) };
   const ids = [...new Set([...ring.members, ...members].map(({ id }) => id))].sort();
-  const transfers = before.flatMap((list, partition) => transfersOf(list, after[partition]!));
+  const transfers = before.flatMap((list, partition) => findTransfers(list, after[partition]!));
   return {
     transfers,
-    minReplicasMoved: gainsOf(ids, copies),
+    minReplicasMoved: totalGains(ids, replicas),
     ownersMoved: ownersBefore.filter((id, partition) => id !== nextOwners[partition]).length,
-    minOwnersMoved: gainsOf(ids, owned),
-    nodes: ids.map((id) => ({ id, owned: shareOf(id, owned), copies: shareOf(id, copies) })),
+    minOwnersMoved: totalGains(ids, owned),
+    nodes: ids.map((id) => ({ id, owned: shareOf(id, owned), replicas: shareOf(id, replicas) })),
     bytesMoved:
       partitionBytes === undefined
         ? undefined
@@ -232,13 +239,13 @@ export function previewChange(
   };
 }
 
-function transfersOf(before: PreferenceList, after: PreferenceList): Transfer[] {
+function findTransfers(before: PreferenceList, after: PreferenceList): Transfer[] {
   const lost = before.owners.filter((id) => !after.owners.includes(id));
   const gained = after.owners.filter((id) => !before.owners.includes(id));
-  return gained.map((to, place) => ({ partition: before.partition, from: lost[place], to }));
+  return gained.map((to, index) => ({ partition: before.partition, from: lost[index], to }));
 }
 
-function copiesOf(lists: readonly PreferenceList[]): NodeId[] {
+function listReplicas(lists: readonly PreferenceList[]): NodeId[] {
   return lists.flatMap(({ owners }) => owners);
 }
 
@@ -247,7 +254,7 @@ interface Counts {
   readonly after: ReadonlyMap<NodeId, number>;
 }
 
-function countsOf(ids: readonly NodeId[]): Map<NodeId, number> {
+function countById(ids: readonly NodeId[]): Map<NodeId, number> {
   const counts = new Map<NodeId, number>();
   for (const id of ids) counts.set(id, (counts.get(id) ?? 0) + 1);
   return counts;
@@ -257,7 +264,7 @@ function shareOf(id: NodeId, { before, after }: Counts): NodeShare["owned"] {
   return { before: before.get(id) ?? 0, after: after.get(id) ?? 0 };
 }
 
-function gainsOf(ids: readonly NodeId[], counts: Counts): number {
+function totalGains(ids: readonly NodeId[], counts: Counts): number {
   return ids.reduce((sum, id) => {
     const { before, after } = shareOf(id, counts);
     return sum + Math.max(0, after - before);

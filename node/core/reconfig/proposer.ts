@@ -2,14 +2,14 @@ import type { CoreError } from "../errors.ts";
 import { type NodeId, nodeName } from "../node-id.ts";
 import type { Runtime } from "../ports/runtime.ts";
 import { withDigest } from "../ring/document.ts";
-import type { NumberedRing } from "../ring/ring.ts";
+import type { RingWithDigest } from "../ring/ring.ts";
 import type { Rpc } from "../rpc/rpc.ts";
-import { type Answer, fromVoteResponse, RING_DECIDED, RING_VOTE, toVoteRequest } from "./messages.ts";
+import { type RingResult, fromVoteResponse, RING_DECIDED, RING_VOTE, toVoteRequest } from "./messages.ts";
 import { sleep } from "../scheduling.ts";
-import { type PaxosAnswer, type PaxosMessage, type PaxosQuestion, Proposal } from "./paxos.ts";
-import type { RingRefusal, ServingRing } from "./ring-state.ts";
+import { type PaxosResponse, type PaxosMessage, type PaxosRequest, Proposal } from "./paxos.ts";
+import type { RingError, ServingRing } from "./ring-state.ts";
 import type { RingVotes } from "./ring-store.ts";
-import { type Step, type StepRefusalCode, takeStep } from "./transitions.ts";
+import { type Step, type StepErrorCode, applyStep } from "./transitions.ts";
 
 /**
  * Drives a Paxos proposal (paxos.ts) over the network: it sends ballots to the voters, with a randomized
@@ -17,175 +17,176 @@ import { type Step, type StepRefusalCode, takeStep } from "./transitions.ts";
  * and the new ring. A node that misses the announcement learns the ring through gossip.
  */
 
-
 interface EpochProposerDeps extends Runtime {
   readonly rpc: Rpc;
   readonly votes: RingVotes;
   /** Returns this node's active ring. */
   readonly serving: () => ServingRing | undefined;
   /** Persists a decided ring and activates it. */
-  readonly serve: (ring: NumberedRing, from: NodeId) => Promise<Answer>;
+  readonly activate: (ring: RingWithDigest, from: NodeId) => Promise<RingResult>;
 }
 
 export type Decision =
   /** The proposed step was decided. */
-  | { readonly kind: "decided"; readonly ring: NumberedRing }
+  | { readonly kind: "decided"; readonly ring: RingWithDigest }
   /** A different ring was decided and is now active. The client must review it before retrying. */
-  | { readonly kind: "overtaken"; readonly ring: NumberedRing }
+  | { readonly kind: "concurrent_change"; readonly ring: RingWithDigest }
   /** The step is not valid for the active ring. Nothing was proposed. */
-  | CoreError<StepRefusalCode>
+  | CoreError<StepErrorCode>
   /** This node cannot propose at the moment. Nothing was proposed. */
-  | { readonly kind: "unable"; readonly message: string }
+  | { readonly kind: "ineligible"; readonly message: string }
   /**
    * No majority was reached in time. `maybeApplied` means that an `accept` was sent for the step, so a later
    * proposal may still complete it.
    */
-  | { readonly kind: "undecided"; readonly message: string; readonly mayFollow: boolean };
+  | { readonly kind: "consensus_timeout"; readonly message: string; readonly maybeApplied: boolean };
 
-type Begun = Exclude<Decision, { kind: "failed" }>;
+type ProposalResult = Exclude<Decision, { kind: "failed" }>;
 
-const ANSWER_TIMEOUT_MS = 1_000;
-const MIN_PAUSE_MS = 50;
-const MAX_PAUSE_MS = 500;
+const RESPONSE_TIMEOUT_MS = 1_000;
+const MIN_BACKOFF_MS = 50;
+const MAX_BACKOFF_MS = 500;
 const PROPOSAL_TIMEOUT_MS = 10_000;
 
 export class EpochProposer {
-  readonly #parts: EpochProposerDeps;
+  readonly #deps: EpochProposerDeps;
 
-  constructor(parts: EpochProposerDeps) {
-    this.#parts = parts;
+  constructor(deps: EpochProposerDeps) {
+    this.#deps = deps;
   }
 
   /** Never rejects. May exceed `timeoutMs` by slightly more than one ballot. */
   async propose(step: Step, timeoutMs = PROPOSAL_TIMEOUT_MS): Promise<Decision> {
-    const { self, hash, serving } = this.#parts;
-    const served = serving();
-    if (served === undefined) return { kind: "unable", message: `${nodeName(self)} has no ring` };
-    const taken = takeStep(served.ring, step);
-    if (taken.kind === "failed") return taken;
-    const wanted = withDigest(taken.ring, hash);
-    const { clock, observer } = this.#parts;
+    const { self, hash, serving } = this.#deps;
+    const active = serving();
+    if (active === undefined) return { kind: "ineligible", message: `${nodeName(self)} has no ring` };
+    const stepResult = applyStep(active.ring, step);
+    if (stepResult.kind === "failed") return stepResult;
+    const wanted = withDigest(stepResult.ring, hash);
+    const { clock, observer } = this.#deps;
     const startedMs = clock.monotonicMs();
     const changeId = "changeId" in step ? step.changeId : "";
-    const told = { step: step.kind, changeId, epoch: taken.ring.epoch };
-    observer.event({ kind: "epoch_proposed", ...told });
+    const eventFields = { step: step.kind, changeId, epoch: stepResult.ring.epoch };
+    observer.event({ kind: "epoch_proposed", ...eventFields });
     const { decision, ballots } = await this.#decide(
-      new Proposal({ self, served, wanted }),
+      new Proposal({ self, active, wanted }),
       wanted,
       timeoutMs,
     );
     const message = "message" in decision ? decision.message : "";
     const durationMs = clock.monotonicMs() - startedMs;
-    const ended = { outcome: decision.kind, ballots, message, durationMs };
-    observer.event({ kind: "epoch_proposal_finished", ...told, ...ended });
+    const resultFields = { result: decision.kind, ballots, message, durationMs };
+    observer.event({ kind: "epoch_proposal_finished", ...eventFields, ...resultFields });
     return decision;
   }
 
   async #decide(
     proposal: Proposal,
-    wanted: NumberedRing,
+    wanted: RingWithDigest,
     timeoutMs: number,
-  ): Promise<{ readonly decision: Begun; readonly ballots: number }> {
-    const { clock, timers, random, votes } = this.#parts;
-    const untilMs = clock.monotonicMs() + timeoutMs;
+  ): Promise<{ readonly decision: ProposalResult; readonly ballots: number }> {
+    const { clock, timers, random, votes } = this.#deps;
+    const deadlineMs = clock.monotonicMs() + timeoutMs;
     let ballots = 0;
-    let failure: RingRefusal | undefined;
+    let failure: RingError | undefined;
     for (
-      let pauseMs = MIN_PAUSE_MS;
-      clock.monotonicMs() < untilMs;
-      pauseMs = Math.min(2 * pauseMs, MAX_PAUSE_MS)
+      let backoffMs = MIN_BACKOFF_MS;
+      clock.monotonicMs() < deadlineMs;
+      backoffMs = Math.min(2 * backoffMs, MAX_BACKOFF_MS)
     ) {
-      const first = await votes.attempt(proposal);
-      failure = first !== undefined && isRefusal(first) ? first : undefined;
-      if (first === undefined || isRefusal(first)) break;
+      const prepare = await votes.attempt(proposal);
+      failure = prepare !== undefined && isRingError(prepare) ? prepare : undefined;
+      if (prepare === undefined || isRingError(prepare)) break;
       ballots++;
-      await this.#runBallot(proposal, first);
+      await this.#runBallot(proposal, prepare);
       if (proposal.decided !== undefined) break;
-      await sleep(MIN_PAUSE_MS + random.below(pauseMs), timers);
+      await sleep(MIN_BACKOFF_MS + random.below(backoffMs), timers);
     }
-    return { decision: await this.#outcome(proposal, wanted, { ballots, failure }), ballots };
+    return { decision: await this.#finish(proposal, wanted, { ballots, failure }), ballots };
   }
 
-  async #outcome(
+  async #finish(
     proposal: Proposal,
-    wanted: NumberedRing,
-    { ballots, failure }: { ballots: number; failure: RingRefusal | undefined },
-  ): Promise<Begun> {
-    const { self, serve, serving } = this.#parts;
+    wanted: RingWithDigest,
+    { ballots, failure }: { ballots: number; failure: RingError | undefined },
+  ): Promise<ProposalResult> {
+    const { self, activate, serving } = this.#deps;
     const { decided } = proposal;
     if (decided !== undefined) {
       // The ring is decided even if this node fails to persist it. It then relearns the ring from its peers.
-      await serve(decided, self);
-      this.#tell(decided, proposal.served);
-      return { kind: proposal.won ? "decided" : "overtaken", ring: decided };
+      await activate(decided, self);
+      this.#announce(decided, proposal.active);
+      return { kind: proposal.won ? "decided" : "concurrent_change", ring: decided };
     }
-    const now = serving();
-    if (now !== undefined && now.ring.epoch >= wanted.ring.epoch)
-      return { kind: now.digest === wanted.digest ? "decided" : "overtaken", ring: now };
+    const current = serving();
+    if (current !== undefined && current.ring.epoch >= wanted.ring.epoch)
+      return { kind: current.digest === wanted.digest ? "decided" : "concurrent_change", ring: current };
     if (ballots > 0) {
-      const message = this.#standstill(proposal, wanted);
-      return { kind: "undecided", message, mayFollow: proposal.wasOffered };
+      const message = this.#describeTimeout(proposal, wanted);
+      return { kind: "consensus_timeout", message, maybeApplied: proposal.wasOffered };
     }
-    const newStore = `${nodeName(self)} has a new ring store and cannot propose changes yet. Ask another member.`;
-    return { kind: "unable", message: failure?.message ?? newStore };
+    const newStore =
+      `${nodeName(self)} has a new ring store and cannot propose changes yet. Send the request to ` +
+      "another member.";
+    return { kind: "ineligible", message: failure?.message ?? newStore };
   }
 
-  #standstill({ voters, majority, abstained }: Proposal, { ring }: NumberedRing): string {
+  #describeTimeout({ voters, majority, abstained }: Proposal, { ring }: RingWithDigest): string {
     const reasons = [...abstained.values()].slice(0, MAX_REASONS).map((reason) => `; ${reason}`);
     return (
-      `epoch ${ring.epoch} was not decided: ${majority} of ${voters.length} voters must answer${reasons.join("")}. ` +
-      `Check that they run and reach each other, then retry.`
+      `no consensus on epoch ${ring.epoch}: ${majority} of ${voters.length} voters must ` +
+      `respond${reasons.join("")}. Check that they are running and can reach each other, then retry.`
     );
   }
 
   /** Resolves once the ballot is decided, or once every request has completed or timed out. */
-  #runBallot(proposal: Proposal, first: PaxosMessage): Promise<void> {
+  #runBallot(proposal: Proposal, prepare: PaxosMessage): Promise<void> {
     return new Promise((resolve) => {
-      let open = 0;
-      const tell = (message: PaxosMessage): void => {
-        open += proposal.voters.length;
+      let pending = 0;
+      const broadcast = (message: PaxosMessage): void => {
+        pending += proposal.voters.length;
         for (const voter of proposal.voters)
-          void this.#ask(voter, message).then((answer) => heard(voter, answer));
+          void this.#send(voter, message).then((response) => onResponse(voter, response));
       };
-      const heard = (voter: NodeId, answer: PaxosAnswer | undefined): void => {
-        const next = answer && proposal.answered(voter, answer);
-        if (next !== undefined) tell(next);
-        open--;
-        if (open === 0 || proposal.decided !== undefined) resolve();
+      const onResponse = (voter: NodeId, response: PaxosResponse | undefined): void => {
+        const next = response && proposal.handleResponse(voter, response);
+        if (next !== undefined) broadcast(next);
+        pending--;
+        if (pending === 0 || proposal.decided !== undefined) resolve();
       };
-      tell(first);
+      broadcast(prepare);
     });
   }
 
-  async #ask(voter: NodeId, message: PaxosMessage): Promise<PaxosAnswer | undefined> {
-    const { self, rpc, hash, votes } = this.#parts;
-    if (!isQuestion(message)) return undefined;
+  async #send(voter: NodeId, message: PaxosMessage): Promise<PaxosResponse | undefined> {
+    const { self, rpc, hash, votes } = this.#deps;
+    if (!isRequest(message)) return undefined;
     if (voter === self) {
       const vote = await votes.vote(message);
-      return isRefusal(vote) ? undefined : vote;
+      return isRingError(vote) ? undefined : vote;
     }
     const { response } = await rpc.call(voter, RING_VOTE, toVoteRequest(message), {
-      timeoutMs: ANSWER_TIMEOUT_MS,
+      timeoutMs: RESPONSE_TIMEOUT_MS,
     });
     return response && fromVoteResponse(response, hash);
   }
 
   /** Notifies old and new members, because joining nodes must start and leaving nodes must stop. */
-  #tell(decided: NumberedRing, { ring: before }: NumberedRing): void {
-    const { self, rpc } = this.#parts;
+  #announce(decided: RingWithDigest, { ring: before }: RingWithDigest): void {
+    const { self, rpc } = this.#deps;
     for (const id of new Set([...decided.ring.members, ...before.members].map((member) => member.id)))
       if (id !== self)
-        void rpc.call(id, RING_DECIDED, { ring: decided.ring }, { timeoutMs: ANSWER_TIMEOUT_MS });
+        void rpc.call(id, RING_DECIDED, { ring: decided.ring }, { timeoutMs: RESPONSE_TIMEOUT_MS });
   }
 }
 
 /** The maximum number of abstention reasons in one error message. */
 const MAX_REASONS = 3;
 
-function isQuestion(message: PaxosMessage): message is PaxosQuestion {
+function isRequest(message: PaxosMessage): message is PaxosRequest {
   return message.kind === "prepare" || message.kind === "accept";
 }
 
-function isRefusal(value: PaxosMessage | RingRefusal): value is RingRefusal {
+function isRingError(value: PaxosMessage | RingError): value is RingError {
   return value.kind === "failed";
 }

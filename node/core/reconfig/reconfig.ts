@@ -6,12 +6,12 @@ import {
   ChangeSubmissions,
   type RecoveryAttempt,
   type ReportedNode,
-  RingUpkeep,
+  AutoReconfig,
   type SubmittedChange,
   type SubmittedRecovery,
   type SubmittedSettings,
 } from "./changes.ts";
-import { RecoveryAgreement } from "./force-recover.ts";
+import { ForcedRecovery } from "./force-recover.ts";
 import { type Decision, EpochProposer } from "./proposer.ts";
 import type { RingManager } from "./ring-manager.ts";
 import type { ServingRing } from "./ring-state.ts";
@@ -23,14 +23,13 @@ import type { Step } from "./transitions.ts";
  * rejects, and all can safely be retried.
  */
 
-
 interface RingChangesDeps extends Runtime {
   readonly ring: RingManager;
   readonly membership: {
     /** What the node reports about itself, or undefined if no gossip entry has been received. */
-    entry(id: NodeId): Omit<ReportedNode, "isHealthy" | "awayMs"> | undefined;
+    entry(id: NodeId): Omit<ReportedNode, "isHealthy" | "downMs"> | undefined;
     isHealthy(id: NodeId): boolean;
-    awayMs(id: NodeId): number;
+    downMs(id: NodeId): number;
   };
   readonly rpc: Rpc;
   /** See changes.ts. */
@@ -38,42 +37,42 @@ interface RingChangesDeps extends Runtime {
 }
 
 export class RingChanges {
-  readonly #upkeep: RingUpkeep;
+  readonly #autoReconfig: AutoReconfig;
   readonly #proposer: EpochProposer;
   readonly #submissions: ChangeSubmissions;
-  readonly #agreement: RecoveryAgreement;
+  readonly #forcedRecovery: ForcedRecovery;
 
-  constructor(parts: RingChangesDeps) {
-    const { ring, membership } = parts;
+  constructor(deps: RingChangesDeps) {
+    const { ring, membership } = deps;
     const serving = (): ServingRing | undefined => {
-      const kept = ring.kept();
-      return kept.state === "serving" ? kept : undefined;
+      const ringState = ring.ringState();
+      return ringState.state === "serving" ? ringState : undefined;
     };
-    const reported = (id: NodeId): ReportedNode => {
+    const getReport = (id: NodeId): ReportedNode => {
       const entry = membership.entry(id) ?? { zone: "" };
-      return { ...entry, isHealthy: membership.isHealthy(id), awayMs: membership.awayMs(id) };
+      return { ...entry, isHealthy: membership.isHealthy(id), downMs: membership.downMs(id) };
     };
-    const serve: RingManager["serve"] = (decided, from) => ring.serve(decided, from);
-    this.#proposer = new EpochProposer({ ...parts, serving, serve, votes: ring.votes });
+    const activate: RingManager["activate"] = (decided, from) => ring.activate(decided, from);
+    this.#proposer = new EpochProposer({ ...deps, serving, activate, votes: ring.votes });
     const accept: RingManager["accept"] = (proposal) => ring.accept(proposal);
-    this.#agreement = new RecoveryAgreement({ ...parts, serving, serve, accept, reported });
+    this.#forcedRecovery = new ForcedRecovery({ ...deps, serving, activate, accept, getReport });
     this.#submissions = new ChangeSubmissions({
       serving,
-      reported,
+      getReport,
       isMember: () => ring.isMember(),
       proposer: this.#proposer,
     });
-    this.#upkeep = new RingUpkeep({ ...parts, reported, propose: (step) => this.propose(step) });
+    this.#autoReconfig = new AutoReconfig({ ...deps, getReport, propose: (step) => this.propose(step) });
   }
 
   /** Runs until the process exits. */
   start(): void {
-    this.#upkeep.start();
+    this.#autoReconfig.start();
   }
 
   /** Proposes any automatic step that is due now (changes.ts). */
-  keepUp(): Promise<void> {
-    return this.#upkeep.look();
+  runAutoReconfig(): Promise<void> {
+    return this.#autoReconfig.check();
   }
 
   /** Proposes this step as the successor of the active ring. Never rejects. */
@@ -90,7 +89,7 @@ export class RingChanges {
    * Forces a higher-generation ring with only these survivors, all of which must accept it (ring-state.ts).
    */
   recover(recovery: SubmittedRecovery): Promise<RecoveryAttempt> {
-    return this.#agreement.recover(recovery);
+    return this.#forcedRecovery.recover(recovery);
   }
 
   /** Reverts to the previous owners. Fails after the cutover. */

@@ -3,24 +3,24 @@ import { invariant } from "../errors.ts";
 import { type NodeId, nodeName } from "../node-id.ts";
 import type { RingStore, Runtime } from "../ports/runtime.ts";
 import type { PeerDirectory } from "../ports/transport.ts";
-import { type Formation, withDigest } from "../ring/document.ts";
-import { type PartitionRoutes, type PlanningRing, routesOf } from "../ring/preference-list.ts";
+import { type BootstrapRequest, withDigest } from "../ring/document.ts";
+import { type PartitionRoutes, type PlanningRing, computeRoutes } from "../ring/preference-list.ts";
 import {
   compareRings,
-  describe,
+  describeRing,
   isAdmitted,
   mayAcknowledgeUnlisted,
-  type NumberedRing,
+  type RingWithDigest,
   type PreferenceList,
   type Ring,
-  type RingNumber,
-  standingOf,
+  type RingVersion,
+  membershipStateOf,
 } from "../ring/ring.ts";
 import { isStale, REPLICATE } from "../rpc/replica-endpoints.ts";
 import type { Rpc } from "../rpc/rpc.ts";
-import { type FormResult, bootstrapRing } from "./bootstrap.ts";
+import { type BootstrapResult, bootstrapRing } from "./bootstrap.ts";
 import {
-  type Answer,
+  type RingResult,
   fromReport,
   fromVoteRequest,
   type PeerRing,
@@ -35,14 +35,14 @@ import {
   toReport,
   toVoteResponse,
 } from "./messages.ts";
-import type { PaxosAnswer, PaxosQuestion } from "./paxos.ts";
+import type { PaxosResponse, PaxosRequest } from "./paxos.ts";
 import {
   decideProposal,
-  decideServing,
+  decideActivation,
   type RingState,
-  refusalToServe,
-  type RingRefusal,
-  type ServingDecision,
+  toActivationError,
+  type RingError,
+  type ActivationDecision,
   type ServingRing,
   showsLoss,
 } from "./ring-state.ts";
@@ -58,8 +58,7 @@ import { RingVotes, StoredRing } from "./ring-store.ts";
  * indicates a fork, which is reported as `ring_conflict`.
  */
 
-
-export interface RingKeeperOptions extends Runtime {
+export interface RingManagerOptions extends Runtime {
   /** This node's failure domain, or "" if it has none. */
   readonly zone: string;
   readonly store: RingStore;
@@ -79,7 +78,7 @@ export interface RingKeeperOptions extends Runtime {
 }
 
 export class RingManager implements PlanningRing {
-  readonly #options: RingKeeperOptions;
+  readonly #options: RingManagerOptions;
   readonly #stored: StoredRing;
   readonly #exchange: RingExchange;
   /** This node's Paxos acceptor. */
@@ -89,26 +88,26 @@ export class RingManager implements PlanningRing {
   #isAdmitted = true;
   readonly #installedHandlers: ((ring: Ring) => void)[] = [];
 
-  constructor(options: RingKeeperOptions) {
+  constructor(options: RingManagerOptions) {
     this.#options = options;
-    this.#stored = new StoredRing({ ...options, onServed: (kept) => this.#install(kept) });
+    this.#stored = new StoredRing({ ...options, onActivated: (ringState) => this.#install(ringState) });
     this.#exchange = new RingExchange({
       ...options,
-      kept: () => this.#stored.kept,
-      serve: (ring, from) => this.serve(ring, from),
+      ringState: () => this.#stored.ringState,
+      activate: (ring, from) => this.activate(ring, from),
     });
     this.votes = new RingVotes(options.self, this.#stored);
 
     const { rpc, hash } = options;
-    rpc.handle(RING_STATE, (report, from) => this.#exchange.answer(from, fromReport(report, hash)));
+    rpc.handle(RING_STATE, (report, from) => this.#exchange.handleReport(from, fromReport(report, hash)));
     rpc.handle(RING_PROPOSE, ({ ring }, from) =>
-      this.#acknowledge(listingSender(ring, from), (proposal) => this.accept(proposal)),
+      this.#acknowledge(requireSenderIsMember(ring, from), (proposal) => this.accept(proposal)),
     );
     rpc.handle(RING_COMMIT, ({ ring }, from) =>
-      this.#acknowledge(listingSender(ring, from), (accepted) => this.serve(accepted, from)),
+      this.#acknowledge(requireSenderIsMember(ring, from), (accepted) => this.activate(accepted, from)),
     );
     rpc.handle(RING_DECIDED, ({ ring }, from) =>
-      this.#acknowledge(ring, (decided) => this.serve(decided, from)),
+      this.#acknowledge(ring, (decided) => this.activate(decided, from)),
     );
     rpc.handle(RING_VOTE, async (request, from) =>
       toVoteResponse(await this.#vote(fromVoteRequest(request, hash), from)),
@@ -116,7 +115,7 @@ export class RingManager implements PlanningRing {
 
     // Replicas keep rejecting hints and repairs until this node has their ring. Coordinators catch up themselves.
     rpc.onResponse(REPLICATE, (response, from) => {
-      if (isStale(response)) void this.catchUp(from, response.theirs);
+      if (isStale(response)) void this.catchUp(from, response.replicaRing);
     });
   }
 
@@ -126,9 +125,9 @@ export class RingManager implements PlanningRing {
   }
 
   /** This node's state in the ring: "left" if the ring no longer lists it, or "none" if it has no ring. */
-  standing(): ReturnType<typeof standingOf> | "none" {
-    const kept = this.#stored.kept;
-    return kept.state === "serving" ? standingOf(kept.ring, this.#options.self) : "none";
+  membershipState(): ReturnType<typeof membershipStateOf> | "none" {
+    const ringState = this.#stored.ringState;
+    return ringState.state === "serving" ? membershipStateOf(ringState.ring, this.#options.self) : "none";
   }
 
   /**
@@ -136,16 +135,16 @@ export class RingManager implements PlanningRing {
    * ring without activating it, because no other ring may list it in that time.
    */
   ringStore(): string | undefined {
-    const kept = this.#stored.kept;
-    return kept.state === "proposed" ? undefined : kept.store;
+    const ringState = this.#stored.ringState;
+    return ringState.state === "proposed" ? undefined : ringState.store;
   }
 
   current(): Ring | undefined {
-    return this.#stored.kept.state === "serving" ? this.#stored.kept.ring : undefined;
+    return this.#stored.ringState.state === "serving" ? this.#stored.ringState.ring : undefined;
   }
 
   hash(): string {
-    return this.#stored.kept.state === "serving" ? this.#stored.kept.digest : "";
+    return this.#stored.ringState.state === "serving" ? this.#stored.ringState.digest : "";
   }
 
   preferenceList(partition: number): PreferenceList {
@@ -156,7 +155,7 @@ export class RingManager implements PlanningRing {
     const routes = this.#routes[partition];
     invariant(
       routes !== undefined,
-      `no preference list of partition ${partition}: ${this.#routes.length} partitions`,
+      `no preference list for partition ${partition}: the ring has ${this.#routes.length} partitions`,
     );
     return routes;
   }
@@ -172,13 +171,13 @@ export class RingManager implements PlanningRing {
     return ring !== undefined && mayAcknowledgeUnlisted(ring, self, (id) => isStoreLost(id, ring));
   }
 
-  catchUp(peer: NodeId, ring: RingNumber): Promise<void> {
+  catchUp(peer: NodeId, ring: RingVersion): Promise<void> {
     return this.#exchange.catchUp(peer, ring);
   }
 
   /** The ring state as it is on disk. */
-  kept(): RingState {
-    return this.#stored.kept;
+  ringState(): RingState {
+    return this.#stored.ringState;
   }
 
   /** Calls `handler` with each ring that this node activates, once it is on disk. */
@@ -190,20 +189,20 @@ export class RingManager implements PlanningRing {
    * Activates a ring that `from` reports as decided, or as accepted by all members, unless `decideActivation`
    * declines it. Never rejects.
    */
-  serve(ring: NumberedRing, from: NodeId): Promise<Answer> {
-    return this.#stored.oneByOne(async () => {
+  activate(ring: RingWithDigest, from: NodeId): Promise<RingResult> {
+    return this.#stored.serialize(async () => {
       const { self, beforeFirstRing, observer } = this.#options;
-      const decision = decideServing(this.#stored.kept, ring, self);
-      if (decision.kind !== "install") return this.#notInstalled(decision, ring, from);
+      const decision = decideActivation(this.#stored.ringState, ring, self);
+      if (decision.kind !== "install") return this.#handleNotInstalled(decision, ring, from);
       const { next } = decision;
       // The next process takes a ring next to an existing data.db as proof that nothing was lost, so any loss
       // must be recorded first (repair/recovery/data-loss.ts).
-      const isFirst = this.#stored.kept.state !== "serving";
-      const isLoss = showsLoss(this.#stored.kept, next, self);
-      const mayStore = !(isFirst || isLoss) || (await beforeFirstRing(isLoss));
-      const failure = mayStore
-        ? await this.#stored.keep(next)
-        : this.#stored.failed("data.db takes no write");
+      const isFirst = this.#stored.ringState.state !== "serving";
+      const isLoss = showsLoss(this.#stored.ringState, next, self);
+      const mayPersist = !(isFirst || isLoss) || (await beforeFirstRing(isLoss));
+      const failure = mayPersist
+        ? await this.#stored.persist(next)
+        : this.#stored.storageError("data.db is not accepting writes");
       if (failure !== undefined) {
         observer.event({ kind: "commit_failed", code: failure.code, message: failure.message });
         return failure;
@@ -211,7 +210,7 @@ export class RingManager implements PlanningRing {
       // This prompts peers that lack the ring to fetch it; otherwise a member that missed the commit would
       // stay idle. Later rings spread from their proposer or by gossip, since all-to-all would be too
       // expensive.
-      if (isFirst) this.#exchange.withAll();
+      if (isFirst) this.#exchange.syncWithAll();
       return { kind: "done" };
     });
   }
@@ -219,88 +218,94 @@ export class RingManager implements PlanningRing {
   /**
    * Accepts a ring that becomes active once all members have accepted it (`decideProposal`). Never rejects.
    */
-  accept(proposal: NumberedRing): Promise<Answer> {
-    return this.#stored.oneByOne(async () => {
-      const answer = this.#wouldAccept(proposal);
-      if (answer.kind !== "done") return answer;
-      const decision = decideProposal(this.#stored.kept, proposal, this.#options);
-      if (decision.kind !== "save") return answer;
-      return (await this.#stored.keep(decision.next)) ?? answer;
+  accept(proposal: RingWithDigest): Promise<RingResult> {
+    return this.#stored.serialize(async () => {
+      const result = this.#wouldAccept(proposal);
+      if (result.kind !== "done") return result;
+      const decision = decideProposal(this.#stored.ringState, proposal, this.#options);
+      if (decision.kind !== "save") return result;
+      return (await this.#stored.persist(decision.next)) ?? result;
     });
   }
 
   /** Bootstraps the listed members, including this node. Never rejects, and takes at most `timeoutMs`. */
-  form(request: Formation, timeoutMs: number): Promise<FormResult> {
+  bootstrap(request: BootstrapRequest, timeoutMs: number): Promise<BootstrapResult> {
     const proposer = {
       ...this.#options,
-      kept: () => this.#stored.kept,
-      wouldAccept: (proposal: NumberedRing) => this.#wouldAccept(proposal),
-      accept: (proposal: NumberedRing) => this.accept(proposal),
-      commit: (ring: NumberedRing) => this.serve(ring, this.#options.self),
+      ringState: () => this.#stored.ringState,
+      wouldAccept: (proposal: RingWithDigest) => this.#wouldAccept(proposal),
+      accept: (proposal: RingWithDigest) => this.accept(proposal),
+      commit: (ring: RingWithDigest) => this.activate(ring, this.#options.self),
     };
     return bootstrapRing(proposer, request, timeoutMs);
   }
 
   /** Compares rings with a connected peer. Should also be called periodically while it stays connected. */
   peerConnected(id: NodeId): void {
-    void this.#exchange.with(id);
+    void this.#exchange.syncWith(id);
   }
 
-  async #acknowledge(ring: Ring, apply: (ring: NumberedRing) => Promise<Answer>): Promise<RingAck> {
-    const numbered = withDigest(ring, this.#options.hash);
-    return toAck(await apply(numbered), numbered.digest);
+  async #acknowledge(ring: Ring, apply: (ring: RingWithDigest) => Promise<RingResult>): Promise<RingAck> {
+    const document = withDigest(ring, this.#options.hash);
+    return toAck(await apply(document), document.digest);
   }
 
-  async #vote(question: PaxosQuestion, from: NodeId): Promise<PaxosAnswer | RingRefusal> {
-    const answer = await this.votes.vote(question);
-    if (answer.kind === "failed") return answer;
+  async #vote(request: PaxosRequest, from: NodeId): Promise<PaxosResponse | RingError> {
+    const response = await this.votes.vote(request);
+    if (response.kind === "failed") return response;
     // The sender has an epoch that this node missed. Fetch it before the next ballot arrives.
-    const kept = this.#stored.kept;
-    if (kept.state === "serving" && compareRings(question.base, kept.ring) > 0)
-      void this.#exchange.with(from);
-    return answer;
+    const ringState = this.#stored.ringState;
+    if (ringState.state === "serving" && compareRings(request.base, ringState.ring) > 0)
+      void this.#exchange.syncWith(from);
+    return response;
   }
 
-  #wouldAccept(proposal: NumberedRing): Answer {
-    const decision = decideProposal(this.#stored.kept, proposal, this.#options);
+  #wouldAccept(proposal: RingWithDigest): RingResult {
+    const decision = decideProposal(this.#stored.ringState, proposal, this.#options);
     if (decision.kind === "failed") return decision;
     // Applies only to a bootstrap. In a forced recovery, peers are expected to have the older ring.
     if (decision.kind === "save" && decision.next.state === "proposed") {
-      const other = this.#exchange.peerServingOther(proposal.digest);
+      const other = this.#exchange.findPeerWithOtherRing(proposal.digest);
       if (other !== undefined) {
-        const message = `${nodeName(other.id)} already serves ${describe(other.ring)}`;
-        return { kind: "failed", code: "ring_exists", message, because: other.id };
+        const message = `${nodeName(other.id)} already has ${describeRing(other.ring)}`;
+        return { kind: "failed", code: "ring_exists", message, causedBy: other.id };
       }
     }
     return { kind: "done" };
   }
 
-  #notInstalled(
-    decision: Exclude<ServingDecision, { kind: "install" }>,
-    theirs: NumberedRing,
+  #handleNotInstalled(
+    decision: Exclude<ActivationDecision, { kind: "install" }>,
+    peerRing: RingWithDigest,
     from: NodeId,
-  ): Answer {
+  ): RingResult {
     const { self, observer } = this.#options;
-    const refusal = refusalToServe(decision, theirs.ring, { self, from });
-    if (refusal !== undefined && decision.kind === "other_cluster")
-      observer.event({ kind: "peer_message_rejected", peerId: from, reason: refusal.message });
-    if (decision.kind === "conflict") this.#exchange.reportConflict(from, decision.ours, theirs.digest);
-    return refusal ?? { kind: "done" };
+    const error = toActivationError(decision, peerRing.ring, { self, from });
+    if (error !== undefined && decision.kind === "other_cluster")
+      observer.event({ kind: "peer_message_rejected", peerId: from, reason: error.message });
+    if (decision.kind === "conflict") this.#exchange.reportConflict(from, decision.ours, peerRing.digest);
+    return error ?? { kind: "done" };
   }
 
-  #install(kept: ServingRing): void {
+  #install(ringState: ServingRing): void {
     const { self, observer } = this.#options;
-    const { generation, epoch, members } = kept.ring;
-    this.#routes = routesOf(kept.ring);
+    const { generation, epoch, members } = ringState.ring;
+    this.#routes = computeRoutes(ringState.ring);
     this.#isMember = members.some(({ id }) => id === self);
-    this.#isAdmitted = isAdmitted(kept.ring, self, kept.store);
-    observer.event({ kind: "ring_installed", generation, epoch, hash: kept.digest, members: members.length });
-    for (const handler of this.#installedHandlers) handler(kept.ring);
+    this.#isAdmitted = isAdmitted(ringState.ring, self, ringState.store);
+    observer.event({
+      kind: "ring_installed",
+      generation,
+      epoch,
+      hash: ringState.digest,
+      members: members.length,
+    });
+    for (const handler of this.#installedHandlers) handler(ringState.ring);
   }
 }
 
 /** Returns the ring. Throws MalformedBytes unless it lists the sender, since only members may propose it. */
-function listingSender(ring: Ring, sender: NodeId): Ring {
+function requireSenderIsMember(ring: Ring, sender: NodeId): Ring {
   if (ring.members.some(({ id }) => id === sender)) return ring;
   throw new MalformedBytes("the proposed ring does not list its sender");
 }
@@ -308,116 +313,127 @@ function listingSender(ring: Ring, sender: NodeId): Ring {
 interface RingExchangeDeps extends Runtime {
   readonly rpc: Rpc;
   readonly directory: Pick<PeerDirectory, "peers">;
-  readonly kept: () => RingState;
+  readonly ringState: () => RingState;
   /** Activates the peer's ring if it is later than this node's. Never rejects. */
-  readonly serve: (ring: NumberedRing, from: NodeId) => Promise<unknown>;
+  readonly activate: (ring: RingWithDigest, from: NodeId) => Promise<unknown>;
 }
 
 interface PeerWithRing {
   readonly id: NodeId;
-  readonly ring: Pick<Ring, "clusterId" | keyof RingNumber>;
+  readonly ring: Pick<Ring, "clusterId" | keyof RingVersion>;
 }
 
 const EXCHANGE_CALL = { timeoutMs: 2_000, retries: 2 };
 
 class RingExchange {
-  readonly #parts: RingExchangeDeps;
+  readonly #deps: RingExchangeDeps;
   /** Each peer's most recent report. Used only while the peer is connected. */
   readonly #peerRings = new Map<NodeId, PeerRing>();
-  readonly #underWay = new Map<NodeId, Promise<void>>();
+  readonly #inFlight = new Map<NodeId, Promise<void>>();
 
-  constructor(parts: RingExchangeDeps) {
-    this.#parts = parts;
+  constructor(deps: RingExchangeDeps) {
+    this.#deps = deps;
   }
 
   /**
    * Fetches a peer's ring and activates it if it is later. Concurrent calls for a peer share one exchange.
    */
-  with(peer: NodeId): Promise<void> {
-    const underWay = this.#underWay.get(peer);
-    if (underWay !== undefined) return underWay;
-    const exchange = this.#ask(peer).finally(() => this.#underWay.delete(peer));
-    this.#underWay.set(peer, exchange);
+  syncWith(peer: NodeId): Promise<void> {
+    const inFlight = this.#inFlight.get(peer);
+    if (inFlight !== undefined) return inFlight;
+    const exchange = this.#fetchRing(peer).finally(() => this.#inFlight.delete(peer));
+    this.#inFlight.set(peer, exchange);
     return exchange;
   }
 
-  withAll(): void {
-    for (const { id, connected } of this.#parts.directory.peers()) if (connected) void this.with(id);
+  syncWithAll(): void {
+    for (const { id, connected } of this.#deps.directory.peers()) if (connected) void this.syncWith(id);
   }
 
   /** Waits for any exchange in flight, and starts another if this node is still behind `ring`. */
-  async catchUp(peer: NodeId, ring: RingNumber): Promise<void> {
-    if (this.#serves(ring)) return;
+  async catchUp(peer: NodeId, ring: RingVersion): Promise<void> {
+    if (this.#hasRing(ring)) return;
     // An exchange in flight may have received its response before the peer had that ring.
-    await this.#underWay.get(peer);
-    if (!this.#serves(ring)) await this.with(peer);
+    await this.#inFlight.get(peer);
+    if (!this.#hasRing(ring)) await this.syncWith(peer);
   }
 
   /** Handles a peer's report of its ring, and returns this node's. */
-  answer(from: NodeId, theirs: PeerRing): RingReport {
-    this.#noted(from, theirs);
-    if (this.#isBehind(theirs)) void this.with(from);
-    const kept = this.#parts.kept();
-    const isKnown = kept.state !== "none" && theirs.state !== "none" && kept.digest === theirs.digest;
+  handleReport(from: NodeId, peerRing: PeerRing): RingReport {
+    this.#recordPeerRing(from, peerRing);
+    if (this.#isBehind(peerRing)) void this.syncWith(from);
+    const ringState = this.#deps.ringState();
+    const isKnown =
+      ringState.state !== "none" && peerRing.state !== "none" && ringState.digest === peerRing.digest;
     // A peer with a later ring does not need this one, which is true for every member at each new epoch.
-    const isOutdated = kept.state === "serving" && this.#isBehind(theirs);
-    return toReport(kept, { withRing: !isKnown && !isOutdated });
+    const isOutdated = ringState.state === "serving" && this.#isBehind(peerRing);
+    return toReport(ringState, { withRing: !isKnown && !isOutdated });
   }
 
   /** Returns a connected peer whose active ring has a different digest, if any. */
-  peerServingOther(digest: string): PeerWithRing | undefined {
-    for (const { id, connected } of this.#parts.directory.peers()) {
+  findPeerWithOtherRing(digest: string): PeerWithRing | undefined {
+    for (const { id, connected } of this.#deps.directory.peers()) {
       const ring = connected ? this.#peerRings.get(id) : undefined;
       if (ring?.state === "serving" && ring.digest !== digest) return { id, ring };
     }
     return undefined;
   }
 
-  reportConflict(peer: NodeId, ours: NumberedRing, theirs: string): void {
+  reportConflict(peer: NodeId, ours: RingWithDigest, peerDigest: string): void {
     const { epoch } = ours.ring;
-    this.#parts.observer.event({ kind: "ring_conflict", epoch, ours: ours.digest, theirs, peerId: peer });
+    this.#deps.observer.event({
+      kind: "ring_conflict",
+      epoch,
+      localHash: ours.digest,
+      peerHash: peerDigest,
+      peerId: peer,
+    });
   }
 
-  #serves(ring: RingNumber): boolean {
-    const kept = this.#parts.kept();
-    return kept.state === "serving" && compareRings(kept.ring, ring) >= 0;
+  #hasRing(ring: RingVersion): boolean {
+    const ringState = this.#deps.ringState();
+    return ringState.state === "serving" && compareRings(ringState.ring, ring) >= 0;
   }
 
-  async #ask(peer: NodeId): Promise<void> {
-    const { kept, rpc, hash, serve } = this.#parts;
+  async #fetchRing(peer: NodeId): Promise<void> {
+    const { ringState, rpc, hash, activate } = this.#deps;
     const { response } = await rpc.call(
       peer,
       RING_STATE,
-      toReport(kept(), { withRing: false }),
+      toReport(ringState(), { withRing: false }),
       EXCHANGE_CALL,
     );
     if (response === undefined) return;
-    const theirs = fromReport(response, hash);
-    this.#noted(peer, theirs);
-    const served = this.#servedBy(theirs);
-    if (served !== undefined) await serve(served, peer);
+    const peerRing = fromReport(response, hash);
+    this.#recordPeerRing(peer, peerRing);
+    const peerActive = this.#activeRingOf(peerRing);
+    if (peerActive !== undefined) await activate(peerActive, peer);
   }
 
   /** Returns the peer's active ring, if the peer sent it or this node has accepted the same one. */
-  #servedBy(theirs: PeerRing): NumberedRing | undefined {
-    if (theirs.state !== "serving") return undefined;
-    const kept = this.#parts.kept();
-    return theirs.numbered ?? (kept.state === "proposed" && kept.digest === theirs.digest ? kept : undefined);
+  #activeRingOf(peerRing: PeerRing): RingWithDigest | undefined {
+    if (peerRing.state !== "serving") return undefined;
+    const ringState = this.#deps.ringState();
+    return (
+      peerRing.document ??
+      (ringState.state === "proposed" && ringState.digest === peerRing.digest ? ringState : undefined)
+    );
   }
 
-  #noted(peer: NodeId, theirs: PeerRing): void {
-    this.#peerRings.set(peer, theirs.state === "none" ? theirs : { ...theirs, numbered: undefined });
-    const kept = this.#parts.kept();
+  #recordPeerRing(peer: NodeId, peerRing: PeerRing): void {
+    this.#peerRings.set(peer, peerRing.state === "none" ? peerRing : { ...peerRing, document: undefined });
+    const ringState = this.#deps.ringState();
     // The summary is enough to detect a fork, so the peer need not send its entire ring.
-    if (kept.state !== "serving" || theirs.state !== "serving" || theirs.numbered !== undefined) return;
-    if (theirs.clusterId !== kept.ring.clusterId || theirs.digest === kept.digest) return;
-    if (compareRings(theirs, kept.ring) === 0) this.reportConflict(peer, kept, theirs.digest);
+    if (ringState.state !== "serving" || peerRing.state !== "serving" || peerRing.document !== undefined)
+      return;
+    if (peerRing.clusterId !== ringState.ring.clusterId || peerRing.digest === ringState.digest) return;
+    if (compareRings(peerRing, ringState.ring) === 0) this.reportConflict(peer, ringState, peerRing.digest);
   }
 
-  #isBehind(theirs: PeerRing): boolean {
-    if (theirs.state !== "serving") return false;
-    const kept = this.#parts.kept();
-    if (kept.state !== "serving") return true;
-    return theirs.clusterId === kept.ring.clusterId && compareRings(theirs, kept.ring) > 0;
+  #isBehind(peerRing: PeerRing): boolean {
+    if (peerRing.state !== "serving") return false;
+    const ringState = this.#deps.ringState();
+    if (ringState.state !== "serving") return true;
+    return peerRing.clusterId === ringState.ring.clusterId && compareRings(peerRing, ringState.ring) > 0;
   }
 }

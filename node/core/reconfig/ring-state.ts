@@ -1,21 +1,21 @@
-import { type CoreError, refuse } from "../errors.ts";
+import { type CoreError, coreError } from "../errors.ts";
 import { type NodeId, nodeName } from "../node-id.ts";
 import { claim } from "../ring/claim.ts";
 import { checkRing, RingInvalid } from "../ring/document.ts";
 import {
   compareRings,
   departedOf,
-  departing,
-  describe,
-  FORMED,
+  withDeparted,
+  describeRing,
+  FIRST_RING_VERSION,
   isAdmitted,
-  type NumberedRing,
+  type RingWithDigest,
   type Ring,
   ringAt,
   type RingMember,
   votersOf,
 } from "../ring/ring.ts";
-import { type Ballots, serveDecided } from "./paxos.ts";
+import { type AcceptorState, applyDecided } from "./paxos.ts";
 
 /**
  * A node's persisted ring state and its legal transitions. A node starts with no ring. It accepts one
@@ -29,44 +29,44 @@ import { type Ballots, serveDecided } from "./paxos.ts";
  * their members.
  */
 
-
 export type RingState = NoRing | ProposedRing | ServingRing;
 
-interface Kept {
+interface RingStateBase {
   /** The ID of the ring store, generated when it was created (`RingMember` in ring/ring.ts). */
   readonly store: string;
 }
 
-export interface NoRing extends Kept {
+export interface NoRing extends RingStateBase {
   readonly state: "none";
 }
 
-interface ProposedRing extends Kept, NumberedRing {
+interface ProposedRing extends RingStateBase, RingWithDigest {
   readonly state: "proposed";
 }
 
 /** `store`, `ring` and `digest` mirror those of `acceptor`. A node that the ring does not list has left. */
-export interface ServingRing extends Kept, NumberedRing {
+export interface ServingRing extends RingStateBase, RingWithDigest {
   readonly state: "serving";
-  readonly ballots: Ballots;
+  readonly acceptor: AcceptorState;
 }
 
-export function serving(ballots: Ballots): ServingRing {
-  const { served, store } = ballots;
-  return { state: "serving", store, ...served, ballots };
+export function serving(acceptor: AcceptorState): ServingRing {
+  const { active, store } = acceptor;
+  return { state: "serving", store, ...active, acceptor };
 }
 
-export type RefusalCode = "invalid_request" | "ring_exists" | "proposal_conflict" | "storage_failed" | "busy";
+export type RingErrorCode =
+  "invalid_request" | "ring_exists" | "proposal_conflict" | "storage_failed" | "busy";
 
-export interface RingRefusal extends CoreError<RefusalCode> {
+export interface RingError extends CoreError<RingErrorCode> {
   /** The node that caused the error, if it is not the one reporting it. */
-  readonly because?: NodeId;
+  readonly causedBy?: NodeId;
 }
 
 type ProposalDecision =
   | { readonly kind: "keep" }
   | { readonly kind: "save"; readonly next: ProposedRing | ServingRing }
-  | RingRefusal;
+  | RingError;
 
 /**
  * Decides whether node `self`, in failure domain `zone`, accepts a first or force-recovered ring. All members
@@ -76,125 +76,151 @@ type ProposalDecision =
  * queried it or after it accepted the ring. A later epoch then admits the new store.
  */
 export function decideProposal(
-  kept: RingState,
-  proposal: NumberedRing,
+  ringState: RingState,
+  proposal: RingWithDigest,
   { self, zone }: { self: NodeId; zone: string },
 ): ProposalDecision {
   const { ring, digest } = proposal;
-  const listed = memberOf(ring, self);
+  const listed = findMember(ring, self);
   if (listed === undefined)
-    return refuse(
+    return coreError(
       "invalid_request",
-      `${nodeName(self)} is not among the members: add it, or ask one of them`,
+      `${nodeName(self)} is not among the listed members; add it, or send the request to one of them`,
     );
-  if (kept.state === "serving" && ring.generation > 0) return decideRecovery(kept, proposal, listed);
+  if (ringState.state === "serving" && ring.generation > 0)
+    return decideRecovery(ringState, proposal, listed);
   if (listed.zone !== zone) {
     const zones = `${JSON.stringify(zone)}, not ${JSON.stringify(listed.zone)}`;
-    return refuse("invalid_request", `${nodeName(self)} is in zone ${zones}`);
+    return coreError("invalid_request", `${nodeName(self)} is in zone ${zones}`);
   }
-  if (compareRings(ring, FORMED) !== 0 || ring.change !== null) {
-    return refuse("invalid_request", `a first ring has epoch 1 and generation 0, not ${describe(ring)}`);
+  if (compareRings(ring, FIRST_RING_VERSION) !== 0 || ring.change !== null) {
+    return coreError(
+      "invalid_request",
+      `a first ring must have epoch 1 and generation 0, but got ${describeRing(ring)}`,
+    );
   }
-  if (kept.state !== "none" && kept.digest === digest) return { kind: "keep" };
-  if (kept.state === "serving") {
-    return refuse("ring_exists", `${nodeName(self)} already serves ${describe(kept.ring)}`);
+  if (ringState.state !== "none" && ringState.digest === digest) return { kind: "keep" };
+  if (ringState.state === "serving") {
+    return coreError("ring_exists", `${nodeName(self)} already has ${describeRing(ringState.ring)}`);
   }
-  if (kept.state === "proposed") return refuse("proposal_conflict", conflictMessage(self, kept.ring));
-  return { kind: "save", next: { state: "proposed", store: kept.store, ring, digest } };
+  if (ringState.state === "proposed")
+    return coreError("proposal_conflict", conflictMessage(self, ringState.ring));
+  return { kind: "save", next: { state: "proposed", store: ringState.store, ring, digest } };
 }
 
 /**
  * An accepted recovery can be superseded by one with a higher generation, because its proposer may be gone.
  * If the earlier ring was activated somewhere after all, it is fenced like any older generation.
  */
-function decideRecovery(kept: ServingRing, proposal: NumberedRing, listed: RingMember): ProposalDecision {
+function decideRecovery(
+  ringState: ServingRing,
+  proposal: RingWithDigest,
+  listed: RingMember,
+): ProposalDecision {
   const { ring, digest } = proposal;
-  const { store, recovery } = kept.ballots;
+  const { store, recovery } = ringState.acceptor;
   const self = listed.id;
-  if (kept.digest === digest || recovery?.digest === digest) return { kind: "keep" };
-  if (kept.ring.clusterId !== ring.clusterId || !sameParameters(ring, kept.ring) || ring.change !== null)
-    return refuse("invalid_request", `${describe(ring)} does not continue the ring of ${nodeName(self)}`);
-  if (ring.generation <= kept.ring.generation || ring.epoch <= kept.ring.epoch) {
-    return refuse(
+  if (ringState.digest === digest || recovery?.digest === digest) return { kind: "keep" };
+  if (
+    ringState.ring.clusterId !== ring.clusterId ||
+    !sameParameters(ring, ringState.ring) ||
+    ring.change !== null
+  )
+    return coreError(
+      "invalid_request",
+      `${describeRing(ring)} is not a valid successor of the ring on ${nodeName(self)}`,
+    );
+  if (ring.generation <= ringState.ring.generation || ring.epoch <= ringState.ring.epoch) {
+    return coreError(
       "ring_exists",
-      `${nodeName(self)} already serves ${describe(kept.ring)}. Send the recovery to this node.`,
+      `${nodeName(self)} already has ${describeRing(ringState.ring)}. Send the recovery request to that node.`,
     );
   }
   if (listed.ringStore !== store)
-    return refuse(
+    return coreError(
       "invalid_request",
-      `${nodeName(self)} has another ring store than the one listed. Retry in a few seconds.`,
+      `the ring store of ${nodeName(self)} differs from the one listed. Retry in a few seconds.`,
     );
   if (recovery !== undefined && recovery.ring.generation >= ring.generation)
-    return refuse("proposal_conflict", `${nodeName(self)} has already accepted ${describe(recovery.ring)}`);
-  if (ring.epoch === kept.ring.epoch + 1) {
-    const possible = recoveredRing(kept.ring, ring.members);
-    if (possible.kind === "failed") return refuse("invalid_request", possible.message);
+    return coreError(
+      "proposal_conflict",
+      `${nodeName(self)} has already accepted ${describeRing(recovery.ring)}`,
+    );
+  if (ring.epoch === ringState.ring.epoch + 1) {
+    const possible = createRecoveredRing(ringState.ring, ring.members);
+    if (possible.kind === "failed") return coreError("invalid_request", possible.message);
   }
-  return { kind: "save", next: serving({ ...kept.ballots, recovery: { ring, digest } }) };
+  return { kind: "save", next: serving({ ...ringState.acceptor, recovery: { ring, digest } }) };
 }
 
 /** Describes both ways out, because only an administrator knows whether the other proposal was a mistake. */
 export function conflictMessage(node: NodeId, accepted: Ring): string {
   const members = accepted.members.map(({ id }) => nodeName(id)).join(", ");
   return (
-    `${nodeName(node)} has accepted another first ring, for cluster ${accepted.clusterId} with ${members}. ` +
-    `Repeat that request to complete it. If it was a mistake and no node serves that ring, stop these nodes, ` +
-    `remove their ring.json and start them again.`
+    `${nodeName(node)} has accepted a different first ring, for cluster ${accepted.clusterId} with ` +
+    `members ${members}. Repeat that request to complete it. If it was a mistake and no node has ` +
+    "activated that ring, stop those nodes, remove their ring.json and start them again."
   );
 }
 
-export type ServingDecision =
+export type ActivationDecision =
   | { readonly kind: "install"; readonly next: ServingRing }
   | { readonly kind: "same" | "older" | "not_member" }
-  | { readonly kind: "other_cluster" | "conflict"; readonly ours: NumberedRing };
+  | { readonly kind: "other_cluster" | "conflict"; readonly ours: RingWithDigest };
 
 /**
  * Decides what a node does with a ring that is ready for activation: one that Paxos has decided, that is
  * active on a peer, or that a peer reports as accepted by all its members.
  */
-export function decideServing(kept: RingState, theirs: NumberedRing, self: NodeId): ServingDecision {
-  const { ring, digest } = theirs;
-  if (kept.state !== "none") {
-    if (kept.ring.clusterId !== ring.clusterId) return { kind: "other_cluster", ours: kept };
-    const order = compareRings(ring, kept.ring);
-    const isFork = kept.digest !== digest && (order === 0 || !sameParameters(ring, kept.ring));
-    if (isFork) return { kind: "conflict", ours: kept };
+export function decideActivation(
+  ringState: RingState,
+  candidate: RingWithDigest,
+  self: NodeId,
+): ActivationDecision {
+  const { ring, digest } = candidate;
+  if (ringState.state !== "none") {
+    if (ringState.ring.clusterId !== ring.clusterId) return { kind: "other_cluster", ours: ringState };
+    const order = compareRings(ring, ringState.ring);
+    const isFork = ringState.digest !== digest && (order === 0 || !sameParameters(ring, ringState.ring));
+    if (isFork) return { kind: "conflict", ours: ringState };
     if (order < 0) return { kind: "older" };
   }
-  if (kept.state === "serving") {
-    const next = serveDecided(kept.ballots, theirs);
+  if (ringState.state === "serving") {
+    const next = applyDecided(ringState.acceptor, candidate);
     return next === undefined ? { kind: "same" } : { kind: "install", next: serving(next) };
   }
   // A departed node that has lost its ring store also takes the ring. Otherwise it would never hand off its
   // data and hints.
-  if (memberOf(ring, self) === undefined && !departedOf(ring).includes(self)) return { kind: "not_member" };
-  const served = { ring, digest };
-  const next = serving({ served, store: kept.store, promised: undefined, accepted: undefined });
+  if (findMember(ring, self) === undefined && !departedOf(ring).includes(self)) return { kind: "not_member" };
+  const active = { ring, digest };
+  const next = serving({ active, store: ringState.store, promised: undefined, accepted: undefined });
   return { kind: "install", next };
 }
 
 /** Returns the error for a ring that was not activated, or undefined if it was merely not new. */
-export function refusalToServe(
-  decision: Exclude<ServingDecision, { kind: "install" }>,
-  theirs: Ring,
+export function toActivationError(
+  decision: Exclude<ActivationDecision, { kind: "install" }>,
+  candidate: Ring,
   { self, from }: { self: NodeId; from: NodeId },
-): RingRefusal | undefined {
+): RingError | undefined {
   switch (decision.kind) {
     case "same":
     case "older":
       return undefined;
     case "not_member":
-      return refuse("invalid_request", `${nodeName(self)} is not a member of ${describe(theirs)}`);
+      return coreError("invalid_request", `${nodeName(self)} is not a member of ${describeRing(candidate)}`);
     case "other_cluster": {
-      const ours = describe(decision.ours.ring);
-      return refuse("ring_exists", `${nodeName(self)} belongs to ${ours}, not to ${describe(theirs)}`);
+      const ours = describeRing(decision.ours.ring);
+      return coreError(
+        "ring_exists",
+        `${nodeName(self)} belongs to ${ours}, not to ${describeRing(candidate)}`,
+      );
     }
     case "conflict": {
-      const ours = describe(decision.ours.ring);
-      return refuse(
+      const ours = describeRing(decision.ours.ring);
+      return coreError(
         "ring_exists",
-        `${nodeName(self)} and ${nodeName(from)} have different rings, both called ${ours}`,
+        `ring conflict: ${nodeName(self)} and ${nodeName(from)} have different versions of ${ours}`,
       );
     }
   }
@@ -204,12 +230,12 @@ export function refusalToServe(
  * Whether the next ring reveals that this node has lost its ring store, and possibly more, by listing the
  * node with a different store. A node that was already a member knows this already.
  */
-export function showsLoss(kept: RingState, { ring }: NumberedRing, self: NodeId): boolean {
-  if (kept.state === "serving" && memberOf(kept.ring, self) !== undefined) return false;
-  return memberOf(ring, self) !== undefined && !isAdmitted(ring, self, kept.store);
+export function showsLoss(ringState: RingState, { ring }: RingWithDigest, self: NodeId): boolean {
+  if (ringState.state === "serving" && findMember(ringState.ring, self) !== undefined) return false;
+  return findMember(ring, self) !== undefined && !isAdmitted(ring, self, ringState.store);
 }
 
-function memberOf({ members }: Ring, id: NodeId): RingMember | undefined {
+function findMember({ members }: Ring, id: NodeId): RingMember | undefined {
   return members.find((member) => member.id === id);
 }
 
@@ -241,11 +267,11 @@ export interface Survivor {
   readonly ringStore: string;
 }
 
-export function recoveredRing(ring: Ring, survivors: readonly Survivor[]): RecoveryResult {
+export function createRecoveredRing(ring: Ring, survivors: readonly Survivor[]): RecoveryResult {
   const stores = new Map(survivors.map(({ id, ringStore }) => [id, ringStore]));
   const unknown = survivors.find(({ id }) => !ring.members.some((listed) => listed.id === id));
   if (unknown !== undefined) {
-    return refuse("unknown_node", `${nodeName(unknown.id)} is not a member of this ring`);
+    return coreError("unknown_node", `${nodeName(unknown.id)} is not a member of this ring`);
   }
   const voters = votersOf(ring);
   const surviving = voters.filter(({ id }) => {
@@ -253,8 +279,10 @@ export function recoveredRing(ring: Ring, survivors: readonly Survivor[]): Recov
     return store !== undefined && isAdmitted(ring, id, store);
   }).length;
   if (surviving > voters.length / 2) {
-    const message = `${surviving} of ${voters.length} voters survive, and these can still decide. Use leave or replace.`;
-    return refuse("majority_survives", message);
+    const message =
+      `${surviving} of ${voters.length} voters survive, which is still a majority. Use leave or replace ` +
+      "instead.";
+    return coreError("majority_survives", message);
   }
   const epoch = ring.epoch + 1;
   const members = ring.members
@@ -262,21 +290,21 @@ export function recoveredRing(ring: Ring, survivors: readonly Survivor[]): Recov
     .map((member) => ({ ...member, state: "active", ringStore: stores.get(member.id)! }) as const);
   try {
     const generation = ring.generation + 1;
-    const owners = members.length === 0 ? [] : survivorsOwn(ring, members);
+    const owners = members.length === 0 ? [] : claimForSurvivors(ring, members);
     const recovered = { ...ring, generation, epoch, members, owners, change: null, minAcceptedEpoch: epoch };
     const lost = ring.members.map(({ id }) => id);
-    return { kind: "recovered", ring: checkRing(departing(recovered, lost)) };
+    return { kind: "recovered", ring: checkRing(withDeparted(recovered, lost)) };
   } catch (error) {
     if (!(error instanceof RingInvalid)) throw error;
-    return refuse("invalid_document", error.message);
+    return coreError("invalid_document", error.message);
   }
 }
 
 /** Starts the claim from the owners that were serving reads, because they have the most data. */
-function survivorsOwn(ring: Ring, members: Ring["members"]): number[] {
+function claimForSurvivors(ring: Ring, members: Ring["members"]): number[] {
   const { members: readMembers, owners } = ringAt(
     ring,
-    ring.change?.phase === "flipped" ? "after" : "before",
+    ring.change?.phase === "cutover" ? "after" : "before",
   );
   const { partitions, replicas } = ring.parameters;
   const previousOwners = owners.map((owner) => readMembers[owner]!.id);

@@ -5,20 +5,19 @@ import type { Digester, RingStore, Runtime } from "../ports/runtime.ts";
 import { RingInvalid, ringSchema, withDigest } from "../ring/document.ts";
 import { acceptanceSchema, ballotSchema, fromAcceptanceJson, toAcceptanceJson } from "./messages.ts";
 import {
-  answerBallot,
-  type Ballots,
-  type PaxosAnswer,
+  handlePaxosRequest,
+  type AcceptorState,
+  type PaxosResponse,
   type PaxosMessage,
-  type PaxosQuestion,
+  type PaxosRequest,
   type Proposal,
 } from "./paxos.ts";
-import { type RingState, type RingRefusal, serving, type ServingRing } from "./ring-state.ts";
+import { type RingState, type RingError, serving, type ServingRing } from "./ring-state.ts";
 
 /**
  * The ring store: the file that holds a node's ring state (ring-state.ts), including its Paxos promises and
  * votes.
  */
-
 
 /** The version of the file format. */
 const VERSION = 1;
@@ -42,19 +41,23 @@ const checkFile = taggedValidator(
 
 /** The contents of a new, empty ring store. `store` is its randomly generated ID. */
 export function newRingStore(store: string): Uint8Array {
-  return encodeKept({ state: "none", store });
+  return encodeRingState({ state: "none", store });
 }
 
 /** Encodes the state as a JSON object, which includes the acceptor state if there is an active ring. */
-export function encodeKept(kept: RingState): Uint8Array {
-  const { state, store } = kept;
+export function encodeRingState(ringState: RingState): Uint8Array {
+  const { state, store } = ringState;
   const fields =
-    state === "none" ? {} : state === "proposed" ? { ring: kept.ring } : ballotsToJson(kept.ballots);
+    state === "none"
+      ? {}
+      : state === "proposed"
+        ? { ring: ringState.ring }
+        : acceptorToJson(ringState.acceptor);
   return new TextEncoder().encode(JSON.stringify({ version: VERSION, state, ringStore: store, ...fields }));
 }
 
 /** Throws RingInvalid. A node that cannot read its promises must not continue as if it had made none. */
-export function decodeKept(bytes: Uint8Array, hash: Digester): RingState {
+export function decodeRingState(bytes: Uint8Array, hash: Digester): RingState {
   const document = parseDocument(bytes, Infinity, RingInvalid);
   checkVersion(document);
   const file = checkFile(document);
@@ -62,7 +65,7 @@ export function decodeKept(bytes: Uint8Array, hash: Digester): RingState {
   if (file.state === "none") return { state: "none", store };
   if (file.state === "proposed") return { state: "proposed", store, ...withDigest(file.ring, hash) };
   return serving({
-    served: withDigest(file.ring, hash),
+    active: withDigest(file.ring, hash),
     store,
     promised: file.promised,
     accepted: file.accepted && fromAcceptanceJson(file.accepted, hash),
@@ -70,9 +73,9 @@ export function decodeKept(bytes: Uint8Array, hash: Digester): RingState {
   });
 }
 
-function ballotsToJson({ served, promised, accepted, recovery }: Ballots): object {
+function acceptorToJson({ active, promised, accepted, recovery }: AcceptorState): object {
   return {
-    ring: served.ring,
+    ring: active.ring,
     promised,
     accepted: accepted && toAcceptanceJson(accepted),
     recovery: recovery?.ring,
@@ -82,45 +85,47 @@ function ballotsToJson({ served, promised, accepted, recovery }: Ballots): objec
 interface StoredRingDeps extends Runtime {
   readonly store: RingStore;
   /** Called synchronously when `ringState` changes to a different active ring. */
-  readonly onServed: (kept: ServingRing) => void;
+  readonly onActivated: (ringState: ServingRing) => void;
 }
 
 /** Further updates are rejected while this many are waiting for the disk, and the caller retries. */
 const MAX_WAITING = 64;
 /** The state before `load`. */
-const UNREAD: RingState = { state: "none", store: "" };
+const NOT_LOADED: RingState = { state: "none", store: "" };
 
 export class StoredRing {
-  readonly #parts: StoredRingDeps;
-  #kept: RingState = UNREAD;
-  #lastChange: Promise<unknown> = Promise.resolve();
+  readonly #deps: StoredRingDeps;
+  #ringState: RingState = NOT_LOADED;
+  #lastUpdate: Promise<unknown> = Promise.resolve();
   #waiting = 0;
 
-  constructor(parts: StoredRingDeps) {
-    this.#parts = parts;
+  constructor(deps: StoredRingDeps) {
+    this.#deps = deps;
   }
 
-  get kept(): RingState {
-    return this.#kept;
+  get ringState(): RingState {
+    return this.#ringState;
   }
 
   /** Throws if the store is unreadable or invalid. */
   load(): void {
-    const { store, hash } = this.#parts;
-    this.#show(decodeKept(store.load(), hash));
+    const { store, hash } = this.#deps;
+    this.#publish(decodeRingState(store.load(), hash));
   }
 
   /**
    * Runs `update` after all earlier ones, so that it sees their result. Fails with "busy" if too many wait.
    */
-  async oneByOne<T>(change: () => Promise<T>): Promise<T | RingRefusal> {
+  async serialize<T>(update: () => Promise<T>): Promise<T | RingError> {
     if (this.#waiting >= MAX_WAITING) {
-      const message = `${nodeName(this.#parts.self)} still has to store ${MAX_WAITING} ring changes. Retry in a few seconds.`;
+      const message =
+        `${MAX_WAITING} ring updates are already waiting to be saved on ${nodeName(this.#deps.self)}. ` +
+        "Retry in a few seconds.";
       return { kind: "failed", code: "busy", message };
     }
     this.#waiting++;
-    const done = this.#lastChange.then(change);
-    this.#lastChange = done.then(
+    const done = this.#lastUpdate.then(update);
+    this.#lastUpdate = done.then(
       () => this.#waiting--,
       () => this.#waiting--,
     );
@@ -131,26 +136,26 @@ export class StoredRing {
    * Persists the state and only then publishes it, so `ringState` is always on stable storage. Resolves to
    * undefined on success and never rejects. Call only within `serialize`.
    */
-  async keep(next: RingState): Promise<RingRefusal | undefined> {
+  async persist(next: RingState): Promise<RingError | undefined> {
     try {
-      await this.#parts.store.save(encodeKept(next));
+      await this.#deps.store.save(encodeRingState(next));
     } catch (error) {
-      return this.failed(error instanceof Error ? error.message : "unknown error");
+      return this.storageError(error instanceof Error ? error.message : "unknown error");
     }
-    this.#show(next);
+    this.#publish(next);
     return undefined;
   }
 
-  failed(reason: string): RingRefusal {
-    const message = `${nodeName(this.#parts.self)} could not store the ring: ${reason}`;
+  storageError(reason: string): RingError {
+    const message = `failed to save the ring on ${nodeName(this.#deps.self)}: ${reason}`;
     return { kind: "failed", code: "storage_failed", message };
   }
 
-  #show(next: RingState): void {
-    const before = this.#kept;
-    this.#kept = next;
-    const wasServed = before.state === "serving" && next.state === "serving" && before.digest === next.digest;
-    if (next.state === "serving" && !wasServed) this.#parts.onServed(next);
+  #publish(next: RingState): void {
+    const before = this.#ringState;
+    this.#ringState = next;
+    const wasActive = before.state === "serving" && next.state === "serving" && before.digest === next.digest;
+    if (next.state === "serving" && !wasActive) this.#deps.onActivated(next);
   }
 }
 
@@ -165,29 +170,29 @@ export class RingVotes {
   }
 
   /** Never rejects. An error does not count as a vote. */
-  vote(message: PaxosQuestion): Promise<PaxosAnswer | RingRefusal> {
-    return this.#change((ballots) => {
-      const { next, answer } = answerBallot(ballots, message, this.#self);
-      return { next, value: answer };
+  vote(message: PaxosRequest): Promise<PaxosResponse | RingError> {
+    return this.#update((acceptor) => {
+      const { next, response } = handlePaxosRequest(acceptor, message, this.#self);
+      return { next, value: response };
     });
   }
 
   /** Starts this node's next ballot. Undefined if the proposal cannot start one (`attempt` in paxos.ts). */
-  attempt(proposal: Proposal): Promise<PaxosMessage | undefined | RingRefusal> {
-    return this.#change<PaxosMessage | undefined>((ballots) => {
-      const begun = proposal.attempt(ballots);
-      return { next: begun?.next ?? ballots, value: begun?.message };
+  attempt(proposal: Proposal): Promise<PaxosMessage | undefined | RingError> {
+    return this.#update<PaxosMessage | undefined>((acceptor) => {
+      const started = proposal.attempt(acceptor);
+      return { next: started?.next ?? acceptor, value: started?.message };
     });
   }
 
   /** Persists the acceptor state that `update` returns, and then returns its value. */
-  #change<T>(change: (ballots: Ballots) => { next: Ballots; value: T }): Promise<T | RingRefusal> {
-    return this.#stored.oneByOne(async (): Promise<T | RingRefusal> => {
-      const { kept } = this.#stored;
-      if (kept.state !== "serving")
+  #update<T>(update: (acceptor: AcceptorState) => { next: AcceptorState; value: T }): Promise<T | RingError> {
+    return this.#stored.serialize(async (): Promise<T | RingError> => {
+      const { ringState } = this.#stored;
+      if (ringState.state !== "serving")
         return { kind: "failed", code: "invalid_request", message: `${nodeName(this.#self)} has no ring` };
-      const { next, value } = change(kept.ballots);
-      const failure = next === kept.ballots ? undefined : await this.#stored.keep(serving(next));
+      const { next, value } = update(ringState.acceptor);
+      const failure = next === ringState.acceptor ? undefined : await this.#stored.persist(serving(next));
       return failure ?? value;
     });
   }

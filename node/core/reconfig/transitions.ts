@@ -1,18 +1,18 @@
-import { type CoreError, invariant, refuse } from "../errors.ts";
+import { type CoreError, invariant, coreError } from "../errors.ts";
 import { type NodeId, nodeName } from "../node-id.ts";
-import { checkRing, ringBytes, RingInvalid } from "../ring/document.ts";
+import { checkRing, encodeRing, RingInvalid } from "../ring/document.ts";
 import { preferenceLists } from "../ring/preference-list.ts";
 import {
-  allowedSettings,
+  effectiveSettings,
   type BucketSettings,
   departedOf,
-  departing,
+  withDeparted,
   type Ring,
   ringAt,
   type RingChange,
   type RingMember,
 } from "../ring/ring.ts";
-import { refusalOf } from "./plan.ts";
+import { validateChange } from "./plan.ts";
 
 /**
  * The ring's state machine. Each step derives the complete next document from the current one, and the
@@ -29,10 +29,9 @@ import { refusalOf } from "./plan.ts";
  * and `endBlockers` determine that from the nodes' reports.
  */
 
-
 export type Step =
-  | ({ readonly kind: "begin" } & Beginning)
-  | { readonly kind: "flip" | "end" | "cancel"; readonly changeId: string }
+  | ({ readonly kind: "begin" } & BeginStep)
+  | { readonly kind: "cutover" | "end" | "cancel"; readonly changeId: string }
   /** Lists a member's new ring store, so that it can vote again from the next epoch on. */
   | { readonly kind: "admit"; readonly node: NodeId; readonly ringStore: string }
   /** Removes a departed node that has no data left or has been down for too long (ring/ring.ts). */
@@ -40,7 +39,7 @@ export type Step =
   /** Replaces all bucket settings. Not allowed during a change, so that a cancel never has to undo both. */
   | { readonly kind: "configure"; readonly buckets: readonly BucketSettings[] };
 
-export interface Beginning {
+export interface BeginStep {
   readonly changeId: string;
   readonly type: RingChange["type"];
   readonly joining: readonly Pick<RingMember, "id" | "zone" | "ringStore">[];
@@ -53,10 +52,10 @@ export interface Beginning {
   readonly nextOwners: readonly NodeId[];
 }
 
-type StepResult = { readonly kind: "stepped"; readonly ring: Ring } | CoreError<StepRefusalCode>;
+type StepResult = { readonly kind: "stepped"; readonly ring: Ring } | CoreError<StepErrorCode>;
 
-export type StepRefusalCode =
-  | NonNullable<ReturnType<typeof refusalOf>>["code"]
+export type StepErrorCode =
+  | NonNullable<ReturnType<typeof validateChange>>["code"]
   | "no_change"
   | "change_id_mismatch"
   | "invalid_phase"
@@ -65,7 +64,7 @@ export type StepRefusalCode =
   | "nothing_to_configure"
   | "invalid_document";
 
-export function takeStep(ring: Ring, step: Step): StepResult {
+export function applyStep(ring: Ring, step: Step): StepResult {
   switch (step.kind) {
     case "begin":
       return begin(ring, step);
@@ -75,29 +74,29 @@ export function takeStep(ring: Ring, step: Step): StepResult {
       return release(ring, step.node);
     case "configure":
       return configure(ring, step.buckets);
-    case "flip":
+    case "cutover":
     case "end":
     case "cancel":
-      return proceed(ring, step);
+      return advanceChange(ring, step);
   }
 }
 
 /** Returns the step that leads from one document to the other, if any, by comparing entire documents. */
 export function stepBetween(ring: Ring, next: Ring): Step | undefined {
-  const step = likelyStep(ring, next);
-  const outcome = step === undefined ? undefined : takeStep(ring, step);
-  return outcome?.kind === "stepped" && sameBytes(ringBytes(outcome.ring), ringBytes(next))
+  const step = inferStep(ring, next);
+  const result = step === undefined ? undefined : applyStep(ring, step);
+  return result?.kind === "stepped" && sameBytes(encodeRing(result.ring), encodeRing(next))
     ? step
     : undefined;
 }
 
-function begin(ring: Ring, { changeId, type, joining, leaving, nextOwners }: Beginning): StepResult {
-  const refusal = refusalOf(ring, { type, joining, leaving });
-  if (refusal !== undefined) return refusal;
-  const gone = new Set(leaving);
+function begin(ring: Ring, { changeId, type, joining, leaving, nextOwners }: BeginStep): StepResult {
+  const error = validateChange(ring, { type, joining, leaving });
+  if (error !== undefined) return error;
+  const leavingIds = new Set(leaving);
   const members = [
     ...ring.members.map(
-      (member) => ({ ...member, state: gone.has(member.id) ? "leaving" : "active" }) as const,
+      (member) => ({ ...member, state: leavingIds.has(member.id) ? "leaving" : "active" }) as const,
     ),
     ...joining.map(({ id, zone, ringStore }) => ({ id, zone, state: "joining", ringStore }) as const),
   ].sort((a, b) => (a.id < b.id ? -1 : 1));
@@ -112,49 +111,57 @@ function begin(ring: Ring, { changeId, type, joining, leaving, nextOwners }: Beg
     change: { changeId, type, phase: "transfer", nextOwners: nextOwners.map((id) => indexOf.get(id) ?? -1) },
     minAcceptedEpoch: epoch,
   };
-  return checked(departing(next, []));
+  return validateStep(withDeparted(next, []));
 }
 
-function proceed(
+function advanceChange(
   ring: Ring,
-  { kind, changeId }: { readonly kind: "flip" | "end" | "cancel"; readonly changeId: string },
+  { kind, changeId }: { readonly kind: "cutover" | "end" | "cancel"; readonly changeId: string },
 ): StepResult {
   const { change } = ring;
   const epoch = ring.epoch + 1;
   if (change === null)
-    return refuse("no_change", `cannot ${kind} change ${changeId}: no change is under way`);
+    return coreError("no_change", `cannot ${kind} change ${changeId}: no change is in progress`);
   if (change.changeId !== changeId)
-    return refuse(
+    return coreError(
       "change_id_mismatch",
-      `cannot ${kind} change ${changeId}: change ${change.changeId} is under way`,
+      `cannot ${kind} change ${changeId}: change ${change.changeId} is in progress`,
     );
   switch (kind) {
-    case "flip":
-      if (change.phase !== "transfer") return refuse("invalid_phase", `change ${changeId} has already flipped`);
-      return checked({ ...ring, epoch, change: { ...change, phase: "flipped" }, minAcceptedEpoch: epoch });
+    case "cutover":
+      if (change.phase !== "transfer")
+        return coreError("invalid_phase", `change ${changeId} has already cut over`);
+      return validateStep({
+        ...ring,
+        epoch,
+        change: { ...change, phase: "cutover" },
+        minAcceptedEpoch: epoch,
+      });
     case "end":
-      if (change.phase !== "flipped")
-        return refuse("invalid_phase", `change ${changeId} cannot end before it has flipped`);
-      return checked(departing({ ...ringAt(ring, "after"), epoch }, idsOf(ring, "leaving")));
+      if (change.phase !== "cutover")
+        return coreError("invalid_phase", `change ${changeId} cannot end before its cutover`);
+      return validateStep(withDeparted({ ...ringAt(ring, "after"), epoch }, idsInState(ring, "leaving")));
     case "cancel":
       if (change.phase !== "transfer") {
-        return refuse(
+        return coreError(
           "invalid_phase",
-          `change ${changeId} has flipped and can only go forward. Wait for its end, then ask for the reverse change.`,
+          `change ${changeId} has already cut over and cannot be canceled. Wait for it to finish, then ` +
+            "submit the reverse change.",
         );
       }
       // A joining node may already have data, whose keys could be deleted and purged before it joins again.
       // It is therefore listed as departed, like a node that has left.
-      return checked(departing({ ...ringAt(ring, "before"), epoch }, idsOf(ring, "joining")));
+      return validateStep(withDeparted({ ...ringAt(ring, "before"), epoch }, idsInState(ring, "joining")));
   }
 }
 
 function admit(ring: Ring, { node, ringStore }: { node: NodeId; ringStore: string }): StepResult {
   const member = ring.members.find(({ id }) => id === node);
-  if (member === undefined) return refuse("unknown_node", `${nodeName(node)} is not a member of this ring`);
+  if (member === undefined)
+    return coreError("unknown_node", `${nodeName(node)} is not a member of this ring`);
   if (member.ringStore === ringStore)
-    return refuse("nothing_to_admit", `ring store ${ringStore} of ${nodeName(node)} is already listed`);
-  return checked({
+    return coreError("nothing_to_admit", `ring store ${ringStore} of ${nodeName(node)} is already listed`);
+  return validateStep({
     ...ring,
     epoch: ring.epoch + 1,
     members: ring.members.map((listed) => (listed === member ? { ...member, ringStore } : listed)),
@@ -165,55 +172,56 @@ function admit(ring: Ring, { node, ringStore }: { node: NodeId; ringStore: strin
 function release(ring: Ring, node: NodeId): StepResult {
   const { departed = [], ...rest } = ring;
   if (ring.change !== null)
-    return refuse(
+    return coreError(
       "change_in_progress",
-      `change ${ring.change.changeId} is under way: ${nodeName(node)} is released after it`,
+      `cannot release ${nodeName(node)} while change ${ring.change.changeId} is in progress`,
     );
   if (!departed.includes(node))
-    return refuse("nothing_to_release", `${nodeName(node)} is not listed as departed`);
+    return coreError("nothing_to_release", `${nodeName(node)} is not listed as departed`);
   const epoch = ring.epoch + 1;
-  const left = departed.filter((id) => id !== node);
-  return checked(departing({ ...rest, epoch, minAcceptedEpoch: epoch }, left));
+  const remaining = departed.filter((id) => id !== node);
+  return validateStep(withDeparted({ ...rest, epoch, minAcceptedEpoch: epoch }, remaining));
 }
 
 /** Requests from earlier epochs remain valid, and write with the settings in force when they started. */
-function configure(ring: Ring, asked: readonly BucketSettings[]): StepResult {
-  const buckets = asked.map(allowedSettings);
+function configure(ring: Ring, requested: readonly BucketSettings[]): StepResult {
+  const buckets = requested.map(effectiveSettings);
   const { buckets: _, ...rest } = ring;
   if (ring.change !== null)
-    return refuse(
+    return coreError(
       "change_in_progress",
-      `change ${ring.change.changeId} is under way: set buckets after its end, or cancel it`,
+      `cannot update bucket settings while change ${ring.change.changeId} is in progress; wait for it ` +
+        "to finish or cancel it",
     );
   const next = buckets.length === 0 ? rest : { ...rest, buckets };
-  if (sameBytes(ringBytes(next), ringBytes(ring)))
-    return refuse("nothing_to_configure", "the ring has these bucket settings already");
-  return checked({ ...next, epoch: ring.epoch + 1 });
+  if (sameBytes(encodeRing(next), encodeRing(ring)))
+    return coreError("nothing_to_configure", "the ring already has these bucket settings");
+  return validateStep({ ...next, epoch: ring.epoch + 1 });
 }
 
-function idsOf({ members }: Ring, state: RingMember["state"]): NodeId[] {
+function idsInState({ members }: Ring, state: RingMember["state"]): NodeId[] {
   return members.filter((member) => member.state === state).map(({ id }) => id);
 }
 
 /**
  * An inconsistent document is an error rather than a broken invariant, because the request is external input.
  */
-function checked(ring: Ring): StepResult {
+function validateStep(ring: Ring): StepResult {
   try {
     return { kind: "stepped", ring: checkRing(ring) };
   } catch (error) {
     if (!(error instanceof RingInvalid)) throw error;
-    return refuse("invalid_document", error.message);
+    return coreError("invalid_document", error.message);
   }
 }
 
-function likelyStep(ring: Ring, next: Ring): Step | undefined {
+function inferStep(ring: Ring, next: Ring): Step | undefined {
   const { change } = ring;
-  if (change === null && next.change !== null) return beginningOf(next, next.change);
+  if (change === null && next.change !== null) return inferBeginStep(next, next.change);
   if (change !== null && next.change === null)
-    return { kind: change.phase === "flipped" ? "end" : "cancel", changeId: change.changeId };
+    return { kind: change.phase === "cutover" ? "end" : "cancel", changeId: change.changeId };
   if (change !== null && next.change?.phase !== change.phase)
-    return { kind: "flip", changeId: change.changeId };
+    return { kind: "cutover", changeId: change.changeId };
   const released = departedOf(ring).find((id) => !departedOf(next).includes(id));
   if (released !== undefined) return { kind: "release", node: released };
   const listed = new Map(ring.members.map(({ id, ringStore }) => [id, ringStore]));
@@ -222,7 +230,7 @@ function likelyStep(ring: Ring, next: Ring): Step | undefined {
   return { kind: "configure", buckets: next.buckets ?? [] };
 }
 
-function beginningOf({ members }: Ring, change: RingChange): Step {
+function inferBeginStep({ members }: Ring, change: RingChange): Step {
   const { changeId, type } = change;
   return {
     kind: "begin",
@@ -258,7 +266,7 @@ export interface PartitionMove {
 }
 
 /** Returns the partitions whose owners the current change alters, in order. Empty if there is no change. */
-export function movesOf(ring: Ring): PartitionMove[] {
+export function computeMoves(ring: Ring): PartitionMove[] {
   if (ring.change === null) return [];
   const after = preferenceLists(ringAt(ring, "after"));
   return preferenceLists(ringAt(ring, "before")).flatMap(({ partition, owners: before }) => {
@@ -276,13 +284,16 @@ export interface Blocker {
    * The new owner that must sync with more sources, or undefined if previous owners must persist the epoch.
    */
   readonly node: NodeId | undefined;
-  readonly has: number;
-  readonly needs: number;
+  readonly actual: number;
+  readonly required: number;
 }
 
 /** The number of owners needed to intersect every quorum. */
-export function barrierOf({ owners, quorum }: { owners: number; quorum: number }): number {
-  invariant(owners > 0 && quorum > 0, `no barrier of ${owners} owners and a quorum of ${quorum}`);
+export function barrierSize({ owners, quorum }: { owners: number; quorum: number }): number {
+  invariant(
+    owners > 0 && quorum > 0,
+    `cannot compute a barrier for ${owners} owners and a quorum of ${quorum}`,
+  );
   return Math.max(1, owners - quorum + 1);
 }
 
@@ -295,7 +306,7 @@ export function transferSources(
   { w, isFencing }: { w: number; isFencing: (node: NodeId) => boolean },
 ): readonly NodeId[] | undefined {
   const fencing = before.filter(isFencing);
-  return fencing.length >= barrierOf({ owners: before.length, quorum: w }) ? fencing : undefined;
+  return fencing.length >= barrierSize({ owners: before.length, quorum: w }) ? fencing : undefined;
 }
 
 /**
@@ -305,15 +316,15 @@ export function transferSources(
  * `transferSources` had returned that owner beforehand, and only for the new owner's current store: a node
  * that loses its data starts over.
  */
-export function flipBlockers(
+export function cutoverBlockers(
   moves: readonly PartitionMove[],
-  { w, comparedWith }: { w: number; comparedWith: (move: PartitionMove, node: NodeId) => readonly NodeId[] },
+  { w, syncedWith }: { w: number; syncedWith: (move: PartitionMove, node: NodeId) => readonly NodeId[] },
 ): Blocker[] {
   return moves.flatMap((move) => {
-    const needs = barrierOf({ owners: move.before.length, quorum: w });
+    const required = barrierSize({ owners: move.before.length, quorum: w });
     return move.gaining.flatMap((node) => {
-      const has = new Set(comparedWith(move, node).filter((id) => move.before.includes(id))).size;
-      return has >= needs ? [] : [{ partition: move.partition, node, has, needs }];
+      const actual = new Set(syncedWith(move, node).filter((id) => move.before.includes(id))).size;
+      return actual >= required ? [] : [{ partition: move.partition, node, actual, required }];
     });
   });
 }
@@ -329,14 +340,14 @@ export function endBlockers(
   { r, isFencing }: { r: number; isFencing: (node: NodeId) => boolean },
 ): Blocker[] {
   return moves.flatMap(({ partition, before }) => {
-    const needs = barrierOf({ owners: before.length, quorum: r });
-    const has = before.filter(isFencing).length;
-    return has >= needs ? [] : [{ partition, node: undefined, has, needs }];
+    const required = barrierSize({ owners: before.length, quorum: r });
+    const actual = before.filter(isFencing).length;
+    return actual >= required ? [] : [{ partition, node: undefined, actual, required }];
   });
 }
 
 /** The progress of a change in replicas, counting one per partition and new owner. */
-interface CopiesMoved {
+interface ReplicasMoved {
   readonly moved: number;
   readonly total: number;
   /** The same per receiving node, sorted by ID. */
@@ -347,15 +358,16 @@ interface CopiesMoved {
  * @param blockers what the next step is waiting for. They are ignored after the cutover, when every replica
  * is complete.
  */
-export function copiesMoved(ring: Ring, blockers: readonly Blocker[]): CopiesMoved {
+export function countReplicasMoved(ring: Ring, blockers: readonly Blocker[]): ReplicasMoved {
   const totals = new Map<NodeId, number>();
-  for (const { gaining } of movesOf(ring))
+  for (const { gaining } of computeMoves(ring))
     for (const id of gaining) totals.set(id, (totals.get(id) ?? 0) + 1);
-  const isFlipped = ring.change?.phase === "flipped";
-  const lacking = (id: NodeId): number => (isFlipped ? 0 : blockers.filter(({ node }) => node === id).length);
+  const isCutover = ring.change?.phase === "cutover";
+  const countMissing = (id: NodeId): number =>
+    isCutover ? 0 : blockers.filter(({ node }) => node === id).length;
   const nodes = [...totals]
     .sort(([a], [b]) => (a < b ? -1 : 1))
-    .map(([id, total]) => ({ id, moved: total - lacking(id), total }));
+    .map(([id, total]) => ({ id, moved: total - countMissing(id), total }));
   const sum = (of: (node: (typeof nodes)[number]) => number): number =>
     nodes.reduce((all, node) => all + of(node), 0);
   return { moved: sum(({ moved }) => moved), total: sum(({ total }) => total), nodes };

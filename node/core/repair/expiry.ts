@@ -16,9 +16,8 @@ import { SWEEP_DELAY_MS } from "../version/record.ts";
  * the record superseded.
  */
 
-
-interface SweepsDeps extends Runtime {
-  readonly clusterClock: { nowMs(): number; isSure(): boolean };
+interface ExpirySweeperDeps extends Runtime {
+  readonly clusterClock: { nowMs(): number; isReliable(): boolean };
   /** Must go through this node's cache if it has one. */
   readonly store: SweepStore;
   readonly throttle: Throttle;
@@ -29,24 +28,24 @@ const MINUTE_MS = 60_000;
 const ROWS_PER_SWEEP = 256;
 const THROTTLED_FOR_MS = 15_000;
 
-export class Sweeps {
-  readonly #parts: SweepsDeps;
-  #overMs = 0;
+export class ExpirySweeper {
+  readonly #deps: ExpirySweeperDeps;
+  #expiredBeforeMs = 0;
 
-  constructor(parts: SweepsDeps) {
-    this.#parts = parts;
+  constructor(deps: ExpirySweeperDeps) {
+    this.#deps = deps;
   }
 
   /**
    * The cluster time up to which this node treats values as expired for good; 0 while the time is unreliable.
    */
-  get overMs(): number {
-    return this.#overMs;
+  get expiredBeforeMs(): number {
+    return this.#expiredBeforeMs;
   }
 
   /** Runs until the process exits. */
   start(): void {
-    const { timers, clusterClock } = this.#parts;
+    const { timers, clusterClock } = this.#deps;
     const nowMs = clusterClock.nowMs();
     const nextMs = nowMs - (nowMs % MINUTE_MS) + MINUTE_MS;
     timers.after(nextMs - nowMs, () => {
@@ -57,25 +56,25 @@ export class Sweeps {
   }
 
   async #sweep(): Promise<void> {
-    const { clusterClock, clock, throttle, store, observer } = this.#parts;
+    const { clusterClock, clock, throttle, store, observer } = this.#deps;
     const throttledUntilMs = clock.monotonicMs() + THROTTLED_FOR_MS;
     // If the next minute starts during the sweep, its rows are included.
-    for (let isDone = false; !isDone || this.#overMs < this.#overByNow();) {
-      if (!clusterClock.isSure()) return this.#takeBack();
+    for (let isDone = false; !isDone || this.#expiredBeforeMs < this.#currentCutoffMs();) {
+      if (!clusterClock.isReliable()) return this.#resetCutoff();
       const startMs = clock.monotonicMs();
-      const overMs = this.#overByNow();
-      const swept = await store.sweep({ overMs, maxRows: ROWS_PER_SWEEP });
+      const expiredBeforeMs = this.#currentCutoffMs();
+      const result = await store.sweep({ expiredBeforeMs, maxRows: ROWS_PER_SWEEP });
       // After a storage error, the sweep is retried in the next minute.
-      if (swept.status === "failed") return;
-      this.#overMs = overMs;
-      ({ isDone } = swept);
-      if (swept.removed.length > 0) observer.event({ kind: "rows_expired", rows: swept.removed.length });
+      if (result.status === "failed") return;
+      this.#expiredBeforeMs = expiredBeforeMs;
+      ({ isDone } = result);
+      if (result.removed.length > 0) observer.event({ kind: "rows_expired", rows: result.removed.length });
       if (clock.monotonicMs() < throttledUntilMs) await throttle.afterStep(startMs);
     }
   }
 
-  #overByNow(): number {
-    const nowMs = this.#parts.clusterClock.nowMs();
+  #currentCutoffMs(): number {
+    const nowMs = this.#deps.clusterClock.nowMs();
     return Math.max(0, nowMs - (nowMs % MINUTE_MS) - SWEEP_DELAY_MS);
   }
 
@@ -83,8 +82,8 @@ export class Sweeps {
    * Resets the cutoff so that nothing counts as expired for good. Otherwise, after clocks that were ahead
    * have been corrected, new values would count as expired and replicas would not store them.
    */
-  async #takeBack(): Promise<void> {
-    this.#overMs = 0;
-    await this.#parts.store.sweep({ overMs: 0, maxRows: 1 });
+  async #resetCutoff(): Promise<void> {
+    this.#expiredBeforeMs = 0;
+    await this.#deps.store.sweep({ expiredBeforeMs: 0, maxRows: 1 });
   }
 }

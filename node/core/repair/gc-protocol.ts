@@ -1,10 +1,20 @@
-import { bool, list, literal, oneOf, sentence, struct, text, type TypeOf, varint } from "../codec/codec.ts";
+import {
+  bool,
+  list,
+  literal,
+  oneOf,
+  messageText,
+  struct,
+  text,
+  type TypeOf,
+  varint,
+} from "../codec/codec.ts";
 import type { NodeId } from "../node-id.ts";
-import type { SealResult } from "../ports/events.ts";
+import type { GcRoundResult } from "../ports/events.ts";
 import type { Ring } from "../ring/ring.ts";
 import { endpoint } from "../rpc/endpoint.ts";
 import type { NodeSettings } from "../settings.ts";
-import { markShape, sealClockShape, sealedRowShape } from "../version/gc.ts";
+import { watchMarkCodec, gcEpochCodec, gcCandidateRowCodec } from "../version/gc.ts";
 
 /**
  * The tombstone GC protocol, which decides which records of a partition can be purged (version/gc.ts). Every
@@ -30,9 +40,8 @@ import { markShape, sealClockShape, sealedRowShape } from "../version/gc.ts";
  * the ring digest closes it.
  */
 
-
 /** One member's response in a pass. */
-export interface SealAnswer {
+export interface PassResponse {
   /** The hex digest of the member's active ring. */
   readonly ring: string;
   /** The member has lost data and has not fully recovered (decision 12), so it may hold something older. */
@@ -45,7 +54,7 @@ export interface SealAnswer {
   readonly covered: readonly boolean[];
 }
 
-export interface PassQuestion {
+export interface PassRequest {
   /** `members` includes departed nodes, which may still have data. */
   readonly ring: { readonly members: readonly { readonly id: NodeId }[]; readonly change: Ring["change"] };
   readonly digest: string;
@@ -53,44 +62,46 @@ export interface PassQuestion {
   readonly records: number;
 }
 
-export type Pass =
+export type PassResult =
   /** `covered` has the sorted indexes of the records for which no member holds anything else. */
   | { readonly kind: "passed"; readonly covered: readonly number[] }
-  | { readonly kind: "no_round"; readonly node: NodeId | undefined; readonly reason: NoRoundReason };
+  | { readonly kind: "aborted"; readonly node: NodeId | undefined; readonly reason: AbortReason };
 
-export type NoRoundReason = Exclude<SealResult, "sealed">;
+export type AbortReason = Exclude<GcRoundResult, "completed">;
 
 /** Keeps requests and responses small. A partition with more rows takes more rounds. */
-export const MAX_SEALED_AT_ONCE = 1_024;
+export const MAX_GC_BATCH_ROWS = 1_024;
 
 /**
  * The grace period that a member with these settings requires between the last response of the first pass and
  * the first request of the second. It exceeds the lifetime of a client request plus the time that its last
  * message can spend on a link that has not yet been declared dead.
  */
-export function tombstoneGcGraceMs(settings: Pick<NodeSettings, "maxRequestTimeoutMs" | "tombstoneGcGraceMs">): number {
+export function tombstoneGcGraceMs(
+  settings: Pick<NodeSettings, "maxRequestTimeoutMs" | "tombstoneGcGraceMs">,
+): number {
   return Math.max(settings.tombstoneGcGraceMs, 2 * settings.maxRequestTimeoutMs);
 }
 
 /** The longest grace period that any of the members requires. */
-export function pauseOf(answers: Iterable<SealAnswer>): number {
+export function requiredGraceMs(responses: Iterable<PassResponse>): number {
   let longestMs = 0;
-  for (const { pauseMs } of answers) longestMs = Math.max(longestMs, pauseMs);
+  for (const { pauseMs } of responses) longestMs = Math.max(longestMs, pauseMs);
   return longestMs;
 }
 
 /** `responses` has those of all members that responded in time, including this node. */
-export function firstPass(question: PassQuestion, answers: ReadonlyMap<NodeId, SealAnswer>): Pass {
-  const { ring, digest, records } = question;
-  if (ring.change !== null) return noRound("changing", undefined);
+export function firstPass(request: PassRequest, responses: ReadonlyMap<NodeId, PassResponse>): PassResult {
+  const { ring, digest, records } = request;
+  if (ring.change !== null) return abortRound("ring_changing", undefined);
   let covered = Array.from({ length: records }, (_, index) => index);
   for (const { id } of ring.members) {
-    const answer = answers.get(id);
-    if (answer === undefined) return noRound("silent", id);
-    if (answer.ring !== digest) return noRound("ring_mismatch", id);
-    if (answer.isRecovering) return noRound("recovering", id);
-    if (answer.covered.length !== records) return noRound("malformed", id);
-    covered = covered.filter((index) => answer.covered[index]);
+    const response = responses.get(id);
+    if (response === undefined) return abortRound("timeout", id);
+    if (response.ring !== digest) return abortRound("ring_mismatch", id);
+    if (response.isRecovering) return abortRound("recovering", id);
+    if (response.covered.length !== records) return abortRound("invalid_response", id);
+    covered = covered.filter((index) => response.covered[index]);
   }
   return { kind: "passed", covered };
 }
@@ -98,22 +109,22 @@ export function firstPass(question: PassQuestion, answers: ReadonlyMap<NodeId, S
 /**
  * Evaluates the second pass, for the records that passed the first. Records that are still covered can be
  * purged. The members are then notified, and each decides based on what it holds at that moment
- * (`afterSeal`).
+ * (`applyGc`).
  */
 export function secondPass(
-  question: PassQuestion,
-  answers: ReadonlyMap<NodeId, SealAnswer>,
-  { firstDigest, pausedMs, sinceFirstMs }: SinceFirst,
-): Pass {
-  if (question.digest !== firstDigest) return noRound("changing", undefined);
-  if (pausedMs < pauseOf(answers.values())) return noRound("unsteady", undefined);
-  const pass = firstPass(question, answers);
-  if (pass.kind === "no_round") return pass;
-  const unsteady = question.ring.members.find(({ id }) => answers.get(id)!.steadyMs < sinceFirstMs);
-  return unsteady === undefined ? pass : noRound("unsteady", unsteady.id);
+  request: PassRequest,
+  responses: ReadonlyMap<NodeId, PassResponse>,
+  { firstDigest, pausedMs, sinceFirstMs }: FirstPassInfo,
+): PassResult {
+  if (request.digest !== firstDigest) return abortRound("ring_changing", undefined);
+  if (pausedMs < requiredGraceMs(responses.values())) return abortRound("interrupted", undefined);
+  const pass = firstPass(request, responses);
+  if (pass.kind === "aborted") return pass;
+  const interrupted = request.ring.members.find(({ id }) => responses.get(id)!.steadyMs < sinceFirstMs);
+  return interrupted === undefined ? pass : abortRound("interrupted", interrupted.id);
 }
 
-export interface SinceFirst {
+export interface FirstPassInfo {
   readonly firstDigest: string;
   /** From the last response of the first pass to the first request of the second. */
   readonly pausedMs: number;
@@ -121,49 +132,49 @@ export interface SinceFirst {
   readonly sinceFirstMs: number;
 }
 
-function noRound(reason: NoRoundReason, node: NodeId | undefined): Pass {
-  return { kind: "no_round", node, reason };
+function abortRound(reason: AbortReason, node: NodeId | undefined): PassResult {
+  return { kind: "aborted", node, reason };
 }
 
 // The requests and responses of the `TOMBSTONE_GC` endpoint. A release that does not know a request rejects
 // it, which aborts the round.
-const rows = list(sealedRowShape, MAX_SEALED_AT_ONCE);
+const rows = list(gcCandidateRowCodec, MAX_GC_BATCH_ROWS);
 
-export const sealRequestShape = oneOf(
+export const gcRequestCodec = oneOf(
   {
-    first: struct({ kind: literal("ask"), since: literal(undefined), rows }),
+    first: struct({ kind: literal("check"), since: literal(undefined), rows }),
     // `since` is the mark from the member's first response.
-    second: struct({ kind: literal("ask"), since: markShape, rows }),
-    seal: struct({ kind: literal("seal"), rows }),
+    second: struct({ kind: literal("check"), since: watchMarkCodec, rows }),
+    purge: struct({ kind: literal("purge"), rows }),
     // Sent between the passes to advance the GC epoch; see tombstone-gc.ts.
-    stamp: struct({ kind: literal("stamp"), clock: sealClockShape }),
+    advance: struct({ kind: literal("advance"), clock: gcEpochCodec }),
   },
   (request) => {
-    if (request.kind !== "ask") return request.kind;
+    if (request.kind !== "check") return request.kind;
     return request.since === undefined ? "first" : "second";
   },
 );
-export type SealRequest = TypeOf<typeof sealRequestShape>;
+export type GcRequest = TypeOf<typeof gcRequestCodec>;
 
-export const sealReplyShape = oneOf(
+export const gcResponseCodec = oneOf(
   {
     // A `PassResponse`, plus the mark from which the member watches the rows.
-    answered: struct({
-      status: literal("answered"),
+    checked: struct({
+      status: literal("checked"),
       ring: text(64),
       isRecovering: bool,
       steadyMs: varint,
       pauseMs: varint,
-      mark: markShape,
-      covered: list(bool, MAX_SEALED_AT_ONCE),
+      addHintMarker: watchMarkCodec,
+      covered: list(bool, MAX_GC_BATCH_ROWS),
     }),
-    sealed: struct({ status: literal("sealed"), dropped: varint, pruned: varint }),
+    completed: struct({ status: literal("completed"), dropped: varint, pruned: varint }),
     // The member is busy, or its store failed.
-    declined: struct({ status: literal("declined"), message: sentence }),
-    stamped: struct({ status: literal("stamped"), reachedBefore: varint }),
+    rejected: struct({ status: literal("rejected"), message: messageText }),
+    advanced: struct({ status: literal("advanced"), reachedBefore: varint }),
   },
   ({ status }) => status,
 );
-export type SealReply = TypeOf<typeof sealReplyShape>;
+export type GcResponse = TypeOf<typeof gcResponseCodec>;
 
-export const SEAL = endpoint("seal", sealRequestShape, sealReplyShape, "bulk");
+export const TOMBSTONE_GC = endpoint("tombstone_gc", gcRequestCodec, gcResponseCodec, "bulk");

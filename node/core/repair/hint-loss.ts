@@ -1,8 +1,8 @@
 import type { NodeId } from "../node-id.ts";
 import type { HintsLoss, IdentityStore } from "../ports/database.ts";
-import { type HintPlace, NO_OWNER } from "../ports/node-store.ts";
+import { type HintRef, NO_OWNER } from "../ports/node-store.ts";
 import type { Runtime } from "../ports/runtime.ts";
-import type { RingState } from "../ring/preference-list.ts";
+import type { RingView } from "../ring/preference-list.ts";
 import { partitionOf } from "../ring/ring.ts";
 import { empty, endpoint } from "../rpc/endpoint.ts";
 import type { Rpc } from "../rpc/rpc.ts";
@@ -17,10 +17,9 @@ import { sleep } from "../scheduling.ts";
  * member that is down runs anti-entropy anyway when it returns, but is notified regardless.
  */
 
-
 export interface HintLossesDeps extends Runtime {
-  readonly ring: RingState;
-  readonly store: Pick<IdentityStore, "opened" | "acceptHints">;
+  readonly ring: RingView;
+  readonly store: Pick<IdentityStore, "opened" | "acceptHintsLoss">;
   readonly rpc: Rpc;
   readonly isConnected: (peer: NodeId) => boolean;
   /** Schedules local anti-entropy with all peer replicas. */
@@ -30,19 +29,19 @@ export interface HintLossesDeps extends Runtime {
 /** Asks the peer to run anti-entropy with all its peer replicas soon. */
 const COMPARE = endpoint("handoff.compare", empty, empty, "control");
 /** Corruption tends to affect many rows at once, so notifications are batched. */
-const GATHER_MS = 1_000;
-const AGAIN_MS = 10_000;
-const ANSWER_TIMEOUT_MS = 2_000;
+const BATCH_DELAY_MS = 1_000;
+const RETRY_MS = 10_000;
+const RESPONSE_TIMEOUT_MS = 2_000;
 
 export class HintLosses {
-  readonly #parts: HintLossesDeps;
-  readonly #untold = new Set<NodeId>();
+  readonly #deps: HintLossesDeps;
+  readonly #pendingPeers = new Set<NodeId>();
   #loss: HintsLoss | undefined;
   #isRunning = false;
 
-  constructor(parts: HintLossesDeps) {
-    this.#parts = parts;
-    parts.rpc.handle(COMPARE, () => parts.compareSoon());
+  constructor(deps: HintLossesDeps) {
+    this.#deps = deps;
+    deps.rpc.handle(COMPARE, () => deps.compareSoon());
   }
 
   /** How hints.db was lost, or undefined once all members have been notified. */
@@ -52,7 +51,7 @@ export class HintLosses {
 
   /** Call after the ring is loaded. */
   start(): void {
-    const { ring, store, observer } = this.#parts;
+    const { ring, store, observer } = this.#deps;
     const loss = store.opened().hintsLost;
     if (loss === undefined) return;
     const members = ring.current()?.members;
@@ -60,55 +59,58 @@ export class HintLosses {
     if (members === undefined) return void this.#acceptFirst();
     this.#loss = loss;
     observer.event({ kind: "hints_database_lost", reason: loss });
-    this.#tell(members.map(({ id }) => id));
+    this.#enqueue(members.map(({ id }) => id));
   }
 
   /** Called when a corrupt hint has been dropped for one of its owners. */
-  lost({ position, owner }: HintPlace): void {
-    const { ring, observer } = this.#parts;
+  lost({ position, owner }: HintRef): void {
+    const { ring, observer } = this.#deps;
     const partition = partitionOf(position, ring.current()?.parameters.partitions ?? 1);
     observer.event({ kind: "hint_lost", partition, peerId: owner === NO_OWNER ? "unknown" : owner });
-    if (ring.current() !== undefined) this.#tell(ring.preferenceList(partition).owners);
+    if (ring.current() !== undefined) this.#enqueue(ring.preferenceList(partition).owners);
   }
 
   /**
    * Retries until it is on disk. Otherwise the next start with a ring would mistake the new file for a loss.
    */
   async #acceptFirst(): Promise<void> {
-    const { store, timers } = this.#parts;
-    while (!(await store.acceptHints()).ok) await sleep(AGAIN_MS, timers);
+    const { store, timers } = this.#deps;
+    while (!(await store.acceptHintsLoss()).ok) await sleep(RETRY_MS, timers);
   }
 
-  #tell(peers: readonly NodeId[]): void {
-    for (const peer of peers) this.#untold.add(peer);
+  #enqueue(peers: readonly NodeId[]): void {
+    for (const peer of peers) this.#pendingPeers.add(peer);
     if (!this.#isRunning) void this.#run();
   }
 
   async #run(): Promise<void> {
     this.#isRunning = true;
-    let delayMs = GATHER_MS;
+    let delayMs = BATCH_DELAY_MS;
     do {
-      await sleep(delayMs, this.#parts.timers);
-      await this.#tellAll();
-      delayMs = AGAIN_MS;
-    } while (this.#untold.size > 0 || this.#loss !== undefined);
+      await sleep(delayMs, this.#deps.timers);
+      await this.#notifyPending();
+      delayMs = RETRY_MS;
+    } while (this.#pendingPeers.size > 0 || this.#loss !== undefined);
     this.#isRunning = false;
   }
 
-  async #tellAll(): Promise<void> {
-    const { self, ring, compareSoon, isConnected, store } = this.#parts;
+  async #notifyPending(): Promise<void> {
+    const { self, ring, compareSoon, isConnected, store } = this.#deps;
     const members = new Set(ring.current()?.members.map(({ id }) => id));
-    for (const peer of [...this.#untold].sort()) if (!members.has(peer)) this.#untold.delete(peer);
-    if (this.#untold.delete(self)) compareSoon();
-    const reachable = [...this.#untold].filter(isConnected).sort();
-    await Promise.all(reachable.map((peer) => this.#ask(peer)));
-    if (this.#loss === undefined || this.#untold.size > 0) return;
-    const accepted = await store.acceptHints();
+    for (const peer of [...this.#pendingPeers].sort())
+      if (!members.has(peer)) this.#pendingPeers.delete(peer);
+    if (this.#pendingPeers.delete(self)) compareSoon();
+    const reachable = [...this.#pendingPeers].filter(isConnected).sort();
+    await Promise.all(reachable.map((peer) => this.#notify(peer)));
+    if (this.#loss === undefined || this.#pendingPeers.size > 0) return;
+    const accepted = await store.acceptHintsLoss();
     if (accepted.ok) this.#loss = undefined;
   }
 
-  async #ask(peer: NodeId): Promise<void> {
-    const { status } = await this.#parts.rpc.call(peer, COMPARE, undefined, { timeoutMs: ANSWER_TIMEOUT_MS });
-    if (status === "ok") this.#untold.delete(peer);
+  async #notify(peer: NodeId): Promise<void> {
+    const { status } = await this.#deps.rpc.call(peer, COMPARE, undefined, {
+      timeoutMs: RESPONSE_TIMEOUT_MS,
+    });
+    if (status === "ok") this.#pendingPeers.delete(peer);
   }
 }

@@ -1,22 +1,22 @@
 import type { NodeId } from "../node-id.ts";
 import {
-  FIRST_PLACE,
+  CORRUPT_INDEX_POSITION,
   type HintBatch,
-  type HintPlace,
+  type HintRef,
   type HintStore,
-  type KeptHint,
+  type PendingHint,
   NO_OWNER,
-  type RottenHint,
+  type CorruptHint,
 } from "../ports/node-store.ts";
-import type { ReplicaStore, Stored, StoreFailureCode } from "../ports/replica-store.ts";
+import type { ReplicaStore, StoreResult, StoreErrorCode } from "../ports/replica-store.ts";
 import type { Runtime } from "../ports/runtime.ts";
 import {
-  keepersOf,
-  type KeepersRing,
+  writeOwnersOf,
+  type RoutingRing,
   type PartitionRoutes,
-  type RingState,
+  type RingView,
 } from "../ring/preference-list.ts";
-import { isGivenUp, partitionOf, type Ring } from "../ring/ring.ts";
+import { isEvicted, partitionOf, type Ring } from "../ring/ring.ts";
 import { isStale, REPLICATE } from "../rpc/replica-endpoints.ts";
 import type { Rpc } from "../rpc/rpc.ts";
 import { backoffMs, every, sleep, type Throttle } from "../scheduling.ts";
@@ -39,14 +39,13 @@ import type { NodeSettings } from "../settings.ts";
  * hints then wait until all owners are connected.
  */
 
-
 export interface HintedHandoffDeps extends HintDeliveryDeps {
   readonly settings: NodeSettings;
   readonly throttle: Throttle;
   /** Called when hints were delivered to this owner and no deliverable ones remain. */
   readonly onCompleted: (owner: NodeId) => void;
   /** Called when a hint for this owner is corrupt and cannot be delivered. */
-  readonly onLost: (place: HintPlace) => void;
+  readonly onLost: (hint: HintRef) => void;
   /** Called when a row of this node's own data fails its checksum. */
   readonly onCorruptRow: (position: Uint8Array) => void;
 }
@@ -63,8 +62,8 @@ export const HANDOFF = {
   maxOwners: 4,
   acknowledgeTimeoutMs: 10_000,
   /** How often to try sending a record while the send queue is full, and the delay between attempts. */
-  triesToSend: 10,
-  roomMs: 100,
+  maxSendAttempts: 10,
+  sendRetryMs: 100,
   maxBackoffMs: 60_000,
 } as const;
 
@@ -77,7 +76,7 @@ interface OwnerState {
   /**
    * Consecutive rounds that started at the first hint and found none, although the hint count is positive.
    */
-  vainRounds: number;
+  emptyRounds: number;
   /** The ring under which all hints were last read and offered to the connected owners. */
   offeredUnder: Ring | undefined;
   /** The ring that the cursor belongs to. A different ring restarts from the first hint. */
@@ -99,21 +98,21 @@ interface Round {
 type HintsRead = Extract<HintBatch, { status: "read" }>;
 
 export class HintedHandoff {
-  readonly #parts: HintedHandoffDeps;
+  readonly #deps: HintedHandoffDeps;
   readonly #delivery: HintDelivery;
   readonly #owners = new Map<NodeId, OwnerState>();
   /** Owners that are queued until fewer than `maxOwners` are being served. */
-  readonly #due = new Set<NodeId>();
-  readonly #underWay = new Set<NodeId>();
+  readonly #queued = new Set<NodeId>();
+  readonly #inProgress = new Set<NodeId>();
 
-  constructor(parts: HintedHandoffDeps) {
-    this.#parts = parts;
-    this.#delivery = new HintDelivery(parts);
+  constructor(deps: HintedHandoffDeps) {
+    this.#deps = deps;
+    this.#delivery = new HintDelivery(deps);
   }
 
   /** Runs until the process exits. */
   start(): void {
-    every(this.#parts.settings.handoffIntervalMs, this.#parts.timers, () => this.#scan());
+    every(this.#deps.settings.handoffIntervalMs, this.#deps.timers, () => this.#scan());
   }
 
   /**
@@ -122,148 +121,157 @@ export class HintedHandoff {
    */
   deliverSoon(peer: NodeId): void {
     const { minSettleMs, maxSettleMs } = HANDOFF;
-    const { timers, random } = this.#parts;
+    const { timers, random } = this.#deps;
     timers.after(minSettleMs + random.below(maxSettleMs - minSettleMs), () => {
       const owner = this.#owners.get(peer);
       if (owner !== undefined) Object.assign(owner, { failures: 0, notBeforeMs: 0 });
-      this.#due.add(peer);
-      this.#beginDue();
+      this.#queued.add(peer);
+      this.#startQueued();
     });
   }
 
   #scan(): void {
-    void this.#mendUnreadable();
-    const members = this.#parts.ring.current()?.members ?? [];
-    const orphaning = this.#parts.store.hintOwners().filter((owner) => this.#isOrphaning(owner));
-    const owners = new Set([...members.map(({ id }) => id), ...orphaning]);
+    void this.#repairUnreadable();
+    const members = this.#deps.ring.current()?.members ?? [];
+    const formerMembers = this.#deps.store.hintOwners().filter((owner) => this.#isFormerMember(owner));
+    const owners = new Set([...members.map(({ id }) => id), ...formerMembers]);
     for (const owner of this.#owners.keys()) if (!owners.has(owner)) this.#owners.delete(owner);
-    for (const owner of owners) this.#due.add(owner);
-    this.#beginDue();
+    for (const owner of owners) this.#queued.add(owner);
+    this.#startQueued();
   }
 
-  #beginDue(): void {
-    for (const owner of this.#due) {
-      if (this.#underWay.size >= HANDOFF.maxOwners) return;
-      this.#due.delete(owner);
-      if (this.#underWay.has(owner) || !this.#mayBegin(owner)) continue;
+  #startQueued(): void {
+    for (const owner of this.#queued) {
+      if (this.#inProgress.size >= HANDOFF.maxOwners) return;
+      this.#queued.delete(owner);
+      if (this.#inProgress.has(owner) || !this.#canStart(owner)) continue;
       const state = this.#owners.get(owner) ?? {
         after: undefined,
         failures: 0,
         notBeforeMs: 0,
-        vainRounds: 0,
+        emptyRounds: 0,
         offeredUnder: undefined,
         ring: undefined,
         displacedSoFar: false,
         hasDisplaced: false,
       };
-      if (state.notBeforeMs > this.#parts.clock.monotonicMs()) continue;
+      if (state.notBeforeMs > this.#deps.clock.monotonicMs()) continue;
       this.#owners.set(owner, state);
-      this.#underWay.add(owner);
+      this.#inProgress.add(owner);
       void this.#deliverAll(owner, state).then(() => {
-        this.#underWay.delete(owner);
-        this.#beginDue();
+        this.#inProgress.delete(owner);
+        this.#startQueued();
       });
     }
   }
 
   async #deliverAll(owner: NodeId, state: OwnerState): Promise<void> {
-    const { store, settings } = this.#parts;
+    const { store, settings } = this.#deps;
     const round: Round = { delivered: 0, waitingFor: new Set() };
-    const ring = this.#parts.ring.current();
-    const toSome = state.offeredUnder !== ring;
+    const ring = this.#deps.ring.current();
+    const allowPartial = state.offeredUnder !== ring;
     if (state.ring !== ring) Object.assign(state, { ring, after: undefined });
-    while (this.#mayBegin(owner) && this.#parts.ring.current() === ring) {
-      const startMs = this.#parts.clock.monotonicMs();
+    while (this.#canStart(owner) && this.#deps.ring.current() === ring) {
+      const startMs = this.#deps.clock.monotonicMs();
       const limits = { rows: settings.handoffBatchRows, bytes: HANDOFF.batchBytes };
       const batch = await store.hintsFor({ owner, after: state.after, limits });
-      if (batch.status === "failed") return this.#interrupted(owner, state, round);
-      await this.#mend(batch.rotten, owner);
-      if (state.after === undefined) await this.#lookCloser(owner, state, batch);
+      if (batch.status === "failed") return this.#onRoundInterrupted(owner, state, round);
+      await this.#repairHints(batch.corruptHints, owner);
+      if (state.after === undefined) await this.#checkIndex(owner, state, batch);
       if (state.after === undefined) state.displacedSoFar = false;
       const deliveries = await Promise.all(
-        batch.hints.map((hint) => this.#delivery.deliver(hint, owner, toSome)),
+        batch.hints.map((hint) => this.#delivery.deliver(hint, owner, allowPartial)),
       );
-      const fates = deliveries.map(({ fate }) => fate);
-      const durationMs = this.#parts.clock.monotonicMs() - startMs;
-      const kind = this.#isOrphaning(owner) ? "orphaned_hints_sent" : "hints_sent";
-      if (fates.length > 0) this.#parts.observer.event({ kind, peerId: owner, fates, durationMs });
+      const results = deliveries.map(({ status }) => status);
+      const durationMs = this.#deps.clock.monotonicMs() - startMs;
+      const kind = this.#isFormerMember(owner) ? "orphaned_hints_sent" : "hints_sent";
+      if (results.length > 0) this.#deps.observer.event({ kind, peerId: owner, results, durationMs });
       state.after = batch.next;
       if (recordDeliveries(deliveries, round) > 0) state.failures = 0;
       if (round.waitingFor.size > 0) state.displacedSoFar = true;
-      if (!mayGoOn(fates)) return this.#interrupted(owner, state, round);
+      if (!canContinue(results)) return this.#onRoundInterrupted(owner, state, round);
       if (batch.next === undefined) {
         state.offeredUnder = ring;
         state.hasDisplaced = state.displacedSoFar;
-        return this.#completed(owner, state, round);
+        return this.#onRoundCompleted(owner, state, round);
       }
-      await this.#parts.throttle.afterStep(startMs);
+      await this.#deps.throttle.afterStep(startMs);
     }
-    this.#interrupted(owner, state, round);
+    this.#onRoundInterrupted(owner, state, round);
   }
 
   /** Repairs rows whose list of owners is unreadable. */
-  async #mendUnreadable(): Promise<void> {
-    const limits = { rows: this.#parts.settings.handoffBatchRows, bytes: HANDOFF.batchBytes };
-    const batch = await this.#parts.store.hintsFor({ owner: NO_OWNER, after: undefined, limits });
-    if (batch.status === "read") await this.#mend(batch.rotten, NO_OWNER);
+  async #repairUnreadable(): Promise<void> {
+    const limits = { rows: this.#deps.settings.handoffBatchRows, bytes: HANDOFF.batchBytes };
+    const batch = await this.#deps.store.hintsFor({ owner: NO_OWNER, after: undefined, limits });
+    if (batch.status === "read") await this.#repairHints(batch.corruptHints, NO_OWNER);
   }
 
   /**
    * A corrupt index can skip rows. If two consecutive rounds find no hint although the count is positive, a
    * write in flight cannot be the explanation, so the index is repaired.
    */
-  async #lookCloser(owner: NodeId, state: OwnerState, { hints, rotten }: HintsRead): Promise<void> {
-    const isVain = hints.length + rotten.length === 0 && this.#parts.store.hintsCounted(owner) > 0;
-    state.vainRounds = isVain ? state.vainRounds + 1 : 0;
-    if (state.vainRounds < 2) return;
-    state.vainRounds = 0;
-    await this.#parts.store.mendHint({ position: FIRST_PLACE, owner });
+  async #checkIndex(
+    owner: NodeId,
+    state: OwnerState,
+    { hints, corruptHints: corrupt }: HintsRead,
+  ): Promise<void> {
+    const isUnexpectedlyEmpty = hints.length + corrupt.length === 0 && this.#deps.store.hintCount(owner) > 0;
+    state.emptyRounds = isUnexpectedlyEmpty ? state.emptyRounds + 1 : 0;
+    if (state.emptyRounds < 2) return;
+    state.emptyRounds = 0;
+    await this.#deps.store.repairHint({ position: CORRUPT_INDEX_POSITION, owner });
   }
 
-  async #mend(rotten: readonly RottenHint[], owner: NodeId): Promise<void> {
-    for (const { position, database } of rotten) {
-      if (database === "data") this.#parts.onCorruptRow(position);
-      const mended = await this.#parts.store.mendHint({ position, owner });
-      if (mended.ok) continue;
-      if (mended.code === "hint_lost") this.#parts.onLost({ position, owner });
-      if (mended.code === "storage_lost") return;
+  async #repairHints(corrupt: readonly CorruptHint[], owner: NodeId): Promise<void> {
+    for (const { position, database } of corrupt) {
+      if (database === "data") this.#deps.onCorruptRow(position);
+      const result = await this.#deps.store.repairHint({ position, owner });
+      if (result.ok) continue;
+      if (result.code === "hint_lost") this.#deps.onLost({ position, owner });
+      if (result.code === "storage_lost") return;
     }
   }
 
-  #completed(owner: NodeId, state: OwnerState, round: Round): void {
+  #onRoundCompleted(owner: NodeId, state: OwnerState, round: Round): void {
     const { delivered, waitingFor } = round;
-    if (waitingFor.size > 0) return this.#interrupted(owner, state, round);
+    if (waitingFor.size > 0) return this.#onRoundInterrupted(owner, state, round);
     state.failures = 0;
     if (delivered === 0) return;
-    if (this.#isOrphaning(owner) || !this.#parts.isReachable(owner))
-      return this.#parts.observer.event({ kind: "orphaned_hints_delivered", peerId: owner, delivered });
-    this.#parts.observer.event({ kind: "handoff_completed", peerId: owner, delivered });
-    this.#parts.onCompleted(owner);
+    if (this.#isFormerMember(owner) || !this.#deps.isReachable(owner))
+      return this.#deps.observer.event({ kind: "orphaned_hints_delivered", peerId: owner, delivered });
+    this.#deps.observer.event({ kind: "handoff_completed", peerId: owner, delivered });
+    this.#deps.onCompleted(owner);
     // A hint that changed during delivery is still there, and need not wait for the next scan.
-    if (this.#parts.store.hintsCounted(owner) > 0) this.deliverSoon(owner);
+    if (this.#deps.store.hintCount(owner) > 0) this.deliverSoon(owner);
   }
 
-  #interrupted(owner: NodeId, state: OwnerState, { delivered, waitingFor }: Round): void {
+  #onRoundInterrupted(owner: NodeId, state: OwnerState, { delivered, waitingFor }: Round): void {
     state.failures += 1;
     // Waiting for the next scan already accounts for one interval of the backoff.
-    const intervalMs = this.#parts.settings.handoffIntervalMs;
+    const intervalMs = this.#deps.settings.handoffIntervalMs;
     const waitMs = backoffMs(state.failures, intervalMs, intervalMs + HANDOFF.maxBackoffMs) - intervalMs;
-    state.notBeforeMs = this.#parts.clock.monotonicMs() + waitMs;
-    if (!this.#isOrphaning(owner) && waitingFor.size === 0)
-      return this.#parts.observer.event({ kind: "handoff_interrupted", peerId: owner, delivered });
-    const told = [...waitingFor].slice(0, MAX_TOLD);
-    this.#parts.observer.event({ kind: "orphaned_hints_pending", peerId: owner, delivered, waitingFor: told });
+    state.notBeforeMs = this.#deps.clock.monotonicMs() + waitMs;
+    if (!this.#isFormerMember(owner) && waitingFor.size === 0)
+      return this.#deps.observer.event({ kind: "handoff_interrupted", peerId: owner, delivered });
+    const logged = [...waitingFor].slice(0, MAX_LOGGED_NODES);
+    this.#deps.observer.event({
+      kind: "orphaned_hints_pending",
+      peerId: owner,
+      delivered,
+      waitingFor: logged,
+    });
   }
 
   /**
    * Whether a round can start. It always can for orphaned hints, since each checks the current owners itself.
    */
-  #mayBegin(owner: NodeId): boolean {
-    const ring = this.#parts.ring.current();
-    if (ring === undefined || isGivenUp(ring, this.#parts.self)) return false;
-    if (this.#isOrphaning(owner)) return true;
-    if (owner === this.#parts.self || !isMember(owner, this.#parts.ring)) return false;
-    return this.#parts.isReachable(owner) || this.#mayHaveDisplaced(owner);
+  #canStart(owner: NodeId): boolean {
+    const ring = this.#deps.ring.current();
+    if (ring === undefined || isEvicted(ring, this.#deps.self)) return false;
+    if (this.#isFormerMember(owner)) return true;
+    if (owner === this.#deps.self || !isMember(owner, this.#deps.ring)) return false;
+    return this.#deps.isReachable(owner) || this.#mayHaveDisplaced(owner);
   }
 
   /**
@@ -271,34 +279,34 @@ export class HintedHandoff {
    * again only if some were found.
    */
   #mayHaveDisplaced(owner: NodeId): boolean {
-    const { ring, store } = this.#parts;
-    if (store.hintsCounted(owner) === 0) return false;
+    const { ring, store } = this.#deps;
+    if (store.hintCount(owner) === 0) return false;
     const state = this.#owners.get(owner);
     return state === undefined || state.offeredUnder !== ring.current() || state.hasDisplaced;
   }
 
   /** Whether the owner is not a member. False without a ring, because that is then unknown. */
-  #isOrphaning(owner: NodeId): boolean {
-    return this.#parts.ring.current() !== undefined && !isMember(owner, this.#parts.ring);
+  #isFormerMember(owner: NodeId): boolean {
+    return this.#deps.ring.current() !== undefined && !isMember(owner, this.#deps.ring);
   }
 }
 
 /** The maximum number of members listed in one log line. */
-const MAX_TOLD = 8;
+const MAX_LOGGED_NODES = 8;
 
 /** Returns the number of hints delivered. */
 function recordDeliveries(deliveries: readonly Delivery[], round: Round): number {
-  const delivered = deliveries.filter(({ fate }) => fate === "delivered").length;
+  const delivered = deliveries.filter(({ status }) => status === "delivered").length;
   round.delivered += delivered;
   for (const { waitingFor } of deliveries) for (const node of waitingFor) round.waitingFor.add(node);
   return delivered;
 }
 
 export interface HintDeliveryDeps extends Runtime {
-  readonly ring: KeepersRing;
+  readonly ring: RoutingRing;
   readonly store: HintStore;
   /** Stores a record locally, for when this node is itself an owner of an orphaned hint. Has a timeout. */
-  readonly keepOwn: ReplicaStore["store"];
+  readonly storeLocally: ReplicaStore["store"];
   readonly rpc: Rpc;
   readonly isReachable: (peer: NodeId) => boolean;
 }
@@ -313,40 +321,44 @@ export interface HintDeliveryDeps extends Runtime {
  * - "waiting": not all recipients are connected, or the owner has the record but the node that is gaining the
  *   partition does not.
  */
-export type HintFate = AnswerFate | "delete_failed" | "record_lost" | "waiting";
+export type HintResult = SendStatus | "delete_failed" | "record_lost" | "waiting";
 
 /** The result of sending a hint to one node. */
-type AnswerFate = "delivered" | "refused" | "failed";
+type SendStatus = "delivered" | "rejected" | "failed";
 
-const NEVER: ReadonlySet<StoreFailureCode> = new Set(["invalid_record", "key_collision", "record_too_large"]);
+const PERMANENT_ERRORS: ReadonlySet<StoreErrorCode> = new Set([
+  "invalid_record",
+  "key_collision",
+  "record_too_large",
+]);
 
-export function fateOfAnswer(stored: Stored): AnswerFate {
+export function toSendStatus(stored: StoreResult): SendStatus {
   if (stored.ok) return "delivered";
-  return NEVER.has(stored.code) ? "refused" : "failed";
+  return PERMANENT_ERRORS.has(stored.code) ? "rejected" : "failed";
 }
 
 /** Combines the results of all recipients. A hint that was sent to no node has not been delivered. */
-function fateOfAnswers(fates: readonly AnswerFate[]): AnswerFate {
-  if (fates.length === 0 || fates.includes("failed")) return "failed";
-  return fates.includes("refused") ? "refused" : "delivered";
+function combineStatuses(results: readonly SendStatus[]): SendStatus {
+  if (results.length === 0 || results.includes("failed")) return "failed";
+  return results.includes("rejected") ? "rejected" : "delivered";
 }
 
 /** Whether the next batch can follow immediately. */
-function mayGoOn(fates: readonly HintFate[]): boolean {
-  return !fates.includes("failed") && !fates.includes("delete_failed");
+function canContinue(results: readonly HintResult[]): boolean {
+  return !results.includes("failed") && !results.includes("delete_failed");
 }
 
 export interface Delivery {
-  readonly fate: HintFate;
+  readonly status: HintResult;
   /** The nodes that have not acknowledged the hint yet. Empty if it is waiting only for its own owner. */
   readonly waitingFor: readonly NodeId[];
 }
 
 export class HintDelivery {
-  readonly #parts: HintDeliveryDeps;
+  readonly #deps: HintDeliveryDeps;
 
-  constructor(parts: HintDeliveryDeps) {
-    this.#parts = parts;
+  constructor(deps: HintDeliveryDeps) {
+    this.#deps = deps;
   }
 
   /**
@@ -359,60 +371,68 @@ export class HintDelivery {
    *
    * @param allowPartial whether to send the hint to the connected owners even if others are down
    */
-  async deliver(hint: KeptHint, owner: NodeId, toSome: boolean): Promise<Delivery> {
+  async deliver(hint: PendingHint, owner: NodeId, allowPartial: boolean): Promise<Delivery> {
     const { position, record } = hint;
-    if (record === undefined) return { fate: await this.#dropMarker(hint, owner), waitingFor: [] };
-    const { ring } = this.#parts;
-    const recipients = recipientsOf(owner, position, ring);
+    if (record === undefined) return { status: await this.#dropMarker(hint, owner), waitingFor: [] };
+    const { ring } = this.#deps;
+    const recipients = findRecipients(owner, position, ring);
     const isForOwner = recipients[0] === owner;
-    if (isForOwner && this.#isAway(owner)) return { fate: "waiting", waitingFor: [] };
-    const away = recipients.filter((recipient) => this.#isAway(recipient));
+    if (isForOwner && this.#isUnreachable(owner)) return { status: "waiting", waitingFor: [] };
+    const unreachable = recipients.filter((recipient) => this.#isUnreachable(recipient));
     // Reads go to the hint's owner, so the owner does not wait for the node that is gaining the partition.
-    if (away.length > 0 && !toSome && !isForOwner) return { fate: "waiting", waitingFor: away };
-    const asked = recipients.filter((recipient) => !away.includes(recipient));
-    const fates = await Promise.all(asked.map((recipient) => this.#give(recipient, position, record)));
-    const unserved = [...away, ...asked.filter((_, i) => fates[i] !== "delivered")];
-    const waitingFor = unserved.filter((recipient) => recipient !== owner);
-    const fate = isForOwner ? fates[0]! : fateOfAnswers(fates);
+    if (unreachable.length > 0 && !allowPartial && !isForOwner)
+      return { status: "waiting", waitingFor: unreachable };
+    const targets = recipients.filter((recipient) => !unreachable.includes(recipient));
+    const results = await Promise.all(targets.map((recipient) => this.#send(recipient, position, record)));
+    const undelivered = [...unreachable, ...targets.filter((_, i) => results[i] !== "delivered")];
+    const waitingFor = undelivered.filter((recipient) => recipient !== owner);
+    const status = isForOwner ? results[0]! : combineStatuses(results);
     // The owner has the record, so the gaining node delays only this hint and not the ones after it.
-    if (fate === "delivered" && waitingFor.length > 0) return { fate: "waiting", waitingFor };
-    if (fate !== "delivered") return { fate, waitingFor };
-    const others = recipientsOf(owner, position, ring).filter((recipient) => !recipients.includes(recipient));
-    if (others.length > 0) return { fate: "failed", waitingFor: others };
-    return { fate: (await this.#isForgotten(hint, owner)) ? "delivered" : "delete_failed", waitingFor };
+    if (status === "delivered" && waitingFor.length > 0) return { status: "waiting", waitingFor };
+    if (status !== "delivered") return { status, waitingFor };
+    const others = findRecipients(owner, position, ring).filter(
+      (recipient) => !recipients.includes(recipient),
+    );
+    if (others.length > 0) return { status: "failed", waitingFor: others };
+    return { status: (await this.#deleteHint(hint, owner)) ? "delivered" : "delete_failed", waitingFor };
   }
 
   /** Retries while the send queue is full of other hints, because the next round may be minutes away. */
-  async #give(recipient: NodeId, position: Uint8Array, record: Uint8Array, tries = 1): Promise<AnswerFate> {
-    const { self, keepOwn, ring, rpc } = this.#parts;
+  async #send(recipient: NodeId, position: Uint8Array, record: Uint8Array, attempt = 1): Promise<SendStatus> {
+    const { self, storeLocally, ring, rpc } = this.#deps;
     const current = ring.current();
     // Checked synchronously with the send. After an eviction, members may have purged this key's tombstone.
-    if (current === undefined || isGivenUp(current, self)) return "failed";
-    if (recipient === self) return fateOfAnswer(await keepOwn({ position, record, hintFor: [] }));
-    const options = { timeoutMs: HANDOFF.acknowledgeTimeoutMs, lane: "bulk" } as const;
-    const body = { position, record, hintFor: [], handedOver: true } as const;
-    const { status, response } = await rpc.call(recipient, REPLICATE, { planned: current, body }, options);
+    if (current === undefined || isEvicted(current, self)) return "failed";
+    if (recipient === self) return toSendStatus(await storeLocally({ position, record, hintFor: [] }));
+    const options = { timeoutMs: HANDOFF.acknowledgeTimeoutMs, priority: "bulk" } as const;
+    const body = { position, record, hintFor: [], isHandoff: true } as const;
+    const { status, response } = await rpc.call(
+      recipient,
+      REPLICATE,
+      { ringVersion: current, body },
+      options,
+    );
     if (status === "not_sent") {
-      if (tries === HANDOFF.triesToSend || this.#isAway(recipient)) return "failed";
-      await sleep(HANDOFF.roomMs, this.#parts.timers);
-      return this.#give(recipient, position, record, tries + 1);
+      if (attempt === HANDOFF.maxSendAttempts || this.#isUnreachable(recipient)) return "failed";
+      await sleep(HANDOFF.sendRetryMs, this.#deps.timers);
+      return this.#send(recipient, position, record, attempt + 1);
     }
-    return response === undefined || isStale(response) ? "failed" : fateOfAnswer(response);
+    return response === undefined || isStale(response) ? "failed" : toSendStatus(response);
   }
 
   /** Deletes a hint marker whose record is lost. If other owners have the record, anti-entropy repairs it. */
-  async #dropMarker(hint: KeptHint, owner: NodeId): Promise<HintFate> {
-    if (!(await this.#isForgotten(hint, owner))) return "delete_failed";
-    this.#parts.observer.event({ kind: "hint_marker_dropped", peerId: owner });
+  async #dropMarker(hint: PendingHint, owner: NodeId): Promise<HintResult> {
+    if (!(await this.#deleteHint(hint, owner))) return "delete_failed";
+    this.#deps.observer.event({ kind: "hint_marker_dropped", peerId: owner });
     return "record_lost";
   }
 
-  async #isForgotten({ position, digest }: KeptHint, owner: NodeId): Promise<boolean> {
-    return (await this.#parts.store.forgetHint({ position, digest, owner })).ok;
+  async #deleteHint({ position, digest }: PendingHint, owner: NodeId): Promise<boolean> {
+    return (await this.#deps.store.deleteHint({ position, digest, owner })).ok;
   }
 
-  #isAway(recipient: NodeId): boolean {
-    return recipient !== this.#parts.self && !this.#parts.isReachable(recipient);
+  #isUnreachable(recipient: NodeId): boolean {
+    return recipient !== this.#deps.self && !this.#deps.isReachable(recipient);
   }
 }
 
@@ -430,25 +450,25 @@ export class HintDelivery {
  * with no other node that has the write. After the cutover, reads would then miss the write even though no
  * hint is left.
  */
-function recipientsOf(owner: NodeId, position: Uint8Array, ring: KeepersRing): readonly NodeId[] {
+function findRecipients(owner: NodeId, position: Uint8Array, ring: RoutingRing): readonly NodeId[] {
   const current = ring.current();
   if (current === undefined) return [];
   const partition = partitionOf(position, current.parameters.partitions);
-  const owners = keepersOf(ring, partition);
-  return owners.includes(owner) ? [owner, ...gainingBeside(owner, ring.routes(partition))] : owners;
+  const owners = writeOwnersOf(ring, partition);
+  return owners.includes(owner) ? [owner, ...findGainingNodes(owner, ring.routes(partition))] : owners;
 }
 
-function gainingBeside(owner: NodeId, { writeSets }: PartitionRoutes): readonly NodeId[] {
+function findGainingNodes(owner: NodeId, { writeSets }: PartitionRoutes): readonly NodeId[] {
   const [before = [], after = []] = writeSets.map(({ owners }) => owners);
   return before.includes(owner) ? after.filter((id) => !before.includes(id)) : [];
 }
 
-export function isMember(node: NodeId, ring: RingState): boolean {
+export function isMember(node: NodeId, ring: RingView): boolean {
   return ring.current()?.members.some(({ id }) => id === node) ?? false;
 }
 
 /** Counts the hints for nodes that the ring does not list. These go to the current owners. */
-export function orphanedHints(byOwner: ReadonlyMap<string, number>, ring: Ring | undefined): number {
+export function countOrphanedHints(byOwner: ReadonlyMap<string, number>, ring: Ring | undefined): number {
   const members = new Set<string>(ring?.members.map(({ id }) => id));
   let orphaned = 0;
   for (const [owner, count] of byOwner) if (!members.has(owner)) orphaned += count;

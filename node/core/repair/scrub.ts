@@ -1,19 +1,19 @@
 import type { NodeId } from "../node-id.ts";
 import { MAX_LEAVES_PER_READ, type MerkleStore, type VerifyRead } from "../ports/replica-store.ts";
 import type { Runtime } from "../ports/runtime.ts";
-import type { RingState } from "../ring/preference-list.ts";
+import type { RingView } from "../ring/preference-list.ts";
 import { partitionOf } from "../ring/ring.ts";
 import { sleep, type Throttle } from "../scheduling.ts";
 import { leafOf } from "../storage/merkle/leaves.ts";
 import { compareBytes } from "../version/record.ts";
 import {
-  ExchangeStopped,
-  noExchange,
-  PeerQuestions,
-  type PeerQuestionsDeps,
+  ExchangeAborted,
+  zeroCounters,
+  ExchangeClient,
+  type ExchangeClientDeps,
 } from "./anti-entropy/client.ts";
 import { areOwners } from "./anti-entropy/diff.ts";
-import { pullRecords, type RecordMovesDeps } from "./anti-entropy/sync.ts";
+import { pullRecords, type RecordSyncDeps } from "./anti-entropy/sync.ts";
 
 /**
  * The scrubber: a slow background check that reads all of this node's rows and Merkle leaves about once per
@@ -36,7 +36,6 @@ import { pullRecords, type RecordMovesDeps } from "./anti-entropy/sync.ts";
  * also asks the writer to read the failing position, which makes the writer rebuild a corrupt index.
  */
 
-
 interface ScrubDeps extends Runtime {
   readonly merkle: MerkleStore;
   readonly throttle: Throttle;
@@ -50,61 +49,68 @@ const ROWS_PER_STEP = 256;
 const SETTLE_MS = 10_000;
 const POSITION_BYTES = 16;
 /** Rebuilding an index reads the entire file while writes wait, so it must be rare. */
-const REREAD_PAUSE_MS = 3_600_000;
+const REREAD_INTERVAL_MS = 3_600_000;
 
 export class Scrub {
-  readonly #parts: ScrubDeps;
+  readonly #deps: ScrubDeps;
   #after: Uint8Array | undefined;
   #hasFailed = false;
   #rereadNotBeforeMs = 0;
 
-  constructor(parts: ScrubDeps) {
-    this.#parts = parts;
+  constructor(deps: ScrubDeps) {
+    this.#deps = deps;
   }
 
   start(): void {
-    this.#after = this.#parts.random.bytes(POSITION_BYTES);
+    this.#after = this.#deps.random.bytes(POSITION_BYTES);
     void this.#run();
   }
 
   async #run(): Promise<never> {
-    const { timers, scrubIntervalMs } = this.#parts;
+    const { timers, scrubIntervalMs } = this.#deps;
     await sleep(Math.min(SETTLE_MS, scrubIntervalMs), timers);
     for (;;) await sleep(await this.#step(), timers);
   }
 
   /** Returns the delay before the next step, in milliseconds. */
   async #step(): Promise<number> {
-    const { merkle, clock, throttle, scrubIntervalMs } = this.#parts;
+    const { merkle, clock, throttle, scrubIntervalMs } = this.#deps;
     const startMs = clock.monotonicMs();
     const after = this.#after;
     const read = await merkle.verifyRows({ after, maxRows: ROWS_PER_STEP });
     if (read.status === "failed") {
       await this.#reread(after);
-      return this.#failed(read.message);
+      return this.#onFailure(read.message);
     }
-    for (const position of read.corrupt) this.#parts.onCorrupt(position);
-    const failure = await this.#repaired(read);
-    if (failure !== undefined) return this.#failed(failure);
+    for (const position of read.corrupt) this.#deps.onCorrupt(position);
+    const failure = await this.#repairMetadata(read);
+    if (failure !== undefined) return this.#onFailure(failure);
     this.#after = read.next;
     this.#hasFailed = false;
     const share =
-      (read.next === undefined ? 1 : placeOf(read.next)) - (after === undefined ? 0 : placeOf(after));
+      (read.next === undefined ? 1 : toFraction(read.next)) - (after === undefined ? 0 : toFraction(after));
     return Math.max(throttle.pauseMs(startMs), share * scrubIntervalMs);
   }
 
   /** Repairs leaves and index entries. Returns an error message, or undefined on success. */
-  async #repaired({ rowsChecked, corrupt, leavesWrong, mislisted }: VerifyRead & { status: "read" }) {
+  async #repairMetadata({
+    rowsChecked,
+    corrupt,
+    invalidLeaves,
+    misindexed: mislisted,
+  }: VerifyRead & { status: "read" }) {
     if (mislisted.length > 0) {
-      const relisted = await this.#parts.merkle.relistRows(mislisted);
+      const relisted = await this.#deps.merkle.reindexExpiry(mislisted);
       if (!relisted.ok) return relisted.message;
     }
-    for (let at = 0; at < leavesWrong.length; at += MAX_LEAVES_PER_READ) {
-      const rebuilt = await this.#parts.merkle.rebuildLeaves(leavesWrong.slice(at, at + MAX_LEAVES_PER_READ));
+    for (let at = 0; at < invalidLeaves.length; at += MAX_LEAVES_PER_READ) {
+      const rebuilt = await this.#deps.merkle.rebuildLeaves(
+        invalidLeaves.slice(at, at + MAX_LEAVES_PER_READ),
+      );
       if (!rebuilt.ok) return rebuilt.message;
     }
-    const counts = { rows: rowsChecked, corrupt: corrupt.length, leavesRebuilt: leavesWrong.length };
-    this.#parts.observer.event({ kind: "scrub_batch_finished", ...counts });
+    const counts = { rows: rowsChecked, corrupt: corrupt.length, leavesRebuilt: invalidLeaves.length };
+    this.#deps.observer.event({ kind: "scrub_batch_finished", ...counts });
     return undefined;
   }
 
@@ -112,22 +118,22 @@ export class Scrub {
    * An index can be corrupt on disk but valid in the writer's cache, in which case no write would detect it.
    */
   async #reread(after: Uint8Array | undefined): Promise<void> {
-    const nowMs = this.#parts.clock.monotonicMs();
+    const nowMs = this.#deps.clock.monotonicMs();
     if (nowMs < this.#rereadNotBeforeMs) return;
-    this.#rereadNotBeforeMs = nowMs + REREAD_PAUSE_MS;
-    await this.#parts.merkle.rereadRows(after === undefined ? 0 : leafOf(after));
+    this.#rereadNotBeforeMs = nowMs + REREAD_INTERVAL_MS;
+    await this.#deps.merkle.rereadRows(after === undefined ? 0 : leafOf(after));
   }
 
-  #failed(message: string): number {
-    this.#parts.observer.event({ kind: "scrub_failed", message });
-    if (this.#hasFailed) this.#after = this.#parts.random.bytes(POSITION_BYTES);
+  #onFailure(message: string): number {
+    this.#deps.observer.event({ kind: "scrub_failed", message });
+    if (this.#hasFailed) this.#after = this.#deps.random.bytes(POSITION_BYTES);
     this.#hasFailed = !this.#hasFailed;
     return SETTLE_MS;
   }
 }
 
 /** Maps a position to its fraction of the hash space, from 0 to 1. */
-function placeOf(position: Uint8Array): number {
+function toFraction(position: Uint8Array): number {
   const top = ((position[0]! << 24) | (position[1]! << 16) | (position[2]! << 8) | position[3]!) >>> 0;
   return top / 2 ** 32;
 }
@@ -138,109 +144,109 @@ function placeOf(position: Uint8Array): number {
  * had. The peer replicas are tried in turn, and one that does not respond is retried later. If none has the
  * row, it is reported as lost.
  */
-interface CorruptRowsDeps extends PeerQuestionsDeps, RecordMovesDeps {
-  readonly ring: RingState;
+interface CorruptRowsDeps extends ExchangeClientDeps, RecordSyncDeps {
+  readonly ring: RingView;
 }
 
 /** Further rows are dropped from the queue. The scrubber finds them again. */
 const MAX_ROWS = 4_096;
-const FIRST_TRY_MS = 200;
-const NEXT_TRY_MS = 15_000;
+const FIRST_ATTEMPT_MS = 200;
+const RETRY_MS = 15_000;
 const MAX_REPAIR_MS = 60_000;
 
 interface CorruptRow {
   readonly position: Uint8Array;
   /** The peer replicas that have no valid copy either. */
-  readonly askedInVain: Set<NodeId>;
+  readonly exhaustedPeers: Set<NodeId>;
 }
 
 export class CorruptRows {
-  readonly #parts: CorruptRowsDeps;
+  readonly #deps: CorruptRowsDeps;
   readonly #rows = new Map<string, CorruptRow>();
-  #disarm: () => void = () => undefined;
+  #cancelTimer: () => void = () => undefined;
   #isRepairing = false;
-  #isFoundMeanwhile = false;
+  #hasNewRows = false;
 
-  constructor(parts: CorruptRowsDeps) {
-    this.#parts = parts;
+  constructor(deps: CorruptRowsDeps) {
+    this.#deps = deps;
   }
 
   found(position: Uint8Array): void {
     const name = position.join();
     if (this.#rows.size >= MAX_ROWS || this.#rows.has(name)) return;
     // Copied, because positions are views into messages.
-    this.#rows.set(name, { position: position.slice(), askedInVain: new Set() });
+    this.#rows.set(name, { position: position.slice(), exhaustedPeers: new Set() });
     // The first of several rows starts the timer, and those that follow shortly are repaired with it. A row
     // that is waiting for a retry must not delay new ones.
-    if (this.#isFoundMeanwhile) return;
-    this.#isFoundMeanwhile = true;
-    if (!this.#isRepairing) this.#arm(FIRST_TRY_MS);
+    if (this.#hasNewRows) return;
+    this.#hasNewRows = true;
+    if (!this.#isRepairing) this.#schedule(FIRST_ATTEMPT_MS);
   }
 
-  #arm(delayMs: number): void {
-    this.#disarm();
-    this.#disarm = this.#parts.timers.after(delayMs, () => void this.#try());
+  #schedule(delayMs: number): void {
+    this.#cancelTimer();
+    this.#cancelTimer = this.#deps.timers.after(delayMs, () => void this.#attempt());
   }
 
-  async #try(): Promise<void> {
+  async #attempt(): Promise<void> {
     this.#isRepairing = true;
-    this.#isFoundMeanwhile = false;
+    this.#hasNewRows = false;
     await this.#repair();
     this.#isRepairing = false;
-    if (this.#isFoundMeanwhile) this.#arm(FIRST_TRY_MS);
-    else if (this.#rows.size > 0) this.#arm(NEXT_TRY_MS);
+    if (this.#hasNewRows) this.#schedule(FIRST_ATTEMPT_MS);
+    else if (this.#rows.size > 0) this.#schedule(RETRY_MS);
   }
 
   async #repair(): Promise<void> {
-    if (this.#parts.ring.current() === undefined) return;
-    const peers = new Set([...this.#rows.values()].flatMap((row) => this.#coOwnersOf(row)));
-    for (const peer of [...peers].sort()) if (this.#parts.isReachable(peer)) await this.#fetchFrom(peer);
+    if (this.#deps.ring.current() === undefined) return;
+    const peers = new Set([...this.#rows.values()].flatMap((row) => this.#peerReplicasOf(row)));
+    for (const peer of [...peers].sort()) if (this.#deps.isReachable(peer)) await this.#fetchFrom(peer);
     for (const [name, row] of this.#rows) {
-      if (!this.#coOwnersOf(row).every((peer) => row.askedInVain.has(peer))) continue;
+      if (!this.#peerReplicasOf(row).every((peer) => row.exhaustedPeers.has(peer))) continue;
       this.#rows.delete(name);
-      this.#lost(row);
+      this.#reportLost(row);
     }
   }
 
   async #fetchFrom(peer: NodeId): Promise<void> {
-    const { ring, clock, observer } = this.#parts;
+    const { ring, clock, observer } = this.#deps;
     const rows = [...this.#rows.values()].filter(
-      (row) => this.#coOwnersOf(row).includes(peer) && !row.askedInVain.has(peer),
+      (row) => this.#peerReplicasOf(row).includes(peer) && !row.exhaustedPeers.has(peer),
     );
     const epoch = ring.current()?.epoch ?? 0;
-    const named = {
+    const target = {
       peer,
       ring: { epoch, digest: ring.hash() },
       deadlineMs: clock.monotonicMs() + MAX_REPAIR_MS,
       isWanted: () => true,
     };
-    const questions = new PeerQuestions(named, noExchange(), this.#parts);
+    const client = new ExchangeClient(target, zeroCounters(), this.#deps);
     const positions = rows.map(({ position }) => position).sort(compareBytes);
     try {
-      const pulled = await pullRecords(positions, questions, this.#parts, { rewrite: true });
-      for (const position of [...pulled.missing, ...pulled.refused])
-        this.#rows.get(position.join())?.askedInVain.add(peer);
+      const pulled = await pullRecords(positions, client, this.#deps, { rewrite: true });
+      for (const position of [...pulled.missing, ...pulled.rejected])
+        this.#rows.get(position.join())?.exhaustedPeers.add(peer);
       for (const position of pulled.stored) this.#rows.delete(position.join());
       if (pulled.stored.length > 0)
         observer.event({ kind: "corrupt_rows_repaired", peerId: peer, rows: pulled.stored.length });
     } catch (error) {
-      if (!(error instanceof ExchangeStopped)) throw error;
+      if (!(error instanceof ExchangeAborted)) throw error;
       observer.event({ kind: "corrupt_rows_repair_failed", peerId: peer, reason: error.message });
     }
   }
 
-  #lost({ position }: CorruptRow): void {
+  #reportLost({ position }: CorruptRow): void {
     const partition = this.#partitionOf(position);
-    const isOwner = this.#parts.ring.preferenceList(partition).owners.includes(this.#parts.self);
-    this.#parts.observer.event({ kind: "corrupt_row_lost", partition, isOwner });
+    const isOwner = this.#deps.ring.preferenceList(partition).owners.includes(this.#deps.self);
+    this.#deps.observer.event({ kind: "corrupt_row_lost", partition, isOwner });
   }
 
   /**
    * Empty if this node does not own the partition, since the row is then misplaced and the owners have their
    * own.
    */
-  #coOwnersOf({ position }: CorruptRow): NodeId[] {
-    const { ring, self } = this.#parts;
+  #peerReplicasOf({ position }: CorruptRow): NodeId[] {
+    const { ring, self } = this.#deps;
     if (ring.current() === undefined) return [];
     const partition = this.#partitionOf(position);
     const { owners } = ring.preferenceList(partition);
@@ -248,6 +254,6 @@ export class CorruptRows {
   }
 
   #partitionOf(position: Uint8Array): number {
-    return partitionOf(position, this.#parts.ring.current()?.parameters.partitions ?? 1);
+    return partitionOf(position, this.#deps.ring.current()?.parameters.partitions ?? 1);
   }
 }

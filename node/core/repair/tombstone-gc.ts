@@ -1,27 +1,27 @@
 import { type NodeId, nodeName } from "../node-id.ts";
-import type { SealClock } from "../ports/database.ts";
-import type { SealResult } from "../ports/events.ts";
-import type { SealableRead, SealStore } from "../ports/node-store.ts";
+import type { GcEpoch } from "../ports/database.ts";
+import type { GcRoundResult } from "../ports/events.ts";
+import type { CollectableRead, TombstoneGcStore } from "../ports/node-store.ts";
 import { LEAF_COUNT } from "../ports/replica-store.ts";
 import type { Runtime } from "../ports/runtime.ts";
-import type { RingState } from "../ring/preference-list.ts";
+import type { RingView } from "../ring/preference-list.ts";
 import type { Rpc } from "../rpc/rpc.ts";
 import { sleep, type Throttle, withTimeout } from "../scheduling.ts";
 import type { NodeSettings } from "../settings.ts";
-import { boundOf } from "../storage/merkle/leaves.ts";
+import { leafLowerBound } from "../storage/merkle/leaves.ts";
 import { WRITE_TIMED_OUT, WRITE_TIMEOUT_MS } from "../storage/timeouts.ts";
-import { type SealedRow, sealedRowShape, type WatchMark } from "../version/gc.ts";
+import { type GcCandidateRow, gcCandidateRowCodec, type WatchMark } from "../version/gc.ts";
 import {
   firstPass,
-  type NoRoundReason,
-  type Pass,
-  pauseOf,
-  SEAL,
-  type SealAnswer,
-  MAX_SEALED_AT_ONCE,
+  type AbortReason,
+  type PassResult,
+  requiredGraceMs,
+  TOMBSTONE_GC,
+  type PassResponse,
+  MAX_GC_BATCH_ROWS,
   tombstoneGcGraceMs,
-  type SealReply,
-  type SealRequest,
+  type GcResponse,
+  type GcRequest,
   secondPass,
 } from "./gc-protocol.ts";
 
@@ -37,12 +37,11 @@ import {
  * and also collects the rows that only some members have purged.
  */
 
-
-export interface TombstoneGcDeps extends Omit<SealServerDeps, "store"> {
-  readonly store: SealStore;
+export interface TombstoneGcDeps extends Omit<GcServerDeps, "store"> {
+  readonly store: TombstoneGcStore;
   readonly throttle: Throttle;
   /** The cluster time up to which values count as expired for good (expiry.ts). */
-  readonly overMs: () => number;
+  readonly expiredBeforeMs: () => number;
   readonly rpc: Rpc;
   readonly isReachable: (peer: NodeId) => boolean;
   /** Nodes that have left the ring but may still hand off data or hints to members. */
@@ -53,132 +52,136 @@ export interface TombstoneGcDeps extends Omit<SealServerDeps, "store"> {
 /** The result of the last round that this node initiated. */
 export interface LastRound {
   readonly ageMs: number;
-  readonly outcome: SealResult;
+  readonly status: GcRoundResult;
   /** The node that caused the round to abort, if a single node did. */
   readonly node: NodeId | undefined;
   /** The number of rows that were checked, and the number that all members were told to purge. */
-  readonly asked: number;
-  readonly sealed: number;
+  readonly candidates: number;
+  readonly collected: number;
 }
 
 /** The maximum number of groups per round. Each has at most `MAX_GC_BATCH_ROWS` rows. */
 const MAX_GROUPS = 8;
 /** Extends the grace period to allow for clock drift. */
-const PAUSE_MARGIN = 1.01;
+const GRACE_MARGIN = 1.01;
 
-type Ended = Omit<LastRound, "ageMs">;
+type RoundResult = Omit<LastRound, "ageMs">;
 
 interface Group {
-  readonly rows: readonly SealedRow[];
+  readonly rows: readonly GcCandidateRow[];
   readonly marks: ReadonlyMap<NodeId, WatchMark>;
 }
 
 export class TombstoneGc {
-  readonly #parts: TombstoneGcDeps;
-  readonly #calls: SealCalls;
-  #last: (Ended & { readonly endedMs: number }) | undefined;
+  readonly #deps: TombstoneGcDeps;
+  readonly #client: GcClient;
+  #last: (RoundResult & { readonly endedMs: number }) | undefined;
 
-  constructor(parts: TombstoneGcDeps) {
-    this.#parts = parts;
-    const server = new SealServer(parts);
-    parts.rpc.handle(SEAL, (request, from) => server.handle(request, from));
-    this.#calls = new SealCalls({ ...parts, server });
+  constructor(deps: TombstoneGcDeps) {
+    this.#deps = deps;
+    const server = new GcServer(deps);
+    deps.rpc.handle(TOMBSTONE_GC, (request, from) => server.handle(request, from));
+    this.#client = new GcClient({ ...deps, server });
   }
 
   /** Runs until the process exits. */
   start(): void {
-    if (this.#parts.settings.tombstoneGcIntervalMs > 0) void this.#run();
+    if (this.#deps.settings.tombstoneGcIntervalMs > 0) void this.#run();
   }
 
   lastRound(): LastRound | undefined {
     if (this.#last === undefined) return undefined;
-    const { endedMs, ...ended } = this.#last;
-    return { ...ended, ageMs: this.#nowMs() - endedMs };
+    const { endedMs, ...result } = this.#last;
+    return { ...result, ageMs: this.#nowMs() - endedMs };
   }
 
   /** The intervals are randomized so that nodes that started together drift apart. */
   async #run(): Promise<never> {
-    const { timers, random, settings } = this.#parts;
+    const { timers, random, settings } = this.#deps;
     await sleep(random.below(settings.tombstoneGcIntervalMs), timers);
     for (;;) {
-      await this.#sweep();
+      await this.#scan();
       await sleep(settings.tombstoneGcIntervalMs / 2 + random.below(settings.tombstoneGcIntervalMs), timers);
     }
   }
 
-  async #sweep(): Promise<void> {
-    const { ring, self, store, overMs } = this.#parts;
+  async #scan(): Promise<void> {
+    const { ring, self, store, expiredBeforeMs } = this.#deps;
     const digest = ring.hash();
-    const sweep = new SealableSweep(store, ring, self, overMs());
-    while (!sweep.isDone && ring.hash() === digest) {
-      const groups = await this.#gather(sweep);
+    const scan = new CollectableScan(store, ring, self, expiredBeforeMs());
+    while (!scan.isDone && ring.hash() === digest) {
+      const groups = await this.#gatherGroups(scan);
       if (groups === undefined) return;
       if (groups.length === 0) continue;
-      const hindrance = this.#hindrance();
-      if (hindrance !== undefined) return this.#ended({ ...hindrance, asked: 0, sealed: 0 });
-      const ended = await this.#round(groups, digest);
-      this.#ended(ended);
-      if (ended.outcome !== "sealed") return;
+      const obstacle = this.#findObstacle();
+      if (obstacle !== undefined) return this.#recordResult({ ...obstacle, candidates: 0, collected: 0 });
+      const result = await this.#round(groups, digest);
+      this.#recordResult(result);
+      if (result.status !== "completed") return;
     }
   }
 
   /** Returns a locally known reason why a round cannot succeed, if there is one. */
-  #hindrance(): Pick<Ended, "outcome" | "node"> | undefined {
-    const { ring, self, isReachable, isRecovering } = this.#parts;
-    if ((ring.current()?.change ?? null) !== null) return { outcome: "changing", node: undefined };
-    if (isRecovering()) return { outcome: "recovering", node: self };
-    const away = this.#asked().find(({ id }) => id !== self && !isReachable(id));
-    return away && { outcome: "silent", node: away.id };
+  #findObstacle(): Pick<RoundResult, "status" | "node"> | undefined {
+    const { ring, self, isReachable, isRecovering } = this.#deps;
+    if ((ring.current()?.change ?? null) !== null) return { status: "ring_changing", node: undefined };
+    if (isRecovering()) return { status: "recovering", node: self };
+    const away = this.#participants().find(({ id }) => id !== self && !isReachable(id));
+    return away && { status: "timeout", node: away.id };
   }
 
   /** Returns undefined if rows cannot be read. The scrubber reports the cause. */
-  async #gather(sweep: SealableSweep): Promise<readonly SealedRow[][] | undefined> {
-    const gathered = new SealGroups();
-    while (!sweep.isDone && gathered.groups.length < MAX_GROUPS) {
+  async #gatherGroups(scan: CollectableScan): Promise<readonly GcCandidateRow[][] | undefined> {
+    const rowGroups = new RowGroups();
+    while (!scan.isDone && rowGroups.groups.length < MAX_GROUPS) {
       const startMs = this.#nowMs();
-      const read = await sweep.step();
+      const read = await scan.step();
       if (read.status === "failed") return undefined;
-      for (const row of read.rows) gathered.add(row);
-      await this.#parts.throttle.afterStep(startMs);
+      for (const row of read.rows) rowGroups.add(row);
+      await this.#deps.throttle.afterStep(startMs);
     }
-    return gathered.groups;
+    return rowGroups.groups;
   }
 
-  async #round(groups: readonly SealedRow[][], digest: string): Promise<Ended> {
-    const asked = groups.reduce((sum, { length }) => sum + length, 0);
-    const begunMs = this.#nowMs();
+  async #round(groups: readonly GcCandidateRow[][], digest: string): Promise<RoundResult> {
+    const candidates = groups.reduce((sum, { length }) => sum + length, 0);
+    const roundStartMs = this.#nowMs();
     const passed: Group[] = [];
-    let pauseMs = 0;
+    let graceMs = 0;
     for (const rows of groups) {
-      const { pass, group, answers } = await this.#first(rows, digest);
-      if (pass.kind === "no_round") return { outcome: pass.reason, node: pass.node, asked, sealed: 0 };
+      const { pass, group, responses } = await this.#runFirstPass(rows, digest);
+      if (pass.kind === "aborted") return { status: pass.reason, node: pass.node, candidates, collected: 0 };
       if (group.rows.length > 0) passed.push(group);
-      pauseMs = Math.max(pauseMs, pauseOf(answers));
+      graceMs = Math.max(graceMs, requiredGraceMs(responses));
     }
     const firstMs = this.#nowMs();
-    let sealed = 0;
+    let collected = 0;
     if (passed.length > 0) {
-      const unstamped = await this.#pauseAndStamp(PAUSE_MARGIN * pauseMs, digest);
-      if (unstamped !== undefined) return { outcome: unstamped.reason, node: unstamped.node, asked, sealed };
+      const abort = await this.#waitAndAdvanceEpoch(GRACE_MARGIN * graceMs, digest);
+      if (abort !== undefined) return { status: abort.reason, node: abort.node, candidates, collected };
     }
     for (const group of passed) {
-      const { pass, rows } = await this.#second(group, { digest, begunMs, firstMs });
-      if (pass.kind === "no_round") return { outcome: pass.reason, node: pass.node, asked, sealed };
-      await this.#tell(rows);
-      sealed += rows.length;
+      const { pass, rows } = await this.#runSecondPass(group, { digest, roundStartMs, firstMs });
+      if (pass.kind === "aborted") return { status: pass.reason, node: pass.node, candidates, collected };
+      await this.#purgeAll(rows);
+      collected += rows.length;
     }
-    return { outcome: "sealed", node: undefined, asked, sealed };
+    return { status: "completed", node: undefined, candidates, collected };
   }
 
-  async #first(rows: readonly SealedRow[], digest: string) {
-    const { answers, marks, declined } = await this.#askAll(() => ({ kind: "ask", since: undefined, rows }));
-    const pass = orDeclined(firstPass(this.#question(rows), answers), declined);
-    const group: Group = { rows: coveredOf(rows, pass), marks };
-    const isSame = this.#parts.ring.hash() === digest;
+  async #runFirstPass(rows: readonly GcCandidateRow[], digest: string) {
+    const { responses, marks, rejectedBy } = await this.#callAll(() => ({
+      kind: "check",
+      since: undefined,
+      rows,
+    }));
+    const pass = markRejected(firstPass(this.#passRequest(rows), responses), rejectedBy);
+    const group: Group = { rows: coveredRows(rows, pass), marks };
+    const isSame = this.#deps.ring.hash() === digest;
     return {
-      pass: isSame ? pass : ({ kind: "no_round", node: undefined, reason: "changing" } as const),
+      pass: isSame ? pass : ({ kind: "aborted", node: undefined, reason: "ring_changing" } as const),
       group,
-      answers: answers.values(),
+      responses: responses.values(),
     };
   }
 
@@ -193,210 +196,227 @@ export class TombstoneGc {
    * restarted since the first. Such a member may be running on an older disk, and may have learned from
    * others of a round that its data had not reached.
    */
-  async #pauseAndStamp(pauseMs: number, digest: string): Promise<Unstamped | undefined> {
-    const members = this.#asked().map(({ id }) => id);
-    const reached = await reachRound(members, this.#parts.clock.wallMs(), this.#calls);
+  async #waitAndAdvanceEpoch(graceMs: number, digest: string): Promise<RoundAbort | undefined> {
+    const members = this.#participants().map(({ id }) => id);
+    const reached = await reachRound(members, this.#deps.clock.wallMs(), this.#client);
     if ("reason" in reached) return reached;
-    await sleep(pauseMs, this.#parts.timers);
+    await sleep(graceMs, this.#deps.timers);
     // A node that joined during the grace period may not have reached the round, and would then count as
     // stale.
-    if (this.#parts.ring.hash() !== digest) return { node: undefined, reason: "changing" };
-    return passRound(members, reached.round, this.#calls);
+    if (this.#deps.ring.hash() !== digest) return { node: undefined, reason: "ring_changing" };
+    return passRound(members, reached.round, this.#client);
   }
 
-  async #second(
+  async #runSecondPass(
     { rows, marks }: Group,
-    { digest, begunMs, firstMs }: { digest: string; begunMs: number; firstMs: number },
+    { digest, roundStartMs, firstMs }: { digest: string; roundStartMs: number; firstMs: number },
   ) {
-    const stranger = this.#asked().find(({ id }) => !marks.has(id));
-    if (stranger !== undefined)
-      return { pass: { kind: "no_round", node: stranger.id, reason: "changing" } as const, rows: [] };
+    const newcomer = this.#participants().find(({ id }) => !marks.has(id));
+    if (newcomer !== undefined)
+      return { pass: { kind: "aborted", node: newcomer.id, reason: "ring_changing" } as const, rows: [] };
     const pausedMs = this.#nowMs() - firstMs;
-    const { answers, declined } = await this.#askAll((id) => ({ kind: "ask", since: marks.get(id), rows }));
-    const since = { firstDigest: digest, pausedMs, sinceFirstMs: this.#nowMs() - begunMs };
-    const pass = orDeclined(secondPass(this.#question(rows), answers, since), declined);
-    return { pass, rows: coveredOf(rows, pass) };
+    const { responses, rejectedBy } = await this.#callAll((id) => ({
+      kind: "check",
+      since: marks.get(id),
+      rows,
+    }));
+    const since = { firstDigest: digest, pausedMs, sinceFirstMs: this.#nowMs() - roundStartMs };
+    const pass = markRejected(secondPass(this.#passRequest(rows), responses, since), rejectedBy);
+    return { pass, rows: coveredRows(rows, pass) };
   }
 
-  #asked(): { readonly id: NodeId }[] {
-    const members = this.#parts.ring.current()?.members ?? [];
-    return [...members.map(({ id }) => ({ id })), ...this.#parts.departed().map((id) => ({ id }))];
+  #participants(): { readonly id: NodeId }[] {
+    const members = this.#deps.ring.current()?.members ?? [];
+    return [...members.map(({ id }) => ({ id })), ...this.#deps.departed().map((id) => ({ id }))];
   }
 
-  #question(rows: readonly SealedRow[]) {
-    const { ring } = this.#parts;
+  #passRequest(rows: readonly GcCandidateRow[]) {
+    const { ring } = this.#deps;
     return {
-      ring: { members: this.#asked(), change: ring.current()?.change ?? null },
+      ring: { members: this.#participants(), change: ring.current()?.change ?? null },
       digest: ring.hash(),
       records: rows.length,
     };
   }
 
-  async #askAll(requestTo: (member: NodeId) => SealRequest) {
+  async #callAll(requestTo: (member: NodeId) => GcRequest) {
     const startMs = this.#nowMs();
-    const answers = new Map<NodeId, SealAnswer>();
+    const responses = new Map<NodeId, PassResponse>();
     const marks = new Map<NodeId, WatchMark>();
-    const declined = new Set<NodeId>();
-    const ask = async (id: NodeId): Promise<void> => {
-      const reply = await this.#calls.ask(id, requestTo(id));
-      if (reply?.status === "declined") declined.add(id);
-      if (reply?.status !== "answered") return;
-      answers.set(id, reply);
-      marks.set(id, reply.mark);
+    const rejectedBy = new Set<NodeId>();
+    const call = async (id: NodeId): Promise<void> => {
+      const response = await this.#client.call(id, requestTo(id));
+      if (response?.status === "rejected") rejectedBy.add(id);
+      if (response?.status !== "checked") return;
+      responses.set(id, response);
+      marks.set(id, response.addHintMarker);
     };
-    await Promise.all(this.#asked().map(({ id }) => ask(id)));
-    await this.#parts.throttle.afterStep(startMs);
-    return { answers, marks, declined };
+    await Promise.all(this.#participants().map(({ id }) => call(id)));
+    await this.#deps.throttle.afterStep(startMs);
+    return { responses, marks, rejectedBy };
   }
 
   /** A member that cannot be reached keeps its rows, which a later round collects. */
-  async #tell(rows: readonly SealedRow[]): Promise<void> {
+  async #purgeAll(rows: readonly GcCandidateRow[]): Promise<void> {
     if (rows.length === 0) return;
-    await Promise.all(this.#asked().map(({ id }) => this.#calls.ask(id, { kind: "seal", rows })));
+    await Promise.all(this.#participants().map(({ id }) => this.#client.call(id, { kind: "purge", rows })));
   }
 
-  #ended(ended: Ended): void {
-    this.#last = { ...ended, endedMs: this.#nowMs() };
-    const { outcome, node, asked, sealed } = ended;
-    this.#parts.observer.event({ kind: "tombstone_gc_round_finished", outcome, peerId: node ?? "", asked, sealed });
+  #recordResult(result: RoundResult): void {
+    this.#last = { ...result, endedMs: this.#nowMs() };
+    const { status, node, candidates, collected } = result;
+    this.#deps.observer.event({
+      kind: "tombstone_gc_round_finished",
+      result: status,
+      peerId: node ?? "",
+      candidates,
+      collected,
+    });
   }
 
   #nowMs(): number {
-    return this.#parts.clock.monotonicMs();
+    return this.#deps.clock.monotonicMs();
   }
 }
 
-function coveredOf(rows: readonly SealedRow[], pass: Pass): SealedRow[] {
+function coveredRows(rows: readonly GcCandidateRow[], pass: PassResult): GcCandidateRow[] {
   return pass.kind === "passed" ? pass.covered.map((index) => rows[index]!) : [];
 }
 
 /** Distinguishes a member that rejected the request from one that timed out. */
-function orDeclined(pass: Pass, declined: ReadonlySet<NodeId>): Pass {
-  if (pass.kind === "passed" || pass.node === undefined || !declined.has(pass.node)) return pass;
-  return { ...pass, reason: "declined" };
+function markRejected(pass: PassResult, rejectedBy: ReadonlySet<NodeId>): PassResult {
+  if (pass.kind === "passed" || pass.node === undefined || !rejectedBy.has(pass.node)) return pass;
+  return { ...pass, reason: "rejected" };
 }
 
 /**
  * The dependencies of `GcServer`, which handles GC requests, including this node's own. Its only state
  * between the passes is the writer's watch on the rows. It limits concurrent requests and rejects the excess.
  */
-export interface SealServerDeps extends Runtime {
-  readonly ring: RingState;
-  readonly store: Pick<SealStore, "askSealed">;
+export interface GcServerDeps extends Runtime {
+  readonly ring: RingView;
+  readonly store: Pick<TombstoneGcStore, "checkCandidates">;
   /** Purges rows from the store and from any cache in front of it. */
-  readonly seal: SealStore["seal"];
+  readonly purge: TombstoneGcStore["purge"];
   /**
    * Advances the GC epochs of the databases. Resolves to the round that they had reached before, or to
    * undefined if the update was rejected or could not be written.
    */
-  readonly stamp: (clock: SealClock) => Promise<number | undefined>;
+  readonly advanceEpoch: (clock: GcEpoch) => Promise<number | undefined>;
   readonly isRecovering: () => boolean;
   readonly steadyMs: () => number;
   readonly settings: NodeSettings;
 }
 
-const MAX_SERVED = 4;
+const MAX_CONCURRENT_REQUESTS = 4;
 
-export class SealServer {
-  readonly #parts: SealServerDeps;
-  #served = 0;
+export class GcServer {
+  readonly #deps: GcServerDeps;
+  #inFlight = 0;
 
-  constructor(parts: SealServerDeps) {
-    this.#parts = parts;
+  constructor(deps: GcServerDeps) {
+    this.#deps = deps;
   }
 
-  async handle(request: SealRequest, from: NodeId): Promise<SealReply> {
-    const { self, ring } = this.#parts;
+  async handle(request: GcRequest, from: NodeId): Promise<GcResponse> {
+    const { self, ring } = this.#deps;
     const isMember = ring.current()?.members.some(({ id }) => id === from) ?? false;
-    if (isMember) return this.reply(request);
-    const message = `${nodeName(from)} is not in the ring of ${nodeName(self)}`;
-    return { status: "declined", message };
+    if (isMember) return this.respond(request);
+    const message = `${nodeName(from)} is not a member of the ring on ${nodeName(self)}`;
+    return { status: "rejected", message };
   }
 
-  async reply(request: SealRequest): Promise<SealReply> {
-    if (this.#served >= MAX_SERVED)
+  async respond(request: GcRequest): Promise<GcResponse> {
+    if (this.#inFlight >= MAX_CONCURRENT_REQUESTS)
       return {
-        status: "declined",
-        message: `${nodeName(this.#parts.self)} is busy with ${MAX_SERVED} questions of seal rounds`,
+        status: "rejected",
+        message: `${nodeName(this.#deps.self)} is busy with ${MAX_CONCURRENT_REQUESTS} tombstone GC requests`,
       };
-    this.#served += 1;
+    this.#inFlight += 1;
     try {
-      if (request.kind === "stamp") return await this.#stamp(request.clock);
-      return await (request.kind === "ask" ? this.#ask(request) : this.#seal(request));
+      if (request.kind === "advance") return await this.#advanceEpoch(request.clock);
+      return await (request.kind === "check" ? this.#check(request) : this.#purge(request));
     } finally {
-      this.#served -= 1;
+      this.#inFlight -= 1;
     }
   }
 
-  async #ask({ rows, since }: Extract<SealRequest, { kind: "ask" }>): Promise<SealReply> {
-    const { store, ring, settings, timers } = this.#parts;
-    const answered = await withTimeout(store.askSealed({ rows, since }), WRITE_TIMEOUT_MS, timers, noAnswer);
-    if (answered.status === "failed") return { status: "declined", message: answered.message };
+  async #check({ rows, since }: Extract<GcRequest, { kind: "check" }>): Promise<GcResponse> {
+    const { store, ring, settings, timers } = this.#deps;
+    const result = await withTimeout(
+      store.checkCandidates({ rows, since }),
+      WRITE_TIMEOUT_MS,
+      timers,
+      TIMED_OUT,
+    );
+    if (result.status === "failed") return { status: "rejected", message: result.message };
     return {
-      status: "answered",
+      status: "checked",
       ring: ring.hash(),
       // Read after the store has responded, so that a loss detected in the meantime is included.
-      isRecovering: this.#parts.isRecovering(),
-      steadyMs: Math.floor(this.#parts.steadyMs()),
+      isRecovering: this.#deps.isRecovering(),
+      steadyMs: Math.floor(this.#deps.steadyMs()),
       pauseMs: Math.ceil(tombstoneGcGraceMs(settings)),
-      mark: answered.mark,
-      covered: answered.covered,
+      addHintMarker: result.mark,
+      covered: result.covered,
     };
   }
 
-  async #stamp(clock: SealClock): Promise<SealReply> {
-    const reachedBefore = await this.#parts.stamp(clock);
+  async #advanceEpoch(clock: GcEpoch): Promise<GcResponse> {
+    const reachedBefore = await this.#deps.advanceEpoch(clock);
     if (reachedBefore === undefined)
-      return { status: "declined", message: "could not write the GC clock, or has not reached this round" };
-    return { status: "stamped", reachedBefore };
+      return {
+        status: "rejected",
+        message: "failed to advance the GC epoch: the write failed, or this node has not reached the round",
+      };
+    return { status: "advanced", reachedBefore };
   }
 
-  async #seal({ rows }: Extract<SealRequest, { kind: "seal" }>): Promise<SealReply> {
-    const sealing = await withTimeout(this.#parts.seal(rows), WRITE_TIMEOUT_MS, this.#parts.timers, noAnswer);
-    if (sealing.status === "failed") return { status: "declined", message: sealing.message };
-    const { dropped, pruned } = sealing;
-    this.#parts.observer.event({ kind: "tombstones_purged", dropped, pruned });
-    return { status: "sealed", dropped, pruned };
+  async #purge({ rows }: Extract<GcRequest, { kind: "purge" }>): Promise<GcResponse> {
+    const result = await withTimeout(this.#deps.purge(rows), WRITE_TIMEOUT_MS, this.#deps.timers, TIMED_OUT);
+    if (result.status === "failed") return { status: "rejected", message: result.message };
+    const { dropped, pruned } = result;
+    this.#deps.observer.event({ kind: "tombstones_purged", dropped, pruned });
+    return { status: "completed", dropped, pruned };
   }
 }
 
-const noAnswer = { status: "failed", message: WRITE_TIMED_OUT } as const;
+const TIMED_OUT = { status: "failed", message: WRITE_TIMED_OUT } as const;
 
 /** The dependencies of `GcClient`, which sends idempotent GC requests to members, including this node. */
-export interface SealCallsDeps extends Runtime {
+export interface GcClientDeps extends Runtime {
   readonly rpc: Rpc;
-  readonly server: SealServer;
+  readonly server: GcServer;
 }
 
-const ANSWER_TIMEOUT_MS = 10_000;
+const RESPONSE_TIMEOUT_MS = 10_000;
 const MAX_ATTEMPTS = 3;
-const AGAIN_MS = 500;
+const RETRY_MS = 500;
 
-export class SealCalls {
-  readonly #parts: SealCallsDeps;
+export class GcClient {
+  readonly #deps: GcClientDeps;
 
-  constructor(parts: SealCallsDeps) {
-    this.#parts = parts;
+  constructor(deps: GcClientDeps) {
+    this.#deps = deps;
   }
 
   /** Resolves to undefined if the member did not respond. Takes about half a minute at most. */
-  async ask(member: NodeId, request: SealRequest): Promise<SealReply | undefined> {
-    let reply: SealReply | undefined;
+  async call(member: NodeId, request: GcRequest): Promise<GcResponse | undefined> {
+    let response: GcResponse | undefined;
     for (let attempt = 1; attempt <= MAX_ATTEMPTS; attempt++) {
-      if (attempt > 1) await sleep(AGAIN_MS, this.#parts.timers);
-      reply = await this.#askOnce(member, request);
-      if (reply !== undefined && reply.status !== "declined") return reply;
+      if (attempt > 1) await sleep(RETRY_MS, this.#deps.timers);
+      response = await this.#callOnce(member, request);
+      if (response !== undefined && response.status !== "rejected") return response;
     }
-    return reply;
+    return response;
   }
 
-  async #askOnce(member: NodeId, request: SealRequest): Promise<SealReply | undefined> {
-    const { self, server, rpc } = this.#parts;
-    if (member === self) return server.reply(request);
-    return (await rpc.call(member, SEAL, request, { timeoutMs: ANSWER_TIMEOUT_MS })).response;
+  async #callOnce(member: NodeId, request: GcRequest): Promise<GcResponse | undefined> {
+    const { self, server, rpc } = this.#deps;
+    if (member === self) return server.respond(request);
+    return (await rpc.call(member, TOMBSTONE_GC, request, { timeoutMs: RESPONSE_TIMEOUT_MS })).response;
   }
 }
-
 
 /**
  * Picks a new GC epoch and has all members reach it. The epoch is greater than any that a member had reached
@@ -406,17 +426,17 @@ export class SealCalls {
 export async function reachRound(
   members: readonly NodeId[],
   wallMs: number,
-  calls: Pick<SealCalls, "ask">,
-): Promise<Unstamped | { readonly round: number }> {
+  client: Pick<GcClient, "call">,
+): Promise<RoundAbort | { readonly round: number }> {
   let round = Math.max(1, Math.floor(wallMs));
-  for (let attempt = 1; attempt <= MAX_STAMP_ATTEMPTS; attempt++) {
-    const stamped = await stampAll(members, { reached: round, passed: 0 }, calls);
-    if ("reason" in stamped) return stamped;
-    if (stamped.reachedBefore < round) return { round };
-    round = stamped.reachedBefore + 1;
+  for (let attempt = 1; attempt <= MAX_ADVANCE_ATTEMPTS; attempt++) {
+    const result = await advanceAll(members, { reached: round, passed: 0 }, client);
+    if ("reason" in result) return result;
+    if (result.reachedBefore < round) return { round };
+    round = result.reachedBefore + 1;
   }
   // Concurrent rounds keep advancing the epoch.
-  return { node: undefined, reason: "declined" };
+  return { node: undefined, reason: "rejected" };
 }
 
 /**
@@ -426,32 +446,32 @@ export async function reachRound(
 export async function passRound(
   members: readonly NodeId[],
   round: number,
-  calls: Pick<SealCalls, "ask">,
-): Promise<Unstamped | undefined> {
-  const stamped = await stampAll(members, { reached: round, passed: round }, calls);
-  return "reason" in stamped ? stamped : undefined;
+  client: Pick<GcClient, "call">,
+): Promise<RoundAbort | undefined> {
+  const result = await advanceAll(members, { reached: round, passed: round }, client);
+  return "reason" in result ? result : undefined;
 }
 
 /** Why a round was aborted, and the node that caused it, if any. */
-export interface Unstamped {
+export interface RoundAbort {
   readonly node: NodeId | undefined;
-  readonly reason: NoRoundReason;
+  readonly reason: AbortReason;
 }
 
-const MAX_STAMP_ATTEMPTS = 5;
+const MAX_ADVANCE_ATTEMPTS = 5;
 
 /** Returns the highest epoch that any member had reached before. */
-async function stampAll(
+async function advanceAll(
   members: readonly NodeId[],
-  clock: SealClock,
-  calls: Pick<SealCalls, "ask">,
-): Promise<Unstamped | { readonly reachedBefore: number }> {
-  const replies = await Promise.all(members.map((id) => calls.ask(id, { kind: "stamp", clock })));
+  clock: GcEpoch,
+  client: Pick<GcClient, "call">,
+): Promise<RoundAbort | { readonly reachedBefore: number }> {
+  const responses = await Promise.all(members.map((id) => client.call(id, { kind: "advance", clock })));
   let reachedBefore = 0;
-  for (const [i, reply] of replies.entries()) {
-    if (reply?.status !== "stamped")
-      return { node: members[i], reason: reply === undefined ? "silent" : "declined" };
-    reachedBefore = Math.max(reachedBefore, reply.reachedBefore);
+  for (const [i, response] of responses.entries()) {
+    if (response?.status !== "advanced")
+      return { node: members[i], reason: response === undefined ? "timeout" : "rejected" };
+    reachedBefore = Math.max(reachedBefore, response.reachedBefore);
   }
   return { reachedBefore };
 }
@@ -463,17 +483,22 @@ async function stampAll(
 const ROWS_PER_STEP = 512;
 const BYTES_PER_GROUP = 512 * 1024;
 
-export class SealableSweep {
-  readonly #store: Pick<SealStore, "sealableRows">;
+export class CollectableScan {
+  readonly #store: Pick<TombstoneGcStore, "collectableRows">;
   readonly #ranges: { after: Uint8Array; readonly before: Uint8Array }[];
 
-  readonly #overMs: number;
+  readonly #expiredBeforeMs: number;
 
   /** @param expiredBeforeMs the cluster time up to which values count as expired for good */
-  constructor(store: Pick<SealStore, "sealableRows">, ring: RingState, self: NodeId, overMs: number) {
+  constructor(
+    store: Pick<TombstoneGcStore, "collectableRows">,
+    ring: RingView,
+    self: NodeId,
+    expiredBeforeMs: number,
+  ) {
     this.#store = store;
-    this.#overMs = overMs;
-    this.#ranges = rangesOf(ring, self);
+    this.#expiredBeforeMs = expiredBeforeMs;
+    this.#ranges = primaryRanges(ring, self);
   }
 
   get isDone(): boolean {
@@ -481,10 +506,14 @@ export class SealableSweep {
   }
 
   /** Returns the next rows in order. The list is often empty. */
-  async step(): Promise<SealableRead> {
+  async step(): Promise<CollectableRead> {
     const range = this.#ranges[0];
     if (range === undefined) return { status: "read", rows: [], next: undefined };
-    const read = await this.#store.sealableRows({ ...range, maxRows: ROWS_PER_STEP, overMs: this.#overMs });
+    const read = await this.#store.collectableRows({
+      ...range,
+      maxRows: ROWS_PER_STEP,
+      expiredBeforeMs: this.#expiredBeforeMs,
+    });
     if (read.status === "failed") return read;
     if (read.next === undefined) this.#ranges.shift();
     else range.after = read.next;
@@ -493,7 +522,7 @@ export class SealableSweep {
 }
 
 /** Returns the ranges of the partitions whose first owner is `self`, merging adjacent ones. */
-function rangesOf(ring: RingState, self: NodeId): { after: Uint8Array; before: Uint8Array }[] {
+function primaryRanges(ring: RingView, self: NodeId): { after: Uint8Array; before: Uint8Array }[] {
   const count = ring.current()?.parameters.partitions ?? 0;
   const ranges: { first: number; end: number }[] = [];
   for (let partition = 0; partition < count; partition++) {
@@ -503,18 +532,21 @@ function rangesOf(ring: RingState, self: NodeId): { after: Uint8Array; before: U
     else ranges.push({ first: partition, end: partition + 1 });
   }
   const leaves = LEAF_COUNT / Math.max(1, count);
-  return ranges.map(({ first, end }) => ({ after: boundOf(first * leaves), before: boundOf(end * leaves) }));
+  return ranges.map(({ first, end }) => ({
+    after: leafLowerBound(first * leaves),
+    before: leafLowerBound(end * leaves),
+  }));
 }
 
 /** Batches rows into groups, one per request. */
-export class SealGroups {
-  readonly groups: SealedRow[][] = [];
+export class RowGroups {
+  readonly groups: GcCandidateRow[][] = [];
   #bytes = Infinity;
 
-  add(row: SealedRow): void {
-    const bytes = sealedRowShape.maxBytes(row);
+  add(row: GcCandidateRow): void {
+    const bytes = gcCandidateRowCodec.maxBytes(row);
     // A single row always fits in a new group, whatever its size.
-    if (this.#bytes + bytes > BYTES_PER_GROUP || this.groups.at(-1)!.length >= MAX_SEALED_AT_ONCE) {
+    if (this.#bytes + bytes > BYTES_PER_GROUP || this.groups.at(-1)!.length >= MAX_GC_BATCH_ROWS) {
       this.groups.push([]);
       this.#bytes = 0;
     }

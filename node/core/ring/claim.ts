@@ -25,7 +25,6 @@ import type { RingMember } from "./ring.ts";
  * The result is deterministic and does not depend on the order of `members`.
  */
 
-
 interface ClaimInput {
   /** Q, which must be at least N. */
   readonly partitions: number;
@@ -36,28 +35,37 @@ interface ClaimInput {
   /** The current owner of each partition. IDs that are not in `members` have left the ring. */
   readonly previousOwners?: readonly NodeId[];
   /** Limits the extra moves for repairs to this fraction of the required moves. Default: `maxRepairMoves`. */
-  readonly repairPart?: number;
+  readonly maxRepairRatio?: number;
 }
 
 /** Returns the owner of each partition, as an index into the members sorted by ID. */
-export function claim({ partitions, replicas, members, previousOwners, repairPart }: ClaimInput): number[] {
+export function claim({
+  partitions,
+  replicas,
+  members,
+  previousOwners,
+  maxRepairRatio,
+}: ClaimInput): number[] {
   const sorted = [...members].sort((a, b) => (a.id < b.id ? -1 : 1));
-  invariant(sorted.length > 0, "a claim needs at least one member");
-  invariant(new Set(sorted.map(({ id }) => id)).size === sorted.length, "a claim names a member twice");
+  invariant(sorted.length > 0, "a claim requires at least one member");
+  invariant(
+    new Set(sorted.map(({ id }) => id)).size === sorted.length,
+    "a claim lists the same member twice",
+  );
   invariant(
     previousOwners === undefined || previousOwners.length === partitions,
     `${previousOwners?.length} previous owners for ${partitions} partitions`,
   );
   const indexOf = new Map(sorted.map(({ id }, index) => [id, index]));
-  const kept =
+  const initialOwners =
     previousOwners?.map((id) => indexOf.get(id) ?? UNOWNED) ?? new Array<number>(partitions).fill(UNOWNED);
-  const plan = new ClaimPlan({ replicas, zones: sorted.map(({ zone }) => zone), owners: kept });
+  const plan = new ClaimPlan({ replicas, zones: sorted.map(({ zone }) => zone), owners: initialOwners });
   const quotas = planQuotas(plan);
-  if (kept.every((owner) => owner === UNOWNED)) layOut(plan, quotas);
+  if (initialOwners.every((owner) => owner === UNOWNED)) layOut(plan, quotas);
   else moveToQuotas(plan, quotas);
-  removeClashes(
+  repairViolations(
     plan,
-    repairPart === undefined ? maxRepairMoves(plan) : Math.floor(repairPart * plan.moves()),
+    maxRepairRatio === undefined ? maxRepairMoves(plan) : Math.floor(maxRepairRatio * plan.moves()),
   );
   return plan.owners();
 }
@@ -80,16 +88,16 @@ export function claim({ partitions, replicas, members, previousOwners, repairPar
  */
 function layOut(plan: ClaimPlan, quotas: Int32Array): void {
   const byZone = plan.zoneCount > 1;
-  const colours = byZone ? zoneMembers(plan) : Array.from(quotas, (_, member) => [member]);
+  const groups = byZone ? zoneMembers(plan) : Array.from(quotas, (_, member) => [member]);
   const quotaOf = (members: readonly number[]) => members.reduce((sum, member) => sum + quotas[member]!, 0);
-  const queue = colours
+  const queue = groups
     .map((members) => ({ members, quota: quotaOf(members) }))
     .sort((a, b) => b.quota - a.quota)
     .flatMap(({ members, quota }) => new Array<readonly number[]>(quota).fill(members));
   const order = gridColumns(plan);
   const membersAt: (readonly number[])[] = [];
   queue.forEach((members, i) => (membersAt[order[i]!] = members));
-  takeTurns(plan, membersAt, quotas);
+  assignRoundRobin(plan, membersAt, quotas);
 }
 
 function zoneMembers(plan: ClaimPlan): number[][] {
@@ -102,7 +110,7 @@ function zoneMembers(plan: ClaimPlan): number[][] {
 function gridColumns(plan: ClaimPlan): number[] {
   const { partitionCount, span } = plan;
   const rows =
-    plan.zonesSuffice || plan.zoneCount === 1
+    plan.hasEnoughZones || plan.zoneCount === 1
       ? Math.floor(partitionCount / span)
       : Math.ceil(partitionCount / span);
   const starts: number[] = [];
@@ -121,15 +129,19 @@ function gridColumns(plan: ClaimPlan): number[] {
 }
 
 /** In ring order, assigns each partition to the next member of its zone that has quota left. */
-function takeTurns(plan: ClaimPlan, membersAt: readonly (readonly number[])[], quotas: Int32Array): void {
-  const left = Int32Array.from(quotas);
-  const turns = new Map<readonly number[], number>();
+function assignRoundRobin(
+  plan: ClaimPlan,
+  membersAt: readonly (readonly number[])[],
+  quotas: Int32Array,
+): void {
+  const remaining = Int32Array.from(quotas);
+  const cursors = new Map<readonly number[], number>();
   membersAt.forEach((members, partition) => {
-    let turn = turns.get(members) ?? 0;
-    while (left[members[turn % members.length]!] === 0) turn++;
-    const member = members[turn % members.length]!;
-    left[member]!--;
-    turns.set(members, turn + 1);
+    let cursor = cursors.get(members) ?? 0;
+    while (remaining[members[cursor % members.length]!] === 0) cursor++;
+    const member = members[cursor % members.length]!;
+    remaining[member]!--;
+    cursors.set(members, cursor + 1);
     plan.setOwner(partition, member);
   });
 }
@@ -142,7 +154,7 @@ function takeTurns(plan: ClaimPlan, membersAt: readonly (readonly number[])[], q
  * also spreads the replicas, because a partition is replicated on the owners of the next N−1 partitions.
  */
 function moveToQuotas(plan: ClaimPlan, quotas: Int32Array): void {
-  const spare = spares(plan, quotas);
+  const surplus = computeSurplus(plan, quotas);
   const loads = plan.loads();
   const gainers = Array.from(quotas, (quota, member) => ({ member, gain: quota - loads[member]! }))
     .filter(({ gain }) => gain > 0)
@@ -152,45 +164,47 @@ function moveToQuotas(plan: ClaimPlan, quotas: Int32Array): void {
     const first = Math.floor((stride * rank) / gainers.length);
     for (let i = 0; i < gain; i++) {
       const target = Math.floor(first + i * stride) % plan.partitionCount;
-      const partition = bestFor(plan, { member, target, spare });
+      const partition = findBestPartition(plan, { member, target, surplus });
       const donor = plan.ownerOf(partition);
-      if (donor !== UNOWNED) spare[donor]!--;
+      if (donor !== UNOWNED) surplus[donor]!--;
       plan.setOwner(partition, member);
     }
   });
 }
 
 /** Returns how many partitions each member owns beyond its quota. */
-function spares(plan: ClaimPlan, quotas: Int32Array): Int32Array {
+function computeSurplus(plan: ClaimPlan, quotas: Int32Array): Int32Array {
   return plan.loads().map((load, member) => Math.max(0, load - quotas[member]!));
 }
 
-interface Wish {
+interface PlacementRequest {
   readonly member: number;
   /** The ideal position of the partition on the ring. */
   readonly target: number;
-  readonly spare: Int32Array;
+  readonly surplus: Int32Array;
 }
 
 /**
  * Finds the available partition that adds the fewest violations. Ties go to an unowned partition first, and
  * then to the one nearest the target.
  */
-function bestFor(plan: ClaimPlan, { member, target, spare }: Wish): number {
+function findBestPartition(plan: ClaimPlan, { member, target, surplus }: PlacementRequest): number {
   let best = -1;
-  let bestClash = Infinity;
+  let bestScore = Infinity;
   let bestDistance = Infinity;
   for (let partition = 0; partition < plan.partitionCount; partition++) {
     const owner = plan.ownerOf(partition);
-    if (owner !== UNOWNED && !spare[owner]) continue;
-    const clash = plan.clash(partition, member) - (owner === UNOWNED ? 0 : plan.clash(partition, owner));
-    if (clash > bestClash) continue;
-    const away = Math.abs(partition - target);
-    const around = Math.min(away, plan.partitionCount - away);
-    const distance = owner === UNOWNED ? around - plan.partitionCount : around;
-    if (clash === bestClash && distance >= bestDistance) continue;
+    if (owner !== UNOWNED && !surplus[owner]) continue;
+    const score =
+      plan.violationScore(partition, member) -
+      (owner === UNOWNED ? 0 : plan.violationScore(partition, owner));
+    if (score > bestScore) continue;
+    const offset = Math.abs(partition - target);
+    const ringDistance = Math.min(offset, plan.partitionCount - offset);
+    const distance = owner === UNOWNED ? ringDistance - plan.partitionCount : ringDistance;
+    if (score === bestScore && distance >= bestDistance) continue;
     best = partition;
-    bestClash = clash;
+    bestScore = score;
     bestDistance = distance;
   }
   return best;
@@ -237,29 +251,33 @@ function planQuotas(plan: ClaimPlan): Int32Array {
 /** Returns each zone's fractional share of the Q partitions, proportional to `sizes` within the bounds. */
 function zoneShares(plan: ClaimPlan, sizes: readonly number[]): number[] {
   const { partitionCount: total, span, zoneCount } = plan;
-  const most = plan.zonesSuffice ? Math.max(Math.floor(total / span), total / zoneCount) : total;
-  const least = plan.zonesSuffice ? 0 : Math.min(Math.ceil(total / span), total / zoneCount);
+  const maxShare = plan.hasEnoughZones ? Math.max(Math.floor(total / span), total / zoneCount) : total;
+  const minShare = plan.hasEnoughZones ? 0 : Math.min(Math.ceil(total / span), total / zoneCount);
   const fixed = new Map<number, number>();
   for (;;) {
     const free = sizes.map((_, zone) => zone).filter((zone) => !fixed.has(zone));
-    const left = total - [...fixed.values()].reduce((sum, share) => sum + share, 0);
+    const remaining = total - [...fixed.values()].reduce((sum, share) => sum + share, 0);
     const weight = free.reduce((sum, zone) => sum + sizes[zone]!, 0);
-    const shareOf = (zone: number) => (left * sizes[zone]!) / weight;
-    const outside = free.filter((zone) => shareOf(zone) > most || shareOf(zone) < least);
-    if (outside.length === 0) return sizes.map((_, zone) => fixed.get(zone) ?? shareOf(zone));
-    for (const zone of outside) fixed.set(zone, shareOf(zone) > most ? most : least);
+    const shareOf = (zone: number) => (remaining * sizes[zone]!) / weight;
+    const outOfBounds = free.filter((zone) => shareOf(zone) > maxShare || shareOf(zone) < minShare);
+    if (outOfBounds.length === 0) return sizes.map((_, zone) => fixed.get(zone) ?? shareOf(zone));
+    for (const zone of outOfBounds) fixed.set(zone, shareOf(zone) > maxShare ? maxShare : minShare);
   }
 }
 
 /** Rounds the shares so that they sum to `total`. Those with the highest load are rounded up first. */
 function roundToTotal(shares: readonly number[], loads: readonly number[], total: number): number[] {
   const rounded = shares.map((share) => Math.floor(share + 1e-9));
-  const hungry = shares
-    .map((share, index) => ({ index, wants: loads[index]! - rounded[index]!, rest: share - rounded[index]! }))
-    .filter(({ rest }) => rest > 1e-9)
-    .sort((a, b) => b.wants - a.wants || b.rest - a.rest || a.index - b.index);
+  const candidates = shares
+    .map((share, index) => ({
+      index,
+      excess: loads[index]! - rounded[index]!,
+      remainder: share - rounded[index]!,
+    }))
+    .filter(({ remainder }) => remainder > 1e-9)
+    .sort((a, b) => b.excess - a.excess || b.remainder - a.remainder || a.index - b.index);
   const missing = total - rounded.reduce((sum, part) => sum + part, 0);
-  for (const { index } of hungry.slice(0, missing)) rounded[index]!++;
+  for (const { index } of candidates.slice(0, missing)) rounded[index]!++;
   return rounded;
 }
 
@@ -316,7 +334,7 @@ class ClaimPlan {
   }
 
   /** Whether there are enough zones to place N consecutive partitions in N different ones. */
-  get zonesSuffice(): boolean {
+  get hasEnoughZones(): boolean {
     return this.zoneCount >= this.span;
   }
 
@@ -337,20 +355,20 @@ class ClaimPlan {
    *
    * Unowned partitions never count.
    */
-  clash(partition: number, member: number): number {
+  violationScore(partition: number, member: number): number {
     const zone = this.zoneOf[member]!;
-    let clashes = 0;
+    let score = 0;
     for (let distance = 1; distance < this.span; distance++) {
-      clashes += this.#pairClash(this.#at(partition + distance), member, zone);
-      clashes += this.#pairClash(this.#at(partition - distance), member, zone);
+      score += this.#pairScore(this.#at(partition + distance), member, zone);
+      score += this.#pairScore(this.#at(partition - distance), member, zone);
     }
-    return this.zonesSuffice ? clashes : clashes + this.#missedZones(partition, zone);
+    return this.hasEnoughZones ? score : score + this.#missedZones(partition, zone);
   }
 
-  #pairClash(neighbour: number, member: number, zone: number): number {
-    if (neighbour === UNOWNED) return 0;
-    if (neighbour === member) return 2;
-    return this.zonesSuffice && this.zoneOf[neighbour] === zone ? 1 : 0;
+  #pairScore(neighbor: number, member: number, zone: number): number {
+    if (neighbor === UNOWNED) return 0;
+    if (neighbor === member) return 2;
+    return this.hasEnoughZones && this.zoneOf[neighbor] === zone ? 1 : 0;
   }
 
   /**
@@ -361,14 +379,14 @@ class ClaimPlan {
     let missed = 0;
     for (let start = partition - this.span + 1; start <= partition; start++) {
       let seen = 1 << zone;
-      let room = 0;
+      let unowned = 0;
       for (let i = start; i < start + this.span; i++) {
         const owner = this.#at(i);
         if (i === partition) continue;
-        if (owner === UNOWNED) room++;
+        if (owner === UNOWNED) unowned++;
         else seen |= 1 << this.zoneOf[owner]!;
       }
-      missed += Math.max(0, this.zoneCount - bitsIn(seen) - room);
+      missed += Math.max(0, this.zoneCount - popCount(seen) - unowned);
     }
     return missed;
   }
@@ -379,9 +397,9 @@ class ClaimPlan {
   }
 }
 
-function bitsIn(mask: number): number {
+function popCount(mask: number): number {
   let count = 0;
-  for (let rest = mask; rest !== 0; rest &= rest - 1) count++;
+  for (let remainder = mask; remainder !== 0; remainder &= remainder - 1) count++;
   return count;
 }
 
@@ -392,24 +410,24 @@ function bitsIn(mask: number): number {
  * Partitions that are moving anyway are swapped for free; at most `maxMoves` others move. The loop terminates
  * because every swap lowers the total score.
  */
-function removeClashes(plan: ClaimPlan, maxMoves: number): void {
+function repairViolations(plan: ClaimPlan, maxMoves: number): void {
   if (plan.memberCount <= plan.span) return;
-  const budget = { moves: maxMoves, looks: MAX_LOOKS };
+  const budget = { moves: maxMoves, evaluations: MAX_EVALUATIONS };
   for (let progress = true; progress;) {
     progress = false;
     for (let partition = 0; partition < plan.partitionCount; partition++) {
-      if (plan.clash(partition, plan.ownerOf(partition)) === 0) continue;
-      if (budget.looks <= 0) return;
-      const other = bestExchange(plan, partition, budget);
+      if (plan.violationScore(partition, plan.ownerOf(partition)) === 0) continue;
+      if (budget.evaluations <= 0) return;
+      const other = findBestSwap(plan, partition, budget);
       if (other === undefined) continue;
-      exchange(plan, partition, other);
+      swapOwners(plan, partition, other);
       progress = true;
     }
   }
 }
 
 /** Bounds the search to a few hundred milliseconds. Only unavoidable violations make it run that long. */
-const MAX_LOOKS = 2_000_000;
+const MAX_EVALUATIONS = 2_000_000;
 
 /** The default limit on moves beyond those that the change requires: one member's share of the ring. */
 function maxRepairMoves(plan: Pick<ClaimPlan, "partitionCount" | "memberCount">): number {
@@ -418,24 +436,24 @@ function maxRepairMoves(plan: Pick<ClaimPlan, "partitionCount" | "memberCount">)
 
 interface Budget {
   moves: number;
-  looks: number;
+  evaluations: number;
 }
 
 /**
  * Finds the swap that lowers the score most, with ties going to fewer moves, and charges it to the budget.
  */
-function bestExchange(plan: ClaimPlan, partition: number, budget: Budget): number | undefined {
+function findBestSwap(plan: ClaimPlan, partition: number, budget: Budget): number | undefined {
   const owner = plan.ownerOf(partition);
-  const clashHere = plan.clash(partition, owner);
+  const currentScore = plan.violationScore(partition, owner);
   let best: { other: number; gain: number; moves: number } | undefined;
   for (let step = plan.span; step <= plan.partitionCount - plan.span; step++) {
     const other = (partition + step) % plan.partitionCount;
     const otherOwner = plan.ownerOf(other);
     if (otherOwner === owner) continue;
-    budget.looks--;
-    const here = clashHere - plan.clash(partition, otherOwner);
-    if (here <= 0) continue;
-    const gain = here + plan.clash(other, otherOwner) - plan.clash(other, owner);
+    budget.evaluations--;
+    const localGain = currentScore - plan.violationScore(partition, otherOwner);
+    if (localGain <= 0) continue;
+    const gain = localGain + plan.violationScore(other, otherOwner) - plan.violationScore(other, owner);
     if (gain <= 0) continue;
     const moves = extraMoves(plan, partition, otherOwner) + extraMoves(plan, other, owner);
     if (moves > budget.moves) continue;
@@ -454,7 +472,7 @@ function extraMoves(plan: ClaimPlan, partition: number, member: number): number 
   return (member === before ? 0 : 1) - movesNow;
 }
 
-function exchange(plan: ClaimPlan, a: number, b: number): void {
+function swapOwners(plan: ClaimPlan, a: number, b: number): void {
   const owner = plan.ownerOf(a);
   plan.setOwner(a, plan.ownerOf(b));
   plan.setOwner(b, owner);

@@ -16,8 +16,8 @@ import { claim } from "./claim.ts";
 import {
   MAX_BUCKETS,
   type BucketSettings,
-  FORMED,
-  type NumberedRing,
+  FIRST_RING_VERSION,
+  type RingWithDigest,
   type Ring,
   type RingChange,
   type RingMember,
@@ -68,15 +68,15 @@ const MAX_RING_BYTES = 4 * 1024 * 1024;
 const utf8 = new TextEncoder();
 
 /** The canonical encoding: equal documents have equal bytes, regardless of field order. */
-export function ringBytes(ring: Ring): Uint8Array {
+export function encodeRing(ring: Ring): Uint8Array {
   const document = {
     ...ring,
-    parameters: ordered(ring.parameters, PARAMETERS),
-    members: ring.members.map((member) => ordered(member, MEMBER)),
-    change: ring.change === null ? null : ordered(ring.change, CHANGE),
-    buckets: ring.buckets?.map((settings) => ordered(settings, BUCKET)),
+    parameters: orderFields(ring.parameters, PARAMETERS),
+    members: ring.members.map((member) => orderFields(member, MEMBER)),
+    change: ring.change === null ? null : orderFields(ring.change, CHANGE),
+    buckets: ring.buckets?.map((settings) => orderFields(settings, BUCKET)),
   };
-  return utf8.encode(JSON.stringify(ordered(document, FIELDS)));
+  return utf8.encode(JSON.stringify(orderFields(document, FIELDS)));
 }
 
 /** Throws RingInvalid, naming the field, unless the bytes are a complete ring in a known format. */
@@ -86,14 +86,14 @@ export function parseRing(bytes: Uint8Array): Ring {
 
 /** The hex MD5 of the canonical encoding (32 characters). */
 export function ringDigest(ring: Ring, hash: Digester): string {
-  return toHex(hash.md5(ringBytes(ring)));
+  return toHex(hash.md5(encodeRing(ring)));
 }
 
-export function withDigest(ring: Ring, hash: Digester): NumberedRing {
+export function withDigest(ring: Ring, hash: Digester): RingWithDigest {
   return { ring, digest: ringDigest(ring, hash) };
 }
 
-export interface Formation {
+export interface BootstrapRequest {
   readonly clusterId: string;
   /** In any order. */
   readonly members: readonly Pick<RingMember, "id" | "zone">[];
@@ -101,15 +101,15 @@ export interface Formation {
 }
 
 /** Builds the first ring of a cluster, given each member's ring store ID. Throws RingInvalid. */
-export function formedRing(
-  { clusterId, members, parameters }: Formation,
+export function createFirstRing(
+  { clusterId, members, parameters }: BootstrapRequest,
   ringStores: ReadonlyMap<NodeId, string>,
 ): Ring {
   const { partitions, replicas, hash, leafFormat } = checkParameters({ parameters }).parameters;
   const unclaimed = checkRing({
     format: 1,
     clusterId,
-    ...FORMED,
+    ...FIRST_RING_VERSION,
     parameters: { partitions, replicas, hash, leafFormat },
     featureLevel: 1,
     members: members
@@ -117,29 +117,29 @@ export function formedRing(
       .sort((a, b) => (a.id < b.id ? -1 : 1)),
     owners: new Array<number>(partitions).fill(0),
     change: null,
-    minAcceptedEpoch: FORMED.epoch,
+    minAcceptedEpoch: FIRST_RING_VERSION.epoch,
   });
   return { ...unclaimed, owners: claim({ partitions, replicas, members }) };
 }
 
-function ordered(value: object, first: readonly string[]): object {
+function orderFields(value: object, first: readonly string[]): object {
   const entries = new Map<string, unknown>(Object.entries(value));
   const known = first.map((name): [string, unknown] => [name, entries.get(name)]);
   const unknown = [...entries].filter(([name]) => !first.includes(name)).sort(byName);
   return Object.fromEntries([
     ...known,
-    ...unknown.map(([name, extra]): [string, unknown] => [name, sorted(extra)]),
+    ...unknown.map(([name, extra]): [string, unknown] => [name, sortKeys(extra)]),
   ]);
 }
 
 /** Returns the value with the keys of all objects sorted, recursively. */
-function sorted(value: unknown): unknown {
-  if (Array.isArray(value)) return value.map(sorted);
+function sortKeys(value: unknown): unknown {
+  if (Array.isArray(value)) return value.map(sortKeys);
   if (typeof value !== "object" || value === null) return value;
   return Object.fromEntries(
     Object.entries(value)
       .sort(byName)
-      .map(([name, part]) => [name, sorted(part)]),
+      .map(([name, part]) => [name, sortKeys(part)]),
   );
 }
 
@@ -151,7 +151,7 @@ export class RingInvalid extends InvalidField {
   constructor(field: string, problem: string) {
     super(field, problem);
     this.name = "RingInvalid";
-    this.message = `ring document refused: ${this.message}`;
+    this.message = `invalid ring document: ${this.message}`;
   }
 }
 
@@ -182,14 +182,14 @@ const memberSchema = Type.Object({
 const changeSchema = Type.Object({
   changeId: stringWhere(/^[A-Za-z0-9._-]{1,128}$/, '1 to 128 letters, digits, ".", "_" and "-"'),
   type: Type.Enum(["join", "leave", "replace"]),
-  phase: Type.Enum(["transfer", "flipped"]),
+  phase: Type.Enum(["transfer", "cutover"]),
   nextOwners: Type.Array(integer(0)),
 });
 
 const bucketsSchema = Type.Array(
   Type.Object({
     name: stringWhere(isBucketName, `1 to ${MAX_BUCKET_BYTES} bytes of UTF-8`),
-    conflicts: Type.Optional(Type.Literal("latest")),
+    conflicts: Type.Optional(Type.Literal("last-write-wins")),
     ttlSeconds: Type.Optional(integer(1, MAX_TTL_SECONDS)),
     maxAgeSeconds: Type.Optional(integer(1, MAX_TTL_SECONDS)),
   }),
@@ -199,7 +199,7 @@ const bucketsSchema = Type.Array(
 const formatSchema = Type.Refine(
   Type.Unknown(),
   (format) => format === 1,
-  (format) => `${quote(format)}, this version reads format 1 only; upgrade this node`,
+  (format) => `unsupported format ${quote(format)}; this version reads only format 1, so upgrade this node`,
 );
 
 const checkFormat = validator(Type.Object({ format: formatSchema }), RingInvalid);
@@ -241,7 +241,8 @@ export function checkRing(value: unknown): Ring {
     (i) => `members[${i}].id`,
   );
   checkOwners(ring, ring.owners, "owners");
-  if (ring.minAcceptedEpoch > ring.epoch) throw new RingInvalid("minAcceptedEpoch", `must be <= epoch ${ring.epoch}`);
+  if (ring.minAcceptedEpoch > ring.epoch)
+    throw new RingInvalid("minAcceptedEpoch", `must be <= epoch ${ring.epoch}`);
   if (ring.change !== null) checkOwners(ring, ring.change.nextOwners, "change.nextOwners");
   checkStates(ring);
   checkDeparted(ring);
@@ -280,16 +281,21 @@ function checkOwners({ parameters, members }: Ring, owners: readonly number[], f
 /** Checks that the member states are consistent with the change in progress. */
 function checkStates({ change, members, owners }: Ring): void {
   if (change === null) {
-    const odd = members.findIndex(({ state }) => state !== "active");
-    if (odd >= 0) throw new RingInvalid(`members[${odd}].state`, "is not active, and no change is under way");
+    const inactive = members.findIndex(({ state }) => state !== "active");
+    if (inactive >= 0)
+      throw new RingInvalid(`members[${inactive}].state`, "must be active when no change is in progress");
     return;
   }
-  const early = owners.findIndex((owner) => members[owner]!.state === "joining");
-  if (early >= 0) throw new RingInvalid(`owners[${early}]`, "is a member that only joins");
-  const late = change.nextOwners.findIndex((owner) => members[owner]!.state === "leaving");
-  if (late >= 0) throw new RingInvalid(`change.nextOwners[${late}]`, "is a member that leaves");
+  const joiningOwner = owners.findIndex((owner) => members[owner]!.state === "joining");
+  if (joiningOwner >= 0) throw new RingInvalid(`owners[${joiningOwner}]`, "must not be a joining member");
+  const leavingOwner = change.nextOwners.findIndex((owner) => members[owner]!.state === "leaving");
+  if (leavingOwner >= 0)
+    throw new RingInvalid(`change.nextOwners[${leavingOwner}]`, "must not be a leaving member");
   if (members.every(({ state }) => state === "active"))
-    throw new RingInvalid("members", "neither join nor leave, though a change is under way");
+    throw new RingInvalid(
+      "members",
+      "must include a joining or leaving member while a change is in progress",
+    );
 }
 
 function checkDeparted({ departed = [], members }: Ring): void {

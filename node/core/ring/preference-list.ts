@@ -1,6 +1,6 @@
 import { invariant } from "../errors.ts";
 import type { NodeId } from "../node-id.ts";
-import { type PreferenceList, type Ring, ringAt, type RingMember, type RingNumber } from "./ring.ts";
+import { type PreferenceList, type Ring, ringAt, type RingMember, type RingVersion } from "./ring.ts";
 
 /**
  * Preference lists: which nodes store each partition. Walking the ring clockwise from the partition, the
@@ -33,44 +33,44 @@ export function preferenceLists(ring: Assignment): readonly PreferenceList[] {
   for (let partition = partitions - 1; partition >= 0; partition--) {
     walk.stepBackTo(partition);
     const owners = walk.owners();
-    lists.push(listOf(partition, owners, () => fallbacksOf(ring, partition, owners)));
+    lists.push(createLazyList(partition, owners, () => computeFallbacks(ring, partition, owners)));
   }
   return lists.reverse();
 }
 
 /** Creates a list whose fallbacks are computed on first use and then cached. */
-export function listOf(
+export function createLazyList(
   partition: number,
   owners: readonly NodeId[],
   fallbacks: () => readonly NodeId[],
 ): PreferenceList {
-  let known: readonly NodeId[] | undefined;
+  let cached: readonly NodeId[] | undefined;
   return {
     partition,
     owners,
     get fallbacks() {
-      return (known ??= fallbacks());
+      return (cached ??= fallbacks());
     },
   };
 }
 
 /** Returns all other members in walk order, followed by those that own no partition, sorted by ID. */
-function fallbacksOf(
-  { members, owners: ownerOf }: Assignment,
+function computeFallbacks(
+  { members, owners: ownerReference }: Assignment,
   partition: number,
   owners: readonly NodeId[],
 ): readonly NodeId[] {
-  const met = new Uint8Array(members.length);
-  const walked: NodeId[] = [];
-  const meet = (index: number): void => {
-    if (met[index] === 1) return;
-    met[index] = 1;
-    walked.push(members[index]!.id);
+  const visited = new Uint8Array(members.length);
+  const walkOrder: NodeId[] = [];
+  const visit = (index: number): void => {
+    if (visited[index] === 1) return;
+    visited[index] = 1;
+    walkOrder.push(members[index]!.id);
   };
-  for (let step = 0; step < ownerOf.length && walked.length < members.length; step++)
-    meet(ownerOf[(partition + step) % ownerOf.length]!);
-  members.forEach((_, index) => meet(index));
-  return walked.filter((id) => !owners.includes(id));
+  for (let step = 0; step < ownerReference.length && walkOrder.length < members.length; step++)
+    visit(ownerReference[(partition + step) % ownerReference.length]!);
+  members.forEach((_, index) => visit(index));
+  return walkOrder.filter((id) => !owners.includes(id));
 }
 
 /**
@@ -104,19 +104,19 @@ class Walk {
     const { members, parameters } = this.#ring;
     const zones: string[] = [];
     const owners: NodeId[] = [];
-    const passedOver: NodeId[] = [];
+    const skipped: NodeId[] = [];
     for (const index of this.#order) {
       const { id, zone } = members[index]!;
       if (zones.length === this.#maxZones || zones.includes(zone)) {
-        passedOver.push(id);
+        skipped.push(id);
       } else {
         zones.push(zone);
         owners.push(id);
       }
-      const isWhole = owners.length === this.#maxZones;
-      if (isWhole && owners.length + passedOver.length >= parameters.replicas) break;
+      const hasAllZones = owners.length === this.#maxZones;
+      if (hasAllZones && owners.length + skipped.length >= parameters.replicas) break;
     }
-    return owners.concat(passedOver.slice(0, parameters.replicas - owners.length));
+    return owners.concat(skipped.slice(0, parameters.replicas - owners.length));
   }
 }
 
@@ -145,24 +145,24 @@ export interface PartitionRoutes {
  * An owner of one set is only a fallback node for the other: it stores a hint there and is not a primary
  * replica for reads. It comes last, so that a node outside both sets can serve both with one hint.
  */
-export function routesOf(ring: Ring): readonly PartitionRoutes[] {
+export function computeRoutes(ring: Ring): readonly PartitionRoutes[] {
   if (ring.change === null) return preferenceLists(ring).map(singleSet);
   const before = preferenceLists(ringAt(ring, "before"));
   const after = preferenceLists(ringAt(ring, "after"));
-  const isFlipped = ring.change.phase === "flipped";
+  const isCutover = ring.change.phase === "cutover";
   const members = ring.members.map(({ id }) => id);
-  return (isFlipped ? after : before).map((active, partition) => {
+  return (isCutover ? after : before).map((active, partition) => {
     const [old, next] = [before[partition]!.owners, after[partition]!.owners];
     const writeOwners = [...new Set([...old.filter((id) => next.includes(id)), ...old, ...next])];
     const replicaSet = (owners: readonly NodeId[]): PreferenceList =>
-      listOf(partition, owners, () => {
+      createLazyList(partition, owners, () => {
         const others = [...new Set([...active.fallbacks, ...members])];
         const outside = others.filter((id) => !writeOwners.includes(id));
         return [...outside, ...writeOwners.filter((id) => !owners.includes(id))];
       });
     if (sameSet(old, next)) return singleSet(replicaSet(active.owners));
     const writeSets = [replicaSet(old), replicaSet(next)];
-    return { read: writeSets[isFlipped ? 1 : 0]!, writeSets, writeOwners };
+    return { read: writeSets[isCutover ? 1 : 0]!, writeSets, writeOwners };
   });
 }
 
@@ -175,17 +175,17 @@ function sameSet(a: readonly NodeId[], b: readonly NodeId[]): boolean {
 }
 
 /** The data path's view of this node's active ring. Implemented by reconfig/ring-manager.ts. */
-export interface RingState {
+export interface RingView {
   /** Undefined until this node has an active ring. */
   current(): Ring | undefined;
   /** The hex digest of the current ring document, or "" if there is none. */
   hash(): string;
-  /** A precomputed array lookup. Throws InvariantBroken if there is no ring. */
+  /** A precomputed array lookup. Throws InvariantViolation if there is no ring. */
   preferenceList(partition: number): PreferenceList;
 }
 
 /** The view needed to plan requests, or to handle requests that other nodes have planned. */
-export interface PlanningRing extends RingState {
+export interface PlanningRing extends RingView {
   /** Also a precomputed lookup. The `read` set of the result is the `preferenceList`. */
   routes(partition: number): PartitionRoutes;
   /** False if there is no ring or this node has left it. */
@@ -201,13 +201,13 @@ export interface PlanningRing extends RingState {
    *
    * Never rejects, and takes at most 12 s. Concurrent calls for the same peer share one exchange.
    */
-  catchUp(peer: NodeId, ring: RingNumber): Promise<void>;
+  catchUp(peer: NodeId, ring: RingVersion): Promise<void>;
 }
 
 /** The view needed to determine which nodes store a partition during a change. */
-export type KeepersRing = RingState & Pick<PlanningRing, "routes">;
+export type RoutingRing = RingView & Pick<PlanningRing, "routes">;
 
 /** The owners before and after the current change, all of which receive writes. The partition must exist. */
-export function keepersOf(ring: KeepersRing, partition: number): readonly NodeId[] {
+export function writeOwnersOf(ring: RoutingRing, partition: number): readonly NodeId[] {
   return ring.routes(partition).writeOwners;
 }

@@ -1,4 +1,4 @@
-import { ByteWriter, latin1Of } from "../codec/bytes.ts";
+import { ByteWriter, toLatin1 } from "../codec/bytes.ts";
 import type { NodeId } from "../node-id.ts";
 import type { Digester } from "../ports/runtime.ts";
 
@@ -73,7 +73,7 @@ export interface RingMember {
 export interface RingChange {
   readonly changeId: string;
   readonly type: "join" | "leave" | "replace";
-  readonly phase: "transfer" | "flipped";
+  readonly phase: "transfer" | "cutover";
   readonly nextOwners: readonly number[];
 }
 
@@ -87,22 +87,22 @@ export interface PreferenceList {
 }
 
 /** Totally orders the rings of one cluster. */
-export type RingNumber = Pick<Ring, "generation" | "epoch">;
+export type RingVersion = Pick<Ring, "generation" | "epoch">;
 
-export const FORMED: RingNumber = { generation: 0, epoch: 1 };
+export const FIRST_RING_VERSION: RingVersion = { generation: 0, epoch: 1 };
 
-export interface NumberedRing {
+export interface RingWithDigest {
   readonly ring: Ring;
   /** See `ringDigest` in document.ts. */
   readonly digest: string;
 }
 
 /** Negative if `a` is older than `b`. A later generation fences every epoch of an earlier one. */
-export function compareRings(a: RingNumber, b: RingNumber): number {
+export function compareRings(a: RingVersion, b: RingVersion): number {
   return a.generation - b.generation || a.epoch - b.epoch;
 }
 
-export function describe({
+export function describeRing({
   clusterId,
   generation,
   epoch,
@@ -118,17 +118,17 @@ export function describe({
 export function ringAt(ring: Ring, when: "before" | "after"): Ring {
   if (ring.change === null) return ring;
   const absent = when === "before" ? "joining" : "leaving";
-  const places = new Map<number, number>();
+  const newIndexes = new Map<number, number>();
   const members = ring.members.filter(({ state }, index) => {
     if (state === absent) return false;
-    places.set(index, places.size);
+    newIndexes.set(index, newIndexes.size);
     return true;
   });
   const owners = when === "before" ? ring.owners : ring.change.nextOwners;
   return {
     ...ring,
     members: members.map((member) => ({ ...member, state: "active" })),
-    owners: owners.map((owner) => places.get(owner)!),
+    owners: owners.map((owner) => newIndexes.get(owner)!),
     change: null,
   };
 }
@@ -142,7 +142,7 @@ export function ringAt(ring: Ring, when: "before" | "after"): Ring {
  */
 export function votersOf(ring: Pick<Ring, "members" | "change">): readonly RingMember[] {
   if (ring.change === null) return ring.members;
-  const absent = ring.change.phase === "flipped" ? "leaving" : "joining";
+  const absent = ring.change.phase === "cutover" ? "leaving" : "joining";
   return ring.members.filter(({ state }) => state !== absent);
 }
 
@@ -164,8 +164,8 @@ export function mayAcknowledgeUnlisted(
   isLost: (id: NodeId) => boolean,
 ): boolean {
   const voters = votersOf(ring);
-  const able = voters.filter(({ id }) => id !== self && !isLost(id));
-  return able.length <= voters.length / 2;
+  const eligible = voters.filter(({ id }) => id !== self && !isLost(id));
+  return eligible.length <= voters.length / 2;
 }
 
 /**
@@ -177,10 +177,9 @@ export function isAdmitted(ring: Pick<Ring, "members">, self: NodeId, store: str
 }
 
 /** This node's membership state. A node that has "left" is not a member and rejects client requests. */
-export function standingOf(ring: Pick<Ring, "members">, self: NodeId): RingMember["state"] | "left" {
+export function membershipStateOf(ring: Pick<Ring, "members">, self: NodeId): RingMember["state"] | "left" {
   return ring.members.find(({ id }) => id === self)?.state ?? "left";
 }
-
 
 /**
  * Returns the departed nodes, sorted. These are former members that may still have data or hints to hand off,
@@ -198,12 +197,12 @@ export function departedOf(ring: Ring | undefined): readonly NodeId[] {
 }
 
 /** Whether this node has been evicted, in which case it must neither send nor serve its data. */
-export function isGivenUp(ring: Ring, self: NodeId): boolean {
+export function isEvicted(ring: Ring, self: NodeId): boolean {
   return !ring.members.some(({ id }) => id === self) && !departedOf(ring).includes(self);
 }
 
 /** Returns the ring with these nodes added to the departed list. Current members are never listed. */
-export function departing(ring: Ring, nodes: readonly NodeId[]): Ring {
+export function withDeparted(ring: Ring, nodes: readonly NodeId[]): Ring {
   const members = new Set(ring.members.map(({ id }) => id));
   const all = new Set([...departedOf(ring), ...nodes].filter((id) => !members.has(id)));
   const { departed: _, ...rest } = ring;
@@ -234,8 +233,8 @@ export function partitionOf(position: Uint8Array, partitionCount: number): numbe
  * all-zero position, which precedes all keys because no key is known to hash to it. `shards` is at most
  * 65,536.
  */
-export function endOfShare(share: number, shares: number): Uint8Array {
-  const end = Math.floor(((share + 1) * 65_536) / shares) - 1;
+export function endOfShard(shard: number, shards: number): Uint8Array {
+  const end = Math.floor(((shard + 1) * 65_536) / shards) - 1;
   if (end < 0) return new Uint8Array(16);
   const position = new Uint8Array(16).fill(0xff);
   position[0] = end >> 8;
@@ -262,9 +261,10 @@ export function endOfShare(share: number, shares: number): Uint8Array {
  * End, cancel and admit do not raise it, because requests planned before them go to the same owners or to a
  * superset.
  */
-export function fence(ring: Ring, planned: RingNumber): "serve" | "stale" | "fetch" {
-  if (compareRings(planned, ring) > 0) return "fetch";
-  if (planned.generation < ring.generation || planned.epoch < ring.minAcceptedEpoch) return "stale";
+export function fence(ring: Ring, requestVersion: RingVersion): "serve" | "stale" | "fetch" {
+  if (compareRings(requestVersion, ring) > 0) return "fetch";
+  if (requestVersion.generation < ring.generation || requestVersion.epoch < ring.minAcceptedEpoch)
+    return "stale";
   return "serve";
 }
 
@@ -282,7 +282,7 @@ export interface BucketSettings {
    */
   readonly maxAgeSeconds?: number;
   /** If set, reads return only the latest value (version/record.ts); otherwise they return all siblings. */
-  readonly conflicts?: "latest";
+  readonly conflicts?: "last-write-wins";
 }
 
 export const MAX_BUCKETS = 256;
@@ -299,7 +299,7 @@ export function redisBucket(database: number): string {
 
 const redisBuckets: readonly BucketSettings[] = Array.from({ length: REDIS_DATABASES }, (_, database) => ({
   name: redisBucket(database),
-  conflicts: "latest",
+  conflicts: "last-write-wins",
 }));
 
 export function isRedisBucket(name: string): boolean {
@@ -307,27 +307,27 @@ export function isRedisBucket(name: string): boolean {
 }
 
 /** Returns the settings that actually apply: Redis buckets are always last-write-wins. */
-export function allowedSettings(asked: BucketSettings): BucketSettings {
-  return isRedisBucket(asked.name) ? { ...asked, conflicts: "latest" } : asked;
+export function effectiveSettings(requested: BucketSettings): BucketSettings {
+  return isRedisBucket(requested.name) ? { ...requested, conflicts: "last-write-wins" } : requested;
 }
 
 /** Looks up bucket settings by the bytes of the name. Caches the index of the most recently used list. */
 export class BucketTable {
   #buckets: readonly BucketSettings[] | undefined;
-  #byName: ReadonlyMap<string, BucketSettings> = tableOf([]);
+  #byName: ReadonlyMap<string, BucketSettings> = indexByName([]);
 
   find(bucket: Uint8Array, buckets: readonly BucketSettings[] | undefined): BucketSettings | undefined {
     if (buckets !== this.#buckets) {
       this.#buckets = buckets;
-      this.#byName = tableOf(buckets ?? []);
+      this.#byName = indexByName(buckets ?? []);
     }
-    return this.#byName.get(latin1Of(bucket));
+    return this.#byName.get(toLatin1(bucket));
   }
 }
 
-function tableOf(buckets: readonly BucketSettings[]): ReadonlyMap<string, BucketSettings> {
-  const table = new Map(redisBuckets.map((settings) => [latin1Of(utf8.encode(settings.name)), settings]));
-  for (const settings of buckets) table.set(latin1Of(utf8.encode(settings.name)), settings);
+function indexByName(buckets: readonly BucketSettings[]): ReadonlyMap<string, BucketSettings> {
+  const table = new Map(redisBuckets.map((settings) => [toLatin1(utf8.encode(settings.name)), settings]));
+  for (const settings of buckets) table.set(toLatin1(utf8.encode(settings.name)), settings);
   return table;
 }
 

@@ -1,5 +1,5 @@
 import * as Type from "typebox/type";
-import type { AnswerQuestion, PassedQuestions } from "../ports/transport.ts";
+import type { AdminQueryHandler, AdminQueryRelay } from "../ports/transport.ts";
 import { endpoint, json } from "./endpoint.ts";
 import type { Rpc } from "./rpc.ts";
 
@@ -14,13 +14,13 @@ const ADMIN_QUERY = endpoint(
  * Relays admin queries to other nodes, so that an administrator needs to reach only one admin port. The
  * queries are opaque to the core: node/http/admin/cluster.ts implements them.
  */
-export function relayAdminQueries(rpc: Rpc, runQuery: AnswerQuestion): PassedQuestions {
+export function relayAdminQueries(rpc: Rpc, runQuery: AdminQueryHandler): AdminQueryRelay {
   rpc.handle(ADMIN_QUERY, async ({ query }) => {
     const result = await runQuery(query);
     return result === undefined ? {} : { result };
   });
   return {
-    ask: async (peer, query, timeoutMs) =>
+    query: async (peer, query, timeoutMs) =>
       (await rpc.call(peer, ADMIN_QUERY, { query }, { timeoutMs })).response?.result,
   };
 }

@@ -2,7 +2,7 @@ import type * as Type from "typebox/type";
 import type { ByteReader, ByteWriter } from "../codec/bytes.ts";
 import { parseBoundedJson } from "../codec/json.ts";
 import { type Infer, validator } from "../codec/schema.ts";
-import type { Lane } from "../ports/transport.ts";
+import type { Priority } from "../ports/transport.ts";
 
 /**
  * A typed remote procedure, modeled on Garage's `src/rpc`. The owning component declares it once and
@@ -10,22 +10,22 @@ import type { Lane } from "../ports/transport.ts";
  */
 export interface Endpoint<Request, Response> {
   readonly name: EndpointName;
-  readonly request: Codec<Request>;
-  readonly response: Codec<Response>;
+  readonly request: BodyCodec<Request>;
+  readonly response: BodyCodec<Response>;
   /**
    * The default priority of its calls. Only "control" endpoints bypass the stale-data gate, so they must
    * never carry records.
    */
-  readonly lane: Lane;
+  readonly priority: Priority;
 }
 
 export function endpoint<Request, Response>(
   name: EndpointName,
-  request: Codec<Request>,
-  response: Codec<Response>,
-  lane: Lane,
+  request: BodyCodec<Request>,
+  response: BodyCodec<Response>,
+  priority: Priority,
 ): Endpoint<Request, Response> {
-  return { name, request, response, lane };
+  return { name, request, response, priority };
 }
 
 /** The first byte of a request. 0 and 255 mark responses (messages.ts). Never reuse a number. */
@@ -35,7 +35,7 @@ export const ENDPOINT_IDS = {
   forward: 3,
   page: 4,
   change: 5,
-  seal: 6,
+  tombstone_gc: 6,
   "anti_entropy.roots": 7,
   "anti_entropy.leaves": 8,
   "anti_entropy.rows": 9,
@@ -49,7 +49,7 @@ export const ENDPOINT_IDS = {
   "ring.commit": 17,
   "ring.vote": 18,
   "ring.decided": 19,
-  "recovery.seen": 20,
+  "recovery.check_acks": 20,
   "recovery.confirm_refill": 21,
   "transfer.report": 22,
   "handoff.compare": 23,
@@ -60,7 +60,7 @@ export const ENDPOINT_IDS = {
 export type EndpointName = keyof typeof ENDPOINT_IDS;
 
 /** Encodes the body of a message. Every codec from codec/codec.ts qualifies. */
-export interface Codec<T> {
+export interface BodyCodec<T> {
   readonly write: (writer: ByteWriter, value: T) => void;
   /** Throws MalformedBytes. */
   readonly read: (reader: ByteReader) => T;
@@ -69,15 +69,15 @@ export interface Codec<T> {
 }
 
 /** An empty body. */
-export const empty: Codec<void> = { write: () => {}, read: () => {}, maxBytes: () => 0 };
+export const empty: BodyCodec<void> = { write: () => {}, read: () => {}, maxBytes: () => 0 };
 
 /** A JSON body. Schemas should accept unknown fields, because the peer may run a newer version. */
-export function json<Schema extends Type.TSchema>(schema: Schema): Codec<Infer<Schema>> {
+export function json<Schema extends Type.TSchema>(schema: Schema): BodyCodec<Infer<Schema>> {
   return checkedJson(validator(schema));
 }
 
 /** A JSON body that `check` validates by throwing MalformedBytes. */
-export function checkedJson<T>(check: (value: unknown) => T): Codec<T> {
+export function checkedJson<T>(check: (value: unknown) => T): BodyCodec<T> {
   return {
     write: (writer, value) => writer.raw(utf8.encode(JSON.stringify(value))),
     read: (reader) => check(parseBoundedJson(reader.raw(reader.remaining))),

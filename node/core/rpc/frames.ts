@@ -1,6 +1,6 @@
 import { decodeUtf8, MalformedBytes } from "../codec/bytes.ts";
 import { invariant } from "../errors.ts";
-import type { Lane } from "../ports/transport.ts";
+import type { Priority } from "../ports/transport.ts";
 
 /**
  * Framing for an established peer connection. The stream is a sequence of frames: u8 type · u24 length ·
@@ -11,7 +11,6 @@ import type { Lane } from "../ports/transport.ts";
  * bytes). Other frames may be interleaved with the fragments, so a large value delays neither control traffic
  * nor small messages. Readers skip unknown frame types of 0x80 and above.
  */
-
 
 const FRAME_HEADER_BYTES = 4;
 const MAX_FRAME_PAYLOAD_BYTES = 64 * 1024;
@@ -24,7 +23,7 @@ export const MAX_MESSAGE_BYTES = 256 * 1024 * 1024;
 
 export const FRAME = {
   /** An unfragmented message. This type and the next two are combined with the priority code. */
-  whole: 0x00,
+  complete: 0x00,
   first: 0x10,
   next: 0x20,
   /** Payload: up to 64 arbitrary bytes, which the receiver echoes in a pong. */
@@ -37,17 +36,17 @@ export const FRAME = {
 } as const;
 
 const MAX_PING_BYTES = 64;
-const SKIPPED_FROM = 0x80;
+const FIRST_SKIPPABLE_TYPE = 0x80;
 
 /** Indexed by priority code, 1–3. */
-const LANES: readonly (Lane | undefined)[] = [undefined, "control", "foreground", "bulk"];
+const PRIORITIES: readonly (Priority | undefined)[] = [undefined, "control", "foreground", "bulk"];
 
-function laneCode(lane: Lane): number {
-  return lane === "foreground" ? 2 : lane === "control" ? 1 : 3;
+function priorityCode(priority: Priority): number {
+  return priority === "foreground" ? 2 : priority === "control" ? 1 : 3;
 }
 
-function laneOf(code: number): Lane | undefined {
-  return LANES[code];
+function priorityOf(code: number): Priority | undefined {
+  return PRIORITIES[code];
 }
 
 /** Writes a header at `at` and returns the offset after it. */
@@ -96,25 +95,25 @@ export interface FrameQueueLimits {
   readonly maxMessageBytes: number;
 }
 
-interface LongMessage {
+interface LargeMessage {
   readonly number: number;
-  readonly lane: Lane;
+  readonly priority: Priority;
   readonly bytes: Uint8Array;
   sent: number;
 }
 
 interface SmallMessage {
-  readonly lane: Lane;
+  readonly priority: Priority;
   readonly bytes: Uint8Array;
 }
 
 /** Charged per queued message on top of its length, which also bounds the number of tiny messages. */
 const MESSAGE_OVERHEAD_BYTES = 64;
-const ROUND_BYTES = 64 * 1024;
+const BATCH_BYTES = 64 * 1024;
 /** Larger buffers are written without copying. Smaller ones are coalesced into the batch's buffer. */
 const MAX_COPY_BYTES = 8 * 1024;
 /** How many large messages are interleaved. Control messages may add more, up to MAX_PARTIAL_MESSAGES. */
-const LONG_TURNS = 8;
+const MAX_INTERLEAVED = 8;
 const MAX_LINK_FRAMES = 64;
 
 export class FrameQueue {
@@ -123,15 +122,15 @@ export class FrameQueue {
   readonly #linkFrames: Uint8Array[] = [];
   readonly #control = new FrameFifo<SmallMessage>();
   readonly #small = new FrameFifo<SmallMessage>();
-  readonly #waiting = new FrameFifo<LongMessage>();
-  readonly #waitingControl = new FrameFifo<LongMessage>();
-  readonly #turns: LongMessage[] = [];
-  #turn = 0;
-  #turnBytes = 0;
+  readonly #waiting = new FrameFifo<LargeMessage>();
+  readonly #waitingControl = new FrameFifo<LargeMessage>();
+  readonly #interleaved: LargeMessage[] = [];
+  #cursor = 0;
+  #interleavedBytes = 0;
   #messageNumber = 0;
   #controlBytes = 0;
   #smallBytes = 0;
-  #longBytes = 0;
+  #largeBytes = 0;
 
   /** `allocate` must return an unshared buffer of the given length. It need not be zeroed. */
   constructor(limits: FrameQueueLimits, allocate: (length: number) => Uint8Array) {
@@ -140,99 +139,99 @@ export class FrameQueue {
   }
 
   get queuedBytes(): number {
-    return this.#controlBytes + this.#smallBytes + this.#longBytes;
+    return this.#controlBytes + this.#smallBytes + this.#largeBytes;
   }
 
   /** Queues a message. Returns false if its class's window is full or it exceeds the peer's size limit. */
-  offer(bytes: Uint8Array, lane: Lane): boolean {
+  offer(bytes: Uint8Array, priority: Priority): boolean {
     const length = bytes.length;
-    invariant(length > 0, "a peer message has at least one byte");
+    invariant(length > 0, "a peer message must not be empty");
     if (length > this.#limits.maxMessageBytes) return false;
     const cost = length + MESSAGE_OVERHEAD_BYTES;
-    const long = length > MAX_FRAME_PAYLOAD_BYTES;
-    if (lane === "control") {
+    const isLarge = length > MAX_FRAME_PAYLOAD_BYTES;
+    if (priority === "control") {
       if (!fits(this.#controlBytes, cost, this.#limits.controlWindowBytes)) return false;
       this.#controlBytes += cost;
-      if (long) this.#waitingControl.push(this.#longMessage(lane, bytes));
-      else this.#control.push({ lane, bytes });
-    } else if (long) {
-      if (!fits(this.#longBytes, cost, this.#limits.windowBytes)) return false;
-      this.#longBytes += cost;
-      this.#waiting.push(this.#longMessage(lane, bytes));
+      if (isLarge) this.#waitingControl.push(this.#largeMessage(priority, bytes));
+      else this.#control.push({ priority, bytes });
+    } else if (isLarge) {
+      if (!fits(this.#largeBytes, cost, this.#limits.windowBytes)) return false;
+      this.#largeBytes += cost;
+      this.#waiting.push(this.#largeMessage(priority, bytes));
     } else {
       if (!fits(this.#smallBytes, cost, this.#limits.windowBytes)) return false;
       this.#smallBytes += cost;
-      this.#small.push({ lane, bytes });
+      this.#small.push({ priority, bytes });
     }
     return true;
   }
 
   /** Queues a link-level frame ahead of all messages. Drops it and returns false if 64 are already queued. */
-  offerLinkFrame(whole: Uint8Array): boolean {
+  offerLinkFrame(frame: Uint8Array): boolean {
     if (this.#linkFrames.length >= MAX_LINK_FRAMES) return false;
-    this.#linkFrames.push(whole);
+    this.#linkFrames.push(frame);
     return true;
   }
 
   /** Dequeues the next batch, as chunks to be written in order. Empty if nothing is queued. */
   take(): Uint8Array[] {
-    this.#admitToTurns();
-    const round = new Round();
-    for (const whole of this.#linkFrames) round.add(whole);
+    this.#startInterleaving();
+    const batch = new WriteBatch();
+    for (const frame of this.#linkFrames) batch.add(frame);
     this.#linkFrames.length = 0;
-    this.#controlBytes -= drain(this.#control, round);
-    this.#smallBytes -= drain(this.#small, round);
-    this.#takeFragment(round);
-    return round.pieces(this.#allocate);
+    this.#controlBytes -= drain(this.#control, batch);
+    this.#smallBytes -= drain(this.#small, batch);
+    this.#takeFragment(batch);
+    return batch.chunks(this.#allocate);
   }
 
-  #longMessage(lane: Lane, bytes: Uint8Array): LongMessage {
+  #largeMessage(priority: Priority, bytes: Uint8Array): LargeMessage {
     this.#messageNumber = (this.#messageNumber + 1) >>> 0;
-    return { number: this.#messageNumber, lane, bytes, sent: 0 };
+    return { number: this.#messageNumber, priority, bytes, sent: 0 };
   }
 
-  #admitToTurns(): void {
+  #startInterleaving(): void {
     this.#admitFrom(this.#waitingControl, MAX_PARTIAL_MESSAGES);
-    if (this.#waitingControl.length === 0) this.#admitFrom(this.#waiting, LONG_TURNS);
+    if (this.#waitingControl.length === 0) this.#admitFrom(this.#waiting, MAX_INTERLEAVED);
   }
 
   /** Stays within the receiver's limits on the number and total size of partial messages. */
-  #admitFrom(waiting: FrameFifo<LongMessage>, maxTurns: number): void {
+  #admitFrom(waiting: FrameFifo<LargeMessage>, maxInterleaved: number): void {
     for (let next = waiting.peek(); next !== undefined; next = waiting.peek()) {
-      if (this.#turns.length >= maxTurns) return;
-      if (this.#turnBytes + next.bytes.length > this.#limits.maxMessageBytes) return;
+      if (this.#interleaved.length >= maxInterleaved) return;
+      if (this.#interleavedBytes + next.bytes.length > this.#limits.maxMessageBytes) return;
       waiting.shift();
-      this.#turns.push(next);
-      this.#turnBytes += next.bytes.length;
+      this.#interleaved.push(next);
+      this.#interleavedBytes += next.bytes.length;
     }
   }
 
-  #takeFragment(round: Round): void {
-    if (this.#turns.length === 0) return;
-    let at = this.#turns.findIndex((each) => each.lane === "control");
-    if (at < 0) at = this.#turn % this.#turns.length;
-    const message = this.#turns[at]!;
+  #takeFragment(batch: WriteBatch): void {
+    if (this.#interleaved.length === 0) return;
+    let at = this.#interleaved.findIndex((each) => each.priority === "control");
+    if (at < 0) at = this.#cursor % this.#interleaved.length;
+    const message = this.#interleaved[at]!;
     const header = message.sent === 0 ? FIRST_HEADER_BYTES : NEXT_HEADER_BYTES;
     const count = Math.min(MAX_FRAME_PAYLOAD_BYTES - header, message.bytes.length - message.sent);
-    const type = (header === FIRST_HEADER_BYTES ? FRAME.first : FRAME.next) | laneCode(message.lane);
+    const type = (header === FIRST_HEADER_BYTES ? FRAME.first : FRAME.next) | priorityCode(message.priority);
     const head = new Uint8Array(FRAME_HEADER_BYTES + header);
-    let behind = writeFrameHeader(head, 0, type, header + count);
-    behind = writeU32(head, behind, message.number);
-    if (header === FIRST_HEADER_BYTES) writeU32(head, behind, message.bytes.length);
-    round.add(head);
-    round.add(message.bytes.subarray(message.sent, message.sent + count));
+    let offset = writeFrameHeader(head, 0, type, header + count);
+    offset = writeU32(head, offset, message.number);
+    if (header === FIRST_HEADER_BYTES) writeU32(head, offset, message.bytes.length);
+    batch.add(head);
+    batch.add(message.bytes.subarray(message.sent, message.sent + count));
     message.sent += count;
-    if (message.lane !== "control") this.#turn = at + 1;
+    if (message.priority !== "control") this.#cursor = at + 1;
     if (message.sent === message.bytes.length) this.#finish(at, message);
   }
 
-  #finish(at: number, message: LongMessage): void {
-    this.#turns.splice(at, 1);
-    if (at < this.#turn) this.#turn--;
-    this.#turnBytes -= message.bytes.length;
+  #finish(at: number, message: LargeMessage): void {
+    this.#interleaved.splice(at, 1);
+    if (at < this.#cursor) this.#cursor--;
+    this.#interleavedBytes -= message.bytes.length;
     const cost = message.bytes.length + MESSAGE_OVERHEAD_BYTES;
-    if (message.lane === "control") this.#controlBytes -= cost;
-    else this.#longBytes -= cost;
+    if (message.priority === "control") this.#controlBytes -= cost;
+    else this.#largeBytes -= cost;
   }
 }
 
@@ -241,19 +240,19 @@ function fits(queued: number, cost: number, window: number): boolean {
 }
 
 /** Moves up to BATCH_BYTES of small messages into the batch, and returns their cost. */
-function drain(messages: FrameFifo<SmallMessage>, round: Round): number {
+function drain(messages: FrameFifo<SmallMessage>, batch: WriteBatch): number {
   let cost = 0;
-  for (let next = messages.peek(); next !== undefined && cost < ROUND_BYTES; next = messages.peek()) {
+  for (let next = messages.peek(); next !== undefined && cost < BATCH_BYTES; next = messages.peek()) {
     messages.shift();
-    round.addMessage(next);
+    batch.addMessage(next);
     cost += next.bytes.length + MESSAGE_OVERHEAD_BYTES;
   }
   return cost;
 }
 
 /** Collects the buffers of one batch, and then coalesces the small ones into a single buffer. */
-class Round {
-  readonly #parts: Uint8Array[] = [];
+class WriteBatch {
+  readonly #buffers: Uint8Array[] = [];
   /** For each buffer, its frame type if it is a complete message, or −1 if it needs no header. */
   readonly #types: number[] = [];
   #copied = 0;
@@ -264,34 +263,34 @@ class Round {
 
   addMessage(message: SmallMessage): void {
     this.#copied += FRAME_HEADER_BYTES;
-    this.#push(message.bytes, FRAME.whole | laneCode(message.lane));
+    this.#push(message.bytes, FRAME.complete | priorityCode(message.priority));
   }
 
-  pieces(allocate: (length: number) => Uint8Array): Uint8Array[] {
-    if (this.#parts.length === 0) return [];
-    const pieces: Uint8Array[] = [];
+  chunks(allocate: (length: number) => Uint8Array): Uint8Array[] {
+    if (this.#buffers.length === 0) return [];
+    const chunks: Uint8Array[] = [];
     const buffer = allocate(this.#copied);
     let from = 0;
     let at = 0;
-    for (let i = 0; i < this.#parts.length; i++) {
-      const part = this.#parts[i]!;
+    for (let i = 0; i < this.#buffers.length; i++) {
+      const source = this.#buffers[i]!;
       const type = this.#types[i]!;
-      if (type >= 0) at = writeFrameHeader(buffer, at, type, part.length);
-      if (part.length <= MAX_COPY_BYTES) {
-        buffer.set(part, at);
-        at += part.length;
+      if (type >= 0) at = writeFrameHeader(buffer, at, type, source.length);
+      if (source.length <= MAX_COPY_BYTES) {
+        buffer.set(source, at);
+        at += source.length;
         continue;
       }
-      if (at > from) pieces.push(buffer.subarray(from, at));
-      pieces.push(part);
+      if (at > from) chunks.push(buffer.subarray(from, at));
+      chunks.push(source);
       from = at;
     }
-    if (at > from) pieces.push(buffer.subarray(from, at));
-    return pieces;
+    if (at > from) chunks.push(buffer.subarray(from, at));
+    return chunks;
   }
 
   #push(bytes: Uint8Array, type: number): void {
-    this.#parts.push(bytes);
+    this.#buffers.push(bytes);
     this.#types.push(type);
     if (bytes.length <= MAX_COPY_BYTES) this.#copied += bytes.length;
   }
@@ -333,7 +332,7 @@ export class FrameFifo<T> {
  * Receives decoded frames. The bytes are views into the pushed chunk or new buffers, and are never reused.
  */
 export interface FrameSink {
-  message(lane: Lane, bytes: Uint8Array): void;
+  message(priority: Priority, bytes: Uint8Array): void;
   ping(token: Uint8Array): void;
   pong(token: Uint8Array): void;
   closing(reason: string): void;
@@ -341,7 +340,7 @@ export interface FrameSink {
 }
 
 interface PartialMessage {
-  readonly lane: Lane;
+  readonly priority: Priority;
   readonly bytes: Uint8Array;
   filled: number;
 }
@@ -361,9 +360,9 @@ export class FrameReader {
   readonly #partials = new Map<number, PartialMessage>();
   #partialBytes = 0;
   /** The payload of a frame that continues in the next chunk. */
-  #cut: Uint8Array | undefined;
-  #cutFilled = 0;
-  readonly #cutHeader = new Uint8Array(FRAME_HEADER_BYTES);
+  #splitPayload: Uint8Array | undefined;
+  #splitFilled = 0;
+  readonly #splitHeader = new Uint8Array(FRAME_HEADER_BYTES);
   #headerFilled = 0;
   #stopped = false;
 
@@ -376,16 +375,16 @@ export class FrameReader {
   stop(): void {
     this.#stopped = true;
     this.#partials.clear();
-    this.#cut = undefined;
+    this.#splitPayload = undefined;
   }
 
   /** Throws MalformedBytes at the first invalid frame, after which the stream cannot be parsed. */
   push(chunk: Uint8Array): void {
-    let at = this.#headerFilled > 0 ? this.#finishCutFrame(chunk) : 0;
+    let at = this.#headerFilled > 0 ? this.#continueSplitFrame(chunk) : 0;
     const end = chunk.length;
     while (!this.#stopped && at < end) {
       if (end - at < FRAME_HEADER_BYTES) {
-        this.#cutHeader.set(chunk.subarray(at, end));
+        this.#splitHeader.set(chunk.subarray(at, end));
         this.#headerFilled = end - at;
         return;
       }
@@ -393,63 +392,64 @@ export class FrameReader {
       const length = frameLength(chunk, at);
       const from = at + FRAME_HEADER_BYTES;
       if (end - from < length) {
-        this.#cutHeader.set(chunk.subarray(at, from));
+        this.#splitHeader.set(chunk.subarray(at, from));
         this.#headerFilled = FRAME_HEADER_BYTES;
-        this.#cut = new Uint8Array(length);
-        this.#cut.set(chunk.subarray(from, end));
-        this.#cutFilled = end - from;
+        this.#splitPayload = new Uint8Array(length);
+        this.#splitPayload.set(chunk.subarray(from, end));
+        this.#splitFilled = end - from;
         return;
       }
       at = from + length;
-      this.#take(type, chunk, from, length);
+      this.#handleFrame(type, chunk, from, length);
     }
   }
 
   /** Continues the frame that started in an earlier chunk, and returns the offset of the next frame. */
-  #finishCutFrame(chunk: Uint8Array): number {
+  #continueSplitFrame(chunk: Uint8Array): number {
     let at = 0;
-    const header = this.#cutHeader;
+    const header = this.#splitHeader;
     while (this.#headerFilled < FRAME_HEADER_BYTES && at < chunk.length)
       header[this.#headerFilled++] = chunk[at++]!;
     if (this.#headerFilled < FRAME_HEADER_BYTES) return at;
-    this.#cut ??= new Uint8Array(frameLength(header, 0));
-    const cut = this.#cut;
-    const count = Math.min(cut.length - this.#cutFilled, chunk.length - at);
-    cut.set(chunk.subarray(at, at + count), this.#cutFilled);
-    this.#cutFilled += count;
-    if (this.#cutFilled === cut.length) {
-      this.#cut = undefined;
-      this.#cutFilled = 0;
+    this.#splitPayload ??= new Uint8Array(frameLength(header, 0));
+    const splitPayload = this.#splitPayload;
+    const count = Math.min(splitPayload.length - this.#splitFilled, chunk.length - at);
+    splitPayload.set(chunk.subarray(at, at + count), this.#splitFilled);
+    this.#splitFilled += count;
+    if (this.#splitFilled === splitPayload.length) {
+      this.#splitPayload = undefined;
+      this.#splitFilled = 0;
       this.#headerFilled = 0;
-      this.#take(header[0]!, cut, 0, cut.length);
+      this.#handleFrame(header[0]!, splitPayload, 0, splitPayload.length);
     }
     return at + count;
   }
 
-  #take(type: number, from: Uint8Array, at: number, length: number): void {
-    const lane = laneOf(type & 0x0f);
-    if (type < FRAME.ping && lane !== undefined) {
+  #handleFrame(type: number, from: Uint8Array, at: number, length: number): void {
+    const priority = priorityOf(type & 0x0f);
+    if (type < FRAME.ping && priority !== undefined) {
       switch (type & 0xf0) {
-        case FRAME.whole:
+        case FRAME.complete:
           // Avoid subarray(): on a Buffer it creates another Buffer, which is more expensive.
-          this.#sink.message(lane, view(from, at, length));
+          this.#sink.message(priority, view(from, at, length));
           return;
         case FRAME.first:
-          this.#first(lane, view(from, at, length));
+          this.#handleFirstFragment(priority, view(from, at, length));
           return;
         case FRAME.next:
-          this.#next(view(from, at, length));
+          this.#handleNextFragment(view(from, at, length));
           return;
       }
     }
-    this.#takeLinkFrame(type, view(from, at, length));
+    this.#handleLinkFrame(type, view(from, at, length));
   }
 
-  #takeLinkFrame(type: number, payload: Uint8Array): void {
+  #handleLinkFrame(type: number, payload: Uint8Array): void {
     switch (type) {
       case FRAME.ping:
       case FRAME.pong:
-        if (payload.length > MAX_PING_BYTES) throw new MalformedBytes(`ping of ${payload.length} bytes`);
+        if (payload.length > MAX_PING_BYTES)
+          throw new MalformedBytes(`ping payload too large: ${payload.length} bytes`);
         if (type === FRAME.ping) this.#sink.ping(payload);
         else this.#sink.pong(payload);
         return;
@@ -460,26 +460,26 @@ export class FrameReader {
         this.#sink.cluster(decodeUtf8(payload));
         return;
     }
-    if (type < SKIPPED_FROM) throw new MalformedBytes(`unknown frame type 0x${type.toString(16)}`);
+    if (type < FIRST_SKIPPABLE_TYPE) throw new MalformedBytes(`unknown frame type 0x${type.toString(16)}`);
   }
 
-  #first(lane: Lane, payload: Uint8Array): void {
-    if (payload.length <= FIRST_HEADER_BYTES) throw new MalformedBytes("first fragment without bytes");
+  #handleFirstFragment(priority: Priority, payload: Uint8Array): void {
+    if (payload.length <= FIRST_HEADER_BYTES) throw new MalformedBytes("first fragment has no data");
     const number = readU32(payload, 0);
     const total = readU32(payload, 4);
-    if (this.#partials.has(number)) throw new MalformedBytes(`message ${number} begins twice`);
-    if (this.#partials.size >= MAX_PARTIAL_MESSAGES) throw new MalformedBytes("too many unfinished messages");
+    if (this.#partials.has(number)) throw new MalformedBytes(`duplicate first fragment of message ${number}`);
+    if (this.#partials.size >= MAX_PARTIAL_MESSAGES) throw new MalformedBytes("too many partial messages");
     if (this.#partialBytes + total > this.#maxMessageBytes) {
       throw new MalformedBytes(`message of ${total} bytes exceeds the limit of ${this.#maxMessageBytes}`);
     }
-    const partial: PartialMessage = { lane, bytes: new Uint8Array(total), filled: 0 };
+    const partial: PartialMessage = { priority, bytes: new Uint8Array(total), filled: 0 };
     this.#partials.set(number, partial);
     this.#partialBytes += total;
     this.#append(number, partial, payload, FIRST_HEADER_BYTES);
   }
 
-  #next(payload: Uint8Array): void {
-    if (payload.length <= NEXT_HEADER_BYTES) throw new MalformedBytes("fragment without bytes");
+  #handleNextFragment(payload: Uint8Array): void {
+    if (payload.length <= NEXT_HEADER_BYTES) throw new MalformedBytes("fragment has no data");
     const number = readU32(payload, 0);
     const partial = this.#partials.get(number);
     if (partial === undefined) throw new MalformedBytes(`fragment of unknown message ${number}`);
@@ -489,13 +489,13 @@ export class FrameReader {
   #append(number: number, partial: PartialMessage, payload: Uint8Array, skip: number): void {
     const filled = partial.filled + payload.length - skip;
     if (filled > partial.bytes.length)
-      throw new MalformedBytes(`message ${number} exceeds its announced length`);
+      throw new MalformedBytes(`message ${number} exceeds its declared length`);
     partial.bytes.set(payload.subarray(skip), partial.filled);
     partial.filled = filled;
     if (filled < partial.bytes.length) return;
     this.#partials.delete(number);
     this.#partialBytes -= filled;
-    this.#sink.message(partial.lane, partial.bytes);
+    this.#sink.message(partial.priority, partial.bytes);
   }
 }
 
@@ -506,6 +506,6 @@ function view(from: Uint8Array, at: number, length: number): Uint8Array {
 function frameLength(header: Uint8Array, at: number): number {
   const length = (header[at + 1]! << 16) | (header[at + 2]! << 8) | header[at + 3]!;
   if (length === 0) throw new MalformedBytes("empty frame");
-  if (length > MAX_FRAME_PAYLOAD_BYTES) throw new MalformedBytes(`frame of ${length} bytes`);
+  if (length > MAX_FRAME_PAYLOAD_BYTES) throw new MalformedBytes(`frame too large: ${length} bytes`);
   return length;
 }

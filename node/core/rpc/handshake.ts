@@ -14,7 +14,6 @@ import { isNodeName, type NodeId, parseNodeId } from "../node-id.ts";
  * runs inside TLS, where it identifies the node at the other end and adds a second layer of authentication.
  */
 
-
 /**
  * A node's self-description, sent before it is authenticated. It is encoded as tagged fields (u8 tag · u16
  * length · value). Readers skip unknown tags, so newer nodes can add fields, for example during a rolling
@@ -47,12 +46,12 @@ export interface Hello {
   /** 16–64 random bytes, fresh for each connection. */
   readonly nonce: Uint8Array;
   /** The "foreground" channel also carries control messages. */
-  readonly lane: LinkLane;
+  readonly channel: LinkChannel;
   /** The largest message that the node accepts on this connection. */
   readonly maxMessageBytes: number;
 }
 
-export type LinkLane = "foreground" | "bulk";
+export type LinkChannel = "foreground" | "bulk";
 
 const PROTOCOL_VERSION = 1;
 export const AUTH_HMAC_SHA256 = "hmac-sha256";
@@ -73,7 +72,7 @@ const TAG = {
   version: 8,
   authMethod: 9,
   nonce: 10,
-  lane: 11,
+  channel: 11,
   maxMessageBytes: 12,
   clientAddress: 13,
   name: 14,
@@ -91,20 +90,20 @@ export function currentHello(fields: Omit<Hello, "minProtocol" | "maxProtocol" |
 /** Throws a RangeError if a field is too long, which means that this node is misconfigured. */
 export function encodeHello(hello: Hello): Uint8Array {
   const writer = new ByteWriter(512);
-  field(writer, TAG.protocol, [...u16(hello.minProtocol), ...u16(hello.maxProtocol)]);
-  field(writer, TAG.features, u32(hello.features));
-  text(writer, TAG.clusterId, hello.clusterId);
-  text(writer, TAG.nodeId, hello.nodeId);
-  text(writer, TAG.incarnation, hello.incarnation);
-  text(writer, TAG.zone, hello.zone);
-  text(writer, TAG.address, hello.address);
-  text(writer, TAG.version, hello.version);
-  text(writer, TAG.authMethod, hello.authMethod);
-  field(writer, TAG.nonce, hello.nonce);
-  field(writer, TAG.lane, [hello.lane === "bulk" ? 1 : 0]);
-  field(writer, TAG.maxMessageBytes, u32(hello.maxMessageBytes));
-  text(writer, TAG.clientAddress, hello.clientAddress);
-  text(writer, TAG.name, hello.name);
+  writeField(writer, TAG.protocol, [...u16(hello.minProtocol), ...u16(hello.maxProtocol)]);
+  writeField(writer, TAG.features, u32(hello.features));
+  writeText(writer, TAG.clusterId, hello.clusterId);
+  writeText(writer, TAG.nodeId, hello.nodeId);
+  writeText(writer, TAG.incarnation, hello.incarnation);
+  writeText(writer, TAG.zone, hello.zone);
+  writeText(writer, TAG.address, hello.address);
+  writeText(writer, TAG.version, hello.version);
+  writeText(writer, TAG.authMethod, hello.authMethod);
+  writeField(writer, TAG.nonce, hello.nonce);
+  writeField(writer, TAG.channel, [hello.channel === "bulk" ? 1 : 0]);
+  writeField(writer, TAG.maxMessageBytes, u32(hello.maxMessageBytes));
+  writeText(writer, TAG.clientAddress, hello.clientAddress);
+  writeText(writer, TAG.name, hello.name);
   if (writer.length > MAX_HELLO_BYTES)
     throw new RangeError(`hello of ${writer.length} bytes exceeds ${MAX_HELLO_BYTES}`);
   return writer.finish();
@@ -113,29 +112,30 @@ export function encodeHello(hello: Hello): Uint8Array {
 /** Throws MalformedBytes. The nonce is a view into `bytes`. */
 export function decodeHello(bytes: Uint8Array): Hello {
   const fields = readFields(bytes);
-  const protocol = new ByteReader(need(fields, TAG.protocol, "protocol"));
-  const nonce = need(fields, TAG.nonce, "nonce");
+  const protocol = new ByteReader(requireField(fields, TAG.protocol, "protocol"));
+  const nonce = requireField(fields, TAG.nonce, "nonce");
   if (nonce.length < MIN_NONCE_BYTES || nonce.length > MAX_NONCE_BYTES) {
-    throw new MalformedBytes(`nonce of ${nonce.length} bytes`);
+    throw new MalformedBytes(`invalid nonce length: ${nonce.length} bytes`);
   }
   const hello: Hello = {
     minProtocol: readU16(protocol),
     maxProtocol: readU16(protocol),
     features: optionalU32(fields, TAG.features),
     clusterId: optionalText(fields, TAG.clusterId),
-    nodeId: nodeId(textOf(need(fields, TAG.nodeId, "node id"), TAG.nodeId)),
-    name: textOf(need(fields, TAG.name, "name"), TAG.name),
-    incarnation: textOf(need(fields, TAG.incarnation, "incarnation"), TAG.incarnation),
+    nodeId: nodeId(decodeText(requireField(fields, TAG.nodeId, "node ID"), TAG.nodeId)),
+    name: decodeText(requireField(fields, TAG.name, "name"), TAG.name),
+    incarnation: decodeText(requireField(fields, TAG.incarnation, "incarnation"), TAG.incarnation),
     zone: optionalText(fields, TAG.zone),
     address: optionalText(fields, TAG.address),
     clientAddress: optionalText(fields, TAG.clientAddress),
     version: optionalText(fields, TAG.version),
-    authMethod: textOf(need(fields, TAG.authMethod, "auth method"), TAG.authMethod),
+    authMethod: decodeText(requireField(fields, TAG.authMethod, "auth method"), TAG.authMethod),
     nonce,
-    lane: lane(need(fields, TAG.lane, "lane")),
-    maxMessageBytes: new ByteReader(need(fields, TAG.maxMessageBytes, "message limit")).u32(),
+    channel: decodeChannel(requireField(fields, TAG.channel, "channel")),
+    maxMessageBytes: new ByteReader(requireField(fields, TAG.maxMessageBytes, "message limit")).u32(),
   };
-  if (hello.minProtocol > hello.maxProtocol) throw new MalformedBytes("protocol range is upside down");
+  if (hello.minProtocol > hello.maxProtocol)
+    throw new MalformedBytes("invalid protocol range: minimum exceeds maximum");
   if (!isNodeName(hello.name)) throw new MalformedBytes("node name is malformed");
   if (hello.incarnation === "") throw new MalformedBytes("incarnation is empty");
   if (hello.maxMessageBytes === 0) throw new MalformedBytes("message limit is zero");
@@ -143,27 +143,27 @@ export function decodeHello(bytes: Uint8Array): Hello {
 }
 
 function readFields(bytes: Uint8Array): Map<number, Uint8Array> {
-  if (bytes.length > MAX_HELLO_BYTES) throw new MalformedBytes(`hello of ${bytes.length} bytes`);
+  if (bytes.length > MAX_HELLO_BYTES) throw new MalformedBytes(`hello too large: ${bytes.length} bytes`);
   const reader = new ByteReader(bytes);
   const fields = new Map<number, Uint8Array>();
   while (reader.remaining > 0) {
     const tag = reader.u8();
     const value = reader.raw(readU16(reader));
-    if (fields.has(tag)) throw new MalformedBytes(`hello field ${tag} twice`);
+    if (fields.has(tag)) throw new MalformedBytes(`duplicate hello field ${tag}`);
     fields.set(tag, value);
   }
   return fields;
 }
 
-function need(fields: Map<number, Uint8Array>, tag: number, name: string): Uint8Array {
+function requireField(fields: Map<number, Uint8Array>, tag: number, name: string): Uint8Array {
   const value = fields.get(tag);
-  if (value === undefined) throw new MalformedBytes(`hello without ${name}`);
+  if (value === undefined) throw new MalformedBytes(`hello is missing the ${name} field`);
   return value;
 }
 
 function optionalText(fields: Map<number, Uint8Array>, tag: number): string {
   const value = fields.get(tag);
-  return value === undefined ? "" : textOf(value, tag);
+  return value === undefined ? "" : decodeText(value, tag);
 }
 
 function optionalU32(fields: Map<number, Uint8Array>, tag: number): number {
@@ -171,8 +171,9 @@ function optionalU32(fields: Map<number, Uint8Array>, tag: number): number {
   return value === undefined ? 0 : new ByteReader(value).u32();
 }
 
-function textOf(value: Uint8Array, tag: number): string {
-  if (value.length > MAX_TEXT_BYTES) throw new MalformedBytes(`hello field ${tag} of ${value.length} bytes`);
+function decodeText(value: Uint8Array, tag: number): string {
+  if (value.length > MAX_TEXT_BYTES)
+    throw new MalformedBytes(`hello field ${tag} too large: ${value.length} bytes`);
   return decodeUtf8(value);
 }
 
@@ -180,17 +181,17 @@ function nodeId(value: string): NodeId {
   try {
     return parseNodeId(value);
   } catch {
-    throw new MalformedBytes("node id is not a UUID");
+    throw new MalformedBytes("node ID is not a UUID");
   }
 }
 
-function lane(value: Uint8Array): LinkLane {
+function decodeChannel(value: Uint8Array): LinkChannel {
   const code = new ByteReader(value).u8();
-  if (code > 1) throw new MalformedBytes(`unknown lane ${code}`);
+  if (code > 1) throw new MalformedBytes(`unknown channel ${code}`);
   return code === 1 ? "bulk" : "foreground";
 }
 
-function field(writer: ByteWriter, tag: number, value: ArrayLike<number>): void {
+function writeField(writer: ByteWriter, tag: number, value: ArrayLike<number>): void {
   writer
     .u8(tag)
     .u8(value.length >>> 8)
@@ -198,10 +199,11 @@ function field(writer: ByteWriter, tag: number, value: ArrayLike<number>): void 
   writer.raw(Uint8Array.from(value));
 }
 
-function text(writer: ByteWriter, tag: number, value: string): void {
+function writeText(writer: ByteWriter, tag: number, value: string): void {
   const bytes = utf8.encode(value);
-  if (bytes.length > MAX_TEXT_BYTES) throw new RangeError(`hello field ${tag} of ${bytes.length} bytes`);
-  field(writer, tag, bytes);
+  if (bytes.length > MAX_TEXT_BYTES)
+    throw new RangeError(`hello field ${tag} too large: ${bytes.length} bytes`);
+  writeField(writer, tag, bytes);
 }
 
 function u16(value: number): number[] {
@@ -220,17 +222,17 @@ export type HandshakeMessage =
   | { readonly kind: "hello"; readonly hello: Hello; readonly body: Uint8Array }
   | { readonly kind: "proof"; readonly keyId: number; readonly mac: Uint8Array }
   | { readonly kind: "accept" }
-  | { readonly kind: "refusal"; readonly refusal: HandshakeRefusal };
+  | { readonly kind: "rejection"; readonly rejection: HandshakeRejection };
 
 export type HandshakeRole = "dialer" | "listener";
 
-export interface HandshakeRefusal {
-  readonly code: RefusalCode;
+export interface HandshakeRejection {
+  readonly code: RejectionCode;
   /** A human-readable explanation for the other side's log. */
   readonly reason: string;
 }
 
-const REFUSAL_CODES = [
+const REJECTION_CODES = [
   "malformed",
   "protocol",
   "cluster",
@@ -244,32 +246,32 @@ const REFUSAL_CODES = [
 ] as const;
 
 /** "other" stands for an unknown code from a newer peer. */
-export type RefusalCode = (typeof REFUSAL_CODES)[number] | "other";
+export type RejectionCode = (typeof REJECTION_CODES)[number] | "other";
 
 const MAGIC = [0xdb, 0x4b, 0x56] as const;
-const LETTER = { hello: 0x48, proof: 0x50, accept: 0x41, refusal: 0x52 } as const;
+const LETTER = { hello: 0x48, proof: 0x50, accept: 0x41, rejection: 0x52 } as const;
 const HEADER_BYTES = 6;
 const MAC_BYTES = 32;
 const MAX_REASON_BYTES = 1024;
 
 /** `body` is the result of `encodeHello`: exactly the bytes that the proofs cover. */
 export function helloMessage(body: Uint8Array): Uint8Array {
-  return wrap(LETTER.hello, body);
+  return encodeMessage(LETTER.hello, body);
 }
 
 /** `mac` is the 32-byte HMAC-SHA-256 of `proofInput`, computed with the key `keyId` (0–255). */
 export function proofMessage(keyId: number, mac: Uint8Array): Uint8Array {
-  return wrap(LETTER.proof, new ByteWriter(1 + MAC_BYTES).u8(keyId).raw(mac).finish());
+  return encodeMessage(LETTER.proof, new ByteWriter(1 + MAC_BYTES).u8(keyId).raw(mac).finish());
 }
 
 export function acceptMessage(): Uint8Array {
-  return wrap(LETTER.accept, new Uint8Array(0));
+  return encodeMessage(LETTER.accept, new Uint8Array(0));
 }
 
-export function refusalMessage(refusal: HandshakeRefusal): Uint8Array {
-  return wrap(
-    LETTER.refusal,
-    new ByteWriter(128).text(refusal.code).text(refusal.reason.slice(0, 256)).finish(),
+export function rejectionMessage(rejection: HandshakeRejection): Uint8Array {
+  return encodeMessage(
+    LETTER.rejection,
+    new ByteWriter(128).text(rejection.code).text(rejection.reason.slice(0, 256)).finish(),
   );
 }
 
@@ -287,40 +289,44 @@ export function proofInput(
 }
 
 /** Returns a rejection if the two hellos are incompatible. Its text addresses the other node as "you". */
-export function mismatch(mine: Hello, theirs: Hello): HandshakeRefusal | undefined {
-  if (mine.maxProtocol < theirs.minProtocol || theirs.maxProtocol < mine.minProtocol) {
-    const whom = theirs.maxProtocol < mine.minProtocol ? "upgrade your node" : "this node has to be upgraded";
-    const reason = `no common protocol: this node speaks ${range(mine)}, you speak ${range(theirs)}: ${whom}`;
+export function findMismatch(local: Hello, remote: Hello): HandshakeRejection | undefined {
+  if (local.maxProtocol < remote.minProtocol || remote.maxProtocol < local.minProtocol) {
+    const action =
+      remote.maxProtocol < local.minProtocol ? "upgrade your node" : "this node must be upgraded";
+    const reason = `no common protocol version: this node supports ${formatProtocolRange(local)}, you support ${formatProtocolRange(remote)}; ${action}`;
     return { code: "protocol", reason };
   }
-  if (clustersDiffer(mine.clusterId, theirs.clusterId)) {
-    const reason = `other cluster: this node is of ${mine.clusterId}, you are of ${theirs.clusterId}`;
+  if (clustersDiffer(local.clusterId, remote.clusterId)) {
+    const reason = `cluster mismatch: this node belongs to ${local.clusterId}, you belong to ${remote.clusterId}`;
     return { code: "cluster", reason };
   }
-  if (mine.nodeId === theirs.nodeId) {
-    return mine.incarnation === theirs.incarnation
-      ? { code: "self", reason: "this address leads back to yourself" }
-      : { code: "duplicate_identity", reason: `another live process already is node ${mine.nodeId}` };
+  if (local.nodeId === remote.nodeId) {
+    return local.incarnation === remote.incarnation
+      ? { code: "self", reason: "this address points to your own node" }
+      : {
+          code: "duplicate_identity",
+          reason: `another running process is already using node ID ${local.nodeId}`,
+        };
   }
-  if (mine.authMethod !== theirs.authMethod) {
-    const reason = `this node authenticates by ${mine.authMethod}, you by ${theirs.authMethod}`;
+  if (local.authMethod !== remote.authMethod) {
+    const reason = `authentication method mismatch: this node uses ${local.authMethod}, you use ${remote.authMethod}`;
     return { code: "auth_method", reason };
   }
   return undefined;
 }
 
 /** A node with an empty cluster ID has no ring yet, and may connect to any cluster in order to join it. */
-export function clustersDiffer(mine: string, theirs: string): boolean {
-  return mine !== "" && theirs !== "" && mine !== theirs;
+export function clustersDiffer(local: string, remote: string): boolean {
+  return local !== "" && remote !== "" && local !== remote;
 }
 
-function range(hello: Hello): string {
+function formatProtocolRange(hello: Hello): string {
   return hello.minProtocol === hello.maxProtocol
     ? String(hello.maxProtocol)
     : `${hello.minProtocol}–${hello.maxProtocol}`;
 }
 
-function wrap(letter: number, body: Uint8Array): Uint8Array {
+function encodeMessage(letter: number, body: Uint8Array): Uint8Array {
   const writer = new ByteWriter(HEADER_BYTES + body.length);
   for (const byte of MAGIC) writer.u8(byte);
   return writer
@@ -358,7 +364,7 @@ export class HandshakeReader {
     }
     if (bytes.length < HEADER_BYTES) return undefined;
     const length = bytes[4]! * 256 + bytes[5]!;
-    if (length > MAX_HELLO_BYTES) throw new MalformedBytes(`handshake message of ${length} bytes`);
+    if (length > MAX_HELLO_BYTES) throw new MalformedBytes(`handshake message too large: ${length} bytes`);
     if (bytes.length < HEADER_BYTES + length) return undefined;
     this.#bytes = bytes.subarray(HEADER_BYTES + length);
     return decode(bytes[3]!, bytes.subarray(HEADER_BYTES, HEADER_BYTES + length));
@@ -370,16 +376,17 @@ function decode(letter: number, body: Uint8Array): HandshakeMessage {
     case LETTER.hello:
       return { kind: "hello", hello: decodeHello(body), body };
     case LETTER.proof: {
-      if (body.length !== 1 + MAC_BYTES) throw new MalformedBytes(`proof of ${body.length} bytes`);
+      if (body.length !== 1 + MAC_BYTES)
+        throw new MalformedBytes(`invalid proof length: ${body.length} bytes`);
       return { kind: "proof", keyId: body[0]!, mac: body.subarray(1) };
     }
     case LETTER.accept:
       return { kind: "accept" };
-    case LETTER.refusal: {
+    case LETTER.rejection: {
       const reader = new ByteReader(body);
       const code = reader.text(64);
-      const known = REFUSAL_CODES.find((each) => each === code) ?? "other";
-      return { kind: "refusal", refusal: { code: known, reason: reader.text(MAX_REASON_BYTES) } };
+      const known = REJECTION_CODES.find((each) => each === code) ?? "other";
+      return { kind: "rejection", rejection: { code: known, reason: reader.text(MAX_REASON_BYTES) } };
     }
     default:
       throw new MalformedBytes(`unknown handshake message 0x${letter.toString(16)}`);

@@ -1,6 +1,6 @@
 import { ByteReader, ByteWriter } from "../codec/bytes.ts";
-import { sentence } from "../codec/codec.ts";
-import { type Codec, type Endpoint, ENDPOINT_IDS } from "./endpoint.ts";
+import { messageText } from "../codec/codec.ts";
+import { type BodyCodec, type Endpoint, ENDPOINT_IDS } from "./endpoint.ts";
 
 /**
  * The envelope of messages between nodes:
@@ -13,9 +13,8 @@ import { type Codec, type Endpoint, ENDPOINT_IDS } from "./endpoint.ts";
  * differ. Only requests to control endpoints carry the sender's clocks.
  */
 
-
 /** The first byte of a message. */
-export const KIND = { reply: 0, ...ENDPOINT_IDS, error: 255 } as const;
+export const KIND = { response: 0, ...ENDPOINT_IDS, error: 255 } as const;
 
 /** The sender's clocks when it sent a request, in integer milliseconds. */
 export interface SenderClocks {
@@ -38,25 +37,25 @@ export function encodeRequest<Request, Response>(
   request: Request,
 ): Uint8Array {
   const writer = new ByteWriter((clocks === undefined ? 9 : 25) + endpoint.request.maxBytes(request));
-  writer.u8(KIND[endpoint.name]).u32(call).u32(wholeMs(remainingMs));
-  if (clocks !== undefined) writer.varint(wholeMs(clocks.monotonicMs)).varint(wholeMs(clocks.wallMs));
+  writer.u8(KIND[endpoint.name]).u32(call).u32(toIntegerMs(remainingMs));
+  if (clocks !== undefined) writer.varint(toIntegerMs(clocks.monotonicMs)).varint(toIntegerMs(clocks.wallMs));
   endpoint.request.write(writer, request);
   return writer.finish();
 }
 
 export function encodeResponse<Response>(
-  codec: Codec<Response>,
+  codec: BodyCodec<Response>,
   call: number,
   response: Response,
 ): Uint8Array {
-  const writer = new ByteWriter(RESPONSE_HEADER_BYTES + codec.maxBytes(response)).u8(KIND.reply).u32(call);
+  const writer = new ByteWriter(RESPONSE_HEADER_BYTES + codec.maxBytes(response)).u8(KIND.response).u32(call);
   codec.write(writer, response);
   return writer.finish();
 }
 
 export function encodeError(call: number, reason: string): Uint8Array {
   const writer = new ByteWriter().u8(KIND.error).u32(call);
-  sentence.write(writer, reason);
+  messageText.write(writer, reason);
   return writer.finish();
 }
 
@@ -81,17 +80,17 @@ export function decodeRequest<Request, Response>(
 ): RequestHeader & { readonly request: Request } {
   const remainingMs = reader.u32();
   const clocks =
-    endpoint.lane === "control" ? { monotonicMs: reader.varint(), wallMs: reader.varint() } : undefined;
+    endpoint.priority === "control" ? { monotonicMs: reader.varint(), wallMs: reader.varint() } : undefined;
   return { call, remainingMs, clocks, request: decodeBody(endpoint.request, reader) };
 }
 
 /** Reads the rest of a message. Throws MalformedBytes if it is invalid or has trailing bytes. */
-export function decodeBody<T>(codec: Codec<T>, reader: ByteReader): T {
+export function decodeBody<T>(codec: BodyCodec<T>, reader: ByteReader): T {
   const value = codec.read(reader);
   reader.end();
   return value;
 }
 
-function wholeMs(ms: number): number {
+function toIntegerMs(ms: number): number {
   return Math.max(0, Math.floor(ms));
 }

@@ -1,9 +1,9 @@
 import { type ByteReader, MalformedBytes } from "../codec/bytes.ts";
-import { literal, oneOf, pointShape, type Shape, struct, varint } from "../codec/codec.ts";
+import { literal, oneOf, commitPointCodec, type Codec, struct, varint } from "../codec/codec.ts";
 import { isNodeId, type NodeId } from "../node-id.ts";
-import type { ReplicaRead, Stored, StoreFailureCode } from "../ports/replica-store.ts";
-import { pageQueryShape, pageReadShape } from "../ports/scan.ts";
-import type { RingNumber } from "../ring/ring.ts";
+import type { ReplicaRead, StoreResult, StoreErrorCode } from "../ports/replica-store.ts";
+import { pageQueryCodec, pageReadCodec } from "../ports/scan.ts";
+import type { RingVersion } from "../ring/ring.ts";
 import { endpoint } from "./endpoint.ts";
 
 /**
@@ -11,20 +11,19 @@ import { endpoint } from "./endpoint.ts";
  * are written by hand.
  */
 
-
 /** A request that was routed to its receiver according to a particular ring. */
-export interface Planned<Body> {
+export interface FencedRequest<Body> {
   /**
    * The version of that ring. The receiver rejects requests with an outdated one (`fence` in ring/ring.ts).
    */
-  readonly planned: RingNumber;
+  readonly ringVersion: RingVersion;
   readonly body: Body;
 }
 
 /** The replica rejected the request because it was planned with an outdated ring. */
 export interface StaleRing {
   readonly status: "stale";
-  readonly theirs: RingNumber;
+  readonly replicaRing: RingVersion;
 }
 
 export interface ReplicateRequest {
@@ -33,7 +32,7 @@ export interface ReplicateRequest {
   /** The owners for which the receiver holds a hint; empty if it is an owner. */
   readonly hintFor: readonly NodeId[];
   /** Set for a hint that is being handed off. It is stored like any other record, but counted in metrics. */
-  readonly handedOver?: true;
+  readonly isHandoff?: true;
 }
 
 export interface ReadRequest {
@@ -50,51 +49,51 @@ const MAX_OWNERS = 16;
 const NODE_ID_BYTES = 36;
 const MD5_BYTES = 16;
 /** A flag in the byte that holds the number of owners. */
-const HANDED_OVER = 0x80;
+const HANDOFF_FLAG = 0x80;
 /** A flag in the status byte of a read response. */
-const RECOVERING = 0x80;
+const RECOVERING_FLAG = 0x80;
 const READ_STATUS = { not_found: 0, found: 1, corrupt: 2, failed: 3 } as const;
 
-const ringNumber: Shape<RingNumber> = struct({ generation: varint, epoch: varint });
+const ringVersionCodec: Codec<RingVersion> = struct({ generation: varint, epoch: varint });
 
-const replicateRequest: Shape<ReplicateRequest> = {
-  write: (writer, { position, hintFor, handedOver, record }) => {
-    writer.raw(position).u8(hintFor.length | (handedOver === true ? HANDED_OVER : 0));
+const replicateRequestCodec: Codec<ReplicateRequest> = {
+  write: (writer, { position, hintFor, isHandoff, record }) => {
+    writer.raw(position).u8(hintFor.length | (isHandoff === true ? HANDOFF_FLAG : 0));
     for (const owner of hintFor) writer.text(owner);
     writer.raw(record);
   },
   read: (reader) => {
     const position = reader.raw(MD5_BYTES);
     const flags = reader.u8();
-    const hintFor = readOwners(reader, flags & ~HANDED_OVER);
+    const hintFor = readOwners(reader, flags & ~HANDOFF_FLAG);
     if (reader.remaining > MAX_RECORD_BYTES) throw new MalformedBytes("record too large");
     const record = reader.raw(reader.remaining);
-    return flags & HANDED_OVER
-      ? { position, hintFor, record, handedOver: true }
+    return flags & HANDOFF_FLAG
+      ? { position, hintFor, record, isHandoff: true }
       : { position, hintFor, record };
   },
   maxBytes: ({ hintFor, record }) => MD5_BYTES + 1 + (1 + NODE_ID_BYTES) * hintFor.length + record.length,
 };
 
-const replicateResponse: Shape<Stored> = {
+const replicateResponseCodec: Codec<StoreResult> = {
   write: (writer, stored) => {
     writer.u8(stored.ok ? 1 : 0);
     if (!stored.ok) writer.text(stored.code).text(stored.message);
-    else if (stored.at !== undefined) pointShape.write(writer, stored.at);
+    else if (stored.at !== undefined) commitPointCodec.write(writer, stored.at);
   },
   read: (reader) => {
     if (reader.u8() === 1)
-      return reader.remaining === 0 ? { ok: true } : { ok: true, at: pointShape.read(reader) };
-    const code = reader.text(MAX_TEXT_BYTES) as StoreFailureCode;
+      return reader.remaining === 0 ? { ok: true } : { ok: true, at: commitPointCodec.read(reader) };
+    const code = reader.text(MAX_TEXT_BYTES) as StoreErrorCode;
     return { ok: false, code, message: reader.text(MAX_TEXT_BYTES) };
   },
   maxBytes: (stored) => {
     if (!stored.ok) return 17 + stored.code.length + 3 * stored.message.length;
-    return stored.at === undefined ? 1 : 1 + pointShape.maxBytes(stored.at);
+    return stored.at === undefined ? 1 : 1 + commitPointCodec.maxBytes(stored.at);
   },
 };
 
-const readRequest: Shape<ReadRequest> = {
+const readRequestCodec: Codec<ReadRequest> = {
   write: (writer, { position, want, bucket, key }) =>
     writer
       .raw(position)
@@ -105,15 +104,16 @@ const readRequest: Shape<ReadRequest> = {
     const position = reader.raw(MD5_BYTES);
     const want = reader.u8() === 1 ? "record" : "digest";
     const bucket = reader.bytes(MAX_NAME_BYTES);
-    if (reader.remaining > MAX_NAME_BYTES) throw new MalformedBytes(`a key of ${reader.remaining} bytes`);
+    if (reader.remaining > MAX_NAME_BYTES)
+      throw new MalformedBytes(`key too large: ${reader.remaining} bytes`);
     return { position, want, bucket, key: reader.raw(reader.remaining) };
   },
   maxBytes: ({ bucket, key }) => MD5_BYTES + 4 + bucket.length + key.length,
 };
 
-const readResponse: Shape<ReplicaRead> = {
+const readResponseCodec: Codec<ReplicaRead> = {
   write: (writer, read) => {
-    writer.u8(READ_STATUS[read.status] | ("recovering" in read && read.recovering ? RECOVERING : 0));
+    writer.u8(READ_STATUS[read.status] | ("recovering" in read && read.recovering ? RECOVERING_FLAG : 0));
     if (read.status === "failed") writer.text(read.message);
     if (read.status !== "found") return;
     writer.raw(read.digest).u8(read.hintFor.length);
@@ -122,8 +122,8 @@ const readResponse: Shape<ReplicaRead> = {
   },
   read: (reader) => {
     const flags = reader.u8();
-    const recovering = (flags & RECOVERING) !== 0 && ({ recovering: true } as const);
-    switch (flags & ~RECOVERING) {
+    const recovering = (flags & RECOVERING_FLAG) !== 0 && ({ recovering: true } as const);
+    switch (flags & ~RECOVERING_FLAG) {
       case READ_STATUS.not_found:
         return { status: "not_found", ...recovering };
       case READ_STATUS.corrupt:
@@ -133,7 +133,7 @@ const readResponse: Shape<ReplicaRead> = {
       case READ_STATUS.found: {
         const digest = reader.raw(MD5_BYTES);
         const count = reader.u8();
-        if (count > MAX_OWNERS) throw new MalformedBytes(`a hint for ${count} owners`);
+        if (count > MAX_OWNERS) throw new MalformedBytes(`hint has too many owners: ${count}`);
         const hintFor: NodeId[] = [];
         for (let i = 0; i < count; i++) hintFor.push(reader.text(MAX_TEXT_BYTES) as NodeId);
         // The response to a digest read ends here.
@@ -141,7 +141,7 @@ const readResponse: Shape<ReplicaRead> = {
         return { status: "found", digest, hintFor, record, ...recovering };
       }
       default:
-        throw new MalformedBytes(`unknown read status ${flags & ~RECOVERING}`);
+        throw new MalformedBytes(`unknown read status ${flags & ~RECOVERING_FLAG}`);
     }
   },
   maxBytes: (read) => {
@@ -153,38 +153,37 @@ const readResponse: Shape<ReplicaRead> = {
 /** Merges a record into the replica's own. The response is `ok` only once the result is on stable storage. */
 export const REPLICATE = endpoint(
   "replicate",
-  withRing(replicateRequest),
-  orStale(replicateResponse),
+  withRing(replicateRequestCodec),
+  orStale(replicateResponseCodec),
   "foreground",
 );
 
 /** Reads the replica's record for a key, or only its digest. */
-export const READ = endpoint("read", withRing(readRequest), orStale(readResponse), "foreground");
+export const READ = endpoint("read", withRing(readRequestCodec), orStale(readResponseCodec), "foreground");
 
 /** Lists the replica's rows for one page of a scan. */
-export const PAGE = endpoint("page", withRing(pageQueryShape), orStale(pageReadShape), "bulk");
+export const PAGE = endpoint("page", withRing(pageQueryCodec), orStale(pageReadCodec), "bulk");
 
-export function withRing<Body>(body: Shape<Body>): Shape<Planned<Body>> {
-  return struct({ planned: ringNumber, body });
+export function withRing<Body>(body: Codec<Body>): Codec<FencedRequest<Body>> {
+  return struct({ ringVersion: ringVersionCodec, body });
 }
 
 export function isStale(response: object): response is StaleRing {
-  return "theirs" in response;
+  return "replicaRing" in response;
 }
 
-function orStale<Response extends object>(served: Shape<Response>): Shape<Response | StaleRing> {
-  const stale = struct({ status: literal("stale"), theirs: ringNumber });
+function orStale<Response extends object>(served: Codec<Response>): Codec<Response | StaleRing> {
+  const stale = struct({ status: literal("stale"), replicaRing: ringVersionCodec });
   return oneOf({ served, stale }, (response) => (isStale(response) ? "stale" : "served"));
 }
 
 function readOwners(reader: ByteReader, count: number): NodeId[] {
-  if (count > MAX_OWNERS) throw new MalformedBytes(`a hint for ${count} owners`);
+  if (count > MAX_OWNERS) throw new MalformedBytes(`hint has too many owners: ${count}`);
   const owners: NodeId[] = [];
   for (let i = 0; i < count; i++) {
     const owner = reader.text(NODE_ID_BYTES);
     // A hint for a node that cannot exist would never be delivered or deleted.
-    if (!isNodeId(owner))
-      throw new MalformedBytes(`a hint for ${JSON.stringify(owner)}, which is not a node ID`);
+    if (!isNodeId(owner)) throw new MalformedBytes(`hint owner ${JSON.stringify(owner)} is not a node ID`);
     owners.push(owner);
   }
   return owners;

@@ -1,10 +1,10 @@
 import { MalformedBytes } from "../codec/bytes.ts";
-import { sentence } from "../codec/codec.ts";
+import { messageText } from "../codec/codec.ts";
 import { invariant } from "../errors.ts";
 import type { MemoryBudget, Reservation } from "../memory-budget.ts";
 import type { NodeId } from "../node-id.ts";
 import type { Runtime } from "../ports/runtime.ts";
-import type { Lane, Transport } from "../ports/transport.ts";
+import type { Priority, Transport } from "../ports/transport.ts";
 import type { Endpoint, EndpointName } from "./endpoint.ts";
 import {
   decodeBody,
@@ -38,7 +38,7 @@ export interface CallOptions {
   /** Applies to each attempt. */
   readonly timeoutMs: number;
   /** Overrides the endpoint's priority. */
-  readonly lane?: Lane;
+  readonly priority?: Priority;
   /** Immediate retries after "not_sent" or "lost". Use only for idempotent requests. Default: 0. */
   readonly retries?: number;
 }
@@ -72,7 +72,7 @@ type Handler<Request, Response> = (
 export interface CallWatch {
   sent(to: NodeId): void;
   /** `measured` is set for foreground calls to a replica. */
-  answered(from: NodeId, waitedMs: number, measured: "replicate" | "read" | undefined): void;
+  responded(from: NodeId, waitedMs: number, measured: "replicate" | "read" | undefined): void;
   /** Called once for a foreground call to a replica that has been pending for longer than `CALL_LATE_MS`. */
   late(to: NodeId, sentAtMs: number, measured: "replicate" | "read"): void;
 }
@@ -114,7 +114,7 @@ interface Route {
  * stale-data gate are handled here, so callers and handlers see only typed values.
  */
 export class Rpc {
-  readonly #parts: RpcDeps;
+  readonly #deps: RpcDeps;
   /** By endpoint ID. */
   readonly #routes = new Map<number, Route>();
   readonly #responseListeners = new Map<EndpointName, ((response: unknown, from: NodeId) => void)[]>();
@@ -130,10 +130,10 @@ export class Rpc {
   #lastCall: number;
   #isSweepScheduled = false;
 
-  constructor(parts: RpcDeps) {
-    this.#parts = parts;
+  constructor(deps: RpcDeps) {
+    this.#deps = deps;
     // A random start keeps a late response to the previous process from matching a call of this one.
-    this.#lastCall = parts.random.below(2 ** 32);
+    this.#lastCall = deps.random.below(2 ** 32);
   }
 
   /** Never rejects. A call ends at its timeout (checked every 20 ms) or when the connection closes. */
@@ -143,8 +143,8 @@ export class Rpc {
     request: NoInfer<Request>,
     options: CallOptions,
   ): Promise<CallResult<Response>> {
-    const { timeoutMs, lane = endpoint.lane, retries = 0 } = options;
-    const attempt = this.#send(to, endpoint as AnyEndpoint, request, timeoutMs, lane) as Promise<
+    const { timeoutMs, priority = endpoint.priority, retries = 0 } = options;
+    const attempt = this.#send(to, endpoint as AnyEndpoint, request, timeoutMs, priority) as Promise<
       CallResult<Response>
     >;
     if (retries === 0) return attempt;
@@ -178,7 +178,7 @@ export class Rpc {
   }
 
   /** Processes a message from the transport. */
-  receive(from: NodeId, message: Uint8Array, lane: Lane): void {
+  receive(from: NodeId, message: Uint8Array, priority: Priority): void {
     let envelope: Envelope;
     try {
       envelope = decodeEnvelope(message);
@@ -186,8 +186,8 @@ export class Rpc {
       this.#reportMalformed(from, error);
       return;
     }
-    if (envelope.kind === KIND.reply || envelope.kind === KIND.error) this.#complete(from, envelope);
-    else void this.#serve(from, envelope, lane);
+    if (envelope.kind === KIND.response || envelope.kind === KIND.error) this.#complete(from, envelope);
+    else void this.#serve(from, envelope, priority);
   }
 
   /** Completes all pending calls to the peer as "lost". */
@@ -204,7 +204,7 @@ export class Rpc {
   /**
    * Whether the peer has responded to any call since then. Distinguishes a busy peer from an unreachable one.
    */
-  hasAnsweredSince(peer: NodeId, sinceMs: number): boolean {
+  hasRespondedSince(peer: NodeId, sinceMs: number): boolean {
     return (this.#lastResponseMs.get(peer) ?? -Infinity) > sinceMs;
   }
 
@@ -213,26 +213,26 @@ export class Rpc {
     endpoint: AnyEndpoint,
     request: unknown,
     timeoutMs: number,
-    lane: Lane,
+    priority: Priority,
   ): Promise<CallResult<unknown>> {
-    const { clock, transport, maxCallsPerPeer, watch } = this.#parts;
+    const { clock, transport, maxCallsPerPeer, watch } = this.#deps;
     const inFlight = this.#pendingPerPeer.get(to) ?? 0;
-    const maxInFlight = maxCallsPerPeer + (lane === "control" ? EXTRA_CONTROL_CALLS : 0);
+    const maxInFlight = maxCallsPerPeer + (priority === "control" ? EXTRA_CONTROL_CALLS : 0);
     if (inFlight >= maxInFlight || timeoutMs <= 0 || !this.#isOpen(to, endpoint))
       return Promise.resolve(NOT_SENT);
 
     const call = this.#nextCall();
     const sentAtMs = clock.monotonicMs();
     const clocks =
-      endpoint.lane === "control" ? { monotonicMs: sentAtMs, wallMs: clock.wallMs() } : undefined;
+      endpoint.priority === "control" ? { monotonicMs: sentAtMs, wallMs: clock.wallMs() } : undefined;
     const message = encodeRequest(endpoint, { call, remainingMs: timeoutMs, clocks }, request);
     const requestBytes = message.length;
-    if (!transport.send(to, message, lane)) return Promise.resolve(NOT_SENT);
+    if (!transport.send(to, message, priority)) return Promise.resolve(NOT_SENT);
 
     watch?.sent(to);
     this.#pendingPerPeer.set(to, inFlight + 1);
     this.#scheduleSweep();
-    const measured = lane === "foreground" && isMeasured(endpoint.name) ? endpoint.name : undefined;
+    const measured = priority === "foreground" && isMeasured(endpoint.name) ? endpoint.name : undefined;
     const deadlineMs = sentAtMs + timeoutMs;
     return new Promise((resolve) => {
       this.#pending.set(call, {
@@ -256,14 +256,14 @@ export class Rpc {
   }
 
   #complete(from: NodeId, envelope: Envelope): void {
-    const nowMs = this.#parts.clock.monotonicMs();
+    const nowMs = this.#deps.clock.monotonicMs();
     this.#lastResponseMs.set(from, nowMs);
     const pending = this.#pending.get(envelope.call);
     // The response is late or a duplicate.
     if (pending?.to !== from) return;
     const { endpoint, measured, sentAtMs } = pending;
     if (measured !== undefined) this.#latencies[measured].observe(nowMs - sentAtMs);
-    this.#parts.watch?.answered(from, nowMs - sentAtMs, measured === "forward" ? undefined : measured);
+    this.#deps.watch?.responded(from, nowMs - sentAtMs, measured === "forward" ? undefined : measured);
     const result = this.#decodeResult(pending, envelope);
     this.#settle(envelope.call, pending, result);
     if (result.status !== "ok") return;
@@ -276,7 +276,7 @@ export class Rpc {
   ): CallResult<unknown> {
     try {
       if (kind === KIND.error)
-        return { status: "invalid", reason: decodeBody(sentence, reader), requestBytes };
+        return { status: "invalid", reason: decodeBody(messageText, reader), requestBytes };
       const responseBytes = reader.remaining;
       return { status: "ok", response: decodeBody(endpoint.response, reader), requestBytes, responseBytes };
     } catch (error) {
@@ -288,7 +288,7 @@ export class Rpc {
   #scheduleSweep(): void {
     if (this.#isSweepScheduled) return;
     this.#isSweepScheduled = true;
-    this.#parts.timers.after(SWEEP_INTERVAL_MS, () => {
+    this.#deps.timers.after(SWEEP_INTERVAL_MS, () => {
       this.#isSweepScheduled = false;
       this.#sweep();
       if (this.#pending.size > 0) this.#scheduleSweep();
@@ -296,7 +296,7 @@ export class Rpc {
   }
 
   #sweep(): void {
-    const { clock, watch, observer } = this.#parts;
+    const { clock, watch, observer } = this.#deps;
     const nowMs = clock.monotonicMs();
     for (const [call, pending] of this.#pending) {
       const { to, measured, sentAtMs } = pending;
@@ -322,8 +322,8 @@ export class Rpc {
     resolve(result);
   }
 
-  async #serve(from: NodeId, envelope: Envelope, lane: Lane): Promise<void> {
-    const { clock, budget, transport, onPeerClocks } = this.#parts;
+  async #serve(from: NodeId, envelope: Envelope, priority: Priority): Promise<void> {
+    const { clock, budget, transport, onPeerClocks } = this.#deps;
     let reservation: Reservation | undefined;
     try {
       const route = this.#routes.get(envelope.kind);
@@ -334,16 +334,16 @@ export class Rpc {
       const deadlineMs = clock.monotonicMs() + remainingMs;
       if (clocks !== undefined) onPeerClocks?.(from, clocks);
 
-      reservation = budget.open();
+      reservation = budget.createReservation();
       const response = await handler(request, from, reservation);
       // This node may have learned in the meantime that its data is stale.
       if (!this.#isOpen(from, endpoint)) return reservation.release();
       const message = encodeResponse(endpoint.response, call, response);
       onResponded?.(request, response, from, message.length - RESPONSE_HEADER_BYTES);
-      this.#respond(from, message, lane, deadlineMs, reservation);
+      this.#respond(from, message, priority, deadlineMs, reservation);
     } catch (error) {
       reservation?.release();
-      transport.send(from, encodeError(envelope.call, this.#reportMalformed(from, error)), lane);
+      transport.send(from, encodeError(envelope.call, this.#reportMalformed(from, error)), priority);
     }
   }
 
@@ -352,21 +352,32 @@ export class Rpc {
    * response fits, the caller's deadline passes or the connection closes. The number of waiting responses is
    * bounded by the peers' `maxCallsPerPeer`, and their size by the memory budget.
    */
-  #respond(to: NodeId, message: Uint8Array, lane: Lane, deadlineMs: number, reservation: Reservation): void {
-    const { clock, timers, transport } = this.#parts;
-    if (clock.monotonicMs() > deadlineMs || transport.send(to, message, lane) || !transport.isConnected(to))
+  #respond(
+    to: NodeId,
+    message: Uint8Array,
+    priority: Priority,
+    deadlineMs: number,
+    reservation: Reservation,
+  ): void {
+    const { clock, timers, transport } = this.#deps;
+    if (
+      clock.monotonicMs() > deadlineMs ||
+      transport.send(to, message, priority) ||
+      !transport.isConnected(to)
+    )
       reservation.release();
-    else timers.after(FULL_WINDOW_RETRY_MS, () => this.#respond(to, message, lane, deadlineMs, reservation));
+    else
+      timers.after(FULL_WINDOW_RETRY_MS, () => this.#respond(to, message, priority, deadlineMs, reservation));
   }
 
   #isOpen(peer: NodeId, endpoint: AnyEndpoint): boolean {
-    return endpoint.lane === "control" || this.#parts.mayExchangeData(peer);
+    return endpoint.priority === "control" || this.#deps.mayExchangeData(peer);
   }
 
   /** Reports MalformedBytes, which is the peer's fault, and returns its message. Rethrows any other error. */
   #reportMalformed(peerId: NodeId, error: unknown): string {
     if (!(error instanceof MalformedBytes)) throw error;
-    this.#parts.observer.event({ kind: "peer_message_rejected", peerId, reason: error.message });
+    this.#deps.observer.event({ kind: "peer_message_rejected", peerId, reason: error.message });
     return error.message;
   }
 }

@@ -1,26 +1,26 @@
-import { bytesOfLatin1, isLatin1Of, latin1Of } from "../codec/bytes.ts";
+import { fromLatin1, equalsLatin1, toLatin1 } from "../codec/bytes.ts";
 import type {
   DroppedRow,
   MisplacedStore,
-  Sealing,
-  SealStore,
-  Sweep,
+  PurgeResult,
+  TombstoneGcStore,
+  SweepRequest,
   SweepStore,
-  Swept,
+  SweepResult,
 } from "../ports/node-store.ts";
 import type {
   CacheableStore,
   CoordinatedWrite,
   IncomingRecord,
-  Merged,
-  MissedByOwners,
+  MergeResult,
+  HintMarker,
   ReplicaQuery,
   ReplicaRead,
   ReplicaStore,
-  Stored,
+  StoreResult,
 } from "../ports/replica-store.ts";
-import { KnownRecord } from "../version/context.ts";
-import type { SealedRow } from "../version/gc.ts";
+import { EncodedRecord } from "../version/context.ts";
+import type { GcCandidateRow } from "../version/gc.ts";
 import { compareBytes } from "../version/record.ts";
 
 /**
@@ -60,80 +60,80 @@ export class RecordCache implements ReplicaStore, MisplacedStore, SweepStore {
     store.onRowsRestored(() => this.#clear());
   }
 
-  coordinate(write: CoordinatedWrite): { merged: Promise<Merged>; durable: Promise<Stored> } {
-    const place = this.#writeBegins(write.position);
-    const answers = this.#store.coordinate(write);
-    void answers.durable.then(() => this.#writeEnds(place));
-    return answers;
+  coordinate(write: CoordinatedWrite): { merged: Promise<MergeResult>; durable: Promise<StoreResult> } {
+    const cacheKey = this.#beginWrite(write.position);
+    const promises = this.#store.coordinate(write);
+    void promises.durable.then(() => this.#endWrite(cacheKey));
+    return promises;
   }
 
-  store(incoming: IncomingRecord): Promise<Stored> {
-    const place = this.#writeBegins(incoming.position);
-    const stored = this.#store.store(incoming);
-    void stored.then(() => this.#writeEnds(place));
-    return stored;
+  store(incoming: IncomingRecord): Promise<StoreResult> {
+    const cacheKey = this.#beginWrite(incoming.position);
+    const result = this.#store.store(incoming);
+    void result.then(() => this.#endWrite(cacheKey));
+    return result;
   }
 
-  dropRows(rows: readonly DroppedRow[]): Promise<Stored> {
-    const places = rows.map(({ position }) => this.#writeBegins(position));
-    const dropped = this.#store.dropRows(rows);
-    void dropped.then(() => places.forEach((place) => this.#writeEnds(place)));
-    return dropped;
+  dropRows(rows: readonly DroppedRow[]): Promise<StoreResult> {
+    const cacheKeys = rows.map(({ position }) => this.#beginWrite(position));
+    const result = this.#store.dropRows(rows);
+    void result.then(() => cacheKeys.forEach((cacheKey) => this.#endWrite(cacheKey)));
+    return result;
   }
 
   /**
    * Also invalidates the entries, because read repair would otherwise copy a purged tombstone back to other
    * nodes.
    */
-  async seal(rows: readonly SealedRow[]): Promise<Sealing> {
-    const places = rows.map(({ position }) => this.#writeBegins(position));
-    const sealing = await this.#store.seal(rows);
-    for (const place of places) this.#writeEnds(place);
-    return sealing;
+  async purge(rows: readonly GcCandidateRow[]): Promise<PurgeResult> {
+    const cacheKeys = rows.map(({ position }) => this.#beginWrite(position));
+    const result = await this.#store.purge(rows);
+    for (const cacheKey of cacheKeys) this.#endWrite(cacheKey);
+    return result;
   }
 
   /**
    * The deleted rows are known only from the result, so their entries and in-flight reads are invalidated
    * afterwards.
    */
-  async sweep(sweep: Sweep): Promise<Swept> {
-    const swept = await this.#store.sweep(sweep);
-    if (swept.status === "swept")
-      for (const position of swept.removed) this.#writeEnds(this.#writeBegins(position));
-    return swept;
+  async sweep(request: SweepRequest): Promise<SweepResult> {
+    const result = await this.#store.sweep(request);
+    if (result.status === "swept")
+      for (const position of result.removed) this.#endWrite(this.#beginWrite(position));
+    return result;
   }
 
   /** A hint marker does not change the record, so the entry stays valid. */
-  mark(missed: MissedByOwners): Promise<Stored> {
-    return this.#store.mark(missed);
+  addHintMarker(marker: HintMarker): Promise<StoreResult> {
+    return this.#store.addHintMarker(marker);
   }
 
   read(query: ReplicaQuery): Promise<ReplicaRead> {
-    const place = placeOf(query.position);
-    const entry = this.#entries.get(place);
-    const answer = entry === undefined ? undefined : answerOf(entry, query);
-    if (entry !== undefined && answer !== undefined) {
+    const cacheKey = toCacheKey(query.position);
+    const entry = this.#entries.get(cacheKey);
+    const hit = entry === undefined ? undefined : readEntry(entry, query);
+    if (entry !== undefined && hit !== undefined) {
       this.#hits += 1;
       entry.wasUsed = true;
-      return Promise.resolve(answer);
+      return Promise.resolve(hit);
     }
-    const underWay = this.#fills.get(place);
-    if (underWay !== undefined && isSame(underWay.query, query)) {
+    const inFlight = this.#fills.get(cacheKey);
+    if (inFlight !== undefined && isSameQuery(inFlight.query, query)) {
       this.#hits += 1;
-      return underWay.read;
+      return inFlight.read;
     }
     this.#misses += 1;
     const read = this.#store.read(query);
-    if (this.#maxBytes === 0 || this.#writes.has(place)) return read;
-    const fill: Fill = { query, read: read.then((found) => this.#filled(place, fill, found)) };
-    this.#fills.set(place, fill);
+    if (this.#maxBytes === 0 || this.#writes.has(cacheKey)) return read;
+    const fill: Fill = { query, read: read.then((found) => this.#completeFill(cacheKey, fill, found)) };
+    this.#fills.set(cacheKey, fill);
     return fill.read;
   }
 
-  #filled(place: string, fill: Fill, found: ReplicaRead): ReplicaRead {
-    if (this.#fills.get(place) !== fill) return found;
-    this.#fills.delete(place);
-    this.#keep(place, fill.query, found);
+  #completeFill(cacheKey: string, fill: Fill, found: ReplicaRead): ReplicaRead {
+    if (this.#fills.get(cacheKey) !== fill) return found;
+    this.#fills.delete(cacheKey);
+    this.#insert(cacheKey, fill.query, found);
     return found;
   }
 
@@ -146,39 +146,39 @@ export class RecordCache implements ReplicaStore, MisplacedStore, SweepStore {
     return { hits: this.#hits, misses: this.#misses, bytes: this.#bytes };
   }
 
-  #writeBegins(position: Uint8Array): string {
-    const place = placeOf(position);
-    this.#writes.set(place, (this.#writes.get(place) ?? 0) + 1);
-    this.#fills.delete(place);
-    this.#drop(place);
-    return place;
+  #beginWrite(position: Uint8Array): string {
+    const cacheKey = toCacheKey(position);
+    this.#writes.set(cacheKey, (this.#writes.get(cacheKey) ?? 0) + 1);
+    this.#fills.delete(cacheKey);
+    this.#invalidate(cacheKey);
+    return cacheKey;
   }
 
-  #writeEnds(place: string): void {
-    const left = (this.#writes.get(place) ?? 1) - 1;
-    if (left === 0) this.#writes.delete(place);
-    else this.#writes.set(place, left);
+  #endWrite(cacheKey: string): void {
+    const remaining = (this.#writes.get(cacheKey) ?? 1) - 1;
+    if (remaining === 0) this.#writes.delete(cacheKey);
+    else this.#writes.set(cacheKey, remaining);
   }
 
-  #keep(place: string, query: ReplicaQuery, found: ReplicaRead): void {
+  #insert(cacheKey: string, query: ReplicaQuery, found: ReplicaRead): void {
     if (found.status !== "found" || found.hintFor.length > 0) return;
     if ((found.record?.length ?? 0) > MAX_RECORD_BYTES) return;
-    this.#drop(place);
-    const entry = entryOf(query, found);
-    this.#entries.set(place, entry);
-    this.#bytes += costOf(entry);
-    if (this.#bytes > this.#maxBytes) this.#makeRoom();
+    this.#invalidate(cacheKey);
+    const entry = createEntry(query, found);
+    this.#entries.set(cacheKey, entry);
+    this.#bytes += entryBytes(entry);
+    if (this.#bytes > this.#maxBytes) this.#evict();
   }
 
   /**
    * Evicts many entries at once, because finding a Map's first key iterates over all recently deleted ones.
    */
-  #makeRoom(): void {
-    for (const [place, entry] of this.#entries) {
-      if (this.#bytes <= FULL_SHARE * this.#maxBytes) break;
-      this.#entries.delete(place);
-      if (entry.wasUsed) this.#entries.set(place, entry);
-      else this.#bytes -= costOf(entry);
+  #evict(): void {
+    for (const [cacheKey, entry] of this.#entries) {
+      if (this.#bytes <= EVICTION_TARGET * this.#maxBytes) break;
+      this.#entries.delete(cacheKey);
+      if (entry.wasUsed) this.#entries.set(cacheKey, entry);
+      else this.#bytes -= entryBytes(entry);
       entry.wasUsed = false;
     }
   }
@@ -190,19 +190,19 @@ export class RecordCache implements ReplicaStore, MisplacedStore, SweepStore {
     this.#bytes = 0;
   }
 
-  #drop(place: string): void {
-    const entry = this.#entries.get(place);
+  #invalidate(cacheKey: string): void {
+    const entry = this.#entries.get(cacheKey);
     if (entry === undefined) return;
-    this.#entries.delete(place);
-    this.#bytes -= costOf(entry);
+    this.#entries.delete(cacheKey);
+    this.#bytes -= entryBytes(entry);
   }
 }
 
-type CachedStore = ReplicaStore & MisplacedStore & Pick<SealStore, "seal"> & SweepStore;
+type CachedStore = ReplicaStore & MisplacedStore & Pick<TombstoneGcStore, "purge"> & SweepStore;
 
 /** Larger records are not cached, because for them the message to a reader is a small part of the cost. */
 const MAX_RECORD_BYTES = 64 * 1024;
-const FULL_SHARE = 0.99;
+const EVICTION_TARGET = 0.99;
 
 /** An in-flight read whose result may be cached. */
 interface Fill {
@@ -213,14 +213,14 @@ interface Fill {
 /**
  * Compares the keys themselves, because MD5 collisions can be constructed and two keys can share a position.
  */
-function isSame(asked: ReplicaQuery, { want, key, bucket }: ReplicaQuery): boolean {
+function isSameQuery(query: ReplicaQuery, { want, key, bucket }: ReplicaQuery): boolean {
   return (
-    asked.want === want && compareBytes(asked.key, key) === 0 && compareBytes(asked.bucket, bucket) === 0
+    query.want === want && compareBytes(query.key, key) === 0 && compareBytes(query.bucket, bucket) === 0
   );
 }
 
 /** Converts a position to a string. One call with 16 arguments is six times faster than a loop. */
-function placeOf(p: Uint8Array): string {
+function toCacheKey(p: Uint8Array): string {
   // prettier-ignore
   return String.fromCharCode(
     p[0]!, p[1]!, p[2]!, p[3]!, p[4]!, p[5]!, p[6]!, p[7]!,
@@ -238,41 +238,41 @@ interface CacheEntry {
   readonly key: string;
   readonly digest: string;
   /** Undefined if only the digest was read. */
-  readonly known: KnownRecord | undefined;
+  readonly cached: EncodedRecord | undefined;
   wasUsed: boolean;
 }
 
 type Found = Extract<ReplicaRead, { status: "found" }>;
 
 /** The memory overhead of an entry, and that of a cached record with its context. */
-const ENTRY_BYTES = 240;
-const KNOWN_BYTES = 480;
+const ENTRY_OVERHEAD_BYTES = 240;
+const RECORD_OVERHEAD_BYTES = 480;
 const NO_OWNERS: Found["hintFor"] = [];
 
-export function entryOf({ bucket, key }: ReplicaQuery, { digest, record }: Found): CacheEntry {
+export function createEntry({ bucket, key }: ReplicaQuery, { digest, record }: Found): CacheEntry {
   return {
-    bucket: latin1Of(bucket),
-    key: latin1Of(key),
-    digest: latin1Of(digest),
-    known: record && new KnownRecord(new Uint8Array(record), { isKept: true }),
+    bucket: toLatin1(bucket),
+    key: toLatin1(key),
+    digest: toLatin1(digest),
+    cached: record && new EncodedRecord(new Uint8Array(record), { isCached: true }),
     wasUsed: false,
   };
 }
 
 /** The entry's memory use in bytes. */
-function costOf({ bucket, key, known }: CacheEntry): number {
-  const recordBytes = known === undefined ? 0 : KNOWN_BYTES + known.bytes.length;
-  return ENTRY_BYTES + bucket.length + key.length + recordBytes;
+function entryBytes({ bucket, key, cached }: CacheEntry): number {
+  const recordBytes = cached === undefined ? 0 : RECORD_OVERHEAD_BYTES + cached.bytes.length;
+  return ENTRY_OVERHEAD_BYTES + bucket.length + key.length + recordBytes;
 }
 
 /**
  * Returns undefined if the entry lacks the requested record or belongs to another key at the same position.
  */
-export function answerOf(entry: CacheEntry, query: ReplicaQuery): Found | undefined {
-  const known = query.want === "record" ? entry.known : undefined;
-  if (query.want === "record" && known === undefined) return undefined;
-  if (!isLatin1Of(entry.key, query.key) || !isLatin1Of(entry.bucket, query.bucket)) return undefined;
-  const digest = bytesOfLatin1(entry.digest);
-  if (known === undefined) return { status: "found", digest, record: undefined, hintFor: NO_OWNERS };
-  return { status: "found", digest, record: known.bytes, known, hintFor: NO_OWNERS };
+export function readEntry(entry: CacheEntry, query: ReplicaQuery): Found | undefined {
+  const cached = query.want === "record" ? entry.cached : undefined;
+  if (query.want === "record" && cached === undefined) return undefined;
+  if (!equalsLatin1(entry.key, query.key) || !equalsLatin1(entry.bucket, query.bucket)) return undefined;
+  const digest = fromLatin1(entry.digest);
+  if (cached === undefined) return { status: "found", digest, record: undefined, hintFor: NO_OWNERS };
+  return { status: "found", digest, record: cached.bytes, cached, hintFor: NO_OWNERS };
 }

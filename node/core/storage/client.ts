@@ -1,23 +1,23 @@
-import { decode, type Shape, type StorePoint } from "../codec/codec.ts";
+import { decode, type Codec, type CommitPoint } from "../codec/codec.ts";
 import { invariant } from "../errors.ts";
 import type { NodeId } from "../node-id.ts";
-import type { KeptIdentity, OpenedStore, SealClock } from "../ports/database.ts";
+import type { PersistedIdentity, OpenedStore, GcEpoch } from "../ports/database.ts";
 import type { CoreEvent, Observer } from "../ports/events.ts";
 import type {
   DeliveredHint,
   DroppedRow,
   HintBatch,
-  HintPlace,
+  HintRef,
   HintQuery,
   NodeStore,
   PageStore,
-  SealableQuery,
-  SealableRead,
-  SealedAnswer,
-  SealedQuestion,
-  Sealing,
-  Sweep,
-  Swept,
+  CollectableQuery,
+  CollectableRead,
+  GcCheckResult,
+  GcCheckRequest,
+  PurgeResult,
+  SweepRequest,
+  SweepResult,
 } from "../ports/node-store.ts";
 import type {
   CoordinatedWrite,
@@ -26,15 +26,15 @@ import type {
   LeafRowsQuery,
   LeafRowsRead,
   LeavesRead,
-  Merged,
-  MissedByOwners,
+  MergeResult,
+  HintMarker,
   ReadError,
   RecordsQuery,
   RecordsRead,
   ReplicaQuery,
   ReplicaRead,
   RootsRead,
-  Stored,
+  StoreResult,
   StoreError,
   VerifyQuery,
   VerifyRead,
@@ -42,29 +42,29 @@ import type {
 import type { MessagePipe, Timers, Runtime } from "../ports/runtime.ts";
 import type { PageQuery, PageRead } from "../ports/scan.ts";
 import type { Throttle } from "../scheduling.ts";
-import type { SealedRow, WatchMark } from "../version/gc.ts";
+import type { GcCandidateRow, WatchMark } from "../version/gc.ts";
 import {
-  type BatchFacts,
-  type BulkAnswers,
+  type BatchStats,
+  type BulkResponses,
   type BulkKind,
   type BulkQuery,
-  MAX_SEALED_ROWS,
-  sealedAnswerShape,
-  sealingShape,
-  sweptShape,
+  MAX_GC_ROWS_PER_COMMAND,
+  gcCheckResultCodec,
+  purgeResultCodec,
+  sweepResultCodec,
   type WriteCommand,
 } from "./messages.ts";
 import {
-  bulkQuestion,
+  createBulkRequest,
   type CorruptRows,
-  ReadLane,
-  type ReadLaneLimits,
-  TAKEN_READ_ONLY,
-  WriteLane,
-  type WriteLaneLimits,
+  ReadQueue,
+  type ReadQueueLimits,
+  ALLOWED_WHEN_READ_ONLY,
+  WriteQueue,
+  type WriteQueueLimits,
 } from "./queues.ts";
-import { addCounts, noRows, recounted, type RowCounts } from "./rows.ts";
-import { storedWithin } from "./timeouts.ts";
+import { addCounts, noRows, applyRecount, type RowCounts } from "./rows.ts";
+import { withWriteTimeout } from "./timeouts.ts";
 
 /**
  * The network thread's client for the storage threads. It sends commands to the writer and the readers as
@@ -85,8 +85,8 @@ interface StoreClientDeps extends Pick<Runtime, "clock" | "timers" | "observer">
 }
 
 interface StoreClientLimits {
-  readonly writes: WriteLaneLimits;
-  readonly reads: ReadLaneLimits;
+  readonly writes: WriteQueueLimits;
+  readonly reads: ReadQueueLimits;
 }
 
 export const defaultStoreClientLimits: StoreClientLimits = {
@@ -100,20 +100,20 @@ const LEAVES_PER_REBUILD = 16;
 const overloaded: StoreError = {
   ok: false,
   code: "overloaded",
-  message: "too many writes wait for this node's disk: retry",
+  message: "node overloaded: the disk write queue is full; retry",
 };
 
 export class StoreClient implements NodeStore {
-  readonly #writes: WriteLane;
-  readonly #reads: ReadLane;
+  readonly #writes: WriteQueue;
+  readonly #reads: ReadQueue;
   readonly #timers: Timers;
   readonly #observer: Observer;
-  #refusal: StoreError | undefined;
+  #writeError: StoreError | undefined;
   #onRowsRestored: () => void = () => undefined;
   #rows: RowCounts;
   #hintBytes: number;
   readonly #opened: OpenedStore;
-  #point: StorePoint;
+  #commitPoint: CommitPoint;
 
   constructor({
     writer,
@@ -131,61 +131,62 @@ export class StoreClient implements NodeStore {
     this.#rows = rows;
     this.#hintBytes = hintBytes;
     this.#opened = opened;
-    this.#point = opened;
-    const onBatch = (batch: BatchFacts): void => this.#observeBatch(batch);
-    this.#writes = new WriteLane({ pipe: writer, clock, timers, limits: limits.writes, onBatch });
-    const onCorrupt = (found: CorruptRows): void => corruptRows(found).forEach((row) => observer.event(row));
-    this.#reads = new ReadLane({ pipes: readers, timers, limits: limits.reads, onCorrupt });
+    this.#commitPoint = opened;
+    const onBatch = (batch: BatchStats): void => this.#observeBatch(batch);
+    this.#writes = new WriteQueue({ pipe: writer, clock, timers, limits: limits.writes, onBatch });
+    const onCorrupt = (found: CorruptRows): void =>
+      corruptRowEvents(found).forEach((row) => observer.event(row));
+    this.#reads = new ReadQueue({ pipes: readers, timers, limits: limits.reads, onCorrupt });
   }
 
-  coordinate(write: CoordinatedWrite): { merged: Promise<Merged>; durable: Promise<Stored> } {
-    let merged!: (result: Merged) => void;
-    let settled!: (result: Stored) => void;
-    const answers = {
-      merged: new Promise<Merged>((resolve) => (merged = resolve)),
-      durable: new Promise<Stored>((resolve) => (settled = resolve)),
+  coordinate(write: CoordinatedWrite): { merged: Promise<MergeResult>; durable: Promise<StoreResult> } {
+    let merged!: (result: MergeResult) => void;
+    let settled!: (result: StoreResult) => void;
+    const promises = {
+      merged: new Promise<MergeResult>((resolve) => (merged = resolve)),
+      durable: new Promise<StoreResult>((resolve) => (settled = resolve)),
     };
-    const refusal = this.#refusalOf({ command: { kind: "coordinate", write }, merged, settled });
-    if (refusal === undefined) return answers;
-    merged(refusal);
-    settled(refusal);
-    return answers;
+    const error = this.#trySubmit({ command: { kind: "coordinate", write }, merged, settled });
+    if (error === undefined) return promises;
+    merged(error);
+    settled(error);
+    return promises;
   }
 
-  store(incoming: IncomingRecord): Promise<Stored> {
-    return this.#settled({ kind: "store", incoming });
+  store(incoming: IncomingRecord): Promise<StoreResult> {
+    return this.#execute({ kind: "store", incoming });
   }
 
-  mark(missed: MissedByOwners): Promise<Stored> {
-    return this.#settled({ kind: "mark", missed });
+  addHintMarker(marker: HintMarker): Promise<StoreResult> {
+    return this.#execute({ kind: "mark", marker });
   }
 
-  forgetHint(hint: DeliveredHint): Promise<Stored> {
-    return this.#settledInTime({ kind: "forget", hint });
+  deleteHint(hint: DeliveredHint): Promise<StoreResult> {
+    return this.#executeWithTimeout({ kind: "delete_hint", hint });
   }
 
-  mendHint(place: HintPlace): Promise<Stored> {
-    return this.#settledInTime({ kind: "mend", place });
+  repairHint(hint: HintRef): Promise<StoreResult> {
+    return this.#executeWithTimeout({ kind: "repair_hint", hint });
   }
 
-  acceptHints(): Promise<Stored> {
-    return this.#settledInTime({ kind: "accept_hints" });
+  acceptHintsLoss(): Promise<StoreResult> {
+    return this.#executeWithTimeout({ kind: "accept_hints_loss" });
   }
 
   /** Counts the deleted keys in data.db, on a reader thread. */
-  countTombstones(): Promise<BulkAnswers["tombstones"]> {
-    return this.#ask("tombstones", undefined);
+  countTombstones(): Promise<BulkResponses["tombstones"]> {
+    return this.#readBulk("tombstones", undefined);
   }
 
-  dropRows(rows: readonly DroppedRow[]): Promise<Stored> {
-    return this.#settled({
+  dropRows(rows: readonly DroppedRow[]): Promise<StoreResult> {
+    return this.#execute({
       kind: "drop",
-      rows: rows.map(({ isUnread = false, ...row }) => ({ ...row, isUnread })),
+      rows: rows.map(({ isUnreadable = false, ...row }) => ({ ...row, isUnreadable })),
     });
   }
 
   read(query: ReplicaQuery): Promise<ReplicaRead> {
-    return new Promise((answer) => this.#reads.submit(query, answer));
+    return new Promise((resolve) => this.#reads.submit(query, resolve));
   }
 
   hintOwners(): readonly NodeId[] {
@@ -193,87 +194,93 @@ export class StoreClient implements NodeStore {
   }
 
   hintsFor(query: HintQuery): Promise<HintBatch> {
-    return this.#ask("hints", query);
+    return this.#readBulk("hints", query);
   }
 
-  hintsCounted(owner: NodeId): number {
+  hintCount(owner: NodeId): number {
     return this.#rows.hintsByOwner.get(owner) ?? 0;
   }
 
   partitionRoots(partitions: number): Promise<RootsRead> {
-    return this.#ask("roots", partitions);
+    return this.#readBulk("roots", partitions);
   }
 
   leafHashes(range: LeafRange): Promise<LeavesRead> {
-    return this.#ask("leaves", range);
+    return this.#readBulk("leaves", range);
   }
 
-  rowsOfLeaves(query: LeafRowsQuery): Promise<LeafRowsRead> {
-    return this.#ask("rows", query);
+  leafRows(query: LeafRowsQuery): Promise<LeafRowsRead> {
+    return this.#readBulk("rows", query);
   }
 
   recordsAt(query: RecordsQuery): Promise<RecordsRead> {
-    return this.#ask("records", query);
+    return this.#readBulk("records", query);
   }
 
   verifyRows(query: VerifyQuery): Promise<VerifyRead> {
-    return this.#ask("verify", query);
+    return this.#readBulk("verify", query);
   }
 
   /** Sends a series of small commands, so that puts can run in between. */
-  async rebuildLeaves(leaves: readonly number[]): Promise<Stored> {
-    let last: Stored = { ok: true };
+  async rebuildLeaves(leaves: readonly number[]): Promise<StoreResult> {
+    let last: StoreResult = { ok: true };
     for (let i = 0; i < leaves.length && last.ok; i += LEAVES_PER_REBUILD) {
-      last = await this.#settledInTime({ kind: "rebuild", leaves: leaves.slice(i, i + LEAVES_PER_REBUILD) });
+      last = await this.#executeWithTimeout({
+        kind: "rebuild",
+        leaves: leaves.slice(i, i + LEAVES_PER_REBUILD),
+      });
     }
     return last;
   }
 
-  rereadRows(leaf: number): Promise<Stored> {
-    return this.#settledInTime({ kind: "reread", leaf });
+  rereadRows(leaf: number): Promise<StoreResult> {
+    return this.#executeWithTimeout({ kind: "reread", leaf });
   }
 
-  relistRows(positions: readonly Uint8Array[]): Promise<Stored> {
-    return this.#settledInTime({ kind: "relist", positions });
+  reindexExpiry(positions: readonly Uint8Array[]): Promise<StoreResult> {
+    return this.#executeWithTimeout({ kind: "reindex", positions });
   }
 
-  sealableRows(query: SealableQuery): Promise<SealableRead> {
-    return this.#ask("sealable", query);
+  collectableRows(query: CollectableQuery): Promise<CollectableRead> {
+    return this.#readBulk("collectable", query);
   }
 
   readPage(query: PageQuery): Promise<PageRead> {
-    return this.#ask("page", query);
+    return this.#readBulk("page", query);
   }
 
   /** Sends a series of small commands, like `rebuildLeaves`. */
-  async askSealed({ rows, since }: SealedQuestion): Promise<SealedAnswer> {
+  async checkCandidates({ rows, since }: GcCheckRequest): Promise<GcCheckResult> {
     const covered: boolean[] = [];
-    let mark: WatchMark = { life: "", at: 0 };
-    for (let i = 0; i < rows.length; i += MAX_SEALED_ROWS) {
-      const question = { rows: rows.slice(i, i + MAX_SEALED_ROWS), since };
-      const answered = await this.#answered({ kind: "ask_sealed", question }, sealedAnswerShape);
-      if (answered.status === "failed") return answered;
-      covered.push(...answered.answer.covered);
-      ({ mark } = answered.answer);
+    let mark: WatchMark = { writerId: "", at: 0 };
+    for (let i = 0; i < rows.length; i += MAX_GC_ROWS_PER_COMMAND) {
+      const request = { rows: rows.slice(i, i + MAX_GC_ROWS_PER_COMMAND), since };
+      const response = await this.#executeForResult(
+        { kind: "check_candidates", request },
+        gcCheckResultCodec,
+      );
+      if (response.status === "failed") return response;
+      covered.push(...response.value.covered);
+      ({ mark } = response.value);
     }
-    return { status: "answered", covered, mark };
+    return { status: "checked", covered, mark };
   }
 
-  async seal(rows: readonly SealedRow[]): Promise<Sealing> {
-    const sum = { dropped: 0, pruned: 0 };
-    for (let i = 0; i < rows.length; i += MAX_SEALED_ROWS) {
-      const command = { kind: "seal", rows: rows.slice(i, i + MAX_SEALED_ROWS) } as const;
-      const answered = await this.#answered(command, sealingShape);
-      if (answered.status === "failed") return answered;
-      sum.dropped += answered.answer.dropped;
-      sum.pruned += answered.answer.pruned;
+  async purge(rows: readonly GcCandidateRow[]): Promise<PurgeResult> {
+    const totals = { dropped: 0, pruned: 0 };
+    for (let i = 0; i < rows.length; i += MAX_GC_ROWS_PER_COMMAND) {
+      const command = { kind: "purge", rows: rows.slice(i, i + MAX_GC_ROWS_PER_COMMAND) } as const;
+      const response = await this.#executeForResult(command, purgeResultCodec);
+      if (response.status === "failed") return response;
+      totals.dropped += response.value.dropped;
+      totals.pruned += response.value.pruned;
     }
-    return { status: "sealed", ...sum };
+    return { status: "purged", ...totals };
   }
 
-  async sweep(sweep: Sweep): Promise<Swept> {
-    const answered = await this.#answered({ kind: "sweep", sweep }, sweptShape);
-    return answered.status === "failed" ? answered : { status: "swept", ...answered.answer };
+  async sweep(request: SweepRequest): Promise<SweepResult> {
+    const response = await this.#executeForResult({ kind: "sweep", sweep: request }, sweepResultCodec);
+    return response.status === "failed" ? response : { status: "swept", ...response.value };
   }
 
   onRowsRestored(listener: () => void): void {
@@ -298,16 +305,16 @@ export class StoreClient implements NodeStore {
     return this.#opened;
   }
 
-  point(): StorePoint {
-    return this.#point;
+  commitPoint(): CommitPoint {
+    return this.#commitPoint;
   }
 
-  keepIdentity(identity: KeptIdentity): Promise<Stored> {
-    return this.#settledInTime({ kind: "identity", identity });
+  saveIdentity(identity: PersistedIdentity): Promise<StoreResult> {
+    return this.#executeWithTimeout({ kind: "identity", identity });
   }
 
-  reachSeals(clock: SealClock): Promise<Stored> {
-    return this.#settledInTime({ kind: "reach_seals", clock });
+  advanceGcEpoch(gcEpoch: GcEpoch): Promise<StoreResult> {
+    return this.#executeWithTimeout({ kind: "advance_gc_epoch", gcEpoch });
   }
 
   /** The bytes in use in hints.db, as last reported by the writer. */
@@ -319,78 +326,81 @@ export class StoreClient implements NodeStore {
    * Rejects all further writes with `error`, or accepts them again if it is undefined. If the disk is merely
    * full (`read_only`), commands that free space are still accepted, since hints may be what filled it.
    */
-  refuseWrites(refusal: StoreError | undefined): void {
-    this.#refusal = refusal;
+  rejectWrites(error: StoreError | undefined): void {
+    this.#writeError = error;
   }
 
   /** Call this when the storage threads are gone. Fails all pending operations and all future writes. */
   fail(message: string): void {
-    this.#refusal = { ok: false, code: "storage_failed", message };
+    this.#writeError = { ok: false, code: "storage_failed", message };
     this.#writes.fail(message);
     this.#reads.fail(message);
   }
 
-  #ask<K extends BulkKind>(kind: K, query: BulkQuery<K>): Promise<BulkAnswers[K]> {
-    return new Promise((answer) => this.#reads.submitBulk(bulkQuestion(kind, query, answer)));
+  #readBulk<K extends BulkKind>(kind: K, query: BulkQuery<K>): Promise<BulkResponses[K]> {
+    return new Promise((resolve) => this.#reads.submitBulk(createBulkRequest(kind, query, resolve)));
   }
 
-  #settled(command: WriteCommand, answered?: (answer: Uint8Array) => void): Promise<Stored> {
+  #execute(command: WriteCommand, onResult?: (result: Uint8Array) => void): Promise<StoreResult> {
     return new Promise((settled) => {
-      const refusal = this.#refusalOf({ command, merged: undefined, answered, settled });
-      if (refusal !== undefined) settled(refusal);
+      const error = this.#trySubmit({ command, merged: undefined, onResponse: onResult, settled });
+      if (error !== undefined) settled(error);
     });
   }
 
-  async #answered<T>(
+  async #executeForResult<T>(
     command: WriteCommand,
-    shape: Shape<T>,
-  ): Promise<{ status: "answered"; answer: T } | ReadError> {
-    let answer: T | undefined;
-    const stored = await this.#settled(command, (bytes) => (answer = decode(shape, bytes)));
+    codec: Codec<T>,
+  ): Promise<{ status: "ok"; value: T } | ReadError> {
+    let result: T | undefined;
+    const stored = await this.#execute(command, (bytes) => (result = decode(codec, bytes)));
     if (!stored.ok) return { status: "failed", message: stored.message };
-    invariant(answer !== undefined, "the writer settled a question without an answer to it");
-    return { status: "answered", answer };
+    invariant(result !== undefined, "the writer completed a command without sending its result");
+    return { status: "ok", value: result };
   }
 
-  #settledInTime(command: WriteCommand): Promise<Stored> {
-    return storedWithin(this.#settled(command), this.#timers);
+  #executeWithTimeout(command: WriteCommand): Promise<StoreResult> {
+    return withWriteTimeout(this.#execute(command), this.#timers);
   }
 
-  #refusalOf(write: Parameters<WriteLane["submit"]>[0]): StoreError | undefined {
-    const refusal = this.#refusal;
-    if (refusal !== undefined && !(refusal.code === "read_only" && TAKEN_READ_ONLY.has(write.command.kind)))
-      return refusal;
+  #trySubmit(write: Parameters<WriteQueue["submit"]>[0]): StoreError | undefined {
+    const error = this.#writeError;
+    if (
+      error !== undefined &&
+      !(error.code === "read_only" && ALLOWED_WHEN_READ_ONLY.has(write.command.kind))
+    )
+      return error;
     return this.#writes.submit(write) ? undefined : overloaded;
   }
 
-  #observeBatch(batch: BatchFacts): void {
-    this.#point = batch.at;
+  #observeBatch(batch: BatchStats): void {
+    this.#commitPoint = batch.at;
     // This applies even to a failed batch, because data.db may have been committed before hints.db failed.
     if (batch.areRowsRestored) this.#onRowsRestored();
-    this.#rows = recounted(addCounts(this.#rows, batch.rowsAdded), batch.rowsCounted);
-    if (batch.failure === undefined) this.#hintBytes = batch.hintBytes ?? this.#hintBytes;
+    this.#rows = applyRecount(addCounts(this.#rows, batch.rowsAdded), batch.rowsCounted);
+    if (batch.error === undefined) this.#hintBytes = batch.hintBytes ?? this.#hintBytes;
     for (const event of batchEvents(batch, this.#hintBytes)) this.#observer.event(event);
   }
 }
 
 /** Converts a batch's stats to events. `hintBytes` is the size of hints.db after the batch. */
-function batchEvents(batch: BatchFacts, hintBytes: number): CoreEvent[] {
+function batchEvents(batch: BatchStats, hintBytes: number): CoreEvent[] {
   const events: CoreEvent[] = [];
-  if (batch.hintsRefused > 0) events.push({ kind: "hints_rejected", count: batch.hintsRefused, hintBytes });
-  events.push(...corruptRows(batch));
+  if (batch.hintsRejected > 0) events.push({ kind: "hints_rejected", count: batch.hintsRejected, hintBytes });
+  events.push(...corruptRowEvents(batch));
   for (const database of ["data", "hints"] as const) {
     const rowsDisplaced = batch.rowsDisplaced[database];
     if (rowsDisplaced !== undefined) events.push({ kind: "indexes_rebuilt", database, rowsDisplaced });
   }
-  const { writes, bytes, durationMs, failure } = batch;
-  if (failure !== undefined) events.push({ kind: "commit_failed", ...failure });
+  const { writes, bytes, durationMs, error } = batch;
+  if (error !== undefined) events.push({ kind: "commit_failed", ...error });
   else events.push({ kind: "batch_committed", writes, bytes, durationMs });
-  if (failure === undefined && batch.retriesDropped > 0)
+  if (error === undefined && batch.retriesDropped > 0)
     events.push({ kind: "retries_dropped", count: batch.retriesDropped });
   return events;
 }
 
-export function corruptRows({ dataRowsCorrupt, hintRowsCorrupt }: CorruptRows): CoreEvent[] {
+export function corruptRowEvents({ dataRowsCorrupt, hintRowsCorrupt }: CorruptRows): CoreEvent[] {
   return [
     ...Array.from({ length: dataRowsCorrupt }, () => ({ kind: "row_corrupt", database: "data" }) as const),
     ...Array.from({ length: hintRowsCorrupt }, () => ({ kind: "row_corrupt", database: "hints" }) as const),
@@ -401,32 +411,32 @@ export function corruptRows({ dataRowsCorrupt, hintRowsCorrupt }: CorruptRows): 
  * Reads the pages of all scans one at a time, throttled. However many clients scan, they occupy at most one
  * reader, and only half of its time while the node has other clients.
  */
-export class PacedPages implements PageStore {
-  readonly #parts: PacedPagesDeps;
+export class ThrottledPageStore implements PageStore {
+  readonly #deps: ThrottledPageStoreDeps;
   /** Resolves when the next page may be read. */
-  #turn: Promise<void> = Promise.resolve();
+  #nextSlot: Promise<void> = Promise.resolve();
   #waiting = 0;
 
-  constructor(parts: PacedPagesDeps) {
-    this.#parts = parts;
+  constructor(deps: ThrottledPageStoreDeps) {
+    this.#deps = deps;
   }
 
   async readPage(query: PageQuery): Promise<PageRead> {
-    if (this.#waiting >= MAX_WAITING) return crowded;
-    const { store, clock, throttle } = this.#parts;
+    if (this.#waiting >= MAX_WAITING) return tooManyScans;
+    const { store, clock, throttle } = this.#deps;
     this.#waiting += 1;
-    const step = this.#turn.then(async () => ({
+    const step = this.#nextSlot.then(async () => ({
       startedMs: clock.monotonicMs(),
       page: await store.readPage(query),
     }));
-    this.#turn = step.then(({ startedMs }) => throttle.afterStep(startedMs));
+    this.#nextSlot = step.then(({ startedMs }) => throttle.afterStep(startedMs));
     const { page } = await step;
     this.#waiting -= 1;
     return page;
   }
 }
 
-interface PacedPagesDeps extends Pick<Runtime, "clock"> {
+interface ThrottledPageStoreDeps extends Pick<Runtime, "clock"> {
   readonly store: PageStore;
   readonly throttle: Throttle;
 }
@@ -436,4 +446,7 @@ interface PacedPagesDeps extends Pick<Runtime, "clock"> {
  * owner.
  */
 const MAX_WAITING = 16;
-const crowded: PageRead = { status: "failed", message: "too many scans wait for this node's disk: retry" };
+const tooManyScans: PageRead = {
+  status: "failed",
+  message: "node overloaded: too many scans are waiting for the disk; retry",
+};

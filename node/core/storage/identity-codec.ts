@@ -1,5 +1,5 @@
 import { decodeChecksummedJson, encodeChecksummedJson } from "../codec/json.ts";
-import { parseSealClock, type StoreIdentity } from "../ports/database.ts";
+import { parseGcEpoch, type StoreIdentity } from "../ports/database.ts";
 import type { Digester } from "../ports/runtime.ts";
 
 /** Encodes the identity row of a database. It has a checksum because other nodes act on its content. */
@@ -10,5 +10,5 @@ export function encodeIdentity(identity: StoreIdentity, hash: Digester): Uint8Ar
 /** Returns undefined if the row is corrupt: its checksum does not match, or its GC epoch is impossible. */
 export function decodeIdentity(bytes: Uint8Array, hash: Digester): StoreIdentity | undefined {
   const identity = decodeChecksummedJson(bytes, hash) as StoreIdentity | undefined;
-  return parseSealClock(identity?.seals) === undefined ? undefined : identity;
+  return parseGcEpoch(identity?.gcEpoch) === undefined ? undefined : identity;
 }

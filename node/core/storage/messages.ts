@@ -7,17 +7,17 @@ import {
   md5,
   oneOf,
   optional,
-  pointShape,
-  sentence,
-  type Shape,
-  type StorePoint,
+  commitPointCodec,
+  messageText,
+  type Codec,
+  type CommitPoint,
   struct,
   text,
   type TypeOf,
   varint,
 } from "../codec/codec.ts";
 import type { NodeId } from "../node-id.ts";
-import type { HintBatch, SealableRead } from "../ports/node-store.ts";
+import type { HintBatch, CollectableRead } from "../ports/node-store.ts";
 import type {
   CoordinatedWrite,
   IncomingRecord,
@@ -28,13 +28,13 @@ import type {
   ReplicaQuery,
   ReplicaRead,
   RootsRead,
-  StoreFailureCode,
+  StoreErrorCode,
   VerifyRead,
 } from "../ports/replica-store.ts";
-import { pageQueryShape, type PageRead, pageReadShape } from "../ports/scan.ts";
-import { dotShape, readDot, MAX_RECORD_BYTES, writeDot } from "../version/codec.ts";
-import { markShape, sealClockShape, sealedRowShape } from "../version/gc.ts";
-import { type Expiry, timeShape } from "../version/record.ts";
+import { pageQueryCodec, type PageRead, pageReadCodec } from "../ports/scan.ts";
+import { dotCodec, readDot, MAX_RECORD_BYTES, writeDot } from "../version/codec.ts";
+import { watchMarkCodec, gcEpochCodec, gcCandidateRowCodec } from "../version/gc.ts";
+import { type Expiry, timeCodec } from "../version/record.ts";
 import type { Dot } from "../version/vector-clock.ts";
 import type { RowCounts, RowRecount } from "./rows.ts";
 
@@ -50,27 +50,27 @@ const MAX_TEXT_BYTES = 64 * 1024;
 const FIXED_BYTES = 112;
 const OWNER_BYTES = 48;
 /** Encodes an absent `startDeadlineMs`. A running clock never reads 0. */
-const UNLIMITED = 0;
+const NO_DEADLINE = 0;
 /** Limits the GC candidates in one command to a few milliseconds of the writer's time. */
-export const MAX_SEALED_ROWS = 64;
+export const MAX_GC_ROWS_PER_COMMAND = 64;
 
-const originShape = optional(varint);
+const originCodec = optional(varint);
 
 /**
  * Handwritten, like `storeCodec`, because every put sends this on its coordinator and that on the other
  * replicas.
  */
-const coordinateShape: Shape<{ readonly kind: "coordinate"; readonly write: CoordinatedWrite }> = {
+const coordinateCodec: Codec<{ readonly kind: "coordinate"; readonly write: CoordinatedWrite }> = {
   write: (writer, { write }) => {
     writeOwners(writer.raw(write.position), write.hintFor);
     writer.bytes(write.bucket).bytes(write.key).bytes(write.seen);
     const kind = write.tombstone ? TOMBSTONE : write.expiry === undefined ? 0 : EXPIRES;
-    writer.u8(write.isLww === true ? kind | LATEST : kind).bytes(write.value);
-    timeShape.write(writer, write.seenUntilMs ?? Infinity);
-    if (write.expiry !== undefined && kind === EXPIRES) expiryShape.write(writer, write.expiry);
+    writer.u8(write.isLww === true ? kind | LWW : kind).bytes(write.value);
+    timeCodec.write(writer, write.seenUntilMs ?? Infinity);
+    if (write.expiry !== undefined && kind === EXPIRES) expiryCodec.write(writer, write.expiry);
     writer.text(write.contentType).varint(write.modifiedMs).text(write.requestId);
-    originShape.write(writer, write.originMs);
-    writer.varint(write.mintBeforeMs ?? UNLIMITED).u8(write.dot === undefined ? 0 : 1);
+    originCodec.write(writer, write.originMs);
+    writer.varint(write.startDeadlineMs ?? NO_DEADLINE).u8(write.dot === undefined ? 0 : 1);
     if (write.dot !== undefined) writeDot(writer, write.dot);
   },
   read: (reader) => {
@@ -80,25 +80,25 @@ const coordinateShape: Shape<{ readonly kind: "coordinate"; readonly write: Coor
     const key = reader.bytes(MAX_TEXT_BYTES);
     const seen = reader.bytes(MAX_RECORD_BYTES);
     const flags = reader.u8();
-    const kind = flags & ~LATEST;
-    const write: CoordinatedWrite & { mintBeforeMs?: number; dot?: Dot } = {
+    const kind = flags & ~LWW;
+    const write: CoordinatedWrite & { startDeadlineMs?: number; dot?: Dot } = {
       position,
       hintFor,
       bucket,
       key,
       seen,
-      isLww: (flags & LATEST) !== 0,
+      isLww: (flags & LWW) !== 0,
       tombstone: kind === TOMBSTONE,
       value: reader.bytes(MAX_RECORD_BYTES),
-      seenUntilMs: timeShape.read(reader),
-      expiry: kind === EXPIRES ? expiryShape.read(reader) : undefined,
+      seenUntilMs: timeCodec.read(reader),
+      expiry: kind === EXPIRES ? expiryCodec.read(reader) : undefined,
       contentType: reader.text(MAX_TEXT_BYTES),
       modifiedMs: reader.varint(),
       requestId: reader.text(MAX_TEXT_BYTES),
-      originMs: originShape.read(reader),
+      originMs: originCodec.read(reader),
     };
-    const mintBeforeMs = reader.varint();
-    if (mintBeforeMs !== UNLIMITED) write.mintBeforeMs = mintBeforeMs;
+    const startDeadlineMs = reader.varint();
+    if (startDeadlineMs !== NO_DEADLINE) write.startDeadlineMs = startDeadlineMs;
     if (reader.u8() === 1) write.dot = readDot(reader);
     return { kind: "coordinate", write };
   },
@@ -109,7 +109,7 @@ const coordinateShape: Shape<{ readonly kind: "coordinate"; readonly write: Coor
   },
 };
 
-const storeShape: Shape<{ readonly kind: "store"; readonly incoming: IncomingRecord }> = {
+const storeCodec: Codec<{ readonly kind: "store"; readonly incoming: IncomingRecord }> = {
   write: (writer, { incoming: { position, hintFor, rewrite, record } }) => {
     writeOwners(writer.raw(position), hintFor);
     writer.u8(rewrite === true ? 1 : 0).bytes(record);
@@ -127,8 +127,8 @@ const storeShape: Shape<{ readonly kind: "store"; readonly incoming: IncomingRec
 const TOMBSTONE = 1;
 const EXPIRES = 2;
 /** A flag that can be combined with either of the above. */
-const LATEST = 4;
-const expiryShape: Shape<Expiry> = struct({ expiresAtMs: timeShape, renewableUntilMs: timeShape });
+const LWW = 4;
+const expiryCodec: Codec<Expiry> = struct({ expiresAtMs: timeCodec, renewableUntilMs: timeCodec });
 
 const noOwners: readonly NodeId[] = [];
 
@@ -145,63 +145,63 @@ export function readOwners(reader: ByteReader): readonly NodeId[] {
   return owners;
 }
 
-const ownerShape = text<NodeId>(MAX_TEXT_BYTES);
+const ownerCodec = text<NodeId>(MAX_TEXT_BYTES);
 
 const storeId = text(MAX_TEXT_BYTES);
-const identityShape = struct({
+const identityCodec = struct({
   storeId,
   lostStores: list(storeId, Infinity),
   recovering: bool,
   hasLocalEvidence: bool,
 });
-const sealedRows = list(sealedRowShape, MAX_SEALED_ROWS);
+const gcCandidates = list(gcCandidateRowCodec, MAX_GC_ROWS_PER_COMMAND);
 
-export type WriteCommand = TypeOf<typeof commandShape>;
-export const commandShape = oneOf(
+export type WriteCommand = TypeOf<typeof commandCodec>;
+export const commandCodec = oneOf(
   {
-    coordinate: coordinateShape,
-    store: storeShape,
-    forget: struct({
-      kind: literal("forget"),
-      hint: struct({ position: md5, owner: ownerShape, digest: md5 }),
+    coordinate: coordinateCodec,
+    store: storeCodec,
+    delete_hint: struct({
+      kind: literal("delete_hint"),
+      hint: struct({ position: md5, owner: ownerCodec, digest: md5 }),
     }),
     mark: struct({
       kind: literal("mark"),
-      missed: struct({ position: md5, owners: list(ownerShape, Infinity) }),
+      marker: struct({ position: md5, owners: list(ownerCodec, Infinity) }),
     }),
-    mend: struct({ kind: literal("mend"), place: struct({ position: md5, owner: ownerShape }) }),
-    accept_hints: struct({ kind: literal("accept_hints") }),
+    repair_hint: struct({ kind: literal("repair_hint"), hint: struct({ position: md5, owner: ownerCodec }) }),
+    accept_hints_loss: struct({ kind: literal("accept_hints_loss") }),
     drop: struct({
       kind: literal("drop"),
-      rows: list(struct({ position: md5, digest: md5, isUnread: bool }), Infinity),
+      rows: list(struct({ position: md5, digest: md5, isUnreadable: bool }), Infinity),
     }),
     rebuild: struct({ kind: literal("rebuild"), leaves: list(varint, Infinity) }),
     reread: struct({ kind: literal("reread"), leaf: varint }),
-    relist: struct({ kind: literal("relist"), positions: list(md5, Infinity) }),
-    identity: struct({ kind: literal("identity"), identity: identityShape }),
-    reach_seals: struct({ kind: literal("reach_seals"), clock: sealClockShape }),
-    ask_sealed: struct({
-      kind: literal("ask_sealed"),
-      question: struct({ rows: sealedRows, since: optional(markShape) }),
+    reindex: struct({ kind: literal("reindex"), positions: list(md5, Infinity) }),
+    identity: struct({ kind: literal("identity"), identity: identityCodec }),
+    advance_gc_epoch: struct({ kind: literal("advance_gc_epoch"), gcEpoch: gcEpochCodec }),
+    check_candidates: struct({
+      kind: literal("check_candidates"),
+      request: struct({ rows: gcCandidates, since: optional(watchMarkCodec) }),
     }),
-    seal: struct({ kind: literal("seal"), rows: sealedRows }),
-    sweep: struct({ kind: literal("sweep"), sweep: struct({ overMs: varint, maxRows: varint }) }),
+    purge: struct({ kind: literal("purge"), rows: gcCandidates }),
+    sweep: struct({ kind: literal("sweep"), sweep: struct({ expiredBeforeMs: varint, maxRows: varint }) }),
   },
   ({ kind }) => kind,
 );
 
-export const writesShape = struct({ firstCall: varint, commands: list(commandShape, Infinity) });
+export const writesCodec = struct({ firstCall: varint, commands: list(commandCodec, Infinity) });
 
 /**
  * A request to a reader thread. Pipes preserve order, so a reader's n-th response belongs to its n-th
  * request.
  */
-export type ReaderQuestion = TypeOf<typeof questionShape>;
+export type ReaderRequest = TypeOf<typeof readerRequestCodec>;
 
 /**
  * The gets of one event loop iteration. They are on the hot path, so both directions have handwritten codecs.
  */
-const getsShape: Shape<{ readonly kind: "gets"; readonly queries: readonly ReplicaQuery[] }> = {
+const getsCodec: Codec<{ readonly kind: "gets"; readonly queries: readonly ReplicaQuery[] }> = {
   write: (writer, { queries }) => {
     writer.varint(queries.length);
     for (const { position, bucket, key, want } of queries) {
@@ -214,7 +214,7 @@ const getsShape: Shape<{ readonly kind: "gets"; readonly queries: readonly Repli
   },
   read: (reader) => {
     const queries: ReplicaQuery[] = [];
-    for (let left = reader.varint(); left > 0; left--) {
+    for (let remaining = reader.varint(); remaining > 0; remaining--) {
       const position = reader.raw(16);
       const want = reader.u8() === 1 ? "record" : "digest";
       const bucket = reader.bytes(MAX_TEXT_BYTES);
@@ -233,52 +233,57 @@ const after = optional(md5);
 const numbers = list(varint, Infinity);
 const positions = list(md5, Infinity);
 
-export const questionShape = oneOf(
+export const readerRequestCodec = oneOf(
   {
-    gets: getsShape,
+    gets: getsCodec,
     hints: struct({
       kind: literal("hints"),
-      query: struct({ owner: ownerShape, after, limits: struct({ rows: varint, bytes: varint }) }),
+      query: struct({ owner: ownerCodec, after, limits: struct({ rows: varint, bytes: varint }) }),
     }),
     roots: struct({ kind: literal("roots"), query: varint }),
     leaves: struct({ kind: literal("leaves"), query: struct({ first: varint, count: varint }) }),
     rows: struct({ kind: literal("rows"), query: struct({ leaves: numbers, after, maxRows: varint }) }),
     records: struct({ kind: literal("records"), query: struct({ positions, maxBytes: varint }) }),
     verify: struct({ kind: literal("verify"), query: struct({ after, maxRows: varint }) }),
-    sealable: struct({
-      kind: literal("sealable"),
-      query: struct({ after: byteString(64), before: byteString(64), maxRows: varint, overMs: varint }),
+    collectable: struct({
+      kind: literal("collectable"),
+      query: struct({
+        after: byteString(64),
+        before: byteString(64),
+        maxRows: varint,
+        expiredBeforeMs: varint,
+      }),
     }),
-    page: struct({ kind: literal("page"), query: pageQueryShape }),
+    page: struct({ kind: literal("page"), query: pageQueryCodec }),
     tombstones: struct({ kind: literal("tombstones"), query: literal(undefined) }),
   },
   ({ kind }) => kind,
 );
 
 /** The responses to all requests other than gets. */
-export interface BulkAnswers {
+export interface BulkResponses {
   readonly hints: HintBatch;
   readonly roots: RootsRead;
   readonly leaves: LeavesRead;
   readonly rows: LeafRowsRead;
   readonly records: RecordsRead;
   readonly verify: VerifyRead;
-  readonly sealable: SealableRead;
+  readonly collectable: CollectableRead;
   readonly page: PageRead;
   readonly tombstones: { readonly status: "read"; readonly count: number } | ReadError;
 }
-export type BulkKind = keyof BulkAnswers;
-export type BulkQuery<K extends BulkKind> = Extract<ReaderQuestion, { kind: K }>["query"];
+export type BulkKind = keyof BulkResponses;
+export type BulkQuery<K extends BulkKind> = Extract<ReaderRequest, { kind: K }>["query"];
 
 const recordBytes = byteString(MAX_RECORD_BYTES);
 const database = oneOf({ data: literal("data"), hints: literal("hints") }, (name) => name);
 
-export const bulkAnswerShapes: { readonly [K in BulkKind]: Shape<BulkAnswers[K]> } = {
+export const bulkResponseCodecs: { readonly [K in BulkKind]: Codec<BulkResponses[K]> } = {
   hints: orFailed(
     struct({
       status: literal("read"),
       hints: list(struct({ position: md5, digest: md5, record: optional(recordBytes) }), Infinity),
-      rotten: list(struct({ position: md5, database }), Infinity),
+      corruptHints: list(struct({ position: md5, database }), Infinity),
       next: after,
     }),
   ),
@@ -289,7 +294,7 @@ export const bulkAnswerShapes: { readonly [K in BulkKind]: Shape<BulkAnswers[K]>
     struct({
       status: literal("read"),
       leaves: list(struct({ leaf: varint, hash: md5 }), Infinity),
-      rootsWrong: numbers,
+      invalidRoots: numbers,
     }),
   ),
   rows: orFailed(
@@ -312,24 +317,26 @@ export const bulkAnswerShapes: { readonly [K in BulkKind]: Shape<BulkAnswers[K]>
       status: literal("read"),
       rowsChecked: varint,
       corrupt: positions,
-      leavesWrong: numbers,
-      mislisted: positions,
+      invalidLeaves: numbers,
+      misindexed: positions,
       next: after,
     }),
   ),
-  sealable: orFailed(struct({ status: literal("read"), rows: list(sealedRowShape, Infinity), next: after })),
-  page: pageReadShape,
+  collectable: orFailed(
+    struct({ status: literal("read"), rows: list(gcCandidateRowCodec, Infinity), next: after }),
+  ),
+  page: pageReadCodec,
   tombstones: orFailed(struct({ status: literal("read"), count: varint })),
 };
 
-function orFailed<T extends { readonly status: "read" }>(answer: Shape<T>) {
+function orFailed<T extends { readonly status: "read" }>(codec: Codec<T>) {
   return oneOf(
-    { read: answer, failed: struct({ status: literal("failed"), message: sentence }) },
+    { read: codec, failed: struct({ status: literal("failed"), message: messageText }) },
     ({ status }) => status,
   );
 }
 
-interface AnsweredQueries {
+interface GetsResponse {
   /** The number of corrupt rows found while serving these queries. */
   readonly dataRowsCorrupt: number;
   readonly hintRowsCorrupt: number;
@@ -339,16 +346,16 @@ interface AnsweredQueries {
 
 const STATUS = { notFound: 0, found: 1, digest: 2, corrupt: 3, failed: 4 } as const;
 
-export function encodeAnswers({ dataRowsCorrupt, hintRowsCorrupt, reads }: AnsweredQueries): Uint8Array {
+export function encodeGetsResponse({ dataRowsCorrupt, hintRowsCorrupt, reads }: GetsResponse): Uint8Array {
   let bytes = 16;
   for (const read of reads) bytes += 64 + (read.status === "found" ? (read.record?.length ?? 0) : 0);
   const writer = new ByteWriter(bytes);
   writer.varint(dataRowsCorrupt).varint(hintRowsCorrupt).varint(reads.length);
-  for (const read of reads) writeRead(writer, read);
+  for (const read of reads) writeReplicaRead(writer, read);
   return writer.finish();
 }
 
-function writeRead(writer: ByteWriter, read: ReplicaRead): void {
+function writeReplicaRead(writer: ByteWriter, read: ReplicaRead): void {
   switch (read.status) {
     case "not_found":
       writer.u8(STATUS.notFound);
@@ -367,12 +374,12 @@ function writeRead(writer: ByteWriter, read: ReplicaRead): void {
 }
 
 /** The records and digests in the result are views into `message`. */
-export function decodeAnswers(message: Uint8Array): AnsweredQueries {
+export function decodeGetsResponse(message: Uint8Array): GetsResponse {
   const reader = new ByteReader(message);
   const dataRowsCorrupt = reader.varint();
   const hintRowsCorrupt = reader.varint();
   const reads: ReplicaRead[] = [];
-  for (let left = reader.varint(); left > 0; left--) reads.push(readRead(reader));
+  for (let remaining = reader.varint(); remaining > 0; remaining--) reads.push(readReplicaRead(reader));
   reader.end();
   return { dataRowsCorrupt, hintRowsCorrupt, reads };
 }
@@ -380,7 +387,7 @@ export function decodeAnswers(message: Uint8Array): AnsweredQueries {
 const notFound: ReplicaRead = { status: "not_found" };
 const corrupt: ReplicaRead = { status: "corrupt" };
 
-function readRead(reader: ByteReader): ReplicaRead {
+function readReplicaRead(reader: ByteReader): ReplicaRead {
   const status = reader.u8();
   switch (status) {
     case STATUS.notFound:
@@ -397,32 +404,32 @@ function readRead(reader: ByteReader): ReplicaRead {
       return { status: "found", record, digest, hintFor };
     }
     default:
-      throw new MalformedBytes(`unknown status of a read ${status}`);
+      throw new MalformedBytes(`unknown read status ${status}`);
   }
 }
 
-const refused = struct({
+const rejected = struct({
   ok: literal(false),
-  code: text<StoreFailureCode>(64),
+  code: text<StoreErrorCode>(64),
   message: text(MAX_TEXT_BYTES),
 });
 
 /** A `StoreResult` without its commit point, which is sent once per batch. */
-const settled = oneOf({ stored: struct({ ok: literal(true) }), refused }, ({ ok }) =>
-  ok ? "stored" : "refused",
+const settled = oneOf({ stored: struct({ ok: literal(true) }), rejected }, ({ ok }) =>
+  ok ? "stored" : "rejected",
 );
 
 /** See `MergeResult`. */
 const merged = oneOf(
   {
-    accepted: struct({ ok: literal(true), dot: dotShape, record: byteString(MAX_RECORD_BYTES) }),
-    refused,
+    accepted: struct({ ok: literal(true), dot: dotCodec, record: byteString(MAX_RECORD_BYTES) }),
+    rejected,
   },
-  ({ ok }) => (ok ? "accepted" : "refused"),
+  ({ ok }) => (ok ? "accepted" : "rejected"),
 );
 
 /** Zigzag encoding for deltas: 0, −1, 1, −2, … become 0, 1, 2, 3, … */
-const signed: Shape<number> = {
+const signed: Codec<number> = {
   write: (writer, value) => writer.varint(value < 0 ? -2 * value - 1 : 2 * value),
   read: (reader) => {
     const value = reader.varint();
@@ -431,14 +438,14 @@ const signed: Shape<number> = {
   maxBytes: varint.maxBytes,
 };
 
-const milliseconds: Shape<number> = {
+const milliseconds: Codec<number> = {
   write: (writer, value) => writer.varint(Math.round(value * 1_000)),
   read: (reader) => reader.varint() / 1_000,
   maxBytes: varint.maxBytes,
 };
 
 const ownerCounts = list(struct({ owner: text(MAX_TEXT_BYTES), count: signed }), Infinity);
-const countByOwner: Shape<ReadonlyMap<string, number>> = {
+const countByOwner: Codec<ReadonlyMap<string, number>> = {
   write: (writer, counts) =>
     ownerCounts.write(
       writer,
@@ -450,7 +457,7 @@ const countByOwner: Shape<ReadonlyMap<string, number>> = {
 
 const hintCounts = { hints: signed, markers: signed, hintsByOwner: countByOwner };
 
-export interface BatchFacts {
+export interface BatchStats {
   readonly writes: number;
   readonly bytes: number;
   readonly durationMs: number;
@@ -467,13 +474,13 @@ export interface BatchFacts {
   /** Delayed retries dropped because their first attempts had been superseded (storage/writer/apply.ts). */
   readonly retriesDropped: number;
   /** Hints and hint markers rejected because hints.db has reached its limit. */
-  readonly hintsRefused: number;
+  readonly hintsRejected: number;
   /** The bytes in use in hints.db, or undefined if the batch did not touch it. */
   readonly hintBytes: number | undefined;
   /** Why the batch failed, or undefined if it was committed. */
-  readonly failure: { readonly code: string; readonly message: string } | undefined;
+  readonly error: { readonly code: string; readonly message: string } | undefined;
   /** The last commit of data.db. */
-  readonly at: StorePoint;
+  readonly at: CommitPoint;
 }
 
 /** The number of rows that an index rebuild found displaced by later rows, or undefined without a rebuild. */
@@ -482,7 +489,7 @@ export interface RowsDisplaced {
   readonly hints: number | undefined;
 }
 
-const batchShape: Shape<BatchFacts> = struct({
+const batchStatsCodec: Codec<BatchStats> = struct({
   writes: varint,
   bytes: varint,
   durationMs: milliseconds,
@@ -493,15 +500,15 @@ const batchShape: Shape<BatchFacts> = struct({
   hintRowsCorrupt: varint,
   areRowsRestored: bool,
   retriesDropped: varint,
-  hintsRefused: varint,
+  hintsRejected: varint,
   hintBytes: optional(varint),
-  failure: optional(struct({ code: text(64), message: text(MAX_TEXT_BYTES) })),
-  at: pointShape,
+  error: optional(struct({ code: text(64), message: text(MAX_TEXT_BYTES) })),
+  at: commitPointCodec,
 });
 
 /** Consecutive calls with the same result. */
-export type SettledRun = TypeOf<typeof runShape>;
-const runShape = struct({ firstCall: varint, count: varint, result: settled });
+export type SettledRun = TypeOf<typeof runCodec>;
+const runCodec = struct({ firstCall: varint, count: varint, result: settled });
 
 /**
  * The writer responds to a batch in two phases. "merged" carries the records of coordinated writes before
@@ -509,24 +516,24 @@ const runShape = struct({ firstCall: varint, count: varint, result: settled });
  * After a successful commit, "results" immediately precedes "settled" with the return values of commands that
  * have one.
  */
-export type WriterReply = TypeOf<typeof writerReplyShape>;
-export const writerReplyShape = oneOf(
+export type WriterResponse = TypeOf<typeof writerResponseCodec>;
+export const writerResponseCodec = oneOf(
   {
     merged: struct({
       kind: literal("merged"),
       merged: list(struct({ call: varint, result: merged }), Infinity),
     }),
-    answered: struct({
-      kind: literal("answered"),
-      answers: list(struct({ call: varint, answer: byteString(MAX_TEXT_BYTES) }), Infinity),
+    results: struct({
+      kind: literal("results"),
+      results: list(struct({ call: varint, bytes: byteString(MAX_TEXT_BYTES) }), Infinity),
     }),
-    settled: struct({ kind: literal("settled"), batch: batchShape, runs: list(runShape, Infinity) }),
+    settled: struct({ kind: literal("settled"), batch: batchStatsCodec, runs: list(runCodec, Infinity) }),
   },
   ({ kind }) => kind,
 );
 
 /** The return values of the two tombstone GC commands: `GcCheckResult` and `PurgeResult`. */
-export const sealedAnswerShape = struct({ covered: list(bool, Infinity), mark: markShape });
-export const sealingShape = struct({ dropped: varint, pruned: varint });
+export const gcCheckResultCodec = struct({ covered: list(bool, Infinity), mark: watchMarkCodec });
+export const purgeResultCodec = struct({ dropped: varint, pruned: varint });
 /** The return value of a sweep: `SweepResult`. */
-export const sweptShape = struct({ removed: list(md5, Infinity), isDone: bool });
+export const sweepResultCodec = struct({ removed: list(md5, Infinity), isDone: bool });

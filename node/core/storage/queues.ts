@@ -1,27 +1,26 @@
 import { decode, encode } from "../codec/codec.ts";
 import { invariant } from "../errors.ts";
-import type { Merged, ReplicaQuery, ReplicaRead, Stored } from "../ports/replica-store.ts";
+import type { MergeResult, ReplicaQuery, ReplicaRead, StoreResult } from "../ports/replica-store.ts";
 import type { MessagePipe, Runtime } from "../ports/runtime.ts";
 import {
-  type BatchFacts,
-  type BulkAnswers,
-  bulkAnswerShapes,
+  type BatchStats,
+  type BulkResponses,
+  bulkResponseCodecs,
   type BulkKind,
   type BulkQuery,
-  commandShape,
-  decodeAnswers,
-  questionShape,
-  type ReaderQuestion,
+  commandCodec,
+  decodeGetsResponse,
+  readerRequestCodec,
+  type ReaderRequest,
   type WriteCommand,
-  writerReplyShape,
-  writesShape,
+  writerResponseCodec,
+  writesCodec,
 } from "./messages.ts";
 
 /**
  * The network thread's queues for the storage threads, which batch operations into messages and apply
  * backpressure.
  */
-
 
 /**
  * Queues reads for the reader threads. The gets of one event loop iteration are sent as one message to the
@@ -36,14 +35,14 @@ import {
  * A bulk request times out after `maxBulkWaitMs`, so that a hung disk does not block its caller forever.
  * Until the reader's late response arrives, gets go to another reader if there is one.
  */
-interface ReadLaneDeps extends Pick<Runtime, "timers"> {
+interface ReadQueueDeps extends Pick<Runtime, "timers"> {
   readonly pipes: readonly MessagePipe[];
-  readonly limits: ReadLaneLimits;
+  readonly limits: ReadQueueLimits;
   /** Called after each response with the number of corrupt rows found. */
   onCorrupt(rows: CorruptRows): void;
 }
 
-export interface ReadLaneLimits {
+export interface ReadQueueLimits {
   /** The limit on pending gets and bulk requests. Further ones fail as overloaded. */
   readonly maxQueries: number;
   /** The limit on in-flight messages per reader. */
@@ -52,52 +51,55 @@ export interface ReadLaneLimits {
   readonly maxBulkWaitMs: number;
 }
 
-type Answer = (read: ReplicaRead) => void;
+type ReadCallback = (read: ReplicaRead) => void;
 
-interface AskedRead {
+interface QueuedRead {
   readonly query: ReplicaQuery;
-  readonly answer: Answer;
+  readonly callback: ReadCallback;
 }
 
 /** The callers that are waiting for the response to one message. */
-type Waiting = readonly AskedRead[] | AskedBulk;
+type InFlightMessage = readonly QueuedRead[] | QueuedBulk;
 
-interface AskedBulk {
-  readonly question: BulkQuestion;
+interface QueuedBulk {
+  readonly request: BulkRequest;
   readonly cancel: () => void;
   /** The request has timed out, so a late response is discarded. */
   isOverdue: boolean;
 }
 
-interface ReaderEnd {
+interface ReaderState {
   readonly pipe: MessagePipe;
   /** One entry per message, oldest first. */
-  readonly unanswered: Waiting[];
+  readonly inFlight: InFlightMessage[];
 }
 
-const overloaded = { status: "failed", message: "too many reads wait for this node's disk: retry" } as const;
+const overloaded = {
+  status: "failed",
+  message: "node overloaded: the disk read queue is full; retry",
+} as const;
 
-const MAX_PASSED_OVER = 16;
+const MAX_OVERTAKES = 16;
 
-export class ReadLane {
-  readonly #parts: ReadLaneDeps;
-  readonly #readers: readonly ReaderEnd[];
-  #asked: AskedRead[] = [];
-  readonly #bulk: AskedBulk[] = [];
+export class ReadQueue {
+  readonly #deps: ReadQueueDeps;
+  readonly #readers: readonly ReaderState[];
+  #queued: QueuedRead[] = [];
+  readonly #bulk: QueuedBulk[] = [];
   #pending = 0;
-  #turn = 0;
+  #nextReader = 0;
   /** The number of consecutive get messages that were sent ahead of an eligible bulk request. */
-  #passedOver = 0;
+  #overtakes = 0;
   #flushScheduled = false;
   readonly #flushNow = (): void => {
     this.#flushScheduled = false;
     this.#flush();
   };
 
-  constructor(parts: ReadLaneDeps) {
-    invariant(parts.pipes.length > 0, "a store needs at least one reader");
-    this.#parts = parts;
-    this.#readers = parts.pipes.map((pipe) => ({ pipe, unanswered: [] }));
+  constructor(deps: ReadQueueDeps) {
+    invariant(deps.pipes.length > 0, "a store needs at least one reader");
+    this.#deps = deps;
+    this.#readers = deps.pipes.map((pipe) => ({ pipe, inFlight: [] }));
     for (const reader of this.#readers) reader.pipe.onMessage((message) => this.#receive(reader, message));
   }
 
@@ -105,94 +107,98 @@ export class ReadLane {
     return this.#pending;
   }
 
-  submit(query: ReplicaQuery, answer: Answer): void {
-    if (this.#pending >= this.#parts.limits.maxQueries) {
-      answer(overloaded);
+  submit(query: ReplicaQuery, callback: ReadCallback): void {
+    if (this.#pending >= this.#deps.limits.maxQueries) {
+      callback(overloaded);
       return;
     }
     this.#pending += 1;
-    this.#asked.push({ query, answer });
+    this.#queued.push({ query, callback });
     this.#scheduleFlush();
   }
 
-  submitBulk(question: BulkQuestion): void {
-    if (this.#pending >= this.#parts.limits.maxQueries) {
-      question.failed(overloaded.message);
+  submitBulk(request: BulkRequest): void {
+    if (this.#pending >= this.#deps.limits.maxQueries) {
+      request.onError(overloaded.message);
       return;
     }
     this.#pending += 1;
-    const { timers, limits } = this.#parts;
-    const cancel = timers.after(limits.maxBulkWaitMs, () => this.#overdue(asked));
-    const asked: AskedBulk = { question, cancel, isOverdue: false };
-    this.#bulk.push(asked);
+    const { timers, limits } = this.#deps;
+    const cancel = timers.after(limits.maxBulkWaitMs, () => this.#onTimeout(queued));
+    const queued: QueuedBulk = { request, cancel, isOverdue: false };
+    this.#bulk.push(queued);
     this.#scheduleFlush();
   }
 
   /** Call this when the reader threads are gone. Fails all pending reads. */
   fail(message: string): void {
     const waiting = [
-      ...this.#readers.flatMap(({ unanswered }) => unanswered),
-      this.#asked,
+      ...this.#readers.flatMap(({ inFlight }) => inFlight),
+      this.#queued,
       ...this.#bulk.splice(0),
     ];
-    for (const reader of this.#readers) reader.unanswered.length = 0;
-    this.#asked = [];
+    for (const reader of this.#readers) reader.inFlight.length = 0;
+    this.#queued = [];
     this.#pending = 0;
     for (const each of waiting) {
-      if ("question" in each) {
+      if ("request" in each) {
         each.cancel();
-        if (!each.isOverdue) each.question.failed(message);
-      } else for (const { answer } of each) answer({ status: "failed", message });
+        if (!each.isOverdue) each.request.onError(message);
+      } else for (const { callback } of each) callback({ status: "failed", message });
     }
   }
 
-  #overdue(asked: AskedBulk): void {
-    asked.isOverdue = true;
+  #onTimeout(queued: QueuedBulk): void {
+    queued.isOverdue = true;
     this.#pending -= 1;
-    const waitsAt = this.#bulk.indexOf(asked);
-    if (waitsAt >= 0) this.#bulk.splice(waitsAt, 1);
-    asked.question.failed(
-      `this node's disk did not answer in ${this.#parts.limits.maxBulkWaitMs / 1_000} s: check whether it hangs`,
+    const index = this.#bulk.indexOf(queued);
+    if (index >= 0) this.#bulk.splice(index, 1);
+    queued.request.onError(
+      `disk read timed out after ${this.#deps.limits.maxBulkWaitMs / 1_000} s: check whether this ` +
+        "node's disk is hung",
     );
   }
 
   #scheduleFlush(): void {
     if (this.#flushScheduled) return;
     this.#flushScheduled = true;
-    this.#parts.timers.soon(this.#flushNow);
+    this.#deps.timers.soon(this.#flushNow);
   }
 
   #flush(): void {
-    if (this.#passedOver >= MAX_PASSED_OVER) this.#sendBulk();
-    if (this.#asked.length > 0) {
-      const reader = this.#idlest();
+    if (this.#overtakes >= MAX_OVERTAKES) this.#sendBulk();
+    if (this.#queued.length > 0) {
+      const reader = this.#leastLoaded();
       if (reader === undefined) return;
-      const message = encode(questionShape, { kind: "gets", queries: this.#asked.map(({ query }) => query) });
-      reader.unanswered.push(this.#asked);
-      this.#asked = [];
+      const message = encode(readerRequestCodec, {
+        kind: "gets",
+        queries: this.#queued.map(({ query }) => query),
+      });
+      reader.inFlight.push(this.#queued);
+      this.#queued = [];
       reader.pipe.post(message);
-      this.#passedOver = this.#nextBulk() < 0 ? 0 : this.#passedOver + 1;
+      this.#overtakes = this.#nextBulk() < 0 ? 0 : this.#overtakes + 1;
     }
     this.#sendBulk();
   }
 
   #sendBulk(): void {
     for (let next = this.#nextBulk(); next >= 0; next = this.#nextBulk()) {
-      const reader = this.#idlest();
+      const reader = this.#leastLoaded();
       if (reader === undefined) return;
-      const [asked] = this.#bulk.splice(next, 1);
-      this.#passedOver = 0;
-      reader.unanswered.push(asked!);
-      reader.pipe.post(asked!.question.encode());
+      const [queued] = this.#bulk.splice(next, 1);
+      this.#overtakes = 0;
+      reader.inFlight.push(queued!);
+      reader.pipe.post(queued!.request.encode());
     }
   }
 
   /** The index of the next bulk request that may be sent, or -1 if there is none. */
   #nextBulk(): number {
     if (this.#bulk.length === 0) return -1;
-    const isLong = (each: Waiting): boolean => "question" in each && each.question.kind !== "hints";
-    const mayAskLong = !this.#readers.some(({ unanswered }) => unanswered.some(isLong));
-    return this.#bulk.findIndex((asked) => mayAskLong || !isLong(asked));
+    const isLong = (each: InFlightMessage): boolean => "request" in each && each.request.kind !== "hints";
+    const maySendLong = !this.#readers.some(({ inFlight }) => inFlight.some(isLong));
+    return this.#bulk.findIndex((queued) => maySendLong || !isLong(queued));
   }
 
   /**
@@ -200,55 +206,58 @@ export class ReadLane {
    * last. Returns undefined if that reader is at its message limit, since it will still be free before the
    * others.
    */
-  #idlest(): ReaderEnd | undefined {
-    let idlest: ReaderEnd | undefined;
+  #leastLoaded(): ReaderState | undefined {
+    let leastLoaded: ReaderState | undefined;
     const count = this.#readers.length;
     for (let i = 0; i < count; i++) {
-      const reader = this.#readers[(this.#turn + i) % count]!;
-      if (idlest === undefined || loadOf(reader) < loadOf(idlest)) idlest = reader;
+      const reader = this.#readers[(this.#nextReader + i) % count]!;
+      if (leastLoaded === undefined || readerLoad(reader) < readerLoad(leastLoaded)) leastLoaded = reader;
     }
-    this.#turn = (this.#turn + 1) % count;
-    return idlest!.unanswered.length < this.#parts.limits.maxMessagesPerReader ? idlest : undefined;
+    this.#nextReader = (this.#nextReader + 1) % count;
+    return leastLoaded!.inFlight.length < this.#deps.limits.maxMessagesPerReader ? leastLoaded : undefined;
   }
 
-  #receive(reader: ReaderEnd, message: Uint8Array): void {
-    const waiting = reader.unanswered.shift();
+  #receive(reader: ReaderState, message: Uint8Array): void {
+    const waiting = reader.inFlight.shift();
     if (waiting === undefined) return; // already failed by `fail`
-    if ("question" in waiting) this.#receiveBulk(waiting, message);
+    if ("request" in waiting) this.#receiveBulk(waiting, message);
     else this.#receiveReads(waiting, message);
-    if (this.#asked.length > 0 || this.#bulk.length > 0) this.#scheduleFlush();
+    if (this.#queued.length > 0 || this.#bulk.length > 0) this.#scheduleFlush();
   }
 
-  #receiveReads(waiting: readonly AskedRead[], message: Uint8Array): void {
-    const answered = decodeAnswers(message);
-    const { length } = answered.reads;
-    invariant(length > 0 && length <= waiting.length, "a reader answered nothing, or more than it was asked");
+  #receiveReads(waiting: readonly QueuedRead[], message: Uint8Array): void {
+    const response = decodeGetsResponse(message);
+    const { length } = response.reads;
+    invariant(
+      length > 0 && length <= waiting.length,
+      "a reader returned no results, or more results than queries",
+    );
     this.#pending -= length;
-    if (length < waiting.length) this.#asked = [...waiting.slice(length), ...this.#asked];
-    for (let i = 0; i < length; i++) waiting[i]!.answer(answered.reads[i]!);
-    this.#parts.onCorrupt(answered);
+    if (length < waiting.length) this.#queued = [...waiting.slice(length), ...this.#queued];
+    for (let i = 0; i < length; i++) waiting[i]!.callback(response.reads[i]!);
+    this.#deps.onCorrupt(response);
   }
 
-  #receiveBulk({ question, cancel, isOverdue }: AskedBulk, message: Uint8Array): void {
+  #receiveBulk({ request, cancel, isOverdue }: QueuedBulk, message: Uint8Array): void {
     if (isOverdue) return;
     cancel();
     this.#pending -= 1;
-    this.#parts.onCorrupt(question.answered(message));
+    this.#deps.onCorrupt(request.onResponse(message));
   }
 }
 
 /** Estimates how long a new message would wait at this reader, in units of one get message. */
-function loadOf({ unanswered }: ReaderEnd): number {
-  return unanswered.reduce((load, each) => load + ("question" in each ? loadOfBulk(each) : 1), 0);
+function readerLoad({ inFlight }: ReaderState): number {
+  return inFlight.reduce((load, each) => load + ("request" in each ? bulkLoad(each) : 1), 0);
 }
 
-function loadOfBulk({ question, isOverdue }: AskedBulk): number {
-  if (isOverdue) return HANGING_LOAD;
-  return question.kind === "page" || question.kind === "tombstones" ? PAGE_LOAD : 1;
+function bulkLoad({ request, isOverdue }: QueuedBulk): number {
+  if (isOverdue) return HUNG_LOAD;
+  return request.kind === "page" || request.kind === "tombstones" ? PAGE_LOAD : 1;
 }
 
 const PAGE_LOAD = 100;
-const HANGING_LOAD = 1_000;
+const HUNG_LOAD = 1_000;
 
 /** The number of corrupt rows that a read found. */
 export interface CorruptRows {
@@ -260,35 +269,35 @@ export interface CorruptRows {
  * A request that is sent to a reader as its own message, because its response is large and no client is
  * waiting for it. Exactly one of `onResponse` and `onError` is called, once.
  */
-interface BulkQuestion {
+interface BulkRequest {
   readonly kind: BulkKind;
   encode(): Uint8Array;
-  answered(message: Uint8Array): CorruptRows;
-  failed(message: string): void;
+  onResponse(message: Uint8Array): CorruptRows;
+  onError(message: string): void;
 }
 
-export function bulkQuestion<K extends BulkKind>(
+export function createBulkRequest<K extends BulkKind>(
   kind: K,
   query: BulkQuery<K>,
-  answer: (read: BulkAnswers[K]) => void,
-): BulkQuestion {
+  callback: (read: BulkResponses[K]) => void,
+): BulkRequest {
   return {
     kind,
-    encode: () => encode(questionShape, { kind, query } as ReaderQuestion),
-    answered: (message) => {
-      const answered = decode(bulkAnswerShapes[kind], message);
-      answer(answered);
-      return corruptRowsOf(answered);
+    encode: () => encode(readerRequestCodec, { kind, query } as ReaderRequest),
+    onResponse: (message) => {
+      const response = decode(bulkResponseCodecs[kind], message);
+      callback(response);
+      return countCorruptRows(response);
     },
-    failed: (message) => answer({ status: "failed", message }),
+    onError: (message) => callback({ status: "failed", message }),
   };
 }
 
-function corruptRowsOf(answer: BulkAnswers[BulkKind]): CorruptRows {
-  if ("corrupt" in answer) return { dataRowsCorrupt: answer.corrupt.length, hintRowsCorrupt: 0 };
-  const rotten = "rotten" in answer ? answer.rotten : [];
-  const dataRowsCorrupt = rotten.filter(({ database }) => database === "data").length;
-  return { dataRowsCorrupt, hintRowsCorrupt: rotten.length - dataRowsCorrupt };
+function countCorruptRows(response: BulkResponses[BulkKind]): CorruptRows {
+  if ("corrupt" in response) return { dataRowsCorrupt: response.corrupt.length, hintRowsCorrupt: 0 };
+  const corruptHints = "corruptHints" in response ? response.corruptHints : [];
+  const dataRowsCorrupt = corruptHints.filter(({ database }) => database === "data").length;
+  return { dataRowsCorrupt, hintRowsCorrupt: corruptHints.length - dataRowsCorrupt };
 }
 
 /**
@@ -296,13 +305,13 @@ function corruptRowsOf(answer: BulkAnswers[BulkKind]): CorruptRows {
  * `maxMessages` messages are in flight, writes accumulate for the next one, so messages grow under load just
  * as batches do. The limits on writes and bytes also bound the queue in the writer thread.
  */
-interface WriteLaneDeps extends Pick<Runtime, "clock" | "timers"> {
+interface WriteQueueDeps extends Pick<Runtime, "clock" | "timers"> {
   readonly pipe: MessagePipe;
-  readonly limits: WriteLaneLimits;
-  onBatch(batch: BatchFacts): void;
+  readonly limits: WriteQueueLimits;
+  onBatch(batch: BatchStats): void;
 }
 
-export interface WriteLaneLimits {
+export interface WriteQueueLimits {
   /** The limit on pending writes. Further ones are rejected as overloaded. */
   readonly maxWrites: number;
   /** The limit on the total size of pending writes. */
@@ -314,15 +323,15 @@ export interface WriteLaneLimits {
 interface PendingWrite {
   readonly command: WriteCommand;
   /** Undefined if the caller does not need the merged record. */
-  readonly merged: ((result: Merged) => void) | undefined;
+  readonly merged: ((result: MergeResult) => void) | undefined;
   /** Called before `settled` with a view of the command's return value, if it has one. */
-  readonly answered?: ((answer: Uint8Array) => void) | undefined;
-  readonly settled: (result: Stored) => void;
+  readonly onResponse?: ((bytes: Uint8Array) => void) | undefined;
+  readonly settled: (result: StoreResult) => void;
 }
 
 interface SentMessage {
   /** The number of writes in the message that have not been settled. */
-  left: number;
+  remaining: number;
 }
 
 interface Entry extends PendingWrite {
@@ -341,23 +350,23 @@ interface Entry extends PendingWrite {
  * They need some space for the WAL, which deleting the ballast file has freed
  * (node/adapters/sqlite/disk-space.ts).
  */
-export const TAKEN_READ_ONLY: ReadonlySet<WriteCommand["kind"]> = new Set([
-  "forget",
-  "mend",
+export const ALLOWED_WHEN_READ_ONLY: ReadonlySet<WriteCommand["kind"]> = new Set([
+  "delete_hint",
+  "repair_hint",
   "drop",
   "identity",
-  "reach_seals",
-  "ask_sealed",
-  "seal",
+  "advance_gc_epoch",
+  "check_candidates",
+  "purge",
   "sweep",
-  "relist",
+  "reindex",
 ]);
 
-export class WriteLane {
-  readonly #parts: WriteLaneDeps;
+export class WriteQueue {
+  readonly #deps: WriteQueueDeps;
   /** The unsettled writes by call number, and therefore oldest first. */
   readonly #entries = new Map<number, Entry>();
-  #gathered: Entry[] = [];
+  #unsent: Entry[] = [];
   #nextCall = 0;
   #bytes = 0;
   #messages = 0;
@@ -367,9 +376,9 @@ export class WriteLane {
     this.#flush();
   };
 
-  constructor(parts: WriteLaneDeps) {
-    this.#parts = parts;
-    parts.pipe.onMessage((message) => this.#receive(message));
+  constructor(deps: WriteQueueDeps) {
+    this.#deps = deps;
+    deps.pipe.onMessage((message) => this.#receive(message));
   }
 
   /** The number of unsettled writes. */
@@ -379,19 +388,19 @@ export class WriteLane {
 
   oldestAgeMs(): number {
     const [oldest] = this.#entries.values();
-    return oldest === undefined ? 0 : this.#parts.clock.monotonicMs() - oldest.sinceMs;
+    return oldest === undefined ? 0 : this.#deps.clock.monotonicMs() - oldest.sinceMs;
   }
 
   /** Returns false if the queue is full, in which case nothing is sent and no callback is called. */
   submit(write: PendingWrite): boolean {
-    const { limits, clock } = this.#parts;
-    const bytes = commandShape.maxBytes(write.command);
+    const { limits, clock } = this.#deps;
+    const bytes = commandCodec.maxBytes(write.command);
     if (this.#entries.size >= limits.maxWrites) return false;
     // An empty queue accepts a write of any size, because a merged record can be larger than any single put.
     if (this.#bytes > 0 && this.#bytes + bytes > limits.maxBytes) return false;
     const entry: Entry = { ...write, bytes, sinceMs: clock.monotonicMs(), message: undefined };
-    this.#entries.set(this.#nextCall + this.#gathered.length, entry);
-    this.#gathered.push(entry);
+    this.#entries.set(this.#nextCall + this.#unsent.length, entry);
+    this.#unsent.push(entry);
     this.#bytes += bytes;
     this.#scheduleFlush();
     return true;
@@ -404,7 +413,7 @@ export class WriteLane {
   fail(message: string): void {
     const entries = [...this.#entries];
     this.#entries.clear();
-    this.#gathered = [];
+    this.#unsent = [];
     for (const [, { merged, settled, message: sent }] of entries) {
       const code = sent === undefined ? "storage_failed" : "storage_lost";
       const result = { ok: false, code, message } as const;
@@ -414,53 +423,53 @@ export class WriteLane {
   }
 
   #scheduleFlush(): void {
-    if (this.#flushScheduled || this.#messages >= this.#parts.limits.maxMessages) return;
+    if (this.#flushScheduled || this.#messages >= this.#deps.limits.maxMessages) return;
     this.#flushScheduled = true;
-    this.#parts.timers.soon(this.#flushNow);
+    this.#deps.timers.soon(this.#flushNow);
   }
 
   #flush(): void {
-    if (this.#gathered.length === 0 || this.#messages >= this.#parts.limits.maxMessages) return;
-    const message: SentMessage = { left: this.#gathered.length };
+    if (this.#unsent.length === 0 || this.#messages >= this.#deps.limits.maxMessages) return;
+    const message: SentMessage = { remaining: this.#unsent.length };
     const commands: WriteCommand[] = [];
-    for (const entry of this.#gathered) {
+    for (const entry of this.#unsent) {
       entry.message = message;
       commands.push(entry.command);
     }
-    const bytes = encode(writesShape, { firstCall: this.#nextCall, commands });
+    const bytes = encode(writesCodec, { firstCall: this.#nextCall, commands });
     this.#nextCall += commands.length;
-    this.#gathered = [];
+    this.#unsent = [];
     this.#messages += 1;
-    this.#parts.pipe.post(bytes);
+    this.#deps.pipe.post(bytes);
   }
 
   #receive(message: Uint8Array): void {
-    const reply = decode(writerReplyShape, message);
-    if (reply.kind === "merged") {
-      for (const { call, result } of reply.merged) this.#entries.get(call)?.merged?.(result);
+    const response = decode(writerResponseCodec, message);
+    if (response.kind === "merged") {
+      for (const { call, result } of response.merged) this.#entries.get(call)?.merged?.(result);
       return;
     }
-    if (reply.kind === "answered") {
-      for (const { call, answer } of reply.answers) this.#entries.get(call)?.answered?.(answer);
+    if (response.kind === "results") {
+      for (const { call, bytes } of response.results) this.#entries.get(call)?.onResponse?.(bytes);
       return;
     }
-    const stored: Stored = { ok: true, at: reply.batch.at };
-    for (const { firstCall, count, result } of reply.runs) {
+    const stored: StoreResult = { ok: true, at: response.batch.at };
+    for (const { firstCall, count, result } of response.runs) {
       for (let call = firstCall; call < firstCall + count; call++)
         this.#settle(call, result.ok ? stored : result);
     }
-    this.#parts.onBatch(reply.batch);
-    if (this.#gathered.length > 0) this.#scheduleFlush();
+    this.#deps.onBatch(response.batch);
+    if (this.#unsent.length > 0) this.#scheduleFlush();
   }
 
-  #settle(call: number, result: Stored): void {
+  #settle(call: number, result: StoreResult): void {
     const entry = this.#entries.get(call);
     if (entry === undefined) return;
-    invariant(entry.message !== undefined, "a write was answered before it was sent");
+    invariant(entry.message !== undefined, "a write was settled before it was sent");
     this.#entries.delete(call);
     this.#bytes -= entry.bytes;
-    entry.message.left -= 1;
-    if (entry.message.left === 0) this.#messages -= 1;
+    entry.message.remaining -= 1;
+    if (entry.message.remaining === 0) this.#messages -= 1;
     // If the batch failed before sending its merged records, this result completes both phases.
     if (!result.ok) entry.merged?.(result);
     entry.settled(result);

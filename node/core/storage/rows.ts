@@ -1,14 +1,13 @@
-import { ByteReader, MalformedBytes, unlessMalformed } from "../codec/bytes.ts";
+import { ByteReader, MalformedBytes, tryDecode } from "../codec/bytes.ts";
 import { type HintCounts, type StoredRow, UNREADABLE_RECORD } from "../ports/database.ts";
-import type { MissedByOwners } from "../ports/replica-store.ts";
+import type { HintMarker } from "../ports/replica-store.ts";
 import type { Digester } from "../ports/runtime.ts";
 import { positionOf } from "../ring/ring.ts";
 import { decodeRecord, encodeRecord, RECORD_VERSION } from "../version/codec.ts";
 import { compareBytes, isTombstone, type KeyRecord, merge } from "../version/record.ts";
-import { carrying } from "../version/superseded.ts";
+import { attachSuperseded } from "../version/superseded.ts";
 
 /** Row-level logic that readers and the writer share: verification, hint markers and row counts. */
-
 
 /**
  * The result of verifying a row. SQLite does not detect a flipped bit inside a value, so each row stores the
@@ -21,27 +20,27 @@ export type CheckedRow =
   | { readonly state: "corrupt"; readonly owners: readonly string[] }
   /** A hint without a record. See `isMarker`. */
   | { readonly state: "marker"; readonly row: StoredRow }
-  | { readonly state: "sound"; readonly row: StoredRow; readonly record: KeyRecord };
+  | { readonly state: "valid"; readonly row: StoredRow; readonly record: KeyRecord };
 
 export function checkRow(row: StoredRow | undefined, hash: Digester): CheckedRow {
   if (row === undefined) return { state: "absent" };
-  if (!hasSoundDigest(row, hash)) return { state: "corrupt", owners: row.hintFor };
+  if (!hasValidDigest(row, hash)) return { state: "corrupt", owners: row.hintFor };
   if (isMarker(row)) return { state: "marker", row };
   try {
-    return { state: "sound", row, record: decodeRecord(row.record) };
+    return { state: "valid", row, record: decodeRecord(row.record) };
   } catch (error) {
     if (error instanceof MalformedBytes) return { state: "corrupt", owners: row.hintFor };
     throw error;
   }
 }
 
-export function hasSoundDigest(row: StoredRow, hash: Digester): boolean {
+export function hasValidDigest(row: StoredRow, hash: Digester): boolean {
   return compareBytes(hash.md5(row.record), row.digest) === 0;
 }
 
 /** Whether an encoded record has only tombstones. False for a hint marker and for undecodable bytes. */
 export function isTombstoneRecord(record: Uint8Array): boolean {
-  return record.length > 0 && unlessMalformed(() => isTombstone(decodeRecord(record))) === true;
+  return record.length > 0 && tryDecode(() => isTombstone(decodeRecord(record))) === true;
 }
 
 /**
@@ -55,27 +54,27 @@ export function isUnreadableHint({ record, hintFor }: StoredRow): boolean {
 export function isMisplaced(row: StoredRow, hash: Digester): boolean {
   if (isMarker(row)) return false;
   try {
-    return compareBytes(positionOf(keyOfRecord(row.record), hash), row.position) !== 0;
+    return compareBytes(positionOf(decodeRecordKey(row.record), hash), row.position) !== 0;
   } catch (error) {
     if (error instanceof MalformedBytes) return false;
     throw error;
   }
 }
 
-interface KeyOfRecord {
+interface RecordKey {
   readonly bucket: Uint8Array;
   readonly key: Uint8Array;
 }
 
 /** Reads the bucket and key of an encoded record without decoding the rest. Throws MalformedBytes. */
-export function keyOfRecord(record: Uint8Array): KeyOfRecord {
+export function decodeRecordKey(record: Uint8Array): RecordKey {
   const reader = new ByteReader(record);
   const version = reader.u8();
-  if (version !== RECORD_VERSION) throw new MalformedBytes(`record format ${version} is not known`);
+  if (version !== RECORD_VERSION) throw new MalformedBytes(`unsupported record format ${version}`);
   return { bucket: reader.bytes(record.length), key: reader.bytes(record.length) };
 }
 
-export function sameKey(left: KeyOfRecord, right: KeyOfRecord): boolean {
+export function sameKey(left: RecordKey, right: RecordKey): boolean {
   return compareBytes(left.key, right.key) === 0 && compareBytes(left.bucket, right.bucket) === 0;
 }
 
@@ -102,15 +101,15 @@ export function isMarker(row: StoredRow): boolean {
  */
 export function withOwners(
   before: StoredRow | undefined,
-  { position, owners }: MissedByOwners,
+  { position, owners }: HintMarker,
   hash: Digester,
 ): StoredRow {
   if (before === undefined) {
     return {
       position,
-      record: nothing,
-      digest: hash.md5(nothing),
-      mine: nothing,
+      record: EMPTY,
+      digest: hash.md5(EMPTY),
+      localActor: EMPTY,
       hintFor: union([], owners),
     };
   }
@@ -118,7 +117,7 @@ export function withOwners(
   return { ...before, hintFor: union(before.hintFor, owners) };
 }
 
-const nothing = new Uint8Array(0);
+const EMPTY = new Uint8Array(0);
 
 /**
  * What a hint delivers to its owners, which is everything that this node currently has for the key:
@@ -130,23 +129,25 @@ const nothing = new Uint8Array(0);
  * A row that is corrupt or stored at another key's position is never sent. Readers use this to determine what
  * to deliver, and the writer to verify that exactly that was delivered.
  */
-type Owed =
+type HintPayload =
   | { readonly state: "record"; readonly record: Uint8Array; readonly digest: Uint8Array }
   /** A hint marker whose record is missing from data.db, so there is nothing to deliver. */
   | { readonly state: "lost"; readonly digest: Uint8Array }
   | { readonly state: "corrupt"; readonly database: "data" | "hints" };
 
-export function owedRecord(hint: StoredRow, own: StoredRow | undefined, hash: Digester): Owed {
-  if (!hasSoundDigest(hint, hash) || isMisplaced(hint, hash)) return { state: "corrupt", database: "hints" };
-  const ownIsSound = own !== undefined && hasSoundDigest(own, hash) && !isMisplaced(own, hash);
+export function resolveHint(hint: StoredRow, own: StoredRow | undefined, hash: Digester): HintPayload {
+  if (!hasValidDigest(hint, hash) || isMisplaced(hint, hash)) return { state: "corrupt", database: "hints" };
+  const isOwnValid = own !== undefined && hasValidDigest(own, hash) && !isMisplaced(own, hash);
   if (isMarker(hint)) {
     if (own === undefined) return { state: "lost", digest: hint.digest };
-    return ownIsSound ? recordOf(own) : { state: "corrupt", database: "data" };
+    return isOwnValid ? toPayload(own) : { state: "corrupt", database: "data" };
   }
-  if (!ownIsSound || compareBytes(own.digest, hint.digest) === 0) return recordOf(hint);
+  if (!isOwnValid || compareBytes(own.digest, hint.digest) === 0) return toPayload(hint);
   try {
-    const kept = decodeRecord(hint.record);
-    const record = encodeRecord(carrying(merge(decodeRecord(own.record), kept), kept.replaced ?? []));
+    const hintRecord = decodeRecord(hint.record);
+    const record = encodeRecord(
+      attachSuperseded(merge(decodeRecord(own.record), hintRecord), hintRecord.superseded ?? []),
+    );
     return { state: "record", record, digest: hash.md5(record) };
   } catch (error) {
     if (error instanceof MalformedBytes) return { state: "corrupt", database: "hints" };
@@ -154,7 +155,7 @@ export function owedRecord(hint: StoredRow, own: StoredRow | undefined, hash: Di
   }
 }
 
-function recordOf({ record, digest }: StoredRow): Owed {
+function toPayload({ record, digest }: StoredRow): HintPayload {
   return { state: "record", record, digest };
 }
 
@@ -186,7 +187,7 @@ export function addCounts(counts: RowCounts, change: RowCounts): RowCounts {
   return { ...sums, hintsByOwner };
 }
 
-export function recounted(counts: RowCounts, { data, hints }: RowRecount): RowCounts {
+export function applyRecount(counts: RowCounts, { data, hints }: RowRecount): RowCounts {
   return { ...counts, ...hints, data: data ?? counts.data };
 }
 

@@ -1,4 +1,4 @@
-import type { Stored } from "../ports/replica-store.ts";
+import type { StoreResult } from "../ports/replica-store.ts";
 import type { Timers } from "../ports/runtime.ts";
 import { withTimeout } from "../scheduling.ts";
 
@@ -7,11 +7,11 @@ import { withTimeout } from "../scheduling.ts";
  * have their own deadline instead.
  */
 export const WRITE_TIMEOUT_MS = 30_000;
-export const WRITE_TIMED_OUT = `this node's disk has not finished a write in ${WRITE_TIMEOUT_MS / 1_000} s: check whether it hangs`;
+export const WRITE_TIMED_OUT = `disk write timed out after ${WRITE_TIMEOUT_MS / 1_000} s: check whether this node's disk is hung`;
 
 /** The result of a write, or `storage_lost` after WRITE_TIMEOUT_MS. The write may still reach the disk. */
-export function storedWithin(stored: Promise<Stored>, timers: Timers): Promise<Stored> {
-  return withTimeout(stored, WRITE_TIMEOUT_MS, timers, {
+export function withWriteTimeout(write: Promise<StoreResult>, timers: Timers): Promise<StoreResult> {
+  return withTimeout(write, WRITE_TIMEOUT_MS, timers, {
     ok: false,
     code: "storage_lost",
     message: WRITE_TIMED_OUT,

@@ -1,11 +1,11 @@
 import { ByteReader, ByteWriter, MalformedBytes, varintBytes } from "../codec/bytes.ts";
-import type { Shape } from "../codec/codec.ts";
+import type { Codec } from "../codec/codec.ts";
 import {
-  ETERNAL,
-  isOfRetry,
+  NO_EXPIRY,
+  isRetryDot,
   type KeyRecord,
   type Lifetime,
-  type ReplacedAttempt,
+  type SupersededAttempt,
   type Sibling,
   type UnknownField,
 } from "./record.ts";
@@ -51,24 +51,25 @@ const TAG = {
   expiresAtMs: 5,
   tombstone: 6,
   renewableUntilMs: 7,
-  replacedUntilMs: 8,
+  retainUntilMs: 8,
   originMs: 9,
   deletedMs: 10,
 } as const;
 
 /** The only known record-level field: a sequence of (retry dot, time) pairs. */
-const REPLACED_TAG = 1;
+const SUPERSEDED_TAG = 1;
 
 export function encodeRecord(record: KeyRecord): Uint8Array {
-  let size = 64 + record.bucket.length + record.key.length + 24 * record.coverage.vector.size;
+  let size = 64 + record.bucket.length + record.key.length + 24 * record.vectorClock.vector.size;
   for (const sibling of record.siblings) size += 128 + sibling.value.length;
   const writer = new ByteWriter(size);
   writer.u8(RECORD_VERSION).bytes(record.bucket).bytes(record.key);
-  writeVectorClock(writer, record.coverage);
+  writeVectorClock(writer, record.vectorClock);
   writer.varint(record.siblings.length);
   for (const sibling of record.siblings) writeSibling(writer, sibling);
-  writer.varint(Number(record.replaced !== undefined) + record.unknownFields.length);
-  if (record.replaced !== undefined) writer.varint(REPLACED_TAG).bytes(encodeReplaced(record.replaced));
+  writer.varint(Number(record.superseded !== undefined) + record.unknownFields.length);
+  if (record.superseded !== undefined)
+    writer.varint(SUPERSEDED_TAG).bytes(encodeSuperseded(record.superseded));
   writeFields(writer, record.unknownFields);
   return writer.finish();
 }
@@ -78,46 +79,48 @@ export function decodeRecord(bytes: Uint8Array): KeyRecord {
   const reader = new ByteReader(bytes);
   const version = reader.u8();
   if (version !== RECORD_VERSION)
-    throw new MalformedBytes(`record format ${version} is not ${RECORD_VERSION}`);
+    throw new MalformedBytes(`unsupported record format ${version} (expected ${RECORD_VERSION})`);
   const bucket = reader.bytes(MAX_KEY_BYTES);
   const key = reader.bytes(MAX_KEY_BYTES);
-  const coverage = readVectorClock(reader);
+  const vectorClock = readVectorClock(reader);
   const count = reader.varint();
   if (count * MIN_SIBLING_BYTES > reader.remaining) {
-    throw new MalformedBytes(`record of ${count} siblings in ${reader.remaining} bytes`);
+    throw new MalformedBytes(`record claims ${count} siblings, but only ${reader.remaining} bytes remain`);
   }
   const siblings: Sibling[] = [];
   for (let i = 0; i < count; i++) {
     const sibling = readSibling(reader);
     if (i > 0 && compareDots(siblings[i - 1]!.dot, sibling.dot) >= 0) {
-      throw new MalformedBytes("siblings are not ascending by dot");
+      throw new MalformedBytes("siblings are not in ascending dot order");
     }
-    if (!covers(coverage, sibling.dot)) throw new MalformedBytes("a sibling's dot is not covered");
+    if (!covers(vectorClock, sibling.dot))
+      throw new MalformedBytes("a sibling's dot is not covered by the vector clock");
     siblings.push(sibling);
   }
   const fields = readFields(reader);
   reader.end();
-  if (fields[0]?.tag !== REPLACED_TAG) return { bucket, key, coverage, siblings, unknownFields: fields };
-  const replaced = decodeReplaced(fields[0].bytes);
-  return { bucket, key, coverage, siblings, replaced, unknownFields: fields.slice(1) };
+  if (fields[0]?.tag !== SUPERSEDED_TAG) return { bucket, key, vectorClock, siblings, unknownFields: fields };
+  const superseded = decodeSuperseded(fields[0].bytes);
+  return { bucket, key, vectorClock, siblings, superseded, unknownFields: fields.slice(1) };
 }
 
-function encodeReplaced(attempts: readonly ReplacedAttempt[]): Uint8Array {
+function encodeSuperseded(attempts: readonly SupersededAttempt[]): Uint8Array {
   const writer = new ByteWriter(20 * attempts.length);
-  for (const { retry, replacedMs } of attempts) {
+  for (const { retry, supersededMs } of attempts) {
     writeDot(writer, { actor: retry, n: 1 });
-    writer.varint(replacedMs);
+    writer.varint(supersededMs);
   }
   return writer.finish();
 }
 
-function decodeReplaced(bytes: Uint8Array): ReplacedAttempt[] {
+function decodeSuperseded(bytes: Uint8Array): SupersededAttempt[] {
   const reader = new ByteReader(bytes);
-  const attempts: ReplacedAttempt[] = [];
+  const attempts: SupersededAttempt[] = [];
   do {
     const dot = readDot(reader);
-    if (!isOfRetry(dot) || dot.n !== 1) throw new MalformedBytes("a replaced attempt names no retry");
-    attempts.push({ retry: dot.actor, replacedMs: reader.varint() });
+    if (!isRetryDot(dot) || dot.n !== 1)
+      throw new MalformedBytes("a superseded attempt has an invalid retry dot");
+    attempts.push({ retry: dot.actor, supersededMs: reader.varint() });
   } while (reader.remaining > 0);
   return attempts;
 }
@@ -126,7 +129,7 @@ function writeSibling(writer: ByteWriter, sibling: Sibling): void {
   const { lifetime, tombstone, originMs, deletedMs, unknownFields } = sibling;
   writeDot(writer, sibling.dot);
   const optionalFields =
-    (lifetime === ETERNAL ? 0 : fieldsOfLifetime(sibling)) +
+    (lifetime === NO_EXPIRY ? 0 : countLifetimeFields(sibling)) +
     Number(originMs !== undefined) +
     Number(deletedMs !== undefined);
   writer.varint(4 + optionalFields + unknownFields.length);
@@ -134,24 +137,24 @@ function writeSibling(writer: ByteWriter, sibling: Sibling): void {
   writer.varint(TAG.contentType).text(sibling.contentType);
   writeNumberField(writer, TAG.modifiedMs, sibling.modifiedMs);
   writer.varint(TAG.requestId).text(sibling.requestId);
-  if (lifetime !== ETERNAL) {
-    const { expiresAtMs, renewableUntilMs, replacedUntilMs } = lifetime;
+  if (lifetime !== NO_EXPIRY) {
+    const { expiresAtMs, renewableUntilMs, retainUntilMs } = lifetime;
     if (tombstone) writer.varint(TAG.tombstone).varint(0);
     else if (expiresAtMs < Infinity) writeNumberField(writer, TAG.expiresAtMs, expiresAtMs);
     if (renewableUntilMs > expiresAtMs) writeTimeField(writer, TAG.renewableUntilMs, renewableUntilMs);
-    if (replacedUntilMs > expiresAtMs) writeTimeField(writer, TAG.replacedUntilMs, replacedUntilMs);
+    if (retainUntilMs > expiresAtMs) writeTimeField(writer, TAG.retainUntilMs, retainUntilMs);
   }
   if (originMs !== undefined) writeNumberField(writer, TAG.originMs, originMs);
   if (deletedMs !== undefined) writeNumberField(writer, TAG.deletedMs, deletedMs);
   writeFields(writer, unknownFields);
 }
 
-function fieldsOfLifetime({ tombstone, lifetime }: Sibling): number {
-  const { expiresAtMs, renewableUntilMs, replacedUntilMs } = lifetime;
+function countLifetimeFields({ tombstone, lifetime }: Sibling): number {
+  const { expiresAtMs, renewableUntilMs, retainUntilMs } = lifetime;
   return (
     Number(tombstone || expiresAtMs < Infinity) +
     Number(renewableUntilMs > expiresAtMs) +
-    Number(replacedUntilMs > expiresAtMs)
+    Number(retainUntilMs > expiresAtMs)
   );
 }
 
@@ -170,7 +173,7 @@ function writeFields(writer: ByteWriter, fields: readonly UnknownField[]): void 
 function readSibling(reader: ByteReader): Sibling {
   const dot = readDot(reader);
   const count = reader.varint();
-  if (count < TAG.requestId) throw new MalformedBytes("a sibling lacks a field");
+  if (count < TAG.requestId) throw new MalformedBytes("a sibling lacks a required field");
   expectTag(reader, TAG.value);
   const value = reader.bytes(MAX_RECORD_BYTES);
   expectTag(reader, TAG.contentType);
@@ -180,7 +183,7 @@ function readSibling(reader: ByteReader): Sibling {
   expectTag(reader, TAG.requestId);
   const requestId = reader.text(MAX_TEXT_BYTES);
   const { tombstone, lifetime, history, unknownFields } =
-    count === TAG.requestId ? LIVE_FOR_EVER : readFurtherFields(reader, count - TAG.requestId);
+    count === TAG.requestId ? NO_OPTIONAL_FIELDS : readOptionalFields(reader, count - TAG.requestId);
   if (tombstone && value.length > 0) throw new MalformedBytes("a tombstone has a value");
   if (history?.originMs === modifiedMs || history?.deletedMs === 0)
     throw new MalformedBytes("a sibling has a field with its default value");
@@ -188,54 +191,54 @@ function readSibling(reader: ByteReader): Sibling {
   return history === undefined ? sibling : { ...sibling, ...history };
 }
 
-type FurtherFields = Pick<Sibling, "tombstone" | "lifetime" | "unknownFields"> & {
+type OptionalFields = Pick<Sibling, "tombstone" | "lifetime" | "unknownFields"> & {
   readonly history?: Pick<Sibling, "originMs" | "deletedMs"> | undefined;
 };
 
-function readFurtherFields(reader: ByteReader, count: number): FurtherFields {
-  const times: Times = {};
+function readOptionalFields(reader: ByteReader, count: number): OptionalFields {
+  const times: EncodedTimes = {};
   let tombstone = false;
-  let history: FurtherFields["history"];
+  let history: OptionalFields["history"];
   let unknownFields = noFields;
-  for (let tag: number = TAG.requestId, left = count; left > 0; left--) {
+  for (let tag: number = TAG.requestId, remaining = count; remaining > 0; remaining--) {
     tag = readTag(reader, tag);
     if (tag === TAG.expiresAtMs) times.expiresAtMs = readNumberField(reader);
     else if (tag === TAG.tombstone) tombstone = reader.bytes(0).length === 0;
     else if (tag === TAG.renewableUntilMs) times.renewableUntilMs = readNumberField(reader);
-    else if (tag === TAG.replacedUntilMs) times.replacedUntilMs = readNumberField(reader);
+    else if (tag === TAG.retainUntilMs) times.retainUntilMs = readNumberField(reader);
     else if (tag === TAG.originMs) history = { originMs: readNumberField(reader) };
     else if (tag === TAG.deletedMs) history = { ...history, deletedMs: readNumberField(reader) };
     else unknownFields = [...unknownFields, { tag, bytes: reader.bytes(MAX_RECORD_BYTES) }];
   }
-  return { tombstone, lifetime: lifetimeIn(times, tombstone), history, unknownFields };
+  return { tombstone, lifetime: parseLifetime(times, tombstone), history, unknownFields };
 }
 
 /** The times as they were encoded: absent if omitted, and 0 for forever. */
-type Times = { -readonly [Name in keyof Lifetime]?: Lifetime[Name] };
+type EncodedTimes = { -readonly [Name in keyof Lifetime]?: Lifetime[Name] };
 
 /** Throws MalformedBytes unless these are exactly the fields that `writeSibling` would write. */
-function lifetimeIn(times: Times, tombstone: boolean): Lifetime {
-  const { renewableUntilMs, replacedUntilMs } = times;
+function parseLifetime(times: EncodedTimes, tombstone: boolean): Lifetime {
+  const { renewableUntilMs, retainUntilMs } = times;
   if (tombstone) {
-    if (times.expiresAtMs !== undefined) throw new MalformedBytes("a tombstone expires");
-    if (replacedUntilMs === undefined)
-      throw new MalformedBytes("a tombstone does not say how long it is needed");
+    if (times.expiresAtMs !== undefined) throw new MalformedBytes("a tombstone has an expiry time");
+    if (retainUntilMs === undefined) throw new MalformedBytes("a tombstone has no retention time");
   } else if (times.expiresAtMs === undefined) {
-    if (renewableUntilMs === undefined && replacedUntilMs === undefined) return ETERNAL;
-    throw new MalformedBytes("a value without an expiry has other times");
+    if (renewableUntilMs === undefined && retainUntilMs === undefined) return NO_EXPIRY;
+    throw new MalformedBytes("a value without an expiry has a renewal or retention time");
   }
   const expiresAtMs = times.expiresAtMs ?? 0;
   return {
     expiresAtMs,
-    renewableUntilMs: laterThan(expiresAtMs, renewableUntilMs),
-    replacedUntilMs: laterThan(expiresAtMs, replacedUntilMs),
+    renewableUntilMs: parseLaterTime(expiresAtMs, renewableUntilMs),
+    retainUntilMs: parseLaterTime(expiresAtMs, retainUntilMs),
   };
 }
 
-function laterThan(expiresAtMs: number, field: number | undefined): number {
+function parseLaterTime(expiresAtMs: number, field: number | undefined): number {
   if (field === undefined) return expiresAtMs;
   if (field === 0) return Infinity;
-  if (field <= expiresAtMs) throw new MalformedBytes("a time of a sibling says nothing beyond its expiry");
+  if (field <= expiresAtMs)
+    throw new MalformedBytes("a sibling's renewal or retention time is not later than its expiry");
   return field;
 }
 
@@ -251,16 +254,16 @@ function readFields(reader: ByteReader): readonly UnknownField[] {
 }
 
 const noFields: readonly UnknownField[] = [];
-const LIVE_FOR_EVER: FurtherFields = { tombstone: false, lifetime: ETERNAL, unknownFields: noFields };
+const NO_OPTIONAL_FIELDS: OptionalFields = { tombstone: false, lifetime: NO_EXPIRY, unknownFields: noFields };
 
 function expectTag(reader: ByteReader, tag: number): void {
   const found = reader.varint();
-  if (found !== tag) throw new MalformedBytes(`field ${found} of a sibling where ${tag} belongs`);
+  if (found !== tag) throw new MalformedBytes(`expected sibling field ${tag}, found ${found}`);
 }
 
 function readTag(reader: ByteReader, last: number): number {
   const tag = reader.varint();
-  if (tag <= last) throw new MalformedBytes("field tags are not ascending");
+  if (tag <= last) throw new MalformedBytes("field tags are not in ascending order");
   if (tag > MAX_FIELD_TAG) throw new MalformedBytes(`field tag ${tag} exceeds ${MAX_FIELD_TAG}`);
   return tag;
 }
@@ -269,7 +272,8 @@ function readNumberField(reader: ByteReader): number {
   const length = reader.varint();
   const start = reader.offset;
   const value = reader.varint();
-  if (reader.offset - start !== length) throw new MalformedBytes(`a number of ${length} bytes`);
+  if (reader.offset - start !== length)
+    throw new MalformedBytes(`a numeric field does not match its declared length of ${length} bytes`);
   return value;
 }
 
@@ -278,13 +282,13 @@ function readNumberField(reader: ByteReader): number {
 // The hot path decodes every actor twice, in the vector clock and in its sibling, so recently decoded actors
 // are cached.
 const DATABASE_ACTOR_DIGITS = 16;
-const EPOCH_AT = DATABASE_ACTOR_DIGITS + 1;
+const EPOCH_OFFSET = DATABASE_ACTOR_DIGITS + 1;
 
 export function writeDot(writer: ByteWriter, dot: Dot): void {
   const actor = dot.actor;
   writer.u32(hexWord(actor, 0)).u32(hexWord(actor, 8));
   let epoch = 0;
-  for (let at = EPOCH_AT; at < actor.length; at++) epoch = epoch * 10 + actor.charCodeAt(at) - 48;
+  for (let at = EPOCH_OFFSET; at < actor.length; at++) epoch = epoch * 10 + actor.charCodeAt(at) - 48;
   writer.varint(epoch).varint(dot.n);
 }
 
@@ -303,13 +307,13 @@ export function readDot(reader: ByteReader): Dot {
   const high = reader.u32();
   const low = reader.u32();
   const epoch = reader.varint();
-  if (epoch > MAX_EPOCH) throw new MalformedBytes("epoch of an actor exceeds 32 bits");
+  if (epoch > MAX_EPOCH) throw new MalformedBytes("actor epoch exceeds 32 bits");
   const n = reader.varint();
-  if (n === 0) throw new MalformedBytes("counter of a dot is 0");
-  return { actor: actorText(high, low, epoch), n };
+  if (n === 0) throw new MalformedBytes("dot counter is 0");
+  return { actor: toActorId(high, low, epoch), n };
 }
 
-interface ActorText {
+interface CachedActor {
   readonly high: number;
   readonly low: number;
   readonly epoch: number;
@@ -320,17 +324,17 @@ interface ActorText {
  * A direct-mapped cache, indexed by random bits of the database actor. A cluster has few active ones at a
  * time.
  */
-const MEMO_SLOTS = 64;
-const memo = new Array<ActorText | undefined>(MEMO_SLOTS).fill(undefined);
+const ACTOR_CACHE_SLOTS = 64;
+const actorCache = new Array<CachedActor | undefined>(ACTOR_CACHE_SLOTS).fill(undefined);
 
-function actorText(high: number, low: number, epoch: number): ActorId {
-  const slot = low % MEMO_SLOTS;
-  const known = memo[slot];
-  const sameDatabase = known !== undefined && known.high === high && known.low === low;
-  if (sameDatabase && known.epoch === epoch) return known.text;
-  const prefix = sameDatabase ? known.text.slice(0, EPOCH_AT) : `${hexDigits(high)}${hexDigits(low)}#`;
+function toActorId(high: number, low: number, epoch: number): ActorId {
+  const slot = low % ACTOR_CACHE_SLOTS;
+  const cached = actorCache[slot];
+  const sameDatabase = cached !== undefined && cached.high === high && cached.low === low;
+  if (sameDatabase && cached.epoch === epoch) return cached.text;
+  const prefix = sameDatabase ? cached.text.slice(0, EPOCH_OFFSET) : `${hexDigits(high)}${hexDigits(low)}#`;
   const text = `${prefix}${epoch}` as ActorId;
-  memo[slot] = { high, low, epoch, text };
+  actorCache[slot] = { high, low, epoch, text };
   return text;
 }
 
@@ -342,41 +346,41 @@ function hexDigits(word: number): string {
 const MIN_ENTRY_BYTES = 10;
 
 /** Writes the canonical form: the vector sorted by actor, followed by the dot cloud in ascending order. */
-export function writeVectorClock(writer: ByteWriter, coverage: VectorClock): void {
-  writer.varint(coverage.vector.size);
-  for (const [actor, n] of inOrder(coverage.vector)) writeDot(writer, { actor, n });
-  let looseCount = 0;
-  for (const counters of coverage.loose.values()) looseCount += counters.length;
-  writer.varint(looseCount);
-  if (looseCount === 0) return;
-  for (const [actor, counters] of inOrder(coverage.loose)) {
+export function writeVectorClock(writer: ByteWriter, vectorClock: VectorClock): void {
+  writer.varint(vectorClock.vector.size);
+  for (const [actor, n] of sortByActor(vectorClock.vector)) writeDot(writer, { actor, n });
+  let cloudSize = 0;
+  for (const counters of vectorClock.dotCloud.values()) cloudSize += counters.length;
+  writer.varint(cloudSize);
+  if (cloudSize === 0) return;
+  for (const [actor, counters] of sortByActor(vectorClock.dotCloud)) {
     for (const n of counters) writeDot(writer, { actor, n });
   }
 }
 
 /** Encodes a standalone vector clock, for a message to a storage thread. */
-export function encodeVectorClock(coverage: VectorClock): Uint8Array {
+export function encodeVectorClock(vectorClock: VectorClock): Uint8Array {
   const writer = new ByteWriter(64);
-  writeVectorClock(writer, coverage);
+  writeVectorClock(writer, vectorClock);
   return writer.finish();
 }
 
 /** Sorts by actor as a string, like `compareDots`, so #10 comes before #9. */
-function inOrder<Value>(map: ReadonlyMap<ActorId, Value>): Iterable<readonly [ActorId, Value]> {
+function sortByActor<Value>(map: ReadonlyMap<ActorId, Value>): Iterable<readonly [ActorId, Value]> {
   return map.size < 2 ? map : [...map].sort(([left], [right]) => (left < right ? -1 : 1));
 }
 
 const MAX_DOT_BYTES = 24;
 
 /** Dots and vector clocks have handwritten codecs, because every record contains them. */
-export const dotShape: Shape<Dot> = { write: writeDot, read: readDot, maxBytes: () => MAX_DOT_BYTES };
+export const dotCodec: Codec<Dot> = { write: writeDot, read: readDot, maxBytes: () => MAX_DOT_BYTES };
 
-export const coverageShape: Shape<VectorClock> = {
+export const vectorClockCodec: Codec<VectorClock> = {
   write: writeVectorClock,
   read: readVectorClock,
-  maxBytes: ({ vector, loose }) => {
+  maxBytes: ({ vector, dotCloud }) => {
     let dots = vector.size;
-    for (const counters of loose.values()) dots += counters.length;
+    for (const counters of dotCloud.values()) dots += counters.length;
     return 16 + MAX_DOT_BYTES * dots;
   },
 };
@@ -385,42 +389,44 @@ export const coverageShape: Shape<VectorClock> = {
 export function readVectorClock(reader: ByteReader): VectorClock {
   const vector = new Map<ActorId, number>();
   let last = "";
-  for (let left = readCount(reader); left > 0; left--) {
+  for (let remaining = readCount(reader); remaining > 0; remaining--) {
     const { actor, n } = readDot(reader);
-    if (actor <= last) throw new MalformedBytes("actors of a coverage are not ascending");
+    if (actor <= last) throw new MalformedBytes("vector clock actors are not in ascending order");
     vector.set(actor, n);
     last = actor;
   }
-  return { vector, loose: readLoose(reader, vector) };
+  return { vector, dotCloud: readDotCloud(reader, vector) };
 }
 
-function readLoose(reader: ByteReader, vector: ReadonlyMap<ActorId, number>): VectorClock["loose"] {
+function readDotCloud(reader: ByteReader, vector: ReadonlyMap<ActorId, number>): VectorClock["dotCloud"] {
   const count = readCount(reader);
-  if (count === 0) return noLooseDots;
-  const loose = new Map<ActorId, number[]>();
+  if (count === 0) return emptyDotCloud;
+  const dotCloud = new Map<ActorId, number[]>();
   let last: Dot | undefined;
-  for (let left = count; left > 0; left--) {
+  for (let remaining = count; remaining > 0; remaining--) {
     const dot = readDot(reader);
     const ascending =
       last === undefined || dot.actor > last.actor || (dot.actor === last.actor && dot.n > last.n);
-    if (!ascending) throw new MalformedBytes("loose dots are not ascending");
-    const counters = loose.get(dot.actor);
+    if (!ascending) throw new MalformedBytes("the dot cloud is not in ascending order");
+    const counters = dotCloud.get(dot.actor);
     if (counters === undefined && dot.n <= (vector.get(dot.actor) ?? 0) + 1) {
-      throw new MalformedBytes("a loose dot belongs into the vector");
+      throw new MalformedBytes("the dot cloud contains a dot that belongs in the vector");
     }
-    if (counters === undefined) loose.set(dot.actor, [dot.n]);
+    if (counters === undefined) dotCloud.set(dot.actor, [dot.n]);
     else counters.push(dot.n);
     last = dot;
   }
-  return loose;
+  return dotCloud;
 }
 
-const noLooseDots: VectorClock["loose"] = new Map();
+const emptyDotCloud: VectorClock["dotCloud"] = new Map();
 
 function readCount(reader: ByteReader): number {
   const count = reader.varint();
   if (count * MIN_ENTRY_BYTES > reader.remaining) {
-    throw new MalformedBytes(`coverage of ${count} entries in ${reader.remaining} bytes`);
+    throw new MalformedBytes(
+      `vector clock claims ${count} entries, but only ${reader.remaining} bytes remain`,
+    );
   }
   return count;
 }

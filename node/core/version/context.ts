@@ -1,18 +1,18 @@
-import { ByteReader, bytesOfLatin1, ByteWriter, latin1Of, MalformedBytes } from "../codec/bytes.ts";
+import { ByteReader, fromLatin1, ByteWriter, toLatin1, MalformedBytes } from "../codec/bytes.ts";
 import type { Hash } from "../ports/runtime.ts";
 import { decodeRecord, readVectorClock, readDot, writeVectorClock, writeDot } from "./codec.ts";
 import {
-  boundOf,
-  dotOfRetry,
+  recordVisibleUntil,
+  retryDot,
   isTombstone,
   type KeyRecord,
-  latestValue,
+  resolveLww,
   MAX_CLOCK_SKEW_MS,
-  type NamedValue,
+  type WriteIdentity,
   newestOrigin,
-  newestStamp,
+  newestTimestamp,
   type Sibling,
-  timeShape,
+  timeCodec,
   visibleSiblings,
 } from "./record.ts";
 import { type VectorClock, type Dot, emptyVectorClock, withDot } from "./vector-clock.ts";
@@ -42,8 +42,8 @@ export const MAX_CONTEXT_BYTES = 12 * 1024;
 export const MAX_READ_DOTS = 512;
 
 /** The versions that a client has seen, directly or through other writers. */
-export interface Shown {
-  readonly coverage: VectorClock;
+export interface CausalContext {
+  readonly vectorClock: VectorClock;
   /** Until when another replica may still return one of these versions (`Lifetime` in record.ts). */
   readonly untilMs: number;
   /** In a last-write-wins bucket, the latest timestamp among these versions (record.ts). Otherwise 0. */
@@ -52,14 +52,19 @@ export interface Shown {
   readonly originMs: number;
 }
 
-export const nothingSeen: Shown = { coverage: emptyVectorClock, untilMs: 0, newestMs: 0, originMs: 0 };
+export const emptyContext: CausalContext = {
+  vectorClock: emptyVectorClock,
+  untilMs: 0,
+  newestMs: 0,
+  originMs: 0,
+};
 
-export function shownBy(record: KeyRecord, isLww = false): Shown {
+export function contextForRecord(record: KeyRecord, isLww = false): CausalContext {
   const originMs = isLww ? newestOrigin(record) : 0;
   return {
-    coverage: coverageOfRead(record),
-    untilMs: boundOf(record),
-    newestMs: isLww ? Math.max(newestStamp(record), originMs) : 0,
+    vectorClock: vectorClockForRead(record),
+    untilMs: recordVisibleUntil(record),
+    newestMs: isLww ? Math.max(newestTimestamp(record), originMs) : 0,
     originMs,
   };
 }
@@ -69,9 +74,9 @@ export function shownBy(record: KeyRecord, isLww = false): Shown {
  * new history at the time of the read, so it loses against a later delete but not against an earlier one that
  * the read missed. The origin is backdated so that a later delete also wins if its node's clock is behind.
  */
-export function contextOfMiss(found: Shown, nowMs: number): Shown {
-  const originMs = Math.max(found.newestMs, nowMs - MAX_CLOCK_SKEW_MS);
-  return { ...found, newestMs: originMs, originMs };
+export function contextForMiss(context: CausalContext, nowMs: number): CausalContext {
+  const originMs = Math.max(context.newestMs, nowMs - MAX_CLOCK_SKEW_MS);
+  return { ...context, newestMs: originMs, originMs };
 }
 
 /**
@@ -81,10 +86,10 @@ export function contextOfMiss(found: Shown, nowMs: number): Shown {
  * supersedes just those, which keeps the key writable. The cost is that a replica that missed these siblings
  * can return older values next to the new one until it is repaired.
  */
-export function coverageOfRead({ coverage, siblings }: KeyRecord): VectorClock {
-  let dots = coverage.vector.size;
-  for (const counters of coverage.loose.values()) dots += counters.length;
-  if (dots <= MAX_READ_DOTS) return coverage;
+export function vectorClockForRead({ vectorClock, siblings }: KeyRecord): VectorClock {
+  let dots = vectorClock.vector.size;
+  for (const counters of vectorClock.dotCloud.values()) dots += counters.length;
+  if (dots <= MAX_READ_DOTS) return vectorClock;
   return siblings.reduce((covered, { dot }) => withDot(covered, dot), emptyVectorClock);
 }
 
@@ -95,31 +100,32 @@ export interface ContextScope {
 
 /** Throws if there is no secret for the current key ID, since a node without one must not serve. */
 export function signContext(
-  { coverage, untilMs, newestMs, originMs }: Shown,
+  { vectorClock, untilMs, newestMs, originMs }: CausalContext,
   scope: ContextScope,
   hash: Hash,
-  failed?: NamedValue,
+  failedWrite?: WriteIdentity,
 ): Uint8Array {
-  const writer = taggedHeader(scope, 64);
-  const bodyAt = writer.length;
-  writeVectorClock(writer, coverage);
-  timeShape.write(writer, untilMs);
+  const writer = startMacInput(scope, 64);
+  const bodyOffset = writer.length;
+  writeVectorClock(writer, vectorClock);
+  timeCodec.write(writer, untilMs);
   writer.varint(newestMs);
   if (newestMs > 0) writer.varint(originMs);
-  if (failed !== undefined) writeDot(writer, dotOfRetry(failed));
-  const tagged = writer.finish();
+  if (failedWrite !== undefined) writeDot(writer, retryDot(failedWrite));
+  const macInput = writer.finish();
   const keyId = hash.currentKeyId();
-  const tag = hash.mac(keyId, tagged);
-  if (tag === undefined) throw new Error(`no secret for the current key id ${keyId}`);
-  const body = tagged.subarray(bodyAt);
+  const tag = hash.mac(keyId, macInput);
+  if (tag === undefined)
+    throw new Error(`cannot sign the context: no secret for the current key ID ${keyId}`);
+  const body = macInput.subarray(bodyOffset);
   return new ByteWriter(HEADER_BYTES + body.length).u8(CONTEXT_VERSION).u8(keyId).raw(tag).raw(body).finish();
 }
 
-export type OpenedContext =
-  | (Shown & {
+export type ContextVerification =
+  | (CausalContext & {
       readonly ok: true;
       /** If the context was returned by a failed write, the dot that all retries of that write share. */
-      readonly failed?: Dot | undefined;
+      readonly failedDot?: Dot | undefined;
     })
   | { readonly ok: false; readonly code: "invalid_context" | "context_mismatch"; readonly message: string };
 
@@ -127,31 +133,30 @@ export type OpenedContext =
  * Verifies and decodes a context. An empty one has an empty vector clock, so a put with it supersedes
  * nothing.
  */
-export function openContext(context: Uint8Array, scope: ContextScope, hash: Hash): OpenedContext {
-  if (context.length === 0) return { ok: true, ...nothingSeen };
+export function verifyContext(context: Uint8Array, scope: ContextScope, hash: Hash): ContextVerification {
+  if (context.length === 0) return { ok: true, ...emptyContext };
   if (context.length > MAX_CONTEXT_BYTES) return invalid(`longer than ${MAX_CONTEXT_BYTES} bytes`);
-  if (context.length < HEADER_BYTES) return invalid("cut short");
-  if (context[0] !== CONTEXT_VERSION) return invalid(`version ${context[0]} is not known`);
+  if (context.length < HEADER_BYTES) return invalid("truncated");
+  if (context[0] !== CONTEXT_VERSION) return invalid(`unknown version ${context[0]}`);
   const body = context.subarray(HEADER_BYTES);
-  const expected = hash.mac(context[1]!, taggedHeader(scope, body.length).raw(body).finish());
-  if (expected === undefined)
-    return invalid("made with a key that is unknown or retired; read the key again");
+  const expected = hash.mac(context[1]!, startMacInput(scope, body.length).raw(body).finish());
+  if (expected === undefined) return invalid("signed with an unknown or retired key; read the key again");
   if (!equalInConstantTime(expected, context.subarray(2, HEADER_BYTES))) {
     return {
       ok: false,
       code: "context_mismatch",
-      message: "context was altered, or belongs to another key or cluster; read the key again",
+      message: "context was modified or belongs to another key or cluster; read the key again",
     };
   }
   try {
     const reader = new ByteReader(body);
-    const coverage = readVectorClock(reader);
-    const untilMs = timeShape.read(reader);
+    const vectorClock = readVectorClock(reader);
+    const untilMs = timeCodec.read(reader);
     const newestMs = reader.varint();
     const originMs = newestMs > 0 ? reader.varint() : 0;
-    const failed = reader.remaining > 0 ? readDot(reader) : undefined;
+    const failedDot = reader.remaining > 0 ? readDot(reader) : undefined;
     reader.end();
-    return { ok: true, coverage, untilMs, newestMs, originMs, failed };
+    return { ok: true, vectorClock, untilMs, newestMs, originMs, failedDot };
   } catch (error) {
     if (error instanceof MalformedBytes) return invalid(error.message);
     throw error;
@@ -159,13 +164,13 @@ export function openContext(context: Uint8Array, scope: ContextScope, hash: Hash
 }
 
 /** Starts the HMAC input with the fields that precede the body. */
-function taggedHeader(scope: ContextScope, bodyBytes: number): ByteWriter {
+function startMacInput(scope: ContextScope, bodyBytes: number): ByteWriter {
   const capacity = 64 + scope.clusterId.length + bodyBytes;
   return new ByteWriter(capacity).u8(CONTEXT_VERSION).text(scope.clusterId).raw(scope.position);
 }
 
-function invalid(reason: string): OpenedContext {
-  return { ok: false, code: "invalid_context", message: `context is not valid: ${reason}` };
+function invalid(reason: string): ContextVerification {
+  return { ok: false, code: "invalid_context", message: `invalid context: ${reason}` };
 }
 
 function equalInConstantTime(left: Uint8Array, right: Uint8Array): boolean {
@@ -175,7 +180,7 @@ function equalInConstantTime(left: Uint8Array, right: Uint8Array): boolean {
 }
 
 /** A record as a get returns it. */
-export interface ShownRecord {
+export interface RecordView {
   readonly siblings: readonly Pick<Sibling, "dot" | "value" | "contentType" | "modifiedMs" | "lifetime">[];
   readonly context: Uint8Array;
   /** Whether only tombstones remain. A key whose values have merely expired does not count as deleted. */
@@ -187,9 +192,9 @@ export interface ShownRecord {
  * signed context, so a get of a hot key computes no HMAC. The record is decoded again for every get, because
  * the decoded objects would take as much memory as a 1 KiB value.
  */
-export class KnownRecord {
+export class EncodedRecord {
   readonly bytes: Uint8Array;
-  readonly #isKept: boolean;
+  readonly #isCached: boolean;
   /** The memoized context as Latin-1 (empty before the first get), and its inputs other than the record. */
   #context = "";
   #keyId = 0;
@@ -200,9 +205,9 @@ export class KnownRecord {
    * Set `isCached` if the object outlives its request and should memoize its context. `bytes` is then at most
    * 64 KiB.
    */
-  constructor(bytes: Uint8Array, { isKept = false } = {}) {
+  constructor(bytes: Uint8Array, { isCached = false } = {}) {
     this.bytes = bytes;
-    this.#isKept = isKept;
+    this.#isCached = isCached;
   }
 
   /** Throws MalformedBytes. */
@@ -214,24 +219,23 @@ export class KnownRecord {
    * Returns the siblings that are visible at cluster time `nowMs`, and their context. `scope` must be that of
    * the record's key, and `isLww` selects last-write-wins resolution (record.ts). Throws MalformedBytes.
    */
-  show(scope: ContextScope, hash: Hash, nowMs: number, isLww = false): ShownRecord {
+  view(scope: ContextScope, hash: Hash, nowMs: number, isLww = false): RecordView {
     const record = this.decode();
-    const siblings = isLww ? latestValue(record, nowMs) : visibleSiblings(record, nowMs);
+    const siblings = isLww ? resolveLww(record, nowMs) : visibleSiblings(record, nowMs);
     const context =
       isLww && siblings.length === 0
-        ? signContext(contextOfMiss(shownBy(record, true), nowMs), scope, hash)
-        : this.#contextOf(record, scope, hash, isLww);
+        ? signContext(contextForMiss(contextForRecord(record, true), nowMs), scope, hash)
+        : this.#signedContext(record, scope, hash, isLww);
     return { siblings, context, isDeleted: isTombstone(record) };
   }
 
-  #contextOf(record: KeyRecord, scope: ContextScope, hash: Hash, isLww: boolean): Uint8Array {
+  #signedContext(record: KeyRecord, scope: ContextScope, hash: Hash, isLww: boolean): Uint8Array {
     const keyId = hash.currentKeyId();
-    const isSame =
-      this.#keyId === keyId && this.#clusterId === scope.clusterId && this.#isLww === isLww;
-    if (this.#context !== "" && isSame) return bytesOfLatin1(this.#context);
-    const context = signContext(shownBy(record, isLww), scope, hash);
-    if (!this.#isKept) return context;
-    this.#context = latin1Of(context);
+    const isSame = this.#keyId === keyId && this.#clusterId === scope.clusterId && this.#isLww === isLww;
+    if (this.#context !== "" && isSame) return fromLatin1(this.#context);
+    const context = signContext(contextForRecord(record, isLww), scope, hash);
+    if (!this.#isCached) return context;
+    this.#context = toLatin1(context);
     this.#keyId = keyId;
     this.#clusterId = scope.clusterId;
     this.#isLww = isLww;

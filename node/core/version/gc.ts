@@ -1,7 +1,7 @@
-import { byteString, list, md5, type Shape, struct, text, varint } from "../codec/codec.ts";
-import type { SealClock } from "../ports/database.ts";
-import { coverageShape, dotShape } from "./codec.ts";
-import { endsAt, goesByItself, type KeyRecord, timeShape } from "./record.ts";
+import { byteString, list, md5, type Codec, struct, text, varint } from "../codec/codec.ts";
+import type { GcEpoch } from "../ports/database.ts";
+import { vectorClockCodec, dotCodec } from "./codec.ts";
+import { finalExpiry, isRemovedByExpiry, type KeyRecord, timeCodec } from "./record.ts";
 import { type VectorClock, type Dot, includes, sameDot } from "./vector-clock.ts";
 
 /**
@@ -9,23 +9,22 @@ import { type VectorClock, type Dot, includes, sameDot } from "./vector-clock.ts
  * one. The protocol around them is in repair/gc-protocol.ts.
  */
 
-
 /**
  * A summary of a record that a GC round proposes to collect, once no node holds an older version. If all its
  * values are deleted or expired, the entire record is purged. Otherwise the vector clock entries of actors
  * whose writes have all been superseded are pruned.
  */
-export interface SealedRecord {
+export interface GcCandidate {
   readonly bucket: Uint8Array;
   readonly key: Uint8Array;
-  readonly coverage: VectorClock;
+  readonly vectorClock: VectorClock;
   /** The dots of the siblings. */
   readonly dots: readonly Dot[];
   /** When the last value expired, 0 if all were deleted, or Infinity if the record is live. */
   readonly endedMs: number;
 }
 
-export interface SealedRow extends SealedRecord {
+export interface GcCandidateRow extends GcCandidate {
   readonly position: Uint8Array;
 }
 
@@ -36,19 +35,19 @@ export const MIN_PRUNED_ENTRIES = 32;
  * Whether a GC round could remove something that an expiry sweep would remove much later or never.
  * @param expiredBeforeMs the cluster time of the last sweep, up to which values count as expired
  */
-export function isSealable(record: KeyRecord, overMs: number): boolean {
-  const { vector, loose } = record.coverage;
-  if (endsAt(record) <= overMs && !goesByItself(record)) return true;
-  return vector.size + loose.size >= MIN_PRUNED_ENTRIES && idleActors(record) >= MIN_PRUNED_ENTRIES;
+export function isCollectable(record: KeyRecord, expiredBeforeMs: number): boolean {
+  const { vector, dotCloud } = record.vectorClock;
+  if (finalExpiry(record) <= expiredBeforeMs && !isRemovedByExpiry(record)) return true;
+  return vector.size + dotCloud.size >= MIN_PRUNED_ENTRIES && countIdleActors(record) >= MIN_PRUNED_ENTRIES;
 }
 
 /** Returns undefined if the record is not collectable. */
-export function sealedRecord(record: KeyRecord, overMs: number): SealedRecord | undefined {
-  if (!isSealable(record, overMs)) return undefined;
-  const { bucket, key, coverage, siblings } = record;
-  const endedMs = endsAt(record);
+export function toGcCandidate(record: KeyRecord, expiredBeforeMs: number): GcCandidate | undefined {
+  if (!isCollectable(record, expiredBeforeMs)) return undefined;
+  const { bucket, key, vectorClock, siblings } = record;
+  const endedMs = finalExpiry(record);
   const dots = siblings.map(({ dot }) => dot);
-  return { bucket, key, coverage, dots, endedMs: endedMs <= overMs ? endedMs : Infinity };
+  return { bucket, key, vectorClock, dots, endedMs: endedMs <= expiredBeforeMs ? endedMs : Infinity };
 }
 
 /**
@@ -60,14 +59,18 @@ export function sealedRecord(record: KeyRecord, overMs: number): SealedRecord | 
  * cannot cause a purge.
  */
 export function isCovered(
-  held: Pick<KeyRecord, "coverage" | "siblings"> | undefined,
-  sealed: SealedRecord,
-  overMs: number,
+  local: Pick<KeyRecord, "vectorClock" | "siblings"> | undefined,
+  candidate: GcCandidate,
+  expiredBeforeMs: number,
 ): boolean {
-  if (isOver(sealed) && sealed.endedMs > overMs) return false;
-  if (held === undefined) return true;
-  if (!includes(sealed.coverage, held.coverage) || (isOver(sealed) && endsAt(held) > overMs)) return false;
-  return held.siblings.every(({ dot }) => sealed.dots.some((each) => sameDot(each, dot)));
+  if (isDead(candidate) && candidate.endedMs > expiredBeforeMs) return false;
+  if (local === undefined) return true;
+  if (
+    !includes(candidate.vectorClock, local.vectorClock) ||
+    (isDead(candidate) && finalExpiry(local) > expiredBeforeMs)
+  )
+    return false;
+  return local.siblings.every(({ dot }) => candidate.dots.some((each) => sameDot(each, dot)));
 }
 
 /**
@@ -77,39 +80,39 @@ export function isCovered(
  * The decision is based on the member's current record, which stays unchanged ("keep") if it was written
  * after the member's last check. A pruned row also loses its `localActor` (vector-clock.ts).
  */
-export function afterSeal(
-  held: KeyRecord,
-  sealed: SealedRecord,
-  overMs: number,
+export function applyGc(
+  local: KeyRecord,
+  candidate: GcCandidate,
+  expiredBeforeMs: number,
 ): KeyRecord | "drop" | "keep" {
-  if (!isCovered(held, sealed, overMs)) return "keep";
-  if (isOver(sealed)) return "drop";
+  if (!isCovered(local, candidate, expiredBeforeMs)) return "keep";
+  if (isDead(candidate)) return "drop";
   // A replica that is behind must first get the record from its peer replicas.
-  return includes(held.coverage, sealed.coverage) ? pruned(held) : "keep";
+  return includes(local.vectorClock, candidate.vectorClock) ? pruneVectorClock(local) : "keep";
 }
 
 /** Whether all values are deleted or expired, so that the entire record is to be purged. */
-export function isOver({ endedMs }: Pick<SealedRecord, "endedMs">): boolean {
+export function isDead({ endedMs }: Pick<GcCandidate, "endedMs">): boolean {
   return endedMs < Infinity;
 }
 
-function pruned(record: KeyRecord): KeyRecord {
-  const { vector, loose } = record.coverage;
+function pruneVectorClock(record: KeyRecord): KeyRecord {
+  const { vector, dotCloud } = record.vectorClock;
   const live = new Set(record.siblings.map(({ dot }) => dot.actor));
   return {
     ...record,
-    coverage: {
+    vectorClock: {
       vector: new Map([...vector].filter(([actor]) => live.has(actor))),
-      loose: new Map([...loose].filter(([actor]) => live.has(actor))),
+      dotCloud: new Map([...dotCloud].filter(([actor]) => live.has(actor))),
     },
   };
 }
 
-function idleActors({
-  coverage: { vector, loose },
+function countIdleActors({
+  vectorClock: { vector, dotCloud },
   siblings,
-}: Pick<KeyRecord, "coverage" | "siblings">): number {
-  const actors = new Set([...vector.keys(), ...loose.keys()]);
+}: Pick<KeyRecord, "vectorClock" | "siblings">): number {
+  const actors = new Set([...vector.keys(), ...dotCloud.keys()]);
   for (const { dot } of siblings) actors.delete(dot.actor);
   return actors.size;
 }
@@ -117,22 +120,22 @@ function idleActors({
 const MAX_NAME_BYTES = 64 * 1024;
 
 /** Used both between threads and between nodes. */
-export const sealedRowShape: Shape<SealedRow> = struct({
+export const gcCandidateRowCodec: Codec<GcCandidateRow> = struct({
   position: md5,
   bucket: byteString(MAX_NAME_BYTES),
   key: byteString(MAX_NAME_BYTES),
-  coverage: coverageShape,
-  dots: list(dotShape, Infinity),
-  endedMs: timeShape,
+  vectorClock: vectorClockCodec,
+  dots: list(dotCodec, Infinity),
+  endedMs: timeCodec,
 });
 
 /** A logical time on a storage writer, from which on it detects every write to a watched row. */
 export interface WatchMark {
   /** Identifies the writer's incarnation. A mark is meaningless to any other. */
-  readonly life: string;
+  readonly writerId: string;
   readonly at: number;
 }
 
-export const markShape: Shape<WatchMark> = struct({ life: text(64), at: varint });
+export const watchMarkCodec: Codec<WatchMark> = struct({ writerId: text(64), at: varint });
 
-export const sealClockShape: Shape<SealClock> = struct({ reached: varint, passed: varint });
+export const gcEpochCodec: Codec<GcEpoch> = struct({ reached: varint, passed: varint });

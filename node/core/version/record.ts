@@ -1,5 +1,5 @@
 import { encodeUtf8 } from "../codec/bytes.ts";
-import { type Shape, struct } from "../codec/codec.ts";
+import { type Codec, struct } from "../codec/codec.ts";
 import { invariant } from "../errors.ts";
 import {
   type ActorId,
@@ -19,7 +19,6 @@ import {
  * last-write-wins resolution and the identification of retries.
  */
 
-
 /**
  * Everything that a node stores for one key:
  *
@@ -32,11 +31,11 @@ import {
 export interface KeyRecord {
   readonly bucket: Uint8Array;
   readonly key: Uint8Array;
-  readonly coverage: VectorClock;
+  readonly vectorClock: VectorClock;
   /** Sorted by dot. Each dot is unique and covered by the vector clock. */
   readonly siblings: readonly Sibling[];
   /** Present only in hints, which carry it to their owners, and never empty. `merge` and `put` omit it. */
-  readonly replaced?: readonly ReplacedAttempt[];
+  readonly superseded?: readonly SupersededAttempt[];
   /** Fields written by a newer release, which are preserved and replicated unchanged. */
   readonly unknownFields: readonly UnknownField[];
 }
@@ -68,14 +67,14 @@ export interface Sibling {
 }
 
 /** The first attempt of a write that another write has since superseded. See superseded.ts. */
-export interface ReplacedAttempt {
+export interface SupersededAttempt {
   /** The actor that all retries of the write share. */
   readonly retry: ActorId;
   /**
    * A cluster time by which the attempt had been superseded: the latest timestamp in the record in which this
    * node observed that. A retry written after this time is a new write, and is kept.
    */
-  readonly replacedMs: number;
+  readonly supersededMs: number;
   /** The attempt's own dot, which hints do not carry. */
   readonly dot?: Dot;
 }
@@ -87,7 +86,7 @@ export interface UnknownField {
 
 /** The initial record of a key, to which the first put or merge is applied. */
 export function emptyRecord({ bucket, key }: { bucket: Uint8Array; key: Uint8Array }): KeyRecord {
-  return { bucket, key, coverage: emptyVectorClock, siblings: [], unknownFields: [] };
+  return { bucket, key, vectorClock: emptyVectorClock, siblings: [], unknownFields: [] };
 }
 
 /**
@@ -97,44 +96,49 @@ export function emptyRecord({ bucket, key }: { bucket: Uint8Array; key: Uint8Arr
  * The merge is commutative, associative and idempotent, so replicas converge regardless of delivery order.
  */
 export function merge(left: KeyRecord, right: KeyRecord): KeyRecord {
-  const coverage = join(left.coverage, right.coverage);
+  const vectorClock = join(left.vectorClock, right.vectorClock);
   return {
     bucket: left.bucket,
     key: left.key,
-    coverage,
-    siblings: withoutReplacedRetries(mergeSiblings(left, right), coverage),
+    vectorClock,
+    siblings: withoutSupersededAttempts(mergeSiblings(left, right), vectorClock),
     unknownFields: joinUnknownFields(left.unknownFields, right.unknownFields),
   };
 }
 
 /** A merge join of the two sorted sibling lists. */
 function mergeSiblings(left: KeyRecord, right: KeyRecord): Sibling[] {
-  const kept: Sibling[] = [];
+  const survivors: Sibling[] = [];
   let l = 0;
   let r = 0;
   while (l < left.siblings.length || r < right.siblings.length) {
-    const mine = left.siblings[l];
-    const theirs = right.siblings[r];
-    const order = mine === undefined ? 1 : theirs === undefined ? -1 : compareDots(mine.dot, theirs.dot);
+    const leftSibling = left.siblings[l];
+    const rightSibling = right.siblings[r];
+    const order =
+      leftSibling === undefined
+        ? 1
+        : rightSibling === undefined
+          ? -1
+          : compareDots(leftSibling.dot, rightSibling.dot);
     if (order <= 0) l++;
     if (order >= 0) r++;
-    if (order === 0) kept.push(sameWrite(mine!, theirs!));
-    else if (order < 0 && !covers(right.coverage, mine!.dot)) kept.push(mine!);
-    else if (order > 0 && !covers(left.coverage, theirs!.dot)) kept.push(theirs!);
+    if (order === 0) survivors.push(mergeSameVersion(leftSibling!, rightSibling!));
+    else if (order < 0 && !covers(right.vectorClock, leftSibling!.dot)) survivors.push(leftSibling!);
+    else if (order > 0 && !covers(left.vectorClock, rightSibling!.dot)) survivors.push(rightSibling!);
   }
-  return kept;
+  return survivors;
 }
 
 /**
  * Merges two copies of the same version. Their timestamps differ if two nodes executed retries of one write,
  * and their lifetimes differ if only one has seen a renewal.
  */
-function sameWrite(mine: Sibling, theirs: Sibling): Sibling {
-  const later = mine.modifiedMs >= theirs.modifiedMs ? mine : theirs;
-  const lifetime = laterLifetime(mine.lifetime, theirs.lifetime);
+function mergeSameVersion(left: Sibling, right: Sibling): Sibling {
+  const later = left.modifiedMs >= right.modifiedMs ? left : right;
+  const lifetime = mergeLifetimes(left.lifetime, right.lifetime);
   const merged = later.lifetime === lifetime ? later : { ...later, lifetime };
-  const originMs = Math.max(originOf(mine), originOf(theirs));
-  return withHistory(merged, originMs, Math.max(mine.deletedMs ?? 0, theirs.deletedMs ?? 0));
+  const originMs = Math.max(originOf(left), originOf(right));
+  return withHistory(merged, originMs, Math.max(left.deletedMs ?? 0, right.deletedMs ?? 0));
 }
 
 /** Sets both fields, or omits them where they have their defaults, so that a record has one encoding. */
@@ -172,7 +176,7 @@ export function compareBytes(left: Uint8Array, right: Uint8Array): number {
   return left.length - right.length;
 }
 
-export interface NewValue extends NamedValue {
+export interface NewValue extends WriteIdentity {
   readonly modifiedMs: number;
   /** See `Sibling`. Defaults to `modifiedMs`. */
   readonly originMs?: number | undefined;
@@ -181,7 +185,7 @@ export interface NewValue extends NamedValue {
 }
 
 /** The fields that identify a write, independent of its coordinator and time. */
-export interface NamedValue {
+export interface WriteIdentity {
   readonly tombstone: boolean;
   readonly value: Uint8Array;
   readonly contentType: string;
@@ -196,7 +200,7 @@ export interface Put {
   readonly dot: Dot;
   readonly value: NewValue;
   /** If set, siblings that no replica could return after this time are dropped too. */
-  readonly overMs?: number | undefined;
+  readonly expiredBeforeMs?: number | undefined;
   /** In a last-write-wins bucket, older siblings are dropped even if the client has not seen them. */
   readonly isLww?: boolean | undefined;
 }
@@ -209,17 +213,17 @@ export interface Put {
  */
 export function put(
   record: KeyRecord,
-  { seen, seenUntilMs = Infinity, dot, value, overMs = 0, isLww = false }: Put,
+  { seen, seenUntilMs = Infinity, dot, value, expiredBeforeMs = 0, isLww = false }: Put,
 ): KeyRecord {
-  const before = join(record.coverage, seen);
-  invariant(!covers(before, dot), `dot ${dot.actor}:${dot.n} is minted a second time`);
-  const coverage = withDot(before, dot);
+  const previousClock = join(record.vectorClock, seen);
+  invariant(!covers(previousClock, dot), `dot ${dot.actor}:${dot.n} was allocated twice`);
+  const vectorClock = withDot(previousClock, dot);
   const unseen = unseenSiblings(record, seen);
   const { modifiedMs, originMs = modifiedMs, tombstone } = value;
   // A last-write-wins tombstone also deletes versions that it has not seen.
-  const replacesOthers = !isEmptyVectorClock(seen) || (isLww && tombstone);
-  const lifetime = lifetimeOf(value, replacesOthers ? seenUntilMs : 0);
-  const written = withHistory(
+  const supersedesOthers = !isEmptyVectorClock(seen) || (isLww && tombstone);
+  const lifetime = computeLifetime(value, supersedesOthers ? seenUntilMs : 0);
+  const newSibling = withHistory(
     {
       dot,
       tombstone,
@@ -227,7 +231,7 @@ export function put(
       contentType: value.contentType,
       modifiedMs,
       requestId: value.requestId,
-      lifetime: isLww && tombstone ? outliving(lifetime, record) : lifetime,
+      lifetime: isLww && tombstone ? delayGc(lifetime, record) : lifetime,
       unknownFields: [],
     },
     originMs,
@@ -235,37 +239,37 @@ export function put(
   );
   // A first attempt that arrives after its retry was superseded is dropped below, so it must displace
   // nothing.
-  const displaces = isLww && withoutReplacedRetries([written], before).length > 0;
-  const beside = displaces ? withAllAttempts(besideWrite(unseen, written), unseen) : unseen;
-  const siblings = beside.filter((sibling) => boundOfSibling(sibling) > overMs);
-  siblings.push(written);
+  const displaces = isLww && withoutSupersededAttempts([newSibling], previousClock).length > 0;
+  const concurrent = displaces ? withAllAttempts(selectLwwSurvivors(unseen, newSibling), unseen) : unseen;
+  const siblings = concurrent.filter((sibling) => siblingVisibleUntil(sibling) > expiredBeforeMs);
+  siblings.push(newSibling);
   if (siblings.length > 1) siblings.sort((a, b) => compareDots(a.dot, b.dot));
   const { bucket, key, unknownFields } = record;
-  const kept = withoutReplacedRetries(siblings, coverage);
-  return { bucket, key, coverage, siblings: answeringFor(record, kept, dot), unknownFields };
+  const survivors = withoutSupersededAttempts(siblings, vectorClock);
+  return { bucket, key, vectorClock, siblings: inheritRetention(record, survivors, dot), unknownFields };
 }
 
 /**
  * Adds the other attempts of each survivor, because dropping one attempt marks the entire write as
  * superseded.
  */
-function withAllAttempts(kept: readonly Sibling[], all: readonly Sibling[]): Sibling[] {
-  return all.filter((each) => kept.some((other) => other === each || isSameWrite(other, each)));
+function withAllAttempts(survivors: readonly Sibling[], all: readonly Sibling[]): Sibling[] {
+  return all.filter((each) => survivors.some((other) => other === each || isSameWrite(other, each)));
 }
 
 /** Extends the new sibling's `retainUntilMs` to cover all siblings that its put dropped. */
-function answeringFor(
-  { siblings: before }: KeyRecord,
-  kept: readonly Sibling[],
+function inheritRetention(
+  { siblings: previous }: KeyRecord,
+  survivors: readonly Sibling[],
   dot: Dot,
 ): readonly Sibling[] {
-  if (before.length === 0) return kept;
-  return kept.map((sibling) => {
-    if (sibling.lifetime === ETERNAL || !sameDot(sibling.dot, dot)) return sibling;
-    const dropped = before.filter((each) => !kept.includes(each));
-    const replacedUntilMs = Math.max(sibling.lifetime.replacedUntilMs, ...dropped.map(boundOfSibling));
-    if (replacedUntilMs === sibling.lifetime.replacedUntilMs) return sibling;
-    return { ...sibling, lifetime: { ...sibling.lifetime, replacedUntilMs } };
+  if (previous.length === 0) return survivors;
+  return survivors.map((sibling) => {
+    if (sibling.lifetime === NO_EXPIRY || !sameDot(sibling.dot, dot)) return sibling;
+    const dropped = previous.filter((each) => !survivors.includes(each));
+    const retainUntilMs = Math.max(sibling.lifetime.retainUntilMs, ...dropped.map(siblingVisibleUntil));
+    if (retainUntilMs === sibling.lifetime.retainUntilMs) return sibling;
+    return { ...sibling, lifetime: { ...sibling.lifetime, retainUntilMs } };
   });
 }
 
@@ -273,15 +277,15 @@ function answeringFor(
 function unseenSiblings(record: KeyRecord, seen: VectorClock): Sibling[] {
   const unseen = record.siblings.filter((sibling) => !covers(seen, sibling.dot));
   if (unseen.length === 0 || unseen.length === record.siblings.length) return unseen;
-  const shown = record.siblings.filter((sibling) => covers(seen, sibling.dot));
-  return unseen.filter((sibling) => !shown.some((other) => isSameWrite(other, sibling)));
+  const seenSiblings = record.siblings.filter((sibling) => covers(seen, sibling.dot));
+  return unseen.filter((sibling) => !seenSiblings.some((other) => isSameWrite(other, sibling)));
 }
 
 /**
  * Finds an earlier attempt of this write, to deduplicate a client's retry. A request ID that is reused with a
  * different value does not match, because that is a different write and must not be lost.
  */
-export function siblingOfWrite(record: KeyRecord, write: NamedValue): Sibling | undefined {
+export function findAttempt(record: KeyRecord, write: WriteIdentity): Sibling | undefined {
   return record.siblings.find((sibling) => isSameWrite(sibling, write));
 }
 
@@ -294,7 +298,7 @@ export function visibleSiblings(record: KeyRecord, nowMs: number): Sibling[] {
   const visible: Sibling[] = [];
   for (const sibling of record.siblings) {
     if (sibling.tombstone || sibling.lifetime.expiresAtMs <= nowMs) continue;
-    if (!visible.some((shown) => isSameWrite(shown, sibling))) visible.push(sibling);
+    if (!visible.some((other) => isSameWrite(other, sibling))) visible.push(sibling);
   }
   return visible;
 }
@@ -305,7 +309,7 @@ export function isTombstone({ siblings }: KeyRecord): boolean {
 }
 
 /** A write without a request ID never equals another write. */
-function isSameWrite(left: NamedValue, right: NamedValue): boolean {
+function isSameWrite(left: WriteIdentity, right: WriteIdentity): boolean {
   return (
     left.requestId === right.requestId &&
     left.requestId !== "" &&
@@ -337,7 +341,7 @@ export interface Lifetime {
   /**
    * Until when another replica may still return a value that this write superseded. At least `expiresAtMs`.
    */
-  readonly replacedUntilMs: number;
+  readonly retainUntilMs: number;
 }
 
 /** A record is swept no earlier than this after `removableAt`. It exceeds the clock skew between members. */
@@ -347,25 +351,25 @@ export const SWEEP_DELAY_MS = 60_000;
 export type Expiry = Pick<Lifetime, "expiresAtMs" | "renewableUntilMs">;
 
 /** The lifetime of a value without a TTL. It is never removed, so what it superseded is irrelevant. */
-export const ETERNAL: Lifetime = {
+export const NO_EXPIRY: Lifetime = {
   expiresAtMs: Infinity,
   renewableUntilMs: Infinity,
-  replacedUntilMs: Infinity,
+  retainUntilMs: Infinity,
 };
 
 /**
  * @param retainUntilMs until when anything that the write supersedes may be visible, or 0 if it supersedes
  * nothing
  */
-function lifetimeOf(
+function computeLifetime(
   { tombstone, modifiedMs, expiry }: { tombstone: boolean; modifiedMs: number; expiry?: Expiry | undefined },
-  replacedUntilMs: number,
+  retainUntilMs: number,
 ): Lifetime {
   if (tombstone)
-    return { expiresAtMs: 0, renewableUntilMs: 0, replacedUntilMs: Math.max(replacedUntilMs, modifiedMs, 1) };
-  if (expiry === undefined) return ETERNAL;
+    return { expiresAtMs: 0, renewableUntilMs: 0, retainUntilMs: Math.max(retainUntilMs, modifiedMs, 1) };
+  if (expiry === undefined) return NO_EXPIRY;
   const { expiresAtMs, renewableUntilMs } = expiry;
-  return { expiresAtMs, renewableUntilMs, replacedUntilMs: Math.max(replacedUntilMs, expiresAtMs) };
+  return { expiresAtMs, renewableUntilMs, retainUntilMs: Math.max(retainUntilMs, expiresAtMs) };
 }
 
 /**
@@ -373,20 +377,20 @@ function lifetimeOf(
  * GC must wait until the deleted values would have reached their maximum age, because a client may still save
  * one of them until then.
  */
-function outliving(tombstone: Lifetime, { siblings }: Pick<KeyRecord, "siblings">): Lifetime {
-  if (tombstone.replacedUntilMs < Infinity) return tombstone;
-  const endsMs = siblings.map(({ lifetime }) => lifetime.renewableUntilMs).filter(Number.isFinite);
-  return { ...tombstone, renewableUntilMs: Math.max(0, ...endsMs) };
+function delayGc(tombstone: Lifetime, { siblings }: Pick<KeyRecord, "siblings">): Lifetime {
+  if (tombstone.retainUntilMs < Infinity) return tombstone;
+  const expiryTimes = siblings.map(({ lifetime }) => lifetime.renewableUntilMs).filter(Number.isFinite);
+  return { ...tombstone, renewableUntilMs: Math.max(0, ...expiryTimes) };
 }
 
 /** Merges the lifetimes of two copies of one version. Commutative, associative and idempotent. */
-export function laterLifetime(left: Lifetime, right: Lifetime): Lifetime {
+export function mergeLifetimes(left: Lifetime, right: Lifetime): Lifetime {
   if (isWithin(right, left)) return left;
   if (isWithin(left, right)) return right;
   return {
     expiresAtMs: Math.max(left.expiresAtMs, right.expiresAtMs),
     renewableUntilMs: Math.max(left.renewableUntilMs, right.renewableUntilMs),
-    replacedUntilMs: Math.max(left.replacedUntilMs, right.replacedUntilMs),
+    retainUntilMs: Math.max(left.retainUntilMs, right.retainUntilMs),
   };
 }
 
@@ -395,30 +399,33 @@ export function isWithin(inner: Lifetime, outer: Lifetime): boolean {
   return (
     inner.expiresAtMs <= outer.expiresAtMs &&
     inner.renewableUntilMs <= outer.renewableUntilMs &&
-    inner.replacedUntilMs <= outer.replacedUntilMs
+    inner.retainUntilMs <= outer.retainUntilMs
   );
 }
 
 /** Until when some replica may return this value or one that it superseded. */
-export function boundOfSibling({ lifetime }: Pick<Sibling, "lifetime">): number {
-  return Math.max(lifetime.renewableUntilMs, lifetime.replacedUntilMs);
+export function siblingVisibleUntil({ lifetime }: Pick<Sibling, "lifetime">): number {
+  return Math.max(lifetime.renewableUntilMs, lifetime.retainUntilMs);
 }
 
 /** Until when some replica may return any value that the record covers. */
-export function boundOf({ siblings, coverage }: Pick<KeyRecord, "siblings" | "coverage">): number {
+export function recordVisibleUntil({
+  siblings,
+  vectorClock,
+}: Pick<KeyRecord, "siblings" | "vectorClock">): number {
   // Without siblings, nothing bounds the lifetime of the superseded values.
-  if (siblings.length === 0) return isEmptyVectorClock(coverage) ? 0 : Infinity;
-  return siblings.reduce((latest, sibling) => Math.max(latest, boundOfSibling(sibling)), 0);
+  if (siblings.length === 0) return isEmptyVectorClock(vectorClock) ? 0 : Infinity;
+  return siblings.reduce((latest, sibling) => Math.max(latest, siblingVisibleUntil(sibling)), 0);
 }
 
 /** When the record can be deleted. If another node holds a later renewal, the record correctly reappears. */
-export function forgetAt({ siblings }: Pick<KeyRecord, "siblings">): number {
+export function removableAt({ siblings }: Pick<KeyRecord, "siblings">): number {
   if (siblings.length === 0) return Infinity;
-  return siblings.reduce((latest, { lifetime }) => Math.max(latest, lifetime.replacedUntilMs), 0);
+  return siblings.reduce((latest, { lifetime }) => Math.max(latest, lifetime.retainUntilMs), 0);
 }
 
 /** When the last of the record's own values expires on every replica, even with all possible renewals. */
-export function endsAt({ siblings }: Pick<KeyRecord, "siblings">): number {
+export function finalExpiry({ siblings }: Pick<KeyRecord, "siblings">): number {
   return siblings.reduce((latest, { lifetime }) => Math.max(latest, lifetime.renewableUntilMs), 0);
 }
 
@@ -427,12 +434,12 @@ export function endsAt({ siblings }: Pick<KeyRecord, "siblings">): number {
  * that it needs no tombstone GC. That is preferable, because restoring a backup can resurrect only values
  * whose tombstones GC has purged.
  */
-export function goesByItself(record: Pick<KeyRecord, "siblings">): boolean {
+export function isRemovedByExpiry(record: Pick<KeyRecord, "siblings">): boolean {
   const endedMs = record.siblings.reduce(
     (latest, { tombstone, modifiedMs }) => (tombstone ? Math.max(latest, modifiedMs) : latest),
-    endsAt(record),
+    finalExpiry(record),
   );
-  return forgetAt(record) <= endedMs + DAY_MS;
+  return removableAt(record) <= endedMs + DAY_MS;
 }
 
 const DAY_MS = 86_400_000;
@@ -441,15 +448,15 @@ const DAY_MS = 86_400_000;
  * Extends the expiry of every visible value to `untilMs`, or as far as its put allows. A renewal is not a
  * write and gets no dot, so a delete that has seen the value also supersedes all its renewals.
  */
-export function renewed(record: KeyRecord, nowMs: number, untilMs: number): KeyRecord {
+export function renewRecord(record: KeyRecord, nowMs: number, untilMs: number): KeyRecord {
   const siblings = record.siblings.map((sibling) => {
-    const { expiresAtMs, renewableUntilMs, replacedUntilMs } = sibling.lifetime;
-    const laterMs = Math.min(untilMs, renewableUntilMs);
-    if (sibling.tombstone || expiresAtMs <= nowMs || laterMs <= expiresAtMs) return sibling;
+    const { expiresAtMs, renewableUntilMs, retainUntilMs } = sibling.lifetime;
+    const newExpiryMs = Math.min(untilMs, renewableUntilMs);
+    if (sibling.tombstone || expiresAtMs <= nowMs || newExpiryMs <= expiresAtMs) return sibling;
     const lifetime = {
-      expiresAtMs: laterMs,
+      expiresAtMs: newExpiryMs,
       renewableUntilMs,
-      replacedUntilMs: Math.max(replacedUntilMs, laterMs),
+      retainUntilMs: Math.max(retainUntilMs, newExpiryMs),
     };
     return { ...sibling, lifetime };
   });
@@ -457,7 +464,7 @@ export function renewed(record: KeyRecord, nowMs: number, untilMs: number): KeyR
 }
 
 /** Encodes Infinity as 0, and any other time t as t + 1. */
-export const timeShape: Shape<number> = {
+export const timeCodec: Codec<number> = {
   write: (writer, timeMs) => writer.varint(timeMs === Infinity ? 0 : timeMs + 1),
   read: (reader) => {
     const code = reader.varint();
@@ -466,10 +473,10 @@ export const timeShape: Shape<number> = {
   maxBytes: () => 8,
 };
 
-export const lifetimeShape: Shape<Lifetime> = struct({
-  expiresAtMs: timeShape,
-  renewableUntilMs: timeShape,
-  replacedUntilMs: timeShape,
+export const lifetimeCodec: Codec<Lifetime> = struct({
+  expiresAtMs: timeCodec,
+  renewableUntilMs: timeCodec,
+  retainUntilMs: timeCodec,
 });
 
 /**
@@ -501,7 +508,7 @@ export function originOf({ originMs, modifiedMs }: Pick<Version, "modifiedMs" | 
 /**
  * The latest timestamp in the record, or 0 without siblings. A write that supersedes them gets a later one.
  */
-export function newestStamp({ siblings }: Pick<KeyRecord, "siblings">): number {
+export function newestTimestamp({ siblings }: Pick<KeyRecord, "siblings">): number {
   return siblings.reduce((newest, { modifiedMs }) => Math.max(newest, modifiedMs), 0);
 }
 
@@ -515,8 +522,8 @@ export function newestOrigin({ siblings }: { readonly siblings: readonly Version
  * supersedes.
  */
 function inheritedDeletedMs(siblings: readonly Sibling[], unseen: readonly Sibling[]): number {
-  const replaced = siblings.filter((each) => each.tombstone && !unseen.includes(each));
-  return Math.max(newestDeletedMs(siblings), newestStamp({ siblings: replaced }));
+  const superseded = siblings.filter((each) => each.tombstone && !unseen.includes(each));
+  return Math.max(newestDeletedMs(siblings), newestTimestamp({ siblings: superseded }));
 }
 
 /**
@@ -524,24 +531,24 @@ function inheritedDeletedMs(siblings: readonly Sibling[], unseen: readonly Sibli
  * `resolveLww`, now or after any later merge. Including the write itself, a record then has at most four
  * siblings.
  */
-function besideWrite(unseen: readonly Sibling[], write: Version): Sibling[] {
-  const { values, tombstones } = split([write, ...unseen]);
-  const deciding = [newestOf(values), newestOf(tombstones), newestOf(values, originOf)];
-  return unseen.filter((each) => deciding.includes(each));
+function selectLwwSurvivors(unseen: readonly Sibling[], write: Version): Sibling[] {
+  const { values, tombstones } = splitVersions([write, ...unseen]);
+  const relevant = [findNewest(values), findNewest(tombstones), findNewest(values, originOf)];
+  return unseen.filter((each) => relevant.includes(each));
 }
 
 /**
  * What a get returns at cluster time `nowMs`: the newest value that is not deleted, unless it has
  * expired. An older value never takes the place of an expired one.
  */
-export function latestValue({ siblings }: Pick<KeyRecord, "siblings">, nowMs: number): Sibling[] {
-  const { values, tombstones } = split(siblings);
+export function resolveLww({ siblings }: Pick<KeyRecord, "siblings">, nowMs: number): Sibling[] {
+  const { values, tombstones } = splitVersions(siblings);
   const isDeleted = (value: Sibling): boolean =>
     tombstones.some(
       ({ modifiedMs, lifetime }) =>
-        modifiedMs >= originOf(value) && value.modifiedMs < lifetime.replacedUntilMs + SWEEP_DELAY_MS,
+        modifiedMs >= originOf(value) && value.modifiedMs < lifetime.retainUntilMs + SWEEP_DELAY_MS,
     );
-  const newest = newestOf(values.filter((value) => !isDeleted(value)));
+  const newest = findNewest(values.filter((value) => !isDeleted(value)));
   return newest === undefined || newest.lifetime.expiresAtMs <= nowMs ? [] : [newest];
 }
 
@@ -549,7 +556,7 @@ export function latestValue({ siblings }: Pick<KeyRecord, "siblings">, nowMs: nu
  * Separates values from tombstones, omitting values whose history was deleted by a since superseded
  * tombstone.
  */
-function split<V extends Version>(versions: readonly V[]): { values: V[]; tombstones: V[] } {
+function splitVersions<V extends Version>(versions: readonly V[]): { values: V[]; tombstones: V[] } {
   const deletedMs = newestDeletedMs(versions);
   return {
     values: versions.filter((each) => !each.tombstone && originOf(each) >= deletedMs),
@@ -562,7 +569,7 @@ function newestDeletedMs(versions: readonly Version[]): number {
 }
 
 /** Ties go to the later timestamp and then to the greater dot, so that every node picks the same version. */
-function newestOf<V extends Version>(
+function findNewest<V extends Version>(
   versions: readonly V[],
   timeOf = (version: Version): number => version.modifiedMs,
 ): V | undefined {
@@ -585,11 +592,11 @@ function newestOf<V extends Version>(
  * The actor is a 64-bit hash of the request ID, operation, content type and value, with the reserved epoch 0.
  * Reusing a request ID for a different value therefore yields a different dot.
  */
-export function dotOfRetry(write: NamedValue): Dot {
-  const hash = new TwoLanes();
+export function retryDot(write: WriteIdentity): Dot {
+  const hash = new TwoLaneHash();
   hash.add(encodeUtf8(`${write.requestId}\n${write.tombstone ? "delete" : "put"}\n${write.contentType}\n`));
   hash.add(write.value);
-  return { actor: `${hash.hex()}${RETRIED}` as ActorId, n: 1 };
+  return { actor: `${hash.hex()}${RETRY_SUFFIX}` as ActorId, n: 1 };
 }
 
 /**
@@ -597,14 +604,14 @@ export function dotOfRetry(write: NamedValue): Dot {
  * new write that supersedes the retry, but under the old ID a merge would mistake it for another attempt and
  * drop it. The new ID is deterministic, so all retries of the new write share it.
  */
-export function namedAnew<W extends NamedValue & { readonly seen: VectorClock }>(write: W): W {
+export function renameIfRetrySeen<W extends WriteIdentity & { readonly seen: VectorClock }>(write: W): W {
   if (!hasRetries(write.seen)) return write;
-  return covers(write.seen, dotOfRetry(write)) ? namedAfterRetry(write) : write;
+  return covers(write.seen, retryDot(write)) ? renameAfterRetry(write) : write;
 }
 
 /** Derives the request ID for a write that supersedes an earlier write with the same ID. */
-export function namedAfterRetry<W extends NamedValue & { readonly seen: VectorClock }>(write: W): W {
-  return namedAnew({ ...write, requestId: dotOfRetry(write).actor });
+export function renameAfterRetry<W extends WriteIdentity & { readonly seen: VectorClock }>(write: W): W {
+  return renameIfRetrySeen({ ...write, requestId: retryDot(write).actor });
 }
 
 /**
@@ -613,22 +620,22 @@ export function namedAfterRetry<W extends NamedValue & { readonly seen: VectorCl
  *
  * The result is independent of merge order, because a covered dot without a sibling never regains one.
  */
-function withoutReplacedRetries(siblings: Sibling[], coverage: VectorClock): Sibling[] {
-  if (siblings.length === 0 || !hasRetries(coverage)) return siblings;
+function withoutSupersededAttempts(siblings: Sibling[], vectorClock: VectorClock): Sibling[] {
+  if (siblings.length === 0 || !hasRetries(vectorClock)) return siblings;
   return siblings.filter((sibling) => {
     if (sibling.requestId === "") return true;
-    const retry = dotOfRetry(sibling);
-    return !covers(coverage, retry) || siblings.some(({ dot }) => sameDot(dot, retry));
+    const retry = retryDot(sibling);
+    return !covers(vectorClock, retry) || siblings.some(({ dot }) => sameDot(dot, retry));
   });
 }
 
-export function isOfRetry({ actor }: Dot): boolean {
-  return actor.endsWith(RETRIED);
+export function isRetryDot({ actor }: Dot): boolean {
+  return actor.endsWith(RETRY_SUFFIX);
 }
 
 /** Almost always false, which saves hashing the values. */
 function hasRetries({ vector }: VectorClock): boolean {
-  for (const actor of vector.keys()) if (actor.endsWith(RETRIED)) return true;
+  for (const actor of vector.keys()) if (actor.endsWith(RETRY_SUFFIX)) return true;
   return false;
 }
 
@@ -636,38 +643,38 @@ function hasRetries({ vector }: VectorClock): boolean {
  * A 64-bit hash made of two 32-bit FNV-1a lanes that consume four bytes per step. It protects only against
  * accidental collisions, because a client that forges one harms only its own writes.
  */
-class TwoLanes {
+class TwoLaneHash {
   #left = 0x811c9dc5;
   #right = 0xcbf29ce4;
 
   add(bytes: Uint8Array): void {
     let [left, right] = [this.#left, this.#right];
-    const whole = bytes.length & ~3;
-    for (let i = 0; i < whole; i += 4) {
+    const alignedLength = bytes.length & ~3;
+    for (let i = 0; i < alignedLength; i += 4) {
       const word = bytes[i]! | (bytes[i + 1]! << 8) | (bytes[i + 2]! << 16) | (bytes[i + 3]! << 24);
-      left = mixed(left, word);
-      right = mixed(right, word ^ left);
+      left = mix(left, word);
+      right = mix(right, word ^ left);
     }
-    for (const byte of bytes.subarray(whole)) {
-      left = mixed(left, byte);
-      right = mixed(right, byte ^ left);
+    for (const byte of bytes.subarray(alignedLength)) {
+      left = mix(left, byte);
+      right = mix(right, byte ^ left);
     }
     [this.#left, this.#right] = [left, right];
   }
 
   hex(): string {
-    return hexOf(this.#left) + hexOf(this.#right);
+    return laneToHex(this.#left) + laneToHex(this.#right);
   }
 }
 
-function hexOf(lane: number): string {
+function laneToHex(lane: number): string {
   return (lane >>> 0).toString(16).padStart(8, "0");
 }
 
 /** One FNV step. It folds the high bits back down, because multiplication only propagates changes upwards. */
-function mixed(lane: number, word: number): number {
+function mix(lane: number, word: number): number {
   const product = Math.imul(lane ^ word, 0x01000193);
   return product ^ (product >>> 15);
 }
 
-const RETRIED = "#0";
+const RETRY_SUFFIX = "#0";

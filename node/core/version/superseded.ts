@@ -1,10 +1,10 @@
 import {
-  boundOfSibling,
-  dotOfRetry,
-  isOfRetry,
+  siblingVisibleUntil,
+  retryDot,
+  isRetryDot,
   type KeyRecord,
-  newestStamp,
-  type ReplacedAttempt,
+  newestTimestamp,
+  type SupersededAttempt,
   type Sibling,
 } from "./record.ts";
 import { type ActorId, sameDot } from "./vector-clock.ts";
@@ -31,11 +31,19 @@ const MAX_HINT_ATTEMPTS = 128;
  *
  * @param expiredBeforeMs values that expired by this time were dropped rather than superseded
  */
-export function replacedOf(copy: KeyRecord, after: KeyRecord, overMs: number): ReplacedAttempt[] {
-  const attempts = [...(copy.replaced ?? [])];
+export function findSuperseded(
+  copy: KeyRecord,
+  after: KeyRecord,
+  expiredBeforeMs: number,
+): SupersededAttempt[] {
+  const attempts = [...(copy.superseded ?? [])];
   for (const sibling of copy.siblings) {
-    if (mayBeRetried(sibling) && boundOfSibling(sibling) > overMs && !hasDot(after, sibling))
-      attempts.push({ retry: dotOfRetry(sibling).actor, replacedMs: newestStamp(after), dot: sibling.dot });
+    if (mayBeRetried(sibling) && siblingVisibleUntil(sibling) > expiredBeforeMs && !hasDot(after, sibling))
+      attempts.push({
+        retry: retryDot(sibling).actor,
+        supersededMs: newestTimestamp(after),
+        dot: sibling.dot,
+      });
   }
   return attempts;
 }
@@ -46,39 +54,44 @@ export function replacedOf(copy: KeyRecord, after: KeyRecord, overMs: number): R
  *
  * @param wasSuperseded consults this node's log about a retry that is not in `attempts`
  */
-export function withoutHiddenRetries(
+export function dropDelayedRetries(
   record: KeyRecord,
-  attempts: readonly ReplacedAttempt[],
-  wasReplaced: (retry: Sibling) => boolean,
+  attempts: readonly SupersededAttempt[],
+  wasSuperseded: (retry: Sibling) => boolean,
 ): KeyRecord {
   const { siblings } = record;
   if (siblings.length < 2) return record;
-  const isNamed = ({ dot, modifiedMs }: Sibling): boolean =>
-    attempts.some(({ retry, replacedMs }) => retry === dot.actor && replacedMs > modifiedMs);
-  const kept = siblings.filter((each) => !(isOfRetry(each.dot) && (isNamed(each) || wasReplaced(each))));
+  const isListed = ({ dot, modifiedMs }: Sibling): boolean =>
+    attempts.some(({ retry, supersededMs }) => retry === dot.actor && supersededMs > modifiedMs);
+  const survivors = siblings.filter(
+    (each) => !(isRetryDot(each.dot) && (isListed(each) || wasSuperseded(each))),
+  );
   // If no sibling remains, this replica has lost the superseding write, and an empty record would read as
   // deleted.
-  return kept.length === siblings.length || kept.length === 0 ? record : { ...record, siblings: kept };
+  return survivors.length === siblings.length || survivors.length === 0
+    ? record
+    : { ...record, siblings: survivors };
 }
 
 /** Attaches the attempts to a record that is stored as a hint, deduplicated and with the latest last. */
-export function carrying(record: KeyRecord, attempts: readonly ReplacedAttempt[]): KeyRecord {
+export function attachSuperseded(record: KeyRecord, attempts: readonly SupersededAttempt[]): KeyRecord {
   if (attempts.length === 0) return record;
-  const latest = new Map<ActorId, ReplacedAttempt>();
-  for (const { retry, replacedMs } of attempts) {
-    const known = latest.get(retry);
-    if (known === undefined || known.replacedMs < replacedMs) latest.set(retry, { retry, replacedMs });
+  const latest = new Map<ActorId, SupersededAttempt>();
+  for (const { retry, supersededMs } of attempts) {
+    const existing = latest.get(retry);
+    if (existing === undefined || existing.supersededMs < supersededMs)
+      latest.set(retry, { retry, supersededMs });
   }
-  const replaced = [...latest.values()]
-    .sort((a, b) => a.replacedMs - b.replacedMs || (a.retry < b.retry ? -1 : 1))
+  const superseded = [...latest.values()]
+    .sort((a, b) => a.supersededMs - b.supersededMs || (a.retry < b.retry ? -1 : 1))
     .slice(-MAX_HINT_ATTEMPTS);
-  return { ...record, replaced };
+  return { ...record, superseded };
 }
 
 /** Strips the superseded attempts, which owners do not store in their records. */
-export function withoutCarried(record: KeyRecord): KeyRecord {
-  if (record.replaced === undefined) return record;
-  const { replaced: _, ...rest } = record;
+export function stripSuperseded(record: KeyRecord): KeyRecord {
+  if (record.superseded === undefined) return record;
+  const { superseded: _, ...rest } = record;
   return rest;
 }
 
@@ -88,9 +101,9 @@ export function hasDot({ siblings }: KeyRecord, { dot }: Sibling): boolean {
 
 /** Whether a first attempt of this retry is among the siblings. */
 export function hasFirstAttempt({ siblings }: KeyRecord, retry: Sibling): boolean {
-  return siblings.some((each) => mayBeRetried(each) && sameDot(dotOfRetry(each), retry.dot));
+  return siblings.some((each) => mayBeRetried(each) && sameDot(retryDot(each), retry.dot));
 }
 
 function mayBeRetried({ tombstone, requestId, dot }: Sibling): boolean {
-  return !tombstone && requestId !== "" && !isOfRetry(dot);
+  return !tombstone && requestId !== "" && !isRetryDot(dot);
 }

@@ -21,7 +21,7 @@ export const MAX_EPOCH = 0xffff_ffff;
 /** Throws TypeError unless the text is 16 lowercase hex digits, `#`, and an epoch of at most 32 bits. */
 export function parseActorId(text: string): ActorId {
   if (!ACTOR.test(text) || Number(text.slice(17)) > MAX_EPOCH) {
-    throw new TypeError(`not an actor id: ${JSON.stringify(text)}`);
+    throw new TypeError(`invalid actor ID: ${JSON.stringify(text)}`);
   }
   return text as ActorId;
 }
@@ -53,55 +53,55 @@ export interface VectorClock {
   /** Every counter is at least 1. */
   readonly vector: ReadonlyMap<ActorId, number>;
   /** The counters of each actor in ascending order. Lists are never empty. */
-  readonly loose: ReadonlyMap<ActorId, readonly number[]>;
+  readonly dotCloud: ReadonlyMap<ActorId, readonly number[]>;
 }
 
-const noLooseDots: ReadonlyMap<ActorId, readonly number[]> = new Map();
+const emptyDotCloud: ReadonlyMap<ActorId, readonly number[]> = new Map();
 
-export const emptyVectorClock: VectorClock = { vector: new Map(), loose: noLooseDots };
+export const emptyVectorClock: VectorClock = { vector: new Map(), dotCloud: emptyDotCloud };
 
-export function isEmptyVectorClock(coverage: VectorClock): boolean {
-  return coverage.vector.size === 0 && coverage.loose.size === 0;
+export function isEmptyVectorClock(vectorClock: VectorClock): boolean {
+  return vectorClock.vector.size === 0 && vectorClock.dotCloud.size === 0;
 }
 
-export function covers(coverage: VectorClock, dot: Dot): boolean {
-  if (dot.n <= (coverage.vector.get(dot.actor) ?? 0)) return true;
-  return coverage.loose.size > 0 && (coverage.loose.get(dot.actor)?.includes(dot.n) ?? false);
+export function covers(vectorClock: VectorClock, dot: Dot): boolean {
+  if (dot.n <= (vectorClock.vector.get(dot.actor) ?? 0)) return true;
+  return vectorClock.dotCloud.size > 0 && (vectorClock.dotCloud.get(dot.actor)?.includes(dot.n) ?? false);
 }
 
 /** The actor's highest counter in the vector or the dot cloud, or 0 if it has none. */
-export function highestOf(coverage: VectorClock, actor: ActorId): number {
-  return coverage.loose.get(actor)?.at(-1) ?? coverage.vector.get(actor) ?? 0;
+export function maxCounter(vectorClock: VectorClock, actor: ActorId): number {
+  return vectorClock.dotCloud.get(actor)?.at(-1) ?? vectorClock.vector.get(actor) ?? 0;
 }
 
 /** Adds exactly this dot. Covering the counters below it as well would lose those writes. */
-export function withDot(coverage: VectorClock, dot: Dot): VectorClock {
-  const next = (coverage.vector.get(dot.actor) ?? 0) + 1;
-  if (dot.n === next && !coverage.loose.has(dot.actor)) {
-    return { vector: new Map(coverage.vector).set(dot.actor, dot.n), loose: coverage.loose };
+export function withDot(vectorClock: VectorClock, dot: Dot): VectorClock {
+  const next = (vectorClock.vector.get(dot.actor) ?? 0) + 1;
+  if (dot.n === next && !vectorClock.dotCloud.has(dot.actor)) {
+    return { vector: new Map(vectorClock.vector).set(dot.actor, dot.n), dotCloud: vectorClock.dotCloud };
   }
-  return join(coverage, { vector: emptyVectorClock.vector, loose: new Map([[dot.actor, [dot.n]]]) });
+  return join(vectorClock, { vector: emptyVectorClock.vector, dotCloud: new Map([[dot.actor, [dot.n]]]) });
 }
 
 /**
  * Returns the one dot by which `more` exceeds `less`, or undefined if there are several or `less` has a later
  * one.
  */
-export function dotBeyond(less: VectorClock, more: VectorClock): Dot | undefined {
-  for (const actor of new Set([...more.vector.keys(), ...more.loose.keys()])) {
-    const dot = { actor, n: highestOf(more, actor) };
+export function findExtraDot(less: VectorClock, more: VectorClock): Dot | undefined {
+  for (const actor of new Set([...more.vector.keys(), ...more.dotCloud.keys()])) {
+    const dot = { actor, n: maxCounter(more, actor) };
     if (!covers(less, dot)) return sameVectorClock(withDot(less, dot), more) ? dot : undefined;
   }
   return undefined;
 }
 
 /** Removes all dots of this actor. */
-export function withoutActor(coverage: VectorClock, actor: ActorId): VectorClock {
-  if (highestOf(coverage, actor) === 0) return coverage;
-  const [vector, loose] = [new Map(coverage.vector), new Map(coverage.loose)];
+export function withoutActor(vectorClock: VectorClock, actor: ActorId): VectorClock {
+  if (maxCounter(vectorClock, actor) === 0) return vectorClock;
+  const [vector, dotCloud] = [new Map(vectorClock.vector), new Map(vectorClock.dotCloud)];
   vector.delete(actor);
-  loose.delete(actor);
-  return { vector, loose };
+  dotCloud.delete(actor);
+  return { vector, dotCloud };
 }
 
 /** The union of two clocks. Commutative, associative and idempotent. */
@@ -112,17 +112,20 @@ export function join(left: VectorClock, right: VectorClock): VectorClock {
   for (const [actor, n] of right.vector) {
     if (n > (vector.get(actor) ?? 0)) vector.set(actor, n);
   }
-  if (left.loose.size === 0 && right.loose.size === 0) return { vector, loose: noLooseDots };
-  const loose = new Map<ActorId, readonly number[]>();
-  for (const actor of new Set([...left.loose.keys(), ...right.loose.keys()])) {
-    const rest = fold(vector, actor, [...(left.loose.get(actor) ?? []), ...(right.loose.get(actor) ?? [])]);
-    if (rest.length > 0) loose.set(actor, rest);
+  if (left.dotCloud.size === 0 && right.dotCloud.size === 0) return { vector, dotCloud: emptyDotCloud };
+  const dotCloud = new Map<ActorId, readonly number[]>();
+  for (const actor of new Set([...left.dotCloud.keys(), ...right.dotCloud.keys()])) {
+    const rest = compact(vector, actor, [
+      ...(left.dotCloud.get(actor) ?? []),
+      ...(right.dotCloud.get(actor) ?? []),
+    ]);
+    if (rest.length > 0) dotCloud.set(actor, rest);
   }
-  return { vector, loose };
+  return { vector, dotCloud };
 }
 
 /** Moves the counters that have become contiguous into the vector, and returns the rest. */
-function fold(vector: Map<ActorId, number>, actor: ActorId, counters: number[]): number[] {
+function compact(vector: Map<ActorId, number>, actor: ActorId, counters: number[]): number[] {
   let top = vector.get(actor) ?? 0;
   const rest: number[] = [];
   for (const n of [...new Set(counters)].sort((a, b) => a - b)) {
@@ -140,8 +143,8 @@ function fold(vector: Map<ActorId, number>, actor: ActorId, counters: number[]):
 export function includes(outer: VectorClock, inner: VectorClock): boolean {
   if (outer === inner) return true;
   for (const [actor, n] of inner.vector) if ((outer.vector.get(actor) ?? 0) < n) return false;
-  if (inner.loose.size === 0) return true;
-  for (const [actor, counters] of inner.loose) {
+  if (inner.dotCloud.size === 0) return true;
+  for (const [actor, counters] of inner.dotCloud) {
     for (const n of counters) if (!covers(outer, { actor, n })) return false;
   }
   return true;
@@ -163,7 +166,7 @@ export function sameVectorClock(left: VectorClock, right: VectorClock): boolean 
  * Unique counters alone are not sufficient: without the epochs, writes are lost
  * (docs/explanation/decisions/0001).
  */
-export class ActorMint {
+export class ActorAllocator {
   #databaseActor: string;
   #lastEpoch = 0;
 
@@ -173,7 +176,7 @@ export class ActorMint {
   }
 
   /** Must be called after a failed commit, because peers may have seen dots that never reached the disk. */
-  renew(databaseActor: string): void {
+  rotate(databaseActor: string): void {
     this.#databaseActor = databaseActor;
     this.#lastEpoch = 0;
   }
@@ -185,17 +188,25 @@ export class ActorMint {
    * The stored actor is not reused if it is missing from the row's vector clock, or if the client has seen a
    * later dot from it. In both cases the row has lost history.
    */
-  nextDot({ mine, coverage, seen }: { mine: string; coverage: VectorClock; seen: VectorClock }): Dot {
-    if (mine.startsWith(`${this.#databaseActor}#`)) {
-      const actor = mine as ActorId;
-      const n = highestOf(coverage, actor);
-      if (n > 0 && n < MAX_COUNTER && highestOf(seen, actor) <= n) return { actor, n: n + 1 };
+  nextDot({
+    localActor,
+    vectorClock,
+    seen,
+  }: {
+    localActor: string;
+    vectorClock: VectorClock;
+    seen: VectorClock;
+  }): Dot {
+    if (localActor.startsWith(`${this.#databaseActor}#`)) {
+      const actor = localActor as ActorId;
+      const n = maxCounter(vectorClock, actor);
+      if (n > 0 && n < MAX_COUNTER && maxCounter(seen, actor) <= n) return { actor, n: n + 1 };
     }
     for (;;) {
       this.#lastEpoch += 1;
       const actor = `${this.#databaseActor}#${this.#lastEpoch}` as ActorId;
       // Only a faulty peer can send an epoch that was never allocated. Skip it rather than fail.
-      if (highestOf(coverage, actor) === 0 && highestOf(seen, actor) === 0) return { actor, n: 1 };
+      if (maxCounter(vectorClock, actor) === 0 && maxCounter(seen, actor) === 0) return { actor, n: 1 };
     }
   }
 }

@@ -2,21 +2,20 @@ import type { NextFunction, Request, Response } from "express";
 import type { TSchema } from "typebox";
 import { Errors } from "typebox/schema";
 import type { AdminRing } from "../../../common/api/admin.ts";
-import type { Shape } from "../../../common/api/schema.ts";
+import type { Infer } from "../../../common/api/schema.ts";
 import type { CoreError } from "../../core/errors.ts";
-import type { RecoveryRefusalCode, SubmissionRefusalCode } from "../../core/reconfig/changes.ts";
+import type { RecoveryErrorCode, SubmissionErrorCode } from "../../core/reconfig/changes.ts";
 import { HttpError } from "../errors.ts";
 import { sendError } from "../express.ts";
 import { readBody } from "../request.ts";
 
 /** Request and response bodies of the admin API: JSON parsing, schema validation and error responses. */
 
-
 /**
  * The HTTP status of each admin error code. 400: the request is invalid for any cluster. 409: it conflicts
  * with the current state of this cluster. 503: it can be retried.
  */
-const STATUS = {
+const HTTP_STATUS = {
   nothing_to_change: 400,
   invalid_change_type: 400,
   replacement_count_mismatch: 400,
@@ -36,7 +35,7 @@ const STATUS = {
   nothing_to_release: 409,
   nothing_to_configure: 409,
   stale_epoch: 409,
-  overtaken: 409,
+  concurrent_change: 409,
   not_joinable: 409,
   majority_survives: 409,
   ring_exists: 409,
@@ -46,35 +45,35 @@ const STATUS = {
   no_ring: 503,
   members_unreachable: 503,
   storage_failed: 503,
-} as const satisfies Readonly<Record<SubmissionRefusalCode | RecoveryRefusalCode, number>> &
+} as const satisfies Readonly<Record<SubmissionErrorCode | RecoveryErrorCode, number>> &
   Readonly<Record<string, number>>;
 
-export type AdminRefusal<Code extends keyof typeof STATUS = keyof typeof STATUS> = CoreError<Code>;
+export type AdminError<Code extends keyof typeof HTTP_STATUS = keyof typeof HTTP_STATUS> = CoreError<Code>;
 
 /** Sends a result as JSON, or the error response for an AdminError. A 409 includes `ring`, if given. */
-export function answer(response: Response, outcome: object | AdminRefusal, ring?: AdminRing): void {
-  if (!isRefusal(outcome)) {
-    response.json(outcome);
+export function sendResult(response: Response, result: object | AdminError, ring?: AdminRing): void {
+  if (!isAdminError(result)) {
+    response.json(result);
     return;
   }
-  const { code, message } = outcome;
-  const status = STATUS[code];
-  const more = status === 503 ? { maybeApplied: false } : status === 409 ? { ring } : {};
-  sendError(response, { status, code, message, ...more });
+  const { code, message } = result;
+  const status = HTTP_STATUS[code];
+  const extra = status === 503 ? { maybeApplied: false } : status === 409 ? { ring } : {};
+  sendError(response, { status, code, message, ...extra });
 }
 
-function isRefusal(outcome: object | AdminRefusal): outcome is AdminRefusal {
-  return "kind" in outcome && outcome.kind === "failed";
+function isAdminError(result: object | AdminError): result is AdminError {
+  return "kind" in result && result.kind === "failed";
 }
 
 /**
  * Validates a JSON body against the schema that also documents it. Throws HttpError for the first invalid
  * field.
  */
-export function checkBody<Schema extends TSchema>(schema: Schema, body: unknown): Shape<Schema> {
-  const [isRight, errors] = Errors(schema, body);
-  if (isRight) return body as Shape<Schema>;
-  throw invalidBody(problemOf(errors[0]!, schema));
+export function checkBody<Schema extends TSchema>(schema: Schema, body: unknown): Infer<Schema> {
+  const [isValid, errors] = Errors(schema, body);
+  if (isValid) return body as Infer<Schema>;
+  throw invalidBody(formatSchemaError(errors[0]!, schema));
 }
 
 export function invalidBody(message: string): HttpError {
@@ -83,10 +82,10 @@ export function invalidBody(message: string): HttpError {
 
 type SchemaError = ReturnType<typeof Errors>[1][number];
 
-function problemOf(error: SchemaError, schema: TSchema): string {
+function formatSchemaError(error: SchemaError, schema: TSchema): string {
   const { instancePath, message } = error;
-  const field = fieldOf(instancePath);
-  const place = at(schema, error.schemaPath);
+  const field = formatPointer(instancePath);
+  const subschema = resolvePointer(schema, error.schemaPath);
   // An unknown field fails against the boolean schema `false`.
   if (error.keyword === "boolean") {
     const end = instancePath.lastIndexOf("/");
@@ -94,39 +93,39 @@ function problemOf(error: SchemaError, schema: TSchema): string {
       .slice(end + 1)
       .replaceAll("~1", "/")
       .replaceAll("~0", "~");
-    return `${within(fieldOf(instancePath.slice(0, end)), ": ")}unknown field ${JSON.stringify(name.slice(0, 40))}`;
+    return `${withSeparator(formatPointer(instancePath.slice(0, end)), ": ")}unknown field ${JSON.stringify(name.slice(0, 40))}`;
   }
   if (error.keyword === "required") {
     const name = error.params.requiredProperties[0]!;
-    return `${within(field, ".")}${name} is missing${meaningOf(at(place, `#/properties/${name}`))}`;
+    return `${withSeparator(field, ".")}${name} is required${formatDescription(resolvePointer(subschema, `#/properties/${name}`))}`;
   }
   if (error.keyword === "enum")
-    return `${field} is not one of ${error.params.allowedValues.join(", ")}${meaningOf(place)}`;
+    return `${field} must be one of ${error.params.allowedValues.join(", ")}${formatDescription(subschema)}`;
   // The field's description is more helpful than the regular expression.
-  if (error.keyword === "pattern") return `${field} has a wrong form${meaningOf(place)}`;
-  return `${field === "" ? "the body" : field} ${message}${meaningOf(place)}`;
+  if (error.keyword === "pattern") return `${field} has an invalid format${formatDescription(subschema)}`;
+  return `${field === "" ? "the body" : field} ${message}${formatDescription(subschema)}`;
 }
 
-const within = (field: string, separator: string): string => (field === "" ? "" : field + separator);
+const withSeparator = (field: string, separator: string): string => (field === "" ? "" : field + separator);
 
 /** The field's description as a suffix for an error message, or "" if it has none. */
-const meaningOf = (place: unknown): string => {
-  const { description } = place as { readonly description?: string };
-  return description === undefined ? "" : `. It is: ${description}`;
+const formatDescription = (subschema: unknown): string => {
+  const { description } = subschema as { readonly description?: string };
+  return description === undefined ? "" : `. Description: ${description}`;
 };
 
 /** Converts a JSON pointer such as "/buckets/1/name" to `buckets[1].name`. */
-const fieldOf = (pointer: string): string =>
+const formatPointer = (pointer: string): string =>
   pointer
     .slice(1)
     .replaceAll(/\/(\d+)(?=\/|$)/g, "[$1]")
     .replaceAll("/", ".");
 
-const at = (schema: unknown, pointer: string): unknown =>
+const resolvePointer = (schema: unknown, pointer: string): unknown =>
   pointer
     .split("/")
     .slice(1)
-    .reduce<unknown>((place, name) => (place as Readonly<Record<string, unknown>>)[name], schema);
+    .reduce<unknown>((subschema, name) => (subschema as Readonly<Record<string, unknown>>)[name], schema);
 
 /**
  * Middleware that parses a JSON body into `request.body`. `express.json` is unsuitable because it rejects an
@@ -134,11 +133,11 @@ const at = (schema: unknown, pointer: string): unknown =>
  */
 export function jsonBody(maxBytes: number) {
   const tooLarge = (): HttpError =>
-    new HttpError(413, "body_too_large", `the body is longer than ${maxBytes} bytes`);
+    new HttpError(413, "body_too_large", `request body exceeds the limit of ${maxBytes} bytes`);
   return async (request: Request, response: Response, next: NextFunction): Promise<void> => {
     const { headers } = request;
     if (!JSON_TYPE.test(headers["content-type"] ?? ""))
-      throw invalidBody("the body must be JSON, with Content-Type: application/json");
+      throw invalidBody("request body must be JSON, with Content-Type: application/json");
     if (Number(headers["content-length"] ?? 0) > maxBytes) throw tooLarge();
     // Any expectation other than 100-continue has already been rejected.
     if (headers.expect !== undefined && request.httpVersionMinor === 1) response.writeContinue();
@@ -146,7 +145,7 @@ export function jsonBody(maxBytes: number) {
     try {
       request.body = JSON.parse(Buffer.from(body).toString("utf8")) as unknown;
     } catch {
-      throw invalidBody("the body is not JSON");
+      throw invalidBody("request body is not valid JSON");
     }
     next();
   };

@@ -10,7 +10,6 @@ import { sendError } from "../express.ts";
  * individually. Everything comes from this node, so the console needs no other network access.
  */
 
-
 const PAGE_PATH = "/console/";
 
 /** The third-party modules that the browser may load, and their locations. */
@@ -23,11 +22,11 @@ const MODULES: Readonly<Record<string, string>> = {
  * The project's own modules that may be served: the console, and the API definitions that it shares with the
  * node.
  */
-const COMPILED = /^(?:node\/console|common|common\/api)\/[a-z-]+\.js$/;
+const PROJECT_MODULE = /^(?:node\/console|common|common\/api)\/[a-z-]+\.js$/;
 /**
  * Comments at the start of a line. They are stripped because one refers to a source map, which is not served.
  */
-const FOR_DEVELOPERS = /^ *(?:\/\*\*[^]*?\*\/|\/\/.*)\n?/gm;
+const COMMENTS = /^ *(?:\/\*\*[^]*?\*\/|\/\/.*)\n?/gm;
 const STYLE = new URL("../../console/console.css", import.meta.url);
 
 const IMPORT_MAP = JSON.stringify({
@@ -48,7 +47,7 @@ const PAGE = `<!doctype html>
 <script type="importmap">${IMPORT_MAP}</script>
 <script type="module" src="${PAGE_PATH}node/console/main.js"></script>
 </head>
-<body><div id="console"></div><noscript>The console needs JavaScript. \`dynamokv status\` says the same.</noscript></body>
+<body><div id="console"></div><noscript>The console needs JavaScript. \`dynamokv status\` shows the same information.</noscript></body>
 </html>
 `;
 
@@ -76,21 +75,21 @@ export function addConsole(app: Express): void {
   });
   app.get(`${PAGE_PATH}{*path}`, async (request, response) => {
     const name = request.path.slice(PAGE_PATH.length);
-    const file = fileOf(name);
+    const file = resolveFile(name);
     if (file === undefined || !existsSync(fileURLToPath(file))) {
-      sendError(response, { status: 404, code: "not_found", message: "the console has no such file" });
+      sendError(response, { status: 404, code: "not_found", message: "console file not found" });
       return;
     }
     const text = await readFile(fileURLToPath(file), "utf8");
     response
       .set(HEADERS)
       .type(name.endsWith(".css") ? "css" : "js")
-      .end(text.replaceAll(FOR_DEVELOPERS, ""));
+      .end(text.replaceAll(COMMENTS, ""));
   });
 }
 
-function fileOf(name: string): string | URL | undefined {
+function resolveFile(name: string): string | URL | undefined {
   if (name === "console.css") return STYLE;
-  if (COMPILED.test(name)) return new URL(`../../../${name}`, import.meta.url);
+  if (PROJECT_MODULE.test(name)) return new URL(`../../../${name}`, import.meta.url);
   return Object.hasOwn(MODULES, name) ? MODULES[name] : undefined;
 }

@@ -11,8 +11,8 @@ import {
   type RingChangeResult,
   type RingPlan,
 } from "../../../common/api/ring.ts";
-import type { Shape } from "../../../common/api/schema.ts";
-import { refuse } from "../../core/errors.ts";
+import type { Infer } from "../../../common/api/schema.ts";
+import { coreError } from "../../core/errors.ts";
 import { type NodeId, nodeName, parseNodeId } from "../../core/node-id.ts";
 import type { MerkleStore, PartitionSummary } from "../../core/ports/replica-store.ts";
 import type { Timers } from "../../core/ports/runtime.ts";
@@ -34,22 +34,21 @@ import {
   type Transfer,
 } from "../../core/reconfig/plan.ts";
 import type { RingChanges } from "../../core/reconfig/reconfig.ts";
-import { type Blocker, copiesMoved } from "../../core/reconfig/transitions.ts";
-import type { RingState } from "../../core/ring/preference-list.ts";
+import { type Blocker, countReplicasMoved } from "../../core/reconfig/transitions.ts";
+import type { RingView } from "../../core/ring/preference-list.ts";
 import type { Ring } from "../../core/ring/ring.ts";
 import { methodNotAllowed, sendError } from "../express.ts";
-import { type AdminRefusal, answer, checkBody, invalidBody, jsonBody } from "./bodies.ts";
+import { type AdminError, sendResult, checkBody, invalidBody, jsonBody } from "./bodies.ts";
 import { knownNames, knownPeers, type PeerSources, withNames } from "./status.ts";
-import { readInTime } from "./read-timeout.ts";
+import { withReadTimeout } from "./read-timeout.ts";
 
 /**
  * Ring administration and its HTTP routes: planning, submitting and canceling membership changes, reporting
  * their progress, and forced recovery. The response types are in common/api/ring.ts.
  */
 
-
 export interface RingAdminDeps extends PeerSources {
-  readonly ring: RingState;
+  readonly ring: RingView;
   readonly changes: Pick<RingChanges, "submit" | "cancel" | "configure" | "recover">;
   /** What blocks the change in progress, as far as this node knows. Empty if its next step can proceed. */
   readonly blockers: () => readonly Blocker[];
@@ -59,41 +58,43 @@ export interface RingAdminDeps extends PeerSources {
 }
 
 export class RingAdmin {
-  readonly #parts: RingAdminDeps;
+  readonly #deps: RingAdminDeps;
 
-  constructor(parts: RingAdminDeps) {
-    this.#parts = parts;
+  constructor(deps: RingAdminDeps) {
+    this.#deps = deps;
   }
 
   async submit(change: SubmittedChange): Promise<ChangeResult> {
-    return withNames(await this.#parts.changes.submit(change), this.#parts);
+    return withNames(await this.#deps.changes.submit(change), this.#deps);
   }
 
   async cancel(changeId: string): Promise<ChangeResult> {
-    return withNames(await this.#parts.changes.cancel(changeId), this.#parts);
+    return withNames(await this.#deps.changes.cancel(changeId), this.#deps);
   }
 
   async configure(settings: SubmittedSettings): Promise<ChangeResult> {
-    return withNames(await this.#parts.changes.configure(settings), this.#parts);
+    return withNames(await this.#deps.changes.configure(settings), this.#deps);
   }
 
   async recover(recovery: SubmittedRecovery): Promise<RecoveryAttempt> {
-    return withNames(await this.#parts.changes.recover(recovery), this.#parts);
+    return withNames(await this.#deps.changes.recover(recovery), this.#deps);
   }
 
-  async plan({ type, joining, leaving }: PlannedChange): Promise<RingPlan | AdminRefusal> {
-    const ring = this.#parts.ring.current();
-    const hash = this.#parts.ring.hash();
+  async plan({ type, joining, leaving }: PlannedChange): Promise<RingPlan | AdminError> {
+    const ring = this.#deps.ring.current();
+    const hash = this.#deps.ring.hash();
     if (ring === undefined) return noRing;
-    const known = knownPeers(this.#parts);
+    const known = knownPeers(this.#deps);
     const unknown = joining.filter((id) => !known.has(id));
     if (unknown.length > 0) {
-      const message = `this node was never connected to ${unknown.map(nodeName).join(", ")}. Check their seeds, secret and network, then retry.`;
-      return refuse("not_joinable", message);
+      const message =
+        `this node has never connected to ${unknown.map(nodeName).join(", ")}: check their seeds, ` +
+        "cluster secret and network, then retry";
+      return coreError("not_joinable", message);
     }
     const request = { type, leaving, joining: joining.map((id) => ({ id, zone: known.get(id)!.zone })) };
     const plan = planChange(ring, request);
-    if (plan.kind === "failed") return withNames(plan, this.#parts);
+    if (plan.kind === "failed") return withNames(plan, this.#deps);
     const bytes = await this.#partitionBytes(ring.parameters.partitions);
     const preview = previewChange(ring, plan, bytes);
     return describePlan({ ring, hash, plan, preview, bytes, known });
@@ -101,15 +102,15 @@ export class RingAdmin {
 
   /** Undefined if no change is in progress. */
   progress(): RingChangeProgress | undefined {
-    const ring = this.#parts.ring.current();
+    const ring = this.#deps.ring.current();
     if (ring === undefined || ring.change === null) return undefined;
-    const progress = describeProgress(ring, this.#parts.blockers());
-    return { ...progress, waitingFor: knownNames(this.#parts).inText(progress.waitingFor) };
+    const progress = describeProgress(ring, this.#deps.blockers());
+    return { ...progress, waitingFor: knownNames(this.#deps).replaceIds(progress.waitingFor) };
   }
 
   async #partitionBytes(partitions: number): Promise<number[] | undefined> {
-    const { store, storage, timers } = this.#parts;
-    const read = await readInTime(store.partitionRoots(partitions), timers);
+    const { store, storage, timers } = this.#deps;
+    const read = await withReadTimeout(store.partitionRoots(partitions), timers);
     return read.status === "read" ? partitionBytes(read.partitions, storage()) : undefined;
   }
 }
@@ -130,7 +131,7 @@ function describePlan({
   known: ReadonlyMap<NodeId, PeerDescription>;
 }): RingPlan {
   const zones = new Map([...ring.members, ...plan.members].map(({ id, zone }) => [id, zone]));
-  const gained = (id: NodeId, transfers: readonly Transfer[]): number | null =>
+  const incomingBytes = (id: NodeId, transfers: readonly Transfer[]): number | null =>
     bytes === undefined
       ? null
       : transfers.reduce((sum, { to, partition }) => (to === id ? sum + bytes[partition]! : sum), 0);
@@ -141,14 +142,14 @@ function describePlan({
     type: plan.request.type,
     joining: plan.request.joining.map(({ id }) => id),
     leaving: plan.request.leaving,
-    nodes: preview.nodes.map(({ id, owned, copies }) => ({
+    nodes: preview.nodes.map(({ id, owned, replicas: copies }) => ({
       id,
       name: known.get(id)?.name ?? "",
       address: known.get(id)?.address ?? "",
       zone: zones.get(id) ?? "",
       owned,
-      copies,
-      incomingBytes: gained(id, preview.transfers),
+      replicas: copies,
+      incomingBytes: incomingBytes(id, preview.transfers),
     })),
     transfers: preview.transfers.map(({ partition, from, to }) => ({ partition, from: from ?? null, to })),
     minReplicasMoved: preview.minReplicasMoved,
@@ -171,18 +172,24 @@ function describeProgress(ring: Ring, blockers: readonly Blocker[]): RingChangeP
     node: joining[0] ?? leaving[0] ?? "",
     joining,
     leaving,
-    ...copiesMoved(ring, blockers),
+    ...countReplicasMoved(ring, blockers),
     waitingFor: waitingFor(phase, blockers),
   };
 }
 
-function waitingFor(phase: "transfer" | "flipped", blockers: readonly Blocker[]): string {
+function waitingFor(phase: "transfer" | "cutover", blockers: readonly Blocker[]): string {
   const [first] = blockers;
   if (first === undefined) return "";
-  const { partition, node, has, needs } = first;
+  const { partition, node, actual, required } = first;
   if (phase === "transfer" && node !== undefined)
-    return `${blockers.length} copies are not complete; partition ${partition} at ${node} is level with ${has} of ${needs} owners`;
-  return `owners of ${blockers.length} partitions have yet to take over this epoch; of partition ${partition} ${has} of ${needs} have`;
+    return (
+      `${blockers.length} replicas are incomplete; partition ${partition} on ${node} is in sync with ` +
+      `${actual} of ${required} required owners`
+    );
+  return (
+    `the owners of ${blockers.length} partitions have yet to persist this epoch; partition ${partition} ` +
+    `has ${actual} of ${required} required confirmations`
+  );
 }
 
 /**
@@ -195,43 +202,43 @@ export function partitionBytes(
   { keys, bytes }: { readonly keys: number; readonly bytes: number },
 ): number[] {
   const bytesPerKey = keys === 0 ? 0 : bytes / keys;
-  const kept = summaries.filter((summary) => summary.keys > 0);
-  const keysKept = kept.reduce((sum, summary) => sum + summary.keys, 0);
-  const mean = kept.length === 0 ? 0 : keysKept / kept.length;
+  const nonEmpty = summaries.filter((summary) => summary.keys > 0);
+  const storedKeys = nonEmpty.reduce((sum, summary) => sum + summary.keys, 0);
+  const mean = nonEmpty.length === 0 ? 0 : storedKeys / nonEmpty.length;
   return summaries.map((summary) => Math.round((summary.keys || mean) * bytesPerKey));
 }
 
 export type PlannedChange = Pick<SubmittedChange, "type" | "joining" | "leaving">;
 
-function plannedChangeOf({ type, joining = [], leaving = [] }: PlanRingChangeRequest): PlannedChange {
+function parsePlannedChange({ type, joining = [], leaving = [] }: PlanRingChangeRequest): PlannedChange {
   return { type, joining: joining.map(parseNodeId), leaving: leaving.map(parseNodeId) };
 }
 
-const PARTITIONS_DEFAULT = 256;
-const REPLICAS_DEFAULT = 3;
+const DEFAULT_PARTITIONS = 256;
+const DEFAULT_REPLICAS = 3;
 
 /** A BootstrapRingRequest with defaults applied. */
-export interface RingFormation {
+export interface BootstrapParams {
   readonly clusterId: string;
   readonly members: readonly NodeId[];
   readonly partitions: number;
   readonly replicas: number;
 }
 
-export function parseRingFormation(body: unknown): RingFormation {
+export function parseBootstrapParams(body: unknown): BootstrapParams {
   const {
     clusterId,
     members,
-    partitions = PARTITIONS_DEFAULT,
-    replicas = REPLICAS_DEFAULT,
+    partitions = DEFAULT_PARTITIONS,
+    replicas = DEFAULT_REPLICAS,
   } = checkBody(BootstrapRingRequest, body);
   if (members.length >= replicas)
     return { clusterId, members: members.map(parseNodeId), partitions, replicas };
-  const message = `${members.length} members cannot keep ${replicas} copies: name more members, or fewer replicas`;
+  const message = `${members.length} members cannot store ${replicas} replicas: add members or reduce replicas`;
   throw invalidBody(message);
 }
 
-interface RingChangeRoutes {
+interface RingChangeRouteDeps {
   readonly changes: Pick<RingAdmin, keyof RingAdmin>;
   /** The active ring, which is included in 409 responses. */
   readonly ring: () => AdminRing | undefined;
@@ -239,13 +246,13 @@ interface RingChangeRoutes {
 
 const MAX_BODY_BYTES = 512 * 1024;
 
-export function addRingChangeRoutes(app: Express, { changes, ring }: RingChangeRoutes): void {
+export function addRingChangeRoutes(app: Express, { changes, ring }: RingChangeRouteDeps): void {
   addPost(app, "/admin/v1/ring/plan", PlanRingChangeRequest, async (body, response) =>
-    answer(response, await changes.plan(plannedChangeOf(body)), ring()),
+    sendResult(response, await changes.plan(parsePlannedChange(body)), ring()),
   );
   addPost(app, "/admin/v1/ring/changes", RingChangeRequest, async (body, response) => {
     const { changeId, epoch } = body;
-    sendChange(await changes.submit({ changeId, epoch, ...plannedChangeOf(body) }), {
+    sendChange(await changes.submit({ changeId, epoch, ...parsePlannedChange(body) }), {
       changeId,
       response,
       ring,
@@ -275,7 +282,7 @@ function addPost<Schema extends TSchema>(
   app: Express,
   path: string,
   schema: Schema,
-  handle: (body: Shape<Schema>, response: Response) => Promise<void>,
+  handle: (body: Infer<Schema>, response: Response) => Promise<void>,
 ): void {
   app.post(path, jsonBody(MAX_BODY_BYTES), (request: Request, response: Response) =>
     handle(checkBody(schema, request.body), response),
@@ -283,31 +290,31 @@ function addPost<Schema extends TSchema>(
   app.all(path, methodNotAllowed("POST"));
 }
 
-type ShownRing = RingChangeRoutes["ring"];
+type GetRing = RingChangeRouteDeps["ring"];
 
 function sendChange(
-  outcome: ChangeResult,
-  { changeId, response, ring }: { changeId: string; response: Response; ring: ShownRing },
+  result: ChangeResult,
+  { changeId, response, ring }: { changeId: string; response: Response; ring: GetRing },
 ): void {
-  if (outcome.kind === "undecided") {
-    sendUndecided(outcome.message, response, outcome.mayFollow);
-  } else if (outcome.kind === "failed") {
-    answer(response, outcome, ring());
+  if (result.kind === "consensus_timeout") {
+    sendConsensusTimeout(result.message, response, result.maybeApplied);
+  } else if (result.kind === "failed") {
+    sendResult(response, result, ring());
   } else {
-    const result: RingChangeResult = { changeId, ...numberOf(outcome.decided) };
-    response.json(result);
+    const body: RingChangeResult = { changeId, ...toRingVersion(result.decided) };
+    response.json(body);
   }
 }
 
-function sendRecovery(outcome: RecoveryAttempt, response: Response, ring: ShownRing): void {
-  if (outcome.kind === "undecided") sendUndecided(outcome.message, response, true);
-  else answer(response, outcome.kind === "failed" ? outcome : numberOf(outcome.decided), ring());
+function sendRecovery(result: RecoveryAttempt, response: Response, ring: GetRing): void {
+  if (result.kind === "consensus_timeout") sendConsensusTimeout(result.message, response, true);
+  else sendResult(response, result.kind === "failed" ? result : toRingVersion(result.decided), ring());
 }
 
-export function sendUndecided(message: string, response: Response, maybeApplied: boolean): void {
-  sendError(response, { status: 503, code: "undecided", message, maybeApplied });
+export function sendConsensusTimeout(message: string, response: Response, maybeApplied: boolean): void {
+  sendError(response, { status: 503, code: "consensus_timeout", message, maybeApplied });
 }
 
-function numberOf({ generation, epoch, hash }: DecidedRing): RecoverRingResult {
+function toRingVersion({ generation, epoch, hash }: DecidedRing): RecoverRingResult {
   return { generation, epoch, hash };
 }

@@ -10,7 +10,7 @@ import type { AccessRules, AccessVersion } from "../../../common/api/auth.ts";
 import type { AdminRepair } from "../../../common/api/replicas.ts";
 import type { AclReplicator } from "../../core/auth/acl-replicator.ts";
 import { MAX_ACCESS_BYTES, AccessInvalid, checkAccessRules } from "../../core/auth/acl.ts";
-import { refuse } from "../../core/errors.ts";
+import { coreError } from "../../core/errors.ts";
 import { type NodeId, nodeName } from "../../core/node-id.ts";
 import type { PeerDirectory } from "../../core/ports/transport.ts";
 import type { SubmittedSettings } from "../../core/reconfig/changes.ts";
@@ -19,20 +19,26 @@ import type { AntiEntropy } from "../../core/repair/anti-entropy/scheduler.ts";
 import type { Recovery } from "../../core/repair/recovery/recovery.ts";
 import { checkBuckets, RingInvalid } from "../../core/ring/document.ts";
 import { methodNotAllowed, sendError } from "../express.ts";
-import { type AdminRefusal, answer, checkBody, invalidBody, jsonBody } from "./bodies.ts";
-import { type RingAdmin, type RingFormation, sendUndecided } from "./ring.ts";
-import { describeRepair, knownNames, knownPeers, noRingYet, type PeerSources, withNames } from "./status.ts";
+import { type AdminError, sendResult, checkBody, invalidBody, jsonBody } from "./bodies.ts";
+import { type RingAdmin, type BootstrapParams, sendConsensusTimeout } from "./ring.ts";
+import {
+  describeRepair,
+  knownNames,
+  knownPeers,
+  NO_RING_ERROR,
+  type PeerSources,
+  withNames,
+} from "./status.ts";
 
 /**
  * Admin operations on a single node, and the routes for the ACL and bucket settings. Membership changes are
  * in ring.ts.
  */
 
-
 interface AdminDeps extends PeerSources {
   readonly ring: RingManager;
   readonly antiEntropy: Pick<AntiEntropy, "compareNow">;
-  readonly copies: Pick<Recovery["copies"], "keep">;
+  readonly staleData: Pick<Recovery["staleData"], "acceptStaleData">;
   /** The number of rows in the data and hint databases. */
   readonly rows: () => number;
   /** Persists the ID and restarts the node with it. */
@@ -40,15 +46,15 @@ interface AdminDeps extends PeerSources {
 }
 
 /** After `members_unreachable`, no node has activated the ring and the request can be retried. */
-type FormRingRefusal = AdminRefusal<"ring_exists" | "members_unreachable" | "invalid_request">;
+type BootstrapError = AdminError<"ring_exists" | "members_unreachable" | "invalid_request">;
 
-const FORM_TIMEOUT_MS = 10_000;
+const BOOTSTRAP_TIMEOUT_MS = 10_000;
 
 export class NodeAdmin {
-  readonly #parts: AdminDeps;
+  readonly #deps: AdminDeps;
 
-  constructor(parts: AdminDeps) {
-    this.#parts = parts;
+  constructor(deps: AdminDeps) {
+    this.#deps = deps;
   }
 
   /**
@@ -58,15 +64,15 @@ export class NodeAdmin {
   async repair(
     timeoutMs: number,
     isWanted: () => boolean,
-  ): Promise<AdminRepair | AdminRefusal<"no_ring" | "busy">> {
-    const compared = await this.#parts.antiEntropy.compareNow(timeoutMs, isWanted);
-    if (compared.status === "compared") return describeRepair(compared.exchanges, knownNames(this.#parts));
-    if (compared.status === "no_ring") return noRingYet;
-    return refuse("busy", "this node is already comparing its copies: retry when it has finished");
+  ): Promise<AdminRepair | AdminError<"no_ring" | "busy">> {
+    const result = await this.#deps.antiEntropy.compareNow(timeoutMs, isWanted);
+    if (result.status === "compared") return describeRepair(result.exchanges, knownNames(this.#deps));
+    if (result.status === "no_ring") return NO_RING_ERROR;
+    return coreError("busy", "a repair is already in progress on this node: retry when it has finished");
   }
 
-  async bootstrapRing(formation: RingFormation): Promise<BootstrapRingResult | FormRingRefusal> {
-    return withNames(await this.#bootstrapRing(formation), this.#parts);
+  async bootstrapRing(params: BootstrapParams): Promise<BootstrapRingResult | BootstrapError> {
+    return withNames(await this.#bootstrapRing(params), this.#deps);
   }
 
   async #bootstrapRing({
@@ -74,53 +80,55 @@ export class NodeAdmin {
     members,
     partitions,
     replicas,
-  }: RingFormation): Promise<BootstrapRingResult | FormRingRefusal> {
-    const known = knownPeers(this.#parts);
+  }: BootstrapParams): Promise<BootstrapRingResult | BootstrapError> {
+    const known = knownPeers(this.#deps);
     const unknown = members.filter((id) => !known.has(id));
     if (unknown.length > 0) {
-      const message = `this node was never connected to ${unknown.map(nodeName).join(", ")}. Check their seeds, secret and network, then retry.`;
-      return refuse("members_unreachable", message);
+      const message =
+        `this node has never connected to ${unknown.map(nodeName).join(", ")}: check their seeds, ` +
+        "cluster secret and network, then retry";
+      return coreError("members_unreachable", message);
     }
-    const outcome = await this.#parts.ring.form(
+    const result = await this.#deps.ring.bootstrap(
       {
         clusterId,
         members: members.map((id) => ({ id, zone: known.get(id)!.zone })),
         parameters: { partitions, replicas, hash: "md5", leafFormat: 1 },
       },
-      FORM_TIMEOUT_MS,
+      BOOTSTRAP_TIMEOUT_MS,
     );
-    if (outcome.kind === "formed")
-      return { clusterId, epoch: outcome.ring.epoch, hash: this.#parts.ring.hash() };
-    switch (outcome.code) {
+    if (result.kind === "bootstrapped")
+      return { clusterId, epoch: result.ring.epoch, hash: this.#deps.ring.hash() };
+    switch (result.code) {
       case "ring_exists":
       case "proposal_conflict":
-        return refuse("ring_exists", outcome.message);
+        return coreError("ring_exists", result.message);
       case "member_unreachable":
       case "storage_failed":
       case "busy":
-        return refuse("members_unreachable", outcome.message);
+        return coreError("members_unreachable", result.message);
       case "invalid_request":
-        return refuse("invalid_request", outcome.message);
+        return coreError("invalid_request", result.message);
     }
   }
 
   /** Declares this node's stale data valid (see node/core/repair/recovery/stale-data.ts). */
-  async acceptStaleData(): Promise<AcceptStaleDataResult | AdminRefusal<"storage_failed">> {
-    if (await this.#parts.copies.keep()) return { kept: true };
-    return refuse("storage_failed", "could not write the GC clock: check the disk, then retry");
+  async acceptStaleData(): Promise<AcceptStaleDataResult | AdminError<"storage_failed">> {
+    if (await this.#deps.staleData.acceptStaleData()) return { accepted: true };
+    return coreError("storage_failed", "failed to persist the GC epoch: check the disk, then retry");
   }
 
   /** Adopts the ID of a member whose volume was lost. The node then restarts itself under that ID. */
-  adoptIdentity(id: NodeId): { readonly id: NodeId } | AdminRefusal<"identity_rejected"> {
-    const { self, ring, directory, rows, adopt } = this.#parts;
-    const objection = objectionTo(id, { self: self.id, ring, directory, rows: rows() });
-    if (objection !== undefined) return withNames(refuse("identity_rejected", objection), this.#parts);
+  adoptIdentity(id: NodeId): { readonly id: NodeId } | AdminError<"identity_rejected"> {
+    const { self, ring, directory, rows, adopt } = this.#deps;
+    const reason = checkAdoption(id, { self: self.id, ring, directory, rows: rows() });
+    if (reason !== undefined) return withNames(coreError("identity_rejected", reason), this.#deps);
     if (id !== self.id) adopt(id);
     return { id };
   }
 }
 
-export interface AdoptionFacts {
+export interface AdoptionState {
   readonly self: NodeId;
   readonly ring: RingManager;
   readonly directory: PeerDirectory;
@@ -136,57 +144,67 @@ export interface AdoptionFacts {
  * not rely on its data, and they refill it (docs/explanation/decisions). Adoption is rejected if it could
  * give two nodes the same ID, or put existing data under the wrong ID.
  */
-export function objectionTo(id: NodeId, { self, ring, directory, rows }: AdoptionFacts): string | undefined {
+export function checkAdoption(
+  id: NodeId,
+  { self, ring, directory, rows }: AdoptionState,
+): string | undefined {
   if (id === self) return undefined;
-  const { state } = ring.kept();
+  const { state } = ring.ringState();
   if (state !== "none")
-    return `${nodeName(self)} ${state === "serving" ? "has a ring" : "is about to form a ring"}: ${ONLY_EMPTY}`;
+    return (
+      `${nodeName(self)} ${state === "serving" ? "has a ring" : "is about to bootstrap a ring"}: ` +
+      `${ONLY_EMPTY}`
+    );
   if (rows > 0) return `${nodeName(self)} has ${rows} rows: ${ONLY_EMPTY}`;
   const peers = directory.peers().filter(({ connected }) => connected);
   if (peers.length === 0)
-    return `${nodeName(self)} has no connection yet, and cannot know whether ${nodeName(id)} runs. Retry in a few seconds.`;
-  if (peers.some((peer) => peer.id === id)) return `${nodeName(id)} still runs: this node is connected to it`;
+    return (
+      `${nodeName(self)} has no peer connection yet, so it cannot check whether ${nodeName(id)} is ` +
+      "running: retry in a few seconds"
+    );
+  if (peers.some((peer) => peer.id === id))
+    return `${nodeName(id)} is still running: this node is connected to it`;
   return undefined;
 }
 
-const ONLY_EMPTY = "only an empty node may take over an id";
+const ONLY_EMPTY = "only an empty node can adopt an ID";
 
 /** Dependencies of the routes that read and replace the ACL. The response types are in common/api/auth.ts. */
-export interface AccessRoutes {
-  readonly access: Pick<AclReplicator, "rules" | "stamp" | "replace">;
+export interface AccessRouteDeps {
+  readonly access: Pick<AclReplicator, "rules" | "version" | "replace">;
   /** Middleware that requires permission to read user data. */
-  readonly signedIn: RequestHandler;
+  readonly requireAuth: RequestHandler;
 }
 
 export const ACCESS_PATH = "/admin/v1/access";
 
-export function addAccessRoutes(app: Express, { access, signedIn }: AccessRoutes): void {
-  app.get(ACCESS_PATH, signedIn, (_request, response) => {
+export function addAccessRoutes(app: Express, { access, requireAuth }: AccessRouteDeps): void {
+  app.get(ACCESS_PATH, requireAuth, (_request, response) => {
     const rules: AccessRules = access.rules();
-    response.set("ETag", tagOf(access.stamp()?.version ?? 0));
+    response.set("ETag", formatEtag(access.version()?.version ?? 0));
     response.json({ anonymous: rules.anonymous, users: rules.users });
   });
   app.put(ACCESS_PATH, jsonBody(MAX_ACCESS_BYTES), async (request: Request, response: Response) => {
-    const seen = versionIn(request.headers["if-match"]);
-    if (seen === undefined) {
+    const expectedVersion = parseIfMatch(request.headers["if-match"]);
+    if (expectedVersion === undefined) {
       const message =
-        'If-Match must have the version that you have read, such as "12"; "0" if there was none';
+        'If-Match is required: send the version that you read, such as "12", or "0" if there was none';
       sendError(response, { status: 428, code: "precondition_required", message });
       return;
     }
-    const outcome = await access.replace(parseRules(request.body), seen);
-    if (!("kind" in outcome)) response.set("ETag", tagOf(outcome.version));
-    answer(response, outcome satisfies AccessVersion | object);
+    const result = await access.replace(parseRules(request.body), expectedVersion);
+    if (!("kind" in result)) response.set("ETag", formatEtag(result.version));
+    sendResult(response, result satisfies AccessVersion | object);
   });
   app.all(ACCESS_PATH, methodNotAllowed("GET", "HEAD", "PUT"));
 }
 
-function tagOf(version: number): string {
+function formatEtag(version: number): string {
   return `"${version}"`;
 }
 
 /** Accepts the version with or without quotes, because they are easy to forget. */
-function versionIn(header: string | undefined): number | undefined {
+function parseIfMatch(header: string | undefined): number | undefined {
   const digits = /^"?(\d{1,16})"?$/.exec(header ?? "")?.[1];
   return digits === undefined ? undefined : Number(digits);
 }
@@ -204,7 +222,7 @@ function parseRules(body: unknown): ReturnType<typeof checkAccessRules> {
  * Dependencies of the routes that read and replace bucket settings. The response types are in
  * common/api/admin.ts.
  */
-interface BucketRoutes {
+interface BucketRouteDeps {
   readonly changes: Pick<RingAdmin, "configure">;
   readonly ring: () => AdminRing | undefined;
 }
@@ -212,25 +230,25 @@ interface BucketRoutes {
 /** Enough for 256 names of 255 bytes, with every byte escaped as \u0000. */
 const MAX_BODY_BYTES = 512 * 1024;
 
-export function addBucketRoutes(app: Express, { changes, ring }: BucketRoutes): void {
+export function addBucketRoutes(app: Express, { changes, ring }: BucketRouteDeps): void {
   app.get("/admin/v1/buckets", (_request, response) => {
-    const served = ring();
-    if (served === undefined) {
-      answer(response, noRingYet);
+    const activeRing = ring();
+    if (activeRing === undefined) {
+      sendResult(response, NO_RING_ERROR);
       return;
     }
-    const list: BucketList = { epoch: served.epoch, buckets: served.buckets };
+    const list: BucketList = { epoch: activeRing.epoch, buckets: activeRing.buckets };
     response.json(list);
   });
   app.put("/admin/v1/buckets", jsonBody(MAX_BODY_BYTES), async (request: Request, response: Response) => {
-    const outcome = await changes.configure(parseBucketList(request.body));
-    if (outcome.kind === "undecided") {
-      sendUndecided(outcome.message, response, outcome.mayFollow);
-    } else if (outcome.kind === "failed") {
-      answer(response, outcome, ring());
+    const result = await changes.configure(parseBucketList(request.body));
+    if (result.kind === "consensus_timeout") {
+      sendConsensusTimeout(result.message, response, result.maybeApplied);
+    } else if (result.kind === "failed") {
+      sendResult(response, result, ring());
     } else {
-      const result: BucketListResult = outcome.decided;
-      response.json(result);
+      const body: BucketListResult = result.decided;
+      response.json(body);
     }
   });
   app.all("/admin/v1/buckets", methodNotAllowed("GET", "HEAD", "PUT"));

@@ -3,25 +3,25 @@ import type { IncomingMessage, Server, ServerResponse } from "node:http";
 import { TLSSocket } from "node:tls";
 import type { Express, NextFunction, Request, Response } from "express";
 import { type AdminRing, AdoptedIdentity } from "../../../common/api/admin.ts";
-import { adminToken, type Role, signedInAs } from "../../../common/api/credentials.ts";
+import { adminToken, type Role, verifyConsoleToken } from "../../../common/api/credentials.ts";
 import { LIVENESS_PATH, METRICS_PATH, READINESS_PATH } from "../../../common/api/deployment.ts";
 import { CONTEXT_HEADER, SIBLINGS_TYPE } from "../../../common/api/http.ts";
 import { adminDocument } from "../../../common/api/openapi/admin-api.ts";
-import { Caller } from "../../core/auth/acl.ts";
-import type { KeyOfBucket } from "../../core/coordinator/types.ts";
+import { Principal } from "../../core/auth/acl.ts";
+import type { BucketKey } from "../../core/coordinator/types.ts";
 import { parseNodeId } from "../../core/node-id.ts";
 import { OverloadedError } from "../../server/admission.ts";
 import { Listener } from "../../server/listener.ts";
-import { answerConnectionErrors, Connections, parseInTurns, refuseRequest } from "../connections.ts";
-import { HttpError, overloadedAnswer } from "../errors.ts";
-import { Exchange, type ExchangeDeps } from "../exchange.ts";
+import { handleConnectionErrors, Connections, enableFairParsing, rejectRequest } from "../connections.ts";
+import { HttpError, overloadedResponse } from "../errors.ts";
+import { RequestContext, type RequestContextDeps } from "../request-context.ts";
 import {
-  addFallbacks,
+  addErrorHandlers,
   addOpenApi,
   createApp,
   methodNotAllowed,
-  readGate,
-  refuseBody,
+  limitConcurrentReads,
+  requireNoBody,
   sendError,
 } from "../express.ts";
 import { handleKv, isKvRequest, type KvDeps } from "../kv.ts";
@@ -31,23 +31,23 @@ import {
   createServer,
   type HostPort,
   listen,
-  openSideDoors,
+  openPlaintextListeners,
   type PortOptions,
 } from "../listen.ts";
 import { isKvTarget, parseBucketAndKey } from "../params.ts";
-import { checkHead, connectionState, isSafeMethod, ServedHosts } from "../request.ts";
-import { answer, checkBody, jsonBody } from "./bodies.ts";
-import { canBePassed, type ClusterView } from "./cluster.ts";
+import { checkHead, connectionState, isSafeMethod, AllowedHosts } from "../request.ts";
+import { sendResult, checkBody, jsonBody } from "./bodies.ts";
+import { canForward, type ClusterView } from "./cluster.ts";
 import { addConsole } from "./console.ts";
-import { addRingChangeRoutes, parseRingFormation, type RingAdmin } from "./ring.ts";
+import { addRingChangeRoutes, parseBootstrapParams, type RingAdmin } from "./ring.ts";
 import {
   ACCESS_PATH,
-  type AccessRoutes,
+  type AccessRouteDeps,
   addAccessRoutes,
   addBucketRoutes,
   type NodeAdmin,
 } from "./routes.ts";
-import { type NodeStatus, noRingYet } from "./status.ts";
+import { type NodeStatus, NO_RING_ERROR } from "./status.ts";
 
 /**
  * The admin port: health probes, metrics, the web console and the admin API. Clients need no access to it.
@@ -55,15 +55,14 @@ import { type NodeStatus, noRingYet } from "./status.ts";
  * process responds, and readiness that it should receive client traffic.
  */
 
-
 interface AdminServerOptions {
   readonly status: Pick<NodeStatus, keyof NodeStatus>;
   readonly admin: Pick<NodeAdmin, keyof NodeAdmin>;
   readonly ringChanges: Pick<RingAdmin, keyof RingAdmin>;
-  readonly cluster: Pick<ClusterView, "read" | "ask" | "compareAll">;
+  readonly cluster: Pick<ClusterView, "read" | "query" | "startAntiEntropy">;
   /** The currently valid keys of the cluster secret. */
   readonly keys: () => readonly Uint8Array[];
-  readonly access: AccessRoutes["access"];
+  readonly access: AccessRouteDeps["access"];
   /** For the web console, because a browser can only call the port that served the page. */
   readonly kv: KvDeps;
   readonly metrics: () => Promise<{ contentType: string; text: string }>;
@@ -76,16 +75,16 @@ export class AdminServer {
   readonly #connections: Connections;
   readonly #app: Express;
   readonly #options: AdminServerOptions;
-  readonly #exchangeDeps: ExchangeDeps;
-  #hosts = new ServedHosts("localhost");
+  readonly #requestDeps: RequestContextDeps;
+  #hosts = new AllowedHosts("localhost");
 
   constructor(options: AdminServerOptions) {
     this.#options = options;
     const { kv, limits, observer } = options;
-    this.#exchangeDeps = { admission: kv.admission, limits, observer, closesAfterwards: () => false };
-    this.#app = adminApp(options);
+    this.#requestDeps = { admission: kv.admission, limits, observer, mustCloseConnection: () => false };
+    this.#app = createAdminApp(options);
     const server = createServer(limits);
-    parseInTurns(server, observer);
+    enableFairParsing(server, observer);
     this.listener = new Listener(server, { allowHalfOpen: true });
     this.#connections = new Connections(server, limits, observer);
     // Listening for expectations ensures that "100 Continue" is sent only by routes that read a body
@@ -94,12 +93,12 @@ export class AdminServer {
       server.on(event, (request: IncomingMessage, response: ServerResponse) =>
         this.#dispatch(request, response),
       );
-    answerConnectionErrors(server, observer);
+    handleConnectionErrors(server, observer);
   }
 
   async start(address: HostPort, options: PortOptions = {}): Promise<HostPort> {
-    this.#hosts = new ServedHosts(address.host, options.allowedHosts);
-    await openSideDoors(this.listener, options);
+    this.#hosts = new AllowedHosts(address.host, options.allowedHosts);
+    await openPlaintextListeners(this.listener, options);
     return listen(this.listener.server, address, options);
   }
 
@@ -109,119 +108,123 @@ export class AdminServer {
 
   #dispatch(request: IncomingMessage, response: ServerResponse): void {
     const connection = connectionState(request.socket);
-    connection.found(request, response);
+    connection.recordRequest(request, response);
     try {
       checkHead(request, connection, this.#hosts);
-      if (connection.sideDoor?.serves === "probes" && !PROBED.has(request.url ?? "")) throw TLS_REQUIRED;
+      if (connection.plaintextListener?.serves === "probes" && !PROBE_PATHS.has(request.url ?? ""))
+        throw TLS_REQUIRED;
     } catch (error) {
       if (!(error instanceof HttpError)) throw error;
-      refuseRequest(request, response, error);
+      rejectRequest(request, response, error);
       return;
     }
     if (isKvRequest(request) && CONSOLE_METHODS.has(request.method ?? "")) {
-      this.#serveKeys(request, response);
+      this.#handleKvRequest(request, response);
       return;
     }
     const { pipeline } = connection;
-    const place = pipeline.enter(isSafeMethod(request.method ?? ""));
-    response.once("close", () => pipeline.leave(place));
+    const entry = pipeline.enter(isSafeMethod(request.method ?? ""));
+    response.once("close", () => pipeline.leave(entry));
     if (pipeline.length > this.#options.limits.maxPipelinedRequests)
-      refuseRequest(request, response, overloadedAnswer(new OverloadedError("pipeline")));
-    else if (place.isFirst) this.#app(request, response);
-    else place.begin = () => this.#app(request, response);
+      rejectRequest(request, response, overloadedResponse(new OverloadedError("pipeline")));
+    else if (entry.isRunning) this.#app(request, response);
+    else entry.onStart = () => this.#app(request, response);
   }
 
   /** Serves the key-value API to a client with the admin token or a console token. */
-  #serveKeys(request: IncomingMessage, response: ServerResponse): void {
-    const exchange = new Exchange(request, response, this.#exchangeDeps);
+  #handleKvRequest(request: IncomingMessage, response: ServerResponse): void {
+    const ctx = new RequestContext(request, response, this.#requestDeps);
     try {
       checkToken(request, this.#options.keys(), true);
       // Requiring a context ensures that a console user replaces only the values that the page displayed.
-      if (!isSafeMethod(exchange.method) && request.headers["x-dynamo-context"] === undefined)
+      if (!isSafeMethod(ctx.method) && request.headers["x-dynamo-context"] === undefined)
         throw new HttpError(
           400,
           "invalid_context",
-          `a write on this port needs the ${CONTEXT_HEADER} of a get`,
+          `a write on the admin port requires the ${CONTEXT_HEADER} returned by a get`,
         );
     } catch (error) {
-      exchange.fail(error);
+      ctx.fail(error);
       return;
     }
     // Always respond with JSON, so that no stored value is served as a page of the console's origin.
     request.headers.accept = SIBLINGS_TYPE;
-    void handleKv(exchange, CONSOLE_USER, this.#options.kv);
+    void handleKv(ctx, CONSOLE_USER, this.#options.kv);
   }
 }
 
 const CONSOLE_METHODS: ReadonlySet<string> = new Set(["GET", "HEAD", "PUT", "DELETE"]);
 /** Not a valid user name, so admission control counts the console separately from every client. */
-const CONSOLE_USER = new Caller("(console)", [{ name: "*", can: ["read", "write"] }]);
+const CONSOLE_USER = new Principal("(console)", [{ name: "*", permissions: ["read", "write"] }]);
 
-const PROBED: ReadonlySet<string> = new Set([LIVENESS_PATH, READINESS_PATH, METRICS_PATH]);
+const PROBE_PATHS: ReadonlySet<string> = new Set([LIVENESS_PATH, READINESS_PATH, METRICS_PATH]);
 const TLS_REQUIRED = new HttpError(
   403,
   "tls_required",
-  `without TLS this address serves only ${[...PROBED].join(", ")}: use the admin port that speaks TLS`,
+  `this plaintext listener serves only ${[...PROBE_PATHS].join(", ")}: use the TLS admin port`,
 );
 
-const MAX_FORM_BODY_BYTES = 64 * 1024;
+const MAX_BOOTSTRAP_BODY_BYTES = 64 * 1024;
 
-function adminApp(options: AdminServerOptions): Express {
-  const { status, admin, ringChanges, keys, metrics, observer } = options;
+function createAdminApp(options: AdminServerOptions): Express {
+  const { status, admin, ringChanges: rebalancing, keys, metrics, observer } = options;
   const app = createApp({ versioned: [ACCESS_PATH] });
   addProbes(app, status);
   // Public resources have their own concurrency limit, so unauthenticated clients cannot lock out
   // administrators.
-  app.use(["/console", "/openapi.json", METRICS_PATH], readGate());
+  app.use(["/console", "/openapi.json", METRICS_PATH], limitConcurrentReads());
   addConsole(app);
   addOpenApi(app, adminDocument);
   addMetrics(app, metrics);
-  const [lookGate, otherGate] = [readGate(MAX_LOOKS_AT_ONCE), readGate()];
+  const [clusterLimit, defaultLimit] = [
+    limitConcurrentReads(MAX_CONCURRENT_CLUSTER_READS),
+    limitConcurrentReads(),
+  ];
   app.use(requireToken(keys), (request, response, next) =>
-    (request.path === "/admin/v1/cluster" ? lookGate : otherGate)(request, response, next),
+    (request.path === "/admin/v1/cluster" ? clusterLimit : defaultLimit)(request, response, next),
   );
   addCluster(app, options.cluster);
-  addDocuments(app, status);
+  addStatusRoutes(app, status);
   app.use(
     "/admin/v1/preference-list",
-    readsKey((key, response) => answer(response, status.preferenceList(key) ?? noRingYet)),
+    keyRoute((key, response) => sendResult(response, status.preferenceList(key) ?? NO_RING_ERROR)),
   );
   app.use(
     "/admin/v1/replica",
-    readsKey(async (key, response) => answer(response, await status.replica(key))),
+    keyRoute(async (key, response) => sendResult(response, await status.replica(key))),
   );
-  app.post("/admin/v1/anti-entropy", refuseBody, async (request, response) => {
-    if (request.url === COMPARE_ALL) {
-      response.status(202).json({ nodes: await options.cluster.compareAll() });
+  app.post("/admin/v1/anti-entropy", requireNoBody, async (request, response) => {
+    if (request.url === ANTI_ENTROPY_ALL) {
+      response.status(202).json({ nodes: await options.cluster.startAntiEntropy() });
       return;
     }
     const timeoutMs = parseTimeoutMs(request.url);
     // A disconnected client is indistinguishable from one that has only half-closed the connection. The
     // repair stops in both cases, because it could otherwise run for hours.
     const isWanted = (): boolean => !response.closed && !request.socket.readableEnded;
-    if (timeoutMs !== undefined) answer(response, await admin.repair(timeoutMs, isWanted));
-    else sendError(response, { status: 400, code: "invalid_query", message: BAD_TIMEOUT });
+    if (timeoutMs !== undefined) sendResult(response, await admin.repair(timeoutMs, isWanted));
+    else sendError(response, { status: 400, code: "invalid_query", message: INVALID_REPAIR_QUERY });
   });
   app.all("/admin/v1/anti-entropy", methodNotAllowed("POST"));
   app.post(
     "/admin/v1/ring/bootstrap",
-    jsonBody(MAX_FORM_BODY_BYTES),
+    jsonBody(MAX_BOOTSTRAP_BODY_BYTES),
     async (request: Request, response: Response) => {
-      answer(response, await admin.bootstrapRing(parseRingFormation(request.body)));
+      sendResult(response, await admin.bootstrapRing(parseBootstrapParams(request.body)));
     },
   );
   app.all("/admin/v1/ring/bootstrap", methodNotAllowed("POST"));
-  app.post("/admin/v1/stale-data/accept", refuseBody, async (_request, response) => {
-    answer(response, await admin.acceptStaleData());
+  app.post("/admin/v1/stale-data/accept", requireNoBody, async (_request, response) => {
+    sendResult(response, await admin.acceptStaleData());
   });
   app.all("/admin/v1/stale-data/accept", methodNotAllowed("POST"));
   addIdentity(app, admin);
-  const signedIn = requireToken(keys, { ofReads: true });
+  const requireAuth = requireToken(keys, { protectReads: true });
   const ring = (): AdminRing | undefined => status.ring();
-  addRingChangeRoutes(app, { changes: ringChanges, ring });
-  addAccessRoutes(app, { access: options.access, signedIn });
-  addBucketRoutes(app, { changes: ringChanges, ring });
-  addFallbacks(app, (error, requestId) => observer.handlerFailed(error, requestId));
+  addRingChangeRoutes(app, { changes: rebalancing, ring });
+  addAccessRoutes(app, { access: options.access, requireAuth });
+  addBucketRoutes(app, { changes: rebalancing, ring });
+  addErrorHandlers(app, (error, requestId) => observer.handlerFailed(error, requestId));
   return app;
 }
 
@@ -230,7 +233,7 @@ function addIdentity(app: Express, admin: AdminServerOptions["admin"]): void {
     "/admin/v1/identity",
     jsonBody(MAX_IDENTITY_BODY_BYTES),
     (request: Request, response: Response) => {
-      answer(response, admin.adoptIdentity(parseNodeId(checkBody(AdoptedIdentity, request.body).id)));
+      sendResult(response, admin.adoptIdentity(parseNodeId(checkBody(AdoptedIdentity, request.body).id)));
     },
   );
   app.all("/admin/v1/identity", methodNotAllowed("POST"));
@@ -258,7 +261,9 @@ function addMetrics(app: Express, metrics: AdminServerOptions["metrics"]): void 
   app.all(METRICS_PATH, methodNotAllowed("GET", "HEAD"));
 }
 
-const NOT_PASSED = "only status, members, history and replica take `node`: ask that node itself";
+const NOT_FORWARDABLE =
+  "the `node` parameter is supported only for status, members, history and replica: send this request " +
+  "to that node directly";
 
 /**
  * Adds the cluster view and `?node=` forwarding, so that access to one admin port is enough to inspect every
@@ -268,19 +273,23 @@ function addCluster(app: Express, cluster: AdminServerOptions["cluster"]): void 
   app.use("/admin/v1", async (request: Request, response: Response, next: NextFunction) => {
     const [, path = "", node] = /^\/([^?]*)\?node=([\w.~-]{1,128})$/.exec(request.url) ?? [];
     if (node === undefined || !isSafeMethod(request.method)) next();
-    else if (canBePassed(path)) answer(response, await cluster.ask(node, path));
-    else sendError(response, { status: 400, code: "invalid_query", message: NOT_PASSED });
+    else if (canForward(path)) sendResult(response, await cluster.query(node, path));
+    else sendError(response, { status: 400, code: "invalid_query", message: NOT_FORWARDABLE });
   });
   app.get("/admin/v1/cluster", async (request, response) => {
     const query = /\?.*$/.exec(request.url)?.[0] ?? "";
     if (query === "" || query === "?owners=true") response.json(await cluster.read({ owners: query !== "" }));
     else
-      sendError(response, { status: 400, code: "invalid_query", message: "the only query is owners=true" });
+      sendError(response, {
+        status: 400,
+        code: "invalid_query",
+        message: "the only supported query is owners=true",
+      });
   });
   app.all("/admin/v1/cluster", methodNotAllowed("GET", "HEAD"));
 }
 
-function addDocuments(app: Express, status: AdminServerOptions["status"]): void {
+function addStatusRoutes(app: Express, status: AdminServerOptions["status"]): void {
   app.get("/admin/v1/status", (_request, response) => {
     response.json(status.status());
   });
@@ -293,10 +302,10 @@ function addDocuments(app: Express, status: AdminServerOptions["status"]): void 
   app.get("/admin/v1/ring", (_request, response) => {
     const ring = status.ring();
     if (ring !== undefined) response.json(ring);
-    else sendError(response, { ...noRingYet, status: 404 });
+    else sendError(response, { ...NO_RING_ERROR, status: 404 });
   });
   app.get("/admin/v1/partitions", async (_request, response) => {
-    answer(response, await status.partitions());
+    sendResult(response, await status.partitions());
   });
   for (const name of ["status", "members", "history", "ring", "partitions"])
     app.all(`/admin/v1/${name}`, methodNotAllowed("GET", "HEAD"));
@@ -305,7 +314,7 @@ function addDocuments(app: Express, status: AdminServerOptions["status"]): void 
 /**
  * Buckets and keys are arbitrary bytes, so they are parsed from the raw request target instead of by Express.
  */
-function readsKey(handle: (key: KeyOfBucket, response: Response) => void | Promise<void>) {
+function keyRoute(handle: (key: BucketKey, response: Response) => void | Promise<void>) {
   return async (request: Request, response: Response): Promise<void> => {
     if (request.method !== "GET" && request.method !== "HEAD") {
       methodNotAllowed("GET", "HEAD")(request, response);
@@ -317,13 +326,13 @@ function readsKey(handle: (key: KeyOfBucket, response: Response) => void | Promi
 
 const REPAIR_TIMEOUT_MS = 60_000;
 const MAX_REPAIR_TIMEOUT_MS = 3_600_000;
-const BAD_TIMEOUT = `the query is all=true, or timeout_ms with a whole number from 1 to ${MAX_REPAIR_TIMEOUT_MS}`;
+const INVALID_REPAIR_QUERY = `the query must be all=true, or timeout_ms with an integer from 1 to ${MAX_REPAIR_TIMEOUT_MS}`;
 
 /** Returns undefined if the query is invalid. */
 function parseTimeoutMs(url: string): number | undefined {
-  const mark = url.indexOf("?");
-  if (mark === -1) return REPAIR_TIMEOUT_MS;
-  const timeoutMs = Number(/^timeout_ms=(\d{1,7})$/.exec(url.slice(mark + 1))?.[1] ?? 0);
+  const queryStart = url.indexOf("?");
+  if (queryStart === -1) return REPAIR_TIMEOUT_MS;
+  const timeoutMs = Number(/^timeout_ms=(\d{1,7})$/.exec(url.slice(queryStart + 1))?.[1] ?? 0);
   return timeoutMs >= 1 && timeoutMs <= MAX_REPAIR_TIMEOUT_MS ? timeoutMs : undefined;
 }
 
@@ -331,7 +340,7 @@ function parseTimeoutMs(url: string): number | undefined {
  * Requests for the cluster view share one snapshot and all wait while a node is unresponsive, so they have a
  * separate, higher limit.
  */
-const MAX_LOOKS_AT_ONCE = 128;
+const MAX_CONCURRENT_CLUSTER_READS = 128;
 
 /**
  * Authorizes an admin request. Every write requires the admin token (common/api/credentials.ts), so
@@ -343,43 +352,51 @@ const MAX_LOOKS_AT_ONCE = 128;
  * immediately. Each key yields a valid token; with no keys, every write is denied.
  * @param protectReads Whether reads require a token even without TLS, because they expose user data.
  */
-function checkToken(request: IncomingMessage, keys: readonly Uint8Array[], ofReads: boolean): void {
+function checkToken(request: IncomingMessage, keys: readonly Uint8Array[], protectReads: boolean): void {
   const isRead = isSafeMethod(request.method ?? "");
-  if (isRead && !ofReads && !(request.socket instanceof TLSSocket)) return;
-  const given = /^Bearer ([\x21-\x7e]{1,256})$/i.exec(request.headers.authorization ?? "")?.[1] ?? "";
-  const roles: readonly Role[] = isRead ? ["view", "act"] : isOffered(request) ? ["act"] : [];
-  const signedIn = keys.flatMap((key) => signedInAs(given, key, Date.now()) ?? []);
-  if (keys.some((key) => sameText(given, adminToken(key))) || signedIn.some((role) => roles.includes(role)))
+  if (isRead && !protectReads && !(request.socket instanceof TLSSocket)) return;
+  const token = /^Bearer ([\x21-\x7e]{1,256})$/i.exec(request.headers.authorization ?? "")?.[1] ?? "";
+  const allowedRoles: readonly Role[] = isRead
+    ? ["viewer", "editor"]
+    : isConsoleAction(request)
+      ? ["editor"]
+      : [];
+  const grantedRoles = keys.flatMap((key) => verifyConsoleToken(token, key, Date.now()) ?? []);
+  if (
+    keys.some((key) => constantTimeEqual(token, adminToken(key))) ||
+    grantedRoles.some((role) => allowedRoles.includes(role))
+  )
     return;
-  if (roles.length > 0 && signedIn.length > 0) throw new HttpError(403, "forbidden", ONLY_VIEWS);
-  const what = !isRead ? "admin writes" : ofReads ? "users' keys" : "admin reads over TLS";
-  const message = `${what} need Authorization: Bearer <token made from the cluster secret>`;
+  if (allowedRoles.length > 0 && grantedRoles.length > 0)
+    throw new HttpError(403, "forbidden", READ_ONLY_TOKEN);
+  const subject = !isRead ? "admin writes" : protectReads ? "reads of user data" : "admin reads over TLS";
+  const message = `${subject} require Authorization: Bearer <token derived from the cluster secret>`;
   throw new HttpError(401, "unauthorized", message, ["WWW-Authenticate", 'Bearer realm="dynamokv admin"']);
 }
 
-export function requireToken(keys: () => readonly Uint8Array[], { ofReads = false } = {}) {
+export function requireToken(keys: () => readonly Uint8Array[], { protectReads = false } = {}) {
   return (request: Request, _response: Response, next: NextFunction): void => {
-    checkToken(request, keys(), ofReads);
+    checkToken(request, keys(), protectReads);
     next();
   };
 }
 
-const COMPARE_ALL = "/admin/v1/anti-entropy?all=true";
-const ACTIONS: readonly string[] = [
-  COMPARE_ALL,
+const ANTI_ENTROPY_ALL = "/admin/v1/anti-entropy?all=true";
+const CONSOLE_ACTIONS: readonly string[] = [
+  ANTI_ENTROPY_ALL,
   "/admin/v1/ring/plan",
   "/admin/v1/ring/changes",
   "/admin/v1/ring/changes/cancel",
 ];
 
 /** Whether the web console offers this request to the `editor` role. */
-function isOffered({ method, url = "" }: IncomingMessage): boolean {
-  return method === "POST" ? ACTIONS.includes(url) : isKvTarget(url);
+function isConsoleAction({ method, url = "" }: IncomingMessage): boolean {
+  return method === "POST" ? CONSOLE_ACTIONS.includes(url) : isKvTarget(url);
 }
 
-const ONLY_VIEWS = "this sign-in only shows data: sign in with `dynamokv console`, without --view";
+const READ_ONLY_TOKEN = "this console token is read-only: run `dynamokv console` without --read-only";
 
-function sameText(left: string, right: string): boolean {
+function constantTimeEqual(left: string, right: string): boolean {
   const a = Buffer.from(left);
   const b = Buffer.from(right);
   return a.length === b.length && timingSafeEqual(a, b);

@@ -22,8 +22,8 @@ import type {
 } from "../../../common/api/replicas.ts";
 import { NodeNames } from "../../../common/format.ts";
 import type { AclReplicator } from "../../core/auth/acl-replicator.ts";
-import type { KeyOfBucket } from "../../core/coordinator/types.ts";
-import { refuse } from "../../core/errors.ts";
+import type { BucketKey } from "../../core/coordinator/types.ts";
+import { coreError } from "../../core/errors.ts";
 import type { Membership } from "../../core/membership/membership.ts";
 import { type NodeId, nodeName } from "../../core/node-id.ts";
 import type { MerkleStore, PartitionSummary, ReplicaStore } from "../../core/ports/replica-store.ts";
@@ -35,15 +35,14 @@ import type { AntiEntropy, LastExchange } from "../../core/repair/anti-entropy/s
 import type { MisplacedState } from "../../core/repair/rebalance/cleanup.ts";
 import type { Recovery } from "../../core/repair/recovery/recovery.ts";
 import type { LastRound, TombstoneGc } from "../../core/repair/tombstone-gc.ts";
-import type { RingState } from "../../core/ring/preference-list.ts";
+import type { RingView } from "../../core/ring/preference-list.ts";
 import { partitionOf, positionOf, type Ring } from "../../core/ring/ring.ts";
 import { decodeRecord } from "../../core/version/codec.ts";
 import { isTombstone } from "../../core/version/record.ts";
-import type { AdminRefusal } from "./bodies.ts";
-import { readInTime } from "./read-timeout.ts";
+import type { AdminError } from "./bodies.ts";
+import { withReadTimeout } from "./read-timeout.ts";
 
 /** Read-only views of a running node: its status for the admin API, and the routing table for clients. */
-
 
 export interface StatusDeps extends PeerSources {
   readonly ring: RingManager;
@@ -55,18 +54,18 @@ export interface StatusDeps extends PeerSources {
   readonly readOnlyReason: () => string;
   readonly isDraining: () => boolean;
   readonly history: () => AdminHistory;
-  readonly unserved: { recent(nowMs: number): string[] };
+  readonly unsupportedCommands: { recent(nowMs: number): string[] };
   readonly recovery: Pick<Recovery, "isRecovering" | "partitionsRemaining"> & {
-    readonly copies: Pick<
-      Recovery["copies"],
-      "isObsolete" | "isExcluded" | "waitingFor" | "peersAhead" | "peersBehind"
+    readonly staleData: Pick<
+      Recovery["staleData"],
+      "isStale" | "isExcluded" | "waitingFor" | "peersAhead" | "peersBehind"
     >;
   };
   readonly misplaced: () => MisplacedState;
   readonly hints: () => AdminStatus["hints"];
   readonly tombstones: () => number;
-  readonly access: Pick<AclReplicator, "stamp" | "problem">;
-  readonly seals: Pick<TombstoneGc, "lastRound">;
+  readonly access: Pick<AclReplicator, "version" | "error">;
+  readonly tombstoneGc: Pick<TombstoneGc, "lastRound">;
   readonly secret: () => AdminStatus["secret"];
   readonly storage: () => AdminStatus["storage"];
   readonly timers: Pick<Timers, "after">;
@@ -74,25 +73,28 @@ export interface StatusDeps extends PeerSources {
   readonly nowMs: () => number;
 }
 
-const UNREADY = {
+const NOT_READY_REASONS = {
   starting: "the node is starting",
   no_ring: "the node is not a member of a ring yet",
   draining: "the node is shutting down",
-  obsolete: "the node's tombstone GC clock disagrees with the cluster: see `stateReason` in its status",
-  left: "the node has left the ring and gives its copies to the owners: stop it when it has none",
+  stale: "the node's GC epoch conflicts with the cluster's: see `stateReason` in its status",
+  left:
+    "the node has left the ring and is handing off its data to the owners: stop it when the handoff is " +
+    "complete",
 } as const satisfies Partial<Record<NodeState, string>>;
 
 /** The error for requests that require a ring. */
-export const noRingYet = refuse(
+export const NO_RING_ERROR = coreError(
   "no_ring",
-  "this node is not in a ring yet: form one with `dynamokv ring bootstrap` or POST /admin/v1/ring/bootstrap",
+  "this node is not in a ring yet: create one with `dynamokv ring bootstrap` or POST " +
+    "/admin/v1/ring/bootstrap",
 );
 
 export class NodeStatus {
-  readonly #parts: StatusDeps;
+  readonly #deps: StatusDeps;
 
-  constructor(parts: StatusDeps) {
-    this.#parts = parts;
+  constructor(deps: StatusDeps) {
+    this.#deps = deps;
   }
 
   /**
@@ -104,17 +106,17 @@ export class NodeStatus {
     const state = this.#state();
     if (state === "serving" || state === "recovering" || state === "read_only")
       return { ready: true, reason: "serving" };
-    return { ready: false, reason: UNREADY[state] };
+    return { ready: false, reason: NOT_READY_REASONS[state] };
   }
 
   status(): AdminStatus {
-    const { self, ring, antiEntropy, hints, tombstones, secret, storage, startedMs, nowMs } = this.#parts;
+    const { self, ring, antiEntropy, hints, tombstones, secret, storage, startedMs, nowMs } = this.#deps;
     const current = ring.current();
-    const names = knownNames(this.#parts);
+    const names = knownNames(this.#deps);
     return {
-      node: { ...addressOf(self), version: self.version, clientAddress: self.clientAddress },
+      node: { ...toNodeAddress(self), version: self.version, clientAddress: self.clientAddress },
       state: this.#state(),
-      stateReason: names.inText(this.#stateReason()),
+      stateReason: names.replaceIds(this.#stateReason()),
       clusterId: current?.clusterId ?? "",
       ring: {
         generation: current?.generation ?? 0,
@@ -124,42 +126,42 @@ export class NodeStatus {
       hints: hints(),
       tombstones: tombstones(),
       access: this.#access(),
-      seals: { lastRound: describeRound(this.#parts.seals.lastRound()) },
+      tombstoneGc: { lastRound: describeRound(this.#deps.tombstoneGc.lastRound()) },
       peers: this.#peerCounts(),
       antiEntropy: { lastExchange: describeLastExchanges(antiEntropy.lastExchanges(), names) },
       secret: secret(),
       storage: storage(),
       misplaced: this.#misplaced(),
       recovery: this.#recovery(),
-      redisUnsupported: this.#parts.unserved.recent(performance.now()),
+      redisUnsupported: this.#deps.unsupportedCommands.recent(performance.now()),
       uptimeSeconds: Math.floor((nowMs() - startedMs) / 1_000),
     };
   }
 
   history(): AdminHistory {
-    return this.#parts.history();
+    return this.#deps.history();
   }
 
   members(): AdminMembers {
-    const states = new Map(this.#parts.ring.current()?.members.map((member) => [member.id, member]));
-    const known = knownPeers(this.#parts);
+    const states = new Map(this.#deps.ring.current()?.members.map((member) => [member.id, member]));
+    const known = knownPeers(this.#deps);
     const ids = [...new Set([...states.keys(), ...known.keys()])].sort();
     return { members: ids.map((id) => this.#member(id, states.get(id), known.get(id))) };
   }
 
   /** Undefined if the node has no ring. The same applies to `preferenceList`. */
   ring(): AdminRing | undefined {
-    const ring = this.#parts.ring.current();
+    const ring = this.#deps.ring.current();
     if (ring === undefined) return undefined;
     const { format, clusterId, generation, epoch, parameters, featureLevel } = ring;
     const { members, owners, change, minAcceptedEpoch, departed = [], buckets = [] } = ring;
-    const known = knownPeers(this.#parts);
+    const known = knownPeers(this.#deps);
     return {
       format,
       clusterId,
       generation,
       epoch,
-      hash: this.#parts.ring.hash(),
+      hash: this.#deps.ring.hash(),
       parameters,
       featureLevel,
       members: members.map(({ id, ...member }) => ({ id, name: known.get(id)?.name ?? "", ...member })),
@@ -171,59 +173,59 @@ export class NodeStatus {
     };
   }
 
-  preferenceList(key: KeyOfBucket): AdminPreferenceList | undefined {
-    const located = this.#locate(key);
-    if (located === undefined) return undefined;
-    const { owners, fallbacks } = this.#parts.ring.preferenceList(located.partition);
-    const known = knownPeers(this.#parts);
-    const zones = new Map(this.#parts.ring.current()?.members.map(({ id, zone }) => [id, zone]));
-    const described = (id: NodeId): NodeAddress => ({
+  preferenceList(key: BucketKey): AdminPreferenceList | undefined {
+    const location = this.#locate(key);
+    if (location === undefined) return undefined;
+    const { owners, fallbacks } = this.#deps.ring.preferenceList(location.partition);
+    const known = knownPeers(this.#deps);
+    const zones = new Map(this.#deps.ring.current()?.members.map(({ id, zone }) => [id, zone]));
+    const describeNode = (id: NodeId): NodeAddress => ({
       id,
       name: known.get(id)?.name ?? "",
       address: known.get(id)?.address ?? "",
       zone: zones.get(id) ?? "",
     });
     return {
-      position: hex(located.position),
-      partition: located.partition,
-      owners: owners.map(described),
-      fallbacks: fallbacks.map(described),
+      position: hex(location.position),
+      partition: location.partition,
+      owners: owners.map(describeNode),
+      fallbacks: fallbacks.map(describeNode),
     };
   }
 
-  async replica(key: KeyOfBucket): Promise<AdminReplica | AdminRefusal<"no_replica" | "storage_failed">> {
-    const position = positionOf(key, this.#parts.hash);
-    const read = await readInTime(
-      this.#parts.store.read({ ...key, position, want: "record" }),
-      this.#parts.timers,
+  async replica(key: BucketKey): Promise<AdminReplica | AdminError<"no_replica" | "storage_failed">> {
+    const position = positionOf(key, this.#deps.hash);
+    const read = await withReadTimeout(
+      this.#deps.store.read({ ...key, position, want: "record" }),
+      this.#deps.timers,
     );
-    if (read.status === "not_found") return refuse("no_replica", "this node has no copy of this key");
+    if (read.status === "not_found") return coreError("no_replica", "this node has no replica of this key");
     if (read.status !== "found" || read.record === undefined) {
-      const message = read.status === "failed" ? read.message : "the row is corrupt and is not served";
-      return refuse("storage_failed", message);
+      const message = read.status === "failed" ? read.message : "the stored row is corrupt";
+      return coreError("storage_failed", message);
     }
     const partition = this.#locate(key)?.partition ?? 0;
     return describeReplica(read.record, { position, partition, hintFor: read.hintFor });
   }
 
-  async partitions(): Promise<AdminPartitions | AdminRefusal<"no_ring" | "storage_failed">> {
-    const { self, ring, store, timers } = this.#parts;
+  async partitions(): Promise<AdminPartitions | AdminError<"no_ring" | "storage_failed">> {
+    const { self, ring, store, timers } = this.#deps;
     const current = ring.current();
-    if (current === undefined) return noRingYet;
-    const read = await readInTime(store.partitionRoots(current.parameters.partitions), timers);
-    if (read.status === "failed") return refuse("storage_failed", read.message);
+    if (current === undefined) return NO_RING_ERROR;
+    const read = await withReadTimeout(store.partitionRoots(current.parameters.partitions), timers);
+    if (read.status === "failed") return coreError("storage_failed", read.message);
     return { partitions: describePartitions(read.partitions, self.id, ring) };
   }
 
   #stateReason(): string {
     const { recovering, partitionsRemaining, waitingFor } = this.#recovery();
-    const { isObsolete, peersBehind } = this.#parts.recovery.copies;
-    if (this.#state() === "obsolete" && !isObsolete)
+    const { isStale, peersBehind } = this.#deps.recovery.staleData;
+    if (this.#state() === "stale" && !isStale)
       return (
-        `its tombstone GC clock is ahead of ${peersBehind.map(nodeName).join(", ")}. ` +
-        "Either its metadata is wrong, or those nodes were restored from old copies."
+        `its GC epoch is ahead of ${peersBehind.map(nodeName).join(", ")}. Either its metadata is ` +
+        "wrong, or those nodes were restored from old snapshots."
       );
-    if (this.#state() === "obsolete")
+    if (this.#state() === "stale")
       return (
         "its data is older than the last tombstone GC round or of unknown age, and may contain deleted keys. " +
         (waitingFor.length > 0
@@ -231,56 +233,59 @@ export class NodeStatus {
           : "It quarantines the data, unless no other replica exists. ") +
         "If no node has newer data, use `dynamokv accept-stale-data`."
       );
-    if (this.#state() !== "recovering") return this.#parts.readOnlyReason();
+    if (this.#state() !== "recovering") return this.#deps.readOnlyReason();
     if (!recovering)
-      return "it lost its ring store, and counts for no quorum until a majority of the other members has admitted it again";
+      return (
+        "it lost its ring store and does not count toward quorums until a majority of the other members " +
+        "readmits it"
+      );
     return (
-      `its disk lost acknowledged data, and ${partitionsRemaining} partitions are not yet compared with every co-owner. ` +
-      "Check that all of these run."
+      `its disk lost acknowledged data, and ${partitionsRemaining} partitions have not yet been ` +
+      "synchronized with every peer replica. Check that all peer replicas are running."
     );
   }
 
   #access(): AdminStatus["access"] {
-    const { access } = this.#parts;
-    return { ...(access.stamp() ?? { version: 0, hash: "" }), problem: access.problem };
+    const { access } = this.#deps;
+    return { ...(access.version() ?? { version: 0, hash: "" }), error: access.error };
   }
 
   #misplaced(): AdminStatus["misplaced"] {
-    const { keys, waitingFor } = this.#parts.misplaced();
+    const { keys, waitingFor } = this.#deps.misplaced();
     return { keys: keys ?? null, waitingFor };
   }
 
   #recovery(): AdminStatus["recovery"] {
-    const { isRecovering: recovering } = this.#parts.recovery;
+    const { isRecovering: recovering } = this.#deps.recovery;
     // Without a ring the count is unknown, but it is at least 1.
-    const partitionsRemaining = this.#parts.recovery.partitionsRemaining() ?? 1;
-    const { waitingFor, peersAhead } = this.#parts.recovery.copies;
+    const partitionsRemaining = this.#deps.recovery.partitionsRemaining() ?? 1;
+    const { waitingFor, peersAhead } = this.#deps.recovery.staleData;
     return { recovering, partitionsRemaining, waitingFor, peersAhead };
   }
 
   #state(): NodeState {
-    if (this.#parts.isDraining()) return "draining";
-    const standing = this.#parts.ring.standing();
-    if (standing === "none") return "no_ring";
-    if (standing === "left") return "left";
-    if (this.#parts.recovery.copies.isExcluded) return "obsolete";
-    if (this.#parts.isReadOnly()) return "read_only";
+    if (this.#deps.isDraining()) return "draining";
+    const membershipState = this.#deps.ring.membershipState();
+    if (membershipState === "none") return "no_ring";
+    if (membershipState === "left") return "left";
+    if (this.#deps.recovery.staleData.isExcluded) return "stale";
+    if (this.#deps.isReadOnly()) return "read_only";
     // A member that has lost its ring store does not count toward quorums until the others readmit it.
-    return this.#parts.recovery.isRecovering || !this.#parts.ring.mayAcknowledge() ? "recovering" : "serving";
+    return this.#deps.recovery.isRecovering || !this.#deps.ring.mayAcknowledge() ? "recovering" : "serving";
   }
 
   #peerCounts(): Record<PeerStatus, number> {
-    const { self, ring, membership } = this.#parts;
+    const { self, ring, membership } = this.#deps;
     const counts = { up: 0, slow: 0, down: 0 };
     for (const { id } of ring.current()?.members ?? [])
-      if (id !== self.id) counts[membership.view(id).belief]++;
+      if (id !== self.id) counts[membership.view(id).status]++;
     return counts;
   }
 
-  #locate(key: KeyOfBucket): { position: Uint8Array; partition: number } | undefined {
-    const ring = this.#parts.ring.current();
+  #locate(key: BucketKey): { position: Uint8Array; partition: number } | undefined {
+    const ring = this.#deps.ring.current();
     if (ring === undefined) return undefined;
-    const position = positionOf(key, this.#parts.hash);
+    const position = positionOf(key, this.#deps.hash);
     return { position, partition: partitionOf(position, ring.parameters.partitions) };
   }
 
@@ -298,26 +303,26 @@ export class NodeStatus {
       clientAddress: peer?.clientAddress ?? "",
       state: member?.state ?? "none",
       reachable: peer?.connected ?? false,
-      ...this.#beliefs(id),
+      ...this.#peerStatus(id),
     };
   }
 
-  #beliefs(
+  #peerStatus(
     id: NodeId,
   ): Pick<
     AdminMember,
-    "self" | "believed" | "reason" | "downSince" | "incarnation" | "condition" | "suspectedBy"
+    "self" | "status" | "reason" | "downSince" | "incarnation" | "reportedState" | "suspectedBy"
   > {
-    const { belief, reason, sinceWallMs, entry, suspectedBy } = this.#parts.membership.view(id);
-    const self = id === this.#parts.self.id;
-    const isDown = !self && belief === "down";
+    const { status, reason, sinceWallMs, entry, suspectedBy } = this.#deps.membership.view(id);
+    const self = id === this.#deps.self.id;
+    const isDown = !self && status === "down";
     return {
       self,
-      believed: self ? "up" : belief,
-      reason: self ? "heard" : reason,
+      status: self ? "up" : status,
+      reason: self ? "responsive" : reason,
       downSince: isDown && sinceWallMs !== undefined ? new Date(sinceWallMs).toISOString() : null,
       incarnation: entry?.incarnation ?? 0,
-      condition: entry?.condition ?? "",
+      reportedState: entry?.condition ?? "",
       suspectedBy,
     };
   }
@@ -335,11 +340,11 @@ function describeReplica(
   return {
     position: hex(position),
     partition,
-    versionVector: Object.fromEntries(record.coverage.vector),
-    dotCloud: Object.fromEntries(record.coverage.loose),
+    versionVector: Object.fromEntries(record.vectorClock.vector),
+    dotCloud: Object.fromEntries(record.vectorClock.dotCloud),
     dots: record.siblings.map((sibling) => ({
       actor: sibling.dot.actor,
-      n: sibling.dot.n,
+      counter: sibling.dot.n,
       tombstone: sibling.tombstone,
       valueBytes: sibling.value.length,
       contentType: sibling.contentType,
@@ -351,7 +356,7 @@ function describeReplica(
   };
 }
 
-function addressOf({ id, name, address, zone }: PeerDescription): NodeAddress {
+function toNodeAddress({ id, name, address, zone }: PeerDescription): NodeAddress {
   return { id, name, address, zone };
 }
 
@@ -359,12 +364,11 @@ function hex(bytes: Uint8Array): string {
   return Buffer.from(bytes).toString("hex");
 }
 
-
 /** Describes the partitions that the node owns, and any others for which it stores misplaced rows. */
 function describePartitions(
   summaries: readonly PartitionSummary[],
   self: NodeId,
-  ring: RingState,
+  ring: RingView,
 ): AdminPartition[] {
   return summaries.flatMap(({ root, keys }, partition): AdminPartition[] => {
     const isOwner = ring.preferenceList(partition).owners.includes(self);
@@ -377,23 +381,23 @@ function describePartitions(
 
 export function describeRepair(reports: readonly ExchangeReport[], names: NodeNames): AdminRepair {
   const exchanges = reports.map((report) => describeExchange(report, names));
-  const sum = (count: (each: AdminExchange) => number): number =>
-    exchanges.reduce((total, each) => total + count(each), 0);
+  const sum = (count: (exchange: AdminExchange) => number): number =>
+    exchanges.reduce((total, exchange) => total + count(exchange), 0);
   return {
     exchanges,
-    recordsMoved: sum((each) => each.recordsPulled + each.recordsPushed),
-    bytesMoved: sum((each) => each.bytesSent + each.bytesReceived),
+    recordsMoved: sum((exchange) => exchange.recordsPulled + exchange.recordsPushed),
+    bytesMoved: sum((exchange) => exchange.bytesSent + exchange.bytesReceived),
   };
 }
 
 function describeExchange(
-  { partitionsCovered, partitionsUnreadable, durationMs, reason, ...report }: ExchangeReport,
+  { partitionsSynced, partitionsUnreadable, durationMs, reason, ...report }: ExchangeReport,
   names: NodeNames,
 ): AdminExchange {
   return {
     ...report,
-    reason: names.inText(reason),
-    partitionsCovered: partitionsCovered.length,
+    reason: names.replaceIds(reason),
+    partitionsSynced: partitionsSynced.length,
     partitionsUnreadable: partitionsUnreadable.length,
     durationMs: Math.round(durationMs),
   };
@@ -405,12 +409,12 @@ function describeLastExchanges(
   names: NodeNames,
 ): Readonly<Record<string, AdminLastExchange>> {
   return Object.fromEntries(
-    exchanges.map(({ peer, ageMs, outcome, reason, recordsMoved, lastSyncAgeMs }) => [
+    exchanges.map(({ peer, ageMs, status, reason, recordsMoved, lastSyncAgeMs }) => [
       peer,
       {
         ageMs: Math.round(ageMs),
-        outcome,
-        reason: names.inText(reason),
+        status,
+        reason: names.replaceIds(reason),
         recordsMoved,
         lastSyncAgeMs: lastSyncAgeMs === undefined ? null : Math.round(lastSyncAgeMs),
       },
@@ -449,9 +453,9 @@ export function knownNames(sources: PeerSources): NodeNames {
  * Replaces node IDs with names in a result's message. Messages from the core, some of which originate on
  * other nodes, identify nodes by ID.
  */
-export function withNames<T extends object>(outcome: T, sources: PeerSources): T {
-  if (!("message" in outcome) || typeof outcome.message !== "string") return outcome;
-  return { ...outcome, message: knownNames(sources).inText(outcome.message) };
+export function withNames<T extends object>(result: T, sources: PeerSources): T {
+  if (!("message" in result) || typeof result.message !== "string") return result;
+  return { ...result, message: knownNames(sources).replaceIds(result.message) };
 }
 
 export interface RoutingTableSources extends PeerSources {
@@ -462,9 +466,9 @@ export interface RoutingTableSources extends PeerSources {
  * The serialized routing table. It is cached until the ring or a member's reachability changes, because every
  * client requests it, often at the same time.
  */
-export class RoutingTableText {
+export class RoutingTableCache {
   readonly #sources: RoutingTableSources;
-  #made: { readonly hash: string; readonly members: string; readonly text: string } | undefined;
+  #cached: { readonly hash: string; readonly members: string; readonly text: string } | undefined;
 
   constructor(sources: RoutingTableSources) {
     this.#sources = sources;
@@ -476,10 +480,10 @@ export class RoutingTableText {
     if (ring === undefined) return undefined;
     const hash = this.#sources.ring.hash();
     const members = this.#members(ring);
-    const membersText = JSON.stringify(members);
-    if (this.#made?.hash !== hash || this.#made.members !== membersText)
-      this.#made = { hash, members: membersText, text: JSON.stringify(this.#table(ring, members)) };
-    return this.#made.text;
+    const membersJson = JSON.stringify(members);
+    if (this.#cached?.hash !== hash || this.#cached.members !== membersJson)
+      this.#cached = { hash, members: membersJson, text: JSON.stringify(this.#table(ring, members)) };
+    return this.#cached.text;
   }
 
   #members(ring: Ring): RoutingMember[] {

@@ -4,32 +4,36 @@ import type { Schema } from "./schema-type.ts";
 
 export const accessSchema = {
   type: "object",
-  description: "Who may read and write.",
+  description: "Client access control.",
   default: { anonymous: "none", plaintext: false, app: true },
   properties: {
     anonymous: {
       type: "string",
       description:
-        "What clients without a password may do: nothing, read, or write too. Everyone who reaches the cluster is such a client.",
+        "Permissions of clients without a password: none, read, or write (which includes read). They " +
+        "apply to anyone who can reach the cluster.",
       enum: ["none", "read", "write"],
       default: "none",
     },
     plaintext: {
       type: "boolean",
       description:
-        "Whether port 8080 serves clients without TLS too. Everyone on the way can then read passwords and values.",
+        "Whether to also serve clients without TLS on port 8080. Anyone on the network path can then " +
+        "read passwords and values.",
       default: false,
     },
     app: {
       type: "boolean",
       description:
-        "Whether there is a user `app` for all buckets. Its Secret has the name of the cluster, and `-app`.",
+        "Whether to create the user `app` with access to all buckets. Its Secret is named after the " +
+        "cluster, with the suffix `-app`.",
       default: true,
     },
     namespaces: {
       type: "array",
       description:
-        "Namespaces whose DynamoUsers count. `*` stands for all. If missing, only the cluster's own.",
+        "Namespaces from which DynamoUsers are accepted. `*` matches all namespaces. Defaults to the " +
+        "cluster's own namespace.",
       maxItems: 64,
       items: { type: "string", maxLength: 63, pattern: "^([*]|[a-z0-9]([-a-z0-9]*[a-z0-9])?)$" },
       "x-kubernetes-list-type": "set",
@@ -39,22 +43,23 @@ export const accessSchema = {
 
 export const redisSchema = {
   type: "object",
-  description: "The port for Redis clients, which serves strings with expiry.",
+  description: "The Redis listener, which supports strings with expiry.",
   default: { enabled: false },
   properties: {
-    enabled: { type: "boolean", description: "Whether port 6379 serves Redis clients.", default: false },
+    enabled: { type: "boolean", description: "Whether to serve Redis clients on port 6379.", default: false },
   },
 } as const satisfies Schema;
 
 export const tlsSchema = {
   type: "object",
-  description: "Names and certificates of the port for clients.",
+  description: "TLS names and certificates of the client listener.",
   default: {},
   properties: {
     names: {
       type: "array",
       description:
-        "More host names and IP addresses by which clients reach the cluster. The nodes' certificates then have them too.",
+        "Additional host names and IP addresses that clients use to reach the cluster. They are added " +
+        "to the node certificates.",
       maxItems: 32,
       items: {
         type: "string",
@@ -66,7 +71,8 @@ export const tlsSchema = {
     secretName: {
       type: "string",
       description:
-        "Secret of type kubernetes.io/tls, for clients that use other names than the nodes' own certificates have. It must exist.",
+        "An existing Secret of type kubernetes.io/tls, for clients that connect with a name that the " +
+        "node certificates do not cover.",
       minLength: 1,
       maxLength: 253,
     },
@@ -76,11 +82,11 @@ export const tlsSchema = {
 const peers = (description: string) =>
   ({
     type: "array",
-    description: `${description} As \`from\` in a NetworkPolicy. If missing, from anywhere.`,
+    description: `${description} Same format as \`from\` in a NetworkPolicy. If unset, all sources are allowed.`,
     maxItems: 32,
     items: {
       type: "object",
-      description: "As in a NetworkPolicy.",
+      description: "A NetworkPolicy peer.",
       "x-kubernetes-preserve-unknown-fields": true,
     },
     "x-kubernetes-list-type": "atomic",
@@ -88,15 +94,15 @@ const peers = (description: string) =>
 
 export const networkSchema = {
   type: "object",
-  description: "Who may connect to the pods. It needs a network plugin that enforces NetworkPolicies.",
+  description: "Restricts connections to the pods. Requires a network plugin that enforces NetworkPolicies.",
   default: { policy: true },
   properties: {
     policy: {
       type: "boolean",
-      description: "Whether the operator makes a NetworkPolicy for the cluster.",
+      description: "Whether the operator creates a NetworkPolicy for the cluster.",
       default: true,
     },
-    clients: peers("Who may connect to the ports for clients."),
-    metrics: peers("Who may connect to the port of probes and metrics."),
+    clients: peers("Sources that may connect to the client ports."),
+    metrics: peers("Sources that may connect to the probe and metrics port."),
   },
 } as const satisfies Schema;

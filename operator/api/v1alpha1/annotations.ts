@@ -13,9 +13,9 @@ export const PAUSED_ANNOTATION = "dynamokv.io/paused";
 /** Set on the pods and StatefulSets of a cluster with zones. */
 export const ZONE_LABEL = "dynamokv.io/zone";
 /** Set on a PVC once its node has left the ring and handed off all its data. The value is the node ID. */
-export const LEFT_CLAIM = "dynamokv.io/decommissioned";
+export const DECOMMISSIONED_ANNOTATION = "dynamokv.io/decommissioned";
 /** Set to "true" by an administrator on a PVC whose volume is permanently lost, so that it is replaced. */
-export const LOST_CLAIM = "dynamokv.io/lost";
+export const LOST_ANNOTATION = "dynamokv.io/lost";
 /**
  * Set by a user on a DynamoUser or DynamoCluster. Any change of the value makes the operator reread the
  * users' Secrets immediately.
@@ -26,4 +26,4 @@ export const USER_LABEL = "dynamokv.io/user";
 /** The time of the last `kubectl rollout restart`, which sets it on the pod template. */
 export const RESTARTED_AT = "kubectl.kubernetes.io/restartedAt";
 /** Added to the client Service's selector while a new cluster is being restored. No pod has this label. */
-export const HELD_LABEL = "dynamokv.io/restoring";
+export const RESTORING_LABEL = "dynamokv.io/restoring";

@@ -1,8 +1,7 @@
 import type { Schema } from "./schema-type.ts";
-import { condition, count, unattended } from "./status-schema.ts";
+import { condition, count, waitingForOperator } from "./status-schema.ts";
 
 /** Schemas for scheduled backups and for restores. */
-
 
 export const name = (description: string) =>
   ({ type: "string", description, minLength: 1, maxLength: 253 }) as const satisfies Schema;
@@ -12,62 +11,65 @@ export const text = (description: string, pattern: string) =>
   ({ type: "string", description, minLength: 1, maxLength: 512, pattern }) as const satisfies Schema;
 
 /** The backup location: S3 or a volume. */
-const placeProperties = {
+const locationProperties = {
   s3: {
     type: "object",
-    description: "A bucket of S3, or of a server that speaks the same.",
+    description: "A bucket in S3 or an S3-compatible store.",
     required: ["bucket"],
     properties: {
-      bucket: text("Name of the bucket. It must exist.", "^[a-zA-Z0-9][a-zA-Z0-9._-]+$"),
-      prefix: text("What the names of all files begin with.", "^[^/]"),
+      bucket: text("Name of an existing bucket.", "^[a-zA-Z0-9][a-zA-Z0-9._-]+$"),
+      prefix: text("Key prefix for all backup files.", "^[^/]"),
       region: {
         ...text("Region of the bucket.", "^[a-zA-Z0-9-]+$"),
         default: "us-east-1",
       },
-      endpoint: text("URL of the server. If missing, it is Amazon's.", "^https?://\\S+$"),
+      endpoint: text("Endpoint URL. Defaults to Amazon S3.", "^https?://\\S+$"),
       secretName: name(
-        "Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. Leave it out if serviceAccountName has the rights.",
+        "Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. Omit it if serviceAccountName grants " +
+          "access to the bucket.",
       ),
     },
   },
-  volumeClaim: name("A PersistentVolumeClaim. It must exist, and the Job must be able to mount it."),
+  volumeClaim: name("An existing PersistentVolumeClaim that the Job can mount."),
 } as const satisfies Readonly<Record<string, Schema>>;
 
 const serviceAccountSchema = name(
-  "ServiceAccount of the Job, for clouds that give pods rights by it. By default that of the nodes, which has none.",
+  "ServiceAccount of the Job, for cloud workload identity. Defaults to the nodes' ServiceAccount, " +
+    "which has no permissions.",
 );
 
 export const backupSchema = {
   type: "object",
-  description: "Regular backups of all keys. If missing, there are none.",
-  required: ["schedule", "to"],
+  description: "Scheduled backups of all keys. If unset, no backups are taken.",
+  required: ["schedule", "destination"],
   properties: {
     schedule: text(
-      "When to make a backup, as in a CronJob, in UTC. For example `0 3 * * *`: every night at three.",
+      "Backup schedule in CronJob format, in UTC. For example, `0 3 * * *` runs daily at 03:00.",
       "^(@(hourly|daily|weekly|monthly)|\\S+( +\\S+){4})$",
     ),
-    keep: {
+    retentionCount: {
       type: "integer",
-      description: "How many backups to keep. The latest complete one always stays.",
+      description: "Number of backups to retain. The latest complete backup is never deleted.",
       default: 14,
       minimum: 1,
       maximum: 10_000,
     },
-    to: {
+    destination: {
       type: "object",
-      description: "Where backups go: to s3, or to a volume.",
-      properties: placeProperties,
+      description: "Where to store backups: in S3 or on a volume.",
+      properties: locationProperties,
       "x-kubernetes-validations": [
         {
           rule: "has(self.s3) != has(self.volumeClaim)",
-          message: "backup.to needs either s3 or volumeClaim. Name one of them",
+          message: "backup.destination requires exactly one of s3 and volumeClaim",
         },
       ],
     },
-    encryptTo: {
+    encryptionRecipients: {
       type: "array",
       description:
-        "Public keys from `dynamokv backup key`. Only who has one of the private keys can read the backups. If missing, they are not encrypted.",
+        "Public keys from `dynamokv backup key`. Reading a backup requires one of the matching " +
+        "private keys. If unset, backups are not encrypted.",
       minItems: 1,
       maxItems: 8,
       items: text("A public key.", "^MCowBQYDK2VuAyEA[A-Za-z0-9+/]{43}=$"),
@@ -79,10 +81,14 @@ export const backupSchema = {
 
 /** The backup that a restore reads. */
 const source = {
-  ...placeProperties,
-  backup: text("Its id, from `dynamokv backup list`. If missing, the latest complete one.", "^[\\w-]+$"),
+  ...locationProperties,
+  backup: text(
+    "Backup ID, as shown by `dynamokv backup list`. Defaults to the latest complete backup.",
+    "^[\\w-]+$",
+  ),
   privateKeySecretName: name(
-    "Secret with the private key of an encrypted backup, in `backup.key`. Delete it when the restore has ended.",
+    "Secret that holds the private key of an encrypted backup under `backup.key`. Delete it after " +
+      "the restore has finished.",
   ),
   serviceAccountName: serviceAccountSchema,
 } as const satisfies Readonly<Record<string, Schema>>;
@@ -91,12 +97,13 @@ const source = {
 export const restoreFromSchema = {
   type: "object",
   description:
-    "A backup for a new cluster. Clients are admitted when it is restored. You can correct it until then.",
+    "Initializes a new cluster from a backup. Clients are blocked until the restore completes, and " +
+    "this field can be corrected until then.",
   properties: source,
   "x-kubernetes-validations": [
     {
       rule: "has(self.s3) != has(self.volumeClaim)",
-      message: "restoreFrom needs either s3 or volumeClaim. Name one of them",
+      message: "restoreFrom requires exactly one of s3 and volumeClaim",
     },
   ],
 } as const satisfies Schema;
@@ -104,19 +111,19 @@ export const restoreFromSchema = {
 /** `spec` of a DynamoRestore. */
 export const restoreSpecSchema = {
   type: "object",
-  description: "What to restore, and where. It cannot be changed: make another DynamoRestore.",
+  description: "The backup to restore and the target cluster. Immutable: create a new DynamoRestore instead.",
   required: ["cluster"],
   properties: {
     cluster: {
       type: "string",
-      description: "The DynamoCluster that gets the keys. It is in the same namespace.",
+      description: "Name of the target DynamoCluster, in the same namespace.",
       minLength: 1,
       maxLength: 40,
     },
     ...source,
     buckets: {
       type: "array",
-      description: "Restores only these buckets. If missing, all.",
+      description: "Buckets to restore. Defaults to all buckets.",
       minItems: 1,
       maxItems: 64,
       items: { type: "string", minLength: 1, maxLength: 256 },
@@ -125,7 +132,8 @@ export const restoreSpecSchema = {
     mode: {
       type: "string",
       description:
-        "Missing: writes only keys that the cluster does not know. Replace: also gives changed and deleted keys the values of the backup.",
+        "Missing: write only keys that the cluster has no record of. Replace: also overwrite changed " +
+        "and deleted keys with the values from the backup.",
       enum: ["Missing", "Replace"],
       default: "Missing",
     },
@@ -134,31 +142,33 @@ export const restoreSpecSchema = {
     {
       rule: "!has(self.s3) || !has(self.volumeClaim)",
       message:
-        "spec has both s3 and volumeClaim. Name one, or none to use the place of the cluster's backups",
+        "s3 and volumeClaim are mutually exclusive. Set one, or neither to use the cluster's backup " +
+        "destination",
     },
-    { rule: "self == oldSelf", message: "a restore cannot be changed. Make another DynamoRestore" },
+    { rule: "self == oldSelf", message: "spec is immutable. Create a new DynamoRestore" },
   ],
 } as const satisfies Schema;
 
 export const restoreStatusSchema = {
   type: "object",
-  description: "What became of it.",
-  default: { conditions: [unattended("restore")] },
+  description: "Observed state of the restore.",
+  default: { conditions: [waitingForOperator("restore")] },
   properties: {
     phase: {
       type: "string",
-      description: "Pending, Running, Succeeded or Failed. The last two are final.",
+      description: "Pending, Running, Succeeded or Failed. Succeeded and Failed are terminal.",
       enum: ["Pending", "Running", "Succeeded", "Failed"],
     },
-    message: { type: "string", description: "What happens now, or what to do.", maxLength: 32_768 },
-    backup: { type: "string", description: "Id of the backup." },
-    keys: count("Keys that it wrote."),
-    unchanged: count("Keys that stayed as they were."),
-    started: { type: "string", description: "When its Job was made.", format: "date-time" },
-    ended: { type: "string", description: "When its Job ended.", format: "date-time" },
+    message: { type: "string", description: "Current state and any required action.", maxLength: 32_768 },
+    backup: { type: "string", description: "ID of the backup." },
+    keys: count("Number of keys written."),
+    unchanged: count("Number of keys left unchanged."),
+    startTime: { type: "string", description: "Time at which the Job was created.", format: "date-time" },
+    completionTime: { type: "string", description: "Time at which the Job finished.", format: "date-time" },
     conditions: {
       type: "array",
-      description: "Succeeded: for `kubectl wait`. Ready says the same, for Flux and Helm.",
+      description:
+        "The Succeeded condition, for `kubectl wait`, and an identical Ready condition, for Flux and Helm.",
       maxItems: 8,
       items: condition,
       "x-kubernetes-list-type": "map",

@@ -43,7 +43,8 @@ export interface DynamoCluster {
 const bucketsSchema = {
   type: "array",
   description:
-    "Settings of buckets, for writes that say nothing themselves. A bucket needs none. The operator removes settings that are not in this list.",
+    "Per-bucket defaults for writes that do not override them. A bucket does not have to be listed. " +
+    "The operator removes the settings of buckets that are not in this list.",
   maxItems: 256,
   items: {
     type: "object",
@@ -58,35 +59,34 @@ const bucketsSchema = {
       },
       ttlSeconds: {
         type: "integer",
-        description: "How long values live, in seconds. If missing, they live for ever.",
+        description: "TTL of values, in seconds. If unset, values never expire.",
         minimum: 1,
         maximum: 315_360_000,
       },
       maxAgeSeconds: {
         type: "integer",
-        description: "How long renewals can make values live, in seconds. If missing, it is ttlSeconds.",
+        description: "Maximum age, in seconds, to which renewals can extend a value. Defaults to ttlSeconds.",
         minimum: 1,
         maximum: 315_360_000,
       },
       conflicts: {
         type: "string",
         description:
-          "latest: readers see only the latest of values that were written concurrently. An acknowledged value can vanish. If missing, readers see all of them.",
-        enum: ["latest"],
+          "With last-write-wins, reads return only the latest of several concurrent values, so an " +
+          "acknowledged write can be lost. If unset, reads return all siblings.",
+        enum: ["last-write-wins"],
       },
     },
     "x-kubernetes-validations": [
       {
         rule: "!has(self.maxAgeSeconds) || (has(self.ttlSeconds) && self.ttlSeconds <= self.maxAgeSeconds)",
-        message:
-          "maxAgeSeconds needs a ttlSeconds beside it, and must not be less. Raise it, or leave it out",
+        message: "maxAgeSeconds requires ttlSeconds and must be at least ttlSeconds. Increase or remove it",
       },
     ],
   },
   "x-kubernetes-list-type": "map",
   "x-kubernetes-list-map-keys": ["name"],
 } as const satisfies Schema;
-
 
 /** The memory request must cover normal load. The limit must also cover the peaks caused by large values. */
 const MIN_MEMORY = { requests: "256Mi", limits: "384Mi" } as const;
@@ -97,14 +97,14 @@ const quantity = (description: string) =>
     description,
     maxLength: 32,
     "x-kubernetes-validations": [
-      { rule: "isQuantity(self)", message: "not a quantity: use a number with a unit, such as 10Gi" },
+      { rule: "isQuantity(self)", message: "invalid quantity: use a number with a unit, such as 10Gi" },
     ],
   }) as const satisfies Schema;
 
 const quorum = (description: string) =>
   ({
     type: "integer",
-    description: `${description}, if the request sets no other number.`,
+    description: `${description}, unless the request overrides it.`,
     default: 2,
     minimum: 1,
     maximum: 7,
@@ -112,67 +112,72 @@ const quorum = (description: string) =>
 
 const replication = {
   type: "object",
-  description: "How many copies each key has, and how many must answer.",
+  description: "Replication factor and default quorums.",
   default: { factor: 3, readQuorum: 2, writeQuorum: 2 },
   properties: {
     // Not named `n`, because YAML parses an unquoted `n` as false.
     factor: {
       type: "integer",
-      description: "N: copies of each key, on different nodes. Cannot be changed later.",
+      description: "N: number of replicas of each key, each on a different node. Immutable.",
       default: 3,
       minimum: 1,
       maximum: 7,
     },
-    readQuorum: quorum("R: copies that must answer a read"),
-    writeQuorum: quorum("W: copies that must store a write"),
+    readQuorum: quorum("R: number of replicas that must respond to a read"),
+    writeQuorum: quorum("W: number of replicas that must acknowledge a write"),
   },
   "x-kubernetes-validations": [
     {
       rule: "self.readQuorum <= self.factor",
       message:
-        "replication.readQuorum is larger than replication.factor, the number of copies. Lower it, or create the cluster with a larger factor",
+        "replication.readQuorum must not exceed replication.factor. Lower it, or create the cluster " +
+        "with a larger factor",
     },
     {
       rule: "self.writeQuorum <= self.factor",
       message:
-        "replication.writeQuorum is larger than replication.factor, the number of copies. Lower it, or create the cluster with a larger factor",
+        "replication.writeQuorum must not exceed replication.factor. Lower it, or create the cluster " +
+        "with a larger factor",
     },
     {
       rule: "self.factor == oldSelf.factor",
-      message: "replication.factor cannot be changed. Create a new cluster, and copy the data",
+      message: "replication.factor is immutable. Create a new cluster and copy the data",
     },
   ],
 } as const satisfies Schema;
 
 const storage = {
   type: "object",
-  description: "The volume of each node.",
+  description: "The persistent volume of each node.",
   default: { size: "10Gi", reclaimPolicy: "Retain", whenScaled: "Delete" },
   properties: {
     size: {
       ...quantity(
-        "Size of each node's volume. You can raise it. If no volume has reached it, you can lower it again.",
+        "Size of each node's volume. It can be increased, and decreased again as long as it stays " +
+          "above the size of the largest volume.",
       ),
       default: "10Gi",
     },
     className: {
       type: "string",
       description:
-        "StorageClass of the volumes. If missing, Kubernetes uses its default class. Cannot be changed once there is a volume.",
+        "StorageClass of the volumes. Defaults to the default StorageClass. Immutable once a volume exists.",
       minLength: 1,
       maxLength: 253,
     },
     reclaimPolicy: {
       type: "string",
       description:
-        "Whether the volumes and the Secret outlive the DynamoCluster. A new one of the same name then takes them over.",
+        "Whether the volumes and the Secret outlive the DynamoCluster. If they are retained, a new " +
+        "DynamoCluster with the same name adopts them.",
       enum: ["Retain", "Delete"],
       default: "Retain",
     },
     whenScaled: {
       type: "string",
       description:
-        "What happens to a node's volume after you have lowered size and the node has delivered all its data. Delete a retained volume yourself before you raise size again.",
+        "What happens to a node's volume after a scale-down, once the node has handed off all its " +
+        "data. A retained volume must be deleted manually before scaling up again.",
       enum: ["Retain", "Delete"],
       default: "Delete",
     },
@@ -180,7 +185,7 @@ const storage = {
   "x-kubernetes-validations": [
     {
       rule: "!isQuantity(self.size) || quantity(self.size).compareTo(quantity('64Mi')) >= 0",
-      message: "storage.size is below 64Mi, which is too little for a node. Use at least 64Mi",
+      message: "storage.size must be at least 64Mi",
     },
   ],
 } as const satisfies Schema;
@@ -193,7 +198,7 @@ const quantities = {
     "x-kubernetes-validations": [
       {
         rule: "isQuantity(string(self))",
-        message: "not a quantity: use a number with a unit, such as 512Mi",
+        message: "invalid quantity: use a number with a unit, such as 512Mi",
       },
     ],
   },
@@ -202,10 +207,10 @@ const quantities = {
 
 const REQUEST = "string(self.requests[name])";
 const LIMIT = "string(self.limits[name])";
-const IS_WITHIN = `!isQuantity(${REQUEST}) || !isQuantity(${LIMIT}) || quantity(${REQUEST}).compareTo(quantity(${LIMIT})) <= 0`;
+const IS_WITHIN_LIMIT = `!isQuantity(${REQUEST}) || !isQuantity(${LIMIT}) || quantity(${REQUEST}).compareTo(quantity(${LIMIT})) <= 0`;
 
 /** Builds a CEL rule that passes if memory is unset or at least the minimum. */
-const enoughMemory = (list: "requests" | "limits"): string => {
+const minMemoryRule = (list: "requests" | "limits"): string => {
   const memory = `string(self.${list}['memory'])`;
   const isEnough = `quantity(${memory}).compareTo(quantity('${MIN_MEMORY[list]}')) >= 0`;
   return `!has(self.${list}) || !('memory' in self.${list}) || !isQuantity(${memory}) || ${isEnough}`;
@@ -213,22 +218,25 @@ const enoughMemory = (list: "requests" | "limits"): string => {
 
 const resources = {
   type: "object",
-  description: "CPU and memory of each node's container, as in a pod.",
+  description: "Compute resources of each node's container, as in a pod spec.",
   default: { requests: { cpu: "100m", memory: "384Mi" } },
   properties: { requests: quantities, limits: quantities },
   "x-kubernetes-validations": [
     {
-      rule: enoughMemory("limits"),
-      message: `resources.limits.memory is below ${MIN_MEMORY.limits}, so the node would be killed under load. Use at least ${MIN_MEMORY.limits}`,
-    },
-    {
-      rule: enoughMemory("requests"),
-      message: `resources.requests.memory is below ${MIN_MEMORY.requests}, which is too little for a node. Use at least ${MIN_MEMORY.requests}`,
-    },
-    {
-      rule: `!has(self.requests) || !has(self.limits) || self.requests.all(name, !(name in self.limits) || ${IS_WITHIN})`,
+      rule: minMemoryRule("limits"),
       message:
-        "resources.requests has more than resources.limits, so Kubernetes would make no pod. Lower the request, or raise the limit",
+        `resources.limits.memory must be at least ${MIN_MEMORY.limits}, or the node would be OOM-killed ` +
+        "under load",
+    },
+    {
+      rule: minMemoryRule("requests"),
+      message: `resources.requests.memory must be at least ${MIN_MEMORY.requests}`,
+    },
+    {
+      rule: `!has(self.requests) || !has(self.limits) || self.requests.all(name, !(name in self.limits) || ${IS_WITHIN_LIMIT})`,
+      message:
+        "resources.requests must not exceed resources.limits, or Kubernetes would reject the pods. " +
+        "Lower the request or raise the limit",
     },
   ],
 } as const satisfies Schema;
@@ -241,7 +249,8 @@ const service = {
     type: {
       type: "string",
       description:
-        "As in a Service. With LoadBalancer and NodePort, clients outside of Kubernetes reach it. Name the address in tls.names.",
+        "Service type. LoadBalancer and NodePort expose the cluster outside Kubernetes; add the " +
+        "external address to tls.names.",
       enum: ["ClusterIP", "NodePort", "LoadBalancer"],
       default: "ClusterIP",
     },
@@ -261,38 +270,42 @@ const rules: readonly ValidationRule[] = [
   {
     rule: `!has(self.settings.maxValueBytes) || !(${IS_MEMORY_LIMITED}) || quantity(${MEMORY}).asApproximateFloat() >= ${MEMORY_FOR_VALUES}`,
     message:
-      "settings.maxValueBytes is too large for resources.limits.memory, so no node would start. The limit must be at least 256Mi, plus 12 times maxValueBytes",
+      "settings.maxValueBytes is too large for resources.limits.memory, so the nodes would fail to " +
+      "start. The limit must be at least 256Mi plus 12 times maxValueBytes",
   },
   {
     rule: "self.size >= self.replication.factor",
     message:
-      "size is less than replication.factor, the number of copies. Raise size, or create the cluster with replication: {factor: 1, readQuorum: 1, writeQuorum: 1}",
+      "size is less than replication.factor. Increase size, or create the cluster with replication: " +
+      "{factor: 1, readQuorum: 1, writeQuorum: 1}",
   },
   {
     rule: "!has(self.zones) || self.size >= self.zones.size()",
     message:
-      "size is less than the number of zones, but each zone needs a node. Raise size, or create the cluster with fewer zones",
+      "size is less than the number of zones, but each zone needs a node. Increase size, or create the " +
+      "cluster with fewer zones",
   },
   {
     rule: "has(self.zones) == has(oldSelf.zones) && (!has(self.zones) || self.zones == oldSelf.zones)",
-    message: "zones cannot be changed, because nodes cannot move between zones. Create a new cluster",
+    message: "zones is immutable because nodes cannot move between zones. Create a new cluster",
   },
   {
     rule: "!has(self.restoreFrom) || has(oldSelf.restoreFrom)",
     message:
-      "restoreFrom is for a new cluster, and cannot be added later. To restore into this one, make a DynamoRestore",
+      "restoreFrom can only be set when the cluster is created. To restore into an existing cluster, " +
+      "create a DynamoRestore",
   },
   {
     rule: "self.partitions == oldSelf.partitions",
-    message: "partitions cannot be changed. Create a new cluster, and copy the data",
+    message: "partitions is immutable. Create a new cluster and copy the data",
   },
 ];
 
 const HAS_NO_VOLUME = "!has(self.status) || !has(self.status.volumeSize)";
 const SAME_CLASS =
   "has(self.spec.storage.className) == has(oldSelf.spec.storage.className) && (!has(self.spec.storage.className) || self.spec.storage.className == oldSelf.spec.storage.className)";
-const GROWS = "quantity(self.spec.storage.size).compareTo(quantity(oldSelf.spec.storage.size)) >= 0";
-const HOLDS =
+const IS_NOT_REDUCED = "quantity(self.spec.storage.size).compareTo(quantity(oldSelf.spec.storage.size)) >= 0";
+const EXCEEDS_VOLUME_SIZE =
   "isQuantity(self.status.volumeSize) && quantity(self.spec.storage.size).compareTo(quantity(self.status.volumeSize)) > 0";
 
 /**
@@ -306,50 +319,53 @@ export const clusterRules: readonly ValidationRule[] = [
     // to 63 characters.
     rule: "!has(self.spec.zones) || self.spec.zones.all(zone, self.metadata.name.size() + 1 + zone.size() <= 52)",
     message:
-      "metadata.name and the longest zone have more than 51 characters together, which is too long for a pod. Choose a shorter name",
+      "metadata.name and the longest zone name together exceed 51 characters, which is too long for a " +
+      "pod. Choose a shorter name",
   },
   {
     rule: `${HAS_NO_VOLUME} || (${SAME_CLASS})`,
     message:
-      "storage.className cannot be changed, because volumes cannot move to another class. Create a new cluster",
+      "storage.className is immutable because volumes cannot move to another class. Create a new cluster",
   },
   {
-    rule: `${HAS_NO_VOLUME} || !isQuantity(self.spec.storage.size) || !isQuantity(oldSelf.spec.storage.size) || ${GROWS} || (${HOLDS})`,
+    rule: `${HAS_NO_VOLUME} || !isQuantity(self.spec.storage.size) || !isQuantity(oldSelf.spec.storage.size) || ${IS_NOT_REDUCED} || (${EXCEEDS_VOLUME_SIZE})`,
     message:
-      "storage.size cannot shrink, because volumes only grow. Use a size above status.volumeSize, which the volumes have now",
+      "storage.size cannot be reduced because volumes can only be expanded. Use a size above " +
+      "status.volumeSize, the current volume size",
   },
 ];
 
 export const specSchema = {
   type: "object",
-  description: "What you want the cluster to be.",
+  description: "Desired state of the cluster.",
   required: ["size"],
   properties: {
     size: {
       type: "integer",
       description:
-        "Number of nodes. Change it at any time, also with kubectl scale. The cluster serves meanwhile.",
+        "Number of nodes. It can be changed at any time, including with kubectl scale, without downtime.",
       minimum: 1,
       maximum: 100,
     },
     replication,
     partitions: {
       type: "integer",
-      description: "Q: slices of the ring, a power of two. Cannot be changed later.",
+      description: "Q: number of partitions in the ring, a power of two. Immutable.",
       default: 256,
       minimum: 8,
       maximum: 4_096,
       "x-kubernetes-validations": [
         {
           rule: "self in [8, 16, 32, 64, 128, 256, 512, 1024, 2048, 4096]",
-          message: "partitions is not a power of two. If in doubt, use 256",
+          message: "partitions must be a power of two. If in doubt, use 256",
         },
       ],
     },
     zones: {
       type: "array",
       description:
-        "Zones for nodes and copies: values of the label topology.kubernetes.io/zone. Cannot be changed later.",
+        "Zones to spread nodes and replicas across, as values of the topology.kubernetes.io/zone " +
+        "label. Immutable.",
       minItems: 1,
       maxItems: 9,
       items: {
@@ -364,20 +380,20 @@ export const specSchema = {
     resources,
     image: {
       type: "string",
-      description: "Image of the nodes. If missing, they use the image of the operator.",
+      description: "Container image of the nodes. Defaults to the operator's image.",
       minLength: 1,
       maxLength: 512,
       pattern: "^\\S+$",
     },
     imagePullPolicy: {
       type: "string",
-      description: "As in a pod.",
+      description: "Image pull policy, as in a pod spec.",
       enum: ["Always", "IfNotPresent", "Never"],
       default: "IfNotPresent",
     },
     imagePullSecrets: {
       type: "array",
-      description: "Names of the Secrets that are needed to pull the image.",
+      description: "Names of the Secrets needed to pull the image.",
       maxItems: 8,
       items: { type: "string", minLength: 1, maxLength: 253 },
       "x-kubernetes-list-type": "set",
@@ -385,19 +401,21 @@ export const specSchema = {
     updatePolicy: {
       type: "string",
       description:
-        "Whether an upgrade of the operator may restart nodes. OnSpecChange: no, only a change of the spec. Automatic: yes.",
+        "Whether an operator upgrade may restart nodes. OnSpecChange: nodes restart only after a spec " +
+        "change. Automatic: an operator upgrade may restart them too.",
       enum: ["OnSpecChange", "Automatic"],
       default: "OnSpecChange",
     },
     paused: {
       type: "boolean",
-      description: "If true, the operator changes nothing. It still reports the status.",
+      description: "Pauses reconciliation. The operator makes no changes but continues to report status.",
       default: false,
     },
     disruptionBudget: {
       type: "boolean",
       description:
-        "Whether drains take at most one node at a time. Without effect if there is only one node or one copy.",
+        "Whether to create a PodDisruptionBudget that limits evictions to one node at a time. Ignored " +
+        "if size or replication.factor is 1.",
       default: true,
     },
     settings: settingsSchema,

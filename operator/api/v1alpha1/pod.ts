@@ -14,56 +14,55 @@ import type { Schema } from "./schema-type.ts";
  * DynamoKV relies on.
  */
 
-
 /**
  * The node settings that have a field in the spec, under the same names. The operator passes each of them to
  * the nodes. All other settings can be set with `pod.env`.
  */
 export const settingsSchema = {
   type: "object",
-  description: "Settings of the nodes. A change restarts them one after the other.",
+  description: "Node settings. Changing them triggers a rolling restart.",
   default: { logLevel: "info" },
   properties: {
     logLevel: {
       type: "string",
-      description: "How much the nodes log.",
+      description: "Log level of the nodes.",
       enum: ["error", "warn", "info", "debug"],
       default: "info",
     },
     requestTimeoutMs: {
       type: "integer",
-      description: "Timeout in milliseconds of requests that set none.",
+      description: "Default request timeout, in milliseconds.",
       minimum: 10,
       maximum: 60_000,
     },
     maxValueBytes: {
       type: "integer",
-      description: "Length of the longest value, in bytes.",
+      description: "Maximum size of a value, in bytes.",
       minimum: 1_024,
       maximum: 16_777_216,
     },
     maxSiblings: {
       type: "integer",
-      description: "If a put would leave more siblings, it is refused.",
+      description: "Maximum number of siblings per key. A put that would exceed it is rejected.",
       minimum: 2,
       maximum: 10_000,
     },
     readCacheBytes: {
       type: "integer",
-      description: "Memory for recently read records, in bytes. 0 turns it off.",
+      description: "Size of the read cache, in bytes. 0 disables it.",
       minimum: 0,
       maximum: 68_719_476_736,
     },
     maxRequests: {
       type: "integer",
-      description: "Concurrency limit for client reads, and for writes.",
+      description: "Concurrency limit for client reads and, separately, for client writes.",
       minimum: 1,
       maximum: 100_000,
     },
   },
 } as const satisfies Schema;
 
-export const OFFERED_SETTINGS = Object.keys(
+export const SPEC_SETTINGS = Object.keys(
   settingsSchema.properties,
 ) as readonly (keyof typeof settingsSchema.properties)[];
 
@@ -98,12 +97,13 @@ const SET_BY_OPERATOR: readonly SettingName[] = [
   "anonymous",
   "readQuorum",
   "writeQuorum",
-  ...OFFERED_SETTINGS,
+  ...SPEC_SETTINGS,
 ];
 
-const wordsOf = (words: readonly string[]): string => `[${words.map((word) => `'${word}'`).join(", ")}]`;
+const toCelList = (values: readonly string[]): string =>
+  `[${values.map((value) => `'${value}'`).join(", ")}]`;
 
-const ENV_TAKEN = [
+const RESERVED_ENV = [
   POD_NAME_ENV,
   MMAP_THRESHOLD_ENV,
   CLI_ENV.endpoints,
@@ -111,11 +111,11 @@ const ENV_TAKEN = [
   CLI_ENV.caFile,
   ...SET_BY_OPERATOR.map((name) => ENV[name]),
 ];
-const VOLUMES_TAKEN = [DATA_VOLUME, SECRET_VOLUME, TEMPORARY_VOLUME];
-const PATHS_TAKEN = [CONTAINER_DATA_DIRECTORY, CONTAINER_SECRET_DIRECTORY, CONTAINER_TEMPORARY_DIRECTORY];
+const RESERVED_VOLUMES = [DATA_VOLUME, SECRET_VOLUME, TEMPORARY_VOLUME];
+const RESERVED_PATHS = [CONTAINER_DATA_DIRECTORY, CONTAINER_SECRET_DIRECTORY, CONTAINER_TEMPORARY_DIRECTORY];
 /** Matches any spelling of a path separator: `/etc/./dynamokv/` and `//etc/dynamokv` are `/etc/dynamokv`. */
 const SLASH = "/+([.]/+)*";
-const IN_PATH_TAKEN = `^([.]?${SLASH})?(${PATHS_TAKEN.map((path) => path.slice(1).replaceAll("/", SLASH)).join("|")})(/|$)`;
+const RESERVED_PATH_PATTERN = `^([.]?${SLASH})?(${RESERVED_PATHS.map((path) => path.slice(1).replaceAll("/", SLASH)).join("|")})(/|$)`;
 
 export const stringMap = (description: string) =>
   ({
@@ -136,17 +136,17 @@ const labelMap = (description: string) =>
     },
   }) as const satisfies Schema;
 
-const asInPod = (type: "object", description: string) =>
+const passthroughObject = (type: "object", description: string) =>
   ({ type, description, "x-kubernetes-preserve-unknown-fields": true }) as const satisfies Schema;
 
 /** A list of Kubernetes objects that requires `key` and passes all other fields through. */
-const listAsInPod = (key: string, description: string): Schema => ({
+const passthroughList = (key: string, description: string): Schema => ({
   type: "array",
   description,
   maxItems: 32,
   items: {
     type: "object",
-    description: "As in a pod.",
+    description: "As in a pod spec.",
     required: [key],
     properties: { [key]: { type: "string", maxLength: 512 } },
     "x-kubernetes-preserve-unknown-fields": true,
@@ -156,76 +156,86 @@ const listAsInPod = (key: string, description: string): Schema => ({
 
 export const podSchema = {
   type: "object",
-  description: "Additions to the nodes' pods. Names that the operator uses itself are refused.",
+  description: "Customization of the node pods. Names that the operator reserves are rejected.",
   default: { terminationGracePeriodSeconds: 30 },
   properties: {
     labels: labelMap("Labels added to the pods."),
     annotations: stringMap("Annotations added to the pods."),
-    nodeSelector: labelMap("Hosts that the pods may run on."),
+    nodeSelector: labelMap("Node selector of the pods."),
     tolerations: {
       type: "array",
-      description: "As in a pod.",
+      description: "Tolerations, as in a pod spec.",
       maxItems: 32,
-      items: asInPod("object", "As in a pod."),
+      items: passthroughObject("object", "A toleration."),
       "x-kubernetes-list-type": "atomic",
     },
-    affinity: asInPod("object", "As in a pod. The operator adds the zones."),
+    affinity: passthroughObject(
+      "object",
+      "Affinity, as in a pod spec. The operator adds the zone constraint.",
+    ),
     topologySpreadConstraints: {
-      ...listAsInPod(
+      ...passthroughList(
         "topologyKey",
-        "As in a pod. They replace the default, which prefers distinct hosts. Without labelSelector, the pods of this cluster count.",
+        "As in a pod spec. Replaces the default, which prefers distinct hosts. labelSelector defaults " +
+          "to the pods of this cluster.",
       ),
       maxItems: 8,
     },
-    priorityClassName: { type: "string", description: "As in a pod.", maxLength: 253 },
-    securityContext: asInPod(
+    priorityClassName: { type: "string", description: "Priority class, as in a pod spec.", maxLength: 253 },
+    securityContext: passthroughObject(
       "object",
-      "As in a pod, in place of the operator's own, which sets fsGroup. Without fsGroup, the platform must give the nodes a group that can read their Secret, as OpenShift does.",
+      "As in a pod spec. Replaces the default, which sets fsGroup. Without fsGroup, the platform must " +
+        "assign a group that can read the nodes' Secret, as OpenShift does.",
     ),
     terminationGracePeriodSeconds: {
       type: "integer",
-      description: "As in a pod.",
+      description: "Termination grace period, as in a pod spec.",
       default: 30,
       minimum: 10,
       maximum: 600,
     },
-    env: listAsInPod("name", "Environment variables added to the nodes' containers, as in a container."),
-    volumeMounts: listAsInPod("mountPath", "Added to the nodes' containers, as in a container."),
-    volumes: listAsInPod("name", "Added to the pods, as in a pod."),
-    containers: listAsInPod("name", "Run beside the node in each pod, as in a pod."),
-    initContainers: listAsInPod("name", "Run before the node in each pod, as in a pod."),
+    env: passthroughList("name", "Additional environment variables of the node container."),
+    volumeMounts: passthroughList("mountPath", "Additional volume mounts of the node container."),
+    volumes: passthroughList("name", "Additional volumes, as in a pod spec."),
+    containers: passthroughList("name", "Sidecar containers, as in a pod spec."),
+    initContainers: passthroughList("name", "Init containers, as in a pod spec."),
   },
   "x-kubernetes-validations": [
     {
       rule: "!has(self.labels) || self.labels.all(k, !k.startsWith('app.kubernetes.io/') && !k.startsWith('dynamokv.io/'))",
       message:
-        "pod.labels must not begin with app.kubernetes.io/ or dynamokv.io/. The operator finds its pods by these labels. Choose other names",
+        "pod.labels must not use the prefixes app.kubernetes.io/ or dynamokv.io/, which the operator " +
+        "reserves for selecting its pods",
     },
     {
       rule: "!has(self.annotations) || self.annotations.all(k, !k.startsWith('dynamokv.io/'))",
-      message:
-        "pod.annotations must not begin with dynamokv.io/. The operator uses these annotations. Choose other names",
+      message: "pod.annotations must not use the prefix dynamokv.io/, which the operator reserves",
     },
     {
-      rule: `!has(self.env) || self.env.all(e, !(e.name in ${wordsOf(ENV_TAKEN)}))`,
+      rule: `!has(self.env) || self.env.all(e, !(e.name in ${toCelList(RESERVED_ENV)}))`,
       message:
-        "pod.env has a variable that the operator sets. If spec.settings or spec.replication has a field for it, use that. Else it cannot be changed",
+        "pod.env contains a variable that the operator sets. Use the matching field in spec.settings " +
+        "or spec.replication if there is one; otherwise it cannot be changed",
     },
     {
       rule: `!has(self.containers) || self.containers.all(c, c.name != '${NODE_CONTAINER}')`,
-      message: `pod.containers has the name ${NODE_CONTAINER}, which is DynamoKV's own container. Choose another name`,
+      message: `pod.containers must not use the name ${NODE_CONTAINER}, which is reserved for the DynamoKV container`,
     },
     {
       rule: `!has(self.initContainers) || self.initContainers.all(c, c.name != '${NODE_CONTAINER}')`,
-      message: `pod.initContainers has the name ${NODE_CONTAINER}, which is DynamoKV's own container. Choose another name`,
+      message:
+        `pod.initContainers must not use the name ${NODE_CONTAINER}, which is reserved for the DynamoKV ` +
+        "container",
     },
     {
-      rule: `!has(self.volumes) || self.volumes.all(v, !(v.name in ${wordsOf(VOLUMES_TAKEN)}))`,
-      message: `pod.volumes has a name that the operator uses (${VOLUMES_TAKEN.join(", ")}). Choose another name`,
+      rule: `!has(self.volumes) || self.volumes.all(v, !(v.name in ${toCelList(RESERVED_VOLUMES)}))`,
+      message: `pod.volumes must not use a reserved name (${RESERVED_VOLUMES.join(", ")})`,
     },
     {
-      rule: `!has(self.volumeMounts) || self.volumeMounts.all(m, !m.mountPath.matches('${IN_PATH_TAKEN}|(^|/)[.][.](/|$)'))`,
-      message: `pod.volumeMounts has a path with .. in it, or one that the operator uses (${PATHS_TAKEN.join(", ")}). Choose another path`,
+      rule: `!has(self.volumeMounts) || self.volumeMounts.all(m, !m.mountPath.matches('${RESERVED_PATH_PATTERN}|(^|/)[.][.](/|$)'))`,
+      message:
+        "pod.volumeMounts must not use a path that contains .. or lies in a reserved directory " +
+        `(${RESERVED_PATHS.join(", ")})`,
     },
   ],
 } as const satisfies Schema;

@@ -4,7 +4,6 @@ import type { FromSchema } from "./schema-type.ts";
 
 /** The DynamoRestore resource: a one-time restore of a backup into a running cluster. */
 
-
 export const RESTORE_KIND = "DynamoRestore";
 export const RESTORE_PLURAL = "dynamorestores";
 

@@ -38,7 +38,7 @@ export interface ValidationRule {
   readonly message: string;
 }
 
-type Present<S extends Schema> = {
+type RequiredKeys<S extends Schema> = {
   [K in keyof S["properties"]]: S["properties"][K] extends { readonly default: unknown }
     ? K
     : S["required"] extends readonly (infer R)[]
@@ -49,9 +49,9 @@ type Present<S extends Schema> = {
 }[keyof S["properties"]];
 
 type ObjectOf<S extends Schema> = {
-  readonly [K in Present<S>]: S["properties"][K] extends Schema ? FromSchema<S["properties"][K]> : never;
+  readonly [K in RequiredKeys<S>]: S["properties"][K] extends Schema ? FromSchema<S["properties"][K]> : never;
 } & {
-  readonly [K in Exclude<keyof S["properties"], Present<S>>]?: S["properties"][K] extends Schema
+  readonly [K in Exclude<keyof S["properties"], RequiredKeys<S>>]?: S["properties"][K] extends Schema
     ? FromSchema<S["properties"][K]>
     : never;
 };

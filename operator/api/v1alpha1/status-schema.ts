@@ -8,33 +8,46 @@ export const count = (description: string) =>
 
 export const condition = {
   type: "object",
-  description: "One aspect of the cluster's state.",
+  description: "One aspect of the resource's current state.",
   required: ["type", "status", "reason", "message", "lastTransitionTime"],
   properties: {
-    type: { type: "string", description: "Which aspect.", maxLength: 316 },
-    status: { type: "string", description: "Whether it holds.", enum: ["True", "False", "Unknown"] },
-    observedGeneration: count("The generation of the spec that it is about."),
-    lastTransitionTime: { type: "string", description: "When the status changed last.", format: "date-time" },
-    reason: { type: "string", description: "Why, as one word.", maxLength: 1_024, minLength: 1 },
-    message: { type: "string", description: "What is wrong, and what to do.", maxLength: 32_768 },
+    type: { type: "string", description: "Type of the condition.", maxLength: 316 },
+    status: { type: "string", description: "Status of the condition.", enum: ["True", "False", "Unknown"] },
+    observedGeneration: count("The spec generation that the condition is based on."),
+    lastTransitionTime: {
+      type: "string",
+      description: "Time of the last status change.",
+      format: "date-time",
+    },
+    reason: {
+      type: "string",
+      description: "Machine-readable reason, in CamelCase.",
+      maxLength: 1_024,
+      minLength: 1,
+    },
+    message: {
+      type: "string",
+      description: "Human-readable details and any required action.",
+      maxLength: 32_768,
+    },
   },
 } as const satisfies Schema;
 
 const node = {
   type: "object",
-  description: "One node and its pod.",
+  description: "A node and its pod.",
   required: ["pod", "state", "ready"],
   properties: {
-    pod: text("Name of its pod."),
-    id: text("Its id: a UUID kept on its volume."),
-    zone: text("Its zone."),
-    host: text("The Kubernetes host that its pod runs on."),
-    state: text("What the node says about itself, or why it does not answer."),
-    ready: { type: "boolean", description: "Whether the Service sends clients to it." },
-    member: { type: "boolean", description: "Whether it is a member of the ring." },
+    pod: text("Name of the pod."),
+    id: text("Node ID: a UUID stored on the node's volume."),
+    zone: text("Zone of the node."),
+    host: text("The Kubernetes Node that the pod runs on."),
+    state: text("The state that the node reports, or the reason it is not responding."),
+    ready: { type: "boolean", description: "Whether the Service routes clients to the node." },
+    member: { type: "boolean", description: "Whether the node is a ring member." },
     version: text("Software version."),
-    hintsPending: count("Writes that it keeps for other nodes, which missed them."),
-    upToDate: { type: "boolean", description: "Whether its pod is as the spec asks." },
+    hintsPending: count("Number of hinted writes that the node holds for other nodes."),
+    upToDate: { type: "boolean", description: "Whether the pod matches the current spec." },
   },
 } as const satisfies Schema;
 
@@ -42,75 +55,85 @@ const node = {
  * The default Ready condition, which the API server sets so that it is present even if no operator is
  * running. Tools treat a missing condition as healthy.
  */
-export const unattended = (what: string) =>
+export const waitingForOperator = (resourceName: string) =>
   ({
     type: "Ready",
     status: "Unknown",
     reason: "WaitingForOperator",
-    message: `no operator has looked at this ${what} yet. Check that it runs: kubectl get pods --all-namespaces -l app.kubernetes.io/name=dynamokv,app.kubernetes.io/component=operator`,
+    message:
+      `no operator has reconciled this ${resourceName} yet. Check that it is running: kubectl get pods ` +
+      "--all-namespaces -l app.kubernetes.io/name=dynamokv,app.kubernetes.io/component=operator",
     lastTransitionTime: "1970-01-01T00:00:00Z",
   }) as const;
 
-const UNATTENDED = unattended("cluster");
+const WAITING_FOR_OPERATOR = waitingForOperator("cluster");
 
 export const statusSchema = {
   type: "object",
-  description: "What the cluster is.",
-  default: { phase: UNATTENDED.reason, message: UNATTENDED.message, conditions: [UNATTENDED] },
+  description: "Observed state of the cluster.",
+  default: {
+    phase: WAITING_FOR_OPERATOR.reason,
+    message: WAITING_FOR_OPERATOR.message,
+    conditions: [WAITING_FOR_OPERATOR],
+  },
   properties: {
-    observedGeneration: count("The generation of the spec that this is about."),
-    phase: text("The conditions in one word."),
-    message: text("What happens now, and what to do."),
-    clusterId: text("Identity of the ring; fixed at formation."),
-    size: count("Pods that must exist now. While the size changes, it differs from spec.size."),
-    readyNodes: count("Nodes that serve."),
+    observedGeneration: count("The spec generation that this status is based on."),
+    phase: text("One-word summary of the conditions."),
+    message: text("Current state and any required action."),
+    clusterId: text("Cluster ID, assigned at bootstrap."),
+    size: count("Number of pods that should currently exist. Differs from spec.size while scaling."),
+    readyNodes: count("Number of nodes that are ready and serving."),
     selector: text("Label selector of the pods, for the scale subresource."),
     quorum: text("N/R/W."),
-    version: text("Software version of the nodes. During an update there are several."),
+    version: text("Software version of the nodes. Lists several versions during an upgrade."),
     volumeSize: {
       type: "string",
-      description: "Size of the largest volume now.",
+      description: "Current size of the largest volume.",
       maxLength: 32,
     },
-    endpoint: text("Where clients inside the cluster connect."),
+    endpoint: text("Client endpoint within the Kubernetes cluster."),
     ring: {
       type: "object",
-      description: "The ring that the nodes serve.",
+      description: "The active ring.",
       properties: {
-        epoch: count("Its number. 0 if there is no ring yet."),
+        epoch: count("Ring epoch, or 0 before bootstrap."),
         hash: text("Digest of the ring document."),
-        members: count("Its members."),
+        members: count("Number of members."),
       },
     },
     backup: {
       type: "object",
-      description: "The latest backup that succeeded.",
-      required: ["last", "id", "complete", "keys", "bytes"],
+      description: "The latest successful backup.",
+      required: ["completionTime", "id", "complete", "keys", "bytes"],
       properties: {
-        last: { type: "string", description: "When it ended.", format: "date-time" },
-        id: text("Its name, for dynamokv restore."),
+        completionTime: {
+          type: "string",
+          description: "Time at which the backup finished.",
+          format: "date-time",
+        },
+        id: text("Backup ID, for dynamokv restore."),
         complete: {
           type: "boolean",
-          description: "Whether it has every write that was acknowledged before.",
+          description: "Whether the backup contains every write that was acknowledged before it.",
         },
-        keys: count("Its keys."),
-        bytes: { ...count("Its size as stored."), format: "int64" },
+        keys: count("Number of keys."),
+        bytes: { ...count("Stored size, in bytes."), format: "int64" },
       },
     },
     operation: {
       type: "object",
-      description: "What the operator does now.",
+      description: "The operation in progress.",
       required: ["type"],
       properties: {
-        type: text("Formation, Rollout, ScaleUp, ScaleDown, Replace, Cancel, Return or VolumeResize."),
-        node: text("The pod that it is about."),
-        phase: text("Its phase, for example transfer, flipped, handover, pods or volume."),
-        message: text("Its progress."),
+        type: text("Bootstrap, Rollout, ScaleUp, ScaleDown, Replace, Cancel, Rejoin or VolumeResize."),
+        node: text("The affected pod."),
+        phase: text("Phase of the operation, for example transfer, cutover, decommission, pods or volume."),
+        message: text("Progress of the operation."),
       },
     },
     nodes: {
       type: "array",
-      description: "The nodes, by pod.",
+      description: "Status of each node, keyed by pod.",
       maxItems: 200,
       items: node,
       "x-kubernetes-list-type": "map",
@@ -118,7 +141,7 @@ export const statusSchema = {
     },
     conditions: {
       type: "array",
-      description: "The aspects of the cluster's state.",
+      description: "Conditions of the cluster.",
       maxItems: 32,
       items: condition,
       "x-kubernetes-list-type": "map",

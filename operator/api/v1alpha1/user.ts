@@ -1,9 +1,8 @@
 import type { API_GROUP, API_VERSION } from "./cluster.ts";
 import type { FromSchema, Schema } from "./schema-type.ts";
-import { condition, unattended } from "./status-schema.ts";
+import { condition, waitingForOperator } from "./status-schema.ts";
 
 /** The DynamoUser resource: a cluster user for the applications of one namespace. */
-
 
 export const USER_KIND = "DynamoUser";
 export const USER_PLURAL = "dynamousers";
@@ -29,18 +28,18 @@ export interface DynamoUser {
 
 export const userSpecSchema = {
   type: "object",
-  description: "What the user may do.",
+  description: "The user's cluster and permissions.",
   required: ["cluster"],
   properties: {
     cluster: {
       type: "object",
-      description: "The DynamoCluster that the user is for. Cannot be changed: make another DynamoUser.",
+      description: "The DynamoCluster that the user belongs to. Immutable: create a new DynamoUser instead.",
       required: ["name"],
       properties: {
-        name: { type: "string", description: "Its name.", minLength: 1, maxLength: 40 },
+        name: { type: "string", description: "Name of the cluster.", minLength: 1, maxLength: 40 },
         namespace: {
           type: "string",
-          description: "Its namespace. If missing, that of the DynamoUser.",
+          description: "Namespace of the cluster. Defaults to the namespace of the DynamoUser.",
           minLength: 1,
           maxLength: 63,
         },
@@ -49,23 +48,24 @@ export const userSpecSchema = {
         {
           rule: "self == oldSelf",
           message:
-            "spec.cluster cannot be changed, because the Secret has its address. Make another DynamoUser",
+            "spec.cluster is immutable because the Secret contains the cluster's address. Create a new " +
+            "DynamoUser",
         },
       ],
     },
     buckets: {
       type: "array",
-      description: "The buckets that the user may use.",
+      description: "Buckets that the user can access.",
       minItems: 1,
       maxItems: 256,
       items: {
         type: "object",
-        description: "A bucket, or several whose names begin alike.",
-        required: ["name", "can"],
+        description: "Permissions on one bucket, or on all buckets with a common prefix.",
+        required: ["name", "permissions"],
         properties: {
           name: {
             type: "string",
-            description: "Name of a bucket, or the beginning of names before one final `*`.",
+            description: "A bucket name, or a prefix followed by `*`.",
             minLength: 1,
             maxLength: 255,
             pattern: "^[^*]*[*]?$",
@@ -73,13 +73,13 @@ export const userSpecSchema = {
             "x-kubernetes-validations": [
               {
                 rule: "size(bytes(self)) <= 255",
-                message: "a bucket's name has at most 255 bytes. Shorten it",
+                message: "a bucket name must be at most 255 bytes",
               },
             ],
           },
-          can: {
+          permissions: {
             type: "array",
-            description: "What the user may do there.",
+            description: "Permissions on the matching buckets.",
             minItems: 1,
             maxItems: 2,
             items: { type: "string", enum: ["read", "write"] },
@@ -92,12 +92,12 @@ export const userSpecSchema = {
     },
     redis: {
       type: "object",
-      description: "Instead of `buckets`: the user is for a Redis client. The Secret then has a URL for it.",
+      description: "Alternative to `buckets` for Redis clients. The Secret then contains a Redis URL.",
       required: ["database"],
       properties: {
         database: {
           type: "integer",
-          description: "The database that the client may use. It is the bucket `redis.N`.",
+          description: "The database that the client can access. Database N is the bucket `redis.N`.",
           minimum: 0,
           maximum: 15,
         },
@@ -107,26 +107,26 @@ export const userSpecSchema = {
   "x-kubernetes-validations": [
     {
       rule: "has(self.buckets) != has(self.redis)",
-      message: "give either spec.buckets or spec.redis",
+      message: "exactly one of spec.buckets and spec.redis is required",
     },
     {
       rule: "has(self.redis) == has(oldSelf.redis) && (!has(self.redis) || self.redis == oldSelf.redis)",
-      message: "spec.redis cannot be changed, because the Secret has it. Make another DynamoUser",
+      message: "spec.redis is immutable because it is stored in the Secret. Create a new DynamoUser",
     },
   ],
 } as const satisfies Schema;
 
 export const userStatusSchema = {
   type: "object",
-  description: "What the operator reports.",
-  default: { conditions: [unattended("user")] },
+  description: "Observed state of the user.",
+  default: { conditions: [waitingForOperator("user")] },
   properties: {
-    observedGeneration: { type: "integer", description: "The generation of the spec that it is about." },
-    username: { type: "string", description: "The name with which clients sign in." },
+    observedGeneration: { type: "integer", description: "The spec generation that this status is based on." },
+    username: { type: "string", description: "The username that clients authenticate with." },
     binding: {
       type: "object",
-      description: "As the service-binding specification has it.",
-      properties: { name: { type: "string", description: "Name of the Secret for applications." } },
+      description: "The binding, as defined by the Service Binding specification.",
+      properties: { name: { type: "string", description: "Name of the Secret that holds the credentials." } },
     },
     conditions: {
       type: "array",

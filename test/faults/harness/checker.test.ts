@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import { checkShown, type Shown, type Violation } from "./checker.ts";
+import { checkObservation, type Observation, type Violation } from "./checker.ts";
 import type { Write } from "./history.ts";
 
 function write(id: string, fields: Partial<Write> = {}): Write {
@@ -7,84 +7,84 @@ function write(id: string, fields: Partial<Write> = {}): Write {
     kind: "put",
     id,
     key: "k",
-    saw: [],
+    seenIds: [],
     startedMs: 0,
     endedMs: 1,
-    outcome: "ok",
+    status: "ok",
     attempts: 1,
     ...fields,
   };
 }
 
-function kinds(shown: Partial<Shown>, writes: readonly Write[]): Violation["kind"][] {
-  return checkShown({ key: "k", ids: [], corrupt: 0, ...shown }, writes).map(({ kind }) => kind);
+function kinds(observation: Partial<Observation>, writes: readonly Write[]): Violation["kind"][] {
+  return checkObservation({ key: "k", ids: [], corrupt: 0, ...observation }, writes).map(({ kind }) => kind);
 }
 
 describe("cluster: the history checker", () => {
-  it("accepts an acknowledged write that is there, siblings, and an unacknowledged one either way", () => {
+  it("accepts a visible acknowledged write, siblings, and an indeterminate write whether visible or not", () => {
     expect(kinds({ ids: ["a"] }, [write("a")])).to.deep.equal([]);
     expect(kinds({ ids: ["a", "b"] }, [write("a"), write("b")])).to.deep.equal([]);
-    for (const outcome of ["info", "pending"] as const) {
-      expect(kinds({ ids: ["a"] }, [write("a", { outcome })])).to.deep.equal([]);
-      expect(kinds({ ids: [] }, [write("a", { outcome })])).to.deep.equal([]);
+    for (const status of ["info", "pending"] as const) {
+      expect(kinds({ ids: ["a"] }, [write("a", { status })])).to.deep.equal([]);
+      expect(kinds({ ids: [] }, [write("a", { status })])).to.deep.equal([]);
     }
-    expect(kinds({ ids: [] }, [write("a", { outcome: "fail" })])).to.deep.equal([]);
+    expect(kinds({ ids: [] }, [write("a", { status: "fail" })])).to.deep.equal([]);
   });
 
-  it("accepts a write that was superseded along a chain, by a value or by a delete", () => {
+  it("accepts a write that was transitively superseded by a put or a delete", () => {
     const chain = [
       write("a"),
-      write("b", { saw: ["a"], outcome: "info" }),
-      write("c", { saw: ["b"], outcome: "info" }),
+      write("b", { seenIds: ["a"], status: "info" }),
+      write("c", { seenIds: ["b"], status: "info" }),
     ];
     expect(kinds({ ids: ["c"] }, chain)).to.deep.equal([]);
-    for (const outcome of ["ok", "info"] as const) {
-      const deleted = [write("a"), write("d", { kind: "delete", saw: ["a"], outcome })];
+    for (const status of ["ok", "info"] as const) {
+      const deleted = [write("a"), write("d", { kind: "delete", seenIds: ["a"], status })];
       expect(kinds({ ids: [] }, deleted)).to.deep.equal([]);
     }
   });
 
-  it("rejects an acknowledged write that is gone", () => {
+  it("reports a missing acknowledged write as lost", () => {
     expect(kinds({ ids: [] }, [write("a")])).to.deep.equal(["lost"]);
     expect(kinds({ ids: ["b"] }, [write("a"), write("b")])).to.deep.equal(["lost"]);
   });
 
-  it("rejects a chain that ends in nothing, and one through a delete that was refused", () => {
-    expect(kinds({ ids: [] }, [write("a"), write("b", { saw: ["a"], outcome: "info" })])).to.deep.equal([
+  it("reports a write as lost if its successor is missing too or is a failed delete", () => {
+    expect(kinds({ ids: [] }, [write("a"), write("b", { seenIds: ["a"], status: "info" })])).to.deep.equal([
       "lost",
     ]);
-    const refused = [write("a"), write("d", { kind: "delete", saw: ["a"], outcome: "fail" })];
-    expect(kinds({ ids: [] }, refused)).to.deep.equal(["lost"]);
+    const failedDelete = [write("a"), write("d", { kind: "delete", seenIds: ["a"], status: "fail" })];
+    expect(kinds({ ids: [] }, failedDelete)).to.deep.equal(["lost"]);
   });
 
-  it("rejects a value that came back after a delete, or stands beside a value that replaced it", () => {
-    const deleted = [write("a"), write("d", { kind: "delete", saw: ["a"] })];
+  it("reports a value as resurrected if it is visible after a delete or next to its successor", () => {
+    const deleted = [write("a"), write("d", { kind: "delete", seenIds: ["a"] })];
     expect(kinds({ ids: ["a"] }, deleted)).to.deep.equal(["resurrected"]);
-    const replaced = [write("a"), write("b", { saw: ["a"], outcome: "info" })];
-    expect(kinds({ ids: ["a", "b"] }, replaced)).to.deep.equal(["resurrected"]);
-    expect(kinds({ ids: ["a"] }, replaced)).to.deep.equal([]);
+    const superseded = [write("a"), write("b", { seenIds: ["a"], status: "info" })];
+    expect(kinds({ ids: ["a", "b"] }, superseded)).to.deep.equal(["resurrected"]);
+    expect(kinds({ ids: ["a"] }, superseded)).to.deep.equal([]);
   });
 
-  it("excuses a value that came back only where it was sent more than once", () => {
-    const deleted = [write("a", { attempts: 2 }), write("d", { kind: "delete", saw: ["a"] })];
+  it("tolerates a resurrected value only if its write was retried", () => {
+    const deleted = [write("a", { attempts: 2 }), write("d", { kind: "delete", seenIds: ["a"] })];
     expect(kinds({ ids: ["a"] }, deleted)).to.deep.equal([]);
   });
 
-  it("rejects a value that was refused, one that nobody wrote, and one that does not match its checksum", () => {
-    expect(kinds({ ids: ["a"] }, [write("a", { outcome: "fail" })])).to.deep.equal(["refused"]);
+  it("reports the value of a failed write, a value that was never written, and a checksum mismatch", () => {
+    expect(kinds({ ids: ["a"] }, [write("a", { status: "fail" })])).to.deep.equal(["rejected"]);
     expect(kinds({ ids: ["x"] }, [])).to.deep.equal(["unknown"]);
     expect(kinds({ ids: ["d"] }, [write("d", { kind: "delete" })])).to.deep.equal(["unknown"]);
     expect(kinds({ corrupt: 1 }, [])).to.deep.equal(["corrupt"]);
   });
 
-  it("rejects one write that is shown twice", () => {
+  it("reports a write that is returned twice", () => {
     expect(kinds({ ids: ["a", "a"] }, [write("a")])).to.deep.equal(["duplicate"]);
   });
 
-  it("holds a read only against what was promised when it began", () => {
+  it("checks a read only against the writes acknowledged before it started", () => {
     const [before, after] = [write("a"), write("b")];
-    const shown = { key: "k", ids: ["a"], corrupt: 0 };
-    expect(checkShown(shown, [before, after], [before])).to.deep.equal([]);
-    expect(checkShown({ ...shown, ids: ["b"] }, [before, after], [before])).to.have.length(1);
+    const observation = { key: "k", ids: ["a"], corrupt: 0 };
+    expect(checkObservation(observation, [before, after], [before])).to.deep.equal([]);
+    expect(checkObservation({ ...observation, ids: ["b"] }, [before, after], [before])).to.have.length(1);
   });
 });

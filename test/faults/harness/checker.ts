@@ -13,7 +13,7 @@ import type { Write } from "./history.ts";
  * - corrupt: a value does not match its checksum.
  * - stale: a read missed an acknowledged write where that is not allowed (see workloads/workload.ts).
  */
-export interface Shown {
+export interface Observation {
   readonly key: string;
   /** The IDs of the writes whose values are visible. */
   readonly ids: readonly string[];
@@ -22,7 +22,7 @@ export interface Shown {
 }
 
 export interface Violation {
-  readonly kind: "lost" | "resurrected" | "refused" | "unknown" | "duplicate" | "corrupt" | "stale";
+  readonly kind: "lost" | "resurrected" | "rejected" | "unknown" | "duplicate" | "corrupt" | "stale";
   readonly key: string;
   readonly detail: string;
 }
@@ -31,58 +31,64 @@ export interface Violation {
  * @param writes all writes to the key so far, whatever their status
  * @param required the writes that the read must reflect, which are those acknowledged before it started
  */
-export function checkShown(
-  shown: Shown,
+export function checkObservation(
+  observation: Observation,
   writes: readonly Write[],
-  promised: readonly Write[] = acknowledged(writes),
+  required: readonly Write[] = acknowledged(writes),
 ): Violation[] {
-  const { key, corrupt } = shown;
+  const { key, corrupt } = observation;
   const byId = new Map(writes.map((write) => [write.id, write]));
-  const present = new Set(shown.ids);
-  const found: Violation[] = [];
-  const report = (kind: Violation["kind"], detail: string): void => void found.push({ kind, key, detail });
+  const present = new Set(observation.ids);
+  const violations: Violation[] = [];
+  const report = (kind: Violation["kind"], detail: string): void =>
+    void violations.push({ kind, key, detail });
   if (corrupt > 0) report("corrupt", `${corrupt} values do not match their checksum`);
-  for (const id of shown.ids) {
+  for (const id of observation.ids) {
     const write = byId.get(id);
-    if (write?.kind !== "put") report("unknown", `${id} is there; no client put it under this key`);
-    else if (write.outcome === "fail")
-      report("refused", `${id} is there; its client was told that it is not`);
+    if (write?.kind !== "put") report("unknown", `${id} is visible, but no client put it under this key`);
+    else if (write.status === "fail")
+      report("rejected", `${id} is visible, but its write was reported as failed`);
   }
-  if (present.size < shown.ids.length) report("duplicate", `${shown.ids.toSorted().join(", ")} are there`);
-  const reflected = reflectedIn(present, byId);
-  for (const write of promised) {
-    if (!reflected.has(write.id)) report("lost", `${write.kind} ${write.id} left nothing behind`);
-    for (const id of write.saw) {
+  if (present.size < observation.ids.length)
+    report("duplicate", `duplicate among the siblings ${observation.ids.toSorted().join(", ")}`);
+  const reflected = findReflectedWrites(present, byId);
+  for (const write of required) {
+    if (!reflected.has(write.id))
+      report("lost", `acknowledged ${write.kind} ${write.id} is neither visible nor superseded`);
+    for (const id of write.seenIds) {
       if (present.has(id) && hasOneDot(byId.get(id)))
-        report("resurrected", `${id} is there; ${write.id} saw it`);
+        report("resurrected", `${id} is visible, but ${write.id} superseded it`);
     }
   }
   for (const id of present) {
-    for (const seen of byId.get(id)?.saw ?? []) {
-      if (present.has(seen) && hasOneDot(byId.get(seen)))
-        report("resurrected", `${seen} is there beside ${id}, which saw it`);
+    for (const seenId of byId.get(id)?.seenIds ?? []) {
+      if (present.has(seenId) && hasOneDot(byId.get(seenId)))
+        report("resurrected", `${seenId} is visible next to ${id}, which superseded it`);
     }
   }
-  return found;
+  return violations;
 }
 
 export function acknowledged(writes: readonly Write[]): Write[] {
-  return writes.filter(({ outcome }) => outcome === "ok");
+  return writes.filter(({ status }) => status === "ok");
 }
 
 /**
  * Returns the visible writes, the deletes, and all of their ancestors. An indeterminate delete counts, but a
  * failed one does not.
  */
-function reflectedIn(present: ReadonlySet<string>, byId: ReadonlyMap<string, Write>): ReadonlySet<string> {
+function findReflectedWrites(
+  present: ReadonlySet<string>,
+  byId: ReadonlyMap<string, Write>,
+): ReadonlySet<string> {
   const reflected = new Set<string>();
-  const open = [...present];
-  for (const { id, kind, outcome } of byId.values())
-    if (kind === "delete" && outcome !== "fail") open.push(id);
-  for (let id = open.pop(); id !== undefined; id = open.pop()) {
+  const pending = [...present];
+  for (const { id, kind, status } of byId.values())
+    if (kind === "delete" && status !== "fail") pending.push(id);
+  for (let id = pending.pop(); id !== undefined; id = pending.pop()) {
     if (reflected.has(id)) continue;
     reflected.add(id);
-    open.push(...(byId.get(id)?.saw ?? []));
+    pending.push(...(byId.get(id)?.seenIds ?? []));
   }
   return reflected;
 }

@@ -23,7 +23,7 @@ export interface SessionOptions {
    * Whether the client may reach nodes that are not ring members. Their rejections do not count against
    * availability.
    */
-  readonly mayBeOutside: boolean;
+  readonly mayBeNonMember: boolean;
   readonly history: History;
   readonly log: OperationLog;
 }
@@ -37,31 +37,31 @@ export interface Quorums {
 }
 
 /** A client's causal context for one key, which it sends with its next write. */
-export interface Known {
+export interface KeyContext {
   readonly context: string;
   /** The IDs of the writes that were visible when the context was issued. */
-  readonly saw: readonly string[];
+  readonly seenIds: readonly string[];
 }
 
-export interface Shown extends Known {
+export interface SessionRead extends KeyContext {
   readonly key: string;
   readonly values: readonly FaultValue[];
   /** The number of values with a checksum mismatch. */
   readonly corrupt: number;
 }
 
-export const NOTHING_KNOWN: Known = { context: "", saw: [] };
+export const EMPTY_CONTEXT: KeyContext = { context: "", seenIds: [] };
 const MAX_PADDING = 1_000;
 /** The size of a client's context cache. The least recently updated key is evicted first. */
-const MAX_KNOWN_KEYS = 1_000;
+const MAX_CACHED_CONTEXTS = 1_000;
 
-const FATES = { ok: "ok", refused: "fail", outside: "fail", unknown: "info" } as const;
+const HISTORY_STATUS = { ok: "ok", rejected: "fail", non_member: "fail", unknown: "info" } as const;
 
 export class ClientSession {
   readonly name: string;
   readonly history: History;
   readonly #options: SessionOptions;
-  readonly #known = new Map<string, Known>();
+  readonly #contexts = new Map<string, KeyContext>();
   #writes = 0;
 
   constructor(options: SessionOptions) {
@@ -71,31 +71,37 @@ export class ClientSession {
   }
 
   /** Returns the latest context that this client received for the key. */
-  known(key: string): Known {
-    return this.#known.get(key) ?? NOTHING_KNOWN;
+  cachedContext(key: string): KeyContext {
+    return this.#contexts.get(key) ?? EMPTY_CONTEXT;
   }
 
   /** Returns undefined if the read failed. */
-  async read(key: string): Promise<Shown | undefined> {
+  async read(key: string): Promise<SessionRead | undefined> {
     const { client, bucket } = this.#options;
-    const { result } = await this.#timed("read", () => client.get(bucket, key, this.#reading));
+    const { result } = await this.#timed("read", () => client.get(bucket, key, this.#readOptions));
     if (result === undefined) return undefined;
-    const shown = shownBy(key, result);
-    this.#remember(key, shown);
-    return shown;
+    const sessionRead = toSessionRead(key, result);
+    this.#cacheContext(key, sessionRead);
+    return sessionRead;
   }
 
   /** Returns the write with its final status. */
   async put(
     key: string,
-    known: Known,
+    keyContext: KeyContext,
     content: Pick<FaultValue, "elements" | "counts"> = {},
   ): Promise<Write> {
     const { client, bucket } = this.#options;
-    const write = this.#begin("put", key, known);
-    const value = encodeFaultValue({ id: write.id, key, saw: known.saw, ...content }, randomInt(MAX_PADDING));
-    return this.#settle(write, () =>
-      client.put({ bucket, key, context: known.context }, value, { requestId: write.id, ...this.#writing }),
+    const write = this.#begin("put", key, keyContext);
+    const value = encodeFaultValue(
+      { id: write.id, key, seenIds: keyContext.seenIds, ...content },
+      randomInt(MAX_PADDING),
+    );
+    return this.#executeWrite(write, () =>
+      client.put({ bucket, key, context: keyContext.context }, value, {
+        requestId: write.id,
+        ...this.#writeOptions,
+      }),
     );
   }
 
@@ -103,72 +109,75 @@ export class ClientSession {
    * Always sends the context, because otherwise the cluster would also delete values that this client never
    * saw.
    */
-  async delete(key: string, known: Known): Promise<Write> {
+  async delete(key: string, keyContext: KeyContext): Promise<Write> {
     const { client, bucket } = this.#options;
-    const write = this.#begin("delete", key, known);
-    return this.#settle(write, () =>
-      client.delete({ bucket, key, context: known.context }, { requestId: write.id, ...this.#writing }),
+    const write = this.#begin("delete", key, keyContext);
+    return this.#executeWrite(write, () =>
+      client.delete(
+        { bucket, key, context: keyContext.context },
+        { requestId: write.id, ...this.#writeOptions },
+      ),
     );
   }
 
-  get #reading(): { r: number; pr?: number } {
+  get #readOptions(): { r: number; pr?: number } {
     const { r, pr } = this.#options.quorums;
     return pr === undefined ? { r } : { r, pr };
   }
 
-  get #writing(): { w: number; pw?: number } {
+  get #writeOptions(): { w: number; pw?: number } {
     const { w, pw } = this.#options.quorums;
     return pw === undefined ? { w } : { w, pw };
   }
 
-  #begin(kind: "put" | "delete", key: string, { saw }: Known): Write {
+  #begin(kind: "put" | "delete", key: string, { seenIds }: KeyContext): Write {
     this.#writes += 1;
-    return this.history.begin({ kind, id: `${this.name}.${this.#writes}`, key, saw });
+    return this.history.begin({ kind, id: `${this.name}.${this.#writes}`, key, seenIds });
   }
 
-  async #settle(write: Write, call: () => Promise<Entry>): Promise<Write> {
+  async #executeWrite(write: Write, call: () => Promise<Entry>): Promise<Write> {
     write.attempts = 1;
-    const { result, outcome } = await this.#timed("write", call);
-    this.history.end(write, FATES[outcome]);
+    const { result, status } = await this.#timed("write", call);
+    this.history.end(write, HISTORY_STATUS[status]);
     if (result !== undefined) {
-      this.#remember(write.key, { context: result.context, saw: [...write.saw, write.id] });
+      this.#cacheContext(write.key, { context: result.context, seenIds: [...write.seenIds, write.id] });
     }
     return write;
   }
 
-  #remember(key: string, { context, saw }: Known): void {
-    this.#known.delete(key);
-    this.#known.set(key, { context, saw });
-    if (this.#known.size > MAX_KNOWN_KEYS) this.#known.delete(this.#known.keys().next().value!);
+  #cacheContext(key: string, { context, seenIds }: KeyContext): void {
+    this.#contexts.delete(key);
+    this.#contexts.set(key, { context, seenIds });
+    if (this.#contexts.size > MAX_CACHED_CONTEXTS) this.#contexts.delete(this.#contexts.keys().next().value!);
   }
 
   async #timed<T>(
     kind: "read" | "write",
     call: () => Promise<T>,
-  ): Promise<{ result: T | undefined; outcome: Operation["outcome"] }> {
-    const { side, workload, log, mayBeOutside } = this.#options;
+  ): Promise<{ result: T | undefined; status: Operation["status"] }> {
+    const { side, workload, log, mayBeNonMember } = this.#options;
     const startedMs = performance.now();
-    const end = (outcome: Operation["outcome"]): void =>
-      log.add({ side, workload, kind, startedMs, endedMs: performance.now(), outcome });
+    const end = (status: Operation["status"]): void =>
+      log.add({ side, workload, kind, startedMs, endedMs: performance.now(), status });
     try {
       const result = await call();
       end("ok");
-      return { result, outcome: "ok" };
+      return { result, status: "ok" };
     } catch (error) {
       if (!(error instanceof DynamoError)) throw error;
-      const isOutside = mayBeOutside && error.code === "no_ring";
-      const outcome = error.maybeApplied ? "unknown" : isOutside ? "outside" : "refused";
-      end(outcome);
+      const isNonMember = mayBeNonMember && error.code === "no_ring";
+      const status = error.maybeApplied ? "unknown" : isNonMember ? "non_member" : "rejected";
+      end(status);
       this.history.errors.push(`${kind} by ${this.name}: ${error.code} ${error.message}`);
-      return { result: undefined, outcome };
+      return { result: undefined, status };
     }
   }
 }
 
-export function shownBy(key: string, entry: Entry): Shown {
+export function toSessionRead(key: string, entry: Entry): SessionRead {
   const decoded = entry.siblings.map(({ bytes }) => decodeFaultValue(bytes));
   const values = decoded.filter((value) => value !== undefined);
   // A value that was written under another key is treated as one that no client wrote.
-  const saw = values.map((value) => (value.key === key ? value.id : `${value.id} of ${value.key}`));
-  return { key, values, saw, corrupt: decoded.length - values.length, context: entry.context };
+  const seenIds = values.map((value) => (value.key === key ? value.id : `${value.id} of ${value.key}`));
+  return { key, values, seenIds, corrupt: decoded.length - values.length, context: entry.context };
 }

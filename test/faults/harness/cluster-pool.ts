@@ -1,4 +1,4 @@
-import type { Cell } from "./catalogue/all-faults.ts";
+import type { Scenario } from "./catalog/all-faults.ts";
 import { type ClusterSize, type Disks, FaultCluster } from "./fault-cluster.ts";
 
 /**
@@ -6,25 +6,25 @@ import { type ClusterSize, type Disks, FaultCluster } from "./fault-cluster.ts";
  * starting five nodes takes as long as a short run. After a failed run, the cluster's files are retained and
  * the next run gets a new cluster.
  */
-const FIXED: ClusterSize = { members: 5, spares: 0 };
-const CHANGING: ClusterSize = { members: 5, spares: 2 };
+const FIXED: ClusterSize = { members: 5, unjoined: 0 };
+const CHANGING: ClusterSize = { members: 5, unjoined: 2 };
 const MAX_RUNS = 12;
 
 export class ClusterPool {
   #current: { cluster: FaultCluster; disks: Disks; size: ClusterSize; runs: number } | undefined;
   /** The directories of the clusters on which a run failed. */
-  readonly kept: string[] = [];
+  readonly retainedDirectories: string[] = [];
 
   /** Returns a cluster with the scenario's kind of disks, and with unjoined nodes if it has ring changes. */
-  async take({ fault: { disks }, changes }: Cell): Promise<FaultCluster> {
+  async acquire({ fault: { disks }, changes }: Scenario): Promise<FaultCluster> {
     const size = changes ? CHANGING : FIXED;
     const current = this.#current;
-    const isOther = current !== undefined && (current.disks !== disks || current.size !== size);
-    if (isOther || (current !== undefined && current.runs >= MAX_RUNS)) await this.#remove(false);
+    const isUnsuitable = current !== undefined && (current.disks !== disks || current.size !== size);
+    if (isUnsuitable || (current !== undefined && current.runs >= MAX_RUNS)) await this.#remove(false);
     if (this.#current === undefined) {
       this.#current = { cluster: new FaultCluster(size, disks), disks, size, runs: 0 };
       try {
-        await this.#current.cluster.form();
+        await this.#current.cluster.bootstrap();
       } catch (error) {
         await this.discard();
         throw error;
@@ -49,7 +49,7 @@ export class ClusterPool {
     const cluster = this.#current?.cluster;
     this.#current = undefined;
     if (cluster === undefined) return;
-    if (keepFiles) this.kept.push(cluster.directory);
+    if (keepFiles) this.retainedDirectories.push(cluster.directory);
     await cluster.remove({ keepFiles });
   }
 }

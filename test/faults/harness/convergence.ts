@@ -1,8 +1,8 @@
 import type { AdminPartitions, AdminReplica } from "../../../common/api/replicas.ts";
 import type { FaultCluster } from "./fault-cluster.ts";
 import type { FaultNode } from "./fault-node.ts";
-import { ringOf } from "./ring-change-load.ts";
-import { isLater } from "./seen-changes.ts";
+import { fetchRing } from "./ring-change-load.ts";
+import { isLater } from "./ring-change-tracker.ts";
 
 /**
  * Checks that a cluster has converged without reading any key, because read repair would do the work that the
@@ -13,7 +13,7 @@ import { isLater } from "./seen-changes.ts";
  * - If the ring can change: no change is in progress, exactly its members serve it, and no node holds rows of
  *   partitions that it does not own.
  */
-export interface Disagreement {
+export interface Divergence {
   /** Why the ring has not settled on all members. Empty if it has, or if it cannot change. */
   readonly ring: string;
   readonly hintsPending: number;
@@ -23,25 +23,25 @@ export interface Disagreement {
 
 /** Each poll sends two requests to every node, which takes CPU time away from the repair. */
 const POLL_MS = 250;
-const STAYS_MS = 500;
+const STABLE_MS = 500;
 
 /**
  * Waits for convergence and returns how many milliseconds it took. The cluster must stay converged for
  * STABLE_MS, because the last writes may still be in flight. Throws with the remaining divergence after
  * `timeoutMs`.
  */
-export async function convergedAfter(cluster: FaultCluster, boundMs: number): Promise<number> {
+export async function waitForConvergence(cluster: FaultCluster, timeoutMs: number): Promise<number> {
   const startedMs = performance.now();
-  let agreedMs: number | undefined;
+  let convergedMs: number | undefined;
   for (;;) {
-    const tookMs = performance.now() - startedMs;
-    const disagreement = await disagreementInTime(cluster);
-    const agreed =
-      disagreement.ring === "" && disagreement.hintsPending === 0 && disagreement.partitions.length === 0;
-    if (!agreed && tookMs > boundMs)
-      throw new Error(`not converged after ${Math.round(tookMs)} ms: ${describe(disagreement)}`);
-    agreedMs = agreed ? (agreedMs ?? tookMs) : undefined;
-    if (agreedMs !== undefined && tookMs - agreedMs >= STAYS_MS) return agreedMs;
+    const elapsedMs = performance.now() - startedMs;
+    const divergence = await pollDivergence(cluster);
+    const isConverged =
+      divergence.ring === "" && divergence.hintsPending === 0 && divergence.partitions.length === 0;
+    if (!isConverged && elapsedMs > timeoutMs)
+      throw new Error(`not converged after ${Math.round(elapsedMs)} ms: ${describe(divergence)}`);
+    convergedMs = isConverged ? (convergedMs ?? elapsedMs) : undefined;
+    if (convergedMs !== undefined && elapsedMs - convergedMs >= STABLE_MS) return convergedMs;
     await new Promise((resolve) => setTimeout(resolve, POLL_MS));
   }
 }
@@ -50,37 +50,37 @@ export async function convergedAfter(cluster: FaultCluster, boundMs: number): Pr
  * A non-member restarts after quarantining its data, so with ring changes an unresponsive node is not a
  * failure.
  */
-async function disagreementInTime(cluster: FaultCluster): Promise<Disagreement> {
-  if (!cluster.canChange) return disagreementOf(cluster);
-  return disagreementOf(cluster).catch((error: unknown) => ({
+async function pollDivergence(cluster: FaultCluster): Promise<Divergence> {
+  if (!cluster.canChange) return findDivergence(cluster);
+  return findDivergence(cluster).catch((error: unknown) => ({
     ring: String(error),
     hintsPending: 0,
     partitions: [],
   }));
 }
 
-export async function disagreementOf(cluster: FaultCluster): Promise<Disagreement> {
-  const ring = cluster.canChange ? await unsettled(cluster) : "";
+export async function findDivergence(cluster: FaultCluster): Promise<Divergence> {
+  const ring = cluster.canChange ? await checkRingSettled(cluster) : "";
   const pending = await cluster.hintsPending();
   const hintsPending = Object.values(pending).reduce((sum, count) => sum + count, 0);
-  const held = await Promise.all(
+  const holdings = await Promise.all(
     cluster.nodes.map(async (node) => ({
       node,
-      partitions: (await partitionsOf(cluster, node)).partitions,
+      partitions: (await fetchPartitions(cluster, node)).partitions,
     })),
   );
-  const rootsOf = new Map<number, { holder: number; root: string }[]>();
-  for (const { node, partitions } of held) {
+  const rootsByPartition = new Map<number, { holder: number; root: string }[]>();
+  for (const { node, partitions } of holdings) {
     for (const { partition, root } of partitions) {
-      const roots = rootsOf.get(partition) ?? [];
-      rootsOf.set(partition, [...roots, { holder: node.index, root }]);
+      const roots = rootsByPartition.get(partition) ?? [];
+      rootsByPartition.set(partition, [...roots, { holder: node.index, root }]);
     }
   }
   const replicas = Math.min(3, cluster.members.length);
-  const partitions = [...rootsOf].flatMap(([partition, roots]) => {
-    const agreed = roots.length === replicas && new Set(roots.map(({ root }) => root)).size === 1;
-    const told = roots.map(({ holder, root }) => `node ${holder} ${root.slice(0, 8)}`).join(", ");
-    return agreed ? [] : [`partition ${partition}: ${told}`];
+  const partitions = [...rootsByPartition].flatMap(([partition, roots]) => {
+    const isInSync = roots.length === replicas && new Set(roots.map(({ root }) => root)).size === 1;
+    const summary = roots.map(({ holder, root }) => `node ${holder} ${root.slice(0, 8)}`).join(", ");
+    return isInSync ? [] : [`partition ${partition}: ${summary}`];
   });
   return { ring, hintsPending, partitions };
 }
@@ -88,8 +88,8 @@ export async function disagreementOf(cluster: FaultCluster): Promise<Disagreemen
 /**
  * A node without a ring reports no partitions. Rows that a node does not own count as one replica too many.
  */
-async function partitionsOf(cluster: FaultCluster, node: FaultNode): Promise<AdminPartitions> {
-  if (cluster.canChange && (await node.isOutside()) && (await ringOf(node)) === undefined)
+async function fetchPartitions(cluster: FaultCluster, node: FaultNode): Promise<AdminPartitions> {
+  if (cluster.canChange && (await node.isNonMember()) && (await fetchRing(node)) === undefined)
     return { partitions: [] };
   return cluster.admin<AdminPartitions>(node, "partitions");
 }
@@ -98,91 +98,98 @@ async function partitionsOf(cluster: FaultCluster, node: FaultNode): Promise<Adm
  * Returns why the ring has not settled. If it has, updates the cluster's member list and returns an empty
  * string.
  */
-async function unsettled(cluster: FaultCluster): Promise<string> {
-  const rings = await Promise.all(cluster.nodes.map(ringOf));
+async function checkRingSettled(cluster: FaultCluster): Promise<string> {
+  const rings = await Promise.all(cluster.nodes.map(fetchRing));
   const [latest] = rings
     .filter((ring) => ring !== undefined)
     .toSorted((one, other) => (isLater(one, other) ? -1 : 1));
-  if (latest === undefined) return "no node serves a ring";
-  if (latest.change !== null) return `change ${latest.change.changeId} is ${latest.change.phase}`;
+  if (latest === undefined) return "no node has a ring";
+  if (latest.change !== null) return `change ${latest.change.changeId} is in phase ${latest.change.phase}`;
   const members = new Set(latest.members.map(({ id }) => id));
   for (const [i, node] of cluster.nodes.entries()) {
     const isMember = members.has(cluster.idOf(node));
     if (isMember && rings[i]?.hash !== latest.hash)
       return `node ${node.index} is at epoch ${rings[i]?.epoch ?? 0}, others at ${latest.epoch}`;
-    if (!isMember && !(await node.isOutside())) return `node ${node.index} is no member and does not know it`;
+    if (!isMember && !(await node.isNonMember()))
+      return `node ${node.index} is not a member but has not learned that yet`;
   }
-  cluster.settled([...members]);
+  cluster.setMembers([...members]);
   return "";
 }
 
-function describe({ ring, hintsPending, partitions }: Disagreement): string {
-  const some = partitions.slice(0, 5).join("; ");
-  return `${ring === "" ? "" : `${ring}, `}${hintsPending} hints pending, ${partitions.length} partitions differ${some === "" ? "" : `, such as ${some}`}`;
+function describe({ ring, hintsPending, partitions }: Divergence): string {
+  const examples = partitions.slice(0, 5).join("; ");
+  return `${ring === "" ? "" : `${ring}, `}${hintsPending} hints pending, ${partitions.length} partitions differ${examples === "" ? "" : `, such as ${examples}`}`;
 }
 
 /** The result of comparing the replicas of each key directly rather than by their hashes. */
-export interface ComparedCopies {
+export interface ReplicaComparison {
   /** Keys whose owners hold different versions, and replicas on nodes that are not owners. */
   readonly differing: readonly string[];
   /**
    * Keys with a replica that does not match its digest. A client read or the scrub detects such a replica.
    */
-  readonly rotten: readonly string[];
+  readonly corrupt: readonly string[];
 }
 
-export async function comparedCopies(
+export async function compareReplicas(
   cluster: FaultCluster,
   bucket: string,
   keys: readonly string[],
-): Promise<ComparedCopies> {
-  const open = [...keys];
+): Promise<ReplicaComparison> {
+  const pending = [...keys];
   const differing: string[] = [];
-  const rotten: string[] = [];
+  const corrupt: string[] = [];
   const work = async (): Promise<void> => {
-    for (let key = open.pop(); key !== undefined; key = open.pop()) {
-      const copies = await copiesOf(cluster, bucket, key);
-      if (copies.some(({ version }) => version === ROTTEN)) {
-        rotten.push(key);
+    for (let key = pending.pop(); key !== undefined; key = pending.pop()) {
+      const replicas = await fetchReplicas(cluster, bucket, key);
+      if (replicas.some(({ version }) => version === CORRUPT)) {
+        corrupt.push(key);
         continue;
       }
-      const versions = new Set(copies.filter(({ isOwner }) => isOwner).map(({ version }) => version));
-      if (versions.size > 1) differing.push(`${key}: its owners have ${[...versions].join(" and ")}`);
-      const strays = copies.filter(({ isOwner, version }) => !isOwner && version !== NOTHING);
-      for (const { node } of strays) differing.push(`${key}: node ${node}, which is no owner, has a copy`);
+      const versions = new Set(replicas.filter(({ isOwner }) => isOwner).map(({ version }) => version));
+      if (versions.size > 1) differing.push(`${key}: the owners hold ${[...versions].join(" and ")}`);
+      const misplaced = replicas.filter(({ isOwner, version }) => !isOwner && version !== NOTHING);
+      for (const { node } of misplaced)
+        differing.push(`${key}: node ${node} holds a replica but is not an owner`);
     }
   };
-  await Promise.all(Array.from({ length: REPLICAS_PARALLEL }, work));
-  return { differing, rotten };
+  await Promise.all(Array.from({ length: COMPARE_CONCURRENCY }, work));
+  return { differing, corrupt };
 }
 
-interface Copy {
+interface ReplicaVersion {
   readonly node: number;
   readonly isOwner: boolean;
   readonly version: string;
 }
 
 const NOTHING = "nothing";
-const ROTTEN = "a rotten row";
+const CORRUPT = "a corrupt row";
 
-async function copiesOf(cluster: FaultCluster, bucket: string, key: string): Promise<Copy[]> {
+async function fetchReplicas(cluster: FaultCluster, bucket: string, key: string): Promise<ReplicaVersion[]> {
   const owners = new Set(await cluster.ownersOf(bucket, key));
   return Promise.all(
     cluster.nodes.map(async (node) => {
-      const copy = await cluster.replica(node, bucket, key);
-      const version = copy === "rotten" ? ROTTEN : versionOf(copy);
+      const replica = await cluster.replica(node, bucket, key);
+      const version = replica === "corrupt" ? CORRUPT : formatVersion(replica);
       return { node: node.index, isOwner: owners.has(node), version };
     }),
   );
 }
 
-const REPLICAS_PARALLEL = 8;
+const COMPARE_CONCURRENCY = 8;
 
-function versionOf(replica: AdminReplica | undefined): string {
+function formatVersion(replica: AdminReplica | undefined): string {
   if (replica === undefined) return NOTHING;
-  const { versionVector, dotCloud, dots } = replica;
+  const { versionVector, dotCloud: dotClouds, dots } = replica;
   const sorted = (entries: Readonly<Record<string, unknown>>): unknown[] =>
     Object.entries(entries).toSorted(([left], [right]) => (left < right ? -1 : 1));
-  const shown = dots.map(({ actor, n, tombstone, requestId }) => ({ actor, n, tombstone, requestId }));
-  return JSON.stringify({ vector: sorted(versionVector), loose: sorted(dotCloud), dots: shown });
+  const dotSummaries = dots.map(({ actor, counter: n, tombstone, requestId }) => ({
+    actor,
+    counter: n,
+    tombstone,
+    requestId,
+  }));
+  return JSON.stringify({ vector: sorted(versionVector), dotCloud: sorted(dotClouds), dots: dotSummaries });
 }

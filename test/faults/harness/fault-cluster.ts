@@ -10,7 +10,7 @@ import { FaultNode } from "./fault-node.ts";
 import { makeDiskSmall, removeSmallDisk, slowDiskEnvironment } from "./node-disks.ts";
 import { PacketFilter } from "./packet-filter.ts";
 import { VolatileDisks } from "./power-loss.ts";
-import { compiledShim } from "./preloaded-library.ts";
+import { compileShim } from "./preloaded-library.ts";
 
 /**
  * A cluster of real processes for the fault tests. Node i has the address 127.0.1.i, and all nodes use the
@@ -33,7 +33,7 @@ export interface ClusterSize {
   /** The number of members at bootstrap. */
   readonly members: number;
   /** The number of additional nodes that run and wait to join. If it is 0, the ring never changes. */
-  readonly spares: number;
+  readonly unjoined: number;
   /** The number of partitions (Q), if it differs from the default. */
   readonly partitions?: number;
 }
@@ -53,20 +53,20 @@ export class FaultCluster {
   constructor(size: ClusterSize, disks: Disks = "plain") {
     this.size = size;
     this.#disks = disks;
-    const count = size.members + size.spares;
+    const count = size.members + size.unjoined;
     const hosts = Array.from({ length: count }, (_, i) => `127.0.1.${i + 1}`);
     this.network = new PacketFilter(hosts);
     const peers = hosts.map((host) => `${host}:7080`);
     this.#nodes = hosts.map((host, i) => {
       const directory = path.join(this.directory, `node-${i + 1}`);
       mkdirSync(directory);
-      const mayBeOutside = this.canChange;
+      const mayBeNonMember = this.canChange;
       return new FaultNode({
         index: i + 1,
         host,
         directory,
         peers,
-        mayBeOutside,
+        mayBeNonMember,
         secretFile: this.#secretFile,
       });
     });
@@ -84,7 +84,7 @@ export class FaultCluster {
   }
 
   get canChange(): boolean {
-    return this.size.spares > 0;
+    return this.size.unjoined > 0;
   }
 
   get token(): string {
@@ -103,19 +103,19 @@ export class FaultCluster {
   }
 
   /** Records the members of a ring that has settled. */
-  settled(memberIds: readonly string[]): void {
+  setMembers(memberIds: readonly string[]): void {
     this.#members = memberIds.map((id) => this.byId(id));
   }
 
   /** Starts all nodes with the additional variables in `env` and bootstraps a ring with N=3. */
-  async form(env: FaultNode["env"] = {}): Promise<void> {
+  async bootstrap(env: FaultNode["env"] = {}): Promise<void> {
     await this.network.open();
     this.#prepareDisks();
     for (const node of this.nodes) node.env = { ...node.env, ...env };
     await ensureClusterSecret(this.#secretFile);
     this.#token = await adminTokenFrom(this.#secretFile);
     for (const node of this.nodes) node.spawn();
-    if (this.size.partitions !== undefined) await this.#formOf(this.size.partitions);
+    if (this.size.partitions !== undefined) await this.#bootstrapWithPartitions(this.size.partitions);
     const { length } = this.members;
     await awaitServing({
       nodes: this.members,
@@ -124,19 +124,19 @@ export class FaultCluster {
       progress: () => undefined,
     });
     for (const node of this.nodes) {
-      await node.answers();
+      await node.waitUntilReady();
       this.#byId.set((await this.status(node)).node.id, node);
     }
   }
 
-  async #formOf(partitions: number): Promise<void> {
+  async #bootstrapWithPartitions(partitions: number): Promise<void> {
     const admins = this.members.map(
       (node) =>
         new AdminClient({ endpoint: `http://${node.admin}`, token: this.#token, timeoutMs: MAX_REQUEST_MS }),
     );
     const wait = new BoundedWait(this.members, () => undefined);
     try {
-      await wait.until("for the ring to form", async () => {
+      await wait.until("for the ring to bootstrap", async () => {
         const statuses = await Promise.all(admins.map((admin) => admin.status()));
         const members = statuses.map(({ node }) => node.id);
         await admins[0]!.bootstrapRing({ clusterId: CLUSTER_ID, members, partitions });
@@ -155,13 +155,13 @@ export class FaultCluster {
 
   byId(id: string): FaultNode {
     const node = this.#byId.get(id);
-    if (node === undefined) throw new Error(`no node of this cluster is ${id}`);
+    if (node === undefined) throw new Error(`no node in this cluster has the ID ${id}`);
     return node;
   }
 
   idOf(node: FaultNode): string {
     for (const [id, candidate] of this.#byId) if (candidate === node) return id;
-    throw new Error(`node ${node.index} has not told its id`);
+    throw new Error(`the ID of node ${node.index} is not known yet`);
   }
 
   status(node: FaultNode): Promise<AdminStatus> {
@@ -172,9 +172,9 @@ export class FaultCluster {
    * Returns the key's owners according to the first running member, starting with the preferred coordinator.
    */
   async ownersOf(bucket: string, key: string): Promise<FaultNode[]> {
-    const asked = this.members.find((node) => node.isRunning);
-    if (asked === undefined) throw new Error("no member is running");
-    const { owners } = await this.admin<AdminPreferenceList>(asked, `preference-list/${bucket}/${key}`);
+    const receiver = this.members.find((node) => node.isRunning);
+    if (receiver === undefined) throw new Error("no member is running");
+    const { owners } = await this.admin<AdminPreferenceList>(receiver, `preference-list/${bucket}/${key}`);
     return owners.map(({ id }) => this.byId(id));
   }
 
@@ -182,27 +182,27 @@ export class FaultCluster {
    * Returns the node's local replica: undefined if it has none, or "corrupt" if the row does not match its
    * digest.
    */
-  async replica(node: FaultNode, bucket: string, key: string): Promise<AdminReplica | "rotten" | undefined> {
+  async replica(node: FaultNode, bucket: string, key: string): Promise<AdminReplica | "corrupt" | undefined> {
     try {
-      return await this.adminUnless404<AdminReplica>(node, `replica/${bucket}/${key}`);
+      return await this.adminOrUndefined<AdminReplica>(node, `replica/${bucket}/${key}`);
     } catch (error) {
-      if (String(error).includes("the row is corrupt")) return "rotten";
+      if (String(error).includes("the row is corrupt")) return "corrupt";
       throw error;
     }
   }
 
   async admin<T>(node: FaultNode, name: string): Promise<T> {
-    const answer = await this.adminUnless404<T>(node, name);
-    if (answer === undefined) throw new Error(`node ${node.index}: /admin/v1/${name} is not found`);
-    return answer;
+    const body = await this.adminOrUndefined<T>(node, name);
+    if (body === undefined) throw new Error(`node ${node.index}: /admin/v1/${name} returned 404`);
+    return body;
   }
 
-  async adminUnless404<T>(node: FaultNode, name: string): Promise<T | undefined> {
+  async adminOrUndefined<T>(node: FaultNode, name: string): Promise<T | undefined> {
     const signal = AbortSignal.timeout(MAX_REQUEST_MS);
-    const answer = await fetch(`http://${node.admin}/admin/v1/${name}`, { signal });
-    const text = await answer.text();
-    if (answer.status === 404) return undefined;
-    if (!answer.ok) throw new Error(`node ${node.index}: /admin/v1/${name}: ${answer.status} ${text}`);
+    const response = await fetch(`http://${node.admin}/admin/v1/${name}`, { signal });
+    const text = await response.text();
+    if (response.status === 404) return undefined;
+    if (!response.ok) throw new Error(`node ${node.index}: /admin/v1/${name}: ${response.status} ${text}`);
     return JSON.parse(text) as T;
   }
 
@@ -217,14 +217,14 @@ export class FaultCluster {
 
   /** Kills these nodes simultaneously and discards their unsynced data. Requires volatile disks. */
   async losePower(nodes: readonly FaultNode[]): Promise<void> {
-    if (this.#volatile === undefined) throw new Error("only a cluster with volatile disks can lose power");
-    await Promise.all(nodes.map((node) => node.end("SIGKILL")));
-    this.#volatile.lose(nodes);
+    if (this.#volatile === undefined) throw new Error("losePower requires a cluster with volatile disks");
+    await Promise.all(nodes.map((node) => node.terminate("SIGKILL")));
+    this.#volatile.dropUnsynced(nodes);
   }
 
   /** Kills every node and deletes all files, unless `keepFiles` retains them for debugging. */
   async remove({ keepFiles = false } = {}): Promise<void> {
-    await Promise.all(this.nodes.map((node) => node.end("SIGKILL")));
+    await Promise.all(this.nodes.map((node) => node.terminate("SIGKILL")));
     await this.network.close();
     if (this.#disks === "small") for (const node of this.nodes) removeSmallDisk(node);
     this.#volatile?.remove();
@@ -238,7 +238,7 @@ export class FaultCluster {
       for (const node of this.nodes) node.env = this.#volatile.environment();
       return;
     }
-    const library = compiledShim("slow-disk", this.directory);
+    const library = compileShim("slow-disk", this.directory);
     for (const node of this.nodes) {
       if (this.#disks === "small") makeDiskSmall(node);
       node.env = slowDiskEnvironment(node, library);

@@ -2,7 +2,7 @@ import { setTimeout as pause } from "node:timers/promises";
 import { DynamoClient } from "../../../client/client.ts";
 import { DynamoError } from "../../../client/errors.ts";
 import type { Violation } from "./checker.ts";
-import { ClientSession, type Shown, shownBy } from "./client-session.ts";
+import { ClientSession, type SessionRead, toSessionRead } from "./client-session.ts";
 import type { FaultNode } from "./fault-node.ts";
 import { OperationLog } from "./operation-log.ts";
 import { CounterWorkload } from "./workloads/counter.ts";
@@ -26,14 +26,14 @@ export interface FaultLoadOptions {
   readonly bucket: string;
   readonly sides: readonly Side[];
   readonly quorums: { readonly r: number; readonly w: number };
-  readonly mayBeOutside: boolean;
+  readonly mayBeNonMember: boolean;
 }
 
 /** The number of clients per workload and side. */
 const SESSIONS = 2;
 const MAX_THINK_MS = 15;
 const TIMEOUT_MS = 5_000;
-const READ_BACK_PARALLEL = 16;
+const READ_BACK_CONCURRENCY = 16;
 const MAX_READ_BACK_MS = 30_000;
 /** The number of attempts at the final read of a key, each of which includes the client's own retries. */
 const READ_BACK_ATTEMPTS = 10;
@@ -71,7 +71,7 @@ export class FaultLoad {
     const sessions = sides.flatMap((side, i) =>
       this.workloads.flatMap((workload) =>
         Array.from({ length: SESSIONS }, (_, n) =>
-          this.#work(workload, this.#session(workload, { side, client: this.#clients[i]!, n })),
+          this.#work(workload, this.#createSession(workload, { side, client: this.#clients[i]!, n })),
         ),
       ),
     );
@@ -86,9 +86,9 @@ export class FaultLoad {
   }
 
   /** Resolves after `count` more writes are acknowledged, or after `timeoutMs`. */
-  async moreAcknowledged(more: number, boundMs: number): Promise<void> {
-    const [wanted, deadlineMs] = [this.acknowledged + more, performance.now() + boundMs];
-    while (this.acknowledged < wanted && performance.now() < deadlineMs) {
+  async waitForAcks(count: number, timeoutMs: number): Promise<void> {
+    const [target, deadlineMs] = [this.acknowledged + count, performance.now() + timeoutMs];
+    while (this.acknowledged < target && performance.now() < deadlineMs) {
       await new Promise((resolve) => setTimeout(resolve, 10));
     }
   }
@@ -104,43 +104,46 @@ export class FaultLoad {
   async readBack(nodes: readonly FaultNode[]): Promise<Map<string, Violation[]>> {
     const client = new DynamoClient({ endpoints: urlsOf(nodes), timeoutMs: MAX_READ_BACK_MS });
     try {
-      const found = new Map<string, Violation[]>();
+      const violations = new Map<string, Violation[]>();
       for (const workload of this.workloads) {
-        const finals = await this.#finalsOf(workload, client);
-        found.set(workload.name, [
-          ...workload.watch.violations,
-          ...workload.watch.checkFinal(finals),
-          ...workload.checkFinal(finals),
+        const finalReads = await this.#readFinalValues(workload, client);
+        violations.set(workload.name, [
+          ...workload.readChecker.violations,
+          ...workload.readChecker.checkFinal(finalReads),
+          ...workload.checkFinal(finalReads),
         ]);
       }
-      return found;
+      return violations;
     } finally {
       client.close();
     }
   }
 
-  async #finalsOf({ history }: Workload, client: DynamoClient): Promise<ReadonlyMap<string, Shown>> {
-    const finals = new Map<string, Shown>();
-    const open = [...history.keys()];
+  async #readFinalValues(
+    { history }: Workload,
+    client: DynamoClient,
+  ): Promise<ReadonlyMap<string, SessionRead>> {
+    const finalReads = new Map<string, SessionRead>();
+    const pending = [...history.keys()];
     const work = async (): Promise<void> => {
-      for (let key = open.pop(); key !== undefined; key = open.pop()) {
-        const shown = await readOne(client, this.#options.bucket, key);
-        if (shown !== undefined) finals.set(key, shown);
+      for (let key = pending.pop(); key !== undefined; key = pending.pop()) {
+        const finalRead = await readOne(client, this.#options.bucket, key);
+        if (finalRead !== undefined) finalReads.set(key, finalRead);
       }
     };
-    await Promise.all(Array.from({ length: READ_BACK_PARALLEL }, work));
-    return finals;
+    await Promise.all(Array.from({ length: READ_BACK_CONCURRENCY }, work));
+    return finalReads;
   }
 
-  #session(workload: Workload, at: { side: Side; client: DynamoClient; n: number }): ClientSession {
-    const { bucket, quorums, mayBeOutside } = this.#options;
+  #createSession(workload: Workload, at: { side: Side; client: DynamoClient; n: number }): ClientSession {
+    const { bucket, quorums, mayBeNonMember } = this.#options;
     return new ClientSession({
       name: `${bucket}/${workload.name}/${at.side.name.replaceAll(" ", "-")}/${at.n}`,
       side: at.side.name,
       workload: workload.name,
       bucket,
       quorums: workload.quorums?.(quorums) ?? quorums,
-      mayBeOutside,
+      mayBeNonMember,
       client: at.client,
       history: workload.history,
       log: this.log,
@@ -160,10 +163,10 @@ export class FaultLoad {
  * replica, but the row is repaired immediately, so a later attempt succeeds. Returns undefined if all
  * attempts fail, in which case the final check reports the key.
  */
-async function readOne(client: DynamoClient, bucket: string, key: string): Promise<Shown | undefined> {
+async function readOne(client: DynamoClient, bucket: string, key: string): Promise<SessionRead | undefined> {
   for (let attempts = 1; ; attempts += 1) {
     try {
-      return shownBy(key, await client.get(bucket, key, { r: REPLICAS, pr: REPLICAS }));
+      return toSessionRead(key, await client.get(bucket, key, { r: REPLICAS, pr: REPLICAS }));
     } catch (error) {
       if (!(error instanceof DynamoError)) throw error;
       if (attempts === READ_BACK_ATTEMPTS) return undefined;

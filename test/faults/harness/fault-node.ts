@@ -21,12 +21,12 @@ export interface FaultNodeOptions {
   readonly peers: readonly string[];
   readonly secretFile: string;
   /** Whether the node may be outside the ring because it has not joined yet or has left. */
-  readonly mayBeOutside: boolean;
+  readonly mayBeNonMember: boolean;
 }
 
 const NODE_MAIN = fileURLToPath(new URL("../../../dist/node/main.js", import.meta.url));
 const MAX_READY_MS = 60_000;
-const MAX_END_MS = 30_000;
+const MAX_EXIT_MS = 30_000;
 const POLL_MS = 50;
 export const PORTS = { client: 8_080, admin: 9_080, peer: 7_080, redis: 6_380 } as const;
 
@@ -45,11 +45,11 @@ export class FaultNode implements LocalNode {
   /** Additional environment variables for subsequent starts. */
   env: Readonly<Record<string, string>> = {};
   readonly #flags: readonly string[];
-  readonly #mayBeOutside: boolean;
+  readonly #mayBeNonMember: boolean;
   #child: ChildProcess | undefined;
 
-  constructor({ index, host, directory, peers, secretFile, mayBeOutside }: FaultNodeOptions) {
-    this.#mayBeOutside = mayBeOutside;
+  constructor({ index, host, directory, peers, secretFile, mayBeNonMember }: FaultNodeOptions) {
+    this.#mayBeNonMember = mayBeNonMember;
     this.index = index;
     this.name = `node-${index}`;
     this.host = host;
@@ -81,7 +81,7 @@ export class FaultNode implements LocalNode {
 
   /** Starts the process without waiting for the node to become ready. */
   spawn(): void {
-    if (this.isRunning) throw new Error(`node ${this.index} is running already`);
+    if (this.isRunning) throw new Error(`node ${this.index} is already running`);
     const log = openSync(this.logFile, "a");
     try {
       this.#child = spawn(process.execPath, [NODE_MAIN, ...this.#flags], {
@@ -100,18 +100,20 @@ export class FaultNode implements LocalNode {
    */
   async start(): Promise<void> {
     this.spawn();
-    await this.answers();
+    await this.waitUntilReady();
   }
 
   /** Waits for the same conditions as `start`. */
-  async answers(): Promise<void> {
+  async waitUntilReady(): Promise<void> {
     const deadlineMs = performance.now() + MAX_READY_MS;
     for (;;) {
       const { ready, reason } = await this.readiness();
-      if (ready || (this.#mayBeOutside && (await this.isOutside()))) return;
+      if (ready || (this.#mayBeNonMember && (await this.isNonMember()))) return;
       if (!this.isRunning || performance.now() > deadlineMs) {
-        const what = this.isRunning ? `is not ready: ${reason}` : "ended";
-        throw new Error(`node ${this.index} ${what}; the end of ${this.logFile}:\n${logTail(this, 15)}`);
+        const problem = this.isRunning ? `is not ready: ${reason}` : "exited";
+        throw new Error(
+          `node ${this.index} ${problem}; last lines of ${this.logFile}:\n${logTail(this, 15)}`,
+        );
       }
       await new Promise((resolve) => setTimeout(resolve, POLL_MS));
     }
@@ -119,20 +121,20 @@ export class FaultNode implements LocalNode {
 
   async readiness(): Promise<Readiness> {
     try {
-      const answer = await fetch(`http://${this.admin}/readyz`, { signal: AbortSignal.timeout(2_000) });
-      return (await answer.json()) as Readiness;
+      const response = await fetch(`http://${this.admin}/readyz`, { signal: AbortSignal.timeout(2_000) });
+      return (await response.json()) as Readiness;
     } catch (error) {
       return { ready: false, reason: String(error) };
     }
   }
 
   /** Whether the node is running and reports that it is not a ring member. */
-  async isOutside(): Promise<boolean> {
+  async isNonMember(): Promise<boolean> {
     try {
-      const answer = await fetch(`http://${this.admin}/admin/v1/status`, {
+      const response = await fetch(`http://${this.admin}/admin/v1/status`, {
         signal: AbortSignal.timeout(2_000),
       });
-      const { state } = (await answer.json()) as AdminStatus;
+      const { state } = (await response.json()) as AdminStatus;
       return state === "no_ring" || state === "left";
     } catch {
       return false;
@@ -146,14 +148,14 @@ export class FaultNode implements LocalNode {
   }
 
   /** Sends the signal and resolves when the process has exited. */
-  async end(name: "SIGKILL" | "SIGTERM"): Promise<void> {
+  async terminate(name: "SIGKILL" | "SIGTERM"): Promise<void> {
     const child = this.#child;
     if (child === undefined || !this.isRunning) return;
-    const ended = new Promise<void>((resolve) => child.once("exit", () => resolve()));
+    const exit = new Promise<void>((resolve) => child.once("exit", () => resolve()));
     child.kill(name);
-    const late = setTimeout(() => child.kill("SIGKILL"), MAX_END_MS);
-    await ended;
-    clearTimeout(late);
+    const killTimer = setTimeout(() => child.kill("SIGKILL"), MAX_EXIT_MS);
+    await exit;
+    clearTimeout(killTimer);
     rmSync(this.pidFile, { force: true });
   }
 }

@@ -1,9 +1,9 @@
 import { writeFileSync } from "node:fs";
 import path from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
-import { type Cell, cellName } from "./catalogue/all-faults.ts";
+import { type Scenario, scenarioName } from "./catalog/all-faults.ts";
 import type { Violation } from "./checker.ts";
-import { comparedCopies, convergedAfter } from "./convergence.ts";
+import { compareReplicas, waitForConvergence } from "./convergence.ts";
 import type { FaultCluster } from "./fault-cluster.ts";
 import { FaultLoad } from "./fault-load.ts";
 import type { SideSummary } from "./operation-log.ts";
@@ -26,7 +26,7 @@ const MAX_AFTER_MS = 10_000;
 /**
  * The maximum delay between the first ring change and the fault. It is random, so the fault can hit any step.
  */
-const MAX_CHANGES_FIRST_MS = 4_000;
+const MAX_FAULT_DELAY_MS = 4_000;
 /** How long the load may keep running while the last ring change finishes. */
 const MAX_SETTLE_MS = 30_000;
 /** A run with fewer acknowledged writes is invalid. */
@@ -36,8 +36,12 @@ const REPAIR_POLL_MS = 250;
 const R = 2;
 let runs = 0;
 
-export async function runCell(cluster: FaultCluster, cell: Cell, options: RunOptions): Promise<RunResult> {
-  const { fault, w } = cell;
+export async function runScenario(
+  cluster: FaultCluster,
+  scenario: Scenario,
+  options: RunOptions,
+): Promise<RunResult> {
+  const { fault, w } = scenario;
   const startedMs = performance.now();
   runs += 1;
   const bucket = `run-${process.pid}-${runs}`;
@@ -46,22 +50,22 @@ export async function runCell(cluster: FaultCluster, cell: Cell, options: RunOpt
     bucket,
     sides: fault.sides(cluster),
     quorums: { r: R, w },
-    mayBeOutside: cell.changes,
+    mayBeNonMember: scenario.changes,
   });
-  const changes = cell.changes ? new RingChangeLoad(cluster) : undefined;
-  const { fromMs, toMs, trouble } = await underFault(cluster, { load, changes }, { cell, options });
-  const verdict: Verdict = { convergeMs: null, violations: new Map(), failures: [] };
+  const changes = scenario.changes ? new RingChangeLoad(cluster) : undefined;
+  const { fromMs, toMs, faultError } = await runUnderFault(cluster, { load, changes }, { scenario, options });
+  const analysis: Analysis = { convergeMs: null, violations: new Map(), failures: [] };
   try {
-    if (trouble !== undefined) throw trouble;
-    await judge(cluster, load, { bucket, maxConvergeMs: options.maxConvergeMs, verdict });
+    if (faultError !== undefined) throw faultError;
+    await analyze(cluster, load, { bucket, maxConvergeMs: options.maxConvergeMs, analysis });
   } catch (error) {
-    verdict.failures.push(String(error));
+    analysis.failures.push(String(error));
   }
-  const { convergeMs, violations, failures } = verdict;
+  const { convergeMs, violations, failures } = analysis;
   // Stopped only now, because the last change may finish while the cluster converges.
-  const changed = await changes?.stop();
+  const changeResult = await changes?.stop();
   failures.push(...(changes?.failures ?? []));
-  if (failures.length > 0) keepHistory(cluster, load, { name: cellName(cell), failures });
+  if (failures.length > 0) saveHistories(cluster, load, { name: scenarioName(scenario), failures });
   return {
     at: new Date().toISOString(),
     nodeVersion: process.version,
@@ -72,12 +76,12 @@ export async function runCell(cluster: FaultCluster, cell: Cell, options: RunOpt
     workloads: Object.fromEntries(
       load.workloads.map((workload) => [
         workload.name,
-        resultOf(workload, load, violations.get(workload.name) ?? []),
+        summarizeWorkload(workload, load, violations.get(workload.name) ?? []),
       ]),
     ),
     sides: load.log.summary(fromMs, toMs),
     convergeMs: convergeMs === null ? null : Math.round(convergeMs),
-    ...(changed === undefined ? {} : { changes: changed }),
+    ...(changeResult === undefined ? {} : { changes: changeResult }),
     failures,
   };
 }
@@ -85,66 +89,66 @@ export async function runCell(cluster: FaultCluster, cell: Cell, options: RunOpt
 /**
  * Runs the load before, during and after the fault. `faultError` is set if injecting or healing it failed.
  */
-async function underFault(
+async function runUnderFault(
   cluster: FaultCluster,
   { load, changes }: { load: FaultLoad; changes: RingChangeLoad | undefined },
-  { cell, options }: { cell: Cell; options: RunOptions },
-): Promise<{ fromMs: number; toMs: number; trouble: Error | undefined }> {
+  { scenario, options }: { scenario: Scenario; options: RunOptions },
+): Promise<{ fromMs: number; toMs: number; faultError: Error | undefined }> {
   const { faultMs } = options;
   load.start();
-  await load.moreAcknowledged(WARM_UP_ACKS, MAX_WARM_UP_MS);
+  await load.waitForAcks(WARM_UP_ACKS, MAX_WARM_UP_MS);
   if (changes !== undefined) {
     changes.start();
-    await pause(Math.random() * MAX_CHANGES_FIRST_MS);
+    await pause(Math.random() * MAX_FAULT_DELAY_MS);
   }
   const fromMs = performance.now();
-  let trouble: Error | undefined;
+  let faultError: Error | undefined;
   let toMs = fromMs;
   try {
-    const mend = await cell.fault.harm({ cluster, load, durationMs: faultMs });
+    const heal = await scenario.fault.inject({ cluster, load, durationMs: faultMs });
     await pause(faultMs - (performance.now() - fromMs));
     toMs = performance.now();
-    await mend();
-    await changes?.settled(MAX_SETTLE_MS);
-    await load.moreAcknowledged(Math.max(AFTER_ACKS, MIN_ACKS - load.acknowledged), MAX_AFTER_MS);
+    await heal();
+    await changes?.waitUntilSettled(MAX_SETTLE_MS);
+    await load.waitForAcks(Math.max(AFTER_ACKS, MIN_ACKS - load.acknowledged), MAX_AFTER_MS);
   } catch (error) {
-    trouble = error instanceof Error ? error : new Error(String(error));
+    faultError = error instanceof Error ? error : new Error(String(error));
   } finally {
     await load.stop();
   }
-  return { fromMs, toMs, trouble };
+  return { fromMs, toMs, faultError };
 }
 
-interface Verdict {
+interface Analysis {
   convergeMs: number | null;
   /** The violations by workload name. */
   violations: ReadonlyMap<string, readonly Violation[]>;
   readonly failures: string[];
 }
 
-async function judge(
+async function analyze(
   cluster: FaultCluster,
   load: FaultLoad,
-  options: { bucket: string; maxConvergeMs: number; verdict: Verdict },
+  options: { bucket: string; maxConvergeMs: number; analysis: Analysis },
 ): Promise<void> {
-  const { bucket, maxConvergeMs, verdict } = options;
-  const { failures } = verdict;
+  const { bucket, maxConvergeMs, analysis } = options;
+  const { failures } = analysis;
   if (load.acknowledged < MIN_ACKS) {
-    failures.push(`invalid: ${load.acknowledged} acknowledged writes, fewer than ${MIN_ACKS}`);
+    failures.push(`invalid run: only ${load.acknowledged} acknowledged writes, but ${MIN_ACKS} are required`);
   }
   try {
-    verdict.convergeMs = await convergedAfter(cluster, maxConvergeMs);
+    analysis.convergeMs = await waitForConvergence(cluster, maxConvergeMs);
   } catch (error) {
     failures.push(String(error));
   }
   // Compare before reading the keys back, because read repair would hide differences.
   const keys = load.workloads.flatMap(({ history }) => history.keys());
-  const { differing, rotten } = await comparedCopies(cluster, bucket, keys);
+  const { differing, corrupt } = await compareReplicas(cluster, bucket, keys);
   failures.push(...differing);
-  verdict.violations = await load.readBack(cluster.members);
-  failures.push(...(await stillRotten(cluster, bucket, rotten)));
+  analysis.violations = await load.readBack(cluster.members);
+  failures.push(...(await waitForRepairs(cluster, bucket, corrupt)));
   failures.push(
-    ...[...verdict.violations.values()].flat().map(({ kind, key, detail }) => `${kind}: ${key}: ${detail}`),
+    ...[...analysis.violations.values()].flat().map(({ kind, key, detail }) => `${kind}: ${key}: ${detail}`),
   );
 }
 
@@ -152,41 +156,42 @@ async function judge(
  * Waits until the corrupt rows that were read have been repaired from other owners. Returns the remaining
  * problems.
  */
-async function stillRotten(
+async function waitForRepairs(
   cluster: FaultCluster,
   bucket: string,
   keys: readonly string[],
 ): Promise<readonly string[]> {
   const deadlineMs = performance.now() + MAX_REPAIR_MS;
   for (;;) {
-    const { differing, rotten } = await comparedCopies(cluster, bucket, keys);
-    if (differing.length + rotten.length === 0) return [];
+    const { differing, corrupt } = await compareReplicas(cluster, bucket, keys);
+    if (differing.length + corrupt.length === 0) return [];
     if (performance.now() > deadlineMs) {
-      return [...differing, ...rotten.map((key) => `${key}: a rotten row was read and is there still`)];
+      return [...differing, ...corrupt.map((key) => `${key}: a corrupt row was read but not repaired`)];
     }
     await pause(REPAIR_POLL_MS);
   }
 }
 
-function resultOf(
-  { name, watch }: Workload,
+function summarizeWorkload(
+  { name, readChecker }: Workload,
   load: FaultLoad,
   violations: readonly Violation[],
 ): WorkloadResult {
-  const all = load.log.all().filter(({ workload }) => workload === name);
-  const ended = (outcome: string): number => all.filter((one) => one.outcome === outcome).length;
+  const operations = load.log.all().filter(({ workload }) => workload === name);
+  const countWithStatus = (status: string): number =>
+    operations.filter((operation) => operation.status === status).length;
   const [lost, resurrected, corrupt] = (["lost", "resurrected", "corrupt"] as const).map(
     (kind) => violations.filter((violation) => violation.kind === kind).length,
   ) as [number, number, number];
   return {
-    operations: all.length - ended("outside"),
-    ok: ended("ok"),
-    failed: ended("refused"),
-    outside: ended("outside"),
-    unknown: ended("unknown"),
-    reads: watch.reads,
-    staleReads: watch.staleReads,
-    maxSiblings: watch.maxSiblings,
+    operations: operations.length - countWithStatus("non_member"),
+    ok: countWithStatus("ok"),
+    failed: countWithStatus("rejected"),
+    nonMember: countWithStatus("non_member"),
+    unknown: countWithStatus("unknown"),
+    reads: readChecker.reads,
+    staleReads: readChecker.staleReads,
+    maxSiblings: readChecker.maxSiblings,
     lost,
     resurrected,
     corrupt,
@@ -195,7 +200,7 @@ function resultOf(
 }
 
 /** Saves the histories next to the nodes' logs for debugging. */
-function keepHistory(
+function saveHistories(
   cluster: FaultCluster,
   load: FaultLoad,
   { name, failures }: { name: string; failures: readonly string[] },
@@ -205,7 +210,7 @@ function keepHistory(
     writes: workload.history.writes(),
     errors: workload.history.errors,
   }));
-  const text = JSON.stringify({ cell: name, failures, histories }, null, 1);
+  const text = JSON.stringify({ scenario: name, failures, histories }, null, 1);
   writeFileSync(path.join(cluster.directory, `failed-run-${runs}.json`), text);
 }
 
@@ -239,7 +244,7 @@ export interface WorkloadResult {
   /** Calls that definitely had no effect. */
   readonly failed: number;
   /** Calls rejected by non-members, which are excluded from all other counts. */
-  readonly outside: number;
+  readonly nonMember: number;
   /** Indeterminate calls, which may have been applied. */
   readonly unknown: number;
   readonly reads: number;

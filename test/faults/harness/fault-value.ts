@@ -9,7 +9,7 @@ export interface FaultValue {
   readonly id: string;
   readonly key: string;
   /** The IDs of the writes in the response that provided this write's context. */
-  readonly saw: readonly string[];
+  readonly seenIds: readonly string[];
   /** For the set workload: all elements of the set. */
   readonly elements?: readonly string[];
   /** For the counter workload: the number of increments by each client. */

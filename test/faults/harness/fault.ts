@@ -9,7 +9,7 @@ export interface Fault {
   /** A short name for the results, for example "network partition 2|3, drop". */
   readonly name: string;
   /** One sentence for `--help`. */
-  readonly about: string;
+  readonly description: string;
   /** The kind of disks that the cluster must be created with. */
   readonly disks: Disks;
   /** The values of W that tolerate this fault. A disk that loses rows requires W > 1. */
@@ -19,12 +19,12 @@ export interface Fault {
   /** Returns the groups of nodes that clients use during the fault, which exclude dead nodes. */
   sides(cluster: FaultCluster): readonly Side[];
   /** Injects the fault. The returned function heals it and resolves when every node is serving again. */
-  harm(scene: Scene): Promise<Mend>;
+  inject(context: FaultContext): Promise<Heal>;
 }
 
-export type Mend = () => Promise<void>;
+export type Heal = () => Promise<void>;
 
-export interface Scene {
+export interface FaultContext {
   readonly cluster: FaultCluster;
   readonly load: FaultLoad;
   /** How long the fault must last. A fault with several steps spreads them over this time. */

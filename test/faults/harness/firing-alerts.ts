@@ -5,7 +5,7 @@ import path from "node:path";
 import { fileURLToPath } from "node:url";
 import { expect } from "chai";
 import { dump, load } from "js-yaml";
-import type { Finding } from "../../../common/api/cluster.ts";
+import type { HealthIssue } from "../../../common/api/cluster.ts";
 
 /**
  * Uses promtool to determine which of the chart's alerts would fire if the metrics of real nodes kept their
@@ -13,7 +13,7 @@ import type { Finding } from "../../../common/api/cluster.ts";
  */
 const RULES = fileURLToPath(new URL("../../../charts/dynamokv/files/alerts.yaml", import.meta.url));
 /** Longer than the `for` durations of the `node_down` and `disk_full` alerts. */
-const LASTS_MINUTES = 15;
+const DEFAULT_MINUTES = 15;
 
 interface Rules {
   readonly groups: readonly { readonly rules: readonly { readonly expr: string }[] }[];
@@ -29,45 +29,47 @@ export interface FiringAlert {
 export async function assertFiring(
   nodes: readonly { readonly admin: string }[],
   expected: readonly FiringAlert[],
-  minutes = LASTS_MINUTES,
+  minutes = DEFAULT_MINUTES,
 ): Promise<void> {
   const { groups } = load(readFileSync(RULES, "utf8")) as Rules;
-  const used = new Set(
+  const metricNames = new Set(
     groups.flatMap(({ rules }) => rules).flatMap(({ expr }) => expr.match(/dynamokv_\w+/g) ?? []),
   );
-  const series = (await Promise.all(nodes.map(({ admin }) => seriesOf(admin, used, minutes)))).flat();
+  const series = (
+    await Promise.all(nodes.map(({ admin }) => scrapeSeries(admin, metricNames, minutes)))
+  ).flat();
   const directory = mkdtempSync(path.join(tmpdir(), "dynamokv-firing-"));
   try {
     const file = path.join(directory, "scraped.yaml");
     const expectation = {
       expr: 'count by (alertname, node) (ALERTS{alertstate="firing"})',
       eval_time: `${minutes}m`,
-      exp_samples: expected.map((labels) => ({ labels: labelText(labels), value: 1 })),
+      exp_samples: expected.map((labels) => ({ labels: formatLabels(labels), value: 1 })),
     };
     const test = { interval: "1m", input_series: series, promql_expr_test: [expectation] };
     writeFileSync(file, dump({ rule_files: [RULES], evaluation_interval: "1m", tests: [test] }));
     const { stdout, stderr, status } = spawnSync("promtool", ["test", "rules", file], { encoding: "utf8" });
-    if (status !== 0) throw new Error(`other alerts fire: ${stdout}${stderr}`);
+    if (status !== 0) throw new Error(`the firing alerts differ from the expected ones: ${stdout}${stderr}`);
   } finally {
     rmSync(directory, { recursive: true });
   }
 }
 
-function labelText(labels: FiringAlert): string {
+function formatLabels(labels: FiringAlert): string {
   return `{${Object.entries(labels)
     .map(([name, value]) => `${name}="${value}"`)
     .join(",")}}`;
 }
 
 /** Scrapes a node and returns its metrics as series that stay constant for `minutes`. */
-async function seriesOf(
+async function scrapeSeries(
   admin: string,
-  used: ReadonlySet<string>,
+  metricNames: ReadonlySet<string>,
   minutes: number,
 ): Promise<{ series: string; values: string }[]> {
   const text = await (await fetch(`http://${admin}/metrics`)).text();
   return [...text.matchAll(/^(dynamokv_\w+)(?:\{(.*)\})? (\S+)$/gm)].flatMap(([, name, labels, value]) => {
-    if (!used.has(name!)) return [];
+    if (!metricNames.has(name!)) return [];
     const all = [`instance="${admin}"`, ...(labels === undefined ? [] : [labels])];
     return [{ series: `${name}{${all.join(",")}}`, values: `${value}x${minutes}` }];
   });
@@ -79,11 +81,11 @@ const RUNBOOK = new URL("../../../docs/how-to/troubleshooting.md", import.meta.u
  * Asserts that both the health issue and the runbook recommend `remedy`, and that the runbook contains every
  * command that the issue mentions.
  */
-export function assertAdvised({ code, next }: Finding, remedy: RegExp): void {
+export function assertRecommends({ code, action }: HealthIssue, remedy: RegExp): void {
   const [, steps = ""] =
     new RegExp(`### ${code}\\n[^]*?\\*\\*Do\\*\\*([^]*?)(?:\\n#|$)`).exec(readFileSync(RUNBOOK, "utf8")) ??
     [];
-  expect(next).to.match(remedy);
+  expect(action).to.match(remedy);
   expect(steps, code).to.match(remedy);
-  for (const command of next.match(/`[^`]+`/g) ?? []) expect(steps, code).to.include(command);
+  for (const command of action.match(/`[^`]+`/g) ?? []) expect(steps, code).to.include(command);
 }

@@ -9,14 +9,14 @@ export interface Write {
   readonly id: string;
   readonly key: string;
   /** The writes that the client had seen when it received this write's context. Empty for a blind write. */
-  readonly saw: readonly string[];
+  readonly seenIds: readonly string[];
   readonly startedMs: number;
   endedMs: number;
   /**
    * ok: acknowledged. fail: definitely not applied, according to the client. info: may be applied, even
    * later.
    */
-  outcome: "pending" | "ok" | "fail" | "info";
+  status: "pending" | "ok" | "fail" | "info";
   /** The number of HTTP requests sent for this write. */
   attempts: number;
 }
@@ -32,35 +32,35 @@ const MAX_PROGRESS_MS = 60_000;
 export class History {
   readonly #writes = new Map<string, Write>();
   readonly #byKey = new Map<string, Write[]>();
-  #waiting: { count: number; resolve: () => void }[] = [];
+  #waiters: { count: number; resolve: () => void }[] = [];
   #acknowledged = 0;
   readonly reads: Read[] = [];
   /** The errors of all reads and writes, as "operation: code message". */
   readonly errors: string[] = [];
 
-  begin(write: Pick<Write, "kind" | "id" | "key" | "saw">): Write {
-    const begun: Write = {
+  begin(write: Pick<Write, "kind" | "id" | "key" | "seenIds">): Write {
+    const entry: Write = {
       ...write,
       startedMs: performance.now(),
       endedMs: Infinity,
-      outcome: "pending",
+      status: "pending",
       attempts: 0,
     };
-    this.#writes.set(write.id, begun);
-    const ofKey = this.#byKey.get(write.key);
-    if (ofKey === undefined) this.#byKey.set(write.key, [begun]);
-    else ofKey.push(begun);
-    return begun;
+    this.#writes.set(write.id, entry);
+    const keyWrites = this.#byKey.get(write.key);
+    if (keyWrites === undefined) this.#byKey.set(write.key, [entry]);
+    else keyWrites.push(entry);
+    return entry;
   }
 
-  end(write: Write, outcome: "ok" | "fail" | "info"): void {
-    write.outcome = outcome;
+  end(write: Write, status: "ok" | "fail" | "info"): void {
+    write.status = status;
     write.endedMs = performance.now();
-    if (outcome !== "ok") return;
+    if (status !== "ok") return;
     this.#acknowledged += 1;
-    const due = this.#waiting.filter(({ count }) => count <= this.#acknowledged);
-    this.#waiting = this.#waiting.filter(({ count }) => count > this.#acknowledged);
-    for (const { resolve } of due) resolve();
+    const satisfied = this.#waiters.filter(({ count }) => count <= this.#acknowledged);
+    this.#waiters = this.#waiters.filter(({ count }) => count > this.#acknowledged);
+    for (const { resolve } of satisfied) resolve();
   }
 
   get acknowledged(): number {
@@ -71,14 +71,18 @@ export class History {
    * Resolves after `more` additional writes are acknowledged, so that tests can wait for progress rather than
    * time.
    */
-  moreAcknowledged(more: number): Promise<void> {
+  waitForAcks(more: number): Promise<void> {
     const count = this.#acknowledged + more;
     return new Promise((resolve, reject) => {
       const timer = setTimeout(() => {
         const last = this.errors.slice(-3).join("; ") || "none";
-        reject(new Error(`${this.#acknowledged} of ${count} writes are acknowledged; last errors: ${last}`));
+        reject(
+          new Error(
+            `timed out with ${this.#acknowledged} of ${count} writes acknowledged; last errors: ${last}`,
+          ),
+        );
       }, MAX_PROGRESS_MS);
-      this.#waiting.push({ count, resolve: () => (clearTimeout(timer), resolve()) });
+      this.#waiters.push({ count, resolve: () => (clearTimeout(timer), resolve()) });
     });
   }
 

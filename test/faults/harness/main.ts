@@ -7,29 +7,29 @@ import { enterPrivateNetwork } from "../../private-network.ts";
 import { readSummary } from "../../simulator/exploration-summary.ts";
 import { readDetections } from "../../simulator/mutants/detection.ts";
 import { treeCommit } from "../../tree-commit.ts";
-import { allCells, allFaults, type Cell, cellName } from "./catalogue/all-faults.ts";
+import { allScenarios, allFaults, type Scenario, scenarioName } from "./catalog/all-faults.ts";
 import { ClusterPool } from "./cluster-pool.ts";
-import { runCell } from "./fault-run.ts";
+import { runScenario } from "./fault-run.ts";
 import { quantileMs } from "./operation-log.ts";
 import { ResultsFile, type StoredResult, totals, updateResultsTable } from "./results.ts";
-import { SeededDraw } from "./seeded-draw.ts";
+import { SeededRandom } from "./seeded-random.ts";
 
-const HELP = `usage: node test/faults/harness/main.ts [--hours 1] [--cells REGEXP] [--seed N] [--fresh] [--page-only] [--output json]
+const HELP = `usage: node test/faults/harness/main.ts [--hours 1] [--scenarios REGEXP] [--seed N] [--fresh] [--page-only] [--output json]
 
 Runs the fault tests repeatedly in a private network namespace, then updates the table in docs/explanation/reliability.md
 from all stored results. Requires Linux, nft, cc, and either root or user namespaces.
 
-  --hours N       how long to run; the last run is completed (default 1)
-  --cells REGEXP  run only the matching combinations, such as 'kill.*W=2' or 'ring changes'
-  --seed N        determines the order of the runs and the fault durations (default: from the clock)
-  --fresh         archive the stored results first
-  --page-only     only update the table
-  --output NAME   text (default) or json: one line per run
+  --hours N           how long to run; the last run is completed (default 1)
+  --scenarios REGEXP  run only the matching scenarios, such as 'kill.*W=2' or 'ring changes'
+  --seed N            determines the order of the runs and the fault durations (default: from the clock)
+  --fresh             archive the stored results first
+  --page-only         only update the table
+  --output NAME       text (default) or json: one line per run
 
 Exits with 1 if a run failed, and with 2 if it could not start.
 
 Faults:
-${allFaults.map(({ name, about }) => `  ${name}: ${about}`).join("\n")}`;
+${allFaults.map(({ name, description }) => `  ${name}: ${description}`).join("\n")}`;
 
 const ROOT = fileURLToPath(new URL("../../../", import.meta.url));
 const PAGE = path.join(ROOT, "docs/explanation/reliability.md");
@@ -41,11 +41,11 @@ const MAX_CHANGES_CONVERGE_MS = 180_000;
 const DURATION_MS: readonly [number, number] = [3_000, 7_000];
 /** Longer than `DURATION_MS`, because a ring change takes several seconds. */
 const CHANGES_DURATION_MS: readonly [number, number] = [6_000, 14_000];
-const ROUND_PARTS = 3;
+const BATCHES_PER_ROUND = 3;
 
 interface Options {
   readonly hours: number;
-  readonly cells: RegExp;
+  readonly scenarios: RegExp;
   readonly seed: number;
   readonly json: boolean;
   readonly fresh: boolean;
@@ -53,12 +53,12 @@ interface Options {
   readonly help: boolean;
 }
 
-function optionsFrom(args: readonly string[]): Options {
+function parseOptions(args: readonly string[]): Options {
   const { values } = parseArgs({
     args: [...args],
     options: {
       hours: { type: "string", default: "1" },
-      cells: { type: "string", default: "" },
+      scenarios: { type: "string", default: "" },
       seed: { type: "string", default: String(Date.now() % 1_000_000) },
       output: { type: "string", default: "text" },
       fresh: { type: "boolean", default: false },
@@ -67,19 +67,23 @@ function optionsFrom(args: readonly string[]): Options {
     },
   });
   const [hours, seed] = [Number(values.hours), Number(values.seed)];
-  if (!(hours > 0)) throw new Error(`--hours ${values.hours}: say how long, e.g. --hours 0.5`);
-  if (!Number.isSafeInteger(seed)) throw new Error(`--seed ${values.seed}: a whole number is needed`);
-  if (!["text", "json"].includes(values.output)) throw new Error(`--output ${values.output}: text or json`);
-  const cells = new RegExp(values.cells);
-  if (!allCells.some((cell) => cells.test(cellName(cell)))) {
-    throw new Error(`--cells ${values.cells} matches none of:\n  ${allCells.map(cellName).join("\n  ")}`);
+  if (!(hours > 0))
+    throw new Error(`invalid --hours ${values.hours}: expected a positive number, such as 0.5`);
+  if (!Number.isSafeInteger(seed)) throw new Error(`invalid --seed ${values.seed}: expected an integer`);
+  if (!["text", "json"].includes(values.output))
+    throw new Error(`invalid --output ${values.output}: expected text or json`);
+  const scenarios = new RegExp(values.scenarios);
+  if (!allScenarios.some((scenario) => scenarios.test(scenarioName(scenario)))) {
+    throw new Error(
+      `--scenarios ${values.scenarios} matches none of:\n  ${allScenarios.map(scenarioName).join("\n  ")}`,
+    );
   }
   const { fresh, "page-only": pageOnly, help } = values;
-  return { hours, cells, seed, json: values.output === "json", fresh, pageOnly, help };
+  return { hours, scenarios, seed, json: values.output === "json", fresh, pageOnly, help };
 }
 
 async function main(args: readonly string[]): Promise<void> {
-  const options = optionsFrom(args);
+  const options = parseOptions(args);
   if (options.help) {
     process.stdout.write(`${HELP}\n`);
     return;
@@ -87,54 +91,55 @@ async function main(args: readonly string[]): Promise<void> {
   const file = new ResultsFile(path.join(ROOT, ".local/faults/results.jsonl"));
   if (!options.pageOnly) {
     await enterPrivateNetwork();
-    const aside = options.fresh ? file.setAside() : undefined;
-    if (aside !== undefined) say(options, `earlier results are in ${aside}`);
+    const archivePath = options.fresh ? file.archive() : undefined;
+    if (archivePath !== undefined) print(options, `archived the earlier results in ${archivePath}`);
     const failed = await runFor(options, file);
     process.exitCode = failed === 0 ? 0 : 1;
   }
   const results = file.read();
   writePage(results);
   if (results.length === 0) {
-    say(options, `no results in ${file.path}: the fault test row of the table is unchanged`);
+    print(options, `no results in ${file.path}: the fault test row of the table is unchanged`);
     return;
   }
   const counts = totals(results);
   if (options.json) process.stdout.write(`${JSON.stringify(counts)}\n`);
   const { runs, failedRuns, operations, lost, resurrected, corrupt } = counts;
-  say(
+  print(
     options,
-    `all in all: ${runs} runs, ${failedRuns} failed, ${operations} operations, ` +
-      `${lost} lost, ${resurrected} resurrected, ${corrupt} corrupt; see docs/explanation/reliability.md`,
+    `total: ${runs} runs, ${failedRuns} failed, ${operations} operations, ${lost} lost, ${resurrected} ` +
+      `resurrected, ${corrupt} corrupt; see docs/explanation/reliability.md`,
   );
 }
 
 /** Runs the scenarios until the time is up, reshuffled for each round. Returns the number of failed runs. */
 async function runFor(options: Options, file: ResultsFile): Promise<number> {
-  const draw = new SeededDraw(options.seed);
-  const cells = allCells.filter((cell) => options.cells.test(cellName(cell)));
-  const untilMs = performance.now() + options.hours * HOUR_MS;
+  const random = new SeededRandom(options.seed);
+  const scenarios = allScenarios.filter((scenario) => options.scenarios.test(scenarioName(scenario)));
+  const deadlineMs = performance.now() + options.hours * HOUR_MS;
   // Read once, because all runs use the build from before the first one.
   const commit = treeCommit(ROOT);
   const pool = new ClusterPool();
-  let [done, failed] = [0, 0];
+  let [runCount, failed] = [0, 0];
   const stop = new AbortController();
   // The first signal lets the current run finish, and a second one exits immediately.
   for (const signal of ["SIGINT", "SIGTERM"] as const) process.once(signal, () => stop.abort());
-  say(
+  print(
     options,
-    `${cells.length} cells, seed ${options.seed}, ${options.hours} h, commit ${commit}, results in ${file.path}`,
+    `${scenarios.length} scenarios, seed ${options.seed}, ${options.hours} h, commit ${commit}, results in ` +
+      `${file.path}`,
   );
   try {
-    const isOver = (): boolean => performance.now() >= untilMs || stop.signal.aborted;
-    while (!isOver()) {
-      for (const cell of inOrder(cells, draw)) {
-        if (isOver()) break;
-        done += 1;
-        const result = await runOne(pool, { cell, draw, commit });
+    const shouldStop = (): boolean => performance.now() >= deadlineMs || stop.signal.aborted;
+    while (!shouldStop()) {
+      for (const scenario of orderScenarios(scenarios, random)) {
+        if (shouldStop()) break;
+        runCount += 1;
+        const result = await runOne(pool, { scenario, random, commit });
         file.append(result);
         if (result.failures.length > 0) failed += 1;
-        tell(options, `${done}`, result);
-        if (result.failures.length > 0) say(options, `  the nodes' files: ${await pool.discard()}`);
+        printResult(options, `${runCount}`, result);
+        if (result.failures.length > 0) print(options, `  node logs and databases: ${await pool.discard()}`);
       }
     }
   } finally {
@@ -148,14 +153,14 @@ async function runFor(options: Options, file: ResultsFile): Promise<number> {
  * adjacent: they need the same kind of disks, and either all or none of them change the ring. Batching means
  * that even an interrupted round covers scenarios of every kind.
  */
-function inOrder(cells: readonly Cell[], draw: SeededDraw): Cell[] {
-  const shuffled = draw.shuffled(cells);
-  return Array.from({ length: ROUND_PARTS }, (_, part) =>
-    shuffled.filter((_cell, i) => i % ROUND_PARTS === part),
-  ).flatMap((some) =>
+function orderScenarios(scenarios: readonly Scenario[], random: SeededRandom): Scenario[] {
+  const shuffled = random.shuffled(scenarios);
+  return Array.from({ length: BATCHES_PER_ROUND }, (_, batchIndex) =>
+    shuffled.filter((_cell, i) => i % BATCHES_PER_ROUND === batchIndex),
+  ).flatMap((batch) =>
     ["plain", "small", "volatile"].flatMap((disks) =>
       [false, true].flatMap((changes) =>
-        some.filter((cell) => cell.fault.disks === disks && cell.changes === changes),
+        batch.filter((scenario) => scenario.fault.disks === disks && scenario.changes === changes),
       ),
     ),
   );
@@ -163,43 +168,43 @@ function inOrder(cells: readonly Cell[], draw: SeededDraw): Cell[] {
 
 async function runOne(
   pool: ClusterPool,
-  { cell, draw, commit }: { cell: Cell; draw: SeededDraw; commit: string },
+  { scenario, random, commit }: { scenario: Scenario; random: SeededRandom; commit: string },
 ): Promise<StoredResult> {
-  const usualMs = cell.changes ? CHANGES_DURATION_MS : DURATION_MS;
-  const faultMs = Math.round(draw.between(...(cell.fault.durationMs ?? usualMs)));
-  const cluster = await pool.take(cell);
-  const maxConvergeMs = cell.changes ? MAX_CHANGES_CONVERGE_MS : MAX_CONVERGE_MS;
-  return { ...(await runCell(cluster, cell, { faultMs, maxConvergeMs })), commit };
+  const defaultRangeMs = scenario.changes ? CHANGES_DURATION_MS : DURATION_MS;
+  const faultMs = Math.round(random.between(...(scenario.fault.durationMs ?? defaultRangeMs)));
+  const cluster = await pool.acquire(scenario);
+  const maxConvergeMs = scenario.changes ? MAX_CHANGES_CONVERGE_MS : MAX_CONVERGE_MS;
+  return { ...(await runScenario(cluster, scenario, { faultMs, maxConvergeMs })), commit };
 }
 
-function tell(options: Options, number: string, result: StoredResult): void {
+function printResult(options: Options, number: string, result: StoredResult): void {
   if (options.json) {
     process.stdout.write(`${JSON.stringify(result)}\n`);
     return;
   }
   const { operations, lost, resurrected, corrupt, staleReads } = totals([result]);
-  const available = Object.entries(result.sides)
+  const availability = Object.entries(result.sides)
     .map(
       ([name, side]) =>
         `${name} ${((100 * side.ok) / side.operations).toFixed(1)} % (p99 ${quantileMs(side.durations, 0.99)} ms)`,
     )
     .join(", ");
   const converged = result.convergeMs === null ? "did not converge" : `converged in ${result.convergeMs} ms`;
-  const changed = result.changes;
+  const changeResult = result.changes;
   const changes =
-    changed === undefined
+    changeResult === undefined
       ? ""
-      : `; ${changed.begun} changes begun, ${changed.ended} ended, ${changed.cancelled} cancelled`;
-  const verdict = result.failures.length === 0 ? "ok" : "FAILED";
-  say(
+      : `; ${changeResult.started} changes started, ${changeResult.completed} completed, ${changeResult.canceled} canceled`;
+  const label = result.failures.length === 0 ? "ok" : "FAILED";
+  print(
     options,
-    `${number} ${verdict}: ${result.fault}, W=${result.w}${changed === undefined ? "" : ", ring changes"}, ${result.faultMs} ms: ${operations} operations, ` +
-      `${lost} lost, ${resurrected} resurrected, ${corrupt} corrupt, ${staleReads} stale; ${available}; ${converged}${changes}`,
+    `${number} ${label}: ${result.fault}, W=${result.w}${changeResult === undefined ? "" : ", ring changes"}, ${result.faultMs} ms: ${operations} operations, ` +
+      `${lost} lost, ${resurrected} resurrected, ${corrupt} corrupt, ${staleReads} stale; ${availability}; ${converged}${changes}`,
   );
-  for (const failure of result.failures.slice(0, 5)) say(options, `  ${failure}`);
+  for (const failure of result.failures.slice(0, 5)) print(options, `  ${failure}`);
 }
 
-function say(options: Options, line: string): void {
+function print(options: Options, line: string): void {
   (options.json ? process.stderr : process.stdout).write(`${line}\n`);
 }
 

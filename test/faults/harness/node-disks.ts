@@ -45,7 +45,7 @@ export function fillDisk(node: NodeDisk): void {
   const filler = openSync(path.join(node.dataDir, FILLER), "a");
   try {
     for (const block of [Buffer.alloc(MEBIBYTE, 1), Buffer.alloc(4_096, 1)]) {
-      while (appended(filler, block));
+      while (tryAppend(filler, block));
     }
   } finally {
     closeSync(filler);
@@ -56,7 +56,7 @@ export function freeDisk(node: NodeDisk): void {
   rmSync(path.join(node.dataDir, FILLER), { force: true });
 }
 
-function appended(file: number, block: Buffer): boolean {
+function tryAppend(file: number, block: Buffer): boolean {
   try {
     return writeSync(file, block) > 0;
   } catch (error) {
@@ -96,21 +96,21 @@ export function deleteRing(node: FaultNode): void {
 }
 
 /** Copies the databases to a snapshot directory. The node must be stopped. */
-export function keepOldCopy(node: FaultNode): void {
-  const copy = oldCopy(node);
-  rmSync(copy, { recursive: true, force: true });
-  for (const name of databaseFiles(node)) cpSync(path.join(node.dataDir, name), path.join(copy, name));
+export function takeSnapshot(node: FaultNode): void {
+  const snapshot = snapshotDirectory(node);
+  rmSync(snapshot, { recursive: true, force: true });
+  for (const name of databaseFiles(node)) cpSync(path.join(node.dataDir, name), path.join(snapshot, name));
 }
 
 /** Restores the snapshot from `takeSnapshot`. The node must be stopped. */
-export function restoreOldCopy(node: FaultNode): void {
+export function restoreSnapshot(node: FaultNode): void {
   deleteDatabases(node);
-  const copy = oldCopy(node);
-  for (const name of readdirSync(copy)) cpSync(path.join(copy, name), path.join(node.dataDir, name));
+  const snapshot = snapshotDirectory(node);
+  for (const name of readdirSync(snapshot)) cpSync(path.join(snapshot, name), path.join(node.dataDir, name));
 }
 
-function oldCopy(node: FaultNode): string {
-  return path.join(node.directory, "old-copy");
+function snapshotDirectory(node: FaultNode): string {
+  return path.join(node.directory, "snapshot");
 }
 
 function databaseFiles(node: FaultNode): string[] {
@@ -122,16 +122,17 @@ function databaseFiles(node: FaultNode): string[] {
  * This corrupts records of the current run and leaves the file structure intact. Returns the number of
  * flipped bits, which is 0 if the file has no such value.
  */
-export function flipBitsOfValues(node: FaultNode, marker: string, count: number): number {
+export function flipBitsInValues(node: FaultNode, marker: string, count: number): number {
   checkpoint(node);
   const name = path.join(node.dataDir, "data.db");
   const bytes = readFileSync(name);
-  const found: number[] = [];
-  for (let at = bytes.indexOf(marker); at >= 0; at = bytes.indexOf(marker, at + 1)) {
-    const padding = bytes.indexOf(PADDING, at);
-    if (padding >= 0 && padding - at < MAX_PADDING_AFTER) found.push(padding + PADDING.length - 1);
+  const candidates: number[] = [];
+  for (let offset = bytes.indexOf(marker); offset >= 0; offset = bytes.indexOf(marker, offset + 1)) {
+    const padding = bytes.indexOf(PADDING, offset);
+    if (padding >= 0 && padding - offset < MAX_PADDING_DISTANCE)
+      candidates.push(padding + PADDING.length - 1);
   }
-  const chosen = shuffled(found).slice(0, count);
+  const chosen = shuffled(candidates).slice(0, count);
   flip(name, chosen);
   return chosen.length;
 }
@@ -152,7 +153,7 @@ export function flipBitsAnywhere(node: FaultNode, count: number): void {
  * the database rolls back slightly without any error. The node must be stopped. Returns false if the WAL is
  * empty.
  */
-export function flipBitOfLog(node: FaultNode): boolean {
+export function flipBitInWal(node: FaultNode): boolean {
   const name = path.join(node.dataDir, "data.db-wal");
   const size = statSync(name, { throwIfNoEntry: false })?.size ?? 0;
   if (size === 0) return false;
@@ -164,7 +165,7 @@ const PADDING = '"padding":"xx';
 /**
  * The maximum distance in bytes from a value's ID to its padding. The value's other fields lie in between.
  */
-const MAX_PADDING_AFTER = 2_000;
+const MAX_PADDING_DISTANCE = 2_000;
 
 /** Checkpoints the WAL into data.db, as the node itself eventually does. */
 function checkpoint(node: FaultNode): void {
@@ -176,14 +177,14 @@ function checkpoint(node: FaultNode): void {
   }
 }
 
-function flip(name: string, places: readonly number[]): void {
+function flip(name: string, offsets: readonly number[]): void {
   const file = openSync(name, "r+");
   const byte = Buffer.alloc(1);
   try {
-    for (const at of places) {
-      readSync(file, byte, 0, 1, at);
+    for (const offset of offsets) {
+      readSync(file, byte, 0, 1, offset);
       byte[0]! ^= 1 << Math.floor(Math.random() * 8);
-      writeSync(file, byte, 0, 1, at);
+      writeSync(file, byte, 0, 1, offset);
     }
     fsyncSync(file);
   } finally {

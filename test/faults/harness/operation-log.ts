@@ -15,7 +15,7 @@ export interface Operation {
    * - non_member: rejected by a node outside the ring. A load balancer with readiness checks would not have
    *   sent the call there.
    */
-  readonly outcome: "ok" | "refused" | "unknown" | "outside";
+  readonly status: "ok" | "rejected" | "unknown" | "non_member";
 }
 
 /** The calls on one side of a fault. Millisecond resolution is enough for quantiles over many runs. */
@@ -44,11 +44,11 @@ export class OperationLog {
   summary(fromMs: number, toMs: number): Record<string, SideSummary> {
     const summaries: Record<string, { operations: number; ok: number; durations: Record<string, number> }> =
       {};
-    for (const { side, startedMs, endedMs, outcome } of this.#operations) {
-      if (startedMs < fromMs || startedMs >= toMs || outcome === "outside") continue;
+    for (const { side, startedMs, endedMs, status } of this.#operations) {
+      if (startedMs < fromMs || startedMs >= toMs || status === "non_member") continue;
       const summary = (summaries[side] ??= { operations: 0, ok: 0, durations: {} });
       summary.operations += 1;
-      if (outcome === "ok") summary.ok += 1;
+      if (status === "ok") summary.ok += 1;
       const ms = String(Math.round(endedMs - startedMs));
       summary.durations[ms] = (summary.durations[ms] ?? 0) + 1;
     }
@@ -60,15 +60,18 @@ export class OperationLog {
  * Returns the smallest duration that covers the fraction `quantile` of all calls, or undefined if there are
  * none.
  */
-export function quantileMs(durations: Readonly<Record<string, number>>, share: number): number | undefined {
+export function quantileMs(
+  durations: Readonly<Record<string, number>>,
+  quantile: number,
+): number | undefined {
   const entries = Object.entries(durations)
     .map(([ms, count]) => ({ ms: Number(ms), count }))
     .toSorted((a, b) => a.ms - b.ms);
   const total = entries.reduce((sum, { count }) => sum + count, 0);
-  let passed = 0;
+  let cumulative = 0;
   for (const { ms, count } of entries) {
-    passed += count;
-    if (passed >= share * total) return ms;
+    cumulative += count;
+    if (cumulative >= quantile * total) return ms;
   }
   return undefined;
 }

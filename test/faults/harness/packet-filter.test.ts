@@ -4,7 +4,7 @@ import { between, PacketFilter } from "./packet-filter.ts";
 
 const [A, B, C] = ["127.0.2.1", "127.0.2.2", "127.0.2.3"] as const;
 const PORT = 6_500;
-const SILENCE_MS = 300;
+const CONNECT_TIMEOUT_MS = 300;
 
 describe("cluster: the packet filter", () => {
   const filter = new PacketFilter([A, B, C]);
@@ -23,30 +23,30 @@ describe("cluster: the packet filter", () => {
     server.close();
   });
 
-  function dial(from: string): Promise<"open" | "silent" | "refused"> {
+  function dial(from: string): Promise<"open" | "timeout" | "refused"> {
     return new Promise((resolve) => {
       const socket = connect({ host: B, port: PORT, localAddress: from });
-      const end = (seen: "open" | "silent" | "refused"): void => {
+      const finish = (result: "open" | "timeout" | "refused"): void => {
         clearTimeout(timer);
         socket.destroy();
-        resolve(seen);
+        resolve(result);
       };
-      const timer = setTimeout(() => end("silent"), SILENCE_MS);
-      socket.once("connect", () => end("open")).once("error", () => end("refused"));
+      const timer = setTimeout(() => finish("timeout"), CONNECT_TIMEOUT_MS);
+      socket.once("connect", () => finish("open")).once("error", () => finish("refused"));
     });
   }
 
-  it("cuts the named pair and no other, silently or with a reset, and heals", async () => {
+  it("cuts only the given pair, by dropping or rejecting packets, and heals", async () => {
     expect(await dial(A)).to.equal("open");
     await filter.cut(between([A], [B]), "drop");
-    expect([await dial(A), await dial(C)]).to.deep.equal(["silent", "open"]);
+    expect([await dial(A), await dial(C)]).to.deep.equal(["timeout", "open"]);
     await filter.cut(between([A], [B]), "reject");
     expect([await dial(A), await dial(C)]).to.deep.equal(["refused", "open"]);
     await filter.heal();
     expect(await dial(A)).to.equal("open");
   });
 
-  it("cuts one direction of an open connection, which goes on when it heals", async () => {
+  it("cuts one direction of an open connection, which resumes after healing", async () => {
     const socket = connect({ host: B, port: PORT, localAddress: A });
     const received: string[] = [];
     socket.on("data", (bytes: Buffer) => received.push(bytes.toString()));
@@ -66,11 +66,11 @@ describe("cluster: the packet filter", () => {
     socket.destroy();
   });
 
-  it("says so where a cut does not show", async () => {
-    const blind = new PacketFilter([A, B]);
+  it("throws if the probes do not confirm the cuts", async () => {
+    const unopened = new PacketFilter([A, B]);
     // Without probe servers, connections over uncut links are refused.
     await filter.close();
-    const failure = await blind.cut([], "drop").then(
+    const failure = await unopened.cut([], "drop").then(
       () => undefined,
       (error: unknown) => String(error),
     );

@@ -16,7 +16,7 @@ export interface Cut {
   readonly to: readonly string[];
 }
 
-export type Manner = "drop" | "reject";
+export type CutMode = "drop" | "reject";
 
 const PROBE_PORT = 6_999;
 /** Loopback responds in well under a millisecond. The rest is a margin for a busy machine. */
@@ -46,17 +46,17 @@ export class PacketFilter {
   }
 
   /** Replaces the current cuts. Throws if the probes do not confirm the new ones. */
-  async cut(cuts: readonly Cut[], manner: Manner): Promise<void> {
-    const verdict = manner === "drop" ? "drop" : "reject with tcp reset";
+  async cut(cuts: readonly Cut[], mode: CutMode): Promise<void> {
+    const verdict = mode === "drop" ? "drop" : "reject with tcp reset";
     const rules = cuts.map(
       ({ from, to }) =>
         `ip protocol tcp ip saddr { ${from.join(", ")} } ip daddr { ${to.join(", ")} } ${verdict}\n`,
     );
     // If both directions are cut, the resets that "reject" sends must still get through.
-    const first = manner === "reject" ? "tcp flags & rst == rst accept\n" : "";
-    const chain = `chain arriving {\ntype filter hook input priority 0; policy accept;\n${first}${rules.join("")}}\n`;
+    const allowResets = mode === "reject" ? "tcp flags & rst == rst accept\n" : "";
+    const chain = `chain arriving {\ntype filter hook input priority 0; policy accept;\n${allowResets}${rules.join("")}}\n`;
     await runNft(`${RESET_TABLE}table ip faults {\n${chain}}\n`);
-    await this.#assertCut(cuts, manner);
+    await this.#assertCut(cuts, mode);
   }
 
   /** Removes all cuts. Throws if an address is still unreachable. */
@@ -71,36 +71,36 @@ export class PacketFilter {
   }
 
   /** A TCP handshake needs both directions, so both ends notice a one-way cut as a timeout or a reset. */
-  async #assertCut(cuts: readonly Cut[], manner: Manner): Promise<void> {
+  async #assertCut(cuts: readonly Cut[], mode: CutMode): Promise<void> {
     const isCut = (from: string, to: string): boolean =>
       cuts.some((cut) => cut.from.includes(from) && cut.to.includes(to));
     const pairs = this.#hosts.flatMap((from) =>
       this.#hosts.filter((to) => to !== from).map((to) => ({ from, to })),
     );
-    const wrong = await Promise.all(
+    const mismatches = await Promise.all(
       pairs.map(async ({ from, to }) => {
         const blocked = isCut(from, to) || isCut(to, from);
-        const seen = await probe(from, to, blocked ? PROBE_MS : OPEN_PROBE_MS);
+        const result = await probe(from, to, blocked ? PROBE_MS : OPEN_PROBE_MS);
         // If only the return path is cut, the reset goes to the listener and the connecting side times out.
-        const expected = !blocked ? "open" : manner === "reject" && isCut(from, to) ? "refused" : "silent";
-        return seen === expected ? [] : [`${from} to ${to} is ${seen} instead of ${expected}`];
+        const expected = !blocked ? "open" : mode === "reject" && isCut(from, to) ? "refused" : "timeout";
+        return result === expected ? [] : [`${from} to ${to} is ${result} instead of ${expected}`];
       }),
     );
-    if (wrong.flat().length > 0)
-      throw new Error(`the packet filter does not cut as told: ${wrong.flat().join("; ")}`);
+    if (mismatches.flat().length > 0)
+      throw new Error(`the packet filter did not apply the requested cuts: ${mismatches.flat().join("; ")}`);
   }
 }
 
-function probe(from: string, to: string, boundMs: number): Promise<"open" | "silent" | "refused"> {
+function probe(from: string, to: string, timeoutMs: number): Promise<"open" | "timeout" | "refused"> {
   return new Promise((resolve) => {
     const socket = connect({ host: to, port: PROBE_PORT, localAddress: from });
-    const end = (seen: "open" | "silent" | "refused"): void => {
+    const finish = (result: "open" | "timeout" | "refused"): void => {
       clearTimeout(timer);
       socket.destroy();
-      resolve(seen);
+      resolve(result);
     };
-    const timer = setTimeout(() => end("silent"), boundMs);
-    socket.once("connect", () => end("open")).once("error", () => end("refused"));
+    const timer = setTimeout(() => finish("timeout"), timeoutMs);
+    socket.once("connect", () => finish("open")).once("error", () => finish("refused"));
   });
 }
 
@@ -108,13 +108,13 @@ function probe(from: string, to: string, boundMs: number): Promise<"open" | "sil
 export async function runNft(script: string): Promise<void> {
   assertPrivateNetwork();
   const child = spawn("nft", ["-f", "-"], { stdio: ["pipe", "ignore", "pipe"] });
-  let said = "";
-  child.stderr.on("data", (bytes: Buffer) => (said += bytes.toString()));
+  let stderr = "";
+  child.stderr.on("data", (bytes: Buffer) => (stderr += bytes.toString()));
   child.stdin.end(script);
   const code = await new Promise<number | null>((resolve, reject) => {
     child.once("error", reject).once("close", resolve);
   });
-  if (code !== 0) throw new Error(`nft refused (code ${code}): ${said.trim()}\n${script}`);
+  if (code !== 0) throw new Error(`nft exited with code ${code}: ${stderr.trim()}\n${script}`);
 }
 
 /** Returns the cuts for both directions between two groups. */

@@ -2,7 +2,7 @@ import { cpSync, existsSync, mkdirSync, mkdtempSync, readdirSync, realpathSync, 
 import os from "node:os";
 import path from "node:path";
 import type { LocalNode } from "../../../cli/local/layout.ts";
-import { compiledShim } from "./preloaded-library.ts";
+import { compileShim } from "./preloaded-library.ts";
 
 /**
  * Simulates power loss on the nodes' disks. power-loss.c keeps a shadow copy of everything that was synced,
@@ -26,26 +26,26 @@ export class VolatileDisks {
 
   /** Compiles the shim. Throws if there is no compiler. */
   prepare(): void {
-    compiledShim("power-loss", this.#directory);
+    compileShim("power-loss", this.#directory);
   }
 
   /**
    * Returns the variables that make a process record its syncs, except for files whose names end in
    * `ignoredSuffix`.
    */
-  environment({ forget = "" } = {}): Readonly<Record<string, string>> {
+  environment({ ignoredSuffix = "" } = {}): Readonly<Record<string, string>> {
     return {
       LD_PRELOAD: this.#library,
       POWER_LOSS_ROOT: this.#root,
       POWER_LOSS_SHADOW: this.#shadow,
-      POWER_LOSS_FORGET: forget,
+      POWER_LOSS_FORGET: ignoredSuffix,
       // Syncs through io_uring would bypass the shim.
       UV_USE_IO_URING: "0",
     };
   }
 
   /** Discards unsynced data, including renames whose directory was not synced. The nodes must be stopped. */
-  lose(nodes: readonly Disk[] = this.#nodes): void {
+  dropUnsynced(nodes: readonly Disk[] = this.#nodes): void {
     for (const node of nodes) {
       const shadow = this.#shadowOf(node);
       for (const name of readdirSync(shadow)) {

@@ -1,8 +1,8 @@
 /** Stores the results of `make faults` and generates the table in docs/explanation/reliability.md. */
 import { appendFileSync, existsSync, mkdirSync, readFileSync, renameSync } from "node:fs";
 import path from "node:path";
-import { line, withPart } from "../../../bench/report.ts";
-import { type ExplorationSummary, shortcomings } from "../../simulator/exploration-summary.ts";
+import { markdownRow, replaceGeneratedSection } from "../../../bench/report.ts";
+import { type ExplorationSummary, listFailures } from "../../simulator/exploration-summary.ts";
 import type { Detection } from "../../simulator/mutants/detection.ts";
 import type { RunResult, WorkloadResult } from "./fault-run.ts";
 
@@ -37,11 +37,11 @@ export class ResultsFile {
   /**
    * Renames the file, because results from an older build prove nothing about this one. Returns the new path.
    */
-  setAside(): string | undefined {
+  archive(): string | undefined {
     if (!existsSync(this.path)) return undefined;
-    const aside = `${this.path}.until-${new Date().toISOString().replaceAll(":", "")}`;
-    renameSync(this.path, aside);
-    return aside;
+    const archivePath = `${this.path}.until-${new Date().toISOString().replaceAll(":", "")}`;
+    renameSync(this.path, archivePath);
+    return archivePath;
   }
 }
 
@@ -80,14 +80,14 @@ export function updateResultsTable(
     simulatorRow(exploration),
     mutantsRow(detections),
   ];
-  return withPart(page, "results", rows.join("\n"));
+  return replaceGeneratedSection(page, "results", rows.join("\n"));
 }
 
 function faultsRow(results: readonly StoredResult[]): string {
   const { runs, failedRuns, operations, lost, resurrected, corrupt, wrong } = totals(results);
   const versions = distinct(results.map(({ nodeVersion }) => nodeVersion));
   const minutes = Math.round(results.reduce((sum, { wallMs }) => sum + wallMs, 0) / 60_000);
-  return line([
+  return markdownRow([
     "Fault tests",
     `${commits(results)}, ${results.at(-1)!.at.slice(0, 10)}, Node.js ${versions}`,
     `${runs} runs, ${minutes} minutes, ${operations} operations`,
@@ -97,18 +97,18 @@ function faultsRow(results: readonly StoredResult[]): string {
 
 function simulatorRow(exploration: ExplorationSummary): string {
   const { at, seeds, operations } = exploration;
-  return line([
+  return markdownRow([
     "Simulator",
     `${commits([exploration])}, ${at.slice(0, 10)}`,
     `${seeds} seeds, ${operations} operations`,
-    shortcomings(exploration).join("; ") || "no violations",
+    listFailures(exploration).join("; ") || "no violations",
   ]);
 }
 
 function mutantsRow(detections: readonly Detection[]): string {
   const missed = detections.filter(({ seed }) => seed === null).map(({ name }) => `\`${name}\``);
   const result = missed.length === 0 ? "all caught" : `not caught: ${missed.join(", ")}`;
-  return line(["Mutants", commits(detections), `${detections.length} mutants`, result]);
+  return markdownRow(["Mutants", commits(detections), `${detections.length} mutants`, result]);
 }
 
 function commits(results: readonly { readonly commit: string }[]): string {

@@ -4,7 +4,7 @@ import type { AdminRing } from "../../../common/api/admin.ts";
 import type { RingChangeRequest, RingChangeType } from "../../../common/api/ring.ts";
 import type { FaultCluster } from "./fault-cluster.ts";
 import type { FaultNode } from "./fault-node.ts";
-import { type ChangeCounts, SeenChanges } from "./seen-changes.ts";
+import { type ChangeCounts, RingChangeTracker } from "./ring-change-tracker.ts";
 
 /**
  * Requests random ring changes until it is stopped: nodes join, leave, rejoin and are replaced. Some changes
@@ -14,36 +14,36 @@ import { type ChangeCounts, SeenChanges } from "./seen-changes.ts";
  */
 export interface RingChangeResult extends ChangeCounts {
   /** The number of requests to start a change. */
-  readonly asked: number;
+  readonly requested: number;
   /** The number of failed requests to start or cancel a change, by error code or "no response". */
-  readonly refused: Readonly<Record<string, number>>;
+  readonly rejected: Readonly<Record<string, number>>;
 }
 
-const LOOK_MS = 300;
-const MAX_LOOK_MS = 500;
-const MAX_ANSWER_MS = 20_000;
+const POLL_MS = 300;
+const POLL_TIMEOUT_MS = 500;
+const REQUEST_TIMEOUT_MS = 20_000;
 const MAX_PENDING = 2;
 /** The maximum pause between two changes. */
-const MAX_REST_MS = 800;
-const CANCELLED = 0.25;
+const MAX_PAUSE_MS = 800;
+const CANCEL_PROBABILITY = 0.25;
 /** The maximum delay between the start of a change and its cancellation. */
 const MAX_CANCEL_MS = 1_500;
-const TWO_AT_ONCE = 0.25;
+const CONCURRENT_PROBABILITY = 0.25;
 /** This load sends only well-formed requests, so this status indicates a bug. */
-const WRONG_STATUS = 400;
+const BAD_REQUEST = 400;
 
 export class RingChangeLoad {
   readonly #cluster: FaultCluster;
-  readonly #seen = new SeenChanges();
+  readonly #tracker = new RingChangeTracker();
   readonly #pending = new Set<Promise<void>>();
-  readonly #refused = new Map<string, number>();
+  readonly #rejected = new Map<string, number>();
   /** When to cancel each change, or Infinity for never. */
   readonly #cancelAtMs = new Map<string, number>();
   readonly #failures: string[] = [];
-  #asked = 0;
-  #askAtMs = 0;
-  #isAsking = true;
-  #isLooking = true;
+  #requested = 0;
+  #nextRequestMs = 0;
+  #isRequesting = true;
+  #isPolling = true;
   #running: Promise<void> = Promise.resolve();
 
   constructor(cluster: FaultCluster) {
@@ -62,53 +62,57 @@ export class RingChangeLoad {
   }
 
   /** Stops requesting changes. Resolves when a settled ring is observed, or after `timeoutMs`. */
-  async settled(boundMs: number): Promise<void> {
-    this.#isAsking = false;
-    const deadlineMs = performance.now() + boundMs;
+  async waitUntilSettled(timeoutMs: number): Promise<void> {
+    this.#isRequesting = false;
+    const deadlineMs = performance.now() + timeoutMs;
     await Promise.all(this.#pending);
-    while (this.#seen.latest?.change !== null && performance.now() < deadlineMs) await pause(LOOK_MS);
+    while (this.#tracker.latest?.change !== null && performance.now() < deadlineMs) await pause(POLL_MS);
   }
 
   async stop(): Promise<RingChangeResult> {
-    this.#isAsking = false;
+    this.#isRequesting = false;
     await Promise.all(this.#pending);
-    await this.#look();
-    this.#isLooking = false;
+    await this.#pollRings();
+    this.#isPolling = false;
     await this.#running;
-    return { asked: this.#asked, ...this.#seen.counts(), refused: Object.fromEntries(this.#refused) };
+    return {
+      requested: this.#requested,
+      ...this.#tracker.counts(),
+      rejected: Object.fromEntries(this.#rejected),
+    };
   }
 
   async #run(): Promise<void> {
-    while (this.#isLooking) {
-      await this.#look();
-      if (this.#isAsking) this.#act();
-      await pause(LOOK_MS);
+    while (this.#isPolling) {
+      await this.#pollRings();
+      if (this.#isRequesting) this.#step();
+      await pause(POLL_MS);
     }
   }
 
-  async #look(): Promise<void> {
-    const rings = await Promise.all(this.#cluster.nodes.map(ringOf));
-    for (const ring of rings) if (ring !== undefined) this.#seen.saw(ring);
+  async #pollRings(): Promise<void> {
+    const rings = await Promise.all(this.#cluster.nodes.map(fetchRing));
+    for (const ring of rings) if (ring !== undefined) this.#tracker.observe(ring);
   }
 
-  #act(): void {
-    const ring = this.#seen.latest;
+  #step(): void {
+    const ring = this.#tracker.latest;
     const nowMs = performance.now();
     if (ring === undefined || this.#pending.size >= MAX_PENDING) return;
     if (ring.change !== null) {
-      this.#askAtMs = nowMs + Math.random() * MAX_REST_MS;
+      this.#nextRequestMs = nowMs + Math.random() * MAX_PAUSE_MS;
       this.#cancelWhenDue(ring.change.changeId, nowMs);
-    } else if (nowMs >= this.#askAtMs) {
-      this.#ask(ring);
-      if (Math.random() < TWO_AT_ONCE) this.#ask(ring);
-      this.#askAtMs = nowMs + Math.random() * MAX_REST_MS;
+    } else if (nowMs >= this.#nextRequestMs) {
+      this.#requestChange(ring);
+      if (Math.random() < CONCURRENT_PROBABILITY) this.#requestChange(ring);
+      this.#nextRequestMs = nowMs + Math.random() * MAX_PAUSE_MS;
     }
   }
 
   #cancelWhenDue(changeId: string, nowMs: number): void {
     let atMs = this.#cancelAtMs.get(changeId);
     if (atMs === undefined) {
-      atMs = Math.random() < CANCELLED ? nowMs + Math.random() * MAX_CANCEL_MS : Infinity;
+      atMs = Math.random() < CANCEL_PROBABILITY ? nowMs + Math.random() * MAX_CANCEL_MS : Infinity;
       this.#cancelAtMs.set(changeId, atMs);
     }
     if (nowMs < atMs) return;
@@ -116,64 +120,64 @@ export class RingChangeLoad {
     this.#send("changes/cancel", { changeId });
   }
 
-  #ask(ring: AdminRing): void {
+  #requestChange(ring: AdminRing): void {
     const ids = this.#cluster.nodes.map((node) => this.#cluster.idOf(node));
-    const drawn = drawChange(ring, ids, Math.random);
-    if (drawn === undefined) return;
-    this.#asked += 1;
-    const changeId = `${drawn.type}-${randomBytes(6).toString("hex")}`;
-    this.#send("changes", { changeId, epoch: ring.epoch, ...drawn });
+    const change = pickRandomChange(ring, ids, Math.random);
+    if (change === undefined) return;
+    this.#requested += 1;
+    const changeId = `${change.type}-${randomBytes(6).toString("hex")}`;
+    this.#send("changes", { changeId, epoch: ring.epoch, ...change });
   }
 
-  #send(what: "changes", body: RingChangeRequest): void;
-  #send(what: "changes/cancel", body: { changeId: string }): void;
-  #send(what: string, body: { changeId: string }): void {
+  #send(endpoint: "changes", body: RingChangeRequest): void;
+  #send(endpoint: "changes/cancel", body: { changeId: string }): void;
+  #send(endpoint: string, body: { changeId: string }): void {
     const { nodes, token } = this.#cluster;
     const node = nodes[Math.floor(Math.random() * nodes.length)]!;
-    const sent = posted(node, { path: `ring/${what}`, body, token }).then(({ status, code }) => {
-      if (status === 200 && what === "changes") this.#seen.begun(body.changeId);
+    const request = post(node, { path: `ring/${endpoint}`, body, token }).then(({ status, code }) => {
+      if (status === 200 && endpoint === "changes") this.#tracker.markStarted(body.changeId);
       if (status === 200) return;
-      this.#refused.set(code, (this.#refused.get(code) ?? 0) + 1);
-      if (status === WRONG_STATUS || status === 500)
-        this.#failures.push(`node ${node.index} answered ${status} ${code} to ${JSON.stringify(body)}`);
+      this.#rejected.set(code, (this.#rejected.get(code) ?? 0) + 1);
+      if (status === BAD_REQUEST || status === 500)
+        this.#failures.push(`node ${node.index} responded with ${status} ${code} to ${JSON.stringify(body)}`);
     });
-    this.#pending.add(sent);
-    void sent.finally(() => this.#pending.delete(sent));
+    this.#pending.add(request);
+    void request.finally(() => this.#pending.delete(request));
   }
 }
 
 /** Returns the node's ring, or undefined if it has none or does not respond in time. */
-export async function ringOf(node: FaultNode): Promise<AdminRing | undefined> {
+export async function fetchRing(node: FaultNode): Promise<AdminRing | undefined> {
   if (!node.isRunning) return undefined;
   try {
-    const signal = AbortSignal.timeout(MAX_LOOK_MS);
-    const answer = await fetch(`http://${node.admin}/admin/v1/ring`, { signal });
-    return answer.ok ? ((await answer.json()) as AdminRing) : undefined;
+    const signal = AbortSignal.timeout(POLL_TIMEOUT_MS);
+    const response = await fetch(`http://${node.admin}/admin/v1/ring`, { signal });
+    return response.ok ? ((await response.json()) as AdminRing) : undefined;
   } catch {
     return undefined;
   }
 }
 
-async function posted(
+async function post(
   node: FaultNode,
   { path, body, token }: { path: string; body: unknown; token: string },
 ): Promise<{ readonly status: number; readonly code: string }> {
   try {
-    const answer = await fetch(`http://${node.admin}/admin/v1/${path}`, {
+    const response = await fetch(`http://${node.admin}/admin/v1/${path}`, {
       method: "POST",
       headers: { Authorization: `Bearer ${token}`, "Content-Type": "application/json" },
       body: JSON.stringify(body),
-      signal: AbortSignal.timeout(MAX_ANSWER_MS),
+      signal: AbortSignal.timeout(REQUEST_TIMEOUT_MS),
     });
-    const { error } = (await answer.json()) as { error?: { code: string } };
-    return { status: answer.status, code: error?.code ?? "" };
+    const { error } = (await response.json()) as { error?: { code: string } };
+    return { status: response.status, code: error?.code ?? "" };
   } catch {
-    return { status: 0, code: "no answer" };
+    return { status: 0, code: "no response" };
   }
 }
 
 /** A ring change that involves one or two nodes and leaves at least MIN_MEMBERS members. */
-export interface DrawnChange {
+export interface RandomChange {
   readonly type: RingChangeType;
   readonly joining: readonly string[];
   readonly leaving: readonly string[];
@@ -181,42 +185,42 @@ export interface DrawnChange {
 
 /** N + 1, so that a write still finds enough nodes while one member is dead. */
 export const MIN_MEMBERS = 4;
-const TWO_AT_A_TIME = 0.3;
+const TWO_NODES_PROBABILITY = 0.3;
 
 /**
  * Picks a random ring change. Returns undefined if none is possible.
  * @param ids the IDs of all nodes
  * @param random returns a number in [0, 1)
  */
-export function drawChange(
+export function pickRandomChange(
   { members }: Pick<AdminRing, "members">,
   ids: readonly string[],
-  luck: () => number,
-): DrawnChange | undefined {
-  const inside = shuffled(
+  random: () => number,
+): RandomChange | undefined {
+  const memberIds = shuffled(
     members.map(({ id }) => id),
-    luck,
+    random,
   );
-  const outside = shuffled(
-    ids.filter((id) => !inside.includes(id)),
-    luck,
+  const nonMemberIds = shuffled(
+    ids.filter((id) => !memberIds.includes(id)),
+    random,
   );
-  const surplus = inside.length - MIN_MEMBERS;
-  const count = luck() < TWO_AT_A_TIME ? 2 : 1;
-  const possible: DrawnChange[] = [];
-  if (outside.length > 0) {
-    const joining = outside.slice(0, count);
+  const surplus = memberIds.length - MIN_MEMBERS;
+  const count = random() < TWO_NODES_PROBABILITY ? 2 : 1;
+  const possible: RandomChange[] = [];
+  if (nonMemberIds.length > 0) {
+    const joining = nonMemberIds.slice(0, count);
     possible.push({ type: "join", joining, leaving: [] });
-    possible.push({ type: "replace", joining, leaving: inside.slice(0, joining.length) });
+    possible.push({ type: "replace", joining, leaving: memberIds.slice(0, joining.length) });
   }
   if (surplus > 0)
-    possible.push({ type: "leave", joining: [], leaving: inside.slice(0, Math.min(count, surplus)) });
-  return possible[Math.floor(luck() * possible.length)];
+    possible.push({ type: "leave", joining: [], leaving: memberIds.slice(0, Math.min(count, surplus)) });
+  return possible[Math.floor(random() * possible.length)];
 }
 
-function shuffled(items: readonly string[], luck: () => number): string[] {
+function shuffled(items: readonly string[], random: () => number): string[] {
   return items
-    .map((item) => ({ item, at: luck() }))
+    .map((item) => ({ item, at: random() }))
     .toSorted((a, b) => a.at - b.at)
     .map(({ item }) => item);
 }

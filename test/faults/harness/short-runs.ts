@@ -1,8 +1,8 @@
 import { expect } from "chai";
-import { type Cell, cellName } from "./catalogue/all-faults.ts";
+import { type Scenario, scenarioName } from "./catalog/all-faults.ts";
 import { ClusterPool } from "./cluster-pool.ts";
 import type { Fault } from "./fault.ts";
-import { runCell } from "./fault-run.ts";
+import { runScenario } from "./fault-run.ts";
 
 /**
  * Declares one short test per fault, cycling through the values of W that each fault allows. The faults in
@@ -19,7 +19,7 @@ export function testShortRuns(faults: readonly Fault[], withChanges: readonly st
     faults.filter((fault) => fault.disks === disks),
   );
 
-  const cells: Cell[] = [
+  const scenarios: Scenario[] = [
     ...ordered.map((fault, i) => {
       const w = fault.writeQuorums[i % fault.writeQuorums.length]!;
       return { fault, w, changes: false };
@@ -31,19 +31,21 @@ export function testShortRuns(faults: readonly Fault[], withChanges: readonly st
 
   after(() => pool.close());
 
-  cells.forEach((cell) => {
-    it(`${cellName(cell)}: nothing is lost, resurrected or corrupt, and all copies become equal`, async function () {
+  scenarios.forEach((scenario) => {
+    it(`${scenarioName(scenario)}: nothing is lost, resurrected or corrupt, and all replicas converge`, async function () {
       this.timeout(240_000);
-      const cluster = await pool.take(cell);
+      const cluster = await pool.acquire(scenario);
       try {
-        const { failures } = await runCell(cluster, cell, {
+        const { failures } = await runScenario(cluster, scenario, {
           faultMs: FAULT_MS,
           maxConvergeMs: MAX_CONVERGE_MS,
         });
         expect(failures.join("\n")).to.equal("");
       } catch (error) {
-        const files = await pool.discard();
-        throw new Error(`${String(error)}\nThe nodes' logs and databases are in ${files}`, { cause: error });
+        const directory = await pool.discard();
+        throw new Error(`${String(error)}\nThe nodes' logs and databases are in ${directory}`, {
+          cause: error,
+        });
       }
     });
   });

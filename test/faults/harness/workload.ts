@@ -5,7 +5,7 @@ import type { Entry } from "../../../client/entry.ts";
 import { DynamoError } from "../../../client/errors.ts";
 import { REQUEST_ID_HEADER } from "../../../common/api/http.ts";
 import { decodeValue, encodeValue } from "../../simulator/workload/written-value.ts";
-import { acknowledged, checkShown, type Shown, type Violation } from "./checker.ts";
+import { acknowledged, checkObservation, type Observation, type Violation } from "./checker.ts";
 import { History, type Write } from "./history.ts";
 
 /**
@@ -29,23 +29,23 @@ export interface WorkloadOptions {
   /**
    * The number of keys that `preload` writes before the start. Most calls to shared keys then go to these.
    */
-  readonly loaded?: number;
+  readonly preloadedKeys?: number;
   /** The maximum number of filler bytes in a value. */
   readonly maxPadding?: number;
 }
 
-interface Known extends Target {
+interface WriteTarget extends Target {
   readonly key: string;
-  readonly saw: readonly string[];
+  readonly seenIds: readonly string[];
 }
 
 const BUCKET = "faults";
 const HOT_KEYS = 8;
 /** The percentage of calls to shared keys that go to hot keys, if keys were preloaded. */
 const HOT_PERCENT = 10;
-const LOAD_PARALLEL = 64;
+const PRELOAD_CONCURRENCY = 64;
 const MAX_PADDING = 2_000;
-const RANDOM_MOMENT_MS = 60;
+const MAX_JITTER_MS = 60;
 
 export class Workload {
   readonly history = new History();
@@ -53,29 +53,29 @@ export class Workload {
   readonly violations: Violation[] = [];
   readonly #options: WorkloadOptions;
   readonly #client: DynamoClient;
-  readonly #known = new Map<string, Known>();
-  #begun = 0;
+  readonly #targets = new Map<string, WriteTarget>();
+  #writeCount = 0;
   #stopping = false;
   #running: Promise<unknown> = Promise.resolve();
   #stopCounting: () => void = () => undefined;
 
   constructor(options: WorkloadOptions) {
     this.#options = options;
-    this.#client = clientOf(options);
+    this.#client = createClient(options);
   }
 
   /** Writes the initial keys. Rejects if any of the puts fails. */
-  async load(): Promise<void> {
+  async preload(): Promise<void> {
     let next = 0;
     const work = async (): Promise<void> => {
-      while (next < this.#loaded) {
-        const key = this.#loadedKey(next);
+      while (next < this.#preloadedKeys) {
+        const key = this.#preloadedKey(next);
         next += 1;
-        await this.#put({ bucket: BUCKET, key, context: "", saw: [] });
+        await this.#put({ bucket: BUCKET, key, context: "", seenIds: [] });
       }
     };
-    await Promise.all(Array.from({ length: LOAD_PARALLEL }, work));
-    if (this.history.errors.length > 0) throw new Error(`not loaded: ${this.history.errors[0]}`);
+    await Promise.all(Array.from({ length: PRELOAD_CONCURRENCY }, work));
+    if (this.history.errors.length > 0) throw new Error(`preload failed: ${this.history.errors[0]}`);
   }
 
   start(): void {
@@ -91,8 +91,8 @@ export class Workload {
    * commit, and no write may be in flight right after a burst, hence the additional random delay.
    */
   async runFor(writes: number): Promise<void> {
-    await this.history.moreAcknowledged(writes);
-    await new Promise((resolve) => setTimeout(resolve, randomInt(RANDOM_MOMENT_MS)));
+    await this.history.waitForAcks(writes);
+    await new Promise((resolve) => setTimeout(resolve, randomInt(MAX_JITTER_MS)));
   }
 
   /** Stops the load and resolves when all calls in flight have finished. */
@@ -105,62 +105,66 @@ export class Workload {
 
   async #work(): Promise<void> {
     while (!this.#stopping) {
-      const luck = randomInt(100);
-      if (luck < 40) await this.#put(this.#fresh());
-      else await this.#touchShared(luck);
+      const roll = randomInt(100);
+      if (roll < 40) await this.#put(this.#uniqueTarget());
+      else await this.#accessSharedKey(roll);
       await new Promise((resolve) => setTimeout(resolve, randomInt(this.#options.maxThinkMs + 1)));
     }
   }
 
-  async #touchShared(luck: number): Promise<void> {
+  async #accessSharedKey(roll: number): Promise<void> {
     const key = this.#sharedKey();
-    if (luck < 70) return this.#read(key);
-    const known = this.#known.get(key) ?? { bucket: BUCKET, key, context: "", saw: [] };
-    if (luck < 77) return this.#put({ ...known, context: "", saw: [] });
-    if (luck < 82 && known.context !== "") return this.#delete(known);
-    return this.#put(known);
+    if (roll < 70) return this.#read(key);
+    const target = this.#targets.get(key) ?? { bucket: BUCKET, key, context: "", seenIds: [] };
+    if (roll < 77) return this.#put({ ...target, context: "", seenIds: [] });
+    if (roll < 82 && target.context !== "") return this.#delete(target);
+    return this.#put(target);
   }
 
-  get #loaded(): number {
-    return this.#options.loaded ?? 0;
+  get #preloadedKeys(): number {
+    return this.#options.preloadedKeys ?? 0;
   }
 
-  #loadedKey(index: number): string {
+  #preloadedKey(index: number): string {
     return `${this.#options.name}-old-${index}`;
   }
 
   #sharedKey(): string {
-    if (this.#loaded > 0 && randomInt(100) >= HOT_PERCENT) return this.#loadedKey(randomInt(this.#loaded));
+    if (this.#preloadedKeys > 0 && randomInt(100) >= HOT_PERCENT)
+      return this.#preloadedKey(randomInt(this.#preloadedKeys));
     return `${this.#options.name}-hot-${randomInt(HOT_KEYS)}`;
   }
 
-  #fresh(): Known {
-    return { bucket: BUCKET, key: `${this.#options.name}-own-${this.#begun}`, context: "", saw: [] };
+  #uniqueTarget(): WriteTarget {
+    return { bucket: BUCKET, key: `${this.#options.name}-own-${this.#writeCount}`, context: "", seenIds: [] };
   }
 
-  async #put(target: Known): Promise<void> {
-    const { key, saw } = target;
+  async #put(target: WriteTarget): Promise<void> {
+    const { key, seenIds } = target;
     const write = this.#begin("put", target);
-    const value = encodeValue({ id: write.id, key, saw }, randomInt(this.#options.maxPadding ?? MAX_PADDING));
-    await this.#settle(write, () => this.#client.put(target, value, { requestId: write.id }));
+    const value = encodeValue(
+      { id: write.id, key, observedIds: seenIds },
+      randomInt(this.#options.maxPadding ?? MAX_PADDING),
+    );
+    await this.#executeWrite(write, () => this.#client.put(target, value, { requestId: write.id }));
   }
 
-  async #delete(target: Known): Promise<void> {
+  async #delete(target: WriteTarget): Promise<void> {
     const write = this.#begin("delete", target);
-    await this.#settle(write, () => this.#client.delete(target, { requestId: write.id }));
+    await this.#executeWrite(write, () => this.#client.delete(target, { requestId: write.id }));
   }
 
-  #begin(kind: "put" | "delete", { key, saw }: Known): Write {
-    this.#begun += 1;
-    return this.history.begin({ kind, id: `${this.#options.name}.${this.#begun}`, key, saw });
+  #begin(kind: "put" | "delete", { key, seenIds }: WriteTarget): Write {
+    this.#writeCount += 1;
+    return this.history.begin({ kind, id: `${this.#options.name}.${this.#writeCount}`, key, seenIds });
   }
 
-  async #settle(write: Write, call: () => Promise<Entry>): Promise<void> {
-    const { kind, id, key, saw } = write;
+  async #executeWrite(write: Write, call: () => Promise<Entry>): Promise<void> {
+    const { kind, id, key, seenIds } = write;
     try {
       const { context } = await call();
       this.history.end(write, "ok");
-      this.#known.set(key, { bucket: BUCKET, key, context, saw: [...saw, id] });
+      this.#targets.set(key, { bucket: BUCKET, key, context, seenIds: [...seenIds, id] });
     } catch (error) {
       if (!(error instanceof DynamoError)) throw error;
       this.history.end(write, error.maybeApplied ? "info" : "fail");
@@ -170,13 +174,13 @@ export class Workload {
 
   async #read(key: string): Promise<void> {
     const startedMs = performance.now();
-    const promised = acknowledged(this.history.writesOf(key));
+    const required = acknowledged(this.history.writesOf(key));
     try {
       const entry = await this.#client.get(BUCKET, key);
       this.history.reads.push({ key, startedMs, endedMs: performance.now() });
-      const shown = shownBy(key, entry);
-      this.violations.push(...checkShown(shown, this.history.writesOf(key), promised));
-      this.#known.set(key, { bucket: BUCKET, key, context: entry.context, saw: shown.ids });
+      const observation = toObservation(key, entry);
+      this.violations.push(...checkObservation(observation, this.history.writesOf(key), required));
+      this.#targets.set(key, { bucket: BUCKET, key, context: entry.context, seenIds: observation.ids });
     } catch (error) {
       if (!(error instanceof DynamoError)) throw error;
       this.history.errors.push(`get ${key}: ${error.code} ${error.message}`);
@@ -186,27 +190,27 @@ export class Workload {
 
 /** Reads every key in the history and returns the violations. The load must have stopped. */
 export async function readBack(history: History, endpoints: readonly string[]): Promise<Violation[]> {
-  const client = clientOf({ endpoints });
-  const open = [...history.keys()];
+  const client = createClient({ endpoints });
+  const pending = [...history.keys()];
   const violations: Violation[] = [];
   const work = async (): Promise<void> => {
-    for (let key = open.pop(); key !== undefined; key = open.pop()) {
-      const shown = shownBy(key, await client.get(BUCKET, key, { timeoutMs: MAX_READ_BACK_MS }));
-      violations.push(...checkShown(shown, history.writesOf(key)));
+    for (let key = pending.pop(); key !== undefined; key = pending.pop()) {
+      const observation = toObservation(key, await client.get(BUCKET, key, { timeoutMs: MAX_READ_BACK_MS }));
+      violations.push(...checkObservation(observation, history.writesOf(key)));
     }
   };
   try {
-    await Promise.all(Array.from({ length: READ_BACK_PARALLEL }, work));
+    await Promise.all(Array.from({ length: READ_BACK_CONCURRENCY }, work));
   } finally {
     client.close();
   }
   return violations;
 }
 
-const READ_BACK_PARALLEL = 24;
+const READ_BACK_CONCURRENCY = 24;
 const MAX_READ_BACK_MS = 20_000;
 
-function clientOf(options: Pick<WorkloadOptions, "endpoints" | "retries" | "timeoutMs">): DynamoClient {
+function createClient(options: Pick<WorkloadOptions, "endpoints" | "retries" | "timeoutMs">): DynamoClient {
   const { endpoints, retries, timeoutMs } = options;
   return new DynamoClient({
     endpoints,
@@ -215,12 +219,12 @@ function clientOf(options: Pick<WorkloadOptions, "endpoints" | "retries" | "time
   });
 }
 
-export function shownBy(key: string, entry: Entry): Shown {
+export function toObservation(key: string, entry: Entry): Observation {
   const values = entry.siblings.map(({ bytes }) => decodeValue(bytes));
-  const whole = values.filter((value) => value !== undefined);
+  const valid = values.filter((value) => value !== undefined);
   // A value that was written under another key is treated as one that no client wrote.
-  const ids = whole.map((value) => (value.key === key ? value.id : `${value.id} of ${value.key}`));
-  return { key, ids, corrupt: values.length - whole.length };
+  const ids = valid.map((value) => (value.key === key ? value.id : `${value.id} of ${value.key}`));
+  return { key, ids, corrupt: values.length - valid.length };
 }
 
 /**
@@ -230,14 +234,14 @@ export function shownBy(key: string, entry: Entry): Shown {
 const CHANNEL = "undici:request:create";
 
 /** The message that undici publishes on the channel. `headers` alternates names and values. */
-interface Created {
+interface RequestCreatedMessage {
   readonly request: { readonly headers: readonly string[] };
 }
 
 /** Calls `onAttempt` for every HTTP request that has a request ID. Returns a function that unsubscribes. */
 function countAttempts(onAttempt: (requestId: string) => void): () => void {
   const listener = (message: unknown): void => {
-    const { headers } = (message as Created).request;
+    const { headers } = (message as RequestCreatedMessage).request;
     const id = headers[headers.indexOf(REQUEST_ID_HEADER) + 1];
     if (headers.includes(REQUEST_ID_HEADER) && id !== undefined) onAttempt(id);
   };

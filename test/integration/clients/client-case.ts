@@ -35,7 +35,7 @@ export interface Step {
    */
   readonly items?: number;
   /** Adds the items concurrently instead. */
-  readonly atOnce?: true;
+  readonly concurrent?: true;
   /** Saves the returned entry under this name. */
   readonly as?: string;
   /** The name of the saved entry to put or delete. Defaults to the entry from the previous step. */
@@ -56,7 +56,7 @@ export type Content =
   | { readonly items: number };
 
 /** The input of a runner. */
-export interface CaseOrder extends Pick<ClientCase, "steps"> {
+export interface CaseJob extends Pick<ClientCase, "steps"> {
   readonly bucket: string;
   readonly endpoints: readonly string[];
   readonly timeoutMs: number;
@@ -65,11 +65,11 @@ export interface CaseOrder extends Pick<ClientCase, "steps"> {
 /** Runs test cases with one client library. `run` rejects if a step does not have the expected result. */
 export interface ClientRunner {
   readonly language: string;
-  run(order: CaseOrder): Promise<void>;
+  run(job: CaseJob): Promise<void>;
   close(): void;
 }
 
-export function clientCases(): readonly ClientCase[] {
+export function loadClientCases(): readonly ClientCase[] {
   const file = new URL("cases.json", import.meta.url);
   return JSON.parse(readFileSync(file, "utf8")) as readonly ClientCase[];
 }

@@ -2,14 +2,14 @@ import { once } from "node:events";
 import { type AddressInfo, createServer, type Server } from "node:net";
 import { setTimeout as pause } from "node:timers/promises";
 import { expect } from "chai";
-import { endAtOnce } from "../../faults/harness/node-signals.ts";
+import { terminateNodes } from "../../faults/harness/node-signals.ts";
 import { ScriptedServer } from "../../unit/client/scripted-server.ts";
 import { reservePorts } from "../free-ports.ts";
 import type { LocalClusterHarness } from "../local-cluster-harness.ts";
-import { type Addresses, clientCases, type ClientRunner } from "./client-case.ts";
+import { type Addresses, loadClientCases, type ClientRunner } from "./client-case.ts";
 
 const CASE_TIMEOUT_MS = 20_000;
-const SILENT_TIMEOUT_MS = 300;
+const UNRESPONSIVE_TIMEOUT_MS = 300;
 /** Long enough for the first updates, so that the client has open connections to the node that is killed. */
 const KILL_AFTER_MS = 100;
 
@@ -18,9 +18,9 @@ const KILL_AFTER_MS = 100;
  * kills one.
  */
 export function describeClientCases(harness: LocalClusterHarness, startRunner: () => ClientRunner): void {
-  describe("the cases for all clients", () => {
+  describe("client conformance cases", () => {
     const nodes = harness.nodes(3);
-    const silent = createServer(() => {});
+    const unresponsiveServer = createServer(() => {});
     let runner: ClientRunner;
     let addresses: Addresses;
 
@@ -29,16 +29,16 @@ export function describeClientCases(harness: LocalClusterHarness, startRunner: (
       addresses = {
         cluster: nodes.map(({ client }) => `http://${client}`),
         closed: [`http://127.0.0.1:${reservePorts([0])}`],
-        silent: [`http://127.0.0.1:${await portOf(silent)}`],
+        silent: [`http://127.0.0.1:${await listenOnFreePort(unresponsiveServer)}`],
       };
     });
 
     after(() => {
       runner.close();
-      silent.close();
+      unresponsiveServer.close();
     });
 
-    it("all attempts of a write have one name, and go on with what a failed one began", async () => {
+    it("retries of a write reuse its request ID and send the context of the failed attempt", async () => {
       const error = { code: "quorum_unreachable", message: "planted", requestId: "", maybeApplied: true };
       const node = await ScriptedServer.start((_, count) => {
         if (count === 1)
@@ -48,26 +48,26 @@ export function describeClientCases(harness: LocalClusterHarness, startRunner: (
       const steps = [{ do: "putBlind", key: "k", value: "v" }] as const;
       await runner.run({ bucket: "b", endpoints: [node.endpoint], timeoutMs: CASE_TIMEOUT_MS, steps });
       await node.stop();
-      const sent = (name: string) => node.seen.map(({ headers }) => headers[name]);
-      expect(sent("x-dynamo-attempt")).to.deep.equal([undefined, "2", "3"]);
-      expect(sent("x-dynamo-failed-context")).to.deep.equal([undefined, "begun", "begun"]);
-      expect(new Set(sent("x-dynamo-request-id")).size).to.equal(1);
+      const sentHeader = (name: string) => node.requests.map(({ headers }) => headers[name]);
+      expect(sentHeader("x-dynamo-attempt")).to.deep.equal([undefined, "2", "3"]);
+      expect(sentHeader("x-dynamo-failed-context")).to.deep.equal([undefined, "begun", "begun"]);
+      expect(new Set(sentHeader("x-dynamo-request-id")).size).to.equal(1);
     });
 
-    for (const { name, at = "cluster", killsANode, steps } of clientCases())
+    for (const { name, at = "cluster", killsANode, steps } of loadClientCases())
       it(name, async () => {
-        const timeoutMs = at === "silent" ? SILENT_TIMEOUT_MS : CASE_TIMEOUT_MS;
+        const timeoutMs = at === "silent" ? UNRESPONSIVE_TIMEOUT_MS : CASE_TIMEOUT_MS;
         await Promise.all([
           runner.run({ bucket: runner.language, endpoints: addresses[at], timeoutMs, steps }),
           killsANode === true
-            ? pause(KILL_AFTER_MS).then(() => endAtOnce(nodes.slice(2), "SIGKILL"))
+            ? pause(KILL_AFTER_MS).then(() => terminateNodes(nodes.slice(2), "SIGKILL"))
             : undefined,
         ]);
       });
   });
 }
 
-async function portOf(server: Server): Promise<number> {
+async function listenOnFreePort(server: Server): Promise<number> {
   server.listen(0, "127.0.0.1");
   await once(server, "listening");
   return (server.address() as AddressInfo).port;

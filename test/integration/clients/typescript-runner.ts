@@ -2,37 +2,37 @@ import { expect } from "chai";
 import { DynamoClient } from "../../../client/client.ts";
 import { encodeValue, Entry, Sibling, type Value } from "../../../client/entry.ts";
 import { DynamoError } from "../../../client/errors.ts";
-import type { CaseOrder, ClientRunner, Content, Step } from "./client-case.ts";
+import type { CaseJob, ClientRunner, Content, Step } from "./client-case.ts";
 
 export class TypeScriptRunner implements ClientRunner {
   readonly language = "TypeScript";
   readonly #clients = new Map<string, DynamoClient>();
 
-  async run({ bucket, endpoints, timeoutMs, steps }: CaseOrder): Promise<void> {
-    const at = endpoints.join();
-    const client = this.#clients.get(at) ?? new DynamoClient({ endpoints, timeoutMs });
-    this.#clients.set(at, client);
-    const kept = new Map<string, Entry>();
+  async run({ bucket, endpoints, timeoutMs, steps }: CaseJob): Promise<void> {
+    const clientKey = endpoints.join();
+    const client = this.#clients.get(clientKey) ?? new DynamoClient({ endpoints, timeoutMs });
+    this.#clients.set(clientKey, client);
+    const savedEntries = new Map<string, Entry>();
     let entry: Entry | undefined;
     for (const step of steps) {
-      const target = step.from === undefined ? entry : kept.get(step.from);
+      const target = step.from === undefined ? entry : savedEntries.get(step.from);
       try {
-        entry = await take(step, { client, bucket, target });
+        entry = await runStep(step, { client, bucket, target });
       } catch (error) {
         if (!(error instanceof DynamoError) || step.fails === undefined) throw error;
         const { code, maybeApplied } = error;
         expect([code, maybeApplied], error.message).to.deep.equal([step.fails, step.maybeApplied ?? false]);
         continue;
       }
-      expect(step.fails, "it did not fail").to.equal(undefined);
-      if (step.as !== undefined) kept.set(step.as, entry);
+      expect(step.fails, "the step should have failed").to.equal(undefined);
+      if (step.as !== undefined) savedEntries.set(step.as, entry);
       if (step.expires !== undefined)
         for (const { expires } of entry.siblings) expect(expires !== undefined).to.equal(step.expires);
       if (step.shows === undefined) continue;
-      const wanted = step.shows.map((content) => encodeValue(valueOf(content), undefined));
-      expect(entry.siblings.map(({ bytes, contentType }) => shown(bytes, contentType)).sort()).to.deep.equal(
-        wanted.map(({ bytes, contentType }) => shown(bytes, contentType)).sort(),
-      );
+      const expected = step.shows.map((content) => encodeValue(valueOf(content), undefined));
+      expect(
+        entry.siblings.map(({ bytes, contentType }) => formatValue(bytes, contentType)).sort(),
+      ).to.deep.equal(expected.map(({ bytes, contentType }) => formatValue(bytes, contentType)).sort());
     }
   }
 
@@ -41,13 +41,13 @@ export class TypeScriptRunner implements ClientRunner {
   }
 }
 
-async function take(
+async function runStep(
   step: Step,
   { client, bucket, target }: { client: DynamoClient; bucket: string; target: Entry | undefined },
 ): Promise<Entry> {
   const key = valueOf(step.key ?? "") as string | Uint8Array;
   const value = valueOf(step.value ?? "");
-  const life = {
+  const expiry = {
     ...(step.ttl === undefined ? {} : { ttlSeconds: step.ttl }),
     ...(step.maxAge === undefined ? {} : { maxAgeSeconds: step.maxAge }),
   };
@@ -55,9 +55,9 @@ async function take(
     case "get":
       return client.get(bucket, key);
     case "put":
-      return client.put(target!, value, life);
+      return client.put(target!, value, expiry);
     case "putBlind":
-      return client.putBlind(bucket, key, value, life);
+      return client.putBlind(bucket, key, value, expiry);
     case "delete":
       return client.delete(target!);
     case "deleteKey":
@@ -74,10 +74,10 @@ async function take(
       return new Entry({ bucket, key, context: "", siblings });
     }
     case "batch": {
-      const items = itemsOf(step.items!);
+      const items = makeItems(step.items!);
       const at = (item: string) => ({ bucket, key: `${String(key)}/${item}` });
       const puts = await client.batch(
-        items.map((item) => ({ op: "put", ...at(item), value: item, ...life })),
+        items.map((item) => ({ op: "put", ...at(item), value: item, ...expiry })),
       );
       for (const { error } of puts) expect(error).to.equal(undefined);
       const gets = items.map((item) => ({ op: "get", ...at(item) }) as const);
@@ -88,10 +88,10 @@ async function take(
     case "update": {
       const add = async (item: string): Promise<Entry> => {
         const read = await client.get(bucket, key);
-        return client.put(read, merged(read.siblings, item));
+        return client.put(read, mergeItems(read.siblings, item));
       };
-      const items = itemsOf(step.items!);
-      if (step.atOnce === true) return (await Promise.all(items.map(add)))[0]!;
+      const items = makeItems(step.items!);
+      if (step.concurrent === true) return (await Promise.all(items.map(add)))[0]!;
       let entry: Entry | undefined;
       for (const item of items) entry = await add(item);
       return entry!;
@@ -99,11 +99,11 @@ async function take(
   }
 }
 
-function merged(siblings: readonly Sibling[], item: string): string[] {
+function mergeItems(siblings: readonly Sibling[], item: string): string[] {
   return [...new Set([...siblings.flatMap((sibling) => sibling.json() as string[]), item])].sort();
 }
 
-function itemsOf(count: number): string[] {
+function makeItems(count: number): string[] {
   return Array.from({ length: count }, (_, i) => String(i)).sort();
 }
 
@@ -111,9 +111,9 @@ function valueOf(content: Content): Value {
   if (typeof content === "string") return content;
   if ("hex" in content) return Buffer.from(content.hex, "hex");
   if ("long" in content) return "x".repeat(content.long);
-  return "items" in content ? itemsOf(content.items) : content.json;
+  return "items" in content ? makeItems(content.items) : content.json;
 }
 
-function shown(value: Uint8Array, contentType: string): string {
+function formatValue(value: Uint8Array, contentType: string): string {
   return `${contentType}: ${Buffer.from(value).toString("latin1")}`;
 }

@@ -17,12 +17,13 @@ const api = new ApiConnection(loadKubeConfig());
 /**
  * `name` is a resource type as kubectl accepts it, and `suffix` is appended to the path of its collection.
  */
-export function readApi<T>(namespace: string, name: string, rest: string): Promise<T> {
+export function readApi<T>(namespace: string, name: string, suffix: string): Promise<T> {
   const resource = Object.values(RESOURCES).find(({ kind, plural }) =>
     [kind.toLowerCase(), plural].includes(SHORT_NAMES[name] ?? name),
   );
-  if (resource === undefined) throw new TypeError(`the operator has no kind ${name}; ask kubectl for it`);
-  return api.json<T>({ method: "GET", path: collectionPath(resource, namespace) + rest });
+  if (resource === undefined)
+    throw new TypeError(`the operator does not use the resource type ${name}; use kubectl instead`);
+  return api.json<T>({ method: "GET", path: collectionPath(resource, namespace) + suffix });
 }
 
 export async function readLog(namespace: string, pod: string): Promise<string> {

@@ -20,11 +20,11 @@ export function projectFile(path: string): string {
  * target.
  */
 export function testImage(): string {
-  return fromEnvironment("DYNAMOKV_TEST_IMAGE");
+  return requireEnv("DYNAMOKV_TEST_IMAGE");
 }
 
 export function nextTestImage(): string {
-  return fromEnvironment("DYNAMOKV_TEST_IMAGE_NEXT");
+  return requireEnv("DYNAMOKV_TEST_IMAGE_NEXT");
 }
 
 /** The script that kills hosts, or undefined if the tests run against an external Kubernetes cluster. */
@@ -90,8 +90,10 @@ const PODS = [
 export async function killOperator(): Promise<void> {
   const program = faultProgram();
   if (program === undefined) return void (await kubectl(["delete", ...PODS, "--grace-period=0", "--force"]));
-  const found = JSON.parse(await kubectl(["get", ...PODS, "--output", "json"])) as { items: V1Pod[] };
-  for (const { metadata, spec } of found.items.filter((pod) => pod.metadata?.deletionTimestamp === undefined))
+  const podList = JSON.parse(await kubectl(["get", ...PODS, "--output", "json"])) as { items: V1Pod[] };
+  for (const { metadata, spec } of podList.items.filter(
+    (pod) => pod.metadata?.deletionTimestamp === undefined,
+  ))
     await run(program, ["kill-container", spec!.nodeName!, metadata!.uid!]);
 }
 
@@ -107,15 +109,15 @@ export async function operatorPods(): Promise<string[]> {
   return names.split(" ").filter((name) => name !== "");
 }
 
-export async function operatorLeads(pod: string): Promise<boolean> {
-  return (await operatorAnswer(pod, "/readyz")).trim() === "leading";
+export async function isOperatorLeader(pod: string): Promise<boolean> {
+  return (await fetchFromOperator(pod, "/readyz")).trim() === "leading";
 }
 
 /** Returns the metrics of the only operator pod by name, each summed over its labels. */
 export async function operatorMetrics(): Promise<ReadonlyMap<string, number>> {
   const [pod = ""] = await operatorPods();
   const sums = new Map<string, number>();
-  for (const line of (await operatorAnswer(pod, "/metrics")).split("\n")) {
+  for (const line of (await fetchFromOperator(pod, "/metrics")).split("\n")) {
     const match = /^([a-z_]+)(?:\{[^}]*\})? (\S+)$/.exec(line);
     if (match !== null) sums.set(match[1]!, (sums.get(match[1]!) ?? 0) + Number(match[2]));
   }
@@ -124,12 +126,12 @@ export async function operatorMetrics(): Promise<ReadonlyMap<string, number>> {
   return sums;
 }
 
-function operatorAnswer(pod: string, path: string): Promise<string> {
+function fetchFromOperator(pod: string, path: string): Promise<string> {
   const program = `fetch("http://127.0.0.1:8081${path}").then((r) => r.text()).then(console.log)`;
   return kubectl(["exec", "--namespace", OPERATOR_NAMESPACE, pod, "--", "node", "--eval", program]);
 }
 
-export function fromEnvironment(name: string): string {
+export function requireEnv(name: string): string {
   const value = process.env[name];
   if (value === undefined || value === "") {
     throw new Error(`${name} is not set: run these tests with \`make test-kubernetes\``);

@@ -42,9 +42,9 @@ export function run(
     child.once("error", reject);
     child.once("close", (code, signal) => {
       if (code === 0) return resolve(output);
-      const why =
-        signal === null ? errors + output : `${errors}${output}ended by ${signal} (limit ${timeoutMs} ms)`;
-      reject(new CommandFailed([file, ...args].join(" "), why));
+      const details =
+        signal === null ? errors + output : `${errors}${output}killed by ${signal} (timeout ${timeoutMs} ms)`;
+      reject(new CommandFailed([file, ...args].join(" "), details));
     });
     // A command that does not read its input may exit before it is written.
     child.stdin.on("error", () => undefined);
@@ -64,27 +64,27 @@ export function helm(args: readonly string[], options?: RunOptions): Promise<str
  * Runs a streaming command, such as `kubectl get --watch`, until it prints a matching line. Then kills the
  * command and resolves with that line. Rejects after `timeoutMs` or if the command exits first.
  */
-export function firstLine(
+export function waitForLine(
   file: string,
   args: readonly string[],
-  { wanted, timeoutMs }: { readonly wanted: (line: string) => boolean; readonly timeoutMs: number },
+  { matches, timeoutMs }: { readonly matches: (line: string) => boolean; readonly timeoutMs: number },
 ): Promise<string> {
   return new Promise((resolve, reject) => {
     const child = spawn(file, args, { timeout: timeoutMs, stdio: ["ignore", "pipe", "pipe"] });
     let errors = "";
-    let found: string | undefined;
+    let match: string | undefined;
     child.stderr.on("data", (chunk: Buffer) => (errors += chunk.toString("utf8")));
     child.once("error", reject);
     createInterface(child.stdout).on("line", (line) => {
-      if (found !== undefined || !wanted(line)) return;
-      found = line;
+      if (match !== undefined || !matches(line)) return;
+      match = line;
       resolve(line);
       child.kill();
     });
     child.once("close", () => {
-      if (found !== undefined) return;
-      const why = `ended without the line that was looked for (limit ${timeoutMs} ms) ${errors}`;
-      reject(new CommandFailed([file, ...args].join(" "), why));
+      if (match !== undefined) return;
+      const details = `exited without printing a matching line (timeout ${timeoutMs} ms) ${errors}`;
+      reject(new CommandFailed([file, ...args].join(" "), details));
     });
   });
 }

@@ -20,18 +20,18 @@ import {
   type V1PersistentVolumeClaim,
 } from "@kubernetes/client-node";
 
-import { bytesOf } from "../../../operator/api/quantity.ts";
+import { parseQuantity } from "../../../operator/api/quantity.ts";
 
 const PROVISIONER = "local/directory";
-const MADE_BY = "pv.kubernetes.io/provisioned-by";
-const ASKED_OF = "volume.kubernetes.io/storage-provisioner";
-const PLACED_ON = "volume.kubernetes.io/selected-node";
+const PROVISIONED_BY = "pv.kubernetes.io/provisioned-by";
+const STORAGE_PROVISIONER = "volume.kubernetes.io/storage-provisioner";
+const SELECTED_NODE = "volume.kubernetes.io/selected-node";
 
-const LOOK_EVERY_MS = 100;
-const CONNECT_AGAIN_MS = 500;
+const POLL_MS = 100;
+const RECONNECT_MS = 500;
 
 /** Emulates a provider's maximum disk size: an expansion beyond it stays pending forever. */
-const LARGEST_BYTES = 2 ** 40;
+const MAX_VOLUME_BYTES = 2 ** 40;
 
 const [kubeconfig, root] = process.argv.slice(2);
 if (kubeconfig === undefined || root === undefined) throw new Error("usage: storage.js KUBECONFIG DIRECTORY");
@@ -39,61 +39,67 @@ const config = new KubeConfig();
 config.loadFromFile(kubeconfig);
 const api = config.makeApiClient(CoreV1Api);
 
-const claims = follow("/api/v1/persistentvolumeclaims", () =>
+const claims = startInformer("/api/v1/persistentvolumeclaims", () =>
   api.listPersistentVolumeClaimForAllNamespaces(),
 );
-const volumes = follow("/api/v1/persistentvolumes", () => api.listPersistentVolume());
+const volumes = startInformer("/api/v1/persistentvolumes", () => api.listPersistentVolume());
 
 for (;;) {
   try {
     for (const claim of claims.list()) {
-      if (isWaiting(claim)) await makeVolume(claim, root);
-      else if (wantsMore(claim)) await grow(claim);
+      if (needsVolume(claim)) await provisionVolume(claim, root);
+      else if (needsExpansion(claim)) await expandVolume(claim);
     }
-    for (const volume of volumes.list()) if (isLeft(volume)) await deleteVolume(volume);
+    for (const volume of volumes.list()) if (isReleased(volume)) await deleteVolume(volume);
   } catch (error) {
     // A write conflicted, or a test has stopped the API server. The next pass handles the rest.
-    process.stderr.write(`trying again: ${error instanceof Error ? error.message : String(error)}\n`);
+    process.stderr.write(`retrying: ${error instanceof Error ? error.message : String(error)}\n`);
   }
-  await wait(LOOK_EVERY_MS);
+  await wait(POLL_MS);
 }
 
 /** Returns an informer cache of these objects, which reconnects after a test has stopped the API server. */
-function follow<T extends KubernetesObject>(path: string, list: ListPromise<T>): ObjectCache<T> {
+function startInformer<T extends KubernetesObject>(path: string, list: ListPromise<T>): ObjectCache<T> {
   const informer = makeInformer(config, path, list);
-  const start = (): void => void informer.start().catch(again);
-  const again = (): void => void setTimeout(start, CONNECT_AGAIN_MS);
-  informer.on("error", again);
+  const start = (): void => void informer.start().catch(reconnect);
+  const reconnect = (): void => void setTimeout(start, RECONNECT_MS);
+  informer.on("error", reconnect);
   start();
   return informer;
 }
 
-function isWaiting({ metadata, spec, status }: V1PersistentVolumeClaim): boolean {
-  const { [ASKED_OF]: asked, [PLACED_ON]: host } = metadata?.annotations ?? {};
+function needsVolume({ metadata, spec, status }: V1PersistentVolumeClaim): boolean {
+  const { [STORAGE_PROVISIONER]: provisioner, [SELECTED_NODE]: host } = metadata?.annotations ?? {};
   const unbound = status?.phase === "Pending" && spec?.volumeName === undefined;
-  return unbound && asked === PROVISIONER && host !== undefined && metadata?.deletionTimestamp === undefined;
+  return (
+    unbound && provisioner === PROVISIONER && host !== undefined && metadata?.deletionTimestamp === undefined
+  );
 }
 
-function wantsMore({ spec, status }: V1PersistentVolumeClaim): boolean {
-  const wanted = bytesOf(spec?.resources?.requests?.["storage"] ?? "");
-  const has = bytesOf(status?.capacity?.["storage"] ?? "");
-  return status?.phase === "Bound" && wanted > has && wanted <= LARGEST_BYTES;
+function needsExpansion({ spec, status }: V1PersistentVolumeClaim): boolean {
+  const requestedBytes = parseQuantity(spec?.resources?.requests?.["storage"] ?? "");
+  const currentBytes = parseQuantity(status?.capacity?.["storage"] ?? "");
+  return status?.phase === "Bound" && requestedBytes > currentBytes && requestedBytes <= MAX_VOLUME_BYTES;
 }
 
-function isLeft({ metadata, spec, status }: V1PersistentVolume): boolean {
-  const ours = metadata?.annotations?.[MADE_BY] === PROVISIONER && metadata.deletionTimestamp === undefined;
-  return ours && status?.phase === "Released" && spec?.persistentVolumeReclaimPolicy === "Delete";
+function isReleased({ metadata, spec, status }: V1PersistentVolume): boolean {
+  const isOurs =
+    metadata?.annotations?.[PROVISIONED_BY] === PROVISIONER && metadata.deletionTimestamp === undefined;
+  return isOurs && status?.phase === "Released" && spec?.persistentVolumeReclaimPolicy === "Delete";
 }
 
-async function makeVolume({ metadata, spec }: V1PersistentVolumeClaim, directory: string): Promise<void> {
+async function provisionVolume(
+  { metadata, spec }: V1PersistentVolumeClaim,
+  directory: string,
+): Promise<void> {
   const { name, namespace, uid, annotations } = metadata!;
   const path = join(directory, `pvc-${uid}`);
   await mkdir(path, { recursive: true });
   // mkdir applies the umask, and the containers run as users that do not exist on this machine.
   await chmod(path, 0o777);
-  const onHost = { key: "kubernetes.io/hostname", operator: "In", values: [annotations![PLACED_ON]!] };
+  const onHost = { key: "kubernetes.io/hostname", operator: "In", values: [annotations![SELECTED_NODE]!] };
   const volume: V1PersistentVolume = {
-    metadata: { name: `pvc-${uid}`, annotations: { [MADE_BY]: PROVISIONER } },
+    metadata: { name: `pvc-${uid}`, annotations: { [PROVISIONED_BY]: PROVISIONER } },
     spec: {
       // Kubernetes does not delete the volumes of external provisioners, so `isReleased` finds them.
       persistentVolumeReclaimPolicy: "Delete",
@@ -120,7 +126,7 @@ async function makeVolume({ metadata, spec }: V1PersistentVolumeClaim, directory
 }
 
 /** A directory has no size, so only the API objects change. */
-async function grow(claim: V1PersistentVolumeClaim): Promise<void> {
+async function expandVolume(claim: V1PersistentVolumeClaim): Promise<void> {
   const capacity = { storage: claim.spec!.resources!.requests!["storage"]! };
   const volume = await api.readPersistentVolume({ name: claim.spec!.volumeName! });
   volume.spec!.capacity = capacity;

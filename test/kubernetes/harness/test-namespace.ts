@@ -5,11 +5,11 @@
 import type { DynamoCluster } from "../../../operator/api/v1alpha1/cluster.ts";
 import { isNotFound } from "../../../operator/kube/api-connection.ts";
 import { readApi } from "./api-reader.ts";
-import { firstLine, kubectl, type RunOptions } from "./kubectl.ts";
+import { waitForLine, kubectl, type RunOptions } from "./kubectl.ts";
 import { until } from "./until.ts";
 
 /** Selects objects of one kind: all of them, one by name, or those with these labels. */
-export interface Watched {
+export interface WatchTarget {
   readonly kind: string;
   readonly name?: string;
   readonly labels?: string;
@@ -78,7 +78,7 @@ export class TestNamespace {
   /**
    * Lists the objects of one kind that match a label selector. Cheaper than `list`, so use it for polling.
    */
-  async labelled<T>(kind: string, labels = ""): Promise<readonly T[]> {
+  async listByLabels<T>(kind: string, labels = ""): Promise<readonly T[]> {
     const query = `?labelSelector=${encodeURIComponent(labels)}`;
     return (await readApi<{ items: T[] }>(this.name, kind, query)).items;
   }
@@ -98,22 +98,22 @@ export class TestNamespace {
    * It always watches a list, because for a single object kubectl drops the first watch event and would miss
    * a change between its get and its watch.
    */
-  async firstSeen(
-    { kind, name, labels = "" }: Watched,
+  async watchUntil(
+    { kind, name, labels = "" }: WatchTarget,
     jsonpath: string,
-    wanted: (line: string) => boolean,
+    matches: (line: string) => boolean,
     timeoutMs: number,
   ): Promise<void> {
     const output = `jsonpath=${jsonpath}{"\\n"}`;
     const fields = name === undefined ? "" : `metadata.name=${name}`;
-    const what = [kind, `--selector=${labels}`, `--field-selector=${fields}`];
-    const args = ["--namespace", this.name, "get", ...what, "--watch", "--output", output];
-    await firstLine("kubectl", args, { wanted, timeoutMs });
+    const selectors = [kind, `--selector=${labels}`, `--field-selector=${fields}`];
+    const args = ["--namespace", this.name, "get", ...selectors, "--watch", "--output", output];
+    await waitForLine("kubectl", args, { matches, timeoutMs });
   }
 
   async cluster(name: string): Promise<DynamoCluster> {
     const found = await this.get<DynamoCluster>("dyn", name);
-    if (found === undefined) throw new Error(`there is no DynamoCluster ${name}`);
+    if (found === undefined) throw new Error(`DynamoCluster ${name} does not exist`);
     return found;
   }
 
@@ -127,11 +127,11 @@ export class TestNamespace {
     status: string,
     timeoutMs: number,
   ): Promise<DynamoCluster> {
-    return until(`${type}=${status} of ${this.name}/${name}`, timeoutMs, async () => {
+    return until(`${this.name}/${name} has ${type}=${status}`, timeoutMs, async () => {
       const cluster = await this.cluster(name);
       const found = cluster.status?.conditions?.find((condition) => condition.type === type);
-      const isOfNow = found?.observedGeneration === cluster.metadata.generation;
-      if (isOfNow && found.status === status) return cluster;
+      const isCurrent = found?.observedGeneration === cluster.metadata.generation;
+      if (isCurrent && found.status === status) return cluster;
       throw new Error(
         `${type} is ${found?.status ?? "missing"}: ${found?.message ?? cluster.status?.message ?? ""}`,
       );
@@ -140,13 +140,13 @@ export class TestNamespace {
 
   /** Resolves when the cluster is Ready and not Progressing for its current generation. */
   async untilSettled(name: string, timeoutMs: number): Promise<DynamoCluster> {
-    return until(`${this.name}/${name} ready and at rest`, timeoutMs, async () => {
+    return until(`${this.name}/${name} is ready and not progressing`, timeoutMs, async () => {
       const cluster = await this.cluster(name);
       const { status, metadata } = cluster;
-      const is = (type: string, wanted: string): boolean =>
-        status?.conditions?.some((each) => each.type === type && each.status === wanted) === true;
-      const isOfNow = status?.observedGeneration === metadata.generation;
-      if (isOfNow && is("Ready", "True") && is("Progressing", "False")) return cluster;
+      const hasCondition = (type: string, expected: string): boolean =>
+        status?.conditions?.some((each) => each.type === type && each.status === expected) === true;
+      const isCurrent = status?.observedGeneration === metadata.generation;
+      if (isCurrent && hasCondition("Ready", "True") && hasCondition("Progressing", "False")) return cluster;
       throw new Error(`${status?.phase}: ${status?.message}`);
     });
   }

@@ -7,19 +7,19 @@ import { setTimeout as sleep } from "node:timers/promises";
 export async function until<T>(
   what: string,
   timeoutMs: number,
-  look: () => Promise<T | undefined>,
+  poll: () => Promise<T | undefined>,
 ): Promise<T> {
   const startedMs = performance.now();
-  let trouble = "";
+  let lastError = "";
   for (;;) {
     try {
-      const found = await look();
-      if (found !== undefined) return found;
+      const result = await poll();
+      if (result !== undefined) return result;
     } catch (error) {
-      trouble = `; last: ${String(error)}`;
+      lastError = `; last error: ${String(error)}`;
     }
     if (performance.now() - startedMs > timeoutMs)
-      throw new Error(`not within ${timeoutMs} ms: ${what}${trouble}`);
+      throw new Error(`timed out after ${timeoutMs} ms waiting until ${what}${lastError}`);
     await sleep(250);
   }
 }

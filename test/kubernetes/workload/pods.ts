@@ -36,37 +36,37 @@ export class ShellPod {
    * Starts the pod. `binding` names a Secret for `DynamoClient.fromBinding`, which the pod waits for. Any
    * variables and volumes in `mounts` replace those of the binding.
    */
-  async start({ binding, ...parts }: { readonly binding?: string } & MountedDeps = {}): Promise<void> {
+  async start({ binding, ...mounts }: { readonly binding?: string } & PodMounts = {}): Promise<void> {
     this.#access.clear();
     const args = ["--eval", "setInterval(() => {}, 60_000)"];
     await this.#namespace.apply(
-      pod(this.#name, { args, ...(binding === undefined ? {} : bound(binding)), ...parts }),
+      pod(this.#name, { args, ...(binding === undefined ? {} : bindingMounts(binding)), ...mounts }),
     );
     await this.#namespace.kubectl(["wait", "--for=condition=Ready", "pod/shell", "--timeout=50s"]);
   }
 
   /** Runs the `dynamokv` CLI against the named cluster. */
   async dynamokv(cluster: string, ...args: string[]): Promise<string> {
-    return this.connected("env", ...(await this.#accessTo(cluster)), "dynamokv", ...args);
+    return this.runWithRetry("env", ...(await this.#connectionEnv(cluster)), "dynamokv", ...args);
   }
 
   /** Runs an ES module that can reach the named cluster through `fetch` or the client. */
   async program(cluster: string, code: string, options?: RunOptions): Promise<string> {
     const command = [
       "env",
-      ...(await this.#accessTo(cluster)),
+      ...(await this.#connectionEnv(cluster)),
       "node",
       "--input-type=module",
       "--eval",
       code,
     ];
-    return this.#untilConnected(() =>
+    return this.#retryUntilConnected(() =>
       this.#namespace.kubectl(["exec", this.#name, "--", ...command], options),
     );
   }
 
   /** Returns the variables with the cluster's endpoint, its CA and the credentials of the user `app`. */
-  async #accessTo(cluster: string): Promise<readonly string[]> {
+  async #connectionEnv(cluster: string): Promise<readonly string[]> {
     const file = `/tmp/${cluster}.crt`;
     if (!this.#access.has(cluster)) {
       const { data = {} } = (await this.#namespace.get<V1Secret>("secret", `${cluster}-app`)) ?? {};
@@ -88,11 +88,11 @@ export class ShellPod {
    * Runs a command, retrying for a while on connection errors. A Service reaches a ready pod only after the
    * host's kube-proxy has learned about it, and Kubernetes does not report when that has happened.
    */
-  connected(...command: string[]): Promise<string> {
-    return this.#untilConnected(() => this.run(...command));
+  runWithRetry(...command: string[]): Promise<string> {
+    return this.#retryUntilConnected(() => this.run(...command));
   }
 
-  async #untilConnected(attempt: () => Promise<string>): Promise<string> {
+  async #retryUntilConnected(attempt: () => Promise<string>): Promise<string> {
     const deadlineMs = performance.now() + MAX_SERVICE_MS;
     for (;;) {
       try {
@@ -121,7 +121,7 @@ export class ShellPod {
 }
 
 /** Projects the Secret into the pod as a service binding controller would. */
-function bound(secretName: string): Required<MountedDeps> {
+function bindingMounts(secretName: string): Required<PodMounts> {
   return {
     env: [{ name: "SERVICE_BINDING_ROOT", value: "/bindings" }],
     volumeMounts: [{ name: "binding", mountPath: "/bindings/cluster" }],
@@ -130,7 +130,7 @@ function bound(secretName: string): Required<MountedDeps> {
 }
 
 /** GETs a path from the admin API of the node in this pod. A program inside the pod needs no token. */
-export async function askNode<T>(namespace: TestNamespace, node: string, path: string): Promise<T> {
+export async function fetchFromNode<T>(namespace: TestNamespace, node: string, path: string): Promise<T> {
   const program = `fetch("http://127.0.0.1:9079${path}").then((answer) => answer.text()).then(console.log)`;
   return JSON.parse(await namespace.kubectl(["exec", node, "--", "node", "--eval", program])) as T;
 }
@@ -156,7 +156,7 @@ export class LoadPod {
       data: { [LOAD_PROGRAM]: program },
     });
     await this.#namespace.kubectl(["delete", "pod", this.#name, "--ignore-not-found", "--now"]);
-    const { env, volumeMounts, volumes } = bound(`${cluster}-app`);
+    const { env, volumeMounts, volumes } = bindingMounts(`${cluster}-app`);
     await this.#namespace.apply(
       pod(this.#name, {
         args: [`dist/test/kubernetes/workload/${LOAD_PROGRAM}`],
@@ -170,34 +170,34 @@ export class LoadPod {
         avoidHost,
       }),
     );
-    await until("the load's first puts", 60_000, async () =>
-      (await this.#said()).length > 0 ? true : undefined,
+    await until("the load reports its first puts", 60_000, async () =>
+      (await this.#readProgressLines()).length > 0 ? true : undefined,
     );
   }
 
   /** Returns the number of puts acknowledged so far, from the pod's last log line. */
   async puts(): Promise<number> {
-    const last = (await this.#said()).at(-1);
+    const last = (await this.#readProgressLines()).at(-1);
     return last === undefined ? 0 : (JSON.parse(last) as { puts: number }).puts;
   }
 
   async stop(): Promise<LoadReport> {
     await this.#namespace.kubectl(["exec", this.#name, "--", "node", "--eval", `process.kill(1, "SIGTERM")`]);
-    return until("the load's report", 60_000, async () => {
-      const last = (await this.#said()).at(-1);
+    return until("the load prints its report", 60_000, async () => {
+      const last = (await this.#readProgressLines()).at(-1);
       return last?.includes('"slowestMs"') ? (JSON.parse(last) as LoadReport) : undefined;
     });
   }
 
-  async #said(): Promise<string[]> {
+  async #readProgressLines(): Promise<string[]> {
     const text = await readLog(this.#namespace.name, this.#name);
     return text.split("\n").filter((line) => line.startsWith("{"));
   }
 }
 
-export type MountedDeps = Pick<PodDeps, "env" | "volumeMounts" | "volumes">;
+export type PodMounts = Pick<PodOptions, "env" | "volumeMounts" | "volumes">;
 
-interface PodDeps {
+interface PodOptions {
   readonly args: readonly string[];
   readonly env?: readonly object[];
   readonly volumeMounts?: readonly object[];
@@ -205,7 +205,10 @@ interface PodDeps {
   readonly avoidHost?: string | undefined;
 }
 
-function pod(name: string, { args, env = [], volumeMounts = [], volumes = [], avoidHost }: PodDeps): object {
+function pod(
+  name: string,
+  { args, env = [], volumeMounts = [], volumes = [], avoidHost }: PodOptions,
+): object {
   const elsewhere = { key: "kubernetes.io/hostname", operator: "NotIn", values: [avoidHost] };
   const terms = { nodeSelectorTerms: [{ matchExpressions: [elsewhere] }] };
   return {

@@ -3,11 +3,11 @@
  */
 import { readFileSync } from "node:fs";
 
-import { fromEnvironment, projectFile } from "../harness/installed-operator.ts";
+import { requireEnv, projectFile } from "../harness/installed-operator.ts";
 import type { ShellPod } from "./pods.ts";
 
 export const SHOP = "/tmp/shop";
-const UNREAD = ["*.map", "*.d.ts", "*.a", "*.pyc", "libicu*", "libpython*", "libstdc++*"].map(
+const EXCLUDES = ["*.map", "*.d.ts", "*.a", "*.pyc", "libicu*", "libpython*", "libstdc++*"].map(
   (name) => `--exclude=${name}`,
 );
 
@@ -16,9 +16,9 @@ export async function copyShopFiles(pod: ShellPod): Promise<void> {
     [projectFile("examples/binding"), "cart.mjs", "cart.py"],
     [projectFile("client/python"), "dynamokv"],
     [projectFile(""), ...withDependencies(["connect-redis", "express", "express-session", "redis"])],
-    [fromEnvironment("DYNAMOKV_TEST_MATERIAL"), "cart-go", "python/bin", "python/lib"],
+    [requireEnv("DYNAMOKV_TEST_MATERIAL"), "cart-go", "python/bin", "python/lib"],
   ];
-  await pod.copy(SHOP, ...UNREAD, ...sources.flatMap((source) => ["-C", ...source]));
+  await pod.copy(SHOP, ...EXCLUDES, ...sources.flatMap((source) => ["-C", ...source]));
   // The DynamoKV image already contains the compiled files of the npm package.
   await pod.copy(`${SHOP}/node_modules/dynamokv`, "-C", projectFile("client"), "package.json");
   await pod.run("ln", "-s", "/app/dist", `${SHOP}/node_modules/dynamokv/dist`);
@@ -29,11 +29,11 @@ function withDependencies(names: readonly string[]): string[] {
   const { packages } = JSON.parse(readFileSync(projectFile("package-lock.json"), "utf8")) as {
     packages: Record<string, { dependencies?: object }>;
   };
-  const folders = new Set(names.map((name) => `node_modules/${name}`));
-  for (const folder of folders) {
-    const inside = Object.entries(packages).filter(([path]) => `${path}/`.startsWith(`${folder}/`));
+  const directories = new Set(names.map((name) => `node_modules/${name}`));
+  for (const directory of directories) {
+    const inside = Object.entries(packages).filter(([path]) => `${path}/`.startsWith(`${directory}/`));
     for (const name of inside.flatMap(([, { dependencies = {} }]) => Object.keys(dependencies)))
-      if (`node_modules/${name}` in packages) folders.add(`node_modules/${name}`);
+      if (`node_modules/${name}` in packages) directories.add(`node_modules/${name}`);
   }
-  return [...folders];
+  return [...directories];
 }

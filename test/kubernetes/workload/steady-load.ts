@@ -22,7 +22,7 @@ export interface LoadReport {
   readonly slowestMs: number;
 }
 
-const FAILURES_SHOWN = 20;
+const MAX_REPORTED_FAILURES = 20;
 const BUCKET = "steady-load";
 
 const keys = Number(process.env["LOAD_KEYS"] ?? "64");
@@ -43,18 +43,18 @@ function countIn({ siblings }: Entry): number {
   return Math.max(-1, ...siblings.map((sibling) => Number(sibling.text())));
 }
 
-async function turn(key: string): Promise<void> {
+async function increment(key: string): Promise<void> {
   if (busy.has(key)) return;
   busy.add(key);
   const startedMs = performance.now();
-  let what = "get";
+  let operation = "get";
   try {
     const expected = acknowledged.get(key) ?? -1;
     const entry = await client.get(BUCKET, key);
     gets += 1;
     const found = countIn(entry);
     if (found < expected) lost.push(`${key}: read ${found} after ${expected} was acknowledged`);
-    what = "put";
+    operation = "put";
     const next = Math.max(found, expected) + 1;
     await client.put(entry, String(next));
     puts += 1;
@@ -62,7 +62,7 @@ async function turn(key: string): Promise<void> {
   } catch (error) {
     failed += 1;
     const at = new Date().toISOString().slice(11, 23);
-    if (failures.length < FAILURES_SHOWN) failures.push(`${at} ${what} ${key}: ${String(error)}`);
+    if (failures.length < MAX_REPORTED_FAILURES) failures.push(`${at} ${operation} ${key}: ${String(error)}`);
   } finally {
     slowestMs = Math.max(slowestMs, performance.now() - startedMs);
     busy.delete(key);
@@ -73,19 +73,19 @@ async function finish(): Promise<void> {
   while (busy.size > 0) await new Promise((resolve) => setTimeout(resolve, 20));
   for (const [key, expected] of acknowledged) {
     const found = await client.get(BUCKET, key).then(countIn, (error: unknown) => {
-      failures.push(`last get ${key}: ${String(error)}`);
+      failures.push(`final get ${key}: ${String(error)}`);
       return -1;
     });
-    if (found < expected) lost.push(`${key}: ended with ${found} after ${expected} was acknowledged`);
+    if (found < expected) lost.push(`${key}: final value ${found} after ${expected} was acknowledged`);
   }
   const report: LoadReport = { puts, gets, failed, failures, lost, slowestMs: Math.round(slowestMs) };
   process.stdout.write(`${JSON.stringify(report)}\n`);
   client.close();
 }
 
-let number = 0;
+let tick = 0;
 const timer = setInterval(() => {
-  if (!stopped) void turn(`key-${number++ % keys}`);
+  if (!stopped) void increment(`key-${tick++ % keys}`);
 }, 1_000 / perSecond);
 const progress = setInterval(() => process.stdout.write(`${JSON.stringify({ puts, failed })}\n`), 1_000);
 process.once("SIGTERM", () => {

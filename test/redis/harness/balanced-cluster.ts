@@ -1,11 +1,11 @@
 import { writeFileSync } from "node:fs";
 import { setTimeout as pause } from "node:timers/promises";
 import { Redis } from "ioredis";
-import { untilAnswered } from "../../../bench/servers.ts";
+import { retryUntilSuccess } from "../../../bench/servers.ts";
 import { ENV } from "../../../common/api/deployment.ts";
 import { FaultCluster } from "../../faults/harness/fault-cluster.ts";
 import { type FaultNode, PORTS } from "../../faults/harness/fault-node.ts";
-import { between, type Manner } from "../../faults/harness/packet-filter.ts";
+import { between, type CutMode } from "../../faults/harness/packet-filter.ts";
 import { type Command, Program } from "./programs.ts";
 
 const BALANCER = "127.0.0.1:6379";
@@ -21,7 +21,7 @@ export class BalancedCluster {
   readonly #clients: Redis[] = [];
 
   constructor(members: number) {
-    this.faults = new FaultCluster({ members, spares: 0 });
+    this.faults = new FaultCluster({ members, unjoined: 0 });
   }
 
   get nodes(): readonly FaultNode[] {
@@ -29,7 +29,7 @@ export class BalancedCluster {
   }
 
   async start(env: Command["env"] = {}): Promise<void> {
-    await this.faults.form({ [ENV.redisAddress]: BALANCER, [ENV.shutdownDelayMs]: "5000", ...env });
+    await this.faults.bootstrap({ [ENV.redisAddress]: BALANCER, [ENV.shutdownDelayMs]: "5000", ...env });
     const file = `${this.faults.directory}/haproxy.cfg`;
     const lines = [
       "global\n maxconn 2000",
@@ -39,7 +39,7 @@ export class BalancedCluster {
       ...this.nodes.map((node) => ` server ${node.name} ${node.redis} port ${PORTS.admin}`),
     ];
     writeFileSync(file, `${lines.join("\n")}\n`);
-    this.run({ words: ["haproxy", "-db", "-f", file] });
+    this.run({ argv: ["haproxy", "-db", "-f", file] });
     await this.connect();
   }
 
@@ -54,8 +54,8 @@ export class BalancedCluster {
     const port = 3_000 + this.#programs.length;
     const program = this.run(shop, { PORT: String(port) });
     const url = `http://127.0.0.1:${port}`;
-    await untilAnswered(async () => (await fetch(`${url}/name`)).text()).catch((cause: unknown) => {
-      throw new Error(`a shop does not answer: ${program.errors}`, { cause });
+    await retryUntilSuccess(async () => (await fetch(`${url}/name`)).text()).catch((cause: unknown) => {
+      throw new Error(`the shop did not start: ${program.errors}`, { cause });
     });
     return url;
   }
@@ -69,7 +69,7 @@ export class BalancedCluster {
       retryStrategy: () => 200,
     });
     this.#clients.push(client.on("error", () => undefined));
-    await untilAnswered(() => client.ping());
+    await retryUntilSuccess(() => client.ping());
     return client;
   }
 
@@ -78,14 +78,14 @@ export class BalancedCluster {
   }
 
   /** Partitions these nodes from all others. Clients can still reach both sides. */
-  part(some: readonly FaultNode[], manner: Manner = "drop"): Promise<void> {
-    const others = this.nodes.filter((node) => !some.includes(node));
-    return this.faults.network.cut(between(hostsOf(some), hostsOf(others)), manner);
+  partition(isolated: readonly FaultNode[], mode: CutMode = "drop"): Promise<void> {
+    const others = this.nodes.filter((node) => !isolated.includes(node));
+    return this.faults.network.cut(between(hostsOf(isolated), hostsOf(others)), mode);
   }
 
-  async restart(node: FaultNode, signal: "SIGKILL" | "SIGTERM", awayMs = 0): Promise<void> {
-    await node.end(signal);
-    await pause(awayMs);
+  async restart(node: FaultNode, signal: "SIGKILL" | "SIGTERM", downtimeMs = 0): Promise<void> {
+    await node.terminate(signal);
+    await pause(downtimeMs);
     await node.start();
   }
 

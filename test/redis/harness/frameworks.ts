@@ -1,34 +1,37 @@
 /** Applications that are configured verbatim from the examples on the how-to page. */
-import { type Command, exampleOf, PYTHON } from "./programs.ts";
+import { type Command, readExample, PYTHON } from "./programs.ts";
 
-const FOLDER = "test/redis/applications";
+const DIRECTORY = "test/redis/applications";
 
 function python(file: string, heading: string): Command {
-  return { words: [PYTHON, `${FOLDER}/${file}`], env: { EXAMPLE: exampleOf("Python") + exampleOf(heading) } };
+  return {
+    argv: [PYTHON, `${DIRECTORY}/${file}`],
+    env: { EXAMPLE: readExample("Python") + readExample(heading) },
+  };
 }
 
 function node(heading: string, rest: string): Command {
-  return { words: [process.execPath, "--input-type=module", "--eval", exampleOf(heading) + rest] };
+  return { argv: [process.execPath, "--input-type=module", "--eval", readExample(heading) + rest] };
 }
 
 /** Servers with the routes /login/USER, /name, /visit and /logout. */
 export const SHOPS = {
-  Express: node("Express", `import { serveShop } from "./${FOLDER}/express-shop.ts"; serveShop(app);`),
+  Express: node("Express", `import { serveShop } from "./${DIRECTORY}/express-shop.ts"; serveShop(app);`),
   Django: python("django_shop.py", "Django"),
   "django-redis": python("django_shop.py", "django-redis"),
   Flask: python("flask_shop.py", "Flask"),
 };
 
-const laravelSettings = exampleOf("Laravel").trim().split("\n");
+const laravelSettings = readExample("Laravel").trim().split("\n");
 
 /** Programs that take the argument `use` or `clear`. */
 export const CACHES = {
   Django: SHOPS.Django,
   Rails: {
-    words: ["ruby", `${FOLDER}/rails_shop.rb`],
-    env: { EXAMPLE: exampleOf("Rails"), RAILS_ENV: "production" },
+    argv: ["ruby", `${DIRECTORY}/rails_shop.rb`],
+    env: { EXAMPLE: readExample("Rails"), RAILS_ENV: "production" },
   },
-  Laravel: { words: ["env", ...laravelSettings, "php", `${FOLDER}/laravel_shop.php`] },
+  Laravel: { argv: ["env", ...laravelSettings, "php", `${DIRECTORY}/laravel_shop.php`] },
 } satisfies Record<string, Command>;
 
 export const CACHE_MANAGER = node(

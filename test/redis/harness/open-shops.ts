@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import { convergedAfter } from "../../faults/harness/convergence.ts";
+import { waitForConvergence } from "../../faults/harness/convergence.ts";
 import type { BalancedCluster } from "./balanced-cluster.ts";
 import { SHOPS } from "./frameworks.ts";
 import { report } from "./run-size.ts";
@@ -9,7 +9,7 @@ export interface OpenShop {
   readonly framework: string;
   readonly shoppers: Shoppers;
   /** The session key of a user who never logs out. */
-  readonly staying: string;
+  readonly permanentSession: string;
 }
 
 /** Starts the shops sequentially, so that each gets the full startup timeout. */
@@ -17,22 +17,22 @@ export async function openShops(cluster: BalancedCluster): Promise<OpenShop[]> {
   const shops: OpenShop[] = [];
   for (const [framework, command] of Object.entries(SHOPS)) {
     const shoppers = new Shoppers(await cluster.serve(command));
-    shops.push({ framework, shoppers, staying: await shoppers.stay() });
+    shops.push({ framework, shoppers, permanentSession: await shoppers.loginPermanently() });
   }
   return shops;
 }
 
 /** Waits for convergence, then checks every session on every node. */
-export async function expectSessionsRight(
+export async function expectSessionsIntact(
   cluster: BalancedCluster,
   shops: readonly OpenShop[],
 ): Promise<void> {
-  await convergedAfter(cluster.faults, 120_000);
+  await waitForConvergence(cluster.faults, 120_000);
   const nodes = await cluster.connectToEach();
-  for (const { framework, shoppers, staying } of shops) {
+  for (const { framework, shoppers, permanentSession } of shops) {
     for (const node of nodes) {
-      expect(await node.exists(staying), staying).to.equal(1);
-      await shoppers.lookForOldSessions(node);
+      expect(await node.exists(permanentSession), permanentSession).to.equal(1);
+      await shoppers.checkLoggedOutSessions(node);
     }
     report(framework, shoppers.counts);
   }

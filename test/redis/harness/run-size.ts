@@ -4,6 +4,6 @@ export function sized(short: number, full: number): number {
 }
 
 /** Prints a measurement under the test's title. */
-export function report(what: string, figures: unknown): void {
-  process.stdout.write(`      ${what}: ${JSON.stringify(figures)}\n`);
+export function report(label: string, value: unknown): void {
+  process.stdout.write(`      ${label}: ${JSON.stringify(value)}\n`);
 }

@@ -3,10 +3,10 @@ import { Agent, get, type IncomingMessage } from "node:http";
 import { text } from "node:stream/consumers";
 import { setTimeout as pause } from "node:timers/promises";
 import type { Redis } from "ioredis";
-import { forEachOf } from "../../../node/redis/commands/command.ts";
+import { mapConcurrently } from "../../../node/redis/commands/command.ts";
 
 /** A user who sees an error reloads the page after this delay. */
-const AGAIN_MS = 3_000;
+const RELOAD_MS = 3_000;
 const MAX_TRIES = 20;
 const MAX_REQUEST_MS = 90_000;
 
@@ -35,31 +35,32 @@ export class Shoppers {
     const { cookie } = await this.#load(`/login/${user}`, "");
     await think();
     // Most clicks do not modify the session.
-    const visited = Math.random() < 0.25 ? await this.#load("/visit", cookie) : undefined;
+    const visitPage = Math.random() < 0.25 ? await this.#load("/visit", cookie) : undefined;
     await think();
-    const named = await this.#load("/name", cookie);
-    if (visited?.body.startsWith(`${user} `) === false || named.body !== user) this.counts.sessionsLost += 1;
+    const namePage = await this.#load("/name", cookie);
+    if (visitPage?.body.startsWith(`${user} `) === false || namePage.body !== user)
+      this.counts.sessionsLost += 1;
     await Promise.all(["/name", "/logout"].map((page) => this.#load(page, cookie)));
     await think();
-    await this.#tryOld(cookie);
+    await this.#checkLoggedOut(cookie);
     this.#oldCookies.push(cookie);
     this.counts.logins += 1;
   }
 
   /** Counts the logged-out sessions that this node still has. Call it after all users have logged out. */
-  async lookForOldSessions(node: Redis): Promise<void> {
-    await forEachOf(this.#oldCookies, async (cookie) => {
+  async checkLoggedOutSessions(node: Redis): Promise<void> {
+    await mapConcurrently(this.#oldCookies, async (cookie) => {
       const found = await node.exists(keyOf(cookie));
       this.counts.logoutsUndone += found;
     });
   }
 
   /** Logs in a user who never logs out, and returns the session's key. */
-  async stay(): Promise<string> {
+  async loginPermanently(): Promise<string> {
     return keyOf((await this.#load("/login/ada", "")).cookie);
   }
 
-  async #tryOld(cookie: string): Promise<void> {
+  async #checkLoggedOut(cookie: string): Promise<void> {
     if ((await this.#load("/name", cookie)).body !== "nobody") this.counts.logoutsUndone += 1;
   }
 
@@ -67,24 +68,24 @@ export class Shoppers {
     this.counts.requests += 1;
     for (let tries = 1; ; tries++) {
       try {
-        return await this.#ask(path, cookie);
+        return await this.#request(path, cookie);
       } catch (error) {
         if (tries === 1) this.counts.failed += 1;
         if (tries === 2) this.counts.failedAgain += 1;
         if (tries === MAX_TRIES) throw error;
-        await pause(AGAIN_MS);
+        await pause(RELOAD_MS);
       }
     }
   }
 
-  async #ask(path: string, cookie: string): Promise<Page> {
+  async #request(path: string, cookie: string): Promise<Page> {
     const options = { agent: this.#agent, headers: { cookie }, signal: AbortSignal.timeout(MAX_REQUEST_MS) };
-    const answer = await new Promise<IncomingMessage>((resolve, reject) => {
+    const response = await new Promise<IncomingMessage>((resolve, reject) => {
       get(this.#url + path, options, resolve).on("error", reject);
     });
-    const body = await text(answer);
-    if (answer.statusCode !== 200) throw new Error(`${this.#url}${path}: ${answer.statusCode} ${body}`);
-    return { body, cookie: answer.headers["set-cookie"]?.[0]?.split(";")[0] ?? "" };
+    const body = await text(response);
+    if (response.statusCode !== 200) throw new Error(`${this.#url}${path}: ${response.statusCode} ${body}`);
+    return { body, cookie: response.headers["set-cookie"]?.[0]?.split(";")[0] ?? "" };
   }
 }
 

@@ -7,11 +7,11 @@ const url = process.env["REDIS_URL"]!;
 const client = process.argv[2] === "ioredis" ? new Redis(url) : await createClient({ url }).connect();
 for (const line of (await text(process.stdin)).split("\n").slice(0, -1)) {
   const [command = "", ...args] = line.split("\t");
-  const answer: Promise<unknown> =
+  const reply: Promise<unknown> =
     client instanceof Redis ? client.call(command, ...args) : client.sendCommand([command, ...args]);
   console.log(
-    await answer.then(
-      (said) => JSON.stringify(said),
+    await reply.then(
+      (value) => JSON.stringify(value),
       (error: Error) => `error ${error.message}`,
     ),
   );

@@ -3,9 +3,9 @@ import { covers, includes, isEmptyVectorClock } from "../../../node/core/version
 import type { Cluster } from "../cluster.ts";
 import type { KnownDot } from "../workload/dot-registry.ts";
 import type { WriteOperation } from "../workload/history.ts";
-import { checkWrittenContext } from "./contexts.ts";
-import { durableCopies, placeOfKey } from "./durable-copies.ts";
-import { checkNothingToDelete, type Promised } from "./reads.ts";
+import { checkWriteContext } from "./contexts.ts";
+import { readDurableRecords, rowKeyFor } from "./durable-records.ts";
+import { checkNoOpDelete, type ReadGuarantee } from "./reads.ts";
 
 /**
  * Checks a write when its acknowledgement reaches the client. W nodes must have persisted the write or one
@@ -15,43 +15,46 @@ import { checkNothingToDelete, type Promised } from "./reads.ts";
 export function checkAcknowledgement(
   cluster: Cluster,
   operation: WriteOperation,
-  { w, promised }: { w: number; promised: Promised | undefined },
+  { w, guarantee }: { w: number; guarantee: ReadGuarantee | undefined },
 ): void {
-  checkWrittenContext(cluster, operation);
-  const { answered, id, key } = operation;
-  if (answered === undefined) return;
-  if (operation.saw.length > 1) cluster.marks.hit("siblings reconciled");
+  checkWriteContext(cluster, operation);
+  const { ackContext, id, key } = operation;
+  if (ackContext === undefined) return;
+  if (operation.observedIds.length > 1) cluster.marks.hit("siblings reconciled");
   if (operation.attempts > 1 && cluster.registry.dotsOf(id).length === 1)
-    cluster.marks.hit("retry found its dot");
-  const own = cluster.registry.dotsOf(id).filter(({ dot }) => covers(answered, dot));
-  const wroteNothing = own.length === 0 && operation.kind === "delete";
-  if (wroteNothing && promised !== undefined) checkNothingToDelete(cluster, { id, key, answered, promised });
-  if (wroteNothing && isEmptyVectorClock(answered)) return;
+    cluster.marks.hit("retry reused its dot");
+  const ownDots = cluster.registry.dotsOf(id).filter(({ dot }) => covers(ackContext, dot));
+  const wroteNothing = ownDots.length === 0 && operation.kind === "delete";
+  if (wroteNothing && guarantee !== undefined) checkNoOpDelete(cluster, { id, key, ackContext, guarantee });
+  if (wroteNothing && isEmptyVectorClock(ackContext)) return;
   // If a delete found only tombstones, those tombstones must be durable.
-  const isKeptIn = ({ coverage }: KeyRecord): boolean =>
-    wroteNothing ? includes(coverage, answered) : own.some(({ dot }) => covers(coverage, dot));
+  const containsWrite = ({ vectorClock }: KeyRecord): boolean =>
+    wroteNothing ? includes(vectorClock, ackContext) : ownDots.some(({ dot }) => covers(vectorClock, dot));
   if (
     cluster.changesRing &&
     w >= cluster.scenario.writeQuorum &&
-    isKeptByOwnersAlone(cluster, operation, own)
+    isStoredOnOwnersOnly(cluster, operation, ownDots)
   )
-    cluster.moves.acknowledged(key, own[0]!, cluster.preferenceList(key).owners);
-  let copies = 0;
+    cluster.ringChanges.onAcknowledged(key, ownDots[0]!, cluster.preferenceList(key).owners);
+  let replicaCount = 0;
   for (const host of cluster.hosts) {
-    const { data, hint } = durableCopies(host, key);
-    const kept = [data, hint].filter((copy) => copy !== undefined && isKeptIn(copy));
+    const { data, hint } = readDurableRecords(host, key);
+    const matches = [data, hint].filter((record) => record !== undefined && containsWrite(record));
     // A coordinator whose clock is behind assigns expiry times in the past. Other nodes need not store such a
     // value.
-    if (kept.some((copy) => copy !== undefined && cluster.ends.isOver(copy))) return;
-    const known = kept.length > 0;
-    const destroyedMs = cluster.destroyedMs(host.id);
-    if (known || (destroyedMs !== undefined && destroyedMs >= operation.invokedMs)) copies += 1;
+    if (matches.some((record) => record !== undefined && cluster.expiry.isPurgeable(record))) return;
+    const hasWrite = matches.length > 0;
+    const dataLossMs = cluster.dataLossMs(host.id);
+    if (hasWrite || (dataLossMs !== undefined && dataLossMs >= operation.invokedMs)) replicaCount += 1;
   }
   // After a lost majority, the recovered ring may have fewer than W owners. All of them must then have the
   // write.
-  const needed = Math.min(w, ...cluster.ownerSets(key).map(({ length }) => length));
-  if (copies < needed) {
-    cluster.violated("acknowledged_before_durable", `${id} of ${key}: ${copies} durable copies of w=${w}`);
+  const required = Math.min(w, ...cluster.ownerSets(key).map(({ length }) => length));
+  if (replicaCount < required) {
+    cluster.reportViolation(
+      "acknowledged_before_durable",
+      `${id} of ${key}: only ${replicaCount} durable replicas for w=${w}`,
+    );
   }
 }
 
@@ -59,14 +62,14 @@ export function checkAcknowledgement(
  * Whether no fallback node took part, which means that W owners acknowledged the write under a single request
  * plan.
  */
-function isKeptByOwnersAlone(
+function isStoredOnOwnersOnly(
   cluster: Cluster,
   { key, invokedMs }: WriteOperation,
-  own: readonly KnownDot[],
+  ownDots: readonly KnownDot[],
 ): boolean {
-  if (own.length !== 1 || cluster.hints.removedSince(placeOfKey(key), invokedMs)) return false;
+  if (ownDots.length !== 1 || cluster.hints.removedSince(rowKeyFor(key), invokedMs)) return false;
   return cluster.hosts.every((host) => {
-    const { hint } = durableCopies(host, key);
-    return hint === undefined || !covers(hint.coverage, own[0]!.dot);
+    const { hint } = readDurableRecords(host, key);
+    return hint === undefined || !covers(hint.vectorClock, ownDots[0]!.dot);
   });
 }

@@ -1,19 +1,24 @@
 import type { NodeId } from "../../../node/core/node-id.ts";
 import type { StoredRow } from "../../../node/core/ports/database.ts";
-import { type VectorClock, emptyVectorClock, includes, join } from "../../../node/core/version/vector-clock.ts";
+import {
+  type VectorClock,
+  emptyVectorClock,
+  includes,
+  join,
+} from "../../../node/core/version/vector-clock.ts";
 import type { Changes } from "../world/simulated-disk.ts";
 import type { SimulatedHost } from "../world/simulated-host.ts";
-import { soundRecord } from "./sound-record.ts";
+import { decodeValidRecord } from "./valid-record.ts";
 
-export interface DropFacts {
+export interface DroppedRowCheckerDeps {
   host(node: NodeId): SimulatedHost;
-  hasLost(node: NodeId): boolean;
+  hasLostData(node: NodeId): boolean;
   /**
    * Returns the nodes that receive writes for this row under each relevant ring: the node's current and
    * recent rings, and the active rings of the other nodes.
    */
-  ownersFor(dropper: NodeId, place: string): readonly (readonly NodeId[])[];
-  violated(kind: "dropped_too_early", detail: string): void;
+  ownerSetsFor(deletingNode: NodeId, rowKey: string): readonly (readonly NodeId[])[];
+  reportViolation(kind: "dropped_too_early", detail: string): void;
 }
 
 /**
@@ -22,41 +27,47 @@ export interface DropFacts {
  * contained. The check runs immediately because anti-entropy would later hide the error. It also detects an
  * owner that deletes its own row without tombstone GC, since that owner then lacks the data.
  */
-export class DropLedger {
-  readonly #facts: DropFacts;
+export class DroppedRowChecker {
+  readonly #deps: DroppedRowCheckerDeps;
 
-  constructor(facts: DropFacts) {
-    this.#facts = facts;
+  constructor(deps: DroppedRowCheckerDeps) {
+    this.#deps = deps;
   }
 
   /** Must be called before the changes are applied to the file. */
-  dataDurable({ id, disk }: SimulatedHost, changes: Changes): void {
-    for (const [place, row] of changes) {
-      const before = disk.data.rows.get(place);
-      const dropped = row === undefined && before !== undefined ? soundRecord(before)?.coverage : undefined;
-      if (dropped !== undefined) this.#dropped(id, place, dropped);
+  onDataCommit({ id, disk }: SimulatedHost, changes: Changes): void {
+    for (const [rowKey, row] of changes) {
+      const before = disk.data.rows.get(rowKey);
+      const droppedClock =
+        row === undefined && before !== undefined ? decodeValidRecord(before)?.vectorClock : undefined;
+      if (droppedClock !== undefined) this.#checkDrop(id, rowKey, droppedClock);
     }
   }
 
-  #dropped(dropper: NodeId, place: string, dropped: VectorClock): void {
-    const { host, hasLost, ownersFor, violated } = this.#facts;
-    const has = (node: NodeId): boolean => {
-      if (hasLost(node)) return true;
-      const { disk, forgotten } = host(node);
+  #checkDrop(deletingNode: NodeId, rowKey: string, droppedClock: VectorClock): void {
+    const { host, hasLostData, ownerSetsFor, reportViolation } = this.#deps;
+    const hasData = (node: NodeId): boolean => {
+      if (hasLostData(node)) return true;
+      const { disk, purgedClocks } = host(node);
       // The file still contains the deleted row until this call returns.
-      const copy = node === dropper ? emptyVectorClock : coverageIn(disk.data.rows.get(place));
-      return includes(join(copy, forgotten.get(place) ?? emptyVectorClock), dropped);
+      const storedClock = node === deletingNode ? emptyVectorClock : rowClock(disk.data.rows.get(rowKey));
+      return includes(join(storedClock, purgedClocks.get(rowKey) ?? emptyVectorClock), droppedClock);
     };
-    const sets = ownersFor(dropper, place);
-    if (hasLost(dropper) || sets.length === 0 || sets.some((owners) => owners.every(has))) return;
-    const lacking = sets[0]!.filter((node) => !has(node)).map((node) => node.slice(-2));
-    violated(
+    const ownerSets = ownerSetsFor(deletingNode, rowKey);
+    if (
+      hasLostData(deletingNode) ||
+      ownerSets.length === 0 ||
+      ownerSets.some((owners) => owners.every(hasData))
+    )
+      return;
+    const missingOn = ownerSets[0]!.filter((node) => !hasData(node)).map((node) => node.slice(-2));
+    reportViolation(
       "dropped_too_early",
-      `${dropper.slice(-2)} drops a row, and ${lacking.join(" ")} has not got all of it`,
+      `${deletingNode.slice(-2)} deleted a row that is not fully replicated on ${missingOn.join(" ")}`,
     );
   }
 }
 
-function coverageIn(row: StoredRow | undefined): VectorClock {
-  return (row && soundRecord(row)?.coverage) ?? emptyVectorClock;
+function rowClock(row: StoredRow | undefined): VectorClock {
+  return (row && decodeValidRecord(row)?.vectorClock) ?? emptyVectorClock;
 }

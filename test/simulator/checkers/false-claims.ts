@@ -14,11 +14,11 @@ import type { SimulatedHost } from "../world/simulated-host.ts";
  * its data.
  */
 export class ClaimChecker {
-  readonly #violated: (detail: string) => void;
-  readonly #mayBeStale = new Set<NodeId>();
-  readonly #falseClocks = new Set<NodeId>();
+  readonly #reportViolation: (detail: string) => void;
+  readonly #possiblyStale = new Set<NodeId>();
+  readonly #falseGcEpochs = new Set<NodeId>();
   readonly #falseAcknowledgements = new Set<NodeId>();
-  readonly #mayFollowFalseClock = new Set<NodeId>();
+  readonly #mayFollowFalseGcEpoch = new Set<NodeId>();
   readonly #misled = new Set<NodeId>();
   /**
    * For each incarnation, how many times each peer has sent it the acknowledgements that the peer has on
@@ -26,36 +26,39 @@ export class ClaimChecker {
    */
   readonly #contacts = new WeakMap<Incarnation, Map<NodeId, number>>();
 
-  constructor(violated: (detail: string) => void) {
-    this.#violated = violated;
+  constructor(reportViolation: (detail: string) => void) {
+    this.#reportViolation = reportViolation;
   }
 
   /** Records that one of this node's databases was replaced or lost its identity. */
-  mayBeStale(node: NodeId): void {
-    this.#mayBeStale.add(node);
+  markPossiblyStale(node: NodeId): void {
+    this.#possiblyStale.add(node);
   }
 
-  hasFalseClock(node: NodeId): void {
-    this.#falseClocks.add(node);
+  markFalseGcEpoch(node: NodeId): void {
+    this.#falseGcEpochs.add(node);
   }
 
-  hasFalseAcknowledgements(node: NodeId): void {
+  markFalseAcknowledgements(node: NodeId): void {
     this.#falseAcknowledgements.add(node);
   }
 
   /** Must be called on every event of the host. */
   check({ id, node, quarantines }: SimulatedHost, hasLostRing: boolean): void {
-    if (node === undefined || this.#mayBeStale.has(id) || this.#falseClocks.has(id)) return;
-    if (quarantines > 0) return this.#violated(`${id.slice(-2)} is intact and has quarantined its data`);
-    const followsOnePeer = node.ring.standing() === "joining" || (hasLostRing && node.recovery.isRecovering);
-    if (followsOnePeer && this.#falseClocks.size > 0) this.#mayFollowFalseClock.add(id);
-    const { isObsolete, isExcluded } = node.recovery.copies;
-    if (!isExcluded || this.#mayFollowFalseClock.has(id)) return;
-    this.#violated(`${id.slice(-2)} is intact and stops serving as ${isObsolete ? "obsolete" : "outvoted"}`);
+    if (node === undefined || this.#possiblyStale.has(id) || this.#falseGcEpochs.has(id)) return;
+    if (quarantines > 0) return this.#reportViolation(`${id.slice(-2)} is intact but quarantined its data`);
+    const followsOnePeer =
+      node.ring.membershipState() === "joining" || (hasLostRing && node.recovery.isRecovering);
+    if (followsOnePeer && this.#falseGcEpochs.size > 0) this.#mayFollowFalseGcEpoch.add(id);
+    const { isStale, isExcluded } = node.recovery.staleData;
+    if (!isExcluded || this.#mayFollowFalseGcEpoch.has(id)) return;
+    this.#reportViolation(
+      `${id.slice(-2)} is intact but stopped serving because it is ${isStale ? "stale" : "outvoted"}`,
+    );
   }
 
-  received({ incarnation }: SimulatedHost, from: NodeId, message: Uint8Array): void {
-    if (incarnation === undefined || message[0] !== KIND["recovery.seen"]) return;
+  onReceive({ incarnation }: SimulatedHost, from: NodeId, message: Uint8Array): void {
+    if (incarnation === undefined || message[0] !== KIND["recovery.check_acks"]) return;
     const contacts = this.#contacts.get(incarnation) ?? new Map<NodeId, number>();
     this.#contacts.set(incarnation, contacts.set(from, (contacts.get(from) ?? 0) + 1));
   }
@@ -65,7 +68,7 @@ export class ClaimChecker {
    * cannot refute them, because the sender may be the only other node that stored a write, so it recovers
    * from its peer replicas, which discards nothing.
    */
-  excusesRecovery({ id, incarnation }: SimulatedHost, reason: LossReason): boolean {
+  allowsRecovery({ id, incarnation }: SimulatedHost, reason: LossReason): boolean {
     if (reason === "restarted") return this.#misled.has(id);
     const contacts = incarnation && this.#contacts.get(incarnation);
     const isMisled = [...this.#falseAcknowledgements].some((peer) => contacts?.get(peer) === 1);

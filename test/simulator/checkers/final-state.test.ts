@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import { ETERNAL, type KeyRecord, type Sibling } from "../../../node/core/version/record.ts";
+import { NO_EXPIRY, type KeyRecord, type Sibling } from "../../../node/core/version/record.ts";
 import {
   type ActorId,
   type VectorClock,
@@ -8,31 +8,39 @@ import {
 } from "../../../node/core/version/vector-clock.ts";
 import type { KnownDot } from "../workload/dot-registry.ts";
 import type { WriteOperation } from "../workload/history.ts";
-import { lostWrites, resurrectedWrites } from "./final-state.ts";
+import { findLostWrites, findResurrectedWrites } from "./final-state.ts";
 
 const ACTOR = parseActorId("00000000000000aa#1");
 const dot = (n: number): Dot => ({ actor: ACTOR, n });
 const upTo = (n: number): VectorClock => ({
   vector: new Map<ActorId, number>(n > 0 ? [[ACTOR, n]] : []),
-  loose: new Map(),
+  dotCloud: new Map(),
 });
 
 /** Creates the n-th write of the only actor, acknowledged by default. */
-function write(n: number, change: Partial<WriteOperation> = {}): WriteOperation {
-  const base = { key: "k", invokedMs: n, overMs: n, seen: upTo(0), saw: [], attempts: 1, answered: upTo(n) };
-  const asked = new Set<never>();
-  return { kind: "put", id: `w${n}`, outcome: "ok", asked, ...base, ...change };
+function write(n: number, overrides: Partial<WriteOperation> = {}): WriteOperation {
+  const base = {
+    key: "k",
+    invokedMs: n,
+    settledMs: n,
+    sentContext: upTo(0),
+    observedIds: [],
+    attempts: 1,
+    ackContext: upTo(n),
+  };
+  const contactedNodes = new Set<never>();
+  return { kind: "put", id: `w${n}`, status: "ok", contactedNodes, ...base, ...overrides };
 }
 
 function sibling(n: number, tombstone = false): Sibling {
   const bytes = new Uint8Array(0);
-  const meta = { contentType: "", modifiedMs: 0, lifetime: ETERNAL, unknownFields: [] };
+  const meta = { contentType: "", modifiedMs: 0, lifetime: NO_EXPIRY, unknownFields: [] };
   return { dot: dot(n), tombstone, value: bytes, requestId: `w${n}`, ...meta };
 }
 
 function state(writes: WriteOperation[], siblings: Sibling[], dots: Record<string, number[]> = {}) {
   const bytes = new Uint8Array(0);
-  const record: KeyRecord = { bucket: bytes, key: bytes, coverage: upTo(9), siblings, unknownFields: [] };
+  const record: KeyRecord = { bucket: bytes, key: bytes, vectorClock: upTo(9), siblings, unknownFields: [] };
   const dotsOf = (writeId: string): KnownDot[] =>
     (dots[writeId] ?? [Number(writeId.slice(1))]).map((n) => {
       return { dot: dot(n), writeId, tombstone: false, fingerprint: "", firstSeenMs: n };
@@ -40,125 +48,142 @@ function state(writes: WriteOperation[], siblings: Sibling[], dots: Record<strin
   return { key: "k", record, history: { writesOf: () => writes }, registry: { dotsOf } };
 }
 
-const kinds = (found: readonly { kind: string; detail: string }[]): string[] => found.map(({ kind }) => kind);
+const kinds = (violations: readonly { kind: string; detail: string }[]): string[] =>
+  violations.map(({ kind }) => kind);
 
-describe("simulator: the checkers of what is left", () => {
-  it("miss an acknowledged write that is in no copy", () => {
-    expect(kinds(lostWrites(state([write(1), write(2)], [sibling(2)])))).to.deep.equal([
+describe("simulator: final state checkers", () => {
+  it("report an acknowledged write that no replica contains", () => {
+    expect(kinds(findLostWrites(state([write(1), write(2)], [sibling(2)])))).to.deep.equal([
       "acknowledged_write_lost",
     ]);
-    const gone = { ...state([write(1)], []), record: undefined };
-    expect(kinds(lostWrites(gone))).to.deep.equal(["acknowledged_write_lost"]);
+    const withoutRecord = { ...state([write(1)], []), record: undefined };
+    expect(kinds(findLostWrites(withoutRecord))).to.deep.equal(["acknowledged_write_lost"]);
   });
 
-  it("do not miss a write that a chain of others superseded, acknowledged or not", () => {
+  it("accept a write that was superseded by a chain of writes, acknowledged or not", () => {
     const chain = [
       write(1),
-      write(2, { saw: ["w1"], seen: upTo(1), outcome: "unknown" }),
-      write(3, { saw: ["w2"], seen: upTo(2) }),
+      write(2, { observedIds: ["w1"], sentContext: upTo(1), status: "unknown" }),
+      write(3, { observedIds: ["w2"], sentContext: upTo(2) }),
     ];
-    expect(lostWrites(state(chain, [sibling(3)]))).to.deep.equal([]);
+    expect(findLostWrites(state(chain, [sibling(3)]))).to.deep.equal([]);
   });
 
-  it("let a delete that found nothing leave nothing, also where an earlier attempt of it wrote", () => {
-    const deletion = write(1, { kind: "delete", seen: undefined, attempts: 2 });
-    expect(lostWrites(state([{ ...deletion, answered: upTo(0) }], []))).to.deep.equal([]);
-    expect(kinds(lostWrites(state([deletion], [])))).to.deep.equal(["acknowledged_write_lost"]);
+  it("accept that a delete that found nothing leaves no tombstone, even if an earlier attempt wrote one", () => {
+    const deletion = write(1, { kind: "delete", sentContext: undefined, attempts: 2 });
+    expect(findLostWrites(state([{ ...deletion, ackContext: upTo(0) }], []))).to.deep.equal([]);
+    expect(kinds(findLostWrites(state([deletion], [])))).to.deep.equal(["acknowledged_write_lost"]);
   });
 
-  it("let a delete that found another's tombstone leave none, also where an earlier attempt of it had failed", () => {
-    const [first, deletion] = [write(1, { kind: "delete" }), write(2, { kind: "delete", answered: upTo(1) })];
-    expect(lostWrites(state([first, deletion], [sibling(1, true)]))).to.deep.equal([]);
-    const lost = lostWrites(state([first, { ...deletion, answered: upTo(2) }], [sibling(1, true)]));
-    expect(kinds(lost)).to.deep.equal(["acknowledged_write_lost"]);
-  });
-
-  it("know that a slow attempt of a delete may see what was written after another attempt was answered", () => {
-    const deletion = write(1, { kind: "delete", seen: undefined, attempts: 2 });
-    const later = write(2);
-    const late = { w1: [1, 3] };
-    expect(lostWrites(state([deletion, later], [sibling(1, true)], late))).to.deep.equal([]);
-    const missed = lostWrites(state([deletion, later], [sibling(1, true)]));
-    expect(kinds(missed)).to.deep.equal(["acknowledged_write_lost"]);
-  });
-
-  it("miss a write whose superseder never made it", () => {
-    const writes = [write(1), write(2, { saw: ["w1"], seen: upTo(1), outcome: "unknown" }), write(3)];
-    expect(kinds(lostWrites(state(writes, [sibling(3)])))).to.deep.equal(["acknowledged_write_lost"]);
-  });
-
-  it("do not miss a write that was refused or whose fate nobody was told", () => {
-    const writes = [write(1, { outcome: "refused" }), write(2, { outcome: "unknown" })];
-    expect(lostWrites(state(writes, []))).to.deep.equal([]);
-  });
-
-  it("follow deletes, which clients do not see, by the contexts that were sent", () => {
-    const deleted = write(2, { kind: "delete", saw: ["w1"], seen: upTo(1) });
-    expect(lostWrites(state([write(1), deleted], [sibling(2, true)]))).to.deep.equal([]);
-    expect(lostWrites(state([write(1), deleted, write(3, { seen: upTo(2) })], [sibling(3)]))).to.deep.equal(
-      [],
+  it("accept that a delete that found another delete's tombstone leaves none of its own, even after a failed attempt", () => {
+    const [first, deletion] = [
+      write(1, { kind: "delete" }),
+      write(2, { kind: "delete", ackContext: upTo(1) }),
+    ];
+    expect(findLostWrites(state([first, deletion], [sibling(1, true)]))).to.deep.equal([]);
+    const violations = findLostWrites(
+      state([first, { ...deletion, ackContext: upTo(2) }], [sibling(1, true)]),
     );
-    const blind = state([write(1), deleted, write(3)], [sibling(3)]);
-    expect(kinds(lostWrites(blind))).to.deep.equal(["acknowledged_write_lost", "acknowledged_write_lost"]);
+    expect(kinds(violations)).to.deep.equal(["acknowledged_write_lost"]);
   });
 
-  it("see a value beside a write that had seen it", () => {
-    const writes = [write(1), write(2, { saw: ["w1"], seen: upTo(1) })];
-    expect(kinds(resurrectedWrites(state(writes, [sibling(1), sibling(2)])))).to.deep.equal([
-      "superseded_value_resurrected",
-    ]);
-    expect(kinds(resurrectedWrites(state(writes, [sibling(1)])))).to.deep.equal([
-      "superseded_value_resurrected",
-    ]);
-    expect(resurrectedWrites(state(writes, [sibling(2)]))).to.deep.equal([]);
+  it("accept that a slow attempt of a delete reads a value written after another attempt was acknowledged", () => {
+    const deletion = write(1, { kind: "delete", sentContext: undefined, attempts: 2 });
+    const later = write(2);
+    const lateDots = { w1: [1, 3] };
+    expect(findLostWrites(state([deletion, later], [sibling(1, true)], lateDots))).to.deep.equal([]);
+    const violations = findLostWrites(state([deletion, later], [sibling(1, true)]));
+    expect(kinds(violations)).to.deep.equal(["acknowledged_write_lost"]);
   });
 
-  it("see a value beside a write whose author was shown one that had seen it", () => {
-    const onlySecond: VectorClock = { vector: new Map(), loose: new Map([[ACTOR, [2]]]) };
+  it("report a write whose superseding write was never applied", () => {
     const writes = [
       write(1),
-      write(2, { saw: ["w1"], seen: upTo(1), outcome: "unknown" }),
-      write(3, { saw: ["w2"], seen: onlySecond }),
+      write(2, { observedIds: ["w1"], sentContext: upTo(1), status: "unknown" }),
+      write(3),
     ];
-    expect(kinds(resurrectedWrites(state(writes, [sibling(1), sibling(3)])))).to.deep.equal([
+    expect(kinds(findLostWrites(state(writes, [sibling(3)])))).to.deep.equal(["acknowledged_write_lost"]);
+  });
+
+  it("accept the absence of a write that was rejected or has an unknown result", () => {
+    const writes = [write(1, { status: "rejected" }), write(2, { status: "unknown" })];
+    expect(findLostWrites(state(writes, []))).to.deep.equal([]);
+  });
+
+  it("track deletes, which reads do not return, through the contexts of later writes", () => {
+    const deleted = write(2, { kind: "delete", observedIds: ["w1"], sentContext: upTo(1) });
+    expect(findLostWrites(state([write(1), deleted], [sibling(2, true)]))).to.deep.equal([]);
+    expect(
+      findLostWrites(state([write(1), deleted, write(3, { sentContext: upTo(2) })], [sibling(3)])),
+    ).to.deep.equal([]);
+    const blind = state([write(1), deleted, write(3)], [sibling(3)]);
+    expect(kinds(findLostWrites(blind))).to.deep.equal([
+      "acknowledged_write_lost",
+      "acknowledged_write_lost",
+    ]);
+  });
+
+  it("report a value that survives a write that had observed it", () => {
+    const writes = [write(1), write(2, { observedIds: ["w1"], sentContext: upTo(1) })];
+    expect(kinds(findResurrectedWrites(state(writes, [sibling(1), sibling(2)])))).to.deep.equal([
+      "superseded_value_resurrected",
+    ]);
+    expect(kinds(findResurrectedWrites(state(writes, [sibling(1)])))).to.deep.equal([
+      "superseded_value_resurrected",
+    ]);
+    expect(findResurrectedWrites(state(writes, [sibling(2)]))).to.deep.equal([]);
+  });
+
+  it("report a value that survives a write that had observed it transitively", () => {
+    const onlySecond: VectorClock = { vector: new Map(), dotCloud: new Map([[ACTOR, [2]]]) };
+    const writes = [
+      write(1),
+      write(2, { observedIds: ["w1"], sentContext: upTo(1), status: "unknown" }),
+      write(3, { observedIds: ["w2"], sentContext: onlySecond }),
+    ];
+    expect(kinds(findResurrectedWrites(state(writes, [sibling(1), sibling(3)])))).to.deep.equal([
       "superseded_value_resurrected",
     ]);
   });
 
-  it("allow what a superseder that nobody acknowledged has not superseded yet", () => {
-    const writes = [write(1), write(2, { saw: ["w1"], seen: upTo(1), outcome: "unknown" })];
-    expect(resurrectedWrites(state(writes, [sibling(1)]))).to.deep.equal([]);
+  it("accept a value whose superseding write was neither acknowledged nor applied", () => {
+    const writes = [write(1), write(2, { observedIds: ["w1"], sentContext: upTo(1), status: "unknown" })];
+    expect(findResurrectedWrites(state(writes, [sibling(1)]))).to.deep.equal([]);
   });
 
-  it("allow a second dot of a write that its client tried again, until an author was shown the one of its answer", () => {
-    const twice = { ...sibling(1), dot: dot(5) };
-    const found = (first: Partial<WriteOperation>): string[] => {
-      const writes = [write(1, first), write(2, { saw: ["w1"], seen: upTo(1) })];
-      return kinds(resurrectedWrites(state(writes, [sibling(2), twice], { w1: [1, 5], w2: [2] })));
+  it("accept a second dot of a retried write until a later writer has observed the acknowledged dot", () => {
+    const secondDot = { ...sibling(1), dot: dot(5) };
+    const check = (first: Partial<WriteOperation>): string[] => {
+      const writes = [write(1, first), write(2, { observedIds: ["w1"], sentContext: upTo(1) })];
+      return kinds(findResurrectedWrites(state(writes, [sibling(2), secondDot], { w1: [1, 5], w2: [2] })));
     };
-    const onlyOther: VectorClock = { vector: new Map(), loose: new Map([[ACTOR, [5]]]) };
-    expect(found({ attempts: 2, answered: onlyOther })).to.deep.equal([]);
-    expect(found({ attempts: 2, answered: upTo(1) })).to.deep.equal(["superseded_value_resurrected"]);
-    expect(found({ attempts: 1, answered: onlyOther })).to.deep.equal(["superseded_value_resurrected"]);
+    const onlyOther: VectorClock = { vector: new Map(), dotCloud: new Map([[ACTOR, [5]]]) };
+    expect(check({ attempts: 2, ackContext: onlyOther })).to.deep.equal([]);
+    expect(check({ attempts: 2, ackContext: upTo(1) })).to.deep.equal(["superseded_value_resurrected"]);
+    expect(check({ attempts: 1, ackContext: onlyOther })).to.deep.equal(["superseded_value_resurrected"]);
   });
 
-  it("judge a second dot by the time at which the value itself was read, not by later reads of its chain", () => {
-    const twice = { ...sibling(1), dot: dot(5) };
-    const answered: VectorClock = { vector: new Map(), loose: new Map([[ACTOR, [5]]]) };
-    const found = (readMs: number): string[] => {
+  it("evaluate a second dot by when the value itself was read, not by later reads in the chain", () => {
+    const secondDot = { ...sibling(1), dot: dot(5) };
+    const ackContext: VectorClock = { vector: new Map(), dotCloud: new Map([[ACTOR, [5]]]) };
+    const check = (readMs: number): string[] => {
       const writes = [
-        write(1, { attempts: 2, answered, answeredMs: 10 }),
-        write(2, { saw: ["w1"], seen: upTo(1), readMs, outcome: "unknown" }),
-        write(3, { saw: ["w2"], seen: upTo(2), readMs: 20 }),
+        write(1, { attempts: 2, ackContext, ackedMs: 10 }),
+        write(2, { observedIds: ["w1"], sentContext: upTo(1), readMs, status: "unknown" }),
+        write(3, { observedIds: ["w2"], sentContext: upTo(2), readMs: 20 }),
       ];
-      return kinds(resurrectedWrites(state(writes, [sibling(3), twice], { w1: [1, 5], w2: [2], w3: [3] })));
+      return kinds(
+        findResurrectedWrites(state(writes, [sibling(3), secondDot], { w1: [1, 5], w2: [2], w3: [3] })),
+      );
     };
-    expect(found(5)).to.deep.equal([]);
-    expect(found(15)).to.deep.equal(["superseded_value_resurrected"]);
+    expect(check(5)).to.deep.equal([]);
+    expect(check(15)).to.deep.equal(["superseded_value_resurrected"]);
   });
 
-  it("see a write that was refused as leaving no trace", () => {
-    const refused = write(1, { outcome: "refused" });
-    expect(kinds(resurrectedWrites(state([refused], [sibling(1)])))).to.deep.equal(["refused_write_applied"]);
+  it("report a rejected write that was applied", () => {
+    const rejected = write(1, { status: "rejected" });
+    expect(kinds(findResurrectedWrites(state([rejected], [sibling(1)])))).to.deep.equal([
+      "rejected_write_applied",
+    ]);
   });
 });

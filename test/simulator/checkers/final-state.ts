@@ -2,9 +2,9 @@ import { covers, includes } from "../../../node/core/version/vector-clock.ts";
 import type { KeyRecord } from "../../../node/core/version/record.ts";
 import type { Cluster } from "../cluster.ts";
 import type { History, WriteOperation } from "../workload/history.ts";
-import { type DotRegistry, nameOf } from "../workload/dot-registry.ts";
+import { type DotRegistry, formatDot } from "../workload/dot-registry.ts";
 import type { Violation } from "../violation.ts";
-import { unionOfCopies } from "./durable-copies.ts";
+import { mergeAllReplicas } from "./durable-records.ts";
 
 /**
  * Compares the final state of each key, which is the merge of its replicas and hints on all disks, with the
@@ -18,23 +18,23 @@ export interface FinalState {
   readonly history: Pick<History, "writesOf">;
   readonly registry: Pick<DotRegistry, "dotsOf">;
   /** The IDs of writes that were present until they were purged. */
-  readonly sealed?: ReadonlySet<string>;
+  readonly purgedIds?: ReadonlySet<string>;
   /** Cluster time. A superseded value that has expired by then is harmless. */
   readonly nowMs?: number;
 }
 
-type Found = Omit<Violation, "atMs">;
+type UntimedViolation = Omit<Violation, "atMs">;
 
 export function checkFinalStates(cluster: Cluster): void {
-  const { history, registry, ends } = cluster;
+  const { history, registry, expiry } = cluster;
   for (const key of history.keys()) {
-    const { writes: sealed } = cluster.forgotten(key);
-    for (const { id } of history.writesOf(key)) if (ends.mayHaveEnded(id)) sealed.add(id);
-    const record = unionOfCopies(cluster.hosts, key);
-    const state = { key, record, history, registry, sealed, nowMs: ends.timeMs };
-    const found = [...lostWrites(state), ...resurrectedWrites(state)];
-    if (ends.isTimeSound) found.push(...shortenedLives(state));
-    for (const { kind, detail } of found) cluster.violated(kind, detail);
+    const { writes: purgedIds } = cluster.purgedWrites(key);
+    for (const { id } of history.writesOf(key)) if (expiry.mayHaveExpired(id)) purgedIds.add(id);
+    const record = mergeAllReplicas(cluster.hosts, key);
+    const state = { key, record, history, registry, purgedIds, nowMs: expiry.timeMs };
+    const violations = [...findLostWrites(state), ...findResurrectedWrites(state)];
+    if (expiry.areClocksValid) violations.push(...findEarlyExpiries(state));
+    for (const { kind, detail } of violations) cluster.reportViolation(kind, detail);
   }
 }
 
@@ -42,15 +42,15 @@ export function checkFinalStates(cluster: Cluster): void {
  * Checks that every remaining value lives at least until the expiry time that was returned to a client. A
  * retried write can have two dots and stays visible as long as either of them is live.
  */
-function shortenedLives({ key, record, history }: FinalState): Found[] {
-  const endsMs = new Map<string, number>();
+function findEarlyExpiries({ key, record, history }: FinalState): UntimedViolation[] {
+  const expiriesMs = new Map<string, number>();
   for (const { requestId, lifetime } of record?.siblings ?? [])
-    endsMs.set(requestId, Math.max(lifetime.expiresAtMs, endsMs.get(requestId) ?? 0));
+    expiriesMs.set(requestId, Math.max(lifetime.expiresAtMs, expiriesMs.get(requestId) ?? 0));
   return history.writesOf(key).flatMap(({ id, expiresAtMs = 0 }) => {
-    const endMs = endsMs.get(id);
-    if (endMs === undefined || endMs >= expiresAtMs) return [];
-    const lacksMs = expiresAtMs - endMs;
-    return [{ kind: "expired_too_early", detail: `${key}: ${id} ends ${lacksMs} ms before its expiry` }];
+    const storedExpiryMs = expiriesMs.get(id);
+    if (storedExpiryMs === undefined || storedExpiryMs >= expiresAtMs) return [];
+    const earlyByMs = expiresAtMs - storedExpiryMs;
+    return [{ kind: "expired_too_early", detail: `${key}: ${id} expires ${earlyByMs} ms too early` }];
   });
 }
 
@@ -58,54 +58,61 @@ function shortenedLives({ key, record, history }: FinalState): Found[] {
  * I1: every acknowledged write must lead to a write that is still present, through a chain in which each
  * write observed the previous one.
  */
-export function lostWrites({ key, record, history, registry, sealed = new Set() }: FinalState): Found[] {
+export function findLostWrites({
+  key,
+  record,
+  history,
+  registry,
+  purgedIds = new Set(),
+}: FinalState): UntimedViolation[] {
   const writes = history.writesOf(key);
-  const alive = new Set([...sealed, ...(record?.siblings.map(({ requestId }) => requestId) ?? [])]);
-  const supersededBy = supersessions(writes, registry);
-  const found: Found[] = [];
+  const presentIds = new Set([...purgedIds, ...(record?.siblings.map(({ requestId }) => requestId) ?? [])]);
+  const supersededBy = findSupersedingWrites(writes, registry);
+  const violations: UntimedViolation[] = [];
   for (const write of writes) {
     // A delete that found nothing, or only tombstones, wrote nothing, so its returned context covers none of
     // its own dots. An earlier attempt may have allocated a dot, which is allowed to be lost.
-    const { answered } = write;
-    const own = registry.dotsOf(write.id);
+    const { ackContext } = write;
+    const ownDots = registry.dotsOf(write.id);
     const nothingWritten =
-      write.kind === "delete" && !own.some(({ dot }) => answered === undefined || covers(answered, dot));
-    if (write.outcome !== "ok" || nothingWritten || reachesAny(write.id, alive, supersededBy)) continue;
-    found.push({
+      write.kind === "delete" &&
+      !ownDots.some(({ dot }) => ackContext === undefined || covers(ackContext, dot));
+    if (write.status !== "ok" || nothingWritten || reachesAny(write.id, presentIds, supersededBy)) continue;
+    violations.push({
       kind: "acknowledged_write_lost",
-      detail: `${write.kind} ${write.id} of ${key} left nothing behind`,
+      detail: `${write.kind} ${write.id} of ${key} is missing and was not superseded`,
     });
   }
-  return found;
+  return violations;
 }
 
 /**
  * Maps each write to the writes whose clients had observed it. Reads do not return deletes, so the context of
  * a later write determines whether its client had observed a delete.
  */
-function supersessions(
+function findSupersedingWrites(
   writes: readonly WriteOperation[],
   registry: Pick<DotRegistry, "dotsOf">,
 ): Map<string, WriteOperation[]> {
   const result = new Map<string, WriteOperation[]>();
-  const add = (id: string, by: WriteOperation): void => {
+  const add = (id: string, successor: WriteOperation): void => {
     const list = result.get(id);
-    if (list === undefined) result.set(id, [by]);
-    else list.push(by);
+    if (list === undefined) result.set(id, [successor]);
+    else list.push(successor);
   };
   const deletes = writes.filter(({ kind }) => kind === "delete");
   for (const write of writes) {
-    for (const id of write.saw) add(id, write);
-    const { seen } = write;
-    if (seen !== undefined) {
+    for (const id of write.observedIds) add(id, write);
+    const { sentContext } = write;
+    if (sentContext !== undefined) {
       for (const { id } of deletes)
-        if (registry.dotsOf(id).some(({ dot }) => covers(seen, dot))) add(id, write);
+        if (registry.dotsOf(id).some(({ dot }) => covers(sentContext, dot))) add(id, write);
     } else if (registry.dotsOf(write.id).length > 0) {
       // A delete without a context may have observed any write that started before it was acknowledged, but
       // no later one. If it was never acknowledged, a paused node may still apply it after the client has
       // given up.
-      const wroteMs = registry.dotsOf(write.id).map(({ firstSeenMs }) => firstSeenMs);
-      const untilMs = write.answeredMs ?? Math.max(write.overMs, ...wroteMs);
+      const dotTimesMs = registry.dotsOf(write.id).map(({ firstSeenMs }) => firstSeenMs);
+      const untilMs = write.ackedMs ?? Math.max(write.settledMs, ...dotTimesMs);
       for (const other of writes) if (other !== write && other.invokedMs <= untilMs) add(other.id, write);
     }
   }
@@ -114,17 +121,17 @@ function supersessions(
 
 function reachesAny(
   id: string,
-  alive: ReadonlySet<string>,
+  presentIds: ReadonlySet<string>,
   supersededBy: Map<string, WriteOperation[]>,
 ): boolean {
   const visited = new Set<string>();
-  const open = [id];
-  while (open.length > 0) {
-    const at = open.pop()!;
-    if (alive.has(at)) return true;
-    if (visited.has(at)) continue;
-    visited.add(at);
-    for (const by of supersededBy.get(at) ?? []) open.push(by.id);
+  const stack = [id];
+  while (stack.length > 0) {
+    const current = stack.pop()!;
+    if (presentIds.has(current)) return true;
+    if (visited.has(current)) continue;
+    visited.add(current);
+    for (const successor of supersededBy.get(current) ?? []) stack.push(successor.id);
   }
   return false;
 }
@@ -133,57 +140,62 @@ function reachesAny(
  * I3, I7: a value must not survive a write that observed it, provided that this write was acknowledged or is
  * still present. The write may have observed the value directly or through a chain of other writes.
  */
-export function resurrectedWrites({ key, record, history, nowMs = 0 }: FinalState): Found[] {
+export function findResurrectedWrites({ key, record, history, nowMs = 0 }: FinalState): UntimedViolation[] {
   if (record === undefined) return [];
-  const alive = new Set(record.siblings.map(({ requestId }) => requestId));
-  const found: Found[] = [];
-  const shownTo = chainsOf(history.writesOf(key));
+  const presentIds = new Set(record.siblings.map(({ requestId }) => requestId));
+  const violations: UntimedViolation[] = [];
+  const observedByWrite = computeObservedClosure(history.writesOf(key));
   for (const sibling of record.siblings) {
     if (!sibling.tombstone && sibling.lifetime.expiresAtMs <= nowMs) continue;
     const operation = history.writesOf(key).find(({ id }) => id === sibling.requestId);
     const readers = history
       .writesOf(key)
-      .filter((write) => write.saw.includes(sibling.requestId) && !mayHaveOtherDot(operation, write));
+      .filter((write) => write.observedIds.includes(sibling.requestId) && !mayHaveOtherDot(operation, write));
     for (const write of history.writesOf(key)) {
-      if (write.id === sibling.requestId || !(write.outcome === "ok" || alive.has(write.id))) continue;
-      const sawDot = write.seen !== undefined && covers(write.seen, sibling.dot);
+      if (write.id === sibling.requestId || !(write.status === "ok" || presentIds.has(write.id))) continue;
+      const observedDot = write.sentContext !== undefined && covers(write.sentContext, sibling.dot);
       // What matters is when the value itself was read, possibly by an earlier writer in the chain.
-      const chain = shownTo.get(write.id)!;
-      const sawValue = readers.some(({ id }) => id === write.id || chain.has(id));
-      if (!sawDot && !sawValue) continue;
-      const detail = `${key}: ${sibling.requestId} (${nameOf(sibling.dot)}) is there beside ${write.id}, which saw it`;
-      found.push({ kind: "superseded_value_resurrected", detail });
+      const chain = observedByWrite.get(write.id)!;
+      const observedValue = readers.some(({ id }) => id === write.id || chain.has(id));
+      if (!observedDot && !observedValue) continue;
+      const detail =
+        `${key}: ${sibling.requestId} (${formatDot(sibling.dot)}) is still present although ${write.id} ` +
+        "observed it";
+      violations.push({ kind: "superseded_value_resurrected", detail });
     }
-    if (operation?.outcome === "refused") {
-      found.push({
-        kind: "refused_write_applied",
-        detail: `${key}: ${operation.id} was refused and is there`,
+    if (operation?.status === "rejected") {
+      violations.push({
+        kind: "rejected_write_applied",
+        detail: `${key}: ${operation.id} was rejected but is present`,
       });
     }
   }
-  return found;
+  return violations;
 }
 
 /**
  * A retried write may have two dots. A client that read it early may have observed only one of them, in which
  * case the other survives. A client that reads it after it was acknowledged supersedes both.
  */
-function mayHaveOtherDot(shown: WriteOperation | undefined, { seen, readMs }: WriteOperation): boolean {
-  if (shown === undefined || shown.attempts === 1) return false;
-  if (readMs !== undefined && readMs > (shown.answeredMs ?? Infinity)) return false;
-  const { answered } = shown;
-  if (answered === undefined || seen === undefined) return true;
-  return !includes(seen, answered);
+function mayHaveOtherDot(
+  observed: WriteOperation | undefined,
+  { sentContext, readMs }: WriteOperation,
+): boolean {
+  if (observed === undefined || observed.attempts === 1) return false;
+  if (readMs !== undefined && readMs > (observed.ackedMs ?? Infinity)) return false;
+  const { ackContext } = observed;
+  if (ackContext === undefined || sentContext === undefined) return true;
+  return !includes(sentContext, ackContext);
 }
 
 /** Maps each write to the transitive closure of the writes that its client had observed. */
-function chainsOf(writes: readonly WriteOperation[]): Map<string, ReadonlySet<string>> {
-  const saw = new Map(writes.map((write) => [write.id, write.saw]));
+function computeObservedClosure(writes: readonly WriteOperation[]): Map<string, ReadonlySet<string>> {
+  const directlyObserved = new Map(writes.map((write) => [write.id, write.observedIds]));
   return new Map(
     writes.map((write) => {
-      const shown = new Set(write.saw);
-      for (const id of shown) for (const before of saw.get(id) ?? []) shown.add(before);
-      return [write.id, shown];
+      const observed = new Set(write.observedIds);
+      for (const id of observed) for (const before of directlyObserved.get(id) ?? []) observed.add(before);
+      return [write.id, observed];
     }),
   );
 }

@@ -5,20 +5,20 @@ import type { KeyRecord } from "../../../node/core/version/record.ts";
 import { emptyVectorClock, includes, join } from "../../../node/core/version/vector-clock.ts";
 import type { Changes } from "../world/simulated-disk.ts";
 import type { SimulatedHost } from "../world/simulated-host.ts";
-import { soundRecord } from "./sound-record.ts";
+import { decodeValidRecord } from "./valid-record.ts";
 
-export interface HintFacts {
+export interface HintCheckerDeps {
   host(node: NodeId): SimulatedHost;
   /** Whether this node's disk has lost data. */
-  hasLost(node: NodeId): boolean;
+  hasLostData(node: NodeId): boolean;
   /**
    * Returns the row's owners under each ring that was recently active on this node. A ring has two owner
    * sets, before and after, if a membership change moves the row. Empty if the ring never changes.
    */
-  setsLately(keeper: NodeId, place: string): readonly (readonly (readonly NodeId[])[])[];
-  /** Whether no node needs to store this record anymore (ended-records.ts). */
-  isOver(record: KeyRecord): boolean;
-  violated(kind: "hint_lost", detail: string): void;
+  recentOwnerSets(holder: NodeId, rowKey: string): readonly (readonly (readonly NodeId[])[])[];
+  /** Whether no node needs to store this record anymore (expiry.ts). */
+  isPurgeable(record: KeyRecord): boolean;
+  reportViolation(kind: "hint_lost", detail: string): void;
 }
 
 /**
@@ -30,69 +30,77 @@ export interface HintFacts {
  * longer an owner, all current owners must. The check runs immediately because anti-entropy would later hide
  * a lost hint.
  */
-export class HintLedger {
-  readonly #facts: HintFacts;
+export class HintChecker {
+  readonly #deps: HintCheckerDeps;
   /** When a hint with a payload was last deleted, by row key. */
   readonly #removedMs = new Map<string, number>();
   /** For each node, the previous values of the rows that its last data.db commit changed. */
   readonly #lastCommit = new Map<NodeId, { atMs: number; before: Map<string, StoredRow | undefined> }>();
-  readonly #committingMs = new Map<NodeId, number>();
+  readonly #commitStartMs = new Map<NodeId, number>();
 
-  constructor(facts: HintFacts) {
-    this.#facts = facts;
+  constructor(deps: HintCheckerDeps) {
+    this.#deps = deps;
   }
 
   /** Called when a commit to either database starts on this host. */
-  committing({ id }: SimulatedHost, nowMs: number): void {
-    this.#committingMs.set(id, nowMs);
+  onCommitStart({ id }: SimulatedHost, nowMs: number): void {
+    this.#commitStartMs.set(id, nowMs);
   }
 
   /** Must be called before the changes are applied to data.db. */
-  dataDurable({ id, disk }: SimulatedHost, changes: Changes, nowMs: number): void {
-    const before = new Map([...changes.keys()].map((place) => [place, disk.data.rows.get(place)]));
+  onDataCommit({ id, disk }: SimulatedHost, changes: Changes, nowMs: number): void {
+    const before = new Map([...changes.keys()].map((rowKey) => [rowKey, disk.data.rows.get(rowKey)]));
     this.#lastCommit.set(id, { atMs: nowMs, before });
   }
 
   /** Must be called before the changes are applied to hints.db. */
-  hintsDurable(keeper: SimulatedHost, changes: Changes, nowMs: number): void {
-    for (const [place, row] of changes) {
-      const before = keeper.disk.hints.rows.get(place);
+  onHintsCommit(holder: SimulatedHost, changes: Changes, nowMs: number): void {
+    for (const [rowKey, row] of changes) {
+      const before = holder.disk.hints.rows.get(rowKey);
       if (before === undefined) continue;
-      if (row === undefined && !isMarker(before)) this.#removedMs.set(place, nowMs);
-      const owed = isMarker(before) ? this.#ownCopy(keeper, place) : soundRecord(before);
+      if (row === undefined && !isMarker(before)) this.#removedMs.set(rowKey, nowMs);
+      const hintedRecord = isMarker(before)
+        ? this.#replicaBeforeBatch(holder, rowKey)
+        : decodeValidRecord(before);
       for (const owner of before.hintFor) {
-        if (owed === undefined || row?.hintFor.includes(owner) === true) continue;
-        this.#struckOff(owed, { keeper, owner: this.#facts.host(owner as NodeId), place });
+        if (hintedRecord === undefined || row?.hintFor.includes(owner) === true) continue;
+        this.#checkOwnerRemoval(hintedRecord, { holder, owner: this.#deps.host(owner as NodeId), rowKey });
       }
     }
   }
 
   /** Whether a fallback node has deleted a hint for this row since the given time. */
-  removedSince(place: string, sinceMs: number): boolean {
-    return (this.#removedMs.get(place) ?? -1) >= sinceMs;
+  removedSince(rowKey: string, sinceMs: number): boolean {
+    return (this.#removedMs.get(rowKey) ?? -1) >= sinceMs;
   }
 
-  #struckOff(
-    owed: KeyRecord,
-    { keeper, owner, place }: { keeper: SimulatedHost; owner: SimulatedHost; place: string },
+  #checkOwnerRemoval(
+    hintedRecord: KeyRecord,
+    { holder, owner, rowKey }: { holder: SimulatedHost; owner: SimulatedHost; rowKey: string },
   ): void {
-    if (this.#facts.hasLost(keeper.id)) return;
-    const lacks = (id: NodeId): boolean => {
-      const host = this.#facts.host(id);
-      const copy = copyAt(host, place)?.coverage ?? emptyVectorClock;
-      const has = includes(join(copy, host.forgotten.get(place) ?? emptyVectorClock), owed.coverage);
-      return !has && !this.#facts.hasLost(id);
+    if (this.#deps.hasLostData(holder.id)) return;
+    const isMissingOn = (id: NodeId): boolean => {
+      const host = this.#deps.host(id);
+      const storedClock = readReplica(host, rowKey)?.vectorClock ?? emptyVectorClock;
+      const hasData = includes(
+        join(storedClock, host.purgedClocks.get(rowKey) ?? emptyVectorClock),
+        hintedRecord.vectorClock,
+      );
+      return !hasData && !this.#deps.hasLostData(id);
     };
-    const sets = this.#facts.setsLately(keeper.id, place);
-    const demanded = sets.length === 0 ? [[owner.id]] : sets.map((each) => mustHave(owner.id, each));
-    const lacking = demanded.map((nodes) => nodes.filter(lacks));
-    if (lacking.some((nodes) => nodes.length === 0) || this.#facts.isOver(owed)) return;
-    const who = lacking
+    const ownerSets = this.#deps.recentOwnerSets(holder.id, rowKey);
+    const requiredSets =
+      ownerSets.length === 0 ? [[owner.id]] : ownerSets.map((each) => requiredNodes(owner.id, each));
+    const missingSets = requiredSets.map((nodes) => nodes.filter(isMissingOn));
+    if (missingSets.some((nodes) => nodes.length === 0) || this.#deps.isPurgeable(hintedRecord)) return;
+    const nodeNames = missingSets
       .at(-1)!
       .map((id) => id.slice(-2))
       .join(" ");
-    const detail = `${keeper.id.slice(-2)} strikes ${owner.id.slice(-2)} off a hint, of which ${who} has not got all`;
-    this.#facts.violated("hint_lost", detail);
+    const detail =
+      `${holder.id.slice(-2)} removed ${owner.id.slice(-2)} from a hint that is not fully replicated on ` +
+      `${nodeNames}`;
+    this.#deps.reportViolation("hint_lost", detail);
   }
 
   /**
@@ -100,17 +108,17 @@ export class HintLedger {
    * responsible for later writes in the same batch. A batch commits data.db first and hints.db immediately
    * afterwards.
    */
-  #ownCopy(keeper: SimulatedHost, place: string): KeyRecord | undefined {
-    const last = this.#lastCommit.get(keeper.id);
+  #replicaBeforeBatch(holder: SimulatedHost, rowKey: string): KeyRecord | undefined {
+    const last = this.#lastCommit.get(holder.id);
     const isSameBatch =
-      last !== undefined && Math.abs((this.#committingMs.get(keeper.id) ?? 0) - last.atMs) < SAME_BATCH_MS;
-    if (!isSameBatch || !last.before.has(place)) return copyAt(keeper, place);
-    const row = last.before.get(place);
-    return row === undefined ? undefined : soundRecord(row);
+      last !== undefined && Math.abs((this.#commitStartMs.get(holder.id) ?? 0) - last.atMs) < SAME_BATCH_MS;
+    if (!isSameBatch || !last.before.has(rowKey)) return readReplica(holder, rowKey);
+    const row = last.before.get(rowKey);
+    return row === undefined ? undefined : decodeValidRecord(row);
   }
 }
 
-function mustHave(
+function requiredNodes(
   owner: NodeId,
   [before = [], after = []]: readonly (readonly NodeId[])[],
 ): readonly NodeId[] {
@@ -122,7 +130,7 @@ function mustHave(
 const SAME_BATCH_MS = 1e-4;
 
 /** Counts the deliverable hints. Corrupt hints are never delivered and do not count. */
-export function hintsLeft(host: SimulatedHost): number {
+export function countPendingHints(host: SimulatedHost): number {
   return deliverableHints(host).length;
 }
 
@@ -134,10 +142,10 @@ export function hintOwners(host: SimulatedHost): readonly string[] {
 }
 
 function deliverableHints({ disk }: SimulatedHost): readonly StoredRow[] {
-  return [...disk.hints.rows.values()].filter((row) => isMarker(row) || soundRecord(row) !== undefined);
+  return [...disk.hints.rows.values()].filter((row) => isMarker(row) || decodeValidRecord(row) !== undefined);
 }
 
-function copyAt(host: SimulatedHost, place: string): KeyRecord | undefined {
-  const row = host.disk.data.rows.get(place);
-  return row === undefined ? undefined : soundRecord(row);
+function readReplica(host: SimulatedHost, rowKey: string): KeyRecord | undefined {
+  const row = host.disk.data.rows.get(rowKey);
+  return row === undefined ? undefined : decodeValidRecord(row);
 }

@@ -61,9 +61,9 @@ export function checkLwwKey(
   const { key, writes, clockOffsetsMs } = history;
   // Timestamps are rounded, and each write can add 1 ms to exceed the timestamps that it has observed.
   const skewMs = Math.max(...clockOffsetsMs) - Math.min(...clockOffsetsMs) + writes.length + 1;
-  const isClockFree = history.quorumsOverlap && skewMs < MIN_RETENTION_MS;
+  const isClockIndependent = history.quorumsOverlap && skewMs < MIN_RETENTION_MS;
   const finishedMs = (write: LwwWrite): number =>
-    isClockFree && write.ackedMs < Infinity ? write.ackedMs : write.lastRunMs + skewMs;
+    isClockIndependent && write.ackedMs < Infinity ? write.ackedMs : write.lastRunMs + skewMs;
 
   // The final state must result from some write that no later acknowledged write was required to override.
   const winner = writes.find(({ id }) => id === valueId);
@@ -73,7 +73,7 @@ export function checkLwwKey(
     winner === undefined
       ? writes.filter(({ kind, ttlMs }) => kind === "delete" || ttlMs !== undefined)
       : [winner];
-  const binding = writes.filter(
+  const effectiveWrites = writes.filter(
     ({ ackedMs, ttlMs, startMs }) =>
       ackedMs < Infinity && (ttlMs === undefined || nowMs - startMs < MIN_RETENTION_MS),
   );
@@ -81,16 +81,16 @@ export function checkLwwKey(
     write.context !== undefined &&
     writes.some(
       (other) =>
-        other.kind === "delete" && knowledgeMs(write, other) <= other.lastRunMs + skewMs && other !== write,
+        other.kind === "delete" && basisTimeMs(write, other) <= other.lastRunMs + skewMs && other !== write,
     );
-  const overrides = (cause: LwwWrite): LwwWrite | undefined =>
-    binding.find(
+  const findOverride = (cause: LwwWrite): LwwWrite | undefined =>
+    effectiveWrites.find(
       (write) =>
-        knowledgeMs(write, cause) > finishedMs(cause) && (cause.kind === "delete" || !mayBeDeleted(write)),
+        basisTimeMs(write, cause) > finishedMs(cause) && (cause.kind === "delete" || !mayBeDeleted(write)),
     );
-  if (causes.every(overrides)) {
+  if (causes.every(findOverride)) {
     const [cause] = causes.toSorted((a, b) => b.lastRunMs - a.lastRunMs);
-    const hidden = cause === undefined ? binding[0] : overrides(cause);
+    const hidden = cause === undefined ? effectiveWrites[0] : findOverride(cause);
     const by = cause === undefined ? "nothing" : `the earlier ${cause.kind} ${cause.id}`;
     if (hidden !== undefined)
       return [
@@ -105,23 +105,23 @@ export function checkLwwKey(
     if (write.kind === "delete" || write.context?.returned !== undefined) return [];
     return write.context === undefined ? write.lastRunMs : write.context.endMs;
   });
-  const undone = binding.find(
+  const undone = effectiveWrites.find(
     ({ kind, startMs }) =>
       kind === "delete" &&
       startMs > Math.max(...freshMs) + skewMs &&
       winner.lastRunMs + skewMs < startMs + MIN_RETENTION_MS,
   );
   if (undone === undefined) return [];
-  return [{ kind: "delete_undone", detail: `${key}: ${winner.id} has undone the delete ${undone.id}` }];
+  return [{ kind: "delete_undone", detail: `${key}: ${winner.id} undid the delete ${undone.id}` }];
 }
 
 /**
  * Returns the time of the state that `write` is based on: it must override `other` if that had finished by
  * then. Relative to a delete, a context is as old as the first put of the history that it continues.
  */
-function knowledgeMs({ context, startMs }: LwwWrite, other: LwwWrite): number {
+function basisTimeMs({ context, startMs }: LwwWrite, other: LwwWrite): number {
   if (context === undefined) return startMs;
   if (other.kind === "put") return context.startMs;
   if (context.returned === undefined) return context.startMs - CLOCK_BOUND_MS;
-  return Math.min(context.startMs, knowledgeMs(context.returned, other));
+  return Math.min(context.startMs, basisTimeMs(context.returned, other));
 }

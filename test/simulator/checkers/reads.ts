@@ -3,26 +3,25 @@ import type { NodeId } from "../../../node/core/node-id.ts";
 import { type VectorClock, covers, type Dot, join } from "../../../node/core/version/vector-clock.ts";
 import type { Cluster } from "../cluster.ts";
 import type { KnownDot } from "../workload/dot-registry.ts";
-import type { GivenContext } from "../workload/history.ts";
+import type { ReceivedContext } from "../workload/history.ts";
 import { decodeValue } from "../workload/written-value.ts";
-import { checkShownContext, coverageOf, isSealedFor } from "./contexts.ts";
-import { durableCopies, placeOfKey } from "./durable-copies.ts";
-import { MAX_TIME_ERROR_MS } from "./ended-records.ts";
+import { checkReadContext, decodeContextClock, isSignedFor } from "./contexts.ts";
+import { readDurableRecords, rowKeyFor } from "./durable-records.ts";
+import { MAX_TIME_ERROR_MS } from "./expiry.ts";
 
 /** Checks read responses against the operation history and the state of the disks. */
-
 
 type Read = Extract<ReadResult, { kind: "read" }>;
 
 /** What a read is guaranteed to observe, captured before the read is sent. */
-export interface Promised {
+export interface ReadGuarantee {
   readonly atMs: number;
   /** Dots that are durable on enough owners that any R owners include one that has them. */
   readonly dots: readonly KnownDot[];
   /** Dots that would be in `dots` if an owner had not lost its data. */
   readonly dotsBeforeLoss: readonly KnownDot[];
   /** Owners that every running node is connected to and considers up and fully recovered. */
-  readonly present: ReadonlySet<NodeId>;
+  readonly availableOwners: ReadonlySet<NodeId>;
   /** The hashes of the active rings. Empty if the ring never changes. */
   readonly rings: ReadonlySet<string>;
 }
@@ -31,77 +30,91 @@ export interface Promised {
  * Applies the R + W > N argument to the disks: if N-R+1 owners have a write now, any R owners include one of
  * them. After a lost majority, a ring can have fewer than R owners, and one holder is then sufficient.
  */
-export function promisedDots(cluster: Cluster, key: string, r: number): Promised {
+export function captureReadGuarantee(cluster: Cluster, key: string, r: number): ReadGuarantee {
   const { owners } = cluster.preferenceList(key);
-  const enough = enoughOf(owners, r);
-  const isKept = (by: readonly NodeId[], dot: Dot): boolean => {
-    const copies = by.map((owner) => durableCopies(cluster.host(owner), key).data?.coverage);
-    return copies.filter((copy) => copy !== undefined && covers(copy, dot)).length >= enoughOf(by, r);
+  const minHolders = requiredHolders(owners, r);
+  const isDurable = (ownerSet: readonly NodeId[], dot: Dot): boolean => {
+    const clocks = ownerSet.map((owner) => readDurableRecords(cluster.host(owner), key).data?.vectorClock);
+    return (
+      clocks.filter((clock) => clock !== undefined && covers(clock, dot)).length >=
+      requiredHolders(ownerSet, r)
+    );
   };
-  const rings = cluster.changesRing ? cluster.servedRings() : [];
-  const sets = rings.length === 0 ? [owners] : rings.map((host) => cluster.routesAt(host, key).read.owners);
-  const latest = sets[0]!;
+  const rings = cluster.changesRing ? cluster.hostsByActiveRing() : [];
+  const ownerSets =
+    rings.length === 0 ? [owners] : rings.map((host) => cluster.routesAt(host, key).read.owners);
+  const latest = ownerSets[0]!;
   // A write that only owners acknowledged must be visible even to a coordinator with an older ring.
   const isAcknowledged = (dot: Dot): boolean =>
-    r >= cluster.scenario.readQuorum && cluster.moves.has(key, dot) && isKept(latest, dot);
+    r >= cluster.scenario.readQuorum &&
+    cluster.ringChanges.isAcknowledged(key, dot) &&
+    isDurable(latest, dot);
   const dots = cluster.registry
     .all(key)
-    .filter(({ dot }) => sets.every((by) => isKept(by, dot)) || isAcknowledged(dot));
-  const present = new Set(
+    .filter(({ dot }) => ownerSets.every((ownerSet) => isDurable(ownerSet, dot)) || isAcknowledged(dot));
+  const availableOwners = new Set(
     owners.filter(
-      (owner) => cluster.network.isReachable(owner) && cluster.isBelievedUp(owner) && cluster.isVoter(owner),
+      (owner) =>
+        cluster.network.isReachable(owner) && cluster.isConsideredUp(owner) && cluster.countsForQuorum(owner),
     ),
   );
-  const dotsBeforeLoss = cluster.losses.promised(key, enough);
-  const digests = new Set(rings.map(({ node }) => node!.ring.hash()));
-  return { atMs: cluster.loop.nowMs, dots, dotsBeforeLoss, present, rings: digests };
+  const dotsBeforeLoss = cluster.losses.guaranteedDots(key, minHolders);
+  const ringHashes = new Set(rings.map(({ node }) => node!.ring.hash()));
+  return { atMs: cluster.loop.nowMs, dots, dotsBeforeLoss, availableOwners, rings: ringHashes };
 }
 
-function enoughOf(owners: readonly NodeId[], r: number): number {
+function requiredHolders(owners: readonly NodeId[], r: number): number {
   return Math.max(1, owners.length - r + 1);
 }
 
 /** Runs all checks on the response to a get. Returns its context, or undefined if the context is empty. */
 export function checkRead(
   cluster: Cluster,
-  { key, r, outcome, promised }: { key: string; r: number; outcome: Read; promised: Promised },
-): GivenContext | undefined {
-  const saw = checkShownValues(cluster, key, outcome);
-  checkExpiries(cluster, { key, outcome, promised });
-  const coverage = coverageOf(outcome.context);
-  checkPromise(cluster, { key, r, outcome, promised });
-  if (outcome.ownersAnswered < r) checkPatience(cluster, { key, outcome, promised });
-  if (outcome.context.length === 0) {
-    if (saw.length > 0) cluster.violated("context_covers_too_little", `${key}: values without a context`);
+  { key, r, result, guarantee }: { key: string; r: number; result: Read; guarantee: ReadGuarantee },
+): ReceivedContext | undefined {
+  const observedIds = checkReturnedValues(cluster, key, result);
+  checkExpiries(cluster, { key, result, guarantee });
+  const vectorClock = decodeContextClock(result.context);
+  checkGuarantee(cluster, { key, r, result, guarantee });
+  if (result.ownersResponded < r) checkWaitedForOwners(cluster, { key, result, guarantee });
+  if (result.context.length === 0) {
+    if (observedIds.length > 0)
+      cluster.reportViolation("context_covers_too_little", `${key}: values returned without a context`);
     return undefined;
   }
   const clusterId =
     cluster.hosts.find(({ node }) => node !== undefined)?.node?.ring.current()?.clusterId ?? "";
-  if (clusterId !== "" && !isSealedFor(key, outcome.context, clusterId)) {
-    cluster.violated("wrongly_refused", `${key}: a read gave a context that does not open`);
+  if (clusterId !== "" && !isSignedFor(key, result.context, clusterId)) {
+    cluster.reportViolation(
+      "wrongly_rejected",
+      `${key}: a read returned a context with an invalid signature`,
+    );
   }
-  checkShownContext(cluster, { key, coverage, shown: new Set(saw) });
-  if (saw.length > 1) cluster.marks.hit("siblings shown");
-  if (saw.length === 0) cluster.marks.hit("tombstone shown");
-  return { key, bytes: outcome.context, coverage, saw };
+  checkReadContext(cluster, { key, vectorClock, returnedIds: new Set(observedIds) });
+  if (observedIds.length > 1) cluster.marks.hit("siblings returned");
+  if (observedIds.length === 0) cluster.marks.hit("read found only tombstones");
+  return { key, bytes: result.context, vectorClock, observedIds };
 }
 
 /**
  * Checks for corrupt values (I12), duplicates and rejected writes. Returns the IDs of the returned writes.
  */
-function checkShownValues(cluster: Cluster, key: string, { siblings }: Read): string[] {
+function checkReturnedValues(cluster: Cluster, key: string, { siblings }: Read): string[] {
   const ids: string[] = [];
   for (const { value } of siblings) {
     const written = decodeValue(value);
     const operation = written === undefined ? undefined : cluster.history.write(written.id);
     if (written === undefined || operation === undefined || written.key !== key || operation.kind !== "put") {
-      cluster.violated("corrupt_value_served", `${key}: ${value.length} bytes that nobody wrote there`);
+      cluster.reportViolation(
+        "corrupt_value_served",
+        `${key}: returned ${value.length} bytes that no client wrote to this key`,
+      );
       continue;
     }
     if (ids.includes(written.id))
-      cluster.violated("duplicate_sibling", `${key}: ${written.id} is shown twice`);
-    if (operation.outcome === "refused")
-      cluster.violated("refused_write_applied", `${key}: ${written.id} is shown`);
+      cluster.reportViolation("duplicate_sibling", `${key}: ${written.id} was returned twice`);
+    if (operation.status === "rejected")
+      cluster.reportViolation("rejected_write_applied", `${key}: rejected write ${written.id} was returned`);
     ids.push(written.id);
   }
   return ids;
@@ -110,33 +123,40 @@ function checkShownValues(cluster: Cluster, key: string, { siblings }: Read): st
 /** Checks that no returned value had expired, according to the median clock, when the request was sent. */
 function checkExpiries(
   cluster: Cluster,
-  { key, outcome, promised }: { key: string; outcome: Read; promised: Promised },
+  { key, result, guarantee }: { key: string; result: Read; guarantee: ReadGuarantee },
 ): void {
-  const { ends, loop } = cluster;
-  const askedMs = ends.timeMs - (loop.nowMs - promised.atMs);
-  const late = outcome.siblings.find(({ lifetime }) => lifetime.expiresAtMs + MAX_TIME_ERROR_MS < askedMs);
-  if (late === undefined || !ends.isTimeKnown) return;
-  const lateMs = (askedMs - late.lifetime.expiresAtMs).toFixed(0);
-  cluster.violated("expired_value_shown", `${key}: a value is shown ${lateMs} ms after its expiry`);
+  const { expiry, loop } = cluster;
+  const requestTimeMs = expiry.timeMs - (loop.nowMs - guarantee.atMs);
+  const expired = result.siblings.find(
+    ({ lifetime }) => lifetime.expiresAtMs + MAX_TIME_ERROR_MS < requestTimeMs,
+  );
+  if (expired === undefined || !expiry.isClusterTimeReliable) return;
+  const lateMs = (requestTimeMs - expired.lifetime.expiresAtMs).toFixed(0);
+  cluster.reportViolation(
+    "expired_value_returned",
+    `${key}: a value was returned ${lateMs} ms after it expired`,
+  );
 }
 
-function checkPromise(
+function checkGuarantee(
   cluster: Cluster,
-  { key, r, outcome, promised }: { key: string; r: number; outcome: Read; promised: Promised },
+  { key, r, result, guarantee }: { key: string; r: number; result: Read; guarantee: ReadGuarantee },
 ): void {
-  if (outcome.ownersAnswered < r) {
-    cluster.marks.hit("answer with fewer owners than R");
+  if (result.ownersResponded < r) {
+    cluster.marks.hit("read with fewer than R owners");
     return;
   }
-  if (ownerLostCopies(cluster, key, promised) || hasNewRing(cluster, promised)) return;
-  cluster.marks.hit("read checked against durable copies");
-  const coverage = join(coverageOf(outcome.context), cluster.forgotten(key).coverage);
-  const how = `${key}: r=${r}, ${outcome.ownersAnswered} owners answered`;
-  const names = namesMissed(promised.dots, coverage);
-  if (names !== "") return cluster.violated("read_missed_durable_write", `${how}: no ${names}`);
-  if (promised.dotsBeforeLoss.length > 0) cluster.marks.hit("read after a loss checked");
-  const lostNames = namesMissed(promised.dotsBeforeLoss, coverage);
-  if (lostNames !== "") cluster.violated("amnesiac_voted", `${how}, one of which lost ${lostNames}`);
+  if (hasOwnerLostData(cluster, key, guarantee) || hasNewRing(cluster, guarantee)) return;
+  cluster.marks.hit("read checked against durable replicas");
+  const vectorClock = join(decodeContextClock(result.context), cluster.purgedWrites(key).vectorClock);
+  const prefix = `${key}: r=${r}, ${result.ownersResponded} owners responded`;
+  const names = listMissingWrites(guarantee.dots, vectorClock);
+  if (names !== "")
+    return cluster.reportViolation("read_missed_durable_write", `${prefix}: missing ${names}`);
+  if (guarantee.dotsBeforeLoss.length > 0) cluster.marks.hit("read checked after data loss");
+  const lostNames = listMissingWrites(guarantee.dotsBeforeLoss, vectorClock);
+  if (lostNames !== "")
+    cluster.reportViolation("recovering_replica_counted", `${prefix}, one of which had lost ${lostNames}`);
 }
 
 /**
@@ -144,31 +164,36 @@ function checkPromise(
  * no value exists, so the delete must have observed as much as a read from R owners, even if fallback nodes
  * responded.
  */
-export function checkNothingToDelete(
+export function checkNoOpDelete(
   cluster: Cluster,
-  { id, key, answered, promised }: { id: string; key: string; answered: VectorClock; promised: Promised },
+  {
+    id,
+    key,
+    ackContext,
+    guarantee,
+  }: { id: string; key: string; ackContext: VectorClock; guarantee: ReadGuarantee },
 ): void {
-  if (ownerLostCopies(cluster, key, promised) || hasNewRing(cluster, promised)) return;
-  if (promised.dots.length > 0) cluster.marks.hit("delete that wrote nothing checked");
-  const known = join(answered, cluster.forgotten(key).coverage);
-  const names = namesMissed(promised.dots, known);
+  if (hasOwnerLostData(cluster, key, guarantee) || hasNewRing(cluster, guarantee)) return;
+  if (guarantee.dots.length > 0) cluster.marks.hit("no-op delete checked");
+  const observedClock = join(ackContext, cluster.purgedWrites(key).vectorClock);
+  const names = listMissingWrites(guarantee.dots, observedClock);
   if (names === "") return;
-  cluster.violated("delete_missed_durable_write", `${id} of ${key} wrote nothing and did not see ${names}`);
+  cluster.reportViolation("delete_missed_durable_write", `${id} of ${key} wrote nothing and missed ${names}`);
 }
 
-export function ownerLostCopies(cluster: Cluster, key: string, { atMs }: Promised): boolean {
-  return cluster.preferenceList(key).owners.some((owner) => (cluster.destroyedMs(owner) ?? -1) >= atMs);
+export function hasOwnerLostData(cluster: Cluster, key: string, { atMs }: ReadGuarantee): boolean {
+  return cluster.preferenceList(key).owners.some((owner) => (cluster.dataLossMs(owner) ?? -1) >= atMs);
 }
 
 /** The guarantee applies only to the owners in the rings that were active when it was captured. */
-function hasNewRing(cluster: Cluster, { rings }: Promised): boolean {
+function hasNewRing(cluster: Cluster, { rings }: ReadGuarantee): boolean {
   if (!cluster.changesRing) return false;
-  return cluster.servedRings().some(({ node }) => !rings.has(node!.ring.hash()));
+  return cluster.hostsByActiveRing().some(({ node }) => !rings.has(node!.ring.hash()));
 }
 
-function namesMissed(dots: readonly KnownDot[], coverage: VectorClock): string {
+function listMissingWrites(dots: readonly KnownDot[], vectorClock: VectorClock): string {
   return dots
-    .filter(({ dot }) => !covers(coverage, dot))
+    .filter(({ dot }) => !covers(vectorClock, dot))
     .map(({ writeId }) => writeId)
     .join(" ");
 }
@@ -178,27 +203,29 @@ function namesMissed(dots: readonly KnownDot[], coverage: VectorClock): string {
  * failed. An owner that was up and connected to all nodes throughout is healthy and has not failed, so the
  * coordinator must wait for it.
  */
-function checkPatience(
+function checkWaitedForOwners(
   cluster: Cluster,
-  { key, outcome, promised }: { key: string; outcome: Read; promised: Promised },
+  { key, result, guarantee }: { key: string; result: Read; guarantee: ReadGuarantee },
 ): void {
   const { loop, scenario, hosts } = cluster;
   // Which nodes are queried depends on the coordinator's ring.
-  if (promised.rings.size > 1 || hasNewRing(cluster, promised)) return;
-  if (loop.nowMs - promised.atMs > scenario.requestTimeoutMs * 0.8) return;
+  if (guarantee.rings.size > 1 || hasNewRing(cluster, guarantee)) return;
+  if (loop.nowMs - guarantee.atMs > scenario.requestTimeoutMs * 0.8) return;
   const { owners } = cluster.preferenceList(key);
   // A record from a fallback node counts immediately, and this check cannot see which nodes formed the
   // quorum.
-  const standIns = hosts.filter(({ id }) => !owners.includes(id)).map((host) => durableCopies(host, key));
-  if (outcome.context.length > 0 && standIns.some(({ hint }) => hint !== undefined)) return;
-  if (outcome.context.length > 0 && cluster.hints.removedSince(placeOfKey(key), promised.atMs)) return;
-  const present = owners.filter(
+  const fallbackRecords = hosts
+    .filter(({ id }) => !owners.includes(id))
+    .map((host) => readDurableRecords(host, key));
+  if (result.context.length > 0 && fallbackRecords.some(({ hint }) => hint !== undefined)) return;
+  if (result.context.length > 0 && cluster.hints.removedSince(rowKeyFor(key), guarantee.atMs)) return;
+  const availableOwners = owners.filter(
     (owner) =>
-      promised.present.has(owner) &&
-      cluster.isVoter(owner) &&
-      cluster.isUndisturbedSince(owner, promised.atMs),
+      guarantee.availableOwners.has(owner) &&
+      cluster.countsForQuorum(owner) &&
+      cluster.isUndisruptedSince(owner, guarantee.atMs),
   );
-  if (present.length <= outcome.ownersAnswered) return;
-  const detail = `${key}: only ${outcome.ownersAnswered} of ${present.length} owners were heard that were there`;
-  cluster.violated("not_found_too_early", detail);
+  if (availableOwners.length <= result.ownersResponded) return;
+  const detail = `${key}: the read waited for only ${result.ownersResponded} of ${availableOwners.length} available owners`;
+  cluster.reportViolation("not_found_too_early", detail);
 }

@@ -1,9 +1,5 @@
 import type { NodeId } from "../../../node/core/node-id.ts";
-import {
-  Acknowledgements,
-  decodeAcknowledgements,
-  encodeAcknowledgements,
-} from "../../../node/core/repair/recovery/ack-log.ts";
+import { AckLog, decodeAckLog, encodeAckLog } from "../../../node/core/repair/recovery/ack-log.ts";
 import { decodeIdentity, encodeIdentity } from "../../../node/core/storage/identity-codec.ts";
 import type { Cluster } from "../cluster.ts";
 import type { Scenario } from "../scenario.ts";
@@ -21,7 +17,7 @@ import { treeOnDisk } from "../world/simulated-tree.ts";
 export interface CorruptMetadata {
   readonly kind: "corrupt_metadata";
   readonly node: NodeId;
-  readonly what: "identity_bit" | "acknowledgements_bit" | "false_gc_clock" | "false_acknowledgements";
+  readonly variant: "identity_bit" | "acknowledgements_bit" | "false_gc_clock" | "false_acknowledgements";
   readonly downMs: number;
   readonly choice: number;
 }
@@ -30,28 +26,31 @@ export interface CorruptMetadata {
  * All metadata faults of a seed target the same node, because the protocol tolerates false claims from only
  * one.
  */
-export function drawCorruptMetadata({ nodes, fragile }: Scenario, random: SeededRandom): CorruptMetadata {
-  const [node = nodes[0]!.id] = fragile;
-  const what = random.pick<CorruptMetadata["what"]>([
+export function generateCorruptMetadata(
+  { nodes, dataLossNodes }: Scenario,
+  random: SeededRandom,
+): CorruptMetadata {
+  const [node = nodes[0]!.id] = dataLossNodes;
+  const variant = random.pick<CorruptMetadata["variant"]>([
     "acknowledgements_bit",
     "false_acknowledgements",
     // A corrupt identity row may cost the node its data, so it counts against the fault budget.
-    ...(fragile.size > 0 ? (["identity_bit", "identity_bit"] as const) : []),
+    ...(dataLossNodes.size > 0 ? (["identity_bit", "identity_bit"] as const) : []),
     // If a second node can lose its disk, the false GC epoch may be the only one available for it to adopt.
-    ...(fragile.size <= 1 ? (["false_gc_clock", "false_gc_clock"] as const) : []),
+    ...(dataLossNodes.size <= 1 ? (["false_gc_clock", "false_gc_clock"] as const) : []),
   ]);
-  return { kind: "corrupt_metadata", node, what, downMs: random.skewed(20, 2_000), choice: random.u32() };
+  return { kind: "corrupt_metadata", node, variant, downMs: random.skewed(20, 2_000), choice: random.u32() };
 }
 
 /** Applies the fault to the host's disk. The host must be down. */
-export function corruptMetadata(cluster: Cluster, { node, what, choice }: CorruptMetadata): void {
+export function corruptMetadata(cluster: Cluster, { node, variant, choice }: CorruptMetadata): void {
   const host = cluster.host(node);
-  const random = SeededRandom.ofSeed(choice);
-  if (what === "identity_bit") return flipIdentityBit(cluster, host, random);
-  if (what === "false_gc_clock") return falsifyGcClock(cluster, host, random);
+  const random = SeededRandom.fromSeed(choice);
+  if (variant === "identity_bit") return flipIdentityBit(cluster, host, random);
+  if (variant === "false_gc_clock") return falsifyGcEpoch(cluster, host, random);
   const { acknowledgements } = host.disk;
   if (acknowledgements === undefined) return;
-  if (what === "false_acknowledgements") return falsifyAcknowledgements(cluster, host, random);
+  if (variant === "false_acknowledgements") return falsifyAcknowledgements(cluster, host, random);
   // Most random bit flips break the JSON or change nothing important, so half of the time flip store ID
   // digits, which leaves a plausible file.
   const text = Buffer.from(acknowledgements).toString("latin1");
@@ -71,28 +70,29 @@ function flipIdentityBit(cluster: Cluster, host: SimulatedHost, random: SeededRa
   if (identity === undefined) return;
   const bytes = flipBit(encodeIdentity(identity, simulatedHash), random);
   host.disk[name].replaceIdentity(decodeIdentity(bytes, simulatedHash));
-  if (name === "data") cluster.losses.loses(host.id, "emptied");
-  cluster.destroyed(host);
-  cluster.claims.mayBeStale(host.id);
+  if (name === "data") cluster.losses.onDatabaseLoss(host.id, "emptied");
+  cluster.recordDataLoss(host);
+  cluster.claims.markPossiblyStale(host.id);
   cluster.marks.hit("bit flipped in an identity row");
 }
 
-function falsifyGcClock(cluster: Cluster, host: SimulatedHost, random: SeededRandom): void {
+function falsifyGcEpoch(cluster: Cluster, host: SimulatedHost, random: SeededRandom): void {
   const files = cluster.hosts.flatMap(({ disk }) => [disk.data, disk.hints]);
-  const round = Math.max(...files.map((file) => clockOf(file).reached)) + random.pick([1, 2 ** 20, 2 ** 42]);
+  const falseEpoch =
+    Math.max(...files.map((file) => readGcEpochs(file).reached)) + random.pick([1, 2 ** 20, 2 ** 42]);
   for (const file of [host.disk.data, host.disk.hints]) {
     const identity = treeOnDisk(file).identity();
     if (identity !== undefined)
-      file.replaceIdentity({ ...identity, seals: { reached: round, passed: round } });
+      file.replaceIdentity({ ...identity, gcEpoch: { reached: falseEpoch, passed: falseEpoch } });
   }
-  cluster.claims.hasFalseClock(host.id);
-  cluster.marks.hit("false GC clock");
+  cluster.claims.markFalseGcEpoch(host.id);
+  cluster.marks.hit("false GC epoch");
   // The nodes cannot distinguish a false GC epoch from a restore of all other nodes, so an administrator has
   // to decide.
   const resolve = (): void => {
-    const isClaimed = files.some((file) => clockOf(file).passed >= round);
-    if (!isClaimed || files.every((file) => clockOf(file).reached >= round)) return;
-    for (const { node } of cluster.hosts) void node?.recovery.copies.keep();
+    const isClaimed = files.some((file) => readGcEpochs(file).passed >= falseEpoch);
+    if (!isClaimed || files.every((file) => readGcEpochs(file).reached >= falseEpoch)) return;
+    for (const { node } of cluster.hosts) void node?.recovery.staleData.acceptStaleData();
     cluster.loop.after(ADMINISTRATOR_RETRY_MS, resolve);
   };
   cluster.loop.after(random.between(2_000, 5_000), resolve);
@@ -100,24 +100,24 @@ function falsifyGcClock(cluster: Cluster, host: SimulatedHost, random: SeededRan
 
 const ADMINISTRATOR_RETRY_MS = 1_000;
 
-function clockOf(file: DatabaseFile) {
-  return treeOnDisk(file).identity()?.seals ?? { reached: 0, passed: 0 };
+function readGcEpochs(file: DatabaseFile) {
+  return treeOnDisk(file).identity()?.gcEpoch ?? { reached: 0, passed: 0 };
 }
 
 /** Makes the host claim that every peer once had a different database or more commits. */
 function falsifyAcknowledgements(cluster: Cluster, host: SimulatedHost, random: SeededRandom): void {
-  const actual = decodeAcknowledgements(host.disk.acknowledgements!, simulatedHash);
+  const actual = decodeAckLog(host.disk.acknowledgements!, simulatedHash);
   if (actual === undefined) return;
-  const claimed = new Acknowledgements();
+  const falsified = new AckLog();
   for (const peer of actual.nodes())
     for (const point of actual.pointsOf(peer)) {
       const id = random.u32().toString(16).padStart(16, "0");
       const sequence = point.sequence + 1_000;
       const error = random.pick([{ sequence }, { storeId: id }, { runId: id, sequence }]);
-      claimed.acknowledged(peer, peer === host.id ? point : { ...point, ...error });
+      falsified.acknowledged(peer, peer === host.id ? point : { ...point, ...error });
     }
-  host.disk.acknowledgements = encodeAcknowledgements(claimed, simulatedHash);
-  cluster.claims.hasFalseAcknowledgements(host.id);
+  host.disk.acknowledgements = encodeAckLog(falsified, simulatedHash);
+  cluster.claims.markFalseAcknowledgements(host.id);
   cluster.marks.hit("false acknowledgements");
 }
 

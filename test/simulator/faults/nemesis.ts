@@ -5,10 +5,10 @@ import type { SeededRandom } from "../world/seeded-random.ts";
 import type { SimulatedHost } from "../world/simulated-host.ts";
 import {
   type CommitCrash,
-  drawAbsence,
-  drawCommitCrash,
-  drawFault,
-  drawOldCopy,
+  generateLongDowntime,
+  generateCommitCrash,
+  generateFault,
+  generatePreGcRestore,
   type FaultAction,
   timedKinds,
 } from "./fault-action.ts";
@@ -19,38 +19,40 @@ import { FaultExecutor } from "./fault-executor.ts";
  * case the n-th fault depends only on the seed and n, or replayed from a schedule at their recorded times.
  */
 export class Nemesis {
-  readonly done: { readonly timed: { atMs: number; fault: FaultAction }[]; readonly commits: CommitCrash[] } =
-    {
-      timed: [],
-      commits: [],
-    };
+  readonly injected: {
+    readonly timed: { atMs: number; fault: FaultAction }[];
+    readonly commits: CommitCrash[];
+  } = {
+    timed: [],
+    commits: [],
+  };
   readonly #cluster: Cluster;
   readonly #scenario: Scenario;
   readonly #random: SeededRandom;
-  readonly #planned: ScheduledFaults | undefined;
+  readonly #schedule: ScheduledFaults | undefined;
   readonly #executor: FaultExecutor;
-  readonly #commitsOf = new Map<SimulatedHost, number>();
+  readonly #commitCounts = new Map<SimulatedHost, number>();
   #count = 0;
 
-  constructor(cluster: Cluster, planned: ScheduledFaults | undefined) {
+  constructor(cluster: Cluster, schedule: ScheduledFaults | undefined) {
     this.#cluster = cluster;
     this.#scenario = cluster.scenario;
     this.#random = cluster.random.fork("nemesis");
-    this.#planned = planned;
+    this.#schedule = schedule;
     this.#executor = new FaultExecutor(cluster);
   }
 
   start(): void {
-    const { absentFromMs, copiedFromMs } = this.#scenario;
-    if (timedKinds(this.#scenario).length === 0 && copiedFromMs === undefined) return;
-    if (this.#planned !== undefined) return this.#nextOf(this.#planned, 0);
-    if (copiedFromMs !== undefined) {
-      const copy = drawOldCopy(this.#scenario, this.#random.fork("copy"));
-      return void this.#cluster.loop.after(copiedFromMs, () => this.#strike(copy));
+    const { longDowntimeAtMs, snapshotAtMs } = this.#scenario;
+    if (timedKinds(this.#scenario).length === 0 && snapshotAtMs === undefined) return;
+    if (this.#schedule !== undefined) return this.#replayNext(this.#schedule, 0);
+    if (snapshotAtMs !== undefined) {
+      const restore = generatePreGcRestore(this.#scenario, this.#random.fork("copy"));
+      return void this.#cluster.loop.after(snapshotAtMs, () => this.#inject(restore));
     }
-    if (absentFromMs === undefined) return this.#next();
-    const absence = drawAbsence(this.#scenario, this.#random.fork("absence"));
-    this.#cluster.loop.after(absentFromMs, () => this.#strike(absence));
+    if (longDowntimeAtMs === undefined) return this.#generateNext();
+    const downtime = generateLongDowntime(this.#scenario, this.#random.fork("absence"));
+    this.#cluster.loop.after(longDowntimeAtMs, () => this.#inject(downtime));
   }
 
   /**
@@ -59,36 +61,42 @@ export class Nemesis {
    */
   stop(): void {
     this.#executor.stop();
-    const { faults, fragile } = this.#scenario;
-    if (!faults.has("rotten_row") || fragile.size === 0) return;
-    const luck = this.#random.fork("at rest");
-    const where = { node: luck.pick([...fragile]), database: "data" } as const;
-    this.#executor.strike({ kind: "rotten_row", ...where, choice: luck.u32() });
+    const { faults, dataLossNodes } = this.#scenario;
+    if (!faults.has("rotten_row") || dataLossNodes.size === 0) return;
+    const random = this.#random.fork("at rest");
+    const target = { node: random.pick([...dataLossNodes]), database: "data" } as const;
+    this.#executor.inject({ kind: "rotten_row", ...target, choice: random.u32() });
   }
 
   /** Called when a commit starts on this host. Occasionally crashes the host before the commit finishes. */
-  committing(host: SimulatedHost, durationMs: number): void {
+  onCommitStart(host: SimulatedHost, durationMs: number): void {
     if (this.#executor.isStopped) return;
-    const commit = (this.#commitsOf.get(host) ?? 0) + 1;
-    this.#commitsOf.set(host, commit);
-    const crash = this.#crashIn({ node: host.id, commit });
+    const commit = (this.#commitCounts.get(host) ?? 0) + 1;
+    this.#commitCounts.set(host, commit);
+    const crash = this.#findCommitCrash({ node: host.id, commit });
     if (crash === undefined) return;
-    this.done.commits.push(crash);
-    this.#executor.strikeCommit(crash, durationMs);
+    this.injected.commits.push(crash);
+    this.#executor.injectCommitCrash(crash, durationMs);
   }
 
-  #crashIn(which: Pick<CommitCrash, "node" | "commit">): CommitCrash | undefined {
-    if (this.#planned === undefined)
-      return drawCommitCrash(this.#scenario, which, this.#random.fork("commit", which.node, which.commit));
-    return this.#planned.commits.find(({ node, commit }) => node === which.node && commit === which.commit);
+  #findCommitCrash(target: Pick<CommitCrash, "node" | "commit">): CommitCrash | undefined {
+    if (this.#schedule === undefined)
+      return generateCommitCrash(
+        this.#scenario,
+        target,
+        this.#random.fork("commit", target.node, target.commit),
+      );
+    return this.#schedule.commits.find(
+      ({ node, commit }) => node === target.node && commit === target.commit,
+    );
   }
 
-  #next(): void {
-    const luck = this.#random.fork("fault", ++this.#count);
-    this.#cluster.loop.after(luck.skewed(10, this.#scenario.faultEveryMs * 4), () => {
+  #generateNext(): void {
+    const random = this.#random.fork("fault", ++this.#count);
+    this.#cluster.loop.after(random.skewed(10, this.#scenario.faultEveryMs * 4), () => {
       if (this.#executor.isStopped) return;
-      this.#strike(drawFault(this.#scenario, luck));
-      this.#next();
+      this.#inject(generateFault(this.#scenario, random));
+      this.#generateNext();
     });
   }
 
@@ -97,18 +105,18 @@ export class Nemesis {
    * scheduled the same way, so a run and its replay have the same events and break ties between simultaneous
    * events identically.
    */
-  #nextOf(planned: ScheduledFaults, index: number): void {
-    const next = planned.timed[index];
+  #replayNext(schedule: ScheduledFaults, index: number): void {
+    const next = schedule.timed[index];
     this.#cluster.loop.at(next?.atMs ?? Infinity, () => {
       if (next === undefined) return;
-      this.#strike(next.fault);
-      this.#nextOf(planned, index + 1);
+      this.#inject(next.fault);
+      this.#replayNext(schedule, index + 1);
     });
   }
 
-  #strike(fault: FaultAction): void {
+  #inject(fault: FaultAction): void {
     if (this.#executor.isStopped) return;
-    this.done.timed.push({ atMs: this.#cluster.loop.nowMs, fault });
-    this.#executor.strike(fault);
+    this.injected.timed.push({ atMs: this.#cluster.loop.nowMs, fault });
+    this.#executor.inject(fault);
   }
 }

@@ -1,9 +1,9 @@
 import { expect } from "chai";
-import { type Detection, mergedDetections, readDetections } from "./detection.ts";
-import { MUTANTS } from "./planted-bugs.ts";
+import { type Detection, mergeDetections, readDetections } from "./detection.ts";
+import { MUTANTS } from "./mutants.ts";
 
-describe("simulator: what is published of planted bugs", () => {
-  const found = (name: string, seed: number | null): Detection => ({
+describe("simulator: published mutant results", () => {
+  const detection = (name: string, seed: number | null): Detection => ({
     name,
     seed,
     caughtBy: seed === null ? "" : "dot_reused",
@@ -11,25 +11,25 @@ describe("simulator: what is published of planted bugs", () => {
     commit: "abc1234",
   });
 
-  it("replaces the lines of the bugs that were hunted, and leaves the others", () => {
-    const kept = [found("b", 2), found("gone", 3), found("a", 1)];
-    const bugs = [{ name: "a" }, { name: "never_hunted" }, { name: "b" }, { name: "c" }];
-    expect(mergedDetections(kept, [found("c", 7), found("b", null)], bugs)).to.deep.equal([
-      found("a", 1),
-      found("b", null),
-      found("c", 7),
+  it("replaces the entries of the mutants that were run and keeps the others", () => {
+    const stored = [detection("b", 2), detection("gone", 3), detection("a", 1)];
+    const mutants = [{ name: "a" }, { name: "never_run" }, { name: "b" }, { name: "c" }];
+    expect(mergeDetections(stored, [detection("c", 7), detection("b", null)], mutants)).to.deep.equal([
+      detection("a", 1),
+      detection("b", null),
+      detection("c", 7),
     ]);
   });
 
-  it("has a line for each planted bug, and for no other", () => {
-    const lines = readDetections().map(({ name }) => name);
-    const bugs = MUTANTS.map(({ name }) => name);
-    const missing = bugs.filter((name) => !lines.includes(name));
-    const mend = `npm run sim -- --mutants --write --jobs 2 --only ${missing.join(",")}`;
-    expect(missing, `planted, but not in detections.json; hunt them: ${mend}`).to.deep.equal([]);
+  it("has exactly one entry for each mutant", () => {
+    const recordedNames = readDetections().map(({ name }) => name);
+    const mutants = MUTANTS.map(({ name }) => name);
+    const missing = mutants.filter((name) => !recordedNames.includes(name));
+    const command = `npm run sim -- --mutants --write --jobs 2 --only ${missing.join(",")}`;
+    expect(missing, `mutants missing from detections.json; add them with: ${command}`).to.deep.equal([]);
     expect(
-      lines,
-      "order and names are those of planted-bugs.ts; any hunt with --write mends that",
-    ).to.deep.equal(bugs);
+      recordedNames,
+      "names and order must match mutants.ts; any run of --mutants --write fixes this",
+    ).to.deep.equal(mutants);
   });
 });

@@ -29,11 +29,11 @@ export function writeDetections(detections: readonly Detection[]): void {
  * Replaces entries in `stored` with newer ones for the same mutant. The result follows the order of `mutants`
  * and omits mutants that no longer exist.
  */
-export function mergedDetections(
-  kept: readonly Detection[],
+export function mergeDetections(
+  stored: readonly Detection[],
   newer: readonly Detection[],
-  bugs: readonly { readonly name: string }[],
+  mutants: readonly { readonly name: string }[],
 ): Detection[] {
-  const byName = new Map([...kept, ...newer].map((detection) => [detection.name, detection]));
-  return bugs.flatMap(({ name }) => byName.get(name) ?? []);
+  const byName = new Map([...stored, ...newer].map((detection) => [detection.name, detection]));
+  return mutants.flatMap(({ name }) => byName.get(name) ?? []);
 }

@@ -3,7 +3,7 @@ import { rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
-import { applyEdit, type Mutant } from "./planted-bug.ts";
+import { applyEdit, type Mutant } from "./mutant.ts";
 
 export const ROOT = fileURLToPath(new URL("../../../", import.meta.url));
 
@@ -14,17 +14,17 @@ export interface MutatedBuild {
   remove(): void;
 }
 
-export async function buildMutant(bug: Pick<Mutant, "edits">): Promise<MutatedBuild> {
-  const folder = await mkdtemp(join(tmpdir(), "dynamokv-mutant-"));
+export async function buildMutant(mutant: Pick<Mutant, "edits">): Promise<MutatedBuild> {
+  const directory = await mkdtemp(join(tmpdir(), "dynamokv-mutant-"));
   for (const path of ["node/core", "test/simulator", "test/tree-commit.ts", "package.json"])
-    await cp(join(ROOT, path), join(folder, path), { recursive: true });
-  await symlink(join(ROOT, "node_modules"), join(folder, "node_modules"));
-  for (const edit of bug.edits) {
-    const path = join(folder, edit.file);
+    await cp(join(ROOT, path), join(directory, path), { recursive: true });
+  await symlink(join(ROOT, "node_modules"), join(directory, "node_modules"));
+  for (const edit of mutant.edits) {
+    const path = join(directory, edit.file);
     await writeFile(path, applyEdit(await readFile(path, "utf8"), edit));
   }
   return {
-    main: join(folder, "test/simulator/main.ts"),
-    remove: () => rmSync(folder, { recursive: true, force: true }),
+    main: join(directory, "test/simulator/main.ts"),
+    remove: () => rmSync(directory, { recursive: true, force: true }),
   };
 }

@@ -1,19 +1,19 @@
 import { spawnSync } from "node:child_process";
 import { readRegression, writeRegression } from "../regression.ts";
 import { buildMutant } from "./mutated-build.ts";
-import { MUTANTS } from "./planted-bugs.ts";
+import { MUTANTS } from "./mutants.ts";
 
 /**
  * Shrinks a seed that fails under a mutant by running the shrinker in the mutated build. Returns its exit
  * status.
  */
 export async function shrinkMutant(name: string, seed: number, out: string | undefined): Promise<number> {
-  const bug = MUTANTS.find((each) => each.name === name);
-  if (bug === undefined) {
-    process.stderr.write(`no planted bug is named ${name}\n`);
+  const mutant = MUTANTS.find((each) => each.name === name);
+  if (mutant === undefined) {
+    process.stderr.write(`unknown mutant: ${name}\n`);
     return 2;
   }
-  const build = await buildMutant(bug);
+  const build = await buildMutant(mutant);
   try {
     const args = [build.main, "--shrink", String(seed), ...(out === undefined ? [] : ["--out", out])];
     const status = spawnSync(process.execPath, args, { stdio: "inherit" }).status ?? 1;

@@ -1,17 +1,17 @@
-import type { Failure, RequestOptions } from "../../../node/core/coordinator/types.ts";
+import type { RequestError, RequestOptions } from "../../../node/core/coordinator/types.ts";
 import type { NodeId } from "../../../node/core/node-id.ts";
 import type { DynamoNode } from "../../../node/core/node.ts";
 import { partitionOf, positionOf, redisBucket, type Ring } from "../../../node/core/ring/ring.ts";
 import { defaultSettings } from "../../../node/core/settings.ts";
-import { LATEST_BUCKET } from "../checkers/latest.ts";
-import { soundRecord } from "../checkers/sound-record.ts";
+import { CONFIGURED_LWW_BUCKET } from "../checkers/sibling-limit.ts";
+import { decodeValidRecord } from "../checkers/valid-record.ts";
 import type { Cluster } from "../cluster.ts";
-import { drawChange } from "../faults/ring-changer.ts";
+import { generateChange } from "../faults/ring-changer.ts";
 import { BUCKET } from "../workload/bucket.ts";
 import { callNode } from "../workload/client-link.ts";
 import { encodeValue } from "../workload/written-value.ts";
 import type { SeededRandom } from "../world/seeded-random.ts";
-import { type DatabaseFile, placeOf } from "../world/simulated-disk.ts";
+import { type DatabaseFile, toRowKey } from "../world/simulated-disk.ts";
 import { simulatedHash } from "../world/simulated-hash.ts";
 import type { SimulatedHost } from "../world/simulated-host.ts";
 import { convergenceLimitMs } from "./converge.ts";
@@ -20,7 +20,6 @@ import { reconnect } from "./settle.ts";
 /**
  * The availability phase: checks that requests succeed during a stable outage whenever a quorum is reachable.
  */
-
 
 /** Exceeds the documented 3 s that it takes to detect an unresponsive node. */
 const DETECTION_MS = 4_000;
@@ -42,7 +41,7 @@ const DEFAULTS: RequestOptions = {
 const BUCKET_KINDS = [
   { bucket: BUCKET, timeToLive: undefined },
   { bucket: BUCKET, timeToLive: { ttlMs: YEAR_MS, maxAgeMs: 2 * YEAR_MS } },
-  { bucket: utf8.encode(LATEST_BUCKET), timeToLive: undefined },
+  { bucket: utf8.encode(CONFIGURED_LWW_BUCKET), timeToLive: undefined },
   { bucket: utf8.encode(redisBucket(0)), timeToLive: undefined },
 ];
 
@@ -67,14 +66,16 @@ export async function checkAvailability(cluster: Cluster): Promise<void> {
     const random = cluster.random.fork("availability", round);
     await reconnect(cluster);
     if (cluster.changesRing) await advanceRingChange(cluster, `outage-${round}`, random.fork("change"));
-    const outage = drawOutage(cluster, random.fork("outage"));
+    const outage = generateOutage(cluster, random.fork("outage"));
     outage.begin();
     await cluster.loop.runUntil(cluster.loop.nowMs + DETECTION_MS);
     const acknowledged: AcknowledgedPut[] = [];
     let running = KEYS_PER_OUTAGE;
     for (let i = 0; i < KEYS_PER_OUTAGE; i++) {
       const key = `outage.${round}.${i}`;
-      void useKey(cluster, { key, outage, acknowledged }, random.fork(key)).finally(() => (running -= 1));
+      void exerciseKey(cluster, { key, outage, acknowledged }, random.fork(key)).finally(
+        () => (running -= 1),
+      );
     }
     await cluster.loop.runUntil(cluster.loop.nowMs + MAX_STEP_MS, () => running === 0);
     outage.end();
@@ -92,7 +93,7 @@ async function removeLimits(cluster: Cluster): Promise<void> {
   cluster.network.limitLatency(MAX_LATENCY_MS);
   if (cluster.scenario.settings.maxHintBytes >= 2 ** 20) return;
   for (const host of cluster.hosts) {
-    cluster.disturbed("crash", [host.id]);
+    cluster.recordDisruption("crash", [host.id]);
     host.crash("kill");
     host.settings = { ...host.settings, maxHintBytes };
     host.start();
@@ -101,7 +102,7 @@ async function removeLimits(cluster: Cluster): Promise<void> {
 }
 
 function latestRing(cluster: Cluster): Ring | undefined {
-  return cluster.servedRings()[0]?.node?.ring.current();
+  return cluster.hostsByActiveRing()[0]?.node?.ring.current();
 }
 
 function members({ hosts }: Cluster): SimulatedHost[] {
@@ -112,11 +113,11 @@ function members({ hosts }: Cluster): SimulatedHost[] {
 async function advanceRingChange(cluster: Cluster, changeId: string, random: SeededRandom): Promise<void> {
   const { loop, hosts } = cluster;
   const node = random.pick(members(cluster)).node!;
-  const change = drawChange(cluster, node.ring.current()!, random);
+  const change = generateChange(cluster, node.ring.current()!, random);
   if (change === undefined) return;
   let isRejected = false;
   void node.ringChanges.submit({ ...change, changeId }).then(({ kind }) => (isRejected = kind !== "decided"));
-  const until = (phase: string | undefined): Promise<unknown> =>
+  const waitForPhase = (phase: string | undefined): Promise<unknown> =>
     loop.runUntil(
       loop.nowMs + MAX_STEP_MS,
       () =>
@@ -126,10 +127,10 @@ async function advanceRingChange(cluster: Cluster, changeId: string, random: See
           return ring !== undefined && ring.epoch > change.epoch && ring.change?.phase === phase;
         }),
     );
-  const step = random.pick(["transfer", "transfer", "flipped", "flipped", "ended", "cancelled"]);
-  await until("transfer");
-  if (step === "cancelled") cancelChange(cluster);
-  if (step !== "transfer") await until(step === "flipped" ? step : undefined);
+  const step = random.pick(["transfer", "transfer", "cutover", "cutover", "ended", "canceled"]);
+  await waitForPhase("transfer");
+  if (step === "canceled") cancelChange(cluster);
+  if (step !== "transfer") await waitForPhase(step === "cutover" ? step : undefined);
   await loop.runUntil(loop.nowMs + random.pick([0, 5, 200]));
 }
 
@@ -141,7 +142,7 @@ function cancelChange(cluster: Cluster): void {
 }
 
 /** Puts and gets a new key through one member, then renews it, deletes it or leaves it as it is. */
-async function useKey(
+async function exerciseKey(
   cluster: Cluster,
   { key, outage, acknowledged }: { key: string; outage: Outage; acknowledged: AcknowledgedPut[] },
   random: SeededRandom,
@@ -155,10 +156,11 @@ async function useKey(
   const send = <T extends { kind: string }>(
     operation: string,
     needs: { r: number; w: number },
-    invoke: (node: DynamoNode) => Promise<T | Failure>,
-  ) => request(cluster, { host, outage, what: `${operation} ${key}`, needs, invoke }, random.fork(operation));
+    invoke: (node: DynamoNode) => Promise<T | RequestError>,
+  ) =>
+    request(cluster, { host, outage, label: `${operation} ${key}`, needs, invoke }, random.fork(operation));
 
-  const value = encodeValue({ id: key, key, saw: [] }, 0);
+  const value = encodeValue({ id: key, key, observedIds: [] }, 0);
   const put = await send("put", { r: 0, w }, (node) =>
     node.put({ ...common, value, contentType: "", context: new Uint8Array(0), timeToLive }),
   );
@@ -175,20 +177,20 @@ async function useKey(
 interface Request<T> {
   readonly host: SimulatedHost;
   readonly outage: Outage;
-  readonly what: string;
+  readonly label: string;
   /**
    * How many members must be reachable (`r`) and writable (`w`) for the request to be required to succeed.
    */
   readonly needs: { readonly r: number; readonly w: number };
-  readonly invoke: (node: DynamoNode) => Promise<T | Failure>;
+  readonly invoke: (node: DynamoNode) => Promise<T | RequestError>;
 }
 
 /** Sends one request and checks the invariant. Resolves to undefined if the request failed. */
 async function request<T extends { kind: string }>(
   cluster: Cluster,
-  { host, outage, what, needs, invoke }: Request<T>,
+  { host, outage, label, needs, invoke }: Request<T>,
   random: SeededRandom,
-): Promise<Exclude<T, Failure> | undefined> {
+): Promise<Exclude<T, RequestError> | undefined> {
   const hasQuorum = (): boolean => {
     const ids = host.node!.ring.current()!.members.map(({ id }) => id);
     const reachable = ids.filter((id) => outage.canReach(host.id, id));
@@ -197,18 +199,18 @@ async function request<T extends { kind: string }>(
   };
   const hadQuorum = hasQuorum();
   const phase = host.node!.ring.current()!.change?.phase ?? "settled";
-  const call = { what, timeoutMs: DEFAULTS.timeoutMs!, patienceMs: MAX_STEP_MS, invoke };
+  const call = { label, timeoutMs: DEFAULTS.timeoutMs!, clientTimeoutMs: MAX_STEP_MS, invoke };
   const response = await callNode(cluster, host, call, random);
-  if (response.kind !== "answer") return undefined;
-  const { outcome } = response;
+  if (response.kind !== "response") return undefined;
+  const { result } = response;
   // A side with a majority may continue the ring change and so lose members during the request.
-  const isOwed = hadQuorum && hasQuorum();
-  if (isOwed && needs.r === 0) cluster.marks.hit(`write owed during an outage, ring ${phase}`);
-  if (outcome.kind !== "failed") return outcome as Exclude<T, Failure>;
-  const { code, message } = outcome as Failure;
-  if (isOwed && code !== "key_not_found") {
-    const where = `at ${host.id.slice(-2)}, ring ${phase}, ${outage.description}`;
-    cluster.violated("unavailable_with_quorum", `${what} ${where}: ${code}: ${message}`);
+  const mustSucceed = hadQuorum && hasQuorum();
+  if (mustSucceed && needs.r === 0) cluster.marks.hit(`write with a quorum during an outage, ring ${phase}`);
+  if (result.kind !== "failed") return result as Exclude<T, RequestError>;
+  const { code, message } = result as RequestError;
+  if (mustSucceed && code !== "key_not_found") {
+    const location = `on ${host.id.slice(-2)}, ring ${phase}, ${outage.description}`;
+    cluster.reportViolation("unavailable_with_quorum", `${label} ${location}: ${code}: ${message}`);
   }
   return undefined;
 }
@@ -220,28 +222,35 @@ async function checkHandoff(cluster: Cluster, puts: readonly AcknowledgedPut[]):
   const { loop, hosts, scenario } = cluster;
   const deadlineMs = loop.nowMs + convergenceLimitMs(scenario);
   for (; cluster.violations.length === 0; await loop.runUntil(loop.nowMs + POLL_MS)) {
-    const [latest, behind] = cluster.servedRings();
-    let isDone = behind === undefined && latestRing(cluster)!.change === null;
+    const [latest, outdated] = cluster.hostsByActiveRing();
+    let isDone = outdated === undefined && latestRing(cluster)!.change === null;
     for (const put of puts) {
       const partition = partitionOf(put.position, scenario.partitions);
       const { owners } = latest!.node!.ring.preferenceList(partition);
       const w = Math.min(scenario.writeQuorum, owners.length);
       const holders = hosts.filter(({ disk }) => holds(disk.data, put) || holds(disk.hints, put)).length;
       if (holders < w)
-        return cluster.violated("acknowledged_before_durable", `${put.id} is on ${holders} nodes, w=${w}`);
+        return cluster.reportViolation(
+          "acknowledged_before_durable",
+          `${put.id} is on ${holders} nodes, w=${w}`,
+        );
       if (owners.filter((id) => holds(cluster.host(id).disk.data, put)).length >= w) continue;
       isDone = false;
       if (loop.nowMs > deadlineMs)
-        return cluster.violated("not_converged", `${put.id} has not reached ${w} owners after the outage`);
+        return cluster.reportViolation(
+          "not_converged",
+          `${put.id} has not reached ${w} owners after the outage`,
+        );
     }
     if (isDone) return;
-    if (loop.nowMs > deadlineMs) return cluster.violated("not_converged", "no settled ring after the outage");
+    if (loop.nowMs > deadlineMs)
+      return cluster.reportViolation("not_converged", "the ring did not settle after the outage");
   }
 }
 
 function holds(file: DatabaseFile, { position }: AcknowledgedPut): boolean {
-  const row = file.rows.get(placeOf(position));
-  return row !== undefined && soundRecord(row) !== undefined;
+  const row = file.rows.get(toRowKey(position));
+  return row !== undefined && decodeValidRecord(row) !== undefined;
 }
 
 /**
@@ -260,33 +269,33 @@ export interface Outage {
  * Generates a network partition with up to three sides, dead nodes, full disks, broken links, or a
  * combination.
  */
-function drawOutage(cluster: Cluster, random: SeededRandom): Outage {
+function generateOutage(cluster: Cluster, random: SeededRandom): Outage {
   const { hosts, network, scenario } = cluster;
   const ids = hosts.map(({ id }) => id);
   const sideCount = random.pick([1, 2, 2, 3]);
   const sides = new Map(ids.map((id) => [id, random.below(sideCount)]));
-  const some = (probabilities: readonly number[]): NodeId[] => {
+  const pickNodes = (probabilities: readonly number[]): NodeId[] => {
     const probability = random.pick(probabilities);
     return ids.filter(() => random.chance(probability));
   };
-  const dead = some(sideCount === 1 ? [0, 0.3, 0.5] : [0, 0, 0.2]);
-  const full = some(sideCount === 1 && dead.length === 0 ? [0, 0.6] : [0, 0, 0.3]);
+  const dead = pickNodes(sideCount === 1 ? [0, 0.3, 0.5] : [0, 0, 0.2]);
+  const full = pickNodes(sideCount === 1 && dead.length === 0 ? [0, 0.6] : [0, 0, 0.3]);
   // A forwarded request needs a quorum at its coordinator, which is only guaranteed to reach the forwarding
   // node.
   const mayBreakLinks = full.length === 0 && Math.max(scenario.readQuorum, scenario.writeQuorum) <= 2;
-  const brokenShare = mayBreakLinks ? random.pick([0, 0, 0.4]) : 0;
+  const brokenLinkRatio = mayBreakLinks ? random.pick([0, 0, 0.4]) : 0;
   const pairs = ids.flatMap((a, i) => ids.slice(i + 1).map((b) => [a, b] as const));
-  const cut = pairs.filter(([a, b]) => sides.get(a) !== sides.get(b) || random.chance(brokenShare));
-  const names = (nodes: readonly NodeId[]): string => nodes.map((id) => id.slice(-2)).join("-");
+  const cut = pairs.filter(([a, b]) => sides.get(a) !== sides.get(b) || random.chance(brokenLinkRatio));
+  const shortIds = (nodes: readonly NodeId[]): string => nodes.map((id) => id.slice(-2)).join("-");
   return {
-    description: `dead [${names(dead)}], full [${names(full)}], cut [${cut.map(names).join(" ")}]`,
+    description: `dead [${shortIds(dead)}], full [${shortIds(full)}], cut [${cut.map(shortIds).join(" ")}]`,
     begin() {
       for (const [a, b] of cut) {
         network.block(a, b);
         network.block(b, a);
       }
       for (const id of full) cluster.host(id).setReadOnly(true);
-      cluster.disturbed("crash", dead);
+      cluster.recordDisruption("crash", dead);
       for (const id of dead) cluster.host(id).crash(random.pick(["kill", "power"]));
     },
     end() {

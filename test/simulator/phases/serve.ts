@@ -10,23 +10,23 @@ const MAX_ATTEMPTS = 5;
 /** Checks that a healed cluster serves requests: every key can be read, and written through every member. */
 export async function checkServes(cluster: Cluster, clients: readonly Client[]): Promise<void> {
   const { loop, hosts, scenario } = cluster;
-  const luck = cluster.random.fork("last reads");
+  const random = cluster.random.fork("last reads");
   await reconnect(cluster);
-  let served = false;
+  let isDone = false;
   // Requests are sent sequentially so that a small send window does not cause rejections.
   const serve = async (): Promise<void> => {
     for (const key of scenario.keys) {
-      await clients[0]!.get(key, luck.fork("get", key));
+      await clients[0]!.get(key, random.fork("get", key));
       for (const host of hosts)
-        if (host.node?.ring.isMember() === true) await serveOnce(cluster, { host, key });
+        if (host.node?.ring.isMember() === true) await checkWrite(cluster, { host, key });
     }
   };
-  void serve().finally(() => (served = true));
-  await loop.runUntil(loop.nowMs + SERVE_LIMIT_MS, () => served);
-  if (!served) cluster.violated("answer_overdue", "the last requests were never answered");
+  void serve().finally(() => (isDone = true));
+  await loop.runUntil(loop.nowMs + SERVE_LIMIT_MS, () => isDone);
+  if (!isDone) cluster.reportViolation("deadline_missed", "the final requests never completed");
 }
 
-async function serveOnce(
+async function checkWrite(
   cluster: Cluster,
   { host, key }: { host: Cluster["hosts"][number]; key: string },
 ): Promise<void> {
@@ -34,9 +34,9 @@ async function serveOnce(
   const id = `last.${host.id.slice(-2)}.${key}`;
   const options = { r: undefined, w: undefined, pr: undefined, pw: undefined, timeoutMs };
   const call = {
-    what: id,
+    label: id,
     timeoutMs,
-    patienceMs: 60_000,
+    clientTimeoutMs: 60_000,
     invoke: (node: NonNullable<typeof host.node>) =>
       node.delete({
         bucket: BUCKET,
@@ -47,17 +47,17 @@ async function serveOnce(
         options,
       }),
   };
-  let refusal = "";
+  let reason = "";
   for (let attempt = 1; attempt <= MAX_ATTEMPTS; attempt++) {
-    const luck = cluster.random.fork("last", key, host.id, attempt);
-    const answer = await callNode(cluster, host, call, luck);
-    const outcome = answer.kind === "answer" ? answer.outcome : undefined;
-    if (outcome?.kind === "written" || outcome?.code === "too_many_siblings") return;
-    refusal = outcome?.message ?? answer.kind;
+    const random = cluster.random.fork("last", key, host.id, attempt);
+    const response = await callNode(cluster, host, call, random);
+    const result = response.kind === "response" ? response.result : undefined;
+    if (result?.kind === "written" || result?.code === "too_many_siblings") return;
+    reason = result?.message ?? response.kind;
     // A message can be delayed even without faults, and a late request is rejected as overloaded. Retry, as a
     // client would.
-    if (outcome?.code !== "overloaded") break;
+    if (result?.code !== "overloaded") break;
   }
-  const where = host.id.slice(-2);
-  cluster.violated("wrongly_refused", `a healed cluster does not take a write at ${where}: ${refusal}`);
+  const nodeName = host.id.slice(-2);
+  cluster.reportViolation("wrongly_rejected", `a healed cluster rejected a write on ${nodeName}: ${reason}`);
 }

@@ -2,7 +2,6 @@ import type { Cluster } from "../cluster.ts";
 
 /** Waits for the cluster to quiesce between phases. */
 
-
 /** The time for a node to finish the work started by the last request or message. */
 const SETTLE_MS = 250;
 const RECONNECT_LIMIT_MS = 15_000;
@@ -10,8 +9,8 @@ const RECONNECT_LIMIT_MS = 15_000;
 /** Waits until in-flight requests finish, delayed messages arrive and all nodes are reconnected. */
 export async function settle({ loop, hosts, network, settledAtMs }: Cluster): Promise<void> {
   await loop.runUntil(settledAtMs + SETTLE_MS);
-  const connected = (): boolean => hosts.every(({ id }) => network.isReachable(id));
-  if (!connected()) await loop.runUntil(loop.nowMs + RECONNECT_LIMIT_MS, connected);
+  const isConnected = (): boolean => hosts.every(({ id }) => network.isReachable(id));
+  if (!isConnected()) await loop.runUntil(loop.nowMs + RECONNECT_LIMIT_MS, isConnected);
 }
 
 /**
@@ -20,7 +19,7 @@ export async function settle({ loop, hosts, network, settledAtMs }: Cluster): Pr
  * necessarily fails a write if W equals the number of nodes.
  */
 export async function reconnect({ loop, hosts, network }: Cluster): Promise<void> {
-  const renewed = (): boolean =>
+  const isReconnected = (): boolean =>
     !network.hasUnnoticedLoss && hosts.every(({ id }) => network.isReachable(id));
-  if (!renewed()) await loop.runUntil(loop.nowMs + RECONNECT_LIMIT_MS, renewed);
+  if (!isReconnected()) await loop.runUntil(loop.nowMs + RECONNECT_LIMIT_MS, isReconnected);
 }

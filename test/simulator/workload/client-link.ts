@@ -5,25 +5,24 @@ import type { SimulatedHost } from "../world/simulated-host.ts";
 
 /** Simulates the connection between a client and a node. */
 
-
 /**
  * How far the core may overrun a deadline. It checks timeouts every 20 ms and does not interrupt a running
  * commit.
  */
-const OVERDUE_GRACE_MS = 150;
+const DEADLINE_GRACE_MS = 150;
 
-export type Answer<T> =
-  | { readonly kind: "answer"; readonly outcome: T }
+export type CallResult<T> =
+  | { readonly kind: "response"; readonly result: T }
   /** No process was listening, so the request had no effect. */
   | { readonly kind: "not_connected" }
   /** The connection broke or the client timed out. */
-  | { readonly kind: "lost" };
+  | { readonly kind: "no_response" };
 
 export interface Call<T> {
-  readonly what: string;
+  readonly label: string;
   readonly timeoutMs: number;
   /** How long the client waits. The node may keep working on the request after that. */
-  readonly patienceMs: number;
+  readonly clientTimeoutMs: number;
   invoke(node: DynamoNode): Promise<T>;
 }
 
@@ -35,52 +34,52 @@ export function callNode<T>(
   cluster: Cluster,
   host: SimulatedHost,
   call: Call<T>,
-  luck: SeededRandom,
-): Promise<Answer<T>> {
+  random: SeededRandom,
+): Promise<CallResult<T>> {
   const { loop } = cluster;
   const incarnation = host.incarnation;
-  const thereMs = luck.skewed(0.05, 10);
-  const backMs = luck.skewed(0.05, 10);
+  const requestLatencyMs = random.skewed(0.05, 10);
+  const responseLatencyMs = random.skewed(0.05, 10);
   return new Promise((resolve) => {
     if (incarnation === undefined) {
       loop.after(1, () => resolve({ kind: "not_connected" }));
       return;
     }
     let done = false;
-    const finish = (answer: Answer<T>, delayMs: number): void => {
+    const finish = (callResult: CallResult<T>, delayMs: number): void => {
       if (done) return;
       done = true;
-      forget();
-      loop.after(delayMs, () => resolve(answer));
+      unsubscribe();
+      loop.after(delayMs, () => resolve(callResult));
     };
-    const forget = host.onDeath(() => finish({ kind: "lost" }, backMs));
-    loop.after(call.patienceMs, () => finish({ kind: "lost" }, 0));
+    const unsubscribe = host.onDeath(() => finish({ kind: "no_response" }, responseLatencyMs));
+    loop.after(call.clientTimeoutMs, () => finish({ kind: "no_response" }, 0));
     const arrive = (): void => {
-      let answered = false;
+      let hasResponded = false;
       const arrivedMs = loop.nowMs;
       call.invoke(host.node!).then(
-        (outcome) => {
-          answered = true;
-          finish({ kind: "answer", outcome }, backMs);
+        (result) => {
+          hasResponded = true;
+          finish({ kind: "response", result }, responseLatencyMs);
         },
         (error: unknown) => {
-          answered = true;
-          cluster.violated("core_threw", `${call.what} rejected: ${String(error)}`);
-          finish({ kind: "lost" }, 0);
+          hasResponded = true;
+          cluster.reportViolation("core_threw", `${call.label} rejected: ${String(error)}`);
+          finish({ kind: "no_response" }, 0);
         },
       );
       const checkDeadline = (): void => {
-        if (answered || incarnation.pausedUntilMs > arrivedMs) return;
-        const lateMs = (loop.nowMs - arrivedMs).toFixed(0);
-        cluster.violated(
-          "answer_overdue",
-          `${call.what} at ${host.id.slice(-2)}: no answer after ${lateMs} ms`,
+        if (hasResponded || incarnation.pausedUntilMs > arrivedMs) return;
+        const elapsedMs = (loop.nowMs - arrivedMs).toFixed(0);
+        cluster.reportViolation(
+          "deadline_missed",
+          `${call.label} on ${host.id.slice(-2)}: no response after ${elapsedMs} ms`,
         );
       };
-      const overdueMs = call.timeoutMs * 1.01 + OVERDUE_GRACE_MS;
-      cluster.requested(loop.nowMs + overdueMs);
-      loop.after(overdueMs, checkDeadline, incarnation);
+      const limitMs = call.timeoutMs * 1.01 + DEADLINE_GRACE_MS;
+      cluster.recordRequest(loop.nowMs + limitMs);
+      loop.after(limitMs, checkDeadline, incarnation);
     };
-    loop.after(thereMs, arrive, incarnation);
+    loop.after(requestLatencyMs, arrive, incarnation);
   });
 }

@@ -8,15 +8,15 @@ import type {
 import type { DynamoNode } from "../../../node/core/node.ts";
 import { includes } from "../../../node/core/version/vector-clock.ts";
 import { checkAcknowledgement } from "../checkers/acknowledgements.ts";
-import { coverageOf } from "../checkers/contexts.ts";
-import { ScanCheck } from "../checkers/pages.ts";
-import { checkRead, promisedDots } from "../checkers/reads.ts";
+import { decodeContextClock } from "../checkers/contexts.ts";
+import { ScanChecker } from "../checkers/scans.ts";
+import { checkRead, captureReadGuarantee } from "../checkers/reads.ts";
 import type { Cluster } from "../cluster.ts";
 import type { ExpiryScenario } from "../scenario.ts";
 import type { SeededRandom } from "../world/seeded-random.ts";
 import { BUCKET } from "./bucket.ts";
-import { type Answer, callNode } from "./client-link.ts";
-import type { GivenContext, WriteOperation, ScheduledOperation } from "./history.ts";
+import { type CallResult, callNode } from "./client-link.ts";
+import type { ReceivedContext, WriteOperation, ScheduledOperation } from "./history.ts";
 import { encodeValue } from "./written-value.ts";
 
 type Attempt = Pick<PutRequest, "attempt" | "failedContext">;
@@ -24,17 +24,17 @@ type Attempt = Pick<PutRequest, "attempt" | "failedContext">;
 const MAX_ATTEMPTS = 3;
 const KINDS = ["get", "get", "get", "put", "put", "put", "put", "delete"] as const;
 /** The fraction of operations that are renewals, in seeds with TTLs. */
-const RENEWS = 0.2;
+const RENEW_RATIO = 0.2;
 /** The fraction of operations that are scans, in seeds with scans. */
-const SCANS = 0.08;
+const SCAN_RATIO = 0.08;
 const MAX_PAGES = 20;
-const EXPIRES = [1 / 3, 1] as const;
+const TTL_RATIOS = [1 / 3, 1] as const;
 const NO_OPTIONS = { r: undefined, w: undefined, pr: undefined, pw: undefined, timeoutMs: undefined };
 const utf8 = new TextEncoder();
 
-function timeToLiveOf(luck: SeededRandom, { maxTtlMs }: ExpiryScenario): TimeToLive {
-  const ttlMs = 1_000 + luck.below(maxTtlMs);
-  return { ttlMs, maxAgeMs: ttlMs * luck.pick([1, 3]) };
+function generateTimeToLive(random: SeededRandom, { maxTtlMs }: ExpiryScenario): TimeToLive {
+  const ttlMs = 1_000 + random.below(maxTtlMs);
+  return { ttlMs, maxAgeMs: ttlMs * random.pick([1, 3]) };
 }
 
 /**
@@ -46,44 +46,47 @@ export class Client {
   readonly #cluster: Cluster;
   readonly #index: number;
   readonly #name: string;
-  readonly #planned: readonly ScheduledOperation[] | undefined;
+  readonly #recorded: readonly ScheduledOperation[] | undefined;
   readonly #random: SeededRandom;
   /** The latest context for each key. */
-  readonly #contexts = new Map<string, GivenContext>();
+  readonly #contexts = new Map<string, ReceivedContext>();
 
   /** `recorded` contains the operations of all clients. If it is undefined, the client generates its own. */
-  constructor(cluster: Cluster, index: number, planned: readonly ScheduledOperation[] | undefined) {
+  constructor(cluster: Cluster, index: number, recorded: readonly ScheduledOperation[] | undefined) {
     this.#cluster = cluster;
     this.#index = index;
-    this.#planned = planned?.filter(({ client }) => client === index);
+    this.#recorded = recorded?.filter(({ client }) => client === index);
     this.#name = `c${index}`;
     this.#random = cluster.random.fork("client", index);
   }
 
   async run(): Promise<void> {
-    if (this.#planned !== undefined) {
-      for (const operation of this.#planned) {
+    if (this.#recorded !== undefined) {
+      for (const operation of this.#recorded) {
         await new Promise<void>((resolve) => this.#cluster.loop.at(operation.atMs, resolve));
-        await this.#do(operation.n, operation);
+        await this.#execute(operation.n, operation);
       }
       return;
     }
     const { operationsPerClient, maxThinkMs, keys, expiry, scans } = this.#cluster.scenario;
-    const { restMs } = this.#cluster.scenario;
-    const pauseMs = restMs ?? expiry?.restMs;
+    const { idleMs } = this.#cluster.scenario;
+    const pauseMs = idleMs ?? expiry?.idleMs;
     const half = Math.ceil(operationsPerClient / 2);
     for (let n = 1; n <= operationsPerClient; n++) {
-      const luck = this.#random.fork(n);
+      const random = this.#random.fork(n);
       if (pauseMs !== undefined && n === half) await this.#sleep(pauseMs);
-      await this.#sleep(luck.between(0, maxThinkMs));
-      const left = (n < half ? half - 1 : operationsPerClient) - n;
-      if (restMs !== undefined && left < 2 * keys.length) await this.#do(n, this.#deleting(left));
+      await this.#sleep(random.between(0, maxThinkMs));
+      const remaining = (n < half ? half - 1 : operationsPerClient) - n;
+      if (idleMs !== undefined && remaining < 2 * keys.length)
+        await this.#execute(n, this.#cleanupOperation(remaining));
       else {
-        const renews = expiry !== undefined && luck.fork("renews").chance(RENEWS);
-        const drawn = { kind: renews ? "renew" : luck.pick(KINDS), key: luck.pick(keys) } as const;
-        await this.#do(
+        const renews = expiry !== undefined && random.fork("renews").chance(RENEW_RATIO);
+        const operation = { kind: renews ? "renew" : random.pick(KINDS), key: random.pick(keys) } as const;
+        await this.#execute(
           n,
-          scans === true && luck.fork("scans").chance(SCANS) ? { ...drawn, kind: "scan" } : drawn,
+          scans === true && random.fork("scans").chance(SCAN_RATIO)
+            ? { ...operation, kind: "scan" }
+            : operation,
         );
       }
     }
@@ -93,51 +96,51 @@ export class Client {
    * Generates the last operations before the idle period and before the end: each key is read and then
    * deleted with the context of that read.
    */
-  #deleting(left: number): Pick<ScheduledOperation, "kind" | "key"> {
+  #cleanupOperation(remaining: number): Pick<ScheduledOperation, "kind" | "key"> {
     const { keys } = this.#cluster.scenario;
-    const key = keys[(this.#index + (left >> 1)) % keys.length]!;
-    return { kind: left % 2 === 1 ? "get" : "delete", key };
+    const key = keys[(this.#index + (remaining >> 1)) % keys.length]!;
+    return { kind: remaining % 2 === 1 ? "get" : "delete", key };
   }
 
-  async #do(n: number, { kind, key }: Pick<ScheduledOperation, "kind" | "key">): Promise<void> {
+  async #execute(n: number, { kind, key }: Pick<ScheduledOperation, "kind" | "key">): Promise<void> {
     const { history, loop } = this.#cluster;
     history.operations.push({ client: this.#index, n, atMs: loop.nowMs, kind, key });
-    const luck = this.#random.fork(n, "does");
-    if (kind === "get") await this.get(key, luck);
-    else if (kind === "renew") await this.#renew(key, luck);
-    else if (kind === "scan") await this.#scan(luck);
-    else await this.#write(kind, key, { luck, id: `${this.#name}.${n}` });
+    const random = this.#random.fork(n, "does");
+    if (kind === "get") await this.get(key, random);
+    else if (kind === "renew") await this.#renew(key, random);
+    else if (kind === "scan") await this.#scan(random);
+    else await this.#write(kind, key, { random, id: `${this.#name}.${n}` });
   }
 
   /** Resolves to undefined if the client got no response. */
-  async get(key: string, luck: SeededRandom): Promise<ReadResult | undefined> {
+  async get(key: string, random: SeededRandom): Promise<ReadResult | undefined> {
     const { history, scenario, trace, loop } = this.#cluster;
     history.reads += 1;
-    const options = this.#options(luck, "get");
+    const options = this.#options(random, "get");
     const r = Math.max(options.r ?? scenario.readQuorum, options.pr ?? 0);
-    const promised = promisedDots(this.#cluster, key, r);
-    const askedMs = loop.nowMs;
+    const guarantee = captureReadGuarantee(this.#cluster, key, r);
+    const readStartMs = loop.nowMs;
     const request = { bucket: BUCKET, key: utf8.encode(key), requestId: "", options };
-    const answer = await this.#call(luck, "get", (node) => node.get(request));
-    if (answer.kind !== "answer") return undefined;
-    const { outcome } = answer;
-    trace.line(loop.nowMs, `${this.#name} get ${key}: ${outcome.kind}`);
-    if (outcome.kind === "failed") {
-      this.#failedWith(outcome.code, `get ${key}`);
-      return outcome;
+    const response = await this.#call(random, "get", (node) => node.get(request));
+    if (response.kind !== "response") return undefined;
+    const { result } = response;
+    trace.line(loop.nowMs, `${this.#name} get ${key}: ${result.kind}`);
+    if (result.kind === "failed") {
+      this.#checkErrorCode(result.code, `get ${key}`);
+      return result;
     }
-    const known = this.#contexts.get(key)?.coverage;
-    if (known !== undefined && !includes(coverageOf(outcome.context), known)) {
+    const previousClock = this.#contexts.get(key)?.vectorClock;
+    if (previousClock !== undefined && !includes(decodeContextClock(result.context), previousClock)) {
       history.staleReads += 1;
       this.#cluster.marks.hit("stale read");
     }
-    const checked = checkRead(this.#cluster, { key, r, outcome, promised });
-    if (checked !== undefined) {
-      const given = { ...checked, askedMs };
-      this.#contexts.set(key, given);
-      history.gave(given);
+    const readContext = checkRead(this.#cluster, { key, r, result, guarantee });
+    if (readContext !== undefined) {
+      const received = { ...readContext, readStartMs };
+      this.#contexts.set(key, received);
+      history.recordContext(received);
     }
-    return outcome;
+    return result;
   }
 
   /**
@@ -145,20 +148,20 @@ export class Client {
    * returned expiry time. That is not required if a node was down, because a fallback node without the value
    * may have responded.
    */
-  async #renew(key: string, luck: SeededRandom): Promise<void> {
-    const { history, scenario, ends, loop, marks } = this.#cluster;
-    await this.get(key, luck.fork("shown"));
+  async #renew(key: string, random: SeededRandom): Promise<void> {
+    const { history, scenario, expiry, loop, marks } = this.#cluster;
+    await this.get(key, random.fork("shown"));
     const sinceMs = loop.nowMs;
-    const { ttlMs } = timeToLiveOf(luck.fork("life"), scenario.expiry!);
-    const promised = promisedDots(this.#cluster, key, scenario.readQuorum);
-    const live = promised.dots.filter(({ writeId }) => !ends.mayHaveEnded(writeId));
+    const { ttlMs } = generateTimeToLive(random.fork("life"), scenario.expiry!);
+    const guarantee = captureReadGuarantee(this.#cluster, key, scenario.readQuorum);
+    const live = guarantee.dots.filter(({ writeId }) => !expiry.mayHaveExpired(writeId));
     const request = { bucket: BUCKET, key: utf8.encode(key), requestId: "", options: NO_OPTIONS, ttlMs };
-    const answer = await this.#call(luck, `renew ${key}`, (node) => node.renew(request));
-    if (answer.kind !== "answer" || answer.outcome.kind !== "renewed") return;
+    const response = await this.#call(random, `renew ${key}`, (node) => node.renew(request));
+    if (response.kind !== "response" || response.result.kind !== "renewed") return;
     marks.hit("value renewed");
-    const { expiresAtMs } = answer.outcome;
-    if (expiresAtMs === undefined || !ends.isTimeKnown) return;
-    if (!this.#cluster.isCalmSince(loop.nowMs - sinceMs)) return;
+    const { expiresAtMs } = response.result;
+    if (expiresAtMs === undefined || !expiry.isClusterTimeReliable) return;
+    if (!this.#cluster.isStableFor(loop.nowMs - sinceMs)) return;
     for (const { writeId } of live) {
       const write = history.write(writeId);
       if (write?.expiresAtMs !== undefined) write.expiresAtMs = Math.max(write.expiresAtMs, expiresAtMs);
@@ -166,26 +169,26 @@ export class Client {
   }
 
   /** Scans the whole bucket, requesting each page from a random node and retrying failed pages. */
-  async #scan(luck: SeededRandom): Promise<void> {
+  async #scan(random: SeededRandom): Promise<void> {
     const { scenario, trace, loop } = this.#cluster;
-    const { r } = this.#options(luck, "get");
-    const check = new ScanCheck(this.#cluster, r ?? scenario.readQuorum);
+    const { r } = this.#options(random, "get");
+    const checker = new ScanChecker(this.#cluster, r ?? scenario.readQuorum);
     let after: Uint8Array | undefined;
-    for (let question = 1; question <= MAX_PAGES; question++) {
-      const drawn = luck.fork("page", question);
-      const promised = check.promised();
-      const asked = { bucket: BUCKET, prefix: new Uint8Array(0), after, limit: 1 + drawn.below(3) };
-      const request = { ...asked, shows: "records", options: { ...NO_OPTIONS, r } } as const;
-      const answer = await this.#call(drawn, "page", (node) => node.page(request));
-      const page = answer.kind === "answer" ? answer.outcome : undefined;
-      trace.line(loop.nowMs, `${this.#name} page ${question}: ${page?.kind ?? answer.kind}`);
+    for (let pageNumber = 1; pageNumber <= MAX_PAGES; pageNumber++) {
+      const pageRandom = random.fork("page", pageNumber);
+      const guarantee = checker.captureGuarantees();
+      const query = { bucket: BUCKET, prefix: new Uint8Array(0), after, limit: 1 + pageRandom.below(3) };
+      const request = { ...query, projection: "records", options: { ...NO_OPTIONS, r } } as const;
+      const response = await this.#call(pageRandom, "page", (node) => node.page(request));
+      const page = response.kind === "response" ? response.result : undefined;
+      trace.line(loop.nowMs, `${this.#name} page ${pageNumber}: ${page?.kind ?? response.kind}`);
       if (page?.kind !== "page") {
-        if (page !== undefined) this.#failedWith(page.code, "page");
-        await this.#sleep(drawn.skewed(10, 500));
+        if (page !== undefined) this.#checkErrorCode(page.code, "page");
+        await this.#sleep(pageRandom.skewed(10, 500));
         continue;
       }
-      check.page(page, promised);
-      if (page.next === undefined) return check.ended();
+      checker.checkPage(page, guarantee);
+      if (page.next === undefined) return checker.checkComplete();
       after = page.next;
     }
   }
@@ -193,36 +196,37 @@ export class Client {
   async #write(
     kind: "put" | "delete",
     key: string,
-    { luck, id }: { luck: SeededRandom; id: string },
+    { random, id }: { random: SeededRandom; id: string },
   ): Promise<void> {
     const { history, loop, scenario } = this.#cluster;
-    const context = this.#contextFor(key, luck.fork("context"));
-    const saw = context?.saw ?? [];
+    const context = this.#contextFor(key, random.fork("context"));
+    const observedIds = context?.observedIds ?? [];
     const { expiry } = scenario;
-    const share = this.#cluster.random.fork("share that expires", key).pick(EXPIRES);
-    const expires = kind === "put" && expiry !== undefined && luck.fork("expires").chance(share);
-    const timeToLive = expires ? timeToLiveOf(luck.fork("life"), expiry) : undefined;
+    const ttlRatio = this.#cluster.random.fork("share that expires", key).pick(TTL_RATIOS);
+    const expires = kind === "put" && expiry !== undefined && random.fork("expires").chance(ttlRatio);
+    const timeToLive = expires ? generateTimeToLive(random.fork("life"), expiry) : undefined;
     // A put without a context has observed nothing, whereas a delete without one makes the coordinator read
     // first.
-    const seen = context?.coverage ?? (kind === "put" ? { vector: new Map(), loose: new Map() } : undefined);
+    const sentContext =
+      context?.vectorClock ?? (kind === "put" ? { vector: new Map(), dotCloud: new Map() } : undefined);
     const operation: WriteOperation = {
       kind,
       id,
       key,
       invokedMs: loop.nowMs,
-      seen,
-      saw,
-      readMs: context?.askedMs,
+      sentContext,
+      observedIds,
+      readMs: context?.readStartMs,
       attempts: 0,
-      asked: new Set(),
-      overMs: Infinity,
-      outcome: "pending",
-      answered: undefined,
+      contactedNodes: new Set(),
+      settledMs: Infinity,
+      status: "pending",
+      ackContext: undefined,
       ttlMs: timeToLive?.ttlMs,
     };
-    history.wrote(operation);
-    const value = encodeValue({ id, key, saw }, luck.below(scenario.maxPadding + 1));
-    const options = this.#options(luck, "put");
+    history.recordWrite(operation);
+    const value = encodeValue({ id, key, observedIds }, random.below(scenario.maxPadding + 1));
+    const options = this.#options(random, "put");
     const common = { bucket: BUCKET, key: utf8.encode(key), requestId: id, options };
     const invoke = (node: DynamoNode, attempt: Attempt): Promise<WriteResult> =>
       kind === "delete"
@@ -236,7 +240,7 @@ export class Client {
             timeToLive,
           });
     await this.#attempt(operation, {
-      luck,
+      random,
       invoke,
       w: Math.max(options.w ?? scenario.writeQuorum, options.pw ?? 0),
     });
@@ -245,7 +249,7 @@ export class Client {
   async #attempt(
     operation: WriteOperation,
     call: {
-      luck: SeededRandom;
+      random: SeededRandom;
       invoke: (node: DynamoNode, attempt: Attempt) => Promise<WriteResult>;
       w: number;
     },
@@ -255,46 +259,46 @@ export class Client {
     let maybeApplied = false;
     let failedContext: Uint8Array | undefined;
     for (let attempt = 1; attempt <= MAX_ATTEMPTS; attempt++) {
-      const luck = call.luck.fork("attempt", attempt);
+      const random = call.random.fork("attempt", attempt);
       if (attempt > 1) {
         marks.hit("request retried");
-        this.#cluster.registry.retried(id);
+        this.#cluster.registry.onRetry(id);
       }
       operation.attempts += 1;
       // A delete without a context reads first.
-      const reads = operation.seen === undefined;
-      const promised = reads ? promisedDots(this.#cluster, key, scenario.readQuorum) : undefined;
+      const reads = operation.sentContext === undefined;
+      const guarantee = reads ? captureReadGuarantee(this.#cluster, key, scenario.readQuorum) : undefined;
       const invoke = (node: DynamoNode): Promise<WriteResult> =>
         call.invoke(node, { attempt, failedContext });
-      const answer = await this.#call(luck, `${kind} ${id}`, invoke, operation);
-      const outcome = answer.kind === "answer" ? answer.outcome : undefined;
-      trace.line(loop.nowMs, `${this.#name} ${kind} ${id} of ${key}: ${outcome?.kind ?? answer.kind}`);
-      if (outcome?.kind === "written") {
-        operation.overMs = loop.nowMs + scenario.requestTimeoutMs;
-        operation.outcome = "ok";
-        operation.answeredMs = loop.nowMs;
+      const response = await this.#call(random, `${kind} ${id}`, invoke, operation);
+      const result = response.kind === "response" ? response.result : undefined;
+      trace.line(loop.nowMs, `${this.#name} ${kind} ${id} of ${key}: ${result?.kind ?? response.kind}`);
+      if (result?.kind === "written") {
+        operation.settledMs = loop.nowMs + scenario.requestTimeoutMs;
+        operation.status = "ok";
+        operation.ackedMs = loop.nowMs;
         history.acknowledged += 1;
-        operation.answered = coverageOf(outcome.context);
-        operation.expiresAtMs = outcome.expiresAtMs;
-        checkAcknowledgement(this.#cluster, operation, { w: call.w, promised });
-        this.#keep(operation, outcome.context);
+        operation.ackContext = decodeContextClock(result.context);
+        operation.expiresAtMs = result.expiresAtMs;
+        checkAcknowledgement(this.#cluster, operation, { w: call.w, guarantee });
+        this.#saveContext(operation, result.context);
         return;
       }
-      if (outcome?.kind === "failed") {
-        this.#failedWith(outcome.code, `${kind} ${id}`);
-        if (outcome.context.length > 0) {
-          failedContext = outcome.context;
-          this.#cluster.registry.named(key, coverageOf(outcome.context));
+      if (result?.kind === "failed") {
+        this.#checkErrorCode(result.code, `${kind} ${id}`);
+        if (result.context.length > 0) {
+          failedContext = result.context;
+          this.#cluster.registry.onFailedWrite(key, decodeContextClock(result.context));
         }
       }
-      maybeApplied ||= outcome === undefined ? answer.kind === "lost" : outcome.maybeApplied;
-      if (outcome !== undefined && outcome.context.length > 0 && luck.chance(0.3))
-        this.#keep(operation, outcome.context);
-      if (luck.chance(0.3)) break;
-      await this.#sleep(luck.skewed(1, 300));
+      maybeApplied ||= result === undefined ? response.kind === "no_response" : result.maybeApplied;
+      if (result !== undefined && result.context.length > 0 && random.chance(0.3))
+        this.#saveContext(operation, result.context);
+      if (random.chance(0.3)) break;
+      await this.#sleep(random.skewed(1, 300));
     }
-    operation.overMs = loop.nowMs + scenario.requestTimeoutMs;
-    operation.outcome = maybeApplied ? "unknown" : "refused";
+    operation.settledMs = loop.nowMs + scenario.requestTimeoutMs;
+    operation.status = maybeApplied ? "unknown" : "rejected";
   }
 
   /**
@@ -302,69 +306,74 @@ export class Client {
    * without a context reads on the client's behalf, so a client that continues with its context counts as
    * having observed everything that it covers.
    */
-  #keep({ key, saw, seen, id, kind }: WriteOperation, bytes: Uint8Array): void {
+  #saveContext({ key, observedIds, sentContext, id, kind }: WriteOperation, bytes: Uint8Array): void {
     if (bytes.length === 0) return;
-    const coverage = coverageOf(bytes);
-    const read =
-      seen === undefined
-        ? this.#cluster.registry.covered(key, coverage).map(({ writeId }) => writeId)
-        : [...saw, ...(kind === "put" ? [id] : [])];
-    const given = {
+    const vectorClock = decodeContextClock(bytes);
+    const coveredIds =
+      sentContext === undefined
+        ? this.#cluster.registry.covered(key, vectorClock).map(({ writeId }) => writeId)
+        : [...observedIds, ...(kind === "put" ? [id] : [])];
+    const received = {
       key,
       bytes,
-      coverage,
-      saw: [...new Set(read)].filter((write) => write !== id || kind === "put"),
+      vectorClock,
+      observedIds: [...new Set(coveredIds)].filter((write) => write !== id || kind === "put"),
     };
-    this.#contexts.set(key, given);
-    this.#cluster.history.gave(given);
+    this.#contexts.set(key, received);
+    this.#cluster.history.recordContext(received);
   }
 
-  #contextFor(key: string, luck: SeededRandom): GivenContext | undefined {
+  #contextFor(key: string, random: SeededRandom): ReceivedContext | undefined {
     const { dropsContext, replaysContext } = this.#cluster.scenario;
-    if (luck.chance(dropsContext)) return undefined;
-    const old = luck.chance(replaysContext) ? this.#cluster.history.contextsOf(key) : [];
-    if (old.length === 0) return this.#contexts.get(key);
-    this.#cluster.marks.hit("old context sent");
-    return luck.pick(old);
+    if (random.chance(dropsContext)) return undefined;
+    const pastContexts = random.chance(replaysContext) ? this.#cluster.history.contextsOf(key) : [];
+    if (pastContexts.length === 0) return this.#contexts.get(key);
+    this.#cluster.marks.hit("stale context sent");
+    return random.pick(pastContexts);
   }
 
-  #options(luck: SeededRandom, kind: "get" | "put"): RequestOptions {
-    const { readQuorum, writeQuorum, replicas, nodes, spares = [] } = this.#cluster.scenario;
-    const n = Math.min(replicas, nodes.length - spares.length);
-    const stray = luck.fork("options");
+  #options(random: SeededRandom, kind: "get" | "put"): RequestOptions {
+    const { readQuorum, writeQuorum, replicas, nodes, unjoinedNodes = [] } = this.#cluster.scenario;
+    const n = Math.min(replicas, nodes.length - unjoinedNodes.length);
+    const optionsRandom = random.fork("options");
     const options = { r: undefined, w: undefined, pr: undefined, pw: undefined, timeoutMs: undefined };
-    if (!stray.chance(0.15)) return options;
-    const primaries = stray.chance(0.3);
+    if (!optionsRandom.chance(0.15)) return options;
+    const requiresOwners = optionsRandom.chance(0.3);
     if (kind === "get")
-      return { ...options, r: 1 + stray.below(n), pr: primaries ? stray.below(readQuorum + 1) : undefined };
-    const w = writeQuorum + stray.below(n - writeQuorum + 1);
-    return { ...options, w, pw: primaries ? stray.below(w + 1) : undefined };
+      return {
+        ...options,
+        r: 1 + optionsRandom.below(n),
+        pr: requiresOwners ? optionsRandom.below(readQuorum + 1) : undefined,
+      };
+    const w = writeQuorum + optionsRandom.below(n - writeQuorum + 1);
+    return { ...options, w, pw: requiresOwners ? optionsRandom.below(w + 1) : undefined };
   }
 
   #call<T>(
-    luck: SeededRandom,
-    what: string,
+    random: SeededRandom,
+    label: string,
     invoke: (node: DynamoNode) => Promise<T>,
     write?: WriteOperation,
-  ): Promise<Answer<T>> {
+  ): Promise<CallResult<T>> {
     const { hosts, scenario } = this.#cluster;
     const timeoutMs = scenario.requestTimeoutMs;
-    const patienceMs = luck.chance(0.1) ? luck.between(1, timeoutMs) : timeoutMs * 3 + 5_000;
-    const host = luck.pick(hosts);
-    write?.asked.add(host.id);
-    const call = { what: `${this.#name} ${what}`, timeoutMs, patienceMs, invoke };
-    return callNode(this.#cluster, host, call, luck);
+    const clientTimeoutMs = random.chance(0.1) ? random.between(1, timeoutMs) : timeoutMs * 3 + 5_000;
+    const host = random.pick(hosts);
+    write?.contactedNodes.add(host.id);
+    const call = { label: `${this.#name} ${label}`, timeoutMs, clientTimeoutMs, invoke };
+    return callNode(this.#cluster, host, call, random);
   }
 
   /** Checks an error code. These clients send only valid requests, so some errors must never occur. */
-  #failedWith(code: string, what: string): void {
+  #checkErrorCode(code: string, label: string): void {
     if (code === "quorum_unreachable") this.#cluster.marks.hit("quorum unreachable");
     const { rings, changesRing, scenario } = this.#cluster;
-    const wrong = ["invalid_context", "context_mismatch", "key_collision"];
+    const unexpectedCodes = ["invalid_context", "context_mismatch", "key_collision"];
     // A ring that was recovered after a lost majority may have fewer than N members.
-    if (!scenario.faults.has("lost_majority")) wrong.push("invalid_quorum");
-    if (!rings.wasLost && !changesRing) wrong.push("no_ring");
-    if (wrong.includes(code)) this.#cluster.violated("wrongly_refused", `${what}: ${code}`);
+    if (!scenario.faults.has("lost_majority")) unexpectedCodes.push("invalid_quorum");
+    if (!rings.wasAnyStoreLost && !changesRing) unexpectedCodes.push("no_ring");
+    if (unexpectedCodes.includes(code))
+      this.#cluster.reportViolation("wrongly_rejected", `${label}: ${code}`);
   }
 
   #sleep(durationMs: number): Promise<void> {

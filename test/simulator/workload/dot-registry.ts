@@ -2,7 +2,7 @@ import { FORWARD, type ForwardedRequest } from "../../../node/core/coordinator/f
 import { decodeEnvelope, decodeRequest, KIND } from "../../../node/core/rpc/messages.ts";
 import { REPLICATE } from "../../../node/core/rpc/replica-endpoints.ts";
 import { decodeRecord } from "../../../node/core/version/codec.ts";
-import { dotOfRetry, isOfRetry, type KeyRecord, type Sibling } from "../../../node/core/version/record.ts";
+import { retryDot, isRetryDot, type KeyRecord, type Sibling } from "../../../node/core/version/record.ts";
 import { type ActorId, type VectorClock, covers, type Dot } from "../../../node/core/version/vector-clock.ts";
 import type { Violation } from "../violation.ts";
 
@@ -23,12 +23,12 @@ export interface KnownDot {
  */
 export class DotRegistry {
   readonly #dots = new Map<string, Map<string, KnownDot>>();
-  readonly #ofWrite = new Map<string, KnownDot[]>();
-  readonly #named = new Set<string>();
+  readonly #dotsByWrite = new Map<string, KnownDot[]>();
+  readonly #reservedDots = new Set<string>();
   /** The dot that a retry of each known first attempt would get, by its actor. */
-  readonly #retries = new Map<ActorId, { readonly key: string; readonly retry: NamedValue }>();
+  readonly #retries = new Map<ActorId, { readonly key: string; readonly retry: DottedValue }>();
   /** The IDs of the writes that clients have retried. */
-  readonly #retried = new Set<string>();
+  readonly #retriedIds = new Set<string>();
   readonly #report: (violation: Omit<Violation, "atMs">) => void;
   readonly #nowMs: () => number;
 
@@ -42,105 +42,110 @@ export class DotRegistry {
    * row, or empty. Its latest dot may have no sibling, because a first attempt that arrives after its retry
    * was superseded is itself superseded immediately.
    */
-  stored(record: KeyRecord, mine = ""): void {
-    this.#learn(record);
-    const n = record.coverage.vector.get(mine as ActorId);
-    if (n !== undefined) this.#named.add(`${keyText(record.key)} ${mine}:${n}`);
+  onStore(record: KeyRecord, localActor = ""): void {
+    this.#register(record);
+    const n = record.vectorClock.vector.get(localActor as ActorId);
+    if (n !== undefined) this.#reservedDots.add(`${keyText(record.key)} ${localActor}:${n}`);
   }
 
-  sent(message: Uint8Array): void {
+  onSend(message: Uint8Array): void {
     if (message[0] === KIND.replicate)
-      this.#learn(decodeRecord(decodeRequest(REPLICATE, decodeEnvelope(message)).request.body.record));
+      this.#register(decodeRecord(decodeRequest(REPLICATE, decodeEnvelope(message)).request.body.record));
     if (message[0] === KIND.forward)
-      this.#handed(decodeRequest(FORWARD, decodeEnvelope(message)).request.body);
+      this.#registerForwarded(decodeRequest(FORWARD, decodeEnvelope(message)).request.body);
   }
 
   /** A forwarded write has its dot before any node applies it. */
-  #handed(asked: ForwardedRequest): void {
-    if (asked.operation === "write")
-      this.#learnDot(keyText(asked.request.key), { ...asked.request, ...asked.request.handed });
+  #registerForwarded(forwarded: ForwardedRequest): void {
+    if (forwarded.operation === "write")
+      this.#registerDot(keyText(forwarded.request.key), {
+        ...forwarded.request,
+        ...forwarded.request.assigned,
+      });
   }
 
   /** Must be called before a client retries a write. Until then, no node may know the dot of its retry. */
-  retried(writeId: string): void {
-    this.#retried.add(writeId);
+  onRetry(writeId: string): void {
+    this.#retriedIds.add(writeId);
   }
 
   wasRetried(writeId: string): boolean {
-    return this.#retried.has(writeId);
+    return this.#retriedIds.has(writeId);
   }
 
   /** Returns the dots that were allocated for a write. A retry may have allocated a second one. */
   dotsOf(writeId: string): readonly KnownDot[] {
-    return this.#ofWrite.get(writeId) ?? [];
+    return this.#dotsByWrite.get(writeId) ?? [];
   }
 
   all(key: string): KnownDot[] {
     return [...(this.#dots.get(key)?.values() ?? [])];
   }
 
-  covered(key: string, coverage: VectorClock): KnownDot[] {
-    return this.all(key).filter(({ dot }) => covers(coverage, dot));
+  covered(key: string, vectorClock: VectorClock): KnownDot[] {
+    return this.all(key).filter(({ dot }) => covers(vectorClock, dot));
   }
 
   /**
    * Registers the one dot that the error response of a write reports, even though no node may have applied
    * the write.
    */
-  named(key: string, answered: VectorClock): void {
-    const [name, ...others] = this.inventedBy(key, answered);
-    if (name !== undefined && others.length === 0) this.#named.add(`${key} ${name}`);
+  onFailedWrite(key: string, returnedClock: VectorClock): void {
+    const [name, ...others] = this.findUnallocated(key, returnedClock);
+    if (name !== undefined && others.length === 0) this.#reservedDots.add(`${key} ${name}`);
   }
 
   /** Returns the dots in a vector clock that no node ever allocated for this key. */
-  inventedBy(key: string, coverage: VectorClock): string[] {
+  findUnallocated(key: string, vectorClock: VectorClock): string[] {
     const known = this.#dots.get(key);
-    const invented: string[] = [];
+    const unallocated: string[] = [];
     const check = (actor: ActorId, n: number): void => {
-      const name = nameOf({ actor, n });
-      if (known?.has(name) !== true && !this.#named.has(`${key} ${name}`)) invented.push(name);
+      const name = formatDot({ actor, n });
+      if (known?.has(name) !== true && !this.#reservedDots.has(`${key} ${name}`)) unallocated.push(name);
     };
-    for (const [actor, top] of coverage.vector) for (let n = 1; n <= top; n++) check(actor, n);
-    for (const [actor, counters] of coverage.loose) for (const n of counters) check(actor, n);
-    return invented;
+    for (const [actor, maxCounter] of vectorClock.vector)
+      for (let n = 1; n <= maxCounter; n++) check(actor, n);
+    for (const [actor, counters] of vectorClock.dotCloud) for (const n of counters) check(actor, n);
+    return unallocated;
   }
 
-  #learn(record: KeyRecord): void {
+  #register(record: KeyRecord): void {
     const key = keyText(record.key);
-    for (const sibling of record.siblings) this.#learnDot(key, sibling);
+    for (const sibling of record.siblings) this.#registerDot(key, sibling);
     // A retry never becomes a sibling if its coordinator knows that the first attempt was superseded.
-    for (const actor of record.coverage.vector.keys()) {
+    for (const actor of record.vectorClock.vector.keys()) {
       const known = this.#retries.get(actor);
-      if (known?.key === key && this.#retried.has(known.retry.requestId)) this.#learnDot(key, known.retry);
+      if (known?.key === key && this.#retriedIds.has(known.retry.requestId))
+        this.#registerDot(key, known.retry);
     }
   }
 
-  #learnDot(key: string, sibling: NamedValue): void {
+  #registerDot(key: string, sibling: DottedValue): void {
     let dots = this.#dots.get(key);
     if (dots === undefined) this.#dots.set(key, (dots = new Map()));
-    const name = nameOf(sibling.dot);
+    const name = formatDot(sibling.dot);
     const fingerprint = fingerprintOf(sibling);
     const known = dots.get(name);
     if (known === undefined) {
       const { dot, tombstone, requestId: writeId } = sibling;
-      const learnt = { dot, writeId, tombstone, fingerprint, firstSeenMs: this.#nowMs() };
-      dots.set(name, learnt);
-      const ofWrite = this.#ofWrite.get(writeId);
-      if (ofWrite === undefined) this.#ofWrite.set(writeId, [learnt]);
-      else ofWrite.push(learnt);
-      if (isOfRetry(dot)) return;
-      const retry = { ...sibling, dot: dotOfRetry(sibling) };
+      const knownDot = { dot, writeId, tombstone, fingerprint, firstSeenMs: this.#nowMs() };
+      dots.set(name, knownDot);
+      const dotsByWrite = this.#dotsByWrite.get(writeId);
+      if (dotsByWrite === undefined) this.#dotsByWrite.set(writeId, [knownDot]);
+      else dotsByWrite.push(knownDot);
+      if (isRetryDot(dot)) return;
+      const retry = { ...sibling, dot: retryDot(sibling) };
       this.#retries.set(retry.dot.actor, { key, retry });
     } else if (known.fingerprint !== fingerprint) {
-      const detail = `${key}: dot ${name} names ${known.fingerprint} and ${fingerprint}`;
+      const detail = `${key}: dot ${name} identifies both ${known.fingerprint} and ${fingerprint}`;
       this.#report({ kind: "dot_reused", detail });
     }
   }
 }
 
-type NamedValue = Pick<Sibling, "dot" | "tombstone" | "value" | "contentType" | "requestId">;
+type DottedValue = Pick<Sibling, "dot" | "tombstone" | "value" | "contentType" | "requestId">;
 
-export function nameOf(dot: Dot): string {
+export function formatDot(dot: Dot): string {
   return `${dot.actor}:${dot.n}`;
 }
 
@@ -154,6 +159,6 @@ export function keyText(key: Uint8Array): string {
  * Identifies a dot's value identically on every node that applies the write. The timestamp is excluded
  * because each retry has its own.
  */
-function fingerprintOf({ requestId, tombstone, value }: NamedValue): string {
+function fingerprintOf({ requestId, tombstone, value }: DottedValue): string {
   return `${requestId}${tombstone ? " (deleted)" : ""} ${value.length} bytes`;
 }

@@ -15,24 +15,25 @@ export interface WriteOperation {
    * The vector clock of the context that was sent. Undefined for a delete without a context, where the
    * coordinator reads first.
    */
-  readonly seen: VectorClock | undefined;
+  readonly sentContext: VectorClock | undefined;
   /** The IDs of the writes that the client received along with that context. Empty without a context. */
-  readonly saw: readonly string[];
+  readonly observedIds: readonly string[];
   /** When the read that returned the context started. */
   readonly readMs?: number | undefined;
   attempts: number;
   /** The nodes that the client sent the write to. */
-  readonly asked: Set<NodeId>;
+  readonly contactedNodes: Set<NodeId>;
   /**
    * Until this time a node may still apply the write, even if the client has given up. Infinity while it is
    * pending.
    */
-  overMs: number;
+  settledMs: number;
   /** When the write was acknowledged. */
-  answeredMs?: number;
-  outcome: "pending" | "ok" | "refused" | "unknown";
+  ackedMs?: number;
+  /** "rejected" means definitely not applied. An "unknown" write may be applied at any later time. */
+  status: "pending" | "ok" | "rejected" | "unknown";
   /** The vector clock of the context in the acknowledgement. */
-  answered: VectorClock | undefined;
+  ackContext: VectorClock | undefined;
   /** Undefined if the value does not expire. */
   readonly ttlMs?: number | undefined;
   /** The latest expiry time that was returned to a client, in cluster time. */
@@ -40,19 +41,19 @@ export interface WriteOperation {
 }
 
 /** A context that a client received, with the IDs of the writes that were returned along with it. */
-export interface GivenContext {
+export interface ReceivedContext {
   readonly key: string;
   readonly bytes: Uint8Array;
-  readonly coverage: VectorClock;
-  readonly saw: readonly string[];
+  readonly vectorClock: VectorClock;
+  readonly observedIds: readonly string[];
   /** When the read that returned it started. Undefined if a write returned it. */
-  readonly askedMs?: number;
+  readonly readStartMs?: number;
 }
 
 export class History {
   readonly #writes = new Map<string, WriteOperation>();
   readonly #byKey = new Map<string, WriteOperation[]>();
-  readonly #contexts: GivenContext[] = [];
+  readonly #contexts: ReceivedContext[] = [];
   /** The operations that the clients started, in chronological order. */
   readonly operations: ScheduledOperation[] = [];
   reads = 0;
@@ -60,11 +61,11 @@ export class History {
   staleReads = 0;
   acknowledged = 0;
 
-  wrote(operation: WriteOperation): void {
+  recordWrite(operation: WriteOperation): void {
     this.#writes.set(operation.id, operation);
-    const ofKey = this.#byKey.get(operation.key);
-    if (ofKey === undefined) this.#byKey.set(operation.key, [operation]);
-    else ofKey.push(operation);
+    const keyWrites = this.#byKey.get(operation.key);
+    if (keyWrites === undefined) this.#byKey.set(operation.key, [operation]);
+    else keyWrites.push(operation);
   }
 
   write(id: string): WriteOperation | undefined {
@@ -83,11 +84,11 @@ export class History {
     return [...this.#byKey.keys()];
   }
 
-  gave(context: GivenContext): void {
+  recordContext(context: ReceivedContext): void {
     this.#contexts.push(context);
   }
 
-  contextsOf(key: string): readonly GivenContext[] {
+  contextsOf(key: string): readonly ReceivedContext[] {
     return this.#contexts.filter((context) => context.key === key);
   }
 }

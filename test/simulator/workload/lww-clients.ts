@@ -5,7 +5,7 @@ import type { Cluster } from "../cluster.ts";
 import { DESTRUCTIVE_FAULTS } from "../scenario.ts";
 import type { SeededRandom } from "../world/seeded-random.ts";
 import { bucketAndKey } from "./bucket.ts";
-import { type Answer, callNode } from "./client-link.ts";
+import { type CallResult, callNode } from "./client-link.ts";
 import { decodeValue, encodeValue } from "./written-value.ts";
 
 const OPERATIONS = [
@@ -59,17 +59,17 @@ export class LwwClients {
 
   /** Reads the key from all of its owners and checks the result. The cluster must have converged. */
   async check(): Promise<void> {
-    const { hosts, loop, marks, ends } = this.#cluster;
+    const { hosts, loop, marks, expiry } = this.#cluster;
     const { key } = this.#history;
     const r = this.#cluster.preferenceList(key).owners.length;
     const options = { ...DEFAULTS, r, pr: r, timeoutMs: FINAL_READ_TIMEOUT_MS };
     const node = hosts.find((host) => host.node?.ring.isMember() === true)!.node!;
     const result = await node.get({ ...bucketAndKey(key), requestId: "", options });
-    if (result.kind !== "read" || !ends.isTimeSound) return;
+    if (result.kind !== "read" || !expiry.areClocksValid) return;
     marks.hit("last-write-wins key checked");
     const valueId = result.siblings[0] && decodeValue(result.siblings[0].value)?.id;
     for (const { kind, detail } of checkLwwKey(this.#history, valueId, loop.nowMs))
-      this.#cluster.violated(kind, detail);
+      this.#cluster.reportViolation(kind, detail);
   }
 
   async #operate(id: string, random: SeededRandom): Promise<void> {
@@ -88,21 +88,21 @@ export class LwwClients {
     const startMs = loop.nowMs;
     const request = { ...bucketAndKey(key), requestId: "", options: this.#options };
     const response = await this.#call(`get ${key}`, random, (node) => node.get(request));
-    if (response.kind !== "answer" || response.outcome.kind !== "read") return undefined;
-    const { context: bytes, siblings } = response.outcome;
+    if (response.kind !== "response" || response.result.kind !== "read") return undefined;
+    const { context: bytes, siblings } = response.result;
     const valueId = siblings[0] && decodeValue(siblings[0].value)?.id;
     return { bytes, startMs, endMs: loop.nowMs, returned: writes.find(({ id }) => id === valueId) };
   }
 
-  async #write(what: Pick<LwwWrite, "id" | "kind" | "context">, random: SeededRandom): Promise<void> {
+  async #write(fields: Pick<LwwWrite, "id" | "kind" | "context">, random: SeededRandom): Promise<void> {
     const { loop, trace } = this.#cluster;
     const { key, writes } = this.#history;
-    const { id, kind, context } = what;
+    const { id, kind, context } = fields;
     const ttlMs = kind === "put" && random.chance(0.25) ? 1_000 + random.below(10_000) : undefined;
-    const write: LwwWrite = { ...what, ttlMs, startMs: loop.nowMs, ackedMs: Infinity, lastRunMs: 0 };
+    const write: LwwWrite = { ...fields, ttlMs, startMs: loop.nowMs, ackedMs: Infinity, lastRunMs: 0 };
     writes.push(write);
     const send = async (attempt: number, failedContext?: Uint8Array): Promise<WriteResult | undefined> => {
-      if (attempt > 1) this.#cluster.registry.retried(id);
+      if (attempt > 1) this.#cluster.registry.onRetry(id);
       const request = { ...bucketAndKey(key), requestId: id, options: this.#options, attempt, failedContext };
       const response = await this.#call(`${kind} ${id}`, random.fork("attempt", attempt), (node) => {
         const result =
@@ -111,14 +111,14 @@ export class LwwClients {
             : node.put({
                 ...request,
                 context: context?.bytes ?? new Uint8Array(0),
-                value: encodeValue({ id, key, saw: [] }, 0),
+                value: encodeValue({ id, key, observedIds: [] }, 0),
                 contentType: "",
                 timeToLive: { ttlMs },
               });
         return result.finally(() => (write.lastRunMs = loop.nowMs));
       });
       write.lastRunMs = loop.nowMs;
-      const result = response.kind === "answer" ? response.outcome : undefined;
+      const result = response.kind === "response" ? response.result : undefined;
       trace.line(loop.nowMs, `${kind} ${id}, attempt ${attempt}: ${result?.kind ?? response.kind}`);
       return result;
     };
@@ -141,10 +141,14 @@ export class LwwClients {
   }
 
   /** Sends a request to a random node and samples that node's cluster time before and after it. */
-  #call<T>(what: string, random: SeededRandom, send: (node: DynamoNode) => Promise<T>): Promise<Answer<T>> {
+  #call<T>(
+    label: string,
+    random: SeededRandom,
+    send: (node: DynamoNode) => Promise<T>,
+  ): Promise<CallResult<T>> {
     const { hosts, loop, scenario } = this.#cluster;
     const timeoutMs = scenario.requestTimeoutMs;
-    const patienceMs = random.chance(0.2) ? random.between(1, timeoutMs) : 3 * timeoutMs + 5_000;
+    const clientTimeoutMs = random.chance(0.2) ? random.between(1, timeoutMs) : 3 * timeoutMs + 5_000;
     const invoke = (node: DynamoNode): Promise<T> => {
       const recordClock = (): void => {
         this.#history.clockOffsetsMs.push(node.clusterClock.nowMs() - loop.nowMs);
@@ -152,7 +156,7 @@ export class LwwClients {
       recordClock();
       return send(node).finally(recordClock);
     };
-    return callNode(this.#cluster, random.pick(hosts), { what, timeoutMs, patienceMs, invoke }, random);
+    return callNode(this.#cluster, random.pick(hosts), { label, timeoutMs, clientTimeoutMs, invoke }, random);
   }
 
   #sleep(durationMs: number): Promise<void> {

@@ -6,25 +6,25 @@
 export interface WrittenValue {
   readonly id: string;
   readonly key: string;
-  readonly saw: readonly string[];
+  readonly observedIds: readonly string[];
 }
 
-const text = new TextEncoder();
-const latin = new TextDecoder();
+const encoder = new TextEncoder();
+const decoder = new TextDecoder();
 
 export function encodeValue(value: WrittenValue, padding: number): Uint8Array {
-  const body = `${value.id}|${value.key}|${value.saw.join(",")}|${"x".repeat(padding)}`;
-  return text.encode(`${checksum(body)}|${body}`);
+  const body = `${value.id}|${value.key}|${value.observedIds.join(",")}|${"x".repeat(padding)}`;
+  return encoder.encode(`${checksum(body)}|${body}`);
 }
 
 /** Returns undefined if the bytes are corrupt. */
 export function decodeValue(bytes: Uint8Array): WrittenValue | undefined {
-  const all = latin.decode(bytes);
-  const body = all.slice(9);
-  if (all.slice(0, 9) !== `${checksum(body)}|`) return undefined;
-  const [id, key, saw] = body.split("|");
-  if (id === undefined || key === undefined || saw === undefined) return undefined;
-  return { id, key, saw: saw === "" ? [] : saw.split(",") };
+  const content = decoder.decode(bytes);
+  const body = content.slice(9);
+  if (content.slice(0, 9) !== `${checksum(body)}|`) return undefined;
+  const [id, key, observedIds] = body.split("|");
+  if (id === undefined || key === undefined || observedIds === undefined) return undefined;
+  return { id, key, observedIds: observedIds === "" ? [] : observedIds.split(",") };
 }
 
 /** FNV-1a as 8 hex digits. */

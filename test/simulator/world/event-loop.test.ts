@@ -3,8 +3,8 @@ import { EventLoop } from "./event-loop.ts";
 import { SeededRandom } from "./seeded-random.ts";
 
 describe("simulator: event loop", () => {
-  it("runs events in the order of their time, and promises to their end before the next", async () => {
-    const loop = new EventLoop(SeededRandom.ofSeed(1));
+  it("runs events in time order and drains promise callbacks between them", async () => {
+    const loop = new EventLoop(SeededRandom.fromSeed(1));
     const order: string[] = [];
     loop.at(2, () => order.push("two"));
     loop.at(1, () => {
@@ -18,10 +18,10 @@ describe("simulator: event loop", () => {
     expect(loop.nowMs).to.equal(10);
   });
 
-  it("orders events of the same time by the seed", async () => {
+  it("orders simultaneous events by the seed", async () => {
     const orders = new Set<string>();
     for (let seed = 0; seed < 20; seed++) {
-      const loop = new EventLoop(SeededRandom.ofSeed(seed));
+      const loop = new EventLoop(SeededRandom.fromSeed(seed));
       let order = "";
       for (const name of ["a", "b", "c"]) loop.at(1, () => (order += name));
       await loop.runUntil(2);
@@ -30,8 +30,8 @@ describe("simulator: event loop", () => {
     expect(orders.size).to.be.greaterThan(3);
   });
 
-  it("drops the events of the dead and keeps those of the paused, in order", async () => {
-    const loop = new EventLoop(SeededRandom.ofSeed(1));
+  it("drops the events of a dead owner and defers those of a paused one, in order", async () => {
+    const loop = new EventLoop(SeededRandom.fromSeed(1));
     const owner = { alive: true, pausedUntilMs: 5 };
     const order: string[] = [];
     for (const at of [1, 2, 3]) loop.at(at, () => order.push(`${at} at ${loop.nowMs}`), owner);
@@ -41,8 +41,8 @@ describe("simulator: event loop", () => {
     expect(order).to.deep.equal(["1 at 5", "2 at 5", "3 at 5"]);
   });
 
-  it("runs nothing that was cancelled", async () => {
-    const loop = new EventLoop(SeededRandom.ofSeed(1));
+  it("does not run a canceled event", async () => {
+    const loop = new EventLoop(SeededRandom.fromSeed(1));
     let ran = false;
     loop.at(1, () => (ran = true))();
     await loop.runUntil(2);

@@ -18,19 +18,19 @@ export interface EventOwner {
 
 /**
  * A typical run has about 10,000 events, so one that reaches this limit is looping. Large clusters raise it
- * (scale-world.ts).
+ * (scale-cluster.ts).
  */
 const MAX_EVENTS = 5_000_000;
 /** After this many events, yield to Node's event loop so that signals and IPC messages are handled. */
-const EVENTS_PER_TURN = 50_000;
+const EVENTS_PER_ITERATION = 50_000;
 
-interface Scheduled {
+interface ScheduledEvent {
   timeMs: number;
   tie: number;
   readonly sequence: number;
   readonly run: () => void;
   readonly owner: EventOwner | undefined;
-  cancelled: boolean;
+  canceled: boolean;
 }
 
 export class EventLoop {
@@ -38,7 +38,7 @@ export class EventLoop {
   #sequence = 0;
   #deferrals = 0;
   #events = 0;
-  readonly #heap: Scheduled[] = [];
+  readonly #heap: ScheduledEvent[] = [];
   readonly #ties: SeededRandom;
   readonly #maxEvents: number;
 
@@ -61,18 +61,18 @@ export class EventLoop {
    * it.
    */
   at(timeMs: number, run: () => void, owner?: EventOwner): () => void {
-    const event: Scheduled = {
+    const event: ScheduledEvent = {
       timeMs: Math.max(timeMs, this.#nowMs),
       // The offset makes deferred events run first, in order, among simultaneous events. See #ready.
       tie: 0x1_0000_0000 + this.#ties.u32(),
       sequence: this.#sequence++,
       run,
       owner,
-      cancelled: false,
+      canceled: false,
     };
     this.#push(event);
     return () => {
-      event.cancelled = true;
+      event.canceled = true;
     };
   }
 
@@ -86,15 +86,15 @@ export class EventLoop {
    */
   runUntil(untilMs: number, stop: () => boolean = () => false): Promise<void> {
     return new Promise((resolve, reject) => {
-      const turn = (): void => {
+      const iterate = (): void => {
         try {
           if (this.#runSome(untilMs, stop)) resolve();
-          else setImmediate(turn);
+          else setImmediate(iterate);
         } catch (error) {
           reject(error);
         }
       };
-      setImmediate(turn);
+      setImmediate(iterate);
     });
   }
 
@@ -107,18 +107,18 @@ export class EventLoop {
       this.#nowMs = event.timeMs;
       this.#events += 1;
       if (this.#events > this.#maxEvents)
-        throw new Error(`${this.#maxEvents} events and no end: something runs in circles`);
+        throw new Error(`exceeded ${this.#maxEvents} events: the simulation is probably in an infinite loop`);
       event.run();
-      settlePromises();
+      drainMicrotasks();
       if (stop()) return true;
-      if (++count === EVENTS_PER_TURN) return false;
+      if (++count === EVENTS_PER_ITERATION) return false;
     }
     this.#nowMs = Math.max(this.#nowMs, untilMs);
     return true;
   }
 
-  #ready(event: Scheduled): boolean {
-    if (event.cancelled) return false;
+  #ready(event: ScheduledEvent): boolean {
+    if (event.canceled) return false;
     const owner = event.owner;
     if (owner === undefined) return true;
     if (!owner.alive) return false;
@@ -129,7 +129,7 @@ export class EventLoop {
     return false;
   }
 
-  #push(event: Scheduled): void {
+  #push(event: ScheduledEvent): void {
     const heap = this.#heap;
     let at = heap.length;
     heap.push(event);
@@ -142,7 +142,7 @@ export class EventLoop {
     heap[at] = event;
   }
 
-  #pop(): Scheduled {
+  #pop(): ScheduledEvent {
     const heap = this.#heap;
     const first = heap[0]!;
     const last = heap.pop()!;
@@ -161,7 +161,7 @@ export class EventLoop {
   }
 }
 
-function precedes(left: Scheduled, right: Scheduled): boolean {
+function precedes(left: ScheduledEvent, right: ScheduledEvent): boolean {
   if (left.timeMs !== right.timeMs) return left.timeMs < right.timeMs;
   if (left.tie !== right.tie) return left.tie < right.tie;
   return left.sequence < right.sequence;
@@ -171,12 +171,10 @@ function precedes(left: Scheduled, right: Scheduled): boolean {
  * Drains the microtask queue, as Node does between two callbacks of its event loop. This costs a twentieth of
  * a full loop iteration (`setImmediate`) per event.
  */
-const settlePromises = tickOf(process);
+const drainMicrotasks = getTickCallback(process);
 
-function tickOf(host: object): () => void {
+function getTickCallback(host: object): () => void {
   if (!("_tickCallback" in host) || typeof host._tickCallback !== "function")
-    throw new Error(
-      "this version of Node has no process._tickCallback: the simulator cannot settle promises",
-    );
+    throw new Error("cannot drain microtasks: this version of Node has no process._tickCallback");
   return host._tickCallback.bind(host) as () => void;
 }

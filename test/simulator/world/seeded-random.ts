@@ -20,7 +20,7 @@ export class SeededRandom {
     if ((this.#a | this.#b | this.#c | this.#d) === 0) this.#a = 1;
   }
 
-  static ofSeed(seed: number): SeededRandom {
+  static fromSeed(seed: number): SeededRandom {
     return new SeededRandom(absorb([0x9e3779b9, 0x243f6a88, 0xb7e15162, 0x452821e6], seed));
   }
 
@@ -70,7 +70,7 @@ export class SeededRandom {
   }
 
   pick<T>(choices: readonly T[]): T {
-    if (choices.length === 0) throw new RangeError("nothing to pick from");
+    if (choices.length === 0) throw new RangeError("cannot pick from an empty list");
     return choices[this.below(choices.length)] as T;
   }
 
@@ -101,10 +101,10 @@ function absorb([h1, h2, h3, h4]: State, label: Label): State {
     h3 = (Math.imul(h3 ^ mixWord(word, 0x38b34ae5, 17, 0xa1e38b93), 5) + h4 + 0x96cd1c35) | 0;
     h4 = (Math.imul(h4 ^ mixWord(word, 0xa1e38b93, 18, 0x239b961b), 5) + h1 + 0x32ac3b17) | 0;
   }
-  h1 = finish(h1 ^ length ^ (isNumber ? 0x80000000 : 0));
-  h2 = finish(h2 + h1);
-  h3 = finish(h3 + h2);
-  h4 = finish(h4 + h3);
+  h1 = finalize(h1 ^ length ^ (isNumber ? 0x80000000 : 0));
+  h2 = finalize(h2 + h1);
+  h3 = finalize(h3 + h2);
+  h4 = finalize(h4 + h3);
   return [(h1 + h4) | 0, (h2 + h1) | 0, h3 | 0, h4 | 0];
 }
 
@@ -112,12 +112,12 @@ function wordOf(value: number, index: number): number {
   return index === 0 ? value | 0 : Math.floor(value / 0x1_0000_0000) | 0;
 }
 
-function mixWord(word: number, first: number, turn: number, second: number): number {
+function mixWord(word: number, first: number, rotation: number, second: number): number {
   const k = Math.imul(word, first);
-  return Math.imul((k << turn) | (k >>> (32 - turn)), second);
+  return Math.imul((k << rotation) | (k >>> (32 - rotation)), second);
 }
 
-function finish(value: number): number {
+function finalize(value: number): number {
   let h = value;
   h = Math.imul(h ^ (h >>> 16), 0x85ebca6b);
   h = Math.imul(h ^ (h >>> 13), 0xc2b2ae35);

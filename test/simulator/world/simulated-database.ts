@@ -1,35 +1,34 @@
 import { invariant } from "../../../node/core/errors.ts";
 import {
   type Database,
-  DatabaseFailure,
+  DatabaseError,
   type RebuiltIndexes,
   type StoredRow,
   type StoreIdentity,
 } from "../../../node/core/ports/database.ts";
 import type { RowDigest } from "../../../node/core/ports/replica-store.ts";
-import { countKeptIn, countTombstonesIn } from "./kept-counts.ts";
+import { countHintsIn, countTombstonesIn } from "./row-counts.ts";
 import type { SeededRandom } from "./seeded-random.ts";
 import {
   applyTo,
   type DatabaseFile,
-  placeOf,
+  toRowKey,
   type SimulatedDisk,
   type Transaction,
 } from "./simulated-disk.ts";
-import { SimulatedDue } from "./simulated-due.ts";
-import { SimulatedReplaced } from "./simulated-replaced.ts";
+import { SimulatedExpiryIndex } from "./simulated-expiry-index.ts";
+import { SimulatedSupersededLog } from "./simulated-superseded-log.ts";
 import { OverlaidTree, treeOnDisk, type TreePart } from "./simulated-tree.ts";
 import type { VirtualThread } from "./virtual-thread.ts";
 
 /** In-memory implementations of the `Database` port on a simulated disk. */
 
-
 export interface DatabaseHooks {
   /** Called before a row is added to a transaction, which may never commit. */
-  wrote(row: StoredRow): void;
+  onWrite(row: StoredRow): void;
   /** Called when a commit that will take `durationMs` starts, so that a crash can be injected during it. */
-  committing(durationMs: number): void;
-  commitFailed(): void;
+  onCommitStart(durationMs: number): void;
+  onCommitFailed(): void;
 }
 
 /**
@@ -39,8 +38,8 @@ export interface DatabaseHooks {
  */
 export class SimulatedDatabase implements Database {
   readonly tree: OverlaidTree;
-  readonly due: SimulatedDue;
-  readonly replaced: SimulatedReplaced;
+  readonly expiry: SimulatedExpiryIndex;
+  readonly superseded: SimulatedSupersededLog;
   readonly #file: DatabaseFile;
   readonly #disk: SimulatedDisk;
   readonly #thread: VirtualThread;
@@ -67,11 +66,11 @@ export class SimulatedDatabase implements Database {
     this.#random = options.random;
     this.#hooks = options.hooks;
     this.tree = new OverlaidTree({
-      layers: () => [this.#file.tree, ...this.#later().map(({ tree }) => tree)],
+      layers: () => [this.#file.tree, ...this.#pendingTransactions().map(({ tree }) => tree)],
       open: () => this.#open?.tree,
     });
-    this.due = new SimulatedDue(this.tree);
-    this.replaced = new SimulatedReplaced(this.tree);
+    this.expiry = new SimulatedExpiryIndex(this.tree);
+    this.superseded = new SimulatedSupersededLog(this.tree);
   }
 
   begin(): void {
@@ -90,7 +89,7 @@ export class SimulatedDatabase implements Database {
       this.#thread.effect(
         () => {
           this.#file.syncStarted(changes);
-          this.#hooks.committing(durationMs);
+          this.#hooks.onCommitStart(durationMs);
         },
         { detached: true },
       );
@@ -98,7 +97,7 @@ export class SimulatedDatabase implements Database {
     this.#thread.spend(durationMs);
     if (failure !== undefined) {
       this.#thread.effect(() => this.#file.syncFailed(changes), { detached: true });
-      this.#hooks.commitFailed();
+      this.#hooks.onCommitFailed();
       throw failure;
     }
     this.#open = undefined;
@@ -119,39 +118,42 @@ export class SimulatedDatabase implements Database {
 
   read(position: Uint8Array): StoredRow | undefined {
     this.#spend(0.005);
-    failIfAiling(this.#file);
-    return this.#find(placeOf(position));
+    injectReadFailure(this.#file);
+    return this.#find(toRowKey(position));
   }
 
   positionInRow(position: Uint8Array): Uint8Array | undefined {
-    return this.#find(placeOf(position))?.position;
+    return this.#find(toRowKey(position))?.position;
   }
 
   write(row: StoredRow): void {
     invariant(this.#open !== undefined, "write without a transaction");
-    invariant(row.position.length === 16 && row.digest.length === 16, "positions and digests have 16 bytes");
+    invariant(
+      row.position.length === 16 && row.digest.length === 16,
+      "positions and digests must be 16 bytes long",
+    );
     this.#spend(0.01);
-    const copy = copyOf(row);
-    this.#hooks.wrote(copy);
-    this.#open.rows.set(placeOf(row.position), copy);
+    const copy = copyRow(row);
+    this.#hooks.onWrite(copy);
+    this.#open.rows.set(toRowKey(row.position), copy);
   }
 
   remove(position: Uint8Array): void {
     invariant(this.#open !== undefined, "remove without a transaction");
-    this.#open.rows.set(placeOf(position), undefined);
+    this.#open.rows.set(toRowKey(position), undefined);
   }
 
   scan(after: Uint8Array | undefined, limit: number): StoredRow[] {
-    return scanOf(this.#view(), after, limit);
+    return scanRows(this.#view(), after, limit);
   }
 
-  positionsKeptFor(owner: string, after: Uint8Array | undefined, limit: number): Uint8Array[] {
-    return positionsOf(this.#view(), owner, after).slice(0, limit);
+  hintPositions(owner: string, after: Uint8Array | undefined, limit: number): Uint8Array[] {
+    return listPositions(this.#view(), owner, after).slice(0, limit);
   }
 
   digests(after: Uint8Array, before: Uint8Array, limit: number): RowDigest[] {
     this.#spend(0.005);
-    return digestsOf(this.#view(), after, before, limit);
+    return listDigests(this.#view(), after, before, limit);
   }
 
   positions(after: Uint8Array, before: Uint8Array, limit: number): Uint8Array[] {
@@ -166,7 +168,7 @@ export class SimulatedDatabase implements Database {
     this.#rebuilt = { displaced: [] };
   }
 
-  forgetPages(): void {
+  dropPageCache(): void {
     // The simulated database has no page cache.
   }
 
@@ -180,8 +182,8 @@ export class SimulatedDatabase implements Database {
     return this.#view().size;
   }
 
-  countKept(): ReturnType<typeof countKeptIn> {
-    return countKeptIn(this.#view().values());
+  countHints(): ReturnType<typeof countHintsIn> {
+    return countHintsIn(this.#view().values());
   }
 
   countTombstones(): number {
@@ -189,7 +191,7 @@ export class SimulatedDatabase implements Database {
   }
 
   usedBytes(): number {
-    return bytesOf(this.#view());
+    return estimateBytes(this.#view());
   }
 
   identity(): StoreIdentity | undefined {
@@ -200,19 +202,19 @@ export class SimulatedDatabase implements Database {
     this.tree.writeIdentity(identity);
   }
 
-  #find(place: string): StoredRow | undefined {
-    const latest = this.#later().findLast(({ rows }) => rows.has(place));
-    return latest === undefined ? this.#file.rows.get(place) : latest.rows.get(place);
+  #find(rowKey: string): StoredRow | undefined {
+    const latest = this.#pendingTransactions().findLast(({ rows }) => rows.has(rowKey));
+    return latest === undefined ? this.#file.rows.get(rowKey) : latest.rows.get(rowKey);
   }
 
   #view(): Map<string, StoredRow> {
     const view = new Map(this.#file.rows);
-    for (const { rows } of this.#later()) applyTo(view, rows);
+    for (const { rows } of this.#pendingTransactions()) applyTo(view, rows);
     return view;
   }
 
   /** The transactions that this connection sees in addition to the disk, oldest first. */
-  #later(): readonly Transaction[] {
+  #pendingTransactions(): readonly Transaction[] {
     return this.#open === undefined ? this.#unsynced : [...this.#unsynced, this.#open];
   }
 
@@ -221,11 +223,11 @@ export class SimulatedDatabase implements Database {
     return this.#random.skewed(0.2, 5) * slow;
   }
 
-  #failureAt(timeMs: number): DatabaseFailure | undefined {
-    if (timeMs < this.#disk.fullUntilMs) return new DatabaseFailure("disk_full", "database or disk is full");
+  #failureAt(timeMs: number): DatabaseError | undefined {
+    if (timeMs < this.#disk.fullUntilMs) return new DatabaseError("disk_full", "database or disk is full");
     if (this.#disk.failingCommits === 0) return undefined;
     this.#disk.failingCommits -= 1;
-    return new DatabaseFailure("io_error", "disk I/O error");
+    return new DatabaseError("io_error", "disk I/O error");
   }
 
   #spend(durationMs: number): void {
@@ -241,15 +243,15 @@ interface OpenTransaction extends Transaction {
 /** A read-only connection that sees what is durable at the reader's time. */
 export class SimulatedReaderDatabase implements Database {
   readonly tree: OverlaidTree;
-  readonly due: SimulatedDue;
-  readonly replaced: SimulatedReplaced;
+  readonly expiry: SimulatedExpiryIndex;
+  readonly superseded: SimulatedSupersededLog;
   readonly #file: DatabaseFile;
   readonly #thread: VirtualThread;
 
   constructor(file: DatabaseFile, thread: VirtualThread) {
     this.tree = treeOnDisk(file);
-    this.due = new SimulatedDue(this.tree);
-    this.replaced = new SimulatedReplaced(this.tree);
+    this.expiry = new SimulatedExpiryIndex(this.tree);
+    this.superseded = new SimulatedSupersededLog(this.tree);
     this.#file = file;
     this.#thread = thread;
   }
@@ -262,34 +264,34 @@ export class SimulatedReaderDatabase implements Database {
 
   read(position: Uint8Array): StoredRow | undefined {
     this.#thread.spend(0.005);
-    failIfAiling(this.#file);
-    return this.#file.rows.get(placeOf(position));
+    injectReadFailure(this.#file);
+    return this.#file.rows.get(toRowKey(position));
   }
 
   positionInRow(position: Uint8Array): Uint8Array | undefined {
-    return this.#file.rows.get(placeOf(position))?.position;
+    return this.#file.rows.get(toRowKey(position))?.position;
   }
 
   write(): void {
-    throw new DatabaseFailure("not_writable", "attempt to write a readonly database");
+    throw new DatabaseError("not_writable", "attempt to write a readonly database");
   }
 
   remove(): void {
-    throw new DatabaseFailure("not_writable", "attempt to write a readonly database");
+    throw new DatabaseError("not_writable", "attempt to write a readonly database");
   }
 
   scan(after: Uint8Array | undefined, limit: number): StoredRow[] {
-    return scanOf(this.#file.rows, after, limit);
+    return scanRows(this.#file.rows, after, limit);
   }
 
-  positionsKeptFor(owner: string, after: Uint8Array | undefined, limit: number): Uint8Array[] {
+  hintPositions(owner: string, after: Uint8Array | undefined, limit: number): Uint8Array[] {
     this.#thread.spend(0.005);
-    return this.#file.hasCorruptIndex ? [] : positionsOf(this.#file.rows, owner, after).slice(0, limit);
+    return this.#file.hasCorruptIndex ? [] : listPositions(this.#file.rows, owner, after).slice(0, limit);
   }
 
   digests(after: Uint8Array, before: Uint8Array, limit: number): RowDigest[] {
     this.#thread.spend(0.005);
-    return digestsOf(this.#file.rows, after, before, limit);
+    return listDigests(this.#file.rows, after, before, limit);
   }
 
   positions(after: Uint8Array, before: Uint8Array, limit: number): Uint8Array[] {
@@ -300,7 +302,7 @@ export class SimulatedReaderDatabase implements Database {
     // The simulated database has no indexes.
   }
 
-  forgetPages(): void {
+  dropPageCache(): void {
     // The simulated database has no page cache.
   }
 
@@ -312,8 +314,8 @@ export class SimulatedReaderDatabase implements Database {
     return this.#file.rows.size;
   }
 
-  countKept(): ReturnType<typeof countKeptIn> {
-    return countKeptIn(this.#file.rows.values());
+  countHints(): ReturnType<typeof countHintsIn> {
+    return countHintsIn(this.#file.rows.values());
   }
 
   countTombstones(): number {
@@ -321,7 +323,7 @@ export class SimulatedReaderDatabase implements Database {
   }
 
   usedBytes(): number {
-    return bytesOf(this.#file.rows);
+    return estimateBytes(this.#file.rows);
   }
 
   identity(): StoreIdentity | undefined {
@@ -333,49 +335,49 @@ export class SimulatedReaderDatabase implements Database {
   }
 }
 
-function failIfAiling(file: DatabaseFile): void {
+function injectReadFailure(file: DatabaseFile): void {
   if (file.failingReads === 0) return;
   file.failingReads -= 1;
-  throw new DatabaseFailure("io_error", "disk I/O error");
+  throw new DatabaseError("io_error", "disk I/O error");
 }
 
-function bytesOf(rows: ReadonlyMap<string, StoredRow>): number {
+function estimateBytes(rows: ReadonlyMap<string, StoredRow>): number {
   let bytes = 0;
   for (const { record } of rows.values()) bytes += 200 + record.length;
   return bytes;
 }
 
-function scanOf(
+function scanRows(
   rows: ReadonlyMap<string, StoredRow>,
   after: Uint8Array | undefined,
   limit: number,
 ): StoredRow[] {
-  const from = after === undefined ? undefined : placeOf(after);
-  const places = [...rows.keys()].filter((place) => from === undefined || place > from).sort();
-  return places.slice(0, limit).map((place) => rows.get(place)!);
+  const from = after === undefined ? undefined : toRowKey(after);
+  const rowKeys = [...rows.keys()].filter((rowKey) => from === undefined || rowKey > from).sort();
+  return rowKeys.slice(0, limit).map((rowKey) => rows.get(rowKey)!);
 }
 
-function positionsOf(
+function listPositions(
   rows: ReadonlyMap<string, StoredRow>,
   owner: string,
   after: Uint8Array | undefined,
 ): Uint8Array[] {
-  const kept = scanOf(rows, after, rows.size).filter(({ hintFor }) =>
+  const matches = scanRows(rows, after, rows.size).filter(({ hintFor }) =>
     owner === "" ? hintFor.length === 0 : hintFor.includes(owner),
   );
-  return kept.map(({ position }) => position);
+  return matches.map(({ position }) => position);
 }
 
-function digestsOf(
+function listDigests(
   rows: ReadonlyMap<string, StoredRow>,
   after: Uint8Array,
   before: Uint8Array,
   limit: number,
 ): RowDigest[] {
-  const [from, to] = [placeOf(after), placeOf(before)];
-  const places = [...rows.keys()].filter((place) => place > from && place < to).sort();
-  return places.slice(0, limit).map((place) => {
-    const { position, digest } = rows.get(place)!;
+  const [from, to] = [toRowKey(after), toRowKey(before)];
+  const rowKeys = [...rows.keys()].filter((rowKey) => rowKey > from && rowKey < to).sort();
+  return rowKeys.slice(0, limit).map((rowKey) => {
+    const { position, digest } = rows.get(rowKey)!;
     return { position: position.slice(), digest: digest.slice() };
   });
 }
@@ -384,12 +386,12 @@ function digestsOf(
  * Copies the bytes because they may belong to a message. Readers get the stored row itself, which its
  * checksum protects.
  */
-function copyOf(row: StoredRow): StoredRow {
+function copyRow(row: StoredRow): StoredRow {
   return {
     position: row.position.slice(),
     record: row.record.slice(),
     digest: row.digest.slice(),
-    mine: row.mine.slice(),
+    localActor: row.localActor.slice(),
     hintFor: [...row.hintFor],
   };
 }

@@ -7,13 +7,13 @@ const row = {
   position: new Uint8Array(16),
   record: Uint8Array.of(1),
   digest: new Uint8Array(16),
-  mine: new Uint8Array(0),
+  localActor: new Uint8Array(0),
   hintFor: [],
 };
 const changes: TreePart = { kind: "changes", changes: { seq: 1, changes: new Uint8Array(24) } };
 const block: TreePart = {
   kind: "block",
-  block: { block: 0, through: 0, keys: 0, root: new Uint8Array(16), leaves: new Uint8Array(24) },
+  block: { block: 0, appliedSeq: 0, keys: 0, root: new Uint8Array(16), leaves: new Uint8Array(24) },
 };
 const transaction: Transaction = {
   rows: new Map([["a", row]]),
@@ -24,20 +24,20 @@ const transaction: Transaction = {
 };
 
 describe("simulator: disk", () => {
-  it("has another revision after everything that changes a file", () => {
-    const random = SeededRandom.ofSeed(1);
+  it("changes the revision on every modification of a file", () => {
+    const random = SeededRandom.fromSeed(1);
     const file = new DatabaseFile();
     const before = file.snapshot();
     const steps: (() => unknown)[] = [
       () => file.synced(transaction),
       () => file.flipBit("a", random),
-      () => file.rotLeaves(random),
-      () => file.rotRoot(random),
+      () => file.corruptLeaves(random),
+      () => file.corruptRoot(random),
       () => file.loseRow("a"),
       () => file.restore(before),
       () => {
         file.syncStarted(transaction);
-        file.crash(random, { kept: 1 });
+        file.crash(random, { survivalRate: 1 });
       },
     ];
     const revisions = [file.revision, ...steps.map((step) => (step(), file.revision))];

@@ -4,7 +4,6 @@ import { IDENTITY, type TreeByName, type TreeChangesByName, type TreePart } from
 
 /** A node's simulated disk, with crash semantics and fault injection. */
 
-
 export type Rows = ReadonlyMap<string, StoredRow>;
 export type Changes = ReadonlyMap<string, StoredRow | undefined>;
 
@@ -41,7 +40,7 @@ export class DatabaseFile {
   /**
    * A commit whose fsync failed. Its frames may still be in the WAL, where the next start can recover them.
    */
-  #ghost: Transaction | undefined;
+  #failedCommit: Transaction | undefined;
 
   get rows(): Rows {
     return this.#rows;
@@ -66,29 +65,30 @@ export class DatabaseFile {
 
   synced(transaction: Transaction): void {
     this.#syncing = undefined;
-    this.#ghost = undefined;
+    this.#failedCommit = undefined;
     this.onSynced(transaction.rows);
     this.#apply(transaction);
   }
 
   syncFailed(transaction: Transaction): void {
     this.#syncing = undefined;
-    this.#ghost = transaction;
+    this.#failedCommit = transaction;
   }
 
   /**
    * Simulates a kill or power loss. Returns whether the commit in progress survived, or undefined if there
    * was none.
    */
-  crash(random: SeededRandom, { kept }: { kept: number }): boolean | undefined {
-    const ghost = this.#ghost !== undefined && random.chance(0.5) ? this.#ghost : undefined;
-    this.#ghost = undefined;
+  crash(random: SeededRandom, { survivalRate }: { survivalRate: number }): boolean | undefined {
+    const failedCommit =
+      this.#failedCommit !== undefined && random.chance(0.5) ? this.#failedCommit : undefined;
+    this.#failedCommit = undefined;
     const syncing = this.#syncing;
     this.#syncing = undefined;
-    const survives = syncing === undefined ? undefined : random.chance(kept);
+    const survives = syncing === undefined ? undefined : random.chance(survivalRate);
     // A later commit overwrites the WAL frames of the failed one, so at most one of them survives.
     if (survives === true) this.#apply(syncing!);
-    else if (ghost !== undefined) this.#apply(ghost);
+    else if (failedCommit !== undefined) this.#apply(failedCommit);
     return survives;
   }
 
@@ -100,7 +100,7 @@ export class DatabaseFile {
     this.#rows = new Map(rows);
     this.#tree = new Map(tree);
     this.#revision += 1;
-    this.#ghost = undefined;
+    this.#failedCommit = undefined;
     this.#syncing = undefined;
   }
 
@@ -111,23 +111,23 @@ export class DatabaseFile {
   }
 
   putRow(row: StoredRow): void {
-    this.#rows.set(placeOf(row.position), row);
+    this.#rows.set(toRowKey(row.position), row);
     this.#revision += 1;
   }
 
-  loseRow(at: string): void {
-    this.#rows.delete(at);
+  loseRow(rowKey: string): void {
+    this.#rows.delete(rowKey);
     this.#revision += 1;
   }
 
   /** Flips one bit of the record without updating its digest. */
-  flipBit(at: string, random: SeededRandom): void {
-    const row = this.#rows.get(at);
+  flipBit(rowKey: string, random: SeededRandom): void {
+    const row = this.#rows.get(rowKey);
     if (row === undefined || row.record.length === 0) return;
     const record = row.record.slice();
     const index = random.below(record.length);
     record[index] = record[index]! ^ (1 << random.below(8));
-    this.#rows.set(at, { ...row, record });
+    this.#rows.set(rowKey, { ...row, record });
     this.#revision += 1;
   }
 
@@ -135,7 +135,7 @@ export class DatabaseFile {
    * Flips one bit of the Merkle leaves, in a block or in a list of changes. Returns false if the tree is
    * empty.
    */
-  rotLeaves(random: SeededRandom): boolean {
+  corruptLeaves(random: SeededRandom): boolean {
     const parts = [...this.#tree].filter(([, part]) => bytesOfPart(part).length > 0).sort(byName);
     if (parts.length === 0) return false;
     this.#revision += 1;
@@ -150,7 +150,7 @@ export class DatabaseFile {
   }
 
   /** Flips one bit of a block's root hash without changing its leaves or the lists of changes. */
-  rotRoot(random: SeededRandom): boolean {
+  corruptRoot(random: SeededRandom): boolean {
     const blocks = [...this.#tree].filter(([, part]) => part.kind === "block").sort(byName);
     if (blocks.length === 0) return false;
     this.#revision += 1;
@@ -191,7 +191,7 @@ export class SimulatedDisk {
   readonly data = new DatabaseFile();
   readonly hints = new DatabaseFile();
   ring: Uint8Array | undefined;
-  ringSaving: Uint8Array | undefined;
+  pendingRing: Uint8Array | undefined;
   access: Uint8Array | undefined;
   acknowledgements: Uint8Array | undefined;
   /** Commits fail with disk_full until this virtual time. */
@@ -206,16 +206,16 @@ export class SimulatedDisk {
    * `survivalRate` is the probability that a commit in progress survives. It is higher for a kill, which
    * preserves the page cache, than for a power loss.
    */
-  crash(random: SeededRandom, kept: { kept: number }): boolean[] {
-    if (this.ringSaving !== undefined && random.chance(kept.kept)) this.ring = this.ringSaving;
-    this.ringSaving = undefined;
-    const outcomes = [this.data.crash(random, kept), this.hints.crash(random, kept)];
-    return outcomes.filter((survived) => survived !== undefined);
+  crash(random: SeededRandom, options: { survivalRate: number }): boolean[] {
+    if (this.pendingRing !== undefined && random.chance(options.survivalRate)) this.ring = this.pendingRing;
+    this.pendingRing = undefined;
+    const results = [this.data.crash(random, options), this.hints.crash(random, options)];
+    return results.filter((survived) => survived !== undefined);
   }
 }
 
 /** Converts a row's position to a string for use as a map key. */
-export function placeOf(position: Uint8Array): string {
+export function toRowKey(position: Uint8Array): string {
   let text = "";
   for (const byte of position) text += String.fromCharCode(byte);
   return text;

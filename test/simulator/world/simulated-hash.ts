@@ -26,17 +26,17 @@ function murmur128(bytes: Uint8Array, seed: number): Uint8Array {
     h4 = (Math.imul(rotate(h4 ^ mix(word(bytes, i + 12), 3, 18), 13) + h1, 5) + 0x32ac3b17) | 0;
   }
   if (i < bytes.length) {
-    const rest = new Uint8Array(16);
-    rest.set(bytes.subarray(i));
-    h1 ^= mix(word(rest, 0), 0, 15);
-    h2 ^= mix(word(rest, 4), 1, 16);
-    h3 ^= mix(word(rest, 8), 2, 17);
-    h4 ^= mix(word(rest, 12), 3, 18);
+    const tail = new Uint8Array(16);
+    tail.set(bytes.subarray(i));
+    h1 ^= mix(word(tail, 0), 0, 15);
+    h2 ^= mix(word(tail, 4), 1, 16);
+    h3 ^= mix(word(tail, 8), 2, 17);
+    h4 ^= mix(word(tail, 12), 3, 18);
   }
-  return finished(h1 ^ bytes.length, h2 ^ bytes.length, h3 ^ bytes.length, h4 ^ bytes.length);
+  return finalize(h1 ^ bytes.length, h2 ^ bytes.length, h3 ^ bytes.length, h4 ^ bytes.length);
 }
 
-function finished(a: number, b: number, c: number, d: number): Uint8Array {
+function finalize(a: number, b: number, c: number, d: number): Uint8Array {
   const sum = (a + b + c + d) | 0;
   let [h1, h2, h3, h4] = [avalanche(sum), avalanche(b + sum), avalanche(c + sum), avalanche(d + sum)];
   h1 = (h1 + h2 + h3 + h4) | 0;
@@ -54,12 +54,12 @@ function word(bytes: Uint8Array, at: number): number {
   return bytes[at]! | (bytes[at + 1]! << 8) | (bytes[at + 2]! << 16) | (bytes[at + 3]! << 24);
 }
 
-function mix(value: number, lane: 0 | 1 | 2 | 3, turn: number): number {
-  return Math.imul(rotate(Math.imul(value, FACTORS[lane]), turn), FACTORS[(lane + 1) & 3]!);
+function mix(value: number, lane: 0 | 1 | 2 | 3, rotation: number): number {
+  return Math.imul(rotate(Math.imul(value, FACTORS[lane]), rotation), FACTORS[(lane + 1) & 3]!);
 }
 
-function rotate(value: number, turn: number): number {
-  return (value << turn) | (value >>> (32 - turn));
+function rotate(value: number, rotation: number): number {
+  return (value << rotation) | (value >>> (32 - rotation));
 }
 
 function avalanche(value: number): number {

@@ -11,7 +11,7 @@ import { GroupCommit } from "../../../node/core/storage/writer/group-commit.ts";
 import type { VectorClock } from "../../../node/core/version/vector-clock.ts";
 import type { EventLoop } from "./event-loop.ts";
 import { Incarnation } from "./incarnation.ts";
-import { countKeptIn } from "./kept-counts.ts";
+import { countHintsIn } from "./row-counts.ts";
 import type { SeededRandom } from "./seeded-random.ts";
 import { type DatabaseHooks, SimulatedDatabase, SimulatedReaderDatabase } from "./simulated-database.ts";
 import { emptyFile, SimulatedDisk } from "./simulated-disk.ts";
@@ -23,7 +23,7 @@ import {
   SimulatedAcknowledgementStore,
   SimulatedRingStore,
 } from "./simulated-stores.ts";
-import { type Quartz, SkewedClock, SkewedTimers } from "./skewed-clock.ts";
+import { type HardwareClock, SkewedClock, SkewedTimers } from "./skewed-clock.ts";
 import { VirtualThread } from "./virtual-thread.ts";
 
 const READER_THREADS = 2;
@@ -36,7 +36,7 @@ export interface HostDeps {
   readonly random: SeededRandom;
   readonly settings: NodeSettings;
   readonly changesPerFold: number | undefined;
-  readonly quartz: Quartz;
+  readonly hardwareClock: HardwareClock;
   /** The maximum latency of a message between threads. */
   readonly maxPipeDelayMs: number;
   readonly observer: Observer;
@@ -59,30 +59,30 @@ export class SimulatedHost {
   /**
    * The vector clocks that the cluster has purged, by row key. No disk needs to store these writes anymore.
    */
-  readonly forgotten = new Map<string, VectorClock>();
-  readonly quartz: Quartz;
+  readonly purgedClocks = new Map<string, VectorClock>();
+  readonly hardwareClock: HardwareClock;
   readonly id: NodeId;
   /** Changes take effect at the next start. */
   settings: NodeSettings;
-  readonly #parts: Required<HostDeps>;
+  readonly #deps: Required<HostDeps>;
   #incarnation: Incarnation | undefined;
   #node: DynamoNode | undefined;
   #store: StoreClient | undefined;
-  #lives = 0;
+  #incarnationCount = 0;
   #pausedMs = 0;
   #pauses = 0;
-  readonly #mourners = new Set<() => void>();
+  readonly #deathListeners = new Set<() => void>();
 
-  constructor(parts: HostDeps) {
-    this.#parts = {
+  constructor(deps: HostDeps) {
+    this.#deps = {
       hash: simulatedHash,
       wrapWriter: (pipe) => pipe,
       createNode: (ports) => new DynamoNode(ports),
-      ...parts,
+      ...deps,
     };
-    this.id = parts.id;
-    this.quartz = parts.quartz;
-    this.settings = parts.settings;
+    this.id = deps.id;
+    this.hardwareClock = deps.hardwareClock;
+    this.settings = deps.settings;
   }
 
   /** Undefined while the machine is down. */
@@ -95,18 +95,18 @@ export class SimulatedHost {
   }
 
   /** Calls `listener` when the current incarnation dies. Returns a function that removes the listener. */
-  onDeath(mourn: () => void): () => void {
-    this.#mourners.add(mourn);
-    return () => this.#mourners.delete(mourn);
+  onDeath(listener: () => void): () => void {
+    this.#deathListeners.add(listener);
+    return () => this.#deathListeners.delete(listener);
   }
 
   start(): void {
     if (this.#incarnation !== undefined) return;
-    const { id, zone, loop, network, observer } = this.#parts;
-    const incarnation = new Incarnation(id, ++this.#lives);
-    const random = this.#parts.random.fork("life", incarnation.number);
-    const clock = new SkewedClock(loop, this.quartz);
-    const timers = new SkewedTimers(loop, this.quartz, incarnation);
+    const { id, zone, loop, network, observer } = this.#deps;
+    const incarnation = new Incarnation(id, ++this.#incarnationCount);
+    const random = this.#deps.random.fork("life", incarnation.number);
+    const clock = new SkewedClock(loop, this.hardwareClock);
+    const timers = new SkewedTimers(loop, this.hardwareClock, incarnation);
     const { pipe: writer, opened } = this.#startWriter(incarnation, random, clock);
     const readers = Array.from({ length: READER_THREADS }, (_, i) =>
       this.#startReader(incarnation, random, i),
@@ -115,31 +115,31 @@ export class SimulatedHost {
     const endpoint = network.attach(incarnation, { ...about, zone, version: "0.1.0" });
     const rows = this.#rows();
     const store = new StoreClient({ writer, readers, clock, timers, observer, opened, rows });
-    const node = this.#parts.createNode({
+    const node = this.#deps.createNode({
       self: id,
       zone,
-      about: { ...about, software: "0.1.0" },
+      description: { ...about, software: "0.1.0" },
       condition: () => "serving",
       settings: this.settings,
       clock,
       timers,
       random: random.fork("core"),
-      hash: this.#parts.hash,
+      hash: this.#deps.hash,
       observer,
       transport: endpoint,
       directory: endpoint,
       store,
-      acknowledgements: new SimulatedAcknowledgementStore(
+      ackLogStore: new SimulatedAcknowledgementStore(
         this.disk,
         loop,
         incarnation,
         random.fork("acknowledgements"),
       ),
       ringStore: new SimulatedRingStore(this.disk, loop, incarnation, random.fork("ring store")),
-      accessStore: new SimulatedAccessStore(this.disk, loop, incarnation),
+      aclStore: new SimulatedAccessStore(this.disk, loop, incarnation),
       anonymous: "write",
-      setCopiesAside: (databases) => this.#putAside(incarnation, databases),
-      answerQuestion: () => Promise.resolve(undefined),
+      quarantineData: (databases) => this.#quarantine(incarnation, databases),
+      handleAdminQuery: () => Promise.resolve(undefined),
     });
     node.start();
     this.#incarnation = incarnation;
@@ -149,15 +149,15 @@ export class SimulatedHost {
 
   /** Simulates the read-only mode of a node whose disk is nearly full. A restart resets it. */
   setReadOnly(isReadOnly: boolean): void {
-    const refusal = { ok: false, code: "read_only", message: "the disk is nearly full" } as const;
-    this.#store?.refuseWrites(isReadOnly ? refusal : undefined);
+    const error = { ok: false, code: "read_only", message: "the disk is nearly full" } as const;
+    this.#store?.rejectWrites(isReadOnly ? error : undefined);
   }
 
   /** Restarts the process with the given parts of the volume emptied. */
-  #putAside(incarnation: Incarnation, parts: readonly VolumePart[]): void {
-    this.#parts.loop.after(0, () => {
+  #quarantine(incarnation: Incarnation, parts: readonly VolumePart[]): void {
+    this.#deps.loop.after(0, () => {
       if (this.#incarnation !== incarnation) return;
-      if (this.#node!.recovery.copies.isObsolete) this.quarantines += 1;
+      if (this.#node!.recovery.staleData.isStale) this.quarantines += 1;
       this.crash("kill");
       for (const part of parts)
         if (part === "ring") this.disk.ring = undefined;
@@ -176,19 +176,19 @@ export class SimulatedHost {
     incarnation.alive = false;
     this.#incarnation = undefined;
     this.#node = undefined;
-    this.#parts.network.detach(incarnation, { silently: kind === "power" });
-    const luck = this.#parts.random.fork("crash", incarnation.number);
-    const outcomes = this.disk.crash(luck, { kept: kind === "kill" ? 0.5 : 0.2 });
-    for (const mourn of this.#mourners) mourn();
-    this.#mourners.clear();
-    return outcomes;
+    this.#deps.network.detach(incarnation, { silently: kind === "power" });
+    const random = this.#deps.random.fork("crash", incarnation.number);
+    const commitResults = this.disk.crash(random, { survivalRate: kind === "kill" ? 0.5 : 0.2 });
+    for (const listener of this.#deathListeners) listener();
+    this.#deathListeners.clear();
+    return commitResults;
   }
 
   pause(durationMs: number): void {
     this.#pauses += 1;
     const incarnation = this.#incarnation;
     if (incarnation === undefined) return;
-    const { nowMs } = this.#parts.loop;
+    const { nowMs } = this.#deps.loop;
     // Overlapping pauses end at the later time, so that events deferred by the longer pause are not
     // overtaken.
     const untilMs = Math.max(incarnation.pausedUntilMs, nowMs + durationMs);
@@ -203,7 +203,7 @@ export class SimulatedHost {
 
   /** Virtual time excluding pauses. Valid only while the process is not paused. */
   get runningMs(): number {
-    return this.#parts.loop.nowMs - this.#pausedMs;
+    return this.#deps.loop.nowMs - this.#pausedMs;
   }
 
   #startWriter(
@@ -211,22 +211,22 @@ export class SimulatedHost {
     random: SeededRandom,
     clock: SkewedClock,
   ): { pipe: MessagePipe; opened: OpenedStore } {
-    const { hooks, changesPerFold } = this.#parts;
-    const thread = new VirtualThread(this.#parts.loop, incarnation);
+    const { hooks, changesPerFold } = this.#deps;
+    const thread = new VirtualThread(this.#deps.loop, incarnation);
     const pipe = this.#pipe(incarnation, random.fork("writer pipe"), thread);
     const disk = this.disk;
     const open = (name: "data" | "hints"): Database =>
       new SimulatedDatabase({ file: disk[name], disk, thread, random: random.fork(name), hooks });
-    let woken = false;
+    let isScheduled = false;
     const commitBatches = (): void => {
-      woken = false;
+      isScheduled = false;
       if (!engine.apply()) return;
       engine.commit();
       wake();
     };
     const wake = (): void => {
-      if (woken) return;
-      woken = true;
+      if (isScheduled) return;
+      isScheduled = true;
       thread.soon(commitBatches);
     };
     const engine = new GroupCommit({
@@ -240,29 +240,29 @@ export class SimulatedHost {
             wake();
           }),
       },
-      hash: this.#parts.hash,
+      hash: this.#deps.hash,
       random: random.fork("actor"),
       clock,
       limits: this.settings,
       ...(changesPerFold === undefined ? {} : { changesPerFold }),
     });
-    return { pipe: this.#parts.wrapWriter(pipe.near), opened: engine.opened };
+    return { pipe: this.#deps.wrapWriter(pipe.near), opened: engine.opened };
   }
 
   /** Counts the rows at startup, as the storage threads do. */
   #rows(): RowCounts {
     const { data, hints } = this.disk;
-    return { data: data.rows.size, hints: hints.rows.size, ...countKeptIn(hints.rows.values()) };
+    return { data: data.rows.size, hints: hints.rows.size, ...countHintsIn(hints.rows.values()) };
   }
 
   #startReader(incarnation: Incarnation, random: SeededRandom, index: number): MessagePipe {
-    const thread = new VirtualThread(this.#parts.loop, incarnation);
+    const thread = new VirtualThread(this.#deps.loop, incarnation);
     const pipe = this.#pipe(incarnation, random.fork("reader pipe", index), thread);
     const reader = new ReplicaReader({
       data: new SimulatedReaderDatabase(this.disk.data, thread),
       hints: new SimulatedReaderDatabase(this.disk.hints, thread),
       pipe: pipe.far,
-      hash: this.#parts.hash,
+      hash: this.#deps.hash,
       clock: { monotonicMs: () => thread.localMs },
     });
     void reader;
@@ -274,7 +274,7 @@ export class SimulatedHost {
     random: SeededRandom,
     far: VirtualThread,
   ): { near: MessagePipe; far: MessagePipe } {
-    const { loop, maxPipeDelayMs: maxDelayMs } = this.#parts;
+    const { loop, maxPipeDelayMs: maxDelayMs } = this.#deps;
     const near = {
       get localMs() {
         return loop.nowMs;

@@ -1,6 +1,6 @@
 import type { NodeId } from "../../../node/core/node-id.ts";
 import type {
-  Lane,
+  Priority,
   PeerDescription,
   PeerDirectory,
   PeerEvent,
@@ -13,9 +13,8 @@ import type { SeededRandom } from "./seeded-random.ts";
 
 /** The simulated network: connections, latency, message loss and network partitions. */
 
-
 /** The behavior of the network, chosen once per seed. */
-export interface NetworkWeather {
+export interface NetworkConditions {
   /**
    * "connections": as with TCP, messages are ordered within each priority and lost only along with their
    * connection.
@@ -41,7 +40,7 @@ export interface NetworkHooks {
   /**
    * Called when a connection or a message is lost, after which the checkers must tolerate degraded responses.
    */
-  disturbed(what: string, nodes: readonly NodeId[]): void;
+  disrupted(description: string, nodes: readonly NodeId[]): void;
   connected(from: NodeId, to: NodeId): void;
   /** Called when the process on `to` receives a message from `from`. */
   received(from: NodeId, to: NodeId, message: Uint8Array): void;
@@ -50,11 +49,11 @@ export interface NetworkHooks {
 export class SimulatedNetwork {
   readonly #loop: EventLoop;
   readonly #random: SeededRandom;
-  #weather: NetworkWeather;
+  #conditions: NetworkConditions;
   readonly #hooks: NetworkHooks;
   readonly #endpoints = new Map<NodeId, Endpoint>();
   readonly #connections = new Map<string, Connection>();
-  readonly #dialling = new Set<string>();
+  readonly #dialing = new Set<string>();
   /** Directed links that pass no messages. */
   readonly #blocked = new Set<string>();
   /** Directed links whose messages are delayed until the given time. */
@@ -62,17 +61,17 @@ export class SimulatedNetwork {
   readonly #links = new Map<string, Link>();
   #dials = 0;
   #latestArrivalMs = 0;
-  #stormy = false;
+  #faultsEnabled = false;
 
-  constructor(loop: EventLoop, random: SeededRandom, weather: NetworkWeather, hooks: NetworkHooks) {
+  constructor(loop: EventLoop, random: SeededRandom, conditions: NetworkConditions, hooks: NetworkHooks) {
     this.#loop = loop;
     this.#random = random.fork("network");
-    this.#weather = weather;
+    this.#conditions = conditions;
     this.#hooks = hooks;
   }
 
   /** Attaches a newly started process and connects it to every running node. */
-  attach(incarnation: Incarnation, about: AboutNode): Transport & PeerDirectory {
+  attach(incarnation: Incarnation, about: NodeDescription): Transport & PeerDirectory {
     const endpoint = new Endpoint(this, incarnation, about);
     for (const other of this.#endpoints.values()) {
       if (other.incarnation.nodeId === incarnation.nodeId) continue;
@@ -98,32 +97,32 @@ export class SimulatedNetwork {
   /**
    * Enables message loss and duplication. They start out disabled so that the ring can be bootstrapped first.
    */
-  beginWeather(): void {
-    this.#stormy = true;
+  enableFaults(): void {
+    this.#faultsEnabled = true;
   }
 
   /** Disables message loss and duplication. Messages in flight are not affected. */
-  endWeather(): void {
-    this.#stormy = false;
+  disableFaults(): void {
+    this.#faultsEnabled = false;
   }
 
   /** Caps the delay that is added to the minimum latency from now on. */
   limitLatency(maxMs: number): void {
-    this.#weather = { ...this.#weather, maxLatencyMs: Math.min(this.#weather.maxLatencyMs, maxMs) };
+    this.#conditions = { ...this.#conditions, maxLatencyMs: Math.min(this.#conditions.maxLatencyMs, maxMs) };
   }
 
-  get isStormy(): boolean {
-    return this.#stormy;
+  get areFaultsEnabled(): boolean {
+    return this.#faultsEnabled;
   }
 
   block(from: NodeId, to: NodeId): void {
     this.#blocked.add(linkName(from, to));
-    this.#hooks.disturbed("link split", [from, to]);
+    this.#hooks.disrupted("link blocked", [from, to]);
     const connection = this.#connections.get(pairName(from, to));
     if (connection === undefined) return;
-    const patienceMs = this.#random.fork("patience", ++this.#dials).between(500, 6_000);
-    this.#loop.after(patienceMs, () => {
-      if (this.isSplit(from, to)) this.#break(connection, { soon: false });
+    const tcpTimeoutMs = this.#random.fork("patience", ++this.#dials).between(500, 6_000);
+    this.#loop.after(tcpTimeoutMs, () => {
+      if (this.isBlocked(from, to)) this.#break(connection, { soon: false });
     });
   }
 
@@ -141,10 +140,10 @@ export class SimulatedNetwork {
   }
 
   heal(): void {
-    for (const link of this.#blocked) this.#hooks.disturbed("link healed", link.split(" ") as NodeId[]);
+    for (const link of this.#blocked) this.#hooks.disrupted("link healed", link.split(" ") as NodeId[]);
     this.#blocked.clear();
     this.#clogged.clear();
-    for (const connection of this.#connections.values()) this.#releaseHeld(connection);
+    for (const connection of this.#connections.values()) this.#releaseStalled(connection);
   }
 
   /** Delays messages from `from` to `to` until at least `untilMs`. */
@@ -152,30 +151,30 @@ export class SimulatedNetwork {
     this.#clogged.set(linkName(from, to), untilMs);
   }
 
-  send(from: Incarnation, to: NodeId, message: Uint8Array, lane: Lane): boolean {
+  send(from: Incarnation, to: NodeId, message: Uint8Array, priority: Priority): boolean {
     const connection = this.#connections.get(pairName(from.nodeId, to));
-    if (connection === undefined || !usable(connection, from)) return false;
-    const flow = connection.flow(to, lane);
+    if (connection === undefined || !isUsable(connection, from)) return false;
+    const flow = connection.flow(to, priority);
     while (flow.leaving.length > 0 && flow.leaving[0]!.atMs <= this.#loop.nowMs)
       flow.bytes -= flow.leaving.shift()!.bytes;
-    if (flow.bytes + message.length > this.#weather.windowBytes && flow.bytes > 0) {
-      this.#hooks.disturbed("window full", [from.nodeId, to]);
+    if (flow.bytes + message.length > this.#conditions.windowBytes && flow.bytes > 0) {
+      this.#hooks.disrupted("window full", [from.nodeId, to]);
       return false;
     }
     flow.bytes += message.length;
-    const copy = message.slice();
-    this.#hooks.sent(from.nodeId, to, copy);
-    const luck = this.#luckOfNext(linkName(from.nodeId, to));
-    if (this.#weather.kind === "datagrams" && this.#stormy)
-      this.#sendDatagram(connection, { from: from.nodeId, to, lane, copy, luck });
-    else this.#sendInOrder(connection, { from: from.nodeId, to, lane, copy, luck });
+    const payload = message.slice();
+    this.#hooks.sent(from.nodeId, to, payload);
+    const random = this.#nextMessageRandom(linkName(from.nodeId, to));
+    if (this.#conditions.kind === "datagrams" && this.#faultsEnabled)
+      this.#sendDatagram(connection, { from: from.nodeId, to, priority, payload, random });
+    else this.#sendInOrder(connection, { from: from.nodeId, to, priority, payload, random });
     return true;
   }
 
   /**
    * Returns the random stream for a link's next message, which is independent of the traffic on other links.
    */
-  #luckOfNext(name: string): SeededRandom {
+  #nextMessageRandom(name: string): SeededRandom {
     let link = this.#links.get(name);
     if (link === undefined) this.#links.set(name, (link = { random: this.#random.fork(name), sent: 0 }));
     return link.random.fork(++link.sent);
@@ -183,7 +182,7 @@ export class SimulatedNetwork {
 
   isConnected(from: Incarnation, to: NodeId): boolean {
     const connection = this.#connections.get(pairName(from.nodeId, to));
-    return connection !== undefined && usable(connection, from);
+    return connection !== undefined && isUsable(connection, from);
   }
 
   /** Whether this process and every other running one are connected, with no partition between them. */
@@ -193,14 +192,14 @@ export class SimulatedNetwork {
     return [...this.#endpoints.values()].every(({ incarnation }) => {
       const other = incarnation.nodeId;
       if (other === node || !incarnation.alive) return true;
-      if (this.isSplit(node, other) || this.isSplit(other, node)) return false;
+      if (this.isBlocked(node, other) || this.isBlocked(other, node)) return false;
       return this.isConnected(self.incarnation, other) && this.isConnected(incarnation, node);
     });
   }
 
   /** Whether some connection is broken but still considered open by at least one end. */
   get hasUnnoticedLoss(): boolean {
-    return [...this.#connections.values()].some(({ broken, over }) => broken && !over);
+    return [...this.#connections.values()].some(({ broken, isClosed }) => broken && !isClosed);
   }
 
   /** The arrival time of the last message in flight. */
@@ -208,108 +207,109 @@ export class SimulatedNetwork {
     return this.#latestArrivalMs;
   }
 
-  describe(node: NodeId): AboutNode {
+  describe(node: NodeId): NodeDescription {
     return this.#endpoints.get(node)!.about;
   }
 
-  #sendInOrder(connection: Connection, { from, to, lane, copy, luck }: Letter): void {
-    const flow = connection.flow(to, lane);
-    flow.lastArrivalMs = Math.max(flow.lastArrivalMs + 1e-6, this.#arrival(from, to, luck));
+  #sendInOrder(connection: Connection, { from, to, priority, payload, random }: Packet): void {
+    const flow = connection.flow(to, priority);
+    flow.lastArrivalMs = Math.max(flow.lastArrivalMs + 1e-6, this.#arrival(from, to, random));
     this.#loop.at(flow.lastArrivalMs, () => {
-      flow.bytes -= copy.length;
-      if (this.isSplit(from, to) || flow.held.length > 0) flow.held.push(copy);
-      else this.#deliver(connection, { from, to, lane, copy });
+      flow.bytes -= payload.length;
+      if (this.isBlocked(from, to) || flow.stalled.length > 0) flow.stalled.push(payload);
+      else this.#deliver(connection, { from, to, priority, payload });
     });
   }
 
-  #sendDatagram(connection: Connection, { from, to, lane, copy, luck }: Letter): void {
+  #sendDatagram(connection: Connection, { from, to, priority, payload, random }: Packet): void {
     // A forwarded request would be executed each time it arrives, so it is never duplicated, which TCP
     // guarantees too. A record may arrive twice because storing it is idempotent.
-    const isRepeatable = copy[0] !== KIND.forward;
-    const isDoubled = luck.chance(this.#weather.duplicateRate) && isRepeatable;
-    const copies = luck.chance(this.#weather.lossRate) ? 0 : isDoubled ? 2 : 1;
-    if (copies !== 1) this.#hooks.disturbed("message lost or doubled", [from, to]);
-    const flow = connection.flow(to, lane);
-    flow.leaving.push({ atMs: this.#loop.nowMs + this.#weather.minLatencyMs, bytes: copy.length });
+    const isIdempotent = payload[0] !== KIND.forward;
+    const isDuplicated = random.chance(this.#conditions.duplicateRate) && isIdempotent;
+    const copies = random.chance(this.#conditions.lossRate) ? 0 : isDuplicated ? 2 : 1;
+    if (copies !== 1) this.#hooks.disrupted("message lost or duplicated", [from, to]);
+    const flow = connection.flow(to, priority);
+    flow.leaving.push({ atMs: this.#loop.nowMs + this.#conditions.minLatencyMs, bytes: payload.length });
     for (let i = 0; i < copies; i++) {
-      this.#loop.at(this.#arrival(from, to, luck), () => {
-        if (!this.isSplit(from, to)) this.#deliver(connection, { from, to, lane, copy: copy.slice() });
+      this.#loop.at(this.#arrival(from, to, random), () => {
+        if (!this.isBlocked(from, to))
+          this.#deliver(connection, { from, to, priority, payload: payload.slice() });
       });
     }
   }
 
-  #arrival(from: NodeId, to: NodeId, luck: SeededRandom): number {
-    const { minLatencyMs, maxLatencyMs, jitter } = this.#weather;
-    const spread = luck.chance(jitter) ? luck.between(0, maxLatencyMs) : luck.between(0, minLatencyMs);
+  #arrival(from: NodeId, to: NodeId, random: SeededRandom): number {
+    const { minLatencyMs, maxLatencyMs, jitter } = this.#conditions;
+    const spread = random.chance(jitter) ? random.between(0, maxLatencyMs) : random.between(0, minLatencyMs);
     const cloggedUntilMs = this.#clogged.get(linkName(from, to)) ?? 0;
     const arrivalMs = Math.max(this.#loop.nowMs, cloggedUntilMs) + minLatencyMs + spread;
     this.#latestArrivalMs = Math.max(this.#latestArrivalMs, arrivalMs);
     return arrivalMs;
   }
 
-  #deliver(connection: Connection, { from, to, lane, copy }: Omit<Letter, "luck">): void {
+  #deliver(connection: Connection, { from, to, priority, payload }: Omit<Packet, "random">): void {
     const side = connection.side(to);
     if (!side.open || !side.incarnation.alive) return;
     const receive = (): void => {
       if (!side.open) return;
-      this.#hooks.received(from, to, copy);
-      this.#endpoints.get(to)!.receive(from, copy, lane);
+      this.#hooks.received(from, to, payload);
+      this.#endpoints.get(to)!.receive(from, payload, priority);
     };
     if (side.incarnation.pausedUntilMs > this.#loop.nowMs) this.#loop.after(0, receive, side.incarnation);
     else receive();
   }
 
-  #releaseHeld(connection: Connection): void {
+  #releaseStalled(connection: Connection): void {
     for (const [to, side] of connection.sides) {
       const from = [...connection.sides.keys()].find((node) => node !== to)!;
-      for (const lane of LANES) {
-        const flow = connection.flow(to, lane);
-        const held = flow.held.splice(0);
+      for (const priority of PRIORITIES) {
+        const flow = connection.flow(to, priority);
+        const stalled = flow.stalled.splice(0);
         if (connection.broken || !side.open) continue;
         flow.lastArrivalMs = Math.max(flow.lastArrivalMs, this.#loop.nowMs + 50);
-        for (const copy of held) {
+        for (const payload of stalled) {
           flow.lastArrivalMs += 1e-6;
-          this.#loop.at(flow.lastArrivalMs, () => this.#deliver(connection, { from, to, lane, copy }));
+          this.#loop.at(flow.lastArrivalMs, () => this.#deliver(connection, { from, to, priority, payload }));
         }
       }
     }
   }
 
-  isSplit(from: NodeId, to: NodeId): boolean {
+  isBlocked(from: NodeId, to: NodeId): boolean {
     return this.#blocked.has(linkName(from, to));
   }
 
   #break(connection: Connection, { soon }: { soon: boolean }): void {
     connection.broken = true;
-    this.#hooks.disturbed("connection lost", [...connection.sides.keys()]);
+    this.#hooks.disrupted("connection lost", [...connection.sides.keys()]);
     for (const [node, side] of connection.sides) {
       if (side.closing) continue;
       side.closing = true;
       const peer = [...connection.sides.keys()].find((other) => other !== node)!;
-      const luck = this.#random.fork("break", node, peer, ++this.#dials);
-      const delayMs = soon ? luck.skewed(0.05, 30) : luck.between(20, 3_000);
+      const random = this.#random.fork("break", node, peer, ++this.#dials);
+      const delayMs = soon ? random.skewed(0.05, 30) : random.between(20, 3_000);
       this.#loop.after(delayMs, () => this.#close(side, peer));
     }
   }
 
   #close(side: Side, peer: NodeId): void {
-    const tell = (): void => {
+    const notify = (): void => {
       const wasOpen = side.open;
       side.open = false;
       if (wasOpen) this.#endpoints.get(side.incarnation.nodeId)!.peer({ kind: "disconnected", peer });
     };
-    if (side.incarnation.alive) this.#loop.after(0, tell, side.incarnation);
+    if (side.incarnation.alive) this.#loop.after(0, notify, side.incarnation);
     else side.open = false;
     this.#dialLater(side.incarnation.nodeId, peer);
   }
 
   #dialLater(left: NodeId, right: NodeId): void {
     const pair = pairName(left, right);
-    if (this.#dialling.has(pair)) return;
-    this.#dialling.add(pair);
+    if (this.#dialing.has(pair)) return;
+    this.#dialing.add(pair);
     const delayMs = this.#random.fork("dial", ++this.#dials).skewed(1, 300);
     this.#loop.after(delayMs, () => {
-      this.#dialling.delete(pair);
+      this.#dialing.delete(pair);
       this.#dial(left, right);
     });
   }
@@ -320,25 +320,30 @@ export class SimulatedNetwork {
     if (ends.some((end) => !end.alive)) return;
     const old = this.#connections.get(pairName(left, right));
     if (old !== undefined && !old.broken) return;
-    const busy = ends.some((end) => end.pausedUntilMs > this.#loop.nowMs);
-    if ((old !== undefined && !old.over) || busy || this.isSplit(left, right) || this.isSplit(right, left)) {
+    const isPaused = ends.some((end) => end.pausedUntilMs > this.#loop.nowMs);
+    if (
+      (old !== undefined && !old.isClosed) ||
+      isPaused ||
+      this.isBlocked(left, right) ||
+      this.isBlocked(right, left)
+    ) {
       return this.#dialLater(left, right);
     }
     const connection = new Connection(ends[0]!, ends[1]!);
     this.#connections.set(pairName(left, right), connection);
-    this.#greet(connection, left, right, 0);
-    this.#greet(connection, right, left, this.#weather.minLatencyMs);
+    this.#notifyConnected(connection, left, right, 0);
+    this.#notifyConnected(connection, right, left, this.#conditions.minLatencyMs);
   }
 
-  #greet(connection: Connection, node: NodeId, peer: NodeId, delayMs: number): void {
+  #notifyConnected(connection: Connection, node: NodeId, peer: NodeId, delayMs: number): void {
     const side = connection.side(node);
-    const greet = (): void => {
+    const notifyConnected = (): void => {
       if (side.closing || connection.broken) return;
       side.open = true;
       this.#hooks.connected(node, peer);
       this.#endpoints.get(node)!.peer({ kind: "connected", peer });
     };
-    this.#loop.after(delayMs, greet, side.incarnation);
+    this.#loop.after(delayMs, notifyConnected, side.incarnation);
   }
 }
 
@@ -348,43 +353,43 @@ interface Link {
   sent: number;
 }
 
-const LANES: readonly Lane[] = ["control", "foreground", "bulk"];
+const PRIORITIES: readonly Priority[] = ["control", "foreground", "bulk"];
 
-interface Letter {
+interface Packet {
   readonly from: NodeId;
   readonly to: NodeId;
-  readonly lane: Lane;
-  readonly copy: Uint8Array;
-  readonly luck: SeededRandom;
+  readonly priority: Priority;
+  readonly payload: Uint8Array;
+  readonly random: SeededRandom;
 }
 
 /** The self-description that a node sends in its handshake. */
-type AboutNode = Omit<PeerDescription, "id" | "connected">;
+type NodeDescription = Omit<PeerDescription, "id" | "connected">;
 
 /** One process's interface to the network. */
 class Endpoint implements Transport, PeerDirectory {
   readonly incarnation: Incarnation;
-  readonly about: AboutNode;
+  readonly about: NodeDescription;
   readonly #network: SimulatedNetwork;
-  readonly #met = new Set<NodeId>();
-  #onMessage: ((from: NodeId, message: Uint8Array, lane: Lane) => void) | undefined;
+  readonly #knownPeers = new Set<NodeId>();
+  #onMessage: ((from: NodeId, message: Uint8Array, priority: Priority) => void) | undefined;
   #onPeer: ((event: PeerEvent) => void) | undefined;
 
-  constructor(network: SimulatedNetwork, incarnation: Incarnation, about: AboutNode) {
+  constructor(network: SimulatedNetwork, incarnation: Incarnation, about: NodeDescription) {
     this.#network = network;
     this.incarnation = incarnation;
     this.about = about;
   }
 
-  send(to: NodeId, message: Uint8Array, lane: Lane): boolean {
-    return this.#network.send(this.incarnation, to, message, lane);
+  send(to: NodeId, message: Uint8Array, priority: Priority): boolean {
+    return this.#network.send(this.incarnation, to, message, priority);
   }
 
   isConnected(peer: NodeId): boolean {
     return this.#network.isConnected(this.incarnation, peer);
   }
 
-  onMessage(handler: (from: NodeId, message: Uint8Array, lane: Lane) => void): void {
+  onMessage(handler: (from: NodeId, message: Uint8Array, priority: Priority) => void): void {
     this.#onMessage = handler;
   }
 
@@ -393,24 +398,24 @@ class Endpoint implements Transport, PeerDirectory {
   }
 
   peers(): readonly PeerDescription[] {
-    const met = [...this.#met].sort();
-    return met.map((id) => ({ id, ...this.#network.describe(id), connected: this.isConnected(id) }));
+    const knownPeers = [...this.#knownPeers].sort();
+    return knownPeers.map((id) => ({ id, ...this.#network.describe(id), connected: this.isConnected(id) }));
   }
 
   /** A no-op, because this network connects all nodes by ID and needs no addresses. */
-  learn(): void {}
+  addAddress(): void {}
 
-  receive(from: NodeId, message: Uint8Array, lane: Lane): void {
-    this.#onMessage?.(from, message, lane);
+  receive(from: NodeId, message: Uint8Array, priority: Priority): void {
+    this.#onMessage?.(from, message, priority);
   }
 
   peer(event: PeerEvent): void {
-    if (event.kind === "connected") this.#met.add(event.peer);
+    if (event.kind === "connected") this.#knownPeers.add(event.peer);
     this.#onPeer?.(event);
   }
 }
 
-function usable(connection: Connection, from: Incarnation): boolean {
+function isUsable(connection: Connection, from: Incarnation): boolean {
   const side = connection.side(from.nodeId);
   return side.incarnation === from && side.open;
 }
@@ -434,7 +439,7 @@ export interface Flow {
    * Messages that wait for a network partition to heal. TCP retransmits them unless the connection breaks
    * first.
    */
-  held: Uint8Array[];
+  stalled: Uint8Array[];
 }
 
 /**
@@ -445,7 +450,7 @@ export class Connection {
   readonly sides: ReadonlyMap<NodeId, Side>;
   /** No new messages are delivered, and both ends are being notified. */
   broken = false;
-  readonly #flows = new Map<NodeId, Map<Lane, Flow>>();
+  readonly #flows = new Map<NodeId, Map<Priority, Flow>>();
 
   constructor(left: Incarnation, right: Incarnation) {
     this.sides = new Map([left, right].map((incarnation) => [incarnation.nodeId, newSide(incarnation)]));
@@ -455,19 +460,19 @@ export class Connection {
     return this.sides.get(node)!;
   }
 
-  flow(to: NodeId, lane: Lane): Flow {
-    let lanes = this.#flows.get(to);
-    if (lanes === undefined) this.#flows.set(to, (lanes = new Map()));
-    let flow = lanes.get(lane);
+  flow(to: NodeId, priority: Priority): Flow {
+    let flows = this.#flows.get(to);
+    if (flows === undefined) this.#flows.set(to, (flows = new Map()));
+    let flow = flows.get(priority);
     if (flow === undefined) {
-      flow = { bytes: 0, leaving: [], lastArrivalMs: 0, held: [] };
-      lanes.set(lane, flow);
+      flow = { bytes: 0, leaving: [], lastArrivalMs: 0, stalled: [] };
+      flows.set(priority, flow);
     }
     return flow;
   }
 
   /** Whether neither end can use the connection anymore. */
-  get over(): boolean {
+  get isClosed(): boolean {
     return this.broken && [...this.sides.values()].every((side) => !side.open || !side.incarnation.alive);
   }
 }

@@ -5,7 +5,7 @@ import type { Incarnation } from "./incarnation.ts";
 import type { SeededRandom } from "./seeded-random.ts";
 
 /** More messages in flight than this indicate missing backpressure in the code under test. */
-const MAX_UNDER_WAY = 100_000;
+const MAX_IN_FLIGHT = 100_000;
 
 /**
  * What a pipe needs from the thread at each end (virtual-thread.ts). Jobs on the network thread take no time.
@@ -19,7 +19,7 @@ export interface PipeThread {
  * One in this many messages has its sender's buffer overwritten. A higher rate would cost more than it is
  * worth.
  */
-const TAKEN_EVERY = 8;
+const POISON_EVERY = 8;
 
 /**
  * Creates a pipe between two threads of a node. It is ordered and bounded, adds latency, and closes with its
@@ -50,7 +50,7 @@ class PipeEnd implements MessagePipe {
   #peer: PipeEnd | undefined;
   #handler: ((message: Uint8Array) => void) | undefined;
   #lastArrivalMs = 0;
-  #underWay = 0;
+  #inFlight = 0;
   #posted = 0;
 
   constructor(
@@ -70,14 +70,14 @@ class PipeEnd implements MessagePipe {
 
   post(message: Uint8Array): void {
     const peer = this.#peer!;
-    const bytes = ++this.#posted % TAKEN_EVERY === 0 ? takenFrom(message) : message;
-    invariant(++this.#underWay <= MAX_UNDER_WAY, `${MAX_UNDER_WAY} messages under way in one pipe`);
+    const bytes = ++this.#posted % POISON_EVERY === 0 ? copyAndPoison(message) : message;
+    invariant(++this.#inFlight <= MAX_IN_FLIGHT, `more than ${MAX_IN_FLIGHT} messages in flight in one pipe`);
     const arrival = this.#thread.localMs + this.#random.skewed(0.001, this.#maxDelayMs);
     this.#lastArrivalMs = Math.max(arrival, this.#lastArrivalMs + 1e-6);
     this.#loop.at(
       this.#lastArrivalMs,
       () => {
-        this.#underWay -= 1;
+        this.#inFlight -= 1;
         peer.#thread.run(() => peer.#receive(bytes));
       },
       this.#owner,
@@ -85,7 +85,7 @@ class PipeEnd implements MessagePipe {
   }
 
   onMessage(handler: (message: Uint8Array) => void): void {
-    invariant(this.#handler === undefined, "a pipe's handler is set once");
+    invariant(this.#handler === undefined, "a pipe's handler must be set only once");
     this.#handler = handler;
   }
 
@@ -95,7 +95,7 @@ class PipeEnd implements MessagePipe {
   }
 }
 
-function takenFrom(message: Uint8Array): Uint8Array {
+function copyAndPoison(message: Uint8Array): Uint8Array {
   const bytes = message.slice();
   message.fill(0xdd);
   return bytes;

@@ -1,7 +1,7 @@
 import {
-  type AccessStore,
-  type AcknowledgementStore,
-  drawId,
+  type AclStore,
+  type AckLogStore,
+  generateId,
   type RingStore,
 } from "../../../node/core/ports/runtime.ts";
 import { newRingStore } from "../../../node/core/reconfig/ring-store.ts";
@@ -11,7 +11,6 @@ import type { SeededRandom } from "./seeded-random.ts";
 import type { SimulatedDisk } from "./simulated-disk.ts";
 
 /** Simulated versions of a node's metadata files. */
-
 
 /** The ring file. It is replaced atomically, as by write, fsync and rename. */
 export class SimulatedRingStore implements RingStore {
@@ -25,7 +24,7 @@ export class SimulatedRingStore implements RingStore {
     this.#loop = loop;
     this.#owner = owner;
     this.#random = random;
-    disk.ring ??= newRingStore(drawId(random));
+    disk.ring ??= newRingStore(generateId(random));
   }
 
   load(): Uint8Array {
@@ -34,14 +33,14 @@ export class SimulatedRingStore implements RingStore {
 
   save(bytes: Uint8Array): Promise<void> {
     const copy = bytes.slice();
-    this.#disk.ringSaving = copy;
+    this.#disk.pendingRing = copy;
     return new Promise((resolve) => {
-      const saved = (): void => {
+      const finishSave = (): void => {
         this.#disk.ring = copy;
-        if (this.#disk.ringSaving === copy) this.#disk.ringSaving = undefined;
+        if (this.#disk.pendingRing === copy) this.#disk.pendingRing = undefined;
         resolve();
       };
-      this.#loop.after(this.#random.skewed(0.2, 20), saved, this.#owner);
+      this.#loop.after(this.#random.skewed(0.2, 20), finishSave, this.#owner);
     });
   }
 }
@@ -49,7 +48,7 @@ export class SimulatedRingStore implements RingStore {
 const SAVE_MS = 5;
 
 /** The ACL file. A crash during a save leaves the previous version. */
-export class SimulatedAccessStore implements AccessStore {
+export class SimulatedAccessStore implements AclStore {
   readonly #disk: SimulatedDisk;
   readonly #loop: EventLoop;
   readonly #owner: Incarnation;
@@ -67,17 +66,17 @@ export class SimulatedAccessStore implements AccessStore {
   save(bytes: Uint8Array): Promise<void> {
     const copy = bytes.slice();
     return new Promise((resolve) => {
-      const saved = (): void => {
+      const finishSave = (): void => {
         this.#disk.access = copy;
         resolve();
       };
-      this.#loop.after(SAVE_MS, saved, this.#owner);
+      this.#loop.after(SAVE_MS, finishSave, this.#owner);
     });
   }
 }
 
 /** The file that records what peers have acknowledged. It is replaced atomically after a delay. */
-export class SimulatedAcknowledgementStore implements AcknowledgementStore {
+export class SimulatedAcknowledgementStore implements AckLogStore {
   readonly #disk: SimulatedDisk;
   readonly #loop: EventLoop;
   readonly #owner: Incarnation;
@@ -97,11 +96,11 @@ export class SimulatedAcknowledgementStore implements AcknowledgementStore {
   save(bytes: Uint8Array): Promise<void> {
     const copy = bytes.slice();
     return new Promise((resolve) => {
-      const saved = (): void => {
+      const finishSave = (): void => {
         this.#disk.acknowledgements = copy;
         resolve();
       };
-      this.#loop.after(this.#random.skewed(0.2, 20), saved, this.#owner);
+      this.#loop.after(this.#random.skewed(0.2, 20), finishSave, this.#owner);
     });
   }
 }

@@ -1,8 +1,8 @@
 import { invariant } from "../../../node/core/errors.ts";
 import {
-  DatabaseFailure,
-  type DueEntry,
-  type ReplacedPage,
+  DatabaseError,
+  type ExpiryEntry,
+  type SupersededPage,
   type StoreIdentity,
   type TreeBlock,
   type TreeBlockHead,
@@ -12,7 +12,6 @@ import {
 
 /** The Merkle tree tables of a simulated database, which also store its other metadata. */
 
-
 /** A block or a list of changes of a Merkle tree. */
 export type TreePart =
   | { readonly kind: "block"; readonly block: TreeBlock }
@@ -20,9 +19,9 @@ export type TreePart =
   /** Not part of the tree, but stored the same way: the database's identity row. */
   | { readonly kind: "identity"; readonly identity: StoreIdentity }
   /** Likewise, an entry of the expiry index. */
-  | { readonly kind: "due"; readonly entry: DueEntry }
+  | { readonly kind: "expiry"; readonly entry: ExpiryEntry }
   /** Likewise, the log of superseded writes. */
-  | { readonly kind: "replaced"; readonly tail: Uint8Array; readonly pages: readonly ReplacedPage[] };
+  | { readonly kind: "superseded"; readonly tail: Uint8Array; readonly pages: readonly SupersededPage[] };
 
 export type TreeByName = ReadonlyMap<string, TreePart>;
 /** Undefined marks a deleted part. */
@@ -48,29 +47,29 @@ export class OverlaidTree implements TreeTables {
 
   block(block: number): TreeBlock | undefined {
     const part = this.part(blockName(block));
-    return part?.kind === "block" ? copyOfBlock(part.block) : undefined;
+    return part?.kind === "block" ? copyBlock(part.block) : undefined;
   }
 
   heads(): TreeBlockHead[] {
     const heads: TreeBlockHead[] = [];
-    for (const part of this.merged().values()) if (part.kind === "block") heads.push(copyOfHead(part.block));
+    for (const part of this.merged().values()) if (part.kind === "block") heads.push(copyHead(part.block));
     return heads.sort((a, b) => a.block - b.block);
   }
 
   writeBlock(block: TreeBlock): void {
-    this.#writable().set(blockName(block.block), { kind: "block", block: copyOfBlock(block) });
+    this.#writable().set(blockName(block.block), { kind: "block", block: copyBlock(block) });
   }
 
   changes(after: number): TreeChanges[] {
     const lists: TreeChanges[] = [];
     for (const part of this.merged().values()) {
-      if (part.kind === "changes" && part.changes.seq > after) lists.push(copyOfChanges(part.changes));
+      if (part.kind === "changes" && part.changes.seq > after) lists.push(copyChanges(part.changes));
     }
     return lists.sort((a, b) => a.seq - b.seq);
   }
 
   writeChanges(changes: TreeChanges): void {
-    this.#writable().set(changesName(changes.seq), { kind: "changes", changes: copyOfChanges(changes) });
+    this.#writable().set(changesName(changes.seq), { kind: "changes", changes: copyChanges(changes) });
   }
 
   dropChanges(through: number): void {
@@ -115,7 +114,7 @@ export class OverlaidTree implements TreeTables {
   #writable(): Map<string, TreePart | undefined> {
     const open = this.#layers.open();
     if (open === undefined)
-      throw new DatabaseFailure("not_writable", "the tree is written in transactions only");
+      throw new DatabaseError("not_writable", "cannot write the tree outside a transaction");
     return open;
   }
 }
@@ -128,7 +127,7 @@ export function treeOnDisk(file: { readonly tree: TreeByName }): OverlaidTree {
 }
 
 function blockName(block: number): string {
-  invariant(Number.isInteger(block) && block >= 0 && block < 256, `no block ${block}`);
+  invariant(Number.isInteger(block) && block >= 0 && block < 256, `invalid block number ${block}`);
   return `block ${block}`;
 }
 
@@ -137,14 +136,14 @@ function changesName(seq: number): string {
 }
 
 /** Copies everything except the leaves, which are 20 KiB. */
-function copyOfHead({ block, through, keys, root }: TreeBlockHead): TreeBlockHead {
-  return { block, through, keys, root: root.slice() };
+function copyHead({ block, appliedSeq: through, keys, root }: TreeBlockHead): TreeBlockHead {
+  return { block, appliedSeq: through, keys, root: root.slice() };
 }
 
-function copyOfBlock(block: TreeBlock): TreeBlock {
+function copyBlock(block: TreeBlock): TreeBlock {
   return { ...block, root: block.root.slice(), leaves: block.leaves.slice() };
 }
 
-function copyOfChanges({ seq, changes }: TreeChanges): TreeChanges {
+function copyChanges({ seq, changes }: TreeChanges): TreeChanges {
   return { seq, changes: changes.slice() };
 }

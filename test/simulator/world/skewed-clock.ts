@@ -4,12 +4,11 @@ import type { Incarnation } from "./incarnation.ts";
 
 /** Per-host clocks and timers with drift and offset. */
 
-
 /** 2026-01-01, the wall-clock time at which virtual time starts. */
 export const WALL_ORIGIN_MS = 1_767_225_600_000;
 
 /** A host's hardware clock, which drives all clocks and timers of its node. No two hosts agree exactly. */
-export interface Quartz {
+export interface HardwareClock {
   /** A rate of 1.001 gains one millisecond per second. */
   readonly rate: number;
   /** The offset of the wall clock from true time. Clock jumps change it. */
@@ -18,21 +17,21 @@ export interface Quartz {
 
 export class SkewedClock implements Clock {
   readonly #loop: EventLoop;
-  readonly #quartz: Quartz;
+  readonly #hardwareClock: HardwareClock;
   readonly #originMs: number;
 
-  constructor(loop: EventLoop, quartz: Quartz) {
+  constructor(loop: EventLoop, hardwareClock: HardwareClock) {
     this.#loop = loop;
-    this.#quartz = quartz;
+    this.#hardwareClock = hardwareClock;
     this.#originMs = loop.nowMs;
   }
 
   monotonicMs(): number {
-    return 1_000 + (this.#loop.nowMs - this.#originMs) * this.#quartz.rate;
+    return 1_000 + (this.#loop.nowMs - this.#originMs) * this.#hardwareClock.rate;
   }
 
   wallMs(): number {
-    return Math.max(0, Math.floor(WALL_ORIGIN_MS + this.#loop.nowMs + this.#quartz.wallOffsetMs));
+    return Math.max(0, Math.floor(WALL_ORIGIN_MS + this.#loop.nowMs + this.#hardwareClock.wallOffsetMs));
   }
 }
 
@@ -45,17 +44,17 @@ const RESOLUTION_MS = 0.05;
 /** The timers of a node's network thread, driven by its hardware clock. */
 export class SkewedTimers implements Timers {
   readonly #loop: EventLoop;
-  readonly #quartz: Quartz;
+  readonly #hardwareClock: HardwareClock;
   readonly #owner: Incarnation;
 
-  constructor(loop: EventLoop, quartz: Quartz, owner: Incarnation) {
+  constructor(loop: EventLoop, hardwareClock: HardwareClock, owner: Incarnation) {
     this.#loop = loop;
-    this.#quartz = quartz;
+    this.#hardwareClock = hardwareClock;
     this.#owner = owner;
   }
 
   after(delayMs: number, run: () => void): CancelTimer {
-    return this.#loop.after(Math.max(RESOLUTION_MS, delayMs) / this.#quartz.rate, run, this.#owner);
+    return this.#loop.after(Math.max(RESOLUTION_MS, delayMs) / this.#hardwareClock.rate, run, this.#owner);
   }
 
   soon(run: () => void): void {

@@ -21,7 +21,7 @@ export class VirtualThread implements Timers {
   readonly #owner: Incarnation;
   readonly #jobs: (() => void)[] = [];
   /** Jobs that run only when no other job is queued. */
-  readonly #later: (() => void)[] = [];
+  readonly #idleJobs: (() => void)[] = [];
   #localMs = 0;
   #inJob = false;
   #wakeAtMs: number | undefined;
@@ -56,40 +56,40 @@ export class VirtualThread implements Timers {
   run(job: () => void): void {
     this.#jobs.push(job);
     const isIdle = !this.#inJob && this.#wakeAtMs === undefined && this.#localMs <= this.#loop.nowMs;
-    if (isIdle) this.#work();
+    if (isIdle) this.#runNextJob();
     else this.#wake();
   }
 
   after(delayMs: number, run: () => void): CancelTimer {
-    let cancelled = false;
+    let canceled = false;
     this.#loop.at(
       this.localMs + Math.max(0, delayMs),
       () =>
         this.run(() => {
-          if (!cancelled) run();
+          if (!canceled) run();
         }),
       this.#owner,
     );
     return () => {
-      cancelled = true;
+      canceled = true;
     };
   }
 
   soon(run: () => void): void {
-    this.#later.push(run);
+    this.#idleJobs.push(run);
     this.#wake();
   }
 
   #wake(): void {
     if (this.#inJob || this.#wakeAtMs !== undefined) return;
     this.#wakeAtMs = this.localMs;
-    this.#loop.at(this.#wakeAtMs, () => this.#work(), this.#owner);
+    this.#loop.at(this.#wakeAtMs, () => this.#runNextJob(), this.#owner);
   }
 
-  #work(): void {
+  #runNextJob(): void {
     this.#wakeAtMs = undefined;
     this.#localMs = Math.max(this.#loop.nowMs, this.#localMs);
-    const job = this.#jobs.shift() ?? this.#later.shift();
+    const job = this.#jobs.shift() ?? this.#idleJobs.shift();
     if (job === undefined) return;
     this.#inJob = true;
     try {
@@ -98,6 +98,6 @@ export class VirtualThread implements Timers {
       this.#inJob = false;
       this.#localMs += EFFECT_GAP_MS;
     }
-    if (this.#jobs.length > 0 || this.#later.length > 0) this.#wake();
+    if (this.#jobs.length > 0 || this.#idleJobs.length > 0) this.#wake();
   }
 }

@@ -1,15 +1,15 @@
 import { expect } from "chai";
-import { measureInTurns } from "../../../bench/comparison.ts";
+import { measureInterleaved } from "../../../bench/comparison.ts";
 import type { Contender } from "../../../bench/contender.ts";
 import type { LoadPhase } from "../../../bench/load.ts";
 
-describe("turns of a benchmark", () => {
+describe("interleaved benchmark runs", () => {
   const loads: string[] = [];
   let cpuSeconds = 0;
-  const contender = (name: string, warmups: number): Contender => ({
+  const contender = (name: string, warmupFactor: number): Contender => ({
     name,
-    conditions: { version: "1", settings: "", syncsFirst: true },
-    warmups,
+    conditions: { version: "1", settings: "", syncsBeforeAck: true },
+    warmupFactor,
     load: ({ mode, prefix, keys, seconds }: LoadPhase) => {
       loads.push(`${name} ${mode} ${prefix}${mode === "get" ? keys : ""} ${seconds}`);
       cpuSeconds += 1;
@@ -22,8 +22,8 @@ describe("turns of a benchmark", () => {
     stop: () => Promise.resolve(),
   });
 
-  it("warms up each load, then takes turns in changing order, and gets read what was put", async () => {
-    const measurements = await measureInTurns(
+  it("warms up each workload, alternates the contenders' order, and reads the keys that were put", async () => {
+    const measurements = await measureInterleaved(
       [contender("a", 1), contender("b", 3)],
       { phases: ["get"], rounds: 2, seconds: 5, warmup: 20, progress: () => undefined },
       new AbortController().signal,

@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import { type GeneratorLine, lineIn, resultOf } from "../../../bench/load.ts";
+import { type GeneratorLine, parseGeneratorOutput, combineResults } from "../../../bench/load.ts";
 
 const line: GeneratorLine = {
   requests: 1_100,
@@ -12,15 +12,17 @@ const line: GeneratorLine = {
   written: 1_100,
 };
 
-describe("result of a load", () => {
-  it("finds the line of a generator among what else it prints", () => {
-    expect(lineIn(`Running 2s test\n${JSON.stringify(line)}\n  99%  9.00ms\n`)).to.deep.equal(line);
-    expect(() => lineIn("unable to connect")).to.throw(/unable to connect/);
+describe("load results", () => {
+  it("finds the result line in a generator's output", () => {
+    expect(parseGeneratorOutput(`Running 2s test\n${JSON.stringify(line)}\n  99%  9.00ms\n`)).to.deep.equal(
+      line,
+    );
+    expect(() => parseGeneratorOutput("unable to connect")).to.throw(/unable to connect/);
   });
 
-  it("counts only good answers as throughput, and takes the worst quantiles", () => {
+  it("counts only successful responses as throughput and takes the worst quantiles", () => {
     const slower = { ...line, durationUs: 4_000_000, p99Us: 30_000, written: 900 };
-    expect(resultOf([line, slower])).to.deep.equal({
+    expect(combineResults([line, slower])).to.deep.equal({
       good: 2_000,
       bad: 206,
       requestsPerSecond: 750,

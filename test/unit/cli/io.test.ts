@@ -1,7 +1,7 @@
 import { expect } from "chai";
 import {
   oneValue,
-  type ScriptedAnswer,
+  type ScriptedResponse,
   ScriptedServer,
   severalValues,
   written,
@@ -12,13 +12,13 @@ import { cli, type CliRun } from "./run-cli.ts";
 const HOSTILE = "a\tb\u001B]0;renamed\u0007\u009B31m\u202Ecod.exe\r\n";
 const HARMLESS = "a\tb\\u001b]0;renamed\\u0007\\u009b31m\\u202ecod.exe\\u000d\n";
 
-describe("dynamokv at a terminal", () => {
-  async function answered(
-    answer: ScriptedAnswer,
+describe("dynamokv on a terminal", () => {
+  async function runAgainst(
+    response: ScriptedResponse,
     args: readonly string[],
     atTerminal: boolean,
   ): Promise<CliRun> {
-    const server = await ScriptedServer.start(() => answer);
+    const server = await ScriptedServer.start(() => response);
     try {
       const endpoints = ["--endpoint", server.endpoint, "--admin", server.endpoint];
       return await cli([...args, ...endpoints, "--timeout-ms", "10000"], { atTerminal });
@@ -27,35 +27,35 @@ describe("dynamokv at a terminal", () => {
     }
   }
 
-  it("shows what a terminal would obey, and writes a value's own bytes anywhere else", async () => {
-    expect((await answered(oneValue(HOSTILE), ["get", "a", "b"], true)).out).to.equal(HARMLESS);
-    expect((await answered(oneValue(HOSTILE), ["get", "a", "b"], false)).out).to.equal(HOSTILE);
+  it("escapes control characters on a terminal, and writes the raw bytes elsewhere", async () => {
+    expect((await runAgainst(oneValue(HOSTILE), ["get", "a", "b"], true)).out).to.equal(HARMLESS);
+    expect((await runAgainst(oneValue(HOSTILE), ["get", "a", "b"], false)).out).to.equal(HOSTILE);
   });
 
-  it("shows it in all that a server says: siblings, errors, members", async () => {
+  it("escapes everything that comes from a server: siblings, errors and members", async () => {
     const error = { error: { code: "bad_request", message: HOSTILE, requestId: HOSTILE } };
-    const refused = {
+    const rejection = {
       status: 400,
       headers: { "Content-Type": "application/json" },
       body: JSON.stringify(error),
     };
-    const about = { address: HOSTILE, clientAddress: HOSTILE, believed: "down", reason: HOSTILE };
-    const member = { ...about, id: HOSTILE, state: HOSTILE, downSince: null, suspectedBy: [HOSTILE] };
-    const members = { ...refused, status: 200, body: JSON.stringify({ members: [member] }) };
-    for (const [answer, ...args] of [
+    const fields = { address: HOSTILE, clientAddress: HOSTILE, status: "down", reason: HOSTILE };
+    const member = { ...fields, id: HOSTILE, state: HOSTILE, downSince: null, suspectedBy: [HOSTILE] };
+    const members = { ...rejection, status: 200, body: JSON.stringify({ members: [member] }) };
+    for (const [response, ...args] of [
       [severalValues(HOSTILE, "x"), "get", "a", "b"],
-      [refused, "get", "a", "b"],
-      [refused, "status"],
+      [rejection, "get", "a", "b"],
+      [rejection, "status"],
       [members, "members"],
     ] as const) {
-      const { out, err } = await answered(answer, args, true);
+      const { out, err } = await runAgainst(response, args, true);
       expect(out + err, args.join(" ")).to.match(/renamed/);
       expect(out + err, args.join(" ")).not.to.match(/(?![\n\t])[\p{Control}\p{Bidi_Control}]/u);
     }
   });
 
-  it("leaves JSON the same JSON", async () => {
-    const { out } = await answered(
+  it("keeps JSON output equivalent after escaping", async () => {
+    const { out } = await runAgainst(
       oneValue(JSON.stringify(HOSTILE)),
       ["get", "a", "b", "--output", "json"],
       true,
@@ -66,22 +66,25 @@ describe("dynamokv at a terminal", () => {
   });
 });
 
-describe("an error while no node answers", () => {
-  const gone: string[] = [];
+describe("errors when no node responds", () => {
+  const deadEndpoints: string[] = [];
 
   before(async () => {
     const servers = await Promise.all([1, 2].map(() => ScriptedServer.start(() => written)));
     await Promise.all(servers.map((server) => server.stop()));
-    gone.push(...servers.map(({ endpoint }) => endpoint));
+    deadEndpoints.push(...servers.map(({ endpoint }) => endpoint));
   });
 
-  it("names every client port that was tried", async () => {
-    const { err } = await cli(["get", "b", "k", "--endpoint", gone.join(",")]);
-    for (const endpoint of gone) expect(err).to.match(new RegExp(`after 5 attempts at .*${endpoint}`));
+  it("lists every client port that was tried", async () => {
+    const { err } = await cli(["get", "b", "k", "--endpoint", deadEndpoints.join(",")]);
+    for (const endpoint of deadEndpoints)
+      expect(err).to.match(new RegExp(`after 5 attempts at .*${endpoint}`));
   });
 
-  it("names every admin port that was tried", async () => {
-    const { err } = await cli(["ring", "--admin", gone.join(",")]);
-    expect(err).to.include(`none of ${gone.join(", ")} answers: cannot connect to ${gone[0]}: `);
+  it("lists every admin port that was tried", async () => {
+    const { err } = await cli(["ring", "--admin", deadEndpoints.join(",")]);
+    expect(err).to.include(
+      `no response from any of ${deadEndpoints.join(", ")}: cannot connect to ${deadEndpoints[0]}: `,
+    );
   });
 });

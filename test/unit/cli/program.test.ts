@@ -4,7 +4,7 @@ import path from "node:path";
 import { expect } from "chai";
 import type { AdminMember } from "../../../common/api/admin.ts";
 import {
-  errorAnswer,
+  errorResponse,
   noValue,
   oneValue,
   type Script,
@@ -31,7 +31,7 @@ describe("dynamokv", () => {
   }
 
   describe("usage", () => {
-    it("the help names every command, the exit codes and examples", async () => {
+    it("the help lists every command, the exit codes and examples", async () => {
       const { code, out } = await cli(["--help"]);
       expect(code).to.equal(0);
       const commands = [
@@ -61,9 +61,9 @@ describe("dynamokv", () => {
       expect(out).to.include("Exit codes:").and.include("Examples:").and.include("DYNAMOKV_ENDPOINTS");
     });
 
-    it("every command has help of its own, with the options that all share", async () => {
+    it("every command has its own help, including the global options", async () => {
       const { out: all } = await cli(["--help"]);
-      const listed = all.slice(all.indexOf("One key:"), all.indexOf("  help [command]"));
+      const listed = all.slice(all.indexOf("Single keys:"), all.indexOf("  help [command]"));
       const commands = [...listed.matchAll(/^ {2}([a-z-]+) /gm)].map(([, name]) => name!);
       expect(commands).to.have.length.greaterThan(20);
       for (const command of commands) {
@@ -74,12 +74,12 @@ describe("dynamokv", () => {
       }
     });
 
-    it("--version is that of the checkout or image", async () => {
+    it("--version prints the package version", async () => {
       const { version } = JSON.parse(readFileSync("package.json", "utf8")) as { version: string };
       expect(await cli(["--version"])).to.deep.equal({ code: 0, out: `${version}\n`, err: "" });
     });
 
-    it("wrong usage is code 2, on stderr, and sends nothing", async () => {
+    it("invalid usage exits with 2, prints to stderr and sends no request", async () => {
       const server = await serve(() => written);
       const to = ["--endpoint", server.endpoint];
       for (const args of [
@@ -96,7 +96,7 @@ describe("dynamokv", () => {
         ["list", ""],
         ["count", "--bucket", ""],
         ["export", path.join(scratch, "e"), "--bucket", ""],
-        ["bench", "--reads", "2"],
+        ["bench", "--read-ratio", "2"],
         ["get", "b", "k", "--timeout-ms", "0"],
         ["get", "b", "k", "--endpoint", "http://"],
       ]) {
@@ -104,18 +104,18 @@ describe("dynamokv", () => {
         expect([code, out], args.join(" ")).to.deep.equal([2, ""]);
         expect(err, args.join(" ")).to.match(/\S/);
       }
-      expect(server.seen).to.have.length(0);
+      expect(server.requests).to.have.length(0);
     });
   });
 
   describe("get", () => {
-    it("writes the value and nothing else", async () => {
+    it("writes only the value to stdout", async () => {
       const server = await serve(() => oneValue('{"a":1}'));
       const run = await cli(["get", "b", "k", "--endpoint", server.endpoint]);
       expect(run).to.deep.equal({ code: 0, out: '{"a":1}', err: "" });
     });
 
-    it("a missing key is code 3; as JSON it still has its context", async () => {
+    it("exits with 3 for a missing key, and includes its context in JSON", async () => {
       const server = await serve(() => noValue("of-tombstone"));
       const text = await cli(["get", "b", "k", "--endpoint", server.endpoint]);
       expect([text.code, text.out]).to.deep.equal([3, ""]);
@@ -125,25 +125,25 @@ describe("dynamokv", () => {
       expect(JSON.parse(json.out)).to.deep.equal({
         siblings: [],
         context: "of-tombstone",
-        owners: { answered: 3, total: 3 },
+        owners: { responded: 3, total: 3 },
       });
     });
 
-    it("says of a missing key how many owners answered, if others may have it", async () => {
-      for (const [owners, said] of [
+    it("reports how many owners responded if a missing key may exist on the others", async () => {
+      for (const [owners, expected] of [
         ["2/3", "dynamokv: no such key\n"],
-        ["1/3", "dynamokv: no such key; only 1 of 3 owners answered\n"],
+        ["1/3", "dynamokv: no such key; only 1 of 3 owners responded\n"],
       ] as const) {
-        const answer = noValue();
+        const response = noValue();
         const server = await serve(() => ({
-          ...answer,
-          headers: { ...answer.headers, "X-Dynamo-Owners": owners },
+          ...response,
+          headers: { ...response.headers, "X-Dynamo-Owners": owners },
         }));
-        expect((await cli(["get", "b", "k", "--endpoint", server.endpoint])).err).to.equal(said);
+        expect((await cli(["get", "b", "k", "--endpoint", server.endpoint])).err).to.equal(expected);
       }
     });
 
-    it("several values are code 4 and never stdout; the message says how to settle them", async () => {
+    it("exits with 4 for siblings, writes nothing to stdout, and explains how to resolve them", async () => {
       const server = await serve(() => severalValues('["a"]', '["b"]'));
       const run = await cli(["get", "b", "it's", "--endpoint", server.endpoint]);
       expect([run.code, run.out]).to.deep.equal([4, ""]);
@@ -157,7 +157,7 @@ describe("dynamokv", () => {
       );
     });
 
-    it("as JSON gives all siblings and the context, code 0", async () => {
+    it("with JSON output, returns all siblings and the context and exits with 0", async () => {
       const server = await serve(() => severalValues('["a"]', '["b"]'));
       const run = await cli(["get", "b", "k", "-o", "json", "--endpoint", server.endpoint]);
       expect(run.code).to.equal(0);
@@ -179,19 +179,19 @@ describe("dynamokv", () => {
       );
       await cli(["put", "b", "k", "--file", file, "--content-type", "text/css", ...to]);
       await cli(["put", "b", "k", ...to], { stdin: "from stdin" });
-      expect(server.seen.map((request) => request.body.toString())).to.deep.equal([
+      expect(server.requests.map((request) => request.body.toString())).to.deep.equal([
         "from argument",
         "from file",
         "from stdin",
       ]);
-      expect(server.seen.map((request) => request.headers["content-type"])).to.deep.equal([
+      expect(server.requests.map((request) => request.headers["content-type"])).to.deep.equal([
         "text/plain; charset=utf-8",
         "text/css",
         "application/octet-stream",
       ]);
     });
 
-    it("--context sends it, --resolve reads one first", async () => {
+    it("--context sends the given context, and --resolve reads one first", async () => {
       const server = await serve((request) =>
         request.method === "GET" ? severalValues('["a"]', '["b"]') : written,
       );
@@ -200,7 +200,10 @@ describe("dynamokv", () => {
       expect(JSON.parse(run.out)).to.deep.equal({ context: "after-write" });
       await cli(["put", "b", "k", "v", "--resolve", ...to]);
       await cli(["delete", "b", "k", "--context", "mine", ...to]);
-      const contexts = server.seen.map((request) => [request.method, request.headers["x-dynamo-context"]]);
+      const contexts = server.requests.map((request) => [
+        request.method,
+        request.headers["x-dynamo-context"],
+      ]);
       expect(contexts).to.deep.equal([
         ["PUT", "mine"],
         ["GET", undefined],
@@ -209,29 +212,31 @@ describe("dynamokv", () => {
       ]);
     });
 
-    it("a write that may have been applied is code 5; one that was refused is code 1", async () => {
-      const maybe = await serve(() => errorAnswer(503, { code: "quorum_unreachable", maybeApplied: true }));
+    it("exits with 5 if a write may have been applied, and with 1 if it was rejected", async () => {
+      const uncertain = await serve(() =>
+        errorResponse(503, { code: "quorum_unreachable", maybeApplied: true }),
+      );
       const to = (server: ScriptedServer): string[] => [
         "--endpoint",
         server.endpoint,
         "--timeout-ms",
         "50000",
       ];
-      const run = await cli(["put", "b", "k", "v", "-o", "json", ...to(maybe)]);
+      const run = await cli(["put", "b", "k", "v", "-o", "json", ...to(uncertain)]);
       expect(run.code).to.equal(5);
       const { error } = JSON.parse(run.err) as { error: Record<string, unknown> };
       expect(error).to.include({ code: "quorum_unreachable", maybeApplied: true, status: 503 });
-      const refused = await serve(() => errorAnswer(400, { code: "invalid_context" }));
-      const text = await cli(["put", "b", "k", "v", ...to(refused)]);
+      const rejecting = await serve(() => errorResponse(400, { code: "invalid_context" }));
+      const text = await cli(["put", "b", "k", "v", ...to(rejecting)]);
       expect(text.code).to.equal(1);
-      expect(text.err).to.match(/said invalid_context[^]*code invalid_context, request r-1/);
+      expect(text.err).to.match(/scripted invalid_context[^]*code invalid_context, request r-1/);
     });
   });
 
   describe("admin", () => {
     const id = "00000000-0000-4000-8000-000000000001";
     const other = "00000000-0000-4000-8000-000000000002";
-    const member = (memberId: string, change: Partial<AdminMember>): AdminMember => ({
+    const member = (memberId: string, overrides: Partial<AdminMember>): AdminMember => ({
       id: memberId,
       name: `node-${memberId.at(-1)}`,
       address: `127.0.0.1:708${memberId.at(-1)}`,
@@ -241,37 +246,37 @@ describe("dynamokv", () => {
       state: "active",
       reachable: true,
       self: false,
-      believed: "up",
-      reason: "heard",
+      status: "up",
+      reason: "responsive",
       downSince: null,
       incarnation: 1,
-      condition: "serving",
+      reportedState: "serving",
       suspectedBy: [],
-      ...change,
+      ...overrides,
     });
     const json = (body: unknown): { status: number; body: string } => ({
       status: 200,
       body: JSON.stringify(body),
     });
 
-    it("members says what one node believes, why, since when, and who else suspects whom", async () => {
+    it("members shows each peer's status with its reason and duration, and who suspects it", async () => {
       const downSince = new Date(Date.now() - 90_000).toISOString();
-      const down = member(other, { believed: "down", reason: "silent", downSince, suspectedBy: [id] });
+      const down = member(other, { status: "down", reason: "timeout", downSince, suspectedBy: [id] });
       const server = await serve(() => json({ members: [member(id, { self: true }), down] }));
       const run = await cli(["members", "--admin", server.endpoint]);
       expect(run.code).to.equal(0);
       expect(run.out).to.match(/node-1 .* self +serving +- /);
-      expect(run.out).to.match(/node-2 .* DOWN \(silent\) 2 min +- +node-1 /);
+      expect(run.out).to.match(/node-2 .* DOWN \(timeout\) 2 min +- +node-1 /);
     });
 
-    it("members --all shows who believes whom down, and which node did not answer", async () => {
+    it("members --all shows each node's view and which nodes did not respond", async () => {
       const first = await serve(() =>
-        json({ members: [member(id, { self: true }), member(other, { believed: "down" })] }),
+        json({ members: [member(id, { self: true }), member(other, { status: "down" })] }),
       );
       const second = await serve(() => json({ members: [member(id, {}), member(other, { self: true })] }));
-      const gone = await ScriptedServer.start(() => written);
-      await gone.stop();
-      const admins = [first, second, gone].map(({ endpoint }) => endpoint).join(",");
+      const stopped = await ScriptedServer.start(() => written);
+      await stopped.stop();
+      const admins = [first, second, stopped].map(({ endpoint }) => endpoint).join(",");
       const run = await cli(["members", "--all", "--admin", admins]);
       expect(run.code).to.equal(1);
       expect(run.out).to.match(/NODE +node-1 +node-2 +SELF-REPORTED\nnode-1 +self +DOWN +serving\n/);
@@ -286,7 +291,7 @@ describe("dynamokv", () => {
       ]);
     });
 
-    it("locate shows owners before stand-ins, from the first admin port that answers", async () => {
+    it("locate lists owners before fallback nodes, using the first admin port that responds", async () => {
       const node = (port: number): object => ({
         id: `id-${port}`,
         name: `node-${port}`,
@@ -295,24 +300,32 @@ describe("dynamokv", () => {
       });
       const list = { position: "00ff", partition: 7, owners: [node(1), node(2)], fallbacks: [node(3)] };
       const server = await serve(() => json(list));
-      const gone = await ScriptedServer.start(() => written);
-      await gone.stop();
-      const run = await cli(["locate", "a/b", "k", "--admin", `${gone.endpoint},${server.endpoint}`]);
+      const stopped = await ScriptedServer.start(() => written);
+      await stopped.stop();
+      const run = await cli(["locate", "a/b", "k", "--admin", `${stopped.endpoint},${server.endpoint}`]);
       expect(run.code).to.equal(0);
-      expect(run.out).to.match(/partition 7\n[^]*node-1 +owner 1[^]*node-2 +owner 2[^]*node-3 +stand-in 1/);
-      expect(server.seen[0]?.target).to.equal("/admin/v1/preference-list/a%2Fb/k");
+      expect(run.out).to.match(/partition 7\n[^]*node-1 +owner 1[^]*node-2 +owner 2[^]*node-3 +fallback 1/);
+      expect(server.requests[0]?.target).to.equal("/admin/v1/preference-list/a%2Fb/k");
     });
 
-    it("a secret that is missing or malformed is named, before anything is sent", async () => {
+    it("reports a missing or malformed secret file before sending any request", async () => {
       const server = await serve(() => json({}));
-      const form = ["ring", "bootstrap", "--cluster-id", "shop", "--admin", server.endpoint, "--secret-file"];
-      const missing = await cli([...form, path.join(scratch, "none")]);
+      const command = [
+        "ring",
+        "bootstrap",
+        "--cluster-id",
+        "shop",
+        "--admin",
+        server.endpoint,
+        "--secret-file",
+      ];
+      const missing = await cli([...command, path.join(scratch, "none")]);
       expect([missing.code, missing.err.includes("--secret-file")]).to.deep.equal([2, true]);
       const bad = path.join(scratch, "bad");
       writeFileSync(bad, "hunter2\n");
-      const malformed = await cli([...form, bad]);
+      const malformed = await cli([...command, bad]);
       expect(malformed.err).to.include(bad).and.not.include("hunter2");
-      expect(server.seen).to.have.length(0);
+      expect(server.requests).to.have.length(0);
     });
   });
 });

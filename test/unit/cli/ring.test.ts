@@ -1,10 +1,10 @@
 import { expect } from "chai";
 import {
-  beginPlanned,
+  startPlannedChange,
   cancelChange,
-  FarthestProgress,
+  MonotonicProgress,
   latestRing,
-  nodeByName,
+  resolveNode,
   watchChange,
 } from "../../../cli/ring.ts";
 import type { AdminClient } from "../../../client/admin.ts";
@@ -12,8 +12,8 @@ import { DynamoError } from "../../../client/errors.ts";
 import type { AdminMember, AdminRing } from "../../../common/api/admin.ts";
 import type { RingChangeProgress, RingPlan } from "../../../common/api/ring.ts";
 
-describe("progress of a ring change", () => {
-  const said = (change: Partial<RingChangeProgress>): RingChangeProgress => ({
+describe("MonotonicProgress", () => {
+  const report = (overrides: Partial<RingChangeProgress>): RingChangeProgress => ({
     changeId: "join-1",
     type: "join",
     phase: "transfer",
@@ -25,34 +25,34 @@ describe("progress of a ring change", () => {
     total: 100,
     nodes: [],
     waitingFor: "",
-    ...change,
+    ...overrides,
   });
 
-  it("never runs backwards, whichever node answers", () => {
-    const farthest = new FarthestProgress();
-    const shown = [
-      said({ moved: 50 }),
-      said({ moved: 30 }),
-      said({ moved: 10 }),
-      said({ moved: 60 }),
-      said({ phase: "flipped", moved: 100 }),
-      said({ moved: 90 }),
+  it("never goes backward, whichever node responds", () => {
+    const farthest = new MonotonicProgress();
+    const displayed = [
+      report({ moved: 50 }),
+      report({ moved: 30 }),
+      report({ moved: 10 }),
+      report({ moved: 60 }),
+      report({ phase: "cutover", moved: 100 }),
+      report({ moved: 90 }),
     ].map((each) => {
-      const { phase, moved } = farthest.after(each);
+      const { phase, moved } = farthest.update(each);
       return `${phase} ${moved}`;
     });
     const transfer = ["transfer 50", "transfer 50", "transfer 50", "transfer 60"];
-    expect(shown).to.deep.equal([...transfer, "flipped 100", "flipped 100"]);
+    expect(displayed).to.deep.equal([...transfer, "cutover 100", "cutover 100"]);
   });
 
-  it("begins anew with another change", () => {
-    const farthest = new FarthestProgress();
-    farthest.after(said({ moved: 50 }));
-    expect(farthest.after(said({ changeId: "leave-2", moved: 1 })).moved).to.equal(1);
+  it("starts over for a different change", () => {
+    const farthest = new MonotonicProgress();
+    farthest.update(report({ moved: 50 }));
+    expect(farthest.update(report({ changeId: "leave-2", moved: 1 })).moved).to.equal(1);
   });
 });
 
-describe("a node by its name", () => {
+describe("resolveNode", () => {
   const member = (id: string, name: string, host: string): AdminMember =>
     ({ id, name, address: `${host}:7080`, clientAddress: `${host}:8080`, state: "active" }) as AdminMember;
   const members = [
@@ -61,27 +61,27 @@ describe("a node by its name", () => {
     member("2222cccc-0000-4000-8000-000000000003", "localhost", "10.0.0.3"),
     member("2222dddd-0000-4000-8000-000000000004", "localhost", "10.0.0.4"),
   ];
-  const named = (name: string): string => nodeByName(members, name).id.slice(0, 8);
+  const resolveId = (name: string): string => resolveNode(members, name).id.slice(0, 8);
 
-  it("is known by its name, its id, the beginning of it, and either address", () => {
-    expect(named("demo-1")).to.equal("1111aaaa");
-    expect(named("1111aaaa-0000-4000-8000-000000000001")).to.equal("1111aaaa");
-    expect(named("1111BB")).to.equal("1111bbbb");
-    expect(named("10.0.0.1:8080")).to.equal("1111aaaa");
-    expect(named("10.0.0.2:7080")).to.equal("1111bbbb");
+  it("finds a node by name, ID, ID prefix or either address", () => {
+    expect(resolveId("demo-1")).to.equal("1111aaaa");
+    expect(resolveId("1111aaaa-0000-4000-8000-000000000001")).to.equal("1111aaaa");
+    expect(resolveId("1111BB")).to.equal("1111bbbb");
+    expect(resolveId("10.0.0.1:8080")).to.equal("1111aaaa");
+    expect(resolveId("10.0.0.2:7080")).to.equal("1111bbbb");
   });
 
-  it("needs the digits behind its name where another has the same", () => {
-    expect(() => named("localhost")).to.throw(
-      /fits several nodes[\s\S]*localhost~2222c[\s\S]*localhost~2222d/,
+  it("requires the ID suffix if two nodes have the same name", () => {
+    expect(() => resolveId("localhost")).to.throw(
+      /matches several nodes[\s\S]*localhost~2222c[\s\S]*localhost~2222d/,
     );
-    expect(named("localhost~2222d")).to.equal("2222dddd");
+    expect(resolveId("localhost~2222d")).to.equal("2222dddd");
   });
 
-  it("is refused where it fits none or several, with those that it may be", () => {
-    expect(() => named("1111")).to.throw(/fits several nodes[\s\S]*1111aaaa[\s\S]*1111bbbb/);
-    expect(() => named("222")).to.throw(/no node is called 222/);
-    expect(() => named("demo")).to.throw(/no node is called demo[\s\S]*2222cccc/);
+  it("rejects an unknown or ambiguous reference and lists the candidates", () => {
+    expect(() => resolveId("1111")).to.throw(/matches several nodes[\s\S]*1111aaaa[\s\S]*1111bbbb/);
+    expect(() => resolveId("222")).to.throw(/unknown node 222/);
+    expect(() => resolveId("demo")).to.throw(/unknown node demo[\s\S]*2222cccc/);
   });
 });
 
@@ -89,26 +89,26 @@ describe("a node by its name", () => {
  * Stubs for admin clients. In these tests the first ones tried are partitioned, unresponsive or have no ring
  * store.
  */
-type Answers = Partial<Record<keyof AdminClient, () => unknown>>;
+type Stubs = Partial<Record<keyof AdminClient, () => unknown>>;
 
-function admin(answers: Answers): AdminClient {
-  const calls = Object.entries(answers).map(([name, answer]) => [name, async () => answer()]);
+function admin(stubs: Stubs): AdminClient {
+  const calls = Object.entries(stubs).map(([name, stub]) => [name, async () => stub()]);
   return Object.fromEntries(calls) as AdminClient;
 }
 
-function silent(): never {
+function timeOut(): never {
   throw new DynamoError("timed out", { code: "timeout", retriable: true });
 }
 
-function refused(status: number, code: string): () => never {
+function rejectWith(status: number, code: string): () => never {
   return () => {
-    throw new DynamoError(`said ${code}`, { code, status, retriable: status === 503 });
+    throw new DynamoError(`scripted ${code}`, { code, status, retriable: status === 503 });
   };
 }
 
-function ringOf(epoch: number, given: Partial<AdminRing> = {}): AdminRing {
+function ringOf(epoch: number, overrides: Partial<AdminRing> = {}): AdminRing {
   const members = ["a", "b", "c"].map((id) => ({ id, name: id, zone: "", state: "active" as const }));
-  return { generation: 0, epoch, hash: `hash ${epoch}`, members, change: null, ...given } as AdminRing;
+  return { generation: 0, epoch, hash: `hash ${epoch}`, members, change: null, ...overrides } as AdminRing;
 }
 
 const joining = ringOf(6, {
@@ -119,134 +119,137 @@ const joined = ringOf(8, {
   members: [...ringOf(8).members, { id: "j", name: "j", zone: "", state: "active" }],
 });
 const plan = { type: "join", generation: 0, epoch: 5, joining: ["j"], leaving: [] } as unknown as RingPlan;
-const made = { changeId: "c1", generation: 0, epoch: 6, hash: "hash 6" };
+const started = { changeId: "c1", generation: 0, epoch: 6, hash: "hash 6" };
 
 /**
  * The first admin's response to the cancel is lost, and the second then finds no change. Both report `before`
  * until the cancel and `after` from then on.
  */
-function losingCancel(before: AdminRing, after: AdminRing): readonly AdminClient[] {
+function loseCancelResponse(before: AdminRing, after: AdminRing): readonly AdminClient[] {
   let isLost = false;
   const ring = (): AdminRing => (isLost ? after : before);
   const cancelRingChange = (): never => {
     isLost = true;
-    return silent();
+    return timeOut();
   };
-  return [admin({ cancelRingChange, ring }), admin({ cancelRingChange: refused(409, "no_change"), ring })];
+  return [admin({ cancelRingChange, ring }), admin({ cancelRingChange: rejectWith(409, "no_change"), ring })];
 }
 
-async function codeOf(asked: Promise<unknown>): Promise<string> {
-  return asked.then(
+async function codeOf(promise: Promise<unknown>): Promise<string> {
+  return promise.then(
     () => "no error",
     (error: unknown) => (error as DynamoError).code,
   );
 }
 
-describe("a ring change from outside", () => {
-  it("is begun by another member where the first can have nothing decided", async () => {
+describe("starting, watching and canceling a ring change", () => {
+  it("starts the change on another member if the first cannot reach consensus", async () => {
     const admins = [
-      admin({ beginRingChange: refused(503, "undecided") }),
-      admin({ beginRingChange: () => made }),
+      admin({ beginRingChange: rejectWith(503, "consensus_timeout") }),
+      admin({ beginRingChange: () => started }),
     ];
-    expect(await beginPlanned(admins, plan, "c1")).to.deep.equal(made);
+    expect(await startPlannedChange(admins, plan, "c1")).to.deep.equal(started);
   });
 
-  it("has begun where the ring shows it, though the first that was asked went silent", async () => {
+  it("treats the change as started if the ring shows it after the first node timed out", async () => {
     const admins = [
-      admin({ beginRingChange: silent, ring: silent }),
-      admin({ beginRingChange: refused(409, "stale_epoch"), ring: () => joined }),
+      admin({ beginRingChange: timeOut, ring: timeOut }),
+      admin({ beginRingChange: rejectWith(409, "stale_epoch"), ring: () => joined }),
     ];
-    expect(await beginPlanned(admins, plan, "c1")).to.deep.include({ changeId: "c1", epoch: 8 });
+    expect(await startPlannedChange(admins, plan, "c1")).to.deep.include({ changeId: "c1", epoch: 8 });
   });
 
-  it("has not where somebody else was first, or nobody may have begun it", async () => {
-    const refusing = { beginRingChange: refused(409, "stale_epoch") };
-    const elsewhere = [
-      admin({ beginRingChange: silent, ring: silent }),
-      admin({ ...refusing, ring: () => ringOf(6) }),
+  it("fails if another change came first, or if no earlier attempt can have succeeded", async () => {
+    const rejecting = { beginRingChange: rejectWith(409, "stale_epoch") };
+    const preempted = [
+      admin({ beginRingChange: timeOut, ring: timeOut }),
+      admin({ ...rejecting, ring: () => ringOf(6) }),
     ];
-    expect(await codeOf(beginPlanned(elsewhere, plan, "c1"))).to.equal("stale_epoch");
-    const atOnce = [admin({ ...refusing, ring: () => joined })];
-    expect(await codeOf(beginPlanned(atOnce, plan, "c1"))).to.equal("stale_epoch");
+    expect(await codeOf(startPlannedChange(preempted, plan, "c1"))).to.equal("stale_epoch");
+    const immediate = [admin({ ...rejecting, ring: () => joined })];
+    expect(await codeOf(startPlannedChange(immediate, plan, "c1"))).to.equal("stale_epoch");
   });
 
-  it("is watched by the latest ring, not by the first that answers", async () => {
+  it("watches the latest ring rather than the first one returned", async () => {
     const behind = admin({
       ring: () => joining,
       ringChangeProgress: () => ({ changeId: "c1", phase: "transfer" }),
     });
-    const shown: unknown[] = [];
+    const displayed: unknown[] = [];
     const end = await watchChange([behind, admin({ ring: () => joined })], {
       changeId: "c1",
       joining: ["j"],
       leaving: [],
       epoch: 6,
-      onProgress: (progress) => shown.push(progress),
-      onTrouble: (message) => shown.push(message),
+      onProgress: (progress) => displayed.push(progress),
+      onError: (message) => displayed.push(message),
     });
-    expect([end.kind, end.ring.epoch, shown]).to.deep.equal(["done", 8, []]);
+    expect([end.kind, end.ring.epoch, displayed]).to.deep.equal(["done", 8, []]);
   });
 
-  it("is cancelled where the ring shows that it is, though the answer was lost", async () => {
-    const cancelled = await cancelChange(losingCancel(joining, ringOf(7)), "c1");
+  it("treats the change as canceled if the ring shows it after the response was lost", async () => {
+    const cancelled = await cancelChange(loseCancelResponse(joining, ringOf(7)), "c1");
     expect(cancelled).to.deep.include({ changeId: "c1", epoch: 7 });
   });
 
-  it("is not cancelled by the word of a node that has not heard of it yet", async () => {
-    let asked = 0;
-    const gone = (): never => {
-      asked++;
-      return silent();
+  it("keeps retrying a cancel if the responding node does not know of the change yet", async () => {
+    let attempts = 0;
+    const unresponsive = (): never => {
+      attempts++;
+      return timeOut();
     };
-    const first = admin({ cancelRingChange: gone, ring: () => (asked === 0 ? joining : silent()) });
+    const first = admin({
+      cancelRingChange: unresponsive,
+      ring: () => (attempts === 0 ? joining : timeOut()),
+    });
     const second = admin({
-      cancelRingChange: refused(409, "no_change"),
-      ring: () => (asked < 3 ? ringOf(5) : ringOf(7)),
+      cancelRingChange: rejectWith(409, "no_change"),
+      ring: () => (attempts < 3 ? ringOf(5) : ringOf(7)),
     });
     expect(await cancelChange([first, second], "c1")).to.deep.include({ epoch: 7 });
-    expect(asked).to.equal(3);
+    expect(attempts).to.equal(3);
   });
 
-  it("is cancelled though nodes that are behind know of no change", async () => {
-    const behind = admin({ cancelRingChange: refused(409, "no_change"), ring: () => ringOf(5) });
-    const done = { ...made, epoch: 7 };
-    const sure = admin({ cancelRingChange: () => done, ring: () => joining });
-    expect(await cancelChange([behind, sure], "c1")).to.deep.equal(done);
-    let asked = 0;
-    const slow = (): typeof done => (++asked === 1 ? refused(503, "undecided")() : done);
+  it("cancels the change even though lagging nodes do not know of it", async () => {
+    const behind = admin({ cancelRingChange: rejectWith(409, "no_change"), ring: () => ringOf(5) });
+    const done = { ...started, epoch: 7 };
+    const upToDate = admin({ cancelRingChange: () => done, ring: () => joining });
+    expect(await cancelChange([behind, upToDate], "c1")).to.deep.equal(done);
+    let attempts = 0;
+    const slow = (): typeof done => (++attempts === 1 ? rejectWith(503, "consensus_timeout")() : done);
     expect(
       await cancelChange([behind, admin({ cancelRingChange: slow, ring: () => joining })], "c1"),
     ).to.deep.equal(done);
-    expect(asked).to.equal(2);
+    expect(attempts).to.equal(2);
   });
 
-  it("is not cancelled where it ended instead, or nothing was under way", async () => {
-    expect(await codeOf(cancelChange(losingCancel(joining, joined), "c1"))).to.equal("no_change");
-    const idle = [admin({ cancelRingChange: refused(409, "no_change"), ring: () => ringOf(7) })];
+  it("fails to cancel if the change completed instead, or none was in progress", async () => {
+    expect(await codeOf(cancelChange(loseCancelResponse(joining, joined), "c1"))).to.equal("no_change");
+    const idle = [admin({ cancelRingChange: rejectWith(409, "no_change"), ring: () => ringOf(7) })];
     expect(await codeOf(cancelChange(idle, "c1"))).to.equal("no_change");
   });
 });
 
-describe("the latest ring that is served", () => {
-  it("is that of the highest generation, then epoch, whoever else is silent or in no ring", async () => {
+describe("latestRing", () => {
+  it("picks the highest generation, then epoch, ignoring unresponsive nodes and those without a ring", async () => {
     const admins = [
-      admin({ ring: silent }),
+      admin({ ring: timeOut }),
       admin({ ring: () => ringOf(9) }),
       admin({ ring: () => ringOf(2, { generation: 1 }) }),
-      admin({ ring: refused(409, "no_ring") }),
+      admin({ ring: rejectWith(409, "no_ring") }),
     ];
     expect((await latestRing(admins, 1_000)).ring).to.include({ generation: 1, epoch: 2 });
   });
 
-  it("waits for nobody that stays silent once another has answered, and for the first answer in any case", async () => {
+  it("stops waiting for slow nodes once one has responded, but always waits for the first response", async () => {
     const later = admin({ ring: () => new Promise((resolve) => setTimeout(resolve, 30, ringOf(3))) });
     const never = admin({ ring: () => new Promise(() => undefined) });
     expect((await latestRing([never, admin({ ring: () => ringOf(2) })], 5)).ring.epoch).to.equal(2);
     expect((await latestRing([never, later], 5)).ring.epoch).to.equal(3);
   });
 
-  it("is refused as the one did that may answer later", async () => {
-    const admins = [admin({ ring: silent }), admin({ ring: refused(409, "no_ring") })];
+  it("rejects with the retriable error if no node returns a ring", async () => {
+    const admins = [admin({ ring: timeOut }), admin({ ring: rejectWith(409, "no_ring") })];
     expect(await codeOf(latestRing(admins, 1_000))).to.equal("timeout");
     expect(await codeOf(latestRing([], 1_000))).to.equal("invalid_argument");
   });

@@ -2,14 +2,14 @@ import { expect } from "chai";
 import { DynamoClient } from "../../../client/client.ts";
 import { type Script, ScriptedServer } from "./scripted-server.ts";
 
-describe("a batch of the client", () => {
-  const ends: (() => unknown)[] = [];
-  afterEach(() => Promise.all(ends.splice(0).map((end) => end())));
+describe("DynamoClient.batch", () => {
+  const cleanups: (() => unknown)[] = [];
+  afterEach(() => Promise.all(cleanups.splice(0).map((cleanup) => cleanup())));
 
-  async function connected(script: Script): Promise<[ScriptedServer, DynamoClient]> {
+  async function connect(script: Script): Promise<[ScriptedServer, DynamoClient]> {
     const server = await ScriptedServer.start(script);
     const client = new DynamoClient({ endpoints: [server.endpoint], timeoutMs: 50_000 });
-    ends.push(
+    cleanups.push(
       () => client.close(),
       () => server.stop(),
     );
@@ -21,10 +21,10 @@ describe("a batch of the client", () => {
     body: JSON.stringify(body),
   });
 
-  it("sends names as in a path and values in base64, and gives entries back", async () => {
+  it("sends percent-encoded names and base64 values, and returns entries", async () => {
     const expires = "2026-01-02T04:00:00.000Z";
     const sibling = { value: "WzFd", contentType: "application/json", modified: expires };
-    const [server, client] = await connected(() =>
+    const [server, client] = await connect(() =>
       json({
         results: [
           { status: 200, siblings: [sibling], context: "seen" },
@@ -41,7 +41,7 @@ describe("a batch of the client", () => {
       { op: "delete", ...at("d"), context: "" },
       { op: "renew", ...at("r"), ttlSeconds: 5 },
     ]);
-    const [request] = server.seen;
+    const [request] = server.requests;
     expect([request!.method, request!.target.split("?")[0]]).to.deep.equal(["POST", "/v1/batch"]);
     const put = { op: "put", ...at("p"), value: "eyJ4IjoxfQ==", contentType: "application/json" };
     expect(JSON.parse(request!.body.toString())).to.deep.equal({
@@ -60,13 +60,13 @@ describe("a batch of the client", () => {
     expect(renewed!.error).to.include({ code: "quorum_unreachable", maybeApplied: true, retriable: true });
   });
 
-  it("is sent again as the same writes after a lost answer, and refuses another program's answer", async () => {
-    const [server, client] = await connected((_, count) => (count === 1 ? "hang_up" : json({ results: [] })));
-    const failure = await client
+  it("retries with the same request ID after a lost response, and rejects a malformed response", async () => {
+    const [server, client] = await connect((_, count) => (count === 1 ? "hang_up" : json({ results: [] })));
+    const thrown = await client
       .batch([{ op: "delete", bucket: "b", key: "k" }])
       .catch((error: unknown) => error);
-    expect(failure).to.include({ code: "invalid_response" });
-    const sent = server.seen.map(({ headers }) => [
+    expect(thrown).to.include({ code: "invalid_response" });
+    const sent = server.requests.map(({ headers }) => [
       headers["x-dynamo-request-id"],
       headers["x-dynamo-attempt"],
     ]);

@@ -4,7 +4,7 @@ import os from "node:os";
 import path from "node:path";
 import { findBinding } from "../../../client/binding.ts";
 
-describe("binding", () => {
+describe("findBinding", () => {
   let root = "";
   beforeEach(() => (root = mkdtempSync(path.join(os.tmpdir(), "dynamokv-binding-"))));
   afterEach(() => rmSync(root, { recursive: true }));
@@ -16,7 +16,7 @@ describe("binding", () => {
   const find = (name?: string, env: Record<string, string> = {}): ReturnType<typeof findBinding> =>
     findBinding(name, { SERVICE_BINDING_ROOT: root, ...env });
 
-  it("reads the folder of a cluster, and passes over those of other services", () => {
+  it("reads the DynamoKV binding and ignores those of other services", () => {
     bind("mail", { type: "smtp", uri: "smtp://mail" });
     bind("demo", {
       type: "dynamokv\n",
@@ -30,14 +30,14 @@ describe("binding", () => {
     expect((password as () => string)()).to.equal("secret");
   });
 
-  it("wants a name where there are several clusters", () => {
+  it("requires a name if there are several bindings", () => {
     for (const name of ["one", "two"]) bind(name, { type: "dynamokv", uri: `http://${name}` });
-    expect(() => find()).to.throw("name one of one, two");
+    expect(() => find()).to.throw("specify one of: one, two");
     expect(find("two").endpoints).to.deep.equal(["http://two"]);
-    expect(() => find("three")).to.throw("there is no binding three");
+    expect(() => find("three")).to.throw("DynamoKV binding three not found");
   });
 
-  it("takes the variables where there is no binding, and says what is missing", () => {
+  it("falls back to environment variables, and reports what is missing", () => {
     const env = { DYNAMOKV_ENDPOINTS: "a:1, b:2", DYNAMOKV_USER: "shop", DYNAMOKV_PASSWORD: "secret" };
     expect(find(undefined, env)).to.deep.equal({
       endpoints: ["a:1", "b:2"],
@@ -45,9 +45,7 @@ describe("binding", () => {
       user: "shop",
       password: "secret",
     });
-    expect(() => find()).to.throw(
-      "neither a service binding for DynamoKV, nor the variable DYNAMOKV_ENDPOINTS",
-    );
+    expect(() => find()).to.throw("no DynamoKV service binding found, and DYNAMOKV_ENDPOINTS is not set");
     expect(() => find(undefined, { ...env, DYNAMOKV_CA_FILE: path.join(root, "none") })).to.throw(
       "cannot read",
     );

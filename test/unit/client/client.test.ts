@@ -3,7 +3,7 @@ import { DynamoClient, type DynamoClientOptions } from "../../../client/client.t
 import type { Sibling } from "../../../client/entry.ts";
 import { DynamoError } from "../../../client/errors.ts";
 import {
-  errorAnswer,
+  errorResponse,
   noValue,
   oneValue,
   type Script,
@@ -31,14 +31,14 @@ function connect(options: Omit<DynamoClientOptions, "endpoints">, ...to: Scripte
   return client;
 }
 
-async function failureOf(promise: Promise<unknown>): Promise<DynamoError> {
+async function expectError(promise: Promise<unknown>): Promise<DynamoError> {
   try {
     await promise;
   } catch (error) {
     expect(error).to.be.instanceOf(DynamoError);
     return error as DynamoError;
   }
-  throw new Error("it did not fail");
+  throw new Error("expected the promise to reject");
 }
 
 function union(siblings: readonly Sibling[]): string[] {
@@ -51,10 +51,10 @@ describe("DynamoClient", () => {
     await Promise.all(servers.splice(0).map((server) => server.stop()));
   });
 
-  describe("values that expire", () => {
+  describe("values with a TTL", () => {
     const expires = "2026-01-02T04:00:00.000Z";
 
-    it("are put with their time to live, and say when they expire", async () => {
+    it("put sends the TTL and returns the expiry time", async () => {
       const server = await serve(() => ({
         ...written,
         headers: { ...written.headers, "X-Dynamo-Expires": expires },
@@ -62,54 +62,57 @@ describe("DynamoClient", () => {
       const client = connect({}, server);
       const options = { ttlSeconds: 1_800, maxAgeSeconds: 43_200 };
       const entry = await client.putBlind("sessions", "s1", "v", options);
-      expect(server.seen[0]!.target).to.include("?ttl_s=1800&max_age_s=43200&");
+      expect(server.requests[0]!.target).to.include("?ttl_s=1800&max_age_s=43200&");
       expect(entry.current?.expires?.toISOString()).to.equal(expires);
     });
 
-    it("are renewed without a context, and the error says if nothing is there", async () => {
-      const answers = [{ status: 204, headers: { "X-Dynamo-Expires": expires } }, noValue()];
-      const server = await serve(() => answers.shift()!);
+    it("renew needs no context, and rejects if the key does not exist", async () => {
+      const responses = [{ status: 204, headers: { "X-Dynamo-Expires": expires } }, noValue()];
+      const server = await serve(() => responses.shift()!);
       const client = connect({}, server);
-      const until = await client.renew("sessions", "s1", { ttlSeconds: 1_800 });
-      expect(until?.toISOString()).to.equal(expires);
-      expect(server.seen[0]!).to.include({ method: "PATCH" });
-      const error = await failureOf(client.renew("sessions", "s1", { ttlSeconds: 1_800 }));
+      const expiry = await client.renew("sessions", "s1", { ttlSeconds: 1_800 });
+      expect(expiry?.toISOString()).to.equal(expires);
+      expect(server.requests[0]!).to.include({ method: "PATCH" });
+      const error = await expectError(client.renew("sessions", "s1", { ttlSeconds: 1_800 }));
       expect(error.code).to.equal("key_not_found");
     });
   });
 
   describe("reads", () => {
-    it("answers the value with its content type, time and context", async () => {
+    it("returns the value with its content type, timestamp and context", async () => {
       const client = connect({}, await serve(() => oneValue('{"a":1}')));
       const entry = await client.get("carts", "alice");
       expect(entry.exists).to.equal(true);
       expect(entry.json()).to.deep.equal({ a: 1 });
       expect(entry.text()).to.equal('{"a":1}');
       expect(entry.context).to.equal("after-read");
-      expect(entry.owners).to.deep.equal({ answered: 2, total: 3 });
+      expect(entry.owners).to.deep.equal({ responded: 2, total: 3 });
       expect(entry.siblings[0]).to.include({ contentType: "application/json" });
       expect(entry.siblings[0]?.modified?.toISOString()).to.equal("2026-01-02T03:04:05.678Z");
     });
 
-    it("refuses calls that only types would have caught, and says how they are written", async () => {
+    it("rejects calls that would fail type checking, and shows the correct usage", async () => {
       const server = await serve(() => written);
-      const client = connect({}, server) as unknown as Record<string, (...of: unknown[]) => Promise<unknown>>;
-      for (const [method, args, said] of [
+      const client = connect({}, server) as unknown as Record<
+        string,
+        (...args: unknown[]) => Promise<unknown>
+      >;
+      for (const [method, args, expected] of [
         ["put", ["sessions", "s1", "v"], "putBlind(bucket, key, value)"],
         ["putBlind", ["sessions", "s1", "v", { ttl: 60 }], "ttlSeconds"],
         ["renew", ["sessions", "s1", { ttl: 60 }], "ttlSeconds"],
         ["get", ["sessions"], "the key must be a string"],
         ["get", ["sessions", 7], "the key must be a string"],
       ] as const) {
-        const { code, message } = await failureOf(client[method]!(...args));
-        expect([code, message.includes(said)], message).to.deep.equal(["invalid_argument", true]);
+        const { code, message } = await expectError(client[method]!(...args));
+        expect([code, message.includes(expected)], message).to.deep.equal(["invalid_argument", true]);
       }
-      expect(server.seen).to.deep.equal([]);
+      expect(server.requests).to.deep.equal([]);
       const address = server.endpoint as unknown as string[];
       expect(() => new DynamoClient({ endpoints: address })).to.throw(DynamoError, "must be a list");
     });
 
-    it("says how a value was stored that is not JSON", async () => {
+    it("suggests text() if a value is not JSON", async () => {
       const client = connect({}, await serve(() => oneValue("two apples")));
       const entry = await client.get("carts", "alice");
       expect(() => entry.json())
@@ -117,20 +120,20 @@ describe("DynamoClient", () => {
         .with.property("code", "unreadable_value");
     });
 
-    it("keeps the context of a deleted key beside no value", async () => {
+    it("returns the context of a deleted key, without a value", async () => {
       const client = connect({}, await serve(() => noValue("of-tombstone")));
       const entry = await client.get("carts", "alice");
       expect([entry.exists, entry.current, entry.context]).to.deep.equal([false, undefined, "of-tombstone"]);
     });
 
-    it("never takes a stranger's 404 for a missing key", async () => {
+    it("never mistakes another server's 404 for a missing key", async () => {
       const plain = connect({}, await serve(() => ({ status: 404, body: "nothing here" })));
-      expect((await failureOf(plain.get("carts", "alice"))).code).to.equal("invalid_response");
-      const adminPort = connect({}, await serve(() => errorAnswer(404, { code: "not_found" })));
-      expect((await failureOf(adminPort.get("carts", "alice"))).code).to.equal("not_found");
+      expect((await expectError(plain.get("carts", "alice"))).code).to.equal("invalid_response");
+      const adminPort = connect({}, await serve(() => errorResponse(404, { code: "not_found" })));
+      expect((await expectError(adminPort.get("carts", "alice"))).code).to.equal("not_found");
     });
 
-    it("shows all siblings and refuses to pick one without a resolver", async () => {
+    it("returns all siblings, and throws on value access without a resolver", async () => {
       const client = connect({}, await serve(() => severalValues('["a"]', '["b"]')));
       const entry = await client.get("carts", "alice");
       expect(entry.conflicted).to.equal(true);
@@ -145,32 +148,32 @@ describe("DynamoClient", () => {
       expect(entry.siblings).to.have.length(2);
     });
 
-    it("asks for quorums and gives the node less time than it waits itself", async () => {
+    it("sends the quorums and a server timeout shorter than its own", async () => {
       const server = await serve(() => oneValue("1"));
       await connect({ timeoutMs: 50_000 }, server).get("b", "k", { r: 3, pr: 2 });
-      const query = new URLSearchParams(server.seen[0]?.target.split("?")[1]);
+      const query = new URLSearchParams(server.requests[0]?.target.split("?")[1]);
       expect([query.get("r"), query.get("pr"), query.has("w")]).to.deep.equal(["3", "2", false]);
       expect(Number(query.get("timeout_ms"))).to.be.within(1, 49_999);
     });
 
-    it("addresses the keys '.' and '..' and bytes that are no text", async () => {
+    it("encodes the keys '.' and '..' and bytes that are not UTF-8", async () => {
       const server = await serve(() => oneValue("1"));
       const client = connect({}, server);
       await client.get(".", "..");
       await client.get("a/b", Uint8Array.of(0xff, 0x00));
-      const paths = server.seen.map((request) => request.target.split("?")[0]);
+      const paths = server.requests.map((request) => request.target.split("?")[0]);
       expect(paths).to.deep.equal(["/v1/kv/%2E/%2E%2E", "/v1/kv/a%2Fb/%FF%00"]);
     });
   });
 
   describe("writes", () => {
-    it("sends an entry's context and answers an entry that can be put again", async () => {
+    it("sends an entry's context and returns an entry that can be put again", async () => {
       const server = await serve((request) => (request.method === "GET" ? oneValue("[]") : written));
       const client = connect({}, server);
       const read = await client.get("carts", "alice");
       const first = await client.put(read, ["book"]);
       await client.put(first, ["book", "pen"]);
-      const contexts = server.seen.map((request) => request.headers["x-dynamo-context"]);
+      const contexts = server.requests.map((request) => request.headers["x-dynamo-context"]);
       expect(contexts).to.deep.equal([undefined, "after-read", "after-write"]);
       expect(first.json()).to.deep.equal(["book"]);
     });
@@ -178,140 +181,147 @@ describe("DynamoClient", () => {
     it("sends no context with a blind put", async () => {
       const server = await serve(() => written);
       await connect({}, server).putBlind("carts", "alice", "x");
-      expect(server.seen[0]?.headers).not.to.have.property("x-dynamo-context");
+      expect(server.requests[0]?.headers).not.to.have.property("x-dynamo-context");
     });
 
-    it("stores bytes, text and JSON under their content types", async () => {
+    it("stores bytes, text and JSON with the matching content types", async () => {
       const server = await serve(() => written);
       const client = connect({}, server);
       await client.putBlind("b", "k", Uint8Array.of(1, 2));
       await client.putBlind("b", "k", "grüß");
       await client.putBlind("b", "k", { a: [1, null] });
       await client.putBlind("b", "k", "<p>", { contentType: "text/html" });
-      expect(server.seen.map((request) => request.headers["content-type"])).to.deep.equal([
+      expect(server.requests.map((request) => request.headers["content-type"])).to.deep.equal([
         "application/octet-stream",
         "text/plain; charset=utf-8",
         "application/json",
         "text/html",
       ]);
-      expect(server.seen.slice(1, 3).map((request) => request.body.toString())).to.deep.equal([
+      expect(server.requests.slice(1, 3).map((request) => request.body.toString())).to.deep.equal([
         "grüß",
         '{"a":[1,null]}',
       ]);
     });
 
-    it("deletes by entry with its context and by name without one", async () => {
+    it("deletes by entry with its context, and by key without one", async () => {
       const server = await serve((request) => (request.method === "GET" ? oneValue("1") : written));
       const client = connect({}, server);
       await client.delete(await client.get("b", "k"), { w: 3 });
       const removed = await client.delete("b", "k");
-      const [, byEntry, byName] = server.seen;
+      const [, byEntry, byName] = server.requests;
       expect(byEntry?.headers["x-dynamo-context"]).to.equal("after-read");
       expect(byEntry?.target).to.match(/w=3/);
       expect(byName?.headers).not.to.have.property("x-dynamo-context");
       expect([removed.exists, removed.context]).to.deep.equal([false, "after-write"]);
     });
 
-    it("update gives merge all siblings, and writes with the context of them all", async () => {
+    it("update passes all siblings to merge and writes with their context", async () => {
       const server = await serve((request) =>
         request.method === "GET" ? severalValues('["a"]', '["b"]') : written,
       );
       await connect({}, server).update("carts", "alice", (siblings) => [...union(siblings), "c"]);
-      expect(server.seen[1]?.body.toString()).to.equal('["a","b","c"]');
-      expect(server.seen[1]?.headers["x-dynamo-context"]).to.equal("of-all");
+      expect(server.requests[1]?.body.toString()).to.equal('["a","b","c"]');
+      expect(server.requests[1]?.headers["x-dynamo-context"]).to.equal("of-all");
     });
 
-    it("update of a missing key starts from no sibling, and writes nothing when told nothing", async () => {
+    it("update passes no siblings for a missing key, and writes nothing if merge returns undefined", async () => {
       const server = await serve(() => noValue());
       const entry = await connect({}, server).update("carts", "alice", (siblings) => {
         expect(siblings).to.deep.equal([]);
         return undefined;
       });
-      expect([entry.exists, server.seen.length]).to.deep.equal([false, 1]);
+      expect([entry.exists, server.requests.length]).to.deep.equal([false, 1]);
     });
 
-    it("update reads and merges again if siblings have piled up, ten times at most", async () => {
-      const crowded = errorAnswer(409, { code: "too_many_siblings" });
+    it("update reads and merges again on too_many_siblings, up to ten times", async () => {
+      const tooManySiblings = errorResponse(409, { code: "too_many_siblings" });
       const script =
-        (refusals: number): Script =>
+        (rejections: number): Script =>
         ({ method }, count) =>
-          method === "GET" ? oneValue(`[${count}]`) : count <= 2 * refusals ? crowded : written;
+          method === "GET" ? oneValue(`[${count}]`) : count <= 2 * rejections ? tooManySiblings : written;
       const server = await serve(script(2));
       await connect({}, server).update("b", "k", ([sibling]) => sibling!.json() as number[]);
-      const puts = server.seen.filter(({ method }) => method === "PUT");
+      const puts = server.requests.filter(({ method }) => method === "PUT");
       expect(puts.map(({ body }) => body.toString())).to.deep.equal(["[1]", "[3]", "[5]"]);
       expect(new Set(puts.map(({ headers }) => headers["x-dynamo-request-id"])).size).to.equal(3);
 
       const full = await serve(script(Infinity));
-      const error = await failureOf(connect({}, full).update("b", "k", () => "v"));
-      expect([error.code, full.seen.length]).to.deep.equal(["too_many_siblings", 20]);
+      const error = await expectError(connect({}, full).update("b", "k", () => "v"));
+      expect([error.code, full.requests.length]).to.deep.equal(["too_many_siblings", 20]);
     });
 
-    it("a bucket has its own name and defaults", async () => {
+    it("a bucket view applies its name and default options", async () => {
       const server = await serve((request) => (request.method === "GET" ? oneValue("1") : written));
       const carts = connect({}, server).bucket("carts", { w: 3 });
       await carts.update("alice", () => 2);
       await carts.delete("alice", { w: 1 });
-      const asked = server.seen.map(({ method, target }) => `${method} ${target.split("&timeout_ms")[0]}`);
-      expect(asked[0]).to.match(/^GET .v1.kv.carts.alice\?timeout_ms=/);
-      expect(asked.slice(1)).to.deep.equal(["PUT /v1/kv/carts/alice?w=3", "DELETE /v1/kv/carts/alice?w=1"]);
+      const requests = server.requests.map(
+        ({ method, target }) => `${method} ${target.split("&timeout_ms")[0]}`,
+      );
+      expect(requests[0]).to.match(/^GET .v1.kv.carts.alice\?timeout_ms=/);
+      expect(requests.slice(1)).to.deep.equal([
+        "PUT /v1/kv/carts/alice?w=3",
+        "DELETE /v1/kv/carts/alice?w=1",
+      ]);
     });
 
-    it("refuses what it cannot send before sending anything", async () => {
+    it("rejects invalid names and values before sending anything", async () => {
       const server = await serve(() => written);
       const client = connect({}, server);
       const cycle: Record<string, unknown> = {};
       cycle["self"] = cycle;
       const failures = [
-        await failureOf(client.putBlind("", "k", "v")),
-        await failureOf(client.putBlind("b", "", "v")),
-        await failureOf(client.putBlind("b", "\ud800", "v")),
-        await failureOf(client.putBlind("b", "k", cycle)),
+        await expectError(client.putBlind("", "k", "v")),
+        await expectError(client.putBlind("b", "", "v")),
+        await expectError(client.putBlind("b", "\ud800", "v")),
+        await expectError(client.putBlind("b", "k", cycle)),
       ];
       expect(failures.map((failure) => failure.code)).to.deep.equal(Array(4).fill("invalid_argument"));
-      expect(server.seen).to.have.length(0);
+      expect(server.requests).to.have.length(0);
     });
   });
 
   describe("behind a proxy", () => {
-    it("puts the endpoint's path before its own, and does not route", async () => {
+    it("prefixes the endpoint's path and disables routing", async () => {
       const server = await serve(() => oneValue("1"));
       const client = new DynamoClient({ endpoints: [`${server.endpoint}/shop/kv/`], routing: true });
       clients.push(client);
       await client.get("b", "..");
-      expect(server.seen.map(({ target }) => target.split("?")[0])).to.deep.equal([
+      expect(server.requests.map(({ target }) => target.split("?")[0])).to.deep.equal([
         "/shop/kv/v1/kv/b/%2E%2E",
       ]);
     });
 
-    it("signs in with each attempt, by the password of that moment", async () => {
+    it("authenticates each attempt with the current password", async () => {
       const server = await serve((_, count) =>
-        count === 1 ? errorAnswer(503, { code: "overloaded" }) : noValue(),
+        count === 1 ? errorResponse(503, { code: "overloaded" }) : noValue(),
       );
       const passwords = ["one", "two"];
       await connect({ user: "shop", password: () => passwords.shift()! }, server).get("b", "k");
-      const shown = server.seen.map(({ headers }) => Buffer.from(headers.authorization!.slice(6), "base64"));
-      expect(shown.map(String)).to.deep.equal(["shop:one", "shop:two"]);
+      const credentials = server.requests.map(({ headers }) =>
+        Buffer.from(headers.authorization!.slice(6), "base64"),
+      );
+      expect(credentials.map(String)).to.deep.equal(["shop:one", "shop:two"]);
     });
 
-    it("sends the application's headers, asked for before each attempt", async () => {
+    it("sends the application's headers, evaluated before each attempt", async () => {
       const server = await serve((_, count) => (count === 1 ? { status: 502 } : written));
       let trace = 0;
       await connect({ headers: () => ({ traceparent: `t-${++trace}` }) }, server).putBlind("b", "k", "v");
       await connect({ headers: { Authorization: "Bearer x" } }, server).putBlind("b", "k", "v");
-      const sent = server.seen.map(({ headers }) => headers["traceparent"] ?? headers.authorization);
+      const sent = server.requests.map(({ headers }) => headers["traceparent"] ?? headers.authorization);
       expect(sent).to.deep.equal(["t-1", "t-2", "Bearer x"]);
     });
   });
 
-  it("after its end, calls fail at once and nothing more is sent", async () => {
-    const server = await serve(() => "silence");
-    const client = connect({ parallel: 1 }, server);
-    const calls = [client.get("b", "under way"), client.get("b", "waiting")].map(failureOf);
-    while (server.seen.length === 0) await new Promise((resolve) => setTimeout(resolve, 5));
+  it("after close, calls fail immediately and nothing more is sent", async () => {
+    const server = await serve(() => "no_response");
+    const client = connect({ maxConcurrency: 1 }, server);
+    const calls = [client.get("b", "in flight"), client.get("b", "waiting")].map(expectError);
+    while (server.requests.length === 0) await new Promise((resolve) => setTimeout(resolve, 5));
     client.close();
-    const failures = [...(await Promise.all(calls)), await failureOf(client.get("b", "later"))];
+    const failures = [...(await Promise.all(calls)), await expectError(client.get("b", "later"))];
     expect(failures.map(({ code }) => code)).to.deep.equal(["aborted", "aborted", "aborted"]);
-    expect(server.seen).to.have.length(1);
+    expect(server.requests).to.have.length(1);
   });
 });

@@ -14,7 +14,7 @@ function textOf(value: Value): string {
 }
 
 describe("Value", () => {
-  it("takes interfaces, classes, arrays and what has toJSON", () => {
+  it("accepts interfaces, classes, arrays and objects with toJSON", () => {
     const cart: Cart = { items: ["milk"] };
     expect(textOf(cart)).to.equal('{"items":["milk"]}');
     expect(textOf(new Session())).to.equal('{"user":"ada"}');
@@ -24,23 +24,23 @@ describe("Value", () => {
     );
   });
 
-  it("refuses what JSON would lose, and says what to do", () => {
-    const refused: readonly (readonly [() => unknown, RegExp])[] = [
-      // @ts-expect-error: a Map does not fit
+  it("rejects values that JSON would corrupt, and suggests a fix", () => {
+    const cases: readonly (readonly [() => unknown, RegExp])[] = [
+      // @ts-expect-error: a Map is not a Value
       [() => encodeValue(new Map(), undefined), /^the value: a Map .* Object\.fromEntries/],
-      // @ts-expect-error: a Set does not fit
+      // @ts-expect-error: a Set is not a Value
       [() => encodeValue(new Set(), undefined), /a Set cannot be stored as JSON\. Use an array\./],
-      // @ts-expect-error: an ArrayBuffer does not fit
+      // @ts-expect-error: an ArrayBuffer is not a Value
       [() => encodeValue(new ArrayBuffer(1), undefined), /Wrap an ArrayBuffer: new Uint8Array\(buffer\)/],
-      // @ts-expect-error: a Promise does not fit
+      // @ts-expect-error: a Promise is not a Value
       [() => encodeValue(Promise.resolve(1), undefined), /a Promise .* Is an await missing\?/],
-      // @ts-expect-error: undefined does not fit
+      // @ts-expect-error: undefined is not a Value
       [() => encodeValue(undefined, undefined), /use delete\(\)/],
       [() => encodeValue({ cart: { items: new Set() } }, undefined), /^items: a Set /],
       [() => encodeValue({ image: Uint8Array.of(1) }, undefined), /^image: a Uint8Array /],
       [() => encodeValue([Buffer.from("x")], undefined), /^0: a Uint8Array /],
       [() => encodeValue({ count: 1n }, undefined), /BigInt/],
     ];
-    for (const [encode, reason] of refused) expect(encode).to.throw(DynamoError, reason);
+    for (const [encode, reason] of cases) expect(encode).to.throw(DynamoError, reason);
   });
 });

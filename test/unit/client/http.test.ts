@@ -4,7 +4,7 @@ import { keyPath } from "../../../client/http.ts";
 import { parseKvTarget } from "../../../node/http/params.ts";
 
 describe("keyPath", () => {
-  it("arrives at a node as the same bytes, whatever they are", () => {
+  it("round-trips any bytes through the node's path parser", () => {
     const name = (maxLength: number): fc.Arbitrary<Uint8Array> => fc.uint8Array({ minLength: 1, maxLength });
     fc.assert(
       fc.property(name(255), name(1024), (bucket, key) => {
@@ -15,7 +15,7 @@ describe("keyPath", () => {
     );
   });
 
-  it("leaves readable names readable, and encodes names that are only dots", () => {
+  it("leaves readable names unchanged and encodes '.' and '..'", () => {
     expect(keyPath("carts", "user-1.json")).to.equal("/v1/kv/carts/user-1.json");
     expect(keyPath(".", "..")).to.equal("/v1/kv/%2E/%2E%2E");
   });

@@ -3,15 +3,15 @@ import { DynamoError } from "../../../client/errors.ts";
 import { CallQueue } from "../../../client/retry.ts";
 
 /** A call that stays pending until the test finishes it. */
-function heldCall(name: string, log: string[]): { call: () => Promise<void>; end: () => void } {
-  let end = (): void => undefined;
-  const ended = new Promise<void>((resolve) => (end = resolve));
+function pendingCall(name: string, log: string[]): { call: () => Promise<void>; finish: () => void } {
+  let finish = (): void => undefined;
+  const finished = new Promise<void>((resolve) => (finish = resolve));
   return {
     call: () => {
       log.push(name);
-      return ended;
+      return finished;
     },
-    end,
+    finish,
   };
 }
 
@@ -25,19 +25,19 @@ async function codeOf(promise: Promise<unknown>): Promise<string> {
 }
 
 describe("CallQueue", () => {
-  it("lets the others wait in order, and passes over who has given up", async () => {
-    const queue = new CallQueue({ parallel: 2, waitMs: 10_000 });
-    const begun: string[] = [];
-    const calls = ["a", "b", "c", "d", "e"].map((name) => heldCall(name, begun));
-    const leaver = new AbortController();
-    const runs = calls.map(({ call }, i) => codeOf(queue.run(call, i === 2 ? leaver.signal : undefined)));
-    expect(begun).to.deep.equal(["a", "b"]);
-    leaver.abort();
+  it("runs queued calls in order and skips those that were aborted", async () => {
+    const queue = new CallQueue({ maxConcurrency: 2, queueTimeoutMs: 10_000 });
+    const started: string[] = [];
+    const calls = ["a", "b", "c", "d", "e"].map((name) => pendingCall(name, started));
+    const controller = new AbortController();
+    const runs = calls.map(({ call }, i) => codeOf(queue.run(call, i === 2 ? controller.signal : undefined)));
+    expect(started).to.deep.equal(["a", "b"]);
+    controller.abort();
     expect(await runs[2]).to.equal("aborted");
-    calls[1]!.end();
+    calls[1]!.finish();
     await runs[1];
-    expect(begun).to.deep.equal(["a", "b", "d"]);
-    for (const { end } of calls) end();
+    expect(started).to.deep.equal(["a", "b", "d"]);
+    for (const { finish } of calls) finish();
     expect(await Promise.all(runs)).to.deep.equal(["ok", "ok", "aborted", "ok", "ok"]);
     expect(
       await codeOf(queue.run(() => Promise.reject(new DynamoError("", { code: "x" })), undefined)),
@@ -45,9 +45,9 @@ describe("CallQueue", () => {
     expect(await codeOf(queue.run(() => Promise.resolve(), undefined))).to.equal("ok");
   });
 
-  it("says that it is busy, and names no node, if a call has waited too long", async () => {
-    const queue = new CallQueue({ parallel: 1, waitMs: 20 });
-    const first = heldCall("first", []);
+  it("rejects with client_busy, without an endpoint, if a call is queued too long", async () => {
+    const queue = new CallQueue({ maxConcurrency: 1, queueTimeoutMs: 20 });
+    const first = pendingCall("first", []);
     const run = queue.run(first.call, undefined);
     const late = queue.run(() => Promise.resolve(), undefined);
     const error = (await late.catch((reason: unknown) => reason)) as DynamoError;
@@ -57,7 +57,7 @@ describe("CallQueue", () => {
       retriable: true,
       endpoint: undefined,
     });
-    first.end();
+    first.finish();
     await run;
   });
 });

@@ -8,58 +8,58 @@ import * as core from "../../../node/core/ring/ring.ts";
 describe("EndpointPool", () => {
   const [a, b, c] = ["http://a:1", "http://b:1", "http://c:1"];
 
-  it("takes the endpoints in turn", () => {
+  it("picks endpoints round-robin", () => {
     const pool = new EndpointPool([a, b, c], 0);
     expect([0, 1, 2, 3].map(() => pool.pick([], [], 0))).to.deep.equal([a, b, c, a]);
   });
 
-  it("takes a preferred endpoint first, and another one for the retry", () => {
+  it("picks a preferred endpoint first, and another one for the retry", () => {
     const pool = new EndpointPool([a, b], 0);
     expect(pool.pick(["http://owner:1"], [], 0)).to.equal("http://owner:1");
     expect(pool.pick(["http://owner:1"], ["http://owner:1"], 0)).to.be.oneOf([a, b]);
   });
 
-  it("lets a silent endpoint rest, then sends one probe before the others follow", () => {
+  it("skips an unresponsive endpoint during its cooldown, then sends a single probe", () => {
     const pool = new EndpointPool([a, b], 0);
-    pool.silent(a, 1_000);
+    pool.markDown(a, 1_000);
     expect([1, 2, 3].map(() => pool.pick([], [], 1_100))).to.deep.equal([b, b, b]);
     const later = [1, 2, 3, 4].map(() => pool.pick([], [], 1_300));
     expect(later.filter((endpoint) => endpoint === a)).to.have.length(1);
-    pool.answered(a);
+    pool.markUp(a);
     expect([1, 2].map(() => pool.pick([], [], 1_301)).sort()).to.deep.equal([a, b]);
   });
 
-  it("rests longer with each failure in a row, at most ten seconds", () => {
+  it("increases the cooldown with each consecutive failure, up to ten seconds", () => {
     const pool = new EndpointPool([a, b], 0);
-    for (let i = 0; i < 20; i++) pool.silent(a, 0);
+    for (let i = 0; i < 20; i++) pool.markDown(a, 0);
     const picks = (nowMs: number): string[] => [1, 2].map(() => pool.pick([], [], nowMs));
     expect(picks(9_999)).to.deep.equal([b, b]);
     expect(picks(10_000)).to.include(a);
   });
 
-  it("asks a resting endpoint rather than nobody, and the one asked longest ago when all were asked", () => {
+  it("uses an endpoint in cooldown if there is no other, and the least recently tried once all were tried", () => {
     const pool = new EndpointPool([a, b], 0);
-    pool.silent(a, 0);
-    pool.silent(b, 0);
+    pool.markDown(a, 0);
+    pool.markDown(b, 0);
     expect(pool.pick([], [], 1)).to.be.oneOf([a, b]);
     expect(pool.pick([], [b, a], 1)).to.equal(b);
   });
 
-  it("understands host:port and refuses what is no endpoint", () => {
+  it("accepts host:port and rejects invalid endpoints", () => {
     expect(parseEndpoint("10.0.0.1:8080")).to.equal("http://10.0.0.1:8080");
     expect(parseEndpoint("https://store.example/")).to.equal("https://store.example");
     expect(parseEndpoint("https://store.example/kv/")).to.equal("https://store.example/kv");
     for (const text of ["", "ftp://a", "http://a?x", "http://u:p@a", "http://"]) {
-      expect(() => parseEndpoint(text), text).to.throw(DynamoError, /write it as/);
+      expect(() => parseEndpoint(text), text).to.throw(DynamoError, /expected http:\/\/host:port/);
     }
     expect(() => new EndpointPool([], 0)).to.throw(DynamoError, /must be a list/);
   });
 });
 
-describe("client position", () => {
+describe("key positions in the client", () => {
   const hash = { md5: (bytes: Uint8Array): Uint8Array => createHash("md5").update(bytes).digest() };
 
-  it("is the position that the nodes compute", () => {
+  it("match the positions that the nodes compute", () => {
     const name = fc.uint8Array({ maxLength: 300 });
     fc.assert(
       fc.property(name, name, (bucket, key) => {
@@ -73,7 +73,7 @@ describe("client position", () => {
     );
   });
 
-  it("is pinned by examples, since clients in other languages compute it too", () => {
+  it("match fixed examples, because clients in other languages compute them too", () => {
     const hex = (bucket: string, key: string): string =>
       Buffer.from(positionOf(Buffer.from(bucket), Buffer.from(key))).toString("hex");
     expect(hex("carts", "alice")).to.equal(createHash("md5").update("\x05cartsalice").digest("hex"));

@@ -3,25 +3,27 @@ import type { AddressInfo } from "node:net";
 
 /** A real HTTP server on loopback that returns scripted responses and records the requests. */
 
-
-export interface SeenRequest {
+export interface RecordedRequest {
   readonly method: string;
   readonly target: string;
   readonly headers: http.IncomingHttpHeaders;
   readonly body: Buffer;
 }
 
-export interface ScriptedAnswer {
+export interface ScriptedResponse {
   readonly status: number;
   readonly headers?: Readonly<Record<string, string>>;
   readonly body?: string | Uint8Array;
 }
 
 /** "no_response" never responds; "hang_up" reads the request and then closes the connection. */
-export type Script = (request: SeenRequest, count: number) => ScriptedAnswer | "silence" | "hang_up";
+export type Script = (
+  request: RecordedRequest,
+  count: number,
+) => ScriptedResponse | "no_response" | "hang_up";
 
 export class ScriptedServer {
-  readonly seen: SeenRequest[] = [];
+  readonly requests: RecordedRequest[] = [];
   /** The number of connections accepted so far. */
   connections = 0;
   readonly #server: http.Server;
@@ -56,30 +58,30 @@ export class ScriptedServer {
     const chunks: Buffer[] = [];
     for await (const chunk of request as AsyncIterable<Buffer>) chunks.push(chunk);
     const { method = "", url: target = "", headers } = request;
-    const seen = { method, target, headers, body: Buffer.concat(chunks) };
-    this.seen.push(seen);
-    const answer = script(seen, this.seen.length);
-    if (answer === "silence") return;
-    if (answer === "hang_up") {
+    const recorded = { method, target, headers, body: Buffer.concat(chunks) };
+    this.requests.push(recorded);
+    const scriptedResponse = script(recorded, this.requests.length);
+    if (scriptedResponse === "no_response") return;
+    if (scriptedResponse === "hang_up") {
       request.socket.destroy();
       return;
     }
-    response.writeHead(answer.status, answer.headers).end(answer.body);
+    response.writeHead(scriptedResponse.status, scriptedResponse.headers).end(scriptedResponse.body);
   }
 }
 
-export function errorAnswer(
+export function errorResponse(
   status: number,
   error: { code: string; maybeApplied?: boolean },
   headers: Readonly<Record<string, string>> = {},
-): ScriptedAnswer {
-  const body = JSON.stringify({ error: { message: `said ${error.code}`, requestId: "r-1", ...error } });
+): ScriptedResponse {
+  const body = JSON.stringify({ error: { message: `scripted ${error.code}`, requestId: "r-1", ...error } });
   return { status, headers: { "Content-Type": "application/json", ...headers }, body };
 }
 
-export const written: ScriptedAnswer = { status: 204, headers: { "X-Dynamo-Context": "after-write" } };
+export const written: ScriptedResponse = { status: 204, headers: { "X-Dynamo-Context": "after-write" } };
 
-export function oneValue(text: string, context = "after-read"): ScriptedAnswer {
+export function oneValue(text: string, context = "after-read"): ScriptedResponse {
   return {
     status: 200,
     headers: {
@@ -92,7 +94,7 @@ export function oneValue(text: string, context = "after-read"): ScriptedAnswer {
   };
 }
 
-export function severalValues(...texts: string[]): ScriptedAnswer {
+export function severalValues(...texts: string[]): ScriptedResponse {
   const siblings = texts.map((text) => ({
     value: Buffer.from(text).toString("base64"),
     contentType: "application/json",
@@ -105,7 +107,7 @@ export function severalValues(...texts: string[]): ScriptedAnswer {
   };
 }
 
-export function noValue(context = ""): ScriptedAnswer {
+export function noValue(context = ""): ScriptedResponse {
   const headers = { "X-Dynamo-Owners": "3/3", ...(context === "" ? {} : { "X-Dynamo-Context": context }) };
-  return errorAnswer(404, { code: "key_not_found" }, headers);
+  return errorResponse(404, { code: "key_not_found" }, headers);
 }

@@ -23,7 +23,7 @@ describe("log", () => {
       .map((line) => JSON.parse(line) as Record<string, unknown>);
   }
 
-  it("is one JSON object a line: time, level, event, message, then the fields", () => {
+  it("writes one JSON object per line, starting with time, level, event and message", () => {
     const log = createLog({ level: "info", base: { nodeId: "n" }, stream });
     const started = { level: "info", event: "node_started", message: "node n has started" } as const;
     log({ ...started, port: 1, durationMs: 12.345678, error: new Error("why") });
@@ -39,7 +39,7 @@ describe("log", () => {
     expect(second).to.include({ level: "error", message: "two\nlines" });
   });
 
-  it("holds nothing that a terminal obeys, and reads as it was said", () => {
+  it("escapes terminal control characters without changing the parsed value", () => {
     const reason = "\u001B[2J\u009B2J\u202E";
     const log = createLog({ level: "info", base: {}, stream });
     log({ level: "info", event: "peer_rejected", message: "refused", reason });
@@ -47,12 +47,12 @@ describe("log", () => {
     expect(JSON.parse(text)).to.include({ reason });
   });
 
-  it("says the same about the same peer only once in 30 s", () => {
+  it("throttles repeated lines about the same peer to one per 30 s", () => {
     const log = createLog({ level: "info", base: {}, stream });
-    const sayDown = (peer: string): void =>
+    const logDown = (peer: string): void =>
       log({ level: "warn", event: "peer_down", message: `${peer} is down`, throttleBy: peer });
-    for (let i = 0; i < 100; i++) sayDown("p");
-    sayDown("q");
+    for (let i = 0; i < 100; i++) logDown("p");
+    logDown("q");
     expect(lines().map(({ message }) => message)).to.deep.equal(["p is down", "q is down"]);
     expect(lines()[0]).not.to.have.property("throttleBy");
   });

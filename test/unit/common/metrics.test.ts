@@ -1,16 +1,16 @@
 import { expect } from "chai";
 import { Gauge, Registry } from "prom-client";
-import { MetricReadings, sharedMetrics } from "../../../common/metrics.ts";
+import { ScrapeTimeMetrics, cachedMetrics } from "../../../common/metrics.ts";
 import { FakeClock } from "../fake-clock.ts";
 
-describe("metrics that are looked up", () => {
+describe("scrape-time metrics", () => {
   const clock = new FakeClock();
-  it("show at each scrape what is read then, as gauges and as counters", async () => {
+  it("report the current value of gauges and counters at each scrape", async () => {
     const registry = new Registry();
-    const readings = new MetricReadings(registry);
+    const metrics = new ScrapeTimeMetrics(registry);
     let value = 1;
-    readings.gauge("a_bytes", "A gauge.", () => value);
-    readings.total("b_total", "A counter.", () => value * 10);
+    metrics.gauge("a_bytes", "A gauge.", () => value);
+    metrics.total("b_total", "A counter.", () => value * 10);
     expect(await registry.metrics())
       .to.contain("a_bytes 1\n")
       .and.to.contain("b_total 10\n");
@@ -20,15 +20,15 @@ describe("metrics that are looked up", () => {
     expect(text).to.contain("# TYPE b_total counter").and.to.contain("b_total 20\n");
   });
 
-  it("forget label values that are read no more", async () => {
+  it("drop the series of label values that are no longer returned", async () => {
     const registry = new Registry();
-    const readings = new MetricReadings(registry);
+    const metrics = new ScrapeTimeMetrics(registry);
     let peers: [string, number][] = [
       ["p", 1],
       ["q", 2],
     ];
-    readings.gauges("c_state", "Gauges.", { label: "peer", read: () => peers });
-    readings.totals("d_total", "Counters.", { label: "peer", read: () => peers });
+    metrics.gauges("c_state", "Gauges.", { label: "peer", read: () => peers });
+    metrics.totals("d_total", "Counters.", { label: "peer", read: () => peers });
     expect(await registry.metrics())
       .to.contain('c_state{peer="q"} 2')
       .and.to.contain('d_total{peer="q"} 2');
@@ -38,12 +38,12 @@ describe("metrics that are looked up", () => {
     expect(text).to.not.contain('"q"');
   });
 
-  it("are rendered once a second however many ask", async () => {
+  it("are rendered at most once per second regardless of the number of requests", async () => {
     const registry = new Registry();
     let renderings = 0;
     new Gauge({ name: "z", help: "z", registers: [registry], collect: () => void (renderings += 1) });
     clock.freeze();
-    const read = sharedMetrics(registry);
+    const read = cachedMetrics(registry);
     const pages = await Promise.all(Array.from({ length: 50 }, read));
     expect([new Set(pages).size, renderings]).to.deep.equal([1, 1]);
     await clock.advance(1_000);

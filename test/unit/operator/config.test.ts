@@ -1,25 +1,28 @@
 import { expect } from "chai";
 import { isPredecessor, parseOperatorConfig } from "../../../operator/config.ts";
 
-const ENOUGH = { DYNAMOKV_OPERATOR_NAMESPACE: "dynamokv", DYNAMOKV_OPERATOR_IMAGE: "example/dynamokv:1" };
+const REQUIRED_ENV = {
+  DYNAMOKV_OPERATOR_NAMESPACE: "dynamokv",
+  DYNAMOKV_OPERATOR_IMAGE: "example/dynamokv:1",
+};
 
 function configOf(env: Record<string, string> = {}) {
-  const parsed = parseOperatorConfig({ ...ENOUGH, ...env });
+  const parsed = parseOperatorConfig({ ...REQUIRED_ENV, ...env });
   if (!parsed.ok) throw new Error(parsed.problems.join());
   return parsed.config;
 }
 
-describe("operator: its environment", () => {
-  it("needs a namespace and an image, and says all that is wrong at once", () => {
+describe("operator: configuration", () => {
+  it("requires a namespace and an image, and reports all errors at once", () => {
     const parsed = parseOperatorConfig({ DYNAMOKV_LOG_LEVEL: "loud", DYNAMOKV_OPERATOR_HEALTH_PORT: "x" });
     expect(parsed).to.have.property("problems").that.has.length(4);
   });
 
-  it("gives each process an identity of its own", () => {
+  it("gives each process a unique identity", () => {
     expect(configOf().identity).not.to.equal(configOf().identity);
   });
 
-  it("knows an earlier process of the same pod, and nobody else", () => {
+  it("recognizes only an earlier process of the same pod as its predecessor", () => {
     const env = { DYNAMOKV_OPERATOR_POD: "operator-abc" };
     const config = configOf(env);
     expect(isPredecessor(config, configOf(env).identity)).to.equal(true);

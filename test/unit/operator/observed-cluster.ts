@@ -10,10 +10,9 @@ import { statefulSet, templateHash } from "../../../operator/resources/statefuls
 
 /** Fixtures for the observed state: a healthy three-node cluster, with per-test overrides. */
 
-
 export const IMAGE = "example/dynamokv:1";
 
-export function clusterOf(spec: Partial<DynamoClusterSpec> = {}): DynamoCluster {
+export function makeCluster(spec: Partial<DynamoClusterSpec> = {}): DynamoCluster {
   return {
     apiVersion: "dynamokv.io/v1alpha1",
     kind: "DynamoCluster",
@@ -50,7 +49,7 @@ export function nodeIdOf(index: number): string {
   return `00000000-0000-4000-8000-${String(index + 1).padStart(12, "0")}`;
 }
 
-export interface SketchedNode {
+export interface NodeOverrides {
   readonly id?: string;
   readonly state?: NodeState;
   readonly ready?: boolean;
@@ -58,7 +57,7 @@ export interface SketchedNode {
   /** If false, the pod runs a different template. */
   readonly upToDate?: boolean;
   /** Whether the pod does not exist, or exists but does not respond. */
-  readonly missing?: "pod" | "answer";
+  readonly missing?: "pod" | "response";
   readonly hasRing?: boolean;
   readonly ringHash?: string;
   readonly clusterId?: string;
@@ -68,15 +67,15 @@ export interface SketchedNode {
 }
 
 /** Every pair of peer replicas was found in sync five seconds ago. */
-export const EQUAL = { outcome: "equal", ageMs: 5_000 } as const;
+export const IN_SYNC = { status: "in_sync", ageMs: 5_000 } as const;
 
 /** A pod that exists but does not respond. */
-export const SILENT: SketchedNode = { missing: "answer", ready: false };
+export const UNRESPONSIVE: NodeOverrides = { missing: "response", ready: false };
 
 /** A cluster with `size` nodes, all serving the same ring unless overridden per node. */
-export function observedOf(
-  cluster: DynamoCluster = clusterOf(),
-  sketches: readonly SketchedNode[] = [],
+export function makeObservedState(
+  cluster: DynamoCluster = makeCluster(),
+  nodeOverrides: readonly NodeOverrides[] = [],
 ): ObservedState {
   const sets: V1StatefulSet[] = [];
   const pods: V1Pod[] = [];
@@ -88,29 +87,29 @@ export function observedOf(
     sets.push({ ...set, metadata: { ...set.metadata, uid: `uid-of-${share.statefulSet}` } });
     for (let ordinal = 0; ordinal < share.nodes; ordinal++) names.push(`${share.statefulSet}-${ordinal}`);
   }
-  const ids = names.map((_, index) => sketches[index]?.id ?? nodeIdOf(index));
+  const ids = names.map((_, index) => nodeOverrides[index]?.id ?? nodeIdOf(index));
   names.forEach((pod, index) => {
-    const sketch = sketches[index] ?? {};
+    const overrides = nodeOverrides[index] ?? {};
     const set = sets.find(({ metadata }) => pod.startsWith(`${metadata!.name}-`))!;
-    claims.push(claimOf(pod, sketch.volume ?? cluster.spec.storage.size));
-    if (sketch.missing === "pod") return;
-    pods.push(podOf(pod, set, sketch));
-    reports.push(reportOf({ pod, id: ids[index]!, cluster, names, ids, sketch }));
+    claims.push(makeClaim(pod, overrides.volume ?? cluster.spec.storage.size));
+    if (overrides.missing === "pod") return;
+    pods.push(makePod(pod, set, overrides));
+    reports.push(makeReport({ pod, id: ids[index]!, cluster, names, ids, overrides }));
   });
   const templates = new Map(sets.map((set) => [set.metadata!.name!, templateHash(set.spec!.template)!]));
   const times = {
     now: "2026-01-01T00:00:00Z",
-    recently: "2025-12-31T23:59:00Z",
+    recentCutoff: "2025-12-31T23:59:00Z",
     yesterday: "2025-12-31T00:00:00Z",
   };
   return {
     cluster,
     statefulSets: sets,
     templates,
-    heldBack: [],
+    deferredUpdates: [],
     pods,
-    refusals: new Map(),
-    isHeld: false,
+    podCreationErrors: new Map(),
+    areClientsBlocked: false,
     isRestoring: false,
     claims,
     reports,
@@ -119,7 +118,7 @@ export function observedOf(
 }
 
 /** A node's anti-entropy peers, computed from the same preference lists that real nodes use. */
-function coOwners(id: string, ring: AdminRing): readonly string[] {
+function peerReplicas(id: string, ring: AdminRing): readonly string[] {
   const lists = preferenceLists(ring as unknown as Ring).map(({ owners }) => owners as readonly string[]);
   return [...new Set(lists.filter((owners) => owners.includes(id)).flat())].filter((owner) => owner !== id);
 }
@@ -129,7 +128,7 @@ export function zoneOf(pod: string, { metadata, spec }: DynamoCluster): string {
   return spec.zones?.find((zone) => pod.startsWith(`${metadata.name}-${zone}-`)) ?? "";
 }
 
-function claimOf(pod: string, size: string): V1PersistentVolumeClaim {
+function makeClaim(pod: string, size: string): V1PersistentVolumeClaim {
   return {
     metadata: { name: `data-${pod}`, namespace: "shop" },
     spec: { resources: { requests: { storage: size } }, volumeName: `volume-of-${pod}` },
@@ -137,10 +136,10 @@ function claimOf(pod: string, size: string): V1PersistentVolumeClaim {
   };
 }
 
-function podOf(
+function makePod(
   pod: string,
   set: V1StatefulSet,
-  { ready = true, terminating, upToDate = true }: SketchedNode,
+  { ready = true, terminating, upToDate = true }: NodeOverrides,
 ): V1Pod {
   const hash = upToDate ? templateHash(set.spec!.template)! : "another";
   return {
@@ -171,26 +170,26 @@ function podOf(
   };
 }
 
-function reportOf({
+function makeReport({
   pod,
   id,
   cluster,
   names,
   ids,
-  sketch,
+  overrides,
 }: {
   pod: string;
   id: string;
   cluster: DynamoCluster;
   names: readonly string[];
   ids: readonly string[];
-  sketch: SketchedNode;
+  overrides: NodeOverrides;
 }): NodeReport {
-  if (sketch.missing === "answer") return { pod, answered: false, reason: "connection refused" };
-  const hasRing = sketch.hasRing ?? true;
+  if (overrides.missing === "response") return { pod, responded: false, reason: "connection refused" };
+  const hasRing = overrides.hasRing ?? true;
   const members = names.map((_, index) => nodeIdOf(index));
-  const hash = sketch.ringHash ?? "abc";
-  const clusterId = sketch.clusterId ?? "demo-11111111";
+  const hash = overrides.ringHash ?? "abc";
+  const clusterId = overrides.clusterId ?? "demo-11111111";
   const ring: AdminRing = {
     format: 1,
     clusterId,
@@ -211,7 +210,7 @@ function reportOf({
     departed: [],
     buckets: [],
   };
-  const { uptimeSeconds = 1_000 } = sketch;
+  const { uptimeSeconds = 1_000 } = overrides;
   const status = {
     node: {
       id,
@@ -221,14 +220,14 @@ function reportOf({
       version: "0.1.0",
       clientAddress: "",
     },
-    state: sketch.state ?? (hasRing ? "serving" : "no_ring"),
+    state: overrides.state ?? (hasRing ? "serving" : "no_ring"),
     clusterId: hasRing ? clusterId : "",
     ring: { generation: 0, epoch: hasRing ? 1 : 0, hash: hasRing ? hash : "" },
-    hints: { pending: { [nodeIdOf(1)]: sketch.hintsPending ?? 0 }, count: sketch.hintsPending ?? 0 },
+    hints: { pending: { [nodeIdOf(1)]: overrides.hintsPending ?? 0 }, count: overrides.hintsPending ?? 0 },
     antiEntropy: {
       // A node knows only of exchanges since it started.
       lastExchange: Object.fromEntries(
-        coOwners(id, ring).flatMap((peer) => (uptimeSeconds > 5 ? [[peer, EQUAL]] : [])),
+        peerReplicas(id, ring).flatMap((peer) => (uptimeSeconds > 5 ? [[peer, IN_SYNC]] : [])),
       ),
     },
     storage: { keys: hasRing ? 100 : 0, bytes: 1_000_000, volumeFreeBytes: 10 * 2 ** 30 },
@@ -236,7 +235,7 @@ function reportOf({
   } as unknown as AdminStatus;
   return {
     pod,
-    answered: true,
+    responded: true,
     status,
     ring: hasRing ? ring : undefined,
     members: members.map((member, index) => ({

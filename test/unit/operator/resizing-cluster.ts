@@ -1,12 +1,12 @@
 import type { AdminRing } from "../../../common/api/admin.ts";
 import type { RingPlan } from "../../../common/api/ring.ts";
-import { LEFT_CLAIM } from "../../../operator/api/v1alpha1/annotations.ts";
+import { DECOMMISSIONED_ANNOTATION } from "../../../operator/api/v1alpha1/annotations.ts";
 import type { DynamoClusterSpec } from "../../../operator/api/v1alpha1/cluster.ts";
 import type { NodeReport, ObservedState } from "../../../operator/observe/state.ts";
-import { clusterOf, nodeIdOf, observedOf, type SketchedNode, zoneOf } from "./observed-cluster.ts";
+import { makeCluster, nodeIdOf, makeObservedState, type NodeOverrides, zoneOf } from "./observed-cluster.ts";
 
 /** Describes a cluster at any point during scaling. Node i runs in the i-th pod. */
-export interface Resizing {
+export interface ScalingScenario {
   /** The desired size. */
   readonly size: number;
   /** Total number of pods in the StatefulSets, which are built for a cluster of this size. */
@@ -15,102 +15,102 @@ export interface Resizing {
   readonly members: readonly number[];
   readonly joining?: readonly number[];
   readonly leaving?: readonly number[];
-  readonly phase?: "transfer" | "flipped";
+  readonly phase?: "transfer" | "cutover";
   readonly changeId?: string;
   /** Former members, which have an older ring, and the number of keys that each still holds. */
   readonly left?: Readonly<Record<number, number>>;
   /** Nodes that the ring lists as departed until they have handed off all their data. */
   readonly departed?: readonly number[];
   /** Nodes whose address no responding node knows, as after a power outage. */
-  readonly unheard?: readonly number[];
+  readonly unlocated?: readonly number[];
   /** PVCs that are annotated as decommissioned. */
   readonly marked?: readonly number[];
   /** Number of PVCs, if there are more PVCs than pods. */
-  readonly maxClaims?: number;
-  readonly sketches?: Readonly<Record<number, SketchedNode>>;
+  readonly claimCount?: number;
+  readonly nodeOverrides?: Readonly<Record<number, NodeOverrides>>;
   readonly spec?: Partial<DynamoClusterSpec>;
   readonly freeBytes?: number;
   readonly epoch?: number;
 }
 
-export function resizing(given: Resizing): ObservedState {
-  const { size, pods, members, left = {}, marked = [], sketches = {}, spec = {} } = given;
+export function makeScalingState(scenario: ScalingScenario): ObservedState {
+  const { size, pods, members, left = {}, marked = [], nodeOverrides = {}, spec = {} } = scenario;
   const isMember = (index: number): boolean => members.includes(index);
-  const made = observedOf(
-    clusterOf({ ...spec, size: pods }),
+  const base = makeObservedState(
+    makeCluster({ ...spec, size: pods }),
     Array.from({ length: pods }, (_, index) => ({
       hasRing: isMember(index) || index in left,
-      ...sketches[index],
+      ...nodeOverrides[index],
     })),
   );
   const names = Array.from(
-    { length: Math.max(pods, given.maxClaims ?? 0) },
-    (_, i) => made.claims[i]?.metadata?.name ?? `data-demo-${i}`,
+    { length: Math.max(pods, scenario.claimCount ?? 0) },
+    (_, i) => base.claims[i]?.metadata?.name ?? `data-demo-${i}`,
   );
-  const ring = ringOf(
-    given,
-    made.claims.map(({ metadata }) => zoneOf(metadata!.name!.slice("data-".length), made.cluster)),
+  const ring = makeRing(
+    scenario,
+    base.claims.map(({ metadata }) => zoneOf(metadata!.name!.slice("data-".length), base.cluster)),
   );
   return {
-    ...made,
-    cluster: clusterOf({ ...spec, size }),
+    ...base,
+    cluster: makeCluster({ ...spec, size }),
     claims: names.map((name, index) => ({
-      ...made.claims[Math.min(index, made.claims.length - 1)]!,
+      ...base.claims[Math.min(index, base.claims.length - 1)]!,
       metadata: {
         name,
         namespace: "shop",
         uid: `uid-of-${name}`,
         resourceVersion: "3",
-        annotations: marked.includes(index) ? { [LEFT_CLAIM]: nodeIdOf(index) } : {},
+        annotations: marked.includes(index) ? { [DECOMMISSIONED_ANNOTATION]: nodeIdOf(index) } : {},
       },
     })),
-    statefulSets: made.statefulSets.map((set) => ({
+    statefulSets: base.statefulSets.map((set) => ({
       ...set,
       metadata: { ...set.metadata, resourceVersion: "9" },
     })),
-    reports: made.reports.map((report) => (report.answered ? reportIn(given, ring, report) : report)),
+    reports: base.reports.map((report) => (report.responded ? adjustReport(scenario, ring, report) : report)),
   };
 }
 
-function reportIn(
-  { members, left = {}, freeBytes = 10 * 2 ** 30, pods, unheard = [] }: Resizing,
+function adjustReport(
+  { members, left = {}, freeBytes = 10 * 2 ** 30, pods, unlocated = [] }: ScalingScenario,
   ring: AdminRing,
-  report: Extract<NodeReport, { answered: true }>,
+  report: Extract<NodeReport, { responded: true }>,
 ): NodeReport {
   const index = Number(report.status.node.id.slice(-12)) - 1;
-  const keysKept = left[index];
-  const own = members.includes(index)
+  const remainingKeys = left[index];
+  const ownRing = members.includes(index)
     ? ring
-    : keysKept === undefined
+    : remainingKeys === undefined
       ? undefined
       : { ...ring, epoch: 1, hash: "old" };
   // A node lists every member of its ring, with an empty address if it has had no contact with it.
   const known = [...new Set([...Array(pods).keys(), ...members])].filter(
-    (other) => !unheard.includes(other) || members.includes(other),
+    (other) => !unlocated.includes(other) || members.includes(other),
   );
   const listed = known.map((other) => ({
     ...report.members[0]!,
     id: nodeIdOf(other),
-    ...(unheard.includes(other) || other >= pods
+    ...(unlocated.includes(other) || other >= pods
       ? { address: "", reachable: false }
       : { address: report.members[other]!.address }),
     state: members.includes(other) ? ("active" as const) : ("none" as const),
   }));
   return {
     ...report,
-    ring: own,
-    keysKept,
-    members: own === undefined ? [] : listed,
+    ring: ownRing,
+    remainingKeys,
+    members: ownRing === undefined ? [] : listed,
     status: {
       ...report.status,
-      state: own === undefined ? "no_ring" : keysKept === undefined ? report.status.state : "left",
+      state: ownRing === undefined ? "no_ring" : remainingKeys === undefined ? report.status.state : "left",
       hints: { ...report.status.hints, pending: {}, count: 0 },
-      storage: { keys: own === undefined ? 0 : 100, bytes: 1_000_000, volumeFreeBytes: freeBytes },
+      storage: { keys: ownRing === undefined ? 0 : 100, bytes: 1_000_000, volumeFreeBytes: freeBytes },
     },
   };
 }
 
-function ringOf(given: Resizing, zones: readonly string[]): AdminRing {
+function makeRing(scenario: ScalingScenario, zones: readonly string[]): AdminRing {
   const {
     members,
     joining = [],
@@ -119,7 +119,7 @@ function ringOf(given: Resizing, zones: readonly string[]): AdminRing {
     changeId,
     epoch = 7,
     departed = [],
-  } = given;
+  } = scenario;
   const isChanging = joining.length + leaving.length > 0;
   const type = joining.length > 0 ? "join" : "leave";
   const ownersWithout = (absent: readonly number[]): number[] => {
@@ -133,7 +133,12 @@ function ringOf(given: Resizing, zones: readonly string[]): AdminRing {
     generation: 0,
     epoch,
     hash: "new",
-    parameters: { partitions: 8, replicas: given.spec?.replication?.factor ?? 3, hash: "md5", leafFormat: 1 },
+    parameters: {
+      partitions: 8,
+      replicas: scenario.spec?.replication?.factor ?? 3,
+      hash: "md5",
+      leafFormat: 1,
+    },
     featureLevel: 1,
     members: members.map((index) => ({
       id: nodeIdOf(index),
@@ -172,7 +177,7 @@ export function leavePlan(gains: Readonly<Record<number, number>>): RingPlan {
       address: "",
       zone: "",
       owned: { before: 1, after: 2 },
-      copies: { before: 1, after: 2 },
+      replicas: { before: 1, after: 2 },
       incomingBytes,
     })),
     transfers: [],

@@ -5,7 +5,7 @@ import type {
 } from "../../../operator/api/v1alpha1/restore.ts";
 
 /** A DynamoRestore for the cluster `demo`, as the API server would return it. */
-export function restoreOf(
+export function makeRestore(
   spec: Partial<DynamoRestoreSpec> = {},
   status?: DynamoRestoreStatus,
 ): DynamoRestore {

@@ -3,17 +3,16 @@ import type { Runtime } from "../../ports/runtime.ts";
 import type { Rpc } from "../../rpc/rpc.ts";
 import { backoffMs, sleep } from "../../scheduling.ts";
 import {
-  type Answer,
-  type AnswerKind,
-  type Answers,
+  type ExchangeResponse,
+  type RequestKind,
+  type ResponseBodies,
   ANTI_ENTROPY,
-  type Declined,
-  type Question,
-  type RingName,
+  type ExchangeRejection,
+  type ExchangeRequest,
+  type RingId,
 } from "./messages.ts";
 
 /** The initiating side of an anti-entropy exchange: the RPC client and the report of its result. */
-
 
 /** The result of an exchange with one peer. Counts are for this exchange only, and bytes exclude framing. */
 export interface ExchangeReport extends ExchangeCounts {
@@ -24,11 +23,11 @@ export interface ExchangeReport extends ExchangeCounts {
    * - "failed": some differences remain; `reason` explains why.
    * - "deferred": the exchange did not start, because the peer is busy or has a different ring.
    */
-  readonly outcome: "equal" | "repaired" | "failed" | "postponed";
+  readonly status: "in_sync" | "repaired" | "failed" | "deferred";
   /** A human-readable explanation, or "" if nothing went wrong. */
   readonly reason: string;
   /** The partitions in which this node now has everything that the peer had when the exchange started. */
-  readonly partitionsCovered: readonly number[];
+  readonly partitionsSynced: readonly number[];
   /** Synced partitions in which the peer has corrupt rows. This node has all of their other rows. */
   readonly partitionsUnreadable: readonly number[];
   readonly durationMs: number;
@@ -48,9 +47,9 @@ export interface ExchangeCounts {
 }
 
 /** The mutable form of the counts, used while the exchange runs. */
-export type ExchangeTally = { -readonly [Name in keyof ExchangeCounts]: number };
+export type ExchangeCounters = { -readonly [Name in keyof ExchangeCounts]: number };
 
-export function noExchange(): ExchangeTally {
+export function zeroCounters(): ExchangeCounters {
   return {
     partitionsCompared: 0,
     partitionsDiffering: 0,
@@ -65,7 +64,7 @@ export function noExchange(): ExchangeTally {
 }
 
 /** Limits how long a task that calls a peer may run. */
-export interface TimeAllowed {
+export interface TimeLimit {
   /** On the monotonic clock. */
   readonly deadlineMs: number;
   /** Returns false once no caller is waiting for the result. */
@@ -73,59 +72,59 @@ export interface TimeAllowed {
 }
 
 /** Aborts an exchange. Caught by the code that started it. */
-export class ExchangeStopped extends Error {
-  readonly outcome: "failed" | "postponed";
+export class ExchangeAborted extends Error {
+  readonly status: "failed" | "deferred";
 
-  constructor(outcome: "failed" | "postponed", message: string) {
+  constructor(status: "failed" | "deferred", message: string) {
     super(message);
-    this.name = "ExchangeStopped";
-    this.outcome = outcome;
+    this.name = "ExchangeAborted";
+    this.status = status;
   }
 }
 
 /** Unwraps a read from the local store. Throws ExchangeAborted if it failed. */
-export function readOrStop<T extends { readonly status: "read" }>(
+export function readOrAbort<T extends { readonly status: "read" }>(
   read: T | { readonly status: "failed"; readonly message: string },
 ): T {
   if (read.status === "failed")
-    throw new ExchangeStopped("failed", `this node's own store could not be read: ${read.message}`);
+    throw new ExchangeAborted("failed", `failed to read the local store: ${read.message}`);
   return read;
 }
 
-export interface PeerQuestionsDeps extends Runtime {
+export interface ExchangeClientDeps extends Runtime {
   readonly rpc: Rpc;
   readonly isReachable: (peer: NodeId) => boolean;
 }
 
 /** A request without its `ring` field, which the client adds. */
-export type Asked<K extends AnswerKind = AnswerKind> = K extends AnswerKind
-  ? Omit<Extract<Question, { kind: K }>, "ring">
+export type RequestBody<K extends RequestKind = RequestKind> = K extends RequestKind
+  ? Omit<Extract<ExchangeRequest, { kind: K }>, "ring">
   : never;
 
 /** The timeout of the first attempt. It doubles with each retry, up to the maximum. */
-const ANSWER_TIMEOUT_MS = 2_000;
-const MAX_ANSWER_TIMEOUT_MS = 8_000;
+const RESPONSE_TIMEOUT_MS = 2_000;
+const MAX_RESPONSE_TIMEOUT_MS = 8_000;
 const MAX_ATTEMPTS = 4;
 /** The backoff grows with each attempt, and is jittered so that two nodes do not retry in lockstep. */
-const BUSY_PAUSE_MS = 200;
+const BUSY_BACKOFF_MS = 200;
 
-export class PeerQuestions {
+export class ExchangeClient {
   readonly peer: NodeId;
-  readonly ring: RingName;
-  readonly tally: ExchangeTally;
-  readonly #allowed: TimeAllowed;
-  readonly #parts: PeerQuestionsDeps;
+  readonly ring: RingId;
+  readonly counters: ExchangeCounters;
+  readonly #timeLimit: TimeLimit;
+  readonly #deps: ExchangeClientDeps;
 
   constructor(
-    { peer, ring, ...allowed }: { peer: NodeId; ring: RingName } & TimeAllowed,
-    tally: ExchangeTally,
-    parts: PeerQuestionsDeps,
+    { peer, ring, ...timeLimit }: { peer: NodeId; ring: RingId } & TimeLimit,
+    counters: ExchangeCounters,
+    deps: ExchangeClientDeps,
   ) {
     this.peer = peer;
     this.ring = ring;
-    this.tally = tally;
-    this.#allowed = allowed;
-    this.#parts = parts;
+    this.counters = counters;
+    this.#timeLimit = timeLimit;
+    this.#deps = deps;
   }
 
   /**
@@ -133,15 +132,18 @@ export class PeerQuestions {
    * passed or no caller is waiting for the result.
    */
   timeoutMs(attempt: number): number {
-    if (!this.#allowed.isWanted())
-      throw new ExchangeStopped(
+    if (!this.#timeLimit.isWanted())
+      throw new ExchangeAborted(
         "failed",
-        "the client that asked for this exchange has gone; the next exchange continues",
+        "the client that requested this exchange disconnected; the next exchange will continue the repair",
       );
-    const leftMs = this.#allowed.deadlineMs - this.#parts.clock.monotonicMs();
-    if (leftMs <= 0)
-      throw new ExchangeStopped("failed", "the time for this exchange is up; the next exchange continues");
-    return Math.min(backoffMs(attempt, ANSWER_TIMEOUT_MS, MAX_ANSWER_TIMEOUT_MS), leftMs);
+    const remainingMs = this.#timeLimit.deadlineMs - this.#deps.clock.monotonicMs();
+    if (remainingMs <= 0)
+      throw new ExchangeAborted(
+        "failed",
+        "the exchange timed out; the next exchange will continue the repair",
+      );
+    return Math.min(backoffMs(attempt, RESPONSE_TIMEOUT_MS, MAX_RESPONSE_TIMEOUT_MS), remainingMs);
   }
 
   /**
@@ -149,63 +151,68 @@ export class PeerQuestions {
    * longer timeout each time, and when the peer is busy in the middle of an exchange. Throws ExchangeAborted
    * if no attempt succeeds.
    */
-  async ask<K extends AnswerKind>(asked: Asked<K> & { readonly kind: K }): Promise<Answers[K]> {
-    const question = { ...asked, ring: this.ring } as unknown as Question;
+  async send<K extends RequestKind>(body: RequestBody<K> & { readonly kind: K }): Promise<ResponseBodies[K]> {
+    const request = { ...body, ring: this.ring } as unknown as ExchangeRequest;
     for (let attempt = 1; ; attempt++) {
-      const answer = await this.#askOnce(question, asked.kind, attempt);
-      if (answer.status === "ok") return answer.body;
-      stopUnlessWorthwhile(answer, asked.kind);
-      if (attempt === MAX_ATTEMPTS || !this.#parts.isReachable(this.peer))
-        throw new ExchangeStopped("failed", answer.message);
-      if (answer.status !== "lost")
-        await sleep(BUSY_PAUSE_MS * attempt + this.#parts.random.below(BUSY_PAUSE_MS), this.#parts.timers);
+      const response = await this.#sendOnce(request, body.kind, attempt);
+      if (response.status === "ok") return response.body;
+      abortUnlessRetryable(response, body.kind);
+      if (attempt === MAX_ATTEMPTS || !this.#deps.isReachable(this.peer))
+        throw new ExchangeAborted("failed", response.message);
+      if (response.status !== "lost")
+        await sleep(BUSY_BACKOFF_MS * attempt + this.#deps.random.below(BUSY_BACKOFF_MS), this.#deps.timers);
     }
   }
 
-  async #askOnce<K extends AnswerKind>(
-    question: Question,
+  async #sendOnce<K extends RequestKind>(
+    request: ExchangeRequest,
     kind: K,
     attempt: number,
-  ): Promise<Answer<K> | Silence> {
-    const { rpc, observer } = this.#parts;
-    const result = await rpc.call<Question, Answer<K>>(this.peer, ANTI_ENTROPY[kind], question, {
-      timeoutMs: this.timeoutMs(attempt),
-    });
+  ): Promise<ExchangeResponse<K> | NoResponse> {
+    const { rpc, observer } = this.#deps;
+    const result = await rpc.call<ExchangeRequest, ExchangeResponse<K>>(
+      this.peer,
+      ANTI_ENTROPY[kind],
+      request,
+      {
+        timeoutMs: this.timeoutMs(attempt),
+      },
+    );
     if (result.status === "not_sent")
-      return { status: "not_sent", message: "too many messages wait for the peer" };
-    this.tally.bytesSent += result.requestBytes;
+      return { status: "not_sent", message: "the send queue to the peer is full" };
+    this.counters.bytesSent += result.requestBytes;
     if (result.status === "lost")
-      return { status: "lost", message: `the peer did not answer in time when asked for ${kind}` };
-    if (result.status === "invalid") throw unreadable(result.reason);
-    this.tally.bytesReceived += result.responseBytes;
-    const reason = findMismatch(question, result.response);
+      return { status: "lost", message: `the ${kind} request to the peer timed out` };
+    if (result.status === "invalid") throw invalidResponse(result.reason);
+    this.counters.bytesReceived += result.responseBytes;
+    const reason = findMismatch(request, result.response);
     if (reason === undefined) return result.response;
     observer.event({ kind: "peer_message_rejected", peerId: this.peer, reason });
-    throw unreadable(reason);
+    throw invalidResponse(reason);
   }
 }
 
 /** The indexes in a response refer to the request. Returns an error message if one could be out of range. */
-function findMismatch(question: Question, answer: Answer<AnswerKind>): string | undefined {
-  if (!("positions" in question) || answer.status !== "ok" || !("positionsRead" in answer.body))
+function findMismatch(request: ExchangeRequest, response: ExchangeResponse<RequestKind>): string | undefined {
+  if (!("positions" in request) || response.status !== "ok" || !("positionsRead" in response.body))
     return undefined;
-  const { positionsRead } = answer.body;
-  const { length } = question.positions;
+  const { positionsRead } = response.body;
+  const { length } = request.positions;
   return positionsRead > length ? `the response covers ${positionsRead} of ${length} positions` : undefined;
 }
 
-function unreadable(reason: string): ExchangeStopped {
-  return new ExchangeStopped("failed", `the peer's answer cannot be read: ${reason}`);
+function invalidResponse(reason: string): ExchangeAborted {
+  return new ExchangeAborted("failed", `invalid response from the peer: ${reason}`);
 }
 
-interface Silence {
+interface NoResponse {
   readonly status: "lost" | "not_sent";
   readonly message: string;
 }
 
 /** Throws unless a retry could help. If the peer is busy on the first request, the exchange is deferred. */
-function stopUnlessWorthwhile({ status, message }: Declined | Silence, asked: AnswerKind): void {
-  if (status === "ring_mismatch" || (status === "busy" && asked === "roots"))
-    throw new ExchangeStopped("postponed", message);
-  if (status === "refused" || status === "failed") throw new ExchangeStopped("failed", message);
+function abortUnlessRetryable({ status, message }: ExchangeRejection | NoResponse, kind: RequestKind): void {
+  if (status === "ring_mismatch" || (status === "busy" && kind === "roots"))
+    throw new ExchangeAborted("deferred", message);
+  if (status === "rejected" || status === "failed") throw new ExchangeAborted("failed", message);
 }

@@ -1,6 +1,6 @@
 import type { NodeId } from "../../node-id.ts";
 import { LEAF_COUNT, type LeafHash, type LeafRange, MAX_LEAVES_PER_READ } from "../../ports/replica-store.ts";
-import type { RingState } from "../../ring/preference-list.ts";
+import type { RingView } from "../../ring/preference-list.ts";
 import { compareBytes, isWithin, type Sibling } from "../../version/record.ts";
 import { type VectorClock, covers, includes, sameDot } from "../../version/vector-clock.ts";
 
@@ -14,26 +14,27 @@ export function differingLeaves(ours: readonly LeafHash[], theirs: readonly Leaf
   let o = 0;
   let t = 0;
   while (o < ours.length || t < theirs.length) {
-    const our = ours[o];
-    const their = theirs[t];
-    const order = our === undefined ? 1 : their === undefined ? -1 : our.leaf - their.leaf;
+    const localLeaf = ours[o];
+    const remoteLeaf = theirs[t];
+    const order =
+      localLeaf === undefined ? 1 : remoteLeaf === undefined ? -1 : localLeaf.leaf - remoteLeaf.leaf;
     if (order <= 0) o++;
     if (order >= 0) t++;
-    if (order !== 0) differing.push(order < 0 ? our!.leaf : their!.leaf);
-    else if (compareBytes(our!.hash, their!.hash) !== 0) differing.push(our!.leaf);
+    if (order !== 0) differing.push(order < 0 ? localLeaf!.leaf : remoteLeaf!.leaf);
+    else if (compareBytes(localLeaf!.hash, remoteLeaf!.hash) !== 0) differing.push(localLeaf!.leaf);
   }
   return differing;
 }
 
 /** The intersection of two sorted lists, also sorted. */
-export function inBoth(first: readonly number[], second: readonly number[]): number[] {
+export function intersect(first: readonly number[], second: readonly number[]): number[] {
   const known = new Set(second);
   return first.filter((each) => known.has(each));
 }
 
 /** A record's version metadata, without its values. */
 export interface Versions {
-  readonly coverage: VectorClock;
+  readonly vectorClock: VectorClock;
   /** In any order. */
   readonly siblings: readonly Pick<Sibling, "dot" | "lifetime">[];
 }
@@ -48,19 +49,19 @@ export type Direction = "pull" | "push" | "both";
  * - "both": otherwise. This includes records with the same versions, whose bytes can differ in fields that
  *   only one side knows.
  */
-export function directionOf(ours: Versions, theirs: Versions): Direction {
-  const weLackNothing = lacksNothing(ours, theirs);
-  const theyLackNothing = lacksNothing(theirs, ours);
-  if (weLackNothing === theyLackNothing) return "both";
-  return weLackNothing ? "push" : "pull";
+export function chooseDirection(ours: Versions, theirs: Versions): Direction {
+  const localSubsumes = subsumes(ours, theirs);
+  const remoteSubsumes = subsumes(theirs, ours);
+  if (localSubsumes === remoteSubsumes) return "both";
+  return localSubsumes ? "push" : "pull";
 }
 
 /** Whether merging `other` into `record` would change nothing. */
-function lacksNothing(copy: Versions, other: Versions): boolean {
-  if (!includes(copy.coverage, other.coverage)) return false;
+function subsumes(record: Versions, other: Versions): boolean {
+  if (!includes(record.vectorClock, other.vectorClock)) return false;
   // Siblings that `other` has superseded must be gone, and those it has renewed must live at least as long.
-  return copy.siblings.every(({ dot, lifetime }) => {
-    if (!covers(other.coverage, dot)) return true;
+  return record.siblings.every(({ dot, lifetime }) => {
+    if (!covers(other.vectorClock, dot)) return true;
     const same = other.siblings.find((theirs) => sameDot(dot, theirs.dot));
     return same !== undefined && isWithin(same.lifetime, lifetime);
   });
@@ -70,7 +71,7 @@ function lacksNothing(copy: Versions, other: Versions): boolean {
 // and as leaves. Both sides compute it from the same ring document, so it is never sent.
 
 /** Returns the partitions that both nodes own, sorted. Empty if there is no ring. */
-export function sharedPartitions(ring: RingState, one: NodeId, other: NodeId): number[] {
+export function sharedPartitions(ring: RingView, one: NodeId, other: NodeId): number[] {
   const count = ring.current()?.parameters.partitions ?? 0;
   const shared: number[] = [];
   for (let partition = 0; partition < count; partition++) {
@@ -80,13 +81,13 @@ export function sharedPartitions(ring: RingState, one: NodeId, other: NodeId): n
 }
 
 /** The partition must exist in the ring. */
-export function areOwners(ring: RingState, partition: number, one: NodeId, other: NodeId): boolean {
+export function areOwners(ring: RingView, partition: number, one: NodeId, other: NodeId): boolean {
   const { owners } = ring.preferenceList(partition);
   return owners.includes(one) && owners.includes(other);
 }
 
 /** Returns every other node that shares a partition with `self`, sorted by ID. */
-export function coOwners(ring: RingState, self: NodeId): NodeId[] {
+export function peerReplicas(ring: RingView, self: NodeId): NodeId[] {
   const found = new Set<NodeId>();
   const count = ring.current()?.parameters.partitions ?? 0;
   for (let partition = 0; partition < count; partition++) {
@@ -107,20 +108,20 @@ export function partitionOfLeaf(leaf: number, partitions: number): number {
  * Adjacent leaves are merged into ranges.
  */
 export function leafGroups(partitions: readonly number[], partitionCount: number): LeafRange[][] {
-  const leavesOfOne = LEAF_COUNT / partitionCount;
+  const leavesPerPartition = LEAF_COUNT / partitionCount;
   const groups: LeafRange[][] = [];
-  let room = 0;
+  let capacity = 0;
   for (const partition of partitions) {
-    const end = (partition + 1) * leavesOfOne;
-    for (let first = partition * leavesOfOne; first < end;) {
-      if (room === 0) {
+    const end = (partition + 1) * leavesPerPartition;
+    for (let first = partition * leavesPerPartition; first < end;) {
+      if (capacity === 0) {
         groups.push([]);
-        room = MAX_LEAVES_PER_READ;
+        capacity = MAX_LEAVES_PER_READ;
       }
-      const count = Math.min(room, end - first);
+      const count = Math.min(capacity, end - first);
       append(groups.at(-1)!, { first, count });
       first += count;
-      room -= count;
+      capacity -= count;
     }
   }
   return groups;

@@ -1,29 +1,35 @@
 import type { NodeId } from "../../node-id.ts";
-import type { LeafHash, LeafRange, MerkleStore, ReplicaStore, Stored } from "../../ports/replica-store.ts";
+import type {
+  LeafHash,
+  LeafRange,
+  MerkleStore,
+  ReplicaStore,
+  StoreResult,
+} from "../../ports/replica-store.ts";
 import type { Runtime } from "../../ports/runtime.ts";
-import type { RingState } from "../../ring/preference-list.ts";
+import type { RingView } from "../../ring/preference-list.ts";
 import type { Rpc } from "../../rpc/rpc.ts";
 import { sleep, type Throttle } from "../../scheduling.ts";
 import { leafOf } from "../../storage/merkle/leaves.ts";
 import { compareBytes } from "../../version/record.ts";
 import {
   type ExchangeReport,
-  ExchangeStopped,
-  noExchange,
-  PeerQuestions,
-  readOrStop,
-  type TimeAllowed,
+  ExchangeAborted,
+  zeroCounters,
+  ExchangeClient,
+  readOrAbort,
+  type TimeLimit,
 } from "./client.ts";
 import {
   differingLeaves,
   type Direction,
-  inBoth,
+  intersect,
   leafGroups,
   partitionOfLeaf,
   sharedPartitions,
 } from "./diff.ts";
-import { MAX_POSITIONS, MAX_ROWS_PER_ANSWER } from "./messages.ts";
-import { type DifferingRow, directionsOf, pullRecords, pushRecords, RowComparison } from "./sync.ts";
+import { MAX_POSITIONS, MAX_ROWS_PER_RESPONSE } from "./messages.ts";
+import { type DifferingRow, findDirections, pullRecords, pushRecords, RowComparison } from "./sync.ts";
 
 /**
  * One anti-entropy exchange, which synchronizes this node with a peer in all partitions that both own (Dynamo
@@ -39,9 +45,8 @@ import { type DifferingRow, directionsOf, pullRecords, pushRecords, RowCompariso
  * - every valid row that the peer had in it is in the local store.
  */
 
-
 export interface ExchangeDeps extends Runtime {
-  readonly ring: RingState;
+  readonly ring: RingView;
   readonly merkle: MerkleStore;
   readonly store: Pick<ReplicaStore, "store">;
   readonly rpc: Rpc;
@@ -50,10 +55,10 @@ export interface ExchangeDeps extends Runtime {
   /** Called for each local row that fails its checksum. */
   readonly onCorrupt: (position: Uint8Array) => void;
   /** Rebuilds the roots of the blocks that contain these leaves. Resolves once they are on stable storage. */
-  readonly onRootsWrong: (leaves: readonly number[]) => Promise<Stored>;
+  readonly onRootsWrong: (leaves: readonly number[]) => Promise<StoreResult>;
 }
 
-export interface ExchangeLimits extends TimeAllowed {
+export interface ExchangeLimits extends TimeLimit {
   /** The delay before differing leaves are rechecked, or undefined to skip the recheck. */
   readonly recheckMs: number | undefined;
 }
@@ -66,8 +71,8 @@ interface DifferingRoots {
 
 /** Up to this many rows, comparing the leaves is faster than comparing the roots again. */
 const MAX_CHEAP_KEYS = 2_048;
-const MAX_ROOT_LOOKS = 20;
-const ROOT_LOOK_PAUSE_MS = 250;
+const MAX_ROOT_CHECKS = 20;
+const ROOT_CHECK_INTERVAL_MS = 250;
 /** Leaves whose rows are compared in one step: about 10,000 rows on a node with 10 million. */
 const LEAVES_PER_STEP = 256;
 /** Limits how many leaves are rebuilt when their hashes differ but their rows do not. */
@@ -75,27 +80,27 @@ const MAX_REBUILT_LEAVES = 16;
 
 export class Exchange {
   readonly peer: NodeId;
-  readonly #parts: ExchangeDeps;
+  readonly #deps: ExchangeDeps;
   readonly #limits: ExchangeLimits;
-  readonly #tally = noExchange();
-  readonly #uncovered = new Set<number>();
-  readonly #leavesLeft = new Map<number, number>();
-  readonly #spoilt = new Set<number>();
+  readonly #counters = zeroCounters();
+  readonly #unsynced = new Set<number>();
+  readonly #leavesRemaining = new Map<number, number>();
+  readonly #failedPartitions = new Set<number>();
   readonly #unreadable = new Set<number>();
   /** One leaf from each local block whose root is not the sum of its leaves. */
   readonly #rootsWrong = new Set<number>();
   /** The partitions to compare, or undefined for all that both nodes own. */
-  readonly #asked: readonly number[] | undefined;
+  readonly #requested: readonly number[] | undefined;
   #shared: readonly number[] = [];
   #reason = "";
   #found = false;
 
   /** @param partitions a sorted subset of those that both nodes store, or undefined for all that both own */
-  constructor(peer: NodeId, limits: ExchangeLimits, parts: ExchangeDeps, partitions?: readonly number[]) {
+  constructor(peer: NodeId, limits: ExchangeLimits, deps: ExchangeDeps, partitions?: readonly number[]) {
     this.peer = peer;
-    this.#asked = partitions;
+    this.#requested = partitions;
     this.#limits = limits;
-    this.#parts = parts;
+    this.#deps = deps;
   }
 
   /**
@@ -106,72 +111,75 @@ export class Exchange {
   }
 
   async run(): Promise<ExchangeReport> {
-    const startMs = this.#parts.clock.monotonicMs();
-    const outcome = await this.#outcome();
+    const startMs = this.#deps.clock.monotonicMs();
+    const status = await this.#execute();
     return {
-      ...this.#tally,
+      ...this.#counters,
       peer: this.peer,
-      outcome,
+      status,
       reason: this.#reason,
-      ...this.#covered(),
-      durationMs: this.#parts.clock.monotonicMs() - startMs,
+      ...this.#syncedPartitions(),
+      durationMs: this.#deps.clock.monotonicMs() - startMs,
     };
   }
 
-  #covered(): Pick<ExchangeReport, "partitionsCovered" | "partitionsUnreadable"> {
-    const partitionsCovered = this.#shared.filter((partition) => !this.#uncovered.has(partition));
+  #syncedPartitions(): Pick<ExchangeReport, "partitionsSynced" | "partitionsUnreadable"> {
+    const partitionsSynced = this.#shared.filter((partition) => !this.#unsynced.has(partition));
     return {
-      partitionsCovered,
-      partitionsUnreadable: partitionsCovered.filter((partition) => this.#unreadable.has(partition)),
+      partitionsSynced,
+      partitionsUnreadable: partitionsSynced.filter((partition) => this.#unreadable.has(partition)),
     };
   }
 
-  async #outcome(): Promise<ExchangeReport["outcome"]> {
+  async #execute(): Promise<ExchangeReport["status"]> {
     try {
       await this.#compare();
     } catch (error) {
-      if (!(error instanceof ExchangeStopped)) throw error;
+      if (!(error instanceof ExchangeAborted)) throw error;
       this.#reason = error.message;
-      return error.outcome;
+      return error.status;
     }
     if (this.#reason !== "") return "failed";
-    const { recordsPulled, recordsPushed } = this.#tally;
-    return recordsPulled + recordsPushed + this.#rootsWrong.size > 0 ? "repaired" : "equal";
+    const { recordsPulled, recordsPushed } = this.#counters;
+    return recordsPulled + recordsPushed + this.#rootsWrong.size > 0 ? "repaired" : "in_sync";
   }
 
   async #compare(): Promise<void> {
-    const { self, ring } = this.#parts;
+    const { self, ring } = this.#deps;
     const current = ring.current();
-    if (current === undefined) throw new ExchangeStopped("postponed", "this node has no ring");
+    if (current === undefined) throw new ExchangeAborted("deferred", "this node has no ring");
     const { partitions } = current.parameters;
-    const asked = { peer: this.peer, ring: { epoch: current.epoch, digest: ring.hash() } };
-    const questions = new PeerQuestions({ ...asked, ...this.#limits }, this.#tally, this.#parts);
-    const shared = this.#asked ?? sharedPartitions(ring, self, this.peer);
-    for (const partition of shared) this.#uncovered.add(partition);
+    const target = { peer: this.peer, ring: { epoch: current.epoch, digest: ring.hash() } };
+    const client = new ExchangeClient({ ...target, ...this.#limits }, this.#counters, this.#deps);
+    const shared = this.#requested ?? sharedPartitions(ring, self, this.peer);
+    for (const partition of shared) this.#unsynced.add(partition);
     this.#shared = shared;
 
-    const first = await this.#rootsThatDiffer(partitions, questions);
-    this.#tally.partitionsCompared = shared.length;
-    this.#tally.partitionsDiffering = first.partitions.length;
-    const differing = await this.#lastingOf(first, () => this.#rootsThatDiffer(partitions, questions));
+    const first = await this.#findDifferingRoots(partitions, client);
+    this.#counters.partitionsCompared = shared.length;
+    this.#counters.partitionsDiffering = first.partitions.length;
+    const differing = await this.#recheckRoots(first, () => this.#findDifferingRoots(partitions, client));
     if (differing.length === 0) return;
     this.#found = true;
-    await this.#compareLeaves(differing, partitions, questions);
+    await this.#compareLeaves(differing, partitions, client);
   }
 
   /** Marks the partitions whose roots now match as synced, and returns those that are still unsynced. */
-  async #rootsThatDiffer(partitions: number, questions: PeerQuestions): Promise<DifferingRoots> {
+  async #findDifferingRoots(partitions: number, client: ExchangeClient): Promise<DifferingRoots> {
     const shared = this.#shared;
-    const roots = readOrStop(await this.#parts.merkle.partitionRoots(partitions)).partitions;
-    const answer = await questions.ask({
+    const roots = readOrAbort(await this.#deps.merkle.partitionRoots(partitions)).partitions;
+    const response = await client.send({
       kind: "roots",
-      partitions: this.#asked,
+      partitions: this.#requested,
       roots: shared.map((p) => roots[p]!.root),
     });
-    const differing = answer.differing.flatMap((index) => shared[index] ?? []);
-    this.#cover(shared.filter((partition) => !differing.includes(partition)));
-    const left = differing.filter((partition) => this.#uncovered.has(partition));
-    return { partitions: left, keys: left.reduce((sum, partition) => sum + roots[partition]!.keys, 0) };
+    const differing = response.differing.flatMap((index) => shared[index] ?? []);
+    this.#markSynced(shared.filter((partition) => !differing.includes(partition)));
+    const remaining = differing.filter((partition) => this.#unsynced.has(partition));
+    return {
+      partitions: remaining,
+      keys: remaining.reduce((sum, partition) => sum + roots[partition]!.keys, 0),
+    };
   }
 
   /**
@@ -179,143 +187,150 @@ export class Exchange {
    * roots costs as much as comparing the leaves of one partition, so it is repeated for as long as it
    * eliminates partitions.
    */
-  async #lastingOf(first: DifferingRoots, look: () => Promise<DifferingRoots>): Promise<readonly number[]> {
-    let left = first;
-    if (this.#limits.recheckMs === undefined) return left.partitions;
-    for (let looks = 1; looks < MAX_ROOT_LOOKS && left.keys > MAX_CHEAP_KEYS; looks++) {
-      const before = left.partitions.length;
-      await sleep(ROOT_LOOK_PAUSE_MS, this.#parts.timers);
-      left = await look();
-      if (left.partitions.length === before) break;
+  async #recheckRoots(
+    first: DifferingRoots,
+    check: () => Promise<DifferingRoots>,
+  ): Promise<readonly number[]> {
+    let remaining = first;
+    if (this.#limits.recheckMs === undefined) return remaining.partitions;
+    for (let checks = 1; checks < MAX_ROOT_CHECKS && remaining.keys > MAX_CHEAP_KEYS; checks++) {
+      const before = remaining.partitions.length;
+      await sleep(ROOT_CHECK_INTERVAL_MS, this.#deps.timers);
+      remaining = await check();
+      if (remaining.partitions.length === before) break;
     }
-    return left.partitions;
+    return remaining.partitions;
   }
 
-  async #compareLeaves(differing: readonly number[], partitions: number, questions: PeerQuestions) {
-    const first = await this.#leavesThatDiffer(leafGroups(differing, partitions), questions);
+  async #compareLeaves(differing: readonly number[], partitions: number, client: ExchangeClient) {
+    const first = await this.#findDifferingLeaves(leafGroups(differing, partitions), client);
     let leaves: readonly number[] = [];
     if (this.#limits.recheckMs === undefined) leaves = first;
     else if (first.length > 0) {
-      await sleep(this.#limits.recheckMs, this.#parts.timers);
-      const again = [...new Set(first.map((leaf) => partitionOfLeaf(leaf, partitions)))];
-      leaves = inBoth(first, await this.#leavesThatDiffer(leafGroups(again, partitions), questions));
+      await sleep(this.#limits.recheckMs, this.#deps.timers);
+      const recheckPartitions = [...new Set(first.map((leaf) => partitionOfLeaf(leaf, partitions)))];
+      leaves = intersect(
+        first,
+        await this.#findDifferingLeaves(leafGroups(recheckPartitions, partitions), client),
+      );
     }
-    this.#tally.leavesDiffering = leaves.length;
+    this.#counters.leavesDiffering = leaves.length;
     for (const leaf of leaves) {
       const partition = partitionOfLeaf(leaf, partitions);
-      this.#leavesLeft.set(partition, (this.#leavesLeft.get(partition) ?? 0) + 1);
+      this.#leavesRemaining.set(partition, (this.#leavesRemaining.get(partition) ?? 0) + 1);
     }
-    this.#cover(differing.filter((partition) => !this.#leavesLeft.has(partition)));
-    const alike: number[] = [];
-    for (const step of this.#stepsOf(leaves)) {
-      alike.push(...(await this.#repairLeaves(step, partitions, questions)));
+    this.#markSynced(differing.filter((partition) => !this.#leavesRemaining.has(partition)));
+    const withoutDifferences: number[] = [];
+    for (const step of this.#splitIntoSteps(leaves)) {
+      withoutDifferences.push(...(await this.#repairLeaves(step, partitions, client)));
       for (const leaf of step) this.#leafDone(partitionOfLeaf(leaf, partitions));
     }
-    if (alike.length > 0) await this.#rebuild(alike.slice(0, MAX_REBUILT_LEAVES));
+    if (withoutDifferences.length > 0) await this.#rebuild(withoutDifferences.slice(0, MAX_REBUILT_LEAVES));
     if (this.#rootsWrong.size === 0) return;
-    const rebuilt = await this.#parts.onRootsWrong([...this.#rootsWrong]);
-    if (!rebuilt.ok) this.#reason = `a root of this node's tree is wrong and stays so: ${rebuilt.message}`;
+    const rebuilt = await this.#deps.onRootsWrong([...this.#rootsWrong]);
+    if (!rebuilt.ok)
+      this.#reason = `failed to rebuild an incorrect root of the local Merkle tree: ${rebuilt.message}`;
   }
 
   /** Starts at a random step, so that rows that keep failing cannot permanently block the rows after them. */
-  #stepsOf(leaves: readonly number[]): (readonly number[])[] {
+  #splitIntoSteps(leaves: readonly number[]): (readonly number[])[] {
     const steps: (readonly number[])[] = [];
     for (let at = 0; at < leaves.length; at += LEAVES_PER_STEP)
       steps.push(leaves.slice(at, at + LEAVES_PER_STEP));
-    const first = steps.length > 1 ? this.#parts.random.below(steps.length) : 0;
+    const first = steps.length > 1 ? this.#deps.random.below(steps.length) : 0;
     return [...steps.slice(first), ...steps.slice(0, first)];
   }
 
-  async #leavesThatDiffer(groups: readonly LeafRange[][], questions: PeerQuestions): Promise<number[]> {
+  async #findDifferingLeaves(groups: readonly LeafRange[][], client: ExchangeClient): Promise<number[]> {
     const differing: number[] = [];
     for (const ranges of groups) {
       const ours: LeafHash[] = [];
       for (const range of ranges) {
-        const read = readOrStop(await this.#parts.merkle.leafHashes(range));
+        const read = readOrAbort(await this.#deps.merkle.leafHashes(range));
         ours.push(...read.leaves);
-        for (const leaf of read.rootsWrong) this.#rootsWrong.add(leaf);
+        for (const leaf of read.invalidRoots) this.#rootsWrong.add(leaf);
       }
-      const theirs = await questions.ask({ kind: "leaves", ranges });
+      const theirs = await client.send({ kind: "leaves", ranges });
       differing.push(...differingLeaves(ours, theirs.leaves));
     }
     return differing;
   }
 
   /** Returns the leaves in which no row differed. */
-  async #repairLeaves(leaves: readonly number[], partitions: number, questions: PeerQuestions) {
-    const { merkle } = this.#parts;
-    const asked = new Set(leaves);
-    const alike = new Set(leaves);
+  async #repairLeaves(leaves: readonly number[], partitions: number, client: ExchangeClient) {
+    const { merkle } = this.#deps;
+    const requested = new Set(leaves);
+    const withoutDifferences = new Set(leaves);
     const rows = new RowComparison(
-      async (after) => readOrStop(await merkle.rowsOfLeaves({ leaves, after, maxRows: MAX_ROWS_PER_ANSWER })),
-      (after) => questions.ask({ kind: "rows", leaves, after }),
+      async (after) => readOrAbort(await merkle.leafRows({ leaves, after, maxRows: MAX_ROWS_PER_RESPONSE })),
+      (after) => client.send({ kind: "rows", leaves, after }),
     );
     for (;;) {
-      const startMs = this.#parts.clock.monotonicMs();
+      const startMs = this.#deps.clock.monotonicMs();
       const differing = await rows.next(MAX_POSITIONS);
       for (const { position } of differing) {
-        if (!asked.has(leafOf(position)))
-          throw new ExchangeStopped("failed", "the peer listed a row of another partition");
-        alike.delete(leafOf(position));
+        if (!requested.has(leafOf(position)))
+          throw new ExchangeAborted("failed", "the peer returned a row outside the requested leaves");
+        withoutDifferences.delete(leafOf(position));
       }
-      this.#tally.rowsDiffering += differing.length;
-      await this.#repairRows(differing, partitions, questions);
-      await this.#parts.throttle.afterStep(startMs);
+      this.#counters.rowsDiffering += differing.length;
+      await this.#repairRows(differing, partitions, client);
+      await this.#deps.throttle.afterStep(startMs);
       if (differing.length < MAX_POSITIONS) break;
     }
-    this.#tally.rowsCompared += rows.rowsCompared;
-    return alike;
+    this.#counters.rowsCompared += rows.rowsCompared;
+    return withoutDifferences;
   }
 
-  async #repairRows(differing: readonly DifferingRow[], partitions: number, questions: PeerQuestions) {
+  async #repairRows(differing: readonly DifferingRow[], partitions: number, client: ExchangeClient) {
     const positionsOf = (side: DifferingRow["side"]): Uint8Array[] =>
       differing.filter((row) => row.side === side).map(({ position }) => position);
     const onBoth = positionsOf("both");
-    const { directions, unreadable } = await directionsOf(onBoth, questions, this.#parts.merkle);
-    this.#cannotRead(unreadable, partitions);
-    const going = (...ways: Direction[]): Uint8Array[] =>
+    const { directions, unreadable } = await findDirections(onBoth, client, this.#deps.merkle);
+    this.#markUnreadable(unreadable, partitions);
+    const withDirection = (...ways: Direction[]): Uint8Array[] =>
       onBoth.filter((_, index) => ways.includes(directions[index]!));
-    const pulls = inOrder([...positionsOf("theirs"), ...going("pull", "both")]);
-    const pulled = await pullRecords(pulls, questions, this.#parts);
-    for (const position of pulled.refused) this.#spoil(position, partitions);
-    if (pulled.missing.length > 0)
-      this.#reason = `the peer has ${pulled.missing.length} rows that it cannot read`;
-    this.#cannotRead(pulled.missing, partitions);
-    const pushes = inOrder([...positionsOf("ours"), ...going("push", "both")]);
-    const pushed = await pushRecords(pushes, questions, this.#parts);
-    for (const position of pushed.corrupt) this.#parts.onCorrupt(position);
-    if (pushed.refused.length === 0) return;
-    this.#reason = `the peer refused ${pushed.refused.length} records for good`;
+    const pulls = sortPositions([...positionsOf("theirs"), ...withDirection("pull", "both")]);
+    const pulled = await pullRecords(pulls, client, this.#deps);
+    for (const position of pulled.rejected) this.#markFailed(position, partitions);
+    if (pulled.missing.length > 0) this.#reason = `the peer has ${pulled.missing.length} unreadable rows`;
+    this.#markUnreadable(pulled.missing, partitions);
+    const pushes = sortPositions([...positionsOf("ours"), ...withDirection("push", "both")]);
+    const pushed = await pushRecords(pushes, client, this.#deps);
+    for (const position of pushed.corrupt) this.#deps.onCorrupt(position);
+    if (pushed.rejected.length === 0) return;
+    this.#reason = `the peer permanently rejected ${pushed.rejected.length} records`;
     // These rows may be stored under the wrong position locally (storage/writer/batch.ts).
-    const leaves = [...new Set(pushed.refused.map(leafOf))].slice(0, MAX_REBUILT_LEAVES);
+    const leaves = [...new Set(pushed.rejected.map(leafOf))].slice(0, MAX_REBUILT_LEAVES);
     await this.#rebuild(leaves);
   }
 
   async #rebuild(leaves: readonly number[]): Promise<void> {
-    const rebuilt = await this.#parts.merkle.rebuildLeaves(leaves);
-    if (!rebuilt.ok) this.#reason = `a leaf of this node's tree is wrong and stays so: ${rebuilt.message}`;
+    const rebuilt = await this.#deps.merkle.rebuildLeaves(leaves);
+    if (!rebuilt.ok)
+      this.#reason = `failed to rebuild an incorrect leaf of the local Merkle tree: ${rebuilt.message}`;
   }
 
-  #cannotRead(positions: readonly Uint8Array[], partitions: number): void {
+  #markUnreadable(positions: readonly Uint8Array[], partitions: number): void {
     for (const position of positions) this.#unreadable.add(partitionOfLeaf(leafOf(position), partitions));
   }
 
-  #spoil(position: Uint8Array, partitions: number): void {
-    this.#spoilt.add(partitionOfLeaf(leafOf(position), partitions));
-    this.#reason = "this node's store refused a record of the peer for good";
+  #markFailed(position: Uint8Array, partitions: number): void {
+    this.#failedPartitions.add(partitionOfLeaf(leafOf(position), partitions));
+    this.#reason = "the local store permanently rejected a record from the peer";
   }
 
   #leafDone(partition: number): void {
-    const left = (this.#leavesLeft.get(partition) ?? 1) - 1;
-    this.#leavesLeft.set(partition, left);
-    if (left === 0 && !this.#spoilt.has(partition)) this.#cover([partition]);
+    const remaining = (this.#leavesRemaining.get(partition) ?? 1) - 1;
+    this.#leavesRemaining.set(partition, remaining);
+    if (remaining === 0 && !this.#failedPartitions.has(partition)) this.#markSynced([partition]);
   }
 
-  #cover(partitions: readonly number[]): void {
-    for (const partition of partitions) this.#uncovered.delete(partition);
+  #markSynced(partitions: readonly number[]): void {
+    for (const partition of partitions) this.#unsynced.delete(partition);
   }
 }
 
-function inOrder(positions: readonly Uint8Array[]): Uint8Array[] {
+function sortPositions(positions: readonly Uint8Array[]): Uint8Array[] {
   return [...positions].sort(compareBytes);
 }

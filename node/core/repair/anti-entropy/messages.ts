@@ -7,8 +7,8 @@ import {
   md5,
   oneOf,
   optional,
-  sentence,
-  type Shape,
+  messageText,
+  type Codec,
   struct,
   text,
   type TypeOf,
@@ -16,8 +16,8 @@ import {
 } from "../../codec/codec.ts";
 import { LEAF_COUNT, type LeafRange, MAX_LEAVES_PER_READ } from "../../ports/replica-store.ts";
 import { type Endpoint, endpoint } from "../../rpc/endpoint.ts";
-import { coverageShape, dotShape, MAX_RECORD_BYTES } from "../../version/codec.ts";
-import { compareBytes, lifetimeShape } from "../../version/record.ts";
+import { vectorClockCodec, dotCodec, MAX_RECORD_BYTES } from "../../version/codec.ts";
+import { compareBytes, lifetimeCodec } from "../../version/record.ts";
 
 /**
  * The requests and responses of an anti-entropy exchange. Every list is bounded, and all except the lists of
@@ -27,26 +27,26 @@ import { compareBytes, lifetimeShape } from "../../version/record.ts";
 /** The maximum number of positions in one request. */
 export const MAX_POSITIONS = 256;
 /** The maximum number of rows in one response (256 KiB). */
-export const MAX_ROWS_PER_ANSWER = 8_192;
+export const MAX_ROWS_PER_RESPONSE = 8_192;
 const MAX_PARTITIONS = 65_536;
 
 /** Every request identifies its ring, because nodes with different rings disagree about what they share. */
-export interface RingName {
+export interface RingId {
   readonly epoch: number;
   /** Hex digest of the ring document. */
   readonly digest: string;
 }
-const ring: Shape<RingName> = struct({ epoch: varint, digest: text(64) });
+const ring: Codec<RingId> = struct({ epoch: varint, digest: text(64) });
 
 const roots = list(md5, MAX_PARTITIONS);
 const positions = checked(
   list(md5, MAX_POSITIONS),
   (all) => all.length > 0 && isAscending(all),
-  "positions of a question are missing or not ascending",
+  "request positions are empty or not sorted",
 );
 
-export type Question = TypeOf<typeof questionShape>;
-export const questionShape = oneOf(
+export type ExchangeRequest = TypeOf<typeof exchangeRequestCodec>;
+export const exchangeRequestCodec = oneOf(
   {
     /** The roots of all partitions that both nodes own. */
     roots: struct({ kind: literal("roots"), ring, partitions: literal(undefined), roots }),
@@ -55,8 +55,8 @@ export const questionShape = oneOf(
       ring,
       ranges: checked(
         list(struct({ first: varint, count: varint }), MAX_LEAVES_PER_READ),
-        areReadable,
-        "ranges of leaves overlap, are empty or too long, or lie beyond the last leaf",
+        areValidRanges,
+        "leaf ranges overlap, are empty or too long, or extend beyond the last leaf",
       ),
     }),
     rows: struct({
@@ -65,7 +65,7 @@ export const questionShape = oneOf(
       leaves: checked(
         ascending(LEAF_COUNT, MAX_LEAVES_PER_READ),
         (leaves) => leaves.length > 0,
-        "a question for the rows of no leaf",
+        "a rows request must list at least one leaf",
       ),
       after: optional(md5),
     }),
@@ -75,15 +75,19 @@ export const questionShape = oneOf(
     /** The roots of partitions that a ring change is moving to the caller. */
     rootsOfSome: checked(
       struct({ kind: literal("roots"), ring, partitions: ascending(MAX_PARTITIONS), roots }),
-      (question) => question.partitions.length > 0 && question.partitions.length === question.roots.length,
-      "not one root for each partition",
+      (exchangeRequest) =>
+        exchangeRequest.partitions.length > 0 &&
+        exchangeRequest.partitions.length === exchangeRequest.roots.length,
+      "expected one root per partition",
     ),
   },
-  (question) =>
-    question.kind === "roots" && question.partitions !== undefined ? "rootsOfSome" : question.kind,
+  (exchangeRequest) =>
+    exchangeRequest.kind === "roots" && exchangeRequest.partitions !== undefined
+      ? "rootsOfSome"
+      : exchangeRequest.kind,
 );
 
-const siblingShape = struct({ dot: dotShape, lifetime: lifetimeShape });
+const siblingCodec = struct({ dot: dotCodec, lifetime: lifetimeCodec });
 
 /**
  * Long responses are truncated and indicate where to continue (`next`, `positionsRead`), so none exceeds
@@ -97,35 +101,36 @@ const bodies = {
   }),
   rows: struct({
     rows: checked(
-      list(struct({ position: md5, digest: md5 }), MAX_ROWS_PER_ANSWER),
+      list(struct({ position: md5, digest: md5 }), MAX_ROWS_PER_RESPONSE),
       (rows) => isAscending(rows.map(({ position }) => position)),
-      "rows of an answer are not ascending",
+      "response rows are not sorted",
     ),
     next: optional(md5),
   }),
-  versions: lookedAt(struct({ coverage: coverageShape, siblings: list(siblingShape, Infinity) })),
-  records: lookedAt(struct({ digest: md5, record: byteString(MAX_RECORD_BYTES) })),
+  versions: lookupResponse(struct({ vectorClock: vectorClockCodec, siblings: list(siblingCodec, Infinity) })),
+  records: lookupResponse(struct({ digest: md5, record: byteString(MAX_RECORD_BYTES) })),
 };
-export type AnswerKind = keyof typeof bodies;
-export type Answers = { readonly [K in AnswerKind]: TypeOf<(typeof bodies)[K]> };
+export type RequestKind = keyof typeof bodies;
+export type ResponseBodies = { readonly [K in RequestKind]: TypeOf<(typeof bodies)[K]> };
 
 /** After "ring_mismatch" or "busy", retry later. "rejected" is permanent, and "failed" is a storage error. */
-export interface Declined {
-  readonly status: "ring_mismatch" | "busy" | "refused" | "failed";
+export interface ExchangeRejection {
+  readonly status: "ring_mismatch" | "busy" | "rejected" | "failed";
   readonly message: string;
 }
 
-export type Answer<K extends AnswerKind> = { readonly status: "ok"; readonly body: Answers[K] } | Declined;
-export const answerShapes: { readonly [K in AnswerKind]: Shape<Answer<K>> } = {
-  roots: orDeclined(bodies.roots),
-  leaves: orDeclined(bodies.leaves),
-  rows: orDeclined(bodies.rows),
-  versions: orDeclined(bodies.versions),
-  records: orDeclined(bodies.records),
+export type ExchangeResponse<K extends RequestKind> =
+  { readonly status: "ok"; readonly body: ResponseBodies[K] } | ExchangeRejection;
+export const exchangeResponseCodecs: { readonly [K in RequestKind]: Codec<ExchangeResponse<K>> } = {
+  roots: orRejection(bodies.roots),
+  leaves: orRejection(bodies.leaves),
+  rows: orRejection(bodies.rows),
+  versions: orRejection(bodies.versions),
+  records: orRejection(bodies.records),
 };
 
 /** One endpoint per kind of request, because each has its own response type. */
-export const ANTI_ENTROPY: { readonly [K in AnswerKind]: Endpoint<Question, Answer<K>> } = {
+export const ANTI_ENTROPY: { readonly [K in RequestKind]: Endpoint<ExchangeRequest, ExchangeResponse<K>> } = {
   roots: endpointFor("roots"),
   leaves: endpointFor("leaves"),
   rows: endpointFor("rows"),
@@ -133,19 +138,30 @@ export const ANTI_ENTROPY: { readonly [K in AnswerKind]: Endpoint<Question, Answ
   records: endpointFor("records"),
 };
 
-function endpointFor<K extends AnswerKind>(kind: K): Endpoint<Question, Answer<K>> {
-  const request = checked(questionShape, (question) => question.kind === kind, `not a request for ${kind}`);
-  return endpoint<Question, Answer<K>>(`anti_entropy.${kind}`, request, answerShapes[kind], "bulk");
+function endpointFor<K extends RequestKind>(kind: K): Endpoint<ExchangeRequest, ExchangeResponse<K>> {
+  const request = checked(
+    exchangeRequestCodec,
+    (exchangeRequest) => exchangeRequest.kind === kind,
+    `expected a ${kind} request`,
+  );
+  return endpoint<ExchangeRequest, ExchangeResponse<K>>(
+    `anti_entropy.${kind}`,
+    request,
+    exchangeResponseCodecs[kind],
+    "bulk",
+  );
 }
 
-function orDeclined<T>(body: Shape<T>): Shape<{ readonly status: "ok"; readonly body: T } | Declined> {
+function orRejection<T>(
+  body: Codec<T>,
+): Codec<{ readonly status: "ok"; readonly body: T } | ExchangeRejection> {
   return oneOf(
     {
       ok: struct({ status: literal("ok"), body }),
-      ring_mismatch: struct({ status: literal("ring_mismatch"), message: sentence }),
-      busy: struct({ status: literal("busy"), message: sentence }),
-      refused: struct({ status: literal("refused"), message: sentence }),
-      failed: struct({ status: literal("failed"), message: sentence }),
+      ring_mismatch: struct({ status: literal("ring_mismatch"), message: messageText }),
+      busy: struct({ status: literal("busy"), message: messageText }),
+      rejected: struct({ status: literal("rejected"), message: messageText }),
+      failed: struct({ status: literal("failed"), message: messageText }),
     },
     ({ status }) => status,
   );
@@ -155,7 +171,7 @@ function orDeclined<T>(body: Shape<T>): Shape<{ readonly status: "ok"; readonly 
  * The response to a lookup by position. The first `positionsRead` positions were read, and those that are
  * neither in `found` nor in `corrupt` have no row. `corrupt` lists those whose row failed its checksum.
  */
-function lookedAt<T extends object>(found: Shape<T>) {
+function lookupResponse<T extends object>(found: Codec<T>) {
   return checked(
     struct({
       positionsRead: varint,
@@ -166,15 +182,15 @@ function lookedAt<T extends object>(found: Shape<T>) {
       body.positionsRead > 0 &&
       body.positionsRead <= MAX_POSITIONS &&
       [...body.corrupt, ...body.found.map(({ index }) => index)].every((index) => index < body.positionsRead),
-    "an answer about positions that were not looked at",
+    "the response refers to positions that were not read",
   );
 }
 
 /**
  * Delta-encodes a sorted list of numbers below `below`: the count, then each gap from the previous number.
  */
-function ascending(below: number, most = below): Shape<readonly number[]> {
-  const distances = list(varint, most);
+function ascending(below: number, maxItems = below): Codec<readonly number[]> {
+  const distances = list(varint, maxItems);
   return {
     write: (writer, numbers) =>
       distances.write(
@@ -185,7 +201,7 @@ function ascending(below: number, most = below): Shape<readonly number[]> {
       let next = -1;
       return distances.read(reader).map((distance) => {
         next += distance + 1;
-        if (next >= below) throw new MalformedBytes(`number ${next} of a list is not below ${below}`);
+        if (next >= below) throw new MalformedBytes(`list element ${next} must be less than ${below}`);
         return next;
       });
     },
@@ -196,9 +212,9 @@ function ascending(below: number, most = below): Shape<readonly number[]> {
 /** Encodes items that each have an ascending number: all the numbers first, then the rest of each item. */
 function numbered<K extends string, T extends object>(
   name: K,
-  numbers: Shape<readonly number[]>,
-  rest: Shape<T>,
-): Shape<readonly ({ readonly [P in K]: number } & T)[]> {
+  numbers: Codec<readonly number[]>,
+  rest: Codec<T>,
+): Codec<readonly ({ readonly [P in K]: number } & T)[]> {
   return {
     write: (writer, items) => {
       numbers.write(
@@ -219,13 +235,13 @@ function isAscending(all: readonly Uint8Array[]): boolean {
   return all.every((position, i) => i === 0 || compareBytes(all[i - 1]!, position) < 0);
 }
 
-function areReadable(ranges: readonly LeafRange[]): boolean {
+function areValidRanges(ranges: readonly LeafRange[]): boolean {
   let end = 0;
   let leaves = 0;
   return ranges.every(({ first, count }) => {
-    const isApart = first >= end && count > 0;
+    const isDisjoint = first >= end && count > 0;
     end = first + count;
     leaves += count;
-    return isApart && end <= LEAF_COUNT && leaves <= MAX_LEAVES_PER_READ;
+    return isDisjoint && end <= LEAF_COUNT && leaves <= MAX_LEAVES_PER_READ;
   });
 }

@@ -1,11 +1,11 @@
 import type { NodeId } from "../../node-id.ts";
-import type { MerkleStore, Stored } from "../../ports/replica-store.ts";
-import type { KeepersRing } from "../../ring/preference-list.ts";
+import type { MerkleStore, StoreResult } from "../../ports/replica-store.ts";
+import type { RoutingRing } from "../../ring/preference-list.ts";
 import { backoffMs, sleep } from "../../scheduling.ts";
 import type { NodeSettings } from "../../settings.ts";
 import { CorruptRows, Scrub } from "../scrub.ts";
-import { type ExchangeReport, noExchange, type TimeAllowed } from "./client.ts";
-import { coOwners } from "./diff.ts";
+import { type ExchangeReport, zeroCounters, type TimeLimit } from "./client.ts";
+import { peerReplicas } from "./diff.ts";
 import { Exchange, type ExchangeLimits, type ExchangeDeps } from "./exchange.ts";
 import { ExchangeServer } from "./server.ts";
 
@@ -16,12 +16,11 @@ import { ExchangeServer } from "./server.ts";
  * ones, because the same records would arrive twice.
  */
 
-
 export interface AntiEntropyDeps extends Omit<ExchangeDeps, "ring" | "onCorrupt" | "onRootsWrong"> {
-  readonly ring: KeepersRing;
+  readonly ring: RoutingRing;
   readonly merkle: MerkleStore;
   /** See ExchangeServerDeps. */
-  readonly lacksOwnCopies: () => boolean;
+  readonly lacksOwnedData: () => boolean;
   readonly settings: NodeSettings;
 }
 
@@ -32,7 +31,7 @@ export interface AntiEntropyDeps extends Omit<ExchangeDeps, "ring" | "onCorrupt"
 export interface LastExchange {
   readonly peer: NodeId;
   readonly ageMs: number;
-  readonly outcome: "equal" | "repaired" | "failed";
+  readonly status: "in_sync" | "repaired" | "failed";
   /** A human-readable explanation, or "" if nothing went wrong. */
   readonly reason: string;
   readonly recordsMoved: number;
@@ -40,7 +39,7 @@ export interface LastExchange {
   readonly lastSyncAgeMs: number | undefined;
 }
 
-export type ComparedNow =
+export type CompareNowResult =
   | { readonly status: "compared"; readonly exchanges: readonly ExchangeReport[] }
   | { readonly status: "no_ring" | "busy" };
 
@@ -52,52 +51,52 @@ const SOON_MS = 2_000;
 /** A longer exchange is aborted. The next one has less left to do. */
 const MAX_EXCHANGE_MS = 600_000;
 /** The initial backoff before retrying peers that deferred an exchange. It doubles up to the maximum. */
-const POSTPONED_PAUSE_MS = 500;
-const MAX_POSTPONED_PAUSE_MS = 8_000;
+const DEFERRED_BACKOFF_MS = 500;
+const MAX_DEFERRED_BACKOFF_MS = 8_000;
 
-interface Kept {
+interface ExchangeRecord {
   readonly endedMs: number;
-  readonly outcome: LastExchange["outcome"];
+  readonly status: LastExchange["status"];
   readonly reason: string;
   readonly recordsMoved: number;
-  readonly equalMs: number | undefined;
+  readonly inSyncAtMs: number | undefined;
 }
 
 export class AntiEntropy {
-  readonly #parts: AntiEntropyDeps;
-  readonly #exchangeParts: ExchangeDeps;
+  readonly #deps: AntiEntropyDeps;
+  readonly #exchangeDeps: ExchangeDeps;
   readonly #schedule: ExchangeSchedule;
   readonly #corruptRows: CorruptRows;
   readonly #scrub: Scrub;
-  readonly #last = new Map<NodeId, Kept>();
+  readonly #last = new Map<NodeId, ExchangeRecord>();
   readonly #handlers: ComparedHandler[] = [];
-  #underWay: Exchange | undefined;
+  #activeExchange: Exchange | undefined;
   /** Serializes exchanges: settles when the most recently queued one has finished. */
-  #turn: Promise<unknown> = Promise.resolve();
+  #queue: Promise<unknown> = Promise.resolve();
   /** The peers that `compareNow` will retry, which the schedule skips. Undefined unless it is running. */
-  #comingBackTo: readonly NodeId[] | undefined;
-  #disarm: () => void = () => undefined;
+  #retryPeers: readonly NodeId[] | undefined;
+  #cancelTimer: () => void = () => undefined;
 
-  constructor(parts: AntiEntropyDeps) {
-    this.#parts = parts;
+  constructor(deps: AntiEntropyDeps) {
+    this.#deps = deps;
     const onCorrupt = (position: Uint8Array): void => this.corruptRowFound(position);
-    const onRootsWrong = (leaves: readonly number[]): Promise<Stored> => this.#rebuildRoots(leaves);
-    this.#exchangeParts = { ...parts, onCorrupt, onRootsWrong };
-    this.#schedule = new ExchangeSchedule(parts.settings.antiEntropyIntervalMs);
+    const onRootsWrong = (leaves: readonly number[]): Promise<StoreResult> => this.#rebuildRoots(leaves);
+    this.#exchangeDeps = { ...deps, onCorrupt, onRootsWrong };
+    this.#schedule = new ExchangeSchedule(deps.settings.antiEntropyIntervalMs);
     new ExchangeServer({
-      ...parts,
+      ...deps,
       mayBegin: (peer) => this.#mayServe(peer),
-      onEqual: (peer, partitions) => this.#foundEqual(peer, partitions),
+      onInSync: (peer, partitions) => this.#onPeerInSync(peer, partitions),
       onCorrupt,
       onRootsWrong: (leaves) => void onRootsWrong(leaves),
     });
-    this.#corruptRows = new CorruptRows(parts);
-    this.#scrub = new Scrub({ ...parts, scrubIntervalMs: parts.settings.scrubIntervalMs, onCorrupt });
+    this.#corruptRows = new CorruptRows(deps);
+    this.#scrub = new Scrub({ ...deps, scrubIntervalMs: deps.settings.scrubIntervalMs, onCorrupt });
   }
 
   /** Runs until the process exits. */
   start(): void {
-    this.#arm();
+    this.#scheduleNext();
     this.#scrub.start();
   }
 
@@ -105,8 +104,8 @@ export class AntiEntropy {
    * Schedules an exchange with this peer within two seconds, or as soon as it is a connected peer replica.
    */
   compareSoon(peer: NodeId): void {
-    this.#schedule.soon(peer, this.#nowMs() + this.#parts.random.below(SOON_MS));
-    this.#arm();
+    this.#schedule.scheduleBy(peer, this.#nowMs() + this.#deps.random.below(SOON_MS));
+    this.#scheduleNext();
   }
 
   /** The set of peer replicas may have changed. */
@@ -115,7 +114,7 @@ export class AntiEntropy {
   }
 
   compareWithAll(): void {
-    for (const peer of coOwners(this.#parts.ring, this.#parts.self)) this.compareSoon(peer);
+    for (const peer of peerReplicas(this.#deps.ring, this.#deps.self)) this.compareSoon(peer);
   }
 
   onCompared(handler: ComparedHandler): void {
@@ -132,13 +131,13 @@ export class AntiEntropy {
     const nowMs = this.#nowMs();
     return [...this.#last]
       .sort(([a], [b]) => (a < b ? -1 : 1))
-      .map(([peer, { endedMs, outcome, reason, recordsMoved, equalMs }]) => ({
+      .map(([peer, { endedMs, status, reason, recordsMoved, inSyncAtMs }]) => ({
         peer,
         ageMs: nowMs - endedMs,
-        outcome,
+        status,
         reason,
         recordsMoved,
-        lastSyncAgeMs: equalMs === undefined ? undefined : nowMs - equalMs,
+        lastSyncAgeMs: inSyncAtMs === undefined ? undefined : nowMs - inSyncAtMs,
       }));
   }
 
@@ -152,8 +151,8 @@ export class AntiEntropy {
     partitions: readonly number[],
     limits: ExchangeLimits,
   ): Promise<ExchangeReport> {
-    const report = await new Exchange(peer, limits, this.#exchangeParts, partitions).run();
-    this.#compared(peer, report.partitionsCovered);
+    const report = await new Exchange(peer, limits, this.#exchangeDeps, partitions).run();
+    this.#notifyCompared(peer, report.partitionsSynced);
     return report;
   }
 
@@ -163,44 +162,45 @@ export class AntiEntropy {
    * Ends early if `isWanted` returns false, in which case an exchange in progress stops before its next
    * request.
    */
-  async compareNow(timeoutMs: number, isWanted: () => boolean = () => true): Promise<ComparedNow> {
-    const { ring, self } = this.#parts;
+  async compareNow(timeoutMs: number, isWanted: () => boolean = () => true): Promise<CompareNowResult> {
+    const { ring, self } = this.#deps;
     if (ring.current() === undefined) return { status: "no_ring" };
-    if (this.#comingBackTo !== undefined) return { status: "busy" };
+    if (this.#retryPeers !== undefined) return { status: "busy" };
     const limits = { deadlineMs: this.#nowMs() + timeoutMs, isWanted };
     const reports = new Map<NodeId, ExchangeReport>();
-    let peers: readonly NodeId[] = coOwners(ring, self);
-    this.#comingBackTo = peers;
+    let peers: readonly NodeId[] = peerReplicas(ring, self);
+    this.#retryPeers = peers;
     for (let attempt = 1; ; attempt++) {
-      const pauseMs = backoffMs(attempt, POSTPONED_PAUSE_MS, MAX_POSTPONED_PAUSE_MS);
+      const pauseMs = backoffMs(attempt, DEFERRED_BACKOFF_MS, MAX_DEFERRED_BACKOFF_MS);
       for (const peer of peers) await this.#compareWith(peer, limits, reports);
-      peers = peers.filter((peer) => reports.get(peer)?.outcome === "postponed");
+      peers = peers.filter((peer) => reports.get(peer)?.status === "deferred");
       if (peers.length === 0 || !isWanted() || limits.deadlineMs - this.#nowMs() <= pauseMs) break;
-      this.#comingBackTo = peers;
-      this.#arm();
-      await sleep(pauseMs, this.#parts.timers);
+      this.#retryPeers = peers;
+      this.#scheduleNext();
+      await sleep(pauseMs, this.#deps.timers);
     }
-    this.#comingBackTo = undefined;
-    this.#arm();
+    this.#retryPeers = undefined;
+    this.#scheduleNext();
     return { status: "compared", exchanges: [...reports.values()] };
   }
 
   /** An exchange that never started says nothing about the peer, so an earlier report is preserved. */
-  async #compareWith(peer: NodeId, limits: TimeAllowed, reports: Map<NodeId, ExchangeReport>): Promise<void> {
-    const report = this.#parts.isReachable(peer)
+  async #compareWith(peer: NodeId, limits: TimeLimit, reports: Map<NodeId, ExchangeReport>): Promise<void> {
+    const report = this.#deps.isReachable(peer)
       ? await this.#exchangeUntil(peer, limits)
-      : failed(peer, "this node is not connected to it");
+      : failedReport(peer, "this node is not connected to the peer");
     if (report !== undefined) reports.set(peer, report);
-    else if (!reports.has(peer)) reports.set(peer, failed(peer, "time was up before it could begin"));
+    else if (!reports.has(peer))
+      reports.set(peer, failedReport(peer, "timed out before the exchange could start"));
   }
 
   /** Resolves to undefined if the exchange could not start in time. */
-  #exchangeUntil(peer: NodeId, limits: TimeAllowed): Promise<ExchangeReport | undefined> {
+  #exchangeUntil(peer: NodeId, limits: TimeLimit): Promise<ExchangeReport | undefined> {
     return new Promise((resolve) => {
-      const cancel = this.#parts.timers.after(Math.max(0, limits.deadlineMs - this.#nowMs()), () =>
+      const cancel = this.#deps.timers.after(Math.max(0, limits.deadlineMs - this.#nowMs()), () =>
         resolve(
-          this.#underWay?.peer === peer
-            ? failed(peer, "time was up; an exchange that is under way goes on")
+          this.#activeExchange?.peer === peer
+            ? failedReport(peer, "timed out; the exchange in progress continues in the background")
             : undefined,
         ),
       );
@@ -212,104 +212,110 @@ export class AntiEntropy {
   }
 
   /** Sets the timer for the peer that is due next. */
-  #arm(): void {
-    this.#disarm();
-    if (this.#underWay !== undefined) return;
-    const { ring, self, isReachable, timers, settings } = this.#parts;
-    const left = this.#comingBackTo ?? [];
+  #scheduleNext(): void {
+    this.#cancelTimer();
+    if (this.#activeExchange !== undefined) return;
+    const { ring, self, isReachable, timers, settings } = this.#deps;
+    const skipped = this.#retryPeers ?? [];
     const first = this.#schedule.first(
-      coOwners(ring, self).filter((peer) => isReachable(peer) && !left.includes(peer)),
+      peerReplicas(ring, self).filter((peer) => isReachable(peer) && !skipped.includes(peer)),
     );
     if (first === undefined) {
       // No peer replica is connected. New connections trigger an exchange, so this timer is only a safety
       // net.
-      this.#disarm = timers.after(settings.antiEntropyIntervalMs, () => this.#arm());
+      this.#cancelTimer = timers.after(settings.antiEntropyIntervalMs, () => this.#scheduleNext());
       return;
     }
-    this.#disarm = timers.after(Math.max(0, first.dueMs - this.#nowMs()), () => {
+    this.#cancelTimer = timers.after(Math.max(0, first.dueMs - this.#nowMs()), () => {
       // The exchange in progress resets the timer when it finishes.
-      if (this.#underWay !== undefined) return;
-      if (!isReachable(first.peer)) return this.#arm();
+      if (this.#activeExchange !== undefined) return;
+      if (!isReachable(first.peer)) return this.#scheduleNext();
       void this.#exchange(first.peer, { deadlineMs: this.#nowMs() + MAX_EXCHANGE_MS, isWanted: () => true });
     });
   }
 
   /** Resolves to undefined if the exchange could not start in time. */
-  #exchange(peer: NodeId, allowed: TimeAllowed): Promise<ExchangeReport | undefined> {
-    const report = this.#turn.then(async () => {
+  #exchange(peer: NodeId, timeLimit: TimeLimit): Promise<ExchangeReport | undefined> {
+    const report = this.#queue.then(async () => {
       // The deadline may have passed, or the caller given up, while this exchange was queued.
-      if (this.#nowMs() >= allowed.deadlineMs || !allowed.isWanted()) return undefined;
-      const limits = { ...allowed, recheckMs: this.#parts.settings.antiEntropyRecheckMs };
-      const exchange = new Exchange(peer, limits, this.#exchangeParts);
-      this.#underWay = exchange;
+      if (this.#nowMs() >= timeLimit.deadlineMs || !timeLimit.isWanted()) return undefined;
+      const limits = { ...timeLimit, recheckMs: this.#deps.settings.antiEntropyRecheckMs };
+      const exchange = new Exchange(peer, limits, this.#exchangeDeps);
+      this.#activeExchange = exchange;
       try {
-        return this.#ended(await exchange.run());
+        return this.#recordResult(await exchange.run());
       } finally {
-        this.#underWay = undefined;
-        this.#arm();
+        this.#activeExchange = undefined;
+        this.#scheduleNext();
       }
     });
-    this.#turn = report;
+    this.#queue = report;
     return report;
   }
 
-  #ended(report: ExchangeReport): ExchangeReport {
-    const { peer, outcome, reason, partitionsCovered } = report;
-    const { random, observer } = this.#parts;
+  #recordResult(report: ExchangeReport): ExchangeReport {
+    const { peer, status, reason, partitionsSynced } = report;
+    const { random, observer } = this.#deps;
     const nowMs = this.#nowMs();
-    this.#schedule.ended(peer, outcome, { nowMs, chance: random.below(1_000) / 1_000 });
-    if (outcome !== "postponed") {
+    this.#schedule.recordResult(peer, status, { nowMs, jitter: random.below(1_000) / 1_000 });
+    if (status !== "deferred") {
       this.#last.set(peer, {
         endedMs: nowMs,
-        outcome,
+        status,
         reason,
         recordsMoved: report.recordsPulled + report.recordsPushed,
-        equalMs: outcome === "equal" ? nowMs : this.#last.get(peer)?.equalMs,
+        inSyncAtMs: status === "in_sync" ? nowMs : this.#last.get(peer)?.inSyncAtMs,
       });
     }
-    observer.event({ kind: "anti_entropy_exchange_finished", ...report, peerId: peer });
-    this.#compared(peer, partitionsCovered);
+    observer.event({ kind: "anti_entropy_exchange_finished", ...report, result: status, peerId: peer });
+    this.#notifyCompared(peer, partitionsSynced);
     return report;
   }
 
-  #foundEqual(peer: NodeId, partitions: readonly number[]): void {
+  #onPeerInSync(peer: NodeId, partitions: readonly number[]): void {
     const nowMs = this.#nowMs();
-    this.#schedule.ended(peer, "equal", { nowMs, chance: this.#parts.random.below(1_000) / 1_000 });
-    this.#last.set(peer, { endedMs: nowMs, outcome: "equal", reason: "", recordsMoved: 0, equalMs: nowMs });
-    this.#compared(peer, partitions);
-    this.#arm();
+    this.#schedule.recordResult(peer, "in_sync", { nowMs, jitter: this.#deps.random.below(1_000) / 1_000 });
+    this.#last.set(peer, {
+      endedMs: nowMs,
+      status: "in_sync",
+      reason: "",
+      recordsMoved: 0,
+      inSyncAtMs: nowMs,
+    });
+    this.#notifyCompared(peer, partitions);
+    this.#scheduleNext();
   }
 
-  #compared(peer: NodeId, partitions: readonly number[]): void {
+  #notifyCompared(peer: NodeId, partitions: readonly number[]): void {
     if (partitions.length > 0) for (const handler of this.#handlers) handler(peer, partitions);
   }
 
-  async #rebuildRoots(leaves: readonly number[]): Promise<Stored> {
-    const rebuilt = await this.#parts.merkle.rebuildLeaves(leaves);
-    if (rebuilt.ok) this.#parts.observer.event({ kind: "tree_roots_rebuilt", blocks: leaves.length });
+  async #rebuildRoots(leaves: readonly number[]): Promise<StoreResult> {
+    const rebuilt = await this.#deps.merkle.rebuildLeaves(leaves);
+    if (rebuilt.ok) this.#deps.observer.event({ kind: "tree_roots_rebuilt", blocks: leaves.length });
     return rebuilt;
   }
 
   /** If two nodes initiate exchanges with each other at once, the one from the lower node ID proceeds. */
   #mayServe(peer: NodeId): boolean {
-    const own = this.#underWay;
+    const own = this.#activeExchange;
     if (own === undefined) return true;
     if (own.hasFoundDifferences) return false;
-    return own.peer !== peer || peer < this.#parts.self;
+    return own.peer !== peer || peer < this.#deps.self;
   }
 
   #nowMs(): number {
-    return this.#parts.clock.monotonicMs();
+    return this.#deps.clock.monotonicMs();
   }
 }
 
-function failed(peer: NodeId, reason: string): ExchangeReport {
+function failedReport(peer: NodeId, reason: string): ExchangeReport {
   return {
-    ...noExchange(),
+    ...zeroCounters(),
     peer,
-    outcome: "failed",
+    status: "failed",
     reason,
-    partitionsCovered: [],
+    partitionsSynced: [],
     partitionsUnreadable: [],
     durationMs: 0,
   };
@@ -319,7 +325,7 @@ function failed(peer: NodeId, reason: string): ExchangeReport {
  * When the next exchange with each peer is due, on the monotonic clock. An unknown peer is due immediately.
  */
 export class ExchangeSchedule {
-  readonly #peers = new Map<NodeId, { dueMs: number; outcome: ExchangeReport["outcome"]; inARow: number }>();
+  readonly #peers = new Map<NodeId, { dueMs: number; status: ExchangeReport["status"]; streak: number }>();
   readonly #intervalMs: number;
 
   constructor(intervalMs: number) {
@@ -327,17 +333,20 @@ export class ExchangeSchedule {
   }
 
   /** Makes the peer due no later than `atMs`, and resets its backoff. */
-  soon(peer: NodeId, atMs: number): void {
+  scheduleBy(peer: NodeId, atMs: number): void {
     const dueMs = Math.min(this.#peers.get(peer)?.dueMs ?? atMs, atMs);
-    this.#peers.set(peer, { dueMs, outcome: "equal", inARow: 0 });
+    this.#peers.set(peer, { dueMs, status: "in_sync", streak: 0 });
   }
 
   /** `jitter` is uniform in [0, 1). */
-  ended(peer: NodeId, outcome: ExchangeReport["outcome"], at: { nowMs: number; chance: number }): void {
+  recordResult(peer: NodeId, status: ExchangeReport["status"], at: { nowMs: number; jitter: number }): void {
     const before = this.#peers.get(peer);
-    const inARow = before?.outcome === outcome ? before.inARow + 1 : 1;
-    const waitMs = untilNextMs({ outcome, inARow }, { intervalMs: this.#intervalMs, chance: at.chance });
-    this.#peers.set(peer, { dueMs: at.nowMs + waitMs, outcome, inARow });
+    const streak = before?.status === status ? before.streak + 1 : 1;
+    const waitMs = nextExchangeDelayMs(
+      { status, streak },
+      { intervalMs: this.#intervalMs, jitter: at.jitter },
+    );
+    this.#peers.set(peer, { dueMs: at.nowMs + waitMs, status, streak });
   }
 
   /** Returns the peer that is due first and its due time, or undefined if there are no peers. */
@@ -352,10 +361,10 @@ export class ExchangeSchedule {
 }
 
 /** The inputs to the delay before the next exchange, other than the result of the last one. */
-interface PaceOfExchanges {
+interface DelayOptions {
   readonly intervalMs: number;
   /** Uniform in [0, 1). */
-  readonly chance: number;
+  readonly jitter: number;
 }
 
 /** A fraction of the interval in either direction, so that nodes that started together drift apart. */
@@ -366,18 +375,18 @@ const RETRY_MS = 1_000;
  */
 const RECHECK_MS = 2_000;
 
-export function untilNextMs(
-  last: { readonly outcome: "equal" | "repaired" | "failed" | "postponed"; readonly inARow: number },
-  { intervalMs, chance }: PaceOfExchanges,
+export function nextExchangeDelayMs(
+  last: { readonly status: "in_sync" | "repaired" | "failed" | "deferred"; readonly streak: number },
+  { intervalMs, jitter }: DelayOptions,
 ): number {
-  switch (last.outcome) {
-    case "equal":
-      return intervalMs * (1 - JITTER + 2 * JITTER * chance);
+  switch (last.status) {
+    case "in_sync":
+      return intervalMs * (1 - JITTER + 2 * JITTER * jitter);
     case "repaired":
-      return backoffMs(last.inARow, RECHECK_MS, intervalMs) * (0.5 + chance);
+      return backoffMs(last.streak, RECHECK_MS, intervalMs) * (0.5 + jitter);
     case "failed":
-      return backoffMs(last.inARow, RETRY_MS, intervalMs) * (0.5 + chance);
-    case "postponed":
-      return Math.min(intervalMs, RETRY_MS) * (0.5 + chance);
+      return backoffMs(last.streak, RETRY_MS, intervalMs) * (0.5 + jitter);
+    case "deferred":
+      return Math.min(intervalMs, RETRY_MS) * (0.5 + jitter);
   }
 }

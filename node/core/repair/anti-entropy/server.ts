@@ -2,7 +2,7 @@ import { MalformedBytes } from "../../codec/bytes.ts";
 import { type NodeId, nodeName } from "../../node-id.ts";
 import type { LeafHash, LeafRange, MerkleStore } from "../../ports/replica-store.ts";
 import type { Runtime } from "../../ports/runtime.ts";
-import { keepersOf, type KeepersRing } from "../../ring/preference-list.ts";
+import { writeOwnersOf, type RoutingRing } from "../../ring/preference-list.ts";
 import { partitionOf } from "../../ring/ring.ts";
 import type { Endpoint } from "../../rpc/endpoint.ts";
 import type { Rpc } from "../../rpc/rpc.ts";
@@ -10,12 +10,12 @@ import { decodeRecord } from "../../version/codec.ts";
 import { compareBytes } from "../../version/record.ts";
 import { partitionOfLeaf, sharedPartitions, type Versions } from "./diff.ts";
 import {
-  type Answer,
-  type AnswerKind,
+  type ExchangeResponse,
+  type RequestKind,
   ANTI_ENTROPY,
-  type Declined,
-  type Question,
-  MAX_ROWS_PER_ANSWER,
+  type ExchangeRejection,
+  type ExchangeRequest,
+  MAX_ROWS_PER_RESPONSE,
 } from "./messages.ts";
 
 /**
@@ -27,10 +27,9 @@ import {
  * request is bounded, and so is the number of concurrent requests; any more are rejected as "busy".
  */
 
-
 export interface ExchangeServerDeps extends Runtime {
   readonly rpc: Rpc;
-  readonly ring: KeepersRing;
+  readonly ring: RoutingRing;
   readonly merkle: MerkleStore;
   /** Whether this node is willing to start serving an exchange to that peer now. */
   readonly mayBegin: (peer: NodeId) => boolean;
@@ -39,9 +38,9 @@ export interface ExchangeServerDeps extends Runtime {
    * as a transfer source then: the new owner may not know of the loss, and the ring change would rely on a
    * sync that lacks acknowledged writes.
    */
-  readonly lacksOwnCopies: () => boolean;
+  readonly lacksOwnedData: () => boolean;
   /** Called when all of a peer's roots match this node's. */
-  readonly onEqual: (peer: NodeId, partitions: readonly number[]) => void;
+  readonly onInSync: (peer: NodeId, partitions: readonly number[]) => void;
   /** Called for each local row that fails its checksum. */
   readonly onCorrupt: (position: Uint8Array) => void;
   /** Called with one leaf from each local block whose root is not the sum of its leaves. */
@@ -49,69 +48,77 @@ export interface ExchangeServerDeps extends Runtime {
 }
 
 /** Limits on concurrent requests. A peer gets two, because its first may have timed out. */
-const MAX_SERVED = 4;
-const MAX_SERVED_PER_PEER = 2;
+const MAX_CONCURRENT_REQUESTS = 4;
+const MAX_CONCURRENT_REQUESTS_PER_PEER = 2;
 /** A response is truncated before its records would exceed this size. */
-const MAX_ANSWER_BYTES = 1024 * 1024;
+const MAX_RESPONSE_BYTES = 1024 * 1024;
 
 export class ExchangeServer {
-  readonly #parts: ExchangeServerDeps;
-  readonly #served: NodeId[] = [];
-  readonly #transfers = new TransfersOut();
+  readonly #deps: ExchangeServerDeps;
+  readonly #inFlight: NodeId[] = [];
+  readonly #transfers = new OutgoingTransfers();
 
-  constructor(parts: ExchangeServerDeps) {
-    this.#parts = parts;
-    for (const endpoint of Object.values(ANTI_ENTROPY) as Endpoint<Question, Answer<AnswerKind>>[]) {
-      parts.rpc.handle(
+  constructor(deps: ExchangeServerDeps) {
+    this.#deps = deps;
+    for (const endpoint of Object.values(ANTI_ENTROPY) as Endpoint<
+      ExchangeRequest,
+      ExchangeResponse<RequestKind>
+    >[]) {
+      deps.rpc.handle(
         endpoint,
-        (question, from) => this.#admitted(from, question),
-        ({ kind: question }, { status: answer }, peerId, bytes) =>
-          parts.observer.event({ kind: "anti_entropy_request_served", peerId, question, answer, bytes }),
+        (request, from) => this.#handle(from, request),
+        ({ kind: request }, { status: result }, peerId, bytes) =>
+          deps.observer.event({ kind: "anti_entropy_request_served", peerId, request, result, bytes }),
       );
     }
   }
 
-  async #admitted(from: NodeId, question: Question): Promise<Answer<AnswerKind>> {
-    const declined = this.#declines(from, question);
-    if (declined !== undefined) return declined;
-    this.#served.push(from);
+  async #handle(from: NodeId, request: ExchangeRequest): Promise<ExchangeResponse<RequestKind>> {
+    const rejection = this.#findRejection(from, request);
+    if (rejection !== undefined) return rejection;
+    this.#inFlight.push(from);
     try {
-      return await this.#answered(from, question);
+      return await this.#dispatch(from, request);
     } finally {
-      this.#served.splice(this.#served.indexOf(from), 1);
+      this.#inFlight.splice(this.#inFlight.indexOf(from), 1);
     }
   }
 
-  #declines(from: NodeId, question: Question): Declined | undefined {
-    const { self, ring, mayBegin, lacksOwnCopies } = this.#parts;
+  #findRejection(from: NodeId, request: ExchangeRequest): ExchangeRejection | undefined {
+    const { self, ring, mayBegin: canBeginChange, lacksOwnedData } = this.#deps;
     const current = ring.current();
-    if (current === undefined || ring.hash() !== question.ring.digest) {
-      const message = `${nodeName(self)} is at epoch ${current?.epoch ?? 0} of the ring, and ${nodeName(from)} at epoch ${question.ring.epoch}`;
+    if (current === undefined || ring.hash() !== request.ring.digest) {
+      const message =
+        `ring mismatch: ${nodeName(self)} is at epoch ${current?.epoch ?? 0} and ${nodeName(from)} is at ` +
+        `epoch ${request.ring.epoch}`;
       return { status: "ring_mismatch", message };
     }
-    if (!this.#mayAsk(from, question, current.parameters.partitions))
+    if (!this.#isAllowed(from, request, current.parameters.partitions))
       return {
-        status: "refused",
-        message: `${nodeName(from)} asked ${nodeName(self)} for partitions that it does not own`,
+        status: "rejected",
+        message: `${nodeName(from)} requested partitions from ${nodeName(self)} that it does not own`,
       };
-    const ofPeer = this.#served.filter((peer) => peer === from).length;
-    if (this.#served.length >= MAX_SERVED || ofPeer >= MAX_SERVED_PER_PEER)
+    const peerInFlight = this.#inFlight.filter((peer) => peer === from).length;
+    if (this.#inFlight.length >= MAX_CONCURRENT_REQUESTS || peerInFlight >= MAX_CONCURRENT_REQUESTS_PER_PEER)
       return {
         status: "busy",
-        message: `${nodeName(self)} is busy with ${this.#served.length} questions of other nodes`,
+        message: `${nodeName(self)} is busy with ${this.#inFlight.length} anti-entropy requests`,
       };
-    const nowMs = this.#parts.clock.monotonicMs();
-    if (question.kind === "roots" && question.partitions !== undefined) {
-      if (lacksOwnCopies()) return { status: "busy", message: `${nodeName(self)} is recovering lost data` };
+    const nowMs = this.#deps.clock.monotonicMs();
+    if (request.kind === "roots" && request.partitions !== undefined) {
+      if (lacksOwnedData()) return { status: "busy", message: `${nodeName(self)} is recovering lost data` };
       if (!this.#transfers.admit(from, nowMs))
         return {
           status: "busy",
-          message: `${nodeName(self)} is busy giving copies to ${MAX_TRANSFERS_OUT} other nodes`,
+          message: `${nodeName(self)} is busy transferring data to ${MAX_TRANSFERS_OUT} other nodes`,
         };
-    } else if (question.kind === "roots" && !mayBegin(from)) {
-      return { status: "busy", message: `${nodeName(self)} is comparing its copies with another node` };
+    } else if (request.kind === "roots" && !canBeginChange(from)) {
+      return {
+        status: "busy",
+        message: `${nodeName(self)} is busy with an anti-entropy exchange with another node`,
+      };
     }
-    this.#transfers.asked(from, nowMs);
+    this.#transfers.renew(from, nowMs);
     return undefined;
   }
 
@@ -120,47 +127,48 @@ export class ExchangeServer {
    * nodes store, and rows and versions of any partition that this node stores. A roots request without a
    * partition list must have one root per shared partition.
    */
-  #mayAsk(from: NodeId, question: Question, partitions: number): boolean {
-    const { self, ring } = this.#parts;
-    const isKept = (partition: number): boolean => keepersOf(ring, partition).includes(self);
+  #isAllowed(from: NodeId, request: ExchangeRequest, partitions: number): boolean {
+    const { self, ring } = this.#deps;
+    const isStored = (partition: number): boolean => writeOwnersOf(ring, partition).includes(self);
     const isShared = (partition: number): boolean =>
-      isKept(partition) && keepersOf(ring, partition).includes(from);
-    switch (question.kind) {
+      isStored(partition) && writeOwnersOf(ring, partition).includes(from);
+    switch (request.kind) {
       case "roots":
-        if (question.partitions !== undefined)
-          return question.partitions.every((partition) => partition < partitions && isShared(partition));
-        return (
-          sharedPartitions(ring, self, from).length === question.roots.length && question.roots.length > 0
-        );
+        if (request.partitions !== undefined)
+          return request.partitions.every((partition) => partition < partitions && isShared(partition));
+        return sharedPartitions(ring, self, from).length === request.roots.length && request.roots.length > 0;
       case "leaves":
-        return question.ranges.every((range) => partitionsOf(range, partitions).every(isShared));
+        return request.ranges.every((range) => partitionsOf(range, partitions).every(isShared));
       case "rows":
-        return question.leaves.every((leaf) => isKept(partitionOfLeaf(leaf, partitions)));
+        return request.leaves.every((leaf) => isStored(partitionOfLeaf(leaf, partitions)));
       case "versions":
-        return question.positions.every((position) => isKept(partitionOf(position, partitions)));
+        return request.positions.every((position) => isStored(partitionOf(position, partitions)));
       case "records":
-        return question.positions.every((position) => isShared(partitionOf(position, partitions)));
+        return request.positions.every((position) => isShared(partitionOf(position, partitions)));
     }
   }
 
-  #answered(from: NodeId, question: Question): Promise<Answer<AnswerKind>> {
-    switch (question.kind) {
+  #dispatch(from: NodeId, request: ExchangeRequest): Promise<ExchangeResponse<RequestKind>> {
+    switch (request.kind) {
       case "roots":
-        return this.#roots(from, question);
+        return this.#roots(from, request);
       case "leaves":
-        return this.#leaves(question.ranges);
+        return this.#leaves(request.ranges);
       case "rows":
-        return this.#rows(question.leaves, question.after);
+        return this.#rows(request.leaves, request.after);
       case "versions":
-        return this.#versions(question.positions);
+        return this.#versions(request.positions);
       case "records":
-        return this.#records(question.positions);
+        return this.#records(request.positions);
     }
   }
 
-  async #roots(from: NodeId, question: Extract<Question, { kind: "roots" }>): Promise<Answer<AnswerKind>> {
-    const { self, ring, merkle, onEqual } = this.#parts;
-    const { roots: theirs, partitions } = question;
+  async #roots(
+    from: NodeId,
+    request: Extract<ExchangeRequest, { kind: "roots" }>,
+  ): Promise<ExchangeResponse<RequestKind>> {
+    const { self, ring, merkle, onInSync } = this.#deps;
+    const { roots: theirs, partitions } = request;
     const shared = partitions ?? sharedPartitions(ring, self, from);
     const read = await merkle.partitionRoots(ring.current()?.parameters.partitions ?? 0);
     if (read.status === "failed") return read;
@@ -168,36 +176,39 @@ export class ExchangeServer {
       const ours = read.partitions[shared[i]!];
       return ours === undefined || compareBytes(ours.root, theirs[i]!) !== 0;
     });
-    if (differing.length === 0 && partitions === undefined) onEqual(from, shared);
-    if (differing.length === 0) this.#transfers.ended(from);
+    if (differing.length === 0 && partitions === undefined) onInSync(from, shared);
+    if (differing.length === 0) this.#transfers.release(from);
     return { status: "ok", body: { differing } };
   }
 
-  async #leaves(ranges: readonly LeafRange[]): Promise<Answer<AnswerKind>> {
+  async #leaves(ranges: readonly LeafRange[]): Promise<ExchangeResponse<RequestKind>> {
     const leaves: LeafHash[] = [];
     for (const range of ranges) {
-      const read = await this.#parts.merkle.leafHashes(range);
+      const read = await this.#deps.merkle.leafHashes(range);
       if (read.status === "failed") return read;
       leaves.push(...read.leaves);
-      if (read.rootsWrong.length > 0) this.#parts.onRootsWrong(read.rootsWrong);
+      if (read.invalidRoots.length > 0) this.#deps.onRootsWrong(read.invalidRoots);
     }
     return { status: "ok", body: { leaves } };
   }
 
-  async #rows(leaves: readonly number[], after: Uint8Array | undefined): Promise<Answer<AnswerKind>> {
-    const read = await this.#parts.merkle.rowsOfLeaves({ leaves, after, maxRows: MAX_ROWS_PER_ANSWER });
+  async #rows(
+    leaves: readonly number[],
+    after: Uint8Array | undefined,
+  ): Promise<ExchangeResponse<RequestKind>> {
+    const read = await this.#deps.merkle.leafRows({ leaves, after, maxRows: MAX_ROWS_PER_RESPONSE });
     return read.status === "failed" ? read : { status: "ok", body: read };
   }
 
-  async #versions(positions: readonly Uint8Array[]): Promise<Answer<AnswerKind>> {
-    const read = await this.#parts.merkle.recordsAt({ positions, maxBytes: MAX_ANSWER_BYTES });
+  async #versions(positions: readonly Uint8Array[]): Promise<ExchangeResponse<RequestKind>> {
+    const read = await this.#deps.merkle.recordsAt({ positions, maxBytes: MAX_RESPONSE_BYTES });
     if (read.status === "failed") return read;
-    for (const position of read.corrupt) this.#parts.onCorrupt(position);
+    for (const position of read.corrupt) this.#deps.onCorrupt(position);
     const indexOf = indexIn(positions);
     const corrupt = read.corrupt.map(indexOf);
     const found: (Versions & { readonly index: number })[] = [];
     for (const { position, record } of read.rows) {
-      const versions = versionsOf(record);
+      const versions = decodeVersions(record);
       if (versions === undefined) corrupt.push(indexOf(position));
       else found.push({ index: indexOf(position), ...versions });
     }
@@ -205,10 +216,10 @@ export class ExchangeServer {
     return { status: "ok", body: { positionsRead: read.positionsRead, corrupt, found } };
   }
 
-  async #records(positions: readonly Uint8Array[]): Promise<Answer<AnswerKind>> {
-    const read = await this.#parts.merkle.recordsAt({ positions, maxBytes: MAX_ANSWER_BYTES });
+  async #records(positions: readonly Uint8Array[]): Promise<ExchangeResponse<RequestKind>> {
+    const read = await this.#deps.merkle.recordsAt({ positions, maxBytes: MAX_RESPONSE_BYTES });
     if (read.status === "failed") return read;
-    for (const position of read.corrupt) this.#parts.onCorrupt(position);
+    for (const position of read.corrupt) this.#deps.onCorrupt(position);
     const indexOf = indexIn(positions);
     const corrupt = read.corrupt.map(indexOf);
     const found = read.rows.map((row) => ({ ...row, index: indexOf(row.position) }));
@@ -217,10 +228,10 @@ export class ExchangeServer {
 }
 
 /** Extracts a record's version metadata, or returns undefined if the record cannot be decoded. */
-export function versionsOf(bytes: Uint8Array): Versions | undefined {
+export function decodeVersions(bytes: Uint8Array): Versions | undefined {
   try {
-    const { coverage, siblings } = decodeRecord(bytes);
-    return { coverage, siblings: siblings.map(({ dot, lifetime }) => ({ dot, lifetime })) };
+    const { vectorClock, siblings } = decodeRecord(bytes);
+    return { vectorClock, siblings: siblings.map(({ dot, lifetime }) => ({ dot, lifetime })) };
   } catch (error) {
     if (error instanceof MalformedBytes) return undefined;
     throw error;
@@ -245,27 +256,27 @@ function partitionsOf({ first, count }: LeafRange, partitions: number): number[]
  */
 const MAX_TRANSFERS_OUT = 2;
 /** Longer than the delay between two steps of an exchange. */
-const SILENCE_MS = 10_000;
+const IDLE_TIMEOUT_MS = 10_000;
 
-export class TransfersOut {
-  readonly #askedMs = new Map<NodeId, number>();
+export class OutgoingTransfers {
+  readonly #lastRequestMs = new Map<NodeId, number>();
 
   /** Acquires a slot for the peer, and returns false if none is free. */
   admit(peer: NodeId, nowMs: number): boolean {
-    for (const [other, askedMs] of this.#askedMs)
-      if (nowMs - askedMs > SILENCE_MS) this.#askedMs.delete(other);
-    if (!this.#askedMs.has(peer) && this.#askedMs.size >= MAX_TRANSFERS_OUT) return false;
-    this.#askedMs.set(peer, nowMs);
+    for (const [other, lastRequestMs] of this.#lastRequestMs)
+      if (nowMs - lastRequestMs > IDLE_TIMEOUT_MS) this.#lastRequestMs.delete(other);
+    if (!this.#lastRequestMs.has(peer) && this.#lastRequestMs.size >= MAX_TRANSFERS_OUT) return false;
+    this.#lastRequestMs.set(peer, nowMs);
     return true;
   }
 
   /** Releases the slot of a peer that is in sync. Its next request starts a new exchange. */
-  ended(peer: NodeId): void {
-    this.#askedMs.delete(peer);
+  release(peer: NodeId): void {
+    this.#lastRequestMs.delete(peer);
   }
 
   /** Renews the peer's slot, if it has one. */
-  asked(peer: NodeId, nowMs: number): void {
-    if (this.#askedMs.has(peer)) this.#askedMs.set(peer, nowMs);
+  renew(peer: NodeId, nowMs: number): void {
+    if (this.#lastRequestMs.has(peer)) this.#lastRequestMs.set(peer, nowMs);
   }
 }

@@ -1,17 +1,23 @@
 import type { NodeId } from "../../node-id.ts";
-import type { MerkleStore, RecordRow, ReplicaStore, RowDigest, Stored } from "../../ports/replica-store.ts";
+import type {
+  MerkleStore,
+  RecordRow,
+  ReplicaStore,
+  RowDigest,
+  StoreResult,
+} from "../../ports/replica-store.ts";
 import type { Runtime } from "../../ports/runtime.ts";
-import type { RingState } from "../../ring/preference-list.ts";
+import type { RingView } from "../../ring/preference-list.ts";
 import { isStale, REPLICATE } from "../../rpc/replica-endpoints.ts";
 import type { Rpc } from "../../rpc/rpc.ts";
 import { sleep } from "../../scheduling.ts";
-import { storedWithin } from "../../storage/timeouts.ts";
+import { withWriteTimeout } from "../../storage/timeouts.ts";
 import { compareBytes } from "../../version/record.ts";
-import { fateOfAnswer } from "../hinted-handoff.ts";
-import { ExchangeStopped, type PeerQuestions, readOrStop } from "./client.ts";
-import { type Direction, directionOf, type Versions } from "./diff.ts";
+import { toSendStatus } from "../hinted-handoff.ts";
+import { ExchangeAborted, type ExchangeClient, readOrAbort } from "./client.ts";
+import { type Direction, chooseDirection, type Versions } from "./diff.ts";
 import { MAX_POSITIONS } from "./messages.ts";
-import { versionsOf } from "./server.ts";
+import { decodeVersions } from "./server.ts";
 
 /**
  * Compares rows and transfers complete records between this node and a peer. Both sides merge incoming
@@ -20,33 +26,32 @@ import { versionsOf } from "./server.ts";
  * Invariant: a record counts as transferred only after the receiver has acknowledged it from stable storage.
  */
 
-
-export interface RecordMovesDeps extends Runtime {
+export interface RecordSyncDeps extends Runtime {
   /** Used for writes, which must go through this node's cache if it has one. */
   readonly store: Pick<ReplicaStore, "store">;
-  readonly ring: Pick<RingState, "current">;
+  readonly ring: Pick<RingView, "current">;
   readonly merkle: MerkleStore;
   readonly rpc: Rpc;
   readonly isReachable: (peer: NodeId) => boolean;
 }
 
 /** The result of a pull. Each position is in exactly one list. */
-export interface Pulled {
+export interface PullResult {
   readonly stored: readonly Uint8Array[];
   /** The peer has no valid row at these positions. */
   readonly missing: readonly Uint8Array[];
   /** The local store permanently rejected the peer's record. */
-  readonly refused: readonly Uint8Array[];
+  readonly rejected: readonly Uint8Array[];
 }
 
 /** The positions that could not be pushed, sorted. */
-export interface Pushed {
+export interface PushResult {
   /** The local row failed its checksum. */
   readonly corrupt: readonly Uint8Array[];
   /** The local row no longer exists. */
   readonly absent: readonly Uint8Array[];
   /** The peer permanently rejected the record. */
-  readonly refused: readonly Uint8Array[];
+  readonly rejected: readonly Uint8Array[];
 }
 
 /** Limits the bytes of records that are in memory and in flight at once. */
@@ -54,7 +59,7 @@ const BATCH_BYTES = 1024 * 1024;
 /** The overhead of a replicate request: endpoint, call, deadline, ring, position and owner count. */
 const REPLICATE_HEADER_BYTES = 28;
 const MAX_PUSH_ATTEMPTS = 4;
-const PUSH_PAUSE_MS = 50;
+const PUSH_BACKOFF_MS = 50;
 
 /**
  * Throws ExchangeAborted if the peer does not respond or the local store cannot accept records right now.
@@ -62,92 +67,90 @@ const PUSH_PAUSE_MS = 50;
  */
 export async function pullRecords(
   positions: readonly Uint8Array[],
-  questions: PeerQuestions,
-  parts: RecordMovesDeps,
-  how: { readonly rewrite?: true } = {},
-): Promise<Pulled> {
+  client: ExchangeClient,
+  deps: RecordSyncDeps,
+  options: { readonly rewrite?: true } = {},
+): Promise<PullResult> {
   const stored: Uint8Array[] = [];
   const missing: Uint8Array[] = [];
-  const refused: Uint8Array[] = [];
+  const rejected: Uint8Array[] = [];
   for (let at = 0; at < positions.length;) {
-    const asked = positions.slice(at, at + MAX_POSITIONS);
-    const { found, positionsRead } = await questions.ask({ kind: "records", positions: asked });
-    const looked = asked.slice(0, positionsRead);
-    const fates = await Promise.all(
+    const batch = positions.slice(at, at + MAX_POSITIONS);
+    const { found, positionsRead } = await client.send({ kind: "records", positions: batch });
+    const examined = batch.slice(0, positionsRead);
+    const results = await Promise.all(
       found.map(async ({ index, digest, record }) => {
-        if (compareBytes(parts.hash.md5(record), digest) !== 0)
-          throw new ExchangeStopped("failed", "a record of the peer does not match its digest");
-        const position = looked[index]!;
-        const storing = parts.store.store({ position, record, hintFor: [], ...how });
-        return { position, answer: await storedWithin(storing, parts.timers) };
+        if (compareBytes(deps.hash.md5(record), digest) !== 0)
+          throw new ExchangeAborted("failed", "a record from the peer does not match its digest");
+        const position = examined[index]!;
+        const write = deps.store.store({ position, record, hintFor: [], ...options });
+        return { position, result: await withWriteTimeout(write, deps.timers) };
       }),
     );
-    for (const { position, answer } of fates) {
-      const fate = fateOfAnswer(answer);
-      if (fate === "delivered") stored.push(position);
-      if (fate === "refused") refused.push(position);
+    for (const { position, result } of results) {
+      const status = toSendStatus(result);
+      if (status === "delivered") stored.push(position);
+      if (status === "rejected") rejected.push(position);
     }
-    questions.tally.recordsPulled += fates.filter(({ answer }) => answer.ok).length;
-    const failed = fates.find(({ answer }) => fateOfAnswer(answer) === "failed");
-    if (failed !== undefined && !failed.answer.ok)
-      throw new ExchangeStopped("failed", `this node could not store a record: ${failed.answer.message}`);
+    client.counters.recordsPulled += results.filter(({ result }) => result.ok).length;
+    const failed = results.find(({ result }) => toSendStatus(result) === "failed");
+    if (failed !== undefined && !failed.result.ok)
+      throw new ExchangeAborted("failed", `failed to store a record locally: ${failed.result.message}`);
     const indexes = new Set(found.map(({ index }) => index));
-    missing.push(...looked.filter((_, index) => !indexes.has(index)));
-    at += looked.length;
+    missing.push(...examined.filter((_, index) => !indexes.has(index)));
+    at += examined.length;
   }
-  return { stored, missing, refused };
+  return { stored, missing, rejected };
 }
 
 /** Throws ExchangeAborted if the peer does not acknowledge a record. */
 export async function pushRecords(
   positions: readonly Uint8Array[],
-  questions: PeerQuestions,
-  parts: RecordMovesDeps,
-): Promise<Pushed> {
+  client: ExchangeClient,
+  deps: RecordSyncDeps,
+): Promise<PushResult> {
   const corrupt: Uint8Array[] = [];
   const absent: Uint8Array[] = [];
-  const refused: Uint8Array[] = [];
+  const rejected: Uint8Array[] = [];
   for (let at = 0; at < positions.length;) {
-    const asked = positions.slice(at, at + MAX_POSITIONS);
-    const read = readOrStop(await parts.merkle.recordsAt({ positions: asked, maxBytes: BATCH_BYTES }));
-    const fates = await Promise.all(read.rows.map((row) => pushRecord(row, questions, parts)));
-    const failed = fates.find(({ answer }) => fateOfAnswer(answer) === "failed");
-    if (failed !== undefined && !failed.answer.ok)
-      throw new ExchangeStopped("failed", `the peer could not store a record: ${failed.answer.message}`);
-    refused.push(...fates.filter(({ answer }) => !answer.ok).map(({ position }) => position));
+    const batch = positions.slice(at, at + MAX_POSITIONS);
+    const read = readOrAbort(await deps.merkle.recordsAt({ positions: batch, maxBytes: BATCH_BYTES }));
+    const results = await Promise.all(read.rows.map((row) => pushRecord(row, client, deps)));
+    const failed = results.find(({ result }) => toSendStatus(result) === "failed");
+    if (failed !== undefined && !failed.result.ok)
+      throw new ExchangeAborted("failed", `the peer failed to store a record: ${failed.result.message}`);
+    rejected.push(...results.filter(({ result }) => !result.ok).map(({ position }) => position));
     corrupt.push(...read.corrupt);
-    const found = new Set([...read.rows.map(({ position }) => position), ...read.corrupt].map(nameOf));
-    absent.push(...asked.slice(0, read.positionsRead).filter((position) => !found.has(nameOf(position))));
+    const found = new Set([...read.rows.map(({ position }) => position), ...read.corrupt].map(positionKey));
+    absent.push(
+      ...batch.slice(0, read.positionsRead).filter((position) => !found.has(positionKey(position))),
+    );
     at += Math.max(1, read.positionsRead);
   }
-  return { corrupt, absent, refused };
+  return { corrupt, absent, rejected };
 }
 
 /** Retries if there is no response, which is safe because merging is idempotent. */
-async function pushRecord(
-  { position, record }: RecordRow,
-  questions: PeerQuestions,
-  parts: RecordMovesDeps,
-) {
+async function pushRecord({ position, record }: RecordRow, client: ExchangeClient, deps: RecordSyncDeps) {
   for (let attempt = 1; ; attempt++) {
-    const planned = parts.ring.current()!;
-    const options = { timeoutMs: questions.timeoutMs(attempt), lane: "bulk" } as const;
-    questions.tally.bytesSent += REPLICATE_HEADER_BYTES + record.length;
+    const ringVersion = deps.ring.current()!;
+    const options = { timeoutMs: client.timeoutMs(attempt), priority: "bulk" } as const;
+    client.counters.bytesSent += REPLICATE_HEADER_BYTES + record.length;
     const body = { position, record, hintFor: [] };
-    const { status, response } = await parts.rpc.call(questions.peer, REPLICATE, { planned, body }, options);
-    const answer: Stored =
+    const { status, response } = await deps.rpc.call(client.peer, REPLICATE, { ringVersion, body }, options);
+    const result: StoreResult =
       response === undefined || isStale(response)
         ? { ok: false, code: "storage_failed", message: response?.status ?? status }
         : response;
-    if (answer.ok) questions.tally.recordsPushed += 1;
-    const isSilence = status === "lost" || status === "not_sent";
-    if (!isSilence || attempt === MAX_PUSH_ATTEMPTS || !parts.isReachable(questions.peer))
-      return { position, answer };
-    await sleep(PUSH_PAUSE_MS * attempt, parts.timers);
+    if (result.ok) client.counters.recordsPushed += 1;
+    const hasNoResponse = status === "lost" || status === "not_sent";
+    if (!hasNoResponse || attempt === MAX_PUSH_ATTEMPTS || !deps.isReachable(client.peer))
+      return { position, result };
+    await sleep(PUSH_BACKOFF_MS * attempt, deps.timers);
   }
 }
 
-function nameOf(position: Uint8Array): string {
+function positionKey(position: Uint8Array): string {
   return position.join();
 }
 
@@ -181,21 +184,21 @@ export class RowComparison {
    * Merge-joins the two paged lists and returns the next `limit` differences in order, or fewer at the end.
    * Each page is read once, and at most one page per side is in memory. Rejects if a reader rejects.
    */
-  async next(most: number): Promise<DifferingRow[]> {
+  async next(limit: number): Promise<DifferingRow[]> {
     const differing: DifferingRow[] = [];
-    while (differing.length < most) {
+    while (differing.length < limit) {
       if (this.#ours.isEmpty) await this.#ours.fill();
       if (this.#theirs.isEmpty) await this.#theirs.fill();
-      const our = this.#ours.peek();
-      const their = this.#theirs.peek();
-      if (our === undefined && their === undefined) break;
-      const order = orderOf(our, their);
+      const localRow = this.#ours.peek();
+      const remoteRow = this.#theirs.peek();
+      if (localRow === undefined && remoteRow === undefined) break;
+      const order = comparePositions(localRow, remoteRow);
       if (order <= 0) this.#take(this.#ours);
       if (order >= 0) this.#take(this.#theirs);
-      if (order < 0) differing.push({ position: our!.position, side: "ours" });
-      else if (order > 0) differing.push({ position: their!.position, side: "theirs" });
-      else if (compareBytes(our!.digest, their!.digest) !== 0)
-        differing.push({ position: our!.position, side: "both" });
+      if (order < 0) differing.push({ position: localRow!.position, side: "ours" });
+      else if (order > 0) differing.push({ position: remoteRow!.position, side: "theirs" });
+      else if (compareBytes(localRow!.digest, remoteRow!.digest) !== 0)
+        differing.push({ position: localRow!.position, side: "both" });
     }
     return differing;
   }
@@ -206,10 +209,10 @@ export class RowComparison {
   }
 }
 
-function orderOf(our: RowDigest | undefined, their: RowDigest | undefined): number {
-  if (our === undefined) return 1;
-  if (their === undefined) return -1;
-  return compareBytes(our.position, their.position);
+function comparePositions(localRow: RowDigest | undefined, remoteRow: RowDigest | undefined): number {
+  if (localRow === undefined) return 1;
+  if (remoteRow === undefined) return -1;
+  return compareBytes(localRow.position, remoteRow.position);
 }
 
 class PagedRows {
@@ -233,10 +236,7 @@ class PagedRows {
     while (this.isEmpty) {
       const { rows, next } = await this.#read(this.#next);
       if (next !== undefined && this.#next !== undefined && compareBytes(next, this.#next) <= 0)
-        throw new ExchangeStopped(
-          "failed",
-          "the peer's next list of rows does not begin where the last one ended",
-        );
+        throw new ExchangeAborted("failed", "the peer's row cursor did not advance");
       this.#rows = rows;
       this.#at = 0;
       this.#next = next;
@@ -260,49 +260,52 @@ export interface RowDirections {
   /** Positions where the peer's row is unreadable. */
   readonly unreadable: readonly Uint8Array[];
   /** Positions where the local row is unreadable or no longer exists. */
-  readonly ownUnreadable: readonly Uint8Array[];
+  readonly localUnreadable: readonly Uint8Array[];
 }
 
 /** Limits the bytes of local records in memory while their versions are extracted. */
 const MAX_READ_BYTES = 4 * 1024 * 1024;
 
 /** `positions` must be sorted. Throws ExchangeAborted. */
-export async function directionsOf(
+export async function findDirections(
   positions: readonly Uint8Array[],
-  questions: PeerQuestions,
+  client: ExchangeClient,
   merkle: Pick<MerkleStore, "recordsAt">,
 ): Promise<RowDirections> {
   const directions: Direction[] = [];
   const unreadable: Uint8Array[] = [];
-  const ownUnreadable: Uint8Array[] = [];
+  const localUnreadable: Uint8Array[] = [];
   while (directions.length < positions.length) {
-    const asked = positions.slice(directions.length, directions.length + MAX_POSITIONS);
-    const theirs = await questions.ask({ kind: "versions", positions: asked });
-    const looked = asked.slice(0, theirs.positionsRead);
+    const batch = positions.slice(directions.length, directions.length + MAX_POSITIONS);
+    const theirs = await client.send({ kind: "versions", positions: batch });
+    const examined = batch.slice(0, theirs.positionsRead);
     const found = new Map(theirs.found.map((each) => [each.index, each]));
-    const ours = await ownVersions(looked, merkle);
-    for (let i = 0; i < looked.length; i++) {
-      const our = ours[i];
-      const their = found.get(i);
-      if (our === undefined) {
+    const ours = await readLocalVersions(examined, merkle);
+    for (let i = 0; i < examined.length; i++) {
+      const localVersions = ours[i];
+      const remoteVersions = found.get(i);
+      if (localVersions === undefined) {
         directions.push("pull");
-        ownUnreadable.push(looked[i]!);
-      } else directions.push(their === undefined ? "push" : directionOf(our, their));
+        localUnreadable.push(examined[i]!);
+      } else
+        directions.push(
+          remoteVersions === undefined ? "push" : chooseDirection(localVersions, remoteVersions),
+        );
     }
-    unreadable.push(...theirs.corrupt.flatMap((index) => looked[index] ?? []));
+    unreadable.push(...theirs.corrupt.flatMap((index) => examined[index] ?? []));
   }
-  return { directions, unreadable, ownUnreadable };
+  return { directions, unreadable, localUnreadable };
 }
 
-async function ownVersions(
+async function readLocalVersions(
   positions: readonly Uint8Array[],
   merkle: Pick<MerkleStore, "recordsAt">,
 ): Promise<(Versions | undefined)[]> {
   const versions = new Map<string, Versions | undefined>();
   for (let at = 0; at < positions.length;) {
-    const asked = positions.slice(at);
-    const read = readOrStop(await merkle.recordsAt({ positions: asked, maxBytes: MAX_READ_BYTES }));
-    for (const { position, record } of read.rows) versions.set(position.join(), versionsOf(record));
+    const batch = positions.slice(at);
+    const read = readOrAbort(await merkle.recordsAt({ positions: batch, maxBytes: MAX_READ_BYTES }));
+    for (const { position, record } of read.rows) versions.set(position.join(), decodeVersions(record));
     at += Math.max(1, read.positionsRead);
   }
   return positions.map((position) => versions.get(position.join()));

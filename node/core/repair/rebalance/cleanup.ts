@@ -7,22 +7,22 @@ import {
   type ReplicaStore,
   type RowDigest,
 } from "../../ports/replica-store.ts";
-import { keepersOf, type KeepersRing } from "../../ring/preference-list.ts";
-import { isGivenUp, type Ring } from "../../ring/ring.ts";
+import { writeOwnersOf, type RoutingRing } from "../../ring/preference-list.ts";
+import { isEvicted, type Ring } from "../../ring/ring.ts";
 import type { Throttle } from "../../scheduling.ts";
 import type { NodeSettings } from "../../settings.ts";
 import { leafOf } from "../../storage/merkle/leaves.ts";
-import { storedWithin } from "../../storage/timeouts.ts";
+import { withWriteTimeout } from "../../storage/timeouts.ts";
 import { compareBytes } from "../../version/record.ts";
 import {
-  ExchangeStopped,
-  noExchange,
-  PeerQuestions,
-  type PeerQuestionsDeps,
+  ExchangeAborted,
+  zeroCounters,
+  ExchangeClient,
+  type ExchangeClientDeps,
 } from "../anti-entropy/client.ts";
 import { leafGroups } from "../anti-entropy/diff.ts";
 import { MAX_POSITIONS } from "../anti-entropy/messages.ts";
-import { directionsOf, pushRecords, type RecordMovesDeps, RowComparison } from "../anti-entropy/sync.ts";
+import { findDirections, pushRecords, type RecordSyncDeps, RowComparison } from "../anti-entropy/sync.ts";
 
 /**
  * Hands off and deletes misplaced data: rows in partitions that this node does not own, because a ring change
@@ -36,16 +36,15 @@ import { directionsOf, pushRecords, type RecordMovesDeps, RowComparison } from "
  * delete. Storage commands are ordered, so a row that arrives under a later ring is not deleted.
  */
 
-
-export interface MisplacedCopiesDeps extends PageDeps, PeerQuestionsDeps {
-  readonly ring: KeepersRing;
+export interface MisplacedCleanupDeps extends SendPageDeps, ExchangeClientDeps {
+  readonly ring: RoutingRing;
   /** Used for writes and deletes, both of which must go through this node's cache if it has one. */
   readonly store: Pick<ReplicaStore, "store"> & MisplacedStore;
   readonly throttle: Throttle;
   readonly merkle: MerkleStore;
   readonly hasHints: () => boolean;
   /** Called by each scan that finds rows or hints on an evicted node. */
-  readonly setCopiesAside: () => void;
+  readonly quarantineData: () => void;
   readonly settings: NodeSettings;
 }
 
@@ -62,10 +61,10 @@ export interface MisplacedState {
 const SETTLE_MS = 2_000;
 const MAX_PAGE_MS = 60_000;
 /** The maximum number of leaves rebuilt per page. The next scan handles the rest. */
-const MAX_REFILED_LEAVES = 16;
+const MAX_REBUILT_LEAVES = 16;
 
-export class MisplacedCopies {
-  readonly #parts: MisplacedCopiesDeps;
+export class MisplacedCleanup {
+  readonly #deps: MisplacedCleanupDeps;
   readonly #drops = new Set<Promise<unknown>>();
   #rowsPerDrop = MIN_ROWS_PER_DROP;
   /** The partitions that were offered to all connected owners under `#ring`. */
@@ -73,23 +72,23 @@ export class MisplacedCopies {
   #ring: Ring | undefined;
   #keys: number | undefined;
   #waitingFor = new Set<NodeId>();
-  #disarm: () => void = () => undefined;
-  #isWalking = false;
+  #cancelTimer: () => void = () => undefined;
+  #isScanning = false;
 
-  constructor(parts: MisplacedCopiesDeps) {
-    this.#parts = parts;
+  constructor(deps: MisplacedCleanupDeps) {
+    this.#deps = deps;
   }
 
   /** Call for each new ring, and once at startup. */
   ringChanged(): void {
-    this.#ring = this.#parts.ring.current();
+    this.#ring = this.#deps.ring.current();
     this.#offered.clear();
     this.#keys = undefined;
-    this.#arm(SETTLE_MS);
+    this.#schedule(SETTLE_MS);
   }
 
   peerConnected(peer: NodeId): void {
-    if (this.#waitingFor.has(peer)) this.#arm(SETTLE_MS);
+    if (this.#waitingFor.has(peer)) this.#schedule(SETTLE_MS);
   }
 
   state(): MisplacedState {
@@ -101,70 +100,70 @@ export class MisplacedCopies {
     while (this.#drops.size > 0) await Promise.all(this.#drops);
   }
 
-  #arm(delayMs: number): void {
-    this.#disarm();
-    this.#disarm = this.#parts.timers.after(delayMs, () => void this.#walk());
+  #schedule(delayMs: number): void {
+    this.#cancelTimer();
+    this.#cancelTimer = this.#deps.timers.after(delayMs, () => void this.#scan());
   }
 
-  async #walk(): Promise<void> {
+  async #scan(): Promise<void> {
     // The scan in progress resets the timer when it finishes.
-    if (this.#isWalking) return;
-    this.#isWalking = true;
-    const isDone = await this.#handOverAll();
-    this.#isWalking = false;
-    const { settings } = this.#parts;
-    this.#arm(isDone ? settings.antiEntropyIntervalMs : settings.handoffIntervalMs);
+    if (this.#isScanning) return;
+    this.#isScanning = true;
+    const isDone = await this.#handOffAll();
+    this.#isScanning = false;
+    const { settings } = this.#deps;
+    this.#schedule(isDone ? settings.antiEntropyIntervalMs : settings.handoffIntervalMs);
   }
 
   /** Returns false if work remains. */
-  async #handOverAll(): Promise<boolean> {
-    const ring = this.#parts.ring.current();
+  async #handOffAll(): Promise<boolean> {
+    const ring = this.#deps.ring.current();
     if (ring === undefined) return true;
-    const left = await this.#misplaced(ring.parameters.partitions);
-    if (left === undefined) return false;
-    if (isGivenUp(ring, this.#parts.self)) return this.#giveUp(left.length > 0);
-    if (left.length === 0) return true;
+    const misplaced = await this.#findMisplaced(ring.parameters.partitions);
+    if (misplaced === undefined) return false;
+    if (isEvicted(ring, this.#deps.self)) return this.#abandonData(misplaced.length > 0);
+    if (misplaced.length === 0) return true;
     const waitingFor = new Set<NodeId>();
-    for (const partitions of this.#byOwners(left)) {
+    for (const partitions of this.#groupByOwners(misplaced)) {
       if (!this.#isCurrent(ring)) return false;
-      await this.#handOver(partitions, ring, waitingFor);
+      await this.#handOff(partitions, ring, waitingFor);
     }
     this.#waitingFor = waitingFor;
-    const after = await this.#misplaced(ring.parameters.partitions);
+    const after = await this.#findMisplaced(ring.parameters.partitions);
     return after?.length === 0;
   }
 
-  #giveUp(hasRows: boolean): boolean {
-    const hasHints = this.#parts.hasHints();
+  #abandonData(hasRows: boolean): boolean {
+    const hasHints = this.#deps.hasHints();
     if (!hasRows && !hasHints) return true;
-    this.#parts.observer.event({ kind: "data_abandoned", keys: this.#keys ?? 0, hasHints });
-    this.#parts.setCopiesAside();
+    this.#deps.observer.event({ kind: "data_abandoned", keys: this.#keys ?? 0, hasHints });
+    this.#deps.quarantineData();
     return false;
   }
 
   /** The non-empty partitions that this node owns neither before nor after a change. Undefined on failure. */
-  async #misplaced(partitions: number): Promise<readonly number[] | undefined> {
+  async #findMisplaced(partitions: number): Promise<readonly number[] | undefined> {
     const ring = this.#ring;
     // Flush the writer so that the read includes earlier writes. A stalled disk may not have stored any yet.
-    if (!(await storedWithin(this.#parts.store.dropRows([]), this.#parts.timers)).ok) return undefined;
-    const read = await this.#parts.merkle.partitionRoots(partitions);
+    if (!(await withWriteTimeout(this.#deps.store.dropRows([]), this.#deps.timers)).ok) return undefined;
+    const read = await this.#deps.merkle.partitionRoots(partitions);
     if (read.status === "failed" || ring === undefined || !this.#isCurrent(ring)) return undefined;
-    const left = [...read.partitions.keys()].filter(
-      (partition) => !isEmpty(read.partitions[partition]!) && !this.#isKeeper(partition),
+    const misplaced = [...read.partitions.keys()].filter(
+      (partition) => !isEmpty(read.partitions[partition]!) && !this.#isWriteOwner(partition),
     );
     // A node that reports 0 can be released, so a non-empty partition must count as at least one key.
-    this.#keys = left.reduce((sum, partition) => sum + Math.max(1, read.partitions[partition]!.keys), 0);
-    if (left.length === 0) this.#waitingFor = new Set();
-    return left;
+    this.#keys = misplaced.reduce((sum, partition) => sum + Math.max(1, read.partitions[partition]!.keys), 0);
+    if (misplaced.length === 0) this.#waitingFor = new Set();
+    return misplaced;
   }
 
   /**
    * Groups partitions by their owners, since a page costs the same no matter how many partitions it spans.
    */
-  #byOwners(partitions: readonly number[]): (readonly number[])[] {
+  #groupByOwners(partitions: readonly number[]): (readonly number[])[] {
     const groups = new Map<string, number[]>();
     for (const partition of partitions) {
-      const owners = [...keepersOf(this.#parts.ring, partition)].sort().join();
+      const owners = [...writeOwnersOf(this.#deps.ring, partition)].sort().join();
       const group = groups.get(owners);
       if (group === undefined) groups.set(owners, [partition]);
       else group.push(partition);
@@ -172,29 +171,29 @@ export class MisplacedCopies {
     return [...groups.values()];
   }
 
-  async #handOver(partitions: readonly number[], ring: Ring, waitingFor: Set<NodeId>): Promise<void> {
-    const { isReachable, observer } = this.#parts;
-    const owners = keepersOf(this.#parts.ring, partitions[0]!);
-    const away = owners.filter((owner) => !isReachable(owner));
-    for (const owner of away) waitingFor.add(owner);
-    if (away.length > 0 && partitions.every((partition) => this.#offered.has(partition))) return;
+  async #handOff(partitions: readonly number[], ring: Ring, waitingFor: Set<NodeId>): Promise<void> {
+    const { isReachable, observer } = this.#deps;
+    const owners = writeOwnersOf(this.#deps.ring, partitions[0]!);
+    const unreachable = owners.filter((owner) => !isReachable(owner));
+    for (const owner of unreachable) waitingFor.add(owner);
+    if (unreachable.length > 0 && partitions.every((partition) => this.#offered.has(partition))) return;
     const occupied = await this.#occupiedLeaves(partitions, ring);
     if (occupied === undefined) return;
     let rowsDropped = 0;
     let isOffered = true;
     for (let at = 0; at < occupied.length; at += MAX_LEAVES_PER_READ) {
       const leaves = occupied.slice(at, at + MAX_LEAVES_PER_READ);
-      const handed = await this.#handOverLeaves(leaves, owners, ring);
-      if (handed === undefined) return;
-      rowsDropped += handed.rowsDropped;
-      isOffered &&= owners.every((owner) => away.includes(owner) || !handed.failed.has(owner));
+      const result = await this.#handOffLeaves(leaves, owners, ring);
+      if (result === undefined) return;
+      rowsDropped += result.rowsDropped;
+      isOffered &&= owners.every((owner) => unreachable.includes(owner) || !result.failed.has(owner));
     }
     if (isOffered) for (const partition of partitions) this.#offered.add(partition);
     observer.event({
       kind: "misplaced_handoff_completed",
       partitions: partitions.length,
       rowsDropped,
-      waitingFor: away,
+      waitingFor: unreachable,
     });
   }
 
@@ -203,7 +202,7 @@ export class MisplacedCopies {
     const occupied: number[] = [];
     for (const ranges of leafGroups(partitions, ring.parameters.partitions)) {
       for (const range of ranges) {
-        const read = await this.#parts.merkle.leafHashes(range);
+        const read = await this.#deps.merkle.leafHashes(range);
         if (read.status === "failed") return undefined;
         occupied.push(...read.leaves.map(({ leaf }) => leaf));
       }
@@ -212,25 +211,25 @@ export class MisplacedCopies {
   }
 
   /** Returns undefined if the ring has changed or local storage fails. */
-  async #handOverLeaves(
+  async #handOffLeaves(
     leaves: readonly number[],
     owners: readonly NodeId[],
     ring: Ring,
   ): Promise<{ readonly rowsDropped: number; readonly failed: ReadonlySet<NodeId> } | undefined> {
-    const { merkle, clock, throttle } = this.#parts;
+    const { merkle, clock, throttle } = this.#deps;
     const failed = new Set<NodeId>();
     let rowsDropped = 0;
     for (let after: Uint8Array | undefined; ;) {
       const startMs = clock.monotonicMs();
-      const read = await merkle.rowsOfLeaves({ leaves, after, maxRows: MAX_ROWS_PER_DROP });
+      const read = await merkle.leafRows({ leaves, after, maxRows: MAX_ROWS_PER_DROP });
       if (read.status === "failed") return undefined;
       if (read.rows.length > 0) {
-        const taken = await this.#offer({ rows: read.rows, after }, owners, ring);
+        const results = await this.#offer({ rows: read.rows, after }, owners, ring);
         if (!this.#isCurrent(ring)) return undefined;
-        for (const owner of owners) if (!taken.has(owner)) failed.add(owner);
-        await this.#refile([...taken.values()].flatMap(({ refused }) => refused));
+        for (const owner of owners) if (!results.has(owner)) failed.add(owner);
+        await this.#rebuildRejected([...results.values()].flatMap(({ rejected }) => rejected));
         await throttle.afterStep(startMs);
-        const rows = droppableRows(read.rows, owners, taken);
+        const rows = droppableRows(read.rows, owners, results);
         rowsDropped += rows.length;
         if (!(await this.#drop(rows, ring))) return undefined;
       }
@@ -244,43 +243,43 @@ export class MisplacedCopies {
     page: MisplacedPage,
     owners: readonly NodeId[],
     ring: Ring,
-  ): Promise<ReadonlyMap<NodeId, PageTaken>> {
-    const taken = new Map<NodeId, PageTaken>();
+  ): Promise<ReadonlyMap<NodeId, SendPageResult>> {
+    const results = new Map<NodeId, SendPageResult>();
     for (const owner of owners) {
-      if (!this.#parts.isReachable(owner) || !this.#isCurrent(ring)) continue;
+      if (!this.#deps.isReachable(owner) || !this.#isCurrent(ring)) continue;
       try {
-        taken.set(owner, await givePage(page, this.#questionsTo(owner, ring), this.#parts));
+        results.set(owner, await sendPage(page, this.#createClient(owner, ring), this.#deps));
       } catch (error) {
-        if (!(error instanceof ExchangeStopped)) throw error;
-        this.#parts.observer.event({
+        if (!(error instanceof ExchangeAborted)) throw error;
+        this.#deps.observer.event({
           kind: "misplaced_handoff_failed",
           peerId: owner,
           reason: error.message,
         });
       }
     }
-    return taken;
+    return results;
   }
 
-  #questionsTo(peer: NodeId, ring: Ring): PeerQuestions {
-    const { clock } = this.#parts;
-    const named = { peer, ring: { epoch: ring.epoch, digest: this.#parts.ring.hash() } };
+  #createClient(peer: NodeId, ring: Ring): ExchangeClient {
+    const { clock } = this.#deps;
+    const target = { peer, ring: { epoch: ring.epoch, digest: this.#deps.ring.hash() } };
     const deadlineMs = clock.monotonicMs() + MAX_PAGE_MS;
-    const allowed = { deadlineMs, isWanted: () => this.#isCurrent(ring) };
-    return new PeerQuestions({ ...named, ...allowed }, noExchange(), this.#parts);
+    const timeLimit = { deadlineMs, isWanted: () => this.#isCurrent(ring) };
+    return new ExchangeClient({ ...target, ...timeLimit }, zeroCounters(), this.#deps);
   }
 
   /**
    * A row that an owner permanently rejects may be stored under the wrong position (storage/writer/batch.ts).
    */
-  async #refile(refused: readonly Uint8Array[]): Promise<void> {
-    const leaves = [...new Set(refused.map(leafOf))].sort((a, b) => a - b).slice(0, MAX_REFILED_LEAVES);
-    if (leaves.length > 0) await this.#parts.merkle.rebuildLeaves(leaves);
+  async #rebuildRejected(rejected: readonly Uint8Array[]): Promise<void> {
+    const leaves = [...new Set(rejected.map(leafOf))].sort((a, b) => a - b).slice(0, MAX_REBUILT_LEAVES);
+    if (leaves.length > 0) await this.#deps.merkle.rebuildLeaves(leaves);
   }
 
   /** Returns false if the ring has changed, or if local storage failed or timed out. */
   async #drop(rows: readonly DroppedRow[], ring: Ring): Promise<boolean> {
-    const { clock, store, timers, throttle } = this.#parts;
+    const { clock, store, timers, throttle } = this.#deps;
     for (let at = 0; at < rows.length;) {
       // Must be checked synchronously with submitting the command.
       if (!this.#isCurrent(ring)) return false;
@@ -289,21 +288,21 @@ export class MisplacedCopies {
       const dropped = store.dropRows(step);
       this.#drops.add(dropped);
       void dropped.then(() => this.#drops.delete(dropped));
-      if (!(await storedWithin(dropped, timers)).ok) return false;
+      if (!(await withWriteTimeout(dropped, timers)).ok) return false;
       at += step.length;
-      const tookMs = clock.monotonicMs() - startMs;
-      this.#rowsPerDrop = rowsOfNextDrop(this.#rowsPerDrop, tookMs);
+      const durationMs = clock.monotonicMs() - startMs;
+      this.#rowsPerDrop = nextDropSize(this.#rowsPerDrop, durationMs);
       await throttle.afterStep(startMs);
     }
     return true;
   }
 
-  #isKeeper(partition: number): boolean {
-    return keepersOf(this.#parts.ring, partition).includes(this.#parts.self);
+  #isWriteOwner(partition: number): boolean {
+    return writeOwnersOf(this.#deps.ring, partition).includes(this.#deps.self);
   }
 
   #isCurrent(ring: Ring): boolean {
-    return this.#parts.ring.current() === ring;
+    return this.#deps.ring.current() === ring;
   }
 }
 
@@ -316,9 +315,9 @@ export const MIN_ROWS_PER_DROP = 16;
 const SLOW_MS = 50;
 const QUICK_MS = 20;
 
-export function rowsOfNextDrop(rows: number, tookMs: number): number {
-  if (tookMs > SLOW_MS) return Math.max(MIN_ROWS_PER_DROP, Math.floor(rows / 2));
-  return tookMs < QUICK_MS ? Math.min(MAX_ROWS_PER_DROP, rows * 2) : rows;
+export function nextDropSize(rows: number, durationMs: number): number {
+  if (durationMs > SLOW_MS) return Math.max(MIN_ROWS_PER_DROP, Math.floor(rows / 2));
+  return durationMs < QUICK_MS ? Math.min(MAX_ROWS_PER_DROP, rows * 2) : rows;
 }
 
 function isEmpty({ root, keys }: PartitionSummary): boolean {
@@ -334,7 +333,7 @@ export interface MisplacedPage {
   readonly after: Uint8Array | undefined;
 }
 
-export interface PageDeps extends RecordMovesDeps {
+export interface SendPageDeps extends RecordSyncDeps {
   /** Called for each local row that fails its checksum. */
   readonly onCorrupt: (position: Uint8Array) => void;
 }
@@ -346,38 +345,38 @@ export interface PageDeps extends RecordMovesDeps {
  *
  * Throws ExchangeAborted if the page cannot be delivered completely right now.
  */
-export async function givePage(
+export async function sendPage(
   { rows, after }: MisplacedPage,
-  questions: PeerQuestions,
-  parts: PageDeps,
-): Promise<PageTaken> {
+  client: ExchangeClient,
+  deps: SendPageDeps,
+): Promise<SendPageResult> {
   const leaves = [...new Set(rows.map(({ position }) => leafOf(position)))];
   const comparison = new RowComparison(
     () => Promise.resolve({ rows, next: undefined }),
-    (cursor) => questions.ask({ kind: "rows", leaves, after: cursor ?? after }),
+    (cursor) => client.send({ kind: "rows", leaves, after: cursor ?? after }),
   );
-  const refused: Uint8Array[] = [];
-  const unread: Uint8Array[] = [];
+  const rejected: Uint8Array[] = [];
+  const unreadable: Uint8Array[] = [];
   for (;;) {
     const differing = await comparison.next(MAX_POSITIONS);
     const onBoth = differing.flatMap(({ side, position }) => (side === "both" ? [position] : []));
-    const { directions, ownUnreadable } = await directionsOf(onBoth, questions, parts.merkle);
+    const { directions, localUnreadable } = await findDirections(onBoth, client, deps.merkle);
     const lacking = differing.flatMap(({ side, position }) => (side === "ours" ? [position] : []));
     lacking.push(...onBoth.filter((_, index) => directions[index] !== "pull"));
-    const pushed = await pushRecords(lacking.sort(compareBytes), questions, parts);
-    for (const position of [...ownUnreadable, ...pushed.corrupt]) parts.onCorrupt(position);
-    unread.push(...ownUnreadable, ...pushed.corrupt, ...pushed.absent);
-    refused.push(...pushed.refused);
-    if (differing.length < MAX_POSITIONS) return { refused, unread };
+    const pushed = await pushRecords(lacking.sort(compareBytes), client, deps);
+    for (const position of [...localUnreadable, ...pushed.corrupt]) deps.onCorrupt(position);
+    unreadable.push(...localUnreadable, ...pushed.corrupt, ...pushed.absent);
+    rejected.push(...pushed.rejected);
+    if (differing.length < MAX_POSITIONS) return { rejected, unreadable };
   }
 }
 
 /** The result of sending a page to an owner, which now durably has every row except those listed here. */
-export interface PageTaken {
+export interface SendPageResult {
   /** Rows that the owner permanently rejected. */
-  readonly refused: readonly Uint8Array[];
+  readonly rejected: readonly Uint8Array[];
   /** Rows that were unreadable locally and therefore not sent. */
-  readonly unread: readonly Uint8Array[];
+  readonly unreadable: readonly Uint8Array[];
 }
 
 /**
@@ -390,17 +389,17 @@ export interface PageTaken {
 export function droppableRows(
   page: readonly RowDigest[],
   owners: readonly NodeId[],
-  taken: ReadonlyMap<NodeId, PageTaken>,
+  results: ReadonlyMap<NodeId, SendPageResult>,
 ): readonly DroppedRow[] {
-  if (owners.length === 0 || !owners.every((owner) => taken.has(owner))) return [];
-  const refused = namesOf(owners.flatMap((owner) => taken.get(owner)!.refused));
-  const unread = namesOf(owners.flatMap((owner) => taken.get(owner)!.unread));
-  if (refused.size + unread.size === 0) return page;
+  if (owners.length === 0 || !owners.every((owner) => results.has(owner))) return [];
+  const rejected = toKeySet(owners.flatMap((owner) => results.get(owner)!.rejected));
+  const unreadable = toKeySet(owners.flatMap((owner) => results.get(owner)!.unreadable));
+  if (rejected.size + unreadable.size === 0) return page;
   return page
-    .filter(({ position }) => !refused.has(position.join()))
-    .map((row) => (unread.has(row.position.join()) ? { ...row, isUnread: true } : row));
+    .filter(({ position }) => !rejected.has(position.join()))
+    .map((row) => (unreadable.has(row.position.join()) ? { ...row, isUnreadable: true } : row));
 }
 
-function namesOf(positions: readonly Uint8Array[]): ReadonlySet<string> {
+function toKeySet(positions: readonly Uint8Array[]): ReadonlySet<string> {
   return new Set(positions.map((position) => position.join()));
 }

@@ -4,20 +4,20 @@ import type { NodeId } from "../../node-id.ts";
 import type { Runtime } from "../../ports/runtime.ts";
 import {
   type Blocker,
-  copiesMoved,
+  countReplicasMoved,
   endBlockers,
-  flipBlockers,
-  movesOf,
+  cutoverBlockers,
+  computeMoves,
   type PartitionMove,
   type Step,
 } from "../../reconfig/transitions.ts";
-import type { RingState } from "../../ring/preference-list.ts";
+import type { RingView } from "../../ring/preference-list.ts";
 import { isAdmitted, type Ring, type RingMember, votersOf } from "../../ring/ring.ts";
 import { empty, endpoint, json } from "../../rpc/endpoint.ts";
 import type { Rpc } from "../../rpc/rpc.ts";
 import { sleep } from "../../scheduling.ts";
 import type { NodeSettings } from "../../settings.ts";
-import { MisplacedCopies, type MisplacedCopiesDeps, type MisplacedState } from "./cleanup.ts";
+import { MisplacedCleanup, type MisplacedCleanupDeps, type MisplacedState } from "./cleanup.ts";
 import { Transfer, type TransferDeps } from "./transfer.ts";
 
 /**
@@ -29,9 +29,8 @@ import { Transfer, type TransferDeps } from "./transfer.ts";
  * Joining nodes and nodes that have left also poll, so that they can report progress, but they never propose.
  */
 
-
 export interface ChangeDriverDeps extends Runtime {
-  readonly ring: RingState & {
+  readonly ring: RingView & {
     /** The ID of this node's ring store. */
     ringStore(): string | undefined;
   };
@@ -42,19 +41,19 @@ export interface ChangeDriverDeps extends Runtime {
   /** Whether the node has persisted and activated the ring's `minAcceptedEpoch` or a later epoch. */
   readonly isFencing: (node: NodeId) => boolean;
   /** The sources that this node has synced a partition with (transfer.ts). */
-  readonly equalWith: (partition: number) => ReadonlySet<NodeId>;
+  readonly syncedWith: (partition: number) => ReadonlySet<NodeId>;
   /** Resolves once the step is decided or cannot be decided for now. Never rejects. */
   readonly propose: (step: Step) => Promise<unknown>;
 }
 
-const LOOK_MS = 1_000;
+const POLL_INTERVAL_MS = 1_000;
 /** A member's polling interval grows by this many `POLL_INTERVAL_MS` for each healthy member before it. */
 const RANK_FACTOR = 15;
 /** After a call to `blockers()`, the change counts as watched and is polled at full rate for this long. */
 const WATCHED_MS = 10_000;
-const ANSWER_TIMEOUT_MS = 2_000;
+const RESPONSE_TIMEOUT_MS = 2_000;
 
-interface UnderWay {
+interface ActiveChange {
   readonly ring: Ring;
   readonly digest: string;
   readonly moves: readonly PartitionMove[];
@@ -63,35 +62,35 @@ interface UnderWay {
 }
 
 export class ChangeDriver {
-  readonly #parts: ChangeDriverDeps;
-  #change: UnderWay | undefined;
+  readonly #deps: ChangeDriverDeps;
+  #change: ActiveChange | undefined;
   #blockers: readonly Blocker[] = [];
-  #lookedMs = -Infinity;
+  #lastPollMs = -Infinity;
   /** When this node activated the current ring of the change. */
   #sinceMs = 0;
   #watchedMs = -Infinity;
   #isTicking = false;
-  #isLooking = false;
+  #isPolling = false;
 
-  constructor(parts: ChangeDriverDeps) {
-    this.#parts = parts;
-    parts.rpc.handle(REPORT, () => this.#ownReport());
+  constructor(deps: ChangeDriverDeps) {
+    this.#deps = deps;
+    deps.rpc.handle(REPORT, () => this.#ownReport());
   }
 
   /** Call for each new ring, and once at startup. */
   ringChanged(): void {
-    const ring = this.#parts.ring.current();
+    const ring = this.#deps.ring.current();
     const isChanging = ring !== undefined && ring.change !== null;
-    this.#change = isChanging ? underWay(ring, this.#parts.ring.hash()) : undefined;
-    this.#blockers = this.#change === undefined ? [] : this.#blockersOf(this.#change, new Map());
-    this.#lookedMs = this.#parts.clock.monotonicMs();
-    this.#sinceMs = this.#lookedMs;
+    this.#change = isChanging ? toActiveChange(ring, this.#deps.ring.hash()) : undefined;
+    this.#blockers = this.#change === undefined ? [] : this.#computeBlockers(this.#change, new Map());
+    this.#lastPollMs = this.#deps.clock.monotonicMs();
+    this.#sinceMs = this.#lastPollMs;
     void this.#tick();
   }
 
   /** What the next step was waiting for at the last poll. Before the first poll, that is everything. */
   blockers(): readonly Blocker[] {
-    this.#watchedMs = this.#parts.clock.monotonicMs();
+    this.#watchedMs = this.#deps.clock.monotonicMs();
     return this.#blockers;
   }
 
@@ -101,87 +100,96 @@ export class ChangeDriver {
   }
 
   #ownReport(): ReportMessage {
-    const { self, ring, equalWith } = this.#parts;
+    const { self, ring, syncedWith } = this.#deps;
     const moves = this.#change?.movesOfNode.get(self) ?? [];
-    return reportAnswer({ digest: ring.hash(), ringStore: ring.ringStore(), moves, equalWith });
+    return buildReport({ digest: ring.hash(), ringStore: ring.ringStore(), moves, syncedWith });
   }
 
   async #tick(): Promise<void> {
     if (this.#isTicking) return;
-    const { timers, random } = this.#parts;
+    const { timers, random } = this.#deps;
     this.#isTicking = true;
     while (this.#change !== undefined) {
-      await sleep(LOOK_MS / 2 + random.below(LOOK_MS / 4), timers);
-      if (this.#isDue()) void this.#look();
+      await sleep(POLL_INTERVAL_MS / 2 + random.below(POLL_INTERVAL_MS / 4), timers);
+      if (this.#isDue()) void this.#poll();
     }
     this.#isTicking = false;
   }
 
   #isDue(): boolean {
-    const { clock } = this.#parts;
+    const { clock } = this.#deps;
     const nowMs = clock.monotonicMs();
-    if (this.#isLooking || this.#change === undefined) return false;
+    if (this.#isPolling || this.#change === undefined) return false;
     const isWatched = nowMs - this.#watchedMs <= WATCHED_MS;
-    const waitMs = isWatched ? LOOK_MS : LOOK_MS * (1 + RANK_FACTOR * this.#rank(this.#change.ring));
-    return nowMs - this.#lookedMs >= waitMs;
+    const waitMs = isWatched
+      ? POLL_INTERVAL_MS
+      : POLL_INTERVAL_MS * (1 + RANK_FACTOR * this.#rank(this.#change.ring));
+    return nowMs - this.#lastPollMs >= waitMs;
   }
 
   /** Healthy voters rank first, by ID. */
   #rank(ring: Ring): number {
-    const { self, isHealthy } = this.#parts;
+    const { self, isHealthy } = this.#deps;
     const voters = votersOf(ring).map(({ id }) => id);
     const live = voters.filter((id) => id !== self && isHealthy(id));
     return voters.includes(self) ? live.filter((id) => id < self).length : live.length;
   }
 
-  async #look(): Promise<void> {
+  async #poll(): Promise<void> {
     const change = this.#change;
     if (change === undefined) return;
-    this.#isLooking = true;
-    this.#lookedMs = this.#parts.clock.monotonicMs();
+    this.#isPolling = true;
+    this.#lastPollMs = this.#deps.clock.monotonicMs();
     const reports = change.ring.change!.phase === "transfer" ? await this.#reports(change) : new Map();
     if (this.#change === change) {
-      this.#blockers = this.#blockersOf(change, reports);
-      this.#tell(change.ring, this.#blockers);
-      const isVoter = votersOf(change.ring).some(({ id }) => id === this.#parts.self);
-      const isDue = this.#blockers.length === 0 && canGoOn(change.ring, reports);
-      if (isDue && isVoter) await this.#parts.propose(nextStep(change.ring));
+      this.#blockers = this.#computeBlockers(change, reports);
+      this.#reportProgress(change.ring, this.#blockers);
+      const isVoter = votersOf(change.ring).some(({ id }) => id === this.#deps.self);
+      const isDue = this.#blockers.length === 0 && hasVotingMajority(change.ring, reports);
+      if (isDue && isVoter) await this.#deps.propose(nextStep(change.ring));
     }
-    this.#isLooking = false;
+    this.#isPolling = false;
   }
 
-  #tell(ring: Ring, blockers: readonly Blocker[]): void {
+  #reportProgress(ring: Ring, blockers: readonly Blocker[]): void {
     const [first] = blockers;
     if (first === undefined) return;
     const { changeId, phase } = ring.change!;
-    const { partition, node = "", has, needs } = first;
-    const durationMs = this.#parts.clock.monotonicMs() - this.#sinceMs;
-    const far = { changeId, phase, ...copiesMoved(ring, blockers), durationMs };
-    this.#parts.observer.event({ kind: "ring_change_waiting", ...far, partition, peerId: node, has, needs });
+    const { partition, node = "", actual, required } = first;
+    const durationMs = this.#deps.clock.monotonicMs() - this.#sinceMs;
+    const progress = { changeId, phase, ...countReplicasMoved(ring, blockers), durationMs };
+    this.#deps.observer.event({
+      kind: "ring_change_waiting",
+      ...progress,
+      partition,
+      peerId: node,
+      actual,
+      required,
+    });
   }
 
   /** Queries the nodes that are gaining partitions, and those that vote after the cutover. */
-  async #reports({ ring, digest, movesOfNode }: UnderWay): Promise<Reports> {
-    const { self, rpc, isReachable } = this.#parts;
-    const asked = new Set([...movesOfNode.keys(), ...votersAfterFlip(ring).map(({ id }) => id)]);
-    const reports = [...asked].map(async (node) => {
-      const isSilent = node !== self && !isReachable(node);
-      const answer = isSilent
+  async #reports({ ring, digest, movesOfNode }: ActiveChange): Promise<Reports> {
+    const { self, rpc, isReachable } = this.#deps;
+    const nodes = new Set([...movesOfNode.keys(), ...votersAfterCutover(ring).map(({ id }) => id)]);
+    const reports = [...nodes].map(async (node) => {
+      const isUnreachable = node !== self && !isReachable(node);
+      const response = isUnreachable
         ? undefined
         : node === self
           ? this.#ownReport()
-          : (await rpc.call(node, REPORT, undefined, { timeoutMs: ANSWER_TIMEOUT_MS })).response;
-      return [node, parseReport(answer, digest, movesOfNode.get(node) ?? [])] as const;
+          : (await rpc.call(node, REPORT, undefined, { timeoutMs: RESPONSE_TIMEOUT_MS })).response;
+      return [node, parseReport(response, digest, movesOfNode.get(node) ?? [])] as const;
     });
     return new Map(await Promise.all(reports));
   }
 
-  #blockersOf({ ring, moves }: UnderWay, reports: Reports): readonly Blocker[] {
-    const { settings, isFencing } = this.#parts;
-    if (ring.change!.phase === "flipped") return endBlockers(moves, { r: settings.readQuorum, isFencing });
-    return flipBlockers(moves, {
+  #computeBlockers({ ring, moves }: ActiveChange, reports: Reports): readonly Blocker[] {
+    const { settings, isFencing } = this.#deps;
+    if (ring.change!.phase === "cutover") return endBlockers(moves, { r: settings.readQuorum, isFencing });
+    return cutoverBlockers(moves, {
       w: settings.writeQuorum,
-      comparedWith: ({ partition }, node) => reports.get(node)?.equal.get(partition) ?? [],
+      syncedWith: ({ partition }, node) => reports.get(node)?.synced.get(partition) ?? [],
     });
   }
 }
@@ -191,11 +199,11 @@ type Reports = ReadonlyMap<NodeId, Report | undefined>;
 export interface Report {
   readonly ringStore: string;
   /** For each partition that the node is gaining, the previous owners that it has synced with. */
-  readonly equal: ReadonlyMap<number, readonly NodeId[]>;
+  readonly synced: ReadonlyMap<number, readonly NodeId[]>;
 }
 
-function votersAfterFlip(ring: Ring): readonly RingMember[] {
-  return votersOf({ ...ring, change: { ...ring.change!, phase: "flipped" } });
+function votersAfterCutover(ring: Ring): readonly RingMember[] {
+  return votersOf({ ...ring, change: { ...ring.change!, phase: "cutover" } });
 }
 
 /**
@@ -203,15 +211,15 @@ function votersAfterFlip(ring: Ring): readonly RingMember[] {
  * admitted. If a majority of them were in that state, nobody could admit them and the change would never end.
  * The cutover therefore waits for their admission.
  */
-function canGoOn(ring: Ring, reports: Reports): boolean {
-  if (ring.change!.phase === "flipped") return true;
-  const voters = votersAfterFlip(ring);
-  const able = voters.filter(({ id }) => isAdmitted(ring, id, reports.get(id)?.ringStore ?? ""));
-  return 2 * able.length > voters.length;
+function hasVotingMajority(ring: Ring, reports: Reports): boolean {
+  if (ring.change!.phase === "cutover") return true;
+  const voters = votersAfterCutover(ring);
+  const admitted = voters.filter(({ id }) => isAdmitted(ring, id, reports.get(id)?.ringStore ?? ""));
+  return 2 * admitted.length > voters.length;
 }
 
-function underWay(ring: Ring, digest: string): UnderWay {
-  const moves = movesOf(ring);
+function toActiveChange(ring: Ring, digest: string): ActiveChange {
+  const moves = computeMoves(ring);
   const movesOfNode = new Map<NodeId, PartitionMove[]>();
   for (const move of moves) {
     for (const node of move.gaining) {
@@ -225,7 +233,7 @@ function underWay(ring: Ring, digest: string): UnderWay {
 
 function nextStep({ change }: Ring): Step {
   const { changeId, phase } = change!;
-  return { kind: phase === "transfer" ? "flip" : "end", changeId };
+  return { kind: phase === "transfer" ? "cutover" : "end", changeId };
 }
 
 /**
@@ -238,7 +246,7 @@ function nextStep({ change }: Ring): Step {
 const reportSchema = Type.Object({
   ring: Type.String(),
   ringStore: Type.String(),
-  equal: stringWhere(/^[0-9a-f]*$/, "hex digits"),
+  synced: stringWhere(/^[0-9a-f]*$/, "hex digits"),
 });
 type ReportMessage = Infer<typeof reportSchema>;
 export const REPORT = endpoint("transfer.report", empty, json(reportSchema), "control");
@@ -246,24 +254,24 @@ export const REPORT = endpoint("transfer.report", empty, json(reportSchema), "co
 /** Enough for one bit for each of at most 7 previous owners. */
 const DIGITS = 2;
 
-export function reportAnswer({
+export function buildReport({
   digest,
   ringStore,
   moves,
-  equalWith,
+  syncedWith,
 }: {
   readonly digest: string;
   readonly ringStore: string | undefined;
   /** The moves to the reporting node, in partition order. */
   readonly moves: readonly PartitionMove[];
-  readonly equalWith: (partition: number) => ReadonlySet<NodeId>;
+  readonly syncedWith: (partition: number) => ReadonlySet<NodeId>;
 }): ReportMessage {
-  const equal = moves.map(({ partition, before }) => {
-    const sources = equalWith(partition);
+  const synced = moves.map(({ partition, before }) => {
+    const sources = syncedWith(partition);
     const bits = before.reduce((sum, owner, i) => sum | (sources.has(owner) ? 1 << i : 0), 0);
     return bits.toString(16).padStart(DIGITS, "0");
   });
-  return { ring: digest, ringStore: ringStore ?? "", equal: equal.join("") };
+  return { ring: digest, ringStore: ringStore ?? "", synced: synced.join("") };
 }
 
 /** Returns undefined unless the message describes these moves in this ring. */
@@ -272,31 +280,31 @@ export function parseReport(
   digest: string,
   moves: readonly PartitionMove[],
 ): Report | undefined {
-  if (message?.ring !== digest || message.equal.length !== moves.length * DIGITS) return undefined;
-  const { equal, ringStore } = message;
+  if (message?.ring !== digest || message.synced.length !== moves.length * DIGITS) return undefined;
+  const { synced, ringStore } = message;
   const sources = moves.map(({ partition, before }, index): [number, NodeId[]] => {
-    const bits = Number.parseInt(equal.slice(index * DIGITS, (index + 1) * DIGITS), 16);
+    const bits = Number.parseInt(synced.slice(index * DIGITS, (index + 1) * DIGITS), 16);
     return [partition, before.filter((_, i) => (bits & (1 << i)) !== 0)];
   });
-  return { ringStore, equal: new Map(sources) };
+  return { ringStore, synced: new Map(sources) };
 }
 
 /** The dependencies of `RingTransfers`, which receives data, reports progress and hands off old data. */
 export type RingTransfersDeps = Omit<TransferDeps, "dropsSettled"> &
-  MisplacedCopiesDeps &
-  Omit<ChangeDriverDeps, "equalWith">;
+  MisplacedCleanupDeps &
+  Omit<ChangeDriverDeps, "syncedWith">;
 
 export class RingTransfers {
   readonly #transfer: Transfer;
-  readonly #misplaced: MisplacedCopies;
+  readonly #misplaced: MisplacedCleanup;
   readonly #driver: ChangeDriver;
 
-  constructor(parts: RingTransfersDeps) {
-    this.#misplaced = new MisplacedCopies(parts);
-    this.#transfer = new Transfer({ ...parts, dropsSettled: () => this.#misplaced.settled() });
+  constructor(deps: RingTransfersDeps) {
+    this.#misplaced = new MisplacedCleanup(deps);
+    this.#transfer = new Transfer({ ...deps, dropsSettled: () => this.#misplaced.settled() });
     this.#driver = new ChangeDriver({
-      ...parts,
-      equalWith: (partition) => this.#transfer.equalWith(partition),
+      ...deps,
+      syncedWith: (partition) => this.#transfer.syncedWith(partition),
     });
   }
 

@@ -1,7 +1,12 @@
 import type { NodeId } from "../../node-id.ts";
 import type { Runtime } from "../../ports/runtime.ts";
-import { barrierOf, movesOf, type PartitionMove, transferSources } from "../../reconfig/transitions.ts";
-import type { RingState } from "../../ring/preference-list.ts";
+import {
+  barrierSize,
+  computeMoves,
+  type PartitionMove,
+  transferSources,
+} from "../../reconfig/transitions.ts";
+import type { RingView } from "../../ring/preference-list.ts";
 import type { Ring } from "../../ring/ring.ts";
 import { backoffMs, sleep } from "../../scheduling.ts";
 import type { NodeSettings } from "../../settings.ts";
@@ -24,15 +29,14 @@ import type { ExchangeLimits } from "../anti-entropy/exchange.ts";
  * - no local row was being deleted.
  */
 
-
 export interface TransferDeps extends Runtime {
-  readonly ring: RingState;
+  readonly ring: RingView;
   readonly settings: NodeSettings;
   /** Whether the node has persisted and activated the epoch that began the current change, or a later one. */
   readonly isFencing: (node: NodeId) => boolean;
   readonly isReachable: (peer: NodeId) => boolean;
   /** False while the peer is still recovering its own partitions after losing data. */
-  readonly hasOwnCopies: (peer: NodeId) => boolean;
+  readonly hasOwnedData: (peer: NodeId) => boolean;
   readonly exchange: (
     peer: NodeId,
     partitions: readonly number[],
@@ -44,10 +48,10 @@ export interface TransferDeps extends Runtime {
 
 export const MAX_TRANSFERS_IN = 2;
 /** Which nodes are fencing is learned through gossip, so there is no event to wait for. */
-const LOOK_MS = 500;
+const POLL_INTERVAL_MS = 500;
 /** After a timeout the next exchange resumes where this one stopped, because transferred rows now match. */
 const MAX_TRANSFER_MS = 120_000;
-const POSTPONED_MS = 1_000;
+const DEFERRED_RETRY_MS = 1_000;
 const BACKOFF_MS = 500;
 const MAX_BACKOFF_MS = 30_000;
 
@@ -56,29 +60,29 @@ interface Backoff {
   readonly notBeforeMs: number;
 }
 
-interface UnderWay extends NextTransfer {
-  isBroken: boolean;
+interface ActiveTransfer extends NextTransfer {
+  isInvalidated: boolean;
 }
 
 export class Transfer {
-  readonly #parts: TransferDeps;
+  readonly #deps: TransferDeps;
   readonly #ledger = new TransferLedger();
-  readonly #underWay = new Set<UnderWay>();
+  readonly #inProgress = new Set<ActiveTransfer>();
   readonly #backoffs = new Map<NodeId, Backoff>();
   #ring: Ring | undefined;
   #change = "";
   /** The moves to this node. Empty outside the transfer phase. */
   #moves: readonly PartitionMove[] = [];
-  #turn = 0;
-  #isLooking = false;
+  #rotation = 0;
+  #isPolling = false;
 
-  constructor(parts: TransferDeps) {
-    this.#parts = parts;
+  constructor(deps: TransferDeps) {
+    this.#deps = deps;
   }
 
   /** Call for each new ring, and once at startup. */
   ringChanged(): void {
-    const { ring, self } = this.#parts;
+    const { ring, self } = this.#deps;
     this.#ring = ring.current();
     this.#backoffs.clear();
     if (this.#ring?.change?.phase !== "transfer") {
@@ -86,119 +90,125 @@ export class Transfer {
       return;
     }
     this.#change = this.#ledger.open(this.#ring);
-    this.#moves = movesOf(this.#ring).filter(({ gaining }) => gaining.includes(self));
-    this.#turn = this.#parts.random.below(1_000);
-    void this.#look();
+    this.#moves = computeMoves(this.#ring).filter(({ gaining }) => gaining.includes(self));
+    this.#rotation = this.#deps.random.below(1_000);
+    void this.#poll();
   }
 
   /**
    * Invalidates the exchanges with this peer, which may come back as a different process on a different disk.
    */
   disconnected(peer: NodeId): void {
-    for (const transfer of this.#underWay) if (transfer.source === peer) transfer.isBroken = true;
+    for (const transfer of this.#inProgress) if (transfer.source === peer) transfer.isInvalidated = true;
   }
 
   peerConnected(peer: NodeId): void {
     this.#backoffs.delete(peer);
-    void this.#look();
+    void this.#poll();
   }
 
   /** The previous owners with which this node has synced that partition. */
-  equalWith(partition: number): ReadonlySet<NodeId> {
-    return this.#ledger.equalWith(partition);
+  syncedWith(partition: number): ReadonlySet<NodeId> {
+    return this.#ledger.syncedWith(partition);
   }
 
   /** Keeps starting transfers for as long as partitions are moving to this node. */
-  async #look(): Promise<void> {
-    if (this.#isLooking) return;
-    this.#isLooking = true;
+  async #poll(): Promise<void> {
+    if (this.#isPolling) return;
+    this.#isPolling = true;
     while (this.#moves.length > 0) {
-      this.#begin();
-      await sleep(LOOK_MS, this.#parts.timers);
+      this.#startTransfers();
+      await sleep(POLL_INTERVAL_MS, this.#deps.timers);
     }
-    this.#isLooking = false;
+    this.#isPolling = false;
   }
 
-  #begin(): void {
-    while (this.#underWay.size < MAX_TRANSFERS_IN) {
+  #startTransfers(): void {
+    while (this.#inProgress.size < MAX_TRANSFERS_IN) {
       const next = nextTransfer({
         moves: this.#moves,
-        w: this.#parts.settings.writeQuorum,
-        isFencing: this.#parts.isFencing,
+        w: this.#deps.settings.writeQuorum,
+        isFencing: this.#deps.isFencing,
         isUsable: (source) => this.#isUsable(source),
         isBusy: (partition) => this.#isBusy(partition),
-        equalWith: (partition) => this.#ledger.equalWith(partition),
-        turn: this.#turn++,
+        syncedWith: (partition) => this.#ledger.syncedWith(partition),
+        rotation: this.#rotation++,
       });
       if (next === undefined) return;
-      const transfer = { ...next, isBroken: false };
-      this.#underWay.add(transfer);
+      const transfer = { ...next, isInvalidated: false };
+      this.#inProgress.add(transfer);
       void this.#run(transfer).then(() => {
-        this.#underWay.delete(transfer);
-        this.#begin();
+        this.#inProgress.delete(transfer);
+        this.#startTransfers();
       });
     }
   }
 
-  async #run(transfer: UnderWay): Promise<void> {
-    const { clock, observer, exchange, dropsSettled } = this.#parts;
+  async #run(transfer: ActiveTransfer): Promise<void> {
+    const { clock, observer, exchange, dropsSettled } = this.#deps;
     const { source, partitions } = transfer;
     await dropsSettled();
     const change = this.#change;
-    const proving = partitions.filter((partition) => this.#isSource(source, partition));
-    if (proving.length === 0) return this.#failed(source);
-    const report = await exchange(source, proving, {
+    const eligible = partitions.filter((partition) => this.#isSource(source, partition));
+    if (eligible.length === 0) return this.#onFailed(source);
+    const report = await exchange(source, eligible, {
       deadlineMs: clock.monotonicMs() + MAX_TRANSFER_MS,
-      isWanted: () => !transfer.isBroken && this.#moves.length > 0 && this.#change === change,
+      isWanted: () => !transfer.isInvalidated && this.#moves.length > 0 && this.#change === change,
       recheckMs: undefined,
     });
     const unreadable = new Set(report.partitionsUnreadable);
-    const equal =
-      transfer.isBroken || !this.#parts.hasOwnCopies(source)
+    const synced =
+      transfer.isInvalidated || !this.#deps.hasOwnedData(source)
         ? []
-        : report.partitionsCovered.filter((partition) => !unreadable.has(partition));
-    this.#ledger.note(change, source, equal);
-    const counts = { partitions: proving.length, equal: equal.length };
-    observer.event({ kind: "partitions_transferred", ...report, ...counts, peerId: source });
-    if (report.outcome === "postponed") this.#postponed(source);
-    else if (equal.length === 0) this.#failed(source);
+        : report.partitionsSynced.filter((partition) => !unreadable.has(partition));
+    this.#ledger.record(change, source, synced);
+    const counts = { partitions: eligible.length, inSync: synced.length };
+    observer.event({
+      kind: "partitions_transferred",
+      ...report,
+      ...counts,
+      result: report.status,
+      peerId: source,
+    });
+    if (report.status === "deferred") this.#onDeferred(source);
+    else if (synced.length === 0) this.#onFailed(source);
     else this.#backoffs.delete(source);
   }
 
   #isSource(source: NodeId, partition: number): boolean {
-    const { settings, isFencing } = this.#parts;
+    const { settings, isFencing } = this.#deps;
     const move = this.#moves.find((each) => each.partition === partition);
-    if (move === undefined || !this.#parts.hasOwnCopies(source)) return false;
+    if (move === undefined || !this.#deps.hasOwnedData(source)) return false;
     return transferSources(move, { w: settings.writeQuorum, isFencing })?.includes(source) ?? false;
   }
 
   #isUsable(source: NodeId): boolean {
-    const { isReachable, hasOwnCopies, clock } = this.#parts;
-    if (!isReachable(source) || !hasOwnCopies(source)) return false;
-    if ([...this.#underWay].some((transfer) => transfer.source === source)) return false;
+    const { isReachable, hasOwnedData, clock } = this.#deps;
+    if (!isReachable(source) || !hasOwnedData(source)) return false;
+    if ([...this.#inProgress].some((transfer) => transfer.source === source)) return false;
     return (this.#backoffs.get(source)?.notBeforeMs ?? 0) <= clock.monotonicMs();
   }
 
   #isBusy(partition: number): boolean {
-    return [...this.#underWay].some(({ partitions }) => partitions.includes(partition));
+    return [...this.#inProgress].some(({ partitions }) => partitions.includes(partition));
   }
 
   /** The source is busy serving other nodes. Retry in about a second, without increasing the backoff. */
-  #postponed(source: NodeId): void {
+  #onDeferred(source: NodeId): void {
     const { failures = 0 } = this.#backoffs.get(source) ?? {};
-    const notBeforeMs = this.#parts.clock.monotonicMs() + POSTPONED_MS * (0.5 + this.#chance());
+    const notBeforeMs = this.#deps.clock.monotonicMs() + DEFERRED_RETRY_MS * (0.5 + this.#jitter());
     this.#backoffs.set(source, { failures, notBeforeMs });
   }
 
-  #failed(source: NodeId): void {
+  #onFailed(source: NodeId): void {
     const failures = (this.#backoffs.get(source)?.failures ?? 0) + 1;
     const waitMs = backoffMs(failures, BACKOFF_MS, MAX_BACKOFF_MS);
-    const notBeforeMs = this.#parts.clock.monotonicMs() + waitMs * (0.5 + this.#chance());
+    const notBeforeMs = this.#deps.clock.monotonicMs() + waitMs * (0.5 + this.#jitter());
     this.#backoffs.set(source, { failures, notBeforeMs });
   }
 
-  #chance(): number {
-    return this.#parts.random.below(1_000) / 1_000;
+  #jitter(): number {
+    return this.#deps.random.below(1_000) / 1_000;
   }
 }
 
@@ -213,33 +223,33 @@ export class Transfer {
  */
 class TransferLedger {
   #change = "";
-  readonly #equalWith = new Map<number, Set<NodeId>>();
+  readonly #syncedWith = new Map<number, Set<NodeId>>();
 
   /** Returns a unique key for the change, and discards the entries of any other change. */
   open(ring: Ring): string {
     // In the transfer phase, `minAcceptedEpoch` is the epoch at which the change began.
     const change = `${ring.generation} ${ring.minAcceptedEpoch} ${ring.change?.changeId ?? ""}`;
-    if (change !== this.#change) this.#equalWith.clear();
+    if (change !== this.#change) this.#syncedWith.clear();
     this.#change = change;
     return change;
   }
 
   /** @param change the key when the exchange started. Nothing is recorded if that change has since ended. */
-  note(change: string, source: NodeId, partitions: readonly number[]): void {
+  record(change: string, source: NodeId, partitions: readonly number[]): void {
     if (change !== this.#change) return;
     for (const partition of partitions) {
-      const sources = this.#equalWith.get(partition);
-      if (sources === undefined) this.#equalWith.set(partition, new Set([source]));
+      const sources = this.#syncedWith.get(partition);
+      if (sources === undefined) this.#syncedWith.set(partition, new Set([source]));
       else sources.add(source);
     }
   }
 
-  equalWith(partition: number): ReadonlySet<NodeId> {
-    return this.#equalWith.get(partition) ?? NOBODY;
+  syncedWith(partition: number): ReadonlySet<NodeId> {
+    return this.#syncedWith.get(partition) ?? NO_SOURCES;
   }
 }
 
-const NOBODY: ReadonlySet<NodeId> = new Set();
+const NO_SOURCES: ReadonlySet<NodeId> = new Set();
 
 /** The source and partitions of the next exchange. */
 export interface NextTransfer {
@@ -258,13 +268,13 @@ export interface TransferView {
   readonly isUsable: (source: NodeId) => boolean;
   /** Whether another exchange is syncing the partition, in which case the same records would arrive twice. */
   readonly isBusy: (partition: number) => boolean;
-  readonly equalWith: (partition: number) => ReadonlySet<NodeId>;
+  readonly syncedWith: (partition: number) => ReadonlySet<NodeId>;
   /**
    * A non-negative counter that increases with each call and rotates the choice. Nodes that gain partitions
    * at the same time should start with different sources, and partitions that keep failing must not block the
    * others.
    */
-  readonly turn: number;
+  readonly rotation: number;
 }
 
 /**
@@ -281,29 +291,29 @@ export const PARTITIONS_PER_TRANSFER = 4;
  */
 export function nextTransfer(view: TransferView): NextTransfer | undefined {
   const free = view.moves.filter(({ partition }) => !view.isBusy(partition));
-  const short = free.filter((move) => isShort(move, view));
-  return mostWanted(short, view) ?? mostWanted(free, view);
+  const belowBarrier = free.filter((move) => isBelowBarrier(move, view));
+  return chooseSource(belowBarrier, view) ?? chooseSource(free, view);
 }
 
-function mostWanted(moves: readonly PartitionMove[], view: TransferView): NextTransfer | undefined {
+function chooseSource(moves: readonly PartitionMove[], view: TransferView): NextTransfer | undefined {
   const wanted = new Map<NodeId, number[]>();
   for (const move of moves) {
-    for (const source of sourcesLeft(move, view)) {
+    for (const source of remainingSources(move, view)) {
       const partitions = wanted.get(source);
       if (partitions === undefined) wanted.set(source, [move.partition]);
       else partitions.push(move.partition);
     }
   }
-  const most = Math.max(...[...wanted.values()].map(({ length }) => length));
-  const equallyGood = [...wanted].filter(([, { length }]) => length === most).sort(byId);
-  const [chosen] = equallyGood.slice(view.turn % Math.max(1, equallyGood.length));
+  const maxCount = Math.max(...[...wanted.values()].map(({ length }) => length));
+  const ties = [...wanted].filter(([, { length }]) => length === maxCount).sort(byId);
+  const [chosen] = ties.slice(view.rotation % Math.max(1, ties.length));
   if (chosen === undefined) return undefined;
   const [source, partitions] = chosen;
-  return { source, partitions: fewOf(partitions, Math.floor(view.turn / equallyGood.length)) };
+  return { source, partitions: pickPartitions(partitions, Math.floor(view.rotation / ties.length)) };
 }
 
 /** Picks a few consecutive partitions starting at index `first`, wrapping around. The result is sorted. */
-function fewOf(partitions: readonly number[], first: number): number[] {
+function pickPartitions(partitions: readonly number[], first: number): number[] {
   const count = Math.min(PARTITIONS_PER_TRANSFER, partitions.length);
   return Array.from({ length: count }, (_, i) => partitions[(first + i) % partitions.length]!).sort(
     (a, b) => a - b,
@@ -311,13 +321,16 @@ function fewOf(partitions: readonly number[], first: number): number[] {
 }
 
 /** Whether the partition has been synced with fewer owners than the barrier requires. */
-function isShort({ partition, before }: PartitionMove, { w, equalWith }: TransferView): boolean {
-  const done = equalWith(partition);
-  return before.filter((id) => done.has(id)).length < barrierOf({ owners: before.length, quorum: w });
+function isBelowBarrier({ partition, before }: PartitionMove, { w, syncedWith }: TransferView): boolean {
+  const done = syncedWith(partition);
+  return before.filter((id) => done.has(id)).length < barrierSize({ owners: before.length, quorum: w });
 }
 
-function sourcesLeft(move: PartitionMove, { w, isFencing, isUsable, equalWith }: TransferView): NodeId[] {
-  const done = equalWith(move.partition);
+function remainingSources(
+  move: PartitionMove,
+  { w, isFencing, isUsable, syncedWith }: TransferView,
+): NodeId[] {
+  const done = syncedWith(move.partition);
   const sources = transferSources(move, { w, isFencing }) ?? [];
   return sources.filter((id) => !done.has(id) && isUsable(id));
 }

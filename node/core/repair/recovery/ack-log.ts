@@ -1,6 +1,6 @@
 import { Check } from "typebox/schema";
 import * as Type from "typebox/type";
-import type { StorePoint } from "../../codec/codec.ts";
+import type { CommitPoint } from "../../codec/codec.ts";
 import { decodeChecksummedJson, encodeChecksummedJson } from "../../codec/json.ts";
 import { dictionary, integer, randomIdSchema } from "../../codec/schema.ts";
 import type { NodeId } from "../../node-id.ts";
@@ -16,8 +16,7 @@ import type { Digester } from "../../ports/runtime.ts";
  * incarnations, the highest point of each store is retained.
  */
 
-
-export class Acknowledgements {
+export class AckLog {
   readonly #points = new Map<NodeId, RememberedPoint[]>();
   #changes = 0;
 
@@ -27,10 +26,10 @@ export class Acknowledgements {
   }
 
   /** Costs one map lookup and two short string comparisons unless the node has restarted. */
-  acknowledged(node: NodeId, at: StorePoint): void {
+  acknowledged(node: NodeId, at: CommitPoint): void {
     const points = this.#points.get(node);
     const last = points?.at(-1);
-    if (last !== undefined && isSameRun(last, at)) {
+    if (last !== undefined && isSameIncarnation(last, at)) {
       if (at.sequence <= last.sequence) return;
       last.sequence = at.sequence;
       this.#changes += 1;
@@ -40,7 +39,7 @@ export class Acknowledgements {
   }
 
   /** In the order in which this node first saw the incarnations. */
-  pointsOf(node: NodeId): readonly StorePoint[] {
+  pointsOf(node: NodeId): readonly CommitPoint[] {
     return (this.#points.get(node) ?? []).map((point) => ({ ...point }));
   }
 
@@ -51,25 +50,27 @@ export class Acknowledgements {
   /**
    * Records that the node has checked `sent` and has nothing to recover. `now` is its store's current point.
    */
-  answered(node: NodeId, told: readonly StorePoint[], now: StorePoint): void {
-    const isTold = (point: StorePoint): boolean => told.some((each) => isSameRun(each, point));
-    const left = (this.#points.get(node) ?? []).filter((point) => isSameRun(point, now) || !isTold(point));
-    const current = left.find((point) => isSameRun(point, now));
-    const others = left.filter((point) => point !== current);
+  confirmed(node: NodeId, sent: readonly CommitPoint[], now: CommitPoint): void {
+    const wasSent = (point: CommitPoint): boolean => sent.some((each) => isSameIncarnation(each, point));
+    const remaining = (this.#points.get(node) ?? []).filter(
+      (point) => isSameIncarnation(point, now) || !wasSent(point),
+    );
+    const current = remaining.find((point) => isSameIncarnation(point, now));
+    const others = remaining.filter((point) => point !== current);
     const { storeId, runId } = now;
     // `now` was read after `sent` went out, so any point in `sent` beyond it must be wrong.
-    const isRefuted = told.some((point) => isSameRun(point, now) && point.sequence > now.sequence);
+    const isRefuted = sent.some((point) => isSameIncarnation(point, now) && point.sequence > now.sequence);
     const sequence = isRefuted ? now.sequence : Math.max(now.sequence, current?.sequence ?? 0);
-    const isNews = current?.sequence !== sequence || left.length !== this.#points.get(node)?.length;
+    const hasChanged = current?.sequence !== sequence || remaining.length !== this.#points.get(node)?.length;
     this.#points.set(node, [...others, { storeId, runId, sequence }]);
-    if (isNews) this.#changes += 1;
+    if (hasChanged) this.#changes += 1;
   }
 
-  #remember(node: NodeId, points: RememberedPoint[], at: StorePoint): void {
-    const known = points.find((point) => isSameRun(point, at));
+  #remember(node: NodeId, points: RememberedPoint[], at: CommitPoint): void {
+    const known = points.find((point) => isSameIncarnation(point, at));
     if (known === undefined) points.push({ storeId: at.storeId, runId: at.runId, sequence: at.sequence });
     else known.sequence = Math.max(known.sequence, at.sequence);
-    if (points.length > MAX_POINTS) points.splice(indexOfLeast(points), 1);
+    if (points.length > MAX_POINTS) points.splice(findEvictionIndex(points), 1);
     this.#points.set(node, points);
     this.#changes += 1;
   }
@@ -83,32 +84,32 @@ interface RememberedPoint {
   sequence: number;
 }
 
-function isSameRun(left: StorePoint, right: StorePoint): boolean {
-  return left.runId === right.runId && left.storeId === right.storeId;
+function isSameIncarnation(a: CommitPoint, b: CommitPoint): boolean {
+  return a.runId === b.runId && a.storeId === b.storeId;
 }
 
 /** Picks a point that another of the same store implies, or else the oldest. Never picks the last one. */
-function indexOfLeast(points: readonly RememberedPoint[]): number {
-  const saysLess = points.findIndex((point, i) =>
+function findEvictionIndex(points: readonly RememberedPoint[]): number {
+  const redundant = points.findIndex((point, i) =>
     points.some((other, j) => i !== j && other.storeId === point.storeId && other.sequence >= point.sequence),
   );
-  return saysLess === -1 || saysLess === points.length - 1 ? 0 : saysLess;
+  return redundant === -1 || redundant === points.length - 1 ? 0 : redundant;
 }
 
 /** Encodes ack-log.json, with a checksum because other nodes act on its contents. */
-export function encodeAcknowledgements(memory: Acknowledgements, hash: Digester): Uint8Array {
-  const nodes = Object.fromEntries(memory.nodes().map((node) => [node, memory.pointsOf(node)]));
+export function encodeAckLog(log: AckLog, hash: Digester): Uint8Array {
+  const nodes = Object.fromEntries(log.nodes().map((node) => [node, log.pointsOf(node)]));
   return encodeChecksummedJson(nodes, hash);
 }
 
 /** Returns undefined if the file is corrupt. The node can run without it. */
-export function decodeAcknowledgements(bytes: Uint8Array, hash: Digester): Acknowledgements | undefined {
+export function decodeAckLog(bytes: Uint8Array, hash: Digester): AckLog | undefined {
   const nodes = decodeChecksummedJson(bytes, hash);
   if (!Check(dictionary(storePointsSchema), nodes)) return undefined;
-  const memory = new Acknowledgements();
+  const log = new AckLog();
   for (const [node, points] of Object.entries(nodes))
-    for (const point of points) memory.acknowledged(node as NodeId, point);
-  return memory;
+    for (const point of points) log.acknowledged(node as NodeId, point);
+  return log;
 }
 
 export const storePointSchema = Type.Object({

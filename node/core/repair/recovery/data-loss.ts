@@ -1,9 +1,9 @@
-import type { StorePoint } from "../../codec/codec.ts";
+import type { CommitPoint } from "../../codec/codec.ts";
 import type { NodeId } from "../../node-id.ts";
-import type { IdentityStore, KeptIdentity, OpenedStore } from "../../ports/database.ts";
+import type { IdentityStore, PersistedIdentity, OpenedStore } from "../../ports/database.ts";
 import type { LossReason } from "../../ports/events.ts";
-import { drawId, type Runtime } from "../../ports/runtime.ts";
-import { keepersOf, type KeepersRing } from "../../ring/preference-list.ts";
+import { generateId, type Runtime } from "../../ports/runtime.ts";
+import { writeOwnersOf, type RoutingRing } from "../../ring/preference-list.ts";
 
 /**
  * This node's recovery from data loss. It starts when the node learns of a loss, and ends once the node has
@@ -16,10 +16,9 @@ import { keepersOf, type KeepersRing } from "../../ring/preference-list.ts";
  * before data.db is written is harmless.
  */
 
-
-export interface OwnRecoveryDeps extends Runtime {
+export interface LocalRecoveryDeps extends Runtime {
   readonly store: IdentityStore;
-  readonly ring: KeepersRing;
+  readonly ring: RoutingRing;
   /** Schedules an anti-entropy exchange with this peer replica. */
   readonly compareSoon: (peer: NodeId) => void;
 }
@@ -30,22 +29,22 @@ const RETRY_MS = 1_000;
 /**
  * Bounded because the ring manager waits for this write, and a bootstrap request waits for the ring manager.
  */
-const KEPT_WITHIN_MS = 2_000;
+const PERSIST_TIMEOUT_MS = 2_000;
 
-export class OwnRecovery {
-  readonly #parts: OwnRecoveryDeps;
-  readonly #left: PartitionsLeft;
-  #identity: KeptIdentity;
+export class LocalRecovery {
+  readonly #deps: LocalRecoveryDeps;
+  readonly #progress: RecoveryProgress;
+  #identity: PersistedIdentity;
   /** True while data.db is marked as new and no identity has been written to it. */
   #isNew: boolean;
-  #isKeeping = false;
-  #isKept = true;
-  readonly #waiting = new Set<(isKept: boolean) => void>();
+  #isPersisting = false;
+  #isPersisted = true;
+  readonly #waiting = new Set<(isPersisted: boolean) => void>();
 
-  constructor(parts: OwnRecoveryDeps) {
-    this.#parts = parts;
-    this.#left = new PartitionsLeft(parts.self);
-    const { storeId, lostStores, recovering, hasLocalEvidence, isNew } = parts.store.opened();
+  constructor(deps: LocalRecoveryDeps) {
+    this.#deps = deps;
+    this.#progress = new RecoveryProgress(deps.self);
+    const { storeId, lostStores, recovering, hasLocalEvidence, isNew } = deps.store.opened();
     this.#isNew = isNew;
     this.#identity = { storeId, lostStores, recovering, hasLocalEvidence };
   }
@@ -60,65 +59,67 @@ export class OwnRecovery {
   }
 
   /** Whether this node has all the data of the partitions that it owns in its current ring. */
-  get hasOwnCopies(): boolean {
-    return this.#isKept && (!this.isRecovering || this.awaitsFlip);
+  get hasOwnedData(): boolean {
+    return this.#isPersisted && (!this.isRecovering || this.awaitsCutover);
   }
 
   /** Whether the current identity, including the recovering flag, is on stable storage. */
-  get isKept(): boolean {
-    return this.#isKept;
+  get isPersisted(): boolean {
+    return this.#isPersisted;
   }
 
   /** Resolves to true once `isPersisted` is true, or to false after 2 s. Never rejects. */
-  kept(): Promise<boolean> {
-    if (this.#isKept) return Promise.resolve(true);
+  whenPersisted(): Promise<boolean> {
+    if (this.#isPersisted) return Promise.resolve(true);
     return new Promise((resolve) => {
-      const settle = (isKept: boolean): void => {
+      const settle = (isPersisted: boolean): void => {
         cancel();
         this.#waiting.delete(settle);
-        resolve(isKept);
+        resolve(isPersisted);
       };
-      const cancel = this.#parts.timers.after(KEPT_WITHIN_MS, () => settle(false));
+      const cancel = this.#deps.timers.after(PERSIST_TIMEOUT_MS, () => settle(false));
       this.#waiting.add(settle);
     });
   }
 
   /** 0 if this node is not recovering, and undefined if it has no ring. */
   partitionsRemaining(): number | undefined {
-    return this.isRecovering ? this.#left.count(this.#parts.ring) : 0;
+    return this.isRecovering ? this.#progress.count(this.#deps.ring) : 0;
   }
 
   /**
    * Whether the only thing that recovery still waits for is the cutover of partitions moving to this node.
    */
-  get awaitsFlip(): boolean {
-    const { ring } = this.#parts;
-    return this.isRecovering && ring.current() !== undefined && this.#left.peersLeft(ring).length === 0;
+  get awaitsCutover(): boolean {
+    const { ring } = this.#deps;
+    return (
+      this.isRecovering && ring.current() !== undefined && this.#progress.peersRemaining(ring).length === 0
+    );
   }
 
   /** Call after the ring is loaded. Resumes an interrupted recovery and checks the `remembered` points. */
-  start(remembered: readonly StorePoint[]): void {
-    const opened = this.#parts.store.opened();
-    if (this.isRecovering) this.#parts.observer.event({ kind: "recovery_started", reason: "restarted" });
-    this.told(remembered, "own_files");
+  start(remembered: readonly CommitPoint[]): void {
+    const opened = this.#deps.store.opened();
+    if (this.isRecovering) this.#deps.observer.event({ kind: "recovery_started", reason: "restarted" });
+    this.checkAcks(remembered, "own_files");
     // A member must have had a database before, so a new one means that the old one was lost.
-    const isMember = this.#parts.ring.current() !== undefined;
+    const isMember = this.#deps.ring.current() !== undefined;
     if (opened.isNew && isMember && !this.isRecovering)
-      this.#lost({ stores: [], isRolledBack: false }, "new_database", "own_files");
-    if (this.isRecovering) this.#goOn();
+      this.#startRecovery({ stores: [], isRolledBack: false }, "new_database", "own_files");
+    if (this.isRecovering) this.#continueRecovery();
   }
 
   /** Called before this node's first ring, to persist that its new database does not indicate a loss. */
   hadNoRing(): void {
-    if (this.#isNew) this.#keep();
+    if (this.#isNew) this.#persist();
   }
 
   /** Checks the store against `points`, some node's record of what this node has acknowledged. */
-  told(points: readonly StorePoint[], source: LossSource): void {
-    const loss = lossToldBy(points, this.#parts.store.opened(), this.#identity);
+  checkAcks(points: readonly CommitPoint[], source: LossSource): void {
+    const loss = detectLoss(points, this.#deps.store.opened(), this.#identity);
     if (loss === undefined) return;
-    this.#lost(loss, loss.isRolledBack ? "rolled_back" : "replaced_database", source);
-    this.#goOn();
+    this.#startRecovery(loss, loss.isRolledBack ? "rolled_back" : "replaced_database", source);
+    this.#continueRecovery();
   }
 
   /**
@@ -127,57 +128,58 @@ export class OwnRecovery {
    * no node may remember what it acknowledged.
    */
   lostRing(): void {
-    if (!this.isRecovering) this.#lost({ stores: [], isRolledBack: false }, "ring_state_lost", "own_files");
+    if (!this.isRecovering)
+      this.#startRecovery({ stores: [], isRolledBack: false }, "ring_state_lost", "own_files");
   }
 
   /** Records that this node has everything that the peer had in these partitions. */
   compared(peer: NodeId, partitions: readonly number[]): void {
-    this.#left.compared(peer, partitions);
-    this.#endIfWhole();
+    this.#progress.compared(peer, partitions);
+    this.#finishIfRecovered();
   }
 
   ringChanged(): void {
-    if (this.isRecovering) this.#goOn();
+    if (this.isRecovering) this.#continueRecovery();
   }
 
-  #lost(loss: Loss, reason: Exclude<LossReason, "restarted">, source: LossSource): void {
-    const newStoreId = (): string => drawId(this.#parts.random);
+  #startRecovery(loss: Loss, reason: Exclude<LossReason, "restarted">, source: LossSource): void {
+    const newStoreId = (): string => generateId(this.#deps.random);
     const hasLocalEvidence = this.hasLocalEvidence || source === "own_files";
     this.#identity = afterLoss({ ...this.#identity, hasLocalEvidence }, loss, newStoreId);
-    this.#parts.observer.event({ kind: "recovery_started", reason });
-    this.#keep();
+    this.#deps.observer.event({ kind: "recovery_started", reason });
+    this.#persist();
   }
 
-  #goOn(): void {
-    if (!this.#endIfWhole())
-      for (const peer of this.#left.peersLeft(this.#parts.ring)) this.#parts.compareSoon(peer);
+  #continueRecovery(): void {
+    if (!this.#finishIfRecovered())
+      for (const peer of this.#progress.peersRemaining(this.#deps.ring)) this.#deps.compareSoon(peer);
   }
 
-  #endIfWhole(): boolean {
-    if (!this.isRecovering || this.#left.count(this.#parts.ring) !== 0) return false;
+  #finishIfRecovered(): boolean {
+    if (!this.isRecovering || this.#progress.count(this.#deps.ring) !== 0) return false;
     this.#identity = { ...this.#identity, recovering: false, hasLocalEvidence: false };
-    this.#parts.observer.event({ kind: "recovery_finished" });
-    this.#keep();
+    this.#deps.observer.event({ kind: "recovery_finished" });
+    this.#persist();
     return true;
   }
 
   /** Writes the identity, repeating until the persisted one is current. */
-  #keep(): void {
-    this.#isKept = false;
+  #persist(): void {
+    this.#isPersisted = false;
     this.#isNew = false;
-    if (this.#isKeeping) return;
-    this.#isKeeping = true;
+    if (this.#isPersisting) return;
+    this.#isPersisting = true;
     const identity = this.#identity;
-    void this.#parts.store.keepIdentity(identity).then((stored) => {
-      this.#isKeeping = false;
-      if (stored.ok && identity === this.#identity) this.#nowKept();
-      else if (stored.ok) this.#keep();
-      else this.#parts.timers.after(RETRY_MS, () => this.#keep());
+    void this.#deps.store.saveIdentity(identity).then((stored) => {
+      this.#isPersisting = false;
+      if (stored.ok && identity === this.#identity) this.#onPersisted();
+      else if (stored.ok) this.#persist();
+      else this.#deps.timers.after(RETRY_MS, () => this.#persist());
     });
   }
 
-  #nowKept(): void {
-    this.#isKept = true;
+  #onPersisted(): void {
+    this.#isPersisted = true;
     for (const settle of this.#waiting) settle(true);
   }
 }
@@ -199,10 +201,10 @@ interface Loss {
  * numbers that were already acknowledged, so the store gets a new ID and the old one becomes a predecessor
  * too.
  */
-export function lossToldBy(
-  points: readonly StorePoint[],
+export function detectLoss(
+  points: readonly CommitPoint[],
   opened: OpenedStore,
-  known: Pick<KeptIdentity, "lostStores">,
+  known: Pick<PersistedIdentity, "lostStores">,
 ): Loss | undefined {
   const stores = new Set<string>();
   let isRolledBack = false;
@@ -219,10 +221,10 @@ export function lossToldBy(
 const MAX_LOST_STORES = 64;
 
 export function afterLoss(
-  identity: KeptIdentity,
+  identity: PersistedIdentity,
   { stores, isRolledBack }: Loss,
   newStoreId: () => string,
-): KeptIdentity {
+): PersistedIdentity {
   const lostStores = [...new Set([...identity.lostStores, ...stores])].slice(-MAX_LOST_STORES);
   const storeId = isRolledBack ? newStoreId() : identity.storeId;
   return { storeId, lostStores, recovering: true, hasLocalEvidence: identity.hasLocalEvidence };
@@ -237,7 +239,7 @@ export function afterLoss(
  * A partition that a ring change is still moving to this node counts as remaining until the node owns it,
  * because the cutover may rely on progress that the node reported before it lost its data.
  */
-export class PartitionsLeft {
+export class RecoveryProgress {
   readonly #self: NodeId;
   /** For each partition, the peer replicas that it has been synced with. */
   readonly #compared = new Map<number, Set<NodeId>>();
@@ -257,20 +259,20 @@ export class PartitionsLeft {
   /**
    * Counts the unrecovered partitions that the node owns now or after the cutover. Undefined without a ring.
    */
-  count(ring: KeepersRing): number | undefined {
+  count(ring: RoutingRing): number | undefined {
     const current = ring.current();
     if (current === undefined) return undefined;
-    let left = 0;
+    let remaining = 0;
     for (let partition = 0; partition < current.parameters.partitions; partition++) {
       const { owners } = ring.preferenceList(partition);
       const isOwner = owners.includes(this.#self);
-      if (isOwner ? !this.#isWhole(partition, owners) : this.#isGaining(partition, ring)) left += 1;
+      if (isOwner ? !this.#isRecovered(partition, owners) : this.#isGaining(partition, ring)) remaining += 1;
     }
-    return left;
+    return remaining;
   }
 
   /** The peer replicas that some partition still has to be synced with. */
-  peersLeft(ring: KeepersRing): readonly NodeId[] {
+  peersRemaining(ring: RoutingRing): readonly NodeId[] {
     const current = ring.current();
     const peers = new Set<NodeId>();
     for (let partition = 0; partition < (current?.parameters.partitions ?? 0); partition++) {
@@ -282,11 +284,13 @@ export class PartitionsLeft {
     return [...peers].sort();
   }
 
-  #isGaining(partition: number, ring: KeepersRing): boolean {
-    return ring.current()?.change?.phase === "transfer" && keepersOf(ring, partition).includes(this.#self);
+  #isGaining(partition: number, ring: RoutingRing): boolean {
+    return (
+      ring.current()?.change?.phase === "transfer" && writeOwnersOf(ring, partition).includes(this.#self)
+    );
   }
 
-  #isWhole(partition: number, owners: readonly NodeId[]): boolean {
+  #isRecovered(partition: number, owners: readonly NodeId[]): boolean {
     const peers = this.#compared.get(partition);
     return owners.every((owner) => owner === this.#self || peers?.has(owner) === true);
   }

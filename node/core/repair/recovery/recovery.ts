@@ -1,24 +1,18 @@
 import * as Type from "typebox/type";
-import type { StorePoint } from "../../codec/codec.ts";
+import type { CommitPoint } from "../../codec/codec.ts";
 import type { Infer } from "../../codec/schema.ts";
 import type { NodeId } from "../../node-id.ts";
-import type { AcknowledgementStore, Runtime } from "../../ports/runtime.ts";
+import type { AckLogStore, Runtime } from "../../ports/runtime.ts";
 import { endpoint, json } from "../../rpc/endpoint.ts";
 import { isStale, REPLICATE } from "../../rpc/replica-endpoints.ts";
 import type { Rpc } from "../../rpc/rpc.ts";
+import { AckLog, decodeAckLog, encodeAckLog, storePointSchema, storePointsSchema } from "./ack-log.ts";
+import { LocalRecovery, type LocalRecoveryDeps } from "./data-loss.ts";
 import {
-  Acknowledgements,
-  decodeAcknowledgements,
-  encodeAcknowledgements,
-  storePointSchema,
-  storePointsSchema,
-} from "./ack-log.ts";
-import { OwnRecovery, type OwnRecoveryDeps } from "./data-loss.ts";
-import {
-  type ClockReport,
-  ObsoleteCopies,
-  type ObsoleteCopiesDeps,
-  parseClockReport,
+  type GcEpochReport,
+  StaleDataDetector,
+  type StaleDataDetectorDeps,
+  parseGcEpochReport,
 } from "./stale-data.ts";
 
 /**
@@ -31,73 +25,76 @@ import {
  * A crash can lose the last second of the log. The node then remembers less, but nothing incorrect.
  */
 
-
-export interface RecoveryDeps extends OwnRecoveryDeps, Omit<ObsoleteCopiesDeps, "recovery"> {
-  readonly store: OwnRecoveryDeps["store"] & ObsoleteCopiesDeps["store"];
-  readonly acknowledgements: AcknowledgementStore;
+export interface RecoveryDeps extends LocalRecoveryDeps, Omit<StaleDataDetectorDeps, "recovery"> {
+  readonly store: LocalRecoveryDeps["store"] & StaleDataDetectorDeps["store"];
+  readonly ackLog: AckLogStore;
   readonly isConnected: (peer: NodeId) => boolean;
 }
 
 const SAVE_INTERVAL_MS = 1_000;
 
 // `gc` is a GcEpochReport. It is validated separately, because an invalid one must close the stale-data gate.
-const seenRequestSchema = Type.Object({ points: storePointsSchema, gc: Type.Optional(Type.Unknown()) });
-const seenResponseSchema = Type.Object({
+const checkAcksRequestSchema = Type.Object({ points: storePointsSchema, gc: Type.Optional(Type.Unknown()) });
+const checkAcksResponseSchema = Type.Object({
   recovering: Type.Boolean(),
   now: storePointSchema,
   gc: Type.Optional(Type.Unknown()),
   // Set while recovering: the digest of a ring in which the node has all the partitions that it owns.
-  hasOwnCopiesIn: Type.Optional(Type.String()),
+  ownedDataRing: Type.Optional(Type.String()),
 });
 
 /** Sends a peer the record of what it has acknowledged to this node, and exchanges GC epochs with it. */
-export const SEEN = endpoint("recovery.seen", json(seenRequestSchema), json(seenResponseSchema), "control");
+export const CHECK_ACKS = endpoint(
+  "recovery.check_acks",
+  json(checkAcksRequestSchema),
+  json(checkAcksResponseSchema),
+  "control",
+);
 
 export class Recovery {
   /** Detects databases that were restored from a backup that is too old to be used. */
-  readonly copies: ObsoleteCopies;
-  readonly #parts: RecoveryDeps;
-  readonly #own: OwnRecovery;
+  readonly staleData: StaleDataDetector;
+  readonly #deps: RecoveryDeps;
+  readonly #local: LocalRecovery;
   readonly #peers: PeerStores;
   /** The peers whose record of this node's acks this process has already checked. */
   readonly #checkedPeers = new Set<NodeId>();
-  #memory = new Acknowledgements();
-  #saved = 0;
+  #log = new AckLog();
+  #savedChanges = 0;
   #saving: Promise<void> = Promise.resolve();
 
-  constructor(parts: RecoveryDeps) {
-    this.#parts = parts;
-    this.#own = new OwnRecovery(parts);
-    this.copies = new ObsoleteCopies({ ...parts, recovery: this.#own });
+  constructor(deps: RecoveryDeps) {
+    this.#deps = deps;
+    this.#local = new LocalRecovery(deps);
+    this.staleData = new StaleDataDetector({ ...deps, recovery: this.#local });
     this.#peers = new PeerStores({
-      ...parts,
-      acknowledgements: () => this.#memory,
-      reportTo: (peer) => this.copies.reportTo(peer),
-      heard: (peer, gc) => this.#heard(peer, gc),
+      ...deps,
+      ackLog: () => this.#log,
+      reportTo: (peer) => this.staleData.reportTo(peer),
+      onGcReport: (peer, gc) => this.#onGcReport(peer, gc),
     });
-    parts.rpc.handle(SEEN, (request, from) => this.#handleSeen(request, from));
-    parts.rpc.onResponse(REPLICATE, (stored, from) => {
+    deps.rpc.handle(CHECK_ACKS, (request, from) => this.#handleCheckAcks(request, from));
+    deps.rpc.onResponse(REPLICATE, (stored, from) => {
       if (!isStale(stored) && stored.ok && stored.at !== undefined) this.acknowledged(from, stored.at);
     });
   }
 
   /** Runs until the process exits. Call after the ring is loaded and before any peer connects. */
   start(): void {
-    const { store, acknowledgements, hash, observer } = this.#parts;
+    const { store, ackLog, hash, observer } = this.#deps;
     // Every commit writes the identity, so rows without one mean that it was unreadable.
     if (store.opened().sequence === 0 && store.rows().data > 0) observer.event({ kind: "identity_corrupt" });
-    const bytes = acknowledgements.load();
-    const remembered = bytes === undefined ? undefined : decodeAcknowledgements(bytes, hash);
-    if (bytes !== undefined && remembered === undefined)
-      observer.event({ kind: "ack_log_unreadable" });
-    this.#memory = remembered ?? this.#memory;
-    const ofSelf = this.#memory.pointsOf(this.#parts.self);
-    this.#own.start(ofSelf);
-    this.#settleOwn(ofSelf);
-    this.copies.evaluate();
+    const bytes = ackLog.load();
+    const remembered = bytes === undefined ? undefined : decodeAckLog(bytes, hash);
+    if (bytes !== undefined && remembered === undefined) observer.event({ kind: "ack_log_unreadable" });
+    this.#log = remembered ?? this.#log;
+    const ownPoints = this.#log.pointsOf(this.#deps.self);
+    this.#local.start(ownPoints);
+    this.#pruneOwnPoints(ownPoints);
+    this.staleData.evaluate();
     // Save immediately, so that a node that is repeatedly killed within a second still records its store.
     this.#save();
-    this.#saveLater();
+    this.#scheduleSave();
   }
 
   /** Saves the ack log one last time. Never rejects. */
@@ -107,8 +104,8 @@ export class Recovery {
   }
 
   /** Records that the peer has persisted everything up to this point, and must never come back with less. */
-  acknowledged(peer: NodeId, at: StorePoint): void {
-    this.#memory.acknowledged(peer, at);
+  acknowledged(peer: NodeId, at: CommitPoint): void {
+    this.#log.acknowledged(peer, at);
   }
 
   peerConnected(peer: NodeId): void {
@@ -117,36 +114,36 @@ export class Recovery {
 
   /** Records that this node has everything that the peer had in these partitions. */
   compared(peer: NodeId, partitions: readonly number[]): void {
-    this.#own.compared(peer, partitions);
+    this.#local.compared(peer, partitions);
   }
 
   ringChanged(): void {
-    this.#own.ringChanged();
-    this.copies.evaluate();
+    this.#local.ringChanged();
+    this.staleData.evaluate();
   }
 
   /** Whether this node has lost data and not yet recovered it. */
   get isRecovering(): boolean {
-    return this.#own.isRecovering;
+    return this.#local.isRecovering;
   }
 
   /** Whether this node has yet to recover some of the partitions that it currently owns. */
-  get lacksOwnCopies(): boolean {
-    return this.isRecovering && !this.#own.awaitsFlip;
+  get lacksOwnedData(): boolean {
+    return this.isRecovering && !this.#local.awaitsCutover;
   }
 
   /**
    * See RingManagerOptions. Resolves to true once what this node knows about its loss is on stable storage.
    */
   beforeFirstRing(isLoss: boolean): Promise<boolean> {
-    if (isLoss) this.#own.lostRing();
-    else this.#own.hadNoRing();
-    return this.#own.kept();
+    if (isLoss) this.#local.lostRing();
+    else this.#local.hadNoRing();
+    return this.#local.whenPersisted();
   }
 
   /** Whether the read responses of a node, possibly this one, count for R. */
-  isVoter(node: NodeId): boolean {
-    return node === this.#parts.self ? !this.isRecovering : this.#peers.isVoter(node);
+  countsForQuorum(node: NodeId): boolean {
+    return node === this.#deps.self ? !this.isRecovering : this.#peers.countsForQuorum(node);
   }
 
   /**
@@ -154,68 +151,71 @@ export class Recovery {
    * source. This is weaker than being recovered: a peer that is gaining partitions stays in recovery until
    * the cutover, which may itself need the peer as a source.
    */
-  hasOwnCopies(peer: NodeId): boolean {
-    return this.#peers.isVoter(peer) || this.#peers.isWhole(peer, this.#parts.ring.hash());
+  hasOwnedData(peer: NodeId): boolean {
+    return this.#peers.countsForQuorum(peer) || this.#peers.hasOwnedDataIn(peer, this.#deps.ring.hash());
   }
 
   /**
    * 0 if this node is not recovering, and undefined if it has no ring. Scans all partitions while recovering.
    */
   partitionsRemaining(): number | undefined {
-    return this.#own.partitionsRemaining();
+    return this.#local.partitionsRemaining();
   }
 
-  #handleSeen(request: Infer<typeof seenRequestSchema>, from: NodeId): Infer<typeof seenResponseSchema> {
+  #handleCheckAcks(
+    request: Infer<typeof checkAcksRequestSchema>,
+    from: NodeId,
+  ): Infer<typeof checkAcksResponseSchema> {
     // Data is lost only between incarnations, so a correct peer already knows of it at the first contact.
-    if (!this.#checkedPeers.has(from)) this.#own.told(request.points, "peer");
+    if (!this.#checkedPeers.has(from)) this.#local.checkAcks(request.points, "peer");
     this.#checkedPeers.add(from);
-    this.#heard(from, request.gc);
-    const gc = this.copies.reportTo(from);
-    const mayBeStale = gc.isBehind || this.copies.isObsolete;
+    this.#onGcReport(from, request.gc);
+    const gc = this.staleData.reportTo(from);
+    const mayBeStale = gc.isBehind || this.staleData.isStale;
     // A peer drops its record once this node reports itself recovered, so that state must be persisted first.
-    const recovering = this.isRecovering || !this.#own.isKept || mayBeStale;
-    const answer = { recovering, now: this.#parts.store.point(), gc };
-    const hasOwnCopies = this.#own.hasOwnCopies && !mayBeStale;
-    return recovering && hasOwnCopies ? { ...answer, hasOwnCopiesIn: this.#parts.ring.hash() } : answer;
+    const recovering = this.isRecovering || !this.#local.isPersisted || mayBeStale;
+    const response = { recovering, now: this.#deps.store.commitPoint(), gc };
+    const hasOwnedData = this.#local.hasOwnedData && !mayBeStale;
+    return recovering && hasOwnedData ? { ...response, ownedDataRing: this.#deps.ring.hash() } : response;
   }
 
-  #heard(peer: NodeId, gc: unknown): void {
-    const report = parseClockReport(gc);
-    this.copies.heard(peer, report);
+  #onGcReport(peer: NodeId, gc: unknown): void {
+    const report = parseGcEpochReport(gc);
+    this.staleData.recordReport(peer, report);
     if (report === undefined)
-      this.#parts.observer.event({ kind: "peer_message_rejected", peerId: peer, reason: "invalid GC clock" });
+      this.#deps.observer.event({ kind: "peer_message_rejected", peerId: peer, reason: "invalid GC epoch" });
     // A stale peer sends rows to no one, so recovery does not wait for it.
-    const partitions = this.#parts.ring.current()?.parameters.partitions ?? 0;
-    if (report?.role === "obsolete") this.compared(peer, [...Array(partitions).keys()]);
+    const partitions = this.#deps.ring.current()?.parameters.partitions ?? 0;
+    if (report?.role === "stale") this.compared(peer, [...Array(partitions).keys()]);
   }
 
   /**
    * Drops earlier incarnations only once data.db is durably marked as recovered; it could be lost again
    * before.
    */
-  #settleOwn(told: readonly StorePoint[]): void {
-    const { self, store, timers } = this.#parts;
-    if (this.#own.isKept && !this.isRecovering) this.#memory.answered(self, told, store.point());
-    else timers.after(SAVE_INTERVAL_MS, () => this.#settleOwn(told));
+  #pruneOwnPoints(sent: readonly CommitPoint[]): void {
+    const { self, store, timers } = this.#deps;
+    if (this.#local.isPersisted && !this.isRecovering) this.#log.confirmed(self, sent, store.commitPoint());
+    else timers.after(SAVE_INTERVAL_MS, () => this.#pruneOwnPoints(sent));
   }
 
-  #saveLater(): void {
-    this.#parts.timers.after(SAVE_INTERVAL_MS, () => {
+  #scheduleSave(): void {
+    this.#deps.timers.after(SAVE_INTERVAL_MS, () => {
       this.#save();
-      void this.#saving.then(() => this.#saveLater());
+      void this.#saving.then(() => this.#scheduleSave());
     });
   }
 
   #save(): void {
-    const { self, store, acknowledgements, hash, observer } = this.#parts;
-    this.#memory.acknowledged(self, store.point());
-    const { changes } = this.#memory;
-    if (changes === this.#saved) return;
-    const bytes = encodeAcknowledgements(this.#memory, hash);
+    const { self, store, ackLog, hash, observer } = this.#deps;
+    this.#log.acknowledged(self, store.commitPoint());
+    const { changes } = this.#log;
+    if (changes === this.#savedChanges) return;
+    const bytes = encodeAckLog(this.#log, hash);
     this.#saving = this.#saving
-      .then(() => acknowledgements.save(bytes))
+      .then(() => ackLog.save(bytes))
       .then(
-        () => void (this.#saved = changes),
+        () => void (this.#savedChanges = changes),
         (error: unknown) => {
           const message = error instanceof Error ? error.message : "unknown error";
           observer.event({ kind: "ack_log_save_failed", message });
@@ -236,80 +236,82 @@ export class Recovery {
  */
 export interface PeerStoresDeps extends Runtime {
   readonly rpc: Rpc;
-  readonly acknowledgements: () => Acknowledgements;
+  readonly ackLog: () => AckLog;
   readonly isConnected: (peer: NodeId) => boolean;
-  readonly reportTo: (peer: NodeId) => ClockReport;
+  readonly reportTo: (peer: NodeId) => GcEpochReport;
   /** Receives the peer's unvalidated GC epoch report. */
-  readonly heard: (peer: NodeId, gc: unknown) => void;
+  readonly onGcReport: (peer: NodeId, gc: unknown) => void;
 }
 
-const ANSWER_TIMEOUT_MS = 500;
-const AGAIN_MS = 250;
-const RECOVERING_AGAIN_MS = 1_000;
+const RESPONSE_TIMEOUT_MS = 500;
+const RETRY_MS = 250;
+const RECOVERING_RECHECK_MS = 1_000;
 /**
  * If a node's entire volume is rolled back, the loss of its own writes within this window may go unnoticed.
  */
-const WHOLE_AGAIN_MS = 5_000;
+const INTACT_RECHECK_MS = 5_000;
 
 /**
  * "unknown": the peer has not responded yet, but there is no record of its acks, so nothing can be missing.
  */
-type Standing = "unasked" | "unknown" | "recovering" | "whole";
+type PeerStoreState = "unchecked" | "unknown" | "recovering" | "intact";
 
 export class PeerStores {
-  readonly #parts: PeerStoresDeps;
-  readonly #standings = new Map<NodeId, Standing>();
-  readonly #ownCopiesIn = new Map<NodeId, string | undefined>();
+  readonly #deps: PeerStoresDeps;
+  readonly #states = new Map<NodeId, PeerStoreState>();
+  readonly #ownedDataRings = new Map<NodeId, string | undefined>();
   /** A token for each peer's current connection. Responses from an earlier connection are ignored. */
   readonly #connections = new Map<NodeId, symbol>();
 
-  constructor(parts: PeerStoresDeps) {
-    this.#parts = parts;
+  constructor(deps: PeerStoresDeps) {
+    this.#deps = deps;
   }
 
   /** Whether the peer's read responses count for R. */
-  isVoter(peer: NodeId): boolean {
-    const standing = this.#standings.get(peer) ?? "unknown";
-    return standing === "whole" || standing === "unknown";
+  countsForQuorum(peer: NodeId): boolean {
+    const state = this.#states.get(peer) ?? "unknown";
+    return state === "intact" || state === "unknown";
   }
 
   /**
    * Whether the peer is connected and has reported that it has all the data that it owns in the ring with
    * this digest. A recovering peer reports that for one ring only, because it may own more in a later one.
    */
-  isWhole(peer: NodeId, ring: string): boolean {
-    const hasAll = this.#standings.get(peer) === "whole" || this.#ownCopiesIn.get(peer) === ring;
-    return hasAll && this.#parts.isConnected(peer);
+  hasOwnedDataIn(peer: NodeId, ring: string): boolean {
+    const hasAll = this.#states.get(peer) === "intact" || this.#ownedDataRings.get(peer) === ring;
+    return hasAll && this.#deps.isConnected(peer);
   }
 
   connected(peer: NodeId): void {
-    this.#ownCopiesIn.delete(peer);
-    const isKnown = this.#parts.acknowledgements().pointsOf(peer).length > 0;
-    this.#standings.set(peer, isKnown ? "unasked" : "unknown");
+    this.#ownedDataRings.delete(peer);
+    const isKnown = this.#deps.ackLog().pointsOf(peer).length > 0;
+    this.#states.set(peer, isKnown ? "unchecked" : "unknown");
     const connection = Symbol(peer);
     this.#connections.set(peer, connection);
-    void this.#ask(peer, connection);
+    void this.#check(peer, connection);
   }
 
-  async #ask(peer: NodeId, connection: symbol): Promise<void> {
-    const told = this.#parts.acknowledgements().pointsOf(peer);
-    const request = { points: told, gc: this.#parts.reportTo(peer) };
-    const { response } = await this.#parts.rpc.call(peer, SEEN, request, { timeoutMs: ANSWER_TIMEOUT_MS });
+  async #check(peer: NodeId, connection: symbol): Promise<void> {
+    const sent = this.#deps.ackLog().pointsOf(peer);
+    const request = { points: sent, gc: this.#deps.reportTo(peer) };
+    const { response } = await this.#deps.rpc.call(peer, CHECK_ACKS, request, {
+      timeoutMs: RESPONSE_TIMEOUT_MS,
+    });
     if (this.#connections.get(peer) !== connection) return;
-    if (response === undefined) return this.#askAgain(peer, connection, AGAIN_MS);
-    const { recovering, now, gc, hasOwnCopiesIn } = response;
-    this.#parts.heard(peer, gc);
-    this.#standings.set(peer, recovering ? "recovering" : "whole");
-    this.#ownCopiesIn.set(peer, hasOwnCopiesIn);
-    if (recovering) return this.#askAgain(peer, connection, RECOVERING_AGAIN_MS);
-    this.#parts.acknowledgements().answered(peer, told, now);
-    this.#askAgain(peer, connection, WHOLE_AGAIN_MS);
+    if (response === undefined) return this.#scheduleCheck(peer, connection, RETRY_MS);
+    const { recovering, now, gc, ownedDataRing } = response;
+    this.#deps.onGcReport(peer, gc);
+    this.#states.set(peer, recovering ? "recovering" : "intact");
+    this.#ownedDataRings.set(peer, ownedDataRing);
+    if (recovering) return this.#scheduleCheck(peer, connection, RECOVERING_RECHECK_MS);
+    this.#deps.ackLog().confirmed(peer, sent, now);
+    this.#scheduleCheck(peer, connection, INTACT_RECHECK_MS);
   }
 
-  #askAgain(peer: NodeId, connection: symbol, delayMs: number): void {
-    this.#parts.timers.after(delayMs, () => {
-      if (this.#connections.get(peer) !== connection || !this.#parts.isConnected(peer)) return;
-      void this.#ask(peer, connection);
+  #scheduleCheck(peer: NodeId, connection: symbol, delayMs: number): void {
+    this.#deps.timers.after(delayMs, () => {
+      if (this.#connections.get(peer) !== connection || !this.#deps.isConnected(peer)) return;
+      void this.#check(peer, connection);
     });
   }
 }

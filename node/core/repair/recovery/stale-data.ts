@@ -5,13 +5,13 @@ import type { NodeId } from "../../node-id.ts";
 import {
   type DatabaseName,
   type IdentityStore,
-  laterSeals,
-  type SealClock,
+  maxGcEpoch,
+  type GcEpoch,
   type VolumePart,
 } from "../../ports/database.ts";
 import type { Runtime } from "../../ports/runtime.ts";
-import type { KeepersRing } from "../../ring/preference-list.ts";
-import { departedOf, standingOf } from "../../ring/ring.ts";
+import type { RoutingRing } from "../../ring/preference-list.ts";
+import { departedOf, membershipStateOf } from "../../ring/ring.ts";
 import { endpoint, json } from "../../rpc/endpoint.ts";
 import type { Rpc } from "../../rpc/rpc.ts";
 import { sleep } from "../../scheduling.ts";
@@ -36,10 +36,9 @@ import { sleep } from "../../scheduling.ts";
  * not behind them. A witness never adopts `passed` from a single peer, so one wrong epoch cannot become two.
  */
 
-
-export interface ObsoleteCopiesDeps extends Runtime {
-  readonly store: Pick<IdentityStore, "opened" | "rows" | "reachSeals">;
-  readonly ring: KeepersRing;
+export interface StaleDataDetectorDeps extends Runtime {
+  readonly store: Pick<IdentityStore, "opened" | "rows" | "advanceGcEpoch">;
+  readonly ring: RoutingRing;
   readonly rpc: Rpc;
   readonly writeQuorum: number;
   readonly recovery: {
@@ -47,10 +46,10 @@ export interface ObsoleteCopiesDeps extends Runtime {
     /** Whether this node's own files show that it lost data, regardless of what its peers claim. */
     readonly hasLocalEvidence: boolean;
     /** Whether this node has all the data of the partitions that it owns in its current ring. */
-    readonly hasOwnCopies: boolean;
+    readonly hasOwnedData: boolean;
   };
   /** Shuts this node down gracefully, so that it restarts without these files. */
-  readonly setCopiesAside: (parts: readonly VolumePart[]) => void;
+  readonly quarantineData: (volumeParts: readonly VolumePart[]) => void;
 }
 
 /**
@@ -58,31 +57,31 @@ export interface ObsoleteCopiesDeps extends Runtime {
  * serving nodes are unverified, because they may have copied their epochs from a single peer.
  */
 type Role = (typeof ROLES)[number];
-const ROLES = ["witness", "unverified", "outvoted", "obsolete"] as const;
+const ROLES = ["witness", "unverified", "outvoted", "stale"] as const;
 
 /** What a node reports about itself to one peer. */
-export interface ClockReport {
-  readonly clock: SealClock;
+export interface GcEpochReport {
+  readonly clock: GcEpoch;
   readonly role: Role;
   /** Whether the sender has not reached a round that the receiver has passed. */
   readonly isBehind: boolean;
 }
 
-const clockReportSchema = Type.Object({
+const gcEpochReportSchema = Type.Object({
   clock: Type.Object({ reached: integer(0), passed: integer(0) }),
   role: Type.Enum([...ROLES]),
   isBehind: Type.Boolean(),
 });
 
 /** Returns undefined if the value is malformed or its epochs are impossible. */
-export function parseClockReport(value: unknown): ClockReport | undefined {
-  if (!Check(clockReportSchema, value)) return undefined;
+export function parseGcEpochReport(value: unknown): GcEpochReport | undefined {
+  if (!Check(gcEpochReportSchema, value)) return undefined;
   const {
     clock: { reached, passed },
     role,
-    isBehind,
+    isBehind: isRolledBack,
   } = value;
-  return passed <= reached ? { clock: { reached, passed }, role, isBehind } : undefined;
+  return passed <= reached ? { clock: { reached, passed }, role, isBehind: isRolledBack } : undefined;
 }
 
 /**
@@ -98,47 +97,47 @@ const CONFIRM_TIMEOUT_MS = 1_000;
 const CONFIRM_RETRY_MS = 500;
 const DATABASES: readonly DatabaseName[] = ["data", "hints"];
 
-export class ObsoleteCopies {
-  readonly #parts: ObsoleteCopiesDeps;
+export class StaleDataDetector {
+  readonly #deps: StaleDataDetectorDeps;
   /** The last report from each peer, including peers that have since disconnected. */
-  readonly #reports = new Map<NodeId, ClockReport>();
-  readonly #open = new Set<NodeId>();
+  readonly #reports = new Map<NodeId, GcEpochReport>();
+  readonly #openGates = new Set<NodeId>();
   /** The epochs that are on stable storage. */
-  #clocks: Readonly<Record<DatabaseName, SealClock>>;
+  #epochs: Readonly<Record<DatabaseName, GcEpoch>>;
   /** The epochs that both databases should have. Stale databases do not advance to them. */
-  #accepted: SealClock;
-  #obsolete: readonly DatabaseName[] = [];
+  #accepted: GcEpoch;
+  #staleDatabases: readonly DatabaseName[] = [];
   /** The round that the stale databases have missed. */
   #missedRound = 0;
   #isQuarantining = false;
   #isOutvoted = false;
   #waitingFor: readonly NodeId[] = [];
-  #onHeard: (peer: NodeId) => void = () => undefined;
+  #onGateOpened: (peer: NodeId) => void = () => undefined;
 
-  constructor(parts: ObsoleteCopiesDeps) {
-    this.#parts = parts;
-    this.#clocks = parts.store.opened().seals;
-    this.#accepted = laterSeals(this.#clocks.data, this.#clocks.hints);
-    parts.rpc.handle(CONFIRM_REFILL, ({ round, ring }) => ({ isConfirmed: this.#canRefill(round, ring) }));
+  constructor(deps: StaleDataDetectorDeps) {
+    this.#deps = deps;
+    this.#epochs = deps.store.opened().gcEpoch;
+    this.#accepted = maxGcEpoch(this.#epochs.data, this.#epochs.hints);
+    deps.rpc.handle(CONFIRM_REFILL, ({ round, ring }) => ({ isConfirmed: this.#canRefill(round, ring) }));
   }
 
   /** The GC epochs that this node reports to its peers. */
-  get clock(): SealClock {
-    return this.#clocks.data;
+  get clock(): GcEpoch {
+    return this.#epochs.data;
   }
 
-  get isObsolete(): boolean {
-    return this.#obsolete.length > 0;
+  get isStale(): boolean {
+    return this.#staleDatabases.length > 0;
   }
 
   /** Whether this node must reject client requests because it is stale or outvoted. */
   get isExcluded(): boolean {
-    return this.isObsolete || this.#isOutvoted;
+    return this.isStale || this.#isOutvoted;
   }
 
   /** Replicas that have yet to confirm the quarantine. Empty if only an administrator can decide. */
   get waitingFor(): readonly NodeId[] {
-    return this.isObsolete ? this.#waitingFor : [];
+    return this.isStale ? this.#waitingFor : [];
   }
 
   /** Members that have passed a round that this node has not reached. */
@@ -148,33 +147,33 @@ export class ObsoleteCopies {
 
   /** Witnesses that have not reached a round that this node has passed. */
   get peersBehind(): readonly NodeId[] {
-    return this.#membersWhere(({ role, isBehind }) => role === "witness" && isBehind);
+    return this.#membersWhere(({ role, isBehind: isRolledBack }) => role === "witness" && isRolledBack);
   }
 
   /** The stale-data gate: whether rows may be sent to and accepted from this peer. */
   mayExchange(peer: NodeId): boolean {
-    return !this.isObsolete && this.#open.has(peer);
+    return !this.isStale && this.#openGates.has(peer);
   }
 
   /** Calls `listener` with each peer for which `mayExchange` becomes true. */
-  onHeard(listener: (peer: NodeId) => void): void {
-    this.#onHeard = listener;
+  onGateOpened(listener: (peer: NodeId) => void): void {
+    this.#onGateOpened = listener;
   }
 
-  reportTo(peer: NodeId): ClockReport {
-    const theirs = this.#reports.get(peer)?.clock;
+  reportTo(peer: NodeId): GcEpochReport {
+    const peerEpochs = this.#reports.get(peer)?.clock;
     return {
       clock: this.clock,
       role: this.#role(),
-      isBehind: theirs !== undefined && this.#isBehind(theirs),
+      isBehind: peerEpochs !== undefined && this.#isBehind(peerEpochs),
     };
   }
 
   /** Records a peer's report. Undefined stands for an invalid report, which closes the gate for that peer. */
-  heard(peer: NodeId, report: ClockReport | undefined): void {
+  recordReport(peer: NodeId, report: GcEpochReport | undefined): void {
     if (report === undefined) {
       this.#reports.delete(peer);
-      this.#open.delete(peer);
+      this.#openGates.delete(peer);
       return;
     }
     const wasBehind = this.reportTo(peer).isBehind;
@@ -184,7 +183,12 @@ export class ObsoleteCopies {
     this.evaluate();
     const { passed } = report.clock;
     if (!wasBehind && this.#isBehind(report.clock) && this.#databasesBehind(passed).length > 0)
-      this.#parts.observer.event({ kind: "gc_clock_conflict", peerId: peer, ...this.clock, passed });
+      this.#deps.observer.event({
+        kind: "gc_clock_conflict",
+        peerId: peer,
+        localGcEpoch: this.clock.reached,
+        peerGcEpoch: passed,
+      });
   }
 
   /** Applies the rules to the current reports. Call once the ring is loaded and whenever it changes. */
@@ -194,13 +198,13 @@ export class ObsoleteCopies {
     // it.
     const claim = this.#trustedSingleClaim();
     if (claim > this.#accepted.passed && this.#databasesBehind(claim).length === 0) this.#acceptPassed(claim);
-    const { hasLocalEvidence } = this.#parts.recovery;
-    this.#judge(Math.max(this.#accepted.passed, hasLocalEvidence ? claim : 0));
-    const members = this.#parts.ring.current()?.members.length ?? 0;
+    const { hasLocalEvidence } = this.#deps.recovery;
+    this.#updateStaleness(Math.max(this.#accepted.passed, hasLocalEvidence ? claim : 0));
+    const members = this.#deps.ring.current()?.members.length ?? 0;
     this.#isOutvoted = this.peersBehind.length > Math.max(1, members / 2);
     this.#updateGates();
-    if (!this.isObsolete && !this.#hasStored(this.#accepted))
-      void this.#reach(this.#accepted).then(() => this.#updateGates());
+    if (!this.isStale && !this.#hasStored(this.#accepted))
+      void this.#persistEpochs(this.#accepted).then(() => this.#updateGates());
   }
 
   /**
@@ -208,59 +212,59 @@ export class ObsoleteCopies {
    * undefined if the write failed, this node is stale, or it is asked to pass a round that it has not
    * reached.
    */
-  async stamp(clock: SealClock): Promise<number | undefined> {
+  async advanceEpoch(clock: GcEpoch): Promise<number | undefined> {
     const { reached } = this.#accepted;
-    if (this.isObsolete || clock.passed > reached) return undefined;
-    return (await this.#reach(clock)) ? reached : undefined;
+    if (this.isStale || clock.passed > reached) return undefined;
+    return (await this.#persistEpochs(clock)) ? reached : undefined;
   }
 
   /**
    * Accepts this node's data on an administrator's request, regardless of what was deleted since, by
    * advancing its epoch until no peer is ahead. Idempotent. Returns false if the write failed.
    */
-  async keep(): Promise<boolean> {
+  async acceptStaleData(): Promise<boolean> {
     const claims = [...this.#reports.values()].map(({ clock }) => clock.passed);
     const reached = Math.max(this.#accepted.passed, ...claims);
-    const databases = DATABASES.filter((name) => this.#clocks[name].reached < reached);
+    const databases = DATABASES.filter((name) => this.#epochs[name].reached < reached);
     if (databases.length === 0) return true;
-    if (!(await this.#reach({ reached, passed: 0 }))) return false;
-    this.#parts.observer.event({ kind: "stale_data_accepted", databases });
+    if (!(await this.#persistEpochs({ reached, passed: 0 }))) return false;
+    this.#deps.observer.event({ kind: "stale_data_accepted", databases });
     this.evaluate();
     return true;
   }
 
   #canRefill(round: number, ringDigest: string): boolean {
-    const { ring, recovery } = this.#parts;
+    const { ring, recovery } = this.#deps;
     return (
-      this.clock.reached >= round && !this.isExcluded && recovery.hasOwnCopies && ringDigest === ring.hash()
+      this.clock.reached >= round && !this.isExcluded && recovery.hasOwnedData && ringDigest === ring.hash()
     );
   }
 
   #role(): Role {
-    if (this.isObsolete) return "obsolete";
+    if (this.isStale) return "stale";
     if (this.#isOutvoted) return "outvoted";
-    const { recovery } = this.#parts;
-    const standing = this.#standing();
-    return (standing === "active" || standing === "leaving") && !recovery.isRecovering
+    const { recovery } = this.#deps;
+    const membershipState = this.#membershipState();
+    return (membershipState === "active" || membershipState === "leaving") && !recovery.isRecovering
       ? "witness"
       : "unverified";
   }
 
-  #standing(): ReturnType<typeof standingOf> {
-    const ring = this.#parts.ring.current();
-    return ring === undefined ? "left" : standingOf(ring, this.#parts.self);
+  #membershipState(): ReturnType<typeof membershipStateOf> {
+    const ring = this.#deps.ring.current();
+    return ring === undefined ? "left" : membershipStateOf(ring, this.#deps.self);
   }
 
   /** Includes departed nodes, which take part in GC rounds like members. */
-  #membersWhere(matches: (report: ClockReport) => boolean): NodeId[] {
-    const ring = this.#parts.ring.current();
+  #membersWhere(matches: (report: GcEpochReport) => boolean): NodeId[] {
+    const ring = this.#deps.ring.current();
     return [...(ring?.members ?? []).map(({ id }) => id), ...departedOf(ring)].flatMap((id) => {
       const report = this.#reports.get(id);
       return report !== undefined && matches(report) ? [id] : [];
     });
   }
 
-  #witnessClocks(): SealClock[] {
+  #witnessEpochs(): GcEpoch[] {
     return [...this.#reports.values()].filter(({ role }) => role === "witness").map(({ clock }) => clock);
   }
 
@@ -268,13 +272,13 @@ export class ObsoleteCopies {
    * Follows the witnesses, because rounds do not advance non-members and a member may have missed an update.
    */
   #acceptCorroborated(): void {
-    const clocks = this.#witnessClocks().filter((clock) => isLater(clock, this.#accepted));
+    const clocks = this.#witnessEpochs().filter((clock) => isLater(clock, this.#accepted));
     const [, second = 0] = clocks.map(({ passed }) => passed).sort((a, b) => b - a);
     if (second > this.#accepted.passed) this.#acceptPassed(second);
     // A witness that is not ahead has purged nothing that this node missed, up to the round that it reached.
     for (const clock of clocks)
       if (!this.#isBehind(clock))
-        this.#accepted = laterSeals(this.#accepted, { reached: clock.reached, passed: 0 });
+        this.#accepted = maxGcEpoch(this.#accepted, { reached: clock.reached, passed: 0 });
   }
 
   /**
@@ -282,36 +286,36 @@ export class ObsoleteCopies {
    * knows of its own loss relies on it, because it must accept rows even if it can reach only one peer.
    */
   #trustedSingleClaim(): number {
-    if (!this.#parts.recovery.hasLocalEvidence && this.#standing() !== "joining") return 0;
-    const reachedByAll = Math.min(...this.#witnessClocks().map(({ reached }) => reached));
+    if (!this.#deps.recovery.hasLocalEvidence && this.#membershipState() !== "joining") return 0;
+    const reachedByAll = Math.min(...this.#witnessEpochs().map(({ reached }) => reached));
     const claims = [...this.#reports.values()].filter(({ role }) => isServing(role));
     return Math.max(0, ...claims.map(({ clock }) => clock.passed).filter((round) => round <= reachedByAll));
   }
 
   #acceptPassed(round: number): void {
     const hadReached = this.#accepted.reached >= round;
-    this.#accepted = laterSeals(this.#accepted, { reached: round, passed: round });
+    this.#accepted = maxGcEpoch(this.#accepted, { reached: round, passed: round });
     if (hadReached) return;
     // These peers do not know yet that they are now behind this node. Their next report will reflect it.
     for (const [peer, report] of this.#reports)
       if (report.clock.reached < round) {
         this.#reports.delete(peer);
-        this.#open.delete(peer);
+        this.#openGates.delete(peer);
       }
   }
 
-  #isBehind({ passed }: SealClock): boolean {
+  #isBehind({ passed }: GcEpoch): boolean {
     return passed > this.#accepted.reached;
   }
 
   /** A database without rows cannot be stale. */
   #databasesBehind(round: number): DatabaseName[] {
-    const rows = this.#parts.store.rows();
-    return DATABASES.filter((name) => rows[name] > 0 && this.#clocks[name].reached < round);
+    const rows = this.#deps.store.rows();
+    return DATABASES.filter((name) => rows[name] > 0 && this.#epochs[name].reached < round);
   }
 
-  #hasStored(clock: SealClock): boolean {
-    return DATABASES.every((name) => !isLater(clock, this.#clocks[name]));
+  #hasStored(clock: GcEpoch): boolean {
+    return DATABASES.every((name) => !isLater(clock, this.#epochs[name]));
   }
 
   #updateGates(): void {
@@ -319,49 +323,54 @@ export class ObsoleteCopies {
   }
 
   #updateGate(peer: NodeId): void {
-    const { clock, role, isBehind } = this.#reports.get(peer)!;
-    const isAhead = DATABASES.some((name) => this.#clocks[name].reached < clock.passed);
-    if (this.isObsolete || role === "obsolete" || isBehind || isAhead) this.#open.delete(peer);
-    else if (!this.#open.has(peer)) {
-      this.#open.add(peer);
-      this.#onHeard(peer);
+    const { clock, role, isBehind: isRolledBack } = this.#reports.get(peer)!;
+    const isAhead = DATABASES.some((name) => this.#epochs[name].reached < clock.passed);
+    if (this.isStale || role === "stale" || isRolledBack || isAhead) this.#openGates.delete(peer);
+    else if (!this.#openGates.has(peer)) {
+      this.#openGates.add(peer);
+      this.#onGateOpened(peer);
     }
   }
 
   /** Resolves to true once the epochs are on stable storage. */
-  async #reach(clock: SealClock): Promise<boolean> {
-    const { ok } = await this.#parts.store.reachSeals(clock);
+  async #persistEpochs(clock: GcEpoch): Promise<boolean> {
+    const { ok } = await this.#deps.store.advanceGcEpoch(clock);
     if (!ok) return false;
-    const { data, hints } = this.#clocks;
-    this.#clocks = { data: laterSeals(data, clock), hints: laterSeals(hints, clock) };
-    this.#accepted = laterSeals(this.#accepted, clock);
+    const { data, hints } = this.#epochs;
+    this.#epochs = { data: maxGcEpoch(data, clock), hints: maxGcEpoch(hints, clock) };
+    this.#accepted = maxGcEpoch(this.#accepted, clock);
     return true;
   }
 
-  #judge(passed: number): void {
-    const wasObsolete = this.isObsolete;
-    this.#obsolete = this.#databasesBehind(passed);
+  #updateStaleness(passed: number): void {
+    const wasStale = this.isStale;
+    this.#staleDatabases = this.#databasesBehind(passed);
     this.#missedRound = passed;
-    if (wasObsolete || !this.isObsolete) return;
-    const reached = Math.min(...this.#obsolete.map((name) => this.#clocks[name].reached));
-    this.#parts.observer.event({ kind: "stale_data_detected", databases: this.#obsolete, reached, passed });
+    if (wasStale || !this.isStale) return;
+    const reached = Math.min(...this.#staleDatabases.map((name) => this.#epochs[name].reached));
+    this.#deps.observer.event({
+      kind: "stale_data_detected",
+      databases: this.#staleDatabases,
+      localGcEpoch: reached,
+      peerGcEpoch: passed,
+    });
     if (!this.#isQuarantining) void this.#quarantine();
   }
 
   async #quarantine(): Promise<void> {
-    const { timers, setCopiesAside } = this.#parts;
+    const { timers, quarantineData: quarantine } = this.#deps;
     this.#isQuarantining = true;
-    while (this.#obsolete.includes("data") && !(await this.#isRefillConfirmed()))
+    while (this.#staleDatabases.includes("data") && !(await this.#isRefillConfirmed()))
       await sleep(CONFIRM_RETRY_MS, timers);
     this.#isQuarantining = false;
     // Most likely the entire volume was restored, so the ring store has lost its Paxos promises too.
-    const ring = this.#obsolete.includes("data") ? (["ring"] as const) : [];
-    if (this.isObsolete) setCopiesAside([...this.#obsolete, ...ring]);
+    const ring = this.#staleDatabases.includes("data") ? (["ring"] as const) : [];
+    if (this.isStale) quarantine([...this.#staleDatabases, ...ring]);
   }
 
   /** Always false for a node without a ring, and for the only replica of a partition. */
   async #isRefillConfirmed(): Promise<boolean> {
-    const { self, ring, rpc, writeQuorum } = this.#parts;
+    const { self, ring, rpc, writeQuorum } = this.#deps;
     const partitions = [...Array(ring.current()?.parameters.partitions ?? 0).keys()];
     const replicaSets = partitions
       .map((partition) => ring.preferenceList(partition).owners)
@@ -373,11 +382,11 @@ export class ObsoleteCopies {
     }
     const request = { round: this.#missedRound, ring: ring.hash() };
     const confirmed = new Set<NodeId>();
-    const ask = async (peer: NodeId): Promise<void> => {
+    const requestConfirmation = async (peer: NodeId): Promise<void> => {
       const { response } = await rpc.call(peer, CONFIRM_REFILL, request, { timeoutMs: CONFIRM_TIMEOUT_MS });
       if (response?.isConfirmed === true) confirmed.add(peer);
     };
-    await Promise.all([...new Set(replicaSets.flat())].map(ask));
+    await Promise.all([...new Set(replicaSets.flat())].map(requestConfirmation));
     const missing = replicaSets.flatMap((others) => {
       const unconfirmed = others.filter((owner) => !confirmed.has(owner));
       // Any N − W + 1 other replicas include a copy of every write that W replicas acknowledged.
@@ -393,6 +402,6 @@ function isServing(role: Role): boolean {
   return role === "witness" || role === "unverified";
 }
 
-function isLater(one: SealClock, other: SealClock): boolean {
+function isLater(one: GcEpoch, other: GcEpoch): boolean {
   return one.reached > other.reached || one.passed > other.passed;
 }

@@ -26,7 +26,7 @@ export function blockOf(leaf: number): number {
  * Returns a bound that sorts after all positions of earlier leaves and before all positions of this one. For
  * LEAF_COUNT, it sorts after every position.
  */
-export function boundOf(leaf: number): Uint8Array {
+export function leafLowerBound(leaf: number): Uint8Array {
   if (leaf >= LEAF_COUNT) return new Uint8Array(HASH_BYTES + 1).fill(0xff);
   return Uint8Array.of(leaf >> 10, (leaf >> 2) & 0xff, (leaf & 3) << 6);
 }
@@ -48,9 +48,9 @@ function isZeroHash(bytes: Uint8Array, at = 0): boolean {
  *
  * Any bytes parse as a block. Disk corruption just yields a wrong hash, which the scrub finds and repairs.
  */
-const KEYS_AT = LEAVES_PER_BLOCK * HASH_BYTES;
+const KEYS_OFFSET = LEAVES_PER_BLOCK * HASH_BYTES;
 const KEYS_BYTES = 4;
-const BLOCK_BYTES = KEYS_AT + LEAVES_PER_BLOCK * KEYS_BYTES;
+const BLOCK_BYTES = KEYS_OFFSET + LEAVES_PER_BLOCK * KEYS_BYTES;
 
 export class LeafBlock {
   readonly block: number;
@@ -61,8 +61,8 @@ export class LeafBlock {
   /** Modifies the bytes of `stored` in place, without copying them. */
   constructor(block: number, stored: TreeBlock | undefined) {
     this.block = block;
-    this.#root = sized(stored?.root, HASH_BYTES);
-    this.#leaves = sized(stored?.leaves, BLOCK_BYTES);
+    this.#root = resize(stored?.root, HASH_BYTES);
+    this.#leaves = resize(stored?.leaves, BLOCK_BYTES);
     this.#keys = stored?.keys ?? 0;
   }
 
@@ -78,8 +78,8 @@ export class LeafBlock {
     }
   }
 
-  keysOf(leaf: number): number {
-    return readInt(this.#leaves, KEYS_AT + (leaf % LEAVES_PER_BLOCK) * KEYS_BYTES);
+  keyCount(leaf: number): number {
+    return readInt(this.#leaves, KEYS_OFFSET + (leaf % LEAVES_PER_BLOCK) * KEYS_BYTES);
   }
 
   /** Whether the leaf's hash is that of an empty leaf. Unlike `hashOf`, it does not allocate. */
@@ -95,7 +95,7 @@ export class LeafBlock {
       const at = index * HASH_BYTES;
       const hash =
         words.getInt32(at) | words.getInt32(at + 4) | words.getInt32(at + 8) | words.getInt32(at + 12);
-      if (hash !== 0 || words.getInt32(KEYS_AT + index * KEYS_BYTES) !== 0)
+      if (hash !== 0 || words.getInt32(KEYS_OFFSET + index * KEYS_BYTES) !== 0)
         occupied.push(this.block * LEAVES_PER_BLOCK + index);
     }
     return occupied;
@@ -111,36 +111,36 @@ export class LeafBlock {
    * Returns the stored form, which includes all change lists up to `appliedSeq` and shares this block's
    * bytes.
    */
-  stored(through: number): TreeBlock {
-    return { block: this.block, through, keys: this.#keys, root: this.#root, leaves: this.#leaves };
+  toStored(appliedSeq: number): TreeBlock {
+    return { block: this.block, appliedSeq, keys: this.#keys, root: this.#root, leaves: this.#leaves };
   }
 
   /** Recomputes the root and the row count from the leaves. Returns whether they were already correct. */
-  sumAgain(): boolean {
+  recomputeRoot(): boolean {
     // SQLite returns a Buffer, whose slice() would not copy.
     const before = { root: new Uint8Array(this.#root), keys: this.#keys };
     this.#root.fill(0);
     this.#keys = 0;
     for (const leaf of this.occupiedLeaves()) {
       xorHash(this.#root, 0, this.#leaves, (leaf % LEAVES_PER_BLOCK) * HASH_BYTES);
-      this.#keys += this.keysOf(leaf);
+      this.#keys += this.keyCount(leaf);
     }
     return this.#keys === before.keys && this.#root.every((byte, i) => byte === before.root[i]);
   }
 
   #addKeys(index: number, keys: number): void {
     if (keys === 0) return;
-    const at = KEYS_AT + index * KEYS_BYTES;
+    const at = KEYS_OFFSET + index * KEYS_BYTES;
     writeInt(this.#leaves, at, readInt(this.#leaves, at) + keys);
     this.#keys += keys;
   }
 }
 
-function sized(bytes: Uint8Array | undefined, length: number): Uint8Array {
+function resize(bytes: Uint8Array | undefined, length: number): Uint8Array {
   if (bytes?.length === length) return bytes;
-  const right = new Uint8Array(length);
-  if (bytes !== undefined) right.set(bytes.subarray(0, length));
-  return right;
+  const resized = new Uint8Array(length);
+  if (bytes !== undefined) resized.set(bytes.subarray(0, length));
+  return resized;
 }
 
 /**
@@ -173,35 +173,35 @@ export class LeafChanges {
   }
 
   /** Whether any of the changes belongs to this block. */
-  concern(block: number): boolean {
+  affects(block: number): boolean {
     for (let i = 0; i < this.count; i++) if (blockOf(this.leafAt(i)) === block) return true;
     return false;
   }
 
   /** XORs the hash of the change at `index` into `target`. */
   xorInto(target: Uint8Array, at: number, index: number): void {
-    xorHash(target, at, this.#bytes, index * CHANGE_BYTES + HASH_AT);
+    xorHash(target, at, this.#bytes, index * CHANGE_BYTES + HASH_OFFSET);
   }
 
   /**
    * Records that the digest of the row at `position` changed from `before` to `after`. Undefined means no
    * row.
    */
-  replaced(position: Uint8Array, before: Uint8Array | undefined, after: Uint8Array | undefined): void {
-    const at = this.#next(leafOf(position), Number(after !== undefined) - Number(before !== undefined));
+  recordRowChange(position: Uint8Array, before: Uint8Array | undefined, after: Uint8Array | undefined): void {
+    const at = this.#append(leafOf(position), Number(after !== undefined) - Number(before !== undefined));
     this.#bytes.fill(0, at, at + HASH_BYTES);
     if (before !== undefined) xorHash(this.#bytes, at, before);
     if (after !== undefined) xorHash(this.#bytes, at, after);
   }
 
   add(leaf: number, keys: number, hash: Uint8Array): void {
-    const at = this.#next(leaf, keys);
+    const at = this.#append(leaf, keys);
     this.#bytes.set(hash, at);
   }
 
   copyFrom(other: LeafChanges, index: number): void {
-    const at = this.#next(other.leafAt(index), other.keysAt(index));
-    const from = index * CHANGE_BYTES + HASH_AT;
+    const at = this.#append(other.leafAt(index), other.keysAt(index));
+    const from = index * CHANGE_BYTES + HASH_OFFSET;
     for (let i = 0; i < HASH_BYTES; i++) this.#bytes[at + i] = other.#bytes[from + i]!;
   }
 
@@ -218,7 +218,7 @@ export class LeafChanges {
    * Appends a change without its hash, and returns the hash's offset in `#bytes`, which may have been
    * reallocated.
    */
-  #next(leaf: number, keys: number): number {
+  #append(leaf: number, keys: number): number {
     if (this.#length + CHANGE_BYTES > this.#bytes.length) {
       const grown = new Uint8Array(Math.max(8 * CHANGE_BYTES, 2 * this.#length));
       grown.set(this.#bytes.subarray(0, this.#length));
@@ -228,18 +228,18 @@ export class LeafChanges {
     writeInt(this.#bytes, at, leaf);
     writeInt(this.#bytes, at + 4, keys);
     this.#length += CHANGE_BYTES;
-    return at + HASH_AT;
+    return at + HASH_OFFSET;
   }
 }
 
 /** Changes that have not been folded into their blocks yet, grouped by block. */
-export class WaitingChanges {
+export class PendingChanges {
   readonly #byBlock = new Map<number, LeafChanges>();
 
   /** Adds the changes from index `first` onward. */
-  take(changes: LeafChanges, first: number): void {
+  addFrom(changes: LeafChanges, first: number): void {
     for (let i = first; i < changes.count; i++) {
-      this.#ofOrNew(blockOf(changes.leafAt(i))).copyFrom(changes, i);
+      this.#getOrCreate(blockOf(changes.leafAt(i))).copyFrom(changes, i);
     }
   }
 
@@ -247,18 +247,18 @@ export class WaitingChanges {
    * Adds the changes of list `seq`, except for blocks that have already applied it according to
    * `appliedSeqs`.
    */
-  takeLater(changes: LeafChanges, seq: number, through: readonly number[]): void {
+  addUnapplied(changes: LeafChanges, seq: number, appliedSeqs: readonly number[]): void {
     for (let i = 0; i < changes.count; i++) {
       const block = blockOf(changes.leafAt(i));
-      if (seq > through[block]!) this.#ofOrNew(block).copyFrom(changes, i);
+      if (seq > appliedSeqs[block]!) this.#getOrCreate(block).copyFrom(changes, i);
     }
   }
 
-  of(block: number): LeafChanges | undefined {
+  get(block: number): LeafChanges | undefined {
     return this.#byBlock.get(block);
   }
 
-  #ofOrNew(block: number): LeafChanges {
+  #getOrCreate(block: number): LeafChanges {
     let changes = this.#byBlock.get(block);
     if (changes === undefined) this.#byBlock.set(block, (changes = new LeafChanges()));
     return changes;
@@ -266,7 +266,7 @@ export class WaitingChanges {
 }
 
 const CHANGE_BYTES = 4 + 4 + HASH_BYTES;
-const HASH_AT = 8;
+const HASH_OFFSET = 8;
 const LEAF_MASK = BLOCK_COUNT * LEAVES_PER_BLOCK - 1;
 
 function writeInt(bytes: Uint8Array, at: number, value: number): void {

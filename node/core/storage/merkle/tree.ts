@@ -8,12 +8,12 @@ import {
 import {
   BLOCK_COUNT,
   blockOf,
-  boundOf,
+  leafLowerBound,
   HASH_BYTES,
   LeafBlock,
   LeafChanges,
   LEAVES_PER_BLOCK,
-  WaitingChanges,
+  PendingChanges,
   xorHash,
 } from "./leaves.ts";
 
@@ -32,7 +32,6 @@ import {
  * deleted, so the lists never hold more than about 256 × CHANGES_PER_FOLD changes in total.
  */
 
-
 /**
  * Reads the tree within one read transaction, by combining the blocks with their pending changes.
  *
@@ -43,14 +42,14 @@ export class TreeReader {
   readonly #tree: TreeTables;
   readonly #heads: readonly TreeBlockHead[];
   /** For each block, the sequence number of the last list that it has applied. */
-  readonly #through = new Array<number>(BLOCK_COUNT).fill(0);
+  readonly #appliedSeqs = new Array<number>(BLOCK_COUNT).fill(0);
   /** Unlike in the writer, these are not grouped by block, because most queries read a single block once. */
   readonly #lists: readonly { readonly seq: number; readonly changes: LeafChanges }[];
 
   constructor(tree: TreeTables) {
     this.#tree = tree;
     this.#heads = tree.heads();
-    for (const head of this.#heads) this.#through[head.block] = head.through;
+    for (const head of this.#heads) this.#appliedSeqs[head.block] = head.appliedSeq;
     this.#lists = tree.changes(0).map(({ seq, changes }) => ({ seq, changes: new LeafChanges(changes) }));
   }
 
@@ -63,7 +62,7 @@ export class TreeReader {
     const leavesPerPartition = LEAF_COUNT / partitions;
     if (partitions > BLOCK_COUNT) this.#sumLeaves(summaries, leavesPerPartition);
     else this.#sumBlocks(summaries, leavesPerPartition);
-    this.#addWaiting(summaries, leavesPerPartition);
+    this.#addPending(summaries, leavesPerPartition);
     return summaries;
   }
 
@@ -83,19 +82,19 @@ export class TreeReader {
   }
 
   /** Returns the last leaf of each block in the range whose root does not match its leaves. */
-  rootsWrong({ first, count }: LeafRange): number[] {
-    const wrong: number[] = [];
+  invalidRoots({ first, count }: LeafRange): number[] {
+    const invalid: number[] = [];
     const end = Math.min(first + count, LEAF_COUNT);
     for (let block = blockOf(first); block * LEAVES_PER_BLOCK < end; block++) {
-      if (this.#isOccupied(block) && !this.block(block).sumAgain())
-        wrong.push((block + 1) * LEAVES_PER_BLOCK - 1);
+      if (this.#isOccupied(block) && !this.block(block).recomputeRoot())
+        invalid.push((block + 1) * LEAVES_PER_BLOCK - 1);
     }
-    return wrong;
+    return invalid;
   }
 
   block(block: number): LeafBlock {
     const leaves = new LeafBlock(block, this.#tree.block(block));
-    for (const { seq, changes } of this.#lists) if (seq > this.#through[block]!) leaves.apply(changes);
+    for (const { seq, changes } of this.#lists) if (seq > this.#appliedSeqs[block]!) leaves.apply(changes);
     return leaves;
   }
 
@@ -113,7 +112,7 @@ export class TreeReader {
 
   #isOccupied(block: number): boolean {
     if (this.#heads.some((head) => head.block === block)) return true;
-    return this.#lists.some(({ changes }) => changes.concern(block));
+    return this.#lists.some(({ changes }) => changes.affects(block));
   }
 
   #sumBlocks(summaries: Summary[], leavesPerPartition: number): void {
@@ -130,16 +129,16 @@ export class TreeReader {
       for (const leaf of leaves.occupiedLeaves()) {
         const summary = summaries[Math.floor(leaf / leavesPerPartition)]!;
         xorHash(summary.root, 0, leaves.hashOf(leaf));
-        summary.keys += leaves.keysOf(leaf);
+        summary.keys += leaves.keyCount(leaf);
       }
     }
   }
 
-  #addWaiting(summaries: Summary[], leavesPerPartition: number): void {
+  #addPending(summaries: Summary[], leavesPerPartition: number): void {
     for (const { seq, changes } of this.#lists) {
       for (let i = 0; i < changes.count; i++) {
         const leaf = changes.leafAt(i);
-        if (seq <= this.#through[blockOf(leaf)]!) continue;
+        if (seq <= this.#appliedSeqs[blockOf(leaf)]!) continue;
         const summary = summaries[Math.floor(leaf / leavesPerPartition)]!;
         changes.xorInto(summary.root, 0, i);
         summary.keys += changes.keysAt(i);
@@ -164,14 +163,14 @@ interface State {
    */
   readonly seqs: number[];
   /** The changes from all lists that have not been folded into their blocks yet. */
-  readonly waiting: WaitingChanges;
+  readonly pending: PendingChanges;
 }
 
 export class TreeWriter {
   readonly #database: Database;
   readonly #changesPerFold: number;
-  readonly #doubtful = new Set<number>();
-  readonly #doubtfulBlocks = new Set<number>();
+  readonly #invalidLeaves = new Set<number>();
+  readonly #invalidBlocks = new Set<number>();
   /** How many changes of the open list are already in `pending`. They reach the disk with the commit. */
   #flushed = 0;
   /** Undefined before the first transaction and after a failed one. */
@@ -188,127 +187,127 @@ export class TreeWriter {
   }
 
   /** Records that a row was written or deleted. Undefined means no row. */
-  replaced(position: Uint8Array, before: Uint8Array | undefined, after: Uint8Array | undefined): void {
-    this.#state!.open.replaced(position, before, after);
+  recordRowChange(position: Uint8Array, before: Uint8Array | undefined, after: Uint8Array | undefined): void {
+    this.#state!.open.recordRowChange(position, before, after);
   }
 
   /** Marks a leaf whose hash may not match its rows, so that it is recomputed before the commit. */
-  doubt(leaf: number): void {
-    this.#doubtful.add(leaf);
+  invalidate(leaf: number): void {
+    this.#invalidLeaves.add(leaf);
   }
 
   /** Like `invalidate`, but also recomputes and rewrites the root of the leaf's block. */
   rebuild(leaf: number): void {
-    this.#doubtful.add(leaf);
-    this.#doubtfulBlocks.add(blockOf(leaf));
+    this.#invalidLeaves.add(leaf);
+    this.#invalidBlocks.add(blockOf(leaf));
   }
 
   /** Writes the changes. Call this in each transaction, after its last change. */
   flush(): void {
     const state = this.#state!;
-    if (state.open.count === this.#flushed && this.#doubtful.size === 0) return;
-    this.#take(state);
-    this.#settleDoubts(state);
+    if (state.open.count === this.#flushed && this.#invalidLeaves.size === 0) return;
+    this.#collectPending(state);
+    this.#recomputeInvalidLeaves(state);
     const seq = state.openSeq;
     this.#database.tree.writeChanges({ seq, changes: state.open.bytes() });
     if (state.seqs.at(-1) !== seq) state.seqs.push(seq);
-    const turns = Math.floor(state.open.count / this.#changesPerFold);
-    const minTurns = this.#doubtfulBlocks.size > 0 ? 1 : 0;
-    if (Math.max(turns, minTurns) > 0) this.#close(state, Math.max(turns, minTurns));
+    const folds = Math.floor(state.open.count / this.#changesPerFold);
+    const minFolds = this.#invalidBlocks.size > 0 ? 1 : 0;
+    if (Math.max(folds, minFolds) > 0) this.#close(state, Math.max(folds, minFolds));
   }
 
   /**
    * Discards the changes of a failed transaction, along with the cached state, which may no longer match the
    * disk.
    */
-  forget(): void {
-    this.#doubtful.clear();
-    this.#doubtfulBlocks.clear();
+  rollback(): void {
+    this.#invalidLeaves.clear();
+    this.#invalidBlocks.clear();
     this.#flushed = 0;
     this.#state = undefined;
   }
 
   #load(): State {
     const { tree } = this.#database;
-    const through = new Array<number>(BLOCK_COUNT).fill(0);
-    for (const head of tree.heads()) through[head.block] = head.through;
+    const appliedSeqs = new Array<number>(BLOCK_COUNT).fill(0);
+    for (const head of tree.heads()) appliedSeqs[head.block] = head.appliedSeq;
     const lists = tree.changes(0).map(({ seq, changes }) => ({ seq, changes: new LeafChanges(changes) }));
-    const waiting = new WaitingChanges();
-    for (const { seq, changes } of lists) waiting.takeLater(changes, seq, through);
+    const pending = new PendingChanges();
+    for (const { seq, changes } of lists) pending.addUnapplied(changes, seq, appliedSeqs);
     const seqs = lists.map(({ seq }) => seq);
     const last = lists.at(-1);
     // A list that any block has applied is closed, because further changes in it would never reach that
     // block.
-    const closed = Math.max(...through);
-    if (last !== undefined && last.seq > closed) {
+    const lastClosedSeq = Math.max(...appliedSeqs);
+    if (last !== undefined && last.seq > lastClosedSeq) {
       this.#flushed = last.changes.count;
-      return { open: last.changes, openSeq: last.seq, seqs, waiting };
+      return { open: last.changes, openSeq: last.seq, seqs, pending };
     }
     this.#flushed = 0;
-    return { open: new LeafChanges(), openSeq: closed + 1, seqs, waiting };
+    return { open: new LeafChanges(), openSeq: lastClosedSeq + 1, seqs, pending };
   }
 
-  #take({ open, waiting }: State): void {
-    waiting.take(open, this.#flushed);
+  #collectPending({ open, pending }: State): void {
+    pending.addFrom(open, this.#flushed);
     this.#flushed = open.count;
   }
 
-  #close(state: State, turns: number): void {
-    const through = state.openSeq + turns - 1;
-    for (const block of this.#doubtfulBlocks) this.#fold(block, state, through);
-    this.#doubtfulBlocks.clear();
-    for (let turn = 0; turn < Math.min(turns, BLOCK_COUNT); turn++) {
-      this.#fold((state.openSeq + turn) % BLOCK_COUNT, state, through);
+  #close(state: State, folds: number): void {
+    const appliedSeq = state.openSeq + folds - 1;
+    for (const block of this.#invalidBlocks) this.#fold(block, state, appliedSeq);
+    this.#invalidBlocks.clear();
+    for (let i = 0; i < Math.min(folds, BLOCK_COUNT); i++) {
+      this.#fold((state.openSeq + i) % BLOCK_COUNT, state, appliedSeq);
     }
-    state.openSeq = through + 1;
+    state.openSeq = appliedSeq + 1;
     state.open.clear();
     this.#flushed = 0;
-    const old = through + 1 - BLOCK_COUNT;
-    if (state.seqs[0]! > old) return;
-    this.#database.tree.dropChanges(old);
-    while (state.seqs.length > 0 && state.seqs[0]! <= old) state.seqs.shift();
+    const obsoleteSeq = appliedSeq + 1 - BLOCK_COUNT;
+    if (state.seqs[0]! > obsoleteSeq) return;
+    this.#database.tree.dropChanges(obsoleteSeq);
+    while (state.seqs.length > 0 && state.seqs[0]! <= obsoleteSeq) state.seqs.shift();
   }
 
-  #fold(block: number, { waiting }: State, through: number): void {
-    const changes = waiting.of(block);
-    const isDoubtful = this.#doubtfulBlocks.has(block);
+  #fold(block: number, { pending }: State, appliedSeq: number): void {
+    const changes = pending.get(block);
+    const isInvalid = this.#invalidBlocks.has(block);
     // The block can keep its old `appliedSeq`, because the lists since then contain no change for it.
-    if (!isDoubtful && (changes === undefined || changes.count === 0)) return;
+    if (!isInvalid && (changes === undefined || changes.count === 0)) return;
     const leaves = new LeafBlock(block, this.#database.tree.block(block));
     if (changes !== undefined) leaves.apply(changes);
     changes?.clear();
-    if (isDoubtful) leaves.sumAgain();
-    this.#database.tree.writeBlock(leaves.stored(through));
+    if (isInvalid) leaves.recomputeRoot();
+    this.#database.tree.writeBlock(leaves.toStored(appliedSeq));
   }
 
-  #settleDoubts(state: State): void {
-    if (this.#doubtful.size === 0) return;
-    for (const leaf of this.#doubtful) this.#correct(leaf, state);
-    this.#doubtful.clear();
-    this.#take(state);
+  #recomputeInvalidLeaves(state: State): void {
+    if (this.#invalidLeaves.size === 0) return;
+    for (const leaf of this.#invalidLeaves) this.#correctLeaf(leaf, state);
+    this.#invalidLeaves.clear();
+    this.#collectPending(state);
   }
 
   /** Appends the change that makes the leaf match its rows. */
-  #correct(leaf: number, { open, waiting }: State): void {
+  #correctLeaf(leaf: number, { open, pending }: State): void {
     const block = blockOf(leaf);
     const leaves = new LeafBlock(block, this.#database.tree.block(block));
-    const changes = waiting.of(block);
+    const changes = pending.get(block);
     if (changes !== undefined) leaves.apply(changes);
-    const { keys, hash } = leafOfRows(this.#database, leaf);
+    const { keys, hash } = computeLeaf(this.#database, leaf);
     xorHash(hash, 0, leaves.hashOf(leaf));
-    const keysMissed = keys - leaves.keysOf(leaf);
-    open.add(leaf, keysMissed, hash);
+    const keyDelta = keys - leaves.keyCount(leaf);
+    open.add(leaf, keyDelta, hash);
   }
 }
 
 const ROWS_PER_READ = 1_024;
 
 /** Computes a leaf from its rows: their number and the XOR of their digests. */
-function leafOfRows(database: Database, leaf: number): { keys: number; hash: Uint8Array } {
+function computeLeaf(database: Database, leaf: number): { keys: number; hash: Uint8Array } {
   const hash = new Uint8Array(HASH_BYTES);
-  const before = boundOf(leaf + 1);
+  const before = leafLowerBound(leaf + 1);
   let keys = 0;
-  for (let after = boundOf(leaf); ;) {
+  for (let after = leafLowerBound(leaf); ;) {
     const rows = database.digests(after, before, ROWS_PER_READ);
     for (const { digest } of rows) xorHash(hash, 0, digest);
     keys += rows.length;

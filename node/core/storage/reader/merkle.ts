@@ -1,6 +1,6 @@
-import { unlessMalformed } from "../../codec/bytes.ts";
+import { tryDecode } from "../../codec/bytes.ts";
 import type { Database } from "../../ports/database.ts";
-import type { SealableQuery, SealableRead } from "../../ports/node-store.ts";
+import type { CollectableQuery, CollectableRead } from "../../ports/node-store.ts";
 import type {
   LeafRange,
   LeafRowsQuery,
@@ -14,35 +14,35 @@ import type {
 } from "../../ports/replica-store.ts";
 import type { Digester } from "../../ports/runtime.ts";
 import { decodeRecord } from "../../version/codec.ts";
-import { sealedRecord, type SealedRow } from "../../version/gc.ts";
+import { toGcCandidate, type GcCandidateRow } from "../../version/gc.ts";
 import { compareBytes } from "../../version/record.ts";
-import { boundOf } from "../merkle/leaves.ts";
+import { leafLowerBound } from "../merkle/leaves.ts";
 import { TreeReader } from "../merkle/tree.ts";
-import type { BulkAnswers, ReaderQuestion } from "../messages.ts";
-import { hasSoundDigest } from "../rows.ts";
+import type { BulkResponses, ReaderRequest } from "../messages.ts";
+import { hasValidDigest } from "../rows.ts";
 import { verifyRows } from "./verify.ts";
 
-type MerkleQuestion = Exclude<ReaderQuestion, { kind: "gets" | "hints" | "page" }>;
-type MerkleAnswer = BulkAnswers[MerkleQuestion["kind"]];
+type MerkleRequest = Exclude<ReaderRequest, { kind: "gets" | "hints" | "page" }>;
+type MerkleResponse = BulkResponses[MerkleRequest["kind"]];
 
 /**
  * Serves one request from anti-entropy, the scrub or tombstone GC. Must be called in a transaction, so that
  * the tree and the rows are read from the same snapshot.
  */
-export function answerMerkle(question: MerkleQuestion, data: Database, hash: Digester): MerkleAnswer {
-  switch (question.kind) {
+export function handleMerkleRequest(request: MerkleRequest, data: Database, hash: Digester): MerkleResponse {
+  switch (request.kind) {
     case "roots":
-      return readRoots(question.query, data);
+      return readRoots(request.query, data);
     case "leaves":
-      return readLeaves(question.query, data);
+      return readLeaves(request.query, data);
     case "rows":
-      return readRows(question.query, data);
+      return readRows(request.query, data);
     case "records":
-      return readRecords(question.query, data, hash);
+      return readRecords(request.query, data, hash);
     case "verify":
-      return verifyRows(question.query, data, hash);
-    case "sealable":
-      return readSealableRows(question.query, data, hash);
+      return verifyRows(request.query, data, hash);
+    case "collectable":
+      return readCollectableRows(request.query, data, hash);
     case "tombstones":
       return { status: "read", count: data.countTombstones() };
   }
@@ -50,23 +50,23 @@ export function answerMerkle(question: MerkleQuestion, data: Database, hash: Dig
 
 function readLeaves(range: LeafRange, data: Database): LeavesRead {
   const tree = new TreeReader(data.tree);
-  return { status: "read", leaves: tree.leaves(range), rootsWrong: tree.rootsWrong(range) };
+  return { status: "read", leaves: tree.leaves(range), invalidRoots: tree.invalidRoots(range) };
 }
 
 function readRoots(partitions: number, data: Database): RootsRead {
   const summaries = new TreeReader(data.tree).partitions(partitions);
   // A corrupt tree can have a negative key count.
-  const sound = summaries.map(({ root, keys }) => ({ root, keys: Math.max(0, keys) }));
-  return { status: "read", partitions: sound };
+  const clamped = summaries.map(({ root, keys }) => ({ root, keys: Math.max(0, keys) }));
+  return { status: "read", partitions: clamped };
 }
 
 function readRows({ leaves, after, maxRows }: LeafRowsQuery, data: Database): LeafRowsRead {
   const rows: RowDigest[] = [];
-  for (const { first, end } of rangesOf(leaves)) {
-    const start = boundOf(first);
+  for (const { first, end } of coalesceLeaves(leaves)) {
+    const start = leafLowerBound(first);
     const from = after !== undefined && compareBytes(after, start) > 0 ? after : start;
     // Read one extra row to find out whether more follow.
-    rows.push(...data.digests(from, boundOf(end), maxRows + 1 - rows.length));
+    rows.push(...data.digests(from, leafLowerBound(end), maxRows + 1 - rows.length));
     if (rows.length <= maxRows) continue;
     rows.length = maxRows;
     return { status: "read", rows, next: rows.at(-1)!.position };
@@ -75,7 +75,7 @@ function readRows({ leaves, after, maxRows }: LeafRowsQuery, data: Database): Le
 }
 
 /** Coalesces adjacent leaves into ranges with an exclusive `end`. */
-function rangesOf(leaves: readonly number[]): { first: number; end: number }[] {
+function coalesceLeaves(leaves: readonly number[]): { first: number; end: number }[] {
   const ranges: { first: number; end: number }[] = [];
   for (const leaf of leaves) {
     const last = ranges.at(-1);
@@ -95,7 +95,7 @@ function readRecords({ positions, maxBytes }: RecordsQuery, data: Database, hash
     if (row !== undefined && rows.length > 0 && bytes + row.record.length > maxBytes) break;
     positionsRead += 1;
     if (row === undefined) continue;
-    if (!hasSoundDigest(row, hash)) {
+    if (!hasValidDigest(row, hash)) {
       corrupt.push(position);
       continue;
     }
@@ -109,24 +109,24 @@ function readRecords({ positions, maxBytes }: RecordsQuery, data: Database, hash
 const BYTES_PER_STEP = 4 * 1024 * 1024;
 
 /** Reads the GC candidates in a range. Corrupt rows are skipped and left to the scrub. */
-function readSealableRows(
-  { after, before, maxRows, overMs }: SealableQuery,
+function readCollectableRows(
+  { after, before, maxRows, expiredBeforeMs }: CollectableQuery,
   data: Database,
   hash: Digester,
-): SealableRead {
-  const wanted = data.due.forSeals(after, before, maxRows + 1);
-  const rows: SealedRow[] = [];
+): CollectableRead {
+  const positions = data.expiry.gcCandidates(after, before, maxRows + 1);
+  const rows: GcCandidateRow[] = [];
   let bytes = 0;
   let rowsRead = 0;
-  for (const position of wanted.slice(0, maxRows)) {
+  for (const position of positions.slice(0, maxRows)) {
     if (bytes > BYTES_PER_STEP) break;
     rowsRead += 1;
     const row = data.read(position);
-    if (row === undefined || !hasSoundDigest(row, hash)) continue;
+    if (row === undefined || !hasValidDigest(row, hash)) continue;
     bytes += row.record.length;
-    const sealed = unlessMalformed(() => sealedRecord(decodeRecord(row.record), overMs));
-    if (sealed !== undefined) rows.push({ ...sealed, position });
+    const candidate = tryDecode(() => toGcCandidate(decodeRecord(row.record), expiredBeforeMs));
+    if (candidate !== undefined) rows.push({ ...candidate, position });
   }
-  const next = rowsRead < wanted.length ? wanted[rowsRead - 1] : undefined;
+  const next = rowsRead < positions.length ? positions[rowsRead - 1] : undefined;
   return { status: "read", rows, next };
 }

@@ -1,29 +1,29 @@
-import { MalformedBytes, unlessMalformed } from "../../codec/bytes.ts";
-import { decode, encode, type Shape } from "../../codec/codec.ts";
-import { type Database, DatabaseFailure, type StoredRow } from "../../ports/database.ts";
+import { MalformedBytes, tryDecode } from "../../codec/bytes.ts";
+import { decode, encode, type Codec } from "../../codec/codec.ts";
+import { type Database, DatabaseError, type StoredRow } from "../../ports/database.ts";
 import {
-  FIRST_PLACE,
+  CORRUPT_INDEX_POSITION,
   type HintBatch,
   type HintQuery,
-  type KeptHint,
-  type RottenHint,
+  type PendingHint,
+  type CorruptHint,
 } from "../../ports/node-store.ts";
 import type { ReadError, ReplicaQuery, ReplicaRead } from "../../ports/replica-store.ts";
 import type { Clock, Digester, MessagePipe } from "../../ports/runtime.ts";
 import type { PageContent, PageQuery, PageRange, PageRead, PageRow } from "../../ports/scan.ts";
 import { decodeRecord, encodeRecord } from "../../version/codec.ts";
 import { compareBytes, merge } from "../../version/record.ts";
-import { withoutCarried } from "../../version/superseded.ts";
+import { stripSuperseded } from "../../version/superseded.ts";
 import {
-  type BulkAnswers,
-  bulkAnswerShapes,
+  type BulkResponses,
+  bulkResponseCodecs,
   type BulkKind,
-  encodeAnswers,
-  questionShape,
-  type ReaderQuestion,
+  encodeGetsResponse,
+  readerRequestCodec,
+  type ReaderRequest,
 } from "../messages.ts";
-import { hasSoundDigest, isMarker, keyOfRecord, owedRecord, sameKey } from "../rows.ts";
-import { answerMerkle } from "./merkle.ts";
+import { hasValidDigest, isMarker, decodeRecordKey, resolveHint, sameKey } from "../rows.ts";
+import { handleMerkleRequest } from "./merkle.ts";
 
 /**
  * The engine of a reader thread, which serves queries from committed data. Each message is one short read
@@ -48,54 +48,54 @@ type Tables = Pick<ReplicaReaderDeps, "data" | "hints">;
 
 type FoundRow = StoredRow | "absent" | "corrupt" | "collision";
 
-const COLLISION = "another key with the same MD5 is stored";
+const COLLISION = "key collision: another key with the same MD5 is already stored";
 
 export class ReplicaReader {
-  readonly #parts: ReplicaReaderDeps;
+  readonly #deps: ReplicaReaderDeps;
   #dataRowsCorrupt = 0;
   #hintRowsCorrupt = 0;
   #bytesRead = 0;
 
-  constructor(parts: ReplicaReaderDeps) {
-    this.#parts = parts;
-    parts.pipe.onMessage((message) => this.#receive(message));
+  constructor(deps: ReplicaReaderDeps) {
+    this.#deps = deps;
+    deps.pipe.onMessage((message) => this.#receive(message));
   }
 
   #receive(message: Uint8Array): void {
-    const { pipe } = this.#parts;
-    const question = decode(questionShape, message);
-    if (question.kind === "gets") {
-      this.#answer(question.queries);
+    const { pipe } = this.#deps;
+    const request = decode(readerRequestCodec, message);
+    if (request.kind === "gets") {
+      this.#handleGets(request.queries);
       return;
     }
-    const answer = inTransaction(this.#databasesFor(question.kind), () => this.#answerBulk(question));
-    pipe.post(encode(bulkAnswerShapes[question.kind] as Shape<BulkAnswers[BulkKind]>, answer));
+    const response = inTransaction(this.#databasesFor(request.kind), () => this.#handleBulk(request));
+    pipe.post(encode(bulkResponseCodecs[request.kind] as Codec<BulkResponses[BulkKind]>, response));
   }
 
   /** Anti-entropy, the scrub and tombstone GC read only data.db, so they still work if hints.db fails. */
   #databasesFor(kind: BulkKind): Database[] {
-    const { data, hints } = this.#parts;
+    const { data, hints } = this.#deps;
     return kind === "hints" || kind === "page" ? [data, hints] : [data];
   }
 
-  #answerBulk(question: Exclude<ReaderQuestion, { kind: "gets" }>): BulkAnswers[BulkKind] {
-    const { data, hash } = this.#parts;
-    if (question.kind === "hints") return readHints(question.query, this.#parts, hash);
-    if (question.kind === "page") return readPage(question.query, this.#parts, this.#parts);
-    return answerMerkle(question, data, hash);
+  #handleBulk(request: Exclude<ReaderRequest, { kind: "gets" }>): BulkResponses[BulkKind] {
+    const { data, hash } = this.#deps;
+    if (request.kind === "hints") return readHints(request.query, this.#deps, hash);
+    if (request.kind === "page") return readPage(request.query, this.#deps, this.#deps);
+    return handleMerkleRequest(request, data, hash);
   }
 
-  #answer(queries: readonly ReplicaQuery[]): void {
+  #handleGets(queries: readonly ReplicaQuery[]): void {
     this.#dataRowsCorrupt = 0;
     this.#hintRowsCorrupt = 0;
     this.#bytesRead = 0;
     const reads = this.#readAll(queries);
-    const facts = { dataRowsCorrupt: this.#dataRowsCorrupt, hintRowsCorrupt: this.#hintRowsCorrupt };
-    this.#parts.pipe.post(encodeAnswers({ ...facts, reads }));
+    const stats = { dataRowsCorrupt: this.#dataRowsCorrupt, hintRowsCorrupt: this.#hintRowsCorrupt };
+    this.#deps.pipe.post(encodeGetsResponse({ ...stats, reads }));
   }
 
   #readAll(queries: readonly ReplicaQuery[]): ReplicaRead[] {
-    const { data, hints } = this.#parts;
+    const { data, hints } = this.#deps;
     const result = inTransaction([data, hints], () => {
       const anyHints = mayHoldRows(hints);
       const reads: ReplicaRead[] = [];
@@ -109,46 +109,44 @@ export class ReplicaReader {
   }
 
   #read(query: ReplicaQuery, anyHints: boolean): ReplicaRead {
-    const own = this.#find(this.#parts.data, query);
-    const kept = anyHints ? this.#find(this.#parts.hints, query) : "absent";
+    const own = this.#find(this.#deps.data, query);
+    const hint = anyHints ? this.#find(this.#deps.hints, query) : "absent";
     if (own === "corrupt") this.#dataRowsCorrupt += 1;
-    if (kept === "corrupt") this.#hintRowsCorrupt += 1;
-    if (own === "collision" || kept === "collision") return { status: "failed", message: COLLISION };
+    if (hint === "corrupt") this.#hintRowsCorrupt += 1;
+    if (own === "collision" || hint === "collision") return { status: "failed", message: COLLISION };
     // A corrupt hint does not affect this node's own replica, but a hint cannot substitute for a corrupt
     // replica.
-    if (own === "corrupt" || (own === "absent" && kept === "corrupt")) return { status: "corrupt" };
-    if (own === "absent" && kept === "absent") return { status: "not_found" };
-    if (own === "absent") return this.#foundKept(kept as StoredRow, query);
-    if (kept === "absent" || kept === "corrupt") return found(own, query);
-    return this.#foundBoth(own, kept, query);
+    if (own === "corrupt" || (own === "absent" && hint === "corrupt")) return { status: "corrupt" };
+    if (own === "absent" && hint === "absent") return { status: "not_found" };
+    if (own === "absent") return this.#foundInHints(hint as StoredRow, query);
+    if (hint === "absent" || hint === "corrupt") return toReplicaRead(own, query);
+    return this.#foundInBoth(own, hint, query);
   }
 
   #find(database: Database, query: ReplicaQuery): FoundRow {
     const row = database.read(query.position);
     if (row === undefined || isMarker(row)) return "absent";
     this.#bytesRead += row.record.length;
-    if (!hasSoundDigest(row, this.#parts.hash)) return "corrupt";
-    return unlessMalformed(() => (sameKey(keyOfRecord(row.record), query) ? row : "collision")) ?? "corrupt";
+    if (!hasValidDigest(row, this.#deps.hash)) return "corrupt";
+    return tryDecode(() => (sameKey(decodeRecordKey(row.record), query) ? row : "collision")) ?? "corrupt";
   }
 
   /**
    * Strips the hint's superseded attempts, or its digest would differ from the owners' and every get would
    * repair it.
    */
-  #foundKept(kept: StoredRow, query: ReplicaQuery): ReplicaRead {
-    const decoded = unlessMalformed(() => decodeRecord(kept.record));
+  #foundInHints(hint: StoredRow, query: ReplicaQuery): ReplicaRead {
+    const decoded = tryDecode(() => decodeRecord(hint.record));
     if (decoded === undefined) return { status: "corrupt" };
-    if (decoded.replaced === undefined) return found(kept, query);
-    const record = encodeRecord(withoutCarried(decoded));
-    return found({ ...kept, record, digest: this.#parts.hash.md5(record) }, query);
+    if (decoded.superseded === undefined) return toReplicaRead(hint, query);
+    const record = encodeRecord(stripSuperseded(decoded));
+    return toReplicaRead({ ...hint, record, digest: this.#deps.hash.md5(record) }, query);
   }
 
-  #foundBoth(own: StoredRow, kept: StoredRow, query: ReplicaQuery): ReplicaRead {
-    const record = unlessMalformed(() =>
-      encodeRecord(merge(decodeRecord(own.record), decodeRecord(kept.record))),
-    );
+  #foundInBoth(own: StoredRow, hint: StoredRow, query: ReplicaQuery): ReplicaRead {
+    const record = tryDecode(() => encodeRecord(merge(decodeRecord(own.record), decodeRecord(hint.record))));
     if (record === undefined) return { status: "corrupt" };
-    return found({ ...kept, record, digest: this.#parts.hash.md5(record) }, query);
+    return toReplicaRead({ ...hint, record, digest: this.#deps.hash.md5(record) }, query);
   }
 }
 
@@ -161,7 +159,7 @@ function inTransaction<T>(databases: readonly Database[], read: () => T): T | Re
     return result;
   } catch (error) {
     for (const database of databases) database.rollback();
-    if (!(error instanceof DatabaseFailure)) throw error;
+    if (!(error instanceof DatabaseError)) throw error;
     return { status: "failed", message: error.message };
   }
 }
@@ -171,12 +169,12 @@ function mayHoldRows(database: Database): boolean {
   try {
     return database.scan(undefined, 1).length > 0;
   } catch (error) {
-    if (error instanceof DatabaseFailure && error.code === "damaged") return true;
+    if (error instanceof DatabaseError && error.code === "corrupt") return true;
     throw error;
   }
 }
 
-function found({ record, digest, hintFor }: StoredRow, { want }: ReplicaQuery): ReplicaRead {
+function toReplicaRead({ record, digest, hintFor }: StoredRow, { want }: ReplicaQuery): ReplicaRead {
   return { status: "found", record: want === "record" ? record : undefined, digest, hintFor };
 }
 
@@ -191,42 +189,42 @@ function found({ record, digest, hintFor }: StoredRow, { want }: ReplicaQuery): 
  * A hint marker whose record is missing is returned without a record, so that the loss is logged.
  */
 export function readHints({ owner, after, limits }: HintQuery, tables: Tables, hash: Digester): HintBatch {
-  const positions = positionsFor({ owner, after, limits }, tables.hints);
+  const positions = readHintPositions({ owner, after, limits }, tables.hints);
   // The writer rebuilds the index only if there is no row at the reported position, and `after` may have one.
-  if (positions === "damaged") {
-    const rotten = [{ position: FIRST_PLACE, database: "hints" }] as const;
-    return { status: "read", hints: [], rotten, next: undefined };
+  if (positions === "corrupt") {
+    const corruptHints = [{ position: CORRUPT_INDEX_POSITION, database: "hints" }] as const;
+    return { status: "read", hints: [], corruptHints, next: undefined };
   }
-  const hints: KeptHint[] = [];
-  const rotten: RottenHint[] = [];
+  const hints: PendingHint[] = [];
+  const corruptHints: CorruptHint[] = [];
   let next = positions.length < limits.rows ? undefined : positions.at(-1);
   let bytes = 0;
   for (const [i, position] of positions.entries()) {
     const row = tables.hints.read(position);
     // The index lists this hint for the owner. If the row does not, one of the two is corrupt.
-    const owed = row?.hintFor.includes(owner)
-      ? owedRecord(row, tables.data.read(position), hash)
+    const pending = row?.hintFor.includes(owner)
+      ? resolveHint(row, tables.data.read(position), hash)
       : ({ state: "corrupt", database: "hints" } as const);
-    if (owed.state === "corrupt") {
-      rotten.push({ position, database: owed.database });
+    if (pending.state === "corrupt") {
+      corruptHints.push({ position, database: pending.database });
       continue;
     }
-    const record = owed.state === "record" ? owed.record : undefined;
+    const record = pending.state === "record" ? pending.record : undefined;
     bytes += record?.length ?? 0;
     if (i > 0 && bytes > limits.bytes) {
       next = positions[i - 1];
       break;
     }
-    hints.push({ position, record, digest: owed.digest });
+    hints.push({ position, record, digest: pending.digest });
   }
-  return { status: "read", hints, rotten, next };
+  return { status: "read", hints, corruptHints, next };
 }
 
-function positionsFor({ owner, after, limits }: HintQuery, hints: Database): Uint8Array[] | "damaged" {
+function readHintPositions({ owner, after, limits }: HintQuery, hints: Database): Uint8Array[] | "corrupt" {
   try {
-    return hints.positionsKeptFor(owner, after, limits.rows);
+    return hints.hintPositions(owner, after, limits.rows);
   } catch (error) {
-    if (error instanceof DatabaseFailure && error.code === "damaged") return "damaged";
+    if (error instanceof DatabaseError && error.code === "corrupt") return "corrupt";
     throw error;
   }
 }
@@ -254,14 +252,14 @@ export function readPage(
   let bytes = 0;
   let through: Uint8Array | undefined;
   for (const range of query.ranges) {
-    for (const place of placesOf(range, tables)) {
+    for (const entry of mergePositions(range, tables)) {
       const isFull = rows.length >= query.maxRows || bytes >= maxBytes;
       if (rowsRead > 0 && (isFull || rowsRead >= MAX_ROWS_READ || clock.monotonicMs() >= untilMs))
         return { status: "read", rows, through, corrupt };
       rowsRead += 1;
-      through = place.position;
-      const row = rowAt(place, query, { ...tables, hash, content: range.content });
-      if (row === "corrupt") corrupt.push(place.position);
+      through = entry.position;
+      const row = readPageRow(entry, query, { ...tables, hash, content: range.content });
+      if (row === "corrupt") corrupt.push(entry.position);
       else if (row !== undefined) {
         rows.push(row);
         bytes += row.bucket.length + row.key.length + (row.record?.length ?? 0);
@@ -271,23 +269,26 @@ export function readPage(
   return { status: "read", rows, through: undefined, corrupt };
 }
 
-interface Place {
+interface ScanPosition {
   readonly position: Uint8Array;
   readonly isInHints: boolean;
 }
 
 /** Yields the union of the positions in both databases, in order. */
-function* placesOf(range: PageRange, { data, hints }: Tables): Generator<Place, void, undefined> {
-  const kept = positionsIn(hints, range);
-  let hint = kept.next();
+function* mergePositions(
+  range: PageRange,
+  { data, hints }: Tables,
+): Generator<ScanPosition, void, undefined> {
+  const hintPositions = positionsIn(hints, range);
+  let hint = hintPositions.next();
   for (const position of positionsIn(data, range)) {
-    for (; hint.done !== true && compareBytes(hint.value, position) < 0; hint = kept.next())
+    for (; hint.done !== true && compareBytes(hint.value, position) < 0; hint = hintPositions.next())
       yield { position: hint.value, isInHints: true };
     const isInHints = hint.done !== true && compareBytes(hint.value, position) === 0;
     yield { position, isInHints };
-    if (isInHints) hint = kept.next();
+    if (isInHints) hint = hintPositions.next();
   }
-  for (; hint.done !== true; hint = kept.next()) yield { position: hint.value, isInHints: true };
+  for (; hint.done !== true; hint = hintPositions.next()) yield { position: hint.value, isInHints: true };
 }
 
 function* positionsIn(
@@ -306,41 +307,45 @@ function* positionsIn(
 }
 
 /** Returns undefined if there is no record or it does not match the query. */
-function rowAt(
-  { position, isInHints }: Place,
+function readPageRow(
+  { position, isInHints }: ScanPosition,
   query: PageQuery,
   { data, hints, hash, content }: Tables & { readonly hash: Digester; readonly content: PageContent },
 ): PageRow | "corrupt" | undefined {
   const own = data.read(position);
   const hint = isInHints ? hints.read(position) : undefined;
   try {
-    const kept = hint === undefined || isMarker(hint) ? undefined : owedRecord(hint, own, hash);
+    const pending = hint === undefined || isMarker(hint) ? undefined : resolveHint(hint, own, hash);
     // A corrupt hint does not affect this node's own replica.
-    const copy = kept?.state === "record" ? kept : own;
-    if (copy === undefined) return kept === undefined ? undefined : "corrupt";
-    const { bucket, key } = keyOfRecord(copy.record);
-    if (!isWanted(bucket, key, query)) return undefined;
-    if (copy === own && !hasSoundDigest(own, hash)) return "corrupt";
-    return { position, digest: copy.digest, bucket, key, record: contentOf(copy.record, content) };
+    const copy = pending?.state === "record" ? pending : own;
+    if (copy === undefined) return pending === undefined ? undefined : "corrupt";
+    const { bucket, key } = decodeRecordKey(copy.record);
+    if (!matchesQuery(bucket, key, query)) return undefined;
+    if (copy === own && !hasValidDigest(own, hash)) return "corrupt";
+    return { position, digest: copy.digest, bucket, key, record: projectRecord(copy.record, content) };
   } catch (error) {
     if (error instanceof MalformedBytes) return "corrupt";
     throw error;
   }
 }
 
-function isWanted(bucket: Uint8Array, key: Uint8Array, { bucket: wanted, prefix }: PageQuery): boolean {
-  if (wanted !== undefined && compareBytes(bucket, wanted) !== 0) return false;
+function matchesQuery(
+  bucket: Uint8Array,
+  key: Uint8Array,
+  { bucket: queryBucket, prefix }: PageQuery,
+): boolean {
+  if (queryBucket !== undefined && compareBytes(bucket, queryBucket) !== 0) return false;
   return prefix.length === 0 || compareBytes(key.subarray(0, prefix.length), prefix) === 0;
 }
 
-const nothing = new Uint8Array(0);
+const EMPTY = new Uint8Array(0);
 
-function contentOf(bytes: Uint8Array, content: PageContent): Uint8Array | undefined {
+function projectRecord(bytes: Uint8Array, content: PageContent): Uint8Array | undefined {
   if (content === "digests") return undefined;
   if (content === "records") return bytes;
   const record = decodeRecord(bytes);
   return encodeRecord({
     ...record,
-    siblings: record.siblings.map((sibling) => ({ ...sibling, value: nothing })),
+    siblings: record.siblings.map((sibling) => ({ ...sibling, value: EMPTY })),
   });
 }

@@ -1,15 +1,15 @@
-import { unlessMalformed } from "../../codec/bytes.ts";
+import { tryDecode } from "../../codec/bytes.ts";
 import type { Database, StoredRow } from "../../ports/database.ts";
 import { LEAF_COUNT, type RowDigest, type VerifyQuery, type VerifyRead } from "../../ports/replica-store.ts";
 import type { Digester } from "../../ports/runtime.ts";
 import { decodeRecord } from "../../version/codec.ts";
-import { isSealable } from "../../version/gc.ts";
+import { isCollectable } from "../../version/gc.ts";
 import { compareBytes } from "../../version/record.ts";
-import { blockOf, boundOf, HASH_BYTES, leafOf, LEAVES_PER_BLOCK, xorHash } from "../merkle/leaves.ts";
+import { blockOf, leafLowerBound, HASH_BYTES, leafOf, LEAVES_PER_BLOCK, xorHash } from "../merkle/leaves.ts";
 import { TreeReader } from "../merkle/tree.ts";
-import { hasSoundDigest } from "../rows.ts";
-import { isAstray, placeOf } from "../writer/batch.ts";
-import { minutesOf } from "../writer/gc.ts";
+import { hasValidDigest } from "../rows.ts";
+import { isAtWrongPosition, expectedPosition } from "../writer/batch.ts";
+import { expiryMinutes } from "../writer/gc.ts";
 
 /**
  * Performs one step of the scrub. It verifies rows against their digests, leaves against their rows, blocks
@@ -20,12 +20,16 @@ import { minutesOf } from "../writer/gc.ts";
  * step size.
  */
 export function verifyRows({ after, maxRows }: VerifyQuery, data: Database, hash: Digester): VerifyRead {
-  const from = after ?? boundOf(0);
-  const wanted = data.digests(from, boundOf(LEAF_COUNT), maxRows + 1);
-  const due = new DueCheck(data);
-  const { rowsChecked, corrupt, misplaced } = checkRecords(wanted.slice(0, maxRows), { data, due }, hash);
-  const rows = wanted.slice(0, rowsChecked);
-  const next = rowsChecked < wanted.length ? rows.at(-1)!.position : undefined;
+  const from = after ?? leafLowerBound(0);
+  const digests = data.digests(from, leafLowerBound(LEAF_COUNT), maxRows + 1);
+  const expiryCheck = new ExpiryIndexCheck(data);
+  const { rowsChecked, corrupt, misplaced } = checkRecords(
+    digests.slice(0, maxRows),
+    { data, expiryCheck },
+    hash,
+  );
+  const rows = digests.slice(0, rowsChecked);
+  const next = rowsChecked < digests.length ? rows.at(-1)!.position : undefined;
   const first = after === undefined ? 0 : leafOf(after);
   const passed = {
     first,
@@ -33,10 +37,10 @@ export function verifyRows({ after, maxRows }: VerifyQuery, data: Database, hash
     tree: new TreeReader(data.tree),
   };
   const earlier = after === undefined ? [] : rowsUpTo(after, first, data);
-  const wrong = new Set([...wrongLeaves([...earlier, ...rows], passed), ...misplaced]);
-  const leavesWrong = [...wrong].sort((a, b) => a - b);
-  const mislisted = due.mislisted(from, next ?? boundOf(LEAF_COUNT), maxRows);
-  return { status: "read", rowsChecked, corrupt, leavesWrong, mislisted, next };
+  const invalid = new Set([...findInvalidLeaves([...earlier, ...rows], passed), ...misplaced]);
+  const invalidLeaves = [...invalid].sort((a, b) => a - b);
+  const misindexed = expiryCheck.misindexed(from, next ?? leafLowerBound(LEAF_COUNT), maxRows);
+  return { status: "read", rowsChecked, corrupt, invalidLeaves, misindexed, next };
 }
 
 /** A step ends with the row that exceeds this size. */
@@ -45,7 +49,7 @@ const ROWS_PER_READ = 1_024;
 
 function checkRecords(
   rows: readonly RowDigest[],
-  { data, due }: { readonly data: Database; readonly due: DueCheck },
+  { data, expiryCheck }: { readonly data: Database; readonly expiryCheck: ExpiryIndexCheck },
   hash: Digester,
 ): { rowsChecked: number; corrupt: Uint8Array[]; misplaced: number[] } {
   const corrupt: Uint8Array[] = [];
@@ -61,14 +65,14 @@ function checkRecords(
       continue;
     }
     bytes += row.record.length;
-    const isSound = hasSoundDigest(row, hash);
-    if (isAstray(row, data, hash)) {
+    const isValid = hasValidDigest(row, hash);
+    if (isAtWrongPosition(row, data, hash)) {
       misplaced.push(leafOf(position));
       // Peer replicas have this key at its correct position. If there is a local row too, it has been
       // rewritten.
-      const place = placeOf(row, hash);
-      if (!isSound && data.read(place) === undefined) corrupt.push(place);
-    } else if (isSound) due.sound(row);
+      const correctPosition = expectedPosition(row, hash);
+      if (!isValid && data.read(correctPosition) === undefined) corrupt.push(correctPosition);
+    } else if (isValid) expiryCheck.checkRow(row);
     else corrupt.push(position);
   }
   return { rowsChecked, corrupt, misplaced };
@@ -76,20 +80,20 @@ function checkRecords(
 
 /** The rows of the leaf that earlier steps have already verified. */
 function rowsUpTo(last: Uint8Array, leaf: number, data: Database): RowDigest[] {
-  const passed: RowDigest[] = [];
-  for (let after = boundOf(leaf); ;) {
-    const rows = data.digests(after, boundOf(leaf + 1), ROWS_PER_READ);
+  const verified: RowDigest[] = [];
+  for (let after = leafLowerBound(leaf); ;) {
+    const rows = data.digests(after, leafLowerBound(leaf + 1), ROWS_PER_READ);
     for (const row of rows) {
-      if (compareBytes(row.position, last) > 0) return passed;
-      passed.push(row);
+      if (compareBytes(row.position, last) > 0) return verified;
+      verified.push(row);
     }
-    if (rows.length < ROWS_PER_READ) return passed;
+    if (rows.length < ROWS_PER_READ) return verified;
     after = rows.at(-1)!.position;
   }
 }
 
 /** The leaves that a step has passed, from `first` up to but excluding `end`. */
-interface Passed {
+interface PassedLeaves {
   readonly first: number;
   readonly end: number;
   readonly tree: TreeReader;
@@ -99,19 +103,19 @@ interface Passed {
  * Returns the passed leaves whose hash or key count does not match their rows. The last leaf of a block is
  * also reported if the block's root does not match its leaves.
  */
-function wrongLeaves(rows: readonly RowDigest[], { first, end, tree }: Passed): number[] {
+function findInvalidLeaves(rows: readonly RowDigest[], { first, end, tree }: PassedLeaves): number[] {
   const sums = sumsByBlock(rows);
-  const wrong: number[] = [];
-  for (const number of new Set([...tree.occupiedBlocks(), ...sums.keys()])) {
-    if (number < blockOf(first) || number * LEAVES_PER_BLOCK >= end) continue;
-    const block = tree.block(number);
-    const ofRows = sums.get(number) ?? new Map<number, LeafSum>();
-    wrong.push(...block.occupiedLeaves().filter((leaf) => !ofRows.has(leaf)));
-    for (const [leaf, { hash, keys }] of ofRows)
-      if (block.keysOf(leaf) !== keys || compareBytes(block.hashOf(leaf), hash) !== 0) wrong.push(leaf);
-    if (!block.sumAgain()) wrong.push((number + 1) * LEAVES_PER_BLOCK - 1);
+  const invalid: number[] = [];
+  for (const blockIndex of new Set([...tree.occupiedBlocks(), ...sums.keys()])) {
+    if (blockIndex < blockOf(first) || blockIndex * LEAVES_PER_BLOCK >= end) continue;
+    const block = tree.block(blockIndex);
+    const expected = sums.get(blockIndex) ?? new Map<number, LeafSum>();
+    invalid.push(...block.occupiedLeaves().filter((leaf) => !expected.has(leaf)));
+    for (const [leaf, { hash, keys }] of expected)
+      if (block.keyCount(leaf) !== keys || compareBytes(block.hashOf(leaf), hash) !== 0) invalid.push(leaf);
+    if (!block.recomputeRoot()) invalid.push((blockIndex + 1) * LEAVES_PER_BLOCK - 1);
   }
-  return wrong.filter((leaf) => leaf >= first && leaf < end);
+  return invalid.filter((leaf) => leaf >= first && leaf < end);
 }
 
 interface LeafSum {
@@ -137,30 +141,30 @@ function sumsByBlock(rows: readonly RowDigest[]): Map<number, Map<number, LeafSu
  * Verifies the expiry index (storage/writer/gc.ts) against the rows of one scrub step. False positives, such
  * as renewed rows, are harmless because the writer rechecks each one.
  */
-class DueCheck {
+class ExpiryIndexCheck {
   readonly #data: Database;
-  readonly #mislisted: Uint8Array[] = [];
-  readonly #sealable = new Set<string>();
+  readonly #misindexed: Uint8Array[] = [];
+  readonly #collectable = new Set<string>();
 
   constructor(data: Database) {
     this.#data = data;
   }
 
   /** Checks a row that has passed verification. */
-  sound({ position, record: bytes }: StoredRow): void {
-    const record = unlessMalformed(() => decodeRecord(bytes));
+  checkRow({ position, record: bytes }: StoredRow): void {
+    const record = tryDecode(() => decodeRecord(bytes));
     if (record === undefined) return;
-    if (isSealable(record, Infinity)) this.#sealable.add(position.join());
-    const minutes = minutesOf(record);
-    if (minutes.length > 0 && !minutes.some((minute) => this.#data.due.has({ minute, position })))
-      this.#mislisted.push(position);
+    if (isCollectable(record, Infinity)) this.#collectable.add(position.join());
+    const minutes = expiryMinutes(record);
+    if (minutes.length > 0 && !minutes.some((minute) => this.#data.expiry.has({ minute, position })))
+      this.#misindexed.push(position);
   }
 
   /**
    * Returns the misindexed rows, plus the GC candidate entries in this range that have no collectable row.
    */
-  mislisted(after: Uint8Array, before: Uint8Array, maxRows: number): Uint8Array[] {
-    const listed = this.#data.due.forSeals(after, before, maxRows);
-    return [...this.#mislisted, ...listed.filter((position) => !this.#sealable.has(position.join()))];
+  misindexed(after: Uint8Array, before: Uint8Array, maxRows: number): Uint8Array[] {
+    const indexed = this.#data.expiry.gcCandidates(after, before, maxRows);
+    return [...this.#misindexed, ...indexed.filter((position) => !this.#collectable.has(position.join()))];
   }
 }

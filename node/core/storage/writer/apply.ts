@@ -1,10 +1,10 @@
-import { ByteReader, encodeUtf8, latin1Of, unlessMalformed } from "../../codec/bytes.ts";
+import { ByteReader, encodeUtf8, toLatin1, tryDecode } from "../../codec/bytes.ts";
 import type { StoredRow } from "../../ports/database.ts";
 import type {
   CoordinatedWrite,
   IncomingRecord,
   StoreError,
-  StoreFailureCode,
+  StoreErrorCode,
 } from "../../ports/replica-store.ts";
 import type { Digester } from "../../ports/runtime.ts";
 import { positionOf } from "../../ring/ring.ts";
@@ -12,31 +12,31 @@ import { decodeRecord, encodeRecord, readVectorClock } from "../../version/codec
 import {
   compareBytes,
   emptyRecord,
-  forgetAt,
-  isOfRetry,
+  removableAt,
+  isRetryDot,
   type KeyRecord,
   merge,
   put,
-  type ReplacedAttempt,
+  type SupersededAttempt,
   type Sibling,
-  siblingOfWrite,
+  findAttempt,
 } from "../../version/record.ts";
 import {
-  carrying,
+  attachSuperseded,
   hasDot,
   hasFirstAttempt,
-  replacedOf,
-  withoutCarried,
-  withoutHiddenRetries,
+  findSuperseded,
+  stripSuperseded,
+  dropDelayedRetries,
 } from "../../version/superseded.ts";
 import {
   type ActorId,
-  type ActorMint,
+  type ActorAllocator,
   type VectorClock,
   covers,
   type Dot,
   emptyVectorClock,
-  highestOf,
+  maxCounter,
   sameDot,
 } from "../../version/vector-clock.ts";
 import { type CheckedRow, sameKey, union } from "../rows.ts";
@@ -67,28 +67,28 @@ interface Accepted {
   /** The resulting record, decoded. */
   readonly after: KeyRecord;
   /** Applies even if the row is unchanged. */
-  readonly retries?: SettledRetries;
+  readonly retries?: RetryResolution;
 }
 
-export type Coordinated = (Accepted & { readonly record: Uint8Array; readonly dot: Dot }) | StoreError;
+export type CoordinateResult = (Accepted & { readonly record: Uint8Array; readonly dot: Dot }) | StoreError;
 
-export type MergedRow = Accepted | StoreError;
+export type IncomingResult = Accepted | StoreError;
 
 /** The error for a write that is applied after its `startDeadlineMs`. */
-export const tooLate: StoreError = {
+export const deadlineExceeded: StoreError = {
   ok: false,
   code: "deadline_exceeded",
-  message: "the write waited too long for this node's disk, and another node may have it",
+  message: "the write waited too long for this node's disk and may have failed over to another node",
 };
 
-const nobody = new Uint8Array(0);
+const NO_ACTOR = new Uint8Array(0);
 
-interface MergeTools extends HiddenRetryTools {
+interface MergeDeps extends DelayedRetryDeps {
   readonly hash: Digester;
 }
 
-export interface CoordinationTools extends MergeTools {
-  readonly mint: ActorMint;
+export interface CoordinationDeps extends MergeDeps {
+  readonly actors: ActorAllocator;
   readonly limits: WriteLimits;
 }
 
@@ -100,37 +100,43 @@ export interface CoordinationTools extends MergeTools {
 export function applyCoordinated(
   before: CheckedRow,
   write: CoordinatedWrite,
-  tools: CoordinationTools,
-): Coordinated {
-  if (compareBytes(positionOf(write, tools.hash), write.position) !== 0) return misplaced();
-  if (before.state === "sound" && !sameKey(before.record, write)) return collision();
+  deps: CoordinationDeps,
+): CoordinateResult {
+  if (compareBytes(positionOf(write, deps.hash), write.position) !== 0) return positionMismatch();
+  if (before.state === "valid" && !sameKey(before.record, write)) return collision();
   const seen = decodeSeen(write.seen);
-  if (seen === undefined) return refused("invalid_record", "the context's coverage cannot be decoded");
+  if (seen === undefined) return storeError("invalid_record", "the context's vector clock cannot be decoded");
   if (write.dot !== undefined && covers(seen, write.dot))
-    return refused("invalid_record", "the context covers the write itself");
-  const record = before.state === "sound" ? before.record : emptyRecord(write);
-  const known = knownDot(record, seen, write);
-  if (known !== undefined && before.state === "sound") {
-    const row = withKeptFor(before.row, write.hintFor);
-    return { ok: true, row, after: record, record: before.row.record, dot: known };
+    return storeError("invalid_record", "the context covers the write's own dot");
+  const record = before.state === "valid" ? before.record : emptyRecord(write);
+  const existingDot = findExistingDot(record, seen, write);
+  if (existingDot !== undefined && before.state === "valid") {
+    const row = addHintOwners(before.row, write.hintFor);
+    return { ok: true, row, after: record, record: before.row.record, dot: existingDot };
   }
-  const mine = before.state === "sound" ? latin1Of(before.row.mine) : "";
-  const dot = write.dot ?? tools.mint.nextDot({ mine, coverage: record.coverage, seen });
+  const localActor = before.state === "valid" ? toLatin1(before.row.localActor) : "";
+  const dot = write.dot ?? deps.actors.nextDot({ localActor, vectorClock: record.vectorClock, seen });
   const { seenUntilMs, isLww } = write;
-  const { overMs } = tools.due;
-  const written = put(record, { seen, seenUntilMs, dot, value: write, overMs, isLww });
-  const { after, retries } = settleRetries(written, { row: write, before: record, dot }, tools);
+  const { expiredBeforeMs } = deps.expiry;
+  const written = put(record, { seen, seenUntilMs, dot, value: write, expiredBeforeMs, isLww });
+  const { after, retries } = resolveRetries(written, { row: write, before: record, dot }, deps);
   const siblings = after.siblings.length;
-  if (siblings > tools.limits.maxSiblings) return tooManySiblings(siblings, tools.limits);
+  if (siblings > deps.limits.maxSiblings) return tooManySiblings(siblings, deps.limits);
   // A hint's superseded attempts are sent only with its handoff, not with replication.
-  const bytes = encodeRecord(withoutCarried(after));
-  if (bytes.length > tools.limits.maxRecordBytes) return tooLarge(bytes.length, tools.limits);
-  const hintFor = union(ownersBefore(before), write.hintFor);
-  const kept = after.replaced === undefined ? bytes : encodeRecord(after);
-  const minted = encodeUtf8(write.dot === undefined ? dot.actor : mine);
+  const bytes = encodeRecord(stripSuperseded(after));
+  if (bytes.length > deps.limits.maxRecordBytes) return tooLarge(bytes.length, deps.limits);
+  const hintFor = union(hintOwners(before), write.hintFor);
+  const storedBytes = after.superseded === undefined ? bytes : encodeRecord(after);
+  const nextActor = encodeUtf8(write.dot === undefined ? dot.actor : localActor);
   return {
     ok: true,
-    row: { position: write.position, record: kept, digest: tools.hash.md5(kept), mine: minted, hintFor },
+    row: {
+      position: write.position,
+      record: storedBytes,
+      digest: deps.hash.md5(storedBytes),
+      localActor: nextActor,
+      hintFor,
+    },
     after,
     retries,
     record: bytes,
@@ -147,10 +153,10 @@ export function applyCoordinated(
  *   client that supersedes one of the two must cover both.
  * - It has a different preassigned dot, and its client has already seen the first attempt.
  */
-function knownDot(record: KeyRecord, seen: VectorClock, write: CoordinatedWrite): Dot | undefined {
-  if (write.dot !== undefined && covers(record.coverage, write.dot)) return write.dot;
-  if (write.dot !== undefined && isOfRetry(write.dot)) return undefined;
-  const earlier = siblingOfWrite(record, write)?.dot;
+function findExistingDot(record: KeyRecord, seen: VectorClock, write: CoordinatedWrite): Dot | undefined {
+  if (write.dot !== undefined && covers(record.vectorClock, write.dot)) return write.dot;
+  if (write.dot !== undefined && isRetryDot(write.dot)) return undefined;
+  const earlier = findAttempt(record, write)?.dot;
   if (write.dot !== undefined && earlier !== undefined && covers(seen, earlier)) return undefined;
   return earlier !== undefined && supersedesNothingElse(record, seen, earlier) ? earlier : undefined;
 }
@@ -173,41 +179,43 @@ function supersedesNothingElse({ siblings }: KeyRecord, seen: VectorClock, earli
 export function applyIncoming(
   before: CheckedRow,
   incoming: Pick<IncomingRecord, "position" | "record" | "rewrite"> & Pick<StoredRow, "hintFor">,
-  tools: MergeTools,
-): MergedRow {
-  const { hash, due } = tools;
-  const arrived = unlessMalformed(() => decodeRecord(incoming.record));
-  if (arrived === undefined) return refused("invalid_record", "the record cannot be decoded");
-  if (compareBytes(positionOf(arrived, hash), incoming.position) !== 0) return misplaced();
-  if (before.state === "absent" && forgetAt(arrived) <= due.overMs) return unmerged(undefined, arrived);
+  deps: MergeDeps,
+): IncomingResult {
+  const { hash, expiry } = deps;
+  const received = tryDecode(() => decodeRecord(incoming.record));
+  if (received === undefined) return storeError("invalid_record", "the record cannot be decoded");
+  if (compareBytes(positionOf(received, hash), incoming.position) !== 0) return positionMismatch();
+  if (before.state === "absent" && removableAt(received) <= expiry.expiredBeforeMs)
+    return withoutMerge(undefined, received);
   const { position } = incoming;
-  if (before.state !== "sound") {
-    const { after, retries } = settleRetries(arrived, { row: incoming, arrived }, tools);
-    const record = after === arrived ? incoming.record : encodeRecord(after);
-    const hintFor = union(ownersBefore(before), incoming.hintFor);
-    const row = { position, record, digest: hash.md5(record), mine: nobody, hintFor };
+  if (before.state !== "valid") {
+    const { after, retries } = resolveRetries(received, { row: incoming, received }, deps);
+    const record = after === received ? incoming.record : encodeRecord(after);
+    const hintFor = union(hintOwners(before), incoming.hintFor);
+    const row = { position, record, digest: hash.md5(record), localActor: NO_ACTOR, hintFor };
     return { ok: true, row, after, retries };
   }
-  if (!sameKey(before.record, arrived)) return collision();
+  if (!sameKey(before.record, received)) return collision();
   const unchanged = incoming.rewrite === true ? before.row : undefined;
-  const kept = withKeptFor(before.row, incoming.hintFor) ?? unchanged;
-  if (compareBytes(incoming.record, before.row.record) === 0) return unmerged(kept, before.record);
-  const merged = merge(before.record, arrived);
-  const { after, retries } = settleRetries(merged, { row: incoming, before: before.record, arrived }, tools);
+  const rowToWrite = addHintOwners(before.row, incoming.hintFor) ?? unchanged;
+  if (compareBytes(incoming.record, before.row.record) === 0) return withoutMerge(rowToWrite, before.record);
+  const merged = merge(before.record, received);
+  const { after, retries } = resolveRetries(merged, { row: incoming, before: before.record, received }, deps);
   const record = encodeRecord(after);
   const digest = hash.md5(record);
-  if (compareBytes(digest, before.row.digest) === 0) return { ...unmerged(kept, before.record), retries };
-  const mine = isBehind(before, arrived) ? nobody : before.row.mine;
-  const hintFor = kept?.hintFor ?? before.row.hintFor;
-  return { ok: true, row: { position, record, digest, mine, hintFor }, after, retries };
+  if (compareBytes(digest, before.row.digest) === 0)
+    return { ...withoutMerge(rowToWrite, before.record), retries };
+  const localActor = isRolledBack(before, received) ? NO_ACTOR : before.row.localActor;
+  const hintFor = rowToWrite?.hintFor ?? before.row.hintFor;
+  return { ok: true, row: { position, record, digest, localActor, hintFor }, after, retries };
 }
 
 /** Whether the row at this position belongs to another key. */
-export function isCollision(applied: Coordinated | MergedRow): boolean {
-  return !applied.ok && applied.code === "key_collision";
+export function isCollision(result: CoordinateResult | IncomingResult): boolean {
+  return !result.ok && result.code === "key_collision";
 }
 
-function unmerged(row: StoredRow | undefined, after: KeyRecord): Accepted {
+function withoutMerge(row: StoredRow | undefined, after: KeyRecord): Accepted {
   return { ok: true, row, after };
 }
 
@@ -215,26 +223,26 @@ function unmerged(row: StoredRow | undefined, after: KeyRecord): Accepted {
  * Whether the incoming record has a later counter for the row's own actor, which means that the row was
  * rolled back.
  */
-function isBehind(before: { row: StoredRow; record: KeyRecord }, arrived: KeyRecord): boolean {
-  const actor = latin1Of(before.row.mine) as ActorId;
-  return highestOf(arrived.coverage, actor) > highestOf(before.record.coverage, actor);
+function isRolledBack(before: { row: StoredRow; record: KeyRecord }, received: KeyRecord): boolean {
+  const actor = toLatin1(before.row.localActor) as ActorId;
+  return maxCounter(received.vectorClock, actor) > maxCounter(before.record.vectorClock, actor);
 }
 
 /** Returns the row with these owners added, or undefined if it already lists all of them. */
-function withKeptFor(row: StoredRow, owners: readonly string[]): StoredRow | undefined {
+function addHintOwners(row: StoredRow, owners: readonly string[]): StoredRow | undefined {
   if (owners.every((owner) => row.hintFor.includes(owner))) return undefined;
   return { ...row, hintFor: union(row.hintFor, owners) };
 }
 
 /** The owners for which the row is a hint. They are preserved even if the row is corrupt. */
-function ownersBefore(before: CheckedRow): readonly string[] {
+function hintOwners(before: CheckedRow): readonly string[] {
   if (before.state === "corrupt") return before.owners;
   return before.state === "absent" ? [] : before.row.hintFor;
 }
 
 function decodeSeen(bytes: Uint8Array): VectorClock | undefined {
   if (bytes.length === 0) return emptyVectorClock;
-  return unlessMalformed(() => {
+  return tryDecode(() => {
     const reader = new ByteReader(bytes);
     const seen = readVectorClock(reader);
     reader.end();
@@ -243,41 +251,44 @@ function decodeSeen(bytes: Uint8Array): VectorClock | undefined {
 }
 
 function tooManySiblings(siblings: number, { maxSiblings }: WriteLimits): StoreError {
-  const advice = "Get the key, merge its siblings, and put the result with the context of that get.";
-  return refused(
+  const action = "Get the key, merge its siblings, and put the result with the context from that get.";
+  return storeError(
     "too_many_siblings",
-    `the key would have ${siblings} siblings, more than ${maxSiblings}. ${advice}`,
+    `the key would have ${siblings} siblings, exceeding the limit of ${maxSiblings}. ${action}`,
   );
 }
 
 function tooLarge(bytes: number, { maxRecordBytes }: WriteLimits): StoreError {
-  const advice = "Put a smaller value, or merge the siblings and put the result with the context of a get.";
-  return refused(
+  const action = "Put a smaller value, or merge the siblings and put the result with the context from a get.";
+  return storeError(
     "record_too_large",
-    `all siblings of the key would have ${bytes} bytes, more than ${maxRecordBytes}. ${advice}`,
+    `the key's siblings would total ${bytes} bytes, exceeding the limit of ${maxRecordBytes}. ${action}`,
   );
 }
 
-function misplaced(): StoreError {
-  return refused("invalid_record", "the position is not the hash of bucket and key");
+function positionMismatch(): StoreError {
+  return storeError("invalid_record", "the position does not match the hash of the bucket and key");
 }
 
 function collision(): StoreError {
-  return refused("key_collision", "another key with the same MD5 is stored: choose another key");
+  return storeError(
+    "key_collision",
+    "key collision: another key with the same MD5 is already stored; choose a different key",
+  );
 }
 
-function refused(code: StoreFailureCode, message: string): StoreError {
+function storeError(code: StoreErrorCode, message: string): StoreError {
   return { ok: false, code, message };
 }
 
-interface HiddenRetryTools {
+interface DelayedRetryDeps {
   /** `expiredBeforeMs` is the cluster time of the last sweep, up to which values count as expired (gc.ts). */
-  readonly due: { readonly overMs: number };
+  readonly expiry: { readonly expiredBeforeMs: number };
   /** Searches the log of superseded attempts in data.db (`SupersededLog.has`). */
-  readonly wasReplaced: (position: Uint8Array, retry: Sibling, coverage: VectorClock) => boolean;
+  readonly wasSuperseded: (position: Uint8Array, retry: Sibling, vectorClock: VectorClock) => boolean;
 }
 
-interface SettledRetries {
+interface RetryResolution {
   /** The entries to add to the log of superseded attempts. */
   readonly toLog: readonly LoggedAttempt[];
   /** The number of siblings dropped. */
@@ -285,12 +296,12 @@ interface SettledRetries {
 }
 
 /** The inputs from which a changed record was produced. */
-interface Change {
+interface RecordChange {
   /** The row is a hint if `hintFor` is not empty. */
   readonly row: Pick<StoredRow, "position" | "hintFor">;
   readonly before?: KeyRecord;
   /** The record received from another node. */
-  readonly arrived?: KeyRecord;
+  readonly received?: KeyRecord;
   /**
    * The dot of a client's write. A retry can supersede its own first attempt, and must not be dropped for
    * that.
@@ -303,14 +314,14 @@ interface Change {
  * attempts that this change supersedes (version/superseded.ts). A hint carries those in its record. An owner
  * logs them instead, so that the owners' records stay identical.
  */
-function settleRetries(
+function resolveRetries(
   changed: KeyRecord,
-  { row, before, arrived, dot }: Change,
-  { due, wasReplaced }: HiddenRetryTools,
-): { readonly after: KeyRecord; readonly retries: SettledRetries } {
-  const attempts: ReplacedAttempt[] = [];
-  for (const copy of [before, arrived]) {
-    for (const attempt of copy === undefined ? [] : replacedOf(copy, changed, due.overMs))
+  { row, before, received, dot }: RecordChange,
+  { expiry, wasSuperseded }: DelayedRetryDeps,
+): { readonly after: KeyRecord; readonly retries: RetryResolution } {
+  const attempts: SupersededAttempt[] = [];
+  for (const copy of [before, received]) {
+    for (const attempt of copy === undefined ? [] : findSuperseded(copy, changed, expiry.expiredBeforeMs))
       if (attempt.retry !== dot?.actor) attempts.push(attempt);
   }
   const isHint = row.hintFor.length > 0;
@@ -320,16 +331,16 @@ function settleRetries(
   const isLogged = (retry: Sibling): boolean =>
     before !== undefined &&
     !hasDot(before, retry) &&
-    wasReplaced(row.position, retry, changed.coverage) &&
+    wasSuperseded(row.position, retry, changed.vectorClock) &&
     !hasFirstAttempt(changed, retry);
   const after = isHint
-    ? carrying(
-        withoutHiddenRetries(changed, attempts, () => false),
+    ? attachSuperseded(
+        dropDelayedRetries(changed, attempts, () => false),
         attempts,
       )
-    : withoutHiddenRetries(withoutCarried(changed), attempts, isLogged);
+    : dropDelayedRetries(stripSuperseded(changed), attempts, isLogged);
   const dropped = changed.siblings.length - after.siblings.length;
-  const toLog = isHint ? [] : attempts.flatMap((attempt) => witnessed(attempt, arrived ?? after));
+  const toLog = isHint ? [] : attempts.flatMap((attempt) => toLogEntries(attempt, received ?? after));
   return { after, retries: { toLog, dropped } };
 }
 
@@ -337,7 +348,10 @@ function settleRetries(
  * Chooses the witness of a log entry. A row contains the superseding write if it covers the attempt's dot but
  * lacks its sibling. A hint does not carry that dot, so the dot of its latest write is used instead.
  */
-function witnessed({ retry, replacedMs, dot }: ReplacedAttempt, { siblings }: KeyRecord): LoggedAttempt[] {
+function toLogEntries(
+  { retry, supersededMs, dot }: SupersededAttempt,
+  { siblings }: KeyRecord,
+): LoggedAttempt[] {
   const witness = dot ?? siblings.toSorted((a, b) => b.modifiedMs - a.modifiedMs)[0]?.dot;
-  return witness === undefined ? [] : [{ retry, replacedMs, witness }];
+  return witness === undefined ? [] : [{ retry, supersededMs, witness }];
 }

@@ -1,20 +1,20 @@
-import type { Database, DueEntry, HintCounts, StoredRow } from "../../ports/database.ts";
-import { LEAF_COUNT, type Stored } from "../../ports/replica-store.ts";
+import type { Database, ExpiryEntry, HintCounts, StoredRow } from "../../ports/database.ts";
+import { LEAF_COUNT, type StoreResult } from "../../ports/replica-store.ts";
 import type { Digester } from "../../ports/runtime.ts";
 import { positionOf } from "../../ring/ring.ts";
 import { compareBytes, type KeyRecord, type Sibling } from "../../version/record.ts";
 import type { VectorClock } from "../../version/vector-clock.ts";
-import { boundOf, leafOf } from "../merkle/leaves.ts";
+import { leafLowerBound, leafOf } from "../merkle/leaves.ts";
 import type { TreeWriter } from "../merkle/tree.ts";
 import type { RowsDisplaced, SettledRun, WriteCommand } from "../messages.ts";
 import {
   addTo,
   checkRow,
-  hasSoundDigest,
+  hasValidDigest,
   isMarker,
   isMisplaced,
   isUnreadableHint,
-  keyOfRecord,
+  decodeRecordKey,
   noRows,
   type RowCounts,
   type RowRecount,
@@ -22,13 +22,12 @@ import {
 } from "../rows.ts";
 import { applyIncoming } from "./apply.ts";
 import type { RowWatch } from "./row-watch.ts";
-import { type LoggedAttempt, ReplacedLog } from "./superseded-log.ts";
+import { type LoggedAttempt, SupersededLog } from "./superseded-log.ts";
 
 /**
  * The state of one group commit batch (group-commit.ts): its transactions, its stats, and the repair of rows
  * that index corruption has misplaced. The stats of a failed batch count only what was committed.
  */
-
 
 export interface QueuedWrite {
   readonly call: number;
@@ -42,41 +41,44 @@ export interface Batch {
   bytes: number;
   readonly data: BatchTable;
   readonly hints: BatchTable;
-  readonly results: Stored[];
+  readonly results: StoreResult[];
   /** The return values of commands that have one, sent once the batch is durable. */
-  readonly answers: { readonly call: number; readonly answer: Uint8Array }[];
+  readonly returnValues: { readonly call: number; readonly bytes: Uint8Array }[];
   /** Hints and hint markers rejected because hints.db has reached its limit. */
-  hintsRefused: number;
+  hintsRejected: number;
   /** The bytes in use in hints.db, or undefined if the batch did not touch it. */
   hintBytes: number | undefined;
   /** True once data.db is committed, even if the batch then fails in hints.db. */
-  isDataKept: boolean;
+  isDataCommitted: boolean;
 }
 
-export function rowsAdded({ data, hints, isDataKept }: Batch, areHintsKept: boolean): RowCounts {
-  if (!areHintsKept) return { ...noRows, data: isDataKept ? data.rowsAdded : 0 };
+export function rowsAdded({ data, hints, isDataCommitted }: Batch, areHintsCommitted: boolean): RowCounts {
+  if (!areHintsCommitted) return { ...noRows, data: isDataCommitted ? data.rowsAdded : 0 };
   const { markersAdded: markers, hintsAdded: hintsByOwner } = hints;
   return { data: data.rowsAdded, hints: hints.rowsAdded, markers, hintsByOwner };
 }
 
-export function rowsCounted({ data, hints, isDataKept }: Batch, areHintsKept: boolean): RowRecount {
-  const kept = areHintsKept ? hints.counted?.kept : undefined;
-  return { data: isDataKept ? data.counted?.rows : undefined, hints: kept };
+export function rowsCounted({ data, hints, isDataCommitted }: Batch, areHintsCommitted: boolean): RowRecount {
+  const hintCounts = areHintsCommitted ? hints.recount?.hintCounts : undefined;
+  return { data: isDataCommitted ? data.recount?.rows : undefined, hints: hintCounts };
 }
 
-export function rowsDisplaced({ data, hints, isDataKept }: Batch, areHintsKept: boolean): RowsDisplaced {
+export function rowsDisplaced(
+  { data, hints, isDataCommitted }: Batch,
+  areHintsCommitted: boolean,
+): RowsDisplaced {
   return {
-    data: isDataKept ? data.rowsDisplaced : undefined,
-    hints: areHintsKept ? hints.rowsDisplaced : undefined,
+    data: isDataCommitted ? data.rowsDisplaced : undefined,
+    hints: areHintsCommitted ? hints.rowsDisplaced : undefined,
   };
 }
 
 /** Shared by all successful writes, so that `groupResults` can compare them by identity. */
-export const stored: Stored = { ok: true };
+export const STORED: StoreResult = { ok: true };
 
 /** Run-length encodes the results. Usually the entire batch is a single run. */
-export function runsOf({ writes, results }: Batch): SettledRun[] {
-  const runs: { firstCall: number; count: number; result: Stored }[] = [];
+export function groupResults({ writes, results }: Batch): SettledRun[] {
+  const runs: { firstCall: number; count: number; result: StoreResult }[] = [];
   for (let i = 0; i < writes.length; i++) {
     const { call } = writes[i]!;
     const result = results[i]!;
@@ -88,18 +90,18 @@ export function runsOf({ writes, results }: Batch): SettledRun[] {
 }
 
 /** Keeps the expiry index in sync with the records. Implemented by `ExpiryIndex` in gc.ts. */
-interface ExpiryIndex {
+interface ExpiryListener {
   changed(
     database: Database,
     position: Uint8Array,
     change: { readonly before: KeyRecord | undefined; readonly after: KeyRecord | undefined },
-    hasSeals: boolean,
+    tracksGcCandidates: boolean,
   ): void;
 }
 
 /** The components that are notified of every changed row. */
-interface BatchFollowers {
-  readonly due: ExpiryIndex;
+interface RowListeners {
+  readonly expiry: ExpiryListener;
   readonly tree?: TreeWriter;
   readonly watch?: RowWatch;
 }
@@ -125,21 +127,21 @@ export class BatchTable {
    */
   rowsDisplaced: number | undefined;
   /** Fresh totals if the batch encountered corruption: the row count and, for hints.db, the hint counts. */
-  counted: { readonly rows: number; readonly kept: HintCounts | undefined } | undefined;
+  recount: { readonly rows: number; readonly hintCounts: HintCounts | undefined } | undefined;
   #mustCount = false;
 
   /** Undefined for hints.db, which has no Merkle tree. */
   readonly #tree: TreeWriter | undefined;
   readonly #watch: RowWatch | undefined;
-  readonly #due: ExpiryIndex;
-  readonly #replaced: ReplacedLog;
+  readonly #expiry: ExpiryListener;
+  readonly #supersededLog: SupersededLog;
 
-  constructor(database: Database, followers: BatchFollowers) {
+  constructor(database: Database, listeners: RowListeners) {
     this.database = database;
-    this.#due = followers.due;
-    this.#replaced = new ReplacedLog(database.replaced);
-    this.#tree = followers.tree;
-    this.#watch = followers.watch;
+    this.#expiry = listeners.expiry;
+    this.#supersededLog = new SupersededLog(database.superseded);
+    this.#tree = listeners.tree;
+    this.#watch = listeners.watch;
   }
 
   read(position: Uint8Array): StoredRow | undefined {
@@ -153,84 +155,84 @@ export class BatchTable {
    */
   foundCorrupt({ position }: StoredRow): void {
     this.rowsCorrupt += 1;
-    this.#tree?.doubt(leafOf(position));
+    this.#tree?.invalidate(leafOf(position));
   }
 
   /** Marks the transaction as having changed something other than a row. */
-  change(): void {
+  markChanged(): void {
     this.#touch();
     this.changed = true;
   }
 
   /** Like `read`, but never returns another key's row, which a corrupt index entry can point to. */
-  readOwn(position: Uint8Array, hash: Digester): StoredRow | undefined {
+  readVerified(position: Uint8Array, hash: Digester): StoredRow | undefined {
     const row = this.read(position);
-    if (row === undefined || !isAstray(row, this.database, hash)) return row;
+    if (row === undefined || !isAtWrongPosition(row, this.database, hash)) return row;
     this.rebuildIndexes();
     const found = this.database.read(position);
-    if (found === undefined || !isAstray(found, this.database, hash)) return found;
-    refileRow(this.database, found, hash);
+    if (found === undefined || !isAtWrongPosition(found, this.database, hash)) return found;
+    relocateRow(this.database, found, hash);
     return this.database.read(position);
   }
 
   rebuildIndexes(): void {
-    this.change();
+    this.markChanged();
     this.database.rebuildIndexes();
   }
 
   rebuildLeaves(leaves: readonly number[], hash: Digester): void {
-    this.change();
+    this.markChanged();
     // Readers found the corruption on disk, and cached pages may mask it.
-    this.database.forgetPages();
-    const refiled = refileRows(this.database, leaves, hash);
-    if (refiled.length > 0) {
+    this.database.dropPageCache();
+    const relocated = relocateRows(this.database, leaves, hash);
+    if (relocated.length > 0) {
       this.areRowsRestored = true;
-      this.#watch?.forget();
+      this.#watch?.clear();
     }
-    for (const leaf of [...leaves, ...refiled]) this.#tree?.rebuild(leaf);
+    for (const leaf of [...leaves, ...relocated]) this.#tree?.rebuild(leaf);
   }
 
   /** If the database hits corruption, it throws, and repairs what it can in its next transaction. */
   reread(leaf: number): void {
     this.#touch();
-    this.database.forgetPages();
-    this.database.digests(boundOf(leaf), boundOf(LEAF_COUNT), ROWS_REREAD);
+    this.database.dropPageCache();
+    this.database.digests(leafLowerBound(leaf), leafLowerBound(LEAF_COUNT), ROWS_REREAD);
   }
 
   /** Call this along with `replace` whenever a valid record is added, changed or deleted. */
   recordChanged(position: Uint8Array, before: KeyRecord | undefined, after: KeyRecord | undefined): void {
-    this.#due.changed(this.database, position, { before, after }, this.#tree !== undefined);
+    this.#expiry.changed(this.database, position, { before, after }, this.#tree !== undefined);
   }
 
-  logReplaced(position: Uint8Array, attempt: LoggedAttempt): void {
-    this.change();
-    this.#replaced.add(position, attempt);
+  logSuperseded(position: Uint8Array, attempt: LoggedAttempt): void {
+    this.markChanged();
+    this.#supersededLog.add(position, attempt);
   }
 
   /** See `SupersededLog.has`. Must be called after `read`. */
-  wasReplaced(position: Uint8Array, retry: Sibling, coverage: VectorClock): boolean {
-    return this.#replaced.has(position, retry, coverage);
+  wasSuperseded(position: Uint8Array, retry: Sibling, vectorClock: VectorClock): boolean {
+    return this.#supersededLog.has(position, retry, vectorClock);
   }
 
-  dueThrough(minute: number, limit: number): DueEntry[] {
+  expiryEntriesDueBy(minute: number, limit: number): ExpiryEntry[] {
     this.#touch();
-    return this.database.due.through(minute, limit);
+    return this.database.expiry.dueBy(minute, limit);
   }
 
   /** Removes an entry from the expiry index. The caller must then delete or reindex its row. */
-  unlist(entry: DueEntry): void {
-    this.change();
-    this.database.due.remove(entry);
+  removeExpiryEntry(entry: ExpiryEntry): void {
+    this.markChanged();
+    this.database.expiry.remove(entry);
   }
 
-  list(entry: DueEntry): void {
-    this.change();
-    this.database.due.add(entry);
+  addExpiryEntry(entry: ExpiryEntry): void {
+    this.markChanged();
+    this.database.expiry.add(entry);
   }
 
-  listAgain(position: Uint8Array, record: KeyRecord): void {
-    this.change();
-    this.#due.changed(
+  reindexExpiry(position: Uint8Array, record: KeyRecord): void {
+    this.markChanged();
+    this.#expiry.changed(
       this.database,
       position,
       { before: undefined, after: record },
@@ -245,14 +247,14 @@ export class BatchTable {
     if (rebuilt !== undefined) {
       this.changed = true;
       this.areRowsRestored = true;
-      this.#watch?.forget();
-      for (const displaced of rebuilt.displaced) this.#putBack(displaced, hash);
+      this.#watch?.clear();
+      for (const displaced of rebuilt.displaced) this.#restoreDisplaced(displaced, hash);
       this.rowsDisplaced = rebuilt.displaced.length;
       this.#mustCount = true;
     }
-    this.#replaced.flush();
+    this.#supersededLog.flush();
     this.#tree?.flush();
-    if (this.#mustCount) this.counted = this.#countAll();
+    if (this.#mustCount) this.recount = this.#countAll();
   }
 
   commit(): void {
@@ -261,7 +263,7 @@ export class BatchTable {
 
   rollback(): void {
     if (this.touched) this.database.rollback();
-    this.#tree?.forget();
+    this.#tree?.rollback();
   }
 
   /**
@@ -278,21 +280,21 @@ export class BatchTable {
     if (after !== undefined) this.database.write(after);
     else if (before !== undefined) this.database.remove(before.position);
     this.rowsAdded += Number(after !== undefined) - Number(before !== undefined);
-    this.markersAdded += countOfMarkers(after) - countOfMarkers(before);
+    this.markersAdded += countMarkers(after) - countMarkers(before);
     for (const owner of after?.hintFor ?? []) addTo(this.hintsAdded, owner, 1);
     for (const owner of before?.hintFor ?? []) addTo(this.hintsAdded, owner, -1);
     const position = (after ?? before)?.position;
     if (position === undefined) return;
-    this.#tree?.replaced(position, before?.digest, after?.digest);
+    this.#tree?.recordRowChange(position, before?.digest, after?.digest);
     this.#watch?.changed(position);
   }
 
   /** Merges a displaced row back in. Its leaf is invalidated because it still includes that row's digest. */
-  #putBack(displaced: StoredRow, hash: Digester): void {
+  #restoreDisplaced(displaced: StoredRow, hash: Digester): void {
     const { position } = displaced;
     const before = this.database.read(position);
-    const after = withDisplaced(before, displaced, hash);
-    this.#tree?.doubt(leafOf(position));
+    const after = mergeDisplaced(before, displaced, hash);
+    this.#tree?.invalidate(leafOf(position));
     if (after !== undefined) this.replace(before, after);
   }
 
@@ -300,11 +302,11 @@ export class BatchTable {
    * Recounts all rows by scanning an entire index, because the running counts are unreliable after
    * corruption.
    */
-  #countAll(): NonNullable<BatchTable["counted"]> {
+  #countAll(): NonNullable<BatchTable["recount"]> {
     const rows = this.database.count();
     return {
       rows,
-      kept: this.#tree === undefined ? { hints: rows, ...this.database.countKept() } : undefined,
+      hintCounts: this.#tree === undefined ? { hints: rows, ...this.database.countHints() } : undefined,
     };
   }
 
@@ -319,7 +321,7 @@ export class BatchTable {
 /** More rows than one scrub step reads (repair/scrub.ts), including the earlier rows of its first leaf. */
 const ROWS_REREAD = 1_024;
 
-function countOfMarkers(row: StoredRow | undefined): number {
+function countMarkers(row: StoredRow | undefined): number {
   return row !== undefined && isMarker(row) ? 1 : 0;
 }
 
@@ -331,17 +333,17 @@ function countOfMarkers(row: StoredRow | undefined): number {
  *
  * Must be called in a transaction. Returns the leaves that changed in addition to the given ones.
  */
-function refileRows(database: Database, leaves: readonly number[], hash: Digester): number[] {
-  const found = misplacedIn(database, leaves, hash);
-  if (found === "disordered") {
+function relocateRows(database: Database, leaves: readonly number[], hash: Digester): number[] {
+  const found = findMisplaced(database, leaves, hash);
+  if (found === "index_corrupt") {
     database.rebuildIndexes();
     return [];
   }
   if (found.length === 0) return [];
-  const touched = found.map((row) => leafOf(placeOf(row, hash)));
+  const touched = found.map((row) => leafOf(expectedPosition(row, hash)));
   database.rebuildIndexes();
-  const still = misplacedIn(database, leaves, hash);
-  if (still !== "disordered") for (const row of still) refileRow(database, row, hash);
+  const remaining = findMisplaced(database, leaves, hash);
+  if (remaining !== "index_corrupt") for (const row of remaining) relocateRow(database, row, hash);
   return touched;
 }
 
@@ -350,59 +352,59 @@ function refileRows(database: Database, leaves: readonly number[], hash: Digeste
  * position column must indicate that, because otherwise a single flipped bit in the key would move the row to
  * an unrelated position.
  */
-export function isAstray(row: StoredRow, database: Database, hash: Digester): boolean {
+export function isAtWrongPosition(row: StoredRow, database: Database, hash: Digester): boolean {
   if (!isMisplaced(row, hash)) return false;
-  if (hasSoundDigest(row, hash)) return true;
-  const inRow = database.positionInRow(row.position);
-  return inRow !== undefined && compareBytes(inRow, placeOf(row, hash)) === 0;
+  if (hasValidDigest(row, hash)) return true;
+  const storedPosition = database.positionInRow(row.position);
+  return storedPosition !== undefined && compareBytes(storedPosition, expectedPosition(row, hash)) === 0;
 }
 
 /**
  * Deletes a row from where it was found and, if it is valid, merges it into the row at its correct position.
  */
-function refileRow(database: Database, row: StoredRow, hash: Digester): void {
-  const position = placeOf(row, hash);
+function relocateRow(database: Database, row: StoredRow, hash: Digester): void {
+  const position = expectedPosition(row, hash);
   database.remove(row.position);
-  const refiled = withDisplaced(database.read(position), { ...row, position }, hash);
-  if (refiled !== undefined) database.write(refiled);
+  const relocated = mergeDisplaced(database.read(position), { ...row, position }, hash);
+  if (relocated !== undefined) database.write(relocated);
 }
 
 /**
  * Merges a displaced row into the row that took its position, because both may contain acknowledged writes.
  * Returns undefined if that adds nothing or if the displaced row is corrupt.
  */
-function withDisplaced(
+function mergeDisplaced(
   before: StoredRow | undefined,
   displaced: StoredRow,
   hash: Digester,
 ): StoredRow | undefined {
   const { position, record, hintFor } = displaced;
-  if (!hasSoundDigest(displaced, hash)) return undefined;
+  if (!hasValidDigest(displaced, hash)) return undefined;
   if (isMarker(displaced)) {
     return before === undefined ? displaced : { ...before, hintFor: union(before.hintFor, hintFor) };
   }
   // Treat nothing as expired, and leave that decision to the next sweep.
-  const tools = { hash, due: { overMs: 0 }, wasReplaced: () => false };
-  const merged = applyIncoming(checkRow(before, hash), { position, record, hintFor }, tools);
+  const deps = { hash, expiry: { expiredBeforeMs: 0 }, wasSuperseded: () => false };
+  const merged = applyIncoming(checkRow(before, hash), { position, record, hintFor }, deps);
   return merged.ok ? merged.row : undefined;
 }
 
 const ROWS_PER_READ = 1_024;
 
 /** Returns "index_corrupt" if the index lists a row that a lookup does not find, or a row of another leaf. */
-function misplacedIn(
+function findMisplaced(
   database: Database,
   leaves: readonly number[],
   hash: Digester,
-): StoredRow[] | "disordered" {
+): StoredRow[] | "index_corrupt" {
   const misplaced: StoredRow[] = [];
   for (const leaf of leaves) {
-    for (let after: Uint8Array | undefined = boundOf(leaf); after !== undefined;) {
-      const rows = database.digests(after, boundOf(leaf + 1), ROWS_PER_READ);
+    for (let after: Uint8Array | undefined = leafLowerBound(leaf); after !== undefined;) {
+      const rows = database.digests(after, leafLowerBound(leaf + 1), ROWS_PER_READ);
       for (const { position } of rows) {
         const row = database.read(position);
-        if (row === undefined || leafOf(position) !== leaf) return "disordered";
-        if (isAstray(row, database, hash)) misplaced.push(row);
+        if (row === undefined || leafOf(position) !== leaf) return "index_corrupt";
+        if (isAtWrongPosition(row, database, hash)) misplaced.push(row);
       }
       after = rows.length < ROWS_PER_READ ? undefined : rows.at(-1)!.position;
     }
@@ -411,6 +413,6 @@ function misplacedIn(
 }
 
 /** The position that the record's key hashes to. Throws MalformedBytes. */
-export function placeOf({ record }: StoredRow, hash: Digester): Uint8Array {
-  return positionOf(keyOfRecord(record), hash);
+export function expectedPosition({ record }: StoredRow, hash: Digester): Uint8Array {
+  return positionOf(decodeRecordKey(record), hash);
 }

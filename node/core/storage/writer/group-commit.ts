@@ -1,30 +1,30 @@
 import { decode, encode } from "../../codec/codec.ts";
 import { invariant } from "../../errors.ts";
-import { type Database, DatabaseFailure, type OpenedStore, type StoredRow } from "../../ports/database.ts";
+import { type Database, DatabaseError, type OpenedStore, type StoredRow } from "../../ports/database.ts";
 import type { DroppedRow } from "../../ports/node-store.ts";
-import type { CoordinatedWrite, Merged, Stored, StoreError } from "../../ports/replica-store.ts";
-import { type Clock, type Digester, drawId, type MessagePipe, type Random } from "../../ports/runtime.ts";
+import type { CoordinatedWrite, MergeResult, StoreResult, StoreError } from "../../ports/replica-store.ts";
+import { type Clock, type Digester, generateId, type MessagePipe, type Random } from "../../ports/runtime.ts";
 import { compareBytes } from "../../version/record.ts";
-import { ActorMint } from "../../version/vector-clock.ts";
+import { ActorAllocator } from "../../version/vector-clock.ts";
 import { TreeWriter } from "../merkle/tree.ts";
 import {
-  type BatchFacts,
-  commandShape,
+  type BatchStats,
+  commandCodec,
   type WriteCommand,
-  type WriterReply,
-  writerReplyShape,
-  writesShape,
+  type WriterResponse,
+  writerResponseCodec,
+  writesCodec,
 } from "../messages.ts";
 import { type CheckedRow, checkRow, isMarker } from "../rows.ts";
 import {
   applyCoordinated,
   applyIncoming,
-  type Coordinated,
-  type CoordinationTools,
+  type CoordinateResult,
+  type CoordinationDeps,
   isCollision,
-  type MergedRow,
+  type IncomingResult,
   type StorageLimits,
-  tooLate,
+  deadlineExceeded,
 } from "./apply.ts";
 import {
   type Batch,
@@ -33,12 +33,12 @@ import {
   rowsAdded,
   rowsCounted,
   rowsDisplaced,
-  runsOf,
-  stored,
+  groupResults,
+  STORED,
 } from "./batch.ts";
-import { answerSealed, DueRows, sealRows, type SealTables } from "./gc.ts";
+import { checkCandidates, ExpiryIndex, purgeRows, type GcDeps } from "./gc.ts";
 import { HintBudget, HintChanges } from "./hints.ts";
-import { StoreLife } from "./identity.ts";
+import { DataDbIdentity } from "./identity.ts";
 import { RowWatch } from "./row-watch.ts";
 
 /**
@@ -75,48 +75,48 @@ interface GroupCommitDeps {
 const MAX_BATCH_BYTES = 4 * 1024 * 1024;
 
 export class GroupCommit {
-  readonly #parts: GroupCommitDeps;
-  readonly #mint: ActorMint;
-  readonly #tools: CoordinationTools;
+  readonly #deps: GroupCommitDeps;
+  readonly #actors: ActorAllocator;
+  readonly #coordinationDeps: CoordinationDeps;
   readonly #tree: TreeWriter;
   readonly #hintBudget: HintBudget;
-  readonly #life: StoreLife;
+  readonly #identity: DataDbIdentity;
   readonly #watch: RowWatch;
-  readonly #due = new DueRows();
-  readonly #commandParts: CommandDeps;
+  readonly #expiry = new ExpiryIndex();
+  readonly #commandDeps: CommandDeps;
   /** The limit on the size of the next batch. It is Infinity unless a batch has encountered corruption. */
   #maxWrites = Infinity;
   /** The write that encountered corruption while alone in its batch. */
-  #triedAlone: QueuedWrite | undefined;
+  #retriedAlone: QueuedWrite | undefined;
   #queue: QueuedWrite[] = [];
   #next = 0;
   #open: Batch | undefined;
 
-  constructor(parts: GroupCommitDeps) {
-    this.#parts = parts;
-    this.#mint = new ActorMint(drawId(parts.random));
-    this.#tree = new TreeWriter(parts.data, parts.changesPerFold);
-    const wasReplaced: CoordinationTools["wasReplaced"] = (at, retry, coverage) =>
-      this.#open!.data.wasReplaced(at, retry, coverage);
-    this.#tools = { ...parts, mint: this.#mint, due: this.#due, wasReplaced };
-    this.#life = new StoreLife(parts.data, parts.random, parts.hints);
-    this.#watch = new RowWatch(() => drawId(parts.random));
-    this.#hintBudget = new HintBudget(parts.hints, parts.limits.maxHintBytes);
-    this.#commandParts = {
-      life: this.#life,
-      hintChanges: new HintChanges(parts, this.#hintBudget),
+  constructor(deps: GroupCommitDeps) {
+    this.#deps = deps;
+    this.#actors = new ActorAllocator(generateId(deps.random));
+    this.#tree = new TreeWriter(deps.data, deps.changesPerFold);
+    const wasSuperseded: CoordinationDeps["wasSuperseded"] = (position, retry, vectorClock) =>
+      this.#open!.data.wasSuperseded(position, retry, vectorClock);
+    this.#coordinationDeps = { ...deps, actors: this.#actors, expiry: this.#expiry, wasSuperseded };
+    this.#identity = new DataDbIdentity(deps.data, deps.random, deps.hints);
+    this.#watch = new RowWatch(() => generateId(deps.random));
+    this.#hintBudget = new HintBudget(deps.hints, deps.limits.maxHintBytes);
+    this.#commandDeps = {
+      identity: this.#identity,
+      hintChanges: new HintChanges(deps, this.#hintBudget),
       check: (table, row) => this.#check(table, row),
       watch: this.#watch,
-      due: this.#due,
-      hash: parts.hash,
-      clock: parts.clock,
+      expiry: this.#expiry,
+      hash: deps.hash,
+      clock: deps.clock,
     };
-    parts.pipe.onMessage((message) => this.#receive(message));
+    deps.pipe.onMessage((message) => this.#receive(message));
   }
 
   /** The identity of data.db when this engine was created. */
   get opened(): OpenedStore {
-    return this.#life.opened;
+    return this.#identity.opened;
   }
 
   /** The number of queued writes. */
@@ -126,20 +126,20 @@ export class GroupCommit {
 
   /** Applies the next batch and sends its merged records. Returns false if the queue is empty. */
   apply(): boolean {
-    invariant(this.#open === undefined, "a batch was begun before the last one was committed");
+    invariant(this.#open === undefined, "a batch was started before the previous one was committed");
     if (this.waiting === 0) return false;
-    const batch = this.#cut();
+    const batch = this.#takeBatch();
     this.#open = batch;
     try {
       const merged = this.#applyAll(batch);
       if (merged.length > 0) this.#post({ kind: "merged", merged });
-      batch.data.flush(this.#parts.hash);
-      batch.hints.flush(this.#parts.hash);
-      if (batch.data.changed) this.#life.advance();
-      if (batch.hints.changed) this.#life.hints.advance();
+      batch.data.flush(this.#deps.hash);
+      batch.hints.flush(this.#deps.hash);
+      if (batch.data.changed) this.#identity.advance();
+      if (batch.hints.changed) this.#identity.hints.advance();
     } catch (error) {
       this.#open = undefined;
-      if (this.#isWorthAgain(batch, error)) this.#halve(batch);
+      if (this.#shouldRetry(batch, error)) this.#bisect(batch);
       else this.#fail(batch, error);
     }
     return true;
@@ -153,84 +153,84 @@ export class GroupCommit {
     try {
       if (batch.hints.touched) batch.hintBytes = batch.hints.database.usedBytes();
       batch.data.commit();
-      this.#life.committed();
-      batch.isDataKept = true;
+      this.#identity.committed();
+      batch.isDataCommitted = true;
       batch.hints.commit();
-      this.#life.hints.committed();
+      this.#identity.hints.committed();
     } catch (error) {
       this.#fail(batch, error);
       return;
     }
     this.#maxWrites *= 2;
-    this.#release(batch, undefined);
+    this.#settle(batch, undefined);
   }
 
   #receive(message: Uint8Array): void {
-    const { firstCall, commands } = decode(writesShape, message);
+    const { firstCall, commands } = decode(writesCodec, message);
     for (let i = 0; i < commands.length; i++)
       this.#queue.push({ call: firstCall + i, command: commands[i]! });
   }
 
-  #cut(): Batch {
+  #takeBatch(): Batch {
     let bytes = 0;
     let end = this.#next;
     const last = Math.min(this.#queue.length, this.#next + this.#maxWrites);
-    while (end < last && bytes < MAX_BATCH_BYTES) bytes += commandShape.maxBytes(this.#queue[end++]!.command);
+    while (end < last && bytes < MAX_BATCH_BYTES) bytes += commandCodec.maxBytes(this.#queue[end++]!.command);
     const writes = this.#queue.slice(this.#next, end);
     this.#next = end;
     if (end === this.#queue.length) {
       this.#queue = [];
       this.#next = 0;
     }
-    const { data, hints, clock } = this.#parts;
+    const { data, hints, clock } = this.#deps;
     const startMs = clock.monotonicMs();
-    const followers = { due: this.#due, watch: this.#watch };
+    const listeners = { expiry: this.#expiry, watch: this.#watch };
     const tables = {
-      data: new BatchTable(data, { ...followers, tree: this.#tree }),
-      hints: new BatchTable(hints, followers),
+      data: new BatchTable(data, { ...listeners, tree: this.#tree }),
+      hints: new BatchTable(hints, listeners),
     };
     this.#hintBudget.startBatch();
-    const facts = { hintsRefused: 0, hintBytes: undefined, isDataKept: false };
-    return { startMs, writes, bytes, ...tables, results: [], answers: [], ...facts };
+    const stats = { hintsRejected: 0, hintBytes: undefined, isDataCommitted: false };
+    return { startMs, writes, bytes, ...tables, results: [], returnValues: [], ...stats };
   }
 
-  #applyAll(batch: Batch): { call: number; result: Merged }[] {
-    const merged: { call: number; result: Merged }[] = [];
+  #applyAll(batch: Batch): { call: number; result: MergeResult }[] {
+    const merged: { call: number; result: MergeResult }[] = [];
     let rowBytes = 0;
     for (const { call, command } of batch.writes) {
       if (rowBytes >= MAX_BATCH_BYTES) {
-        const left = batch.writes.splice(batch.results.length);
-        for (const { command: later } of left) batch.bytes -= commandShape.maxBytes(later);
-        this.#putBack(left);
+        const deferred = batch.writes.splice(batch.results.length);
+        for (const { command: later } of deferred) batch.bytes -= commandCodec.maxBytes(later);
+        this.#requeue(deferred);
         break;
       }
       if (command.kind !== "coordinate" && command.kind !== "store") {
-        batch.results.push(applyCommand({ call, command }, batch, this.#commandParts));
+        batch.results.push(applyCommand({ call, command }, batch, this.#commandDeps));
         continue;
       }
       const { hintFor, position } = command.kind === "coordinate" ? command.write : command.incoming;
       const table = hintFor.length > 0 ? batch.hints : batch.data;
-      let { row, checked } = this.#before(table, position);
+      let { row, checked } = this.#readRow(table, position);
       if (command.kind === "store") {
-        let arrived = applyIncoming(checked, command.incoming, this.#tools);
-        if (isCollision(arrived)) {
-          ({ row, checked } = this.#ownBefore(table, position));
-          arrived = applyIncoming(checked, command.incoming, this.#tools);
+        let incoming = applyIncoming(checked, command.incoming, this.#coordinationDeps);
+        if (isCollision(incoming)) {
+          ({ row, checked } = this.#readVerifiedRow(table, position));
+          incoming = applyIncoming(checked, command.incoming, this.#coordinationDeps);
         }
-        const applied = this.#withinBudget(batch, { table, row, applied: arrived });
-        batch.results.push(keep(table, { position, row, checked }, applied, command.incoming.rewrite));
-        rowBytes += bytesOf(applied);
+        const applied = this.#applyHintBudget(batch, { table, row, applied: incoming });
+        batch.results.push(writeResult(table, { position, row, checked }, applied, command.incoming.rewrite));
+        rowBytes += rowSize(applied);
         continue;
       }
       let coordinated = this.#coordinate(checked, command.write);
       if (isCollision(coordinated)) {
-        ({ row, checked } = this.#ownBefore(table, position));
+        ({ row, checked } = this.#readVerifiedRow(table, position));
         coordinated = this.#coordinate(checked, command.write);
       }
-      const applied = this.#withinBudget(batch, { table, row, applied: coordinated });
-      batch.results.push(keep(table, { position, row, checked }, applied));
-      rowBytes += bytesOf(applied);
-      merged.push({ call, result: handedOut(applied) });
+      const applied = this.#applyHintBudget(batch, { table, row, applied: coordinated });
+      batch.results.push(writeResult(table, { position, row, checked }, applied));
+      rowBytes += rowSize(applied);
+      merged.push({ call, result: toMergeResult(applied) });
     }
     return merged;
   }
@@ -239,64 +239,65 @@ export class GroupCommit {
    * Reads the row that a write modifies. A corrupt row is not attributed to this key if both its record and
    * its position column indicate another position.
    */
-  #before(table: BatchTable, position: Uint8Array): RowBefore {
+  #readRow(table: BatchTable, position: Uint8Array): RowBefore {
     const row = table.read(position);
-    const checked = checkRow(row, this.#parts.hash);
-    return checked.state === "corrupt" ? this.#ownBefore(table, position) : { row, checked };
+    const checked = checkRow(row, this.#deps.hash);
+    return checked.state === "corrupt" ? this.#readVerifiedRow(table, position) : { row, checked };
   }
 
-  #ownBefore(table: BatchTable, position: Uint8Array): RowBefore {
-    const row = table.readOwn(position, this.#parts.hash);
+  #readVerifiedRow(table: BatchTable, position: Uint8Array): RowBefore {
+    const row = table.readVerified(position, this.#deps.hash);
     return { row, checked: this.#check(table, row) };
   }
 
-  #coordinate(before: CheckedRow, write: CoordinatedWrite): Coordinated {
+  #coordinate(before: CheckedRow, write: CoordinatedWrite): CoordinateResult {
     // Checked only after reading the row, because beginning the transaction may be what took so long.
-    const isLate = this.#parts.clock.monotonicMs() > (write.mintBeforeMs ?? Infinity);
-    return isLate ? tooLate : applyCoordinated(before, write, this.#tools);
+    const isLate = this.#deps.clock.monotonicMs() > (write.startDeadlineMs ?? Infinity);
+    return isLate ? deadlineExceeded : applyCoordinated(before, write, this.#coordinationDeps);
   }
 
-  #withinBudget<T extends Coordinated | MergedRow>(
+  #applyHintBudget<T extends CoordinateResult | IncomingResult>(
     batch: Batch,
     { table, row, applied }: { table: BatchTable; row: StoredRow | undefined; applied: T },
   ): T | StoreError {
     if (table !== batch.hints || !applied.ok || applied.row === undefined) return applied;
-    const refusal = this.#hintBudget.refusalOf(row, applied.row, "copy");
-    if (refusal === undefined) return applied;
-    batch.hintsRefused += 1;
-    return refusal;
+    const error = this.#hintBudget.reserve(row, applied.row, "copy");
+    if (error === undefined) return applied;
+    batch.hintsRejected += 1;
+    return error;
   }
 
   #check(table: BatchTable, row: StoredRow | undefined): CheckedRow {
-    const checked = checkRow(row, this.#parts.hash);
+    const checked = checkRow(row, this.#deps.hash);
     if (checked.state === "corrupt") table.foundCorrupt(row!);
     return checked;
   }
 
-  #release(batch: Batch, failed: BatchFacts["failure"]): void {
-    const { data, hints, answers } = batch;
-    if (failed === undefined && answers.length > 0) this.#post({ kind: "answered", answers });
-    const facts: BatchFacts = {
+  #settle(batch: Batch, error: BatchStats["error"]): void {
+    const { data, hints, returnValues } = batch;
+    if (error === undefined && returnValues.length > 0)
+      this.#post({ kind: "results", results: returnValues });
+    const stats: BatchStats = {
       writes: batch.writes.length,
       bytes: batch.bytes,
-      durationMs: Math.max(0, this.#parts.clock.monotonicMs() - batch.startMs),
-      rowsAdded: rowsAdded(batch, failed === undefined),
-      rowsCounted: rowsCounted(batch, failed === undefined),
-      rowsDisplaced: rowsDisplaced(batch, failed === undefined),
+      durationMs: Math.max(0, this.#deps.clock.monotonicMs() - batch.startMs),
+      rowsAdded: rowsAdded(batch, error === undefined),
+      rowsCounted: rowsCounted(batch, error === undefined),
+      rowsDisplaced: rowsDisplaced(batch, error === undefined),
       dataRowsCorrupt: data.rowsCorrupt,
       hintRowsCorrupt: hints.rowsCorrupt,
       areRowsRestored: data.areRowsRestored || hints.areRowsRestored,
       retriesDropped: data.retriesDropped + hints.retriesDropped,
-      hintsRefused: batch.hintsRefused,
+      hintsRejected: batch.hintsRejected,
       hintBytes: batch.hintBytes,
-      failure: failed,
-      at: this.#life.point,
+      error,
+      at: this.#identity.commitPoint,
     };
-    this.#post({ kind: "settled", batch: facts, runs: runsOf(batch) });
+    this.#post({ kind: "settled", batch: stats, runs: groupResults(batch) });
   }
 
-  #post(reply: WriterReply): void {
-    this.#parts.pipe.post(encode(writerReplyShape, reply));
+  #post(response: WriterResponse): void {
+    this.#deps.pipe.post(encode(writerResponseCodec, response));
   }
 
   /**
@@ -304,10 +305,12 @@ export class GroupCommit {
    * the database rebuilds its indexes in the next transaction. A retry is no longer possible once merged
    * records have been sent.
    */
-  #isWorthAgain({ writes, results }: Batch, error: unknown): boolean {
-    const isDamage = error instanceof DatabaseFailure && error.code === "damaged";
+  #shouldRetry({ writes, results }: Batch, error: unknown): boolean {
+    const isCorruption = error instanceof DatabaseError && error.code === "corrupt";
     return (
-      isDamage && results.length < writes.length && (writes.length > 1 || writes[0] !== this.#triedAlone)
+      isCorruption &&
+      results.length < writes.length &&
+      (writes.length > 1 || writes[0] !== this.#retriedAlone)
     );
   }
 
@@ -315,23 +318,23 @@ export class GroupCommit {
    * Bisects the batch until the failing write is alone, which takes only a few extra commits for any batch
    * size.
    */
-  #halve(batch: Batch): void {
+  #bisect(batch: Batch): void {
     this.#rollback(batch);
-    if (batch.writes.length === 1) this.#triedAlone = batch.writes[0];
-    this.#putBack(batch.writes);
+    if (batch.writes.length === 1) this.#retriedAlone = batch.writes[0];
+    this.#requeue(batch.writes);
     this.#maxWrites = Math.ceil(batch.writes.length / 2);
   }
 
-  #putBack(writes: readonly QueuedWrite[]): void {
+  #requeue(writes: readonly QueuedWrite[]): void {
     this.#queue = [...writes, ...this.#queue.slice(this.#next)];
     this.#next = 0;
   }
 
   #rollback({ data, hints }: Batch): void {
     for (const table of [data, hints]) table.rollback();
-    this.#mint.renew(drawId(this.#parts.random));
-    this.#life.failed();
-    this.#life.hints.failed();
+    this.#actors.rotate(generateId(this.#deps.random));
+    this.#identity.discardPending();
+    this.#identity.hints.discardPending();
   }
 
   /**
@@ -340,12 +343,12 @@ export class GroupCommit {
    */
   #fail(batch: Batch, error: unknown): void {
     this.#rollback(batch);
-    if (!(error instanceof DatabaseFailure)) throw error;
+    if (!(error instanceof DatabaseError)) throw error;
     const code = error.code === "disk_full" ? "read_only" : "storage_failed";
     const result: StoreError = { ok: false, code, message: error.message };
     batch.results.length = 0;
     for (const _ of batch.writes) batch.results.push(result);
-    this.#release(batch, { code: error.code, message: error.message });
+    this.#settle(batch, { code: error.code, message: error.message });
   }
 }
 
@@ -355,35 +358,35 @@ interface RowBefore {
 }
 
 /** Writes the new row, if the command produced one. */
-function keep(
+function writeResult(
   table: BatchTable,
   { position, row, checked }: RowBefore & Pick<StoredRow, "position">,
-  applied: Coordinated | MergedRow,
+  applied: CoordinateResult | IncomingResult,
   rewrite = false,
-): Stored {
+): StoreResult {
   if (!applied.ok) return applied;
   if (applied.row !== undefined) {
     table.replace(row, applied.row, rewrite);
-    const before = checked.state === "sound" ? checked.record : undefined;
+    const before = checked.state === "valid" ? checked.record : undefined;
     table.recordChanged(position, before, applied.after);
   }
-  for (const attempt of applied.retries?.toLog ?? []) table.logReplaced(position, attempt);
+  for (const attempt of applied.retries?.toLog ?? []) table.logSuperseded(position, attempt);
   table.retriesDropped += applied.retries?.dropped ?? 0;
-  return stored;
+  return STORED;
 }
 
-function bytesOf(applied: Coordinated | MergedRow): number {
+function rowSize(applied: CoordinateResult | IncomingResult): number {
   return applied.ok ? (applied.row?.record.length ?? 0) : 0;
 }
 
-function handedOut(applied: Coordinated): Merged {
+function toMergeResult(applied: CoordinateResult): MergeResult {
   if (!applied.ok) return applied;
   return { ok: true, record: applied.record, dot: applied.dot };
 }
 
 /** What commands need in addition to the tables of their batch. */
-interface CommandDeps extends Omit<SealTables, "data" | "hints"> {
-  readonly life: StoreLife;
+interface CommandDeps extends Omit<GcDeps, "data" | "hints"> {
+  readonly identity: DataDbIdentity;
   readonly hintChanges: HintChanges;
 }
 
@@ -393,49 +396,49 @@ interface QueuedCommand {
   readonly command: Exclude<WriteCommand, { kind: "coordinate" | "store" }>;
 }
 
-function applyCommand({ call, command }: QueuedCommand, batch: Batch, parts: CommandDeps): Stored {
-  const { data, hints, answers } = batch;
-  const { life, hintChanges, hash } = parts;
+function applyCommand({ call, command }: QueuedCommand, batch: Batch, deps: CommandDeps): StoreResult {
+  const { data, hints, returnValues } = batch;
+  const { identity, hintChanges, hash } = deps;
   switch (command.kind) {
     case "rebuild":
       data.rebuildLeaves(command.leaves, hash);
-      return stored;
+      return STORED;
     case "reread":
       data.reread(command.leaf);
-      return stored;
+      return STORED;
     case "identity":
-      life.change(command.identity);
-      data.change();
-      return stored;
-    case "reach_seals":
-      life.reach(command.clock);
-      data.change();
-      hints.change();
-      return stored;
-    case "accept_hints":
-      life.hints.accept();
-      data.change();
-      return stored;
+      identity.update(command.identity);
+      data.markChanged();
+      return STORED;
+    case "advance_gc_epoch":
+      identity.advanceGcEpoch(command.gcEpoch);
+      data.markChanged();
+      hints.markChanged();
+      return STORED;
+    case "accept_hints_loss":
+      identity.hints.acceptLoss();
+      data.markChanged();
+      return STORED;
     case "drop":
       dropRows(batch, command.rows, hash);
-      return stored;
-    case "mend":
-      return hintChanges.mend(batch, command.place);
-    case "forget":
+      return STORED;
+    case "repair_hint":
+      return hintChanges.repair(batch, command.hint);
+    case "delete_hint":
     case "mark":
       return hintChanges.changeOwners(batch, command);
-    case "ask_sealed":
-      answers.push({ call, answer: answerSealed(command.question, { ...parts, data, hints }) });
-      return stored;
-    case "seal":
-      answers.push({ call, answer: sealRows(command.rows, { ...parts, data, hints }) });
-      return stored;
-    case "relist":
-      parts.due.relist(command.positions, { ...parts, data, hints });
-      return stored;
+    case "check_candidates":
+      returnValues.push({ call, bytes: checkCandidates(command.request, { ...deps, data, hints }) });
+      return STORED;
+    case "purge":
+      returnValues.push({ call, bytes: purgeRows(command.rows, { ...deps, data, hints }) });
+      return STORED;
+    case "reindex":
+      deps.expiry.reindex(command.positions, { ...deps, data, hints });
+      return STORED;
     case "sweep":
-      answers.push({ call, answer: parts.due.sweep(command.sweep, { ...parts, data, hints }) });
-      return stored;
+      returnValues.push({ call, bytes: deps.expiry.sweep(command.sweep, { ...deps, data, hints }) });
+      return STORED;
   }
 }
 
@@ -448,17 +451,17 @@ function dropRows(
   rows: readonly DroppedRow[],
   hash: Digester,
 ): void {
-  for (const { position, digest, isUnread = false } of rows) {
+  for (const { position, digest, isUnreadable = false } of rows) {
     const row = data.read(position);
     if (row === undefined || compareBytes(row.digest, digest) !== 0) continue;
     const checked = checkRow(row, hash);
     if (checked.state === "corrupt") data.foundCorrupt(row);
-    else if (isUnread) {
+    else if (isUnreadable) {
       data.replace(row, row, true);
       continue;
     }
     data.replace(row, undefined);
-    if (checked.state === "sound") data.recordChanged(position, checked.record, undefined);
+    if (checked.state === "valid") data.recordChanged(position, checked.record, undefined);
     // A hint marker refers to this row, which every owner now has, so it is deleted too.
     const marker = hints.read(position);
     if (marker !== undefined && isMarker(marker)) hints.replace(marker, undefined);

@@ -1,57 +1,56 @@
 import type { Database, StoredRow } from "../../ports/database.ts";
-import { type DeliveredHint, type HintPlace, NO_OWNER } from "../../ports/node-store.ts";
-import type { Stored, StoreError } from "../../ports/replica-store.ts";
+import { type DeliveredHint, type HintRef, NO_OWNER } from "../../ports/node-store.ts";
+import type { StoreResult, StoreError } from "../../ports/replica-store.ts";
 import type { Clock, Digester } from "../../ports/runtime.ts";
 import { compareBytes } from "../../version/record.ts";
 import type { WriteCommand } from "../messages.ts";
-import { owedRecord, withOwners } from "../rows.ts";
-import { type Batch, stored } from "./batch.ts";
+import { resolveHint, withOwners } from "../rows.ts";
+import { type Batch, STORED } from "./batch.ts";
 
 /** The writer's operations on hints.db other than storing records, and the size limit of that file. */
-
 
 /**
  * The minimum interval between index rebuilds triggered by missing rows, since each reads all of hints.db.
  */
-const REBUILD_PAUSE_MS = 60_000;
+const MIN_REBUILD_INTERVAL_MS = 60_000;
 
 /** Adds and removes the owners of hints, and repairs corrupt hints. */
 export class HintChanges {
-  readonly #parts: { readonly hash: Digester; readonly clock: Clock };
+  readonly #deps: { readonly hash: Digester; readonly clock: Clock };
   readonly #budget: HintBudget;
   #rebuildNotBeforeMs = 0;
 
-  constructor(parts: { readonly hash: Digester; readonly clock: Clock }, budget: HintBudget) {
-    this.#parts = parts;
+  constructor(deps: { readonly hash: Digester; readonly clock: Clock }, budget: HintBudget) {
+    this.#deps = deps;
     this.#budget = budget;
   }
 
-  changeOwners(batch: Batch, command: Extract<WriteCommand, { kind: "forget" | "mark" }>): Stored {
-    const { position } = command.kind === "mark" ? command.missed : command.hint;
-    const before = batch.hints.readOwn(position, this.#parts.hash);
+  changeOwners(batch: Batch, command: Extract<WriteCommand, { kind: "delete_hint" | "mark" }>): StoreResult {
+    const { position } = command.kind === "mark" ? command.marker : command.hint;
+    const before = batch.hints.readVerified(position, this.#deps.hash);
     const after =
       command.kind === "mark"
-        ? withOwners(before, command.missed, this.#parts.hash)
-        : forgetOwner(before, batch.data.read(position), command.hint, this.#parts.hash);
-    if (after === before) return stored;
-    const refusal = command.kind === "mark" ? this.#budget.refusalOf(before, after!, "marker") : undefined;
-    if (refusal === undefined) batch.hints.replace(before, after);
-    else batch.hintsRefused += 1;
-    return refusal ?? stored;
+        ? withOwners(before, command.marker, this.#deps.hash)
+        : removeDeliveredOwner(before, batch.data.read(position), command.hint, this.#deps.hash);
+    if (after === before) return STORED;
+    const error = command.kind === "mark" ? this.#budget.reserve(before, after!, "marker") : undefined;
+    if (error === undefined) batch.hints.replace(before, after);
+    else batch.hintsRejected += 1;
+    return error ?? STORED;
   }
 
-  mend(batch: Batch, place: HintPlace): Stored {
-    const { hash } = this.#parts;
-    let before = batch.hints.readOwn(place.position, hash);
+  repair(batch: Batch, hint: HintRef): StoreResult {
+    const { hash } = this.#deps;
+    let before = batch.hints.readVerified(hint.position, hash);
     if (before === undefined && this.#mayRebuild()) {
       batch.hints.rebuildIndexes();
-      before = batch.hints.readOwn(place.position, hash);
+      before = batch.hints.readVerified(hint.position, hash);
     }
-    if (before === undefined) return stored;
-    const { after, isLost } = mendedHint(before, batch.data.read(place.position), place, hash);
+    if (before === undefined) return STORED;
+    const { after, isLost } = repairHintRow(before, batch.data.read(hint.position), hint, hash);
     batch.hints.replace(before, after, true);
-    if (!isLost) return stored;
-    const message = "the hint was corrupt, and its owner was removed from it";
+    if (!isLost) return STORED;
+    const message = "the hint was corrupt and has been dropped for this owner";
     return { ok: false, code: "hint_lost", message };
   }
 
@@ -61,9 +60,9 @@ export class HintChanges {
    * one rebuild fixes them all; anything still wrong afterwards is reported again.
    */
   #mayRebuild(): boolean {
-    const nowMs = this.#parts.clock.monotonicMs();
+    const nowMs = this.#deps.clock.monotonicMs();
     if (nowMs < this.#rebuildNotBeforeMs) return false;
-    this.#rebuildNotBeforeMs = nowMs + REBUILD_PAUSE_MS;
+    this.#rebuildNotBeforeMs = nowMs + MIN_REBUILD_INTERVAL_MS;
     return true;
   }
 }
@@ -73,22 +72,22 @@ export class HintChanges {
  * If the key has been written since the delivery, the owner has yet to receive that write, so the same row
  * object is returned. `own` is the data.db row at this position.
  */
-export function forgetOwner(
+export function removeDeliveredOwner(
   row: StoredRow | undefined,
   own: StoredRow | undefined,
   { digest, owner }: DeliveredHint,
   hash: Digester,
 ): StoredRow | undefined {
   if (row === undefined || !row.hintFor.includes(owner)) return row;
-  const owed = own === undefined ? row.digest : owedDigest(row, own, hash);
-  if (owed === undefined || compareBytes(owed, digest) !== 0) return row;
+  const pending = own === undefined ? row.digest : pendingDigest(row, own, hash);
+  if (pending === undefined || compareBytes(pending, digest) !== 0) return row;
   const hintFor = row.hintFor.filter((other) => other !== owner);
   return hintFor.length === 0 ? undefined : { ...row, hintFor };
 }
 
-function owedDigest(row: StoredRow, own: StoredRow, hash: Digester): Uint8Array | undefined {
-  const owed = owedRecord(row, own, hash);
-  return owed.state === "corrupt" ? undefined : owed.digest;
+function pendingDigest(row: StoredRow, own: StoredRow, hash: Digester): Uint8Array | undefined {
+  const pending = resolveHint(row, own, hash);
+  return pending.state === "corrupt" ? undefined : pending.digest;
 }
 
 /**
@@ -97,21 +96,21 @@ function owedDigest(row: StoredRow, own: StoredRow, hash: Digester): Uint8Array 
  * removed so that the row neither blocks handoff nor stays counted forever. Hinted handoff then triggers
  * anti-entropy among the owners (repair/hint-loss.ts).
  */
-interface MendedHint {
+interface HintRepair {
   /** Undefined if no owner remains. */
   readonly after: StoredRow | undefined;
   readonly isLost: boolean;
 }
 
 /** @param own the data.db row at this position */
-export function mendedHint(
+export function repairHintRow(
   row: StoredRow,
   own: StoredRow | undefined,
-  { owner }: HintPlace,
+  { owner }: HintRef,
   hash: Digester,
-): MendedHint {
-  const isRotten = row.hintFor.length === 0 || owedRecord(row, own, hash).state === "corrupt";
-  if (!isRotten) return { after: row, isLost: false };
+): HintRepair {
+  const isCorrupt = row.hintFor.length === 0 || resolveHint(row, own, hash).state === "corrupt";
+  if (!isCorrupt) return { after: row, isLost: false };
   const hintFor = owner === NO_OWNER ? [] : row.hintFor.filter((other) => other !== owner);
   return { after: hintFor.length === 0 ? undefined : { ...row, hintFor }, isLost: true };
 }
@@ -128,7 +127,7 @@ export class HintBudget {
   readonly #hints: Database;
   readonly #maxBytes: number;
   #usedBytes: number | undefined;
-  #refusal: StoreError | undefined;
+  #error: StoreError | undefined;
 
   constructor(hints: Database, maxBytes: number) {
     this.#hints = hints;
@@ -137,40 +136,36 @@ export class HintBudget {
 
   startBatch(): void {
     this.#usedBytes = undefined;
-    this.#refusal = undefined;
+    this.#error = undefined;
   }
 
   /** Charges the growth from `before` to `after` to the budget, or returns an error if it does not fit. */
-  refusalOf(
-    before: StoredRow | undefined,
-    after: StoredRow,
-    kind: "copy" | "marker",
-  ): StoreError | undefined {
-    const growth = bytesOf(after) - (before === undefined ? 0 : bytesOf(before));
+  reserve(before: StoredRow | undefined, after: StoredRow, kind: "copy" | "marker"): StoreError | undefined {
+    const growth = estimateRowBytes(after) - (before === undefined ? 0 : estimateRowBytes(before));
     if (growth <= 0) return undefined;
     this.#usedBytes ??= this.#hints.usedBytes();
-    if (this.#usedBytes + growth > (kind === "marker" ? MARKER_SHARE : 1) * this.#maxBytes)
-      return this.#full();
+    if (this.#usedBytes + growth > (kind === "marker" ? MARKER_LIMIT_FACTOR : 1) * this.#maxBytes)
+      return this.#fullError();
     this.#usedBytes += growth;
     return undefined;
   }
 
   /** The error is shared within a batch, so that consecutive rejections are encoded as one run. */
-  #full(): StoreError {
+  #fullError(): StoreError {
     const message =
-      `this node keeps ${this.#usedBytes ?? 0} of at most ${this.#maxBytes} bytes for absent owners. ` +
-      "Start those nodes again, or raise max-hint-bytes.";
-    this.#refusal ??= { ok: false, code: "hints_full", message };
-    return this.#refusal;
+      `hint storage is full: ${this.#usedBytes ?? 0} of ${this.#maxBytes} bytes are used for ` +
+      "unreachable owners. Bring those nodes back up, or raise max-hint-bytes.";
+    this.#error ??= { ok: false, code: "hints_full", message };
+    return this.#error;
   }
 }
 
-const MARKER_SHARE = 1.1;
+const MARKER_LIMIT_FACTOR = 1.1;
 /** The overhead of a row: its position, digest, index entries and SQLite's bookkeeping. */
 const ROW_BYTES = 160;
 /** A UUID and a separator, in both the row and its index. */
 const OWNER_BYTES = 74;
 
-function bytesOf({ record, mine, hintFor }: StoredRow): number {
-  return ROW_BYTES + record.length + mine.length + OWNER_BYTES * hintFor.length;
+function estimateRowBytes({ record, localActor, hintFor }: StoredRow): number {
+  return ROW_BYTES + record.length + localActor.length + OWNER_BYTES * hintFor.length;
 }

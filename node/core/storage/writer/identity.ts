@@ -1,23 +1,22 @@
-import type { StorePoint } from "../../codec/codec.ts";
+import type { CommitPoint } from "../../codec/codec.ts";
 import {
   type Database,
-  DatabaseFailure,
+  DatabaseError,
   type HintsLoss,
-  type HintsPoint,
-  type KeptIdentity,
-  laterSeals,
-  NO_SEALS,
+  type HintsCommitPoint,
+  type PersistedIdentity,
+  maxGcEpoch,
+  INITIAL_GC_EPOCH,
   type OpenedStore,
-  type SealClock,
+  type GcEpoch,
   type StoreIdentity,
 } from "../../ports/database.ts";
-import { drawId, type Random } from "../../ports/runtime.ts";
+import { generateId, type Random } from "../../ports/runtime.ts";
 
 /**
  * Maintains the identity rows of both databases, from which a node detects lost, replaced and rolled-back
  * files.
  */
-
 
 /**
  * The identity and commit count of data.db, which are part of every acknowledgment. The count is written in
@@ -26,26 +25,26 @@ import { drawId, type Random } from "../../ports/runtime.ts";
  * Invariant: `commitPoint` is durable. A failed commit leaves it unchanged, whatever may have reached the
  * disk.
  */
-export class StoreLife {
+export class DataDbIdentity {
   readonly opened: OpenedStore;
   readonly #database: Database;
   #identity: StoreIdentity;
-  #changed: KeptIdentity | undefined;
-  #reached: SealClock | undefined;
+  #pendingIdentity: PersistedIdentity | undefined;
+  #pendingGcEpoch: GcEpoch | undefined;
   #written: StoreIdentity | undefined;
-  #point: StorePoint;
+  #commitPoint: CommitPoint;
 
-  readonly #hints: HintsDbLife;
+  readonly #hints: HintsDbIdentity;
 
   /** Throws DatabaseError if a file is unreadable. */
   constructor(database: Database, random: Random, hintsDatabase: Database) {
     this.#database = database;
     const found = database.identity();
-    this.#hints = new HintsDbLife(hintsDatabase, found, random);
+    this.#hints = new HintsDbIdentity(hintsDatabase, found, random);
     this.#identity = found ?? {
-      storeId: drawId(random),
+      storeId: generateId(random),
       sequence: 0,
-      seals: NO_SEALS,
+      gcEpoch: INITIAL_GC_EPOCH,
       lostStores: [],
       recovering: false,
       hasLocalEvidence: false,
@@ -64,54 +63,53 @@ export class StoreLife {
       lostStores,
       recovering,
       hasLocalEvidence,
-      runId: drawId(random),
+      runId: generateId(random),
       isNew: this.#identity.isNew === true,
       hintsLost: this.#hints.loss,
-      seals: { data: this.#identity.seals, hints: this.#hints.seals },
+      gcEpoch: { data: this.#identity.gcEpoch, hints: this.#hints.gcEpoch },
     };
     const { storeId, sequence } = this.#identity;
-    this.#point = { storeId, runId: this.opened.runId, sequence };
-    const { remembered } = this.#hints;
-    const isKnown =
-      remembered.storeId === found?.hints?.storeId && remembered.sequence === found.hints.sequence;
-    this.#identity = { ...this.#identity, hints: remembered };
+    this.#commitPoint = { storeId, runId: this.opened.runId, sequence };
+    const { tracked } = this.#hints;
+    const isKnown = tracked.storeId === found?.hints?.storeId && tracked.sequence === found.hints.sequence;
+    this.#identity = { ...this.#identity, hints: tracked };
     if (found === undefined || !isKnown) writeNow(database, this.#identity);
   }
 
-  get hints(): HintsDbLife {
+  get hints(): HintsDbIdentity {
     return this.#hints;
   }
 
   /** Returns the same object until the next commit. */
-  get point(): StorePoint {
-    return this.#point;
+  get commitPoint(): CommitPoint {
+    return this.#commitPoint;
   }
 
   /** Takes effect when the open transaction commits. */
-  change(identity: KeptIdentity): void {
-    this.#changed = identity;
+  update(identity: PersistedIdentity): void {
+    this.#pendingIdentity = identity;
   }
 
   /** Takes effect in both databases when their open transactions commit. */
-  reach(clock: SealClock): void {
-    this.#reached = laterSeals(this.#reached ?? this.#identity.seals, clock);
-    this.#hints.reach(clock);
+  advanceGcEpoch(gcEpoch: GcEpoch): void {
+    this.#pendingGcEpoch = maxGcEpoch(this.#pendingGcEpoch ?? this.#identity.gcEpoch, gcEpoch);
+    this.#hints.advanceGcEpoch(gcEpoch);
   }
 
   /** Call this once in each transaction that changes data.db. */
   advance(): void {
-    const { storeId, lostStores, recovering, hasLocalEvidence } = this.#changed ?? this.#identity;
-    const isNew = this.#changed === undefined ? this.#identity.isNew : undefined;
-    const { remembered: hints } = this.#hints;
+    const { storeId, lostStores, recovering, hasLocalEvidence } = this.#pendingIdentity ?? this.#identity;
+    const isNew = this.#pendingIdentity === undefined ? this.#identity.isNew : undefined;
+    const { tracked: hints } = this.#hints;
     const sequence = this.#identity.sequence + 1;
-    const seals = this.#reached ?? this.#identity.seals;
+    const gcEpoch = this.#pendingGcEpoch ?? this.#identity.gcEpoch;
     this.#written = {
       storeId,
       lostStores,
       recovering,
       hasLocalEvidence,
       sequence,
-      seals,
+      gcEpoch,
       isNew,
       hints,
     };
@@ -122,15 +120,15 @@ export class StoreLife {
     if (this.#written === undefined) return;
     this.#identity = this.#written;
     const { storeId, sequence } = this.#identity;
-    this.#point = { storeId, runId: this.opened.runId, sequence };
-    this.failed();
+    this.#commitPoint = { storeId, runId: this.opened.runId, sequence };
+    this.discardPending();
   }
 
   /** Discards the pending changes at the end of a transaction. */
-  failed(): void {
+  discardPending(): void {
     this.#written = undefined;
-    this.#changed = undefined;
-    this.#reached = undefined;
+    this.#pendingIdentity = undefined;
+    this.#pendingGcEpoch = undefined;
   }
 }
 
@@ -144,14 +142,14 @@ export class StoreLife {
  * - data.db records only what is already durable in hints.db, so a crash is never mistaken for a loss.
  * - data.db keeps the old values until `acceptLoss`, so a restart detects the loss again.
  */
-export class HintsDbLife {
+export class HintsDbIdentity {
   readonly loss: HintsLoss | undefined;
   readonly #hints: Database;
   #identity: StoreIdentity;
   #written: StoreIdentity | undefined;
-  #reached: SealClock | undefined;
+  #pendingGcEpoch: GcEpoch | undefined;
   /** What data.db must keep recording about hints.db until the loss is accepted. */
-  readonly #remembered: HintsPoint;
+  readonly #tracked: HintsCommitPoint;
   #isAccepted: boolean;
 
   /**
@@ -160,18 +158,18 @@ export class HintsDbLife {
   constructor(hints: Database, data: StoreIdentity | undefined, random: Random) {
     this.#hints = hints;
     const found = hints.identity();
-    this.loss = lossOf(found, data);
+    this.loss = detectLoss(found, data);
     this.#isAccepted = this.loss === undefined;
-    this.#remembered = data?.hints ?? NEVER_SEEN;
+    this.#tracked = data?.hints ?? NEVER_SEEN;
     const isUsable = found !== undefined && this.loss !== "rolled_back";
     // A new file has no rows, so it can start at the GC epoch of data.db.
-    const seals = found?.seals ?? data?.seals ?? NO_SEALS;
+    const gcEpoch = found?.gcEpoch ?? data?.gcEpoch ?? INITIAL_GC_EPOCH;
     this.#identity = isUsable
       ? found
       : {
-          storeId: drawId(random),
+          storeId: generateId(random),
           sequence: 0,
-          seals,
+          gcEpoch,
           lostStores: [],
           recovering: false,
           hasLocalEvidence: false,
@@ -179,13 +177,13 @@ export class HintsDbLife {
     if (!isUsable) writeNow(hints, this.#identity);
   }
 
-  get seals(): SealClock {
-    return this.#identity.seals;
+  get gcEpoch(): GcEpoch {
+    return this.#identity.gcEpoch;
   }
 
   /** What the next commit of data.db records about hints.db. */
-  get remembered(): HintsPoint {
-    if (!this.#isAccepted) return this.#remembered;
+  get tracked(): HintsCommitPoint {
+    if (!this.#isAccepted) return this.#tracked;
     const { storeId, sequence } = this.#identity;
     return { storeId, sequence };
   }
@@ -194,37 +192,40 @@ export class HintsDbLife {
    * Makes data.db track this file, once its loss has been announced to the owners or turned out not to be
    * one.
    */
-  accept(): void {
+  acceptLoss(): void {
     this.#isAccepted = true;
   }
 
   /** Takes effect when the open transaction commits. */
-  reach(clock: SealClock): void {
-    this.#reached = laterSeals(this.#reached ?? this.#identity.seals, clock);
+  advanceGcEpoch(gcEpoch: GcEpoch): void {
+    this.#pendingGcEpoch = maxGcEpoch(this.#pendingGcEpoch ?? this.#identity.gcEpoch, gcEpoch);
   }
 
   /** Call this once in each transaction that changes hints.db. */
   advance(): void {
-    const { sequence, seals } = this.#identity;
-    this.#written = { ...this.#identity, sequence: sequence + 1, seals: this.#reached ?? seals };
+    const { sequence, gcEpoch } = this.#identity;
+    this.#written = { ...this.#identity, sequence: sequence + 1, gcEpoch: this.#pendingGcEpoch ?? gcEpoch };
     this.#hints.writeIdentity(this.#written);
   }
 
   committed(): void {
     this.#identity = this.#written ?? this.#identity;
-    this.failed();
+    this.discardPending();
   }
 
-  failed(): void {
+  discardPending(): void {
     this.#written = undefined;
-    this.#reached = undefined;
+    this.#pendingGcEpoch = undefined;
   }
 }
 
 /** Recorded when both databases are new, until `acceptLoss` is called. */
-const NEVER_SEEN: HintsPoint = { storeId: "", sequence: 0 };
+const NEVER_SEEN: HintsCommitPoint = { storeId: "", sequence: 0 };
 
-function lossOf(found: StoreIdentity | undefined, data: StoreIdentity | undefined): HintsLoss | undefined {
+function detectLoss(
+  found: StoreIdentity | undefined,
+  data: StoreIdentity | undefined,
+): HintsLoss | undefined {
   // If both are new, this is a first start or a lost disk. A node that has a ring knows that it is the
   // latter.
   if (data?.hints === undefined) return found === undefined ? "missing" : undefined;
@@ -244,6 +245,6 @@ function writeNow(database: Database, identity: StoreIdentity): void {
     database.commit();
   } catch (error) {
     database.rollback();
-    if (!(error instanceof DatabaseFailure)) throw error;
+    if (!(error instanceof DatabaseError)) throw error;
   }
 }

@@ -1,4 +1,4 @@
-import { latin1Of } from "../../codec/bytes.ts";
+import { toLatin1 } from "../../codec/bytes.ts";
 import type { WatchMark } from "../../version/gc.ts";
 
 /**
@@ -11,14 +11,14 @@ import type { WatchMark } from "../../version/gc.ts";
  * restart, or if the table was full, a row counts as changed.
  */
 export class RowWatch {
-  readonly #drawLife: () => string;
-  #life: string | undefined;
+  readonly #generateWriterId: () => string;
+  #writerId: string | undefined;
   #at = 0;
   /** By position, with the most recently checked last. */
-  readonly #places = new Map<string, Watched>();
+  readonly #watched = new Map<string, WatchedRow>();
 
-  constructor(drawLife: () => string) {
-    this.#drawLife = drawLife;
+  constructor(generateWriterId: () => string) {
+    this.#generateWriterId = generateWriterId;
   }
 
   /** Starts watching these positions, as far as capacity allows. */
@@ -26,54 +26,54 @@ export class RowWatch {
     const before = this.#at;
     this.#at += 1;
     for (const position of positions) {
-      const place = latin1Of(position);
-      const known = this.#places.get(place);
-      if (known !== undefined) this.#places.delete(place);
-      else if (!this.#hasRoom(nowMs)) continue;
-      this.#places.set(place, { changedAt: known?.changedAt ?? before, askedMs: nowMs });
+      const rowKey = toLatin1(position);
+      const existing = this.#watched.get(rowKey);
+      if (existing !== undefined) this.#watched.delete(rowKey);
+      else if (!this.#makeSpace(nowMs)) continue;
+      this.#watched.set(rowKey, { changedAt: existing?.changedAt ?? before, checkedAtMs: nowMs });
     }
-    this.#life ??= this.#drawLife();
-    return { life: this.#life, at: this.#at };
+    this.#writerId ??= this.#generateWriterId();
+    return { writerId: this.#writerId, at: this.#at };
   }
 
-  isUnchangedSince(position: Uint8Array, { life, at }: WatchMark): boolean {
-    const watched = this.#places.get(latin1Of(position));
-    return watched !== undefined && life === this.#life && watched.changedAt < at;
+  isUnchangedSince(position: Uint8Array, { writerId, at }: WatchMark): boolean {
+    const watched = this.#watched.get(toLatin1(position));
+    return watched !== undefined && writerId === this.#writerId && watched.changedAt < at;
   }
 
   /** Call this for every row that is written or deleted. */
   changed(position: Uint8Array): void {
-    if (this.#places.size === 0) return;
-    const watched = this.#places.get(latin1Of(position));
+    if (this.#watched.size === 0) return;
+    const watched = this.#watched.get(toLatin1(position));
     if (watched !== undefined) watched.changedAt = this.#at;
   }
 
   /** Stops watching a row whose GC round has finished. */
   release(position: Uint8Array): void {
-    this.#places.delete(latin1Of(position));
+    this.#watched.delete(toLatin1(position));
   }
 
   /** Treats all rows as changed. Call this when rows may have changed without a write. */
-  forget(): void {
-    this.#places.clear();
+  clear(): void {
+    this.#watched.clear();
   }
 
-  #hasRoom(nowMs: number): boolean {
-    if (this.#places.size < MAX_PLACES) return true;
-    const [oldest] = this.#places;
-    if (oldest === undefined || nowMs - oldest[1].askedMs < MIN_WATCHED_MS) return false;
-    this.#places.delete(oldest[0]);
+  #makeSpace(nowMs: number): boolean {
+    if (this.#watched.size < MAX_WATCHED_ROWS) return true;
+    const [oldest] = this.#watched;
+    if (oldest === undefined || nowMs - oldest[1].checkedAtMs < MIN_WATCHED_MS) return false;
+    this.#watched.delete(oldest[0]);
     return true;
   }
 }
 
-interface Watched {
+interface WatchedRow {
   /** The value of `#at` at the row's last write, or just before it was first watched. */
   changedAt: number;
-  askedMs: number;
+  checkedAtMs: number;
 }
 
 /** About 10 MiB. */
-const MAX_PLACES = 65_536;
+const MAX_WATCHED_ROWS = 65_536;
 /** Longer than a GC round takes. When the table is full, entries older than this are evicted. */
 const MIN_WATCHED_MS = 900_000;

@@ -1,8 +1,8 @@
-import type { ReplacedTable } from "../../ports/database.ts";
-import type { ReplacedAttempt, Sibling } from "../../version/record.ts";
+import type { SupersededTable } from "../../ports/database.ts";
+import type { SupersededAttempt, Sibling } from "../../version/record.ts";
 import { type ActorId, type VectorClock, covers, type Dot } from "../../version/vector-clock.ts";
 
-export interface LoggedAttempt extends Omit<ReplacedAttempt, "dot"> {
+export interface LoggedAttempt extends Omit<SupersededAttempt, "dot"> {
   /** A dot that the row covered after the attempt was superseded. */
   readonly witness: Dot;
 }
@@ -21,13 +21,13 @@ export interface LoggedAttempt extends Omit<ReplacedAttempt, "dot"> {
  * An entry is 24 bytes: an 8-byte name derived from the retry's actor and the key's position, the time, and
  * the witness.
  */
-export class ReplacedLog {
-  readonly #table: ReplacedTable;
+export class SupersededLog {
+  readonly #table: SupersededTable;
   /** Loaded on first use. */
   #tail: { readonly page: Uint8Array; length: number } | undefined;
   #isChanged = false;
 
-  constructor(table: ReplacedTable) {
+  constructor(table: SupersededTable) {
     this.#table = table;
   }
 
@@ -35,17 +35,17 @@ export class ReplacedLog {
    * Accesses the table immediately rather than in `flush`, so that corruption is found while the batch can
    * still be retried.
    */
-  add(position: Uint8Array, { retry, replacedMs, witness }: LoggedAttempt): void {
+  add(position: Uint8Array, { retry, supersededMs, witness }: LoggedAttempt): void {
     const tail = this.#read();
-    const view = viewOf(tail.page);
+    const view = toDataView(tail.page);
     writeName(view, tail.length, position, retry);
-    view.setFloat64(tail.length + NAME_BYTES, replacedMs);
-    view.setInt32(tail.length + ACTOR_AT, shortOf(witness.actor));
-    view.setUint32(tail.length + COUNTER_AT, witness.n);
+    view.setFloat64(tail.length + NAME_BYTES, supersededMs);
+    view.setInt32(tail.length + ACTOR_OFFSET, shortActorHash(witness.actor));
+    view.setUint32(tail.length + COUNTER_OFFSET, witness.n);
     tail.length += ENTRY_BYTES;
     this.#isChanged = true;
     if (tail.length < PAGE_BYTES) return;
-    this.#table.addPage({ entries: tail.page, latestMs: latestMsOf(tail.page, () => true) }, MAX_PAGES);
+    this.#table.addPage({ entries: tail.page, latestMs: findLatestMs(tail.page, () => true) }, MAX_PAGES);
     tail.length = 0;
   }
 
@@ -53,13 +53,13 @@ export class ReplacedLog {
    * Whether the first attempt of this retry was superseded after the retry was written. `vectorClock` is the
    * row's current one.
    */
-  has(position: Uint8Array, { dot, modifiedMs }: Sibling, coverage: VectorClock): boolean {
+  has(position: Uint8Array, { dot, modifiedMs }: Sibling, vectorClock: VectorClock): boolean {
     const name = new Uint8Array(NAME_BYTES);
-    writeName(viewOf(name), 0, position, dot.actor);
-    const counts = (entry: DataView, at: number): boolean =>
-      name.every((byte, i) => byte === entry.getUint8(at + i)) && coversWitness(coverage, entry, at);
+    writeName(toDataView(name), 0, position, dot.actor);
+    const matches = (entry: DataView, at: number): boolean =>
+      name.every((byte, i) => byte === entry.getUint8(at + i)) && coversWitness(vectorClock, entry, at);
     const lists = [this.#entries(), ...this.#table.pagesWith(name, modifiedMs)];
-    return lists.some((entries) => latestMsOf(entries, counts) > modifiedMs);
+    return lists.some((entries) => findLatestMs(entries, matches) > modifiedMs);
   }
 
   /** Call this before the commit. */
@@ -84,8 +84,8 @@ export class ReplacedLog {
 }
 
 const NAME_BYTES = 8;
-const ACTOR_AT = 16;
-const COUNTER_AT = 20;
+const ACTOR_OFFSET = 16;
+const COUNTER_OFFSET = 20;
 const ENTRY_BYTES = 24;
 /** As many entries as fit in one SQLite page. */
 const PAGE_ENTRIES = 167;
@@ -100,27 +100,27 @@ function writeName(view: DataView, at: number, position: Uint8Array, retry: Acto
 }
 
 /** 32 bits of the actor's random part, mixed with its epoch. It only needs to be unique within one row. */
-function shortOf(actor: ActorId): number {
+function shortActorHash(actor: ActorId): number {
   return Number.parseInt(actor.slice(0, 8), 16) ^ Number.parseInt(actor.slice(actor.indexOf("#") + 1), 10);
 }
 
-function coversWitness(coverage: VectorClock, entries: DataView, at: number): boolean {
-  const [short, n] = [entries.getInt32(at + ACTOR_AT), entries.getUint32(at + COUNTER_AT)];
-  const actors = [...coverage.vector.keys(), ...coverage.loose.keys()];
-  return actors.some((actor) => shortOf(actor) === short && covers(coverage, { actor, n }));
+function coversWitness(vectorClock: VectorClock, entries: DataView, at: number): boolean {
+  const [actorHash, n] = [entries.getInt32(at + ACTOR_OFFSET), entries.getUint32(at + COUNTER_OFFSET)];
+  const actors = [...vectorClock.vector.keys(), ...vectorClock.dotCloud.keys()];
+  return actors.some((actor) => shortActorHash(actor) === actorHash && covers(vectorClock, { actor, n }));
 }
 
 /** The latest time among the matching entries, or 0 if there are none. */
-function latestMsOf(entries: Uint8Array, counts: (entries: DataView, at: number) => boolean): number {
-  const view = viewOf(entries);
+function findLatestMs(entries: Uint8Array, matches: (entries: DataView, at: number) => boolean): number {
+  const view = toDataView(entries);
   let latestMs = 0;
   for (let at = 0; at + ENTRY_BYTES <= entries.length; at += ENTRY_BYTES) {
     const timeMs = view.getFloat64(at + NAME_BYTES);
-    if (timeMs > latestMs && counts(view, at)) latestMs = timeMs;
+    if (timeMs > latestMs && matches(view, at)) latestMs = timeMs;
   }
   return latestMs;
 }
 
-function viewOf({ buffer, byteOffset, byteLength }: Uint8Array): DataView {
+function toDataView({ buffer, byteOffset, byteLength }: Uint8Array): DataView {
   return new DataView(buffer, byteOffset, byteLength);
 }

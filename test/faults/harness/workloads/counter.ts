@@ -1,8 +1,8 @@
 import type { Violation } from "../checker.ts";
-import type { ClientSession, Shown } from "../client-session.ts";
+import type { ClientSession, SessionRead } from "../client-session.ts";
 import type { FaultValue } from "../fault-value.ts";
 import { History } from "../history.ts";
-import { HotKeys, ReadWatch, type Workload } from "./workload.ts";
+import { HotKeys, ReadChecker, type Workload } from "./workload.ts";
 
 /**
  * Grow-only counters (G-Counters). Each value maps clients to their own counts; siblings merge by taking each
@@ -13,42 +13,42 @@ import { HotKeys, ReadWatch, type Workload } from "./workload.ts";
 export class CounterWorkload implements Workload {
   readonly name = "counter";
   readonly history = new History();
-  readonly watch = new ReadWatch(this.history);
-  readonly #hot = new HotKeys(this.history, { prefix: "counter", keys: 4, maxWrites: 60 });
+  readonly readChecker = new ReadChecker(this.history);
+  readonly #hotKeys = new HotKeys(this.history, { prefix: "counter", keys: 4, maxWrites: 60 });
   readonly #counters = new Map<string, Counter>();
-  readonly #unknown = new Map<string, number>();
+  readonly #indeterminate = new Map<string, number>();
 
   async step(session: ClientSession): Promise<void> {
-    const key = this.#hot.pick(Math.random());
-    const shown = await this.watch.read(session, key);
-    if (shown === undefined) return;
-    const counter = this.#counterOf(key, session);
-    const tried = counter.acknowledged + 1;
-    const counts = { ...countsOf(shown.values), [counter.name]: tried };
-    counter.tried = tried;
-    const { outcome } = await session.put(key, shown, { counts });
-    if (outcome === "ok") counter.acknowledged = tried;
-    if (outcome === "fail") counter.tried = counter.acknowledged;
-    if (outcome === "info") {
+    const key = this.#hotKeys.pick(Math.random());
+    const read = await this.readChecker.read(session, key);
+    if (read === undefined) return;
+    const counter = this.#getCounter(key, session);
+    const attempted = counter.acknowledged + 1;
+    const counts = { ...mergeCounts(read.values), [counter.name]: attempted };
+    counter.attempted = attempted;
+    const { status } = await session.put(key, read, { counts });
+    if (status === "ok") counter.acknowledged = attempted;
+    if (status === "fail") counter.attempted = counter.acknowledged;
+    if (status === "info") {
       const retired = `${key} ${session.name}`;
-      this.#unknown.set(retired, (this.#unknown.get(retired) ?? 0) + 1);
+      this.#indeterminate.set(retired, (this.#indeterminate.get(retired) ?? 0) + 1);
     }
   }
 
-  checkFinal(finals: ReadonlyMap<string, Shown>): Violation[] {
+  checkFinal(finalReads: ReadonlyMap<string, SessionRead>): Violation[] {
     const counters = [...this.#counters.values()];
     return this.history.keys().flatMap((key) =>
       checkCounter(
-        { key, counts: countsOf(finals.get(key)?.values ?? []) },
+        { key, counts: mergeCounts(finalReads.get(key)?.values ?? []) },
         counters.filter((counter) => counter.key === key),
       ),
     );
   }
 
-  #counterOf(key: string, session: ClientSession): Counter {
-    const name = `${session.name}~${this.#unknown.get(`${key} ${session.name}`) ?? 0}`;
+  #getCounter(key: string, session: ClientSession): Counter {
+    const name = `${session.name}~${this.#indeterminate.get(`${key} ${session.name}`) ?? 0}`;
     const id = `${key} ${name}`;
-    const counter = this.#counters.get(id) ?? { key, name, acknowledged: 0, tried: 0 };
+    const counter = this.#counters.get(id) ?? { key, name, acknowledged: 0, attempted: 0 };
     this.#counters.set(id, counter);
     return counter;
   }
@@ -60,7 +60,7 @@ export interface Counter {
   /** The number of acknowledged increments. */
   acknowledged: number;
   /** `acknowledged`, plus one if the last increment is indeterminate. */
-  tried: number;
+  attempted: number;
 }
 
 /** Checks that no acknowledged increment is missing and that every counted increment was attempted. */
@@ -69,19 +69,23 @@ export function checkCounter(
   counters: readonly Counter[],
 ): Violation[] {
   const known = new Set(counters.map(({ name }) => name));
-  const invented = Object.keys(counts).filter((name) => !known.has(name));
+  const unknownNames = Object.keys(counts).filter((name) => !known.has(name));
   return [
-    ...invented.map((name) => ({ kind: "unknown" as const, key, detail: `${name} counted nothing here` })),
-    ...counters.flatMap(({ name, acknowledged, tried }): Violation[] => {
+    ...unknownNames.map((name) => ({
+      kind: "unknown" as const,
+      key,
+      detail: `${name} never incremented this key`,
+    })),
+    ...counters.flatMap(({ name, acknowledged, attempted }): Violation[] => {
       const count = counts[name] ?? 0;
-      const detail = `${name} counted ${acknowledged} (tried ${tried}), and ${count} are there`;
+      const detail = `${name} has the count ${count}, with ${acknowledged} increments acknowledged and ${attempted} attempted`;
       if (count < acknowledged) return [{ kind: "lost", key, detail }];
-      return count > tried ? [{ kind: "refused", key, detail }] : [];
+      return count > attempted ? [{ kind: "rejected", key, detail }] : [];
     }),
   ];
 }
 
-function countsOf(values: readonly FaultValue[]): Record<string, number> {
+function mergeCounts(values: readonly FaultValue[]): Record<string, number> {
   const merged: Record<string, number> = {};
   for (const { counts } of values) {
     for (const [name, count] of Object.entries(counts ?? {}))

@@ -1,7 +1,7 @@
 import type { Violation } from "../checker.ts";
-import { type ClientSession, NOTHING_KNOWN } from "../client-session.ts";
+import { type ClientSession, EMPTY_CONTEXT } from "../client-session.ts";
 import { History } from "../history.ts";
-import { HotKeys, ReadWatch, type Workload } from "./workload.ts";
+import { HotKeys, ReadChecker, type Workload } from "./workload.ts";
 
 /**
  * Deletes and rewrites keys, with both fresh and stale contexts. A value that the deleting client had seen
@@ -10,21 +10,21 @@ import { HotKeys, ReadWatch, type Workload } from "./workload.ts";
 export class DeletesWorkload implements Workload {
   readonly name = "deletes";
   readonly history = new History();
-  readonly watch = new ReadWatch(this.history);
-  readonly #hot = new HotKeys(this.history, { prefix: "deletes", keys: 10, maxWrites: 40 });
+  readonly readChecker = new ReadChecker(this.history);
+  readonly #hotKeys = new HotKeys(this.history, { prefix: "deletes", keys: 10, maxWrites: 40 });
 
   async step(session: ClientSession): Promise<void> {
-    const key = this.#hot.pick(Math.random());
-    const old = session.known(key);
-    const luck = Math.random();
-    if (luck < 0.15 && old.context !== "") {
-      await session.delete(key, old);
+    const key = this.#hotKeys.pick(Math.random());
+    const cached = session.cachedContext(key);
+    const roll = Math.random();
+    if (roll < 0.15 && cached.context !== "") {
+      await session.delete(key, cached);
       return;
     }
-    const shown = await this.watch.read(session, key);
-    if (shown === undefined) return;
-    if (shown.saw.length > 0 && luck < 0.65) await session.delete(key, shown);
-    else await session.put(key, luck < 0.75 ? NOTHING_KNOWN : shown);
+    const read = await this.readChecker.read(session, key);
+    if (read === undefined) return;
+    if (read.seenIds.length > 0 && roll < 0.65) await session.delete(key, read);
+    else await session.put(key, roll < 0.75 ? EMPTY_CONTEXT : read);
   }
 
   checkFinal(): Violation[] {

@@ -1,7 +1,7 @@
-import { type ClientSession, NOTHING_KNOWN, type Quorums } from "../client-session.ts";
+import { type ClientSession, EMPTY_CONTEXT, type Quorums } from "../client-session.ts";
 import type { Violation } from "../checker.ts";
 import { History } from "../history.ts";
-import { HotKeys, ReadWatch, type Workload } from "./workload.ts";
+import { HotKeys, ReadChecker, type Workload } from "./workload.ts";
 
 /**
  * Registers with strict quorums (PR = R, PW = W). Because R + W > N, a read must reflect every write
@@ -13,8 +13,8 @@ const MIN_W = 2;
 export class OwnersWorkload implements Workload {
   readonly name = "owners";
   readonly history = new History();
-  readonly watch = new ReadWatch(this.history, { mayBeStale: false });
-  readonly #hot = new HotKeys(this.history, { prefix: "owners", keys: 12, maxWrites: 40 });
+  readonly readChecker = new ReadChecker(this.history, { mayBeStale: false });
+  readonly #hotKeys = new HotKeys(this.history, { prefix: "owners", keys: 12, maxWrites: 40 });
 
   quorums({ r, w }: Quorums): Quorums {
     const strict = Math.max(w, MIN_W);
@@ -22,10 +22,10 @@ export class OwnersWorkload implements Workload {
   }
 
   async step(session: ClientSession): Promise<void> {
-    const luck = Math.random();
-    const key = this.#hot.pick(Math.random());
-    if (luck < 0.6) await this.watch.read(session, key);
-    else await session.put(key, luck < 0.63 ? NOTHING_KNOWN : session.known(key));
+    const roll = Math.random();
+    const key = this.#hotKeys.pick(Math.random());
+    if (roll < 0.6) await this.readChecker.read(session, key);
+    else await session.put(key, roll < 0.63 ? EMPTY_CONTEXT : session.cachedContext(key));
   }
 
   checkFinal(): Violation[] {

@@ -1,8 +1,8 @@
 import type { Violation } from "../checker.ts";
-import { type ClientSession, NOTHING_KNOWN, type Shown } from "../client-session.ts";
+import { type ClientSession, EMPTY_CONTEXT, type SessionRead } from "../client-session.ts";
 import type { FaultValue } from "../fault-value.ts";
 import { History } from "../history.ts";
-import { HotKeys, ReadWatch, type Workload } from "./workload.ts";
+import { HotKeys, ReadChecker, type Workload } from "./workload.ts";
 
 /**
  * Grow-only sets, as in the shopping cart of Dynamo §4.4. A client reads, takes the union of the siblings,
@@ -12,36 +12,36 @@ import { HotKeys, ReadWatch, type Workload } from "./workload.ts";
 export class SetWorkload implements Workload {
   readonly name = "set";
   readonly history = new History();
-  readonly watch = new ReadWatch(this.history);
-  readonly #hot = new HotKeys(this.history, { prefix: "set", keys: 4, maxWrites: 60 });
+  readonly readChecker = new ReadChecker(this.history);
+  readonly #hotKeys = new HotKeys(this.history, { prefix: "set", keys: 4, maxWrites: 60 });
   #added = 0;
   /** For each element, the write that added it and its key. */
   readonly #adds = new Map<string, { key: string; write: string }>();
 
   async step(session: ClientSession): Promise<void> {
-    const key = this.#hot.pick(Math.random());
+    const key = this.#hotKeys.pick(Math.random());
     this.#added += 1;
     const element = `e${this.#added}`;
     if (Math.random() < 0.15) {
-      const blind = await session.put(key, NOTHING_KNOWN, { elements: [element] });
+      const blind = await session.put(key, EMPTY_CONTEXT, { elements: [element] });
       this.#adds.set(element, { key, write: blind.id });
       return;
     }
-    const shown = await this.watch.read(session, key);
-    if (shown === undefined) return;
-    const elements = [...elementsOf(shown.values), element];
-    const { id } = await session.put(key, shown, { elements });
+    const read = await this.readChecker.read(session, key);
+    if (read === undefined) return;
+    const elements = [...mergeElements(read.values), element];
+    const { id } = await session.put(key, read, { elements });
     this.#adds.set(element, { key, write: id });
   }
 
-  checkFinal(finals: ReadonlyMap<string, Shown>): Violation[] {
+  checkFinal(finalReads: ReadonlyMap<string, SessionRead>): Violation[] {
     const adds = [...this.#adds].map(([element, { key, write }]) => ({
       element,
       key,
-      outcome: this.history.write(write)!.outcome,
+      status: this.history.write(write)!.status,
     }));
     return this.history.keys().flatMap((key) => {
-      const elements = elementsOf(finals.get(key)?.values ?? []);
+      const elements = mergeElements(finalReads.get(key)?.values ?? []);
       return checkSet(
         { key, elements },
         adds.filter((add) => add.key === key),
@@ -52,7 +52,7 @@ export class SetWorkload implements Workload {
 
 export interface Add {
   readonly element: string;
-  readonly outcome: "pending" | "ok" | "fail" | "info";
+  readonly status: "pending" | "ok" | "fail" | "info";
 }
 
 /**
@@ -63,21 +63,26 @@ export function checkSet(
   { key, elements }: { key: string; elements: readonly string[] },
   adds: readonly Add[],
 ): Violation[] {
-  const there = new Set(elements);
-  const outcomes = new Map(adds.map(({ element, outcome }) => [element, outcome]));
-  const lost = adds.filter(({ element, outcome }) => outcome === "ok" && !there.has(element));
+  const present = new Set(elements);
+  const statuses = new Map(adds.map(({ element, status }) => [element, status]));
+  const lost = adds.filter(({ element, status }) => status === "ok" && !present.has(element));
   return [
-    ...lost.map(({ element }) => ({ kind: "lost" as const, key, detail: `element ${element} is gone` })),
+    ...lost.map(({ element }) => ({
+      kind: "lost" as const,
+      key,
+      detail: `acknowledged element ${element} is missing`,
+    })),
     ...elements.flatMap((element): Violation[] => {
-      const outcome = outcomes.get(element);
-      if (outcome === undefined) return [{ kind: "unknown", key, detail: `nobody added ${element}` }];
-      return outcome === "fail"
-        ? [{ kind: "refused", key, detail: `${element} is there; its client was told that it is not` }]
+      const status = statuses.get(element);
+      if (status === undefined)
+        return [{ kind: "unknown", key, detail: `element ${element} was never added` }];
+      return status === "fail"
+        ? [{ kind: "rejected", key, detail: `${element} is present, but its write was reported as failed` }]
         : [];
     }),
   ];
 }
 
-function elementsOf(values: readonly FaultValue[]): string[] {
+function mergeElements(values: readonly FaultValue[]): string[] {
   return [...new Set(values.flatMap(({ elements }) => elements ?? []))];
 }

@@ -1,5 +1,5 @@
-import { acknowledged, checkShown, type Violation } from "../checker.ts";
-import type { ClientSession, Quorums, Shown } from "../client-session.ts";
+import { acknowledged, checkObservation, type Violation } from "../checker.ts";
+import type { ClientSession, Quorums, SessionRead } from "../client-session.ts";
 import type { History } from "../history.ts";
 
 /**
@@ -9,13 +9,13 @@ import type { History } from "../history.ts";
 export interface Workload {
   readonly name: string;
   readonly history: History;
-  readonly watch: ReadWatch;
+  readonly readChecker: ReadChecker;
   /** Overrides the scenario's quorums. */
-  quorums?(ofCell: Quorums): Quorums;
+  quorums?(defaults: Quorums): Quorums;
   /** Performs one operation of one client. */
   step(session: ClientSession): Promise<void>;
   /** Checks the final reads of all keys after convergence, in addition to `readChecker.checkFinal`. */
-  checkFinal(finals: ReadonlyMap<string, Shown>): Violation[];
+  checkFinal(finalReads: ReadonlyMap<string, SessionRead>): Violation[];
 }
 
 /**
@@ -25,7 +25,7 @@ export interface Workload {
  * values that they superseded. Such stale reads are only counted, except that a missed write is a violation
  * if all quorums consist of owners. In the final reads, nothing may be missing.
  */
-export class ReadWatch {
+export class ReadChecker {
   readonly #history: History;
   readonly #mayBeStale: boolean;
   readonly violations: Violation[] = [];
@@ -38,34 +38,34 @@ export class ReadWatch {
     this.#mayBeStale = mayBeStale;
   }
 
-  async read(session: Pick<ClientSession, "read">, key: string): Promise<Shown | undefined> {
-    const promised = acknowledged(this.#history.writesOf(key));
-    const shown = await session.read(key);
-    if (shown === undefined) return undefined;
-    const found = this.#check(shown, promised);
-    const stale = found.filter(({ kind }) => kind === "lost" || kind === "resurrected");
+  async read(session: Pick<ClientSession, "read">, key: string): Promise<SessionRead | undefined> {
+    const required = acknowledged(this.#history.writesOf(key));
+    const result = await session.read(key);
+    if (result === undefined) return undefined;
+    const violations = this.#check(result, required);
+    const stale = violations.filter(({ kind }) => kind === "lost" || kind === "resurrected");
     this.reads += 1;
     if (stale.length > 0) this.staleReads += 1;
-    this.violations.push(...found.filter((violation) => !stale.includes(violation)));
+    this.violations.push(...violations.filter((violation) => !stale.includes(violation)));
     // A resurrected value may be a second dot of the same write, which no guarantee covers.
     const missed = this.#mayBeStale ? [] : stale.filter(({ kind }) => kind === "lost");
     this.violations.push(...missed.map(({ detail }) => ({ kind: "stale" as const, key, detail })));
-    return shown;
+    return result;
   }
 
-  checkFinal(finals: ReadonlyMap<string, Shown>): Violation[] {
+  checkFinal(finalReads: ReadonlyMap<string, SessionRead>): Violation[] {
     return this.#history.keys().flatMap((key) => {
-      const shown = finals.get(key);
-      return shown === undefined
-        ? [{ kind: "lost" as const, key, detail: "it could not be read" }]
-        : this.#check(shown, undefined);
+      const result = finalReads.get(key);
+      return result === undefined
+        ? [{ kind: "lost" as const, key, detail: "the final read failed" }]
+        : this.#check(result, undefined);
     });
   }
 
-  #check(shown: Shown, promised: ReturnType<typeof acknowledged> | undefined): Violation[] {
-    const { key, saw, corrupt } = shown;
-    this.maxSiblings = Math.max(this.maxSiblings, saw.length);
-    return checkShown({ key, ids: saw, corrupt }, this.#history.writesOf(key), promised);
+  #check(result: SessionRead, required: ReturnType<typeof acknowledged> | undefined): Violation[] {
+    const { key, seenIds, corrupt } = result;
+    this.maxSiblings = Math.max(this.maxSiblings, seenIds.length);
+    return checkObservation({ key, ids: seenIds, corrupt }, this.#history.writesOf(key), required);
   }
 }
 
@@ -87,8 +87,8 @@ export class HotKeys {
   }
 
   /** @param roll a random number in [0, 1) */
-  pick(luck: number): string {
-    const slot = Math.floor(luck * this.#generations.length);
+  pick(roll: number): string {
+    const slot = Math.floor(roll * this.#generations.length);
     const key = (): string => `${this.#prefix}-${slot}-${this.#generations[slot]}`;
     if (this.#history.writesOf(key()).length >= this.#maxWrites) this.#generations[slot]! += 1;
     return key();

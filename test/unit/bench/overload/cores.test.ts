@@ -1,31 +1,36 @@
 import { expect } from "chai";
-import { coresAllowed, coresOf, runOn, splitOf } from "../../../../bench/overload/measure.ts";
+import {
+  allowedCores,
+  parseCoreList,
+  pinToCores,
+  partitionCores,
+} from "../../../../bench/overload/measure.ts";
 
-describe("cores of an overload", () => {
-  it("are read from the kernel's list of ranges", () => {
-    expect(coresOf("0-2,5")).to.deep.equal([0, 1, 2, 5]);
-    expect(coresOf("7")).to.deep.equal([7]);
-    expect(coresOf("")).to.deep.equal([]);
+describe("CPU affinity in the overload benchmark", () => {
+  it("parses the kernel's core list format", () => {
+    expect(parseCoreList("0-2,5")).to.deep.equal([0, 1, 2, 5]);
+    expect(parseCoreList("7")).to.deep.equal([7]);
+    expect(parseCoreList("")).to.deep.equal([]);
   });
 
-  it("are the last one for the generator and all others for the nodes", () => {
-    expect(splitOf([0, 1, 4])).to.deep.equal({ nodes: "0,1", generator: "4" });
-    expect(splitOf([0, 3])).to.deep.equal({ nodes: "0", generator: "3" });
+  it("gives the last core to the generator and the rest to the nodes", () => {
+    expect(partitionCores([0, 1, 4])).to.deep.equal({ nodes: "0,1", generator: "4" });
+    expect(partitionCores([0, 3])).to.deep.equal({ nodes: "0", generator: "3" });
   });
 
-  it("are not divided where there is one", () => {
-    expect(splitOf([2])).to.equal(undefined);
-    expect(splitOf([])).to.equal(undefined);
+  it("does not split fewer than two cores", () => {
+    expect(partitionCores([2])).to.equal(undefined);
+    expect(partitionCores([])).to.equal(undefined);
   });
 
-  it("bind this process, until it is bound to others", () => {
-    const allowed = coresAllowed();
+  it("pins this process to the given cores and can undo it", () => {
+    const allowed = allowedCores();
     try {
-      runOn(String(allowed.at(-1)));
-      expect(coresAllowed()).to.deep.equal(allowed.slice(-1));
+      pinToCores(String(allowed.at(-1)));
+      expect(allowedCores()).to.deep.equal(allowed.slice(-1));
     } finally {
-      runOn(allowed.join(","));
+      pinToCores(allowed.join(","));
     }
-    expect(coresAllowed()).to.deep.equal(allowed);
+    expect(allowedCores()).to.deep.equal(allowed);
   });
 });

@@ -1,9 +1,9 @@
 import { expect } from "chai";
 import {
   awaitHints,
-  doubtsAbout,
-  OwnerPages,
-  SilentMembers,
+  quorumWarnings,
+  PageReader,
+  UnresponsiveMembers,
   undeliveredHints,
 } from "../../../../cli/backup/backup.ts";
 import { DynamoError } from "../../../../client/errors.ts";
@@ -12,31 +12,31 @@ import type { AdminCluster } from "../../../../common/api/cluster.ts";
 
 const quorums = { replicas: 3, writeQuorum: 2 };
 
-describe("pages of a backup", () => {
+describe("PageReader", () => {
   /** `owners` is the number of responding owners for each segment. */
-  function pagesOf(owners: readonly number[], fewerAfterMs: number) {
-    const asked: number[] = [];
-    const scan = async ({ r = 0, part }: ScanOptions) => {
-      asked.push(r);
-      if (r <= owners[part!.segment]!) return { items: [], next: undefined };
+  function createReader(owners: readonly number[], fewerAfterMs: number) {
+    const requestedQuorums: number[] = [];
+    const scan = async ({ r = 0, shard }: ScanOptions) => {
+      requestedQuorums.push(r);
+      if (r <= owners[shard!.segment]!) return { items: [], next: undefined };
       throw new DynamoError("too few", { code: "quorum_unreachable", retriable: true });
     };
-    const pages = new OwnerPages(scan, quorums, fewerAfterMs);
-    const read = (segment: number) => pages.read({ part: { segment, segments: owners.length } });
-    return { asked, pages, read };
+    const pages = new PageReader(scan, quorums, fewerAfterMs);
+    const read = (segment: number) => pages.read({ shard: { segment, segments: owners.length } });
+    return { requestedQuorums, pages, read };
   }
 
-  it("are read from all owners that answer", async () => {
-    const { asked, pages, read } = pagesOf([3, 2, 3], 1_000);
+  it("reads from all owners that respond", async () => {
+    const { requestedQuorums, pages, read } = createReader([3, 2, 3], 1_000);
     for (const segment of [0, 1, 2]) await read(segment);
-    expect([asked, pages.fewest]).to.deep.equal([[3, 3, 2, 3], 2]);
-    expect(doubtsAbout(pages.fewest, quorums)).to.deep.equal([]);
+    expect([requestedQuorums, pages.fewestOwners]).to.deep.equal([[3, 3, 2, 3], 2]);
+    expect(quorumWarnings(pages.fewestOwners, quorums)).to.deep.equal([]);
   });
 
-  it("wait for enough owners, and then do with fewer", async () => {
-    const { pages, read } = pagesOf([1, 3], 5);
-    let refused = 0;
-    for (let isRead = false; !isRead; refused++) {
+  it("waits for enough owners, then settles for fewer", async () => {
+    const { pages, read } = createReader([1, 3], 5);
+    let attempts = 0;
+    for (let isRead = false; !isRead; attempts++) {
       // Another segment keeps succeeding meanwhile.
       await read(1);
       isRead = await read(0).then(
@@ -44,64 +44,70 @@ describe("pages of a backup", () => {
         () => false,
       );
     }
-    expect(refused).to.be.greaterThan(1);
-    expect(doubtsAbout(pages.fewest, quorums)).to.deep.equal(["only 1 of 3 owners answered for some keys"]);
+    expect(attempts).to.be.greaterThan(1);
+    expect(quorumWarnings(pages.fewestOwners, quorums)).to.deep.equal([
+      "only 1 of 3 owners responded for some keys",
+    ]);
   });
 
-  it("are never read from no owner", async () => {
-    const { asked, read } = pagesOf([0], 0);
+  it("never lowers the quorum below one owner", async () => {
+    const { requestedQuorums, read } = createReader([0], 0);
     for (let i = 0; i < 5; i++)
       expect(await read(0).catch(({ code }) => code)).to.equal("quorum_unreachable");
-    expect(Math.min(...asked)).to.equal(1);
+    expect(Math.min(...requestedQuorums)).to.equal(1);
   });
 });
 
 /** Maps each node to its hint counts by owner ID, or to null if it does not respond. */
-function clusterOf(kept: Readonly<Record<string, Readonly<Record<string, number>> | null>>): AdminCluster {
-  const nodes = Object.entries(kept).map(([name, hintFor]) => {
-    const report = hintFor === null ? null : { hintFor };
-    return { name, id: `id-${name}`, answered: hintFor !== null, report };
+function fakeCluster(hints: Readonly<Record<string, Readonly<Record<string, number>> | null>>): AdminCluster {
+  const nodes = Object.entries(hints).map(([name, hintFor]) => {
+    const report = hintFor === null ? null : { hintsByOwner: hintFor };
+    return { name, id: `id-${name}`, responded: hintFor !== null, report };
   });
   return { nodes } as unknown as AdminCluster;
 }
 
-describe("writes that wait for their owners", () => {
-  it("matter only if the owner is up", () => {
-    const cluster = clusterOf({ a: { "id-b": 2, "id-c": 5 }, b: { "id-a": 0 }, c: null });
-    expect(undeliveredHints(cluster)).to.deep.equal(["a keeps writes for b"]);
+describe("pending hints during a backup", () => {
+  it("ignores hints for an owner that is down", () => {
+    const cluster = fakeCluster({ a: { "id-b": 2, "id-c": 5 }, b: { "id-a": 0 }, c: null });
+    expect(undeliveredHints(cluster)).to.deep.equal(["a holds hints for b"]);
   });
 
-  it("may be with members that say nothing, if these are W", () => {
-    const silent = new SilentMembers();
-    silent.sawAtStart(clusterOf({ a: {}, b: null, c: null, d: {} }));
-    expect(silent.doubts(3)).to.deep.equal([]);
-    expect(silent.doubts(2)).to.deep.equal(["b, c did not answer, and may keep writes for others"]);
+  it("warns if W members are unresponsive", () => {
+    const unresponsive = new UnresponsiveMembers();
+    unresponsive.observeAtStart(fakeCluster({ a: {}, b: null, c: null, d: {} }));
+    expect(unresponsive.warnings(3)).to.deep.equal([]);
+    expect(unresponsive.warnings(2)).to.deep.equal([
+      "b, c did not respond and may hold hints for other nodes",
+    ]);
   });
 
-  it("may be with one that says nothing at the start, and with another that does so later", () => {
-    const doubtsAfter = (atStart: AdminCluster): string[] => {
-      const silent = new SilentMembers();
-      silent.sawAtStart(atStart);
-      silent.sawLater(clusterOf({ a: null, b: {} }));
-      silent.sawLater(clusterOf({ a: {}, b: null }));
-      return silent.doubts(2);
+  it("combines members that are unresponsive at the start with those unresponsive later", () => {
+    const warningsAfter = (atStart: AdminCluster): string[] => {
+      const unresponsive = new UnresponsiveMembers();
+      unresponsive.observeAtStart(atStart);
+      unresponsive.observeLater(fakeCluster({ a: null, b: {} }));
+      unresponsive.observeLater(fakeCluster({ a: {}, b: null }));
+      return unresponsive.warnings(2);
     };
-    expect(doubtsAfter(clusterOf({ a: null, b: {} }))).to.have.length(1);
-    expect(doubtsAfter(clusterOf({ a: {}, b: {} })), "nodes restart one by one").to.deep.equal([]);
+    expect(warningsAfter(fakeCluster({ a: null, b: {} }))).to.have.length(1);
+    expect(warningsAfter(fakeCluster({ a: {}, b: {} })), "a rolling restart").to.deep.equal([]);
   });
 
-  it("are awaited until each node had none for each other once", async () => {
-    const looks = [
-      clusterOf({ a: { "id-b": 2 }, b: { "id-a": 1 } }),
-      clusterOf({ a: {}, b: { "id-a": 1 } }),
-      clusterOf({ a: { "id-b": 1 }, b: {} }),
+  it("waits until each pair of nodes has been seen without hints once", async () => {
+    const views = [
+      fakeCluster({ a: { "id-b": 2 }, b: { "id-a": 1 } }),
+      fakeCluster({ a: {}, b: { "id-a": 1 } }),
+      fakeCluster({ a: { "id-b": 1 }, b: {} }),
     ];
-    expect(await awaitHints(async () => looks.shift()!, { pauseMs: 0 })).to.deep.equal([]);
-    expect(looks).to.have.length(0);
+    expect(await awaitHints(async () => views.shift()!, { pauseMs: 0 })).to.deep.equal([]);
+    expect(views).to.have.length(0);
   });
 
-  it("are named if they stay", async () => {
-    const look = async (): Promise<AdminCluster> => clusterOf({ a: { "id-b": 2 }, b: {} });
-    expect(await awaitHints(look, { maxWaitMs: 5, pauseMs: 1 })).to.deep.equal(["a keeps writes for b"]);
+  it("reports hints that are still pending at the timeout", async () => {
+    const fetchCluster = async (): Promise<AdminCluster> => fakeCluster({ a: { "id-b": 2 }, b: {} });
+    expect(await awaitHints(fetchCluster, { maxWaitMs: 5, pauseMs: 1 })).to.deep.equal([
+      "a holds hints for b",
+    ]);
   });
 });

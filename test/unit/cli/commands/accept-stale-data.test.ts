@@ -7,16 +7,16 @@ import { cli } from "../run-cli.ts";
 
 describe("dynamokv accept-stale-data", () => {
   const servers: ScriptedServer[] = [];
-  const asked: string[] = [];
+  const posts: string[] = [];
   let scratch = "";
 
   beforeEach(() => {
-    scratch = mkdtempSync(path.join(os.tmpdir(), "dynamokv-keep-"));
+    scratch = mkdtempSync(path.join(os.tmpdir(), "dynamokv-stale-"));
     writeFileSync(path.join(scratch, "secret"), `1 ${Buffer.alloc(32, 7).toString("base64")}\n`);
   });
   afterEach(async () => {
     rmSync(scratch, { recursive: true });
-    asked.length = 0;
+    posts.length = 0;
     await Promise.all(servers.splice(0).map((server) => server.stop()));
   });
 
@@ -24,10 +24,10 @@ describe("dynamokv accept-stale-data", () => {
     for (const [i, state] of states.entries())
       servers.push(
         await ScriptedServer.start(({ method, target }) => {
-          if (method === "POST") asked.push(`${state} ${target}`);
+          if (method === "POST") posts.push(`${state} ${target}`);
           const body = JSON.stringify(
             method === "POST"
-              ? { kept: true }
+              ? { accepted: true }
               : { state, recovery: { peersAhead: [] }, node: { id: `id-${i}`, name: `node-${i}` } },
           );
           return { status: 200, headers: { "Content-Type": "application/json" }, body };
@@ -46,25 +46,20 @@ describe("dynamokv accept-stale-data", () => {
       ...more,
     ]);
 
-  it("says which nodes it is about, and does nothing without --yes", async () => {
-    const { code, err } = await run(await nodes("serving", "obsolete"));
-    expect([code, asked]).to.deep.equal([2, []]);
+  it("lists the affected nodes and changes nothing without --yes", async () => {
+    const { code, err } = await run(await nodes("serving", "stale"));
+    expect([code, posts]).to.deep.equal([2, []]);
     expect(err).to.include("node-1").and.not.to.include("node-0");
   });
 
-  it("gives its word to those that are obsolete, and to no others", async () => {
-    const { code, out } = await run(
-      await nodes("obsolete", "serving", "obsolete"),
-      "--yes",
-      "--output",
-      "json",
-    );
-    expect([code, JSON.parse(out)]).to.deep.equal([0, { kept: ["node-0", "node-2"] }]);
-    expect(asked).to.deep.equal(Array(2).fill("obsolete /admin/v1/stale-data/accept"));
+  it("accepts the data of stale nodes only", async () => {
+    const { code, out } = await run(await nodes("stale", "serving", "stale"), "--yes", "--output", "json");
+    expect([code, JSON.parse(out)]).to.deep.equal([0, { accepted: ["node-0", "node-2"] }]);
+    expect(posts).to.deep.equal(Array(2).fill("stale /admin/v1/stale-data/accept"));
   });
 
-  it("has nothing to do where none is", async () => {
+  it("does nothing if no node is stale", async () => {
     const { code, out } = await run(await nodes("serving"));
-    expect([code, out, asked]).to.deep.equal([0, "no node is obsolete\n", []]);
+    expect([code, out, posts]).to.deep.equal([0, "no node has stale data\n", []]);
   });
 });

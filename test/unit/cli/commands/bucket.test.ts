@@ -4,33 +4,33 @@ import path from "node:path";
 import { expect } from "chai";
 import type { BucketList, BucketSettings } from "../../../../common/api/admin.ts";
 import {
-  errorAnswer,
-  type ScriptedAnswer,
+  errorResponse,
+  type ScriptedResponse,
   ScriptedServer,
-  type SeenRequest,
+  type RecordedRequest,
 } from "../../client/scripted-server.ts";
 import { cli, type CliRun } from "../run-cli.ts";
 
-const json = (body: unknown): ScriptedAnswer => ({
+const json = (body: unknown): ScriptedResponse => ({
   status: 200,
   headers: { "Content-Type": "application/json" },
   body: JSON.stringify(body),
 });
 
 /** A fake member that stores a list of bucket settings. */
-class BucketsDouble {
+class FakeBucketsApi {
   epoch = 4;
   buckets: readonly BucketSettings[] = [{ name: "carts", ttlSeconds: 5_400 }];
   /** If set, another client stores this list just before the next update. */
-  overtakenBy: readonly BucketSettings[] | undefined;
+  concurrentUpdate: readonly BucketSettings[] | undefined;
 
-  answer({ method, target, body }: SeenRequest): ScriptedAnswer {
+  handle({ method, target, body }: RecordedRequest): ScriptedResponse {
     if (target === "/admin/v1/ring") return json({ generation: 0, epoch: this.epoch, buckets: this.buckets });
-    if (method !== "PUT" || target !== "/admin/v1/buckets") return errorAnswer(404, { code: "not_found" });
-    if (this.overtakenBy !== undefined) this.#set(this.overtakenBy);
-    this.overtakenBy = undefined;
+    if (method !== "PUT" || target !== "/admin/v1/buckets") return errorResponse(404, { code: "not_found" });
+    if (this.concurrentUpdate !== undefined) this.#set(this.concurrentUpdate);
+    this.concurrentUpdate = undefined;
     const list = JSON.parse(body.toString()) as BucketList;
-    if (list.epoch !== this.epoch) return errorAnswer(409, { code: "stale_epoch" });
+    if (list.epoch !== this.epoch) return errorResponse(409, { code: "stale_epoch" });
     this.#set(list.buckets);
     return json({ generation: 0, epoch: this.epoch, hash: "ab" });
   }
@@ -42,12 +42,12 @@ class BucketsDouble {
 }
 
 describe("dynamokv bucket", () => {
-  let double = new BucketsDouble();
+  let fake = new FakeBucketsApi();
   let server: ScriptedServer;
   let scratch = "";
 
   before(async () => {
-    server = await ScriptedServer.start((request) => double.answer(request));
+    server = await ScriptedServer.start((request) => fake.handle(request));
     scratch = mkdtempSync(path.join(os.tmpdir(), "dynamokv-bucket-"));
     writeFileSync(path.join(scratch, "secret"), `1 ${Buffer.alloc(32, 7).toString("base64")}\n`);
   });
@@ -55,41 +55,50 @@ describe("dynamokv bucket", () => {
     await server.stop();
     rmSync(scratch, { recursive: true });
   });
-  beforeEach(() => (double = new BucketsDouble()));
+  beforeEach(() => (fake = new FakeBucketsApi()));
 
   const bucket = (...args: string[]): Promise<CliRun> =>
     cli(["bucket", ...args, "--admin", server.endpoint, "--secret-file", path.join(scratch, "secret")]);
 
-  it("shows the list, with durations that set would take", async () => {
+  it("lists the settings with durations that set accepts", async () => {
     expect((await bucket()).out).to.match(/^BUCKET .*\ncarts +90m +90m +siblings\n$/);
-    double.buckets = [];
+    fake.buckets = [];
     expect((await bucket("list")).out).to.equal("no bucket has settings\n");
   });
 
-  it("set changes what it names, and nothing else", async () => {
-    const run = await bucket("set", "sessions", "--ttl", "30m", "--max-age", "12h", "--conflicts", "latest");
+  it("set changes only the given settings", async () => {
+    const run = await bucket(
+      "set",
+      "sessions",
+      "--ttl",
+      "30m",
+      "--max-age",
+      "12h",
+      "--conflicts",
+      "last-write-wins",
+    );
     expect([run.code, run.err]).to.deep.equal([0, ""]);
-    expect(run.out).to.match(/\nsessions +30m +12h +latest\n$/);
+    expect(run.out).to.match(/\nsessions +30m +12h +last-write-wins\n$/);
     await bucket("set", "sessions", "--ttl", "1h");
-    expect(double.buckets).to.deep.equal([
+    expect(fake.buckets).to.deep.equal([
       { name: "carts", ttlSeconds: 5_400 },
-      { name: "sessions", ttlSeconds: 3_600, maxAgeSeconds: 43_200, conflicts: "latest" },
+      { name: "sessions", ttlSeconds: 3_600, maxAgeSeconds: 43_200, conflicts: "last-write-wins" },
     ]);
     await bucket("set", "sessions", "--ttl", "never");
-    expect(double.buckets[1]).to.deep.equal({ name: "sessions", conflicts: "latest" });
+    expect(fake.buckets[1]).to.deep.equal({ name: "sessions", conflicts: "last-write-wins" });
     await bucket("set", "sessions", "--conflicts", "siblings");
-    expect(double.buckets[1]).to.deep.equal({ name: "sessions" });
-    expect((await bucket("set", "sessions")).code, "nothing named").to.equal(2);
+    expect(fake.buckets[1]).to.deep.equal({ name: "sessions" });
+    expect((await bucket("set", "sessions")).code, "no setting given").to.equal(2);
   });
 
-  it("begins again with the list of somebody who was quicker", async () => {
-    double.overtakenBy = [{ name: "flags" }];
+  it("retries with the new list after a concurrent update", async () => {
+    fake.concurrentUpdate = [{ name: "flags" }];
     expect((await bucket("set", "sessions", "--ttl", "60s")).code).to.equal(0);
-    expect(double.buckets).to.deep.equal([{ name: "flags" }, { name: "sessions", ttlSeconds: 60 }]);
+    expect(fake.buckets).to.deep.equal([{ name: "flags" }, { name: "sessions", ttlSeconds: 60 }]);
   });
 
   it("reset removes the settings of one bucket", async () => {
     expect((await bucket("reset", "carts", "--output", "json")).out).to.equal('{"buckets":[]}\n');
-    expect(double.buckets).to.deep.equal([]);
+    expect(fake.buckets).to.deep.equal([]);
   });
 });

@@ -1,19 +1,19 @@
 import { expect } from "chai";
-import { SmallStores } from "../small-stores.ts";
+import { FakeStores } from "../fake-stores.ts";
 
 describe("dynamokv count and buckets", () => {
-  let stores: SmallStores;
+  let stores: FakeStores;
 
   beforeEach(() => {
-    stores = new SmallStores();
+    stores = new FakeStores();
   });
-  afterEach(() => stores.end());
+  afterEach(() => stores.close());
 
-  async function twoBuckets(): ReturnType<SmallStores["start"]> {
-    const opened = await stores.start();
-    for (let i = 0; i < 20; i++) await opened.client.putBlind(i % 4 === 0 ? "carts" : "a b", `k${i}`, "v");
-    await opened.client.delete("carts", "k0");
-    return opened;
+  async function twoBuckets(): ReturnType<FakeStores["start"]> {
+    const instance = await stores.start();
+    for (let i = 0; i < 20; i++) await instance.client.putBlind(i % 4 === 0 ? "carts" : "a b", `k${i}`, "v");
+    await instance.client.delete("carts", "k0");
+    return instance;
   }
 
   it("count counts every key once", async () => {
@@ -22,7 +22,7 @@ describe("dynamokv count and buckets", () => {
     expect((await run("count", "--bucket", "a b", "-o", "json")).out).to.equal('{"keys":15}\n');
   });
 
-  it("buckets counts the keys of each", async () => {
+  it("buckets counts the keys in each bucket", async () => {
     const { run } = await twoBuckets();
     expect((await run("buckets")).out).to.equal("BUCKET  KEYS\na b     15\ncarts   4\n");
     const json = await run("buckets", "-o", "json");

@@ -1,22 +1,24 @@
 import { expect } from "chai";
 import { cli } from "../run-cli.ts";
-import { SmallStores } from "../small-stores.ts";
+import { FakeStores } from "../fake-stores.ts";
 
 describe("dynamokv list", () => {
-  let stores: SmallStores;
+  let stores: FakeStores;
 
   beforeEach(() => {
-    stores = new SmallStores();
+    stores = new FakeStores();
   });
-  afterEach(() => stores.end());
+  afterEach(() => stores.close());
 
-  it("list prints sorted names: bytes into a pipe, escaped at a terminal, as in a path in JSON", async () => {
+  it("prints sorted names: raw to a pipe, escaped on a terminal, percent-encoded in JSON", async () => {
     const { store, client, run } = await stores.start();
     for (const key of ["b", "a/b", "ü", "two\nlines", "\u001b[31m"]) await client.putBlind("carts", key, "v");
     const piped = await run("list", "carts");
     expect(piped).to.deep.equal({ code: 0, out: "\u001b[31m\na/b\nb\ntwo\nlines\nü\n", err: "" });
-    const shown = await cli(["list", "carts", "--endpoint", store.server.endpoint], { atTerminal: true });
-    expect(shown.out).to.equal(String.raw`\u001b[31m` + "\na/b\nb\n" + String.raw`two\u000alines` + "\nü\n");
+    const terminal = await cli(["list", "carts", "--endpoint", store.server.endpoint], { atTerminal: true });
+    expect(terminal.out).to.equal(
+      String.raw`\u001b[31m` + "\na/b\nb\n" + String.raw`two\u000alines` + "\nü\n",
+    );
     const json = await run("list", "carts", "-o", "json", "--prefix", "a/");
     expect(JSON.parse(json.out)).to.deep.equal({ keys: ["a%2Fb"] });
     expect(JSON.parse((await run("list", "none", "-o", "json")).out)).to.deep.equal({ keys: [] });

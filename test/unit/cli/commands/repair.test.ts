@@ -6,17 +6,17 @@ import path from "node:path";
 import { expect } from "chai";
 import { adminToken } from "../../../../common/api/credentials.ts";
 import type { AdminExchange, AdminRepair } from "../../../../common/api/replicas.ts";
-import { type ScriptedAnswer, ScriptedServer } from "../../client/scripted-server.ts";
+import { type ScriptedResponse, ScriptedServer } from "../../client/scripted-server.ts";
 import { cli } from "../run-cli.ts";
 
 const KEY = Buffer.alloc(32, 7);
 const SELF = "11111111-1111-4111-8111-111111111111";
 const PEER = "22222222-2222-4222-8222-222222222222";
 
-function exchange(more: Partial<AdminExchange>): AdminExchange {
+function exchange(overrides: Partial<AdminExchange>): AdminExchange {
   return {
     peer: PEER,
-    outcome: "repaired",
+    status: "repaired",
     reason: "",
     partitionsCompared: 256,
     partitionsDiffering: 2,
@@ -27,14 +27,14 @@ function exchange(more: Partial<AdminExchange>): AdminExchange {
     recordsPushed: 1,
     bytesSent: 400,
     bytesReceived: 600,
-    partitionsCovered: 256,
+    partitionsSynced: 256,
     partitionsUnreadable: 0,
     durationMs: 1_010,
-    ...more,
+    ...overrides,
   };
 }
 
-const json = (body: unknown, status = 200): ScriptedAnswer => ({
+const json = (body: unknown, status = 200): ScriptedResponse => ({
   status,
   headers: { "Content-Type": "application/json" },
   body: JSON.stringify(body),
@@ -55,13 +55,13 @@ describe("dynamokv repair", () => {
     await Promise.all(servers.splice(0).map((server) => server.stop()));
   });
 
-  async function node(answer: ScriptedAnswer): Promise<ScriptedServer> {
+  async function node(response: ScriptedResponse): Promise<ScriptedServer> {
     const members = [
       { id: SELF, name: "node-1" },
       { id: PEER, name: "node-2" },
     ];
     const server = await ScriptedServer.start(({ method }) =>
-      method === "GET" ? json({ node: members[0], members }) : answer,
+      method === "GET" ? json({ node: members[0], members }) : response,
     );
     servers.push(server);
     return server;
@@ -73,30 +73,30 @@ describe("dynamokv repair", () => {
     bytesMoved: 1_000,
   });
 
-  it("asks each node with the token of the secret, for as long as it was given", async () => {
+  it("sends each node the admin token and the repair timeout", async () => {
     const server = await node(json(repaired(exchange({}))));
     const run = await cli(["repair", "--repair-timeout-ms", "1500", "--admin", server.endpoint, ...secret]);
-    expect(run).to.include({ code: 0, err: "node-1 compares its copies\n" });
-    const post = server.seen.find(({ method }) => method === "POST")!;
+    expect(run).to.include({ code: 0, err: "repairing node-1\n" });
+    const post = server.requests.find(({ method }) => method === "POST")!;
     expect(post.target).to.equal("/admin/v1/anti-entropy?timeout_ms=1500");
     expect(post.headers.authorization).to.equal(`Bearer ${adminToken(KEY)}`);
     const [, row] = run.out.split("\n");
     expect(row).to.match(/^node-1 +node-2 +repaired +3 +2 +1 +1000 +-$/);
   });
 
-  it("fails where a node could not compare with all, and says why; the others are asked all the same", async () => {
-    const cut = exchange({ outcome: "failed", reason: "this node is not connected to it" });
-    const servers2 = [await node(json(repaired(cut))), await node(json(repaired(exchange({}))))];
-    const admins = servers2.map(({ endpoint }) => endpoint).join(",");
+  it("fails with the reason if an exchange fails, and still repairs the other nodes", async () => {
+    const failedExchange = exchange({ status: "failed", reason: "this node is not connected to it" });
+    const nodes = [await node(json(repaired(failedExchange))), await node(json(repaired(exchange({}))))];
+    const admins = nodes.map(({ endpoint }) => endpoint).join(",");
     const run = await cli(["repair", "--admin", admins, ...secret]);
     expect(run.code).to.equal(1);
     expect(run.out).to.include("failed").and.include("not connected").and.include("repaired");
   });
 
-  it("waits no longer for a node that is silent than any other command does", async () => {
-    const silent = net.createServer(() => undefined).listen(0, "127.0.0.1");
-    await once(silent, "listening");
-    const endpoint = `http://127.0.0.1:${(silent.address() as net.AddressInfo).port}`;
+  it("applies the normal timeout to an unresponsive node", async () => {
+    const unresponsive = net.createServer(() => undefined).listen(0, "127.0.0.1");
+    await once(unresponsive, "listening");
+    const endpoint = `http://127.0.0.1:${(unresponsive.address() as net.AddressInfo).port}`;
     const run = await cli([
       "repair",
       "--timeout-ms",
@@ -109,19 +109,19 @@ describe("dynamokv repair", () => {
     ]);
     expect(run.code).to.equal(1);
     expect(run.out).to.include("FAILED");
-    silent.close();
+    unresponsive.close();
   });
 
-  it("fails where a node is busy with another repair, in JSON too", async () => {
-    const busy = { error: { code: "busy", message: "comparing already", requestId: "r" } };
+  it("fails if a node is already running a repair, also with JSON output", async () => {
+    const busy = { error: { code: "busy", message: "a repair is already running", requestId: "r" } };
     const server = await node(json(busy, 409));
     const run = await cli(["repair", "--output", "json", "--admin", server.endpoint, ...secret]);
     expect(run.code).to.equal(1);
     const { nodes } = JSON.parse(run.out) as { nodes: { error?: string }[] };
-    expect(nodes[0]!.error).to.include("comparing already");
+    expect(nodes[0]!.error).to.include("a repair is already running");
   });
 
-  it("asks nobody without the secret", async () => {
+  it("sends no request without the cluster secret", async () => {
     const server = await node(json(repaired()));
     const run = await cli([
       "repair",
@@ -130,6 +130,6 @@ describe("dynamokv repair", () => {
       "--secret-file",
       path.join(scratch, "none"),
     ]);
-    expect([run.code, server.seen.length]).to.deep.equal([2, 0]);
+    expect([run.code, server.requests.length]).to.deep.equal([2, 0]);
   });
 });

@@ -1,24 +1,24 @@
 import { expect } from "chai";
 import { importLines, ImportProgress } from "../../../../cli/export/import.ts";
-import { SmallStores } from "../small-stores.ts";
+import { FakeStores } from "../fake-stores.ts";
 
-describe("the lines of an import", () => {
-  it("are read only a few ahead if they are long", async () => {
-    const stores = new SmallStores();
+describe("importLines", () => {
+  it("limits read-ahead when the lines are large", async () => {
+    const stores = new FakeStores();
     const { client } = await stores.start();
     const siblings = [{ value: "A".repeat(3_000_000), contentType: "text/plain" }];
     const progress = new ImportProgress(6);
-    let mostAtOnce = 0;
+    let peakInFlight = 0;
     async function* lines() {
       for (let end = 1; end <= 6; end++) {
-        mostAtOnce = Math.max(mostAtOnce, end - progress.keys);
+        peakInFlight = Math.max(peakInFlight, end - progress.keys);
         yield { bytes: Buffer.from(JSON.stringify({ bucket: "b", key: `k${end}`, siblings })), end };
       }
     }
-    const silent = { onLine: () => undefined, onRefused: () => undefined };
-    const order = { from: "file", replace: false, isDry: true, admins: [], progress, ...silent };
-    await importLines(client, { ...order, lines: lines() });
-    await stores.end();
-    expect([progress.keys, mostAtOnce]).to.deep.equal([6, 3]);
+    const callbacks = { onLine: () => undefined, onRejected: () => undefined };
+    const options = { from: "file", replace: false, dryRun: true, admins: [], progress, ...callbacks };
+    await importLines(client, { ...options, lines: lines() });
+    await stores.close();
+    expect([progress.keys, peakInFlight]).to.deep.equal([6, 3]);
   });
 });

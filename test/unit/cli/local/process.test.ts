@@ -6,7 +6,7 @@ import os from "node:os";
 import path from "node:path";
 import { expect } from "chai";
 import { localNode, type LocalNode } from "../../../../cli/local/layout.ts";
-import { dropLockOfNamesake, withDirectoryLock } from "../../../../cli/local/lock.ts";
+import { removeLockWithOwnPid, withDirectoryLock } from "../../../../cli/local/lock.ts";
 import { isPortFree, portHolder } from "../../../../cli/local/ports.ts";
 import { commandLine, runningPid, stopNode } from "../../../../cli/local/process.ts";
 
@@ -27,7 +27,7 @@ describe("local node process", () => {
   });
 
   /** Spawns an idle process with these arguments on its command line. */
-  async function waiting(...args: string[]): Promise<ChildProcess> {
+  async function spawnIdle(...args: string[]): Promise<ChildProcess> {
     const script = `console.log("up"); setInterval(() => {}, 1000)`;
     const child = spawn(process.execPath, ["-e", script, "--", ...args], {
       stdio: ["ignore", "pipe", "ignore"],
@@ -37,33 +37,33 @@ describe("local node process", () => {
     return child;
   }
 
-  it("a pid file of a process that no longer exists is stale, and is removed", async () => {
-    const child = await waiting(node.dataDir);
-    const ended = new Promise((resolve) => child.once("exit", resolve));
+  it("removes the stale PID file of a process that has exited", async () => {
+    const child = await spawnIdle(node.dataDir);
+    const exited = new Promise((resolve) => child.once("exit", resolve));
     child.kill("SIGKILL");
-    await ended;
+    await exited;
     writeFileSync(node.pidFile, `${child.pid}\n`);
     expect(await runningPid(node)).to.equal(undefined);
     expect(await stopNode(node)).to.equal("not_running");
     expect(existsSync(node.pidFile)).to.equal(false);
   });
 
-  it("a process of somebody else is never stopped, though the pid file names it", async () => {
-    const stranger = await waiting("something else");
-    writeFileSync(node.pidFile, `${stranger.pid}\n`);
+  it("never stops an unrelated process, even if the PID file names it", async () => {
+    const unrelated = await spawnIdle("something else");
+    writeFileSync(node.pidFile, `${unrelated.pid}\n`);
     expect(await stopNode(node)).to.equal("not_running");
-    expect([stranger.exitCode, stranger.signalCode]).to.deep.equal([null, null]);
+    expect([unrelated.exitCode, unrelated.signalCode]).to.deep.equal([null, null]);
   });
 
-  it("a pid file with anything but a process number is stale", async () => {
+  it("treats a PID file without a valid PID as stale", async () => {
     for (const text of ["", "0", "1", "-1", "x", "99999999999999"]) {
       writeFileSync(node.pidFile, text);
       expect(await runningPid(node), text).to.equal(undefined);
     }
   });
 
-  it("our process is found by its data directory and stopped with SIGTERM", async () => {
-    const child = await waiting(node.dataDir);
+  it("identifies the node by its data directory and stops it with SIGTERM", async () => {
+    const child = await spawnIdle(node.dataDir);
     writeFileSync(node.pidFile, `${child.pid}\n`);
     expect(await runningPid(node)).to.equal(child.pid);
     expect(await stopNode(node)).to.equal("stopped");
@@ -71,15 +71,15 @@ describe("local node process", () => {
     expect(existsSync(node.pidFile)).to.equal(false);
   });
 
-  it("our process is found also where its pid file is gone, and nobody else's", async () => {
-    await waiting(node.dataDir);
+  it("finds the node, and no other process, without a PID file", async () => {
+    await spawnIdle(node.dataDir);
     expect(await runningPid(node)).to.equal(undefined);
-    const child = await waiting("--data-dir", node.dataDir);
+    const child = await spawnIdle("--data-dir", node.dataDir);
     expect(await runningPid(node)).to.equal(child.pid);
     expect(await stopNode(node)).to.equal("stopped");
   });
 
-  it("a port in use is reported with the process that has it", async () => {
+  it("reports which process is using a port", async () => {
     const server = net.createServer();
     await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));
     const address = `127.0.0.1:${(server.address() as AddressInfo).port}`;
@@ -97,7 +97,7 @@ describe("withDirectoryLock", () => {
   beforeEach(() => (scratch = mkdtempSync(path.join(os.tmpdir(), "dynamokv-lock-"))));
   afterEach(() => rmSync(scratch, { recursive: true }));
 
-  it("lets one action in at a time, and frees the lock also when one fails", async () => {
+  it("runs one action at a time and releases the lock when an action fails", async () => {
     let inside = 0;
     const waits: string[] = [];
     const action = async (): Promise<void> => {
@@ -107,38 +107,38 @@ describe("withDirectoryLock", () => {
       throw new Error("failed");
     };
     const runs = [1, 2, 3].map(() => withDirectoryLock(scratch, (line) => waits.push(line), action));
-    const outcomes = await Promise.allSettled(runs);
-    expect(outcomes.map((outcome) => outcome.status)).to.deep.equal(["rejected", "rejected", "rejected"]);
-    expect(outcomes.map((outcome) => String((outcome as PromiseRejectedResult).reason))).to.deep.equal(
+    const results = await Promise.allSettled(runs);
+    expect(results.map((result) => result.status)).to.deep.equal(["rejected", "rejected", "rejected"]);
+    expect(results.map((result) => String((result as PromiseRejectedResult).reason))).to.deep.equal(
       Array(3).fill("Error: failed"),
     );
     expect(waits[0]).to.include(`process ${process.pid}`);
     expect(existsSync(path.join(scratch, "lock"))).to.equal(false);
   });
 
-  it("drops a lock of an earlier process with the same number and command line", async () => {
+  it("removes a lock left by an earlier process with the same PID and command line", async () => {
     const file = path.join(scratch, "lock");
     writeFileSync(file, `${process.pid}\n${await commandLine(process.pid)}`);
-    dropLockOfNamesake(scratch);
+    removeLockWithOwnPid(scratch);
     expect(existsSync(file)).to.equal(false);
     writeFileSync(file, `${process.pid + 1}\nnode`);
-    dropLockOfNamesake(scratch);
+    removeLockWithOwnPid(scratch);
     expect(existsSync(file)).to.equal(true);
   });
 
-  const abandoned: readonly { fact: string; text: () => string }[] = [
+  const abandoned: readonly { condition: string; text: () => string }[] = [
     {
-      fact: "of a process that has ended",
+      condition: "whose owner has exited",
       text: () => `${spawnSync(process.execPath, ["-e", ""]).pid}\nnode`,
     },
     {
-      fact: "of a process whose number is somebody else's since a reboot",
+      condition: "whose PID was reused after a reboot",
       text: () => `${process.pid}\nnode`,
     },
-    { fact: "that a power loss left empty", text: () => "" },
+    { condition: "that a power loss left empty", text: () => "" },
   ];
-  for (const { fact, text } of abandoned) {
-    it(`takes over a lock ${fact}`, async () => {
+  for (const { condition, text } of abandoned) {
+    it(`takes over a lock ${condition}`, async () => {
       writeFileSync(path.join(scratch, "lock"), text());
       const inside = withDirectoryLock(
         scratch,

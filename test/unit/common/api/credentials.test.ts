@@ -1,28 +1,36 @@
 import { expect } from "chai";
-import { SIGN_IN_SECONDS, signedInAs, signIn } from "../../../../common/api/credentials.ts";
+import {
+  CONSOLE_TOKEN_TTL_SECONDS,
+  verifyConsoleToken,
+  createConsoleToken,
+} from "../../../../common/api/credentials.ts";
 
-describe("a sign-in to the web console", () => {
+describe("console tokens", () => {
   const key = new Uint8Array(32).fill(1);
   const nowMs = 1_800_000_000_000;
 
-  it("is valid for some hours, under the key that it was made with", () => {
-    const token = signIn(key, nowMs, "view");
-    expect(signedInAs(token, key, nowMs)).to.equal("view");
-    expect(signedInAs(token, new Uint8Array(32), nowMs)).to.equal(undefined);
-    expect(signedInAs(token, key, nowMs + (SIGN_IN_SECONDS - 1) * 1_000)).to.equal("view");
-    expect(signedInAs(token, key, nowMs + (SIGN_IN_SECONDS + 1) * 1_000)).to.equal(undefined);
+  it("are valid until they expire, and only with the key that signed them", () => {
+    const token = createConsoleToken(key, nowMs, "viewer");
+    expect(verifyConsoleToken(token, key, nowMs)).to.equal("viewer");
+    expect(verifyConsoleToken(token, new Uint8Array(32), nowMs)).to.equal(undefined);
+    expect(verifyConsoleToken(token, key, nowMs + (CONSOLE_TOKEN_TTL_SECONDS - 1) * 1_000)).to.equal(
+      "viewer",
+    );
+    expect(verifyConsoleToken(token, key, nowMs + (CONSOLE_TOKEN_TTL_SECONDS + 1) * 1_000)).to.equal(
+      undefined,
+    );
   });
 
-  it("cannot be made longer, nor get another role", () => {
-    const [role, end, mac] = signIn(key, nowMs, "view").split(".");
+  it("are rejected if the expiry or the role was tampered with", () => {
+    const [role, expiry, mac] = createConsoleToken(key, nowMs, "viewer").split(".");
     const forged = [
-      `${role}.${Number(end) + 1}.${mac}`,
-      `act.${end}.${mac}`,
+      `${role}.${Number(expiry) + 1}.${mac}`,
+      `editor.${expiry}.${mac}`,
       "",
-      "view",
-      `${role}.${end}.`,
-      `${role}.${end}.${mac}x`,
+      "viewer",
+      `${role}.${expiry}.`,
+      `${role}.${expiry}.${mac}x`,
     ];
-    for (const token of forged) expect(signedInAs(token, key, nowMs), token).to.equal(undefined);
+    for (const token of forged) expect(verifyConsoleToken(token, key, nowMs), token).to.equal(undefined);
   });
 });

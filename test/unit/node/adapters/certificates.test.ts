@@ -3,26 +3,26 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect } from "chai";
 import type { LogLine } from "../../../../common/log.ts";
-import { ServedCertificate, watchCertificate } from "../../../../node/adapters/certificates.ts";
-import { LifeTimers } from "../../../../node/adapters/runtime.ts";
+import { FileCertificate, watchCertificate } from "../../../../node/adapters/certificates.ts";
+import { ScopedTimers } from "../../../../node/adapters/runtime.ts";
 import { UnusableFile } from "../../../../node/adapters/watched-file.ts";
 import { certificate } from "../../../certificates.ts";
 import { until } from "../../until.ts";
 
-describe("served certificate", () => {
+describe("FileCertificate", () => {
   let directory: string;
   let files: { certificateFile: string; keyFile: string };
-  const timers = new LifeTimers();
+  const timers = new ScopedTimers();
 
   beforeEach(() => {
     directory = mkdtempSync(join(tmpdir(), "dynamokv-certificate-"));
     files = { certificateFile: join(directory, "tls.crt"), keyFile: join(directory, "tls.key") };
   });
   afterEach(() => rmSync(directory, { recursive: true }));
-  after(() => timers.end());
+  after(() => timers.stop());
 
   /** Replaces each file atomically. */
-  function put(name: Parameters<typeof certificate>[0]): void {
+  function install(name: Parameters<typeof certificate>[0]): void {
     const { certFile, keyFile } = certificate(name);
     for (const [from, to] of [
       [certFile, files.certificateFile],
@@ -33,39 +33,41 @@ describe("served certificate", () => {
     }
   }
 
-  it("changes with its files, and stays if they are broken", async () => {
-    put("first");
-    const served = await ServedCertificate.open(files);
-    const before = served.context;
+  it("is reloaded when its files change, and kept when they are invalid", async () => {
+    install("first");
+    const loaded = await FileCertificate.open(files);
+    const before = loaded.context;
     const lines: LogLine[] = [];
-    watchCertificate({ files, certificate: served, timers, log: (line) => lines.push(line), everyMs: 5 });
+    watchCertificate({ files, certificate: loaded, timers, log: (line) => lines.push(line), intervalMs: 5 });
     writeFileSync(files.keyFile, "nonsense");
-    await until("the log says it", () => lines.some(({ event }) => event === "certificate_rejected"));
-    expect(served.context).to.equal(before);
-    put("second");
-    await until("the new one is served", () => served.context !== before);
+    await until("the error is logged", () => lines.some(({ event }) => event === "certificate_rejected"));
+    expect(loaded.context).to.equal(before);
+    install("second");
+    await until("the new certificate is served", () => loaded.context !== before);
     expect(lines.at(-1)?.event).to.equal("certificate_renewed");
-    expect(new Date(served.endsMs).getUTCFullYear()).to.equal(2120);
+    expect(new Date(loaded.expiresAtMs).getUTCFullYear()).to.equal(2120);
   });
 
-  it("is served after its end too, and the log says that it must be renewed", async () => {
-    put("ended");
-    const served = await ServedCertificate.open(files);
+  it("is still served after it expires, with an error in the log", async () => {
+    install("ended");
+    const loaded = await FileCertificate.open(files);
     const lines: LogLine[] = [];
-    watchCertificate({ files, certificate: served, timers, log: (line) => lines.push(line), everyMs: 5 });
+    watchCertificate({ files, certificate: loaded, timers, log: (line) => lines.push(line), intervalMs: 5 });
     expect(lines).to.have.length(1);
     expect(lines[0]).to.include({ level: "error", event: "certificate_renewal_overdue" });
-    expect(lines[0]?.message).to.contain("ended at 2020-02-01");
+    expect(lines[0]?.message).to.contain("expired at 2020-02-01");
   });
 
-  it("is refused with the names of its files if they are missing or do not belong together", async () => {
-    const refusal = async (): Promise<string> => {
-      const error = await ServedCertificate.open(files).catch((reason: unknown) => reason);
-      return error instanceof UnusableFile ? error.message : "taken";
+  it("fails with the file names if the files are missing or do not match", async () => {
+    const openError = async (): Promise<string> => {
+      const error = await FileCertificate.open(files).catch((reason: unknown) => reason);
+      return error instanceof UnusableFile ? error.message : "accepted";
     };
-    expect(await refusal()).to.match(/tls\.crt cannot be read: ENOENT/);
-    put("first");
+    expect(await openError()).to.match(/cannot read .*tls\.crt: ENOENT/);
+    install("first");
     copyFileSync(certificate("second").keyFile, files.keyFile);
-    expect(await refusal()).to.match(/tls\.crt and .*tls\.key are no certificate and its key.*mismatch/);
+    expect(await openError()).to.match(
+      /tls\.crt and .*tls\.key must contain a certificate and its unencrypted key.*mismatch/,
+    );
   });
 });

@@ -14,7 +14,7 @@ describe("node identity", () => {
 
   afterEach(() => rmSync(directory, { recursive: true }));
 
-  it("is made once, in a directory made with it, and stays", () => {
+  it("is created once, along with its directory, and then reused", () => {
     const dataDir = join(directory, "a", "b");
     const first = openNodeIdentity(dataDir);
     expect(first.created).to.equal(true);
@@ -23,11 +23,11 @@ describe("node identity", () => {
     expect(readdirSync(dataDir)).to.deep.equal(["node.json"]);
   });
 
-  it("differs from directory to directory", () => {
+  it("differs between directories", () => {
     expect(openNodeIdentity(join(directory, "a")).id).not.to.equal(openNodeIdentity(join(directory, "b")).id);
   });
 
-  it("ignores fields that a later release wrote", () => {
+  it("ignores unknown fields written by a later release", () => {
     const document = {
       id: "11111111-1111-4111-8111-111111111111",
       createdAt: "2026-01-01T00:00:00Z",
@@ -37,25 +37,25 @@ describe("node identity", () => {
     expect(openNodeIdentity(directory)).to.include({ id: document.id, createdAt: document.createdAt });
   });
 
-  it("is never replaced when it cannot be understood: the error says where and what to do", () => {
-    for (const [text, complaint] of [
-      ["", "is not JSON"],
-      ["{", "is not JSON"],
-      ["null", 'must hold {"id", "createdAt"}'],
-      ['{"id": 5, "createdAt": "x"}', 'must hold {"id", "createdAt"}'],
+  it("fails with the path and leaves the file unchanged when it is invalid", () => {
+    for (const [text, expectedError] of [
+      ["", "is not valid JSON"],
+      ["{", "is not valid JSON"],
+      ["null", 'must contain {"id", "createdAt"}'],
+      ['{"id": 5, "createdAt": "x"}', 'must contain {"id", "createdAt"}'],
       ['{"id": "NODE-1", "createdAt": "x"}', "not a node id"],
     ] as const) {
       const path = join(directory, "node.json");
       writeFileSync(path, text);
       expect(() => openNodeIdentity(directory), text)
-        .to.throw(complaint)
+        .to.throw(expectedError)
         .with.property("message")
         .contain(path);
       expect(readFileSync(path, "utf8")).to.equal(text);
     }
   });
 
-  it("is another one from the next start on where an empty node takes a lost member's over", () => {
+  it("changes at the next start after an empty node adopts a lost member's ID", () => {
     const id = parseNodeId("22222222-2222-4222-8222-222222222222");
     expect(openNodeIdentity(directory).id).not.to.equal(id);
     adoptIdentity(directory, id);
@@ -63,8 +63,8 @@ describe("node identity", () => {
     expect(readdirSync(directory)).to.deep.equal(["node.json"]);
   });
 
-  it("says so when the file cannot be read", () => {
+  it("fails when the file is unreadable", () => {
     mkdirSync(join(directory, "node.json"));
-    expect(() => openNodeIdentity(directory)).to.throw("cannot read this node's identity");
+    expect(() => openNodeIdentity(directory)).to.throw("cannot read node identity");
   });
 });

@@ -1,6 +1,6 @@
 import { createHash } from "node:crypto";
 import { expect } from "chai";
-import { KeyedHash, LifeTimers, nodeTimers, wallClock } from "../../../../node/adapters/runtime.ts";
+import { KeyedHash, ScopedTimers, nodeTimers, wallClock } from "../../../../node/adapters/runtime.ts";
 import { ClusterSecret } from "../../../../node/adapters/secret.ts";
 
 describe("keyed hash", () => {
@@ -10,7 +10,7 @@ describe("keyed hash", () => {
     expect(Buffer.from(tag!).toString("hex")).to.equal("a3b6167473100ee06e0c796c2955552b");
   });
 
-  it("knows no tag of a key that is unknown or was retired too long ago", () => {
+  it("returns no MAC for a key that is unknown or was retired too long ago", () => {
     const bytes = new Uint8Array(16);
     const keys = [
       { id: 1, bytes, retiredMs: undefined },
@@ -25,7 +25,7 @@ describe("keyed hash", () => {
     expect(hash.mac(9, bytes)).to.equal(undefined);
   });
 
-  it("answers MD5 beside it", () => {
+  it("computes MD5", () => {
     const hash = new KeyedHash(
       new ClusterSecret([{ id: 1, bytes: new Uint8Array(16), retiredMs: undefined }], Date.now),
     );
@@ -35,17 +35,17 @@ describe("keyed hash", () => {
 });
 
 describe("node timers", () => {
-  it("runs once after the delay, or never when cancelled", async () => {
+  it("runs a callback once after the delay, unless it is canceled", async () => {
     const ran: string[] = [];
     nodeTimers.after(5, () => ran.push("kept"));
-    const cancel = nodeTimers.after(5, () => ran.push("cancelled"));
+    const cancel = nodeTimers.after(5, () => ran.push("canceled"));
     cancel();
     expect(ran).to.deep.equal([]);
     await new Promise<void>((resolve) => nodeTimers.after(30, resolve));
     expect(ran).to.deep.equal(["kept"]);
   });
 
-  it("does not run at once what is due after more than 24 days", async () => {
+  it("does not fire immediately for a delay of more than 24 days", async () => {
     let ran = false;
     const cancel = nodeTimers.after(2 ** 40, () => (ran = true));
     await new Promise<void>((resolve) => nodeTimers.after(10, resolve));
@@ -53,7 +53,7 @@ describe("node timers", () => {
     expect(ran).to.equal(false);
   });
 
-  it("runs `soon` after the promises that are already settled", async () => {
+  it("runs `soon` callbacks after those of already settled promises", async () => {
     const order: string[] = [];
     const soon = new Promise<void>((resolve) =>
       nodeTimers.soon(() => {
@@ -66,14 +66,14 @@ describe("node timers", () => {
     expect(order).to.deep.equal(["promise", "soon"]);
   });
 
-  it("of a life that has ended run no more", async () => {
-    const [ended, other] = [new LifeTimers(), new LifeTimers()];
+  it("runs no scoped timer after its scope is stopped", async () => {
+    const [stopped, other] = [new ScopedTimers(), new ScopedTimers()];
     const ran: string[] = [];
-    for (const [name, timers] of Object.entries({ ended, other })) {
+    for (const [name, timers] of Object.entries({ stopped, other })) {
       timers.after(5, () => ran.push(`${name} after`));
       timers.soon(() => ran.push(`${name} soon`));
     }
-    ended.end();
+    stopped.stop();
     await new Promise<void>((resolve) => nodeTimers.after(30, resolve));
     // If this process stalls, the timers fire before the `soon` callbacks.
     await new Promise<void>((resolve) => nodeTimers.soon(resolve));
@@ -82,7 +82,7 @@ describe("node timers", () => {
 });
 
 describe("wall clock", () => {
-  it("counts forward in milliseconds, and knows today's date", async () => {
+  it("advances monotonically in milliseconds and returns the current date", async () => {
     const startMs = performance.now();
     const before = wallClock.monotonicMs();
     await new Promise((resolve) => setTimeout(resolve, 20));

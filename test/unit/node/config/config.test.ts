@@ -5,18 +5,18 @@ import { settingsTable } from "../../../../node/config/settings.ts";
 const REQUIRED = { DYNAMOKV_DATA_DIR: "/data", DYNAMOKV_CLUSTER_SECRET_FILE: "/secret" };
 
 function parse(env: ConfigSource["env"], flags: ConfigSource["flags"] = {}): NodeConfig {
-  const outcome = parseNodeConfig({ env: { ...REQUIRED, ...env }, flags, hostName: "box" });
-  if (!outcome.ok) throw new Error(outcome.problems.join("\n"));
-  return outcome.config;
+  const result = parseNodeConfig({ env: { ...REQUIRED, ...env }, flags, hostName: "box" });
+  if (!result.ok) throw new Error(result.problems.join("\n"));
+  return result.config;
 }
 
 function problems(env: ConfigSource["env"], flags: ConfigSource["flags"] = {}): readonly string[] {
-  const outcome = parseNodeConfig({ env, flags, hostName: "box" });
-  return outcome.ok ? [] : outcome.problems;
+  const result = parseNodeConfig({ env, flags, hostName: "box" });
+  return result.ok ? [] : result.problems;
 }
 
 describe("node config", () => {
-  it("needs a data directory and a secret; the rest has defaults that serve the loopback only", () => {
+  it("requires a data directory and a secret, and listens on loopback by default", () => {
     const config = parse({});
     expect(config).to.include({
       dataDir: "/data",
@@ -32,7 +32,7 @@ describe("node config", () => {
     expect(config.maxValueBytes).to.equal(1024 * 1024);
   });
 
-  it("reports all problems at once, each under the name it was given by", () => {
+  it("reports all problems at once, each under the flag or variable that caused it", () => {
     const found = problems(
       {
         DYNAMOKV_READ_QUORUM: "two",
@@ -43,17 +43,18 @@ describe("node config", () => {
       { "--write-quorum": "0" },
     );
     expect(found).to.deep.equal([
-      "DYNAMOKV_PEER_LISTEN=7080 is not host:port (an IPv6 host in brackets)",
-      `DYNAMOKV_DATA_DIR (or --data-dir) is missing: ${descriptionOf("dataDir")}`,
-      `DYNAMOKV_CLUSTER_SECRET_FILE (or --cluster-secret-file) is missing: ${descriptionOf("clusterSecretFile")}`,
-      "DYNAMOKV_ZONE=a/b is not at most 63 letters, digits, '.', '_' or '-'",
-      "DYNAMOKV_LOG_LEVEL=loud is not error, warn, info or debug",
-      "DYNAMOKV_READ_QUORUM=two is not an integer from 1 to 7",
-      "--write-quorum=0 is not an integer from 1 to 7",
+      "DYNAMOKV_PEER_LISTEN=7080 must be host:port, with an IPv6 host in brackets",
+      `DYNAMOKV_DATA_DIR (or --data-dir) is required: ${descriptionOf("dataDir")}`,
+      "DYNAMOKV_CLUSTER_SECRET_FILE (or --cluster-secret-file) is required: " +
+        `${descriptionOf("clusterSecretFile")}`,
+      "DYNAMOKV_ZONE=a/b must be at most 63 letters, digits, '.', '_' or '-'",
+      "DYNAMOKV_LOG_LEVEL=loud must be error, warn, info or debug",
+      "DYNAMOKV_READ_QUORUM=two must be an integer from 1 to 7",
+      "--write-quorum=0 must be an integer from 1 to 7",
     ]);
   });
 
-  it("takes a certificate only with its key", () => {
+  it("requires a certificate and its key together", () => {
     const certificate = { DYNAMOKV_TLS_CERTIFICATE_FILE: "/tls.crt" };
     expect(parse({}).certificate).to.equal(undefined);
     expect(parse(certificate, { "--tls-key-file": "/tls.key" }).certificate).to.deep.equal({
@@ -61,68 +62,74 @@ describe("node config", () => {
       keyFile: "/tls.key",
     });
     expect(problems({ ...REQUIRED, ...certificate })).to.deep.equal([
-      "DYNAMOKV_TLS_KEY_FILE (or --tls-key-file) is missing: a certificate and its key belong together",
+      "DYNAMOKV_TLS_KEY_FILE (or --tls-key-file) is required: a certificate and its key must be " +
+        "configured together",
     ]);
   });
 
-  it("makes a certificate for the names that it has, and those that it is told", () => {
-    const authority = { DYNAMOKV_TLS_ISSUER_FILE: "/issuer.pem" };
+  it("includes both the node's own names and the configured ones in the issued certificate", () => {
+    const issuer = { DYNAMOKV_TLS_ISSUER_FILE: "/issuer.pem" };
     const env = {
-      ...authority,
+      ...issuer,
       DYNAMOKV_ADVERTISE_CLIENT_ADDRESS: "demo-0.demo-nodes:8443",
       DYNAMOKV_TLS_NAMES: "*.demo-nodes, 10.0.0.7",
     };
-    expect(parse(env).authority).to.deep.equal({
-      authorityFile: "/issuer.pem",
+    expect(parse(env).issuer).to.deep.equal({
+      issuerFile: "/issuer.pem",
       names: ["localhost", "127.0.0.1", "::1", "demo-0.demo-nodes", "*.demo-nodes", "10.0.0.7"],
     });
-    expect(problems({ ...REQUIRED, ...authority, DYNAMOKV_TLS_NAMES: "a.*" })).to.deep.equal([
-      'DYNAMOKV_TLS_NAMES=a.* has "a.*", which is no host name and no IP address',
+    expect(problems({ ...REQUIRED, ...issuer, DYNAMOKV_TLS_NAMES: "a.*" })).to.deep.equal([
+      'DYNAMOKV_TLS_NAMES=a.* contains "a.*", which is not a host name or IP address',
     ]);
   });
 
-  it("has addresses without TLS only beside ports that speak it, and the open one on the loopback", () => {
-    const sides = { DYNAMOKV_PROBE_LISTEN: "[::]:9080", DYNAMOKV_CONSOLE_LISTEN: "127.0.0.1:9079" };
-    const authority = { DYNAMOKV_TLS_ISSUER_FILE: "/issuer.pem" };
-    expect(parse({ ...sides, ...authority }).probeListen).to.deep.equal({ host: "::", port: 9080 });
+  it("allows plaintext listeners only with TLS, and the console listener only on loopback", () => {
+    const plaintextListeners = {
+      DYNAMOKV_PROBE_LISTEN: "[::]:9080",
+      DYNAMOKV_CONSOLE_LISTEN: "127.0.0.1:9079",
+    };
+    const issuer = { DYNAMOKV_TLS_ISSUER_FILE: "/issuer.pem" };
+    expect(parse({ ...plaintextListeners, ...issuer }).probeListen).to.deep.equal({ host: "::", port: 9080 });
     expect(parse({}).probeListen).to.equal(undefined);
-    expect(problems({ ...REQUIRED, ...sides })).to.deep.equal([
-      "DYNAMOKV_PROBE_LISTEN=[::]:9080 is for nodes with TLS: this one has no certificate and no authority",
-      "DYNAMOKV_CONSOLE_LISTEN=127.0.0.1:9079 is for nodes with TLS: this one has no certificate and no authority",
+    expect(problems({ ...REQUIRED, ...plaintextListeners })).to.deep.equal([
+      "DYNAMOKV_PROBE_LISTEN=[::]:9080 requires TLS, but neither a certificate nor an issuer is configured",
+      "DYNAMOKV_CONSOLE_LISTEN=127.0.0.1:9079 requires TLS, but neither a certificate nor an issuer is " +
+        "configured",
     ]);
-    expect(problems({ ...REQUIRED, ...authority, DYNAMOKV_CONSOLE_LISTEN: "0.0.0.0:9079" })).to.deep.equal([
-      "DYNAMOKV_CONSOLE_LISTEN=0.0.0.0:9079 is not on the loopback, and everyone who reaches it could read the state",
+    expect(problems({ ...REQUIRED, ...issuer, DYNAMOKV_CONSOLE_LISTEN: "0.0.0.0:9079" })).to.deep.equal([
+      "DYNAMOKV_CONSOLE_LISTEN=0.0.0.0:9079 must be a loopback address, because anyone who can reach " +
+        "it can read the cluster state",
     ]);
   });
 
-  it("calls the node as its host, unless it is given a name, and refuses what is no name", () => {
+  it("defaults the node name to the host name and rejects invalid names", () => {
     expect(parse({}).name).to.equal("box");
     expect(parse({ DYNAMOKV_NAME: "node-1" }).name).to.equal("node-1");
     for (const name of ["two words", "-x", "n~1", "n".repeat(65)])
       expect(problems({ ...REQUIRED, DYNAMOKV_NAME: name }), name).to.match(
-        /^DYNAMOKV_NAME=.* is not 1 to 64/,
+        /^DYNAMOKV_NAME=.* must be 1 to 64/,
       );
     const nameless = parseNodeConfig({ env: REQUIRED, flags: {}, hostName: "my box" });
-    expect(nameless).to.have.nested.property("problems[0]").that.includes("the host name my box is not");
+    expect(nameless).to.have.nested.property("problems[0]").that.includes("the host name my box must be");
   });
 
-  it("reads every number of the table, within its bounds", () => {
+  it("enforces the bounds of every numeric setting", () => {
     for (const { env, bounds } of settingsTable) {
       if (bounds === undefined) continue;
       const [min, max] = bounds;
       const text = String(max + 1);
       expect(problems({ ...REQUIRED, [env]: text })).to.include(
-        `${env}=${text} is not an integer from ${min} to ${max}`,
+        `${env}=${text} must be an integer from ${min} to ${max}`,
       );
     }
   });
 
-  it("lets a flag win over a variable, and an empty variable mean none", () => {
+  it("prefers a flag over a variable, and treats an empty variable as unset", () => {
     const config = parse({ DYNAMOKV_ZONE: "from-env", DYNAMOKV_READERS: "" }, { "--zone": "from-flag" });
     expect([config.zone, config.readers]).to.deep.equal(["from-flag", 2]);
   });
 
-  it("reads addresses, IPv6 too, and advertises what it listens on unless told otherwise", () => {
+  it("parses IPv4 and IPv6 addresses, and advertises the listen address by default", () => {
     const config = parse({
       DYNAMOKV_PEER_LISTEN: "0.0.0.0:0",
       DYNAMOKV_CLIENT_LISTEN: "[::]:8081",
@@ -136,7 +143,7 @@ describe("node config", () => {
     expect(config.seeds).to.deep.equal(["a.example:7080", "[fd00::2]:7080"]);
   });
 
-  it("lets nobody in without a password if any other port for clients is not on the loopback", () => {
+  it("denies anonymous access if any other client listener is not on loopback", () => {
     const tls = { DYNAMOKV_CLIENT_LISTEN: "127.0.0.1:0", DYNAMOKV_TLS_ISSUER_FILE: "issuer.pem" };
     for (const name of ["DYNAMOKV_REDIS_LISTEN", "DYNAMOKV_PLAINTEXT_CLIENT_LISTEN"]) {
       expect(parse({ ...tls, [name]: "0.0.0.0:6379" }).anonymous, name).to.equal("none");
@@ -144,30 +151,30 @@ describe("node config", () => {
     }
   });
 
-  it("lets clients without a password in only on the loopback, unless told otherwise", () => {
-    const anonymous = (listen: string, told = ""): string =>
-      parse({ DYNAMOKV_CLIENT_LISTEN: listen, DYNAMOKV_ANONYMOUS: told }).anonymous;
+  it("allows anonymous access only on loopback, unless configured otherwise", () => {
+    const anonymous = (listen: string, explicit = ""): string =>
+      parse({ DYNAMOKV_CLIENT_LISTEN: listen, DYNAMOKV_ANONYMOUS: explicit }).anonymous;
     expect(["127.0.1.2:0", "[::1]:0", "localhost:0"].map((listen) => anonymous(listen))).to.deep.equal(
       Array(3).fill("write"),
     );
     expect(["[::]:0", "10.0.0.1:0"].map((listen) => anonymous(listen))).to.deep.equal(["none", "none"]);
     expect([anonymous("[::]:0", "read"), anonymous("127.0.0.1:0", "none")]).to.deep.equal(["read", "none"]);
     expect(problems({ ...REQUIRED, DYNAMOKV_ANONYMOUS: "all" })).to.deep.equal([
-      "DYNAMOKV_ANONYMOUS=all is not none, read or write",
+      "DYNAMOKV_ANONYMOUS=all must be none, read or write",
     ]);
   });
 
-  it("refuses to advertise an address that nobody can connect to", () => {
+  it("rejects a wildcard as the advertised address", () => {
     for (const listen of ["0.0.0.0:7080", "[::]:7080"]) {
       const found = problems({ ...REQUIRED, DYNAMOKV_PEER_LISTEN: listen });
       expect(found.length, listen).to.be.at.least(1);
-      expect(found[0]).to.include("DYNAMOKV_ADVERTISE_ADDRESS is missing").and.include(listen);
+      expect(found[0]).to.include("DYNAMOKV_ADVERTISE_ADDRESS is not set").and.include(listen);
     }
-    const told = problems({ ...REQUIRED, DYNAMOKV_ADVERTISE_ADDRESS: "0.0.0.0:7080" });
-    expect(told[0]).to.include("DYNAMOKV_ADVERTISE_ADDRESS=0.0.0.0:7080");
+    const explicit = problems({ ...REQUIRED, DYNAMOKV_ADVERTISE_ADDRESS: "0.0.0.0:7080" });
+    expect(explicit[0]).to.include("DYNAMOKV_ADVERTISE_ADDRESS=0.0.0.0:7080");
   });
 
-  it("finds settings that contradict each other", () => {
+  it("detects conflicting settings", () => {
     const found = problems({
       ...REQUIRED,
       DYNAMOKV_REQUEST_TIMEOUT_MS: "5000",
@@ -183,50 +190,56 @@ describe("node config", () => {
     ]);
   });
 
-  it("keeps less in memory the less it has, and refuses what no node can work with", () => {
+  it("scales memory limits to the available memory, and rejects less than the minimum", () => {
     const settingsAt = (mebibytes: number, env = {}) => {
       const memoryBytes = mebibytes * 1024 ** 2;
-      const outcome = parseNodeConfig({
+      const result = parseNodeConfig({
         env: { ...REQUIRED, ...env },
         flags: {},
         hostName: "box",
         memoryBytes,
       });
-      return outcome.ok ? outcome.config.settings : outcome.problems;
+      return result.ok ? result.config.settings : result.problems;
     };
     // The fixed overhead is 256 MiB. 640 MiB is halfway from there to 1 GiB, so each limit is half its
     // maximum.
     expect(settingsAt(640)).to.include({ maxInflightBytes: 32 * 1024 ** 2, readCacheBytes: 16 * 1024 ** 2 });
-    expect(settingsAt(4_096)).to.include({ maxInflightBytes: 64 * 1024 ** 2, readCacheBytes: 32 * 1024 ** 2 });
-    expect(settingsAt(512, { DYNAMOKV_MAX_INFLIGHT_BYTES: "5000000" })).to.include({ maxInflightBytes: 5_000_000 });
+    expect(settingsAt(4_096)).to.include({
+      maxInflightBytes: 64 * 1024 ** 2,
+      readCacheBytes: 32 * 1024 ** 2,
+    });
+    expect(settingsAt(512, { DYNAMOKV_MAX_INFLIGHT_BYTES: "5000000" })).to.include({
+      maxInflightBytes: 5_000_000,
+    });
     expect(settingsAt(128)).to.deep.equal([
-      "this process may use 128 MiB of memory, and a node needs 384 MiB: raise the container's memory limit",
+      "the memory limit of 128 MiB is below the 384 MiB that a node requires; raise the container's " +
+        "memory limit",
     ]);
   });
 
-  it("lets fewer bytes wait for the disk where memory is short: peers send records of any length", () => {
+  it("shrinks the write queue when memory is low, because peers send records of any size", () => {
     const queueAt = (mebibytes: number) => {
-      const outcome = parseNodeConfig({
+      const result = parseNodeConfig({
         env: REQUIRED,
         flags: {},
         hostName: "box",
         memoryBytes: mebibytes * 1024 ** 2,
       });
-      return outcome.ok && outcome.config.maxWriteQueueBytes;
+      return result.ok && result.config.maxWriteQueueBytes;
     };
     expect([queueAt(640), queueAt(65_536)]).to.deep.equal([32 * 1024 ** 2, 64 * 1024 ** 2]);
   });
 
-  it("holds fewer connections where memory is short, unless somebody says how many", () => {
+  it("lowers the connection limit when memory is low, unless it is set explicitly", () => {
     const connectionsAt = (mebibytes: number, env = {}) => {
       const memoryBytes = mebibytes * 1024 ** 2;
-      const outcome = parseNodeConfig({
+      const result = parseNodeConfig({
         env: { ...REQUIRED, ...env },
         flags: {},
         hostName: "box",
         memoryBytes,
       });
-      return outcome.ok && outcome.config.maxConnections;
+      return result.ok && result.config.maxConnections;
     };
     expect([connectionsAt(640), connectionsAt(65_536)]).to.deep.equal([4_096, 8_192]);
     const tls = { DYNAMOKV_TLS_CERTIFICATE_FILE: "/tls.crt", DYNAMOKV_TLS_KEY_FILE: "/tls.key" };
@@ -234,22 +247,22 @@ describe("node config", () => {
     expect(connectionsAt(384, { DYNAMOKV_MAX_CONNECTIONS: "5000" })).to.equal(5_000);
   });
 
-  it("warns of a variable that is no setting, as Kubernetes sets some, and does not stop", () => {
-    const outcome = parseNodeConfig({
+  it("only warns about an unknown variable, because Kubernetes injects some", () => {
+    const result = parseNodeConfig({
       env: { ...REQUIRED, DYNAMOKV_READ_QORUM: "3", DYNAMOKV_ENDPOINTS: "http://a", HOME: "/" },
       flags: {},
       hostName: "box",
     });
-    expect(outcome.ok && outcome.warnings).to.deep.equal([
-      "DYNAMOKV_READ_QORUM is set but is not a setting of a node",
+    expect(result.ok && result.warnings).to.deep.equal([
+      "ignoring DYNAMOKV_READ_QORUM, which is not a node setting",
     ]);
   });
 
-  it("warns of a seal pause that is safe only in tests", () => {
+  it("warns about a tombstone GC grace period that is only safe in tests", () => {
     const env = { ...REQUIRED, DYNAMOKV_TOMBSTONE_GC_GRACE_MS: "39999" };
-    const outcome = parseNodeConfig({ env, flags: {}, hostName: "box" });
-    expect(outcome.ok && outcome.warnings).to.deep.equal([
-      "tombstone-gc-grace-ms 39999 is for tests: below 40000, deleted values can come back",
+    const result = parseNodeConfig({ env, flags: {}, hostName: "box" });
+    expect(result.ok && result.warnings).to.deep.equal([
+      "tombstone-gc-grace-ms 39999 is only safe in tests: below 40000, deleted values can reappear",
     ]);
   });
 
@@ -260,13 +273,13 @@ describe("node config", () => {
     ).to.equal(true);
   });
 
-  it("leaves the room for hints to what the volume has, unless somebody says it", () => {
+  it("leaves the hint limit to be derived from the volume, unless it is set explicitly", () => {
     expect(parse({}).maxHintBytes).to.equal(undefined);
     expect(parse({ DYNAMOKV_MAX_HINT_BYTES: "2097152" }).maxHintBytes).to.equal(2_097_152);
     expect(problems({ ...REQUIRED, DYNAMOKV_MAX_HINT_BYTES: "7" })).to.have.length(1);
   });
 
-  it("names every setting once, as variable and as flag, and its defaults parse", () => {
+  it("gives every setting a unique variable and flag, and a valid default", () => {
     const names = settingsTable.flatMap(({ env, flag }) => [env, flag]);
     expect(new Set(names).size).to.equal(names.length);
     for (const { env, flag } of settingsTable) {

@@ -11,9 +11,9 @@ import type { DatabaseName, StoredRow } from "../../../../node/core/ports/databa
 import type { CoreEvent } from "../../../../node/core/ports/events.ts";
 import type { CoordinatedWrite } from "../../../../node/core/ports/replica-store.ts";
 import type { MessagePipe } from "../../../../node/core/ports/runtime.ts";
-import type { Lane, Transport } from "../../../../node/core/ports/transport.ts";
+import type { Priority, Transport } from "../../../../node/core/ports/transport.ts";
 import { serving } from "../../../../node/core/reconfig/ring-state.ts";
-import { encodeKept, newRingStore } from "../../../../node/core/reconfig/ring-store.ts";
+import { encodeRingState, newRingStore } from "../../../../node/core/reconfig/ring-store.ts";
 import { withDigest } from "../../../../node/core/ring/document.ts";
 import type { Ring } from "../../../../node/core/ring/ring.ts";
 import type { Endpoint, EndpointName } from "../../../../node/core/rpc/endpoint.ts";
@@ -24,11 +24,11 @@ import type { StoreClient } from "../../../../node/core/storage/client.ts";
 import { decodeRecord } from "../../../../node/core/version/codec.ts";
 import { EventLoop } from "../../../simulator/world/event-loop.ts";
 import { SeededRandom } from "../../../simulator/world/seeded-random.ts";
-import { placeOf, type SimulatedDisk } from "../../../simulator/world/simulated-disk.ts";
+import { toRowKey, type SimulatedDisk } from "../../../simulator/world/simulated-disk.ts";
 import { SimulatedHost } from "../../../simulator/world/simulated-host.ts";
-import { type NetworkWeather, SimulatedNetwork } from "../../../simulator/world/simulated-network.ts";
-import { nodeId, storeOf } from "./reconfig/made-ring.ts";
-import { createRpc, endpointOf, idleWorld, requestOf } from "./rpc/rpc-fixtures.ts";
+import { type NetworkConditions, SimulatedNetwork } from "../../../simulator/world/simulated-network.ts";
+import { nodeId, ringStoreId } from "./reconfig/ring-fixtures.ts";
+import { createRpc, endpointOf, idleRuntime, requestOf } from "./rpc/rpc-fixtures.ts";
 import { keyNamed, writeOf } from "./storage/sample-writes.ts";
 
 export interface ClusterOptions {
@@ -50,7 +50,7 @@ const TASKS = {
   reconfiguration: ["ringChanges", "start"],
   /** Transfers, the change driver and the cleanup of misplaced rows. */
   rebalance: ["transfers", "ringChanged"],
-  tombstoneGc: ["seals", "start"],
+  tombstoneGc: ["tombstoneGc", "start"],
 } as const satisfies Record<string, readonly [keyof DynamoNode, ...string[]]>;
 type Task = keyof typeof TASKS;
 
@@ -61,18 +61,18 @@ export interface Message {
   /** For a response, the endpoint that was called. */
   readonly endpoint: EndpointName;
   readonly isResponse: boolean;
-  readonly lane: Lane;
+  readonly priority: Priority;
   readonly bytes: Uint8Array;
   /** Delivers a dropped message after all. */
   readonly deliver: () => void;
 }
 
-export interface InterceptedCall<Request, Response> extends Pick<Message, "from" | "to" | "lane"> {
+export interface InterceptedCall<Request, Response> extends Pick<Message, "from" | "to" | "priority"> {
   readonly request: Request;
   readonly respond: (response: Response) => void;
 }
 
-const NETWORK: NetworkWeather = {
+const NETWORK: NetworkConditions = {
   kind: "connections",
   minLatencyMs: 0.05,
   maxLatencyMs: 0.05,
@@ -84,7 +84,7 @@ const NETWORK: NetworkWeather = {
 /** A commit takes up to 5 ms, saving a file up to 20 ms, and noticing a reset connection up to 30 ms. */
 const SETTLE_MS = 50;
 const MAX_WAIT_MS = 3_600_000;
-const { hash } = idleWorld;
+const { hash } = idleRuntime;
 const ignore = (): void => undefined;
 
 export async function startCluster(options: ClusterOptions): Promise<ClusterHarness> {
@@ -96,11 +96,11 @@ export async function startCluster(options: ClusterOptions): Promise<ClusterHarn
 export class ClusterHarness {
   readonly options: ClusterOptions;
   readonly nodes: readonly TestNode[];
-  readonly random = SeededRandom.ofSeed(1);
+  readonly random = SeededRandom.fromSeed(1);
   readonly loop = new EventLoop(this.random);
   readonly network = new SimulatedNetwork(this.loop, this.random, NETWORK, {
     sent: ignore,
-    disturbed: ignore,
+    disrupted: ignore,
     connected: ignore,
     received: ignore,
   });
@@ -131,10 +131,10 @@ export class ClusterHarness {
 
   /** Installs a ring as if the members had agreed on it. It must be newer than the nodes' current ring. */
   async install(ring: Ring, nodes = this.nodes): Promise<void> {
-    const numbered = withDigest(ring, hash);
-    await this.run(Promise.all(nodes.map(({ core, id }) => core.ring.serve(numbered, id))));
+    const ringWithDigest = withDigest(ring, hash);
+    await this.run(Promise.all(nodes.map(({ core, id }) => core.ring.activate(ringWithDigest, id))));
     for (const { core, id } of nodes)
-      if (core.ring.hash() !== numbered.digest) throw new Error(`${id} rejected epoch ${ring.epoch}`);
+      if (core.ring.hash() !== ringWithDigest.digest) throw new Error(`${id} rejected epoch ${ring.epoch}`);
   }
 
   advance(ms: number): Promise<void> {
@@ -170,7 +170,7 @@ export class ClusterHarness {
       a === b ||
       !a.isUp ||
       !b.isUp ||
-      a.ports.transport.isConnected(b.id) !== this.network.isSplit(a.id, b.id);
+      a.ports.transport.isConnected(b.id) !== this.network.isBlocked(a.id, b.id);
     if (
       !(await this.until(
         () => this.nodes.every((a) => this.nodes.every((b) => isCurrent(a, b))),
@@ -211,13 +211,13 @@ export class ClusterHarness {
     handler: (call: InterceptedCall<Request, Response>) => void,
     receivers = this.nodes,
   ): () => void {
-    return this.drop(({ from, to, lane, bytes, ...message }) => {
+    return this.drop(({ from, to, priority, bytes, ...message }) => {
       if (message.isResponse || message.endpoint !== endpoint.name || !receivers.includes(to)) return false;
       const respond = (response: Response): void => {
         const encoded = encodeResponse(endpoint.response, decodeEnvelope(bytes).call, response);
-        to.ports.transport.send(from.id, encoded, lane);
+        to.ports.transport.send(from.id, encoded, priority);
       };
-      handler({ from, to, lane, request: requestOf(endpoint, bytes), respond });
+      handler({ from, to, priority, request: requestOf(endpoint, bytes), respond });
       return true;
     });
   }
@@ -260,10 +260,10 @@ export class TestNode {
       random: random.fork("host", id),
       settings: { ...defaultSettings, ...options.settings },
       changesPerFold: undefined,
-      quartz: { rate: 1, wallOffsetMs: 0 },
+      hardwareClock: { rate: 1, wallOffsetMs: 0 },
       maxPipeDelayMs: 0.01,
       observer: { event: (event) => void this.events.push(event) },
-      hooks: { wrote: ignore, committing: ignore, commitFailed: ignore },
+      hooks: { onWrite: ignore, onCommitStart: ignore, onCommitFailed: ignore },
       hash,
       wrapWriter: (pipe) => this.#wrapWriter(pipe),
       createNode: (ports) => this.#createNode(ports),
@@ -349,25 +349,27 @@ export class TestNode {
   async put(
     names: string | readonly string[],
     text: string,
-    more?: Partial<CoordinatedWrite>,
+    overrides?: Partial<CoordinatedWrite>,
   ): Promise<void> {
-    const writes = [names].flat().map((name) => this.store.coordinate(writeOf(name, text, more)).durable);
+    const writes = [names]
+      .flat()
+      .map((name) => this.store.coordinate(writeOf(name, text, overrides)).durable);
     await this.#cluster.run(Promise.all(writes));
   }
 
   /** Stores this node's records of these keys on other nodes, as replication does. */
   async copyTo(nodes: TestNode | readonly TestNode[], names: string | readonly string[]): Promise<void> {
     const rows = [names].flat().map((name) => this.row(name)!);
-    const stored = [nodes]
+    const writes = [nodes]
       .flat()
       .flatMap(({ store }) =>
         rows.map(({ position, record }) => store.store({ position, record, hintFor: [] })),
       );
-    await this.#cluster.run(Promise.all(stored));
+    await this.#cluster.run(Promise.all(writes));
   }
 
   row(name: string, database: DatabaseName = "data"): StoredRow | undefined {
-    return this.disk[database].rows.get(placeOf(keyNamed(name).position));
+    return this.disk[database].rows.get(toRowKey(keyNamed(name).position));
   }
 
   record(name: string): Uint8Array | undefined {
@@ -388,16 +390,16 @@ export class TestNode {
 
   /** Removes a row from the disk, but not from the Merkle tree or the counters. */
   loseRow(name: string, database: DatabaseName = "data"): void {
-    this.disk[database].loseRow(placeOf(keyNamed(name).position));
+    this.disk[database].loseRow(toRowKey(keyNamed(name).position));
   }
 
   /** Replaces the ring file, which the next process reads. */
-  writeRing(ring: Ring | undefined, store = storeOf(this.id)): void {
-    const served = ring && withDigest(ring, hash);
+  writeRing(ring: Ring | undefined, store = ringStoreId(this.id)): void {
+    const activeRing = ring && withDigest(ring, hash);
     this.disk.ring =
-      served === undefined
+      activeRing === undefined
         ? newRingStore(store)
-        : encodeKept(serving({ served, store, promised: undefined, accepted: undefined }));
+        : encodeRingState(serving({ active: activeRing, store, promised: undefined, accepted: undefined }));
   }
 
   #running() {
@@ -407,8 +409,8 @@ export class TestNode {
 
   #createNode(simulated: NodePorts): DynamoNode {
     const transport = this.#wrapTransport(simulated.transport);
-    const setCopiesAside: NodePorts["setCopiesAside"] = (parts) => void this.quarantined.push([...parts]);
-    const ports = { ...simulated, transport, setCopiesAside, ...this.overrides };
+    const quarantine: NodePorts["quarantineData"] = (files) => void this.quarantined.push([...files]);
+    const ports = { ...simulated, transport, quarantineData: quarantine, ...this.overrides };
     const core = new DynamoNode(ports);
     this.#process = {
       core,
@@ -425,26 +427,26 @@ export class TestNode {
 
   #wrapTransport(transport: Transport): Transport {
     // Indexed by call number, because a response does not name its endpoint.
-    const called = new Map<number, EndpointName>();
+    const endpointByCall = new Map<number, EndpointName>();
     return {
       isConnected: (peer) => transport.isConnected(peer),
       onPeer: (handler) => transport.onPeer(handler),
-      send: (to, bytes, lane) => {
+      send: (to, bytes, priority) => {
         const endpoint = endpointOf(bytes);
-        if (endpoint !== undefined) called.set(decodeEnvelope(bytes).call, endpoint);
-        return transport.send(to, bytes, lane);
+        if (endpoint !== undefined) endpointByCall.set(decodeEnvelope(bytes).call, endpoint);
+        return transport.send(to, bytes, priority);
       },
       onMessage: (handler) =>
-        transport.onMessage((sender, bytes, lane) => {
-          const requested = endpointOf(bytes);
-          const isResponse = requested === undefined;
-          const endpoint = requested ?? called.get(decodeEnvelope(bytes).call)!;
+        transport.onMessage((sender, bytes, priority) => {
+          const requestEndpoint = endpointOf(bytes);
+          const isResponse = requestEndpoint === undefined;
+          const endpoint = requestEndpoint ?? endpointByCall.get(decodeEnvelope(bytes).call)!;
           const deliver = (): void => {
-            if (isResponse) this.#process?.client.receive(sender, bytes, lane);
-            handler(sender, bytes, lane);
+            if (isResponse) this.#process?.client.receive(sender, bytes, priority);
+            handler(sender, bytes, priority);
           };
           const from = this.#cluster.node(sender);
-          if (!this.#cluster.isDropped({ from, to: this, endpoint, isResponse, lane, bytes, deliver }))
+          if (!this.#cluster.isDropped({ from, to: this, endpoint, isResponse, priority, bytes, deliver }))
             deliver();
         }),
     };

@@ -1,18 +1,18 @@
 import { expect } from "chai";
 import { MemoryBudget } from "../../../../node/core/memory-budget.ts";
 import type { CoreEvent } from "../../../../node/core/ports/events.ts";
-import type { ReplicaRead, ReplicaStore, Stored } from "../../../../node/core/ports/replica-store.ts";
+import type { ReplicaRead, ReplicaStore, StoreResult } from "../../../../node/core/ports/replica-store.ts";
 import { Replica } from "../../../../node/core/replica.ts";
-import { FORMED, type Ring, type RingNumber } from "../../../../node/core/ring/ring.ts";
+import { FIRST_RING_VERSION, type Ring, type RingVersion } from "../../../../node/core/ring/ring.ts";
 import { PAGE, READ, REPLICATE } from "../../../../node/core/rpc/replica-endpoints.ts";
 import { emptyPage } from "./coordinator/coordinator-harness.ts";
-import { join } from "./reconfig/change-scenes.ts";
-import { changed } from "./reconfig/changed-rings.ts";
-import { member, membersOf, nodeId, ringOf } from "./reconfig/made-ring.ts";
-import { DirectRpc, idleWorld } from "./rpc/rpc-fixtures.ts";
+import { join } from "./reconfig/change-fixtures.ts";
+import { applyChange } from "./reconfig/step-fixtures.ts";
+import { member, makeMembers, nodeId, makeRing } from "./reconfig/ring-fixtures.ts";
+import { DirectRpc, idleRuntime } from "./rpc/rpc-fixtures.ts";
 
-const settled = ringOf({ members: membersOf(4), partitions: 64 });
-const { transfer, flipped, ended } = changed(settled, join(member(4)));
+const stable = makeRing({ members: makeMembers(4), partitions: 64 });
+const { transfer, cutover, ended: completed } = applyChange(stable, join(member(4)));
 
 const FROM = nodeId(1);
 const write = { position: new Uint8Array(16), record: new Uint8Array(1), hintFor: [] };
@@ -27,157 +27,165 @@ const query = {
 class ReplicaHarness implements Pick<ReplicaStore, "store" | "read"> {
   readonly events: CoreEvent[] = [];
   readonly stored: unknown[] = [];
-  readonly asked: string[] = [];
+  readonly fetchedFrom: string[] = [];
   /** The newer ring that can be fetched from a peer. */
-  later: Ring | undefined;
+  newerRing: Ring | undefined;
   isMember = true;
   mayAcknowledge = true;
-  isVoter = true;
-  onDisk: () => void = () => undefined;
+  countsForQuorum = true;
+  onDiskAccess: () => void = () => undefined;
   ring: Ring | undefined;
-  found: ReplicaRead = { status: "not_found" };
+  readResult: ReplicaRead = { status: "not_found" };
   readonly rpc = new DirectRpc(undefined, { budget: new MemoryBudget(1_000) });
 
   constructor(ring: Ring | undefined) {
     this.ring = ring;
     new Replica({
-      ...idleWorld,
+      ...idleRuntime,
       rpc: this.rpc,
       ring: {
         current: () => this.ring,
         isMember: () => this.isMember,
         mayAcknowledge: () => this.mayAcknowledge,
         catchUp: async (peer) => {
-          this.asked.push(peer);
-          this.ring = this.later ?? this.ring;
+          this.fetchedFrom.push(peer);
+          this.ring = this.newerRing ?? this.ring;
         },
       },
       store: this as unknown as ReplicaStore,
       pages: { readPage: async () => emptyPage },
       observer: { event: (event) => void this.events.push(event) },
-      isVoter: () => this.isVoter,
+      countsForQuorum: () => this.countsForQuorum,
       onCorrupt: () => undefined,
     });
   }
 
-  async store(incoming: unknown): Promise<Stored> {
+  async store(incoming: unknown): Promise<StoreResult> {
     this.stored.push(incoming);
-    this.onDisk();
+    this.onDiskAccess();
     return { ok: true };
   }
 
   async read(): Promise<ReplicaRead> {
-    this.onDisk();
-    return this.found;
+    this.onDiskAccess();
+    return this.readResult;
   }
 
   /** The responses to a write and to a read that were planned with this ring. */
-  async answers(planned: RingNumber): Promise<unknown[]> {
-    return [await this.toWrite(planned), await this.toRead(planned)];
+  async writeAndRead(senderRing: RingVersion): Promise<unknown[]> {
+    return [await this.sendWrite(senderRing), await this.sendRead(senderRing)];
   }
 
-  async toWrite(planned: RingNumber) {
-    return (await this.rpc.serve(FROM, REPLICATE, { planned, body: write })).response;
+  async sendWrite(senderRing: RingVersion) {
+    return (await this.rpc.serve(FROM, REPLICATE, { ringVersion: senderRing, body: write })).response;
   }
 
-  async toRead(planned: RingNumber) {
-    return (await this.rpc.serve(FROM, READ, { planned, body: query })).response;
+  async sendRead(senderRing: RingVersion) {
+    return (await this.rpc.serve(FROM, READ, { ringVersion: senderRing, body: query })).response;
   }
 }
 
 const SERVED = [{ ok: true }, { status: "not_found" }];
 
-function stale({ generation, epoch }: RingNumber): unknown[] {
-  const response = { status: "stale", theirs: { generation, epoch } };
+function stale({ generation, epoch }: RingVersion): unknown[] {
+  const response = { status: "stale", replicaRing: { generation, epoch } };
   return [response, response];
 }
 
-describe("replica", () => {
-  it("serves what was planned by its own ring, or by an older one that goes to the same owners", async () => {
-    expect(await new ReplicaHarness(settled).answers(FORMED)).to.deep.equal(SERVED);
-    expect(await new ReplicaHarness(transfer).answers(transfer)).to.deep.equal(SERVED);
-    expect(await new ReplicaHarness(ended).answers(flipped)).to.deep.equal(SERVED);
+describe("Replica", () => {
+  it("serves requests planned with its own ring, or with an older ring that has the same owners", async () => {
+    expect(await new ReplicaHarness(stable).writeAndRead(FIRST_RING_VERSION)).to.deep.equal(SERVED);
+    expect(await new ReplicaHarness(transfer).writeAndRead(transfer)).to.deep.equal(SERVED);
+    expect(await new ReplicaHarness(completed).writeAndRead(cutover)).to.deep.equal(SERVED);
   });
 
-  it("refuses what was planned before a begin or a flip, stores nothing of it and says which ring it has", async () => {
+  it("rejects requests planned before a ring change began or cut over, stores nothing, and reports its ring", async () => {
     const harness = new ReplicaHarness(transfer);
-    expect(await harness.answers(settled)).to.deep.equal(stale(transfer));
+    expect(await harness.writeAndRead(stable)).to.deep.equal(stale(transfer));
     expect(harness.stored).to.deep.equal([]);
     expect(harness.events).to.deep.include({ kind: "stale_epoch_rejected", peerId: FROM });
-    expect(await new ReplicaHarness(flipped).answers(transfer)).to.deep.equal(stale(flipped));
+    expect(await new ReplicaHarness(cutover).writeAndRead(transfer)).to.deep.equal(stale(cutover));
   });
 
-  it("refuses what an older generation planned", async () => {
-    expect(await new ReplicaHarness({ ...settled, generation: 1, epoch: 1 }).answers(settled)).to.deep.equal(
-      stale({ generation: 1, epoch: 1 }),
-    );
+  it("rejects requests planned with an older generation", async () => {
+    expect(
+      await new ReplicaHarness({ ...stable, generation: 1, epoch: 1 }).writeAndRead(stable),
+    ).to.deep.equal(stale({ generation: 1, epoch: 1 }));
   });
 
-  it("takes a later ring over from who planned by it, before it answers", async () => {
-    const harness = new ReplicaHarness(settled);
-    harness.later = transfer;
-    expect(await harness.answers(transfer)).to.deep.equal(SERVED);
-    expect(harness.asked).to.deep.equal([FROM]);
+  it("fetches a newer ring from the sender before it responds", async () => {
+    const harness = new ReplicaHarness(stable);
+    harness.newerRing = transfer;
+    expect(await harness.writeAndRead(transfer)).to.deep.equal(SERVED);
+    expect(harness.fetchedFrom).to.deep.equal([FROM]);
   });
 
-  it("fails where that ring is not to be had: it may own nothing by it", async () => {
-    const harness = new ReplicaHarness(settled);
-    const [toWrite, toRead] = await harness.answers(transfer);
-    expect(toWrite).to.include({ ok: false, code: "storage_failed" });
-    expect(toRead).to.include({ status: "failed" });
+  it("fails if it cannot fetch the sender's newer ring, in which it might not own the key", async () => {
+    const harness = new ReplicaHarness(stable);
+    const [writeResponse, readResponse] = await harness.writeAndRead(transfer);
+    expect(writeResponse).to.include({ ok: false, code: "storage_failed" });
+    expect(readResponse).to.include({ status: "failed" });
     expect(harness.stored).to.deep.equal([]);
   });
 
-  it("acknowledges and shows nothing by a ring that it stopped to accept while the disk was busy", async () => {
-    const harness = new ReplicaHarness(settled);
-    harness.onDisk = () => (harness.ring = transfer);
-    expect(await harness.toWrite(settled)).to.deep.equal(stale(transfer)[0]);
-    harness.onDisk = () => (harness.ring = flipped);
-    expect(await harness.toRead(transfer)).to.deep.equal(stale(flipped)[0]);
+  it("rejects a request whose ring became stale during the disk operation", async () => {
+    const harness = new ReplicaHarness(stable);
+    harness.onDiskAccess = () => (harness.ring = transfer);
+    expect(await harness.sendWrite(stable)).to.deep.equal(stale(transfer)[0]);
+    harness.onDiskAccess = () => (harness.ring = cutover);
+    expect(await harness.sendRead(transfer)).to.deep.equal(stale(cutover)[0]);
   });
 
-  it("lists rows for a scan by the same rules, and none while it recovers", async () => {
+  it("applies the same rules to scan pages, and fails them while it is recovering", async () => {
     const harness = new ReplicaHarness(transfer);
-    const asked = { ranges: [], bucket: undefined, prefix: new Uint8Array(0), maxRows: 1, maxBytes: 1 };
-    const list = async (planned: Ring) =>
-      (await harness.rpc.serve(FROM, PAGE, { planned, body: asked })).response;
-    expect(await list(settled)).to.deep.equal(stale(transfer)[0]);
-    expect(await list(transfer)).to.deep.equal(emptyPage);
-    harness.isVoter = false;
-    expect(await list(transfer)).to.include({ status: "failed" });
+    const pageQuery = { ranges: [], bucket: undefined, prefix: new Uint8Array(0), maxRows: 1, maxBytes: 1 };
+    const readPage = async (senderRing: Ring) =>
+      (await harness.rpc.serve(FROM, PAGE, { ringVersion: senderRing, body: pageQuery })).response;
+    expect(await readPage(stable)).to.deep.equal(stale(transfer)[0]);
+    expect(await readPage(transfer)).to.deep.equal(emptyPage);
+    harness.countsForQuorum = false;
+    expect(await readPage(transfer)).to.include({ status: "failed" });
   });
 
-  it("gives no record for which it has no room until the reply has left", async () => {
-    const harness = new ReplicaHarness(settled);
-    harness.found = { status: "found", record: new Uint8Array(300), digest: new Uint8Array(16), hintFor: [] };
-    const read = async () => (await harness.toRead(FORMED))?.status;
-    const answers = await Promise.all(Array.from({ length: 5 }, read));
-    expect(answers).to.deep.equal(["found", "found", "found", "failed", "failed"]);
+  it("fails reads that would exceed the memory budget until earlier responses have been sent", async () => {
+    const harness = new ReplicaHarness(stable);
+    harness.readResult = {
+      status: "found",
+      record: new Uint8Array(300),
+      digest: new Uint8Array(16),
+      hintFor: [],
+    };
+    const read = async () => (await harness.sendRead(FIRST_RING_VERSION))?.status;
+    const statuses = await Promise.all(Array.from({ length: 5 }, read));
+    expect(statuses).to.deep.equal(["found", "found", "found", "failed", "failed"]);
     expect(await read()).to.equal("found");
   });
 
-  it("refuses once it has left the ring", async () => {
-    const harness = new ReplicaHarness(ended);
+  it("rejects requests after it has left the ring", async () => {
+    const harness = new ReplicaHarness(completed);
     harness.isMember = false;
-    expect(await harness.answers(flipped)).to.deep.equal(stale(ended));
+    expect(await harness.writeAndRead(cutover)).to.deep.equal(stale(completed));
   });
 
-  it("acknowledges no write while its ring store is another than the one that is listed", async () => {
-    const harness = new ReplicaHarness(settled);
+  it("acknowledges no writes while its ring store is not the one listed in the ring", async () => {
+    const harness = new ReplicaHarness(stable);
     harness.mayAcknowledge = false;
-    const [toWrite, toRead] = await harness.answers(settled);
-    expect(toWrite).to.include({ ok: false, code: "storage_failed" });
+    const [writeResponse, readResponse] = await harness.writeAndRead(stable);
+    expect(writeResponse).to.include({ ok: false, code: "storage_failed" });
     expect(harness.stored).to.deep.equal([]);
-    expect(toRead, "who asks is told that it recovers").to.deep.equal({ status: "not_found" });
+    expect(
+      readResponse,
+      "reads are still served; the coordinator is notified that the node is recovering",
+    ).to.deep.equal({ status: "not_found" });
   });
 
-  it("gets its first ring before it answers", async () => {
+  it("fetches its first ring before it responds", async () => {
     const harness = new ReplicaHarness(undefined);
-    const [toWrite, toRead] = await harness.answers(settled);
-    expect(toWrite).to.include({ ok: false, code: "storage_failed" });
-    expect(toRead).to.include({ status: "failed" });
+    const [writeResponse, readResponse] = await harness.writeAndRead(stable);
+    expect(writeResponse).to.include({ ok: false, code: "storage_failed" });
+    expect(readResponse).to.include({ status: "failed" });
     expect(harness.stored).to.deep.equal([]);
-    harness.later = settled;
-    expect(await harness.answers(settled)).to.deep.equal(SERVED);
+    harness.newerRing = stable;
+    expect(await harness.writeAndRead(stable)).to.deep.equal(SERVED);
   });
 });

@@ -29,16 +29,16 @@ describe("Throttle", () => {
 });
 
 describe("every", () => {
-  it("waits for a run to finish, and stops if it is cancelled during one", async () => {
-    const due: (() => void)[] = [];
-    const timers = { after: (_: number, run: () => void) => (due.push(run), () => undefined) };
+  it("waits for a run to finish, and stops if it is canceled during one", async () => {
+    const scheduled: (() => void)[] = [];
+    const timers = { after: (_: number, run: () => void) => (scheduled.push(run), () => undefined) };
     const cancel = every(10, timers, () => Promise.resolve());
-    due.shift()!();
-    expect(due).to.have.length(0);
+    scheduled.shift()!();
+    expect(scheduled).to.have.length(0);
     await sleep(0, nodeTimers);
-    due.shift()!();
+    scheduled.shift()!();
     cancel();
     await sleep(0, nodeTimers);
-    expect(due).to.have.length(0);
+    expect(scheduled).to.have.length(0);
   });
 });

@@ -1,7 +1,7 @@
 import { expect } from "chai";
 import { HttpHarness } from "./http-harness.ts";
 import { failed } from "./memory-key-value-service.ts";
-import { errorCode, exchange, type RawAnswer, request } from "./raw-http.ts";
+import { errorCode, sendRequest, type RawResponse, request } from "./raw-http.ts";
 
 interface Result {
   readonly status: number;
@@ -10,7 +10,7 @@ interface Result {
   readonly error?: { readonly code: string; readonly maybeApplied?: boolean };
 }
 
-describe("a batch", () => {
+describe("POST /v1/batch", () => {
   let harness: HttpHarness;
   beforeEach(async () => {
     harness = new HttpHarness({ maxValueBytes: 6 * 1024 * 1024 });
@@ -18,36 +18,47 @@ describe("a batch", () => {
   });
   afterEach(() => harness.stop());
 
-  const post = (operations: unknown, headers: string[] = [], target = "/v1/batch"): Promise<RawAnswer> =>
-    exchange(harness, request("POST", target, headers, JSON.stringify({ operations })));
+  const post = (operations: unknown, headers: string[] = [], target = "/v1/batch"): Promise<RawResponse> =>
+    sendRequest(harness, request("POST", target, headers, JSON.stringify({ operations })));
 
-  async function resultsOf(operations: readonly unknown[], headers?: string[]): Promise<readonly Result[]> {
-    const answer = await post(operations, headers);
-    expect(answer.status, answer.body.toString()).to.equal(200);
-    return (JSON.parse(answer.body.toString()) as { results: readonly Result[] }).results;
+  async function runBatch(operations: readonly unknown[], headers?: string[]): Promise<readonly Result[]> {
+    const response = await post(operations, headers);
+    expect(response.status, response.body.toString()).to.equal(200);
+    return (JSON.parse(response.body.toString()) as { results: readonly Result[] }).results;
   }
 
   const base64 = (text: string): string => Buffer.from(text).toString("base64");
   const at = (key: string) => ({ bucket: "b", key });
 
-  it("is refused unread if it has far more parts than its operations can have", async () => {
+  it("rejects a body with far more JSON elements than its operations could have", async () => {
     const fields = Object.fromEntries(Array.from({ length: 5_000 }, (_, i) => [i, 0]));
     const nested: unknown = JSON.parse("[".repeat(3_300) + "]".repeat(3_300));
     for (const more of [fields, nested, Array.from({ length: 5_000 }, () => ({}))])
       expect(errorCode(await post([{ op: "get", ...at('"\\'), more }]))).to.equal("invalid_batch");
-    const inText = { op: "put", value: "", contentType: '"[{,'.repeat(60), ttlSeconds: 9, maxAgeSeconds: 9 };
-    const full = await resultsOf(Array.from({ length: 100 }, (_, i) => ({ ...inText, ...at(`k${i}`) })));
+    const jsonLikeString = {
+      op: "put",
+      value: "",
+      contentType: '"[{,'.repeat(60),
+      ttlSeconds: 9,
+      maxAgeSeconds: 9,
+    };
+    const full = await runBatch(
+      Array.from({ length: 100 }, (_, i) => ({ ...jsonLikeString, ...at(`k${i}`) })),
+    );
     expect(new Set(full.map(({ status }) => status))).to.deep.equal(new Set([204]));
   });
 
-  it("answers each operation as a request of its own, in their order", async () => {
-    const [milk, bread] = await resultsOf([
+  it("returns each operation's result as for a single request, in order", async () => {
+    const [milk, bread] = await runBatch([
       { op: "put", ...at("milk"), value: base64("1"), contentType: "text/plain" },
       { op: "put", ...at("br%65ad%2F"), value: base64("2"), ttlSeconds: 60 },
     ]);
     expect([milk!.status, bread!.status]).to.deep.equal([204, 204]);
-    expect(harness.service.puts.map(({ timeToLive }) => timeToLive?.ttlMs)).to.deep.equal([undefined, 60_000]);
-    const results = await resultsOf(
+    expect(harness.service.puts.map(({ timeToLive }) => timeToLive?.ttlMs)).to.deep.equal([
+      undefined,
+      60_000,
+    ]);
+    const results = await runBatch(
       [
         { op: "get", ...at("none") },
         { op: "get", ...at("bread%2F") },
@@ -62,29 +73,29 @@ describe("a batch", () => {
     expect(results[1]!.siblings).to.have.length(1);
     expect(results[1]!.siblings![0]).to.include({ value: base64("2"), text: "2" });
     expect(results[4]!.error!.code).to.equal("key_not_found");
-    const [read] = await resultsOf([{ op: "get", ...at("milk") }]);
+    const [read] = await runBatch([{ op: "get", ...at("milk") }]);
     expect(read!.siblings!.map(({ value }) => value)).to.deep.equal([base64("3")]);
   });
 
-  it("is refused if a browser would send it for any web page", async () => {
+  it("rejects a request that any web page could make a browser send", async () => {
     const put = [{ op: "put", ...at("k"), value: "" }];
     const origin = "Origin: https://evil.example";
     for (const type of [[], ["Content-Type: text/plain"], ["Content-Type: text/plain; application/json"]])
       expect(errorCode(await post(put, [origin, ...type]))).to.equal("forbidden");
     expect(harness.service.puts).to.have.length(0);
-    await resultsOf(put, [origin, "Content-Type: application/json; charset=utf-8"]);
+    await runBatch(put, [origin, "Content-Type: application/json; charset=utf-8"]);
   });
 
-  it("is refused as a whole if it is not UTF-8", async () => {
+  it("rejects the entire batch if it is not UTF-8", async () => {
     // The harness sends one byte per character.
-    const answer = await post([{ op: "get", ...at("ä") }]);
-    expect(errorCode(answer)).to.equal("invalid_batch");
-    expect(answer.body.toString()).to.include("UTF-8");
+    const response = await post([{ op: "get", ...at("ä") }]);
+    expect(errorCode(response)).to.equal("invalid_batch");
+    expect(response.body.toString()).to.include("UTF-8");
   });
 
-  it("tells an operation's mistake to that operation alone", async () => {
+  it("fails only the operation that is invalid", async () => {
     const put = { op: "put", ...at("k"), value: "" };
-    const results = await resultsOf([
+    const results = await runBatch([
       { op: "get", ...at("good") },
       "get",
       { op: "list", ...at("a") },
@@ -117,7 +128,7 @@ describe("a batch", () => {
     expect(harness.service.puts).to.have.length(0);
   });
 
-  it("begins nothing if two operations have one key, or there are too many", async () => {
+  it("runs nothing if two operations have the same key, or if there are too many", async () => {
     const put = { op: "put", ...at("a"), value: "" };
     expect(errorCode(await post([put, { op: "get", ...at("%61") }]))).to.equal("duplicate_key");
     const many = Array.from({ length: 101 }, (_, i) => ({ ...put, key: String(i) }));
@@ -127,17 +138,17 @@ describe("a batch", () => {
     expect(errorCode(await post([put], [`X-Dynamo-Request-Id: ${"i".repeat(62)}`]))).to.equal(
       "invalid_request_id",
     );
-    expect((await exchange(harness, request("GET", "/v1/batch"))).headers.get("allow")).to.equal("POST");
+    expect((await sendRequest(harness, request("GET", "/v1/batch"))).headers.get("allow")).to.equal("POST");
     const length = 8 * 1024 * 1024 + 1;
     const long = `POST /v1/batch HTTP/1.1\r\nHost: localhost\r\nContent-Length: ${length}\r\n\r\n`;
-    expect(errorCode(await exchange(harness, long))).to.equal("batch_too_large");
+    expect(errorCode(await sendRequest(harness, long))).to.equal("batch_too_large");
     expect(harness.service.puts).to.have.length(0);
   });
 
-  it("gives each write a request id that stays the same if the batch is sent again", async () => {
+  it("gives each write a request ID that is stable when the batch is retried", async () => {
     const puts = ["x", "y"].map((key) => ({ op: "put", ...at(key), value: "" }));
-    await resultsOf(puts, ["X-Dynamo-Request-Id: once"]);
-    await resultsOf(puts, ["X-Dynamo-Request-Id: once", "X-Dynamo-Attempt: 2"]);
+    await runBatch(puts, ["X-Dynamo-Request-Id: once"]);
+    await runBatch(puts, ["X-Dynamo-Request-Id: once", "X-Dynamo-Attempt: 2"]);
     expect(harness.service.puts.map(({ requestId, attempt }) => [requestId, attempt])).to.deep.equal([
       ["once.0", 1],
       ["once.1", 1],
@@ -146,31 +157,34 @@ describe("a batch", () => {
     ]);
   });
 
-  it("works on 16 operations at once, and lets each fail alone", async () => {
+  it("runs 16 operations concurrently, and reports each failure separately", async () => {
     let open!: () => void;
     harness.service.gate = new Promise((resolve) => (open = resolve));
-    const answered = resultsOf(Array.from({ length: 20 }, (_, i) => ({ op: "get", ...at(String(i)) })));
+    const pendingResults = runBatch(Array.from({ length: 20 }, (_, i) => ({ op: "get", ...at(String(i)) })));
     while (harness.service.gets.length < 16) await new Promise(setImmediate);
     await new Promise((resolve) => setTimeout(resolve, 20));
     expect(harness.service.gets).to.have.length(16);
     expect(harness.admission.load().requests).to.equal(16);
     harness.service.failure = failed("quorum_unreachable", "1 of 2");
     open();
-    const results = await answered;
+    const results = await pendingResults;
     expect(results.map(({ error }) => error)).to.deep.equal(
       results.map(() => ({ code: "quorum_unreachable", message: "1 of 2", maybeApplied: false })),
     );
-    expect([harness.admission.load().requests, harness.admission.load().heldBytes]).to.deep.equal([0, 0]);
+    expect([harness.admission.load().requests, harness.admission.load().inflightBytes]).to.deep.equal([0, 0]);
   });
 
-  it("leaves out values beyond 8 MiB, which a further batch gets", async () => {
+  it("omits values beyond 8 MiB, which a later batch can read", async () => {
     const value = base64("v".repeat(5 * 1024 * 1024));
-    for (const key of ["one", "two"]) await resultsOf([{ op: "put", ...at(key), value }]);
+    for (const key of ["one", "two"]) await runBatch([{ op: "put", ...at(key), value }]);
     // A response of this size uses chunked encoding.
     const get = async (...keys: string[]): Promise<readonly Result[]> => {
       const body = JSON.stringify({ operations: keys.map((key) => ({ op: "get", ...at(key) })) });
-      const answer = await fetch(`http://${harness.host}:${harness.port}/v1/batch`, { method: "POST", body });
-      return ((await answer.json()) as { results: readonly Result[] }).results;
+      const response = await fetch(`http://${harness.host}:${harness.port}/v1/batch`, {
+        method: "POST",
+        body,
+      });
+      return ((await response.json()) as { results: readonly Result[] }).results;
     };
     const [first, second] = await get("one", "two");
     expect([first!.status, first!.siblings![0]!.value === value]).to.deep.equal([200, true]);

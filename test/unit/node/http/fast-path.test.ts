@@ -4,19 +4,19 @@ import { setImmediate as turn, setTimeout as pause } from "node:timers/promises"
 import { expect } from "chai";
 import fc from "fast-check";
 import { SIBLINGS_TYPE } from "../../../../common/api/http.ts";
-import { plainRequest } from "../../../../node/http/fast-path.ts";
+import { parseFastRequest } from "../../../../node/http/fast-path.ts";
 import { scaled } from "../../../property-defaults.ts";
 import { until } from "../../until.ts";
 import { HttpHarness } from "./http-harness.ts";
-import { errorCode, exchange, RawConnection, request } from "./raw-http.ts";
+import { errorCode, sendRequest, RawConnection, request } from "./raw-http.ts";
 
 const unusedSocket = new Socket();
-const parse = (text: string) => plainRequest(Buffer.from(text, "latin1"), unusedSocket);
+const parse = (text: string) => parseFastRequest(Buffer.from(text, "latin1"), unusedSocket);
 const GET = "GET /v1/kv/b/k?r=1 HTTP/1.1\r\nHost: node\r\n";
 const PUT = "PUT /v1/kv/b/k HTTP/1.1\r\nHost: node\r\n";
 
-describe("plain request", () => {
-  it("is a whole GET without a body or a whole PUT with one", () => {
+describe("parseFastRequest", () => {
+  it("parses a complete GET without a body, and a complete PUT with one", () => {
     expect(parse(`${GET}X-Dynamo-Request-Id: \t r 1 \r\nAccept:\r\n\r\n`)).to.deep.include({
       method: "GET",
       url: "/v1/kv/b/k?r=1",
@@ -28,7 +28,7 @@ describe("plain request", () => {
     expect(parse(`${GET}Connection: Keep-Alive\r\n\r\n`)?.method).to.equal("GET");
   });
 
-  it("is nothing that is cut, too long, or unusual in any way", () => {
+  it("declines anything truncated, oversized or unusual", () => {
     const unusual = [
       "",
       "\r\n\r\n",
@@ -65,23 +65,23 @@ describe("plain request", () => {
     for (const text of unusual) expect(parse(text), JSON.stringify(text.slice(0, 120))).to.equal(undefined);
   });
 
-  it("is read in a time that grows with its length only", function () {
+  it("runs in linear time", function () {
     this.timeout(60_000);
     const spaces = `${GET}X-A: ${" ".repeat(3_900)}\xe4\r\n\r\n`;
     // A pattern that backtracks over the spaces would take minutes and exceed the test's timeout.
     for (let i = 0; i < 10_000; i++) expect(parse(spaces)).to.equal(undefined);
   });
 
-  it("is never anything but what Node's parser finds, whole and alone", async function () {
-    const found: IncomingMessage[] = [];
+  it("accepts only input that Node's parser reads as the same single request", async function () {
+    const received: IncomingMessage[] = [];
     const server = createServer((incoming, response) => {
-      found.push(incoming);
+      received.push(incoming);
       incoming.resume();
       incoming.on("end", () => response.end());
     });
     await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));
     const { port } = server.address() as AddressInfo;
-    const piece = fc.constantFrom(
+    const chunk = fc.constantFrom(
       "GET ",
       "PUT ",
       "/v1/kv/b/k",
@@ -100,22 +100,22 @@ describe("plain request", () => {
     const head = fc.constantFrom(GET, PUT, `${PUT}Content-Length: 3\r\n`, "");
     const tail = fc.constantFrom("", "\r\n", "\r\nabc");
     const text = fc
-      .tuple(head, fc.array(piece, { maxLength: 3 }), tail)
+      .tuple(head, fc.array(chunk, { maxLength: 3 }), tail)
       .map(([start, rest, end]) => start + rest.join("") + end);
-    let plain = 0;
+    let fastRequests = 0;
     try {
       await fc.assert(
         fc.asyncProperty(text, async (sent) => {
           const parsed = parse(sent);
           if (parsed === undefined) return;
-          plain += 1;
-          found.length = 0;
+          fastRequests += 1;
+          received.length = 0;
           const connection = new RawConnection({ host: "127.0.0.1", port });
           connection.write(sent);
-          expect((await connection.answer()).status).to.equal(200);
+          expect((await connection.readResponse()).status).to.equal(200);
           connection.destroy();
-          expect(found.length).to.equal(1);
-          const { method, url, complete, headers, rawHeaders } = found[0]!;
+          expect(received.length).to.equal(1);
+          const { method, url, complete, headers, rawHeaders } = received[0]!;
           expect([method, url, complete]).to.deep.equal([parsed.method, parsed.url, true]);
           expect(headers).to.deep.equal(parsed.headers);
           expect(rawHeaders.length).to.equal(2 * Object.keys(parsed.headers).length);
@@ -126,28 +126,28 @@ describe("plain request", () => {
       server.closeAllConnections();
       server.close();
     }
-    expect(plain).to.be.above(50);
+    expect(fastRequests).to.be.above(50);
   });
 });
 
 const put = request("PUT", "/v1/kv/b/k", [], "value");
 const get = request("GET", "/v1/kv/b/k");
 /** A PUT whose body has not been sent. */
-const openPut = request("PUT", "/v1/kv/b/k", [`Content-Length: ${get.length}`]);
+const incompletePut = request("PUT", "/v1/kv/b/k", [`Content-Length: ${get.length}`]);
 
-describe("plain connection", () => {
+describe("fast path connections", () => {
   let harness: HttpHarness;
   let connection: RawConnection;
   /** The number of requests that Node's parser has read. */
   let parsed: number;
   /** The server's end of the most recent connection. */
-  let served: Socket;
+  let serverSocket: Socket;
 
   async function start(limits: ConstructorParameters<typeof HttpHarness>[0] = {}): Promise<void> {
     harness = new HttpHarness(limits);
     await harness.start();
     parsed = 0;
-    harness.server.listener.server.on("connection", (socket) => (served = socket));
+    harness.server.listener.server.on("connection", (socket) => (serverSocket = socket));
     harness.server.listener.server.on("request", ({ url }) => (parsed += Number(url?.startsWith("/v1/kv/"))));
     connection = new RawConnection(harness);
   }
@@ -158,184 +158,186 @@ describe("plain connection", () => {
   });
 
   /** Sends a request, and returns its status and the path that served it. */
-  async function send(text: string): Promise<[status: number, reader: "parser" | "plain"]> {
+  async function send(text: string): Promise<[status: number, reader: "parser" | "fast"]> {
     const before = parsed;
     connection.write(text);
-    const { status } = await connection.answer();
-    return [status, parsed === before ? "plain" : "parser"];
+    const { status } = await connection.readResponse();
+    return [status, parsed === before ? "fast" : "parser"];
   }
 
   /** Resolves when the server has read the text, so that the next write arrives as a separate chunk. */
-  async function sendPiece(text: string): Promise<void> {
-    const bytes = served.bytesRead + text.length;
+  async function sendChunk(text: string): Promise<void> {
+    const bytes = serverSocket.bytesRead + text.length;
     connection.write(text);
-    await until("the piece is read", () => served.bytesRead >= bytes);
+    await until("the chunk is read", () => serverSocket.bytesRead >= bytes);
   }
 
-  function holdStore(): () => void {
+  function blockStore(): () => void {
     let open = (): void => {};
     harness.service.gate = new Promise((resolve) => (open = resolve));
     return open;
   }
 
-  it("serves plain requests itself, from the first one of a connection on", async () => {
+  it("serve simple requests directly, starting with the first on a connection", async () => {
     await start();
-    expect(await send(put)).to.deep.equal([204, "plain"]);
-    expect(await send(get)).to.deep.equal([200, "plain"]);
+    expect(await send(put)).to.deep.equal([204, "fast"]);
+    expect(await send(get)).to.deep.equal([200, "fast"]);
     expect(await send(request("DELETE", "/v1/kv/b/k"))).to.deep.equal([204, "parser"]);
-    expect(await send(get), "the parser may be in the middle of something").to.deep.equal([404, "parser"]);
-    expect(await send(get)).to.deep.equal([404, "plain"]);
+    expect(await send(get), "the request boundary is not proven yet").to.deep.equal([404, "parser"]);
+    expect(await send(get)).to.deep.equal([404, "fast"]);
     expect(harness.observed).to.deep.equal(["PUT 204", "GET 200", "DELETE 204", "GET 404", "GET 404"]);
-    expect(harness.admission.load()).to.include({ requests: 0, heldBytes: 0 });
+    expect(harness.admission.load()).to.include({ requests: 0, inflightBytes: 0 });
   });
 
-  it("refuses what the parser's path refuses", async () => {
+  it("reject the same requests as the parser's path", async () => {
     await start({ maxValueBytes: 10 });
-    expect(await send(request("PUT", "/v1/kv/b/k", [], "v".repeat(11)))).to.deep.equal([413, "plain"]);
-    expect(await send(request("GET", "/v1/kv/b/k?r=x"))).to.deep.equal([400, "plain"]);
-    expect(await send(request("GET", "/v1/kv/b/k", ["If-Match: *"]))).to.deep.equal([400, "plain"]);
-    expect(await send(get.replace("localhost", "evil.example"))).to.deep.equal([421, "plain"]);
-    expect(await send(get)).to.deep.equal([404, "plain"]);
+    expect(await send(request("PUT", "/v1/kv/b/k", [], "v".repeat(11)))).to.deep.equal([413, "fast"]);
+    expect(await send(request("GET", "/v1/kv/b/k?r=x"))).to.deep.equal([400, "fast"]);
+    expect(await send(request("GET", "/v1/kv/b/k", ["If-Match: *"]))).to.deep.equal([400, "fast"]);
+    expect(await send(get.replace("localhost", "evil.example"))).to.deep.equal([421, "fast"]);
+    expect(await send(get)).to.deep.equal([404, "fast"]);
   });
 
-  it("sheds requests while as many as the limit are under way", async () => {
+  it("shed requests at the concurrency limit", async () => {
     await start({ maxRequests: 1 });
-    const open = holdStore();
+    const open = blockStore();
     const other = new RawConnection(harness);
     other.write(get);
     await until(() => harness.admission.load().requests >= 1);
     connection.write(request("GET", "/v1/kv/b/k?timeout_ms=20"));
-    const shed = await connection.answer();
+    const shed = await connection.readResponse();
     expect([shed.status, errorCode(shed), parsed]).to.deep.equal([503, "overloaded", 0]);
     expect(Number(shed.headers.get("retry-after"))).to.be.within(1, 3);
     open();
-    expect((await other.answer()).status).to.equal(404);
-    expect(await send(get)).to.deep.equal([404, "plain"]);
+    expect((await other.readResponse()).status).to.equal(404);
+    expect(await send(get)).to.deep.equal([404, "fast"]);
     other.destroy();
   });
 
-  it("takes no body for a request, whatever it spells", async () => {
+  it("never treat a body as a request, even if it looks like one", async () => {
     await start();
     await send(put);
-    await sendPiece(openPut);
+    await sendChunk(incompletePut);
     connection.write(get);
-    expect((await connection.answer()).status).to.equal(204);
+    expect((await connection.readResponse()).status).to.equal(204);
     expect(Buffer.from(harness.service.puts.at(-1)!.value).toString()).to.equal(get);
   });
 
-  it("takes no header's value for a request, wherever the network cuts the bytes", async () => {
+  it("never treat a header value as a request, wherever the chunks are split", async () => {
     await start();
     await send(put);
-    await sendPiece("GET /v1/kv/b/k HTTP/1.1\r\nX-Dynamo-Request-Id: first\r\nX-A: ");
+    await sendChunk("GET /v1/kv/b/k HTTP/1.1\r\nX-Dynamo-Request-Id: first\r\nX-A: ");
     connection.write("GET /v1/kv/b/other HTTP/1.1\r\nHost: localhost\r\n\r\n");
-    expect((await connection.answer()).headers.get("x-dynamo-request-id")).to.equal("first");
+    expect((await connection.readResponse()).headers.get("x-dynamo-request-id")).to.equal("first");
     expect(await send(get)).to.deep.equal([200, "parser"]);
   });
 
-  it("takes no header's value for a request after a body that spells one", async () => {
+  it("never treat a header value as a request after a body that looks like one", async () => {
     await start();
     await send(put);
     const inner = request("PUT", "/v1/kv/b/k", [], "");
     const next = "GET /v1/kv/b/k HTTP/1.1\r\nX-Dynamo-Request-Id: next\r\nX-A: ";
     // On its own this chunk is one complete simple request, but its headers are the end of the previous body.
-    const piece = request("PUT", "/v1/kv/b/k", [], inner + next);
-    await sendPiece(request("PUT", "/v1/kv/b/k", [`Content-Length: ${piece.indexOf(inner)}`]));
-    connection.write(piece);
-    expect([(await connection.answer()).status, (await connection.answer()).status]).to.deep.equal([
-      204, 204,
-    ]);
+    const chunk = request("PUT", "/v1/kv/b/k", [], inner + next);
+    await sendChunk(request("PUT", "/v1/kv/b/k", [`Content-Length: ${chunk.indexOf(inner)}`]));
+    connection.write(chunk);
+    expect([
+      (await connection.readResponse()).status,
+      (await connection.readResponse()).status,
+    ]).to.deep.equal([204, 204]);
     connection.write(get);
-    expect((await connection.answer()).headers.get("x-dynamo-request-id")).to.equal("next");
+    expect((await connection.readResponse()).headers.get("x-dynamo-request-id")).to.equal("next");
   });
 
-  it("holds what comes before the answer, and keeps the order", async () => {
+  it("defer pipelined requests until the response is sent, and preserve their order", async () => {
     await start();
     await send(put);
-    const open = holdStore();
+    const open = blockStore();
     const ids = ["1", "2", "3", "4"];
-    for (const id of ids) await sendPiece(request("GET", "/v1/kv/b/k", [`X-Dynamo-Request-Id: ${id}`]));
+    for (const id of ids) await sendChunk(request("GET", "/v1/kv/b/k", [`X-Dynamo-Request-Id: ${id}`]));
     expect(harness.service.gets.length).to.equal(1);
     open();
-    const seen: (string | undefined)[] = [];
-    for (const _ of ids) seen.push((await connection.answer()).headers.get("x-dynamo-request-id"));
-    expect(seen).to.deep.equal(ids);
+    const receivedIds: (string | undefined)[] = [];
+    for (const _ of ids)
+      receivedIds.push((await connection.readResponse()).headers.get("x-dynamo-request-id"));
+    expect(receivedIds).to.deep.equal(ids);
   });
 
-  it("counts what comes too early for the request that was not waited for", async () => {
+  it("charge pipelined bytes to the request in flight", async () => {
     await start();
     await send(put);
-    const open = holdStore();
+    const open = blockStore();
     connection.write(get);
     await until(() => harness.service.gets.length > 0);
-    expect(harness.admission.load().heldBytes).to.equal(0);
+    expect(harness.admission.load().inflightBytes).to.equal(0);
     connection.write("x".repeat(1_000_000));
-    await until(() => harness.admission.load().heldBytes >= 64 * 1024);
+    await until(() => harness.admission.load().inflightBytes >= 64 * 1024);
     await pause(20);
-    expect(served.readableLength).to.be.at.most(harness.admission.load().heldBytes);
+    expect(serverSocket.readableLength).to.be.at.most(harness.admission.load().inflightBytes);
     open();
-    expect((await connection.answer()).status).to.equal(200);
-    await until(() => harness.admission.load().heldBytes === 0);
+    expect((await connection.readResponse()).status).to.equal(200);
+    await until(() => harness.admission.load().inflightBytes === 0);
   });
 
-  it("answers a client that has ended its side, and closes then", async () => {
+  it("respond to a client that has half-closed, and then close", async () => {
     await start();
     await send(put);
-    const open = holdStore();
+    const open = blockStore();
     connection.socket.end(get);
     await until(() => harness.service.gets.length > 0);
     await pause(20);
     open();
-    expect((await connection.answer()).body.toString()).to.equal("value");
+    expect((await connection.readResponse()).body.toString()).to.equal("value");
     await connection.closed();
   });
 
-  it("closes a connection that sends nothing", async () => {
+  it("close if the client sends nothing", async () => {
     await start({ headersTimeoutMs: 100 });
     await connection.closed();
     expect(connection.unread).to.equal("");
   });
 
-  it("closes a connection that is idle after its response", async () => {
+  it("close when idle after a response", async () => {
     await start({ keepAliveTimeoutMs: 100 });
-    expect(await send(get)).to.deep.equal([404, "plain"]);
+    expect(await send(get)).to.deep.equal([404, "fast"]);
     await connection.closed();
     expect(connection.unread).to.equal("");
   });
 
-  it("cuts a client that does not take its answer, whoever has read the request", async () => {
+  it("disconnect a client that does not read its response, on either path", async () => {
     const valueBytes = 8 * 1024 * 1024;
-    await start({ maxValueBytes: valueBytes, answerTimeoutMs: 200 });
+    await start({ maxValueBytes: valueBytes, responseIdleTimeoutMs: 200 });
     await send(request("PUT", "/v1/kv/b/k", [], "v".repeat(valueBytes)));
     for (const text of [get, get + get, get + request("CONNECT", "elsewhere:443")]) {
       harness.observed.length = 0;
-      const deaf = new RawConnection(harness);
-      deaf.write(request("GET", "/v1/kv/b/none"));
-      expect((await deaf.answer()).status).to.equal(404);
-      deaf.socket.pause();
-      deaf.write(text);
-      await until(() => harness.observed.includes("refused response_unread"));
-      await until(() => harness.admission.load().heldBytes === 0);
-      deaf.destroy();
+      const stalled = new RawConnection(harness);
+      stalled.write(request("GET", "/v1/kv/b/none"));
+      expect((await stalled.readResponse()).status).to.equal(404);
+      stalled.socket.pause();
+      stalled.write(text);
+      await until(() => harness.observed.includes("rejected response_unread"));
+      await until(() => harness.admission.load().inflightBytes === 0);
+      stalled.destroy();
     }
   });
 
-  it("closes idle connections at once when the node stops", async () => {
+  it("close immediately on shutdown if they are idle", async () => {
     await start();
     await send(put);
-    const open = holdStore();
+    const open = blockStore();
     const busy = new RawConnection(harness);
     busy.write(get);
     await until(() => harness.service.gets.length > 0);
     const stopped = harness.server.stop(600_000);
     await connection.closed();
     open();
-    expect((await busy.answer()).status).to.equal(200);
+    expect((await busy.readResponse()).status).to.equal(200);
     await stopped;
   });
 
-  it("cuts the other connections after the grace time", async () => {
+  it("are destroyed after the grace period if they are busy", async () => {
     await start();
-    const open = holdStore();
+    const open = blockStore();
     connection.write(get);
     await until(() => harness.service.gets.length > 0);
     await harness.server.stop(100);
@@ -344,75 +346,77 @@ describe("plain connection", () => {
     open();
   });
 
-  it("outlives a client that resets its connection before it has sent a request", async () => {
+  it("survive a reset between requests", async () => {
     await start();
     await send(get);
     connection.socket.resetAndDestroy();
-    await until(() => served.destroyed);
-    expect(harness.observed).to.deep.equal(["GET 404", "refused ECONNRESET"]);
+    await until(() => serverSocket.destroyed);
+    expect(harness.observed).to.deep.equal(["GET 404", "rejected ECONNRESET"]);
   });
 
-  it("outlives a client that leaves before its answer", async () => {
+  it("survive a client that disconnects before its response", async () => {
     await start();
     await send(put);
-    const open = holdStore();
+    const open = blockStore();
     connection.write(get);
     await until(() => harness.service.gets.length > 0);
     connection.destroy();
     await pause(20);
     open();
-    await until(() => harness.admission.load().requests === 0 && harness.admission.load().heldBytes === 0);
+    await until(
+      () => harness.admission.load().requests === 0 && harness.admission.load().inflightBytes === 0,
+    );
     connection = new RawConnection(harness);
     expect((await send(get))[0]).to.equal(200);
   });
 
-  it("ends the connection with the answer while the node drains, and cuts no answer off", async () => {
+  it("close after a complete response while the node is draining", async () => {
     await start();
     await send(put);
-    const open = holdStore();
+    const open = blockStore();
     connection.write(get);
     await until(() => harness.service.gets.length > 0);
     const stopped = harness.server.stop(600_000);
     await pause(50);
     open();
-    const answer = await connection.answer();
-    expect([answer.status, answer.headers.get("connection")]).to.deep.equal([200, "close"]);
+    const response = await connection.readResponse();
+    expect([response.status, response.headers.get("connection")]).to.deep.equal([200, "close"]);
     await connection.closed();
     await stopped;
   });
 
-  it("leaves no parser that a later connection gets to bytes after a CONNECT", async () => {
+  it("never feed bytes after a CONNECT to a parser that another connection has reused", async () => {
     await start();
     connection.socket.allowHalfOpen = true;
     await send(put);
     connection.write(request("CONNECT", "elsewhere:443"));
-    expect((await connection.answer()).status).to.equal(405);
+    expect((await connection.readResponse()).status).to.equal(405);
     const later = new RawConnection(harness);
     later.write(get);
-    expect((await later.answer()).status).to.equal(200);
+    expect((await later.readResponse()).status).to.equal(200);
     connection.write(get);
     await pause(50);
     expect(later.unread).to.equal("");
     connection.socket.end();
     await pause(20);
     later.write(get);
-    expect((await later.answer()).status).to.equal(200);
+    expect((await later.readResponse()).status).to.equal(200);
     later.destroy();
   });
 
-  it("survives a client that resets its connection before a CONNECT has its answer", async () => {
+  it("survive a reset before the response to a CONNECT", async () => {
     await start();
-    const open = holdStore();
+    const open = blockStore();
     connection.write(get + request("CONNECT", "elsewhere:443"));
-    await until(() => harness.observed.includes("refused CONNECT"));
+    await until(() => harness.observed.includes("rejected CONNECT"));
     connection.socket.resetAndDestroy();
-    await until(() => served.destroyed);
+    await until(() => serverSocket.destroyed);
     open();
     connection = new RawConnection(harness);
-    expect(await send(get)).to.deep.equal([404, "plain"]);
+    expect(await send(get)).to.deep.equal([404, "fast"]);
   });
 
-  it("gives every answer that Node's parser alone gives, wherever the network cuts the bytes", async function () {
+  it("produce the same responses as Node's parser alone, wherever the chunks are split", async function () {
     await start();
     const reference = new HttpHarness();
     await reference.start();
@@ -437,7 +441,7 @@ describe("plain connection", () => {
       request("GET", "/v1/ring"),
       "\r\n",
       // The next bytes belong to these incomplete requests, even if they look like a complete one.
-      openPut,
+      incompletePut,
       "GET /v1/kv/b/k HTTP/1.1\r\nHost: localhost\r\nX-A: ",
     );
     const last = fc.constantFrom(
@@ -449,28 +453,28 @@ describe("plain connection", () => {
       request("GET", "/", ["Connection: close"]),
     );
     // Usually past the end of the message, in which case it is not split.
-    const cut = fc.nat(1_000);
+    const splitOffset = fc.nat(1_000);
     /** Whether the next message starts in the same chunk. */
     const joins = fc.constantFrom(true, false, false, false);
     try {
       await fc.assert(
         fc.asyncProperty(
-          fc.array(fc.tuple(message, cut, joins), { maxLength: 8 }),
+          fc.array(fc.tuple(message, splitOffset, joins), { maxLength: 8 }),
           last,
           async (messages, end) => {
-            const pieces = [""];
-            for (const [text, at, isJoined] of messages) {
-              pieces.push(pieces.pop()! + text.slice(0, at));
-              if (at < text.length) pieces.push(text.slice(at));
-              if (!isJoined) pieces.push("");
+            const chunks = [""];
+            for (const [text, offset, isJoined] of messages) {
+              chunks.push(chunks.pop()! + text.slice(0, offset));
+              if (offset < text.length) chunks.push(text.slice(offset));
+              if (!isJoined) chunks.push("");
             }
             // Complete any pending body, or the server would wait for it.
-            if (messages.some(([text]) => text === openPut)) pieces.push("x".repeat(get.length));
-            const [expected, given] = [
-              await answersOf(reference, [...pieces, end]),
-              await answersOf(harness, [...pieces, end]),
+            if (messages.some(([text]) => text === incompletePut)) chunks.push("x".repeat(get.length));
+            const [expected, actual] = [
+              await collectResponses(reference, [...chunks, end]),
+              await collectResponses(harness, [...chunks, end]),
             ];
-            expect(given).to.equal(expected);
+            expect(actual).to.equal(expected);
           },
         ),
         { numRuns: scaled(100), examples: [[[[get, get.length, false]], ""]] },
@@ -478,13 +482,13 @@ describe("plain connection", () => {
     } finally {
       await reference.stop();
     }
-    const answered = harness.observed.filter((each) => /^[A-Z]+ \d/.test(each)).length;
-    expect(answered - parsed, "plain requests").to.be.above(30);
+    const responses = harness.observed.filter((each) => /^[A-Z]+ \d/.test(each)).length;
+    expect(responses - parsed, "requests served by the fast path").to.be.above(30);
   });
 });
 
 /** Returns all bytes received until the server closes, minus the fields that vary between runs. */
-async function answersOf({ host, port }: HttpHarness, pieces: readonly string[]): Promise<string> {
+async function collectResponses({ host, port }: HttpHarness, chunks: readonly string[]): Promise<string> {
   const socket = connect({ host, port, allowHalfOpen: true, noDelay: true });
   let received = "";
   const closed = new Promise<void>((resolve) => {
@@ -492,9 +496,9 @@ async function answersOf({ host, port }: HttpHarness, pieces: readonly string[])
     socket.on("error", () => resolve());
     socket.on("end", () => resolve());
   });
-  for (const piece of pieces) {
-    if (piece === "") continue;
-    socket.write(piece, "latin1");
+  for (const chunk of chunks) {
+    if (chunk === "") continue;
+    socket.write(chunk, "latin1");
     // Usually enough for a response, since both sides run in this process.
     for (let i = 0; i < 8; i++) await turn();
   }
@@ -510,20 +514,20 @@ const VARYING =
 /** Far more than the kernel buffers for a client, which is about 4 MiB and varies between runs. */
 const VALUE_BYTES = 12 * 1024 * 1024;
 
-describe("plain answer", () => {
+describe("FastResponse", () => {
   let harness: HttpHarness;
   let connection: RawConnection;
   /** The server's end of the connection. */
-  let serverSide: Socket;
+  let serverSocket: Socket;
 
   /** Starts the server and sends one request, so that the connection is established. */
   async function start(limits: ConstructorParameters<typeof HttpHarness>[0] = {}): Promise<void> {
     harness = new HttpHarness({ maxValueBytes: VALUE_BYTES, ...limits });
     await harness.start();
-    harness.server.listener.server.once("connection", (socket) => (serverSide = socket));
+    harness.server.listener.server.once("connection", (socket) => (serverSocket = socket));
     connection = new RawConnection(harness);
     connection.write(request("GET", "/v1/kv/b/none"));
-    await connection.answer();
+    await connection.readResponse();
   }
 
   afterEach(async () => {
@@ -533,45 +537,45 @@ describe("plain answer", () => {
 
   async function storeLongValues(number = 1): Promise<void> {
     const longPut = request("PUT", "/v1/kv/b/k", [], "v".repeat(VALUE_BYTES));
-    for (let i = 0; i < number; i++) expect((await exchange(harness, longPut)).status).to.equal(204);
+    for (let i = 0; i < number; i++) expect((await sendRequest(harness, longPut)).status).to.equal(204);
   }
 
-  function holdStore(): () => void {
+  function blockStore(): () => void {
     let open = (): void => {};
     harness.service.gate = new Promise((resolve) => (open = resolve));
     return open;
   }
 
-  it("arrives whole, however long, when the client has ended its side", async () => {
+  it("is delivered in full to a client that has half-closed, however large it is", async () => {
     await start();
     await storeLongValues();
-    const open = holdStore();
+    const open = blockStore();
     connection.socket.end(get);
     await until(() => harness.service.gets.length === 2);
     await pause(20);
     open();
-    expect((await connection.answer()).body.length).to.equal(VALUE_BYTES);
+    expect((await connection.readResponse()).body.length).to.equal(VALUE_BYTES);
     await connection.closed();
   });
 
-  it("arrives whole, however long, when the node drains", async () => {
+  it("is delivered in full while the node is draining, however large it is", async () => {
     await start();
     await storeLongValues();
-    const open = holdStore();
+    const open = blockStore();
     connection.write(get);
     await until(() => harness.service.gets.length === 2);
     const stopped = harness.server.stop(600_000);
     open();
-    const answer = await connection.answer();
-    expect([answer.headers.get("connection"), answer.body.length]).to.deep.equal(["close", VALUE_BYTES]);
+    const response = await connection.readResponse();
+    expect([response.headers.get("connection"), response.body.length]).to.deep.equal(["close", VALUE_BYTES]);
     await connection.closed();
     await stopped;
   });
 
-  it("is the last one once it says so: what comes after it is dropped", async () => {
+  it("discards later requests once it has Connection: close", async () => {
     await start();
     await storeLongValues();
-    const open = holdStore();
+    const open = blockStore();
     connection.write(get);
     await until(() => harness.service.gets.length === 2);
     connection.write(request("PUT", "/v1/kv/b/early", [], "v"));
@@ -583,49 +587,49 @@ describe("plain answer", () => {
     connection.write(request("PUT", "/v1/kv/b/late", [], "v"));
     await pause(50);
     connection.socket.resume();
-    expect((await connection.answer()).body.length).to.equal(VALUE_BYTES);
+    expect((await connection.readResponse()).body.length).to.equal(VALUE_BYTES);
     await connection.closed();
     await stopped;
     expect(harness.service.puts.length).to.equal(1);
   });
 
-  it("counts until it has left, also when it is written piece by piece", async () => {
+  it("holds its memory reservation until flushed, even when streamed", async () => {
     await start();
     await storeLongValues(3);
     connection.socket.pause();
     connection.write(get);
     await until(() => harness.service.gets.length === 2);
     await until(() => harness.admission.load().requests === 0);
-    expect(harness.admission.load().heldBytes).to.equal(3 * VALUE_BYTES);
+    expect(harness.admission.load().inflightBytes).to.equal(3 * VALUE_BYTES);
     // Read the first sibling and part of the second.
-    let taken = 0;
+    let receivedBytes = 0;
     connection.socket.on("data", (chunk: Buffer) => {
-      taken += chunk.length;
-      if (taken > 1.5 * VALUE_BYTES) connection.socket.pause();
+      receivedBytes += chunk.length;
+      if (receivedBytes > 1.5 * VALUE_BYTES) connection.socket.pause();
     });
     connection.socket.resume();
     await until(() => connection.socket.isPaused());
     await pause(50);
-    expect(harness.admission.load().heldBytes).to.equal(3 * VALUE_BYTES);
+    expect(harness.admission.load().inflightBytes).to.equal(3 * VALUE_BYTES);
     connection.destroy();
-    await until(() => harness.admission.load().heldBytes === 0);
+    await until(() => harness.admission.load().inflightBytes === 0);
   });
 
-  it("ends its connection if the client takes nothing of it for too long", async () => {
-    await start({ answerTimeoutMs: 300 });
+  it("closes its connection if the client reads nothing for too long", async () => {
+    await start({ responseIdleTimeoutMs: 300 });
     await storeLongValues();
     connection.socket.pause();
     connection.write(get);
-    await until(() => harness.observed.includes("refused response_unread"));
+    await until(() => harness.observed.includes("rejected response_unread"));
   });
 
-  it("touches no parser that a later connection has got since", async () => {
+  it("does not touch a parser that another connection has reused", async () => {
     await start();
-    const open = holdStore();
+    const open = blockStore();
     connection.socket.end(get);
     await until(() => harness.service.gets.length === 2);
     await pause(20);
-    serverSide.destroy();
+    serverSocket.destroy();
     await connection.closed();
     let accepted: Socket | undefined;
     harness.server.listener.server.once("connection", (socket) => (accepted = socket));
@@ -635,24 +639,24 @@ describe("plain answer", () => {
     open();
     await pause(20);
     later.write("calhost\r\n\r\n");
-    expect((await later.answer()).status).to.equal(404);
-    expect(harness.observed.filter((each) => each.startsWith("refused"))).to.deep.equal([]);
+    expect((await later.readResponse()).status).to.equal(404);
+    expect(harness.observed.filter((each) => each.startsWith("rejected"))).to.deep.equal([]);
     later.destroy();
   });
 
-  it("ends its connection if the client takes no errors either", async () => {
-    await start({ answerTimeoutMs: 200 });
+  it("closes its connection if the client does not read an error response", async () => {
+    await start({ responseIdleTimeoutMs: 200 });
     // Simulate a full kernel send buffer.
-    serverSide.cork();
+    serverSocket.cork();
     connection.write(request("GET", "/v1/kv/b/k?r=x"));
-    await until(() => harness.observed.includes("refused response_unread"));
+    await until(() => harness.observed.includes("rejected response_unread"));
   });
 
-  it("makes room for a new client if nobody takes it", async () => {
+  it("is evicted for a new client if nobody reads it", async () => {
     await start({ maxConnections: 1 });
-    serverSide.cork();
+    serverSocket.cork();
     connection.write(request("GET", "/v1/kv/b/k?r=x"));
     await until(() => harness.observed.includes("GET 400"));
-    expect((await exchange(harness, get)).status).to.equal(404);
+    expect((await sendRequest(harness, get)).status).to.equal(404);
   });
 });

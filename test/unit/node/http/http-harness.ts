@@ -5,7 +5,7 @@ import { MemoryBudget } from "../../../../node/core/memory-budget.ts";
 import { defaultHttpLimits, type HttpLimits, type HttpObserver } from "../../../../node/http/limits.ts";
 import { ClientServer } from "../../../../node/http/server.ts";
 import { Admission } from "../../../../node/server/admission.ts";
-import { SignIns } from "../../../../node/server/authenticator.ts";
+import { Authenticator } from "../../../../node/server/authenticator.ts";
 import type { TestCertificate } from "../../../certificates.ts";
 import { MemoryKeyValueService } from "./memory-key-value-service.ts";
 
@@ -15,13 +15,13 @@ export const CLUSTER_KEY = new Uint8Array(32).fill(9);
  * Timeouts long enough that a slow test process cannot trigger them. Tests override the ones that they
  * exercise.
  */
-export const PATIENT_LIMITS = {
+export const GENEROUS_LIMITS = {
   headersTimeoutMs: 600_000,
   requestTimeoutMs: 600_000,
   // The server distinguishes a socket's timeouts by their values.
-  answerTimeoutMs: 601_000,
-  tightSilenceMs: 602_000,
-  tightTimeoutMs: 600_000,
+  responseIdleTimeoutMs: 601_000,
+  pressureIdleTimeoutMs: 602_000,
+  pressureTimeoutMs: 600_000,
   keepAliveTimeoutMs: 60_000,
 } as const;
 
@@ -43,7 +43,7 @@ export class HttpHarness {
   readonly limits: { -readonly [Name in keyof HttpLimits]: HttpLimits[Name] };
   readonly admission: Admission;
   readonly server: ClientServer;
-  readonly signIns: SignIns;
+  readonly authenticator: Authenticator;
   /** Set this before `start` to enable TLS. */
   certificate: TestCertificate | undefined;
   hasLeft = false;
@@ -55,21 +55,21 @@ export class HttpHarness {
     { maxInflightBytes = 64 * 1024 * 1024 }: { maxInflightBytes?: number | undefined } = {},
   ) {
     const observer: HttpObserver = {
-      answered: (method, status) => this.observed.push(`${method} ${status}`),
+      responded: (method, status) => this.observed.push(`${method} ${status}`),
       shed: (reason) => this.observed.push(`shed ${reason}`),
-      letInAnonymously: () => void (this.anonymousRequests += 1),
+      recordAnonymousAccess: () => void (this.anonymousRequests += 1),
       connected: () => undefined,
       denied: (code) => this.observed.push(`denied ${code}`),
-      connectionRefused: (code) => this.observed.push(`refused ${code}`),
+      connectionRejected: (code) => this.observed.push(`rejected ${code}`),
       handlerFailed: (error) => this.observed.push(`failed ${String(error)}`),
     };
-    this.signIns = new SignIns({
+    this.authenticator = new Authenticator({
       access: () => this.access,
       clusterKeys: () => this.clusterKeys,
       nowMs: () => this.nowMs,
       observer,
     });
-    this.limits = { ...defaultHttpLimits, ...PATIENT_LIMITS, ...limits };
+    this.limits = { ...defaultHttpLimits, ...GENEROUS_LIMITS, ...limits };
     this.admission = new Admission(maxRequests, new MemoryBudget(maxInflightBytes));
     this.server = new ClientServer({
       kv: {
@@ -80,7 +80,7 @@ export class HttpHarness {
         maxRequestTimeoutMs: 60_000,
         nowMs: () => this.nowMs,
       },
-      signIns: this.signIns,
+      authenticator: this.authenticator,
       routingTable: () => this.routingTable && JSON.stringify(this.routingTable),
       hasLeft: () => this.hasLeft,
       limits: this.limits,

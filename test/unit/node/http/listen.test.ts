@@ -10,12 +10,12 @@ import { Listener } from "../../../../node/server/listener.ts";
 import { FakeClock } from "../../fake-clock.ts";
 import { startNode, stopAll } from "../adapters/peers/peer-fixture.ts";
 import { HttpHarness } from "./http-harness.ts";
-import { exchange, RawConnection, request } from "./raw-http.ts";
+import { sendRequest, RawConnection, request } from "./raw-http.ts";
 
 /** The IPv4 and IPv6 loopback addresses that this machine has. */
 const LOOPBACKS = (networkInterfaces()["lo"] ?? []).map(({ address }) => address);
 
-async function expectAllTaken(port: number): Promise<void> {
+async function expectAllAccepted(port: number): Promise<void> {
   expect(LOOPBACKS).to.include("127.0.0.1");
   for (const host of LOOPBACKS) {
     const socket = connect({ host, port });
@@ -27,37 +27,39 @@ async function expectAllTaken(port: number): Promise<void> {
 describe("listening on [::]", () => {
   afterEach(stopAll);
 
-  it("takes clients of every family that there is", async () => {
+  it("accepts clients on every available address family", async () => {
     const server = createServer();
     const { port } = await listen(server, { host: "::", port: 0 });
-    await expectAllTaken(port).finally(() => server.close());
+    await expectAllAccepted(port).finally(() => server.close());
   });
 
-  it("takes peers of every family that there is", async () => {
+  it("accepts peers on every available address family", async () => {
     const { transport } = await startNode({ listen: { host: "::", port: 0 }, advertise: "localhost:7080" });
-    await expectAllTaken(transport.listening.port);
+    await expectAllAccepted(transport.listening.port);
   });
 });
 
 describe("graceful shutdown", () => {
   const clock = new FakeClock();
-  it("turns unready, serves on for a while, stops accepting, and only then closes the rest", async () => {
+  it("becomes unready, keeps serving for the delay, stops accepting, and only then closes everything else", async () => {
     const harness = new HttpHarness();
     await harness.start();
     const steps: string[] = [];
     clock.freeze();
     const done = shutDownGracefully({
-      becomeUnready: () => steps.push("unready"),
-      serveMs: 200,
+      markNotReady: () => steps.push("unready"),
+      delayMs: 200,
       stopClients: async () => {
         steps.push("stopping");
         await harness.server.stop(600_000);
         steps.push("stopped");
       },
-      closeRest: () => Promise.resolve(void steps.push("rest")),
+      closeRemaining: () => Promise.resolve(void steps.push("rest")),
     });
     await clock.advance(199);
-    expect((await exchange(harness, request("PUT", "/v1/kv/b/k", [], "still served"))).status).to.equal(204);
+    expect((await sendRequest(harness, request("PUT", "/v1/kv/b/k", [], "still served"))).status).to.equal(
+      204,
+    );
     expect(steps).to.deep.equal(["unready"]);
     while (!steps.includes("rest")) await clock.advance(1);
     await done;
@@ -68,27 +70,27 @@ describe("graceful shutdown", () => {
     expect(late.unread).to.equal("");
   });
 
-  it("tells the client of a request under way that its connection ends with the answer", async () => {
+  it("adds Connection: close to the response of an in-flight request", async () => {
     const harness = new HttpHarness();
     await harness.start();
     let open = (): void => {};
     harness.service.gate = new Promise((resolve) => (open = resolve));
     const connection = new RawConnection(harness);
-    connection.write(request("PUT", "/v1/kv/b/k", [], "under way"));
+    connection.write(request("PUT", "/v1/kv/b/k", [], "in flight"));
     while (harness.service.puts.length === 0) await new Promise((resolve) => setImmediate(resolve));
     const stopped = harness.server.stop(600_000);
     open();
-    const answer = await connection.answer();
-    expect([answer.status, answer.headers.get("connection")]).to.deep.equal([204, "close"]);
+    const response = await connection.readResponse();
+    expect([response.status, response.headers.get("connection")]).to.deep.equal([204, "close"]);
     await stopped;
   });
 
-  it("sends an answer whole to a reader that takes it slowly", async () => {
+  it("delivers a complete response to a slow reader", async () => {
     const bytes = 32 * 1024 * 1024;
     const server = http.createServer((_request, response) => response.end(Buffer.alloc(bytes)));
-    const connections = new Connections(server, defaultHttpLimits, { connectionRefused: () => undefined });
-    const at = await listen(server, { host: "127.0.0.1", port: 0 });
-    const reader = connect(at.port, at.host);
+    const connections = new Connections(server, defaultHttpLimits, { connectionRejected: () => undefined });
+    const address = await listen(server, { host: "127.0.0.1", port: 0 });
+    const reader = connect(address.port, address.host);
     reader.pause();
     reader.write(request("GET", "/"));
     await once(server, "request");

@@ -1,11 +1,11 @@
 import { KeyedHash } from "../../../../node/adapters/runtime.ts";
 import { ClusterSecret } from "../../../../node/adapters/secret.ts";
-import { timeToLiveOf, ttlMissing, ttlMsOf } from "../../../../node/core/coordinator/plan.ts";
+import { resolveTimeToLive, ttlMissing, resolveTtlMs } from "../../../../node/core/coordinator/plan.ts";
 import type {
   DeleteRequest,
-  Failure,
+  RequestError,
   GetRequest,
-  KeyOfBucket,
+  BucketKey,
   PageResult,
   PageRequest,
   PutRequest,
@@ -17,11 +17,11 @@ import type {
 import { positionOf } from "../../../../node/core/ring/ring.ts";
 import {
   type ContextScope,
-  openContext,
+  verifyContext,
   signContext,
-  shownBy,
+  contextForRecord,
 } from "../../../../node/core/version/context.ts";
-import { type KeyRecord, put, renewed, visibleSiblings } from "../../../../node/core/version/record.ts";
+import { type KeyRecord, put, renewRecord, visibleSiblings } from "../../../../node/core/version/record.ts";
 import { emptyVectorClock, parseActorId, withDot } from "../../../../node/core/version/vector-clock.ts";
 import type { KeyValueService } from "../../../../node/server/service.ts";
 
@@ -30,7 +30,6 @@ import type { KeyValueService } from "../../../../node/server/service.ts";
  * disk, which is enough to test that HTTP conveys everything in both directions. N is 3, and all owners
  * always respond.
  */
-
 
 const N = 3;
 const MAX_SIBLINGS = 100;
@@ -49,7 +48,7 @@ export class MemoryKeyValueService implements KeyValueService {
   next = new Uint8Array(16).fill(0x40);
   readonly deletes: DeleteRequest[] = [];
   /** If set, reads and writes fail with this error. */
-  failure: Failure | undefined;
+  failure: RequestError | undefined;
   /** If set, requests wait for this promise. */
   gate: Promise<void> | undefined;
 
@@ -72,14 +71,15 @@ export class MemoryKeyValueService implements KeyValueService {
     await this.gate;
     if (this.failure !== undefined) return this.failure;
     if ((request.options.r ?? 0) > N) return failed("invalid_quorum", `more than N=${N}`);
-    const record = this.#records.get(nameOf(request));
+    const record = this.#records.get(mapKey(request));
     for (const { value } of record?.siblings ?? []) request.reservation?.grow(value.length);
-    if (request.reservation?.isOver === true) return failed("overloaded", "no room for the record");
+    if (request.reservation?.isExceeded === true)
+      return failed("overloaded", "not enough memory for the record");
     return {
       kind: "read",
       siblings: record === undefined ? [] : visibleSiblings(record, 0),
-      context: this.#contextOf(request, record),
-      ownersAnswered: request.options.r ?? 2,
+      context: this.#signedContext(request, record),
+      ownersResponded: request.options.r ?? 2,
       ownersTotal: N,
     };
   }
@@ -93,20 +93,20 @@ export class MemoryKeyValueService implements KeyValueService {
       bucket: record.bucket,
       key: record.key,
       siblings: visibleSiblings(record, 0),
-      context: this.#contextOf(record, record),
+      context: this.#signedContext(record, record),
     }));
-    const shown = records.filter(({ siblings }) => siblings.length > 0);
-    const next = shown.length > request.limit ? this.next : undefined;
-    return { kind: "page", records: shown.slice(0, request.limit), next };
+    const visible = records.filter(({ siblings }) => siblings.length > 0);
+    const next = visible.length > request.limit ? this.next : undefined;
+    return { kind: "page", records: visible.slice(0, request.limit), next };
   }
 
-  async renew({ ttlMs: askedMs, ...request }: RenewRequest): Promise<RenewResult> {
-    const ttlMs = ttlMsOf(askedMs, undefined);
+  async renew({ ttlMs: requestedTtlMs, ...request }: RenewRequest): Promise<RenewResult> {
+    const ttlMs = resolveTtlMs(requestedTtlMs, undefined);
     if (ttlMs === 0) return ttlMissing;
-    const record = this.#records.get(nameOf(request));
+    const record = this.#records.get(mapKey(request));
     if (record === undefined) return failed("key_not_found", "nothing to renew");
-    this.#records.set(nameOf(request), renewed(record, NOW_MS, NOW_MS + ttlMs));
-    const { siblings } = this.#records.get(nameOf(request))!;
+    this.#records.set(mapKey(request), renewRecord(record, NOW_MS, NOW_MS + ttlMs));
+    const { siblings } = this.#records.get(mapKey(request))!;
     return { kind: "renewed", expiresAtMs: siblings[0]!.lifetime.expiresAtMs };
   }
 
@@ -114,11 +114,11 @@ export class MemoryKeyValueService implements KeyValueService {
     this.deletes.push(request);
     await this.gate;
     if (this.failure !== undefined) return this.failure;
-    const record = this.#records.get(nameOf(request));
+    const record = this.#records.get(mapKey(request));
     if (request.context === undefined && record === undefined) {
       return { kind: "written", context: new Uint8Array(0) };
     }
-    const context = request.context ?? this.#contextOf(request, record);
+    const context = request.context ?? this.#signedContext(request, record);
     return this.#write(request, context, { tombstone: true, value: new Uint8Array(0) });
   }
 
@@ -127,48 +127,53 @@ export class MemoryKeyValueService implements KeyValueService {
     context: Uint8Array,
     { tombstone, value }: { tombstone: boolean; value: Uint8Array },
   ): WriteResult {
-    const opened = openContext(context, this.#scope(request), this.#hash);
-    if (!opened.ok) return failed(opened.code, opened.message);
+    const verified = verifyContext(context, this.#scope(request), this.#hash);
+    if (!verified.ok) return failed(verified.code, verified.message);
     const dot = { actor: ACTOR, n: ++this.#n };
     const contentType = "contentType" in request ? request.contentType : "";
     const { bucket, key, requestId } = request;
-    const timeToLive = timeToLiveOf("timeToLive" in request ? request.timeToLive : undefined, undefined);
+    const timeToLive = resolveTimeToLive("timeToLive" in request ? request.timeToLive : undefined, undefined);
     if (timeToLive !== undefined && "kind" in timeToLive) return timeToLive;
     const expiry = timeToLive && {
       expiresAtMs: NOW_MS + timeToLive.ttlMs,
       renewableUntilMs: NOW_MS + timeToLive.maxAgeMs,
     };
-    const record = put(this.#records.get(nameOf(request)) ?? emptyRecord(bucket, key), {
-      seen: opened.coverage,
+    const record = put(this.#records.get(mapKey(request)) ?? emptyRecord(bucket, key), {
+      seen: verified.vectorClock,
       dot,
       value: { tombstone, value: value.slice(), contentType, modifiedMs: NOW_MS, requestId, expiry },
     });
     if (record.siblings.length > MAX_SIBLINGS) return failed("too_many_siblings", "read and resolve them");
-    this.#records.set(nameOf(request), record);
-    const shown = { coverage: withDot(opened.coverage, dot), untilMs: Infinity, newestMs: 0, originMs: 0 };
-    const sealed = signContext(shown, this.#scope(request), this.#hash);
-    return { kind: "written", context: sealed, expiresAtMs: expiry?.expiresAtMs };
+    this.#records.set(mapKey(request), record);
+    const causalContext = {
+      vectorClock: withDot(verified.vectorClock, dot),
+      untilMs: Infinity,
+      newestMs: 0,
+      originMs: 0,
+    };
+    const signed = signContext(causalContext, this.#scope(request), this.#hash);
+    return { kind: "written", context: signed, expiresAtMs: expiry?.expiresAtMs };
   }
 
-  #contextOf(name: KeyOfBucket, record: KeyRecord | undefined): Uint8Array {
+  #signedContext(name: BucketKey, record: KeyRecord | undefined): Uint8Array {
     return record === undefined
       ? new Uint8Array(0)
-      : signContext(shownBy(record), this.#scope(name), this.#hash);
+      : signContext(contextForRecord(record), this.#scope(name), this.#hash);
   }
 
-  #scope(name: KeyOfBucket): ContextScope {
+  #scope(name: BucketKey): ContextScope {
     return { clusterId: "memory", position: positionOf(name, this.#hash) };
   }
 }
 
-export function failed(code: Failure["code"], message: string, maybeApplied = false): Failure {
+export function failed(code: RequestError["code"], message: string, maybeApplied = false): RequestError {
   return { kind: "failed", code, message, maybeApplied, context: new Uint8Array(0) };
 }
 
-function nameOf({ bucket, key }: KeyOfBucket): string {
+function mapKey({ bucket, key }: BucketKey): string {
   return `${Buffer.from(bucket).toString("hex")}/${Buffer.from(key).toString("hex")}`;
 }
 
 function emptyRecord(bucket: Uint8Array, key: Uint8Array): KeyRecord {
-  return { bucket, key, coverage: emptyVectorClock, siblings: [], unknownFields: [] };
+  return { bucket, key, vectorClock: emptyVectorClock, siblings: [], unknownFields: [] };
 }

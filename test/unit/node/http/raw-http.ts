@@ -8,8 +8,7 @@ import { HANG_MS } from "../../until.ts";
  * Content-Length alone, so it cannot read a chunked response.
  */
 
-
-export interface RawAnswer {
+export interface RawResponse {
   readonly status: number;
   /** Names are lowercase. */
   readonly headers: ReadonlyMap<string, string>;
@@ -30,29 +29,29 @@ export class RawConnection {
    * Chunks not yet appended to `#received`. A large response has hundreds, so they are joined only when it
    * may be complete.
    */
-  #pieces: Buffer[] = [];
+  #chunks: Buffer[] = [];
   #length = 0;
   /** The length of the pending response, if known. */
   #lengthNeeded = 0;
-  #ended = false;
+  #isClosed = false;
   #wake: () => void = () => {};
 
   constructor({ host, port, certificate }: RawTarget) {
     this.socket =
       certificate === undefined ? connect(port, host) : connectTls({ port, host, ca: certificate.ca });
     this.socket.on("data", (chunk) => {
-      this.#pieces.push(chunk);
+      this.#chunks.push(chunk);
       this.#length += chunk.length;
       if (this.#length >= this.#lengthNeeded) this.#wake();
     });
-    const ended = (): void => {
-      this.#ended = true;
+    const onClose = (): void => {
+      this.#isClosed = true;
       this.#wake();
     };
     // A reset after the response is a normal close. If there was no response, `readResponse` throws.
-    this.socket.on("error", ended);
-    this.socket.on("end", ended);
-    this.socket.on("close", ended);
+    this.socket.on("error", onClose);
+    this.socket.on("end", onClose);
+    this.socket.on("close", onClose);
   }
 
   write(data: string | Uint8Array): void {
@@ -62,21 +61,21 @@ export class RawConnection {
   /**
    * Reads the next response. Set `bodyless` for a response to HEAD. Rejects if the connection closes first.
    */
-  async answer({ bodyless = false } = {}): Promise<RawAnswer> {
+  async readResponse({ bodyless = false } = {}): Promise<RawResponse> {
     const deadlineMs = performance.now() + HANG_MS;
     for (;;) {
-      const answer = this.#takeAnswer(bodyless);
-      if (answer !== undefined) return answer;
-      if (this.#ended)
+      const response = this.#parseResponse(bodyless);
+      if (response !== undefined) return response;
+      if (this.#isClosed)
         throw new Error(`the connection ended after ${JSON.stringify(this.unread.slice(0, 1_000))}`);
-      await this.#more(deadlineMs, "an answer");
+      await this.#waitForData(deadlineMs, "a response");
     }
   }
 
   /** Resolves when the server has closed the connection. */
   async closed(): Promise<void> {
     const deadlineMs = performance.now() + HANG_MS;
-    while (!this.#ended) await this.#more(deadlineMs, "the end of the connection");
+    while (!this.#isClosed) await this.#waitForData(deadlineMs, "the connection to close");
   }
 
   /** The bytes that `readResponse` has not consumed. */
@@ -89,13 +88,16 @@ export class RawConnection {
     this.socket.destroy();
   }
 
-  async #more(deadlineMs: number, what: string): Promise<void> {
-    const leftMs = deadlineMs - performance.now();
+  async #waitForData(deadlineMs: number, what: string): Promise<void> {
+    const remainingMs = deadlineMs - performance.now();
     let timer: NodeJS.Timeout | undefined;
     try {
       await new Promise<void>((resolve, reject) => {
         this.#wake = resolve;
-        timer = setTimeout(() => reject(new Error(`waited in vain for ${what}`)), Math.max(0, leftMs));
+        timer = setTimeout(
+          () => reject(new Error(`timed out waiting for ${what}`)),
+          Math.max(0, remainingMs),
+        );
       });
     } finally {
       clearTimeout(timer);
@@ -103,11 +105,11 @@ export class RawConnection {
   }
 
   #join(): void {
-    this.#received = Buffer.concat([this.#received, ...this.#pieces]);
-    this.#pieces = [];
+    this.#received = Buffer.concat([this.#received, ...this.#chunks]);
+    this.#chunks = [];
   }
 
-  #takeAnswer(bodyless: boolean): RawAnswer | undefined {
+  #parseResponse(bodyless: boolean): RawResponse | undefined {
     this.#join();
     const headEnd = this.#received.indexOf("\r\n\r\n");
     if (headEnd === -1) return undefined;
@@ -133,12 +135,12 @@ export class RawConnection {
 }
 
 /** Sends bytes on a new connection, and returns the first response. */
-export async function exchange(target: RawTarget, data: string | Uint8Array): Promise<RawAnswer> {
+export async function sendRequest(target: RawTarget, data: string | Uint8Array): Promise<RawResponse> {
   const connection = new RawConnection(target);
   try {
     connection.write(data);
     const bodyless = typeof data === "string" && data.startsWith("HEAD ");
-    return await connection.answer({ bodyless });
+    return await connection.readResponse({ bodyless });
   } finally {
     connection.destroy();
   }
@@ -157,7 +159,7 @@ export function request(
   );
 }
 
-export function errorCode(answer: RawAnswer): string {
-  const { error } = JSON.parse(answer.body.toString("utf8")) as { error: { code: string } };
+export function errorCode(response: RawResponse): string {
+  const { error } = JSON.parse(response.body.toString("utf8")) as { error: { code: string } };
   return error.code;
 }

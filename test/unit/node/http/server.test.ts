@@ -1,10 +1,10 @@
 import { expect } from "chai";
 import { SIBLINGS_TYPE } from "../../../../common/api/http.ts";
-import type { FailureCode } from "../../../../node/core/coordinator/types.ts";
-import { describeBadInput } from "./bad-input-catalogue.ts";
+import type { RequestErrorCode } from "../../../../node/core/coordinator/types.ts";
+import { describeBadInput } from "./bad-input-catalog.ts";
 import { HttpHarness } from "./http-harness.ts";
 import { failed } from "./memory-key-value-service.ts";
-import { errorCode, exchange, type RawAnswer, RawConnection, request } from "./raw-http.ts";
+import { errorCode, sendRequest, type RawResponse, RawConnection, request } from "./raw-http.ts";
 
 describe("client port", () => {
   const harness = new HttpHarness();
@@ -12,9 +12,9 @@ describe("client port", () => {
   after(() => harness.stop());
   afterEach(() => (harness.service.failure = undefined));
 
-  const send = (data: string): Promise<RawAnswer> => exchange(harness, data);
+  const send = (data: string): Promise<RawResponse> => sendRequest(harness, data);
 
-  it("stores a value with its content type and gives it back with context, owners and time", async () => {
+  it("stores a value with its content type, and returns it with context, owners and timestamp", async () => {
     const written = await send(
       request("PUT", "/v1/kv/carts/alice", ["Content-Type: text/plain"], "\x00\xff value"),
     );
@@ -33,29 +33,33 @@ describe("client port", () => {
     });
   });
 
-  it("lists the keys of a bucket, written as in a path", async () => {
+  it("lists a bucket's keys, percent-encoded as in a path", async () => {
     const lister = new HttpHarness();
     await lister.start();
-    const ask = (method: string, path: string, body?: string): Promise<RawAnswer> =>
-      exchange(lister, request(method, path, [], body));
-    await ask("PUT", "/v1/kv/carts/alice%2Fcart", "v");
-    await ask("PUT", "/v1/kv/carts/%ff%20%C3%A9", "v");
-    await ask("PUT", "/v1/kv/carts/gone", "v");
-    await ask("DELETE", "/v1/kv/carts/gone");
-    const first = await ask("GET", "/v1/kv/carts?limit=1&prefix=a%2B&r=3&timeout_ms=500");
+    const call = (method: string, path: string, body?: string): Promise<RawResponse> =>
+      sendRequest(lister, request(method, path, [], body));
+    await call("PUT", "/v1/kv/carts/alice%2Fcart", "v");
+    await call("PUT", "/v1/kv/carts/%ff%20%C3%A9", "v");
+    await call("PUT", "/v1/kv/carts/gone", "v");
+    await call("DELETE", "/v1/kv/carts/gone");
+    const first = await call("GET", "/v1/kv/carts?limit=1&prefix=a%2B&r=3&timeout_ms=500");
     expect(first.headers.get("content-type")).to.equal("application/json");
     const next = "40".repeat(16);
-    expect(JSON.parse(first.body.toString())).to.deep.equal({ keys: ["alice%2Fcart"], scanned: 0.251, next });
-    const all = await ask("GET", `/v1/kv/carts?after=${next}`);
+    expect(JSON.parse(first.body.toString())).to.deep.equal({
+      keys: ["alice%2Fcart"],
+      progress: 0.251,
+      next,
+    });
+    const all = await call("GET", `/v1/kv/carts?after=${next}`);
     expect(JSON.parse(all.body.toString())).to.deep.equal({
       keys: ["alice%2Fcart", "%FF%20%C3%A9"],
-      scanned: 1,
+      progress: 1,
     });
-    const [asked, again] = lister.service.pages;
-    expect(Buffer.from(asked!.prefix).toString()).to.equal("a+");
-    expect(asked).to.deep.include({ limit: 1, shows: "keys", after: undefined });
-    expect(asked!.options).to.include({ r: 3 });
-    expect(again).to.deep.include({ limit: 1_000, after: Buffer.from(next, "hex") });
+    const [pageRequest, secondRequest] = lister.service.pages;
+    expect(Buffer.from(pageRequest!.prefix).toString()).to.equal("a+");
+    expect(pageRequest).to.deep.include({ limit: 1, shows: "keys", after: undefined });
+    expect(pageRequest!.options).to.include({ r: 3 });
+    expect(secondRequest).to.deep.include({ limit: 1_000, after: Buffer.from(next, "hex") });
     await lister.stop();
   });
 
@@ -63,8 +67,8 @@ describe("client port", () => {
     await send(request("PUT", "/v1/kv/scanned/k?ttl_s=60", ["Content-Type: text/a"], "value"));
     const context = (await send(request("GET", "/v1/kv/scanned/k"))).headers.get("x-dynamo-context");
     const scan = async (query: string) => {
-      const answer = await fetch(`http://${harness.host}:${harness.port}/v1/scan${query}`);
-      const { records } = (await answer.json()) as { records: { bucket: string }[] };
+      const response = await fetch(`http://${harness.host}:${harness.port}/v1/scan${query}`);
+      const { records } = (await response.json()) as { records: { bucket: string }[] };
       return records.filter(({ bucket }) => bucket === "scanned");
     };
     const sibling = {
@@ -77,20 +81,20 @@ describe("client port", () => {
     expect(await scan("")).to.deep.equal([{ ...record, siblings: [{ value, ...sibling }] }]);
     expect(await scan("?values=false&limit=10000")).to.deep.equal([{ ...record, siblings: [sibling] }]);
     await scan("?bucket=carts&segment=15&segments=16&after=".concat("ff".repeat(16)));
-    const asked = harness.service.pages.at(-1)!;
-    expect(asked).to.deep.include({ segment: { index: 15, of: 16 }, shows: "records" });
-    expect(Buffer.from(asked.bucket!).toString()).to.equal("carts");
+    const pageRequest = harness.service.pages.at(-1)!;
+    expect(pageRequest).to.deep.include({ segment: { index: 15, of: 16 }, shows: "records" });
+    expect(Buffer.from(pageRequest.bucket!).toString()).to.equal("carts");
   });
 
-  it("goes on from the very beginning of a segment, also if segments do not divide the ring evenly", async () => {
+  it("accepts a cursor at the very start of a segment when segments do not divide the ring evenly", async () => {
     const statusOf = async (segment: number): Promise<number> =>
       (await send(request("GET", `/v1/scan?segment=${segment}&segments=3&after=5555${"00".repeat(14)}`)))
         .status;
     expect([await statusOf(0), await statusOf(1)]).to.deep.equal([400, 200]);
   });
 
-  it("refuses a page that nobody can have meant", async () => {
-    const refused = async (path: string, method = "GET"): Promise<unknown> =>
+  it("rejects invalid scan and list parameters", async () => {
+    const errorFor = async (path: string, method = "GET"): Promise<unknown> =>
       errorCode(await send(request(method, path)));
     const token = "40".repeat(16);
     for (const query of [
@@ -109,39 +113,39 @@ describe("client port", () => {
       "w=2",
       "prefix=a",
     ])
-      expect(await refused(`/v1/scan?${query}`), query).to.equal("invalid_query");
-    expect(await refused("/v1/scan?bucket=")).to.equal("invalid_bucket");
-    expect(await refused("/v1/scan?r=8")).to.equal("invalid_quorum");
-    expect(await refused("/v1/kv/%zz?limit=5")).to.equal("invalid_bucket");
-    expect(await refused("/v1/kv/carts?timeout_ms=0")).to.equal("invalid_timeout");
-    expect(await refused("/v1/kv/carts?limit=10001")).to.equal("invalid_query");
-    expect(await refused("/v1/kv/carts/"), "an empty key is no list").to.equal("invalid_key");
-    expect(await refused("/v1/kv/carts", "DELETE"), "and deletes no bucket").to.equal("not_found");
-    expect(await refused("/v1/scan", "PUT")).to.equal("method_not_allowed");
+      expect(await errorFor(`/v1/scan?${query}`), query).to.equal("invalid_query");
+    expect(await errorFor("/v1/scan?bucket=")).to.equal("invalid_bucket");
+    expect(await errorFor("/v1/scan?r=8")).to.equal("invalid_quorum");
+    expect(await errorFor("/v1/kv/%zz?limit=5")).to.equal("invalid_bucket");
+    expect(await errorFor("/v1/kv/carts?timeout_ms=0")).to.equal("invalid_timeout");
+    expect(await errorFor("/v1/kv/carts?limit=10001")).to.equal("invalid_query");
+    expect(await errorFor("/v1/kv/carts/"), "an empty key is not a listing").to.equal("invalid_key");
+    expect(await errorFor("/v1/kv/carts", "DELETE"), "a bucket cannot be deleted").to.equal("not_found");
+    expect(await errorFor("/v1/scan", "PUT")).to.equal("method_not_allowed");
   });
 
-  it("shows two blind puts as siblings with one context, which a third put resolves", async () => {
+  it("returns two blind puts as siblings with one context, which a third put resolves", async () => {
     await send(request("PUT", "/v1/kv/b/siblings", ["Content-Type: text/a"], "one"));
     await send(request("PUT", "/v1/kv/b/siblings", ["Content-Type: text/b"], "two"));
     const both = await send(request("GET", "/v1/kv/b/siblings"));
     expect([both.status, both.headers.get("content-type")]).to.deep.equal([300, SIBLINGS_TYPE]);
     const modified = "2023-11-14T22:13:20.123Z";
-    const seen = both.headers.get("x-dynamo-context");
+    const sharedContext = both.headers.get("x-dynamo-context");
     expect(JSON.parse(both.body.toString())).to.deep.equal({
       dynamokv: "siblings",
       siblings: [
         { value: Buffer.from("one").toString("base64"), contentType: "text/a", modified },
         { value: Buffer.from("two").toString("base64"), contentType: "text/b", modified },
       ],
-      context: seen,
-      owners: { answered: 2, total: 3 },
+      context: sharedContext,
+      owners: { responded: 2, total: 3 },
     });
-    const context = `X-Dynamo-Context: ${seen}`;
+    const context = `X-Dynamo-Context: ${sharedContext}`;
     expect((await send(request("PUT", "/v1/kv/b/siblings", [context], "three"))).status).to.equal(204);
     expect((await send(request("GET", "/v1/kv/b/siblings"))).body.toString()).to.equal("three");
   });
 
-  it("deletes: 204 with a context, then 404 with one; 204 without one where nothing was", async () => {
+  it("returns a context with the 204 and the later 404 of a delete, but none if the key never existed", async () => {
     await send(request("PUT", "/v1/kv/b/gone", [], "v"));
     const deleted = await send(request("DELETE", "/v1/kv/b/gone"));
     expect(deleted.status).to.equal(204);
@@ -157,17 +161,20 @@ describe("client port", () => {
     );
   });
 
-  it("takes the time at which a value was first written, but no time to come", async () => {
+  it("accepts an original write time in modified_ms, and clamps a time in the future", async () => {
     const context = (await send(request("PUT", "/v1/kv/b/old", [], "v"))).headers.get("x-dynamo-context");
     const put = (time: string, headers = [`X-Dynamo-Context: ${context}`]) =>
       send(request("PUT", `/v1/kv/b/old?modified_ms=${time}`, headers, "v"));
-    expect((await put("1000", [])).status, "it would replace whatever is there").to.equal(400);
+    expect((await put("1000", [])).status, "without a context it would replace any value").to.equal(400);
     for (const time of ["1000", "999999999999999"]) await put(time);
-    expect(harness.service.puts.slice(-2).map(({ stampMs }) => stampMs)).to.deep.equal([1_000, harness.nowMs]);
+    expect(harness.service.puts.slice(-2).map(({ timestampMs }) => timestampMs)).to.deep.equal([
+      1_000,
+      harness.nowMs,
+    ]);
     for (const time of ["", "0", "-1", "1&modified_ms=1"]) expect((await put(time)).status).to.equal(400);
   });
 
-  it("says when a value expires, of several the earliest, and renews it", async () => {
+  it("returns the expiry time, which is the earliest among siblings, and renews a value", async () => {
     const written = await send(request("PUT", "/v1/kv/b/session?ttl_s=60&max_age_s=3600", [], "v"));
     expect(written.headers.get("x-dynamo-expires")).to.equal("2023-11-14T22:14:20.123Z");
     const read = await send(request("GET", "/v1/kv/b/session"));
@@ -177,7 +184,7 @@ describe("client port", () => {
       204,
       "2023-11-14T23:13:20.123Z",
     ]);
-    await send(request("PUT", "/v1/kv/b/session?ttl_s=0", [], "for ever"));
+    await send(request("PUT", "/v1/kv/b/session?ttl_s=0", [], "forever"));
     const both = await send(request("GET", "/v1/kv/b/session"));
     expect([both.status, both.headers.get("x-dynamo-expires")]).to.deep.equal([
       300,
@@ -189,20 +196,20 @@ describe("client port", () => {
     expect([missing.status, errorCode(missing)]).to.deep.equal([404, "key_not_found"]);
   });
 
-  it("answers HEAD with the head of GET and nothing after it", async () => {
+  it("responds to HEAD with the headers of GET and no body", async () => {
     await send(request("PUT", "/v1/kv/b/head", [], "twelve bytes"));
     const connection = new RawConnection(harness);
     connection.write(request("HEAD", "/v1/kv/b/head"));
-    const head = await connection.answer({ bodyless: true });
+    const head = await connection.readResponse({ bodyless: true });
     expect([head.status, head.headers.get("content-length")]).to.deep.equal([200, "12"]);
     connection.write(request("HEAD", "/v1/kv/b/no-head"));
-    expect((await connection.answer({ bodyless: true })).status).to.equal(404);
+    expect((await connection.readResponse({ bodyless: true })).status).to.equal(404);
     connection.write(request("GET", "/v1/kv/b/head"));
-    expect((await connection.answer()).body.toString()).to.equal("twelve bytes");
+    expect((await connection.readResponse()).body.toString()).to.equal("twelve bytes");
     connection.destroy();
   });
 
-  it("hands the coordinator exactly what the request says", async () => {
+  it("passes the request's parameters to the coordinator", async () => {
     const line = "/v1/kv/%ff%00/a%2Fb?r=1&w=2&pr=1&pw=3&timeout_ms=90000";
     await send(request("PUT", line, ["X-Dynamo-Request-Id: mine"], "v"));
     const { bucket, key, options, requestId, contentType, context } = harness.service.puts.at(-1)!;
@@ -213,7 +220,7 @@ describe("client port", () => {
     expect(harness.service.deletes.at(-1)!.context).to.equal(undefined);
   });
 
-  it("puts chunked bodies together, and bodies up to the limit", async () => {
+  it("reassembles chunked bodies, and accepts bodies up to the limit", async () => {
     const head = request("PUT", "/v1/kv/b/chunked", ["Transfer-Encoding: chunked"]);
     expect((await send(`${head}3\r\nabc\r\n4\r\ndefg\r\n0\r\n\r\n`)).status).to.equal(204);
     expect((await send(request("GET", "/v1/kv/b/chunked"))).body.toString()).to.equal("abcdefg");
@@ -222,8 +229,8 @@ describe("client port", () => {
     expect((await send(request("GET", "/v1/kv/b/longest"))).body.length).to.equal(longest.length);
   });
 
-  it("maps each failure to its status, and says of each 503 whether it may have been applied", async () => {
-    const statuses: Record<FailureCode, number> = {
+  it("maps each error to its status, and includes maybeApplied in every 503", async () => {
+    const statuses: Record<RequestErrorCode, number> = {
       invalid_context: 400,
       context_mismatch: 400,
       invalid_quorum: 400,
@@ -240,7 +247,7 @@ describe("client port", () => {
       coordinator_lost: 503,
       storage_failed: 503,
     };
-    for (const [code, status] of Object.entries(statuses) as [FailureCode, number][]) {
+    for (const [code, status] of Object.entries(statuses) as [RequestErrorCode, number][]) {
       harness.service.failure = { ...failed(code, "why", true), context: new Uint8Array([1, 2, 3]) };
       const put = await send(request("PUT", "/v1/kv/b/k", [], "v"));
       expect([put.status, errorCode(put)]).to.deep.equal([status, code]);
@@ -254,19 +261,19 @@ describe("client port", () => {
     }
   });
 
-  it("answers 500 with maybeApplied, and lives on, when the coordinator breaks its promise", async () => {
-    harness.service.gate = Promise.reject(new Error("planted"));
+  it("returns 500 with maybeApplied and keeps serving if the coordinator throws", async () => {
+    harness.service.gate = Promise.reject(new Error("injected"));
     harness.service.gate.catch(() => {});
     const put = await send(request("PUT", "/v1/kv/b/k", [], "v"));
     harness.service.gate = undefined;
     expect([put.status, errorCode(put)]).to.deep.equal([500, "internal_error"]);
-    expect(put.body.toString()).to.include('"maybeApplied":true').and.not.include("planted");
-    expect(harness.observed).to.include("failed Error: planted");
+    expect(put.body.toString()).to.include('"maybeApplied":true').and.not.include("injected");
+    expect(harness.observed).to.include("failed Error: injected");
     expect((await send(request("PUT", "/v1/kv/b/k", [], "v"))).status).to.equal(204);
-    expect(harness.admission.load()).to.include({ requests: 0, heldBytes: 0 });
+    expect(harness.admission.load()).to.include({ requests: 0, inflightBytes: 0 });
   });
 
-  it("serves the routing table, 503 without a ring, 405 for other methods", async () => {
+  it("serves the routing table, with 503 if there is no ring and 405 for other methods", async () => {
     expect((await send(request("GET", "/v1/ring"))).status).to.equal(503);
     const table = {
       clusterId: "c",
@@ -278,11 +285,11 @@ describe("client port", () => {
       owners: [],
     };
     harness.routingTable = table;
-    const answer = await send(request("GET", "/v1/ring"));
-    expect(answer.status).to.equal(200);
-    expect(JSON.parse(answer.body.toString())).to.deep.equal(table);
-    expect(answer.headers.get("cache-control")).to.equal("no-store");
-    expect(answer.headers.has("x-powered-by")).to.equal(false);
+    const response = await send(request("GET", "/v1/ring"));
+    expect(response.status).to.equal(200);
+    expect(JSON.parse(response.body.toString())).to.deep.equal(table);
+    expect(response.headers.get("cache-control")).to.equal("no-store");
+    expect(response.headers.has("x-powered-by")).to.equal(false);
     const post = await send(request("POST", "/v1/ring"));
     expect([post.status, post.headers.get("allow")]).to.deep.equal([405, "GET, HEAD"]);
     expect((await send(request("GET", "/v1/ring/"))).status).to.equal(404);
@@ -303,14 +310,14 @@ describe("client port", () => {
     it(`closes the connection after a ${kind} once the node has left the ring`, async () => {
       const connection = new RawConnection(harness);
       connection.write(text);
-      expect((await connection.answer()).headers.get("connection")).not.to.equal("close");
+      expect((await connection.readResponse()).headers.get("connection")).not.to.equal("close");
       harness.hasLeft = true;
       connection.write(text);
-      const response = await connection.answer();
+      const response = await connection.readResponse();
       harness.hasLeft = false;
       expect(response.headers.get("connection")).to.equal("close");
       await connection.closed();
     });
 
-  describe("bad input", () => describeBadInput(() => harness));
+  describe("invalid input", () => describeBadInput(() => harness));
 });

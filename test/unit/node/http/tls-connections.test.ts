@@ -4,55 +4,55 @@ import { expect } from "chai";
 import { DynamoClient } from "../../../../client/client.ts";
 import { certificate } from "../../../certificates.ts";
 import { HttpHarness } from "./http-harness.ts";
-import { exchange, RawConnection, request } from "./raw-http.ts";
+import { sendRequest, RawConnection, request } from "./raw-http.ts";
 
-describe("a port with a certificate", () => {
+describe("a TLS port", () => {
   const harness = new HttpHarness({ maxConnections: 3 });
   harness.certificate = certificate("first");
   before(() => harness.start());
   after(() => harness.stop());
 
-  it("serves clients that trust its authority, and no others", async () => {
+  it("serves only clients that trust its CA", async () => {
     const endpoints = [`https://localhost:${harness.port}`];
     const client = new DynamoClient({ endpoints, ca: harness.certificate!.ca.toString() });
     await client.putBlind("carts", "eve", "apples");
     expect((await client.get("carts", "eve")).text()).to.equal("apples");
     client.close();
-    const stranger = new DynamoClient({ endpoints, retries: 0 });
-    const failure = await stranger.get("carts", "eve").catch((error: unknown) => String(error));
+    const untrusting = new DynamoClient({ endpoints, retries: 0 });
+    const failure = await untrusting.get("carts", "eve").catch((error: unknown) => String(error));
     expect(failure).to.match(/cannot connect to https:.*certificate/);
-    stranger.close();
+    untrusting.close();
   });
 
-  it("answers all requests of a client that has ended its side", async () => {
+  it("responds to all requests of a client that has half-closed", async () => {
     const connection = new RawConnection(harness);
     connection.write(request("GET", "/v1/kv/a/b") + request("GET", "/v1/kv/a/c"));
     connection.socket.end();
-    expect((await connection.answer()).status).to.equal(404);
-    expect((await connection.answer()).status).to.equal(404);
+    expect((await connection.readResponse()).status).to.equal(404);
+    expect((await connection.readResponse()).status).to.equal(404);
     await connection.closed();
   });
 
-  it("says nothing to a client without TLS, and counts it", async () => {
+  it("sends nothing to a plaintext client, and counts it", async () => {
     const { host, port } = harness;
-    const failure = await exchange({ host, port }, request("GET", "/v1/kv/a/b")).catch(String);
+    const failure = await sendRequest({ host, port }, request("GET", "/v1/kv/a/b")).catch(String);
     expect(failure).to.match(/ended after ""/);
-    expect(harness.observed).to.include("refused ERR_SSL_HTTP_REQUEST");
+    expect(harness.observed).to.include("rejected ERR_SSL_HTTP_REQUEST");
   });
 
-  it("counts connections from their first byte, so silent ones lock nobody out", async () => {
+  it("counts connections before the handshake, so that idle ones cannot lock out others", async () => {
     const silent = [1, 2, 3, 4].map(() => new RawConnection({ host: harness.host, port: harness.port }));
     await silent[0]!.closed();
-    expect((await exchange(harness, request("GET", "/v1/kv/a/b"))).status).to.equal(404);
+    expect((await sendRequest(harness, request("GET", "/v1/kv/a/b"))).status).to.equal(404);
     for (const each of silent) each.destroy();
   });
 
-  it("gives a new certificate to new connections, and keeps the open ones", async () => {
-    const served = { context: createSecureContext(certificate("first")) };
+  it("serves a new certificate on new connections, and keeps existing ones open", async () => {
+    const current = { context: createSecureContext(certificate("first")) };
     const { server } = new HttpHarness();
-    const { port } = await server.start({ host: "127.0.0.1", port: 0 }, { certificate: served });
+    const { port } = await server.start({ host: "127.0.0.1", port: 0 }, { certificate: current });
     const open = new RawConnection({ host: "127.0.0.1", port, certificate: certificate("first") });
-    const shownName = async (): Promise<unknown> => {
+    const presentedName = async (): Promise<unknown> => {
       const socket = connect({ port, host: "127.0.0.1", ca: certificate("first").ca });
       await once(socket, "secureConnect");
       const { CN } = socket.getPeerCertificate().subject;
@@ -60,12 +60,12 @@ describe("a port with a certificate", () => {
       return CN;
     };
     open.write(request("GET", "/v1/kv/a/b"));
-    expect((await open.answer()).status).to.equal(404);
-    expect(await shownName()).to.equal("first");
-    served.context = createSecureContext(certificate("second"));
-    expect(await shownName()).to.equal("second");
+    expect((await open.readResponse()).status).to.equal(404);
+    expect(await presentedName()).to.equal("first");
+    current.context = createSecureContext(certificate("second"));
+    expect(await presentedName()).to.equal("second");
     open.write(request("GET", "/v1/kv/a/b"));
-    expect((await open.answer()).status).to.equal(404);
+    expect((await open.readResponse()).status).to.equal(404);
     open.destroy();
     await server.stop(200);
   });

@@ -6,14 +6,14 @@ import { certificate } from "../../../certificates.ts";
 import { until } from "../../until.ts";
 import { RedisHarness } from "./redis-harness.ts";
 
-describe("node-redis that has moved", () => {
+describe("node-redis after MOVING", () => {
   for (const scheme of ["redis", "rediss"])
     it(`recovers from a lost connection, with ${scheme}://`, async () => {
       const sockets: Socket[] = [];
       const balancer = net.createServer((socket) => {
-        const onward = net.connect((sockets.length === 0 ? stopping : staying).port, "127.0.0.1");
-        for (const each of [socket, onward]) sockets.push(each.on("error", () => undefined));
-        socket.pipe(onward).pipe(socket);
+        const upstream = net.connect((sockets.length === 0 ? stopping : staying).port, "127.0.0.1");
+        for (const each of [socket, upstream]) sockets.push(each.on("error", () => undefined));
+        socket.pipe(upstream).pipe(socket);
       });
       await once(balancer.listen(0, "127.0.0.1"), "listening");
       const address = `localhost:${(balancer.address() as AddressInfo).port}`;

@@ -7,7 +7,7 @@ import { FakeClock } from "../../fake-clock.ts";
 
 const MIB = 1024 * 1024;
 
-describe("commands that wait at the port for Redis clients", () => {
+describe("pipelined Redis commands", () => {
   const clock = new FakeClock();
   let harness: RedisHarness;
   let client: RedisSocket;
@@ -20,7 +20,7 @@ describe("commands that wait at the port for Redis clients", () => {
   });
   afterEach(() => harness.stop());
 
-  function shut(): void {
+  function blockStore(): void {
     harness.http.service.gate = new Promise((resolve) => (open = resolve));
   }
 
@@ -28,12 +28,12 @@ describe("commands that wait at the port for Redis clients", () => {
     Array.from({ length: count }, (_, i) => make(i));
   const sets = (count: number, value: string | Buffer = "v") =>
     times(count, (i) => ["SET", `k${i}`, value, "EX", "60"]);
-  const underWay = (): number => harness.http.admission.load().requests;
+  const inFlight = (): number => harness.http.admission.load().requests;
 
   /** The node starts all the commands of one chunk before it does anything else. */
-  async function expectUnderWay(count: number): Promise<void> {
-    await until(`${count} commands`, () => underWay() >= count);
-    expect(underWay()).to.equal(count);
+  async function expectInFlight(count: number): Promise<void> {
+    await until(`${count} commands`, () => inFlight() >= count);
+    expect(inFlight()).to.equal(count);
   }
 
   async function storeLongValue(): Promise<void> {
@@ -42,65 +42,65 @@ describe("commands that wait at the port for Redis clients", () => {
     client.text = "";
   }
 
-  it("are 64 writes of a new connection", async () => {
-    shut();
+  it("are limited to 64 writes in flight on a new connection", async () => {
+    blockStore();
     client.send(...sets(300));
-    await expectUnderWay(64);
+    await expectInFlight(64);
     open();
   });
 
-  it("are 64 reads of one connection", async () => {
-    shut();
+  it("are limited to 64 reads in flight per connection", async () => {
+    blockStore();
     client.send(...times(300, (i) => ["GET", `k${i}`]));
-    await expectUnderWay(64);
+    await expectInFlight(64);
     open();
   });
 
-  it("are 64 commands of a transaction", async () => {
-    shut();
+  it("are limited to 64 in flight within a transaction", async () => {
+    blockStore();
     client.send(["MULTI"], ...sets(300), ["EXEC"]);
-    await expectUnderWay(64);
+    await expectInFlight(64);
     open();
     await until("all are written", () => client.text.endsWith(`*300\r\n${"+OK\r\n".repeat(300)}`));
   });
 
-  it("leave room for others if their values are long", async () => {
-    shut();
+  it("leave memory for other clients if their values are large", async () => {
+    blockStore();
     client.send(...sets(20, Buffer.alloc(MIB / 2)));
-    await expectUnderWay(4);
+    await expectInFlight(4);
     await pause(100);
-    expect(harness.heldBytes).to.be.below(3 * MIB);
+    expect(harness.inflightBytes).to.be.below(3 * MIB);
     open();
     await until("all are written", () => client.text === "+OK\r\n".repeat(20));
   });
 
-  it("read again if there was no room for a value", async () => {
+  it("retry a read that failed for lack of memory", async () => {
     await storeLongValue();
     const others = harness.http.admission.openReservation();
     others.grow(7.5 * MIB);
     client.send(["STRLEN", "long"]);
     await until("the first read", () => harness.http.service.gets.length > 0);
     others.release();
-    await until("the answer", () => client.text !== "");
+    await until("the reply", () => client.text !== "");
     expect(client.text).to.equal(`:${MIB / 4}\r\n`);
   });
 
-  it("keep nothing of a transaction that is not in its answer", async () => {
+  it("release values in a transaction that are not part of its reply", async () => {
     await storeLongValue();
     client.send(["MULTI"], ...times(40, () => ["STRLEN", "long"]), ["EXEC"]);
-    await until("the answer", () => client.text.includes("*40\r\n"));
+    await until("the reply", () => client.text.includes("*40\r\n"));
     expect(client.text).to.not.include("-");
   });
 
-  it("do not wait for the room that the answer of their transaction takes", async () => {
+  it("do not wait for memory that their own transaction's reply holds", async () => {
     await storeLongValue();
     client.send(["MULTI"], ...times(40, () => ["GET", "long"]), ["SET", "long", "short"], ["EXEC"]);
-    await until("the answer", () => client.text.endsWith("fewer keys\r\n+OK\r\n"));
+    await until("the reply", () => client.text.endsWith("fewer keys\r\n+OK\r\n"));
     expect(client.text).to.not.include("-LOADING");
-    await until("all bytes are released", () => harness.heldBytes === 0);
+    await until("all bytes are released", () => harness.inflightBytes === 0);
   });
 
-  it("send their client away if they fail just before the node knows that it is cut off", async () => {
+  it("trigger MOVING if they fail just before the node detects that it is isolated", async () => {
     await harness.stop();
     harness = new RedisHarness({ address: "demo:6379" });
     await harness.start();
@@ -108,67 +108,67 @@ describe("commands that wait at the port for Redis clients", () => {
     harness.http.service.failure = failed("quorum_unreachable", "no owner");
     client.send(["HELLO", "3"], ["CLIENT", "MAINT_NOTIFICATIONS", "ON"], ["SET", "a", "v"]);
     await until("the error", () => client.text.includes("-LOADING"));
-    harness.isCutOff = true;
+    harness.isIsolated = true;
     await until("MOVING", () => client.text.includes("MOVING"));
   });
 
-  it("count as trouble if one of a transaction fails", async () => {
+  it("count as a failed EXEC if one in a transaction fails", async () => {
     harness.http.service.failure = failed("overloaded", "too much");
     client.send(["MULTI"], ["PING"], ["SET", "a", "v"], ["EXEC"]);
-    await until("the answer", () => client.text.includes("-LOADING"));
+    await until("the reply", () => client.text.includes("-LOADING"));
     expect(harness.observed).to.include("exec loading");
   });
 
-  it("do not begin long after their connection was lost", async () => {
-    shut();
+  it("do not start long after their connection was lost", async () => {
+    blockStore();
     client.send(["GET", "a"], ["SET", "a", "old"]);
-    await expectUnderWay(1);
+    await expectInFlight(1);
     client.socket.resetAndDestroy();
     await until("the connection is gone", () => harness.server.connections === 0);
     clock.skip(1_100);
     open();
-    await until("both have ended", () => harness.observed.length === 2);
+    await until("both have finished", () => harness.observed.length === 2);
     expect(harness.http.service.puts).to.have.length(0);
   });
 
-  it("do not create a key by SET with XX and GET, and are in doubt with GET", async () => {
+  it("map SET XX GET to an update, and report UNCERTAIN only with GET", async () => {
     client.send(["SET", "a", "v"], ["SET", "a", "w", "XX", "GET"], ["SET", "a", "w", "NX", "GET"]);
     client.send(["SET", "a", "w", "NX"]);
-    await until("all are answered", () => harness.observed.length === 4);
-    expect(harness.changes).to.deep.equal(["update", "create", "create"]);
+    await until("all have replies", () => harness.observed.length === 4);
+    expect(harness.conditionalWrites).to.deep.equal(["update", "create", "create"]);
     expect(harness.observed).to.deep.equal(["set ok", "set uncertain", "set uncertain", "set loading"]);
   });
 
-  it("show redis-py alone that their answer is coming", async () => {
+  it("send keepalives only to redis-py clients that support push messages", async () => {
     const [old, other] = [await harness.connect(), await harness.connect()];
-    const asks = ["CLIENT", "MAINT_NOTIFICATIONS", "ON"];
-    const named = (library: string): string[] => ["CLIENT", "SETINFO", "LIB-NAME", library];
-    shut();
-    client.send(["HELLO", "3"], named("redis-py"), asks, ["FLUSHDB"]);
-    old.send(["HELLO", "3"], named("redis-py"), ["FLUSHDB"]);
-    other.send(["HELLO", "3"], named("ioredis"), asks, ["FLUSHDB"]);
-    await expectUnderWay(3);
-    for (const laterMs of [-10_000, 3_000]) harness.server.look(performance.now() + laterMs);
+    const subscribe = ["CLIENT", "MAINT_NOTIFICATIONS", "ON"];
+    const setLibrary = (library: string): string[] => ["CLIENT", "SETINFO", "LIB-NAME", library];
+    blockStore();
+    client.send(["HELLO", "3"], setLibrary("redis-py"), subscribe, ["FLUSHDB"]);
+    old.send(["HELLO", "3"], setLibrary("redis-py"), ["FLUSHDB"]);
+    other.send(["HELLO", "3"], setLibrary("ioredis"), subscribe, ["FLUSHDB"]);
+    await expectInFlight(3);
+    for (const laterMs of [-10_000, 3_000]) harness.server.checkConnections(performance.now() + laterMs);
     open();
     await until("three flushes", () => harness.observed.filter((each) => each === "flushdb ok").length === 3);
-    await until("the answer", () =>
-      client.text.endsWith("ADDRESS to which it could send clients\r\n>1\r\n$7\r\nWORKING\r\n+OK\r\n"),
+    await until("the reply", () =>
+      client.text.endsWith("ADDRESS to be set on this node\r\n>1\r\n$7\r\nWORKING\r\n+OK\r\n"),
     );
     expect(old.text + other.text).to.not.include("WORKING");
   });
 
-  it("give a client its whole time to take an answer that took long", async () => {
+  it("give a client the full timeout to read a reply that was slow to produce", async () => {
     await storeLongValue();
     client.socket.pause();
-    shut();
+    blockStore();
     client.send(["MGET", ...times(25, () => "long")]);
-    await expectUnderWay(16);
+    await expectInFlight(16);
     await pause(100);
-    const answeredMs = performance.now();
+    const repliedMs = performance.now();
     open();
-    await until("the answer", () => harness.observed.includes("mget ok"));
+    await until("the reply", () => harness.observed.includes("mget ok"));
     // The reply puts the node under memory pressure, so its client has 5 s.
-    harness.server.look(answeredMs + 4_950);
-    expect(harness.observed).to.not.include("refused too_slow");
+    harness.server.checkConnections(repliedMs + 4_950);
+    expect(harness.observed).to.not.include("rejected too_slow");
   });
 });

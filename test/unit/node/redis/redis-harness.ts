@@ -13,11 +13,11 @@ export class RedisHarness {
   readonly server: RedisServer;
   readonly observed: string[] = [];
   /** The kind of each conditional write. All of them fail with an unknown result. */
-  readonly changes: string[] = [];
+  readonly conditionalWrites: string[] = [];
   readonly #clients: RedisSocket[] = [];
   #port = 0;
-  isCutOff = false;
-  onAnswer = (): void => undefined;
+  isIsolated = false;
+  onReply = (): void => undefined;
 
   constructor(options: { maxInflightBytes?: number; maxConnections?: number; address?: string } = {}) {
     this.http = new HttpHarness({}, options);
@@ -26,27 +26,29 @@ export class RedisHarness {
       node: {
         service: this.http.service,
         change: ({ change }) => {
-          this.changes.push(change.kind);
-          return Promise.resolve(failed("coordinator_lost", "the store in memory decides nothing", true));
+          this.conditionalWrites.push(change.kind);
+          return Promise.resolve(
+            failed("coordinator_lost", "the in-memory store has no conditional writes", true),
+          );
         },
         admission: this.http.admission,
-        ownersNeeded: () => ({ pr: 2, pw: 2 }),
+        ownerQuorums: () => ({ pr: 2, pw: 2 }),
         maxValueBytes: 1024 * 1024,
-        maxWalkMs: 10_000,
+        scanTimeoutMs: 10_000,
         nowMs,
       },
-      signIns: this.http.signIns,
-      servesRing: () => true,
+      authenticator: this.http.authenticator,
+      hasRing: () => true,
       nowMs,
       address: options.address,
-      isCutOff: () => this.isCutOff,
+      isIsolated: () => this.isIsolated,
       observer: {
-        answered: (command, outcome) => {
-          this.observed.push(`${command} ${outcome}`);
-          this.onAnswer();
+        replied: (command, result) => {
+          this.observed.push(`${command} ${result}`);
+          this.onReply();
         },
-        askedInVain: (command) => this.observed.push(`unserved ${command}`),
-        connectionRefused: (code) => this.observed.push(`refused ${code}`),
+        unsupportedCommand: (command) => this.observed.push(`unsupported ${command}`),
+        connectionRejected: (code) => this.observed.push(`rejected ${code}`),
         commandFailed: (error) => this.observed.push(`failed ${String(error)}`),
       },
       maxConnections: options.maxConnections ?? 100,
@@ -57,8 +59,8 @@ export class RedisHarness {
     return this.#port;
   }
 
-  get heldBytes(): number {
-    return this.http.admission.load().heldBytes;
+  get inflightBytes(): number {
+    return this.http.admission.load().inflightBytes;
   }
 
   async start(certificate?: TestCertificate): Promise<void> {
@@ -67,7 +69,7 @@ export class RedisHarness {
       host: "127.0.0.1",
       port: 0,
       certificate: certificate && { context: createSecureContext(certificate) },
-      isPlainAllowed: true,
+      allowPlaintext: true,
     });
   }
 
@@ -96,17 +98,17 @@ export class RedisSocket {
 
   constructor(socket: Socket) {
     this.socket = socket;
-    socket.on("data", (piece) => (this.text += piece.toString("latin1")));
+    socket.on("data", (chunk) => (this.text += chunk.toString("latin1")));
     socket.on("error", () => undefined);
     for (const event of ["end", "close"]) socket.on(event, () => (this.isClosed = true));
   }
 
   send(...commands: readonly (readonly (string | Buffer)[])[]): void {
-    this.socket.write(Buffer.concat(commands.map(encoded)));
+    this.socket.write(Buffer.concat(commands.map(encodeCommand)));
   }
 }
 
-export function encoded(command: readonly (string | Buffer)[]): Buffer {
+export function encodeCommand(command: readonly (string | Buffer)[]): Buffer {
   const parts = command.map((each) => Buffer.from(each));
   const bytes = parts.flatMap((each) => [Buffer.from(`$${each.length}\r\n`), each, Buffer.from("\r\n")]);
   return Buffer.concat([Buffer.from(`*${command.length}\r\n`), ...bytes]);

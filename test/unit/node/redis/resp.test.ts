@@ -9,12 +9,12 @@ import {
   type Reply,
 } from "../../../../node/redis/resp.ts";
 
-function encoded(command: readonly Uint8Array[]): Buffer {
+function encodeCommand(command: readonly Uint8Array[]): Buffer {
   const parts = command.flatMap((each) => [Buffer.from(`$${each.length}\r\n`), each, Buffer.from("\r\n")]);
   return Buffer.concat([Buffer.from(`*${command.length}\r\n`), ...parts]);
 }
 
-describe("commands of Redis clients", () => {
+describe("CommandReader", () => {
   let reader: CommandReader;
 
   beforeEach(() => {
@@ -22,68 +22,70 @@ describe("commands of Redis clients", () => {
     reader.limits = CLIENT_LIMITS;
   });
 
-  function read(...pieces: readonly (string | Buffer)[]): string[][] {
+  function read(...chunks: readonly (string | Buffer)[]): string[][] {
     const found: string[][] = [];
-    for (const piece of pieces) {
-      reader.add(Buffer.from(piece));
+    for (const chunk of chunks) {
+      reader.add(Buffer.from(chunk));
       for (let next = reader.next(); next !== undefined; next = reader.next())
         found.push(next.map((argument) => argument.toString("latin1")));
     }
     return found;
   }
 
-  it("are found wherever the network cuts their bytes", () => {
+  it("parses commands wherever the chunks are split", () => {
     const command = fc.array(fc.uint8Array({ maxLength: 40 }), { minLength: 1, maxLength: 5 });
     fc.assert(
       fc.property(fc.array(command, { maxLength: 5 }), fc.array(fc.nat(300)), (commands, cuts) => {
         reader = new CommandReader();
         reader.limits = CLIENT_LIMITS;
-        const all = Buffer.concat(commands.map(encoded));
-        const places = [0, ...cuts.map((at) => Math.min(at, all.length)), all.length].sort((a, b) => a - b);
-        const pieces = places.slice(1).map((end, i) => all.subarray(places[i], end));
+        const all = Buffer.concat(commands.map(encodeCommand));
+        const offsets = [0, ...cuts.map((offset) => Math.min(offset, all.length)), all.length].sort(
+          (a, b) => a - b,
+        );
+        const chunks = offsets.slice(1).map((end, i) => all.subarray(offsets[i], end));
         const expected = commands.map((each) => each.map((part) => Buffer.from(part).toString("latin1")));
-        expect(read(...pieces)).to.deep.equal(expected);
-        expect(reader.heldBytes).to.equal(0);
+        expect(read(...chunks)).to.deep.equal(expected);
+        expect(reader.bufferedBytes).to.equal(0);
       }),
     );
   });
 
-  it("are found at once after a long one that came in pieces", () => {
-    const long = encoded(["SET", "k", "v".repeat(5000)].map((part) => Buffer.from(part)));
+  it("parses a command immediately after a large one that arrived in chunks", () => {
+    const long = encodeCommand(["SET", "k", "v".repeat(5000)].map((part) => Buffer.from(part)));
     expect(read(long.subarray(0, 100))).to.deep.equal([]);
     reader.add(long.subarray(100));
     expect(reader.next()).to.have.length(3);
-    reader.add(encoded([Buffer.from("PING")]));
+    reader.add(encodeCommand([Buffer.from("PING")]));
     expect(reader.next()).to.have.length(1);
   });
 
-  it("may be empty, which says nothing", () => {
+  it("ignores an empty command", () => {
     expect(read("*0\r\n*1\r\n$4\r\nPING\r\n")).to.deep.equal([["PING"]]);
   });
 
-  it("are awaited without a look at the same bytes again and again", function () {
+  it("does not rescan buffered bytes for every chunk", function () {
     this.timeout(60_000);
     const value = Buffer.alloc(8 * 1024 * 1024, "v");
-    const all = encoded([Buffer.from("SET"), Buffer.from("k"), value]);
+    const all = encodeCommand([Buffer.from("SET"), Buffer.from("k"), value]);
     // Rejoining all bytes for every chunk would copy 500 GB and exceed the test's timeout.
-    for (let at = 0; at < all.length; at += 64) read(all.subarray(at, at + 64));
-    expect(reader.heldBytes).to.equal(0);
+    for (let offset = 0; offset < all.length; offset += 64) read(all.subarray(offset, offset + 64));
+    expect(reader.bufferedBytes).to.equal(0);
   });
 
   for (const [what, input] of [
-    ["a request of a browser", "POST / HTTP/1.1\r\n"],
-    ["a length that is no number", "*x\r\n"],
+    ["an HTTP request", "POST / HTTP/1.1\r\n"],
+    ["a non-numeric length", "*x\r\n"],
     ["a negative length", "*1\r\n$-1\r\n"],
     ["too many arguments", "*100001\r\n"],
-    ["too long an argument", "*1\r\n$16777217\r\n"],
-    ["a line without an end", `*${"1".repeat(20)}`],
-    ["an argument that is longer than it says", "*1\r\n$1\r\nabc"],
+    ["an oversized argument", "*1\r\n$16777217\r\n"],
+    ["an unterminated line", `*${"1".repeat(20)}`],
+    ["an argument longer than its declared length", "*1\r\n$1\r\nabc"],
   ])
-    it(`are not ${what}`, () => {
+    it(`rejects ${what}`, () => {
       expect(() => read(input!)).to.throw(ProtocolError);
     });
 
-  it("are short until the client has said who it is", () => {
+  it("applies lower limits before authentication", () => {
     reader = new CommandReader();
     expect(() => read("*11\r\n")).to.throw(ProtocolError, "more than 10 arguments");
     reader = new CommandReader();
@@ -98,21 +100,21 @@ function text(reply: Reply, version: 2 | 3): string {
     .join("");
 }
 
-describe("answers to Redis clients", () => {
-  for (const [what, reply, second, third] of [
-    ["a word", "OK", "+OK\r\n"],
-    ["a number", -2, ":-2\r\n"],
+describe("encodeReply", () => {
+  for (const [what, reply, resp2, resp3] of [
+    ["a simple string", "OK", "+OK\r\n"],
+    ["an integer", -2, ":-2\r\n"],
     ["bytes", Buffer.from("hé"), "$3\r\nh\u00c3\u00a9\r\n"],
-    ["nothing", null, "$-1\r\n", "_\r\n"],
-    ["an error, in one line", new RedisError("LOADING", "a\r\nb\u00e9"), "-LOADING a b \r\n"],
-    ["a list", [1, [null]], "*2\r\n:1\r\n*1\r\n$-1\r\n", "*2\r\n:1\r\n*1\r\n_\r\n"],
+    ["null", null, "$-1\r\n", "_\r\n"],
+    ["an error as a single line", new RedisError("LOADING", "a\r\nb\u00e9"), "-LOADING a b \r\n"],
+    ["an array", [1, [null]], "*2\r\n:1\r\n*1\r\n$-1\r\n", "*2\r\n:1\r\n*1\r\n_\r\n"],
     ["a map", new Map([["a", 1]]), "*2\r\n$1\r\na\r\n:1\r\n", "%1\r\n$1\r\na\r\n:1\r\n"],
   ] as [string, Reply, string, string?][])
-    it(`can be ${what}`, () => {
-      expect([text(reply, 2), text(reply, 3)]).to.deep.equal([second, third ?? second]);
+    it(`encodes ${what}`, () => {
+      expect([text(reply, 2), text(reply, 3)]).to.deep.equal([resp2, resp3 ?? resp2]);
     });
 
-  it("have long values as they are, without a copy", () => {
+  it("passes large values through without copying", () => {
     const value = Buffer.alloc(100_000, "v");
     expect(encodeReply([value, 1], 2)).to.deep.equal(["*2\r\n$100000\r\n", value, "\r\n:1\r\n"]);
   });

@@ -10,9 +10,9 @@ import { FakeClock } from "../../fake-clock.ts";
 import { until } from "../../until.ts";
 import { CLUSTER_KEY } from "../http/http-harness.ts";
 import { failed } from "../http/memory-key-value-service.ts";
-import { encoded, RedisHarness, type RedisSocket } from "./redis-harness.ts";
+import { encodeCommand, RedisHarness, type RedisSocket } from "./redis-harness.ts";
 
-describe("the port for Redis clients", () => {
+describe("RedisServer", () => {
   const clock = new FakeClock();
   let harness: RedisHarness;
 
@@ -27,18 +27,18 @@ describe("the port for Redis clients", () => {
     expect(client.text).to.equal(text);
   }
 
-  function expectNothingHeld(): Promise<void> {
-    return until("all bytes are released", () => harness.heldBytes === 0);
+  function expectMemoryReleased(): Promise<void> {
+    return until("all bytes are released", () => harness.inflightBytes === 0);
   }
 
   afterEach(() => harness.stop());
 
-  describe("answers all that has come", () => {
+  describe("replies to every received command", () => {
     beforeEach(() => start());
 
     const commands = Array.from({ length: 1_000 }, (_, i) => ["SET", `key-${i}`, "v"]);
 
-    it("before a client that has closed its end", async () => {
+    it("when the client has half-closed", async () => {
       const client = await harness.connect();
       client.send(...commands);
       client.socket.end();
@@ -46,16 +46,16 @@ describe("the port for Redis clients", () => {
       await until("the connection is closed", () => client.isClosed);
     });
 
-    it("before the node stops, and also what comes meanwhile", async () => {
+    it("on shutdown, including commands that arrive meanwhile", async () => {
       const client = await harness.connect();
       let open = (): void => undefined;
       harness.http.service.gate = new Promise((resolve) => (open = resolve));
       client.send(...commands.slice(0, 2));
-      await until("a put has begun", () => harness.http.service.puts.length > 0);
+      await until("a put has started", () => harness.http.service.puts.length > 0);
       const stopped = harness.server.stop(600_000);
-      const last = encoded(["SET", "last", Buffer.alloc(40_000, "v")]);
+      const last = encodeCommand(["SET", "last", Buffer.alloc(40_000, "v")]);
       client.socket.write(last.subarray(0, 30_000));
-      await until("a part of the last command has come", () => harness.heldBytes > 20_000);
+      await until("part of the last command has arrived", () => harness.inflightBytes > 20_000);
       open();
       await expectText(client, "+OK\r\n".repeat(2));
       client.socket.write(last.subarray(30_000));
@@ -65,7 +65,7 @@ describe("the port for Redis clients", () => {
       await stopped;
     });
 
-    it("before QUIT, and then hears that the client closes its end", async () => {
+    it("up to QUIT, and then detects the client's close", async () => {
       const client = await harness.connect();
       client.send(...commands.slice(0, 63), ["QUIT"], ...commands);
       await expectText(client, "+OK\r\n".repeat(64));
@@ -74,37 +74,41 @@ describe("the port for Redis clients", () => {
     });
   });
 
-  it("sends away those who asked for it before a stop, also if they come back", async () => {
+  it("sends MOVING to subscribed clients before a stop, even if they reconnect", async () => {
     clock.freeze();
     await start({ address: "demo:6379" });
-    const ask = ["CLIENT", "MAINT_NOTIFICATIONS", "ON", "moving-endpoint-type", "internal-fqdn"];
+    const subscribe = ["CLIENT", "MAINT_NOTIFICATIONS", "ON", "moving-endpoint-type", "internal-fqdn"];
     const moving = /\+OK\r\n>4\r\n\$6\r\nMOVING\r\n:\d+\r\n:1\r\n\$9\r\ndemo:6379\r\n$/;
-    const [asking, silent, old] = [await harness.connect(), await harness.connect(), await harness.connect()];
-    asking.send(["HELLO", "3"], ask);
-    silent.send(["HELLO", "3"]);
-    old.send(ask);
-    await until("both have asked", () => asking.text.endsWith("+OK\r\n") && old.text !== "");
+    const [subscribed, unsubscribed, resp2] = [
+      await harness.connect(),
+      await harness.connect(),
+      await harness.connect(),
+    ];
+    subscribed.send(["HELLO", "3"], subscribe);
+    unsubscribed.send(["HELLO", "3"]);
+    resp2.send(subscribe);
+    await until("both have subscribed", () => subscribed.text.endsWith("+OK\r\n") && resp2.text !== "");
     // A client gets no MOVING in its first second, even if the node is draining.
     await clock.advance(1_000);
     harness.server.drain(2_000);
     await clock.advance(790);
-    expect(asking.text, "load balancers need time to notice").to.not.include("MOVING");
-    while (!moving.test(asking.text)) await clock.advance(10);
-    const back = await harness.connect();
-    back.send(["HELLO", "3"], ask);
-    while (!moving.test(back.text)) await clock.advance(10);
-    expect(asking.text).to.match(moving);
-    expect(silent.text + old.text).to.not.include("MOVING");
+    expect(subscribed.text, "load balancers need time to notice").to.not.include("MOVING");
+    while (!moving.test(subscribed.text)) await clock.advance(10);
+    const reconnected = await harness.connect();
+    reconnected.send(["HELLO", "3"], subscribe);
+    while (!moving.test(reconnected.text)) await clock.advance(10);
+    expect(subscribed.text).to.match(moving);
+    expect(unsubscribed.text + resp2.text).to.not.include("MOVING");
   });
 
-  it("promises no MOVING without an address", async () => {
+  it("rejects a subscription to MOVING if it has no address", async () => {
     await start();
     const client = await harness.connect();
     client.send(["CLIENT", "MAINT_NOTIFICATIONS", "ON"]);
-    await until("the refusal", () => /^-ERR .*DYNAMOKV_REDIS_ADDRESS/.test(client.text));
+    await until("the error", () => /^-ERR .*DYNAMOKV_REDIS_ADDRESS/.test(client.text));
   });
 
-  it("runs what waited in a transaction in its order, whatever comes behind it", async () => {
+  it("runs a transaction's commands in order, before any that follow it", async () => {
     await start();
     const client = await harness.connect();
     const sets = Array.from({ length: 500 }, (_, i) => ["SET", `key-${i}`, "v"]);
@@ -114,7 +118,7 @@ describe("the port for Redis clients", () => {
     await expectText(client, `+OK\r\n${queued}*501\r\n${"+OK\r\n".repeat(501)}$1\r\nv\r\n+OK\r\n$-1\r\n`);
   });
 
-  it("counts only owners, for reads and for writes", async () => {
+  it("counts only owners toward read and write quorums", async () => {
     await start();
     const client = await harness.connect();
     client.send(["SET", "a", "v"], ["DEL", "a"]);
@@ -123,7 +127,7 @@ describe("the port for Redis clients", () => {
     for (const [first] of [puts, gets, deletes]) expect(first!.options).to.include({ pr: 2, pw: 2 });
   });
 
-  it("sends a client away after an error, but only if the node is cut off", async () => {
+  it("sends MOVING after an error only if the node is isolated", async () => {
     await start({ address: "demo:6379" });
     const client = await harness.connect();
     harness.http.service.failure = failed("quorum_unreachable", "no owner");
@@ -131,15 +135,15 @@ describe("the port for Redis clients", () => {
     client.send(["GET", "a"]);
     await until("both errors", () => client.text.split("-LOADING").length === 3);
     expect(client.text).to.not.include("MOVING");
-    harness.isCutOff = true;
+    harness.isIsolated = true;
     client.send(["GET", "a"]);
     await until("MOVING", () => client.text.includes("MOVING"));
-    const back = await harness.connect();
-    back.send(["HELLO", "3"], ["CLIENT", "MAINT_NOTIFICATIONS", "ON"]);
-    await until("MOVING without another error", () => back.text.includes("MOVING"));
+    const reconnected = await harness.connect();
+    reconnected.send(["HELLO", "3"], ["CLIENT", "MAINT_NOTIFICATIONS", "ON"]);
+    await until("MOVING without another error", () => reconnected.text.includes("MOVING"));
   });
 
-  it("makes one write of a SET and the EXPIRE behind it, also in a long pipeline", async () => {
+  it("coalesces a SET with the following EXPIRE, even in a long pipeline", async () => {
     await start();
     const client = await harness.connect();
     const pairs = Array.from({ length: 100 }, (_, i) => [
@@ -153,7 +157,7 @@ describe("the port for Redis clients", () => {
     );
   });
 
-  it("gives each key of an MSET the life of its own EXPIRE", async () => {
+  it("gives each key of an MSET the TTL of its own EXPIRE", async () => {
     await start();
     const client = await harness.connect();
     client.send(
@@ -171,17 +175,17 @@ describe("the port for Redis clients", () => {
     ]);
   });
 
-  it("refuses a transaction without an end", async () => {
+  it("rejects a transaction that exceeds the size limit", async () => {
     await start();
     const client = await harness.connect();
     const value = Buffer.alloc(1024 * 1024, "v");
     client.send(["MULTI"], ...Array.from({ length: 17 }, () => ["SET", "a", value]), ["EXEC"]);
-    await until("EXEC is answered", () => client.text.includes("EXECABORT"));
-    expect(client.text).to.include("-TOOLARGE a MULTI has at most");
+    await until("the reply to EXEC", () => client.text.includes("EXECABORT"));
+    expect(client.text).to.include("-TOOLARGE MULTI exceeds the limit");
     expect(harness.http.service.puts).to.have.length(0);
   });
 
-  it("takes a long command as the first one of a client that may come without a user", async () => {
+  it("accepts a large first command if anonymous access is allowed", async () => {
     await start();
     const client = await harness.connect();
     client.send(["MSET", ...Array.from({ length: 40 }, (_, i) => String(i).repeat(500))]);
@@ -189,23 +193,24 @@ describe("the port for Redis clients", () => {
     expect(harness.http.anonymousRequests).to.equal(1);
   });
 
-  it("lets a user empty all databases only if he may write in each", async () => {
+  it("allows FLUSHALL only with write permission in every database", async () => {
     await start();
     const password = "a password of this test, and long enough";
     const passwords = [{ sha256: hash("sha256", password, "hex") }];
-    const some = { passwords, buckets: [{ name: "redis.3", can: ["write"] }] } as const;
-    const all = { passwords, buckets: [{ name: "redis.*", can: ["write"] }] } as const;
+    const some = { passwords, buckets: [{ name: "redis.3", permissions: ["write"] }] } as const;
+    const all = { passwords, buckets: [{ name: "redis.*", permissions: ["write"] }] } as const;
     harness.http.access = new Access({ anonymous: "none", users: { some, all } });
     const client = await harness.connect();
     client.send(["AUTH", "some", password], ["SELECT", "3"], ["FLUSHDB"], ["FLUSHALL"]);
     client.send(["AUTH", "all", password], ["FLUSHALL"]);
     await expectText(
       client,
-      `${"+OK\r\n".repeat(3)}-NOPERM this user may not write in database 0\r\n${"+OK\r\n".repeat(2)}`,
+      `${"+OK\r\n".repeat(3)}-NOPERM this user has no write permission in database ` +
+        `0\r\n${"+OK\r\n".repeat(2)}`,
     );
   });
 
-  it("empties all databases in one walk", async () => {
+  it("flushes all databases in one scan", async () => {
     await start();
     const client = await harness.connect();
     client.send(
@@ -221,7 +226,7 @@ describe("the port for Redis clients", () => {
     expect(harness.http.service.pages).to.have.length(1);
   });
 
-  it("asks again whether the cluster's secret is still good", async () => {
+  it("rechecks the cluster password after the secret has changed", async () => {
     await start();
     const client = await harness.connect();
     client.send(["AUTH", "cluster", clusterPassword(CLUSTER_KEY)], ["GET", "a"]);
@@ -229,191 +234,196 @@ describe("the port for Redis clients", () => {
     harness.http.clusterKeys = [];
     harness.http.nowMs += 61_000;
     client.send(["GET", "a"]);
-    await until("the answer", () => client.text.includes("-WRONGPASS"));
+    await until("the reply", () => client.text.includes("-WRONGPASS"));
   });
 
-  it("takes no password that is short enough to be guessed", async () => {
+  it("rejects a password below the minimum length", async () => {
     await start();
     const shop = { passwords: [{ sha256: hash("sha256", "secret", "hex") }], buckets: [] };
     harness.http.access = new Access({ anonymous: "none", users: { shop } });
     const client = await harness.connect();
     client.send(["AUTH", "shop", "secret"]);
-    await until("the answer", () => client.text !== "");
+    await until("the reply", () => client.text !== "");
     expect(client.text).to.match(/^-WRONGPASS/);
   });
 
-  it("lets no crowd of strangers close the idle connection of a user", async () => {
+  it("does not let unauthenticated connections evict a user's idle connection", async () => {
     await start({ maxConnections: 8 });
     harness.http.access = new Access({ anonymous: "none", users: {} });
     const user = await harness.connect();
     user.send(["AUTH", "cluster", clusterPassword(CLUSTER_KEY)]);
     await expectText(user, "+OK\r\n");
-    const strangers = await Promise.all(Array.from({ length: 20 }, () => harness.connect()));
-    await until("13 have gone", () => [user, ...strangers].filter(({ isClosed }) => isClosed).length === 13);
+    const unauthenticated = await Promise.all(Array.from({ length: 20 }, () => harness.connect()));
+    await until(
+      "13 are closed",
+      () => [user, ...unauthenticated].filter(({ isClosed }) => isClosed).length === 13,
+    );
     expect(user.isClosed).to.equal(false);
   });
 
-  it("counts a long transaction against its budget, and does not wait for ever for its end", async () => {
+  it("charges a large transaction to the memory budget, and times it out", async () => {
     await start();
     const client = await harness.connect();
     client.send(["MULTI"], ["SET", "a", Buffer.alloc(500_000)], ["PING"]);
     await expectText(client, "+OK\r\n+QUEUED\r\n+QUEUED\r\n");
-    expect(harness.heldBytes).to.be.above(500_000);
-    harness.server.look(performance.now() + 61_000);
+    expect(harness.inflightBytes).to.be.above(500_000);
+    harness.server.checkConnections(performance.now() + 61_000);
     await until("the connection is gone", () => harness.server.connections === 0);
-    await expectNothingHeld();
+    await expectMemoryReleased();
   });
 
-  it("counts empty arguments against its budget", async () => {
+  it("charges empty arguments to the memory budget", async () => {
     await start();
     const client = await harness.connect();
     client.socket.write(`*100000\r\n${"$0\r\n\r\n".repeat(10_000)}`);
-    await until("they count", () => harness.heldBytes > 1_000_000);
+    await until("they are charged", () => harness.inflightBytes > 1_000_000);
   });
 
-  describe("holds no bytes", () => {
+  describe("releases all memory", () => {
     const value = Buffer.alloc(200_000, "v");
 
     beforeEach(() => start());
 
-    it("of answers that have left, nor of failed commands", async () => {
+    it("after replies are flushed and after commands fail", async () => {
       const client = await harness.connect();
       client.send(["MSET", "a", value, "b", value], ["MGET", "a", "b"], ["DEL", "a", "b"], ["KEYS", "*"]);
-      await until("all are answered", () => client.text.endsWith("\r\n:2\r\n*0\r\n"));
+      await until("all have replies", () => client.text.endsWith("\r\n:2\r\n*0\r\n"));
       harness.http.service.failure = failed("quorum_unreachable", "no owner");
       client.send(["MSET", ...Array.from({ length: 80 }, (_, i) => String(i).repeat(500))]);
       await until("the failure", () => client.text.includes("-LOADING"));
-      await expectNothingHeld();
+      await expectMemoryReleased();
     });
 
-    it("of clients that have gone, in the middle of a command or before its answer", async () => {
+    it("when a client disconnects mid-command or before its reply", async () => {
       let open = (): void => undefined;
       const client = await harness.connect();
       client.send(["SET", "a", value]);
       await expectText(client, "+OK\r\n");
       harness.http.service.gate = new Promise((resolve) => (open = resolve));
       client.send(["GET", "a"], ["GET", "b"], ["PING"]);
-      client.socket.write(encoded(["SET", "a", value]).subarray(0, 150_000));
-      await until("the half command counts", () => harness.heldBytes > 100_000);
+      client.socket.write(encodeCommand(["SET", "a", value]).subarray(0, 150_000));
+      await until("the partial command is charged", () => harness.inflightBytes > 100_000);
       client.socket.destroy();
       open();
       await until("the connection is gone", () => harness.server.connections === 0);
-      await expectNothingHeld();
+      await expectMemoryReleased();
     });
   });
 
-  it("counts what waits for EXEC, and empty arguments", async () => {
+  it("charges queued commands until their transaction is aborted, and charges empty arguments", async () => {
     await start();
     const [waiting, empty] = [await harness.connect(), await harness.connect()];
     waiting.send(["MULTI"], ["SET", "a", Buffer.alloc(500_000)], ["PING"]);
     await expectText(waiting, "+OK\r\n+QUEUED\r\n+QUEUED\r\n");
-    expect(harness.heldBytes).to.be.above(500_000);
+    expect(harness.inflightBytes).to.be.above(500_000);
     waiting.send(["COMMAND"]);
-    await until("COMMAND is refused", () => waiting.text.includes("-UNSUPPORTED"));
-    await expectNothingHeld();
+    await until("COMMAND is rejected", () => waiting.text.includes("-UNSUPPORTED"));
+    await expectMemoryReleased();
     empty.socket.write(`*20000\r\n${"$0\r\n\r\n".repeat(10_000)}`);
-    await until("the arguments count", () => harness.heldBytes >= 1_000_000);
+    await until("the arguments are charged", () => harness.inflightBytes >= 1_000_000);
   });
 
-  it("awaits the rest of long commands only while it has room", async () => {
+  it("buffers large incomplete commands only while it has memory", async () => {
     await start({ maxInflightBytes: 1024 * 1024 });
-    const command = encoded(["SET", "a", Buffer.alloc(900_000, "v")]);
+    const command = encodeCommand(["SET", "a", Buffer.alloc(900_000, "v")]);
     const clients = await Promise.all(Array.from({ length: 10 }, () => harness.connect()));
     for (const { socket } of clients) socket.write(command.subarray(0, 800_000));
-    await until("the budget is used up", () => harness.heldBytes > 900_000);
-    expect(harness.heldBytes).to.be.below(3 * 1024 * 1024);
-    await until("slow clients have gone", () => {
-      harness.server.look(performance.now() + 6_000);
+    await until("the budget is used up", () => harness.inflightBytes > 900_000);
+    expect(harness.inflightBytes).to.be.below(3 * 1024 * 1024);
+    await until("slow clients are disconnected", () => {
+      harness.server.checkConnections(performance.now() + 6_000);
       return harness.server.connections === 0;
     });
-    expect(harness.observed).to.include("refused too_slow");
-    await expectNothingHeld();
+    expect(harness.observed).to.include("rejected too_slow");
+    await expectMemoryReleased();
   });
 
   describe("closes the connection", () => {
-    it("of a client that takes no answers, also with TLS", async () => {
+    it("of a client that does not read its replies, including over TLS", async () => {
       harness = new RedisHarness();
       const pair = certificate("first");
       await harness.start(pair);
-      const client = await harness.connect((socket) => secure({ socket, ca: pair.ca, servername: "localhost" }));
+      const client = await harness.connect((socket) =>
+        secure({ socket, ca: pair.ca, servername: "localhost" }),
+      );
       await once(client.socket, "secureConnect");
       client.send(["SET", "a", Buffer.alloc(1024 * 1024, "v")]);
       await expectText(client, "+OK\r\n");
       client.socket.pause();
       for (let i = 0; i < 20; i++) client.send(["GET", "a"]);
-      await until("answers wait", () => harness.heldBytes > 1024 * 1024);
-      harness.server.look(performance.now() + 1_000);
+      await until("replies are pending", () => harness.inflightBytes > 1024 * 1024);
+      harness.server.checkConnections(performance.now() + 1_000);
       expect(harness.server.connections).to.equal(1);
-      harness.server.look(performance.now() + 61_000);
+      harness.server.checkConnections(performance.now() + 61_000);
       await until("the connection is gone", () => harness.server.connections === 0);
-      await expectNothingHeld();
+      await expectMemoryReleased();
     });
 
-    it("of a stranger, however much he talks", async () => {
+    it("of an unauthenticated client, even if it keeps sending", async () => {
       await start();
       harness.http.access = new Access({ anonymous: "none", users: {} });
       const client = await harness.connect();
       client.send(["PING"]);
-      await until("the answer", () => client.text.startsWith("-NOAUTH"));
+      await until("the reply", () => client.text.startsWith("-NOAUTH"));
       const connectedMs = performance.now();
       await new Promise((resolve) => setTimeout(resolve, 100));
       client.send(["PING"]);
-      await until("the answer", () => client.text.split("\n").length === 3);
-      harness.server.look(connectedMs + 10_050);
+      await until("the reply", () => client.text.split("\n").length === 3);
+      harness.server.checkConnections(connectedMs + 10_050);
       await until("the connection is gone", () => harness.server.connections === 0);
     });
   });
 
-  it("lets others have their turn beside a long pipeline that waits for nothing", async () => {
+  it("yields to the event loop during a long pipeline of commands that need no I/O", async () => {
     await start();
     const client = await harness.connect();
     const commands = 600;
     // Make each command take a quarter of a millisecond on any machine.
-    harness.onAnswer = () => {
+    harness.onReply = () => {
       for (const endMs = performance.now() + 0.25; performance.now() < endMs;);
     };
     client.socket.write("*1\r\n$4\r\nPING\r\n".repeat(commands));
-    let most = 0;
+    let maxPerIteration = 0;
     for (let before = 0; before < commands; before = harness.observed.length) {
       await new Promise((resolve) => setImmediate(resolve));
-      most = Math.max(most, harness.observed.length - before);
+      maxPerIteration = Math.max(maxPerIteration, harness.observed.length - before);
     }
-    expect(most, "commands in one turn").to.be.below(300);
+    expect(maxPerIteration, "commands in one event loop iteration").to.be.below(300);
   });
 
   for (const command of ["PING", "COMMAND"])
-    it(`counts the answers to ${command} that a client does not take, and then reads no more`, async () => {
+    it(`charges unread replies to ${command}, and then stops reading`, async () => {
       await start({ maxInflightBytes: 1024 * 1024 });
       // Simulate a full kernel send buffer.
       const connected = once(harness.server.listener.server, "connection") as Promise<[Socket]>;
       const client = await harness.connect();
-      const [served] = await connected;
-      served.cork();
+      const [serverSocket] = await connected;
+      serverSocket.cork();
       const count = command === "PING" ? 3_000 : 300;
       client.send(...Array.from({ length: count }, () => [command]));
-      await until("memory is short", () => harness.http.admission.isTight);
+      await until("memory pressure", () => harness.http.admission.isUnderPressure);
       await new Promise((resolve) => setTimeout(resolve, 50));
       expect(harness.observed.length).to.be.below(command === "PING" ? 2_000 : 200);
-      served.uncork();
-      await until("the others are answered", () => harness.observed.length === count);
-      await until("all bytes are released", () => harness.heldBytes === 0);
+      serverSocket.uncork();
+      await until("the remaining replies", () => harness.observed.length === count);
+      await until("all bytes are released", () => harness.inflightBytes === 0);
     });
 
-  it("closes the connection of a stranger with many commands, also with empty ones", async () => {
+  it("disconnects an unauthenticated client that sends many commands, or empty ones", async () => {
     await start();
     harness.http.access = new Access({ anonymous: "none", users: {} });
-    for (const [command, answers] of [
+    for (const [command, replies] of [
       ["*1\r\n$4\r\nPING\r\n", 33],
       ["*0\r\n", 1],
     ] as const) {
       const client = await harness.connect();
       client.socket.write(command.repeat(1_000));
       await until("the connection is closed", () => client.isClosed);
-      expect(client.text.trim().split("\n")).to.have.lengthOf(answers);
+      expect(client.text.trim().split("\n")).to.have.lengthOf(replies);
     }
   });
 
-  it("closes the connection of a stranger who fills the node's budget with a command in tiny pieces", async () => {
+  it("disconnects an unauthenticated client that uses up memory by sending a command in tiny chunks", async () => {
     await start();
     harness.http.access = new Access({ anonymous: "none", users: {} });
     const client = await harness.connect((socket) => socket.setNoDelay(true));
@@ -422,7 +432,7 @@ describe("the port for Redis clients", () => {
       client.socket.write("x");
       await new Promise((resolve) => setImmediate(resolve));
     }
-    expect(client.text).to.include("too much without a user");
-    await until("all bytes are released", () => harness.heldBytes === 0);
+    expect(client.text).to.include("too much input before authentication");
+    await until("all bytes are released", () => harness.inflightBytes === 0);
   });
 });

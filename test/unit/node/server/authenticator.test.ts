@@ -3,14 +3,14 @@ import { clusterPassword } from "../../../../common/api/credentials.ts";
 import { Access } from "../../../../node/core/auth/acl.ts";
 import { OTHER_PASSWORD, PASSWORD, rulesFor, sha256 } from "../core/auth/acl-fixtures.ts";
 import { CLUSTER_KEY, HttpHarness } from "../http/http-harness.ts";
-import { errorCode, exchange, type RawAnswer, RawConnection, request } from "../http/raw-http.ts";
+import { errorCode, sendRequest, type RawResponse, RawConnection, request } from "../http/raw-http.ts";
 
 const basic = (name: string, password: string): string =>
   `Authorization: Basic ${Buffer.from(`${name}:${password}`).toString("base64")}`;
 const SHOP = basic("shop", PASSWORD);
 const rules = rulesFor([
-  { name: "carts-*", can: ["read", "write"] },
-  { name: "prices", can: ["read"] },
+  { name: "carts-*", permissions: ["read", "write"] },
+  { name: "prices", permissions: ["read"] },
 ]);
 
 const batch = (...buckets: string[]): string =>
@@ -22,26 +22,27 @@ const batch = (...buckets: string[]): string =>
   });
 
 /** Every kind of request to the client port. `headers` are additional header lines. */
-const FORMS: Readonly<Record<string, (head: string[]) => string>> = {
-  "a plain get": (head) => request("GET", "/v1/kv/other/a", head),
-  "a plain put": (head) => request("PUT", "/v1/kv/other/a", head, "v"),
-  "a get that Node's parser reads": (head) => request("GET", "/v1/kv/other/a", ["TE: trailers", ...head]),
-  "a head": (head) => request("HEAD", "/v1/kv/other/a", head),
-  "a delete": (head) => request("DELETE", "/v1/kv/other/a", head),
-  "a renewal": (head) => request("PATCH", "/v1/kv/other/a?ttl_s=9", head),
-  "a bucket in escapes": (head) => request("GET", "/v1/kv/%6Fther/a", head),
-  "a target with a host": (head) => request("GET", "http://localhost/v1/kv/other/a", head),
-  "a conditional get": (head) => request("GET", "/v1/kv/other/a", ['If-None-Match: W/"none"', ...head]),
-  "HTTP/1.0": (head) => request("GET", "/v1/kv/other/a", head).replace("HTTP/1.1", "HTTP/1.0"),
-  "a put in chunks": (head) =>
-    `PUT /v1/kv/other/a HTTP/1.1\r\nHost: localhost\r\n${head.map((line) => `${line}\r\n`).join("")}` +
+const REQUEST_KINDS: Readonly<Record<string, (headers: string[]) => string>> = {
+  "a fast-path get": (headers) => request("GET", "/v1/kv/other/a", headers),
+  "a fast-path put": (headers) => request("PUT", "/v1/kv/other/a", headers, "v"),
+  "a get that Node's parser reads": (headers) =>
+    request("GET", "/v1/kv/other/a", ["TE: trailers", ...headers]),
+  "a HEAD request": (headers) => request("HEAD", "/v1/kv/other/a", headers),
+  "a delete": (headers) => request("DELETE", "/v1/kv/other/a", headers),
+  "a renewal": (headers) => request("PATCH", "/v1/kv/other/a?ttl_s=9", headers),
+  "a percent-encoded bucket": (headers) => request("GET", "/v1/kv/%6Fther/a", headers),
+  "an absolute-form target": (headers) => request("GET", "http://localhost/v1/kv/other/a", headers),
+  "a conditional get": (headers) => request("GET", "/v1/kv/other/a", ['If-None-Match: W/"none"', ...headers]),
+  "HTTP/1.0": (headers) => request("GET", "/v1/kv/other/a", headers).replace("HTTP/1.1", "HTTP/1.0"),
+  "a chunked put": (headers) =>
+    `PUT /v1/kv/other/a HTTP/1.1\r\nHost: localhost\r\n${headers.map((line) => `${line}\r\n`).join("")}` +
     "Transfer-Encoding: chunked\r\n\r\n1\r\nv\r\n0\r\n\r\n",
-  "a list of keys": (head) => request("GET", "/v1/kv/other", head),
-  "a scan of a bucket": (head) => request("GET", "/v1/scan?bucket=other", head),
-  "a scan of all": (head) => request("GET", "/v1/scan?values=false", head),
+  "a key listing": (headers) => request("GET", "/v1/kv/other", headers),
+  "a scan of a bucket": (headers) => request("GET", "/v1/scan?bucket=other", headers),
+  "a scan of all buckets": (headers) => request("GET", "/v1/scan?values=false", headers),
 };
 
-describe("sign-ins", () => {
+describe("HTTP authentication", () => {
   const harness = new HttpHarness();
   before(() => harness.start());
   after(() => harness.stop());
@@ -50,41 +51,41 @@ describe("sign-ins", () => {
     harness.observed.length = 0;
   });
 
-  const send = (text: string): Promise<RawAnswer> => exchange(harness, text);
-  const get = async (bucket: string, ...head: string[]): Promise<number> =>
-    (await send(request("GET", `/v1/kv/${bucket}/a`, head))).status;
+  const send = (text: string): Promise<RawResponse> => sendRequest(harness, text);
+  const get = async (bucket: string, ...headers: string[]): Promise<number> =>
+    (await send(request("GET", `/v1/kv/${bucket}/a`, headers))).status;
   const calls = (): number => {
     const { gets, puts, deletes, pages } = harness.service;
     return gets.length + puts.length + deletes.length + pages.length;
   };
 
-  for (const [form, textOf] of Object.entries(FORMS)) {
-    it(`lets nobody in by ${form}`, async () => {
+  for (const [kind, buildRequest] of Object.entries(REQUEST_KINDS)) {
+    it(`enforces authentication and permissions for ${kind}`, async () => {
       const before = calls();
       const wrong = [basic("shop", OTHER_PASSWORD), basic("nobody", PASSWORD), "Authorization: Bearer x"];
-      for (const head of [[], ...wrong.map((line) => [line]), [SHOP, SHOP]]) {
-        const { status, headers } = await send(textOf(head));
-        expect(status, head.join()).to.equal(401);
-        expect(headers.get("www-authenticate")).to.match(/^Basic /);
+      for (const headers of [[], ...wrong.map((line) => [line]), [SHOP, SHOP]]) {
+        const { status, headers: responseHeaders } = await send(buildRequest(headers));
+        expect(status, headers.join()).to.equal(401);
+        expect(responseHeaders.get("www-authenticate")).to.match(/^Basic /);
       }
-      expect((await send(textOf([SHOP]))).status).to.equal(403);
+      expect((await send(buildRequest([SHOP]))).status).to.equal(403);
       expect(calls()).to.equal(before);
       // The request itself is valid, so a user with permission succeeds.
-      harness.access = new Access(rulesFor([{ name: "*", can: ["read", "write"] }]));
-      expect((await send(textOf([SHOP]))).status).to.be.oneOf([200, 204, 300, 304, 404]);
+      harness.access = new Access(rulesFor([{ name: "*", permissions: ["read", "write"] }]));
+      expect((await send(buildRequest([SHOP]))).status).to.be.oneOf([200, 204, 300, 304, 404]);
     });
   }
 
-  it("judges each operation of a batch, and lets nobody send one without credentials", async () => {
-    const post = (head: string[]): Promise<RawAnswer> =>
-      send(request("POST", "/v1/batch", head, batch("carts-1", "prices", "other")));
+  it("requires credentials for a batch, and authorizes each operation separately", async () => {
+    const post = (headers: string[]): Promise<RawResponse> =>
+      send(request("POST", "/v1/batch", headers, batch("carts-1", "prices", "other")));
     expect((await post([])).status).to.equal(401);
     const { results } = JSON.parse((await post([SHOP])).body.toString()) as { results: { status: number }[] };
     expect(results.map(({ status }) => status)).to.deep.equal([200, 204, 200, 403, 403, 403]);
     expect(harness.observed.filter((line) => line === "denied forbidden")).to.have.lengthOf(3);
   });
 
-  it("shows ring and API document to any user, and to nobody else", async () => {
+  it("serves the ring and the OpenAPI document to any authenticated user, and to nobody else", async () => {
     harness.routingTable = { epoch: 1 } as never;
     for (const path of ["/v1/ring", "/openapi.json", "/nothing"]) {
       expect(errorCode(await send(request("GET", path))), path).to.equal("unauthenticated");
@@ -94,43 +95,43 @@ describe("sign-ins", () => {
     }
   });
 
-  it("answers before the body comes, and does not ask for it", async () => {
-    for (const head of [[], [SHOP]]) {
+  it("rejects a request before its body arrives, without sending 100 Continue", async () => {
+    for (const headers of [[], [SHOP]]) {
       const connection = new RawConnection(harness);
-      const lines = ["Expect: 100-continue", "Content-Length: 900000", ...head].join("\r\n");
+      const lines = ["Expect: 100-continue", "Content-Length: 900000", ...headers].join("\r\n");
       connection.write(`PUT /v1/kv/prices/a HTTP/1.1\r\nHost: localhost\r\n${lines}\r\n\r\n`);
-      expect((await connection.answer()).status).to.equal(head.length === 0 ? 401 : 403);
+      expect((await connection.readResponse()).status).to.equal(headers.length === 0 ? 401 : 403);
       connection.destroy();
     }
   });
 
-  it("judges each request of a connection by its own credentials, in whatever way it is read", async () => {
+  it("authenticates each request on a connection separately, on both parser paths", async () => {
     const good = request("GET", "/v1/kv/carts-1/a", [SHOP]);
     const bad = request("GET", "/v1/kv/carts-1/a");
     const connection = new RawConnection(harness);
-    const expected: number[] = [];
+    const statuses: number[] = [];
     for (const text of [good, bad, good]) {
       connection.write(text);
-      expected.push((await connection.answer()).status);
+      statuses.push((await connection.readResponse()).status);
     }
     // Requests that share one chunk go to Node's parser.
     connection.write(good + bad + good);
-    for (let i = 0; i < 3; i++) expected.push((await connection.answer()).status);
+    for (let i = 0; i < 3; i++) statuses.push((await connection.readResponse()).status);
     connection.destroy();
-    expect(expected).to.deep.equal([404, 401, 404, 404, 401, 404]);
+    expect(statuses).to.deep.equal([404, 401, 404, 404, 401, 404]);
   });
 
-  it("forgets good credentials as soon as the document changes, or they end", async () => {
+  it("invalidates cached credentials when the ACL changes or the password expires", async () => {
     const connection = new RawConnection(harness);
     const status = async (): Promise<number> => {
       connection.write(request("GET", "/v1/kv/carts-1/a", [SHOP]));
-      return (await connection.answer()).status;
+      return (await connection.readResponse()).status;
     };
     expect([await status(), await status()]).to.deep.equal([404, 404]);
     harness.access = new Access({ anonymous: "write", users: {} });
     expect(await status()).to.equal(401);
-    const end = new Date(harness.nowMs + 200).toISOString();
-    const shop = { ...rules.users["shop"]!, passwords: [{ sha256: sha256(PASSWORD), until: end }] };
+    const expiry = new Date(harness.nowMs + 200).toISOString();
+    const shop = { ...rules.users["shop"]!, passwords: [{ sha256: sha256(PASSWORD), until: expiry }] };
     harness.access = new Access({ anonymous: "none", users: { shop } });
     expect(await status()).to.equal(404);
     harness.nowMs += 200;
@@ -141,19 +142,19 @@ describe("sign-ins", () => {
     harness.nowMs -= 200;
   });
 
-  it("knows the user of the cluster without a document, and takes no short password", async () => {
+  it("accepts the cluster user without an ACL entry, and rejects a short password", async () => {
     harness.access = new Access({ anonymous: "none", users: {} });
     expect(await get("elsewhere", basic("cluster", clusterPassword(CLUSTER_KEY)))).to.equal(404);
     expect(await get("elsewhere", basic("cluster", PASSWORD))).to.equal(401);
     const short = {
-      buckets: [{ name: "*", can: ["read"] }],
+      buckets: [{ name: "*", permissions: ["read"] }],
       passwords: [{ sha256: sha256("short") }],
     } as const;
     harness.access = new Access({ anonymous: "none", users: { short } });
     expect(await get("elsewhere", basic("short", "short"))).to.equal(401);
   });
 
-  it("lets anonymous requests do what the document says", async () => {
+  it("gives anonymous requests the permissions that the ACL specifies", async () => {
     harness.access = new Access({ ...rules, anonymous: "read" });
     expect(await get("elsewhere")).to.equal(404);
     expect((await send(request("PUT", "/v1/kv/elsewhere/a", [], "v"))).status).to.equal(403);

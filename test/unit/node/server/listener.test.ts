@@ -6,13 +6,13 @@ import { expect } from "chai";
 import { copyListeners, Listener } from "../../../../node/server/listener.ts";
 import { until } from "../../until.ts";
 import { HttpHarness } from "../http/http-harness.ts";
-import { exchange, RawConnection, request } from "../http/raw-http.ts";
+import { sendRequest, RawConnection, request } from "../http/raw-http.ts";
 
 /** Returns the most connections accepted in one event loop iteration while there was a backlog. */
-async function takenInATurn(listeners: number): Promise<number> {
-  const taken: net.Socket[] = [];
+async function maxAcceptedPerIteration(listeners: number): Promise<number> {
+  const accepted: net.Socket[] = [];
   const server = net.createServer((socket) => {
-    taken.push(socket.on("error", () => socket.destroy()).resume());
+    accepted.push(socket.on("error", () => socket.destroy()).resume());
   });
   await once(server.listen(0, "127.0.0.1"), "listening");
   const listener = new Listener(server, { allowHalfOpen: false });
@@ -22,16 +22,16 @@ async function takenInATurn(listeners: number): Promise<number> {
   const script = `let open = 0;
     for (let i = 0; i < 40; i++) require("net").connect(${port}, "127.0.0.1", () => ++open === 40 && process.exit());`;
   execFileSync(process.execPath, ["-e", script]);
-  let most = 0;
-  for (let before = 0; taken.length < 40; before = taken.length) {
+  let max = 0;
+  for (let before = 0; accepted.length < 40; before = accepted.length) {
     await new Promise((resolve) => setImmediate(resolve));
-    most = Math.max(most, taken.length - before);
+    max = Math.max(max, accepted.length - before);
   }
   await listener.close();
-  return most;
+  return max;
 }
 
-describe("copies of a listener", () => {
+describe("listener copies", () => {
   let harness: HttpHarness | undefined;
 
   async function start(listeners: number, maxConnections = 1_000): Promise<HttpHarness> {
@@ -43,22 +43,22 @@ describe("copies of a listener", () => {
 
   afterEach(() => harness?.stop());
 
-  it("take in as many connections a turn as there are listeners; one alone takes one", async () => {
-    expect(await takenInATurn(1)).to.equal(1);
-    expect(await takenInATurn(4)).to.equal(4);
+  it("accept one connection per handle in each event loop iteration", async () => {
+    expect(await maxAcceptedPerIteration(1)).to.equal(1);
+    expect(await maxAcceptedPerIteration(4)).to.equal(4);
   });
 
-  it("serve like the first, and end with it", async () => {
-    const served = await start(3);
+  it("serve like the original handle, and close with it", async () => {
+    const node = await start(3);
     for (let i = 0; i < 12; i++)
-      expect((await exchange(served, request("GET", "/v1/kv/b/none"))).status).to.equal(404);
-    const idle = Array.from({ length: 12 }, () => new RawConnection(served));
-    await served.stop();
+      expect((await sendRequest(node, request("GET", "/v1/kv/b/none"))).status).to.equal(404);
+    const idle = Array.from({ length: 12 }, () => new RawConnection(node));
+    await node.stop();
     for (const connection of idle) await connection.closed();
-    await new RawConnection(served).closed();
+    await new RawConnection(node).closed();
   });
 
-  it("may come late: a server that ends at once ends well", async () => {
+  it("may arrive after a server has already closed", async () => {
     const listeners = await Promise.all(
       [1, 2].map(async () => {
         const server = net.createServer();
@@ -76,11 +76,11 @@ describe("copies of a listener", () => {
     await listeners[0]!.close();
   });
 
-  it("share one bound on connections", async () => {
-    const served = await start(4, 10);
-    const opened = Array.from({ length: 30 }, () => new RawConnection(served));
-    await until(() => served.observed.filter((line) => line === "refused max_connections").length === 20);
-    expect((await exchange(served, request("GET", "/v1/kv/b/none"))).status).to.equal(404);
+  it("share one connection limit", async () => {
+    const node = await start(4, 10);
+    const opened = Array.from({ length: 30 }, () => new RawConnection(node));
+    await until(() => node.observed.filter((line) => line === "rejected max_connections").length === 20);
+    expect((await sendRequest(node, request("GET", "/v1/kv/b/none"))).status).to.equal(404);
     for (const connection of opened) connection.destroy();
   });
 });

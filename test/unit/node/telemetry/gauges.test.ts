@@ -7,17 +7,17 @@ const PEER = "11111111-1111-4111-8111-111111111111";
 describe("gauges", () => {
   it("read their values at each scrape", async () => {
     const tombstones = 4;
-    const bytes = { dataBytes: 3, dataLogBytes: 4, hintBytes: 5, hintLogBytes: 6, freeBytes: 7 };
+    const bytes = { dataBytes: 3, dataWalBytes: 4, hintBytes: 5, hintWalBytes: 6, freeBytes: 7 };
     const hints = { hintRows: 0, hintMarkers: 1, hintBytesUsed: 4, hintsByOwner: new Map([[PEER, 2]]) };
     const stats = { dataRows: 1, tombstones, ...hints, ...bytes };
     const counters = { id: PEER, connected: true, queuedBytes: 8, messagesSent: 9 };
-    const load = { requests: 1, queued: 4, heldBytes: 2 };
-    const parts = {
+    const load = { requests: 1, queued: 4, inflightBytes: 2 };
+    const deps = {
       version: "1.2.3",
       node: {
         clusterClock: { offsetMs: () => 1_500 },
         ring: { current: () => ({ epoch: 4, members: [{ id: PEER, zone: "a" }, { id: "self" }] }) },
-        membership: { own: () => ({ id: "self" }), view: () => ({ belief: "up" }) },
+        membership: { own: () => ({ id: "self" }), view: () => ({ status: "up" }) },
         recovery: { isRecovering: true, partitionsRemaining: () => 5 },
         transfers: { blockerCount: 4, misplaced: () => ({ keys: 3 }) },
         antiEntropy: { lastExchanges: () => [{ peer: PEER, lastSyncAgeMs: 2_500 }] },
@@ -29,20 +29,24 @@ describe("gauges", () => {
         store: { oldestWriteAgeMs: () => 1_500 },
       },
       transport: {
-        counters: () => ({ peers: [counters], strangers: 0, handshakesFailed: new Map([["garbage", 17]]) }),
+        counters: () => ({
+          peers: [counters],
+          unauthenticated: 0,
+          handshakesFailed: new Map([["garbage", 17]]),
+        }),
       },
       status: { ready: () => ({ ready: true }) },
       redis: { connections: 0 },
       admission: { load: () => load },
-      setAside: { bytes: 0 },
-      certificate: { endsMs: 7_000 },
+      quarantined: { bytes: 0 },
+      certificate: { expiresAtMs: 7_000 },
       cluster: {
-        ownFindings: () => Promise.resolve([{ code: "disk_full", level: "degraded", nodes: ["a"] }]),
+        localIssues: () => Promise.resolve([{ code: "disk_full", severity: "degraded", nodes: ["a"] }]),
       },
     };
     const registry = new Registry();
     // The stub has only the members that a scrape reads.
-    registerGauges(registry, parts as unknown as GaugeDeps);
+    registerGauges(registry, deps as unknown as GaugeDeps);
     expect((await registry.metrics()).split("\n")).to.include("dynamokv_handoff_hints_pending 0");
     stats.hintRows = 6;
     expect((await registry.metrics()).split("\n")).to.include.members([
@@ -50,7 +54,7 @@ describe("gauges", () => {
       'dynamokv_node_info{version="1.2.3"} 1',
       "dynamokv_node_ready 1",
       "dynamokv_certificate_expiry_timestamp_seconds 7",
-      'dynamokv_health_issue{code="disk_full",level="degraded",node="a"} 1',
+      'dynamokv_health_issue{code="disk_full",severity="degraded",node="a"} 1',
       "dynamokv_ring_epoch 4",
       "dynamokv_clock_offset_seconds 1.5",
       "dynamokv_ring_members 2",

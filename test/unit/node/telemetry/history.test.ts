@@ -1,17 +1,17 @@
 import { expect } from "chai";
 import { Gauge, Registry } from "prom-client";
-import { countersIn, histogram } from "../../../../common/metrics.ts";
+import { counterFactory, histogram } from "../../../../common/metrics.ts";
 import { History } from "../../../../node/telemetry/history.ts";
 
 const TIMERS = { after: () => () => undefined, soon: () => undefined };
 
-describe("the last hour of a node", () => {
+describe("History", () => {
   let nowMs = 0;
   const clock = { monotonicMs: () => nowMs, wallMs: () => 1_000_000 + nowMs };
 
-  it("has for each step what was counted in it, and the delays as Prometheus computes them", async () => {
+  it("records the rates of each step, and latency quantiles as Prometheus computes them", async () => {
     const registry = new Registry();
-    const answers = countersIn(registry)("dynamokv_http_requests_total", "h", "method", "status");
+    const responses = counterFactory(registry)("dynamokv_http_requests_total", "h", "method", "status");
     const durations = histogram(registry, {
       name: "dynamokv_http_request_duration_seconds",
       help: "h",
@@ -20,11 +20,11 @@ describe("the last hour of a node", () => {
     });
     new Gauge({ name: "dynamokv_storage_free_bytes", help: "h", registers: [registry] }).set(7);
     const history = new History({ registry, timers: TIMERS, clock });
-    answers.inc({ method: "GET", status: 200 });
+    responses.inc({ method: "GET", status: 200 });
     await history.step();
-    expect(history.read().atMs).to.deep.equal([]);
+    expect(history.read().timestampsMs).to.deep.equal([]);
     for (let i = 0; i < 100; i++) {
-      answers.inc({ method: "GET", status: i === 0 ? 503 : 200 });
+      responses.inc({ method: "GET", status: i === 0 ? 503 : 200 });
       durations.observe({ method: i % 2 === 0 ? "GET" : "PUT" }, i < 50 ? 0.005 : 0.015);
     }
     nowMs += 10_000;
@@ -32,7 +32,7 @@ describe("the last hour of a node", () => {
     nowMs += 10_000;
     await history.step();
     expect(history.read()).to.deep.include({
-      atMs: [1_010_000, 1_020_000],
+      timestampsMs: [1_010_000, 1_020_000],
       requests: [10, 0],
       errors: [0.1, 0],
       p50Ms: [10, 10],
@@ -46,22 +46,22 @@ describe("the last hour of a node", () => {
     expect(history.read().p99Ms.slice(-2), "after a minute").to.deep.equal([19.8, null]);
   });
 
-  it("goes on after a step that failed", async () => {
+  it("continues after a failed step", async () => {
     const registry = new Registry();
     const collect = (): never => {
       throw new Error("the disk is gone");
     };
     new Gauge({ name: "dynamokv_storage_free_bytes", help: "h", registers: [registry], collect });
-    let armed = 0;
-    const timers = { ...TIMERS, after: () => (armed++, () => undefined) };
+    let scheduled = 0;
+    const timers = { ...TIMERS, after: () => (scheduled++, () => undefined) };
     new History({ registry, timers, clock }).start();
     await new Promise(setImmediate);
-    expect(armed).to.equal(1);
+    expect(scheduled).to.equal(1);
   });
 
-  it("forgets what is older than an hour", async () => {
+  it("discards samples older than an hour", async () => {
     const history = new History({ registry: new Registry(), timers: TIMERS, clock });
     for (let i = 0; i < 370; i++) await history.step();
-    expect(history.read().atMs).to.have.length(360);
+    expect(history.read().timestampsMs).to.have.length(360);
   });
 });

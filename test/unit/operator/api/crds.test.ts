@@ -2,22 +2,22 @@ import { readFileSync } from "node:fs";
 import { fileURLToPath } from "node:url";
 import { expect } from "chai";
 import { load } from "js-yaml";
-import { crdFiles, CRDS, crdText } from "../../../../operator/api/crds.ts";
+import { crdFiles, CRDS, renderCrd } from "../../../../operator/api/crds.ts";
 
 for (const definition of CRDS)
-  describe(`the text of the CRD ${definition.spec.names.kind}`, () => {
+  describe(`the CRD manifest of ${definition.spec.names.kind}`, () => {
     for (const file of crdFiles(definition)) {
-      it(`is in ${file} as the schemas say; else run \`npm run crds\``, () => {
+      it(`is up to date in ${file} (otherwise run \`npm run crds\`)`, () => {
         const path = fileURLToPath(new URL(`../../../../${file}`, import.meta.url));
-        expect(readFileSync(path, "utf8")).to.equal(crdText(definition));
+        expect(readFileSync(path, "utf8")).to.equal(renderCrd(definition));
       });
     }
 
-    it("means what the schemas mean", () => {
-      expect(load(crdText(definition))).to.deep.equal(definition);
+    it("parses back to its definition", () => {
+      expect(load(renderCrd(definition))).to.deep.equal(definition);
     });
 
-    it("fits into the annotation that kubectl apply keeps", () => {
-      expect(Buffer.byteLength(crdText(definition))).to.be.below(256 * 1024);
+    it("fits in kubectl apply's last-applied-configuration annotation", () => {
+      expect(Buffer.byteLength(renderCrd(definition))).to.be.below(256 * 1024);
     });
   });

@@ -1,9 +1,9 @@
 import { expect } from "chai";
 import fc from "fast-check";
-import { bytesOf } from "../../../../operator/api/quantity.ts";
+import { parseQuantity } from "../../../../operator/api/quantity.ts";
 
-describe("operator: storage quantities", () => {
-  it("are read in every form that Kubernetes takes", () => {
+describe("operator: parseQuantity", () => {
+  it("parses every format that Kubernetes accepts", () => {
     const cases: [string, number][] = [
       ["0", 0],
       ["10Gi", 10 * 2 ** 30],
@@ -19,26 +19,26 @@ describe("operator: storage quantities", () => {
       ["7000000u", 7],
       ["9000000000n", 9],
     ];
-    for (const [quantity, bytes] of cases) expect(bytesOf(quantity), quantity).to.equal(bytes);
+    for (const [quantity, bytes] of cases) expect(parseQuantity(quantity), quantity).to.equal(bytes);
   });
 
-  it("are whole bytes, rounded up", () => {
-    expect([bytesOf("1m"), bytesOf("1503238553600m"), bytesOf("1.4Gi")]).to.deep.equal([
+  it("rounds up to whole bytes", () => {
+    expect([parseQuantity("1m"), parseQuantity("1503238553600m"), parseQuantity("1.4Gi")]).to.deep.equal([
       1, 1_503_238_554, 1_503_238_554,
     ]);
   });
 
-  it("are equal whenever Kubernetes writes the same amount in thousandths", () => {
+  it("returns the same value when Kubernetes rewrites a quantity in milli units", () => {
     fc.assert(
       fc.property(fc.integer({ min: 1, max: 99_999 }), (hundredths) => {
         const thousandths = BigInt(hundredths) * 10n * 2n ** 30n;
-        expect(bytesOf(`${hundredths / 100}Gi`)).to.equal(bytesOf(`${thousandths}m`));
+        expect(parseQuantity(`${hundredths / 100}Gi`)).to.equal(parseQuantity(`${thousandths}m`));
       }),
     );
   });
 
-  it("are nothing where they are none", () => {
+  it("returns NaN for invalid input", () => {
     for (const text of ["", "Gi", "1.2.3", "ten", "-1Gi", "1GB", "1e", "1e999", "1e-999"])
-      expect(bytesOf(text), text).to.be.NaN;
+      expect(parseQuantity(text), text).to.be.NaN;
   });
 });

@@ -7,33 +7,36 @@ import type { Schema } from "../../../../operator/api/v1alpha1/schema-type.ts";
 const MEBIBYTE = 1024 * 1024;
 
 /** The configuration errors that a node reports for these settings. Empty if it would start. */
-function problemsOf(settings: Partial<Record<SettingName, number>>, memoryBytes?: number): readonly string[] {
+function configErrors(
+  settings: Partial<Record<SettingName, number>>,
+  memoryBytes?: number,
+): readonly string[] {
   const env: Record<string, string> = { [ENV.dataDir]: "/data", [ENV.clusterSecretFile]: "/secret" };
   for (const [name, value] of Object.entries(settings)) env[ENV[name as SettingName]] = String(value);
-  const limited = memoryBytes === undefined ? {} : { memoryBytes };
-  const outcome = parseNodeConfig({ env, flags: {}, hostName: "demo-0", ...limited });
-  return outcome.ok ? [] : outcome.problems;
+  const memoryOption = memoryBytes === undefined ? {} : { memoryBytes };
+  const result = parseNodeConfig({ env, flags: {}, hostName: "demo-0", ...memoryOption });
+  return result.ok ? [] : result.problems;
 }
 
-describe("the settings of a DynamoCluster", () => {
+describe("DynamoCluster settings", () => {
   const { settings, replication } = specSchema.properties;
   const { factor: _, ...quorums } = replication.properties;
 
   for (const [name, schema] of Object.entries({ ...settings.properties, ...quorums })) {
     const { minimum, maximum, type }: Schema = schema;
     if (type !== "integer") continue;
-    it(`let a node start with the smallest and the largest ${name}`, () => {
+    it(`let a node start with the minimum and maximum ${name}`, () => {
       expect([minimum, maximum]).to.not.include(undefined);
       for (const limit of [minimum!, maximum!])
-        expect(problemsOf({ [name]: limit }), String(limit)).to.deep.equal([]);
+        expect(configErrors({ [name]: limit }), String(limit)).to.deep.equal([]);
     });
   }
 
-  it("need as much memory for long values as the rule of the schema says", () => {
+  it("require exactly as much memory for maxValueBytes as the schema's rule demands", () => {
     for (const maxValueBytes of [11 * MEBIBYTE, 12_000_001, 16 * MEBIBYTE]) {
-      const enough = maxValueBytes * 12 + 256 * MEBIBYTE;
-      expect(problemsOf({ maxValueBytes }, enough)).to.deep.equal([]);
-      expect(problemsOf({ maxValueBytes }, enough - 1).join()).to.contain("exceeds");
+      const requiredBytes = maxValueBytes * 12 + 256 * MEBIBYTE;
+      expect(configErrors({ maxValueBytes }, requiredBytes)).to.deep.equal([]);
+      expect(configErrors({ maxValueBytes }, requiredBytes - 1).join()).to.contain("exceeds");
     }
   });
 });

@@ -1,10 +1,10 @@
 import { expect } from "chai";
-import { Refused } from "../double/object-store.ts";
+import { StatusError } from "../double/object-store.ts";
 import { OperatorHarness } from "../double/operator-harness.ts";
 
-const BACKUP = { schedule: "0 3 * * *", keep: 14, to: { volumeClaim: "nas" } };
+const BACKUP = { schedule: "0 3 * * *", retentionCount: 14, destination: { volumeClaim: "nas" } };
 
-describe("operator: backups of a cluster", () => {
+describe("operator: backups", () => {
   let harness: OperatorHarness;
 
   beforeEach(() => {
@@ -13,7 +13,7 @@ describe("operator: backups of a cluster", () => {
   afterEach(() => harness.stop());
 
   /** Simulates a finished Job, which Kubernetes also records in the CronJob's status. */
-  function endJob(day: number, { exitCode, message }: { exitCode: number; message: string }): void {
+  function finishJob(day: number, { exitCode, message }: { exitCode: number; message: string }): void {
     const finishedAt = `2026-01-0${day}T03:00:00Z`;
     const metadata = {
       name: `demo-backup-${day}`,
@@ -39,42 +39,57 @@ describe("operator: backups of a cluster", () => {
     harness.api.objects.mergePatch("CronJob", "shop", "demo-backup", { status });
   }
 
-  it("have a CronJob, and the status tells how they end", async () => {
+  it("creates a CronJob and reports the result of each backup in the status", async () => {
     harness.create({ backup: BACKUP });
     await harness.startOperator();
     await harness.untilReady();
     expect(harness.condition("BackedUp")).to.include({ status: "Unknown", reason: "NoBackupYet" });
 
-    const summary = { id: "one", complete: true, doubts: [], keys: 20, bytes: 800 };
-    endJob(1, { exitCode: 0, message: `${JSON.stringify(summary)}\n` });
-    await harness.until("the backup is told", () => harness.condition("BackedUp")?.status === "True");
-    const told = { last: "2026-01-01T03:00:00Z", id: "one", complete: true, keys: 20, bytes: 800 };
-    expect(harness.status?.backup).to.deep.equal(told);
+    const summary = { id: "one", complete: true, warnings: [], keys: 20, bytes: 800 };
+    finishJob(1, { exitCode: 0, message: `${JSON.stringify(summary)}\n` });
+    await harness.until("the backup is reported", () => harness.condition("BackedUp")?.status === "True");
+    const expected = {
+      completionTime: "2026-01-01T03:00:00Z",
+      id: "one",
+      complete: true,
+      keys: 20,
+      bytes: 800,
+    };
+    expect(harness.status?.backup).to.deep.equal(expected);
 
-    endJob(2, { exitCode: 0, message: JSON.stringify({ ...summary, olderStay: "AccessDenied" }) });
+    finishJob(2, { exitCode: 0, message: JSON.stringify({ ...summary, pruneError: "AccessDenied" }) });
     await harness.until(
-      "older ones stay",
+      "the prune error is reported",
       () => harness.condition("BackedUp")?.message.includes("AccessDenied") === true,
     );
     expect(harness.condition("BackedUp")?.status).to.equal("True");
 
-    endJob(3, { exitCode: 1, message: "dynamokv: cannot write s3://b/x: no such bucket" });
-    await harness.until("the failure is told", () => harness.condition("BackedUp")?.reason === "BackupFailed");
+    finishJob(3, { exitCode: 1, message: "dynamokv: cannot write s3://b/x: no such bucket" });
+    await harness.until(
+      "the failure is reported",
+      () => harness.condition("BackedUp")?.reason === "BackupFailed",
+    );
     expect(harness.condition("BackedUp")?.message).to.include("no such bucket");
     expect([harness.status?.backup, harness.status?.phase]).to.deep.equal([
-      { ...told, last: "2026-01-02T03:00:00Z" },
+      { ...expected, completionTime: "2026-01-02T03:00:00Z" },
       "Ready",
     ]);
 
-    endJob(4, { exitCode: 0, message: JSON.stringify({ ...summary, complete: false, doubts: ["why"] }) });
-    await harness.until("the doubt is told", () => harness.condition("BackedUp")?.reason === "Incomplete");
+    finishJob(4, {
+      exitCode: 0,
+      message: JSON.stringify({ ...summary, complete: false, warnings: ["why"] }),
+    });
+    await harness.until(
+      "the incomplete backup is reported",
+      () => harness.condition("BackedUp")?.reason === "Incomplete",
+    );
 
     harness.change({ backup: null });
-    await harness.until("no CronJob", () => harness.api.objects.list("CronJob").length === 0);
-    await harness.until("no condition", () => harness.condition("BackedUp") === undefined);
+    await harness.until("the CronJob is deleted", () => harness.api.objects.list("CronJob").length === 0);
+    await harness.until("the condition is removed", () => harness.condition("BackedUp") === undefined);
   });
 
-  it("that cannot begin or do not end are told", async () => {
+  it("reports a backup that cannot start or does not finish as stalled", async () => {
     harness.create({ backup: BACKUP });
     await harness.startOperator();
     await harness.untilReady();
@@ -95,52 +110,63 @@ describe("operator: backups of a cluster", () => {
       since: minutesAgo(1),
       status: { phase: "Pending", containerStatuses: [{ name: "backup", state: { waiting } }] },
     });
-    await harness.until("it runs", () => harness.condition("BackedUp")?.reason === "Running");
+    await harness.until("the backup is running", () => harness.condition("BackedUp")?.reason === "Running");
     harness.api.objects.mergePatch("Pod", "shop", "demo-backup-1", {
       metadata: { creationTimestamp: minutesAgo(3) },
     });
-    await harness.until("it is stuck", () => harness.condition("BackedUp")?.reason === "Stuck");
+    await harness.until("the backup is stalled", () => harness.condition("BackedUp")?.reason === "Stalled");
     expect(harness.condition("BackedUp")?.message).to.include('secret "s3-keys" not found');
 
     harness.api.objects.delete("Pod", "shop", "demo-backup-1");
     pod("demo-backup-2", { since: minutesAgo(23 * 60), status: { phase: "Running" } });
-    await harness.until("it runs again", () => harness.condition("BackedUp")?.reason === "Running");
+    await harness.until(
+      "the next backup is running",
+      () => harness.condition("BackedUp")?.reason === "Running",
+    );
     harness.api.objects.mergePatch("Pod", "shop", "demo-backup-2", {
       metadata: { creationTimestamp: minutesAgo(25 * 60) },
     });
-    await harness.until("it takes too long", () => harness.condition("BackedUp")?.reason === "Stuck");
+    await harness.until(
+      "the backup has run too long",
+      () => harness.condition("BackedUp")?.reason === "Stalled",
+    );
     expect(harness.status?.phase).to.equal("Ready");
   });
 
-  it("say why the API server refuses their pod", async () => {
+  it("reports the error when the API server rejects the backup pod", async () => {
     harness.create({ backup: BACKUP });
     await harness.startOperator();
     await harness.untilReady();
     harness.api.objects.create({
       apiVersion: "events.k8s.io/v1",
       kind: "Event",
-      metadata: { name: "refusal", namespace: "shop" },
+      metadata: { name: "failed-create", namespace: "shop" },
       reason: "FailedCreate",
       note: "must specify limits.cpu",
     });
-    harness.api.objects.mergePatch("CronJob", "shop", "demo-backup", { status: { active: [{ uid: "job" }] } });
-    await harness.until("it is stuck", () => harness.condition("BackedUp")?.reason === "Stuck");
+    harness.api.objects.mergePatch("CronJob", "shop", "demo-backup", {
+      status: { active: [{ uid: "job" }] },
+    });
+    await harness.until("the backup is stalled", () => harness.condition("BackedUp")?.reason === "Stalled");
     expect(harness.condition("BackedUp")?.message).to.include("must specify limits.cpu");
   });
 
-  it("hold up nothing else if the API server refuses their schedule", async () => {
-    harness.api.beforeWrite = (what) => {
-      if (what.includes("cronjobs"))
-        throw new Refused(422, "Invalid", "end of range (24) above maximum (23)");
+  it("still reconciles the cluster when the API server rejects the schedule", async () => {
+    harness.api.beforeWrite = (request) => {
+      if (request.includes("cronjobs"))
+        throw new StatusError(422, "Invalid", "end of range (24) above maximum (23)");
     };
     harness.create({ backup: { ...BACKUP, schedule: "0 24 * * *" } });
     await harness.startOperator();
     await harness.untilReady();
-    expect(harness.condition("BackedUp")).to.include({ status: "False", reason: "Refused" });
+    expect(harness.condition("BackedUp")).to.include({ status: "False", reason: "CronJobRejected" });
     expect(harness.condition("BackedUp")?.message).to.include("above maximum");
 
     harness.api.beforeWrite = () => undefined;
     harness.change({ backup: BACKUP });
-    await harness.until("the CronJob is there", () => harness.condition("BackedUp")?.reason === "NoBackupYet");
+    await harness.until(
+      "the CronJob is created",
+      () => harness.condition("BackedUp")?.reason === "NoBackupYet",
+    );
   });
 });

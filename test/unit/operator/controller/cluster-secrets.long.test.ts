@@ -14,39 +14,43 @@ describe("operator: the cluster secret", () => {
   afterEach(() => harness.stop());
 
   const key = (): unknown =>
-    (harness.api.objects.find("Secret", "shop", "demo-secret")?.["data"] as Record<string, string> | undefined)?.[
-      "cluster-secret"
-    ];
+    (
+      harness.api.objects.find("Secret", "shop", "demo-secret")?.["data"] as
+        Record<string, string> | undefined
+    )?.["cluster-secret"];
 
   const pods = (): unknown[] => harness.api.objects.list("Pod").map(({ metadata }) => metadata.uid);
 
-  function loseSecret(): void {
+  function deleteSecret(): void {
     harness.api.objects.delete("Secret", "shop", "demo-secret");
   }
 
-  function unready(pod: string): void {
+  function markNotReady(pod: string): void {
     harness.api.objects.mergePatch("Pod", "shop", pod, {
       status: { conditions: [{ type: "Ready", status: "False" }] },
     });
   }
 
-  it("comes back with the same key where the operator still knows it", async () => {
+  it("is recreated with the same key if the operator has it cached", async () => {
     const before = key();
-    loseSecret();
-    unready("demo-1");
-    await harness.until("the Secret is back", () => key() !== undefined);
+    deleteSecret();
+    markNotReady("demo-1");
+    await harness.until("the Secret is recreated", () => key() !== undefined);
     expect(key()).to.equal(before);
-    await harness.until("the event", () => harness.events.includes("SecretRestored"));
+    await harness.until("the event is recorded", () => harness.events.includes("SecretRestored"));
   });
 
-  it("is not drawn anew by an operator that does not know it, and a person is told what to do", async () => {
+  it("is not regenerated if the key is not cached; the status explains how to restore it", async () => {
     await harness.stopOperator();
     const before = key() as string;
     const podsBefore = pods();
-    loseSecret();
+    deleteSecret();
     harness.change({ settings: { logLevel: "debug" } });
     await harness.startOperator();
-    await harness.until("it is told", () => harness.condition("Reconciled")?.reason === "SecretMissing");
+    await harness.until(
+      "SecretMissing is reported",
+      () => harness.condition("Reconciled")?.reason === "SecretMissing",
+    );
     const { message } = harness.condition("Reconciled")!;
     expect(message).to.contain(
       "kubectl -n shop exec demo-0 -- cat /etc/dynamokv/cluster-secret > cluster-secret",
@@ -54,10 +58,10 @@ describe("operator: the cluster secret", () => {
     expect(message).to.contain(
       "kubectl -n shop create secret generic demo-secret --from-file=cluster-secret",
     );
-    await harness.until("the event", () => harness.events.includes("SecretMissing"));
+    await harness.until("the event is recorded", () => harness.events.includes("SecretMissing"));
     expect(harness.condition("Ready")).to.include({ status: "False", reason: "SecretMissing" });
     expect(key()).to.equal(undefined);
-    expect(pods(), "none is replaced").to.deep.equal(podsBefore);
+    expect(pods(), "no pod is replaced").to.deep.equal(podsBefore);
     // An administrator follows the instructions.
     harness.api.objects.create({
       apiVersion: "v1",
@@ -67,32 +71,40 @@ describe("operator: the cluster secret", () => {
     });
     await harness.untilReady();
     expect(harness.condition("Reconciled")?.status).to.equal("True");
-    expect(harness.pods.formations).to.have.length(1);
+    expect(harness.pods.bootstraps).to.have.length(1);
   });
 
-  it("is not drawn anew over retained volumes", async () => {
+  it("is not regenerated while retained volumes exist", async () => {
     await harness.stopOperator();
     for (const kind of ["DynamoCluster", "StatefulSet", "Pod", "Secret"])
       for (const { metadata } of harness.api.objects.list(kind))
         harness.api.objects.delete(kind, metadata.namespace, metadata.name);
     harness.create();
     await harness.startOperator();
-    await harness.until("it is told", () => harness.condition("Reconciled")?.reason === "SecretMissing");
-    expect(harness.condition("Reconciled")?.message).to.contain("data-demo-0").and.to.contain("--from-literal");
+    await harness.until(
+      "SecretMissing is reported",
+      () => harness.condition("Reconciled")?.reason === "SecretMissing",
+    );
+    expect(harness.condition("Reconciled")?.message)
+      .to.contain("data-demo-0")
+      .and.to.contain("--from-literal");
     expect(key()).to.equal(undefined);
     expect(harness.api.objects.list("StatefulSet")).to.deep.equal([]);
   });
 
-  it("is told about where it holds no key", async () => {
+  it("is reported as invalid if it holds no valid key", async () => {
     await harness.stopOperator();
     harness.api.objects.mergePatch("Secret", "shop", "demo-secret", {
       data: { "cluster-secret": "bm9uc2Vuc2U=" },
     });
     await harness.startOperator();
-    await harness.until("it is told", () => harness.condition("Reconciled")?.reason === "SecretInvalid");
+    await harness.until(
+      "SecretInvalid is reported",
+      () => harness.condition("Reconciled")?.reason === "SecretInvalid",
+    );
   });
 
-  it("would go with a cluster that now retains its volumes: a person is told, and mends it with one command", async () => {
+  it("is reported, with a command to fix it, if the cluster still owns it after a change to Retain", async () => {
     await harness.stopOperator();
     const owner = {
       kind: "DynamoCluster",
@@ -106,8 +118,11 @@ describe("operator: the cluster secret", () => {
     await harness.startOperator();
     await harness.untilReady();
     harness.change({ storage: { reclaimPolicy: "Retain" } });
-    await harness.until("it is told", () => harness.condition("SecretRetained")?.status === "False");
-    await harness.until("the event", () => harness.events.includes("SecretOwned"));
+    await harness.until(
+      "SecretRetained is False",
+      () => harness.condition("SecretRetained")?.status === "False",
+    );
+    await harness.until("the event is recorded", () => harness.events.includes("SecretOwned"));
     expect(harness.status).to.include({ phase: "Degraded" });
     const { message } = harness.condition("SecretRetained")!;
     expect(message).to.contain(
@@ -116,21 +131,21 @@ describe("operator: the cluster secret", () => {
     harness.api.objects.mergePatch("Secret", "shop", "demo-secret", {
       metadata: { ownerReferences: ownerReferences.slice(0, 1) },
     });
-    await harness.until("the authority is next", () =>
+    await harness.until("the CA Secret is reported next", () =>
       harness.condition("SecretRetained")!.message.includes("secret demo-ca"),
     );
     harness.api.objects.mergePatch("Secret", "shop", "demo-ca", { metadata: { ownerReferences: [] } });
-    await harness.later(31_000);
+    await harness.advance(31_000);
     await harness.untilReady();
   });
 
-  it("may have owners that are no cluster", async () => {
+  it("can have owners other than a cluster", async () => {
     await harness.stopOperator();
     harness.api.objects.mergePatch("Secret", "shop", "demo-secret", {
       metadata: { ownerReferences: [{ uid: "1", kind: "ExternalSecret", name: "vault" }] },
     });
     await harness.startOperator();
-    await harness.later(60_000);
+    await harness.advance(60_000);
     expect(harness.condition("Reconciled")?.status).to.equal("True");
   });
 });

@@ -1,9 +1,9 @@
 import type { EventsV1Event } from "@kubernetes/client-node";
 import { expect } from "chai";
-import { hostsOf, lastRefusal } from "../../../../operator/controller/diagnose.ts";
+import { getPinnedHosts, lastCreationError } from "../../../../operator/controller/diagnose.ts";
 
-describe("operator: the hosts that a volume is bound to", () => {
-  const bound = (...terms: { key: string; operator: string; values?: string[] }[][]) => ({
+describe("operator: getPinnedHosts", () => {
+  const volumeWith = (...terms: { key: string; operator: string; values?: string[] }[][]) => ({
     spec: {
       nodeAffinity: {
         required: { nodeSelectorTerms: terms.map((matchExpressions) => ({ matchExpressions })) },
@@ -12,21 +12,21 @@ describe("operator: the hosts that a volume is bound to", () => {
   });
   const host = (...values: string[]) => ({ key: "kubernetes.io/hostname", operator: "In", values });
 
-  it("are those that it names, of all its terms", () => {
-    expect(hostsOf(bound([host("a")], [host("b", "c")]))).to.deep.equal(["a", "b", "c"]);
+  it("returns the host names from all terms", () => {
+    expect(getPinnedHosts(volumeWith([host("a")], [host("b", "c")]))).to.deep.equal(["a", "b", "c"]);
   });
 
-  it("are none of a volume that can move: it is never lost with a host", () => {
-    expect(hostsOf({ spec: {} })).to.deep.equal([]);
+  it("returns no hosts for a volume that is not pinned by host name", () => {
+    expect(getPinnedHosts({ spec: {} })).to.deep.equal([]);
     const zone = { key: "topology.kubernetes.io/zone", operator: "In", values: ["z"] };
-    expect(hostsOf(bound([host("a")], [zone]))).to.deep.equal([]);
+    expect(getPinnedHosts(volumeWith([host("a")], [zone]))).to.deep.equal([]);
     expect(
-      hostsOf(bound([{ key: "kubernetes.io/hostname", operator: "NotIn", values: ["a"] }])),
+      getPinnedHosts(volumeWith([{ key: "kubernetes.io/hostname", operator: "NotIn", values: ["a"] }])),
     ).to.deep.equal([]);
   });
 });
 
-const REFUSED =
+const QUOTA_ERROR =
   'pods "demo-1" is forbidden: exceeded quota: few, requested: pods=1, used: pods=3, limited: pods=3';
 
 /** Builds an event with either the deprecated timestamp field or a series. */
@@ -35,23 +35,27 @@ function event(note: string, at: string, isSeries = false): EventsV1Event {
   return { note, ...time } as unknown as EventsV1Event;
 }
 
-function failed(pod: string, at: string, isSeries = false): EventsV1Event {
-  return event(`create Pod ${pod} in StatefulSet demo failed error: ${REFUSED}`, at, isSeries);
+function failedEvent(pod: string, at: string, isSeries = false): EventsV1Event {
+  return event(`create Pod ${pod} in StatefulSet demo failed error: ${QUOTA_ERROR}`, at, isSeries);
 }
 
-describe("operator: why a pod is missing", () => {
-  const made = event("create Pod demo-1 in StatefulSet demo successful", "2026-01-01T00:00:10Z");
+describe("operator: lastCreationError", () => {
+  const createdEvent = event("create Pod demo-1 in StatefulSet demo successful", "2026-01-01T00:00:10Z");
 
-  it("is what the API server said last, of this very pod", () => {
-    expect(lastRefusal([failed("demo-1", "2026-01-01T00:00:20Z"), made], "demo-1")).to.equal(REFUSED);
-    expect(lastRefusal([failed("demo-1", "2026-01-01T00:00:20.000000Z", true), made], "demo-1")).to.equal(
-      REFUSED,
-    );
-    expect(lastRefusal([failed("demo-11", "2026-01-01T00:00:20Z")], "demo-1")).to.equal(undefined);
+  it("returns the latest error for exactly this pod", () => {
+    expect(
+      lastCreationError([failedEvent("demo-1", "2026-01-01T00:00:20Z"), createdEvent], "demo-1"),
+    ).to.equal(QUOTA_ERROR);
+    expect(
+      lastCreationError([failedEvent("demo-1", "2026-01-01T00:00:20.000000Z", true), createdEvent], "demo-1"),
+    ).to.equal(QUOTA_ERROR);
+    expect(lastCreationError([failedEvent("demo-11", "2026-01-01T00:00:20Z")], "demo-1")).to.equal(undefined);
   });
 
-  it("is nothing that is over", () => {
-    expect(lastRefusal([made, failed("demo-1", "2026-01-01T00:00:05Z")], "demo-1")).to.equal(undefined);
-    expect(lastRefusal([], "demo-1")).to.equal(undefined);
+  it("returns nothing if the pod has been created since or never failed", () => {
+    expect(
+      lastCreationError([createdEvent, failedEvent("demo-1", "2026-01-01T00:00:05Z")], "demo-1"),
+    ).to.equal(undefined);
+    expect(lastCreationError([], "demo-1")).to.equal(undefined);
   });
 });

@@ -19,34 +19,34 @@ const LEADING: HealthSources = {
   logLinesDropped: () => 4,
 };
 
-describe("the operator's health server", () => {
-  async function answers(sources: HealthSources, path: string): Promise<{ status: number; text: string }> {
+describe("operator: health server", () => {
+  async function get(sources: HealthSources, path: string): Promise<{ status: number; text: string }> {
     const server = await startHealthServer(0, sources);
     try {
       const { port } = server.address() as AddressInfo;
-      const answer = await fetch(`http://127.0.0.1:${port}${path}`);
-      return { status: answer.status, text: await answer.text() };
+      const response = await fetch(`http://127.0.0.1:${port}${path}`);
+      return { status: response.status, text: await response.text() };
     } finally {
       server.closeAllConnections();
       server.close();
     }
   }
 
-  it("is ready whether it leads or waits to, and says which", async () => {
-    expect(await answers(LEADING, "/readyz")).to.deep.equal({ status: 200, text: "leading\n" });
-    const waiting = await answers({ ...LEADING, leading: () => false }, "/readyz");
-    expect(waiting).to.deep.equal({ status: 200, text: "waiting to lead\n" });
+  it("is ready as both leader and standby, and reports its role", async () => {
+    expect(await get(LEADING, "/readyz")).to.deep.equal({ status: 200, text: "leading\n" });
+    const standby = await get({ ...LEADING, leading: () => false }, "/readyz");
+    expect(standby).to.deep.equal({ status: 200, text: "standby\n" });
   });
 
-  it("lives until it has not heard of the API server for ten minutes; one that waits to lead is not asked", async () => {
-    expect((await answers(LEADING, "/livez")).status).to.equal(200);
-    expect((await answers({ ...LEADING, staleMs: () => undefined }, "/livez")).status).to.equal(200);
-    const blind = await answers({ ...LEADING, staleMs: () => 600_000 }, "/livez");
-    expect(blind).to.deep.equal({ status: 503, text: "the API server has been silent for 600 s\n" });
+  it("fails liveness after ten minutes without API server contact, but never as a standby", async () => {
+    expect((await get(LEADING, "/livez")).status).to.equal(200);
+    expect((await get({ ...LEADING, staleMs: () => undefined }, "/livez")).status).to.equal(200);
+    const stale = await get({ ...LEADING, staleMs: () => 600_000 }, "/livez");
+    expect(stale).to.deep.equal({ status: 503, text: "no response from the API server for 600 s\n" });
   });
 
-  it("counts requests as a counter, and shows the rest as gauges", async () => {
-    const { text } = await answers(LEADING, "/metrics");
+  it("exports requests as a counter and the rest as gauges", async () => {
+    const { text } = await get(LEADING, "/metrics");
     expect(text).to.contain("# TYPE dynamokv_operator_api_requests_total counter");
     expect(text).to.contain('dynamokv_operator_api_requests_total{method="PUT"} 12');
     expect(text).to.contain("dynamokv_log_lines_dropped_total 4");
@@ -56,8 +56,8 @@ describe("the operator's health server", () => {
     expect(text).to.contain("dynamokv_operator_watch_stale_seconds 1.5");
   });
 
-  it("shows each condition of each cluster that is known", async () => {
-    const { text } = await answers(LEADING, "/metrics");
+  it("exports every cluster condition that is not Unknown", async () => {
+    const { text } = await get(LEADING, "/metrics");
     expect(text.match(/^dynamokv_cluster_condition.*$/gm)).to.deep.equal([
       'dynamokv_cluster_condition{namespace="shop",cluster="carts",condition="IsTrue"} 1',
       'dynamokv_cluster_condition{namespace="shop",cluster="carts",condition="IsFalse"} 0',

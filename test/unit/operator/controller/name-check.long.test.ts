@@ -10,7 +10,7 @@ const OTHER_CLUSTER = {
   uid: "uid-1",
 };
 
-describe("operator: names that are somebody else's", () => {
+describe("operator: name conflicts", () => {
   let harness: OperatorHarness;
 
   beforeEach(() => {
@@ -26,32 +26,38 @@ describe("operator: names that are somebody else's", () => {
     spec: { selector: { app: "shop" } },
   });
 
-  for (const [whose, object] of [
+  for (const [description, object] of [
     ["another application's Service", foreign("Service", "demo")],
     ["another application's StatefulSet", foreign("StatefulSet", "demo")],
     ["another application's ConfigMap", foreign("ConfigMap", "demo-nodes")],
     ["another application's disruption budget", foreign("PodDisruptionBudget", "demo")],
     ["another application's Secret", foreign("Secret", "demo-secret")],
-    ["another application's volume", foreign("PersistentVolumeClaim", "data-demo-2")],
-    ["that of another DynamoCluster", foreign("Service", "demo-nodes", { ownerReferences: [OTHER_CLUSTER] })],
+    ["another application's PVC", foreign("PersistentVolumeClaim", "data-demo-2")],
+    [
+      "another DynamoCluster's Service",
+      foreign("Service", "demo-nodes", { ownerReferences: [OTHER_CLUSTER] }),
+    ],
   ] as const) {
-    it(`makes nothing at all where ${whose} has a name that it needs, and says so`, async () => {
+    it(`creates nothing and reports a conflict if ${description} has a name that it needs`, async () => {
       const before = structuredClone(harness.api.objects.create(object));
       harness.create();
       await harness.startOperator();
-      await harness.until("it is told", () => harness.condition("Reconciled")?.reason === "NameConflict");
+      await harness.until(
+        "NameConflict is reported",
+        () => harness.condition("Reconciled")?.reason === "NameConflict",
+      );
       const { kind, metadata } = object;
       expect(harness.condition("Reconciled")?.message).to.contain(`${kind} ${metadata.name} exists`);
       expect(harness.api.objects.get(kind, "shop", metadata.name)).to.deep.equal(before);
-      const made = harness.api.objects.changes.map((change) => change.object.kind);
-      expect(new Set(made)).to.deep.equal(new Set([kind, "DynamoCluster", "Event"]));
+      const changedKinds = harness.api.objects.changes.map((change) => change.object.kind);
+      expect(new Set(changedKinds)).to.deep.equal(new Set([kind, "DynamoCluster", "Event"]));
       harness.api.objects.delete(kind, "shop", metadata.name);
       harness.change({ settings: { logLevel: "warn" } });
       await harness.untilReady();
     });
   }
 
-  it("goes on with what a cluster of this name left behind, by its labels", async () => {
+  it("adopts the orphaned objects of an earlier cluster with the same name by their labels", async () => {
     harness.create();
     await harness.startOperator();
     await harness.untilReady();
@@ -68,31 +74,34 @@ describe("operator: names that are somebody else's", () => {
     await harness.untilReady();
   });
 
-  it("takes a volume that a person made for it, once its labels say so", async () => {
+  it("adopts a manually created PVC once it has the cluster's labels", async () => {
     harness.create();
     await harness.startOperator();
     await harness.untilReady();
     harness.api.objects.create(foreign("PersistentVolumeClaim", "data-demo-3"));
     harness.change({ size: 4 });
-    await harness.until("it is told", () => harness.condition("Reconciled")?.reason === "NameConflict");
+    await harness.until(
+      "NameConflict is reported",
+      () => harness.condition("Reconciled")?.reason === "NameConflict",
+    );
     const [, labels = ""] =
       /label PersistentVolumeClaim data-demo-3 ([^`]+)`/.exec(harness.condition("Reconciled")!.message) ?? [];
-    const said = Object.fromEntries(labels.split(" ").map((label) => label.split("=")));
+    const suggestedLabels = Object.fromEntries(labels.split(" ").map((label) => label.split("=")));
     harness.api.objects.mergePatch("PersistentVolumeClaim", "shop", "data-demo-3", {
-      metadata: { labels: said },
+      metadata: { labels: suggestedLabels },
     });
-    await harness.until("it goes on", () => harness.condition("Reconciled")?.status === "True");
+    await harness.until("reconciliation resumes", () => harness.condition("Reconciled")?.status === "True");
   });
 
-  it("gives the token that opens nodes to no pod but those of its StatefulSets", async () => {
-    const heard: string[] = [];
-    const stranger = createServer((socket) => {
-      heard.push(socket.remoteAddress!);
+  it("sends the admin token only to pods of its own StatefulSets", async () => {
+    const connections: string[] = [];
+    const foreignServer = createServer((socket) => {
+      connections.push(socket.remoteAddress!);
       socket.destroy();
     });
     const podIP = "10.0.0.250";
-    harness.pods.serversByAddress.set(podIP, stranger.listen(0, "127.0.0.1"));
-    await once(stranger, "listening");
+    harness.pods.serversByAddress.set(podIP, foreignServer.listen(0, "127.0.0.1"));
+    await once(foreignServer, "listening");
     try {
       harness.create();
       await harness.startOperator();
@@ -103,12 +112,12 @@ describe("operator: names that are somebody else's", () => {
         status: { podIP },
       });
       await harness.until(
-        "it says why it waits",
-        () => harness.status?.message?.includes("it is not asked") === true,
+        "the status explains the wait",
+        () => harness.status?.message?.includes("it is not queried") === true,
       );
-      expect(heard).to.deep.equal([]);
+      expect(connections).to.deep.equal([]);
     } finally {
-      stranger.close();
+      foreignServer.close();
     }
   });
 });

@@ -1,7 +1,7 @@
 import { createHash } from "node:crypto";
 import { expect } from "chai";
 import { OperatorHarness } from "../double/operator-harness.ts";
-import { Refused } from "../double/object-store.ts";
+import { StatusError } from "../double/object-store.ts";
 import { PROPERTY_SEED, scaled } from "../../../property-defaults.ts";
 
 /**
@@ -9,7 +9,6 @@ import { PROPERTY_SEED, scaled } from "../../../property-defaults.ts";
  * therefore runs once per crash point. From that write on, the operator's writes are applied but return
  * errors, and then a new operator takes over.
  */
-
 
 interface Stage {
   readonly name: string;
@@ -25,7 +24,7 @@ interface Stage {
 }
 
 /** Longer than the operator's requeue delay after a step. */
-const LATE_MS = 800;
+const WATCH_DELAY_MS = 800;
 
 /**
  * Each crash point needs its own cluster, so only every fourth is tested. PROPERTY_SCALE=4 tests them all.
@@ -35,24 +34,27 @@ const STRIDE = Math.ceil(4 / scaled(1));
 const pods = (harness: OperatorHarness) => harness.api.objects.list("Pod");
 
 const STAGES: readonly Stage[] = [
-  { name: "the making of a cluster", isDone: () => true },
+  { name: "cluster creation", isDone: () => true },
   {
-    name: "the making of a cluster from a backup",
+    name: "cluster creation from a backup",
     isRestored: true,
     isDone: (harness) => harness.condition("Restored")?.status === "True",
   },
   {
     name: "a rollout",
     begin: (harness) => harness.change({ settings: { logLevel: "debug" } }),
-    isDone: (harness) => harness.status?.nodes?.every(({ upToDate }) => upToDate) === true && isApplied(harness),
+    isDone: (harness) =>
+      harness.status?.nodes?.every(({ upToDate }) => upToDate) === true && isApplied(harness),
   },
   {
-    name: "the growth of volumes",
-    begin: (harness) => harness.change({ storage: { size: "20Gi", reclaimPolicy: "Retain", whenScaled: "Delete" } }),
-    isDone: (harness) => claimSizes(harness).every((size) => size === "20Gi") && templateSize(harness) === "20Gi",
+    name: "volume expansion",
+    begin: (harness) =>
+      harness.change({ storage: { size: "20Gi", reclaimPolicy: "Retain", whenScaled: "Delete" } }),
+    isDone: (harness) =>
+      claimSizes(harness).every((size) => size === "20Gi") && templateSize(harness) === "20Gi",
   },
   {
-    name: "the return of a lost volume",
+    name: "recovery from a lost volume",
     begin: (harness) => {
       harness.pods.volumes.get("demo-1")!.ring = undefined;
       harness.api.objects.delete("PersistentVolumeClaim", "shop", "data-demo-1");
@@ -61,20 +63,21 @@ const STAGES: readonly Stage[] = [
     isDone: (harness) => harness.pods.volumes.get("demo-1")?.ring !== undefined,
   },
   {
-    name: "a larger size",
+    name: "a scale-up",
     begin: (harness) => harness.change({ size: 5 }),
     isDone: (harness) => harness.status?.ring?.members === 5 && pods(harness).length === 5,
     claims: 5,
   },
   {
-    name: "a smaller size",
+    name: "a scale-down",
     size: 5,
     begin: (harness) => harness.change({ size: 3 }),
     isDone: (harness) => harness.status?.ring?.members === 3 && claimSizes(harness).length === 3,
   },
   {
-    name: "a change of who owns the volumes",
-    begin: (harness) => harness.change({ storage: { size: "10Gi", reclaimPolicy: "Delete", whenScaled: "Delete" } }),
+    name: "a change of the reclaim policy",
+    begin: (harness) =>
+      harness.change({ storage: { size: "10Gi", reclaimPolicy: "Delete", whenScaled: "Delete" } }),
     isDone: (harness) =>
       harness.api.objects
         .list("PersistentVolumeClaim")
@@ -84,25 +87,25 @@ const STAGES: readonly Stage[] = [
 
 describe("operator: crashes", () => {
   for (const [index, stage] of STAGES.entries()) {
-    it(`${stage.name} comes to its end if the operator crashes after a write`, async function () {
+    it(`${stage.name} completes if the operator crashes after a write`, async function () {
       this.timeout(600_000);
-      for (let last = 1 + ((PROPERTY_SEED + index) % STRIDE); ; last += STRIDE) {
-        expect(last, "writes to come to rest").to.be.lessThan(60);
-        if (!(await survivesCrashAfter(stage, last))) return;
+      for (let crashPoint = 1 + ((PROPERTY_SEED + index) % STRIDE); ; crashPoint += STRIDE) {
+        expect(crashPoint, "writes needed to converge").to.be.lessThan(60);
+        if (!(await survivesCrashAfter(stage, crashPoint))) return;
       }
     });
   }
 });
 
 /** Resolves with false if the stage finished in fewer writes. */
-async function survivesCrashAfter(stage: Stage, last: number): Promise<boolean> {
+async function survivesCrashAfter(stage: Stage, crashPoint: number): Promise<boolean> {
   const harness = new OperatorHarness();
   try {
     harness.create({
       size: stage.size ?? 3,
       ...(stage.isRestored === true ? { restoreFrom: { volumeClaim: "nas" } } : {}),
     });
-    endJobs(harness);
+    completeJobs(harness);
     if (stage.begin !== undefined) {
       await harness.startOperator();
       await harness.untilReady();
@@ -110,55 +113,61 @@ async function survivesCrashAfter(stage: Stage, last: number): Promise<boolean> 
     const before = harness.api.writes;
     let crashed = false;
     harness.api.afterWrite = (count) => {
-      if (count < before + last) return;
+      if (count < before + crashPoint) return;
       crashed = true;
-      throw new Refused(503, "ServiceUnavailable", "planted");
+      throw new StatusError(503, "ServiceUnavailable", "injected");
     };
-    const fewest = watchPods(harness);
+    const minPods = watchPods(harness);
     stage.begin?.(harness);
     if (stage.begin === undefined) await harness.startOperator();
-    await harness.until("a crash or the end", () => crashed || (isReady(harness) && stage.isDone(harness)));
+    await harness.until(
+      "a crash or completion",
+      () => crashed || (isReady(harness) && stage.isDone(harness)),
+    );
     await harness.stopOperator();
     harness.api.afterWrite = () => undefined;
     await harness.startOperator();
-    await harness.until(`${stage.name}, crashed after write ${last}`, () => isReady(harness) && stage.isDone(harness));
+    await harness.until(
+      `${stage.name}, crashed after write ${crashPoint}`,
+      () => isReady(harness) && stage.isDone(harness),
+    );
     await harness.untilReady();
-    expectWhole(harness, `${stage.name}, crashed after write ${last}`, stage);
-    if (stage.begin !== undefined) expect(fewest(), "pods at the worst moment").to.be.at.least(2);
+    expectInvariants(harness, `${stage.name}, crashed after write ${crashPoint}`, stage);
+    if (stage.begin !== undefined) expect(minPods(), "minimum number of pods").to.be.at.least(2);
     return crashed;
   } finally {
     await harness.stop();
   }
 }
 
-describe("operator: a picture that is old", () => {
+describe("operator: stale caches", () => {
   for (const stage of STAGES.filter(({ begin }) => begin !== undefined)) {
-    it(`does no harm to ${stage.name}`, async function () {
+    it(`do not break ${stage.name}`, async function () {
       const harness = new OperatorHarness();
       try {
         harness.create({ size: stage.size ?? 3 });
         await harness.startOperator();
         await harness.untilReady();
-        const fewest = watchPods(harness);
-        harness.api.watchesHeld = true;
+        const minPods = watchPods(harness);
+        harness.api.watchesPaused = true;
         stage.begin!(harness);
         // Watch events are delayed and delivered in batches, so most reconciles see the state before the last
         // step.
-        const stutter = (): void => {
-          harness.api.releaseWatches();
-          harness.api.watchesHeld = true;
-          cancel = harness.clock.after(LATE_MS, stutter);
+        const deliverBatch = (): void => {
+          harness.api.resumeWatches();
+          harness.api.watchesPaused = true;
+          cancel = harness.clock.after(WATCH_DELAY_MS, deliverBatch);
         };
-        let cancel = harness.clock.after(LATE_MS, stutter);
+        let cancel = harness.clock.after(WATCH_DELAY_MS, deliverBatch);
         try {
           await harness.until(stage.name, () => isReady(harness) && stage.isDone(harness));
         } finally {
           cancel();
-          harness.api.releaseWatches();
+          harness.api.resumeWatches();
         }
         await harness.untilReady();
-        expectWhole(harness, stage.name, stage);
-        expect(fewest(), "pods at the worst moment").to.be.at.least(2);
+        expectInvariants(harness, stage.name, stage);
+        expect(minPods(), "minimum number of pods").to.be.at.least(2);
       } finally {
         await harness.stop();
       }
@@ -170,32 +179,38 @@ describe("operator: a picture that is old", () => {
  * The invariants after every fault: a single ring with one initial membership, the expected number of
  * volumes, and each Secret created exactly once.
  */
-function expectWhole(harness: OperatorHarness, what: string, { claims = 3, isRestored = false }: Stage): void {
+function expectInvariants(
+  harness: OperatorHarness,
+  label: string,
+  { claims = 3, isRestored = false }: Stage,
+): void {
   const rings = new Set([...harness.pods.volumes.values()].map(({ ring }) => JSON.stringify(ring)));
-  expect(rings.size, what).to.equal(1);
-  expect(harness.pods.formations.length, `formations: ${what}`).to.be.at.most(2);
-  expect(new Set(harness.pods.formations.map((members) => members.toSorted().join())).size, what).to.equal(1);
-  expect(claimSizes(harness), what).to.have.length(claims);
-  expect(harness.pods.changes.length, `ring changes: ${what}`).to.be.at.most(1);
-  const made = harness.api.objects.changes.filter(
+  expect(rings.size, label).to.equal(1);
+  expect(harness.pods.bootstraps.length, `bootstraps: ${label}`).to.be.at.most(2);
+  expect(new Set(harness.pods.bootstraps.map((members) => members.toSorted().join())).size, label).to.equal(
+    1,
+  );
+  expect(claimSizes(harness), label).to.have.length(claims);
+  expect(harness.pods.changes.length, `ring changes: ${label}`).to.be.at.most(1);
+  const createdSecrets = harness.api.objects.changes.filter(
     ({ type, object }) => object.kind === "Secret" && type === "ADDED",
   );
-  const names = made.map(({ object }) => object.metadata.name);
-  expect(names, what).to.have.members(["demo-secret", "demo-ca", "demo-app"]);
+  const names = createdSecrets.map(({ object }) => object.metadata.name);
+  expect(names, label).to.have.members(["demo-secret", "demo-ca", "demo-app"]);
   // The application's password must work, regardless of where the operator crashed.
   const { password = "" } = harness.api.objects.find("Secret", "shop", "demo-app")!["data"] as {
     password?: string;
   };
   const sha256 = createHash("sha256").update(Buffer.from(password, "base64")).digest("hex");
-  expect(harness.pods.access.rules.users["app"]?.passwords[0], what).to.deep.equal({ sha256 });
+  expect(harness.pods.access.rules.users["app"]?.passwords[0], label).to.deep.equal({ sha256 });
   const jobs = harness.api.objects.changes.filter(
     ({ type, object }) => object.kind === "Job" && type === "ADDED",
   );
-  expect(jobs, `restores: ${what}`).to.have.length(isRestored ? 1 : 0);
+  expect(jobs, `restores: ${label}`).to.have.length(isRestored ? 1 : 0);
 }
 
 /** Completes every Job, as Kubernetes would. */
-function endJobs({ api }: OperatorHarness): void {
+function completeJobs({ api }: OperatorHarness): void {
   api.objects.onChange(({ type, object: { kind, metadata } }) => {
     if (kind !== "Job" || type !== "ADDED") return;
     const status = { conditions: [{ type: "Complete", status: "True" }] };
@@ -204,11 +219,11 @@ function endJobs({ api }: OperatorHarness): void {
 }
 
 function watchPods(harness: OperatorHarness): () => number {
-  let fewest = Infinity;
+  let minPods = Infinity;
   harness.api.objects.onChange(() => {
-    fewest = Math.min(fewest, pods(harness).length);
+    minPods = Math.min(minPods, pods(harness).length);
   });
-  return () => fewest;
+  return () => minPods;
 }
 
 function isReady(harness: OperatorHarness): boolean {
@@ -222,8 +237,9 @@ function claimSizes(harness: OperatorHarness): unknown[] {
 }
 
 function templateSize(harness: OperatorHarness): string | undefined {
-  const [template] = (harness.api.objects.find("StatefulSet", "shop", "demo")?.spec?.["volumeClaimTemplates"] ??
-    []) as { spec: { resources: { requests: { storage: string } } } }[];
+  const [template] = (harness.api.objects.find("StatefulSet", "shop", "demo")?.spec?.[
+    "volumeClaimTemplates"
+  ] ?? []) as { spec: { resources: { requests: { storage: string } } } }[];
   return template?.spec.resources.requests.storage;
 }
 

@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import { Refused } from "../double/object-store.ts";
+import { StatusError } from "../double/object-store.ts";
 import { OperatorHarness } from "../double/operator-harness.ts";
 
 describe("operator: reconcile", () => {
@@ -11,29 +11,29 @@ describe("operator: reconcile", () => {
 
   afterEach(() => harness.stop());
 
-  it("makes a cluster from nothing: objects, one formation, Ready", async () => {
+  it("creates the objects of a new cluster, bootstraps it once and reports Ready", async () => {
     harness.create();
     await harness.startOperator();
     await harness.untilReady();
-    expect(harness.pods.formations).to.have.length(1);
+    expect(harness.pods.bootstraps).to.have.length(1);
     expect(harness.status).to.include({ readyNodes: 3, size: 3 });
     expect(harness.api.objects.list("PodDisruptionBudget")).to.have.length(1);
   });
 
-  it("changes nothing in a second pass, also that of a new operator", async () => {
+  it("changes nothing in a converged cluster, even after an operator restart", async () => {
     harness.create();
     await harness.startOperator();
     await harness.untilReady();
     await harness.stopOperator();
     const before = harness.api.objects.changes.length;
     await harness.startOperator();
-    await harness.later(60_000);
-    expect(harness.api.objects.changes.slice(before).map(({ object }) => JSON.stringify(object))).to.deep.equal(
-      [],
-    );
+    await harness.advance(60_000);
+    expect(
+      harness.api.objects.changes.slice(before).map(({ object }) => JSON.stringify(object)),
+    ).to.deep.equal([]);
   });
 
-  it("undoes what somebody else changed of its objects, and leaves what they added", async () => {
+  it("reverts drift in its own fields and preserves fields that others added", async () => {
     harness.create();
     await harness.startOperator();
     await harness.untilReady();
@@ -42,24 +42,24 @@ describe("operator: reconcile", () => {
     });
     const data = (): Record<string, string> =>
       harness.api.objects.get("ConfigMap", "shop", "demo-nodes")["data"] as Record<string, string>;
-    await harness.until("the quorum is set back", () => data()["DYNAMOKV_WRITE_QUORUM"] === "2");
+    await harness.until("the quorum is reverted", () => data()["DYNAMOKV_WRITE_QUORUM"] === "2");
     expect(data()["MINE"]).to.equal("yes");
   });
 
-  it("gives the ring the bucket settings of the spec, and replaces no pod for them", async () => {
+  it("applies bucket settings to the ring without restarting pods", async () => {
     harness.create({ buckets: [{ name: "sessions", ttlSeconds: 1_800 }] });
     await harness.startOperator();
     await harness.untilReady();
-    const set = () => [...harness.pods.volumes.values()].map(({ ring }) => ring?.buckets);
+    const ringBuckets = () => [...harness.pods.volumes.values()].map(({ ring }) => ring?.buckets);
     const all = (buckets: unknown) => () =>
-      set().every((each) => JSON.stringify(each) === JSON.stringify(buckets));
-    await harness.until("all nodes have them", all([{ name: "sessions", ttlSeconds: 1_800 }]));
+      ringBuckets().every((each) => JSON.stringify(each) === JSON.stringify(buckets));
+    await harness.until("all nodes have the settings", all([{ name: "sessions", ttlSeconds: 1_800 }]));
     harness.change({ buckets: [] });
-    await harness.until("they are gone", all([]));
+    await harness.until("the settings are removed", all([]));
     expect(harness.events).to.include("BucketsConfigured").and.not.include("NodeRestarted");
   });
 
-  it("replaces pods one at a time when the spec changes, and none when only the operator does", async () => {
+  it("restarts pods one at a time on a spec change, and not at all on an operator upgrade", async () => {
     harness.create();
     await harness.startOperator();
     await harness.untilReady();
@@ -68,77 +68,80 @@ describe("operator: reconcile", () => {
     await harness.stopOperator();
     harness.image = "example/dynamokv:2";
     await harness.startOperator();
-    await harness.until("the new operator asks for an update", () =>
+    await harness.until("RequiresUpdate is True", () =>
       harness.status!.conditions!.some(({ type, status }) => type === "RequiresUpdate" && status === "True"),
     );
     expect(uids()).to.deep.equal(before);
-    let fewest = 3;
-    harness.api.objects.onChange(() => (fewest = Math.min(fewest, harness.api.objects.list("Pod").length)));
+    let minPods = 3;
+    harness.api.objects.onChange(() => (minPods = Math.min(minPods, harness.api.objects.list("Pod").length)));
     harness.api.objects.mergePatch("DynamoCluster", "shop", "demo", {
       spec: { settings: { logLevel: "debug" } },
     });
     await harness.until(
-      "all pods are new",
+      "all pods are replaced",
       () => uids().every((uid) => !before.includes(uid)) && uids().length === 3,
     );
     await harness.untilReady();
-    expect(fewest).to.equal(2);
-    expect(harness.pods.formations).to.have.length(1);
+    expect(minPods).to.equal(2);
+    expect(harness.pods.bootstraps).to.have.length(1);
   });
 
-  it("says so while a drain has used up the disruption budget, and replaces the pods afterwards", async () => {
+  it("reports an exhausted disruption budget and resumes the rollout afterwards", async () => {
     harness.create();
     await harness.startOperator();
     await harness.untilReady();
-    harness.api.beforeWrite = (what) => {
-      if (what.endsWith("/eviction")) throw new Refused(429, "TooManyRequests", "Cannot evict pod");
+    harness.api.beforeWrite = (request) => {
+      if (request.endsWith("/eviction")) throw new StatusError(429, "TooManyRequests", "Cannot evict pod");
     };
     harness.change({ settings: { logLevel: "debug" } });
-    await harness.until("it is told", () => harness.status?.message?.includes("allows no eviction now") === true);
+    await harness.until(
+      "the blocked eviction is reported",
+      () => harness.status?.message?.includes("does not currently allow an eviction") === true,
+    );
     expect(harness.events).to.not.include("NodeRestarted");
     harness.api.beforeWrite = () => undefined;
-    await harness.until("all pods are new", () => harness.events.includes("RolloutCompleted"));
+    await harness.until("the rollout is complete", () => harness.events.includes("RolloutCompleted"));
     expect(harness.api.objects.list("Event").filter(({ type }) => type === "Warning")).to.deep.equal([]);
   });
 
-  it("mends a cluster that never came up when its spec is mended, and forms one ring", async () => {
-    harness.pods.troubleWith = (image) => (image.endsWith(":typo") ? "ImagePullBackOff" : undefined);
+  it("recovers a cluster that never started once its image is fixed, and bootstraps it once", async () => {
+    harness.pods.waitingReasonFor = (image) => (image.endsWith(":typo") ? "ImagePullBackOff" : undefined);
     harness.create({ image: "example/dynamokv:typo" });
     await harness.startOperator();
     await harness.until(
-      "the trouble is told",
-      () => harness.status?.message?.includes("demo-0: its container waits: ImagePullBackOff") === true,
+      "the problem is reported",
+      () => harness.status?.message?.includes("demo-0: its container is waiting: ImagePullBackOff") === true,
     );
     harness.change({ image: "example/dynamokv:1" });
     await harness.untilReady();
-    expect(harness.pods.formations).to.have.length(1);
+    expect(harness.pods.bootstraps).to.have.length(1);
   });
 
-  for (const [what, wrong] of [
-    ["a class that does not exist", { size: "10Gi", className: "typo" }],
-    ["a size that nobody has", { size: "100Ti" }],
+  for (const [description, invalidStorage] of [
+    ["a nonexistent storage class", { size: "10Gi", className: "typo" }],
+    ["an unavailable volume size", { size: "100Ti" }],
   ] as const) {
     const policies = { reclaimPolicy: "Retain", whenScaled: "Delete" } as const;
     const storage = { size: "10Gi", ...policies };
 
-    it(`mends a cluster whose spec asked for ${what}, with no claim deleted by hand`, async () => {
-      harness.pods.hasVolumes = ({ className, size }) => className === undefined && size === "10Gi";
-      harness.create({ storage: { ...wrong, ...policies } });
+    it(`recovers from ${description} once the spec is fixed, without manual PVC deletion`, async () => {
+      harness.pods.canProvision = ({ className, size }) => className === undefined && size === "10Gi";
+      harness.create({ storage: { ...invalidStorage, ...policies } });
       await harness.startOperator();
       await harness.until(
-        "it says where to look",
+        "the status points to the PVC",
         () => harness.status?.message?.includes("`kubectl describe pvc data-demo-0`") === true,
       );
       harness.change({ storage: { ...storage, className: null } });
       await harness.untilReady();
-      expect(harness.pods.formations).to.have.length(1);
+      expect(harness.pods.bootstraps).to.have.length(1);
     });
 
-    it(`gives a new cluster no retained claim for ${what}`, async () => {
-      harness.pods.hasVolumes = ({ className, size }) => className === undefined && size === "10Gi";
-      harness.create({ storage: { ...wrong, ...policies } });
+    it(`replaces retained PVCs that request ${description} when the cluster is recreated`, async () => {
+      harness.pods.canProvision = ({ className, size }) => className === undefined && size === "10Gi";
+      harness.create({ storage: { ...invalidStorage, ...policies } });
       await harness.startOperator();
-      await harness.until("the pods wait", () => harness.api.objects.list("Pod").length === 3);
+      await harness.until("the pods are pending", () => harness.api.objects.list("Pod").length === 3);
       harness.api.objects.delete("DynamoCluster", "shop", "demo");
       for (const kind of ["StatefulSet", "Pod"])
         for (const { metadata } of harness.api.objects.list(kind))
@@ -148,140 +151,150 @@ describe("operator: reconcile", () => {
     });
   }
 
-  it("goes on with everything else where the class of the volumes lets none grow, and says so", async () => {
+  it("continues other steps and reports the error if the storage class does not support expansion", async () => {
     harness.create();
     await harness.startOperator();
     await harness.untilReady();
-    harness.api.beforeWrite = (what) => {
-      if (/^PATCH .*persistentvolumeclaims/.test(what))
-        throw new Refused(403, "Forbidden", "the storageclass must support resize");
+    harness.api.beforeWrite = (request) => {
+      if (/^PATCH .*persistentvolumeclaims/.test(request))
+        throw new StatusError(403, "Forbidden", "the storageclass must support resize");
     };
     const settings = { logLevel: "debug" };
     harness.change({ storage: { size: "20Gi", reclaimPolicy: "Retain", whenScaled: "Delete" }, settings });
     const restarts = (): number => harness.events.filter((reason) => reason === "NodeRestarted").length;
     await harness.until("all nodes have the new settings", () => restarts() === 3);
     await harness.until(
-      "it says why volumes do not grow",
+      "the expansion error is reported",
       () => harness.condition("Reconciled")?.reason === "Failed",
     );
     expect(harness.condition("Reconciled")?.message).to.contain("must support resize");
   });
 
-  it("says what the API server refuses, and begins no rollout before it is mended", async () => {
+  it("reports a rejected object and starts no rollout until the spec is fixed", async () => {
     harness.create();
     await harness.startOperator();
     await harness.untilReady();
-    harness.api.beforeWrite = (what) => {
-      if (/^PATCH .*statefulsets/.test(what)) throw new Refused(422, "Invalid", 'metadata.labels: "a b"');
+    harness.api.beforeWrite = (request) => {
+      if (/^PATCH .*statefulsets/.test(request))
+        throw new StatusError(422, "Invalid", 'metadata.labels: "a b"');
     };
     // A simultaneous storage change must not unblock the other steps.
     const storage = { size: "20Gi", reclaimPolicy: "Retain", whenScaled: "Delete" };
     harness.change({ pod: { labels: { team: "a b" } }, storage });
-    await harness.until("it is told", () => harness.status?.phase === "Degraded");
+    await harness.until("the cluster is Degraded", () => harness.status?.phase === "Degraded");
     expect(harness.status?.message).to.contain('metadata.labels: "a b"');
     expect(harness.condition("Ready")?.status).to.equal("False");
     expect(harness.condition("Progressing")).to.include({ status: "False", reason: "Blocked" });
-    await harness.later(60_000);
-    expect(harness.events).to.not.include.members(["RolloutStarted"]).and.not.include.members(["NodeRestarted"]);
+    await harness.advance(60_000);
+    expect(harness.events)
+      .to.not.include.members(["RolloutStarted"])
+      .and.not.include.members(["NodeRestarted"]);
     harness.api.beforeWrite = () => undefined;
     harness.change({ pod: { labels: { team: "ab" } } });
-    await harness.until("the pods are new", () => harness.events.includes("RolloutCompleted"));
+    await harness.until("the rollout is complete", () => harness.events.includes("RolloutCompleted"));
     expect(harness.events).to.include("RolloutStarted");
     await harness.untilReady();
   });
 
-  it("sees all nodes while volumes grow, and is not Ready before new pods get the size, too", async () => {
+  it("keeps reporting all nodes during volume expansion, and is not Ready until the PVC template is updated", async () => {
     harness.create();
     await harness.startOperator();
     await harness.untilReady();
     const template = (): string =>
       JSON.stringify(harness.api.objects.find("StatefulSet", "shop", "demo")?.spec?.["volumeClaimTemplates"]);
-    const seen = new Set<string>();
+    const states = new Set<string>();
     harness.api.objects.onChange(({ object }) => {
       if (object.kind !== "DynamoCluster") return;
       const { phase, size, readyNodes, ring, observedGeneration } = harness.status!;
       if (observedGeneration !== object.metadata.generation) return;
-      const isThere = template()?.includes("20Gi") ?? false;
+      const isUpdated = template()?.includes("20Gi") ?? false;
       const available = harness.condition("Available")?.reason;
-      seen.add([available, size, readyNodes, ring?.members, phase, isThere ? "done" : "growing"].join(" "));
+      states.add(
+        [available, size, readyNodes, ring?.members, phase, isUpdated ? "done" : "growing"].join(" "),
+      );
     });
     harness.change({ storage: { size: "20Gi", reclaimPolicy: "Retain", whenScaled: "Delete" } });
-    await harness.until("new pods get it", () => template()?.includes("20Gi"));
+    await harness.until("the PVC template is updated", () => template()?.includes("20Gi"));
     await harness.untilReady();
-    expect([...seen]).to.include("QuorumAvailable 3 3 3 Ready done");
+    expect([...states]).to.include("QuorumAvailable 3 3 3 Ready done");
     const others = ["QuorumAvailable 3 3 3 Updating growing", "QuorumAvailable 3 3 3 Updating done"];
-    expect([...seen].filter((each) => !others.includes(each))).to.deep.equal(["QuorumAvailable 3 3 3 Ready done"]);
+    expect([...states].filter((each) => !others.includes(each))).to.deep.equal([
+      "QuorumAvailable 3 3 3 Ready done",
+    ]);
     expect(harness.api.objects.list("Event").filter(({ type }) => type === "Warning")).to.deep.equal([]);
   });
 
-  it("restarts the nodes one at a time when somebody asks kubectl for that, and once", async () => {
+  it("restarts each node exactly once, one at a time, on kubectl rollout restart", async () => {
     harness.create();
     await harness.startOperator();
     await harness.untilReady();
     const uids = (): string[] => harness.api.objects.list("Pod").map(({ metadata }) => metadata.uid);
     const before = uids();
-    let fewest = 3;
-    harness.api.objects.onChange(() => (fewest = Math.min(fewest, harness.api.objects.list("Pod").length)));
+    let minPods = 3;
+    harness.api.objects.onChange(() => (minPods = Math.min(minPods, harness.api.objects.list("Pod").length)));
     const annotations = { "kubectl.kubernetes.io/restartedAt": "2026-01-01T00:00:00Z" };
     harness.api.objects.mergePatch("StatefulSet", "shop", "demo", {
       spec: { template: { metadata: { annotations } } },
     });
-    await harness.until("all pods are new", () => {
+    await harness.until("all pods are replaced", () => {
       const now = uids();
       return now.length === 3 && now.every((uid) => !before.includes(uid));
     });
     await harness.untilReady();
-    expect(fewest).to.equal(2);
+    expect(minPods).to.equal(2);
     const restarts = harness.events.filter((reason) => reason === "NodeRestarted");
     expect(restarts).to.have.length(3);
     expect(harness.api.objects.list("Event").filter(({ type }) => type === "Warning")).to.deep.equal([]);
   });
 
-  it("shows within seconds that the nodes have delivered their hints", async () => {
-    const isShown = (count: number) => harness.status?.nodes?.every(({ hintsPending }) => hintsPending === count);
-    harness.pods.hints = { "of another": 3 };
+  it("updates the pending hint count within seconds", async () => {
+    const isReported = (count: number) =>
+      harness.status?.nodes?.every(({ hintsPending }) => hintsPending === count);
+    harness.pods.hints = { "another-node": 3 };
     harness.create();
     await harness.startOperator();
     await harness.untilReady();
-    await harness.until("all hints are shown", () => isShown(3) === true);
+    await harness.until("the hints are reported", () => isReported(3) === true);
     harness.pods.hints = {};
-    await harness.until("none is", () => isShown(0) === true);
+    await harness.until("no hints are reported", () => isReported(0) === true);
   });
 
-  it("gives the id of a lost volume back to the node that came up empty", async () => {
+  it("assigns the lost member's ID to a node that comes back with an empty volume", async () => {
     harness.create();
     await harness.startOperator();
     await harness.untilReady();
     const lost = harness.pods.volumes.get("demo-1")!.id;
     harness.api.objects.delete("PersistentVolumeClaim", "shop", "data-demo-1");
     harness.api.objects.delete("Pod", "shop", "demo-1");
-    await harness.until("the node has its id again", () => harness.pods.volumes.get("demo-1")!.id === lost);
+    await harness.until("the node has its old ID", () => harness.pods.volumes.get("demo-1")!.id === lost);
     await harness.untilReady();
-    expect(harness.pods.formations).to.have.length(1);
+    expect(harness.pods.bootstraps).to.have.length(1);
   });
 
-  it("survives a watch that is cut and one that says nothing for a while", async () => {
+  it("survives a watch that is disconnected and then stalls", async () => {
     harness.create();
     await harness.startOperator();
     await harness.untilReady();
-    harness.api.cutWatches();
-    harness.api.watchesHeld = true;
-    harness.api.objects.mergePatch("DynamoCluster", "shop", "demo", { spec: { settings: { logLevel: "warn" } } });
-    await harness.later(2_000);
-    harness.api.releaseWatches();
+    harness.api.disconnectWatches();
+    harness.api.watchesPaused = true;
+    harness.api.objects.mergePatch("DynamoCluster", "shop", "demo", {
+      spec: { settings: { logLevel: "warn" } },
+    });
+    await harness.advance(2_000);
+    harness.api.resumeWatches();
     const level = (): string | undefined =>
       (harness.api.objects.get("ConfigMap", "shop", "demo-nodes")["data"] as Record<string, string>)[
         "DYNAMOKV_LOG_LEVEL"
       ];
-    await harness.until("the change arrived", () => level() === "warn");
+    await harness.until("the change is applied", () => level() === "warn");
   });
 
-  it("looks again where a node says that it cannot begin yet, and shows that it does", async () => {
-    let isShown = false;
+  it("reports the wait and retries when a node rejects a ring change as premature", async () => {
+    let isReported = false;
     let budget: unknown;
-    harness.pods.refusal = () => {
+    harness.pods.rejectChange = () => {
       budget = harness.api.objects.get("PodDisruptionBudget", "shop", "demo").spec;
-      if (isShown) return undefined;
+      if (isReported) return undefined;
       return "not_joinable";
     };
     harness.create();
@@ -289,37 +302,40 @@ describe("operator: reconcile", () => {
     await harness.untilReady();
     harness.change({ size: 4 });
     await harness.until(
-      "it says why it waits",
-      () => harness.condition("Scaled")?.message.includes("look again") === true,
+      "the status explains the wait",
+      () => harness.condition("Scaled")?.message.includes("try again") === true,
     );
-    isShown = true;
-    await harness.until("four members", () => harness.status?.ring?.members === 4 && harness.status.phase === "Ready");
-    expect(budget, "drains count the node before it joins").to.include({ minAvailable: 3 });
+    isReported = true;
+    await harness.until(
+      "four members",
+      () => harness.status?.ring?.members === 4 && harness.status.phase === "Ready",
+    );
+    expect(budget, "the budget counts the node before it joins").to.include({ minAvailable: 3 });
     const reasons = harness.api.objects.list("Event").map((event) => event["reason"]);
     expect(reasons).to.include("ScalingStarted").and.not.include("ReconcileFailed");
   });
 
-  it("grows and shrinks, deletes the claims of the nodes that left, and grows over the same names", async () => {
+  it("scales up and down, deletes decommissioned PVCs and reuses their names", async () => {
     harness.create();
     await harness.startOperator();
     await harness.untilReady();
     const claims = (): string[] =>
       harness.api.objects.list("PersistentVolumeClaim").map(({ metadata }) => metadata.uid);
     const before = claims();
-    const isOf = (size: number) => (): boolean =>
+    const hasSize = (size: number) => (): boolean =>
       harness.status?.ring?.members === size && claims().length === size && harness.status.phase === "Ready";
     harness.change({ size: 5 });
-    await harness.until("five members", isOf(5));
+    await harness.until("five members", hasSize(5));
     expect(harness.condition("Scaled")?.status).to.equal("True");
-    const grown = claims();
+    const claimsAfterScaleUp = claims();
     harness.change({ size: 3 });
-    await harness.until("three members", isOf(3));
+    await harness.until("three members", hasSize(3));
     expect(claims()).to.deep.equal(before);
     harness.change({ size: 5 });
-    await harness.until("five members again", isOf(5));
+    await harness.until("five members again", hasSize(5));
     expect(
-      claims().filter((uid) => grown.includes(uid)),
-      "claims used twice",
+      claims().filter((uid) => claimsAfterScaleUp.includes(uid)),
+      "reused PVCs",
     ).to.deep.equal(before);
     expect(harness.pods.changes).to.deep.equal(["join 2", "leave 2", "join 2"]);
     expect(harness.events).to.include.members([
@@ -330,15 +346,15 @@ describe("operator: reconcile", () => {
     ]);
   });
 
-  it("takes a leave back when the size is raised again in the middle, and moves nobody", async () => {
+  it("cancels a leave in progress when the size is increased again", async () => {
     harness.create({ size: 5 });
     await harness.startOperator();
     await harness.untilReady();
-    harness.pods.looksOfAChange = Infinity;
+    harness.pods.pollsPerChange = Infinity;
     harness.change({ size: 3 });
-    await harness.until("the leave has begun", () => harness.pods.changes.length === 1);
+    await harness.until("the leave has started", () => harness.pods.changes.length === 1);
     harness.change({ size: 5 });
-    await harness.until("it is taken back", () => harness.pods.changes.includes("cancel leave"));
+    await harness.until("the leave is canceled", () => harness.pods.changes.includes("cancel leave"));
     await harness.untilReady();
     expect(harness.status).to.include({ size: 5, readyNodes: 5 });
     expect(harness.events).to.include("ScalingCanceled");

@@ -1,6 +1,6 @@
 import { expect } from "chai";
 import type { DynamoRestoreStatus } from "../../../../operator/api/v1alpha1/restore.ts";
-import { Refused } from "../double/object-store.ts";
+import { StatusError } from "../double/object-store.ts";
 import { OperatorHarness } from "../double/operator-harness.ts";
 
 const NAS = { volumeClaim: "nas" };
@@ -11,8 +11,8 @@ const SUMMARY = {
   changed: 2,
   deleted: 0,
   expired: 0,
-  refused: 0,
-  damaged: 0,
+  rejected: 0,
+  corrupt: 0,
 };
 
 describe("operator: restores", () => {
@@ -23,7 +23,7 @@ describe("operator: restores", () => {
   });
   afterEach(() => harness.stop());
 
-  function make(name: string, spec: Record<string, unknown> = {}): void {
+  function createRestore(name: string, spec: Record<string, unknown> = {}): void {
     harness.api.objects.create({
       apiVersion: "dynamokv.io/v1alpha1",
       kind: "DynamoRestore",
@@ -42,7 +42,7 @@ describe("operator: restores", () => {
   }
 
   /** Simulates the completion of a restore's Job. */
-  function endJob(name: string, { exitCode, message }: { exitCode: number; message: string }): void {
+  function finishJob(name: string, { exitCode, message }: { exitCode: number; message: string }): void {
     const finishedAt = "2026-01-01T03:00:00Z";
     const state = { terminated: { exitCode, message, finishedAt } };
     harness.api.objects.create({
@@ -56,25 +56,28 @@ describe("operator: restores", () => {
     harness.api.objects.mergePatch("Job", "shop", name, { status: { conditions } });
   }
 
-  function selectorOfClients(): unknown {
+  function clientSelector(): unknown {
     return harness.api.objects.get("Service", "shop", "demo").spec?.["selector"];
   }
 
-  it("fill a new cluster before its clients are admitted, and never again", async () => {
-    harness.create({ restoreFrom: NAS, backup: { schedule: "0 3 * * *", keep: 1, to: NAS } });
+  it("restores a new cluster exactly once, before admitting clients", async () => {
+    harness.create({
+      restoreFrom: NAS,
+      backup: { schedule: "0 3 * * *", retentionCount: 1, destination: NAS },
+    });
     await harness.startOperator();
     await harness.until(
-      "the Job is there",
+      "the Job is created",
       () => harness.api.objects.find("Job", "shop", "demo-restore") !== undefined,
     );
-    await harness.until("the phase", () => harness.status?.phase === "Restoring");
-    expect(selectorOfClients()).to.include({ "dynamokv.io/restoring": "true" });
+    await harness.until("the phase is Restoring", () => harness.status?.phase === "Restoring");
+    expect(clientSelector()).to.include({ "dynamokv.io/restoring": "true" });
     expect(harness.api.objects.get("CronJob", "shop", "demo-backup").spec).to.include({ suspend: true });
     expect(harness.condition("Ready")).to.include({ status: "False", reason: "Restoring" });
 
-    endJob("demo-restore", { exitCode: 0, message: JSON.stringify(SUMMARY) });
+    finishJob("demo-restore", { exitCode: 0, message: JSON.stringify(SUMMARY) });
     await harness.untilReady();
-    expect(selectorOfClients()).not.to.have.property("dynamokv.io/restoring");
+    expect(clientSelector()).not.to.have.property("dynamokv.io/restoring");
     expect(harness.api.objects.get("CronJob", "shop", "demo-backup").spec).not.to.have.property("suspend");
     expect(harness.condition("Restored")?.status).to.equal("True");
     expect(statusOf("demo-restore")).to.include({
@@ -87,126 +90,139 @@ describe("operator: restores", () => {
 
     harness.api.objects.delete("Job", "shop", "demo-restore");
     harness.api.objects.delete("DynamoRestore", "shop", "demo-restore");
-    await harness.later(60_000);
+    await harness.advance(60_000);
     expect(harness.api.objects.list("Job")).to.deep.equal([]);
     expect(harness.status?.phase).to.equal("Ready");
   });
 
-  it("of a new cluster that fail keep clients waiting, until a person decides", async () => {
+  it("keeps clients blocked after a failed initial restore until an administrator acts", async () => {
     harness.create({ restoreFrom: NAS });
     await harness.startOperator();
     await harness.until(
-      "the Job is there",
+      "the Job is created",
       () => harness.api.objects.find("Job", "shop", "demo-restore") !== undefined,
     );
-    endJob("demo-restore", { exitCode: 2, message: "dynamokv: wrong key" });
-    await harness.until("the failure is told", () => harness.condition("Restored")?.reason === "RestoreFailed");
-    expect(harness.condition("Restored")?.message).to.include("wrong key").and.include("delete dynamorestore");
-    expect(selectorOfClients()).to.include({ "dynamokv.io/restoring": "true" });
+    finishJob("demo-restore", { exitCode: 2, message: "dynamokv: wrong key" });
+    await harness.until(
+      "the failure is reported",
+      () => harness.condition("Restored")?.reason === "RestoreFailed",
+    );
+    expect(harness.condition("Restored")?.message)
+      .to.include("wrong key")
+      .and.include("delete dynamorestore");
+    expect(clientSelector()).to.include({ "dynamokv.io/restoring": "true" });
 
     harness.change({ restoreFrom: null });
     await harness.untilReady();
-    expect(selectorOfClients()).not.to.have.property("dynamokv.io/restoring");
+    expect(clientSelector()).not.to.have.property("dynamokv.io/restoring");
   });
 
-  it("of a new cluster mix no two backups: if keys are there, a corrected spec waits for a person", async () => {
+  it("waits for an administrator instead of mixing two backups if restoreFrom changes after keys were written", async () => {
     harness.create({ restoreFrom: { volumeClaim: "wrong" } });
     await harness.startOperator();
     await untilPhase("demo-restore", "Running");
     harness.change({ restoreFrom: NAS });
     const status = () => JSON.stringify(harness.api.objects.find("DynamoCluster", "shop", "demo")?.status);
-    await harness.until("it says why it waits", () => status().includes("keys are restored already"));
+    await harness.until("the status explains the wait", () =>
+      status().includes("keys have already been restored"),
+    );
     expect(harness.api.objects.find("DynamoRestore", "shop", "demo-restore")?.spec).to.include({
       volumeClaim: "wrong",
     });
-    expect(selectorOfClients()).to.include({ "dynamokv.io/restoring": "true" });
+    expect(clientSelector()).to.include({ "dynamokv.io/restoring": "true" });
   });
 
-  it("of a new cluster begin again when the spec is corrected", async () => {
-    harness.pods.keysOfMember = 0;
+  it("restarts the initial restore when restoreFrom is corrected", async () => {
+    harness.pods.keysPerMember = 0;
     harness.create({ restoreFrom: { volumeClaim: "typo" } });
     await harness.startOperator();
     const { conditions } = await untilPhase("demo-restore", "Running");
     expect(conditions?.find(({ type }) => type === "Ready")?.status).to.equal("Unknown");
     harness.change({ restoreFrom: NAS });
     const restore = () => harness.api.objects.find("DynamoRestore", "shop", "demo-restore");
-    await harness.until("it reads the other place", () => restore()?.spec?.["volumeClaim"] === "nas");
-    expect(selectorOfClients()).to.include({ "dynamokv.io/restoring": "true" });
+    await harness.until(
+      "the restore uses the new location",
+      () => restore()?.spec?.["volumeClaim"] === "nas",
+    );
+    expect(clientSelector()).to.include({ "dynamokv.io/restoring": "true" });
   });
 
-  it("go on where they were when the operator restarts, with one Job", async () => {
+  it("resumes after an operator restart without creating a second Job", async () => {
     harness.create({});
     await harness.startOperator();
     await harness.untilReady();
-    make("again");
+    createRestore("again");
     await untilPhase("again", "Running");
     await harness.stopOperator();
-    endJob("again", { exitCode: 0, message: JSON.stringify(SUMMARY) });
+    finishJob("again", { exitCode: 0, message: JSON.stringify(SUMMARY) });
     await harness.startOperator();
-    expect((await untilPhase("again", "Succeeded")).message).to.equal("20 keys were written");
+    expect((await untilPhase("again", "Succeeded")).message).to.equal("restored 20 keys");
     expect(harness.api.objects.list("Job")).to.have.length(1);
   });
 
-  it("get no late report that was meant for an earlier restore of the same name", async () => {
+  it("does not apply a late status update to a new restore with the same name", async () => {
     harness.create({});
     await harness.startOperator();
     await harness.untilReady();
-    make("again");
+    createRestore("again");
     await untilPhase("again", "Running");
-    harness.api.beforeWrite = (what) => {
-      if (!what.endsWith("/dynamorestores/again/status")) return;
+    harness.api.beforeWrite = (request) => {
+      if (!request.endsWith("/dynamorestores/again/status")) return;
       harness.api.beforeWrite = () => undefined;
       harness.api.objects.delete("DynamoRestore", "shop", "again");
-      make("again", { cluster: "other" });
+      createRestore("again", { cluster: "other" });
     };
-    endJob("again", { exitCode: 0, message: JSON.stringify(SUMMARY) });
+    finishJob("again", { exitCode: 0, message: JSON.stringify(SUMMARY) });
     const spec = () => harness.api.objects.find("DynamoRestore", "shop", "again")?.spec;
     await harness.until(
-      "the new one has a status",
+      "the new restore has a status",
       () => spec()?.["cluster"] === "other" && statusOf("again") !== undefined,
     );
     expect(statusOf("again")?.phase).to.equal("Pending");
     expect(harness.events).not.to.include("RestoreCompleted");
   });
 
-  it("say why the API server refuses their Job or its pod", async () => {
+  it("reports the error when the API server rejects the Job or its pod", async () => {
     harness.create({});
     await harness.startOperator();
     await harness.untilReady();
-    harness.api.beforeWrite = (what) => {
-      if (what.includes("/jobs")) throw new Refused(403, "Forbidden", "exceeded quota: jobs");
+    harness.api.beforeWrite = (request) => {
+      if (request.includes("/jobs")) throw new StatusError(403, "Forbidden", "exceeded quota: jobs");
     };
-    make("again");
+    createRestore("again");
     expect((await untilPhase("again", "Pending")).message).to.include("exceeded quota: jobs");
     harness.api.beforeWrite = () => undefined;
     await untilPhase("again", "Running");
     harness.api.objects.create({
       apiVersion: "events.k8s.io/v1",
       kind: "Event",
-      metadata: { name: "refusal", namespace: "shop" },
+      metadata: { name: "failed-create", namespace: "shop" },
       reason: "FailedCreate",
       note: "must specify limits.cpu",
     });
-    await harness.until("it is told", () => statusOf("again")?.message?.includes("limits.cpu") === true);
+    await harness.until(
+      "the error is reported",
+      () => statusOf("again")?.message?.includes("limits.cpu") === true,
+    );
   });
 
-  it("let no backup begin meanwhile: it would have half of the keys, and could replace the one that is read", async () => {
-    harness.create({ backup: { schedule: "0 3 * * *", keep: 1, to: NAS } });
+  it("suspends backups during a restore, because they would be partial and could prune its source", async () => {
+    harness.create({ backup: { schedule: "0 3 * * *", retentionCount: 1, destination: NAS } });
     await harness.startOperator();
     await harness.untilReady();
     const isSuspended = (): boolean =>
       harness.api.objects.get("CronJob", "shop", "demo-backup").spec?.["suspend"] === true;
     expect(isSuspended()).to.equal(false);
-    make("again");
-    await harness.until("backups wait", isSuspended);
-    endJob("again", { exitCode: 0, message: JSON.stringify(SUMMARY) });
-    await harness.until("backups go on", () => !isSuspended());
+    createRestore("again");
+    await harness.until("backups are suspended", isSuspended);
+    finishJob("again", { exitCode: 0, message: JSON.stringify(SUMMARY) });
+    await harness.until("backups are resumed", () => !isSuspended());
   });
 
-  it("wait for their cluster, and say so", async () => {
-    make("early");
+  it("stays Pending until the cluster exists", async () => {
+    createRestore("early");
     await harness.startOperator();
-    expect((await untilPhase("early", "Pending")).message).to.include("no DynamoCluster demo");
+    expect((await untilPhase("early", "Pending")).message).to.include("DynamoCluster demo not found");
     harness.create({});
     await untilPhase("early", "Running");
   });

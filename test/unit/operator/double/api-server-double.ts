@@ -3,7 +3,7 @@ import { createServer, type IncomingMessage, type Server, type ServerResponse } 
 import type { AddressInfo } from "node:net";
 import { KubeConfig } from "@kubernetes/client-node";
 import { RESOURCES } from "../../../../operator/kube/client.ts";
-import { type Change, ObjectStore, Refused, type StoredObject } from "./object-store.ts";
+import { type Change, ObjectStore, StatusError, type StoredObject } from "./object-store.ts";
 
 /**
  * An in-process fake API server over real HTTP that supports lists, watches, server-side apply and
@@ -14,25 +14,25 @@ export class ApiServerDouble {
   readonly objects = new ObjectStore();
   readonly requests: string[] = [];
   /** Called before each write. If it throws, the write is rejected with that error. */
-  beforeWrite: (what: string) => void = () => undefined;
+  beforeWrite: (request: string) => void = () => undefined;
   /** Called after each write with the write count. If it throws, the caller receives that error. */
   afterWrite: (count: number) => void = () => undefined;
   /** Called before each list, get and watch. If it throws, the caller receives that error. */
   beforeRead: (isWatch: boolean) => void = () => undefined;
   /** While true, watch events are buffered instead of delivered. */
-  watchesHeld = false;
+  watchesPaused = false;
   /** While true, requests are accepted but get no response. */
   hangs = false;
   writes = 0;
   readonly #server: Server;
   readonly #watches = new Set<{ readonly kind: string; readonly response: ServerResponse }>();
-  readonly #held: Change[] = [];
+  readonly #bufferedChanges: Change[] = [];
 
   constructor() {
-    this.#server = createServer((request, response) => void this.#answer(request, response));
+    this.#server = createServer((request, response) => void this.#handle(request, response));
     this.objects.onChange((change) => {
-      if (this.watchesHeld) this.#held.push(change);
-      else this.#tell(change);
+      if (this.watchesPaused) this.#bufferedChanges.push(change);
+      else this.#broadcast(change);
     });
   }
 
@@ -50,25 +50,25 @@ export class ApiServerDouble {
     return config;
   }
 
-  releaseWatches(): void {
-    this.watchesHeld = false;
-    for (const change of this.#held.splice(0)) this.#tell(change);
+  resumeWatches(): void {
+    this.watchesPaused = false;
+    for (const change of this.#bufferedChanges.splice(0)) this.#broadcast(change);
   }
 
   /** Disconnects every watch, as an API server restart would. */
-  cutWatches(): void {
+  disconnectWatches(): void {
     for (const { response } of this.#watches) response.destroy();
     this.#watches.clear();
   }
 
   async stop(): Promise<void> {
-    this.cutWatches();
+    this.disconnectWatches();
     this.#server.closeAllConnections();
     this.#server.close();
     await once(this.#server, "close").catch(() => undefined);
   }
 
-  async #answer(request: IncomingMessage, response: ServerResponse): Promise<void> {
+  async #handle(request: IncomingMessage, response: ServerResponse): Promise<void> {
     const url = new URL(request.url ?? "/", "http://double");
     this.requests.push(`${request.method} ${url.pathname}`);
     const chunks: Buffer[] = [];
@@ -77,37 +77,37 @@ export class ApiServerDouble {
       chunks.length === 0 ? {} : (JSON.parse(Buffer.concat(chunks).toString()) as Record<string, unknown>);
     if (this.hangs) return;
     try {
-      const place = placeOf(url.pathname);
+      const target = parseResourcePath(url.pathname);
       if (request.method === "GET") this.beforeRead(url.searchParams.get("watch") === "true");
       if (request.method === "GET" && url.searchParams.get("watch") === "true") {
-        this.#watch(place.kind, Number(url.searchParams.get("resourceVersion")), response);
+        this.#watch(target.kind, Number(url.searchParams.get("resourceVersion")), response);
         return;
       }
-      const answer = request.method === "GET" ? this.#read(place) : this.#write(request, url, place, body);
-      send(response, 200, answer);
+      const result = request.method === "GET" ? this.#read(target) : this.#write(request, url, target, body);
+      send(response, 200, result);
     } catch (error) {
-      if (!(error instanceof Refused)) throw error;
+      if (!(error instanceof StatusError)) throw error;
       const { status: code, reason, message } = error;
       send(response, code, { kind: "Status", status: "Failure", code, reason, message });
     }
   }
 
-  #read({ kind, namespace, name }: Place): unknown {
+  #read({ kind, namespace, name }: ResourcePath): unknown {
     if (name !== "") return this.objects.get(kind, namespace, name);
     return { metadata: { resourceVersion: String(this.objects.version) }, items: this.objects.list(kind) };
   }
 
-  #write(request: IncomingMessage, url: URL, place: Place, body: Record<string, unknown>): unknown {
-    const what = `${request.method} ${url.pathname}`;
-    this.beforeWrite(what);
-    const done = this.#change(request, url, place, body);
+  #write(request: IncomingMessage, url: URL, target: ResourcePath, body: Record<string, unknown>): unknown {
+    const description = `${request.method} ${url.pathname}`;
+    this.beforeWrite(description);
+    const result = this.#change(request, url, target, body);
     this.writes += 1;
     this.afterWrite(this.writes);
-    return done;
+    return result;
   }
 
-  #change(request: IncomingMessage, url: URL, place: Place, body: Record<string, unknown>): unknown {
-    const { kind, namespace, name, subresource } = place;
+  #change(request: IncomingMessage, url: URL, target: ResourcePath, body: Record<string, unknown>): unknown {
+    const { kind, namespace, name, subresource } = target;
     switch (request.method ?? "") {
       case "POST":
         if (subresource === "eviction") {
@@ -139,25 +139,26 @@ export class ApiServerDouble {
     for (const change of this.objects.changes) if (change.version > since) writeChange(watch, change);
   }
 
-  #tell(change: Change): void {
+  #broadcast(change: Change): void {
     for (const watch of this.#watches) writeChange(watch, change);
   }
 }
 
-interface Place {
+interface ResourcePath {
   readonly kind: string;
   readonly namespace: string;
   readonly name: string;
   readonly subresource: string;
 }
 
-function placeOf(path: string): Place {
+function parseResourcePath(path: string): ResourcePath {
   const match =
     /^\/(?:api\/v1|apis\/[^/]+\/[^/]+)(?:\/namespaces\/([^/]+))?\/([^/]+)(?:\/([^/]+))?(?:\/([^/]+))?$/.exec(
       path,
     );
   const resource = Object.values(RESOURCES).find(({ plural }) => plural === match?.[2]);
-  if (match === null || resource === undefined) throw new Refused(404, "NotFound", `no such path: ${path}`);
+  if (match === null || resource === undefined)
+    throw new StatusError(404, "NotFound", `no such path: ${path}`);
   return {
     kind: resource.kind,
     namespace: match[1] ?? "",

@@ -9,7 +9,7 @@ export class JumpingClock implements Clock {
   readonly #isBusy: () => boolean;
   readonly #timers = new Set<{ readonly atMs: number; readonly callback: () => void }>();
   #nowMs = 0;
-  #isWatching = false;
+  #isPolling = false;
 
   constructor(isBusy: () => boolean = () => false) {
     this.#isBusy = isBusy;
@@ -20,21 +20,21 @@ export class JumpingClock implements Clock {
   readonly after = (delayMs: number, callback: () => void): (() => void) => {
     const timer = { atMs: this.#nowMs + delayMs, callback };
     this.#timers.add(timer);
-    if (!this.#isWatching) this.#watch();
+    if (!this.#isPolling) this.#schedulePoll();
     return () => this.#timers.delete(timer);
   };
 
-  #watch(): void {
-    this.#isWatching = this.#timers.size > 0;
-    if (!this.#isWatching) return;
-    setTimeout(() => void this.#look(), SETTLE_MS);
+  #schedulePoll(): void {
+    this.#isPolling = this.#timers.size > 0;
+    if (!this.#isPolling) return;
+    setTimeout(() => void this.#poll(), SETTLE_MS);
   }
 
-  async #look(): Promise<void> {
+  async #poll(): Promise<void> {
     // After this process stalls, the timer fires before the sockets are read, so let pending I/O run first.
-    for (let i = 0; i < SETTLE_TURNS; i++) await turn();
+    for (let i = 0; i < SETTLE_ITERATIONS; i++) await turn();
     if (!this.#isBusy()) this.#jump();
-    this.#watch();
+    this.#schedulePoll();
   }
 
   #jump(): void {
@@ -48,4 +48,4 @@ export class JumpingClock implements Clock {
 
 /** Real time for in-process messages, such as watch events, to arrive. */
 const SETTLE_MS = 5;
-const SETTLE_TURNS = 3;
+const SETTLE_ITERATIONS = 3;

@@ -33,7 +33,7 @@ export interface Change {
   readonly object: StoredObject;
 }
 
-export class Refused extends Error {
+export class StatusError extends Error {
   readonly status: number;
   readonly reason: string;
   constructor(status: number, reason: string, message: string) {
@@ -73,7 +73,7 @@ export class ObjectStore {
 
   get(kind: string, namespace: string, name: string): StoredObject {
     const found = this.find(kind, namespace, name);
-    if (found === undefined) throw new Refused(404, "NotFound", `${kind} "${name}" not found`);
+    if (found === undefined) throw new StatusError(404, "NotFound", `${kind} "${name}" not found`);
     return found;
   }
 
@@ -81,7 +81,7 @@ export class ObjectStore {
     const { kind, metadata } = object as unknown as StoredObject;
     const { namespace, name } = metadata;
     if (this.find(kind, namespace, name) !== undefined)
-      throw new Refused(409, "AlreadyExists", `${kind} "${name}" already exists`);
+      throw new StatusError(409, "AlreadyExists", `${kind} "${name}" already exists`);
     const created = structuredClone(object) as unknown as StoredObject;
     created.metadata.uid = `uid-${(this.#uids += 1)}`;
     created.metadata.generation = 1;
@@ -90,11 +90,11 @@ export class ObjectStore {
   }
 
   replace(object: Fields): StoredObject {
-    const given = object as unknown as StoredObject;
-    const live = this.get(given.kind, given.metadata.namespace, given.metadata.name);
-    if (given.metadata.resourceVersion !== live.metadata.resourceVersion)
-      throw new Refused(409, "Conflict", "the object has been modified");
-    return this.#change(live, structuredClone(given));
+    const incoming = object as unknown as StoredObject;
+    const live = this.get(incoming.kind, incoming.metadata.namespace, incoming.metadata.name);
+    if (incoming.metadata.resourceVersion !== live.metadata.resourceVersion)
+      throw new StatusError(409, "Conflict", "the object has been modified");
+    return this.#change(live, structuredClone(incoming));
   }
 
   apply(object: Fields, manager: string, subresource: "" | "status"): StoredObject {
@@ -102,12 +102,12 @@ export class ObjectStore {
     const key = `${manager} ${subresource} ${kind} ${metadata.namespace}/${metadata.name}`;
     const live = this.find(kind, metadata.namespace, metadata.name);
     if (live === undefined) {
-      if (subresource !== "") throw new Refused(404, "NotFound", `${kind} "${metadata.name}" not found`);
+      if (subresource !== "") throw new StatusError(404, "NotFound", `${kind} "${metadata.name}" not found`);
       this.#applied.set(key, structuredClone(object));
       return this.create(object);
     }
     if ((metadata.resourceVersion ?? live.metadata.resourceVersion) !== live.metadata.resourceVersion)
-      throw new Refused(409, "Conflict", `the ${kind} is not the one that was looked at`);
+      throw new StatusError(409, "Conflict", `precondition failed: the ${kind} has been modified`);
     const next = structuredClone(live);
     removeDropped(next, this.#applied.get(key) ?? {}, object);
     mergeInto(next, subresource === "" ? object : { status: object["status"] });
@@ -122,7 +122,7 @@ export class ObjectStore {
       (uid ?? live.metadata.uid) !== live.metadata.uid ||
       (resourceVersion ?? live.metadata.resourceVersion) !== live.metadata.resourceVersion
     )
-      throw new Refused(409, "Conflict", `the ${kind} is not the one that was looked at`);
+      throw new StatusError(409, "Conflict", `precondition failed: the ${kind} has been modified`);
     const next = structuredClone(live);
     mergeInto(next, patch);
     return this.#change(live, next);
@@ -140,30 +140,30 @@ export class ObjectStore {
       (preconditions.uid ?? uid) !== uid ||
       (preconditions.resourceVersion ?? resourceVersion) !== resourceVersion
     )
-      throw new Refused(409, "Conflict", `the ${kind} is not the one that was looked at`);
+      throw new StatusError(409, "Conflict", `precondition failed: the ${kind} has been modified`);
     this.#objects.delete(`${kind} ${namespace}/${name}`);
-    this.#tell("DELETED", live);
+    this.#notify("DELETED", live);
     return live;
   }
 
   #change(live: StoredObject, next: StoredObject): StoredObject {
     next.metadata.uid = live.metadata.uid;
     next.metadata.resourceVersion = live.metadata.resourceVersion;
-    if (same(live, next)) return live;
-    if (!same(live.spec?.["volumeClaimTemplates"], next.spec?.["volumeClaimTemplates"]))
-      throw new Refused(422, "Invalid", "updates to the claim templates of a StatefulSet are forbidden");
-    if (!same(live.spec, next.spec)) next.metadata.generation = live.metadata.generation + 1;
+    if (isEqual(live, next)) return live;
+    if (!isEqual(live.spec?.["volumeClaimTemplates"], next.spec?.["volumeClaimTemplates"]))
+      throw new StatusError(422, "Invalid", "updates to the claim templates of a StatefulSet are forbidden");
+    if (!isEqual(live.spec, next.spec)) next.metadata.generation = live.metadata.generation + 1;
     return this.#put(next, "MODIFIED");
   }
 
   #put(object: StoredObject, type: "ADDED" | "MODIFIED"): StoredObject {
     const { namespace, name } = object.metadata;
     this.#objects.set(`${object.kind} ${namespace}/${name}`, object);
-    this.#tell(type, object);
+    this.#notify(type, object);
     return object;
   }
 
-  #tell(type: Change["type"], object: StoredObject): void {
+  #notify(type: Change["type"], object: StoredObject): void {
     this.#version += 1;
     object.metadata.resourceVersion = String(this.#version);
     const change = { version: this.#version, type, object: structuredClone(object) };
@@ -172,7 +172,7 @@ export class ObjectStore {
   }
 }
 
-function same(a: unknown, b: unknown): boolean {
+function isEqual(a: unknown, b: unknown): boolean {
   return JSON.stringify(a) === JSON.stringify(b);
 }
 
@@ -186,11 +186,11 @@ function mergeInto(target: Fields, patch: Fields): void {
 }
 
 /** Removes the fields that a manager applied previously and now omits. */
-function removeDropped(target: Fields, before: Fields, now: Fields): void {
-  for (const [name, value] of Object.entries(before)) {
-    if (now[name] === undefined) delete target[name];
-    else if (isFields(value) && isFields(now[name]) && isFields(target[name]))
-      removeDropped(target[name], value, now[name]);
+function removeDropped(target: Fields, previous: Fields, current: Fields): void {
+  for (const [name, value] of Object.entries(previous)) {
+    if (current[name] === undefined) delete target[name];
+    else if (isFields(value) && isFields(current[name]) && isFields(target[name]))
+      removeDropped(target[name], value, current[name]);
   }
 }
 

@@ -2,9 +2,9 @@ import type { DynamoClusterSpec, DynamoClusterStatus } from "../../../../operato
 import { Controller } from "../../../../operator/controller/controller.ts";
 import { ApiConnection } from "../../../../operator/kube/api-connection.ts";
 import { KubeClient } from "../../../../operator/kube/client.ts";
-import { NodeInquiry } from "../../../../operator/kube/node-inquiry.ts";
+import { NodeClients } from "../../../../operator/kube/node-clients.ts";
 import { HANG_MS } from "../../until.ts";
-import { clusterOf } from "../observed-cluster.ts";
+import { makeCluster } from "../observed-cluster.ts";
 import { ApiServerDouble } from "./api-server-double.ts";
 import { JumpingClock } from "./jumping-clock.ts";
 import { PodsDouble } from "./pod-double.ts";
@@ -30,7 +30,7 @@ export class OperatorHarness {
       namespace: "dynamokv",
       log: () => undefined,
       clock: this.clock,
-      nodes: new NodeInquiry((pod) => this.pods.endpointOf(pod)),
+      nodes: new NodeClients((pod) => this.pods.endpointOf(pod)),
     });
     await this.#controller.start();
   }
@@ -46,7 +46,7 @@ export class OperatorHarness {
   }
 
   create(spec: Partial<DynamoClusterSpec> = {}): void {
-    const { metadata, ...rest } = clusterOf(spec);
+    const { metadata, ...rest } = makeCluster(spec);
     this.api.objects.create({ ...rest, metadata: { name: metadata.name, namespace: metadata.namespace } });
   }
 
@@ -67,23 +67,25 @@ export class OperatorHarness {
     return this.api.objects.find("DynamoCluster", "shop", "demo")?.status;
   }
 
-  async until(what: string, holds: () => boolean): Promise<void> {
-    const untilMs = performance.now() + HANG_MS;
-    while (!holds()) {
-      if (performance.now() > untilMs)
-        throw new Error(`not within ${HANG_MS} ms: ${what}; ${JSON.stringify(this.status?.message)}`);
+  async until(description: string, predicate: () => boolean): Promise<void> {
+    const deadlineMs = performance.now() + HANG_MS;
+    while (!predicate()) {
+      if (performance.now() > deadlineMs)
+        throw new Error(
+          `timed out after ${HANG_MS} ms waiting for: ${description}; ${JSON.stringify(this.status?.message)}`,
+        );
       await new Promise((resolve) => setTimeout(resolve, 5));
     }
   }
 
   /** Waits for virtual time to pass. The operator requeues an idle cluster every 30 seconds. */
-  async later(delayMs: number): Promise<void> {
-    const untilMs = this.clock.nowMs() + delayMs;
-    await this.until(`${delayMs} ms later`, () => this.clock.nowMs() >= untilMs);
+  async advance(delayMs: number): Promise<void> {
+    const targetMs = this.clock.nowMs() + delayMs;
+    await this.until(`${delayMs} ms later`, () => this.clock.nowMs() >= targetMs);
   }
 
   async untilReady(): Promise<void> {
-    await this.until("Ready and at rest", () => {
+    await this.until("Ready and not Progressing", () => {
       const progressing = this.status?.conditions?.find(({ type }) => type === "Progressing");
       return this.status?.phase === "Ready" && progressing?.status === "False";
     });

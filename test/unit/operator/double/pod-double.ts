@@ -6,13 +6,13 @@ import type { SecureContext } from "node:tls";
 import type { V1Pod, V1StatefulSet } from "@kubernetes/client-node";
 import type { BucketList } from "../../../../common/api/admin.ts";
 import type { AccessRules, AccessVersion } from "../../../../common/api/auth.ts";
-import { AUTHORITY_FIELD } from "../../../../common/api/deployment.ts";
+import { ISSUER_FIELD } from "../../../../common/api/deployment.ts";
 import type { RingChangeRequest } from "../../../../common/api/ring.ts";
 import { issueCertificate } from "../../../../node/adapters/certificate-issuer.ts";
 import { type Storage, storageOf } from "../../../../operator/resources/statefulset.ts";
 import type { ApiServerDouble } from "./api-server-double.ts";
 import type { StoredObject } from "./object-store.ts";
-import { hashOf, type RingDouble, ringOf } from "./ring-double.ts";
+import { fakeRingHash, type RingDouble, toAdminRing } from "./ring-double.ts";
 
 /**
  * Simulates the parts of Kubernetes and of the nodes that the operator can observe:
@@ -24,7 +24,6 @@ import { hashOf, type RingDouble, ringOf } from "./ring-double.ts";
  * Like real nodes, the fake ones store their ring on their volumes.
  */
 
-
 interface Volume {
   id: string;
   ring: RingDouble | undefined;
@@ -34,34 +33,34 @@ interface Volume {
 
 const NO_VOLUME = "pod has unbound immediate PersistentVolumeClaims";
 
-const SETTLING = ["StatefulSet", "Pod", "PersistentVolumeClaim"];
+const WATCHED_KINDS = ["StatefulSet", "Pod", "PersistentVolumeClaim"];
 
 export class PodsDouble {
   readonly #api: ApiServerDouble;
   readonly volumes = new Map<string, Volume>();
   readonly #servers = new Map<string, Server>();
   readonly serversByAddress = new Map<string, NetServer>();
-  readonly formations: string[][] = [];
+  readonly bootstraps: string[][] = [];
   /** A log of the ring changes that were started or canceled. */
   readonly changes: string[] = [];
   /** Called for each ring change request. Returns an error code to reject it. */
-  refusal: () => string | undefined = () => undefined;
+  rejectChange: () => string | undefined = () => undefined;
   /** Returns the container's waiting reason if a pod with this image cannot start. */
-  troubleWith: (image: string) => string | undefined = () => undefined;
+  waitingReasonFor: (image: string) => string | undefined = () => undefined;
   /** Whether such a volume can be provisioned. If not, the PVC stays unbound and its pod is not scheduled. */
-  hasVolumes: (storage: Storage) => boolean = () => true;
-  keysOfMember = 10;
+  canProvision: (storage: Storage) => boolean = () => true;
+  keysPerMember = 10;
   /** Each node's pending hints, by owner. */
   hints: Readonly<Record<string, number>> = {};
   /** A ring change completes after this many requests for the ring. */
-  looksOfAChange = 6;
+  pollsPerChange = 6;
   /** The ACL, which all nodes share without any propagation delay. */
   access: { readonly version: number; readonly rules: AccessRules } = {
     version: 0,
     rules: { anonymous: "none", users: {} },
   };
-  storesAccess = (_pod: string): boolean => true;
-  #looks = 0;
+  canStoreAcl = (_pod: string): boolean => true;
+  #polls = 0;
   #context: SecureContext | undefined;
   #addresses = 0;
   #stopListening: () => void;
@@ -71,7 +70,7 @@ export class PodsDouble {
   constructor(api: ApiServerDouble) {
     this.#api = api;
     this.#stopListening = api.objects.onChange(({ object }) => {
-      if (SETTLING.includes(object.kind)) this.#later();
+      if (WATCHED_KINDS.includes(object.kind)) this.#scheduleSettle();
     });
   }
 
@@ -96,7 +95,7 @@ export class PodsDouble {
     return this.#changesToSettle > 0;
   }
 
-  #later(): void {
+  #scheduleSettle(): void {
     this.#changesToSettle += 1;
     this.#busy = this.#busy.then(async () => {
       await this.#settle();
@@ -107,15 +106,15 @@ export class PodsDouble {
   async #settle(): Promise<void> {
     const { objects } = this.#api;
     const names = new Set(objects.list("Pod").map(({ metadata }) => metadata.name));
-    for (const name of Array.from(this.#servers.keys())) if (!names.has(name)) this.#end(name);
-    for (const claim of objects.list("PersistentVolumeClaim")) this.#grow(claim);
+    for (const name of Array.from(this.#servers.keys())) if (!names.has(name)) this.#stopNode(name);
+    for (const claim of objects.list("PersistentVolumeClaim")) this.#expand(claim);
     for (const set of objects.list("StatefulSet")) {
       const replicas = Number(set.spec?.["replicas"] ?? 0);
-      this.#endAbove(set.metadata.name, replicas);
+      this.#scaleDown(set.metadata.name, replicas);
       for (let ordinal = 0; ordinal < replicas; ordinal++) {
         const name = `${set.metadata.name}-${ordinal}`;
         const pod = objects.find("Pod", set.metadata.namespace, name);
-        if (pod === undefined) await this.#begin(name, set);
+        if (pod === undefined) await this.#createPod(name, set);
         else this.#adopt(pod, set);
       }
     }
@@ -125,12 +124,12 @@ export class PodsDouble {
   #adopt({ metadata }: StoredObject, set: StoredObject): void {
     const { uid, name } = set.metadata;
     if (!metadata.ownerReferences?.some((owner) => owner.name === name && owner.uid !== uid)) return;
-    const patch = { metadata: { ownerReferences: [controllerOf(set)] } };
+    const patch = { metadata: { ownerReferences: [controllerReference(set)] } };
     this.#api.objects.mergePatch("Pod", metadata.namespace, metadata.name, patch);
   }
 
   /** Expands a bound PVC's volume to the requested size. */
-  #grow({ metadata, spec, status: bound }: StoredObject): void {
+  #expand({ metadata, spec, status: bound }: StoredObject): void {
     if (bound === undefined) return;
     const { storage } = (spec!["resources"] as { requests: { storage: string } }).requests;
     const status = { capacity: { storage } };
@@ -138,7 +137,7 @@ export class PodsDouble {
   }
 
   /** Deletes pods beyond the replica count. PVCs are retained, and a volume is removed only with its PVC. */
-  #endAbove(set: string, replicas: number): void {
+  #scaleDown(set: string, replicas: number): void {
     const { objects } = this.#api;
     const ordinalOf = (name: string): number =>
       name.startsWith(`${set}-`) ? Number(name.slice(set.length + 1)) : Number.NaN;
@@ -149,7 +148,7 @@ export class PodsDouble {
       if (ordinalOf(name) >= replicas && !claims.has(`data-${name}`)) this.volumes.delete(name);
   }
 
-  async #begin(name: string, set: StoredObject): Promise<void> {
+  async #createPod(name: string, set: StoredObject): Promise<void> {
     const { objects } = this.#api;
     const { namespace, labels } = set.metadata;
     const template = set.spec!["template"] as {
@@ -169,11 +168,11 @@ export class PodsDouble {
         apiVersion: "v1",
         kind: "PersistentVolumeClaim",
         metadata: { name: claim, namespace, labels, annotations },
-        ...(this.hasVolumes(storage) ? bound : { spec: structuredClone(claimTemplate!.spec) }),
+        ...(this.canProvision(storage) ? bound : { spec: structuredClone(claimTemplate!.spec) }),
       });
-      if (this.hasVolumes(storage)) this.volumes.set(name, { id: randomUUID(), ring: undefined, keys: 2 });
+      if (this.canProvision(storage)) this.volumes.set(name, { id: randomUUID(), ring: undefined, keys: 2 });
     }
-    const reason = this.troubleWith(template.spec.containers[0]!.image);
+    const reason = this.waitingReasonFor(template.spec.containers[0]!.image);
     const hasVolume = this.volumes.has(name);
     const address = `10.0.0.${(this.#addresses += 1)}`;
     if (reason === undefined && hasVolume) await this.#serve(name, address);
@@ -185,7 +184,7 @@ export class PodsDouble {
         namespace,
         labels,
         annotations: { ...template.metadata.annotations },
-        ownerReferences: [controllerOf(set)],
+        ownerReferences: [controllerReference(set)],
       },
       spec: {
         nodeName: "host-a",
@@ -209,7 +208,7 @@ export class PodsDouble {
       request.on("data", (chunk: Buffer) => chunks.push(chunk));
       request.on("end", () => {
         const path = request.method === "PUT" ? `PUT ${request.url}` : (request.url ?? "");
-        const { status, body } = this.#answer(name, path, Buffer.concat(chunks).toString());
+        const { status, body } = this.#handle(name, path, Buffer.concat(chunks).toString());
         const headers = { "content-type": "application/json", etag: `"${this.access.version}"` };
         response.writeHead(status, headers).end(JSON.stringify(body));
       });
@@ -223,24 +222,24 @@ export class PodsDouble {
   /** Issues a certificate from the first cluster's CA Secret, as real nodes do. */
   async #newContext(): Promise<SecureContext> {
     const [secret] = this.#api.objects.list("Secret").filter(({ metadata }) => metadata.name === "demo-ca");
-    const { [AUTHORITY_FIELD]: authority = "" } = secret!["data"] as Record<string, string>;
+    const { [ISSUER_FIELD]: caPem = "" } = secret!["data"] as Record<string, string>;
     const names = ["*.demo-nodes.shop.svc"];
-    return (await issueCertificate(Buffer.from(authority, "base64"), names, Date.now())).context;
+    return (await issueCertificate(Buffer.from(caPem, "base64"), names, Date.now())).context;
   }
 
-  get #stamp(): AccessVersion {
+  get #aclVersion(): AccessVersion {
     const { version } = this.access;
     return { version, hash: version === 0 ? "" : `hash-${version}` };
   }
 
-  #end(name: string): void {
+  #stopNode(name: string): void {
     const server = this.#servers.get(name);
     this.#servers.delete(name);
     server?.closeAllConnections();
     server?.close();
   }
 
-  #answer(name: string, path: string, body: string): { status: number; body: unknown } {
+  #handle(name: string, path: string, body: string): { status: number; body: unknown } {
     const volume = this.volumes.get(name)!;
     switch (path) {
       case "/admin/v1/status":
@@ -248,13 +247,13 @@ export class PodsDouble {
       case "/admin/v1/members":
         return { status: 200, body: { members: this.#members(volume) } };
       case "/admin/v1/ring":
-        this.#goOn();
+        this.#advanceChange();
         return volume.ring === undefined
           ? { status: 404, body: { error: { code: "no_ring", message: "none", requestId: "1" } } }
-          : { status: 200, body: ringOf(volume.ring) };
+          : { status: 200, body: toAdminRing(volume.ring) };
       case "/admin/v1/ring/bootstrap": {
         const { clusterId, members } = JSON.parse(body) as { clusterId: string; members: string[] };
-        this.formations.push(members);
+        this.bootstraps.push(members);
         for (const each of this.volumes.values())
           if (members.includes(each.id)) each.ring ??= { clusterId, members, epoch: 1 };
         return { status: 200, body: { clusterId, epoch: 1, hash: "abc" } };
@@ -272,13 +271,13 @@ export class PodsDouble {
       case "/admin/v1/access":
         return { status: 200, body: this.access.rules };
       case "PUT /admin/v1/access":
-        if (!this.storesAccess(name))
+        if (!this.canStoreAcl(name))
           return { status: 503, body: { error: { code: "storage_failed", message: "no space left" } } };
         this.access = { version: this.access.version + 1, rules: JSON.parse(body) as AccessRules };
-        return { status: 200, body: this.#stamp };
+        return { status: 200, body: this.#aclVersion };
       case "PUT /admin/v1/buckets": {
         const { epoch, buckets } = JSON.parse(body) as BucketList;
-        return this.#decide({ ...this.#ring()!, epoch: epoch + 1, buckets });
+        return this.#commitRing({ ...this.#ring()!, epoch: epoch + 1, buckets });
       }
       case "/admin/v1/ring/changes/current":
         return { status: 200, body: {} };
@@ -301,10 +300,13 @@ export class PodsDouble {
   }
 
   /** Stores the ring on all its members. Former members keep their previous ring. */
-  #decide(ring: RingDouble): { status: number; body: unknown } {
+  #commitRing(ring: RingDouble): { status: number; body: unknown } {
     const members = new Set([...ring.members, ...(ring.change?.joining ?? [])]);
     for (const volume of this.volumes.values()) if (members.has(volume.id)) volume.ring = ring;
-    return { status: 200, body: { changeId: "", generation: 0, epoch: ring.epoch, hash: hashOf(ring) } };
+    return {
+      status: 200,
+      body: { changeId: "", generation: 0, epoch: ring.epoch, hash: fakeRingHash(ring) },
+    };
   }
 
   #beginChange({ changeId, type, epoch, joining, leaving }: Required<RingChangeRequest>): {
@@ -312,14 +314,14 @@ export class PodsDouble {
     body: unknown;
   } {
     const ring = this.#ring()!;
-    if (ring.change?.changeId === changeId) return this.#decide(ring);
-    const isPassed = ring.change !== undefined || ring.epoch !== epoch;
-    const code = isPassed ? "stale_epoch" : this.refusal();
+    if (ring.change?.changeId === changeId) return this.#commitRing(ring);
+    const isStale = ring.change !== undefined || ring.epoch !== epoch;
+    const code = isStale ? "stale_epoch" : this.rejectChange();
     if (code !== undefined)
-      return { status: 409, body: { error: { code, message: "look again", requestId: "1" } } };
+      return { status: 409, body: { error: { code, message: "try again", requestId: "1" } } };
     this.changes.push(`${type} ${joining.length + leaving.length}`);
-    this.#looks = 0;
-    return this.#decide({ ...ring, epoch: epoch + 1, change: { changeId, type, joining, leaving } });
+    this.#polls = 0;
+    return this.#commitRing({ ...ring, epoch: epoch + 1, change: { changeId, type, joining, leaving } });
   }
 
   #cancel(changeId: string): { status: number; body: unknown } {
@@ -327,15 +329,15 @@ export class PodsDouble {
     if (change?.changeId !== changeId)
       return { status: 409, body: { error: { code: "no_change", message: "none", requestId: "1" } } };
     this.changes.push(`cancel ${change.type}`);
-    return this.#decide({ ...ring, epoch: ring.epoch + 1 });
+    return this.#commitRing({ ...ring, epoch: ring.epoch + 1 });
   }
 
-  #goOn(): void {
+  #advanceChange(): void {
     const ring = this.#ring();
-    if (ring?.change === undefined || (this.#looks += 1) < this.looksOfAChange) return;
+    if (ring?.change === undefined || (this.#polls += 1) < this.pollsPerChange) return;
     const { change, members, clusterId, epoch } = ring;
     const after = [...members.filter((id) => !change.leaving.includes(id)), ...change.joining];
-    this.#decide({ clusterId, members: after, epoch: epoch + 2 });
+    this.#commitRing({ clusterId, members: after, epoch: epoch + 2 });
   }
 
   #status(name: string, { id, ring }: Volume) {
@@ -353,7 +355,7 @@ export class PodsDouble {
       ring: {
         generation: 0,
         epoch: ring?.epoch ?? 0,
-        hash: ring === undefined ? "" : hashOf(ring),
+        hash: ring === undefined ? "" : fakeRingHash(ring),
       },
       hints: {
         pending: this.hints,
@@ -362,10 +364,10 @@ export class PodsDouble {
         bytes: 0,
         maxBytes: 1,
       },
-      storage: { keys: ring === undefined ? 0 : this.keysOfMember, bytes: 10_000, volumeFreeBytes: 2 ** 33 },
-      access: { ...this.#stamp, problem: "" },
+      storage: { keys: ring === undefined ? 0 : this.keysPerMember, bytes: 10_000, volumeFreeBytes: 2 ** 33 },
+      access: { ...this.#aclVersion, error: "" },
       antiEntropy: {
-        lastExchange: Object.fromEntries(others.map((other) => [other.id, { ageMs: 0, outcome: "equal" }])),
+        lastExchange: Object.fromEntries(others.map((other) => [other.id, { ageMs: 0, status: "in_sync" }])),
       },
       uptimeSeconds: 100,
     };
@@ -394,7 +396,7 @@ export class PodsDouble {
   }
 }
 
-function controllerOf({ metadata }: StoredObject) {
+function controllerReference({ metadata }: StoredObject) {
   return {
     apiVersion: "apps/v1",
     kind: "StatefulSet",

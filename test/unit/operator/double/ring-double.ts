@@ -14,19 +14,19 @@ export interface RingDouble {
   };
 }
 
-export function ringOf(ring: RingDouble): AdminRing {
+export function toAdminRing(ring: RingDouble): AdminRing {
   const { clusterId, members, epoch, change, buckets = [] } = ring;
   const states = new Map<string, string>(members.map((id) => [id, "active"]));
   for (const id of change?.joining ?? []) states.set(id, "joining");
   for (const id of change?.leaving ?? []) states.set(id, "leaving");
-  const staying = [...states.values()].flatMap((state, index) => (state === "leaving" ? [] : [index]));
-  const nextOwners = Array.from({ length: 8 }, (_, partition) => staying[partition % staying.length]!);
+  const remaining = [...states.values()].flatMap((state, index) => (state === "leaving" ? [] : [index]));
+  const nextOwners = Array.from({ length: 8 }, (_, partition) => remaining[partition % remaining.length]!);
   return {
     format: 1,
     clusterId,
     generation: 0,
     epoch,
-    hash: hashOf(ring),
+    hash: fakeRingHash(ring),
     parameters: { partitions: 8, replicas: 3, hash: "md5", leafFormat: 1 },
     featureLevel: 1,
     members: [...states].map(([id, state]) => ({ id, name: "", zone: "", state })),
@@ -41,6 +41,6 @@ export function ringOf(ring: RingDouble): AdminRing {
   };
 }
 
-export function hashOf({ epoch, members }: RingDouble): string {
+export function fakeRingHash({ epoch, members }: RingDouble): string {
   return `${epoch} ${members.length}`;
 }

@@ -2,22 +2,25 @@ import type { KubernetesObject } from "@kubernetes/client-node";
 import { expect } from "chai";
 import type { KubeClient } from "../../../../operator/kube/client.ts";
 import { EventRecorder } from "../../../../operator/kube/event-recorder.ts";
-import { clusterOf } from "../observed-cluster.ts";
+import { makeCluster } from "../observed-cluster.ts";
 
-type Written = KubernetesObject & { readonly note: string; readonly regarding: { readonly uid: string } };
+type RecordedEvent = KubernetesObject & {
+  readonly note: string;
+  readonly regarding: { readonly uid: string };
+};
 
-describe("operator: the recorder of events", () => {
-  const written: Written[] = [];
-  const troubles: string[] = [];
-  let refuses = false;
+describe("operator: EventRecorder", () => {
+  const recorded: RecordedEvent[] = [];
+  const errors: string[] = [];
+  let shouldReject = false;
   const client = {
-    create: (object: Written) => {
-      if (refuses) return Promise.reject(new Error("forbidden"));
-      written.push(object);
+    create: (object: RecordedEvent) => {
+      if (shouldReject) return Promise.reject(new Error("forbidden"));
+      recorded.push(object);
       return Promise.resolve(object);
     },
   } as unknown as KubeClient;
-  const recorder = () => new EventRecorder(client, "operator-1", (message) => troubles.push(message));
+  const recorder = () => new EventRecorder(client, "operator-1", (message) => errors.push(message));
   const event = {
     type: "Warning",
     reason: "QuorumLost",
@@ -25,35 +28,35 @@ describe("operator: the recorder of events", () => {
   } as const;
 
   beforeEach(() => {
-    written.length = 0;
-    troubles.length = 0;
-    refuses = false;
+    recorded.length = 0;
+    errors.length = 0;
+    shouldReject = false;
   });
 
-  it("tells of the same thing once in ten minutes, and of another at once", () => {
+  it("suppresses a duplicate event and records a different one immediately", () => {
     const events = recorder();
-    events.record(clusterOf(), event);
-    events.record(clusterOf(), event);
-    expect(written).to.have.length(1);
-    events.record(clusterOf(), { ...event, note: "4 of 8 partitions" });
-    const other = clusterOf();
+    events.record(makeCluster(), event);
+    events.record(makeCluster(), event);
+    expect(recorded).to.have.length(1);
+    events.record(makeCluster(), { ...event, note: "4 of 8 partitions" });
+    const other = makeCluster();
     events.record({ ...other, metadata: { ...other.metadata, uid: "another" } }, event);
-    expect(written.map(({ regarding }) => regarding.uid)).to.deep.equal([
-      clusterOf().metadata.uid,
-      clusterOf().metadata.uid,
+    expect(recorded.map(({ regarding }) => regarding.uid)).to.deep.equal([
+      makeCluster().metadata.uid,
+      makeCluster().metadata.uid,
       "another",
     ]);
   });
 
-  it("keeps a note to the length that the API server takes", () => {
-    recorder().record(clusterOf(), { ...event, note: "x".repeat(5_000) });
-    expect(written[0]!.note).to.have.length(1_000);
+  it("truncates a note to the length that the API server accepts", () => {
+    recorder().record(makeCluster(), { ...event, note: "x".repeat(5_000) });
+    expect(recorded[0]!.note).to.have.length(1_000);
   });
 
-  it("drops an event that cannot be written, and says so", async () => {
-    refuses = true;
-    recorder().record(clusterOf(), event);
+  it("drops an event that cannot be written and reports the error", async () => {
+    shouldReject = true;
+    recorder().record(makeCluster(), event);
     await new Promise((resolve) => setImmediate(resolve));
-    expect(troubles).to.deep.equal(["could not record event QuorumLost of shop/demo: Error: forbidden"]);
+    expect(errors).to.deep.equal(["failed to record event QuorumLost for shop/demo: Error: forbidden"]);
   });
 });

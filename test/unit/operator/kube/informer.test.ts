@@ -2,36 +2,36 @@ import type { V1ConfigMap } from "@kubernetes/client-node";
 import { expect } from "chai";
 import { ApiConnection } from "../../../../operator/kube/api-connection.ts";
 import { RESOURCES } from "../../../../operator/kube/client.ts";
-import { ResourceWatcher } from "../../../../operator/kube/informer.ts";
+import { Informer } from "../../../../operator/kube/informer.ts";
 import { until } from "../../until.ts";
 import { ApiServerDouble } from "../double/api-server-double.ts";
 import { JumpingClock } from "../double/jumping-clock.ts";
-import { Refused } from "../double/object-store.ts";
+import { StatusError } from "../double/object-store.ts";
 
-describe("operator: a copy of the API server's objects", () => {
+describe("operator: Informer", () => {
   let api: ApiServerDouble;
-  let watcher: ResourceWatcher<V1ConfigMap>;
-  let changed: string[];
-  let troubles: string[];
+  let informer: Informer<V1ConfigMap>;
+  let changedNames: string[];
+  let errors: string[];
   let connection: ApiConnection;
 
   beforeEach(async () => {
     api = new ApiServerDouble();
-    changed = [];
-    troubles = [];
+    changedNames = [];
+    errors = [];
     connection = new ApiConnection(await api.start());
-    watcher = new ResourceWatcher({
+    informer = new Informer({
       api: connection,
       resource: RESOURCES.configMaps,
       namespace: "",
-      onChange: ({ metadata }) => changed.push(metadata!.name!),
-      onTrouble: (message) => troubles.push(message),
+      onChange: ({ metadata }) => changedNames.push(metadata!.name!),
+      onError: (message) => errors.push(message),
       clock: new JumpingClock(),
     });
   });
 
   afterEach(async () => {
-    watcher.stop();
+    informer.stop();
     await api.stop();
   });
 
@@ -39,64 +39,64 @@ describe("operator: a copy of the API server's objects", () => {
     api.objects.create({ apiVersion: "v1", kind: "ConfigMap", metadata: { name, namespace: "shop" } });
   }
 
-  it("is complete at first and follows from there", async () => {
+  it("lists the existing objects and then follows changes", async () => {
     create("before");
-    watcher.start();
-    await watcher.synced;
-    expect(watcher.get("shop", "before")?.metadata?.name).to.equal("before");
+    informer.start();
+    await informer.synced;
+    expect(informer.get("shop", "before")?.metadata?.name).to.equal("before");
     create("after");
-    await until(() => changed.includes("after"));
+    await until(() => changedNames.includes("after"));
     api.objects.delete("ConfigMap", "shop", "before");
-    await until(() => watcher.list().length === 1);
+    await until(() => informer.list().length === 1);
   });
 
-  it("survives answers of 500, which kill the library's informer", async () => {
-    let refusals = 3;
+  it("survives 500 responses, which stop the library's informer", async () => {
+    let remainingFailures = 3;
     api.beforeRead = () => {
-      if (refusals-- > 0) throw new Refused(500, "InternalError", "planted");
+      if (remainingFailures-- > 0) throw new StatusError(500, "InternalError", "injected");
     };
     create("one");
-    watcher.start();
-    await until(() => changed.includes("one"));
-    expect(troubles).to.have.length(3);
+    informer.start();
+    await until(() => changedNames.includes("one"));
+    expect(errors).to.have.length(3);
   });
 
-  it("lists anew where its version is too old, and sees what was deleted meanwhile", async () => {
+  it("relists when its resourceVersion has expired and detects deletions that it missed", async () => {
     create("one");
     create("two");
-    watcher.start();
-    await watcher.synced;
-    api.watchesHeld = true;
+    informer.start();
+    await informer.synced;
+    api.watchesPaused = true;
     api.objects.delete("ConfigMap", "shop", "one");
     let isTooOld = true;
     api.beforeRead = (isWatch) => {
       if (!isWatch || !isTooOld) return;
       isTooOld = false;
-      throw new Refused(410, "Expired", "too old resource version");
+      throw new StatusError(410, "Expired", "too old resource version");
     };
-    api.cutWatches();
-    await until(() => watcher.list().length === 1);
-    expect(changed.filter((name) => name === "one")).to.have.length(2);
+    api.disconnectWatches();
+    await until(() => informer.list().length === 1);
+    expect(changedNames.filter((name) => name === "one")).to.have.length(2);
   });
 
-  it("goes on when a handler throws", async () => {
-    watcher.stop();
-    watcher = new ResourceWatcher({
+  it("continues after a handler throws", async () => {
+    informer.stop();
+    informer = new Informer({
       api: connection,
       resource: RESOURCES.configMaps,
       namespace: "",
       onChange: ({ metadata }) => {
-        changed.push(metadata!.name!);
-        throw new Error("planted");
+        changedNames.push(metadata!.name!);
+        throw new Error("injected");
       },
-      onTrouble: (message) => troubles.push(message),
+      onError: (message) => errors.push(message),
       clock: new JumpingClock(),
     });
-    watcher.start();
-    await watcher.synced;
+    informer.start();
+    await informer.synced;
     create("one");
     create("two");
-    await until(() => changed.includes("two"));
-    expect(troubles.every((message) => message.includes("planted"))).to.equal(true);
+    await until(() => changedNames.includes("two"));
+    expect(errors.every((message) => message.includes("injected"))).to.equal(true);
   });
 });

@@ -3,7 +3,7 @@ import { ApiError } from "../../../../operator/kube/api-connection.ts";
 import type { KubeClient, ObjectName } from "../../../../operator/kube/client.ts";
 import { LeaderElection, LEASE_SECONDS } from "../../../../operator/kube/leader-election.ts";
 import { JumpingClock } from "../double/jumping-clock.ts";
-import { ObjectStore, Refused, type StoredObject } from "../double/object-store.ts";
+import { ObjectStore, StatusError, type StoredObject } from "../double/object-store.ts";
 
 const LEASE: ObjectName = { namespace: "dynamokv", name: "dynamokv-operator" };
 const DURATION_MS = LEASE_SECONDS * 1_000;
@@ -12,56 +12,56 @@ const DURATION_MS = LEASE_SECONDS * 1_000;
 class Leases {
   readonly objects = new ObjectStore();
   /** `hangs`: requests are accepted but get no response. */
-  state: "answers" | "hangs" | "unreachable" = "answers";
+  state: "responds" | "hangs" | "unreachable" = "responds";
 
   readonly client = {
-    get: () => this.#answer(() => this.objects.get("Lease", LEASE.namespace, LEASE.name)),
-    create: (object: object) => this.#answer(() => this.objects.create({ ...object })),
+    get: () => this.#respond(() => this.objects.get("Lease", LEASE.namespace, LEASE.name)),
+    create: (object: object) => this.#respond(() => this.objects.create({ ...object })),
     replace: (_: unknown, __: unknown, object: object) =>
-      this.#answer(() => this.objects.replace({ ...object })),
+      this.#respond(() => this.objects.replace({ ...object })),
   } as unknown as KubeClient;
 
-  #answer(act: () => StoredObject): Promise<StoredObject> {
+  #respond(operation: () => StoredObject): Promise<StoredObject> {
     if (this.state === "hangs") return new Promise(() => undefined);
     try {
-      if (this.state === "unreachable") throw new Refused(0, "Unreachable", "connection refused");
-      return Promise.resolve(structuredClone(act()));
+      if (this.state === "unreachable") throw new StatusError(0, "Unreachable", "connection refused");
+      return Promise.resolve(structuredClone(operation()));
     } catch (error) {
-      if (!(error instanceof Refused)) throw error;
+      if (!(error instanceof StatusError)) throw error;
       return Promise.reject(new ApiError(error.message, { status: error.status }));
     }
   }
 }
 
-describe("operator: who leads", () => {
+describe("operator: leader election", () => {
   let leases: Leases;
   let clock: JumpingClock;
   let elections: LeaderElection[];
-  let led: string[];
-  let lost: string[];
+  let leaders: string[];
+  let formerLeaders: string[];
 
   beforeEach(() => {
     leases = new Leases();
     clock = new JumpingClock();
     elections = [];
-    led = [];
-    lost = [];
+    leaders = [];
+    formerLeaders = [];
   });
 
   afterEach(async () => {
-    leases.state = "answers";
+    leases.state = "responds";
     for (const election of elections) await election.stop();
   });
 
-  function candidate(identity: string, hasEnded?: (holder: string) => boolean): LeaderElection {
+  function candidate(identity: string, hasExited?: (holder: string) => boolean): LeaderElection {
     const election = new LeaderElection({
       client: leases.client,
       lease: LEASE,
       identity,
-      ...(hasEnded === undefined ? {} : { hasEnded }),
-      onLeading: () => led.push(identity),
-      onLost: () => lost.push(identity),
-      onTrouble: () => undefined,
+      ...(hasExited === undefined ? {} : { hasExited }),
+      onLeading: () => leaders.push(identity),
+      onLost: () => formerLeaders.push(identity),
+      onError: () => undefined,
       clock,
     });
     elections.push(election);
@@ -70,62 +70,63 @@ describe("operator: who leads", () => {
   }
 
   /** Resolves with the elapsed virtual time. */
-  async function until(holds: () => boolean, limitMs = 3 * DURATION_MS): Promise<number> {
+  async function until(predicate: () => boolean, limitMs = 3 * DURATION_MS): Promise<number> {
     const startedMs = clock.nowMs();
-    while (!holds()) {
-      if (clock.nowMs() - startedMs > limitMs) throw new Error(`not within ${limitMs} ms: led ${led.join()}`);
+    while (!predicate()) {
+      if (clock.nowMs() - startedMs > limitMs)
+        throw new Error(`timed out after ${limitMs} ms; leaders: ${leaders.join()}`);
       await new Promise((resolve) => setTimeout(resolve, 1));
     }
     return clock.nowMs() - startedMs;
   }
 
-  it("is one of those that are there, for as long as it renews", async () => {
+  it("elects one candidate, which stays leader as long as it renews", async () => {
     candidate("a");
     candidate("b");
     const untilMs = clock.nowMs() + 10 * DURATION_MS;
     await until(() => clock.nowMs() >= untilMs, 11 * DURATION_MS);
-    expect(led).to.have.length(1);
-    expect(lost).to.deep.equal([]);
+    expect(leaders).to.have.length(1);
+    expect(formerLeaders).to.deep.equal([]);
   });
 
-  it("changes at once when the leader ends in good order", async () => {
+  it("fails over promptly when the leader shuts down gracefully", async () => {
     const first = candidate("a");
-    await until(() => led.includes("a"));
+    await until(() => leaders.includes("a"));
     candidate("b");
     await first.stop();
-    expect(await until(() => led.includes("b"))).to.be.below(DURATION_MS / 2);
+    expect(await until(() => leaders.includes("b"))).to.be.below(DURATION_MS / 2);
   });
 
-  it("changes only after the whole duration when the leader says nothing any more", async () => {
-    leases.objects.create(leaseOf("gone"));
+  it("fails over only after the full lease duration when the leader stops renewing", async () => {
+    leases.objects.create(leaseHeldBy("gone"));
     candidate("b");
-    expect(await until(() => led.includes("b"))).to.be.within(DURATION_MS, 1.5 * DURATION_MS);
+    expect(await until(() => leaders.includes("b"))).to.be.within(DURATION_MS, 1.5 * DURATION_MS);
   });
 
-  it("is not waited for where the holder was an earlier process of the same pod", async () => {
-    leases.objects.create(leaseOf("pod-00000000"));
+  it("takes over immediately from an earlier process of the same pod", async () => {
+    leases.objects.create(leaseHeldBy("pod-00000000"));
     candidate("pod-11111111", (holder) => holder.startsWith("pod-"));
-    expect(await until(() => led.length > 0)).to.equal(0);
+    expect(await until(() => leaders.length > 0)).to.equal(0);
   });
 
   for (const state of ["unreachable", "hangs"] as const) {
-    it(`gives up before another may begin, when it cannot renew: the API server ${state}`, async () => {
+    it(`steps down before the Lease expires if it cannot renew (API server: ${state})`, async () => {
       candidate("a");
-      await until(() => led.includes("a"));
+      await until(() => leaders.includes("a"));
       leases.state = state;
-      expect(await until(() => lost.includes("a"))).to.be.below(DURATION_MS);
+      expect(await until(() => formerLeaders.includes("a"))).to.be.below(DURATION_MS);
     });
   }
 
-  it("gives up when somebody else holds the lease", async () => {
+  it("steps down when another candidate holds the Lease", async () => {
     candidate("a");
-    await until(() => led.includes("a"));
+    await until(() => leaders.includes("a"));
     leases.objects.mergePatch("Lease", LEASE.namespace, LEASE.name, { spec: { holderIdentity: "thief" } });
-    await until(() => lost.includes("a"), DURATION_MS / 2);
+    await until(() => formerLeaders.includes("a"), DURATION_MS / 2);
   });
 });
 
-function leaseOf(holderIdentity: string) {
+function leaseHeldBy(holderIdentity: string) {
   return {
     apiVersion: "coordination.k8s.io/v1",
     kind: "Lease",

@@ -2,14 +2,14 @@ import { expect } from "chai";
 import type { AdminRing } from "../../../../common/api/admin.ts";
 import type { ObservedState } from "../../../../operator/observe/state.ts";
 import { nextStep } from "../../../../operator/plan/next-step.ts";
-import { clusterOf, observedOf, SILENT, type SketchedNode } from "../observed-cluster.ts";
+import { makeCluster, makeObservedState, UNRESPONSIVE, type NodeOverrides } from "../observed-cluster.ts";
 
 const SESSIONS = { name: "sessions", ttlSeconds: 1_800 };
 
 /** Applies these changes to the ring of every responding node. */
 function withRing(observed: ObservedState, change: Partial<AdminRing>): ObservedState {
   const reports = observed.reports.map((report) =>
-    report.answered && report.ring !== undefined
+    report.responded && report.ring !== undefined
       ? { ...report, ring: { ...report.ring, ...change } }
       : report,
   );
@@ -17,30 +17,33 @@ function withRing(observed: ObservedState, change: Partial<AdminRing>): Observed
 }
 
 describe("operator: bucket settings", () => {
-  const asked = (sketches: readonly SketchedNode[] = []) =>
-    observedOf(clusterOf({ buckets: [SESSIONS] }), sketches);
+  const withBuckets = (nodeOverrides: readonly NodeOverrides[] = []) =>
+    makeObservedState(makeCluster({ buckets: [SESSIONS] }), nodeOverrides);
 
-  it("are given to the ring, on exactly the ring that was seen", () => {
-    expect(nextStep(asked())).to.deep.include({
+  it("are applied conditionally on the observed ring", () => {
+    expect(nextStep(withBuckets())).to.deep.include({
       kind: "set_buckets",
       via: "demo-0",
       epoch: 1,
       buckets: [SESSIONS],
     });
-    expect(nextStep(withRing(asked(), { buckets: [SESSIONS] }))).to.include({ kind: "none" });
-    const shorter = nextStep(withRing(asked(), { buckets: [{ ...SESSIONS, ttlSeconds: 60 }] }));
-    expect(shorter).to.include({ kind: "set_buckets" });
+    expect(nextStep(withRing(withBuckets(), { buckets: [SESSIONS] }))).to.include({ kind: "none" });
+    const shorterTtl = nextStep(withRing(withBuckets(), { buckets: [{ ...SESSIONS, ttlSeconds: 60 }] }));
+    expect(shorterTtl).to.include({ kind: "set_buckets" });
   });
 
-  it("are removed where the spec has none", () => {
-    const step = nextStep(withRing(observedOf(), { buckets: [SESSIONS] }));
+  it("are removed if the spec has none", () => {
+    const step = nextStep(withRing(makeObservedState(), { buckets: [SESSIONS] }));
     expect(step).to.deep.include({ kind: "set_buckets", buckets: [] });
   });
 
-  it("hold up nothing while they cannot be decided", () => {
-    expect(nextStep(asked([{}, SILENT, SILENT]))).to.include({ kind: "wait", reason: "WaitingForPods" });
-    expect(nextStep(asked([SILENT]))).to.include({ kind: "set_buckets", via: "demo-1" });
+  it("do not block other steps while they cannot be applied", () => {
+    expect(nextStep(withBuckets([{}, UNRESPONSIVE, UNRESPONSIVE]))).to.include({
+      kind: "wait",
+      reason: "WaitingForPods",
+    });
+    expect(nextStep(withBuckets([UNRESPONSIVE]))).to.include({ kind: "set_buckets", via: "demo-1" });
     const change = { changeId: "mine", type: "join", phase: "transfer" };
-    expect(nextStep(withRing(asked(), { change }))).to.not.include({ kind: "set_buckets" });
+    expect(nextStep(withRing(withBuckets(), { change }))).to.not.include({ kind: "set_buckets" });
   });
 });

@@ -1,15 +1,15 @@
 import { expect } from "chai";
 import fc from "fast-check";
-import { LOST_CLAIM } from "../../../../operator/api/v1alpha1/annotations.ts";
-import { podAt } from "../../../../operator/observe/members.ts";
+import { LOST_ANNOTATION } from "../../../../operator/api/v1alpha1/annotations.ts";
+import { podNameOf } from "../../../../operator/observe/members.ts";
 import type { ObservedState } from "../../../../operator/observe/state.ts";
 import { nextStep } from "../../../../operator/plan/next-step.ts";
 import type { Step } from "../../../../operator/plan/step.ts";
-import { eventsOf } from "../../../../operator/status/cluster-events.ts";
-import { clusterStatus } from "../../../../operator/status/cluster-status.ts";
-import { factsOf } from "../../../../operator/status/facts.ts";
-import { nodeIdOf, observedOf } from "../observed-cluster.ts";
-import { resizing } from "../resizing-cluster.ts";
+import { deriveEvents } from "../../../../operator/status/cluster-events.ts";
+import { buildClusterStatus } from "../../../../operator/status/cluster-status.ts";
+import { summarizeCluster } from "../../../../operator/status/cluster-summary.ts";
+import { nodeIdOf, makeObservedState } from "../observed-cluster.ts";
+import { makeScalingState } from "../resizing-cluster.ts";
 
 /**
  * Checks that unresponsive nodes never cause the planner to destroy data or bootstrap a second ring. The
@@ -17,13 +17,12 @@ import { resizing } from "../resizing-cluster.ts";
  * responding nodes report.
  */
 
-
 /** Slot i is the pod demo-i and its PVC. */
 interface Slot {
   /** `empty`: the volume was replaced or wiped. `unbound`: the PVC has no volume. */
   readonly volume: "intact" | "empty" | "unbound";
   /** `not started`: the container has never run in this pod. */
-  readonly pod: "responds" | "recovering" | "silent" | "not started" | "missing";
+  readonly pod: "responds" | "recovering" | "unresponsive" | "not started" | "missing";
   readonly claim: "in use" | "host gone" | "marked lost" | "deleted";
   readonly isOutdated: boolean;
   /** Whether the responding nodes know this node's address. */
@@ -56,7 +55,7 @@ const HEALTHY: Slot = {
 const HOST_GONE: Slot = { ...HEALTHY, pod: "not started", claim: "host gone" };
 const EMPTY: Slot = { ...HEALTHY, volume: "empty" };
 
-function scenarioOf(slots: readonly Slot[], overrides: Partial<Scenario> = {}): Scenario {
+function makeScenario(slots: readonly Slot[], overrides: Partial<Scenario> = {}): Scenario {
   const { length } = slots;
   const quorums = { replicas: Math.min(3, length), writeQuorum: Math.min(2, length) };
   const counts = { members: length, pods: length, size: length };
@@ -73,30 +72,30 @@ function holdsData({ slots, members }: Scenario, index: number): boolean {
 }
 
 function statusOf(observed: ObservedState) {
-  return clusterStatus(factsOf({ observed, step: nextStep(observed), failure: undefined }));
+  return buildClusterStatus(summarizeCluster({ observed, step: nextStep(observed), failure: undefined }));
 }
 
-const READY_STATUS = statusOf(observedOf());
+const READY_STATUS = statusOf(makeObservedState());
 
 function observe(scenario: Scenario): ObservedState {
   const { slots, members, pods, size, replicas, writeQuorum, isAdopted, areOthersMarked } = scenario;
   const indexes = [...slots.keys()];
-  const sketches = slots.map(({ pod, isOutdated }, index) => ({
+  const nodeOverrides = slots.map(({ pod, isOutdated }, index) => ({
     upToDate: !isOutdated,
     ...(index < members && !holdsData(scenario, index) && { id: nodeIdOf(90 + index) }),
     ...(pod === "recovering" && ({ state: "recovering", ready: false } as const)),
     ...(!responds(scenario, index) &&
-      ({ missing: pod === "missing" ? "pod" : "answer", ready: false } as const)),
+      ({ missing: pod === "missing" ? "pod" : "response", ready: false } as const)),
   }));
   const replication = { factor: replicas, readQuorum: Math.min(2, replicas), writeQuorum };
-  const base = resizing({
+  const base = makeScalingState({
     size,
     pods,
-    maxClaims: slots.length,
+    claimCount: slots.length,
     members: indexes.slice(0, members),
     marked: areOthersMarked ? indexes.slice(members) : [],
-    unheard: indexes.filter((index) => !slots[index]!.isRemembered),
-    sketches,
+    unlocated: indexes.filter((index) => !slots[index]!.isRemembered),
+    nodeOverrides,
     spec: { replication },
   });
   const slotOf = (name: string | undefined): number => Number(name!.split("-").at(-1));
@@ -118,20 +117,20 @@ function observe(scenario: Scenario): ObservedState {
       ...(slots[index]!.volume === "unbound" && { spec: {}, status: {} }),
       metadata: {
         ...claim.metadata,
-        ...(slots[index]!.claim === "marked lost" && { annotations: { [LOST_CLAIM]: "true" } }),
+        ...(slots[index]!.claim === "marked lost" && { annotations: { [LOST_ANNOTATION]: "true" } }),
         ...(slots[index]!.claim === "deleted" && { deletionTimestamp: new Date(0) }),
       },
     })),
     lostClaims: indexes.flatMap((index) => (slots[index]!.claim === "host gone" ? `data-demo-${index}` : [])),
     reports: base.reports.map((report) => {
-      if (!report.answered) return report;
+      if (!report.responded) return report;
       // Nodes without a ring can all reach each other, so only the planner prevents them from bootstrapping
       // one.
-      const peers = base.reports.flatMap((peer) => (peer.answered ? peer.status.node : []));
+      const peers = base.reports.flatMap((peer) => (peer.responded ? peer.status.node : []));
       const known =
         report.ring === undefined
           ? peers.map((peer) => ({ ...peer, reachable: true }))
-          : report.members.map((member) => ({ ...member, reachable: isReachable(podAt(member)) }));
+          : report.members.map((member) => ({ ...member, reachable: isReachable(podNameOf(member)) }));
       return { ...report, members: known as never };
     }),
   };
@@ -151,7 +150,7 @@ function destroyedSlots(step: Step, { slots, pods }: Scenario): readonly number[
 
 const anySlot: fc.Arbitrary<Slot> = fc.record({
   volume: fc.constantFrom("intact", "intact", "intact", "empty", "unbound"),
-  pod: fc.constantFrom("responds", "responds", "recovering", "silent", "not started", "missing"),
+  pod: fc.constantFrom("responds", "responds", "recovering", "unresponsive", "not started", "missing"),
   claim: fc.constantFrom("in use", "host gone", "marked lost", "deleted"),
   isOutdated: fc.boolean(),
   isRemembered: fc.boolean(),
@@ -199,7 +198,7 @@ describe("operator: data safety", function () {
         if (step.kind === "delete_claim") expect(2 * witnesses.length, step.message).to.be.above(members);
         if (!holdsData(scenario, index)) continue;
         const serving = witnesses.filter((other) => slots[other]!.pod === "responds");
-        expect(serving, `members that serve: ${step.message}`).to.have.length(members - 1);
+        expect(serving, `members that are serving: ${step.message}`).to.have.length(members - 1);
         expect(replicas, `replicas: ${step.message}`).to.be.above(1);
         // In the other cases, an administrator has chosen to discard this volume.
         if (slots[index]!.claim === "host gone") expect(writeQuorum, `W: ${step.message}`).to.be.above(1);
@@ -209,74 +208,82 @@ describe("operator: data safety", function () {
     expect([...kinds]).to.include.members(["replace_volume", "delete_claim", "restart_pod"]);
   });
 
-  it("forms a ring only if the cluster never had one and no volume holds data", () => {
-    let formations = 0;
+  it("bootstraps a ring only if the cluster never had one and no volume holds data", () => {
+    let bootstraps = 0;
     const property = fc.property(anyScenario, (scenario) => {
       if (nextStep(observe(scenario)).kind !== "bootstrap_ring") return;
-      formations += 1;
+      bootstraps += 1;
       expect(scenario.members === 0 || scenario.isAdopted, "is its first ring").to.equal(true);
       expect([...scenario.slots.keys()].filter((index) => holdsData(scenario, index))).to.deep.equal([]);
     });
     fc.assert(property, RUNS);
-    expect(formations).to.be.above(0);
+    expect(bootstraps).to.be.above(0);
   });
 
   const startOver = "`kubectl -n shop delete dyn/demo pvc/data-demo-0";
   const discard = "`kubectl -n shop delete pvc/data-demo-1 pod/demo-1 ";
   const oneGone = [HEALTHY, HOST_GONE, HEALTHY];
   for (const [situation, scenario, advice] of [
-    ["all hosts are gone", scenarioOf([HOST_GONE, HOST_GONE, HOST_GONE]), startOver],
-    ["the host of the only node is gone", scenarioOf([HOST_GONE]), startOver],
-    ["all nodes have been down for long", scenarioOf([{ ...HEALTHY, pod: "silent" }]), startOver],
-    ["all volumes are empty", scenarioOf([EMPTY, EMPTY, EMPTY]), startOver],
-    ["the last volume with data is on a host that is gone", scenarioOf([EMPTY, HOST_GONE, EMPTY]), startOver],
+    ["all hosts are gone", makeScenario([HOST_GONE, HOST_GONE, HOST_GONE]), startOver],
+    ["the host of the only node is gone", makeScenario([HOST_GONE]), startOver],
+    [
+      "all nodes have been down for a long time",
+      makeScenario([{ ...HEALTHY, pod: "unresponsive" }]),
+      startOver,
+    ],
+    ["all volumes are empty", makeScenario([EMPTY, EMPTY, EMPTY]), startOver],
+    [
+      "the last volume with data is on a host that is gone",
+      makeScenario([EMPTY, HOST_GONE, EMPTY]),
+      startOver,
+    ],
     [
       "an adopted volume is on a host that is gone",
-      scenarioOf([EMPTY, HOST_GONE], { isAdopted: true }),
+      makeScenario([EMPTY, HOST_GONE], { isAdopted: true }),
       discard,
     ],
     [
       "an adopted volume has no pod",
-      scenarioOf([EMPTY, HEALTHY], { isAdopted: true, pods: 1, size: 1 }),
+      makeScenario([EMPTY, HEALTHY], { isAdopted: true, pods: 1, size: 1 }),
       discard,
     ],
-    ["a lost volume had the only replica", scenarioOf(oneGone, { replicas: 1, writeQuorum: 1 }), discard],
+    ["a lost volume had the only replica", makeScenario(oneGone, { replicas: 1, writeQuorum: 1 }), discard],
     [
       "a lost volume may have the only replica of a write",
-      scenarioOf(oneGone, { writeQuorum: 1 }),
-      LOST_CLAIM,
+      makeScenario(oneGone, { writeQuorum: 1 }),
+      LOST_ANNOTATION,
     ],
-    ["two volumes are lost", scenarioOf([HEALTHY, HOST_GONE, HOST_GONE]), "Two volumes are lost"],
+    ["two volumes are lost", makeScenario([HEALTHY, HOST_GONE, HOST_GONE]), "Two volumes are lost"],
   ] as const) {
-    it(`asks for a decision in status and in an event if ${situation}`, () => {
+    it(`requests a decision in the status and in an event if ${situation}`, () => {
       const status = statusOf(observe(scenario));
       const degraded = status.conditions!.find(({ type }) => type === "Degraded");
       expect(degraded).to.include({ status: "True", reason: "DecisionRequired", message: status.message });
       expect(status.message).to.include("You must decide").and.include(advice);
       const event = { type: "Warning", reason: "DecisionRequired", note: status.message };
-      expect(eventsOf(READY_STATUS, status)).to.deep.include(event);
+      expect(deriveEvents(READY_STATUS, status)).to.deep.include(event);
     });
   }
 
-  it("asks for no decision while the only node restarts", () => {
-    const observed = observe(scenarioOf([{ ...HEALTHY, pod: "not started" }]));
+  it("does not request a decision while the only node is restarting", () => {
+    const observed = observe(makeScenario([{ ...HEALTHY, pod: "not started" }]));
     const creationTimestamp = observed.now as never;
     const pods = observed.pods.map((pod) => ({ ...pod, metadata: { ...pod.metadata, creationTimestamp } }));
     expect(nextStep({ ...observed, pods })).to.include({ kind: "wait", reason: "WaitingForPods" });
   });
 
-  it("remembers the ring however long no member responds", () => {
-    const down = observe(scenarioOf([HOST_GONE]));
+  it("remembers that it had a ring no matter how long no member responds", () => {
+    const down = observe(makeScenario([HOST_GONE]));
     const status = statusOf({ ...down, cluster: { ...down.cluster, status: statusOf(down) } });
     expect(status).to.include({ phase: "Unavailable", clusterId: READY_STATUS.clusterId });
-    const empty = observe(scenarioOf([EMPTY]));
+    const empty = observe(makeScenario([EMPTY]));
     expect(nextStep({ ...empty, cluster: { ...empty.cluster, status } }).reason).to.equal("DecisionRequired");
   });
 
-  it("forms no ring over keys whose nodes have lost their ring", () => {
-    const observed = observe(scenarioOf([EMPTY], { isAdopted: true }));
+  it("does not bootstrap a ring if a node has keys but no ring", () => {
+    const observed = observe(makeScenario([EMPTY], { isAdopted: true }));
     const reports = observed.reports.map((report) =>
-      report.answered
+      report.responded
         ? { ...report, status: { ...report.status, storage: { ...report.status.storage, keys: 1 } } }
         : report,
     );
@@ -284,19 +291,25 @@ describe("operator: data safety", function () {
     expect(nextStep({ ...observed, reports }).reason).to.equal("DecisionRequired");
   });
 
-  it("restarts a restore from another backup only if all members report that they have no keys", () => {
+  it("restarts a restore from a different backup only if all members report that they have no keys", () => {
     const stepWith = (slot: Slot): Step => {
-      const observed = observe(scenarioOf([HEALTHY, HEALTHY, slot]));
+      const observed = observe(makeScenario([HEALTHY, HEALTHY, slot]));
       const reports = observed.reports.map((report) =>
-        report.answered
+        report.responded
           ? { ...report, status: { ...report.status, storage: { ...report.status.storage, keys: 0 } } }
           : report,
       );
       const ownerReferences = [{ uid: observed.cluster.metadata.uid }];
-      const firstRestore = { metadata: { name: "demo-restore", uid: "1", ownerReferences } } as never;
-      return nextStep({ ...observed, reports, isHeld: true, firstRestore, isRestoreOutdated: true });
+      const initialRestore = { metadata: { name: "demo-restore", uid: "1", ownerReferences } } as never;
+      return nextStep({
+        ...observed,
+        reports,
+        areClientsBlocked: true,
+        initialRestore,
+        isRestoreOutdated: true,
+      });
     };
     expect(stepWith(HEALTHY).kind).to.equal("drop_restore");
-    expect(stepWith({ ...HEALTHY, pod: "silent" }).kind).to.equal("wait");
+    expect(stepWith({ ...HEALTHY, pod: "unresponsive" }).kind).to.equal("wait");
   });
 });

@@ -1,8 +1,8 @@
 import { expect } from "chai";
-import type { EndedPod } from "../../../../operator/observe/state.ts";
+import type { FinishedPod } from "../../../../operator/observe/state.ts";
 import { type ObservedRestore, planRestore } from "../../../../operator/plan/restore.ts";
-import { clusterOf } from "../observed-cluster.ts";
-import { restoreOf } from "../restore-sample.ts";
+import { makeCluster } from "../observed-cluster.ts";
+import { makeRestore } from "../restore-sample.ts";
 
 const NOW = "2026-01-02T00:00:00Z";
 const STARTED = "2026-01-01T00:00:00Z";
@@ -16,12 +16,12 @@ function plan(observed: Partial<ObservedRestore>) {
     lastTransitionTime: NOW,
   } as const;
   return planRestore({
-    restore: restoreOf(),
-    cluster: { ...clusterOf(), status: { conditions: [condition] } },
-    hasPlace: true,
+    restore: makeRestore(),
+    cluster: { ...makeCluster(), status: { conditions: [condition] } },
+    hasLocation: true,
     job: undefined,
-    endedPods: [],
-    openPod: undefined,
+    finishedPods: [],
+    activePod: undefined,
     now: NOW,
     ...observed,
   });
@@ -33,62 +33,64 @@ function jobWith(type?: "Complete" | "Failed", uid = "u") {
   return { metadata: { ownerReferences: [owner] }, status: { conditions } };
 }
 
-function ended(exitCode: number, message: string): EndedPod {
-  return { pod: "back-1", ended: "2026-01-01T12:00:00Z", exitCode, message };
+function finishedPod(exitCode: number, message: string): FinishedPod {
+  return { pod: "back-1", finishedAt: "2026-01-01T12:00:00Z", exitCode, message };
 }
 
-describe("operator: the plan of a restore", () => {
-  const running = restoreOf({}, { phase: "Running", started: STARTED });
+describe("operator: planRestore", () => {
+  const running = makeRestore({}, { phase: "Running", startTime: STARTED });
 
-  it("waits while an annotation pauses the cluster", () => {
-    const metadata = { ...clusterOf().metadata, annotations: { "dynamokv.io/paused": "true" } };
-    expect(plan({ cluster: { ...clusterOf(), metadata } }).status.message).to.equal("the cluster is paused");
+  it("waits while the cluster is paused by annotation", () => {
+    const metadata = { ...makeCluster().metadata, annotations: { "dynamokv.io/paused": "true" } };
+    expect(plan({ cluster: { ...makeCluster(), metadata } }).status.message).to.equal(
+      "the cluster is paused",
+    );
   });
 
-  it("makes one Job, and none after the end", () => {
-    expect(plan({}).makesJob).to.equal(true);
-    expect(plan({ job: jobWith() }).makesJob).to.equal(false);
+  it("creates one Job, and none after the restore has finished", () => {
+    expect(plan({}).shouldCreateJob).to.equal(true);
+    expect(plan({ job: jobWith() }).shouldCreateJob).to.equal(false);
     for (const phase of ["Succeeded", "Failed"] as const) {
-      const status = { phase, message: "as it was" };
-      expect(plan({ restore: restoreOf({}, status) })).to.deep.equal({ makesJob: false, status });
+      const status = { phase, message: "unchanged" };
+      expect(plan({ restore: makeRestore({}, status) })).to.deep.equal({ shouldCreateJob: false, status });
     }
   });
 
-  it("does not begin again if somebody deletes the Job", () => {
-    const { makesJob, status } = plan({ restore: running });
-    expect([makesJob, status.phase, status.started]).to.deep.equal([false, "Failed", STARTED]);
+  it("fails instead of restarting if the Job is deleted", () => {
+    const { shouldCreateJob, status } = plan({ restore: running });
+    expect([shouldCreateJob, status.phase, status.startTime]).to.deep.equal([false, "Failed", STARTED]);
     expect(status.message).to.include("was deleted");
   });
 
-  it("waits for what is missing, and names it", () => {
-    const unformed = clusterOf();
+  it("stays Pending and names the missing prerequisite", () => {
+    const unbootstrapped = makeCluster();
     const cases: [Partial<ObservedRestore>, string][] = [
-      [{ cluster: undefined }, "no DynamoCluster demo"],
-      [{ hasPlace: false }, "where the backups are"],
-      [{ cluster: clusterOf({ paused: true }) }, "paused"],
-      [{ cluster: unformed }, "until the cluster is available"],
-      [{ job: jobWith("Complete", "of-another") }, "is not of this restore"],
+      [{ cluster: undefined }, "DynamoCluster demo not found"],
+      [{ hasLocation: false }, "no backup location"],
+      [{ cluster: makeCluster({ paused: true }) }, "paused"],
+      [{ cluster: unbootstrapped }, "waiting for the cluster to become available"],
+      [{ job: jobWith("Complete", "of-another") }, "does not belong to this restore"],
     ];
-    for (const [observed, words] of cases) {
-      const { makesJob, status } = plan(observed);
-      expect([makesJob, status.phase], words).to.deep.equal([false, "Pending"]);
-      expect(status.message).to.include(words);
+    for (const [observed, expected] of cases) {
+      const { shouldCreateJob, status } = plan(observed);
+      expect([shouldCreateJob, status.phase], expected).to.deep.equal([false, "Pending"]);
+      expect(status.message).to.include(expected);
     }
   });
 
-  it("tells why a pod does not start, and why the last one failed", () => {
-    const openPod = { pod: "back-2", since: STARTED, trouble: "its container waits: ErrImagePull" };
-    expect(plan({ job: jobWith(), openPod }).status).to.include({
+  it("reports why a pod cannot start and why the previous attempt failed", () => {
+    const activePod = { pod: "back-2", since: STARTED, problem: "its container is waiting: ErrImagePull" };
+    expect(plan({ job: jobWith(), activePod }).status).to.include({
       phase: "Running",
-      message: "back-2: its container waits: ErrImagePull",
+      message: "back-2: its container is waiting: ErrImagePull",
     });
-    const again = plan({ job: jobWith(), endedPods: [ended(1, "no such bucket")] }).status;
-    expect([again.phase, again.message]).to.satisfy(
+    const retrying = plan({ job: jobWith(), finishedPods: [finishedPod(1, "no such bucket")] }).status;
+    expect([retrying.phase, retrying.message]).to.satisfy(
       ([phase, message]: [string, string]) => phase === "Running" && message.includes("no such bucket"),
     );
   });
 
-  it("tells how it ended: by the pod's words, or the Job's if there is no pod", () => {
+  it("reports the result from the pod's termination message, or from the Job if there is no pod", () => {
     const counts = {
       backup: "one",
       stored: 3,
@@ -96,19 +98,22 @@ describe("operator: the plan of a restore", () => {
       changed: 1,
       deleted: 0,
       expired: 0,
-      refused: 2,
-      damaged: 5,
+      rejected: 2,
+      corrupt: 5,
     };
     const done = plan({
       job: jobWith("Complete"),
-      endedPods: [ended(0, JSON.stringify(counts))],
+      finishedPods: [finishedPod(0, JSON.stringify(counts))],
       restore: running,
     });
-    expect(done.status).to.include({ phase: "Succeeded", keys: 3, unchanged: 2, started: STARTED });
+    expect(done.status).to.include({ phase: "Succeeded", keys: 3, unchanged: 2, startTime: STARTED });
     expect(done.status.conditions![0]).to.include({ type: "Succeeded", status: "True" });
-    const partly = plan({ job: jobWith("Failed"), endedPods: [ended(1, JSON.stringify(counts))] }).status;
-    expect(partly.message).to.match(/^2 keys were refused, and 5 are in damaged files/);
-    expect(partly).to.include({ phase: "Failed", keys: 3 });
+    const partial = plan({
+      job: jobWith("Failed"),
+      finishedPods: [finishedPod(1, JSON.stringify(counts))],
+    }).status;
+    expect(partial.message).to.match(/^2 keys were rejected and 5 are in corrupt files/);
+    expect(partial).to.include({ phase: "Failed", keys: 3 });
     expect(plan({ job: jobWith("Failed") }).status.message).to.equal("DeadlineExceeded");
   });
 });

@@ -1,7 +1,7 @@
 import type { V1NetworkPolicyPeer } from "@kubernetes/client-node";
 import { expect } from "chai";
 import { networkPolicy } from "../../../../operator/resources/network.ts";
-import { clusterOf } from "../observed-cluster.ts";
+import { makeCluster } from "../observed-cluster.ts";
 
 interface Rule {
   readonly ports: readonly { readonly port: number }[];
@@ -10,8 +10,8 @@ interface Rule {
 
 describe("operator: the NetworkPolicy", () => {
   /** The allowed peers of each port, as their label values. Undefined if all sources are allowed. */
-  function admitted(network: Partial<ReturnType<typeof clusterOf>["spec"]["network"]> = {}) {
-    const policy = networkPolicy(clusterOf({ network: { policy: true, ...network } }), "operators");
+  function allowedPeers(network: Partial<ReturnType<typeof makeCluster>["spec"]["network"]> = {}) {
+    const policy = networkPolicy(makeCluster({ network: { policy: true, ...network } }), "operators");
     // Round-trip through JSON to get the field name that the API server sees.
     const { spec } = JSON.parse(JSON.stringify(policy)) as { spec: { ingress: Rule[] } };
     const rules = spec.ingress.flatMap(({ ports, from }) =>
@@ -25,8 +25,8 @@ describe("operator: the NetworkPolicy", () => {
     return Object.fromEntries(rules) as Record<string, string[] | undefined>;
   }
 
-  it("lets nodes and Jobs of the cluster in, the operator to the admin port, and clients from anywhere", () => {
-    expect(admitted()).to.deep.equal({
+  it("allows the cluster's nodes and Jobs, the operator on the admin port, and clients from anywhere", () => {
+    expect(allowedPeers()).to.deep.equal({
       7080: ["dynamokv demo"],
       9443: ["dynamokv demo", "operators dynamokv operator"],
       8443: undefined,
@@ -36,14 +36,14 @@ describe("operator: the NetworkPolicy", () => {
     });
   });
 
-  it("narrows the ports that the spec names, and never locks out the cluster's own pods", () => {
+  it("restricts the ports that the spec configures and never locks out the cluster's own pods", () => {
     const clients = [{ podSelector: { matchLabels: { app: "checkout" } } }];
-    expect(admitted({ clients })[8443]).to.deep.equal(["checkout", "dynamokv demo"]);
-    expect(admitted({ clients: [] })[8443]).to.deep.equal(["dynamokv demo"]);
-    expect(admitted({ metrics: [] })).to.not.have.property("9080");
+    expect(allowedPeers({ clients })[8443]).to.deep.equal(["checkout", "dynamokv demo"]);
+    expect(allowedPeers({ clients: [] })[8443]).to.deep.equal(["dynamokv demo"]);
+    expect(allowedPeers({ metrics: [] })).to.not.have.property("9080");
   });
 
-  it("is left out where the spec wants none", () => {
-    expect(networkPolicy(clusterOf({ network: { policy: false } }), "operators")).to.equal(undefined);
+  it("is omitted if the spec disables it", () => {
+    expect(networkPolicy(makeCluster({ network: { policy: false } }), "operators")).to.equal(undefined);
   });
 });

@@ -2,29 +2,34 @@ import { expect } from "chai";
 import type { DynamoClusterSpec } from "../../../../operator/api/v1alpha1/cluster.ts";
 import type { DynamoRestoreSpec } from "../../../../operator/api/v1alpha1/restore.ts";
 import { restoreJob } from "../../../../operator/resources/jobs.ts";
-import { clusterOf, IMAGE } from "../observed-cluster.ts";
-import { restoreOf } from "../restore-sample.ts";
+import { makeCluster, IMAGE } from "../observed-cluster.ts";
+import { makeRestore } from "../restore-sample.ts";
 
 const s3 = { bucket: "b", prefix: "p", region: "eu", secretName: "keys" };
-const backup = { schedule: "0 3 * * *", keep: 7, to: { s3 }, serviceAccountName: "backups" };
+const backup = {
+  schedule: "0 3 * * *",
+  retentionCount: 7,
+  destination: { s3 },
+  serviceAccountName: "backups",
+};
 
-function jobOf(spec: Partial<DynamoRestoreSpec>, cluster: Partial<DynamoClusterSpec> = {}) {
-  const job = restoreJob(restoreOf(spec), clusterOf(cluster), IMAGE);
+function buildJob(spec: Partial<DynamoRestoreSpec>, cluster: Partial<DynamoClusterSpec> = {}) {
+  const job = restoreJob(makeRestore(spec), makeCluster(cluster), IMAGE);
   const pod = job?.spec?.template.spec;
   return { job, pod, container: pod?.containers[0], args: pod?.containers[0]?.args?.join(" ") };
 }
 
-describe("operator: the Job of a restore", () => {
-  it("reads the place of the cluster's backups by default, with the same rights", () => {
-    const { args, container, pod } = jobOf({}, { backup });
+describe("operator: the restore Job", () => {
+  it("defaults to the cluster's backup location and credentials", () => {
+    const { args, container, pod } = buildJob({}, { backup });
     expect(args).to.equal("restore --from s3://b/p --output json --before=2026-01-01T03:00:00Z");
     expect(container!.envFrom).to.deep.equal([{ secretRef: { name: "keys" } }]);
     expect(pod!.serviceAccountName).to.equal("backups");
-    expect(jobOf({}).job).to.equal(undefined);
+    expect(buildJob({}).job).to.equal(undefined);
   });
 
-  it("takes one backup, some buckets and a private key", () => {
-    const { args, pod, container } = jobOf({
+  it("accepts a backup ID, a list of buckets and a private key", () => {
+    const { args, pod, container } = buildJob({
       volumeClaim: "nas",
       backup: "one",
       buckets: ["carts", "-x"],
@@ -37,9 +42,9 @@ describe("operator: the Job of a restore", () => {
     expect(container!.volumeMounts!.at(-1)).to.include({ mountPath: "/private-key", readOnly: true });
   });
 
-  it("is repeated only if that replaces nothing", () => {
-    expect(jobOf({ volumeClaim: "nas" }).job!.spec!.backoffLimit).to.be.greaterThan(0);
-    const replacing = jobOf({ volumeClaim: "nas", mode: "Replace" });
+  it("is retried only if it does not replace existing values", () => {
+    expect(buildJob({ volumeClaim: "nas" }).job!.spec!.backoffLimit).to.be.greaterThan(0);
+    const replacing = buildJob({ volumeClaim: "nas", mode: "Replace" });
     expect([replacing.job!.spec!.backoffLimit, replacing.args]).to.deep.equal([
       0,
       "restore --from /backups --output json --before=2026-01-01T03:00:00Z --replace",

@@ -18,7 +18,7 @@ const TWO: PeerAddress = { host: "127.0.0.1", port: 2 };
 describe("peer dialer", () => {
   const clock = new FakeClock();
   let dialer: PeerDialer;
-  let dials: { address: string; atMs: number; done: (outcome: DialResult) => void }[];
+  let dials: { address: string; atMs: number; done: (result: DialResult) => void }[];
   let connected: Set<NodeId>;
   let members: Set<NodeId>;
   let events: string[];
@@ -55,7 +55,7 @@ describe("peer dialer", () => {
     }
   }
 
-  async function quiet(durationMs = 200): Promise<void> {
+  async function expectNoDials(durationMs = 200): Promise<void> {
     const before = dials.length;
     await clock.advance(durationMs);
     expect(dials.length).to.equal(before);
@@ -63,24 +63,24 @@ describe("peer dialer", () => {
 
   afterEach(() => dialer.close());
 
-  it("makes one attempt at a time, with pauses that grow up to a bound", async () => {
+  it("makes one attempt at a time, with a capped exponential backoff", async () => {
     start([ONE]);
     await advanceToDial(1);
-    await quiet();
+    await expectNoDials();
     await failUntil(9);
     await advanceToDial(10);
-    const pauses = dials.slice(1).map((dial, i) => dial.atMs - dials[i]!.atMs);
-    for (const pause of pauses.slice(3)) expect(pause).to.be.within(40, 81);
+    const delays = dials.slice(1).map((dial, i) => dial.atMs - dials[i]!.atMs);
+    for (const delay of delays.slice(3)) expect(delay).to.be.within(40, 81);
   });
 
-  it("rests while the peer is connected, and tries all its addresses at once when it is lost", async () => {
+  it("does not dial a connected peer, and dials all its addresses when it disconnects", async () => {
     start([ONE]);
     const peer = newNodeId();
     await advanceToDial(1);
     connected.add(peer);
     dialer.learn(peer, TWO);
     dials[0]!.done({ kind: "connected", peer });
-    await quiet();
+    await expectNoDials();
     connected.delete(peer);
     dialer.wake(peer);
     await advanceToDial(3);
@@ -89,13 +89,13 @@ describe("peer dialer", () => {
     );
   });
 
-  it("forgets a learnt address that leads back here or is out of date, but no seed", async () => {
+  it("removes a learned address that points to this node or is outdated, but never a seed", async () => {
     start([ONE], { maxBackoffMs: 20 });
     const peer = newNodeId();
     dialer.learn(peer, TWO);
     await advanceToDial(2);
     dials.find((dial) => dial.address === "127.0.0.1:2")!.done({ kind: "self" });
-    await quiet(100);
+    await expectNoDials(100);
     const [seedDial] = dials.filter((dial) => dial.address === "127.0.0.1:1");
     dialer.learn(peer, ONE);
     dialer.forget(peer, ONE);
@@ -104,58 +104,61 @@ describe("peer dialer", () => {
     expect(dials[2]!.address).to.equal("127.0.0.1:1");
   });
 
-  it("comes back only after the longest pause to a peer that refused it", async () => {
+  it("waits for the maximum backoff after being rejected", async () => {
     start([ONE], { maxBackoffMs: 300 });
     await advanceToDial(1);
-    dials[0]!.done({ kind: "refused" });
-    await quiet(150);
+    dials[0]!.done({ kind: "rejected" });
+    await expectNoDials(150);
     await advanceToDial(2);
   });
 
-  it("bounds the addresses that it remembers, and says so", async () => {
+  it("limits the number of addresses and logs those that it ignores", async () => {
     start([], { maxAddresses: 3 });
     for (let port = 1; port <= 5; port++) dialer.learn(newNodeId(), { host: "127.0.0.1", port });
     await advanceToDial(3);
-    await quiet(50);
+    await expectNoDials(50);
     expect(dials).to.have.length(3);
     expect(events).to.deep.equal(["peer_address_ignored", "peer_address_ignored"]);
   });
 
-  it("says once that a name leads nowhere", async () => {
+  it("logs once when a seed name cannot be resolved", async () => {
     start([{ host: "no..host", port: 1 }], { resolveIntervalMs: 20 });
     await until("the warning", () => events.length > 0);
     expect(events).to.deep.equal(["peer_seed_resolution_failed"]);
     expect(dials).to.deep.equal([]);
   });
 
-  it("gives a learnt address up where nobody was for long, unless a member or a seed is there", async () => {
+  it("evicts a learned address that has long been unreachable, unless it is a member's or a seed", async () => {
     const THREE = { host: "127.0.0.1", port: 3 };
-    start([TWO], { forgetAfterMs: 100 });
+    start([TWO], { evictAfterMs: 100 });
     const member = newNodeId();
     members.add(member);
     dialer.learn(newNodeId(), ONE);
     dialer.learn(member, THREE);
-    const overMs = performance.now() + 100;
-    const failedLate: string[] = [];
-    const times = (port: number): number => failedLate.filter((each) => each.endsWith(`:${port}`)).length;
-    for (let i = 0; times(2) < 6 || times(3) < 6; i++) {
+    const deadlineMs = performance.now() + 100;
+    const lateFailures: string[] = [];
+    const lateFailureCount = (port: number): number =>
+      lateFailures.filter((each) => each.endsWith(`:${port}`)).length;
+    for (let i = 0; lateFailureCount(2) < 6 || lateFailureCount(3) < 6; i++) {
       await advanceToDial(i + 1);
-      if (performance.now() > overMs) failedLate.push(dials[i]!.address);
+      if (performance.now() > deadlineMs) lateFailures.push(dials[i]!.address);
       dials[i]!.done({ kind: "failed" });
     }
-    expect(times(1), "the first failure after its time is the last").to.be.at.most(1);
+    expect(lateFailureCount(1), "no further attempt after the first failure past the deadline").to.be.at.most(
+      1,
+    );
   });
 });
 
 describe("peer address", () => {
-  it("is host:port, an IPv6 host in brackets, and written as it was read", () => {
+  it("round-trips host:port, with an IPv6 host in brackets", () => {
     for (const text of ["10.0.0.1:7081", "node-0.nodes.default.svc:1", "[fd00::2]:65535"]) {
       expect(formatHostAndPort(parsePeerAddress(text)!)).to.equal(text);
     }
     expect(parsePeerAddress("[::1]:7")).to.deep.equal({ host: "::1", port: 7 });
   });
 
-  it("is nothing else", () => {
+  it("rejects any other format", () => {
     for (const text of [
       "",
       "host",
@@ -172,7 +175,7 @@ describe("peer address", () => {
     }
   });
 
-  it("cannot be dialled where it means every interface", () => {
+  it("recognizes wildcard hosts, which cannot be dialed", () => {
     expect(["0.0.0.0", "::", "127.0.0.1"].map(isWildcard)).to.deep.equal([true, true, false]);
   });
 });

@@ -13,7 +13,7 @@ import {
 import { ClusterSecret } from "../../../../../node/adapters/secret.ts";
 import { formatHostAndPort } from "../../../../../node/config/config.ts";
 import { type NodeId, parseNodeId } from "../../../../../node/core/node-id.ts";
-import type { Lane, PeerEvent } from "../../../../../node/core/ports/transport.ts";
+import type { Priority, PeerEvent } from "../../../../../node/core/ports/transport.ts";
 import { until } from "../../../until.ts";
 
 /** A real transport on loopback, with a record of everything that it reported. Stopped after each test. */
@@ -22,23 +22,23 @@ export interface TestNode {
   readonly transport: PeerTransport;
   readonly address: string;
   readonly events: PeerEvent[];
-  readonly messages: { from: NodeId; bytes: Uint8Array; lane: Lane }[];
+  readonly messages: { from: NodeId; bytes: Uint8Array; priority: Priority }[];
   readonly lines: LogLine[];
 }
 
 const running: PeerTransport[] = [];
 const sockets: Socket[] = [];
 
-export function secretOf(fill: number, id = 1): ClusterSecret {
+export function makeSecret(fill: number, id = 1): ClusterSecret {
   return new ClusterSecret([{ id, bytes: new Uint8Array(32).fill(fill), retiredMs: undefined }], () =>
     Date.now(),
   );
 }
 
 /** Shorter timeouts than in production, so that faults are detected within a second. */
-export const QUICK = {
+export const SHORT_TIMEOUTS = {
   pingIntervalMs: 100,
-  silenceMs: 600,
+  idleTimeoutMs: 600,
   minBackoffMs: 20,
   maxBackoffMs: 200,
 };
@@ -46,7 +46,7 @@ export const QUICK = {
 /**
  * Longer timeouts than in production, because both sides of a handshake run in this process, which may stall.
  */
-const PATIENT = { firstByteMs: 60_000, handshakeMs: 60_000 };
+const LONG_TIMEOUTS = { firstByteMs: 60_000, handshakeMs: 60_000 };
 
 export async function startNode(options: Partial<PeerTransportOptions> = {}): Promise<TestNode> {
   const id = options.self ?? newNodeId();
@@ -59,18 +59,18 @@ export async function startNode(options: Partial<PeerTransportOptions> = {}): Pr
     version: "0.0.0-test",
     listen: { host: "127.0.0.1", port: 0 },
     seeds: [],
-    secret: secretOf(7),
+    secret: makeSecret(7),
     clusterId: () => "",
     isMember: () => false,
     log: (line) => lines.push(line),
     ...options,
-    limits: { ...QUICK, ...PATIENT, ...options.limits },
+    limits: { ...SHORT_TIMEOUTS, ...LONG_TIMEOUTS, ...options.limits },
   });
   running.push(transport);
   const events: PeerEvent[] = [];
   const messages: TestNode["messages"] = [];
   transport.onPeer((event) => events.push(event));
-  transport.onMessage((from, bytes, lane) => messages.push({ from, bytes, lane }));
+  transport.onMessage((from, bytes, priority) => messages.push({ from, bytes, priority }));
   return { id, transport, address: formatHostAndPort(transport.listening), events, messages, lines };
 }
 
@@ -112,7 +112,7 @@ export async function openSocket(address: PeerAddress): Promise<OpenSocket<Socke
 }
 
 /** Opens a TLS connection with the secret, leaving the handshake protocol to the test. */
-export async function openTls(address: PeerAddress, secret = secretOf(7)): Promise<OpenSocket<TLSSocket>> {
+export async function openTls(address: PeerAddress, secret = makeSecret(7)): Promise<OpenSocket<TLSSocket>> {
   const open = watch(dialTls(address, secret));
   await once(open.socket, "secureConnect");
   return open;

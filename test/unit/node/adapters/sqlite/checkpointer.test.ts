@@ -28,7 +28,7 @@ describe("Checkpointer", () => {
       path,
       descriptor,
       minPages: MIN_PAGES,
-      askForRestart: () => (restarts += 1),
+      requestRestart: () => (restarts += 1),
     });
   });
 
@@ -47,7 +47,7 @@ describe("Checkpointer", () => {
     const rows = Array.from({ length: count }, () => ({
       position: randomBytes(16),
       digest: randomBytes(16),
-      mine: randomBytes(4),
+      localActor: randomBytes(4),
       hintFor: [],
       record: randomBytes(1_000),
     }));
@@ -57,7 +57,7 @@ describe("Checkpointer", () => {
     return rows;
   }
 
-  function logPages(): number {
+  function walPages(): number {
     return statSync(join(dir, "data.db-wal")).size / PAGE_BYTES;
   }
 
@@ -68,73 +68,73 @@ describe("Checkpointer", () => {
       reader.begin();
       reader.scan(undefined, 1);
       commitRows(20);
-      if (i % 5 === 0) checkpointer.look();
+      if (i % 5 === 0) checkpointer.poll();
       reader.commit();
-      if (restarts > 0 && mayRestart) writer.restartLog(20);
+      if (restarts > 0 && mayRestart) writer.restartWal(20);
       if (mayRestart) restarts = 0;
     }
     reader.close();
     expect(writer.count()).to.equal(4_000);
-    return logPages();
+    return walPages();
   }
 
-  it("keeps the log bounded under writes and reads that never pause", () => {
+  it("keeps the WAL bounded under continuous writes and reads", () => {
     expect(underLoad({ mayRestart: true })).to.be.lessThan(4 * MIN_PAGES);
   });
 
-  it("would see the log grow without end if the writer never restarted it", () => {
+  it("cannot bound the WAL if the writer never restarts it", () => {
     expect(underLoad({ mayRestart: false })).to.be.greaterThan(10 * MIN_PAGES);
     expect(restarts).to.be.greaterThan(0);
   });
 
-  it("copies what is left once the writer pauses, however little", () => {
+  it("checkpoints the remaining pages, however few, once the writer is idle", () => {
     commitRows(1);
-    expect(checkpointer.look(), "in use").to.equal(true);
-    expect(checkpointer.look(), "paused: copied").to.equal(true);
-    expect(checkpointer.look(), "nothing left").to.equal(false);
+    expect(checkpointer.poll(), "in use").to.equal(true);
+    expect(checkpointer.poll(), "idle: checkpointed").to.equal(true);
+    expect(checkpointer.poll(), "nothing left").to.equal(false);
     expect(restarts).to.equal(0);
   });
 
-  for (const shrinks of [true, false]) {
-    it(`${shrinks ? "gives back" : "leaves alone"} what is free in a file that ${shrinks ? "shrinks" : "does not"}`, () => {
+  for (const isShrinkable of [true, false]) {
+    it(`${isShrinkable ? "releases" : "keeps"} the free pages of a file that ${isShrinkable ? "is" : "is not"} shrinkable`, () => {
       const path = join(dir, "hints.db");
-      const hints = new SqliteDatabase({ path, role: "write", cacheBytes: 1 << 20, shrinks });
+      const hints = new SqliteDatabase({ path, role: "write", cacheBytes: 1 << 20, isShrinkable });
       // Every sync of this descriptor fails, which must be harmless.
       const shrinking = new Checkpointer({
         path,
         descriptor: 1_000_000,
         minPages: MIN_PAGES,
-        askForRestart: () => undefined,
+        requestRestart: () => undefined,
       });
-      const kept = fill(hints, 4_000);
-      while (shrinking.look());
+      const storedRows = fill(hints, 4_000);
+      while (shrinking.poll());
       const full = statSync(path).size;
       hints.begin();
-      for (const { position } of kept.splice(0, 3_990)) hints.remove(position);
+      for (const { position } of storedRows.splice(0, 3_990)) hints.remove(position);
       hints.commit();
-      for (let looks = 0; shrinking.look(); looks++) expect(looks, "it ends").to.be.lessThan(200);
-      const share = statSync(path).size / full;
-      if (shrinks) expect(share).to.be.lessThan(0.3);
-      else expect(share).to.equal(1);
-      expect(hints.scan(undefined, 100)).to.have.deep.members(kept);
+      for (let polls = 0; shrinking.poll(); polls++) expect(polls, "it terminates").to.be.lessThan(200);
+      const ratio = statSync(path).size / full;
+      if (isShrinkable) expect(ratio).to.be.lessThan(0.3);
+      else expect(ratio).to.equal(1);
+      expect(hints.scan(undefined, 100)).to.have.deep.members(storedRows);
       shrinking.close();
       hints.close();
-      const sound = new Sqlite(path);
-      expect(sound.pragma("integrity_check", { simple: true })).to.equal("ok");
-      sound.close();
+      const raw = new Sqlite(path);
+      expect(raw.pragma("integrity_check", { simple: true })).to.equal("ok");
+      raw.close();
     });
   }
 
-  it("does not wait for a reader that holds the log", function () {
+  it("does not wait for a reader that holds the WAL", function () {
     this.timeout(60_000);
     const reader = new SqliteDatabase({ path: join(dir, "data.db"), role: "read", cacheBytes: 1 << 20 });
     commitRows(20);
     reader.begin();
     reader.scan(undefined, 1);
     commitRows(500);
-    checkpointer.look();
+    checkpointer.poll();
     // With the connection's default busy timeout of 5 s, these calls would exceed the test's timeout.
-    for (let i = 0; i < 20; i++) writer.restartLog(1);
+    for (let i = 0; i < 20; i++) writer.restartWal(1);
     reader.commit();
     reader.close();
     commitRows(1);

@@ -6,8 +6,12 @@ import os from "node:os";
 import { join } from "node:path";
 import path from "node:path";
 import { expect } from "chai";
-import { setAsideIn, setCopiesAside, StorageLock } from "../../../../../node/adapters/sqlite/data-dir.ts";
-import { DatabaseFailure } from "../../../../../node/core/ports/database.ts";
+import {
+  listQuarantinedData,
+  quarantineFiles,
+  StorageLock,
+} from "../../../../../node/adapters/sqlite/data-dir.ts";
+import { DatabaseError } from "../../../../../node/core/ports/database.ts";
 
 describe("StorageLock", () => {
   let dir: string;
@@ -20,24 +24,33 @@ describe("StorageLock", () => {
 
   afterEach(() => rmSync(dir, { recursive: true }));
 
-  it("refuses a second holder until the first releases it", () => {
+  it("rejects a second holder until the first releases the lock", () => {
     const lock = new StorageLock(path);
-    expect(() => new StorageLock(path)).to.throw(DatabaseFailure, /another process uses this data directory/);
+    expect(() => new StorageLock(path)).to.throw(
+      DatabaseError,
+      /data directory is in use by another process/,
+    );
     lock.release();
     new StorageLock(path).release();
   });
 
-  it("needs nothing of what is in the file, which a disk may have spoilt", () => {
+  it("works even if the lock file is corrupt", () => {
     writeFileSync(path, "spoilt ".repeat(1_000));
     const lock = new StorageLock(path);
-    expect(() => new StorageLock(path)).to.throw(DatabaseFailure, /another process uses this data directory/);
+    expect(() => new StorageLock(path)).to.throw(
+      DatabaseError,
+      /data directory is in use by another process/,
+    );
     writeFileSync(path, "spoilt while it is held ".repeat(1_000));
-    expect(() => new StorageLock(path)).to.throw(DatabaseFailure, /another process uses this data directory/);
+    expect(() => new StorageLock(path)).to.throw(
+      DatabaseError,
+      /data directory is in use by another process/,
+    );
     lock.release();
     new StorageLock(path).release();
   });
 
-  it("refuses a second process, and is free once the first was killed", async () => {
+  it("rejects a second process, and is released when the first is killed", async () => {
     const module = new URL("../../../../../node/adapters/sqlite/data-dir.ts", import.meta.url).href;
     const script = `const { StorageLock } = await import(${JSON.stringify(module)});
       globalThis.lock = new StorageLock(${JSON.stringify(path)});
@@ -46,16 +59,16 @@ describe("StorageLock", () => {
       stdio: ["ignore", "pipe", "inherit"],
     });
     await once(child.stdout, "data");
-    expect(() => new StorageLock(path)).to.throw(DatabaseFailure, /Stop it/);
+    expect(() => new StorageLock(path)).to.throw(DatabaseError, /Stop that process/);
     child.kill("SIGKILL");
     await once(child, "exit");
     new StorageLock(path).release();
   });
 });
 
-describe("copies that are set aside", () => {
+describe("quarantine", () => {
   let directory: string;
-  const lay = (...files: string[]): void => {
+  const createFiles = (...files: string[]): void => {
     for (const file of files) writeFileSync(path.join(directory, file), file);
   };
 
@@ -64,41 +77,41 @@ describe("copies that are set aside", () => {
   });
   afterEach(() => rmSync(directory, { recursive: true }));
 
-  it("are both databases with their logs, each time in a directory of its own; all else stays", () => {
-    lay("data.db", "data.db-wal", "hints.db", "hints.db-shm", "ring.json", "node.json");
-    const first = setCopiesAside(directory, ["data", "hints"], "2026-01-02T03:04:05.678Z");
+  it("moves both databases and their WALs to a new directory each time, and nothing else", () => {
+    createFiles("data.db", "data.db-wal", "hints.db", "hints.db-shm", "ring.json", "node.json");
+    const first = quarantineFiles(directory, ["data", "hints"], "2026-01-02T03:04:05.678Z");
     expect(first).to.equal(path.join(directory, "quarantine-2026-01-02T03-04-05.678Z"));
     expect(readdirSync(first).sort()).to.deep.equal(["data.db", "data.db-wal", "hints.db", "hints.db-shm"]);
-    lay("data.db");
-    setCopiesAside(directory, ["data", "hints"], "2026-01-03T00:00:00.000Z");
+    createFiles("data.db");
+    quarantineFiles(directory, ["data", "hints"], "2026-01-03T00:00:00.000Z");
     expect(readdirSync(directory).filter((name) => !name.startsWith("quarantine-"))).to.deep.equal([
       "node.json",
       "ring.json",
     ]);
-    const { directories, bytes } = setAsideIn(directory);
+    const { directories, bytes } = listQuarantinedData(directory);
     expect(directories).to.have.length(2);
     expect(bytes).to.equal("data.dbdata.db-walhints.dbhints.db-shmdata.db".length);
   });
 
-  it("are the parts of the volume that are named, and no others", () => {
-    lay("data.db", "hints.db", "hints.db-wal", "ring.json");
-    const hints = setCopiesAside(directory, ["hints"], "2026-01-02T03:04:05.678Z");
+  it("moves only the requested files", () => {
+    createFiles("data.db", "hints.db", "hints.db-wal", "ring.json");
+    const hints = quarantineFiles(directory, ["hints"], "2026-01-02T03:04:05.678Z");
     expect(readdirSync(hints).sort()).to.deep.equal(["hints.db", "hints.db-wal"]);
-    const rest = setCopiesAside(directory, ["data", "ring"], "2026-01-03T00:00:00.000Z");
+    const rest = quarantineFiles(directory, ["data", "ring"], "2026-01-03T00:00:00.000Z");
     expect(readdirSync(rest).sort()).to.deep.equal(["data.db", "ring.json"]);
   });
 
-  it("may have been packed by a person: a node starts beside such a file", () => {
-    lay("data.db", "quarantine-2026-01-01T00-00-00.000Z.tar.gz");
-    setCopiesAside(directory, ["data", "hints"], "2026-01-02T03:04:05.678Z");
-    expect(setAsideIn(directory)).to.deep.equal({
+  it("ignores an archive file with the quarantine prefix", () => {
+    createFiles("data.db", "quarantine-2026-01-01T00-00-00.000Z.tar.gz");
+    quarantineFiles(directory, ["data", "hints"], "2026-01-02T03:04:05.678Z");
+    expect(listQuarantinedData(directory)).to.deep.equal({
       directories: ["quarantine-2026-01-02T03-04-05.678Z"],
       bytes: "data.db".length,
     });
   });
 
-  it("are none as a rule", () => {
-    expect(setAsideIn(directory)).to.deep.equal({ directories: [], bytes: 0 });
+  it("is empty by default", () => {
+    expect(listQuarantinedData(directory)).to.deep.equal({ directories: [], bytes: 0 });
     expect(existsSync(path.join(directory, "data.db"))).to.equal(false);
   });
 });

@@ -6,11 +6,11 @@ import { expect } from "chai";
 import { md5Digester } from "../../../../../node/adapters/runtime.ts";
 import { SqliteDatabase } from "../../../../../node/adapters/sqlite/database.ts";
 import { decode, encode } from "../../../../../node/core/codec/codec.ts";
-import { type Database, DatabaseFailure, type StoredRow } from "../../../../../node/core/ports/database.ts";
+import { type Database, DatabaseError, type StoredRow } from "../../../../../node/core/ports/database.ts";
 import {
-  type WriterReply,
-  writerReplyShape,
-  writesShape,
+  type WriterResponse,
+  writerResponseCodec,
+  writesCodec,
 } from "../../../../../node/core/storage/messages.ts";
 import { GroupCommit } from "../../../../../node/core/storage/writer/group-commit.ts";
 import { PipePair } from "../../core/storage/pipe-pair.ts";
@@ -19,7 +19,7 @@ import { countingRandom, keyNamed, writeOf } from "../../core/storage/sample-wri
 const cacheBytes = 1 << 20;
 const random = countingRandom(9_000);
 
-function rowAt(first: number, more: Partial<StoredRow> = {}): StoredRow {
+function rowAt(first: number, overrides: Partial<StoredRow> = {}): StoredRow {
   const position = new Uint8Array(16);
   position[0] = first;
   const record = new Uint8Array([1, 2, 3]);
@@ -27,9 +27,9 @@ function rowAt(first: number, more: Partial<StoredRow> = {}): StoredRow {
     position,
     record,
     digest: md5Digester.md5(record),
-    mine: new Uint8Array([65]),
+    localActor: new Uint8Array([65]),
     hintFor: [],
-    ...more,
+    ...overrides,
   };
 }
 
@@ -39,11 +39,11 @@ function rowNumbered(n: number, owner: string): StoredRow {
   return row;
 }
 
-function failureOf(run: () => unknown): DatabaseFailure {
+function catchFailure(run: () => unknown): DatabaseError {
   try {
     run();
   } catch (error) {
-    if (error instanceof DatabaseFailure) return error;
+    if (error instanceof DatabaseError) return error;
     throw error;
   }
   throw new Error("nothing was thrown");
@@ -71,71 +71,71 @@ describe("SqliteDatabase", () => {
     return database;
   }
 
-  function inside(database: Database, run: () => void): void {
+  function inTransaction(database: Database, run: () => void): void {
     database.begin();
     run();
     database.commit();
   }
 
-  it("gives back rows as they were written, replaces them, and removes them", () => {
+  it("reads, overwrites and removes rows", () => {
     const database = openDatabase();
     const row = rowAt(1, { hintFor: ["a", "b"] });
-    inside(database, () => database.write(row));
-    expect(plain(database.read(row.position)!)).to.deep.equal(row);
-    const next = rowAt(1, { record: new Uint8Array(5_000).fill(9), mine: new Uint8Array(0) });
-    inside(database, () => database.write(next));
-    expect(plain(database.read(row.position)!)).to.deep.equal(next);
+    inTransaction(database, () => database.write(row));
+    expect(toPlainRow(database.read(row.position)!)).to.deep.equal(row);
+    const next = rowAt(1, { record: new Uint8Array(5_000).fill(9), localActor: new Uint8Array(0) });
+    inTransaction(database, () => database.write(next));
+    expect(toPlainRow(database.read(row.position)!)).to.deep.equal(next);
     expect(database.count()).to.equal(1);
-    inside(database, () => database.remove(row.position));
+    inTransaction(database, () => database.remove(row.position));
     expect(database.read(row.position)).to.equal(undefined);
   });
 
-  it("scans in the order of positions, from after a given one", () => {
+  it("scans in position order, starting after a given position", () => {
     const database = openDatabase();
-    inside(database, () => [5, 1, 200, 3].forEach((first) => database.write(rowAt(first))));
+    inTransaction(database, () => [5, 1, 200, 3].forEach((first) => database.write(rowAt(first))));
     const firsts = (rows: StoredRow[]): number[] => rows.map(({ position }) => position[0]!);
     expect(firsts(database.scan(undefined, 3))).to.deep.equal([1, 3, 5]);
     expect(firsts(database.scan(rowAt(3).position, 9))).to.deep.equal([5, 200]);
   });
 
-  it("finds one owner's rows by position, whoever else they are kept for", () => {
+  it("finds one owner's hints by position, including those shared with other owners", () => {
     const database = openDatabase();
     const sets = [["a"], ["a", "b"], ["b"], [], ["aa"], ["b", "c"], ["a"]];
-    inside(database, () => sets.forEach((hintFor, i) => database.write(rowAt(i + 1, { hintFor }))));
+    inTransaction(database, () => sets.forEach((hintFor, i) => database.write(rowAt(i + 1, { hintFor }))));
     const found = (owner: string, after: number | undefined, limit: number): (number | undefined)[] =>
       database
-        .positionsKeptFor(owner, after === undefined ? undefined : rowAt(after).position, limit)
+        .hintPositions(owner, after === undefined ? undefined : rowAt(after).position, limit)
         .map((position) => position[0]);
     expect(found("a", undefined, 10)).to.deep.equal([1, 2, 7]);
     expect(found("a", undefined, 2)).to.deep.equal([1, 2]);
     expect(found("a", 2, 10)).to.deep.equal([7]);
     expect(found("b", undefined, 10)).to.deep.equal([2, 3, 6]);
     expect(found("none", undefined, 10)).to.deep.equal([]);
-    inside(database, () => {
+    inTransaction(database, () => {
       database.write(rowAt(2, { hintFor: ["b"] }));
       database.remove(rowAt(1).position);
     });
     expect(found("a", undefined, 10)).to.deep.equal([7]);
-    const { markers, hintsByOwner } = database.countKept();
+    const { markers, hintsByOwner } = database.countHints();
     expect([markers, Object.fromEntries(hintsByOwner)]).to.deep.equal([0, { a: 1, aa: 1, b: 3, c: 1 }]);
   });
 
-  it("finds and counts markers among an owner's hints", () => {
+  it("finds and counts the hint markers among an owner's hints", () => {
     const database = openDatabase();
     const marker = { ...rowAt(2, { hintFor: ["a", "b"] }), record: new Uint8Array(0) };
-    inside(database, () => {
+    inTransaction(database, () => {
       database.write(rowAt(1, { hintFor: ["a"] }));
       database.write(marker);
     });
     expect(database.read(marker.position)).to.deep.include({ hintFor: ["a", "b"], record: Buffer.alloc(0) });
-    expect(database.positionsKeptFor("a", undefined, 9).map(([first]) => first)).to.deep.equal([1, 2]);
-    const { markers, hintsByOwner } = database.countKept();
+    expect(database.hintPositions("a", undefined, 9).map(([first]) => first)).to.deep.equal([1, 2]);
+    const { markers, hintsByOwner } = database.countHints();
     expect([markers, Object.fromEntries(hintsByOwner)]).to.deep.equal([1, { a: 2, b: 1 }]);
-    inside(database, () => database.write(rowAt(2, { hintFor: ["a", "b"] })));
-    expect(database.countKept().markers).to.equal(0);
+    inTransaction(database, () => database.write(rowAt(2, { hintFor: ["a", "b"] })));
+    expect(database.countHints().markers).to.equal(0);
   });
 
-  it("tells the bytes in use: up with each row, also before the commit, and down when rows go", () => {
+  it("reports bytes in use, including uncommitted rows and excluding removed ones", () => {
     const database = openDatabase();
     const empty = database.usedBytes();
     const record = new Uint8Array(100_000);
@@ -143,19 +143,19 @@ describe("SqliteDatabase", () => {
     for (let n = 1; n <= 10; n++) database.write(rowAt(n, { record }));
     expect(database.usedBytes() - empty).to.be.within(1_000_000, 1_200_000);
     database.commit();
-    inside(database, () => {
+    inTransaction(database, () => {
       for (let n = 1; n <= 10; n++) database.remove(rowAt(n).position);
     });
     expect(database.usedBytes() - empty).to.be.below(20_000);
   });
 
-  it("keeps what it says of itself in the transactions of its rows, also through a reopening", () => {
+  it("stores the identity in the same transaction as the rows, and across a reopen", () => {
     const database = openDatabase();
     expect(database.identity()).to.equal(undefined);
     const identity = {
       storeId: "00000000000000aa",
       sequence: 5_000_000_000,
-      seals: { reached: 1_800_000_000_001, passed: 1_800_000_000_000 },
+      gcEpoch: { reached: 1_800_000_000_001, passed: 1_800_000_000_000 },
       lostStores: [],
       recovering: false,
       hasLocalEvidence: false,
@@ -164,49 +164,51 @@ describe("SqliteDatabase", () => {
     database.writeIdentity(identity);
     database.rollback();
     expect(database.identity()).to.equal(undefined);
-    inside(database, () => database.writeIdentity(identity));
-    const more = { lostStores: ["a", "b"] };
-    const changed = { ...identity, ...more, sequence: 5_000_000_001, recovering: true };
-    inside(database, () => database.writeIdentity(changed));
+    inTransaction(database, () => database.writeIdentity(identity));
+    const overrides = { lostStores: ["a", "b"] };
+    const changed = { ...identity, ...overrides, sequence: 5_000_000_001, recovering: true };
+    inTransaction(database, () => database.writeIdentity(changed));
     expect(openDatabase().identity()).to.deep.equal(changed);
-    inside(database, () => database.tree.dropChanges(Number.MAX_SAFE_INTEGER));
-    expect(database.identity(), "it is none of the tree's").to.deep.equal(changed);
+    inTransaction(database, () => database.tree.dropChanges(Number.MAX_SAFE_INTEGER));
+    expect(database.identity(), "it is not a tree change").to.deep.equal(changed);
     expect(database.tree.changes(0)).to.deep.equal([]);
   });
 
-  it("does not believe what it says of itself where that has rotted", () => {
+  it("treats a corrupt identity as missing", () => {
     const database = openDatabase();
     const seals = { reached: 0, passed: 0 };
     const identity = {
       storeId: "00000000000000aa",
       sequence: 1,
-      seals,
+      gcEpoch: seals,
       lostStores: [],
       recovering: false,
       hasLocalEvidence: false,
     };
-    inside(database, () => database.writeIdentity(identity));
+    inTransaction(database, () => database.writeIdentity(identity));
     const raw = new Sqlite(path);
     const row = String(raw.prepare("SELECT changes FROM merkle_changes").pluck().get());
     for (const text of ["", "{", "[]", row.replace('"reached":0', '"reached":1')]) {
       raw.prepare("UPDATE merkle_changes SET changes = ?").run(Buffer.from(text));
       expect(database.identity(), text).to.equal(undefined);
     }
-    inside(database, () => database.writeIdentity({ ...identity, seals: { reached: 1, passed: 2 } }));
+    inTransaction(database, () =>
+      database.writeIdentity({ ...identity, gcEpoch: { reached: 1, passed: 2 } }),
+    );
     expect(database.identity(), "passed is beyond reached").to.equal(undefined);
     raw.close();
   });
 
-  it("finds an owner's few hints among many for another", () => {
+  it("finds one owner's few hints among many for another owner", () => {
     const database = openDatabase();
     const many = 2_000;
-    inside(database, () => {
+    inTransaction(database, () => {
       for (let i = 0; i < many; i++) database.write(rowNumbered(i, i % 500 === 0 ? "few" : "many"));
     });
-    expect(database.positionsKeptFor("few", undefined, 100)).to.have.length(4);
+    expect(database.hintPositions("few", undefined, 100)).to.have.length(4);
   });
 
-  it("forgets what is rolled back, and has nothing to roll back twice", () => {
+  it("discards rolled-back writes, and tolerates a second rollback", () => {
     const database = openDatabase();
     database.begin();
     database.write(rowAt(1));
@@ -215,7 +217,7 @@ describe("SqliteDatabase", () => {
     expect(database.count()).to.equal(0);
   });
 
-  it("shows a reader committed rows only", () => {
+  it("exposes only committed rows to a reader", () => {
     const writer = openDatabase();
     const reader = openDatabase("read");
     writer.begin();
@@ -223,32 +225,32 @@ describe("SqliteDatabase", () => {
     expect(reader.count()).to.equal(0);
     writer.commit();
     expect(reader.count()).to.equal(1);
-    expect(failureOf(() => inside(reader, () => reader.write(rowAt(2))))).to.include({
+    expect(catchFailure(() => inTransaction(reader, () => reader.write(rowAt(2))))).to.include({
       code: "not_writable",
     });
   });
 
-  it("fails with disk_full at its quota, keeps what it had, and goes on after a rollback", () => {
+  it("fails with disk_full at its quota, keeps its data, and continues after a rollback", () => {
     const database = openDatabase("write", 200 * 1024);
-    inside(database, () => database.write(rowAt(1)));
-    const failure = failureOf(() =>
-      inside(database, () => {
+    inTransaction(database, () => database.write(rowAt(1)));
+    const failure = catchFailure(() =>
+      inTransaction(database, () => {
         for (let i = 2; i < 250; i++) database.write(rowAt(i, { record: new Uint8Array(2_000) }));
       }),
     );
     expect(failure.code).to.equal("disk_full");
-    expect(failure.message).to.include(path).and.include("Free space");
+    expect(failure.message).to.include(path).and.include("Free up space");
     database.rollback();
     expect(database.count()).to.equal(1);
-    inside(database, () => database.write(rowAt(2)));
+    inTransaction(database, () => database.write(rowAt(2)));
     expect(database.count()).to.equal(2);
   });
 
-  it("runs the group commit: a full disk fails the batch and changes the actor", () => {
+  it("fails a group commit batch on a full disk and switches to a new actor", () => {
     const data = openDatabase("write", 200 * 1024);
-    const replies: WriterReply[] = [];
+    const replies: WriterResponse[] = [];
     const pipe = new PipePair();
-    pipe.near.onMessage((message) => replies.push(decode(writerReplyShape, message)));
+    pipe.near.onMessage((message) => replies.push(decode(writerResponseCodec, message)));
     const clock = { monotonicMs: () => 0, wallMs: () => 0 };
     const limits = { maxSiblings: 9, maxRecordBytes: 1 << 20, maxHintBytes: 1 << 30 };
     const engine = new GroupCommit({
@@ -262,7 +264,7 @@ describe("SqliteDatabase", () => {
     });
     const put = (call: number, value: Uint8Array): void => {
       const command = { kind: "coordinate", write: writeOf("cart", "", { value }) } as const;
-      pipe.near.post(encode(writesShape, { firstCall: call, commands: [command] }));
+      pipe.near.post(encode(writesCodec, { firstCall: call, commands: [command] }));
       pipe.far.deliver();
       while (engine.apply()) engine.commit();
       pipe.near.deliver();
@@ -282,42 +284,42 @@ describe("SqliteDatabase", () => {
     expect(data.read(keyNamed("cart").position)).to.not.equal(undefined);
   });
 
-  it("refuses a file of a newer schema, and says what to do", () => {
+  it("rejects a file with a newer schema and explains the remedy", () => {
     openDatabase().close();
     const raw = new Sqlite(path);
     raw.pragma("user_version = 4");
     raw.close();
     for (const role of ["write", "read"] as const) {
-      const failure = failureOf(() => openDatabase(role));
+      const failure = catchFailure(() => openDatabase(role));
       expect(failure.code).to.equal("schema_newer");
       expect(failure.message).to.include("schema version 4").and.include("or a later one");
     }
   });
 
-  it("refuses a file of a development build or of another program, and says what to do", () => {
+  it("rejects a file from a development build or another program and explains the remedy", () => {
     const raw = new Sqlite(path);
     raw.pragma("journal_mode = WAL");
     raw.exec("CREATE TABLE record (id); PRAGMA application_id = 0x44794b56; PRAGMA user_version = 1;");
     raw.close();
     for (const role of ["write", "read"] as const) {
-      const { message } = failureOf(() => openDatabase(role));
-      expect(message).to.include("from a development build").and.include("run `make wipe`");
+      const { message } = catchFailure(() => openDatabase(role));
+      expect(message).to.include("created by a development build").and.include("run `make wipe`");
     }
   });
 
-  it("does not open for reading what is not there", () => {
-    expect(failureOf(() => openDatabase("read")).code).to.equal("not_writable");
+  it("fails to open a missing file for reading", () => {
+    expect(catchFailure(() => openDatabase("read")).code).to.equal("not_writable");
   });
 });
 
-function plain(row: StoredRow): StoredRow {
-  const { position, record, digest, mine, hintFor } = row;
+function toPlainRow(row: StoredRow): StoredRow {
+  const { position, record, digest, localActor, hintFor } = row;
   const bytes = (view: Uint8Array): Uint8Array => new Uint8Array(view);
   return {
     position: bytes(position),
     record: bytes(record),
     digest: bytes(digest),
-    mine: bytes(mine),
+    localActor: bytes(localActor),
     hintFor,
   };
 }

@@ -8,8 +8,8 @@ export function flipBit(path: string, at: number, mask = 1): void {
 }
 
 /** Returns the offset of `needle` in the file, searching from `from`. Throws if it is not found. */
-export function placeIn(path: string, what: string | Uint8Array, from = 0): number {
-  const at = readFileSync(path).indexOf(what, from);
-  if (at < 0) throw new Error(`${path} does not hold ${what.toString()}`);
+export function findOffset(path: string, needle: string | Uint8Array, from = 0): number {
+  const at = readFileSync(path).indexOf(needle, from);
+  if (at < 0) throw new Error(`${path} does not contain ${needle.toString()}`);
   return at;
 }

@@ -14,7 +14,7 @@ describe("openConnection", () => {
 
   afterEach(() => rmSync(dir, { recursive: true }));
 
-  it("runs with synchronous=FULL at the first open and at every later one, where SQLite alone would not", () => {
+  it("sets synchronous=FULL on every open, although SQLite's default on reopening is NORMAL", () => {
     const path = join(dir, "data.db");
     for (const role of ["write", "write", "read", "checkpoint"] as const) {
       const keep = openConnection({ path, role: "write", cacheBytes: 1 << 20 });
@@ -26,11 +26,11 @@ describe("openConnection", () => {
       keep.close();
     }
     const bare = new Sqlite(path);
-    expect(bare.pragma("synchronous", { simple: true }), "the trap").to.equal(1);
+    expect(bare.pragma("synchronous", { simple: true }), "SQLite's default").to.equal(1);
     bare.close();
   });
 
-  it("leaves nothing of a deleted value in the file, small or large", () => {
+  it("erases deleted values from the file, whether small or large", () => {
     const path = join(dir, "data.db");
     const connection = openConnection({ path, role: "write", cacheBytes: 1 << 20 });
     connection.exec("CREATE TABLE kept (id INTEGER PRIMARY KEY, value TEXT)");
@@ -43,7 +43,7 @@ describe("openConnection", () => {
     expect(readFileSync(path).includes("secret secret")).to.equal(false);
   });
 
-  it("refuses a file that cannot be a write-ahead-logged one", () => {
+  it("rejects a database that cannot use WAL mode", () => {
     expect(() => openConnection({ path: ":memory:", role: "write", cacheBytes: 1 << 20 })).to.throw(
       /journal mode memory/,
     );

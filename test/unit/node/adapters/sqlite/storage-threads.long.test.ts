@@ -3,30 +3,30 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import Sqlite from "better-sqlite3";
 import { expect } from "chai";
-import { DatabaseFailure } from "../../../../../node/core/ports/database.ts";
+import { DatabaseError } from "../../../../../node/core/ports/database.ts";
 import { until } from "../../../until.ts";
 import { keyNamed, OWNER_A, OWNER_B, seenDots, writeOf } from "../../core/storage/sample-writes.ts";
-import { MEBIBYTE, put, threadedStorage, valuesOf } from "./threaded-storage.ts";
+import { MEBIBYTE, put, threadedStorage, readValues } from "./threaded-storage.ts";
 
-describe("startStorage, under load and across restarts", () => {
+describe("startStorage under load and across restarts", () => {
   const { start, stop, dataDir, events } = threadedStorage();
 
-  function bytesIn(directory: string): number {
+  function directoryBytes(directory: string): number {
     return readdirSync(directory).reduce((sum, name) => sum + statSync(join(directory, name)).size, 0);
   }
 
-  it("commits concurrent writes in groups, loses none, and counts them", async () => {
+  it("group-commits concurrent writes without losing any, and counts them", async () => {
     const storage = await start({ readers: 2 });
     const names = Array.from({ length: 2_000 }, (_, i) => `key-${i}`);
     await Promise.all(names.map((name) => put(storage, name, name)));
     const batches = events().filter(({ kind }) => kind === "batch_committed");
     expect(batches.length).to.be.lessThan(200);
-    const values = await Promise.all(names.map((name) => valuesOf(storage, name)));
+    const values = await Promise.all(names.map((name) => readValues(storage, name)));
     expect(values).to.deep.equal(names.map((name) => [name]));
     expect(storage.stats().dataRows).to.equal(2_000);
   });
 
-  it("counts the tombstones of its own data, also after a restart", async () => {
+  it("counts the tombstones in its own data, also after a restart", async () => {
     const storage = await start();
     const { dot } = await put(storage, "a", "value");
     await put(storage, "a", "", { tombstone: true, seen: seenDots(dot) });
@@ -40,37 +40,40 @@ describe("startStorage, under load and across restarts", () => {
     expect((await start()).stats().tombstones).to.equal(2);
   });
 
-  it("lists what it keeps for an owner, forgets it when told, and counts both, also after a restart", async () => {
+  it("lists, deletes and counts an owner's hints, also after a restart", async () => {
     const storage = await start();
     for (const name of ["x", "y", "z"]) await put(storage, name, "a", { hintFor: [OWNER_A] });
     await put(storage, "y", "b", { hintFor: [OWNER_B] });
     await stop(storage);
-    const again = await start();
-    const counts = (): unknown => [again.stats().hintRows, Object.fromEntries(again.stats().hintsByOwner)];
+    const restarted = await start();
+    const counts = (): unknown => [
+      restarted.stats().hintRows,
+      Object.fromEntries(restarted.stats().hintsByOwner),
+    ];
     expect(counts()).to.deep.equal([3, { [OWNER_A]: 3, [OWNER_B]: 1 }]);
     const limits = { rows: 2, bytes: 1_000_000 };
     let after: Uint8Array | undefined;
     do {
-      const batch = await again.store.hintsFor({ owner: OWNER_A, after, limits });
+      const batch = await restarted.store.hintsFor({ owner: OWNER_A, after, limits });
       if (batch.status === "failed") throw new Error(batch.message);
       for (const { position, digest } of batch.hints) {
-        expect(await again.store.forgetHint({ position, digest, owner: OWNER_A })).to.include({
+        expect(await restarted.store.deleteHint({ position, digest, owner: OWNER_A })).to.include({
           ok: true,
         });
       }
       after = batch.next;
     } while (after !== undefined);
     expect(counts()).to.deep.equal([1, { [OWNER_B]: 1 }]);
-    expect(await valuesOf(again, "x")).to.equal("not_found");
-    expect(await valuesOf(again, "y")).to.have.members(["a", "b"]);
-    await stop(again);
+    expect(await readValues(restarted, "x")).to.equal("not_found");
+    expect(await readValues(restarted, "y")).to.have.members(["a", "b"]);
+    await stop(restarted);
     const third = await start();
     expect(Object.fromEntries(third.stats().hintsByOwner)).to.deep.equal({ [OWNER_B]: 1 });
   });
 
-  it("never repeats a dot when an old copy of the database is put back", async () => {
+  it("never reuses a dot after the database is restored from an old copy", async () => {
     const storage = await start();
-    const kept = await put(storage, "cart", "a");
+    const first = await put(storage, "cart", "a");
     await stop(storage);
     const copy = mkdtempSync(join(tmpdir(), "dynamokv-copy-"));
     cpSync(dataDir(), copy, { recursive: true });
@@ -82,11 +85,11 @@ describe("startStorage, under load and across restarts", () => {
     rmSync(copy, { recursive: true });
     const third = await start();
     const after = await put(third, "cart", "c");
-    expect(await valuesOf(third, "cart")).to.have.members(["a", "c"]);
-    expect(new Set([kept, lost, after].map(({ dot }) => `${dot.actor}:${dot.n}`)).size).to.equal(3);
+    expect(await readValues(third, "cart")).to.have.members(["a", "c"]);
+    expect(new Set([first, lost, after].map(({ dot }) => `${dot.actor}:${dot.n}`)).size).to.equal(3);
   });
 
-  it("keeps the logs bounded under a steady load of writes and reads", async function () {
+  it("keeps the WALs bounded under a steady load of writes and reads", async function () {
     const minPages = 500;
     const storage = await start({ minCheckpointPages: minPages });
     const value = new Uint8Array(2_000).fill(7);
@@ -97,20 +100,20 @@ describe("startStorage, under load and across restarts", () => {
         await storage.store.read({ ...keyNamed(`key-${first}-${i >> 1}`), want: "record" });
       }
     };
-    const watch = setInterval(() => (largest = Math.max(largest, storage.stats().dataLogBytes)), 50);
+    const watch = setInterval(() => (largest = Math.max(largest, storage.stats().dataWalBytes)), 50);
     await Promise.all(Array.from({ length: 32 }, (_, first) => worker(first * 1_000)));
     await new Promise((resolve) => setTimeout(resolve, 1_100));
     clearInterval(watch);
     await until("most of it was checkpointed", () => storage.stats().dataBytes > 16 * MEBIBYTE);
-    const { dataLogBytes } = storage.stats();
-    expect(Math.max(largest, dataLogBytes)).to.be.lessThan(30 * MEBIBYTE);
+    const { dataWalBytes } = storage.stats();
+    expect(Math.max(largest, dataWalBytes)).to.be.lessThan(30 * MEBIBYTE);
   });
 
-  it("takes writes again once the hints that filled the disk are delivered", async () => {
+  it("accepts writes again once the hints that filled the disk are delivered", async () => {
     const volumeBytes = 24 * MEBIBYTE;
-    const measureFreeBytes = async (): Promise<number> => volumeBytes - bytesIn(dataDir());
-    const room = { minFreeBytes: 8 * MEBIBYTE, minCheckpointPages: 256, measureFreeBytes };
-    const storage = await start(room);
+    const measureFreeBytes = async (): Promise<number> => volumeBytes - directoryBytes(dataDir());
+    const options = { minFreeBytes: 8 * MEBIBYTE, minCheckpointPages: 256, measureFreeBytes };
+    const storage = await start(options);
     await put(storage, "own", "a");
     const value = new Uint8Array(64 * 1024);
     for (let i = 0; storage.mode() === "read_write"; i++) {
@@ -128,7 +131,7 @@ describe("startStorage, under load and across restarts", () => {
       });
       if (batch.status === "failed") throw new Error(batch.message);
       for (const { position, digest } of batch.hints) {
-        expect(await storage.store.forgetHint({ position, digest, owner: OWNER_A })).to.include({ ok: true });
+        expect(await storage.store.deleteHint({ position, digest, owner: OWNER_A })).to.include({ ok: true });
       }
       after = batch.next;
     } while (after !== undefined);
@@ -137,7 +140,7 @@ describe("startStorage, under load and across restarts", () => {
     await put(storage, "own", "c");
   });
 
-  it("takes writes again once the sessions that filled the disk have expired", async () => {
+  it("accepts writes again once the sessions that filled the disk have expired", async () => {
     let freeBytes = 10 * MEBIBYTE;
     const storage = await start({
       minFreeBytes: MEBIBYTE,
@@ -147,16 +150,18 @@ describe("startStorage, under load and across restarts", () => {
     const value = new Uint8Array(2 * MEBIBYTE);
     const expiry = { expiresAtMs: 60_000, renewableUntilMs: 60_000 };
     await storage.store.coordinate(writeOf("session", "", { value, expiry })).durable;
-    const turned = async (mode: string): Promise<void> => {
+    const waitForMode = async (mode: string): Promise<void> => {
       while (storage.mode() !== mode) await new Promise((resolve) => setTimeout(resolve, 20));
     };
     freeBytes = MEBIBYTE - 1;
-    await turned("read_only");
-    expect(await storage.store.sweep({ overMs: 60_000, maxRows: 1 })).to.include({ status: "swept" });
-    await turned("read_write");
+    await waitForMode("read_only");
+    expect(await storage.store.sweep({ expiredBeforeMs: 60_000, maxRows: 1 })).to.include({
+      status: "swept",
+    });
+    await waitForMode("read_write");
   });
 
-  it("answers what anti-entropy asks from what is committed, and rebuilds leaves when told", async () => {
+  it("serves anti-entropy reads from committed data, and rebuilds leaves on request", async () => {
     let storage = await start();
     for (let i = 0; i < 40; i++) await put(storage, `key-${i}`, "value");
     await stop(storage);
@@ -171,27 +176,27 @@ describe("startStorage, under load and across restarts", () => {
       return read;
     };
     const found = await pass();
-    expect([found.rowsChecked, found.leavesWrong.length]).to.deep.equal([37, 3]);
-    expect(await store.rebuildLeaves(found.leavesWrong)).to.have.property("ok", true);
-    expect((await pass()).leavesWrong).to.deep.equal([]);
+    expect([found.rowsChecked, found.invalidLeaves.length]).to.deep.equal([37, 3]);
+    expect(await store.rebuildLeaves(found.invalidLeaves)).to.have.property("ok", true);
+    expect((await pass()).invalidLeaves).to.deep.equal([]);
     const roots = await store.partitionRoots(256);
     if (roots.status === "failed") throw new Error(roots.message);
     expect(roots.partitions.reduce((sum, { keys }) => sum + keys, 0)).to.equal(37);
-    const [leaf] = found.leavesWrong;
+    const [leaf] = found.invalidLeaves;
     const hashes = await store.leafHashes({ first: leaf!, count: 1 });
-    expect(hashes).to.deep.equal({ status: "read", leaves: [], rootsWrong: [] });
+    expect(hashes).to.deep.equal({ status: "read", leaves: [], invalidRoots: [] });
   });
 
-  it("refuses a database of a newer schema and lets go of the directory", async () => {
+  it("rejects a database with a newer schema and releases the directory", async () => {
     await stop(await start());
     const raw = new Sqlite(join(dataDir(), "hints.db"));
     raw.pragma("user_version = 7");
     raw.close();
-    const refused = await start().then(
+    const failure = await start().then(
       () => undefined,
       (error: unknown) => error,
     );
-    expect(refused).to.be.instanceOf(DatabaseFailure).with.property("code", "schema_newer");
+    expect(failure).to.be.instanceOf(DatabaseError).with.property("code", "schema_newer");
     const repaired = new Sqlite(join(dataDir(), "hints.db"));
     repaired.pragma("user_version = 1");
     repaired.close();

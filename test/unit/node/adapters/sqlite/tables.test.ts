@@ -4,22 +4,22 @@ import { join } from "node:path";
 import Sqlite from "better-sqlite3";
 import { expect } from "chai";
 import { SqliteDatabase } from "../../../../../node/adapters/sqlite/database.ts";
-import { DatabaseFailure } from "../../../../../node/core/ports/database.ts";
+import { DatabaseError } from "../../../../../node/core/ports/database.ts";
 import { LEAF_COUNT } from "../../../../../node/core/ports/replica-store.ts";
 import { leafOf } from "../../../../../node/core/storage/merkle/leaves.ts";
-import { treeAsStored, treeOfRows } from "../../core/storage/merkle/tree-model.ts";
+import { readStoredTree, computeTree } from "../../core/storage/merkle/tree-model.ts";
 import { keyNamed, writeOf } from "../../core/storage/sample-writes.ts";
 import { StoreHarness } from "../../core/storage/store-harness.ts";
 
 const at = (first: number): Uint8Array => new Uint8Array(16).fill(first);
 const entry = (minute: number, first: number) => ({ minute, position: at(first) });
 
-describe("SqliteDatabase with a list of due rows", () => {
+describe("SqliteDatabase expiry index", () => {
   let directory: string;
   let database: SqliteDatabase;
 
   beforeEach(() => {
-    directory = mkdtempSync(join(tmpdir(), "dynamokv-due-"));
+    directory = mkdtempSync(join(tmpdir(), "dynamokv-expiry-"));
     database = new SqliteDatabase({ path: join(directory, "data.db"), role: "write", cacheBytes: 1 << 20 });
     database.begin();
   });
@@ -29,36 +29,36 @@ describe("SqliteDatabase with a list of due rows", () => {
     rmSync(directory, { recursive: true, force: true });
   });
 
-  it("gives the earliest first, once each, and keeps the list of seal rounds apart", () => {
+  it("returns entries earliest first without duplicates, and lists GC candidates separately", () => {
     for (const each of [entry(7, 1), entry(5, 2), entry(5, 1), entry(5, 2), entry(0, 3), entry(0, 4)])
-      database.due.add(each);
-    expect(database.due.through(4, 9)).to.deep.equal([]);
-    expect(database.due.through(6, 9)).to.deep.equal([entry(5, 1), entry(5, 2)]);
-    expect(database.due.through(9, 2)).to.deep.equal([entry(5, 1), entry(5, 2)]);
-    expect(database.due.forSeals(at(0), at(9), 9)).to.deep.equal([at(3), at(4)]);
-    expect(database.due.forSeals(at(3), at(9), 9)).to.deep.equal([at(4)]);
-    expect(database.due.forSeals(at(0), at(9), 1)).to.deep.equal([at(3)]);
+      database.expiry.add(each);
+    expect(database.expiry.dueBy(4, 9)).to.deep.equal([]);
+    expect(database.expiry.dueBy(6, 9)).to.deep.equal([entry(5, 1), entry(5, 2)]);
+    expect(database.expiry.dueBy(9, 2)).to.deep.equal([entry(5, 1), entry(5, 2)]);
+    expect(database.expiry.gcCandidates(at(0), at(9), 9)).to.deep.equal([at(3), at(4)]);
+    expect(database.expiry.gcCandidates(at(3), at(9), 9)).to.deep.equal([at(4)]);
+    expect(database.expiry.gcCandidates(at(0), at(9), 1)).to.deep.equal([at(3)]);
   });
 
-  it("removes what it is told, and comes back with the transaction of the rows", () => {
-    database.due.add(entry(5, 1));
+  it("removes entries, and rolls back with the rows' transaction", () => {
+    database.expiry.add(entry(5, 1));
     database.commit();
     database.begin();
-    database.due.remove(entry(5, 1));
-    database.due.remove(entry(5, 2));
-    expect(database.due.has(entry(5, 1))).to.equal(false);
+    database.expiry.remove(entry(5, 1));
+    database.expiry.remove(entry(5, 2));
+    expect(database.expiry.has(entry(5, 1))).to.equal(false);
     database.rollback();
-    expect(database.due.has(entry(5, 1))).to.equal(true);
+    expect(database.expiry.has(entry(5, 1))).to.equal(true);
     database.begin();
   });
 });
 
-describe("SqliteDatabase whose list of due rows is damaged", () => {
+describe("SqliteDatabase with a corrupt expiry index", () => {
   let directory: string;
   let path: string;
 
   beforeEach(() => {
-    directory = mkdtempSync(join(tmpdir(), "dynamokv-due-"));
+    directory = mkdtempSync(join(tmpdir(), "dynamokv-expiry-"));
     path = join(directory, "data.db");
   });
 
@@ -67,7 +67,7 @@ describe("SqliteDatabase whose list of due rows is damaged", () => {
   const open = (role: "write" | "read" = "write") => new SqliteDatabase({ path, role, cacheBytes: 1 << 20 });
 
   /** Closes the file, modifies it and reopens it. */
-  function reopened(database: SqliteDatabase, change: (raw: Sqlite.Database) => void): SqliteDatabase {
+  function reopen(database: SqliteDatabase, change: (raw: Sqlite.Database) => void): SqliteDatabase {
     database.close();
     const raw = new Sqlite(path);
     change(raw);
@@ -75,7 +75,7 @@ describe("SqliteDatabase whose list of due rows is damaged", () => {
     return open();
   }
 
-  function rotPage(page: number): void {
+  function corruptPage(page: number): void {
     const file = openSync(path, "r+");
     writeSync(file, new Uint8Array(4_096).fill(0xa5), 0, 4_096, (page - 1) * 4_096);
     closeSync(file);
@@ -87,47 +87,47 @@ describe("SqliteDatabase whose list of due rows is damaged", () => {
   /** Each page holds about 150 entries. */
   for (const [entries, what] of [
     [1, "its only page"],
-    [2_000, "its first page, which leads to the others"],
+    [2_000, "its root page, which points to the others"],
   ] as const)
-    it(`takes writes, and lists its rows again with the next scrub: ${what}`, async () => {
+    it(`accepts writes and repopulates the index in the next scrub: ${what}`, async () => {
       let database = open();
       let harness = new StoreHarness({ data: database });
       expect((await harness.until(harness.store.coordinate(session("old")).durable)).ok).to.equal(true);
       database.begin();
       for (let i = 1; i < entries; i++)
-        database.due.add({ minute: 9, position: new Uint8Array(16).fill(i % 251).fill(i >> 8, 0, 1) });
+        database.expiry.add({ minute: 9, position: new Uint8Array(16).fill(i % 251).fill(i >> 8, 0, 1) });
       database.commit();
       let page = 0;
-      database = reopened(database, (raw) => {
-        page = Number(raw.prepare("SELECT rootpage FROM sqlite_schema WHERE name = 'due'").pluck().get());
+      database = reopen(database, (raw) => {
+        page = Number(raw.prepare("SELECT rootpage FROM sqlite_schema WHERE name = 'expiry'").pluck().get());
       });
       database.close();
-      rotPage(page);
+      corruptPage(page);
       database = open();
       const reader = open("read");
       harness = new StoreHarness({ data: database, readerData: reader });
       expect((await harness.until(harness.store.coordinate(session("new")).durable)).ok).to.equal(true);
-      const swept = async () => harness.until(harness.store.sweep({ overMs: 60_000, maxRows: 256 }));
-      expect(await swept()).to.deep.include({ removed: [keyNamed("new").position] });
+      const sweep = async () => harness.until(harness.store.sweep({ expiredBeforeMs: 60_000, maxRows: 256 }));
+      expect(await sweep()).to.deep.include({ removed: [keyNamed("new").position] });
       const verified = await harness.until(harness.store.verifyRows({ after: undefined, maxRows: 256 }));
       if (verified.status === "failed") throw new Error(verified.message);
-      expect(verified.mislisted).to.deep.equal([keyNamed("old").position]);
-      expect((await harness.until(harness.store.relistRows(verified.mislisted))).ok).to.equal(true);
-      expect(await swept()).to.deep.include({ removed: [keyNamed("old").position] });
+      expect(verified.misindexed).to.deep.equal([keyNamed("old").position]);
+      expect((await harness.until(harness.store.reindexExpiry(verified.misindexed))).ok).to.equal(true);
+      expect(await sweep()).to.deep.include({ removed: [keyNamed("old").position] });
       reader.close();
       database.close();
     });
 
-  it("opens without the list, and begins a new one", () => {
-    const database = reopened(open(), (raw) => raw.exec("DROP TABLE due"));
+  it("creates the table if it is missing", () => {
+    const database = reopen(open(), (raw) => raw.exec("DROP TABLE expiry"));
     database.begin();
-    database.due.add(entry(5, 1));
+    database.expiry.add(entry(5, 1));
     database.commit();
     database.close();
   });
 });
 
-describe("SqliteDatabase with a Merkle tree", () => {
+describe("SqliteDatabase Merkle tree", () => {
   let dir: string;
   let path: string;
   let open: SqliteDatabase[];
@@ -162,8 +162,8 @@ describe("SqliteDatabase with a Merkle tree", () => {
   } {
     const data = openDatabase();
     const reader = openDatabase("read");
-    const more = changesPerFold === undefined ? {} : { changesPerFold };
-    return { harness: new StoreHarness({ data, readerData: reader, ...more }), data, reader };
+    const overrides = changesPerFold === undefined ? {} : { changesPerFold };
+    return { harness: new StoreHarness({ data, readerData: reader, ...overrides }), data, reader };
   }
 
   async function putMany(harness: StoreHarness, count: number, text: string, batch = 50): Promise<void> {
@@ -174,16 +174,16 @@ describe("SqliteDatabase with a Merkle tree", () => {
     await harness.run();
   }
 
-  function expectSound(database: SqliteDatabase, partitions = 256): void {
-    expect(treeAsStored(database, partitions)).to.deep.equal(treeOfRows(database, partitions));
+  function expectValidTree(database: SqliteDatabase, partitions = 256): void {
+    expect(readStoredTree(database, partitions)).to.deep.equal(computeTree(database, partitions));
   }
 
-  it("keeps leaves and roots right over many folds, restarts and overwritten rows, for readers too", async () => {
+  it("keeps leaves and roots correct across folds, restarts and overwrites, also for readers", async () => {
     for (const text of ["first", "second"]) {
       const { harness, data, reader } = startHarness(2);
       await putMany(harness, 420, text, 7);
-      expectSound(data);
-      expectSound(reader, 16);
+      expectValidTree(data);
+      expectValidTree(reader, 16);
       expect(data.tree.changes(0).length).to.be.within(1, 257);
       const read = await harness.until(harness.store.partitionRoots(64));
       if (read.status === "failed") throw new Error(read.message);
@@ -191,12 +191,12 @@ describe("SqliteDatabase with a Merkle tree", () => {
         root: Buffer.from(root).toString("hex"),
         keys,
       }));
-      expect(roots).to.deep.equal(treeOfRows(data, 64).roots);
+      expect(roots).to.deep.equal(computeTree(data, 64).roots);
       closeAll();
     }
   });
 
-  it("gives two databases with the same records the same roots, however these came", async () => {
+  it("computes the same roots for the same records, regardless of write order", async () => {
     const { harness, data } = startHarness();
     await putMany(harness, 120, "value");
     path = join(dir, "other.db");
@@ -210,29 +210,29 @@ describe("SqliteDatabase with a Merkle tree", () => {
       if (position[15]! % 8 === 0) await other.harness.run();
     }
     await other.harness.run();
-    expect(treeAsStored(other.data, 256)).to.deep.equal(treeAsStored(data, 256));
+    expect(readStoredTree(other.data, 256)).to.deep.equal(readStoredTree(data, 256));
     other.harness.store.coordinate(writeOf("key-7", "another value"));
     await other.harness.run();
-    const [ours, theirs] = [treeAsStored(data, 256), treeAsStored(other.data, 256)];
+    const [ours, theirs] = [readStoredTree(data, 256), readStoredTree(other.data, 256)];
     const differing = [...theirs.leaves].filter(([leaf, hash]) => ours.leaves.get(leaf) !== hash);
     expect(differing.map(([leaf]) => leaf)).to.deep.equal([leafOf(keyNamed("key-7").position)]);
   });
 
-  it("takes the tree back with the rows where a transaction fails, and goes on from there", async () => {
+  it("rolls the tree back with the rows when a transaction fails, and continues from there", async () => {
     const data = openDatabase("write", 400 * 1024);
     const harness = new StoreHarness({ data, changesPerFold: 2 });
-    const outcomes = new Set<boolean>();
+    const results = new Set<boolean>();
     for (let i = 0; i < 60; i++) {
       const value = new Uint8Array(i % 10 === 9 ? 90_000 : 500);
       const { durable } = harness.store.coordinate(writeOf(`key-${i}`, "", { value }));
       await harness.run();
-      outcomes.add((await durable).ok);
-      expectSound(data);
+      results.add((await durable).ok);
+      expectValidTree(data);
     }
-    expect([...outcomes], "some were kept, some found the disk full").to.have.members([true, false]);
+    expect([...results], "some were stored and some hit a full disk").to.have.members([true, false]);
   });
 
-  it("shows a reader the tree of the rows that it sees", () => {
+  it("exposes to a reader the tree that matches its committed rows", () => {
     const data = openDatabase();
     const reader = openDatabase("read");
     data.begin();
@@ -247,10 +247,10 @@ describe("SqliteDatabase with a Merkle tree", () => {
     data.tree.dropChanges(1);
     data.commit();
     expect(reader.tree.changes(0).map(({ seq }) => seq)).to.deep.equal([2]);
-    expect(() => reader.tree.dropChanges(5)).to.throw(DatabaseFailure);
+    expect(() => reader.tree.dropChanges(5)).to.throw(DatabaseError);
   });
 
-  it("finds ranges of positions by bounds of any length", () => {
+  it("finds position ranges with bounds of any length", () => {
     const data = openDatabase();
     const firsts = [
       [0, 0, 0],
@@ -262,7 +262,13 @@ describe("SqliteDatabase with a Merkle tree", () => {
     for (const first of firsts) {
       const position = new Uint8Array(16);
       position.set(first);
-      data.write({ position, record: position, digest: position, mine: new Uint8Array(0), hintFor: [] });
+      data.write({
+        position,
+        record: position,
+        digest: position,
+        localActor: new Uint8Array(0),
+        hintFor: [],
+      });
     }
     data.commit();
     const found = (after: number[], before: number[], limit = 9) => {
@@ -277,7 +283,7 @@ describe("SqliteDatabase with a Merkle tree", () => {
     expect(found([0, 0, 0, ...Array<number>(13).fill(0)], [1])).to.deep.equal([0x3f, 0x40]);
   });
 
-  it("notices a block whose root rotted in the file", async () => {
+  it("detects a block whose root is corrupt in the file", async () => {
     const { harness, data } = startHarness(1);
     await putMany(harness, 300, "value", 10);
     const [head] = data.tree.heads();
@@ -291,9 +297,9 @@ describe("SqliteDatabase with a Merkle tree", () => {
     };
     const found = await verify();
     expect(found).to.deep.include({ rowsChecked: 300, corrupt: [], next: undefined });
-    expect(found.leavesWrong).to.deep.equal([(head!.block + 1) * (LEAF_COUNT / 256) - 1]);
-    await harness.until(harness.store.rebuildLeaves(found.leavesWrong));
-    expect((await verify()).leavesWrong).to.deep.equal([]);
-    expectSound(data);
+    expect(found.invalidLeaves).to.deep.equal([(head!.block + 1) * (LEAF_COUNT / 256) - 1]);
+    await harness.until(harness.store.rebuildLeaves(found.invalidLeaves));
+    expect((await verify()).invalidLeaves).to.deep.equal([]);
+    expectValidTree(data);
   });
 });

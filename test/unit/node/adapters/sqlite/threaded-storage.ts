@@ -30,7 +30,7 @@ export function threadedStorage() {
     rmSync(dataDir, { recursive: true });
   });
 
-  async function start(more: Partial<StorageOptions> = {}): Promise<Storage> {
+  async function start(overrides: Partial<StorageOptions> = {}): Promise<Storage> {
     const storage = await startStorage({
       dataDir,
       // Each thread takes about 100 ms of CPU time to start.
@@ -44,7 +44,7 @@ export function threadedStorage() {
       },
       ballastBytes: MEBIBYTE,
       minFreeBytes: 0,
-      ...more,
+      ...overrides,
     });
     open.push(storage);
     return storage;
@@ -58,15 +58,15 @@ export function threadedStorage() {
   return { start, stop, dataDir: () => dataDir, events: () => events };
 }
 
-export async function put(storage: Storage, name: string, text: string, more = {}) {
-  const { merged, durable } = storage.store.coordinate(writeOf(name, text, more));
+export async function put(storage: Storage, name: string, text: string, overrides = {}) {
+  const { merged, durable } = storage.store.coordinate(writeOf(name, text, overrides));
   const [record, stored] = [await merged, await durable];
   if (!record.ok) throw new Error(record.message);
   if (!stored.ok) throw new Error(stored.message);
   return record;
 }
 
-export async function valuesOf(storage: Storage, name: string): Promise<string[] | string> {
+export async function readValues(storage: Storage, name: string): Promise<string[] | string> {
   const read = await storage.store.read({ ...keyNamed(name), want: "record" });
   if (read.status !== "found") return read.status;
   return decodeRecord(read.record!).siblings.map(({ value }) => new TextDecoder().decode(value));

@@ -1,7 +1,7 @@
 import { createHash } from "node:crypto";
 import { AclReplicator } from "../../../../../node/core/auth/acl-replicator.ts";
 import type { AccessRules, Anonymous } from "../../../../../node/core/auth/acl.ts";
-import { createRpc, idleWorld } from "../rpc/rpc-fixtures.ts";
+import { createRpc, idleRuntime } from "../rpc/rpc-fixtures.ts";
 
 export const PASSWORD = "a-password-of-more-than-32-characters";
 export const OTHER_PASSWORD = "another-password-of-32-characters-or-more";
@@ -19,11 +19,11 @@ export function rulesFor(
 /** The ACL of a node without peers, for tests that run in real time. */
 export function standaloneAccess(anonymous: Anonymous): AclReplicator {
   return new AclReplicator({
-    ...idleWorld,
+    ...idleRuntime,
     anonymous,
     store: { load: () => undefined, save: () => Promise.resolve() },
     rpc: createRpc(),
-    others: () => [],
-    tellAll: () => undefined,
+    peerVersions: () => [],
+    gossipNow: () => undefined,
   });
 }

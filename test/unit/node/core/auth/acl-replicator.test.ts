@@ -4,14 +4,15 @@ import type { AccessRules } from "../../../../../node/core/auth/acl.ts";
 import { type ClusterHarness, startCluster, type TestNode } from "../cluster-harness.ts";
 import { PASSWORD, rulesFor, sha256 } from "./acl-fixtures.ts";
 
-const carts = rulesFor([{ name: "carts", can: ["read"] }]);
-const prices = rulesFor([{ name: "prices", can: ["read"] }]);
+const carts = rulesFor([{ name: "carts", permissions: ["read"] }]);
+const prices = rulesFor([{ name: "prices", permissions: ["read"] }]);
 const bucket = new TextEncoder().encode("carts");
 
-const letsShopRead = ({ core }: TestNode): boolean =>
-  core.access.current.signIn("shop", sha256(PASSWORD), 0)?.caller.may("read", bucket) ?? false;
+const canShopRead = ({ core }: TestNode): boolean =>
+  core.acl.current.authenticate("shop", sha256(PASSWORD), 0)?.principal.hasPermission("read", bucket) ??
+  false;
 
-describe("access keeper", () => {
+describe("ACL replicator", () => {
   let cluster: ClusterHarness;
 
   async function start(nodes: number): Promise<[TestNode, TestNode, TestNode]> {
@@ -19,60 +20,60 @@ describe("access keeper", () => {
     return [...cluster.nodes] as [TestNode, TestNode, TestNode];
   }
 
-  const replace = ({ core }: TestNode, rules: AccessRules, seen: number) =>
-    cluster.run(core.access.replace(rules, seen));
+  const replace = ({ core }: TestNode, rules: AccessRules, expectedVersion: number) =>
+    cluster.run(core.acl.replace(rules, expectedVersion));
   const dropFetches = () => cluster.drop(({ endpoint }) => endpoint === "access.get");
 
   /** Lets any fetch in flight time out, then has all nodes gossip twice. */
   async function gossip(): Promise<void> {
     for (const waitMs of [2_100, 50]) {
       await cluster.advance(waitMs);
-      for (const { core } of cluster.nodes) core.membership.tellAll();
+      for (const { core } of cluster.nodes) core.membership.gossipNow();
     }
     await cluster.settle();
   }
 
   /** Makes saves fail or block until the returned function is called. */
-  function breakDisk({ ports: { accessStore } }: TestNode, fault: "full" | "stalled"): () => void {
-    const save = accessStore.save.bind(accessStore);
+  function breakDisk({ ports: { aclStore } }: TestNode, fault: "full" | "stalled"): () => void {
+    const save = aclStore.save.bind(aclStore);
     const waiting: (() => void)[] = [];
-    accessStore.save = (bytes) =>
+    aclStore.save = (bytes) =>
       fault === "full"
         ? Promise.reject(new Error("no space left"))
         : new Promise((resolve) => void waiting.push(() => resolve(save(bytes))));
     return () => {
-      accessStore.save = save;
+      aclStore.save = save;
       for (const resume of waiting) resume();
     };
   }
 
-  it("brings a change of one node to all, and keeps it over a restart", async () => {
+  it("replicates an update to all nodes and persists it across a restart", async () => {
     const nodes = await start(3);
     expect(await replace(nodes[1], carts, 0)).to.include({ version: 1 });
     await gossip();
-    expect(nodes.map(letsShopRead)).to.deep.equal([true, true, true]);
-    expect(nodes.map(({ core }) => core.access.current.anonymous)).to.deep.equal([
+    expect(nodes.map(canShopRead)).to.deep.equal([true, true, true]);
+    expect(nodes.map(({ core }) => core.acl.current.anonymous)).to.deep.equal([
       undefined,
       undefined,
       undefined,
     ]);
     await nodes[2].restart();
-    expect(letsShopRead(nodes[2])).to.equal(true);
+    expect(canShopRead(nodes[2])).to.equal(true);
   });
 
-  it("refuses a change whose author has not read the last one, but takes the same change again", async () => {
+  it("rejects an update based on an outdated version, but accepts a retry of the last update", async () => {
     const [node] = await start(1);
     const first = await replace(node, carts, 0);
     expect(await replace(node, prices, 0)).to.include({ code: "version_conflict" });
     expect(await replace(node, carts, 0)).to.deep.equal(first);
     expect(await replace(node, prices, 1)).to.include({ version: 2 });
     const both = await cluster.run(
-      Promise.all([carts, rulesFor([])].map((rules) => node.core.access.replace(rules, 2))),
+      Promise.all([carts, rulesFor([])].map((rules) => node.core.acl.replace(rules, 2))),
     );
-    expect(both.map((outcome) => "code" in outcome)).to.deep.equal([false, true]);
+    expect(both.map((result) => "code" in result)).to.deep.equal([false, true]);
   });
 
-  it("takes no change on top of a document when it knows of a later one", async () => {
+  it("rejects an update when it knows that a peer has a newer version", async () => {
     const [one, other] = await start(2);
     await replace(one, carts, 0);
     await gossip();
@@ -83,114 +84,115 @@ describe("access keeper", () => {
     expect(await replace(other, prices, 1)).to.include({ code: "version_conflict" });
     restoreFetches();
     await gossip();
-    expect([one, other].map(letsShopRead)).to.deep.equal([false, false]);
+    expect([one, other].map(canShopRead)).to.deep.equal([false, false]);
     expect(await replace(other, prices, 2)).to.include({ version: 3 });
   });
 
-  it("ends with one document everywhere, whatever was cut off, changed and restarted", async () => {
+  it("converges on one ACL after any sequence of network partitions, updates and restarts", async () => {
     const step = fc.record({
       node: fc.nat(2),
-      does: fc.constantFrom("change", "leave", "return", "restart"),
+      action: fc.constantFrom("change", "leave", "return", "restart"),
       name: fc.constantFrom("a", "b", "c"),
     });
     await fc.assert(
       fc.asyncProperty(fc.array(step, { maxLength: 12 }), async (steps) => {
         const nodes = await start(3);
-        let latest = 0;
-        for (const { node: i, does, name } of steps) {
+        let latestVersion = 0;
+        for (const { node: i, action, name } of steps) {
           const node = nodes[i]!;
-          if (does === "restart") await node.restart();
-          else if (does !== "change") await (does === "leave" ? cluster.partition(node) : cluster.heal(node));
+          if (action === "restart") await node.restart();
+          else if (action !== "change")
+            await (action === "leave" ? cluster.partition(node) : cluster.heal(node));
           else {
-            const seen = node.core.access.stamp()?.version ?? 0;
-            const rules = rulesFor([{ name, can: ["write"] }]);
-            const outcome = await replace(node, rules, seen);
-            if (!("code" in outcome)) latest = Math.max(latest, outcome.version);
+            const expectedVersion = node.core.acl.version()?.version ?? 0;
+            const rules = rulesFor([{ name, permissions: ["write"] }]);
+            const result = await replace(node, rules, expectedVersion);
+            if (!("code" in result)) latestVersion = Math.max(latestVersion, result.version);
           }
         }
         await cluster.heal();
         await gossip();
-        const [first, ...others] = nodes.map(({ core }) => core.access.stamp());
-        expect(first?.version ?? 0).to.equal(latest);
+        const [first, ...others] = nodes.map(({ core }) => core.acl.version());
+        expect(first?.version ?? 0).to.equal(latestVersion);
         for (const other of others) expect(other).to.deep.equal(first);
       }),
     );
   });
 
-  it("lets nobody in with a broken file, says why, and takes the document of another node", async () => {
-    const [whole, broken] = await start(2);
-    await replace(whole, carts, 0);
+  it("denies all access if its file is corrupt, reports the error, and fetches the ACL from a peer", async () => {
+    const [healthy, broken] = await start(2);
+    await replace(healthy, carts, 0);
     await gossip();
     broken.disk.access = new TextEncoder().encode("{");
-    await cluster.partition(whole);
+    await cluster.partition(healthy);
     await broken.restart();
-    expect([letsShopRead(broken), broken.core.access.current.anonymous]).to.deep.equal([false, undefined]);
-    expect(broken.core.access.problem).to.include("JSON");
-    expect(broken.events).to.deep.include({ kind: "acl_invalid", reason: broken.core.access.problem });
+    expect([canShopRead(broken), broken.core.acl.current.anonymous]).to.deep.equal([false, undefined]);
+    expect(broken.core.acl.error).to.include("JSON");
+    expect(broken.events).to.deep.include({ kind: "acl_invalid", reason: broken.core.acl.error });
     await cluster.heal();
     await gossip();
-    expect([letsShopRead(broken), broken.core.access.problem]).to.deep.equal([true, ""]);
+    expect([canShopRead(broken), broken.core.acl.error]).to.deep.equal([true, ""]);
   });
 
-  it("is closed as soon as it hears of a document that it lacks", async () => {
+  it("denies all access as soon as it learns that the cluster has an ACL that it lacks", async () => {
     const [one, fresh] = await start(2);
     await cluster.partition(fresh);
     await replace(one, carts, 0);
-    expect(fresh.core.access.current.anonymous?.may("write", bucket)).to.equal(true);
+    expect(fresh.core.acl.current.anonymous?.hasPermission("write", bucket)).to.equal(true);
     dropFetches();
     await cluster.heal();
-    expect(fresh.core.access.current.anonymous).to.equal(undefined);
+    expect(fresh.core.acl.current.anonymous).to.equal(undefined);
   });
 
-  it("lets only so many changes wait for the disk", async () => {
+  it("limits the number of updates that wait for the disk", async () => {
     const [node] = await start(1);
     const all = await cluster.run(
-      Promise.all(Array.from({ length: 100 }, () => node.core.access.replace(carts, 0))),
+      Promise.all(Array.from({ length: 100 }, () => node.core.acl.replace(carts, 0))),
     );
-    const refused = all.filter((outcome) => "code" in outcome && outcome.code === "busy");
-    expect(all.length - refused.length).to.be.within(1, 16);
+    const rejected = all.filter((result) => "code" in result && result.code === "busy");
+    expect(all.length - rejected.length).to.be.within(1, 16);
     expect(await replace(node, prices, 1)).to.include({ version: 2 });
   });
 
-  for (const trouble of ["full", "stalled"] as const)
-    it(`takes rights away also where the disk is ${trouble}, and stores that when it can`, async () => {
-      const [one, troubled] = await start(2);
+  for (const fault of ["full", "stalled"] as const)
+    it(`enforces a revocation while the disk is ${fault}, and persists it later`, async () => {
+      const [one, faulty] = await start(2);
       await replace(one, carts, 0);
       await gossip();
-      const mend = breakDisk(troubled, trouble);
-      for (const [seen, rules] of [prices, carts, prices].entries()) {
-        await replace(one, rules, seen + 1);
+      const fixDisk = breakDisk(faulty, fault);
+      for (const [expectedVersion, rules] of [prices, carts, prices].entries()) {
+        await replace(one, rules, expectedVersion + 1);
         await gossip();
-        expect(letsShopRead(troubled)).to.equal(rules === carts);
+        expect(canShopRead(faulty)).to.equal(rules === carts);
       }
-      mend();
+      fixDisk();
       await gossip();
-      await troubled.restart();
-      expect(troubled.core.access.stamp()).to.deep.equal(one.core.access.stamp());
+      await faulty.restart();
+      expect(faulty.core.acl.version()).to.deep.equal(one.core.acl.version());
     });
 
-  it("refuses a change that a later one overtakes while it is stored", async () => {
+  it("rejects an update that is superseded while it is being persisted", async () => {
     const [one, slow] = await start(2);
-    const mend = breakDisk(slow, "stalled");
-    const overtaken = slow.core.access.replace(carts, 0);
+    const fixDisk = breakDisk(slow, "stalled");
+    const superseded = slow.core.acl.replace(carts, 0);
     await replace(one, prices, 0);
     await replace(one, rulesFor([]), 1);
     await gossip();
-    mend();
-    expect(await cluster.run(overtaken)).to.include({ code: "version_conflict" });
-    expect(letsShopRead(slow)).to.equal(false);
+    fixDisk();
+    expect(await cluster.run(superseded)).to.include({ code: "version_conflict" });
+    expect(canShopRead(slow)).to.equal(false);
     await gossip();
     await slow.restart();
-    expect(slow.core.access.stamp()).to.deep.equal(one.core.access.stamp());
+    expect(slow.core.acl.version()).to.deep.equal(one.core.acl.version());
   });
 
-  it("takes no change that it cannot store", async () => {
+  it("rejects an update that it cannot persist", async () => {
     const [node] = await start(1);
-    const mend = breakDisk(node, "full");
+    const fixDisk = breakDisk(node, "full");
     expect(await replace(node, carts, 0)).to.include({ code: "storage_failed" });
-    expect(node.core.access.stamp()).to.equal(undefined);
+    expect(node.core.acl.version()).to.equal(undefined);
     expect(node.events.at(-1)).to.deep.equal({ kind: "acl_save_failed", reason: "no space left" });
-    mend();
+    fixDisk();
     expect(await replace(node, carts, 0)).to.include({ version: 1 });
   });
 });

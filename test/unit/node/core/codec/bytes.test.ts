@@ -2,11 +2,11 @@ import { expect } from "chai";
 import fc from "fast-check";
 import {
   ByteReader,
-  bytesOfLatin1,
+  fromLatin1,
   ByteWriter,
   decodeUtf8,
-  isLatin1Of,
-  latin1Of,
+  equalsLatin1,
+  toLatin1,
   MalformedBytes,
   varintBytes,
 } from "../../../../../node/core/codec/bytes.ts";
@@ -14,12 +14,12 @@ import { anyText } from "./any-text.ts";
 
 const MAX_BYTES = 1_000;
 
-function reading(...bytes: readonly number[]): ByteReader {
+function readerOf(...bytes: readonly number[]): ByteReader {
   return new ByteReader(new Uint8Array(bytes));
 }
 
 describe("ByteReader", () => {
-  it("reads every varint from 0 to 2^53-1 back", () => {
+  it("round-trips every varint from 0 to 2^53-1", () => {
     const edges = [
       0,
       127,
@@ -41,21 +41,21 @@ describe("ByteReader", () => {
     );
   });
 
-  it("refuses a varint beyond 2^53-1, of nine bytes, with a needless byte, or cut short", () => {
-    const seven = [0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff];
-    expect(reading(...seven, 0x0f).varint()).to.equal(Number.MAX_SAFE_INTEGER);
-    expect(() => reading(...seven, 0x10).varint()).to.throw(MalformedBytes, "2^53-1");
-    expect(() => reading(0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x10).varint()).to.throw(
+  it("rejects a varint that exceeds 2^53-1, has nine bytes, is not minimal, or is truncated", () => {
+    const sevenBytes = [0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff];
+    expect(readerOf(...sevenBytes, 0x0f).varint()).to.equal(Number.MAX_SAFE_INTEGER);
+    expect(() => readerOf(...sevenBytes, 0x10).varint()).to.throw(MalformedBytes, "2^53-1");
+    expect(() => readerOf(0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x10).varint()).to.throw(
       MalformedBytes,
       "2^53-1",
     );
-    expect(() => reading(...seven, 0xff, 0x01).varint()).to.throw(MalformedBytes, "2^53-1");
-    expect(() => reading(0x80, 0x00).varint()).to.throw(MalformedBytes, "needless");
-    expect(() => reading(0x80).varint()).to.throw(MalformedBytes, "cut short");
-    expect(() => reading().varint()).to.throw(MalformedBytes, "cut short");
+    expect(() => readerOf(...sevenBytes, 0xff, 0x01).varint()).to.throw(MalformedBytes, "2^53-1");
+    expect(() => readerOf(0x80, 0x00).varint()).to.throw(MalformedBytes, "needless");
+    expect(() => readerOf(0x80).varint()).to.throw(MalformedBytes, "cut short");
+    expect(() => readerOf().varint()).to.throw(MalformedBytes, "cut short");
   });
 
-  it("reads texts of any length and script back, a byte order mark included", () => {
+  it("round-trips text of any length and script, including a byte order mark", () => {
     const texts = fc.oneof(
       anyText(100),
       fc.string({ unit: "grapheme-ascii", maxLength: 100 }),
@@ -78,26 +78,26 @@ describe("ByteReader", () => {
     );
   });
 
-  it("refuses text that is not UTF-8, wherever the wrong byte stands", () => {
+  it("rejects invalid UTF-8 wherever the invalid byte is", () => {
     for (const length of [1, 7, 8, 9, 63, 64, 65]) {
       for (let at = 0; at < length; at++) {
         const bytes = new Uint8Array(length).fill(97);
         bytes[at] = 0xff;
-        const written = new ByteWriter().bytes(bytes).finish();
-        expect(() => new ByteReader(written).text(MAX_BYTES)).to.throw(MalformedBytes, "not UTF-8");
+        const encoded = new ByteWriter().bytes(bytes).finish();
+        expect(() => new ByteReader(encoded).text(MAX_BYTES)).to.throw(MalformedBytes, "not UTF-8");
         expect(() => decodeUtf8(bytes)).to.throw(MalformedBytes, "not UTF-8");
       }
     }
   });
 
-  it("refuses a byte string or text longer than the caller allows", () => {
-    const written = new ByteWriter().bytes(new Uint8Array(5)).finish();
-    expect(new ByteReader(written).bytes(5)).to.have.lengthOf(5);
-    expect(() => new ByteReader(written).bytes(4)).to.throw(MalformedBytes, "of 5 bytes exceeds 4");
-    expect(() => new ByteReader(written).text(4)).to.throw(MalformedBytes, "of 5 bytes exceeds 4");
+  it("rejects a byte string or text that exceeds the caller's limit", () => {
+    const encoded = new ByteWriter().bytes(new Uint8Array(5)).finish();
+    expect(new ByteReader(encoded).bytes(5)).to.have.lengthOf(5);
+    expect(() => new ByteReader(encoded).bytes(4)).to.throw(MalformedBytes, "of 5 bytes exceeds 4");
+    expect(() => new ByteReader(encoded).text(4)).to.throw(MalformedBytes, "of 5 bytes exceeds 4");
   });
 
-  it("never reads past its end, though the buffer goes on", () => {
+  it("never reads past its end offset, even if the buffer is longer", () => {
     const buffer = new Uint8Array(100).fill(1);
     const reads: ((reader: ByteReader) => unknown)[] = [
       (reader) => reader.u32(),
@@ -109,7 +109,7 @@ describe("ByteReader", () => {
       expect(() => read(new ByteReader(buffer, 10, 13))).to.throw(MalformedBytes, "cut short");
   });
 
-  it("refuses bounds outside the buffer", () => {
+  it("rejects bounds outside the buffer", () => {
     for (const [offset, end] of [
       [-1, 2],
       [0, 5],
@@ -120,14 +120,14 @@ describe("ByteReader", () => {
     }
   });
 
-  it("refuses bytes that nobody read", () => {
-    const reader = reading(1, 2);
+  it("rejects trailing bytes", () => {
+    const reader = readerOf(1, 2);
     expect(reader.u8()).to.equal(1);
     expect([reader.offset, reader.remaining]).to.deep.equal([1, 1]);
     expect(() => reader.end()).to.throw(MalformedBytes, "1 bytes too many");
   });
 
-  it("gives views, not copies", () => {
+  it("returns views, not copies", () => {
     const buffer = new Uint8Array([3, 1, 2, 3]);
     const view = new ByteReader(buffer).bytes(MAX_BYTES);
     buffer[1] = 9;
@@ -136,7 +136,7 @@ describe("ByteReader", () => {
 });
 
 describe("ByteWriter", () => {
-  it("writes what ByteReader reads back, from any first capacity", () => {
+  it("writes what ByteReader reads back, for any initial capacity", () => {
     const item = fc.oneof(
       fc.record({ kind: fc.constant("u8" as const), value: fc.nat({ max: 0xff }) }),
       fc.record({ kind: fc.constant("u32" as const), value: fc.nat({ max: 0xffff_ffff }) }),
@@ -166,13 +166,13 @@ describe("ByteWriter", () => {
     expect([...bytes]).to.deep.equal([1, 2, 3, 4, 0xac, 0x02, 9, 2, 0xc3, 0xa9]);
   });
 
-  it("refuses a varint that is negative, broken or beyond 2^53-1", () => {
-    for (const wrong of [-1, 0.5, 127.5, 128.5, Number.NaN, Infinity, 2 ** 53]) {
-      expect(() => new ByteWriter().varint(wrong), String(wrong)).to.throw(RangeError);
+  it("rejects a varint that is negative, not an integer or greater than 2^53-1", () => {
+    for (const invalid of [-1, 0.5, 127.5, 128.5, Number.NaN, Infinity, 2 ** 53]) {
+      expect(() => new ByteWriter().varint(invalid), String(invalid)).to.throw(RangeError);
     }
   });
 
-  it("knows how many bytes a varint takes", () => {
+  it("computes the encoded length of a varint", () => {
     fc.assert(
       fc.property(fc.maxSafeNat(), (value) => {
         expect(varintBytes(value)).to.equal(new ByteWriter().varint(value).length);
@@ -181,19 +181,19 @@ describe("ByteWriter", () => {
   });
 });
 
-describe("bytes as Latin-1", () => {
-  it("come back as they were, with every value and at the greatest length", () => {
+describe("Latin-1 conversion", () => {
+  it("round-trips every byte value, up to the maximum length", () => {
     for (const length of [0, 1, 256, 64 * 1024]) {
       const bytes = Uint8Array.from({ length }, (_, index) => index);
-      const text = latin1Of(bytes);
+      const text = toLatin1(bytes);
       expect(text).to.equal(Buffer.from(bytes).toString("latin1"));
-      expect(Buffer.compare(bytesOfLatin1(text), bytes)).to.equal(0);
-      expect(isLatin1Of(text, bytes)).to.equal(true);
+      expect(Buffer.compare(fromLatin1(text), bytes)).to.equal(0);
+      expect(equalsLatin1(text, bytes)).to.equal(true);
     }
   });
 
-  it("differ from other, longer and shorter bytes", () => {
+  it("does not match different, longer or shorter bytes", () => {
     for (const other of ["ac", "bb", "abc", "a", ""])
-      expect(isLatin1Of("ab", Buffer.from(other)), other).to.equal(false);
+      expect(equalsLatin1("ab", Buffer.from(other)), other).to.equal(false);
   });
 });

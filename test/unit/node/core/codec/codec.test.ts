@@ -12,7 +12,7 @@ import {
   md5,
   oneOf,
   optional,
-  sentence,
+  messageText,
   struct,
   text,
   type TypeOf,
@@ -24,7 +24,7 @@ import { anyText } from "./any-text.ts";
 const MAX_NAME_BYTES = 40;
 const MAX_ITEMS = 5;
 
-const noteShape = oneOf(
+const noteCodec = oneOf(
   {
     gone: struct({ kind: literal("gone") }),
     kept: struct({
@@ -33,12 +33,12 @@ const noteShape = oneOf(
       value: byteString(100),
       digest: md5,
       isRead: bool,
-      places: list(struct({ first: varint, last: optional(varint) }), MAX_ITEMS),
+      ranges: list(struct({ first: varint, last: optional(varint) }), MAX_ITEMS),
     }),
   },
   ({ kind }) => kind,
 );
-type Note = TypeOf<typeof noteShape>;
+type Note = TypeOf<typeof noteCodec>;
 
 const note: fc.Arbitrary<Note> = fc.oneof(
   fc.record({ kind: fc.constant("gone" as const) }),
@@ -48,70 +48,74 @@ const note: fc.Arbitrary<Note> = fc.oneof(
     value: fc.uint8Array({ maxLength: 100 }),
     digest: fc.uint8Array({ minLength: 16, maxLength: 16 }),
     isRead: fc.boolean(),
-    places: fc.array(
+    ranges: fc.array(
       fc.record({ first: fc.maxSafeNat(), last: fc.option(fc.maxSafeNat(), { nil: undefined }) }),
       { maxLength: MAX_ITEMS },
     ),
   }),
 );
 
-const refuses = (read: () => unknown, why: string): void => void expect(read).to.throw(MalformedBytes, why);
+const expectMalformed = (read: () => unknown, message: string): void =>
+  void expect(read).to.throw(MalformedBytes, message);
 
-describe("message shapes", () => {
-  it("read what they wrote, within the announced size, and refuse it with a byte more or less", () => {
+describe("message codecs", () => {
+  it("round-trip a value within maxBytes, and reject it with one byte more or less", () => {
     fc.assert(
-      fc.property(note, (sent) => {
-        const bytes = encode(noteShape, sent);
-        expect(bytes.buffer.byteLength, "the buffer never grew").to.equal(noteShape.maxBytes(sent));
-        expect(decode(noteShape, bytes)).to.deep.equal(sent);
-        refuses(() => decode(noteShape, bytes.subarray(0, -1)), "cut short");
-        refuses(() => decode(noteShape, Uint8Array.of(...bytes, 0)), "1 bytes too many");
+      fc.property(note, (original) => {
+        const bytes = encode(noteCodec, original);
+        expect(bytes.buffer.byteLength, "the buffer never grew").to.equal(noteCodec.maxBytes(original));
+        expect(decode(noteCodec, bytes)).to.deep.equal(original);
+        expectMalformed(() => decode(noteCodec, bytes.subarray(0, -1)), "cut short");
+        expectMalformed(() => decode(noteCodec, Uint8Array.of(...bytes, 0)), "1 bytes too many");
       }),
     );
   });
 
-  it("take only the bytes that they would write themselves", () => {
+  it("accept only the canonical encoding", () => {
     fc.assert(
       fc.property(fc.nat(1), fc.uint8Array({ maxLength: 60 }), (kind, tail) => {
         const bytes = Uint8Array.of(kind, ...tail);
-        let read: Note;
+        let decoded: Note;
         try {
-          read = decode(noteShape, bytes);
+          decoded = decode(noteCodec, bytes);
         } catch (error) {
           expect(error).to.be.instanceOf(MalformedBytes);
           return;
         }
-        expect(encode(noteShape, read)).to.deep.equal(bytes);
+        expect(encode(noteCodec, decoded)).to.deep.equal(bytes);
       }),
       { numRuns: scaled(1_000) },
     );
-    refuses(() => decode(bool, Uint8Array.of(2)), "neither true nor false");
-    refuses(() => decode(optional(varint), Uint8Array.of(2, 0)), "neither true nor false");
-    refuses(() => decode(varint, Uint8Array.of(0x80, 0)), "needless byte");
+    expectMalformed(() => decode(bool, Uint8Array.of(2)), "neither true nor false");
+    expectMalformed(() => decode(optional(varint), Uint8Array.of(2, 0)), "neither true nor false");
+    expectMalformed(() => decode(varint, Uint8Array.of(0x80, 0)), "needless byte");
   });
 
-  it("write fields in the order of their declaration, and the index of an alternative before it", () => {
-    const shape = struct({ b: varint, a: struct({ d: bool, c: text(9) }) });
-    expect([...encode(shape, { a: { c: "x", d: true }, b: 7 })]).to.deep.equal([7, 1, 1, 0x78]);
-    expect([...encode(noteShape, { kind: "gone" })]).to.deep.equal([0]);
-    refuses(() => decode(noteShape, Uint8Array.of(2)), "2 is not one of gone, kept");
+  it("encode fields in declaration order, and a variant after its index", () => {
+    const codec = struct({ b: varint, a: struct({ d: bool, c: text(9) }) });
+    expect([...encode(codec, { a: { c: "x", d: true }, b: 7 })]).to.deep.equal([7, 1, 1, 0x78]);
+    expect([...encode(noteCodec, { kind: "gone" })]).to.deep.equal([0]);
+    expectMalformed(() => decode(noteCodec, Uint8Array.of(2)), "2 is not one of gone, kept");
   });
 
-  it("refuse what exceeds a bound, and take no memory for a list that is not there", () => {
-    refuses(() => decode(text(2), encode(text(3), "abc")), "exceeds 2");
-    refuses(() => decode(byteString(2), encode(byteString(3), new Uint8Array(3))), "exceeds 2");
-    refuses(() => decode(list(bool, 2), encode(list(bool, 3), [true, true, true])), "a list of 3 exceeds 2");
-    refuses(() => decode(list(bool, Infinity), encode(varint, Number.MAX_SAFE_INTEGER)), "cut short");
+  it("reject values that exceed a limit, and allocate nothing for a truncated list", () => {
+    expectMalformed(() => decode(text(2), encode(text(3), "abc")), "exceeds 2");
+    expectMalformed(() => decode(byteString(2), encode(byteString(3), new Uint8Array(3))), "exceeds 2");
+    expectMalformed(
+      () => decode(list(bool, 2), encode(list(bool, 3), [true, true, true])),
+      "a list of 3 exceeds 2",
+    );
+    expectMalformed(() => decode(list(bool, Infinity), encode(varint, Number.MAX_SAFE_INTEGER)), "cut short");
   });
 
-  it("refuse a value that is not sound", () => {
+  it("reject a value that fails validation", () => {
     const even = checked(varint, (value) => value % 2 === 0, "odd");
     expect(decode(even, encode(even, 4))).to.equal(4);
-    refuses(() => decode(even, encode(even, 5)), "odd");
+    expectMalformed(() => decode(even, encode(even, 5)), "odd");
   });
 
-  it("cut sentences that are too long", () => {
+  it("truncate message text that is too long", () => {
     const long = "…".repeat(5_000);
-    expect(decode(sentence, encode(sentence, long))).to.equal(long.slice(0, 1_000));
+    expect(decode(messageText, encode(messageText, long))).to.equal(long.slice(0, 1_000));
   });
 });

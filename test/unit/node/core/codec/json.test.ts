@@ -5,12 +5,12 @@ import { MAX_JSON_DEPTH, parseBoundedJson } from "../../../../../node/core/codec
 const parse = (text: string): unknown => parseBoundedJson(new TextEncoder().encode(text));
 
 describe("bounded JSON", () => {
-  it("parses what JSON.parse does", () => {
+  it("returns the same result as JSON.parse", () => {
     for (const text of ['{"a":[1,{"b":null}],"c":"[[[{\\"[\\\\"}', '"\\\\"', "[]", "7"])
       expect(parse(text), text).to.deep.equal(JSON.parse(text));
   });
 
-  it("refuses what is nested deeper than any recursion can follow", () => {
+  it("rejects nesting beyond the depth limit, even if it would overflow the stack", () => {
     for (const [open, close] of [
       ["[", "]"],
       ['{"a":', "}"],
@@ -22,11 +22,11 @@ describe("bounded JSON", () => {
     }
   });
 
-  it("does not count brackets within strings", () => {
+  it("does not count brackets inside strings", () => {
     expect(parse(`["${"[".repeat(1_000)}\\"${"{".repeat(1_000)}"]`)).to.have.length(1);
   });
 
-  it("refuses what is no JSON, or no UTF-8", () => {
+  it("rejects invalid JSON and invalid UTF-8", () => {
     expect(() => parse("{")).to.throw(MalformedBytes);
     expect(() => parseBoundedJson(Uint8Array.of(0x22, 0xff, 0x22))).to.throw(MalformedBytes);
   });

@@ -1,14 +1,16 @@
 import { expect } from "chai";
-import { valueAfter } from "../../../../../node/core/coordinator/conditional-write.ts";
-import { ETERNAL } from "../../../../../node/core/version/record.ts";
+import { computeNextValue } from "../../../../../node/core/coordinator/conditional-write.ts";
+import { NO_EXPIRY } from "../../../../../node/core/version/record.ts";
 
-describe("what a conditional write makes of the value that is there", () => {
-  const shown = { value: Uint8Array.of(1), lifetime: ETERNAL };
+describe("computeNextValue", () => {
+  const existing = { value: Uint8Array.of(1), lifetime: NO_EXPIRY };
   const [value, timeToLive] = [Uint8Array.of(2), { ttlMs: 5, maxAgeMs: 10 }];
 
-  it("writes a value by the condition of its kind", () => {
+  it("writes a value only if the condition of create, update or replace holds", () => {
     const writes = (["create", "update", "replace"] as const).map((kind) =>
-      [undefined, shown].map((there) => valueAfter({ kind, value, timeToLive }, there, 0) !== undefined),
+      [undefined, existing].map(
+        (current) => computeNextValue({ kind, value, timeToLive }, current, 0) !== undefined,
+      ),
     );
     expect(writes).to.deep.equal([
       [true, false],
@@ -17,9 +19,9 @@ describe("what a conditional write makes of the value that is there", () => {
     ]);
   });
 
-  it("gives another life only to a value that is there", () => {
+  it("changes the TTL only of a value that exists", () => {
     const change = { kind: "expire", timeToLive } as const;
-    expect(valueAfter(change, shown, 0)).to.deep.equal({ value: shown.value, timeToLive });
-    expect(valueAfter(change, undefined, 0)).to.equal(undefined);
+    expect(computeNextValue(change, existing, 0)).to.deep.equal({ value: existing.value, timeToLive });
+    expect(computeNextValue(change, undefined, 0)).to.equal(undefined);
   });
 });

@@ -4,7 +4,7 @@ import { Coordinator } from "../../../../../node/core/coordinator/coordinator.ts
 import {
   FORWARD,
   type ForwardedMessage,
-  type Outcome,
+  type OperationResult,
 } from "../../../../../node/core/coordinator/forward.ts";
 import type { PutRequest, RequestOptions } from "../../../../../node/core/coordinator/types.ts";
 import type { Reservation } from "../../../../../node/core/memory-budget.ts";
@@ -14,30 +14,30 @@ import type { PageStore } from "../../../../../node/core/ports/node-store.ts";
 import type {
   CoordinatedWrite,
   IncomingRecord,
-  Merged,
-  MissedByOwners,
+  MergeResult,
+  HintMarker,
   ReplicaQuery,
   ReplicaRead,
   ReplicaStore,
-  Stored,
+  StoreResult,
 } from "../../../../../node/core/ports/replica-store.ts";
 import type { PageQuery, PageRead } from "../../../../../node/core/ports/scan.ts";
-import { type PartitionRoutes, routesOf } from "../../../../../node/core/ring/preference-list.ts";
+import { type PartitionRoutes, computeRoutes } from "../../../../../node/core/ring/preference-list.ts";
 import {
   compareRings,
-  FORMED,
+  FIRST_RING_VERSION,
   partitionOf,
   positionOf,
   type PreferenceList,
   type Ring,
   type RingMember,
-  type RingNumber,
+  type RingVersion,
 } from "../../../../../node/core/ring/ring.ts";
-import type { Codec } from "../../../../../node/core/rpc/endpoint.ts";
+import type { BodyCodec } from "../../../../../node/core/rpc/endpoint.ts";
 import { decodeEnvelope, encodeResponse } from "../../../../../node/core/rpc/messages.ts";
 import {
   PAGE,
-  type Planned,
+  type FencedRequest,
   READ,
   type ReadRequest,
   REPLICATE,
@@ -47,15 +47,19 @@ import type { Rpc } from "../../../../../node/core/rpc/rpc.ts";
 import { defaultSettings } from "../../../../../node/core/settings.ts";
 import { applyCoordinated } from "../../../../../node/core/storage/writer/apply.ts";
 import type { Expiry } from "../../../../../node/core/version/record.ts";
-import { ActorMint, emptyVectorClock, parseActorId } from "../../../../../node/core/version/vector-clock.ts";
-import { ringOf } from "../reconfig/made-ring.ts";
+import {
+  ActorAllocator,
+  emptyVectorClock,
+  parseActorId,
+} from "../../../../../node/core/version/vector-clock.ts";
+import { makeRing } from "../reconfig/ring-fixtures.ts";
 import { createRpc, endpointOf, requestOf } from "../rpc/rpc-fixtures.ts";
 
 type PeerRequest =
-  | ({ readonly kind: "replicate" } & Planned<ReplicateRequest>)
-  | ({ readonly kind: "read" } & Planned<ReadRequest>)
-  | ({ readonly kind: "page" } & Planned<PageQuery>)
-  | ({ readonly kind: "forward" } & Planned<ForwardedMessage>);
+  | ({ readonly kind: "replicate" } & FencedRequest<ReplicateRequest>)
+  | ({ readonly kind: "read" } & FencedRequest<ReadRequest>)
+  | ({ readonly kind: "page" } & FencedRequest<PageQuery>)
+  | ({ readonly kind: "forward" } & FencedRequest<ForwardedMessage>);
 
 /** A request that the coordinator has sent to a peer and that awaits a response. */
 export interface SentRequest {
@@ -74,14 +78,17 @@ export const hash = new KeyedHash(
 export const CART = { bucket: utf8.encode("carts"), key: utf8.encode("cart") };
 const position = positionOf(CART, hash);
 
-type Retry = Pick<PutRequest, "attempt" | "failedContext"> & Partial<Pick<PutRequest, "context">>;
+type RetryOptions = Pick<PutRequest, "attempt" | "failedContext"> & Partial<Pick<PutRequest, "context">>;
 
+/**
+ * One coordinator with the real RPC layer and codecs. The test controls its network, clock and local disk.
+ */
 export class CoordinatorHarness implements ReplicaStore, PageStore {
   /** The preference list of CART in the initial ring. */
   readonly list: PreferenceList;
   /** Newer rings that this node can fetch from a peer. */
   readonly fetchable: Ring[] = [];
-  catchUp: (number: RingNumber) => Promise<void> = (number) => this.#catchUp(number);
+  catchUp: (number: RingVersion) => Promise<void> = (number) => this.#catchUp(number);
   readonly self: NodeId;
   readonly coordinator: Coordinator;
   readonly rpc: Rpc;
@@ -93,14 +100,16 @@ export class CoordinatorHarness implements ReplicaStore, PageStore {
   /** Nodes that are connected, but whose send windows are full. */
   readonly full = new Set<NodeId>();
   /** The results of the local disk. Tests replace these functions to simulate a slow or failing disk. */
-  ownWrite: (write: CoordinatedWrite) => { merged: Promise<Merged>; durable: Promise<Stored> } = (write) => ({
-    merged: Promise.resolve(mergedCopy(write, OWN_ACTOR)),
+  localWrite: (write: CoordinatedWrite) => { merged: Promise<MergeResult>; durable: Promise<StoreResult> } = (
+    write,
+  ) => ({
+    merged: Promise.resolve(writeToEmptyDisk(write, LOCAL_ACTOR)),
     durable: Promise.resolve({ ok: true }),
   });
-  ownRead: (query: ReplicaQuery) => Promise<ReplicaRead> = async () => ({ status: "not_found" });
+  localRead: (query: ReplicaQuery) => Promise<ReplicaRead> = async () => ({ status: "not_found" });
   readPage: (query: PageQuery) => Promise<PageRead> = async () => emptyPage;
-  readonly ownStored: IncomingRecord[] = [];
-  readonly ownMarks: MissedByOwners[] = [];
+  readonly storedRecords: IncomingRecord[] = [];
+  readonly hintMarkers: HintMarker[] = [];
   readonly probed: NodeId[] = [];
   oldestWriteMs = 0;
   mayAcknowledge = true;
@@ -111,8 +120,8 @@ export class CoordinatorHarness implements ReplicaStore, PageStore {
   #timers: { atMs: number; run: () => void }[] = [];
 
   /** `at` is the coordinator's index in the preference list of CART, owners first. */
-  constructor({ at, ...about }: { at: number } & ({ members: readonly RingMember[] } | { ring: Ring })) {
-    this.#ring = "ring" in about ? about.ring : ringOf(about);
+  constructor({ at, ...cluster }: { at: number } & ({ members: readonly RingMember[] } | { ring: Ring })) {
+    this.#ring = "ring" in cluster ? cluster.ring : makeRing(cluster);
     this.install(this.#ring);
     this.list = this.#routes[partitionOf(position, this.#ring.parameters.partitions)]!.read;
     this.self = this.node(at);
@@ -155,24 +164,28 @@ export class CoordinatorHarness implements ReplicaStore, PageStore {
       isHealthy,
       isSlow: (node) => this.slow.has(node),
       probe: (node) => void this.probed.push(node),
-      isVoter: (node) => !this.recovering.has(node),
+      countsForQuorum: (node) => !this.recovering.has(node),
     });
   }
 
   install(ring: Ring): void {
     this.#ring = ring;
-    this.#routes = routesOf(ring);
+    this.#routes = computeRoutes(ring);
   }
 
-  async #catchUp(number: RingNumber): Promise<void> {
+  async #catchUp(number: RingVersion): Promise<void> {
     if (compareRings(this.#ring, number) >= 0) return;
-    const later = this.fetchable.find((ring) => compareRings(ring, number) >= 0);
-    if (later !== undefined) this.install(later);
+    const newer = this.fetchable.find((ring) => compareRings(ring, number) >= 0);
+    if (newer !== undefined) this.install(newer);
   }
 
   /** Accepts a request forwarded by another node. */
-  accept(from: NodeId, body: ForwardedMessage, planned: RingNumber = FORMED): Promise<Outcome> {
-    return this.coordinator.forwarder.accept({ planned, body }, from);
+  accept(
+    from: NodeId,
+    body: ForwardedMessage,
+    senderRing: RingVersion = FIRST_RING_VERSION,
+  ): Promise<OperationResult> {
+    return this.coordinator.forwarder.accept({ ringVersion: senderRing, body }, from);
   }
 
   /** The i-th node of the preference list: owners, then fallbacks. */
@@ -180,7 +193,7 @@ export class CoordinatorHarness implements ReplicaStore, PageStore {
     return [...this.list.owners, ...this.list.fallbacks][i]!;
   }
 
-  put(text: string, options: Partial<RequestOptions> = {}, retry: Retry = { attempt: 1 }) {
+  put(text: string, options: Partial<RequestOptions> = {}, retry: RetryOptions = { attempt: 1 }) {
     const value = utf8.encode(text);
     const request = {
       ...CART,
@@ -218,61 +231,61 @@ export class CoordinatorHarness implements ReplicaStore, PageStore {
 
   /** Flushes pending promise callbacks, then returns the requests sent since the previous call. */
   async sent(): Promise<SentRequest[]> {
-    await settled();
+    await flushPromises();
     return this.#sent.splice(0);
   }
 
   /** Responds to a forwarded request. */
-  async reply(request: SentRequest, outcome: Outcome): Promise<void> {
-    await this.respond(request, FORWARD.response, outcome);
+  async respondToForward(request: SentRequest, result: OperationResult): Promise<void> {
+    await this.respond(request, FORWARD.response, result);
   }
 
-  async respond<T>({ to, call }: SentRequest, codec: Codec<T>, response: NoInfer<T>): Promise<void> {
+  async respond<T>({ to, call }: SentRequest, codec: BodyCodec<T>, response: NoInfer<T>): Promise<void> {
     this.rpc.receive(to, encodeResponse(codec, call, response), "foreground");
-    await settled();
+    await flushPromises();
   }
 
   async ack(request: SentRequest): Promise<void> {
     await this.respond(request, REPLICATE.response, { ok: true });
   }
 
-  async refuse(request: SentRequest, theirs: RingNumber): Promise<void> {
-    await this.respond(request, REPLICATE.response, { status: "stale", theirs });
+  async rejectStale(request: SentRequest, replicaRing: RingVersion): Promise<void> {
+    await this.respond(request, REPLICATE.response, { status: "stale", replicaRing });
   }
 
-  async show(request: SentRequest, read: ReplicaRead): Promise<void> {
+  async respondToRead(request: SentRequest, read: ReplicaRead): Promise<void> {
     await this.respond(request, READ.response, read);
   }
 
   async advance(ms: number): Promise<void> {
     const endMs = this.nowMs + ms;
     for (;;) {
-      await settled();
-      const due = this.#timers.filter(({ atMs }) => atMs <= endMs).sort((a, b) => a.atMs - b.atMs)[0];
-      if (due === undefined) break;
-      this.#timers.splice(this.#timers.indexOf(due), 1);
-      this.nowMs = due.atMs;
-      due.run();
+      await flushPromises();
+      const next = this.#timers.filter(({ atMs }) => atMs <= endMs).sort((a, b) => a.atMs - b.atMs)[0];
+      if (next === undefined) break;
+      this.#timers.splice(this.#timers.indexOf(next), 1);
+      this.nowMs = next.atMs;
+      next.run();
     }
     this.nowMs = endMs;
   }
 
   coordinate(write: CoordinatedWrite) {
-    return this.ownWrite(write);
+    return this.localWrite(write);
   }
 
-  async store(incoming: IncomingRecord): Promise<Stored> {
-    this.ownStored.push(incoming);
+  async store(incoming: IncomingRecord): Promise<StoreResult> {
+    this.storedRecords.push(incoming);
     return { ok: true };
   }
 
-  async mark(missed: MissedByOwners): Promise<Stored> {
-    this.ownMarks.push(missed);
+  async addHintMarker(marker: HintMarker): Promise<StoreResult> {
+    this.hintMarkers.push(marker);
     return { ok: true };
   }
 
   read(query: ReplicaQuery): Promise<ReplicaRead> {
-    return this.ownRead(query);
+    return this.localRead(query);
   }
 
   oldestWriteAgeMs(): number {
@@ -297,7 +310,7 @@ export class CoordinatorHarness implements ReplicaStore, PageStore {
   }
 }
 
-const OWN_ACTOR = "00000000000000aa";
+const LOCAL_ACTOR = "00000000000000aa";
 const PEER_ACTOR = "00000000000000bb";
 
 /** A put as another node would forward it. */
@@ -309,7 +322,7 @@ export function forwardedPut(text: string, options: Partial<RequestOptions> = {}
     seen: emptyVectorClock,
     seenUntilMs: 0,
     timeToLive: undefined,
-    handed: { dot: { actor: parseActorId(`${PEER_ACTOR}#1`), n: 1 }, modifiedMs: 1 },
+    assigned: { dot: { actor: parseActorId(`${PEER_ACTOR}#1`), n: 1 }, modifiedMs: 1 },
     tombstone: false,
     value: utf8.encode(text),
     contentType: "",
@@ -318,21 +331,21 @@ export function forwardedPut(text: string, options: Partial<RequestOptions> = {}
 }
 
 /** The result of a write on a healthy disk that does not have the key. */
-function mergedCopy(write: CoordinatedWrite, databaseActor: string): Merged & { ok: true } {
+function writeToEmptyDisk(write: CoordinatedWrite, databaseActor: string): MergeResult & { ok: true } {
   const limits = { maxSiblings: 100, maxRecordBytes: 1_000_000 };
-  const mint = new ActorMint(databaseActor);
-  const applied = applyCoordinated({ state: "absent" }, write, {
-    mint,
+  const actors = new ActorAllocator(databaseActor);
+  const result = applyCoordinated({ state: "absent" }, write, {
+    actors,
     limits,
     hash,
-    due: { overMs: 0 },
-    wasReplaced: () => false,
+    expiry: { expiredBeforeMs: 0 },
+    wasSuperseded: () => false,
   });
-  if (!applied.ok) throw new Error(applied.message);
-  return { ok: true, record: applied.record, dot: applied.dot };
+  if (!result.ok) throw new Error(result.message);
+  return { ok: true, record: result.record, dot: result.dot };
 }
 
-interface ShownWrite {
+interface SampleWrite {
   readonly text: string;
   readonly tombstone?: boolean;
   readonly requestId?: string;
@@ -344,7 +357,7 @@ interface ShownWrite {
 }
 
 /** The read response of a replica that holds only this write to CART. */
-export function shownCopy(
+export function replicaRead(
   {
     text,
     tombstone = false,
@@ -353,12 +366,12 @@ export function shownCopy(
     actor = PEER_ACTOR,
     modifiedMs = 1,
     expiry,
-  }: ShownWrite,
+  }: SampleWrite,
   want: "record" | "digest",
 ): ReplicaRead {
   const value = utf8.encode(text);
   const write = { ...CART, position, tombstone, value, requestId, contentType, modifiedMs, expiry };
-  const { record } = mergedCopy({ ...write, seen: new Uint8Array(0), hintFor: [] }, actor);
+  const { record } = writeToEmptyDisk({ ...write, seen: new Uint8Array(0), hintFor: [] }, actor);
   return {
     status: "found",
     record: want === "record" ? record : undefined,
@@ -375,6 +388,6 @@ export const noOptions: RequestOptions = {
   timeoutMs: undefined,
 };
 
-function settled(): Promise<void> {
+function flushPromises(): Promise<void> {
   return new Promise((resolve) => void setImmediate(resolve));
 }

@@ -4,12 +4,12 @@ import {
   FORWARD,
   type ForwardedRequest,
   MessageAges,
-  type Outcome,
+  type OperationResult,
 } from "../../../../../node/core/coordinator/forward.ts";
-import type { HandedName } from "../../../../../node/core/coordinator/put.ts";
-import type { Failure, FailureCode } from "../../../../../node/core/coordinator/types.ts";
+import type { AssignedVersion } from "../../../../../node/core/coordinator/put.ts";
+import type { RequestError, RequestErrorCode } from "../../../../../node/core/coordinator/types.ts";
 import type { NodeId } from "../../../../../node/core/node-id.ts";
-import { FORMED, positionOf } from "../../../../../node/core/ring/ring.ts";
+import { FIRST_RING_VERSION, positionOf } from "../../../../../node/core/ring/ring.ts";
 import {
   decodeBody,
   encodeRequest,
@@ -18,20 +18,27 @@ import {
 } from "../../../../../node/core/rpc/messages.ts";
 import { REPLICATE } from "../../../../../node/core/rpc/replica-endpoints.ts";
 import { decodeRecord } from "../../../../../node/core/version/codec.ts";
-import { openContext } from "../../../../../node/core/version/context.ts";
+import { verifyContext } from "../../../../../node/core/version/context.ts";
 import {
   covers,
   emptyVectorClock,
   parseActorId,
   withDot,
 } from "../../../../../node/core/version/vector-clock.ts";
-import { membersOf } from "../reconfig/made-ring.ts";
+import { makeMembers } from "../reconfig/ring-fixtures.ts";
 import { requestOf } from "../rpc/rpc-fixtures.ts";
-import { CART, CoordinatorHarness, forwardedPut, hash, type SentRequest, shownCopy } from "./coordinator-harness.ts";
+import {
+  CART,
+  CoordinatorHarness,
+  forwardedPut,
+  hash,
+  type SentRequest,
+  replicaRead,
+} from "./coordinator-harness.ts";
 
-const written: Outcome = { kind: "written", context: new Uint8Array(0) };
+const written: OperationResult = { kind: "written", context: new Uint8Array(0) };
 
-function failed(code: FailureCode, maybeApplied = false): Failure {
+function failed(code: RequestErrorCode, maybeApplied = false): RequestError {
   return { kind: "failed", code, message: code, maybeApplied, context: new Uint8Array(0) };
 }
 
@@ -40,82 +47,87 @@ function forwards(sent: readonly SentRequest[]): SentRequest[] {
 }
 
 function requestIdOf({ request }: SentRequest): string {
-  if (request.kind !== "forward") throw new Error(`a ${request.kind} request`);
+  if (request.kind !== "forward") throw new Error(`unexpected ${request.kind} request`);
   return request.body.request.requestId;
 }
 
-function handedOf({ request }: SentRequest): HandedName {
-  const asked = request.kind === "forward" ? request.body : undefined;
-  if (asked?.operation !== "write") throw new Error(`a ${request.kind} request`);
-  return asked.request.handed;
+function assignedVersionOf({ request }: SentRequest): AssignedVersion {
+  const body = request.kind === "forward" ? request.body : undefined;
+  if (body?.operation !== "write") throw new Error(`unexpected ${request.kind} request`);
+  return body.request.assigned;
 }
 
 /**
  * The last of seven nodes (three owners, four fallbacks) receives the request. Recent responses were fast.
  */
-async function harnessOutside(): Promise<CoordinatorHarness> {
-  const harness = new CoordinatorHarness({ at: 6, members: membersOf(7) });
-  await forwardAnswered(harness);
+async function startNonOwner(): Promise<CoordinatorHarness> {
+  const harness = new CoordinatorHarness({ at: 6, members: makeMembers(7) });
+  await recordFastResponse(harness);
   return harness;
 }
 
-async function forwardAnswered(harness: CoordinatorHarness): Promise<void> {
-  void harness.rpc.call(harness.node(0), FORWARD, { planned: FORMED, body: forwardedPut("v") }, { timeoutMs: 1_000 });
-  for (const sent of await harness.sent()) await harness.reply(sent, written);
+async function recordFastResponse(harness: CoordinatorHarness): Promise<void> {
+  void harness.rpc.call(
+    harness.node(0),
+    FORWARD,
+    { ringVersion: FIRST_RING_VERSION, body: forwardedPut("v") },
+    { timeoutMs: 1_000 },
+  );
+  for (const sent of await harness.sent()) await harness.respondToForward(sent, written);
 }
 
-describe("request route", () => {
-  it("hands a write that its owner is silent about on to the next owner, under the same request id", async () => {
-    const harness = await harnessOutside();
+describe("failover", () => {
+  it("fails a write over to the next owner with the same request ID if the first owner does not respond", async () => {
+    const harness = await startNonOwner();
     const put = harness.put("v");
     const [first] = await harness.sent();
     await harness.advance(39);
-    expect(await harness.sent(), "the owner has the hand-on delay").to.deep.equal([]);
+    expect(await harness.sent(), "the failover delay has not passed yet").to.deep.equal([]);
     await harness.advance(1);
     const [second] = await harness.sent();
     expect([first!.to, second!.to]).to.deep.equal([harness.node(0), harness.node(1)]);
     expect(requestIdOf(second!)).to.equal(requestIdOf(first!));
-    await harness.reply(second!, written);
+    await harness.respondToForward(second!, written);
     expect((await put).kind).to.equal("written");
   });
 
-  it("gives the same dot and time to every node that may carry a write out", async () => {
-    const harness = await harnessOutside();
+  it("sends the same dot and timestamp to every node that may execute a write", async () => {
+    const harness = await startNonOwner();
     void harness.put("v");
     const [first] = await harness.sent();
     await harness.advance(40);
     const [second] = await harness.sent();
     harness.nowMs += 5;
     await harness.advance(40);
-    const own = (await harness.sent()).find(({ request }) => request.kind === "replicate");
-    if (own?.request.kind !== "replicate") throw new Error("not replicated");
-    const [sibling] = decodeRecord(own.request.body.record).siblings;
-    const names = [
-      handedOf(first!),
-      handedOf(second!),
+    const replication = (await harness.sent()).find(({ request }) => request.kind === "replicate");
+    if (replication?.request.kind !== "replicate") throw new Error("the write was not replicated");
+    const [sibling] = decodeRecord(replication.request.body.record).siblings;
+    const versions = [
+      assignedVersionOf(first!),
+      assignedVersionOf(second!),
       { dot: sibling!.dot, modifiedMs: sibling!.modifiedMs },
     ];
-    expect(names[1]).to.deep.equal(names[0]);
-    expect(names[2]).to.deep.equal(names[0]);
+    expect(versions[1]).to.deep.equal(versions[0]);
+    expect(versions[2]).to.deep.equal(versions[0]);
   });
 
-  it("names the write in the answer where nobody says what became of it", async () => {
-    const harness = await harnessOutside();
+  it("returns a context with the write's dot if no node reports a result", async () => {
+    const harness = await startNonOwner();
     const put = harness.put("v", { timeoutMs: 100 });
     const [first] = await harness.sent();
     await harness.advance(100);
-    const outcome = await put;
-    expect(outcome).to.include({ kind: "failed", maybeApplied: true });
-    const opened = openContext(
-      outcome.context,
+    const result = await put;
+    expect(result).to.include({ kind: "failed", maybeApplied: true });
+    const verification = verifyContext(
+      result.context,
       { clusterId: "test", position: positionOf(CART, hash) },
       hash,
     );
-    expect(opened.ok && covers(opened.coverage, handedOf(first!).dot)).to.equal(true);
+    expect(verification.ok && covers(verification.vectorClock, assignedVersionOf(first!).dot)).to.equal(true);
   });
 
-  it("waits longest before anything was answered: everything is cold then", async () => {
-    const harness = new CoordinatorHarness({ at: 6, members: membersOf(7) });
+  it("uses the maximum failover delay until it has a latency sample", async () => {
+    const harness = new CoordinatorHarness({ at: 6, members: makeMembers(7) });
     void harness.put("v");
     await harness.advance(74);
     expect(forwards(await harness.sent()).length).to.equal(1);
@@ -123,18 +135,18 @@ describe("request route", () => {
     expect(forwards(await harness.sent()).length).to.equal(1);
   });
 
-  it("takes the first owner's late answer as well as the second one's", async () => {
-    const harness = await harnessOutside();
+  it("accepts the first owner's late response after failing over to the second", async () => {
+    const harness = await startNonOwner();
     const put = harness.put("v");
     const [first] = await harness.sent();
     await harness.advance(40);
     await harness.sent();
-    await harness.reply(first!, written);
+    await harness.respondToForward(first!, written);
     expect((await put).kind).to.equal("written");
   });
 
-  it("coordinates here after two silences, and gives the silent owners' copies to stand-ins at once", async () => {
-    const harness = await harnessOutside();
+  it("coordinates locally after two unresponsive owners, and hedges their replicas to fallback nodes immediately", async () => {
+    const harness = await startNonOwner();
     const put = harness.put("v");
     await harness.advance(79);
     await harness.sent();
@@ -144,24 +156,34 @@ describe("request route", () => {
       request.kind === "replicate" ? [to, ...request.body.hintFor] : [],
     );
     // This node holds the hint for the first unresponsive owner itself.
-    expect(hintFor).to.deep.equal([[harness.node(0)], [harness.node(1)], [harness.node(2)], [harness.node(3), harness.node(1)]]);
+    expect(hintFor).to.deep.equal([
+      [harness.node(0)],
+      [harness.node(1)],
+      [harness.node(2)],
+      [harness.node(3), harness.node(1)],
+    ]);
     await harness.ack(replicated[3]!);
-    expect((await put).kind, "without any owner").to.equal("written");
+    expect((await put).kind, "succeeds without any owner").to.equal("written");
     expect(harness.nowMs).to.be.below(100);
   });
 
-  it("answers within 500 ms when every owner and a stand-in drop what they get, at the longest delays", async () => {
-    const harness = await harnessOutside();
+  it("responds within 500 ms at the maximum delays when all owners and one fallback node drop every message", async () => {
+    const harness = await startNonOwner();
     // Make recent responses slow, so that all delays are at their maximum.
     const bytes = new Uint8Array(16);
-    const limits = { timeoutMs: 60_000, lane: "foreground" } as const;
+    const limits = { timeoutMs: 60_000, priority: "foreground" } as const;
     const body = { position: bytes, record: bytes, hintFor: [] };
-    void harness.rpc.call(harness.node(0), REPLICATE, { body, planned: FORMED }, limits);
-    void harness.rpc.call(harness.node(0), FORWARD, { body: forwardedPut("v"), planned: FORMED }, limits);
+    void harness.rpc.call(harness.node(0), REPLICATE, { body, ringVersion: FIRST_RING_VERSION }, limits);
+    void harness.rpc.call(
+      harness.node(0),
+      FORWARD,
+      { body: forwardedPut("v"), ringVersion: FIRST_RING_VERSION },
+      limits,
+    );
     const slow = await harness.sent();
     await harness.advance(2_000);
     await harness.ack(slow[0]!);
-    await harness.reply(slow[1]!, written);
+    await harness.respondToForward(slow[1]!, written);
 
     const startMs = harness.nowMs;
     let endMs = Infinity;
@@ -175,25 +197,25 @@ describe("request route", () => {
       }
       await harness.advance(5);
     }
-    expect(endMs - startMs, "delays were at their bounds").to.be.above(375);
+    expect(endMs - startMs, "the delays were at their maximum").to.be.above(375);
     expect(endMs - startMs).to.be.below(480);
   });
 
-  it("waits longer for an owner that answers others: it is busy, not gone", async () => {
-    const harness = await harnessOutside();
+  it("waits longer for an owner that responds to other calls, because it is busy rather than down", async () => {
+    const harness = await startNonOwner();
     void harness.get({ r: 1 });
     void harness.put("v");
     const [get] = await harness.sent();
     await harness.advance(30);
-    await harness.reply(get!, failed("quorum_unreachable"));
+    await harness.respondToForward(get!, failed("quorum_unreachable"));
     await harness.advance(35);
     expect(forwards(await harness.sent()), "40 ms have passed").to.deep.equal([]);
     await harness.advance(20);
     expect(forwards(await harness.sent()).map(({ to }) => to)).to.deep.equal([harness.node(1)]);
   });
 
-  it("asks for a sign of life before it calls an owner silent, and waits while there is one, up to 900 ms", async () => {
-    const harness = await harnessOutside();
+  it("probes an owner before failing over, and waits up to 900 ms while the owner is responsive", async () => {
+    const harness = await startNonOwner();
     const bytes = new Uint8Array(16);
     void harness.put("v");
     await harness.sent();
@@ -204,35 +226,35 @@ describe("request route", () => {
       void harness.rpc.call(
         harness.node(0),
         REPLICATE,
-        { body, planned: FORMED },
-        { timeoutMs: 60_000, lane: "foreground" },
+        { body, ringVersion: FIRST_RING_VERSION },
+        { timeoutMs: 60_000, priority: "foreground" },
       );
-      const asked = await harness.sent();
-      expect(forwards(asked), `after ${ms} ms`).to.deep.equal([]);
-      await harness.ack(asked[0]!);
+      const sent = await harness.sent();
+      expect(forwards(sent), `after ${ms} ms`).to.deep.equal([]);
+      await harness.ack(sent[0]!);
       await harness.advance(20);
     }
-    expect(harness.probed.length, "it has answered others since").to.be.below(3);
+    expect(harness.probed.length, "the owner has responded to other calls since").to.be.below(3);
     await harness.advance(60);
     expect(forwards(await harness.sent()).map(({ to }) => to)).to.deep.equal([harness.node(1)]);
   });
 
-  it("asks for no sign of life for a get, which may be done twice", async () => {
-    const harness = await harnessOutside();
+  it("does not probe for a get, which can safely run twice", async () => {
+    const harness = await startNonOwner();
     void harness.get({ r: 1 });
     await harness.advance(39);
     expect(harness.probed).to.deep.equal([]);
   });
 
-  it("asks slow owners after the others", async () => {
-    const harness = await harnessOutside();
+  it("tries slow owners last", async () => {
+    const harness = await startNonOwner();
     harness.slow.add(harness.node(0));
     void harness.put("v");
     expect((await harness.sent())[0]!.to).to.equal(harness.node(1));
   });
 
-  it("goes on at once where an owner is lost or its window is full", async () => {
-    const harness = await harnessOutside();
+  it("fails over immediately if an owner disconnects or its send window is full", async () => {
+    const harness = await startNonOwner();
     harness.full.add(harness.node(0));
     const put = harness.put("v");
     const [second] = await harness.sent();
@@ -240,92 +262,97 @@ describe("request route", () => {
     harness.rpc.disconnected(harness.node(1));
     const [third] = await harness.sent();
     expect(third!.to).to.equal(harness.node(2));
-    await harness.reply(third!, written);
+    await harness.respondToForward(third!, written);
     expect((await put).kind).to.equal("written");
   });
 
-  it("fails only when all have failed, and knows that a lost node may have applied the write", async () => {
-    const harness = new CoordinatorHarness({ at: 4, members: membersOf(5) });
-    await forwardAnswered(harness);
+  it("fails only after all candidates have failed, and reports that a disconnected node may have applied the write", async () => {
+    const harness = new CoordinatorHarness({ at: 4, members: makeMembers(5) });
+    await recordFastResponse(harness);
     harness.unreachable.add(harness.node(2)).add(harness.node(3));
     const readOnly = { ok: false, code: "read_only", message: "the disk is full" } as const;
-    harness.ownWrite = () => ({ merged: Promise.resolve(readOnly), durable: Promise.resolve(readOnly) });
+    harness.localWrite = () => ({ merged: Promise.resolve(readOnly), durable: Promise.resolve(readOnly) });
     const put = harness.put("v");
     const [first] = await harness.sent();
     await harness.advance(40);
     const [second] = await harness.sent();
-    await harness.reply(second!, failed("read_only"));
+    await harness.respondToForward(second!, failed("read_only"));
     harness.rpc.disconnected(first!.to);
     expect(await put).to.include({ code: "coordinator_lost", maybeApplied: true });
   });
 
   it("tries every member while disks are full, but only one fallback node under overload", async () => {
-    for (const [code, tried] of [
+    for (const [code, expectedAttempts] of [
       ["read_only", 6],
       ["overloaded", 3],
     ] as const) {
-      const harness = new CoordinatorHarness({ at: 0, members: membersOf(7) });
+      const harness = new CoordinatorHarness({ at: 0, members: makeMembers(7) });
       const readOnly = { ok: false, code: "read_only", message: "the disk is full" } as const;
-      harness.ownWrite = () => ({ merged: Promise.resolve(readOnly), durable: Promise.resolve(readOnly) });
+      harness.localWrite = () => ({ merged: Promise.resolve(readOnly), durable: Promise.resolve(readOnly) });
       const put = harness.put("v");
       const receivers = [];
       for (let [request] = await harness.sent(); request !== undefined; [request] = await harness.sent()) {
         receivers.push(request.to);
-        await harness.reply(request, failed(code));
+        await harness.respondToForward(request, failed(code));
       }
-      expect(receivers).to.deep.equal(Array.from({ length: tried }, (_, i) => harness.node(i + 1)));
+      expect(receivers).to.deep.equal(
+        Array.from({ length: expectedAttempts }, (_, i) => harness.node(i + 1)),
+      );
       expect(await put).to.include({ code });
     }
   });
 
-  it("does not call a write refused that a silent owner may be applying", async () => {
-    const harness = await harnessOutside();
+  it("reports a rejected write as possibly applied if an unresponsive owner may be executing it", async () => {
+    const harness = await startNonOwner();
     const put = harness.put("v");
     await harness.sent();
     await harness.advance(40);
     const [second] = await harness.sent();
-    await harness.reply(second!, failed("too_many_siblings"));
+    await harness.respondToForward(second!, failed("too_many_siblings"));
     expect(await put).to.include({ code: "too_many_siblings", maybeApplied: true });
   });
 
-  it("nor one that another owner began and could not end: the first to refuse it answered last", async () => {
-    const harness = await harnessOutside();
+  it("reports a rejected write as possibly applied if another owner started it and failed earlier", async () => {
+    const harness = await startNonOwner();
     const put = harness.put("v");
     const [first] = await harness.sent();
     await harness.advance(40);
     const [second] = await harness.sent();
-    await harness.reply(second!, failed("quorum_unreachable", true));
-    await harness.reply(first!, failed("too_many_siblings"));
+    await harness.respondToForward(second!, failed("quorum_unreachable", true));
+    await harness.respondToForward(first!, failed("too_many_siblings"));
     expect(await put).to.include({ code: "too_many_siblings", maybeApplied: true });
   });
 
-  it("hands a get on like a put, and reads the replicas itself after two silences", async () => {
-    const harness = await harnessOutside();
+  it("fails a get over like a put, and reads the replicas itself after two unresponsive owners", async () => {
+    const harness = await startNonOwner();
     const get = harness.get({ r: 1 });
     await harness.advance(40);
-    expect(forwards(await harness.sent()).map(({ to }) => to)).to.deep.equal([harness.node(0), harness.node(1)]);
+    expect(forwards(await harness.sent()).map(({ to }) => to)).to.deep.equal([
+      harness.node(0),
+      harness.node(1),
+    ]);
     await harness.advance(40);
     const [read] = await harness.sent();
-    expect(read!.to, "not one of those that are silent").to.equal(harness.node(2));
-    await harness.show(read!, shownCopy({ text: "v" }, "record"));
-    expect(await get).to.include({ kind: "read", ownersAnswered: 1 });
+    expect(read!.to, "skips the unresponsive owners").to.equal(harness.node(2));
+    await harness.respondToRead(read!, replicaRead({ text: "v" }, "record"));
+    expect(await get).to.include({ kind: "read", ownersResponded: 1 });
   });
 
-  it("reads before it hands a delete on, so that no second coordinator deletes what came meanwhile", async () => {
-    const harness = await harnessOutside();
+  it("reads before forwarding a delete, so that a second coordinator does not delete a later write", async () => {
+    const harness = await startNonOwner();
     void harness.delete("d", { r: 1 });
     const [read] = await harness.sent();
     expect(read!.request.kind).to.equal("read");
-    await harness.show(read!, shownCopy({ text: "v" }, "record"));
+    await harness.respondToRead(read!, replicaRead({ text: "v" }, "record"));
     const [first] = await harness.sent();
     await harness.advance(40);
     const [second] = await harness.sent();
     for (const sent of [first!, second!]) {
-      if (sent.request.kind !== "forward") throw new Error("not forwarded");
-      const asked = sent.request.body;
-      if (asked.operation !== "write") throw new Error(asked.operation);
-      expect(asked.request.tombstone).to.equal(true);
-      expect(asked.request.seen.vector.size).to.be.above(0);
+      if (sent.request.kind !== "forward") throw new Error("the delete was not forwarded");
+      const body = sent.request.body;
+      if (body.operation !== "write") throw new Error(body.operation);
+      expect(body.request.tombstone).to.equal(true);
+      expect(body.request.seen.vector.size).to.be.above(0);
     }
   });
 });
@@ -341,9 +368,9 @@ const write = {
   seen: emptyVectorClock,
   seenUntilMs: 0,
   timeToLive: undefined,
-  stampMs: undefined,
+  timestampMs: undefined,
   originMs: undefined,
-  handed: { dot: { actor: parseActorId("00000000000000aa#7"), n: 3 }, modifiedMs: 1_700_000_000_000 },
+  assigned: { dot: { actor: parseActorId("00000000000000aa#7"), n: 3 }, modifiedMs: 1_700_000_000_000 },
   tombstone: false,
   contentType: "text/plain",
   value: bytes("v"),
@@ -357,28 +384,28 @@ const requests: ForwardedRequest[] = [
   { operation: "write", request: { ...write, timeToLive: { ttlMs: 60_000, maxAgeMs: 3_600_000 } } },
   {
     operation: "write",
-    request: { ...write, seen, seenUntilMs: Infinity, stampMs: 1_700_000_000_001, originMs: 5 },
+    request: { ...write, seen, seenUntilMs: Infinity, timestampMs: 1_700_000_000_001, originMs: 5 },
   },
   { operation: "write", request: { ...write, seen, contentType: "", value: bytes("") } },
   { operation: "write", request: { ...write, seen, tombstone: true, contentType: "", value: bytes("") } },
 ];
 
-function messageOf(request: ForwardedRequest): Uint8Array {
+function encodeForward(request: ForwardedRequest): Uint8Array {
   return encodeRequest(
     FORWARD,
     { call: 1, remainingMs: 1 },
-    { planned: FORMED, body: { ...request, timing } },
+    { ringVersion: FIRST_RING_VERSION, body: { ...request, timing } },
   );
 }
 
-describe("forwarding", () => {
+describe("forwarded message codec", () => {
   for (const request of requests) {
-    it(`carries a ${request.operation} unchanged: ${JSON.stringify(request).length}`, () => {
-      expect(requestOf(FORWARD, messageOf(request)).body).to.deep.equal({ ...request, timing });
+    it(`round-trips a ${request.operation} request (${JSON.stringify(request).length} characters as JSON)`, () => {
+      expect(requestOf(FORWARD, encodeForward(request)).body).to.deep.equal({ ...request, timing });
     });
   }
 
-  it("keeps every kind of outcome", () => {
+  it("round-trips every kind of result", () => {
     const plain = {
       dot: { actor: parseActorId("00000000000000cc#4"), n: 9 },
       contentType: "text/plain",
@@ -387,16 +414,16 @@ describe("forwarding", () => {
     };
     const sibling = { ...plain, lifetime: { expiresAtMs: Infinity } };
     const expiring = { ...plain, lifetime: { expiresAtMs: 1_700_000_060_000 } };
-    for (const outcome of [
+    for (const result of [
       { kind: "written" as const, context: bytes("ctx"), expiresAtMs: undefined },
       { kind: "written" as const, context: bytes("ctx"), expiresAtMs: 1_700_000_060_000 },
       { kind: "renewed" as const, expiresAtMs: 1_700_000_060_000 },
-      { kind: "read" as const, context: bytes(""), siblings: [], ownersAnswered: 1, ownersTotal: 3 },
+      { kind: "read" as const, context: bytes(""), siblings: [], ownersResponded: 1, ownersTotal: 3 },
       {
         kind: "read" as const,
         context: bytes("x"),
         siblings: [sibling, expiring],
-        ownersAnswered: 2,
+        ownersResponded: 2,
         ownersTotal: 3,
       },
       {
@@ -407,13 +434,13 @@ describe("forwarding", () => {
         context: bytes(""),
       },
     ]) {
-      const reader = new ByteReader(encodeResponse(FORWARD.response, 1, outcome), RESPONSE_HEADER_BYTES);
-      expect(decodeBody(FORWARD.response, reader)).to.deep.equal(outcome);
+      const reader = new ByteReader(encodeResponse(FORWARD.response, 1, result), RESPONSE_HEADER_BYTES);
+      expect(decodeBody(FORWARD.response, reader)).to.deep.equal(result);
     }
   });
 
-  it("refuses bytes that are cut short anywhere before the value", () => {
-    const encoded = messageOf(requests[0]!);
+  it("rejects a message that is truncated anywhere before the value", () => {
+    const encoded = encodeForward(requests[0]!);
     for (let length = 0; length < encoded.length; length++) {
       expect(() => requestOf(FORWARD, encoded.subarray(0, length)), `${length} bytes`).to.throw(
         MalformedBytes,
@@ -427,38 +454,38 @@ const OTHER = "00000000-0000-4000-8000-000000000002" as NodeId;
 /** How far the sender's clock is behind this node's clock. */
 const BEHIND_MS = 777_000;
 
-function arrival(ages: MessageAges, from: NodeId, sentAtMs: number, tookMs: number): number {
-  return ages.observe(from, sentAtMs, sentAtMs + BEHIND_MS + tookMs);
+function observeArrival(ages: MessageAges, from: NodeId, sentAtMs: number, transitMs: number): number {
+  return ages.observe(from, sentAtMs, sentAtMs + BEHIND_MS + transitMs);
 }
 
-describe("message ages", () => {
-  it("measures how much longer a message took than the quickest one of its sender", () => {
+describe("MessageAges", () => {
+  it("measures how much longer a message took than the sender's fastest one", () => {
     const ages = new MessageAges();
-    expect(arrival(ages, PEER, 0, 3)).to.equal(0);
-    expect(arrival(ages, PEER, 100, 1)).to.equal(0);
-    expect(arrival(ages, PEER, 200, 401)).to.equal(400);
-    expect(arrival(ages, OTHER, 200, 401), "another peer").to.equal(0);
+    expect(observeArrival(ages, PEER, 0, 3)).to.equal(0);
+    expect(observeArrival(ages, PEER, 100, 1)).to.equal(0);
+    expect(observeArrival(ages, PEER, 200, 401)).to.equal(400);
+    expect(observeArrival(ages, OTHER, 200, 401), "another peer").to.equal(0);
   });
 
-  it("knows a burst after a minute of silence for what it is", () => {
+  it("reports the true ages of a burst of messages that were delayed for up to a minute", () => {
     const ages = new MessageAges();
-    arrival(ages, PEER, 0, 1);
+    observeArrival(ages, PEER, 0, 1);
     const burst = [1_000, 20_000, 59_000].map((sentAtMs) => ages.observe(PEER, sentAtMs, 61_001 + BEHIND_MS));
     expect(burst).to.deep.equal([60_000, 41_000, 2_000]);
   });
 
-  it("gets used to a way that has become longer, or to clocks that drift", () => {
+  it("adapts to a lasting increase in latency or to clock drift", () => {
     const ages = new MessageAges();
-    arrival(ages, PEER, 0, 1);
-    const took = Array.from({ length: 200 }, (_, i) => arrival(ages, PEER, 100 * (i + 1), 51));
-    expect(took[0]).to.equal(50);
-    expect(took.at(-1)).to.equal(0);
+    observeArrival(ages, PEER, 0, 1);
+    const observedAges = Array.from({ length: 200 }, (_, i) => observeArrival(ages, PEER, 100 * (i + 1), 51));
+    expect(observedAges[0]).to.equal(50);
+    expect(observedAges.at(-1)).to.equal(0);
   });
 
-  it("begins anew with a peer that was gone", () => {
+  it("starts over for a peer that has disconnected", () => {
     const ages = new MessageAges();
-    arrival(ages, PEER, 1_000_000, 1);
-    ages.forget(PEER);
-    expect(arrival(ages, PEER, 0, 1)).to.equal(0);
+    observeArrival(ages, PEER, 1_000_000, 1);
+    ages.reset(PEER);
+    expect(observeArrival(ages, PEER, 0, 1)).to.equal(0);
   });
 });

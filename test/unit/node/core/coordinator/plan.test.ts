@@ -1,25 +1,25 @@
 import { expect } from "chai";
 import { MAX_TTL_SECONDS as TTL_SECONDS_MAX_OF_CLIENTS } from "../../../../../common/api/http.ts";
-import { timeToLiveOf } from "../../../../../node/core/coordinator/plan.ts";
-import type { AskedTimeToLive, TimeToLive } from "../../../../../node/core/coordinator/types.ts";
+import { resolveTimeToLive } from "../../../../../node/core/coordinator/plan.ts";
+import type { RequestedTimeToLive, TimeToLive } from "../../../../../node/core/coordinator/types.ts";
 import { MAX_TTL_SECONDS } from "../../../../../node/core/ring/document.ts";
-import { membersOf, ringOf } from "../reconfig/made-ring.ts";
+import { makeMembers, makeRing } from "../reconfig/ring-fixtures.ts";
 import { CoordinatorHarness, NOW_MS } from "./coordinator-harness.ts";
 
-describe("the time to live of a value", () => {
+describe("TTL resolution", () => {
   const sessions = { name: "sessions", ttlSeconds: 60, maxAgeSeconds: 600 };
   const short = { name: "short", ttlSeconds: 60 };
   const cases: readonly (readonly [
-    AskedTimeToLive,
+    RequestedTimeToLive,
     typeof short | undefined,
-    TimeToLive | undefined | "refused",
+    TimeToLive | undefined | "rejected",
   ])[] = [
     [{}, undefined, undefined],
     [{ ttlMs: 5_000 }, undefined, { ttlMs: 5_000, maxAgeMs: 5_000 }],
     [{ ttlMs: 5_000, maxAgeMs: 9_000 }, undefined, { ttlMs: 5_000, maxAgeMs: 9_000 }],
-    [{ maxAgeMs: 9_000 }, undefined, "refused"],
-    [{ ttlMs: 0, maxAgeMs: 9_000 }, sessions, "refused"],
-    [{ ttlMs: 9_001, maxAgeMs: 9_000 }, sessions, "refused"],
+    [{ maxAgeMs: 9_000 }, undefined, "rejected"],
+    [{ ttlMs: 0, maxAgeMs: 9_000 }, sessions, "rejected"],
+    [{ ttlMs: 9_001, maxAgeMs: 9_000 }, sessions, "rejected"],
     [{}, sessions, { ttlMs: 60_000, maxAgeMs: 600_000 }],
     [{}, short, { ttlMs: 60_000, maxAgeMs: 60_000 }],
     [{ ttlMs: 0 }, sessions, undefined],
@@ -27,27 +27,27 @@ describe("the time to live of a value", () => {
     [{ ttlMs: 900_000 }, sessions, { ttlMs: 900_000, maxAgeMs: 900_000 }],
     [{ maxAgeMs: 90_000 }, sessions, { ttlMs: 60_000, maxAgeMs: 90_000 }],
     [{ maxAgeMs: 59_000 }, sessions, { ttlMs: 59_000, maxAgeMs: 59_000 }],
-    [{ maxAgeMs: 0 }, sessions, "refused"],
-    [{ ttlMs: 0, maxAgeMs: 0 }, sessions, "refused"],
+    [{ maxAgeMs: 0 }, sessions, "rejected"],
+    [{ ttlMs: 0, maxAgeMs: 0 }, sessions, "rejected"],
   ];
-  for (const [asked, settings, expected] of cases)
-    it(`is ${JSON.stringify(expected) ?? "endless"} for ${JSON.stringify(asked)} in ${settings?.name ?? "no"} settings`, () => {
-      const found = timeToLiveOf(asked, settings);
-      if (expected === "refused") expect(found).to.include({ code: "invalid_ttl", maybeApplied: false });
-      else expect(found).to.deep.equal(expected);
+  for (const [requested, settings, expected] of cases)
+    it(`is ${JSON.stringify(expected) ?? "unlimited"} for ${JSON.stringify(requested)} with bucket settings: ${settings?.name ?? "none"}`, () => {
+      const result = resolveTimeToLive(requested, settings);
+      if (expected === "rejected") expect(result).to.include({ code: "invalid_ttl", maybeApplied: false });
+      else expect(result).to.deep.equal(expected);
     });
 
-  it("is decided by the ring of the node that the client asked, for puts and for renewals", async () => {
-    const ring = ringOf({ members: membersOf(5) });
+  it("uses the bucket settings in the receiving node's ring, for puts and renewals", async () => {
+    const ring = makeRing({ members: makeMembers(5) });
     const harness = new CoordinatorHarness({ at: 0, ring });
-    const endOfPut = async (): Promise<number | undefined> => {
+    const expiryOfPut = async (): Promise<number | undefined> => {
       const put = harness.put("v");
       for (const sent of await harness.sent()) await harness.ack(sent);
-      const outcome = await put;
-      return outcome.kind === "written" ? outcome.expiresAtMs : NaN;
+      const result = await put;
+      return result.kind === "written" ? result.expiresAtMs : NaN;
     };
     expect(await harness.renew()).to.include({ code: "invalid_ttl" });
-    expect(await endOfPut()).to.equal(undefined);
+    expect(await expiryOfPut()).to.equal(undefined);
     harness.install({
       ...ring,
       epoch: 2,
@@ -56,14 +56,14 @@ describe("the time to live of a value", () => {
         { name: "carts", ttlSeconds: 60 },
       ],
     });
-    expect(await endOfPut()).to.equal(NOW_MS + 60_000);
+    expect(await expiryOfPut()).to.equal(NOW_MS + 60_000);
     harness.install({ ...ring, epoch: 3, buckets: [{ name: "carts", ttlSeconds: 90 }] });
-    expect(await endOfPut()).to.equal(NOW_MS + 90_000);
+    expect(await expiryOfPut()).to.equal(NOW_MS + 90_000);
     void harness.renew();
-    expect(await harness.sent(), "it reads what is there").to.not.deep.equal([]);
+    expect(await harness.sent(), "the renewal reads the record").to.not.deep.equal([]);
   });
 
-  it("has the same bound for clients and for settings", () => {
+  it("has the same maximum TTL for clients and for bucket settings", () => {
     expect(MAX_TTL_SECONDS).to.equal(TTL_SECONDS_MAX_OF_CLIENTS);
   });
 });

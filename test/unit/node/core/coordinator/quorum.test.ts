@@ -1,29 +1,29 @@
 import { expect } from "chai";
 import {
-  type FoundVote,
+  type FoundResponse,
   ReadQuorumTracker,
   resolveQuorum,
-  type Vote,
+  type ReadResponse,
 } from "../../../../../node/core/coordinator/quorum.ts";
 import { parseNodeId } from "../../../../../node/core/node-id.ts";
 
 const none = { r: undefined, w: undefined, pr: undefined, pw: undefined };
 const defaults = { readQuorum: 2, writeQuorum: 2 };
 
-describe("quorum", () => {
-  it("takes the node's defaults where the request names nothing", () => {
+describe("resolveQuorum", () => {
+  it("uses the node's defaults if the request specifies no quorum", () => {
     expect(resolveQuorum(none, defaults, 3)).to.deep.equal({
       ok: true,
       quorum: { n: 3, r: 2, w: 2, pr: 0, pw: 0 },
     });
   });
 
-  it("cuts defaults, not overrides, to the copies that there are", () => {
+  it("caps the defaults at the number of replicas, but rejects larger explicit values", () => {
     expect(resolveQuorum(none, defaults, 1)).to.deep.include({ ok: true });
     expect(resolveQuorum({ ...none, w: 2 }, defaults, 1)).to.deep.include({ ok: false });
   });
 
-  it("raises r and w to pr and pw: an owner's answer is an answer", () => {
+  it("raises r and w to pr and pw, because an owner's response counts toward both", () => {
     const resolved = resolveQuorum({ r: 1, w: 1, pr: 2, pw: 3 }, defaults, 3);
     expect(resolved).to.deep.equal({ ok: true, quorum: { n: 3, r: 2, w: 3, pr: 2, pw: 3 } });
   });
@@ -36,7 +36,7 @@ describe("quorum", () => {
     ["pr", -1],
     ["pw", 4],
   ] as const) {
-    it(`refuses ${name}=${value} with N=3 and names the range`, () => {
+    it(`rejects ${name}=${value} with N=3 and reports the valid range`, () => {
       const resolved = resolveQuorum({ ...none, [name]: value }, defaults, 3);
       expect(resolved.ok).to.equal(false);
       if (!resolved.ok) expect(resolved.message).to.contain(`${name}=${value}`).and.to.contain("to 3");
@@ -45,109 +45,109 @@ describe("quorum", () => {
 });
 
 const node = (i: number) => parseNodeId(`00000000-0000-4000-8000-00000000000${i}`);
-const [a, b, c, standIn, other] = [node(1), node(2), node(3), node(4), node(5)];
-const found: FoundVote = { kind: "found", digest: new Uint8Array(16), record: undefined, hintFor: [] };
-const hint: FoundVote = { ...found, hintFor: [c] };
-const notFound: Vote = { kind: "not_found" };
+const [a, b, c, fallback, other] = [node(1), node(2), node(3), node(4), node(5)];
+const found: FoundResponse = { kind: "found", digest: new Uint8Array(16), record: undefined, hintFor: [] };
+const hint: FoundResponse = { ...found, hintFor: [c] };
+const notFound: ReadResponse = { kind: "not_found" };
 
-describe("read tally", () => {
+describe("ReadQuorumTracker", () => {
   it("counts an owner's record and an owner's not-found", () => {
-    const tally = new ReadQuorumTracker({ r: 2, pr: 0 }, { owners: [a, b, c], healthyOwners: [a, b, c] });
-    tally.voted(a, found);
-    expect(tally.reached).to.equal(false);
-    tally.voted(b, notFound);
-    expect(tally.reached).to.equal(true);
-    expect(tally.ownersAnswered).to.equal(2);
+    const tracker = new ReadQuorumTracker({ r: 2, pr: 0 }, { owners: [a, b, c], healthyOwners: [a, b, c] });
+    tracker.recordResponse(a, found);
+    expect(tracker.reached).to.equal(false);
+    tracker.recordResponse(b, notFound);
+    expect(tracker.reached).to.equal(true);
+    expect(tracker.ownersResponded).to.equal(2);
   });
 
-  it("counts a stand-in's record at once", () => {
-    const tally = new ReadQuorumTracker({ r: 2, pr: 0 }, { owners: [a, b, c], healthyOwners: [a, b] });
-    tally.voted(standIn, hint);
-    tally.voted(a, notFound);
-    expect(tally.reached).to.equal(true);
+  it("counts a fallback node's record immediately", () => {
+    const tracker = new ReadQuorumTracker({ r: 2, pr: 0 }, { owners: [a, b, c], healthyOwners: [a, b] });
+    tracker.recordResponse(fallback, hint);
+    tracker.recordResponse(a, notFound);
+    expect(tracker.reached).to.equal(true);
   });
 
-  it("counts what an owner of before a ring change has left no sooner than a not-found", () => {
-    const tally = new ReadQuorumTracker({ r: 2, pr: 0 }, { owners: [a, b, c], healthyOwners: [a, b, c] });
-    tally.voted(a, found);
-    tally.voted(other, found);
-    expect(tally.reached, "it gets no writes any more").to.equal(false);
-    tally.dropUnhealthyOwners((owner) => owner === a);
-    expect(tally.reached, "nobody else is there").to.equal(true);
+  it("counts a record left on a former owner no earlier than a fallback node's not-found", () => {
+    const tracker = new ReadQuorumTracker({ r: 2, pr: 0 }, { owners: [a, b, c], healthyOwners: [a, b, c] });
+    tracker.recordResponse(a, found);
+    tracker.recordResponse(other, found);
+    expect(tracker.reached, "the former owner no longer receives writes").to.equal(false);
+    tracker.dropUnhealthyOwners((owner) => owner === a);
+    expect(tracker.reached, "no other owner is up").to.equal(true);
   });
 
-  it("counts a stand-in's not-found only after every healthy owner has answered or is believed down", () => {
-    const tally = new ReadQuorumTracker({ r: 2, pr: 0 }, { owners: [a, b, c], healthyOwners: [a] });
-    tally.voted(standIn, notFound);
-    tally.voted(other, notFound);
-    expect(tally.reached, "two stand-ins must not outvote the owner that has it").to.equal(false);
-    tally.lost(a);
-    expect(tally.reached, "that it could not say is no not-found").to.equal(false);
-    tally.dropUnhealthyOwners(() => false);
-    expect(tally.reached).to.equal(true);
-    expect(tally.ownersAnswered).to.equal(0);
+  it("counts a fallback node's not-found only after every healthy owner has responded or is marked down", () => {
+    const tracker = new ReadQuorumTracker({ r: 2, pr: 0 }, { owners: [a, b, c], healthyOwners: [a] });
+    tracker.recordResponse(fallback, notFound);
+    tracker.recordResponse(other, notFound);
+    expect(tracker.reached, "two fallback nodes must not outvote the owner that has the key").to.equal(false);
+    tracker.recordFailure(a);
+    expect(tracker.reached, "a failed read is not a not-found").to.equal(false);
+    tracker.dropUnhealthyOwners(() => false);
+    expect(tracker.reached).to.equal(true);
+    expect(tracker.ownersResponded).to.equal(0);
   });
 
-  it("waits for no owner that is believed down meanwhile, and counts it if it answers all the same", () => {
-    const tally = new ReadQuorumTracker({ r: 2, pr: 0 }, { owners: [a, b, c], healthyOwners: [a, b] });
-    tally.voted(a, found);
-    tally.voted(standIn, notFound);
-    tally.dropUnhealthyOwners(() => true);
-    expect(tally.reached).to.equal(false);
-    tally.dropUnhealthyOwners((owner) => owner !== b);
-    expect(tally.reached).to.equal(true);
-    tally.voted(b, found);
-    expect(tally.ownersAnswered).to.equal(2);
+  it("stops waiting for an owner that is marked down, but still counts its response", () => {
+    const tracker = new ReadQuorumTracker({ r: 2, pr: 0 }, { owners: [a, b, c], healthyOwners: [a, b] });
+    tracker.recordResponse(a, found);
+    tracker.recordResponse(fallback, notFound);
+    tracker.dropUnhealthyOwners(() => true);
+    expect(tracker.reached).to.equal(false);
+    tracker.dropUnhealthyOwners((owner) => owner !== b);
+    expect(tracker.reached).to.equal(true);
+    tracker.recordResponse(b, found);
+    expect(tracker.ownersResponded).to.equal(2);
   });
 
-  it("does not count a stand-in for PR", () => {
-    const tally = new ReadQuorumTracker({ r: 2, pr: 2 }, { owners: [a, b, c], healthyOwners: [a, b] });
-    tally.voted(a, found);
-    tally.voted(standIn, hint);
-    expect(tally.reached).to.equal(false);
-    tally.voted(b, found);
-    expect(tally.reached).to.equal(true);
+  it("does not count a fallback node toward PR", () => {
+    const tracker = new ReadQuorumTracker({ r: 2, pr: 2 }, { owners: [a, b, c], healthyOwners: [a, b] });
+    tracker.recordResponse(a, found);
+    tracker.recordResponse(fallback, hint);
+    expect(tracker.reached).to.equal(false);
+    tracker.recordResponse(b, found);
+    expect(tracker.reached).to.equal(true);
   });
 
-  it("takes a vote back when nothing is behind it", () => {
-    const tally = new ReadQuorumTracker({ r: 1, pr: 0 }, { owners: [a], healthyOwners: [a] });
-    tally.voted(a, found);
-    tally.lost(a);
-    expect(tally.reached).to.equal(false);
+  it("withdraws a response if its record cannot be fetched", () => {
+    const tracker = new ReadQuorumTracker({ r: 1, pr: 0 }, { owners: [a], healthyOwners: [a] });
+    tracker.recordResponse(a, found);
+    tracker.recordFailure(a);
+    expect(tracker.reached).to.equal(false);
   });
 
-  it("shows what a recovering owner has, and counts neither that nor its not-found", () => {
-    const tally = new ReadQuorumTracker({ r: 1, pr: 0 }, { owners: [a, b, c], healthyOwners: [a, b] });
-    tally.voted(standIn, notFound);
-    tally.shown(a, found);
-    expect(tally.reached).to.equal(false);
-    expect(tally.ownersAnswered).to.equal(0);
-    const shownBy: string[] = [];
-    tally.forEachFound((from) => shownBy.push(from));
-    expect(shownBy).to.deep.equal([a]);
-    tally.shown(b, undefined);
-    expect(tally.reached, "every healthy owner has answered, so the stand-in counts").to.equal(true);
-    expect(tally.ownersAnswered).to.equal(0);
+  it("returns a recovering owner's record, but counts neither its record nor its not-found", () => {
+    const tracker = new ReadQuorumTracker({ r: 1, pr: 0 }, { owners: [a, b, c], healthyOwners: [a, b] });
+    tracker.recordResponse(fallback, notFound);
+    tracker.recordRecovering(a, found);
+    expect(tracker.reached).to.equal(false);
+    expect(tracker.ownersResponded).to.equal(0);
+    const foundOn: string[] = [];
+    tracker.forEachFound((from) => foundOn.push(from));
+    expect(foundOn).to.deep.equal([a]);
+    tracker.recordRecovering(b, undefined);
+    expect(tracker.reached, "every healthy owner has responded, so the fallback node counts").to.equal(true);
+    expect(tracker.ownersResponded).to.equal(0);
   });
 
-  it("counts no stand-in's not-found beside an owner whose digest had nothing behind it", () => {
-    const tally = new ReadQuorumTracker({ r: 2, pr: 0 }, { owners: [a, b, c], healthyOwners: [a, b] });
-    tally.voted(a, notFound);
-    tally.voted(b, found);
-    tally.lost(b);
-    tally.voted(standIn, notFound);
-    expect(tally.reached, "b has just shown the key").to.equal(false);
-    tally.dropUnhealthyOwners((owner) => owner !== b);
-    expect(tally.reached, "b is down").to.equal(true);
+  it("does not count a fallback node's not-found if an owner returned a digest but not its record", () => {
+    const tracker = new ReadQuorumTracker({ r: 2, pr: 0 }, { owners: [a, b, c], healthyOwners: [a, b] });
+    tracker.recordResponse(a, notFound);
+    tracker.recordResponse(b, found);
+    tracker.recordFailure(b);
+    tracker.recordResponse(fallback, notFound);
+    expect(tracker.reached, "b has just reported that the key exists").to.equal(false);
+    tracker.dropUnhealthyOwners((owner) => owner !== b);
+    expect(tracker.reached, "b is down").to.equal(true);
   });
 
-  it("does not say not found where the only owners that are there have lost their data", () => {
-    const tally = new ReadQuorumTracker({ r: 2, pr: 0 }, { owners: [a, b, c], healthyOwners: [a] });
-    tally.shown(a, undefined);
-    tally.voted(standIn, notFound);
-    tally.voted(other, notFound);
-    expect(tally.reached).to.equal(false);
-    tally.voted(other, found);
-    expect(tally.reached, "a record is an answer").to.equal(true);
+  it("does not report not found if the only reachable owners have lost their data", () => {
+    const tracker = new ReadQuorumTracker({ r: 2, pr: 0 }, { owners: [a, b, c], healthyOwners: [a] });
+    tracker.recordRecovering(a, undefined);
+    tracker.recordResponse(fallback, notFound);
+    tracker.recordResponse(other, notFound);
+    expect(tracker.reached).to.equal(false);
+    tracker.recordResponse(other, found);
+    expect(tracker.reached, "a record counts as a response").to.equal(true);
   });
 });

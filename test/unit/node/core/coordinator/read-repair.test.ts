@@ -1,47 +1,48 @@
 import { expect } from "chai";
 import type { ReplicaRead } from "../../../../../node/core/ports/replica-store.ts";
-import { membersOf } from "../reconfig/made-ring.ts";
-import { CoordinatorHarness, type SentRequest, shownCopy } from "./coordinator-harness.ts";
+import { makeMembers } from "../reconfig/ring-fixtures.ts";
+import { CoordinatorHarness, type SentRequest, replicaRead } from "./coordinator-harness.ts";
 
 /**
  * Runs a get in which the second owner responds with `read`, and returns each repair's target and hint
  * owners.
  */
 async function repairsAfter(read: ReplicaRead): Promise<{ to: string; hintFor: readonly string[] }[]> {
-  const harness = new CoordinatorHarness({ at: 0, members: membersOf(5) });
-  harness.ownRead = async ({ want }) => shownCopy({ text: "v" }, want);
+  const harness = new CoordinatorHarness({ at: 0, members: makeMembers(5) });
+  harness.localRead = async ({ want }) => replicaRead({ text: "v" }, want);
   const get = harness.get();
   const repairs: { to: string; hintFor: readonly string[] }[] = [];
-  const look = async (): Promise<void> => {
+  const handleRequests = async (): Promise<void> => {
     for (const sent of await harness.sent()) {
       const { to, request } = sent;
       if (request.kind === "replicate") repairs.push({ to, hintFor: request.body.hintFor });
-      if (request.kind === "read") await answerRead(harness, sent, to === harness.node(1) ? read : undefined);
+      if (request.kind === "read")
+        await respondToRead(harness, sent, to === harness.node(1) ? read : undefined);
     }
   };
-  for (let i = 0; i < 4; i++) await look();
+  for (let i = 0; i < 4; i++) await handleRequests();
   expect((await get).kind).to.equal("read");
   return repairs;
 }
 
-async function answerRead(
+async function respondToRead(
   harness: CoordinatorHarness,
   sent: SentRequest,
   read: ReplicaRead | undefined,
 ): Promise<void> {
-  if (sent.request.kind !== "read") throw new Error(`a ${sent.request.kind} request`);
-  await harness.show(sent, read ?? shownCopy({ text: "v" }, sent.request.body.want));
+  if (sent.request.kind !== "read") throw new Error(`unexpected ${sent.request.kind} request`);
+  await harness.respondToRead(sent, read ?? replicaRead({ text: "v" }, sent.request.body.want));
 }
 
 describe("read repair", () => {
-  const second = new CoordinatorHarness({ at: 0, members: membersOf(5) }).node(1);
+  const second = new CoordinatorHarness({ at: 0, members: makeMembers(5) }).node(1);
 
-  it("sends the record to an owner that lacks it, and to none that has it", async () => {
+  it("sends the record to an owner that lacks it, but not to one that has it", async () => {
     expect(await repairsAfter({ status: "not_found" })).to.deep.equal([{ to: second, hintFor: [] }]);
-    expect(await repairsAfter(shownCopy({ text: "v" }, "digest"))).to.deep.equal([]);
+    expect(await repairsAfter(replicaRead({ text: "v" }, "digest"))).to.deep.equal([]);
   });
 
-  it("replaces an owner's copy that failed its check", async () => {
+  it("replaces an owner's corrupt record", async () => {
     expect(await repairsAfter({ status: "corrupt" })).to.deep.equal([{ to: second, hintFor: [] }]);
   });
 });

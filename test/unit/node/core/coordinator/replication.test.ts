@@ -1,17 +1,17 @@
 import { expect } from "chai";
 import type { NodeId } from "../../../../../node/core/node-id.ts";
 import { positionOf } from "../../../../../node/core/ring/ring.ts";
-import { membersOf } from "../reconfig/made-ring.ts";
+import { makeMembers } from "../reconfig/ring-fixtures.ts";
 import { CART, CoordinatorHarness, forwardedPut, hash, type SentRequest } from "./coordinator-harness.ts";
 
 function hintFor({ request }: SentRequest): readonly NodeId[] {
-  if (request.kind !== "replicate") throw new Error(`a ${request.kind} request`);
+  if (request.kind !== "replicate") throw new Error(`unexpected ${request.kind} request`);
   return request.body.hintFor;
 }
 
 describe("replication", () => {
-  it("sends the record to the other first N healthy nodes and answers at W durable acks", async () => {
-    const harness = new CoordinatorHarness({ at: 0, members: membersOf(5) });
+  it("sends the record to the rest of the first N healthy nodes and responds after W durable acks", async () => {
+    const harness = new CoordinatorHarness({ at: 0, members: makeMembers(5) });
     const put = harness.put("v");
     const sent = await harness.sent();
     expect(sent.map(({ to }) => to)).to.deep.equal([harness.node(1), harness.node(2)]);
@@ -19,25 +19,27 @@ describe("replication", () => {
     expect((await put).kind).to.equal("written");
   });
 
-  it("names the owner in the hint of a stand-in that replaces a silent stand-in", async () => {
-    const harness = new CoordinatorHarness({ at: 0, members: membersOf(5) });
+  it("hints for the original owner when one fallback node replaces an unresponsive one", async () => {
+    const harness = new CoordinatorHarness({ at: 0, members: makeMembers(5) });
     const put = harness.put("v", { w: 3 });
-    const [first, silent] = await harness.sent();
+    const [first, unresponsive] = await harness.sent();
     await harness.ack(first!);
     await harness.advance(25);
-    const [standIn] = await harness.sent();
-    expect(standIn).to.include({ to: harness.node(3) });
-    expect(hintFor(standIn!)).to.deep.equal([silent!.to]);
+    const [fallback] = await harness.sent();
+    expect(fallback).to.include({ to: harness.node(3) });
+    expect(hintFor(fallback!)).to.deep.equal([unresponsive!.to]);
     await harness.advance(25);
     const [second] = await harness.sent();
     expect(second).to.include({ to: harness.node(4) });
-    expect(hintFor(second!), "the owner, not the stand-in that was tried before").to.deep.equal([silent!.to]);
+    expect(hintFor(second!), "the hint is for the owner, not for the previous fallback node").to.deep.equal([
+      unresponsive!.to,
+    ]);
     await harness.ack(second!);
     expect((await put).kind).to.equal("written");
   });
 
-  it("offers a full window the record again, and does not give up while there is time", async () => {
-    const harness = new CoordinatorHarness({ at: 0, members: membersOf(3) });
+  it("retries a node whose send window is full until the deadline", async () => {
+    const harness = new CoordinatorHarness({ at: 0, members: makeMembers(3) });
     harness.full.add(harness.node(1)).add(harness.node(2));
     const put = harness.put("v");
     await harness.advance(100);
@@ -50,8 +52,8 @@ describe("replication", () => {
     expect((await put).kind).to.equal("written");
   });
 
-  it("gives the record of an owner whose window is full to a stand-in at once", async () => {
-    const harness = new CoordinatorHarness({ at: 0, members: membersOf(5) });
+  it("uses a fallback node immediately for an owner whose send window is full", async () => {
+    const harness = new CoordinatorHarness({ at: 0, members: makeMembers(5) });
     harness.full.add(harness.node(1)).add(harness.node(2));
     const put = harness.put("v");
     const sent = await harness.sent();
@@ -63,67 +65,70 @@ describe("replication", () => {
     expect((await put).kind).to.equal("written");
   });
 
-  it("tells of a stand-in once it has its copy, and of itself where it is one", async () => {
-    const harness = new CoordinatorHarness({ at: 3, members: membersOf(5) });
+  it("reports a fallback node, including itself, only once that node has stored the record", async () => {
+    const harness = new CoordinatorHarness({ at: 3, members: makeMembers(5) });
     harness.unreachable.add(harness.node(0)).add(harness.node(1)).add(harness.node(2));
-    const told = () =>
+    const reportedFallbacks = () =>
       harness.events.flatMap((event) =>
-        event.kind === "fallback_used" ? [[event.standInId, event.peerId]] : [],
+        event.kind === "fallback_used" ? [[event.fallbackId, event.peerId]] : [],
       );
     let sync: (stored: { ok: true }) => void = () => undefined;
-    const { ownWrite } = harness;
-    harness.ownWrite = (write) => ({ ...ownWrite(write), durable: new Promise((resolve) => (sync = resolve)) });
+    const { localWrite } = harness;
+    harness.localWrite = (write) => ({
+      ...localWrite(write),
+      durable: new Promise((resolve) => (sync = resolve)),
+    });
     const put = harness.put("v");
     const [other] = await harness.sent();
     expect(other).to.include({ to: harness.node(4) });
-    expect(told(), "nobody has a copy yet").to.deep.equal([]);
-    const ofOther = [harness.node(4), hintFor(other!)[0]];
+    expect(reportedFallbacks(), "no node has stored the record yet").to.deep.equal([]);
+    const peerFallback = [harness.node(4), hintFor(other!)[0]];
     await harness.ack(other!);
-    expect(told()).to.deep.equal([ofOther]);
+    expect(reportedFallbacks()).to.deep.equal([peerFallback]);
     sync({ ok: true });
     expect((await put).kind).to.equal("written");
-    const [, own] = told();
-    expect(own?.[0]).to.equal(harness.self);
-    expect(harness.list.owners).to.include(own?.[1]);
-    expect(own?.[1]).to.not.equal(ofOther[1]);
+    const [, localFallback] = reportedFallbacks();
+    expect(localFallback?.[0]).to.equal(harness.self);
+    expect(harness.list.owners).to.include(localFallback?.[1]);
+    expect(localFallback?.[1]).to.not.equal(peerFallback[1]);
   });
 
-  it("covers another owner with each stand-in where it is a stand-in itself", async () => {
-    const harness = new CoordinatorHarness({ at: 4, members: membersOf(5) });
+  it("assigns each fallback node a different owner if the coordinator is itself a fallback node", async () => {
+    const harness = new CoordinatorHarness({ at: 4, members: makeMembers(5) });
     const put = harness.accept(harness.node(3), forwardedPut("v"));
     await harness.sent();
     await harness.advance(25);
-    const [standIn] = (await harness.sent()).filter((request) => hintFor(request).length > 0);
+    const [fallback] = (await harness.sent()).filter((request) => hintFor(request).length > 0);
     // All three owners are unresponsive, and this node holds the hint for the first one.
-    expect([standIn!.to, ...hintFor(standIn!)]).to.deep.equal([harness.node(3), harness.node(1)]);
-    await harness.ack(standIn!);
+    expect([fallback!.to, ...hintFor(fallback!)]).to.deep.equal([harness.node(3), harness.node(1)]);
+    await harness.ack(fallback!);
     expect((await put).kind).to.equal("written");
   });
 
-  it("keeps its copy for another owner too, if the one it stands in for is the only node that answers", async () => {
-    const harness = new CoordinatorHarness({ at: 4, members: membersOf(5) });
+  it("adds a second owner to its own hint if the first owner is the only node that responds", async () => {
+    const harness = new CoordinatorHarness({ at: 4, members: makeMembers(5) });
     const put = harness.accept(harness.node(3), forwardedPut("v"));
     const [owner] = await harness.sent();
     await harness.ack(owner!);
-    expect(harness.ownStored.map((stored) => stored.hintFor)).to.deep.equal([[harness.node(1)]]);
+    expect(harness.storedRecords.map((stored) => stored.hintFor)).to.deep.equal([[harness.node(1)]]);
     expect((await put).kind).to.equal("written");
   });
 
-  it("asks a stand-in for another owner too, if both keep the record for the same one", async () => {
-    const harness = new CoordinatorHarness({ at: 4, members: membersOf(5) });
+  it("reassigns a redundant fallback node if two nodes hold a hint for the same owner", async () => {
+    const harness = new CoordinatorHarness({ at: 4, members: makeMembers(5) });
     harness.unreachable.add(harness.node(0));
     const put = harness.accept(harness.node(3), forwardedPut("v"));
     await harness.ack((await harness.sent()).find(({ to }) => to === harness.node(3))!);
-    const again = await harness.sent();
-    expect(again.map((request) => [request.to, ...hintFor(request)])).to.deep.equal([
+    const reassignments = await harness.sent();
+    expect(reassignments.map((request) => [request.to, ...hintFor(request)])).to.deep.equal([
       [harness.node(3), harness.node(1)],
     ]);
-    await harness.ack(again[0]!);
+    await harness.ack(reassignments[0]!);
     expect((await put).kind).to.equal("written");
   });
 
-  it("fails if the spare stand-in cannot keep the record for another owner, and asks it only once", async () => {
-    const harness = new CoordinatorHarness({ at: 4, members: membersOf(5) });
+  it("fails if the redundant fallback node cannot store a hint for another owner, and tries it only once", async () => {
+    const harness = new CoordinatorHarness({ at: 4, members: makeMembers(5) });
     harness.unreachable.add(harness.node(0));
     const put = harness.accept(harness.node(3), forwardedPut("v"));
     await harness.ack((await harness.sent()).find(({ to }) => to === harness.node(3))!);
@@ -134,8 +139,8 @@ describe("replication", () => {
     expect(await put).to.include({ code: "quorum_unreachable" });
   });
 
-  it("asks a slow stand-in after the others", async () => {
-    const harness = new CoordinatorHarness({ at: 0, members: membersOf(5) });
+  it("tries a slow fallback node last", async () => {
+    const harness = new CoordinatorHarness({ at: 0, members: makeMembers(5) });
     harness.slow.add(harness.node(3));
     void harness.put("v");
     await harness.sent();
@@ -144,148 +149,148 @@ describe("replication", () => {
   });
 });
 
-describe("replication, owners that missed a put", () => {
-  it("remembers an owner that is known to be down right after the answer, where there is no stand-in", async () => {
-    const harness = new CoordinatorHarness({ at: 0, members: membersOf(3) });
+describe("replication: owners that missed a write", () => {
+  it("stores a hint marker right after responding if an owner is down and there is no fallback node", async () => {
+    const harness = new CoordinatorHarness({ at: 0, members: makeMembers(3) });
     harness.unreachable.add(harness.node(2));
     const put = harness.put("v");
     const [sent] = await harness.sent();
-    expect(harness.ownMarks, "not before the answer").to.deep.equal([]);
+    expect(harness.hintMarkers, "not before the response").to.deep.equal([]);
     await harness.ack(sent!);
     expect((await put).kind).to.equal("written");
-    expect(harness.ownMarks).to.deep.equal([{ position: positionOfCart, owners: [harness.node(2)] }]);
+    expect(harness.hintMarkers).to.deep.equal([{ position: positionOfCart, owners: [harness.node(2)] }]);
     await harness.advance(5_000);
-    expect(harness.ownMarks.length, "once a put").to.equal(1);
+    expect(harness.hintMarkers.length, "one marker per put").to.equal(1);
   });
 
-  it("remembers an owner that stays silent when the deadline has passed, and none that answers", async () => {
-    for (const answers of [true, false]) {
-      const harness = new CoordinatorHarness({ at: 0, members: membersOf(3) });
+  it("stores a hint marker at the deadline for an unresponsive owner, but not for one that responds", async () => {
+    for (const responds of [true, false]) {
+      const harness = new CoordinatorHarness({ at: 0, members: makeMembers(3) });
       const put = harness.put("v");
       const [first, second] = await harness.sent();
       await harness.ack(first!);
       expect((await put).kind).to.equal("written");
       await harness.advance(1_000);
-      expect(harness.ownMarks).to.deep.equal([]);
-      if (answers) await harness.ack(second!);
+      expect(harness.hintMarkers).to.deep.equal([]);
+      if (responds) await harness.ack(second!);
       await harness.advance(2_000);
       await harness.sent();
-      const remembered = ownersMarkedAt(harness);
-      expect(remembered).to.deep.equal(answers ? [] : [second!.to]);
+      const missedOwners = markerOwners(harness);
+      expect(missedOwners).to.deep.equal(responds ? [] : [second!.to]);
     }
   });
 
-  it("remembers an owner that is lost after W was reached", async () => {
-    const harness = new CoordinatorHarness({ at: 0, members: membersOf(5) });
+  it("stores a hint marker for an owner that disconnects after W was reached", async () => {
+    const harness = new CoordinatorHarness({ at: 0, members: makeMembers(5) });
     void harness.put("v");
     const [first, second] = await harness.sent();
     await harness.ack(first!);
     harness.rpc.disconnected(second!.to);
-    expect(await harness.sent(), "no stand-in is asked after the answer").to.deep.equal([]);
-    expect(ownersMarkedAt(harness)).to.deep.equal([second!.to]);
+    expect(await harness.sent(), "no fallback node is used after the response").to.deep.equal([]);
+    expect(markerOwners(harness)).to.deep.equal([second!.to]);
   });
 
-  it("remembers nobody whose copy a stand-in keeps", async () => {
-    const harness = new CoordinatorHarness({ at: 0, members: membersOf(5) });
+  it("stores no hint marker for an owner whose hint is on a fallback node", async () => {
+    const harness = new CoordinatorHarness({ at: 0, members: makeMembers(5) });
     harness.unreachable.add(harness.node(2));
     void harness.put("v");
     for (const request of await harness.sent()) await harness.ack(request);
     await harness.advance(5_000);
-    expect(harness.ownMarks).to.deep.equal([]);
+    expect(harness.hintMarkers).to.deep.equal([]);
   });
 
-  it("remembers the owners that a failed put did not reach: it left a copy here", async () => {
-    const harness = new CoordinatorHarness({ at: 0, members: membersOf(3) });
+  it("stores hint markers for the owners that a failed put did not reach, because it was stored locally", async () => {
+    const harness = new CoordinatorHarness({ at: 0, members: makeMembers(3) });
     harness.unreachable.add(harness.node(1)).add(harness.node(2));
     expect(await harness.put("v")).to.include({ code: "quorum_unreachable", maybeApplied: true });
     await harness.sent();
-    expect(ownersMarkedAt(harness)).to.deep.equal([harness.node(1), harness.node(2)]);
+    expect(markerOwners(harness)).to.deep.equal([harness.node(1), harness.node(2)]);
   });
 
-  it("puts the owner on its own hint where it is a stand-in", async () => {
-    const harness = new CoordinatorHarness({ at: 3, members: membersOf(4) });
+  it("adds the owner to its own hint if the coordinator is a fallback node", async () => {
+    const harness = new CoordinatorHarness({ at: 3, members: makeMembers(4) });
     harness.unreachable.add(harness.node(0)).add(harness.node(1));
     const put = harness.accept(harness.node(2), forwardedPut("v"));
     for (const request of await harness.sent()) await harness.ack(request);
     expect((await put).kind).to.equal("written");
     await harness.sent();
-    expect(harness.ownMarks).to.deep.equal([]);
-    expect(harness.ownStored.flatMap((record) => record.hintFor)).to.deep.equal([harness.node(1)]);
+    expect(harness.hintMarkers).to.deep.equal([]);
+    expect(harness.storedRecords.flatMap((record) => record.hintFor)).to.deep.equal([harness.node(1)]);
   });
 
-  it("waits for its own disk, and leaves the owner to anti-entropy where that failed", async () => {
-    const harness = new CoordinatorHarness({ at: 0, members: membersOf(4) });
+  it("waits for the local commit, and leaves the owner to anti-entropy if that commit fails", async () => {
+    const harness = new CoordinatorHarness({ at: 0, members: makeMembers(4) });
     harness.unreachable.add(harness.node(2)).add(harness.node(3));
-    let fails = (): void => undefined;
-    const { ownWrite } = harness;
-    harness.ownWrite = (write) => {
+    let failCommit = (): void => undefined;
+    const { localWrite } = harness;
+    harness.localWrite = (write) => {
       const failed = { ok: false, code: "storage_failed", message: "disk" } as const;
-      const durable = new Promise<typeof failed>((resolve) => (fails = () => resolve(failed)));
-      return { merged: ownWrite(write).merged, durable };
+      const durable = new Promise<typeof failed>((resolve) => (failCommit = () => resolve(failed)));
+      return { merged: localWrite(write).merged, durable };
     };
     const put = harness.put("v", { w: 1 });
     const [sent] = await harness.sent();
     await harness.ack(sent!);
     expect((await put).kind).to.equal("written");
-    expect(missedAs(harness)).to.deep.equal([]);
-    fails();
+    expect(missedWriteResults(harness)).to.deep.equal([]);
+    failCommit();
     await harness.sent();
-    expect(harness.ownMarks).to.deep.equal([]);
-    expect(missedAs(harness)).to.deep.equal(["dropped", "dropped"]);
+    expect(harness.hintMarkers).to.deep.equal([]);
+    expect(missedWriteResults(harness)).to.deep.equal(["dropped", "dropped"]);
   });
 
-  it("gives a stand-in what its own disk failed to commit, as an owner and as a stand-in", async () => {
+  it("uses a fallback node if the local commit fails, whether it is an owner or a fallback node itself", async () => {
     for (const at of [0, 3]) {
-      const harness = new CoordinatorHarness({ at, members: membersOf(5) });
+      const harness = new CoordinatorHarness({ at, members: makeMembers(5) });
       if (at === 3) harness.unreachable.add(harness.node(0));
-      const works = harness.ownWrite;
+      const originalWrite = harness.localWrite;
       const failed = { ok: false, code: "storage_failed", message: "EIO" } as const;
-      harness.ownWrite = (write) => ({ ...works(write), durable: Promise.resolve(failed) });
+      harness.localWrite = (write) => ({ ...originalWrite(write), durable: Promise.resolve(failed) });
       const put = harness.accept(harness.node(4), forwardedPut("v", { w: 3 }));
       const sent = await harness.sent();
-      const standIn = sent.find(({ to }) => to === harness.node(at === 0 ? 3 : 4));
-      expect(hintFor(standIn!), `at ${at}`).to.deep.equal([harness.node(0)]);
+      const fallback = sent.find(({ to }) => to === harness.node(at === 0 ? 3 : 4));
+      expect(hintFor(fallback!), `at ${at}`).to.deep.equal([harness.node(0)]);
       for (const request of sent) await harness.ack(request);
       expect((await put).kind).to.equal("written");
     }
   });
 
-  it("remembers all other owners where its own disk takes the write after the deadline", async () => {
-    const harness = new CoordinatorHarness({ at: 0, members: membersOf(3) });
-    let takes = (): void => undefined;
-    const { ownWrite } = harness;
-    harness.ownWrite = (write) => {
-      const done = ownWrite(write);
-      return { ...done, merged: new Promise((resolve) => (takes = () => resolve(done.merged))) };
+  it("stores hint markers for all other owners if the local write completes after the deadline", async () => {
+    const harness = new CoordinatorHarness({ at: 0, members: makeMembers(3) });
+    let finishWrite = (): void => undefined;
+    const { localWrite } = harness;
+    harness.localWrite = (write) => {
+      const done = localWrite(write);
+      return { ...done, merged: new Promise((resolve) => (finishWrite = () => resolve(done.merged))) };
     };
     const put = harness.put("v", { timeoutMs: 100 });
     await harness.advance(200);
     expect(await put).to.include({ code: "storage_failed", maybeApplied: true });
-    expect(harness.ownMarks).to.deep.equal([]);
-    takes();
+    expect(harness.hintMarkers).to.deep.equal([]);
+    finishWrite();
     await harness.sent();
-    expect(ownersMarkedAt(harness)).to.deep.equal([harness.node(1), harness.node(2)]);
+    expect(markerOwners(harness)).to.deep.equal([harness.node(1), harness.node(2)]);
   });
 
-  it("has a bounded number of marks under way and counts what does not fit", async () => {
-    const harness = new CoordinatorHarness({ at: 0, members: membersOf(3) });
+  it("limits the number of hint markers in flight, and counts those that it drops", async () => {
+    const harness = new CoordinatorHarness({ at: 0, members: makeMembers(3) });
     harness.unreachable.add(harness.node(2));
-    harness.mark = () => new Promise(() => undefined);
+    harness.addHintMarker = () => new Promise(() => undefined);
     for (let i = 0; i < 1_025; i++) {
       const put = harness.put(`v${i}`);
       for (const request of await harness.sent()) await harness.ack(request);
       await put;
     }
-    expect(missedAs(harness)).to.deep.equal(["dropped"]);
+    expect(missedWriteResults(harness)).to.deep.equal(["dropped"]);
   });
 });
 
-function ownersMarkedAt({ ownMarks }: CoordinatorHarness): NodeId[] {
-  return ownMarks.flatMap(({ owners }) => owners);
+function markerOwners({ hintMarkers }: CoordinatorHarness): NodeId[] {
+  return hintMarkers.flatMap(({ owners }) => owners);
 }
 
-function missedAs(harness: CoordinatorHarness): string[] {
-  return harness.events.flatMap((event) => (event.kind === "write_missed" ? [event.outcome] : []));
+function missedWriteResults(harness: CoordinatorHarness): string[] {
+  return harness.events.flatMap((event) => (event.kind === "write_missed" ? [event.result] : []));
 }
 
 const positionOfCart = positionOf(CART, hash);

@@ -1,11 +1,11 @@
 import { expect } from "chai";
 import fc from "fast-check";
-import { predictWrites, standIns } from "../../../../../node/core/coordinator/sloppy-quorum.ts";
-import { preferenceLists, routesOf } from "../../../../../node/core/ring/preference-list.ts";
+import { predictWrites, selectSloppyQuorum } from "../../../../../node/core/coordinator/sloppy-quorum.ts";
+import { preferenceLists, computeRoutes } from "../../../../../node/core/ring/preference-list.ts";
 import type { PreferenceList } from "../../../../../node/core/ring/ring.ts";
-import { join, leave, replace } from "../reconfig/change-scenes.ts";
-import { changed } from "../reconfig/changed-rings.ts";
-import { member, membersOf, nodeId, ringOf } from "../reconfig/made-ring.ts";
+import { join, leave, replace } from "../reconfig/change-fixtures.ts";
+import { applyChange } from "../reconfig/step-fixtures.ts";
+import { member, makeMembers, nodeId, makeRing } from "../reconfig/ring-fixtures.ts";
 
 const list: PreferenceList = {
   partition: 0,
@@ -17,80 +17,80 @@ const allBut = (...down: number[]) => {
   return (node: string): boolean => !ids.has(node);
 };
 
-describe("standIns", () => {
-  it("is the owners where all are healthy", () => {
-    expect(standIns({ list, isHealthy: () => true })).to.deep.equal(
+describe("selectSloppyQuorum", () => {
+  it("returns the owners if all are healthy", () => {
+    expect(selectSloppyQuorum({ list, isHealthy: () => true })).to.deep.equal(
       list.owners.map((node) => ({ node, fallbackFor: undefined })),
     );
   });
 
-  it("names for each fallback the owner it stands in for", () => {
-    expect(standIns({ list, isHealthy: allBut(1, 2, 3) })).to.deep.equal([
+  it("assigns each fallback node the owner that it replaces", () => {
+    expect(selectSloppyQuorum({ list, isHealthy: allBut(1, 2, 3) })).to.deep.equal([
       { node: nodeId(0), fallbackFor: undefined },
       { node: nodeId(4), fallbackFor: nodeId(1) },
       { node: nodeId(5), fallbackFor: nodeId(2) },
     ]);
   });
 
-  it("is shorter where fewer nodes are healthy, and empty where none is", () => {
-    expect(standIns({ list, isHealthy: allBut(0, 1, 2, 4, 5) })).to.deep.equal([
+  it("returns fewer than N nodes if fewer are healthy, and none if none are", () => {
+    expect(selectSloppyQuorum({ list, isHealthy: allBut(0, 1, 2, 4, 5) })).to.deep.equal([
       { node: nodeId(3), fallbackFor: nodeId(0) },
     ]);
-    expect(standIns({ list, isHealthy: () => false })).to.deep.equal([]);
+    expect(selectSloppyQuorum({ list, isHealthy: () => false })).to.deep.equal([]);
   });
 
-  it("prefers a stand-in of the missing owner's zone, then of an unused zone, then any", () => {
+  it("prefers a fallback node in the missing owner's zone, then one in an unused zone, then any", () => {
     const zones = ["a", "b", "c", "a", "b", "c"];
     const zoneOf = (node: string): string => zones[Number(node.slice(-1))]!;
-    const standInFor1 = (...down: number[]) =>
-      standIns({ list, zoneOf, isHealthy: allBut(1, ...down) }).find(
+    const fallbackForNode1 = (...down: number[]) =>
+      selectSloppyQuorum({ list, zoneOf, isHealthy: allBut(1, ...down) }).find(
         ({ fallbackFor }) => fallbackFor !== undefined,
       );
-    expect(standInFor1()).to.deep.equal({ node: nodeId(4), fallbackFor: nodeId(1) });
-    expect(standInFor1(4)).to.deep.equal({ node: nodeId(3), fallbackFor: nodeId(1) });
+    expect(fallbackForNode1()).to.deep.equal({ node: nodeId(4), fallbackFor: nodeId(1) });
+    expect(fallbackForNode1(4)).to.deep.equal({ node: nodeId(3), fallbackFor: nodeId(1) });
     const withFourthZone = (node: string): string => (node === nodeId(5) ? "d" : zoneOf(node));
-    const [, , unused] = standIns({ list, zoneOf: withFourthZone, isHealthy: allBut(1, 4) });
+    const [, , unused] = selectSloppyQuorum({ list, zoneOf: withFourthZone, isHealthy: allBut(1, 4) });
     expect(unused).to.deep.equal({ node: nodeId(5), fallbackFor: nodeId(1) });
   });
 
-  it("without zones is the first N healthy nodes of the list, for any failures and any ring", () => {
-    const scene = fc
+  it("returns the first N healthy nodes of the preference list without zones, for any failures and any ring", () => {
+    const scenario = fc
       .integer({ min: 1, max: 10 })
       .chain((count) =>
         fc.tuple(fc.constant(count), fc.subarray([...Array(count).keys()]), fc.nat({ max: 255 })),
       );
     fc.assert(
-      fc.property(scene, ([count, down, partition]) => {
-        const walked = preferenceLists(ringOf({ members: membersOf(count) }))[partition]!;
+      fc.property(scenario, ([count, down, partition]) => {
+        const preferenceList = preferenceLists(makeRing({ members: makeMembers(count) }))[partition]!;
         const isHealthy = allBut(...down);
-        const healthy = [...walked.owners, ...walked.fallbacks]
+        const healthy = [...preferenceList.owners, ...preferenceList.fallbacks]
           .filter(isHealthy)
-          .slice(0, walked.owners.length);
-        const quorum = standIns({ list: walked, isHealthy });
+          .slice(0, preferenceList.owners.length);
+        const quorum = selectSloppyQuorum({ list: preferenceList, isHealthy });
         expect(quorum.map(({ node }) => node)).to.deep.equal(healthy);
-        const missing = walked.owners.filter((owner) => !isHealthy(owner));
-        const stoodInFor = quorum
+        const missing = preferenceList.owners.filter((owner) => !isHealthy(owner));
+        const replacedOwners = quorum
           .map(({ fallbackFor }) => fallbackFor)
           .filter((owner) => owner !== undefined);
-        expect(stoodInFor).to.deep.equal(missing.slice(0, stoodInFor.length));
+        expect(replacedOwners).to.deep.equal(missing.slice(0, replacedOwners.length));
       }),
     );
   });
 
-  it("uses as many zones as any choice of healthy nodes could, when one owner is missing", () => {
+  it("spans as many zones as possible when one owner is down", () => {
     fc.assert(
       fc.property(
         fc.integer({ min: 4, max: 12 }),
         fc.nat({ max: 2 }),
         fc.nat({ max: 255 }),
         (count, slot, partition) => {
-          const members = membersOf(count, 4);
+          const members = makeMembers(count, 4);
           const zoneOf = (node: string): string => members.find(({ id }) => id === node)!.zone;
-          const walked = preferenceLists(ringOf({ members }))[partition]!;
-          const quorum = standIns({
-            list: walked,
+          const preferenceList = preferenceLists(makeRing({ members }))[partition]!;
+          const quorum = selectSloppyQuorum({
+            list: preferenceList,
             zoneOf,
-            isHealthy: (node) => node !== walked.owners[slot],
+            isHealthy: (node) => node !== preferenceList.owners[slot],
           });
           expect(new Set(quorum.map(({ node }) => zoneOf(node))).size).to.equal(3);
         },
@@ -111,14 +111,14 @@ describe("predicted write availability during a ring change", () => {
   ];
   for (const { name, size, request, w } of cases) {
     it(`is all partitions with any ${w} writable members and none with fewer, when ${name}`, () => {
-      const { transfer, flipped } = changed(
-        ringOf({ members: membersOf(size), partitions: PARTITIONS }),
+      const { transfer, cutover } = applyChange(
+        makeRing({ members: makeMembers(size), partitions: PARTITIONS }),
         request,
       );
-      for (const ring of [transfer, flipped]) {
+      for (const ring of [transfer, cutover]) {
         for (let subset = 0; subset < 2 ** ring.members.length; subset++) {
           const writable = ring.members.filter((_, i) => (subset >> i) % 2 === 1).map(({ id }) => id);
-          const predicted = predictWrites(routesOf(ring), defaults, (id) => writable.includes(id));
+          const predicted = predictWrites(computeRoutes(ring), defaults, (id) => writable.includes(id));
           expect(predicted).to.include({ w, failingPartitions: writable.length >= w ? 0 : PARTITIONS });
         }
       }

@@ -3,10 +3,10 @@ import { GOSSIP_DIGEST, GOSSIP_PUSH } from "../../../../../node/core/membership/
 import { MAX_DOWN } from "../../../../../node/core/membership/member-table.ts";
 import type { NodeId } from "../../../../../node/core/node-id.ts";
 import { ClusterHarness, type ClusterOptions, type TestNode } from "../cluster-harness.ts";
-import { membersOf, nodeId, ringOf } from "../reconfig/made-ring.ts";
-import { entryOf } from "./member-entries.ts";
+import { makeMembers, nodeId, makeRing } from "../reconfig/ring-fixtures.ts";
+import { makeEntry } from "./member-entries.ts";
 
-const ring = ringOf({ members: membersOf(5), partitions: 8 });
+const ring = makeRing({ members: makeMembers(5), partitions: 8 });
 const ringSummary = { clusterId: "test", generation: 0, epoch: 1, digest: "aa" };
 
 const MAX_ROUND_MS = 1_200;
@@ -27,7 +27,8 @@ describe("gossip", () => {
   /** Records the addresses that gossip passes to the node's dialer. */
   function addressesLearnedBy(node: TestNode): [NodeId, string][] {
     const learned: [NodeId, string][] = [];
-    node.beforeStart = () => (node.ports.directory.learn = (id, address) => void learned.push([id, address]));
+    node.beforeStart = () =>
+      (node.ports.directory.addAddress = (id, address) => void learned.push([id, address]));
     return learned;
   }
 
@@ -39,11 +40,11 @@ describe("gossip", () => {
     return sizes;
   }
 
-  it("lets two meet that only ever knew a third, which is gone by then", async () => {
+  it("introduces two nodes to each other through a seed that then goes down", async () => {
     const [a, seed, b] = create({ nodes: 3 });
     const learned = addressesLearnedBy(b);
     await cluster.start([a, seed]);
-    const { address } = a.ports.about;
+    const { address } = a.ports.description;
     a.crash();
     await cluster.start([b]);
     seed.crash();
@@ -51,12 +52,12 @@ describe("gossip", () => {
     expect(b.core.membership.entry(a.id)).to.include({ address });
   });
 
-  it("tells a peer's new address to whoever dials", async () => {
+  it("passes a peer's new address to the dialer", async () => {
     const [a, b] = create({ nodes: 2, ring });
     const learned = addressesLearnedBy(b);
     await cluster.start();
-    const { about } = a.ports;
-    a.overrides = { about: { ...about, address: "10.9.9.9:7080" } };
+    const { description: about } = a.ports;
+    a.overrides = { description: { ...about, address: "10.9.9.9:7080" } };
     await a.restart();
     expect([...new Set(learned.map(String))]).to.deep.equal([
       `${a.id},${about.address}`,
@@ -64,7 +65,7 @@ describe("gossip", () => {
     ]);
   });
 
-  it("begins with whoever connects, on one of the two sides only", async () => {
+  it("gossips when a peer connects, initiated by only one side", async () => {
     const [a, b] = create({ nodes: 2, tasks: [] });
     const sizes = gossipMessageSizes();
     await cluster.start();
@@ -73,7 +74,7 @@ describe("gossip", () => {
     expectCurrentEntry(b, a);
   });
 
-  it("has the ring keeper compare rings where the peer's is another one, and only there", async () => {
+  it("triggers a ring sync only if the peer has a different ring", async () => {
     const [a, b] = create({ nodes: 2, ring, tasks: [] });
     await cluster.start();
     let comparisons = 0;
@@ -98,7 +99,7 @@ describe("gossip", () => {
     }
   });
 
-  it("refuses another cluster and other immutable parameters, reports it, and takes nothing over", async () => {
+  it("rejects and reports a peer with a different cluster ID or immutable parameters, and merges nothing", async () => {
     const others = [
       { ...ring, clusterId: "other" },
       { ...ring, parameters: { ...ring.parameters, replicas: 5 } },
@@ -113,14 +114,14 @@ describe("gossip", () => {
       expect(learned).to.deep.equal([[], []]);
       for (const { core, events } of [a, b]) {
         expect(core.membership.known()).to.have.lengthOf(1);
-        expect(events).to.deep.include({ kind: "gossip_finished", outcome: "refused" });
+        expect(events).to.deep.include({ kind: "gossip_finished", result: "rejected" });
         const reasons = events.map((event) => (event.kind === "peer_message_rejected" ? event.reason : ""));
         expect(reasons.join("\n")).to.match(/^other (cluster|parameters)/m);
       }
     }
   });
 
-  it("gossips with a node that is in no ring yet", async () => {
+  it("gossips with a node that has no ring yet", async () => {
     const [a, b] = create({ nodes: 2 });
     await cluster.start();
     expect(a.core.membership.entry(b.id)).to.include({ condition: "no_ring" });
@@ -133,27 +134,27 @@ describe("gossip", () => {
     expect(b.core.ring.current(), "it is a member of that ring").to.deep.equal(ring);
   });
 
-  it("refuses malformed messages one by one, and reports them", async () => {
+  it("rejects and reports each malformed message", async () => {
     const [node, peer] = create({ nodes: 2, ring });
     await cluster.start();
-    const broken = [
+    const malformed = [
       [GOSSIP_DIGEST, {}],
-      [GOSSIP_DIGEST, { stamps: [["x", 1, 1]] }],
-      [GOSSIP_DIGEST, { stamps: [], ring: { clusterId: 7 } }],
-      [GOSSIP_DIGEST, { stamps: [], ring: { ...ringSummary, parameters: { hash: { toString: 1 } } } }],
-      [GOSSIP_PUSH, { entries: [{ ...entryOf(3), version: "1" }] }],
-      [GOSSIP_PUSH, { entries: [{ ...entryOf(3), name: "two words" }] }],
-      [GOSSIP_PUSH, { entries: new Array(2_000).fill(entryOf(3)) }],
+      [GOSSIP_DIGEST, { versions: [["x", 1, 1]] }],
+      [GOSSIP_DIGEST, { versions: [], ring: { clusterId: 7 } }],
+      [GOSSIP_DIGEST, { versions: [], ring: { ...ringSummary, parameters: { hash: { toString: 1 } } } }],
+      [GOSSIP_PUSH, { entries: [{ ...makeEntry(3), version: "1" }] }],
+      [GOSSIP_PUSH, { entries: [{ ...makeEntry(3), name: "two words" }] }],
+      [GOSSIP_PUSH, { entries: new Array(2_000).fill(makeEntry(3)) }],
     ] as const;
-    for (const [endpoint, message] of broken) {
+    for (const [endpoint, message] of malformed) {
       const { status } = await peer.call(node, endpoint as typeof GOSSIP_PUSH, message as never);
       expect(status, JSON.stringify(message).slice(0, 80)).to.equal("invalid");
     }
-    expect(node.eventsOf("peer_message_rejected")).to.have.lengthOf(broken.length);
+    expect(node.eventsOf("peer_message_rejected")).to.have.lengthOf(malformed.length);
     expect(node.core.membership.known()).to.have.members([node.id, peer.id]);
   });
 
-  it("goes to a peer that is believed down every tenth round, and else to the others", async () => {
+  it("picks a peer that is marked down every tenth round, and a healthy one otherwise", async () => {
     const [a, b, c] = create({ nodes: 3, tasks: [] });
     await cluster.start();
     const receivers: TestNode[] = [];
@@ -169,13 +170,13 @@ describe("gossip", () => {
     expect([b, c].map((node) => receivers.filter((to) => to === node).length)).to.deep.equal([20, 2]);
   });
 
-  it("keeps every message below 64 KiB for 200 nodes at their worst, and completes in a few rounds", async () => {
-    const [full, empty, source] = create({ nodes: 3, ring: ringOf({ members: membersOf(200) }) });
+  it("keeps every message below 64 KiB with 200 worst-case entries, and converges in a few rounds", async () => {
+    const [full, empty, source] = create({ nodes: 3, ring: makeRing({ members: makeMembers(200) }) });
     await cluster.start([full, source]);
     const down = Array.from({ length: MAX_DOWN }, (_, i) => nodeId(i));
     const hostName = `node-000.cluster-nodes.some-rather-long-namespace.svc.cluster.local`;
     const entries = Array.from({ length: 197 }, (_, i) =>
-      entryOf(i + 3, {
+      makeEntry(i + 3, {
         name: "n".repeat(64),
         address: `${hostName}:7080`,
         clientAddress: `${hostName}:8080`,
@@ -194,6 +195,6 @@ describe("gossip", () => {
     sizes.length = 0;
     await cluster.advance(MAX_ROUND_MS);
     expect(Math.max(...sizes), "a digest of 200").to.be.below(16 * 1024);
-    expect(Math.min(...sizes), "nothing to tell").to.be.below(512);
+    expect(Math.min(...sizes), "nothing to exchange").to.be.below(512);
   });
 });

@@ -4,9 +4,9 @@ import {
   type OwnDescription,
 } from "../../../../../node/core/membership/member-table.ts";
 import type { NodeId } from "../../../../../node/core/node-id.ts";
-import { nodeId } from "../reconfig/made-ring.ts";
+import { nodeId } from "../reconfig/ring-fixtures.ts";
 
-export function aboutNode(n: number, more: Partial<OwnDescription> = {}): OwnDescription {
+export function describeNode(n: number, overrides: Partial<OwnDescription> = {}): OwnDescription {
   return {
     name: `node-${n}`,
     address: `10.0.0.${n}:7080`,
@@ -17,21 +17,21 @@ export function aboutNode(n: number, more: Partial<OwnDescription> = {}): OwnDes
     down: [],
     features: [],
     ringStore: "00".repeat(8),
-    ...more,
+    ...overrides,
   };
 }
 
-export function entryOf(n: number, more: Partial<MemberEntry> = {}): MemberEntry {
-  return { id: nodeId(n), incarnation: 1, version: 1, ...aboutNode(n), ...more };
+export function makeEntry(n: number, overrides: Partial<MemberEntry> = {}): MemberEntry {
+  return { id: nodeId(n), incarnation: 1, version: 1, ...describeNode(n), ...overrides };
 }
 
 /** Every node counts as a member unless `isMember` is given. */
-export function tableOf(
+export function makeTable(
   n: number,
   {
     incarnation = 1,
     isMember = () => true,
   }: { incarnation?: number; isMember?: (id: NodeId) => boolean } = {},
 ): MemberTable {
-  return new MemberTable({ self: nodeId(n), incarnation, isMember }, aboutNode(n));
+  return new MemberTable({ self: nodeId(n), incarnation, isMember }, describeNode(n));
 }

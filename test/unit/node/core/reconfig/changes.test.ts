@@ -1,97 +1,107 @@
 import { expect } from "chai";
 import type { NodeId } from "../../../../../node/core/node-id.ts";
-import { proposerRank, type ReportedNode, upkeepDue } from "../../../../../node/core/reconfig/changes.ts";
+import {
+  proposerRank,
+  type ReportedNode,
+  findAutomaticStep,
+} from "../../../../../node/core/reconfig/changes.ts";
 import type { Ring } from "../../../../../node/core/ring/ring.ts";
-import { join, leave } from "./change-scenes.ts";
-import { changed } from "./changed-rings.ts";
-import { member, membersOf, nodeId, ringOf, storeOf } from "./made-ring.ts";
+import { join, leave } from "./change-fixtures.ts";
+import { applyChange } from "./step-fixtures.ts";
+import { member, makeMembers, nodeId, makeRing, ringStoreId } from "./ring-fixtures.ts";
 
 const DAY_MS = 86_400_000;
-const settled = ringOf({ members: membersOf(3), partitions: 8 });
+const stable = makeRing({ members: makeMembers(3), partitions: 8 });
 
 /**
  * Returns the step that node `self` should propose now. All nodes are healthy unless `overrides` changes
  * their report, and null means that a node has not reported at all.
  */
-function due(ring: Ring, self: number, words: Readonly<Record<number, Partial<ReportedNode> | null>> = {}) {
+function nextStep(
+  ring: Ring,
+  self: number,
+  overrides: Readonly<Record<number, Partial<ReportedNode> | null>> = {},
+) {
   const reports = new Map<NodeId, ReportedNode>();
   for (let n = 0; n < 4; n++) {
-    const word = words[n];
-    const well = {
+    const override = overrides[n];
+    const healthy = {
       zone: "",
-      ringStore: storeOf(nodeId(n)),
+      ringStore: ringStoreId(nodeId(n)),
       ring,
       isHealthy: true,
-      awayMs: 0,
+      downMs: 0,
     };
-    if (word !== null) reports.set(nodeId(n), { ...well, ...word });
+    if (override !== null) reports.set(nodeId(n), { ...healthy, ...override });
   }
-  const reported = (id: NodeId): ReportedNode | undefined => reports.get(id);
-  return proposerRank(ring, nodeId(self), reported) === 0 ? upkeepDue(ring, reported, DAY_MS) : undefined;
+  const getReport = (id: NodeId): ReportedNode | undefined => reports.get(id);
+  return proposerRank(ring, nodeId(self), getReport) === 0
+    ? findAutomaticStep(ring, getReport, DAY_MS)
+    : undefined;
 }
 
-describe("ring upkeep", () => {
-  it("admits a new ring store, also of a node that only joins, and has nothing to do without one", () => {
-    expect(due(settled, 0)).to.equal(undefined);
-    const ringStore = storeOf(nodeId(2), 1);
-    expect(due(settled, 0, { 2: { ringStore } })).to.deep.equal({
+describe("automatic reconfiguration", () => {
+  it("admits a new ring store, including that of a joining node, and otherwise does nothing", () => {
+    expect(nextStep(stable, 0)).to.equal(undefined);
+    const ringStore = ringStoreId(nodeId(2), 1);
+    expect(nextStep(stable, 0, { 2: { ringStore } })).to.deep.equal({
       kind: "admit",
       node: nodeId(2),
       ringStore,
     });
-    const { transfer } = changed(settled, join(member(3)));
-    const joining = storeOf(nodeId(3), 1);
-    expect(due(transfer, 0, { 3: { ringStore: joining } })).to.deep.equal({
+    const { transfer } = applyChange(stable, join(member(3)));
+    const joining = ringStoreId(nodeId(3), 1);
+    expect(nextStep(transfer, 0, { 3: { ringStore: joining } })).to.deep.equal({
       kind: "admit",
       node: nodeId(3),
       ringStore: joining,
     });
   });
 
-  it("leaves its admission to others, and takes no word of an earlier life for a new store", () => {
-    const ringStore = storeOf(nodeId(0), 1);
-    expect(due(settled, 0, { 0: { ringStore } }), "it has no vote").to.equal(undefined);
-    expect(due(settled, 1, { 0: { ringStore } })).to.deep.equal({
+  it("leaves its own admission to other members, and ignores outdated reports of a ring store", () => {
+    const ringStore = ringStoreId(nodeId(0), 1);
+    expect(nextStep(stable, 0, { 0: { ringStore } }), "it cannot vote").to.equal(undefined);
+    expect(nextStep(stable, 1, { 0: { ringStore } })).to.deep.equal({
       kind: "admit",
       node: nodeId(0),
       ringStore,
     });
-    for (const word of [{ ring: { generation: 0, epoch: 0 } }, { ring: undefined }, { isHealthy: false }])
-      expect(due(settled, 1, { 0: { ringStore, ...word } })).to.equal(undefined);
+    for (const override of [{ ring: { generation: 0, epoch: 0 } }, { ring: undefined }, { isHealthy: false }])
+      expect(nextStep(stable, 1, { 0: { ringStore, ...override } })).to.equal(undefined);
   });
 
-  describe("of a ring that node 3 has left", () => {
-    const three = ringOf({ members: membersOf(4), partitions: 8 });
-    const { ended } = changed(three, leave(member(3)));
+  describe("after node 3 has left", () => {
+    const withNode3 = makeRing({ members: makeMembers(4), partitions: 8 });
+    const { ended } = applyChange(withNode3, leave(member(3)));
     const release = { kind: "release", node: nodeId(3) };
 
-    it("releases it, by the first healthy member, once it says under this very ring that it keeps nothing", () => {
-      expect(due(ended, 0, { 3: { keepsCopies: false } })).to.deep.equal(release);
-      expect(due(ended, 1, { 3: { keepsCopies: false } })).to.equal(undefined);
-      for (const word of [
-        { keepsCopies: true },
-        { keepsCopies: undefined },
-        { keepsCopies: false, ring: three },
-        { keepsCopies: false, ring: undefined },
-        { keepsCopies: false, isHealthy: false },
+    it("has the first healthy member release it once it reports no data under the current ring", () => {
+      expect(nextStep(ended, 0, { 3: { holdsData: false } })).to.deep.equal(release);
+      expect(nextStep(ended, 1, { 3: { holdsData: false } })).to.equal(undefined);
+      for (const override of [
+        { holdsData: true },
+        { holdsData: undefined },
+        { holdsData: false, ring: withNode3 },
+        { holdsData: false, ring: undefined },
+        { holdsData: false, isHealthy: false },
         null,
       ])
-        expect(due(ended, 0, { 3: word })).to.equal(undefined);
+        expect(nextStep(ended, 0, { 3: override })).to.equal(undefined);
     });
 
-    it("gives up one that was away for a day, whatever it said before", () => {
+    it("releases it after a day of downtime, regardless of its last report", () => {
       for (const keepsCopies of [true, false, undefined]) {
-        const away = { keepsCopies, isHealthy: false };
-        expect(due(ended, 0, { 3: { ...away, awayMs: DAY_MS - 1 } })).to.equal(undefined);
-        expect(due(ended, 0, { 3: { ...away, awayMs: DAY_MS } })).to.deep.equal(release);
+        const down = { holdsData: keepsCopies, isHealthy: false };
+        expect(nextStep(ended, 0, { 3: { ...down, downMs: DAY_MS - 1 } })).to.equal(undefined);
+        expect(nextStep(ended, 0, { 3: { ...down, downMs: DAY_MS } })).to.deep.equal(release);
       }
     });
 
-    it("waits with it for the end of a change, and admits new ring stores first", () => {
-      const { transfer } = changed(ended, join(member(4)));
-      expect(due(transfer, 0, { 3: { keepsCopies: false } })).to.equal(undefined);
-      const ringStore = storeOf(nodeId(2), 1);
-      expect(due(ended, 0, { 2: { ringStore }, 3: { keepsCopies: false } })).to.have.property(
+    it("defers the release until a change has ended, and admits new ring stores first", () => {
+      const { transfer } = applyChange(ended, join(member(4)));
+      expect(nextStep(transfer, 0, { 3: { holdsData: false } })).to.equal(undefined);
+      const ringStore = ringStoreId(nodeId(2), 1);
+      expect(nextStep(ended, 0, { 2: { ringStore }, 3: { holdsData: false } })).to.have.property(
         "kind",
         "admit",
       );

@@ -3,9 +3,9 @@ import type { RecoveryAttempt } from "../../../../../node/core/reconfig/changes.
 import { ReconfigHarness } from "./reconfig-helpers.ts";
 
 /** Starts five members at epoch 1 and crashes the last three. */
-async function lostMajority(): Promise<ReconfigHarness> {
+async function loseMajority(): Promise<ReconfigHarness> {
   const cluster = new ReconfigHarness(5);
-  await cluster.form(0, cluster.request([0, 1, 2, 3, 4]));
+  await cluster.bootstrap(0, cluster.request([0, 1, 2, 3, 4]));
   for (const n of [2, 3, 4]) cluster.crash(cluster.ids[n]!);
   return cluster;
 }
@@ -20,68 +20,72 @@ async function recover(
   return cluster.unlessCrashed(at, cluster.ringChanges(at).recover(request));
 }
 
-const numberOf = (cluster: ReconfigHarness, n: number): unknown[] => {
-  const { generation, epoch, members } = cluster.keeper(n).current()!;
+const versionAndSize = (cluster: ReconfigHarness, n: number): unknown[] => {
+  const { generation, epoch, members } = cluster.ringManager(n).current()!;
   return [generation, epoch, members.length];
 };
 
-describe("recovery agreement", () => {
-  it("lets the survivors go on in a higher generation, and the others learn that they are no members", async () => {
-    const cluster = await lostMajority();
+describe("forced recovery", () => {
+  it("moves the survivors to a higher generation, and the other nodes learn that they are no longer members", async () => {
+    const cluster = await loseMajority();
     const attempt = await recover(cluster, 1);
     expect(attempt).to.deep.equal({
       kind: "recovered",
-      decided: { generation: 1, epoch: 2, hash: cluster.keeper(0).hash() },
+      decided: { generation: 1, epoch: 2, hash: cluster.ringManager(0).hash() },
     });
-    expect([numberOf(cluster, 0), numberOf(cluster, 1)]).to.deep.equal([
+    expect([versionAndSize(cluster, 0), versionAndSize(cluster, 1)]).to.deep.equal([
       [1, 2, 2],
       [1, 2, 2],
     ]);
-    expect(await recover(cluster, 0), "sent again, to another one").to.deep.equal(attempt);
+    expect(await recover(cluster, 0), "repeated on another survivor").to.deep.equal(attempt);
     await cluster.restartAll();
-    await cluster.meetAll();
-    expect([2, 3, 4].map((n) => cluster.keeper(n).standing())).to.deep.equal(["left", "left", "left"]);
+    await cluster.syncAllRings();
+    expect([2, 3, 4].map((n) => cluster.ringManager(n).membershipState())).to.deep.equal([
+      "left",
+      "left",
+      "left",
+    ]);
     const join = { changeId: "c", epoch: 2, type: "join", joining: [cluster.ids[2]!], leaving: [] } as const;
     expect(await cluster.run(cluster.ringChanges(0).submit(join))).to.have.property("kind", "decided");
   });
 
-  it("is refused where a majority survives, where the ring is another one, and for who is no member", async () => {
+  it("is rejected if a majority survives, the epoch is wrong, or a survivor is not a member", async () => {
     const cluster = new ReconfigHarness(6);
-    await cluster.form(0, cluster.request([0, 1, 2, 3, 4]));
-    await cluster.meetAll();
-    const refusals = [{ survivors: [0, 1, 2] }, { epoch: 8 }, { survivors: [0, 5] }];
-    const outcomes = [];
-    for (const request of refusals) outcomes.push(await recover(cluster, 0, request));
-    const codes = outcomes.map((outcome) => (outcome?.kind === "failed" ? outcome.code : outcome?.kind));
+    await cluster.bootstrap(0, cluster.request([0, 1, 2, 3, 4]));
+    await cluster.syncAllRings();
+    const invalidRequests = [{ survivors: [0, 1, 2] }, { epoch: 8 }, { survivors: [0, 5] }];
+    const results = [];
+    for (const request of invalidRequests) results.push(await recover(cluster, 0, request));
+    const codes = results.map((result) => (result?.kind === "failed" ? result.code : result?.kind));
     expect(codes).to.deep.equal(["majority_survives", "stale_epoch", "unknown_node"]);
     expect(await recover(cluster, 5)).to.include({ kind: "failed", code: "no_ring" });
     cluster.crash(cluster.ids[1]!);
     expect(await recover(cluster, 0)).to.include({ kind: "failed", code: "members_unreachable" });
-    expect(numberOf(cluster, 0)).to.deep.equal([0, 1, 5]);
+    expect(versionAndSize(cluster, 0)).to.deep.equal([0, 1, 5]);
   });
 
-  it("goes on with all members where most of them have lost their ring stores and none can be admitted", async () => {
+  it("keeps all members if a majority has lost its ring stores, so that none can be admitted", async () => {
     const cluster = new ReconfigHarness(3);
-    await cluster.form(0, cluster.request([0, 1, 2]));
+    await cluster.bootstrap(0, cluster.request([0, 1, 2]));
     for (const n of [1, 2]) await cluster.loseDisk(n);
-    await cluster.meetAll();
-    for (let look = 0; look < 5; look++) await cluster.keepUp();
-    expect(numberOf(cluster, 0), "one of three cannot decide").to.deep.equal([0, 1, 3]);
-    expect(cluster.keeper(1).mayAcknowledge(), "and writes go on").to.equal(true);
+    await cluster.syncAllRings();
+    for (let check = 0; check < 5; check++) await cluster.runAutoReconfig();
+    expect(versionAndSize(cluster, 0), "one of three cannot decide").to.deep.equal([0, 1, 3]);
+    expect(cluster.ringManager(1).mayAcknowledge(), "writes are still acknowledged").to.equal(true);
     expect(await recover(cluster, 1, { survivors: [0, 1, 2] })).to.have.property("kind", "recovered");
-    expect([0, 1, 2].map((n) => numberOf(cluster, n))).to.deep.equal([
+    expect([0, 1, 2].map((n) => versionAndSize(cluster, n))).to.deep.equal([
       [1, 2, 3],
       [1, 2, 3],
       [1, 2, 3],
     ]);
-    expect([0, 1, 2].map((n) => cluster.keeper(n).mayAcknowledge())).to.deep.equal([true, true, true]);
+    expect([0, 1, 2].map((n) => cluster.ringManager(n).mayAcknowledge())).to.deep.equal([true, true, true]);
   });
 
-  it("is not accepted from a survivor that has missed an epoch", async () => {
-    const cluster = await lostMajority();
+  it("does not complete when proposed by a survivor that has missed an epoch", async () => {
+    const cluster = await loseMajority();
     await cluster.restartAll();
-    const cut = cluster.ids[1];
-    cluster.faults = ({ node, to }) => (node === cut || to === cut ? "lose_question" : undefined);
+    const isolated = cluster.ids[1];
+    cluster.faults = ({ node, to }) => (node === isolated || to === isolated ? "drop_request" : undefined);
     const leave = {
       changeId: "c",
       epoch: 1,
@@ -92,61 +96,64 @@ describe("recovery agreement", () => {
     expect(await cluster.run(cluster.ringChanges(0).submit(leave))).to.have.property("kind", "decided");
     cluster.faults = () => undefined;
     for (const n of [2, 3, 4]) cluster.crash(cluster.ids[n]!);
-    expect(await recover(cluster, 1)).to.have.property("kind", "undecided");
-    expect(numberOf(cluster, 1)[0]).to.equal(0);
+    expect(await recover(cluster, 1)).to.have.property("kind", "consensus_timeout");
+    expect(versionAndSize(cluster, 1)[0]).to.equal(0);
     expect(await recover(cluster, 0, { epoch: 2 })).to.have.property("kind", "recovered");
-    expect([numberOf(cluster, 0), numberOf(cluster, 1)]).to.deep.equal([
+    expect([versionAndSize(cluster, 0), versionAndSize(cluster, 1)]).to.deep.equal([
       [2, 3, 2],
       [2, 3, 2],
     ]);
   });
 
-  it("serves nothing before all have accepted, and goes above what was accepted and given up", async () => {
-    const cluster = await lostMajority();
-    cluster.faults = ({ to }) => (to === cluster.ids[1] ? "lose_question" : undefined);
-    expect(await recover(cluster, 0)).to.have.property("kind", "undecided");
-    expect(numberOf(cluster, 0)).to.deep.equal([0, 1, 5]);
+  it("activates nothing until all survivors accept, and supersedes an abandoned attempt", async () => {
+    const cluster = await loseMajority();
+    cluster.faults = ({ to }) => (to === cluster.ids[1] ? "drop_request" : undefined);
+    expect(await recover(cluster, 0)).to.have.property("kind", "consensus_timeout");
+    expect(versionAndSize(cluster, 0)).to.deep.equal([0, 1, 5]);
     cluster.crash(cluster.ids[0]!);
     cluster.faults = () => undefined;
     await cluster.restartAll();
     for (const n of [2, 3, 4]) cluster.crash(cluster.ids[n]!);
-    expect(
-      await recover(cluster, 1, { survivors: [1] }),
-      "without the one that has accepted",
-    ).to.have.property("kind", "recovered");
-    expect(numberOf(cluster, 1)).to.deep.equal([1, 2, 1]);
-    const other = await lostMajority();
-    other.faults = ({ to }) => (to === other.ids[1] ? "lose_question" : undefined);
+    expect(await recover(cluster, 1, { survivors: [1] }), "without the node that accepted").to.have.property(
+      "kind",
+      "recovered",
+    );
+    expect(versionAndSize(cluster, 1)).to.deep.equal([1, 2, 1]);
+    const other = await loseMajority();
+    other.faults = ({ to }) => (to === other.ids[1] ? "drop_request" : undefined);
     await recover(other, 0);
     other.faults = () => undefined;
     await other.restartAll();
     other.crash(other.ids[3]!);
     other.crash(other.ids[4]!);
     other.crash(other.ids[1]!);
-    expect(await recover(other, 2, { survivors: [0, 2] }), "with it").to.have.property("kind", "recovered");
-    expect([numberOf(other, 0), numberOf(other, 2)]).to.deep.equal([
+    expect(await recover(other, 2, { survivors: [0, 2] }), "with the node that accepted").to.have.property(
+      "kind",
+      "recovered",
+    );
+    expect([versionAndSize(other, 0), versionAndSize(other, 2)]).to.deep.equal([
       [2, 2, 2],
       [2, 2, 2],
     ]);
   });
 
-  it("is completed by the same request wherever the proposer died, with one ring a number", async function () {
-    for (let fatal = 0; fatal < 24; fatal++) {
-      const cluster = await lostMajority();
+  it("completes on retry after the proposer crashes at any step, with one ring per version", async function () {
+    for (let crashPoint = 0; crashPoint < 24; crashPoint++) {
+      const cluster = await loseMajority();
       const from = cluster.steps;
       cluster.faults = ({ number, kind, node }) => {
-        if (number !== from + (fatal >> 1) || node !== cluster.ids[0]) return undefined;
-        if (kind === "save") return fatal % 2 === 0 ? "crash_before" : "crash_after";
+        if (number !== from + (crashPoint >> 1) || node !== cluster.ids[0]) return undefined;
+        if (kind === "save") return crashPoint % 2 === 0 ? "crash_before" : "crash_after";
         cluster.crash(node);
-        return "lose_question";
+        return "drop_request";
       };
       await recover(cluster, 0);
       cluster.faults = () => undefined;
       await cluster.restartAll();
       for (const n of [2, 3, 4]) cluster.crash(cluster.ids[n]!);
-      expect(await recover(cluster, 0), `step ${fatal}`).to.have.property("kind", "recovered");
-      expect(cluster.keeper(0).hash()).to.equal(cluster.keeper(1).hash());
-      expect(numberOf(cluster, 0)).to.deep.equal([1, 2, 2]);
+      expect(await recover(cluster, 0), `step ${crashPoint}`).to.have.property("kind", "recovered");
+      expect(cluster.ringManager(0).hash()).to.equal(cluster.ringManager(1).hash());
+      expect(versionAndSize(cluster, 0)).to.deep.equal([1, 2, 2]);
       expect(cluster.conflicts).to.deep.equal([]);
     }
   });

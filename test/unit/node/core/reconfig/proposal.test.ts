@@ -4,46 +4,46 @@ import type { NodeId } from "../../../../../node/core/node-id.ts";
 import {
   type Acceptance,
   MAX_ATTEMPTS,
-  type Ballots,
+  type AcceptorState,
   baseOf,
-  type PaxosAnswer,
+  type PaxosResponse,
   Proposal,
 } from "../../../../../node/core/reconfig/paxos.ts";
 import { ringDigest } from "../../../../../node/core/ring/document.ts";
-import type { NumberedRing, Ring } from "../../../../../node/core/ring/ring.ts";
-import { join } from "./change-scenes.ts";
-import { changed } from "./changed-rings.ts";
-import { member, membersOf, nodeId, ringOf, storeOf } from "./made-ring.ts";
+import type { RingWithDigest, Ring } from "../../../../../node/core/ring/ring.ts";
+import { join } from "./change-fixtures.ts";
+import { applyChange } from "./step-fixtures.ts";
+import { member, makeMembers, nodeId, makeRing, ringStoreId } from "./ring-fixtures.ts";
 
-const numbered = (ring: Ring): NumberedRing => ({ ring, digest: ringDigest(ring, md5Digester) });
-const served = numbered(ringOf({ members: membersOf(5), partitions: 8 }));
-const wantedBy = (n: number): NumberedRing =>
-  numbered(changed(ringOf({ members: membersOf(5), partitions: 8 }), join(member(n))).transfer);
+const withDigest = (ring: Ring): RingWithDigest => ({ ring, digest: ringDigest(ring, md5Digester) });
+const active = withDigest(makeRing({ members: makeMembers(5), partitions: 8 }));
+const wantedBy = (n: number): RingWithDigest =>
+  withDigest(applyChange(makeRing({ members: makeMembers(5), partitions: 8 }), join(member(n))).transfer);
 const [mine, theirs, third] = [wantedBy(5), wantedBy(6), wantedBy(7)];
 const [self, b, c, d] = [nodeId(0), nodeId(1), nodeId(2), nodeId(3)];
-const base = baseOf(served);
-const ballots: Ballots = {
-  served,
-  store: storeOf(self),
+const base = baseOf(active);
+const acceptor: AcceptorState = {
+  active,
+  store: ringStoreId(self),
   promised: undefined,
   accepted: undefined,
 };
 
 /** Starts a proposal's first ballot, and returns helpers that deliver responses to it. */
-function begun() {
-  const proposal = new Proposal({ self, served, wanted: mine });
-  const { next, message } = proposal.attempt(ballots)!;
+function startProposal() {
+  const proposal = new Proposal({ self, active, wanted: mine });
+  const { next, message } = proposal.attempt(acceptor)!;
   if (message.kind !== "prepare") throw new Error(message.kind);
   const { ballot } = message;
   const promise = (from: NodeId, accepted?: Acceptance) =>
-    proposal.answered(from, { kind: "promised", base, ballot, accepted });
-  const vote = (from: NodeId) => proposal.answered(from, { kind: "accepted", base, ballot });
+    proposal.handleResponse(from, { kind: "promised", base, ballot, accepted });
+  const vote = (from: NodeId) => proposal.handleResponse(from, { kind: "accepted", base, ballot });
   return { proposal, next, ballot, promise, vote };
 }
 
-describe("proposal", () => {
-  it("asks for votes once a majority has promised, and is decided once a majority has voted", () => {
-    const { proposal, promise, vote, ballot, next } = begun();
+describe("Paxos proposal", () => {
+  it("sends accept once a majority has promised, and is decided once a majority has accepted", () => {
+    const { proposal, promise, vote, ballot, next } = startProposal();
     expect(next.promised).to.deep.equal(ballot);
     expect(proposal.voters).to.have.length(5);
     expect(promise(self)).to.equal(undefined);
@@ -58,8 +58,8 @@ describe("proposal", () => {
     expect(proposal.won).to.equal(true);
   });
 
-  it("finishes the value of the highest ballot that it finds, and has not won then", () => {
-    const { proposal, promise, vote } = begun();
+  it("adopts the accepted value with the highest ballot, and then has not won", () => {
+    const { proposal, promise, vote } = startProposal();
     promise(self, { ballot: { round: 1, node: c }, value: third });
     promise(b, { ballot: { round: 3, node: b }, value: theirs });
     expect(promise(c, { ballot: { round: 2, node: d }, value: mine })).to.have.property("value", theirs);
@@ -68,54 +68,56 @@ describe("proposal", () => {
     expect(proposal.won).to.equal(false);
   });
 
-  it("has won where another has finished the very ring that it wanted", () => {
-    const { proposal } = begun();
-    proposal.answered(b, { kind: "decided", ring: numbered(mine.ring) });
+  it("has won if another proposer completed the same ring", () => {
+    const { proposal } = startProposal();
+    proposal.handleResponse(b, { kind: "decided", ring: withDigest(mine.ring) });
     expect(proposal.won).to.equal(true);
   });
 
-  it("takes a later ring for the outcome, and none that is not later", () => {
-    const { proposal } = begun();
-    proposal.answered(b, { kind: "decided", ring: served });
+  it("treats a newer ring as the decision, and ignores one that is not newer", () => {
+    const { proposal } = startProposal();
+    proposal.handleResponse(b, { kind: "decided", ring: active });
     expect(proposal.decided).to.equal(undefined);
-    const later = numbered({ ...served.ring, generation: 1, epoch: 1 });
-    proposal.answered(b, { kind: "decided", ring: later });
+    const later = withDigest({ ...active.ring, generation: 1, epoch: 1 });
+    proposal.handleResponse(b, { kind: "decided", ring: later });
     expect(proposal.decided).to.equal(later);
     expect(proposal.won).to.equal(false);
-    expect(proposal.attempt(ballots)).to.equal(undefined);
+    expect(proposal.attempt(acceptor)).to.equal(undefined);
   });
 
-  it("goes above whoever has overtaken it, and counts no answer to an earlier ballot, another base or of a stranger", () => {
-    const { proposal, ballot } = begun();
-    proposal.answered(b, { kind: "overtaken", base, ballot, promised: { round: 7, node: b } });
-    const { message } = proposal.attempt(ballots)!;
+  it("retries above the preempting ballot, and ignores responses to earlier ballots, to other rings and from non-voters", () => {
+    const { proposal, ballot } = startProposal();
+    proposal.handleResponse(b, { kind: "preempted", base, ballot, promised: { round: 7, node: b } });
+    const { message } = proposal.attempt(acceptor)!;
     expect(message).to.have.deep.property("ballot", { round: 8, node: self });
-    const late: PaxosAnswer = { kind: "promised", base, ballot, accepted: undefined };
-    const now = { ...late, ballot: { round: 8, node: self } };
-    for (const from of [self, b, c, d]) expect(proposal.answered(from, late)).to.equal(undefined);
+    const late: PaxosResponse = { kind: "promised", base, ballot, accepted: undefined };
+    const current = { ...late, ballot: { round: 8, node: self } };
+    for (const from of [self, b, c, d]) expect(proposal.handleResponse(from, late)).to.equal(undefined);
     for (const from of [self, b, c])
-      expect(proposal.answered(from, { ...now, base: { ...base, digest: "x" } })).to.equal(undefined);
-    for (const n of [20, 21, 22]) expect(proposal.answered(nodeId(n), now)).to.equal(undefined);
-    proposal.answered(self, now);
-    proposal.answered(b, now);
-    expect(proposal.answered(c, now)).to.have.property("kind", "accept");
+      expect(proposal.handleResponse(from, { ...current, base: { ...base, digest: "x" } })).to.equal(
+        undefined,
+      );
+    for (const n of [20, 21, 22]) expect(proposal.handleResponse(nodeId(n), current)).to.equal(undefined);
+    proposal.handleResponse(self, current);
+    proposal.handleResponse(b, current);
+    expect(proposal.handleResponse(c, current)).to.have.property("kind", "accept");
   });
 
-  it("says why voters abstain, and begins anew a bounded number of times", () => {
-    const { proposal, ballot } = begun();
-    proposal.answered(b, { kind: "abstained", base, ballot, reason: "its store is new" });
+  it("records why voters abstain, and makes a bounded number of attempts", () => {
+    const { proposal, ballot } = startProposal();
+    proposal.handleResponse(b, { kind: "abstained", base, ballot, reason: "its store is new" });
     expect([...proposal.abstained]).to.deep.equal([[b, "its store is new"]]);
     for (let attempt = 1; attempt < MAX_ATTEMPTS; attempt++)
-      expect(proposal.attempt(ballots)).to.not.equal(undefined);
-    expect(proposal.attempt(ballots)).to.equal(undefined);
+      expect(proposal.attempt(acceptor)).to.not.equal(undefined);
+    expect(proposal.attempt(acceptor)).to.equal(undefined);
   });
 
-  it("is not begun by a node that has lost its ring store, is no member, or serves a later ring", () => {
-    const attempt = (given: Partial<Ballots>, by = self) =>
-      new Proposal({ self: by, served, wanted: mine }).attempt({ ...ballots, ...given });
+  it("does not start on a node that has lost its ring store, is not a member, or has a newer ring", () => {
+    const attempt = (overrides: Partial<AcceptorState>, proposer = self) =>
+      new Proposal({ self: proposer, active, wanted: mine }).attempt({ ...acceptor, ...overrides });
     expect(attempt({})).to.not.equal(undefined);
-    expect(attempt({ store: storeOf(self, 1) })).to.equal(undefined);
+    expect(attempt({ store: ringStoreId(self, 1) })).to.equal(undefined);
     expect(attempt({}, nodeId(20))).to.equal(undefined);
-    expect(attempt({ served: theirs })).to.equal(undefined);
+    expect(attempt({ active: theirs })).to.equal(undefined);
   });
 });

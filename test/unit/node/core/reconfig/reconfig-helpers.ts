@@ -1,16 +1,16 @@
 import { md5Digester } from "../../../../../node/adapters/runtime.ts";
 import { Membership } from "../../../../../node/core/membership/membership.ts";
 import type { NodeId } from "../../../../../node/core/node-id.ts";
-import type { FormResult } from "../../../../../node/core/reconfig/bootstrap.ts";
+import type { BootstrapResult } from "../../../../../node/core/reconfig/bootstrap.ts";
 import type { RingChanges } from "../../../../../node/core/reconfig/reconfig.ts";
 import { RingManager } from "../../../../../node/core/reconfig/ring-manager.ts";
 import type { RingState } from "../../../../../node/core/reconfig/ring-state.ts";
-import { decodeKept } from "../../../../../node/core/reconfig/ring-store.ts";
-import type { Formation } from "../../../../../node/core/ring/document.ts";
+import { decodeRingState } from "../../../../../node/core/reconfig/ring-store.ts";
+import type { BootstrapRequest } from "../../../../../node/core/ring/document.ts";
 import { decodeEnvelope } from "../../../../../node/core/rpc/messages.ts";
 import { ClusterHarness, type Message, type TestNode } from "../cluster-harness.ts";
 
-export type Fault = "lose_question" | "lose_answer" | "crash_before" | "crash_after";
+export type Fault = "drop_request" | "drop_response" | "crash_before" | "crash_after";
 
 /** A request to a `ring.*` endpoint, or a save of the ring file. */
 interface Step {
@@ -41,9 +41,9 @@ export class ReconfigHarness extends ClusterHarness {
   /** The nodes that detected the loss of their ring store when they received a ring. */
   readonly losses: NodeId[] = [];
   /** The nodes that report having data while they are not members. */
-  readonly acceptStaleData = new Set<NodeId>();
+  readonly nonMembersWithData = new Set<NodeId>();
   /** The downtime that is reported for every node that is down. */
-  awayMs = 0;
+  downMs = 0;
   readonly #lostResponses = new Set<string>();
   #busyUntilMs = 0;
 
@@ -61,7 +61,7 @@ export class ReconfigHarness extends ClusterHarness {
     }
   }
 
-  keeper(n: number): RingManager {
+  ringManager(n: number): RingManager {
     return this.nodes[n]!.core.ring;
   }
 
@@ -69,7 +69,7 @@ export class ReconfigHarness extends ClusterHarness {
     return this.nodes[n]!.core.ringChanges;
   }
 
-  request(members: readonly number[], clusterId = "test"): Formation {
+  request(members: readonly number[], clusterId = "test"): BootstrapRequest {
     return {
       clusterId,
       members: members.map((n) => ({ id: this.ids[n]!, zone: this.nodes[n]!.overrides.zone! })),
@@ -78,9 +78,9 @@ export class ReconfigHarness extends ClusterHarness {
   }
 
   /** Returns undefined if the node crashes first. */
-  async form(n: number, request: Formation): Promise<FormResult | undefined> {
+  async bootstrap(n: number, request: BootstrapRequest): Promise<BootstrapResult | undefined> {
     await this.connected();
-    return this.unlessCrashed(n, this.keeper(n).form(request, 1_000));
+    return this.unlessCrashed(n, this.ringManager(n).bootstrap(request, 1_000));
   }
 
   /**
@@ -118,25 +118,25 @@ export class ReconfigHarness extends ClusterHarness {
   }
 
   /** Starts a ring sync from node `n` to a peer. */
-  meet(n: number, peer: NodeId): void {
-    RingManager.prototype.peerConnected.call(this.keeper(n), peer);
+  syncRing(n: number, peer: NodeId): void {
+    RingManager.prototype.peerConnected.call(this.ringManager(n), peer);
   }
 
-  async meetAll(): Promise<void> {
+  async syncAllRings(): Promise<void> {
     await this.connected();
     for (const [n, node] of this.nodes.entries())
-      for (const peer of this.ids) if (node.isUp && peer !== node.id) this.meet(n, peer);
+      for (const peer of this.ids) if (node.isUp && peer !== node.id) this.syncRing(n, peer);
     await this.drain();
   }
 
   /** Runs automatic reconfiguration once on every node that is up. */
-  async keepUp(): Promise<void> {
-    for (const node of this.nodes) if (node.isUp) await this.run(node.core.ringChanges.keepUp());
+  async runAutoReconfig(): Promise<void> {
+    for (const node of this.nodes) if (node.isUp) await this.run(node.core.ringChanges.runAutoReconfig());
     await this.settle();
   }
 
   /** The digests of all rings that were ever installed. */
-  get served(): Set<string> {
+  get installed(): Set<string> {
     return new Set(this.nodes.flatMap((node) => node.eventsOf("ring_installed").map(({ hash }) => hash)));
   }
 
@@ -150,26 +150,26 @@ export class ReconfigHarness extends ClusterHarness {
   }
 
   ringStores(): Map<NodeId, string> {
-    return new Map(this.nodes.map(({ id, core }) => [id, core.ring.kept().store]));
+    return new Map(this.nodes.map(({ id, core }) => [id, core.ring.ringState().store]));
   }
 
   states(): (RingState["state"] | "down")[] {
-    return this.nodes.map((node) => (node.isUp ? node.core.ring.kept().state : "down"));
+    return this.nodes.map((node) => (node.isUp ? node.core.ring.ringState().state : "down"));
   }
 
   storedState(n: number): RingState["state"] {
-    return decodeKept(this.nodes[n]!.disk.ring!, md5Digester).state;
+    return decodeRingState(this.nodes[n]!.disk.ring!, md5Digester).state;
   }
 
   #replaceGossip({ core: { ring, membership } }: TestNode): void {
     ring.peerConnected = () => undefined;
     membership.isHealthy = (id) => this.node(id).isUp;
-    membership.awayMs = (id) => (this.node(id).isUp ? 0 : this.awayMs);
+    membership.downMs = (id) => (this.node(id).isUp ? 0 : this.downMs);
     membership.entry = (id) => {
       const node = this.node(id);
       if (!node.isUp) return undefined;
       const entry = Membership.prototype.entry.call(node.core.membership, id)!;
-      return entry.keepsCopies === undefined ? entry : { ...entry, keepsCopies: this.acceptStaleData.has(id) };
+      return entry.holdsData === undefined ? entry : { ...entry, holdsData: this.nonMembersWithData.has(id) };
     };
   }
 
@@ -206,7 +206,7 @@ export class ReconfigHarness extends ClusterHarness {
     const { call } = decodeEnvelope(bytes);
     if (isResponse) return this.#lostResponses.delete(`${to.id} ${call}`);
     const fault = this.#step({ kind: "message", node: from.id, to: to.id });
-    if (fault === "lose_answer") this.#lostResponses.add(`${from.id} ${call}`);
-    return fault === "lose_question" || !to.isUp;
+    if (fault === "drop_response") this.#lostResponses.add(`${from.id} ${call}`);
+    return fault === "drop_request" || !to.isUp;
   }
 }

@@ -1,51 +1,55 @@
 import { expect } from "chai";
 import { md5Digester } from "../../../../../node/adapters/runtime.ts";
 import { type RingState, serving } from "../../../../../node/core/reconfig/ring-state.ts";
-import { decodeKept, encodeKept, newRingStore } from "../../../../../node/core/reconfig/ring-store.ts";
+import {
+  decodeRingState,
+  encodeRingState,
+  newRingStore,
+} from "../../../../../node/core/reconfig/ring-store.ts";
 import { ringDigest, RingInvalid } from "../../../../../node/core/ring/document.ts";
 import type { Ring } from "../../../../../node/core/ring/ring.ts";
-import { join } from "./change-scenes.ts";
-import { changed } from "./changed-rings.ts";
-import { member, membersOf, nodeId, ringOf, storeOf } from "./made-ring.ts";
+import { join } from "./change-fixtures.ts";
+import { applyChange } from "./step-fixtures.ts";
+import { member, makeMembers, nodeId, makeRing, ringStoreId } from "./ring-fixtures.ts";
 
-const numbered = (ring: Ring) => ({ ring, digest: ringDigest(ring, md5Digester) });
-const settled = ringOf({ members: membersOf(3), partitions: 8 });
-const own = storeOf(nodeId(0));
+const withDigest = (ring: Ring) => ({ ring, digest: ringDigest(ring, md5Digester) });
+const stable = makeRing({ members: makeMembers(3), partitions: 8 });
+const store = ringStoreId(nodeId(0));
 const ballot = { round: 3, node: nodeId(1) };
 const plain = serving({
-  served: numbered(settled),
-  store: own,
+  active: withDigest(stable),
+  store,
   promised: undefined,
   accepted: undefined,
 });
 const voted = serving({
-  served: numbered(settled),
-  store: own,
+  active: withDigest(stable),
+  store,
   promised: ballot,
-  accepted: { ballot, value: numbered(changed(settled, join(member(3))).transfer) },
+  accepted: { ballot, value: withDigest(applyChange(stable, join(member(3))).transfer) },
 });
-const promised = serving({ ...voted.ballots, accepted: undefined });
-const recovering = serving({ ...promised.ballots, recovery: numbered({ ...settled, generation: 1 }) });
-const proposed: RingState = { state: "proposed", store: own, ...numbered(settled) };
-const none: RingState = { state: "none", store: own };
+const promised = serving({ ...voted.acceptor, accepted: undefined });
+const recovering = serving({ ...promised.acceptor, recovery: withDigest({ ...stable, generation: 1 }) });
+const proposed: RingState = { state: "proposed", store, ...withDigest(stable) };
+const none: RingState = { state: "none", store };
 
 const bytesOf = (value: unknown): Uint8Array => new TextEncoder().encode(JSON.stringify(value));
 const textOf = (bytes: Uint8Array): string => new TextDecoder().decode(bytes);
-const fieldsOf = (kept: RingState): Record<string, unknown> =>
-  JSON.parse(textOf(encodeKept(kept))) as Record<string, unknown>;
-const decoded = (bytes: Uint8Array): RingState => decodeKept(bytes, md5Digester);
+const fieldsOf = (state: RingState): Record<string, unknown> =>
+  JSON.parse(textOf(encodeRingState(state))) as Record<string, unknown>;
+const decode = (bytes: Uint8Array): RingState => decodeRingState(bytes, md5Digester);
 
-describe("kept ring codec", () => {
-  it("brings back what a node accepted, promised and voted for, and its ring store", () => {
-    for (const kept of [none, proposed, plain, promised, voted, recovering])
-      expect(decoded(encodeKept(kept))).to.deep.equal(kept);
+describe("ring state codec", () => {
+  it("round-trips a node's proposal, promise, vote and ring store ID", () => {
+    for (const state of [none, proposed, plain, promised, voted, recovering])
+      expect(decode(encodeRingState(state))).to.deep.equal(state);
   });
 
-  it("begins with no ring", () => {
-    expect(decoded(newRingStore(own))).to.deep.equal(none);
+  it("starts without a ring", () => {
+    expect(decode(newRingStore(store))).to.deep.equal(none);
   });
 
-  it("is refused where it cannot be read: what was promised must not be forgotten", () => {
+  it("rejects an unreadable file, because a promise must never be lost", () => {
     const faults: readonly object[] = [
       { version: 2 },
       { state: "melting" },
@@ -58,10 +62,10 @@ describe("kept ring codec", () => {
       { recovery: null },
     ];
     for (const fault of faults)
-      expect(() => decoded(bytesOf({ ...fieldsOf(voted), ...fault })), JSON.stringify(fault)).to.throw(
+      expect(() => decode(bytesOf({ ...fieldsOf(voted), ...fault })), JSON.stringify(fault)).to.throw(
         RingInvalid,
       );
-    for (const bytes of [new Uint8Array(), bytesOf(null), encodeKept(voted).slice(0, -1)])
-      expect(() => decoded(bytes)).to.throw(RingInvalid);
+    for (const bytes of [new Uint8Array(), bytesOf(null), encodeRingState(voted).slice(0, -1)])
+      expect(() => decode(bytes)).to.throw(RingInvalid);
   });
 });

@@ -1,134 +1,143 @@
 import { expect } from "chai";
 import type { CoreEvent } from "../../../../../node/core/ports/events.ts";
-import type { Sweep, Swept } from "../../../../../node/core/ports/node-store.ts";
-import { Sweeps } from "../../../../../node/core/repair/expiry.ts";
+import type { SweepRequest, SweepResult } from "../../../../../node/core/ports/node-store.ts";
+import { ExpirySweeper } from "../../../../../node/core/repair/expiry.ts";
 import type { Runtime } from "../../../../../node/core/ports/runtime.ts";
 import { Throttle } from "../../../../../node/core/scheduling.ts";
-import { idleWorld } from "../rpc/rpc-fixtures.ts";
+import { idleRuntime } from "../rpc/rpc-fixtures.ts";
 
 const MINUTE_MS = 60_000;
 
 /** Starts a sweeper over a store that responds immediately. Its timers fire when the test advances time. */
-function sweeping(startMs = 10 * MINUTE_MS + 20_000) {
-  const asked: Sweep[] = [];
+function startSweeper(startMs = 10 * MINUTE_MS + 20_000) {
+  const requests: SweepRequest[] = [];
   const events: CoreEvent[] = [];
-  const due: { atMs: number; run: () => void }[] = [];
-  const harness = { nowMs: startMs, isSure: true, earlyMs: 0, stepMs: 0, answers: [] as Swept[] };
+  const scheduled: { atMs: number; run: () => void }[] = [];
+  const harness = { nowMs: startMs, isReliable: true, earlyMs: 0, stepMs: 0, results: [] as SweepResult[] };
   const runtime: Runtime = {
-    ...idleWorld,
+    ...idleRuntime,
     clock: { monotonicMs: () => harness.nowMs, wallMs: () => 0 },
     timers: {
       after: (delayMs, run) => {
-        due.push({ atMs: harness.nowMs + Math.max(1, delayMs - harness.earlyMs), run });
+        scheduled.push({ atMs: harness.nowMs + Math.max(1, delayMs - harness.earlyMs), run });
         return () => undefined;
       },
       soon: (run) => run(),
     },
   };
   const throttle = new Throttle(runtime);
-  const sweeps = new Sweeps({
+  const sweeper = new ExpirySweeper({
     ...runtime,
     throttle,
-    clusterClock: { nowMs: () => harness.nowMs, isSure: () => harness.isSure },
+    clusterClock: { nowMs: () => harness.nowMs, isReliable: () => harness.isReliable },
     observer: { event: (event) => void events.push(event) },
     store: {
       sweep: async (sweep) => {
-        asked.push(sweep);
+        requests.push(sweep);
         harness.nowMs += harness.stepMs;
         throttle.recordRequest();
-        return harness.answers.shift() ?? { status: "swept", removed: [], isDone: true };
+        return harness.results.shift() ?? { status: "swept", removed: [], isDone: true };
       },
     },
   });
-  const pass = async (ms: number): Promise<void> => {
+  const advance = async (ms: number): Promise<void> => {
     const untilMs = harness.nowMs + ms;
     for (;;) {
       await new Promise((resolve) => void setImmediate(resolve));
-      due.sort((a, b) => a.atMs - b.atMs);
-      if (due.length === 0 || due[0]!.atMs > untilMs) break;
-      const { atMs, run } = due.shift()!;
+      scheduled.sort((a, b) => a.atMs - b.atMs);
+      if (scheduled.length === 0 || scheduled[0]!.atMs > untilMs) break;
+      const { atMs, run } = scheduled.shift()!;
       harness.nowMs = Math.max(harness.nowMs, atMs);
       run();
     }
     harness.nowMs = Math.max(harness.nowMs, untilMs);
   };
-  sweeps.start();
-  return { harness, sweeps, asked, events, pass };
+  sweeper.start();
+  return { harness, sweeper, requests, events, advance };
 }
 
-describe("sweeps", () => {
-  it("come at each whole minute, and forget what ended a minute before", async () => {
-    const { sweeps, asked, pass } = sweeping();
-    await pass(39_999);
-    expect(asked).to.deep.equal([]);
-    await pass(1);
-    expect(asked.map(({ overMs }) => overMs)).to.deep.equal([10 * MINUTE_MS]);
-    expect(sweeps.overMs).to.equal(10 * MINUTE_MS);
-    await pass(MINUTE_MS);
-    expect(asked.map(({ overMs }) => overMs)).to.deep.equal([10 * MINUTE_MS, 11 * MINUTE_MS]);
+describe("expiry sweeper", () => {
+  it("runs at each full minute, and deletes rows that expired at least a minute earlier", async () => {
+    const { sweeper, requests, advance } = startSweeper();
+    await advance(39_999);
+    expect(requests).to.deep.equal([]);
+    await advance(1);
+    expect(requests.map(({ expiredBeforeMs: overMs }) => overMs)).to.deep.equal([10 * MINUTE_MS]);
+    expect(sweeper.expiredBeforeMs).to.equal(10 * MINUTE_MS);
+    await advance(MINUTE_MS);
+    expect(requests.map(({ expiredBeforeMs: overMs }) => overMs)).to.deep.equal([
+      10 * MINUTE_MS,
+      11 * MINUTE_MS,
+    ]);
   });
 
-  it("miss no minute if a timer comes a moment early", async () => {
-    const { harness, asked, pass } = sweeping();
+  it("does not skip a minute if a timer fires slightly early", async () => {
+    const { harness, requests, advance } = startSweeper();
     harness.earlyMs = 2;
-    await pass(MINUTE_MS);
-    await pass(MINUTE_MS);
-    expect(asked.map(({ overMs }) => overMs)).to.deep.equal([10 * MINUTE_MS, 11 * MINUTE_MS]);
+    await advance(MINUTE_MS);
+    await advance(MINUTE_MS);
+    expect(requests.map(({ expiredBeforeMs: overMs }) => overMs)).to.deep.equal([
+      10 * MINUTE_MS,
+      11 * MINUTE_MS,
+    ]);
   });
 
-  it("go on until nothing is due, and say how many rows went", async () => {
-    const { harness, asked, events, pass } = sweeping();
+  it("continues until no expired rows remain, and reports how many it deleted", async () => {
+    const { harness, requests, events, advance } = startSweeper();
     const removed = [new Uint8Array(16), new Uint8Array(16)];
-    harness.answers = [{ status: "swept", removed, isDone: false }];
-    await pass(MINUTE_MS);
-    expect(asked).to.have.length(2);
+    harness.results = [{ status: "swept", removed, isDone: false }];
+    await advance(MINUTE_MS);
+    expect(requests).to.have.length(2);
     expect(events).to.deep.equal([{ kind: "rows_expired", rows: 2 }]);
   });
 
-  it("rest on a busy node, but not for so long that they fall behind", async () => {
-    const { harness, asked, pass } = sweeping(11 * MINUTE_MS - 1);
+  it("throttles itself on a busy node, but not enough to fall behind", async () => {
+    const { harness, requests, advance } = startSweeper(11 * MINUTE_MS - 1);
     harness.stepMs = 500;
-    harness.answers = Array.from({ length: 40 }, () => ({ status: "swept", removed: [], isDone: false }));
-    await pass(10_000);
-    expect(asked).to.have.length(10);
-    await pass(10_000);
-    expect(asked).to.have.length(41);
+    harness.results = Array.from({ length: 40 }, () => ({ status: "swept", removed: [], isDone: false }));
+    await advance(10_000);
+    expect(requests).to.have.length(10);
+    await advance(10_000);
+    expect(requests).to.have.length(41);
   });
 
-  it("take the next minute too if it begins before they are done", async () => {
-    const { harness, asked, pass } = sweeping(11 * MINUTE_MS - 1);
+  it("also sweeps the next minute if that starts before it has finished", async () => {
+    const { harness, requests, advance } = startSweeper(11 * MINUTE_MS - 1);
     harness.stepMs = 500;
-    await pass(1);
+    await advance(1);
     // The process is paused while the sweeper sleeps.
     harness.nowMs += MINUTE_MS;
-    await pass(1_000);
-    expect(asked.map(({ overMs }) => overMs)).to.deep.equal([10 * MINUTE_MS, 11 * MINUTE_MS]);
+    await advance(1_000);
+    expect(requests.map(({ expiredBeforeMs: overMs }) => overMs)).to.deep.equal([
+      10 * MINUTE_MS,
+      11 * MINUTE_MS,
+    ]);
   });
 
-  it("forget nothing while the node is not sure of the time, and take back what was over", async () => {
-    const { harness, sweeps, asked, pass } = sweeping();
-    await pass(MINUTE_MS);
-    harness.isSure = false;
-    await pass(2 * MINUTE_MS);
-    expect(asked.map(({ overMs }) => overMs)).to.deep.equal([10 * MINUTE_MS, 0, 0]);
-    expect(sweeps.overMs).to.equal(0);
-    harness.isSure = true;
-    await pass(MINUTE_MS);
-    expect(sweeps.overMs).to.equal(13 * MINUTE_MS);
+  it("deletes nothing and resets its cutoff while cluster time is unreliable", async () => {
+    const { harness, sweeper, requests, advance } = startSweeper();
+    await advance(MINUTE_MS);
+    harness.isReliable = false;
+    await advance(2 * MINUTE_MS);
+    expect(requests.map(({ expiredBeforeMs: overMs }) => overMs)).to.deep.equal([10 * MINUTE_MS, 0, 0]);
+    expect(sweeper.expiredBeforeMs).to.equal(0);
+    harness.isReliable = true;
+    await advance(MINUTE_MS);
+    expect(sweeper.expiredBeforeMs).to.equal(13 * MINUTE_MS);
   });
 
-  it("work with a clock that begins in 1970, as on a machine without a battery", async () => {
-    const { asked, pass } = sweeping(1_000);
-    await pass(2 * MINUTE_MS);
-    expect(asked.map(({ overMs }) => overMs)).to.deep.equal([0, MINUTE_MS]);
+  it("works with a clock that starts in 1970, as on a machine without a clock battery", async () => {
+    const { requests, advance } = startSweeper(1_000);
+    await advance(2 * MINUTE_MS);
+    expect(requests.map(({ expiredBeforeMs: overMs }) => overMs)).to.deep.equal([0, MINUTE_MS]);
   });
 
-  it("wait for the next minute if the disk fails", async () => {
-    const { harness, asked, pass } = sweeping();
-    harness.answers = [{ status: "failed", message: "disk I/O error" }];
-    await pass(MINUTE_MS);
-    expect(asked).to.have.length(1);
-    await pass(MINUTE_MS);
-    expect(asked).to.have.length(2);
+  it("waits for the next minute if the disk fails", async () => {
+    const { harness, requests, advance } = startSweeper();
+    harness.results = [{ status: "failed", message: "disk I/O error" }];
+    await advance(MINUTE_MS);
+    expect(requests).to.have.length(1);
+    await advance(MINUTE_MS);
+    expect(requests).to.have.length(2);
   });
 });

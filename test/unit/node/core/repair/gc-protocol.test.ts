@@ -5,29 +5,29 @@ import { decode, encode } from "../../../../../node/core/codec/codec.ts";
 import type { NodeId } from "../../../../../node/core/node-id.ts";
 import {
   firstPass,
-  type NoRoundReason,
-  type PassQuestion,
-  pauseOf,
-  type SealAnswer,
-  MAX_SEALED_AT_ONCE,
+  type AbortReason,
+  type PassRequest,
+  requiredGraceMs,
+  type PassResponse,
+  MAX_GC_BATCH_ROWS,
   tombstoneGcGraceMs,
-  type SealReply,
-  sealReplyShape,
-  type SealRequest,
-  sealRequestShape,
+  type GcResponse,
+  gcResponseCodec,
+  type GcRequest,
+  gcRequestCodec,
   secondPass,
 } from "../../../../../node/core/repair/gc-protocol.ts";
 import { defaultSettings } from "../../../../../node/core/settings.ts";
-import { join } from "../reconfig/change-scenes.ts";
-import { changed } from "../reconfig/changed-rings.ts";
-import { member, membersOf, nodeId, ringOf } from "../reconfig/made-ring.ts";
-import { sealedRow } from "../version/arbitrary-sealed-row.ts";
+import { join } from "../reconfig/change-fixtures.ts";
+import { applyChange } from "../reconfig/step-fixtures.ts";
+import { member, makeMembers, nodeId, makeRing } from "../reconfig/ring-fixtures.ts";
+import { gcCandidateRow } from "../version/arbitrary-gc-candidate.ts";
 
 const TOMBSTONE_GC_GRACE_MS = defaultSettings.tombstoneGcGraceMs;
 
-const ring = ringOf({ members: membersOf(4), partitions: 8 });
-const question: PassQuestion = { ring, digest: "d1", records: 3 };
-const good: SealAnswer = {
+const ring = makeRing({ members: makeMembers(4), partitions: 8 });
+const passRequest: PassRequest = { ring, digest: "d1", records: 3 };
+const normal: PassResponse = {
   ring: "d1",
   isRecovering: false,
   steadyMs: 10 * TOMBSTONE_GC_GRACE_MS,
@@ -39,155 +39,169 @@ const good: SealAnswer = {
  * All members send a normal response, except that `node` has these overrides, or does not respond if they are
  * undefined.
  */
-function answersWith(node: NodeId, answer: Partial<SealAnswer> | undefined): Map<NodeId, SealAnswer> {
-  const answers = new Map(ring.members.map(({ id }) => [id, good]));
-  if (answer === undefined) answers.delete(node);
-  else answers.set(node, { ...good, ...answer });
-  return answers;
+function responsesWith(
+  node: NodeId,
+  overrides: Partial<PassResponse> | undefined,
+): Map<NodeId, PassResponse> {
+  const responses = new Map(ring.members.map(({ id }) => [id, normal]));
+  if (overrides === undefined) responses.delete(node);
+  else responses.set(node, { ...normal, ...overrides });
+  return responses;
 }
 
-const all = answersWith(nodeId(0), {});
-const second = (asked: PassQuestion, answers: ReadonlyMap<NodeId, SealAnswer>, pausedMs = TOMBSTONE_GC_GRACE_MS) =>
-  secondPass(asked, answers, { firstDigest: "d1", pausedMs, sinceFirstMs: pausedMs + 100 });
+const all = responsesWith(nodeId(0), {});
+const runSecondPass = (
+  pending: PassRequest,
+  responses: ReadonlyMap<NodeId, PassResponse>,
+  pausedMs = TOMBSTONE_GC_GRACE_MS,
+) => secondPass(pending, responses, { firstDigest: "d1", pausedMs, sinceFirstMs: pausedMs + 100 });
 
-describe("seal round", () => {
-  it("seals what every member has covered twice", () => {
-    expect(firstPass(question, all)).to.deep.equal({ kind: "passed", covered: [0, 1, 2] });
-    expect(second(question, all)).to.deep.equal({ kind: "passed", covered: [0, 1, 2] });
+describe("tombstone GC round", () => {
+  it("collects the records that every member confirms in both passes", () => {
+    expect(firstPass(passRequest, all)).to.deep.equal({ kind: "passed", covered: [0, 1, 2] });
+    expect(runSecondPass(passRequest, all)).to.deep.equal({ kind: "passed", covered: [0, 1, 2] });
   });
 
-  it("leaves out what one member, owner or not, holds something else of", () => {
+  it("excludes a record of which any member, owner or not, holds an uncovered version", () => {
     for (const { id } of ring.members) {
-      const answers = answersWith(id, { covered: [true, false, true] });
-      expect(firstPass(question, answers)).to.deep.equal({ kind: "passed", covered: [0, 2] });
-      expect(second(question, answers)).to.deep.equal({ kind: "passed", covered: [0, 2] });
+      const responses = responsesWith(id, { covered: [true, false, true] });
+      expect(firstPass(passRequest, responses)).to.deep.equal({ kind: "passed", covered: [0, 2] });
+      expect(runSecondPass(passRequest, responses)).to.deep.equal({ kind: "passed", covered: [0, 2] });
     }
   });
 
-  const faults: readonly (readonly [string, Partial<SealAnswer> | undefined, NoRoundReason])[] = [
-    ["does not answer", undefined, "silent"],
-    ["serves another ring", { ring: "d2" }, "ring_mismatch"],
+  const faults: readonly (readonly [string, Partial<PassResponse> | undefined, AbortReason])[] = [
+    ["does not respond", undefined, "timeout"],
+    ["has a different ring", { ring: "d2" }, "ring_mismatch"],
     ["has lost data", { isRecovering: true }, "recovering"],
-    ["answers about other records", { covered: [true, true] }, "malformed"],
+    ["responds for the wrong number of records", { covered: [true, true] }, "invalid_response"],
   ];
-  for (const [title, answer, reason] of faults) {
-    it(`is none where any one member ${title}`, () => {
+  for (const [title, overrides, reason] of faults) {
+    it(`is aborted if any member ${title}`, () => {
       for (const { id } of ring.members)
-        for (const pass of [firstPass, second])
-          expect(pass(question, answersWith(id, answer))).to.deep.equal({
-            kind: "no_round",
+        for (const pass of [firstPass, runSecondPass])
+          expect(pass(passRequest, responsesWith(id, overrides))).to.deep.equal({
+            kind: "aborted",
             node: id,
             reason,
           });
     });
   }
 
-  it("is none while the ring changes, in either phase, or has changed since the first pass", () => {
-    const { transfer, flipped } = changed(ring, join(member(4)));
-    for (const changing of [transfer, flipped]) {
-      const answers = new Map(changing.members.map(({ id }) => [id, good]));
-      for (const pass of [firstPass, second])
-        expect(pass({ ...question, ring: changing }, answers)).to.include({
-          kind: "no_round",
-          reason: "changing",
+  it("is aborted during either phase of a ring change, or if the ring has changed since the first pass", () => {
+    const { transfer, cutover } = applyChange(ring, join(member(4)));
+    for (const changing of [transfer, cutover]) {
+      const responses = new Map(changing.members.map(({ id }) => [id, normal]));
+      for (const pass of [firstPass, runSecondPass])
+        expect(pass({ ...passRequest, ring: changing }, responses)).to.include({
+          kind: "aborted",
+          reason: "ring_changing",
         });
     }
-    expect(second({ ...question, digest: "d2" }, all)).to.include({ kind: "no_round", reason: "changing" });
-  });
-
-  it("is none where the second pass comes too early, or a member stood still or was started since the first", () => {
-    expect(second(question, all, TOMBSTONE_GC_GRACE_MS - 1)).to.include({ kind: "no_round", reason: "unsteady" });
-    const answers = answersWith(nodeId(3), { steadyMs: TOMBSTONE_GC_GRACE_MS + 99 });
-    expect(second(question, answers)).to.deep.equal({
-      kind: "no_round",
-      node: nodeId(3),
-      reason: "unsteady",
+    expect(runSecondPass({ ...passRequest, digest: "d2" }, all)).to.include({
+      kind: "aborted",
+      reason: "ring_changing",
     });
   });
 
-  it("pauses as long as the member whose requests live longest wants", () => {
-    const answers = answersWith(nodeId(2), { pauseMs: 2 * TOMBSTONE_GC_GRACE_MS });
-    expect(pauseOf(answers.values())).to.equal(2 * TOMBSTONE_GC_GRACE_MS);
-    expect(second(question, answers)).to.include({ kind: "no_round", reason: "unsteady" });
-    expect(second(question, answers, 2 * TOMBSTONE_GC_GRACE_MS)).to.include({ kind: "passed" });
-    expect(tombstoneGcGraceMs({ maxRequestTimeoutMs: 90_000, tombstoneGcGraceMs: 120_000 })).to.equal(180_000);
+  it("is aborted if the second pass is too early, or a member has stalled or restarted since the first", () => {
+    expect(runSecondPass(passRequest, all, TOMBSTONE_GC_GRACE_MS - 1)).to.include({
+      kind: "aborted",
+      reason: "interrupted",
+    });
+    const responses = responsesWith(nodeId(3), { steadyMs: TOMBSTONE_GC_GRACE_MS + 99 });
+    expect(runSecondPass(passRequest, responses)).to.deep.equal({
+      kind: "aborted",
+      node: nodeId(3),
+      reason: "interrupted",
+    });
+  });
+
+  it("waits for the longest grace period that any member requires", () => {
+    const responses = responsesWith(nodeId(2), { pauseMs: 2 * TOMBSTONE_GC_GRACE_MS });
+    expect(requiredGraceMs(responses.values())).to.equal(2 * TOMBSTONE_GC_GRACE_MS);
+    expect(runSecondPass(passRequest, responses)).to.include({ kind: "aborted", reason: "interrupted" });
+    expect(runSecondPass(passRequest, responses, 2 * TOMBSTONE_GC_GRACE_MS)).to.include({ kind: "passed" });
+    expect(tombstoneGcGraceMs({ maxRequestTimeoutMs: 90_000, tombstoneGcGraceMs: 120_000 })).to.equal(
+      180_000,
+    );
     expect(tombstoneGcGraceMs(defaultSettings)).to.equal(TOMBSTONE_GC_GRACE_MS);
   });
 
-  it("asks members alone: what others answer is not looked at", () => {
-    const answers = new Map(all).set(nodeId(9), { ...good, covered: [false, false, false] });
-    expect(firstPass(question, answers)).to.deep.equal({ kind: "passed", covered: [0, 1, 2] });
+  it("ignores responses from non-members", () => {
+    const responses = new Map(all).set(nodeId(9), { ...normal, covered: [false, false, false] });
+    expect(firstPass(passRequest, responses)).to.deep.equal({ kind: "passed", covered: [0, 1, 2] });
   });
 });
 
-const rows = fc.array(sealedRow, { maxLength: 5 });
-const mark = fc.record({ life: fc.stringMatching(/^[0-9a-f]{16}$/), at: fc.nat() });
+const rows = fc.array(gcCandidateRow, { maxLength: 5 });
+const mark = fc.record({ writerId: fc.stringMatching(/^[0-9a-f]{16}$/), at: fc.nat() });
 const since = fc.option(mark, { nil: undefined });
-const request: fc.Arbitrary<SealRequest> = fc.oneof(
-  fc.record({ kind: fc.constant("ask" as const), since, rows }),
-  fc.record({ kind: fc.constant("seal" as const), rows }),
+const request: fc.Arbitrary<GcRequest> = fc.oneof(
+  fc.record({ kind: fc.constant("check" as const), since, rows }),
+  fc.record({ kind: fc.constant("purge" as const), rows }),
   fc.record({
-    kind: fc.constant("stamp" as const),
+    kind: fc.constant("advance" as const),
     clock: fc.record({ reached: fc.maxSafeNat(), passed: fc.maxSafeNat() }),
   }),
 );
-const answered = fc.record({
-  status: fc.constant("answered" as const),
+const checked = fc.record({
+  status: fc.constant("checked" as const),
   ring: fc.stringMatching(/^[0-9a-f]{32}$/),
   isRecovering: fc.boolean(),
   steadyMs: fc.nat(),
   pauseMs: fc.nat(),
-  mark,
+  addHintMarker: mark,
   covered: fc.array(fc.boolean(), { maxLength: 20 }),
 });
-const reply: fc.Arbitrary<SealReply> = fc.oneof(
-  answered,
-  fc.record({ status: fc.constant("sealed" as const), dropped: fc.nat(), pruned: fc.nat() }),
-  fc.record({ status: fc.constant("stamped" as const), reachedBefore: fc.maxSafeNat() }),
-  fc.record({ status: fc.constant("declined" as const), message: fc.string({ maxLength: 200 }) }),
+const response: fc.Arbitrary<GcResponse> = fc.oneof(
+  checked,
+  fc.record({ status: fc.constant("completed" as const), dropped: fc.nat(), pruned: fc.nat() }),
+  fc.record({ status: fc.constant("advanced" as const), reachedBefore: fc.maxSafeNat() }),
+  fc.record({ status: fc.constant("rejected" as const), message: fc.string({ maxLength: 200 }) }),
 );
 
 /** Any error other than MalformedBytes fails the test. */
-function refusedOr<T>(read: () => T): T | "refused" {
+function decodeOrReject<T>(read: () => T): T | "rejected" {
   try {
     return read();
   } catch (error) {
-    if (error instanceof MalformedBytes) return "refused";
+    if (error instanceof MalformedBytes) return "rejected";
     throw error;
   }
 }
 
-describe("messages of a seal round", () => {
-  it("arrive as they were sent, cut short they are refused", () => {
+describe("tombstone GC messages", () => {
+  it("round-trip, and are rejected if truncated", () => {
     fc.assert(
-      fc.property(request, (sent) => {
-        const body = encode(sealRequestShape, sent);
-        expect(decode(sealRequestShape, body)).to.deep.equal(sent);
-        expect(refusedOr(() => decode(sealRequestShape, body.subarray(0, -1)))).to.equal("refused");
+      fc.property(request, (message) => {
+        const body = encode(gcRequestCodec, message);
+        expect(decode(gcRequestCodec, body)).to.deep.equal(message);
+        expect(decodeOrReject(() => decode(gcRequestCodec, body.subarray(0, -1)))).to.equal("rejected");
       }),
     );
     fc.assert(
-      fc.property(reply, (sent) => {
-        const body = encode(sealReplyShape, sent);
-        expect(decode(sealReplyShape, body)).to.deep.equal(sent);
-        expect(refusedOr(() => decode(sealReplyShape, body.subarray(0, -1)))).to.equal("refused");
+      fc.property(response, (message) => {
+        const body = encode(gcResponseCodec, message);
+        expect(decode(gcResponseCodec, body)).to.deep.equal(message);
+        expect(decodeOrReject(() => decode(gcResponseCodec, body.subarray(0, -1)))).to.equal("rejected");
       }),
     );
   });
 
-  it("are refused and not taken for something else, whatever the bytes", () => {
+  it("decode or throw MalformedBytes for any bytes", () => {
     fc.assert(
       fc.property(fc.uint8Array({ maxLength: 200 }), (bytes) => {
-        refusedOr(() => decode(sealRequestShape, bytes));
-        refusedOr(() => decode(sealReplyShape, bytes));
+        decodeOrReject(() => decode(gcRequestCodec, bytes));
+        decodeOrReject(() => decode(gcResponseCodec, bytes));
       }),
     );
   });
 
-  it("ask about a bounded number of rows", () => {
-    const [row] = fc.sample(sealedRow, 1);
-    const many = Array.from({ length: MAX_SEALED_AT_ONCE + 1 }, () => row!);
-    const body = encode(sealRequestShape, { kind: "seal", rows: many });
-    expect(refusedOr(() => decode(sealRequestShape, body))).to.equal("refused");
+  it("are rejected if they contain too many rows", () => {
+    const [row] = fc.sample(gcCandidateRow, 1);
+    const many = Array.from({ length: MAX_GC_BATCH_ROWS + 1 }, () => row!);
+    const body = encode(gcRequestCodec, { kind: "purge", rows: many });
+    expect(decodeOrReject(() => decode(gcRequestCodec, body))).to.equal("rejected");
   });
 });

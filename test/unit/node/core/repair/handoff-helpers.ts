@@ -1,7 +1,7 @@
 import type { NodeId } from "../../../../../node/core/node-id.ts";
-import type { Stored } from "../../../../../node/core/ports/replica-store.ts";
+import type { StoreResult } from "../../../../../node/core/ports/replica-store.ts";
 import {
-  type Planned,
+  type FencedRequest,
   REPLICATE,
   type ReplicateRequest,
   type StaleRing,
@@ -13,15 +13,15 @@ import { keyNamed } from "../storage/sample-writes.ts";
 
 export const INTERVAL_MS = defaultSettings.handoffIntervalMs;
 
-export type SentHint = InterceptedCall<Planned<ReplicateRequest>, Stored | StaleRing>;
+export type SentHint = InterceptedCall<FencedRequest<ReplicateRequest>, StoreResult | StaleRing>;
 export type Handoff = Awaited<ReturnType<typeof startHandoff>>;
 
 /** Starts node 0 of ten, which holds the hints. The test responds on behalf of the recipients. */
 export async function startHandoff(ring: Ring, handoffBatchRows = 128) {
   const cluster = new ClusterHarness({ nodes: 10, settings: { handoffBatchRows } });
   const node = cluster.nodes[0]!;
-  const unanswered: SentHint[] = [];
-  cluster.intercept(REPLICATE, (call) => void unanswered.push(call));
+  const intercepted: SentHint[] = [];
+  cluster.intercept(REPLICATE, (call) => void intercepted.push(call));
   // The peers need no ring.
   cluster.drop(({ endpoint }) => endpoint === "ring.state");
   await cluster.start([node]);
@@ -41,23 +41,23 @@ export async function startHandoff(ring: Ring, handoffBatchRows = 128) {
     },
 
     /** Writes a key as a hint for `owners`. */
-    keep: (name: string, text: string, ...owners: readonly NodeId[]) =>
+    storeHint: (name: string, text: string, ...owners: readonly NodeId[]) =>
       node.put(name, text, { hintFor: owners }),
 
     /** Writes a key to the node's own data, with a hint marker for `owners`. */
-    async mark(name: string, text: string, ...owners: readonly NodeId[]): Promise<void> {
+    async addHintMarker(name: string, text: string, ...owners: readonly NodeId[]): Promise<void> {
       await node.put(name, text);
-      await cluster.run(node.store.mark({ position: keyNamed(name).position, owners }));
+      await cluster.run(node.store.addHintMarker({ position: keyNamed(name).position, owners }));
     },
 
     /** Returns the hints that were sent since the last call. If there are none, waits for the next batch. */
     async sent(withinMs = 0): Promise<SentHint[]> {
-      await cluster.until(() => unanswered.length > 0, withinMs);
+      await cluster.until(() => intercepted.length > 0, withinMs);
       await cluster.settle();
-      return unanswered.splice(0);
+      return intercepted.splice(0);
     },
 
-    async respond(hint: SentHint, response: Stored | StaleRing = { ok: true }): Promise<void> {
+    async respond(hint: SentHint, response: StoreResult | StaleRing = { ok: true }): Promise<void> {
       hint.respond(response);
       await cluster.settle();
     },

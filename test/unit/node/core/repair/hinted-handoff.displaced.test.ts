@@ -1,46 +1,46 @@
 import { expect } from "chai";
 import type { NodeId } from "../../../../../node/core/node-id.ts";
 import { withDigest } from "../../../../../node/core/ring/document.ts";
-import { keepersOf, routesOf } from "../../../../../node/core/ring/preference-list.ts";
+import { writeOwnersOf, computeRoutes } from "../../../../../node/core/ring/preference-list.ts";
 import { partitionOf, type Ring } from "../../../../../node/core/ring/ring.ts";
 import { compareBytes } from "../../../../../node/core/version/record.ts";
-import { join, leave } from "../reconfig/change-scenes.ts";
-import { changed, stepped } from "../reconfig/changed-rings.ts";
-import { member, membersOf, nodeId, ringOf } from "../reconfig/made-ring.ts";
+import { join, leave } from "../reconfig/change-fixtures.ts";
+import { applyChange, mustApplyStep } from "../reconfig/step-fixtures.ts";
+import { member, makeMembers, nodeId, makeRing } from "../reconfig/ring-fixtures.ts";
 import { keyNamed } from "../storage/sample-writes.ts";
 import { type Handoff, INTERVAL_MS, startHandoff } from "./handoff-helpers.ts";
 
 const MAX_PAUSE_MS = 5_000;
 const SELF = nodeId(0);
-const before = ringOf({ members: membersOf(8), partitions: 64 });
-const { transfer, ended } = changed(before, join(member(8), member(9)));
+const before = makeRing({ members: makeMembers(8), partitions: 64 });
+const { transfer, ended } = applyChange(before, join(member(8), member(9)));
 
 function ownersIn(ring: Ring, name: string): readonly NodeId[] {
-  const routes = routesOf(ring);
+  const routes = computeRoutes(ring);
   const state = {
     current: () => ring,
     hash: () => "",
     preferenceList: (partition: number) => routes[partition]!.read,
     routes: (partition: number) => routes[partition]!,
   };
-  return keepersOf(state, partitionOf(keyNamed(name).position, ring.parameters.partitions));
+  return writeOwnersOf(state, partitionOf(keyNamed(name).position, ring.parameters.partitions));
 }
 
 /**
  * Nodes 8 and 9 have joined and taken over partitions, while node 0 still holds hints for the previous
  * owners.
  */
-describe("HintedHandoff to a member that owns the partition no more", () => {
+describe("a hint whose partition has moved", () => {
   let handoff: Handoff;
   const keys = Array.from({ length: 2_000 }, (_, i) => `key-${i}`);
-  const isOthers = (name: string): boolean => !ownersIn(ended, name).includes(SELF);
-  const lost = (name: string): NodeId | undefined =>
+  const isRemote = (name: string): boolean => !ownersIn(ended, name).includes(SELF);
+  const formerOwner = (name: string): NodeId | undefined =>
     ownersIn(before, name).find((id) => id !== SELF && !ownersIn(ended, name).includes(id));
-  const moved = keys.find((name) => isOthers(name) && lost(name) !== undefined)!;
-  const owner = lost(moved)!;
+  const moved = keys.find((name) => isRemote(name) && formerOwner(name) !== undefined)!;
+  const owner = formerOwner(moved)!;
   const gaining = ownersIn(ended, moved).filter((id) => !ownersIn(before, moved).includes(id));
   /** A key that `owner` still owns. */
-  const kept = keys.find((name) => isOthers(name) && ownersIn(ended, name).includes(owner))!;
+  const unmoved = keys.find((name) => isRemote(name) && ownersIn(ended, name).includes(owner))!;
 
   beforeEach(async () => {
     handoff = await startHandoff(before);
@@ -52,9 +52,9 @@ describe("HintedHandoff to a member that owns the partition no more", () => {
     );
   }
 
-  it("goes to all who own it now, not to the old owner, and is forgotten with the last acknowledgement", async () => {
+  it("goes to all current owners instead of the previous one, and is deleted after the last ack", async () => {
     await handoff.cluster.install(ended, [handoff.node]);
-    await handoff.keep(moved, "a", owner);
+    await handoff.storeHint(moved, "a", owner);
     await connectAll();
     const sent = await handoff.sent(INTERVAL_MS);
     expect(sent.map(({ to }) => to.id)).to.have.members([...ownersIn(ended, moved)]);
@@ -65,10 +65,10 @@ describe("HintedHandoff to a member that owns the partition no more", () => {
     expect(handoff.pending()).to.deep.equal({});
   });
 
-  it("goes there though the old owner is away, and what is the old owner's own waits for it", async () => {
+  it("is delivered while the previous owner is down, whose other hints wait for it", async () => {
     await handoff.cluster.install(ended, [handoff.node]);
-    await handoff.keep(moved, "a", owner);
-    await handoff.keep(kept, "b", owner);
+    await handoff.storeHint(moved, "a", owner);
+    await handoff.storeHint(unmoved, "b", owner);
     await connectAll(owner);
     const sent = await handoff.sent(INTERVAL_MS);
     expect(sent.map(({ to }) => to.id)).to.have.members([...ownersIn(ended, moved)]);
@@ -79,30 +79,30 @@ describe("HintedHandoff to a member that owns the partition no more", () => {
     await handoff.cluster.advance(5 * INTERVAL_MS);
     expect(handoff.node.events.filter(({ kind }) => kind === "hints_sent").length).to.equal(reads);
     await handoff.connect(owner);
-    const own = await handoff.sent(1_000);
-    expect(own.map(({ to }) => to.id)).to.deep.equal([owner]);
-    for (const hint of own) await handoff.respond(hint);
+    const remaining = await handoff.sent(1_000);
+    expect(remaining.map(({ to }) => to.id)).to.deep.equal([owner]);
+    for (const hint of remaining) await handoff.respond(hint);
     expect(handoff.pending()).to.deep.equal({});
   });
 
-  it("waits for an owner of now that is away, the others having it", async () => {
+  it("waits for a current owner that is down, after delivery to the others", async () => {
     await handoff.cluster.install(ended, [handoff.node]);
-    const [away, ...there] = ownersIn(ended, moved);
-    await handoff.keep(moved, "a", owner);
-    await connectAll(away!);
+    const [down, ...reachable] = ownersIn(ended, moved);
+    await handoff.storeHint(moved, "a", owner);
+    await connectAll(down!);
     const first = await handoff.sent(INTERVAL_MS);
-    expect(first.map(({ to }) => to.id)).to.have.members(there);
+    expect(first.map(({ to }) => to.id)).to.have.members(reachable);
     for (const hint of first) await handoff.respond(hint);
     expect(handoff.pending()).to.deep.equal({ [owner]: 1 });
     expect(await handoff.sent(2 * INTERVAL_MS)).to.deep.equal([]);
-    await handoff.connect(away!);
+    await handoff.connect(down!);
     const all = await handoff.sent(80_000);
-    expect(all.map(({ to }) => to.id)).to.include(away);
+    expect(all.map(({ to }) => to.id)).to.include(down);
   });
 
-  it("goes to its owner while the change moves it, and to whoever gains it, and is forgotten when all have it", async () => {
+  it("goes to its owner and the gaining nodes during the change, and is deleted once all have it", async () => {
     await handoff.cluster.install(transfer, [handoff.node]);
-    await handoff.keep(moved, "a", owner);
+    await handoff.storeHint(moved, "a", owner);
     await connectAll();
     const sent = await handoff.sent(INTERVAL_MS);
     expect(sent.map(({ to }) => to.id)).to.have.members([owner, ...gaining]);
@@ -113,17 +113,17 @@ describe("HintedHandoff to a member that owns the partition no more", () => {
     expect(handoff.pending()).to.deep.equal({});
   });
 
-  it("goes to an owner that stays, too, and to whoever gains it: reads may ask that one alone of those that have it", async () => {
+  it("also goes to the gaining nodes if its owner keeps the partition, because reads might reach no other replica that has it", async () => {
     await handoff.cluster.install(transfer, [handoff.node]);
     const staying = ownersIn(before, moved).find((id) => ownersIn(ended, moved).includes(id))!;
-    await handoff.keep(moved, "a", staying);
+    await handoff.storeHint(moved, "a", staying);
     await connectAll();
     expect((await handoff.sent(INTERVAL_MS)).map(({ to }) => to.id)).to.have.members([staying, ...gaining]);
   });
 
-  it("goes to its owner again and again while whoever gains it is away, and stays", async () => {
+  it("is kept and redelivered to its owner while a gaining node is down", async () => {
     await handoff.cluster.install(transfer, [handoff.node]);
-    await handoff.keep(moved, "a", owner);
+    await handoff.storeHint(moved, "a", owner);
     await connectAll(...gaining);
     for (let round = 0; round < 2; round++) {
       const sent = await handoff.sent(60_000);
@@ -138,63 +138,63 @@ describe("HintedHandoff to a member that owns the partition no more", () => {
     expect(last.map(({ to }) => to.id)).to.include(gaining[0]);
   });
 
-  it("holds up no hint of its owner where whoever gains it answers, and cannot take it", async () => {
+  it("does not block its owner's other hints if a gaining node rejects it", async () => {
     handoff = await startHandoff(before, 1);
     await handoff.cluster.install(transfer, [handoff.node]);
-    const behind = keys.find(
+    const laterKey = keys.find(
       (name) =>
-        isOthers(name) &&
+        isRemote(name) &&
         ownersIn(before, name).includes(owner) &&
         ownersIn(ended, name).includes(owner) &&
         compareBytes(keyNamed(name).position, keyNamed(moved).position) > 0,
     )!;
-    await handoff.keep(moved, "a", owner);
-    await handoff.keep(behind, "b", owner);
+    await handoff.storeHint(moved, "a", owner);
+    await handoff.storeHint(laterKey, "b", owner);
     await connectAll();
     for (let batch = 0; batch < 2; batch++) {
       const sent = await handoff.sent(batch === 0 ? INTERVAL_MS + 1_000 : MAX_PAUSE_MS);
       expect(sent.map(({ to }) => to.id)).to.include(owner);
       for (const hint of sent) {
-        const cannot = gaining.includes(hint.to.id);
+        const isFull = gaining.includes(hint.to.id);
         await handoff.respond(
           hint,
-          cannot ? { ok: false, code: "read_only", message: "disk full" } : { ok: true },
+          isFull ? { ok: false, code: "read_only", message: "disk full" } : { ok: true },
         );
       }
     }
     expect(handoff.pending()).to.deep.equal({ [owner]: 1 });
   });
 
-  it("that is kept for whoever gains it goes to that one alone", async () => {
+  it("goes only to the gaining node if it is held for that node", async () => {
     await handoff.cluster.install(transfer, [handoff.node]);
-    await handoff.keep(moved, "a", gaining[0]!);
+    await handoff.storeHint(moved, "a", gaining[0]!);
     await connectAll();
     expect((await handoff.sent(INTERVAL_MS)).map(({ to }) => to.id)).to.deep.equal([gaining[0]]);
   });
 
-  it("goes to nobody once this node's copies are given up, also what was being read when it learnt that", async () => {
-    const left = changed(before, leave(member(0))).ended;
-    const released = stepped(left, { kind: "release", node: SELF });
+  it("is not delivered once this node is evicted, even if it was already being read", async () => {
+    const afterLeave = applyChange(before, leave(member(0))).ended;
+    const released = mustApplyStep(afterLeave, { kind: "release", node: SELF });
     const others = before.members.map(({ id }) => id).filter((id) => id !== SELF);
     await handoff.connect(...others);
     await handoff.cluster.advance(1_000);
-    await handoff.keep(moved, "a", owner);
-    await handoff.cluster.install(left, [handoff.node]);
+    await handoff.storeHint(moved, "a", owner);
+    await handoff.cluster.install(afterLeave, [handoff.node]);
     const read = handoff.node.store.hintsFor.bind(handoff.node.store);
     handoff.node.store.hintsFor = async (query) => {
       if (query.owner === owner)
-        await handoff.node.core.ring.serve(withDigest(released, handoff.node.ports.hash), SELF);
+        await handoff.node.core.ring.activate(withDigest(released, handoff.node.ports.hash), SELF);
       return read(query);
     };
-    const looks = (): number =>
-      handoff.node.events.filter(({ kind }) => /^(hints|orphans)_sent$/.test(kind)).length;
+    const countBatches = (): number =>
+      handoff.node.events.filter(({ kind }) => /^(hints|orphaned_hints)_sent$/.test(kind)).length;
     expect(await handoff.sent(INTERVAL_MS)).to.deep.equal([]);
-    expect(looks()).to.equal(1);
+    expect(countBatches()).to.equal(1);
     handoff.node.store.hintsFor = read;
     expect(await handoff.sent(10 * INTERVAL_MS)).to.deep.equal([]);
-    expect(looks()).to.equal(1);
+    expect(countBatches()).to.equal(1);
     expect(handoff.pending()).to.deep.equal({ [owner]: 1 });
-    await handoff.cluster.install({ ...left, epoch: released.epoch + 1 }, [handoff.node]);
+    await handoff.cluster.install({ ...afterLeave, epoch: released.epoch + 1 }, [handoff.node]);
     expect(await handoff.sent(10 * INTERVAL_MS)).to.not.deep.equal([]);
   });
 });

@@ -1,37 +1,37 @@
 import { expect } from "chai";
 import type { NodeId } from "../../../../../node/core/node-id.ts";
 import { HANDOFF } from "../../../../../node/core/repair/hinted-handoff.ts";
-import { routesOf } from "../../../../../node/core/ring/preference-list.ts";
+import { computeRoutes } from "../../../../../node/core/ring/preference-list.ts";
 import { partitionOf } from "../../../../../node/core/ring/ring.ts";
 import { valuesOf } from "../cluster-harness.ts";
-import { membersOf, nodeId, ringOf } from "../reconfig/made-ring.ts";
+import { makeMembers, nodeId, makeRing } from "../reconfig/ring-fixtures.ts";
 import { keyNamed } from "../storage/sample-writes.ts";
 import { type Handoff, INTERVAL_MS, startHandoff } from "./handoff-helpers.ts";
 
 const SELF = nodeId(0);
-const GONE = nodeId(7);
+const FORMER_MEMBER = nodeId(7);
 /** The longest backoff, plus time for a scan. */
 const LONG_MS = 60_000 + 2 * INTERVAL_MS;
 
-const ring = ringOf({ members: membersOf(7), partitions: 64 });
-const routes = routesOf(ring);
+const ring = makeRing({ members: makeMembers(7), partitions: 64 });
+const routes = computeRoutes(ring);
 
 function ownersOf(name: string): readonly NodeId[] {
   return routes[partitionOf(keyNamed(name).position, 64)]!.writeOwners;
 }
 
 /** Node 7 has left a ring of eight, while node 0 still holds hints for it. */
-describe("HintedHandoff of orphans", () => {
+describe("orphaned hints", () => {
   let handoff: Handoff;
   /** This node owns `localKey` but not `remoteKey`. */
-  let others: string;
-  let mine: string;
+  let remoteKey: string;
+  let localKey: string;
 
   beforeEach(async () => {
     handoff = await startHandoff(ring);
     const names = Array.from({ length: 200 }, (_, i) => `key-${i}`);
-    others = names.find((name) => !ownersOf(name).includes(SELF))!;
-    mine = names.find((name) => ownersOf(name).includes(SELF))!;
+    remoteKey = names.find((name) => !ownersOf(name).includes(SELF))!;
+    localKey = names.find((name) => ownersOf(name).includes(SELF))!;
   });
 
   function connectAll(...except: readonly NodeId[]): Promise<void> {
@@ -40,40 +40,43 @@ describe("HintedHandoff of orphans", () => {
     );
   }
 
-  it("go to every current owner, and are forgotten only when the last of them has acknowledged", async () => {
-    await handoff.keep(others, "a", GONE);
+  it("go to every current owner, and are deleted only after the last ack", async () => {
+    await handoff.storeHint(remoteKey, "a", FORMER_MEMBER);
     await connectAll();
     const sent = await handoff.sent(INTERVAL_MS);
-    expect(sent.map(({ to }) => to.id)).to.have.members([...ownersOf(others)]);
+    expect(sent.map(({ to }) => to.id)).to.have.members([...ownersOf(remoteKey)]);
     for (const {
       request: { body },
-      lane,
+      priority,
     } of sent) {
-      expect(body).to.include({ handedOver: true });
-      expect(body).to.deep.include({ hintFor: [], position: keyNamed(others).position });
-      expect([lane, ...valuesOf(body.record)]).to.deep.equal(["bulk", "a"]);
+      expect(body).to.include({ isHandoff: true });
+      expect(body).to.deep.include({ hintFor: [], position: keyNamed(remoteKey).position });
+      expect([priority, ...valuesOf(body.record)]).to.deep.equal(["bulk", "a"]);
     }
     for (const hint of sent) {
-      expect(handoff.pending(), "some owner has not acknowledged it").to.deep.equal({ [GONE]: 1 });
+      expect(handoff.pending(), "an owner has not acknowledged it yet").to.deep.equal({ [FORMER_MEMBER]: 1 });
       await handoff.respond(hint);
     }
     expect([handoff.pending(), handoff.node.disk.hints.rows.size]).to.deep.equal([{}, 0]);
     expect(handoff.node.eventsOf("orphaned_hints_delivered")).to.deep.equal([
-      { kind: "orphaned_hints_delivered", peerId: GONE, delivered: 1 },
+      { kind: "orphaned_hints_delivered", peerId: FORMER_MEMBER, delivered: 1 },
     ]);
-    expect(handoff.node.eventsOf("orphaned_hints_sent")[0]).to.deep.include({ peerId: GONE, fates: ["delivered"] });
+    expect(handoff.node.eventsOf("orphaned_hints_sent")[0]).to.deep.include({
+      peerId: FORMER_MEMBER,
+      results: ["delivered"],
+    });
     expect(handoff.node.eventsOf("handoff_completed")).to.deep.equal([]);
   });
 
-  it("stay where one of them could not store it, and all are given it again", async () => {
-    await handoff.keep(others, "a", GONE);
+  it("are kept if one owner cannot store them, and are then resent to all owners", async () => {
+    await handoff.storeHint(remoteKey, "a", FORMER_MEMBER);
     await connectAll();
     const [first, ...more] = await handoff.sent(INTERVAL_MS);
     await handoff.respond(first!, { ok: false, code: "read_only", message: "the disk is full" });
     for (const hint of more) await handoff.respond(hint);
-    expect(handoff.pending()).to.deep.equal({ [GONE]: 1 });
+    expect(handoff.pending()).to.deep.equal({ [FORMER_MEMBER]: 1 });
     expect(handoff.node.eventsOf("orphaned_hints_pending")).to.deep.equal([
-      { kind: "orphaned_hints_pending", peerId: GONE, delivered: 0, waitingFor: [first!.to.id] },
+      { kind: "orphaned_hints_pending", peerId: FORMER_MEMBER, delivered: 0, waitingFor: [first!.to.id] },
     ]);
     const again = await handoff.sent(INTERVAL_MS);
     expect(again).to.have.length(3);
@@ -81,86 +84,86 @@ describe("HintedHandoff of orphans", () => {
     expect(handoff.pending()).to.deep.equal({});
   });
 
-  it("go once to those that are there while others are away, and wait for these", async () => {
-    await handoff.keep(others, "a", GONE);
-    const [away, ...there] = ownersOf(others);
-    await connectAll(away!);
+  it("go once to the reachable owners, and wait for those that are down", async () => {
+    await handoff.storeHint(remoteKey, "a", FORMER_MEMBER);
+    const [down, ...reachable] = ownersOf(remoteKey);
+    await connectAll(down!);
     const sent = await handoff.sent(INTERVAL_MS);
-    expect(sent.map(({ to }) => to.id)).to.have.members(there);
+    expect(sent.map(({ to }) => to.id)).to.have.members(reachable);
     for (const hint of sent) await handoff.respond(hint);
-    expect(handoff.pending()).to.deep.equal({ [GONE]: 1 });
+    expect(handoff.pending()).to.deep.equal({ [FORMER_MEMBER]: 1 });
     expect(await handoff.sent(LONG_MS)).to.deep.equal([]);
-    expect(handoff.node.eventsOf("orphaned_hints_pending").at(-1)).to.deep.include({ waitingFor: [away] });
-    await handoff.connect(away!);
+    expect(handoff.node.eventsOf("orphaned_hints_pending").at(-1)).to.deep.include({ waitingFor: [down] });
+    await handoff.connect(down!);
     const again = await handoff.sent(LONG_MS);
     expect(again).to.have.length(3);
     for (const hint of again) await handoff.respond(hint);
     expect(handoff.pending()).to.deep.equal({});
   });
 
-  it("do not wait behind those whose owners are away", async () => {
+  it("are not blocked by hints whose owners are down", async () => {
     handoff = await startHandoff(ring, 1);
     const names = Array.from({ length: 20 }, (_, i) => `key-${i}`);
-    const away = nodeId(6);
-    const free = names.filter((name) => !ownersOf(name).includes(away));
-    for (const name of names) await handoff.keep(name, "a", GONE);
-    await connectAll(away);
+    const down = nodeId(6);
+    const deliverable = names.filter((name) => !ownersOf(name).includes(down));
+    for (const name of names) await handoff.storeHint(name, "a", FORMER_MEMBER);
+    await connectAll(down);
     while (handoff.cluster.nowMs < 3_000 * names.length) {
       for (const hint of await handoff.sent(1_000)) await handoff.respond(hint);
     }
-    expect(handoff.pending()).to.deep.equal({ [GONE]: names.length - free.length });
+    expect(handoff.pending()).to.deep.equal({ [FORMER_MEMBER]: names.length - deliverable.length });
   });
 
-  it("are stored here where this node is a current owner, in its own data", async () => {
-    await handoff.keep(mine, "a", GONE);
+  it("are stored in this node's own data if it is a current owner", async () => {
+    await handoff.storeHint(localKey, "a", FORMER_MEMBER);
     await connectAll();
     const sent = await handoff.sent(INTERVAL_MS);
-    expect(sent.map(({ to }) => to.id)).to.have.members(ownersOf(mine).filter((id) => id !== SELF));
+    expect(sent.map(({ to }) => to.id)).to.have.members(ownersOf(localKey).filter((id) => id !== SELF));
     for (const hint of sent) await handoff.respond(hint);
     expect([handoff.pending(), handoff.node.disk.hints.rows.size]).to.deep.equal([{}, 0]);
-    expect(handoff.node.values(mine)).to.deep.equal(["a"]);
+    expect(handoff.node.values(localKey)).to.deep.equal(["a"]);
   });
 
-  it("stay where this node is a current owner and cannot store it", async () => {
-    await handoff.keep(mine, "a", GONE);
+  it("are kept if this node is a current owner and cannot store them", async () => {
+    await handoff.storeHint(localKey, "a", FORMER_MEMBER);
     await connectAll();
-    handoff.node.store.refuseWrites({ ok: false, code: "read_only", message: "the disk is full" });
+    handoff.node.store.rejectWrites({ ok: false, code: "read_only", message: "the disk is full" });
     for (const hint of await handoff.sent(INTERVAL_MS)) await handoff.respond(hint);
-    expect(handoff.pending()).to.deep.equal({ [GONE]: 1 });
+    expect(handoff.pending()).to.deep.equal({ [FORMER_MEMBER]: 1 });
     expect(handoff.node.eventsOf("orphaned_hints_pending")[0]).to.deep.include({ waitingFor: [SELF] });
   });
 
-  it("stay where they changed while they were delivered", async () => {
-    await handoff.keep(others, "a", GONE);
+  it("are kept if they changed during delivery", async () => {
+    await handoff.storeHint(remoteKey, "a", FORMER_MEMBER);
     await connectAll();
     const sent = await handoff.sent(INTERVAL_MS);
-    await handoff.keep(others, "b", GONE);
+    await handoff.storeHint(remoteKey, "b", FORMER_MEMBER);
     for (const hint of sent) await handoff.respond(hint);
-    expect(handoff.pending()).to.deep.equal({ [GONE]: 1 });
+    expect(handoff.pending()).to.deep.equal({ [FORMER_MEMBER]: 1 });
     const again = await handoff.sent(INTERVAL_MS);
     expect(valuesOf(again[0]!.request.body.record)).to.have.members(["a", "b"]);
     for (const hint of again) await handoff.respond(hint);
     expect(handoff.pending()).to.deep.equal({});
   });
 
-  it("stay where the ring gives the partition to others meanwhile, or the node is a member again", async () => {
-    await handoff.keep(others, "a", GONE);
+  it("are kept if the ring changes during delivery, and go to their node if it is a member again", async () => {
+    await handoff.storeHint(remoteKey, "a", FORMER_MEMBER);
     await connectAll();
     const sent = await handoff.sent(INTERVAL_MS);
-    await handoff.cluster.install({ ...ringOf({ members: membersOf(8), partitions: 64 }), epoch: 2 }, [
+    await handoff.cluster.install({ ...makeRing({ members: makeMembers(8), partitions: 64 }), epoch: 2 }, [
       handoff.node,
     ]);
     for (const hint of sent) await handoff.respond(hint);
-    expect(handoff.pending()).to.deep.equal({ [GONE]: 1 });
-    await handoff.connect(GONE);
+    expect(handoff.pending()).to.deep.equal({ [FORMER_MEMBER]: 1 });
+    await handoff.connect(FORMER_MEMBER);
     const [hint] = await handoff.sent(HANDOFF.maxSettleMs);
-    expect(hint!.to.id).to.equal(GONE);
+    expect(hint!.to.id).to.equal(FORMER_MEMBER);
     await handoff.respond(hint!);
     expect(handoff.pending()).to.deep.equal({});
   });
 
-  it("that are markers give the owners what this node has of the key", async () => {
-    await handoff.mark(others, "a", GONE);
+  it("deliver this node's own record if they are hint markers", async () => {
+    await handoff.addHintMarker(remoteKey, "a", FORMER_MEMBER);
     await connectAll();
     const sent = await handoff.sent(INTERVAL_MS);
     expect(sent.map(({ request }) => valuesOf(request.body.record))).to.deep.equal([["a"], ["a"], ["a"]]);

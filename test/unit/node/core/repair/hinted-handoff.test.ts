@@ -4,18 +4,18 @@ import { WRITE_TIMEOUT_MS } from "../../../../../node/core/storage/timeouts.ts";
 import { partitionOf } from "../../../../../node/core/ring/ring.ts";
 import { READ } from "../../../../../node/core/rpc/replica-endpoints.ts";
 import { valuesOf } from "../cluster-harness.ts";
-import { membersOf, nodeId, ringOf } from "../reconfig/made-ring.ts";
+import { makeMembers, nodeId, makeRing } from "../reconfig/ring-fixtures.ts";
 import { keyNamed } from "../storage/sample-writes.ts";
 import { type Handoff, INTERVAL_MS, startHandoff } from "./handoff-helpers.ts";
 
 const OWNER = nodeId(1);
 const OTHER = nodeId(2);
 const MAX_PAUSE_MS = 5_000;
-const STRANGER = nodeId(9);
+const NON_MEMBER = nodeId(9);
 
 /** Node 0 owns nothing and the other seven own every key, so node 0 is a fallback for any of them. */
-const ring = ringOf({
-  members: membersOf(8),
+const ring = makeRing({
+  members: makeMembers(8),
   replicas: 7,
   owners: Array.from({ length: 8 }, (_, partition) => 1 + (partition % 7)),
 });
@@ -27,47 +27,47 @@ describe("HintedHandoff", () => {
     handoff = await startHandoff(ring);
   });
 
-  it("names the ring by which the owner was chosen, and keeps the hint where the owner has a later one", async () => {
-    const [transfer, flipped] = [2, 3].map((epoch) => ({ ...ring, epoch }));
+  it("sends the ring version with a hint, and keeps the hint if the owner has a newer ring", async () => {
+    const [transfer, cutover] = [2, 3].map((epoch) => ({ ...ring, epoch }));
     await handoff.cluster.install(transfer!, [handoff.node]);
-    await handoff.keep("cart", "a", OWNER);
+    await handoff.storeHint("cart", "a", OWNER);
     await handoff.connect(OWNER);
     await handoff.cluster.advance(HANDOFF.maxSettleMs);
     const [hint] = await handoff.sent();
-    expect(hint!.request.planned).to.deep.equal({ generation: 0, epoch: 2 });
-    await handoff.respond(hint!, { status: "stale", theirs: flipped! });
+    expect(hint!.request.ringVersion).to.deep.equal({ generation: 0, epoch: 2 });
+    await handoff.respond(hint!, { status: "stale", replicaRing: cutover! });
     expect(handoff.pending()).to.deep.equal({ [OWNER]: 1 });
-    await handoff.cluster.install(flipped!, [handoff.node]);
+    await handoff.cluster.install(cutover!, [handoff.node]);
     await handoff.cluster.node(OWNER).restart();
     await handoff.cluster.advance(HANDOFF.maxSettleMs);
     const [again] = await handoff.sent();
-    expect(again!.request.planned).to.deep.equal({ generation: 0, epoch: 3 });
+    expect(again!.request.ringVersion).to.deep.equal({ generation: 0, epoch: 3 });
     await handoff.respond(again!);
     expect(handoff.pending()).to.deep.equal({});
   });
 
-  it("sends a hint soon after its owner connects, as a plain record on the bulk lane", async () => {
-    await handoff.keep("cart", "a", OWNER);
+  it("sends a hint soon after its owner connects, as an ordinary record at bulk priority", async () => {
+    await handoff.storeHint("cart", "a", OWNER);
     await handoff.connect(OWNER);
     expect(await handoff.sent()).to.deep.equal([]);
     await handoff.cluster.advance(HANDOFF.maxSettleMs);
     const [hint, ...more] = await handoff.sent();
     expect(more).to.deep.equal([]);
-    expect([hint!.to.id, hint!.lane]).to.deep.equal([OWNER, "bulk"]);
+    expect([hint!.to.id, hint!.priority]).to.deep.equal([OWNER, "bulk"]);
     expect(hint!.request.body).to.deep.include({ hintFor: [], position: keyNamed("cart").position });
     expect(valuesOf(hint!.request.body.record)).to.deep.equal(["a"]);
   });
 
-  it("finds within a scan what was kept while its owner was connected all the time", async () => {
+  it("delivers a hint for an already connected owner within one interval", async () => {
     await handoff.connect(OWNER);
     await handoff.cluster.advance(1_000);
-    await handoff.keep("cart", "a", OWNER);
+    await handoff.storeHint("cart", "a", OWNER);
     await handoff.cluster.advance(INTERVAL_MS);
     expect(await handoff.sent()).to.have.length(1);
   });
 
-  it("forgets a hint once the owner has acknowledged it, and not before", async () => {
-    await handoff.keep("cart", "a", OWNER);
+  it("deletes a hint only after the owner has acknowledged it", async () => {
+    await handoff.storeHint("cart", "a", OWNER);
     await handoff.connect(OWNER);
     await handoff.cluster.advance(1_000);
     const [hint] = await handoff.sent();
@@ -79,12 +79,12 @@ describe("HintedHandoff", () => {
     ]);
   });
 
-  it("keeps a hint that changed while it was delivered, and delivers soon what it has become", async () => {
-    await handoff.keep("cart", "a", OWNER);
+  it("keeps a hint that changed during delivery, and soon delivers the new version", async () => {
+    await handoff.storeHint("cart", "a", OWNER);
     await handoff.connect(OWNER);
     await handoff.cluster.advance(1_000);
     const [hint] = await handoff.sent();
-    await handoff.keep("cart", "b", OWNER);
+    await handoff.storeHint("cart", "b", OWNER);
     await handoff.respond(hint!);
     expect(handoff.pending()).to.deep.equal({ [OWNER]: 1 });
     await handoff.cluster.advance(HANDOFF.maxSettleMs);
@@ -94,8 +94,8 @@ describe("HintedHandoff", () => {
     expect(handoff.pending()).to.deep.equal({});
   });
 
-  it("keeps a row that waits for two owners until both have it", async () => {
-    await handoff.keep("cart", "a", OWNER, OTHER);
+  it("keeps a hint for two owners until both have it", async () => {
+    await handoff.storeHint("cart", "a", OWNER, OTHER);
     await handoff.connect(OWNER);
     await handoff.cluster.advance(1_000);
     await handoff.respond((await handoff.sent())[0]!);
@@ -108,13 +108,13 @@ describe("HintedHandoff", () => {
     expect(handoff.node.disk.hints.rows.size).to.equal(0);
   });
 
-  it("delivers for a marker what this node holds by then, and forgets it once that is acknowledged", async () => {
-    await handoff.mark("cart", "a", OWNER);
+  it("delivers the current local record for a hint marker, and deletes the marker once that is acknowledged", async () => {
+    await handoff.addHintMarker("cart", "a", OWNER);
     await handoff.connect(OWNER);
     await handoff.cluster.advance(1_000);
     const [hint] = await handoff.sent();
     expect(valuesOf(hint!.request.body.record)).to.deep.equal(["a"]);
-    await handoff.mark("cart", "b", OWNER);
+    await handoff.addHintMarker("cart", "b", OWNER);
     await handoff.respond(hint!);
     expect(handoff.pending(), "the owner has not seen b").to.deep.equal({ [OWNER]: 1 });
     const [again] = await handoff.sent(INTERVAL_MS);
@@ -123,8 +123,8 @@ describe("HintedHandoff", () => {
     expect([handoff.pending(), handoff.node.store.rows().markers]).to.deep.equal([{}, 0]);
   });
 
-  it("drops a marker whose record is lost, and says so", async () => {
-    await handoff.mark("cart", "a", OWNER);
+  it("drops and reports a hint marker whose record is missing", async () => {
+    await handoff.addHintMarker("cart", "a", OWNER);
     handoff.node.loseRow("cart");
     await handoff.connect(OWNER);
     await handoff.cluster.advance(1_000);
@@ -136,9 +136,9 @@ describe("HintedHandoff", () => {
     expect(handoff.node.eventsOf("handoff_interrupted")).to.deep.equal([]);
   });
 
-  it("delivers in batches, the next one only when the last one is answered, pausing if the node has clients", async () => {
+  it("delivers one batch at a time, and throttles if the node is serving clients", async () => {
     handoff = await startHandoff(ring, 4);
-    for (let i = 0; i < 10; i++) await handoff.keep(`key-${i}`, "v", OWNER);
+    for (let i = 0; i < 10; i++) await handoff.storeHint(`key-${i}`, "v", OWNER);
     await handoff.connect(OWNER);
     await handoff.cluster.advance(HANDOFF.maxSettleMs);
     const sizes: number[] = [];
@@ -150,34 +150,34 @@ describe("HintedHandoff", () => {
       // A read on behalf of a client.
       await handoff.cluster
         .node(OWNER)
-        .call(handoff.node, READ, { planned: ring, body: { ...keyNamed("other"), want: "digest" } });
+        .call(handoff.node, READ, { ringVersion: ring, body: { ...keyNamed("other"), want: "digest" } });
       for (const hint of batch) await handoff.respond(hint);
-      expect(await handoff.sent(), "no pause").to.deep.equal([]);
+      expect(await handoff.sent(), "throttled").to.deep.equal([]);
       await handoff.cluster.advance(MAX_PAUSE_MS);
     }
     expect(sizes).to.deep.equal([4, 4, 2, 0]);
     expect(handoff.node.disk.hints.rows.size).to.equal(0);
   });
 
-  it("stops at a silent owner, passes its batch over and comes back to it", async () => {
+  it("stops when an owner times out, skips that batch, and retries it later", async () => {
     handoff = await startHandoff(ring, 1);
-    for (const name of ["x", "y"]) await handoff.keep(name, "v", OWNER);
+    for (const name of ["x", "y"]) await handoff.storeHint(name, "v", OWNER);
     await handoff.connect(OWNER);
     await handoff.cluster.advance(1_000);
-    const [silent] = await handoff.sent();
+    const [timedOut] = await handoff.sent();
     await handoff.cluster.advance(HANDOFF.acknowledgeTimeoutMs + 100);
     expect(handoff.node.eventsOf("handoff_interrupted")).to.have.length(1);
     const [second] = await handoff.sent(INTERVAL_MS);
-    expect(second!.request.body.position).to.not.deep.equal(silent!.request.body.position);
+    expect(second!.request.body.position).to.not.deep.equal(timedOut!.request.body.position);
     await handoff.respond(second!);
     const [again] = await handoff.sent(INTERVAL_MS);
-    expect(again!.request.body.position).to.deep.equal(silent!.request.body.position);
+    expect(again!.request.body.position).to.deep.equal(timedOut!.request.body.position);
     await handoff.respond(again!);
     expect(handoff.node.disk.hints.rows.size).to.equal(0);
   });
 
-  it("tries an owner that stays silent more and more rarely, and at once when it connects anew", async () => {
-    await handoff.keep("cart", "a", OWNER);
+  it("backs off while an owner is unresponsive, and retries immediately when it reconnects", async () => {
+    await handoff.storeHint("cart", "a", OWNER);
     await handoff.connect(OWNER);
     const attempts: number[] = [];
     while (handoff.cluster.nowMs < 200_000) {
@@ -196,9 +196,9 @@ describe("HintedHandoff", () => {
     expect((await handoff.sent()).length, `within ${handoff.cluster.nowMs - connectedMs} ms`).to.equal(1);
   });
 
-  it("goes on past a record that its owner never takes, and keeps it", async () => {
+  it("skips and keeps a hint that its owner permanently rejects", async () => {
     handoff = await startHandoff(ring, 1);
-    for (const name of ["x", "y"]) await handoff.keep(name, "v", OWNER);
+    for (const name of ["x", "y"]) await handoff.storeHint(name, "v", OWNER);
     await handoff.connect(OWNER);
     await handoff.cluster.advance(1_000);
     await handoff.respond((await handoff.sent())[0]!, { ok: false, code: "key_collision", message: "taken" });
@@ -208,20 +208,20 @@ describe("HintedHandoff", () => {
       1,
       [],
     ]);
-    const fates = handoff.node.eventsOf("hints_sent").flatMap((event) => event.fates);
-    expect(fates).to.deep.equal(["refused", "delivered"]);
+    const results = handoff.node.eventsOf("hints_sent").flatMap((event) => event.results);
+    expect(results).to.deep.equal(["rejected", "delivered"]);
   });
 
-  it("leaves the hints of a node that is no member, connected or not", async () => {
-    await handoff.keep("cart", "a", STRANGER);
-    await handoff.connect(STRANGER);
+  it("does not deliver hints to a non-member, even if it is connected", async () => {
+    await handoff.storeHint("cart", "a", NON_MEMBER);
+    await handoff.connect(NON_MEMBER);
     await handoff.cluster.advance(3 * INTERVAL_MS);
     expect(await handoff.sent()).to.deep.equal([]);
-    expect(handoff.pending()).to.deep.equal({ [STRANGER]: 1 });
+    expect(handoff.pending()).to.deep.equal({ [NON_MEMBER]: 1 });
   });
 
-  it("strikes off a hint that has rotted, reports it, and delivers the others", async () => {
-    for (const name of ["x", "y"]) await handoff.keep(name, "v", OWNER);
+  it("deletes and reports a corrupt hint, and delivers the others", async () => {
+    for (const name of ["x", "y"]) await handoff.storeHint(name, "v", OWNER);
     handoff.node.corruptRow("x", "hints");
     await handoff.connect(OWNER);
     await handoff.cluster.advance(1_000);
@@ -236,8 +236,8 @@ describe("HintedHandoff", () => {
     ]);
   });
 
-  it("strikes off a rotten row owner by owner, each when it could have had it", async () => {
-    await handoff.keep("x", "v", OWNER, OTHER);
+  it("drops a corrupt hint for each owner separately, when that owner is reachable", async () => {
+    await handoff.storeHint("x", "v", OWNER, OTHER);
     handoff.node.corruptRow("x", "hints");
     await handoff.connect(OWNER);
     await handoff.cluster.advance(1_000);
@@ -249,16 +249,16 @@ describe("HintedHandoff", () => {
     expect([handoff.pending(), handoff.node.disk.hints.rows.size]).to.deep.equal([{}, 0]);
   });
 
-  it("strikes off a row of which nobody can say whom it is kept for", async () => {
-    await handoff.keep("x", "v", OWNER);
+  it("deletes a hint that has no owner", async () => {
+    await handoff.storeHint("x", "v", OWNER);
     handoff.node.disk.hints.putRow({ ...handoff.node.row("x", "hints")!, hintFor: [] });
     await handoff.cluster.advance(INTERVAL_MS);
     expect(handoff.node.disk.hints.rows.size).to.equal(0);
     expect(handoff.node.eventsOf("hint_lost").map(({ peerId }) => peerId)).to.deep.equal(["unknown"]);
   });
 
-  it("strikes off a marker whose record has rotted, and has the record fetched from elsewhere", async () => {
-    await handoff.mark("x", "v", OWNER);
+  it("deletes a hint marker whose record is corrupt, and has the record repaired", async () => {
+    await handoff.addHintMarker("x", "v", OWNER);
     handoff.node.corruptRow("x");
     const corruptRows: Uint8Array[] = [];
     handoff.node.core.antiEntropy.corruptRowFound = (position) => void corruptRows.push(position);
@@ -268,9 +268,9 @@ describe("HintedHandoff", () => {
     expect(handoff.node.eventsOf("hint_lost")).to.have.length(1);
   });
 
-  it("serves a bounded number of owners at once, and the others as soon as one of these is done", async () => {
+  it("delivers to a bounded number of owners concurrently, and starts the next when one finishes", async () => {
     const owners = [1, 2, 3, 4, 5, 6, 7].map(nodeId);
-    await handoff.keep("cart", "a", ...owners);
+    await handoff.storeHint("cart", "a", ...owners);
     await handoff.connect(...owners);
     await handoff.cluster.advance(1_000);
     const first = await handoff.sent();
@@ -283,22 +283,22 @@ describe("HintedHandoff", () => {
     expect(handoff.node.disk.hints.rows.size).to.equal(0);
   });
 
-  it("gives the owner's turn back when the own disk does not strike it off, and delivers again", async () => {
-    await handoff.keep("x", "value", OWNER);
+  it("releases the owner's slot if deleting a delivered hint times out, and retries later", async () => {
+    await handoff.storeHint("x", "value", OWNER);
     await handoff.connect(OWNER);
     await handoff.cluster.advance(1_000);
     const [first] = await handoff.sent();
     const resumeWriter = handoff.node.stallWriter();
     await handoff.respond(first!);
     await handoff.cluster.advance(WRITE_TIMEOUT_MS);
-    expect(handoff.node.eventsOf("hints_sent")[0]).to.deep.include({ fates: ["delete_failed"] });
+    expect(handoff.node.eventsOf("hints_sent")[0]).to.deep.include({ results: ["delete_failed"] });
     resumeWriter();
     await handoff.cluster.advance(INTERVAL_MS - 500);
     expect(handoff.node.disk.hints.rows.size).to.equal(0);
   });
 
-  it("has the indexes made anew where hints are counted that two rounds do not find", async () => {
-    await handoff.keep("x", "value", OWNER);
+  it("rebuilds the indexes if two rounds find none of the counted hints", async () => {
+    await handoff.storeHint("x", "value", OWNER);
     handoff.node.disk.hints.hasCorruptIndex = true;
     await handoff.connect(OWNER);
     await handoff.cluster.advance(1_000);
@@ -308,9 +308,9 @@ describe("HintedHandoff", () => {
     expect([handoff.node.disk.hints.rows.size, handoff.pending()]).to.deep.equal([0, {}]);
   });
 
-  it("gives the owner's turn back when the own disk does not mend a rotten hint", async () => {
-    await handoff.keep("x", "value", OWNER);
-    await handoff.keep("y", "sound", OWNER);
+  it("releases the owner's slot if repairing a corrupt hint times out", async () => {
+    await handoff.storeHint("x", "value", OWNER);
+    await handoff.storeHint("y", "valid", OWNER);
     handoff.node.corruptRow("x", "hints");
     handoff.node.stallWriter();
     await handoff.connect(OWNER);

@@ -4,19 +4,19 @@ import type { CoreEvent } from "../../../../../node/core/ports/events.ts";
 import type { MerkleStore, VerifyQuery, VerifyRead } from "../../../../../node/core/ports/replica-store.ts";
 import { Scrub } from "../../../../../node/core/repair/scrub.ts";
 import { Throttle } from "../../../../../node/core/scheduling.ts";
-import { idleWorld } from "../rpc/rpc-fixtures.ts";
+import { idleRuntime } from "../rpc/rpc-fixtures.ts";
 
 const HOUR_MS = 3_600_000;
 
 /** A scrubber with a fake store and a manual clock. */
 class ScrubHarness {
-  readonly asked: { atMs: number; after: string }[] = [];
+  readonly queries: { atMs: number; after: string }[] = [];
   readonly rebuilt: number[][] = [];
-  readonly relisted: Uint8Array[] = [];
+  readonly reindexed: Uint8Array[] = [];
   readonly reread: { atMs: number; leaf: number }[] = [];
   readonly corrupt: Uint8Array[] = [];
   readonly events: CoreEvent[] = [];
-  answer: (query: VerifyQuery) => VerifyRead = () => read({});
+  respond: (query: VerifyQuery) => VerifyRead = () => read({});
   random = 128;
   nowMs = 0;
   #timer: { atMs: number; run: () => void } | undefined;
@@ -24,18 +24,18 @@ class ScrubHarness {
   constructor() {
     const merkle: Partial<MerkleStore> = {
       verifyRows: (query) => {
-        this.asked.push({
+        this.queries.push({
           atMs: this.nowMs,
           after: query.after === undefined ? "start" : String(query.after[0]),
         });
-        return Promise.resolve(this.answer(query));
+        return Promise.resolve(this.respond(query));
       },
       rebuildLeaves: (leaves) => {
         this.rebuilt.push([...leaves]);
         return Promise.resolve({ ok: true });
       },
-      relistRows: (positions) => {
-        this.relisted.push(...positions);
+      reindexExpiry: (positions) => {
+        this.reindexed.push(...positions);
         return Promise.resolve({ ok: true });
       },
       rereadRows: (leaf) => {
@@ -44,7 +44,7 @@ class ScrubHarness {
       },
     };
     const scrub = new Scrub({
-      ...idleWorld,
+      ...idleRuntime,
       merkle: merkle as MerkleStore,
       throttle: new Throttle({ clock: wallClock, timers: nodeTimers }),
       scrubIntervalMs: HOUR_MS,
@@ -73,73 +73,76 @@ class ScrubHarness {
   }
 }
 
-function read(more: Partial<VerifyRead & { status: "read" }>): VerifyRead {
+function read(overrides: Partial<VerifyRead & { status: "read" }>): VerifyRead {
   return {
     status: "read",
     rowsChecked: 1,
     corrupt: [],
-    leavesWrong: [],
-    mislisted: [],
+    invalidLeaves: [],
+    misindexed: [],
     next: undefined,
-    ...more,
+    ...overrides,
   };
 }
 
-describe("the scrub", () => {
-  it("begins somewhere, goes round, and takes an interval for it however many steps there are", async () => {
+describe("scrubber", () => {
+  it("starts at a random position, wraps around, and spreads a full pass over one interval", async () => {
     const harness = new ScrubHarness();
-    harness.answer = ({ after }) => {
+    harness.respond = ({ after }) => {
       const next = (after === undefined ? 0 : after[0]!) + 32;
       return read({ next: next < 256 ? new Uint8Array(16).fill(next, 0, 1) : undefined });
     };
     await harness.steps(9);
-    const afters = harness.asked.map(({ after }) => after);
-    expect(afters).to.deep.equal(["128", "160", "192", "224", "start", "32", "64", "96", "128"]);
-    const roundMs = harness.asked[8]!.atMs - harness.asked[0]!.atMs;
+    const cursors = harness.queries.map(({ after }) => after);
+    expect(cursors).to.deep.equal(["128", "160", "192", "224", "start", "32", "64", "96", "128"]);
+    const roundMs = harness.queries[8]!.atMs - harness.queries[0]!.atMs;
     expect(roundMs).to.be.within(HOUR_MS * 0.99, HOUR_MS);
   });
 
-  it("reports corrupt rows, has wrong leaves computed anew, and says what it did", async () => {
+  it("reports corrupt rows, rebuilds incorrect leaves, and emits its counts", async () => {
     const harness = new ScrubHarness();
     const position = new Uint8Array(16).fill(3);
     const mislisted = [new Uint8Array(16)];
-    harness.answer = () => read({ rowsChecked: 7, corrupt: [position], leavesWrong: [5, 9], mislisted });
+    harness.respond = () =>
+      read({ rowsChecked: 7, corrupt: [position], invalidLeaves: [5, 9], misindexed: mislisted });
     await harness.steps(1);
     expect(harness.corrupt).to.deep.equal([position]);
     expect(harness.rebuilt).to.deep.equal([[5, 9]]);
-    expect(harness.relisted).to.deep.equal(mislisted);
-    expect(harness.events).to.deep.equal([{ kind: "scrub_batch_finished", rows: 7, corrupt: 1, leavesRebuilt: 2 }]);
+    expect(harness.reindexed).to.deep.equal(mislisted);
+    expect(harness.events).to.deep.equal([
+      { kind: "scrub_batch_finished", rows: 7, corrupt: 1, leavesRebuilt: 2 },
+    ]);
   });
 
-  it("says that the disk refused, and tries the same rows again", async () => {
+  it("reports a disk error and retries the same rows", async () => {
     const harness = new ScrubHarness();
-    harness.answer = () => ({ status: "failed", message: "disk" });
+    harness.respond = () => ({ status: "failed", message: "disk" });
     await harness.steps(2);
     expect(harness.events).to.deep.equal([
       { kind: "scrub_failed", message: "disk" },
       { kind: "scrub_failed", message: "disk" },
     ]);
-    expect(harness.asked.map(({ after }) => after)).to.deep.equal(["128", "128"]);
-    expect(harness.asked[1]!.atMs - harness.asked[0]!.atMs).to.equal(10_000);
+    expect(harness.queries.map(({ after }) => after)).to.deep.equal(["128", "128"]);
+    expect(harness.queries[1]!.atMs - harness.queries[0]!.atMs).to.equal(10_000);
   });
 
-  it("has the writer read what it cannot read itself, once an hour", async () => {
+  it("has the writer reread unreadable rows once an hour", async () => {
     const harness = new ScrubHarness();
-    harness.answer = () => ({ status: "failed", message: "malformed" });
+    harness.respond = () => ({ status: "failed", message: "malformed" });
     await harness.steps(400);
     expect(harness.reread.map(({ leaf }) => leaf)).to.deep.equal([131_586, 131_586]);
     expect(harness.reread[1]!.atMs - harness.reread[0]!.atMs).to.equal(HOUR_MS);
   });
 
-  it("leaves a place that it cannot read, and goes on elsewhere", async () => {
+  it("skips an unreadable position and continues elsewhere", async () => {
     const harness = new ScrubHarness();
     const isBroken = (after: Uint8Array | undefined): boolean => after?.[0] === 128;
-    harness.answer = ({ after }) =>
+    harness.respond = ({ after }) =>
       isBroken(after)
         ? { status: "failed", message: "disk" }
         : read({ next: new Uint8Array(16).fill(128, 0, 1) });
     harness.random = 7;
     await harness.steps(4);
-    expect(harness.asked.map(({ after }) => after)).to.deep.equal(["128", "128", "7", "128"]);
+    expect(harness.queries.map(({ after }) => after)).to.deep.equal(["128", "128", "7", "128"]);
   });
 });

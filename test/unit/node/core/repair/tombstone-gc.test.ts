@@ -1,36 +1,40 @@
 import { expect } from "chai";
 import type { NodeId } from "../../../../../node/core/node-id.ts";
-import type { SealClock } from "../../../../../node/core/ports/database.ts";
+import type { GcEpoch } from "../../../../../node/core/ports/database.ts";
 import { LEAF_COUNT } from "../../../../../node/core/ports/replica-store.ts";
-import { SEAL, MAX_SEALED_AT_ONCE, type SealRequest } from "../../../../../node/core/repair/gc-protocol.ts";
+import {
+  TOMBSTONE_GC,
+  MAX_GC_BATCH_ROWS,
+  type GcRequest,
+} from "../../../../../node/core/repair/gc-protocol.ts";
 import {
   passRound,
   reachRound,
-  SealableSweep,
-  type SealCalls,
-  SealGroups,
+  CollectableScan,
+  type GcClient,
+  RowGroups,
 } from "../../../../../node/core/repair/tombstone-gc.ts";
-import { boundOf } from "../../../../../node/core/storage/merkle/leaves.ts";
+import { leafLowerBound } from "../../../../../node/core/storage/merkle/leaves.ts";
 import { decodeRecord } from "../../../../../node/core/version/codec.ts";
 import { emptyVectorClock } from "../../../../../node/core/version/vector-clock.ts";
 import { type ClusterHarness, startCluster, type TestNode } from "../cluster-harness.ts";
-import { leave } from "../reconfig/change-scenes.ts";
-import { changed, stepped } from "../reconfig/changed-rings.ts";
-import { member, membersOf, nodeId, ringOf } from "../reconfig/made-ring.ts";
+import { leave } from "../reconfig/change-fixtures.ts";
+import { applyChange, mustApplyStep } from "../reconfig/step-fixtures.ts";
+import { member, makeMembers, nodeId, makeRing } from "../reconfig/ring-fixtures.ts";
 import { requestOf } from "../rpc/rpc-fixtures.ts";
 import { keyNamed, OWNER_A, seenBytes } from "../storage/sample-writes.ts";
 
 const keys = Array.from({ length: 12 }, (_, i) => `key-${i}`);
 const INTERVAL_MS = 1_000;
-const PAUSE_MS = 12_000;
-const ROUND_MS = 3 * INTERVAL_MS + 1.1 * PAUSE_MS;
+const GRACE_MS = 12_000;
+const ROUND_MS = 3 * INTERVAL_MS + 1.1 * GRACE_MS;
 /** Long enough for a request to a member to time out, including its retries. */
 const TIMEOUT_MS = 32_000;
-const ring = ringOf({ members: membersOf(4), partitions: 8 });
+const ring = makeRing({ members: makeMembers(4), partitions: 8 });
 const settings = {
   tombstoneGcIntervalMs: INTERVAL_MS,
-  tombstoneGcGraceMs: PAUSE_MS,
-  maxRequestTimeoutMs: PAUSE_MS / 2,
+  tombstoneGcGraceMs: GRACE_MS,
+  maxRequestTimeoutMs: GRACE_MS / 2,
   // Only the failure detector is needed, because it detects stalls.
   gossipIntervalMs: 3_600_000,
   // Hints must stay where the tests put them.
@@ -38,7 +42,7 @@ const settings = {
 };
 
 /** Nodes 0 to 3 are members, and each has a tombstone for every key. */
-describe("seals", () => {
+describe("tombstone GC", () => {
   let cluster: ClusterHarness;
   let members: readonly TestNode[];
   /** The record of key-0 before it was deleted. */
@@ -52,144 +56,144 @@ describe("seals", () => {
     value = first.record("key-0")!;
     for (const key of keys)
       await first.put(key, "", {
-        seen: seenBytes(decodeRecord(first.record(key)!).coverage),
+        seen: seenBytes(decodeRecord(first.record(key)!).vectorClock),
         tombstone: true,
       });
     await first.copyTo(members.slice(1), keys);
   });
 
-  function begin(nodes = members): void {
+  function enableGc(nodes = members): void {
     for (const node of nodes) node.enable("tombstoneGc");
   }
 
-  const left = (): number =>
+  const countRows = (): number =>
     cluster.nodes.reduce((sum, { disk }) => sum + disk.data.rows.size + disk.hints.rows.size, 0);
-  const outcomes = (): string[] =>
-    members.flatMap((node) => (node.isUp ? (node.core.seals.lastRound()?.outcome ?? []) : []));
+  const statuses = (): string[] =>
+    members.flatMap((node) => (node.isUp ? (node.core.tombstoneGc.lastRound()?.status ?? []) : []));
 
-  async function keepHint({ store }: TestNode): Promise<void> {
+  async function storeHint({ store }: TestNode): Promise<void> {
     await cluster.run(
       store.store({ position: keyNamed("key-0").position, record: value, hintFor: [OWNER_A] }),
     );
   }
 
-  function dropRequests(node: TestNode, matches: (request: SealRequest) => boolean): () => void {
+  function dropRequests(node: TestNode, matches: (request: GcRequest) => boolean): () => void {
     return cluster.drop(
       ({ to, endpoint, isResponse, bytes }) =>
-        to === node && endpoint === "seal" && !isResponse && matches(requestOf(SEAL, bytes)),
+        to === node && endpoint === "tombstone_gc" && !isResponse && matches(requestOf(TOMBSTONE_GC, bytes)),
     );
   }
 
-  it("forget everywhere what is deleted everywhere, and not before the pause is over", async () => {
-    begin();
-    await cluster.advance(PAUSE_MS);
-    expect(left()).to.equal(4 * keys.length);
+  it("purges a key that is deleted on all members, but only after the grace period", async () => {
+    enableGc();
+    await cluster.advance(GRACE_MS);
+    expect(countRows()).to.equal(4 * keys.length);
     await cluster.advance(ROUND_MS);
-    expect(left()).to.equal(0);
-    expect(outcomes()).to.include("sealed");
+    expect(countRows()).to.equal(0);
+    expect(statuses()).to.include("completed");
   });
 
-  it("leave a key alone of which a stand-in keeps the value, and forget the others", async () => {
-    await keepHint(cluster.nodes[3]!);
-    begin();
+  it("skips a key whose value is still in a fallback node's hint, and purges the others", async () => {
+    await storeHint(cluster.nodes[3]!);
+    enableGc();
     await cluster.advance(2 * ROUND_MS);
-    expect(left()).to.equal(4 + 1);
+    expect(countRows()).to.equal(4 + 1);
     for (const node of members) expect(node.row("key-0")).to.not.equal(undefined);
   });
 
-  it("leave a key alone to which something came between the passes, though it is gone by the second", async () => {
-    begin();
+  it("skips a key that was written between the passes, even if that write is gone by the second", async () => {
+    enableGc();
     await cluster.advance(2 * INTERVAL_MS);
-    const standIn = cluster.nodes[3]!;
-    await keepHint(standIn);
-    standIn.loseRow("key-0", "hints");
+    const fallback = cluster.nodes[3]!;
+    await storeHint(fallback);
+    fallback.loseRow("key-0", "hints");
     await cluster.advance(ROUND_MS - 3 * INTERVAL_MS);
-    expect(left()).to.equal(4);
+    expect(countRows()).to.equal(4);
   });
 
-  const hindrances: readonly (readonly [string, string, (node: TestNode) => unknown])[] = [
-    ["is away", "silent", (node) => node.crash()],
+  const obstacles: readonly (readonly [string, string, (node: TestNode) => unknown])[] = [
+    ["is down", "timeout", (node) => node.crash()],
     [
-      "does not answer the second time",
-      "silent",
-      (node) => dropRequests(node, (request) => request.kind === "ask" && request.since !== undefined),
+      "does not respond to the second pass",
+      "timeout",
+      (node) => dropRequests(node, (request) => request.kind === "check" && request.since !== undefined),
     ],
     ["has lost data", "recovering", (node) => node.core.recovery.beforeFirstRing(true)],
   ];
-  for (const [title, outcome, hinder] of hindrances) {
-    it(`forget nothing while a member ${title}`, async () => {
-      hinder(members[3]!);
-      begin(members.slice(0, 3));
+  for (const [title, status, inject] of obstacles) {
+    it(`purges nothing while a member ${title}`, async () => {
+      inject(members[3]!);
+      enableGc(members.slice(0, 3));
       await cluster.advance(ROUND_MS + TIMEOUT_MS);
-      expect(left()).to.equal(4 * keys.length);
-      expect(new Set(outcomes())).to.deep.equal(new Set([outcome]));
+      expect(countRows()).to.equal(4 * keys.length);
+      expect(new Set(statuses())).to.deep.equal(new Set([status]));
     });
   }
 
-  it("forget nothing where a member stood still since the first pass", async () => {
-    begin();
+  it("purges nothing if a member has stalled since the first pass", async () => {
+    enableGc();
     await cluster.advance(2 * INTERVAL_MS);
     members[3]!.pause(1_000);
     await cluster.advance(ROUND_MS - 3 * INTERVAL_MS);
-    expect(left()).to.equal(4 * keys.length);
-    expect(outcomes()).to.include("unsteady");
+    expect(countRows()).to.equal(4 * keys.length);
+    expect(statuses()).to.include("interrupted");
   });
 
-  it("forget nothing where the ring has changed since the first pass", async () => {
-    begin();
+  it("purges nothing if the ring has changed since the first pass", async () => {
+    enableGc();
     await cluster.advance(2 * INTERVAL_MS);
     await cluster.install({ ...ring, epoch: 2 }, members);
     await cluster.advance(ROUND_MS - 3 * INTERVAL_MS);
-    expect(left()).to.equal(4 * keys.length);
-    expect(outcomes()).to.include("changing");
+    expect(countRows()).to.equal(4 * keys.length);
+    expect(statuses()).to.include("ring_changing");
   });
 
-  it("ask nodes that have left and still keep copies; not for ever, and not once those are gone", async () => {
-    const gone = cluster.nodes[4]!;
-    await keepHint(gone);
-    const { ended } = changed(ringOf({ members: membersOf(5), partitions: 8 }), leave(member(4)));
+  it("includes a departed node in its rounds until that node is released", async () => {
+    const departed = cluster.nodes[4]!;
+    await storeHint(departed);
+    const { ended } = applyChange(makeRing({ members: makeMembers(5), partitions: 8 }), leave(member(4)));
     await cluster.install(ended);
-    begin();
+    enableGc();
     await cluster.advance(2 * ROUND_MS);
-    expect(left()).to.equal(4 + 1);
-    gone.crash();
+    expect(countRows()).to.equal(4 + 1);
+    departed.crash();
     await cluster.advance(ROUND_MS);
-    expect(outcomes()).to.include("silent");
-    await cluster.install(stepped(ended, { kind: "release", node: gone.id }), members);
-    gone.loseRow("key-0", "hints");
+    expect(statuses()).to.include("timeout");
+    await cluster.install(mustApplyStep(ended, { kind: "release", node: departed.id }), members);
+    departed.loseRow("key-0", "hints");
     await cluster.advance(2 * ROUND_MS);
-    expect(left()).to.equal(0);
+    expect(countRows()).to.equal(0);
   });
 
-  it("leave it to a later round where a member was not told", async () => {
-    const deaf = cluster.nodes[3]!;
-    const restore = dropRequests(deaf, ({ kind }) => kind === "seal");
-    begin();
+  it("purges the rows in a later round if a member missed the purge request", async () => {
+    const unreachable = cluster.nodes[3]!;
+    const restore = dropRequests(unreachable, ({ kind }) => kind === "purge");
+    enableGc();
     await cluster.advance(ROUND_MS);
-    const kept = deaf.disk.data.rows.size;
-    expect(kept).to.be.greaterThan(0);
-    expect(left()).to.be.within(kept, kept + 4 * keys.length - 1);
+    const remaining = unreachable.disk.data.rows.size;
+    expect(remaining).to.be.greaterThan(0);
+    expect(countRows()).to.be.within(remaining, remaining + 4 * keys.length - 1);
     restore();
     await cluster.advance(2 * ROUND_MS);
     for (const { disk } of members.slice(0, 3)) expect(disk.data.rows.size).to.equal(0);
   });
 
-  it("decline what nodes ask that are no members", async () => {
-    const request = { kind: "seal", rows: [] } as const;
-    const { response } = await cluster.nodes[4]!.call(members[0]!, SEAL, request);
+  it("rejects requests from non-members", async () => {
+    const request = { kind: "purge", rows: [] } as const;
+    const { response } = await cluster.nodes[4]!.call(members[0]!, TOMBSTONE_GC, request);
     expect(response).to.have.property("message").that.includes("is not in the ring");
   });
 
-  it("ask about groups of a bounded size, whatever the rows", async () => {
-    const groups = new SealGroups();
-    const row = { ...keyNamed("a"), coverage: emptyVectorClock, dots: [], endedMs: 0 };
-    for (let n = 0; n <= MAX_SEALED_AT_ONCE; n++) groups.add(row);
+  it("splits rows into groups of bounded count and size", async () => {
+    const groups = new RowGroups();
+    const row = { ...keyNamed("a"), vectorClock: emptyVectorClock, dots: [], endedMs: 0 };
+    for (let n = 0; n <= MAX_GC_BATCH_ROWS; n++) groups.add(row);
     groups.add({ ...row, key: new Uint8Array(600_000) });
     groups.add(row);
-    expect(groups.groups.map(({ length }) => length)).to.deep.equal([MAX_SEALED_AT_ONCE, 1, 1, 1]);
+    expect(groups.groups.map(({ length }) => length)).to.deep.equal([MAX_GC_BATCH_ROWS, 1, 1, 1]);
   });
 
-  it("walk over the partitions of which the node is the first owner, and no others", async () => {
+  it("scans only the partitions for which the node is the first owner", async () => {
     const found: string[] = [];
     for (const node of cluster.nodes.slice(0, 4)) {
       const state = {
@@ -201,61 +205,61 @@ describe("seals", () => {
           fallbacks: [],
         }),
       };
-      const sweep = new SealableSweep(cluster.nodes[0]!.store, state, node.id, 0);
-      while (!sweep.isDone) {
-        const read = await cluster.run(sweep.step());
+      const scan = new CollectableScan(cluster.nodes[0]!.store, state, node.id, 0);
+      while (!scan.isDone) {
+        const read = await cluster.run(scan.step());
         if (read.status === "read") found.push(...read.rows.map(({ key }) => Buffer.from(key).toString()));
       }
     }
     expect(found.sort()).to.deep.equal([...keys].sort());
-    expect(boundOf(LEAF_COUNT).length).to.equal(17);
+    expect(leafLowerBound(LEAF_COUNT).length).to.equal(17);
   });
 });
 
-describe("stamps of a seal round", () => {
+describe("GC epochs", () => {
   const members = [0, 1, 2].map(nodeId);
-  const fromEach = (clock: SealClock): SealClock[] => members.map(() => clock);
+  const fromEach = (clock: GcEpoch): GcEpoch[] => members.map(() => clock);
   const reached = new Map<NodeId, number>();
-  let stamps: SealClock[];
-  let silent: NodeId | undefined;
+  let epochs: GcEpoch[];
+  let unresponsive: NodeId | undefined;
 
-  const calls: Pick<SealCalls, "ask"> = {
-    ask: async (id, request) => {
-      if (request.kind !== "stamp") throw new Error(`asked for ${request.kind}`);
-      if (silent === id) return undefined;
-      stamps.push(request.clock);
+  const client: Pick<GcClient, "call"> = {
+    call: async (id, request) => {
+      if (request.kind !== "advance") throw new Error(`unexpected request: ${request.kind}`);
+      if (unresponsive === id) return undefined;
+      epochs.push(request.clock);
       const reachedBefore = reached.get(id) ?? 0;
       reached.set(id, Math.max(reachedBefore, request.clock.reached));
-      return { status: "stamped", reachedBefore };
+      return { status: "advanced", reachedBefore };
     },
   };
 
   beforeEach(() => {
     reached.clear();
-    stamps = [];
-    silent = undefined;
+    epochs = [];
+    unresponsive = undefined;
   });
 
-  it("have all members reach it by the time of day, and none pass it yet", async () => {
-    expect(await reachRound(members, 1_000.5, calls)).to.deep.equal({ round: 1_000 });
-    expect(stamps).to.deep.equal(fromEach({ reached: 1_000, passed: 0 }));
+  it("are first reached by all members, using the current time, and not yet passed", async () => {
+    expect(await reachRound(members, 1_000.5, client)).to.deep.equal({ round: 1_000 });
+    expect(epochs).to.deep.equal(fromEach({ reached: 1_000, passed: 0 }));
   });
 
-  it("have a greater number than any member had reached, whatever the clock says", async () => {
+  it("exceed every epoch that a member has reached, regardless of the clock", async () => {
     reached.set(members[1]!, 5_000);
-    expect(await reachRound(members, 1_000, calls)).to.deep.equal({ round: 5_001 });
+    expect(await reachRound(members, 1_000, client)).to.deep.equal({ round: 5_001 });
     expect([...reached.values()]).to.deep.equal([5_001, 5_001, 5_001]);
   });
 
-  it("have all members pass it later", async () => {
-    expect(await passRound(members, 1_000, calls)).to.equal(undefined);
-    expect(stamps).to.deep.equal(fromEach({ reached: 1_000, passed: 1_000 }));
+  it("are passed by all members in a second step", async () => {
+    expect(await passRound(members, 1_000, client)).to.equal(undefined);
+    expect(epochs).to.deep.equal(fromEach({ reached: 1_000, passed: 1_000 }));
   });
 
-  it("are no round where one member has not said that it took them", async () => {
-    silent = members[2];
-    const unstamped = { node: silent, reason: "silent" };
-    expect(await reachRound(members, 1_000, calls)).to.deep.equal(unstamped);
-    expect(await passRound(members, 1_000, calls)).to.deep.equal(unstamped);
+  it("abort the round if a member does not acknowledge them", async () => {
+    unresponsive = members[2];
+    const abort = { node: unresponsive, reason: "timeout" };
+    expect(await reachRound(members, 1_000, client)).to.deep.equal(abort);
+    expect(await passRound(members, 1_000, client)).to.deep.equal(abort);
   });
 });

@@ -1,16 +1,16 @@
 import type { NodeId } from "../../../../../node/core/node-id.ts";
 import {
   endBlockers,
-  flipBlockers,
-  movesOf,
+  cutoverBlockers,
+  computeMoves,
   type PartitionMove,
   transferSources,
 } from "../../../../../node/core/reconfig/transitions.ts";
-import { type PartitionRoutes, routesOf } from "../../../../../node/core/ring/preference-list.ts";
+import { type PartitionRoutes, computeRoutes } from "../../../../../node/core/ring/preference-list.ts";
 import { fence, isAdmitted, type Ring } from "../../../../../node/core/ring/ring.ts";
-import { join, leave, replace } from "../reconfig/change-scenes.ts";
-import { beginningOf, stepped } from "../reconfig/changed-rings.ts";
-import { member, membersOf, ringOf, storeOf } from "../reconfig/made-ring.ts";
+import { join, leave, replace } from "../reconfig/change-fixtures.ts";
+import { makeBeginStep, mustApplyStep } from "../reconfig/step-fixtures.ts";
+import { member, makeMembers, makeRing, ringStoreId } from "../reconfig/ring-fixtures.ts";
 import { mulberry } from "./seeded.ts";
 
 /**
@@ -25,31 +25,38 @@ import { mulberry } from "./seeded.ts";
  * Invariant: a read that starts after a write was acknowledged finds that write.
  */
 export interface ChangeRules {
-  readonly routesOf: typeof routesOf;
+  readonly computeRoutes: typeof computeRoutes;
   readonly fence: typeof fence;
   readonly isAdmitted: typeof isAdmitted;
   readonly transferSources: typeof transferSources;
-  readonly flipBlockers: typeof flipBlockers;
+  readonly cutoverBlockers: typeof cutoverBlockers;
   readonly endBlockers: typeof endBlockers;
 }
 
-export const RULES: ChangeRules = { routesOf, fence, isAdmitted, transferSources, flipBlockers, endBlockers };
+export const RULES: ChangeRules = {
+  computeRoutes,
+  fence,
+  isAdmitted,
+  transferSources,
+  cutoverBlockers,
+  endBlockers,
+};
 
-interface Copy {
+interface Replica {
   epoch: number;
   /** How many ring stores it has lost. */
   lostStores: number;
   /** True on the side of a network partition that newer rings do not reach. */
-  isCutOff: boolean;
+  isPartitioned: boolean;
   readonly writes: Set<number>;
 }
 
 interface Operation {
-  readonly by: Ring;
+  readonly ring: Ring;
   readonly routes: PartitionRoutes;
   /** The write, or undefined for a read. */
   readonly write: number | undefined;
-  readonly answered: Set<NodeId>;
+  readonly responded: Set<NodeId>;
   readonly found: Set<number>;
   /** For a read, the writes that had been acknowledged when it started. */
   readonly expected: ReadonlySet<number>;
@@ -74,14 +81,14 @@ class ChangeRun {
   readonly #rings: Ring[];
   readonly #moves: readonly PartitionMove[];
   readonly #partition: number;
-  readonly #copies = new Map<NodeId, Copy>();
-  readonly #compared = new Map<NodeId, Set<NodeId>>();
+  readonly #replicas = new Map<NodeId, Replica>();
+  readonly #synced = new Map<NodeId, Set<NodeId>>();
   readonly #acknowledged = new Set<number>();
   readonly #messages: { to: NodeId; operation: Operation }[] = [];
   readonly #routes = new Map<Ring, readonly PartitionRoutes[]>();
   /** The weights of the step kinds vary between runs, because no single mix reaches every state. */
   readonly #weights: readonly number[];
-  readonly #lateness: number;
+  readonly #staleBias: number;
   readonly #losesStores: boolean;
   #written = 0;
   #missed: string | undefined;
@@ -91,64 +98,58 @@ class ChangeRun {
     this.#rules = rules;
     this.#losesStores = seed % 4 === 1;
     this.#weights = [1, 1, 8, 1, 2, 1].map((weight) => weight * (0.05 + this.#random() ** 2));
-    this.#lateness = this.#random();
-    const members = membersOf(4);
-    const settled = ringOf({ members, partitions: 8 });
+    this.#staleBias = this.#random();
+    const members = makeMembers(4);
+    const stable = makeRing({ members, partitions: 8 });
     const requests = [
       join(member(4)),
       leave(member(1)),
       replace([member(1)], [member(4)]),
       join(member(4), member(5)),
     ];
-    const transfer = stepped(settled, beginningOf(settled, requests[this.#below(requests.length)]!));
-    this.#rings = [settled, transfer];
-    const moves = movesOf(transfer);
-    const picked = moves[this.#below(moves.length)]!;
-    this.#moves = [picked];
-    this.#partition = picked.partition;
+    const transfer = mustApplyStep(stable, makeBeginStep(stable, requests[this.#below(requests.length)]!));
+    this.#rings = [stable, transfer];
+    const moves = computeMoves(transfer);
+    const move = moves[this.#below(moves.length)]!;
+    this.#moves = [move];
+    this.#partition = move.partition;
     for (const { id } of transfer.members)
-      this.#copies.set(id, { epoch: settled.epoch, lostStores: 0, isCutOff: false, writes: new Set() });
+      this.#replicas.set(id, { epoch: stable.epoch, lostStores: 0, isPartitioned: false, writes: new Set() });
     if (this.#losesStores)
-      this.#copies.get(picked.before[this.#below(picked.before.length)]!)!.isCutOff = true;
+      this.#replicas.get(move.before[this.#below(move.before.length)]!)!.isPartitioned = true;
   }
 
   run(): { missed: string | undefined; hasEnded: boolean } {
     for (let i = 0; i < STEPS && this.#missed === undefined; i++) this.#step();
-    const hasFlipped = this.#rings.some(({ change }) => change?.phase === "flipped");
-    return { missed: this.#missed, hasEnded: hasFlipped && this.#latest.change === null };
+    const hasCutOver = this.#rings.some(({ change }) => change?.phase === "cutover");
+    return { missed: this.#missed, hasEnded: hasCutOver && this.#latest.change === null };
   }
 
   #step(): void {
     if (this.#losesStores) {
-      const luck = this.#random();
-      if (luck < 0.01) return this.#loseStore();
-      if (luck < 0.02) return this.#admit();
-      if (luck < 0.025) return this.#heal();
+      const roll = this.#random();
+      if (roll < 0.01) return this.#loseStore();
+      if (roll < 0.02) return this.#admit();
+      if (roll < 0.025) return this.#heal();
     }
-    const [write, read, deliver, install, compare] = this.#weights as [
-      number,
-      number,
-      number,
-      number,
-      number,
-    ];
-    let dice = this.#random() * this.#weights.reduce((sum, weight) => sum + weight, 0);
-    if ((dice -= write) < 0) this.#begin(this.#written++);
-    else if ((dice -= read) < 0) this.#begin(undefined);
-    else if ((dice -= deliver) < 0) this.#deliver();
-    else if ((dice -= install) < 0) this.#install();
-    else if ((dice -= compare) < 0) this.#compare();
+    const [write, read, deliver, install, sync] = this.#weights as [number, number, number, number, number];
+    let roll = this.#random() * this.#weights.reduce((sum, weight) => sum + weight, 0);
+    if ((roll -= write) < 0) this.#begin(this.#written++);
+    else if ((roll -= read) < 0) this.#begin(undefined);
+    else if ((roll -= deliver) < 0) this.#deliver();
+    else if ((roll -= install) < 0) this.#install();
+    else if ((roll -= sync) < 0) this.#sync();
     else this.#decide();
   }
 
   #begin(write: number | undefined): void {
-    const by = this.#ringOf(this.#someEpoch());
-    const routes = this.#routesBy(by);
+    const ring = this.#ringOf(this.#someEpoch());
+    const routes = this.#routesBy(ring);
     const operation: Operation = {
-      by,
+      ring,
       routes,
       write,
-      answered: new Set(),
+      responded: new Set(),
       found: new Set(),
       expected: write === undefined ? new Set(this.#acknowledged) : new Set(),
       isDone: false,
@@ -160,49 +161,49 @@ class ChangeRun {
 
   /** Returns a random node's epoch. Some runs are biased toward the lowest one. */
   #someEpoch(): number {
-    const epochs = this.#latest.members.map(({ id }) => this.#copies.get(id)!.epoch);
-    return this.#random() < this.#lateness ? Math.min(...epochs) : epochs[this.#below(epochs.length)]!;
+    const epochs = this.#latest.members.map(({ id }) => this.#replicas.get(id)!.epoch);
+    return this.#random() < this.#staleBias ? Math.min(...epochs) : epochs[this.#below(epochs.length)]!;
   }
 
   #deliver(): void {
     if (this.#messages.length === 0) return;
-    const at = this.#below(this.#messages.length);
-    const [{ to, operation }] = this.#messages.splice(at, 1) as [{ to: NodeId; operation: Operation }];
-    const copy = this.#copies.get(to)!;
-    const verdict = this.#rules.fence(this.#ringOf(copy.epoch), operation.by);
-    if (verdict === "stale" || (verdict === "fetch" && copy.isCutOff)) return;
-    if (verdict === "fetch") copy.epoch = operation.by.epoch;
-    const ring = this.#ringOf(copy.epoch);
+    const index = this.#below(this.#messages.length);
+    const [{ to, operation }] = this.#messages.splice(index, 1) as [{ to: NodeId; operation: Operation }];
+    const replica = this.#replicas.get(to)!;
+    const decision = this.#rules.fence(this.#ringOf(replica.epoch), operation.ring);
+    if (decision === "stale" || (decision === "fetch" && replica.isPartitioned)) return;
+    if (decision === "fetch") replica.epoch = operation.ring.epoch;
+    const ring = this.#ringOf(replica.epoch);
     const isMember = ring.members.some(({ id }) => id === to);
     if (!isMember) return;
     const rule = operation.write === undefined ? isAdmitted : this.#rules.isAdmitted;
-    if (!rule(ring, to, storeOf(to, copy.lostStores))) return;
-    if (operation.write !== undefined) copy.writes.add(operation.write);
-    else for (const write of copy.writes) operation.found.add(write);
-    operation.answered.add(to);
+    if (!rule(ring, to, ringStoreId(to, replica.lostStores))) return;
+    if (operation.write !== undefined) replica.writes.add(operation.write);
+    else for (const write of replica.writes) operation.found.add(write);
+    operation.responded.add(to);
     if (!operation.isDone) this.#settle(operation);
   }
 
   #settle(operation: Operation): void {
-    const { routes, answered, write } = operation;
+    const { routes, responded, write } = operation;
     const has = (set: readonly NodeId[], quorum: number): boolean =>
-      set.filter((id) => answered.has(id)).length >= quorum;
+      set.filter((id) => responded.has(id)).length >= quorum;
     if (write !== undefined) {
       if (!routes.writeSets.every(({ owners }) => has(owners, W))) return;
       this.#acknowledged.add(write);
     } else {
       if (!has(routes.read.owners, R)) return;
       const lost = [...operation.expected].find((expected) => !operation.found.has(expected));
-      if (lost !== undefined) this.#missed = `read at epoch ${operation.by.epoch} missed write ${lost}`;
+      if (lost !== undefined) this.#missed = `read at epoch ${operation.ring.epoch} missed write ${lost}`;
     }
     operation.isDone = true;
   }
 
   #install(): void {
-    const ids = [...this.#copies.keys()];
-    const copy = this.#copies.get(ids[this.#below(ids.length)]!)!;
-    if (!copy.isCutOff)
-      copy.epoch = Math.max(copy.epoch, this.#rings[this.#below(this.#rings.length)]!.epoch);
+    const ids = [...this.#replicas.keys()];
+    const replica = this.#replicas.get(ids[this.#below(ids.length)]!)!;
+    if (!replica.isPartitioned)
+      replica.epoch = Math.max(replica.epoch, this.#rings[this.#below(this.#rings.length)]!.epoch);
   }
 
   /**
@@ -210,61 +211,63 @@ class ChangeRun {
    * and joins its side of the network partition.
    */
   #loseStore(): void {
-    const copies = [...this.#copies.values()];
-    const met = copies.find(({ isCutOff }) => isCutOff);
-    const copy = copies[this.#below(copies.length)]!;
-    copy.lostStores++;
-    if (met === undefined) return;
-    copy.epoch = met.epoch;
-    copy.isCutOff = true;
+    const replicas = [...this.#replicas.values()];
+    const partitioned = replicas.find(({ isPartitioned }) => isPartitioned);
+    const replica = replicas[this.#below(replicas.length)]!;
+    replica.lostStores++;
+    if (partitioned === undefined) return;
+    replica.epoch = partitioned.epoch;
+    replica.isPartitioned = true;
   }
 
   #heal(): void {
-    for (const copy of this.#copies.values()) copy.isCutOff = false;
+    for (const replica of this.#replicas.values()) replica.isPartitioned = false;
   }
 
   #admit(): void {
     const ring = this.#latest;
     const listed = ring.members[this.#below(ring.members.length)]!;
-    const ringStore = storeOf(listed.id, this.#copies.get(listed.id)!.lostStores);
+    const ringStore = ringStoreId(listed.id, this.#replicas.get(listed.id)!.lostStores);
     if (listed.ringStore !== ringStore)
-      this.#rings.push(stepped(ring, { kind: "admit", node: listed.id, ringStore }));
+      this.#rings.push(mustApplyStep(ring, { kind: "admit", node: listed.id, ringStore }));
   }
 
-  #compare(): void {
+  #sync(): void {
     const [move] = this.#moves as [PartitionMove];
     const node = move.gaining[this.#below(move.gaining.length)];
     const ring = this.#rings[1]!;
-    if (node === undefined || this.#copies.get(node)!.epoch < ring.epoch) return;
+    if (node === undefined || this.#replicas.get(node)!.epoch < ring.epoch) return;
     const sources = this.#rules.transferSources(move, { w: W, isFencing: (id) => this.#isFencing(id, ring) });
     if (sources === undefined) return;
     const source = sources[this.#below(sources.length)]!;
-    for (const write of this.#copies.get(source)!.writes) this.#copies.get(node)!.writes.add(write);
-    this.#compared.set(node, (this.#compared.get(node) ?? new Set()).add(source));
+    for (const write of this.#replicas.get(source)!.writes) this.#replicas.get(node)!.writes.add(write);
+    this.#synced.set(node, (this.#synced.get(node) ?? new Set()).add(source));
   }
 
   #decide(): void {
     const ring = this.#latest;
     const { change } = ring;
     if (change?.phase === "transfer") {
-      const blockers = this.#rules.flipBlockers(this.#moves, {
+      const blockers = this.#rules.cutoverBlockers(this.#moves, {
         w: W,
-        comparedWith: (_, node) => [...(this.#compared.get(node) ?? [])],
+        syncedWith: (_, node) => [...(this.#synced.get(node) ?? [])],
       });
-      if (blockers.length === 0) this.#rings.push(stepped(ring, { kind: "flip", changeId: change.changeId }));
+      if (blockers.length === 0)
+        this.#rings.push(mustApplyStep(ring, { kind: "cutover", changeId: change.changeId }));
       else if (this.#random() < 0.02)
-        this.#rings.push(stepped(ring, { kind: "cancel", changeId: change.changeId }));
-    } else if (change?.phase === "flipped") {
+        this.#rings.push(mustApplyStep(ring, { kind: "cancel", changeId: change.changeId }));
+    } else if (change?.phase === "cutover") {
       const blockers = this.#rules.endBlockers(this.#moves, {
         r: R,
         isFencing: (id) => this.#isFencing(id, ring),
       });
-      if (blockers.length === 0) this.#rings.push(stepped(ring, { kind: "end", changeId: change.changeId }));
+      if (blockers.length === 0)
+        this.#rings.push(mustApplyStep(ring, { kind: "end", changeId: change.changeId }));
     }
   }
 
   #isFencing(id: NodeId, ring: Ring): boolean {
-    return this.#copies.get(id)!.epoch >= ring.minAcceptedEpoch;
+    return this.#replicas.get(id)!.epoch >= ring.minAcceptedEpoch;
   }
 
   get #latest(): Ring {
@@ -277,7 +280,7 @@ class ChangeRun {
 
   #routesBy(ring: Ring): PartitionRoutes {
     let routes = this.#routes.get(ring);
-    if (routes === undefined) this.#routes.set(ring, (routes = this.#rules.routesOf(ring)));
+    if (routes === undefined) this.#routes.set(ring, (routes = this.#rules.computeRoutes(ring)));
     return routes[this.#partition]!;
   }
 

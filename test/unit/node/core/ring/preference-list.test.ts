@@ -3,25 +3,25 @@ import fc from "fast-check";
 import { preferenceLists } from "../../../../../node/core/ring/preference-list.ts";
 import type { Ring, RingMember } from "../../../../../node/core/ring/ring.ts";
 import { scaled } from "../../../../property-defaults.ts";
-import { member, membersOf, nodeId, ringOf } from "../reconfig/made-ring.ts";
+import { member, makeMembers, nodeId, makeRing } from "../reconfig/ring-fixtures.ts";
 
 /** A naive reference implementation that follows the definition step by step. */
 function listByWalking(ring: Ring, partition: number): { owners: string[]; fallbacks: string[] } {
   const { replicas } = ring.parameters;
   const walk: RingMember[] = [];
   for (let i = 0; i < ring.owners.length; i++) {
-    const met = ring.members[ring.owners[(partition + i) % ring.owners.length]!]!;
-    if (!walk.includes(met)) walk.push(met);
+    const node = ring.members[ring.owners[(partition + i) % ring.owners.length]!]!;
+    if (!walk.includes(node)) walk.push(node);
   }
   for (const other of ring.members) if (!walk.includes(other)) walk.push(other);
   const owners: RingMember[] = [];
-  for (const met of walk) {
-    if (owners.length < replicas && !owners.some(({ zone }) => zone === met.zone)) owners.push(met);
+  for (const node of walk) {
+    if (owners.length < replicas && !owners.some(({ zone }) => zone === node.zone)) owners.push(node);
   }
-  for (const met of walk) if (owners.length < replicas && !owners.includes(met)) owners.push(met);
+  for (const node of walk) if (owners.length < replicas && !owners.includes(node)) owners.push(node);
   return {
     owners: owners.map(({ id }) => id),
-    fallbacks: walk.filter((met) => !owners.includes(met)).map(({ id }) => id),
+    fallbacks: walk.filter((node) => !owners.includes(node)).map(({ id }) => id),
   };
 }
 
@@ -34,34 +34,34 @@ const rings = fc
   .chain(({ count, zones, replicas }) =>
     fc
       .array(fc.nat({ max: count - 1 }), { minLength: 8, maxLength: 8 })
-      .map((owners) => ringOf({ members: membersOf(count, zones), owners, replicas })),
+      .map((owners) => makeRing({ members: makeMembers(count, zones), owners, replicas })),
   );
 
 describe("preferenceLists", () => {
-  it("equals the walk clockwise for any owners, also repeated ones and members that own nothing", () => {
+  it("matches a clockwise walk for any owners, including repeated owners and members that own nothing", () => {
     fc.assert(
       fc.property(rings, (ring) => {
         const lists = preferenceLists(ring);
-        const walked = lists.map((_, partition) => ({ partition, ...listByWalking(ring, partition) }));
-        expect(lists).to.deep.equal(walked);
+        const expected = lists.map((_, partition) => ({ partition, ...listByWalking(ring, partition) }));
+        expect(lists).to.deep.equal(expected);
       }),
       { numRuns: scaled(500) },
     );
   });
 
-  it("finds the fallbacks of a partition when they are first asked for, and once", () => {
+  it("computes a partition's fallbacks lazily, and only once", () => {
     let walks = 0;
-    const members = membersOf(8);
+    const members = makeMembers(8);
     members.forEach = (...args) => (walks++, Array.prototype.forEach.apply(members, args));
-    const lists = preferenceLists(ringOf({ members, owners: [0, 1, 2, 3, 4, 5, 6, 7] }));
-    expect(walks, "while the lists are made").to.equal(0);
+    const lists = preferenceLists(makeRing({ members, owners: [0, 1, 2, 3, 4, 5, 6, 7] }));
+    expect(walks, "while the lists are built").to.equal(0);
     const [list] = lists;
     expect(list!.fallbacks).to.equal(list!.fallbacks);
     expect(walks).to.equal(1);
   });
 
-  it("wraps around: the last partition's list goes on at the first partition", () => {
-    const ring = ringOf({ members: membersOf(8), owners: [0, 1, 2, 3, 4, 5, 6, 7] });
+  it("wraps around from the last partition to the first", () => {
+    const ring = makeRing({ members: makeMembers(8), owners: [0, 1, 2, 3, 4, 5, 6, 7] });
     expect(preferenceLists(ring)[7]).to.deep.equal({
       partition: 7,
       owners: [7, 0, 1].map(nodeId),
@@ -69,34 +69,36 @@ describe("preferenceLists", () => {
     });
   });
 
-  it("steps over a node of a zone that is taken, and offers it first as a fallback", () => {
+  it("skips a node whose zone is already used, and makes it the first fallback", () => {
     const members = [member(0, "a"), member(1, "a"), member(2, "b"), member(3, "c")];
-    const ring = ringOf({ members, owners: [0, 1, 2, 3, 0, 1, 2, 3] });
+    const ring = makeRing({ members, owners: [0, 1, 2, 3, 0, 1, 2, 3] });
     const [list] = preferenceLists(ring);
     expect(list!.owners).to.deep.equal([0, 2, 3].map(nodeId));
     expect(list!.fallbacks).to.deep.equal([1].map(nodeId));
   });
 
-  it("takes nodes of repeated zones in walk order once the zones run out", () => {
+  it("takes nodes from repeated zones in walk order once all zones are used", () => {
     const members = [member(0, "a"), member(1, "a"), member(2, "a"), member(3, "b")];
-    const ring = ringOf({ members, owners: [0, 1, 2, 3, 0, 1, 2, 3] });
+    const ring = makeRing({ members, owners: [0, 1, 2, 3, 0, 1, 2, 3] });
     expect(preferenceLists(ring)[0]!.owners).to.deep.equal([0, 3, 1].map(nodeId));
   });
 
-  it("names every member once in each list of a claimed ring", () => {
-    const ring = ringOf({ members: membersOf(100, 3) });
+  it("includes every member exactly once in each list of a claimed ring", () => {
+    const ring = makeRing({ members: makeMembers(100, 3) });
     for (const { owners, fallbacks } of preferenceLists(ring)) {
       expect(owners).to.have.length(3);
       expect(new Set([...owners, ...fallbacks]).size).to.equal(100);
     }
   });
 
-  it("gives each member of a claimed ring N/S of the copies, within a tenth from four members on", () => {
+  it("gives each member of a claimed ring N/S of the partitions, within 10% for four or more members", () => {
     for (const count of [4, 5, 8, 16]) {
-      const copies = preferenceLists(ringOf({ members: membersOf(count) })).flatMap(({ owners }) => owners);
-      for (const { id } of membersOf(count)) {
-        const kept = copies.filter((owner) => owner === id).length;
-        expect(kept / ((256 * 3) / count), `${count} members`).to.be.within(0.9, 1.1);
+      const replicas = preferenceLists(makeRing({ members: makeMembers(count) })).flatMap(
+        ({ owners }) => owners,
+      );
+      for (const { id } of makeMembers(count)) {
+        const owned = replicas.filter((owner) => owner === id).length;
+        expect(owned / ((256 * 3) / count), `${count} members`).to.be.within(0.9, 1.1);
       }
     }
   });

@@ -1,8 +1,8 @@
 import { expect } from "chai";
 import fc from "fast-check";
 import { MalformedBytes } from "../../../../../node/core/codec/bytes.ts";
-import { InvariantBroken } from "../../../../../node/core/errors.ts";
-import type { Lane } from "../../../../../node/core/ports/transport.ts";
+import { InvariantViolation } from "../../../../../node/core/errors.ts";
+import type { Priority } from "../../../../../node/core/ports/transport.ts";
 import {
   FRAME,
   FrameQueue,
@@ -27,53 +27,53 @@ describe("frame queue", () => {
     expect(Buffer.concat(queue.take())).to.have.length(14);
   });
 
-  it("lays the small messages of a round side by side in one buffer", () => {
+  it("coalesces the small messages of a batch into one buffer", () => {
     const queue = newQueue();
     for (let i = 0; i < 32; i++) queue.offer(new Uint8Array(1_024), "foreground");
     expect(queue.take()).to.have.length(1);
     expect(queue.take()).to.deep.equal([]);
   });
 
-  it("does not copy large parts", () => {
+  it("does not copy large payloads", () => {
     const queue = newQueue();
     const large = new Uint8Array(20_000);
     queue.offer(large, "foreground");
     expect(queue.take()).to.include(large);
   });
 
-  it("takes the link's own frames first, then control, then foreground", () => {
+  it("sends link frames first, then control messages, then foreground messages", () => {
     const queue = newQueue();
     queue.offer(Uint8Array.of(1), "foreground");
     queue.offer(Uint8Array.of(2), "control");
     queue.offerLinkFrame(linkFrame(FRAME.ping, Uint8Array.of(3)));
-    expect(saidBy(queue)).to.deep.equal(["ping hex:03", "control hex:02", "foreground hex:01"]);
+    expect(drainToLog(queue)).to.deep.equal(["ping hex:03", "control hex:02", "foreground hex:01"]);
   });
 
-  it("lets a small message wait behind at most one fragment of a long one", () => {
+  it("delays a small message by at most one fragment of a large one", () => {
     const queue = newQueue();
     queue.offer(new Uint8Array(20_000_000), "foreground");
     expect(bytesOf(queue.take())).to.be.lessThan(66_000);
     queue.offer(Uint8Array.of(1), "foreground");
     const sink = new RecordingSink();
-    const round = Buffer.concat(queue.take());
-    new FrameReader(sink, LIMITS.maxMessageBytes).push(round.subarray(0, 5));
-    expect(sink.said()).to.deep.equal(["foreground hex:01"]);
+    const batch = Buffer.concat(queue.take());
+    new FrameReader(sink, LIMITS.maxMessageBytes).push(batch.subarray(0, 5));
+    expect(sink.log()).to.deep.equal(["foreground hex:01"]);
   });
 
-  it("keeps a long message moving however many small ones come", () => {
+  it("does not starve a large message with small ones", () => {
     const queue = newQueue();
     queue.offer(new Uint8Array(1_000_000), "foreground");
     const sink = new RecordingSink();
     const reader = new FrameReader(sink, LIMITS.maxMessageBytes);
-    let rounds = 0;
+    let batches = 0;
     while (!sink.messages.some((each) => each.bytes.length === 1_000_000)) {
-      expect(++rounds).to.be.lessThan(20);
+      expect(++batches).to.be.lessThan(20);
       for (let i = 0; i < 200; i++) queue.offer(new Uint8Array(1_000), "foreground");
-      for (const piece of queue.take()) reader.push(piece);
+      for (const chunk of queue.take()) reader.push(chunk);
     }
   });
 
-  it("gives long messages turns, so that a lesser one is not held up by a greater", () => {
+  it("interleaves large messages, so that a smaller one is not blocked by a larger one", () => {
     const queue = newQueue({ windowBytes: 64 * 1024 * 1024 });
     queue.offer(new Uint8Array(20_000_000), "foreground");
     queue.offer(new Uint8Array(200_000), "foreground");
@@ -83,7 +83,7 @@ describe("frame queue", () => {
     expect(sink.messages.map((each) => each.bytes.length)).to.deep.equal([300_000, 200_000, 20_000_000]);
   });
 
-  it("never has more long messages under way than the receiver allows", () => {
+  it("never has more large messages in flight than the receiver allows", () => {
     const queue = newQueue({
       windowBytes: 64 * 1024 * 1024,
       controlWindowBytes: 64 * 1024 * 1024,
@@ -97,7 +97,7 @@ describe("frame queue", () => {
     expect(queue.queuedBytes).to.equal(0);
   });
 
-  it("refuses a message when the window of its class is full, whatever the other classes hold", () => {
+  it("rejects a message when the window of its class is full, independently of the other classes", () => {
     const queue = newQueue({ windowBytes: 100_000, controlWindowBytes: 1_000 });
     expect(queue.offer(new Uint8Array(60_000), "foreground")).to.equal(true);
     expect(queue.offer(new Uint8Array(60_000), "foreground")).to.equal(false);
@@ -110,22 +110,22 @@ describe("frame queue", () => {
     expect(queue.offer(new Uint8Array(60_000), "foreground")).to.equal(true);
   });
 
-  it("takes one message larger than its window where nothing else waits, none beyond the peer's limit", () => {
+  it("accepts a message larger than its window if nothing else is queued, but none above the peer's limit", () => {
     const queue = newQueue({ windowBytes: 1_000, maxMessageBytes: 200_000 });
     expect(queue.offer(new Uint8Array(150_000), "bulk")).to.equal(true);
     expect(queue.offer(new Uint8Array(150_000), "bulk")).to.equal(false);
     expect(queue.offer(new Uint8Array(200_001), "control")).to.equal(false);
   });
 
-  it("counts tiny messages by more than their bytes", () => {
+  it("adds a per-message overhead when counting tiny messages", () => {
     const queue = newQueue({ windowBytes: 65_000 });
-    let taken = 0;
-    while (queue.offer(Uint8Array.of(1), "foreground")) taken++;
-    expect(taken).to.equal(1_000);
+    let accepted = 0;
+    while (queue.offer(Uint8Array.of(1), "foreground")) accepted++;
+    expect(accepted).to.equal(1_000);
   });
 
-  it("does not take an empty message", () => {
-    expect(() => newQueue().offer(new Uint8Array(0), "foreground")).to.throw(InvariantBroken);
+  it("rejects an empty message", () => {
+    expect(() => newQueue().offer(new Uint8Array(0), "foreground")).to.throw(InvariantViolation);
   });
 
   for (const { name, bytes, meaning } of goldenFiles<{ about: string; offered: [string, string][] }>(
@@ -134,8 +134,8 @@ describe("frame queue", () => {
     if (meaning.offered === undefined) continue;
     it(`writes ${name}: ${meaning.about}`, () => {
       const queue = newQueue();
-      for (const [lane, hex] of meaning.offered) {
-        queue.offer(Uint8Array.from(Buffer.from(hex, "hex")), lane as "control" | "foreground" | "bulk");
+      for (const [priority, hex] of meaning.offered) {
+        queue.offer(Uint8Array.from(Buffer.from(hex, "hex")), priority as "control" | "foreground" | "bulk");
       }
       expect(Buffer.concat(queue.take()).toString("hex")).to.equal(Buffer.from(bytes).toString("hex"));
     });
@@ -146,28 +146,28 @@ function newQueue(limits: Partial<FrameQueueLimits> = {}): FrameQueue {
   return new FrameQueue({ ...LIMITS, ...limits }, (length) => new Uint8Array(length));
 }
 
-function bytesOf(pieces: readonly Uint8Array[]): number {
-  return pieces.reduce((sum, piece) => sum + piece.length, 0);
+function bytesOf(chunks: readonly Uint8Array[]): number {
+  return chunks.reduce((sum, chunk) => sum + chunk.length, 0);
 }
 
 function drainInto(queue: FrameQueue, sink: RecordingSink, maxMessageBytes = LIMITS.maxMessageBytes): void {
   const reader = new FrameReader(sink, maxMessageBytes);
-  for (let round = queue.take(); round.length > 0; round = queue.take()) {
-    for (const piece of round) reader.push(piece);
+  for (let batch = queue.take(); batch.length > 0; batch = queue.take()) {
+    for (const chunk of batch) reader.push(chunk);
   }
 }
 
-function saidBy(queue: FrameQueue): string[] {
+function drainToLog(queue: FrameQueue): string[] {
   const sink = new RecordingSink();
   drainInto(queue, sink);
-  return sink.said();
+  return sink.log();
 }
 
 const LIMIT = 1_000_000;
 
 describe("frame reader", () => {
-  it("finds the same messages however the stream is cut into chunks", () => {
-    const lane = fc.constantFrom<Lane>("control", "foreground", "bulk");
+  it("decodes the same messages however the stream is split into chunks", () => {
+    const priority = fc.constantFrom<Priority>("control", "foreground", "bulk");
     const size = fc.oneof(
       fc.integer({ min: 1, max: 40 }),
       fc.integer({ min: 65_530, max: 65_545 }),
@@ -175,30 +175,30 @@ describe("frame reader", () => {
     );
     fc.assert(
       fc.property(
-        fc.array(fc.tuple(lane, size), { maxLength: 8 }),
+        fc.array(fc.tuple(priority, size), { maxLength: 8 }),
         fc.array(fc.integer({ min: 1, max: 70_000 }), { minLength: 1, maxLength: 20 }),
-        (messages, cuts) => {
+        (messages, chunkSizes) => {
           const stream = streamOf(
             messages.map(([each, length], i) => [each, new Uint8Array(length).fill(i + 1)]),
           );
-          const whole = new RecordingSink();
-          new FrameReader(whole, LIMIT).push(stream);
-          expect(whole.messages).to.have.length(messages.length);
-          const cut = new RecordingSink();
-          const reader = new FrameReader(cut, LIMIT);
+          const unsplit = new RecordingSink();
+          new FrameReader(unsplit, LIMIT).push(stream);
+          expect(unsplit.messages).to.have.length(messages.length);
+          const split = new RecordingSink();
+          const reader = new FrameReader(split, LIMIT);
           for (let at = 0, i = 0; at < stream.length; i++) {
-            const length = cuts[i % cuts.length]!;
+            const length = chunkSizes[i % chunkSizes.length]!;
             reader.push(stream.slice(at, at + length));
             at += length;
           }
-          expect(cut.said()).to.deep.equal(whole.said());
+          expect(split.log()).to.deep.equal(unsplit.log());
         },
       ),
       { numRuns: scaled(20) },
     );
   });
 
-  it("finds the same in a stream that arrives byte by byte", () => {
+  it("decodes a stream that arrives one byte at a time", () => {
     const stream = Buffer.concat([
       linkFrame(FRAME.ping, Uint8Array.of(1)),
       streamOf([["foreground", Uint8Array.of(1, 2, 3)]]),
@@ -207,18 +207,18 @@ describe("frame reader", () => {
     const sink = new RecordingSink();
     const reader = new FrameReader(sink, LIMIT);
     for (const byte of stream) reader.push(Uint8Array.of(byte));
-    expect(sink.said()).to.deep.equal(["ping hex:01", "foreground hex:010203", "closing bye"]);
+    expect(sink.log()).to.deep.equal(["ping hex:01", "foreground hex:010203", "closing bye"]);
   });
 
-  it("hands on a small message as a view of the chunk, without a copy", () => {
+  it("delivers a small message as a view of the chunk, without copying", () => {
     const sink = new RecordingSink();
     const chunk = streamOf([["foreground", Uint8Array.of(1, 2, 3)]]);
     new FrameReader(sink, LIMIT).push(chunk);
     expect(sink.messages[0]?.bytes.buffer).to.equal(chunk.buffer);
   });
 
-  it("refuses what breaks the format or a bound", () => {
-    for (const [hex, complaint] of [
+  it("rejects frames that violate the format or a limit", () => {
+    for (const [hex, error] of [
       ["02000000", "empty frame"],
       ["02010001", "frame of 65537 bytes"],
       ["04000001ff", "unknown frame type 0x4"],
@@ -235,11 +235,11 @@ describe("frame reader", () => {
       ["43000001ff", "text is not UTF-8"],
     ] as const) {
       const reader = new FrameReader(new RecordingSink(), LIMIT);
-      expect(() => reader.push(Buffer.from(hex, "hex")), hex).to.throw(MalformedBytes, complaint);
+      expect(() => reader.push(Buffer.from(hex, "hex")), hex).to.throw(MalformedBytes, error);
     }
   });
 
-  it("bounds unfinished messages in number and in bytes together", () => {
+  it("limits both the number and the total size of incomplete messages", () => {
     const first = (number: number, total: number): Uint8Array => {
       const payload = Buffer.alloc(9);
       payload.writeUInt32BE(number, 0);
@@ -254,13 +254,13 @@ describe("frame reader", () => {
     expect(() => large.push(first(2, 600_000))).to.throw(MalformedBytes, "exceeds the limit");
   });
 
-  it("skips frame types from 0x80 on, which a later release may send", () => {
+  it("skips frame types of 0x80 and above, which a later release may send", () => {
     const sink = new RecordingSink();
     new FrameReader(sink, LIMIT).push(Buffer.from("80000002ffff0200000107", "hex"));
-    expect(sink.said()).to.deep.equal(["foreground hex:07"]);
+    expect(sink.log()).to.deep.equal(["foreground hex:07"]);
   });
 
-  it("delivers nothing after it was stopped, not even the rest of the chunk", () => {
+  it("delivers nothing after it is stopped, not even the rest of the chunk", () => {
     const sink = new RecordingSink();
     const reader: FrameReader = new FrameReader(sink, LIMIT);
     sink.onMessage = () => reader.stop();
@@ -271,14 +271,14 @@ describe("frame reader", () => {
       ]),
     );
     reader.push(streamOf([["foreground", Uint8Array.of(3)]]));
-    expect(sink.said()).to.deep.equal(["foreground hex:01"]);
+    expect(sink.log()).to.deep.equal(["foreground hex:01"]);
   });
 
   for (const { name, bytes, meaning } of goldenFiles<{ about: string; says: string[] }>("frames")) {
     it(`reads ${name}: ${meaning.about}`, () => {
       const sink = new RecordingSink();
       new FrameReader(sink, LIMIT).push(bytes);
-      expect(sink.said()).to.deep.equal(meaning.says);
+      expect(sink.log()).to.deep.equal(meaning.says);
     });
   }
 });
@@ -286,11 +286,11 @@ describe("frame reader", () => {
 /**
  * Returns the stream that a frame queue produces if all these messages are queued before the first is sent.
  */
-function streamOf(messages: readonly (readonly [Lane, Uint8Array])[]): Uint8Array {
+function streamOf(messages: readonly (readonly [Priority, Uint8Array])[]): Uint8Array {
   const limits = { windowBytes: 1e9, controlWindowBytes: 1e9, maxMessageBytes: LIMIT };
   const queue = new FrameQueue(limits, (length) => new Uint8Array(length));
-  for (const [lane, bytes] of messages) queue.offer(bytes, lane);
-  const pieces: Uint8Array[] = [];
-  for (let round = queue.take(); round.length > 0; round = queue.take()) pieces.push(...round);
-  return new Uint8Array(Buffer.concat(pieces));
+  for (const [priority, bytes] of messages) queue.offer(bytes, priority);
+  const chunks: Uint8Array[] = [];
+  for (let batch = queue.take(); batch.length > 0; batch = queue.take()) chunks.push(...batch);
+  return new Uint8Array(Buffer.concat(chunks));
 }

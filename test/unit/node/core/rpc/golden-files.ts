@@ -24,17 +24,17 @@ export function goldenFiles<Meaning>(prefix: string): Golden<Meaning>[] {
   });
 }
 
-export interface CoverageMeaning {
+export interface VectorClockMeaning {
   readonly vector: Readonly<Record<string, number>>;
   readonly loose: Readonly<Record<string, number[]>>;
 }
 
-export interface RecordMeaning extends CoverageMeaning {
+export interface RecordMeaning extends VectorClockMeaning {
   readonly about: string;
   readonly bucket: string;
   readonly key: string;
   readonly siblings: readonly SiblingMeaning[];
-  readonly replaced?: readonly { readonly retry: string; readonly replacedMs: number }[];
+  readonly replaced?: readonly { readonly retry: string; readonly supersededMs: number }[];
   readonly unknownFields: Readonly<Record<string, string>>;
 }
 
@@ -48,11 +48,11 @@ interface SiblingMeaning {
   /** Null means never. */
   readonly expiresAtMs: number | null;
   readonly renewableUntilMs: number | null;
-  readonly replacedUntilMs: number | null;
+  readonly retainUntilMs: number | null;
   readonly unknownFields: Readonly<Record<string, string>>;
 }
 
-export interface ContextMeaning extends CoverageMeaning {
+export interface ContextMeaning extends VectorClockMeaning {
   readonly about: string;
   readonly clusterId: string;
   readonly position: string;
@@ -64,55 +64,58 @@ export interface ContextMeaning extends CoverageMeaning {
   readonly originMs?: number;
 }
 
-export function recordOf(meaning: RecordMeaning): KeyRecord {
+export function toRecord(meaning: RecordMeaning): KeyRecord {
   return {
-    bucket: bytesOf(meaning.bucket),
-    key: bytesOf(meaning.key),
-    coverage: coverageOf(meaning),
-    siblings: meaning.siblings.map(siblingOf),
+    bucket: parseBytes(meaning.bucket),
+    key: parseBytes(meaning.key),
+    vectorClock: toVectorClock(meaning),
+    siblings: meaning.siblings.map(toSibling),
     ...(meaning.replaced && {
-      replaced: meaning.replaced.map(({ retry, replacedMs }) => ({ retry: parseActorId(retry), replacedMs })),
+      superseded: meaning.replaced.map(({ retry, supersededMs }) => ({
+        retry: parseActorId(retry),
+        supersededMs,
+      })),
     }),
-    unknownFields: fieldsOf(meaning.unknownFields),
+    unknownFields: toUnknownFields(meaning.unknownFields),
   };
 }
 
-export function coverageOf({ vector, loose }: CoverageMeaning): VectorClock {
+export function toVectorClock({ vector, loose }: VectorClockMeaning): VectorClock {
   return {
     vector: new Map(Object.entries(vector).map(([actor, n]) => [parseActorId(actor), n])),
-    loose: new Map(Object.entries(loose).map(([actor, counters]) => [parseActorId(actor), counters])),
+    dotCloud: new Map(Object.entries(loose).map(([actor, counters]) => [parseActorId(actor), counters])),
   };
 }
 
-function siblingOf(meaning: SiblingMeaning): Sibling {
+function toSibling(meaning: SiblingMeaning): Sibling {
   return {
-    dot: dotOf(meaning.dot),
+    dot: parseDot(meaning.dot),
     tombstone: meaning.tombstone,
-    value: bytesOf(meaning.value),
+    value: parseBytes(meaning.value),
     contentType: meaning.contentType,
     modifiedMs: meaning.modifiedMs,
     requestId: meaning.requestId,
     lifetime: {
       expiresAtMs: meaning.expiresAtMs ?? Infinity,
       renewableUntilMs: meaning.renewableUntilMs ?? Infinity,
-      replacedUntilMs: meaning.replacedUntilMs ?? Infinity,
+      retainUntilMs: meaning.retainUntilMs ?? Infinity,
     },
-    unknownFields: fieldsOf(meaning.unknownFields),
+    unknownFields: toUnknownFields(meaning.unknownFields),
   };
 }
 
 /** Parses `<actor>:<n>`. */
-function dotOf(text: string): Dot {
+function parseDot(text: string): Dot {
   const [actor, n] = text.split(":");
   return { actor: parseActorId(actor!), n: Number(n) };
 }
 
-function fieldsOf(fields: Readonly<Record<string, string>>): UnknownField[] {
-  return Object.entries(fields).map(([tag, bytes]) => ({ tag: Number(tag), bytes: bytesOf(bytes) }));
+function toUnknownFields(fields: Readonly<Record<string, string>>): UnknownField[] {
+  return Object.entries(fields).map(([tag, bytes]) => ({ tag: Number(tag), bytes: parseBytes(bytes) }));
 }
 
-export function bytesOf(text: string): Uint8Array {
+export function parseBytes(text: string): Uint8Array {
   if (text.startsWith("hex:")) return new Uint8Array(Buffer.from(text.slice(4), "hex"));
   if (text.startsWith("utf8:")) return new TextEncoder().encode(text.slice(5));
-  throw new TypeError(`neither hex: nor utf8: in ${text}`);
+  throw new TypeError(`expected a hex: or utf8: prefix in ${text}`);
 }

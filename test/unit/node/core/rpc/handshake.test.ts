@@ -4,8 +4,8 @@ import fc from "fast-check";
 import { MalformedBytes } from "../../../../../node/core/codec/bytes.ts";
 import { parseNodeId } from "../../../../../node/core/node-id.ts";
 import { decodeHello, encodeHello, type Hello } from "../../../../../node/core/rpc/handshake.ts";
-import * as exchange from "../../../../../node/core/rpc/handshake.ts";
-import { bytesOf, goldenFiles } from "./golden-files.ts";
+import * as handshake from "../../../../../node/core/rpc/handshake.ts";
+import { parseBytes, goldenFiles } from "./golden-files.ts";
 
 type HelloMeaning = Omit<Hello, "nonce"> & { about: string; nonce: string; exact: boolean };
 
@@ -23,27 +23,27 @@ const HELLO: Hello = {
   version: "0.1.0",
   authMethod: "hmac-sha256",
   nonce: new Uint8Array(32).fill(5),
-  lane: "bulk",
+  channel: "bulk",
   maxMessageBytes: 0xffffffff,
 };
 
 describe("hello", () => {
-  it("comes back as it was sent", () => {
+  it("round-trips", () => {
     expect(decodeHello(encodeHello(HELLO))).to.deep.equal(HELLO);
   });
 
-  it("is refused when it is cut anywhere, for then a field is missing or short", () => {
+  it("is rejected if truncated at any point", () => {
     const bytes = encodeHello(HELLO);
     for (let end = 0; end < bytes.length; end++) {
       expect(() => decodeHello(bytes.subarray(0, end)), String(end)).to.throw(MalformedBytes);
     }
   });
 
-  it("never makes the reader fail in another way than MalformedBytes, whatever a stranger sends", () => {
-    const sound = encodeHello(HELLO);
+  it("decodes or throws MalformedBytes for any bytes from an unauthenticated peer", () => {
+    const valid = encodeHello(HELLO);
     fc.assert(
-      fc.property(fc.array(fc.tuple(fc.nat(sound.length - 1), fc.nat(255)), { maxLength: 6 }), (changes) => {
-        const bytes = sound.slice();
+      fc.property(fc.array(fc.tuple(fc.nat(valid.length - 1), fc.nat(255)), { maxLength: 6 }), (changes) => {
+        const bytes = valid.slice();
         for (const [at, byte] of changes) bytes[at] = byte;
         try {
           decodeHello(bytes);
@@ -54,12 +54,12 @@ describe("hello", () => {
     );
   });
 
-  it("skips fields that it does not know", () => {
+  it("skips unknown fields", () => {
     const bytes = Buffer.concat([Buffer.from("c80003aabbcc", "hex"), encodeHello(HELLO)]);
     expect(decodeHello(bytes)).to.deep.equal(HELLO);
   });
 
-  it("is refused with a field twice, too long a text, too short a nonce, or a malformed id or name", () => {
+  it("is rejected if it has a duplicate field, an oversized string, a short nonce, or a malformed ID or name", () => {
     const bytes = encodeHello(HELLO);
     expect(() => decodeHello(Buffer.concat([bytes, bytes]))).to.throw("hello field 1 twice");
     expect(() => decodeHello(Buffer.alloc(4_097))).to.throw("hello of 4097 bytes");
@@ -90,7 +90,7 @@ describe("hello", () => {
   for (const { name, bytes, meaning } of goldenFiles<HelloMeaning>("hello")) {
     const { about, exact, ...fields } = meaning;
     it(`reads ${name}: ${about}`, () => {
-      const hello: Hello = { ...fields, nonce: bytesOf(meaning.nonce) };
+      const hello: Hello = { ...fields, nonce: parseBytes(meaning.nonce) };
       expect(decodeHello(bytes)).to.deep.equal(hello);
       if (exact)
         expect(Buffer.from(encodeHello(hello)).toString("hex")).to.equal(Buffer.from(bytes).toString("hex"));
@@ -120,7 +120,7 @@ const ONE: Hello = {
   version: "",
   authMethod: "hmac-sha256",
   nonce: new Uint8Array(16),
-  lane: "foreground",
+  channel: "foreground",
   maxMessageBytes: 1_000,
 };
 const TWO: Hello = {
@@ -129,18 +129,18 @@ const TWO: Hello = {
   incarnation: "two",
 };
 
-describe("hello exchange", () => {
-  it("reads messages cut anywhere and leaves what follows", () => {
+describe("handshake", () => {
+  it("reads messages split at any point, and leaves the bytes that follow", () => {
     const stream = Buffer.concat([
-      exchange.helloMessage(encodeHello(ONE)),
-      exchange.proofMessage(7, new Uint8Array(32).fill(9)),
-      exchange.refusalMessage({ code: "busy", reason: "später" }),
-      exchange.acceptMessage(),
+      handshake.helloMessage(encodeHello(ONE)),
+      handshake.proofMessage(7, new Uint8Array(32).fill(9)),
+      handshake.rejectionMessage({ code: "busy", reason: "später" }),
+      handshake.acceptMessage(),
       Buffer.from("frames"),
     ]);
     for (const step of [1, 7, 100, stream.length]) {
-      const reader = new exchange.HandshakeReader();
-      const messages: exchange.HandshakeMessage[] = [];
+      const reader = new handshake.HandshakeReader();
+      const messages: handshake.HandshakeMessage[] = [];
       let at = 0;
       while (messages.length < 4) {
         reader.push(stream.subarray(at, at + step));
@@ -151,36 +151,41 @@ describe("hello exchange", () => {
           messages.push(message);
         }
       }
-      expect(messages.map((message) => message.kind)).to.deep.equal(["hello", "proof", "refusal", "accept"]);
+      expect(messages.map((message) => message.kind)).to.deep.equal([
+        "hello",
+        "proof",
+        "rejection",
+        "accept",
+      ]);
       expect(messages[0]).to.deep.include({ hello: ONE });
-      expect(messages[2]).to.deep.equal({ kind: "refusal", refusal: { code: "busy", reason: "später" } });
+      expect(messages[2]).to.deep.equal({ kind: "rejection", rejection: { code: "busy", reason: "später" } });
       reader.push(stream.subarray(Math.min(at, stream.length)));
       expect(Buffer.from(reader.rest).toString()).to.equal("frames");
     }
   });
 
-  it("knows at the first byte that somebody speaks something else", () => {
-    for (const [hex, complaint] of [
+  it("detects a different protocol at the first invalid byte", () => {
+    for (const [hex, error] of [
       ["47", "not a DynamoKV handshake"],
       ["db4b56581111", "handshake message of 4369 bytes"],
       ["db4b56580000", "unknown handshake message 0x58"],
       ["db4b56500001ff", "proof of 1 bytes"],
     ] as const) {
-      const reader = new exchange.HandshakeReader();
+      const reader = new handshake.HandshakeReader();
       reader.push(Buffer.from(hex, "hex"));
-      expect(() => reader.next(), hex).to.throw(complaint);
+      expect(() => reader.next(), hex).to.throw(error);
     }
   });
 
-  it("takes a refusal for a reason that it does not know yet", () => {
-    const reader = new exchange.HandshakeReader();
-    reader.push(exchange.refusalMessage({ code: "weather" as exchange.RefusalCode, reason: "rain" }));
-    expect(reader.next()).to.deep.equal({ kind: "refusal", refusal: { code: "other", reason: "rain" } });
+  it("accepts a rejection with an unknown code", () => {
+    const reader = new handshake.HandshakeReader();
+    reader.push(handshake.rejectionMessage({ code: "weather" as handshake.RejectionCode, reason: "rain" }));
+    expect(reader.next()).to.deep.equal({ kind: "rejection", rejection: { code: "other", reason: "rain" } });
   });
 
-  it("lets two nodes talk unless they must not", () => {
-    const code = (mine: Partial<Hello>, theirs: Partial<Hello>): string | undefined =>
-      exchange.mismatch({ ...ONE, ...mine }, { ...TWO, ...theirs })?.code;
+  it("rejects a peer only for an incompatible protocol, cluster, authentication method or identity", () => {
+    const code = (local: Partial<Hello>, remote: Partial<Hello>): string | undefined =>
+      handshake.findMismatch({ ...ONE, ...local }, { ...TWO, ...remote })?.code;
     expect(code({}, {})).to.equal(undefined);
     expect(code({ maxProtocol: 4 }, { minProtocol: 4, maxProtocol: 9 })).to.equal(undefined);
     expect(code({ maxProtocol: 3 }, { minProtocol: 4, maxProtocol: 9 })).to.equal("protocol");
@@ -194,35 +199,35 @@ describe("hello exchange", () => {
     expect(code({}, { zone: "z", version: "9", features: 5 })).to.equal(undefined);
   });
 
-  it("proves something else in each direction and for each pair of hellos", () => {
+  it("uses a different proof input for each direction and each pair of hellos", () => {
     const a = Uint8Array.of(1);
     const b = Uint8Array.of(2);
     const inputs = [
-      exchange.proofInput("dialer", a, b),
-      exchange.proofInput("listener", a, b),
-      exchange.proofInput("dialer", b, a),
-      exchange.proofInput("dialer", Uint8Array.of(1, 1, 2), new Uint8Array(0)),
+      handshake.proofInput("dialer", a, b),
+      handshake.proofInput("listener", a, b),
+      handshake.proofInput("dialer", b, a),
+      handshake.proofInput("dialer", Uint8Array.of(1, 1, 2), new Uint8Array(0)),
     ];
     expect(new Set(inputs.map((input) => Buffer.from(input).toString("hex"))).size).to.equal(4);
   });
 
   for (const { name, bytes, meaning } of goldenFiles<HandshakeMeaning>("handshake")) {
-    it(`speaks ${name}: ${meaning.about}`, () => {
-      const [dialer, listener] = [bytesOf(meaning.dialerHello), bytesOf(meaning.listenerHello)];
-      const proof = (prover: exchange.HandshakeRole): Uint8Array => {
-        const mac = createHmac("sha256", bytesOf(meaning.key)).update(
-          exchange.proofInput(prover, dialer, listener),
+    it(`produces ${name}: ${meaning.about}`, () => {
+      const [dialer, listener] = [parseBytes(meaning.dialerHello), parseBytes(meaning.listenerHello)];
+      const proof = (prover: handshake.HandshakeRole): Uint8Array => {
+        const mac = createHmac("sha256", parseBytes(meaning.key)).update(
+          handshake.proofInput(prover, dialer, listener),
         );
-        return exchange.proofMessage(meaning.keyId, mac.digest());
+        return handshake.proofMessage(meaning.keyId, mac.digest());
       };
-      const spoken = Buffer.concat([
-        exchange.helloMessage(dialer),
-        exchange.helloMessage(listener),
+      const transcript = Buffer.concat([
+        handshake.helloMessage(dialer),
+        handshake.helloMessage(listener),
         proof("listener"),
         proof("dialer"),
-        exchange.acceptMessage(),
+        handshake.acceptMessage(),
       ]);
-      expect(spoken.toString("hex")).to.equal(Buffer.from(bytes).toString("hex"));
+      expect(transcript.toString("hex")).to.equal(Buffer.from(bytes).toString("hex"));
     });
   }
 });

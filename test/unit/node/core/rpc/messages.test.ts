@@ -3,8 +3,8 @@ import fc from "fast-check";
 import { ByteReader, MalformedBytes } from "../../../../../node/core/codec/bytes.ts";
 import type { NodeId } from "../../../../../node/core/node-id.ts";
 import { RING_STATE } from "../../../../../node/core/reconfig/messages.ts";
-import { FORMED, type RingNumber } from "../../../../../node/core/ring/ring.ts";
-import type { Codec, Endpoint } from "../../../../../node/core/rpc/endpoint.ts";
+import { FIRST_RING_VERSION, type RingVersion } from "../../../../../node/core/ring/ring.ts";
+import type { BodyCodec, Endpoint } from "../../../../../node/core/rpc/endpoint.ts";
 import {
   decodeBody,
   decodeEnvelope,
@@ -16,8 +16,8 @@ import {
   type SenderClocks,
 } from "../../../../../node/core/rpc/messages.ts";
 import { READ, REPLICATE } from "../../../../../node/core/rpc/replica-endpoints.ts";
-import { nodeId } from "../reconfig/made-ring.ts";
-import { bytesOf, goldenFiles } from "./golden-files.ts";
+import { nodeId } from "../reconfig/ring-fixtures.ts";
+import { parseBytes, goldenFiles } from "./golden-files.ts";
 import { requestOf } from "./rpc-fixtures.ts";
 
 const ENDPOINTS = { replicate: REPLICATE, read: READ, "ring.state": RING_STATE } as Record<
@@ -28,9 +28,9 @@ const header = { call: 1, remainingMs: 100 };
 const position = new Uint8Array(16);
 const record = new Uint8Array(1);
 
-function readOf(keyBytes: number) {
+function makeRead(keyBytes: number) {
   return {
-    planned: FORMED,
+    ringVersion: FIRST_RING_VERSION,
     body: { position, bucket: record, key: new Uint8Array(keyBytes), want: "record" },
   } as const;
 }
@@ -38,7 +38,7 @@ function readOf(keyBytes: number) {
 describe("peer requests", () => {
   it("carry the remaining time as a non-negative integer", () => {
     const roundTrip = (remainingMs: number): number =>
-      decodeRequest(READ, decodeEnvelope(encodeRequest(READ, { call: 1, remainingMs }, readOf(1))))
+      decodeRequest(READ, decodeEnvelope(encodeRequest(READ, { call: 1, remainingMs }, makeRead(1))))
         .remainingMs;
     expect([1.9, -5, 60_000].map(roundTrip)).to.deep.equal([1, 0, 60_000]);
   });
@@ -60,7 +60,7 @@ describe("peer requests", () => {
   });
 
   it("reject a key that the storage threads would not accept", () => {
-    const roundTrip = (keyBytes: number) => requestOf(READ, encodeRequest(READ, header, readOf(keyBytes)));
+    const roundTrip = (keyBytes: number) => requestOf(READ, encodeRequest(READ, header, makeRead(keyBytes)));
     expect(roundTrip(64 * 1024).body.key).to.have.lengthOf(64 * 1024);
     expect(() => roundTrip(64 * 1024 + 1)).to.throw(MalformedBytes, "a key of 65537 bytes");
   });
@@ -68,25 +68,25 @@ describe("peer requests", () => {
   it("keep the handoff flag with any number of owners", () => {
     const hintFor = new Array<NodeId>(16).fill(nodeId(10));
     for (const body of [
-      { position, record, hintFor, handedOver: true },
-      { position, record, hintFor: [], handedOver: true },
+      { position, record, hintFor, isHandoff: true },
+      { position, record, hintFor: [], isHandoff: true },
       { position, record, hintFor },
     ] as const) {
-      const request = { planned: FORMED, body };
+      const request = { ringVersion: FIRST_RING_VERSION, body };
       expect(requestOf(REPLICATE, encodeRequest(REPLICATE, header, request))).to.deep.equal(request);
     }
   });
 
   it("reject a hint for an invalid node ID", () => {
     const body = { position, record, hintFor: ["nobody" as NodeId] };
-    const message = encodeRequest(REPLICATE, header, { planned: FORMED, body });
+    const message = encodeRequest(REPLICATE, header, { ringVersion: FIRST_RING_VERSION, body });
     expect(() => requestOf(REPLICATE, message)).to.throw(MalformedBytes, "not a node ID");
   });
 });
 
 describe("replica responses", () => {
-  const stale = { status: "stale", theirs: { generation: 1, epoch: 300 } } as const;
-  const roundTrip = <T>(codec: Codec<T>, response: T): T =>
+  const stale = { status: "stale", replicaRing: { generation: 1, epoch: 300 } } as const;
+  const roundTrip = <T>(codec: BodyCodec<T>, response: T): T =>
     decodeBody(codec, new ByteReader(encodeResponse(codec, 1, response), RESPONSE_HEADER_BYTES));
 
   it("round-trip every result of a write", () => {
@@ -124,27 +124,27 @@ interface GoldenMessage {
   readonly call: number;
   readonly remainingMs: number;
   readonly clocks?: SenderClocks;
-  readonly planned?: RingNumber;
+  readonly ringVersion?: RingVersion;
   readonly body: Readonly<Record<string, unknown>>;
 }
 
 describe("golden peer messages", () => {
   for (const { name, bytes, meaning } of goldenFiles<GoldenMessage>("message")) {
     it(`${name}: ${meaning.about}`, () => {
-      const { kind, call, remainingMs, clocks, planned } = meaning;
+      const { kind, call, remainingMs, clocks, ringVersion } = meaning;
       const body: unknown = JSON.parse(JSON.stringify(meaning.body), (_, value: unknown) =>
-        typeof value === "string" && /^(hex|utf8):/.test(value) ? bytesOf(value) : value,
+        typeof value === "string" && /^(hex|utf8):/.test(value) ? parseBytes(value) : value,
       );
       const envelope = decodeEnvelope(bytes);
       if (kind === "error") {
         expect(encodeError(call, meaning.body["reason"] as string)).to.deep.equal(bytes);
       } else if (kind === "reply") {
-        const codec = REPLICATE.response as Codec<unknown>;
+        const codec = REPLICATE.response as BodyCodec<unknown>;
         expect(decodeBody(codec, envelope.reader)).to.deep.equal(body);
         expect(encodeResponse(codec, call, body)).to.deep.equal(bytes);
       } else {
         const endpoint = ENDPOINTS[kind]!;
-        const request = planned === undefined ? body : { planned, body };
+        const request = ringVersion === undefined ? body : { ringVersion, body };
         expect(decodeRequest(endpoint, envelope)).to.deep.equal({ call, remainingMs, clocks, request });
         expect(encodeRequest(endpoint, { call, remainingMs, clocks }, request)).to.deep.equal(bytes);
       }

@@ -6,10 +6,10 @@ import { ENDPOINT_IDS, type Endpoint, type EndpointName } from "../../../../../n
 import { decodeEnvelope, decodeRequest, KIND } from "../../../../../node/core/rpc/messages.ts";
 import { type CallResult, Rpc, type RpcDeps } from "../../../../../node/core/rpc/rpc.ts";
 import { simulatedHash } from "../../../../simulator/world/simulated-hash.ts";
-import { nodeId } from "../reconfig/made-ring.ts";
+import { nodeId } from "../reconfig/ring-fixtures.ts";
 
 /** A runtime with a frozen clock. Tests override the ports that they observe. */
-export const idleWorld: Runtime = {
+export const idleRuntime: Runtime = {
   self: nodeId(0),
   clock: { monotonicMs: () => 0, wallMs: () => 0 },
   timers: { after: () => () => undefined, soon: (run) => run() },
@@ -18,14 +18,14 @@ export const idleWorld: Runtime = {
   observer: { event: () => undefined },
 };
 
-function withDefaults(parts: Partial<RpcDeps>): RpcDeps {
+function withDefaults(deps: Partial<RpcDeps>): RpcDeps {
   const transport = { send: () => false, isConnected: () => false };
   const budget = new MemoryBudget(2 ** 30);
-  return { ...idleWorld, transport, budget, maxCallsPerPeer: 1_000, mayExchangeData: () => true, ...parts };
+  return { ...idleRuntime, transport, budget, maxCallsPerPeer: 1_000, mayExchangeData: () => true, ...deps };
 }
 
-export function createRpc(parts: Partial<RpcDeps> = {}): Rpc {
-  return new Rpc(withDefaults(parts));
+export function createRpc(deps: Partial<RpcDeps> = {}): Rpc {
+  return new Rpc(withDefaults(deps));
 }
 
 /** Returns the endpoint that a message calls, or undefined for a response. */
@@ -50,10 +50,10 @@ export class DirectRpc extends Rpc {
 
   constructor(
     respond: (to: NodeId) => CallResult<unknown> | undefined = () => undefined,
-    parts: Partial<RpcDeps> = {},
+    deps: Partial<RpcDeps> = {},
   ) {
     const client = createRpc({ transport: loopback(() => this) });
-    super(withDefaults({ ...parts, transport: loopback(() => client) }));
+    super(withDefaults({ ...deps, transport: loopback(() => client) }));
     this.#respond = respond;
     this.#client = client;
   }
@@ -77,10 +77,11 @@ export class DirectRpc extends Rpc {
 function loopback(receiver: () => Rpc): RpcDeps["transport"] {
   return {
     isConnected: () => true,
-    send: (peer, message, lane) => {
+    send: (peer, message, priority) => {
       // A request is handled at once, but its response must wait until the call is registered.
-      if (endpointOf(message) === undefined) queueMicrotask(() => receiver().receive(peer, message, lane));
-      else receiver().receive(peer, message, lane);
+      if (endpointOf(message) === undefined)
+        queueMicrotask(() => receiver().receive(peer, message, priority));
+      else receiver().receive(peer, message, priority);
       return true;
     },
   };

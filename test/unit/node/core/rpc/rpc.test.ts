@@ -11,10 +11,10 @@ import {
   KIND,
 } from "../../../../../node/core/rpc/messages.ts";
 import type { RpcDeps } from "../../../../../node/core/rpc/rpc.ts";
-import { nodeId } from "../reconfig/made-ring.ts";
+import { nodeId } from "../reconfig/ring-fixtures.ts";
 import { EventLoop } from "../../../../simulator/world/event-loop.ts";
 import { SeededRandom } from "../../../../simulator/world/seeded-random.ts";
-import { createRpc, idleWorld } from "./rpc-fixtures.ts";
+import { createRpc, idleRuntime } from "./rpc-fixtures.ts";
 
 const peer = nodeId(1);
 const DATA = endpoint("read", varint, varint, "foreground");
@@ -23,7 +23,7 @@ const options = { timeoutMs: 100 };
 
 /** One Rpc with a virtual clock. The test acts as its peer. */
 class Node {
-  readonly loop = new EventLoop(SeededRandom.ofSeed(1));
+  readonly loop = new EventLoop(SeededRandom.fromSeed(1));
   readonly sent: Uint8Array[] = [];
   readonly events: CoreEvent[] = [];
   readonly budget = new MemoryBudget(1_000);
@@ -32,7 +32,7 @@ class Node {
   isConnected = true;
   isGateOpen = true;
 
-  constructor(parts: Partial<RpcDeps> = {}) {
+  constructor(deps: Partial<RpcDeps> = {}) {
     this.rpc = createRpc({
       clock: { monotonicMs: () => this.loop.nowMs, wallMs: () => 5_000 + this.loop.nowMs },
       timers: { after: (delayMs, run) => this.loop.after(delayMs, run), soon: (run) => run() },
@@ -43,7 +43,7 @@ class Node {
       },
       budget: this.budget,
       mayExchangeData: () => this.isGateOpen,
-      ...parts,
+      ...deps,
     });
   }
 
@@ -65,8 +65,8 @@ class Node {
   }
 }
 
-describe("rpc calls", () => {
-  it("match responses by call number, in any order, and show them to listeners", async () => {
+describe("RPC calls", () => {
+  it("match responses by call number in any order, and pass them to listeners", async () => {
     const node = new Node();
     const observed: number[] = [];
     node.rpc.onResponse(DATA, (response) => observed.push(response));
@@ -78,7 +78,7 @@ describe("rpc calls", () => {
   });
 
   it("ignore a response from another peer or to the previous process, and time out", async () => {
-    const previous = new Node({ random: { ...idleWorld.random, below: () => 7_919 } });
+    const previous = new Node({ random: { ...idleRuntime.random, below: () => 7_919 } });
     void previous.rpc.call(peer, DATA, 0, options);
     const node = new Node();
     const call = node.rpc.call(peer, DATA, 0, options);
@@ -90,12 +90,12 @@ describe("rpc calls", () => {
   });
 
   it("wrap call numbers around at 2^32", () => {
-    const node = new Node({ random: { ...idleWorld.random, below: (limit) => limit - 2 } });
+    const node = new Node({ random: { ...idleRuntime.random, below: (limit) => limit - 2 } });
     for (let i = 0; i < 2; i++) void node.rpc.call(peer, DATA, 0, options);
     expect([node.callNumber(0), node.callNumber(1)]).to.deep.equal([2 ** 32 - 1, 0]);
   });
 
-  it("are lost when the connection closes", async () => {
+  it("fail when the connection closes", async () => {
     const { rpc } = new Node();
     const call = rpc.call(peer, DATA, 0, options);
     rpc.disconnected(peer);
@@ -111,15 +111,15 @@ describe("rpc calls", () => {
 
   it("are invalid if the peer rejects the request or sends a malformed response", async () => {
     const node = new Node();
-    const [rejected, garbled] = [0, 1].map(() => node.rpc.call(peer, DATA, 0, { ...options, retries: 1 }));
+    const [rejected, malformed] = [0, 1].map(() => node.rpc.call(peer, DATA, 0, { ...options, retries: 1 }));
     await node.receive(encodeError(node.callNumber(0), "unknown endpoint"));
     await node.receive(encodeResponse(varint, node.callNumber(1), 1).subarray(0, -1));
     expect(await rejected).to.include({ status: "invalid", reason: "unknown endpoint" });
-    expect(await garbled).to.include({ status: "invalid" });
+    expect(await malformed).to.include({ status: "invalid" });
     expect(node.events.map(({ kind }) => kind)).to.deep.equal(["peer_message_rejected"]);
   });
 
-  it("are not sent into a full window, without time left, or through a closed gate", async () => {
+  it("are not sent if the window is full, no time remains, or the stale-data gate is closed", async () => {
     const node = new Node();
     const status = async (timeoutMs: number) => (await node.rpc.call(peer, DATA, 0, { timeoutMs })).status;
     expect(await status(0)).to.equal("not_sent");
@@ -142,26 +142,26 @@ describe("rpc calls", () => {
 
   it("measure the latency of foreground calls only", async () => {
     const node = new Node();
-    for (const [i, lane] of (["bulk", "foreground"] as const).entries()) {
-      void node.rpc.call(peer, DATA, 0, { timeoutMs: 1_000, lane });
-      await node.advance(lane === "bulk" ? 500 : 5);
+    for (const [i, priority] of (["bulk", "foreground"] as const).entries()) {
+      void node.rpc.call(peer, DATA, 0, { timeoutMs: 1_000, priority });
+      await node.advance(priority === "bulk" ? 500 : 5);
       node.respond(i, 0);
     }
     expect(node.rpc.latencyMs("read", 0.99)).to.equal(5);
   });
 
-  it("report sends, latencies and late replica calls to the watch", async () => {
+  it("report sends, latencies and late replica calls to the failure detector", async () => {
     const log: unknown[] = [];
     const record =
       (name: string) =>
       (...values: unknown[]) =>
         void log.push([name, ...values]);
     const node = new Node({
-      watch: { sent: record("sent"), answered: record("answered"), late: record("late") },
+      watch: { sent: record("sent"), responded: record("answered"), late: record("late") },
     });
     void node.rpc.call(peer, CONTROL, 0, { timeoutMs: 5_000 });
     void node.rpc.call(peer, DATA, 0, { timeoutMs: 5_000 });
-    void node.rpc.call(peer, DATA, 0, { timeoutMs: 5_000, lane: "bulk" });
+    void node.rpc.call(peer, DATA, 0, { timeoutMs: 5_000, priority: "bulk" });
     await node.advance(300);
     node.respond(0, 1);
     await node.advance(2_000);
@@ -177,7 +177,7 @@ describe("rpc calls", () => {
   });
 });
 
-describe("rpc handlers", () => {
+describe("RPC handlers", () => {
   const request = encodeRequest(DATA, { call: 7, remainingMs: 100 }, 20);
   const response = encodeResponse(varint, 7, 21);
   let node: Node;
@@ -200,28 +200,28 @@ describe("rpc handlers", () => {
     node.isWindowFull = true;
     await node.receive(request);
     await node.advance(20);
-    expect([node.sent, node.budget.heldBytes]).to.deep.equal([[], 300]);
+    expect([node.sent, node.budget.inflightBytes]).to.deep.equal([[], 300]);
     node.isWindowFull = false;
     await node.advance(20);
-    expect([node.sent, node.budget.heldBytes]).to.deep.equal([[response], 0]);
+    expect([node.sent, node.budget.inflightBytes]).to.deep.equal([[response], 0]);
   });
 
   it("drop a response at the caller's deadline, or when the connection closes", async () => {
     node.isWindowFull = true;
     await node.receive(request);
     await node.advance(110);
-    expect(node.budget.heldBytes).to.equal(0);
+    expect(node.budget.inflightBytes).to.equal(0);
     await node.receive(request);
     node.isConnected = false;
     await node.advance(10);
-    expect([node.sent, node.budget.heldBytes]).to.deep.equal([[], 0]);
+    expect([node.sent, node.budget.inflightBytes]).to.deep.equal([[], 0]);
   });
 
   it("neither run nor respond once the stale-data gate has closed", async () => {
     whileHandling = () => (node.isGateOpen = false);
     await node.receive(request);
     await node.receive(request);
-    expect([handled, node.sent, node.budget.heldBytes]).to.deep.equal([1, [], 0]);
+    expect([handled, node.sent, node.budget.inflightBytes]).to.deep.equal([1, [], 0]);
   });
 
   it("serve control requests through a closed gate, and report the sender's clocks", async () => {

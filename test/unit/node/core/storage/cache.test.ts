@@ -1,15 +1,15 @@
 import { expect } from "chai";
 import type {
   MisplacedStore,
-  Sealing,
+  PurgeResult,
   SweepStore,
-  Swept,
+  SweepResult,
 } from "../../../../../node/core/ports/node-store.ts";
 import type {
   CacheableStore,
   ReplicaQuery,
   ReplicaRead,
-  Stored,
+  StoreResult,
 } from "../../../../../node/core/ports/replica-store.ts";
 import { RecordCache } from "../../../../../node/core/storage/cache.ts";
 
@@ -22,40 +22,40 @@ function query(key: string, want: "record" | "digest" = "record"): ReplicaQuery 
 
 /** A store whose operations the test completes by hand, in any order. */
 class ManualStore implements CacheableStore, MisplacedStore, SweepStore {
-  readonly reads: { query: ReplicaQuery; answer: (read: ReplicaRead) => void }[] = [];
-  readonly writes: ((stored: Stored) => void)[] = [];
+  readonly reads: { query: ReplicaQuery; resolve: (read: ReplicaRead) => void }[] = [];
+  readonly writes: ((stored: StoreResult) => void)[] = [];
 
   coordinate() {
     return { merged: new Promise<never>(() => undefined), durable: this.store() };
   }
 
-  store(): Promise<Stored> {
+  store(): Promise<StoreResult> {
     return new Promise((resolve) => this.writes.push(resolve));
   }
 
-  mark(): Promise<Stored> {
+  addHintMarker(): Promise<StoreResult> {
     return this.store();
   }
 
-  dropRows(): Promise<Stored> {
+  dropRows(): Promise<StoreResult> {
     return this.store();
   }
 
-  async seal(): Promise<Sealing> {
+  async purge(): Promise<PurgeResult> {
     await this.store();
-    return { status: "sealed", dropped: 1, pruned: 0 };
+    return { status: "purged", dropped: 1, pruned: 0 };
   }
 
   /** The positions that the next sweep removes. */
-  swept: Uint8Array[] = [];
+  sweptPositions: Uint8Array[] = [];
 
-  async sweep(): Promise<Swept> {
+  async sweep(): Promise<SweepResult> {
     await this.store();
-    return { status: "swept", removed: this.swept, isDone: true };
+    return { status: "swept", removed: this.sweptPositions, isDone: true };
   }
 
-  read(asked: ReplicaQuery): Promise<ReplicaRead> {
-    return new Promise((answer) => this.reads.push({ query: asked, answer }));
+  read(request: ReplicaQuery): Promise<ReplicaRead> {
+    return new Promise((resolve) => this.reads.push({ query: request, resolve }));
   }
 
   rowsRestored: () => void = () => undefined;
@@ -77,11 +77,11 @@ function found(value: string, want: "record" | "digest" = "record"): ReplicaRead
 }
 
 /** Strips the cached `EncodedRecord`, which is tested separately (context.encoded-record.test.ts). */
-function withoutKnown(read: ReplicaRead): ReplicaRead {
-  return "known" in read ? found(Buffer.from(read.known.bytes).toString()) : read;
+function withoutCached(read: ReplicaRead): ReplicaRead {
+  return "cached" in read ? found(Buffer.from(read.cached.bytes).toString()) : read;
 }
 
-describe("record cache", () => {
+describe("RecordCache", () => {
   let store: ManualStore;
   let cache: RecordCache;
   beforeEach(() => {
@@ -91,33 +91,33 @@ describe("record cache", () => {
 
   async function fill(key: string, value: string): Promise<void> {
     const read = cache.read(query(key));
-    store.reads.at(-1)!.answer(found(value));
+    store.reads.at(-1)!.resolve(found(value));
     await read;
   }
 
-  it("answers a second read, and the digest alone, without asking the store", async () => {
+  it("serves repeated record and digest reads without querying the store", async () => {
     await fill("k", "v1");
-    expect(withoutKnown(await cache.read(query("k")))).to.deep.equal(found("v1"));
-    expect(withoutKnown(await cache.read(query("k", "digest")))).to.deep.equal(found("v1", "digest"));
+    expect(withoutCached(await cache.read(query("k")))).to.deep.equal(found("v1"));
+    expect(withoutCached(await cache.read(query("k", "digest")))).to.deep.equal(found("v1", "digest"));
     expect(store.reads).to.have.length(1);
     expect(cache.counts()).to.include({ hits: 2, misses: 1 });
   });
 
-  it("asks for the record where only the digest is known", async () => {
+  it("queries the store for the record if only the digest is cached", async () => {
     const digest = cache.read(query("k", "digest"));
-    store.reads[0]!.answer(found("v1", "digest"));
+    store.reads[0]!.resolve(found("v1", "digest"));
     await digest;
     void cache.read(query("k"));
     expect(store.reads).to.have.length(2);
   });
 
-  it("reads once for all who ask for the same meanwhile, and anew for who asks after a write", async () => {
+  it("coalesces concurrent identical reads, but not a read that starts after a write", async () => {
     const long = "v".repeat(100_000);
     const reads = Array.from({ length: 3 }, () => cache.read(query("k")));
     const digest = cache.read(query("k", "digest"));
     expect(store.reads.map(({ query: { want } }) => want)).to.deep.equal(["record", "digest"]);
-    store.reads[0]!.answer(found(long));
-    store.reads[1]!.answer(found(long, "digest"));
+    store.reads[0]!.resolve(found(long));
+    store.reads[1]!.resolve(found(long, "digest"));
     const [first, ...others] = await Promise.all(reads);
     expect(others.every((other) => other === first)).to.equal(true);
     expect(await digest).to.deep.equal(found(long, "digest"));
@@ -125,58 +125,58 @@ describe("record cache", () => {
     void cache.store(incoming("k"));
     void cache.read(query("k"));
     expect(store.reads).to.have.length(4);
-    store.reads[2]!.answer(found("old"));
+    store.reads[2]!.resolve(found("old"));
     expect(await before).to.deep.equal(found("old"));
   });
 
-  it("forgets dropped keys at once, and keeps nothing that was read of them before they are gone", async () => {
+  it("invalidates dropped keys immediately, and caches no read of them until the drop completes", async () => {
     await fill("k", "v1");
-    const dropped = cache.dropRows(
+    const drop = cache.dropRows(
       ["k", "other"].map((key) => ({ position: positionOf(key), digest: bytes("") })),
     );
     await fill("k", "v1");
     await fill("other", "v1");
     store.writes[0]!({ ok: true });
-    await dropped;
+    await drop;
     void cache.read(query("k"));
     void cache.read(query("other"));
     expect(store.reads).to.have.length(5);
   });
 
-  it("forgets a key that is sealed, and keeps no answer of before", async () => {
+  it("invalidates a purged key, and does not cache a read that overlapped the purge", async () => {
     await fill("k", "v1");
-    const sealed = cache.seal([
-      { ...query("k"), coverage: { vector: new Map(), loose: new Map() }, dots: [], endedMs: 0 },
+    const purge = cache.purge([
+      { ...query("k"), vectorClock: { vector: new Map(), dotCloud: new Map() }, dots: [], endedMs: 0 },
     ]);
     const read = cache.read(query("k"));
     expect(store.reads).to.have.length(2);
     store.writes[0]!({ ok: true });
-    await sealed;
-    store.reads[1]!.answer(found("v1"));
+    await purge;
+    store.reads[1]!.resolve(found("v1"));
     await read;
     void cache.read(query("k"));
     expect(store.reads).to.have.length(3);
   });
 
-  it("forgets a key when a write of it is submitted, before it is durable", async () => {
+  it("invalidates a key when a write is submitted, before it is durable", async () => {
     await fill("k", "v1");
     void cache.store(incoming("k"));
     void cache.read(query("k"));
     expect(store.reads).to.have.length(2);
   });
 
-  it("does not keep what a read brings that was asked before a write and answered after it", async () => {
+  it("does not cache a read that started before a write and finished after it", async () => {
     const read = cache.read(query("k"));
-    const written = cache.store(incoming("k"));
+    const write = cache.store(incoming("k"));
     store.writes[0]!({ ok: true });
-    await written;
-    store.reads[0]!.answer(found("v1"));
+    await write;
+    store.reads[0]!.resolve(found("v1"));
     await read;
     void cache.read(query("k"));
     expect(store.reads).to.have.length(2);
   });
 
-  it("does not keep what is read while a write is under way", async () => {
+  it("does not cache a read while a write is in flight", async () => {
     void cache.store(incoming("k"));
     await fill("k", "v1");
     store.writes[0]!({ ok: true });
@@ -184,66 +184,66 @@ describe("record cache", () => {
     expect(store.reads).to.have.length(2);
   });
 
-  it("keeps again once the last write has ended", async () => {
+  it("resumes caching a key after its last write has finished", async () => {
     const writes = [cache.store(incoming("k")), cache.store(incoming("k"))];
-    for (const end of store.writes) end({ ok: true });
+    for (const finish of store.writes) finish({ ok: true });
     await Promise.all(writes);
     await fill("k", "v2");
-    expect(withoutKnown(await cache.read(query("k")))).to.deep.equal(found("v2"));
+    expect(withoutCached(await cache.read(query("k")))).to.deep.equal(found("v2"));
     expect(store.reads).to.have.length(1);
   });
 
-  it("never answers for another key at the same position", async () => {
+  it("never returns another key's record at the same position", async () => {
     await fill("k", "v1");
     void cache.read({ ...query("other"), position: positionOf("k") });
     expect(store.reads).to.have.length(2);
   });
 
-  it("keeps no not-found, no corrupt row and no copy kept for others", async () => {
-    const unkept: ReplicaRead[] = [
+  it("does not cache misses, corrupt rows or hints", async () => {
+    const uncacheable: ReplicaRead[] = [
       { status: "not_found" },
       { status: "corrupt" },
       { status: "found", record: bytes("v"), digest: positionOf("v"), hintFor: ["owner"] },
     ];
-    for (const answer of unkept) {
+    for (const result of uncacheable) {
       const read = cache.read(query("k"));
-      store.reads.at(-1)!.answer(answer);
-      expect(await read).to.deep.equal(answer);
+      store.reads.at(-1)!.resolve(result);
+      expect(await read).to.deep.equal(result);
     }
     expect(store.reads).to.have.length(3);
   });
 
-  it("forgets everything where rows were restored that nobody wrote, also what is being read", async () => {
+  it("invalidates everything, including reads in flight, when rows are restored without a write", async () => {
     await fill("k", "v1");
     const early = cache.read(query("other"));
     store.rowsRestored();
-    store.reads.at(-1)!.answer(found("before"));
+    store.reads.at(-1)!.resolve(found("before"));
     expect(await early).to.deep.equal(found("before"));
     expect(cache.counts().bytes).to.equal(0);
-    const asked = store.reads.length;
+    const readCount = store.reads.length;
     await fill("k", "v2");
     await fill("other", "after");
-    expect(store.reads).to.have.length(asked + 2);
-    expect(withoutKnown(await cache.read(query("k")))).to.deep.equal(found("v2"));
-    expect(withoutKnown(await cache.read(query("other")))).to.deep.equal(found("after"));
+    expect(store.reads).to.have.length(readCount + 2);
+    expect(withoutCached(await cache.read(query("k")))).to.deep.equal(found("v2"));
+    expect(withoutCached(await cache.read(query("other")))).to.deep.equal(found("after"));
   });
 
-  it("forgets a key that a sweep has removed, and an answer of before that is still on its way", async () => {
+  it("invalidates keys removed by an expiry sweep, including their reads in flight", async () => {
     await fill("k", "v1");
-    store.swept = [positionOf("k"), positionOf("late")];
-    const swept = cache.sweep({ overMs: 1, maxRows: 256 });
+    store.sweptPositions = [positionOf("k"), positionOf("late")];
+    const sweep = cache.sweep({ expiredBeforeMs: 1, maxRows: 256 });
     const late = cache.read(query("late"));
     store.writes[0]!({ ok: true });
-    await swept;
-    store.reads.at(-1)!.answer(found("v1"));
+    await sweep;
+    store.reads.at(-1)!.resolve(found("v1"));
     await late;
-    const asked = store.reads.length;
+    const readCount = store.reads.length;
     void cache.read(query("k"));
     void cache.read(query("late"));
-    expect(store.reads).to.have.length(asked + 2);
+    expect(store.reads).to.have.length(readCount + 2);
   });
 
-  it("drops the oldest entry that was not used when full, and holds nothing with no room at all", async () => {
+  it("evicts the oldest unused entry when full, and caches nothing with a capacity of 0", async () => {
     cache = new RecordCache(store, 1_500);
     for (const key of ["a", "b"]) await fill(key, "v");
     await cache.read(query("a"));
@@ -254,9 +254,9 @@ describe("record cache", () => {
     void cache.read(query("b"));
     expect(store.reads.length).to.equal(before + 1);
     expect(cache.counts().bytes).to.be.at.most(1_500);
-    const none = new RecordCache(store, 0);
-    void none.read(query("a"));
-    void none.read(query("a"));
+    const disabled = new RecordCache(store, 0);
+    void disabled.read(query("a"));
+    void disabled.read(query("a"));
     expect(store.reads.length).to.equal(before + 3);
   });
 });

@@ -2,20 +2,20 @@ import { expect } from "chai";
 import { decode, encode } from "../../../../../node/core/codec/codec.ts";
 import type { CoreEvent } from "../../../../../node/core/ports/events.ts";
 import type { HintQuery } from "../../../../../node/core/ports/node-store.ts";
-import type { Stored } from "../../../../../node/core/ports/replica-store.ts";
+import type { StoreResult } from "../../../../../node/core/ports/replica-store.ts";
 import type { PageRead } from "../../../../../node/core/ports/scan.ts";
 import { Throttle } from "../../../../../node/core/scheduling.ts";
-import { PacedPages, StoreClient } from "../../../../../node/core/storage/client.ts";
+import { ThrottledPageStore, StoreClient } from "../../../../../node/core/storage/client.ts";
 import {
-  bulkAnswerShapes,
-  encodeAnswers,
-  questionShape,
+  bulkResponseCodecs,
+  encodeGetsResponse,
+  readerRequestCodec,
   type WriteCommand,
-  writerReplyShape,
-  writesShape,
+  writerResponseCodec,
+  writesCodec,
 } from "../../../../../node/core/storage/messages.ts";
 import { parseActorId } from "../../../../../node/core/version/vector-clock.ts";
-import { unsealed } from "../repair/recovery/store-points.ts";
+import { initialGcEpochs } from "../repair/recovery/store-points.ts";
 import { PipePair } from "./pipe-pair.ts";
 import { keyNamed, OWNER_A, writeOf } from "./sample-writes.ts";
 
@@ -30,13 +30,13 @@ const batch = {
   hintRowsCorrupt: 0,
   areRowsRestored: false,
   retriesDropped: 0,
-  hintsRefused: 0,
+  hintsRejected: 0,
   hintBytes: undefined,
-  failure: undefined,
+  error: undefined,
   at: { storeId: "00000000000000aa", runId: "00000000000000bb", sequence: 7 },
 };
 
-const kept = { ok: true, at: batch.at } as const;
+const committed = { ok: true, at: batch.at } as const;
 
 class Harness {
   readonly writer = new PipePair();
@@ -64,19 +64,19 @@ class Harness {
         hasLocalEvidence: false,
         isNew: false,
         hintsLost: undefined,
-        seals: unsealed,
+        gcEpoch: initialGcEpochs,
       },
       limits: {
         writes: { maxWrites: 4, maxBytes: 10_000, maxMessages: 2 },
         reads: { maxQueries: 4, maxMessagesPerReader: 1, maxBulkWaitMs: 30_000 },
       },
     });
-    this.writer.far.onMessage((message) => this.writes.push(decode(writesShape, message)));
+    this.writer.far.onMessage((message) => this.writes.push(decode(writesCodec, message)));
     this.readers.forEach(({ far }, i) => {
       far.onMessage((message) => {
-        const question = decode(questionShape, message);
-        if (question.kind === "gets") this.queries[i]!.push(question.queries.length);
-        if (question.kind === "hints") this.hintQueries.push(question.query);
+        const request = decode(readerRequestCodec, message);
+        if (request.kind === "gets") this.queries[i]!.push(request.queries.length);
+        if (request.kind === "hints") this.hintQueries.push(request.query);
       });
     });
   }
@@ -88,16 +88,16 @@ class Harness {
     for (const { far } of this.readers) far.deliver();
   }
 
-  settle(firstCall: number, count: number, result: Stored = { ok: true }, facts = batch): void {
+  settle(firstCall: number, count: number, result: StoreResult = { ok: true }, stats = batch): void {
     this.writer.far.post(
-      encode(writerReplyShape, { kind: "settled", batch: facts, runs: [{ firstCall, count, result }] }),
+      encode(writerResponseCodec, { kind: "settled", batch: stats, runs: [{ firstCall, count, result }] }),
     );
     this.writer.near.deliver();
   }
 
-  answer(reader: number, count: number): void {
+  respond(reader: number, count: number): void {
     const reads = Array.from({ length: count }, () => ({ status: "not_found" }) as const);
-    this.readers[reader]!.far.post(encodeAnswers({ dataRowsCorrupt: 0, hintRowsCorrupt: 0, reads }));
+    this.readers[reader]!.far.post(encodeGetsResponse({ dataRowsCorrupt: 0, hintRowsCorrupt: 0, reads }));
     this.readers[reader]!.near.deliver();
   }
 
@@ -113,7 +113,7 @@ describe("StoreClient", () => {
     harness = new Harness();
   });
 
-  it("sends the writes of a tick in one message and matches both waves of answers", async () => {
+  it("sends the writes of one tick in one message, and matches both the merged and the durable responses", async () => {
     const first = harness.client.coordinate(writeOf("a", "1"));
     const second = harness.client.coordinate(writeOf("b", "2"));
     harness.tick();
@@ -121,15 +121,18 @@ describe("StoreClient", () => {
     const dot = { actor: parseActorId("00000000000000aa#1"), n: 1 };
     const record = new Uint8Array([7]);
     harness.writer.far.post(
-      encode(writerReplyShape, { kind: "merged", merged: [{ call: 1, result: { ok: true, dot, record } }] }),
+      encode(writerResponseCodec, {
+        kind: "merged",
+        merged: [{ call: 1, result: { ok: true, dot, record } }],
+      }),
     );
     harness.writer.near.deliver();
     expect(await second.merged).to.deep.equal({ ok: true, dot, record });
     harness.settle(0, 2);
-    expect([await first.durable, await second.durable]).to.deep.equal([kept, kept]);
+    expect([await first.durable, await second.durable]).to.deep.equal([committed, committed]);
   });
 
-  it("gathers while two messages are unanswered, and sends the gathered as one", () => {
+  it("buffers writes while two messages are in flight, then sends them in one message", () => {
     for (let i = 0; i < 4; i++) {
       void harness.client.coordinate(writeOf("a", `${i}`));
       harness.tick();
@@ -144,7 +147,7 @@ describe("StoreClient", () => {
     ]);
   });
 
-  it("refuses writes beyond its bounds as overloaded, without sending them", async () => {
+  it("rejects writes beyond its limits as overloaded, without sending them", async () => {
     for (let i = 0; i < 4; i++) void harness.client.coordinate(writeOf("a", `${i}`));
     const { merged, durable } = harness.client.coordinate(writeOf("a", "one more"));
     expect(await merged).to.include({ ok: false, code: "overloaded" });
@@ -152,24 +155,26 @@ describe("StoreClient", () => {
     harness.tick();
     expect(harness.writes[0]!.commands).to.have.length(4);
     harness.settle(0, 4);
-    const alone = harness.client.coordinate(writeOf("a", "x".repeat(10_000)));
-    const behind = harness.client.coordinate(writeOf("a", "x".repeat(10_000)));
-    expect(await behind.durable, "a second one beyond the bound").to.include({ code: "overloaded" });
+    const firstLarge = harness.client.coordinate(writeOf("a", "x".repeat(10_000)));
+    const secondLarge = harness.client.coordinate(writeOf("a", "x".repeat(10_000)));
+    expect(await secondLarge.durable, "a second write exceeds the byte limit").to.include({
+      code: "overloaded",
+    });
     harness.tick();
     harness.settle(4, 1);
-    expect(await alone.durable, "whatever its size, one is taken").to.deep.equal(kept);
+    expect(await firstLarge.durable, "a single write is accepted whatever its size").to.deep.equal(committed);
   });
 
-  it("answers both waves of a batch that failed before its records were merged", async () => {
+  it("fails both `merged` and `durable` if the batch fails before its records are merged", async () => {
     const { merged, durable } = harness.client.coordinate(writeOf("a", "1"));
     harness.tick();
     const failed = { ok: false, code: "read_only", message: "no space" } as const;
-    harness.settle(0, 1, failed, { ...batch, failure: { code: "disk_full", message: "no space" } } as never);
+    harness.settle(0, 1, failed, { ...batch, error: { code: "disk_full", message: "no space" } } as never);
     expect([await merged, await durable]).to.deep.equal([failed, failed]);
     expect(harness.events).to.deep.equal([{ kind: "commit_failed", code: "disk_full", message: "no space" }]);
   });
 
-  it("tells the age of the oldest unanswered write", () => {
+  it("reports the age of the oldest pending write", () => {
     expect(harness.client.oldestWriteAgeMs()).to.equal(0);
     void harness.client.coordinate(writeOf("a", "1"));
     harness.nowMs = 30;
@@ -181,24 +186,24 @@ describe("StoreClient", () => {
     expect(harness.client.oldestWriteAgeMs()).to.equal(10);
   });
 
-  it("refuses writes with the given reason until it is taken back, and goes on reading", async () => {
-    harness.client.refuseWrites({ ok: false, code: "read_only", message: "the disk is full" });
-    const refused = await harness.client.store({ ...keyNamed("a"), record: new Uint8Array(1), hintFor: [] });
-    expect(refused).to.deep.equal({ ok: false, code: "read_only", message: "the disk is full" });
+  it("rejects writes with the given error until it is cleared, but keeps serving reads", async () => {
+    harness.client.rejectWrites({ ok: false, code: "read_only", message: "the disk is full" });
+    const result = await harness.client.store({ ...keyNamed("a"), record: new Uint8Array(1), hintFor: [] });
+    expect(result).to.deep.equal({ ok: false, code: "read_only", message: "the disk is full" });
     const read = harness.read();
     harness.tick();
-    harness.answer(0, 1);
+    harness.respond(0, 1);
     expect(await read).to.deep.equal({ status: "not_found" });
-    harness.client.refuseWrites(undefined);
+    harness.client.rejectWrites(undefined);
     const stored = harness.client.store({ ...keyNamed("a"), record: new Uint8Array(1), hintFor: [] });
     harness.tick();
     harness.settle(0, 1);
-    expect(await stored).to.deep.equal(kept);
+    expect(await stored).to.deep.equal(committed);
   });
 
-  it("keeps what the node knows of its losses while the disk is too full", async () => {
-    harness.client.refuseWrites({ ok: false, code: "read_only", message: "the disk is full" });
-    const keeping = harness.client.keepIdentity({
+  it("persists the store identity while the disk is full", async () => {
+    harness.client.rejectWrites({ ok: false, code: "read_only", message: "the disk is full" });
+    const save = harness.client.saveIdentity({
       storeId: "00000000000000ff",
       lostStores: [],
       recovering: true,
@@ -206,26 +211,27 @@ describe("StoreClient", () => {
     });
     harness.tick();
     harness.settle(0, 1);
-    expect(await keeping).to.deep.equal(kept);
+    expect(await save).to.deep.equal(committed);
   });
 
-  it("lets hints be struck off while the disk is too full, but nothing once it shuts down", async () => {
+  it("allows deleting and repairing hints while the disk is full, but nothing during shutdown", async () => {
     const { position } = keyNamed("a");
-    const forget = () => harness.client.forgetHint({ position, digest: new Uint8Array(16), owner: OWNER_A });
-    const mend = () => harness.client.mendHint({ position, owner: OWNER_A });
+    const deleteHint = () =>
+      harness.client.deleteHint({ position, digest: new Uint8Array(16), owner: OWNER_A });
+    const repairHint = () => harness.client.repairHint({ position, owner: OWNER_A });
     const readOnly = { ok: false, code: "read_only", message: "the disk is full" } as const;
-    harness.client.refuseWrites(readOnly);
-    const freeing = [forget(), mend()];
-    expect(await harness.client.mark({ position, owners: [OWNER_A] })).to.deep.equal(readOnly);
+    harness.client.rejectWrites(readOnly);
+    const hintWrites = [deleteHint(), repairHint()];
+    expect(await harness.client.addHintMarker({ position, owners: [OWNER_A] })).to.deep.equal(readOnly);
     harness.tick();
     harness.settle(0, 2);
-    expect(await Promise.all(freeing)).to.deep.equal([kept, kept]);
+    expect(await Promise.all(hintWrites)).to.deep.equal([committed, committed]);
     const stopping = { ok: false, code: "storage_failed", message: "shutting down" } as const;
-    harness.client.refuseWrites(stopping);
-    expect(await Promise.all([forget(), mend()])).to.deep.equal([stopping, stopping]);
+    harness.client.rejectWrites(stopping);
+    expect(await Promise.all([deleteHint(), repairHint()])).to.deep.equal([stopping, stopping]);
   });
 
-  it("gives each tick's reads to the idlest reader, and gathers while all are busy", async () => {
+  it("sends each tick's reads to the least loaded reader, and buffers them while all readers are busy", async () => {
     const reads = [harness.read(), harness.read()];
     harness.tick();
     reads.push(harness.read());
@@ -235,36 +241,36 @@ describe("StoreClient", () => {
     harness.tick();
     expect(harness.queries).to.deep.equal([[2], [1]]);
     expect(await harness.read()).to.include({ status: "failed" });
-    harness.answer(1, 1);
+    harness.respond(1, 1);
     harness.tick();
     expect(harness.queries).to.deep.equal([[2], [1, 1]]);
-    harness.answer(0, 2);
-    harness.answer(1, 1);
+    harness.respond(0, 2);
+    harness.respond(1, 1);
     expect(await Promise.all(reads)).to.deep.equal(reads.map(() => ({ status: "not_found" })));
     expect(harness.client.pending).to.equal(0);
   });
 
-  it("asks for hints in a message of its own, after the queries, and counts it as pending", async () => {
+  it("sends a hint query in its own message after the gets, and counts it as pending", async () => {
     const read = harness.read();
     const query = { owner: OWNER_A, after: undefined, limits: { rows: 2, bytes: 100 } };
-    const asked = harness.client.hintsFor(query);
+    const hintRead = harness.client.hintsFor(query);
     harness.tick();
     expect([harness.queries, harness.hintQueries]).to.deep.equal([[[1], []], [query]]);
     expect(harness.client.pending).to.equal(2);
-    const rotten = [{ position: new Uint8Array(16), database: "hints" }] as const;
-    const answer = { status: "read", hints: [], rotten, next: undefined } as const;
-    harness.readers[1]!.far.post(encode(bulkAnswerShapes.hints, answer));
+    const corruptHints = [{ position: new Uint8Array(16), database: "hints" }] as const;
+    const response = { status: "read", hints: [], corruptHints, next: undefined } as const;
+    harness.readers[1]!.far.post(encode(bulkResponseCodecs.hints, response));
     harness.readers[1]!.near.deliver();
-    harness.answer(0, 1);
-    expect([await asked, await read]).to.deep.equal([answer, { status: "not_found" }]);
+    harness.respond(0, 1);
+    expect([await hintRead, await read]).to.deep.equal([response, { status: "not_found" }]);
     expect(harness.events).to.deep.equal([{ kind: "row_corrupt", database: "hints" }]);
     expect(harness.client.pending).to.equal(0);
-    const unanswered = [harness.client.hintsFor(query), harness.client.hintsFor(query)];
+    const pending = [harness.client.hintsFor(query), harness.client.hintsFor(query)];
     harness.tick();
-    unanswered.push(harness.client.hintsFor(query));
+    pending.push(harness.client.hintsFor(query));
     harness.client.fail("the reader crashed");
     const failed = { status: "failed", message: "the reader crashed" };
-    expect(await Promise.all(unanswered)).to.deep.equal([failed, failed, failed]);
+    expect(await Promise.all(pending)).to.deep.equal([failed, failed, failed]);
   });
 
   it("reports batches and counts rows", () => {
@@ -278,7 +284,7 @@ describe("StoreClient", () => {
     expect(harness.client.rows()).to.deep.equal({ data: 1, hints: 0, markers: 0, hintsByOwner: new Map() });
   });
 
-  it("answers everything that is unanswered when the storage threads are gone", async () => {
+  it("fails all pending operations when the storage threads exit", async () => {
     const { merged, durable } = harness.client.coordinate(writeOf("a", "1"));
     const read = harness.read();
     harness.tick();
@@ -287,7 +293,9 @@ describe("StoreClient", () => {
     harness.client.fail("the writer crashed");
     expect(await merged).to.include({ code: "storage_lost", message: "the writer crashed" });
     expect(await durable).to.include({ code: "storage_lost" });
-    expect(await unsent.merged, "never left this thread").to.include({ code: "storage_failed" });
+    expect(await unsent.merged, "the write was never sent to the writer").to.include({
+      code: "storage_failed",
+    });
     const failed = { status: "failed", message: "the writer crashed" };
     expect([await read, await late]).to.deep.equal([failed, failed]);
     harness.settle(0, 1);
@@ -298,38 +306,41 @@ describe("StoreClient", () => {
 const query = { ranges: [], bucket: undefined, prefix: new Uint8Array(0), maxRows: 1, maxBytes: 1 };
 const page: PageRead = { status: "read", rows: [], through: undefined, corrupt: [] };
 
-describe("parts of scans", () => {
-  const settled = () => new Promise((resolve) => setImmediate(resolve));
+describe("ThrottledPageStore", () => {
+  const flushPromises = () => new Promise((resolve) => setImmediate(resolve));
 
-  it("are read one after the other, with a rest as long as the last one took", async () => {
+  it("reads pages one at a time, and pauses after each for as long as it took", async () => {
     let nowMs = 0;
-    const asked: ((read: PageRead) => void)[] = [];
-    const rests: { afterMs: number; run: () => void }[] = [];
+    const pageReads: ((read: PageRead) => void)[] = [];
+    const pauses: { afterMs: number; run: () => void }[] = [];
     const clock = { monotonicMs: () => nowMs, wallMs: () => 0 };
     const throttle = new Throttle({
       clock,
       timers: {
-        after: (afterMs, run) => (rests.push({ afterMs, run }), () => undefined),
+        after: (afterMs, run) => (pauses.push({ afterMs, run }), () => undefined),
         soon: () => undefined,
       },
     });
     throttle.recordRequest();
-    const pages = new PacedPages({
+    const pages = new ThrottledPageStore({
       clock,
       throttle,
-      store: { readPage: () => new Promise((resolve) => asked.push(resolve)) },
+      store: { readPage: () => new Promise((resolve) => pageReads.push(resolve)) },
     });
-    const answers: string[] = [];
-    for (let i = 0; i < 17; i++) void pages.readPage(query).then(({ status }) => answers.push(status));
-    await settled();
-    expect([asked.length, answers], "the last one is too many").to.deep.equal([1, ["failed"]]);
+    const statuses: string[] = [];
+    for (let i = 0; i < 17; i++) void pages.readPage(query).then(({ status }) => statuses.push(status));
+    await flushPromises();
+    expect([pageReads.length, statuses], "the last read exceeds the queue limit").to.deep.equal([
+      1,
+      ["failed"],
+    ]);
     nowMs = 40;
-    asked[0]!(page);
-    await settled();
-    expect(answers, "it need not wait for the rest").to.deep.equal(["failed", "read"]);
-    expect([asked.length, rests.length, rests[0]!.afterMs]).to.deep.equal([1, 1, 40]);
-    rests[0]!.run();
-    await settled();
-    expect(asked.length).to.equal(2);
+    pageReads[0]!(page);
+    await flushPromises();
+    expect(statuses, "the result does not wait for the pause").to.deep.equal(["failed", "read"]);
+    expect([pageReads.length, pauses.length, pauses[0]!.afterMs]).to.deep.equal([1, 1, 40]);
+    pauses[0]!.run();
+    await flushPromises();
+    expect(pageReads.length).to.equal(2);
   });
 });

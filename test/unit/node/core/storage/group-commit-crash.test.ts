@@ -1,7 +1,7 @@
 import { expect } from "chai";
 import fc from "fast-check";
 import { md5Digester } from "../../../../../node/adapters/runtime.ts";
-import { DatabaseFailure } from "../../../../../node/core/ports/database.ts";
+import { DatabaseError } from "../../../../../node/core/ports/database.ts";
 import { StoreClient } from "../../../../../node/core/storage/client.ts";
 import { GroupCommit } from "../../../../../node/core/storage/writer/group-commit.ts";
 import { decodeRecord } from "../../../../../node/core/version/codec.ts";
@@ -14,7 +14,7 @@ import { countingRandom, keyNamed, seenBytes, writeOf } from "./sample-writes.ts
 const random = countingRandom(1_000_000);
 const limits = { maxSiblings: 1_000, maxRecordBytes: 1 << 20, maxHintBytes: 1 << 30 };
 const clock = { monotonicMs: () => 0, wallMs: () => 0 };
-const turn = (): Promise<void> => new Promise((resolve) => setImmediate(resolve));
+const nextIteration = (): Promise<void> => new Promise((resolve) => setImmediate(resolve));
 
 /** One process. Its database outlives it. */
 class Process {
@@ -43,26 +43,26 @@ class Process {
   /**
    * Delivers messages until the stage `until`, where the power fails. With "completed" it runs to the end.
    */
-  async run(until: "applied" | "committed" | "answered"): Promise<void> {
+  async run(until: "applied" | "committed" | "completed"): Promise<void> {
     for (;;) {
-      await turn();
-      const arrived = this.#pipe.far.deliver();
+      await nextIteration();
+      const delivered = this.#pipe.far.deliver();
       const applied = this.engine.apply();
       this.#pipe.near.deliver();
-      await turn();
+      await nextIteration();
       if (until === "applied") return;
       this.engine.commit();
       if (until === "committed") return;
       this.#pipe.near.deliver();
-      await turn();
-      if (arrived === 0 && !applied) return;
+      await nextIteration();
+      if (delivered === 0 && !applied) return;
     }
   }
 }
 
 type Step =
   | { kind: "put"; key: number; withContext: boolean }
-  | { kind: "run"; until: "applied" | "committed" | "answered" }
+  | { kind: "run"; until: "applied" | "committed" | "completed" }
   | { kind: "crash" | "lose_database" | "restore" | "take_snapshot" | "fail_commit" }
   | { kind: "lose_row"; key: number };
 
@@ -74,7 +74,7 @@ const step: fc.Arbitrary<Step> = fc.oneof(
   },
   {
     weight: 3,
-    arbitrary: fc.record({ kind: fc.constant("run" as const), until: fc.constant("answered" as const) }),
+    arbitrary: fc.record({ kind: fc.constant("run" as const), until: fc.constant("completed" as const) }),
   },
   {
     weight: 1,
@@ -98,7 +98,7 @@ const step: fc.Arbitrary<Step> = fc.oneof(
   { weight: 1, arbitrary: fc.record({ kind: fc.constant("lose_row" as const), key: keyIndex }) },
 );
 
-interface Written {
+interface WriteEntry {
   readonly key: number;
   readonly value: string;
   dot: Dot | undefined;
@@ -106,9 +106,9 @@ interface Written {
 }
 
 /** A node that goes through many restarts and disk faults, and records every dot and acknowledgment. */
-class Life {
+class Scenario {
   readonly data = new MemoryDatabase();
-  readonly written: Written[] = [];
+  readonly writes: WriteEntry[] = [];
   /**
    * The number of writes at the time of the last data loss. Writes acknowledged after that must still exist.
    */
@@ -116,13 +116,13 @@ class Life {
   #process = new Process(this.data);
   #snapshot = emptyImage;
 
-  async take(action: Step): Promise<void> {
+  async execute(action: Step): Promise<void> {
     switch (action.kind) {
       case "put":
         return this.#put(action);
       case "run":
         await this.#process.run(action.until);
-        if (action.until !== "answered") this.#crash();
+        if (action.until !== "completed") this.#crash();
         return;
       case "crash":
         return this.#crash();
@@ -130,23 +130,23 @@ class Life {
         this.#snapshot = this.data.snapshot();
         return;
       case "fail_commit":
-        this.data.failNext = { at: "commit", failure: new DatabaseFailure("disk_full", "no space") };
+        this.data.failNext = { at: "commit", error: new DatabaseError("disk_full", "no space") };
         return;
       case "lose_row":
         this.data.remove(keyNamed(`key-${action.key}`).position);
-        this.epochStart = this.written.length;
+        this.epochStart = this.writes.length;
         return;
       case "lose_database":
       case "restore":
         this.#crash();
         this.data.restore(action.kind === "restore" ? this.#snapshot : emptyImage);
-        this.epochStart = this.written.length;
+        this.epochStart = this.writes.length;
     }
   }
 
   async finish(): Promise<void> {
     this.data.failNext = undefined;
-    await this.#process.run("answered");
+    await this.#process.run("completed");
   }
 
   #crash(): void {
@@ -157,16 +157,17 @@ class Life {
   #put({ key, withContext }: { key: number; withContext: boolean }): void {
     const name = `key-${key}`;
     const row = this.data.read(keyNamed(name).position);
-    const coverage = withContext && row !== undefined ? decodeRecord(row.record).coverage : emptyVectorClock;
-    const entry: Written = {
+    const vectorClock =
+      withContext && row !== undefined ? decodeRecord(row.record).vectorClock : emptyVectorClock;
+    const entry: WriteEntry = {
       key,
-      value: `value-${this.written.length}`,
+      value: `value-${this.writes.length}`,
       dot: undefined,
       acknowledged: false,
     };
-    this.written.push(entry);
+    this.writes.push(entry);
     const { merged, durable } = this.#process.store.coordinate(
-      writeOf(name, entry.value, { seen: seenBytes(coverage) }),
+      writeOf(name, entry.value, { seen: seenBytes(vectorClock) }),
     );
     void merged.then((result) => {
       if (result.ok) entry.dot = result.dot;
@@ -177,23 +178,23 @@ class Life {
   }
 }
 
-describe("GroupCommit over a disk that crashes, fails, loses and forgets", () => {
-  it("never gives one dot to two writes of a key, and keeps what it acknowledged or its superseder", async () => {
+describe("GroupCommit with crashes, failed commits, lost rows and rolled-back disks", () => {
+  it("never allocates one dot to two writes of a key, and retains every acknowledged write unless it is superseded", async () => {
     await fc.assert(
       fc.asyncProperty(fc.array(step, { minLength: 25, maxLength: 60, size: "max" }), async (steps) => {
-        const life = new Life();
-        for (const action of steps) await life.take(action);
-        await life.finish();
-        const names = life.written.flatMap(({ key, dot }) =>
+        const scenario = new Scenario();
+        for (const action of steps) await scenario.execute(action);
+        await scenario.finish();
+        const dots = scenario.writes.flatMap(({ key, dot }) =>
           dot === undefined ? [] : [`${key} ${dot.actor} ${dot.n}`],
         );
-        expect(new Set(names).size, "dots are distinct").to.equal(names.length);
-        for (const { key, dot, acknowledged } of life.written.slice(life.epochStart)) {
+        expect(new Set(dots).size, "dots are distinct").to.equal(dots.length);
+        for (const { key, dot, acknowledged } of scenario.writes.slice(scenario.epochStart)) {
           if (!acknowledged) continue;
-          const row = life.data.read(keyNamed(`key-${key}`).position);
+          const row = scenario.data.read(keyNamed(`key-${key}`).position);
           expect(
-            row !== undefined && covers(decodeRecord(row.record).coverage, dot!),
-            "acknowledged and kept",
+            row !== undefined && covers(decodeRecord(row.record).vectorClock, dot!),
+            "an acknowledged write is still covered",
           ).to.equal(true);
         }
       }),

@@ -1,13 +1,13 @@
 import type {
   Database,
-  DatabaseFailure,
+  DatabaseError,
   StoredRow,
   StoreIdentity,
 } from "../../../../../node/core/ports/database.ts";
 import type { RowDigest } from "../../../../../node/core/ports/replica-store.ts";
-import { countKeptIn, countTombstonesIn } from "../../../../simulator/world/kept-counts.ts";
-import { SimulatedDue } from "../../../../simulator/world/simulated-due.ts";
-import { SimulatedReplaced } from "../../../../simulator/world/simulated-replaced.ts";
+import { countHintsIn, countTombstonesIn } from "../../../../simulator/world/row-counts.ts";
+import { SimulatedExpiryIndex } from "../../../../simulator/world/simulated-expiry-index.ts";
+import { SimulatedSupersededLog } from "../../../../simulator/world/simulated-superseded-log.ts";
 import { OverlaidTree, type TreeByName, type TreePart } from "../../../../simulator/world/simulated-tree.ts";
 
 /** An in-memory database with fault injection. Committed rows survive a crash. */
@@ -20,10 +20,10 @@ export class MemoryDatabase implements Database {
     layers: () => [this.#committedTree, ...(this.#openTree === undefined ? [] : [this.#openTree])],
     open: () => this.#openTree,
   });
-  readonly due = new SimulatedDue(this.tree);
-  readonly replaced = new SimulatedReplaced(this.tree);
+  readonly expiry = new SimulatedExpiryIndex(this.tree);
+  readonly superseded = new SimulatedSupersededLog(this.tree);
   /** Makes the next call of that method throw. */
-  failNext: { at: "begin" | "read" | "write" | "commit"; failure: DatabaseFailure } | undefined;
+  failNext: { at: "begin" | "read" | "write" | "commit"; error: DatabaseError } | undefined;
   commits = 0;
 
   begin(): void {
@@ -54,25 +54,25 @@ export class MemoryDatabase implements Database {
 
   read(position: Uint8Array): StoredRow | undefined {
     this.#failAt("read");
-    return (this.#open ?? this.#committed).get(nameOf(position));
+    return (this.#open ?? this.#committed).get(toHex(position));
   }
 
   positionInRow(position: Uint8Array): Uint8Array | undefined {
-    return (this.#open ?? this.#committed).get(nameOf(position))?.position;
+    return (this.#open ?? this.#committed).get(toHex(position))?.position;
   }
 
   write(row: StoredRow): void {
     this.#failAt("write");
-    if (this.#open === undefined) throw new Error("a write outside a transaction");
-    this.#open.set(nameOf(row.position), row);
+    if (this.#open === undefined) throw new Error("write outside a transaction");
+    this.#open.set(toHex(row.position), row);
   }
 
   remove(position: Uint8Array): void {
-    (this.#open ?? this.#committed).delete(nameOf(position));
+    (this.#open ?? this.#committed).delete(toHex(position));
   }
 
   scan(after: Uint8Array | undefined, limit: number): StoredRow[] {
-    const start = after === undefined ? "" : nameOf(after);
+    const start = after === undefined ? "" : toHex(after);
     const rows = [...(this.#open ?? this.#committed)].filter(([name]) => name > start);
     return rows
       .sort(([a], [b]) => (a < b ? -1 : 1))
@@ -80,7 +80,7 @@ export class MemoryDatabase implements Database {
       .map(([, row]) => row);
   }
 
-  positionsKeptFor(owner: string, after: Uint8Array | undefined, limit: number): Uint8Array[] {
+  hintPositions(owner: string, after: Uint8Array | undefined, limit: number): Uint8Array[] {
     const rows = this.scan(after, this.count()).filter(({ hintFor }) =>
       owner === "" ? hintFor.length === 0 : hintFor.includes(owner),
     );
@@ -88,8 +88,8 @@ export class MemoryDatabase implements Database {
   }
 
   digests(after: Uint8Array, before: Uint8Array, limit: number): RowDigest[] {
-    const start = nameOf(after);
-    const end = nameOf(before);
+    const start = toHex(after);
+    const end = toHex(before);
     const rows: [string, RowDigest][] = [];
     for (const [name, { position, digest }] of this.#open ?? this.#committed) {
       if (name > start && name < end) rows.push([name, { position, digest }]);
@@ -106,7 +106,7 @@ export class MemoryDatabase implements Database {
     // This database has no indexes.
   }
 
-  forgetPages(): void {
+  dropPageCache(): void {
     // This database has no cache.
   }
 
@@ -118,8 +118,8 @@ export class MemoryDatabase implements Database {
     return (this.#open ?? this.#committed).size;
   }
 
-  countKept(): ReturnType<typeof countKeptIn> {
-    return countKeptIn((this.#open ?? this.#committed).values());
+  countHints(): ReturnType<typeof countHintsIn> {
+    return countHintsIn((this.#open ?? this.#committed).values());
   }
 
   countTombstones(): number {
@@ -141,13 +141,13 @@ export class MemoryDatabase implements Database {
   }
 
   /** Stores a row directly, bypassing the storage engine. */
-  plant(row: StoredRow): void {
-    this.#committed.set(nameOf(row.position), row);
+  injectRow(row: StoredRow): void {
+    this.#committed.set(toHex(row.position), row);
   }
 
   /** Removes a row directly, bypassing the storage engine. */
-  lose(position: Uint8Array): void {
-    this.#committed.delete(nameOf(position));
+  loseRow(position: Uint8Array): void {
+    this.#committed.delete(toHex(position));
   }
 
   /** Takes a snapshot of the entire database, which `restore` rolls back to. */
@@ -162,9 +162,9 @@ export class MemoryDatabase implements Database {
 
   #failAt(at: NonNullable<MemoryDatabase["failNext"]>["at"]): void {
     if (this.failNext?.at !== at) return;
-    const { failure } = this.failNext;
+    const { error } = this.failNext;
     this.failNext = undefined;
-    throw failure;
+    throw error;
   }
 }
 
@@ -175,6 +175,6 @@ export interface MemoryImage {
 
 export const emptyImage: MemoryImage = { rows: new Map(), tree: new Map() };
 
-function nameOf(position: Uint8Array): string {
+function toHex(position: Uint8Array): string {
   return Buffer.from(position).toString("hex");
 }

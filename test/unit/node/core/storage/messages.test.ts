@@ -1,36 +1,36 @@
 import { expect } from "chai";
 import fc from "fast-check";
 import { MalformedBytes } from "../../../../../node/core/codec/bytes.ts";
-import { decode, encode, type Shape } from "../../../../../node/core/codec/codec.ts";
+import { decode, encode, type Codec } from "../../../../../node/core/codec/codec.ts";
 import { LEAF_COUNT } from "../../../../../node/core/ports/replica-store.ts";
 import {
-  type BulkAnswers,
-  bulkAnswerShapes,
+  type BulkResponses,
+  bulkResponseCodecs,
   type BulkKind,
-  commandShape,
-  questionShape,
-  type ReaderQuestion,
+  commandCodec,
+  readerRequestCodec,
+  type ReaderRequest,
   type WriteCommand,
-  type WriterReply,
-  writerReplyShape,
-  writesShape,
+  type WriterResponse,
+  writerResponseCodec,
+  writesCodec,
 } from "../../../../../node/core/storage/messages.ts";
 import { parseActorId } from "../../../../../node/core/version/vector-clock.ts";
 import { anyText } from "../codec/any-text.ts";
-import { sealedRow } from "../version/arbitrary-sealed-row.ts";
+import { gcCandidateRow } from "../version/arbitrary-gc-candidate.ts";
 import { keyNamed, OWNER_A, OWNER_B, writeOf } from "./sample-writes.ts";
 
-const sixteen = fc.uint8Array({ minLength: 16, maxLength: 16 });
-const after = fc.option(sixteen, { nil: undefined });
+const bytes16 = fc.uint8Array({ minLength: 16, maxLength: 16 });
+const after = fc.option(bytes16, { nil: undefined });
 const leaf = fc.nat(LEAF_COUNT - 1);
 const status = fc.constant("read" as const);
 
 const name = fc.uint8Array({ maxLength: 300 });
-const content = fc.constantFrom("records" as const, "outlines" as const, "digests" as const);
+const content = fc.constantFrom("records" as const, "metadata" as const, "digests" as const);
 const want = fc.constantFrom("record" as const, "digest" as const);
-const get = fc.record({ position: sixteen, bucket: name, key: name, want });
+const get = fc.record({ position: bytes16, bucket: name, key: name, want });
 
-const question: fc.Arbitrary<ReaderQuestion> = fc.oneof(
+const readerRequest: fc.Arbitrary<ReaderRequest> = fc.oneof(
   fc.record({ kind: fc.constant("gets" as const), queries: fc.array(get) }),
   fc.record({
     kind: fc.constant("hints" as const),
@@ -51,22 +51,22 @@ const question: fc.Arbitrary<ReaderQuestion> = fc.oneof(
   }),
   fc.record({
     kind: fc.constant("records" as const),
-    query: fc.record({ positions: fc.array(sixteen), maxBytes: fc.nat() }),
+    query: fc.record({ positions: fc.array(bytes16), maxBytes: fc.nat() }),
   }),
   fc.record({ kind: fc.constant("verify" as const), query: fc.record({ after, maxRows: fc.nat() }) }),
   fc.record({
-    kind: fc.constant("sealable" as const),
+    kind: fc.constant("collectable" as const),
     query: fc.record({
-      after: sixteen,
+      after: bytes16,
       before: fc.uint8Array({ maxLength: 17 }),
       maxRows: fc.nat(),
-      overMs: fc.nat(),
+      expiredBeforeMs: fc.nat(),
     }),
   }),
   fc.record({
     kind: fc.constant("page" as const),
     query: fc.record({
-      ranges: fc.array(fc.record({ after: sixteen, through: sixteen, content })),
+      ranges: fc.array(fc.record({ after: bytes16, through: bytes16, content })),
       bucket: fc.option(name, { nil: undefined }),
       prefix: name,
       maxRows: fc.nat(),
@@ -75,89 +75,93 @@ const question: fc.Arbitrary<ReaderQuestion> = fc.oneof(
   }),
 );
 
-const answers: { readonly [K in BulkKind]: fc.Arbitrary<BulkAnswers[K]> } = {
+const responses: { readonly [K in BulkKind]: fc.Arbitrary<BulkResponses[K]> } = {
   tombstones: fc.record({ status, count: fc.nat() }),
   hints: fc.record({
     status,
     hints: fc.array(
       fc.record({
-        position: sixteen,
-        digest: sixteen,
+        position: bytes16,
+        digest: bytes16,
         record: fc.option(fc.uint8Array(), { nil: undefined }),
       }),
     ),
-    rotten: fc.array(
-      fc.record({ position: sixteen, database: fc.constantFrom("data" as const, "hints" as const) }),
+    corruptHints: fc.array(
+      fc.record({ position: bytes16, database: fc.constantFrom("data" as const, "hints" as const) }),
     ),
     next: after,
   }),
-  roots: fc.record({ status, partitions: fc.array(fc.record({ root: sixteen, keys: fc.nat() })) }),
+  roots: fc.record({ status, partitions: fc.array(fc.record({ root: bytes16, keys: fc.nat() })) }),
   leaves: fc.record({
     status,
-    leaves: fc.array(fc.record({ leaf, hash: sixteen })),
-    rootsWrong: fc.array(leaf),
+    leaves: fc.array(fc.record({ leaf, hash: bytes16 })),
+    invalidRoots: fc.array(leaf),
   }),
-  rows: fc.record({ status, rows: fc.array(fc.record({ position: sixteen, digest: sixteen })), next: after }),
+  rows: fc.record({ status, rows: fc.array(fc.record({ position: bytes16, digest: bytes16 })), next: after }),
   records: fc.record({
     status,
-    rows: fc.array(fc.record({ position: sixteen, digest: sixteen, record: fc.uint8Array() })),
+    rows: fc.array(fc.record({ position: bytes16, digest: bytes16, record: fc.uint8Array() })),
     positionsRead: fc.nat(),
-    corrupt: fc.array(sixteen),
+    corrupt: fc.array(bytes16),
   }),
   verify: fc.record({
     status,
     rowsChecked: fc.nat(),
-    corrupt: fc.array(sixteen),
-    leavesWrong: fc.array(leaf),
-    mislisted: fc.array(sixteen),
+    corrupt: fc.array(bytes16),
+    invalidLeaves: fc.array(leaf),
+    misindexed: fc.array(bytes16),
     next: after,
   }),
-  sealable: fc.record({ status, rows: fc.array(sealedRow), next: after }),
+  collectable: fc.record({ status, rows: fc.array(gcCandidateRow), next: after }),
   page: fc.record({
     status,
     rows: fc.array(
       fc.record({
-        position: sixteen,
-        digest: sixteen,
+        position: bytes16,
+        digest: bytes16,
         bucket: name,
         key: name,
         record: fc.option(name, { nil: undefined }),
       }),
     ),
     through: after,
-    corrupt: fc.array(sixteen),
+    corrupt: fc.array(bytes16),
   }),
 };
 
-describe("questions to a reader thread", () => {
-  it("are read as they were written, in messages of the announced size", () => {
+describe("reader requests", () => {
+  it("round-trip within maxBytes", () => {
     fc.assert(
-      fc.property(question, (asked) => {
-        const message = encode(questionShape, asked);
-        expect(message.buffer.byteLength, "the buffer never grew").to.equal(questionShape.maxBytes(asked));
-        expect(decode(questionShape, message)).to.deep.equal(asked);
+      fc.property(readerRequest, (request) => {
+        const message = encode(readerRequestCodec, request);
+        expect(message.buffer.byteLength, "the buffer never grew").to.equal(
+          readerRequestCodec.maxBytes(request),
+        );
+        expect(decode(readerRequestCodec, message)).to.deep.equal(request);
       }),
     );
   });
 
-  it("are refused if they are cut short or of another kind", () => {
-    const message = encode(questionShape, { kind: "leaves", query: { first: 300, count: 5 } });
-    expect(() => decode(questionShape, message.subarray(0, -1))).to.throw(MalformedBytes);
-    expect(() => decode(questionShape, Uint8Array.of(99, ...message.subarray(1)))).to.throw(MalformedBytes);
+  it("are rejected if truncated or of an unknown kind", () => {
+    const message = encode(readerRequestCodec, { kind: "leaves", query: { first: 300, count: 5 } });
+    expect(() => decode(readerRequestCodec, message.subarray(0, -1))).to.throw(MalformedBytes);
+    expect(() => decode(readerRequestCodec, Uint8Array.of(99, ...message.subarray(1)))).to.throw(
+      MalformedBytes,
+    );
   });
 });
 
-describe("answers of a reader thread", () => {
-  for (const kind of Object.keys(answers) as BulkKind[]) {
-    it(`are read as they were written: ${kind}, and why there is nothing`, () => {
-      const shape = bulkAnswerShapes[kind] as Shape<BulkAnswers[BulkKind]>;
+describe("reader responses", () => {
+  for (const kind of Object.keys(responses) as BulkKind[]) {
+    it(`round-trip for ${kind}, including failures`, () => {
+      const codec = bulkResponseCodecs[kind] as Codec<BulkResponses[BulkKind]>;
       fc.assert(
-        fc.property(answers[kind] as fc.Arbitrary<BulkAnswers[BulkKind]>, (answer) => {
-          expect(decode(shape, encode(shape, answer))).to.deep.equal(answer);
+        fc.property(responses[kind] as fc.Arbitrary<BulkResponses[BulkKind]>, (response) => {
+          expect(decode(codec, encode(codec, response))).to.deep.equal(response);
         }),
       );
       const failed = { status: "failed", message: "bad sector" } as const;
-      expect(decode(shape, encode(shape, failed))).to.deep.equal(failed);
+      expect(decode(codec, encode(codec, failed))).to.deep.equal(failed);
     });
   }
 });
@@ -168,8 +172,8 @@ const position = fc.uint8Array({ minLength: 16, maxLength: 16 });
 
 const dot = fc.integer({ min: 1 }).map((n) => ({ actor: parseActorId("00000000000000aa#3"), n }));
 const time = fc.oneof(fc.constant(Infinity), fc.nat());
-const sometimes = <T extends object>(more: fc.Arbitrary<T>): fc.Arbitrary<T | object> =>
-  fc.oneof(more, fc.constant({}));
+const optionally = <T extends object>(fields: fc.Arbitrary<T>): fc.Arbitrary<T | object> =>
+  fc.oneof(fields, fc.constant({}));
 
 const coordinate: fc.Arbitrary<WriteCommand> = fc
   .record({
@@ -190,20 +194,22 @@ const coordinate: fc.Arbitrary<WriteCommand> = fc
   })
   .map((write) => (write.tombstone ? { ...write, expiry: undefined } : write))
   .chain((write) =>
-    sometimes(fc.record({ dot, mintBeforeMs: fc.integer({ min: 1 }) })).map((more) => ({
+    optionally(fc.record({ dot, startDeadlineMs: fc.integer({ min: 1 }) })).map((fields) => ({
       ...write,
-      ...more,
+      ...fields,
     })),
   )
   .map((write) => ({ kind: "coordinate", write }));
 const store: fc.Arbitrary<WriteCommand> = fc
   .record({ position, record: bytes, hintFor: owners })
-  .chain((copy) => sometimes(fc.constant({ rewrite: true })).map((more) => ({ ...copy, ...more })))
+  .chain((incoming) =>
+    optionally(fc.constant({ rewrite: true })).map((fields) => ({ ...incoming, ...fields })),
+  )
   .map((incoming) => ({ kind: "store", incoming }));
 
 const mark: fc.Arbitrary<WriteCommand> = fc
   .record({ position, owners })
-  .map((missed) => ({ kind: "mark", missed }));
+  .map((marker) => ({ kind: "mark", marker }));
 const id = fc.stringMatching(/^[0-9a-f]{16}$/);
 const identity: fc.Arbitrary<WriteCommand> = fc
   .record({
@@ -212,54 +218,55 @@ const identity: fc.Arbitrary<WriteCommand> = fc
     recovering: fc.boolean(),
     hasLocalEvidence: fc.boolean(),
   })
-  .map((kept) => ({ kind: "identity", identity: kept }));
+  .map((persisted) => ({ kind: "identity", identity: persisted }));
 
 const sweep = fc
-  .record({ overMs: fc.maxSafeNat(), maxRows: fc.nat() })
-  .map((asked): WriteCommand => ({ kind: "sweep", sweep: asked }));
+  .record({ expiredBeforeMs: fc.maxSafeNat(), maxRows: fc.nat() })
+  .map((request): WriteCommand => ({ kind: "sweep", sweep: request }));
 const reread = fc.nat(2 ** 18 - 1).map((index): WriteCommand => ({ kind: "reread", leaf: index }));
 const digest = fc.uint8Array({ minLength: 16, maxLength: 16 });
-const dropped = fc.record({ position, digest, isUnread: fc.boolean() });
+const dropped = fc.record({ position, digest, isUnreadable: fc.boolean() });
 const drop = fc.array(dropped, { maxLength: 5 }).map((rows): WriteCommand => ({ kind: "drop", rows }));
-const rows = fc.array(sealedRow, { maxLength: 5 });
-const since = fc.option(fc.record({ life: id, at: fc.nat() }), { nil: undefined });
-const seal = fc.oneof(
-  rows.map((sealed): WriteCommand => ({ kind: "seal", rows: sealed })),
-  fc.record({ rows, since }).map((asked): WriteCommand => ({ kind: "ask_sealed", question: asked })),
+const rows = fc.array(gcCandidateRow, { maxLength: 5 });
+const since = fc.option(fc.record({ writerId: id, at: fc.nat() }), { nil: undefined });
+const gcCommand = fc.oneof(
+  rows.map((candidates): WriteCommand => ({ kind: "purge", rows: candidates })),
+  fc.record({ rows, since }).map((request): WriteCommand => ({ kind: "check_candidates", request })),
 );
 
-describe("writes", () => {
-  it("are read as they were written, in messages of the announced size", () => {
-    const any = fc.oneof(coordinate, store, mark, identity, reread, drop, seal, sweep);
+describe("write commands", () => {
+  it("round-trip within maxBytes", () => {
+    const any = fc.oneof(coordinate, store, mark, identity, reread, drop, gcCommand, sweep);
     const commands = fc.array(any, { maxLength: 20 });
     fc.assert(
       fc.property(fc.maxSafeNat(), commands, (firstCall, list) => {
-        const size = list.reduce((sum, command) => sum + commandShape.maxBytes(command), 0);
-        const message = encode(writesShape, { firstCall, commands: list });
+        const size = list.reduce((sum, command) => sum + commandCodec.maxBytes(command), 0);
+        const message = encode(writesCodec, { firstCall, commands: list });
         expect(message.buffer.byteLength, "the buffer never grew").to.equal(16 + size);
-        expect(decode(writesShape, message)).to.deep.equal({ firstCall, commands: list });
+        expect(decode(writesCodec, message)).to.deep.equal({ firstCall, commands: list });
       }),
     );
   });
 
-  it("are copied, so that the message can be given away", () => {
+  it("are copied into the message, so that its buffer can be transferred", () => {
     const write = writeOf("cart", "value");
-    const message = encode(writesShape, { firstCall: 0, commands: [{ kind: "coordinate", write }] });
+    const message = encode(writesCodec, { firstCall: 0, commands: [{ kind: "coordinate", write }] });
     expect(message.buffer).to.not.equal(write.value.buffer);
   });
 
-  it("are refused if they are cut short", () => {
+  it("are rejected if truncated", () => {
     const incoming = { ...keyNamed("cart"), record: new Uint8Array(9), hintFor: [] };
-    const message = encode(writesShape, { firstCall: 0, commands: [{ kind: "store", incoming }] });
-    expect(() => decode(writesShape, message.subarray(0, -1))).to.throw(MalformedBytes);
+    const message = encode(writesCodec, { firstCall: 0, commands: [{ kind: "store", incoming }] });
+    expect(() => decode(writesCodec, message.subarray(0, -1))).to.throw(MalformedBytes);
   });
 });
 
-describe("the writer's replies", () => {
+describe("writer responses", () => {
   const failed = { ok: false, code: "too_many_siblings", message: "101 siblings" } as const;
-  const sent = (reply: WriterReply): WriterReply => decode(writerReplyShape, encode(writerReplyShape, reply));
+  const roundTrip = (response: WriterResponse): WriterResponse =>
+    decode(writerResponseCodec, encode(writerResponseCodec, response));
 
-  it("survive the pipe as merged records and refusals", () => {
+  it("round-trip merged records and errors", () => {
     const merged = [
       {
         call: 5,
@@ -271,11 +278,11 @@ describe("the writer's replies", () => {
       },
       { call: 6, result: failed },
     ];
-    const reply = { kind: "merged", merged } as const;
-    expect(sent(reply)).to.deep.equal(reply);
+    const response = { kind: "merged", merged } as const;
+    expect(roundTrip(response)).to.deep.equal(response);
   });
 
-  it("survive the pipe as runs of settled writes with the facts of their batch", () => {
+  it("round-trip runs of settled writes with their batch stats", () => {
     const batch = {
       writes: 9,
       bytes: 1_000,
@@ -290,19 +297,22 @@ describe("the writer's replies", () => {
       hintRowsCorrupt: 2,
       areRowsRestored: true,
       retriesDropped: 2,
-      hintsRefused: 3,
+      hintsRejected: 3,
       hintBytes: 5_000_000_000,
-      failure: { code: "disk_full", message: "no space" },
+      error: { code: "disk_full", message: "no space" },
       at: { storeId: "00000000000000aa", runId: "00000000000000bb", sequence: 5_000_000_000 },
     };
     const runs = [
       { firstCall: 0, count: 8, result: { ok: true } as const },
       { firstCall: 8, count: 1, result: failed },
     ];
-    const reply = { kind: "settled", batch, runs } as const;
-    expect(sent(reply)).to.deep.equal(reply);
+    const response = { kind: "settled", batch, runs } as const;
+    expect(roundTrip(response)).to.deep.equal(response);
     const rowsCounted = { data: undefined, hints: undefined };
-    const fine = { ...reply, batch: { ...batch, hintBytes: undefined, failure: undefined, rowsCounted } };
-    expect(sent(fine)).to.deep.equal(fine);
+    const successful = {
+      ...response,
+      batch: { ...batch, hintBytes: undefined, error: undefined, rowsCounted },
+    };
+    expect(roundTrip(successful)).to.deep.equal(successful);
   });
 });

@@ -15,12 +15,12 @@ export class PipePair {
 
 export class QueueEnd implements MessagePipe {
   other: QueueEnd | undefined;
-  readonly waiting: Uint8Array[] = [];
+  readonly queued: Uint8Array[] = [];
   #handler: ((message: Uint8Array) => void) | undefined;
 
   post(message: Uint8Array): void {
     // Like a transferred message, this one arrives in its own buffer.
-    this.other!.waiting.push(message.slice());
+    this.other!.queued.push(message.slice());
   }
 
   onMessage(handler: (message: Uint8Array) => void): void {
@@ -29,7 +29,7 @@ export class QueueEnd implements MessagePipe {
 
   /** Delivers all messages queued at this end, and returns how many there were. */
   deliver(): number {
-    const messages = this.waiting.splice(0);
+    const messages = this.queued.splice(0);
     for (const message of messages) this.#handler!(message);
     return messages.length;
   }

@@ -1,22 +1,26 @@
 import { expect } from "chai";
 import { decode, encode } from "../../../../../node/core/codec/codec.ts";
-import { bulkAnswerShapes, encodeAnswers, questionShape } from "../../../../../node/core/storage/messages.ts";
-import { bulkQuestion, ReadLane } from "../../../../../node/core/storage/queues.ts";
+import {
+  bulkResponseCodecs,
+  encodeGetsResponse,
+  readerRequestCodec,
+} from "../../../../../node/core/storage/messages.ts";
+import { createBulkRequest, ReadQueue } from "../../../../../node/core/storage/queues.ts";
 import { PipePair } from "./pipe-pair.ts";
 import { keyNamed, OWNER_A } from "./sample-writes.ts";
 
 class Harness {
   readonly readers: PipePair[];
-  readonly lane: ReadLane;
+  readonly queue: ReadQueue;
   readonly corrupt: number[] = [];
   readonly timers = new Set<() => void>();
   /** The statuses of the responses to Merkle tree requests, in order. */
-  readonly answers: string[] = [];
+  readonly statuses: string[] = [];
   #soon: (() => void)[] = [];
 
   constructor({ readers = 2, maxQueries = 10 } = {}) {
     this.readers = Array.from({ length: readers }, () => new PipePair());
-    this.lane = new ReadLane({
+    this.queue = new ReadQueue({
       pipes: this.readers.map(({ near }) => near),
       timers: { after: (_, run) => this.#after(run), soon: (run) => void this.#soon.push(run) },
       limits: { maxQueries, maxMessagesPerReader: 2, maxBulkWaitMs: 30_000 },
@@ -30,7 +34,7 @@ class Harness {
   }
 
   /** Fires all timers, as if 30 s had passed. */
-  timeIsUp(): void {
+  fireTimers(): void {
     for (const run of this.timers) run();
     this.timers.clear();
     this.tick();
@@ -41,45 +45,47 @@ class Harness {
   }
 
   get(): void {
-    this.lane.submit({ ...keyNamed("cart"), want: "record" }, () => undefined);
+    this.queue.submit({ ...keyNamed("cart"), want: "record" }, () => undefined);
   }
 
-  askTree(): void {
+  requestTree(): void {
     const query = { positions: [], maxBytes: 1 };
-    this.lane.submitBulk(bulkQuestion("records", query, (read) => this.answers.push(read.status)));
+    this.queue.submitBulk(createBulkRequest("records", query, (read) => this.statuses.push(read.status)));
   }
 
-  askHints(): void {
+  requestHints(): void {
     const query = { owner: OWNER_A, after: undefined, limits: { rows: 1, bytes: 1 } };
-    this.lane.submitBulk(bulkQuestion("hints", query, () => undefined));
+    this.queue.submitBulk(createBulkRequest("hints", query, () => undefined));
   }
 
   scan(): void {
     const query = { ranges: [], bucket: undefined, prefix: new Uint8Array(0), maxRows: 1, maxBytes: 1 };
-    this.lane.submitBulk(bulkQuestion("page", query, () => undefined));
+    this.queue.submitBulk(createBulkRequest("page", query, () => undefined));
   }
 
   /** The kinds of the messages queued at each reader. */
-  waiting(): string[][] {
-    return this.readers.map(({ far }) => far.waiting.map((message) => decode(questionShape, message).kind));
+  queued(): string[][] {
+    return this.readers.map(({ far }) =>
+      far.queued.map((message) => decode(readerRequestCodec, message).kind),
+    );
   }
 
   /** Makes the reader respond to its oldest message. */
-  answer(reader: number): void {
+  respond(reader: number): void {
     const { near, far } = this.readers[reader]!;
-    const [message] = far.waiting.splice(0, 1);
-    const isTree = decode(questionShape, message!).kind === "records";
+    const [message] = far.queued.splice(0, 1);
+    const isTree = decode(readerRequestCodec, message!).kind === "records";
     const corrupt = [new Uint8Array(16), new Uint8Array(16)];
     const records = { status: "read", rows: [], positionsRead: 2, corrupt } as const;
     const gets = { dataRowsCorrupt: 0, hintRowsCorrupt: 0, reads: [{ status: "not_found" }] } as const;
-    far.post(isTree ? encode(bulkAnswerShapes.records, records) : encodeAnswers(gets));
+    far.post(isTree ? encode(bulkResponseCodecs.records, records) : encodeGetsResponse(gets));
     near.deliver();
     this.tick();
   }
 }
 
-describe("ReadLane", () => {
-  it("lets no get wait behind a part of a scan", () => {
+describe("ReadQueue", () => {
+  it("never queues a get behind a scan page", () => {
     const harness = new Harness();
     harness.scan();
     harness.tick();
@@ -87,138 +93,138 @@ describe("ReadLane", () => {
       harness.get();
       harness.tick();
     }
-    expect(harness.waiting()).to.deep.equal([["page"], ["gets", "gets"]]);
-    harness.answer(1);
-    expect(harness.waiting()).to.deep.equal([["page"], ["gets", "gets"]]);
+    expect(harness.queued()).to.deep.equal([["page"], ["gets", "gets"]]);
+    harness.respond(1);
+    expect(harness.queued()).to.deep.equal([["page"], ["gets", "gets"]]);
   });
 
-  it("sends questions about the tree after queries and hints of the same tick", () => {
+  it("sends Merkle tree requests after the gets and hint queries of the same tick", () => {
     const harness = new Harness({ readers: 1 });
-    harness.askTree();
-    harness.askHints();
+    harness.requestTree();
+    harness.requestHints();
     harness.get();
     harness.tick();
-    expect(harness.waiting()).to.deep.equal([["gets", "records"]]);
+    expect(harness.queued()).to.deep.equal([["gets", "records"]]);
     const other = new Harness();
-    other.askHints();
-    other.askTree();
+    other.requestHints();
+    other.requestTree();
     other.get();
     other.tick();
-    expect(other.waiting().flat().sort()).to.deep.equal(["gets", "hints", "records"]);
+    expect(other.queued().flat().sort()).to.deep.equal(["gets", "hints", "records"]);
   });
 
-  it("has one question about the tree under way at a time, so that a reader stays free for gets", () => {
+  it("keeps at most one Merkle tree request in flight, so that a reader stays free for gets", () => {
     const harness = new Harness();
-    harness.askTree();
+    harness.requestTree();
     harness.scan();
-    harness.askTree();
+    harness.requestTree();
     harness.tick();
-    expect(harness.waiting().flat()).to.deep.equal(["records"]);
-    harness.askHints();
+    expect(harness.queued().flat()).to.deep.equal(["records"]);
+    harness.requestHints();
     harness.tick();
-    expect(harness.waiting().flat().sort()).to.deep.equal(["hints", "records"]);
-    const reader = harness.waiting().findIndex(([first]) => first === "records");
-    harness.answer(reader);
-    expect(harness.waiting().flat().sort()).to.deep.equal(["hints", "page"]);
-    expect(harness.answers).to.deep.equal(["read"]);
-    expect(harness.lane.pending).to.equal(3);
+    expect(harness.queued().flat().sort()).to.deep.equal(["hints", "records"]);
+    const reader = harness.queued().findIndex(([first]) => first === "records");
+    harness.respond(reader);
+    expect(harness.queued().flat().sort()).to.deep.equal(["hints", "page"]);
+    expect(harness.statuses).to.deep.equal(["read"]);
+    expect(harness.queue.pending).to.equal(3);
   });
 
-  it("lets a bulk question leave although gets keep all readers busy, and then lets gets go first again", () => {
+  it("sends a bulk request eventually even if gets keep all readers busy, then prioritizes gets again", () => {
     const harness = new Harness();
     for (let i = 0; i < 4; i++) {
       harness.get();
       harness.tick();
     }
-    harness.askTree();
-    harness.askTree();
-    const answerAmidGets = (messages: number): void => {
+    harness.requestTree();
+    harness.requestTree();
+    const respondAmidGets = (messages: number): void => {
       for (let i = 0; i < messages; i++) {
-        if (harness.lane.pending + harness.answers.length < 7) harness.get();
-        harness.answer(0);
+        if (harness.queue.pending + harness.statuses.length < 7) harness.get();
+        harness.respond(0);
       }
     };
-    answerAmidGets(10);
-    expect(harness.answers).to.deep.equal([]);
-    answerAmidGets(12);
-    expect(harness.answers).to.deep.equal(["read"]);
+    respondAmidGets(10);
+    expect(harness.statuses).to.deep.equal([]);
+    respondAmidGets(12);
+    expect(harness.statuses).to.deep.equal(["read"]);
   });
 
-  it("fails bulk questions that a reader leaves unanswered, and drops the answers when they come", () => {
+  it("fails bulk requests that time out, and discards their late responses", () => {
     const harness = new Harness({ readers: 1 });
-    harness.askTree();
-    harness.askTree();
+    harness.requestTree();
+    harness.requestTree();
     harness.tick();
-    harness.timeIsUp();
-    expect(harness.answers).to.deep.equal(["failed", "failed"]);
-    expect(harness.lane.pending).to.equal(0);
-    harness.answer(0);
-    expect(harness.answers).to.deep.equal(["failed", "failed"]);
+    harness.fireTimers();
+    expect(harness.statuses).to.deep.equal(["failed", "failed"]);
+    expect(harness.queue.pending).to.equal(0);
+    harness.respond(0);
+    expect(harness.statuses).to.deep.equal(["failed", "failed"]);
     expect(harness.corrupt).to.deep.equal([]);
-    harness.askTree();
+    harness.requestTree();
     harness.tick();
-    harness.answer(0);
-    expect(harness.answers).to.deep.equal(["failed", "failed", "read"]);
-    expect([harness.lane.pending, harness.timers.size]).to.deep.equal([0, 0]);
+    harness.respond(0);
+    expect(harness.statuses).to.deep.equal(["failed", "failed", "read"]);
+    expect([harness.queue.pending, harness.timers.size]).to.deep.equal([0, 0]);
   });
 
-  it("sends gets past a reader that leaves a question unanswered, and keeps the tree from the other one", () => {
+  it("routes gets around a hung reader, and sends no Merkle tree request to the other reader", () => {
     const harness = new Harness();
-    harness.askTree();
+    harness.requestTree();
     harness.tick();
-    harness.timeIsUp();
-    const hanging = harness.waiting().findIndex(([first]) => first === "records");
+    harness.fireTimers();
+    const hungReader = harness.queued().findIndex(([first]) => first === "records");
     for (let i = 0; i < 2; i++) {
       harness.get();
       harness.tick();
     }
-    harness.askTree();
+    harness.requestTree();
     harness.tick();
-    expect(harness.waiting()[hanging]).to.deep.equal(["records"]);
-    expect(harness.waiting()[1 - hanging]).to.deep.equal(["gets", "gets"]);
-    harness.answer(hanging);
-    expect(harness.waiting().flat()).to.include("records");
-    expect(harness.answers).to.deep.equal(["failed"]);
+    expect(harness.queued()[hungReader]).to.deep.equal(["records"]);
+    expect(harness.queued()[1 - hungReader]).to.deep.equal(["gets", "gets"]);
+    harness.respond(hungReader);
+    expect(harness.queued().flat()).to.include("records");
+    expect(harness.statuses).to.deep.equal(["failed"]);
   });
 
-  it("asks again what a reader has left unanswered, before what came later", () => {
+  it("resends the gets that a reader did not serve, ahead of newer ones", () => {
     const harness = new Harness({ readers: 1 });
-    const answered: string[] = [];
-    const ask = (name: string): void =>
-      harness.lane.submit({ ...keyNamed(name), want: "digest" }, () => void answered.push(name));
-    for (const name of ["a", "b", "c"]) ask(name);
+    const completed: string[] = [];
+    const submit = (name: string): void =>
+      harness.queue.submit({ ...keyNamed(name), want: "digest" }, () => void completed.push(name));
+    for (const name of ["a", "b", "c"]) submit(name);
     harness.tick();
     const reader = harness.readers[0]!;
-    const answerFirst = (): void => {
+    const respondToFirst = (): void => {
       reader.far.post(
-        encodeAnswers({ dataRowsCorrupt: 0, hintRowsCorrupt: 0, reads: [{ status: "not_found" }] }),
+        encodeGetsResponse({ dataRowsCorrupt: 0, hintRowsCorrupt: 0, reads: [{ status: "not_found" }] }),
       );
       reader.near.deliver();
       harness.tick();
     };
-    answerFirst();
-    ask("d");
-    for (let i = 0; i < 3; i++) answerFirst();
-    expect([answered, harness.lane.pending]).to.deep.equal([["a", "b", "c", "d"], 0]);
+    respondToFirst();
+    submit("d");
+    for (let i = 0; i < 3; i++) respondToFirst();
+    expect([completed, harness.queue.pending]).to.deep.equal([["a", "b", "c", "d"], 0]);
   });
 
-  it("reports the corrupt rows that an answer names", () => {
+  it("reports the corrupt rows listed in a response", () => {
     const harness = new Harness();
-    harness.askTree();
+    harness.requestTree();
     harness.tick();
-    harness.answer(harness.waiting().findIndex((messages) => messages.length > 0));
+    harness.respond(harness.queued().findIndex((messages) => messages.length > 0));
     expect(harness.corrupt).to.deep.equal([2]);
   });
 
-  it("refuses bulk questions beyond its bound, and answers all when it fails", () => {
+  it("rejects bulk requests beyond its limit, and fails all pending ones when it fails", () => {
     const harness = new Harness({ maxQueries: 2 });
-    harness.askTree();
-    harness.askTree();
+    harness.requestTree();
+    harness.requestTree();
     harness.tick();
-    harness.askTree();
-    expect(harness.answers).to.deep.equal(["failed"]);
-    harness.lane.fail("the reader died");
-    expect(harness.answers).to.deep.equal(["failed", "failed", "failed"]);
-    expect(harness.lane.pending).to.equal(0);
+    harness.requestTree();
+    expect(harness.statuses).to.deep.equal(["failed"]);
+    harness.queue.fail("the reader died");
+    expect(harness.statuses).to.deep.equal(["failed", "failed", "failed"]);
+    expect(harness.queue.pending).to.equal(0);
   });
 });

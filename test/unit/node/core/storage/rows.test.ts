@@ -2,7 +2,7 @@ import { expect } from "chai";
 import { addCounts, noRows } from "../../../../../node/core/storage/rows.ts";
 
 describe("addCounts", () => {
-  it("follows rows up and down, and leaves out owners for whom nothing is kept any more", () => {
+  it("adds positive and negative counts, and omits owners that have no hints left", () => {
     const two = addCounts(noRows, {
       data: 1,
       hints: 2,

@@ -20,7 +20,11 @@ export function keyNamed(name: string) {
 let requests = 0;
 
 /** A put of `text` to the key `name`, with a new request ID unless one is given. */
-export function writeOf(name: string, text: string, more: Partial<CoordinatedWrite> = {}): CoordinatedWrite {
+export function writeOf(
+  name: string,
+  text: string,
+  overrides: Partial<CoordinatedWrite> = {},
+): CoordinatedWrite {
   requests += 1;
   return {
     ...keyNamed(name),
@@ -31,19 +35,19 @@ export function writeOf(name: string, text: string, more: Partial<CoordinatedWri
     modifiedMs: 1_700_000_000_000,
     requestId: `request-${requests}`,
     hintFor: [],
-    ...more,
+    ...overrides,
   };
 }
 
-export function seenBytes(coverage: VectorClock): Uint8Array {
+export function seenBytes(vectorClock: VectorClock): Uint8Array {
   const writer = new ByteWriter();
-  writeVectorClock(writer, coverage);
+  writeVectorClock(writer, vectorClock);
   return writer.finish();
 }
 
 export function seenDots(...dots: Dot[]): Uint8Array {
   const vector = new Map(dots.map(({ actor, n }) => [actor, n]));
-  return seenBytes({ vector, loose: new Map() });
+  return seenBytes({ vector, dotCloud: new Map() });
 }
 
 /** A `Random` that returns a counter, so that database actors are distinct and predictable. */

@@ -11,7 +11,7 @@ import { countingRandom } from "./sample-writes.ts";
 const random = countingRandom(3_000_000);
 const limits = { maxSiblings: 1_000, maxRecordBytes: 1 << 20, maxHintBytes: 1 << 30 };
 const clock = { monotonicMs: () => 0, wallMs: () => 0 };
-const turn = (): Promise<void> => new Promise((resolve) => setImmediate(resolve));
+const nextIteration = (): Promise<void> => new Promise((resolve) => setImmediate(resolve));
 
 export interface StoreHarnessDeps {
   /** The writer's database. Set `readerData` if the reader has its own connection. */
@@ -34,13 +34,13 @@ export class StoreHarness {
   readonly #writer = new PipePair();
   readonly #reader = new PipePair();
 
-  constructor(parts: StoreHarnessDeps) {
-    const { data, readerData = data, changesPerFold = 3 } = parts;
-    const { hints = new MemoryDatabase(), readerHints = hints } = parts;
+  constructor(deps: StoreHarnessDeps) {
+    const { data, readerData = data, changesPerFold = 3 } = deps;
+    const { hints = new MemoryDatabase(), readerHints = hints } = deps;
     const timers = { after: () => () => undefined, soon: (run: () => void) => queueMicrotask(run) };
     const shared = { hash: md5Digester, clock };
-    const writerParts = { data, hints, pipe: this.#writer.far, random, limits, changesPerFold };
-    this.engine = new GroupCommit({ ...shared, ...writerParts });
+    const writerDeps = { data, hints, pipe: this.#writer.far, random, limits, changesPerFold };
+    this.engine = new GroupCommit({ ...shared, ...writerDeps });
     const reader = new ReplicaReader({
       ...shared,
       data: readerData,
@@ -55,22 +55,22 @@ export class StoreHarness {
       timers,
       observer: { event: (event) => void this.events.push(event) },
       opened: this.engine.opened,
-      rows: { data: data.count(), hints: hints.count(), ...hints.countKept() },
+      rows: { data: data.count(), hints: hints.count(), ...hints.countHints() },
     });
   }
 
   /** Delivers messages and commits batches until idle. An earlier `until` stage simulates a power failure. */
-  async run(until: "applied" | "committed" | "answered" = "answered"): Promise<void> {
+  async run(until: "applied" | "committed" | "completed" = "completed"): Promise<void> {
     for (;;) {
-      await turn();
-      const arrived = this.#writer.far.deliver() + this.#reader.far.deliver();
+      await nextIteration();
+      const requests = this.#writer.far.deliver() + this.#reader.far.deliver();
       const applied = this.engine.apply();
       this.#writer.near.deliver();
       if (until === "applied") return;
       this.engine.commit();
       if (until === "committed") return;
-      const answered = this.#writer.near.deliver() + this.#reader.near.deliver();
-      if (arrived + answered === 0 && !applied) return;
+      const responses = this.#writer.near.deliver() + this.#reader.near.deliver();
+      if (requests + responses === 0 && !applied) return;
     }
   }
 

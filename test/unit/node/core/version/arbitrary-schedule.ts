@@ -8,7 +8,7 @@ export const CLIENTS = 3;
 const replica = fc.nat({ max: REPLICAS - 1 });
 const client = fc.nat({ max: CLIENTS - 1 });
 const someReplicas = fc.uniqueArray(replica, { maxLength: REPLICAS });
-const answered = fc.boolean();
+const acknowledged = fc.boolean();
 
 const get = fc.record({ kind: fc.constant("get" as const), client, replicas: someReplicas });
 const put = fc.record({
@@ -17,19 +17,23 @@ const put = fc.record({
   replica,
   deliverTo: someReplicas,
   blind: fc.boolean(),
-  answered,
+  acknowledged,
 });
 const exchange = fc.record({ kind: fc.constant("exchange" as const), from: replica, to: replica });
 const retry = fc.record({
   kind: fc.constant("retry" as const),
   client,
   replica,
-  numbered: fc.boolean(),
-  answered,
+  hasAttemptNumber: fc.boolean(),
+  acknowledged,
 });
 const loseRow = fc.record({ kind: fc.constant("loseRow" as const), replica });
-const keepCopyOfDisk = fc.record({ kind: fc.constant("keepCopyOfDisk" as const), replica });
-const restartOnCopy = fc.record({ kind: fc.constant("restartOnCopy" as const), replica, of: replica });
+const snapshotDisk = fc.record({ kind: fc.constant("snapshotDisk" as const), replica });
+const restartOnSnapshot = fc.record({
+  kind: fc.constant("restartOnSnapshot" as const),
+  replica,
+  of: replica,
+});
 const failCommit = fc.record({
   kind: fc.constant("failCommit" as const),
   client,
@@ -37,12 +41,12 @@ const failCommit = fc.record({
   deliverTo: someReplicas,
 });
 
-const faultless = [
+const normalSteps = [
   { weight: 3, arbitrary: get },
   { weight: 6, arbitrary: put },
   { weight: 3, arbitrary: exchange },
 ];
-const faults = [loseRow, keepCopyOfDisk, restartOnCopy, failCommit].map((arbitrary) => ({
+const faults = [loseRow, snapshotDisk, restartOnSnapshot, failCommit].map((arbitrary) => ({
   weight: 1,
   arbitrary,
 }));
@@ -51,5 +55,5 @@ function schedules(...steps: { weight: number; arbitrary: fc.Arbitrary<Step> }[]
   return fc.array(fc.oneof(...steps), { maxLength: 40, size: "max" });
 }
 
-export const faultySchedules = schedules(...faultless, ...faults);
-export const schedulesWithRetries = schedules(...faultless, ...faults, { weight: 3, arbitrary: retry });
+export const faultySchedules = schedules(...normalSteps, ...faults);
+export const schedulesWithRetries = schedules(...normalSteps, ...faults, { weight: 3, arbitrary: retry });

@@ -4,7 +4,7 @@ import { ByteWriter, MalformedBytes } from "../../../../../node/core/codec/bytes
 import { decodeRecord, encodeRecord } from "../../../../../node/core/version/codec.ts";
 import {
   emptyRecord,
-  ETERNAL,
+  NO_EXPIRY,
   type KeyRecord,
   type Lifetime,
   merge,
@@ -13,14 +13,14 @@ import {
 import { type ActorId, parseActorId, withDot } from "../../../../../node/core/version/vector-clock.ts";
 import { scaled } from "../../../../property-defaults.ts";
 import { anyText } from "../codec/any-text.ts";
-import { goldenFiles, type RecordMeaning, recordOf } from "../rpc/golden-files.ts";
+import { goldenFiles, type RecordMeaning, toRecord } from "../rpc/golden-files.ts";
 import { CLIENTS, REPLICAS, schedulesWithRetries } from "./arbitrary-schedule.ts";
-import { Schedule, shippedRules } from "./schedule.ts";
+import { Schedule, productionRules } from "./schedule.ts";
 
 const goldens = goldenFiles<RecordMeaning>("record");
 
 /** Returns undefined if the bytes are rejected. Any error other than MalformedBytes fails the test. */
-function decodedOrRefused(bytes: Uint8Array): KeyRecord | undefined {
+function decodeOrUndefined(bytes: Uint8Array): KeyRecord | undefined {
   try {
     return decodeRecord(bytes);
   } catch (error) {
@@ -29,18 +29,18 @@ function decodedOrRefused(bytes: Uint8Array): KeyRecord | undefined {
   }
 }
 
-function expectCanonicalOrRefused(bytes: Uint8Array): boolean {
-  const record = decodedOrRefused(bytes);
+function expectCanonicalOrRejected(bytes: Uint8Array): boolean {
+  const record = decodeOrUndefined(bytes);
   if (record === undefined) return false;
   if (Buffer.compare(encodeRecord(record), bytes) === 0) return true;
-  throw new Error(`decodes and encodes to other bytes: ${Buffer.from(bytes).toString("hex")}`);
+  throw new Error(`accepted a non-canonical encoding: ${Buffer.from(bytes).toString("hex")}`);
 }
 
 /** XOR masks: every single bit, and a few combinations. */
 const FLIPS = [1, 2, 4, 8, 16, 32, 64, 128, 0x7f, 0xff, 0x03];
 
 describe("golden records", () => {
-  it("cover live values, siblings, tombstones, loose dots, unknown fields, expiry, hints, text and bare coverage", () => {
+  it("cover live values, siblings, tombstones, a dot cloud, unknown fields, expiry, hints, text and no siblings", () => {
     expect(goldens.map(({ name }) => name)).to.deep.equal([
       "record-expires",
       "record-hint",
@@ -55,51 +55,51 @@ describe("golden records", () => {
   });
 
   for (const { name, bytes, meaning } of goldens) {
-    it(`${name}.bin is what ${name}.json encodes to: ${meaning.about}`, () => {
-      expect(Buffer.from(encodeRecord(recordOf(meaning))).toString("hex")).to.equal(
+    it(`${name}.json encodes to ${name}.bin: ${meaning.about}`, () => {
+      expect(Buffer.from(encodeRecord(toRecord(meaning))).toString("hex")).to.equal(
         Buffer.from(bytes).toString("hex"),
       );
     });
 
-    it(`${name}.bin decodes to what ${name}.json says`, () => {
-      expect(decodeRecord(bytes)).to.deep.equal(recordOf(meaning));
+    it(`${name}.bin decodes to ${name}.json`, () => {
+      expect(decodeRecord(bytes)).to.deep.equal(toRecord(meaning));
     });
 
-    it(`${name}.bin is refused when cut anywhere`, () => {
+    it(`${name}.bin is rejected if truncated anywhere`, () => {
       for (let length = 0; length < bytes.length; length++) {
-        expect(decodedOrRefused(bytes.subarray(0, length)), `first ${length} bytes`).to.equal(undefined);
+        expect(decodeOrUndefined(bytes.subarray(0, length)), `first ${length} bytes`).to.equal(undefined);
       }
     });
 
-    it(`${name}.bin with any one byte changed is refused or encodes to the same bytes`, () => {
-      let refused = 0;
+    it(`${name}.bin with any one byte changed is rejected or round-trips`, () => {
+      let rejected = 0;
       for (let at = 0; at < bytes.length; at++) {
         const changed = bytes.slice();
         for (const xor of FLIPS) {
           changed[at] = bytes[at]! ^ xor;
-          if (!expectCanonicalOrRefused(changed)) refused++;
+          if (!expectCanonicalOrRejected(changed)) rejected++;
         }
       }
-      expect(refused).to.be.greaterThan(bytes.length);
+      expect(rejected).to.be.greaterThan(bytes.length);
     });
 
-    it(`${name}.bin with a byte added or taken out is refused or encodes to the same bytes`, () => {
+    it(`${name}.bin with a byte inserted or removed is rejected or round-trips`, () => {
       for (let at = 0; at <= bytes.length; at++) {
         const rest = bytes.subarray(at);
         for (const added of [0, 1, 0x80, 0xff]) {
-          expectCanonicalOrRefused(new Uint8Array([...bytes.subarray(0, at), added, ...rest]));
+          expectCanonicalOrRejected(new Uint8Array([...bytes.subarray(0, at), added, ...rest]));
         }
-        expectCanonicalOrRefused(new Uint8Array([...bytes.subarray(0, at), ...rest.subarray(1)]));
+        expectCanonicalOrRejected(new Uint8Array([...bytes.subarray(0, at), ...rest.subarray(1)]));
       }
     });
   }
 });
 
-describe("the record codec", () => {
-  it("gives back every reachable record", () => {
+describe("record codec", () => {
+  it("round-trips every reachable record", () => {
     fc.assert(
       fc.property(schedulesWithRetries, (steps) => {
-        const schedule = new Schedule({ replicas: REPLICAS, clients: CLIENTS, rules: shippedRules }).run(
+        const schedule = new Schedule({ replicas: REPLICAS, clients: CLIENTS, rules: productionRules }).run(
           steps,
         );
         for (const record of schedule.records)
@@ -109,22 +109,22 @@ describe("the record codec", () => {
     );
   });
 
-  it("gives back any value, content type, request id and time", () => {
+  it("round-trips any value, content type, request ID and timestamp", () => {
     const text = anyText(20);
     const name = fc.uint8Array({ maxLength: 10 });
     const timeMs = fc.maxSafeNat();
     const later = fc.oneof(fc.constant(0), fc.constant(Infinity), fc.integer({ min: 1, max: 1_000_000 }));
-    const expiring = fc.tuple(fc.nat(), later, later).map(([expiresAtMs, renewable, replaced]) => ({
+    const expiring = fc.tuple(fc.nat(), later, later).map(([expiresAtMs, renewable, retention]) => ({
       expiresAtMs,
       renewableUntilMs: expiresAtMs + renewable,
-      replacedUntilMs: expiresAtMs + replaced,
+      retainUntilMs: expiresAtMs + retention,
     }));
     const sibling = fc.record({
       value: fc.uint8Array({ maxLength: 60 }),
       contentType: text,
       modifiedMs: timeMs,
       requestId: text,
-      lifetime: fc.oneof(fc.constant(ETERNAL), expiring),
+      lifetime: fc.oneof(fc.constant(NO_EXPIRY), expiring),
     });
     fc.assert(
       fc.property(sibling, name, name, (fields, bucket, key) => {
@@ -134,22 +134,22 @@ describe("the record codec", () => {
     );
   });
 
-  it("never throws anything but MalformedBytes on arbitrary bytes behind a sound start", () => {
+  it("throws only MalformedBytes for arbitrary bytes after a valid header", () => {
     const start = encodeRecord(emptyRecord(names)).subarray(0, 5);
     fc.assert(
       fc.property(fc.uint8Array({ maxLength: 200 }), (rest) => {
-        expectCanonicalOrRefused(new Uint8Array([...start, ...rest]));
+        expectCanonicalOrRejected(new Uint8Array([...start, ...rest]));
       }),
       { numRuns: scaled(2_000) },
     );
   });
 
-  it("gives values as views of the bytes, not as copies", () => {
+  it("returns values as views of the input, not as copies", () => {
     const bytes = encodeRecord(singleSibling({ ...base, value: new Uint8Array(1024).fill(7) }, names));
     expect(decodeRecord(bytes).siblings[0]!.value.buffer).to.equal(bytes.buffer);
   });
 
-  it("reads what a merge of records with as many unknown fields as a tag can name becomes", () => {
+  it("round-trips a merged record with the maximum number of unknown fields", () => {
     const fields = (parity: number) =>
       Array.from({ length: 254 }, (_, i) => i + 2)
         .filter((tag) => tag % 2 === parity)
@@ -162,7 +162,7 @@ describe("the record codec", () => {
     expect(decodeRecord(encodeRecord(merged))).to.deep.equal(merged);
   });
 
-  it("refuses a field tag that is 0, over 255 or not ascending", () => {
+  it("rejects a field tag that is 0, above 255 or not ascending", () => {
     for (const tags of [[0], [256], [19, 19], [19, 18]]) {
       const unknownFields = tags.map((tag) => ({ tag, bytes: new Uint8Array(0) }));
       for (const record of [
@@ -174,27 +174,27 @@ describe("the record codec", () => {
     }
   });
 
-  it("keeps the greater of two unknown fields with one tag, whichever side of a merge it is on", () => {
-    const having = (byte: number) => ({
+  it("keeps the greater of two unknown fields with the same tag, in either merge order", () => {
+    const withField = (byte: number) => ({
       ...emptyRecord(names),
       unknownFields: [{ tag: 7, bytes: new Uint8Array([byte]) }],
     });
-    expect(merge(having(1), having(2))).to.deep.equal(having(2));
-    expect(merge(having(2), having(1))).to.deep.equal(having(2));
+    expect(merge(withField(1), withField(2))).to.deep.equal(withField(2));
+    expect(merge(withField(2), withField(1))).to.deep.equal(withField(2));
   });
 
-  it("reads a record of more actors than any limit on requests lets one client make", () => {
+  it("decodes a record with more actors than the request limits allow one client to create", () => {
     const vector = new Map<ActorId, number>();
     for (let i = 0; i < 100_000; i++) vector.set(parseActorId(`${i.toString(16).padStart(16, "0")}#1`), 1);
-    const record = { ...emptyRecord(names), coverage: { vector, loose: new Map() } };
-    expect(decodeRecord(encodeRecord(record)).coverage.vector.size).to.equal(100_000);
+    const record = { ...emptyRecord(names), vectorClock: { vector, dotCloud: new Map() } };
+    expect(decodeRecord(encodeRecord(record)).vectorClock.vector.size).to.equal(100_000);
   });
 
-  it("refuses counts that the bytes behind them cannot hold before it keeps anything for them", () => {
+  it("rejects counts that exceed the remaining bytes before allocating for them", () => {
     const header = () => new ByteWriter().u8(1).bytes(names.bucket).bytes(names.key);
-    const lies = {
+    const oversizedCounts = {
       actors: header().varint(2 ** 40),
-      "loose dots": header()
+      "dot cloud": header()
         .varint(0)
         .varint(2 ** 40),
       siblings: header()
@@ -207,56 +207,53 @@ describe("the record codec", () => {
         .varint(0)
         .varint(2 ** 40),
     };
-    for (const [name, writer] of Object.entries(lies)) {
+    for (const [name, writer] of Object.entries(oversizedCounts)) {
       expect(() => decodeRecord(writer.finish()), name).to.throw(MalformedBytes);
     }
   });
 
-  it("refuses a record of a later format and says which it reads", () => {
+  it("rejects a record in a newer format and reports the supported one", () => {
     const bytes = encodeRecord(emptyRecord(names));
     bytes[0] = 2;
     expect(() => decodeRecord(bytes)).to.throw(MalformedBytes, "record format 2 is not 1");
   });
 
-  it("refuses a tombstone with a value, and a sibling whose dot the coverage lacks", () => {
-    const valuable = encodeRecord(singleSibling({ ...tombstone, value: new Uint8Array([1]) }, names));
-    expect(() => decodeRecord(valuable)).to.throw(MalformedBytes, "tombstone");
+  it("rejects a tombstone with a value, and a sibling whose dot the vector clock does not cover", () => {
+    const withValue = encodeRecord(singleSibling({ ...tombstone, value: new Uint8Array([1]) }, names));
+    expect(() => decodeRecord(withValue)).to.throw(MalformedBytes, "tombstone");
     const uncovered = { ...emptyRecord(names), siblings: [base] };
     expect(() => decodeRecord(encodeRecord(uncovered))).to.throw(MalformedBytes, "not covered");
   });
 
-  it("writes no time for a value that never expires, and one for a value that only expires", () => {
+  it("encodes no times for a value that never expires, and one for a value that only has an expiry", () => {
     const bytesFor = (lifetime: Lifetime): number =>
       encodeRecord(singleSibling({ ...base, lifetime }, names)).length;
     const atMs = 1_800_000_000_000;
-    const expires = { expiresAtMs: atMs, renewableUntilMs: atMs, replacedUntilMs: atMs };
-    const [forEver, once] = [bytesFor(ETERNAL), bytesFor(expires)];
-    expect(once - forEver).to.equal(8);
-    expect(bytesFor({ ...expires, renewableUntilMs: atMs + 1, replacedUntilMs: atMs + 1 })).to.equal(
-      once + 16,
+    const expires = { expiresAtMs: atMs, renewableUntilMs: atMs, retainUntilMs: atMs };
+    const [noExpiryBytes, expiryBytes] = [bytesFor(NO_EXPIRY), bytesFor(expires)];
+    expect(expiryBytes - noExpiryBytes).to.equal(8);
+    expect(bytesFor({ ...expires, renewableUntilMs: atMs + 1, retainUntilMs: atMs + 1 })).to.equal(
+      expiryBytes + 16,
     );
   });
 
-  it("rejects a tombstone that does not say how long it is needed", () => {
-    const lifetime = { expiresAtMs: 0, renewableUntilMs: 0, replacedUntilMs: 0 };
+  it("rejects a tombstone without a retention time", () => {
+    const lifetime = { expiresAtMs: 0, renewableUntilMs: 0, retainUntilMs: 0 };
     const bytes = encodeRecord(singleSibling({ ...base, tombstone: true, lifetime }, names));
     expect(() => decodeRecord(bytes)).to.throw(MalformedBytes, "how long it is needed");
   });
 
-  it("refuses siblings that are not ascending by the text of their actor", () => {
+  it("rejects siblings that are not in lexicographic order of their actors", () => {
     const nine = { ...base, dot: { actor: parseActorId("00000000000000aa#9"), n: 1 } };
     const ten = { ...base, dot: { actor: parseActorId("00000000000000aa#10"), n: 1 } };
-    const coverage = withDot(withDot(emptyRecord(names).coverage, nine.dot), ten.dot);
-    const inOrder = { ...emptyRecord(names), coverage, siblings: [ten, nine] };
-    expect(decodeRecord(encodeRecord(inOrder)).siblings).to.deep.equal([ten, nine]);
+    const vectorClock = withDot(withDot(emptyRecord(names).vectorClock, nine.dot), ten.dot);
+    const sorted = { ...emptyRecord(names), vectorClock, siblings: [ten, nine] };
+    expect(decodeRecord(encodeRecord(sorted)).siblings).to.deep.equal([ten, nine]);
     for (const siblings of [
       [nine, ten],
       [ten, ten],
     ]) {
-      expect(() => decodeRecord(encodeRecord({ ...inOrder, siblings }))).to.throw(
-        MalformedBytes,
-        "ascending",
-      );
+      expect(() => decodeRecord(encodeRecord({ ...sorted, siblings }))).to.throw(MalformedBytes, "ascending");
     }
   });
 });
@@ -269,14 +266,14 @@ const base: Sibling = {
   contentType: "",
   modifiedMs: 0,
   requestId: "",
-  lifetime: ETERNAL,
+  lifetime: NO_EXPIRY,
   unknownFields: [],
 };
 
 const tombstone: Sibling = {
   ...base,
   tombstone: true,
-  lifetime: { expiresAtMs: 0, renewableUntilMs: 0, replacedUntilMs: 5 },
+  lifetime: { expiresAtMs: 0, renewableUntilMs: 0, retainUntilMs: 5 },
 };
 
 function singleSibling(
@@ -284,5 +281,5 @@ function singleSibling(
   { bucket, key }: { bucket: Uint8Array; key: Uint8Array },
 ): KeyRecord {
   const empty = emptyRecord({ bucket, key });
-  return { ...empty, coverage: withDot(empty.coverage, sibling.dot), siblings: [sibling] };
+  return { ...empty, vectorClock: withDot(empty.vectorClock, sibling.dot), siblings: [sibling] };
 }

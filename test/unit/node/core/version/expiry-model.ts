@@ -1,13 +1,13 @@
-import { afterSeal, isCovered, sealedRecord } from "../../../../../node/core/version/gc.ts";
+import { applyGc, isCovered, toGcCandidate } from "../../../../../node/core/version/gc.ts";
 import {
-  boundOf,
+  recordVisibleUntil,
   emptyRecord,
-  forgetAt,
+  removableAt,
   type KeyRecord,
   type Lifetime,
   merge,
   put,
-  renewed,
+  renewRecord,
 } from "../../../../../node/core/version/record.ts";
 import {
   type ActorId,
@@ -26,54 +26,63 @@ import { mulberry } from "../ring/seeded.ts";
  * The model runs the production functions. A test can override a rule with a mutant.
  */
 export interface ExpiryRules {
-  readonly forgetAt: (record: KeyRecord) => number;
+  readonly removableAt: (record: KeyRecord) => number;
   /** The time bound that a context carries for the record that was read. */
-  readonly boundOf: (record: KeyRecord) => number;
+  readonly recordVisibleUntil: (record: KeyRecord) => number;
   readonly merge: typeof merge;
   /** The delay between a replica hiding a record and removing it. */
   readonly marginMs: number;
   /** If false, all replicas trust one replica's claim that a value has expired. */
-  readonly sealsByAllClocks: boolean;
+  readonly gcUsesAllClocks: boolean;
 }
 
-export const EXPIRY_RULES: ExpiryRules = { forgetAt, boundOf, merge, marginMs: 5, sealsByAllClocks: true };
+export const EXPIRY_RULES: ExpiryRules = {
+  removableAt,
+  recordVisibleUntil,
+  merge,
+  marginMs: 5,
+  gcUsesAllClocks: true,
+};
 
 const REPLICAS = 4;
 const STEPS = 60;
 const SKEW_MS = 2;
-const nowhere = emptyRecord({ bucket: new Uint8Array([98]), key: new Uint8Array([107]) });
+const absent = emptyRecord({ bucket: new Uint8Array([98]), key: new Uint8Array([107]) });
 
 interface Write {
   readonly actor: ActorId;
   readonly tombstone: boolean;
   /** The writes that its client had read. */
-  readonly saw: ReadonlySet<ActorId>;
+  readonly seenWrites: ReadonlySet<ActorId>;
   untilMs: number;
 }
 
 interface Client {
   seen: VectorClock;
   seenUntilMs: number;
-  saw: ReadonlySet<ActorId>;
+  seenWrites: ReadonlySet<ActorId>;
 }
 
-const newcomer = (): Client => ({ seen: emptyVectorClock, seenUntilMs: 0, saw: new Set() });
+const newClient = (): Client => ({ seen: emptyVectorClock, seenUntilMs: 0, seenWrites: new Set() });
 
 /**
  * Returns "resurrected" if a superseded value became visible, and "lost" if a value disappeared too early.
  */
-export function runExpiry(seed: number, rules: ExpiryRules = EXPIRY_RULES): "came back" | "lost" | undefined {
+export function runExpiry(
+  seed: number,
+  rules: ExpiryRules = EXPIRY_RULES,
+): "resurrected" | "lost" | undefined {
   return new ExpiryRun(seed, rules).run();
 }
 
 class ExpiryRun {
   readonly #random: () => number;
   readonly #rules: ExpiryRules;
-  readonly #replicas: KeyRecord[] = Array.from({ length: REPLICAS }, () => nowhere);
+  readonly #replicas: KeyRecord[] = Array.from({ length: REPLICAS }, () => absent);
   readonly #skewMs: readonly number[];
-  readonly #clients = [newcomer(), newcomer(), newcomer()];
+  readonly #clients = [newClient(), newClient(), newClient()];
   readonly #writes = new Map<ActorId, Write>();
-  readonly #late: KeyRecord[] = [];
+  readonly #delayed: KeyRecord[] = [];
   #nowMs = 1_000;
 
   constructor(seed: number, rules: ExpiryRules) {
@@ -86,47 +95,47 @@ class ExpiryRun {
     for (let step = 0; step < STEPS; step++) {
       this.#nowMs += this.#random() * 4 + (this.#random() < 0.1 ? this.#random() * 40 : 0);
       this.#step(this.#below(REPLICAS));
-      const found = this.#problem();
-      if (found !== undefined) return found;
+      const violation = this.#findViolation();
+      if (violation !== undefined) return violation;
     }
-    for (const copy of this.#late) this.#take(0, copy);
-    return this.#problem();
+    for (const record of this.#delayed) this.#receive(0, record);
+    return this.#findViolation();
   }
 
   #step(at: number): void {
     const client = this.#clients[this.#below(3)]!;
-    const what = this.#random();
-    if (what < 0.2) this.#get(client, at);
-    else if (what < 0.5) this.#put(client, at);
-    else if (what < 0.62) this.#renew(at);
-    else if (what < 0.78) this.#take(this.#below(REPLICAS), this.#replicas[at]!);
-    else if (what < 0.83 && this.#late.length < 6) this.#late.push(this.#replicas[at]!);
-    else if (what < 0.88 && this.#late.length > 0)
-      this.#take(at, this.#late.splice(this.#below(this.#late.length), 1)[0]!);
-    else if (what < 0.96) this.#sweep(at);
-    else this.#seal(at);
+    const roll = this.#random();
+    if (roll < 0.2) this.#get(client, at);
+    else if (roll < 0.5) this.#put(client, at);
+    else if (roll < 0.62) this.#renew(at);
+    else if (roll < 0.78) this.#receive(this.#below(REPLICAS), this.#replicas[at]!);
+    else if (roll < 0.83 && this.#delayed.length < 6) this.#delayed.push(this.#replicas[at]!);
+    else if (roll < 0.88 && this.#delayed.length > 0)
+      this.#receive(at, this.#delayed.splice(this.#below(this.#delayed.length), 1)[0]!);
+    else if (roll < 0.96) this.#sweep(at);
+    else this.#runGc(at);
   }
 
   #clockOf(at: number): number {
     return this.#nowMs + this.#skewMs[at]!;
   }
 
-  #overOf(at: number): number {
+  #expiredBefore(at: number): number {
     return this.#clockOf(at) - this.#rules.marginMs;
   }
 
   #get(client: Client, at: number): void {
-    const own = this.#replicas[at]!;
-    const shown = this.#random() < 0.5 ? own : merge(own, this.#replicas[this.#below(REPLICAS)]!);
-    client.seen = shown.coverage;
-    client.seenUntilMs = this.#rules.boundOf(shown);
-    client.saw = new Set(shown.siblings.map(({ dot }) => dot.actor));
+    const local = this.#replicas[at]!;
+    const result = this.#random() < 0.5 ? local : merge(local, this.#replicas[this.#below(REPLICAS)]!);
+    client.seen = result.vectorClock;
+    client.seenUntilMs = this.#rules.recordVisibleUntil(result);
+    client.seenWrites = new Set(result.siblings.map(({ dot }) => dot.actor));
   }
 
   #put(client: Client, at: number): void {
-    const { seen, seenUntilMs, saw } = this.#random() < 0.8 ? client : newcomer();
+    const { seen, seenUntilMs, seenWrites } = this.#random() < 0.8 ? client : newClient();
     const tombstone = this.#random() < 0.2;
-    if (tombstone && saw.size === 0) return;
+    if (tombstone && seenWrites.size === 0) return;
     const clockMs = this.#clockOf(at);
     const expiresAtMs = clockMs + 2 + this.#random() * 30;
     const renewableUntilMs = expiresAtMs + (this.#random() < 0.5 ? 0 : this.#random() * 40);
@@ -141,19 +150,22 @@ class ExpiryRun {
       requestId: "",
       expiry: expires ? { expiresAtMs, renewableUntilMs } : undefined,
     };
-    const overMs = this.#overOf(at);
-    const after = put(this.#replicas[at]!, { seen, seenUntilMs, dot, value, overMs });
+    const expiredBeforeMs = this.#expiredBefore(at);
+    const after = put(this.#replicas[at]!, { seen, seenUntilMs, dot, value, expiredBeforeMs });
     this.#replicas[at] = after;
-    this.#writes.set(actor, { actor, tombstone, saw, untilMs: expires ? expiresAtMs : Infinity });
+    this.#writes.set(actor, { actor, tombstone, seenWrites, untilMs: expires ? expiresAtMs : Infinity });
     const written = after.siblings.filter((sibling) => sibling.dot === dot);
     client.seen = withDot(seen, dot);
-    client.seenUntilMs = Math.max(seenUntilMs, this.#rules.boundOf({ ...after, siblings: written }));
-    client.saw = new Set([actor]);
+    client.seenUntilMs = Math.max(
+      seenUntilMs,
+      this.#rules.recordVisibleUntil({ ...after, siblings: written }),
+    );
+    client.seenWrites = new Set([actor]);
   }
 
   #renew(at: number): void {
     const clockMs = this.#clockOf(at);
-    const after = renewed(this.#replicas[at]!, clockMs, clockMs + 5 + this.#random() * 25);
+    const after = renewRecord(this.#replicas[at]!, clockMs, clockMs + 5 + this.#random() * 25);
     this.#replicas[at] = after;
     for (const { dot, lifetime } of after.siblings) {
       const write = this.#writes.get(dot.actor)!;
@@ -161,45 +173,45 @@ class ExpiryRun {
     }
   }
 
-  #take(at: number, arriving: KeyRecord): void {
-    const isDue = this.#rules.forgetAt(arriving) <= this.#overOf(at);
-    if (this.#replicas[at] === nowhere && isDue) return;
-    this.#replicas[at] = this.#rules.merge(this.#replicas[at]!, arriving);
+  #receive(at: number, incoming: KeyRecord): void {
+    const isRemovable = this.#rules.removableAt(incoming) <= this.#expiredBefore(at);
+    if (this.#replicas[at] === absent && isRemovable) return;
+    this.#replicas[at] = this.#rules.merge(this.#replicas[at]!, incoming);
   }
 
   #sweep(at: number): void {
-    if (this.#rules.forgetAt(this.#replicas[at]!) <= this.#overOf(at)) this.#replicas[at] = nowhere;
+    if (this.#rules.removableAt(this.#replicas[at]!) <= this.#expiredBefore(at)) this.#replicas[at] = absent;
   }
 
   /** If one clock is wrong, it is that of the replica that starts the round. */
-  #seal(asker: number): void {
-    const { sealsByAllClocks } = this.#rules;
-    const aheadMs = sealsByAllClocks ? 0 : 1_000;
-    const sealed = sealedRecord(this.#replicas[asker]!, this.#overOf(asker) + aheadMs);
-    if (sealed === undefined) return;
-    const overOf = (at: number): number => (sealsByAllClocks ? this.#overOf(at) : Infinity);
-    const copies = this.#replicas.map((copy, at) => [copy, overOf(at)] as const);
-    copies.push(...this.#late.map((copy) => [copy, overOf(asker)] as const));
-    if (!copies.every(([copy, overMs]) => isCovered(copy, sealed, overMs))) return;
-    for (const [at, copy] of this.#replicas.entries()) {
-      const after = afterSeal(copy, sealed, overOf(at));
-      if (after === "drop") this.#replicas[at] = nowhere;
+  #runGc(initiator: number): void {
+    const { gcUsesAllClocks } = this.#rules;
+    const aheadMs = gcUsesAllClocks ? 0 : 1_000;
+    const candidate = toGcCandidate(this.#replicas[initiator]!, this.#expiredBefore(initiator) + aheadMs);
+    if (candidate === undefined) return;
+    const expiredBefore = (at: number): number => (gcUsesAllClocks ? this.#expiredBefore(at) : Infinity);
+    const records = this.#replicas.map((record, at) => [record, expiredBefore(at)] as const);
+    records.push(...this.#delayed.map((record) => [record, expiredBefore(initiator)] as const));
+    if (!records.every(([record, expiredBeforeMs]) => isCovered(record, candidate, expiredBeforeMs))) return;
+    for (const [at, record] of this.#replicas.entries()) {
+      const after = applyGc(record, candidate, expiredBefore(at));
+      if (after === "drop") this.#replicas[at] = absent;
       else if (after !== "keep") this.#replicas[at] = after;
     }
-    if (sealed.endedMs < Infinity) this.#late.length = 0;
+    if (candidate.endedMs < Infinity) this.#delayed.length = 0;
   }
 
-  #problem(): ReturnType<typeof runExpiry> {
-    const all = this.#replicas.reduce((merged, copy) => this.#rules.merge(merged, copy), nowhere);
-    const replaced = new Set([...this.#writes.values()].flatMap(({ saw }) => [...saw]));
-    const left = new Map(all.siblings.map(({ dot, lifetime }) => [dot.actor, lifetime]));
+  #findViolation(): ReturnType<typeof runExpiry> {
+    const all = this.#replicas.reduce((merged, record) => this.#rules.merge(merged, record), absent);
+    const superseded = new Set([...this.#writes.values()].flatMap(({ seenWrites }) => [...seenWrites]));
+    const surviving = new Map(all.siblings.map(({ dot, lifetime }) => [dot.actor, lifetime]));
     for (const { dot, tombstone, lifetime } of all.siblings) {
-      const isShown = !tombstone && lifetime.expiresAtMs > this.#nowMs - SKEW_MS;
-      if (isShown && replaced.has(dot.actor)) return "came back";
+      const isVisible = !tombstone && lifetime.expiresAtMs > this.#nowMs - SKEW_MS;
+      if (isVisible && superseded.has(dot.actor)) return "resurrected";
     }
     for (const { actor, tombstone, untilMs } of this.#writes.values()) {
-      if (tombstone || replaced.has(actor) || untilMs <= this.#nowMs + SKEW_MS) continue;
-      if ((left.get(actor)?.expiresAtMs ?? 0) < untilMs) return "lost";
+      if (tombstone || superseded.has(actor) || untilMs <= this.#nowMs + SKEW_MS) continue;
+      if ((surviving.get(actor)?.expiresAtMs ?? 0) < untilMs) return "lost";
     }
     return undefined;
   }
@@ -210,28 +222,32 @@ class ExpiryRun {
 }
 
 /** Mutants, each of which violates the guarantee in some schedules. */
-export const WRONG_RULES: Readonly<Record<string, Partial<ExpiryRules>>> = {
-  "forgotten at the own expiry": {
-    forgetAt: ({ siblings }) =>
+export const EXPIRY_MUTANTS: Readonly<Record<string, Partial<ExpiryRules>>> = {
+  "records are removed at their own expiry": {
+    removableAt: ({ siblings }) =>
       siblings.reduce(
         (latest, { tombstone, modifiedMs, lifetime }) =>
           Math.max(latest, tombstone ? modifiedMs : lifetime.expiresAtMs),
         siblings.length === 0 ? Infinity : 0,
       ),
   },
-  "contexts carry no bound": { boundOf: () => 0 },
-  "the bound ignores renewals": { boundOf: (record) => Math.min(boundOf(record), forgetAt(record)) },
-  "equal dots keep the expiry of one copy": {
+  "contexts carry no bound": { recordVisibleUntil: () => 0 },
+  "the bound ignores renewals": {
+    recordVisibleUntil: (record) => Math.min(recordVisibleUntil(record), removableAt(record)),
+  },
+  "merging equal dots keeps only one replica's expiry": {
     merge: (left, right) => {
       const merged = merge(left, right);
-      const ofLeft = new Map<ActorId, Lifetime>(left.siblings.map((each) => [each.dot.actor, each.lifetime]));
+      const leftLifetimes = new Map<ActorId, Lifetime>(
+        left.siblings.map((each) => [each.dot.actor, each.lifetime]),
+      );
       const siblings = merged.siblings.map((each) => ({
         ...each,
-        lifetime: ofLeft.get(each.dot.actor) ?? each.lifetime,
+        lifetime: leftLifetimes.get(each.dot.actor) ?? each.lifetime,
       }));
       return { ...merged, siblings };
     },
   },
-  "no margin between clocks": { marginMs: 0 },
-  "a seal on the word of one wrong clock": { sealsByAllClocks: false },
+  "no margin for clock skew": { marginMs: 0 },
+  "GC trusts a single wrong clock": { gcUsesAllClocks: false },
 };

@@ -1,101 +1,105 @@
 import type { KeyRecord } from "../../../../../node/core/version/record.ts";
 import {
   type ActorId,
-  ActorMint,
+  ActorAllocator,
   type VectorClock,
   type Dot,
-  highestOf,
+  maxCounter,
   parseActorId,
 } from "../../../../../node/core/version/vector-clock.ts";
 
 /** Allocates dots. `restart` is called after a process restart or a failed commit. */
-export interface Minter {
-  nextDot(row: { mine: string; coverage: VectorClock; seen: VectorClock }): Dot;
+export interface DotSource {
+  nextDot(row: { localActor: string; vectorClock: VectorClock; seen: VectorClock }): Dot;
   restart(): void;
 }
 
 /** One key's row on one replica's disk. */
-export interface Copy {
+export interface Row {
   readonly record: KeyRecord;
   /** The actor with which this replica last coordinated the key, or empty if it never has. */
-  readonly mine: string;
+  readonly localActor: string;
 }
 
 /** A replica of one key: its row, its process's dot allocator, and a snapshot of its disk. */
 export class Replica {
-  copy: Copy | undefined;
-  readonly #empty: Copy;
-  readonly #minter: Minter;
-  #disk: Copy;
+  snapshot: Row | undefined;
+  readonly #empty: Row;
+  readonly #dotSource: DotSource;
+  #disk: Row;
 
-  constructor(nowhere: KeyRecord, minter: Minter) {
-    this.#empty = { record: nowhere, mine: "" };
+  constructor(emptyRecord: KeyRecord, dotSource: DotSource) {
+    this.#empty = { record: emptyRecord, localActor: "" };
     this.#disk = this.#empty;
-    this.#minter = minter;
+    this.#dotSource = dotSource;
   }
 
   get record(): KeyRecord {
     return this.#disk.record;
   }
 
-  get disk(): Copy {
+  get disk(): Row {
     return this.#disk;
   }
 
-  mint(seen: VectorClock): Dot {
-    return this.#minter.nextDot({ mine: this.#disk.mine, coverage: this.#disk.record.coverage, seen });
+  allocateDot(seen: VectorClock): Dot {
+    return this.#dotSource.nextDot({
+      localActor: this.#disk.localActor,
+      vectorClock: this.#disk.record.vectorClock,
+      seen,
+    });
   }
 
-  coordinated(record: KeyRecord, dot: Dot): void {
-    this.#disk = { record, mine: dot.actor };
+  storeCoordinated(record: KeyRecord, dot: Dot): void {
+    this.#disk = { record, localActor: dot.actor };
   }
 
-  received(record: KeyRecord): void {
-    this.#disk = { record, mine: this.#disk.mine };
+  storeReceived(record: KeyRecord): void {
+    this.#disk = { record, localActor: this.#disk.localActor };
   }
 
   loseRow(): void {
     this.#disk = this.#empty;
   }
 
-  keepCopy(): void {
-    this.copy = this.#disk;
+  takeSnapshot(): void {
+    this.snapshot = this.#disk;
   }
 
-  restartOn(disk: Copy): void {
+  restartOn(disk: Row): void {
     this.#disk = disk;
-    this.#minter.restart();
+    this.#dotSource.restart();
   }
 }
 
 /** The production allocator. Real database actors are random, but these are numbered so that none repeats. */
-export function mintsAnew(replica: number): Minter {
+export function productionAllocator(replica: number): DotSource {
   let starts = 0;
   const databaseActor = () => `${hex(replica + 1)}${hex(++starts)}`;
-  const mint = new ActorMint(databaseActor());
+  const actors = new ActorAllocator(databaseActor());
   return {
-    nextDot: (row) => mint.nextDot(row),
-    restart: () => mint.renew(databaseActor()),
+    nextDot: (row) => actors.nextDot(row),
+    restart: () => actors.rotate(databaseActor()),
   };
 }
 
 /** The textbook rule: a node is always the same actor, and continues from the counter in its row. */
-export function fixedIdentity(replica: number): Minter {
+export function fixedIdentity(replica: number): DotSource {
   const actor = parseActorId(`${hex(replica + 1)}${hex(0)}#0`);
-  return { nextDot: (row) => following(row, actor), restart: () => undefined };
+  return { nextDot: (row) => nextDotFor(row, actor), restart: () => undefined };
 }
 
 /** A new actor at each process start, without epochs. */
-export function identityPerStart(replica: number): Minter {
+export function identityPerStart(replica: number): DotSource {
   let starts = 0;
   return {
-    nextDot: (row) => following(row, parseActorId(`${hex(replica + 1)}${hex(starts)}#0`)),
+    nextDot: (row) => nextDotFor(row, parseActorId(`${hex(replica + 1)}${hex(starts)}#0`)),
     restart: () => void starts++,
   };
 }
 
-function following({ coverage }: { coverage: VectorClock }, actor: ActorId): Dot {
-  return { actor, n: highestOf(coverage, actor) + 1 };
+function nextDotFor({ vectorClock }: { vectorClock: VectorClock }, actor: ActorId): Dot {
+  return { actor, n: maxCounter(vectorClock, actor) + 1 };
 }
 
 function hex(number: number): string {

@@ -1,11 +1,11 @@
 import {
-  dotOfRetry,
+  retryDot,
   emptyRecord,
-  isOfRetry,
+  isRetryDot,
   type KeyRecord,
   merge,
   put,
-  siblingOfWrite,
+  findAttempt,
   visibleSiblings,
 } from "../../../../../node/core/version/record.ts";
 import {
@@ -15,7 +15,7 @@ import {
   emptyVectorClock,
   withDot,
 } from "../../../../../node/core/version/vector-clock.ts";
-import { type Copy, type Minter, mintsAnew, Replica } from "./schedule-replica.ts";
+import { type Row, type DotSource, productionAllocator, Replica } from "./schedule-replica.ts";
 
 /**
  * One step of a schedule for a single key on several replicas. Clients get and put with contexts, writes
@@ -37,7 +37,7 @@ export type Step =
       /** The put has no context. */
       readonly blind: boolean;
       /** Whether the client receives the response, and with it a context. */
-      readonly answered: boolean;
+      readonly acknowledged: boolean;
     }
   /** The client retries its last put on another coordinator, with the same request ID and context. */
   | {
@@ -45,18 +45,18 @@ export type Step =
       readonly client: number;
       readonly replica: number;
       /** Whether the retry carries its attempt number. All such retries share one dot. */
-      readonly numbered: boolean;
-      readonly answered: boolean;
+      readonly hasAttemptNumber: boolean;
+      readonly acknowledged: boolean;
     }
   | { readonly kind: "exchange"; readonly from: number; readonly to: number }
   /** The row is lost while the process is running: it was corrupt, purged by GC, or moved to another node. */
   | { readonly kind: "loseRow"; readonly replica: number }
-  | { readonly kind: "keepCopyOfDisk"; readonly replica: number }
+  | { readonly kind: "snapshotDisk"; readonly replica: number }
   /**
    * The process restarts on an old snapshot of its own or another disk. Without a snapshot, the disk is
    * empty.
    */
-  | { readonly kind: "restartOnCopy"; readonly replica: number; readonly of: number }
+  | { readonly kind: "restartOnSnapshot"; readonly replica: number; readonly of: number }
   /** The commit fails after the merged record was sent to the peers. */
   | {
       readonly kind: "failCommit";
@@ -67,35 +67,35 @@ export type Step =
 
 export interface Rules {
   readonly contextOfPut: (put: { seen: VectorClock; dot: Dot; after: KeyRecord }) => VectorClock;
-  readonly minterOf: (replica: number) => Minter;
+  readonly createDotSource: (replica: number) => DotSource;
 }
 
-export const shippedRules: Rules = {
+export const productionRules: Rules = {
   contextOfPut: ({ seen, dot }) => withDot(seen, dot),
-  minterOf: mintsAnew,
+  createDotSource: productionAllocator,
 };
 
 interface Write {
   readonly id: number;
   readonly dot: Dot;
   /** The IDs of all writes that its writer had seen, directly or transitively. */
-  readonly saw: ReadonlySet<number>;
+  readonly history: ReadonlySet<number>;
 }
 
 interface Client {
   context: VectorClock;
-  shown: ReadonlySet<number>;
-  lastPut: { id: number; seen: VectorClock; shown: ReadonlySet<number> } | undefined;
+  seenIds: ReadonlySet<number>;
+  lastPut: { id: number; seen: VectorClock; seenIds: ReadonlySet<number> } | undefined;
 }
 
-const nothing: ReadonlySet<number> = new Set();
-const nowhere = emptyRecord({ bucket: new Uint8Array([98]), key: new Uint8Array([107]) });
+const noIds: ReadonlySet<number> = new Set();
+const absent = emptyRecord({ bucket: new Uint8Array([98]), key: new Uint8Array([107]) });
 
 export class Schedule {
   readonly replicas: readonly Replica[];
   readonly writes: Write[] = [];
   /** Every record that a replica stored or a client read. */
-  readonly records: KeyRecord[] = [nowhere];
+  readonly records: KeyRecord[] = [absent];
   /** The input and output context of each acknowledged put, for testing that contexts are exact. */
   readonly putContexts: { seen: VectorClock; dot: Dot; context: VectorClock }[] = [];
   lost = 0;
@@ -104,15 +104,15 @@ export class Schedule {
   readonly #rules: Rules;
   readonly #clients: readonly Client[];
   readonly #writeOfDot = new Map<string, Write>();
-  readonly #saw = new Map<number, Set<number>>();
+  readonly #history = new Map<number, Set<number>>();
   #lastId = 0;
 
   constructor({ replicas, clients, rules }: { replicas: number; clients: number; rules: Rules }) {
     this.#rules = rules;
-    this.replicas = Array.from({ length: replicas }, (_, i) => new Replica(nowhere, rules.minterOf(i)));
+    this.replicas = Array.from({ length: replicas }, (_, i) => new Replica(absent, rules.createDotSource(i)));
     this.#clients = Array.from({ length: clients }, () => ({
       context: emptyVectorClock,
-      shown: nothing,
+      seenIds: noIds,
       lastPut: undefined,
     }));
   }
@@ -134,65 +134,72 @@ export class Schedule {
         return this.#receive(this.#replica(step.to), this.#replica(step.from).record);
       case "loseRow":
         return this.#replica(step.replica).loseRow();
-      case "keepCopyOfDisk":
-        return this.#replica(step.replica).keepCopy();
-      case "restartOnCopy":
-        return this.#replica(step.replica).restartOn(this.#replica(step.of).copy ?? this.#emptyDisk());
+      case "snapshotDisk":
+        return this.#replica(step.replica).takeSnapshot();
+      case "restartOnSnapshot":
+        return this.#replica(step.replica).restartOn(this.#replica(step.of).snapshot ?? this.#emptyDisk());
       case "failCommit":
         return this.#failCommit(this.#client(step.client), step);
     }
   }
 
   #get(client: Client, replicas: readonly number[]): void {
-    const copies = replicas.map((i) => this.#replica(i).record);
-    const record = copies.reduce((left, right) => this.#merged(left, right), nowhere);
-    client.context = record.coverage;
-    client.shown = new Set(visibleSiblings(record, 0).map(idOf));
+    const records = replicas.map((i) => this.#replica(i).record);
+    const record = records.reduce((left, right) => this.#merged(left, right), absent);
+    client.context = record.vectorClock;
+    client.seenIds = new Set(visibleSiblings(record, 0).map(idOf));
   }
 
   #put(client: Client, step: Extract<Step, { kind: "put" }>): void {
     const seen = step.blind ? emptyVectorClock : client.context;
-    const shown = step.blind ? nothing : client.shown;
+    const seenIds = step.blind ? noIds : client.seenIds;
     const id = ++this.#lastId;
-    client.lastPut = { id, seen, shown };
-    const { after, dot } = this.#write(this.#replica(step.replica), { id, seen, shown });
+    client.lastPut = { id, seen, seenIds };
+    const { after, dot } = this.#write(this.#replica(step.replica), { id, seen, seenIds });
     for (const to of step.deliverTo) this.#receive(this.#replica(to), after);
-    if (step.answered) this.#answer(client, { id, seen, shown, dot, after });
+    if (step.acknowledged) this.#acknowledge(client, { id, seen, seenIds, dot, after });
   }
 
   #retry(client: Client, step: Extract<Step, { kind: "retry" }>): void {
     if (client.lastPut === undefined) return;
     const replica = this.#replica(step.replica);
     const value = valueOf(client.lastPut.id);
-    const dot = step.numbered ? dotOfRetry(value) : undefined;
-    const isHeld = dot !== undefined && covers(replica.record.coverage, dot);
-    const held = dot === undefined ? siblingOfWrite(replica.record, value)?.dot : isHeld ? dot : undefined;
+    const dot = step.hasAttemptNumber ? retryDot(value) : undefined;
+    const isCovered = dot !== undefined && covers(replica.record.vectorClock, dot);
+    const existingDot =
+      dot === undefined ? findAttempt(replica.record, value)?.dot : isCovered ? dot : undefined;
     const written =
-      held === undefined ? this.#write(replica, client.lastPut, dot) : { dot: held, after: replica.record };
-    if (step.answered) this.#answer(client, { ...client.lastPut, ...written });
+      existingDot === undefined
+        ? this.#write(replica, client.lastPut, dot)
+        : { dot: existingDot, after: replica.record };
+    if (step.acknowledged) this.#acknowledge(client, { ...client.lastPut, ...written });
   }
 
   #failCommit(client: Client, step: Extract<Step, { kind: "failCommit" }>): void {
     const replica = this.#replica(step.replica);
     const committed = replica.disk;
-    const write = { id: ++this.#lastId, seen: client.context, shown: client.shown };
+    const write = { id: ++this.#lastId, seen: client.context, seenIds: client.seenIds };
     const { after } = this.#write(replica, write);
     replica.restartOn(committed);
     for (const to of step.deliverTo) if (to !== step.replica) this.#receive(this.#replica(to), after);
   }
 
   /** If `assignedDot` is undefined, the replica allocates the dot. */
-  #write(replica: Replica, write: { id: number; seen: VectorClock; shown: ReadonlySet<number> }, given?: Dot) {
+  #write(
+    replica: Replica,
+    write: { id: number; seen: VectorClock; seenIds: ReadonlySet<number> },
+    assignedDot?: Dot,
+  ) {
     const { id, seen } = write;
     const before = replica.record;
-    const dot = given ?? replica.mint(seen);
-    this.#remember(id, dot, write.shown);
+    const dot = assignedDot ?? replica.allocateDot(seen);
+    this.#recordWrite(id, dot, write.seenIds);
     // Make some timestamps equal and others different.
     const value = { ...valueOf(id), modifiedMs: this.writes.length % 3 };
     const after = put(before, { seen, dot, value });
-    this.#judge([before], after);
-    if (given === undefined) replica.coordinated(after, dot);
-    else replica.received(after);
+    this.#checkInvariants([before], after);
+    if (assignedDot === undefined) replica.storeCoordinated(after, dot);
+    else replica.storeReceived(after);
     return { after, dot };
   }
 
@@ -200,37 +207,37 @@ export class Schedule {
    * A retried write has one ID but can have several dots. Its retries have seen no more than the write
    * itself.
    */
-  #remember(id: number, dot: Dot, shown: ReadonlySet<number>): void {
-    const saw = this.#saw.get(id) ?? new Set<number>();
-    for (const one of shown) {
-      saw.add(one);
-      for (const older of this.#saw.get(one)!) saw.add(older);
+  #recordWrite(id: number, dot: Dot, seenIds: ReadonlySet<number>): void {
+    const history = this.#history.get(id) ?? new Set<number>();
+    for (const one of seenIds) {
+      history.add(one);
+      for (const older of this.#history.get(one)!) history.add(older);
     }
-    this.#saw.set(id, saw);
+    this.#history.set(id, history);
     const name = `${dot.actor}:${dot.n}`;
-    if ((this.#writeOfDot.get(name)?.id ?? id) !== id || (this.#writeOfDot.has(name) && !isOfRetry(dot)))
+    if ((this.#writeOfDot.get(name)?.id ?? id) !== id || (this.#writeOfDot.has(name) && !isRetryDot(dot)))
       this.repeatedDots++;
-    const written = { id, dot, saw };
+    const written = { id, dot, history };
     this.#writeOfDot.set(name, written);
     this.writes.push(written);
   }
 
-  #answer(
+  #acknowledge(
     client: Client,
-    write: { id: number; seen: VectorClock; shown: ReadonlySet<number>; dot: Dot; after: KeyRecord },
+    write: { id: number; seen: VectorClock; seenIds: ReadonlySet<number>; dot: Dot; after: KeyRecord },
   ): void {
     client.context = this.#rules.contextOfPut(write);
-    client.shown = new Set([...write.shown, write.id]);
+    client.seenIds = new Set([...write.seenIds, write.id]);
     this.putContexts.push({ seen: write.seen, dot: write.dot, context: client.context });
   }
 
   #receive(replica: Replica, incoming: KeyRecord): void {
-    replica.received(this.#merged(replica.record, incoming));
+    replica.storeReceived(this.#merged(replica.record, incoming));
   }
 
   #merged(left: KeyRecord, right: KeyRecord): KeyRecord {
     const merged = merge(left, right);
-    this.#judge([left, right], merged);
+    this.#checkInvariants([left, right], merged);
     return merged;
   }
 
@@ -238,33 +245,34 @@ export class Schedule {
    * Counts violations of two invariants: a value disappears only if the writer of a surviving value has seen
    * it, and no writer of a surviving value has seen another surviving value.
    */
-  #judge(before: readonly KeyRecord[], after: KeyRecord): void {
+  #checkInvariants(before: readonly KeyRecord[], after: KeyRecord): void {
     this.records.push(after);
-    const kept = new Set(after.siblings.map(idOf));
-    const seenByKept = [...kept].map((id) => this.#saw.get(id)!);
+    const survivors = new Set(after.siblings.map(idOf));
+    const survivorHistories = [...survivors].map((id) => this.#history.get(id)!);
     for (const { siblings } of before) {
       for (const sibling of siblings) {
         const id = idOf(sibling);
-        if (!kept.has(id) && !seenByKept.some((saw) => saw.has(id))) this.lost++;
+        if (!survivors.has(id) && !survivorHistories.some((history) => history.has(id))) this.lost++;
       }
     }
-    for (const id of kept) if (seenByKept.some((saw) => saw.has(id))) this.falseSiblings++;
+    for (const id of survivors)
+      if (survivorHistories.some((history) => history.has(id))) this.falseSiblings++;
   }
 
   /**
    * Returns the dots that the record covers incorrectly: it does not hold these writes, and the writers of
    * its values had not seen them.
    */
-  overclaimsOf(record: KeyRecord): Dot[] {
-    const kept = new Set(record.siblings.map(idOf));
+  findOverclaimedDots(record: KeyRecord): Dot[] {
+    const survivors = new Set(record.siblings.map(idOf));
     const unseen = this.writes.filter(
-      ({ id }) => !kept.has(id) && ![...kept].some((k) => this.#saw.get(k)!.has(id)),
+      ({ id }) => !survivors.has(id) && ![...survivors].some((k) => this.#history.get(k)!.has(id)),
     );
-    return unseen.map(({ dot }) => dot).filter((dot) => covers(record.coverage, dot));
+    return unseen.map(({ dot }) => dot).filter((dot) => covers(record.vectorClock, dot));
   }
 
-  #emptyDisk(): Copy {
-    return { record: nowhere, mine: "" };
+  #emptyDisk(): Row {
+    return { record: absent, localActor: "" };
   }
 
   #replica(i: number): Replica {

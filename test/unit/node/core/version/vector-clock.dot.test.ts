@@ -24,7 +24,7 @@ function encoded(dot: Dot): Uint8Array {
 }
 
 describe("dot", () => {
-  it("comes back from its bytes, whatever was read before", () => {
+  it("round-trips, regardless of which dots were decoded before", () => {
     fc.assert(
       fc.property(fc.array(dots, { minLength: 1 }), (several) => {
         for (const dot of [...several, ...several])
@@ -33,11 +33,11 @@ describe("dot", () => {
     );
   });
 
-  it("takes 10 bytes where epoch and counter are small", () => {
+  it("takes 10 bytes if the epoch and counter are small", () => {
     expect(encoded({ actor: parseActorId("ffffffffffffffff#127"), n: 127 })).to.have.lengthOf(10);
   });
 
-  it("is refused with counter 0, with an epoch beyond 32 bits, and cut short", () => {
+  it("is rejected if its counter is 0, its epoch exceeds 32 bits, or it is truncated", () => {
     const database = () => new ByteWriter().u32(1).u32(2);
     for (const writer of [
       database().varint(1).varint(0),
@@ -50,7 +50,7 @@ describe("dot", () => {
     }
   });
 
-  it("has a total order: by the text of the actor, so that #10 comes before #9, then by the counter's size", () => {
+  it("is totally ordered by actor (lexicographically, so #10 precedes #9), then numerically by counter", () => {
     const at = (epoch: number, n: number): Dot => ({ actor: parseActorId(`00000000000000aa#${epoch}`), n });
     const ordered = [at(10, 2), at(10, 10), at(9, 1)];
     expect(ordered.toReversed().sort(compareDots)).to.deep.equal(ordered);
@@ -63,19 +63,19 @@ describe("dot", () => {
   });
 });
 
-describe("actor id", () => {
-  it("is 16 lower-case hex digits and an epoch of at most 32 bits without leading zeros", () => {
-    for (const sound of ["0123456789abcdef#0", "0123456789abcdef#4294967295"]) {
-      expect(parseActorId(sound)).to.equal(sound);
+describe("actor ID", () => {
+  it("is 16 lowercase hex digits and an epoch of at most 32 bits without leading zeros", () => {
+    for (const valid of ["0123456789abcdef#0", "0123456789abcdef#4294967295"]) {
+      expect(parseActorId(valid)).to.equal(valid);
     }
-    for (const wrong of [
+    for (const invalid of [
       "",
       "0123456789abcdef",
       "0123456789ABCDEF#1",
       "123456789abcdef#1",
       "0123456789abcdef#01",
     ]) {
-      expect(() => parseActorId(wrong), wrong).to.throw(TypeError);
+      expect(() => parseActorId(invalid), invalid).to.throw(TypeError);
     }
     expect(() => parseActorId("0123456789abcdef#4294967296")).to.throw(TypeError);
   });

@@ -1,67 +1,88 @@
 import { expect } from "chai";
-import { type ActorId, ActorMint, emptyVectorClock } from "../../../../../node/core/version/vector-clock.ts";
+import {
+  type ActorId,
+  ActorAllocator,
+  emptyVectorClock,
+} from "../../../../../node/core/version/vector-clock.ts";
 
 const DB = "00000000000000aa";
 const seen = emptyVectorClock;
 
-function coverage(actor: string, n: number) {
-  return { vector: new Map([[actor as ActorId, n]]), loose: new Map<ActorId, number[]>() };
+function clockOf(actor: string, n: number) {
+  return { vector: new Map([[actor as ActorId, n]]), dotCloud: new Map<ActorId, number[]>() };
 }
 
-describe("ActorMint", () => {
-  it("starts a new epoch for each row that remembers nothing", () => {
-    const mint = new ActorMint(DB);
-    expect(mint.nextDot({ mine: "", coverage: emptyVectorClock, seen })).to.deep.equal({
+describe("ActorAllocator", () => {
+  it("starts a new epoch for each row that has no local actor", () => {
+    const actors = new ActorAllocator(DB);
+    expect(actors.nextDot({ localActor: "", vectorClock: emptyVectorClock, seen })).to.deep.equal({
       actor: `${DB}#1`,
       n: 1,
     });
-    expect(mint.nextDot({ mine: "", coverage: emptyVectorClock, seen })).to.deep.equal({
+    expect(actors.nextDot({ localActor: "", vectorClock: emptyVectorClock, seen })).to.deep.equal({
       actor: `${DB}#2`,
       n: 1,
     });
   });
 
-  it("counts on for a row that remembers the actor", () => {
-    const mint = new ActorMint(DB);
-    const mine = mint.nextDot({ mine: "", coverage: emptyVectorClock, seen }).actor;
-    expect(mint.nextDot({ mine, coverage: coverage(mine, 4), seen })).to.deep.equal({ actor: mine, n: 5 });
+  it("continues the counter of a row's local actor", () => {
+    const actors = new ActorAllocator(DB);
+    const localActor = actors.nextDot({ localActor: "", vectorClock: emptyVectorClock, seen }).actor;
+    expect(actors.nextDot({ localActor, vectorClock: clockOf(localActor, 4), seen })).to.deep.equal({
+      actor: localActor,
+      n: 5,
+    });
   });
 
-  it("starts a new epoch where the row remembers the actor of another process", () => {
-    const mint = new ActorMint(DB);
-    const mine = "00000000000000bb#7";
-    expect(mint.nextDot({ mine, coverage: coverage(mine, 4), seen }).actor).to.equal(`${DB}#1`);
+  it("starts a new epoch if the row's local actor belongs to another process", () => {
+    const actors = new ActorAllocator(DB);
+    const localActor = "00000000000000bb#7";
+    expect(actors.nextDot({ localActor, vectorClock: clockOf(localActor, 4), seen }).actor).to.equal(
+      `${DB}#1`,
+    );
   });
 
-  it("starts a new epoch where the row's coverage does not know the remembered actor", () => {
-    const mint = new ActorMint(DB);
-    const mine = mint.nextDot({ mine: "", coverage: emptyVectorClock, seen }).actor;
-    expect(mint.nextDot({ mine, coverage: emptyVectorClock, seen }).actor).to.equal(`${DB}#2`);
+  it("starts a new epoch if the row's vector clock lacks its local actor", () => {
+    const actors = new ActorAllocator(DB);
+    const localActor = actors.nextDot({ localActor: "", vectorClock: emptyVectorClock, seen }).actor;
+    expect(actors.nextDot({ localActor, vectorClock: emptyVectorClock, seen }).actor).to.equal(`${DB}#2`);
   });
 
-  it("starts a new epoch where the client has seen more of the actor than the row knows", () => {
-    const mint = new ActorMint(DB);
-    const mine = mint.nextDot({ mine: "", coverage: emptyVectorClock, seen }).actor;
-    const dot = mint.nextDot({ mine, coverage: coverage(mine, 3), seen: coverage(mine, 5) });
+  it("starts a new epoch if the client has seen a higher counter for the actor than the row has", () => {
+    const actors = new ActorAllocator(DB);
+    const localActor = actors.nextDot({ localActor: "", vectorClock: emptyVectorClock, seen }).actor;
+    const dot = actors.nextDot({
+      localActor,
+      vectorClock: clockOf(localActor, 3),
+      seen: clockOf(localActor, 5),
+    });
     expect(dot).to.deep.equal({ actor: `${DB}#2`, n: 1 });
   });
 
-  it("passes over epochs of its own that a peer claims to know, and counters that nobody can have reached", () => {
-    const mint = new ActorMint(DB);
+  it("skips its own epochs that a peer claims to have seen, and abandons an implausibly high counter", () => {
+    const actors = new ActorAllocator(DB);
     const forged = {
       vector: new Map([[`${DB}#1` as ActorId, 3]]),
-      loose: new Map([[`${DB}#2` as ActorId, [7]]]),
+      dotCloud: new Map([[`${DB}#2` as ActorId, [7]]]),
     };
-    expect(mint.nextDot({ mine: "", coverage: forged, seen })).to.deep.equal({ actor: `${DB}#3`, n: 1 });
-    const mine = `${DB}#3` as ActorId;
-    const full = coverage(mine, Number.MAX_SAFE_INTEGER);
-    expect(mint.nextDot({ mine, coverage: full, seen })).to.deep.equal({ actor: `${DB}#4`, n: 1 });
+    expect(actors.nextDot({ localActor: "", vectorClock: forged, seen })).to.deep.equal({
+      actor: `${DB}#3`,
+      n: 1,
+    });
+    const localActor = `${DB}#3` as ActorId;
+    const exhausted = clockOf(localActor, Number.MAX_SAFE_INTEGER);
+    expect(actors.nextDot({ localActor, vectorClock: exhausted, seen })).to.deep.equal({
+      actor: `${DB}#4`,
+      n: 1,
+    });
   });
 
-  it("shares nothing with its former self after it is renewed", () => {
-    const mint = new ActorMint(DB);
-    const mine = mint.nextDot({ mine: "", coverage: emptyVectorClock, seen }).actor;
-    mint.renew("00000000000000cc");
-    expect(mint.nextDot({ mine, coverage: coverage(mine, 3), seen }).actor).to.equal("00000000000000cc#1");
+  it("reuses no earlier actor after it is rotated", () => {
+    const actors = new ActorAllocator(DB);
+    const localActor = actors.nextDot({ localActor: "", vectorClock: emptyVectorClock, seen }).actor;
+    actors.rotate("00000000000000cc");
+    expect(actors.nextDot({ localActor, vectorClock: clockOf(localActor, 3), seen }).actor).to.equal(
+      "00000000000000cc#1",
+    );
   });
 });

@@ -1,7 +1,7 @@
 import { expect } from "chai";
 import { adminToken } from "../../../../../common/api/credentials.ts";
 import type { RingChangeProgress, RingPlan } from "../../../../../common/api/ring.ts";
-import { refuse } from "../../../../../node/core/errors.ts";
+import { coreError } from "../../../../../node/core/errors.ts";
 import type {
   ChangeResult,
   RecoveryAttempt,
@@ -11,10 +11,10 @@ import type {
 } from "../../../../../node/core/reconfig/changes.ts";
 import type { Blocker } from "../../../../../node/core/reconfig/transitions.ts";
 import type { Ring } from "../../../../../node/core/ring/ring.ts";
-import type { AdminRefusal } from "../../../../../node/http/admin/bodies.ts";
+import type { AdminError } from "../../../../../node/http/admin/bodies.ts";
 import {
   addRingChangeRoutes,
-  parseRingFormation,
+  parseBootstrapParams,
   partitionBytes,
   type PlannedChange,
   RingAdmin,
@@ -23,20 +23,20 @@ import {
 import { addBucketRoutes } from "../../../../../node/http/admin/routes.ts";
 import { requireToken } from "../../../../../node/http/admin/server.ts";
 import { Connections } from "../../../../../node/http/connections.ts";
-import { addFallbacks, createApp } from "../../../../../node/http/express.ts";
+import { addErrorHandlers, createApp } from "../../../../../node/http/express.ts";
 import { defaultHttpLimits } from "../../../../../node/http/limits.ts";
 import { closeGracefully, createServer, listen } from "../../../../../node/http/listen.ts";
 import { Listener } from "../../../../../node/server/listener.ts";
-import { changed } from "../../core/reconfig/changed-rings.ts";
-import { member, membersOf, nodeId, ringOf } from "../../core/reconfig/made-ring.ts";
-import { errorCode, exchange, type RawAnswer, request } from "../raw-http.ts";
+import { applyChange } from "../../core/reconfig/step-fixtures.ts";
+import { member, makeMembers, nodeId, makeRing } from "../../core/reconfig/ring-fixtures.ts";
+import { errorCode, sendRequest, type RawResponse, request } from "../raw-http.ts";
 
 const PARTITIONS = 16;
 
 /** Node 0 of a three-node ring, which also knows nodes 3 and 4. Every partition has `keys` keys. */
-function adminOf(
+function createAdmin(
   ring: Ring | undefined,
-  { keys = 10, blockers = [] as readonly Blocker[], disk = true } = {},
+  { keys = 10, blockers = [] as readonly Blocker[], diskWorks = true } = {},
 ): RingAdmin {
   const peers = [1, 2, 3, 4].map((n) => ({ id: nodeId(n), address: `10.0.0.${n}:7080`, zone: "" }));
   const summaries = Array.from({ length: PARTITIONS }, () => ({ root: new Uint8Array(16), keys }));
@@ -52,7 +52,7 @@ function adminOf(
     store: {
       partitionRoots: () =>
         Promise.resolve(
-          disk ? { status: "read", partitions: summaries } : { status: "failed", message: "disk" },
+          diskWorks ? { status: "read", partitions: summaries } : { status: "failed", message: "disk" },
         ),
     },
     storage: () => ({ keys: PARTITIONS * keys, bytes: PARTITIONS * keys * 100 }),
@@ -60,69 +60,69 @@ function adminOf(
   } as unknown as RingAdminDeps);
 }
 
-const settled = ringOf({ members: membersOf(3), partitions: PARTITIONS });
+const stableRing = makeRing({ members: makeMembers(3), partitions: PARTITIONS });
 const join = { type: "join", joining: [nodeId(3), nodeId(4)], leaving: [] } as const;
 
 async function planned(admin: RingAdmin): Promise<RingPlan> {
-  const outcome = await admin.plan(join);
-  if ("kind" in outcome) throw new Error(outcome.message);
-  return outcome;
+  const result = await admin.plan(join);
+  if ("kind" in result) throw new Error(result.message);
+  return result;
 }
 
-describe("a plan on the admin port", () => {
-  it("says who has how much before and after, which copies move, and about how many bytes", async () => {
-    const plan = await planned(adminOf(settled));
-    expect(plan).to.include({ epoch: settled.epoch, hash: "ab", type: "join" });
+describe("RingAdmin.plan", () => {
+  it("reports each node's share before and after, the replica transfers, and the estimated bytes", async () => {
+    const plan = await planned(createAdmin(stableRing));
+    expect(plan).to.include({ epoch: stableRing.epoch, hash: "ab", type: "join" });
     const joined = plan.nodes.find(({ id }) => id === nodeId(3))!;
     expect(joined).to.include({ address: "10.0.0.3:7080" });
-    expect([joined.owned.before, joined.copies.before]).to.deep.equal([0, 0]);
+    expect([joined.owned.before, joined.replicas.before]).to.deep.equal([0, 0]);
     const received = plan.transfers.filter(({ to }) => to === nodeId(3)).length;
-    expect(received).to.equal(joined.copies.after);
+    expect(received).to.equal(joined.replicas.after);
     expect(joined.incomingBytes).to.equal(received * 10 * 100);
     expect(plan.bytesMoved).to.equal(plan.transfers.length * 10 * 100);
     expect(plan.transfers.every(({ from }) => from !== null)).to.equal(true);
   });
 
-  it("has no bytes where the disk gives no answer, and moves nothing of an empty store", async () => {
-    const blind = await planned(adminOf(settled, { disk: false }));
-    expect([blind.bytesMoved, blind.nodes[0]!.incomingBytes]).to.deep.equal([null, null]);
-    expect((await planned(adminOf(settled, { keys: 0 }))).bytesMoved).to.equal(0);
+  it("reports unknown sizes if the disk read fails, and zero bytes for an empty store", async () => {
+    const withoutSizes = await planned(createAdmin(stableRing, { diskWorks: false }));
+    expect([withoutSizes.bytesMoved, withoutSizes.nodes[0]!.incomingBytes]).to.deep.equal([null, null]);
+    expect((await planned(createAdmin(stableRing, { keys: 0 }))).bytesMoved).to.equal(0);
   });
 
-  it("is refused without a ring, with a node that nobody has met, and as the ring refuses it", async () => {
-    expect(await adminOf(undefined).plan(join)).to.include({ kind: "failed", code: "no_ring" });
-    const stranger = await adminOf(settled).plan({ ...join, joining: [nodeId(9)] });
-    expect(stranger).to.include({ kind: "failed", code: "not_joinable" });
-    const leave = await adminOf(settled).plan({ type: "leave", joining: [], leaving: [nodeId(1)] });
+  it("fails without a ring, for an unknown node, and for a change that the planner rejects", async () => {
+    expect(await createAdmin(undefined).plan(join)).to.include({ kind: "failed", code: "no_ring" });
+    const unknownNode = await createAdmin(stableRing).plan({ ...join, joining: [nodeId(9)] });
+    expect(unknownNode).to.include({ kind: "failed", code: "not_joinable" });
+    const leave = await createAdmin(stableRing).plan({ type: "leave", joining: [], leaving: [nodeId(1)] });
     expect(leave).to.include({ kind: "failed", code: "too_few_members" });
   });
 });
 
-describe("the progress of a change on the admin port", () => {
-  const { transfer, flipped } = changed(settled, {
+describe("RingAdmin.progress", () => {
+  const { transfer, cutover } = applyChange(stableRing, {
     type: "join",
     joining: [member(3), member(4)],
     leaving: [],
   });
 
-  it("is undefined without a change", () => {
-    expect(adminOf(settled).progress()).to.equal(undefined);
-    expect(adminOf(undefined).progress()).to.equal(undefined);
+  it("is undefined when no change is in progress", () => {
+    expect(createAdmin(stableRing).progress()).to.equal(undefined);
+    expect(createAdmin(undefined).progress()).to.equal(undefined);
   });
 
-  it("counts the copies that are complete and says what the next step waits for", () => {
-    const blockers = [{ partition: 2, node: nodeId(3), has: 1, needs: 2 }];
-    const progress = adminOf(transfer, { blockers }).progress()!;
+  it("counts the completed replicas and reports what blocks the next step", () => {
+    const blockers = [{ partition: 2, node: nodeId(3), actual: 1, required: 2 }];
+    const progress = createAdmin(transfer, { blockers }).progress()!;
     expect(progress).to.include({ phase: "transfer", type: "join", node: nodeId(3), epoch: transfer.epoch });
     expect(progress.joining).to.deep.equal([nodeId(3), nodeId(4)]);
     expect(progress.total - progress.moved).to.equal(1);
     expect(progress.waitingFor).to.include("partition 2").and.include("1 of 2");
-    expect(adminOf(transfer).progress()!.waitingFor).to.equal("");
-    const ending = adminOf(flipped, {
-      blockers: [{ partition: 0, node: undefined, has: 1, needs: 2 }],
+    expect(createAdmin(transfer).progress()!.waitingFor).to.equal("");
+    const cutoverProgress = createAdmin(cutover, {
+      blockers: [{ partition: 0, node: undefined, actual: 1, required: 2 }],
     }).progress()!;
-    expect([ending.phase, ending.moved]).to.deep.equal(["flipped", ending.total]);
-    expect(ending.waitingFor).to.include("take over");
+    expect([cutoverProgress.phase, cutoverProgress.moved]).to.deep.equal(["cutover", cutoverProgress.total]);
+    expect(cutoverProgress.waitingFor).to.include("yet to persist this epoch");
   });
 });
 
@@ -163,30 +163,30 @@ const RING = {
 
 /** Returns the results that the test configures, and records its calls. */
 class ScriptedRing implements Pick<RingAdmin, keyof RingAdmin> {
-  readonly asked: unknown[] = [];
+  readonly calls: unknown[] = [];
   change: ChangeResult = { kind: "decided", decided: { generation: 0, epoch: 5, hash: "ef" } };
-  planned: RingPlan | AdminRefusal = PLAN;
+  planned: RingPlan | AdminError = PLAN;
   recovered: RecoveryAttempt = { kind: "recovered", decided: { generation: 1, epoch: 6, hash: "ff" } };
   current: RingChangeProgress | undefined;
 
-  plan(change: PlannedChange): Promise<RingPlan | AdminRefusal> {
-    this.asked.push(change);
+  plan(change: PlannedChange): Promise<RingPlan | AdminError> {
+    this.calls.push(change);
     return Promise.resolve(this.planned);
   }
   submit(change: SubmittedChange): Promise<ChangeResult> {
-    this.asked.push(change);
+    this.calls.push(change);
     return Promise.resolve(this.change);
   }
   cancel(changeId: string): Promise<ChangeResult> {
-    this.asked.push(changeId);
+    this.calls.push(changeId);
     return Promise.resolve(this.change);
   }
   recover(recovery: SubmittedRecovery): Promise<RecoveryAttempt> {
-    this.asked.push(recovery);
+    this.calls.push(recovery);
     return Promise.resolve(this.recovered);
   }
   configure(settings: SubmittedSettings): Promise<ChangeResult> {
-    this.asked.push(settings);
+    this.calls.push(settings);
     return Promise.resolve(this.change);
   }
   progress(): RingChangeProgress | undefined {
@@ -194,11 +194,11 @@ class ScriptedRing implements Pick<RingAdmin, keyof RingAdmin> {
   }
 }
 
-describe("ring changes on the admin port", () => {
+describe("ring change routes", () => {
   let changes = new ScriptedRing();
   const target = { host: "127.0.0.1", port: 0 };
   const server = createServer(defaultHttpLimits);
-  const connections = new Connections(server, defaultHttpLimits, { connectionRefused: () => undefined });
+  const connections = new Connections(server, defaultHttpLimits, { connectionRejected: () => undefined });
 
   before(async () => {
     const app = createApp();
@@ -213,16 +213,16 @@ describe("ring changes on the admin port", () => {
     app.use(requireToken(() => [SECRET]));
     addRingChangeRoutes(app, { changes: forward, ring: () => RING });
     addBucketRoutes(app, { changes: forward, ring: () => RING });
-    addFallbacks(app, () => {});
+    addErrorHandlers(app, () => {});
     server.on("request", app);
     target.port = (await listen(server, { host: "127.0.0.1", port: 0 })).port;
   });
   after(() => closeGracefully(new Listener(server, { allowHalfOpen: true }), connections, 200));
   beforeEach(() => (changes = new ScriptedRing()));
 
-  const json = (answer: RawAnswer): unknown => JSON.parse(answer.body.toString("utf8"));
-  const post = (path: string, body: unknown, token = true): Promise<RawAnswer> =>
-    exchange(
+  const json = (response: RawResponse): unknown => JSON.parse(response.body.toString("utf8"));
+  const post = (path: string, body: unknown, token = true): Promise<RawResponse> =>
+    sendRequest(
       target,
       request(
         "POST",
@@ -232,9 +232,9 @@ describe("ring changes on the admin port", () => {
       ),
     );
 
-  it("passes a checked change on, with nothing where nothing is named, and answers the ring that was decided", async () => {
-    const begun = await post("changes", { changeId: "c-1", epoch: 4, type: "join", joining: [A, B] });
-    expect([begun.status, json(begun)]).to.deep.equal([
+  it("forwards a validated change with omitted lists defaulted to empty, and returns the decided ring", async () => {
+    const submitted = await post("changes", { changeId: "c-1", epoch: 4, type: "join", joining: [A, B] });
+    expect([submitted.status, json(submitted)]).to.deep.equal([
       200,
       { changeId: "c-1", generation: 0, epoch: 5, hash: "ef" },
     ]);
@@ -243,7 +243,7 @@ describe("ring changes on the admin port", () => {
     expect((await post("changes/cancel", { changeId: "c-1" })).status).to.equal(200);
     const recovered = await post("recover", { survivors: [A], generation: 0, epoch: 4 });
     expect(json(recovered)).to.deep.equal({ generation: 1, epoch: 6, hash: "ff" });
-    expect(changes.asked).to.deep.equal([
+    expect(changes.calls).to.deep.equal([
       { changeId: "c-1", epoch: 4, type: "join", joining: [A, B], leaving: [] },
       { type: "replace", joining: [A], leaving: [B] },
       "c-1",
@@ -251,17 +251,17 @@ describe("ring changes on the admin port", () => {
     ]);
   });
 
-  it("lets nobody change or plan without the token, and anybody look", async () => {
+  it("requires the token to plan or change the ring, but not to read progress", async () => {
     for (const path of ["plan", "changes", "changes/cancel", "recover"])
       expect((await post(path, {}, false)).status, path).to.equal(401);
-    const look = await exchange(target, request("GET", "/admin/v1/ring/changes/current"));
-    expect([look.status, json(look)]).to.deep.equal([200, {}]);
-    expect(changes.asked).to.deep.equal([]);
-    const wrong = await exchange(target, request("GET", "/admin/v1/ring/changes"));
+    const progress = await sendRequest(target, request("GET", "/admin/v1/ring/changes/current"));
+    expect([progress.status, json(progress)]).to.deep.equal([200, {}]);
+    expect(changes.calls).to.deep.equal([]);
+    const wrong = await sendRequest(target, request("GET", "/admin/v1/ring/changes"));
     expect([wrong.status, wrong.headers.get("allow")]).to.deep.equal([405, "POST"]);
   });
 
-  it("shows how far the change is", async () => {
+  it("returns the progress of the current change", async () => {
     changes.current = {
       changeId: "c-1",
       type: "join",
@@ -273,94 +273,99 @@ describe("ring changes on the admin port", () => {
       moved: 3,
       total: 9,
       nodes: [{ id: A, moved: 3, total: 9 }],
-      waitingFor: "6 copies",
+      waitingFor: "6 replicas",
     };
-    const look = await exchange(target, request("GET", "/admin/v1/ring/changes/current"));
-    expect(json(look)).to.deep.equal(changes.current);
+    const progress = await sendRequest(target, request("GET", "/admin/v1/ring/changes/current"));
+    expect(json(progress)).to.deep.equal(changes.current);
   });
 
-  it("answers 400 to what no ring could grant, 409 with the ring to what this one does not, 503 where nobody knows", async () => {
+  it("returns 400 for an invalid change, 409 with the ring for a conflict, and 503 for an unknown result", async () => {
     const body = { changeId: "c-1", epoch: 4, type: "leave", leaving: [A] };
-    const refusedAs = async (
+    const rejectWith = async (
       code: Extract<ChangeResult, { kind: "failed" }>["code"],
-    ): Promise<RawAnswer> => {
-      changes.change = { kind: "failed", code, message: "said" };
+    ): Promise<RawResponse> => {
+      changes.change = { kind: "failed", code, message: "why" };
       return post("changes", body);
     };
-    for (const code of ["nothing_to_change", "invalid_change_type", "replacement_count_mismatch", "duplicate_node"] as const) {
-      const answer = await refusedAs(code);
-      expect([answer.status, errorCode(answer)]).to.deep.equal([400, code]);
+    for (const code of [
+      "nothing_to_change",
+      "invalid_change_type",
+      "replacement_count_mismatch",
+      "duplicate_node",
+    ] as const) {
+      const response = await rejectWith(code);
+      expect([response.status, errorCode(response)]).to.deep.equal([400, code]);
     }
     for (const code of [
       "stale_epoch",
-      "overtaken",
+      "concurrent_change",
       "change_in_progress",
       "too_few_members",
       "not_joinable",
     ] as const) {
-      const answer = await refusedAs(code);
-      expect([answer.status, errorCode(answer)]).to.deep.equal([409, code]);
-      expect(json(answer)).to.have.property("ring").that.deep.equals(RING);
+      const response = await rejectWith(code);
+      expect([response.status, errorCode(response)]).to.deep.equal([409, code]);
+      expect(json(response)).to.have.property("ring").that.deep.equals(RING);
     }
-    changes.change = { kind: "undecided", message: "nobody was asked", mayFollow: false };
+    changes.change = { kind: "consensus_timeout", message: "no proposal was sent", maybeApplied: false };
     expect(json(await post("changes", body))).to.have.nested.property("error.maybeApplied", false);
-    changes.change = { kind: "undecided", message: "no majority", mayFollow: true };
-    const undecided = await post("changes", body);
-    expect([undecided.status, errorCode(undecided)]).to.deep.equal([503, "undecided"]);
-    expect(json(undecided)).to.have.nested.property("error.maybeApplied", true);
-    changes.change = refuse("no_ring", "no ring");
+    changes.change = { kind: "consensus_timeout", message: "no majority", maybeApplied: true };
+    const timedOut = await post("changes", body);
+    expect([timedOut.status, errorCode(timedOut)]).to.deep.equal([503, "consensus_timeout"]);
+    expect(json(timedOut)).to.have.nested.property("error.maybeApplied", true);
+    changes.change = coreError("no_ring", "no ring");
     expect((await post("changes", body)).status).to.equal(503);
-    changes.recovered = refuse("members_unreachable", "one is silent");
-    const silent = await post("recover", { survivors: [A], generation: 0, epoch: 4 });
-    expect([silent.status, errorCode(silent)]).to.deep.equal([503, "members_unreachable"]);
-    expect(json(silent)).to.have.nested.property("error.maybeApplied", false);
+    changes.recovered = coreError("members_unreachable", "one member is unresponsive");
+    const unreachable = await post("recover", { survivors: [A], generation: 0, epoch: 4 });
+    expect([unreachable.status, errorCode(unreachable)]).to.deep.equal([503, "members_unreachable"]);
+    expect(json(unreachable)).to.have.nested.property("error.maybeApplied", false);
   });
 
-  const put = (body: unknown): Promise<RawAnswer> => {
+  const put = (body: unknown): Promise<RawResponse> => {
     const headers = ["Content-Type: application/json", `Authorization: Bearer ${adminToken(SECRET)}`];
-    return exchange(target, request("PUT", "/admin/v1/buckets", headers, JSON.stringify(body)));
+    return sendRequest(target, request("PUT", "/admin/v1/buckets", headers, JSON.stringify(body)));
   };
 
-  it("shows and sets the whole list of bucket settings", async () => {
-    const shown = await exchange(target, request("GET", "/admin/v1/buckets"));
-    expect(json(shown)).to.deep.equal({ epoch: 7, buckets: [] });
+  it("reads and replaces the entire list of bucket settings", async () => {
+    const current = await sendRequest(target, request("GET", "/admin/v1/buckets"));
+    expect(json(current)).to.deep.equal({ epoch: 7, buckets: [] });
     const list = { epoch: 7, buckets: [{ name: "sessions", ttlSeconds: 60, maxAgeSeconds: 600 }] };
     const set = await put(list);
     expect([set.status, json(set)]).to.deep.equal([200, { generation: 0, epoch: 5, hash: "ef" }]);
     expect((await put({ epoch: 7, buckets: [] })).status).to.equal(200);
-    expect(changes.asked).to.deep.equal([list, { epoch: 7, buckets: [] }]);
-    changes.change = refuse("change_in_progress", "said");
-    const refused = await put(list);
-    expect([refused.status, errorCode(refused)]).to.deep.equal([409, "change_in_progress"]);
-    expect(json(refused)).to.have.property("ring").that.deep.equals(RING);
-    changes.change = { kind: "undecided", message: "no majority", mayFollow: true };
+    expect(changes.calls).to.deep.equal([list, { epoch: 7, buckets: [] }]);
+    changes.change = coreError("change_in_progress", "why");
+    const rejected = await put(list);
+    expect([rejected.status, errorCode(rejected)]).to.deep.equal([409, "change_in_progress"]);
+    expect(json(rejected)).to.have.property("ring").that.deep.equals(RING);
+    changes.change = { kind: "consensus_timeout", message: "no majority", maybeApplied: true };
     expect((await put(list)).status).to.equal(503);
-    const open = await exchange(
+    const unauthenticated = await sendRequest(
       target,
       request("PUT", "/admin/v1/buckets", ["Content-Type: application/json"], JSON.stringify(list)),
     );
-    expect(open.status).to.equal(401);
+    expect(unauthenticated.status).to.equal(401);
   });
 
-  it("names what is wrong with a list of bucket settings", async () => {
-    for (const [buckets, named] of [
+  it("names the invalid field in a list of bucket settings", async () => {
+    for (const [buckets, pattern] of [
       [[{ name: "a" }, { name: "b", ttlSecond: 60 }], /^buckets\[1\]: unknown field "ttlSecond"/],
       [
         [{ name: "b", ttlSeconds: 1.5 }],
-        /^buckets\[0\]\.ttlSeconds must be integer\. It is: Default `ttl_s`/,
+        /^buckets\[0\]\.ttlSeconds must be integer\. Description: Default `ttl_s`/,
       ],
       [[{ name: "b", maxAgeSeconds: 9 }], /^buckets\[0\]\.maxAgeSeconds: requires ttlSeconds/],
       [{}, /^buckets must be array/],
     ] as const) {
-      const answer = await put({ epoch: 7, buckets });
-      expect([answer.status, errorCode(answer)]).to.deep.equal([400, "invalid_request"]);
-      expect(json(answer)).to.have.nested.property("error.message").that.matches(named);
+      const response = await put({ epoch: 7, buckets });
+      expect([response.status, errorCode(response)]).to.deep.equal([400, "invalid_request"]);
+      expect(json(response)).to.have.nested.property("error.message").that.matches(pattern);
     }
     expect((await put({ buckets: [] })).status).to.equal(400);
-    expect(changes.asked).to.deep.equal([]);
+    expect(changes.calls).to.deep.equal([]);
   });
 
-  it("refuses a body that is not exactly right, before anybody is asked", async () => {
+  it("rejects an invalid body before calling RingAdmin", async () => {
     const change = { changeId: "c-1", epoch: 4, type: "join", joining: [A] };
     const bad: [string, unknown][] = [
       ["changes", []],
@@ -384,13 +389,13 @@ describe("ring changes on the admin port", () => {
       ["recover", { survivors: [A], epoch: 4 }],
     ];
     for (const [path, body] of bad) {
-      const answer = await post(path, body);
-      expect([answer.status, errorCode(answer)], JSON.stringify(body)).to.deep.equal([
+      const response = await post(path, body);
+      expect([response.status, errorCode(response)], JSON.stringify(body)).to.deep.equal([
         400,
         "invalid_request",
       ]);
     }
-    expect(changes.asked).to.deep.equal([]);
+    expect(changes.calls).to.deep.equal([]);
   });
 });
 
@@ -398,32 +403,32 @@ function idOf(n: number): string {
   return `00000000-0000-4000-8000-${String(n).padStart(12, "0")}`;
 }
 
-describe("bytes of a partition", () => {
+describe("partitionBytes", () => {
   const summaries = (...keys: number[]): { root: Uint8Array; keys: number }[] =>
     keys.map((count) => ({ root: new Uint8Array(16), keys: count }));
 
-  it("are its keys at their mean size; what is not kept here has as many as the mean", () => {
+  it("multiplies keys by the mean key size, and assigns the mean to partitions not stored locally", () => {
     expect(partitionBytes(summaries(4, 0, 8, 0), { keys: 12, bytes: 1_200 })).to.deep.equal([
       400, 600, 800, 600,
     ]);
   });
 
-  it("are none of an empty store", () => {
+  it("is zero for an empty store", () => {
     expect(partitionBytes(summaries(0, 0), { keys: 0, bytes: 40_960 })).to.deep.equal([0, 0]);
   });
 });
 
-describe("the body that forms a ring", () => {
+describe("parseBootstrapParams", () => {
   const ids = [1, 2, 3].map((n) => `00000000-0000-4000-8000-00000000000${n}`);
 
-  it("is refused where it names fewer members than copies, also than the default", () => {
-    expect(parseRingFormation({ clusterId: "c", members: ids })).to.include({ replicas: 3 });
-    const expected = "2 members cannot keep 3 copies: name more members, or fewer replicas";
+  it("rejects fewer members than replicas, including the default number of replicas", () => {
+    expect(parseBootstrapParams({ clusterId: "c", members: ids })).to.include({ replicas: 3 });
+    const expected = "2 members cannot store 3 replicas: add members or reduce replicas";
     for (const replicas of [{}, { replicas: 3 }])
-      expect(() => parseRingFormation({ clusterId: "c", members: ids.slice(0, 2), ...replicas })).to.throw(
+      expect(() => parseBootstrapParams({ clusterId: "c", members: ids.slice(0, 2), ...replicas })).to.throw(
         expected,
       );
-    expect(parseRingFormation({ clusterId: "c", members: ids.slice(0, 1), replicas: 1 })).to.include({
+    expect(parseBootstrapParams({ clusterId: "c", members: ids.slice(0, 1), replicas: 1 })).to.include({
       replicas: 1,
     });
   });

@@ -8,23 +8,23 @@ import type { RingManager } from "../../../../../node/core/reconfig/ring-manager
 import {
   ACCESS_PATH,
   addAccessRoutes,
-  type AdoptionFacts,
-  objectionTo,
+  type AdoptionState,
+  checkAdoption,
 } from "../../../../../node/http/admin/routes.ts";
 import { requireToken } from "../../../../../node/http/admin/server.ts";
-import { addFallbacks, createApp } from "../../../../../node/http/express.ts";
+import { addErrorHandlers, createApp } from "../../../../../node/http/express.ts";
 import { rulesFor, standaloneAccess } from "../../core/auth/acl-fixtures.ts";
-import { errorCode, exchange, type RawAnswer, request } from "../raw-http.ts";
+import { errorCode, sendRequest, type RawResponse, request } from "../raw-http.ts";
 
 const SECRET = new Uint8Array(32).fill(9);
 
-describe("users on the admin port", () => {
+describe("ACL routes", () => {
   const target = { host: "127.0.0.1", port: 0 };
   const app = createApp({ versioned: [ACCESS_PATH] });
   const access = standaloneAccess("read");
   app.use(requireToken(() => [SECRET]));
-  addAccessRoutes(app, { access, signedIn: requireToken(() => [SECRET], { ofReads: true }) });
-  addFallbacks(app, () => {});
+  addAccessRoutes(app, { access, requireAuth: requireToken(() => [SECRET], { protectReads: true }) });
+  addErrorHandlers(app, () => {});
   const server = createServer(app);
   before(async () => {
     await new Promise<void>((resolve) => server.listen(0, target.host, resolve));
@@ -32,29 +32,29 @@ describe("users on the admin port", () => {
   });
   after(() => server.close());
 
-  it("lets whoever holds the secret read and change users, one version after another", async () => {
+  it("lets a token holder read the ACL and replace it with a matching If-Match version", async () => {
     const path = ACCESS_PATH;
     const token = `Authorization: Bearer ${adminToken(SECRET)}`;
-    const put = (body: object, ...head: string[]): Promise<RawAnswer> =>
-      exchange(
+    const put = (body: object, ...head: string[]): Promise<RawResponse> =>
+      sendRequest(
         target,
         request("PUT", path, [token, "Content-Type: application/json", ...head], JSON.stringify(body)),
       );
-    expect((await exchange(target, request("GET", path))).status).to.equal(401);
-    const first = await exchange(target, request("GET", path, [token]));
+    expect((await sendRequest(target, request("GET", path))).status).to.equal(401);
+    const first = await sendRequest(target, request("GET", path, [token]));
     expect([first.headers.get("etag"), first.body.toString()]).to.deep.equal([
       '"0"',
       '{"anonymous":"read","users":{}}',
     ]);
-    const rules = rulesFor([{ name: "carts", can: ["read"] }]);
+    const rules = rulesFor([{ name: "carts", permissions: ["read"] }]);
     expect(errorCode(await put(rules))).to.equal("precondition_required");
     expect(errorCode(await put({ ...rules, users: [] }, 'If-Match: "0"'))).to.equal("invalid_request");
     const stored = await put(rules, 'If-Match: "0"');
     expect([stored.status, stored.headers.get("etag")]).to.deep.equal([200, '"1"']);
     expect(JSON.parse(stored.body.toString())).to.include({ version: 1 });
-    const late = await put({ ...rules, anonymous: "none", users: {} }, 'If-Match: "0"');
-    expect([late.status, errorCode(late)]).to.deep.equal([412, "version_conflict"]);
-    const read = await exchange(target, request("GET", path, [token]));
+    const stale = await put({ ...rules, anonymous: "none", users: {} }, 'If-Match: "0"');
+    expect([stale.status, errorCode(stale)]).to.deep.equal([412, "version_conflict"]);
+    const read = await sendRequest(target, request("GET", path, [token]));
     expect(JSON.parse(read.body.toString())).to.deep.equal(rules);
   });
 });
@@ -63,7 +63,7 @@ const SELF = parseNodeId("11111111-1111-4111-8111-111111111111");
 const LOST = parseNodeId("22222222-2222-4222-8222-222222222222");
 const PEER = parseNodeId("33333333-3333-4333-8333-333333333333");
 
-function facts({
+function adoptionState({
   state = "none",
   rows = 0,
   peers = [PEER],
@@ -74,26 +74,26 @@ function facts({
 }) {
   return {
     self: SELF,
-    ring: { kept: () => ({ state }) } as unknown as RingManager,
+    ring: { ringState: () => ({ state }) } as unknown as RingManager,
     directory: { peers: () => peers.map((id) => ({ id, connected: true })) } as unknown as PeerDirectory,
     rows,
-  } satisfies AdoptionFacts;
+  } satisfies AdoptionState;
 }
 
-describe("taking over the id of a lost member", () => {
-  it("is allowed to an empty node that has met others and not the one it takes the place of", () => {
-    expect(objectionTo(LOST, facts({}))).to.equal(undefined);
+describe("checkAdoption", () => {
+  it("allows an empty node that is connected to peers other than the lost member", () => {
+    expect(checkAdoption(LOST, adoptionState({}))).to.equal(undefined);
   });
 
-  it("is allowed again to the node that has done it: an answer may be lost", () => {
-    expect(objectionTo(SELF, facts({ state: "serving", rows: 5 }))).to.equal(undefined);
+  it("allows a node to adopt its own ID, so that a request can be retried after a lost response", () => {
+    expect(checkAdoption(SELF, adoptionState({ state: "serving", rows: 5 }))).to.equal(undefined);
   });
 
-  it("is refused to a node with a ring, with rows, without peers, and while the member lives", () => {
-    expect(objectionTo(LOST, facts({ state: "serving" }))).to.include("has a ring");
-    expect(objectionTo(LOST, facts({ state: "proposed" }))).to.include("about to form a ring");
-    expect(objectionTo(LOST, facts({ rows: 1 }))).to.include("has 1 rows");
-    expect(objectionTo(LOST, facts({ peers: [] }))).to.include("has no connection yet");
-    expect(objectionTo(LOST, facts({ peers: [PEER, LOST] }))).to.include("still runs");
+  it("rejects a node with a ring, with rows or without peers, and an ID whose member is still running", () => {
+    expect(checkAdoption(LOST, adoptionState({ state: "serving" }))).to.include("has a ring");
+    expect(checkAdoption(LOST, adoptionState({ state: "proposed" }))).to.include("about to bootstrap a ring");
+    expect(checkAdoption(LOST, adoptionState({ rows: 1 }))).to.include("has 1 rows");
+    expect(checkAdoption(LOST, adoptionState({ peers: [] }))).to.include("has no peer connection yet");
+    expect(checkAdoption(LOST, adoptionState({ peers: [PEER, LOST] }))).to.include("is still running");
   });
 });

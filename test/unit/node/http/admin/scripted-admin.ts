@@ -1,9 +1,9 @@
 import { setTimeout as delay } from "node:timers/promises";
 import type { AdminReplica } from "../../../../../common/api/replicas.ts";
-import type { KeyOfBucket } from "../../../../../node/core/coordinator/types.ts";
-import { refuse } from "../../../../../node/core/errors.ts";
+import type { BucketKey } from "../../../../../node/core/coordinator/types.ts";
+import { coreError } from "../../../../../node/core/errors.ts";
 import type { NodeId } from "../../../../../node/core/node-id.ts";
-import type { RingFormation } from "../../../../../node/http/admin/ring.ts";
+import type { BootstrapParams } from "../../../../../node/http/admin/ring.ts";
 import type { NodeAdmin } from "../../../../../node/http/admin/routes.ts";
 import type { NodeStatus } from "../../../../../node/http/admin/status.ts";
 
@@ -21,21 +21,21 @@ const REPLICA: AdminReplica = {
 };
 
 const EMPTY_HISTORY = {
-  atMs: [],
+  timestampsMs: [],
   requests: [],
   errors: [],
-  refused: [],
+  shed: [],
   p50Ms: [],
   p99Ms: [],
   commitP99Ms: [],
   siblingsP99: [],
-  waiting: [],
+  pendingHints: [],
   freeBytes: [],
   clockOffsetSeconds: [],
   certificateDaysRemaining: [],
 };
 
-type Answer<Method extends keyof NodeAdmin | keyof NodeStatus> = Awaited<
+type ResultOf<Method extends keyof NodeAdmin | keyof NodeStatus> = Awaited<
   ReturnType<(NodeAdmin & NodeStatus)[Method]>
 >;
 
@@ -43,22 +43,22 @@ type Answer<Method extends keyof NodeAdmin | keyof NodeStatus> = Awaited<
 export class ScriptedAdmin implements Pick<NodeAdmin, keyof NodeAdmin>, Pick<NodeStatus, keyof NodeStatus> {
   isReady = true;
   hasRing = true;
-  readonly asked: KeyOfBucket[] = [];
-  readonly formations: RingFormation[] = [];
-  replicaResult: Answer<"replica"> = REPLICA;
+  readonly requestedKeys: BucketKey[] = [];
+  readonly bootstraps: BootstrapParams[] = [];
+  replicaResult: ResultOf<"replica"> = REPLICA;
   readonly repairs: number[] = [];
   /** If true, the next repair runs until its request is abandoned. */
-  hangsUntilUnwanted = false;
-  repairResult: Answer<"repair"> = { exchanges: [], recordsMoved: 0, bytesMoved: 0 };
+  hangsUntilAbandoned = false;
+  repairResult: ResultOf<"repair"> = { exchanges: [], recordsMoved: 0, bytesMoved: 0 };
   readonly adopted: NodeId[] = [];
-  adoptionResult: Answer<"adoptIdentity"> | undefined;
-  formResult: Answer<"bootstrapRing"> = { clusterId: "c", epoch: 1, hash: "ab" };
+  adoptionResult: ResultOf<"adoptIdentity"> | undefined;
+  bootstrapResult: ResultOf<"bootstrapRing"> = { clusterId: "c", epoch: 1, hash: "ab" };
 
-  ready(): Answer<"ready"> {
+  ready(): ResultOf<"ready"> {
     return this.isReady ? { ready: true, reason: "serving" } : { ready: false, reason: "draining" };
   }
 
-  status(): Answer<"status"> {
+  status(): ResultOf<"status"> {
     return {
       node: {
         id: ID,
@@ -74,11 +74,11 @@ export class ScriptedAdmin implements Pick<NodeAdmin, keyof NodeAdmin>, Pick<Nod
       ring: { generation: 0, epoch: 1, hash: "ab" },
       hints: { pending: { [OTHER]: 2 }, count: 2, markers: 1, bytes: 3, maxBytes: 4, lost: null },
       tombstones: 5,
-      access: { version: 0, hash: "", problem: "" },
-      seals: { lastRound: null },
+      access: { version: 0, hash: "", error: "" },
+      tombstoneGc: { lastRound: null },
       peers: { up: 2, slow: 0, down: 0 },
       antiEntropy: { lastExchange: {} },
-      secret: { signs: 1, accepts: [1] },
+      secret: { signingKeyId: 1, acceptedKeyIds: [1] },
       storage: { keys: 12, bytes: 81_920, volumeFreeBytes: 1_073_741_824 },
       misplaced: { keys: 0, waitingFor: [] },
       recovery: { recovering: false, partitionsRemaining: 0, waitingFor: [], peersAhead: [] },
@@ -86,15 +86,15 @@ export class ScriptedAdmin implements Pick<NodeAdmin, keyof NodeAdmin>, Pick<Nod
     };
   }
 
-  history(): Answer<"history"> {
+  history(): ResultOf<"history"> {
     return EMPTY_HISTORY;
   }
 
-  members(): Answer<"members"> {
+  members(): ResultOf<"members"> {
     return { members: [] };
   }
 
-  ring(): Answer<"ring"> {
+  ring(): ResultOf<"ring"> {
     if (!this.hasRing) return undefined;
     return {
       format: 1,
@@ -113,42 +113,42 @@ export class ScriptedAdmin implements Pick<NodeAdmin, keyof NodeAdmin>, Pick<Nod
     };
   }
 
-  preferenceList(key: KeyOfBucket): Answer<"preferenceList"> {
-    this.asked.push(key);
+  preferenceList(key: BucketKey): ResultOf<"preferenceList"> {
+    this.requestedKeys.push(key);
     return this.hasRing ? { position: "00", partition: 0, owners: [], fallbacks: [] } : undefined;
   }
 
-  async replica(key: KeyOfBucket): Promise<Answer<"replica">> {
-    this.asked.push(key);
+  async replica(key: BucketKey): Promise<ResultOf<"replica">> {
+    this.requestedKeys.push(key);
     return Promise.resolve(this.replicaResult);
   }
 
-  async partitions(): Promise<Answer<"partitions">> {
-    if (!this.hasRing) return Promise.resolve(refuse("no_ring", "no ring"));
+  async partitions(): Promise<ResultOf<"partitions">> {
+    if (!this.hasRing) return Promise.resolve(coreError("no_ring", "no ring"));
     const partitions = [{ partition: 3, role: "owner" as const, keys: 2, root: "ab".repeat(16) }];
     return Promise.resolve({ partitions });
   }
 
-  async repair(timeoutMs: number, isWanted: () => boolean): Promise<Answer<"repair">> {
+  async repair(timeoutMs: number, isWanted: () => boolean): Promise<ResultOf<"repair">> {
     this.repairs.push(timeoutMs);
-    if (this.hangsUntilUnwanted) {
+    if (this.hangsUntilAbandoned) {
       while (isWanted()) await delay(5);
-      this.hangsUntilUnwanted = false;
+      this.hangsUntilAbandoned = false;
     }
     return this.repairResult;
   }
 
-  async acceptStaleData(): Promise<Answer<"acceptStaleData">> {
-    return { kept: true };
+  async acceptStaleData(): Promise<ResultOf<"acceptStaleData">> {
+    return { accepted: true };
   }
 
-  adoptIdentity(id: NodeId): Answer<"adoptIdentity"> {
+  adoptIdentity(id: NodeId): ResultOf<"adoptIdentity"> {
     this.adopted.push(id);
     return this.adoptionResult ?? { id };
   }
 
-  async bootstrapRing(formation: RingFormation): Promise<Answer<"bootstrapRing">> {
-    this.formations.push(formation);
-    return Promise.resolve(this.formResult);
+  async bootstrapRing(params: BootstrapParams): Promise<ResultOf<"bootstrapRing">> {
+    this.bootstraps.push(params);
+    return Promise.resolve(this.bootstrapResult);
   }
 }

@@ -4,36 +4,36 @@ import { md5Digester } from "../../../../../node/adapters/runtime.ts";
 import {
   NodeStatus,
   type RoutingTableSources,
-  RoutingTableText,
+  RoutingTableCache,
   type StatusDeps,
 } from "../../../../../node/http/admin/status.ts";
-import { membersOf, nodeId, ringOf } from "../../core/reconfig/made-ring.ts";
+import { makeMembers, nodeId, makeRing } from "../../core/reconfig/ring-fixtures.ts";
 
-describe("the admin API over a disk that gives no answer", () => {
+describe("NodeStatus with a hung disk", () => {
   const never = <T>(): Promise<T> => new Promise(() => undefined);
   const key = { bucket: new Uint8Array([1]), key: new Uint8Array([2]) };
 
-  it("says so after ten seconds, of a replica and of the partitions", async () => {
+  it("fails replica and partition reads after ten seconds", async () => {
     const timers: (() => void)[] = [];
     const admin = new NodeStatus({
       self: { id: nodeId(0) },
-      ring: { current: () => ringOf({ members: membersOf(3) }) },
+      ring: { current: () => makeRing({ members: makeMembers(3) }) },
       store: { read: never, partitionRoots: never },
       hash: md5Digester,
       timers: { after: (_delayMs: number, run: () => void) => timers.push(run) && ((): void => undefined) },
     } as unknown as StatusDeps);
-    const answers = Promise.all([admin.replica(key), admin.partitions()]);
+    const results = Promise.all([admin.replica(key), admin.partitions()]);
     expect(timers.length).to.equal(2);
     for (const run of timers) run();
-    for (const answer of await answers) {
-      expect(answer).to.include({ kind: "failed", code: "storage_failed" });
-      expect(answer).to.have.property("message").that.includes("did not answer in 10 s");
+    for (const result of await results) {
+      expect(result).to.include({ kind: "failed", code: "storage_failed" });
+      expect(result).to.have.property("message").that.includes("timed out after 10 s");
     }
   });
 });
 
 describe("routing table", () => {
-  it("is made once a change of the ring or of who is reachable, whoever asks", () => {
+  it("is rebuilt only when the ring or a member's reachability changes", () => {
     let hash = "a";
     let isUp = true;
     let lists = 0;
@@ -44,7 +44,7 @@ describe("routing table", () => {
       parameters: { partitions: 8, replicas: 1 },
       members: [{ id: "n1", zone: "z" }],
     };
-    const table = new RoutingTableText({
+    const table = new RoutingTableCache({
       self: peer,
       directory: { peers: () => [] },
       membership: { known: () => [], isHealthy: () => isUp },

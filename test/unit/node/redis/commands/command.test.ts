@@ -1,32 +1,32 @@
 import { setImmediate as turn } from "node:timers/promises";
 import { expect } from "chai";
-import { forEachOf } from "../../../../../node/redis/commands/command.ts";
+import { mapConcurrently } from "../../../../../node/redis/commands/command.ts";
 
-describe("a command about several keys", () => {
-  it("has its results in the order of the keys", async () => {
+describe("mapConcurrently", () => {
+  it("returns results in input order", async () => {
     const keys = Array.from({ length: 100 }, (_, i) => i);
-    const found = await forEachOf(keys, async (key) => {
+    const results = await mapConcurrently(keys, async (key) => {
       if (key % 3 === 0) await turn();
       return key;
     });
-    expect(found).to.deep.equal(keys);
+    expect(results).to.deep.equal(keys);
   });
 
-  it("has ended when it fails: nothing is written behind its answer", async () => {
-    let [begun, ended] = [0, 0];
-    const all = forEachOf(Array.from({ length: 100 }), async () => {
-      const number = ++begun;
+  it("rejects only after running steps have finished, and starts no new ones", async () => {
+    let [started, finished] = [0, 0];
+    const all = mapConcurrently(Array.from({ length: 100 }), async () => {
+      const number = ++started;
       await turn();
       if (number === 3) throw new Error("no owner");
       await turn();
-      ended += 1;
+      finished += 1;
     });
-    const failed = await all.catch((error: unknown) => error);
-    expect(failed).to.be.an("error").with.property("message", "no owner");
-    expect(ended).to.equal(begun - 1);
-    expect(begun).to.be.below(100);
-    const before = begun;
+    const failure = await all.catch((error: unknown) => error);
+    expect(failure).to.be.an("error").with.property("message", "no owner");
+    expect(finished).to.equal(started - 1);
+    expect(started).to.be.below(100);
+    const before = started;
     await turn();
-    expect(begun).to.equal(before);
+    expect(started).to.equal(before);
   });
 });

@@ -1,15 +1,15 @@
 import { expect } from "chai";
 import fc from "fast-check";
-import { matches, matchingOf } from "../../../../../node/redis/commands/scan.ts";
+import { matches, filterByPattern } from "../../../../../node/redis/commands/scan.ts";
 import { FakeClock } from "../../../fake-clock.ts";
 
 function isMatch(pattern: string, name: string): boolean {
   return matches(Buffer.from(pattern), Buffer.from(name));
 }
 
-describe("patterns of KEYS and SCAN", () => {
+describe("glob patterns", () => {
   const clock = new FakeClock();
-  for (const [pattern, yes, no] of [
+  for (const [pattern, matching, nonMatching] of [
     ["*", "", undefined],
     ["sess:*", "sess:1", "ses:1"],
     ["*:1", "a:b:1", "a:b:2"],
@@ -23,38 +23,38 @@ describe("patterns of KEYS and SCAN", () => {
     ["a**b*", "axxb", "axx"],
     ["", "", "a"],
   ] as const)
-    it(`${pattern} matches ${yes}, and not ${no ?? "nothing"}`, () => {
-      expect(isMatch(pattern, yes)).to.equal(true);
-      if (no !== undefined) expect(isMatch(pattern, no)).to.equal(false);
+    it(`${pattern} matches ${matching}${nonMatching === undefined ? "" : ` but not ${nonMatching}`}`, () => {
+      expect(isMatch(pattern, matching)).to.equal(true);
+      if (nonMatching !== undefined) expect(isMatch(pattern, nonMatching)).to.equal(false);
     });
 
-  it("match what a regular expression matches", () => {
-    const some = fc.string({ unit: fc.constantFrom("a", "b", "*", "?"), maxLength: 8 });
+  it("match the same names as the equivalent regular expression", () => {
+    const patterns = fc.string({ unit: fc.constantFrom("a", "b", "*", "?"), maxLength: 8 });
     const name = fc.string({ unit: fc.constantFrom("a", "b"), maxLength: 8 });
     fc.assert(
-      fc.property(some, name, (pattern, text) => {
-        const same = new RegExp(`^${pattern.replaceAll("*", ".*").replaceAll("?", ".")}$`);
-        expect(isMatch(pattern, text)).to.equal(same.test(text));
+      fc.property(patterns, name, (pattern, text) => {
+        const regex = new RegExp(`^${pattern.replaceAll("*", ".*").replaceAll("?", ".")}$`);
+        expect(isMatch(pattern, text)).to.equal(regex.test(text));
       }),
     );
   });
 
-  it("leave their turn to other requests", async () => {
+  it("yield to the event loop while matching", async () => {
     const names = [Buffer.from("a"), Buffer.from("b")];
     // Matching the second name appears to take a second.
     Object.defineProperty(names, 1, { get: () => (clock.skip(1_000), Buffer.from("b")) });
     let hasYielded = false;
     setImmediate(() => (hasYielded = true));
-    expect(await matchingOf(names, Buffer.from("a*"))).to.deep.equal([Buffer.from("a")]);
+    expect(await filterByPattern(names, Buffer.from("a*"))).to.deep.equal([Buffer.from("a")]);
     expect(hasYielded).to.equal(true);
   });
 
-  it("are not longer than a key", async () => {
-    const failed = await matchingOf([], Buffer.alloc(1_025)).catch((error: unknown) => error);
-    expect(failed).to.have.property("code", "TOOLARGE");
+  it("are limited to the maximum key length", async () => {
+    const failure = await filterByPattern([], Buffer.alloc(1_025)).catch((error: unknown) => error);
+    expect(failure).to.have.property("code", "TOOLARGE");
   });
 
-  it("never take long, however many stars they have", () => {
+  it("match quickly regardless of the number of stars", () => {
     // With full backtracking, this would never finish.
     expect(isMatch(`${"*a".repeat(500)}*b`, "a".repeat(1_000))).to.equal(false);
   });

@@ -2,78 +2,85 @@ import { expect } from "chai";
 import fc from "fast-check";
 import { LEAF_COUNT, MAX_LEAVES_PER_READ } from "../../../../../../node/core/ports/replica-store.ts";
 import {
-  coOwners,
+  peerReplicas,
   differingLeaves,
-  directionOf,
-  inBoth,
+  chooseDirection,
+  intersect,
   leafGroups,
   partitionOfLeaf,
   sharedPartitions,
   type Versions,
 } from "../../../../../../node/core/repair/anti-entropy/diff.ts";
-import { preferenceLists, type RingState } from "../../../../../../node/core/ring/preference-list.ts";
+import { preferenceLists, type RingView } from "../../../../../../node/core/ring/preference-list.ts";
 import { encodeRecord } from "../../../../../../node/core/version/codec.ts";
-import { compareBytes, ETERNAL, type KeyRecord, merge } from "../../../../../../node/core/version/record.ts";
+import {
+  compareBytes,
+  NO_EXPIRY,
+  type KeyRecord,
+  merge,
+} from "../../../../../../node/core/version/record.ts";
 import { parseActorId } from "../../../../../../node/core/version/vector-clock.ts";
 import { scaled } from "../../../../../property-defaults.ts";
-import { membersOf, nodeId, ringOf } from "../../reconfig/made-ring.ts";
+import { makeMembers, nodeId, makeRing } from "../../reconfig/ring-fixtures.ts";
 import { CLIENTS, faultySchedules, REPLICAS } from "../../version/arbitrary-schedule.ts";
-import { Schedule, shippedRules } from "../../version/schedule.ts";
+import { Schedule, productionRules } from "../../version/schedule.ts";
 
 const hash = (n: number): Uint8Array => new Uint8Array(16).fill(n);
 
-describe("differences", () => {
-  it("of leaves are those that one side lacks or has another hash of", () => {
-    const ours = [1, 2, 4].map((leaf) => ({ leaf, hash: hash(leaf) }));
-    const theirs = [
+describe("replica diff", () => {
+  it("finds the leaves that are missing on one side or have different hashes", () => {
+    const local = [1, 2, 4].map((leaf) => ({ leaf, hash: hash(leaf) }));
+    const remote = [
       { leaf: 1, hash: hash(1) },
       { leaf: 2, hash: hash(9) },
       { leaf: 3, hash: hash(3) },
     ];
-    expect(differingLeaves(ours, theirs)).to.deep.equal([2, 3, 4]);
-    expect(differingLeaves([], theirs)).to.deep.equal([1, 2, 3]);
-    expect(differingLeaves(ours, ours)).to.deep.equal([]);
-    expect(inBoth([1, 2, 3], [3, 1])).to.deep.equal([1, 3]);
+    expect(differingLeaves(local, remote)).to.deep.equal([2, 3, 4]);
+    expect(differingLeaves([], remote)).to.deep.equal([1, 2, 3]);
+    expect(differingLeaves(local, local)).to.deep.equal([]);
+    expect(intersect([1, 2, 3], [3, 1])).to.deep.equal([1, 3]);
   });
 
-  it("of versions see what the other has superseded, also under the same coverage", () => {
+  it("detects a superseded sibling even if the vector clocks are equal", () => {
     const actor = parseActorId("00000000000000aa#1");
-    const coverage = { vector: new Map([[actor, 2]]), loose: new Map() };
-    const [one, two] = [1, 2].map((n) => ({ dot: { actor, n }, lifetime: ETERNAL }));
+    const vectorClock = { vector: new Map([[actor, 2]]), dotCloud: new Map() };
+    const [one, two] = [1, 2].map((n) => ({ dot: { actor, n }, lifetime: NO_EXPIRY }));
     const [both, later] = [
-      { coverage, siblings: [one!, two!] },
-      { coverage, siblings: [two!] },
+      { vectorClock, siblings: [one!, two!] },
+      { vectorClock, siblings: [two!] },
     ];
-    expect(directionOf(both, later)).to.equal("pull");
-    expect(directionOf(later, both)).to.equal("push");
-    expect(directionOf(later, later)).to.equal("both");
+    expect(chooseDirection(both, later)).to.equal("pull");
+    expect(chooseDirection(later, both)).to.equal("push");
+    expect(chooseDirection(later, later)).to.equal("both");
   });
 
-  it("of versions see a renewal that only one copy has, also if that copy is behind", () => {
+  it("detects a renewal that only one replica has, even if that replica is behind", () => {
     const actor = parseActorId("00000000000000aa#1");
-    const of = (counters: number, expiresAtMs: number): Versions => {
-      const lifetime = { expiresAtMs, renewableUntilMs: 99, replacedUntilMs: expiresAtMs };
+    const makeVersions = (counters: number, expiresAtMs: number): Versions => {
+      const lifetime = { expiresAtMs, renewableUntilMs: 99, retainUntilMs: expiresAtMs };
       const siblings = Array.from({ length: counters }, (_, i) => ({ dot: { actor, n: i + 1 }, lifetime }));
-      return { coverage: { vector: new Map([[actor, counters]]), loose: new Map() }, siblings };
+      return { vectorClock: { vector: new Map([[actor, counters]]), dotCloud: new Map() }, siblings };
     };
-    expect(directionOf(of(1, 20), of(1, 10))).to.equal("push");
-    expect(directionOf(of(1, 10), of(1, 20))).to.equal("pull");
-    expect(directionOf(of(1, 20), of(2, 10))).to.equal("both");
-    expect(directionOf(of(1, 10), of(2, 10))).to.equal("pull");
+    expect(chooseDirection(makeVersions(1, 20), makeVersions(1, 10))).to.equal("push");
+    expect(chooseDirection(makeVersions(1, 10), makeVersions(1, 20))).to.equal("pull");
+    expect(chooseDirection(makeVersions(1, 20), makeVersions(2, 10))).to.equal("both");
+    expect(chooseDirection(makeVersions(1, 10), makeVersions(2, 10))).to.equal("pull");
   });
 
-  it("of versions say where a record has to go: where the merge is not what is there", () => {
+  it("sends a record to each side whose version differs from the merge", () => {
     fc.assert(
       fc.property(faultySchedules, (schedule) => {
-        const run = new Schedule({ replicas: REPLICAS, clients: CLIENTS, rules: shippedRules }).run(schedule);
+        const run = new Schedule({ replicas: REPLICAS, clients: CLIENTS, rules: productionRules }).run(
+          schedule,
+        );
         const records = run.records.slice(-8);
-        for (const [i, ours] of records.entries()) {
-          for (const theirs of records.slice(i + 1)) {
-            const merged = encodeRecord(merge(ours, theirs));
-            const pull = compareBytes(merged, encodeRecord(ours)) !== 0;
-            const push = compareBytes(merged, encodeRecord(theirs)) !== 0;
-            const wanted = pull === push ? "both" : pull ? "pull" : "push";
-            expect(directionOf(versions(ours), versions(theirs))).to.equal(wanted);
+        for (const [i, local] of records.entries()) {
+          for (const remote of records.slice(i + 1)) {
+            const merged = encodeRecord(merge(local, remote));
+            const pull = compareBytes(merged, encodeRecord(local)) !== 0;
+            const push = compareBytes(merged, encodeRecord(remote)) !== 0;
+            const expected = pull === push ? "both" : pull ? "pull" : "push";
+            expect(chooseDirection(versions(local), versions(remote))).to.equal(expected);
           }
         }
       }),
@@ -82,38 +89,38 @@ describe("differences", () => {
   });
 });
 
-function versions({ coverage, siblings }: KeyRecord): Versions {
-  return { coverage, siblings };
+function versions({ vectorClock, siblings }: KeyRecord): Versions {
+  return { vectorClock, siblings };
 }
 
-function stateOf(nodes: number, replicas: number): RingState {
-  const ring = ringOf({ members: membersOf(nodes), replicas, partitions: 64 });
+function makeRingView(nodes: number, replicas: number): RingView {
+  const ring = makeRing({ members: makeMembers(nodes), replicas, partitions: 64 });
   const lists = preferenceLists(ring);
   return { current: () => ring, hash: () => "", preferenceList: (partition) => lists[partition]! };
 }
 
-describe("what two nodes share", () => {
-  it("is the same seen from both sides, and all of it where every node owns all", () => {
-    const ring = stateOf(5, 3);
+describe("shared partitions", () => {
+  it("are the same from both sides, and are all partitions if every node owns everything", () => {
+    const ring = makeRingView(5, 3);
     for (const n of [1, 2, 3, 4])
       expect(sharedPartitions(ring, nodeId(0), nodeId(n))).to.deep.equal(
         sharedPartitions(ring, nodeId(n), nodeId(0)),
       );
-    expect(sharedPartitions(stateOf(3, 3), nodeId(0), nodeId(2)).length).to.equal(64);
+    expect(sharedPartitions(makeRingView(3, 3), nodeId(0), nodeId(2)).length).to.equal(64);
     expect(sharedPartitions(ring, nodeId(0), nodeId(9))).to.deep.equal([]);
   });
 
-  it("names as co-owners those with whom something is shared, never the node itself", () => {
-    expect(coOwners(stateOf(3, 3), nodeId(1))).to.deep.equal([nodeId(0), nodeId(2)]);
-    expect(coOwners(stateOf(3, 1), nodeId(1))).to.deep.equal([]);
-    expect(coOwners(stateOf(3, 3), nodeId(7))).to.deep.equal([]);
+  it("define the peer replicas, which never include the node itself", () => {
+    expect(peerReplicas(makeRingView(3, 3), nodeId(1))).to.deep.equal([nodeId(0), nodeId(2)]);
+    expect(peerReplicas(makeRingView(3, 1), nodeId(1))).to.deep.equal([]);
+    expect(peerReplicas(makeRingView(3, 3), nodeId(7))).to.deep.equal([]);
   });
 
-  it("is asked for in groups that hold each leaf of the partitions once, within the bound", () => {
+  it("are split into bounded groups that contain each of their leaves once", () => {
     const partitionCounts = fc.constantFrom(8, 256, 1_024, 65_536);
     fc.assert(
-      fc.property(partitionCounts, fc.uniqueArray(fc.nat({ max: 7 }), { minLength: 1 }), (count, some) => {
-        const partitions = some.sort((a, b) => a - b);
+      fc.property(partitionCounts, fc.uniqueArray(fc.nat({ max: 7 }), { minLength: 1 }), (count, subset) => {
+        const partitions = subset.sort((a, b) => a - b);
         const leaves: number[] = [];
         for (const group of leafGroups(partitions, count)) {
           expect(group.reduce((sum, range) => sum + range.count, 0)).to.be.at.most(MAX_LEAVES_PER_READ);
@@ -128,7 +135,7 @@ describe("what two nodes share", () => {
     );
   });
 
-  it("joins neighbours, so that all partitions of a fine ring are asked for in few ranges", () => {
+  it("are merged into ranges where adjacent, so that a ring with many partitions needs few ranges", () => {
     const all = Array.from({ length: 65_536 }, (_, i) => i);
     const groups = leafGroups(all, 65_536);
     expect(groups.length).to.equal(256);

@@ -1,6 +1,6 @@
 import type { ExchangeReport } from "../../../../../../node/core/repair/anti-entropy/client.ts";
 import { type ClusterHarness, startCluster, type TestNode } from "../../cluster-harness.ts";
-import { membersOf, ringOf } from "../../reconfig/made-ring.ts";
+import { makeMembers, makeRing } from "../../reconfig/ring-fixtures.ts";
 
 export const INTERVAL_MS = 60_000;
 export const SCRUB_INTERVAL_MS = 600_000;
@@ -10,7 +10,7 @@ export const SCRUB_INTERVAL_MS = 600_000;
  * disabled.
  */
 export async function startReplicas(nodes: number, { replicas = nodes, partitions = 256 } = {}) {
-  const ring = ringOf({ members: membersOf(nodes), replicas, partitions });
+  const ring = makeRing({ members: makeMembers(nodes), replicas, partitions });
   const settings = { antiEntropyIntervalMs: INTERVAL_MS, scrubIntervalMs: SCRUB_INTERVAL_MS };
   const cluster = await startCluster({ nodes, ring, settings });
   const [a, b, c] = cluster.nodes as [TestNode, TestNode, TestNode];
@@ -31,9 +31,9 @@ export async function compareNow(
   { core }: TestNode,
   timeoutMs = 30_000,
 ): Promise<readonly ExchangeReport[]> {
-  const compared = await cluster.run(core.antiEntropy.compareNow(timeoutMs));
-  if (compared.status !== "compared") throw new Error(compared.status);
-  return compared.exchanges;
+  const result = await cluster.run(core.antiEntropy.compareNow(timeoutMs));
+  if (result.status !== "compared") throw new Error(result.status);
+  return result.exchanges;
 }
 
 /** The Merkle roots of 256 partitions, in hex. */

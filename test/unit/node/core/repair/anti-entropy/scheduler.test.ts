@@ -2,10 +2,10 @@ import { expect } from "chai";
 import type { NodeId } from "../../../../../../node/core/node-id.ts";
 import { ANTI_ENTROPY } from "../../../../../../node/core/repair/anti-entropy/messages.ts";
 import { ExchangeSchedule } from "../../../../../../node/core/repair/anti-entropy/scheduler.ts";
-import { FORMED, partitionOf } from "../../../../../../node/core/ring/ring.ts";
+import { FIRST_RING_VERSION, partitionOf } from "../../../../../../node/core/ring/ring.ts";
 import { READ } from "../../../../../../node/core/rpc/replica-endpoints.ts";
 import type { TestNode } from "../../cluster-harness.ts";
-import { nodeId } from "../../reconfig/made-ring.ts";
+import { nodeId } from "../../reconfig/ring-fixtures.ts";
 import { keyNamed } from "../../storage/sample-writes.ts";
 import {
   compareNow,
@@ -18,77 +18,81 @@ import {
 
 const exchanges = (node: TestNode) => node.eventsOf("anti_entropy_exchange_finished");
 
-describe("anti-entropy in the background", () => {
-  it("compares within two seconds of the start, then once an interval for each pair", async () => {
+describe("anti-entropy scheduler", () => {
+  it("syncs shortly after startup, then once per interval for each pair of nodes", async () => {
     const { cluster, a, b } = await startReplicas(2);
     await a.put("x", "value");
     startAntiEntropy(cluster);
     await cluster.advance(8_000);
     expect(await roots(cluster, a)).to.deep.equal(await roots(cluster, b));
-    const begun = exchanges(a).length + exchanges(b).length;
+    const initialCount = exchanges(a).length + exchanges(b).length;
     await cluster.advance(10 * INTERVAL_MS);
-    const more = exchanges(a).length + exchanges(b).length - begun;
+    const more = exchanges(a).length + exchanges(b).length - initialCount;
     expect(more).to.be.within(8, 14);
   });
 
-  it("of two that ask each other at once lets one go on", async () => {
+  it("lets only one exchange proceed if two nodes initiate with each other concurrently", async () => {
     const { cluster, a, b } = await startReplicas(2);
     await a.put("x", "value");
-    const [ofA, ofB] = await cluster.run(
+    const [resultA, resultB] = await cluster.run(
       Promise.all([a.core.antiEntropy.compareNow(30_000), b.core.antiEntropy.compareNow(30_000)]),
     );
-    if (ofA?.status !== "compared" || ofB?.status !== "compared") throw new Error("not compared");
-    const moved = [...ofA.exchanges, ...ofB.exchanges].reduce(
+    if (resultA?.status !== "compared" || resultB?.status !== "compared")
+      throw new Error("the exchanges did not run");
+    const moved = [...resultA.exchanges, ...resultB.exchanges].reduce(
       (sum, e) => sum + e.recordsPulled + e.recordsPushed,
       0,
     );
     expect(moved).to.equal(1);
-    expect([ofA.exchanges[0]!.outcome, ofB.exchanges[0]!.outcome]).to.deep.equal(["repaired", "equal"]);
+    expect([resultA.exchanges[0]!.status, resultB.exchanges[0]!.status]).to.deep.equal([
+      "repaired",
+      "in_sync",
+    ]);
   });
 
-  it("tries again sooner than the interval after a failure, at growing distances", async () => {
+  it("retries a failed exchange before the next interval, with backoff", async () => {
     const { cluster, a, b } = await startReplicas(2);
     const restore = cluster.drop(({ isResponse }) => !isResponse);
     a.enable("antiEntropy");
     a.core.antiEntropy.compareSoon(b.id);
     await cluster.advance(120_000);
-    const failures = exchanges(a).filter(({ outcome }) => outcome === "failed").length;
+    const failures = exchanges(a).filter(({ result: status }) => status === "failed").length;
     expect(failures).to.be.within(3, 5);
-    expect(a.core.antiEntropy.lastExchanges()[0]).to.include({ outcome: "failed", lastSyncAgeMs: undefined });
+    expect(a.core.antiEntropy.lastExchanges()[0]).to.include({ status: "failed", lastSyncAgeMs: undefined });
     restore();
     await cluster.advance(60_000);
-    expect(a.core.antiEntropy.lastExchanges()[0]).to.include({ outcome: "equal", recordsMoved: 0 });
+    expect(a.core.antiEntropy.lastExchanges()[0]).to.include({ status: "in_sync", recordsMoved: 0 });
   });
 
-  it("tells who listens which partitions it holds in full, also when the other began", async () => {
+  it("notifies listeners of the synced partitions, including when the peer initiated", async () => {
     const { cluster, a, b } = await startReplicas(2);
     await b.put("x", "value");
-    const told: string[] = [];
+    const notifications: string[] = [];
     for (const node of [a, b])
       node.core.antiEntropy.onCompared((peer, partitions) =>
-        told.push(`${node.id} ${peer} ${partitions.length}`),
+        notifications.push(`${node.id} ${peer} ${partitions.length}`),
       );
     await compareNow(cluster, a);
-    expect(told).to.deep.equal([`${a.id} ${b.id} 256`]);
+    expect(notifications).to.deep.equal([`${a.id} ${b.id} 256`]);
     await compareNow(cluster, a);
-    expect(told.slice(1)).to.have.members([`${a.id} ${b.id} 256`, `${b.id} ${a.id} 256`]);
-    expect(b.core.antiEntropy.lastExchanges()[0]).to.include({ peer: a.id, outcome: "equal" });
+    expect(notifications.slice(1)).to.have.members([`${a.id} ${b.id} 256`, `${b.id} ${a.id} 256`]);
+    expect(b.core.antiEntropy.lastExchanges()[0]).to.include({ peer: a.id, status: "in_sync" });
   });
 
-  it("tells so of an exchange of some partitions too, and not the peer that was asked", async () => {
+  it("notifies only the initiator's listeners of a partial exchange", async () => {
     const { cluster, a, b } = await startReplicas(2);
     await b.put("x", "value");
-    const told: string[] = [];
+    const notifications: string[] = [];
     for (const node of [a, b])
       node.core.antiEntropy.onCompared((peer, partitions) =>
-        told.push(`${node.id} ${peer} ${partitions.join(" ")}`),
+        notifications.push(`${node.id} ${peer} ${partitions.join(" ")}`),
       );
     const limits = { deadlineMs: cluster.nowMs + 30_000, isWanted: () => true, recheckMs: undefined };
     await cluster.run(a.core.antiEntropy.exchange(b.id, [3, 5], limits));
-    expect(told).to.deep.equal([`${a.id} ${b.id} 3 5`]);
+    expect(notifications).to.deep.equal([`${a.id} ${b.id} 3 5`]);
   });
 
-  it("is asked to compare one at a time, and says so", async () => {
+  it("runs one manual sync at a time, and rejects another as busy", async () => {
     const { cluster, a } = await startReplicas(2);
     const first = a.core.antiEntropy.compareNow(30_000);
     expect((await cluster.run(a.core.antiEntropy.compareNow(30_000))).status).to.equal("busy");
@@ -96,22 +100,22 @@ describe("anti-entropy in the background", () => {
     expect((await cluster.run(a.core.antiEntropy.compareNow(30_000))).status).to.equal("compared");
   });
 
-  it("says of a co-owner that it cannot reach that it was not compared", async () => {
+  it("reports a failed exchange for an unreachable peer replica", async () => {
     const { cluster, a, b } = await startReplicas(2);
     await cluster.partition(a, [b]);
     const [report] = await compareNow(cluster, a);
-    expect(report).to.include({ peer: b.id, outcome: "failed" });
+    expect(report).to.include({ peer: b.id, status: "failed" });
     expect(report!.reason).to.include("not connected");
   });
 
-  it("does not begin an exchange whose time was up while another one went on, nor calls it failed", async () => {
+  it("neither starts nor records an exchange that timed out while waiting for another one", async () => {
     const { cluster, a, b } = await startReplicas(2);
     a.enable("antiEntropy");
     const restore = cluster.drop(() => true);
     a.core.antiEntropy.compareSoon(b.id);
     await cluster.advance(2_000);
     const [report] = await compareNow(cluster, a, 1_000);
-    expect(report!.outcome).to.equal("failed");
+    expect(report!.status).to.equal("failed");
     restore();
     await cluster.advance(20_000);
     expect(exchanges(a).map(({ reason }) => reason)).not.to.include(
@@ -119,43 +123,43 @@ describe("anti-entropy in the background", () => {
     );
   });
 
-  it("gives up when its time is up, though the peer is silent", async () => {
+  it("gives up at its deadline if the peer does not respond", async () => {
     const { cluster, a } = await startReplicas(2);
     cluster.drop(() => true);
     const startMs = cluster.nowMs;
     const [report] = await compareNow(cluster, a, 2_000);
-    expect(report!.outcome).to.equal("failed");
+    expect(report!.status).to.equal("failed");
     expect(cluster.nowMs - startMs).to.be.lessThan(3_000);
   });
 
-  it("finds a rotten row that nobody reads, and fetches it from the co-owner", async () => {
+  it("finds a corrupt row that no client reads, and fetches it from a peer replica", async () => {
     const { cluster, a, b } = await startReplicas(2);
     await a.put("x", "value");
     await a.copyTo(b, "x");
-    const sound = Buffer.from(a.record("x")!).toString("hex");
+    const original = Buffer.from(a.record("x")!).toString("hex");
     a.corruptRow("x");
     expect(await roots(cluster, a)).to.deep.equal(await roots(cluster, b));
     startAntiEntropy(cluster);
     await cluster.advance(2 * SCRUB_INTERVAL_MS);
-    expect(Buffer.from(a.record("x")!).toString("hex")).to.equal(sound);
+    expect(Buffer.from(a.record("x")!).toString("hex")).to.equal(original);
     expect(await roots(cluster, a)).to.deep.equal(await roots(cluster, b));
     expect(a.eventsOf("corrupt_rows_repaired")).to.deep.equal([
       { kind: "corrupt_rows_repaired", peerId: b.id, rows: 1 },
     ]);
   });
 
-  it("fetches a row that a read of a peer found rotten within a second", async () => {
+  it("repairs a corrupt row within a second after a peer's read finds it", async () => {
     const { cluster, a, b } = await startReplicas(2);
     await a.put("x", "value");
     await a.copyTo(b, "x");
     a.corruptRow("x");
-    const request = { planned: FORMED, body: { ...keyNamed("x"), want: "record" } } as const;
+    const request = { ringVersion: FIRST_RING_VERSION, body: { ...keyNamed("x"), want: "record" } } as const;
     await b.call(a, READ, request);
     await cluster.advance(1_000);
     expect(a.events.some(({ kind }) => kind === "corrupt_rows_repaired")).to.equal(true);
   });
 
-  it("reports a rotten row that no co-owner has either", async () => {
+  it("reports a corrupt row as lost if no peer replica has it", async () => {
     const { cluster, a } = await startReplicas(2);
     await a.put("x", "value");
     a.corruptRow("x");
@@ -164,7 +168,7 @@ describe("anti-entropy in the background", () => {
     expect(a.eventsOf("corrupt_row_lost").length).to.equal(1);
   });
 
-  it("waits for a co-owner that is away before it calls a row lost", async () => {
+  it("waits for an unreachable peer replica before reporting a row as lost", async () => {
     const { cluster, a, b } = await startReplicas(2);
     await a.put("x", "value");
     await a.copyTo(b, "x");
@@ -178,36 +182,36 @@ describe("anti-entropy in the background", () => {
     expect(a.events.some(({ kind }) => kind === "corrupt_rows_repaired")).to.equal(true);
   });
 
-  it("fetches a rotten row at once, also while another waits for a co-owner that is away", async () => {
+  it("repairs a corrupt row immediately while another one waits for an unreachable peer replica", async () => {
     const { cluster, a } = await startReplicas(4, { replicas: 2 });
     const ownersOf = (name: string): readonly NodeId[] =>
       a.core.ring.preferenceList(partitionOf(keyNamed(name).position, 256)).owners;
     const names = Array.from({ length: 200 }, (_, i) => `k${i}`).filter((name) =>
       ownersOf(name).includes(a.id),
     );
-    const coOwner = (name: string): TestNode =>
+    const peerReplica = (name: string): TestNode =>
       cluster.nodes.find((node) => node !== a && ownersOf(name).includes(node.id))!;
     const waiting = names[0]!;
-    const other = names.find((name) => coOwner(name) !== coOwner(waiting))!;
+    const other = names.find((name) => peerReplica(name) !== peerReplica(waiting))!;
     for (const name of [waiting, other]) {
       await a.put(name, "value");
-      await a.copyTo(coOwner(name), name);
+      await a.copyTo(peerReplica(name), name);
       a.corruptRow(name);
     }
-    await cluster.partition(a, [coOwner(waiting)]);
+    await cluster.partition(a, [peerReplica(waiting)]);
     a.core.antiEntropy.corruptRowFound(keyNamed(waiting).position);
     await cluster.advance(2_000);
     a.core.antiEntropy.corruptRowFound(keyNamed(other).position);
     await cluster.advance(1_000);
     expect(a.eventsOf("corrupt_rows_repaired")).to.deep.equal([
-      { kind: "corrupt_rows_repaired", peerId: coOwner(other).id, rows: 1 },
+      { kind: "corrupt_rows_repaired", peerId: peerReplica(other).id, rows: 1 },
     ]);
     await cluster.heal();
     await cluster.advance(20_000);
     expect(a.eventsOf("corrupt_rows_repaired").length).to.equal(2);
   });
 
-  it("computes a leaf anew whose row vanished, so that the row is seen to be missing", async () => {
+  it("rebuilds a leaf whose row has disappeared, so that the missing row is detected", async () => {
     const { cluster, a, b } = await startReplicas(2);
     await a.put("x", "value");
     await a.copyTo(b, "x");
@@ -217,13 +221,15 @@ describe("anti-entropy in the background", () => {
     await cluster.advance(2 * SCRUB_INTERVAL_MS);
     expect(a.record("x")).not.to.equal(undefined);
     expect(await roots(cluster, a)).to.deep.equal(await roots(cluster, b));
-    const rebuilt = a.events.flatMap((event) => (event.kind === "scrub_batch_finished" ? event.leavesRebuilt : []));
+    const rebuilt = a.events.flatMap((event) =>
+      event.kind === "scrub_batch_finished" ? event.leavesRebuilt : [],
+    );
     expect(rebuilt.reduce((sum, count) => sum + count, 0)).to.equal(1);
   });
 });
 
-describe("anti-entropy that was asked for, with a co-owner that is busy", () => {
-  const GIVEN_MS = 60_000;
+describe("a manual sync with a busy peer replica", () => {
+  const TIMEOUT_MS = 60_000;
   const BUSY = {
     status: "busy",
     message: "node b is comparing its copies with another node",
@@ -235,94 +241,94 @@ describe("anti-entropy that was asked for, with a co-owner that is busy", () => 
     return { cluster, a, b, c, endBusy };
   }
 
-  function timesAsked(node: TestNode, peer: TestNode): number {
+  function countExchanges(node: TestNode, peer: TestNode): number {
     return exchanges(node).filter(({ peerId }) => peerId === peer.id).length;
   }
 
-  it("compares with all others first, and names the busy one postponed", async () => {
+  it("syncs with all other peers first, and reports the busy one as deferred", async () => {
     const { cluster, a, b, c } = await withBusyB(3);
     await c.put("x", "value");
-    const comparing = a.core.antiEntropy.compareNow(GIVEN_MS);
+    const pending = a.core.antiEntropy.compareNow(TIMEOUT_MS);
     await cluster.advance(5_000);
     expect(a.record("x")).not.to.equal(undefined);
-    const compared = await cluster.run(comparing);
-    if (compared.status !== "compared") throw new Error(compared.status);
-    expect(compared.exchanges.map(({ peer, outcome }) => [peer, outcome])).to.deep.equal([
-      [b.id, "postponed"],
+    const result = await cluster.run(pending);
+    if (result.status !== "compared") throw new Error(result.status);
+    expect(result.exchanges.map(({ peer, status }) => [peer, status])).to.deep.equal([
+      [b.id, "deferred"],
       [c.id, "repaired"],
     ]);
-    expect(timesAsked(a, b), "less and less often").to.be.within(6, 16);
+    expect(countExchanges(a, b), "retries back off").to.be.within(6, 16);
   });
 
-  it("repairs with the busy one as soon as it has time", async () => {
+  it("syncs with the busy peer as soon as it is available", async () => {
     const { cluster, a, b, endBusy } = await withBusyB(2);
     await b.put("x", "value");
-    const comparing = a.core.antiEntropy.compareNow(GIVEN_MS);
+    const pending = a.core.antiEntropy.compareNow(TIMEOUT_MS);
     await cluster.advance(10_000);
     endBusy();
-    const compared = await cluster.run(comparing);
-    if (compared.status !== "compared") throw new Error(compared.status);
-    expect(compared.exchanges.map(({ outcome }) => outcome)).to.deep.equal(["repaired"]);
+    const result = await cluster.run(pending);
+    if (result.status !== "compared") throw new Error(result.status);
+    expect(result.exchanges.map(({ status }) => status)).to.deep.equal(["repaired"]);
   });
 
-  it("goes on with its schedule while it waits for the busy one", async () => {
+  it("does not block scheduled exchanges while it waits for the busy peer", async () => {
     const { cluster, a, c } = await withBusyB(3);
     cluster.drop(({ from, isResponse }) => from !== a && !isResponse);
-    const comparing = a.core.antiEntropy.compareNow(10 * INTERVAL_MS);
+    const pending = a.core.antiEntropy.compareNow(10 * INTERVAL_MS);
     await cluster.advance(5_000);
     await c.put("x", "value");
     await cluster.advance(2 * INTERVAL_MS);
     expect(a.record("x")).not.to.equal(undefined);
-    await cluster.run(comparing);
+    await cluster.run(pending);
   });
 
-  it("ends within seconds once nobody waits for it", async () => {
+  it("ends within seconds after the caller cancels", async () => {
     const { cluster, a } = await withBusyB(3);
     let isWanted = true;
-    const comparing = a.core.antiEntropy.compareNow(10 * INTERVAL_MS, () => isWanted);
+    const pending = a.core.antiEntropy.compareNow(10 * INTERVAL_MS, () => isWanted);
     await cluster.advance(5_000);
     isWanted = false;
     const startMs = cluster.nowMs;
-    expect((await cluster.run(comparing)).status).to.equal("compared");
+    expect((await cluster.run(pending)).status).to.equal("compared");
     expect(cluster.nowMs - startMs).to.be.lessThan(10_000);
   });
 
-  it("stops an exchange that nobody waits for before its next question", async () => {
+  it("stops a canceled exchange before its next request", async () => {
     const { cluster, a, b } = await startReplicas(2);
     await b.put("x", "value");
     let isWanted = true;
     cluster.observe(({ endpoint, isResponse }) => {
       if (endpoint === "anti_entropy.roots" && isResponse) isWanted = false;
     });
-    const compared = await cluster.run(a.core.antiEntropy.compareNow(GIVEN_MS, () => isWanted));
-    if (compared.status !== "compared") throw new Error(compared.status);
-    expect(compared.exchanges[0]).to.include({ outcome: "failed", recordsPulled: 0 });
-    expect(compared.exchanges[0]!.reason).to.include("has gone");
+    const result = await cluster.run(a.core.antiEntropy.compareNow(TIMEOUT_MS, () => isWanted));
+    if (result.status !== "compared") throw new Error(result.status);
+    expect(result.exchanges[0]).to.include({ status: "failed", recordsPulled: 0 });
+    expect(result.exchanges[0]!.reason).to.include("has gone");
   });
 });
 
 const [a, b, c] = [nodeId(1), nodeId(2), nodeId(3)];
-const chance = 0.5;
+const jitter = 0.5;
 
-describe("the schedule of exchanges", () => {
-  it("begins with whom nothing is known of, then takes who is due first", () => {
+describe("exchange schedule", () => {
+  it("picks a peer that was never synced first, then the one that is due earliest", () => {
     const schedule = new ExchangeSchedule(60_000);
-    schedule.ended(a, "equal", { nowMs: 0, chance });
-    schedule.ended(b, "failed", { nowMs: 0, chance });
+    schedule.recordResult(a, "in_sync", { nowMs: 0, jitter });
+    schedule.recordResult(b, "failed", { nowMs: 0, jitter });
     expect(schedule.first([a, b, c])).to.deep.equal({ peer: c, dueMs: 0 });
     expect(schedule.first([a, b])).to.deep.equal({ peer: b, dueMs: 1_000 });
     expect(schedule.first([a])).to.deep.equal({ peer: a, dueMs: 60_000 });
     expect(schedule.first([])).to.equal(undefined);
   });
 
-  it("forgets failures of a peer that has come back, and never puts off what is due earlier", () => {
+  it("resets the backoff of a peer that has reconnected, and never delays an earlier due time", () => {
     const schedule = new ExchangeSchedule(60_000);
-    for (let n = 0; n < 5; n++) schedule.ended(a, "failed", { nowMs: 0, chance });
+    for (let n = 0; n < 5; n++) schedule.recordResult(a, "failed", { nowMs: 0, jitter });
     expect(schedule.first([a])?.dueMs).to.equal(16_000);
-    schedule.soon(a, 1_000);
-    schedule.soon(a, 9_000);
+    schedule.scheduleBy(a, 1_000);
+    schedule.scheduleBy(a, 9_000);
     expect(schedule.first([a])?.dueMs).to.equal(1_000);
-    schedule.ended(a, "failed", { nowMs: 1_000, chance });
+    schedule.recordResult(a, "failed", { nowMs: 1_000, jitter });
     expect(schedule.first([a])?.dueMs).to.equal(2_000);
   });
 });

@@ -1,26 +1,34 @@
 import { expect } from "chai";
 import type { NodeId } from "../../../../../../node/core/node-id.ts";
 import type { LeavesRead, MerkleStore } from "../../../../../../node/core/ports/replica-store.ts";
-import { ANTI_ENTROPY, type Question } from "../../../../../../node/core/repair/anti-entropy/messages.ts";
+import {
+  ANTI_ENTROPY,
+  type ExchangeRequest,
+} from "../../../../../../node/core/repair/anti-entropy/messages.ts";
 import { ExchangeServer } from "../../../../../../node/core/repair/anti-entropy/server.ts";
-import { routesOf } from "../../../../../../node/core/ring/preference-list.ts";
-import { membersOf, nodeId, ringOf } from "../../reconfig/made-ring.ts";
-import { DirectRpc, idleWorld } from "../../rpc/rpc-fixtures.ts";
+import { computeRoutes } from "../../../../../../node/core/ring/preference-list.ts";
+import { makeMembers, nodeId, makeRing } from "../../reconfig/ring-fixtures.ts";
+import { DirectRpc, idleRuntime } from "../../rpc/rpc-fixtures.ts";
 
 /**
  * The server is node 0 of four, and the test completes its disk reads. With N=2 it shares partitions with
  * nodes 1 and 3.
  */
-const ring = ringOf({ members: membersOf(4), replicas: 2, partitions: 8, owners: [0, 1, 2, 3, 0, 1, 2, 3] });
-const routes = routesOf(ring);
-const STRANGER = nodeId(99);
-const name = { epoch: 1, digest: "ring" };
+const ring = makeRing({
+  members: makeMembers(4),
+  replicas: 2,
+  partitions: 8,
+  owners: [0, 1, 2, 3, 0, 1, 2, 3],
+});
+const routes = computeRoutes(ring);
+const NON_MEMBER = nodeId(99);
+const ringId = { epoch: 1, digest: "ring" };
 
 class ServerHarness {
-  readonly waiting: ((read: LeavesRead) => void)[] = [];
+  readonly pendingReads: ((read: LeavesRead) => void)[] = [];
   mayBegin = true;
   nowMs = 0;
-  readonly equal: NodeId[] = [];
+  readonly inSync: NodeId[] = [];
   readonly #rpc = new DirectRpc();
 
   constructor() {
@@ -30,11 +38,11 @@ class ServerHarness {
           status: "read",
           partitions: Array.from({ length: partitions }, () => ({ root: new Uint8Array(16), keys: 0 })),
         }),
-      leafHashes: () => new Promise((resolve) => this.waiting.push(resolve)),
+      leafHashes: () => new Promise((resolve) => this.pendingReads.push(resolve)),
       recordsAt: () => Promise.resolve({ status: "failed", message: "disk" }),
     };
     new ExchangeServer({
-      ...idleWorld,
+      ...idleRuntime,
       rpc: this.#rpc,
       self: nodeId(0),
       ring: {
@@ -47,119 +55,123 @@ class ServerHarness {
       merkle: merkle as MerkleStore,
       observer: { event: () => undefined },
       mayBegin: () => this.mayBegin,
-      lacksOwnCopies: () => false,
-      onEqual: (peer) => this.equal.push(peer),
+      lacksOwnedData: () => false,
+      onInSync: (peer) => this.inSync.push(peer),
       onCorrupt: () => undefined,
       onRootsWrong: () => undefined,
     });
   }
 
-  async ask(from: NodeId, question: Question): Promise<string> {
-    const endpoint = ANTI_ENTROPY[question.kind] as typeof ANTI_ENTROPY.roots;
-    return (await this.#rpc.serve(from, endpoint, question)).response!.status;
+  async send(from: NodeId, request: ExchangeRequest): Promise<string> {
+    const endpoint = ANTI_ENTROPY[request.kind] as typeof ANTI_ENTROPY.roots;
+    return (await this.#rpc.serve(from, endpoint, request)).response!.status;
   }
 }
 
 /** Of the partitions used here, only 0 and 4 are owned by both node 0 and node 1. */
-const leavesOf = (partition: number): Question => ({
+const leavesRequest = (partition: number): ExchangeRequest => ({
   kind: "leaves",
-  ring: name,
+  ring: ringId,
   ranges: [{ first: partition * 32_768, count: 10 }],
 });
 const positionIn = (partition: number): Uint8Array => new Uint8Array(16).fill(partition << 5, 0, 1);
-const roots = (count: number): Question => ({
+const rootsRequest = (count: number): ExchangeRequest => ({
   kind: "roots",
-  ring: name,
+  ring: ringId,
   partitions: undefined,
   roots: Array.from({ length: count }, () => new Uint8Array(16)),
 });
 
-describe("a node that is asked in an exchange", () => {
-  it("shows a co-owner what both own, and nothing else", async () => {
+describe("anti-entropy server", () => {
+  it("serves a peer replica only the partitions that both own", async () => {
     const harness = new ServerHarness();
-    expect(await harness.ask(nodeId(1), leavesOf(1))).to.equal("refused");
-    expect(await harness.ask(nodeId(2), leavesOf(0))).to.equal("refused");
+    expect(await harness.send(nodeId(1), leavesRequest(1))).to.equal("rejected");
+    expect(await harness.send(nodeId(2), leavesRequest(0))).to.equal("rejected");
     for (const kind of ["versions", "records"] as const) {
       const positions = [positionIn(0), positionIn(1)];
-      expect(await harness.ask(nodeId(1), { kind, ring: name, positions })).to.equal("refused");
-      expect(await harness.ask(nodeId(1), { kind, ring: name, positions: [positionIn(4)] })).to.equal("failed");
+      expect(await harness.send(nodeId(1), { kind, ring: ringId, positions })).to.equal("rejected");
+      expect(await harness.send(nodeId(1), { kind, ring: ringId, positions: [positionIn(4)] })).to.equal(
+        "failed",
+      );
     }
     expect(
-      await harness.ask(nodeId(1), { kind: "rows", ring: name, leaves: [0, 32_768], after: undefined }),
-    ).to.equal("refused");
-    expect(harness.waiting.length).to.equal(0);
+      await harness.send(nodeId(1), { kind: "rows", ring: ringId, leaves: [0, 32_768], after: undefined }),
+    ).to.equal("rejected");
+    expect(harness.pendingReads.length).to.equal(0);
   });
 
-  it("shows a node that is no member nothing, also not that all is equal", async () => {
+  it("reveals nothing to a non-member, not even that they are in sync", async () => {
     const harness = new ServerHarness();
-    expect(await harness.ask(STRANGER, roots(0))).to.equal("refused");
-    expect(await harness.ask(STRANGER, leavesOf(0))).to.equal("refused");
-    expect(harness.equal).to.deep.equal([]);
+    expect(await harness.send(NON_MEMBER, rootsRequest(0))).to.equal("rejected");
+    expect(await harness.send(NON_MEMBER, leavesRequest(0))).to.equal("rejected");
+    expect(harness.inSync).to.deep.equal([]);
   });
 
-  it("shows everybody which rows it has, and in which versions, of what it owns: for those with misplaced copies", async () => {
+  it("lets any node read the versions in its own partitions, which a node with misplaced data needs", async () => {
     const harness = new ServerHarness();
-    const versions = (partition: number): Question => ({
+    const versions = (partition: number): ExchangeRequest => ({
       kind: "versions",
-      ring: name,
+      ring: ringId,
       positions: [positionIn(partition)],
     });
     // Record reads always fail in this harness, so `failed` shows that the request reached the disk.
-    expect(await harness.ask(STRANGER, versions(0))).to.equal("failed");
-    expect(await harness.ask(STRANGER, versions(1))).to.equal("refused");
-    expect(await harness.ask(STRANGER, { ...versions(0), kind: "records" } as Question)).to.equal("refused");
+    expect(await harness.send(NON_MEMBER, versions(0))).to.equal("failed");
+    expect(await harness.send(NON_MEMBER, versions(1))).to.equal("rejected");
+    expect(await harness.send(NON_MEMBER, { ...versions(0), kind: "records" } as ExchangeRequest)).to.equal(
+      "rejected",
+    );
   });
 
-  it("compares single partitions with whoever keeps them too, with two nodes at a time", async () => {
+  it("compares individual partitions with any other owner, for two nodes at a time", async () => {
     const harness = new ServerHarness();
-    const some = (...partitions: number[]): Question => ({
+    const partialRoots = (...partitions: number[]): ExchangeRequest => ({
       kind: "roots",
-      ring: name,
+      ring: ringId,
       partitions,
       roots: partitions.map(() => new Uint8Array(16)),
     });
-    expect(await harness.ask(nodeId(1), some(0, 1))).to.equal("refused");
-    expect(await harness.ask(nodeId(1), some(8))).to.equal("refused");
-    expect(await harness.ask(nodeId(1), some(4))).to.equal("ok");
-    expect(harness.equal).to.deep.equal([]);
+    expect(await harness.send(nodeId(1), partialRoots(0, 1))).to.equal("rejected");
+    expect(await harness.send(nodeId(1), partialRoots(8))).to.equal("rejected");
+    expect(await harness.send(nodeId(1), partialRoots(4))).to.equal("ok");
+    expect(harness.inSync).to.deep.equal([]);
     // Partitions 3 and 7 belong to nodes 3 and 0.
-    expect(await harness.ask(nodeId(3), some(3))).to.equal("ok");
+    expect(await harness.send(nodeId(3), partialRoots(3))).to.equal("ok");
     harness.mayBegin = false;
-    expect(await harness.ask(nodeId(1), some(4))).to.equal("ok");
-    expect(await harness.ask(nodeId(1), roots(2))).to.equal("busy");
+    expect(await harness.send(nodeId(1), partialRoots(4))).to.equal("ok");
+    expect(await harness.send(nodeId(1), rootsRequest(2))).to.equal("busy");
   });
 
-  it("refuses roots that are not one for each shared partition", async () => {
+  it("rejects a request without exactly one root per shared partition", async () => {
     const harness = new ServerHarness();
-    expect(await harness.ask(nodeId(1), roots(1))).to.equal("refused");
-    expect(await harness.ask(nodeId(1), roots(2))).to.equal("ok");
-    expect(harness.equal).to.deep.equal([nodeId(1)]);
+    expect(await harness.send(nodeId(1), rootsRequest(1))).to.equal("rejected");
+    expect(await harness.send(nodeId(1), rootsRequest(2))).to.equal("ok");
+    expect(harness.inSync).to.deep.equal([nodeId(1)]);
   });
 
-  it("answers nobody with another ring", async () => {
+  it("rejects a request for a different ring", async () => {
     const harness = new ServerHarness();
     const other = { epoch: 2, digest: "other" };
-    expect(await harness.ask(nodeId(1), { ...roots(2), ring: other })).to.equal("ring_mismatch");
+    expect(await harness.send(nodeId(1), { ...rootsRequest(2), ring: other })).to.equal("ring_mismatch");
   });
 
-  it("begins no exchange while it repairs its own copies, but goes on with those under way", async () => {
+  it("starts no exchange while it is repairing its own data, but continues those in progress", async () => {
     const harness = new ServerHarness();
     harness.mayBegin = false;
-    expect(await harness.ask(nodeId(1), roots(2))).to.equal("busy");
-    const answer = harness.ask(nodeId(1), leavesOf(0));
-    harness.waiting.shift()!({ status: "read", leaves: [], rootsWrong: [] });
-    expect(await answer).to.equal("ok");
+    expect(await harness.send(nodeId(1), rootsRequest(2))).to.equal("busy");
+    const response = harness.send(nodeId(1), leavesRequest(0));
+    harness.pendingReads.shift()!({ status: "read", leaves: [], invalidRoots: [] });
+    expect(await response).to.equal("ok");
   });
 
-  it("works on two questions of a peer at once, and tells it so", async () => {
+  it("handles two concurrent requests per peer, and responds busy to a third", async () => {
     const harness = new ServerHarness();
-    const first = harness.ask(nodeId(1), leavesOf(0));
-    const second = harness.ask(nodeId(1), leavesOf(0));
-    expect(await harness.ask(nodeId(1), leavesOf(0))).to.equal("busy");
-    for (const answer of harness.waiting) answer({ status: "failed", message: "disk" });
+    const first = harness.send(nodeId(1), leavesRequest(0));
+    const second = harness.send(nodeId(1), leavesRequest(0));
+    expect(await harness.send(nodeId(1), leavesRequest(0))).to.equal("busy");
+    for (const completeRead of harness.pendingReads) completeRead({ status: "failed", message: "disk" });
     expect(await Promise.all([first, second])).to.deep.equal(["failed", "failed"]);
-    const third = harness.ask(nodeId(1), leavesOf(0));
-    harness.waiting.at(-1)!({ status: "read", leaves: [], rootsWrong: [] });
+    const third = harness.send(nodeId(1), leavesRequest(0));
+    harness.pendingReads.at(-1)!({ status: "read", leaves: [], invalidRoots: [] });
     expect(await third).to.equal("ok");
   });
 });

@@ -1,52 +1,57 @@
 import { expect } from "chai";
-import { movesOf } from "../../../../../../node/core/reconfig/transitions.ts";
-import { join, leave, replace } from "../../reconfig/change-scenes.ts";
-import { changed } from "../../reconfig/changed-rings.ts";
-import { member, nodeId } from "../../reconfig/made-ring.ts";
+import { computeMoves } from "../../../../../../node/core/reconfig/transitions.ts";
+import { join, leave, replace } from "../../reconfig/change-fixtures.ts";
+import { applyChange } from "../../reconfig/step-fixtures.ts";
+import { member, nodeId } from "../../reconfig/ring-fixtures.ts";
 import { fill, names, setFencing, startRebalancing } from "./rebalance-helpers.ts";
 
-const FLIP = { kind: "flip", changeId: "change-1" } as const;
+const CUTOVER = { kind: "cutover", changeId: "change-1" } as const;
 const END = { kind: "end", changeId: "change-1" } as const;
 
-describe("who leads a change to its end", () => {
-  it("proposes the flip once every gaining node is equal with N-W+1 owners, and not before", async () => {
-    const { cluster, settled, proposed } = await startRebalancing({ members: 3, nodes: 4 });
-    await fill(cluster, settled, names(100));
-    const { transfer } = changed(settled, join(member(3)));
+describe("ring change driver", () => {
+  it("proposes the cutover only once every gaining node has synced with N-W+1 owners", async () => {
+    const { cluster, stable, proposals } = await startRebalancing({ members: 3, nodes: 4 });
+    await fill(cluster, stable, names(100));
+    const { transfer } = applyChange(stable, join(member(3)));
     const [leader, , , joining] = cluster.nodes;
     setFencing(joining!, []);
     await cluster.install(transfer);
     await cluster.advance(10_000);
-    expect(proposed[0]).to.deep.equal([]);
-    const copies = movesOf(transfer).length;
-    expect(leader!.core.transfers.blockers().length).to.equal(copies);
-    const waited = leader!.eventsOf("ring_change_waiting");
-    expect(waited[0]).to.include({ changeId: "change-1", phase: "transfer", moved: 0, peerId: nodeId(3) });
-    expect(waited.at(-1)!.durationMs).to.be.within(8_000, 10_000);
+    expect(proposals[0]).to.deep.equal([]);
+    const replicas = computeMoves(transfer).length;
+    expect(leader!.core.transfers.blockers().length).to.equal(replicas);
+    const waitEvents = leader!.eventsOf("ring_change_waiting");
+    expect(waitEvents[0]).to.include({
+      changeId: "change-1",
+      phase: "transfer",
+      moved: 0,
+      peerId: nodeId(3),
+    });
+    expect(waitEvents.at(-1)!.durationMs).to.be.within(8_000, 10_000);
     setFencing(joining!, cluster.nodes.slice(1));
     await cluster.advance(30_000);
-    expect(proposed[0]![0]).to.deep.equal(FLIP);
+    expect(proposals[0]![0]).to.deep.equal(CUTOVER);
     expect(leader!.core.transfers.blockers()).to.deep.equal([]);
   });
 
-  it("does not flip to members of which too few would vote, and flips once they are admitted", async () => {
-    const { cluster, settled, proposed } = await startRebalancing({ members: 5, nodes: 5 });
+  it("does not cut over while too few of the new members could vote, and does once they are admitted", async () => {
+    const { cluster, stable, proposals } = await startRebalancing({ members: 5, nodes: 5 });
     const [leader, second, third] = cluster.nodes;
     const rings = [second!, third!].map(({ core }) => core.ring);
     for (const ring of rings) ring.ringStore = () => "00000000000000ff";
-    await cluster.install(changed(settled, leave(member(3), member(4))).transfer);
+    await cluster.install(applyChange(stable, leave(member(3), member(4))).transfer);
     await cluster.advance(20_000);
     expect(leader!.core.transfers.blockers()).to.deep.equal([]);
-    expect(proposed[0]).to.deep.equal([]);
+    expect(proposals[0]).to.deep.equal([]);
     for (const ring of rings) Reflect.deleteProperty(ring, "ringStore");
     await cluster.advance(20_000);
-    expect(proposed[0]![0]).to.deep.equal(FLIP);
+    expect(proposals[0]![0]).to.deep.equal(CUTOVER);
   });
 
-  it("counts no report about another ring, and none of a node that is away", async () => {
-    for (const fault of ["other ring", "away"]) {
-      const { cluster, settled, proposed } = await startRebalancing({ members: 3, nodes: 4 });
-      const { transfer } = changed(settled, join(member(3)));
+  it("ignores a report for a different ring, and one from an unreachable node", async () => {
+    for (const fault of ["other ring", "unreachable"]) {
+      const { cluster, stable, proposals } = await startRebalancing({ members: 3, nodes: 4 });
+      const { transfer } = applyChange(stable, join(member(3)));
       await cluster.install(transfer);
       const [leader, , , joining] = cluster.nodes;
       await cluster.advance(800);
@@ -56,65 +61,65 @@ describe("who leads a change to its end", () => {
         await cluster.install({ ...transfer, epoch: transfer.epoch + 1 }, [joining!]);
       else await cluster.partition(joining!, [leader!]);
       await cluster.advance(20_000);
-      expect(proposed[0], fault).to.deep.equal([]);
+      expect(proposals[0], fault).to.deep.equal([]);
     }
   });
 
-  it("proposes the end once N-R+1 owners before have taken over the flip", async () => {
-    const { cluster, settled, proposed } = await startRebalancing({ members: 3, nodes: 4 });
-    const { flipped } = changed(settled, join(member(3)));
+  it("proposes the end once N-R+1 previous owners have installed the cutover", async () => {
+    const { cluster, stable, proposals } = await startRebalancing({ members: 3, nodes: 4 });
+    const { cutover } = applyChange(stable, join(member(3)));
     for (const node of cluster.nodes) setFencing(node, []);
-    await cluster.install(flipped);
+    await cluster.install(cutover);
     const [leader] = cluster.nodes;
     await cluster.advance(10_000);
-    expect(proposed[0]).to.deep.equal([]);
+    expect(proposals[0]).to.deep.equal([]);
     setFencing(leader!, [cluster.nodes[2]!]);
     await cluster.advance(5_000);
-    expect(proposed[0]![0]).to.deep.equal(END);
+    expect(proposals[0]![0]).to.deep.equal(END);
   });
 
-  it("is the first live member by id; the others look more seldom, and see to it where it does nothing", async () => {
-    const { cluster, settled, proposed } = await startRebalancing({ members: 3, nodes: 4 });
-    await cluster.install(changed(settled, join(member(3))).transfer);
+  it("runs on the first healthy member by ID, while the others poll less often and take over if it does nothing", async () => {
+    const { cluster, stable, proposals } = await startRebalancing({ members: 3, nodes: 4 });
+    await cluster.install(applyChange(stable, join(member(3))).transfer);
     await cluster.advance(10_000);
-    expect(proposed.map(({ length }) => length > 0)).to.deep.equal([true, false, false, false]);
+    expect(proposals.map(({ length }) => length > 0)).to.deep.equal([true, false, false, false]);
     await cluster.advance(40_000);
-    expect(proposed.map(({ length }) => length > 0)).to.deep.equal([true, true, true, false]);
+    expect(proposals.map(({ length }) => length > 0)).to.deep.equal([true, true, true, false]);
   });
 
-  it("is the next one at once where the first is believed down", async () => {
-    const { cluster, settled, proposed } = await startRebalancing({ members: 3, nodes: 4 });
+  it("moves to the next member immediately if the first is marked down", async () => {
+    const { cluster, stable, proposals } = await startRebalancing({ members: 3, nodes: 4 });
     await cluster.partition(cluster.nodes[0]!);
-    await cluster.install(changed(settled, join(member(3))).transfer);
+    await cluster.install(applyChange(stable, join(member(3))).transfer);
     await cluster.advance(10_000);
-    expect(proposed[1]![0]).to.deep.equal(FLIP);
+    expect(proposals[1]![0]).to.deep.equal(CUTOVER);
   });
 
-  it("is nobody who only joins, or leaves after the flip", async () => {
-    const { cluster, settled, proposed } = await startRebalancing({ members: 4, nodes: 5 });
-    const rings = changed(settled, replace([member(0)], [member(4)]));
-    await cluster.install(rings.flipped);
+  it("does not run on a joining node, or on a leaving node after the cutover", async () => {
+    const { cluster, stable, proposals } = await startRebalancing({ members: 4, nodes: 5 });
+    const rings = applyChange(stable, replace([member(0)], [member(4)]));
+    await cluster.install(rings.cutover);
     await cluster.advance(120_000);
-    expect(proposed[0]).to.deep.equal([]);
-    expect(proposed[1]![0]).to.deep.equal(END);
+    expect(proposals[0]).to.deep.equal([]);
+    expect(proposals[1]![0]).to.deep.equal(END);
   });
 
-  it("tells whoever asks how far a change is, wherever it is asked", async () => {
-    const { cluster, settled } = await startRebalancing({ members: 4, nodes: 4 });
-    const { transfer } = changed(settled, leave(member(3)));
+  it("reports the progress of a change on any member", async () => {
+    const { cluster, stable } = await startRebalancing({ members: 4, nodes: 4 });
+    const { transfer } = applyChange(stable, leave(member(3)));
     await cluster.install(transfer);
     const last = cluster.nodes[2]!;
     expect(last.core.transfers.blockers().length).to.equal(
-      movesOf(transfer).flatMap(({ gaining }) => gaining).length,
+      computeMoves(transfer).flatMap(({ gaining }) => gaining).length,
     );
     await cluster.advance(10_000);
     expect(last.core.transfers.blockers()).to.deep.equal([]);
   });
 
-  it("has nothing to say without a change", async () => {
-    const { cluster, proposed } = await startRebalancing({ members: 3, nodes: 3 });
+  it("does nothing without a change", async () => {
+    const { cluster, proposals } = await startRebalancing({ members: 3, nodes: 3 });
     await cluster.advance(60_000);
-    expect(proposed.flat()).to.deep.equal([]);
+    expect(proposals.flat()).to.deep.equal([]);
     expect(cluster.nodes[0]!.core.transfers.blockers()).to.deep.equal([]);
   });
 });

@@ -1,6 +1,6 @@
 import type { Ring } from "../../../../../../node/core/ring/ring.ts";
 import { type ClusterHarness, startCluster, type TestNode } from "../../cluster-harness.ts";
-import { membersOf, ringOf } from "../../reconfig/made-ring.ts";
+import { makeMembers, makeRing } from "../../reconfig/ring-fixtures.ts";
 import type { Step } from "../../../../../../node/core/reconfig/transitions.ts";
 
 /**
@@ -8,24 +8,24 @@ import type { Step } from "../../../../../../node/core/reconfig/transitions.ts";
  * later ring itself: rings do not propagate, and proposed steps are only recorded in `proposals`.
  */
 export async function startRebalancing({ members, nodes }: { members: number; nodes: number }) {
-  const settled = ringOf({ members: membersOf(members), partitions: 16 });
-  const cluster = await startCluster({ nodes, ring: settled, tasks: ["rebalance"] });
+  const stable = makeRing({ members: makeMembers(members), partitions: 16 });
+  const cluster = await startCluster({ nodes, ring: stable, tasks: ["rebalance"] });
   cluster.drop(({ endpoint }) => endpoint.startsWith("ring."));
-  const proposed = cluster.nodes.map((node) => {
+  const proposals = cluster.nodes.map((node) => {
     const steps: Step[] = [];
     node.core.ringChanges.propose = (step) => {
       steps.push(step);
-      return Promise.resolve({ kind: "unable", message: "recorded by the test" });
+      return Promise.resolve({ kind: "ineligible", message: "recorded by the test" });
     };
     setFencing(node, cluster.nodes);
     return steps;
   });
-  return { cluster, settled, proposed };
+  return { cluster, stable, proposals };
 }
 
 /** Replaces gossip, so that `node` sees the current ring as installed only on itself and `peers`. */
 export function setFencing(node: TestNode, peers: readonly TestNode[]): void {
-  node.core.membership.serves = (id) => id === node.id || peers.some((peer) => peer.id === id);
+  node.core.membership.hasRing = (id) => id === node.id || peers.some((peer) => peer.id === id);
 }
 
 /** Stores the same rows on all members of `ring`, whether they own them or not. */

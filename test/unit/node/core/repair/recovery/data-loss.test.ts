@@ -1,19 +1,19 @@
 import { expect } from "chai";
-import { PartitionsLeft } from "../../../../../../node/core/repair/recovery/data-loss.ts";
-import { type KeepersRing, routesOf } from "../../../../../../node/core/ring/preference-list.ts";
+import { RecoveryProgress } from "../../../../../../node/core/repair/recovery/data-loss.ts";
+import { type RoutingRing, computeRoutes } from "../../../../../../node/core/ring/preference-list.ts";
 import type { Ring } from "../../../../../../node/core/ring/ring.ts";
-import { join } from "../../reconfig/change-scenes.ts";
-import { changed } from "../../reconfig/changed-rings.ts";
-import { member, membersOf, nodeId, ringOf } from "../../reconfig/made-ring.ts";
+import { join } from "../../reconfig/change-fixtures.ts";
+import { applyChange } from "../../reconfig/step-fixtures.ts";
+import { member, makeMembers, nodeId, makeRing } from "../../reconfig/ring-fixtures.ts";
 
 const SELF = nodeId(0);
 
-function stateOf(members: number): KeepersRing {
-  return serving(ringOf({ members: membersOf(members), partitions: 16 }));
+function ringViewWith(members: number): RoutingRing {
+  return toRingView(makeRing({ members: makeMembers(members), partitions: 16 }));
 }
 
-function serving(ring: Ring): KeepersRing {
-  const routes = routesOf(ring);
+function toRingView(ring: Ring): RoutingRing {
+  const routes = computeRoutes(ring);
   return {
     current: () => ring,
     hash: () => "",
@@ -22,57 +22,58 @@ function serving(ring: Ring): KeepersRing {
   };
 }
 
-describe("PartitionsLeft", () => {
-  it("counts the partitions that this node owns until each co-owner was compared in each", () => {
-    const ring = stateOf(3);
-    const left = new PartitionsLeft(SELF);
+describe("RecoveryProgress", () => {
+  it("counts each owned partition until it is synced with every peer replica", () => {
+    const ring = ringViewWith(3);
+    const progress = new RecoveryProgress(SELF);
     const all = Array.from({ length: 16 }, (_, partition) => partition);
-    expect(left.count(ring)).to.equal(16);
-    left.compared(nodeId(1), all);
-    expect([left.count(ring), left.peersLeft(ring)]).to.deep.equal([16, [nodeId(2)]]);
-    left.compared(nodeId(2), all.slice(0, 15));
-    expect([left.count(ring), left.peersLeft(ring)]).to.deep.equal([1, [nodeId(2)]]);
-    left.compared(nodeId(2), all.slice(15));
-    expect([left.count(ring), left.peersLeft(ring)]).to.deep.equal([0, []]);
+    expect(progress.count(ring)).to.equal(16);
+    progress.compared(nodeId(1), all);
+    expect([progress.count(ring), progress.peersRemaining(ring)]).to.deep.equal([16, [nodeId(2)]]);
+    progress.compared(nodeId(2), all.slice(0, 15));
+    expect([progress.count(ring), progress.peersRemaining(ring)]).to.deep.equal([1, [nodeId(2)]]);
+    progress.compared(nodeId(2), all.slice(15));
+    expect([progress.count(ring), progress.peersRemaining(ring)]).to.deep.equal([0, []]);
   });
 
-  it("leaves out partitions of others, and wants more where the ring gives more", () => {
-    const left = new PartitionsLeft(SELF);
-    const five = stateOf(5);
-    const owned = left.count(five)!;
+  it("ignores partitions that this node does not own, and counts those that a new ring assigns to it", () => {
+    const progress = new RecoveryProgress(SELF);
+    const five = ringViewWith(5);
+    const owned = progress.count(five)!;
     expect(owned).to.be.within(1, 15);
     for (let n = 1; n < 5; n++) {
       const shared = Array.from({ length: 16 }, (_, p) => p).filter((p) =>
         [SELF, nodeId(n)].every((node) => five.preferenceList(p).owners.includes(node)),
       );
-      left.compared(nodeId(n), shared);
+      progress.compared(nodeId(n), shared);
     }
-    expect(left.count(five)).to.equal(0);
-    expect(left.count(stateOf(3))).to.be.greaterThan(0);
+    expect(progress.count(five)).to.equal(0);
+    expect(progress.count(ringViewWith(3))).to.be.greaterThan(0);
   });
 
-  it("counts what a change is to bring until it is owned and was compared, or the change is cancelled", () => {
-    const settled = ringOf({ members: membersOf(3), partitions: 16 });
-    const rings = changed(settled, join(member(3)));
-    const left = new PartitionsLeft(nodeId(3));
-    const gained = left.count(serving(rings.transfer))!;
+  it("counts incoming partitions until they are owned and synced, or the change is canceled", () => {
+    const stable = makeRing({ members: makeMembers(3), partitions: 16 });
+    const rings = applyChange(stable, join(member(3)));
+    const progress = new RecoveryProgress(nodeId(3));
+    const gained = progress.count(toRingView(rings.transfer))!;
     expect(gained).to.be.within(1, 15);
-    expect(left.peersLeft(serving(rings.transfer))).to.deep.equal([]);
-    expect(left.count(serving(rings.cancelled))).to.equal(0);
-    expect(left.count(serving(rings.flipped))).to.equal(gained);
+    expect(progress.peersRemaining(toRingView(rings.transfer))).to.deep.equal([]);
+    expect(progress.count(toRingView(rings.canceled))).to.equal(0);
+    expect(progress.count(toRingView(rings.cutover))).to.equal(gained);
     const all = Array.from({ length: 16 }, (_, partition) => partition);
-    for (const n of [0, 1, 2]) left.compared(nodeId(n), all);
-    expect(left.count(serving(rings.transfer)), "before the flip nobody says that it has all").to.equal(
-      gained,
-    );
-    expect(left.count(serving(rings.flipped))).to.equal(0);
+    for (const n of [0, 1, 2]) progress.compared(nodeId(n), all);
+    expect(
+      progress.count(toRingView(rings.transfer)),
+      "a sync is not sufficient before the cutover",
+    ).to.equal(gained);
+    expect(progress.count(toRingView(rings.cutover))).to.equal(0);
   });
 
-  it("has nothing to wait for where nobody else owns anything, and cannot say without a ring", () => {
-    const left = new PartitionsLeft(SELF);
-    expect(left.count(stateOf(1))).to.equal(0);
-    const none = { ...stateOf(1), current: () => undefined };
-    expect(left.count(none)).to.equal(undefined);
-    expect(left.peersLeft(none)).to.deep.equal([]);
+  it("has nothing remaining on a single node, and is unknown without a ring", () => {
+    const progress = new RecoveryProgress(SELF);
+    expect(progress.count(ringViewWith(1))).to.equal(0);
+    const none = { ...ringViewWith(1), current: () => undefined };
+    expect(progress.count(none)).to.equal(undefined);
+    expect(progress.peersRemaining(none)).to.deep.equal([]);
   });
 });

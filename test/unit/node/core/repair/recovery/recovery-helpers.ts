@@ -1,9 +1,9 @@
 import type { NodeId } from "../../../../../../node/core/node-id.ts";
 import { type ClusterHarness, startCluster, type TestNode } from "../../cluster-harness.ts";
-import { membersOf, ringOf } from "../../reconfig/made-ring.ts";
+import { makeMembers, makeRing } from "../../reconfig/ring-fixtures.ts";
 import { writeOf } from "../../storage/sample-writes.ts";
 
-export const RING = ringOf({ members: membersOf(3), partitions: 8 });
+export const RING = makeRing({ members: makeMembers(3), partitions: 8 });
 
 /**
  * Starts three nodes that each own every partition. Rings do not propagate, and only `markSynced` advances a
@@ -24,6 +24,6 @@ export async function replicate(cluster: ClusterHarness, from: TestNode, to: Tes
   from.core.recovery.acknowledged(to.id, stored.at!);
 }
 
-export function markCompared({ core }: TestNode, peer: NodeId, partitions = [...RING.owners.keys()]): void {
+export function markSynced({ core }: TestNode, peer: NodeId, partitions = [...RING.owners.keys()]): void {
   core.recovery.compared(peer, partitions);
 }

@@ -1,13 +1,13 @@
 import { expect } from "chai";
 import type { NodeId } from "../../../../../../node/core/node-id.ts";
-import { SEEN } from "../../../../../../node/core/repair/recovery/recovery.ts";
+import { CHECK_ACKS } from "../../../../../../node/core/repair/recovery/recovery.ts";
 import { emptyFile } from "../../../../../simulator/world/simulated-disk.ts";
 import type { ClusterHarness, TestNode } from "../../cluster-harness.ts";
-import { join, leave } from "../../reconfig/change-scenes.ts";
-import { changed } from "../../reconfig/changed-rings.ts";
-import { member, membersOf, nodeId, ringOf } from "../../reconfig/made-ring.ts";
+import { join, leave } from "../../reconfig/change-fixtures.ts";
+import { applyChange } from "../../reconfig/step-fixtures.ts";
+import { member, makeMembers, nodeId, makeRing } from "../../reconfig/ring-fixtures.ts";
 import { writeOf } from "../../storage/sample-writes.ts";
-import { markCompared, replicate, RING, startRecoveryCluster } from "./recovery-helpers.ts";
+import { markSynced, replicate, RING, startRecoveryCluster } from "./recovery-helpers.ts";
 
 /**
  * Lists a node's data loss events: the reason for each recovery that started, and the kind of every other
@@ -15,7 +15,7 @@ import { markCompared, replicate, RING, startRecoveryCluster } from "./recovery-
  */
 function recoveryEvents({ events }: TestNode): string[] {
   return events
-    .filter(({ kind }) => /^(recovery_|acknowledgements_|identity_|copies_|gc_clock_)/.test(kind))
+    .filter(({ kind }) => /^(recovery_|ack_log_|identity_|stale_data_|data_abandoned|gc_clock_)/.test(kind))
     .map((event) => (event.kind === "recovery_started" ? event.reason : event.kind));
 }
 
@@ -42,7 +42,7 @@ describe("Recovery", () => {
     for (let i = 0; i < count; i++) await replicate(cluster, y, x);
   }
 
-  it("does not begin in a new cluster, nor when all of it restarts, with or without writes", async () => {
+  it("does not start in a new cluster or after a full restart, with or without writes", async () => {
     for (const rounds of [1, 2]) {
       for (const node of cluster.nodes) node.crash();
       for (const node of cluster.nodes) node.start();
@@ -50,62 +50,66 @@ describe("Recovery", () => {
       for (const node of cluster.nodes) {
         expect(recoveryEvents(node), `round ${rounds}`).to.deep.equal([]);
         expect(node.core.recovery.partitionsRemaining()).to.equal(0);
-        for (const other of cluster.nodes) expect(node.core.recovery.isVoter(other.id)).to.equal(true);
+        for (const other of cluster.nodes)
+          expect(node.core.recovery.countsForQuorum(other.id)).to.equal(true);
       }
       await write();
       await replicate(cluster, x, z);
     }
   });
 
-  it("begins at once where the database of a member is new, and its own file says what was there", async () => {
+  it("starts immediately if a member's database is new and its own ack log shows an earlier one", async () => {
     await write();
     await cluster.advance(2_000);
     x.crash();
     x.disk.data.restore(emptyFile);
     x.start();
-    expect([x.core.recovery.isRecovering, x.core.recovery.isVoter(x.id)]).to.deep.equal([true, false]);
+    expect([x.core.recovery.isRecovering, x.core.recovery.countsForQuorum(x.id)]).to.deep.equal([
+      true,
+      false,
+    ]);
     expect(recoveryEvents(x)).to.deep.equal(["replaced_database"]);
   });
 
-  it("begins again where what it got is lost too, and the ring, before the node ran for a second", async () => {
+  it("starts again if the database and the ring are lost again within the node's first second", async () => {
     await write();
     await cluster.advance(2_000);
-    for (let lives = 0; lives < 3; lives++) {
+    for (let incarnation = 0; incarnation < 3; incarnation++) {
       x.crash();
       x.disk.data.restore(emptyFile);
       await x.restart();
-      expect(x.core.recovery.isRecovering, `life ${lives}`).to.equal(true);
+      expect(x.core.recovery.isRecovering, `incarnation ${incarnation}`).to.equal(true);
       x.writeRing(undefined);
     }
   });
 
-  it("says when what it was told of is on stable storage", async () => {
+  it("waits until a loss that a peer reported is on stable storage", async () => {
     await write();
     x.crash();
     x.disk.data.restore(emptyFile);
     x.disk.acknowledgements = undefined;
     x.writeRing(undefined);
     x.start();
-    const kept: boolean[] = [];
+    const results: boolean[] = [];
     await cluster.run(x.core.recovery.beforeFirstRing(false));
     expect(x.core.recovery.isRecovering).to.equal(false);
     const resumeWriter = x.stallWriter();
     await cluster.connected();
     void x.core.recovery
       .beforeFirstRing(false)
-      .then((isKept) => kept.push(isKept && x.core.recovery.isRecovering));
+      .then((isPersisted) => results.push(isPersisted && x.core.recovery.isRecovering));
     await cluster.settle();
-    expect(kept).to.deep.equal([]);
+    expect(results).to.deep.equal([]);
     resumeWriter();
     await cluster.settle();
-    expect(kept).to.deep.equal([true]);
+    expect(results).to.deep.equal([true]);
     x.crash();
     x.writeRing(RING);
     x.start();
-    expect(x.core.recovery.isRecovering, "and the next process knows it").to.equal(true);
+    expect(x.core.recovery.isRecovering, "the next process is still recovering").to.equal(true);
   });
 
-  it("remembers the store of its first second", async () => {
+  it("records its own store within the first second", async () => {
     await x.restart();
     x.crash();
     x.disk.data.restore(emptyFile);
@@ -114,7 +118,7 @@ describe("Recovery", () => {
     expect(x.core.recovery.isRecovering).to.equal(true);
   });
 
-  it("begins where the database and the file are lost, as long as there is a ring", async () => {
+  it("starts if both the database and the ack log are lost but the ring remains", async () => {
     await write();
     await x.restart(() => {
       x.disk.data.restore(emptyFile);
@@ -124,21 +128,21 @@ describe("Recovery", () => {
     expect(x.core.recovery.isRecovering).to.equal(true);
   });
 
-  it("begins where a member has no ring although nobody remembers a loss, and has that written down first", async () => {
+  it("starts if a member has no ring, even if no node remembers a loss, and persists that first", async () => {
     expect(x.core.recovery.isRecovering).to.equal(false);
-    let isKept = false;
-    void x.core.recovery.beforeFirstRing(true).then(() => (isKept = true));
+    let isPersisted = false;
+    void x.core.recovery.beforeFirstRing(true).then(() => (isPersisted = true));
     expect(recoveryEvents(x)).to.deep.equal(["ring_state_lost"]);
     await Promise.resolve();
-    expect(isKept).to.equal(false);
+    expect(isPersisted).to.equal(false);
     await cluster.settle();
-    expect(isKept).to.equal(true);
+    expect(isPersisted).to.equal(true);
     x.crash();
     x.start();
     expect(x.core.recovery.isRecovering).to.equal(true);
   });
 
-  it("begins where the process that found a new database beside the ring died before it had written that down", async () => {
+  it("starts again if the process that found a new database crashed before persisting the loss", async () => {
     x.crash();
     x.disk.data.restore(emptyFile);
     x.disk.acknowledgements = undefined;
@@ -150,27 +154,27 @@ describe("Recovery", () => {
     expect(x.core.recovery.isRecovering).to.equal(true);
   });
 
-  it("says within 2 s that data.db takes no write, and nothing twice", async () => {
+  it("reports once, after 2 s, that data.db rejects writes", async () => {
     x.crash();
     x.disk.data.restore(emptyFile);
     x.disk.acknowledgements = undefined;
     x.writeRing(undefined);
     await cluster.partition(x);
     x.start();
-    const kept: boolean[] = [];
-    x.store.refuseWrites({ ok: false, code: "storage_failed", message: "the disk fails" });
-    void x.core.recovery.beforeFirstRing(false).then((isKept) => kept.push(isKept));
+    const results: boolean[] = [];
+    x.store.rejectWrites({ ok: false, code: "storage_failed", message: "the disk fails" });
+    void x.core.recovery.beforeFirstRing(false).then((isPersisted) => results.push(isPersisted));
     await cluster.advance(1_900);
-    expect(kept).to.deep.equal([]);
+    expect(results).to.deep.equal([]);
     await cluster.advance(200);
-    expect(kept).to.deep.equal([false]);
-    x.store.refuseWrites(undefined);
+    expect(results).to.deep.equal([false]);
+    x.store.rejectWrites(undefined);
     await cluster.advance(3_000);
-    expect(kept).to.deep.equal([false]);
+    expect(results).to.deep.equal([false]);
     expect(await x.core.recovery.beforeFirstRing(false)).to.equal(true);
   });
 
-  it("does not begin with a first ring that was agreed on, nor ever after", async () => {
+  it("does not start after a regular bootstrap, or at a later restart", async () => {
     x.crash();
     x.disk.data.restore(emptyFile);
     x.disk.acknowledgements = undefined;
@@ -186,7 +190,7 @@ describe("Recovery", () => {
     expect(x.core.recovery.isRecovering).to.equal(false);
   });
 
-  it("begins when a peer tells of acknowledgements that the disk does not have any more", async () => {
+  it("starts when a peer reports acks that the disk no longer has", async () => {
     await write(2);
     const old = { data: x.disk.data.snapshot(), file: x.disk.acknowledgements };
     await write(2);
@@ -195,8 +199,9 @@ describe("Recovery", () => {
       x.disk.acknowledgements = old.file;
     });
     expect(recoveryEvents(x)).to.deep.equal(["rolled_back"]);
-    for (const peer of [y, z]) expect(peer.core.recovery.isVoter(x.id), "all are told").to.equal(false);
-    expect((await y.call(x, SEEN, { points: [] })).response).to.include({
+    for (const peer of [y, z])
+      expect(peer.core.recovery.countsForQuorum(x.id), "all peers are notified").to.equal(false);
+    expect((await y.call(x, CHECK_ACKS, { points: [] })).response).to.include({
       recovering: true,
     });
   });
@@ -204,7 +209,7 @@ describe("Recovery", () => {
   it("begins when a coordinator remembers the acknowledgment of a replicated write that the disk lost", async () => {
     const old = { data: x.disk.data.snapshot(), file: x.disk.acknowledgements };
     // Otherwise a periodic poll could give y the latest point of x's store.
-    const restorePolls = cluster.drop(({ endpoint }) => endpoint === "recovery.seen");
+    const restorePolls = cluster.drop(({ endpoint }) => endpoint === "recovery.check_acks");
     await y.put("cart", "v");
     await cluster.run(y.core.antiEntropy.compareNow(10_000));
     expect(x.values("cart")).to.deep.equal(["v"]);
@@ -216,7 +221,7 @@ describe("Recovery", () => {
     expect(recoveryEvents(x)).to.deep.equal(["rolled_back"]);
   });
 
-  it("begins where what a node coordinated itself is gone, which it acknowledged to nobody", async () => {
+  it("starts if a write that the node coordinated itself is lost, although no peer received an ack", async () => {
     const old = { data: x.disk.data.snapshot(), file: x.disk.acknowledgements };
     const { durable } = x.store.coordinate(writeOf("of its own", "v"));
     await cluster.settle();
@@ -229,7 +234,7 @@ describe("Recovery", () => {
     expect(recoveryEvents(x)).to.deep.equal(["rolled_back"]);
   });
 
-  it("keeps no file that says nothing new", async () => {
+  it("does not rewrite the ack log if nothing has changed", async () => {
     await write();
     await cluster.advance(10_000);
     const file = y.disk.acknowledgements;
@@ -242,13 +247,13 @@ describe("Recovery", () => {
     ]);
   });
 
-  it("does not begin if a peer claims a loss only after its first contact with this process", async () => {
+  it("does not start if a peer claims a loss only after its first contact with this process", async () => {
     const points = [{ storeId: "f".repeat(16), runId: "e".repeat(16), sequence: 1 }];
-    await y.call(x, SEEN, { points, gc: y.core.recovery.copies.reportTo(x.id) });
+    await y.call(x, CHECK_ACKS, { points, gc: y.core.recovery.staleData.reportTo(x.id) });
     expect(x.core.recovery.isRecovering).to.equal(false);
   });
 
-  it("does not begin where a peer tells of less than there is", async () => {
+  it("does not start if a peer remembers less than the store has", async () => {
     await write(2);
     await cluster.partition(x, [y]);
     for (let i = 0; i < 3; i++) await replicate(cluster, z, x);
@@ -257,18 +262,18 @@ describe("Recovery", () => {
     expect(recoveryEvents(x)).to.deep.equal([]);
   });
 
-  it("is no vote for a peer that remembers it until that peer has its answer", async () => {
+  it("excludes a restarted node from a peer's read quorums until it responds to that peer's check", async () => {
     await write();
     const restoreMessages = cluster.drop(() => true);
     await x.restart();
-    expect(y.core.recovery.isVoter(x.id)).to.equal(false);
-    expect(z.core.recovery.isVoter(x.id), "it heard of it at the last connect").to.equal(false);
+    expect(y.core.recovery.countsForQuorum(x.id)).to.equal(false);
+    expect(z.core.recovery.countsForQuorum(x.id), "it recorded a point at the last connect").to.equal(false);
     restoreMessages();
     await cluster.advance(1_000);
-    for (const peer of [y, z]) expect(peer.core.recovery.isVoter(x.id)).to.equal(true);
+    for (const peer of [y, z]) expect(peer.core.recovery.countsForQuorum(x.id)).to.equal(true);
   });
 
-  it("ends once everything was compared with every co-owner, and not before", async () => {
+  it("ends only after every partition is synced with every peer replica", async () => {
     await write();
     const scheduled = recordScheduledExchanges(x);
     x.crash();
@@ -276,46 +281,46 @@ describe("Recovery", () => {
     x.start();
     expect(scheduled, "before any peer connects").to.include.members([y.id, z.id]);
     await cluster.connected();
-    markCompared(x, y.id);
-    markCompared(x, z.id, [0, 1, 2]);
+    markSynced(x, y.id);
+    markSynced(x, z.id, [0, 1, 2]);
     expect([x.core.recovery.isRecovering, x.core.recovery.partitionsRemaining()]).to.deep.equal([true, 5]);
-    markCompared(x, z.id, [3, 4, 5, 6, 7]);
+    markSynced(x, z.id, [3, 4, 5, 6, 7]);
     expect([x.core.recovery.isRecovering, x.core.recovery.partitionsRemaining()]).to.deep.equal([false, 0]);
     expect(recoveryEvents(x).at(-1)).to.equal("recovery_finished");
     await cluster.advance(2_000);
-    expect(y.core.recovery.isVoter(x.id), "its peers hear of it").to.equal(true);
+    expect(y.core.recovery.countsForQuorum(x.id), "its peers are notified").to.equal(true);
   });
 
-  it("lets others copy what it owns while it only waits for the flip, and not by a later ring", async () => {
-    const rings = changed(ringOf({ members: membersOf(4), partitions: 8 }), leave(member(3)));
+  it("lets a node that only awaits the cutover be a transfer source, but not under a later ring", async () => {
+    const rings = applyChange(makeRing({ members: makeMembers(4), partitions: 8 }), leave(member(3)));
     await cluster.install(rings.transfer);
     await write();
     await x.restart(() => x.disk.data.restore(emptyFile));
-    const seen = async (): Promise<boolean[]> => {
+    const readFlags = async (): Promise<boolean[]> => {
       await cluster.advance(2_000);
       return [
-        !x.core.recovery.lacksOwnCopies,
-        y.core.recovery.hasOwnCopies(x.id),
-        y.core.recovery.isVoter(x.id),
+        !x.core.recovery.lacksOwnedData,
+        y.core.recovery.hasOwnedData(x.id),
+        y.core.recovery.countsForQuorum(x.id),
       ];
     };
-    for (const peer of [y.id, z.id]) markCompared(x, peer);
-    expect(await seen()).to.deep.equal([false, false, false]);
-    markCompared(x, nodeId(3));
-    expect(await seen()).to.deep.equal([true, true, false]);
-    await cluster.install(rings.flipped, [y]);
-    expect(y.core.recovery.hasOwnCopies(x.id)).to.equal(false);
+    for (const peer of [y.id, z.id]) markSynced(x, peer);
+    expect(await readFlags()).to.deep.equal([false, false, false]);
+    markSynced(x, nodeId(3));
+    expect(await readFlags()).to.deep.equal([true, true, false]);
+    await cluster.install(rings.cutover, [y]);
+    expect(y.core.recovery.hasOwnedData(x.id)).to.equal(false);
   });
 
-  it("goes on after a restart in the middle, and does not come again after its end", async () => {
+  it("resumes after a restart, and does not start again once it has finished", async () => {
     await write();
     await x.restart(() => x.disk.data.restore(emptyFile));
-    markCompared(x, y.id);
+    markSynced(x, y.id);
     await x.restart();
     expect(recoveryEvents(x).at(-1)).to.equal("restarted");
     expect(x.core.recovery.partitionsRemaining()).to.equal(8);
-    markCompared(x, y.id);
-    markCompared(x, z.id);
+    markSynced(x, y.id);
+    markSynced(x, z.id);
     await cluster.advance(2_000);
     await x.restart();
     await cluster.advance(2_000);
@@ -323,7 +328,7 @@ describe("Recovery", () => {
     expect(recoveryEvents(x).at(-1)).to.equal("recovery_finished");
   });
 
-  it("does not come again when a peer that was away all the while tells of the same loss", async () => {
+  it("does not start again when a peer that was unreachable throughout reports the same loss", async () => {
     await write(2);
     await replicate(cluster, z, x);
     const old = { data: x.disk.data.snapshot(), file: x.disk.acknowledgements };
@@ -334,16 +339,16 @@ describe("Recovery", () => {
       x.disk.data.restore(old.data);
       x.disk.acknowledgements = old.file;
     });
-    for (const peer of [y, z]) markCompared(x, peer.id);
+    for (const peer of [y, z]) markSynced(x, peer.id);
     await write();
     await x.restart();
     await cluster.heal();
     expect(recoveryEvents(x)).to.deep.equal(["rolled_back", "recovery_finished"]);
     await cluster.advance(2_000);
-    expect(z.core.recovery.isVoter(x.id)).to.equal(true);
+    expect(z.core.recovery.countsForQuorum(x.id)).to.equal(true);
   });
 
-  it("begins again where the same old copy is put back a second time", async () => {
+  it("starts again if the same snapshot is restored a second time", async () => {
     await write(2);
     const old = x.disk.data.snapshot();
     for (const times of [1, 2]) {
@@ -353,14 +358,14 @@ describe("Recovery", () => {
         x.disk.data.restore(old);
         x.disk.acknowledgements = undefined;
       });
-      expect(x.core.recovery.isRecovering, `${times}. time`).to.equal(true);
-      for (const peer of [y, z]) markCompared(x, peer.id);
+      expect(x.core.recovery.isRecovering, `restore ${times}`).to.equal(true);
+      for (const peer of [y, z]) markSynced(x, peer.id);
       await cluster.advance(2_000);
       expect(x.core.recovery.isRecovering).to.equal(false);
     }
   });
 
-  it("remembers the loss through a crash that comes before it is written down", async () => {
+  it("detects the loss again after a crash that precedes persisting it", async () => {
     await write(2);
     const old = x.disk.data.snapshot();
     await write(2);
@@ -375,7 +380,7 @@ describe("Recovery", () => {
     expect(x.core.recovery.isRecovering).to.equal(true);
   });
 
-  it("counts comparisons from the start of the process: what was lost was lost before", async () => {
+  it("counts all syncs since the process started, because the loss happened before that", async () => {
     await write();
     await cluster.partition(x, [y]);
     const old = x.disk.data.snapshot();
@@ -384,35 +389,35 @@ describe("Recovery", () => {
       x.disk.data.restore(old);
       x.disk.acknowledgements = undefined;
     });
-    for (const peer of [y, z]) markCompared(x, peer.id);
+    for (const peer of [y, z]) markSynced(x, peer.id);
     await cluster.heal();
     expect(recoveryEvents(x)).to.deep.equal(["rolled_back", "recovery_finished"]);
   });
 
-  it("of a node that gains copies goes on until it owns them: the flip may rest on what it said before", async () => {
-    const { transfer, flipped } = changed(
-      ringOf({ members: [member(1), member(2)], partitions: 8 }),
+  it("continues on a gaining node until it owns its partitions, because the cutover may rely on its earlier reports", async () => {
+    const { transfer, cutover } = applyChange(
+      makeRing({ members: [member(1), member(2)], partitions: 8 }),
       join(member(0)),
     );
     await cluster.install(transfer);
     const scheduled = recordScheduledExchanges(x);
     await x.restart(() => x.disk.data.restore(emptyFile));
     expect([x.core.recovery.isRecovering, x.core.recovery.partitionsRemaining()]).to.deep.equal([true, 8]);
-    markCompared(x, y.id);
-    await cluster.install(flipped);
-    expect([x.core.recovery.isVoter(x.id), scheduled.at(-1)]).to.deep.equal([false, z.id]);
-    markCompared(x, z.id);
-    expect(x.core.recovery.isVoter(x.id)).to.equal(true);
+    markSynced(x, y.id);
+    await cluster.install(cutover);
+    expect([x.core.recovery.countsForQuorum(x.id), scheduled.at(-1)]).to.deep.equal([false, z.id]);
+    markSynced(x, z.id);
+    expect(x.core.recovery.countsForQuorum(x.id)).to.equal(true);
   });
 
-  it("goes on without its file, and says that it could not read it", async () => {
+  it("reports an unreadable ack log and continues without it", async () => {
     await write();
     await x.restart(() => (x.disk.acknowledgements = new Uint8Array([1, 2, 3])));
     expect(recoveryEvents(x)).to.deep.equal(["ack_log_unreadable"]);
     expect(x.core.recovery.isRecovering).to.equal(false);
   });
 
-  it("saves what it remembers within a second, and when it stops", async () => {
+  it("saves the ack log within a second, and at shutdown", async () => {
     await cluster.advance(1_100);
     const before = y.disk.acknowledgements;
     await write();

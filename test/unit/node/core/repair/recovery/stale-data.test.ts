@@ -1,14 +1,14 @@
 import { expect } from "chai";
-import { SEEN } from "../../../../../../node/core/repair/recovery/recovery.ts";
+import { CHECK_ACKS } from "../../../../../../node/core/repair/recovery/recovery.ts";
 import { emptyFile } from "../../../../../simulator/world/simulated-disk.ts";
 import type { ClusterHarness, TestNode } from "../../cluster-harness.ts";
-import { leave } from "../../reconfig/change-scenes.ts";
-import { changed } from "../../reconfig/changed-rings.ts";
-import { member, membersOf, nodeId, ringOf } from "../../reconfig/made-ring.ts";
-import { markCompared, replicate, startRecoveryCluster } from "./recovery-helpers.ts";
+import { leave } from "../../reconfig/change-fixtures.ts";
+import { applyChange } from "../../reconfig/step-fixtures.ts";
+import { member, makeMembers, nodeId, makeRing } from "../../reconfig/ring-fixtures.ts";
+import { markSynced, replicate, startRecoveryCluster } from "./recovery-helpers.ts";
 
 /** In most tests, node x is restored from a snapshot. All three nodes own every partition. */
-describe("ObsoleteCopies", () => {
+describe("StaleDataDetector", () => {
   let cluster: ClusterHarness;
   let x: TestNode;
   let y: TestNode;
@@ -25,45 +25,45 @@ describe("ObsoleteCopies", () => {
    * Advances the epochs as a GC round does (node/core/repair/tombstone-gc.ts). If `isPassed` is false, the
    * round is reached but not passed.
    */
-  async function seal(at: number, isPassed = true): Promise<void> {
-    const stampAll = (passed: number) =>
+  async function runGcRound(at: number, isPassed = true): Promise<void> {
+    const advanceAll = (passed: number) =>
       cluster.nodes
         .filter(({ isUp }) => isUp)
-        .map((node) => node.core.recovery.copies.stamp({ reached: at, passed }));
-    const begun = stampAll(0);
+        .map((node) => node.core.recovery.staleData.advanceEpoch({ reached: at, passed }));
+    const reaching = advanceAll(0);
     await cluster.settle();
-    expect(Math.max(...(await Promise.all(begun)).map((before) => before ?? Infinity))).to.be.lessThan(at);
-    const ended = isPassed ? stampAll(at) : [];
+    expect(Math.max(...(await Promise.all(reaching)).map((before) => before ?? Infinity))).to.be.lessThan(at);
+    const passing = isPassed ? advanceAll(at) : [];
     await cluster.settle();
-    await Promise.all(ended);
+    await Promise.all(passing);
   }
 
-  async function restore(node: TestNode, copy: Copy): Promise<void> {
+  async function restore(node: TestNode, snapshot: Snapshot): Promise<void> {
     node.crash();
-    node.disk.data.restore(copy.data);
-    node.disk.hints.restore(copy.hints);
+    node.disk.data.restore(snapshot.data);
+    node.disk.hints.restore(snapshot.hints);
     await node.restart();
   }
 
-  async function falsifyClock(node: TestNode, round: number): Promise<void> {
+  async function falsifyEpoch(node: TestNode, round: number): Promise<void> {
     for (const passed of [0, round]) {
-      void node.core.recovery.copies.stamp({ reached: round, passed });
+      void node.core.recovery.staleData.advanceEpoch({ reached: round, passed });
       await cluster.settle();
     }
-    await restore(node, copyOf(node));
+    await restore(node, takeSnapshot(node));
   }
 
-  type Copy = ReturnType<typeof copyOf>;
-  const copyOf = ({ disk: { data, hints } }: TestNode) => ({
+  type Snapshot = ReturnType<typeof takeSnapshot>;
+  const takeSnapshot = ({ disk: { data, hints } }: TestNode) => ({
     data: data.snapshot(),
     hints: hints.snapshot(),
   });
   const exchanges = (node: TestNode): boolean[] =>
     cluster.nodes
       .filter((other) => other !== node)
-      .map(({ id }) => node.core.recovery.copies.mayExchange(id));
+      .map(({ id }) => node.core.recovery.staleData.mayExchange(id));
 
-  it("lets rows go to a peer, and come from it, once it was heard", async () => {
+  it("exchanges rows with a peer only after receiving its GC epochs", async () => {
     x.crash();
     const restoreMessages = cluster.drop(() => true);
     await x.restart();
@@ -73,91 +73,91 @@ describe("ObsoleteCopies", () => {
     expect(exchanges(x)).to.deep.equal([true, true]);
   });
 
-  it("finds a copy of before a round that was passed, and gives nobody a row of it", async () => {
-    const copy = copyOf(x);
-    await seal(100);
-    await restore(x, copy);
+  it("detects a snapshot from before a passed round, and sends none of its rows", async () => {
+    const snapshot = takeSnapshot(x);
+    await runGcRound(100);
+    await restore(x, snapshot);
     expect(x.events).to.deep.include({
       kind: "stale_data_detected",
       databases: ["data"],
       reached: 0,
       passed: 100,
     });
-    expect(x.core.recovery.copies.isObsolete).to.equal(true);
+    expect(x.core.recovery.staleData.isStale).to.equal(true);
     expect(exchanges(x)).to.deep.equal([false, false]);
     await cluster.advance(1_000);
     expect(x.quarantined[0]).to.deep.equal(["data", "ring"]);
     expect([...y.quarantined, ...z.quarantined]).to.deep.equal([]);
   });
 
-  it("does not wait for an owner that recovers only until the flip, which needs this node", async () => {
-    const copy = copyOf(x);
-    await seal(100);
+  it("does not wait for an owner whose recovery ends at the cutover, which depends on this node", async () => {
+    const snapshot = takeSnapshot(x);
+    await runGcRound(100);
     await cluster.advance(2_000);
-    const { transfer } = changed(ringOf({ members: membersOf(4), partitions: 8 }), leave(member(3)));
+    const { transfer } = applyChange(makeRing({ members: makeMembers(4), partitions: 8 }), leave(member(3)));
     await cluster.install(transfer);
     await restore(y, { data: emptyFile, hints: emptyFile });
-    await restore(x, copy);
-    for (const peer of [z.id, nodeId(3)]) markCompared(y, peer);
+    await restore(x, snapshot);
+    for (const peer of [z.id, nodeId(3)]) markSynced(y, peer);
     await cluster.advance(5_000);
     expect(y.core.recovery.isRecovering).to.equal(true);
-    expect(x.core.recovery.copies.waitingFor).to.deep.equal([nodeId(3)]);
+    expect(x.core.recovery.staleData.waitingFor).to.deep.equal([nodeId(3)]);
   });
 
-  it("keeps a copy of after the last round, and one of before a round that nobody passed", async () => {
-    await seal(100);
-    const copy = copyOf(x);
+  it("accepts a snapshot from after the last round, or from before a round that no node passed", async () => {
+    await runGcRound(100);
+    const snapshot = takeSnapshot(x);
     await replicate(cluster, y, x);
-    await restore(x, copy);
+    await restore(x, snapshot);
     x.crash();
-    const older = copyOf(x);
+    const older = takeSnapshot(x);
     await x.restart();
-    await seal(200, false);
+    await runGcRound(200, false);
     await restore(x, older);
     await cluster.advance(2_000);
-    expect([x.core.recovery.copies.isObsolete, exchanges(x)]).to.deep.equal([false, [true, true]]);
+    expect([x.core.recovery.staleData.isStale, exchanges(x)]).to.deep.equal([false, [true, true]]);
     expect(x.quarantined).to.deep.equal([]);
   });
 
-  it("finds nothing where all nodes start together, or are put back from copies of one time", async () => {
-    await seal(100);
-    const copies = cluster.nodes.map(copyOf);
-    await seal(200);
-    for (const isPutBack of [false, true]) {
+  it("detects nothing if all nodes restart together or are restored from snapshots of the same time", async () => {
+    await runGcRound(100);
+    const snapshots = cluster.nodes.map(takeSnapshot);
+    await runGcRound(200);
+    for (const isRestored of [false, true]) {
       for (const node of cluster.nodes) node.crash();
       for (const [i, node] of cluster.nodes.entries()) {
-        if (isPutBack) await restore(node, copies[i]!);
+        if (isRestored) await restore(node, snapshots[i]!);
         else await node.restart();
       }
       await cluster.advance(2_000);
       for (const node of cluster.nodes)
-        expect([node.core.recovery.copies.isObsolete, exchanges(node)]).to.deep.equal([false, [true, true]]);
+        expect([node.core.recovery.staleData.isStale, exchanges(node)]).to.deep.equal([false, [true, true]]);
     }
   });
 
-  it("takes over how far the others are where it has no rows", async () => {
-    await seal(100);
+  it("adopts its peers' epochs if it has no rows", async () => {
+    await runGcRound(100);
     x.crash();
     x.disk.data.restore(emptyFile);
     x.disk.hints.restore(emptyFile);
     await x.restart();
-    expect([x.core.recovery.copies.clock, exchanges(x)]).to.deep.equal([
+    expect([x.core.recovery.staleData.clock, exchanges(x)]).to.deep.equal([
       { reached: 100, passed: 100 },
       [true, true],
     ]);
     await replicate(cluster, y, x);
     x.crash();
     await x.restart();
-    expect(x.core.recovery.copies.isObsolete, "with rows, in its next life").to.equal(false);
+    expect(x.core.recovery.staleData.isStale, "after a restart with rows").to.equal(false);
   });
 
   it("exchanges no rows with a single peer that is ahead, and quarantines once a second one confirms", async () => {
-    const copy = copyOf(x);
-    await seal(100);
+    const snapshot = takeSnapshot(x);
+    await runGcRound(100);
     z.crash();
-    await restore(x, copy);
+    await restore(x, snapshot);
     await cluster.advance(2_000);
-    const { isExcluded, peersAhead } = x.core.recovery.copies;
+    const { isExcluded, peersAhead } = x.core.recovery.staleData;
     expect([x.quarantined, isExcluded, peersAhead]).to.deep.equal([[], false, [y.id]]);
     expect([exchanges(x)[0], exchanges(y)[0]]).to.deep.equal([false, false]);
     await z.restart();
@@ -165,128 +165,128 @@ describe("ObsoleteCopies", () => {
     expect(x.quarantined[0]).to.deep.equal(["data", "ring"]);
   });
 
-  it("does not quarantine on the earlier report of a replica that no longer responds", async () => {
-    const copy = copyOf(x);
-    await seal(100);
+  it("does not quarantine based on an earlier report from a replica that no longer responds", async () => {
+    const snapshot = takeSnapshot(x);
+    await runGcRound(100);
     await cluster.partition(x, [y]);
-    await restore(x, copy);
+    await restore(x, snapshot);
     z.crash();
     await cluster.heal();
     await cluster.advance(2_000);
-    const { isObsolete, waitingFor } = x.core.recovery.copies;
-    expect([x.quarantined, isObsolete, waitingFor]).to.deep.equal([[], true, [z.id]]);
+    const { isStale, waitingFor } = x.core.recovery.staleData;
+    expect([x.quarantined, isStale, waitingFor]).to.deep.equal([[], true, [z.id]]);
   });
 
-  it("catches up if a round was passed by only some members, because nothing was purged", async () => {
-    const copy = copyOf(x);
-    await seal(100, false);
-    void y.core.recovery.copies.stamp({ reached: 100, passed: 100 });
+  it("catches up if only some members passed a round, because nothing was purged", async () => {
+    const snapshot = takeSnapshot(x);
+    await runGcRound(100, false);
+    void y.core.recovery.staleData.advanceEpoch({ reached: 100, passed: 100 });
     await cluster.settle();
-    await restore(x, copy);
+    await restore(x, snapshot);
     await cluster.advance(2_000);
     expect([x.quarantined, exchanges(x), exchanges(y)]).to.deep.equal([[], [true, true], [true, true]]);
   });
 
-  it("does not let an empty node copy a false clock and become its second witness", async () => {
-    await falsifyClock(z, 500);
+  it("does not let an empty node adopt a wrong epoch and become its second witness", async () => {
+    await falsifyEpoch(z, 500);
     // The empty node receives the correct epoch first.
     await cluster.partition(y, [z]);
     await restore(y, { data: emptyFile, hints: emptyFile });
     await cluster.heal();
     await cluster.advance(6_000);
-    expect([y.core.recovery.copies.clock.passed, x.core.recovery.copies.isExcluded]).to.deep.equal([
+    expect([y.core.recovery.staleData.clock.passed, x.core.recovery.staleData.isExcluded]).to.deep.equal([
       0,
       false,
     ]);
     expect(exchanges(x)).to.deep.equal([true, false]);
   });
 
-  it("does not count an empty node as a witness of a false clock that it heard first", async () => {
-    await falsifyClock(z, 500);
+  it("does not count an empty node as a witness of a wrong epoch that it received first", async () => {
+    await falsifyEpoch(z, 500);
     await cluster.partition(y, [x]);
     await restore(y, { data: emptyFile, hints: emptyFile });
     await cluster.heal();
     for (const node of cluster.nodes) node.enable("antiEntropy");
     await cluster.advance(30_000);
-    expect([y.core.recovery.isRecovering, x.core.recovery.copies.isExcluded]).to.deep.equal([true, false]);
+    expect([y.core.recovery.isRecovering, x.core.recovery.staleData.isExcluded]).to.deep.equal([true, false]);
     expect(x.quarantined).to.deep.equal([]);
   });
 
-  it("lets no read count two restored nodes, although they agree with each other", async () => {
-    const copies = [copyOf(x), copyOf(y)] as const;
-    await seal(100);
+  it("excludes two restored nodes from read quorums, although they agree with each other", async () => {
+    const snapshots = [takeSnapshot(x), takeSnapshot(y)] as const;
+    await runGcRound(100);
     await cluster.advance(6_000);
     for (const node of [x, y]) node.crash();
     for (const node of [x, y]) node.disk.acknowledgements = undefined;
-    await restore(x, copies[0]);
-    await restore(y, copies[1]);
-    markCompared(x, y.id);
-    markCompared(y, x.id);
+    await restore(x, snapshots[0]);
+    await restore(y, snapshots[1]);
+    markSynced(x, y.id);
+    markSynced(y, x.id);
     await cluster.advance(6_000);
-    expect([x, y].map(({ id, core }) => core.recovery.isVoter(id))).to.deep.equal([false, false]);
-    expect([z.core.recovery.copies.isExcluded, exchanges(z)]).to.deep.equal([false, [false, false]]);
+    expect([x, y].map(({ id, core }) => core.recovery.countsForQuorum(id))).to.deep.equal([false, false]);
+    expect([z.core.recovery.staleData.isExcluded, exchanges(z)]).to.deep.equal([false, [false, false]]);
   });
 
-  it("rejects an impossible clock, and a stamp that passes a round which was not reached", async () => {
+  it("rejects impossible epochs, and a request to pass a round that was not reached", async () => {
     const gc = { clock: { reached: 0, passed: 100 }, role: "witness", isBehind: false };
-    for (const peer of [y, z]) await peer.call(x, SEEN, { points: [], gc });
-    expect([x.core.recovery.copies.isExcluded, exchanges(x)]).to.deep.equal([false, [false, false]]);
-    expect(await x.core.recovery.copies.stamp({ reached: 100, passed: 100 })).to.equal(undefined);
+    for (const peer of [y, z]) await peer.call(x, CHECK_ACKS, { points: [], gc });
+    expect([x.core.recovery.staleData.isExcluded, exchanges(x)]).to.deep.equal([false, [false, false]]);
+    expect(await x.core.recovery.staleData.advanceEpoch({ reached: 100, passed: 100 })).to.equal(undefined);
   });
 
-  it("waits for a person where nobody else keeps what it keeps", async () => {
-    const copy = copyOf(x);
-    await seal(100);
+  it("waits for an administrator if its data has no other replica", async () => {
+    const snapshot = takeSnapshot(x);
+    await runGcRound(100);
     for (const node of cluster.nodes) {
       node.crash();
-      node.writeRing(ringOf({ members: membersOf(3), partitions: 8, replicas: 1 }));
+      node.writeRing(makeRing({ members: makeMembers(3), partitions: 8, replicas: 1 }));
     }
     for (const node of [y, z]) await node.restart();
-    await restore(x, copy);
+    await restore(x, snapshot);
     await cluster.advance(2_000);
-    expect([x.quarantined, x.core.recovery.copies.waitingFor]).to.deep.equal([[], []]);
-    const kept = x.core.recovery.copies.keep();
+    expect([x.quarantined, x.core.recovery.staleData.waitingFor]).to.deep.equal([[], []]);
+    const accepted = x.core.recovery.staleData.acceptStaleData();
     await cluster.settle();
-    expect(await kept).to.equal(true);
+    expect(await accepted).to.equal(true);
   });
 
-  it("gets no request for rows while it waits: its peers know", async () => {
-    const copy = copyOf(x);
-    await seal(100);
+  it("is not asked for rows by its peers while it waits", async () => {
+    const snapshot = takeSnapshot(x);
+    await runGcRound(100);
     z.crash();
-    await restore(x, copy);
+    await restore(x, snapshot);
     await cluster.advance(6_000);
-    expect(y.core.recovery.copies.mayExchange(x.id)).to.equal(false);
+    expect(y.core.recovery.staleData.mayExchange(x.id)).to.equal(false);
     x.crash();
     x.disk.data.restore(emptyFile);
     await x.restart();
-    expect(y.core.recovery.copies.mayExchange(x.id), "begun anew").to.equal(true);
+    expect(y.core.recovery.staleData.mayExchange(x.id), "restarted with an empty database").to.equal(true);
   });
 
   it("isolates a node that was refilled from a restored one, together with its source", async () => {
-    const copy = copyOf(x);
-    await seal(100);
+    const snapshot = takeSnapshot(x);
+    await runGcRound(100);
     for (const node of cluster.nodes) node.crash();
     y.disk.data.restore(emptyFile);
     y.disk.hints.restore(emptyFile);
     y.start();
-    await restore(x, copy);
+    await restore(x, snapshot);
     await replicate(cluster, x, y);
     await z.restart();
-    expect([x, y].map(({ core }) => core.recovery.copies.peersAhead)).to.deep.equal([[z.id], [z.id]]);
+    expect([x, y].map(({ core }) => core.recovery.staleData.peersAhead)).to.deep.equal([[z.id], [z.id]]);
     expect(exchanges(z)).to.deep.equal([false, false]);
   });
 
-  it("count where a person says so, and what the others forgot is no reason any more", async () => {
-    const copy = copyOf(x);
-    await seal(100);
+  it("resumes serving once an administrator accepts the stale data", async () => {
+    const snapshot = takeSnapshot(x);
+    await runGcRound(100);
     z.crash();
-    await restore(x, copy);
-    const kept = x.core.recovery.copies.keep();
+    await restore(x, snapshot);
+    const accepted = x.core.recovery.staleData.acceptStaleData();
     await cluster.settle();
-    expect([await kept, x.core.recovery.copies.isObsolete]).to.deep.equal([true, false]);
+    expect([await accepted, x.core.recovery.staleData.isStale]).to.deep.equal([true, false]);
     await cluster.advance(2_000);
-    expect(x.core.recovery.copies.mayExchange(y.id)).to.equal(true);
+    expect(x.core.recovery.staleData.mayExchange(y.id)).to.equal(true);
     expect(x.quarantined).to.deep.equal([]);
   });
 });

@@ -5,7 +5,7 @@ import { partitionOf } from "../../../../../../node/core/ring/ring.ts";
 import {
   BLOCK_COUNT,
   blockOf,
-  boundOf,
+  leafLowerBound,
   LeafChanges,
   leafOf,
   LEAVES_PER_BLOCK,
@@ -24,7 +24,7 @@ describe("leaf", () => {
     );
   });
 
-  it("lies in the block that is the partition of a ring of 256", () => {
+  it("is in the block that equals its partition in a ring of 256 partitions", () => {
     fc.assert(
       fc.property(position, (bytes) => {
         expect(blockOf(leafOf(bytes))).to.equal(partitionOf(bytes, BLOCK_COUNT));
@@ -33,7 +33,7 @@ describe("leaf", () => {
     expect(BLOCK_COUNT * LEAVES_PER_BLOCK).to.equal(LEAF_COUNT);
   });
 
-  it("has bounds between which its positions lie, and no others", () => {
+  it("has bounds that contain exactly its positions", () => {
     const leafOrEdge = fc.oneof(
       fc.nat(LEAF_COUNT - 1),
       fc.constantFrom(0, 1, 3, 4, 1_023, 1_024, LEAF_COUNT - 1),
@@ -45,7 +45,8 @@ describe("leaf", () => {
         inside[0] = leaf >> 10;
         inside[1] = (leaf >> 2) & 0xff;
         inside[2] = ((leaf & 3) << 6) | (rest[2]! & 0x3f);
-        const isBetween = hex(inside) > hex(boundOf(other)) && hex(inside) < hex(boundOf(other + 1));
+        const isBetween =
+          hex(inside) > hex(leafLowerBound(other)) && hex(inside) < hex(leafLowerBound(other + 1));
         expect(leafOf(inside)).to.equal(leaf);
         expect(isBetween).to.equal(leaf === other);
       }),
@@ -56,7 +57,7 @@ describe("leaf", () => {
 const hash = fc.uint8Array({ minLength: 16, maxLength: 16 });
 
 describe("LeafChanges", () => {
-  it("gives back what was added, also after its bytes were stored, copied or appended to", () => {
+  it("returns the added changes, also after they are serialized, copied or appended to", () => {
     const change = fc.record({ leaf: fc.nat(LEAF_COUNT - 1), keys: fc.integer({ min: -9, max: 9 }), hash });
     fc.assert(
       fc.property(fc.array(change), fc.array(change), (first, second) => {
@@ -71,13 +72,13 @@ describe("LeafChanges", () => {
     );
   });
 
-  it("holds the difference of two digests and of their rows", () => {
+  it("records the XOR of the old and new digests and the change in the row count", () => {
     const changes = new LeafChanges();
     const at = new Uint8Array(16).fill(0xff);
     const [a, b] = [new Uint8Array(16).fill(0x0f), new Uint8Array(16).fill(0x33)];
-    changes.replaced(at, undefined, a);
-    changes.replaced(at, a, b);
-    changes.replaced(at, b, undefined);
+    changes.recordRowChange(at, undefined, a);
+    changes.recordRowChange(at, a, b);
+    changes.recordRowChange(at, b, undefined);
     const leaf = LEAF_COUNT - 1;
     expect(listOf(changes)).to.deep.equal([
       { leaf, keys: 1, hash: a },
@@ -86,7 +87,7 @@ describe("LeafChanges", () => {
     ]);
   });
 
-  it("reads any bytes as changes of leaves that exist", () => {
+  it("decodes arbitrary bytes as changes to valid leaves", () => {
     fc.assert(
       fc.property(fc.uint8Array({ maxLength: 100 }), (bytes) => {
         const changes = new LeafChanges(bytes);

@@ -12,7 +12,7 @@ export interface PlainTree {
 const hex = (bytes: Uint8Array): string => Buffer.from(bytes).toString("hex");
 
 /** The reference tree, computed naively from the rows. */
-export function treeOfRows(database: Database, partitions: number): PlainTree {
+export function computeTree(database: Database, partitions: number): PlainTree {
   const leaves = new Map<number, Uint8Array>();
   const roots = Array.from({ length: partitions }, () => ({ root: new Uint8Array(16), keys: 0 }));
   for (const { position, digest } of database.scan(undefined, 1_000_000)) {
@@ -24,17 +24,17 @@ export function treeOfRows(database: Database, partitions: number): PlainTree {
     xorHash(root.root, 0, digest);
     root.keys += 1;
   }
-  const filled = [...leaves].filter(([, hash]) => hash.some((byte) => byte !== 0));
+  const nonEmpty = [...leaves].filter(([, hash]) => hash.some((byte) => byte !== 0));
   return {
     leaves: new Map(
-      filled.map(([leaf, hash]): [number, string] => [leaf, hex(hash)]).sort(([a], [b]) => a - b),
+      nonEmpty.map(([leaf, hash]): [number, string] => [leaf, hex(hash)]).sort(([a], [b]) => a - b),
     ),
     roots: roots.map(({ root, keys }) => ({ root: hex(root), keys })),
   };
 }
 
 /** The tree that is persisted in the database. */
-export function treeAsStored(database: Database, partitions: number): PlainTree {
+export function readStoredTree(database: Database, partitions: number): PlainTree {
   const reader = new TreeReader(database.tree);
   const leaves = reader
     .occupiedBlocks()

@@ -1,22 +1,22 @@
 import { expect } from "chai";
 import { md5Digester as hash } from "../../../../../../node/adapters/runtime.ts";
 import { decode, encode } from "../../../../../../node/core/codec/codec.ts";
-import { DatabaseFailure, type StoredRow } from "../../../../../../node/core/ports/database.ts";
+import { DatabaseError, type StoredRow } from "../../../../../../node/core/ports/database.ts";
 import {
-  FIRST_PLACE,
+  CORRUPT_INDEX_POSITION,
   type HintBatch,
   type HintBatchLimits,
 } from "../../../../../../node/core/ports/node-store.ts";
 import type { ReplicaQuery } from "../../../../../../node/core/ports/replica-store.ts";
 import {
-  bulkAnswerShapes,
-  decodeAnswers,
-  questionShape,
+  bulkResponseCodecs,
+  decodeGetsResponse,
+  readerRequestCodec,
 } from "../../../../../../node/core/storage/messages.ts";
 import { readHints, ReplicaReader } from "../../../../../../node/core/storage/reader/reader.ts";
 import { applyCoordinated } from "../../../../../../node/core/storage/writer/apply.ts";
 import { decodeRecord } from "../../../../../../node/core/version/codec.ts";
-import { ActorMint } from "../../../../../../node/core/version/vector-clock.ts";
+import { ActorAllocator } from "../../../../../../node/core/version/vector-clock.ts";
 import { MemoryDatabase } from "../memory-database.ts";
 import { PipePair } from "../pipe-pair.ts";
 import { countingRandom, keyNamed, OWNER_A, OWNER_B, writeOf } from "../sample-writes.ts";
@@ -26,8 +26,14 @@ const random = countingRandom(500);
 function rowOf(name: string, text: string, hintFor: (typeof OWNER_A)[] = []): StoredRow {
   const actor = Buffer.from(random.bytes(8)).toString("hex");
   const limits = { maxSiblings: 9, maxRecordBytes: 9_999_999 };
-  const tools = { mint: new ActorMint(actor), limits, hash, due: { overMs: 0 }, wasReplaced: () => false };
-  const result = applyCoordinated({ state: "absent" }, writeOf(name, text, { hintFor }), tools);
+  const deps = {
+    actors: new ActorAllocator(actor),
+    limits,
+    hash,
+    expiry: { expiredBeforeMs: 0 },
+    wasSuperseded: () => false,
+  };
+  const result = applyCoordinated({ state: "absent" }, writeOf(name, text, { hintFor }), deps);
   if (!result.ok) throw new Error(result.message);
   return result.row!;
 }
@@ -42,100 +48,100 @@ describe("ReplicaReader", () => {
   let data: MemoryDatabase;
   let hints: MemoryDatabase;
   let pipe: PipePair;
-  let answers: ReturnType<typeof decodeAnswers>[];
+  let responses: ReturnType<typeof decodeGetsResponse>[];
 
   beforeEach(() => {
     data = new MemoryDatabase();
     hints = new MemoryDatabase();
     pipe = new PipePair();
-    answers = [];
+    responses = [];
     new ReplicaReader({ data, hints, pipe: pipe.far, hash, clock: { monotonicMs: () => 0 } });
-    pipe.near.onMessage((message) => answers.push(decodeAnswers(message)));
+    pipe.near.onMessage((message) => responses.push(decodeGetsResponse(message)));
   });
 
-  function ask(...queries: ReplicaQuery[]) {
-    pipe.near.post(encode(questionShape, { kind: "gets", queries }));
+  function sendGets(...queries: ReplicaQuery[]) {
+    pipe.near.post(encode(readerRequestCodec, { kind: "gets", queries }));
     pipe.far.deliver();
     pipe.near.deliver();
-    return answers.pop()!;
+    return responses.pop()!;
   }
 
   function query(name: string, want: "record" | "digest" = "record"): ReplicaQuery {
     return { ...keyNamed(name), want };
   }
 
-  it("answers in the order of the queries, with the record or with its digest alone", () => {
+  it("responds in query order, with the record or only its digest", () => {
     const row = rowOf("cart", "a");
-    data.plant(row);
+    data.injectRow(row);
     const { record, digest } = row;
-    expect(ask(query("cart"), query("none"), query("cart", "digest")).reads).to.deep.equal([
+    expect(sendGets(query("cart"), query("none"), query("cart", "digest")).reads).to.deep.equal([
       { status: "found", record, digest, hintFor: [] },
       { status: "not_found" },
       { status: "found", record: undefined, digest, hintFor: [] },
     ]);
   });
 
-  it("answers no more queries once it has read as much as one message is worth, the first in any case", () => {
-    data.plant(rowOf("cart", "a".repeat(700_000)));
+  it("stops serving queries once the message's byte budget is used, but always serves the first", () => {
+    data.injectRow(rowOf("cart", "a".repeat(700_000)));
     for (const want of ["record", "digest"] as const)
-      expect(ask(...Array.from({ length: 5 }, () => query("cart", want))).reads.length).to.equal(2);
-    data.plant(rowOf("cart", "a".repeat(3_000_000)));
-    expect(ask(query("cart"), query("cart")).reads.length).to.equal(1);
+      expect(sendGets(...Array.from({ length: 5 }, () => query("cart", want))).reads.length).to.equal(2);
+    data.injectRow(rowOf("cart", "a".repeat(3_000_000)));
+    expect(sendGets(query("cart"), query("cart")).reads.length).to.equal(1);
   });
 
-  it("serves what it keeps for others", () => {
+  it("serves records that it holds as hints", () => {
     const { record, digest } = rowOf("cart", "a");
-    hints.plant(rowOf("cart", "a", [OWNER_A]));
-    const [read] = ask(query("cart")).reads;
+    hints.injectRow(rowOf("cart", "a", [OWNER_A]));
+    const [read] = sendGets(query("cart")).reads;
     expect(read).to.deep.include({ status: "found", hintFor: [OWNER_A] });
     expect(read).to.not.deep.include({ record, digest });
   });
 
-  it("merges its own copy with one that it keeps for others", () => {
-    data.plant(rowOf("cart", "a"));
-    hints.plant(rowOf("cart", "b", [OWNER_A]));
-    const [read] = ask(query("cart")).reads;
+  it("merges its own replica with a hint for the same key", () => {
+    data.injectRow(rowOf("cart", "a"));
+    hints.injectRow(rowOf("cart", "b", [OWNER_A]));
+    const [read] = sendGets(query("cart")).reads;
     if (read?.status !== "found") throw new Error("not found");
     expect(decodeRecord(read.record!).siblings).to.have.length(2);
     expect(read.digest).to.deep.equal(hash.md5(read.record!));
   });
 
-  it("never serves a corrupt row, nor its digest", () => {
-    data.plant(corrupted(rowOf("cart", "a")));
-    const answer = ask(query("cart"), query("cart", "digest"));
-    expect(answer.reads).to.deep.equal([{ status: "corrupt" }, { status: "corrupt" }]);
-    expect(answer.dataRowsCorrupt).to.equal(2);
+  it("never serves a corrupt row or its digest", () => {
+    data.injectRow(corrupted(rowOf("cart", "a")));
+    const response = sendGets(query("cart"), query("cart", "digest"));
+    expect(response.reads).to.deep.equal([{ status: "corrupt" }, { status: "corrupt" }]);
+    expect(response.dataRowsCorrupt).to.equal(2);
   });
 
-  it("does not let a sound hint vouch for a corrupt copy, nor a corrupt hint spoil a sound one", () => {
-    data.plant(corrupted(rowOf("one", "a")));
-    hints.plant(rowOf("one", "b", [OWNER_A]));
-    const own = rowOf("two", "a");
-    data.plant(own);
-    hints.plant(corrupted(rowOf("two", "b", [OWNER_A])));
-    hints.plant(corrupted(rowOf("three", "c", [OWNER_A])));
-    const answer = ask(query("one"), query("two"), query("three"));
-    expect(answer.reads.map(({ status }) => status)).to.deep.equal(["corrupt", "found", "corrupt"]);
-    expect(answer.reads[1]).to.deep.include({ record: own.record });
-    expect([answer.dataRowsCorrupt, answer.hintRowsCorrupt]).to.deep.equal([1, 2]);
+  it("does not let a valid hint mask a corrupt replica, or a corrupt hint invalidate a valid replica", () => {
+    data.injectRow(corrupted(rowOf("one", "a")));
+    hints.injectRow(rowOf("one", "b", [OWNER_A]));
+    const local = rowOf("two", "a");
+    data.injectRow(local);
+    hints.injectRow(corrupted(rowOf("two", "b", [OWNER_A])));
+    hints.injectRow(corrupted(rowOf("three", "c", [OWNER_A])));
+    const response = sendGets(query("one"), query("two"), query("three"));
+    expect(response.reads.map(({ status }) => status)).to.deep.equal(["corrupt", "found", "corrupt"]);
+    expect(response.reads[1]).to.deep.include({ record: local.record });
+    expect([response.dataRowsCorrupt, response.hintRowsCorrupt]).to.deep.equal([1, 2]);
   });
 
   it("fails a query whose position holds another key", () => {
-    data.plant({ ...rowOf("other", "a"), position: keyNamed("cart").position });
-    expect(ask(query("cart")).reads[0]).to.include({ status: "failed" });
+    data.injectRow({ ...rowOf("other", "a"), position: keyNamed("cart").position });
+    expect(sendGets(query("cart")).reads[0]).to.include({ status: "failed" });
   });
 
-  it("fails every query of a message where the disk does", () => {
-    data.failNext = { at: "read", failure: new DatabaseFailure("io_error", "bad sector") };
-    expect(ask(query("a"), query("b")).reads).to.deep.equal([
+  it("fails every query in a message if the disk fails", () => {
+    data.failNext = { at: "read", error: new DatabaseError("io_error", "bad sector") };
+    expect(sendGets(query("a"), query("b")).reads).to.deep.equal([
       { status: "failed", message: "bad sector" },
       { status: "failed", message: "bad sector" },
     ]);
-    expect(ask(query("a")).reads[0]).to.include({ status: "not_found" });
+    expect(sendGets(query("a")).reads[0]).to.include({ status: "not_found" });
   });
 });
 
-function place(n: number): Uint8Array {
+function positionAt(n: number): Uint8Array {
   return new Uint8Array(16).fill(n);
 }
 
@@ -144,37 +150,37 @@ function recordOf(n: number, bytes: number): Uint8Array {
   return new Uint8Array(bytes).fill(0x40 + n);
 }
 
-function plant(database: MemoryDatabase, n: number, owners: readonly string[], bytes = 10): void {
+function addRow(database: MemoryDatabase, n: number, owners: readonly string[], bytes = 10): void {
   const record = recordOf(n, bytes);
-  database.plant({
-    position: place(n),
+  database.injectRow({
+    position: positionAt(n),
     record,
     digest: hash.md5(record),
-    mine: new Uint8Array(0),
+    localActor: new Uint8Array(0),
     hintFor: owners,
   });
 }
 
 /** Reads hints, passing the request and the response through their codecs as between two threads. */
-function askHints(
+function requestHints(
   database: MemoryDatabase,
   after: Uint8Array | undefined,
   limits: HintBatchLimits,
-  own = new MemoryDatabase(),
+  local = new MemoryDatabase(),
 ): HintBatch {
   const query = { owner: OWNER_A, after, limits };
-  const question = { kind: "hints", query } as const;
-  expect(decode(questionShape, encode(questionShape, question))).to.deep.equal(question);
-  const batch = readHints(query, { hints: database, data: own }, hash);
-  return decode(bulkAnswerShapes.hints, encode(bulkAnswerShapes.hints, batch));
+  const request = { kind: "hints", query } as const;
+  expect(decode(readerRequestCodec, encode(readerRequestCodec, request))).to.deep.equal(request);
+  const batch = readHints(query, { hints: database, data: local }, hash);
+  return decode(bulkResponseCodecs.hints, encode(bulkResponseCodecs.hints, batch));
 }
 
 /** The database of each corrupt row in the batch. */
-function rottenOf(batch: HintBatch): string[] {
-  return batch.status === "read" ? batch.rotten.map(({ database }) => database) : [];
+function corruptDatabases(batch: HintBatch): string[] {
+  return batch.status === "read" ? batch.corruptHints.map(({ database }) => database) : [];
 }
 
-function placesOf(batch: HintBatch): (number | undefined)[] {
+function positionsOf(batch: HintBatch): (number | undefined)[] {
   if (batch.status === "failed") throw new Error(batch.message);
   return batch.hints.map(({ position }) => position[0]);
 }
@@ -183,7 +189,7 @@ function nextOf(batch: HintBatch): Uint8Array | undefined {
   return batch.status === "read" ? batch.next : undefined;
 }
 
-const roomy = { rows: 100, bytes: 1_000_000 };
+const largeLimits = { rows: 100, bytes: 1_000_000 };
 
 describe("readHints", () => {
   let database: MemoryDatabase;
@@ -192,21 +198,21 @@ describe("readHints", () => {
     database = new MemoryDatabase();
   });
 
-  it("reads one owner's rows only, in order, with record and digest", () => {
-    plant(database, 3, [OWNER_A, OWNER_B]);
-    plant(database, 1, [OWNER_A]);
-    plant(database, 2, [OWNER_B]);
-    const batch = askHints(database, undefined, roomy);
-    expect(placesOf(batch)).to.deep.equal([1, 3]);
+  it("reads only the given owner's rows, in order, with their records and digests", () => {
+    addRow(database, 3, [OWNER_A, OWNER_B]);
+    addRow(database, 1, [OWNER_A]);
+    addRow(database, 2, [OWNER_B]);
+    const batch = requestHints(database, undefined, largeLimits);
+    expect(positionsOf(batch)).to.deep.equal([1, 3]);
     expect(nextOf(batch)).to.equal(undefined);
-    expect(rottenOf(batch)).to.deep.equal([]);
+    expect(corruptDatabases(batch)).to.deep.equal([]);
     const record = recordOf(1, 10);
     const first = batch.status === "read" ? batch.hints[0] : undefined;
-    expect(first).to.deep.equal({ position: place(1), record, digest: hash.md5(record) });
+    expect(first).to.deep.equal({ position: positionAt(1), record, digest: hash.md5(record) });
   });
 
-  it("shows every row once over several batches, whatever ends them", () => {
-    for (let n = 1; n <= 9; n++) plant(database, n, [OWNER_A], n * 10);
+  it("returns every row exactly once across batches, whichever limit ends them", () => {
+    for (let n = 1; n <= 9; n++) addRow(database, n, [OWNER_A], n * 10);
     for (const limits of [
       { rows: 1, bytes: 1_000 },
       { rows: 2, bytes: 1_000 },
@@ -218,62 +224,67 @@ describe("readHints", () => {
       const seen: (number | undefined)[] = [];
       let after: Uint8Array | undefined;
       do {
-        const batch = askHints(database, after, limits);
-        expect(placesOf(batch).length).to.be.at.most(limits.rows);
-        seen.push(...placesOf(batch));
+        const batch = requestHints(database, after, limits);
+        expect(positionsOf(batch).length).to.be.at.most(limits.rows);
+        seen.push(...positionsOf(batch));
         after = nextOf(batch);
       } while (after !== undefined);
       expect(seen, JSON.stringify(limits)).to.deep.equal([1, 2, 3, 4, 5, 6, 7, 8, 9]);
     }
   });
 
-  it("gives a record that is larger than a batch in a batch of its own", () => {
-    plant(database, 1, [OWNER_A], 5_000);
-    plant(database, 2, [OWNER_A], 10);
-    const batch = askHints(database, undefined, { rows: 10, bytes: 1_000 });
-    expect(placesOf(batch)).to.deep.equal([1]);
-    expect(nextOf(batch)).to.deep.equal(place(1));
+  it("returns a record that exceeds the byte limit in a batch of its own", () => {
+    addRow(database, 1, [OWNER_A], 5_000);
+    addRow(database, 2, [OWNER_A], 10);
+    const batch = requestHints(database, undefined, { rows: 10, bytes: 1_000 });
+    expect(positionsOf(batch)).to.deep.equal([1]);
+    expect(nextOf(batch)).to.deep.equal(positionAt(1));
   });
 
-  it("reads this node's own record for a marker, and none where that is lost", () => {
-    const own = new MemoryDatabase();
-    plant(own, 1, [], 20);
-    for (const n of [1, 2]) plant(database, n, [OWNER_A], 0);
-    const batch = askHints(database, undefined, roomy, own);
+  it("reads the local record for a hint marker, and returns no record if that is lost", () => {
+    const local = new MemoryDatabase();
+    addRow(local, 1, [], 20);
+    for (const n of [1, 2]) addRow(database, n, [OWNER_A], 0);
+    const batch = requestHints(database, undefined, largeLimits, local);
     const hints = batch.status === "read" ? batch.hints : [];
     expect(hints.map(({ record }) => record?.length)).to.deep.equal([20, undefined]);
   });
 
-  it("leaves out a marker whose record is rotten, and says in which database", () => {
-    const own = new MemoryDatabase();
-    plant(own, 1, []);
-    own.plant({ ...own.read(place(1))!, digest: new Uint8Array(16) });
-    plant(database, 1, [OWNER_A], 0);
-    const batch = askHints(database, undefined, roomy, own);
-    expect([placesOf(batch), rottenOf(batch)]).to.deep.equal([[], ["data"]]);
+  it("omits a hint marker whose record is corrupt, and reports which database it is in", () => {
+    const local = new MemoryDatabase();
+    addRow(local, 1, []);
+    local.injectRow({ ...local.read(positionAt(1))!, digest: new Uint8Array(16) });
+    addRow(database, 1, [OWNER_A], 0);
+    const batch = requestHints(database, undefined, largeLimits, local);
+    expect([positionsOf(batch), corruptDatabases(batch)]).to.deep.equal([[], ["data"]]);
   });
 
-  it("passes over rows that fail their check and counts them, also where a batch has no other", () => {
-    for (let n = 1; n <= 3; n++) plant(database, n, [OWNER_A]);
-    for (const n of [1, 2]) database.plant({ ...database.read(place(n))!, digest: new Uint8Array(16) });
-    const first = askHints(database, undefined, { rows: 2, bytes: 1_000 });
-    expect([placesOf(first), rottenOf(first)]).to.deep.equal([[], ["hints", "hints"]]);
-    const second = askHints(database, nextOf(first), { rows: 2, bytes: 1_000 });
-    expect([placesOf(second), rottenOf(second)]).to.deep.equal([[3], []]);
+  it("skips and reports corrupt rows, even if a batch has no valid row", () => {
+    for (let n = 1; n <= 3; n++) addRow(database, n, [OWNER_A]);
+    for (const n of [1, 2])
+      database.injectRow({ ...database.read(positionAt(n))!, digest: new Uint8Array(16) });
+    const first = requestHints(database, undefined, { rows: 2, bytes: 1_000 });
+    expect([positionsOf(first), corruptDatabases(first)]).to.deep.equal([[], ["hints", "hints"]]);
+    const second = requestHints(database, nextOf(first), { rows: 2, bytes: 1_000 });
+    expect([positionsOf(second), corruptDatabases(second)]).to.deep.equal([[3], []]);
   });
 
-  it("names a place of the index where no row is found, and one where the index itself cannot be read", () => {
-    plant(database, 1, [OWNER_A]);
-    plant(database, 3, [OWNER_A]);
-    database.positionsKeptFor = () => [place(1), place(2), place(3)];
-    const batch = askHints(database, undefined, roomy);
-    expect(placesOf(batch)).to.deep.equal([1, 3]);
-    expect(batch).to.deep.include({ rotten: [{ position: place(2), database: "hints" }] });
-    database.positionsKeptFor = () => {
-      throw new DatabaseFailure("damaged", "malformed");
+  it("reports an index entry that has no row, and an index that cannot be read", () => {
+    addRow(database, 1, [OWNER_A]);
+    addRow(database, 3, [OWNER_A]);
+    database.hintPositions = () => [positionAt(1), positionAt(2), positionAt(3)];
+    const batch = requestHints(database, undefined, largeLimits);
+    expect(positionsOf(batch)).to.deep.equal([1, 3]);
+    expect(batch).to.deep.include({ corruptHints: [{ position: positionAt(2), database: "hints" }] });
+    database.hintPositions = () => {
+      throw new DatabaseError("corrupt", "malformed");
     };
-    const rotten = [{ position: FIRST_PLACE, database: "hints" }];
-    for (const after of [undefined, place(1)])
-      expect(askHints(database, after, roomy)).to.deep.include({ hints: [], rotten, next: undefined });
+    const corruptHints = [{ position: CORRUPT_INDEX_POSITION, database: "hints" }];
+    for (const after of [undefined, positionAt(1)])
+      expect(requestHints(database, after, largeLimits)).to.deep.include({
+        hints: [],
+        corruptHints,
+        next: undefined,
+      });
   });
 });

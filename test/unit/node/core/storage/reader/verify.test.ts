@@ -3,7 +3,11 @@ import fc from "fast-check";
 import { md5Digester } from "../../../../../../node/adapters/runtime.ts";
 import type { Database, StoredRow } from "../../../../../../node/core/ports/database.ts";
 import { LEAF_COUNT } from "../../../../../../node/core/ports/replica-store.ts";
-import { boundOf, leafOf, LEAVES_PER_BLOCK } from "../../../../../../node/core/storage/merkle/leaves.ts";
+import {
+  leafLowerBound,
+  leafOf,
+  LEAVES_PER_BLOCK,
+} from "../../../../../../node/core/storage/merkle/leaves.ts";
 import { TreeWriter } from "../../../../../../node/core/storage/merkle/tree.ts";
 import { verifyRows } from "../../../../../../node/core/storage/reader/verify.ts";
 import { MemoryDatabase } from "../memory-database.ts";
@@ -13,13 +17,13 @@ const hex = (bytes: Uint8Array): string => Buffer.from(bytes).toString("hex");
 /** The n-th row of a leaf. */
 function rowOf(leaf: number, n: number, bytes = 8): StoredRow {
   const position = new Uint8Array(16);
-  position.set(boundOf(leaf));
+  position.set(leafLowerBound(leaf));
   position[15] = n;
   const record = new Uint8Array(bytes).fill(n + 1);
   // No valid record starts with these bytes, so the scrub cannot conclude that the row is at the wrong
   // position.
   record.set([0xff, ...position.subarray(0, 3)]);
-  return { position, record, digest: md5Digester.md5(record), mine: new Uint8Array(0), hintFor: [] };
+  return { position, record, digest: md5Digester.md5(record), localActor: new Uint8Array(0), hintFor: [] };
 }
 
 function databaseOf(rows: readonly StoredRow[]): MemoryDatabase {
@@ -29,7 +33,7 @@ function databaseOf(rows: readonly StoredRow[]): MemoryDatabase {
     database.begin();
     tree.begin();
     database.write(row);
-    tree.replaced(row.position, undefined, row.digest);
+    tree.recordRowChange(row.position, undefined, row.digest);
     tree.flush();
     database.commit();
   }
@@ -37,16 +41,16 @@ function databaseOf(rows: readonly StoredRow[]): MemoryDatabase {
 }
 
 /** Runs a complete scrub, step by step. */
-function pass(database: Database, maxRows: number) {
-  const found = { rowsChecked: 0, corrupt: [] as string[], leavesWrong: [] as number[], steps: 0 };
+function scrub(database: Database, maxRows: number) {
+  const result = { rowsChecked: 0, corrupt: [] as string[], invalidLeaves: [] as number[], steps: 0 };
   for (let after: Uint8Array | undefined; ;) {
     const read = verifyRows({ after, maxRows }, database, md5Digester);
     if (read.status === "failed") throw new Error(read.message);
-    found.steps += 1;
-    found.rowsChecked += read.rowsChecked;
-    found.corrupt.push(...read.corrupt.map(hex));
-    found.leavesWrong.push(...read.leavesWrong);
-    if (read.next === undefined) return found;
+    result.steps += 1;
+    result.rowsChecked += read.rowsChecked;
+    result.corrupt.push(...read.corrupt.map(hex));
+    result.invalidLeaves.push(...read.invalidLeaves);
+    if (read.next === undefined) return result;
     after = read.next;
   }
 }
@@ -55,44 +59,44 @@ const LEAVES = [0, 1, 5, LEAVES_PER_BLOCK, LEAVES_PER_BLOCK + 1, LEAF_COUNT - 1]
 const rows = LEAVES.flatMap((leaf) => [0, 1, 2].map((n) => rowOf(leaf, n)));
 
 describe("verifyRows", () => {
-  it("finds nothing where all is well, and looks at every row once", () => {
+  it("checks every row once and reports nothing if all are valid", () => {
     for (const maxRows of [1, 2, 3, 7, 100]) {
-      const found = pass(databaseOf(rows), maxRows);
-      expect(found).to.deep.include({ rowsChecked: rows.length, corrupt: [], leavesWrong: [] });
-      expect(found.steps).to.equal(Math.ceil(rows.length / maxRows));
+      const result = scrub(databaseOf(rows), maxRows);
+      expect(result).to.deep.include({ rowsChecked: rows.length, corrupt: [], invalidLeaves: [] });
+      expect(result.steps).to.equal(Math.ceil(rows.length / maxRows));
     }
   });
 
-  it("finds each rotten record, lost row and unknown row once, however long the steps are", () => {
-    const harm = fc.constantFrom("none" as const, "record" as const, "digest" as const, "lost" as const);
-    const harms = fc.array(harm, { minLength: rows.length, maxLength: rows.length });
+  it("reports each corrupt record, lost row and unknown row once, for any step size", () => {
+    const fault = fc.constantFrom("none" as const, "record" as const, "digest" as const, "lost" as const);
+    const faults = fc.array(fault, { minLength: rows.length, maxLength: rows.length });
     fc.assert(
-      fc.property(harms, fc.integer({ min: 1, max: 20 }), (list, maxRows) => {
+      fc.property(faults, fc.integer({ min: 1, max: 20 }), (list, maxRows) => {
         const database = databaseOf(rows);
-        list.forEach((each, i) => harmRow(database, rows[i]!, each));
-        const found = pass(database, maxRows);
-        const rotten = rows.filter((_, i) => list[i] === "record" || list[i] === "digest");
-        const isWrong = (leaf: number): boolean =>
+        list.forEach((each, i) => injectFault(database, rows[i]!, each));
+        const result = scrub(database, maxRows);
+        const corruptRows = rows.filter((_, i) => list[i] === "record" || list[i] === "digest");
+        const isInvalid = (leaf: number): boolean =>
           rows.some(
             (row, i) => leafOf(row.position) === leaf && (list[i] === "digest" || list[i] === "lost"),
           );
-        expect(found.corrupt).to.deep.equal(rotten.map(({ position }) => hex(position)));
-        expect(found.leavesWrong).to.deep.equal(LEAVES.filter(isWrong));
+        expect(result.corrupt).to.deep.equal(corruptRows.map(({ position }) => hex(position)));
+        expect(result.invalidLeaves).to.deep.equal(LEAVES.filter(isInvalid));
       }),
     );
   });
 
-  it("finds rows that no leaf holds, and leaves whose rows are all gone", () => {
+  it("finds rows that are in no leaf, and leaves whose rows are all lost", () => {
     const database = databaseOf(rows.filter(({ position }) => leafOf(position) !== 5));
-    database.plant(rowOf(5, 9));
-    for (const row of rows) if (leafOf(row.position) === LEAF_COUNT - 1) database.lose(row.position);
-    expect(pass(database, 4).leavesWrong).to.deep.equal([5, LEAF_COUNT - 1]);
+    database.injectRow(rowOf(5, 9));
+    for (const row of rows) if (leafOf(row.position) === LEAF_COUNT - 1) database.loseRow(row.position);
+    expect(scrub(database, 4).invalidLeaves).to.deep.equal([5, LEAF_COUNT - 1]);
     const empty = databaseOf(rows);
-    for (const row of rows) empty.lose(row.position);
-    expect(pass(empty, 10).leavesWrong).to.deep.equal(LEAVES);
+    for (const row of rows) empty.loseRow(row.position);
+    expect(scrub(empty, 10).invalidLeaves).to.deep.equal(LEAVES);
   });
 
-  it("finds a block that says another root or number of rows than its leaves make", () => {
+  it("finds a block whose root or row count does not match its leaves", () => {
     for (const change of [{ root: new Uint8Array(16) }, { keys: 77 }]) {
       const database = databaseOf([
         ...rows,
@@ -103,7 +107,7 @@ describe("verifyRows", () => {
       for (let i = 0; i < 300; i++) {
         database.begin();
         tree.begin();
-        tree.replaced(rows[0]!.position, rows[0]!.digest, rows[0]!.digest);
+        tree.recordRowChange(rows[0]!.position, rows[0]!.digest, rows[0]!.digest);
         tree.flush();
         database.commit();
       }
@@ -111,27 +115,27 @@ describe("verifyRows", () => {
       database.begin();
       database.tree.writeBlock({ ...block, ...change });
       database.commit();
-      expect(pass(database, 5).leavesWrong).to.deep.equal([2 * LEAVES_PER_BLOCK - 1]);
+      expect(scrub(database, 5).invalidLeaves).to.deep.equal([2 * LEAVES_PER_BLOCK - 1]);
     }
   });
 
-  it("ends a step early where records are large", () => {
+  it("ends a step early if records are large", () => {
     const large = [0, 1, 2, 3, 4].map((n) => rowOf(7, n, 3 * 1024 * 1024));
     const read = verifyRows({ after: undefined, maxRows: 100 }, databaseOf(large), md5Digester);
-    expect(read).to.deep.include({ rowsChecked: 2, leavesWrong: [] });
-    expect(pass(databaseOf(large), 100)).to.deep.include({ rowsChecked: 5, leavesWrong: [] });
+    expect(read).to.deep.include({ rowsChecked: 2, invalidLeaves: [] });
+    expect(scrub(databaseOf(large), 100)).to.deep.include({ rowsChecked: 5, invalidLeaves: [] });
   });
 });
 
-function harmRow(
+function injectFault(
   database: MemoryDatabase,
   row: StoredRow,
-  harm: "none" | "record" | "digest" | "lost",
+  fault: "none" | "record" | "digest" | "lost",
 ): void {
-  if (harm === "none") return;
-  if (harm === "lost") return database.lose(row.position);
-  const bytes = new Uint8Array(row[harm]);
+  if (fault === "none") return;
+  if (fault === "lost") return database.loseRow(row.position);
+  const bytes = new Uint8Array(row[fault]);
   // Flip a different bit in each row of a leaf, because two equal flips would cancel out in the XOR.
   bytes[7]! ^= 1 << row.position[15]!;
-  database.plant({ ...row, [harm]: bytes });
+  database.injectRow({ ...row, [fault]: bytes });
 }

@@ -1,13 +1,13 @@
 import { expect } from "chai";
 import { md5Digester } from "../../../../../../node/adapters/runtime.ts";
 import { decode, encode } from "../../../../../../node/core/codec/codec.ts";
-import { DatabaseFailure, type StoredRow } from "../../../../../../node/core/ports/database.ts";
+import { DatabaseError, type StoredRow } from "../../../../../../node/core/ports/database.ts";
 import { leafOf } from "../../../../../../node/core/storage/merkle/leaves.ts";
 import {
   type WriteCommand,
-  type WriterReply,
-  writerReplyShape,
-  writesShape,
+  type WriterResponse,
+  writerResponseCodec,
+  writesCodec,
 } from "../../../../../../node/core/storage/messages.ts";
 import { noRows } from "../../../../../../node/core/storage/rows.ts";
 import { GroupCommit } from "../../../../../../node/core/storage/writer/group-commit.ts";
@@ -23,7 +23,7 @@ const random = countingRandom();
 class Writer {
   readonly pipe = new PipePair();
   readonly engine: GroupCommit;
-  readonly replies: WriterReply[] = [];
+  readonly responses: WriterResponse[] = [];
   readonly data: MemoryDatabase;
   readonly hints: MemoryDatabase;
   #calls = 0;
@@ -43,67 +43,67 @@ class Writer {
     });
     // Do not count the commits made at startup.
     data.commits = 0;
-    this.pipe.near.onMessage((message) => this.replies.push(decode(writerReplyShape, message)));
+    this.pipe.near.onMessage((message) => this.responses.push(decode(writerResponseCodec, message)));
   }
 
   send(...commands: WriteCommand[]): void {
-    this.pipe.near.post(encode(writesShape, { firstCall: this.#calls, commands }));
+    this.pipe.near.post(encode(writesCodec, { firstCall: this.#calls, commands }));
     this.#calls += commands.length;
     this.pipe.far.deliver();
   }
 
-  put(name: string, text: string, more = {}): void {
-    this.send({ kind: "coordinate", write: writeOf(name, text, more) });
+  put(name: string, text: string, overrides = {}): void {
+    this.send({ kind: "coordinate", write: writeOf(name, text, overrides) });
   }
 
   /** Returns the responses received since the previous call. */
-  heard(): WriterReply[] {
+  takeResponses(): WriterResponse[] {
     this.pipe.near.deliver();
-    return this.replies.splice(0);
+    return this.responses.splice(0);
   }
 
-  run(): WriterReply[] {
+  run(): WriterResponse[] {
     while (this.engine.apply()) this.engine.commit();
-    return this.heard();
+    return this.takeResponses();
   }
 }
 
-function runsOf(replies: WriterReply[]) {
-  return replies.flatMap((reply) => (reply.kind === "settled" ? reply.runs : []));
+function runsOf(responses: WriterResponse[]) {
+  return responses.flatMap((response) => (response.kind === "settled" ? response.runs : []));
 }
 
-function dotsOf(replies: WriterReply[]): string[] {
-  const merged = replies.flatMap((reply) => (reply.kind === "merged" ? reply.merged : []));
+function dotsOf(responses: WriterResponse[]): string[] {
+  const merged = responses.flatMap((response) => (response.kind === "merged" ? response.merged : []));
   return merged.map(({ result }) => (result.ok ? `${result.dot.actor}:${result.dot.n}` : result.code));
 }
 
-function rowsAdded(replies: WriterReply[]) {
-  return replies.flatMap((reply) => (reply.kind === "settled" ? [reply.batch.rowsAdded] : []));
+function rowsAdded(responses: WriterResponse[]) {
+  return responses.flatMap((response) => (response.kind === "settled" ? [response.batch.rowsAdded] : []));
 }
 
-const full = (): DatabaseFailure => new DatabaseFailure("disk_full", "no space left");
+const diskFull = (): DatabaseError => new DatabaseError("disk_full", "no space left");
 
 describe("GroupCommit", () => {
-  it("commits what has arrived as one batch and acknowledges it as one run", () => {
+  it("commits the queued writes as one batch and acknowledges them as one run", () => {
     const writer = new Writer();
     for (let i = 0; i < 5; i++) writer.put(`key-${i}`, "v");
-    const replies = writer.run();
+    const responses = writer.run();
     expect(writer.data.commits).to.equal(1);
-    const [run, ...others] = runsOf(replies);
+    const [run, ...others] = runsOf(responses);
     expect([run!.firstCall, run!.count, run!.result.ok, others.length]).to.deep.equal([0, 5, true, 0]);
     expect(writer.data.count()).to.equal(5);
   });
 
-  it("hands merged records out before the commit, and acknowledgements only after it", () => {
+  it("returns merged records before the commit, but acknowledges only after it", () => {
     const writer = new Writer();
     writer.put("cart", "a");
     writer.engine.apply();
-    expect(writer.heard().map(({ kind }) => kind)).to.deep.equal(["merged"]);
+    expect(writer.takeResponses().map(({ kind }) => kind)).to.deep.equal(["merged"]);
     writer.engine.commit();
-    expect(writer.heard().map(({ kind }) => kind)).to.deep.equal(["settled"]);
+    expect(writer.takeResponses().map(({ kind }) => kind)).to.deep.equal(["settled"]);
   });
 
-  it("cuts a batch at four mebibytes", () => {
+  it("ends a batch at 4 MiB", () => {
     const writer = new Writer();
     const value = new Uint8Array(900_000);
     for (let i = 0; i < 7; i++) writer.put(`key-${i}`, "", { value });
@@ -114,7 +114,7 @@ describe("GroupCommit", () => {
     expect(writer.data.commits).to.equal(2);
   });
 
-  it("sees the writes of its own batch", () => {
+  it("reads the earlier writes of the same batch", () => {
     const writer = new Writer();
     writer.put("cart", "a");
     writer.put("cart", "b");
@@ -123,7 +123,7 @@ describe("GroupCommit", () => {
     expect(decodeRecord(row.record).siblings).to.have.length(2);
   });
 
-  it("touches hints.db only for what is kept for others", () => {
+  it("commits to hints.db only if the batch has hints", () => {
     const writer = new Writer();
     const before = writer.hints.commits;
     writer.put("mine", "a");
@@ -136,15 +136,15 @@ describe("GroupCommit", () => {
   });
 
   for (const at of ["begin", "read", "write", "commit"] as const) {
-    it(`acknowledges nothing of a batch whose ${at} fails, and mints the actor anew`, () => {
+    it(`acknowledges nothing in a batch whose ${at} fails, and rotates the actor`, () => {
       const writer = new Writer();
       writer.put("cart", "before");
       const [before] = dotsOf(writer.run());
       writer.put("cart", "a");
       writer.put("other", "b");
-      writer.data.failNext = { at, failure: full() };
-      const replies = writer.run();
-      expect(runsOf(replies)).to.deep.equal([
+      writer.data.failNext = { at, error: diskFull() };
+      const responses = writer.run();
+      expect(runsOf(responses)).to.deep.equal([
         { firstCall: 1, count: 2, result: { ok: false, code: "read_only", message: "no space left" } },
       ]);
       expect(writer.data.count()).to.equal(1);
@@ -155,21 +155,21 @@ describe("GroupCommit", () => {
     });
   }
 
-  it("reports a batch of both databases as failed where the second commit fails", () => {
+  it("reports a batch that spans both databases as failed if the second commit fails", () => {
     const writer = new Writer();
     writer.put("mine", "", { tombstone: true });
     writer.put("theirs", "b", { hintFor: [OWNER_A] });
-    writer.hints.failNext = { at: "commit", failure: new DatabaseFailure("io_error", "bad sector") };
-    const replies = writer.run();
-    expect(runsOf(replies)[0]).to.deep.include({
+    writer.hints.failNext = { at: "commit", error: new DatabaseError("io_error", "bad sector") };
+    const responses = writer.run();
+    expect(runsOf(responses)[0]).to.deep.include({
       count: 2,
       result: { ok: false, code: "storage_failed", message: "bad sector" },
     });
     expect([writer.data.count(), writer.hints.count()]).to.deep.equal([1, 0]);
-    expect(rowsAdded(replies), "what was kept is counted").to.deep.equal([{ ...noRows, data: 1 }]);
+    expect(rowsAdded(responses), "the committed row is counted").to.deep.equal([{ ...noRows, data: 1 }]);
   });
 
-  it("refuses one write of a batch without harm to its neighbours", () => {
+  it("rejects one write without affecting the rest of its batch", () => {
     const writer = new Writer();
     writer.put("a", "1");
     writer.send({ kind: "store", incoming: { ...keyNamed("b"), record: new Uint8Array([1]), hintFor: [] } });
@@ -182,48 +182,48 @@ describe("GroupCommit", () => {
     expect(writer.data.count()).to.equal(2);
   });
 
-  it("counts the owners that rows are newly kept for, each row once an owner", () => {
+  it("counts new hints per owner, each row once per owner", () => {
     const writer = new Writer();
     writer.put("a", "1", { hintFor: [OWNER_A] });
     writer.put("b", "1", { hintFor: [OWNER_A] });
     writer.put("a", "2", { hintFor: [OWNER_A] });
-    const settled = writer.run().find((reply) => reply.kind === "settled");
+    const settled = writer.run().find((response) => response.kind === "settled");
     expect(settled?.kind === "settled" && settled.batch.rowsAdded.hintsByOwner).to.deep.equal(
       new Map([[OWNER_A, 2]]),
     );
   });
 
-  it("forgets a hint in the order of its batch, and counts down what it counted up", () => {
+  it("deletes a hint in batch order, and decrements the hint counts", () => {
     const writer = new Writer();
     writer.put("a", "1", { hintFor: [OWNER_A, OWNER_B] });
     writer.run();
     const { position, digest } = writer.hints.read(keyNamed("a").position)!;
-    const forgetFor = (owner: typeof OWNER_A) =>
-      writer.send({ kind: "forget", hint: { position, digest, owner } });
-    forgetFor(OWNER_A);
+    const deleteHintFor = (owner: typeof OWNER_A) =>
+      writer.send({ kind: "delete_hint", hint: { position, digest, owner } });
+    deleteHintFor(OWNER_A);
     expect(rowsAdded(writer.run())).to.deep.equal([
       { data: 0, hints: 0, markers: 0, hintsByOwner: new Map([[OWNER_A, -1]]) },
     ]);
     expect(writer.hints.read(position)!.hintFor).to.deep.equal([OWNER_B]);
     writer.put("a", "2", { hintFor: [OWNER_B] });
-    forgetFor(OWNER_B);
+    deleteHintFor(OWNER_B);
     expect(rowsAdded(writer.run())).to.deep.equal([
       { data: 0, hints: 0, markers: 0, hintsByOwner: new Map() },
     ]);
-    expect(writer.hints.count(), "it changed before it was forgotten").to.equal(1);
+    expect(writer.hints.count(), "the hint changed before the delete").to.equal(1);
     const changed = writer.hints.read(position)!;
-    writer.send({ kind: "forget", hint: { position, digest: changed.digest, owner: OWNER_B } });
+    writer.send({ kind: "delete_hint", hint: { position, digest: changed.digest, owner: OWNER_B } });
     expect(rowsAdded(writer.run())).to.deep.equal([
       { data: 0, hints: -1, markers: 0, hintsByOwner: new Map([[OWNER_B, -1]]) },
     ]);
     expect(writer.hints.count()).to.equal(0);
   });
 
-  it("keeps a marker once for each owner, and counts it apart", () => {
+  it("stores a hint marker once per owner, and counts markers separately", () => {
     const writer = new Writer();
     const { position } = keyNamed("a");
     const mark = (...owners: (typeof OWNER_A)[]) => {
-      writer.send({ kind: "mark", missed: { position, owners } });
+      writer.send({ kind: "mark", marker: { position, owners } });
       return rowsAdded(writer.run());
     };
     expect(mark(OWNER_A)).to.deep.equal([
@@ -239,10 +239,10 @@ describe("GroupCommit", () => {
     });
   });
 
-  it("gives a marker's owners the copy that comes to lie there, and marks beside a copy", () => {
+  it("merges the owners of a hint marker and a hint at the same position, in either order", () => {
     const writer = new Writer();
     const { position } = keyNamed("a");
-    writer.send({ kind: "mark", missed: { position, owners: [OWNER_B] } });
+    writer.send({ kind: "mark", marker: { position, owners: [OWNER_B] } });
     writer.put("a", "1", { hintFor: [OWNER_A] });
     expect(rowsAdded(writer.run())).to.deep.equal([
       {
@@ -256,7 +256,7 @@ describe("GroupCommit", () => {
       },
     ]);
     writer.put("b", "1", { hintFor: [OWNER_A] });
-    writer.send({ kind: "mark", missed: { position: keyNamed("b").position, owners: [OWNER_B] } });
+    writer.send({ kind: "mark", marker: { position: keyNamed("b").position, owners: [OWNER_B] } });
     writer.run();
     for (const name of ["a", "b"]) {
       const row = writer.hints.read(keyNamed(name).position)!;
@@ -266,17 +266,17 @@ describe("GroupCommit", () => {
     expect(writer.hints.read(position)!.record.length).to.be.greaterThan(0);
   });
 
-  it("refuses new hints at the limit, drops none, and goes on once there is room", () => {
+  it("rejects new hints at the size limit, drops none, and accepts hints again once there is space", () => {
     const writer = new Writer(undefined, undefined, 4_000);
     const codes = () => runsOf(writer.run()).map(({ result }) => (result.ok ? "ok" : result.code));
     writer.put("a", "x".repeat(1_500), { hintFor: [OWNER_A] });
     writer.put("b", "x".repeat(1_500), { hintFor: [OWNER_A] });
-    expect(codes(), "room for one more byte than it has").to.deep.equal(["ok"]);
+    expect(codes(), "both hints fit within the limit").to.deep.equal(["ok"]);
     writer.put("c", "x".repeat(1_500), { hintFor: [OWNER_A] });
     writer.put("own", "x".repeat(5_000));
     writer.put("a", "y".repeat(1_500), { hintFor: [OWNER_A] });
-    writer.send({ kind: "mark", missed: { position: keyNamed("m").position, owners: [OWNER_B] } });
-    expect(codes(), "no room to merge either; what is its own is no matter").to.deep.equal([
+    writer.send({ kind: "mark", marker: { position: keyNamed("m").position, owners: [OWNER_B] } });
+    expect(codes(), "merging into a hint is rejected too, but local writes are unaffected").to.deep.equal([
       "hints_full",
       "ok",
       "hints_full",
@@ -284,12 +284,12 @@ describe("GroupCommit", () => {
     ]);
     expect(writer.hints.count()).to.equal(3);
     const { position, digest } = writer.hints.read(keyNamed("a").position)!;
-    writer.send({ kind: "forget", hint: { position, digest, owner: OWNER_A } });
+    writer.send({ kind: "delete_hint", hint: { position, digest, owner: OWNER_A } });
     writer.put("c", "x".repeat(1_500), { hintFor: [OWNER_A] });
     expect(codes()).to.deep.equal(["ok"]);
   });
 
-  it("takes again what it keeps already, also at the limit: a retry must be acknowledged", () => {
+  it("accepts a hint that it already holds even at the limit, because a retry must be acknowledged", () => {
     const writer = new Writer(undefined, undefined, 2_500);
     writer.put("a", "x".repeat(2_000), { hintFor: [OWNER_A] });
     writer.run();
@@ -298,56 +298,56 @@ describe("GroupCommit", () => {
     expect(runsOf(writer.run())[0]!.result.ok).to.equal(true);
   });
 
-  it("reports what it refused and what is in use", () => {
+  it("reports rejected hints and the bytes in use", () => {
     const writer = new Writer(undefined, undefined, 1_000);
     writer.put("a", "x".repeat(500), { hintFor: [OWNER_A] });
     writer.put("b", "x".repeat(500), { hintFor: [OWNER_A] });
-    const [settled] = writer.run().filter((reply) => reply.kind === "settled");
-    expect(settled).to.have.property("batch").that.includes({ hintsRefused: 1 });
+    const [settled] = writer.run().filter((response) => response.kind === "settled");
+    expect(settled).to.have.property("batch").that.includes({ hintsRejected: 1 });
     expect(settled).to.have.nested.property("batch.hintBytes").that.is.greaterThan(500);
     writer.put("own", "x");
-    const [own] = writer.run().filter((reply) => reply.kind === "settled");
-    expect(own).to.have.property("batch").that.includes({ hintsRefused: 0, hintBytes: undefined });
+    const [own] = writer.run().filter((response) => response.kind === "settled");
+    expect(own).to.have.property("batch").that.includes({ hintsRejected: 0, hintBytes: undefined });
   });
 
-  it("forgets a marker only if this node's own record is still the one that was delivered", () => {
+  it("deletes a hint marker only if the local record is still the one that was delivered", () => {
     const writer = new Writer();
     const { position } = keyNamed("a");
     writer.put("a", "1");
-    writer.send({ kind: "mark", missed: { position, owners: [OWNER_A] } });
+    writer.send({ kind: "mark", marker: { position, owners: [OWNER_A] } });
     writer.run();
     const { digest } = writer.data.read(position)!;
     writer.put("a", "2");
-    writer.send({ kind: "forget", hint: { position, digest, owner: OWNER_A } });
+    writer.send({ kind: "delete_hint", hint: { position, digest, owner: OWNER_A } });
     writer.run();
-    expect(writer.hints.count(), "it changed before it was forgotten").to.equal(1);
+    expect(writer.hints.count(), "the record changed before the delete").to.equal(1);
     const now = writer.data.read(position)!.digest;
-    writer.send({ kind: "forget", hint: { position, digest: now, owner: OWNER_A } });
+    writer.send({ kind: "delete_hint", hint: { position, digest: now, owner: OWNER_A } });
     expect(rowsAdded(writer.run())).to.deep.equal([
       { data: 0, hints: -1, markers: -1, hintsByOwner: new Map([[OWNER_A, -1]]) },
     ]);
   });
 
-  it("counts the owners of a row that rotted once, however it is replaced", () => {
+  it("does not count the owners of a corrupt hint twice when it is replaced", () => {
     const writer = new Writer();
     writer.put("a", "1", { hintFor: [OWNER_A] });
     writer.run();
-    writer.hints.plant({ ...writer.hints.read(keyNamed("a").position)!, digest: new Uint8Array(16) });
+    writer.hints.injectRow({ ...writer.hints.read(keyNamed("a").position)!, digest: new Uint8Array(16) });
     writer.put("a", "2", { hintFor: [OWNER_A] });
     expect(rowsAdded(writer.run())).to.deep.equal([
       { data: 0, hints: 0, markers: 0, hintsByOwner: new Map() },
     ]);
   });
 
-  it("counts new rows and corrupt ones", () => {
+  it("counts new rows and corrupt rows", () => {
     const writer = new Writer();
     writer.put("a", "1");
     writer.run();
     const row = writer.data.read(keyNamed("a").position) as StoredRow;
-    writer.data.plant({ ...row, digest: new Uint8Array(16) });
+    writer.data.injectRow({ ...row, digest: new Uint8Array(16) });
     writer.put("a", "2");
     writer.put("b", "3");
-    const settled = writer.run().find((reply) => reply.kind === "settled");
+    const settled = writer.run().find((response) => response.kind === "settled");
     expect(settled)
       .to.have.property("batch")
       .that.deep.includes({
@@ -357,19 +357,19 @@ describe("GroupCommit", () => {
       });
   });
 
-  it("says where data.db stands, and moves on with commits to it alone", () => {
+  it("reports the commit point of data.db, which advances only with commits to that database", () => {
     const writer = new Writer();
     const sequenceAfter = (run: () => void): number => {
       run();
-      const [settled] = writer.run().filter((reply) => reply.kind === "settled");
+      const [settled] = writer.run().filter((response) => response.kind === "settled");
       return settled!.kind === "settled" ? settled!.batch.at.sequence : -1;
     };
     expect(sequenceAfter(() => writer.put("a", "1"))).to.equal(1);
     expect(sequenceAfter(() => writer.put("a", "2", { hintFor: [OWNER_A] }))).to.equal(1);
     const { position, record } = writer.data.read(keyNamed("a").position)!;
-    const known = { position, record, hintFor: [] };
-    expect(sequenceAfter(() => writer.send({ kind: "store", incoming: known }))).to.equal(1);
-    writer.data.failNext = { at: "commit", failure: full() };
+    const duplicate = { position, record, hintFor: [] };
+    expect(sequenceAfter(() => writer.send({ kind: "store", incoming: duplicate }))).to.equal(1);
+    writer.data.failNext = { at: "commit", error: diskFull() };
     expect(sequenceAfter(() => writer.put("b", "3"))).to.equal(1);
     expect(sequenceAfter(() => writer.put("b", "3"))).to.equal(2);
     expect(writer.data.identity()!.sequence).to.equal(2);
@@ -379,10 +379,10 @@ describe("GroupCommit", () => {
     expect(writer.data.identity()).to.deep.include({ ...identity, sequence: 3 });
   });
 
-  it("does not swallow an error that is not the disk's", () => {
+  it("rethrows an error that is not a database error", () => {
     const writer = new Writer();
     writer.put("a", "1");
-    writer.data.failNext = { at: "write", failure: new TypeError("a bug") as never };
+    writer.data.failNext = { at: "write", error: new TypeError("a bug") as never };
     expect(() => writer.engine.apply()).to.throw(TypeError, "a bug");
   });
 });
@@ -409,11 +409,13 @@ describe("dropping rows", () => {
   }
 
   async function leafHash(name: string) {
-    const read = await harness.until(harness.store.leafHashes({ first: leafOf(keyNamed(name).position), count: 1 }));
+    const read = await harness.until(
+      harness.store.leafHashes({ first: leafOf(keyNamed(name).position), count: 1 }),
+    );
     return read.status === "read" ? read.leaves : read.status;
   }
 
-  it("takes a row and its part of the leaf and of the number of rows", async () => {
+  it("removes a row, and updates its leaf and the row count", async () => {
     const dead = await put("dead", "", true);
     const live = await put("live");
     await put("stays", "", true);
@@ -426,11 +428,13 @@ describe("dropping rows", () => {
     const roots = await harness.until(harness.store.partitionRoots(8));
     const keys = roots.status === "read" ? roots.partitions.map((partition) => partition.keys) : [];
     expect(keys.reduce((sum, each) => sum + each, 0)).to.equal(1);
-    const verified = await harness.until(harness.store.verifyRows({ after: undefined, maxRows: 100 }));
-    expect(verified).to.include({ status: "read", rowsChecked: 1 }).and.to.deep.include({ leavesWrong: [] });
+    const verification = await harness.until(harness.store.verifyRows({ after: undefined, maxRows: 100 }));
+    expect(verification)
+      .to.include({ status: "read", rowsChecked: 1 })
+      .and.to.deep.include({ invalidLeaves: [] });
   });
 
-  it("leaves a row alone that was written since it was looked at", async () => {
+  it("keeps a row that was written after it was read", async () => {
     const before = await put("cart", "v1");
     const after = await put("cart", "v2");
     await harness.until(harness.store.dropRows([before]));
@@ -440,17 +444,17 @@ describe("dropping rows", () => {
     ]);
   });
 
-  it("does not take what is stored after it, be it the same record", async () => {
+  it("keeps a record that is stored after the drop, even an identical one", async () => {
     const { position, record, digest } = await put("cart");
-    const dropped = harness.store.dropRows([{ position, digest }]);
-    const kept = harness.store.store({ position, record, hintFor: [] });
-    expect((await harness.until(Promise.all([dropped, kept]))).every(({ ok }) => ok)).to.equal(true);
+    const drop = harness.store.dropRows([{ position, digest }]);
+    const write = harness.store.store({ position, record, hintFor: [] });
+    expect((await harness.until(Promise.all([drop, write]))).every(({ ok }) => ok)).to.equal(true);
     expect(rowOf("cart")!.record).to.deep.equal(record);
   });
 
-  it("takes the marker that speaks of the row, but no copy that is kept for another", async () => {
+  it("removes the row's hint marker, but not a hint with a payload", async () => {
     const cart = await put("cart");
-    void harness.store.mark({ position: cart.position, owners: [OWNER_A] });
+    void harness.store.addHintMarker({ position: cart.position, owners: [OWNER_A] });
     const order = await put("order");
     harness.store.coordinate(writeOf("order", "kept", { hintFor: [OWNER_A] }));
     await harness.run();
@@ -460,42 +464,42 @@ describe("dropping rows", () => {
     expect(hints.read(order.position)?.hintFor).to.deep.equal([OWNER_A]);
   });
 
-  it("takes a rotten row too, and lets its leaf be computed anew", async () => {
+  it("removes a corrupt row too, and recomputes its leaf", async () => {
     const cart = await put("cart", "", true);
     const record = new Uint8Array(cart.record);
     record[record.length >> 1]! ^= 4;
-    data.plant({ ...cart, record });
+    data.injectRow({ ...cart, record });
     await harness.until(harness.store.dropRows([cart]));
     expect(rowOf("cart")).to.equal(undefined);
     expect(await leafHash("cart")).to.deep.equal([]);
   });
 
-  it("takes a rotten row that nobody could read, but not one that only the readers could not", async () => {
+  it("removes an unreadable row, but not one that only the readers failed to read", async () => {
     const cart = await put("cart");
     const order = await put("order", "", true);
     const record = new Uint8Array(cart.record);
     record[record.length >> 1]! ^= 4;
-    data.plant({ ...cart, record });
-    await harness.until(harness.store.dropRows([cart, order].map((row) => ({ ...row, isUnread: true }))));
+    data.injectRow({ ...cart, record });
+    await harness.until(harness.store.dropRows([cart, order].map((row) => ({ ...row, isUnreadable: true }))));
     expect(rowOf("cart")).to.equal(undefined);
     expect(rowOf("order")).to.deep.equal(order);
     expect(await leafHash("order")).to.have.length(1);
     expect(harness.store.rows().data).to.equal(1);
   });
 
-  it("makes room while the disk is too full for writes", async () => {
+  it("frees space while the disk is too full for writes", async () => {
     const cart = await put("cart");
-    harness.store.refuseWrites({ ok: false, code: "read_only", message: "the disk is nearly full" });
+    harness.store.rejectWrites({ ok: false, code: "read_only", message: "the disk is nearly full" });
     expect((await harness.until(harness.store.dropRows([cart]))).ok).to.equal(true);
     expect(rowOf("cart")).to.equal(undefined);
   });
 
-  it("keeps all where the transaction fails", async () => {
+  it("keeps the rows if the transaction fails", async () => {
     const cart = await put("cart");
-    const dropped = harness.store.dropRows([{ position: cart.position, digest: cart.digest }]);
+    const drop = harness.store.dropRows([{ position: cart.position, digest: cart.digest }]);
     await harness.run("applied");
     data.crash();
-    void dropped;
+    void drop;
     expect(rowOf("cart")?.digest).to.deep.equal(md5Digester.md5(cart.record));
   });
 });

@@ -11,37 +11,37 @@ function rowOf(bytes: number): StoredRow {
     position,
     record: new Uint8Array(bytes),
     digest: position,
-    mine: new Uint8Array(0),
+    localActor: new Uint8Array(0),
     hintFor: [OWNER_A],
   };
 }
 
 describe("HintBudget", () => {
-  it("counts what a batch adds on top of what the file holds", () => {
+  it("adds the bytes of the current batch to the size of the file", () => {
     const budget = new HintBudget(new MemoryDatabase(), 3_000);
     budget.startBatch();
-    expect(budget.refusalOf(undefined, rowOf(1_000), "copy")).to.equal(undefined);
-    expect(budget.refusalOf(undefined, rowOf(1_000), "copy")).to.equal(undefined);
-    expect(budget.refusalOf(undefined, rowOf(1_000), "copy")).to.include({ ok: false, code: "hints_full" });
+    expect(budget.reserve(undefined, rowOf(1_000), "copy")).to.equal(undefined);
+    expect(budget.reserve(undefined, rowOf(1_000), "copy")).to.equal(undefined);
+    expect(budget.reserve(undefined, rowOf(1_000), "copy")).to.include({ ok: false, code: "hints_full" });
     budget.startBatch();
-    expect(budget.refusalOf(undefined, rowOf(1_000), "copy"), "nothing was written").to.equal(undefined);
+    expect(budget.reserve(undefined, rowOf(1_000), "copy"), "nothing was written").to.equal(undefined);
   });
 
-  it("gives markers a tenth more, and never refuses what takes no more room than before", () => {
+  it("allows hint markers 10% more space, and never rejects a write that does not grow the row", () => {
     const budget = new HintBudget(new MemoryDatabase(), 1_000);
     budget.startBatch();
-    expect(budget.refusalOf(undefined, rowOf(700), "copy")).to.equal(undefined);
-    expect(budget.refusalOf(undefined, rowOf(0), "copy")).to.include({ ok: false });
-    expect(budget.refusalOf(undefined, rowOf(0), "marker"), "1168 of 1100").to.include({ ok: false });
-    expect(budget.refusalOf(rowOf(700), rowOf(700), "copy")).to.equal(undefined);
-    expect(budget.refusalOf(rowOf(600), rowOf(700), "copy")).to.include({ ok: false });
-    expect(budget.refusalOf(rowOf(600), rowOf(700), "marker")).to.equal(undefined);
+    expect(budget.reserve(undefined, rowOf(700), "copy")).to.equal(undefined);
+    expect(budget.reserve(undefined, rowOf(0), "copy")).to.include({ ok: false });
+    expect(budget.reserve(undefined, rowOf(0), "marker"), "1168 of 1100").to.include({ ok: false });
+    expect(budget.reserve(rowOf(700), rowOf(700), "copy")).to.equal(undefined);
+    expect(budget.reserve(rowOf(600), rowOf(700), "copy")).to.include({ ok: false });
+    expect(budget.reserve(rowOf(600), rowOf(700), "marker")).to.equal(undefined);
   });
 
-  it("says how much is kept, what the limit is, and what to do", () => {
+  it("reports the current usage, the limit and the setting to change", () => {
     const budget = new HintBudget(new MemoryDatabase(), 100);
     budget.startBatch();
-    const refusal = budget.refusalOf(undefined, rowOf(0), "copy");
-    expect(refusal?.message).to.match(/keeps 0 of at most 100 bytes.*max-hint-bytes/s);
+    const error = budget.reserve(undefined, rowOf(0), "copy");
+    expect(error?.message).to.match(/keeps 0 of at most 100 bytes.*max-hint-bytes/s);
   });
 });

@@ -1,19 +1,19 @@
 import { expect } from "chai";
-import { DatabaseFailure } from "../../../../../../node/core/ports/database.ts";
-import { StoreLife } from "../../../../../../node/core/storage/writer/identity.ts";
+import { DatabaseError } from "../../../../../../node/core/ports/database.ts";
+import { DataDbIdentity } from "../../../../../../node/core/storage/writer/identity.ts";
 import { emptyImage, MemoryDatabase } from "../memory-database.ts";
 import { countingRandom } from "../sample-writes.ts";
 
 const random = countingRandom();
 
-function commitOnce(database: MemoryDatabase, life: StoreLife): void {
+function commitOnce(database: MemoryDatabase, dbIdentity: DataDbIdentity): void {
   database.begin();
-  life.advance();
+  dbIdentity.advance();
   database.commit();
-  life.committed();
+  dbIdentity.committed();
 }
 
-describe("StoreLife", () => {
+describe("DataDbIdentity", () => {
   let database: MemoryDatabase;
   let hints: MemoryDatabase;
 
@@ -22,8 +22,8 @@ describe("StoreLife", () => {
     hints = new MemoryDatabase();
   });
 
-  it("gives a new file an identity at once, and finds it again", () => {
-    const { opened } = new StoreLife(database, random, hints);
+  it("assigns a new file an identity immediately, and loads it on the next open", () => {
+    const { opened } = new DataDbIdentity(database, random, hints);
     expect(opened).to.deep.include({
       isNew: true,
       sequence: 0,
@@ -31,120 +31,120 @@ describe("StoreLife", () => {
       recovering: false,
       hasLocalEvidence: false,
     });
-    const again = new StoreLife(database, random, hints).opened;
-    expect(again).to.deep.equal({ ...opened, hintsLost: "missing", runId: again.runId });
-    expect(again.runId).not.to.equal(opened.runId);
+    const reopened = new DataDbIdentity(database, random, hints).opened;
+    expect(reopened).to.deep.equal({ ...opened, hintsLost: "missing", runId: reopened.runId });
+    expect(reopened.runId).not.to.equal(opened.runId);
     database.restore(emptyImage);
-    expect(new StoreLife(database, random, hints).opened.storeId).not.to.equal(opened.storeId);
+    expect(new DataDbIdentity(database, random, hints).opened.storeId).not.to.equal(opened.storeId);
   });
 
-  it("says that a file is new until an identity was kept in it, whatever else was", () => {
-    const life = new StoreLife(database, random, hints);
-    commitOnce(database, life);
-    expect(new StoreLife(database, random, hints).opened.isNew).to.equal(true);
-    const { storeId, lostStores, recovering, hasLocalEvidence } = life.opened;
-    life.change({ storeId, lostStores, recovering, hasLocalEvidence });
-    commitOnce(database, life);
-    commitOnce(database, life);
-    expect(new StoreLife(database, random, hints).opened.isNew).to.equal(false);
+  it("reports a file as new until its identity has been updated, regardless of other commits", () => {
+    const dbIdentity = new DataDbIdentity(database, random, hints);
+    commitOnce(database, dbIdentity);
+    expect(new DataDbIdentity(database, random, hints).opened.isNew).to.equal(true);
+    const { storeId, lostStores, recovering, hasLocalEvidence } = dbIdentity.opened;
+    dbIdentity.update({ storeId, lostStores, recovering, hasLocalEvidence });
+    commitOnce(database, dbIdentity);
+    commitOnce(database, dbIdentity);
+    expect(new DataDbIdentity(database, random, hints).opened.isNew).to.equal(false);
   });
 
-  it("sets the seal clock of both files forward, never back, and with nothing but their commits", () => {
-    const life = new StoreLife(database, random, hints);
-    const seals = () => new StoreLife(database, random, hints).opened.seals;
-    life.reach({ reached: 7, passed: 5 });
-    life.reach({ reached: 6, passed: 6 });
-    expect(seals().data).to.deep.equal({ reached: 0, passed: 0 });
-    commitOnce(database, life);
+  it("advances the GC epoch of both files monotonically, and only with their commits", () => {
+    const dbIdentity = new DataDbIdentity(database, random, hints);
+    const gcEpochs = () => new DataDbIdentity(database, random, hints).opened.gcEpoch;
+    dbIdentity.advanceGcEpoch({ reached: 7, passed: 5 });
+    dbIdentity.advanceGcEpoch({ reached: 6, passed: 6 });
+    expect(gcEpochs().data).to.deep.equal({ reached: 0, passed: 0 });
+    commitOnce(database, dbIdentity);
     hints.begin();
-    life.hints.advance();
+    dbIdentity.hints.advance();
     hints.commit();
-    life.hints.committed();
-    commitOnce(database, life);
-    expect(seals()).to.deep.equal({ data: { reached: 7, passed: 6 }, hints: { reached: 7, passed: 6 } });
+    dbIdentity.hints.committed();
+    commitOnce(database, dbIdentity);
+    expect(gcEpochs()).to.deep.equal({ data: { reached: 7, passed: 6 }, hints: { reached: 7, passed: 6 } });
     hints.restore(emptyImage);
-    expect(seals().hints, "a new one has nothing older").to.deep.equal({ reached: 7, passed: 6 });
+    expect(gcEpochs().hints, "a new file contains no stale data").to.deep.equal({ reached: 7, passed: 6 });
   });
 
-  it("counts commits, in the transaction that it counts", () => {
-    const life = new StoreLife(database, random, hints);
+  it("increments the commit sequence within the committing transaction", () => {
+    const dbIdentity = new DataDbIdentity(database, random, hints);
     for (let n = 1; n <= 3; n++) {
-      commitOnce(database, life);
-      expect(life.point.sequence).to.equal(n);
-      expect(new StoreLife(database, random, hints).opened.sequence).to.equal(n);
+      commitOnce(database, dbIdentity);
+      expect(dbIdentity.commitPoint.sequence).to.equal(n);
+      expect(new DataDbIdentity(database, random, hints).opened.sequence).to.equal(n);
     }
   });
 
-  it("does not count a commit that failed or was never made", () => {
-    const life = new StoreLife(database, random, hints);
-    commitOnce(database, life);
-    const { point } = life;
+  it("does not count a commit that failed or never happened", () => {
+    const dbIdentity = new DataDbIdentity(database, random, hints);
+    commitOnce(database, dbIdentity);
+    const { commitPoint } = dbIdentity;
     database.begin();
-    life.advance();
+    dbIdentity.advance();
     database.rollback();
-    life.failed();
-    expect(life.point).to.equal(point);
-    commitOnce(database, life);
-    expect(life.point.sequence).to.equal(2);
+    dbIdentity.discardPending();
+    expect(dbIdentity.commitPoint).to.equal(commitPoint);
+    commitOnce(database, dbIdentity);
+    expect(dbIdentity.commitPoint.sequence).to.equal(2);
   });
 
-  it("keeps another identity with the transaction that is open, or not at all", () => {
-    const life = new StoreLife(database, random, hints);
+  it("persists a new identity atomically with the open transaction", () => {
+    const dbIdentity = new DataDbIdentity(database, random, hints);
     const identity = {
       storeId: "00000000000000ff",
       lostStores: ["a", "b"],
       recovering: true,
       hasLocalEvidence: false,
     };
-    life.change(identity);
-    life.failed();
-    commitOnce(database, life);
+    dbIdentity.update(identity);
+    dbIdentity.discardPending();
+    commitOnce(database, dbIdentity);
     expect(database.identity()).to.deep.include({ recovering: false, sequence: 1 });
-    life.change(identity);
-    commitOnce(database, life);
+    dbIdentity.update(identity);
+    commitOnce(database, dbIdentity);
     expect(database.identity()).to.deep.include({ ...identity, sequence: 2 });
-    expect(life.point).to.deep.include({ storeId: "00000000000000ff", sequence: 2 });
-    commitOnce(database, life);
+    expect(dbIdentity.commitPoint).to.deep.include({ storeId: "00000000000000ff", sequence: 2 });
+    commitOnce(database, dbIdentity);
     expect(database.identity()).to.deep.include({ ...identity, sequence: 3 });
   });
 
-  it("begins on a disk that is full, and is written with the first commit", () => {
-    database.failNext = { at: "commit", failure: new DatabaseFailure("disk_full", "no space") };
-    const life = new StoreLife(database, random, hints);
+  it("opens on a full disk, and persists the identity with the first commit", () => {
+    database.failNext = { at: "commit", error: new DatabaseError("disk_full", "no space") };
+    const dbIdentity = new DataDbIdentity(database, random, hints);
     expect(database.identity()).to.equal(undefined);
-    commitOnce(database, life);
-    expect(database.identity()).to.include({ storeId: life.opened.storeId, sequence: 1 });
+    commitOnce(database, dbIdentity);
+    expect(database.identity()).to.include({ storeId: dbIdentity.opened.storeId, sequence: 1 });
   });
 });
 
-describe("HintsDbLife", () => {
+describe("HintsDbIdentity", () => {
   let data: MemoryDatabase;
   let hints: MemoryDatabase;
 
-  const open = (): StoreLife => new StoreLife(data, random, hints);
+  const open = (): DataDbIdentity => new DataDbIdentity(data, random, hints);
 
-  function commitData(life: StoreLife): void {
+  function commitData(dbIdentity: DataDbIdentity): void {
     data.begin();
-    life.advance();
+    dbIdentity.advance();
     data.commit();
-    life.committed();
+    dbIdentity.committed();
   }
 
-  function commitHints(life: StoreLife): void {
+  function commitHints(dbIdentity: DataDbIdentity): void {
     hints.begin();
-    life.hints.advance();
+    dbIdentity.hints.advance();
     hints.commit();
-    life.hints.committed();
+    dbIdentity.hints.committed();
   }
 
   /** A node that has accepted its initial hints.db and committed some hints. */
-  function started(): StoreLife {
-    const life = open();
-    life.hints.accept();
-    commitHints(life);
-    commitHints(life);
-    commitData(life);
-    return life;
+  function startNode(): DataDbIdentity {
+    const dbIdentity = open();
+    dbIdentity.hints.acceptLoss();
+    commitHints(dbIdentity);
+    commitHints(dbIdentity);
+    commitData(dbIdentity);
+    return dbIdentity;
   }
 
   beforeEach(() => {
@@ -152,56 +152,56 @@ describe("HintsDbLife", () => {
     hints = new MemoryDatabase();
   });
 
-  it("finds nothing lost where hints.db is what it was, or further", () => {
-    commitHints(started());
+  it("detects no loss if hints.db is at or past its recorded commit point", () => {
+    commitHints(startNode());
     expect(open().opened.hintsLost).to.equal(undefined);
     expect(open().opened.hintsLost).to.equal(undefined);
   });
 
-  it("recognises a file that is gone, one of another node, and an older copy", () => {
-    const life = started();
+  it("detects a missing file, another node's file, and an older snapshot", () => {
+    const dbIdentity = startNode();
     const older = hints.snapshot();
-    commitHints(life);
-    commitData(life);
+    commitHints(dbIdentity);
+    commitData(dbIdentity);
     hints.restore(emptyImage);
     expect(open().opened.hintsLost).to.equal("missing");
     hints.restore(older);
     expect(open().opened.hintsLost).to.equal("rolled_back");
     const other = new MemoryDatabase();
-    new StoreLife(new MemoryDatabase(), random, other);
+    new DataDbIdentity(new MemoryDatabase(), random, other);
     hints = other;
     expect(open().opened.hintsLost).to.equal("replaced");
   });
 
-  it("finds the loss again in every later process, however much is written, until it is accepted", () => {
-    started();
+  it("detects the loss again after every restart, regardless of later writes, until it is accepted", () => {
+    startNode();
     hints.restore(emptyImage);
     for (let n = 1; n <= 3; n++) {
-      const life = open();
-      expect(life.opened.hintsLost).not.to.equal(undefined);
-      commitHints(life);
-      commitHints(life);
-      commitHints(life);
-      commitData(life);
+      const dbIdentity = open();
+      expect(dbIdentity.opened.hintsLost).not.to.equal(undefined);
+      commitHints(dbIdentity);
+      commitHints(dbIdentity);
+      commitHints(dbIdentity);
+      commitData(dbIdentity);
     }
-    const life = open();
-    life.hints.accept();
-    commitData(life);
+    const dbIdentity = open();
+    dbIdentity.hints.acceptLoss();
+    commitData(dbIdentity);
     expect(open().opened.hintsLost).to.equal(undefined);
   });
 
-  it("takes no commit that failed for one that was there", () => {
-    const life = started();
+  it("does not record a failed commit", () => {
+    const dbIdentity = startNode();
     hints.begin();
-    life.hints.advance();
+    dbIdentity.hints.advance();
     hints.rollback();
-    life.hints.failed();
-    commitData(life);
+    dbIdentity.hints.discardPending();
+    commitData(dbIdentity);
     expect(open().opened.hintsLost).to.equal(undefined);
   });
 
-  it("cannot tell a first start from a lost disk, and lets those say who know", () => {
+  it("reports a first start as missing hints, because it cannot be distinguished from a lost disk", () => {
     expect(open().opened.hintsLost).to.equal("missing");
-    expect(open().opened.hintsLost, "also after a crash").to.equal("missing");
+    expect(open().opened.hintsLost, "still missing after a crash").to.equal("missing");
   });
 });

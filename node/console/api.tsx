@@ -1,0 +1,73 @@
+import type { ErrorBody } from "../../common/api/admin.ts";
+
+/** The console's client for the admin API of the node that served the page. */
+
+const TIMEOUT_MS = 5_000;
+/** The sessionStorage key of the console token, which therefore lasts as long as the tab. */
+const TOKEN_STORAGE_KEY = "dynamokv-sign-in";
+
+/** Moves a token from the URL to sessionStorage, so that it does not end up in the browser history. */
+export function storeTokenFromUrl(): void {
+  const token = /^#token=([\w.-]+)$/.exec(window.location.hash)?.[1];
+  if (token === undefined) return;
+  sessionStorage.setItem(TOKEN_STORAGE_KEY, token);
+  window.location.replace("#data");
+}
+
+export function isSignedIn(): boolean {
+  return sessionStorage.getItem(TOKEN_STORAGE_KEY) !== null;
+}
+
+export interface ApiError {
+  readonly error: string;
+  /** 0 if there was no response. */
+  readonly status: number;
+}
+
+/** Sends a GET and parses the JSON response. Never rejects. */
+export function apiGet<T extends object>(path: string): Promise<T | ApiError> {
+  return request(path, { method: "GET" });
+}
+
+/** Sends a POST. Never rejects. A response without a body yields `{}`. */
+export function apiPost<T extends object>(path: string, body?: object): Promise<T | ApiError> {
+  if (body === undefined) return request(path, { method: "POST" });
+  const headers = { "Content-Type": "application/json" };
+  return request(path, { method: "POST", headers, body: JSON.stringify(body) });
+}
+
+/** Replaces the values that the context covers, or deletes them if `value` is omitted. */
+export function replaceKey(
+  path: string,
+  context: string,
+  value?: { readonly text: string; readonly contentType: string },
+): Promise<object | ApiError> {
+  const contextHeader = { "X-Dynamo-Context": context };
+  if (value === undefined) return request(path, { method: "DELETE", headers: contextHeader });
+  const headers = { ...contextHeader, "Content-Type": value.contentType };
+  return request(path, { method: "PUT", headers, body: value.text });
+}
+
+interface RequestOptions {
+  readonly method: string;
+  readonly headers?: Readonly<Record<string, string>>;
+  readonly body?: string;
+}
+
+async function request<T extends object>(
+  path: string,
+  { headers, ...options }: RequestOptions,
+): Promise<T | ApiError> {
+  const token = sessionStorage.getItem(TOKEN_STORAGE_KEY);
+  const authHeader = token === null ? {} : { Authorization: `Bearer ${token}` };
+  try {
+    const signal = AbortSignal.timeout(TIMEOUT_MS);
+    const response = await fetch(path, { ...options, headers: { ...headers, ...authHeader }, signal });
+    const body = (response.status === 204 ? {} : await response.json()) as T | ErrorBody;
+    if (response.ok) return body as T;
+    if (response.status === 401) sessionStorage.removeItem(TOKEN_STORAGE_KEY);
+    return { error: (body as ErrorBody).error.message, status: response.status };
+  } catch {
+    return { error: "This node is not responding. Retrying.", status: 0 };
+  }
+}

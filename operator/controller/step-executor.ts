@@ -1,0 +1,162 @@
+import type { V1Pod } from "@kubernetes/client-node";
+import { DECOMMISSIONED_ANNOTATION } from "../api/v1alpha1/annotations.ts";
+import type { DynamoCluster } from "../api/v1alpha1/cluster.ts";
+import { isConflict } from "../kube/api-connection.ts";
+import { type KubeClient, RESOURCES } from "../kube/client.ts";
+import type { EventRecorder } from "../kube/event-recorder.ts";
+import type { NodeCredentials, NodeClients } from "../kube/node-clients.ts";
+import type { ObservedState } from "../observe/state.ts";
+import type { Step } from "../plan/step.ts";
+import { initialRestore } from "../resources/jobs.ts";
+import { clientService } from "../resources/network.ts";
+import { clusterKey } from "./errors.ts";
+
+/**
+ * Executes the planned step and records its event on the cluster. If the step fails, the error propagates and
+ * the next reconcile plans again.
+ */
+export class StepExecutor {
+  readonly #client: KubeClient;
+  readonly #nodes: NodeClients;
+  readonly #events: EventRecorder;
+
+  constructor(client: KubeClient, nodes: NodeClients, events: EventRecorder) {
+    this.#client = client;
+    this.#nodes = nodes;
+    this.#events = events;
+  }
+
+  async execute(step: Step, observed: ObservedState, credentials: NodeCredentials): Promise<void> {
+    await this.#perform(step, observed, credentials);
+    if (step.event !== undefined)
+      this.#events.record(observed.cluster, { ...step.event, note: step.message });
+  }
+
+  async #perform(
+    step: Step,
+    { cluster, pods }: ObservedState,
+    credentials: NodeCredentials,
+  ): Promise<unknown> {
+    const adminClient = (pod: string) =>
+      this.#nodes.getClient(clusterKey(cluster), findPod(pods, pod), credentials);
+    switch (step.kind) {
+      case "none":
+      case "wait":
+        return undefined;
+      case "bootstrap_ring":
+        return adminClient(step.via).bootstrapRing({
+          clusterId: step.clusterId,
+          members: step.members,
+          partitions: cluster.spec.partitions,
+          replicas: cluster.spec.replication.factor,
+        });
+      case "adopt_identity":
+        return adminClient(step.pod).adoptIdentity(step.id);
+      case "begin_change": {
+        const { type, changeId, epoch, joining, leaving } = step;
+        return adminClient(step.via).beginRingChange({ type, changeId, epoch, joining, leaving });
+      }
+      case "cancel_change":
+        return adminClient(step.via).cancelRingChange(step.changeId);
+      case "set_buckets":
+        return adminClient(step.via).setBuckets({ epoch: step.epoch, buckets: step.buckets });
+      case "begin_restore":
+        return this.#beginRestore(cluster);
+      case "drop_restore":
+        return this.#client.delete(RESOURCES.dynamoRestores, objectName(cluster, step.name), {
+          preconditions: { uid: step.uid },
+        });
+      case "admit_clients":
+        return this.#client.apply(clientService(cluster, { areClientsBlocked: false }));
+      case "restart_pod":
+        return this.#restartPod(step, cluster);
+      case "replace_stateful_set":
+        return this.#client.delete(RESOURCES.statefulSets, objectName(cluster, step.name), {
+          preconditions: { uid: step.uid },
+          orphan: true,
+        });
+      case "scale_stateful_set":
+        return this.#scale(step, cluster);
+      case "expand_claim": {
+        const patch = { spec: { resources: { requests: { storage: step.size } } } };
+        return this.#client.mergePatch(RESOURCES.claims, objectName(cluster, step.claim), patch);
+      }
+      case "mark_claim":
+        return this.#markClaim(step, cluster);
+      case "delete_claim": {
+        const preconditions = { uid: step.uid, resourceVersion: step.resourceVersion };
+        return this.#client.delete(RESOURCES.claims, objectName(cluster, step.claim), { preconditions });
+      }
+      case "replace_volume":
+        return this.#replaceVolume(step, cluster);
+    }
+  }
+
+  /** A conflict means that an interrupted reconcile has already created the DynamoRestore. */
+  async #beginRestore(cluster: DynamoCluster): Promise<void> {
+    try {
+      await this.#client.create(initialRestore(cluster));
+    } catch (error) {
+      if (!isConflict(error)) throw error;
+    }
+  }
+
+  /** Healthy pods are evicted rather than deleted, so that the disruption budget applies. */
+  #restartPod(
+    { pod, uid, resourceVersion, method }: Extract<Step, { kind: "restart_pod" }>,
+    cluster: DynamoCluster,
+  ): Promise<void> {
+    const name = objectName(cluster, pod);
+    const preconditions = { uid, resourceVersion };
+    if (method === "evict") return this.#client.evict(name, preconditions);
+    return this.#client.delete(RESOURCES.pods, name, { preconditions });
+  }
+
+  /**
+   * Removing pods makes their data unreachable, so the patch is conditional on the StatefulSet being
+   * unchanged since it was observed.
+   */
+  #scale(
+    { name, uid, resourceVersion, to }: Extract<Step, { kind: "scale_stateful_set" }>,
+    cluster: DynamoCluster,
+  ): Promise<unknown> {
+    const patch = { metadata: { uid, resourceVersion }, spec: { replicas: to } };
+    return this.#client.mergePatch(RESOURCES.statefulSets, objectName(cluster, name), patch);
+  }
+
+  /** The UID makes the API server reject the patch if the PVC has been replaced in the meantime. */
+  #markClaim(
+    { claim, uid, node }: Extract<Step, { kind: "mark_claim" }>,
+    cluster: DynamoCluster,
+  ): Promise<unknown> {
+    const patch = { metadata: { uid, annotations: { [DECOMMISSIONED_ANNOTATION]: node } } };
+    return this.#client.mergePatch(RESOURCES.claims, objectName(cluster, claim), patch);
+  }
+
+  /**
+   * Deletes the PVC first; it stays in Terminating until its pod is gone. The pod is then force-deleted,
+   * because a lost host never confirms termination.
+   */
+  async #replaceVolume(
+    { pod, podUid, claim, claimUid, claimVersion }: Extract<Step, { kind: "replace_volume" }>,
+    cluster: DynamoCluster,
+  ): Promise<void> {
+    const claimPreconditions = { uid: claimUid, resourceVersion: claimVersion };
+    await this.#client.delete(RESOURCES.claims, objectName(cluster, claim), {
+      preconditions: claimPreconditions,
+    });
+    if (podUid === undefined) return;
+    const preconditions = { uid: podUid };
+    await this.#client.delete(RESOURCES.pods, objectName(cluster, pod), { preconditions, graceSeconds: 0 });
+  }
+}
+
+function objectName({ metadata }: DynamoCluster, name: string) {
+  return { namespace: metadata.namespace, name };
+}
+
+function findPod(pods: readonly V1Pod[], name: string): V1Pod {
+  const pod = pods.find(({ metadata }) => metadata?.name === name);
+  if (pod === undefined) throw new TypeError(`planned pod ${name} does not exist`);
+  return pod;
+}

@@ -1,0 +1,143 @@
+import type { V1Pod } from "@kubernetes/client-node";
+import { AdminClient } from "../../client/admin.ts";
+import { DynamoError } from "../../client/errors.ts";
+import { TLS_ADMIN_PORT } from "../../common/api/deployment.ts";
+import type { LeavePreview, NodeReport } from "../observe/state.ts";
+
+const TIMEOUT_MS = 3_000;
+
+/** Credentials for a cluster's admin API. */
+export interface NodeCredentials {
+  /** The admin token; see common/api/credentials.ts. */
+  readonly token: string;
+  /** The CA of the node certificates, as PEM. */
+  readonly ca: string;
+}
+
+/**
+ * A pool of admin API clients that connect directly to pod IP addresses. It collects node reports and
+ * provides the clients through which steps are executed.
+ */
+export class NodeClients {
+  /** Keyed by cluster ("namespace/name"), then by endpoint and credentials. */
+  readonly #clients = new Map<string, Map<string, AdminClient>>();
+  readonly #endpointOf: (pod: V1Pod) => string;
+
+  /**
+   * @param endpointOf returns the URL of a pod's admin API; defaults to the TLS admin port at the pod's IP
+   * address
+   */
+  constructor(endpointOf = defaultAdminEndpoint) {
+    this.#endpointOf = endpointOf;
+  }
+
+  /** Returns a report for each pod that has an IP address and is not terminating. Never rejects. */
+  async fetchReports(
+    cluster: string,
+    pods: readonly V1Pod[],
+    credentials: NodeCredentials,
+  ): Promise<NodeReport[]> {
+    this.#closeExcept(cluster, pods);
+    const running = pods.filter(
+      ({ metadata, status }) => status?.podIP !== undefined && metadata?.deletionTimestamp === undefined,
+    );
+    return Promise.all(
+      running.map((pod) => this.#fetchReport(this.getClient(cluster, pod, credentials), pod.metadata!.name!)),
+    );
+  }
+
+  /** Requests a dry run of a leave, to find out how much data it would move. Never rejects. */
+  async previewLeave(
+    cluster: string,
+    pod: V1Pod,
+    { credentials, leaving }: { credentials: NodeCredentials; leaving: readonly string[] },
+  ): Promise<LeavePreview> {
+    try {
+      const plan = await this.getClient(cluster, pod, credentials).planRingChange({ type: "leave", leaving });
+      return { kind: "planned", plan };
+    } catch (error) {
+      return { kind: "failed", message: error instanceof Error ? error.message : String(error) };
+    }
+  }
+
+  /** Returns the client for a pod's node. Its methods reject with DynamoError. */
+  getClient(cluster: string, pod: V1Pod, { token, ca }: NodeCredentials): AdminClient {
+    const endpoint = this.#endpointOf(pod);
+    const key = `${endpoint} ${token} ${ca}`;
+    const clients = this.#clients.get(cluster) ?? new Map<string, AdminClient>();
+    this.#clients.set(cluster, clients);
+    let client = clients.get(key);
+    if (client === undefined) {
+      client = new AdminClient({ endpoint, token, ca, servername: podDnsName(pod), timeoutMs: TIMEOUT_MS });
+      clients.set(key, client);
+    }
+    return client;
+  }
+
+  /** Closes the clients of a deleted cluster. No requests to its nodes may be in flight. */
+  forget(cluster: string): void {
+    this.#closeExcept(cluster, []);
+    this.#clients.delete(cluster);
+  }
+
+  close(): void {
+    for (const cluster of this.#clients.keys()) this.forget(cluster);
+  }
+
+  async #fetchReport(client: AdminClient, pod: string): Promise<NodeReport> {
+    try {
+      const [status, members, ring] = await Promise.all([
+        client.status(),
+        client.members(),
+        client.ring().catch((error: unknown) => {
+          if (error instanceof DynamoError && error.code === "no_ring") return undefined;
+          throw error;
+        }),
+      ]);
+      const [progress, remainingKeys] = await Promise.all([
+        ring === undefined || ring.change === null ? undefined : client.ringChangeProgress(),
+        status.state === "left" ? countKeys(client) : undefined,
+      ]);
+      return { pod, responded: true, status, members: members.members, ring, progress, remainingKeys };
+    } catch (error) {
+      return { pod, responded: false, reason: error instanceof Error ? error.message : String(error) };
+    }
+  }
+
+  /**
+   * Closes the connections to deleted pods, because Kubernetes reuses their addresses. Other clusters'
+   * clients are left alone, since concurrent reconciles may be using them.
+   */
+  #closeExcept(cluster: string, pods: readonly V1Pod[]): void {
+    const clients = this.#clients.get(cluster) ?? new Map<string, AdminClient>();
+    const present = new Set(pods.map(this.#endpointOf));
+    for (const [key, client] of clients) {
+      if (present.has(key.split(" ")[0]!)) continue;
+      client.close();
+      clients.delete(key);
+    }
+  }
+}
+
+/** Counts the keys in all partitions that the node still stores. */
+async function countKeys(client: AdminClient): Promise<number> {
+  const { partitions } = await client.partitions();
+  return partitions.reduce((sum, { keys }) => sum + keys, 0);
+}
+
+function defaultAdminEndpoint({ status }: V1Pod): string {
+  return `https://${formatHost(status?.podIP ?? "")}:${TLS_ADMIN_PORT}`;
+}
+
+/**
+ * The pod's DNS name, which its certificate must cover. The operator connects by IP address because DNS may
+ * not know a new pod yet. Another pod may have taken over the address, but it cannot have a certificate for
+ * this name.
+ */
+function podDnsName({ metadata, spec }: V1Pod): string {
+  return `${metadata?.name}.${spec?.subdomain}.${metadata?.namespace}.svc`;
+}
+
+function formatHost(address: string): string {
+  return address.includes(":") ? `[${address}]` : address;
+}

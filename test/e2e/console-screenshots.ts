@@ -1,0 +1,134 @@
+/**
+ * `npm run pictures -- NODES DIRECTORY` takes screenshots of every console page for manual review. Up to nine
+ * nodes run as real processes, some of which are then killed. Larger clusters are faked.
+ */
+import path from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
+import { chromium, type Page } from "playwright-core";
+import { MAX_LOCAL_NODES } from "../../cli/local/layout.ts";
+import { ensureClusterSecret } from "../../cli/secrets.ts";
+import { DynamoClient } from "../../client/client.ts";
+import { terminateNodes } from "../faults/harness/node-signals.ts";
+import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
+import { serveFakeCluster } from "./fake-cluster.ts";
+
+const WIDTHS = { wide: 1_360, narrow: 390 };
+const MAX_WAIT_MS = 60_000;
+const PAUSE_MS = 100;
+/** For each page, a selector for the element that is rendered last. */
+const PAGES = { ring: ".chord", nodes: "table", data: "table", repair: "text=/pairs of/", metrics: ".chart" };
+
+const [, , count = "3", outputDirectory = ".local/pictures"] = process.argv;
+const harness = new LocalClusterHarness();
+const nodes = harness.nodes(Number(count));
+const client = new DynamoClient({
+  endpoints: nodes.slice(0, 2).map((node) => `http://${node.client}`),
+  timeoutMs: 30_000,
+});
+const shutdown = new AbortController();
+const browser = await chromium.launch({
+  executablePath: "/usr/bin/chromium",
+  args: ["--no-sandbox"],
+  handleSIGINT: false,
+});
+// Closing the browser fails any pending wait, so the `finally` block stops the nodes.
+process.once("SIGINT", () => void browser.close());
+const isReal = nodes.length <= MAX_LOCAL_NODES;
+try {
+  const page = await browser.newPage({ reducedMotion: "reduce" });
+  page.setDefaultTimeout(MAX_WAIT_MS);
+  await (isReal ? captureRealCluster(page) : captureFakeCluster(page));
+} finally {
+  shutdown.abort();
+  client.close();
+  await browser.close();
+  await Promise.allSettled(nodes.map((node) => terminateNodes([node], "SIGKILL")));
+  await harness.remove();
+}
+
+async function captureFakeCluster(page: Page): Promise<void> {
+  for (const isDegraded of [false, true]) {
+    const { server, address } = await serveFakeCluster({ nodes: nodes.length, isDegraded });
+    server.unref();
+    await page.goto(address);
+    await takeScreenshots(page, isDegraded ? "degraded" : "healthy");
+  }
+}
+
+async function captureRealCluster(page: Page): Promise<void> {
+  await ensureClusterSecret(path.join(harness.directory, "cluster-secret"));
+  for (const [i, node] of nodes.entries()) {
+    harness.startOne(node, nodes.slice(0, 3), { DYNAMOKV_ZONE: `zone-${"abc"[i % 3]}` });
+    await until(() =>
+      fetch(`http://${node.admin}/`).then(
+        ({ ok }) => ok,
+        () => false,
+      ),
+    );
+  }
+  await until(
+    async () =>
+      (await harness.command(nodes.length, ["ring", "bootstrap", "--cluster-id", "shop"])).code === 0,
+  );
+  await page.goto(expectCode(await harness.command(1, ["console"]), 0).out.trim());
+  await page.locator(".verdict.ok").waitFor();
+  for (const name of ["ada", "alan", "barbara", "bob", "edsger", "grace", "leslie"])
+    await client.putBlind("carts", name, { currency: "EUR", items: ["apples", "milk"] });
+  await client.putBlind("carts", "bob", { currency: "EUR", items: ["apples", "bread", "tea"] });
+  void generateLoad();
+  await takeScreenshots(page, "healthy");
+  await terminateNodes(
+    nodes.filter((_, i) => i % 4 === 2),
+    "SIGKILL",
+  );
+  await page
+    .getByText(/[3-9]\d writes wait/)
+    .first()
+    .waitFor({ state: "attached" });
+  await takeScreenshots(page, "degraded");
+}
+
+async function takeScreenshots(page: Page, state: string): Promise<void> {
+  for (const [name, readySelector] of Object.entries(PAGES)) {
+    if (name === "data" && !isReal) continue;
+    await page.locator(`nav a[href="#${name}"]`).click();
+    if (name === "ring") {
+      await page.getByLabel("Key", { exact: true }).fill("bob");
+      await page.getByRole("button", { name: "Show" }).click();
+    } else if (name === "data") {
+      await page.getByLabel("Bucket", { exact: true }).fill("carts");
+      await page.getByRole("button", { name: "List" }).click();
+      await page
+        .getByText(/^\d+ keys?\b/)
+        .or(page.getByRole("alert"))
+        .first()
+        .waitFor();
+      await page.getByLabel("Key, or its start").fill("bob");
+      await page.getByRole("button", { name: "Open" }).click();
+    }
+    await page.locator(`.${name}-page`).locator(readySelector).first().waitFor();
+    await page.mouse.move(0, 0);
+    for (const [layout, width] of Object.entries(WIDTHS))
+      for (const colorScheme of ["light", "dark"] as const) {
+        await page.setViewportSize({ width, height: 860 });
+        await page.emulateMedia({ colorScheme });
+        const file = path.join(outputDirectory, `${count}-${state}-${name}-${layout}-${colorScheme}.png`);
+        await page.screenshot({ path: file, fullPage: true });
+      }
+  }
+}
+
+/** Generates background load. Errors are ignored because the screenshots should show them. */
+async function generateLoad(): Promise<void> {
+  for (let i = 0; !shutdown.signal.aborted; i++)
+    await Promise.allSettled([client.update("sessions", `user-${i}`, () => i), sleep(PAUSE_MS)]);
+}
+
+async function until(condition: () => Promise<boolean>): Promise<void> {
+  const deadlineMs = performance.now() + MAX_WAIT_MS;
+  while (!(await condition())) {
+    if (performance.now() > deadlineMs)
+      throw new Error(`the nodes did not bootstrap a ring within ${MAX_WAIT_MS} ms`);
+    await sleep(PAUSE_MS);
+  }
+}

@@ -1,0 +1,105 @@
+import { setTimeout as pause } from "node:timers/promises";
+import type { FaultCluster } from "../fault-cluster.ts";
+import type { Side } from "../fault-load.ts";
+import type { FaultNode } from "../fault-node.ts";
+import type { Fault } from "../fault.ts";
+
+/** Process faults: kills, pauses and graceful restarts. Clients use the nodes that are still running. */
+const ALL_W = [1, 2, 3] as const;
+const ALL_DEAD_MS = 500;
+/** Ranges from a short pause to one long enough for the peers to mark the node down. */
+const PAUSE_MS = [1_000, 60_000] as const;
+
+function otherNodes(count: number): (cluster: FaultCluster) => Side[] {
+  return ({ nodes }) => [{ name: "other nodes", nodes: nodes.slice(count) }];
+}
+
+function allNodes({ nodes }: FaultCluster): Side[] {
+  return [{ name: "all nodes", nodes }];
+}
+
+function kill(count: number, countWord: string): Fault {
+  return {
+    name: `kill ${countWord}`,
+    description: `${countWord} of five nodes ${count === 1 ? "is" : "are"} killed (SIGKILL) and restarted later`,
+    disks: "plain",
+    writeQuorums: ALL_W,
+    sides: otherNodes(count),
+    inject: async ({ cluster }) => {
+      await killNodes(cluster.nodes.slice(0, count));
+      return () => cluster.startAll();
+    },
+  };
+}
+
+function killNodes(nodes: readonly FaultNode[]): Promise<unknown> {
+  return Promise.all(nodes.map((node) => node.terminate("SIGKILL")));
+}
+
+const killAll: Fault = {
+  name: "kill all",
+  description: "all five nodes are killed simultaneously (SIGKILL) and restarted immediately",
+  disks: "plain",
+  writeQuorums: ALL_W,
+  sides: allNodes,
+  inject: async ({ cluster, durationMs }) => {
+    await pause(durationMs - ALL_DEAD_MS);
+    await killNodes(cluster.nodes);
+    return () => cluster.startAll();
+  },
+};
+
+function pauseNodes(count: number, countWord: string): Fault {
+  return {
+    name: `pause ${countWord}`,
+    description:
+      `${countWord} of five nodes ${count === 1 ? "is" : "are"} paused with open connections (SIGSTOP) and ` +
+      "resumed later",
+    disks: "plain",
+    writeQuorums: [2],
+    durationMs: PAUSE_MS,
+    sides: otherNodes(count),
+    inject: async ({ cluster: { nodes } }) => {
+      const victims = nodes.slice(0, count);
+      for (const node of victims) node.signal("SIGSTOP");
+      return () => {
+        for (const node of victims) node.signal("SIGCONT");
+        return Promise.resolve();
+      };
+    },
+  };
+}
+
+const rollingRestart: Fault = {
+  name: "rolling restart",
+  description: "each node in turn is stopped (SIGTERM) and restarted, as in an upgrade",
+  disks: "plain",
+  writeQuorums: [2],
+  sides: allNodes,
+  inject: async ({ cluster }) => {
+    for (const node of cluster.nodes) {
+      await node.terminate("SIGTERM");
+      await node.start();
+    }
+    return () => Promise.resolve();
+  },
+};
+
+export const none: Fault = {
+  name: "none",
+  description: "no fault: the same load and checks run on a healthy cluster",
+  disks: "plain",
+  writeQuorums: ALL_W,
+  sides: allNodes,
+  inject: () => Promise.resolve(() => Promise.resolve()),
+};
+
+export const processFaults: readonly Fault[] = [
+  none,
+  kill(1, "one"),
+  kill(2, "two"),
+  killAll,
+  pauseNodes(1, "one"),
+  pauseNodes(2, "two"),
+  rollingRestart,
+];

@@ -1,0 +1,224 @@
+import { appendFileSync, cpSync, mkdirSync, readdirSync, rmSync } from "node:fs";
+import path from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
+import { expect } from "chai";
+import { retryUntilSuccess } from "../../bench/servers.ts";
+import type { LocalNode } from "../../cli/local/layout.ts";
+import type { AdminStatus } from "../../common/api/admin.ts";
+import type { AdminCluster, ClusterHealth, HealthIssue, HealthIssueCode } from "../../common/api/cluster.ts";
+import { fetchAdmin } from "../integration/fetch-admin.ts";
+import { dynamokv, expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
+import { assertRecommends, assertFiring } from "./harness/firing-alerts.ts";
+import { makeDiskSmall, removeSmallDisk } from "./harness/node-disks.ts";
+import { terminateNodes, signalNodes } from "./harness/node-signals.ts";
+
+/** Like health-issues.test.ts, but for issues that take longer to appear. */
+const ENV = {
+  DYNAMOKV_TOMBSTONE_GC_INTERVAL_MS: "2000",
+  DYNAMOKV_TOMBSTONE_GC_GRACE_MS: "1000",
+  DYNAMOKV_MAX_REQUEST_TIMEOUT_MS: "2000",
+  DYNAMOKV_ANTI_ENTROPY_INTERVAL_MS: "3000",
+  DYNAMOKV_SHUTDOWN_DELAY_MS: "0",
+};
+const MAX_WAIT_MS = 90_000;
+const POLL_MS = 1_000;
+/** Longer than the `for` duration of the `rebalancing` alert. */
+const STUCK_MINUTES = 70;
+const CLOCK_JUMP = new URL("harness/clock-jump.ts", import.meta.url).href;
+const MINUTE_AHEAD = "--import=data:text/javascript,const{now}=Date;Date.now=()=>now()+60000";
+
+describe("cluster: slow health issues that doctor reports, and their remedies: three real nodes", function () {
+  this.timeout(300_000);
+  const harness = new LocalClusterHarness();
+  const nodes = harness.nodes(3);
+  const [first, second, third] = nodes as [LocalNode, LocalNode, LocalNode];
+
+  before(() => {
+    mkdirSync(first.dataDir, { recursive: true });
+    makeDiskSmall(first);
+    return up();
+  });
+  after(async () => {
+    await harness.local("down");
+    removeSmallDisk(first);
+    await harness.remove();
+  });
+
+  it("has a replication factor of 3, although only one data directory existed at the start", async () => {
+    expect((await fetchAdmin<AdminCluster>(first, "cluster")).ring).to.include({ replicas: 3 });
+  });
+
+  it("a disk that fills and no anti-entropy for an hour: fixed by freeing space and `repair`", async () => {
+    await terminateNodes(nodes, "SIGTERM");
+    await up({ NODE_OPTIONS: `--import=${CLOCK_JUMP}`, DYNAMOKV_ANTI_ENTROPY_INTERVAL_MS: "86400000" });
+    const filler = path.join(first.dataDir, "filler");
+    let polls = 0;
+    await until(async ({ health }) => {
+      appendFileSync(filler, Buffer.alloc(1_000_000));
+      // A node samples its free space every ten seconds.
+      if ([15, 25].includes(++polls)) await signalNodes(nodes, "SIGWINCH");
+      return health.issues.some(({ code }) => code === "disk_filling");
+    });
+    const getIssue = await doctor();
+    assertRecommends(getIssue("disk_filling"), /enlarge the volume/i);
+    assertRecommends(getIssue("replicas_out_of_sync"), /`dynamokv repair`/);
+    rmSync(filler);
+    expectCode(await harness.command(3, ["repair"]), 0);
+    await until(({ health }) => health.issues.length === 0);
+    await terminateNodes(nodes, "SIGTERM");
+    await up();
+  });
+
+  it("stale data while a peer replica is down: fixed by starting that replica", async () => {
+    const snapshot = path.join(harness.directory, "copy");
+    await send(first, "PUT", "gone?w=3");
+    await terminateNodes([third], "SIGTERM");
+    cpSync(third.dataDir, snapshot, { recursive: true });
+    await up();
+    await send(first, "DELETE", "gone?w=3");
+    await until(async () => {
+      const statuses = await Promise.all(nodes.map((node) => fetchAdmin<AdminStatus>(node, "status")));
+      return statuses.every(({ storage }) => storage.keys === 0);
+    });
+    await terminateNodes([second, third], "SIGKILL");
+    rmSync(third.dataDir, { recursive: true });
+    cpSync(snapshot, third.dataDir, { recursive: true });
+    harness.startOne(third, nodes, ENV);
+    assertRecommends(await untilIssue("stale_data"), /start the(?:se)? nodes/i);
+    await restoreHealth();
+  });
+
+  it("lost databases while a peer replica is down: fixed by running all other nodes", async () => {
+    await send(first, "PUT", "kept?w=3");
+    await terminateNodes([second, third], "SIGKILL");
+    for (const name of readdirSync(third.dataDir))
+      if (name.includes(".db")) rmSync(path.join(third.dataDir, name));
+    harness.startOne(third, nodes, ENV);
+    assertRecommends(await untilIssue("data_recovering"), /keep all other nodes running/);
+    await restoreHealth();
+  });
+
+  it("overload, a mismatched R, clock skew and a sibling explosion", async () => {
+    await terminateNodes([second, third], "SIGTERM");
+    harness.startOne(second, nodes, { ...ENV, DYNAMOKV_READ_QUORUM: "3" });
+    await up({ DYNAMOKV_MAX_REQUESTS: "1", NODE_OPTIONS: MINUTE_AHEAD });
+    for (let i = 0; i < 20; i++) await send(first, "PUT", "pile");
+    await until(async ({ health }) => {
+      await Promise.all(Array.from({ length: 10 }, () => send(third, "GET", "pile")));
+      return health.summary.includes("node-3 refused");
+    });
+    const getIssue = await doctor();
+    assertRecommends(getIssue("overloaded"), /add nodes, or give them more CPU/i);
+    assertRecommends(getIssue("sibling_explosion"), /read, merge and write back/);
+    expect(getIssue("config_mismatch").message).to.include("node-2 has R=3 W=2");
+    expect(getIssue("clock_skew").message).to.match(/^The clock of node-3 is .* ahead\.$/);
+    await terminateNodes([second, third], "SIGTERM");
+    await restoreHealth();
+  });
+
+  it("a ring change that waits for a dead node: fixed by `ring cancel`", async () => {
+    const fourth = harness.nodes(4)[3]!;
+    // With two of three nodes down there would be no majority, so kill the new node during its transfer
+    // instead.
+    for (let i = 0; i < 40; i++) await send(first, "PUT", `large-${i}`, "x".repeat(200_000));
+    harness.startOne(fourth, nodes, ENV);
+    await until((cluster) => cluster.nodes.filter(({ responded }) => responded).length === 4);
+    const join = harness.command(3, ["ring", "join", "node-4", "--yes"]);
+    await until(async () => "phase" in (await fetchAdmin<object>(first, "ring/changes/current")), 20);
+    await terminateNodes([fourth], "SIGKILL");
+    await untilIssue("node_down");
+    const change = await untilIssue("rebalancing");
+    expect(change.message).to.match(/It waits: .*node-4/);
+    assertRecommends(change, /`dynamokv ring cancel`/);
+    await assertFiring(
+      nodes,
+      [{ alertname: "rebalancing" }, { alertname: "node_down", node: "node-4" }],
+      STUCK_MINUTES,
+    );
+    expectCode(await harness.command(3, ["ring", "cancel"]), 0);
+    expectCode(await join, 1);
+    await until((cluster) => cluster.health.status === "ok" && cluster.change === null);
+    await assertFiring(nodes, [], STUCK_MINUTES);
+  });
+
+  it("a ring that was recovered with one node is under-replicated", async () => {
+    await terminateNodes([second, third], "SIGKILL");
+    await untilIssue("quorum_lost");
+    expectCode(await harness.command(1, ["ring", "recover", "--survivors", "node-1", "--yes"]), 0);
+    assertRecommends(await untilIssue("under_replicated"), /`dynamokv ring join`/);
+  });
+
+  it("split brain after a second recovery: fixed by rejoining the other nodes with empty disks", async () => {
+    await terminateNodes([first], "SIGKILL");
+    harness.startOne(second, nodes, ENV);
+    const secret = ["--secret-file", path.join(harness.directory, "cluster-secret")];
+    const recover = [
+      "ring",
+      "recover",
+      "--survivors",
+      "node-2",
+      "--yes",
+      "--admin",
+      `http://${second.admin}`,
+    ];
+    await untilUp(second);
+    expectCode(await dynamokv([...recover, ...secret]), 0);
+    harness.startOne(first, nodes, ENV);
+    await untilUp(first);
+    assertRecommends(await untilIssue("split_brain"), /let clients write to one side only/);
+    await terminateNodes([second], "SIGKILL");
+    for (const node of [second, third]) {
+      rmSync(node.dataDir, { recursive: true });
+      harness.startOne(node, nodes, ENV);
+    }
+    await until((cluster) => cluster.nodes.filter(({ state }) => state === "no_ring").length === 2);
+    expectCode(await harness.command(1, ["ring", "join", "node-2", "node-3", "--yes"]), 0);
+    await until(({ health }) => health.status === "ok");
+  });
+
+  async function up(env: Readonly<Record<string, string>> = {}): Promise<void> {
+    expectCode(await harness.upWith({ ...ENV, ...env }, "--nodes", "3"), 0);
+  }
+
+  async function restoreHealth(): Promise<void> {
+    await up();
+    await until(({ health }) => health.issues.length === 0);
+  }
+
+  async function doctor(): Promise<(code: HealthIssueCode) => HealthIssue> {
+    const { issues } = JSON.parse((await harness.command(3, ["doctor", "-o", "json"])).out) as ClusterHealth;
+    return (code) =>
+      issues.find((each) => each.code === code) ?? expect.fail(`no ${code} in ${JSON.stringify(issues)}`);
+  }
+
+  async function untilIssue(code: HealthIssueCode): Promise<HealthIssue> {
+    await until(({ health }) => health.issues.some((issue) => issue.code === code));
+    return (await doctor())(code);
+  }
+
+  async function until(
+    condition: (cluster: AdminCluster) => boolean | Promise<boolean>,
+    pollMs = POLL_MS,
+  ): Promise<void> {
+    const deadlineMs = performance.now() + MAX_WAIT_MS;
+    for (;;) {
+      await sleep(pollMs);
+      const cluster = await fetchAdmin<AdminCluster>(first, "cluster");
+      if (await condition(cluster)) return;
+      if (performance.now() > deadlineMs)
+        throw new Error(`timed out after ${MAX_WAIT_MS} ms; health: ${JSON.stringify(cluster.health)}`);
+    }
+  }
+});
+
+function untilUp(node: LocalNode): Promise<unknown> {
+  return retryUntilSuccess(() => fetchAdmin(node, "status"));
+}
+
+async function send(node: LocalNode, method: string, key: string, body = "x"): Promise<void> {
+  const response = await fetch(`http://${node.client}/v1/kv/carts/${key}`, {
+    method,
+    ...(method === "PUT" && { body }),
+  });
+  await response.arrayBuffer();
+}

@@ -1,0 +1,167 @@
+import { existsSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import path from "node:path";
+import { expect } from "chai";
+import { DynamoClient, type Entry } from "../../client/client.ts";
+import { entryToJson } from "../../client/entry.ts";
+import {
+  type CommandOptions,
+  type CommandRun,
+  expectCode,
+  LocalClusterHarness,
+} from "./local-cluster-harness.ts";
+
+const KEYS = 300;
+
+/** The commands for inspecting a cluster's data and moving it to another cluster. */
+describe("cluster: list, count, export, import and bench on real nodes", () => {
+  const clusters = { from: new LocalClusterHarness(), to: new LocalClusterHarness() };
+  const nodes = { from: 3, to: 5 };
+  const file = path.join(clusters.from.directory, "store.jsonl");
+  const clients = { from: clientOf("from"), to: clientOf("to") };
+
+  function clientOf(which: "from" | "to"): DynamoClient {
+    const endpoints = clusters[which].nodes(nodes[which]).map(({ client }) => client);
+    return new DynamoClient({ endpoints, timeoutMs: 20_000 });
+  }
+
+  function run(which: "from" | "to", args: readonly string[], options?: CommandOptions): Promise<CommandRun> {
+    return clusters[which].command(nodes[which], [...args, "--timeout-ms", "20000"], options);
+  }
+
+  before(async () => {
+    expectCode(await clusters.from.up("--nodes", "3"), 0);
+    expectCode(await clusters.to.up("--nodes", "5"), 0);
+    const puts = Array.from({ length: KEYS }, async (_, i) => {
+      const expiry = i % 7 === 0 ? { ttlSeconds: 3_600 } : {};
+      await clients.from.putBlind(i % 2 === 0 ? "even" : "odd", `k/${i}`, { i }, expiry);
+      if (i % 5 === 0)
+        await clients.from.putBlind(i % 2 === 0 ? "even" : "odd", `k/${i}`, `also ${i}`, expiry);
+    });
+    await Promise.all(puts);
+    await clients.from.putBlind("even", Buffer.from([0xff, 0x0a]), Buffer.from([0, 1]));
+    await clients.from.delete("odd", "k/1");
+  });
+  after(async () => {
+    for (const client of Object.values(clients)) client.close();
+    await Promise.all(Object.values(clusters).map((cluster) => cluster.remove()));
+  });
+
+  async function scanAll(client: DynamoClient): Promise<Map<string, Entry>> {
+    const contents = new Map<string, Entry>();
+    let after: string | undefined;
+    do {
+      const page = await client.scan({ after });
+      for (const entry of page.items) contents.set(nameOf(entry), entry);
+      after = page.next;
+    } while (after !== undefined);
+    return contents;
+  }
+
+  it("list, count and buckets report the stored keys", async () => {
+    const { out } = expectCode(await run("from", ["list", "odd", "--prefix", "k/29"]), 0);
+    expect(out).to.equal("k/29\nk/291\nk/293\nk/295\nk/297\nk/299\n");
+    expect(expectCode(await run("from", ["count"]), 0).out).to.equal(`${KEYS}\n`);
+    expect(expectCode(await run("from", ["buckets"]), 0).out).to.match(/^even +151\nodd +149\n$/m);
+  });
+
+  it("a killed export resumes and contains every key exactly once", async () => {
+    const kill = () => run("from", ["export", file], { killWhen: () => existsSync(`${file}.part`) });
+    let killed = await kill();
+    // If this process stalls, the export may finish before the signal arrives.
+    for (let tries = 1; tries < 5 && existsSync(file); tries++) {
+      rmSync(file);
+      killed = await kill();
+    }
+    expect([killed.code, existsSync(file)]).to.deep.equal([null, false]);
+    expectCode(await run("from", ["export", file]), 0);
+    const names = readFileSync(file, "utf8")
+      .trimEnd()
+      .split("\n")
+      .map((line) => JSON.parse(line) as { bucket: string; key: string })
+      .map(({ bucket, key }) => `${bucket}/${key}`);
+    expect([names.length, new Set(names).size]).to.deep.equal([KEYS, KEYS]);
+  });
+
+  it("a killed import can be rerun, and restores all values, content types and expiry times without duplicates", async () => {
+    let hasStarted = false;
+    const polling = (async () => {
+      // Scan keys only, because a scan with values would be throttled until the import had finished.
+      while (!hasStarted) hasStarted = (await clients.to.scanKeys({ limit: 1 })).items.length > 0;
+    })();
+    const killed = await run("to", ["import", file], { killWhen: () => hasStarted });
+    await polling;
+    expect(killed.code).to.equal(null);
+    expectCode(await run("to", ["import", file]), 0);
+    const [imported, original] = [await scanAll(clients.to), await scanAll(clients.from)];
+    expect(imported.size).to.equal(KEYS);
+    for (const [name, entry] of original) {
+      expect(valuesOf(imported.get(name)!), name).to.deep.equal(valuesOf(entry));
+      // The remaining TTL is rounded up to whole seconds and counts from the arrival of the put.
+      const [importedExpiry, originalExpiry] = [imported.get(name)!, entry].map(
+        ({ siblings }) => siblings[0]!.expires?.getTime() ?? 0,
+      );
+      expect(Math.abs(importedExpiry! - originalExpiry!), name).to.be.lessThan(120_000);
+    }
+  });
+
+  it("an import completes a partially imported key but does not reopen a resolved conflict", async () => {
+    const toSibling = (value: string) => ({
+      value: Buffer.from(value).toString("base64"),
+      contentType: "text/plain",
+      modified: "2026-01-01T00:00:00.000Z",
+    });
+    const importValues = async (...values: string[]): Promise<string> => {
+      const partialFile = path.join(clusters.to.directory, "some.jsonl");
+      writeFileSync(
+        partialFile,
+        JSON.stringify({ bucket: "half", key: "k", siblings: values.map(toSibling) }),
+      );
+      return expectCode(await run("to", ["import", partialFile]), 0).out;
+    };
+    // This is the state after an import that was killed between the two values.
+    await importValues("one");
+    expect(await importValues("one", "two")).to.equal("imported 1 keys\n");
+    expect((await clients.to.get("half", "k")).siblings).to.have.length(2);
+    await clients.to.update("half", "k", () => "one", { contentType: "text/plain" });
+    expect(await importValues("one", "two")).to.include("1 have other values");
+    await clients.to.delete("half", "k");
+  });
+
+  it("a repeated import does not resurrect merged or deleted values", async () => {
+    await clients.to.update("even", "k/0", () => "merged");
+    await clients.to.delete("odd", "k/5");
+    const { out } = expectCode(await run("to", ["import", file, "-o", "json"]), 0);
+    expect(JSON.parse(out)).to.include({ stored: 0, same: KEYS - 2, changed: 1, deleted: 1 });
+    expect((await clients.to.get("even", "k/0")).text()).to.equal("merged");
+    expect((await clients.to.get("odd", "k/5")).exists).to.equal(false);
+  });
+
+  it("a backup taken while a node is down includes the writes that the node missed", async () => {
+    expectCode(await clusters.from.local("stop", "node-3"), 0);
+    const written = Array.from({ length: 100 }, (_, i) => clients.from.putBlind("late", `k${i}`, { i }));
+    await Promise.all(written);
+    const location = path.join(clusters.from.directory, "backups");
+    const { out } = expectCode(await run("from", ["backup", "--to", location, "-o", "json"]), 0);
+    expect(JSON.parse(out)).to.include({ keys: KEYS + 100, complete: true });
+    const restore = ["restore", "--from", location, "--bucket", "late"];
+    expect(expectCode(await run("to", restore), 0).out).to.equal("restored 100 keys\n");
+    expectCode(await clusters.from.up(), 0);
+  });
+
+  it("bench generates load without errors", async () => {
+    const { out } = expectCode(await run("from", ["bench", "--seconds", "1", "-o", "json"]), 0);
+    const { gets, puts } = JSON.parse(out) as Record<"gets" | "puts", { perSecond: number }>;
+    expect(Math.min(gets.perSecond, puts.perSecond)).to.be.greaterThan(0);
+  });
+});
+
+function nameOf(entry: Entry): string {
+  const { bucket, key } = entryToJson(entry);
+  return `${bucket}/${key}`;
+}
+
+function valuesOf({ siblings }: Entry): readonly string[] {
+  return siblings
+    .map(({ bytes, contentType }) => `${contentType} ${Buffer.from(bytes).toString("base64")}`)
+    .sort();
+}

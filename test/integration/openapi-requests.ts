@@ -1,0 +1,103 @@
+import { expect } from "chai";
+import { SIBLINGS_TYPE } from "../../common/api/http.ts";
+import type { ValidatingClient } from "./validating-client.ts";
+
+/**
+ * Calls every operation of both ports at least once. Requests that would change the ring are chosen to be
+ * rejected.
+ */
+
+const KEY = "/v1/kv/{bucket}/{key}";
+
+export async function exerciseClientApi(api: ValidatingClient): Promise<void> {
+  const target = "/v1/kv/documented/a%2Fb";
+  const acceptSiblings = { headers: { Accept: SIBLINGS_TYPE } };
+  await api.request(["get", KEY], { target, status: 404 });
+  await api.request(["get", KEY], { target, status: 200, ...acceptSiblings });
+  await api.request(["put", KEY], { target: `${target}?ttl_s=600&max_age_s=6000`, status: 204, body: "one" });
+  await api.request(["get", KEY], { target, status: 200 });
+  await api.request(["patch", KEY], { target: `${target}?ttl_s=1200`, status: 204 });
+  await api.request(["put", KEY], { target, status: 204, body: "two" });
+  await api.request(["get", KEY], { target, status: 300 });
+  const document = await api.request(["get", KEY], { target, status: 200, ...acceptSiblings });
+  expect(document).to.have.nested.property("siblings.length", 2);
+  await api.request(["get", KEY], { target: `${target}?w=x`, status: 400 });
+  await api.request(["get", "/v1/kv/{bucket}"], { target: "/v1/kv/documented?limit=1", status: 200 });
+  await api.request(["get", "/v1/scan"], { target: "/v1/scan?bucket=documented", status: 200 });
+  await api.request(["get", "/v1/scan"], { target: "/v1/scan?values=false&limit=1", status: 200 });
+  const operations = [
+    { op: "get", bucket: "documented", key: "a%2Fb" },
+    { op: "put", bucket: "documented", key: "c", value: "", ttlSeconds: 60 },
+    { op: "renew", bucket: "documented", key: "nothing", ttlSeconds: 60 },
+    { op: "delete", bucket: "documented", key: "d", context: "x" },
+  ];
+  await api.request(["post", "/v1/batch"], { status: 200, body: JSON.stringify({ operations }) });
+  await api.request(["delete", KEY], { target, status: 204 });
+  const table = await api.request(["get", "/v1/ring"], { status: 200 });
+  expect([...api.calledOperations]).to.have.members(api.operations);
+  // Negative control: validation must detect an undocumented field.
+  const incompleteSchema = { type: "object", properties: { epoch: { type: "integer" } } };
+  expect(api.differences(incompleteSchema, table)).to.not.deep.equal([]);
+}
+
+export async function exerciseAdminApi(api: ValidatingClient): Promise<void> {
+  const get = (path: string, target = path): Promise<unknown> =>
+    api.request(["get", path], { target, status: 200 });
+  await get("/livez");
+  await get("/readyz");
+  await get("/metrics");
+  await get("/admin/v1/cluster", "/admin/v1/cluster?owners=true");
+  await get("/admin/v1/status");
+  await get("/admin/v1/status", "/admin/v1/status?node=node-2");
+  await get("/admin/v1/history");
+  const { members } = (await get("/admin/v1/members")) as { members: { id: string; self: boolean }[] };
+  const ring = (await get("/admin/v1/ring")) as { epoch: number; generation: number };
+  await get("/admin/v1/partitions");
+  await get("/admin/v1/ring/changes/current");
+  await get("/v1/scan", "/v1/scan?values=false");
+  await get("/v1/kv/{bucket}", "/v1/kv/documented");
+  const target = "/v1/kv/documented/c";
+  for (const [method, body] of [
+    ["put", "new"],
+    ["delete", undefined],
+  ] as const) {
+    const { context } = (await get(KEY, target)) as { context: string };
+    await api.request([method, KEY], {
+      target,
+      status: 204,
+      headers: { "X-Dynamo-Context": context },
+      ...(body !== undefined && { body }),
+    });
+  }
+  await get(`/admin/v1/preference-list/{bucket}/{key}`, "/admin/v1/preference-list/documented/c");
+  await get(`/admin/v1/replica/{bucket}/{key}`, "/admin/v1/replica/documented/c");
+  const post = (path: string, status: number, body?: object): Promise<unknown> =>
+    api.request(["post", path], { status, ...(body === undefined ? {} : { body: JSON.stringify(body) }) });
+  await post("/admin/v1/anti-entropy", 200);
+  const all = "/admin/v1/anti-entropy?all=true";
+  await api.request(["post", "/admin/v1/anti-entropy"], { target: all, status: 202 });
+  await post("/admin/v1/stale-data/accept", 200);
+  const { id } = members.find(({ self }) => !self)!;
+  await post("/admin/v1/identity", 409, { id });
+  await post("/admin/v1/ring/bootstrap", 409, {
+    clusterId: "another",
+    members: members.map((member) => member.id),
+  });
+  const { epoch, generation } = ring;
+  await post("/admin/v1/ring/plan", 409, { type: "leave", leaving: [id] });
+  await post("/admin/v1/ring/changes", 409, { changeId: "c", epoch, type: "leave", leaving: [id] });
+  await post("/admin/v1/ring/changes/cancel", 409, { changeId: "c" });
+  await post("/admin/v1/ring/recover", 409, {
+    survivors: members.map((member) => member.id),
+    generation,
+    epoch,
+  });
+  const buckets = [{ name: "documented", ttlSeconds: 60 }];
+  await api.request(["put", "/admin/v1/buckets"], { status: 200, body: JSON.stringify({ epoch, buckets }) });
+  await get("/admin/v1/buckets");
+  await get("/admin/v1/ring");
+  const access = ["/admin/v1/access", { "If-Match": '"0"' }] as const;
+  const rules = (await get(access[0])) as object;
+  await api.request(["put", access[0]], { status: 200, body: JSON.stringify(rules), headers: access[1] });
+  expect([...api.calledOperations]).to.have.members(api.operations);
+}

@@ -1,0 +1,106 @@
+import { once } from "node:events";
+import { writeFileSync } from "node:fs";
+import path from "node:path";
+import { connect } from "node:tls";
+import { expect } from "chai";
+import { adminTokenFrom } from "../../cli/secrets.ts";
+import { AdminClient } from "../../client/admin.ts";
+import { DynamoClient } from "../../client/client.ts";
+import { generateCa } from "../../operator/controller/secrets.ts";
+import { certificate } from "../certificates.ts";
+import { SingleNode } from "./single-node.ts";
+
+/**
+ * A node's listeners as the operator configures them: TLS, plus plaintext listeners for what does not need
+ * it.
+ */
+describe("cluster: TLS and plaintext listeners", () => {
+  const node = new SingleNode();
+  const at = (offset: number): string => `127.0.0.1:${node.clientPort + offset}`;
+  let ca: string;
+
+  before(async () => {
+    const issuer = await generateCa("lone");
+    ca = issuer.certificate;
+    const file = path.join(node.directory, "issuer.pem");
+    writeFileSync(file, issuer.certificate + issuer.key);
+    const userCertificate = certificate("first");
+    await node.spawn({
+      settings: {
+        "client-listen": at(3),
+        "plaintext-client-listen": at(0),
+        "admin-listen": at(4),
+        "console-listen": at(1),
+        "redis-listen": at(6),
+        "probe-listen": at(5),
+        "tls-issuer-file": file,
+        "tls-names": "kv.test",
+        "tls-certificate-file": userCertificate.certFile,
+        "tls-key-file": userCertificate.keyFile,
+      },
+    });
+    // Uses the plaintext listeners.
+    await node.waitUntilServing();
+  });
+  after(() => node.remove());
+
+  const fetchText = async (url: string): Promise<[number, string]> => {
+    const response = await fetch(url);
+    return [response.status, await response.text()];
+  };
+
+  it("serve clients over TLS, and in plaintext where that is enabled", async () => {
+    const client = new DynamoClient({ endpoints: [`https://${at(3)}`], ca, retries: 0 });
+    await client.putBlind("carts", "ada", "apples");
+    expect((await client.get("carts", "ada")).text()).to.equal("apples");
+    expect((await node.client.get("carts", "ada")).text()).to.equal("apples");
+    client.close();
+  });
+
+  it("require the token for every admin read, even from a client that trusts the CA", async () => {
+    const endpoint = `https://${at(4)}`;
+    const token = await adminTokenFrom(path.join(node.directory, "secret"));
+    const authenticated = new AdminClient({ endpoint, token, ca, timeoutMs: 30_000, servername: "kv.test" });
+    expect((await authenticated.status()).state).to.equal("serving");
+    authenticated.close();
+    const anonymous = new AdminClient({ endpoint, ca, timeoutMs: 30_000 });
+    expect((await anonymous.readiness()).ready).to.equal(true);
+    for (const request of [
+      () => anonymous.status(),
+      () => anonymous.members(),
+      () => anonymous.preferenceList("a", "b"),
+    ])
+      expect(await request().catch(String)).to.contain("admin reads over TLS need Authorization");
+    anonymous.close();
+  });
+
+  it("serve only probes and metrics on the plaintext probe listener", async () => {
+    expect((await fetchText(`http://${at(5)}/readyz`))[0]).to.equal(200);
+    expect((await fetchText(`http://${at(5)}/metrics`))[1])
+      .to.contain("dynamokv_node_ready 1")
+      .and.to.match(/^dynamokv_http_connections_total [1-9]/m);
+    for (const other of ["/admin/v1/status", "/v1/kv/carts", "/console/", "/metrics/../admin/v1/ring"]) {
+      const [status, text] = await fetchText(`http://${at(5)}${other}`);
+      expect([status, text.includes("tls_required")], other).to.deep.equal([403, true]);
+    }
+  });
+
+  it("present the user-supplied certificate to clients that request a different server name", async () => {
+    const fetchCommonName = async (offset: number, servername: string): Promise<unknown> => {
+      const port = node.clientPort + offset;
+      const socket = connect({ port, host: "127.0.0.1", servername, rejectUnauthorized: false });
+      await once(socket, "secureConnect");
+      const { subject } = socket.getPeerCertificate();
+      socket.destroy();
+      return subject.CN;
+    };
+    expect(await fetchCommonName(3, "kv.test")).to.equal("dynamokv");
+    expect(await fetchCommonName(3, "outside.example")).to.equal("first");
+    expect(await fetchCommonName(6, "outside.example"), "Redis clients").to.equal("first");
+    expect(await fetchCommonName(4, "outside.example")).to.equal("dynamokv");
+  });
+
+  it("all close when the node stops", async () => {
+    expect(await node.terminate()).to.equal(0);
+  });
+});

@@ -1,0 +1,37 @@
+/**
+ * Invalid bucket, backup and restore settings. Each entry has a description, the spec and the expected error.
+ */
+export const INVALID_DATA_SPECS: readonly (readonly [string, object, string])[] = [
+  [
+    "a maximum age below the TTL",
+    { size: 3, buckets: [{ name: "sessions", ttlSeconds: 60, maxAgeSeconds: 59 }] },
+    "maxAgeSeconds requires ttlSeconds and must be at least ttlSeconds",
+  ],
+  [
+    "duplicate settings for one bucket",
+    { size: 3, buckets: [{ name: "a" }, { name: "a" }] },
+    "Duplicate value",
+  ],
+  [
+    "a backup without a destination",
+    { size: 3, backup: { schedule: "@daily", destination: {} } },
+    "backup.destination requires exactly one",
+  ],
+  [
+    "a restore without a source",
+    { size: 3, restoreFrom: {} },
+    "restoreFrom requires exactly one of s3 and volumeClaim",
+  ],
+  [
+    "a private key in place of a public key",
+    {
+      size: 3,
+      backup: {
+        schedule: "@daily",
+        destination: { volumeClaim: "a" },
+        encryptionRecipients: ["MC4CAQAwBQYDK2VuBCIEI"],
+      },
+    },
+    "spec.backup.encryptionRecipients[0] in body should match",
+  ],
+];

@@ -1,0 +1,142 @@
+import { covers } from "../../../node/core/version/vector-clock.ts";
+import type { NodeId } from "../../../node/core/node-id.ts";
+import type { PreferenceList } from "../../../node/core/ring/ring.ts";
+import type { KnownDot } from "../workload/dot-registry.ts";
+import type { SimulatedHost } from "../world/simulated-host.ts";
+import { readDurableRecords } from "./durable-records.ts";
+
+export interface DataLossCheckerDeps {
+  hosts(): readonly SimulatedHost[];
+  host(node: NodeId): SimulatedHost;
+  keys(): readonly string[];
+  dotsOf(key: string): readonly KnownDot[];
+  preferenceList(key: string): PreferenceList;
+  hasLostData(node: NodeId): boolean;
+  /** The hash of the latest active ring. Under a different ring, the lost keys have different owners. */
+  currentRingHash(): string;
+  /** Whether all nodes have been up, connected and free of disruptions for this long. */
+  isStableFor(durationMs: number): boolean;
+  /**
+   * Whether this node's Merkle tree was corrupted, in which case anti-entropy may have missed rows that
+   * differ.
+   */
+  isTreeCorrupt(node: NodeId): boolean;
+  reportViolation(kind: "recovered_too_early", detail: string): void;
+  /** Called when a lost write is checked on a node that reports the end of its recovery. */
+  onChecked(): void;
+}
+
+/**
+ * I13, second half: a replica that lost its data does not count toward read quorums until it has recovered,
+ * so earlier guarantees still hold. If N-R+1 owners, including the one that lost it, had a write before the
+ * loss, a read from R replicas still returns it.
+ *
+ * A node must detect an emptied database by itself. A rollback to an older database can be detected only if
+ * another node remembers what is missing, so that case is checked only if no other node has restarted.
+ */
+export class DataLossChecker {
+  readonly #deps: DataLossCheckerDeps;
+  /**
+   * By key: the dots that an owner had just before it lost data, and the owners that had them at the time.
+   */
+  readonly #lostDots = new Map<string, LostDot[]>();
+  /** Nodes that lost individual rows. Only the scrub detects that, after some delay. */
+  readonly #nodesWithLostRows = new Set<NodeId>();
+
+  constructor(deps: DataLossCheckerDeps) {
+    this.#deps = deps;
+  }
+
+  /** Must be called just before a host loses its data.db. */
+  onDatabaseLoss(affectedNode: NodeId, how: LostDot["how"]): void {
+    const { host, keys, dotsOf: fetchDots, preferenceList } = this.#deps;
+    if (how === "rolled back") this.#markLossesRolledBack(affectedNode);
+    for (const key of keys()) {
+      const { owners } = preferenceList(key);
+      if (!owners.includes(affectedNode)) continue;
+      const replicas = owners.map((owner) => ({ owner, record: readDurableRecords(host(owner), key).data }));
+      for (const knownDot of fetchDots(key)) {
+        const holders = replicas
+          .filter(({ record }) => record !== undefined && covers(record.vectorClock, knownDot.dot))
+          .map(({ owner }) => owner);
+        if (!holders.includes(affectedNode) || holders.length < 2) continue;
+        const lostDots = this.#lostDots.get(key);
+        const lostDot = { knownDot, how, affectedNode, holders, ring: this.#deps.currentRingHash() };
+        if (lostDots === undefined) this.#lostDots.set(key, [lostDot]);
+        else lostDots.push(lostDot);
+      }
+    }
+  }
+
+  /** A restored older database does not contain the node's record of its earlier data losses. */
+  #markLossesRolledBack(affectedNode: NodeId): void {
+    for (const [key, lostDots] of this.#lostDots) {
+      const rolledBack = lostDots.map((lostDot) =>
+        lostDot.affectedNode === affectedNode ? { ...lostDot, how: "rolled back" as const } : lostDot,
+      );
+      this.#lostDots.set(key, rolledBack);
+    }
+  }
+
+  /** Called when a host loses a row or one of its rows is corrupted. */
+  onRowLoss(host: NodeId): void {
+    this.#nodesWithLostRows.add(host);
+  }
+
+  /**
+   * Called when a node reports that it has recovered. It must have every lost write that an intact peer
+   * replica had throughout. Reads rarely expose an error here, because hints or another anti-entropy exchange
+   * soon deliver the rest.
+   */
+  onRecovered(affectedNode: NodeId): void {
+    const { host, hasLostData, isTreeCorrupt, reportViolation, onChecked } = this.#deps;
+    if (this.#nodesWithLostRows.has(affectedNode) || isTreeCorrupt(affectedNode)) return;
+    for (const [key, lostDots] of this.#lostDots) {
+      const record = readDurableRecords(host(affectedNode), key).data;
+      for (const { knownDot, holders, affectedNode: lostOn, ring } of lostDots) {
+        const intactHolders = holders.filter((holder) => !hasLostData(holder) && !isTreeCorrupt(holder));
+        if (lostOn !== affectedNode || intactHolders.length === 0 || ring !== this.#deps.currentRingHash())
+          continue;
+        onChecked();
+        if (record !== undefined && covers(record.vectorClock, knownDot.dot)) continue;
+        const holderNames = intactHolders.map((holder) => holder.slice(-2)).join(" ");
+        const detail = `${affectedNode.slice(-2)} finished recovery but lacks ${knownDot.writeId} of ${key}, which ${holderNames} had`;
+        reportViolation("recovered_too_early", detail);
+      }
+    }
+  }
+
+  /** Returns the dots that a read of this key starting now must cover, even though an owner has lost them. */
+  guaranteedDots(key: string, minHolders: number): KnownDot[] {
+    const { hosts, hasLostData, isStableFor, preferenceList } = this.#deps;
+    const lostDots = this.#lostDots.get(key);
+    if (lostDots === undefined) return [];
+    const affectedOwners = preferenceList(key).owners.filter(hasLostData);
+    // If two owners lost data, one of them may have recovered from the other.
+    if (affectedOwners.length > 1 || affectedOwners.some((owner) => this.#nodesWithLostRows.has(owner)))
+      return [];
+    return lostDots
+      .filter(({ holders, how, affectedNode, ring }) => {
+        if (ring !== this.#deps.currentRingHash()) return false;
+        const havePeersStayedUp = hosts().every(
+          ({ id, incarnation }) => id === affectedNode || incarnation?.number === 1,
+        );
+        return (
+          holders.length >= minHolders && (how === "emptied" || (havePeersStayedUp && isStableFor(STABLE_MS)))
+        );
+      })
+      .map(({ knownDot }) => knownDot);
+  }
+}
+
+/** Long enough for every peer to notify a restarted node of the writes that it had acknowledged. */
+const STABLE_MS = 3_000;
+
+interface LostDot {
+  readonly knownDot: KnownDot;
+  readonly affectedNode: NodeId;
+  readonly how: "emptied" | "rolled back";
+  /** The owners that had the dot, including the one that lost it. */
+  readonly holders: readonly NodeId[];
+  readonly ring: string;
+}

@@ -1,0 +1,177 @@
+import { removableAt, type KeyRecord } from "../../../node/core/version/record.ts";
+import {
+  type VectorClock,
+  covers,
+  emptyVectorClock,
+  includes,
+  join,
+  sameDot,
+} from "../../../node/core/version/vector-clock.ts";
+import { formatDot } from "../workload/dot-registry.ts";
+import type { WriteOperation } from "../workload/history.ts";
+import type { SimulatedHost } from "../world/simulated-host.ts";
+import { WALL_ORIGIN_MS } from "../world/skewed-clock.ts";
+import { decodeValidRecord } from "./valid-record.ts";
+
+export interface ExpiryCheckerDeps {
+  hosts(): readonly SimulatedHost[];
+  /** Virtual time. */
+  nowMs(): number;
+  changesRing(): boolean;
+  /** Whether values in this schedule expire. */
+  hasExpiry(): boolean;
+  write(id: string): WriteOperation | undefined;
+  wasRetried(id: string): boolean;
+  reportViolation(kind: "purgeable_too_early", detail: string): void;
+}
+
+/**
+ * Checks records that the expiry sweep purges. Once a record is purgeable, no disk needs to store it, so the
+ * other checkers treat it as present on every node (durable-records.ts). At that time, no disk may hold a
+ * visible value that the record superseded. A later renewal of the record's own value may still exist
+ * elsewhere.
+ */
+export class ExpiryChecker {
+  readonly #deps: ExpiryCheckerDeps;
+  readonly #purgeable = new Map<
+    string,
+    { readonly vectorClock: VectorClock; readonly writes: ReadonlySet<string> }
+  >();
+  #lastPollMs = Number.NEGATIVE_INFINITY;
+  #areClocksValid = true;
+
+  constructor(deps: ExpiryCheckerDeps) {
+    this.#deps = deps;
+  }
+
+  /** The cluster time that the nodes should agree on. */
+  get timeMs(): number {
+    return medianTimeMs(this.#deps.hosts(), this.#deps.nowMs());
+  }
+
+  /** False once half of the wall clocks have jumped, after which expiry guarantees do not apply. */
+  get areClocksValid(): boolean {
+    const hosts = this.#deps.hosts();
+    const skewedHosts = hosts.filter(hasClockJumped);
+    this.#areClocksValid &&=
+      2 * skewedHosts.length < hosts.length && (skewedHosts.length === 0 || !this.#deps.changesRing());
+    return this.#areClocksValid;
+  }
+
+  /**
+   * Whether, in addition, every running node has sampled enough clocks. A node starts with only its own, and
+   * while other nodes are down or not yet connected, half of the clocks that it samples can be wrong.
+   */
+  get isClusterTimeReliable(): boolean {
+    const running = this.#deps.hosts().flatMap((host) => (host.node === undefined ? [] : host));
+    const hasCorrectMajority = 2 * running.filter(hasClockJumped).length < running.length;
+    const clocks = running.map(({ node }) => node!.clusterClock);
+    if (!hasCorrectMajority || !this.areClocksValid || !clocks.every((clock) => clock.isReliable()))
+      return false;
+    return !this.#deps.hosts().some(hasClockJumped) || clocks.every((clock) => clock.hasAllSamples());
+  }
+
+  isPurgeable(record: KeyRecord): boolean {
+    const purgeAtMs = removableAt(record);
+    return purgeAtMs <= this.timeMs || (purgeAtMs < Infinity && !this.areClocksValid);
+  }
+
+  /**
+   * Whether the result of this write may have expired by now. A delete expires with the values that it
+   * superseded, which can happen immediately, before `poll` notices, if the clocks are wrong.
+   */
+  mayHaveExpired(writeId: string): boolean {
+    const write = this.#deps.write(writeId);
+    if (write?.kind === "delete") return this.#deps.hasExpiry() && !this.areClocksValid;
+    if (write?.ttlMs === undefined) return false;
+    const { expiresAtMs, invokedMs, ttlMs } = write;
+    // Without a response it is unknown which clock set the expiry time, and a node that has just started uses
+    // only its own.
+    const hasExpired =
+      expiresAtMs === undefined
+        ? invokedMs + ttlMs <= this.#deps.nowMs() + MAX_TIME_ERROR_MS ||
+          this.#deps.hosts().some(hasClockJumped)
+        : expiresAtMs <= this.timeMs + MAX_TIME_ERROR_MS;
+    return hasExpired || !this.areClocksValid;
+  }
+
+  vectorClockAt(rowKey: string): VectorClock {
+    return this.#purgeable.get(rowKey)?.vectorClock ?? emptyVectorClock;
+  }
+
+  /** The IDs of the writes that were in the record when it became purgeable. */
+  writesAt(rowKey: string): ReadonlySet<string> {
+    return this.#purgeable.get(rowKey)?.writes ?? new Set();
+  }
+
+  /**
+   * Call this frequently. It scans all disks once per second, long before a node purges an expired record.
+   */
+  poll(): void {
+    const nowMs = this.#deps.nowMs();
+    if (nowMs - this.#lastPollMs < POLL_INTERVAL_MS) return;
+    this.#lastPollMs = nowMs;
+    for (const { disk } of this.#deps.hosts())
+      for (const { rows } of [disk.data, disk.hints])
+        for (const [rowKey, row] of rows) {
+          const record = decodeValidRecord(row);
+          if (record !== undefined && this.isPurgeable(record)) this.#markPurgeable(rowKey, record);
+        }
+  }
+
+  #markPurgeable(rowKey: string, record: KeyRecord): void {
+    const before = this.#purgeable.get(rowKey);
+    const writes = new Set([...(before?.writes ?? []), ...record.siblings.map(({ requestId }) => requestId)]);
+    if (before !== undefined && includes(before.vectorClock, record.vectorClock)) {
+      if (writes.size === before.writes.size) return;
+    }
+    const vectorClock = join(before?.vectorClock ?? emptyVectorClock, record.vectorClock);
+    this.#purgeable.set(rowKey, { vectorClock, writes });
+    markPurged(this.#deps.hosts(), rowKey, vectorClock);
+    for (const { id, disk } of this.#deps.hosts())
+      for (const { rows } of [disk.data, disk.hints]) {
+        const row = rows.get(rowKey);
+        const value = row && this.#findSupersededValue(record, decodeValidRecord(row));
+        if (value === undefined) continue;
+        const detail = `${id.slice(-2)} holds ${value}, which outlives the record that superseded it`;
+        this.#deps.reportViolation("purgeable_too_early", detail);
+      }
+  }
+
+  #findSupersededValue(record: KeyRecord, stored: KeyRecord | undefined): string | undefined {
+    const purgeAtMs = removableAt(record);
+    const value = stored?.siblings.find(
+      ({ dot, tombstone, lifetime, requestId }) =>
+        !tombstone &&
+        lifetime.expiresAtMs > purgeAtMs &&
+        covers(record.vectorClock, dot) &&
+        !record.siblings.some((sibling) => sameDot(sibling.dot, dot)) &&
+        // A retried write may have two dots, each with its own expiry time.
+        !this.#deps.wasRetried(requestId),
+    );
+    return value && `${value.requestId} (${formatDot(value.dot)})`;
+  }
+}
+
+/** Whether this host's wall clock has jumped. */
+export function hasClockJumped({ hardwareClock }: SimulatedHost): boolean {
+  return Math.abs(hardwareClock.wallOffsetMs) > MAX_WALL_ERROR_MS;
+}
+
+const POLL_INTERVAL_MS = 1_000;
+/** The maximum initial offset of a wall clock (cluster.ts). */
+const MAX_WALL_ERROR_MS = 5_000;
+/** The maximum difference in cluster time between two nodes, given that clock samples can be delayed. */
+export const MAX_TIME_ERROR_MS = 10_000;
+
+/** Records that no disk needs to store the writes covered by this vector clock anymore. */
+export function markPurged(hosts: readonly SimulatedHost[], rowKey: string, vectorClock: VectorClock): void {
+  for (const { purgedClocks } of hosts)
+    purgedClocks.set(rowKey, join(purgedClocks.get(rowKey) ?? emptyVectorClock, vectorClock));
+}
+
+/** Computes the cluster time that the nodes should agree on: the lower median of all wall clocks. */
+function medianTimeMs(hosts: readonly SimulatedHost[], nowMs: number): number {
+  const offsets = hosts.map(({ hardwareClock }) => hardwareClock.wallOffsetMs).sort((a, b) => a - b);
+  return WALL_ORIGIN_MS + nowMs + offsets[(offsets.length - 1) >> 1]!;
+}

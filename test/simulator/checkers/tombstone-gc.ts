@@ -1,0 +1,184 @@
+import type { StoredRow } from "../../../node/core/ports/database.ts";
+import { TOMBSTONE_GC } from "../../../node/core/repair/gc-protocol.ts";
+import { decodeEnvelope, decodeRequest, KIND } from "../../../node/core/rpc/messages.ts";
+import { isDead } from "../../../node/core/version/gc.ts";
+import {
+  finalExpiry,
+  isRemovedByExpiry,
+  isTombstone,
+  type KeyRecord,
+} from "../../../node/core/version/record.ts";
+import {
+  type VectorClock,
+  covers,
+  emptyVectorClock,
+  includes,
+  join,
+} from "../../../node/core/version/vector-clock.ts";
+import { formatDot } from "../workload/dot-registry.ts";
+import { type Changes, toRowKey } from "../world/simulated-disk.ts";
+import type { SimulatedHost } from "../world/simulated-host.ts";
+import { markPurged, hasClockJumped } from "./expiry.ts";
+import { decodeValidRecord } from "./valid-record.ts";
+
+export interface TombstoneGcCheckerDeps {
+  hosts(): readonly SimulatedHost[];
+  /** Whether the expiry sweep may purge this record by now, in which case it needs no GC round. */
+  isPurgeable(record: KeyRecord): boolean;
+  /** Cluster time. */
+  timeMs(): number;
+  changesRing(): boolean;
+  /** The time since the disk lost data or was rolled back. Infinity if that never happened. */
+  msSinceDataLoss(host: SimulatedHost): number;
+  reportViolation(kind: "tombstone_purged_too_early" | "purged_value_resurrected", detail: string): void;
+  /** Called when a key is written again after part of its history was purged. */
+  onWriteAfterPurge(): void;
+}
+
+/**
+ * I3 for tombstone GC. When the first purge request for a deleted key is sent, no disk may hold a value that
+ * the tombstone deleted, and no disk may store one later. The other checkers treat purged writes as present
+ * on every node (durable-records.ts).
+ */
+export class TombstoneGcChecker {
+  readonly #deps: TombstoneGcCheckerDeps;
+  readonly #purged = new Map<string, PurgedWrites>();
+  #purgeCount = 0;
+
+  constructor(deps: TombstoneGcCheckerDeps) {
+    this.#deps = deps;
+  }
+
+  /** The number of purges so far. */
+  get purgeCount(): number {
+    return this.#purgeCount;
+  }
+
+  /** The vector clock of everything that was purged from this row. */
+  vectorClockAt(rowKey: string): VectorClock {
+    return this.#purged.get(rowKey)?.vectorClock ?? emptyVectorClock;
+  }
+
+  /** The IDs of the deletes whose tombstones were purged from this row. */
+  writesAt(rowKey: string): ReadonlySet<string> {
+    return this.#purged.get(rowKey)?.writes ?? new Set();
+  }
+
+  /** Inspects an outgoing message and returns whether it is a purge request. */
+  onSend(message: Uint8Array): boolean {
+    if (message[0] !== KIND.tombstone_gc) return false;
+    const { request } = decodeRequest(TOMBSTONE_GC, decodeEnvelope(message));
+    if (request.kind !== "purge") return false;
+    for (const row of request.rows)
+      if (isDead(row))
+        this.#recordPurge(toRowKey(row.position), row.vectorClock, this.#deleteIdsAt(row.position));
+    return true;
+  }
+
+  /** Must be called before the changes are applied to the file. */
+  onDataCommit(host: SimulatedHost, changes: Changes): void {
+    for (const [rowKey, row] of changes) {
+      const before = host.disk.data.rows.get(rowKey);
+      const record = before && decodeValidRecord(before);
+      // A single-node cluster purges without sending a request, so deleted rows count as purges too. If the
+      // ring changes, nodes also delete rows that they no longer own, so deletions then count only on a sole
+      // member.
+      const members = host.node?.ring.current()?.members ?? [];
+      const countsAsPurge = !this.#deps.changesRing() || (members.length === 1 && members[0]!.id === host.id);
+      const isDeleted = row === undefined && record !== undefined && !this.#deps.isPurgeable(record);
+      if (countsAsPurge && isDeleted && isTombstone(record))
+        this.#recordPurge(rowKey, record.vectorClock, listDeleteIds(record));
+      this.#checkRow(host, rowKey, row);
+    }
+  }
+
+  onHintsCommit(host: SimulatedHost, changes: Changes): void {
+    for (const [rowKey, row] of changes) this.#checkRow(host, rowKey, row);
+  }
+
+  #recordPurge(rowKey: string, vectorClock: VectorClock, writes: Iterable<string>): void {
+    const before = this.#purged.get(rowKey);
+    if (before !== undefined && includes(before.vectorClock, vectorClock)) return;
+    const purged = {
+      vectorClock: before === undefined ? vectorClock : join(before.vectorClock, vectorClock),
+      writes: new Set([...(before?.writes ?? []), ...writes]),
+    };
+    this.#purged.set(rowKey, purged);
+    this.#purgeCount += 1;
+    markPurged(this.#deps.hosts(), rowKey, purged.vectorClock);
+    for (const host of this.#deps.hosts()) {
+      // A snapshot may be restored between two purge requests of one round. `#checkRow` detects it if one of
+      // its rows is replicated.
+      if (this.#deps.msSinceDataLoss(host) < PURGE_WINDOW_MS) continue;
+      for (const { rows } of [host.disk.data, host.disk.hints]) {
+        const row = rows.get(rowKey);
+        const record = row && decodeValidRecord(row);
+        const value = record && findPurgedValue(record, vectorClock, this.#deps.timeMs());
+        if (value === undefined) continue;
+        const detail = `${host.id.slice(-2)} holds ${value} while its tombstone is being purged`;
+        this.#deps.reportViolation("tombstone_purged_too_early", detail);
+      }
+    }
+  }
+
+  #deleteIdsAt(position: Uint8Array): string[] {
+    const rowKey = toRowKey(position);
+    const rows = this.#deps.hosts().flatMap(({ disk }) => disk.data.rows.get(rowKey) ?? []);
+    return rows.flatMap((row) => listDeleteIds(decodeValidRecord(row)));
+  }
+
+  #checkRow(host: SimulatedHost, rowKey: string, row: StoredRow | undefined): void {
+    const purged = this.#purged.get(rowKey);
+    const record = row && decodeValidRecord(row);
+    if (purged === undefined || record === undefined) return;
+    const value = findPurgedValue(record, purged.vectorClock, this.#deps.timeMs());
+    if (value === undefined && !isTombstone(record)) this.#deps.onWriteAfterPurge();
+    if (value === undefined) return;
+    this.#deps.reportViolation(
+      "purged_value_resurrected",
+      `${host.id.slice(-2)} stored ${value} after it was purged`,
+    );
+  }
+}
+
+/** All purge requests of one round are sent within this time. The next round's grace period is longer. */
+const PURGE_WINDOW_MS = 30_000;
+
+interface PurgedWrites {
+  readonly vectorClock: VectorClock;
+  readonly writes: ReadonlySet<string>;
+}
+
+/** Finds a purged value that a read at `nowMs` would still return. */
+function findPurgedValue(
+  { siblings }: KeyRecord,
+  purgedClock: VectorClock,
+  nowMs: number,
+): string | undefined {
+  const value = siblings.find(
+    ({ dot, lifetime }) => lifetime.expiresAtMs > nowMs && covers(purgedClock, dot),
+  );
+  return value && `${value.requestId} (${formatDot(value.dot)})`;
+}
+
+function listDeleteIds(record: KeyRecord | undefined): string[] {
+  return (record?.siblings ?? []).filter(({ tombstone }) => tombstone).map(({ requestId }) => requestId);
+}
+
+/**
+ * Finds a tombstone that has not been purged. Corrupt rows are ignored because they remain if no other
+ * replica exists. After a wall clock jump, tombstones that wait for their expiry time are ignored too.
+ */
+export function findRemainingTombstone(hosts: readonly SimulatedHost[]): string | undefined {
+  const isTimeTrusted = !hosts.some(hasClockJumped);
+  for (const { id, disk } of hosts) {
+    for (const { rows } of [disk.data, disk.hints])
+      for (const row of rows.values()) {
+        const record = decodeValidRecord(row);
+        if (record === undefined || !isTombstone(record)) continue;
+        if (!isTimeTrusted && (finalExpiry(record) > 0 || isRemovedByExpiry(record))) continue;
+        return `${id.slice(-2)} still has a tombstone for ${new TextDecoder().decode(record.key)}`;
+      }
+  }
+  return undefined;
+}

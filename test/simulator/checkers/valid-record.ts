@@ -1,0 +1,21 @@
+import type { StoredRow } from "../../../node/core/ports/database.ts";
+import { isMarker } from "../../../node/core/storage/rows.ts";
+import { decodeRecord } from "../../../node/core/version/codec.ts";
+import { compareBytes, type KeyRecord } from "../../../node/core/version/record.ts";
+import { simulatedHash } from "../world/simulated-hash.ts";
+
+/** Caches decoded records by row. This is safe because a file replaces rows and never mutates them. */
+const decodeCache = new WeakMap<StoredRow, { readonly record: KeyRecord | undefined }>();
+
+/**
+ * Decodes the record in a row. Returns undefined if the checksum does not match or the row is a hint marker.
+ */
+export function decodeValidRecord(row: StoredRow): KeyRecord | undefined {
+  let cached = decodeCache.get(row);
+  if (cached === undefined) {
+    const isValid = compareBytes(simulatedHash.md5(row.record), row.digest) === 0;
+    cached = { record: isValid && !isMarker(row) ? decodeRecord(row.record) : undefined };
+    decodeCache.set(row, cached);
+  }
+  return cached.record;
+}

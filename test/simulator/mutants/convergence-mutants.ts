@@ -1,0 +1,219 @@
+import type { Mutant } from "./mutant.ts";
+
+/**
+ * Mutants of the mechanisms that make replicas converge: Merkle trees, anti-entropy, hint markers, hint
+ * limits and gossip.
+ */
+export const CONVERGENCE_MUTANTS: readonly Mutant[] = [
+  {
+    name: "value_not_in_merkle_leaf",
+    breaks: "a Merkle leaf depends on the keys of its rows, but not on their values",
+    edits: [
+      {
+        file: "node/core/storage/writer/batch.ts",
+        search: "this.#tree?.replaced(position, before?.digest, after?.digest);",
+        replace: "this.#tree?.replaced(position, before?.position, after?.position);",
+      },
+    ],
+  },
+  {
+    name: "leaf_not_updated_on_overwrite",
+    breaks: "a Merkle leaf is updated by the first write of a key, but not by later ones",
+    edits: [
+      {
+        file: "node/core/storage/writer/batch.ts",
+        search: "this.#tree?.replaced(position, before?.digest, after?.digest);",
+        replace: "if (before === undefined) this.#tree?.replaced(position, undefined, after?.digest);",
+      },
+    ],
+  },
+  {
+    name: "leaf_changes_dropped_before_fold",
+    breaks: "a list of leaf changes is deleted before it has been folded into all blocks",
+    edits: [
+      {
+        file: "node/core/storage/merkle/tree.ts",
+        search: "const old = through + 1 - BLOCK_COUNT;",
+        replace: "const old = through;",
+      },
+    ],
+  },
+  {
+    name: "incoming_record_overwrites",
+    breaks: "a record from another node overwrites the stored one instead of being merged",
+    edits: [
+      {
+        file: "node/core/storage/writer/apply.ts",
+        search: "const merged = merge(before.record, arrived);",
+        replace: "const merged = arrived.siblings.length > 0 ? arrived : merge(before.record, arrived);",
+      },
+    ],
+  },
+  {
+    name: "half_of_the_leaves_compared",
+    breaks: "anti-entropy skips every second leaf that differs",
+    edits: [
+      {
+        file: "node/core/repair/anti-entropy/exchange.ts",
+        search: "    this.#tally.leavesDiffering = leaves.length;\n",
+        replace:
+          "    leaves = leaves.filter((leaf) => leaf % 2 === 0);\n    this.#tally.leavesDiffering = leaves.length;\n",
+      },
+    ],
+  },
+  {
+    name: "roots_always_equal",
+    breaks: "a peer reports equal Merkle roots unless one of the two trees is empty",
+    edits: [
+      {
+        file: "node/core/repair/anti-entropy/server.ts",
+        search: "return ours === undefined || compareBytes(ours.root, theirs[i]!) !== 0;",
+        replace: "return ours === undefined || (ours.keys === 0) !== theirs[i]!.every((byte) => byte === 0);",
+      },
+    ],
+  },
+  {
+    name: "concurrent_versions_skipped",
+    breaks: "anti-entropy skips a row if the two versions are concurrent",
+    edits: [
+      {
+        file: "node/core/repair/anti-entropy/sync.ts",
+        search: 'else directions.push(their === undefined ? "push" : chooseDirection(our, their));',
+        replace:
+          'else if (their === undefined) directions.push("push");\n' +
+          '        else directions.push(chooseDirection(our, their).replace("both", "neither"));',
+      },
+    ],
+  },
+  {
+    name: "corrupt_row_not_repaired",
+    breaks: "the scrub finds a corrupt row but does not fetch a valid one from a peer replica",
+    edits: [
+      {
+        file: "node/core/repair/scrub.ts",
+        search: "    for (const position of read.corrupt) this.#parts.onCorrupt(position);\n",
+        replace: "",
+      },
+    ],
+  },
+  {
+    name: "corrupt_leaf_not_rebuilt",
+    breaks: "the scrub finds a corrupt Merkle leaf but does not rebuild it",
+    edits: [
+      {
+        file: "node/core/repair/scrub.ts",
+        search: "for (let at = 0; at < invalidLeaves.length; at += MAX_LEAVES_PER_READ) {",
+        replace:
+          "for (let at = invalidLeaves.length; at < invalidLeaves.length; at += MAX_LEAVES_PER_READ) {",
+      },
+    ],
+  },
+  {
+    name: "full_fallback_acks_dropped_hint",
+    breaks: "a fallback node at its hint limit acknowledges a hint that it does not store",
+    edits: [
+      {
+        file: "node/core/storage/writer/group-commit.ts",
+        search: "    batch.hintsRejected += 1;\n    return refusal;\n",
+        replace: "    batch.hintsRejected += 1;\n    return { ...applied, row: undefined };\n",
+      },
+    ],
+  },
+  {
+    name: "tombstone_dropped_early",
+    breaks: "a node purges a tombstone as soon as it is written",
+    edits: [
+      {
+        file: "node/core/storage/writer/group-commit.ts",
+        search:
+          "    table.replace(row, applied.row, rewrite);\n" +
+          '    const before = checked.state === "valid" ? checked.record : undefined;\n' +
+          "    table.recordChanged(position, before, applied.after);\n",
+        replace:
+          "    const isDead = applied.after.siblings.every(({ tombstone }) => tombstone);\n" +
+          "    table.replace(row, isDead ? undefined : applied.row, rewrite);\n" +
+          '    const before = checked.state === "valid" ? checked.record : undefined;\n' +
+          "    table.recordChanged(position, before, isDead ? undefined : applied.after);\n",
+      },
+    ],
+  },
+  {
+    name: "changed_hint_marker_deleted",
+    breaks: "a node deletes a hint marker although its key was written during handoff",
+    edits: [
+      {
+        file: "node/core/storage/writer/hints.ts",
+        search: "  const owed = own === undefined ? row.digest : pendingDigest(row, own, hash);\n",
+        replace:
+          "  const owed = row.record.length === 0 ? digest : own === undefined ? row.digest : pendingDigest(row, own, hash);\n",
+      },
+    ],
+  },
+  {
+    name: "gossip_accepts_older_entries",
+    breaks: "an older gossip entry replaces a newer one for the same node",
+    edits: [
+      {
+        file: "node/core/membership/member-table.ts",
+        search:
+          "known === undefined ? !this.#hasCapacityFor(stamp) : compareEntryVersions(stamp, entryVersionOf(known)) <= 0",
+        replace: "known === undefined ? !this.#hasCapacityFor(stamp) : stamp[1] === 0",
+      },
+      {
+        file: "node/core/membership/member-table.ts",
+        search: "return stamp === undefined || compareEntryVersions(entryVersionOf(entry), stamp) > 0;",
+        replace: "return stamp === undefined || compareEntryVersions(entryVersionOf(entry), stamp) !== 0;",
+      },
+    ],
+  },
+  {
+    name: "recovering_replica_counts_for_r",
+    breaks: 'a "not found" from a node that lost its data counts toward R',
+    edits: [
+      {
+        file: "node/core/replica.ts",
+        search: 'read.status === "failed" || this.#parts.isVoter();',
+        replace: 'read.status === "failed" || !this.#parts.isVoter() || this.#parts.isVoter();',
+      },
+      {
+        file: "node/core/coordinator/quorum-read.ts",
+        search: 'const isVote = !("recovering" in read && read.recovering) && this.#parts.isVoter(node);',
+        replace: "const isVote = node.length > 0;",
+      },
+    ],
+  },
+  {
+    name: "recovered_after_one_exchange",
+    breaks: "a node that lost its data finishes recovery after syncing with only one peer replica",
+    edits: [
+      {
+        file: "node/core/repair/recovery/data-loss.ts",
+        search: "return owners.every((owner) => owner === this.#self || peers?.has(owner) === true);",
+        replace: "return owners.length === 1 || owners.some((owner) => peers?.has(owner) === true);",
+      },
+    ],
+  },
+  {
+    name: "restart_ends_recovery",
+    breaks: "a restart ends the recovery of a node that lost its data",
+    edits: [
+      {
+        file: "node/core/repair/recovery/data-loss.ts",
+        search: "this.#identity = { storeId, lostStores, recovering, hasLocalEvidence };",
+        replace:
+          'this.#identity = { storeId, lostStores, recovering: recovering && storeId === "", hasLocalEvidence };',
+      },
+    ],
+  },
+  {
+    name: "corrupt_root_not_rebuilt",
+    breaks: "a node finds a corrupt Merkle root but does not rebuild it",
+    edits: [
+      {
+        file: "node/core/storage/merkle/tree.ts",
+        search: "    if (isInvalid) leaves.recomputeRoot();\n",
+        replace: "",
+      },
+    ],
+  },
+];

@@ -1,0 +1,101 @@
+import type { Mutant } from "./mutant.ts";
+
+/** Mutants of TTL expiry and the expiry sweep. */
+export const EXPIRY_MUTANTS: readonly Mutant[] = [
+  {
+    name: "time_from_one_clock",
+    breaks: "a node expires values by its own wall clock instead of the median of all clocks",
+    edits: [
+      {
+        file: "node/core/membership/cluster-clock.ts",
+        search: "[own, ...others].sort(",
+        replace: "[own, ...others].slice(0, 1).sort(",
+      },
+    ],
+  },
+  {
+    name: "merge_keeps_one_expiry",
+    breaks: "merging two replicas of a value keeps the left one's expiry time although the other was renewed",
+    edits: [
+      {
+        file: "node/core/version/record.ts",
+        search: "  if (isWithin(right, left)) return left;\n",
+        replace: "  if (left.expiresAtMs > 0) return left;\n",
+      },
+    ],
+  },
+  {
+    name: "purged_at_own_expiry",
+    breaks: "a value is purged when it expires although stale replicas may still return what it superseded",
+    edits: [
+      {
+        file: "node/core/version/record.ts",
+        search: "(latest, { lifetime }) => Math.max(latest, lifetime.retainUntilMs), 0)",
+        replace:
+          "(latest, { lifetime }) => Math.max(latest, lifetime.expiresAtMs || lifetime.retainUntilMs), 0)",
+      },
+    ],
+  },
+  {
+    name: "context_without_expiry_bound",
+    breaks: "a context does not record how long other replicas may return the values that it covers",
+    edits: [
+      {
+        file: "node/core/coordinator/put.ts",
+        search: "Infinity : superseded.untilMs",
+        replace: "Infinity : 0",
+      },
+    ],
+  },
+  {
+    name: "expiry_bound_ignores_renewals",
+    breaks:
+      "a write is retained only until the value it superseded expires, although that value can be " +
+      "renewed elsewhere",
+    edits: [
+      {
+        file: "node/core/version/record.ts",
+        search: "return Math.max(lifetime.renewableUntilMs, lifetime.retainUntilMs);",
+        replace: "return lifetime.retainUntilMs;",
+      },
+    ],
+  },
+  {
+    name: "no_sweep_while_read_only",
+    breaks: "a node with a full disk purges no expired rows, so the disk stays full",
+    edits: [{ file: "node/core/storage/queues.ts", search: '  "sweep",\n', replace: "" }],
+  },
+  {
+    name: "renewed_row_not_reindexed",
+    breaks: "a sweep that finds a renewed row removes it from the expiry index and never revisits it",
+    edits: [
+      {
+        file: "node/core/storage/writer/gc.ts",
+        search: "      table.reindexExpiry(position, found.record);\n",
+        replace: "",
+      },
+      // The scrub would reindex the row, which takes a real node up to a day but a simulated one only
+      // seconds.
+      {
+        file: "node/core/repair/scrub.ts",
+        search: "if (mislisted.length > 0) {",
+        replace: "if (mislisted.length < 0) {",
+      },
+    ],
+  },
+  {
+    name: "renewal_allocates_dot",
+    breaks: "a renewal allocates a new dot, so a delete that observed the value does not cover it",
+    edits: [
+      {
+        file: "node/core/version/record.ts",
+        search: "    return { ...sibling, lifetime };\n  });\n  return { ...record, siblings };",
+        replace:
+          "    return { ...sibling, lifetime, dot: { ...sibling.dot, n: sibling.dot.n + 1_000 } };\n  });\n" +
+          "  siblings.sort((a, b) => compareDots(a.dot, b.dot));\n" +
+          "  const coverage = siblings.reduce((covered, { dot }) => withDot(covered, dot), record.coverage);\n" +
+          "  return { ...record, siblings, coverage };",
+      },
+    ],
+  },
+];

@@ -1,0 +1,110 @@
+import type { Mutant } from "./mutant.ts";
+
+/** Mutants of bucket settings and last-write-wins buckets. */
+export const LWW_MUTANTS: readonly Mutant[] = [
+  {
+    name: "buckets_configured_during_ring_change",
+    breaks: "bucket settings can be changed during a membership change",
+    edits: [
+      {
+        file: "node/core/reconfig/transitions.ts",
+        search: "  const { buckets: _, ...rest } = ring;\n  if (ring.change !== null)",
+        replace: "  const { buckets: _, ...rest } = ring;\n  if (ring.change !== null && ring.epoch < 1)",
+      },
+    ],
+  },
+  {
+    name: "lww_drops_only_read_siblings",
+    breaks: "a last-write-wins put discards only the siblings that it has read",
+    edits: [
+      {
+        file: "node/core/version/record.ts",
+        search: "return unseen.filter((each) => deciding.includes(each));",
+        replace: "return [...unseen];",
+      },
+    ],
+  },
+  {
+    name: "lww_drops_only_older_siblings",
+    breaks: "a last-write-wins put discards only older siblings, although requests arrive out of order",
+    edits: [
+      {
+        file: "node/core/version/record.ts",
+        search: "return unseen.filter((each) => deciding.includes(each));",
+        replace:
+          "return unseen.filter((each) => deciding.includes(each) || each.modifiedMs > write.modifiedMs);",
+      },
+    ],
+  },
+  {
+    name: "lww_drops_unseen_tombstones",
+    breaks: "a last-write-wins put also discards a tombstone that its client has not observed",
+    edits: [
+      {
+        file: "node/core/version/record.ts",
+        search: "return unseen.filter((each) => deciding.includes(each));",
+        replace: "return unseen.filter((each) => deciding.includes(each) && !each.tombstone);",
+      },
+    ],
+  },
+  {
+    name: "tombstone_hides_later_puts",
+    breaks: "a tombstone hides every concurrent value, including one that was written later",
+    edits: [
+      {
+        file: "node/core/version/record.ts",
+        search: "modifiedMs >= originOf(value) &&",
+        replace: "",
+      },
+    ],
+  },
+  {
+    name: "context_has_no_origin",
+    breaks: "a put with a context from before a delete competes with it by timestamp",
+    edits: [
+      {
+        file: "node/core/coordinator/put.ts",
+        search: "isLww && !isBlind && !tombstone ? superseded.originMs : undefined",
+        replace: "undefined",
+      },
+    ],
+  },
+  {
+    name: "miss_has_no_origin",
+    breaks: "a put after a read that found nothing loses to deletes from before that read",
+    edits: [
+      {
+        file: "node/core/version/context.ts",
+        search: "Math.max(found.newestMs, nowMs - MAX_CLOCK_SKEW_MS)",
+        replace: "found.newestMs",
+      },
+    ],
+  },
+  {
+    name: "sloppy_tombstone_swept",
+    breaks: "a last-write-wins tombstone expires although its delete may have missed an earlier put",
+    edits: [
+      {
+        file: "node/core/coordinator/put.ts",
+        search: "!quorumsOverlap(plan, settings.name) ? Infinity",
+        replace: "false ? Infinity",
+      },
+    ],
+  },
+  {
+    name: "delayed_first_attempt_applied",
+    breaks: "a first attempt that arrives after its retry overwrites later writes",
+    edits: [
+      {
+        file: "node/core/coordinator/retry.ts",
+        search: 'if (seenFrom === "read" && write !== prepared.write) return alreadyRetried;',
+        replace: "",
+      },
+    ],
+  },
+  {
+    name: "superseded_tombstone_ignored",
+    breaks: "after a new put, a put with a context from before the delete wins again",
+    edits: [{ file: "node/core/version/record.ts", search: " && originOf(each) >= deletedMs", replace: "" }],
+  },
+];

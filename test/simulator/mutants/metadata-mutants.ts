@@ -1,0 +1,57 @@
+import type { Mutant } from "./mutant.ts";
+
+const STALE_DATA_FILE = "node/core/repair/recovery/stale-data.ts";
+
+/** Mutants of how a node evaluates its peers' claims. */
+export const METADATA_MUTANTS: readonly Mutant[] = [
+  {
+    name: "one_gc_epoch_trusted",
+    breaks: "a node treats its data as stale based on the GC epoch of a single peer",
+    edits: [{ file: STALE_DATA_FILE, search: "const [, second = 0] =", replace: "const [second = 0] =" }],
+  },
+  {
+    name: "one_peer_outvotes",
+    breaks: "a node stops serving because a single peer is behind it",
+    edits: [
+      {
+        file: STALE_DATA_FILE,
+        search: "this.peersBehind.length > Math.max(1, members / 2);",
+        replace: "members > 0 && this.#membersWhere(({ isBehind }) => isBehind).length > 0;",
+      },
+    ],
+  },
+  {
+    name: "rows_exchanged_in_gc_conflict",
+    breaks: "a restored node exchanges rows with a peer that is ahead until a second one confirms",
+    edits: [
+      {
+        file: STALE_DATA_FILE,
+        search: " || isBehind || isAhead",
+        replace: "",
+      },
+    ],
+  },
+  {
+    name: "late_loss_claim_trusted",
+    breaks:
+      "a running node accepts a peer's claim of data loss after that peer has confirmed that there is none",
+    edits: [
+      {
+        file: "node/core/repair/recovery/recovery.ts",
+        search: "if (!this.#checkedPeers.has(from)) this.#own",
+        replace: "this.#own",
+      },
+    ],
+  },
+  {
+    name: "metadata_checksum_ignored",
+    breaks: "a node uses its identity row and its acknowledgements without verifying their checksums",
+    edits: [
+      {
+        file: "node/core/codec/json.ts",
+        search: "text === wrap(content, hash) ? JSON.parse(content) : undefined",
+        replace: "JSON.parse(content)",
+      },
+    ],
+  },
+];

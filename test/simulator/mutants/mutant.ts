@@ -1,0 +1,26 @@
+/**
+ * A deliberate bug, expressed as exact text edits to the sources. A checker that has never failed proves
+ * nothing, so every mutant must make one fail. The search text of an edit must occur exactly once in its
+ * file; otherwise a test fails and the mutant has to be updated for the current code.
+ */
+export interface Mutant {
+  readonly name: string;
+  /** A description of the faulty behavior. */
+  readonly breaks: string;
+  readonly edits: readonly Edit[];
+}
+
+export interface Edit {
+  /** Relative to the project root. */
+  readonly file: string;
+  readonly search: string;
+  readonly replace: string;
+}
+
+/** Returns the edited source. Throws unless the search text occurs exactly once. */
+export function applyEdit(source: string, { file, search, replace }: Edit): string {
+  const parts = source.split(search);
+  if (parts.length !== 2)
+    throw new Error(`expected 1 match in ${file}, found ${parts.length - 1}: ${search}`);
+  return parts.join(replace);
+}

@@ -1,0 +1,347 @@
+import { CONDITIONAL_WRITE_MUTANTS } from "./conditional-write-mutants.ts";
+import { CONVERGENCE_MUTANTS } from "./convergence-mutants.ts";
+import { EXPIRY_MUTANTS } from "./expiry-mutants.ts";
+import type { Mutant } from "./mutant.ts";
+import { LWW_MUTANTS } from "./lww-mutants.ts";
+import { RING_MUTANTS } from "./ring-mutants.ts";
+import { SCAN_MUTANTS } from "./scan-mutants.ts";
+import { METADATA_MUTANTS } from "./metadata-mutants.ts";
+import { TOMBSTONE_GC_MUTANTS } from "./tombstone-gc-mutants.ts";
+
+/** All mutants that the simulator must detect. mutant.ts defines the format. */
+export const MUTANTS: readonly Mutant[] = [
+  {
+    name: "ack_before_sync",
+    breaks: "the writer acknowledges a write before its commit",
+    edits: [
+      {
+        file: "node/core/storage/writer/group-commit.ts",
+        search: "      batch.data.commit();\n",
+        replace: "      this.#release(batch, undefined);\n      batch.data.commit();\n",
+      },
+      {
+        file: "node/core/storage/writer/group-commit.ts",
+        search: "    this.#maxWrites *= 2;\n    this.#release(batch, undefined);\n",
+        replace: "    this.#maxWrites *= 2;\n",
+      },
+    ],
+  },
+  {
+    name: "dot_reused_after_lost_row",
+    breaks: "a dot's counter is derived from the row alone, so dots are reused after a row is lost",
+    edits: [
+      {
+        file: "node/core/version/vector-clock.ts",
+        search: "    for (;;) {\n      this.#lastEpoch += 1;\n",
+        replace:
+          "    const reused = `${this.#databaseActor}#1` as ActorId;\n" +
+          "    if (reused.length > 0) return { actor: reused, n: maxCounter(coverage, reused) + 1 };\n" +
+          "    for (;;) {\n      this.#lastEpoch += 1;\n",
+      },
+    ],
+  },
+  {
+    name: "dot_reused_after_failed_commit",
+    breaks: "the writer keeps its actor after a failed commit",
+    edits: [
+      {
+        file: "node/core/storage/writer/group-commit.ts",
+        search: "    this.#mint.renew(generateId(this.#parts.random));\n",
+        replace: "",
+      },
+    ],
+  },
+  {
+    name: "dot_reused_after_restart",
+    breaks: "a process loads its actor from the database, so dots are reused after a disk is restored",
+    edits: [
+      {
+        file: "node/core/storage/writer/group-commit.ts",
+        search: "new ActorAllocator(generateId(parts.random))",
+        replace: "new ActorAllocator(rememberedActor(parts.data) ?? generateId(parts.random))",
+      },
+      {
+        file: "node/core/storage/writer/group-commit.ts",
+        search: "function toMergeResult(",
+        replace:
+          "function rememberedActor(database: Database): string | undefined {\n" +
+          "  const row = database.scan(undefined, 1_000).find(({ mine }) => mine.length > 0);\n" +
+          "  return row === undefined ? undefined : String.fromCharCode(...row.mine).slice(0, 16);\n" +
+          "}\n\nfunction toMergeResult(",
+      },
+    ],
+  },
+  {
+    name: "put_context_covers_more_than_its_dot",
+    breaks: "the context of a put covers the whole record instead of only what its client observed",
+    edits: [
+      {
+        file: "node/core/coordinator/put.ts",
+        search: "coverage: withDot(write.seen, local.dot),",
+        replace: "coverage: decodeRecord(local.record).coverage,",
+      },
+    ],
+  },
+  {
+    name: "delta_instead_of_whole_record",
+    breaks: "a coordinator replicates only the new value, with the vector clock of the whole record",
+    edits: [
+      {
+        file: "node/core/storage/writer/apply.ts",
+        search: "    record: bytes,\n",
+        replace:
+          "    record: encodeRecord({ ...after, siblings: after.siblings.filter((sibling) => sibling.dot === dot) }),\n",
+      },
+    ],
+  },
+  {
+    name: "fallback_not_found_counted_early",
+    breaks: 'a "not found" from a fallback node counts before all healthy owners have responded',
+    edits: [
+      {
+        file: "node/core/coordinator/quorum.ts",
+        search: "ignorant > 0 && this.#allOwnersResponded()",
+        replace: "ignorant > 0",
+      },
+    ],
+  },
+  {
+    name: "leftover_replica_counted_early",
+    breaks: "a previous owner's leftover replica counts before all healthy owners have responded",
+    edits: [
+      {
+        file: "node/core/coordinator/quorum.ts",
+        search: " && vote.hintFor.length > 0",
+        replace: "",
+      },
+    ],
+  },
+  {
+    name: "merge_ignores_dot_cloud",
+    breaks: "a merge ignores the dot clouds of both records",
+    edits: [
+      {
+        file: "node/core/version/record.ts",
+        search: "else if (order < 0 && !covers(right.coverage, mine!.dot)) kept",
+        replace:
+          "else if (order < 0 && mine!.dot.n > (right.coverage.vector.get(mine!.dot.actor) ?? 0)) kept",
+      },
+      {
+        file: "node/core/version/record.ts",
+        search: "else if (order > 0 && !covers(left.coverage, theirs!.dot)) kept",
+        replace:
+          "else if (order > 0 && theirs!.dot.n > (left.coverage.vector.get(theirs!.dot.actor) ?? 0)) kept",
+      },
+    ],
+  },
+  {
+    name: "read_repair_by_last_writer",
+    breaks: "a read keeps the record with the latest timestamp instead of merging",
+    edits: [
+      {
+        file: "node/core/coordinator/quorum-read.ts",
+        search: "for (const other of others) record = merge(record, decodeRecord(other.record));",
+        replace:
+          "const at = (of: KeyRecord): number => Math.max(0, ...of.siblings.map(({ modifiedMs }) => modifiedMs));\n" +
+          "    for (const other of others.map((found) => decodeRecord(found.record))) if (at(other) > at(record)) record = other;",
+      },
+    ],
+  },
+  {
+    name: "digest_mismatch_ignored",
+    breaks: "a read treats replicas with different digests as equal",
+    edits: [
+      {
+        file: "node/core/coordinator/quorum-read.ts",
+        search: "if (unknown.length === 0) return round.result(true);",
+        replace: "if (unknown.length >= 0) return round.result(true);",
+      },
+    ],
+  },
+  {
+    name: "forwarded_again",
+    breaks: "a node forwards a request that was forwarded to it",
+    edits: [
+      {
+        file: "node/core/coordinator/forward.ts",
+        search: "this.#coordinate(forwarded, { ...plan, deadlineMs, startDeadlineMs })",
+        replace: "this.forward(forwarded, { ...plan, deadlineMs, startDeadlineMs }, undefined)",
+      },
+    ],
+  },
+  {
+    name: "forwarded_dot_ignored",
+    breaks: "a node allocates a second dot for a forwarded write",
+    edits: [
+      {
+        file: "node/core/coordinator/put.ts",
+        search: "...(handed === undefined ? {} : { dot: handed.dot }),",
+        replace: "",
+      },
+    ],
+  },
+  {
+    name: "superseded_writes_not_tracked",
+    breaks: "a node does not recognize a retry whose first attempt was superseded",
+    edits: [
+      {
+        file: "node/core/version/superseded.ts",
+        search: "if (siblings.length < 2)",
+        replace: "if (siblings.length > 0)",
+      },
+    ],
+  },
+  {
+    name: "superseded_writes_not_persisted",
+    breaks: "an owner remembers a superseded write only during the batch that supersedes it",
+    edits: [
+      {
+        file: "node/core/storage/writer/batch.ts",
+        search: "    this.#replaced.flush();\n",
+        replace: "",
+      },
+    ],
+  },
+  {
+    name: "retried_delete_treated_as_superseded",
+    breaks: "a node drops a retried delete that superseded its own first attempt",
+    edits: [
+      {
+        file: "node/core/version/superseded.ts",
+        search: "return !tombstone && ",
+        replace: "return (tombstone || !tombstone) && ",
+      },
+    ],
+  },
+  {
+    name: "checksum_not_verified",
+    breaks: "a node serves rows without verifying their digests",
+    edits: [
+      {
+        file: "node/core/storage/rows.ts",
+        search: "return compareBytes(hash.md5(row.record), row.digest) === 0;",
+        replace: "return hash.md5(row.record).length === row.digest.length;",
+      },
+    ],
+  },
+  {
+    name: "rejection_counted_as_ack",
+    breaks: "a replica that did not store a write counts toward W",
+    edits: [
+      {
+        file: "node/core/coordinator/replication.ts",
+        search: 'this.#settle(attempt, stored.ok ? "stored" : "failed");',
+        replace: 'this.#settle(attempt, "stored");',
+      },
+    ],
+  },
+  {
+    name: "blind_put_overwrites",
+    breaks: "a put without a context overwrites values that its client never read",
+    edits: [
+      {
+        file: "node/core/version/record.ts",
+        search: "const unseen = unseenSiblings(record, seen);",
+        replace: "const unseen = seen.vector.size > 0 ? unseenSiblings(record, seen) : [];",
+      },
+    ],
+  },
+  {
+    name: "delete_acked_on_any_tombstone",
+    breaks: "a delete is acknowledged although fewer than W owners have the tombstone",
+    edits: [
+      {
+        file: "node/core/coordinator/put.ts",
+        search: "hasOwnerQuorum && isPersisted(holders, plan))",
+        replace: "hasOwnerQuorum)",
+      },
+    ],
+  },
+  {
+    name: "delete_acked_on_fallback_misses",
+    breaks: "a delete is acknowledged because fallback nodes do not have the key",
+    edits: [
+      {
+        file: "node/core/coordinator/put.ts",
+        search: "const hasOwnerQuorum = ownersResponded >= plan.quorum.r;",
+        replace: "const hasOwnerQuorum = ownersResponded >= 0;",
+      },
+    ],
+  },
+  {
+    name: "hint_deleted_before_ack",
+    breaks: "a fallback node deletes a hint when it sends it, before the owner has stored it",
+    edits: [
+      {
+        file: "node/core/repair/hinted-handoff.ts",
+        search: "    const fates = await Promise.all(asked",
+        replace:
+          "    void this.#parts.store.deleteHint({ position, digest: hint.digest, owner });\n    const fates = await Promise.all(asked",
+      },
+    ],
+  },
+  {
+    name: "changed_hint_deleted",
+    breaks: "a fallback node deletes a hint although a later write changed it during handoff",
+    edits: [
+      {
+        file: "node/core/storage/writer/hints.ts",
+        search: "  if (owed === undefined || compareBytes(owed, digest) !== 0) return row;\n",
+        replace: "  if (owed === undefined || digest.length === 0) return row;\n",
+      },
+    ],
+  },
+  {
+    name: "shared_hint_deleted_after_one_delivery",
+    breaks: "a fallback node deletes a hint for two owners after delivering it to one",
+    edits: [
+      {
+        file: "node/core/storage/writer/hints.ts",
+        search: "return hintFor.length === 0 ? undefined : { ...row, hintFor };",
+        replace: "return hintFor.length >= 0 ? undefined : { ...row, hintFor };",
+      },
+    ],
+  },
+  {
+    name: "missed_put_not_hinted",
+    breaks: "no node stores a hint marker for an owner that missed a put",
+    edits: [
+      {
+        file: "node/core/coordinator/replication.ts",
+        search: "store.mark({ position, owners })",
+        replace: "store.store({ position, record, hintFor: [] })",
+      },
+    ],
+  },
+  {
+    name: "stalled_node_marks_peers_down",
+    breaks: "a node that was paused counts the pause toward its peers' timeouts",
+    edits: [
+      {
+        file: "node/core/membership/failure-detector.ts",
+        search:
+          "    if (lateMs > DETECTOR.stallMs) {\n      this.#stallEndMs = nowMs;\n      return { probe: [], stalledMs: lateMs };\n    }\n    this.#tick += 1;",
+        replace: "    this.#tick += 1 + Math.max(0, Math.round(lateMs / DETECTOR.tickMs));",
+      },
+    ],
+  },
+  {
+    name: "peer_timeout_ignored",
+    breaks: "a node never marks a connected peer down, however long it is unresponsive",
+    edits: [
+      {
+        file: "node/core/membership/failure-detector.ts",
+        search: "if (this.#ticksSince(peer.awaitingMessageSince) >= DETECTOR.silentTicks) {",
+        replace: "if (this.#ticksSince(peer.awaitingMessageSince) >= Infinity) {",
+      },
+    ],
+  },
+  ...CONVERGENCE_MUTANTS,
+  ...TOMBSTONE_GC_MUTANTS,
+  ...METADATA_MUTANTS,
+  ...EXPIRY_MUTANTS,
+  ...SCAN_MUTANTS,
+  ...RING_MUTANTS,
+  ...LWW_MUTANTS,
+  ...CONDITIONAL_WRITE_MUTANTS,
+];

@@ -1,0 +1,121 @@
+import { fileURLToPath } from "node:url";
+import { treeCommit } from "../../tree-commit.ts";
+import { exploreInChild } from "../child-exploration.ts";
+import { type Detection, mergeDetections, readDetections, writeDetections } from "./detection.ts";
+import { buildMutant, ROOT } from "./mutated-build.ts";
+import type { Mutant } from "./mutant.ts";
+import { MUTANTS } from "./mutants.ts";
+
+/** Mutation testing: runs the simulator against each mutant until a seed detects it. */
+
+/** The entry point of the unmodified simulator. */
+const UNMODIFIED_MAIN = fileURLToPath(new URL("../main.ts", import.meta.url));
+
+export interface MutantResult {
+  /** The seed that detected the mutant, or undefined if none did. */
+  readonly seed: number | undefined;
+  readonly seedsTried: number;
+  readonly caughtBy: string;
+  readonly detail: string;
+}
+
+/**
+ * Applies a mutant to a copy of the sources and runs seeds until one fails. The seed that detected it last
+ * time is tried first because it usually does so again, followed by seeds 1, 2, … The failing seed must pass
+ * without the mutant, or it would prove nothing.
+ */
+export async function runMutant(
+  mutant: Mutant,
+  maxSeeds: number,
+  signal?: AbortSignal,
+): Promise<MutantResult> {
+  const build = await buildMutant(mutant);
+  try {
+    const run = (from: number, count: number): ReturnType<typeof exploreInChild> =>
+      exploreInChild(build.main, { from, count, stopAtFirst: true, signal });
+    const previousSeed = readDetections().find(({ name }) => name === mutant.name)?.seed ?? undefined;
+    let result = await run(previousSeed ?? 1, previousSeed === undefined ? maxSeeds : 1);
+    if (previousSeed !== undefined && result.failed.length === 0) result = await run(1, maxSeeds);
+    const failed = result.failed[0];
+    const first = failed?.violations[0];
+    if (failed !== undefined) await assertPassesUnmodified(failed.seed, mutant);
+    return {
+      seed: failed?.seed,
+      seedsTried: result.seeds,
+      caughtBy: first?.kind ?? "",
+      detail: first?.detail ?? "",
+    };
+  } finally {
+    build.remove();
+  }
+}
+
+async function assertPassesUnmodified(seed: number, { name }: Mutant): Promise<void> {
+  const { failed } = await exploreInChild(UNMODIFIED_MAIN, { from: seed, count: 1, stopAtFirst: true });
+  const violation = failed[0]?.violations[0];
+  if (violation !== undefined) {
+    throw new Error(`seed ${seed} also fails without the mutant ${name}: ${violation.detail}`);
+  }
+}
+
+export interface MutantRunOptions {
+  readonly seeds: number;
+  /** The names of the mutants to run, or undefined for all. */
+  readonly only: readonly string[] | undefined;
+  /** The number of mutants to run in parallel. */
+  readonly jobs: number;
+  /** Whether to save each result in detections.json as soon as it is known. */
+  readonly write: boolean;
+  /** Aborts the run. Mutants that are still running are not reported. */
+  readonly signal: AbortSignal;
+}
+
+/**
+ * Runs the mutants and prints each result as soon as it is known. Returns exit status 1 if a mutant survived
+ * or could not be run.
+ */
+export async function runMutants({ seeds, only, jobs, write, signal }: MutantRunOptions): Promise<number> {
+  const unknown = (only ?? []).filter((name) => !MUTANTS.some((mutant) => mutant.name === name));
+  if (unknown.length > 0) {
+    process.stderr.write(`unknown mutant: ${unknown.join(", ")}\n`);
+    return 2;
+  }
+  const mutants = MUTANTS.filter(({ name }) => only === undefined || only.includes(name));
+  const commit = treeCommit(ROOT);
+  const queue = [...mutants];
+  let [finishedCount, detectedCount] = [0, 0];
+  const printResult = (name: string, text: string): void => {
+    finishedCount += 1;
+    process.stdout.write(`${`[${finishedCount}/${mutants.length}]`.padEnd(8)} ${name.padEnd(44)} ${text}\n`);
+  };
+  const runWorker = async (): Promise<void> => {
+    for (let mutant = queue.shift(); mutant !== undefined && !signal.aborted; mutant = queue.shift()) {
+      const result = await runMutant(mutant, seeds, signal).catch((error: unknown) => String(error));
+      // An interrupted run says nothing about the mutant unless it was already detected.
+      if (signal.aborted && (typeof result === "string" || result.seed === undefined)) return;
+      if (typeof result === "string") {
+        printResult(mutant.name, `NOT RUN: ${result}`);
+        continue;
+      }
+      if (result.seed !== undefined) detectedCount += 1;
+      printResult(mutant.name, formatResult(result));
+      if (write) {
+        const detection = toDetection(mutant, result, commit);
+        writeDetections(mergeDetections(readDetections(), [detection], MUTANTS));
+      }
+    }
+  };
+  await Promise.all(Array.from({ length: jobs }, runWorker));
+  const prefix = signal.aborted ? `interrupted, ${mutants.length - finishedCount} not run: ` : "";
+  process.stdout.write(`${prefix}${detectedCount} of ${mutants.length} mutants detected, commit ${commit}\n`);
+  return detectedCount === mutants.length ? 0 : 1;
+}
+
+function formatResult({ seed, seedsTried, caughtBy }: MutantResult): string {
+  return seed === undefined ? `SURVIVED ${seedsTried} seeds` : `seed ${seed}, ${caughtBy}`;
+}
+
+function toDetection({ name }: Mutant, result: MutantResult, commit: string): Detection {
+  const { seed, caughtBy, seedsTried } = result;
+  return { name, seed: seed ?? null, caughtBy, seedsTried, commit };
+}

@@ -1,0 +1,154 @@
+import type { DynamoNode } from "../../../node/core/node.ts";
+import { CONFIGURED_LWW_BUCKET } from "../checkers/sibling-limit.ts";
+import type { Cluster } from "../cluster.ts";
+import { callNode } from "../workload/client-link.ts";
+import { decodeValue, encodeValue } from "../workload/written-value.ts";
+import type { SeededRandom } from "../world/seeded-random.ts";
+
+const TIMEOUT_MS = 10_000;
+const MAX_PHASE_MS = 120_000;
+const WINDOW_MS = 400;
+/** One in this many seeds also runs an import. */
+const IMPORT_EVERY = 50;
+/** One in this many seeds also saves a session after a logout and a new login. */
+const RELOGIN_EVERY = 10;
+const IMPORTED_VALUES = 16;
+const KEY = "hot";
+const utf8 = new TextEncoder();
+
+/**
+ * The last-write-wins contention phase. Many clients write one key concurrently through all nodes of a
+ * healthy cluster; some delete it, and some use the context of an earlier read. The number of siblings must
+ * stay bounded (checkers/sibling-limit.ts).
+ */
+export async function checkLwwContention(cluster: Cluster): Promise<void> {
+  const { loop, random } = cluster;
+  const rng = random.fork("latest");
+  let isDone = false;
+  void run(cluster, rng).finally(() => (isDone = true));
+  await loop.runUntil(loop.nowMs + MAX_PHASE_MS, () => isDone);
+}
+
+async function run(cluster: Cluster, rng: SeededRandom): Promise<void> {
+  if (!(await configureBucket(cluster))) return;
+  const count = 6 + rng.below(12);
+  await Promise.all(
+    Array.from({ length: count }, async (_, i) => {
+      const clientRng = rng.fork("client", i);
+      await sleep(cluster, clientRng.between(0, WINDOW_MS));
+      const hasRead = clientRng.chance(0.4);
+      const read = hasRead
+        ? await call(cluster, clientRng.fork("read"), (node) => node.get(baseRequest("")))
+        : undefined;
+      if (hasRead) await sleep(cluster, clientRng.between(0, WINDOW_MS / 2));
+      const id = `latest.${i}`;
+      const request = { ...baseRequest(id), attempt: 1 };
+      const context = read?.kind === "read" ? read.context : new Uint8Array(0);
+      const value = encodeValue({ id, key: KEY, observedIds: [] }, 0);
+      const isDelete = !hasRead && clientRng.chance(0.3);
+      await call(cluster, clientRng, (node) =>
+        isDelete
+          ? node.delete({ ...request, context: undefined })
+          : node.put({ ...request, value, contentType: "", context }),
+      );
+    }),
+  );
+  cluster.marks.hit("last-write-wins key written concurrently");
+  if (cluster.scenario.seed % RELOGIN_EVERY === 0) await saveAfterNewLogin(cluster, rng.fork("relogin"));
+  if (cluster.scenario.seed % IMPORT_EVERY === 0) await importOldValues(cluster, rng.fork("import"));
+}
+
+/**
+ * Each step waits for all owners. The final save carries a context from before the logout, so it must lose.
+ */
+async function saveAfterNewLogin(cluster: Cluster, rng: SeededRandom): Promise<void> {
+  const ownerCount = cluster.preferenceList(cluster.scenario.keys[0]!).owners.length;
+  const request = (id: string) => {
+    const common = baseRequest(`relogin.${id}`);
+    return {
+      ...common,
+      key: utf8.encode("relogin"),
+      options: { ...common.options, pr: ownerCount, pw: ownerCount },
+      attempt: 1,
+    };
+  };
+  const put = (id: string, context: Uint8Array = new Uint8Array(0)) => {
+    const value = encodeValue({ id, key: "relogin", observedIds: [] }, 0);
+    return call(cluster, rng.fork(id), (node) =>
+      node.put({ ...request(id), value, contentType: "", context }),
+    );
+  };
+  const first = await put("first");
+  if (first?.kind !== "written") return;
+  const steps = [
+    await call(cluster, rng.fork("logout"), (node) =>
+      node.delete({ ...request("logout"), context: undefined }),
+    ),
+    await put("second"),
+    await put("save", first.context),
+  ];
+  const read = await call(cluster, rng.fork("read"), (node) => node.get(request("read")));
+  if (steps.some((step) => step?.kind !== "written") || read?.kind !== "read") return;
+  const returned = read.siblings.map(({ value }) => decodeValue(value)?.id).join();
+  if (returned !== "second")
+    cluster.reportViolation("delete_undone", `a get after the second login returns "${returned}"`);
+}
+
+/**
+ * An import supplies its own timestamps, which arrive in any order. The number of siblings must still stay
+ * bounded.
+ */
+async function importOldValues(cluster: Cluster, rng: SeededRandom): Promise<void> {
+  const puts = Array.from({ length: IMPORTED_VALUES }, (_, i) => {
+    const id = `latest.imported.${i}`;
+    const value = encodeValue({ id, key: KEY, observedIds: [] }, 0);
+    const stampMs = IMPORTED_VALUES - i;
+    const put = {
+      ...baseRequest(id),
+      attempt: 1,
+      value,
+      contentType: "",
+      context: new Uint8Array(0),
+      timestampMs: stampMs,
+    };
+    return call(cluster, rng.fork(id), (node) => node.put(put));
+  });
+  const results = await Promise.all(puts);
+  if (results.every((result) => result?.kind === "written")) cluster.marks.hit("old values imported");
+}
+
+/** Configures the bucket as last-write-wins and returns whether all members have received the setting. */
+async function configureBucket(cluster: Cluster): Promise<boolean> {
+  const nodes = (): DynamoNode[] => cluster.hosts.flatMap(({ node }) => (node?.ring.isMember() ? node : []));
+  const [first] = nodes();
+  const ring = first?.ring.current();
+  if (first === undefined || ring === undefined || ring.change !== null) return false;
+  const buckets = [{ name: CONFIGURED_LWW_BUCKET, conflicts: "last-write-wins" as const }];
+  const result = await first.ringChanges.configure({ epoch: ring.epoch, buckets });
+  if (result.kind !== "decided") return false;
+  const untilMs = cluster.loop.nowMs + TIMEOUT_MS;
+  const hasSetting = (node: DynamoNode): boolean =>
+    node.ring.current()?.buckets?.[0]?.name === CONFIGURED_LWW_BUCKET;
+  while (!nodes().every(hasSetting) && cluster.loop.nowMs < untilMs) await sleep(cluster, 100);
+  return nodes().every(hasSetting);
+}
+
+async function call<T>(
+  cluster: Cluster,
+  rng: SeededRandom,
+  invoke: (node: DynamoNode) => Promise<T>,
+): Promise<T | undefined> {
+  const host = rng.pick(cluster.hosts.filter(({ node }) => node?.ring.isMember() === true));
+  const request = { label: "latest", timeoutMs: TIMEOUT_MS, clientTimeoutMs: 3 * TIMEOUT_MS, invoke };
+  const response = await callNode(cluster, host, request, rng.fork("link"));
+  return response.kind === "response" ? response.result : undefined;
+}
+
+function baseRequest(requestId: string) {
+  const options = { r: undefined, w: undefined, pr: undefined, pw: undefined, timeoutMs: TIMEOUT_MS };
+  return { bucket: utf8.encode(CONFIGURED_LWW_BUCKET), key: utf8.encode(KEY), requestId, options };
+}
+
+function sleep({ loop }: Cluster, durationMs: number): Promise<void> {
+  return new Promise((resolve) => loop.after(durationMs, resolve));
+}

@@ -1,0 +1,48 @@
+import { expect } from "chai";
+import { md5Digester } from "../../../../../../node/adapters/runtime.ts";
+import { decode, encode } from "../../../../../../node/core/codec/codec.ts";
+import {
+  type WriterResponse,
+  writerResponseCodec,
+  writesCodec,
+} from "../../../../../../node/core/storage/messages.ts";
+import { GroupCommit } from "../../../../../../node/core/storage/writer/group-commit.ts";
+import { MemoryDatabase } from "../memory-database.ts";
+import { PipePair } from "../pipe-pair.ts";
+import { countingRandom, writeOf } from "../sample-writes.ts";
+
+describe("GroupCommit: small puts to keys with large siblings", () => {
+  it("end a batch at 4 MiB of rows, and defer the rest to the next batch", () => {
+    const pipe = new PipePair();
+    const engine = new GroupCommit({
+      data: new MemoryDatabase(),
+      hints: new MemoryDatabase(),
+      pipe: pipe.far,
+      hash: md5Digester,
+      random: countingRandom(),
+      clock: { monotonicMs: () => 0, wallMs: () => 0 },
+      limits: { maxSiblings: 100, maxRecordBytes: 1 << 20, maxHintBytes: 1 << 30 },
+    });
+    const responses: WriterResponse[] = [];
+    pipe.near.onMessage((message) => responses.push(decode(writerResponseCodec, message)));
+    const putToEach = (firstCall: number, overrides: object): void => {
+      const commands = Array.from(
+        { length: 8 },
+        (_, key) => ({ kind: "coordinate", write: writeOf(`key-${key}`, "v", overrides) }) as const,
+      );
+      pipe.near.post(encode(writesCodec, { firstCall, commands }));
+      pipe.far.deliver();
+      while (engine.apply()) engine.commit();
+      pipe.near.deliver();
+    };
+    putToEach(0, { value: new Uint8Array(800_000), requestId: "1" });
+    responses.length = 0;
+    putToEach(8, { requestId: "2" });
+    const batches = responses.flatMap((response) => (response.kind === "settled" ? [response] : []));
+    expect(batches.map(({ runs }) => runs.map(({ firstCall, count }) => [firstCall, count]))).to.deep.equal([
+      [[8, 6]],
+      [[14, 2]],
+    ]);
+    expect(batches[0]!.batch.bytes).to.equal(3 * batches[1]!.batch.bytes);
+  });
+});

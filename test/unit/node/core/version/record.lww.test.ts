@@ -1,0 +1,144 @@
+import { expect } from "chai";
+import { decodeRecord, encodeRecord } from "../../../../../node/core/version/codec.ts";
+import { isCollectable } from "../../../../../node/core/version/gc.ts";
+import {
+  recordVisibleUntil,
+  retryDot,
+  emptyRecord,
+  type KeyRecord,
+  resolveLww,
+  merge,
+  newestTimestamp,
+  put,
+} from "../../../../../node/core/version/record.ts";
+import { type ActorId, type Dot, emptyVectorClock } from "../../../../../node/core/version/vector-clock.ts";
+
+const empty = emptyRecord({ bucket: new Uint8Array([1]), key: new Uint8Array([2]) });
+
+/** Adds a write with this timestamp that is concurrent with everything in the record. */
+function withWrite(
+  record: KeyRecord,
+  modifiedMs: number,
+  { tombstone = false, expiresAtMs = Infinity, originMs = modifiedMs, seenUntilMs = Infinity } = {},
+): KeyRecord {
+  const dot = { actor: `${String(modifiedMs).padStart(16, "0")}#1` as ActorId, n: 1 };
+  const expiry = expiresAtMs === Infinity ? undefined : { expiresAtMs, renewableUntilMs: expiresAtMs };
+  const value = {
+    tombstone,
+    value: new Uint8Array(),
+    contentType: "",
+    modifiedMs,
+    originMs,
+    requestId: "",
+    expiry,
+  };
+  return put(record, { seen: emptyVectorClock, seenUntilMs, dot, value, isLww: true });
+}
+
+const timestamps = ({ siblings }: Pick<KeyRecord, "siblings">): number[] =>
+  siblings.map(({ modifiedMs }) => modifiedMs);
+const visible = (record: KeyRecord, nowMs = 0): number[] =>
+  resolveLww(record, nowMs).map(({ modifiedMs }) => modifiedMs);
+
+describe("a last-write-wins bucket", () => {
+  it("keeps the newest value, the newest tombstone and the new write, in any arrival order", () => {
+    const row = withWrite(withWrite(withWrite(empty, 30), 20, { tombstone: true }), 10);
+    expect(timestamps(row)).to.deep.equal([10, 20, 30]);
+    expect(timestamps(withWrite(row, 5))).to.deep.equal([5, 20, 30]);
+    expect(timestamps(withWrite(row, 40))).to.deep.equal([20, 40]);
+    expect(timestamps(withWrite(row, 40, { tombstone: true }))).to.deep.equal([30, 40]);
+    expect(newestTimestamp(row)).to.equal(30);
+  });
+
+  it("returns the newest value unless a tombstone is at least as new", () => {
+    const both = merge(withWrite(empty, 10), withWrite(empty, 20));
+    expect([visible(both), visible(empty)]).to.deep.equal([[20], []]);
+    expect(visible(withWrite(both, 15, { tombstone: true }))).to.deep.equal([20]);
+    expect(visible(withWrite(both, 25, { tombstone: true }))).to.deep.equal([]);
+  });
+
+  it("hides a later put that continues a history from before the tombstone", () => {
+    const saved = decodeRecord(encodeRecord(withWrite(empty, 30, { originMs: 10 })));
+    expect(visible(merge(saved, withWrite(empty, 20, { tombstone: true })))).to.deep.equal([]);
+    expect(visible(merge(saved, withWrite(empty, 5, { tombstone: true })))).to.deep.equal([30]);
+  });
+
+  it("does not lose a new history to such a put and a tombstone that arrives last", () => {
+    const row = withWrite(withWrite(empty, 25), 30, { originMs: 10 });
+    expect(visible(merge(row, withWrite(empty, 20, { tombstone: true })))).to.deep.equal([25]);
+  });
+
+  it("keeps an old history deleted after a put has superseded the tombstone", () => {
+    const deleted = withWrite(empty, 20, { tombstone: true });
+    const dot = { actor: "00000000000000aa#1" as ActorId, n: 1 };
+    const value = {
+      tombstone: false,
+      value: new Uint8Array(),
+      contentType: "",
+      requestId: "",
+      modifiedMs: 25,
+    };
+    const row = decodeRecord(
+      encodeRecord(put(deleted, { seen: deleted.vectorClock, dot, value, isLww: true })),
+    );
+    expect(visible(withWrite(row, 30, { originMs: 10 }))).to.deep.equal([25]);
+    expect(visible(merge(row, withWrite(empty, 30, { originMs: 10 })))).to.deep.equal([25]);
+  });
+
+  it("lets tombstone GC purge a delete only after the value's maximum age, even if it is deleted twice", () => {
+    const deleted = ["aa", "bb"].reduce(
+      (row, actor) => {
+        const dot = { actor: `00000000000000${actor}#1` as ActorId, n: 1 };
+        const value = {
+          tombstone: true,
+          value: new Uint8Array(),
+          contentType: "",
+          requestId: "",
+          modifiedMs: 20,
+        };
+        return decodeRecord(encodeRecord(put(row, { seen: row.vectorClock, dot, value, isLww: true })));
+      },
+      withWrite(empty, 10, { expiresAtMs: 5_000 }),
+    );
+    expect([isCollectable(deleted, 4_999), isCollectable(deleted, 5_000)]).to.deep.equal([false, true]);
+  });
+
+  it("ignores a tombstone that could have been swept before the value was written", () => {
+    const tombstone = withWrite(empty, 20, { tombstone: true, seenUntilMs: 5_000 });
+    expect(visible(merge(tombstone, withWrite(empty, 64_999, { originMs: 10 })))).to.deep.equal([]);
+    expect(visible(merge(tombstone, withWrite(empty, 65_000, { originMs: 10 })))).to.deep.equal([65_000]);
+  });
+
+  it("keeps the value that superseded a retry when the first attempt arrives late", () => {
+    const write = { tombstone: false, value: new Uint8Array(), contentType: "", requestId: "slow" };
+    const retried = put(empty, {
+      seen: emptyVectorClock,
+      dot: retryDot(write),
+      value: { ...write, modifiedMs: 10 },
+    });
+    const dot = { actor: "00000000000000aa#1" as ActorId, n: 1 };
+    const late = { seen: emptyVectorClock, dot, value: { ...write, modifiedMs: 30 }, isLww: true };
+    expect(visible(put(withWrite(retried, 20), late))).to.deep.equal([20]);
+  });
+
+  it("keeps a delete whose two attempts are both stored", () => {
+    const write = { tombstone: true, value: new Uint8Array(), contentType: "", requestId: "twice" };
+    const attempt = (dot: Dot, modifiedMs: number): KeyRecord =>
+      put(empty, { seen: emptyVectorClock, dot, value: { ...write, modifiedMs }, isLww: true });
+    const both = merge(
+      attempt(retryDot(write), 20),
+      attempt({ actor: "00000000000000aa#1" as ActorId, n: 1 }, 21),
+    );
+    expect(visible(withWrite(both, 30, { originMs: 10 }))).to.deep.equal([]);
+  });
+
+  it("does not fall back to an older value when the newest one expires", () => {
+    const both = merge(withWrite(empty, 10), withWrite(empty, 20, { expiresAtMs: 100 }));
+    expect([visible(both, 99), visible(both, 100)]).to.deep.equal([[20], []]);
+  });
+
+  it("retains a write as long as another replica may return a value that it dropped", () => {
+    const row = withWrite(withWrite(empty, 10, { expiresAtMs: 5_000 }), 20, { expiresAtMs: 100 });
+    expect([timestamps(row), recordVisibleUntil(row)]).to.deep.equal([[20], 5_000]);
+  });
+});

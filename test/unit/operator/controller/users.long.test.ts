@@ -1,0 +1,289 @@
+import { createHash } from "node:crypto";
+import { expect } from "chai";
+import type { AccessRules } from "../../../../common/api/auth.ts";
+import { parseAccess } from "../../../../node/core/auth/acl.ts";
+import { StatusError, type StoredObject } from "../double/object-store.ts";
+import { OperatorHarness } from "../double/operator-harness.ts";
+
+const HOUR_MS = 3_600_000;
+
+describe("operator: users", () => {
+  let harness: OperatorHarness;
+
+  beforeEach(async () => {
+    harness = new OperatorHarness();
+    harness.create({
+      access: { anonymous: "none", plaintext: false, app: true, namespaces: ["shop", "till"] },
+    });
+    await harness.startOperator();
+    await harness.untilReady();
+  });
+
+  afterEach(() => harness.stop());
+
+  const readSecret = (namespace: string, name: string): Record<string, string> | undefined => {
+    const data = harness.api.objects.find("Secret", namespace, name)?.["data"] as Record<string, string>;
+    const text = ([field, value]: [string, string]) => [field, Buffer.from(value, "base64").toString()];
+    return data && (Object.fromEntries(Object.entries(data).map(text)) as Record<string, string>);
+  };
+  const hashOf = (password: string): string => createHash("sha256").update(password).digest("hex");
+  const rules = (): AccessRules => harness.pods.access.rules;
+  const user = (namespace: string, name: string): StoredObject | undefined =>
+    harness.api.objects.find("DynamoUser", namespace, name);
+  const reasonOf = (namespace: string, name: string): unknown =>
+    (user(namespace, name)?.status?.["conditions"] as { reason: string }[] | undefined)?.[0]?.reason;
+
+  function createUser(namespace: string, name: string, cluster = "demo"): void {
+    harness.api.objects.create({
+      apiVersion: "dynamokv.io/v1alpha1",
+      kind: "DynamoUser",
+      metadata: { name, namespace },
+      spec: {
+        cluster: { name: cluster, namespace: "shop" },
+        buckets: [{ name: "carts-*", permissions: ["read"] }],
+      },
+    });
+  }
+
+  it("denies anonymous access and has only the user app when the cluster first becomes ready", () => {
+    const { username, password, uri, type } = readSecret("shop", "demo-app")!;
+    expect({ username, uri, type }).to.deep.equal({
+      username: "app",
+      uri: "https://demo.shop.svc:8443",
+      type: "dynamokv",
+    });
+    expect(rules()).to.deep.equal({
+      anonymous: "none",
+      users: {
+        app: {
+          passwords: [{ sha256: hashOf(password!) }],
+          buckets: [{ name: "*", permissions: ["read", "write"] }],
+        },
+      },
+    });
+    expect(harness.condition("Secured")).to.include({ status: "True", reason: "AuthenticationRequired" });
+  });
+
+  it("creates the Secret in the application's namespace only after the nodes have the password", async () => {
+    let aclEntry: unknown;
+    harness.api.beforeWrite = (request) => {
+      if (request.includes("/till/secrets")) aclEntry = rules().users["checkout.till"];
+    };
+    createUser("till", "checkout");
+    await harness.until("the user is applied", () => reasonOf("till", "checkout") === "Applied");
+    const { username, password } = readSecret("till", "checkout")!;
+    expect(username).to.equal("checkout.till");
+    expect(aclEntry).to.deep.equal({
+      passwords: [{ sha256: hashOf(password!) }],
+      buckets: [{ name: "carts-*", permissions: ["read"] }],
+    });
+    expect(user("till", "checkout")!.status!["binding"]).to.deep.equal({ name: "checkout" });
+    harness.api.objects.delete("DynamoUser", "till", "checkout");
+    await harness.until(
+      "the user is removed from the ACL",
+      () => rules().users["checkout.till"] === undefined,
+    );
+  });
+
+  const bucketsOf = (names: readonly string[]): object[] =>
+    names.map((name) => ({ name, permissions: ["read"] }));
+  const manyBuckets = Array.from({ length: 256 }, (_, i) => String(i).padEnd(255, "x"));
+
+  function createUserWithBuckets(name: string, names: readonly string[]): void {
+    const [metadata, spec] = [
+      { name, namespace: "shop" },
+      { cluster: { name: "demo" }, buckets: bucketsOf(names) },
+    ];
+    harness.api.objects.create({ apiVersion: "dynamokv.io/v1alpha1", kind: "DynamoUser", metadata, spec });
+  }
+
+  it("keeps existing users when an older one outgrows the remaining ACL space", async () => {
+    createUserWithBuckets("older", ["carts"]);
+    for (let i = 10; i <= 22; i++) createUserWithBuckets(`wide-${i}`, manyBuckets);
+    await harness.until("all users are applied", () => reasonOf("shop", "wide-22") === "Applied");
+    harness.api.objects.mergePatch("DynamoUser", "shop", "older", {
+      spec: { buckets: bucketsOf(manyBuckets) },
+    });
+    await harness.until("one user is omitted", () => Object.keys(rules().users).length === 14);
+    expect(rules().users).to.include.keys("wide-22.shop");
+    await harness.until("the failure is reported", () => reasonOf("shop", "older") === "Failed");
+    // It must not displace a user whose permissions change later either.
+    harness.api.objects.mergePatch("DynamoUser", "shop", "wide-22", {
+      spec: { buckets: bucketsOf(manyBuckets.slice(1)) },
+    });
+    await harness.until("the ACL is updated", () => rules().users["wide-22.shop"]?.buckets.length !== 256);
+    expect(rules().users).to.include.keys("wide-22.shop");
+  });
+
+  it("removes a user even if the first node cannot store the ACL", async () => {
+    let fullPod: string | undefined;
+    harness.pods.canStoreAcl = (pod) => (fullPod ??= pod) !== pod;
+    harness.change({ access: { anonymous: "none", app: false } });
+    await harness.until("the user is removed from the ACL", () => rules().users["app"] === undefined);
+  });
+
+  it("is unaffected by a user from a disallowed namespace whose status cannot be written", async () => {
+    let rejections = 0;
+    harness.api.beforeWrite = (request) => {
+      if (!request.includes("/office/")) return;
+      rejections += 1;
+      throw new StatusError(413, "RequestEntityTooLarge", "request is too large");
+    };
+    createUser("office", "outsider");
+    await harness.until("the API server has rejected the request", () => rejections > 0);
+    await harness.advance(60_000);
+    expect(harness.condition("Secured")).to.include({ status: "True" });
+  });
+
+  it("omits only the users that would make the nodes reject the entire ACL", async () => {
+    createUserWithBuckets("umlauts", ["ä".repeat(200)]);
+    for (let i = 10; i <= 25; i++) createUserWithBuckets(`wide-${i}`, manyBuckets);
+    createUser("till", "checkout");
+    await harness.until("a valid user is applied", () => reasonOf("till", "checkout") === "Applied");
+    const reasons = ["umlauts", "wide-10", "wide-25"].map((name) => reasonOf("shop", name));
+    expect(reasons).to.deep.equal(["Failed", "Applied", "Failed"]);
+    const parsed = parseAccess(Buffer.from(JSON.stringify({ version: 1, ...rules() })));
+    expect(parsed.users).to.include.keys("app", "checkout.till");
+  });
+
+  it("provides a Redis URL once Redis is enabled", async () => {
+    const spec = { cluster: { name: "demo", namespace: "shop" }, redis: { database: 3 } };
+    const metadata = { name: "sessions", namespace: "till" };
+    harness.api.objects.create({ apiVersion: "dynamokv.io/v1alpha1", kind: "DynamoUser", metadata, spec });
+    await harness.until("RedisDisabled is reported", () => reasonOf("till", "sessions") === "RedisDisabled");
+    harness.change({ redis: { enabled: true } });
+    await harness.until("the user is applied", () => reasonOf("till", "sessions") === "Applied");
+    const { uri, type, password } = readSecret("till", "sessions")!;
+    expect([type, uri]).to.deep.equal(["redis", `rediss://sessions.till:${password}@demo.shop.svc:6379/3`]);
+    expect(rules().users["sessions.till"]!.buckets).to.deep.equal([
+      { name: "redis.3", permissions: ["read", "write"] },
+    ]);
+  });
+
+  it("rotates the password when the Secret is deleted and keeps the old one valid for a day", async () => {
+    const before = readSecret("shop", "demo-app")!["password"]!;
+    harness.api.objects.delete("Secret", "shop", "demo-app");
+    harness.api.objects.mergePatch("DynamoCluster", "shop", "demo", {
+      metadata: { annotations: { "dynamokv.io/rotate": "1" } },
+    });
+    await harness.until("the Secret is recreated", () => readSecret("shop", "demo-app") !== undefined);
+    const [first, second] = rules().users["app"]!.passwords;
+    expect(first).to.deep.equal({ sha256: hashOf(readSecret("shop", "demo-app")!["password"]!) });
+    expect(second!.sha256).to.equal(hashOf(before)).and.to.not.equal(first!.sha256);
+    expect(Date.parse(second!.expiresAt!)).to.be.closeTo(Date.now() + 24 * HOUR_MS, 60_000);
+  });
+
+  it("keeps passwords across an operator restart and API server errors", async () => {
+    const before = structuredClone(harness.pods.access);
+    await harness.stopOperator();
+    await harness.startOperator();
+    await harness.advance(60_000);
+    expect(harness.pods.access).to.deep.equal(before);
+    let rejections = 0;
+    harness.api.beforeRead = (isWatch) => {
+      if (isWatch) return;
+      rejections += 1;
+      throw new StatusError(500, "InternalError", "busy");
+    };
+    // The annotation makes the operator reread the Secrets.
+    harness.api.objects.mergePatch("DynamoCluster", "shop", "demo", {
+      metadata: { annotations: { "dynamokv.io/rotate": "1" } },
+    });
+    await harness.until("the API server has rejected the requests", () => rejections > 1);
+    await harness.advance(60_000);
+    expect(harness.pods.access).to.deep.equal(before);
+  });
+
+  it("replaces a Secret that belongs to a just-deleted cluster with the same name", async () => {
+    const previousOwner = { kind: "DynamoCluster", name: "demo", uid: "former" };
+    harness.api.objects.mergePatch("Secret", "shop", "demo-app", {
+      metadata: { ownerReferences: [previousOwner] },
+    });
+    const before = readSecret("shop", "demo-app")!["password"]!;
+    harness.api.objects.mergePatch("DynamoCluster", "shop", "demo", {
+      metadata: { annotations: { "dynamokv.io/rotate": "1" } },
+    });
+    await harness.until(
+      "the nodes have a second password",
+      () => rules().users["app"]!.passwords.length === 2,
+    );
+    harness.api.objects.delete("Secret", "shop", "demo-app");
+    await harness.until("the Secret is recreated", () => readSecret("shop", "demo-app") !== undefined);
+    const [first, second] = rules().users["app"]!.passwords;
+    expect(first).to.deep.equal({ sha256: hashOf(readSecret("shop", "demo-app")!["password"]!) });
+    expect(second!.sha256).to.equal(hashOf(before));
+  });
+
+  it("reports a Secret with an earlier cluster's CA and recreates it once it is deleted", async () => {
+    createUser("till", "checkout");
+    await harness.until("the user is applied", () => reasonOf("till", "checkout") === "Applied");
+    await harness.stopOperator();
+    harness.api.objects.mergePatch("Secret", "till", "checkout", { data: { "ca.crt": btoa("earlier") } });
+    await harness.startOperator();
+    await harness.until("CAChanged is reported", () => reasonOf("till", "checkout") === "CAChanged");
+    harness.api.objects.delete("Secret", "till", "checkout");
+    const metadata = { annotations: { "dynamokv.io/rotate": "1" } };
+    harness.api.objects.mergePatch("DynamoUser", "till", "checkout", { metadata });
+    await harness.until("the user is applied again", () => reasonOf("till", "checkout") === "Applied");
+    expect(readSecret("till", "checkout")!["ca.crt"]).to.equal(readSecret("shop", "demo-ca")!["ca.crt"]);
+  });
+
+  it("reports Pending and keeps the binding until the nodes have the new permissions", async () => {
+    createUser("till", "checkout");
+    await harness.until("the user is applied", () => reasonOf("till", "checkout") === "Applied");
+    let pending: StoredObject["status"];
+    harness.api.beforeWrite = () => {
+      if (reasonOf("till", "checkout") === "Pending")
+        pending = structuredClone(user("till", "checkout")!.status);
+    };
+    const spec = { buckets: [{ name: "prices", permissions: ["read"] }] };
+    harness.api.objects.mergePatch("DynamoUser", "till", "checkout", { spec });
+    await harness.until(
+      "the user has gone through Pending",
+      () => pending !== undefined && reasonOf("till", "checkout") === "Applied",
+    );
+    expect(pending).to.deep.include({ binding: { name: "checkout" } });
+  });
+
+  it("reverts a manual change to the ACL", async () => {
+    const { version } = harness.pods.access;
+    harness.pods.access = { version: version + 1, rules: { anonymous: "write", users: {} } };
+    await harness.until("the change is reverted", () => rules().anonymous === "none");
+    expect(rules().users).to.have.all.keys("app");
+  });
+
+  it("reports why a user has no Secret", async () => {
+    harness.api.objects.create({
+      apiVersion: "v1",
+      kind: "Secret",
+      metadata: { name: "taken", namespace: "till" },
+      data: { password: "c29tZWJvZHkgZWxzZSdzIHNlY3JldCB0aGF0IGlzIGxvbmc=" },
+    });
+    createUser("till", "taken");
+    createUser("office", "outsider");
+    createUser("till", "lost", "nowhere");
+    await harness.until("all users have a status", () =>
+      [reasonOf("till", "taken"), reasonOf("office", "outsider"), reasonOf("till", "lost")].every(Boolean),
+    );
+    expect(reasonOf("till", "taken")).to.equal("NameConflict");
+    expect(reasonOf("office", "outsider")).to.equal("NamespaceNotAllowed");
+    expect(reasonOf("till", "lost")).to.equal("ClusterNotFound");
+    expect(rules().users).to.have.all.keys("app");
+    // An administrator labels the Secret to confirm that it holds this user's password.
+    harness.api.objects.mergePatch("Secret", "till", "taken", {
+      metadata: { labels: { "dynamokv.io/user": "taken" } },
+    });
+    await harness.until("the Secret is adopted", () => reasonOf("till", "taken") === "Applied");
+    expect(rules().users).to.include.keys("taken.till");
+  });
+
+  it("reports anonymous access in the Secured condition", async () => {
+    harness.change({ access: { anonymous: "write", app: false } });
+    await harness.until("anonymous access is enabled", () => rules().anonymous === "write");
+    await harness.until(
+      "AnonymousAccess is reported",
+      () => harness.condition("Secured")?.reason === "AnonymousAccess",
+    );
+    expect(rules().users).to.deep.equal({});
+  });
+});

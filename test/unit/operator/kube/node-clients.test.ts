@@ -1,0 +1,87 @@
+import { once } from "node:events";
+import { createServer, type Server } from "node:https";
+import type { AddressInfo } from "node:net";
+import type { V1Pod } from "@kubernetes/client-node";
+import { expect } from "chai";
+import { issueCertificate } from "../../../../node/adapters/certificate-issuer.ts";
+import { generateCa } from "../../../../operator/controller/secrets.ts";
+import { type NodeCredentials, NodeClients } from "../../../../operator/kube/node-clients.ts";
+
+const RESPONSE_DELAY_MS = 150;
+const [A, B, UNREACHABLE] = ["10.0.0.1", "10.0.0.2", "10.0.0.3"] as const;
+
+describe("operator: NodeClients", () => {
+  const servers: Server[] = [];
+  const ports = new Map<string | undefined, number>();
+  const tokens = new Set<string | undefined>();
+  let clients: NodeClients;
+  let credentials: NodeCredentials;
+
+  before(async () => {
+    const { certificate, key } = await generateCa("shop");
+    credentials = { token: "secret", ca: certificate };
+    const names = ["*.a-nodes.shop.svc", "*.b-nodes.shop.svc"];
+    const { context } = await issueCertificate(Buffer.from(certificate + key), names, Date.now());
+    for (const address of [A, B]) {
+      const server = createServer({ SNICallback: (_, done) => done(null, context) }, (request, response) => {
+        tokens.add(request.headers.authorization);
+        const body = request.url === "/admin/v1/members" ? { members: [] } : { epoch: 1 };
+        setTimeout(() => response.end(JSON.stringify(body)), RESPONSE_DELAY_MS);
+      });
+      server.listen(0, "127.0.0.1");
+      await once(server, "listening");
+      servers.push(server);
+      ports.set(address, (server.address() as AddressInfo).port);
+    }
+  });
+
+  after(() => {
+    for (const server of servers) server.close();
+  });
+
+  beforeEach(() => {
+    tokens.clear();
+    clients = new NodeClients(({ status }) => `https://127.0.0.1:${ports.get(status?.podIP) ?? 1}`);
+  });
+  afterEach(() => clients.close());
+
+  it("does not disturb in-flight requests when another cluster is queried or deleted", async () => {
+    const firstReports = clients.fetchReports("shop/a", [pod("a-0", A)], credentials);
+    await clients.fetchReports("shop/b", [pod("b-0", B)], credentials);
+    clients.forget("shop/b");
+    expect(await firstReports).to.have.nested.property("[0].responded", true);
+    const secondReports = clients.fetchReports("shop/a", [pod("a-0", A)], credentials);
+    await clients.fetchReports("shop/b", [], credentials);
+    expect(await secondReports).to.have.nested.property("[0].responded", true);
+    expect([...tokens]).to.deep.equal(["Bearer secret"]);
+  });
+
+  it("reports why a node is unreachable and skips pods without an IP address", async () => {
+    const reports = await clients.fetchReports(
+      "shop/a",
+      [pod("a-0", UNREACHABLE), pod("a-1", undefined)],
+      credentials,
+    );
+    expect(reports).to.have.length(1);
+    expect(reports[0]).to.include({ pod: "a-0", responded: false });
+    expect(reports[0]).to.have.property("reason").that.contains("ECONNREFUSED");
+  });
+
+  it("sends the token only to a node whose certificate matches the cluster's CA and the pod's name", async () => {
+    const otherCredentials = { token: "secret", ca: (await generateCa("another")).certificate };
+    const [untrusted] = await clients.fetchReports("shop/a", [pod("a-0", A)], otherCredentials);
+    expect(untrusted).to.have.property("reason").that.contains("self-signed certificate");
+    const [misnamed] = await clients.fetchReports("shop/a", [pod("c-0", A)], credentials);
+    expect(misnamed).to.have.property("reason").that.contains("c-0.c-nodes.shop.svc");
+    expect([...tokens]).to.deep.equal([]);
+  });
+});
+
+function pod(name: string, podIP: string | undefined): V1Pod {
+  const subdomain = name.replace(/-\d$/, "-nodes");
+  return {
+    metadata: { name, namespace: "shop" },
+    spec: { subdomain, containers: [] },
+    status: podIP === undefined ? {} : { podIP },
+  };
+}
