@@ -8,12 +8,10 @@ import type { NetworkConditions } from "./world/simulated-network.ts";
  * Generates a scenario from a seed: the cluster, the network conditions, the clients and the enabled fault
  * kinds. This is swarm testing (Groce et al. 2012): each fault kind is disabled in about half of the seeds,
  * because a fault that always occurs would mask the bugs that appear only without it.
- *
- * The names in `FAULT_KINDS` also label random streams, so renaming one changes what the seeds generate.
  */
 export const FAULT_KINDS = [
-  "netsplit",
-  "one_way_netsplit",
+  "network_partition",
+  "one_way_partition",
   "isolation",
   "clog",
   "kill",
@@ -25,10 +23,10 @@ export const FAULT_KINDS = [
   "disk_full",
   "failing_commit",
   "failing_read",
-  "rotten_row",
+  "corrupt_row",
   "lost_row",
-  "rotten_leaf",
-  "rotten_root",
+  "corrupt_leaf",
+  "corrupt_root",
   "lost_database",
   "old_snapshot",
   "ring_state_lost",
@@ -51,7 +49,7 @@ export type FaultKind =
  * the ring and of every acknowledged write survives.
  */
 export const DESTRUCTIVE_FAULTS: ReadonlySet<FaultKind> = new Set([
-  "rotten_row",
+  "corrupt_row",
   "lost_row",
   "lost_database",
   "old_snapshot",
@@ -63,8 +61,8 @@ export const DESTRUCTIVE_FAULTS: ReadonlySet<FaultKind> = new Set([
  * Faults that neither lose data nor kill a process, so no node loses track of which owners missed a write.
  */
 export const LOSSLESS_FAULTS: ReadonlySet<FaultKind> = new Set([
-  "netsplit",
-  "one_way_netsplit",
+  "network_partition",
+  "one_way_partition",
   "isolation",
   "clog",
   "pause",
@@ -394,11 +392,21 @@ function generateCluster(random: SeededRandom) {
   };
 }
 
+/** The random stream of a fault kind, if it differs from its name. Changing one invalidates the recorded seeds. */
+const STREAMS: Partial<Record<FaultKind, string>> = {
+  network_partition: "netsplit",
+  one_way_partition: "one_way_netsplit",
+  corrupt_row: "rotten_row",
+  corrupt_leaf: "rotten_leaf",
+  corrupt_root: "rotten_root",
+  ring_state_lost: "lost_ring",
+};
+
 function generateFaultKinds(random: SeededRandom): ReadonlySet<FaultKind> {
   if (random.chance(0.1)) return new Set();
   const selector = random.fork("focus").unit();
   const kinds = selector < 0.1 ? LOSSLESS_FAULTS : selector < 0.2 ? RECOVERY_FAULTS : FAULT_KINDS;
-  return new Set([...kinds].filter((kind) => random.fork(kind).chance(0.45)));
+  return new Set([...kinds].filter((kind) => random.fork(STREAMS[kind] ?? kind).chance(0.45)));
 }
 
 function generateNetworkConditions(random: SeededRandom): NetworkConditions {

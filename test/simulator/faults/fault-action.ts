@@ -12,7 +12,7 @@ export type FaultAction =
   | PreGcRestore
   | CorruptMetadata
   | {
-      readonly kind: "netsplit" | "one_way_netsplit" | "isolation";
+      readonly kind: "network_partition" | "one_way_partition" | "isolation";
       /** Directed pairs: no message passes from the first node to the second. */
       readonly blocked: readonly (readonly [NodeId, NodeId])[];
       readonly durationMs: number;
@@ -60,12 +60,12 @@ export type FaultAction =
   /** At least half of the voters in this node's ring are lost. This node survives. */
   | { readonly kind: "lost_majority"; readonly node: NodeId; readonly choice: number }
   | {
-      readonly kind: "rotten_row" | "lost_row";
+      readonly kind: "corrupt_row" | "lost_row";
       readonly node: NodeId;
       readonly database: Database;
       readonly choice: number;
     }
-  | { readonly kind: "rotten_leaf" | "rotten_root"; readonly node: NodeId; readonly choice: number }
+  | { readonly kind: "corrupt_leaf" | "corrupt_root"; readonly node: NodeId; readonly choice: number }
   | {
       readonly kind: "lost_database" | "old_snapshot";
       readonly node: NodeId;
@@ -152,11 +152,11 @@ export function generateFault(scenario: Scenario, random: SeededRandom): FaultAc
         }),
         choice: random.u32(),
       };
-    case "netsplit": {
+    case "network_partition": {
       const partition = generatePartition(kind, { ids, node }, random);
       return scenario.faults.has("ring_change") ? withProposals(partition, random.fork("sides")) : partition;
     }
-    case "one_way_netsplit":
+    case "one_way_partition":
     case "isolation":
       return generatePartition(kind, { ids, node }, random);
     case "lost_majority":
@@ -188,11 +188,11 @@ export function generateFault(scenario: Scenario, random: SeededRandom): FaultAc
       return { kind, node, downMs: random.skewed(20, 2_000) };
     case "wall_jump":
       return { kind, node, byMs: random.between(-30 * DAY_MS, 30 * DAY_MS) };
-    case "rotten_row":
+    case "corrupt_row":
     case "lost_row":
       return { kind, node, database: random.chance(0.8) ? "data" : "hints", choice: random.u32() };
-    case "rotten_leaf":
-    case "rotten_root":
+    case "corrupt_leaf":
+    case "corrupt_root":
       return { kind, node, choice: random.u32() };
     case "lost_database":
     case "old_snapshot":
@@ -255,7 +255,10 @@ function withProposals(partition: NetworkPartition, random: SeededRandom): Netwo
     : partition;
 }
 
-type NetworkPartition = Extract<FaultAction, { kind: "netsplit" | "one_way_netsplit" | "isolation" }>;
+type NetworkPartition = Extract<
+  FaultAction,
+  { kind: "network_partition" | "one_way_partition" | "isolation" }
+>;
 
 function generatePartition(
   kind: NetworkPartition["kind"],
@@ -266,7 +269,7 @@ function generatePartition(
   const others = random.shuffled(ids.filter((id) => id !== node));
   // A single-node cluster cannot be partitioned.
   if (others.length === 0) return { kind, blocked: [], durationMs };
-  if (kind === "one_way_netsplit") {
+  if (kind === "one_way_partition") {
     const blocksInbound = random.chance(0.5);
     const affected = others.slice(0, 1 + random.below(others.length));
     const blocked = affected.map((other) =>

@@ -54,8 +54,8 @@ export class FaultExecutor {
     const mark = MARKS[fault.kind];
     if (mark !== undefined) this.#cluster.marks.hit(mark);
     switch (fault.kind) {
-      case "netsplit":
-      case "one_way_netsplit":
+      case "network_partition":
+      case "one_way_partition":
       case "isolation":
         for (const [from, to] of fault.blocked) this.#cluster.network.block(from, to);
         loop.after(fault.durationMs, () => this.#cluster.network.heal());
@@ -90,11 +90,11 @@ export class FaultExecutor {
         return this.#loseMajority(fault);
       case "ring_state_lost":
         return this.#loseRing(fault);
-      case "rotten_row":
+      case "corrupt_row":
       case "lost_row":
         return this.#damageRow(fault);
-      case "rotten_leaf":
-      case "rotten_root":
+      case "corrupt_leaf":
+      case "corrupt_root":
         return this.#corruptTree(fault);
       case "lost_database":
       case "old_snapshot":
@@ -184,7 +184,7 @@ export class FaultExecutor {
     }
   }
 
-  #damageRow(fault: Extract<FaultAction, { kind: "rotten_row" | "lost_row" }>): void {
+  #damageRow(fault: Extract<FaultAction, { kind: "corrupt_row" | "lost_row" }>): void {
     const host = this.#host(fault.node);
     const file = host.disk[fault.database];
     const random = SeededRandom.fromSeed(fault.choice);
@@ -192,21 +192,25 @@ export class FaultExecutor {
     if (rowKeys.length === 0) return;
     this.#cluster.recordDataLoss(host);
     this.#cluster.losses.onRowLoss(host.id);
-    this.#cluster.marks.hit(fault.kind === "rotten_row" ? "row corrupted" : "row lost");
-    if (fault.kind === "rotten_row") {
+    this.#cluster.marks.hit(fault.kind === "corrupt_row" ? "row corrupted" : "row lost");
+    if (fault.kind === "corrupt_row") {
       return file.flipBit(random.pick(rowKeys), random);
     }
     file.loseRow(random.pick(rowKeys));
     this.#cluster.corruptTrees.add(host.id);
   }
 
-  #corruptTree({ kind, node, choice }: Extract<FaultAction, { kind: "rotten_leaf" | "rotten_root" }>): void {
+  #corruptTree({
+    kind,
+    node,
+    choice,
+  }: Extract<FaultAction, { kind: "corrupt_leaf" | "corrupt_root" }>): void {
     const host = this.#host(node);
     const random = SeededRandom.fromSeed(choice);
     const { data } = host.disk;
-    if (!(kind === "rotten_leaf" ? data.corruptLeaves(random) : data.corruptRoot(random))) return;
+    if (!(kind === "corrupt_leaf" ? data.corruptLeaves(random) : data.corruptRoot(random))) return;
     this.#cluster.corruptTrees.add(host.id);
-    this.#cluster.marks.hit(kind === "rotten_leaf" ? "Merkle leaf corrupted" : "Merkle root corrupted");
+    this.#cluster.marks.hit(kind === "corrupt_leaf" ? "Merkle leaf corrupted" : "Merkle root corrupted");
   }
 
   /** Kills the process, replaces its databases with empty or older ones, and restarts it. */
@@ -339,8 +343,8 @@ const PEER_DOWNTIME_MS = 4_000;
 
 /** The marks of faults that take effect immediately. */
 const MARKS: Partial<Record<FaultAction["kind"], Mark>> = {
-  netsplit: "network partition",
-  one_way_netsplit: "one-way network partition",
+  network_partition: "network partition",
+  one_way_partition: "one-way network partition",
   isolation: "node isolated",
   kill: "node killed",
   power_loss: "power loss on one node",

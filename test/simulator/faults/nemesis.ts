@@ -62,10 +62,10 @@ export class Nemesis {
   stop(): void {
     this.#executor.stop();
     const { faults, dataLossNodes } = this.#scenario;
-    if (!faults.has("rotten_row") || dataLossNodes.size === 0) return;
+    if (!faults.has("corrupt_row") || dataLossNodes.size === 0) return;
     const random = this.#random.fork("at rest");
     const target = { node: random.pick([...dataLossNodes]), database: "data" } as const;
-    this.#executor.inject({ kind: "rotten_row", ...target, choice: random.u32() });
+    this.#executor.inject({ kind: "corrupt_row", ...target, choice: random.u32() });
   }
 
   /** Called when a commit starts on this host. Occasionally crashes the host before the commit finishes. */

@@ -67,5 +67,5 @@ function generateOutageFault(
   const minority = random.shuffled(members).slice(0, members.length >> 1);
   const majority = members.filter((id) => !minority.includes(id));
   const blocked = minority.flatMap((a) => majority.flatMap((b) => [[a, b] as const, [b, a] as const]));
-  return { kind: "netsplit", blocked, durationMs: OUTAGE_MS };
+  return { kind: "network_partition", blocked, durationMs: OUTAGE_MS };
 }
