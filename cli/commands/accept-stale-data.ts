@@ -33,7 +33,7 @@ export function addAcceptStaleDataCommand(program: Command, io: CliIo, exit: (co
         if (names.length > 0 && options.yes !== true)
           throw new UsageError(
             "nothing was changed. Pass --yes to accept the stale data on these nodes:\n  " +
-              `${names.join("\n  ")}`,
+              names.join("\n  "),
           );
         for (const { admin } of staleNodes) await admin.acceptStaleData();
         io.out(

@@ -158,7 +158,7 @@ export const ringEvents: EventTable<RingEvent, ReturnType<typeof ringMetrics>> =
         peerId === ""
           ? "check that the partition's previous owners are running and can reach each other"
           : `check that the previous owners of partition ${partition} are running and can reach ` +
-            `${nodeName(peerId)}`,
+            nodeName(peerId),
       throttleBy: changeId,
     }),
   },

@@ -63,7 +63,7 @@ export const antiEntropyEvents: EventTable<AntiEntropyEvent, ReturnType<typeof a
             level: "error",
             message:
               `scrub found ${pluralize(corrupt, "corrupt row")} and ` +
-              `${pluralize(leavesRebuilt, "incorrect hash", "incorrect hashes")}`,
+              pluralize(leavesRebuilt, "incorrect hash", "incorrect hashes"),
             action: "check the disk; the node repairs the rows from other replicas",
             throttleBy: "",
           },
@@ -324,7 +324,7 @@ export const tombstoneGcEvents: EventTable<TombstoneGcEvent, ReturnType<typeof t
         level: "info",
         message:
           "all nodes agreed to purge the tombstones and idle vector clock entries of " +
-          `${pluralize(collected, "key")}`,
+          pluralize(collected, "key"),
       };
     },
   },
@@ -400,7 +400,7 @@ export const transferEvents: EventTable<TransferEvent, ReturnType<typeof transfe
           level: "info",
           message:
             `retaining misplaced rows of ${pluralize(partitions, "partition")} for ` +
-            `${waitingFor.map(nodeName).join(", ")}`,
+            waitingFor.map(nodeName).join(", "),
           action: "start these nodes; the rows are retained until all owners have them",
           throttleBy: waitingFor.join(),
         };

@@ -272,7 +272,7 @@ export const accessEvents: EventTable<AclEvent, undefined> = {
       level: "info",
       message:
         `applied ACL version ${version}: ${pluralize(users, "user")}, anonymous access: ` +
-        `${ANONYMOUS_ACCESS_LABELS[anonymous] ?? anonymous}`,
+        (ANONYMOUS_ACCESS_LABELS[anonymous] ?? anonymous),
     }),
   },
   acl_invalid: {
@@ -288,7 +288,7 @@ export const accessEvents: EventTable<AclEvent, undefined> = {
       level: "error",
       message:
         "cannot persist the ACL, so after a restart an older version applies until a peer is reached: " +
-        `${reason}`,
+        reason,
       action: "check that the volume has free space and is writable",
       throttleBy: "",
     }),

@@ -126,7 +126,7 @@ export class UserReconciler {
       event: "user_status_update_failed",
       message:
         `failed to update the status of rejected DynamoUser ${metadata?.namespace}/${metadata?.name}: ` +
-        `${reason}`,
+        reason,
       throttleBy: "",
     });
   }

@@ -81,7 +81,7 @@ function decideOnVolumes(observed: ObservedState, nodes: readonly NodeView[]): S
     `cannot bootstrap the ring because the volumes of ${possiblyNonEmpty.join(", ")} may hold data from an ` +
       "earlier cluster. You must decide: to keep that data, bring back their hosts and set size to " +
       "include these pods. To discard it, or if there is none, run " +
-      `${discardVolumesCommand(observed, possiblyNonEmpty)}`,
+      discardVolumesCommand(observed, possiblyNonEmpty),
   );
 }
 

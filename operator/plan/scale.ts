@@ -212,7 +212,7 @@ function findCancelReason(
   if (undesired.length > 0)
     return (
       `size has changed, so ${undesired.map(({ node }) => node.pod).join(", ")} should no longer ` +
-      `${ring.change!.type}`
+      ring.change!.type
     );
   const isStuck = isChangeStuck(observed, scalingNodes, ring);
   for (const { id, node } of scalingNodes) {

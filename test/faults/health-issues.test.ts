@@ -122,7 +122,7 @@ describe("cluster: health issues that doctor reports, and their remedies: three 
       if (performance.now() > deadlineMs)
         throw new Error(
           `timed out after ${MAX_WAIT_MS} ms waiting until ${what}; doctor: ` +
-            `${JSON.stringify(await runDoctor())}`,
+            JSON.stringify(await runDoctor()),
         );
       await new Promise((resolve) => setTimeout(resolve, POLL_MS));
     }

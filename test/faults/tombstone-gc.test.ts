@@ -124,7 +124,7 @@ async function untilPurged(nodes: readonly LocalNode[]): Promise<void> {
     if (performance.now() > deadlineMs)
       throw new Error(
         `timed out with ${tombstones} tombstones and ${hints} hints remaining; last GC rounds: ` +
-          `${(await lastGcStatuses(nodes)).join(", ")}`,
+          (await lastGcStatuses(nodes)).join(", "),
       );
     await new Promise((resolve) => setTimeout(resolve, POLL_MS));
   }

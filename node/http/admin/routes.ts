@@ -153,7 +153,7 @@ export function checkAdoption(
   if (state !== "none")
     return (
       `${nodeName(self)} ${state === "serving" ? "has a ring" : "is about to bootstrap a ring"}: ` +
-      `${ONLY_EMPTY}`
+      ONLY_EMPTY
     );
   if (rows > 0) return `${nodeName(self)} has ${rows} rows: ${ONLY_EMPTY}`;
   const peers = directory.peers().filter(({ connected }) => connected);

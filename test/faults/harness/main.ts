@@ -127,7 +127,7 @@ async function runFor(options: Options, file: ResultsFile): Promise<number> {
   print(
     options,
     `${scenarios.length} scenarios, seed ${options.seed}, ${options.hours} h, commit ${commit}, results in ` +
-      `${file.path}`,
+      file.path,
   );
   try {
     const shouldStop = (): boolean => performance.now() >= deadlineMs || stop.signal.aborted;

@@ -99,7 +99,7 @@ export class HintChecker {
       .join(" ");
     const detail =
       `${holder.id.slice(-2)} removed ${owner.id.slice(-2)} from a hint that is not fully replicated on ` +
-      `${nodeNames}`;
+      nodeNames;
     this.#deps.reportViolation("hint_lost", detail);
   }
 

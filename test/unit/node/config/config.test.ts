@@ -46,7 +46,7 @@ describe("node config", () => {
       "DYNAMOKV_PEER_LISTEN=7080 must be host:port, with an IPv6 host in brackets",
       `DYNAMOKV_DATA_DIR (or --data-dir) is required: ${descriptionOf("dataDir")}`,
       "DYNAMOKV_CLUSTER_SECRET_FILE (or --cluster-secret-file) is required: " +
-        `${descriptionOf("clusterSecretFile")}`,
+        descriptionOf("clusterSecretFile"),
       "DYNAMOKV_ZONE=a/b must be at most 63 letters, digits, '.', '_' or '-'",
       "DYNAMOKV_LOG_LEVEL=loud must be error, warn, info or debug",
       "DYNAMOKV_READ_QUORUM=two must be an integer from 1 to 7",

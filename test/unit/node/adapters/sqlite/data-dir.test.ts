@@ -4,7 +4,6 @@ import { existsSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from "nod
 import { tmpdir } from "node:os";
 import os from "node:os";
 import { join } from "node:path";
-import path from "node:path";
 import { expect } from "chai";
 import {
   listQuarantinedData,
@@ -35,13 +34,13 @@ describe("StorageLock", () => {
   });
 
   it("works even if the lock file is corrupt", () => {
-    writeFileSync(path, "spoilt ".repeat(1_000));
+    writeFileSync(path, "corrupt ".repeat(1_000));
     const lock = new StorageLock(path);
     expect(() => new StorageLock(path)).to.throw(
       DatabaseError,
       /data directory is in use by another process/,
     );
-    writeFileSync(path, "spoilt while it is held ".repeat(1_000));
+    writeFileSync(path, "corrupted while locked ".repeat(1_000));
     expect(() => new StorageLock(path)).to.throw(
       DatabaseError,
       /data directory is in use by another process/,
@@ -69,18 +68,18 @@ describe("StorageLock", () => {
 describe("quarantine", () => {
   let directory: string;
   const createFiles = (...files: string[]): void => {
-    for (const file of files) writeFileSync(path.join(directory, file), file);
+    for (const file of files) writeFileSync(join(directory, file), file);
   };
 
   beforeEach(() => {
-    directory = mkdtempSync(path.join(os.tmpdir(), "dynamokv-quarantine-"));
+    directory = mkdtempSync(join(os.tmpdir(), "dynamokv-quarantine-"));
   });
   afterEach(() => rmSync(directory, { recursive: true }));
 
   it("moves both databases and their WALs to a new directory each time, and nothing else", () => {
     createFiles("data.db", "data.db-wal", "hints.db", "hints.db-shm", "ring.json", "node.json");
     const first = quarantineFiles(directory, ["data", "hints"], "2026-01-02T03:04:05.678Z");
-    expect(first).to.equal(path.join(directory, "quarantine-2026-01-02T03-04-05.678Z"));
+    expect(first).to.equal(join(directory, "quarantine-2026-01-02T03-04-05.678Z"));
     expect(readdirSync(first).sort()).to.deep.equal(["data.db", "data.db-wal", "hints.db", "hints.db-shm"]);
     createFiles("data.db");
     quarantineFiles(directory, ["data", "hints"], "2026-01-03T00:00:00.000Z");
@@ -112,6 +111,6 @@ describe("quarantine", () => {
 
   it("is empty by default", () => {
     expect(listQuarantinedData(directory)).to.deep.equal({ directories: [], bytes: 0 });
-    expect(existsSync(path.join(directory, "data.db"))).to.equal(false);
+    expect(existsSync(join(directory, "data.db"))).to.equal(false);
   });
 });
