@@ -482,7 +482,7 @@ export const lifetimeCodec: Codec<Lifetime> = struct({
 /**
  * Conflict resolution in last-write-wins buckets, where a read returns at most one value. Only coordinators
  * apply these rules; merges and storage treat such a record like any other
- * (docs/explanation/decisions/0023-latest.md).
+ * (docs/explanation/decisions/0023-last-write-wins.md).
  *
  * Every write has a timestamp, `modifiedMs`, which is later than that of every write it has seen. A value
  * also has an origin: the time at which its history began. A put without a context begins a new history, so
