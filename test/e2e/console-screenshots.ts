@@ -16,7 +16,13 @@ const WIDTHS = { wide: 1_360, narrow: 390 };
 const MAX_WAIT_MS = 60_000;
 const PAUSE_MS = 100;
 /** For each page, a selector for the element that is rendered last. */
-const PAGES = { ring: ".chord", nodes: "table", data: "table", repair: "text=/pairs of/", metrics: ".chart" };
+const PAGES = {
+  ring: ".chord",
+  nodes: "table",
+  data: "table",
+  repair: "text=/node pairs/",
+  metrics: ".chart",
+};
 
 const [, , count = "3", outputDirectory = ".local/pictures"] = process.argv;
 const harness = new LocalClusterHarness();
@@ -82,7 +88,7 @@ async function captureRealCluster(page: Page): Promise<void> {
     "SIGKILL",
   );
   await page
-    .getByText(/[3-9]\d writes wait/)
+    .getByText(/[3-9]\d hints are pending/)
     .first()
     .waitFor({ state: "attached" });
   await takeScreenshots(page, "degraded");
@@ -94,7 +100,7 @@ async function takeScreenshots(page: Page, state: string): Promise<void> {
     await page.locator(`nav a[href="#${name}"]`).click();
     if (name === "ring") {
       await page.getByLabel("Key", { exact: true }).fill("bob");
-      await page.getByRole("button", { name: "Show" }).click();
+      await page.getByRole("button", { name: "Locate" }).click();
     } else if (name === "data") {
       await page.getByLabel("Bucket", { exact: true }).fill("carts");
       await page.getByRole("button", { name: "List" }).click();
@@ -103,7 +109,7 @@ async function takeScreenshots(page: Page, state: string): Promise<void> {
         .or(page.getByRole("alert"))
         .first()
         .waitFor();
-      await page.getByLabel("Key, or its start").fill("bob");
+      await page.getByLabel("Key or prefix").fill("bob");
       await page.getByRole("button", { name: "Open" }).click();
     }
     await page.locator(`.${name}-page`).locator(readySelector).first().waitFor();

@@ -6,7 +6,7 @@ import type { DynamoClient } from "../../client/client.ts";
  * User interactions with the console. test/faults/console.test.ts injects mutants that these steps must
  * catch.
  */
-export const NODE_DOWN_SUMMARY = /Every key is served\. node-3 has been away/;
+export const NODE_DOWN_SUMMARY = /All keys are available\. node-3 has been down/;
 const HTML = "<img src=x onerror=alert(1)>";
 const MAX_TABS = 30;
 
@@ -23,7 +23,7 @@ export async function expectConflictShown(page: Page, client: DynamoClient, buck
   await page.getByRole("button", { name: "a/b" }).waitFor();
   await tabTo(page, "a/b");
   await page.keyboard.press("Enter");
-  await page.getByText("2 values, written without knowing of one another.").waitFor();
+  await page.getByText("2 siblings were written concurrently.").waitFor();
   expect(await page.locator("pre").allTextContents(), "values as text").to.have.members([HTML, "other"]);
 }
 
@@ -33,7 +33,7 @@ export async function mergeConflict(page: Page, client: DynamoClient, bucket: st
   await tabTo(page, "New value");
   await page.keyboard.press("Control+A");
   await page.keyboard.type("merged");
-  await tabTo(page, "Write in place of all");
+  await tabTo(page, "Replace all siblings");
   await page.keyboard.press("Enter");
   await page.locator("pre", { hasText: "merged" }).waitFor();
   const { siblings } = await client.get(bucket, "a/b");

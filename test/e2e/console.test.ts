@@ -51,7 +51,7 @@ describe("cluster: the web console", function () {
     };
     page.on("response", onResponse);
     await page.goto(address);
-    await page.getByText("Every key is served by all of its owners.").waitFor();
+    await page.getByText("All keys are available on all replicas.").waitFor();
     page.off("response", onResponse);
     expect(page.url()).to.equal(`${address}/console/`);
     expect(externalUrls).to.deep.equal([]);
@@ -65,7 +65,7 @@ describe("cluster: the web console", function () {
     await page.getByLabel("Bucket").fill("carts");
     await page.getByLabel("Key", { exact: true }).fill("a/b");
     await page.keyboard.press("Enter");
-    const description = await page.getByText(/^Partition \d+, kept by/).innerText();
+    const description = await page.getByText(/^Partition \d+, stored on/).innerText();
     const list = await fetchAdmin<AdminPreferenceList>(nodes[0]!, "preference-list/carts/a%2Fb");
     expect(description).to.include(`Partition ${list.partition},`);
     expect(description.match(/node-\d/g)).to.deep.equal(list.owners.map(({ name }) => name));
@@ -89,16 +89,16 @@ describe("cluster: the web console", function () {
     await Promise.all(Array.from({ length: 1_000 }, (_, i) => client.putBlind("missed", `key-${i}`, i)));
     client.close();
     const hintProgress = page.locator(".waits").filter({ hasText: "node-3" });
-    await hintProgress.getByText(/^\d[\d,]* left$/).waitFor();
+    await hintProgress.getByText(/^\d[\d,]* remaining$/).waitFor();
     expectCode(await harness.up(), 0);
-    await hintProgress.getByText("has all").waitFor();
-    await page.getByText("Every key is served by all of its owners.").waitFor();
+    await hintProgress.getByText("all delivered").waitFor();
+    await page.getByText("All keys are available on all replicas.").waitFor();
   });
 
   it("requires authentication to show keys and values, and renders values as text", async () => {
     expect((await fetch(`${address}/v1/scan`)).status).to.equal(401);
     await page.goto(`${address}/console/#data`);
-    await page.getByRole("heading", { name: "Sign in to see keys and values" }).waitFor();
+    await page.getByRole("heading", { name: "Sign in to view keys and values" }).waitFor();
     await page.goto(expectCode(await harness.command(4, ["console"]), 0).out.trim());
     await page.getByRole("button", { name: "missed" }).waitFor();
     const client = connectToSurvivors();
@@ -111,7 +111,7 @@ describe("cluster: the web console", function () {
       );
       expect(violations, colorScheme).to.deep.equal([]);
     }
-    await page.getByText("All owners have the same").waitFor();
+    await page.getByText("All replicas are in sync").waitFor();
     expect(page.url()).to.equal(`${address}/console/#data`);
   });
 
@@ -119,8 +119,8 @@ describe("cluster: the web console", function () {
     const client = connectToSurvivors();
     await mergeConflict(page, client, "pages").finally(() => client.close());
     await page.getByRole("button", { name: "Delete…" }).click();
-    await page.getByRole("button", { name: "Delete it now" }).click();
-    await page.getByText("There is no value under this key now.").waitFor();
+    await page.getByRole("button", { name: "Confirm delete" }).click();
+    await page.getByText("This key currently has no value.").waitFor();
   });
 
   it("cancels a ring change that is waiting for a paused node", async () => {
@@ -128,19 +128,19 @@ describe("cluster: the web console", function () {
     await page.getByRole("button", { name: "node-4", exact: true }).click();
     await signalNodes([nodes[2]!], "SIGSTOP");
     try {
-      await page.getByRole("button", { name: "Let node-4 leave…" }).click();
-      await page.getByText(/^node-4 leaves: \d+ copies of partitions move/).waitFor();
-      await page.getByRole("button", { name: "Begin" }).click();
+      await page.getByRole("button", { name: "Remove node-4 from the ring…" }).click();
+      await page.getByText(/^node-4 leaves: \d+ partition replicas will move/).waitFor();
+      await page.getByRole("button", { name: "Start" }).click();
       await page
         .locator("main")
-        .getByText(/It waits: /)
+        .getByText(/Waiting: /)
         .waitFor();
-      await page.getByRole("button", { name: "Take it back" }).click();
-      await page.getByRole("button", { name: "Let node-4 leave…" }).waitFor();
+      await page.getByRole("button", { name: "Cancel change" }).click();
+      await page.getByRole("button", { name: "Remove node-4 from the ring…" }).waitFor();
     } finally {
       await signalNodes([nodes[2]!], "SIGCONT");
     }
-    await page.getByText("Every key is served by all of its owners.").waitFor();
+    await page.getByText("All keys are available on all replicas.").waitFor();
   });
 
   it("joins a node while clients are writing", async () => {
@@ -150,9 +150,9 @@ describe("cluster: the web console", function () {
     const writing = (async () => {
       for (let i = 0; !joined.signal.aborted; i++) await client.putBlind("meanwhile", `key-${i % 100}`, i);
     })();
-    await page.getByRole("button", { name: "Let node-5 join…" }).click();
-    await page.getByRole("button", { name: "Begin" }).click();
-    await page.getByRole("button", { name: "Let node-5 join…" }).waitFor({ state: "detached" });
+    await page.getByRole("button", { name: "Add node-5 to the ring…" }).click();
+    await page.getByRole("button", { name: "Start" }).click();
+    await page.getByRole("button", { name: "Add node-5 to the ring…" }).waitFor({ state: "detached" });
     await page.getByRole("row", { name: /^node-5 serving \d/ }).waitFor();
     joined.abort();
     await writing;
@@ -161,14 +161,14 @@ describe("cluster: the web console", function () {
 
   it("starts anti-entropy on all nodes and shows which pairs are in sync", async () => {
     await page.goto(`${address}/console/#repair`);
-    await page.getByRole("button", { name: "Compare now" }).click();
-    await page.getByText("5 nodes compare their copies now.").waitFor();
-    await page.getByText(/^(\d+) of \1 pairs of nodes were equal/).waitFor();
+    await page.getByRole("button", { name: "Run anti-entropy now" }).click();
+    await page.getByText("Started anti-entropy on 5 nodes.").waitFor();
+    await page.getByText(/^(\d+) of \1 node pairs were in sync/).waitFor();
   });
 
   it("charts the metrics history of each node", async () => {
     await page.goto(`${address}/console/#metrics`);
-    await page.getByRole("img", { name: /^Requests a second/ }).waitFor();
+    await page.getByRole("img", { name: /^Requests per second/ }).waitFor();
     for (const { name } of nodes) await page.getByRole("button", { name, pressed: true }).waitFor();
   });
 

@@ -11,15 +11,15 @@ const ROOT = fileURLToPath(new URL("../..", import.meta.url));
 
 /** The pages under test, each with a pattern for the last line that its commands print. */
 const PAGES = {
-  "README.md": /^Settle it: /,
+  "README.md": /^Resolve: /,
   "docs/tutorials/cart-in-nodejs.md": /^\["bread","honey","jam","milk","tea"\]$/,
   "docs/tutorials/cart-in-python.md": /^\["bread","honey","jam","milk","tea"\]$/,
   "docs/how-to/backups.md": /^\["book"\]$/,
   "docs/how-to/choose-r-and-w.md": /^on$/,
-  "docs/how-to/data-in-and-out.md": /^The load itself took \d+ %/,
+  "docs/how-to/data-in-and-out.md": /^The load generator used \d+ %/,
   "docs/how-to/redis-clients.md": /^DYNAMOKV_PASSWORD=\S+$/,
   "docs/how-to/sessions.md": /^404$/,
-  "docs/how-to/users.md": /^Clients without a password may do nothing\.$/,
+  "docs/how-to/users.md": /^Clients without a password have no access\.$/,
 };
 /** Needs three machines, so three-machines.test.ts covers it. */
 const THREE_MACHINES = "docs/how-to/three-machines.md";

@@ -147,9 +147,9 @@ describe("examples on a three-node cluster", function () {
             expect((await client.get(name, key)).text(), key).to.equal("xy");
           }
           expectCode(await harness.local("stop", "node-3"), 0);
-          for (let i = 0; i < 20; i++) await client.putBlind(name, `away-${i}`, "x");
+          for (let i = 0; i < 20; i++) await client.putBlind(name, `outage-${i}`, "x");
           for (let i = 0; i < 20; i++)
-            expect((await client.get(name, `away-${i}`)).siblings, String(i)).to.have.length(1);
+            expect((await client.get(name, `outage-${i}`)).siblings, String(i)).to.have.length(1);
         } finally {
           client.close();
           expectCode(await harness.local("start", "node-3"), 0);

@@ -21,7 +21,7 @@ describe("cluster: many concurrent gets of a large record: N=3 W=2 R=2", functio
   const harness = new LocalClusterHarness();
   const nodes = harness.nodes(3);
   const [receiver] = nodes as [LocalNode];
-  const largeUrl = `http://${receiver.client}/v1/kv/b/long?timeout_ms=20000`;
+  const largeUrl = `http://${receiver.client}/v1/kv/b/large?timeout_ms=20000`;
 
   before(async () => void expectCode(await harness.up("--nodes", "3"), 0));
   after(() => harness.remove());
@@ -37,7 +37,7 @@ describe("cluster: many concurrent gets of a large record: N=3 W=2 R=2", functio
     const idle = Array.from({ length: STALLED_CLIENTS }, () => {
       const connection = new RawConnection({ host: host!, port: Number(port) });
       connection.socket.pause();
-      connection.write(request("GET", "/v1/kv/b/long?timeout_ms=20000"));
+      connection.write(request("GET", "/v1/kv/b/large?timeout_ms=20000"));
       return connection;
     });
     await new Promise((resolve) => setTimeout(resolve, 5_000));

@@ -5,7 +5,7 @@ import http from "node:http";
 import type { AddressInfo } from "node:net";
 import os from "node:os";
 import path from "node:path";
-import { setTimeout as pause } from "node:timers/promises";
+import { setTimeout as sleep } from "node:timers/promises";
 
 const KEY = { id: "dynamokv", secret: "a-secret-of-the-test" };
 const POLL_MS = 20;
@@ -35,7 +35,7 @@ export class S3Server {
     this.#port = await freePort();
     const flags = ["--addr", `127.0.0.1:${this.#port}`, "--auth-key", `${KEY.id},${KEY.secret}`];
     this.#server = spawn("rclone", ["serve", "s3", ...flags, this.#directory], { stdio: "ignore" });
-    while (!(await isListening(this.#port))) await pause(POLL_MS);
+    while (!(await isListening(this.#port))) await sleep(POLL_MS);
     await once(this.#proxy.listen(0, "127.0.0.1"), "listening");
   }
 
@@ -95,7 +95,7 @@ async function pipeBody(
 ): Promise<void> {
   try {
     for await (const chunk of from as AsyncIterable<Buffer>) {
-      if (isSlow) await pause(5);
+      if (isSlow) await sleep(5);
       to.write(cut === undefined ? chunk : chunk.subarray(0, CUT_AFTER_BYTES));
       if (cut !== undefined) break;
     }

@@ -47,7 +47,7 @@ describe("the how-to for three machines without Kubernetes", function () {
       const script = start.replace("here=127.0.3.1", `here=127.0.3.${i + 1}`).replace(ROOT, `exec ${ROOT}`);
       nodes.push(spawn("sh", ["-ec", script], { cwd, stdio: "ignore" }));
     });
-    expect(run(bootstrap)).to.equal("formed ring shop: 3 nodes, 3 copies of each key\n");
+    expect(run(bootstrap)).to.equal("bootstrapped ring shop: 3 nodes, 3 replicas per key\n");
     expect(run(use)).to.match(/two apples$/);
   });
 });

@@ -30,18 +30,18 @@ const VISITORS = `
   import { existsSync, writeFileSync } from "node:fs";
   app.get("/", (request, response) => response.json((request.session.count = (request.session.count ?? 0) + 1)));
   const failures = [];
-  // A session that cannot be saved is reported here, after the answer has begun.
+  // A session that cannot be saved is reported here, after the response has started.
   app.use((error, request, response, next) => (failures.push(String(error)), next(error)));
   await new Promise((resolve) => app.listen(3000, resolve));
   let requests = 0;
   async function visit() {
     let cookie = "";
     for (let count = 1; !existsSync("stop"); count++) {
-      const answer = await fetch("http://127.0.0.1:3000/", { headers: { cookie } });
-      cookie = answer.headers.get("set-cookie")?.split(";")[0] ?? cookie;
-      const said = await answer.text();
-      if (said !== String(count)) throw new Error("request " + count + " got " + said);
-      if (++requests === 50) writeFileSync("begun", "");
+      const response = await fetch("http://127.0.0.1:3000/", { headers: { cookie } });
+      cookie = response.headers.get("set-cookie")?.split(";")[0] ?? cookie;
+      const body = await response.text();
+      if (body !== String(count)) throw new Error("request " + count + " got " + body);
+      if (++requests === 50) writeFileSync("started", "");
       await new Promise((resolve) => setTimeout(resolve, 100));
     }
   }
@@ -145,7 +145,7 @@ describe("kubernetes: applications in another namespace", function () {
    * through.
    */
   async function rollingUpdate(): Promise<string[]> {
-    await pod.run("sh", "-c", `until [ -e ${SHOP}/begun ]; do sleep 0.2; done`);
+    await pod.run("sh", "-c", `until [ -e ${SHOP}/started ]; do sleep 0.2; done`);
     const before = (await nodes()).map(({ metadata }) => metadata!.uid);
     await data.patchCluster("demo", { settings: { logLevel: "warn" } });
     const phases = new Set<string>();
@@ -165,8 +165,8 @@ describe("kubernetes: applications in another namespace", function () {
   async function putAnonymously(): Promise<string> {
     const program = `
       const url = (i) => "https://demo-" + i + ".demo-nodes.${data.name}.svc:8443/v1/kv/open/" + i;
-      const answers = await Promise.all([0, 1, 2].map((i) => fetch(url(i), { method: "PUT", body: "x" })));
-      console.log(answers.map(({ status }) => status).join(" "));`;
+      const responses = await Promise.all([0, 1, 2].map((i) => fetch(url(i), { method: "PUT", body: "x" })));
+      console.log(responses.map(({ status }) => status).join(" "));`;
     return (await pod.run("node", "--input-type=module", "--eval", program)).trim();
   }
 });

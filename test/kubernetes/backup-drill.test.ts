@@ -85,7 +85,7 @@ describe("kubernetes: a cluster that is restored from its backup", function () {
     const written = await withClient(`
       let next = 0;
       const write = async () => {
-        while (next < ${KEYS}) { const i = next++; await client.putBlind("kept", "k" + i, "value " + i); }
+        while (next < ${KEYS}) { const i = next++; await client.putBlind("stored", "k" + i, "value " + i); }
       };
       await Promise.all(Array.from({ length: 8 }, write));
       print(next);`);
@@ -119,7 +119,7 @@ describe("kubernetes: a cluster that is restored from its backup", function () {
       const read = async () => {
         while (next < ${KEYS}) {
           const i = next++;
-          const { siblings } = await client.get("kept", "k" + i);
+          const { siblings } = await client.get("stored", "k" + i);
           if (siblings.length !== 1 || siblings[0].text() !== "value " + i) wrong.push(i);
         }
       };
@@ -140,8 +140,8 @@ describe("kubernetes: a cluster that is restored from its backup", function () {
   });
 
   it("restores individual buckets while serving, and reports why a restore cannot start", async () => {
-    await shell.dynamokv(NAME, "put", "kept", "k0", "changed by mistake");
-    await shell.dynamokv(NAME, "delete", "kept", "k1");
+    await shell.dynamokv(NAME, "put", "stored", "k0", "changed by mistake");
+    await shell.dynamokv(NAME, "delete", "stored", "k1");
     const restore = (name: string, spec: object) =>
       namespace.apply({
         apiVersion: "dynamokv.io/v1alpha1",
@@ -149,14 +149,14 @@ describe("kubernetes: a cluster that is restored from its backup", function () {
         metadata: { name },
         spec,
       });
-    const common = { cluster: NAME, volumeClaim: "backups", mode: "Replace", buckets: ["kept"] };
+    const common = { cluster: NAME, volumeClaim: "backups", mode: "Replace", buckets: ["stored"] };
     await restore("no-key", common);
     await restore("no-secret", { ...common, privateKeySecretName: "missing" });
-    await restore("kept", { ...common, privateKeySecretName: "backup-key" });
-    const wait = ["wait", "dynamorestore/kept", "--for=condition=Succeeded", `--timeout=${MAX_COPY_MS}ms`];
+    await restore("stored", { ...common, privateKeySecretName: "backup-key" });
+    const wait = ["wait", "dynamorestore/stored", "--for=condition=Succeeded", `--timeout=${MAX_COPY_MS}ms`];
     await namespace.kubectl(wait, { timeoutMs: MAX_COPY_MS + 10_000 });
-    expect((await namespace.get<DynamoRestore>("dynamorestore", "kept"))?.status).to.include({ keys: 2 });
-    expect(await shell.dynamokv(NAME, "get", "kept", "k0")).to.include("value 0");
+    expect((await namespace.get<DynamoRestore>("dynamorestore", "stored"))?.status).to.include({ keys: 2 });
+    expect(await shell.dynamokv(NAME, "get", "stored", "k0")).to.include("value 0");
 
     const untilRestorePhase = (name: string, phase: string, text: string) =>
       until(`${name} is ${phase}: ${text}`, 60_000, async () => {

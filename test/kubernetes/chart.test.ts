@@ -80,14 +80,14 @@ describe("kubernetes: the chart", function () {
 
   it("adds alerts that link to the runbook, but only if monitoring is enabled", async () => {
     expect((await render()).map(({ kind }) => kind)).to.not.include.members(["PodMonitor"]);
-    const url = "https://example.com/troubles";
+    const url = "https://example.com/runbook";
     const flags = ["--set", "monitoring.enabled=true", "--set", `monitoring.runbookUrl=${url}`];
     const objects = await render(...flags);
     expect(objects.map(({ kind }) => kind)).to.include.members(["PodMonitor", "PrometheusRule", "ConfigMap"]);
     const rules = JSON.stringify(objects.find(({ kind }) => kind === "PrometheusRule")?.spec);
     expect(rules)
       .to.contain(`"runbook_url":"${url}#node_down"`)
-      .and.to.contain("{{ $labels.node }} is away.");
+      .and.to.contain("{{ $labels.node }} is down.");
   });
 
   it("fails to render without an image and explains how to build one", async () => {

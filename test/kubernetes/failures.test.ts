@@ -38,7 +38,7 @@ describe("kubernetes: infrastructure failures", function () {
     const puts = `
       import { DynamoClient } from "/app/dist/client/client.js";
       const client = DynamoClient.fromBinding();
-      for (let key = 0; key < ${KEYS}; key++) await client.put(await client.get("kept", "key-" + key), "value " + key);
+      for (let key = 0; key < ${KEYS}; key++) await client.put(await client.get("stored", "key-" + key), "value " + key);
       client.close();`;
     await shell.program(NAME, puts);
   });
@@ -214,12 +214,12 @@ describe("kubernetes: infrastructure failures", function () {
   /** Counts the test keys in this node's local replicas. */
   async function countLocalKeys(pod: string): Promise<number> {
     const program = `
-      let held = 0;
+      let count = 0;
       for (let key = 0; key < ${KEYS}; key++) {
-        const answer = await fetch("http://127.0.0.1:9079/admin/v1/replica/kept/key-" + key);
-        if (answer.status === 200) held += 1;
+        const response = await fetch("http://127.0.0.1:9079/admin/v1/replica/stored/key-" + key);
+        if (response.status === 200) count += 1;
       }
-      console.log(held);`;
+      console.log(count);`;
     const command = ["exec", pod, "--", "node", "--input-type=module", "--eval", program];
     return Number(await namespace.kubectl(command));
   }

@@ -13,7 +13,7 @@ const MAX_RESIDENT_BYTES = 160 * 1024 * 1024;
 
 describe("kubernetes: an idle operator", function () {
   this.timeout(400_000);
-  const namespace = new TestNamespace("at-rest");
+  const namespace = new TestNamespace("idle");
 
   before(async () => {
     await Promise.all([installOperator(), namespace.create()]);
@@ -30,7 +30,7 @@ describe("kubernetes: an idle operator", function () {
       storage: { size: "64Mi", reclaimPolicy: "Delete" },
       resources: { requests: { cpu: "10m", memory: "256Mi" } },
     };
-    const names = Array.from({ length: CLUSTERS }, (_, index) => `rest-${index}`);
+    const names = Array.from({ length: CLUSTERS }, (_, index) => `idle-${index}`);
     await namespace.applyClusters(names, spec);
     await namespace.kubectl(["wait", "dyn", "--all", "--for=condition=Ready", "--timeout=240s"], {
       timeoutMs: 250_000,

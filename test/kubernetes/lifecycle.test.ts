@@ -17,7 +17,7 @@ import { TestNamespace } from "./harness/test-namespace.ts";
 import { until } from "./harness/until.ts";
 import { ShellPod } from "./workload/pods.ts";
 
-const NAME = "kept";
+const NAME = "retained";
 const SINGLE = "single";
 const ZONED = "zoned";
 const DELETE_STORAGE = { size: "1Gi", reclaimPolicy: "Delete" };
@@ -28,7 +28,7 @@ const GITOPS_MANIFEST = {
   metadata: {
     name: NAME,
     labels: { "app.kubernetes.io/instance": NAME, "kustomize.toolkit.fluxcd.io/name": NAME },
-    annotations: { "argocd.argoproj.io/tracking-id": `${NAME}:dynamokv.io/DynamoCluster:life/${NAME}` },
+    annotations: { "argocd.argoproj.io/tracking-id": `${NAME}:dynamokv.io/DynamoCluster:lifecycle/${NAME}` },
   },
   spec: { size: 3, storage: { size: "1Gi" }, pod: QUICK_STOP },
 };
@@ -68,7 +68,7 @@ function withAdditions(): { pod: object; service: object } {
 
 describe("kubernetes: the lifecycle of a cluster", function () {
   this.timeout(600_000);
-  const namespace = new TestNamespace("life");
+  const namespace = new TestNamespace("lifecycle");
   const shell = new ShellPod(namespace);
   let zones: readonly string[];
 
@@ -85,7 +85,7 @@ describe("kubernetes: the lifecycle of a cluster", function () {
     zones = await listZones();
     await namespace.applyCluster(ZONED, { size: 4, zones, storage: DELETE_STORAGE, pod: QUICK_STOP });
     await Promise.all([shell.start(), namespace.untilSettled(NAME, 90_000)]);
-    await shell.dynamokv(NAME, "put", "kept", "for-years", "yes");
+    await shell.dynamokv(NAME, "put", "stored", "for-years", "yes");
   });
 
   after(() => namespace.delete());
@@ -109,7 +109,7 @@ describe("kubernetes: the lifecycle of a cluster", function () {
     await namespace.untilSettled(SINGLE, 90_000);
     const [pod] = await listPods(SINGLE);
     expect(pod?.spec?.securityContext).to.deep.equal(PLATFORM_SECURITY_CONTEXT);
-    await shell.dynamokv(SINGLE, "put", "kept", "as", "somebody");
+    await shell.dynamokv(SINGLE, "put", "stored", "as", "somebody");
   });
 
   it("applies the user's additions to its pods and its Service", async () => {
@@ -275,7 +275,7 @@ describe("kubernetes: the lifecycle of a cluster", function () {
     const after = await namespace.untilSettled(NAME, 120_000);
     expect(after.status?.clusterId).to.equal(before.status?.clusterId);
     expect(after.status?.ring).to.deep.equal(before.status?.ring);
-    expect((await shell.dynamokv(NAME, "get", "kept", "for-years")).trim()).to.equal("yes");
+    expect((await shell.dynamokv(NAME, "get", "stored", "for-years")).trim()).to.equal("yes");
   });
 
   it("spreads across zones with one StatefulSet each, and places every replica in a different zone", async () => {

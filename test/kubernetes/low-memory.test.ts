@@ -9,7 +9,7 @@ import { installOperator } from "./harness/installed-operator.ts";
 import { TestNamespace } from "./harness/test-namespace.ts";
 import { ShellPod } from "./workload/pods.ts";
 
-const NAME = "little";
+const NAME = "low-memory";
 const CLIENTS = 16;
 const SECONDS = 12;
 
@@ -22,10 +22,10 @@ const LARGE_VALUE_LOAD = `
   const untilMs = Date.now() + ${SECONDS * 1_000};
   async function client(i) {
     for (let n = 0; Date.now() < untilMs; n++) {
-      const url = process.env.DYNAMOKV_ENDPOINTS + "/v1/kv/long/" + i + "-" + (n % 8);
+      const url = process.env.DYNAMOKV_ENDPOINTS + "/v1/kv/large/" + i + "-" + (n % 8);
       for (const options of [{ method: "PUT", body: value, headers }, { headers }]) {
         const status = await fetch(url, options).then(
-          async (answer) => (await answer.arrayBuffer(), answer.status),
+          async (response) => (await response.arrayBuffer(), response.status),
           (error) => error.cause?.code ?? error.message,
         );
         counts[status] = (counts[status] ?? 0) + 1;
@@ -37,7 +37,7 @@ const LARGE_VALUE_LOAD = `
 
 describe("kubernetes: nodes with a low memory limit", function () {
   this.timeout(200_000);
-  const namespace = new TestNamespace("little-memory");
+  const namespace = new TestNamespace("low-memory");
   const shell = new ShellPod(namespace);
 
   before(async () => {

@@ -31,16 +31,16 @@ const CASES = [
     remedy: { resources: { requests: { cpu: "50m" } } },
   },
   {
-    name: "refused",
+    name: "rejected",
     spec: { ...SINGLE_NODE, pod: { priorityClassName: "no-such-class" } },
     expectedMessage: "no PriorityClass with name no-such-class was found",
     remedy: { pod: { priorityClassName: null } },
   },
   {
-    name: "misset",
+    name: "bad-env",
     spec: { ...SINGLE_NODE, pod: { env: [{ name: "DYNAMOKV_READERS", value: "0" }] } },
     expectedMessage:
-      "It exited with code 2: dynamokv node: DYNAMOKV_READERS=0 is not an integer from 1 to 64",
+      "It exited with code 2: dynamokv node: DYNAMOKV_READERS=0 must be an integer from 1 to 64",
     remedy: { pod: { env: null } },
   },
   {
@@ -53,7 +53,7 @@ const CASES = [
 
 describe("kubernetes: a misconfigured cluster that never starts", function () {
   this.timeout(300_000);
-  const namespace = new TestNamespace("mending");
+  const namespace = new TestNamespace("misconfiguration");
 
   before(async () => {
     await Promise.all([installOperator(), namespace.create()]);

@@ -17,7 +17,7 @@ import { TestNamespace } from "./harness/test-namespace.ts";
 import { until } from "./harness/until.ts";
 import { fetchFromNode, ShellPod } from "./workload/pods.ts";
 
-const NAME = "watched";
+const NAME = "monitored";
 
 interface PodMonitor {
   readonly spec: {
@@ -28,7 +28,7 @@ interface PodMonitor {
 
 describe("kubernetes: monitoring a cluster", function () {
   this.timeout(300_000);
-  const namespace = new TestNamespace("watching");
+  const namespace = new TestNamespace("monitoring");
   const shell = new ShellPod(namespace);
   const series = (condition: string): string =>
     `dynamokv_cluster_condition{namespace="${namespace.name}",cluster="${NAME}",condition="${condition}"}`;
@@ -105,7 +105,7 @@ describe("kubernetes: monitoring a cluster", function () {
     await untilAllReport({
       level: "degraded",
       code: "node_down",
-      words: `${NAME}-2`,
+      text: `${NAME}-2`,
       phase: "Degraded",
       available: 1,
     });
@@ -114,8 +114,8 @@ describe("kubernetes: monitoring a cluster", function () {
 
   it("all sources report lost quorum for the same partitions", async () => {
     await namespace.kubectl(["delete", "pod", `${NAME}-1`]);
-    const words = "256 of 256 partitions";
-    await untilAllReport({ level: "down", code: "quorum_lost", words, phase: "Unavailable", available: 0 });
+    const text = "256 of 256 partitions";
+    await untilAllReport({ level: "down", code: "quorum_lost", text, phase: "Unavailable", available: 0 });
   });
 
   /**
@@ -125,7 +125,7 @@ describe("kubernetes: monitoring a cluster", function () {
   async function untilAllReport(expected: {
     level: string;
     code: string;
-    words: string;
+    text: string;
     phase: string;
     available: number;
   }): Promise<void> {
@@ -145,11 +145,11 @@ describe("kubernetes: monitoring a cluster", function () {
       ]);
       for (const { status: level, issues } of [apiView.health, cliView.health, doctor]) {
         expect(level).to.equal(expected.level);
-        expect(issues.find(({ code }) => code === expected.code)?.message).to.contain(expected.words);
+        expect(issues.find(({ code }) => code === expected.code)?.message).to.contain(expected.text);
       }
       expect(status?.phase).to.equal(expected.phase);
       const type = expected.available === 1 ? "Degraded" : "Available";
-      expect(status?.conditions?.find((each) => each.type === type)?.message).to.contain(expected.words);
+      expect(status?.conditions?.find((each) => each.type === type)?.message).to.contain(expected.text);
       expect(metrics).to.contain(`${series("Available")} ${expected.available}`);
       return true;
     });

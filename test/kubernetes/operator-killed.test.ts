@@ -53,7 +53,7 @@ describe("kubernetes: an operator that is killed", function () {
       (await operatorRestarts()) === restarts + killPoints.length ? true : undefined,
     );
     await expectOneRing(NAME);
-    await shell.dynamokv(NAME, "put", "kept", "through", "kills");
+    await shell.dynamokv(NAME, "put", "stored", "through", "kills");
   });
 
   it("creates three clusters concurrently while being killed repeatedly", async () => {
@@ -128,7 +128,7 @@ describe("kubernetes: an operator that is killed", function () {
     const { status } = await namespace.untilSettled(NAME, 120_000);
     expect(status?.clusterId).to.equal(before?.clusterId);
     expect(status?.ring).to.deep.equal(before?.ring);
-    expect((await shell.dynamokv(NAME, "get", "kept", "through")).trim()).to.equal("kills");
+    expect((await shell.dynamokv(NAME, "get", "stored", "through")).trim()).to.equal("kills");
   });
 
   it("leaves nothing behind under reclaimPolicy Delete if it is killed right after the deletion", async () => {

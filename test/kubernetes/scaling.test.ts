@@ -24,7 +24,7 @@ describe("kubernetes: scaling", function () {
     await namespace.applyCluster(NAME, { size: 3, storage: { size: "1Gi", reclaimPolicy: "Delete" } });
     await Promise.all([shell.start(), namespace.untilSettled(NAME, 90_000)]);
     await forEachKey(
-      `await client.put(await client.get("kept", key), "x".repeat(${VALUE_BYTES})); count += 1;`,
+      `await client.put(await client.get("stored", key), "x".repeat(${VALUE_BYTES})); count += 1;`,
     );
   });
 
@@ -124,7 +124,7 @@ describe("kubernetes: scaling", function () {
   async function expectDataIntact(): Promise<void> {
     const isIntact = `siblings.length === 1 && siblings[0].bytes.length === ${VALUE_BYTES}`;
     const intactKeys = await forEachKey(
-      `const { siblings } = await client.get("kept", key); if (${isIntact}) count += 1;`,
+      `const { siblings } = await client.get("stored", key); if (${isIntact}) count += 1;`,
     );
     expect(intactKeys).to.equal(KEYS);
   }

@@ -44,18 +44,18 @@ const REDIS_CLIENT = `
   const { hostname: host, port, username, password, pathname } = new URL(process.argv[1]);
   const ca = readFileSync("/bindings/cluster/ca.crt");
   const socket = connect({ host, port: Number(port), servername: host, ca });
-  const say = (...words) =>
-    socket.write("*" + words.length + "\\r\\n" + words.map((word) => "$" + word.length + "\\r\\n" + word + "\\r\\n").join(""));
-  say("AUTH", username, password);
-  say("SELECT", pathname.slice(1));
-  say("SET", "session", "ada", "EX", "60");
-  say("GET", "session");
-  say("SELECT", "4");
-  say("GET", "session");
-  say("QUIT");
-  let said = "";
-  for await (const text of socket.setEncoding("utf8")) said += text;
-  console.log(said.replaceAll("\\r\\n", " "));`;
+  const send = (...args) =>
+    socket.write("*" + args.length + "\\r\\n" + args.map((arg) => "$" + arg.length + "\\r\\n" + arg + "\\r\\n").join(""));
+  send("AUTH", username, password);
+  send("SELECT", pathname.slice(1));
+  send("SET", "session", "ada", "EX", "60");
+  send("GET", "session");
+  send("SELECT", "4");
+  send("GET", "session");
+  send("QUIT");
+  let replies = "";
+  for await (const text of socket.setEncoding("utf8")) replies += text;
+  console.log(replies.replaceAll("\\r\\n", " "));`;
 
 describe("kubernetes: users", function () {
   this.timeout(300_000);
@@ -105,9 +105,9 @@ describe("kubernetes: users", function () {
   it("can access only their own buckets, and anonymous clients none", async () => {
     const output = await program(`
       const codeOf = (failed) => failed.catch((error) => error.code);
-      const stranger = DynamoClient.fromBinding({ user: undefined, password: undefined });
-      console.log(await codeOf(client.get("prices", "tea")), await codeOf(stranger.get("carts-1", "ada")));
-      stranger.close()`);
+      const anonymous = DynamoClient.fromBinding({ user: undefined, password: undefined });
+      console.log(await codeOf(client.get("prices", "tea")), await codeOf(anonymous.get("carts-1", "ada")));
+      anonymous.close()`);
     expect(output.trim()).to.equal("forbidden unauthenticated");
     await data.untilCondition("demo", "Secured", "True", 10_000);
   });
@@ -119,10 +119,10 @@ describe("kubernetes: users", function () {
     const after = await readPassword("checkout");
     expect(after).to.not.equal(before);
     const output = await program(`
-      const renewed = DynamoClient.fromBinding({ password: "${after}" });
-      const former = DynamoClient.fromBinding({ password: "${before}" });
-      console.log((await renewed.get("carts-1", "ada")).text(), (await former.get("carts-1", "ada")).text());
-      renewed.close(); former.close()`);
+      const current = DynamoClient.fromBinding({ password: "${after}" });
+      const previous = DynamoClient.fromBinding({ password: "${before}" });
+      console.log((await current.get("carts-1", "ada")).text(), (await previous.get("carts-1", "ada")).text());
+      current.close(); previous.close()`);
     expect(output.trim()).to.equal("apples apples");
   });
 
@@ -131,9 +131,9 @@ describe("kubernetes: users", function () {
       (await data.listByLabels<V1Pod>("pods")).map(({ metadata }) => metadata?.uid);
     const before = await uids();
     const anonymousGet = `
-      const stranger = DynamoClient.fromBinding({ user: undefined, password: undefined });
-      console.log(await stranger.get("carts-1", "ada").then((entry) => entry.text(), (error) => error.code));
-      stranger.close()`;
+      const anonymous = DynamoClient.fromBinding({ user: undefined, password: undefined });
+      console.log(await anonymous.get("carts-1", "ada").then((entry) => entry.text(), (error) => error.code));
+      anonymous.close()`;
     for (const [anonymous, expected] of [
       ["read", "apples"],
       ["none", "unauthenticated"],

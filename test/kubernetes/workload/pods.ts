@@ -112,7 +112,11 @@ export class ShellPod {
 
   /** Sends a GET from inside the pod and returns the body. */
   fetch(url: string): Promise<string> {
-    return this.run("node", "--eval", `fetch("${url}").then((answer) => answer.text()).then(console.log)`);
+    return this.run(
+      "node",
+      "--eval",
+      `fetch("${url}").then((response) => response.text()).then(console.log)`,
+    );
   }
 
   run(...command: string[]): Promise<string> {
@@ -131,7 +135,7 @@ function bindingMounts(secretName: string): Required<PodMounts> {
 
 /** GETs a path from the admin API of the node in this pod. A program inside the pod needs no token. */
 export async function fetchFromNode<T>(namespace: TestNamespace, node: string, path: string): Promise<T> {
-  const program = `fetch("http://127.0.0.1:9079${path}").then((answer) => answer.text()).then(console.log)`;
+  const program = `fetch("http://127.0.0.1:9079${path}").then((response) => response.text()).then(console.log)`;
   return JSON.parse(await namespace.kubectl(["exec", node, "--", "node", "--eval", program])) as T;
 }
 
