@@ -92,7 +92,7 @@ describe("architecture: reference tables", () => {
     );
     const types = {
       BadRequestCode: "node/http/errors.ts",
-      FailureCode: "node/core/coordinator/types.ts",
+      RequestErrorCode: "node/core/coordinator/types.ts",
     };
     const codes = Object.entries(types).flatMap(([type, file]) => {
       const union = new RegExp(`type ${type} =([^;]*);`).exec(read(file))![1]!;
