@@ -151,7 +151,9 @@ function listLeafFields({ properties = {} }: AnySchema): string[] {
 
 describe("architecture: docs/reference/operator.md", () => {
   it("documents every field of the spec", () => {
-    expect(findUndocumented(listLeafFields(specSchema))).to.deep.equal([]);
+    const fields = listLeafFields(specSchema);
+    expect(fields).to.include.members(["size", "retentionCount"]);
+    expect(findUndocumented(fields)).to.deep.equal([]);
   });
 
   it("documents every phase", () => {
@@ -170,6 +172,7 @@ describe("architecture: docs/reference/operator.md", () => {
     const failures = readUnionMembers("operator/status/cluster-summary.ts", "FailureReason");
     const steps = readUnionMembers("operator/plan/step.ts", "StepReason");
     expect(reasons).to.have.length.above(15);
+    expect(failures).to.include("SecretMissing");
     expect(steps).to.have.length.above(10);
     expect(findUndocumented([...types, ...reasons, ...failures, ...steps])).to.deep.equal([]);
   });
