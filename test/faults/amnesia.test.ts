@@ -2,10 +2,9 @@ import { cpSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync } fro
 import path from "node:path";
 import { expect } from "chai";
 import type { LocalNode } from "../../cli/local/layout.ts";
-import { runningPid } from "../../cli/local/process.ts";
 import { DynamoClient } from "../../client/client.ts";
 import type { AdminStatus } from "../../common/api/admin.ts";
-import { expectCode, LocalClusterHarness, startNode } from "../integration/local-cluster-harness.ts";
+import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
 import { terminateNodes } from "./harness/node-signals.ts";
 
 /**
@@ -44,11 +43,9 @@ describe("cluster: amnesia: N=3 R=2 W=2 on three nodes", function () {
   });
 
   it("reports recovery, does not count toward R while a peer replica is down, and accepts writes", async () => {
-    const flags = await readFlags(third);
-    const secondFlags = await readFlags(second);
     await terminateNodes([second, third], "SIGKILL");
     for (const name of listDatabases(third)) rmSync(path.join(third.dataDir, name));
-    startNode(third, flags);
+    harness.startOne(third, nodes, {});
     await until("node 3 is recovering", async () => (await fetchStatus(third)).state === "recovering");
     expect(await fetchReadiness(third)).to.equal(200);
     const { recovery, stateReason } = await fetchStatus(third);
@@ -66,10 +63,10 @@ describe("cluster: amnesia: N=3 R=2 W=2 on three nodes", function () {
     expect(put.status).to.equal(204);
 
     await terminateNodes([third], "SIGKILL");
-    startNode(third, flags);
+    harness.startOne(third, nodes, {});
     await until("node 3 resumes its recovery", async () => (await fetchStatus(third)).state === "recovering");
 
-    startNode(second, secondFlags);
+    harness.startOne(second, nodes, {});
     await until("node 3 has recovered", async () => (await fetchStatus(third)).state === "serving");
     expect(readLog(third)).to.include("recovery_finished");
     expect(await fetchMetric(third, "dynamokv_recovering")).to.equal(0);
@@ -163,11 +160,4 @@ function readLog(node: LocalNode): string {
 
 function countOccurrences(text: string, part: string): number {
   return text.split(part).length - 1;
-}
-
-/** Returns the flags of the node's running process, so that the test can restart only this node. */
-async function readFlags(node: LocalNode): Promise<string[]> {
-  const pid = await runningPid(node);
-  if (pid === undefined) throw new Error(`node ${node.index} is not running`);
-  return readFileSync(`/proc/${pid}/cmdline`, "utf8").split("\0").slice(2, -1);
 }

@@ -73,13 +73,13 @@ describe("cluster: anti-entropy: N=3 on three nodes", function () {
 
   it("then has nothing left to repair, and every node reports both peers in sync", async () => {
     for (const { exchanges, recordsMoved, bytesMoved } of await repairAll()) {
-      expect(exchanges.map(({ status: outcome }) => outcome)).to.deep.equal(["in_sync", "in_sync"]);
+      expect(exchanges.map(({ status }) => status)).to.deep.equal(["in_sync", "in_sync"]);
       expect(recordsMoved).to.equal(0);
       expect(bytesMoved).to.be.lessThan(20_000);
     }
     for (const node of nodes) {
       const last = Object.values((await fetchAdmin<AdminStatus>(node, "status")).antiEntropy.lastExchange);
-      expect(last.map(({ status: outcome }) => outcome)).to.deep.equal(["in_sync", "in_sync"]);
+      expect(last.map(({ status }) => status)).to.deep.equal(["in_sync", "in_sync"]);
     }
   });
 
@@ -165,7 +165,7 @@ async function sumMetric(nodes: readonly LocalNode[], metric: string): Promise<n
 }
 
 async function fetchDots(node: LocalNode, key: string): Promise<string[]> {
-  return (await replica(node, key)).dots.map(({ actor, counter: n }) => `${actor}:${n}`);
+  return (await replica(node, key)).dots.map(({ actor, counter }) => `${actor}:${counter}`);
 }
 
 function replica(node: LocalNode, key: string): Promise<AdminReplica> {

@@ -58,8 +58,8 @@ describe("faults: backups of five nodes under load", function () {
     const manifests = await readManifests(storage, (each) => each, {
       onUnreadable: (name) => expect.fail(name),
     });
-    for (const { files, startedAt: begun, warnings: doubts } of manifests) {
-      expect(doubts).to.deep.equal([]);
+    for (const { files, startedAt, warnings } of manifests) {
+      expect(warnings).to.deep.equal([]);
       const reads = new Map<string, Observation>();
       for (const file of files)
         for await (const { bytes } of readFileLines(storage, file, undefined)) {
@@ -68,7 +68,7 @@ describe("faults: backups of five nodes under load", function () {
           expect(reads.has(key), `${key} appears twice`).to.equal(false);
           reads.set(key, toObservation(key, entry));
         }
-      const startedMs = Date.parse(begun) - Date.now() + performance.now();
+      const startedMs = Date.parse(startedAt) - Date.now() + performance.now();
       const violations = load.history.keys().flatMap((key) => {
         const writes = load.history.writesOf(key);
         const required = acknowledged(writes).filter(({ endedMs }) => endedMs < startedMs);

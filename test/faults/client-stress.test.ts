@@ -65,7 +65,7 @@ describe("the client under stress", function () {
       expect((await client.get("carts", "eve")).text()).to.equal("milk");
     } finally {
       client.close();
-      await runNft("table ip forgetful\ndelete table ip forgetful\n");
+      await runNft("table ip blackhole\ndelete table ip blackhole\n");
     }
   });
 });
@@ -87,5 +87,5 @@ const TCP_ESTABLISHED = "01";
 function blackhole(ports: readonly number[]): Promise<void> {
   const list = `{ ${ports.join(", ")} }`;
   const rules = `tcp sport ${list} drop\ntcp dport ${list} drop\n`;
-  return runNft(`table ip forgetful {\nchain arriving {\ntype filter hook input priority 0\n${rules}}\n}\n`);
+  return runNft(`table ip blackhole {\nchain arriving {\ntype filter hook input priority 0\n${rules}}\n}\n`);
 }

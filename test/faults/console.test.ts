@@ -58,7 +58,7 @@ describe("cluster: the web console with mutants, cross-origin requests and a dea
       await sleep(500);
     const page = await open();
     await page.getByRole("link", { name: "Metrics" }).click();
-    const chart = page.locator(".chart", { hasText: "Time of a request, p99" });
+    const chart = page.locator(".chart", { hasText: "Request latency, p99" });
     const displayed = await chart.locator("li", { hasText: "node-2" }).locator(".number").innerText();
     const scraped = computeP99Ms(await (await fetch(`http://${second.admin}/metrics`)).text());
     console.log(`      console: ${displayed}; /metrics: ${scraped.toFixed(2)} ms`);
@@ -69,7 +69,7 @@ describe("cluster: the web console with mutants, cross-origin requests and a dea
     const { out } = await harness.command(1, ["console"], { env: { NODE_OPTIONS: NINE_HOURS_AGO } });
     const page = await browser.newPage();
     await page.goto(out.trim());
-    await page.getByRole("heading", { name: "Sign in to see keys and values" }).waitFor();
+    await page.getByRole("heading", { name: "Sign in to view keys and values" }).waitFor();
   });
 
   it("denies reads and writes from a page on another origin, even with a valid token", async () => {
@@ -92,7 +92,7 @@ describe("cluster: the web console with mutants, cross-origin requests and a dea
 
   it("catches a mutant that never refreshes the health status", async () => {
     const [frozen, original] = [
-      await open(["main", "setState(found)", "setState((old) => old ?? found)"]),
+      await open(["main", "setState(result)", "setState((old) => old ?? result)"]),
       await open(),
     ];
     await terminateNodes([third], "SIGKILL");
@@ -108,8 +108,8 @@ describe("cluster: the web console with mutants, cross-origin requests and a dea
   it("shows no health status when its own node is down", async () => {
     const page = await open();
     await terminateNodes([first], "SIGKILL");
-    await page.getByText("What you see below is old.").waitFor();
-    expect(await page.getByText("Every key is served").count()).to.equal(0);
+    await page.getByText("The information below is out of date.").waitFor();
+    expect(await page.getByText("All keys are available").count()).to.equal(0);
   });
 
   function createToken(): Promise<string> {
@@ -128,7 +128,7 @@ describe("cluster: the web console with mutants, cross-origin requests and a dea
       );
     }
     await page.goto(`http://${first.admin}/console/#token=${await createToken()}`);
-    await page.getByText("Every key is served").waitFor();
+    await page.getByText("All keys are available").waitFor();
     return page;
   }
 });

@@ -121,7 +121,7 @@ for (const writeQuorum of [2, 3]) {
         const { out } = await cluster.harness.command(1, ["doctor"]);
         return out
           .replaceAll(/\s+/g, " ")
-          .includes("node-3 serves nobody: its tombstone GC clock is ahead of");
+          .includes("node-3 is not serving clients: its GC epoch is ahead of");
       });
 
       expectCode(await cluster.harness.command(3, ["accept-stale-data", "--yes"]), 0);

@@ -50,10 +50,10 @@ describe("cluster: health issues that doctor reports, and their remedies: three 
     expectCode(await harness.local("stop", "node-3"), 0);
     const nodeDown = await untilIssue("node_down");
     expect(nodeDown.nodes).to.deep.equal(["node-3"]);
-    assertRecommends(nodeDown, /start (?:node-3|it) again/i);
+    assertRecommends(nodeDown, /restart (?:node-3|it|the node)/i);
     await assertFiring([first, second], [{ alertname: "node_down", node: "node-3" }]);
     await writeKeys();
-    expect((await untilIssue("hints_pending")).message).to.match(/writes? waits? for node-3/);
+    expect((await untilIssue("hints_pending")).message).to.match(/(?:hint is|hints are) pending for node-3/);
     expectCode(await harness.local("start", "node-3"), 0);
     await untilHealthy();
   });
@@ -84,7 +84,7 @@ describe("cluster: health issues that doctor reports, and their remedies: three 
     });
     const diskFull = await untilIssue("disk_full");
     expect(diskFull.nodes).to.deep.equal(["node-3"]);
-    assertRecommends(diskFull, /free space on its volume/i);
+    assertRecommends(diskFull, /free up space on its volume/i);
     await assertFiring(nodes, [{ alertname: "disk_full", node: "node-3" }]);
     freeDisk(third);
     await untilHealthy();

@@ -73,8 +73,8 @@ describe("cluster: membership", function () {
     await first.terminate("SIGKILL");
     early.spawn();
     await waitForNodeId(early);
-    await waitForMember(late, earlyId, ({ status: peerStatus }) => peerStatus === "up");
-    await waitForMember(early, lateId, ({ status: peerStatus }) => peerStatus === "up");
+    await waitForMember(late, earlyId, ({ status }) => status === "up");
+    await waitForMember(early, lateId, ({ status }) => status === "up");
     expect(await fetchMember(early, firstId), "it has not reached the seed in this incarnation").to.satisfy(
       (member: AdminMember | undefined) => member === undefined || !member.reachable,
     );
@@ -88,7 +88,7 @@ describe("cluster: membership", function () {
     const id = await waitForNodeId(third);
     const before = await waitForMember(second, id, ({ incarnation }) => incarnation > 0);
     await third.terminate("SIGKILL");
-    const downMember = await waitForMember(second, id, ({ status: peerStatus }) => peerStatus === "down");
+    const downMember = await waitForMember(second, id, ({ status }) => status === "down");
     expect(downMember.reason).to.equal("disconnected");
     expect(Date.parse(downMember.downSince ?? "")).to.be.closeTo(Date.now(), 60_000);
     await waitForMember(first, id, ({ suspectedBy }) => suspectedBy.length === 1);
@@ -99,7 +99,7 @@ describe("cluster: membership", function () {
     const after = await waitForMember(
       second,
       id,
-      ({ status: peerStatus, incarnation }) => peerStatus === "up" && incarnation > before.incarnation,
+      ({ status, incarnation }) => status === "up" && incarnation > before.incarnation,
     );
     expect(after).to.include({
       address: moved.peer,
@@ -108,9 +108,9 @@ describe("cluster: membership", function () {
       downSince: null,
     });
     await waitForMember(first, id, ({ suspectedBy }) => suspectedBy.length === 0);
-    const status = await fetchAdmin<AdminStatus>(second, "status");
-    expect(status.ring.epoch).to.equal(1);
-    expect(status.peers).to.deep.equal({ up: 2, slow: 0, down: 0 });
+    const { ring, peers } = await fetchAdmin<AdminStatus>(second, "status");
+    expect(ring.epoch).to.equal(1);
+    expect(peers).to.deep.equal({ up: 2, slow: 0, down: 0 });
     const put = await fetch(`http://${second.client}/v1/kv/b/k?w=3`, { method: "PUT", body: "everywhere" });
     expect(put.status).to.equal(204);
   });
@@ -121,11 +121,11 @@ describe("cluster: membership", function () {
     await bootstrap(nodes);
     const [first, second, third] = nodes as [FaultNode, FaultNode, FaultNode];
     const id = await waitForNodeId(third);
-    for (const node of nodes) await waitForMember(node, id, ({ status: peerStatus }) => peerStatus === "up");
+    for (const node of nodes) await waitForMember(node, id, ({ status }) => status === "up");
     const stoppedMs = performance.now();
     third.signal("SIGSTOP");
     for (const node of [first, second]) {
-      const member = await waitForMember(node, id, ({ status: peerStatus }) => peerStatus === "down");
+      const member = await waitForMember(node, id, ({ status }) => status === "down");
       expect(member).to.include({ reason: "timeout", reachable: true });
     }
     await waitForMember(first, id, ({ suspectedBy }) => suspectedBy.length === 1);
@@ -133,8 +133,7 @@ describe("cluster: membership", function () {
     // a stall.
     await pause(Math.max(0, MIN_STOPPED_MS - (performance.now() - stoppedMs)));
     third.signal("SIGCONT");
-    for (const node of [first, second])
-      await waitForMember(node, id, ({ status: peerStatus }) => peerStatus === "up");
+    for (const node of [first, second]) await waitForMember(node, id, ({ status }) => status === "up");
     // The node may handle queued messages before the timer that measures the pause fires.
     let metrics = "";
     while (!/^dynamokv_node_stalls_total [1-9]/m.test(metrics)) {

@@ -25,9 +25,9 @@ describe("cluster: doctor and alerts distinguish a network partition from a dead
     await cluster.network.cut(cut, "drop");
     const { status, summary, issues } = await untilHealth((health) => hasIssue(health, "network_partition"));
     expect(status).to.equal("degraded");
-    expect(summary).to.match(/^Every key is served\. node-4 has been away for/);
-    assertRecommends(findIssue(issues, "node_down"), /mend the network if it runs/);
-    assertRecommends(findIssue(issues, "network_partition"), /mend the network between them/i);
+    expect(summary).to.match(/^All keys are available\. node-4 has been down for/);
+    assertRecommends(findIssue(issues, "node_down"), /fix the network if it is running/);
+    assertRecommends(findIssue(issues, "network_partition"), /fix the network between them/i);
     expect(findIssue(issues, "network_partition").message).to.match(
       /^node-4 runs, but node-[123] cannot reach it\.$/,
     );
@@ -49,7 +49,7 @@ describe("cluster: doctor and alerts distinguish a network partition from a dead
       `http://${first!.admin},http://${fourth!.admin}`,
     ]);
     expect(out).to.match(
-      /^Every key is served[^]*\n1 of 2 nodes that answer say so\.\nnode-4 says: Reads in/,
+      /^All keys are available[^]*\n1 of 2 responding nodes agree\.\nnode-4 reports: Reads in/,
     );
   });
 

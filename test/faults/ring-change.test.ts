@@ -85,7 +85,7 @@ describe("scaling a local three-node cluster out and in", function () {
     const writes = new SteadyWrites(client, "growing");
     const behindBalancer = { DYNAMOKV_REDIS_ADDRESS: "balancer:6379" };
     const up = expectCode(await writes.during(harness.upWith(behindBalancer, "--nodes", "5")), 0);
-    expect(up.err).to.include("starting node-4").and.include("2 nodes join the ring");
+    expect(up.err).to.include("starting node-4").and.include("2 nodes joining the ring");
     expect(writes.failures).to.deep.equal([]);
     expect(writes.acknowledged.length).to.be.greaterThan(0);
     const ring = await fetchAdmin<AdminRing>(nodes[0]!, "ring");
@@ -97,7 +97,7 @@ describe("scaling a local three-node cluster out and in", function () {
     expect(state).to.equal("serving");
     expect(storage.keys).to.be.greaterThan(50);
     await expectAll(writes.acknowledged);
-    expect(expectCode(await harness.up(), 0).err).to.include("running already");
+    expect(expectCode(await harness.up(), 0).err).to.include("already running");
   });
 
   it("ring plan shows what a leave would move without changing anything", async () => {
@@ -105,7 +105,7 @@ describe("scaling a local three-node cluster out and in", function () {
     const text = expectCode(await run("ring", "plan", "leave", nodes[4]!.client), 0);
     expect(text.out)
       .to.match(/node-5 .* leaves /)
-      .and.to.match(/Moves \d+ copies/);
+      .and.to.match(/Transfers \d+ partition replicas/);
     const json = expectCode(await run("ring", "plan", "leave", nodes[4]!.client, "--output", "json"), 0);
     const plan = JSON.parse(json.out) as RingPlan;
     expect(plan.bytesMoved).to.be.greaterThan(10_000);
@@ -116,7 +116,7 @@ describe("scaling a local three-node cluster out and in", function () {
   it("ring leave transfers all data under load, and the departed node rejects clients", async () => {
     const writes = new SteadyWrites(client, "leaving");
     const leaveRun = expectCode(await writes.during(run("ring", "leave", nodes[4]!.client, "--yes")), 0);
-    expect(leaveRun.out).to.match(/change leave-[0-9a-f]+ is done/);
+    expect(leaveRun.out).to.match(/change leave-[0-9a-f]+ completed at epoch \d+/);
     expect(writes.failures).to.deep.equal([]);
     // The node learns about the final epoch in the next gossip round.
     while ((await fetchAdmin<AdminStatus>(nodes[4]!, "status")).state !== "left") await delay(50);
@@ -154,7 +154,7 @@ describe("scaling a local three-node cluster out and in", function () {
   it("rejects a size below the replication factor and suggests a fix", async () => {
     const failedRun = await harness.up("--nodes", "2");
     expect(failedRun.code).to.equal(1);
-    expect(failedRun.err).to.include("3 copies of each key need 3 nodes").and.include("NODES=3");
+    expect(failedRun.err).to.include("3 replicas per key require at least 3 nodes").and.include("NODES=3");
     expect((await fetchAdmin<AdminRing>(nodes[0]!, "ring")).members).to.have.length(3);
   });
 });

@@ -60,7 +60,7 @@ describe("cluster: slow health issues that doctor reports, and their remedies: t
       return health.issues.some(({ code }) => code === "disk_filling");
     });
     const getIssue = await doctor();
-    assertRecommends(getIssue("disk_filling"), /enlarge the volume/i);
+    assertRecommends(getIssue("disk_filling"), /expand the volume/i);
     assertRecommends(getIssue("replicas_out_of_sync"), /`dynamokv repair`/);
     rmSync(filler);
     expectCode(await harness.command(3, ["repair"]), 0);
@@ -70,7 +70,7 @@ describe("cluster: slow health issues that doctor reports, and their remedies: t
   });
 
   it("stale data while a peer replica is down: fixed by starting that replica", async () => {
-    const snapshot = path.join(harness.directory, "copy");
+    const snapshot = path.join(harness.directory, "snapshot");
     await send(first, "PUT", "gone?w=3");
     await terminateNodes([third], "SIGTERM");
     cpSync(third.dataDir, snapshot, { recursive: true });
@@ -94,7 +94,7 @@ describe("cluster: slow health issues that doctor reports, and their remedies: t
     for (const name of readdirSync(third.dataDir))
       if (name.includes(".db")) rmSync(path.join(third.dataDir, name));
     harness.startOne(third, nodes, ENV);
-    assertRecommends(await untilIssue("data_recovering"), /keep all other nodes running/);
+    assertRecommends(await untilIssue("data_recovering"), /keep all other nodes running/i);
     await restoreHealth();
   });
 
@@ -105,10 +105,10 @@ describe("cluster: slow health issues that doctor reports, and their remedies: t
     for (let i = 0; i < 20; i++) await send(first, "PUT", "pile");
     await until(async ({ health }) => {
       await Promise.all(Array.from({ length: 10 }, () => send(third, "GET", "pile")));
-      return health.summary.includes("node-3 refused");
+      return health.summary.includes("node-3 shed");
     });
     const getIssue = await doctor();
-    assertRecommends(getIssue("overloaded"), /add nodes, or give them more CPU/i);
+    assertRecommends(getIssue("overloaded"), /add nodes or give them more CPU/i);
     assertRecommends(getIssue("sibling_explosion"), /read, merge and write back/);
     expect(getIssue("config_mismatch").message).to.include("node-2 has R=3 W=2");
     expect(getIssue("clock_skew").message).to.match(/^The clock of node-3 is .* ahead\.$/);
@@ -128,7 +128,7 @@ describe("cluster: slow health issues that doctor reports, and their remedies: t
     await terminateNodes([fourth], "SIGKILL");
     await untilIssue("node_down");
     const change = await untilIssue("rebalancing");
-    expect(change.message).to.match(/It waits: .*node-4/);
+    expect(change.message).to.match(/Waiting: .*node-4/);
     assertRecommends(change, /`dynamokv ring cancel`/);
     await assertFiring(
       nodes,
@@ -165,7 +165,7 @@ describe("cluster: slow health issues that doctor reports, and their remedies: t
     expectCode(await dynamokv([...recover, ...secret]), 0);
     harness.startOne(first, nodes, ENV);
     await untilUp(first);
-    assertRecommends(await untilIssue("split_brain"), /let clients write to one side only/);
+    assertRecommends(await untilIssue("split_brain"), /direct client writes to one side only/);
     await terminateNodes([second], "SIGKILL");
     for (const node of [second, third]) {
       rmSync(node.dataDir, { recursive: true });

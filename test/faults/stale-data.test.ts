@@ -43,8 +43,8 @@ describe("cluster: restoring a snapshot from before the last GC round, N=3 R=2 W
   });
 
   it("an entire data directory: deleted keys stay 404 on every node, and no old value returns as a sibling", async () => {
-    const keys = keyGenerator("whole");
-    const [deleted, overwritten, recreated] = [keys("gone"), keys("overwritten"), keys("anew")];
+    const keys = keyGenerator("entire");
+    const [deleted, overwritten, recreated] = [keys("deleted"), keys("overwritten"), keys("recreated")];
     for (const key of [...deleted, ...overwritten, ...recreated]) await client.putBlind("carts", key, "old");
     const backup = await takeSnapshot(first);
     for (const key of [...deleted, ...recreated]) await client.delete("carts", key);
@@ -64,7 +64,7 @@ describe("cluster: restoring a snapshot from before the last GC round, N=3 R=2 W
   });
 
   it("only hints.db: a hint for a key that has since been deleted is not delivered", async () => {
-    const key = "kept for another";
+    const key = "hinted key";
     const { owners, fallbacks } = await fetchAdmin<AdminPreferenceList>(
       second,
       `preference-list/carts/${encodeURIComponent(key)}`,

@@ -1,20 +1,13 @@
-import { readFileSync } from "node:fs";
 import { setTimeout as delay } from "node:timers/promises";
 import { expect } from "chai";
 import type { LocalNode } from "../../cli/local/layout.ts";
-import { runningPid } from "../../cli/local/process.ts";
 import { DynamoClient } from "../../client/client.ts";
 import type { AdminRing, AdminStatus } from "../../common/api/admin.ts";
 import type { AdminCluster } from "../../common/api/cluster.ts";
 import type { AdminPartitions } from "../../common/api/replicas.ts";
 import type { RingChangeProgress } from "../../common/api/ring.ts";
 import { fetchAdmin } from "../integration/fetch-admin.ts";
-import {
-  type CommandRun,
-  expectCode,
-  LocalClusterHarness,
-  startNode,
-} from "../integration/local-cluster-harness.ts";
+import { type CommandRun, expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
 import { terminateNodes, signalNodes } from "./harness/node-signals.ts";
 
 /**
@@ -93,12 +86,6 @@ describe("cluster: node failures during transfers: N=3 R=2 W=2", function () {
       return ring.change === null && ring.members.length === members;
     });
 
-  async function readFlags(node: LocalNode): Promise<string[]> {
-    return readFileSync(`/proc/${await runningPid(node)}/cmdline`, "utf8")
-      .split("\0")
-      .slice(2, -1);
-  }
-
   /** Reads back every acknowledged value and waits until each partition is identical on all of its owners. */
   async function expectConverged(owners: readonly LocalNode[]): Promise<void> {
     for (const [key, value] of acknowledged)
@@ -129,14 +116,13 @@ describe("cluster: node failures during transfers: N=3 R=2 W=2", function () {
   it("a joining node that is killed during the transfer resumes it after a restart", async () => {
     const up = harness.up("--nodes", "4");
     await untilTransfer();
-    const flags = await readFlags(fourth);
     await until("it has received some keys", async () => {
       const { storage } = await fetchAdmin<AdminStatus>(fourth, "status");
       return storage.keys > 0;
     });
     await terminateNodes([fourth], "SIGKILL");
     await delay(1_000);
-    startNode(fourth, flags);
+    harness.startOne(fourth, nodes.slice(0, 4), {});
     await up;
     await untilSettled(first, 4);
     await stopWrites();
@@ -181,7 +167,7 @@ describe("cluster: node failures during transfers: N=3 R=2 W=2", function () {
     await until("the health issue names the node that the change is waiting for", async () => {
       const { health } = await fetchAdmin<AdminCluster>(first, "cluster");
       const change = health.issues.find(({ code }) => code === "rebalancing");
-      return change?.message.includes("It waits") === true && change.message.includes(third.name);
+      return change?.message.includes("Waiting: ") === true && change.message.includes(third.name);
     });
     expectCode(await harness.command(2, ["ring", "cancel"]), 0);
     await signalNodes([third], "SIGCONT");

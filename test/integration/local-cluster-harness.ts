@@ -14,7 +14,7 @@ import { reservePorts } from "./free-ports.ts";
  */
 const MAIN = fileURLToPath(new URL("../../dist/cli/main.js", import.meta.url));
 /** Imports the compiled module, because it locates the node program relative to its own path. */
-export const { startNode } = (await import(
+const { startNode } = (await import(
   new URL("../../dist/cli/local/process.js", import.meta.url).href
 )) as typeof NodeProcess;
 const POLL_MS = 5;

@@ -25,8 +25,8 @@ async function measureP99({ baseUrls, seconds, keys }: LoadJob): Promise<number>
     { baseUrls, maxConnections: 256, deadlineMs: 5_000, nextRequest },
     { steps: [{ ratePerSecond: PER_SECOND, seconds }], arrivals: "poisson", random: Math.random },
   );
-  const { scheduled: due, good, goodMs } = steps[0]!;
-  return good === due ? goodMs!.p99 : Infinity;
+  const { scheduled, good, goodMs } = steps[0]!;
+  return good === scheduled ? goodMs!.p99 : Infinity;
 }
 
 parentPort!.on(

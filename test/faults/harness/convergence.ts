@@ -182,14 +182,14 @@ const COMPARE_CONCURRENCY = 8;
 
 function formatVersion(replica: AdminReplica | undefined): string {
   if (replica === undefined) return NOTHING;
-  const { versionVector, dotCloud: dotClouds, dots } = replica;
+  const { versionVector, dotCloud, dots } = replica;
   const sorted = (entries: Readonly<Record<string, unknown>>): unknown[] =>
     Object.entries(entries).toSorted(([left], [right]) => (left < right ? -1 : 1));
-  const dotSummaries = dots.map(({ actor, counter: n, tombstone, requestId }) => ({
+  const dotSummaries = dots.map(({ actor, counter, tombstone, requestId }) => ({
     actor,
-    counter: n,
+    counter,
     tombstone,
     requestId,
   }));
-  return JSON.stringify({ vector: sorted(versionVector), dotCloud: sorted(dotClouds), dots: dotSummaries });
+  return JSON.stringify({ vector: sorted(versionVector), dotCloud: sorted(dotCloud), dots: dotSummaries });
 }

@@ -186,7 +186,7 @@ export class FaultCluster {
     try {
       return await this.adminOrUndefined<AdminReplica>(node, `replica/${bucket}/${key}`);
     } catch (error) {
-      if (String(error).includes("the row is corrupt")) return "corrupt";
+      if (String(error).includes("the stored row is corrupt")) return "corrupt";
       throw error;
     }
   }

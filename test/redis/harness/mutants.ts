@@ -3,19 +3,19 @@
  * if any.
  */
 import { readFileSync } from "node:fs";
-import type * as LifeModule from "../../../node/redis/commands/command.ts";
-import type * as ExpiryModule from "../../../node/redis/commands/expire.ts";
-import type * as KeysModule from "../../../node/redis/keyspace.ts";
-import type * as ReplyModule from "../../../node/redis/resp.ts";
+import type * as CommandModule from "../../../node/redis/commands/command.ts";
+import type * as ExpireModule from "../../../node/redis/commands/expire.ts";
+import type * as KeyspaceModule from "../../../node/redis/keyspace.ts";
+import type * as RespModule from "../../../node/redis/resp.ts";
 
 /** The node runs the compiled modules, so those are the ones to patch. */
 const compiled = (name: string): Promise<unknown> =>
   import(new URL(`../../../dist/node/redis/${name}.js`, import.meta.url).href);
-const { Keyspace } = (await compiled("keyspace")) as typeof KeysModule;
-const { toTtl } = (await compiled("commands/command")) as typeof LifeModule;
-const { EXPIRY_COMMANDS } = (await compiled("commands/expire")) as typeof ExpiryModule;
-const { RedisError } = (await compiled("resp")) as typeof ReplyModule;
-type Keyspace = KeysModule.Keyspace;
+const { Keyspace } = (await compiled("keyspace")) as typeof KeyspaceModule;
+const { toTtl } = (await compiled("commands/command")) as typeof CommandModule;
+const { EXPIRY_COMMANDS } = (await compiled("commands/expire")) as typeof ExpireModule;
+const { RedisError } = (await compiled("resp")) as typeof RespModule;
+type Keyspace = KeyspaceModule.Keyspace;
 
 export type Mutant = "fallbacks count for quorum" | "EXPIRE is a plain put" | "ERR instead of LOADING";
 

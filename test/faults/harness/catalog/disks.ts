@@ -58,7 +58,7 @@ async function startOrWipe(node: FaultNode): Promise<void> {
     await node.start();
   } catch (error) {
     await node.terminate("SIGKILL");
-    if (!/The file is damaged/.test(logTail(node, 1))) throw error;
+    if (!/The file is corrupt/.test(logTail(node, 1))) throw error;
     deleteDatabases(node);
     await node.start();
   }
