@@ -8,8 +8,8 @@ export const CONDITIONAL_WRITE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/coordinator/conditional-write.ts",
-        search: "const first = routes.read.owners.find(this.#parts.isHealthy);",
-        replace: "const first = routes.read.owners.length > 0 ? this.#parts.self : undefined;",
+        search: "const owner = routes.read.owners.find(this.#deps.isHealthy);",
+        replace: "const owner = routes.read.owners.length > 0 ? this.#deps.self : undefined;",
       },
     ],
   },
@@ -19,8 +19,8 @@ export const CONDITIONAL_WRITE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/coordinator/conditional-write.ts",
-        search: 'change.kind === "create" ? await this.#keep(request, own, untilMs) : true',
-        replace: "untilMs === 0 ? await this.#keep(request, own, untilMs) : true",
+        search: 'change.kind === "create" ? await this.#confirmOrWithdraw(request, own, deadlineMs) : true',
+        replace: "deadlineMs === 0 ? await this.#confirmOrWithdraw(request, own, deadlineMs) : true",
       },
     ],
   },

@@ -11,8 +11,8 @@ export const CONVERGENCE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/storage/writer/batch.ts",
-        search: "this.#tree?.replaced(position, before?.digest, after?.digest);",
-        replace: "this.#tree?.replaced(position, before?.position, after?.position);",
+        search: "this.#tree?.recordRowChange(position, before?.digest, after?.digest);",
+        replace: "this.#tree?.recordRowChange(position, before?.position, after?.position);",
       },
     ],
   },
@@ -22,8 +22,8 @@ export const CONVERGENCE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/storage/writer/batch.ts",
-        search: "this.#tree?.replaced(position, before?.digest, after?.digest);",
-        replace: "if (before === undefined) this.#tree?.replaced(position, undefined, after?.digest);",
+        search: "this.#tree?.recordRowChange(position, before?.digest, after?.digest);",
+        replace: "if (before === undefined) this.#tree?.recordRowChange(position, undefined, after?.digest);",
       },
     ],
   },
@@ -33,8 +33,8 @@ export const CONVERGENCE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/storage/merkle/tree.ts",
-        search: "const old = through + 1 - BLOCK_COUNT;",
-        replace: "const old = through;",
+        search: "const obsoleteSeq = appliedSeq + 1 - BLOCK_COUNT;",
+        replace: "const obsoleteSeq = appliedSeq;",
       },
     ],
   },
@@ -44,8 +44,8 @@ export const CONVERGENCE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/storage/writer/apply.ts",
-        search: "const merged = merge(before.record, arrived);",
-        replace: "const merged = arrived.siblings.length > 0 ? arrived : merge(before.record, arrived);",
+        search: "const merged = merge(before.record, received);",
+        replace: "const merged = received.siblings.length > 0 ? received : merge(before.record, received);",
       },
     ],
   },
@@ -55,9 +55,10 @@ export const CONVERGENCE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/repair/anti-entropy/exchange.ts",
-        search: "    this.#tally.leavesDiffering = leaves.length;\n",
+        search: "    this.#counters.leavesDiffering = leaves.length;\n",
         replace:
-          "    leaves = leaves.filter((leaf) => leaf % 2 === 0);\n    this.#tally.leavesDiffering = leaves.length;\n",
+          "    leaves = leaves.filter((leaf) => leaf % 2 === 0);\n" +
+          "    this.#counters.leavesDiffering = leaves.length;\n",
       },
     ],
   },
@@ -78,10 +79,14 @@ export const CONVERGENCE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/repair/anti-entropy/sync.ts",
-        search: 'else directions.push(their === undefined ? "push" : chooseDirection(our, their));',
+        search:
+          "else\n" +
+          "        directions.push(\n" +
+          '          remoteVersions === undefined ? "push" : chooseDirection(localVersions, remoteVersions),\n' +
+          "        );",
         replace:
-          'else if (their === undefined) directions.push("push");\n' +
-          '        else directions.push(chooseDirection(our, their).replace("both", "neither"));',
+          'else if (remoteVersions === undefined) directions.push("push");\n' +
+          '        else directions.push(chooseDirection(localVersions, remoteVersions).replace("both", "neither"));',
       },
     ],
   },
@@ -91,7 +96,7 @@ export const CONVERGENCE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/repair/scrub.ts",
-        search: "    for (const position of read.corrupt) this.#parts.onCorrupt(position);\n",
+        search: "    for (const position of read.corrupt) this.#deps.onCorrupt(position);\n",
         replace: "",
       },
     ],
@@ -114,7 +119,7 @@ export const CONVERGENCE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/storage/writer/group-commit.ts",
-        search: "    batch.hintsRejected += 1;\n    return refusal;\n",
+        search: "    batch.hintsRejected += 1;\n    return error;\n",
         replace: "    batch.hintsRejected += 1;\n    return { ...applied, row: undefined };\n",
       },
     ],
@@ -143,9 +148,9 @@ export const CONVERGENCE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/storage/writer/hints.ts",
-        search: "  const owed = own === undefined ? row.digest : pendingDigest(row, own, hash);\n",
+        search: "  const pending = own === undefined ? row.digest : pendingDigest(row, own, hash);\n",
         replace:
-          "  const owed = row.record.length === 0 ? digest : own === undefined ? row.digest : pendingDigest(row, own, hash);\n",
+          "  const pending = row.record.length === 0 ? digest : own === undefined ? row.digest : pendingDigest(row, own, hash);\n",
       },
     ],
   },
@@ -156,13 +161,17 @@ export const CONVERGENCE_MUTANTS: readonly Mutant[] = [
       {
         file: "node/core/membership/member-table.ts",
         search:
-          "known === undefined ? !this.#hasCapacityFor(stamp) : compareEntryVersions(stamp, entryVersionOf(known)) <= 0",
-        replace: "known === undefined ? !this.#hasCapacityFor(stamp) : stamp[1] === 0",
+          "known === undefined\n" +
+          "          ? !this.#hasCapacityFor(entryVersion)\n" +
+          "          : compareEntryVersions(entryVersion, entryVersionOf(known)) <= 0",
+        replace: "known === undefined ? !this.#hasCapacityFor(entryVersion) : entryVersion[1] === 0",
       },
       {
         file: "node/core/membership/member-table.ts",
-        search: "return stamp === undefined || compareEntryVersions(entryVersionOf(entry), stamp) > 0;",
-        replace: "return stamp === undefined || compareEntryVersions(entryVersionOf(entry), stamp) !== 0;",
+        search:
+          "return entryVersion === undefined || compareEntryVersions(entryVersionOf(entry), entryVersion) > 0;",
+        replace:
+          "return entryVersion === undefined || compareEntryVersions(entryVersionOf(entry), entryVersion) !== 0;",
       },
     ],
   },
@@ -172,13 +181,14 @@ export const CONVERGENCE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/replica.ts",
-        search: 'read.status === "failed" || this.#parts.isVoter();',
-        replace: 'read.status === "failed" || !this.#parts.isVoter() || this.#parts.isVoter();',
+        search: 'read.status === "failed" || this.#deps.countsForQuorum();',
+        replace: 'read.status === "failed" || !this.#deps.countsForQuorum() || this.#deps.countsForQuorum();',
       },
       {
         file: "node/core/coordinator/quorum-read.ts",
-        search: 'const isVote = !("recovering" in read && read.recovering) && this.#parts.isVoter(node);',
-        replace: "const isVote = node.length > 0;",
+        search:
+          'const countsForQuorum = !("recovering" in read && read.recovering) && this.#deps.countsForQuorum(node);',
+        replace: "const countsForQuorum = node.length > 0;",
       },
     ],
   },

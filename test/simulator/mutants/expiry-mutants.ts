@@ -71,7 +71,7 @@ export const EXPIRY_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/storage/writer/gc.ts",
-        search: "      table.reindexExpiry(position, found.record);\n",
+        search: "      table.reindexExpiry(position, checked.record);\n",
         replace: "",
       },
       // The scrub would reindex the row, which takes a real node up to a day but a simulated one only
@@ -91,10 +91,11 @@ export const EXPIRY_MUTANTS: readonly Mutant[] = [
         file: "node/core/version/record.ts",
         search: "    return { ...sibling, lifetime };\n  });\n  return { ...record, siblings };",
         replace:
-          "    return { ...sibling, lifetime, dot: { ...sibling.dot, n: sibling.dot.n + 1_000 } };\n  });\n" +
+          "    return { ...sibling, lifetime, dot: { ...sibling.dot, n: sibling.dot.n + 1_000 } };\n" +
+          "  });\n" +
           "  siblings.sort((a, b) => compareDots(a.dot, b.dot));\n" +
-          "  const coverage = siblings.reduce((covered, { dot }) => withDot(covered, dot), record.coverage);\n" +
-          "  return { ...record, siblings, coverage };",
+          "  const vectorClock = siblings.reduce((covered, { dot }) => withDot(covered, dot), record.vectorClock);\n" +
+          "  return { ...record, siblings, vectorClock };",
       },
     ],
   },

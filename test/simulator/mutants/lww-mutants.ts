@@ -19,7 +19,7 @@ export const LWW_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/version/record.ts",
-        search: "return unseen.filter((each) => deciding.includes(each));",
+        search: "return unseen.filter((each) => relevant.includes(each));",
         replace: "return [...unseen];",
       },
     ],
@@ -30,9 +30,9 @@ export const LWW_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/version/record.ts",
-        search: "return unseen.filter((each) => deciding.includes(each));",
+        search: "return unseen.filter((each) => relevant.includes(each));",
         replace:
-          "return unseen.filter((each) => deciding.includes(each) || each.modifiedMs > write.modifiedMs);",
+          "return unseen.filter((each) => relevant.includes(each) || each.modifiedMs > write.modifiedMs);",
       },
     ],
   },
@@ -42,8 +42,8 @@ export const LWW_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/version/record.ts",
-        search: "return unseen.filter((each) => deciding.includes(each));",
-        replace: "return unseen.filter((each) => deciding.includes(each) && !each.tombstone);",
+        search: "return unseen.filter((each) => relevant.includes(each));",
+        replace: "return unseen.filter((each) => relevant.includes(each) && !each.tombstone);",
       },
     ],
   },
@@ -75,8 +75,8 @@ export const LWW_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/version/context.ts",
-        search: "Math.max(found.newestMs, nowMs - MAX_CLOCK_SKEW_MS)",
-        replace: "found.newestMs",
+        search: "Math.max(context.newestMs, nowMs - MAX_CLOCK_SKEW_MS)",
+        replace: "context.newestMs",
       },
     ],
   },

@@ -26,7 +26,7 @@ export const METADATA_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: STALE_DATA_FILE,
-        search: " || isBehind || isAhead",
+        search: " || isRolledBack || isAhead",
         replace: "",
       },
     ],
@@ -38,8 +38,8 @@ export const METADATA_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/repair/recovery/recovery.ts",
-        search: "if (!this.#checkedPeers.has(from)) this.#own",
-        replace: "this.#own",
+        search: "if (!this.#checkedPeers.has(from)) this.#local",
+        replace: "this.#local",
       },
     ],
   },

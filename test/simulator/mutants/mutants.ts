@@ -17,11 +17,11 @@ export const MUTANTS: readonly Mutant[] = [
       {
         file: "node/core/storage/writer/group-commit.ts",
         search: "      batch.data.commit();\n",
-        replace: "      this.#release(batch, undefined);\n      batch.data.commit();\n",
+        replace: "      this.#settle(batch, undefined);\n      batch.data.commit();\n",
       },
       {
         file: "node/core/storage/writer/group-commit.ts",
-        search: "    this.#maxWrites *= 2;\n    this.#release(batch, undefined);\n",
+        search: "    this.#maxWrites *= 2;\n    this.#settle(batch, undefined);\n",
         replace: "    this.#maxWrites *= 2;\n",
       },
     ],
@@ -35,8 +35,9 @@ export const MUTANTS: readonly Mutant[] = [
         search: "    for (;;) {\n      this.#lastEpoch += 1;\n",
         replace:
           "    const reused = `${this.#databaseActor}#1` as ActorId;\n" +
-          "    if (reused.length > 0) return { actor: reused, n: maxCounter(coverage, reused) + 1 };\n" +
-          "    for (;;) {\n      this.#lastEpoch += 1;\n",
+          "    if (reused.length > 0) return { actor: reused, n: maxCounter(vectorClock, reused) + 1 };\n" +
+          "    for (;;) {\n" +
+          "      this.#lastEpoch += 1;\n",
       },
     ],
   },
@@ -46,7 +47,7 @@ export const MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/storage/writer/group-commit.ts",
-        search: "    this.#mint.renew(generateId(this.#parts.random));\n",
+        search: "    this.#actors.rotate(generateId(this.#deps.random));\n",
         replace: "",
       },
     ],
@@ -57,16 +58,16 @@ export const MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/storage/writer/group-commit.ts",
-        search: "new ActorAllocator(generateId(parts.random))",
-        replace: "new ActorAllocator(rememberedActor(parts.data) ?? generateId(parts.random))",
+        search: "new ActorAllocator(generateId(deps.random))",
+        replace: "new ActorAllocator(rememberedActor(deps.data) ?? generateId(deps.random))",
       },
       {
         file: "node/core/storage/writer/group-commit.ts",
         search: "function toMergeResult(",
         replace:
           "function rememberedActor(database: Database): string | undefined {\n" +
-          "  const row = database.scan(undefined, 1_000).find(({ mine }) => mine.length > 0);\n" +
-          "  return row === undefined ? undefined : String.fromCharCode(...row.mine).slice(0, 16);\n" +
+          "  const row = database.scan(undefined, 1_000).find(({ localActor }) => localActor.length > 0);\n" +
+          "  return row === undefined ? undefined : String.fromCharCode(...row.localActor).slice(0, 16);\n" +
           "}\n\nfunction toMergeResult(",
       },
     ],
@@ -77,8 +78,8 @@ export const MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/coordinator/put.ts",
-        search: "coverage: withDot(write.seen, local.dot),",
-        replace: "coverage: decodeRecord(local.record).coverage,",
+        search: "vectorClock: withDot(write.seen, local.dot),",
+        replace: "vectorClock: decodeRecord(local.record).vectorClock,",
       },
     ],
   },
@@ -100,8 +101,8 @@ export const MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/coordinator/quorum.ts",
-        search: "ignorant > 0 && this.#allOwnersResponded()",
-        replace: "ignorant > 0",
+        search: "uninformed > 0 && this.#allOwnersResponded()",
+        replace: "uninformed > 0",
       },
     ],
   },
@@ -111,7 +112,7 @@ export const MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/coordinator/quorum.ts",
-        search: " && vote.hintFor.length > 0",
+        search: " && response.hintFor.length > 0",
         replace: "",
       },
     ],
@@ -122,15 +123,15 @@ export const MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/version/record.ts",
-        search: "else if (order < 0 && !covers(right.coverage, mine!.dot)) kept",
+        search: "else if (order < 0 && !covers(right.vectorClock, leftSibling!.dot)) survivors",
         replace:
-          "else if (order < 0 && mine!.dot.n > (right.coverage.vector.get(mine!.dot.actor) ?? 0)) kept",
+          "else if (order < 0 && leftSibling!.dot.n > (right.vectorClock.vector.get(leftSibling!.dot.actor) ?? 0)) survivors",
       },
       {
         file: "node/core/version/record.ts",
-        search: "else if (order > 0 && !covers(left.coverage, theirs!.dot)) kept",
+        search: "else if (order > 0 && !covers(left.vectorClock, rightSibling!.dot)) survivors",
         replace:
-          "else if (order > 0 && theirs!.dot.n > (left.coverage.vector.get(theirs!.dot.actor) ?? 0)) kept",
+          "else if (order > 0 && rightSibling!.dot.n > (left.vectorClock.vector.get(rightSibling!.dot.actor) ?? 0)) survivors",
       },
     ],
   },
@@ -175,7 +176,7 @@ export const MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/coordinator/put.ts",
-        search: "...(handed === undefined ? {} : { dot: handed.dot }),",
+        search: "...(assigned === undefined ? {} : { dot: assigned.dot }),",
         replace: "",
       },
     ],
@@ -197,7 +198,7 @@ export const MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/storage/writer/batch.ts",
-        search: "    this.#replaced.flush();\n",
+        search: "    this.#supersededLog.flush();\n",
         replace: "",
       },
     ],
@@ -230,7 +231,7 @@ export const MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/coordinator/replication.ts",
-        search: 'this.#settle(attempt, stored.ok ? "stored" : "failed");',
+        search: 'this.#settle(attempt, result.ok ? "stored" : "failed");',
         replace: 'this.#settle(attempt, "stored");',
       },
     ],
@@ -252,7 +253,7 @@ export const MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/coordinator/put.ts",
-        search: "hasOwnerQuorum && isPersisted(holders, plan))",
+        search: "hasOwnerQuorum && isOnWriteQuorum(holders, plan))",
         replace: "hasOwnerQuorum)",
       },
     ],
@@ -274,9 +275,10 @@ export const MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/repair/hinted-handoff.ts",
-        search: "    const fates = await Promise.all(asked",
+        search: "    const results = await Promise.all(targets",
         replace:
-          "    void this.#parts.store.deleteHint({ position, digest: hint.digest, owner });\n    const fates = await Promise.all(asked",
+          "    void this.#deps.store.deleteHint({ position, digest: hint.digest, owner });\n" +
+          "    const results = await Promise.all(targets",
       },
     ],
   },
@@ -286,8 +288,8 @@ export const MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/storage/writer/hints.ts",
-        search: "  if (owed === undefined || compareBytes(owed, digest) !== 0) return row;\n",
-        replace: "  if (owed === undefined || digest.length === 0) return row;\n",
+        search: "  if (pending === undefined || compareBytes(pending, digest) !== 0) return row;\n",
+        replace: "  if (pending === undefined || digest.length === 0) return row;\n",
       },
     ],
   },
@@ -308,7 +310,7 @@ export const MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/coordinator/replication.ts",
-        search: "store.mark({ position, owners })",
+        search: "store.addHintMarker({ position, owners })",
         replace: "store.store({ position, record, hintFor: [] })",
       },
     ],

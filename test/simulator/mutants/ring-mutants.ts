@@ -8,7 +8,7 @@ export const RING_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/reconfig/bootstrap.ts",
-        search: "const proposal = this.#begun ?? this.#firstRing();",
+        search: "const proposal = this.#existingProposal ?? this.#firstRing();",
         replace: "const proposal = this.#firstRing();",
       },
     ],
@@ -19,8 +19,8 @@ export const RING_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/ring/ring.ts",
-        search: "planned.generation < ring.generation || planned.epoch < ring.minAcceptedEpoch",
-        replace: "planned.generation < ring.generation",
+        search: "requestVersion.generation < ring.generation || requestVersion.epoch < ring.minAcceptedEpoch",
+        replace: "requestVersion.generation < ring.generation",
       },
     ],
   },
@@ -41,14 +41,14 @@ export const RING_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/repair/rebalance/cleanup.ts",
-        search: "const owners = writeOwnersOf(this.#parts.ring, partitions[0]!);",
-        replace: "const owners = this.#parts.ring.routes(partitions[0]!).writeSets.at(-1)!.owners;",
+        search: "const owners = writeOwnersOf(this.#deps.ring, partitions[0]!);",
+        replace: "const owners = this.#deps.ring.routes(partitions[0]!).writeSets.at(-1)!.owners;",
       },
       {
         file: "node/core/repair/rebalance/cleanup.ts",
-        search: "return writeOwnersOf(this.#parts.ring, partition).includes(this.#parts.self);",
+        search: "return writeOwnersOf(this.#deps.ring, partition).includes(this.#deps.self);",
         replace:
-          "return this.#parts.ring.routes(partition).writeSets.at(-1)!.owners.includes(this.#parts.self);",
+          "return this.#deps.ring.routes(partition).writeSets.at(-1)!.owners.includes(this.#deps.self);",
       },
     ],
   },

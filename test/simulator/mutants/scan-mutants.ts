@@ -32,8 +32,8 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/coordinator/scan.ts",
-        search: "parts.ring.routes(partition).read;",
-        replace: "{ owners: parts.ring.routes(partition).writeOwners };",
+        search: "deps.ring.routes(partition).read;",
+        replace: "{ owners: deps.ring.routes(partition).writeOwners };",
       },
     ],
   },

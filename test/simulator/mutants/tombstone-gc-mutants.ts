@@ -8,8 +8,8 @@ export const TOMBSTONE_GC_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/storage/writer/gc.ts",
-        search: "return [tables.data, tables.hints].every((table) => {",
-        replace: "return [tables.data].every((table) => {",
+        search: "return [deps.data, deps.hints].every((table) => {",
+        replace: "return [deps.data].every((table) => {",
       },
     ],
   },
@@ -19,13 +19,13 @@ export const TOMBSTONE_GC_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/repair/gc-protocol.ts",
-        search: 'if (answer === undefined) return abortRound("timeout", id);',
-        replace: "if (answer === undefined) continue;",
+        search: 'if (response === undefined) return abortRound("timeout", id);',
+        replace: "if (response === undefined) continue;",
       },
       {
         file: "node/core/repair/gc-protocol.ts",
-        search: "answers.get(id)!.steadyMs < sinceFirstMs",
-        replace: "(answers.get(id)?.steadyMs ?? Infinity) < sinceFirstMs",
+        search: "responses.get(id)!.steadyMs < sinceFirstMs",
+        replace: "(responses.get(id)?.steadyMs ?? Infinity) < sinceFirstMs",
       },
       {
         file: "node/core/repair/tombstone-gc.ts",
@@ -39,8 +39,8 @@ export const TOMBSTONE_GC_MUTANTS: readonly Mutant[] = [
       },
       {
         file: "node/core/repair/tombstone-gc.ts",
-        search: 'if (reply?.status !== "stamped")',
-        replace: 'if (reply === undefined) continue;\n    if (reply.status !== "stamped")',
+        search: 'if (response?.status !== "advanced")',
+        replace: 'if (response === undefined) continue;\n    if (response.status !== "advanced")',
       },
     ],
   },
@@ -50,14 +50,16 @@ export const TOMBSTONE_GC_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/version/gc.ts",
-        search: "return held.siblings.every(({ dot }) => sealed.dots.some((each) => sameDot(each, dot)));",
+        search:
+          "return local.siblings.every(({ dot }) => candidate.dots.some((each) => sameDot(each, dot)));",
         replace:
-          "return held.siblings.every(({ dot }) => dot.n > 0 || sealed.dots.some((each) => sameDot(each, dot)));",
+          "return local.siblings.every(({ dot }) => dot.n > 0 || candidate.dots.some((each) => sameDot(each, dot)));",
       },
       // A member also checks whether its own values have expired, which alone would retain the tombstone.
       {
         file: "node/core/version/gc.ts",
-        search: " || (isOver(sealed) && finalExpiry(held) > overMs)) return false;",
+        search:
+          " ||\n    (isDead(candidate) && finalExpiry(local) > expiredBeforeMs)\n  )\n    return false;",
         replace: ") return false;",
       },
     ],
@@ -68,7 +70,7 @@ export const TOMBSTONE_GC_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/storage/writer/gc.ts",
-        search: "  if (!subsumesLocalCopies(sealed, tables)) return { dropped: 0, pruned: 0 };\n",
+        search: "  if (!subsumesLocalCopies(candidate, deps)) return { dropped: 0, pruned: 0 };\n",
         replace: "",
       },
     ],
@@ -79,8 +81,8 @@ export const TOMBSTONE_GC_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/repair/recovery/stale-data.ts",
-        search: "rows[name] > 0 && this.#clocks[name].reached < round",
-        replace: "rows[name] > 0 && this.#clocks[name].reached < Math.min(0, round)",
+        search: "rows[name] > 0 && this.#epochs[name].reached < round",
+        replace: "rows[name] > 0 && this.#epochs[name].reached < Math.min(0, round)",
       },
     ],
   },
