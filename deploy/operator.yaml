@@ -1,4 +1,4 @@
-# Made of charts/dynamokv by deploy/render.sh; do not edit. kubectl apply --server-side -f deploy/operator.yaml
+# Generated from charts/dynamokv by deploy/render.sh; do not edit. Install: kubectl apply --server-side -f deploy/operator.yaml
 apiVersion: v1
 kind: Namespace
 metadata:
@@ -19,7 +19,7 @@ metadata:
     app.kubernetes.io/managed-by: kubectl
     app.kubernetes.io/version: "0.1.0"
 ---
-# Made of operator/api by `npm run crds`; do not edit.
+# Generated from operator/api by `npm run crds`; do not edit.
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
@@ -54,11 +54,11 @@ spec:
         - name: Nodes
           type: integer
           jsonPath: .spec.size
-          description: Nodes that you want
+          description: Desired number of nodes
         - name: Ready
           type: integer
           jsonPath: .status.readyNodes
-          description: Nodes that serve
+          description: Number of ready nodes
         - name: Status
           type: string
           jsonPath: .status.phase
@@ -70,31 +70,31 @@ spec:
         - name: Age
           type: date
           jsonPath: .metadata.creationTimestamp
-          description: Since it was created
+          description: Time since creation
         - name: N/R/W
           type: string
           jsonPath: .status.quorum
-          description: Copies, and how many must answer a read and a write
+          description: Replication factor, read quorum and write quorum
           priority: 1
         - name: Ring
           type: integer
           jsonPath: .status.ring.epoch
-          description: Epoch of the ring
+          description: Ring epoch
           priority: 1
         - name: Operation
           type: string
           jsonPath: .status.operation.type
-          description: What the operator does now
+          description: Operation in progress
           priority: 1
         - name: Message
           type: string
           jsonPath: .status.message
-          description: What happens now, and what to do
+          description: Current state and any required action
           priority: 1
       schema:
         openAPIV3Schema:
           type: object
-          description: An always-writable key-value store after Amazon's Dynamo.
+          description: An always-writable key-value store based on Amazon's Dynamo.
           required:
             - spec
           properties:
@@ -111,18 +111,18 @@ spec:
                   pattern: ^[a-z]([-a-z0-9]*[a-z0-9])?$
             spec:
               type: object
-              description: What you want the cluster to be.
+              description: Desired state of the cluster.
               required:
                 - size
               properties:
                 size:
                   type: integer
-                  description: Number of nodes. Change it at any time, also with kubectl scale. The cluster serves meanwhile.
+                  description: Number of nodes. It can be changed at any time, including with kubectl scale, without downtime.
                   minimum: 1
                   maximum: 100
                 replication:
                   type: object
-                  description: How many copies each key has, and how many must answer.
+                  description: Replication factor and default quorums.
                   default:
                     factor: 3
                     readQuorum: 2
@@ -130,47 +130,47 @@ spec:
                   properties:
                     factor:
                       type: integer
-                      description: 'N: copies of each key, on different nodes. Cannot be changed later.'
+                      description: 'N: number of replicas of each key, each on a different node. Immutable.'
                       default: 3
                       minimum: 1
                       maximum: 7
                     readQuorum:
                       type: integer
-                      description: 'R: copies that must answer a read, if the request sets no other number.'
+                      description: 'R: number of replicas that must respond to a read, unless the request overrides it.'
                       default: 2
                       minimum: 1
                       maximum: 7
                     writeQuorum:
                       type: integer
-                      description: 'W: copies that must store a write, if the request sets no other number.'
+                      description: 'W: number of replicas that must acknowledge a write, unless the request overrides it.'
                       default: 2
                       minimum: 1
                       maximum: 7
                   x-kubernetes-validations:
                     - rule: self.readQuorum <= self.factor
                       message: >-
-                        replication.readQuorum is larger than replication.factor, the number of copies. Lower it, or
-                        create the cluster with a larger factor
+                        replication.readQuorum must not exceed replication.factor. Lower it, or create the cluster with
+                        a larger factor
                     - rule: self.writeQuorum <= self.factor
                       message: >-
-                        replication.writeQuorum is larger than replication.factor, the number of copies. Lower it, or
-                        create the cluster with a larger factor
+                        replication.writeQuorum must not exceed replication.factor. Lower it, or create the cluster with
+                        a larger factor
                     - rule: self.factor == oldSelf.factor
-                      message: replication.factor cannot be changed. Create a new cluster, and copy the data
+                      message: replication.factor is immutable. Create a new cluster and copy the data
                 partitions:
                   type: integer
-                  description: 'Q: slices of the ring, a power of two. Cannot be changed later.'
+                  description: 'Q: number of partitions in the ring, a power of two. Immutable.'
                   default: 256
                   minimum: 8
                   maximum: 4096
                   x-kubernetes-validations:
                     - rule: self in [8, 16, 32, 64, 128, 256, 512, 1024, 2048, 4096]
-                      message: partitions is not a power of two. If in doubt, use 256
+                      message: partitions must be a power of two. If in doubt, use 256
                 zones:
                   type: array
                   description: >-
-                    Zones for nodes and copies: values of the label topology.kubernetes.io/zone. Cannot be changed
-                    later.
+                    Zones to spread nodes and replicas across, as values of the topology.kubernetes.io/zone label.
+                    Immutable.
                   minItems: 1
                   maxItems: 9
                   items:
@@ -181,7 +181,7 @@ spec:
                   x-kubernetes-list-type: set
                 storage:
                   type: object
-                  description: The volume of each node.
+                  description: The persistent volume of each node.
                   default:
                     size: 10Gi
                     reclaimPolicy: Retain
@@ -190,25 +190,25 @@ spec:
                     size:
                       type: string
                       description: >-
-                        Size of each node's volume. You can raise it. If no volume has reached it, you can lower it
-                        again.
+                        Size of each node's volume. It can be increased, and decreased again as long as it stays above
+                        the size of the largest volume.
                       maxLength: 32
                       x-kubernetes-validations:
                         - rule: isQuantity(self)
-                          message: 'not a quantity: use a number with a unit, such as 10Gi'
+                          message: 'invalid quantity: use a number with a unit, such as 10Gi'
                       default: 10Gi
                     className:
                       type: string
                       description: >-
-                        StorageClass of the volumes. If missing, Kubernetes uses its default class. Cannot be changed
-                        once there is a volume.
+                        StorageClass of the volumes. Defaults to the default StorageClass. Immutable once a volume
+                        exists.
                       minLength: 1
                       maxLength: 253
                     reclaimPolicy:
                       type: string
                       description: >-
-                        Whether the volumes and the Secret outlive the DynamoCluster. A new one of the same name then
-                        takes them over.
+                        Whether the volumes and the Secret outlive the DynamoCluster. If they are retained, a new
+                        DynamoCluster with the same name adopts them.
                       enum:
                         - Retain
                         - Delete
@@ -216,18 +216,18 @@ spec:
                     whenScaled:
                       type: string
                       description: >-
-                        What happens to a node's volume after you have lowered size and the node has delivered all its
-                        data. Delete a retained volume yourself before you raise size again.
+                        What happens to a node's volume after a scale-down, once the node has handed off all its data. A
+                        retained volume must be deleted manually before scaling up again.
                       enum:
                         - Retain
                         - Delete
                       default: Delete
                   x-kubernetes-validations:
                     - rule: '!isQuantity(self.size) || quantity(self.size).compareTo(quantity(''64Mi'')) >= 0'
-                      message: storage.size is below 64Mi, which is too little for a node. Use at least 64Mi
+                      message: storage.size must be at least 64Mi
                 resources:
                   type: object
-                  description: CPU and memory of each node's container, as in a pod.
+                  description: Compute resources of each node's container, as in a pod spec.
                   default:
                     requests:
                       cpu: 100m
@@ -240,7 +240,7 @@ spec:
                         maxLength: 32
                         x-kubernetes-validations:
                           - rule: isQuantity(string(self))
-                            message: 'not a quantity: use a number with a unit, such as 512Mi'
+                            message: 'invalid quantity: use a number with a unit, such as 512Mi'
                       maxProperties: 8
                     limits:
                       type: object
@@ -249,36 +249,34 @@ spec:
                         maxLength: 32
                         x-kubernetes-validations:
                           - rule: isQuantity(string(self))
-                            message: 'not a quantity: use a number with a unit, such as 512Mi'
+                            message: 'invalid quantity: use a number with a unit, such as 512Mi'
                       maxProperties: 8
                   x-kubernetes-validations:
                     - rule: >-
                         !has(self.limits) || !('memory' in self.limits) || !isQuantity(string(self.limits['memory'])) ||
                         quantity(string(self.limits['memory'])).compareTo(quantity('384Mi')) >= 0
-                      message: >-
-                        resources.limits.memory is below 384Mi, so the node would be killed under load. Use at least
-                        384Mi
+                      message: resources.limits.memory must be at least 384Mi, or the node would be OOM-killed under load
                     - rule: >-
                         !has(self.requests) || !('memory' in self.requests) ||
                         !isQuantity(string(self.requests['memory'])) ||
                         quantity(string(self.requests['memory'])).compareTo(quantity('256Mi')) >= 0
-                      message: resources.requests.memory is below 256Mi, which is too little for a node. Use at least 256Mi
+                      message: resources.requests.memory must be at least 256Mi
                     - rule: >-
                         !has(self.requests) || !has(self.limits) || self.requests.all(name, !(name in self.limits) ||
                         !isQuantity(string(self.requests[name])) || !isQuantity(string(self.limits[name])) ||
                         quantity(string(self.requests[name])).compareTo(quantity(string(self.limits[name]))) <= 0)
                       message: >-
-                        resources.requests has more than resources.limits, so Kubernetes would make no pod. Lower the
-                        request, or raise the limit
+                        resources.requests must not exceed resources.limits, or Kubernetes would reject the pods. Lower
+                        the request or raise the limit
                 image:
                   type: string
-                  description: Image of the nodes. If missing, they use the image of the operator.
+                  description: Container image of the nodes. Defaults to the operator's image.
                   minLength: 1
                   maxLength: 512
                   pattern: ^\S+$
                 imagePullPolicy:
                   type: string
-                  description: As in a pod.
+                  description: Image pull policy, as in a pod spec.
                   enum:
                     - Always
                     - IfNotPresent
@@ -286,7 +284,7 @@ spec:
                   default: IfNotPresent
                 imagePullSecrets:
                   type: array
-                  description: Names of the Secrets that are needed to pull the image.
+                  description: Names of the Secrets needed to pull the image.
                   maxItems: 8
                   items:
                     type: string
@@ -296,31 +294,31 @@ spec:
                 updatePolicy:
                   type: string
                   description: >-
-                    Whether an upgrade of the operator may restart nodes. OnSpecChange: no, only a change of the spec.
-                    Automatic: yes.
+                    Whether an operator upgrade may restart nodes. OnSpecChange: nodes restart only after a spec change.
+                    Automatic: an operator upgrade may restart them too.
                   enum:
                     - OnSpecChange
                     - Automatic
                   default: OnSpecChange
                 paused:
                   type: boolean
-                  description: If true, the operator changes nothing. It still reports the status.
+                  description: Pauses reconciliation. The operator makes no changes but continues to report status.
                   default: false
                 disruptionBudget:
                   type: boolean
                   description: >-
-                    Whether drains take at most one node at a time. Without effect if there is only one node or one
-                    copy.
+                    Whether to create a PodDisruptionBudget that limits evictions to one node at a time. Ignored if size
+                    or replication.factor is 1.
                   default: true
                 settings:
                   type: object
-                  description: Settings of the nodes. A change restarts them one after the other.
+                  description: Node settings. Changing them triggers a rolling restart.
                   default:
                     logLevel: info
                   properties:
                     logLevel:
                       type: string
-                      description: How much the nodes log.
+                      description: Log level of the nodes.
                       enum:
                         - error
                         - warn
@@ -329,34 +327,34 @@ spec:
                       default: info
                     requestTimeoutMs:
                       type: integer
-                      description: Timeout in milliseconds of requests that set none.
+                      description: Default request timeout, in milliseconds.
                       minimum: 10
                       maximum: 60000
                     maxValueBytes:
                       type: integer
-                      description: Length of the longest value, in bytes.
+                      description: Maximum size of a value, in bytes.
                       minimum: 1024
                       maximum: 16777216
                     maxSiblings:
                       type: integer
-                      description: If a put would leave more siblings, it is refused.
+                      description: Maximum number of siblings per key. A put that would exceed it is rejected.
                       minimum: 2
                       maximum: 10000
                     readCacheBytes:
                       type: integer
-                      description: Memory for recently read records, in bytes. 0 turns it off.
+                      description: Size of the read cache, in bytes. 0 disables it.
                       minimum: 0
                       maximum: 68719476736
                     maxRequests:
                       type: integer
-                      description: Concurrency limit for client reads, and for writes.
+                      description: Concurrency limit for client reads and, separately, for client writes.
                       minimum: 1
                       maximum: 100000
                 buckets:
                   type: array
                   description: >-
-                    Settings of buckets, for writes that say nothing themselves. A bucket needs none. The operator
-                    removes settings that are not in this list.
+                    Per-bucket defaults for writes that do not override them. A bucket does not have to be listed. The
+                    operator removes the settings of buckets that are not in this list.
                   maxItems: 256
                   items:
                     type: object
@@ -371,65 +369,65 @@ spec:
                         pattern: ^[ -~]+$
                       ttlSeconds:
                         type: integer
-                        description: How long values live, in seconds. If missing, they live for ever.
+                        description: TTL of values, in seconds. If unset, values never expire.
                         minimum: 1
                         maximum: 315360000
                       maxAgeSeconds:
                         type: integer
-                        description: How long renewals can make values live, in seconds. If missing, it is ttlSeconds.
+                        description: Maximum age, in seconds, to which renewals can extend a value. Defaults to ttlSeconds.
                         minimum: 1
                         maximum: 315360000
                       conflicts:
                         type: string
                         description: >-
-                          latest: readers see only the latest of values that were written concurrently. An acknowledged
-                          value can vanish. If missing, readers see all of them.
+                          With last-write-wins, reads return only the latest of several concurrent values, so an
+                          acknowledged write can be lost. If unset, reads return all siblings.
                         enum:
-                          - latest
+                          - last-write-wins
                     x-kubernetes-validations:
                       - rule: '!has(self.maxAgeSeconds) || (has(self.ttlSeconds) && self.ttlSeconds <= self.maxAgeSeconds)'
-                        message: maxAgeSeconds needs a ttlSeconds beside it, and must not be less. Raise it, or leave it out
+                        message: maxAgeSeconds requires ttlSeconds and must be at least ttlSeconds. Increase or remove it
                   x-kubernetes-list-type: map
                   x-kubernetes-list-map-keys:
                     - name
                 backup:
                   type: object
-                  description: Regular backups of all keys. If missing, there are none.
+                  description: Scheduled backups of all keys. If unset, no backups are taken.
                   required:
                     - schedule
-                    - to
+                    - destination
                   properties:
                     schedule:
                       type: string
-                      description: 'When to make a backup, as in a CronJob, in UTC. For example `0 3 * * *`: every night at three.'
+                      description: Backup schedule in CronJob format, in UTC. For example, `0 3 * * *` runs daily at 03:00.
                       minLength: 1
                       maxLength: 512
                       pattern: ^(@(hourly|daily|weekly|monthly)|\S+( +\S+){4})$
-                    keep:
+                    retentionCount:
                       type: integer
-                      description: How many backups to keep. The latest complete one always stays.
+                      description: Number of backups to retain. The latest complete backup is never deleted.
                       default: 14
                       minimum: 1
                       maximum: 10000
-                    to:
+                    destination:
                       type: object
-                      description: 'Where backups go: to s3, or to a volume.'
+                      description: 'Where to store backups: in S3 or on a volume.'
                       properties:
                         s3:
                           type: object
-                          description: A bucket of S3, or of a server that speaks the same.
+                          description: A bucket in S3 or an S3-compatible store.
                           required:
                             - bucket
                           properties:
                             bucket:
                               type: string
-                              description: Name of the bucket. It must exist.
+                              description: Name of an existing bucket.
                               minLength: 1
                               maxLength: 512
                               pattern: ^[a-zA-Z0-9][a-zA-Z0-9._-]+$
                             prefix:
                               type: string
-                              description: What the names of all files begin with.
+                              description: Key prefix for all backup files.
                               minLength: 1
                               maxLength: 512
                               pattern: ^[^/]
@@ -442,30 +440,30 @@ spec:
                               default: us-east-1
                             endpoint:
                               type: string
-                              description: URL of the server. If missing, it is Amazon's.
+                              description: Endpoint URL. Defaults to Amazon S3.
                               minLength: 1
                               maxLength: 512
                               pattern: ^https?://\S+$
                             secretName:
                               type: string
                               description: >-
-                                Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. Leave it out if
-                                serviceAccountName has the rights.
+                                Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. Omit it if serviceAccountName
+                                grants access to the bucket.
                               minLength: 1
                               maxLength: 253
                         volumeClaim:
                           type: string
-                          description: A PersistentVolumeClaim. It must exist, and the Job must be able to mount it.
+                          description: An existing PersistentVolumeClaim that the Job can mount.
                           minLength: 1
                           maxLength: 253
                       x-kubernetes-validations:
                         - rule: has(self.s3) != has(self.volumeClaim)
-                          message: backup.to needs either s3 or volumeClaim. Name one of them
-                    encryptTo:
+                          message: backup.destination requires exactly one of s3 and volumeClaim
+                    encryptionRecipients:
                       type: array
                       description: >-
-                        Public keys from `dynamokv backup key`. Only who has one of the private keys can read the
-                        backups. If missing, they are not encrypted.
+                        Public keys from `dynamokv backup key`. Reading a backup requires one of the matching private
+                        keys. If unset, backups are not encrypted.
                       minItems: 1
                       maxItems: 8
                       items:
@@ -478,13 +476,13 @@ spec:
                     serviceAccountName:
                       type: string
                       description: >-
-                        ServiceAccount of the Job, for clouds that give pods rights by it. By default that of the nodes,
-                        which has none.
+                        ServiceAccount of the Job, for cloud workload identity. Defaults to the nodes' ServiceAccount,
+                        which has no permissions.
                       minLength: 1
                       maxLength: 253
                 access:
                   type: object
-                  description: Who may read and write.
+                  description: Client access control.
                   default:
                     anonymous: none
                     plaintext: false
@@ -493,8 +491,8 @@ spec:
                     anonymous:
                       type: string
                       description: >-
-                        What clients without a password may do: nothing, read, or write too. Everyone who reaches the
-                        cluster is such a client.
+                        Permissions of clients without a password: none, read, or write (which includes read). They
+                        apply to anyone who can reach the cluster.
                       enum:
                         - none
                         - read
@@ -503,18 +501,20 @@ spec:
                     plaintext:
                       type: boolean
                       description: >-
-                        Whether port 8080 serves clients without TLS too. Everyone on the way can then read passwords
-                        and values.
+                        Whether to also serve clients without TLS on port 8080. Anyone on the network path can then read
+                        passwords and values.
                       default: false
                     app:
                       type: boolean
                       description: >-
-                        Whether there is a user `app` for all buckets. Its Secret has the name of the cluster, and
-                        `-app`.
+                        Whether to create the user `app` with access to all buckets. Its Secret is named after the
+                        cluster, with the suffix `-app`.
                       default: true
                     namespaces:
                       type: array
-                      description: Namespaces whose DynamoUsers count. `*` stands for all. If missing, only the cluster's own.
+                      description: >-
+                        Namespaces from which DynamoUsers are accepted. `*` matches all namespaces. Defaults to the
+                        cluster's own namespace.
                       maxItems: 64
                       items:
                         type: string
@@ -523,24 +523,24 @@ spec:
                       x-kubernetes-list-type: set
                 redis:
                   type: object
-                  description: The port for Redis clients, which serves strings with expiry.
+                  description: The Redis listener, which supports strings with expiry.
                   default:
                     enabled: false
                   properties:
                     enabled:
                       type: boolean
-                      description: Whether port 6379 serves Redis clients.
+                      description: Whether to serve Redis clients on port 6379.
                       default: false
                 tls:
                   type: object
-                  description: Names and certificates of the port for clients.
+                  description: TLS names and certificates of the client listener.
                   default: {}
                   properties:
                     names:
                       type: array
                       description: >-
-                        More host names and IP addresses by which clients reach the cluster. The nodes' certificates
-                        then have them too.
+                        Additional host names and IP addresses that clients use to reach the cluster. They are added to
+                        the node certificates.
                       maxItems: 32
                       items:
                         type: string
@@ -550,61 +550,63 @@ spec:
                     secretName:
                       type: string
                       description: >-
-                        Secret of type kubernetes.io/tls, for clients that use other names than the nodes' own
-                        certificates have. It must exist.
+                        An existing Secret of type kubernetes.io/tls, for clients that connect with a name that the node
+                        certificates do not cover.
                       minLength: 1
                       maxLength: 253
                 network:
                   type: object
-                  description: Who may connect to the pods. It needs a network plugin that enforces NetworkPolicies.
+                  description: Restricts connections to the pods. Requires a network plugin that enforces NetworkPolicies.
                   default:
                     policy: true
                   properties:
                     policy:
                       type: boolean
-                      description: Whether the operator makes a NetworkPolicy for the cluster.
+                      description: Whether the operator creates a NetworkPolicy for the cluster.
                       default: true
                     clients:
                       type: array
                       description: >-
-                        Who may connect to the ports for clients. As `from` in a NetworkPolicy. If missing, from
-                        anywhere.
+                        Sources that may connect to the client ports. Same format as `from` in a NetworkPolicy. If
+                        unset, all sources are allowed.
                       maxItems: 32
                       items:
                         type: object
-                        description: As in a NetworkPolicy.
+                        description: A NetworkPolicy peer.
                         x-kubernetes-preserve-unknown-fields: true
                       x-kubernetes-list-type: atomic
                     metrics:
                       type: array
                       description: >-
-                        Who may connect to the port of probes and metrics. As `from` in a NetworkPolicy. If missing,
-                        from anywhere.
+                        Sources that may connect to the probe and metrics port. Same format as `from` in a
+                        NetworkPolicy. If unset, all sources are allowed.
                       maxItems: 32
                       items:
                         type: object
-                        description: As in a NetworkPolicy.
+                        description: A NetworkPolicy peer.
                         x-kubernetes-preserve-unknown-fields: true
                       x-kubernetes-list-type: atomic
                 restoreFrom:
                   type: object
-                  description: A backup for a new cluster. Clients are admitted when it is restored. You can correct it until then.
+                  description: >-
+                    Initializes a new cluster from a backup. Clients are blocked until the restore completes, and this
+                    field can be corrected until then.
                   properties:
                     s3:
                       type: object
-                      description: A bucket of S3, or of a server that speaks the same.
+                      description: A bucket in S3 or an S3-compatible store.
                       required:
                         - bucket
                       properties:
                         bucket:
                           type: string
-                          description: Name of the bucket. It must exist.
+                          description: Name of an existing bucket.
                           minLength: 1
                           maxLength: 512
                           pattern: ^[a-zA-Z0-9][a-zA-Z0-9._-]+$
                         prefix:
                           type: string
-                          description: What the names of all files begin with.
+                          description: Key prefix for all backup files.
                           minLength: 1
                           maxLength: 512
                           pattern: ^[^/]
@@ -617,45 +619,45 @@ spec:
                           default: us-east-1
                         endpoint:
                           type: string
-                          description: URL of the server. If missing, it is Amazon's.
+                          description: Endpoint URL. Defaults to Amazon S3.
                           minLength: 1
                           maxLength: 512
                           pattern: ^https?://\S+$
                         secretName:
                           type: string
                           description: >-
-                            Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. Leave it out if serviceAccountName
-                            has the rights.
+                            Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. Omit it if serviceAccountName
+                            grants access to the bucket.
                           minLength: 1
                           maxLength: 253
                     volumeClaim:
                       type: string
-                      description: A PersistentVolumeClaim. It must exist, and the Job must be able to mount it.
+                      description: An existing PersistentVolumeClaim that the Job can mount.
                       minLength: 1
                       maxLength: 253
                     backup:
                       type: string
-                      description: Its id, from `dynamokv backup list`. If missing, the latest complete one.
+                      description: Backup ID, as shown by `dynamokv backup list`. Defaults to the latest complete backup.
                       minLength: 1
                       maxLength: 512
                       pattern: ^[\w-]+$
                     privateKeySecretName:
                       type: string
                       description: >-
-                        Secret with the private key of an encrypted backup, in `backup.key`. Delete it when the restore
-                        has ended.
+                        Secret that holds the private key of an encrypted backup under `backup.key`. Delete it after the
+                        restore has finished.
                       minLength: 1
                       maxLength: 253
                     serviceAccountName:
                       type: string
                       description: >-
-                        ServiceAccount of the Job, for clouds that give pods rights by it. By default that of the nodes,
-                        which has none.
+                        ServiceAccount of the Job, for cloud workload identity. Defaults to the nodes' ServiceAccount,
+                        which has no permissions.
                       minLength: 1
                       maxLength: 253
                   x-kubernetes-validations:
                     - rule: has(self.s3) != has(self.volumeClaim)
-                      message: restoreFrom needs either s3 or volumeClaim. Name one of them
+                      message: restoreFrom requires exactly one of s3 and volumeClaim
                 service:
                   type: object
                   description: The Service that clients connect to.
@@ -665,8 +667,8 @@ spec:
                     type:
                       type: string
                       description: >-
-                        As in a Service. With LoadBalancer and NodePort, clients outside of Kubernetes reach it. Name
-                        the address in tls.names.
+                        Service type. LoadBalancer and NodePort expose the cluster outside Kubernetes; add the external
+                        address to tls.names.
                       enum:
                         - ClusterIP
                         - NodePort
@@ -681,7 +683,7 @@ spec:
                       maxProperties: 64
                 pod:
                   type: object
-                  description: Additions to the nodes' pods. Names that the operator uses itself are refused.
+                  description: Customization of the node pods. Names that the operator reserves are rejected.
                   default:
                     terminationGracePeriodSeconds: 30
                   properties:
@@ -702,7 +704,7 @@ spec:
                       maxProperties: 64
                     nodeSelector:
                       type: object
-                      description: Hosts that the pods may run on.
+                      description: Node selector of the pods.
                       additionalProperties:
                         type: string
                         maxLength: 63
@@ -710,26 +712,26 @@ spec:
                       maxProperties: 64
                     tolerations:
                       type: array
-                      description: As in a pod.
+                      description: Tolerations, as in a pod spec.
                       maxItems: 32
                       items:
                         type: object
-                        description: As in a pod.
+                        description: A toleration.
                         x-kubernetes-preserve-unknown-fields: true
                       x-kubernetes-list-type: atomic
                     affinity:
                       type: object
-                      description: As in a pod. The operator adds the zones.
+                      description: Affinity, as in a pod spec. The operator adds the zone constraint.
                       x-kubernetes-preserve-unknown-fields: true
                     topologySpreadConstraints:
                       type: array
                       description: >-
-                        As in a pod. They replace the default, which prefers distinct hosts. Without labelSelector, the
-                        pods of this cluster count.
+                        As in a pod spec. Replaces the default, which prefers distinct hosts. labelSelector defaults to
+                        the pods of this cluster.
                       maxItems: 8
                       items:
                         type: object
-                        description: As in a pod.
+                        description: As in a pod spec.
                         required:
                           - topologyKey
                         properties:
@@ -740,27 +742,27 @@ spec:
                       x-kubernetes-list-type: atomic
                     priorityClassName:
                       type: string
-                      description: As in a pod.
+                      description: Priority class, as in a pod spec.
                       maxLength: 253
                     securityContext:
                       type: object
                       description: >-
-                        As in a pod, in place of the operator's own, which sets fsGroup. Without fsGroup, the platform
-                        must give the nodes a group that can read their Secret, as OpenShift does.
+                        As in a pod spec. Replaces the default, which sets fsGroup. Without fsGroup, the platform must
+                        assign a group that can read the nodes' Secret, as OpenShift does.
                       x-kubernetes-preserve-unknown-fields: true
                     terminationGracePeriodSeconds:
                       type: integer
-                      description: As in a pod.
+                      description: Termination grace period, as in a pod spec.
                       default: 30
                       minimum: 10
                       maximum: 600
                     env:
                       type: array
-                      description: Environment variables added to the nodes' containers, as in a container.
+                      description: Additional environment variables of the node container.
                       maxItems: 32
                       items:
                         type: object
-                        description: As in a pod.
+                        description: As in a pod spec.
                         required:
                           - name
                         properties:
@@ -771,11 +773,11 @@ spec:
                       x-kubernetes-list-type: atomic
                     volumeMounts:
                       type: array
-                      description: Added to the nodes' containers, as in a container.
+                      description: Additional volume mounts of the node container.
                       maxItems: 32
                       items:
                         type: object
-                        description: As in a pod.
+                        description: As in a pod spec.
                         required:
                           - mountPath
                         properties:
@@ -786,11 +788,11 @@ spec:
                       x-kubernetes-list-type: atomic
                     volumes:
                       type: array
-                      description: Added to the pods, as in a pod.
+                      description: Additional volumes, as in a pod spec.
                       maxItems: 32
                       items:
                         type: object
-                        description: As in a pod.
+                        description: As in a pod spec.
                         required:
                           - name
                         properties:
@@ -801,11 +803,11 @@ spec:
                       x-kubernetes-list-type: atomic
                     containers:
                       type: array
-                      description: Run beside the node in each pod, as in a pod.
+                      description: Sidecar containers, as in a pod spec.
                       maxItems: 32
                       items:
                         type: object
-                        description: As in a pod.
+                        description: As in a pod spec.
                         required:
                           - name
                         properties:
@@ -816,11 +818,11 @@ spec:
                       x-kubernetes-list-type: atomic
                     initContainers:
                       type: array
-                      description: Run before the node in each pod, as in a pod.
+                      description: Init containers, as in a pod spec.
                       maxItems: 32
                       items:
                         type: object
-                        description: As in a pod.
+                        description: As in a pod spec.
                         required:
                           - name
                         properties:
@@ -834,12 +836,10 @@ spec:
                         !has(self.labels) || self.labels.all(k, !k.startsWith('app.kubernetes.io/') &&
                         !k.startsWith('dynamokv.io/'))
                       message: >-
-                        pod.labels must not begin with app.kubernetes.io/ or dynamokv.io/. The operator finds its pods
-                        by these labels. Choose other names
+                        pod.labels must not use the prefixes app.kubernetes.io/ or dynamokv.io/, which the operator
+                        reserves for selecting its pods
                     - rule: '!has(self.annotations) || self.annotations.all(k, !k.startsWith(''dynamokv.io/''))'
-                      message: >-
-                        pod.annotations must not begin with dynamokv.io/. The operator uses these annotations. Choose
-                        other names
+                      message: pod.annotations must not use the prefix dynamokv.io/, which the operator reserves
                     - rule: >-
                         !has(self.env) || self.env.all(e, !(e.name in ['POD_NAME', 'MALLOC_MMAP_THRESHOLD_',
                         'DYNAMOKV_ENDPOINTS', 'DYNAMOKV_ADMIN_ENDPOINTS', 'DYNAMOKV_CA_FILE', 'DYNAMOKV_DATA_DIR',
@@ -853,20 +853,20 @@ spec:
                         'DYNAMOKV_MAX_VALUE_BYTES', 'DYNAMOKV_MAX_SIBLINGS', 'DYNAMOKV_READ_CACHE_BYTES',
                         'DYNAMOKV_MAX_REQUESTS']))
                       message: >-
-                        pod.env has a variable that the operator sets. If spec.settings or spec.replication has a field
-                        for it, use that. Else it cannot be changed
+                        pod.env contains a variable that the operator sets. Use the matching field in spec.settings or
+                        spec.replication if there is one; otherwise it cannot be changed
                     - rule: '!has(self.containers) || self.containers.all(c, c.name != ''node'')'
-                      message: pod.containers has the name node, which is DynamoKV's own container. Choose another name
+                      message: pod.containers must not use the name node, which is reserved for the DynamoKV container
                     - rule: '!has(self.initContainers) || self.initContainers.all(c, c.name != ''node'')'
-                      message: pod.initContainers has the name node, which is DynamoKV's own container. Choose another name
+                      message: pod.initContainers must not use the name node, which is reserved for the DynamoKV container
                     - rule: '!has(self.volumes) || self.volumes.all(v, !(v.name in [''data'', ''cluster-secret'', ''tmp'']))'
-                      message: pod.volumes has a name that the operator uses (data, cluster-secret, tmp). Choose another name
+                      message: pod.volumes must not use a reserved name (data, cluster-secret, tmp)
                     - rule: >-
                         !has(self.volumeMounts) || self.volumeMounts.all(m,
                         !m.mountPath.matches('^([.]?/+([.]/+)*)?(var/+([.]/+)*lib/+([.]/+)*dynamokv|etc/+([.]/+)*dynamokv|tmp)(/|$)|(^|/)[.][.](/|$)'))
                       message: >-
-                        pod.volumeMounts has a path with .. in it, or one that the operator uses (/var/lib/dynamokv,
-                        /etc/dynamokv, /tmp). Choose another path
+                        pod.volumeMounts must not use a path that contains .. or lies in a reserved directory
+                        (/var/lib/dynamokv, /etc/dynamokv, /tmp)
               x-kubernetes-validations:
                 - rule: >-
                     !has(self.settings.maxValueBytes) || !(has(self.resources.limits) && 'memory' in
@@ -874,61 +874,61 @@ spec:
                     quantity(string(self.resources.limits['memory'])).asApproximateFloat() >=
                     double(self.settings.maxValueBytes * 12 + 256 * 1024 * 1024)
                   message: >-
-                    settings.maxValueBytes is too large for resources.limits.memory, so no node would start. The limit
-                    must be at least 256Mi, plus 12 times maxValueBytes
+                    settings.maxValueBytes is too large for resources.limits.memory, so the nodes would fail to start.
+                    The limit must be at least 256Mi plus 12 times maxValueBytes
                 - rule: self.size >= self.replication.factor
                   message: >-
-                    size is less than replication.factor, the number of copies. Raise size, or create the cluster with
-                    replication: {factor: 1, readQuorum: 1, writeQuorum: 1}
+                    size is less than replication.factor. Increase size, or create the cluster with replication:
+                    {factor: 1, readQuorum: 1, writeQuorum: 1}
                 - rule: '!has(self.zones) || self.size >= self.zones.size()'
                   message: >-
-                    size is less than the number of zones, but each zone needs a node. Raise size, or create the cluster
-                    with fewer zones
+                    size is less than the number of zones, but each zone needs a node. Increase size, or create the
+                    cluster with fewer zones
                 - rule: has(self.zones) == has(oldSelf.zones) && (!has(self.zones) || self.zones == oldSelf.zones)
-                  message: zones cannot be changed, because nodes cannot move between zones. Create a new cluster
+                  message: zones is immutable because nodes cannot move between zones. Create a new cluster
                 - rule: '!has(self.restoreFrom) || has(oldSelf.restoreFrom)'
                   message: >-
-                    restoreFrom is for a new cluster, and cannot be added later. To restore into this one, make a
-                    DynamoRestore
+                    restoreFrom can only be set when the cluster is created. To restore into an existing cluster, create
+                    a DynamoRestore
                 - rule: self.partitions == oldSelf.partitions
-                  message: partitions cannot be changed. Create a new cluster, and copy the data
+                  message: partitions is immutable. Create a new cluster and copy the data
             status:
               type: object
-              description: What the cluster is.
+              description: Observed state of the cluster.
               default:
                 phase: WaitingForOperator
                 message: >-
-                  no operator has looked at this cluster yet. Check that it runs: kubectl get pods --all-namespaces -l
-                  app.kubernetes.io/name=dynamokv,app.kubernetes.io/component=operator
+                  no operator has reconciled this cluster yet. Check that it is running: kubectl get pods
+                  --all-namespaces -l app.kubernetes.io/name=dynamokv,app.kubernetes.io/component=operator
                 conditions:
                   - type: Ready
                     status: Unknown
                     reason: WaitingForOperator
                     message: >-
-                      no operator has looked at this cluster yet. Check that it runs: kubectl get pods --all-namespaces
-                      -l app.kubernetes.io/name=dynamokv,app.kubernetes.io/component=operator
+                      no operator has reconciled this cluster yet. Check that it is running: kubectl get pods
+                      --all-namespaces -l app.kubernetes.io/name=dynamokv,app.kubernetes.io/component=operator
                     lastTransitionTime: '1970-01-01T00:00:00Z'
               properties:
                 observedGeneration:
                   type: integer
-                  description: The generation of the spec that this is about.
+                  description: The spec generation that this status is based on.
                   minimum: 0
                 phase:
                   type: string
-                  description: The conditions in one word.
+                  description: One-word summary of the conditions.
                 message:
                   type: string
-                  description: What happens now, and what to do.
+                  description: Current state and any required action.
                 clusterId:
                   type: string
-                  description: Identity of the ring; fixed at formation.
+                  description: Cluster ID, assigned at bootstrap.
                 size:
                   type: integer
-                  description: Pods that must exist now. While the size changes, it differs from spec.size.
+                  description: Number of pods that should currently exist. Differs from spec.size while scaling.
                   minimum: 0
                 readyNodes:
                   type: integer
-                  description: Nodes that serve.
+                  description: Number of nodes that are ready and serving.
                   minimum: 0
                 selector:
                   type: string
@@ -938,83 +938,83 @@ spec:
                   description: N/R/W.
                 version:
                   type: string
-                  description: Software version of the nodes. During an update there are several.
+                  description: Software version of the nodes. Lists several versions during an upgrade.
                 volumeSize:
                   type: string
-                  description: Size of the largest volume now.
+                  description: Current size of the largest volume.
                   maxLength: 32
                 endpoint:
                   type: string
-                  description: Where clients inside the cluster connect.
+                  description: Client endpoint within the Kubernetes cluster.
                 ring:
                   type: object
-                  description: The ring that the nodes serve.
+                  description: The active ring.
                   properties:
                     epoch:
                       type: integer
-                      description: Its number. 0 if there is no ring yet.
+                      description: Ring epoch, or 0 before bootstrap.
                       minimum: 0
                     hash:
                       type: string
                       description: Digest of the ring document.
                     members:
                       type: integer
-                      description: Its members.
+                      description: Number of members.
                       minimum: 0
                 backup:
                   type: object
-                  description: The latest backup that succeeded.
+                  description: The latest successful backup.
                   required:
-                    - last
+                    - completionTime
                     - id
                     - complete
                     - keys
                     - bytes
                   properties:
-                    last:
+                    completionTime:
                       type: string
-                      description: When it ended.
+                      description: Time at which the backup finished.
                       format: date-time
                     id:
                       type: string
-                      description: Its name, for dynamokv restore.
+                      description: Backup ID, for dynamokv restore.
                     complete:
                       type: boolean
-                      description: Whether it has every write that was acknowledged before.
+                      description: Whether the backup contains every write that was acknowledged before it.
                     keys:
                       type: integer
-                      description: Its keys.
+                      description: Number of keys.
                       minimum: 0
                     bytes:
                       type: integer
-                      description: Its size as stored.
+                      description: Stored size, in bytes.
                       minimum: 0
                       format: int64
                 operation:
                   type: object
-                  description: What the operator does now.
+                  description: The operation in progress.
                   required:
                     - type
                   properties:
                     type:
                       type: string
-                      description: Formation, Rollout, ScaleUp, ScaleDown, Replace, Cancel, Return or VolumeResize.
+                      description: Bootstrap, Rollout, ScaleUp, ScaleDown, Replace, Cancel, Rejoin or VolumeResize.
                     node:
                       type: string
-                      description: The pod that it is about.
+                      description: The affected pod.
                     phase:
                       type: string
-                      description: Its phase, for example transfer, flipped, handover, pods or volume.
+                      description: Phase of the operation, for example transfer, cutover, decommission, pods or volume.
                     message:
                       type: string
-                      description: Its progress.
+                      description: Progress of the operation.
                 nodes:
                   type: array
-                  description: The nodes, by pod.
+                  description: Status of each node, keyed by pod.
                   maxItems: 200
                   items:
                     type: object
-                    description: One node and its pod.
+                    description: A node and its pod.
                     required:
                       - pod
                       - state
@@ -1022,45 +1022,45 @@ spec:
                     properties:
                       pod:
                         type: string
-                        description: Name of its pod.
+                        description: Name of the pod.
                       id:
                         type: string
-                        description: 'Its id: a UUID kept on its volume.'
+                        description: 'Node ID: a UUID stored on the node''s volume.'
                       zone:
                         type: string
-                        description: Its zone.
+                        description: Zone of the node.
                       host:
                         type: string
-                        description: The Kubernetes host that its pod runs on.
+                        description: The Kubernetes Node that the pod runs on.
                       state:
                         type: string
-                        description: What the node says about itself, or why it does not answer.
+                        description: The state that the node reports, or the reason it is not responding.
                       ready:
                         type: boolean
-                        description: Whether the Service sends clients to it.
+                        description: Whether the Service routes clients to the node.
                       member:
                         type: boolean
-                        description: Whether it is a member of the ring.
+                        description: Whether the node is a ring member.
                       version:
                         type: string
                         description: Software version.
                       hintsPending:
                         type: integer
-                        description: Writes that it keeps for other nodes, which missed them.
+                        description: Number of hinted writes that the node holds for other nodes.
                         minimum: 0
                       upToDate:
                         type: boolean
-                        description: Whether its pod is as the spec asks.
+                        description: Whether the pod matches the current spec.
                   x-kubernetes-list-type: map
                   x-kubernetes-list-map-keys:
                     - pod
                 conditions:
                   type: array
-                  description: The aspects of the cluster's state.
+                  description: Conditions of the cluster.
                   maxItems: 32
                   items:
                     type: object
-                    description: One aspect of the cluster's state.
+                    description: One aspect of the resource's current state.
                     required:
                       - type
                       - status
@@ -1070,31 +1070,31 @@ spec:
                     properties:
                       type:
                         type: string
-                        description: Which aspect.
+                        description: Type of the condition.
                         maxLength: 316
                       status:
                         type: string
-                        description: Whether it holds.
+                        description: Status of the condition.
                         enum:
                           - 'True'
                           - 'False'
                           - Unknown
                       observedGeneration:
                         type: integer
-                        description: The generation of the spec that it is about.
+                        description: The spec generation that the condition is based on.
                         minimum: 0
                       lastTransitionTime:
                         type: string
-                        description: When the status changed last.
+                        description: Time of the last status change.
                         format: date-time
                       reason:
                         type: string
-                        description: Why, as one word.
+                        description: Machine-readable reason, in CamelCase.
                         maxLength: 1024
                         minLength: 1
                       message:
                         type: string
-                        description: What is wrong, and what to do.
+                        description: Human-readable details and any required action.
                         maxLength: 32768
                   x-kubernetes-list-type: map
                   x-kubernetes-list-map-keys:
@@ -1102,13 +1102,13 @@ spec:
           x-kubernetes-validations:
             - rule: '!has(self.spec.zones) || self.spec.zones.all(zone, self.metadata.name.size() + 1 + zone.size() <= 52)'
               message: >-
-                metadata.name and the longest zone have more than 51 characters together, which is too long for a pod.
+                metadata.name and the longest zone name together exceed 51 characters, which is too long for a pod.
                 Choose a shorter name
             - rule: >-
                 !has(self.status) || !has(self.status.volumeSize) || (has(self.spec.storage.className) ==
                 has(oldSelf.spec.storage.className) && (!has(self.spec.storage.className) || self.spec.storage.className
                 == oldSelf.spec.storage.className))
-              message: storage.className cannot be changed, because volumes cannot move to another class. Create a new cluster
+              message: storage.className is immutable because volumes cannot move to another class. Create a new cluster
             - rule: >-
                 !has(self.status) || !has(self.status.volumeSize) || !isQuantity(self.spec.storage.size) ||
                 !isQuantity(oldSelf.spec.storage.size) ||
@@ -1116,10 +1116,10 @@ spec:
                 (isQuantity(self.status.volumeSize) &&
                 quantity(self.spec.storage.size).compareTo(quantity(self.status.volumeSize)) > 0)
               message: >-
-                storage.size cannot shrink, because volumes only grow. Use a size above status.volumeSize, which the
-                volumes have now
+                storage.size cannot be reduced because volumes can only be expanded. Use a size above status.volumeSize,
+                the current volume size
 ---
-# Made of operator/api by `npm run crds`; do not edit.
+# Generated from operator/api by `npm run crds`; do not edit.
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
@@ -1148,27 +1148,27 @@ spec:
         - name: Cluster
           type: string
           jsonPath: .spec.cluster.name
-          description: The cluster that it is for
+          description: Target DynamoCluster
         - name: Secret
           type: string
           jsonPath: .status.binding.name
-          description: The Secret for applications
+          description: Secret that holds the credentials
         - name: Ready
           type: string
           jsonPath: .status.conditions[?(@.type=='Ready')].status
-          description: Whether it can be used
+          description: Whether the credentials can be used
         - name: Age
           type: date
           jsonPath: .metadata.creationTimestamp
-          description: Since it was created
+          description: Time since creation
         - name: Message
           type: string
           jsonPath: .status.conditions[?(@.type=='Ready')].message
-          description: What to do
+          description: Current state and any required action
       schema:
         openAPIV3Schema:
           type: object
-          description: A user of a DynamoCluster, and a Secret with its password for applications.
+          description: A user of a DynamoCluster. The operator stores its credentials in a Secret for applications.
           required:
             - spec
           properties:
@@ -1184,53 +1184,55 @@ spec:
                   maxLength: 63
             spec:
               type: object
-              description: What the user may do.
+              description: The user's cluster and permissions.
               required:
                 - cluster
               properties:
                 cluster:
                   type: object
-                  description: 'The DynamoCluster that the user is for. Cannot be changed: make another DynamoUser.'
+                  description: 'The DynamoCluster that the user belongs to. Immutable: create a new DynamoUser instead.'
                   required:
                     - name
                   properties:
                     name:
                       type: string
-                      description: Its name.
+                      description: Name of the cluster.
                       minLength: 1
                       maxLength: 40
                     namespace:
                       type: string
-                      description: Its namespace. If missing, that of the DynamoUser.
+                      description: Namespace of the cluster. Defaults to the namespace of the DynamoUser.
                       minLength: 1
                       maxLength: 63
                   x-kubernetes-validations:
                     - rule: self == oldSelf
-                      message: spec.cluster cannot be changed, because the Secret has its address. Make another DynamoUser
+                      message: >-
+                        spec.cluster is immutable because the Secret contains the cluster's address. Create a new
+                        DynamoUser
                 buckets:
                   type: array
-                  description: The buckets that the user may use.
+                  description: Buckets that the user can access.
                   minItems: 1
                   maxItems: 256
                   items:
                     type: object
-                    description: A bucket, or several whose names begin alike.
+                    description: Permissions on one bucket, or on all buckets with a common prefix.
                     required:
                       - name
-                      - can
+                      - permissions
                     properties:
                       name:
                         type: string
-                        description: Name of a bucket, or the beginning of names before one final `*`.
+                        description: A bucket name, or a prefix followed by `*`.
                         minLength: 1
                         maxLength: 255
                         pattern: ^[^*]*[*]?$
                         x-kubernetes-validations:
                           - rule: size(bytes(self)) <= 255
-                            message: a bucket's name has at most 255 bytes. Shorten it
-                      can:
+                            message: a bucket name must be at most 255 bytes
+                      permissions:
                         type: array
-                        description: What the user may do there.
+                        description: Permissions on the matching buckets.
                         minItems: 1
                         maxItems: 2
                         items:
@@ -1244,52 +1246,52 @@ spec:
                     - name
                 redis:
                   type: object
-                  description: 'Instead of `buckets`: the user is for a Redis client. The Secret then has a URL for it.'
+                  description: Alternative to `buckets` for Redis clients. The Secret then contains a Redis URL.
                   required:
                     - database
                   properties:
                     database:
                       type: integer
-                      description: The database that the client may use. It is the bucket `redis.N`.
+                      description: The database that the client can access. Database N is the bucket `redis.N`.
                       minimum: 0
                       maximum: 15
               x-kubernetes-validations:
                 - rule: has(self.buckets) != has(self.redis)
-                  message: give either spec.buckets or spec.redis
+                  message: exactly one of spec.buckets and spec.redis is required
                 - rule: has(self.redis) == has(oldSelf.redis) && (!has(self.redis) || self.redis == oldSelf.redis)
-                  message: spec.redis cannot be changed, because the Secret has it. Make another DynamoUser
+                  message: spec.redis is immutable because it is stored in the Secret. Create a new DynamoUser
             status:
               type: object
-              description: What the operator reports.
+              description: Observed state of the user.
               default:
                 conditions:
                   - type: Ready
                     status: Unknown
                     reason: WaitingForOperator
                     message: >-
-                      no operator has looked at this user yet. Check that it runs: kubectl get pods --all-namespaces -l
-                      app.kubernetes.io/name=dynamokv,app.kubernetes.io/component=operator
+                      no operator has reconciled this user yet. Check that it is running: kubectl get pods
+                      --all-namespaces -l app.kubernetes.io/name=dynamokv,app.kubernetes.io/component=operator
                     lastTransitionTime: '1970-01-01T00:00:00Z'
               properties:
                 observedGeneration:
                   type: integer
-                  description: The generation of the spec that it is about.
+                  description: The spec generation that this status is based on.
                 username:
                   type: string
-                  description: The name with which clients sign in.
+                  description: The username that clients authenticate with.
                 binding:
                   type: object
-                  description: As the service-binding specification has it.
+                  description: The binding, as defined by the Service Binding specification.
                   properties:
                     name:
                       type: string
-                      description: Name of the Secret for applications.
+                      description: Name of the Secret that holds the credentials.
                 conditions:
                   type: array
                   description: Whether applications can use the Secret.
                   items:
                     type: object
-                    description: One aspect of the cluster's state.
+                    description: One aspect of the resource's current state.
                     required:
                       - type
                       - status
@@ -1299,37 +1301,37 @@ spec:
                     properties:
                       type:
                         type: string
-                        description: Which aspect.
+                        description: Type of the condition.
                         maxLength: 316
                       status:
                         type: string
-                        description: Whether it holds.
+                        description: Status of the condition.
                         enum:
                           - 'True'
                           - 'False'
                           - Unknown
                       observedGeneration:
                         type: integer
-                        description: The generation of the spec that it is about.
+                        description: The spec generation that the condition is based on.
                         minimum: 0
                       lastTransitionTime:
                         type: string
-                        description: When the status changed last.
+                        description: Time of the last status change.
                         format: date-time
                       reason:
                         type: string
-                        description: Why, as one word.
+                        description: Machine-readable reason, in CamelCase.
                         maxLength: 1024
                         minLength: 1
                       message:
                         type: string
-                        description: What is wrong, and what to do.
+                        description: Human-readable details and any required action.
                         maxLength: 32768
                   x-kubernetes-list-type: map
                   x-kubernetes-list-map-keys:
                     - type
 ---
-# Made of operator/api by `npm run crds`; do not edit.
+# Generated from operator/api by `npm run crds`; do not edit.
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
@@ -1358,27 +1360,27 @@ spec:
         - name: Cluster
           type: string
           jsonPath: .spec.cluster
-          description: The cluster that gets the keys
+          description: Target DynamoCluster
         - name: Status
           type: string
           jsonPath: .status.phase
-          description: How far it is
+          description: Phase of the restore
         - name: Keys
           type: integer
           jsonPath: .status.keys
-          description: Keys that it wrote
+          description: Number of keys written
         - name: Age
           type: date
           jsonPath: .metadata.creationTimestamp
-          description: Since it was created
+          description: Time since creation
         - name: Message
           type: string
           jsonPath: .status.message
-          description: What happens now, or what to do
+          description: Current state and any required action
       schema:
         openAPIV3Schema:
           type: object
-          description: Writes the keys of a backup into a living DynamoCluster, once.
+          description: A one-time restore of a backup into a running DynamoCluster.
           required:
             - spec
           properties:
@@ -1394,30 +1396,30 @@ spec:
                   maxLength: 52
             spec:
               type: object
-              description: 'What to restore, and where. It cannot be changed: make another DynamoRestore.'
+              description: 'The backup to restore and the target cluster. Immutable: create a new DynamoRestore instead.'
               required:
                 - cluster
               properties:
                 cluster:
                   type: string
-                  description: The DynamoCluster that gets the keys. It is in the same namespace.
+                  description: Name of the target DynamoCluster, in the same namespace.
                   minLength: 1
                   maxLength: 40
                 s3:
                   type: object
-                  description: A bucket of S3, or of a server that speaks the same.
+                  description: A bucket in S3 or an S3-compatible store.
                   required:
                     - bucket
                   properties:
                     bucket:
                       type: string
-                      description: Name of the bucket. It must exist.
+                      description: Name of an existing bucket.
                       minLength: 1
                       maxLength: 512
                       pattern: ^[a-zA-Z0-9][a-zA-Z0-9._-]+$
                     prefix:
                       type: string
-                      description: What the names of all files begin with.
+                      description: Key prefix for all backup files.
                       minLength: 1
                       maxLength: 512
                       pattern: ^[^/]
@@ -1430,45 +1432,45 @@ spec:
                       default: us-east-1
                     endpoint:
                       type: string
-                      description: URL of the server. If missing, it is Amazon's.
+                      description: Endpoint URL. Defaults to Amazon S3.
                       minLength: 1
                       maxLength: 512
                       pattern: ^https?://\S+$
                     secretName:
                       type: string
                       description: >-
-                        Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. Leave it out if serviceAccountName has
-                        the rights.
+                        Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. Omit it if serviceAccountName grants
+                        access to the bucket.
                       minLength: 1
                       maxLength: 253
                 volumeClaim:
                   type: string
-                  description: A PersistentVolumeClaim. It must exist, and the Job must be able to mount it.
+                  description: An existing PersistentVolumeClaim that the Job can mount.
                   minLength: 1
                   maxLength: 253
                 backup:
                   type: string
-                  description: Its id, from `dynamokv backup list`. If missing, the latest complete one.
+                  description: Backup ID, as shown by `dynamokv backup list`. Defaults to the latest complete backup.
                   minLength: 1
                   maxLength: 512
                   pattern: ^[\w-]+$
                 privateKeySecretName:
                   type: string
                   description: >-
-                    Secret with the private key of an encrypted backup, in `backup.key`. Delete it when the restore has
-                    ended.
+                    Secret that holds the private key of an encrypted backup under `backup.key`. Delete it after the
+                    restore has finished.
                   minLength: 1
                   maxLength: 253
                 serviceAccountName:
                   type: string
                   description: >-
-                    ServiceAccount of the Job, for clouds that give pods rights by it. By default that of the nodes,
-                    which has none.
+                    ServiceAccount of the Job, for cloud workload identity. Defaults to the nodes' ServiceAccount, which
+                    has no permissions.
                   minLength: 1
                   maxLength: 253
                 buckets:
                   type: array
-                  description: Restores only these buckets. If missing, all.
+                  description: Buckets to restore. Defaults to all buckets.
                   minItems: 1
                   maxItems: 64
                   items:
@@ -1479,33 +1481,35 @@ spec:
                 mode:
                   type: string
                   description: >-
-                    Missing: writes only keys that the cluster does not know. Replace: also gives changed and deleted
-                    keys the values of the backup.
+                    Missing: write only keys that the cluster has no record of. Replace: also overwrite changed and
+                    deleted keys with the values from the backup.
                   enum:
                     - Missing
                     - Replace
                   default: Missing
               x-kubernetes-validations:
                 - rule: '!has(self.s3) || !has(self.volumeClaim)'
-                  message: spec has both s3 and volumeClaim. Name one, or none to use the place of the cluster's backups
+                  message: >-
+                    s3 and volumeClaim are mutually exclusive. Set one, or neither to use the cluster's backup
+                    destination
                 - rule: self == oldSelf
-                  message: a restore cannot be changed. Make another DynamoRestore
+                  message: spec is immutable. Create a new DynamoRestore
             status:
               type: object
-              description: What became of it.
+              description: Observed state of the restore.
               default:
                 conditions:
                   - type: Ready
                     status: Unknown
                     reason: WaitingForOperator
                     message: >-
-                      no operator has looked at this restore yet. Check that it runs: kubectl get pods --all-namespaces
-                      -l app.kubernetes.io/name=dynamokv,app.kubernetes.io/component=operator
+                      no operator has reconciled this restore yet. Check that it is running: kubectl get pods
+                      --all-namespaces -l app.kubernetes.io/name=dynamokv,app.kubernetes.io/component=operator
                     lastTransitionTime: '1970-01-01T00:00:00Z'
               properties:
                 phase:
                   type: string
-                  description: Pending, Running, Succeeded or Failed. The last two are final.
+                  description: Pending, Running, Succeeded or Failed. Succeeded and Failed are terminal.
                   enum:
                     - Pending
                     - Running
@@ -1513,34 +1517,34 @@ spec:
                     - Failed
                 message:
                   type: string
-                  description: What happens now, or what to do.
+                  description: Current state and any required action.
                   maxLength: 32768
                 backup:
                   type: string
-                  description: Id of the backup.
+                  description: ID of the backup.
                 keys:
                   type: integer
-                  description: Keys that it wrote.
+                  description: Number of keys written.
                   minimum: 0
                 unchanged:
                   type: integer
-                  description: Keys that stayed as they were.
+                  description: Number of keys left unchanged.
                   minimum: 0
-                started:
+                startTime:
                   type: string
-                  description: When its Job was made.
+                  description: Time at which the Job was created.
                   format: date-time
-                ended:
+                completionTime:
                   type: string
-                  description: When its Job ended.
+                  description: Time at which the Job finished.
                   format: date-time
                 conditions:
                   type: array
-                  description: 'Succeeded: for `kubectl wait`. Ready says the same, for Flux and Helm.'
+                  description: The Succeeded condition, for `kubectl wait`, and an identical Ready condition, for Flux and Helm.
                   maxItems: 8
                   items:
                     type: object
-                    description: One aspect of the cluster's state.
+                    description: One aspect of the resource's current state.
                     required:
                       - type
                       - status
@@ -1550,37 +1554,37 @@ spec:
                     properties:
                       type:
                         type: string
-                        description: Which aspect.
+                        description: Type of the condition.
                         maxLength: 316
                       status:
                         type: string
-                        description: Whether it holds.
+                        description: Status of the condition.
                         enum:
                           - 'True'
                           - 'False'
                           - Unknown
                       observedGeneration:
                         type: integer
-                        description: The generation of the spec that it is about.
+                        description: The spec generation that the condition is based on.
                         minimum: 0
                       lastTransitionTime:
                         type: string
-                        description: When the status changed last.
+                        description: Time of the last status change.
                         format: date-time
                       reason:
                         type: string
-                        description: Why, as one word.
+                        description: Machine-readable reason, in CamelCase.
                         maxLength: 1024
                         minLength: 1
                       message:
                         type: string
-                        description: What is wrong, and what to do.
+                        description: Human-readable details and any required action.
                         maxLength: 32768
                   x-kubernetes-list-type: map
                   x-kubernetes-list-map-keys:
                     - type
 ---
-# Rights for the clusters. The operator reads and creates Secrets by name. It cannot list or change them.
+# Permissions to manage clusters. The operator can create Secrets and get them by name, but not list or modify them.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -1596,14 +1600,14 @@ rules:
     resources: [dynamoclusters, dynamousers]
     verbs: [get, list, watch]
   - apiGroups: [dynamokv.io]
-    # Makes one for a new cluster with `restoreFrom`, and replaces it if that field is corrected.
+    # The operator creates one for a new cluster with `restoreFrom`, and recreates it if that field is corrected.
     resources: [dynamorestores]
     verbs: [get, list, watch, create, delete]
   - apiGroups: [dynamokv.io]
     resources: [dynamoclusters/status, dynamousers/status, dynamorestores/status]
     verbs: [patch]
   - apiGroups: [dynamokv.io]
-    # Needed for owner references that block a deletion, if an admission plugin checks these.
+    # Required to set blockOwnerDeletion if the OwnerReferencesPermissionEnforcement admission plugin is enabled.
     resources: [dynamoclusters/finalizers, dynamousers/finalizers, dynamorestores/finalizers]
     verbs: [update]
   - apiGroups: [apps]
@@ -1619,7 +1623,7 @@ rules:
     resources: [persistentvolumeclaims]
     verbs: [get, list, watch, patch, delete]
   - apiGroups: [""]
-    # To find out whether the host of a lost volume is gone for good.
+    # Used to detect that the host of a lost volume has been permanently removed.
     resources: [persistentvolumes]
     verbs: [get]
   - apiGroups: [""]
@@ -1667,7 +1671,7 @@ subjects:
     name: "dynamokv-operator"
     namespace: "dynamokv"
 ---
-# To agree on which of several operators leads.
+# Permissions for leader election.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:

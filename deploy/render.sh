@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
-# Writes deploy/operator.yaml, for people who install without Helm. It has the namespace, and the chart as
-# `helm template` renders it. Needs helm. A test compares the file with the chart.
+# Generates deploy/operator.yaml for installations without Helm: the namespace, followed by the output of `helm
+# template`. Requires helm. A test checks that the file matches the chart.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-# Renders into a temporary file first, so that the existing file survives a render that fails.
+# Render to a temporary file first, so that a failure leaves the existing file intact.
 rendered=$(mktemp)
 trap 'rm -f "$rendered"' EXIT
 {
-  echo "# Made of charts/dynamokv by deploy/render.sh; do not edit. kubectl apply --server-side -f deploy/operator.yaml"
-  # Users may have clusters in this namespace. If it were deleted with the operator, their data would be too.
+  echo "# Generated from charts/dynamokv by deploy/render.sh; do not edit. Install: kubectl apply --server-side -f deploy/operator.yaml"
+  # Disable pruning, because deleting the namespace with the operator would also delete any clusters in it.
   cat <<'END'
 apiVersion: v1
 kind: Namespace

@@ -1,6 +1,6 @@
 apiVersion: v2
 name: dynamokv
-description: Operator of DynamoKV, an always-writable key-value store after Amazon's Dynamo.
+description: Kubernetes operator for DynamoKV, an always-writable key-value store based on Amazon's Dynamo.
 type: application
 version: 0.1.0
 appVersion: 0.1.0

@@ -1,23 +1,23 @@
-# The operator's image. Nodes run it too, unless a DynamoCluster names another.
+# The operator's image. Nodes also use it, unless their DynamoCluster specifies a different one.
 image:
-  # Required. `make image IMAGE=…` builds the image and pushes it there.
+  # Required. `make image IMAGE=…` builds the image and pushes it to this repository.
   repository: ""
-  # If empty, the chart's appVersion is used.
+  # Defaults to the chart's appVersion.
   tag: ""
-  # Replaces the tag: sha256:…
+  # An image digest (sha256:…). Takes precedence over the tag.
   digest: ""
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 
-# cluster: the operator manages the DynamoClusters of all namespaces.
-# namespace: it manages only those of its own namespace, and has no rights elsewhere.
+# cluster: the operator manages DynamoClusters in all namespaces.
+# namespace: it manages only those in its own namespace and has no permissions elsewhere.
 scope: cluster
 
-# Number of operators. One leads, the others wait.
+# Number of operator replicas. One is elected leader and the others are on standby.
 replicas: 1
 
 crds:
-  # The CRD stays when you uninstall the chart. If it were deleted, Kubernetes would delete every DynamoCluster.
+  # The CRDs are retained when the chart is uninstalled, because deleting them would delete every DynamoCluster.
   install: true
 
 # error, warn, info or debug
@@ -33,10 +33,10 @@ tolerations: []
 affinity: {}
 podAnnotations: {}
 
-# Adds a PodMonitor, alerts and a Grafana dashboard. The first two need the Prometheus operator.
+# Adds a PodMonitor, alerts and a Grafana dashboard. The first two require the Prometheus Operator.
 monitoring:
   enabled: false
-  # For a Prometheus or Grafana that selects by labels what it reads.
+  # Extra labels for these objects, to match the selectors of your Prometheus or Grafana.
   labels: {}
-  # Where your people read docs/how-to/troubleshooting.md. Each alert then links to its heading.
+  # The URL at which you host docs/how-to/troubleshooting.md. If set, each alert links to its section.
   runbookUrl: ""

@@ -1,6 +1,6 @@
 """A service with login sessions: python3 app.py PORT
 
-Before: dynamokv bucket set sessions --ttl 30m --max-age 12h --conflicts latest
+Before: dynamokv bucket set sessions --ttl 30m --max-age 12h --conflicts last-write-wins
 """
 
 import hashlib

@@ -64,6 +64,7 @@ function condition(type: string): string {
 
 const REQUESTS = 'dynamokv_http_requests_total{cluster="c",status="200"}';
 
+/** Keyed by the alert's `code` label. */
 export const ALERT_CASES: Readonly<Record<string, AlertCase>> = {
   no_ring: {
     fires: [{ 'dynamokv_ring_epoch{instance="a"}': "0x200", 'dynamokv_ring_epoch{instance="b"}': "0x200" }],

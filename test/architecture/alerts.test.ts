@@ -15,16 +15,23 @@ import { projectRoot } from "./source-tree.ts";
 const ADDED_LABELS = ["namespace", "cluster", "instance", "pod", "le"];
 
 describe("architecture: alerts", () => {
-  const names = ALERTS.map(({ alert }) => alert);
+  const alertCodes = ALERTS.map(({ labels }) => labels.code);
+
+  it("names each alert after its code", () => {
+    for (const { alert, labels } of ALERTS) {
+      expect(alert).to.match(/^DynamoKV[A-Z][A-Za-z]+$/);
+      expect(alert.toLowerCase()).to.equal(`dynamokv${labels.code.replaceAll("_", "")}`);
+    }
+  });
 
   it("has an alert for every health issue whose severity is not ok", () => {
-    const issues = Object.entries(ISSUE_SEVERITIES).filter(([, level]) => level !== "ok");
-    expect(names).to.include.members(issues.map(([code]) => code));
+    const issues = Object.entries(ISSUE_SEVERITIES).filter(([, severity]) => severity !== "ok");
+    expect(alertCodes).to.include.members(issues.map(([code]) => code));
   });
 
   it("has exactly one runbook section for each health issue and each alert", () => {
     const runbook = readFileSync(join(projectRoot(), "docs/how-to/troubleshooting.md"), "utf8");
-    const codes = new Set([...Object.keys(ISSUE_SEVERITIES), ...names]);
+    const codes = new Set([...Object.keys(ISSUE_SEVERITIES), ...alertCodes]);
     expect(runbook.match(/(?<=^### ).*/gm)).to.have.members([...codes]);
   });
 
@@ -38,7 +45,7 @@ describe("architecture: alerts", () => {
   });
 
   it("has a firing and a non-firing test case for every alert", () => {
-    expect(Object.keys(ALERT_CASES)).to.have.members(names);
+    expect(Object.keys(ALERT_CASES)).to.have.members(alertCodes);
   });
 });
 

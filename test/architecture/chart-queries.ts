@@ -7,6 +7,8 @@ import { projectRoot } from "./source-tree.ts";
 export interface Alert {
   readonly alert: string;
   readonly expr: string;
+  /** `code` names the alert's runbook section and, if it has one, its health issue. */
+  readonly labels: { readonly code: string };
 }
 
 const RULES = join(projectRoot(), "charts/dynamokv/files/alerts.yaml");

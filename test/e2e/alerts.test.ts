@@ -17,10 +17,10 @@ describe("the chart's alerts and dashboard, evaluated by promtool", () => {
         [`dynamokv_node_ready{cluster="c",instance="${node}"}`, "1x9"],
       ]),
     );
-    const issues = (level: string, ...reporters: readonly string[]): Series =>
+    const issues = (severity: string, ...reporters: readonly string[]): Series =>
       Object.fromEntries(
         reporters.map((node) => [
-          `dynamokv_health_issue{cluster="c",severity="${level}",instance="${node}"}`,
+          `dynamokv_health_issue{cluster="c",severity="${severity}",instance="${node}"}`,
           "1x9",
         ]),
       );
@@ -46,7 +46,7 @@ describe("the chart's alerts and dashboard, evaluated by promtool", () => {
   it("each alert fires in its firing cases and stays inactive in its quiet cases", () => {
     // One rule file per alert, so that each case evaluates only its own rule.
     const files = ALERTS.map((alert) => {
-      const { minutes = 150, fires, quiet } = ALERT_CASES[alert.alert]!;
+      const { minutes = 150, fires, quiet } = ALERT_CASES[alert.labels.code]!;
       const tests = [
         ...fires.map((series) => promtoolTest(alert.alert, minutes, series, 1)),
         ...quiet.map((series) => promtoolTest(alert.alert, minutes, series, 0)),

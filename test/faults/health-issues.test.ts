@@ -51,7 +51,7 @@ describe("cluster: health issues that doctor reports, and their remedies: three 
     const nodeDown = await untilIssue("node_down");
     expect(nodeDown.nodes).to.deep.equal(["node-3"]);
     assertRecommends(nodeDown, /restart (?:node-3|it|the node)/i);
-    await assertFiring([first, second], [{ alertname: "node_down", node: "node-3" }]);
+    await assertFiring([first, second], [{ alertname: "DynamoKVNodeDown", node: "node-3" }]);
     await writeKeys();
     expect((await untilIssue("hints_pending")).message).to.match(/(?:hint is|hints are) pending for node-3/);
     expectCode(await harness.local("start", "node-3"), 0);
@@ -66,10 +66,10 @@ describe("cluster: health issues that doctor reports, and their remedies: three 
     await assertFiring(
       [first],
       [
-        { alertname: "node_down", node: "node-2" },
-        { alertname: "node_down", node: "node-3" },
-        { alertname: "quorum_lost" },
-        { alertname: "write_quorum_lost" },
+        { alertname: "DynamoKVNodeDown", node: "node-2" },
+        { alertname: "DynamoKVNodeDown", node: "node-3" },
+        { alertname: "DynamoKVQuorumLost" },
+        { alertname: "DynamoKVWriteQuorumLost" },
       ],
     );
     expectCode(await harness.up(), 0);
@@ -85,7 +85,7 @@ describe("cluster: health issues that doctor reports, and their remedies: three 
     const diskFull = await untilIssue("disk_full");
     expect(diskFull.nodes).to.deep.equal(["node-3"]);
     assertRecommends(diskFull, /free up space on its volume/i);
-    await assertFiring(nodes, [{ alertname: "disk_full", node: "node-3" }]);
+    await assertFiring(nodes, [{ alertname: "DynamoKVDiskFull", node: "node-3" }]);
     freeDisk(third);
     await untilHealthy();
   });

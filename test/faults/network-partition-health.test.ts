@@ -54,7 +54,7 @@ describe("cluster: doctor and alerts distinguish a network partition from a dead
   });
 
   it("pages nobody: Prometheus fires only the `node_down` alert for node-4", () =>
-    assertFiring(cluster.nodes, [{ alertname: "node_down", node: "node-4" }]));
+    assertFiring(cluster.nodes, [{ alertname: "DynamoKVNodeDown", node: "node-4" }]));
 
   it("shows both sides of a 2|2 partition in the console", async () => {
     const cut = between([first!.host, third!.host], [second!.host, fourth!.host]);

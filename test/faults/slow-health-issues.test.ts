@@ -132,7 +132,7 @@ describe("cluster: slow health issues that doctor reports, and their remedies: t
     assertRecommends(change, /`dynamokv ring cancel`/);
     await assertFiring(
       nodes,
-      [{ alertname: "rebalancing" }, { alertname: "node_down", node: "node-4" }],
+      [{ alertname: "DynamoKVRebalancing" }, { alertname: "DynamoKVNodeDown", node: "node-4" }],
       STUCK_MINUTES,
     );
     expectCode(await harness.command(3, ["ring", "cancel"]), 0);

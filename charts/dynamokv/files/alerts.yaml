@@ -1,33 +1,34 @@
-# Alerts for Prometheus. Each has the name of its trouble, and docs/how-to/troubleshooting.md says what to do about it.
-# The chart installs them with `monitoring.enabled`. Without Kubernetes, name this file in `rule_files`.
+# Prometheus alerting rules. The `code` label of each alert names its section in docs/how-to/troubleshooting.md. The
+# chart installs the rules if `monitoring.enabled` is set. Without Kubernetes, add this file to `rule_files`.
 #
-# `dynamokv_health_issue` is what `dynamokv doctor` and the console say, too. The other alerts need a look at the past.
-# A counter with labels begins at its first event, so `increase` misses that one. `unless … offset` finds it.
+# `dynamokv_health_issue` exposes the issues that `dynamokv doctor` and the console report. The other alerts depend
+# on a metric's history. A labeled counter does not exist until its first event, so `increase` misses that event;
+# the `unless … offset` clauses catch it.
 groups:
   - name: dynamokv
     rules:
-      # Wakes somebody: users are hurt, or data is at risk.
-      - alert: no_ring
+      # Critical: clients are affected or data is at risk.
+      - alert: DynamoKVNoRing
         expr: max by (namespace, cluster) (dynamokv_ring_epoch) == 0
         for: 10m
-        labels: { severity: critical }
+        labels: { code: no_ring, severity: critical }
         annotations:
-          summary: The nodes have not formed a ring, so nothing is served.
-      - alert: split_brain
+          summary: The ring has not been bootstrapped, so the cluster cannot serve requests.
+      - alert: DynamoKVSplitBrain
         expr: sum by (namespace, cluster) (increase(dynamokv_ring_conflicts_total[15m])) > 0
-        labels: { severity: critical }
+        labels: { code: split_brain, severity: critical }
         annotations:
-          summary: Nodes have different rings of one number.
-      - alert: gc_clock_conflict
+          summary: Nodes have different rings for the same epoch.
+      - alert: DynamoKVGCClockConflict
         expr: max by (namespace, cluster) (dynamokv_health_issue{code="gc_clock_conflict"})
         for: 1m
-        labels: { severity: critical }
+        labels: { code: gc_clock_conflict, severity: critical }
         annotations:
-          summary: Nodes exchange no data, because their tombstone GC clocks disagree.
-      - alert: quorum_lost
-        # A node that is cut off from the others finds this alone. So more than half of the nodes must find it.
-        # Spare nodes have no ring, and do not count.
-        # If no node answers, the operator still says so.
+          summary: Nodes have stopped exchanging data because their tombstone GC epochs conflict.
+      - alert: DynamoKVQuorumLost
+        # An isolated node reports this issue even if the rest of the cluster is healthy, so require a majority of
+        # the members. Unjoined nodes have no ring and are not counted. The operator's condition covers the case in
+        # which all nodes are down.
         expr: >-
           count by (namespace, cluster) (count by (namespace, cluster, instance) (dynamokv_health_issue{code="quorum_lost"}))
           > 0.5 * count by (namespace, cluster) (dynamokv_ring_epoch > 0)
@@ -36,155 +37,156 @@ groups:
             and on (namespace, cluster) dynamokv_cluster_condition{condition="Bootstrapped"} == 1
           ) == 0
         for: 1m
-        labels: { severity: critical }
+        labels: { code: quorum_lost, severity: critical }
         annotations:
-          summary: Some keys cannot be read, or reads may be out of date.
-      - alert: write_quorum_lost
+          summary: Some partitions have lost their read quorum, so reads fail or may be stale.
+      - alert: DynamoKVWriteQuorumLost
         expr: >-
           count by (namespace, cluster) (count by (namespace, cluster, instance) (dynamokv_health_issue{code="write_quorum_lost"}))
           > 0.5 * count by (namespace, cluster) (dynamokv_ring_epoch > 0)
         for: 1m
-        labels: { severity: critical }
+        labels: { code: write_quorum_lost, severity: critical }
         annotations:
-          summary: Nothing can be written.
-      - alert: request_errors
+          summary: Too few nodes are available to reach the write quorum.
+      - alert: DynamoKVRequestErrors
         expr: >-
           sum by (namespace, cluster) (rate(dynamokv_http_requests_total{status=~"5.."}[5m]))
           > 0.01 * sum by (namespace, cluster) (rate(dynamokv_http_requests_total[5m]))
-          or sum by (namespace, cluster) (rate(dynamokv_redis_commands_total{outcome=~"loading|uncertain"}[5m]))
+          or sum by (namespace, cluster) (rate(dynamokv_redis_commands_total{result=~"loading|uncertain"}[5m]))
           > 0.01 * sum by (namespace, cluster) (rate(dynamokv_redis_commands_total[5m]))
         for: 5m
-        labels: { severity: critical }
+        labels: { code: request_errors, severity: critical }
         annotations:
-          summary: More than 1 % of the requests fail.
-      - alert: data_lost
+          summary: More than 1% of requests are failing.
+      - alert: DynamoKVDataLost
         expr: >-
           increase(dynamokv_anti_entropy_corrupt_rows_total{result="lost"}[1h]) > 0
           or (dynamokv_anti_entropy_corrupt_rows_total{result="lost"}
             unless dynamokv_anti_entropy_corrupt_rows_total{result="lost"} offset 1h) > 0
-        labels: { severity: critical }
+        labels: { code: data_lost, severity: critical }
         annotations:
-          summary: "{{ or $labels.pod $labels.instance }} has damaged keys, and no other node has a good copy."
-      - alert: hints_rejected
+          summary: "{{ or $labels.pod $labels.instance }} has corrupt rows for which no other node has a valid replica."
+      - alert: DynamoKVHintsRejected
         expr: increase(dynamokv_handoff_hints_rejected_total[15m]) > 0
-        labels: { severity: critical }
+        labels: { code: hints_rejected, severity: critical }
         annotations:
-          summary: "{{ or $labels.pod $labels.instance }} has no room for more writes that absent nodes miss."
+          summary: "{{ or $labels.pod $labels.instance }} is rejecting hints because its hint storage is full."
 
-      # Can wait for the morning.
-      - alert: node_down
-        # A node that is cut off believes all others away. So half of the nodes must miss the same one.
+      # Warnings: these can wait until working hours.
+      - alert: DynamoKVNodeDown
+        # An isolated node marks all of its peers down, so require at least half of the members to report the same
+        # node.
         expr: >-
           count by (namespace, cluster, node) (dynamokv_health_issue{code="node_down"})
           >= on (namespace, cluster) group_left 0.5 * count by (namespace, cluster) (dynamokv_ring_epoch > 0)
         for: 10m
-        labels: { severity: warning }
+        labels: { code: node_down, severity: warning }
         annotations:
-          summary: "{{ $labels.node }} is away."
-      - alert: disk_full
+          summary: "{{ $labels.node }} is down."
+      - alert: DynamoKVDiskFull
         expr: max by (namespace, cluster, node) (dynamokv_health_issue{code="disk_full"})
         for: 1m
-        labels: { severity: warning }
+        labels: { code: disk_full, severity: warning }
         annotations:
-          summary: "{{ $labels.node }} refuses writes, because its disk is full."
-      - alert: disk_filling
+          summary: "{{ $labels.node }} is rejecting writes because its disk is full."
+      - alert: DynamoKVDiskFilling
         expr: predict_linear(dynamokv_storage_free_bytes[6h], 86400) < 0
         for: 1h
-        labels: { severity: warning }
+        labels: { code: disk_filling, severity: warning }
         annotations:
           summary: "The disk of {{ or $labels.pod $labels.instance }} will be full within a day."
-      - alert: certificate_expiring
+      - alert: DynamoKVCertificateExpiring
         expr: dynamokv_certificate_expiry_timestamp_seconds > 0 and dynamokv_certificate_expiry_timestamp_seconds - time() < 14 * 86400
         for: 1h
-        labels: { severity: warning }
+        labels: { code: certificate_expiring, severity: warning }
         annotations:
-          summary: "The certificate that {{ or $labels.pod $labels.instance }} shows to clients ends within 14 days."
-      - alert: data_corruption
+          summary: "The certificate on the client port of {{ or $labels.pod $labels.instance }} expires within 14 days."
+      - alert: DynamoKVDataCorruption
         expr: >-
           increase(dynamokv_storage_corrupt_rows_total[1h]) > 0
           or (dynamokv_storage_corrupt_rows_total unless dynamokv_storage_corrupt_rows_total offset 1h) > 0
-        labels: { severity: warning }
+        labels: { code: data_corruption, severity: warning }
         annotations:
-          summary: "The disk of {{ or $labels.pod $labels.instance }} has damaged keys."
-      - alert: data_recovering
+          summary: "{{ or $labels.pod $labels.instance }} found corrupt rows on its disk."
+      - alert: DynamoKVDataRecovering
         expr: max by (namespace, cluster, node) (dynamokv_health_issue{code="data_recovering"})
         for: 1h
-        labels: { severity: warning }
+        labels: { code: data_recovering, severity: warning }
         annotations:
-          summary: "{{ $labels.node }} lost data, and has not copied all of it back."
-      - alert: stale_data
+          summary: "{{ $labels.node }} lost data and has not finished recovering it."
+      - alert: DynamoKVStaleData
         expr: max by (namespace, cluster, node) (dynamokv_health_issue{code="stale_data"})
         for: 10m
-        labels: { severity: warning }
+        labels: { code: stale_data, severity: warning }
         annotations:
-          summary: "{{ $labels.node }} serves nobody, because its databases are an old copy."
-      - alert: acl_unavailable
+          summary: "{{ $labels.node }} has stopped serving because its data is stale."
+      - alert: DynamoKVACLUnavailable
         expr: max by (namespace, cluster, node) (dynamokv_health_issue{code="acl_unavailable"})
         for: 10m
-        labels: { severity: warning }
+        labels: { code: acl_unavailable, severity: warning }
         annotations:
-          summary: "{{ $labels.node }} lets no client in, because its file with the users is broken."
-      - alert: under_replicated
+          summary: "{{ $labels.node }} is denying all clients because its ACL file is unusable."
+      - alert: DynamoKVUnderReplicated
         expr: max by (namespace, cluster) (dynamokv_health_issue{code="under_replicated"})
         for: 10m
-        labels: { severity: warning }
+        labels: { code: under_replicated, severity: warning }
         annotations:
-          summary: The cluster has fewer nodes than copies of each key were promised.
-      - alert: replicas_out_of_sync
+          summary: The cluster has fewer nodes than the replication factor.
+      - alert: DynamoKVReplicasOutOfSync
         expr: max by (namespace, cluster, node) (dynamokv_health_issue{code="replicas_out_of_sync"})
         for: 10m
-        labels: { severity: warning }
+        labels: { code: replicas_out_of_sync, severity: warning }
         annotations:
-          summary: "{{ $labels.node }} and another node were not found equal for an hour."
-      - alert: rebalancing
+          summary: "{{ $labels.node }} has not been in sync with a peer replica for an hour."
+      - alert: DynamoKVRebalancing
         expr: >-
           max by (namespace, cluster) (dynamokv_ring_change_blockers) > 0
           and max by (namespace, cluster) (changes(dynamokv_ring_change_blockers[1h])) == 0
         for: 1h
-        labels: { severity: warning }
+        labels: { code: rebalancing, severity: warning }
         annotations:
-          summary: A change of the ring has not moved for an hour.
-      - alert: overloaded
+          summary: A ring change has made no progress for an hour.
+      - alert: DynamoKVOverloaded
         expr: >-
           sum by (namespace, cluster) (rate(dynamokv_http_requests_shed_total[5m]))
           > 0.01 * sum by (namespace, cluster) (rate(dynamokv_http_requests_total[5m]))
         for: 10m
-        labels: { severity: warning }
+        labels: { code: overloaded, severity: warning }
         annotations:
-          summary: The nodes refuse more than 1 % of the requests, because there are too many.
-      - alert: sibling_explosion
+          summary: The nodes are overloaded and are shedding more than 1% of requests.
+      - alert: DynamoKVSiblingExplosion
         expr: >-
           histogram_quantile(0.99,
             sum by (namespace, cluster, le) (rate(dynamokv_coordinator_get_siblings_bucket[15m]))) > 10
         for: 15m
-        labels: { severity: warning }
+        labels: { code: sibling_explosion, severity: warning }
         annotations:
-          summary: Some keys have more than 10 values, which nobody merges.
-      - alert: node_stalls
+          summary: Some keys have more than 10 siblings because clients are not merging them.
+      - alert: DynamoKVNodeStalls
         expr: increase(dynamokv_node_stalls_total[15m]) > 3
-        labels: { severity: warning }
+        labels: { code: node_stalls, severity: warning }
         annotations:
-          summary: "{{ or $labels.pod $labels.instance }} stood still several times, for half a second or more."
+          summary: "The event loop of {{ or $labels.pod $labels.instance }} has repeatedly stalled for 500 ms or more."
 
   - name: dynamokv-operator
     rules:
-      - alert: not_reconciled
+      - alert: DynamoKVNotReconciled
         expr: dynamokv_cluster_condition{condition="Reconciled"} == 0
         for: 10m
-        labels: { severity: warning }
+        labels: { code: not_reconciled, severity: warning }
         annotations:
           summary: "The operator cannot apply the spec of {{ $labels.cluster }}."
-      - alert: backup_failing
+      - alert: DynamoKVBackupFailing
         expr: dynamokv_cluster_condition{condition="BackedUp"} == 0
         for: 10m
-        labels: { severity: warning }
+        labels: { code: backup_failing, severity: warning }
         annotations:
-          summary: "The last backup of {{ $labels.cluster }} failed, or may lack writes."
-      - alert: operator_down
+          summary: "The last backup of {{ $labels.cluster }} failed or may be incomplete."
+      - alert: DynamoKVOperatorDown
         expr: >-
           sum by (namespace) (max_over_time(dynamokv_operator_is_leader[1d])) > 0
           unless sum by (namespace) (dynamokv_operator_is_leader) > 0
         for: 10m
-        labels: { severity: warning }
+        labels: { code: operator_down, severity: warning }
         annotations:
-          summary: No operator leads. The clusters serve, but nobody looks after them.
+          summary: No operator is the leader. Clusters keep serving requests but are not being reconciled.

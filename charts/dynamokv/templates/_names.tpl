@@ -3,7 +3,7 @@
 {{- end -}}
 
 {{- define "dynamokv.image" -}}
-{{- $repository := required "image.repository is missing, because DynamoKV is in no public registry. Build the image and push it to your own: make image IMAGE=registry.example.com/team/dynamokv. Then add --set image.repository=registry.example.com/team/dynamokv" .Values.image.repository -}}
+{{- $repository := required "image.repository is required because DynamoKV is not published to a public registry. Build the image and push it to your own registry: make image IMAGE=registry.example.com/team/dynamokv. Then add --set image.repository=registry.example.com/team/dynamokv" .Values.image.repository -}}
 {{- if .Values.image.digest -}}
 {{ $repository }}@{{ .Values.image.digest }}
 {{- else -}}

@@ -3,7 +3,7 @@
 {{- $groups := (.Files.Get "files/alerts.yaml" | fromYaml).groups }}
 {{- with .Values.monitoring.runbookUrl }}
 {{- range $group := $groups }}{{ range $group.rules }}
-{{- $_ := set .annotations "runbook_url" (printf "%s#%s" $.Values.monitoring.runbookUrl .alert) }}
+{{- $_ := set .annotations "runbook_url" (printf "%s#%s" $.Values.monitoring.runbookUrl .labels.code) }}
 {{- end }}{{ end }}
 {{- end -}}
 apiVersion: monitoring.coreos.com/v1
@@ -26,7 +26,7 @@ spec:
       relabelings:
         - sourceLabels: [__meta_kubernetes_pod_label_dynamokv_io_cluster]
           targetLabel: cluster
-    # The operator. It says itself which namespace and cluster a condition belongs to.
+    # The operator, whose condition metrics carry their own namespace and cluster labels.
     - port: health
       honorLabels: true
 ---

@@ -1,11 +1,11 @@
 {{- $name := include "dynamokv.name" . }}
-{{- $wide := eq .Values.scope "cluster" }}
-# Rights for the clusters. The operator reads and creates Secrets by name. It cannot list or change them.
+{{- $clusterScoped := eq .Values.scope "cluster" }}
+# Permissions to manage clusters. The operator can create Secrets and get them by name, but not list or modify them.
 apiVersion: rbac.authorization.k8s.io/v1
-kind: {{ ternary "ClusterRole" "Role" $wide }}
+kind: {{ ternary "ClusterRole" "Role" $clusterScoped }}
 metadata:
   name: {{ $name | quote }}
-  {{- if not $wide }}
+  {{- if not $clusterScoped }}
   namespace: {{ .Release.Namespace | quote }}
   {{- end }}
   labels: {{- include "dynamokv.labels" . | nindent 4 }}
@@ -14,14 +14,14 @@ rules:
     resources: [dynamoclusters, dynamousers]
     verbs: [get, list, watch]
   - apiGroups: [dynamokv.io]
-    # Makes one for a new cluster with `restoreFrom`, and replaces it if that field is corrected.
+    # The operator creates one for a new cluster with `restoreFrom`, and recreates it if that field is corrected.
     resources: [dynamorestores]
     verbs: [get, list, watch, create, delete]
   - apiGroups: [dynamokv.io]
     resources: [dynamoclusters/status, dynamousers/status, dynamorestores/status]
     verbs: [patch]
   - apiGroups: [dynamokv.io]
-    # Needed for owner references that block a deletion, if an admission plugin checks these.
+    # Required to set blockOwnerDeletion if the OwnerReferencesPermissionEnforcement admission plugin is enabled.
     resources: [dynamoclusters/finalizers, dynamousers/finalizers, dynamorestores/finalizers]
     verbs: [update]
   - apiGroups: [apps]
@@ -36,9 +36,9 @@ rules:
   - apiGroups: [""]
     resources: [persistentvolumeclaims]
     verbs: [get, list, watch, patch, delete]
-  {{- if $wide }}
+  {{- if $clusterScoped }}
   - apiGroups: [""]
-    # To find out whether the host of a lost volume is gone for good.
+    # Used to detect that the host of a lost volume has been permanently removed.
     resources: [persistentvolumes]
     verbs: [get]
   - apiGroups: [""]
@@ -69,23 +69,23 @@ rules:
     verbs: [list, create]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
-kind: {{ ternary "ClusterRoleBinding" "RoleBinding" $wide }}
+kind: {{ ternary "ClusterRoleBinding" "RoleBinding" $clusterScoped }}
 metadata:
   name: {{ $name | quote }}
-  {{- if not $wide }}
+  {{- if not $clusterScoped }}
   namespace: {{ .Release.Namespace | quote }}
   {{- end }}
   labels: {{- include "dynamokv.labels" . | nindent 4 }}
 roleRef:
   apiGroup: rbac.authorization.k8s.io
-  kind: {{ ternary "ClusterRole" "Role" $wide }}
+  kind: {{ ternary "ClusterRole" "Role" $clusterScoped }}
   name: {{ $name | quote }}
 subjects:
   - kind: ServiceAccount
     name: {{ $name | quote }}
     namespace: {{ .Release.Namespace | quote }}
 ---
-# To agree on which of several operators leads.
+# Permissions for leader election.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:

@@ -129,7 +129,7 @@ class DynamoClient:
         answer = self._call("GET", path_of(bucket, key), {"r": r, "pr": pr}, shape, None, timeout)
         try:
             body = json.loads(answer.body)
-            owners = (int(body["owners"]["answered"]), int(body["owners"]["total"]))
+            owners = (int(body["owners"]["responded"]), int(body["owners"]["total"]))
             siblings = tuple(_sibling(shown) for shown in body["siblings"])
             return Entry(bucket, key, siblings, str(body["context"]), owners)
         except (ValueError, LookupError, TypeError) as error:
@@ -381,7 +381,7 @@ def _result(operation: Operation, result: Mapping[str, Any]) -> Entry | datetime
     siblings = tuple(_sibling(shown) for shown in result.get("siblings", ()))
     if operation.op == "put":
         siblings = (replace(_encoded(operation.value, operation.content_type), expires=expires),)
-    owners = (int(result["owners"]["answered"]), int(result["owners"]["total"])) if "owners" in result else None
+    owners = (int(result["owners"]["responded"]), int(result["owners"]["total"])) if "owners" in result else None
     return Entry(operation.bucket, operation.key, siblings, str(result.get("context", _NOTHING_SEEN)), owners)
 
 

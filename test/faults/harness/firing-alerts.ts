@@ -12,7 +12,7 @@ import type { HealthIssue } from "../../../common/api/cluster.ts";
  * current values.
  */
 const RULES = fileURLToPath(new URL("../../../charts/dynamokv/files/alerts.yaml", import.meta.url));
-/** Longer than the `for` durations of the `node_down` and `disk_full` alerts. */
+/** Longer than the `for` durations of DynamoKVNodeDown and DynamoKVDiskFull. */
 const DEFAULT_MINUTES = 15;
 
 interface Rules {
