@@ -13,7 +13,8 @@ import { ExchangeServer } from "./server.ts";
  * Schedules anti-entropy (Dynamo §4.7). A node syncs with each peer replica once per interval, soon after the
  * peer connects or a handoff completes, and on request. It initiates one exchange at a time and serves those
  * of other nodes concurrently. While its own exchange may be transferring records, however, it serves no new
- * ones, because the same records would arrive twice.
+ * ones, because the same records would arrive twice. A peer that has already waited through an earlier
+ * exchange is exempt, so that back-to-back exchanges cannot starve it.
  */
 
 export interface AntiEntropyDeps extends Omit<ExchangeDeps, "ring" | "onCorrupt" | "onRootsWrong"> {
@@ -53,6 +54,8 @@ const MAX_EXCHANGE_MS = 600_000;
 /** The initial backoff before retrying peers that deferred an exchange. It doubles up to the maximum. */
 const DEFERRED_BACKOFF_MS = 500;
 const MAX_DEFERRED_BACKOFF_MS = 8_000;
+/** An exchange does not defer a peer that had already been waiting this long when the exchange started. */
+const MAX_DEFERRAL_MS = 60_000;
 
 interface ExchangeRecord {
   readonly endedMs: number;
@@ -71,6 +74,9 @@ export class AntiEntropy {
   readonly #last = new Map<NodeId, ExchangeRecord>();
   readonly #handlers: ComparedHandler[] = [];
   #activeExchange: Exchange | undefined;
+  #activeSinceMs = 0;
+  /** When each peer was first deferred since it was last served. */
+  readonly #deferredSinceMs = new Map<NodeId, number>();
   /** Serializes exchanges: settles when the most recently queued one has finished. */
   #queue: Promise<unknown> = Promise.resolve();
   /** The peers that `compareNow` will retry, which the schedule skips. Undefined unless it is running. */
@@ -242,6 +248,7 @@ export class AntiEntropy {
       const limits = { ...timeLimit, recheckMs: this.#deps.settings.antiEntropyRecheckMs };
       const exchange = new Exchange(peer, limits, this.#exchangeDeps);
       this.#activeExchange = exchange;
+      this.#activeSinceMs = this.#nowMs();
       try {
         return this.#recordResult(await exchange.run());
       } finally {
@@ -296,12 +303,20 @@ export class AntiEntropy {
     return rebuilt;
   }
 
-  /** If two nodes initiate exchanges with each other at once, the one from the lower node ID proceeds. */
   #mayServe(peer: NodeId): boolean {
+    const sinceMs = this.#deferredSinceMs.get(peer) ?? this.#nowMs();
+    const isStarving = this.#activeSinceMs - sinceMs >= MAX_DEFERRAL_MS;
+    const mayServe = isStarving || !this.#conflictsWithOwnExchange(peer);
+    if (mayServe) this.#deferredSinceMs.delete(peer);
+    else this.#deferredSinceMs.set(peer, sinceMs);
+    return mayServe;
+  }
+
+  /** If two nodes initiate exchanges with each other at once, the one from the lower node ID proceeds. */
+  #conflictsWithOwnExchange(peer: NodeId): boolean {
     const own = this.#activeExchange;
-    if (own === undefined) return true;
-    if (own.hasFoundDifferences) return false;
-    return own.peer !== peer || peer < this.#deps.self;
+    if (own === undefined) return false;
+    return own.hasFoundDifferences || (own.peer === peer && peer > this.#deps.self);
   }
 
   #nowMs(): number {
