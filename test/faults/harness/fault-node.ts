@@ -5,6 +5,7 @@ import { fileURLToPath } from "node:url";
 import type { LocalNode } from "../../../cli/local/layout.ts";
 import { logTail } from "../../../cli/local/process.ts";
 import type { AdminStatus, Readiness } from "../../../common/api/admin.ts";
+import { heapFlags } from "../../../common/heap.ts";
 import { ENV } from "../../../common/api/deployment.ts";
 
 /**
@@ -84,7 +85,8 @@ export class FaultNode implements LocalNode {
     if (this.isRunning) throw new Error(`node ${this.index} is already running`);
     const log = openSync(this.logFile, "a");
     try {
-      this.#child = spawn(process.execPath, [NODE_MAIN, ...this.#flags], {
+      // Without the flags the node re-executes itself, and its command line is briefly empty, like a zombie's.
+      this.#child = spawn(process.execPath, [...heapFlags(), NODE_MAIN, ...this.#flags], {
         env: { ...process.env, [ENV.shutdownDelayMs]: "0", ...this.env },
         stdio: ["ignore", log, log],
       });
