@@ -124,8 +124,8 @@ interface QueueLimits {
  */
 class RequestQueue {
   readonly #limits: QueueLimits;
-  /** The function that starts each queued request, in order of arrival. */
-  readonly #waiters = new Set<() => void>();
+  /** The function that starts each queued request, with its user, in order of arrival. */
+  readonly #waiters = new Map<() => void, string>();
   readonly #runningByUser = new UserCounts();
   readonly #queuedByUser = new UserCounts();
   #lastEmptyMs = 0;
@@ -170,7 +170,7 @@ class RequestQueue {
         dequeue();
         reject(new OverloadedError("queue_timeout"));
       }, Math.ceil(maxWaitMs));
-      this.#waiters.add(start);
+      this.#waiters.set(start, user);
       this.#queuedByUser.add(user, 1);
     });
   }
@@ -190,7 +190,7 @@ class RequestQueue {
   #release(user: string): void {
     this.running -= 1;
     this.#runningByUser.add(user, -1);
-    if (this.running < this.#limits.maxRunning) this.#waiters.values().next().value?.();
+    for (const [start, waitingUser] of this.#waiters) if (this.#canStart(waitingUser)) return start();
   }
 }
 

@@ -92,6 +92,15 @@ describe("admission control", () => {
     expect(states(await send(2, { user: "c" }))).to.deep.equal(["running", "queue_full"]);
   });
 
+  it("starts a user's queued request when that user falls below the guaranteed share", async () => {
+    await send(16, { user: "a" });
+    const [waitingA] = await send(1, { user: "a" });
+    const [running, waitingB] = await send(2, { user: "b" });
+    running!.slot!.release();
+    await setImmediate();
+    expect(states([waitingA!, waitingB!])).to.deep.equal(["queued", "running"]);
+  });
+
   it("runs at most twice the limit, however many users claim their guaranteed share", async () => {
     for (let i = 0; i < 40; i++) await send(1, { user: `user-${i}` });
     expect(admission.load()).to.include({ requests: 40, queued: 8 });
