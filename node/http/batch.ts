@@ -69,7 +69,6 @@ export function isBatchRequest({ method, url = "" }: KvRequest): boolean {
 export async function handleBatch(ctx: RequestContext, principal: Principal, deps: KvDeps): Promise<void> {
   try {
     const { options, attempt } = parseHead(ctx, deps.maxRequestTimeoutMs);
-    const deadlineMs = performance.now() + (options.timeoutMs ?? deps.requestTimeoutMs);
 
     // The operations are not known yet, so the request is admitted as a read.
     const reservation = ctx.admit(
@@ -78,6 +77,7 @@ export async function handleBatch(ctx: RequestContext, principal: Principal, dep
       declaredLength(ctx.request, MAX_BODY_BYTES, tooLarge),
     );
     const body = await ctx.readBody(MAX_BODY_BYTES, tooLarge);
+    const deadlineMs = performance.now() + (options.timeoutMs ?? deps.requestTimeoutMs);
     const pending = parseBatch(body, deps.maxValueBytes).entries();
     // The decoded values are copies, and the body also stays in memory.
     reservation.grow(body.length);

@@ -116,6 +116,7 @@ export class RequestContext {
     if (reservation.isExceeded) throw new OverloadedError("inflight_bytes");
     const startMs = performance.now();
     await new Promise<void>((resolve) => (this.#entry.onStart = resolve));
+    if (this.#connection.isClosing) throw new RequestAborted();
     return performance.now() - startMs;
   }
 
@@ -236,7 +237,10 @@ export class RequestContext {
 
   /** Draining can begin while a request is in flight, so `mustCloseConnection` is evaluated only now. */
   #writeHead(status: number, headers: string[], shouldClose = this.#deps.mustCloseConnection()): void {
-    if (shouldClose) headers.push("Connection", "close");
+    if (shouldClose) {
+      headers.push("Connection", "close");
+      this.#connection.isClosing = true;
+    }
     this.#settle(status);
     this.#response.writeHead(status, headers);
   }

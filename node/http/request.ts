@@ -56,6 +56,8 @@ export class ConnectionState {
   abortBody: ((reason: "aborted" | "insufficient_capacity") => void) | undefined;
   /** The input is malformed, so the start of the next request is unknown and the connection must close. */
   isMalformed = false;
+  /** A response had "Connection: close", so no later request may run (RFC 9112, section 9.6). */
+  isClosing = false;
   /** The fast path is serving a request whose response has not been flushed yet (fast-path.ts). */
   isFastPathBusy = false;
   /** The memory reservation of the last admitted request. It is released when the response is flushed. */

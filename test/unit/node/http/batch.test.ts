@@ -1,7 +1,9 @@
 import { expect } from "chai";
+import { FakeClock } from "../../fake-clock.ts";
+import { until } from "../../until.ts";
 import { HttpHarness } from "./http-harness.ts";
 import { failed } from "./memory-key-value-service.ts";
-import { errorCode, sendRequest, type RawResponse, request } from "./raw-http.ts";
+import { errorCode, sendRequest, RawConnection, type RawResponse, request } from "./raw-http.ts";
 
 interface Result {
   readonly status: number;
@@ -11,6 +13,7 @@ interface Result {
 }
 
 describe("POST /v1/batch", () => {
+  const clock = new FakeClock();
   let harness: HttpHarness;
   beforeEach(async () => {
     harness = new HttpHarness({ maxValueBytes: 6 * 1024 * 1024 });
@@ -29,6 +32,25 @@ describe("POST /v1/batch", () => {
 
   const base64 = (text: string): string => Buffer.from(text).toString("base64");
   const at = (key: string) => ({ bucket: "b", key });
+
+  it("does not count the upload of the body against the timeout", async () => {
+    const text = request(
+      "POST",
+      "/v1/batch",
+      [],
+      JSON.stringify({ operations: [{ op: "get", ...at("k") }] }),
+    );
+    const connection = new RawConnection(harness);
+    connection.write(text.slice(0, -1));
+    await until(() => harness.admission.load().inflightBytes > 0);
+    clock.skip(20_000);
+    connection.write(text.slice(-1));
+    const { results } = JSON.parse((await connection.readResponse()).body.toString()) as {
+      results: Result[];
+    };
+    connection.destroy();
+    expect(results.map(({ status }) => status)).to.deep.equal([200]);
+  });
 
   it("rejects a body with far more JSON elements than its operations could have", async () => {
     const fields = Object.fromEntries(Array.from({ length: 5_000 }, (_, i) => [i, 0]));

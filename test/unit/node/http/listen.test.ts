@@ -8,6 +8,7 @@ import { defaultHttpLimits } from "../../../../node/http/limits.ts";
 import { closeGracefully, listen, shutDownGracefully } from "../../../../node/http/listen.ts";
 import { Listener } from "../../../../node/server/listener.ts";
 import { FakeClock } from "../../fake-clock.ts";
+import { until } from "../../until.ts";
 import { startNode, stopAll } from "../adapters/peers/peer-fixture.ts";
 import { HttpHarness } from "./http-harness.ts";
 import { sendRequest, RawConnection, request } from "./raw-http.ts";
@@ -83,6 +84,22 @@ describe("graceful shutdown", () => {
     const response = await connection.readResponse();
     expect([response.status, response.headers.get("connection")]).to.deep.equal([204, "close"]);
     await stopped;
+  });
+
+  it("does not apply a write that is pipelined behind the response that closes the connection", async () => {
+    const harness = new HttpHarness();
+    await harness.start();
+    let open!: () => void;
+    harness.service.gate = new Promise((resolve) => (open = resolve));
+    const connection = new RawConnection(harness);
+    connection.write(request("PUT", "/v1/kv/b/first", [], "1") + request("PUT", "/v1/kv/b/second", [], "2"));
+    await until(() => harness.admission.load().inflightBytes > 1_000);
+    const stopped = harness.server.stop(600_000);
+    open();
+    expect((await connection.readResponse()).headers.get("connection")).to.equal("close");
+    await connection.closed();
+    await stopped;
+    expect(harness.service.puts).to.have.length(1);
   });
 
   it("delivers a complete response to a slow reader", async () => {
