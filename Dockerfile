@@ -24,7 +24,7 @@ COPY --from=build /app/node_modules node_modules
 COPY --from=build /app/dist dist
 RUN mkdir bin && ln -s ../dist/cli/main.js bin/dynamokv && chmod +x dist/cli/main.js \
  && mkdir -p /var/lib/dynamokv && chown 1000:1000 /var/lib/dynamokv
-# For `dynamokv dev`. A container's ports can be published only if it does not listen on its loopback.
+# Settings for `dynamokv dev`. Published container ports cannot reach a listener that is bound to loopback.
 ENV DYNAMOKV_LOCAL_DIR=/var/lib/dynamokv DYNAMOKV_LOCAL_LISTEN=0.0.0.0
 USER 1000
 ENTRYPOINT ["dynamokv"]

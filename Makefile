@@ -5,32 +5,32 @@
   test-faults-smoke test-redis test-volume test-kubernetes test-kubernetes-smoke test-all coverage image demo \
   demo-down sim faults bench bench-overload fmt clean node
 
-# Nodes of the local cluster, 1 to 9. If unset: as stored, else 3.
+# Size of the local cluster, 1 to 9. Defaults to its current size, or 3 for a new cluster.
 NODES ?=
 # How long `make faults` runs; 0.1 is six minutes.
 HOURS ?= 1
-# Where the image goes, without a tag.
+# The image repository to push to, without a tag.
 IMAGE ?=
-# Passed on, e.g. make sim ARGS="--seed 7" or make test ARGS="--grep quorum".
+# Extra arguments for the target's command, e.g. make sim ARGS="--seed 7" or make test ARGS="--grep quorum".
 ARGS ?=
 # Test files to run instead of a whole suite, e.g. make test FILE=test/unit/client/entry.test.ts.
 FILE ?=
-# How many test files run at once.
+# Number of test files to run in parallel.
 JOBS ?= $(shell node -p 'os.availableParallelism()')
 
 DYNAMOKV := ./dynamokv
 PACKAGES := node_modules/.package-lock.json
 MOCHA := node_modules/.bin/mocha
 UNIT := test/unit test/paper test/architecture test/simulator
-# The test files of a directory, unless FILE names others.
+# The test files in a directory, or FILE if it is set.
 files = $(or $(FILE),$(shell find test/$(1) -name '*.test.ts' | sort))
-IN_NAMESPACES = test/in-lanes.sh $(JOBS) 'node test/private-network.ts'
+IN_NAMESPACES = test/run-parallel.sh $(JOBS) 'node test/private-network.ts'
 WITH_KUBERNETES := test/kubernetes/harness/with-cluster.sh
 export MOCHA_ARGS = $(ARGS)
 
-# npm looks for its machine-wide settings, such as a proxy, beside the Node.js that runs it. Keep the installed one's.
+# npm locates its global configuration (proxy, registry) relative to the Node.js that runs it. Pin the system's.
 export npm_config_globalconfig := $(shell npm config get globalconfig 2>/dev/null)
-# Prefer the Node.js that `./install.sh node` may have fetched. Without SHELL, the make of macOS ignores this PATH.
+# Prefer the Node.js that `./install.sh node` may have fetched. On macOS, make ignores this PATH without SHELL.
 SHELL := bash
 export PATH := $(CURDIR)/tools/node/node_modules/.bin:$(PATH)
 
@@ -38,10 +38,10 @@ help: ## Show this help
 	@awk 'BEGIN {FS = ":.*## "; print "Usage: make TARGET [NODES=3]\n"} \
 	  /^[a-z0-9-]+:.*## / {printf "  %-22s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
-up: build ## Start a cluster of NODES=3 nodes on this machine, or let it grow or shrink to that, and wait until it serves
+up: build ## Start a local cluster of NODES=3 nodes, or resize it, and wait until it is ready
 	@$(DYNAMOKV) local up $(if $(NODES),--nodes $(NODES))
 
-down: dist/cli/main.js ## Stop the cluster; a later `make up` finds its data
+down: dist/cli/main.js ## Stop the cluster and keep its data for the next `make up`
 	@$(DYNAMOKV) local down
 
 wipe: dist/cli/main.js ## Stop the cluster and delete its data
@@ -56,7 +56,7 @@ build: $(PACKAGES) ## Install the npm packages and compile
 
 lint: $(PACKAGES) ## Check format, types and lint rules
 	@echo "checking format, types and lint rules"
-	@npm run --silent format:check & npm run --silent typecheck && npm run --silent lint; linted=$$?; wait $$! && exit $$linted
+	@npm run --silent format:check & npm run --silent typecheck && npm run --silent lint; status=$$?; wait $$! && exit $$status
 
 check: lint ## Run lint and the unit tests, except the slow *.long.test.ts
 	@$(MOCHA) --parallel --jobs $(JOBS) --reporter dot --ignore '**/*.long.test.ts' $(ARGS) $(UNIT)
@@ -84,7 +84,7 @@ test-faults: build ## Kill, partition and corrupt real nodes (needs: sudo ./inst
 	@./install.sh --check faults
 	@$(IN_NAMESPACES) $(call files,faults)
 
-test-faults-smoke: build ## Run a short set of those tests (needs: sudo ./install.sh namespaces)
+test-faults-smoke: build ## Run a short subset of the fault tests (needs: sudo ./install.sh namespaces)
 	@./install.sh --check namespaces
 	@$(IN_NAMESPACES) test/faults/{network-partition,hinted-handoff,one-node-down,durability,durability-power-loss}.test.ts
 
@@ -103,12 +103,12 @@ test-volume: build ## Test expiry, scans and exports with a million keys (needs:
 # idle-operator comes first, because it measures an operator that has done nothing else.
 IDLE_OPERATOR := test/kubernetes/idle-operator.test.ts
 test-kubernetes: build ## Test the operator and the chart (needs: root, micromamba, sudo ./install.sh kubernetes)
-	@TEST_LANES=$${TEST_LANES:-$(if $(FILE),1,2)} $(WITH_KUBERNETES) \
-	  bash -c 'test/in-lanes.sh $$TEST_LANES test/kubernetes/harness/in-lane.sh "$$@"' bash \
+	@TEST_WORKERS=$${TEST_WORKERS:-$(if $(FILE),1,2)} $(WITH_KUBERNETES) \
+	  bash -c 'test/run-parallel.sh $$TEST_WORKERS test/kubernetes/harness/in-worker.sh "$$@"' bash \
 	  $(or $(FILE),$(IDLE_OPERATOR) $(filter-out $(IDLE_OPERATOR),$(call files,kubernetes)))
 
-test-kubernetes-smoke: build ## Install, put and get, scale, restart (needs the same)
-	@DYNAMOKV_TEST_MATERIAL= $(WITH_KUBERNETES) $(MOCHA) $(ARGS) test/kubernetes/smoke.test.ts
+test-kubernetes-smoke: build ## Test installation, reads and writes, scaling and restarts (same requirements)
+	@DYNAMOKV_TEST_FIXTURES= $(WITH_KUBERNETES) $(MOCHA) $(ARGS) test/kubernetes/smoke.test.ts
 
 SUITES ?= test test-e2e test-faults test-redis test-kubernetes
 test-all: export PROPERTY_SCALE ?= 4
@@ -125,7 +125,7 @@ coverage: $(PACKAGES) ## Measure the coverage of the unit tests, or of FILE, and
 image: ## Build the image and push it to a registry: make image IMAGE=registry.example.com/team/dynamokv
 	@deploy/image.sh "$(IMAGE)" $(ARGS)
 
-demo: build ## Start a throwaway Kubernetes with the operator and a cluster on this machine, and leave it running
+demo: build ## Start a disposable local Kubernetes with the operator and a cluster, and leave it running
 	@test/kubernetes/harness/demo.sh
 
 demo-down: ## Stop and remove what `make demo` started
@@ -140,21 +140,20 @@ faults: $(PACKAGES) ## Inject faults into real clusters for HOURS=1 and update t
 bench: $(PACKAGES) ## Run the benchmarks
 	@npm run bench -- $(ARGS)
 
-bench-overload: $(PACKAGES) ## Ask a cluster for up to twice what it can do, and see what it does
+bench-overload: $(PACKAGES) ## Measure a cluster under loads of up to twice its capacity
 	@npm run bench:overload -- $(ARGS)
 
 fmt: $(PACKAGES) ## Format all files
 	@npm run format
 
-clean: ## Delete what was compiled (the local cluster's data stays)
+clean: ## Delete the build output, but not the local cluster's data
 	rm -rf dist coverage
 
 # Runs only if nothing is compiled yet, so that a cluster can be stopped even while the sources are broken.
 dist/cli/main.js:
 	@$(MAKE) --no-print-directory build
 
-# npm itself writes this file at the end of an installation. If it is older than package-lock.json, the
-# packages are installed again.
+# npm writes this file at the end of an installation, so packages are reinstalled if package-lock.json is newer.
 $(PACKAGES): package-lock.json | node
 	@echo "installing packages into node_modules (npm ci)"
 	@npm ci --ignore-scripts --no-audit --no-fund --no-update-notifier --loglevel=error

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Installs the programs that a test suite needs. `make up` and `make test` need only `node`, which make runs itself.
+# Installs the dependencies of the test suites. `make up` and `make test` need only `node`, which make runs for you.
 #
 #   ./install.sh node              fetch Node.js 24 into tools/node, if the installed Node.js is too old
 #   sudo ./install.sh GROUP...     install system packages with apt-get, and programs from conda-forge into /opt
@@ -14,7 +14,7 @@
 #   all         all of them
 set -eu
 cd "$(dirname "$0")"
-# The PATH of ordinary users lacks these directories, and some tools are there.
+# Some tools are in these directories, which are not in the PATH of non-root users.
 PATH=$PATH:/usr/local/sbin:/usr/sbin:/sbin
 
 usage() { sed -n '2,14s/^# \{0,1\}//p' install.sh >&2 && exit 2; }
@@ -40,7 +40,7 @@ install_node() {
 debian= conda= promtool=
 
 # Arguments: COMMAND:DEBIAN-PACKAGE...
-commands() { for each in "$@"; do has "${each%%:*}" || debian="$debian ${each#*:}"; done; }
+commands() { for pair in "$@"; do has "${pair%%:*}" || debian="$debian ${pair#*:}"; done; }
 
 namespaces() {
   commands cc:gcc nft:nftables ip:iproute2 unshare:util-linux mount:mount
@@ -83,9 +83,9 @@ redis() {
 }
 
 kubernetes() {
-  for each in containerd runc containernetworking-plugins iptables iproute2 conntrack openssl buildah debootstrap \
+  for package in containerd runc containernetworking-plugins iptables iproute2 conntrack openssl buildah debootstrap \
     gcc libc6-dev; do
-    dpkg -s "$each" >/dev/null 2>&1 || debian="$debian $each"
+    dpkg -s "$package" >/dev/null 2>&1 || debian="$debian $package"
   done
 }
 
@@ -123,10 +123,10 @@ for spec in $conda; do
   ln -sf "/opt/$name/bin/$name" "/usr/local/bin/$name"
 done
 if [ -n "$promtool" ]; then
-  # Takes only this program out of the package, which would start a service.
-  folder=$(mktemp -d)
-  trap 'rm -rf "$folder"' EXIT
-  cd "$folder"
+  # Extract only promtool, because installing the package would start a service.
+  scratch=$(mktemp -d)
+  trap 'rm -rf "$scratch"' EXIT
+  cd "$scratch"
   $apt download prometheus
   dpkg-deb --fsys-tarfile prometheus_*.deb | tar -x ./usr/bin/promtool
   mv usr/bin/promtool /usr/local/bin/

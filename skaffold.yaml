@@ -1,4 +1,4 @@
-# skaffold dev: builds the image, installs the operator with it and a cluster beside it, and does so again at every change.
+# `skaffold dev` builds the image, deploys the operator and an example cluster, and redeploys on every change.
 apiVersion: skaffold/v4beta13
 kind: Config
 metadata:
@@ -24,7 +24,7 @@ deploy:
           image.tag: "{{.IMAGE_TAG_dynamokv}}"
     hooks:
       after:
-        # Helm checks every kind before it creates the CRD, so the chart cannot have a cluster in it.
+        # The cluster cannot be part of the chart, because Helm validates all kinds before it creates the CRD.
         - host:
             command:
               [

@@ -1,13 +1,12 @@
 -- wrk -s workload.lua URL -- MODE PREFIX KEYS VALUE_BYTES
 --
 -- put        new keys PREFIX-1, PREFIX-2, …
--- get        random keys of the first KEYS, but not PREFIX-1: wrk asks the script once for a request that it
---            does not send
+-- get        random keys among the first KEYS, except PREFIX-1, which is never written because wrk discards
+--            the first request that the script generates
 -- blind      puts over the first KEYS, without a context
 -- overwrite  puts over the first KEYS, each with the context that the last put of that key returned
 --
--- overwrite needs the headers of every answer. workload-overwrite.lua adds the callback for them, which slows
--- wrk down.
+-- overwrite needs the response headers. The callback for them slows wrk down, so it is in workload-overwrite.lua.
 --
 -- Every wrk process needs its own prefix. The script prints one line of JSON at the end.
 local mode, prefix, keys, value
@@ -46,7 +45,7 @@ function request()
   if mode == "blind" then
     return wrk.format("PUT", path(n), nil, value)
   end
-  -- The answer returns the request id, which tells the key that the context belongs to.
+  -- The response echoes the request ID, which identifies the key that its context belongs to.
   local headers = { ["X-Dynamo-Request-Id"] = prefix .. "." .. n .. "." .. count }
   if contexts[n] then
     headers["X-Dynamo-Context"] = contexts[n]

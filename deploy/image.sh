@@ -1,7 +1,6 @@
 #!/usr/bin/env bash
-# image.sh REGISTRY/NAME [BUILD-OPTIONS…]: builds the image and pushes it to that registry. It uses docker,
-# podman or buildah, whichever works. If there are several, BUILDER names the one to use. The tag is the
-# version that the chart asks for.
+# image.sh REGISTRY/NAME [BUILD-OPTIONS…]: builds the image, tags it with the chart's appVersion and pushes it. Uses
+# the first of docker, podman and buildah that works, unless BUILDER specifies one.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 fail() {
@@ -12,20 +11,20 @@ fail() {
 repository=${1:-}
 case $repository in
   */*) ;;
-  *) fail "name a registry where you may push, e.g. make image IMAGE=registry.example.com/team/dynamokv" ;;
+  *) fail "IMAGE must be a repository that you can push to, e.g. make image IMAGE=registry.example.com/team/dynamokv" ;;
 esac
-case ${repository##*/} in *:* | *@*) fail "leave out the tag of $repository: the chart sets the version" ;; esac
+case ${repository##*/} in *:* | *@*) fail "remove the tag from $repository; the image is tagged with the chart's version" ;; esac
 shift
 
-# Whether a tool is installed and can work: docker also needs its daemon.
-works() { command -v "$1" >/dev/null && "$1" info >/dev/null 2>&1; }
+# Whether a tool is installed and usable. For docker, this includes a running daemon.
+is_usable() { command -v "$1" >/dev/null && "$1" info >/dev/null 2>&1; }
 tool=${BUILDER:-}
-for each in docker podman buildah; do
-  if [ -z "$tool" ] && works $each; then tool=$each; fi
+for candidate in docker podman buildah; do
+  if [ -z "$tool" ] && is_usable $candidate; then tool=$candidate; fi
 done
-[ -n "$tool" ] || fail "install docker, podman or buildah. If you use docker, start its daemon"
+[ -n "$tool" ] || fail "no usable image builder found; install docker, podman or buildah, or start the docker daemon"
 version=$(sed -n 's/^appVersion: *"\{0,1\}\([^"]*\)"\{0,1\}$/\1/p' charts/dynamokv/Chart.yaml)
-# Without this option, buildah forgets its layers.
+# buildah does not cache layers by default.
 [ "$tool" != buildah ] || set -- --layers "$@"
 "$tool" build "$@" -t "$repository:$version" .
 "$tool" push "$repository:$version"

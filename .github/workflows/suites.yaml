@@ -1,10 +1,10 @@
-# Runs make targets that need root and Debian's packages, each in a job of its own.
+# Runs make targets that need root and Debian packages, each in a separate job.
 name: Suites
 on:
   workflow_call:
     inputs:
       suites:
-        description: A JSON list of objects with a make target and the group of install.sh that it needs
+        description: A JSON list of objects with a make target and the install.sh group that it requires
         type: string
         required: true
 permissions:

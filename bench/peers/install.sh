@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Installs a system that DynamoKV is compared with, and the load generator, below .local/peers. Prints the
-# system's version at the end. A second run finds everything there.
+# Installs the load generator and a system to compare with DynamoKV into .local/peers, unless the system is already
+# there. Prints its version on the last line.
 #
 #   bench/peers/install.sh cassandra|etcd|garage|mongodb|redis|valkey
 set -euo pipefail
@@ -10,18 +10,18 @@ declare -A VERSIONS=([cassandra]=5.0.9 [etcd]=3.6.16 [garage]=2.2.0 [mongodb]=8.
 
 system=${1:-}
 version=${VERSIONS[${system:-none}]:-}
-[ -n "$version" ] || { sed -n '2,5s/^# \{0,1\}//p' "$0" >&2 && exit 2; }
+[ -n "$version" ] || { sed -n '2,5s/^# \{0,1\}//p' install.sh >&2 && exit 2; }
 peers=$(cd ../.. && pwd)/.local/peers
 home=$peers/$system-$version
 
 # need COMMAND HOW-TO-GET-IT
-need() { command -v "$1" >/dev/null || { echo "not installed, and needed: $1 ($2)" >&2 && exit 1; }; }
+need() { command -v "$1" >/dev/null || { echo "$1 is required but not installed ($2)" >&2 && exit 1; }; }
 
-# go_build FILE PACKAGE: without C, so that it needs no compiler for it.
+# go_build FILE PACKAGE: builds without cgo, so that no C compiler is needed.
 go_build() { CGO_ENABLED=0 go build -trimpath -ldflags "-s -w" -o "$1" "$2"; }
 
-# The module of etcd cannot be installed by its name alone. It is built in a module that needs nothing else,
-# so that it gets the dependencies of its releases.
+# `go install` does not work for etcd's module. Building it from an otherwise empty module selects the same
+# dependency versions as its releases.
 install_etcd() {
   mkdir "$home" && cd "$home"
   go mod init etcd
@@ -68,7 +68,7 @@ mkdir -p "$peers"
 (cd generator && go_build "$peers/generator" .) >&2
 if [ ! -d "$home" ]; then
   echo "installing $system $version" >&2
-  # Half an installation must not look like one.
+  # Remove a partial installation, so that the next run does not mistake it for a complete one.
   trap 'rm -rf "$home"' EXIT
   (set -e && "install_$system") >&2
   trap - EXIT

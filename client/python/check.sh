@@ -1,6 +1,7 @@
 #!/bin/sh
-# Installs the client into an empty environment, as its users do. It must bring no other package, and its types
-# must hold there. Needs Python 3.10 or newer with pip, and a package registry. The last line has the counts.
+# Installs the client into an empty virtual environment, and checks that it has no dependencies and passes strict
+# type checking. Requires Python 3.10 or newer with pip, and access to a package registry. The last line reports the
+# number of passed and failed checks.
 set -u
 cd "$(dirname "$0")" || exit 1
 work=$(mktemp -d)
@@ -8,7 +9,7 @@ trap 'rm -rf "$work"' EXIT
 
 passed=0
 failed=0
-count() {
+run_check() {
   if "$@"; then passed=$((passed + 1)); else
     failed=$((failed + 1))
     echo "FAILED: Python client: $1"
@@ -17,18 +18,18 @@ count() {
 
 pip() { python3 -m pip --disable-pip-version-check --python "$work/env" "$@"; }
 
-brings_no_other_package() {
+has_no_dependencies() {
   python3 -m venv --without-pip "$work/env" && pip install --quiet . && pip freeze >"$work/packages" &&
     [ "$(cut -d ' ' -f 1 "$work/packages")" = dynamokv ]
 }
 
-# Here, mypy would read the sources instead of the installed package.
-is_typed() {
+# Run mypy outside this directory, so that it checks the installed package instead of the sources.
+passes_type_check() {
   pip install --quiet --target "$work/mypy" mypy==1.18.2 && cd "$work" &&
     PYTHONPATH=mypy python3 -m mypy --python-executable env/bin/python --strict --python-version 3.10 -p dynamokv
 }
 
-count brings_no_other_package
-count is_typed
+run_check has_no_dependencies
+run_check passes_type_check
 echo "$passed passed, $failed failed"
 [ "$failed" -eq 0 ]

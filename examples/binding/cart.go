@@ -1,5 +1,5 @@
-// Puts and gets in a pod that has the Secret of its user: go run cart.go
-// The example ../cart/cart.go shows how to merge concurrent values, and how to try again.
+// Writes and reads a key from a pod that mounts a DynamoUser's Secret: go run cart.go
+// See ../cart/cart.go for how to merge siblings and retry.
 package main
 
 import (
@@ -16,12 +16,12 @@ import (
 )
 
 func main() {
-	authorities := x509.NewCertPool()
-	authorities.AppendCertsFromPEM([]byte(field("ca.crt")))
-	// Keep one client, because it keeps its connections.
+	rootCAs := x509.NewCertPool()
+	rootCAs.AppendCertsFromPEM([]byte(field("ca.crt")))
+	// Reuse one client, because it pools connections.
 	client := &http.Client{
 		Timeout:   5 * time.Second,
-		Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: authorities}},
+		Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: rootCAs}},
 	}
 	_, context := send(client, "GET", "", "")
 	send(client, "PUT", "grapes", context)
@@ -29,10 +29,10 @@ func main() {
 	fmt.Println(value)
 }
 
-// Returns the body of the answer, and its context. A put replaces what its context has seen.
+// Returns the response body and context. A put replaces the values that its context covers.
 func send(client *http.Client, method, value, context string) (string, string) {
 	request := must(http.NewRequest(method, field("uri")+"/v1/kv/carts-1/ada", strings.NewReader(value)))
-	// The password is read each time, because it may be replaced.
+	// Read the password for every request, because it may be rotated.
 	request.SetBasicAuth(field("username"), field("password"))
 	if method == "PUT" {
 		request.Header.Set("Content-Type", "text/plain")
@@ -40,13 +40,13 @@ func send(client *http.Client, method, value, context string) (string, string) {
 	if context != "" {
 		request.Header.Set("X-Dynamo-Context", context)
 	}
-	answer := must(client.Do(request))
-	defer answer.Body.Close()
-	body := string(must(io.ReadAll(answer.Body)))
-	if answer.StatusCode >= 400 && answer.StatusCode != http.StatusNotFound {
-		log.Fatalf("%s: %s", answer.Status, body)
+	response := must(client.Do(request))
+	defer response.Body.Close()
+	body := string(must(io.ReadAll(response.Body)))
+	if response.StatusCode >= 400 && response.StatusCode != http.StatusNotFound {
+		log.Fatalf("%s: %s", response.Status, body)
 	}
-	return body, answer.Header.Get("X-Dynamo-Context")
+	return body, response.Header.Get("X-Dynamo-Context")
 }
 
 func field(name string) string {

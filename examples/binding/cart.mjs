@@ -1,4 +1,4 @@
-// Puts and gets in a pod that has the Secret of its user: node cart.mjs
+// Writes and reads a key from a pod that mounts a DynamoUser's Secret: node cart.mjs
 import { DynamoClient } from "dynamokv";
 
 const client = DynamoClient.fromBinding();

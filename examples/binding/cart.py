@@ -1,4 +1,4 @@
-"""Puts and gets in a pod that has the Secret of its user: python3 cart.py"""
+"""Writes and reads a key from a pod that mounts a DynamoUser's Secret: python3 cart.py"""
 
 from dynamokv import DynamoClient
 

@@ -1,5 +1,5 @@
 // Adds items to a cart: go run cart.go CART ITEM…
-// There is no client for Go. This is all that a program needs.
+// There is no Go client library, so this example uses the HTTP API directly.
 package main
 
 import (
@@ -17,11 +17,11 @@ import (
 
 func main() {
 	nodes := "http://127.0.0.1:8081,http://127.0.0.1:8082,http://127.0.0.1:8083"
-	if given := os.Getenv("DYNAMOKV_ENDPOINTS"); given != "" {
-		nodes = given
+	if configured := os.Getenv("DYNAMOKV_ENDPOINTS"); configured != "" {
+		nodes = configured
 	}
 	endpoints := strings.Split(nodes, ",")
-	// To add an item twice does no harm. So after any failure, read and write again at the next node.
+	// Adding an item is idempotent, so after any failure, repeat the read and write on the next node.
 	for attempt := 0; ; attempt++ {
 		cart, err := add(endpoints[attempt%len(endpoints)], os.Args[1], os.Args[2:])
 		if err == nil {
@@ -37,17 +37,17 @@ func main() {
 
 func add(endpoint, cart string, items []string) ([]string, error) {
 	key := endpoint + "/v1/kv/carts/" + url.PathEscape(cart)
-	// With this header, none, one or many values come in one shape.
-	answer, err := send("GET", key, "Accept", "application/vnd.dynamokv.siblings+json", nil)
+	// With this Accept header, the response has the same format for zero, one or many siblings.
+	response, err := send("GET", key, "Accept", "application/vnd.dynamokv.siblings+json", nil)
 	if err != nil {
 		return nil, err
 	}
-	defer answer.Body.Close()
+	defer response.Body.Close()
 	var read struct {
 		Siblings []struct{ Value []byte }
 		Context  string
 	}
-	if err := json.NewDecoder(answer.Body).Decode(&read); err != nil {
+	if err := json.NewDecoder(response.Body).Decode(&read); err != nil {
 		return nil, err
 	}
 	if len(read.Siblings) > 1 {
@@ -55,16 +55,16 @@ func add(endpoint, cart string, items []string) ([]string, error) {
 	}
 	merged := items
 	for _, sibling := range read.Siblings {
-		var some []string
-		if err := json.Unmarshal(sibling.Value, &some); err != nil {
+		var siblingItems []string
+		if err := json.Unmarshal(sibling.Value, &siblingItems); err != nil {
 			return nil, err
 		}
-		merged = append(merged, some...)
+		merged = append(merged, siblingItems...)
 	}
 	slices.Sort(merged)
 	merged = slices.Compact(merged)
 	value, _ := json.Marshal(merged)
-	// The context says what was read. The write replaces that, and nothing else.
+	// The context makes the write replace exactly the siblings that were read.
 	written, err := send("PUT", key, "X-Dynamo-Context", read.Context, value)
 	if err != nil {
 		return nil, err
@@ -82,10 +82,10 @@ func send(method, address, header, text string, body []byte) (*http.Response, er
 		request.Header.Set("Content-Type", "application/json")
 	}
 	client := http.Client{Timeout: 5 * time.Second}
-	answer, err := client.Do(request)
-	if err == nil && answer.StatusCode >= 300 {
-		answer.Body.Close()
-		return nil, fmt.Errorf("%s answered %s", address, answer.Status)
+	response, err := client.Do(request)
+	if err == nil && response.StatusCode >= 300 {
+		response.Body.Close()
+		return nil, fmt.Errorf("%s returned %s", address, response.Status)
 	}
-	return answer, err
+	return response, err
 }

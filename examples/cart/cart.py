@@ -10,12 +10,12 @@ client = DynamoClient(os.environ.get("DYNAMOKV_ENDPOINTS", NODES).split(","))
 cart, *items = sys.argv[1:]
 
 
-def merged(siblings):
-    """Gets every value of the key: none for a new cart, several after concurrent writes."""
+def merge(siblings):
+    """Receives the key's siblings: none for a new cart, several after concurrent writes."""
     if len(siblings) > 1:
         print(f"merging {len(siblings)} versions of the cart", file=sys.stderr)
     return sorted({item for sibling in siblings for item in sibling.json()} | set(items))
 
 
-entry = client.update("carts", cart, merged)
+entry = client.update("carts", cart, merge)
 print(*entry.current.json())

@@ -8,13 +8,13 @@ const nodes = "http://127.0.0.1:8081,http://127.0.0.1:8082,http://127.0.0.1:8083
 const client = new DynamoClient({ endpoints: (process.env.DYNAMOKV_ENDPOINTS ?? nodes).split(",") });
 const [name, ...changes] = process.argv.slice(2);
 
-// A cart is { lines: { id: item }, removed: { id: time } }. What is removed stays listed for a day, so that no
-// other version of the cart brings it back.
+// A cart is { lines: { id: item }, removed: { id: time } }. Removals are recorded for a day, so that merging
+// with an older sibling does not bring the item back.
 function merge(siblings) {
   const cart = { lines: {}, removed: {} };
   for (const version of siblings.map((sibling) => sibling.json())) {
     if (version?.lines === undefined || version.removed === undefined)
-      throw new Error(`${name} is no cart: see it with \`dynamokv get shop ${name}\``);
+      throw new Error(`${name} is not a cart; inspect it with \`dynamokv get shop ${name}\``);
     Object.assign(cart.lines, version.lines);
     Object.assign(cart.removed, version.removed);
   }
@@ -33,15 +33,15 @@ async function remove(ids) {
   });
 }
 
-const shown = async () => Object.entries(merge((await client.get("shop", name)).siblings).lines);
+const readLines = async () => Object.entries(merge((await client.get("shop", name)).siblings).lines);
 
 for (const change of changes) {
   if (change === "pay") {
-    const paid = await shown();
-    // Charge here, outside of `update`: its function may run several times.
+    const paid = await readLines();
+    // Charge here, outside `update`, whose callback may run several times.
     await remove(paid.map(([id]) => id));
   } else if (change.startsWith("-")) {
-    await remove((await shown()).flatMap(([id, item]) => (item === change.slice(1) ? [id] : [])));
+    await remove((await readLines()).flatMap(([id, item]) => (item === change.slice(1) ? [id] : [])));
   } else {
     const id = randomUUID();
     await client.update("shop", name, (siblings) => {
@@ -51,5 +51,5 @@ for (const change of changes) {
     });
   }
 }
-const items = (await shown()).map(([, item]) => item);
+const items = (await readLines()).map(([, item]) => item);
 console.log(items.sort((a, b) => a.localeCompare(b)).join(" "));

@@ -89,7 +89,7 @@ export function DataPage() {
           </form>
           <BucketPicker onSelect={open} />
           {error !== "" && (
-            <p class="trouble" role="alert">
+            <p class="warning" role="alert">
               {error}
             </p>
           )}
@@ -149,7 +149,7 @@ function SignIn({ error }: { readonly error: string }) {
   return (
     <main class="card sign-in">
       <h2>Sign in to view keys and values</h2>
-      {error !== "" && <p class="trouble">{error}</p>}
+      {error !== "" && <p class="warning">{error}</p>}
       <p>
         Run <code>./dynamokv console</code> on a machine that has the cluster secret, and open the URL that it
         prints. The URL is valid for eight hours. Add <code>--read-only</code> to prevent changes.

@@ -41,10 +41,10 @@ export function KeyView({ bucket, name }: KeyViewProps) {
   return (
     <section class="key-view">
       <h2>{decodeName(name)}</h2>
-      {error !== "" && <p class="trouble">{error}</p>}
+      {error !== "" && <p class="warning">{error}</p>}
       {stored !== undefined && stored.siblings.length === 0 && <p>This key currently has no value.</p>}
       {stored !== undefined && stored.siblings.length > 1 && (
-        <p class="trouble">{stored.siblings.length} siblings were written concurrently.</p>
+        <p class="warning">{stored.siblings.length} siblings were written concurrently.</p>
       )}
       <div class="values">
         {stored?.siblings.map((sibling, i) => {
@@ -81,7 +81,7 @@ export function KeyView({ bucket, name }: KeyViewProps) {
               {replicas.map(({ node, versions, text }) => (
                 <tr key={node}>
                   <th scope="row">{node}</th>
-                  <td class={(versions ?? "") === "" ? "trouble" : ""}>{text}</td>
+                  <td class={(versions ?? "") === "" ? "warning" : ""}>{text}</td>
                 </tr>
               ))}
             </tbody>
@@ -191,7 +191,7 @@ function KeyEditor({ path, stored: { siblings, context }, onChange }: KeyEditorP
         <p class="note">A value written here gets the bucket's default TTL.</p>
       )}
       {error !== "" && (
-        <p class="trouble" role="alert">
+        <p class="warning" role="alert">
           {error}
         </p>
       )}

@@ -70,14 +70,14 @@ function Console() {
           ))}
         </nav>
         {state !== undefined && (
-          <p class="seen-from">
+          <p class="reported-by">
             {state.cluster.clusterId !== "" && <strong>{state.cluster.clusterId}</strong>} as seen by{" "}
             {state.cluster.reportedBy}
           </p>
         )}
       </header>
       {error !== "" && (
-        <p class="problem" role="alert">
+        <p class="error" role="alert">
           <strong>{error}</strong>{" "}
           {state !== undefined && "The information below is out of date. Open the console on another node."}
         </p>
@@ -150,12 +150,12 @@ function HealthBanner({ health }: { readonly health: ClusterHealth }) {
   const [worst] = issues;
   const hiddenCount = issues.length - MAX_VISIBLE_ISSUES;
   return (
-    <section class={`verdict ${status}`} aria-label="Cluster health">
+    <section class={`health ${status}`} aria-label="Cluster health">
       <p role="status">
-        <span class="level">{STATUS_LABELS[status]}</span> <strong>{summary}</strong>
+        <span class="status-label">{STATUS_LABELS[status]}</span> <strong>{summary}</strong>
       </p>
       {status !== "ok" && worst !== undefined && worst.action !== "" && (
-        <p class="next">{renderInlineCode(worst.action)}</p>
+        <p class="issue-action">{renderInlineCode(worst.action)}</p>
       )}
       {issues.length > 0 && (
         <details>
@@ -163,7 +163,7 @@ function HealthBanner({ health }: { readonly health: ClusterHealth }) {
           <ul>
             {issues.slice(0, MAX_VISIBLE_ISSUES).map(({ code, nodes, message, action }) => (
               <li key={code + nodes.join()}>
-                <code>{code}</code> {message} <span class="next">{renderInlineCode(action)}</span>
+                <code>{code}</code> {message} <span class="issue-action">{renderInlineCode(action)}</span>
               </li>
             ))}
             {hiddenCount > 0 && (

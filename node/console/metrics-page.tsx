@@ -164,7 +164,7 @@ function Chart({ spec, lines, range, hoverMs, setHoverMs }: ChartProps) {
             d={linePath(history.timestampsMs, history[series], range, top)}
           />
         ))}
-        {hoverX !== undefined && <path class="moment" d={`M${hoverX} 0V${CHART_HEIGHT}`} />}
+        {hoverX !== undefined && <path class="crosshair" d={`M${hoverX} 0V${CHART_HEIGHT}`} />}
       </svg>
       <p class="times">
         <span>{formatDuration(range.lengthMs)} ago</span>

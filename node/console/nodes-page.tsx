@@ -63,12 +63,12 @@ export type ColorMap = ReadonlyMap<string, string>;
 
 function NodeCard({ node, color }: { readonly node: ClusterNode; readonly color: string | undefined }) {
   return (
-    <article class={`card ${isDown(node) ? "away" : ""}`}>
+    <article class={`card ${isDown(node) ? "node-down" : ""}`}>
       <header>
         <h2>
           <NodeChip name={node.name} color={color} />
         </h2>
-        <span class={isHealthy(node) ? "state" : "state trouble"}>{formatState(node)}</span>
+        <span class={isHealthy(node) ? "state" : "state warning"}>{formatState(node)}</span>
       </header>
       {isDown(node) && node.downSince !== null && (
         <p class="note">since {new Date(node.downSince).toLocaleString()}</p>
@@ -111,7 +111,7 @@ function NodeTable({ nodes, colors }: { readonly nodes: readonly ClusterNode[]; 
               <th scope="row">
                 <NodeChip name={node.name} color={colors.get(node.id)} />
               </th>
-              <td class={isHealthy(node) ? "" : "trouble"} title={node.stateReason}>
+              <td class={isHealthy(node) ? "" : "warning"} title={node.stateReason}>
                 {formatState(node)}
               </td>
               {NODE_FIELDS.map(({ title, isNumber, format }) => (

@@ -106,7 +106,7 @@ function PairMatrix({
                   <td
                     key={other}
                     class={
-                      downIds.has(id) || downIds.has(other) ? "unknown" : isInSync(pair) ? "well" : "down"
+                      downIds.has(id) || downIds.has(other) ? "unknown" : isInSync(pair) ? "in-sync" : "down"
                     }
                   >
                     {pair.lastSyncAgeMs === null ? "not yet" : formatDuration(pair.lastSyncAgeMs)}
@@ -145,10 +145,10 @@ function PairTable({ pairs, chip }: { readonly pairs: readonly PairComparison[];
                   {chip(nodes[0])}
                   {chip(nodes[1])}
                 </th>
-                <td class={isInSync(pair) ? "" : "trouble"}>
+                <td class={isInSync(pair) ? "" : "warning"}>
                   {lastSyncAgeMs === null ? "not since startup" : `${formatDuration(lastSyncAgeMs)} ago`}
                 </td>
-                <td class={last.status === "failed" ? "trouble" : ""}>
+                <td class={last.status === "failed" ? "warning" : ""}>
                   {last.status}, {formatDuration(last.ageMs)} ago{last.reason !== "" && `: ${last.reason}`}
                 </td>
                 <td class="number">{last.recordsMoved}</td>
@@ -176,7 +176,7 @@ function HandoffCard({ cluster, chip }: { readonly cluster: AdminCluster; readon
       <h2>Pending hints</h2>
       {rows.length === 0 && <p>None. All hints have been delivered.</p>}
       {rows.map(({ id, pendingHints, peak, partitionsRemaining }) => (
-        <div key={id} class="waits">
+        <div key={id} class="hint-progress">
           {chip(id)}
           {peak > 0 && <progress max={peak} value={peak - pendingHints} aria-label="Hints delivered" />}
           <span class="number">

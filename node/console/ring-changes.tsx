@@ -106,7 +106,7 @@ export function RingChanges({ cluster, selected }: RingChangesProps) {
         </>
       )}
       {error !== "" && (
-        <p class="trouble" role="alert">
+        <p class="warning" role="alert">
           {error}
         </p>
       )}

@@ -66,7 +66,7 @@ export function RingDiagram({ nodes, ring, owners, location, selected, onSelect 
             d={path}
             fill={colors[i]}
             fill-opacity={1 - replica * 0.22}
-            class={`part ${isDown(nodes[i]!) ? "away" : ""} ${isDimmed(nodes[i]!, selected) ? "dim" : ""}`}
+            class={`partition ${isDown(nodes[i]!) ? "node-down" : ""} ${isDimmed(nodes[i]!, selected) ? "dim" : ""}`}
             onClick={() => onSelect(nodes[i]!.id)}
           />
         )),
@@ -77,7 +77,7 @@ export function RingDiagram({ nodes, ring, owners, location, selected, onSelect 
         </path>
       ))}
       {location !== undefined && (
-        <g class="place">
+        <g class="key-position">
           <path class="outline" d={partitionOutline(location.partition, owners.length, replicas)} />
           <path
             class="needle"
@@ -89,7 +89,7 @@ export function RingDiagram({ nodes, ring, owners, location, selected, onSelect 
             return point === undefined ? null : (
               <path
                 key={id}
-                class={isDown(nodes[i]!) ? "chord away" : "chord"}
+                class={isDown(nodes[i]!) ? "chord node-down" : "chord"}
                 d={chord(location.turn, replicas, point)}
                 stroke={colors[i]}
               />
@@ -106,7 +106,7 @@ export function RingDiagram({ nodes, ring, owners, location, selected, onSelect 
         return (
           <g
             key={name}
-            class={`seat ${isEmpty ? "away" : ""}`}
+            class={`ring-node ${isEmpty ? "node-down" : ""}`}
             onClick={() => indexes.length === 1 && onSelect(nodes[first!]!.id)}
           >
             <circle
@@ -121,7 +121,7 @@ export function RingDiagram({ nodes, ring, owners, location, selected, onSelect 
               <tspan x={x} dy="1em">
                 {name}
               </tspan>
-              <tspan class={hasWarning ? "about trouble" : "about"} x={x} dy="1.35em">
+              <tspan class={hasWarning ? "about warning" : "about"} x={x} dy="1.35em">
                 {caption}
               </tspan>
             </text>

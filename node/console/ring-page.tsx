@@ -79,13 +79,13 @@ function OwnerTable({ nodes, owners, selected, onSelect }: OwnerTableProps) {
           {rows.map((node) => {
             const i = nodes.indexOf(node);
             return (
-              <tr key={node.id} class={node.id === selected ? "chosen" : ""}>
+              <tr key={node.id} class={node.id === selected ? "selected" : ""}>
                 <th scope="row">
                   <button type="button" aria-pressed={node.id === selected} onClick={() => onSelect(node.id)}>
                     <NodeChip name={node.name} color={colors[i]} />
                   </button>
                 </th>
-                <td class={isHealthy(node) ? "" : "trouble"}>{formatState(node)}</td>
+                <td class={isHealthy(node) ? "" : "warning"}>{formatState(node)}</td>
                 <td class="number">{node.pendingHints.toLocaleString("en")}</td>
                 <td class="number">{node.report?.keys.toLocaleString("en") ?? "–"}</td>
                 <td class="number">{owners.filter((indexes) => indexes.includes(i)).length}</td>
@@ -144,7 +144,7 @@ function KeyFinder({ cluster, location, setLocation }: KeyFinderProps) {
         <button type="submit">Locate</button>
       </form>
       <p role="status">
-        {error !== "" && <span class="trouble">{error}</span>}
+        {error !== "" && <span class="warning">{error}</span>}
         {location !== undefined && (
           <>
             Partition {location.partition}, stored on{" "}

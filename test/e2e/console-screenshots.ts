@@ -1,5 +1,5 @@
 /**
- * `npm run pictures -- NODES DIRECTORY` takes screenshots of every console page for manual review. Up to nine
+ * `npm run screenshots -- NODES DIRECTORY` takes screenshots of every console page for manual review. Up to nine
  * nodes run as real processes, some of which are then killed. Larger clusters are faked.
  */
 import path from "node:path";
@@ -24,7 +24,7 @@ const PAGES = {
   metrics: ".chart",
 };
 
-const [, , count = "3", outputDirectory = ".local/pictures"] = process.argv;
+const [, , count = "3", outputDirectory = ".local/screenshots"] = process.argv;
 const harness = new LocalClusterHarness();
 const nodes = harness.nodes(Number(count));
 const client = new DynamoClient({
@@ -77,7 +77,7 @@ async function captureRealCluster(page: Page): Promise<void> {
       (await harness.command(nodes.length, ["ring", "bootstrap", "--cluster-id", "shop"])).code === 0,
   );
   await page.goto(expectCode(await harness.command(1, ["console"]), 0).out.trim());
-  await page.locator(".verdict.ok").waitFor();
+  await page.locator(".health.ok").waitFor();
   for (const name of ["ada", "alan", "barbara", "bob", "edsger", "grace", "leslie"])
     await client.putBlind("carts", name, { currency: "EUR", items: ["apples", "milk"] });
   await client.putBlind("carts", "bob", { currency: "EUR", items: ["apples", "bread", "tea"] });

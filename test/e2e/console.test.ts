@@ -88,7 +88,7 @@ describe("cluster: the web console", function () {
     const client = connectToSurvivors();
     await Promise.all(Array.from({ length: 1_000 }, (_, i) => client.putBlind("missed", `key-${i}`, i)));
     client.close();
-    const hintProgress = page.locator(".waits").filter({ hasText: "node-3" });
+    const hintProgress = page.locator(".hint-progress").filter({ hasText: "node-3" });
     await hintProgress.getByText(/^\d[\d,]* remaining$/).waitFor();
     expectCode(await harness.up(), 0);
     await hintProgress.getByText("all delivered").waitFor();

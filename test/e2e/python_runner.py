@@ -1,7 +1,7 @@
-"""Runs rows of `cases.json` with the client for Python.
+"""Runs the test cases in `cases.json` with the Python client.
 
-Each line of standard input is one order, see `client-case.ts`. The answer is one line: null, or what went wrong.
-The argument is the folder of the client.
+Reads one CaseJob (see `client-case.ts`) per line from standard input, and prints one line of JSON for each: null
+on success, or the traceback. The argument is the directory that contains the client package.
 """
 
 import json
@@ -17,41 +17,41 @@ from dynamokv import DynamoClient, DynamoError, Entry, Operation, Sibling  # noq
 clients = {}
 
 
-def run(order):
-    at = tuple(order["endpoints"])
-    client = clients.setdefault(at, DynamoClient(at, timeout=order["timeoutMs"] / 1000))
-    kept = {}
+def run(job):
+    endpoints = tuple(job["endpoints"])
+    client = clients.setdefault(endpoints, DynamoClient(endpoints, timeout=job["timeoutMs"] / 1000))
+    saved = {}
     entry = None
-    for step in order["steps"]:
-        target = kept[step["from"]] if "from" in step else entry
+    for step in job["steps"]:
+        target = saved[step["from"]] if "from" in step else entry
         try:
-            entry = take(step, client, order["bucket"], target)
+            entry = run_step(step, client, job["bucket"], target)
         except DynamoError as error:
             expected = (step.get("fails"), step.get("maybeApplied", False))
             if (error.code, error.maybe_applied) != expected:
                 raise
             continue
-        assert "fails" not in step, f"it did not fail: {step}"
+        assert "fails" not in step, f"expected this step to fail: {step}"
         if "as" in step:
-            kept[step["as"]] = entry
+            saved[step["as"]] = entry
         if "expires" in step:
             assert all((sibling.expires is not None) == step["expires"] for sibling in entry.siblings), entry
         if "shows" in step:
-            shown = sorted((sibling.content_type, sibling.value) for sibling in entry.siblings)
-            wanted = sorted(encoded(content) for content in step["shows"])
-            assert shown == wanted, f"{str(shown)[:500]} instead of {str(wanted)[:500]}"
+            actual = sorted((sibling.content_type, sibling.value) for sibling in entry.siblings)
+            expected = sorted(encode_content(content) for content in step["shows"])
+            assert actual == expected, f"expected {str(expected)[:500]}, got {str(actual)[:500]}"
 
 
-def take(step, client, bucket, target):
-    key = value_of(step.get("key", ""))
-    value = value_of(step.get("value", ""))
-    life = {"ttl": step.get("ttl"), "max_age": step.get("maxAge")}
+def run_step(step, client, bucket, target):
+    key = to_value(step.get("key", ""))
+    value = to_value(step.get("value", ""))
+    expiry = {"ttl": step.get("ttl"), "max_age": step.get("maxAge")}
     if step["do"] == "get":
         return client.get(bucket, key)
     if step["do"] == "put":
-        return client.put(target, value, **life)
+        return client.put(target, value, **expiry)
     if step["do"] == "putBlind":
-        return client.put_blind(bucket, key, value, **life)
+        return client.put_blind(bucket, key, value, **expiry)
     if step["do"] == "delete":
         return client.delete(target)
     if step["do"] == "deleteKey":
@@ -61,38 +61,38 @@ def take(step, client, bucket, target):
         return client.get(bucket, key)
     if step["do"] == "keys":
         found = client.keys(bucket, prefix=key)
-        return Entry(bucket, key, tuple(Sibling(value, kind) for kind, value in map(encoded, found)), "")
+        return Entry(bucket, key, tuple(Sibling(value, kind) for kind, value in map(encode_content, found)), "")
 
     if step["do"] == "batch":
-        items = items_of(step["items"])
+        items = make_items(step["items"])
         puts = [Operation("put", bucket, f"{key}/{item}", value=item, ttl=step.get("ttl")) for item in items]
         assert all(isinstance(result, Entry) for result in client.batch(puts))
-        unknown = Operation("renew", bucket, key, ttl=60)
-        *read, error = client.batch([Operation("get", bucket, put.key) for put in puts] + [unknown])
+        missing = Operation("renew", bucket, key, ttl=60)
+        *read, error = client.batch([Operation("get", bucket, put.key) for put in puts] + [missing])
         assert error.code == "key_not_found", error
         return Entry(bucket, key, tuple(sibling for entry in read for sibling in entry.siblings), "")
 
     def add(item):
         return client.update(bucket, key, lambda carts: sorted({i for cart in carts for i in cart.json()} | {item}))
 
-    items = items_of(step["items"])
+    items = make_items(step["items"])
     with ThreadPoolExecutor(len(items) if step.get("concurrent") else 1) as threads:
         return list(threads.map(add, items))[-1]
 
 
-def items_of(count):
+def make_items(count):
     return sorted(str(i) for i in range(count))
 
 
-def value_of(content):
+def to_value(content):
     if isinstance(content, str):
         return content
-    [(kind, of)] = content.items()
-    return {"hex": bytes.fromhex, "json": lambda value: value, "long": "x".__mul__, "items": items_of}[kind](of)
+    [(kind, argument)] = content.items()
+    return {"hex": bytes.fromhex, "json": lambda value: value, "long": "x".__mul__, "items": make_items}[kind](argument)
 
 
-def encoded(content):
-    value = content if isinstance(content, bytes) else value_of(content)
+def encode_content(content):
+    value = content if isinstance(content, bytes) else to_value(content)
     if isinstance(value, bytes):
         return "application/octet-stream", value
     if isinstance(value, str):

@@ -193,7 +193,7 @@ async function installMonitoringCrds(): Promise<void> {
     await kubectl([
       "create",
       "-f",
-      `${requireEnv("DYNAMOKV_TEST_MATERIAL")}/monitoring.coreos.com_${plural}.yaml`,
+      `${requireEnv("DYNAMOKV_TEST_FIXTURES")}/monitoring.coreos.com_${plural}.yaml`,
     ]);
     await until(`${name} is served`, 30_000, () => kubectl(["get", plural]));
   }

@@ -1,6 +1,6 @@
 #!/bin/sh
-# Installs the Redis clients of Python, Go and Java below .local/redis-clients. A second run finds them there.
-# `make test-redis` runs this. `./install.sh redis` installs the languages.
+# Installs the Python, Go and Java Redis clients into .local/redis-clients, reusing what is already there.
+# `make test-redis` runs this script. `./install.sh redis` installs the toolchains.
 set -eu
 cd "$(dirname "$0")"
 home=$(cd ../.. && pwd)/.local/redis-clients

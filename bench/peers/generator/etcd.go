@@ -9,7 +9,7 @@ import (
 
 type etcd struct{ client *clientv3.Client }
 
-// One connection carries all requests, as in a program that uses etcd.
+// All requests are multiplexed over one connection, as is usual for etcd clients.
 func openEtcd(endpoint string, _ int) (store, error) {
 	client, err := clientv3.New(clientv3.Config{Endpoints: []string{endpoint}})
 	return etcd{client}, err
@@ -21,12 +21,12 @@ func (s etcd) put(ctx context.Context, key string, value []byte) error {
 }
 
 func (s etcd) get(ctx context.Context, key string) ([]byte, error) {
-	answer, err := s.client.Get(ctx, key)
+	response, err := s.client.Get(ctx, key)
 	if err != nil {
 		return nil, err
 	}
-	if len(answer.Kvs) == 0 {
+	if len(response.Kvs) == 0 {
 		return nil, errors.New("no such key")
 	}
-	return answer.Kvs[0].Value, nil
+	return response.Kvs[0].Value, nil
 }

@@ -10,10 +10,10 @@ import (
 	"time"
 )
 
-// garage talks to Garage's key-value API, K2V.
+// garage is a client for Garage's key-value API, K2V.
 type garage struct{ httpNode }
 
-// bench/peers/garage.ts gives this key to the cluster.
+// bench/peers/garage.ts imports this key into the cluster.
 const (
 	keyID     = "GK000000000000000000000000"
 	secretKey = "0000000000000000000000000000000000000000000000000000000000000000"
@@ -45,7 +45,7 @@ func (s garage) call(ctx context.Context, method, key string, body []byte) ([]by
 	return s.send(request)
 }
 
-// Signs the request as AWS Signature Version 4 asks.
+// Signs the request with AWS Signature Version 4.
 func sign(request *http.Request, path, query string, body []byte) {
 	now := time.Now().UTC()
 	date, day := now.Format("20060102T150405Z"), now.Format("20060102")

@@ -8,7 +8,7 @@ import (
 	"net/http"
 )
 
-// httpNode is a node that talks HTTP.
+// httpNode is a client for a node with an HTTP API.
 type httpNode struct {
 	client   *http.Client
 	endpoint string
@@ -25,14 +25,14 @@ func (n httpNode) request(ctx context.Context, method, target string, body []byt
 
 // Returns the body. Any status but 2xx is an error.
 func (n httpNode) send(request *http.Request) ([]byte, error) {
-	answer, err := n.client.Do(request)
+	response, err := n.client.Do(request)
 	if err != nil {
 		return nil, err
 	}
-	defer answer.Body.Close()
-	body, err := io.ReadAll(answer.Body)
-	if err == nil && answer.StatusCode >= 300 {
-		err = fmt.Errorf("%s: %s", answer.Status, body)
+	defer response.Body.Close()
+	body, err := io.ReadAll(response.Body)
+	if err == nil && response.StatusCode >= 300 {
+		err = fmt.Errorf("%s: %s", response.Status, body)
 	}
 	return body, err
 }

@@ -12,18 +12,18 @@ import (
 	"time"
 )
 
-// A load is a closed loop: each connection sends its next request when the last one is answered.
+// A load is a closed loop: each connection sends its next request when the previous one completes.
 type load struct {
 	get         bool
 	prefix      string
 	keys        int
 	valueBytes  int
 	connections int
-	length      time.Duration
+	duration    time.Duration
 }
 
-// The result has the names of bench/workload.lua. Clients report a lost connection as a failed request, so
-// bad counts those as well.
+// A result has the same fields as the output of bench/workload.lua. Client libraries report a lost connection
+// as a failed request, so Bad includes those.
 type result struct {
 	Requests     int   `json:"requests"`
 	DurationUs   int64 `json:"durationUs"`
@@ -35,11 +35,11 @@ type result struct {
 	Written      int64 `json:"written"`
 }
 
-// Ends requests that a system never answers.
-const patience = 10 * time.Second
+// Bounds the wait for a request that never completes.
+const requestTimeout = 10 * time.Second
 
 func (l load) run(s store) result {
-	ctx, cancel := context.WithTimeout(context.Background(), l.length+patience)
+	ctx, cancel := context.WithTimeout(context.Background(), l.duration+requestTimeout)
 	defer cancel()
 	value := []byte(strings.Repeat("x", l.valueBytes))
 	var written atomic.Int64
@@ -49,63 +49,63 @@ func (l load) run(s store) result {
 		}
 		found, err := s.get(ctx, fmt.Sprintf("%s-%d", l.prefix, 1+rand.IntN(l.keys)))
 		if err == nil && len(found) != l.valueBytes {
-			err = fmt.Errorf("a value of %d bytes instead of %d", len(found), l.valueBytes)
+			err = fmt.Errorf("got a value of %d bytes, expected %d", len(found), l.valueBytes)
 		}
 		return err
 	}
 	var (
-		lock      sync.Mutex
-		latencies []time.Duration
-		bad       int
-		firstBad  error
-		workers   sync.WaitGroup
+		lock       sync.Mutex
+		latencies  []time.Duration
+		failures   int
+		firstError error
+		workers    sync.WaitGroup
 	)
 	start := time.Now()
 	for range l.connections {
 		workers.Go(func() {
-			var own []time.Duration
+			var workerLatencies []time.Duration
 			var failed int
 			var failure error
-			for sent := time.Now(); sent.Sub(start) < l.length; {
+			for sent := time.Now(); sent.Sub(start) < l.duration; {
 				if err := request(); err != nil {
 					failed++
 					failure = err
 				}
-				answered := time.Now()
-				own = append(own, answered.Sub(sent))
-				sent = answered
+				finished := time.Now()
+				workerLatencies = append(workerLatencies, finished.Sub(sent))
+				sent = finished
 			}
 			lock.Lock()
 			defer lock.Unlock()
-			latencies = append(latencies, own...)
-			bad += failed
-			if firstBad == nil {
-				firstBad = failure
+			latencies = append(latencies, workerLatencies...)
+			failures += failed
+			if firstError == nil {
+				firstError = failure
 			}
 		})
 	}
 	workers.Wait()
-	took := time.Since(start)
-	if firstBad != nil {
-		fmt.Fprintln(os.Stderr, "a bad answer:", firstBad)
+	elapsed := time.Since(start)
+	if firstError != nil {
+		fmt.Fprintln(os.Stderr, "request failed:", firstError)
 	}
-	sorted := corrected(latencies, took*time.Duration(l.connections)/time.Duration(len(latencies)))
-	at := func(share float64) int64 { return sorted[int(share*float64(len(sorted)-1))].Microseconds() }
+	sorted := correctOmission(latencies, elapsed*time.Duration(l.connections)/time.Duration(len(latencies)))
+	quantile := func(q float64) int64 { return sorted[int(q*float64(len(sorted)-1))].Microseconds() }
 	return result{
-		Requests: len(latencies), DurationUs: took.Microseconds(), Bad: bad,
-		P50Us: at(0.5), P99Us: at(0.99), P999Us: at(0.999), Written: written.Load(),
+		Requests: len(latencies), DurationUs: elapsed.Microseconds(), Bad: failures,
+		P50Us: quantile(0.5), P99Us: quantile(0.99), P999Us: quantile(0.999), Written: written.Load(),
 	}
 }
 
-// Adds the latencies of requests that a closed loop did not send while it waited for a slow answer. wrk does
-// the same, so the quantiles of all systems can be compared.
-func corrected(latencies []time.Duration, usual time.Duration) []time.Duration {
+// Corrects for coordinated omission by adding the latencies of the requests that a closed loop did not send
+// while it waited for a slow response. wrk does the same, so quantiles are comparable across systems.
+func correctOmission(latencies []time.Duration, interval time.Duration) []time.Duration {
 	all := slices.Clone(latencies)
 	for _, latency := range latencies {
-		if latency <= 2*usual {
+		if latency <= 2*interval {
 			continue
 		}
-		for missed := latency - usual; missed > usual; missed -= usual {
+		for missed := latency - interval; missed > interval; missed -= interval {
 			all = append(all, missed)
 		}
 	}

@@ -1,11 +1,11 @@
-// Command generator puts load on DynamoKV and on the systems that it is compared with. Each gets it through the
-// client library that its users use. At the end it prints one line of JSON, like bench/workload.lua.
+// Command generator generates load for DynamoKV and the systems that it is compared with, using each system's
+// usual client library. It prints one line of JSON at the end, like bench/workload.lua.
 //
 //	generator SYSTEM ENDPOINT ready SECONDS
 //	generator SYSTEM ENDPOINT put|get PREFIX KEYS VALUE_BYTES CONNECTIONS SECONDS
 //
-// ready waits until the node takes a put. put writes new keys PREFIX-1, PREFIX-2, and so on. get reads random
-// keys of the first KEYS.
+// ready waits until the node accepts a put. put writes new keys PREFIX-1, PREFIX-2, and so on. get reads random
+// keys among the first KEYS.
 package main
 
 import (
@@ -18,7 +18,7 @@ import (
 	"time"
 )
 
-// A store is one node of a system. Each error counts as a bad answer.
+// A store is a client for one node of a system. Every error counts as a failed request.
 type store interface {
 	put(ctx context.Context, key string, value []byte) error
 	get(ctx context.Context, key string) ([]byte, error)
@@ -41,18 +41,18 @@ func main() {
 	}
 	open, known := systems[os.Args[1]]
 	if !known {
-		log.Fatalf("there is no system %s", os.Args[1])
+		log.Fatalf("unknown system %s", os.Args[1])
 	}
 	endpoint := os.Args[2]
 	if os.Args[3] == "ready" {
-		if err := waitUntilReady(open, endpoint, number(4)); err != nil {
-			log.Fatalf("%s does not take a put: %v", endpoint, err)
+		if err := waitUntilReady(open, endpoint, intArgument(4)); err != nil {
+			log.Fatalf("%s is not accepting writes: %v", endpoint, err)
 		}
 		return
 	}
 	l := load{
-		get: os.Args[3] == "get", prefix: os.Args[4], keys: number(5), valueBytes: number(6),
-		connections: number(7), length: time.Duration(number(8)) * time.Second,
+		get: os.Args[3] == "get", prefix: os.Args[4], keys: intArgument(5), valueBytes: intArgument(6),
+		connections: intArgument(7), duration: time.Duration(intArgument(8)) * time.Second,
 	}
 	s, err := open(endpoint, l.connections)
 	if err != nil {
@@ -71,9 +71,9 @@ func waitUntilReady(open func(string, int) (store, error), endpoint string, seco
 	for {
 		s, err := open(endpoint, 1)
 		if err == nil {
-			attempt, end := context.WithTimeout(ctx, 2*time.Second)
+			attempt, cancelAttempt := context.WithTimeout(ctx, 2*time.Second)
 			err = s.put(attempt, "ready", []byte("ready"))
-			end()
+			cancelAttempt()
 		}
 		if err == nil || ctx.Err() != nil {
 			return err
@@ -82,10 +82,10 @@ func waitUntilReady(open func(string, int) (store, error), endpoint string, seco
 	}
 }
 
-func number(argument int) int {
+func intArgument(argument int) int {
 	value, err := strconv.Atoi(os.Args[argument])
 	if err != nil || value < 1 {
-		log.Fatalf("%s is not a number above 0", os.Args[argument])
+		log.Fatalf("%s is not a positive integer", os.Args[argument])
 	}
 	return value
 }

@@ -15,10 +15,10 @@ type mongodb struct{ items *mongo.Collection }
 
 const replicaSet = "bench"
 
-// MongoDB's clients know all members, and send everything to the primary.
+// A MongoDB client connects to all members and sends every request to the primary.
 func openMongoDB(members string, connections int) (store, error) {
 	hosts := strings.Split(members, ",")
-	if err := formReplicaSet(hosts); err != nil {
+	if err := initiateReplicaSet(hosts); err != nil {
 		return nil, err
 	}
 	client, err := mongo.Connect(options.Client().SetHosts(hosts).SetReplicaSet(replicaSet).
@@ -30,9 +30,9 @@ func openMongoDB(members string, connections int) (store, error) {
 	return mongodb{client.Database("bench").Collection("items")}, nil
 }
 
-// The first one that connects makes one system of the members.
-func formReplicaSet(hosts []string) error {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+// The first generator to connect initiates the replica set.
+func initiateReplicaSet(hosts []string) error {
+	ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
 	defer cancel()
 	first, err := mongo.Connect(options.Client().SetHosts(hosts[:1]).SetDirect(true))
 	if err != nil {

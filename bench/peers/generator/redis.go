@@ -7,10 +7,10 @@ import (
 	"github.com/gomodule/redigo/redis"
 )
 
-// redisNode is a primary of Redis or Valkey.
+// redisNode is a client for a Redis or Valkey primary.
 type redisNode struct {
 	pool *redis.Pool
-	// Whether a put waits until two of three copies are on disk.
+	// Whether a put waits until the primary and one of its two replicas have synced it to disk.
 	synced bool
 }
 
@@ -28,13 +28,13 @@ func (s redisNode) put(_ context.Context, key string, value []byte) error {
 		_, err := connection.Do("SET", key, value)
 		return err
 	}
-	// Both commands go out together, so the second one costs no round trip of its own.
+	// The commands are pipelined, so WAITAOF adds no round trip.
 	if err := connection.Send("SET", key, value); err != nil {
 		return err
 	}
-	copies, err := redis.Ints(connection.Do("WAITAOF", 1, 1, patience.Milliseconds()))
-	if err == nil && (copies[0] < 1 || copies[1] < 1) {
-		err = fmt.Errorf("on disk at %d primary and %d replicas", copies[0], copies[1])
+	acks, err := redis.Ints(connection.Do("WAITAOF", 1, 1, requestTimeout.Milliseconds()))
+	if err == nil && (acks[0] < 1 || acks[1] < 1) {
+		err = fmt.Errorf("write was synced on only %d primary and %d replicas", acks[0], acks[1])
 	}
 	return err
 }

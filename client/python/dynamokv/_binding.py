@@ -8,27 +8,27 @@ from typing import Any
 
 from ._error import DynamoError
 
-_READ_EVERY = 60.0
+_PASSWORD_REFRESH_SECONDS = 60.0
 
 
 def find_binding(name: str | None) -> dict[str, Any]:
-    """What DynamoClient needs: from a service binding (servicebinding.io), or else from the variables DYNAMOKV_..."""
+    """Returns DynamoClient arguments from a service binding (servicebinding.io), or else from DYNAMOKV_* variables."""
     root = os.environ.get("SERVICE_BINDING_ROOT")
     try:
-        folders = sorted(Path(root).iterdir()) if root else []
+        directories = sorted(Path(root).iterdir()) if root else []
     except OSError as error:
         raise DynamoError(f"cannot read the bindings in {root}: {error}", "invalid_argument") from error
-    ours = [folder for folder in folders if _file(folder, "type") == "dynamokv" and name in (None, folder.name)]
-    if len(ours) > 1:
-        names = ", ".join(folder.name for folder in ours)
-        raise DynamoError(f"{root} has several clusters: name one of {names}", "invalid_argument")
-    if ours:
-        return _bound(ours[0])
+    matches = [path for path in directories if _read_field(path, "type") == "dynamokv" and name in (None, path.name)]
+    if len(matches) > 1:
+        names = ", ".join(path.name for path in matches)
+        raise DynamoError(f"{root} has several DynamoKV bindings; specify one of {names}", "invalid_argument")
+    if matches:
+        return _read_binding(matches[0])
     if name is not None:
-        raise DynamoError(f"there is no binding {name} for a DynamoKV cluster in {root}", "invalid_argument")
+        raise DynamoError(f"no DynamoKV binding named {name} in {root}", "invalid_argument")
     endpoints = os.environ.get("DYNAMOKV_ENDPOINTS")
     if not endpoints:
-        message = "there is neither a service binding for DynamoKV, nor the variable DYNAMOKV_ENDPOINTS"
+        message = "no DynamoKV service binding found, and DYNAMOKV_ENDPOINTS is not set"
         raise DynamoError(message, "invalid_argument")
     return {
         "endpoints": [endpoint.strip() for endpoint in endpoints.split(",")],
@@ -38,37 +38,37 @@ def find_binding(name: str | None) -> dict[str, Any]:
     }
 
 
-def _bound(folder: Path) -> dict[str, Any]:
-    uri = _file(folder, "uri")
+def _read_binding(directory: Path) -> dict[str, Any]:
+    uri = _read_field(directory, "uri")
     if uri is None:
-        raise DynamoError(f"{folder} has no file uri", "invalid_argument")
-    authority = folder / "ca.crt"
+        raise DynamoError(f"the binding {directory} has no uri file", "invalid_argument")
+    ca_file = directory / "ca.crt"
     return {
         "endpoints": [uri],
-        "ca_file": str(authority) if authority.exists() else None,
-        "user": _file(folder, "username"),
-        "password": _reread(folder),
+        "ca_file": str(ca_file) if ca_file.exists() else None,
+        "user": _read_field(directory, "username"),
+        "password": _password_reader(directory),
     }
 
 
-def _reread(folder: Path) -> Callable[[], str]:
-    """Passwords are replaced while programs run, and the old one is good for a day more."""
+def _password_reader(directory: Path) -> Callable[[], str]:
+    """Rereads the password periodically to pick up rotations. The previous password stays valid for a day."""
     password = ""
     read_at = float("-inf")
 
     def current() -> str:
         nonlocal password, read_at
-        if time.monotonic() - read_at >= _READ_EVERY:
+        if time.monotonic() - read_at >= _PASSWORD_REFRESH_SECONDS:
             read_at = time.monotonic()
-            # While the files are replaced, one may be missing for a moment.
-            password = _file(folder, "password") or password
+            # The file may be missing briefly while the binding is being updated.
+            password = _read_field(directory, "password") or password
         return password
 
     return current
 
 
-def _file(folder: Path, name: str) -> str | None:
+def _read_field(directory: Path, name: str) -> str | None:
     try:
-        return (folder / name).read_text().strip()
+        return (directory / name).read_text().strip()
     except OSError:
         return None

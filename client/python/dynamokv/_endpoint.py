@@ -13,62 +13,62 @@ from ._error import DynamoError
 
 
 @dataclass(frozen=True)
-class Answer:
+class Response:
     status: int
     headers: http.client.HTTPMessage
     body: bytes
 
 
 class Endpoint:
-    """One address, with the connections to it that nobody uses at the moment."""
+    """A server address with its pool of idle connections and its backoff state."""
 
-    def __init__(self, address: str, trust: ssl.SSLContext | None) -> None:
+    def __init__(self, address: str, tls_context: ssl.SSLContext | None) -> None:
         url = urlsplit(address if "://" in address else f"http://{address}")
         if url.scheme not in ("http", "https") or not url.hostname or url.query or url.username:
-            raise DynamoError(f"write an endpoint as http://host:port, not {address!r}", "invalid_argument")
+            raise DynamoError(f"invalid endpoint {address!r}: expected http://host:port", "invalid_argument")
         self._address = address
-        self._is_secure, self._trust = url.scheme == "https", trust
+        self._is_secure, self._tls_context = url.scheme == "https", tls_context
         self._host, self._port, self._path = url.hostname, url.port, url.path.rstrip("/")
         self._idle: dict[int, list[http.client.HTTPConnection]] = {}
         self.failures = 0
-        self.rests_until = 0.0
+        self.backoff_until = 0.0
 
-    def ask(self, method: str, path: str, headers: Mapping[str, str], body: bytes | None,
-            timeout: float) -> Answer:
-        """Raises DynamoError if the answer is an error, or if there is none."""
+    def request(self, method: str, path: str, headers: Mapping[str, str], body: bytes | None,
+                timeout: float) -> Response:
+        """Raises DynamoError if there is no response or the response is an error."""
         try:
-            answer = self._exchange(method, self._path + path, headers, body, time.monotonic() + timeout)
+            response = self._round_trip(method, self._path + path, headers, body, time.monotonic() + timeout)
         except DynamoError:
-            # Mostly the idle connections are dead too: after a restart, or if a firewall has forgotten them.
-            self.hang_up()
-            self._rest()
+            # The idle connections are probably dead too, for example after a restart or a firewall timeout.
+            self.close_idle()
+            self._back_off()
             raise
         self.failures = 0
-        if answer.status == (200 if method in ("GET", "POST") else 204):
-            return answer
-        error = self._error_of(answer)
+        if response.status == (200 if method in ("GET", "POST") else 204):
+            return response
+        error = self._parse_error(response)
         if error.code == "no_ring":
-            self._rest()
+            self._back_off()
         raise error
 
-    def hang_up(self) -> None:
+    def close_idle(self) -> None:
         while (connection := self._take_idle()) is not None:
             connection.close()
 
-    def _rest(self) -> None:
+    def _back_off(self) -> None:
         self.failures += 1
-        self.rests_until = time.monotonic() + min(10, 0.1 * 2 ** min(self.failures, 10))
+        self.backoff_until = time.monotonic() + min(10, 0.1 * 2 ** min(self.failures, 10))
 
     def _take_idle(self) -> http.client.HTTPConnection | None:
         try:
-            # If a forked process used its parent's connections, each would read the other's answers.
+            # Pools are per process, because a forked child sharing a connection could read its parent's responses.
             return self._idle.setdefault(os.getpid(), []).pop()
         except IndexError:
             return None
 
     def _connect(self, timeout: float) -> http.client.HTTPConnection:
         connection = (
-            http.client.HTTPSConnection(self._host, self._port, timeout=timeout, context=self._trust)
+            http.client.HTTPSConnection(self._host, self._port, timeout=timeout, context=self._tls_context)
             if self._is_secure else http.client.HTTPConnection(self._host, self._port, timeout=timeout)
         )
         try:
@@ -78,49 +78,49 @@ class Endpoint:
             raise DynamoError(f"cannot connect to {self._address}: {error}", code, retriable=True) from error
         return connection
 
-    def _exchange(self, method: str, path: str, headers: Mapping[str, str], body: bytes | None,
-                  ends: float) -> Answer:
-        connection = self._take_idle() or self._connect(max(0.001, ends - time.monotonic()))
+    def _round_trip(self, method: str, path: str, headers: Mapping[str, str], body: bytes | None,
+                    deadline: float) -> Response:
+        connection = self._take_idle() or self._connect(max(0.001, deadline - time.monotonic()))
         socket = connection.sock
-        is_whole = False
+        is_complete = False
         try:
-            socket.settimeout(max(0.001, ends - time.monotonic()))
+            socket.settimeout(max(0.001, deadline - time.monotonic()))
             try:
                 connection.request(method, path, body, headers)
             except (BrokenPipeError, ConnectionResetError):
-                pass  # The node may have refused the request before the body had left. Its answer says why.
+                pass  # The node may have rejected the request before reading the body, so read its response.
             response = connection.getresponse()
-            pieces = []
+            chunks = []
             while not response.isclosed():
-                socket.settimeout(max(0.001, ends - time.monotonic()))
-                pieces.append(response.read(65536))
+                socket.settimeout(max(0.001, deadline - time.monotonic()))
+                chunks.append(response.read(65536))
             if response.length:
-                raise ConnectionResetError("the answer was cut short")
-            is_whole = True
+                raise ConnectionResetError("the response was truncated")
+            is_complete = True
         except (OSError, http.client.HTTPException) as error:
             code = "timeout" if isinstance(error, TimeoutError) else "connection_lost"
-            message = f"{self._address} did not answer: {error!r}"
+            message = f"no response from {self._address}: {error!r}"
             raise DynamoError(message, code, maybe_applied=True, retriable=True) from error
         finally:
-            if not is_whole:
+            if not is_complete:
                 connection.close()
         if connection.sock is not None:
             self._idle.setdefault(os.getpid(), []).append(connection)
-        return Answer(response.status, response.headers, b"".join(pieces))
+        return Response(response.status, response.headers, b"".join(chunks))
 
-    def _error_of(self, answer: Answer) -> DynamoError:
-        status, headers = answer.status, answer.headers
+    def _parse_error(self, response: Response) -> DynamoError:
+        status, headers = response.status, response.headers
         try:
-            fields = json.loads(answer.body)["error"]
+            fields = json.loads(response.body)["error"]
             message, code = str(fields["message"]), str(fields["code"])
             maybe_applied = bool(fields.get("maybeApplied", False))
         except (ValueError, LookupError, TypeError):
-            message = f"{self._address} answered {status} without an explanation: is it a DynamoKV node?"
+            message = f"{self._address} returned status {status} without an error body; is it a DynamoKV node?"
             code = "server_error" if status >= 500 else "invalid_response"
-            # A proxy may have sent it after the node took the write.
+            # A proxy may have returned this error after the node applied the write.
             maybe_applied = status >= 500
-        wait = headers.get("Retry-After", "")
-        retry_after = float(wait) if wait.isdecimal() else 0
+        header = headers.get("Retry-After", "")
+        retry_after = float(header) if header.isdecimal() else 0
         retriable = status == 429 or status >= 500
         context = headers.get("X-Dynamo-Context")
         return DynamoError(message, code, status, maybe_applied, retriable, retry_after, context=context)

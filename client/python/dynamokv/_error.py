@@ -5,22 +5,22 @@ from dataclasses import dataclass
 
 @dataclass(eq=False)
 class DynamoError(Exception):
-    """Programs use `code`, people read the message."""
+    """A failed call. Match on `code`; `message` is for humans and may change."""
 
     message: str
     code: str
     status: int | None = None
-    """Of the last answer. None if no answer came."""
+    """The HTTP status of the last response, or None if there was none."""
     maybe_applied: bool = False
-    """Whether the write may have happened all the same, in any attempt."""
+    """Whether any attempt of the write may have been applied despite the error."""
     retriable: bool = False
     """Whether the same call may succeed later."""
     retry_after: float = 0
-    """Seconds that the node asks to wait."""
+    """The delay in seconds from the Retry-After header."""
     request_id: str = ""
-    """The nodes' logs have it."""
+    """Identifies the request in the nodes' logs."""
     context: str | None = None
-    """If given, a put with it also replaces what the failed write may have left."""
+    """If set, a put with this context also replaces the value that the failed write may have stored."""
 
     def __str__(self) -> str:
         return f"{self.code}: {self.message}"

@@ -6,14 +6,14 @@ from urllib.parse import quote, unquote_to_bytes
 from ._error import DynamoError
 
 Name: TypeAlias = str | bytes
-"""A bucket or a key. Text means its UTF-8 bytes."""
+"""A bucket name or key. A str is encoded as UTF-8."""
 
 
-def path_of(bucket: Name, key: Name) -> str:
-    return f"/v1/kv/{segment_of(bucket, 'bucket')}/{segment_of(key, 'key')}"
+def key_path(bucket: Name, key: Name) -> str:
+    return f"/v1/kv/{encode_segment(bucket, 'bucket')}/{encode_segment(key, 'key')}"
 
 
-def name_of(escaped: str) -> Name:
+def decode_name(escaped: str) -> Name:
     name = unquote_to_bytes(escaped)
     try:
         return name.decode()
@@ -21,12 +21,12 @@ def name_of(escaped: str) -> Name:
         return name
 
 
-def segment_of(name: Name, what: str) -> str:
-    """Escapes each byte that may mean something else in a path. Programs on the way resolve `.` and `..`."""
+def encode_segment(name: Name, label: str) -> str:
+    """Percent-encodes a path segment, including `.` and `..`, which proxies would otherwise resolve."""
     try:
         escaped = quote(name if isinstance(name, bytes) else name.encode(), safe="")
     except UnicodeEncodeError as error:
-        raise DynamoError(f"the {what} is not well-formed text", "invalid_argument") from error
+        raise DynamoError(f"the {label} is not valid Unicode", "invalid_argument") from error
     if escaped == "":
-        raise DynamoError(f"the {what} is empty", "invalid_argument")
+        raise DynamoError(f"the {label} is empty", "invalid_argument")
     return escaped.replace(".", "%2E") if escaped in (".", "..") else escaped

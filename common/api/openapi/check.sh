@@ -1,7 +1,7 @@
 #!/bin/sh
-# Do programs of others understand the OpenAPI documents? A linter must accept both, and a client that is generated from
-# what a node serves must put and get a key. Run `make build` first. Needs npm, Python 3.10 or newer with pip, and
-# package registries. The last line has the counts.
+# Checks the OpenAPI documents with third-party tools: both must pass a linter, and a client generated from the
+# document that a node serves must be able to put and get a key. Run `make build` first. Requires npm, Python 3.10
+# or newer with pip, and access to package registries. The last line reports the number of passed and failed checks.
 set -eu
 cd "$(dirname "$0")/../../.."
 work=$(mktemp -d)

@@ -38,7 +38,7 @@ export class VolatileDisks {
       LD_PRELOAD: this.#library,
       POWER_LOSS_ROOT: this.#root,
       POWER_LOSS_SHADOW: this.#shadow,
-      POWER_LOSS_FORGET: ignoredSuffix,
+      POWER_LOSS_IGNORE_SUFFIX: ignoredSuffix,
       // Syncs through io_uring would bypass the shim.
       UV_USE_IO_URING: "0",
     };

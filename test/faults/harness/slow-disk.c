@@ -1,8 +1,8 @@
 /*
- * A disk with slow syncs, for LD_PRELOAD. Before each fsync and fdatasync of a file below SLOW_DISK_ROOT, the
- * calling thread sleeps. The file SLOW_DISK_CONTROL contains the number of milliseconds. It is read before
- * each sync, so a running process can be slowed down and released again. Without this file, or without a
- * number in it, there is no delay.
+ * An LD_PRELOAD library that simulates slow syncs. The calling thread sleeps before each fsync or fdatasync
+ * of a file under SLOW_DISK_ROOT. The delay in milliseconds is read from the file SLOW_DISK_CONTROL before
+ * every sync, so it can be changed while the process runs. If that file is missing or does not contain a
+ * number, there is no delay.
  */
 #define _GNU_SOURCE
 #include <dlfcn.h>
@@ -17,7 +17,7 @@
 
 typedef int (*sync_function)(int);
 
-static int is_below_root(int fd) {
+static int is_under_root(int fd) {
   const char *root = getenv("SLOW_DISK_ROOT");
   char link[64], path[PATH_MAX] = "";
   snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
@@ -35,12 +35,12 @@ static long delay_ms(void) {
   return length > 0 ? atol(text) : 0;
 }
 
-static int synced(const char *name, int fd) {
-  long ms = is_below_root(fd) ? delay_ms() : 0;
-  struct timespec left = {ms / 1000, (ms % 1000) * 1000000};
-  while (ms > 0 && nanosleep(&left, &left) != 0 && errno == EINTR) continue;
+static int delayed_sync(const char *name, int fd) {
+  long ms = is_under_root(fd) ? delay_ms() : 0;
+  struct timespec remaining = {ms / 1000, (ms % 1000) * 1000000};
+  while (ms > 0 && nanosleep(&remaining, &remaining) != 0 && errno == EINTR) continue;
   return ((sync_function)dlsym(RTLD_NEXT, name))(fd);
 }
 
-int fsync(int fd) { return synced("fsync", fd); }
-int fdatasync(int fd) { return synced("fdatasync", fd); }
+int fsync(int fd) { return delayed_sync("fsync", fd); }
+int fdatasync(int fd) { return delayed_sync("fdatasync", fd); }

@@ -1,15 +1,15 @@
 #!/usr/bin/env bash
-# build-image.sh NAME:TAG: builds the project's Dockerfile as localhost/NAME:TAG, on a substitute for its base
-# image. Needs what build.sh made, but no cluster.
+# build-image.sh NAME:TAG: builds the project's Dockerfile as localhost/NAME:TAG, using the locally built base
+# image. Requires build.sh to have run, but no cluster.
 source "$(dirname "$0")/settings.sh"
 
 image=localhost/$1
 read -r -d '' -a options < <(build_options) || true
 
-say "building $image"
+info "building $image"
 log=$(mktemp)
 trap 'rm -f "$log"' EXIT
 buildah bud --layers "${options[@]}" -t "$image" "$PROJECT" >"$log" 2>&1 || {
   cat "$log" >&2
-  fail "$image could not be built"
+  fail "failed to build $image"
 }

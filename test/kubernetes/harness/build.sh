@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# Fetches what the other scripts run, once for each machine: Kubernetes and its companions from
-# conda-forge, and the base image of the project's image. It takes about two minutes. A second run finds
-# everything and ends at once. `build.sh --skaffold` also builds skaffold, from Go modules.
+# Installs the dependencies of the harness: Kubernetes and related programs from conda-forge, and a base image for
+# the project's image. The first run on a machine takes about two minutes, and later runs skip what is already
+# there. `build.sh --skaffold` also builds skaffold from Go modules.
 source "$(dirname "$0")/settings.sh"
 
-# Kubernetes 1.34 is the last that runs on version 1 of control groups by default.
+# Kubernetes 1.34 is the last release that supports cgroup v1 by default.
 PROGRAMS=(kubernetes-{server,node,client}=1.34.3 etcd=3.4.16 coredns=1.8.4 kubernetes-helm=3.19.0 crane=0.21.6)
 SKAFFOLD=v2.24.0
 NODE=24
@@ -13,17 +13,17 @@ mkdir -p "$BIN"
 
 fetch_programs() {
   [ -x "$PROGRAM_DIR/bin/kubelet" ] && return
-  command -v micromamba >/dev/null || fail "this needs micromamba, which installs programs of conda-forge (https://mamba.readthedocs.io)"
-  say "installing ${PROGRAMS[*]}"
+  command -v micromamba >/dev/null || fail "micromamba is required to install programs from conda-forge (https://mamba.readthedocs.io)"
+  info "installing ${PROGRAMS[*]}"
   micromamba create -y -q -p "$PROGRAM_DIR" -c conda-forge "${PROGRAMS[@]}" >/dev/null
 }
 
-# Its go.mod pins dependencies with replace lines. They count only in the main module, so they are repeated
-# there.
+# Skaffold's go.mod pins dependencies with replace directives. Go honors those only in the main module, so they are
+# copied into the scratch module.
 build_skaffold() {
   [ -x "$BIN/skaffold" ] && return
   local module=github.com/GoogleContainerTools/skaffold/v2 scratch mod line
-  say "building skaffold $SKAFFOLD (three minutes)"
+  info "building skaffold $SKAFFOLD (three minutes)"
   scratch=$(mktemp -d)
   (
     cd "$scratch"
@@ -52,11 +52,11 @@ build_pause_image() {
   rm -rf "$scratch"
 }
 
-# A substitute for the official Node.js image, made of Debian's packages and the Node.js that tools/node pins, so
-# that no image registry is needed.
+# Builds an equivalent of the official Node.js image from Debian packages and the Node.js version pinned in
+# tools/node, so that no image registry is needed.
 build_node_image() {
   has_image localhost/node:$NODE-bookworm-slim && return
-  say "building a substitute for node:$NODE-bookworm-slim"
+  info "building a substitute for node:$NODE-bookworm-slim"
   local scratch cpu
   scratch=$(mktemp -d)
   cpu=$(node -p process.arch)

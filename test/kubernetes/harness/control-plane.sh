@@ -1,6 +1,6 @@
 # shellcheck shell=bash
-# Makes certificates, and starts etcd, API server, controllers and scheduler. Then it starts what a cluster
-# offers its pods: DNS, services, volumes. Sourced by up.sh.
+# Generates certificates and starts the control plane (etcd, API server, controller manager and scheduler), then the
+# cluster services: DNS, kube-proxy and the volume provisioner. Sourced by up.sh.
 
 # certificate NAME SUBJECT [ALTERNATIVE-NAMES]
 certificate() {
@@ -11,7 +11,7 @@ certificate() {
     -out "$DIR/pki/$1.crt" 2>/dev/null
 }
 
-# kubeconfig NAME: writes how the owner of that certificate reaches the API server.
+# kubeconfig NAME: writes a kubeconfig that authenticates with the certificate NAME.
 kubeconfig() {
   cat >"$DIR/conf/$1.kubeconfig" <<END
 apiVersion: v1
@@ -23,16 +23,16 @@ current-context: harness
 END
 }
 
-make_authority() {
+make_ca() {
   [ -f "$DIR/pki/ca.crt" ] && return
   openssl req -x509 -newkey rsa:2048 -nodes -keyout "$DIR/pki/ca.key" -subj /CN=harness -days 3650 -out "$DIR/pki/ca.crt" 2>/dev/null
   openssl genrsa -out "$DIR/pki/accounts.key" 2048 2>/dev/null
 }
 
-# One bridge carries every pod and the addresses of the hosts. It gets a fixed hardware address. By default, a
-# bridge takes the lowest address of its ports, which changes as pods come and go. The others then lose DNS
-# and services until they ask for the address again, for up to a minute. The network plugin gives the bridge a
-# hardware address only if it also sets the bridge's IP address.
+# A single bridge carries all pod and host addresses. Its MAC address is fixed because a bridge otherwise uses the
+# lowest address of its ports, which changes as pods come and go. The remaining pods would then lose DNS and
+# services for up to a minute, until their ARP entries expire. The CNI plugin sets the MAC address only if it also
+# assigns the bridge's IP address.
 make_network() {
   if ! ip link show $BRIDGE >/dev/null 2>&1; then
     ip link add $BRIDGE address 0a:58:0a:f4:00:01 type bridge
@@ -53,11 +53,11 @@ END
 
 start_control_plane() {
   local pki=$DIR/pki etcd=http://127.0.0.1:$ETCD_PORT peers=http://127.0.0.1:$((ETCD_PORT + 1))
-  make_authority
+  make_ca
   certificate apiserver /CN=kube-apiserver "DNS:kubernetes,DNS:kubernetes.default,DNS:kubernetes.default.svc,DNS:localhost,IP:127.0.0.1,IP:$HOST_NETWORK.1,IP:10.96.0.1"
   certificate admin /O=system:masters/CN=admin
   kubeconfig admin
-  # Nothing in etcd survives the harness, so it need not wait for the disk.
+  # The data in etcd is disposable, so skip fsync.
   start etcd etcd --data-dir "$DIR/etcd" --unsafe-no-fsync --log-level warn \
     --listen-client-urls "$etcd" --advertise-client-urls "$etcd" \
     --listen-peer-urls "$peers" --initial-advertise-peer-urls "$peers" --initial-cluster "default=$peers"
@@ -70,7 +70,7 @@ start_control_plane() {
     --kubelet-client-certificate="$pki/admin.crt" --kubelet-client-key="$pki/admin.key" \
     --kubelet-certificate-authority="$pki/ca.crt" --kubelet-preferred-address-types=InternalIP
   wait_until 90 "the API server" kubectl get --raw /readyz
-  # A host counts as lost after 10 seconds, a fifth of the default, because tests wait for it.
+  # Tests wait for hosts to be marked NotReady, so shorten the grace period to 10 seconds, a fifth of the default.
   start kube-controller-manager kube-controller-manager --kubeconfig="$KUBECONFIG" --root-ca-file="$pki/ca.crt" \
     --service-account-private-key-file="$pki/accounts.key" --use-service-account-credentials=true \
     --leader-elect=false --node-monitor-grace-period=10s --node-monitor-period=1s
@@ -102,7 +102,7 @@ END
   start registry crane registry serve --address="$REGISTRY"
   printf '[[registry]]\nlocation = "%s"\ninsecure = true\n' $REGISTRY >"$DIR/conf/registries.conf"
   start coredns coredns -conf "$DIR/conf/Corefile"
-  # If kube-proxy fails to write its rules, it tries again after the sync period. By default that is 30 s.
+  # kube-proxy retries a failed rule update only after the sync period, which defaults to 30 s.
   start kube-proxy kube-proxy --kubeconfig="$KUBECONFIG" --hostname-override="${HOSTS[0]}" --proxy-mode=iptables \
     --cluster-cidr=$POD_NETWORK --conntrack-max-per-core=0 --iptables-sync-period=5s
 }

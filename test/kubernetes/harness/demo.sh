@@ -1,15 +1,15 @@
 #!/usr/bin/env bash
-# From nothing to a DynamoCluster that serves, on a throwaway Kubernetes on this machine. It is left running,
-# and the script prints commands to try next. down.sh removes it.
+# Starts a disposable Kubernetes cluster on this machine, installs the operator and a DynamoCluster, and prints
+# commands to try. Everything keeps running until down.sh removes it.
 source "$(dirname "$0")/settings.sh"
 "$HARNESS/build.sh"
 "$HARNESS/build-image.sh" dynamokv:demo
 "$HARNESS/up.sh"
 "$HARNESS/image.sh" dynamokv:demo
-say "installing the operator"
+info "installing the operator"
 helm upgrade --install dynamokv "$PROJECT/charts/dynamokv" --namespace dynamokv --create-namespace \
   --set image.repository=localhost/dynamokv --set-string image.tag=demo --wait --timeout 120s >/dev/null
-say "making a cluster"
+info "creating a cluster"
 kubectl apply --namespace dynamokv -f "$PROJECT/examples/cluster.yaml" >/dev/null
 kubectl --namespace dynamokv wait dyn/demo --for=condition=Ready --timeout=180s >/dev/null
 kubectl --namespace dynamokv get dyn
@@ -21,7 +21,7 @@ Try:
   kubectl -n dynamokv exec demo-1 -- dynamokv get greetings first
   kubectl -n dynamokv scale dyn demo --replicas=5 && kubectl -n dynamokv get dyn --watch
   kubectl -n dynamokv delete pod demo-2 && kubectl -n dynamokv get dyn --watch
-  $HARNESS/fault.sh kill host-b   # a host dies; fault.sh start host-b brings it back
+  $HARNESS/fault.sh kill host-b   # crashes a host; fault.sh start host-b restarts it
 
-make demo-down removes all of it.
+Run make demo-down to remove everything.
 END

@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
-# Stops what up.sh started, with its pods, and deletes its state. What build.sh made stays. It also removes
-# what is left of a harness that was not stopped in order, as after a reboot.
+# Stops the cluster that up.sh started, including its pods, and deletes its state. Also cleans up after a harness
+# that was not shut down cleanly, for example after a reboot. The output of build.sh is preserved.
 source "$(dirname "$0")/settings.sh"
 require_root
 
-# Kills processes that no list names. The runtime keeps a process for each pod, which outlives the runtime. If
-# the list of a harness's processes was deleted, they still hold their ports. All of them were started with files
-# of ours, and run programs of the harness or of the runtime.
-kill_left() {
+# Kills processes that have no PID file: containerd's per-pod shims, which outlive it, and programs whose PID files
+# were deleted but which still hold their ports. A process matches if it runs a harness or containerd binary and its
+# command line refers to this harness's directory.
+kill_orphans() {
   local process program
   for process in /proc/[0-9]*; do
     program=$(readlink "$process/exe") || continue
@@ -21,12 +21,12 @@ kill_left() {
   done
 }
 
-end "${HOSTS[@]/#/kubelet-}" kube-proxy kube-scheduler kube-controller-manager storage coredns registry kube-apiserver etcd
+kill_programs "${HOSTS[@]/#/kubelet-}" kube-proxy kube-scheduler kube-controller-manager storage coredns registry kube-apiserver etcd
 for host in "${HOSTS[@]}"; do kill_pods "$host"; done
-end "${HOSTS[@]/#/containerd-}"
-kill_left
+kill_programs "${HOSTS[@]/#/containerd-}"
+kill_orphans
 awk -v dir="$DIR/" 'index($2, dir) == 1 {print $2}' /proc/mounts | sort -r | xargs -r umount -l
-for host in "${HOSTS[@]}"; do find /sys/fs/cgroup/*/"$(group_of "$host")" -depth -type d -exec rmdir {} + 2>/dev/null || true; done
+for host in "${HOSTS[@]}"; do find /sys/fs/cgroup/*/"$(cgroup_of "$host")" -depth -type d -exec rmdir {} + 2>/dev/null || true; done
 ip link del $BRIDGE 2>/dev/null || true
 iptables-save | sed -E '/KUBE-|CNI-/d' | iptables-restore
 rm -rf "${DIR:?}"

@@ -1,47 +1,47 @@
 # shellcheck shell=bash
-# A host: a kubelet and a containerd with their own directories, control groups and address. Sourced by up.sh.
+# Starts hosts. Each is a kubelet and a containerd with its own directories, cgroups and address. Sourced by up.sh.
 
 # start_host HOST NUMBER
 start_host() {
-  local host=$1 number=$2 at=$DIR/hosts/$1
-  mkdir -p "$at"
+  local host=$1 number=$2 host_dir=$DIR/hosts/$1
+  mkdir -p "$host_dir"
   certificate "$host" "/O=system:nodes/CN=system:node:$host" "DNS:$host,IP:$HOST_NETWORK.$number"
   kubeconfig "$host"
-  containerd_config "$host" >"$at/containerd.toml"
-  kubelet_config "$host" "$number" >"$at/kubelet.yaml"
-  make_control_groups "$(group_of "$host")"
-  if ! runs "containerd-$host"; then
-    start "containerd-$host" containerd --config "$at/containerd.toml"
+  containerd_config "$host" >"$host_dir/containerd.toml"
+  kubelet_config "$host" "$number" >"$host_dir/kubelet.yaml"
+  make_cgroups "$(cgroup_of "$host")"
+  if ! is_running "containerd-$host"; then
+    start "containerd-$host" containerd --config "$host_dir/containerd.toml"
     wait_until 30 "containerd of $host" on_host "$host" version
     on_host "$host" images import "$BUILT/pause.tar" >/dev/null
   fi
 }
 
-# is_host_ready HOST NUMBER: starts its kubelet if none runs, as an init system does. A kubelet ends at once if
-# containerd does not answer all its questions yet.
+# is_host_ready HOST NUMBER: also restarts the kubelet if it is not running, as an init system would, because a
+# kubelet exits immediately if containerd is not fully ready.
 is_host_ready() {
-  local at=$DIR/hosts/$1
-  start "kubelet-$1" kubelet --config="$at/kubelet.yaml" --kubeconfig="$DIR/conf/$1.kubeconfig" \
-    --root-dir="$at/kubelet" --hostname-override="$1" --node-ip=$HOST_NETWORK."$2" \
+  local host_dir=$DIR/hosts/$1
+  start "kubelet-$1" kubelet --config="$host_dir/kubelet.yaml" --kubeconfig="$DIR/conf/$1.kubeconfig" \
+    --root-dir="$host_dir/kubelet" --hostname-override="$1" --node-ip=$HOST_NETWORK."$2" \
     --node-labels="topology.kubernetes.io/zone=zone-${1#host-}"
   kubectl get node "$1" -o jsonpath='{.status.conditions[?(@.type=="Ready")].status}' | grep -q True
 }
 
 containerd_config() {
-  local at=$DIR/hosts/$1
+  local host_dir=$DIR/hosts/$1
   cat <<END
 version = 2
-root = "$at/root"
-state = "$at/state"
+root = "$host_dir/root"
+state = "$host_dir/state"
 oom_score = 0
 [grpc]
   address = "$(socket_of "$1")"
 [plugins."io.containerd.grpc.v1.cri"]
   sandbox_image = "localhost/pause:1"
   disable_apparmor = true
-  # Inside a container root may lack the right to lower this score.
+  # Inside a container, root may not be permitted to lower the OOM score.
   restrict_oom_score_adj = true
-  # Here too, so that harnesses do not remove each other's networks.
+  # Prevents harnesses from removing each other's network namespaces.
   netns_mounts_under_state_dir = true
   stream_server_address = "127.0.0.1"
   [plugins."io.containerd.grpc.v1.cri".cni]
@@ -65,17 +65,17 @@ healthzBindAddress: 127.0.0.1
 healthzPort: $((10350 + number))
 containerRuntimeEndpoint: unix://$(socket_of "$host")
 podLogsDir: $DIR/hosts/$host/pod-logs
-cgroupRoot: /$(group_of "$host")
+cgroupRoot: /$(cgroup_of "$host")
 cgroupDriver: cgroupfs
 failCgroupV1: false
 failSwapOn: false
 featureGates: {KubeletSeparateDiskGC: false, KubeletCrashLoopBackOffMax: true}
-# Containers that tests kill come back at once, however often.
+# Restart containers immediately, no matter how often a test kills them.
 crashLoopBackOff: {maxContainerRestartPeriod: 1s}
 evictionHard: {memory.available: "0%", nodefs.available: "0%", imagefs.available: "0%"}
 imageGCHighThresholdPercent: 100
 nodeStatusUpdateFrequency: 4s
-# A host says every two seconds that it lives.
+# The kubelet renews its lease every quarter of this duration.
 nodeLeaseDurationSeconds: 8
 tlsCertFile: $DIR/pki/$host.crt
 tlsPrivateKeyFile: $DIR/pki/$host.key
@@ -87,12 +87,12 @@ resolvConf: ""
 END
 }
 
-# make_control_groups GROUP
-make_control_groups() {
+# make_cgroups GROUP
+make_cgroups() {
   local group file
   for group in /sys/fs/cgroup/*/; do mkdir -p "$group$1"; done
-  # On a busy machine, all of a host's pods together count as one process, unless they get more weight.
+  # With the default weight, all of a host's pods together get the CPU share of a single process.
   echo 8192 >"/sys/fs/cgroup/cpu/$1/cpu.shares"
-  # A new group has no CPUs and no memory.
+  # A new cpuset has no CPUs or memory nodes assigned.
   for file in cpus mems; do cat "/sys/fs/cgroup/cpuset/cpuset.$file" >"/sys/fs/cgroup/cpuset/$1/cpuset.$file"; done
 }

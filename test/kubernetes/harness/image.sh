@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# image.sh NAME:TAG [MORE-TAGS…]: puts the image that build-image.sh has built on every host, as
-# localhost/NAME:TAG. Each further tag gives the same image one more name: localhost/NAME:MORE-TAG.
+# image.sh NAME:TAG [EXTRA-TAG…]: loads the image built by build-image.sh onto every host as localhost/NAME:TAG, and
+# also tags it as localhost/NAME:EXTRA-TAG.
 source "$(dirname "$0")/settings.sh"
 
 image=localhost/$1

@@ -1,4 +1,4 @@
-/* The process that holds a pod's namespaces: it sleeps until it is told to stop, and buries orphans. */
+/* The pause container: holds a pod's namespaces and reaps zombie processes until it is terminated. */
 #include <signal.h>
 #include <stdlib.h>
 #include <sys/wait.h>
@@ -9,7 +9,7 @@ static void stop(int signal) {
   _exit(0);
 }
 
-static void bury(int signal) {
+static void reap(int signal) {
   (void)signal;
   while (waitpid(-1, NULL, WNOHANG) > 0) continue;
 }
@@ -17,6 +17,6 @@ static void bury(int signal) {
 int main(void) {
   signal(SIGTERM, stop);
   signal(SIGINT, stop);
-  signal(SIGCHLD, bury);
+  signal(SIGCHLD, reap);
   for (;;) pause();
 }

@@ -1,100 +1,97 @@
 # shellcheck shell=bash
-# What the scripts of the harness share: where things are, the names of the hosts, and how to start and end a
-# program. Sourced, never run.
+# Paths, host names and process helpers shared by the harness scripts. This file is sourced, not executed.
 set -euo pipefail
 
 HARNESS=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 PROJECT=$(cd "$HARNESS/../../.." && pwd)
-# What build.sh makes, for all harnesses.
+# The output of build.sh, shared by all harnesses.
 BUILT=${DYNAMOKV_KUBERNETES_DIR:-/tmp/dynamokv-kubernetes}
 BIN=$BUILT/bin
 PROGRAM_DIR=$BUILT/programs
-# Each lane of tests can have a harness of its own, with its own network (in-lane.sh), state and control groups.
-# The path is short, because sockets in it have names of at most 107 bytes.
-LANE=${TEST_LANE:-1}
-NETWORK=dynamokv-lane-$LANE
-DIR=$BUILT/$LANE
+# Each test worker can have its own harness, with a separate network (in-worker.sh), state and cgroups. DIR must be
+# short because it contains Unix sockets, whose paths are limited to 107 bytes.
+WORKER=${TEST_WORKER:-1}
+NETWORK=dynamokv-worker-$WORKER
+DIR=$BUILT/$WORKER
 HOSTS=(host-a host-b host-c) # in zone-a, zone-b and zone-c
 HOST_NETWORK=10.244.255      # the hosts' own addresses: .1, .2, .3
 POD_NETWORK=10.244.0.0/16
 SERVICE_NETWORK=10.96.0.0/16
 BRIDGE=kube0
 ETCD_PORT=12379
-# The same for all hosts, because they share one kernel. Without TLS, as Kubernetes expects of localhost.
+# All hosts share one kernel and therefore one registry. It uses plain HTTP, which Kubernetes allows for localhost.
 REGISTRY=localhost:5000
 
 export KUBECONFIG=$DIR/conf/admin.kubeconfig PATH=$BIN:$PROGRAM_DIR/bin:$PATH
 # For buildah, which builds images without a daemon.
 export STORAGE_DRIVER=overlay BUILDAH_ISOLATION=chroot
 
-# Options for the build of an image: stand-ins for its base images, and the registry from which this machine's
-# npm fetches packages.
+# Prints the options for an image build: the locally built base image, and this machine's npm registry settings.
 build_options() {
   local npmrc
   npmrc=$(npm config get globalconfig 2>/dev/null)
-  # A Node.js from elsewhere may be first in PATH, and npm looks beside that one.
+  # npm looks for its configuration next to the first Node.js in PATH, which may be a different installation.
   [ -f "$npmrc" ] || npmrc=$(dirname "$(dirname "$(command -v npm)")")/etc/npmrc
   echo --network host -v /etc/ssl/certs:/etc/ssl/certs:ro
   [ ! -f "$npmrc" ] || echo -v "$npmrc:/usr/local/etc/npmrc:ro"
   echo --build-arg NODE_IMAGE=localhost/node:24-bookworm-slim
 }
 
-say() { printf 'kubernetes: %s\n' "$*" >&2; }
-fail() { say "$@" && exit 1; }
+info() { printf 'kubernetes: %s\n' "$*" >&2; }
+fail() { info "$@" && exit 1; }
 
-require_root() { [ "$(id -u)" = 0 ] || fail "this needs root: it makes network bridges and runs containers"; }
+require_root() { [ "$(id -u)" = 0 ] || fail "root is required to create network bridges and run containers"; }
 
-# start NAME COMMAND…: runs the command in the background, unless it runs already.
+# start NAME COMMAND…: runs the command in the background, unless it is already running.
 start() {
   local name=$1
   shift
-  if runs "$name"; then return; fi
-  # Most are Go programs. With more memory, they collect garbage less often.
+  if is_running "$name"; then return; fi
+  # Most of these are Go programs. GOGC trades memory for less frequent garbage collection.
   GOGC=300 setsid nohup "$@" >>"$DIR/log/$name.log" 2>&1 </dev/null &
-  echo "$! $(born $!)" >"$DIR/pid/$name"
+  echo "$! $(start_time_of $!)" >"$DIR/pid/$name"
 }
 
-# When a process started, in ticks since the machine started. After a reboot, its number may belong to another
-# process.
-born() { sed 's/.*) //' "/proc/$1/stat" 2>/dev/null | cut -d ' ' -f 20; }
+# Prints a process's start time in clock ticks start_time boot. Used to detect a PID that was reused, as after a reboot.
+start_time_of() { sed 's/.*) //' "/proc/$1/stat" 2>/dev/null | cut -d ' ' -f 20; }
 
-# pid_of NAME: prints the number of its process. Fails if it does not run.
+# pid_of NAME: prints the program's PID. Fails if it is not running.
 pid_of() {
-  local pid since
-  read -r pid since 2>/dev/null <"$DIR/pid/$1" && [ "$(born "$pid")" = "$since" ] && echo "$pid"
+  local pid start_time
+  read -r pid start_time 2>/dev/null <"$DIR/pid/$1" && [ "$(start_time_of "$pid")" = "$start_time" ] && echo "$pid"
 }
 
-runs() { pid_of "$1" >/dev/null; }
+is_running() { pid_of "$1" >/dev/null; }
 
-# end NAME…: kills the programs at once, as in a power cut. Their state is deleted afterwards, or must survive
-# just that. Waits for each until it is gone, up to five seconds.
-end() {
+# kill_programs NAME…: sends SIGKILL and waits up to five seconds for each program to exit. A graceful shutdown is
+# unnecessary, because the state is either deleted afterwards or meant to survive a crash.
+kill_programs() {
   local name
-  for name in "$@"; do if runs "$name"; then kill -9 "$(pid_of "$name")"; fi; done
+  for name in "$@"; do if is_running "$name"; then kill -9 "$(pid_of "$name")"; fi; done
   for name in "$@"; do
     for _ in $(seq 100); do
-      runs "$name" || break
+      is_running "$name" || break
       sleep 0.05
     done
     rm -f "$DIR/pid/$name"
   done
 }
 
-# wait_until SECONDS WHAT COMMAND…
+# wait_until SECONDS DESCRIPTION COMMAND…
 wait_until() {
-  local until=$((SECONDS + $1)) what=$2
+  local deadline=$((SECONDS + $1)) description=$2
   shift 2
   until "$@" >/dev/null 2>&1; do
-    if [ $SECONDS -ge $until ]; then
+    if [ $SECONDS -ge $deadline ]; then
       tail -qn 2 "$DIR"/log/*.log >&2
-      fail "$what did not come up; these were the last lines in $DIR/log"
+      fail "timed out waiting for $description; the last lines of the logs in $DIR/log are above"
     fi
     sleep 0.2
   done
 }
 
-# The control group of a host's pods.
-group_of() { echo "dynamokv-$LANE-$1"; }
+# The cgroup of a host's pods.
+cgroup_of() { echo "dynamokv-$WORKER-$1"; }
 
 socket_of() { echo "$DIR/hosts/$1/containerd.sock"; }
 
@@ -105,7 +102,7 @@ on_host() {
   ctr --address "$(socket_of "$host")" --namespace k8s.io "$@"
 }
 
-# kill_pods HOST: kills every process of its pods.
+# kill_pods HOST: kills all processes in the host's pods.
 kill_pods() {
-  find "/sys/fs/cgroup/pids/$(group_of "$1")" -name cgroup.procs -exec cat {} + 2>/dev/null | xargs -r kill -9 2>/dev/null || true
+  find "/sys/fs/cgroup/pids/$(cgroup_of "$1")" -name cgroup.procs -exec cat {} + 2>/dev/null | xargs -r kill -9 2>/dev/null || true
 }

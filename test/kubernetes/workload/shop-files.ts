@@ -16,7 +16,7 @@ export async function copyShopFiles(pod: ShellPod): Promise<void> {
     [projectFile("examples/binding"), "cart.mjs", "cart.py"],
     [projectFile("client/python"), "dynamokv"],
     [projectFile(""), ...withDependencies(["connect-redis", "express", "express-session", "redis"])],
-    [requireEnv("DYNAMOKV_TEST_MATERIAL"), "cart-go", "python/bin", "python/lib"],
+    [requireEnv("DYNAMOKV_TEST_FIXTURES"), "cart-go", "python/bin", "python/lib"],
   ];
   await pod.copy(SHOP, ...EXCLUDES, ...sources.flatMap((source) => ["-C", ...source]));
   // The DynamoKV image already contains the compiled files of the npm package.

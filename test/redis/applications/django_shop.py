@@ -1,4 +1,4 @@
-"""A shop in Django. EXAMPLE has the settings of the how-to page. With an argument, it uses only the cache."""
+"""A Django test app, configured by the how-to snippet in EXAMPLE. With an argument, it only exercises the cache."""
 
 import os
 import sys

@@ -1,4 +1,4 @@
-"""A shop in Flask. EXAMPLE has the settings of the how-to page."""
+"""A Flask test app, configured by the how-to snippet in EXAMPLE."""
 
 import os
 

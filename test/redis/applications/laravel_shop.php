@@ -1,5 +1,5 @@
 <?php
-// Cache and sessions of Laravel. The environment has the settings of the how-to page.
+// Exercises Laravel's cache and sessions, configured by the environment variables from the how-to guide.
 require 'Illuminate/autoload.php';
 
 $app = new Illuminate\Foundation\Application(sys_get_temp_dir());
@@ -16,15 +16,15 @@ if ($argv[1] === 'clear') {
     exit($cache->flush() ? 0 : 1);
 }
 
-/** What Laravel's middleware does around each request. */
+/** Loads and saves the session around `$page`, as Laravel's middleware does for each request. */
 function inSession($app, callable $page)
 {
     $session = (new Illuminate\Session\SessionManager($app))->driver();
     $session->setId(str_repeat('a', 40));
     $session->start();
-    $answer = $page($session);
+    $result = $page($session);
     $session->save();
-    return $answer;
+    return $result;
 }
 
 $cache->putMany(['tea' => 'green', 'jam' => 'red'], 60);

@@ -1,4 +1,4 @@
-# A shop in Rails. EXAMPLE has the settings of the how-to page. It sends itself the requests.
+# A Rails test app, configured by the how-to snippet in EXAMPLE. It sends its own requests in-process.
 require "logger"
 require "rails"
 require "action_controller/railtie"

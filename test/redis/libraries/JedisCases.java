@@ -6,15 +6,15 @@ import redis.clients.jedis.Jedis;
 import redis.clients.jedis.exceptions.JedisDataException;
 import redis.clients.jedis.util.SafeEncoder;
 
-/** Sends each line as a command, and prints a line for its answer. Tabs part the words. */
+/** Reads one tab-separated command per line from standard input, and prints one line per reply. */
 public class JedisCases {
   public static void main(String[] args) {
     try (Jedis client = new Jedis(URI.create(System.getenv("REDIS_URL")), 30_000)) {
       new BufferedReader(new InputStreamReader(System.in)).lines().forEach(line -> {
         String[] words = line.split("\t", -1);
         try {
-          Object answer = client.sendCommand(words[0]::getBytes, Arrays.copyOfRange(words, 1, words.length));
-          System.out.println(SafeEncoder.encodeObject(answer));
+          Object reply = client.sendCommand(words[0]::getBytes, Arrays.copyOfRange(words, 1, words.length));
+          System.out.println(SafeEncoder.encodeObject(reply));
         } catch (JedisDataException error) {
           System.out.println("error " + error.getMessage());
         }

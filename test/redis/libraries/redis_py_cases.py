@@ -1,4 +1,4 @@
-"""Sends each line as a command, and prints a line for its answer. Tabs part the words."""
+"""Reads one tab-separated command per line from standard input, and prints one line per reply."""
 
 import os
 import sys
@@ -6,7 +6,7 @@ import sys
 import redis
 
 client = redis.from_url(os.environ["REDIS_URL"])
-# They would turn most answers into True or False.
+# The callbacks would convert most replies to True or False.
 client.response_callbacks.clear()
 for line in sys.stdin:
     try:

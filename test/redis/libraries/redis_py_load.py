@@ -1,4 +1,4 @@
-"""Writes and reads in ten threads, without `retry`, until its input ends. Prints what happened as JSON."""
+"""Writes and reads in ten threads, without `retry`, until standard input closes. Prints the results as JSON."""
 
 import json
 import os
@@ -8,12 +8,12 @@ import threading
 import redis
 
 client = redis.from_url(os.environ["REDIS_URL"])
-is_over = threading.Event()
+stop = threading.Event()
 calls, failures = [0] * 10, []
 
 
 def work(number):
-    while not is_over.wait(0.1):
+    while not stop.wait(0.1):
         calls[number] += 2
         key, value = f"redis-py-{number}", str(calls[number]).encode()
         try:
@@ -27,7 +27,7 @@ threads = [threading.Thread(target=work, args=[number]) for number in range(len(
 for thread in threads:
     thread.start()
 sys.stdin.read()
-is_over.set()
+stop.set()
 for thread in threads:
     thread.join()
 print(json.dumps({"calls": sum(calls), "failures": failures}))

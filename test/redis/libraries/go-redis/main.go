@@ -1,4 +1,4 @@
-// Sends each line as a command, and prints a line for its answer. Tabs part the words.
+// Reads one tab-separated command per line from standard input, and prints one line per reply.
 package main
 
 import (
@@ -24,10 +24,10 @@ func main() {
 		for _, word := range strings.Split(lines.Text(), "\t") {
 			words = append(words, word)
 		}
-		if answer, err := client.Do(context.Background(), words...).Result(); err != nil {
+		if reply, err := client.Do(context.Background(), words...).Result(); err != nil {
 			fmt.Println("error", err)
 		} else {
-			fmt.Println(answer)
+			fmt.Println(reply)
 		}
 	}
 }
