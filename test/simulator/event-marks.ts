@@ -49,9 +49,9 @@ const MARK_HANDLERS: MarkHandlers = {
     if (reason === "disconnected") return "peer disconnected";
     return reason === "timeout" ? "peer marked down after a timeout" : "peer marked down for a one-way link";
   },
-  peer_up: ({ previousReason: before }) => [
-    (before === "timeout" || before === "one_way_link") && "peer marked up after a timeout",
-    before === "high_latency" && "slow peer recovered",
+  peer_up: ({ previousReason }) => [
+    (previousReason === "timeout" || previousReason === "one_way_link") && "peer marked up after a timeout",
+    previousReason === "high_latency" && "slow peer recovered",
   ],
   peer_slow: () => "peer marked slow",
   node_stalled: () => "node detected its own stall",

@@ -113,7 +113,8 @@ export class RingManager implements PlanningRing {
       toVoteResponse(await this.#vote(fromVoteRequest(request, hash), from)),
     );
 
-    // Replicas keep rejecting hints and repairs until this node has their ring. Coordinators catch up themselves.
+    // Replicas reject hints and repairs from this node until it has their ring, so fetch that ring. A
+    // coordinator does this itself before it retries.
     rpc.onResponse(REPLICATE, (response, from) => {
       if (isStale(response)) void this.catchUp(from, response.replicaRing);
     });

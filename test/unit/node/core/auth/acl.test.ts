@@ -109,11 +109,11 @@ describe("ACL validation", () => {
     "a missing user list": [{ anonymous: "none" }, "users: is missing"],
     "the reserved user name": [
       { anonymous: "none", users: { cluster: { passwords, buckets: [] } } },
-      "cluster always exists",
+      "the name cluster is reserved",
     ],
     "a user name that Basic authentication cannot encode": [
       { anonymous: "none", users: { "a:b": { passwords, buckets: [] } } },
-      'the name "a:b" is not 1 to 320',
+      'invalid user name "a:b": must be 1 to 320',
     ],
     "a user without a password": [
       user([], { passwords: [] }),
@@ -169,7 +169,7 @@ describe("ACL validation", () => {
   it("round-trips a document and rejects invalid bytes", () => {
     const document = { version: 7, ...rulesFor([{ name: "carts-*", permissions: ["read", "write"] }]) };
     expect(parseAccess(encodeAccess(document))).to.deep.equal(document);
-    expect(() => parseAccess(new TextEncoder().encode("{"))).to.throw(AccessInvalid, "not JSON");
+    expect(() => parseAccess(new TextEncoder().encode("{"))).to.throw(AccessInvalid, "invalid JSON");
     expect(() => parseAccess(new Uint8Array(MAX_ACCESS_BYTES + 1))).to.throw(AccessInvalid, "exceed");
     for (const version of [0, 1.5, "1", 2 ** 53])
       expect(() => checkAccess({ ...document, version }), String(version)).to.throw(AccessInvalid, "version");

@@ -50,9 +50,9 @@ describe("ByteReader", () => {
       "2^53-1",
     );
     expect(() => readerOf(...sevenBytes, 0xff, 0x01).varint()).to.throw(MalformedBytes, "2^53-1");
-    expect(() => readerOf(0x80, 0x00).varint()).to.throw(MalformedBytes, "needless");
-    expect(() => readerOf(0x80).varint()).to.throw(MalformedBytes, "cut short");
-    expect(() => readerOf().varint()).to.throw(MalformedBytes, "cut short");
+    expect(() => readerOf(0x80, 0x00).varint()).to.throw(MalformedBytes, "redundant trailing byte");
+    expect(() => readerOf(0x80).varint()).to.throw(MalformedBytes, "truncated input");
+    expect(() => readerOf().varint()).to.throw(MalformedBytes, "truncated input");
   });
 
   it("round-trips text of any length and script, including a byte order mark", () => {
@@ -84,8 +84,8 @@ describe("ByteReader", () => {
         const bytes = new Uint8Array(length).fill(97);
         bytes[at] = 0xff;
         const encoded = new ByteWriter().bytes(bytes).finish();
-        expect(() => new ByteReader(encoded).text(MAX_BYTES)).to.throw(MalformedBytes, "not UTF-8");
-        expect(() => decodeUtf8(bytes)).to.throw(MalformedBytes, "not UTF-8");
+        expect(() => new ByteReader(encoded).text(MAX_BYTES)).to.throw(MalformedBytes, "not valid UTF-8");
+        expect(() => decodeUtf8(bytes)).to.throw(MalformedBytes, "not valid UTF-8");
       }
     }
   });
@@ -106,7 +106,7 @@ describe("ByteReader", () => {
       (reader) => (reader.u8(), reader.u8(), reader.u8(), reader.u8()),
     ];
     for (const read of reads)
-      expect(() => read(new ByteReader(buffer, 10, 13))).to.throw(MalformedBytes, "cut short");
+      expect(() => read(new ByteReader(buffer, 10, 13))).to.throw(MalformedBytes, "truncated input");
   });
 
   it("rejects bounds outside the buffer", () => {
@@ -124,7 +124,7 @@ describe("ByteReader", () => {
     const reader = readerOf(1, 2);
     expect(reader.u8()).to.equal(1);
     expect([reader.offset, reader.remaining]).to.deep.equal([1, 1]);
-    expect(() => reader.end()).to.throw(MalformedBytes, "1 bytes too many");
+    expect(() => reader.end()).to.throw(MalformedBytes, "1 unexpected trailing bytes");
   });
 
   it("returns views, not copies", () => {

@@ -65,8 +65,8 @@ describe("message codecs", () => {
         const bytes = encode(noteCodec, original);
         expect(bytes.buffer.byteLength, "the buffer never grew").to.equal(noteCodec.maxBytes(original));
         expect(decode(noteCodec, bytes)).to.deep.equal(original);
-        expectMalformed(() => decode(noteCodec, bytes.subarray(0, -1)), "cut short");
-        expectMalformed(() => decode(noteCodec, Uint8Array.of(...bytes, 0)), "1 bytes too many");
+        expectMalformed(() => decode(noteCodec, bytes.subarray(0, -1)), "truncated input");
+        expectMalformed(() => decode(noteCodec, Uint8Array.of(...bytes, 0)), "1 unexpected trailing bytes");
       }),
     );
   });
@@ -86,16 +86,19 @@ describe("message codecs", () => {
       }),
       { numRuns: scaled(1_000) },
     );
-    expectMalformed(() => decode(bool, Uint8Array.of(2)), "neither true nor false");
-    expectMalformed(() => decode(optional(varint), Uint8Array.of(2, 0)), "neither true nor false");
-    expectMalformed(() => decode(varint, Uint8Array.of(0x80, 0)), "needless byte");
+    expectMalformed(() => decode(bool, Uint8Array.of(2)), "invalid boolean");
+    expectMalformed(() => decode(optional(varint), Uint8Array.of(2, 0)), "invalid boolean");
+    expectMalformed(() => decode(varint, Uint8Array.of(0x80, 0)), "redundant trailing byte");
   });
 
   it("encode fields in declaration order, and a variant after its index", () => {
     const codec = struct({ b: varint, a: struct({ d: bool, c: text(9) }) });
     expect([...encode(codec, { a: { c: "x", d: true }, b: 7 })]).to.deep.equal([7, 1, 1, 0x78]);
     expect([...encode(noteCodec, { kind: "gone" })]).to.deep.equal([0]);
-    expectMalformed(() => decode(noteCodec, Uint8Array.of(2)), "2 is not one of gone, kept");
+    expectMalformed(
+      () => decode(noteCodec, Uint8Array.of(2)),
+      "invalid union tag 2: the alternatives are gone, kept",
+    );
   });
 
   it("reject values that exceed a limit, and allocate nothing for a truncated list", () => {
@@ -103,9 +106,12 @@ describe("message codecs", () => {
     expectMalformed(() => decode(byteString(2), encode(byteString(3), new Uint8Array(3))), "exceeds 2");
     expectMalformed(
       () => decode(list(bool, 2), encode(list(bool, 3), [true, true, true])),
-      "a list of 3 exceeds 2",
+      "list of 3 items exceeds the limit of 2",
     );
-    expectMalformed(() => decode(list(bool, Infinity), encode(varint, Number.MAX_SAFE_INTEGER)), "cut short");
+    expectMalformed(
+      () => decode(list(bool, Infinity), encode(varint, Number.MAX_SAFE_INTEGER)),
+      "truncated input",
+    );
   });
 
   it("reject a value that fails validation", () => {

@@ -17,8 +17,8 @@ describe("bounded JSON", () => {
     ]) {
       const nested = (depth: number): string => `${open!.repeat(depth)}1${close!.repeat(depth)}`;
       expect(() => parse(nested(MAX_JSON_DEPTH))).to.not.throw();
-      expect(() => parse(nested(MAX_JSON_DEPTH + 1))).to.throw(MalformedBytes, "nested");
-      expect(() => parse(nested(1_000_000))).to.throw(MalformedBytes, "nested");
+      expect(() => parse(nested(MAX_JSON_DEPTH + 1))).to.throw(MalformedBytes, "nesting depth");
+      expect(() => parse(nested(1_000_000))).to.throw(MalformedBytes, "nesting depth");
     }
   });
 

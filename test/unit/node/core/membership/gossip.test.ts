@@ -116,7 +116,7 @@ describe("gossip", () => {
         expect(core.membership.known()).to.have.lengthOf(1);
         expect(events).to.deep.include({ kind: "gossip_finished", result: "rejected" });
         const reasons = events.map((event) => (event.kind === "peer_message_rejected" ? event.reason : ""));
-        expect(reasons.join("\n")).to.match(/^other (cluster|parameters)/m);
+        expect(reasons.join("\n")).to.match(/^(cluster|ring parameter) mismatch/m);
       }
     }
   });

@@ -201,9 +201,27 @@ describe("health monitor", () => {
     advance(200);
     monitor.detector.received(peer);
     expect(events).to.deep.equal([
-      { kind: "peer_up", peerId: peer, reason: "responsive", before: "never_connected", previousStateMs: 0 },
-      { kind: "peer_down", peerId: peer, reason: "timeout", before: "responsive", previousStateMs: 800 },
-      { kind: "peer_up", peerId: peer, reason: "responsive", before: "timeout", previousStateMs: 200 },
+      {
+        kind: "peer_up",
+        peerId: peer,
+        reason: "responsive",
+        previousReason: "never_connected",
+        previousStateMs: 0,
+      },
+      {
+        kind: "peer_down",
+        peerId: peer,
+        reason: "timeout",
+        previousReason: "responsive",
+        previousStateMs: 800,
+      },
+      {
+        kind: "peer_up",
+        peerId: peer,
+        reason: "responsive",
+        previousReason: "timeout",
+        previousStateMs: 200,
+      },
     ]);
     expect(recovered).to.deep.equal([peer]);
   });

@@ -31,7 +31,7 @@ describe("ring change validation", () => {
       "change_in_progress",
       /c-7/,
     ],
-    ["it lists no nodes", { ring, request: join() }, "nothing_to_change", /join names no node/],
+    ["it lists no nodes", { ring, request: join() }, "nothing_to_change", /join request lists no nodes/],
     [
       "a join lists leaving nodes",
       { ring, request: { ...leave(a!), type: "join" } },
@@ -48,7 +48,7 @@ describe("ring change validation", () => {
       "it replaces one node with two",
       { ring, request: replace([a!], [x, y]) },
       "replacement_count_mismatch",
-      /not 1 leaving and 2 joining/,
+      /got 1 leaving and 2 joining/,
     ],
     ["it lists a node twice", { ring, request: join(x, x) }, "duplicate_node", new RegExp(x.id)],
     [
@@ -68,7 +68,7 @@ describe("ring change validation", () => {
       "fewer than N members would remain",
       { ring, request: leave(a!, b!) },
       "too_few_members",
-      /2 members .* 3 copies/,
+      /2 members .* 3 replicas/,
     ],
     ["it lists too many nodes", { ring, request: join(...many) }, "too_many_members", /501/],
   ] as const;

@@ -55,7 +55,7 @@ describe("randomized Paxos schedules", () => {
     },
     "a response to an earlier ballot counts": {
       file: "reconfig/paxos",
-      search: "compareBallots(answer.ballot, ballot) !== 0",
+      search: "compareBallots(response.ballot, ballot) !== 0",
       replace: "false",
     },
     "a member that has lost its ring store votes": {
@@ -66,7 +66,7 @@ describe("randomized Paxos schedules", () => {
     "votes carry over to the next ring": {
       file: "reconfig/paxos",
       search: "promised: undefined, accepted: undefined }",
-      replace: "promised: undefined, accepted: ballots.accepted }",
+      replace: "promised: undefined, accepted: acceptor.accepted }",
     },
     "an older generation is activated again": {
       file: "ring/ring",

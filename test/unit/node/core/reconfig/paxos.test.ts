@@ -94,7 +94,7 @@ describe("Paxos acceptor", () => {
       "it has a different ring with the same version",
       stateFor(stable),
       prepare(forked, ballot(1)),
-      /another ring/,
+      /a different ring/,
     ],
     [
       "it is leaving and the ring has cut over",
@@ -107,13 +107,13 @@ describe("Paxos acceptor", () => {
       "the value is two steps ahead",
       stateFor(stable),
       accept(stable, ballot(1), epochs.cutover),
-      /does not follow/,
+      /not a valid successor/,
     ],
     [
       "the value belongs to another cluster",
       stateFor(stable),
       accept(stable, ballot(1), { ...epochs.transfer, clusterId: "x" }),
-      /does not follow/,
+      /not a valid successor/,
     ],
   ];
   for (const [title, state, message, reason] of cases) {
@@ -151,7 +151,7 @@ describe("Paxos acceptor", () => {
     expect(state).to.deep.equal({ ...stateFor(epochs.cutover) });
     expect(applyDecided(state, withDigest(epochs.transfer))).to.equal(undefined);
     expect(applyDecided(state, withDigest({ ...stable, generation: 1 }))).to.have.nested.property(
-      "served.ring.epoch",
+      "active.ring.epoch",
       1,
     );
     expect(

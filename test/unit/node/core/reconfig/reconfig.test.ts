@@ -209,7 +209,7 @@ describe("ring changes", () => {
         ]),
       );
       await cluster.drain();
-      expect(results.map(codeOf).sort()).to.deep.equal(["decided", "concurrent_change"]);
+      expect(results.map(codeOf).sort()).to.deep.equal(["concurrent_change", "decided"]);
       await cluster.syncAllRings();
       const winner = codeOf(results[0]) === "decided" ? "one" : "two";
       for (const n of [0, 1, 2]) expect(cluster.ringManager(n).current()!.change!.changeId).to.equal(winner);

@@ -44,7 +44,7 @@ describe("RingManager", () => {
     const manager = new ReconfigHarness(1).ringManager(0);
     expect(manager.current()).to.equal(undefined);
     expect(manager.hash()).to.equal("");
-    expect(() => manager.preferenceList(0)).to.throw("invariant broken");
+    expect(() => manager.preferenceList(0)).to.throw("invariant violated");
   });
 
   it("notifies its listeners of each ring after persisting it", async () => {
@@ -220,7 +220,7 @@ describe("RingManager", () => {
       kind: "ring_conflict",
       epoch: 1,
       localHash: before[0],
-      replicaRing: ringDigest(forked, md5Digester),
+      peerHash: ringDigest(forked, md5Digester),
       peerId: cluster.ids[1],
     });
   });
@@ -262,7 +262,7 @@ describe("RingManager", () => {
     for (const stored of ["", "{", '{"version":2}', '{"version":1,"state":"serving","ring":{}}']) {
       node.crash();
       node.disk.ring = new TextEncoder().encode(stored);
-      expect(() => node.start(), stored).to.throw("ring document refused");
+      expect(() => node.start(), stored).to.throw("invalid ring document");
     }
   });
 

@@ -181,7 +181,7 @@ describe("tombstone GC", () => {
   it("rejects requests from non-members", async () => {
     const request = { kind: "purge", rows: [] } as const;
     const { response } = await cluster.nodes[4]!.call(members[0]!, TOMBSTONE_GC, request);
-    expect(response).to.have.property("message").that.includes("is not in the ring");
+    expect(response).to.have.property("message").that.includes("is not a member of the ring");
   });
 
   it("splits rows into groups of bounded count and size", async () => {

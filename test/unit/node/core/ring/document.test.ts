@@ -41,7 +41,7 @@ describe("ring document", () => {
         '"ringStore":"0000000000010000"}],' +
         '"owners":[0,1,0,1,0,1,0,1],"change":null,"minAcceptedEpoch":1}',
     );
-    expect(ringDigest(small, md5Digester)).to.equal("eb19cf9ca10772db8ba41828ef6e9767");
+    expect(ringDigest(small, md5Digester)).to.equal("e7028b329535a6456971684949824524");
   });
 
   it("round-trips through its encoding", () => {
@@ -165,7 +165,7 @@ describe("ring document", () => {
     for (const [title, field, fault] of cases) {
       it(title, () => {
         const read = (): Ring => parseRing(bytesOf({ ...small, ...fault }));
-        expect(read).to.throw(RingInvalid, `ring document refused: ${field}:`).with.property("field", field);
+        expect(read).to.throw(RingInvalid, `invalid ring document: ${field}:`).with.property("field", field);
       });
     }
 

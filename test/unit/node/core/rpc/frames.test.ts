@@ -128,13 +128,11 @@ describe("frame queue", () => {
     expect(() => newQueue().offer(new Uint8Array(0), "foreground")).to.throw(InvariantViolation);
   });
 
-  for (const { name, bytes, meaning } of goldenFiles<{ about: string; offered: [string, string][] }>(
-    "frames",
-  )) {
-    if (meaning.offered === undefined) continue;
+  for (const { name, bytes, meaning } of goldenFiles<{ about: string; sent: [string, string][] }>("frames")) {
+    if (meaning.sent === undefined) continue;
     it(`writes ${name}: ${meaning.about}`, () => {
       const queue = newQueue();
-      for (const [priority, hex] of meaning.offered) {
+      for (const [priority, hex] of meaning.sent) {
         queue.offer(Uint8Array.from(Buffer.from(hex, "hex")), priority as "control" | "foreground" | "bulk");
       }
       expect(Buffer.concat(queue.take()).toString("hex")).to.equal(Buffer.from(bytes).toString("hex"));
@@ -220,19 +218,19 @@ describe("frame reader", () => {
   it("rejects frames that violate the format or a limit", () => {
     for (const [hex, error] of [
       ["02000000", "empty frame"],
-      ["02010001", "frame of 65537 bytes"],
+      ["02010001", "frame too large: 65537 bytes"],
       ["04000001ff", "unknown frame type 0x4"],
       ["00000001ff", "unknown frame type 0x0"],
       ["31000001ff", "unknown frame type 0x31"],
-      ["120000080000000100000009", "first fragment without bytes"],
+      ["120000080000000100000009", "first fragment has no data"],
       ["1200000900000001000f4241ff", "message of 1000001 bytes exceeds the limit of 1000000"],
-      ["120000090000000100000000ff", "message 1 exceeds its announced length"],
-      ["120000090000000100000009ff120000090000000100000009ff", "message 1 begins twice"],
-      ["120000090000000100000002ff2200000600000001ffff", "message 1 exceeds its announced length"],
-      ["2200000400000001", "fragment without bytes"],
+      ["120000090000000100000000ff", "message 1 exceeds its declared length"],
+      ["120000090000000100000009ff120000090000000100000009ff", "duplicate first fragment of message 1"],
+      ["120000090000000100000002ff2200000600000001ffff", "message 1 exceeds its declared length"],
+      ["2200000400000001", "fragment has no data"],
       ["2200000500000001ff", "fragment of unknown message 1"],
-      ["4100004100".repeat(65), "ping of 65 bytes"],
-      ["43000001ff", "text is not UTF-8"],
+      ["4100004100".repeat(65), "ping payload too large: 65 bytes"],
+      ["43000001ff", "text is not valid UTF-8"],
     ] as const) {
       const reader = new FrameReader(new RecordingSink(), LIMIT);
       expect(() => reader.push(Buffer.from(hex, "hex")), hex).to.throw(MalformedBytes, error);
@@ -248,7 +246,7 @@ describe("frame reader", () => {
     };
     const many = new FrameReader(new RecordingSink(), LIMIT);
     for (let i = 0; i < 16; i++) many.push(first(i, 1_000));
-    expect(() => many.push(first(16, 1_000))).to.throw(MalformedBytes, "too many unfinished messages");
+    expect(() => many.push(first(16, 1_000))).to.throw(MalformedBytes, "too many partial messages");
     const large = new FrameReader(new RecordingSink(), LIMIT);
     large.push(first(1, 600_000));
     expect(() => large.push(first(2, 600_000))).to.throw(MalformedBytes, "exceeds the limit");
@@ -274,11 +272,11 @@ describe("frame reader", () => {
     expect(sink.log()).to.deep.equal(["foreground hex:01"]);
   });
 
-  for (const { name, bytes, meaning } of goldenFiles<{ about: string; says: string[] }>("frames")) {
+  for (const { name, bytes, meaning } of goldenFiles<{ about: string; received: string[] }>("frames")) {
     it(`reads ${name}: ${meaning.about}`, () => {
       const sink = new RecordingSink();
       new FrameReader(sink, LIMIT).push(bytes);
-      expect(sink.log()).to.deep.equal(meaning.says);
+      expect(sink.log()).to.deep.equal(meaning.received);
     });
   }
 });

@@ -26,7 +26,7 @@ export function goldenFiles<Meaning>(prefix: string): Golden<Meaning>[] {
 
 export interface VectorClockMeaning {
   readonly vector: Readonly<Record<string, number>>;
-  readonly loose: Readonly<Record<string, number[]>>;
+  readonly dotCloud: Readonly<Record<string, number[]>>;
 }
 
 export interface RecordMeaning extends VectorClockMeaning {
@@ -34,7 +34,7 @@ export interface RecordMeaning extends VectorClockMeaning {
   readonly bucket: string;
   readonly key: string;
   readonly siblings: readonly SiblingMeaning[];
-  readonly replaced?: readonly { readonly retry: string; readonly supersededMs: number }[];
+  readonly superseded?: readonly { readonly retry: string; readonly supersededMs: number }[];
   readonly unknownFields: Readonly<Record<string, string>>;
 }
 
@@ -70,8 +70,8 @@ export function toRecord(meaning: RecordMeaning): KeyRecord {
     key: parseBytes(meaning.key),
     vectorClock: toVectorClock(meaning),
     siblings: meaning.siblings.map(toSibling),
-    ...(meaning.replaced && {
-      superseded: meaning.replaced.map(({ retry, supersededMs }) => ({
+    ...(meaning.superseded && {
+      superseded: meaning.superseded.map(({ retry, supersededMs }) => ({
         retry: parseActorId(retry),
         supersededMs,
       })),
@@ -80,10 +80,10 @@ export function toRecord(meaning: RecordMeaning): KeyRecord {
   };
 }
 
-export function toVectorClock({ vector, loose }: VectorClockMeaning): VectorClock {
+export function toVectorClock({ vector, dotCloud }: VectorClockMeaning): VectorClock {
   return {
     vector: new Map(Object.entries(vector).map(([actor, n]) => [parseActorId(actor), n])),
-    dotCloud: new Map(Object.entries(loose).map(([actor, counters]) => [parseActorId(actor), counters])),
+    dotCloud: new Map(Object.entries(dotCloud).map(([actor, counters]) => [parseActorId(actor), counters])),
   };
 }
 

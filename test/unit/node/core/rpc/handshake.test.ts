@@ -61,17 +61,17 @@ describe("hello", () => {
 
   it("is rejected if it has a duplicate field, an oversized string, a short nonce, or a malformed ID or name", () => {
     const bytes = encodeHello(HELLO);
-    expect(() => decodeHello(Buffer.concat([bytes, bytes]))).to.throw("hello field 1 twice");
-    expect(() => decodeHello(Buffer.alloc(4_097))).to.throw("hello of 4097 bytes");
+    expect(() => decodeHello(Buffer.concat([bytes, bytes]))).to.throw("duplicate hello field 1");
+    expect(() => decodeHello(Buffer.alloc(4_097))).to.throw("hello too large: 4097 bytes");
     expect(() => decodeHello(encodeHello({ ...HELLO, nonce: new Uint8Array(15) }))).to.throw(
-      "nonce of 15 bytes",
+      "invalid nonce length: 15 bytes",
     );
     expect(() => decodeHello(encodeHello({ ...HELLO, nodeId: "x" as Hello["nodeId"] }))).to.throw(
       "not a UUID",
     );
     for (const name of ["", "two words", "\u001b[2J", "n".repeat(65)])
       expect(() => decodeHello(encodeHello({ ...HELLO, name })), name).to.throw("node name is malformed");
-    expect(() => decodeHello(encodeHello({ ...HELLO, minProtocol: 4 }))).to.throw("upside down");
+    expect(() => decodeHello(encodeHello({ ...HELLO, minProtocol: 4 }))).to.throw("minimum exceeds maximum");
     const rest = encodeHello({ ...HELLO, zone: "" });
     const at = Buffer.from(rest).indexOf(Buffer.from("060000", "hex"));
     const long = [
@@ -80,7 +80,7 @@ describe("hello", () => {
       Buffer.alloc(513),
       rest.subarray(at + 3),
     ];
-    expect(() => decodeHello(Buffer.concat(long))).to.throw("hello field 6 of 513 bytes");
+    expect(() => decodeHello(Buffer.concat(long))).to.throw("hello field 6 too large: 513 bytes");
   });
 
   it("does not encode a configuration that no peer would accept", () => {
@@ -167,9 +167,9 @@ describe("handshake", () => {
   it("detects a different protocol at the first invalid byte", () => {
     for (const [hex, error] of [
       ["47", "not a DynamoKV handshake"],
-      ["db4b56581111", "handshake message of 4369 bytes"],
+      ["db4b56581111", "handshake message too large: 4369 bytes"],
       ["db4b56580000", "unknown handshake message 0x58"],
-      ["db4b56500001ff", "proof of 1 bytes"],
+      ["db4b56500001ff", "invalid proof length: 1 bytes"],
     ] as const) {
       const reader = new handshake.HandshakeReader();
       reader.push(Buffer.from(hex, "hex"));

@@ -62,7 +62,7 @@ describe("peer requests", () => {
   it("reject a key that the storage threads would not accept", () => {
     const roundTrip = (keyBytes: number) => requestOf(READ, encodeRequest(READ, header, makeRead(keyBytes)));
     expect(roundTrip(64 * 1024).body.key).to.have.lengthOf(64 * 1024);
-    expect(() => roundTrip(64 * 1024 + 1)).to.throw(MalformedBytes, "a key of 65537 bytes");
+    expect(() => roundTrip(64 * 1024 + 1)).to.throw(MalformedBytes, "key too large: 65537 bytes");
   });
 
   it("keep the handoff flag with any number of owners", () => {

@@ -42,10 +42,10 @@ const FLIPS = [1, 2, 4, 8, 16, 32, 64, 128, 0x7f, 0xff, 0x03];
 describe("golden records", () => {
   it("cover live values, siblings, tombstones, a dot cloud, unknown fields, expiry, hints, text and no siblings", () => {
     expect(goldens.map(({ name }) => name)).to.deep.equal([
+      "record-dot-cloud",
       "record-expires",
       "record-hint",
       "record-live",
-      "record-loose-dots",
       "record-no-siblings",
       "record-siblings",
       "record-text",
@@ -215,7 +215,7 @@ describe("record codec", () => {
   it("rejects a record in a newer format and reports the supported one", () => {
     const bytes = encodeRecord(emptyRecord(names));
     bytes[0] = 2;
-    expect(() => decodeRecord(bytes)).to.throw(MalformedBytes, "record format 2 is not 1");
+    expect(() => decodeRecord(bytes)).to.throw(MalformedBytes, "unsupported record format 2 (expected 1)");
   });
 
   it("rejects a tombstone with a value, and a sibling whose dot the vector clock does not cover", () => {
@@ -240,7 +240,7 @@ describe("record codec", () => {
   it("rejects a tombstone without a retention time", () => {
     const lifetime = { expiresAtMs: 0, renewableUntilMs: 0, retainUntilMs: 0 };
     const bytes = encodeRecord(singleSibling({ ...base, tombstone: true, lifetime }, names));
-    expect(() => decodeRecord(bytes)).to.throw(MalformedBytes, "how long it is needed");
+    expect(() => decodeRecord(bytes)).to.throw(MalformedBytes, "no retention time");
   });
 
   it("rejects siblings that are not in lexicographic order of their actors", () => {

@@ -170,7 +170,7 @@ describe("a context", () => {
     expect(verify(oldContext, scope, hashWith(oldKey, newKey))).to.deep.equal(seen);
     expect(expectRejected(oldContext, scope, hashWith(newKey))).to.deep.equal({
       code: "invalid_context",
-      message: "context is not valid: made with a key that is unknown or retired; read the key again",
+      message: "invalid context: signed with an unknown or retired key; read the key again",
     });
   });
 
@@ -213,7 +213,7 @@ describe("a context", () => {
     later[0] = 2;
     expect(expectRejected(later)).to.deep.equal({
       code: "invalid_context",
-      message: "context is not valid: version 2 is not known",
+      message: "invalid context: unknown version 2",
     });
   });
 
@@ -226,7 +226,7 @@ describe("a context", () => {
 
   it("cannot be signed by a node that lacks the secret for its current key ID", () => {
     expect(() => signContext(withoutExpiry(seen), scope, { ...hash, currentKeyId: () => 9 })).to.throw(
-      "current key id 9",
+      "current key ID 9",
     );
   });
 });

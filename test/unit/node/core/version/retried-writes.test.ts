@@ -205,7 +205,7 @@ describe("put", () => {
   it("throws on a dot that the record or the client's context already covers", () => {
     expect(() => put(a, { seen: emptyVectorClock, dot: d1, value: y })).to.throw(
       InvariantViolation,
-      "minted a second time",
+      "was allocated twice",
     );
     expect(() => put(emptyCart, { seen: clockOf(d1), dot: d1, value: y })).to.throw(InvariantViolation);
   });

@@ -172,7 +172,7 @@ describe("VectorClock", () => {
       expect(() => readVectorClock(readerOf([], dotCloud))).to.throw(MalformedBytes, "ascending");
     for (const n of [1, 2, 3]) {
       const decode = () => readVectorClock(readerOf([{ actor: nine, n: 2 }], [{ actor: nine, n }]));
-      expect(decode, String(n)).to.throw(MalformedBytes, "belongs into the vector");
+      expect(decode, String(n)).to.throw(MalformedBytes, "belongs in the vector");
     }
     expect(
       covers(readVectorClock(readerOf([{ actor: nine, n: 2 }], [{ actor: nine, n: 4 }])), {

@@ -218,7 +218,7 @@ describe("an anti-entropy exchange", () => {
     b.corruptRow("x");
     const [withB, withC] = await compareNow(cluster, a);
     expect(withB).to.include({ status: "failed", recordsPulled: 0 });
-    expect(withB!.reason).to.equal("the peer has 1 rows that it cannot read");
+    expect(withB!.reason).to.equal("the peer has 1 unreadable rows");
     expect(withC).to.include({ status: "repaired", recordsPulled: 1 });
     await cluster.advance(1_000);
     expect(b.values("x")).to.deep.equal(["value"]);
@@ -259,7 +259,7 @@ describe("an anti-entropy exchange", () => {
     cluster.intercept(ANTI_ENTROPY.records, ({ respond }) => respond({ status: "ok", body }));
     const [report] = await compareNow(cluster, a);
     expect(report).to.include({ status: "failed", recordsPulled: 0 });
-    expect(report!.reason).to.include("cannot be read");
+    expect(report!.reason).to.include("invalid response from the peer");
   });
 
   it("stops if the local disk rejects writes, and does not count the skipped partitions as synced", async () => {
@@ -278,7 +278,7 @@ describe("an anti-entropy exchange", () => {
     const resumeWriter = a.stallWriter();
     const [pulled] = await compareNow(cluster, a, 600_000);
     expect(pulled).to.include({ status: "failed", recordsPulled: 0 });
-    expect(pulled!.reason).to.include("this node's disk has not finished a write");
+    expect(pulled!.reason).to.include("disk write timed out");
     resumeWriter();
     await compareNow(cluster, a);
     // The row disappears but is still included in its leaf hash. Once the row is written again, the leaf

@@ -96,6 +96,6 @@ describe("anti-entropy responses", () => {
     const { rows } = responses.rows;
     const body = { rows: [...rows].reverse(), next: undefined };
     const backwards = encode(exchangeResponseCodecs.rows, { status: "ok", body });
-    expect(() => decode(exchangeResponseCodecs.rows, backwards)).to.throw(MalformedBytes, "not ascending");
+    expect(() => decode(exchangeResponseCodecs.rows, backwards)).to.throw(MalformedBytes, "not sorted");
   });
 });

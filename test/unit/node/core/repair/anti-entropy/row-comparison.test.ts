@@ -63,6 +63,6 @@ describe("row comparison", () => {
       () => undefined,
       (error: unknown) => error,
     );
-    expect(String(failure)).to.include("does not begin where the last one ended");
+    expect(String(failure)).to.include("row cursor did not advance");
   });
 });

@@ -119,7 +119,7 @@ describe("anti-entropy scheduler", () => {
     restore();
     await cluster.advance(20_000);
     expect(exchanges(a).map(({ reason }) => reason)).not.to.include(
-      "the time for this exchange is up; the next exchange continues",
+      "the exchange timed out; the next exchange will continue the repair",
     );
   });
 
@@ -232,7 +232,7 @@ describe("a manual sync with a busy peer replica", () => {
   const TIMEOUT_MS = 60_000;
   const BUSY = {
     status: "busy",
-    message: "node b is comparing its copies with another node",
+    message: "node b is busy with an anti-entropy exchange with another node",
   } as const;
 
   async function withBusyB(nodes: number) {
@@ -303,7 +303,7 @@ describe("a manual sync with a busy peer replica", () => {
     const result = await cluster.run(a.core.antiEntropy.compareNow(TIMEOUT_MS, () => isWanted));
     if (result.status !== "compared") throw new Error(result.status);
     expect(result.exchanges[0]).to.include({ status: "failed", recordsPulled: 0 });
-    expect(result.exchanges[0]!.reason).to.include("has gone");
+    expect(result.exchanges[0]!.reason).to.include("the client that requested this exchange disconnected");
   });
 });
 

@@ -80,8 +80,8 @@ describe("StaleDataDetector", () => {
     expect(x.events).to.deep.include({
       kind: "stale_data_detected",
       databases: ["data"],
-      reached: 0,
-      passed: 100,
+      localGcEpoch: 0,
+      peerGcEpoch: 100,
     });
     expect(x.core.recovery.staleData.isStale).to.equal(true);
     expect(exchanges(x)).to.deep.equal([false, false]);

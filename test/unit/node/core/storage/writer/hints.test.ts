@@ -42,6 +42,6 @@ describe("HintBudget", () => {
     const budget = new HintBudget(new MemoryDatabase(), 100);
     budget.startBatch();
     const error = budget.reserve(undefined, rowOf(0), "copy");
-    expect(error?.message).to.match(/keeps 0 of at most 100 bytes.*max-hint-bytes/s);
+    expect(error?.message).to.match(/0 of 100 bytes are used.*max-hint-bytes/s);
   });
 });
