@@ -2,12 +2,12 @@ import { execFile } from "node:child_process";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
-import { type Contender, usageOf } from "./contender.ts";
+import { type SystemUnderTest, usageOf } from "./system.ts";
 import { runLoad, wrk } from "./load.ts";
 import { startServers, retryUntilSuccess } from "./servers.ts";
 
 /**
- * Starts the two main contenders: a local DynamoKV cluster, and the minimal prototype that sets the ceiling.
+ * Starts the two main systems: a local DynamoKV cluster, and the minimal prototype that is the baseline.
  */
 
 /** Avoids the ports of `make up`, so that a running local cluster is not disturbed. */
@@ -22,7 +22,7 @@ export interface Build {
   readonly dist: string;
 }
 
-export interface Cluster extends Contender {
+export interface Cluster extends SystemUnderTest {
   readonly baseUrls: readonly string[];
   readonly adminUrls: readonly string[];
 }
@@ -84,22 +84,22 @@ async function dynamokv(dist: string, args: readonly string[]): Promise<string> 
   return stdout;
 }
 
-const PROTOTYPE = fileURLToPath(new URL("ceiling/prototype.cjs", import.meta.url));
+const PROTOTYPE = fileURLToPath(new URL("baseline/prototype.cjs", import.meta.url));
 
-export const CEILING_URLS = [9000, 9001, 9002].map((port) => `http://127.0.0.1:${port}`);
+export const BASELINE_URLS = [9000, 9001, 9002].map((port) => `http://127.0.0.1:${port}`);
 
 /** Starts the minimal prototype, which does quorums and fsync and nothing else. Its ports are fixed. */
-export async function startCeiling(directory: string): Promise<Contender> {
+export async function startBaseline(directory: string): Promise<SystemUnderTest> {
   const version = await describeCommit(OWN_DIST);
   const commands = [0, 1, 2].map((index) => ({
-    dataDir: join(directory, `ceiling-${index}`),
+    dataDir: join(directory, `baseline-${index}`),
     command: [process.execPath, PROTOTYPE, String(index)] as const,
   }));
   const servers = await startServers(commands, async () => {
-    for (const url of CEILING_URLS) await retryUntilSuccess(() => fetch(url));
+    for (const url of BASELINE_URLS) await retryUntilSuccess(() => fetch(url));
   });
   return {
-    name: "ceiling",
+    name: "baseline",
     conditions: {
       version,
       settings: "3 processes, N=3, W=2, R=2",
@@ -107,7 +107,7 @@ export async function startCeiling(directory: string): Promise<Contender> {
     },
     warmupFactor: 1,
     ...usageOf(servers.processes),
-    load: (phase, interrupted) => runLoad(wrk, CEILING_URLS, phase, interrupted),
+    load: (phase, interrupted) => runLoad(wrk, BASELINE_URLS, phase, interrupted),
     stop: servers.stop,
   };
 }

@@ -1,16 +1,16 @@
 import { availableParallelism, cpus } from "node:os";
 import {
-  type Contender,
+  type SystemUnderTest,
   generatorCpuSeconds,
   type Memory,
-  type StartContender,
-  withContenders,
-} from "./contender.ts";
+  type StartSystem,
+  withSystems,
+} from "./system.ts";
 import { CONNECTIONS, buildPhase, type LoadResult, type PhaseName } from "./load.ts";
 
 /**
- * Compares contenders in interleaved runs of a few seconds while all of them stay up. The order alternates
- * between rounds, so background load affects all contenders alike and the ratio within a round is meaningful
+ * Compares systems in interleaved runs of a few seconds while all of them stay up. The order alternates
+ * between rounds, so background load affects all systems alike and the ratio within a round is meaningful
  * even when the absolute figures are not. CPU time per response is more stable than throughput.
  */
 
@@ -32,31 +32,31 @@ export const comparisonOptions = ({ rounds, seconds, warmup }: Durations) =>
   }) as const;
 
 export const comparisonHelp = ({ rounds, seconds, warmup }: Durations): string =>
-  `  --rounds N      runs per contender; the report shows medians (default ${rounds})
+  `  --rounds N      runs per system; the report shows medians (default ${rounds})
   --seconds N     length of each run (default ${seconds})
   --warmup N      seconds of each workload before its first round; the first 3 count as cold (default ${warmup})
   --output NAME   text (default): a Markdown table; json: all measurements, with the table on stderr`;
 
 export interface Comparison {
-  /** The first contender is the baseline for all ratios. */
-  readonly starts: readonly StartContender[];
+  /** The first system is the baseline for all ratios. */
+  readonly starts: readonly StartSystem[];
   readonly phases: readonly PhaseName[];
   /** The command that reproduces the measurement. */
   readonly command: string;
   readonly values: Durations;
 }
 
-/** Starts the contenders, measures them in interleaved runs, and stops them. */
+/** Starts the systems, measures them in interleaved runs, and stops them. */
 export function compare({ starts, phases, command, values }: Comparison): Promise<Report> {
   const [rounds, seconds, warmup] = [values.rounds, values.seconds, values.warmup].map(Number);
   const progress = (line: string): void => console.error(line);
   const schedule = { phases, rounds: rounds!, seconds: seconds!, warmup: warmup!, progress };
-  return withContenders(starts, async (contenders, interrupted) => ({
+  return withSystems(starts, async (systems, interrupted) => ({
     date: new Date().toISOString().slice(0, 10),
     machine: describeMachine(),
     command,
-    contenders: contenders.map(({ name, conditions }) => ({ name, conditions })),
-    measurements: await measureInterleaved(contenders, schedule, interrupted),
+    systems: systems.map(({ name, conditions }) => ({ name, conditions })),
+    measurements: await measureInterleaved(systems, schedule, interrupted),
   }));
 }
 
@@ -84,7 +84,7 @@ export interface Report {
   readonly machine: string;
   /** The command that reproduces the measurement. */
   readonly command: string;
-  readonly contenders: readonly Pick<Contender, "name" | "conditions">[];
+  readonly systems: readonly Pick<SystemUnderTest, "name" | "conditions">[];
   readonly measurements: readonly Measurement[];
 }
 
@@ -92,14 +92,14 @@ export interface Schedule {
   readonly phases: readonly PhaseName[];
   readonly rounds: number;
   readonly seconds: number;
-  /** Seconds of each workload per contender before the first round. */
+  /** Seconds of each workload per system before the first round. */
   readonly warmup: number;
   readonly progress: (line: string) => void;
 }
 
-/** One run of one workload against one contender. */
+/** One run of one workload against one system. */
 export interface Measurement extends LoadResult {
-  readonly contender: string;
+  readonly system: string;
   readonly phase: PhaseName;
   /**
    * "cold" is the first run of this workload after startup, and "warm-up" is the rest of the warm-up. Rounds
@@ -118,56 +118,56 @@ export interface Measurement extends LoadResult {
 const COLD_SECONDS = 3;
 
 export async function measureInterleaved(
-  contenders: readonly Contender[],
+  systems: readonly SystemUnderTest[],
   { phases, rounds, seconds, warmup, progress }: Schedule,
   interrupted: AbortSignal,
 ): Promise<Measurement[]> {
   const measurements: Measurement[] = [];
   /** How many keys the put warm-up wrote, for the gets to read. */
-  const writtenKeys = new Map<Contender, number>();
+  const writtenKeys = new Map<SystemUnderTest, number>();
   const measure = async (
-    contender: Contender,
+    system: SystemUnderTest,
     phase: PhaseName,
     round: Measurement["round"],
     length: number,
   ): Promise<void> => {
     const prefix = phase === "get" ? "put-warm-up-" : `${phase}-${round}-`;
-    const load = buildPhase(phase, { seconds: length, prefix, keysWritten: writtenKeys.get(contender) ?? 0 });
-    const [cpu, generatorCpu] = [contender.cpuSeconds(), generatorCpuSeconds()];
-    const result = await contender.load(load, interrupted);
+    const load = buildPhase(phase, { seconds: length, prefix, keysWritten: writtenKeys.get(system) ?? 0 });
+    const [cpu, generatorCpu] = [system.cpuSeconds(), generatorCpuSeconds()];
+    const result = await system.load(load, interrupted);
     const measurement: Measurement = {
-      contender: contender.name,
+      system: system.name,
       phase,
       round,
       ...result,
-      cpuUs: ((contender.cpuSeconds() - cpu) / result.good) * 1e6,
+      cpuUs: ((system.cpuSeconds() - cpu) / result.good) * 1e6,
       generatorCpuUs: ((generatorCpuSeconds() - generatorCpu) / result.good) * 1e6,
-      memory: contender.memory(),
-      diskBytes: contender.diskBytes(),
+      memory: system.memory(),
+      diskBytes: system.diskBytes(),
     };
     measurements.push(measurement);
     progress(formatProgress(measurement));
     if (phase === "put" && round === "warm-up")
-      writtenKeys.set(contender, Math.max(1, result.keysWritten - CONNECTIONS));
+      writtenKeys.set(system, Math.max(1, result.keysWritten - CONNECTIONS));
   };
   // Puts are always warmed up, because gets read what they wrote.
   for (const phase of new Set<PhaseName>(["put", ...phases])) {
-    for (const contender of contenders) {
-      await measure(contender, phase, "cold", COLD_SECONDS);
-      await measure(contender, phase, "warm-up", Math.max(1, warmup * contender.warmupFactor - COLD_SECONDS));
+    for (const system of systems) {
+      await measure(system, phase, "cold", COLD_SECONDS);
+      await measure(system, phase, "warm-up", Math.max(1, warmup * system.warmupFactor - COLD_SECONDS));
     }
     if (!phases.includes(phase)) continue;
     for (let round = 1; round <= rounds; round += 1)
-      for (const contender of round % 2 === 1 ? contenders : contenders.toReversed())
-        await measure(contender, phase, round, seconds);
+      for (const system of round % 2 === 1 ? systems : systems.toReversed())
+        await measure(system, phase, round, seconds);
   }
   return measurements;
 }
 
-function formatProgress({ contender, phase, round, requestsPerSecond, cpuUs, bad }: Measurement): string {
+function formatProgress({ system, phase, round, requestsPerSecond, cpuUs, bad }: Measurement): string {
   const label = typeof round === "number" ? `round ${round}` : round;
   return (
-    `${phase}, ${label}, ${contender}: ${Math.round(requestsPerSecond)}/s, CPU ${Math.round(cpuUs)} µs, ` +
+    `${phase}, ${label}, ${system}: ${Math.round(requestsPerSecond)}/s, CPU ${Math.round(cpuUs)} µs, ` +
     `${bad} errors`
   );
 }

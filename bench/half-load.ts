@@ -1,6 +1,6 @@
 import { join } from "node:path";
 import { parseArgs } from "node:util";
-import { CEILING_URLS, type Cluster, OWN_DIST, startCeiling, startCluster } from "./cluster.ts";
+import { BASELINE_URLS, type Cluster, OWN_DIST, startBaseline, startCluster } from "./cluster.ts";
 import {
   comparisonOptions,
   describeMachine,
@@ -8,7 +8,7 @@ import {
   parseOutput,
   printResult,
 } from "./comparison.ts";
-import { type Contender, type StartContender, withContenders } from "./contender.ts";
+import { type SystemUnderTest, type StartSystem, withSystems } from "./system.ts";
 import { CONNECTIONS } from "./load.ts";
 import { median, formatRange } from "./median.ts";
 import {
@@ -39,7 +39,7 @@ in interleaved runs. The load is open-loop: latency is counted from each request
 measured twice, at half its own rate and at the same rate as the cluster. Each run starts with an extra second for
 opening connections, which is reported in a separate column. Requires wrk.
 
-  --rounds N      runs per contender; the report shows medians (default ${DURATIONS.rounds})
+  --rounds N      runs per system; the report shows medians (default ${DURATIONS.rounds})
   --seconds N     length of each run and of the capacity measurement (default ${DURATIONS.seconds})
   --warmup N      seconds of each workload beforehand; an extra first round is discarded (default ${DURATIONS.warmup})
   --only LOAD     put or get (default: both)
@@ -58,17 +58,17 @@ type Round = StepResult & { readonly leadIn: StepResult };
 
 const random = seededRandom(1);
 
-/** Returns half of each contender's median closed-loop rate. This also warms them up. */
+/** Returns half of each system's median closed-loop rate. This also warms them up. */
 async function halfRates(
-  contenders: readonly Contender[],
+  systems: readonly SystemUnderTest[],
   workload: Series["workload"],
   durations: Durations,
   interrupted: AbortSignal,
 ): Promise<number[]> {
   const schedule = { ...durations, rounds: 3, phases: [workload], progress: console.error };
-  const measured = (await measureInterleaved(contenders, schedule, interrupted)).filter(isRound);
-  return contenders.map(({ name }) => {
-    const own = measured.filter(({ contender }) => contender === name);
+  const measured = (await measureInterleaved(systems, schedule, interrupted)).filter(isRound);
+  return systems.map(({ name }) => {
+    const own = measured.filter(({ system }) => system === name);
     return median(own.map(({ requestsPerSecond }) => requestsPerSecond)) / 2;
   });
 }
@@ -82,20 +82,20 @@ async function prepareTarget(baseUrls: readonly string[], workload: Series["work
 }
 
 async function measure(
-  contenders: readonly Contender[],
+  systems: readonly SystemUnderTest[],
   workload: Series["workload"],
   durations: Durations,
   interrupted: AbortSignal,
 ): Promise<Series[]> {
-  const ceiling = await prepareTarget(CEILING_URLS, workload);
-  const cluster = await prepareTarget((contenders[1] as Cluster).baseUrls, workload);
-  const [ceilingRate, clusterRate] = await halfRates(contenders, workload, durations, interrupted);
+  const baseline = await prepareTarget(BASELINE_URLS, workload);
+  const cluster = await prepareTarget((systems[1] as Cluster).baseUrls, workload);
+  const [baselineRate, clusterRate] = await halfRates(systems, workload, durations, interrupted);
   // Warm up again: these keys differ from wrk's, and the generator's own code is still cold.
-  for (const target of [ceiling, cluster])
+  for (const target of [baseline, cluster])
     await runClosedLoop(target, { clients: CONNECTIONS, seconds: durations.seconds });
   const loads = [
-    { name: "ceiling, at half its rate", target: ceiling, ratePerSecond: ceilingRate! },
-    { name: "ceiling, at half the cluster's rate", target: ceiling, ratePerSecond: clusterRate! },
+    { name: "baseline, at half its rate", target: baseline, ratePerSecond: baselineRate! },
+    { name: "baseline, at half the cluster's rate", target: baseline, ratePerSecond: clusterRate! },
     { name: "dynamokv", target: cluster, ratePerSecond: clusterRate! },
   ].map((load) => ({ ...load, workload, rounds: [] as Round[] }));
   for (let round = 0; round <= durations.rounds; round += 1) {
@@ -124,15 +124,15 @@ async function main(): Promise<void> {
   if (values.help) return console.log(HELP);
   const output = parseOutput(values.output);
   const durations = { rounds: +values.rounds, seconds: +values.seconds, warmup: +values.warmup };
-  const start: StartContender = (directory) =>
+  const start: StartSystem = (directory) =>
     startCluster(join(directory, "nodes"), { name: "dynamokv", dist: OWN_DIST });
   const workloads = (["put", "get"] as const).filter((name) => name === (values.only ?? name));
   if (workloads.length === 0) throw new Error(`--only must be put or get, got ${values.only}`);
   const series: Series[] = [];
   // Each workload gets fresh servers, because the warm-up for gets would rewrite the keys of the puts.
   for (const workload of workloads) {
-    await withContenders([startCeiling, start], async (contenders, interrupted) => {
-      series.push(...(await measure(contenders, workload, durations, interrupted)));
+    await withSystems([startBaseline, start], async (systems, interrupted) => {
+      series.push(...(await measure(systems, workload, durations, interrupted)));
     });
   }
   const table = [

@@ -1,8 +1,8 @@
 import { join, resolve } from "node:path";
 import { parseArgs } from "node:util";
-import { BENCH_PORT_OFFSET, OWN_DIST, startCeiling, startCluster } from "./cluster.ts";
+import { BENCH_PORT_OFFSET, OWN_DIST, startBaseline, startCluster } from "./cluster.ts";
 import { compare, comparisonHelp, comparisonOptions, parseOutput, printResult } from "./comparison.ts";
-import type { StartContender } from "./contender.ts";
+import type { StartSystem } from "./system.ts";
 import { parsePhases, PHASES } from "./load.ts";
 import { markdownReport } from "./report.ts";
 
@@ -33,7 +33,7 @@ async function main(args: readonly string[]): Promise<void> {
   const report = await compare({
     starts:
       values.against === undefined
-        ? [startCeiling, startBuild("dynamokv", OWN_DIST)]
+        ? [startBaseline, startBuild("dynamokv", OWN_DIST)]
         : startBuilds(values.against),
     phases: parsePhases(values.phases),
     command: ["node bench/main.ts", ...args].join(" "),
@@ -42,12 +42,12 @@ async function main(args: readonly string[]): Promise<void> {
   printResult(report, markdownReport(report), output);
 }
 
-function startBuilds(list: string): StartContender[] {
+function startBuilds(list: string): StartSystem[] {
   const [before, after = OWN_DIST] = list.split(",").map((path) => resolve(path));
   return [startBuild("before", before!), startBuild("after", after, BENCH_PORT_OFFSET + 10)];
 }
 
-function startBuild(name: string, dist: string, portOffset = BENCH_PORT_OFFSET): StartContender {
+function startBuild(name: string, dist: string, portOffset = BENCH_PORT_OFFSET): StartSystem {
   return (directory) => startCluster(join(directory, name), { name, dist }, portOffset);
 }
 

@@ -3,9 +3,9 @@ import { median } from "./median.ts";
 
 /** Formats benchmark results as Markdown. */
 
-/** The rounds of one contender in one phase. The first contender is the baseline for all ratios. */
+/** The rounds of one system in one phase. The first system is the baseline for all ratios. */
 interface Row {
-  readonly contender: Report["contenders"][number];
+  readonly system: Report["systems"][number];
   readonly rounds: readonly Measurement[];
   readonly reference: readonly Measurement[];
   readonly cold: Measurement;
@@ -13,9 +13,9 @@ interface Row {
   readonly diskBytesPerReplica: number | undefined;
 }
 
-/** Reports the medians over the rounds, with a row for each phase and contender. */
-export function markdownReport({ date, machine, command, contenders, measurements }: Report): string {
-  const [{ name: reference }] = contenders as [Report["contenders"][number]];
+/** Reports the medians over the rounds, with a row for each phase and system. */
+export function markdownReport({ date, machine, command, systems, measurements }: Report): string {
+  const [{ name: reference }] = systems as [Report["systems"][number]];
   const numericColumns = [
     "requests/s",
     `vs. ${reference}`,
@@ -31,15 +31,15 @@ export function markdownReport({ date, machine, command, contenders, measurement
   const textColumns = ["fsync before ack", "version and settings", "command"];
   const phases = new Set(measurements.filter(isRound).map(({ phase }) => phase));
   const rows = [...phases].flatMap((phase) =>
-    contenders.map((contender) => {
+    systems.map((system) => {
       const phaseRuns = measurements.filter((measurement) => measurement.phase === phase);
-      const own = phaseRuns.filter((measurement) => measurement.contender === contender.name);
+      const own = phaseRuns.filter((measurement) => measurement.system === system.name);
       return [
         phase,
         ...formatCells({
-          contender,
+          system,
           rounds: own.filter(isRound),
-          reference: phaseRuns.filter((run) => isRound(run) && run.contender === reference),
+          reference: phaseRuns.filter((run) => isRound(run) && run.system === reference),
           cold: own.find(({ round }) => round === "cold")!,
           diskBytesPerReplica: phase === "put" ? diskBytesPerReplica(own) : undefined,
         }),
@@ -61,10 +61,10 @@ export const markdownRow = (cells: readonly string[]): string => `| ${cells.join
 
 export const isRound = ({ round }: Measurement): boolean => typeof round === "number";
 
-function formatCells({ contender, rounds, reference, cold, diskBytesPerReplica: disk }: Row): string[] {
+function formatCells({ system, rounds, reference, cold, diskBytesPerReplica: disk }: Row): string[] {
   const medianOf = (select: (run: Measurement) => number): number => median(rounds.map(select));
   const ratio = (select: (run: Measurement) => number): string =>
-    contender.name === reference[0]!.contender ? "" : formatRatio(rounds.map(select), reference.map(select));
+    system.name === reference[0]!.system ? "" : formatRatio(rounds.map(select), reference.map(select));
   const ms = [
     medianOf(({ p50Ms }) => p50Ms),
     medianOf(({ p99Ms }) => p99Ms),
@@ -72,9 +72,9 @@ function formatCells({ contender, rounds, reference, cold, diskBytesPerReplica: 
   ].map((value) => value.toFixed(1));
   const memory = rounds.flatMap((round) => round.memory);
   const max = (values: readonly number[]): number => Math.round(Math.max(...values));
-  const { version, settings, syncsBeforeAck } = contender.conditions;
+  const { version, settings, syncsBeforeAck } = system.conditions;
   return [
-    contender.name,
+    system.name,
     formatInteger(medianOf(({ requestsPerSecond }) => requestsPerSecond)),
     ratio(({ requestsPerSecond }) => requestsPerSecond),
     `${formatInteger(medianOf(({ cpuUs }) => cpuUs))} + ${formatInteger(medianOf(({ generatorCpuUs }) => generatorCpuUs))}`,

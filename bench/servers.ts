@@ -1,6 +1,6 @@
 import { type ChildProcess, spawn } from "node:child_process";
 import { closeSync, mkdirSync, openSync, readFileSync } from "node:fs";
-import type { RunningProcess } from "./contender.ts";
+import type { RunningProcess } from "./system.ts";
 
 /** Starts and stops the server processes of other systems. */
 

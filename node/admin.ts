@@ -33,13 +33,13 @@ interface AdminHooks {
 }
 
 export function createRingAdmin({ self, node, transport, storage, timers }: NodeComponents): RingAdmin {
-  const { ring, membership, ringChanges: rebalancing, transfers } = node;
+  const { ring, membership, ringChanges, transfers } = node;
   return new RingAdmin({
     self,
     directory: transport,
     membership,
     ring,
-    changes: rebalancing,
+    changes: ringChanges,
     blockers: () => transfers.blockers(),
     store: storage.store,
     storage: () => storageUsage(storage),
@@ -103,13 +103,13 @@ export function createClusterView(
   {
     status,
     handleQuery,
-    ringChanges: rebalancing,
+    ringChanges,
   }: { status: NodeStatus; handleQuery: AdminQueryHandler; ringChanges: RingAdmin },
 ): ClusterView {
   return new ClusterView({
     status,
     ring: node.ring,
-    change: () => rebalancing.progress(),
+    change: () => ringChanges.progress(),
     settings,
     queries: node.adminQueries,
     handleQuery,

@@ -4,7 +4,7 @@ import { NodeNames } from "../common/format.ts";
 import type { Log } from "../common/log.ts";
 import { createRegistry, cachedMetrics } from "../common/metrics.ts";
 import { type NodeCertificates, openCertificates } from "./adapters/certificates.ts";
-import { FileAccessStore, FileAcknowledgementStore, FileRingStore } from "./adapters/files.ts";
+import { FileAccessStore, FileAcknowledgmentStore, FileRingStore } from "./adapters/files.ts";
 import { type NodeIdentity, openNodeIdentity } from "./adapters/node-identity.ts";
 import { startPeerTransport } from "./adapters/peers/transport.ts";
 import { CryptoRandom, KeyedHash, ScopedTimers, wallClock } from "./adapters/runtime.ts";
@@ -135,7 +135,7 @@ export async function startNode(config: NodeConfig, environment: NodeEnvironment
         },
         // A node without a ring or with stale data serves no clients, so there is no reason to wait.
         delayMs:
-          node.ring.current() === undefined || node.recovery.staleData.isExcluded
+          node.ring.current() === undefined || node.recovery.staleData.isStaleOrOutvoted
             ? 0
             : config.shutdownDelayMs,
         stopClients: async () =>
@@ -248,7 +248,7 @@ async function openMember(
     ringStore,
     aclStore: new FileAccessStore(storageFiles(config.dataDir).access),
     anonymous: config.anonymous,
-    ackLogStore: new FileAcknowledgementStore(join(config.dataDir, "ack-log.json")),
+    ackLogStore: new FileAcknowledgmentStore(join(config.dataDir, "ack-log.json")),
     quarantineData: requestQuarantine,
     handleAdminQuery: (question) => handleQuery(question),
   });
@@ -478,7 +478,7 @@ function createRedisServer({
   return new RedisServer({
     node: {
       service: node,
-      change: (request) => node.conditionalWrite(request),
+      conditionalWrite: (request) => node.conditionalWrite(request),
       admission,
       ownerQuorums: () => {
         // All partitions have the same number of owners, which is less than N in a small ring.

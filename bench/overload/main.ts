@@ -3,7 +3,7 @@ import { cpus, setPriority } from "node:os";
 import { join } from "node:path";
 import { parseArgs } from "node:util";
 import { OWN_DIST, startCluster } from "../cluster.ts";
-import { BENCH_DIRECTORY } from "../contender.ts";
+import { BENCH_DIRECTORY } from "../system.ts";
 import { ARRIVAL_PROCESSES, type ArrivalProcess, type Quantiles, seededRandom } from "./generator.ts";
 import { type Workload, WORKLOADS } from "./load-sender.ts";
 import {

@@ -1,7 +1,7 @@
 import { execFileSync } from "node:child_process";
 import { readFileSync } from "node:fs";
 import type { Cluster } from "../cluster.ts";
-import type { Contender } from "../contender.ts";
+import type { SystemUnderTest } from "../system.ts";
 import {
   type ArrivalProcess,
   type LoadTarget,
@@ -126,7 +126,7 @@ export async function preload(
 
 const PRELOAD_CONNECTIONS = 16;
 
-function cpuSeconds(cluster: Contender): { nodes: number; generator: number } {
+function cpuSeconds(cluster: SystemUnderTest): { nodes: number; generator: number } {
   const { user, system } = process.cpuUsage();
   return { nodes: cluster.cpuSeconds(), generator: (user + system) / 1e6 };
 }

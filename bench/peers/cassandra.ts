@@ -1,7 +1,7 @@
 import { mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
-import type { Peer } from "./peer.ts";
+import type { ComparedSystem } from "./peer.ts";
 
 const ADDRESSES = ["127.0.0.1", "127.0.0.2", "127.0.0.3"];
 const JAVA_OPTIONS = fileURLToPath(new URL("cassandra.options", import.meta.url));
@@ -13,14 +13,14 @@ const LOGGING = `<configuration>
 </configuration>
 `;
 
-const cassandraWith = (settings: string, syncsBeforeAck: boolean, commitLog: object): Peer => ({
+const cassandraWith = (settings: string, syncsBeforeAck: boolean, commitLog: object): ComparedSystem => ({
   system: "cassandra",
   settings: `${settings}; 3 nodes, 3 replicas, QUORUM, 1.5 GiB heaps`,
   syncsBeforeAck,
   endpoints: ADDRESSES,
   // On two cores, its gets keep speeding up for about a minute.
   warmupFactor: 3,
-  servers: (home, directory) =>
+  servers: (installDir, directory) =>
     ADDRESSES.map((address) => {
       const dataDir = join(directory, `cassandra-${address}`);
       mkdirSync(dataDir);
@@ -37,10 +37,10 @@ const cassandraWith = (settings: string, syncsBeforeAck: boolean, commitLog: obj
         // Without this, the log stops once the node has started.
         "-Dcassandra-foreground=yes",
         // Cassandra uses this agent to measure its caches.
-        `-javaagent:${join(home, "jars/jamm-0.4.0.jar")}`,
+        `-javaagent:${join(installDir, "jars/jamm-0.4.0.jar")}`,
         `-Dlogback.configurationFile=${dataDir}/logback.xml`,
       ];
-      const program = ["-cp", join(home, "jars/*"), "org.apache.cassandra.service.CassandraDaemon"];
+      const program = ["-cp", join(installDir, "jars/*"), "org.apache.cassandra.service.CassandraDaemon"];
       return { dataDir, command: ["java", `@${JAVA_OPTIONS}`, ...options, ...program] };
     }),
 });

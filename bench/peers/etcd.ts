@@ -1,20 +1,20 @@
 import { join } from "node:path";
-import type { Peer } from "./peer.ts";
+import type { ComparedSystem } from "./peer.ts";
 
 const MEMBERS = [1, 2, 3] as const;
 const clientUrl = (member: number): string => `http://127.0.0.1:2237${member}`;
 const peerUrl = (member: number): string => `http://127.0.0.1:2238${member}`;
 
-export const etcd: Peer = {
+export const etcd: ComparedSystem = {
   system: "etcd",
   settings: "defaults; 3 members, linearizable gets",
   syncsBeforeAck: true,
   endpoints: MEMBERS.map((member) => `127.0.0.1:2237${member}`),
-  servers: (home, directory) =>
+  servers: (installDir, directory) =>
     MEMBERS.map((member) => ({
       dataDir: join(directory, `etcd-${member}`),
       command: [
-        join(home, "etcd"),
+        join(installDir, "etcd"),
         `--name=${member}`,
         "--data-dir=data",
         `--listen-client-urls=${clientUrl(member)}`,

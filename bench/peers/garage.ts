@@ -3,7 +3,7 @@ import { mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { promisify } from "node:util";
 import { retryUntilSuccess } from "../servers.ts";
-import type { Peer } from "./peer.ts";
+import type { ComparedSystem } from "./peer.ts";
 
 const NODES = [1, 2, 3] as const;
 const configFile = (directory: string, node: number): string => join(directory, `garage-${node}.toml`);
@@ -12,24 +12,24 @@ const configFile = (directory: string, node: number): string => join(directory, 
 const KEY_ID = `GK${"0".repeat(24)}`;
 const SECRET_KEY = "0".repeat(64);
 
-const garageWith = (settings: string, syncsBeforeAck: boolean): Peer => ({
+const garageWith = (settings: string, syncsBeforeAck: boolean): ComparedSystem => ({
   system: "garage",
   settings: `${settings}; K2V on LMDB, 3 nodes, 3 replicas`,
   syncsBeforeAck,
   endpoints: NODES.map((node) => `127.0.0.1:39${node}4`),
-  servers: (home, directory) =>
+  servers: (installDir, directory) =>
     NODES.map((node) => {
       const dataDir = join(directory, `garage-${node}`);
       mkdirSync(dataDir);
       writeFileSync(configFile(directory, node), buildConfigToml(node, dataDir, syncsBeforeAck));
-      const program = [join(home, "bin/garage"), "-c", configFile(directory, node), "server"];
+      const program = [join(installDir, "bin/garage"), "-c", configFile(directory, node), "server"];
       // Otherwise it logs every request.
       return { dataDir, command: ["env", "RUST_LOG=garage=warn", ...program] };
     }),
-  join: async (home, directory) => {
+  join: async (installDir, directory) => {
     const garage = async (node: number, ...args: string[]): Promise<string> => {
       const fullArgs = ["-c", configFile(directory, node), ...args];
-      return (await promisify(execFile)(join(home, "bin/garage"), fullArgs)).stdout.trim();
+      return (await promisify(execFile)(join(installDir, "bin/garage"), fullArgs)).stdout.trim();
     };
     for (const node of NODES) await retryUntilSuccess(() => garage(node, "status"));
     // Each node generates its own key at startup and is addressed as "KEY@ADDRESS".

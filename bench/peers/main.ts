@@ -17,10 +17,10 @@ import { cassandra, cassandraDefault } from "./cassandra.ts";
 import { etcd } from "./etcd.ts";
 import { garage, garageDefault } from "./garage.ts";
 import { mongodb } from "./mongodb.ts";
-import { type Peer, startDynamoKV, startPeer } from "./peer.ts";
+import { type ComparedSystem, startDynamoKV, startComparedSystem } from "./peer.ts";
 import { redis, redisDefault, valkey } from "./redis.ts";
 
-const PEERS: Readonly<Record<string, Peer>> = {
+const PEERS: Readonly<Record<string, ComparedSystem>> = {
   etcd,
   redis,
   valkey,
@@ -83,7 +83,7 @@ const compareWith = (name: string, command: string, values: typeof DURATIONS): P
   compare({
     starts: [
       startDynamoKV,
-      (directory, interrupted) => startPeer(name, PEERS[name]!, { directory, interrupted }),
+      (directory, interrupted) => startComparedSystem(name, PEERS[name]!, { directory, interrupted }),
     ],
     phases: ["put", "get"],
     command,
@@ -99,12 +99,12 @@ function publish(table: string): void {
 }
 
 /**
- * Takes one report per system, each with DynamoKV as its first contender. The table has a row for DynamoKV,
+ * Takes one report per system, each with DynamoKV as its first system. The table has a row for DynamoKV,
  * with the medians over all reports, and a row for each other system.
  */
 function peersTable(reports: readonly Report[]): string {
-  const [{ date, machine, command, contenders }] = reports as [Report];
-  const [ours] = contenders as [Contender];
+  const [{ date, machine, command, systems }] = reports as [Report];
+  const [ours] = systems as [SystemUnderTest];
   const all = reports.flatMap(({ measurements }) => measurements);
   return [
     `Measured ${date} by \`${command}\` on ${machine}.`,
@@ -122,23 +122,29 @@ function peersTable(reports: readonly Report[]): string {
     ]),
     markdownRow(["---", ...Array<string>(8).fill("---:")]),
     formatRow(ours, all),
-    ...reports.map(({ contenders: [, peer], measurements }) => formatRow(peer!, measurements, ours)),
+    ...reports.map(({ systems: [, peer], measurements }) => formatRow(peer!, measurements, ours)),
     "",
-    ...[ours, ...reports.map((report) => report.contenders[1]!)].map(formatConditions),
+    ...[ours, ...reports.map((report) => report.systems[1]!)].map(formatConditions),
   ].join("\n");
 }
 
-type Contender = Report["contenders"][number];
+type SystemUnderTest = Report["systems"][number];
 
-const formatConditions = ({ name, conditions: { version, settings, syncsBeforeAck } }: Contender): string =>
+const formatConditions = ({
+  name,
+  conditions: { version, settings, syncsBeforeAck },
+}: SystemUnderTest): string =>
   `- **${name}** ${version}: ` +
   `${settings}${syncsBeforeAck ? "" : ". **Writes are acknowledged before they are on disk**"}.`;
 
-function formatRow({ name }: Contender, measurements: readonly Measurement[], reference?: Contender): string {
-  const roundsOf = (contender: string, phase: string): Measurement[] =>
+function formatRow(
+  { name }: SystemUnderTest,
+  measurements: readonly Measurement[],
+  reference?: SystemUnderTest,
+): string {
+  const roundsOf = (system: string, phase: string): Measurement[] =>
     measurements.filter(
-      (measurement) =>
-        isRound(measurement) && measurement.contender === contender && measurement.phase === phase,
+      (measurement) => isRound(measurement) && measurement.system === system && measurement.phase === phase,
     );
   const [puts, gets] = [roundsOf(name, "put"), roundsOf(name, "get")];
   const both = (select: (measurement: Measurement) => number, format: (value: number) => string): string =>

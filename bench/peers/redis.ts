@@ -1,21 +1,21 @@
 import { join } from "node:path";
 import type { ServerCommand } from "../servers.ts";
-import type { Peer } from "./peer.ts";
+import type { ComparedSystem } from "./peer.ts";
 
 const [PRIMARY, ...REPLICAS] = [26379, 26380, 26381] as const;
 const ENDPOINT = `127.0.0.1:${PRIMARY}`;
 
 /** Valkey is a fork of Redis and accepts the same options and commands. */
-const replicated = (system: "redis" | "valkey"): Peer => ({
+const replicated = (system: "redis" | "valkey"): ComparedSystem => ({
   system,
   client: "redis-synced",
   settings: "appendfsync always, WAITAOF 1 1 after each put; 1 primary, 2 replicas, gets from the primary",
   syncsBeforeAck: true,
   endpoints: [ENDPOINT, ENDPOINT, ENDPOINT],
-  servers: (home, directory) => {
+  servers: (installDir, directory) => {
     const server = (port: number, ...options: string[]): ServerCommand =>
       // The AOF has all the data, so snapshots would only add noise.
-      serverCommand(system, { home, directory, port }, [...APPEND_ALWAYS, "--save", "", ...options]);
+      serverCommand(system, { installDir, directory, port }, [...APPEND_ALWAYS, "--save", "", ...options]);
     const follow = ["--replicaof", "127.0.0.1", String(PRIMARY)];
     return [server(PRIMARY), ...REPLICAS.map((port) => server(port, ...follow))];
   },
@@ -25,10 +25,10 @@ const APPEND_ALWAYS = ["--appendonly", "yes", "--appendfsync", "always"];
 
 function serverCommand(
   system: string,
-  { home, directory, port }: { home: string; directory: string; port: number },
+  { installDir, directory, port }: { installDir: string; directory: string; port: number },
   options: readonly string[],
 ): ServerCommand {
-  const program = join(home, `bin/${system}-server`);
+  const program = join(installDir, `bin/${system}-server`);
   const address = ["--bind", "127.0.0.1", "--port", String(port)];
   return { dataDir: join(directory, `${system}-${port}`), command: [program, ...address, ...options] };
 }
@@ -36,10 +36,10 @@ function serverCommand(
 export const redis = replicated("redis");
 export const valkey = replicated("valkey");
 
-export const redisDefault: Peer = {
+export const redisDefault: ComparedSystem = {
   system: "redis",
   settings: "defaults; 1 node, no replica",
   syncsBeforeAck: false,
   endpoints: [ENDPOINT, ENDPOINT, ENDPOINT],
-  servers: (home, directory) => [serverCommand("redis", { home, directory, port: PRIMARY }, [])],
+  servers: (installDir, directory) => [serverCommand("redis", { installDir, directory, port: PRIMARY }, [])],
 };

@@ -73,8 +73,8 @@ function gossipDigestBytes(ring: Ring): number {
   const { clusterId, generation, epoch, parameters, members } = ring;
   const digest = ringDigest(ring, md5Digester);
   const summary = { clusterId, generation, epoch, parameters, digest };
-  const stamps = members.map(({ id }) => [id, INCARNATION, 10] as const);
-  return JSON.stringify({ ring: summary, versions: stamps }).length;
+  const versions = members.map(({ id }) => [id, INCARNATION, 10] as const);
+  return JSON.stringify({ ring: summary, versions }).length;
 }
 
 function beginChange(ring: Ring, { type, joining, leaving }: ChangeRequest): Ring {

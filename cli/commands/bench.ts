@@ -80,12 +80,12 @@ function resultToJson({ gets, puts, errors, seconds, generatorCores }: LoadResul
     p50Ms: calls.quantile(0.5),
     p99Ms: calls.quantile(0.99),
   });
-  const limitedByThisComputer = generatorCores > MAX_GENERATOR_CORES;
+  const clientBound = generatorCores > MAX_GENERATOR_CORES;
   return {
     gets: summarize(gets),
     puts: summarize(puts),
     errors: Object.fromEntries(errors),
-    limitedByThisComputer,
+    clientBound,
   };
 }
 

@@ -3,14 +3,14 @@ import type { Command } from "commander";
 import { type CliIo, EXIT, type ExitCode } from "../io.ts";
 import { localDown, localUp } from "../local/cluster.ts";
 import { removeLockWithOwnPid } from "../local/lock.ts";
-import { type LocalOptions, CLI_COMMAND, formatWelcome, withPorts } from "./local.ts";
+import { type LocalOptions, CLI_COMMAND, formatWelcome, withPortOffsetOption } from "./local.ts";
 
 /**
  * `dynamokv dev`: runs a local cluster for as long as this process lives. Containers run it to try out
  * DynamoKV.
  */
 export function addDevCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
-  withPorts(
+  withPortOffsetOption(
     program.command("dev").description("run a three-node cluster for development until Ctrl-C"),
   ).action(async (_: unknown, command: Command) => {
     const { dir: directory, portOffset } = command.opts<LocalOptions>();

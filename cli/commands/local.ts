@@ -34,7 +34,7 @@ export interface LocalOptions {
 export function addLocalCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
   const local = program.command("local").description("run a cluster on this machine, without Kubernetes");
   const progress = (line: string): void => io.err(`${line}\n`);
-  withPorts(
+  withPortOffsetOption(
     local
       .command("up")
       .description("start any nodes that are not running and wait until the cluster is ready"),
@@ -94,7 +94,7 @@ export function addLocalCommand(program: Command, io: CliIo, exit: (code: ExitCo
 }
 
 /** Adds the options of a command that may create a new cluster. */
-export function withPorts(command: Command): Command {
+export function withPortOffsetOption(command: Command): Command {
   return withDirectory(command).addOption(
     new Option(
       "--port-offset <n>",

@@ -127,7 +127,7 @@ export class FileAccessStore implements AclStore {
  * Stores ack-log.json in the data directory. Writes a temporary file and renames it, so that a reader never
  * sees a partial file. Does not fsync, because falling back to an older version is harmless.
  */
-export class FileAcknowledgementStore implements AckLogStore {
+export class FileAcknowledgmentStore implements AckLogStore {
   readonly #path: string;
 
   /** The directory of `path` must exist. Saves go through `<path>.new`. */

@@ -89,7 +89,7 @@ export class ScopedTimers implements Timers {
 /** performance.now() is relative to the start of its thread. Adding this offset makes all threads agree. */
 const threadStartMs = Number(process.hrtime.bigint()) / 1e6 - performance.now();
 
-/** The system clocks. Monotonic time is consistent across the network thread and the storage threads. */
+/** The system clocks. Monotonic time is consistent across the main thread and the storage threads. */
 export const wallClock: Clock = {
   monotonicMs: () => threadStartMs + performance.now(),
   wallMs: () => Date.now(),

@@ -130,7 +130,7 @@ export class DynamoNode {
       budget: this.budget,
       mayExchangeData,
       maxCallsPerPeer: settings.maxCallsPerPeer,
-      watch: this.#health.detector,
+      callObserver: this.#health.detector,
       onPeerClocks: (peer, { monotonicMs, wallMs }) => {
         // A node that was paused receives old messages first, and the sender's clock has advanced since.
         const ageMs = this.#coordinator.forwarder.recordMessage(peer, monotonicMs);
@@ -289,7 +289,7 @@ export class DynamoNode {
       advanceEpoch: (gcClock) => this.recovery.staleData.advanceEpoch(gcClock),
       // hints.db may have been restored from an old backup, with records that were collected since.
       isRecovering: () => this.recovery.isRecovering || this.hintLosses.databaseLoss !== undefined,
-      steadyMs: () => this.#health.detector.steadyMs(),
+      stallFreeMs: () => this.#health.detector.stallFreeMs(),
       departed: () => departedOf(ring.current()),
     });
   }
@@ -338,41 +338,41 @@ export class DynamoNode {
 
   put(request: PutRequest): Promise<WriteResult> {
     this.#throttle.recordRequest();
-    return this.recovery.staleData.isExcluded
+    return this.recovery.staleData.isStaleOrOutvoted
       ? Promise.resolve(staleDataError)
       : this.#coordinator.put(request);
   }
 
   get(request: GetRequest): Promise<ReadResult> {
     this.#throttle.recordRequest();
-    return this.recovery.staleData.isExcluded
+    return this.recovery.staleData.isStaleOrOutvoted
       ? Promise.resolve(staleDataError)
       : this.#coordinator.get(request);
   }
 
-  page(request: PageRequest): Promise<PageResult> {
-    return this.recovery.staleData.isExcluded
+  scanPage(request: PageRequest): Promise<PageResult> {
+    return this.recovery.staleData.isStaleOrOutvoted
       ? Promise.resolve(staleDataError)
-      : this.#coordinator.page(request);
+      : this.#coordinator.scanPage(request);
   }
 
   renew(request: RenewRequest): Promise<RenewResult> {
     this.#throttle.recordRequest();
-    return this.recovery.staleData.isExcluded
+    return this.recovery.staleData.isStaleOrOutvoted
       ? Promise.resolve(staleDataError)
       : this.#coordinator.renew(request);
   }
 
   conditionalWrite(request: ClientConditionalWrite): Promise<ConditionalWriteResult> {
     this.#throttle.recordRequest();
-    return this.recovery.staleData.isExcluded
+    return this.recovery.staleData.isStaleOrOutvoted
       ? Promise.resolve(staleDataError)
       : this.#coordinator.conditionalWrite(request);
   }
 
   delete(request: DeleteRequest): Promise<WriteResult> {
     this.#throttle.recordRequest();
-    return this.recovery.staleData.isExcluded
+    return this.recovery.staleData.isStaleOrOutvoted
       ? Promise.resolve(staleDataError)
       : this.#coordinator.delete(request);
   }

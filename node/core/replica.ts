@@ -83,8 +83,8 @@ export class Replica {
     if (read.status === "found" && read.record !== undefined) reservation.grow(read.record.length);
     if (reservation.isExceeded) return { status: "failed", message: OVERLOADED };
     if (read.status === "corrupt") this.#deps.onCorrupt(request.position);
-    const needsNoFlag = read.status === "corrupt" || read.status === "failed" || this.#deps.countsForQuorum();
-    return needsNoFlag ? read : { ...read, recovering: true };
+    const hasFailed = read.status === "corrupt" || read.status === "failed";
+    return hasFailed || this.#deps.countsForQuorum() ? read : { ...read, recovering: true };
   }
 
   /** Serves one page of a scan. Fails while recovering, because rows may be missing. */
@@ -129,6 +129,10 @@ export class Replica {
 
 const OVERLOADED = "node overloaded: in-flight request memory limit reached";
 const RECOVERING = "this node is recovering from data loss";
+/**
+ * A node that has lost ring.json may have an older ring than before, so its fence cannot be trusted until the
+ * other members admit it again (`mayAcknowledgeUnlisted` in ring/ring.ts).
+ */
 const NOT_ADMITTED = "this node has a new ring store and has not been admitted to the ring yet";
 
 function ringFetchFailed({ generation, epoch }: RingVersion): string {

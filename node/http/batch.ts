@@ -160,7 +160,7 @@ function parseHead(
   if (modifiedMs !== undefined)
     throw new HttpError(400, "invalid_query", "modified_ms is not supported in a batch");
   const attempt = parseAttempt(request.headers);
-  if (attempt.failedContext !== undefined)
+  if (attempt.previousAttemptContext !== undefined)
     throw new HttpError(400, "invalid_attempt", `${FAILED_CONTEXT_HEADER} is not supported in a batch`);
   return { options, attempt };
 }

@@ -128,7 +128,7 @@ function parseOperation(request: KvRequest, { maxRequestTimeoutMs, nowMs }: KvDe
       return { type: "get", options, params: { bucket, key } };
     case "PUT": {
       const context = parseContext(headers) ?? NO_CONTEXT;
-      const { attempt, failedContext } = parseAttempt(headers);
+      const { attempt, previousAttemptContext } = parseAttempt(headers);
       const contentType = parseContentType(request);
       if (modifiedMs !== undefined && context.length === 0) {
         const message =
@@ -145,7 +145,7 @@ function parseOperation(request: KvRequest, { maxRequestTimeoutMs, nowMs }: KvDe
         timeToLive,
         timestampMs: stampMs,
         attempt,
-        failedContext,
+        previousAttemptContext,
       };
       return { type: "put", options, params };
     }
@@ -183,6 +183,6 @@ async function execute(
     case "renew":
       return sendWriteResult(ctx, await service.renew({ ...params, ...call }));
     case "scan":
-      return sendPage(ctx, roundCursor(await service.page({ ...params, ...call }), params), params);
+      return sendPage(ctx, roundCursor(await service.scanPage({ ...params, ...call }), params), params);
   }
 }

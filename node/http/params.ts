@@ -239,13 +239,13 @@ const ATTEMPT = /^[1-9][0-9]{0,2}$/;
 const BASE64URL = /^[A-Za-z0-9_-]+$/;
 
 /** The attempt number of a write, and the context that an earlier, failed attempt returned. */
-export type Attempt = Pick<PutRequest, "attempt" | "failedContext">;
+export type Attempt = Pick<PutRequest, "attempt" | "previousAttemptContext">;
 
 export function parseAttempt(headers: IncomingHttpHeaders): Attempt {
   const attempt = headers["x-dynamo-attempt"] as string | undefined;
-  const failedContext = parseContext(headers, FAILED_CONTEXT_HEADER);
+  const previousAttemptContext = parseContext(headers, FAILED_CONTEXT_HEADER);
   if (attempt === undefined || attempt === "1") {
-    if (failedContext === undefined) return { attempt: 1 };
+    if (previousAttemptContext === undefined) return { attempt: 1 };
     const message = `${FAILED_CONTEXT_HEADER} requires an ${ATTEMPT_HEADER} of 2 or more`;
     throw new HttpError(400, "invalid_attempt", message);
   }
@@ -253,7 +253,8 @@ export function parseAttempt(headers: IncomingHttpHeaders): Attempt {
     const message = `${ATTEMPT_HEADER} must be an integer from 1 to 999, where 1 is the first attempt of a write`;
     throw new HttpError(400, "invalid_attempt", message);
   }
-  if (headers["x-dynamo-request-id"] !== undefined) return { attempt: Number(attempt), failedContext };
+  if (headers["x-dynamo-request-id"] !== undefined)
+    return { attempt: Number(attempt), previousAttemptContext };
   const message = `${ATTEMPT_HEADER} requires ${REQUEST_ID_HEADER}: reuse the ID of the first attempt`;
   throw new HttpError(400, "invalid_attempt", message);
 }

@@ -26,7 +26,7 @@ import { type ErrorCode, RedisError, type Reply } from "./resp.ts";
 export interface RedisBackend {
   readonly service: KeyValueService;
   /** Performs a conditional write. */
-  readonly change: (request: ClientConditionalWrite) => Promise<ConditionalWriteResult>;
+  readonly conditionalWrite: (request: ClientConditionalWrite) => Promise<ConditionalWriteResult>;
   /** Shared with the HTTP ports. */
   readonly admission: Admission;
   /** The number of a key's owners that must respond to a read (PR) and acknowledge a write (PW). */
@@ -44,7 +44,7 @@ export type Value = Pick<VisibleSibling, "value" | "modifiedMs"> & {
 };
 
 /** See node/core/coordinator/conditional-write.ts. Without a `timeToLive`, the database's default applies. */
-type KeyChange =
+type KeyOperation =
   | {
       readonly kind: "create" | "update" | "replace";
       readonly value: Uint8Array;
@@ -211,13 +211,13 @@ export class Keyspace {
   /** A conditional write. `isNonIdempotent` means that a client must not retry it blindly. */
   async change(
     key: Uint8Array,
-    change: KeyChange,
+    change: KeyOperation,
     { isOnce: isNonIdempotent = change.kind !== "create" && change.kind !== "expire" } = {},
   ): Promise<Exclude<ConditionalWriteResult, RequestError>> {
     this.#checkValue("value" in change ? change.value.length : 0);
     return this.#call("write", { key, deadlineMs: performance.now() + KEY_TIMEOUT_MS }, async (request) => {
       const timeoutMs = request.options.timeoutMs!;
-      const result = await this.node.change({
+      const result = await this.node.conditionalWrite({
         ...request,
         timeoutMs,
         change: "value" in change ? { timeToLive: undefined, ...change } : change,
@@ -235,7 +235,7 @@ export class Keyspace {
   }
 
   /** Returns the next keys in position order, possibly none. `after` is undefined for the first page. */
-  async page(
+  async scanPage(
     after: Uint8Array | undefined,
     limit: number,
     deadlineMs: number,
@@ -252,7 +252,7 @@ export class Keyspace {
       "scan",
       { key: undefined, deadlineMs },
       async ({ options, reservation }) =>
-        roundCursor(await this.node.service.page({ ...pageRequest, options, reservation }), pageRequest),
+        roundCursor(await this.node.service.scanPage({ ...pageRequest, options, reservation }), pageRequest),
     );
     const { records, next } = result;
     return { keys: records.map(({ key }) => key), records, next };

@@ -19,5 +19,5 @@ export interface KeyValueService {
   get(request: GetRequest): Promise<ReadResult>;
   delete(request: DeleteRequest): Promise<WriteResult>;
   renew(request: RenewRequest): Promise<RenewResult>;
-  page(request: PageRequest): Promise<PageResult>;
+  scanPage(request: PageRequest): Promise<PageResult>;
 }

@@ -50,9 +50,9 @@ export const antiEntropyEvents: EventTable<AntiEntropyEvent, ReturnType<typeof a
     },
   },
   scrub_batch_finished: {
-    count: ({ rows, corruptRows: corruptRowEvents, leaves }, { rows: rowsRead, corrupt, leavesRebuilt }) => {
+    count: ({ rows, corruptRows, leaves }, { rows: rowsRead, corrupt, leavesRebuilt }) => {
       rows.inc(rowsRead);
-      corruptRowEvents.inc({ result: "found" }, corrupt);
+      corruptRows.inc({ result: "found" }, corrupt);
       leaves.inc(leavesRebuilt);
     },
     log: ({ corrupt, leavesRebuilt }) =>
@@ -87,8 +87,7 @@ export const antiEntropyEvents: EventTable<AntiEntropyEvent, ReturnType<typeof a
     }),
   },
   corrupt_rows_repaired: {
-    count: ({ corruptRows: corruptRowEvents }, { rows: repaired }) =>
-      corruptRowEvents.inc({ result: "repaired" }, repaired),
+    count: ({ corruptRows }, { rows: repaired }) => corruptRows.inc({ result: "repaired" }, repaired),
     log: ({ peerId, rows }) => ({
       level: "warn",
       message: `repaired ${pluralize(rows, "corrupt row")} from ${nodeName(peerId)}`,
@@ -96,7 +95,7 @@ export const antiEntropyEvents: EventTable<AntiEntropyEvent, ReturnType<typeof a
     }),
   },
   corrupt_rows_repair_failed: {
-    count: ({ corruptRows: corruptRowEvents }) => corruptRowEvents.inc({ result: "no_response" }),
+    count: ({ corruptRows }) => corruptRows.inc({ result: "no_response" }),
     log: ({ peerId, reason }) => ({
       level: "warn",
       message: `could not repair corrupt rows from ${nodeName(peerId)}: ${reason}; will retry`,
@@ -104,7 +103,7 @@ export const antiEntropyEvents: EventTable<AntiEntropyEvent, ReturnType<typeof a
     }),
   },
   corrupt_row_lost: {
-    count: ({ corruptRows: corruptRowEvents }) => corruptRowEvents.inc({ result: "lost" }),
+    count: ({ corruptRows }) => corruptRows.inc({ result: "lost" }),
     log: ({ partition, isOwner }) =>
       isOwner
         ? {

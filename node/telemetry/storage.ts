@@ -32,7 +32,7 @@ export const storageEvents: EventTable<StorageEvent, ReturnType<typeof storageMe
     }),
   },
   row_corrupt: {
-    count: ({ corruptRows: corruptRowEvents }, { database }) => corruptRowEvents.inc({ database }),
+    count: ({ corruptRows }, { database }) => corruptRows.inc({ database }),
     log: ({ database }) => ({
       level: "error",
       message:
@@ -92,7 +92,7 @@ export const storageEvents: EventTable<StorageEvent, ReturnType<typeof storageMe
     }),
   },
   identity_corrupt: {
-    count: ({ corruptRows: corruptRowEvents }) => corruptRowEvents.inc({ database: "data" }),
+    count: ({ corruptRows }) => corruptRows.inc({ database: "data" }),
     log: () => ({
       level: "error",
       message: "the identity row of data.db is corrupt, so the age of its data is unknown",

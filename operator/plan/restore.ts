@@ -113,7 +113,9 @@ function statusFromJob(observed: ObservedRestore, job: V1Job): DynamoRestoreStat
 interface RestoreSummary {
   readonly backup: string;
   readonly stored: number;
+  /** Keys that were skipped because they already have the same value. */
   readonly same: number;
+  /** Keys that were skipped because they already have a different value. */
   readonly changed: number;
   readonly deleted: number;
   readonly expired: number;
@@ -134,8 +136,8 @@ function summaryToStatus(
   summary: RestoreSummary | undefined,
 ): Pick<DynamoRestoreStatus, "backup" | "keys" | "unchanged"> {
   if (summary === undefined) return {};
-  const { backup, stored, same, changed, deleted, expired } = summary;
-  return { backup, keys: stored, unchanged: same + changed + deleted + expired };
+  const skippedKeys = summary.same + summary.changed + summary.deleted + summary.expired;
+  return { backup: summary.backup, keys: summary.stored, unchanged: skippedKeys };
 }
 
 function describeFailure({ pod, message }: FinishedPod, summary: RestoreSummary | undefined): string {

@@ -176,7 +176,7 @@ export class ChangingCluster {
    * Resolves when every running node in `members` has a ring with exactly these members and no change in
    * progress.
    */
-  async untilSettled(members: readonly FaultNode[]): Promise<void> {
+  async untilRingStable(members: readonly FaultNode[]): Promise<void> {
     const ids = this.idsOf(members).toSorted();
     await this.until(`the ring has settled on ${ids.join(", ")}`, async () => {
       const rings = await Promise.all(members.filter((node) => node.isRunning).map(fetchRing));

@@ -47,7 +47,7 @@ describe("cluster: ring agreement under network partitions, concurrent changes a
   }
 
   async function expectOneRing(members: readonly FaultNode[]): Promise<void> {
-    await changing.untilSettled(members);
+    await changing.untilRingStable(members);
     await changing.until("all members have the same ring", async () => {
       const hashes = await Promise.all(members.map(async (node) => (await fetchRing(node))?.hash));
       return new Set(hashes).size === 1 && hashes[0] !== undefined;

@@ -105,7 +105,7 @@ describe("cluster: any W members accept writes during a ring change: N=3 W=2 R=2
 
   /** Checks that every acknowledged put is on its owners and that non-members hold nothing. */
   async function expectNoLoss(members: readonly FaultNode[]): Promise<void> {
-    await changing.untilSettled(members);
+    await changing.untilRingStable(members);
     for (const node of nodes) if (!members.includes(node)) await changing.untilEmpty(node);
     await waitForConvergence(cluster, 120_000);
     const keys = acknowledged.splice(0);
@@ -179,7 +179,7 @@ describe("cluster: any W members accept writes during a ring change: N=3 W=2 R=2
       const members = await changing.members();
       const joining = from.filter((node) => !members.includes(node));
       if (joining.length > 0) await changing.submit(first, { type: "join", joining });
-      await changing.untilSettled(from);
+      await changing.untilRingStable(from);
       const results = await measurePartitioned(name.replaceAll(" ", "-"), change);
       await cluster.network.heal();
       await expectNoLoss(to);

@@ -62,9 +62,9 @@ describe("cluster: nodes are killed during a ring change under load: N=3 W=2 R=2
       await victimNode.terminate("SIGKILL");
       // A node that gains data must restart first. Otherwise the others finish the change without it.
       const isGaining = victimNode === moving ? join !== undefined : join === undefined;
-      if (!isGaining || stage === "cutover") await changing.untilSettled(after);
+      if (!isGaining || stage === "cutover") await changing.untilRingStable(after);
       await victimNode.start();
-      await changing.untilSettled(after);
+      await changing.untilRingStable(after);
       await changing.expectNoClientImpact();
     });
   }

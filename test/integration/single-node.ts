@@ -31,7 +31,7 @@ const MAX_READY_MS = 60_000;
 const POLL_MS = 50;
 
 export class SingleNode {
-  readonly directory = mkdtempSync(path.join(os.tmpdir(), "dynamokv-lone-"));
+  readonly directory = mkdtempSync(path.join(os.tmpdir(), "dynamokv-single-"));
   readonly dataDir = path.join(this.directory, "data");
   readonly #port = reservePorts([0]);
   readonly client = new DynamoClient({ endpoints: [`http://127.0.0.1:${this.#port}`], retries: 0 });
@@ -95,7 +95,7 @@ export class SingleNode {
         await admin.status().then(
           ({ node, ring }) =>
             ring.epoch === 0
-              ? admin.bootstrapRing({ clusterId: "lone", members: [node.id], replicas: 1, partitions: 8 })
+              ? admin.bootstrapRing({ clusterId: "single", members: [node.id], replicas: 1, partitions: 8 })
               : undefined,
           () => undefined,
         );
@@ -108,8 +108,8 @@ export class SingleNode {
 
   /** Puts a value and returns whether a get finds it. */
   async roundTrips(value: string): Promise<boolean> {
-    await this.client.putBlind("beside", value, value);
-    return (await this.client.get("beside", value)).siblings.length > 0;
+    await this.client.putBlind("round-trip", value, value);
+    return (await this.client.get("round-trip", value)).siblings.length > 0;
   }
 
   async metric(name: string): Promise<number> {

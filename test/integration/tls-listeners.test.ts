@@ -20,7 +20,7 @@ describe("cluster: TLS and plaintext listeners", () => {
   let ca: string;
 
   before(async () => {
-    const issuer = await generateCa("lone");
+    const issuer = await generateCa("single");
     ca = issuer.certificate;
     const file = path.join(node.directory, "issuer.pem");
     writeFileSync(file, issuer.certificate + issuer.key);

@@ -3,7 +3,7 @@ import { connect } from "node:net";
 import { setTimeout as pause } from "node:timers/promises";
 import { expect } from "chai";
 import { chromium } from "playwright-core";
-import { usageOf } from "../../bench/contender.ts";
+import { usageOf } from "../../bench/system.ts";
 import { median } from "../../bench/median.ts";
 import { REDIS_CASES } from "../e2e/redis-cases.ts";
 import { PORTS } from "../faults/harness/fault-node.ts";

@@ -39,7 +39,7 @@ export const FAULT_KINDS = [
  * - lost_majority, with unjoined nodes: at least half of the voters go down once, and the survivors recover
  *   the ring. The others restart when the faults are healed.
  * - pre_gc_restore, with tombstone GC: a disk is restored from a snapshot taken before the last GC round.
- * - corrupt_metadata: a node restarts with a corrupt identity row or corrupt acknowledgements.
+ * - corrupt_metadata: a node restarts with a corrupt identity row or corrupt acknowledgments.
  */
 export type FaultKind =
   (typeof FAULT_KINDS)[number] | "ring_change" | "lost_majority" | "pre_gc_restore" | "corrupt_metadata";

@@ -12,7 +12,7 @@ import { PortPipe, startThread, type StorageThread } from "./worker.ts";
 
 /**
  * Starts a node's storage: one writer thread, several reader threads and one checkpoint thread on data.db and
- * hints.db, along with the directory lock and the disk watermark. The network thread never touches a
+ * hints.db, along with the directory lock and the disk watermark. The main thread never touches a
  * database.
  */
 export interface StorageOptions {

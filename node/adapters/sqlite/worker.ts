@@ -11,7 +11,7 @@ import type { RowCounts } from "../../core/storage/rows.ts";
 
 /** Worker thread plumbing for the storage threads: startup, shutdown and message passing, on both sides. */
 
-/** The network thread's handle to a running storage thread. */
+/** The main thread's handle to a running storage thread. */
 export interface StorageThread {
   /** This side of the channel for encoded commands and replies. */
   readonly port: MessagePort;

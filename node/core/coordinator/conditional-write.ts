@@ -239,7 +239,7 @@ const [INT64_MIN, INT64_MAX] = [-(2n ** 63n), 2n ** 63n - 1n];
  * Returns the value to write, or undefined if the condition fails. `nowMs` is the cluster time of the read.
  */
 export function computeNextValue(
-  change: ConditionalChange,
+  change: ConditionalOperation,
   current: Pick<Sibling, "value" | "lifetime"> | undefined,
   nowMs: number,
 ): NextValue | undefined {
@@ -319,7 +319,7 @@ function noop(): void {}
 const MAX_BYTES = 256 * 1024 * 1024;
 const MAX_NAME_BYTES = 64 * 1024;
 
-export type ConditionalChange<Ttl = TimeToLive | undefined> =
+export type ConditionalOperation<Ttl = TimeToLive | undefined> =
   | {
       /**
        * "create" writes only if the key has no visible value, "update" only if it has one, and "replace"
@@ -340,7 +340,7 @@ export type ConditionalChange<Ttl = TimeToLive | undefined> =
 export interface ConditionalWriteRequest<Ttl = TimeToLive | undefined> extends BucketKey {
   readonly requestId: string;
   readonly timeoutMs: number;
-  readonly change: ConditionalChange<Ttl>;
+  readonly change: ConditionalOperation<Ttl>;
 }
 
 /** A conditional write as the client sent it, before the bucket's TTL defaults are applied. */
@@ -399,7 +399,7 @@ export const conditionalWriteResultCodec = oneOf(
 );
 
 const CONDITIONAL_WRITE = endpoint(
-  "change",
+  "conditionalWrite",
   withRing(conditionalWriteRequestCodec),
   conditionalWriteResultCodec,
   "foreground",

@@ -85,7 +85,7 @@ export class Coordinator {
   }
 
   /** Reads one page of a scan. A page spans partitions, so it is never forwarded. */
-  page(request: PageRequest): Promise<PageResult> {
+  scanPage(request: PageRequest): Promise<PageResult> {
     return this.#timed("scan_page_finished", () => readPage(request, this.#deps));
   }
 

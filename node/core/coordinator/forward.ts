@@ -86,19 +86,19 @@ export class Forwarder {
     from: NodeId,
     reservation?: Reservation,
   ): Promise<OperationResult> {
-    const { sentAtMs, beginWithinMs } = forwarded.timing;
+    const { sentAtMs, failoverAfterMs } = forwarded.timing;
     const nowMs = this.#deps.clock.monotonicMs();
     const ageMs = this.#ages.observe(from, sentAtMs, nowMs);
     // The sender may have failed over to another node by now. A write that started this late could be applied
     // after a delete that never saw it.
-    if (forwarded.operation === "write" && ageMs > beginWithinMs + AGE_TOLERANCE_MS)
+    if (forwarded.operation === "write" && ageMs > failoverAfterMs + AGE_TOLERANCE_MS)
       return writeTooLate(ageMs);
     const waitedMs = await catchUpWithSender(from, senderRing, this.#deps);
     const plan = planRequest({ ...forwarded.request, reservation }, this.#deps);
     if (isError(plan)) return plan;
     const deadlineMs = plan.deadlineMs - waitedMs;
     if (forwarded.operation === "write") {
-      const startDeadlineMs = Math.floor(nowMs - ageMs + START_WITHIN_MS);
+      const startDeadlineMs = Math.floor(nowMs - ageMs + MAX_START_DELAY_MS);
       return this.#coordinate(forwarded, { ...plan, deadlineMs, startDeadlineMs });
     }
     // Gets and renewals may run twice, so they are rejected only if their client has stopped waiting.
@@ -288,7 +288,7 @@ class FailoverRequest {
     const options = { ...request.options, timeoutMs: timeoutMs - returnMs };
     const delayMs = failoverDelayMs(this.#deps);
     const sentAtMs = clock.monotonicMs();
-    const timing = { sentAtMs: Math.floor(sentAtMs), beginWithinMs: Math.ceil(delayMs) };
+    const timing = { sentAtMs: Math.floor(sentAtMs), failoverAfterMs: Math.ceil(delayMs) };
     const body = { operation, request: { ...request, options }, timing } as ForwardedMessage;
     observer.event({ kind: "request_forwarded", peerId: node });
     const call = rpc.call(node, FORWARD, { ringVersion: this.#plan.ring, body }, { timeoutMs });
@@ -308,10 +308,10 @@ class FailoverRequest {
    */
   #scheduleFailover(node: NodeId, attempt: number, timing: { delayMs: number; sentAtMs: number }): void {
     const { timers, clock, rpc } = this.#deps;
-    const isObsolete = (): boolean => this.#finish === undefined || attempt !== this.#latestAttempt;
+    const isSuperseded = (): boolean => this.#finish === undefined || attempt !== this.#latestAttempt;
     const checkedAtMs = clock.monotonicMs();
     const check = (): void => {
-      if (isObsolete()) return;
+      if (isSuperseded()) return;
       const isBusy = rpc.hasRespondedSince(node, checkedAtMs);
       if (isBusy && clock.monotonicMs() - timing.sentAtMs < MAX_BUSY_MS)
         return this.#scheduleFailover(node, attempt, timing);
@@ -322,7 +322,7 @@ class FailoverRequest {
     };
     const quietMs = timing.delayMs * PROBE_AFTER;
     this.#timer = timers.after(quietMs, () => {
-      if (isObsolete()) return;
+      if (isSuperseded()) return;
       if (this.#forwarded.operation === "write" && !rpc.hasRespondedSince(node, checkedAtMs))
         this.#deps.probe(node);
       this.#timer = timers.after(timing.delayMs - quietMs, check);
@@ -391,14 +391,15 @@ const MAX_UNRESPONSIVE = 2;
 /** The share of the failover delay after which a quiet node is probed. The remainder is for its response. */
 const PROBE_AFTER = 0.6;
 /**
- * A forwarded write must start within this time after it was sent. It allows for the queue of a slow disk.
+ * The writer thread must start a forwarded write within this time after it was sent. Unlike
+ * `failoverAfterMs`, which limits the time in transit, it allows for the queue of a slow disk.
  */
-export const START_WITHIN_MS = 600;
+export const MAX_START_DELAY_MS = 600;
 /**
  * How long a busy node, one that responds to other calls, gets before the request fails over. By then it has
  * either missed the start deadline, or has had time for a hedge delay and a commit on a slow disk.
  */
-const MAX_BUSY_MS = START_WITHIN_MS + 300;
+const MAX_BUSY_MS = MAX_START_DELAY_MS + 300;
 /** The time reserved for the response to a forwarded request to travel back. */
 const MAX_RETURN_MS = 50;
 
@@ -432,7 +433,8 @@ export type ForwardedRequest =
 export interface ForwardTiming {
   /** In integer milliseconds on the sender's monotonic clock. */
   readonly sentAtMs: number;
-  readonly beginWithinMs: number;
+  /** The sender's failover delay. A write that is older than this when it arrives is rejected. */
+  readonly failoverAfterMs: number;
 }
 
 /** `options.timeoutMs` is what remains of the client's timeout. */
@@ -441,7 +443,7 @@ export type ForwardedMessage = ForwardedRequest & { readonly timing: ForwardTimi
 const MAX_NAME_BYTES = 64 * 1024;
 const payload = byteString(256 * 1024 * 1024);
 const optionalNumber = optional(varint);
-const timingCodec = struct({ sentAtMs: varint, beginWithinMs: varint });
+const timingCodec = struct({ sentAtMs: varint, failoverAfterMs: varint });
 
 const requestFields = {
   bucket: byteString(MAX_NAME_BYTES),

@@ -59,6 +59,7 @@ export interface CoordinatorDeps extends Runtime {
 /** The replicas, quorum and deadline of one request. */
 export interface RequestPlan extends RingPlan {
   readonly clusterId: string;
+  /** The hash of the bucket and key, which locates the key on the ring (Cassandra's token). */
   readonly position: Uint8Array;
   readonly options: RequestOptions;
   /** See `ClientRequest` in types.ts. */

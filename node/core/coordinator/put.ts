@@ -64,9 +64,12 @@ export type WriteRequest = Omit<PutRequest, "context"> &
 
 /** A put or a delete whose context has been verified. */
 export interface Write extends BucketKey {
-  /** The versions that the client has seen. The write supersedes exactly these. */
+  /** The vector clock of the client's context: the versions that it has seen, which the write supersedes. */
   readonly seen: VectorClock;
-  /** Until when another replica may still return a value that `seen` covers. */
+  /**
+   * The cluster time by which every value that `seen` covers has expired, or Infinity. Until then, another
+   * replica may still return such a value, so the record that supersedes it must be retained.
+   */
   readonly seenUntilMs: number;
   readonly tombstone: boolean;
   readonly value: Uint8Array;
@@ -77,7 +80,9 @@ export interface Write extends BucketKey {
   /** The write's timestamp. Set only in last-write-wins buckets (version/record.ts). */
   readonly timestampMs?: number | undefined;
   /**
-   * The origin that a last-write-wins put inherits from its context. Undefined if it begins a new history.
+   * In a last-write-wins bucket, the *origin* of the value that the client read: the timestamp of the blind
+   * put that started its chain of read-modify-writes (its *history*, see version/record.ts). Undefined for a
+   * blind put or a delete, whose origin is its own timestamp.
    */
   readonly originMs?: number | undefined;
   /** Preserves unseen siblings even in a last-write-wins bucket (conditional-write.ts). */
@@ -101,8 +106,11 @@ export interface PreparedWrite {
   /** 1 for the first attempt. */
   readonly attempt: number;
   /** The context that a failed attempt returned: what it had seen, and its dot. Empty if there is none. */
-  readonly failedContext: VerifiedContext;
-  /** Where `write.seen` comes from: the client's context, `failedContext`, or a read for this attempt. */
+  readonly previousAttemptContext: VerifiedContext;
+  /**
+   * Where `write.seen` comes from: the client's context, `previousAttemptContext`, or a read for this
+   * attempt.
+   */
   readonly seenFrom: "client" | "failed_attempt" | "read";
 }
 
@@ -125,15 +133,19 @@ export async function prepareWrite(
     ? undefined
     : resolveTimeToLive(request.timeToLive, settings, deps.ttlMarginMs());
   if (isError(timeToLive)) return timeToLive;
-  const failedContext = verifyRequestContext(request.failedContext ?? new Uint8Array(0), plan, deps);
-  if (isError(failedContext)) return failedContext;
+  const previousAttemptContext = verifyRequestContext(
+    request.previousAttemptContext ?? new Uint8Array(0),
+    plan,
+    deps,
+  );
+  if (isError(previousAttemptContext)) return previousAttemptContext;
 
   // The retry of a delete without a context deletes what its first attempt read. In a last-write-wins bucket
   // that would also hide later puts, so there it reads again to find out whether it has been superseded.
-  const context = request.context ?? (isLww ? undefined : request.failedContext);
+  const context = request.context ?? (isLww ? undefined : request.previousAttemptContext);
   const isBlind = context === undefined || (isLww && !tombstone && context.length === 0);
   const superseded = isBlind
-    ? await readSuperseded(request, { isLww, failedContext }, plan, deps)
+    ? await readSuperseded(request, { isLww, previousAttemptContext }, plan, deps)
     : verifyRequestContext(context, plan, deps);
   if ("kind" in superseded) return superseded;
 
@@ -157,7 +169,7 @@ export async function prepareWrite(
     originMs: isLww && !isBlind && !tombstone ? superseded.originMs : undefined,
   };
   const seenFrom = isBlind ? "read" : request.context === undefined ? "failed_attempt" : "client";
-  return { kind: "ready", write, attempt, failedContext, seenFrom };
+  return { kind: "ready", write, attempt, previousAttemptContext, seenFrom };
 }
 
 function verifyRequestContext(
@@ -315,11 +327,8 @@ export async function storeAndReplicate(
 }
 
 /** The nodes that receive the write: the healthy owners, and fallback nodes for the others. */
-function selectReplicas(
-  { routes, zoneOf: getZone }: RequestPlan,
-  { isHealthy }: ReplicationDeps,
-): QuorumMember[] {
-  return writeTargets(routes.writeSets, { zoneOf: getZone, isHealthy });
+function selectReplicas({ routes, zoneOf }: RequestPlan, { isHealthy }: ReplicationDeps): QuorumMember[] {
+  return writeTargets(routes.writeSets, { zoneOf, isHealthy });
 }
 
 /**
@@ -386,12 +395,15 @@ function toRequestError(error: StoreError): RequestError {
  */
 async function readSuperseded(
   request: WriteRequest,
-  { isLww, failedContext }: { readonly isLww: boolean; readonly failedContext: VerifiedContext },
+  {
+    isLww,
+    previousAttemptContext,
+  }: { readonly isLww: boolean; readonly previousAttemptContext: VerifiedContext },
   plan: RequestPlan,
   deps: WriteDeps,
 ): Promise<CausalContext | WriteResult> {
-  if (!request.tombstone || (isLww && failedContext.failedDot !== undefined))
-    return readBeforeWrite(request, failedContext, plan, deps);
+  if (!request.tombstone || (isLww && previousAttemptContext.failedDot !== undefined))
+    return readBeforeWrite(request, previousAttemptContext, plan, deps);
   const read = await readBeforeDelete({ ...request, isLww }, plan, deps);
   return read.kind === "seen" ? verifyRequestContext(read.context, plan, deps) : read;
 }
@@ -413,7 +425,7 @@ async function readSuperseded(
  */
 async function readBeforeWrite(
   write: BucketKey & WriteIdentity & Pick<PutRequest, "attempt">,
-  failedContext: VerifiedContext,
+  previousAttemptContext: VerifiedContext,
   plan: RequestPlan,
   deps: WriteDeps,
 ): Promise<CausalContext | WriteResult> {
@@ -427,18 +439,20 @@ async function readBeforeWrite(
   if (read.kind === "failed") read = await readFrom({ ...plan.quorum, r: 1 });
   const retry = write.attempt > 1 ? retryDot(write) : undefined;
   const isFailedAttempt =
-    retry !== undefined && failedContext.failedDot !== undefined && sameDot(failedContext.failedDot, retry);
+    retry !== undefined &&
+    previousAttemptContext.failedDot !== undefined &&
+    sameDot(previousAttemptContext.failedDot, retry);
   if (read.kind === "failed" || read.found === undefined)
-    return isFailedAttempt ? failedContext : emptyContext;
+    return isFailedAttempt ? previousAttemptContext : emptyContext;
   const record = read.found.decode();
   const causalContext = contextForRecord(record, true);
   const coversRetry = retry !== undefined && covers(record.vectorClock, retry);
   const wasStored =
-    coversRetry || (isFailedAttempt && includes(record.vectorClock, failedContext.vectorClock));
+    coversRetry || (isFailedAttempt && includes(record.vectorClock, previousAttemptContext.vectorClock));
   if (!wasStored || findAttempt(record, write) !== undefined) return causalContext;
   const tracker = await storeAndReplicate(read.found.bytes, plan, deps);
   const earlier = isFailedAttempt
-    ? failedContext
+    ? previousAttemptContext
     : { ...causalContext, vectorClock: withDot(emptyVectorClock, retry), originMs: 0 };
   if (tracker.reached) return { kind: "written", context: signContext(earlier, plan, deps.hash) };
   return writeQuorumError(tracker, plan, signContext(earlier, plan, deps.hash, write));

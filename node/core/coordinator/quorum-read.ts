@@ -86,20 +86,18 @@ class ReadRound {
     this.#key = key;
     this.#plan = plan;
     this.#deps = deps;
-    const { routes, zoneOf: getZone, quorum } = plan;
+    const { routes, zoneOf, quorum } = plan;
     const list = routes.read;
     const healthyOwners = list.owners.filter(deps.isHealthy);
     this.#tracker = new ReadQuorumTracker(quorum, { owners: list.owners, healthyOwners });
-    const owners = rankNodes(partnerFirst(list.owners, deps.self), plan, deps);
+    const owners = rankNodes(nextOwnerFirst(list.owners, deps.self), plan, deps);
     this.#candidates = owners;
     this.#hasUnlistedFallbacks = owners.length === list.owners.length;
     if (this.#hasUnlistedFallbacks) return;
     const others = rankNodes(list.fallbacks, plan, deps);
     // Reads must use the same first N healthy nodes as writes, or R + W > N would not hold while an owner is
     // down.
-    const firstN = selectSloppyQuorum({ list, zoneOf: getZone, isHealthy: deps.isHealthy }).map(
-      ({ node }) => node,
-    );
+    const firstN = selectSloppyQuorum({ list, zoneOf, isHealthy: deps.isHealthy }).map(({ node }) => node);
     this.#candidates = [...new Set([...owners, ...firstN, ...others])];
   }
 
@@ -335,11 +333,11 @@ class ReadRound {
  * for most keys, so its requests are batched, which matters because a socket write costs more than the
  * request in it.
  */
-function partnerFirst(owners: readonly NodeId[], self: NodeId): readonly NodeId[] {
+function nextOwnerFirst(owners: readonly NodeId[], self: NodeId): readonly NodeId[] {
   if (!owners.includes(self)) return owners;
   const comesBefore = (a: NodeId, b: NodeId): boolean => (a > self === b > self ? a < b : a > self);
-  const partner = owners.reduce((first, node) => (comesBefore(node, first) ? node : first));
-  return partner === owners[0] ? owners : [partner, ...owners.filter((node) => node !== partner)];
+  const nextOwner = owners.reduce((first, node) => (comesBefore(node, first) ? node : first));
+  return nextOwner === owners[0] ? owners : [nextOwner, ...owners.filter((node) => node !== nextOwner)];
 }
 
 interface FoundRecord {

@@ -161,14 +161,15 @@ export class ReadQuorumTracker {
   get reached(): boolean {
     let counted = 0;
     let ownerResponses = 0;
-    let uninformed = 0;
+    let fallbacksWithoutHint = 0;
     for (const [node, response] of this.#responses) {
       const isOwner = this.#owners.includes(node);
       if (isOwner) ownerResponses += 1;
       if (isOwner || isHint(response)) counted += 1;
-      else uninformed += 1;
+      else fallbacksWithoutHint += 1;
     }
-    if (counted < this.#quorum.r && uninformed > 0 && this.#allOwnersResponded()) counted += uninformed;
+    if (counted < this.#quorum.r && fallbacksWithoutHint > 0 && this.#allOwnersResponded())
+      counted += fallbacksWithoutHint;
     return counted >= this.#quorum.r && ownerResponses >= this.#quorum.pr;
   }
 

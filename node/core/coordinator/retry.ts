@@ -2,8 +2,8 @@ import { generateId, type Random } from "../ports/runtime.ts";
 import {
   retryDot,
   type KeyRecord,
-  renameAfterRetry,
-  renameIfRetrySeen,
+  withNewRequestId,
+  withNewRequestIdIfRetrySeen,
   findAttempt,
 } from "../version/record.ts";
 import {
@@ -39,7 +39,8 @@ export async function deduplicateRetry(
   const { attempt, seenFrom } = prepared;
   // A write that reads first finds its own earlier attempts. Unlike when the client has seen them, it is
   // still the same write, so it keeps its request ID.
-  const write = attempt > 1 && seenFrom !== "client" ? prepared.write : renameIfRetrySeen(prepared.write);
+  const write =
+    attempt > 1 && seenFrom !== "client" ? prepared.write : withNewRequestIdIfRetrySeen(prepared.write);
   // This first attempt was delayed until after its retry, and would supersede the later writes that it has
   // read.
   if (seenFrom === "read" && write !== prepared.write) return alreadyRetried;
@@ -67,13 +68,16 @@ const alreadyRetried = requestError(
  */
 async function assignRetryDot(
   write: Write,
-  { attempt, failedContext, seenFrom }: PreparedWrite,
+  { attempt, previousAttemptContext, seenFrom }: PreparedWrite,
   plan: RequestPlan,
   deps: ReadDeps,
 ): Promise<AssignedWrite> {
   const sharedDot = retryDot(write);
-  const isSameWrite = failedContext.failedDot !== undefined && sameDot(failedContext.failedDot, sharedDot);
-  const failedAttemptDot = isSameWrite ? findExtraDot(write.seen, failedContext.vectorClock) : undefined;
+  const isSameWrite =
+    previousAttemptContext.failedDot !== undefined && sameDot(previousAttemptContext.failedDot, sharedDot);
+  const failedAttemptDot = isSameWrite
+    ? findExtraDot(write.seen, previousAttemptContext.vectorClock)
+    : undefined;
   if (failedAttemptDot !== undefined)
     return { ...write, assigned: { dot: failedAttemptDot, modifiedMs: deps.clusterTimeMs() } };
   const maySupersedeFirst = seenFrom === "client" && !isEmptyVectorClock(write.seen);
@@ -83,7 +87,7 @@ async function assignRetryDot(
   if (isUnseen && attempt === 2)
     return { ...write, assigned: { dot: first.dot, modifiedMs: first.modifiedMs } };
   if (found !== undefined && maySupersedeFirst && !isUnseen) {
-    const next = renameAfterRetry(write);
+    const next = withNewRequestId(write);
     const dot = retryDot(next);
     // An earlier attempt may already have superseded the first one.
     if (first !== undefined || covers(found.vectorClock, dot))
@@ -108,19 +112,19 @@ const READ_SHARE = 0.25;
  * Allocates dots for the writes that this node forwards. The dot is assigned before any node executes the
  * write, so every node that executes it stores the same value under the same dot.
  *
- * An actor consists of a random ID of this process and an epoch. If the client's context contains the latest
- * dot of such an actor, the next dot continues its counter, so a key's vector has only as many entries as
- * there are nodes that receive requests for it. Otherwise a new epoch begins.
+ * An actor consists of a random ID of this process and an actor epoch. If the client's context contains the
+ * latest dot of such an actor, the next dot continues its counter, so a key's vector has only as many entries
+ * as there are nodes that receive requests for it. Otherwise a new actor epoch begins.
  *
- * Only the latest 2^20 epochs can be continued, at 4 bytes each. A key that has not been written through this
- * node for longer gains a vector entry, which tombstone GC prunes later.
+ * Only the latest 2^20 actor epochs can be continued, at 4 bytes each. A key that has not been written
+ * through this node for longer gains a vector entry, which tombstone GC prunes later.
  */
 export class DotAllocator {
   readonly #random: Random;
-  /** Generated along with the first epoch. */
+  /** Generated along with the first actor epoch. */
   #processId = "unassigned";
   #lastEpoch = MAX_EPOCH;
-  /** The latest counter of each epoch, indexed by the epoch modulo the array's length. */
+  /** The latest counter of each actor epoch, indexed by the epoch modulo the array's length. */
   #counters = new Uint32Array(1_024);
 
   constructor(random: Random) {

@@ -41,7 +41,7 @@ interface SloppyQuorumInput {
 export function selectSloppyQuorum({
   list,
   isHealthy,
-  zoneOf: getZone = () => "",
+  zoneOf = () => "",
 }: SloppyQuorumInput): QuorumMember[] {
   const quorum: QuorumMember[] = [];
   const missing: NodeId[] = [];
@@ -50,15 +50,15 @@ export function selectSloppyQuorum({
     else missing.push(owner);
   }
   if (missing.length === 0) return quorum;
-  const takenZones = new Set(quorum.map(({ node }) => getZone(node)));
+  const takenZones = new Set(quorum.map(({ node }) => zoneOf(node)));
   const available = list.fallbacks.filter(isHealthy);
   for (const owner of missing) {
     const preferredIndex = available.findIndex(
-      (node) => getZone(node) === getZone(owner) || !takenZones.has(getZone(node)),
+      (node) => zoneOf(node) === zoneOf(owner) || !takenZones.has(zoneOf(node)),
     );
     const [node] = available.splice(Math.max(preferredIndex, 0), 1);
     if (node === undefined) break;
-    takenZones.add(getZone(node));
+    takenZones.add(zoneOf(node));
     quorum.push({ node, fallbackFor: owner });
   }
   return quorum;

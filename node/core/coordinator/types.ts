@@ -64,7 +64,7 @@ export interface PutRequest extends ClientRequest {
    */
   readonly attempt: number;
   /** The context returned by a failed attempt, which covers what the client had seen and the write itself. */
-  readonly failedContext?: Uint8Array | undefined;
+  readonly previousAttemptContext?: Uint8Array | undefined;
 }
 
 export type GetRequest = ClientRequest;
@@ -100,7 +100,7 @@ export interface DeleteRequest extends ClientRequest {
   readonly context: Uint8Array | undefined;
   /** See `PutRequest`. */
   readonly attempt: number;
-  readonly failedContext?: Uint8Array | undefined;
+  readonly previousAttemptContext?: Uint8Array | undefined;
 }
 
 export interface VisibleSibling {

@@ -1,5 +1,5 @@
 import type { NodeId } from "../node-id.ts";
-import { CALL_LATE_MS, type CallWatch } from "../rpc/rpc.ts";
+import { CALL_LATE_MS, type CallObserver } from "../rpc/rpc.ts";
 
 /**
  * The failure detector. Each node decides locally, from its own traffic, which peers are down (Dynamo
@@ -106,7 +106,7 @@ interface DetectorDeps {
   readonly onChange: (change: PeerStatusChange) => void;
 }
 
-export class FailureDetector implements CallWatch {
+export class FailureDetector implements CallObserver {
   readonly #deps: DetectorDeps;
   readonly #peers = new Map<NodeId, Peer>();
   /** The number of connected peers. */
@@ -160,24 +160,24 @@ export class FailureDetector implements CallWatch {
     this.#setStatus(id, peer, "up", "responsive");
   }
 
-  /** Records a response. `measured` is set for foreground calls to a replica. */
-  responded(id: NodeId, waitedMs: number, measured: MeasuredCall | undefined): void {
+  /** Records a response. `measuredKind` is set for foreground calls to a replica. */
+  responded(id: NodeId, waitedMs: number, measuredKind: MeasuredCall | undefined): void {
     const peer = this.#peers.get(id);
     if (peer === undefined) return;
     peer.awaitingResponseSince = NONE;
     peer.onProbation = false;
     if (peer.health.reason === "one_way_link") this.#setStatus(id, peer, "up", "responsive");
-    if (measured === undefined || waitedMs > CALL_LATE_MS) return;
-    peer.late[measured] = 0;
+    if (measuredKind === undefined || waitedMs > CALL_LATE_MS) return;
+    peer.late[measuredKind] = 0;
     if (peer.health.status === "slow" && !isSlow(peer)) this.#setStatus(id, peer, "up", "responsive");
   }
 
   /** Records a foreground call to a replica that is still pending after `CALL_LATE_MS`, once per call. */
-  late(id: NodeId, sentAtMs: number, measured: MeasuredCall): void {
+  late(id: NodeId, sentAtMs: number, measuredKind: MeasuredCall): void {
     const peer = this.#peers.get(id);
     // If this node has stalled since the call was sent, the response may have arrived without being read.
     if (peer === undefined || sentAtMs < this.#stallEndMs) return;
-    peer.late[measured] += 1;
+    peer.late[measuredKind] += 1;
     peer.lateTick = this.#tick;
     if (peer.health.status === "up" && isSlow(peer)) this.#setStatus(id, peer, "slow", "high_latency");
   }
@@ -215,7 +215,7 @@ export class FailureDetector implements CallWatch {
   }
 
   /** How long this node has run without a stall, counting one that no tick has seen yet. 0 before `start`. */
-  steadyMs(): number {
+  stallFreeMs(): number {
     const nowMs = this.#deps.nowMs();
     if (this.#startedMs === undefined || this.#lastTickMs === undefined) return 0;
     if (nowMs - this.#lastTickMs - DETECTOR.tickMs > DETECTOR.stallMs) return 0;

@@ -228,7 +228,7 @@ const EVENT = { up: "peer_up", slow: "peer_slow", down: "peer_down" } as const s
  * Drives the failure detector: supplies its ticks, sends its probes and reports its status changes. One timer
  * serves all peers.
  *
- * A probe is a control message that the peer's network thread handles by itself, so it bypasses queued data
+ * A probe is a control message that the peer's main thread handles by itself, so it bypasses queued data
  * and never waits for the disk.
  */
 export class HealthMonitor {

@@ -308,7 +308,8 @@ export type StorageEvent =
   | { readonly kind: "commit_failed"; readonly code: string; readonly message: string }
   | { readonly kind: "row_corrupt"; readonly database: "data" | "hints" }
   /**
-   * A corrupt index was rebuilt. It had hidden `rowsDisplaced` rows, whose positions later rows had taken.
+   * A corrupt index was rebuilt. `rowsDisplaced` counts the rows that it had hidden and whose keys were
+   * written again in the meantime, so that the table had two rows for one position.
    */
   | { readonly kind: "indexes_rebuilt"; readonly database: "data" | "hints"; readonly rowsDisplaced: number }
   /**

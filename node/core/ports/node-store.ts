@@ -11,7 +11,7 @@ import type { PageQuery, PageRead } from "./scan.ts";
 export type NodeStore = CacheableStore &
   HintStore &
   MerkleStore &
-  MisplacedStore &
+  MisplacedRowStore &
   IdentityStore &
   TombstoneGcStore &
   SweepStore &
@@ -112,7 +112,7 @@ export interface DeliveredHint {
 }
 
 /** Deletes rows of data.db in partitions that this node does not own. Promises never reject. */
-export interface MisplacedStore {
+export interface MisplacedRowStore {
   /**
    * Deletes the rows, along with their contribution to the Merkle tree and their hint markers. A row is kept
    * if:

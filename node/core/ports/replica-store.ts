@@ -5,7 +5,7 @@ import type { Expiry } from "../version/record.ts";
 import type { Dot } from "../version/vector-clock.ts";
 
 /**
- * This node's local replicas, as used by the network thread. Every call is a message to a storage thread.
+ * This node's local replicas, as used by the main thread. Every call is a message to a storage thread.
  * Promises never reject: errors are returned as values. They may remain pending if the process dies.
  */
 export interface ReplicaStore {

@@ -69,7 +69,7 @@ export interface Runtime {
 }
 
 /**
- * One end of a bidirectional channel between the network thread and a storage thread. Delivery is ordered and
+ * One end of a bidirectional channel between the main thread and a storage thread. Delivery is ordered and
  * reliable while both ends are alive. Buffers are transferred rather than cloned, so the sender must not use
  * them again.
  */

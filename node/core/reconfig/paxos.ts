@@ -34,30 +34,40 @@ function higherBallot(a: Ballot | undefined, b: Ballot | undefined): Ballot | un
 }
 
 /**
- * Identifies a Paxos instance by the version and digest of the ring whose successor is being decided, so a
- * vote applies only to the epoch after exactly that document.
+ * The version and digest of the *base ring*, whose successor is being decided. It identifies the Paxos
+ * instance, so a vote applies only to the epoch after exactly that document.
  */
-type Base = RingVersion & { readonly digest: string };
+type BaseRing = RingVersion & { readonly digest: string };
 
 export type PaxosMessage = PaxosRequest | PaxosResponse;
 
 export type PaxosRequest =
-  | { readonly kind: "prepare"; readonly base: Base; readonly ballot: Ballot }
-  | { readonly kind: "accept"; readonly base: Base; readonly ballot: Ballot; readonly value: RingWithDigest };
+  | { readonly kind: "prepare"; readonly base: BaseRing; readonly ballot: Ballot }
+  | {
+      readonly kind: "accept";
+      readonly base: BaseRing;
+      readonly ballot: Ballot;
+      readonly value: RingWithDigest;
+    };
 
 export type PaxosResponse =
   /** The acceptor will not vote for a lower ballot. `accepted` is its highest-ballot vote so far. */
   | {
       readonly kind: "promised";
-      readonly base: Base;
+      readonly base: BaseRing;
       readonly ballot: Ballot;
       readonly accepted: Acceptance | undefined;
     }
-  | { readonly kind: "accepted"; readonly base: Base; readonly ballot: Ballot }
+  | { readonly kind: "accepted"; readonly base: BaseRing; readonly ballot: Ballot }
   /** The acceptor has promised a higher ballot. */
-  | { readonly kind: "preempted"; readonly base: Base; readonly ballot: Ballot; readonly promised: Ballot }
+  | {
+      readonly kind: "preempted";
+      readonly base: BaseRing;
+      readonly ballot: Ballot;
+      readonly promised: Ballot;
+    }
   /** The acceptor does not vote in this instance. `reason` is for the proposer's log. */
-  | { readonly kind: "abstained"; readonly base: Base; readonly ballot: Ballot; readonly reason: string }
+  | { readonly kind: "abstained"; readonly base: BaseRing; readonly ballot: Ballot; readonly reason: string }
   /** A later ring has already been decided. */
   | { readonly kind: "decided"; readonly ring: RingWithDigest };
 
@@ -67,11 +77,11 @@ export interface Acceptance {
   readonly value: RingWithDigest;
 }
 
-export function baseOf({ ring, digest }: RingWithDigest): Base {
+export function baseRingOf({ ring, digest }: RingWithDigest): BaseRing {
   return { generation: ring.generation, epoch: ring.epoch, digest };
 }
 
-function sameBase(a: Base, b: Base): boolean {
+function sameBase(a: BaseRing, b: BaseRing): boolean {
   return a.generation === b.generation && a.epoch === b.epoch && a.digest === b.digest;
 }
 
@@ -136,7 +146,7 @@ function reasonToAbstain(
 ): string | undefined {
   if (compareRings(message.base, active.ring) > 0)
     return `${nodeName(self)} is behind, at epoch ${active.ring.epoch} of generation ${active.ring.generation}`;
-  if (!sameBase(message.base, baseOf(active)))
+  if (!sameBase(message.base, baseRingOf(active)))
     return `${nodeName(self)} has a different ring at epoch ${active.ring.epoch} (digest ${active.digest})`;
   if (!votersOf(active.ring).some(({ id }) => id === self))
     return `${nodeName(self)} is not a voter at epoch ${active.ring.epoch}`;
@@ -208,8 +218,8 @@ export class Proposal {
   /** The ring whose successor is being decided. */
   readonly active: RingWithDigest;
   readonly #self: NodeId;
-  readonly #base: Base;
-  readonly #wanted: RingWithDigest;
+  readonly #base: BaseRing;
+  readonly #proposed: RingWithDigest;
   readonly #voters: readonly NodeId[];
   #ballot: Ballot | undefined;
   #highestSeen: Ballot | undefined;
@@ -222,12 +232,20 @@ export class Proposal {
   #attempts = 0;
   #wasOffered = false;
 
-  /** `wanted` must be a valid successor of the active ring (transitions.ts). */
-  constructor({ self, active, wanted }: { self: NodeId; active: RingWithDigest; wanted: RingWithDigest }) {
+  /** `proposed` must be a valid successor of the active ring (transitions.ts). */
+  constructor({
+    self,
+    active,
+    proposed,
+  }: {
+    self: NodeId;
+    active: RingWithDigest;
+    proposed: RingWithDigest;
+  }) {
     this.#self = self;
     this.active = active;
-    this.#base = baseOf(active);
-    this.#wanted = wanted;
+    this.#base = baseRingOf(active);
+    this.#proposed = proposed;
     this.#voters = votersOf(active.ring).map(({ id }) => id);
   }
 
@@ -246,7 +264,7 @@ export class Proposal {
     acceptor: AcceptorState,
   ): { readonly next: AcceptorState; readonly message: PaxosMessage } | undefined {
     if (this.#decided !== undefined || this.#attempts >= MAX_ATTEMPTS) return undefined;
-    if (!sameBase(baseOf(acceptor.active), this.#base)) return undefined;
+    if (!sameBase(baseRingOf(acceptor.active), this.#base)) return undefined;
     if (!isAdmitted(acceptor.active.ring, this.#self, acceptor.store)) return undefined;
     this.#attempts++;
     const { next, ballot } = allocateBallot(acceptor, this.#highestSeen, this.#self);
@@ -274,8 +292,8 @@ export class Proposal {
       case "promised":
         this.#promises.set(from, response.accepted);
         if (this.#value !== undefined || this.#promises.size < this.majority) return undefined;
-        this.#value = this.#highestAcceptedValue() ?? this.#wanted;
-        this.#wasOffered ||= this.#value.digest === this.#wanted.digest;
+        this.#value = this.#highestAcceptedValue() ?? this.#proposed;
+        this.#wasOffered ||= this.#value.digest === this.#proposed.digest;
         return { kind: "accept", base: this.#base, ballot, value: this.#value };
       case "accepted":
         this.#acceptedBy.add(from);
@@ -307,7 +325,7 @@ export class Proposal {
    * Whether the decided ring is the one that this node proposed. If not, the client gets a 409 with the ring.
    */
   get won(): boolean {
-    return this.#decided?.digest === this.#wanted.digest;
+    return this.#decided?.digest === this.#proposed.digest;
   }
 
   /**
@@ -337,7 +355,7 @@ export class Proposal {
 /** A proposal that needs more ballots than this is being preempted repeatedly or cannot reach a majority. */
 export const MAX_ATTEMPTS = 16;
 
-function isAfter({ ring }: RingWithDigest, base: Base): boolean {
+function isAfter({ ring }: RingWithDigest, base: BaseRing): boolean {
   return (
     ring.generation > base.generation || (ring.generation === base.generation && ring.epoch > base.epoch)
   );

@@ -62,15 +62,15 @@ export class EpochProposer {
     if (active === undefined) return { kind: "ineligible", message: `${nodeName(self)} has no ring` };
     const stepResult = applyStep(active.ring, step);
     if (stepResult.kind === "failed") return stepResult;
-    const wanted = withDigest(stepResult.ring, hash);
+    const proposed = withDigest(stepResult.ring, hash);
     const { clock, observer } = this.#deps;
     const startedMs = clock.monotonicMs();
     const changeId = "changeId" in step ? step.changeId : "";
     const eventFields = { step: step.kind, changeId, epoch: stepResult.ring.epoch };
     observer.event({ kind: "epoch_proposed", ...eventFields });
     const { decision, ballots } = await this.#decide(
-      new Proposal({ self, active, wanted }),
-      wanted,
+      new Proposal({ self, active, proposed }),
+      proposed,
       timeoutMs,
     );
     const message = "message" in decision ? decision.message : "";
@@ -82,7 +82,7 @@ export class EpochProposer {
 
   async #decide(
     proposal: Proposal,
-    wanted: RingWithDigest,
+    proposed: RingWithDigest,
     timeoutMs: number,
   ): Promise<{ readonly decision: ProposalResult; readonly ballots: number }> {
     const { clock, timers, random, votes } = this.#deps;
@@ -102,12 +102,12 @@ export class EpochProposer {
       if (proposal.decided !== undefined) break;
       await sleep(MIN_BACKOFF_MS + random.below(backoffMs), timers);
     }
-    return { decision: await this.#finish(proposal, wanted, { ballots, failure }), ballots };
+    return { decision: await this.#finish(proposal, proposed, { ballots, failure }), ballots };
   }
 
   async #finish(
     proposal: Proposal,
-    wanted: RingWithDigest,
+    proposed: RingWithDigest,
     { ballots, failure }: { ballots: number; failure: RingError | undefined },
   ): Promise<ProposalResult> {
     const { self, activate, serving } = this.#deps;
@@ -119,10 +119,10 @@ export class EpochProposer {
       return { kind: proposal.won ? "decided" : "concurrent_change", ring: decided };
     }
     const current = serving();
-    if (current !== undefined && current.ring.epoch >= wanted.ring.epoch)
-      return { kind: current.digest === wanted.digest ? "decided" : "concurrent_change", ring: current };
+    if (current !== undefined && current.ring.epoch >= proposed.ring.epoch)
+      return { kind: current.digest === proposed.digest ? "decided" : "concurrent_change", ring: current };
     if (ballots > 0) {
-      const message = this.#describeTimeout(proposal, wanted);
+      const message = this.#describeTimeout(proposal, proposed);
       return { kind: "consensus_timeout", message, maybeApplied: proposal.wasOffered };
     }
     const newStore =

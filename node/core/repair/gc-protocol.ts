@@ -47,7 +47,7 @@ export interface PassResponse {
   /** The member has lost data and has not fully recovered (decision 12), so it may hold something older. */
   readonly isRecovering: boolean;
   /** How long the member's process has run without a stall. After a stall, it may have read old messages. */
-  readonly steadyMs: number;
+  readonly stallFreeMs: number;
   /** The minimum grace period: how long data read from its rows can be in flight (`tombstoneGcGraceMs`). */
   readonly pauseMs: number;
   /** Per record, in order: true if no row, hint or write in flight has anything else for that key. */
@@ -120,7 +120,7 @@ export function secondPass(
   if (pausedMs < requiredGraceMs(responses.values())) return abortRound("interrupted", undefined);
   const pass = firstPass(request, responses);
   if (pass.kind === "aborted") return pass;
-  const interrupted = request.ring.members.find(({ id }) => responses.get(id)!.steadyMs < sinceFirstMs);
+  const interrupted = request.ring.members.find(({ id }) => responses.get(id)!.stallFreeMs < sinceFirstMs);
   return interrupted === undefined ? pass : abortRound("interrupted", interrupted.id);
 }
 
@@ -163,7 +163,7 @@ export const gcResponseCodec = oneOf(
       status: literal("checked"),
       ring: text(64),
       isRecovering: bool,
-      steadyMs: varint,
+      stallFreeMs: varint,
       pauseMs: varint,
       addHintMarker: watchMarkCodec,
       covered: list(bool, MAX_GC_BATCH_ROWS),

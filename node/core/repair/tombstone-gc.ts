@@ -126,8 +126,8 @@ export class TombstoneGc {
     const { ring, self, isReachable, isRecovering } = this.#deps;
     if ((ring.current()?.change ?? null) !== null) return { status: "ring_changing", node: undefined };
     if (isRecovering()) return { status: "recovering", node: self };
-    const away = this.#participants().find(({ id }) => id !== self && !isReachable(id));
-    return away && { status: "timeout", node: away.id };
+    const unreachable = this.#participants().find(({ id }) => id !== self && !isReachable(id));
+    return unreachable && { status: "timeout", node: unreachable.id };
   }
 
   /** Returns undefined if rows cannot be read. The scrubber reports the cause. */
@@ -304,7 +304,7 @@ export interface GcServerDeps extends Runtime {
    */
   readonly advanceEpoch: (clock: GcEpoch) => Promise<number | undefined>;
   readonly isRecovering: () => boolean;
-  readonly steadyMs: () => number;
+  readonly stallFreeMs: () => number;
   readonly settings: NodeSettings;
 }
 
@@ -355,7 +355,7 @@ export class GcServer {
       ring: ring.hash(),
       // Read after the store has responded, so that a loss detected in the meantime is included.
       isRecovering: this.#deps.isRecovering(),
-      steadyMs: Math.floor(this.#deps.steadyMs()),
+      stallFreeMs: Math.floor(this.#deps.stallFreeMs()),
       pauseMs: Math.ceil(tombstoneGcGraceMs(settings)),
       addHintMarker: result.mark,
       covered: result.covered,

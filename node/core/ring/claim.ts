@@ -6,6 +6,9 @@ import type { RingMember } from "./ring.ts";
  * The claim algorithm, which assigns partitions to members (Dynamo §6.2, strategy 3: Q equal partitions, Q/S
  * for each of S nodes).
  *
+ * In this module, the *owner* of a partition is the one member that claims it: its primary. The partition's N
+ * owners, as the word is used elsewhere, are derived from these claims in preference-list.ts.
+ *
  * Each member has a quota. Loads differ by at most one within a zone, and across zones of equal size. A new
  * ring is laid out from scratch. In a changed ring, partitions move from members that left or exceed their
  * quota to members below their quota. Nothing else moves, except for the repairs described below.

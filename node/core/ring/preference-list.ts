@@ -191,8 +191,9 @@ export interface PlanningRing extends RingView {
   /** False if there is no ring or this node has left it. */
   isMember(): boolean;
   /**
-   * Whether this node's acks may count for a quorum. False while its ring store is new and can still be
-   * admitted (see `mayAcknowledgeUnlisted`), and after it has left the ring. True if there is no ring.
+   * Whether this node's acks may count for a quorum. False if it has lost ring.json and is waiting for the
+   * other members to admit it again (see `mayAcknowledgeUnlisted`), and after it has left the ring. True if
+   * there is no ring.
    */
   mayAcknowledge(): boolean;
   /**

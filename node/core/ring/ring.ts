@@ -51,8 +51,9 @@ export interface RingMember {
   readonly zone: string;
   readonly state: "active" | "joining" | "leaving";
   /**
-   * The ID of the member's ring store, the file that holds its ring and its Paxos state: 16 hex digits,
-   * generated at random when the store is created.
+   * The ID of the member's *ring store*, the file ring.json that holds its ring and its Paxos state: 16 hex
+   * digits, generated at random when the file is created. A *new* ring store is one that the ring does not
+   * list.
    *
    * A member whose store has a different ID has lost its Paxos promises. It abstains until the other members
    * decide an epoch that lists the new store, which *admits* it.

@@ -34,7 +34,7 @@ export const ENDPOINT_IDS = {
   read: 2,
   forward: 3,
   page: 4,
-  change: 5,
+  conditionalWrite: 5,
   tombstone_gc: 6,
   "anti_entropy.roots": 7,
   "anti_entropy.leaves": 8,

@@ -29,7 +29,7 @@ export interface RpcDeps extends Runtime {
    * are called and served, so no record can travel in either direction.
    */
   readonly mayExchangeData: (peer: NodeId) => boolean;
-  readonly watch?: CallWatch;
+  readonly callObserver?: CallObserver;
   /** Called for each control request, before its handler. */
   readonly onPeerClocks?: (peer: NodeId, clocks: SenderClocks) => void;
 }
@@ -48,7 +48,7 @@ export type CallResult<Response> =
   | ({ readonly status: "ok"; readonly response: Response; readonly responseBytes: number } & Sent)
   /** The peer is disconnected, gated or has too many calls in flight, or the timeout was not positive. */
   | { readonly status: "not_sent"; readonly response?: undefined }
-  /** The call timed out or the connection closed. */
+  /** The request was sent but no response arrived: the call timed out or the connection closed. */
   | ({ readonly status: "lost"; readonly response?: undefined } & Sent)
   /** The peer rejected the request as malformed or unknown, or its response was malformed. */
   | ({ readonly status: "invalid"; readonly response?: undefined; readonly reason: string } & Sent);
@@ -69,12 +69,12 @@ type Handler<Request, Response> = (
 ) => Response | Promise<Response>;
 
 /** Observes calls for the failure detector. It runs for every call, so it must be cheap and must not throw. */
-export interface CallWatch {
+export interface CallObserver {
   sent(to: NodeId): void;
-  /** `measured` is set for foreground calls to a replica. */
-  responded(from: NodeId, waitedMs: number, measured: "replicate" | "read" | undefined): void;
+  /** `measuredKind` is set for foreground calls to a replica. */
+  responded(from: NodeId, waitedMs: number, measuredKind: "replicate" | "read" | undefined): void;
   /** Called once for a foreground call to a replica that has been pending for longer than `CALL_LATE_MS`. */
-  late(to: NodeId, sentAtMs: number, measured: "replicate" | "read"): void;
+  late(to: NodeId, sentAtMs: number, measuredKind: "replicate" | "read"): void;
 }
 
 export const CALL_LATE_MS = 500;
@@ -93,11 +93,11 @@ interface PendingCall {
   readonly to: NodeId;
   readonly endpoint: AnyEndpoint;
   /** Undefined for bulk calls, whose latency does not reflect that of client requests. */
-  readonly measured: MeasuredKind | undefined;
+  readonly measuredKind: MeasuredKind | undefined;
   readonly requestBytes: number;
   readonly sentAtMs: number;
   readonly deadlineMs: number;
-  /** Set once the call has been reported to the `CallWatch` as late. */
+  /** Set once the call has been reported to the `CallObserver` as late. */
   isLate: boolean;
   readonly resolve: (result: CallResult<unknown>) => void;
 }
@@ -215,7 +215,7 @@ export class Rpc {
     timeoutMs: number,
     priority: Priority,
   ): Promise<CallResult<unknown>> {
-    const { clock, transport, maxCallsPerPeer, watch } = this.#deps;
+    const { clock, transport, maxCallsPerPeer, callObserver } = this.#deps;
     const inFlight = this.#pendingPerPeer.get(to) ?? 0;
     const maxInFlight = maxCallsPerPeer + (priority === "control" ? EXTRA_CONTROL_CALLS : 0);
     if (inFlight >= maxInFlight || timeoutMs <= 0 || !this.#isOpen(to, endpoint))
@@ -229,16 +229,16 @@ export class Rpc {
     const requestBytes = message.length;
     if (!transport.send(to, message, priority)) return Promise.resolve(NOT_SENT);
 
-    watch?.sent(to);
+    callObserver?.sent(to);
     this.#pendingPerPeer.set(to, inFlight + 1);
     this.#scheduleSweep();
-    const measured = priority === "foreground" && isMeasured(endpoint.name) ? endpoint.name : undefined;
+    const measuredKind = priority === "foreground" && isMeasured(endpoint.name) ? endpoint.name : undefined;
     const deadlineMs = sentAtMs + timeoutMs;
     return new Promise((resolve) => {
       this.#pending.set(call, {
         to,
         endpoint,
-        measured,
+        measuredKind,
         requestBytes,
         sentAtMs,
         deadlineMs,
@@ -261,9 +261,13 @@ export class Rpc {
     const pending = this.#pending.get(envelope.call);
     // The response is late or a duplicate.
     if (pending?.to !== from) return;
-    const { endpoint, measured, sentAtMs } = pending;
-    if (measured !== undefined) this.#latencies[measured].observe(nowMs - sentAtMs);
-    this.#deps.watch?.responded(from, nowMs - sentAtMs, measured === "forward" ? undefined : measured);
+    const { endpoint, measuredKind, sentAtMs } = pending;
+    if (measuredKind !== undefined) this.#latencies[measuredKind].observe(nowMs - sentAtMs);
+    this.#deps.callObserver?.responded(
+      from,
+      nowMs - sentAtMs,
+      measuredKind === "forward" ? undefined : measuredKind,
+    );
     const result = this.#decodeResult(pending, envelope);
     this.#settle(envelope.call, pending, result);
     if (result.status !== "ok") return;
@@ -296,13 +300,14 @@ export class Rpc {
   }
 
   #sweep(): void {
-    const { clock, watch, observer } = this.#deps;
+    const { clock, callObserver, observer } = this.#deps;
     const nowMs = clock.monotonicMs();
     for (const [call, pending] of this.#pending) {
-      const { to, measured, sentAtMs } = pending;
+      const { to, measuredKind, sentAtMs } = pending;
       if (!pending.isLate && nowMs - sentAtMs > CALL_LATE_MS) {
         pending.isLate = true;
-        if (measured === "replicate" || measured === "read") watch?.late(to, sentAtMs, measured);
+        if (measuredKind === "replicate" || measuredKind === "read")
+          callObserver?.late(to, sentAtMs, measuredKind);
       }
       if (pending.deadlineMs > nowMs) continue;
       observer.event({ kind: "peer_call_timed_out", peerId: to });

@@ -1,7 +1,7 @@
 import { fromLatin1, equalsLatin1, toLatin1 } from "../codec/bytes.ts";
 import type {
   DroppedRow,
-  MisplacedStore,
+  MisplacedRowStore,
   PurgeResult,
   TombstoneGcStore,
   SweepRequest,
@@ -41,7 +41,7 @@ import { compareBytes } from "../version/record.ts";
  * Identical concurrent reads are coalesced regardless of record size, which the same invariant makes safe.
  * Forty simultaneous gets of one key therefore cause one read and keep one copy of the record in memory.
  */
-export class RecordCache implements ReplicaStore, MisplacedStore, SweepStore {
+export class RecordCache implements ReplicaStore, MisplacedRowStore, SweepStore {
   readonly #store: CachedStore;
   readonly #maxBytes: number;
   /** In insertion order, oldest first. */
@@ -198,7 +198,7 @@ export class RecordCache implements ReplicaStore, MisplacedStore, SweepStore {
   }
 }
 
-type CachedStore = ReplicaStore & MisplacedStore & Pick<TombstoneGcStore, "purge"> & SweepStore;
+type CachedStore = ReplicaStore & MisplacedRowStore & Pick<TombstoneGcStore, "purge"> & SweepStore;
 
 /** Larger records are not cached, because for them the message to a reader is a small part of the cost. */
 const MAX_RECORD_BYTES = 64 * 1024;

@@ -67,7 +67,7 @@ import { addCounts, noRows, applyRecount, type RowCounts } from "./rows.ts";
 import { withWriteTimeout } from "./timeouts.ts";
 
 /**
- * The network thread's client for the storage threads. It sends commands to the writer and the readers as
+ * The main thread's client for the storage threads. It sends commands to the writer and the readers as
  * packed messages, returns their results as values, and turns their reports into events. While the disk is
  * full, it rejects writes before they cost anything.
  */
@@ -134,8 +134,7 @@ export class StoreClient implements NodeStore {
     this.#commitPoint = opened;
     const onBatch = (batch: BatchStats): void => this.#observeBatch(batch);
     this.#writes = new WriteQueue({ pipe: writer, clock, timers, limits: limits.writes, onBatch });
-    const onCorrupt = (found: CorruptRows): void =>
-      corruptRowEvents(found).forEach((row) => observer.event(row));
+    const onCorrupt = (found: CorruptRows): void => corruptRows(found).forEach((row) => observer.event(row));
     this.#reads = new ReadQueue({ pipes: readers, timers, limits: limits.reads, onCorrupt });
   }
 
@@ -387,7 +386,7 @@ export class StoreClient implements NodeStore {
 function batchEvents(batch: BatchStats, hintBytes: number): CoreEvent[] {
   const events: CoreEvent[] = [];
   if (batch.hintsRejected > 0) events.push({ kind: "hints_rejected", count: batch.hintsRejected, hintBytes });
-  events.push(...corruptRowEvents(batch));
+  events.push(...corruptRows(batch));
   for (const database of ["data", "hints"] as const) {
     const rowsDisplaced = batch.rowsDisplaced[database];
     if (rowsDisplaced !== undefined) events.push({ kind: "indexes_rebuilt", database, rowsDisplaced });
@@ -400,7 +399,7 @@ function batchEvents(batch: BatchStats, hintBytes: number): CoreEvent[] {
   return events;
 }
 
-export function corruptRowEvents({ dataRowsCorrupt, hintRowsCorrupt }: CorruptRows): CoreEvent[] {
+export function corruptRows({ dataRowsCorrupt, hintRowsCorrupt }: CorruptRows): CoreEvent[] {
   return [
     ...Array.from({ length: dataRowsCorrupt }, () => ({ kind: "row_corrupt", database: "data" }) as const),
     ...Array.from({ length: hintRowsCorrupt }, () => ({ kind: "row_corrupt", database: "hints" }) as const),

@@ -39,7 +39,7 @@ import type { Dot } from "../version/vector-clock.ts";
 import type { RowCounts, RowRecount } from "./rows.ts";
 
 /**
- * The messages between the network thread and the storage threads. Both ends are the same build in one
+ * The messages between the main thread and the storage threads. Both ends are the same build in one
  * process, so the formats are not versioned.
  *
  * One message to the writer carries all writes of an event loop iteration. Their call numbers are

@@ -18,7 +18,7 @@ import {
 } from "./messages.ts";
 
 /**
- * The network thread's queues for the storage threads, which batch operations into messages and apply
+ * The main thread's queues for the storage threads, which batch operations into messages and apply
  * backpressure.
  */
 

@@ -277,10 +277,10 @@ function readNumberField(reader: ByteReader): number {
   return value;
 }
 
-// A dot is encoded as 8 bytes of database actor, followed by the epoch and the counter as varints. In memory
-// an actor is a string, which is readable and can be a Map key; the binary form takes 10 bytes instead of 19.
-// The hot path decodes every actor twice, in the vector clock and in its sibling, so recently decoded actors
-// are cached.
+// A dot is encoded as 8 bytes of database actor, followed by the actor epoch and the counter as varints. In
+// memory an actor is a string, which is readable and can be a Map key; the binary form takes 10 bytes instead
+// of 19. The hot path decodes every actor twice, in the vector clock and in its sibling, so recently decoded
+// actors are cached.
 const DATABASE_ACTOR_DIGITS = 16;
 const EPOCH_OFFSET = DATABASE_ACTOR_DIGITS + 1;
 
@@ -302,7 +302,7 @@ function hexWord(text: string, at: number): number {
   return word >>> 0;
 }
 
-/** Throws MalformedBytes if the epoch exceeds 32 bits or the counter is 0. */
+/** Throws MalformedBytes if the actor epoch exceeds 32 bits or the counter is 0. */
 export function readDot(reader: ByteReader): Dot {
   const high = reader.u32();
   const low = reader.u32();

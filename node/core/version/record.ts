@@ -589,8 +589,8 @@ function findNewest<V extends Version>(
  * derived from the write itself. Any node that has both attempts can then tell that they are the same write
  * (docs/explanation/decisions/0002).
  *
- * The actor is a 64-bit hash of the request ID, operation, content type and value, with the reserved epoch 0.
- * Reusing a request ID for a different value therefore yields a different dot.
+ * The actor is a 64-bit hash of the request ID, operation, content type and value, with the reserved actor
+ * epoch 0. Reusing a request ID for a different value therefore yields a different dot.
  */
 export function retryDot(write: WriteIdentity): Dot {
   const hash = new TwoLaneHash();
@@ -604,14 +604,16 @@ export function retryDot(write: WriteIdentity): Dot {
  * new write that supersedes the retry, but under the old ID a merge would mistake it for another attempt and
  * drop it. The new ID is deterministic, so all retries of the new write share it.
  */
-export function renameIfRetrySeen<W extends WriteIdentity & { readonly seen: VectorClock }>(write: W): W {
+export function withNewRequestIdIfRetrySeen<W extends WriteIdentity & { readonly seen: VectorClock }>(
+  write: W,
+): W {
   if (!hasRetries(write.seen)) return write;
-  return covers(write.seen, retryDot(write)) ? renameAfterRetry(write) : write;
+  return covers(write.seen, retryDot(write)) ? withNewRequestId(write) : write;
 }
 
 /** Derives the request ID for a write that supersedes an earlier write with the same ID. */
-export function renameAfterRetry<W extends WriteIdentity & { readonly seen: VectorClock }>(write: W): W {
-  return renameIfRetrySeen({ ...write, requestId: retryDot(write).actor });
+export function withNewRequestId<W extends WriteIdentity & { readonly seen: VectorClock }>(write: W): W {
+  return withNewRequestIdIfRetrySeen({ ...write, requestId: retryDot(write).actor });
 }
 
 /**

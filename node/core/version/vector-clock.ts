@@ -12,13 +12,17 @@ export interface Dot {
   readonly n: number;
 }
 
-/** `<database actor as 16 hex digits>#<epoch>`. `ActorAllocator` explains why actors are short-lived. */
+/**
+ * `<database actor as 16 hex digits>#<actor epoch>`. `ActorAllocator` explains why actors are short-lived.
+ */
 export type ActorId = string & { readonly __brand: "ActorId" };
 
 const ACTOR = /^[0-9a-f]{16}#(0|[1-9][0-9]{0,9})$/;
 export const MAX_EPOCH = 0xffff_ffff;
 
-/** Throws TypeError unless the text is 16 lowercase hex digits, `#`, and an epoch of at most 32 bits. */
+/**
+ * Throws TypeError unless the text is 16 lowercase hex digits, `#`, and an actor epoch of at most 32 bits.
+ */
 export function parseActorId(text: string): ActorId {
   if (!ACTOR.test(text) || Number(text.slice(17)) > MAX_EPOCH) {
     throw new TypeError(`invalid actor ID: ${JSON.stringify(text)}`);
@@ -155,15 +159,15 @@ export function sameVectorClock(left: VectorClock, right: VectorClock): boolean 
 }
 
 /**
- * Allocates the dots of the writes that this node coordinates. An actor is `<database actor>#<epoch>`:
+ * Allocates the dots of the writes that this node coordinates. An actor is `<database actor>#<actor epoch>`:
  *
  * - The database actor is 64 random bits, regenerated at every process start and after every failed commit.
  *   This node therefore never reuses a dot, even if its disk is lost, restored or rolled back, or if the dot
  *   reached other nodes before its commit failed.
- * - A key gets a new epoch whenever its row has no record of this process coordinating it. A row that was
- *   lost, deleted or handed off, and then returns from a peer, therefore never continues an old counter.
+ * - A key gets a new actor epoch whenever its row has no record of this process coordinating it. A row that
+ *   was lost, deleted or handed off, and then returns from a peer, therefore never continues an old counter.
  *
- * Unique counters alone are not sufficient: without the epochs, writes are lost
+ * Unique counters alone are not sufficient: without the actor epochs, writes are lost
  * (docs/explanation/decisions/0001).
  */
 export class ActorAllocator {
@@ -205,7 +209,7 @@ export class ActorAllocator {
     for (;;) {
       this.#lastEpoch += 1;
       const actor = `${this.#databaseActor}#${this.#lastEpoch}` as ActorId;
-      // Only a faulty peer can send an epoch that was never allocated. Skip it rather than fail.
+      // Only a faulty peer can send an actor epoch that was never allocated. Skip it rather than fail.
       if (maxCounter(vectorClock, actor) === 0 && maxCounter(seen, actor) === 0) return { actor, n: 1 };
     }
   }

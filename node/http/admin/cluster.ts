@@ -99,7 +99,7 @@ export class ClusterView {
     // An unjoined node has no ring while its peers serve one, so it cannot assess their health.
     const isUnjoined =
       cluster.ring === null &&
-      cluster.nodes.some(({ responded: answered, state }) => !answered && state === "serving");
+      cluster.nodes.some(({ responded, state }) => !responded && state === "serving");
     return isUnjoined ? [] : cluster.health.issues;
   }
 

@@ -167,7 +167,7 @@ const TLS_REQUIRED = new HttpError(
 const MAX_BOOTSTRAP_BODY_BYTES = 64 * 1024;
 
 function createAdminApp(options: AdminServerOptions): Express {
-  const { status, admin, ringChanges: rebalancing, keys, metrics, observer } = options;
+  const { status, admin, ringChanges, keys, metrics, observer } = options;
   const app = createApp({ versioned: [ACCESS_PATH] });
   addProbes(app, status);
   // Public resources have their own concurrency limit, so unauthenticated clients cannot lock out
@@ -221,9 +221,9 @@ function createAdminApp(options: AdminServerOptions): Express {
   addIdentity(app, admin);
   const requireAuth = requireToken(keys, { protectReads: true });
   const ring = (): AdminRing | undefined => status.ring();
-  addRingChangeRoutes(app, { changes: rebalancing, ring });
+  addRingChangeRoutes(app, { changes: ringChanges, ring });
   addAccessRoutes(app, { access: options.access, requireAuth });
-  addBucketRoutes(app, { changes: rebalancing, ring });
+  addBucketRoutes(app, { changes: ringChanges, ring });
   addErrorHandlers(app, (error, requestId) => observer.handlerFailed(error, requestId));
   return app;
 }

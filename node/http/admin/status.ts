@@ -58,7 +58,7 @@ export interface StatusDeps extends PeerSources {
   readonly recovery: Pick<Recovery, "isRecovering" | "partitionsRemaining"> & {
     readonly staleData: Pick<
       Recovery["staleData"],
-      "isStale" | "isExcluded" | "waitingFor" | "peersAhead" | "peersBehind"
+      "isStale" | "isStaleOrOutvoted" | "waitingFor" | "peersAhead" | "peersBehind"
     >;
   };
   readonly misplaced: () => MisplacedState;
@@ -268,7 +268,7 @@ export class NodeStatus {
     const membershipState = this.#deps.ring.membershipState();
     if (membershipState === "none") return "no_ring";
     if (membershipState === "left") return "left";
-    if (this.#deps.recovery.staleData.isExcluded) return "stale";
+    if (this.#deps.recovery.staleData.isStaleOrOutvoted) return "stale";
     if (this.#deps.isReadOnly()) return "read_only";
     // A member that has lost its ring store does not count toward quorums until the others readmit it.
     return this.#deps.recovery.isRecovering || !this.#deps.ring.mayAcknowledge() ? "recovering" : "serving";

@@ -118,9 +118,9 @@ export function toTtl(ttlMs: number): RequestedTimeToLive {
  * Like `toTtl`, for a value that retains its original timestamp, from which the TTL and maximum age are
  * counted.
  */
-export function toTtlSince(stampMs: number, ttlMs: number, nowMs: number): RequestedTimeToLive {
+export function toTtlSince(timestampMs: number, ttlMs: number, nowMs: number): RequestedTimeToLive {
   const { ttlMs: clampedTtlMs = 0, maxAgeMs = 0 } = toTtl(ttlMs);
-  const ageMs = Math.max(0, nowMs - stampMs);
+  const ageMs = Math.max(0, nowMs - timestampMs);
   return { ttlMs: ageMs + clampedTtlMs, maxAgeMs: ageMs + maxAgeMs };
 }
 

@@ -49,7 +49,7 @@ async function scan(keyspace: Keyspace, [start, ...options]: readonly Buffer[]):
   const deadlineMs = performance.now() + keyspace.node.scanTimeoutMs;
   const limit = Math.max(MIN_PAGE_KEYS, Math.min(count, PAGE_KEYS));
   const cursor = BigInt(text);
-  const page = await keyspace.page(cursor === 0n ? undefined : positionAfter(cursor), limit, deadlineMs);
+  const page = await keyspace.scanPage(cursor === 0n ? undefined : positionAfter(cursor), limit, deadlineMs);
   const { found, next } = await extendToCursorBoundary(keyspace, page, deadlineMs);
   const matching = isOtherType ? [] : await filterByPattern(found, pattern);
   return [Buffer.from(next === undefined ? "0" : String(toCursor(next))), matching];
@@ -67,7 +67,7 @@ async function extendToCursorBoundary(
   const found = [...first];
   let next = end;
   while (next !== undefined) {
-    const more = await keyspace.page(next, 1, deadlineMs);
+    const more = await keyspace.scanPage(next, 1, deadlineMs);
     const isAtBoundary =
       more.next !== undefined && toCursor(more.next) !== toCursor(next) && toCursor(next) > 0n;
     if (isAtBoundary) break;
@@ -107,7 +107,9 @@ async function scanAll(
 ): Promise<void> {
   const deadlineMs = performance.now() + keyspace.node.scanTimeoutMs;
   const read = (after: Uint8Array | undefined): Promise<KeyPage> =>
-    keyspace.withScope((scoped) => scoped.page(after, PAGE_KEYS, performance.now() + STEP_TIMEOUT_MS, scope));
+    keyspace.withScope((scoped) =>
+      scoped.scanPage(after, PAGE_KEYS, performance.now() + STEP_TIMEOUT_MS, scope),
+    );
   let page = await read(undefined);
   while (page.next !== undefined) {
     // Prefetch the next page. Page reads are throttled, and a flush can delete in the meantime.

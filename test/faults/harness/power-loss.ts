@@ -61,12 +61,12 @@ export class VolatileDisks {
   }
 
   #shadowOf(node: Disk): string {
-    return path.join(this.#shadow, path.relative(this.#root, realRoot(node.dataDir)));
+    return path.join(this.#shadow, path.relative(this.#root, realpathAllowingMissing(node.dataDir)));
   }
 }
 
 /** Like realpath, but the last components of the path do not have to exist yet. */
-function realRoot(directory: string): string {
+function realpathAllowingMissing(directory: string): string {
   if (existsSync(directory)) return realpathSync(directory);
-  return path.join(realRoot(path.dirname(directory)), path.basename(directory));
+  return path.join(realpathAllowingMissing(path.dirname(directory)), path.basename(directory));
 }

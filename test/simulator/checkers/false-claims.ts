@@ -17,11 +17,11 @@ export class ClaimChecker {
   readonly #reportViolation: (detail: string) => void;
   readonly #possiblyStale = new Set<NodeId>();
   readonly #falseGcEpochs = new Set<NodeId>();
-  readonly #falseAcknowledgements = new Set<NodeId>();
+  readonly #falseAcknowledgments = new Set<NodeId>();
   readonly #mayFollowFalseGcEpoch = new Set<NodeId>();
   readonly #misled = new Set<NodeId>();
   /**
-   * For each incarnation, how many times each peer has sent it the acknowledgements that the peer has on
+   * For each incarnation, how many times each peer has sent it the acknowledgments that the peer has on
    * record.
    */
   readonly #contacts = new WeakMap<Incarnation, Map<NodeId, number>>();
@@ -39,8 +39,8 @@ export class ClaimChecker {
     this.#falseGcEpochs.add(node);
   }
 
-  markFalseAcknowledgements(node: NodeId): void {
-    this.#falseAcknowledgements.add(node);
+  markFalseAcknowledgments(node: NodeId): void {
+    this.#falseAcknowledgments.add(node);
   }
 
   /** Must be called on every event of the host. */
@@ -50,8 +50,8 @@ export class ClaimChecker {
     const followsOnePeer =
       node.ring.membershipState() === "joining" || (hasLostRing && node.recovery.isRecovering);
     if (followsOnePeer && this.#falseGcEpochs.size > 0) this.#mayFollowFalseGcEpoch.add(id);
-    const { isStale, isExcluded } = node.recovery.staleData;
-    if (!isExcluded || this.#mayFollowFalseGcEpoch.has(id)) return;
+    const { isStale, isStaleOrOutvoted } = node.recovery.staleData;
+    if (!isStaleOrOutvoted || this.#mayFollowFalseGcEpoch.has(id)) return;
     this.#reportViolation(
       `${id.slice(-2)} is intact but stopped serving because it is ${isStale ? "stale" : "outvoted"}`,
     );
@@ -64,14 +64,14 @@ export class ClaimChecker {
   }
 
   /**
-   * Whether the host may have just received false acknowledgements on first contact with their sender. It
+   * Whether the host may have just received false acknowledgments on first contact with their sender. It
    * cannot refute them, because the sender may be the only other node that stored a write, so it recovers
    * from its peer replicas, which discards nothing.
    */
   allowsRecovery({ id, incarnation }: SimulatedHost, reason: LossReason): boolean {
     if (reason === "restarted") return this.#misled.has(id);
     const contacts = incarnation && this.#contacts.get(incarnation);
-    const isMisled = [...this.#falseAcknowledgements].some((peer) => contacts?.get(peer) === 1);
+    const isMisled = [...this.#falseAcknowledgments].some((peer) => contacts?.get(peer) === 1);
     if (isMisled) this.#misled.add(id);
     return isMisled;
   }

@@ -18,7 +18,7 @@ export interface RingChangeCheckerDeps {
 /**
  * Checks quorum overlap across membership changes (I9). If W owners and no fallback node acknowledged a
  * write, any R of the owners that serve reads must include one that has it. This is checked when the client
- * receives the acknowledgement and again at cutover, when reads switch to the new owners. Handoff of
+ * receives the acknowledgment and again at cutover, when reads switch to the new owners. Handoff of
  * misplaced data and anti-entropy would soon repair an error, so only a read in between could expose it.
  *
  * Nothing is checked if R + W ≤ N, if an owner's disk has lost data, or after a majority was lost.
@@ -33,7 +33,7 @@ export class RingChangeChecker {
   }
 
   /**
-   * Called when the client receives the acknowledgement of a write that only owners stored. `owners` are the
+   * Called when the client receives the acknowledgment of a write that only owners stored. `owners` are the
    * nodes that serve reads in the latest ring.
    */
   onAcknowledged(key: string, knownDot: KnownDot, owners: readonly NodeId[]): void {

@@ -48,17 +48,17 @@ export function corruptMetadata(cluster: Cluster, { node, variant, choice }: Cor
   const random = SeededRandom.fromSeed(choice);
   if (variant === "identity_bit") return flipIdentityBit(cluster, host, random);
   if (variant === "false_gc_clock") return falsifyGcEpoch(cluster, host, random);
-  const { acknowledgements } = host.disk;
-  if (acknowledgements === undefined) return;
-  if (variant === "false_acknowledgements") return falsifyAcknowledgements(cluster, host, random);
+  const { acknowledgments } = host.disk;
+  if (acknowledgments === undefined) return;
+  if (variant === "false_acknowledgements") return falsifyAcknowledgments(cluster, host, random);
   // Most random bit flips break the JSON or change nothing important, so half of the time flip store ID
   // digits, which leaves a plausible file.
-  const text = Buffer.from(acknowledgements).toString("latin1");
+  const text = Buffer.from(acknowledgments).toString("latin1");
   const flip = (digit: string): string => String(Number(digit) ^ 1);
-  host.disk.acknowledgements = random.chance(0.5)
+  host.disk.acknowledgments = random.chance(0.5)
     ? Uint8Array.from(Buffer.from(text.replaceAll(/(?<="storeId":"[a-f]*)\d/g, flip), "latin1"))
-    : flipBit(acknowledgements, random);
-  cluster.marks.hit("bit flipped in acknowledgements");
+    : flipBit(acknowledgments, random);
+  cluster.marks.hit("bit flipped in acknowledgments");
 }
 
 /**
@@ -105,8 +105,8 @@ function readGcEpochs(file: DatabaseFile) {
 }
 
 /** Makes the host claim that every peer once had a different database or more commits. */
-function falsifyAcknowledgements(cluster: Cluster, host: SimulatedHost, random: SeededRandom): void {
-  const actual = decodeAckLog(host.disk.acknowledgements!, simulatedHash);
+function falsifyAcknowledgments(cluster: Cluster, host: SimulatedHost, random: SeededRandom): void {
+  const actual = decodeAckLog(host.disk.acknowledgments!, simulatedHash);
   if (actual === undefined) return;
   const falsified = new AckLog();
   for (const peer of actual.nodes())
@@ -116,9 +116,9 @@ function falsifyAcknowledgements(cluster: Cluster, host: SimulatedHost, random: 
       const error = random.pick([{ sequence }, { storeId: id }, { runId: id, sequence }]);
       falsified.acknowledged(peer, peer === host.id ? point : { ...point, ...error });
     }
-  host.disk.acknowledgements = encodeAckLog(falsified, simulatedHash);
-  cluster.claims.markFalseAcknowledgements(host.id);
-  cluster.marks.hit("false acknowledgements");
+  host.disk.acknowledgments = encodeAckLog(falsified, simulatedHash);
+  cluster.claims.markFalseAcknowledgments(host.id);
+  cluster.marks.hit("false acknowledgments");
 }
 
 function flipBit(bytes: Uint8Array, random: SeededRandom): Uint8Array {

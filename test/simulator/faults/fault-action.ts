@@ -73,7 +73,7 @@ export type FaultAction =
       /** The age of the snapshot, or 0 for an empty disk. */
       readonly ageMs: number;
       readonly downMs: number;
-      /** Whether the node's record of its peers' acknowledgements is lost or rolled back too. */
+      /** Whether the node's record of its peers' acknowledgments is lost or rolled back too. */
       readonly includesAcks: boolean;
     };
 
@@ -87,7 +87,7 @@ export interface PreGcRestore {
   /** The delay from the first purge after the snapshot until the restore. */
   readonly afterMs: number;
   readonly downMs: number;
-  /** Whether the ring store and the node's record of its peers' acknowledgements are restored too. */
+  /** Whether the ring store and the node's record of its peers' acknowledgments are restored too. */
   readonly isWholeVolume: boolean;
   /** How many times the snapshot is restored. */
   readonly times: number;

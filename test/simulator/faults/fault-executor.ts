@@ -219,7 +219,7 @@ export class FaultExecutor {
     const { loop, marks } = this.#cluster;
     const isEmpty = fault.kind === "lost_database";
     const images = fault.databases.map((name) => (isEmpty ? emptyFile : host.disk[name].snapshot()));
-    const savedAcks = isEmpty ? undefined : host.disk.acknowledgements;
+    const savedAcks = isEmpty ? undefined : host.disk.acknowledgments;
     loop.after(fault.ageMs, () => {
       if (this.#stopped) return;
       this.#takeDown(host, "kill");
@@ -231,8 +231,8 @@ export class FaultExecutor {
       if (!fault.databases.includes("data"))
         marks.hit(isEmpty ? "only hints lost" : "only hints rolled back");
       fault.databases.forEach((name, i) => host.disk[name].restore(images[i]!));
-      // The fault affects the whole volume, including the acknowledgements file.
-      if (fault.includesAcks) host.disk.acknowledgements = savedAcks;
+      // The fault affects the whole volume, including the acknowledgments file.
+      if (fault.includesAcks) host.disk.acknowledgments = savedAcks;
       loop.after(fault.downMs, () => this.#start(host));
     });
   }
@@ -242,7 +242,7 @@ export class FaultExecutor {
     const host = this.#host(fault.node);
     const { loop, marks, losses, tombstoneGc } = this.#cluster;
     const images = fault.databases.map((name) => host.disk[name].snapshot());
-    const { acknowledgements, ring } = host.disk;
+    const { acknowledgments, ring } = host.disk;
     const restore = (times: number): void => {
       if (this.#stopped || times === 0) return;
       this.#takeDown(host, "kill");
@@ -253,7 +253,7 @@ export class FaultExecutor {
       marks.hit("snapshot restored after a GC round");
       fault.databases.forEach((name, i) => host.disk[name].restore(images[i]!));
       if (fault.isWholeVolume) {
-        Object.assign(host.disk, { acknowledgements, ring });
+        Object.assign(host.disk, { acknowledgments, ring });
         this.#cluster.rings.onRingStoreLost(host.id);
       }
       loop.after(fault.downMs, () => {

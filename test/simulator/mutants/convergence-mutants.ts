@@ -181,8 +181,8 @@ export const CONVERGENCE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/replica.ts",
-        search: 'read.status === "failed" || this.#deps.countsForQuorum();',
-        replace: 'read.status === "failed" || !this.#deps.countsForQuorum() || this.#deps.countsForQuorum();',
+        search: "hasFailed || this.#deps.countsForQuorum() ?",
+        replace: "hasFailed || !this.#deps.countsForQuorum() || this.#deps.countsForQuorum() ?",
       },
       {
         file: "node/core/coordinator/quorum-read.ts",

@@ -26,7 +26,7 @@ export const METADATA_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: STALE_DATA_FILE,
-        search: " || isRolledBack || isAhead",
+        search: " || isBehind || isAhead",
         replace: "",
       },
     ],
@@ -45,7 +45,7 @@ export const METADATA_MUTANTS: readonly Mutant[] = [
   },
   {
     name: "metadata_checksum_ignored",
-    breaks: "a node uses its identity row and its acknowledgements without verifying their checksums",
+    breaks: "a node uses its identity row and its acknowledgments without verifying their checksums",
     edits: [
       {
         file: "node/core/codec/json.ts",

@@ -25,7 +25,7 @@ const MUTANTS_WITH_SCHEDULES = [
 ];
 
 describe("simulator: mutant detection", () => {
-  it("detects an acknowledgement before the commit within ten seeds", async () => {
+  it("detects an acknowledgment before the commit within ten seeds", async () => {
     const mutant = MUTANTS.find(({ name }) => name === "ack_before_sync")!;
     const result = await runMutant(mutant, 10);
     expect(result.seed, result.detail).to.be.within(1, 10);

@@ -101,8 +101,8 @@ export const MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/coordinator/quorum.ts",
-        search: "uninformed > 0 && this.#allOwnersResponded()",
-        replace: "uninformed > 0",
+        search: "fallbacksWithoutHint > 0 && this.#allOwnersResponded()",
+        replace: "fallbacksWithoutHint > 0",
       },
     ],
   },

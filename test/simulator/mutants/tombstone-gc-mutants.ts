@@ -24,8 +24,8 @@ export const TOMBSTONE_GC_MUTANTS: readonly Mutant[] = [
       },
       {
         file: "node/core/repair/gc-protocol.ts",
-        search: "responses.get(id)!.steadyMs < sinceFirstMs",
-        replace: "(responses.get(id)?.steadyMs ?? Infinity) < sinceFirstMs",
+        search: "responses.get(id)!.stallFreeMs < sinceFirstMs",
+        replace: "(responses.get(id)?.stallFreeMs ?? Infinity) < sinceFirstMs",
       },
       {
         file: "node/core/repair/tombstone-gc.ts",

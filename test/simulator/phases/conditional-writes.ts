@@ -1,5 +1,5 @@
 import type {
-  ConditionalChange,
+  ConditionalOperation,
   ConditionalWriteResult,
 } from "../../../node/core/coordinator/conditional-write.ts";
 import { redisBucket } from "../../../node/core/ring/ring.ts";
@@ -90,7 +90,7 @@ async function sendConditionalWrite(
   cluster: Cluster,
   requestId: string,
   key: string,
-  operation: ConditionalChange,
+  operation: ConditionalOperation,
   rng: SeededRandom,
 ): Promise<ConditionalWriteResult | undefined> {
   const host = rng.pick(cluster.hosts.filter(({ node }) => node?.ring.isMember() === true));

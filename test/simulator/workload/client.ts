@@ -7,7 +7,7 @@ import type {
 } from "../../../node/core/coordinator/types.ts";
 import type { DynamoNode } from "../../../node/core/node.ts";
 import { includes } from "../../../node/core/version/vector-clock.ts";
-import { checkAcknowledgement } from "../checkers/acknowledgements.ts";
+import { checkAcknowledgment } from "../checkers/acknowledgments.ts";
 import { decodeContextClock } from "../checkers/contexts.ts";
 import { ScanChecker } from "../checkers/scans.ts";
 import { checkRead, captureReadGuarantee } from "../checkers/reads.ts";
@@ -19,7 +19,7 @@ import { type CallResult, callNode } from "./client-link.ts";
 import type { ReceivedContext, WriteOperation, ScheduledOperation } from "./history.ts";
 import { encodeValue } from "./written-value.ts";
 
-type Attempt = Pick<PutRequest, "attempt" | "failedContext">;
+type Attempt = Pick<PutRequest, "attempt" | "previousAttemptContext">;
 
 const MAX_ATTEMPTS = 3;
 const KINDS = ["get", "get", "get", "put", "put", "put", "put", "delete"] as const;
@@ -179,7 +179,7 @@ export class Client {
       const guarantee = checker.captureGuarantees();
       const query = { bucket: BUCKET, prefix: new Uint8Array(0), after, limit: 1 + pageRandom.below(3) };
       const request = { ...query, projection: "records", options: { ...NO_OPTIONS, r } } as const;
-      const response = await this.#call(pageRandom, "page", (node) => node.page(request));
+      const response = await this.#call(pageRandom, "page", (node) => node.scanPage(request));
       const page = response.kind === "response" ? response.result : undefined;
       trace.line(loop.nowMs, `${this.#name} page ${pageNumber}: ${page?.kind ?? response.kind}`);
       if (page?.kind !== "page") {
@@ -257,7 +257,7 @@ export class Client {
     const { history, loop, marks, scenario, trace } = this.#cluster;
     const { kind, id, key } = operation;
     let maybeApplied = false;
-    let failedContext: Uint8Array | undefined;
+    let previousAttemptContext: Uint8Array | undefined;
     for (let attempt = 1; attempt <= MAX_ATTEMPTS; attempt++) {
       const random = call.random.fork("attempt", attempt);
       if (attempt > 1) {
@@ -269,7 +269,7 @@ export class Client {
       const reads = operation.sentContext === undefined;
       const guarantee = reads ? captureReadGuarantee(this.#cluster, key, scenario.readQuorum) : undefined;
       const invoke = (node: DynamoNode): Promise<WriteResult> =>
-        call.invoke(node, { attempt, failedContext });
+        call.invoke(node, { attempt, previousAttemptContext });
       const response = await this.#call(random, `${kind} ${id}`, invoke, operation);
       const result = response.kind === "response" ? response.result : undefined;
       trace.line(loop.nowMs, `${this.#name} ${kind} ${id} of ${key}: ${result?.kind ?? response.kind}`);
@@ -280,14 +280,14 @@ export class Client {
         history.acknowledged += 1;
         operation.ackContext = decodeContextClock(result.context);
         operation.expiresAtMs = result.expiresAtMs;
-        checkAcknowledgement(this.#cluster, operation, { w: call.w, guarantee });
+        checkAcknowledgment(this.#cluster, operation, { w: call.w, guarantee });
         this.#saveContext(operation, result.context);
         return;
       }
       if (result?.kind === "failed") {
         this.#checkErrorCode(result.code, `${kind} ${id}`);
         if (result.context.length > 0) {
-          failedContext = result.context;
+          previousAttemptContext = result.context;
           this.#cluster.registry.onFailedWrite(key, decodeContextClock(result.context));
         }
       }

@@ -32,7 +32,7 @@ export interface WriteOperation {
   ackedMs?: number;
   /** "rejected" means definitely not applied. An "unknown" write may be applied at any later time. */
   status: "pending" | "ok" | "rejected" | "unknown";
-  /** The vector clock of the context in the acknowledgement. */
+  /** The vector clock of the context in the acknowledgment. */
   ackContext: VectorClock | undefined;
   /** Undefined if the value does not expire. */
   readonly ttlMs?: number | undefined;

@@ -101,9 +101,18 @@ export class LwwClients {
     const ttlMs = kind === "put" && random.chance(0.25) ? 1_000 + random.below(10_000) : undefined;
     const write: LwwWrite = { ...fields, ttlMs, startMs: loop.nowMs, ackedMs: Infinity, lastRunMs: 0 };
     writes.push(write);
-    const send = async (attempt: number, failedContext?: Uint8Array): Promise<WriteResult | undefined> => {
+    const send = async (
+      attempt: number,
+      previousAttemptContext?: Uint8Array,
+    ): Promise<WriteResult | undefined> => {
       if (attempt > 1) this.#cluster.registry.onRetry(id);
-      const request = { ...bucketAndKey(key), requestId: id, options: this.#options, attempt, failedContext };
+      const request = {
+        ...bucketAndKey(key),
+        requestId: id,
+        options: this.#options,
+        attempt,
+        previousAttemptContext,
+      };
       const response = await this.#call(`${kind} ${id}`, random.fork("attempt", attempt), (node) => {
         const result =
           kind === "delete"
@@ -127,14 +136,14 @@ export class LwwClients {
     // retry.
     const isDelayed = random.fork("delayed").chance(0.25);
     const delayed = isDelayed && this.#sleep(random.between(0, MAX_DELAY_MS)).then(() => send(1));
-    let failedContext: Uint8Array | undefined;
+    let previousAttemptContext: Uint8Array | undefined;
     for (let attempt = isDelayed ? 2 : 1; attempt <= MAX_ATTEMPTS; attempt++) {
-      const result = await send(attempt, failedContext);
+      const result = await send(attempt, previousAttemptContext);
       if (result?.kind === "written") {
         write.ackedMs = loop.nowMs;
         break;
       }
-      if (result !== undefined && result.context.length > 0) failedContext = result.context;
+      if (result !== undefined && result.context.length > 0) previousAttemptContext = result.context;
       await this.#sleep(random.skewed(1, 300));
     }
     await delayed;

@@ -193,7 +193,7 @@ export class SimulatedDisk {
   ring: Uint8Array | undefined;
   pendingRing: Uint8Array | undefined;
   access: Uint8Array | undefined;
-  acknowledgements: Uint8Array | undefined;
+  acknowledgments: Uint8Array | undefined;
   /** Commits fail with disk_full until this virtual time. */
   fullUntilMs = 0;
   /** The number of upcoming commits that fail with io_error. */

@@ -20,7 +20,7 @@ import type { SimulatedNetwork } from "./simulated-network.ts";
 import { simulatedPipe } from "./simulated-pipe.ts";
 import {
   SimulatedAccessStore,
-  SimulatedAcknowledgementStore,
+  SimulatedAcknowledgmentStore,
   SimulatedRingStore,
 } from "./simulated-stores.ts";
 import { type HardwareClock, SkewedClock, SkewedTimers } from "./skewed-clock.ts";
@@ -49,7 +49,7 @@ export interface HostDeps {
 
 /**
  * A simulated machine with a disk and a clock that runs successive incarnations of a node. It wires up the
- * production classes as `node/start.ts` does: a network thread, one writer and two readers, connected by
+ * production classes as `node/start.ts` does: a main thread, one writer and two readers, connected by
  * pipes.
  */
 export class SimulatedHost {
@@ -129,7 +129,7 @@ export class SimulatedHost {
       transport: endpoint,
       directory: endpoint,
       store,
-      ackLogStore: new SimulatedAcknowledgementStore(
+      ackLogStore: new SimulatedAcknowledgmentStore(
         this.disk,
         loop,
         incarnation,
@@ -233,9 +233,9 @@ export class SimulatedHost {
       data: open("data"),
       hints: open("hints"),
       pipe: {
-        post: (message) => pipe.far.post(message),
+        post: (message) => pipe.worker.post(message),
         onMessage: (handler) =>
-          pipe.far.onMessage((message) => {
+          pipe.worker.onMessage((message) => {
             handler(message);
             wake();
           }),
@@ -246,7 +246,7 @@ export class SimulatedHost {
       limits: this.settings,
       ...(changesPerFold === undefined ? {} : { changesPerFold }),
     });
-    return { pipe: this.#deps.wrapWriter(pipe.near), opened: engine.opened };
+    return { pipe: this.#deps.wrapWriter(pipe.main), opened: engine.opened };
   }
 
   /** Counts the rows at startup, as the storage threads do. */
@@ -261,26 +261,26 @@ export class SimulatedHost {
     const reader = new ReplicaReader({
       data: new SimulatedReaderDatabase(this.disk.data, thread),
       hints: new SimulatedReaderDatabase(this.disk.hints, thread),
-      pipe: pipe.far,
+      pipe: pipe.worker,
       hash: this.#deps.hash,
       clock: { monotonicMs: () => thread.localMs },
     });
     void reader;
-    return pipe.near;
+    return pipe.main;
   }
 
   #pipe(
     owner: Incarnation,
     random: SeededRandom,
-    far: VirtualThread,
-  ): { near: MessagePipe; far: MessagePipe } {
+    worker: VirtualThread,
+  ): { main: MessagePipe; worker: MessagePipe } {
     const { loop, maxPipeDelayMs: maxDelayMs } = this.#deps;
-    const near = {
+    const main = {
       get localMs() {
         return loop.nowMs;
       },
       run: (job: () => void) => job(),
     };
-    return simulatedPipe({ loop, owner, random, near, far, maxDelayMs });
+    return simulatedPipe({ loop, owner, random, main, worker, maxDelayMs });
   }
 }

@@ -8,7 +8,7 @@ import type { SeededRandom } from "./seeded-random.ts";
 const MAX_IN_FLIGHT = 100_000;
 
 /**
- * What a pipe needs from the thread at each end (virtual-thread.ts). Jobs on the network thread take no time.
+ * What a pipe needs from the thread at each end (virtual-thread.ts). Jobs on the main thread take no time.
  */
 export interface PipeThread {
   readonly localMs: number;
@@ -30,15 +30,15 @@ export function simulatedPipe(options: {
   loop: EventLoop;
   owner: Incarnation;
   random: SeededRandom;
-  near: PipeThread;
-  far: PipeThread;
+  main: PipeThread;
+  worker: PipeThread;
   maxDelayMs: number;
-}): { near: MessagePipe; far: MessagePipe } {
-  const near = new PipeEnd(options, options.near);
-  const far = new PipeEnd(options, options.far);
-  near.connect(far);
-  far.connect(near);
-  return { near, far };
+}): { main: MessagePipe; worker: MessagePipe } {
+  const main = new PipeEnd(options, options.main);
+  const worker = new PipeEnd(options, options.worker);
+  main.connect(worker);
+  worker.connect(main);
+  return { main, worker };
 }
 
 class PipeEnd implements MessagePipe {

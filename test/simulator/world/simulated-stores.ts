@@ -76,7 +76,7 @@ export class SimulatedAccessStore implements AclStore {
 }
 
 /** The file that records what peers have acknowledged. It is replaced atomically after a delay. */
-export class SimulatedAcknowledgementStore implements AckLogStore {
+export class SimulatedAcknowledgmentStore implements AckLogStore {
   readonly #disk: SimulatedDisk;
   readonly #loop: EventLoop;
   readonly #owner: Incarnation;
@@ -90,14 +90,14 @@ export class SimulatedAcknowledgementStore implements AckLogStore {
   }
 
   load(): Uint8Array | undefined {
-    return this.#disk.acknowledgements?.slice();
+    return this.#disk.acknowledgments?.slice();
   }
 
   save(bytes: Uint8Array): Promise<void> {
     const copy = bytes.slice();
     return new Promise((resolve) => {
       const finishSave = (): void => {
-        this.#disk.acknowledgements = copy;
+        this.#disk.acknowledgments = copy;
         resolve();
       };
       this.#loop.after(this.#random.skewed(0.2, 20), finishSave, this.#owner);

@@ -41,7 +41,7 @@ export class SkewedClock implements Clock {
  */
 const RESOLUTION_MS = 0.05;
 
-/** The timers of a node's network thread, driven by its hardware clock. */
+/** The timers of a node's main thread, driven by its hardware clock. */
 export class SkewedTimers implements Timers {
   readonly #loop: EventLoop;
   readonly #hardwareClock: HardwareClock;

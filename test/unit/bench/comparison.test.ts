@@ -1,12 +1,12 @@
 import { expect } from "chai";
 import { measureInterleaved } from "../../../bench/comparison.ts";
-import type { Contender } from "../../../bench/contender.ts";
+import type { SystemUnderTest } from "../../../bench/system.ts";
 import type { LoadPhase } from "../../../bench/load.ts";
 
 describe("interleaved benchmark runs", () => {
   const loads: string[] = [];
   let cpuSeconds = 0;
-  const contender = (name: string, warmupFactor: number): Contender => ({
+  const system = (name: string, warmupFactor: number): SystemUnderTest => ({
     name,
     conditions: { version: "1", settings: "", syncsBeforeAck: true },
     warmupFactor,
@@ -22,9 +22,9 @@ describe("interleaved benchmark runs", () => {
     stop: () => Promise.resolve(),
   });
 
-  it("warms up each workload, alternates the contenders' order, and reads the keys that were put", async () => {
+  it("warms up each workload, alternates the systems' order, and reads the keys that were put", async () => {
     const measurements = await measureInterleaved(
-      [contender("a", 1), contender("b", 3)],
+      [system("a", 1), system("b", 3)],
       { phases: ["get"], rounds: 2, seconds: 5, warmup: 20, progress: () => undefined },
       new AbortController().signal,
     );

@@ -188,8 +188,8 @@ describe("starting, watching and canceling a ring change", () => {
   });
 
   it("treats the change as canceled if the ring shows it after the response was lost", async () => {
-    const cancelled = await cancelChange(loseCancelResponse(joining, ringOf(7)), "c1");
-    expect(cancelled).to.deep.include({ changeId: "c1", epoch: 7 });
+    const canceled = await cancelChange(loseCancelResponse(joining, ringOf(7)), "c1");
+    expect(canceled).to.deep.include({ changeId: "c1", epoch: 7 });
   });
 
   it("keeps retrying a cancel if the responding node does not know of the change yet", async () => {

@@ -85,7 +85,7 @@ export class ExchangeServer {
   }
 
   #findRejection(from: NodeId, request: ExchangeRequest): ExchangeRejection | undefined {
-    const { self, ring, mayBegin: canBeginChange, lacksOwnedData } = this.#deps;
+    const { self, ring, mayBegin, lacksOwnedData } = this.#deps;
     const current = ring.current();
     if (current === undefined || ring.hash() !== request.ring.digest) {
       const message =
@@ -112,7 +112,7 @@ export class ExchangeServer {
           status: "busy",
           message: `${nodeName(self)} is busy transferring data to ${MAX_TRANSFERS_OUT} other nodes`,
         };
-    } else if (request.kind === "roots" && !canBeginChange(from)) {
+    } else if (request.kind === "roots" && !mayBegin(from)) {
       return {
         status: "busy",
         message: `${nodeName(self)} is busy with an anti-entropy exchange with another node`,

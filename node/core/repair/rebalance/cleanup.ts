@@ -1,5 +1,5 @@
 import type { NodeId } from "../../node-id.ts";
-import { type DroppedRow, type MisplacedStore, MAX_ROWS_PER_DROP } from "../../ports/node-store.ts";
+import { type DroppedRow, type MisplacedRowStore, MAX_ROWS_PER_DROP } from "../../ports/node-store.ts";
 import {
   MAX_LEAVES_PER_READ,
   type MerkleStore,
@@ -39,7 +39,7 @@ import { findDirections, pushRecords, type RecordSyncDeps, RowComparison } from 
 export interface MisplacedCleanupDeps extends SendPageDeps, ExchangeClientDeps {
   readonly ring: RoutingRing;
   /** Used for writes and deletes, both of which must go through this node's cache if it has one. */
-  readonly store: Pick<ReplicaStore, "store"> & MisplacedStore;
+  readonly store: Pick<ReplicaStore, "store"> & MisplacedRowStore;
   readonly throttle: Throttle;
   readonly merkle: MerkleStore;
   readonly hasHints: () => boolean;

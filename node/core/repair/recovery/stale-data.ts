@@ -79,9 +79,9 @@ export function parseGcEpochReport(value: unknown): GcEpochReport | undefined {
   const {
     clock: { reached, passed },
     role,
-    isBehind: isRolledBack,
+    isBehind,
   } = value;
-  return passed <= reached ? { clock: { reached, passed }, role, isBehind: isRolledBack } : undefined;
+  return passed <= reached ? { clock: { reached, passed }, role, isBehind } : undefined;
 }
 
 /**
@@ -131,7 +131,7 @@ export class StaleDataDetector {
   }
 
   /** Whether this node must reject client requests because it is stale or outvoted. */
-  get isExcluded(): boolean {
+  get isStaleOrOutvoted(): boolean {
     return this.isStale || this.#isOutvoted;
   }
 
@@ -147,7 +147,7 @@ export class StaleDataDetector {
 
   /** Witnesses that have not reached a round that this node has passed. */
   get peersBehind(): readonly NodeId[] {
-    return this.#membersWhere(({ role, isBehind: isRolledBack }) => role === "witness" && isRolledBack);
+    return this.#membersWhere(({ role, isBehind }) => role === "witness" && isBehind);
   }
 
   /** The stale-data gate: whether rows may be sent to and accepted from this peer. */
@@ -179,7 +179,8 @@ export class StaleDataDetector {
     const wasBehind = this.reportTo(peer).isBehind;
     this.#reports.set(peer, report);
     // Nearly all reports agree with this node, and must not cost a pass over all peers.
-    if (!this.isExcluded && !report.isBehind && this.#hasStored(report.clock)) return this.#updateGate(peer);
+    if (!this.isStaleOrOutvoted && !report.isBehind && this.#hasStored(report.clock))
+      return this.#updateGate(peer);
     this.evaluate();
     const { passed } = report.clock;
     if (!wasBehind && this.#isBehind(report.clock) && this.#databasesBehind(passed).length > 0)
@@ -236,7 +237,10 @@ export class StaleDataDetector {
   #canRefill(round: number, ringDigest: string): boolean {
     const { ring, recovery } = this.#deps;
     return (
-      this.clock.reached >= round && !this.isExcluded && recovery.hasOwnedData && ringDigest === ring.hash()
+      this.clock.reached >= round &&
+      !this.isStaleOrOutvoted &&
+      recovery.hasOwnedData &&
+      ringDigest === ring.hash()
     );
   }
 
@@ -323,9 +327,9 @@ export class StaleDataDetector {
   }
 
   #updateGate(peer: NodeId): void {
-    const { clock, role, isBehind: isRolledBack } = this.#reports.get(peer)!;
+    const { clock, role, isBehind } = this.#reports.get(peer)!;
     const isAhead = DATABASES.some((name) => this.#epochs[name].reached < clock.passed);
-    if (this.isStale || role === "stale" || isRolledBack || isAhead) this.#openGates.delete(peer);
+    if (this.isStale || role === "stale" || isBehind || isAhead) this.#openGates.delete(peer);
     else if (!this.#openGates.has(peer)) {
       this.#openGates.add(peer);
       this.#onGateOpened(peer);

@@ -23,7 +23,7 @@ import {
  * A put changes one of 2^18 leaves, so updating leaves in place would dirty an extra 4 KiB page for almost
  * every put. Instead, each transaction appends its changes to the open change list, which rewrites the same
  * page every time. After CHANGES_PER_FOLD changes the list is closed, and the next block in round-robin order
- * folds in all its pending changes.
+ * is *folded*: all its pending changes are applied to the leaves that it stores.
  *
  * Invariant at every commit: a leaf's value is what its block stores, plus its changes in all lists numbered
  * above the block's `appliedSeq`.

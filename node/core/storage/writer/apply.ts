@@ -345,13 +345,13 @@ function resolveRetries(
 }
 
 /**
- * Chooses the witness of a log entry. A row contains the superseding write if it covers the attempt's dot but
- * lacks its sibling. A hint does not carry that dot, so the dot of its latest write is used instead.
+ * Chooses the `requiredDot` of a log entry. A row contains the superseding write if it covers the attempt's
+ * dot but lacks its sibling. A hint does not carry that dot, so the dot of its latest write is used instead.
  */
 function toLogEntries(
   { retry, supersededMs, dot }: SupersededAttempt,
   { siblings }: KeyRecord,
 ): LoggedAttempt[] {
-  const witness = dot ?? siblings.toSorted((a, b) => b.modifiedMs - a.modifiedMs)[0]?.dot;
-  return witness === undefined ? [] : [{ retry, supersededMs, witness }];
+  const requiredDot = dot ?? siblings.toSorted((a, b) => b.modifiedMs - a.modifiedMs)[0]?.dot;
+  return requiredDot === undefined ? [] : [{ retry, supersededMs, requiredDot }];
 }

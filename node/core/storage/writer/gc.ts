@@ -114,7 +114,7 @@ const NO_ACTOR = new Uint8Array(0);
  * never expire have no entry.
  *
  * The writer never consults a clock for this. What counts as expired is determined by the last sweep, and the
- * network thread sends one only when it trusts the cluster time (repair/expiry.ts).
+ * main thread sends one only when it trusts the cluster time (repair/expiry.ts).
  */
 export class ExpiryIndex {
   #expiredBeforeMs = 0;

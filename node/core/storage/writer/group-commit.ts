@@ -63,7 +63,7 @@ interface GroupCommitDeps {
   readonly random: Random;
   readonly clock: Clock;
   readonly limits: StorageLimits;
-  /** Overrides the default in storage/merkle/tree.ts. */
+  /** How many changes accumulate before a block of the Merkle tree is rewritten (storage/merkle/tree.ts). */
   readonly changesPerFold?: number;
 }
 

@@ -3,8 +3,8 @@ import type { SupersededAttempt, Sibling } from "../../version/record.ts";
 import { type ActorId, type VectorClock, covers, type Dot } from "../../version/vector-clock.ts";
 
 export interface LoggedAttempt extends Omit<SupersededAttempt, "dot"> {
-  /** A dot that the row covered after the attempt was superseded. */
-  readonly witness: Dot;
+  /** A dot that the row covered after the attempt was superseded. The entry applies only if it still does. */
+  readonly requiredDot: Dot;
 }
 
 /**
@@ -16,10 +16,11 @@ export interface LoggedAttempt extends Omit<SupersededAttempt, "dot"> {
  * A lookup reads only the pages written after the retry.
  *
  * The log outlives a corrupt or lost row, which may have held the only copy of the superseding write. The
- * retry is then all that remains of either write, so an entry applies only to a row that covers its witness.
+ * retry is then all that remains of either write, so an entry applies only to a row that covers its
+ * `requiredDot`.
  *
  * An entry is 24 bytes: an 8-byte name derived from the retry's actor and the key's position, the time, and
- * the witness.
+ * the required dot.
  */
 export class SupersededLog {
   readonly #table: SupersededTable;
@@ -35,13 +36,13 @@ export class SupersededLog {
    * Accesses the table immediately rather than in `flush`, so that corruption is found while the batch can
    * still be retried.
    */
-  add(position: Uint8Array, { retry, supersededMs, witness }: LoggedAttempt): void {
+  add(position: Uint8Array, { retry, supersededMs, requiredDot }: LoggedAttempt): void {
     const tail = this.#read();
     const view = toDataView(tail.page);
     writeName(view, tail.length, position, retry);
     view.setFloat64(tail.length + NAME_BYTES, supersededMs);
-    view.setInt32(tail.length + ACTOR_OFFSET, shortActorHash(witness.actor));
-    view.setUint32(tail.length + COUNTER_OFFSET, witness.n);
+    view.setInt32(tail.length + ACTOR_OFFSET, shortActorHash(requiredDot.actor));
+    view.setUint32(tail.length + COUNTER_OFFSET, requiredDot.n);
     tail.length += ENTRY_BYTES;
     this.#isChanged = true;
     if (tail.length < PAGE_BYTES) return;
@@ -57,7 +58,7 @@ export class SupersededLog {
     const name = new Uint8Array(NAME_BYTES);
     writeName(toDataView(name), 0, position, dot.actor);
     const matches = (entry: DataView, at: number): boolean =>
-      name.every((byte, i) => byte === entry.getUint8(at + i)) && coversWitness(vectorClock, entry, at);
+      name.every((byte, i) => byte === entry.getUint8(at + i)) && coversRequiredDot(vectorClock, entry, at);
     const lists = [this.#entries(), ...this.#table.pagesWith(name, modifiedMs)];
     return lists.some((entries) => findLatestMs(entries, matches) > modifiedMs);
   }
@@ -104,7 +105,7 @@ function shortActorHash(actor: ActorId): number {
   return Number.parseInt(actor.slice(0, 8), 16) ^ Number.parseInt(actor.slice(actor.indexOf("#") + 1), 10);
 }
 
-function coversWitness(vectorClock: VectorClock, entries: DataView, at: number): boolean {
+function coversRequiredDot(vectorClock: VectorClock, entries: DataView, at: number): boolean {
   const [actorHash, n] = [entries.getInt32(at + ACTOR_OFFSET), entries.getUint32(at + COUNTER_OFFSET)];
   const actors = [...vectorClock.vector.keys(), ...vectorClock.dotCloud.keys()];
   return actors.some((actor) => shortActorHash(actor) === actorHash && covers(vectorClock, { actor, n }));

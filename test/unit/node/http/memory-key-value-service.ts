@@ -85,7 +85,7 @@ export class MemoryKeyValueService implements KeyValueService {
   }
 
   /** Returns all records in insertion order. */
-  async page(request: PageRequest): Promise<PageResult> {
+  async scanPage(request: PageRequest): Promise<PageResult> {
     this.pages.push(request);
     await this.gate;
     if (this.failure !== undefined) return this.failure;

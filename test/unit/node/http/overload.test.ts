@@ -143,13 +143,13 @@ describe("client port: overload and slow clients", () => {
 
   it("serves others while many clients declare bodies and send nothing", async () => {
     const node = await start({ maxValueBytes: 100, maxRequests: 3 }, 100);
-    const silent = Array.from({ length: 20 }, () => new RawConnection(node));
-    for (const client of silent) client.write(request("PUT", "/v1/kv/b/k", ["Content-Length: 100"]));
+    const idle = Array.from({ length: 20 }, () => new RawConnection(node));
+    for (const client of idle) client.write(request("PUT", "/v1/kv/b/k", ["Content-Length: 100"]));
     for (let i = 0; i < 20; i++) {
       expect((await sendRequest(node, request("PUT", "/v1/kv/b/k", [], "v"))).status).to.equal(204);
       expect((await sendRequest(node, request("GET", "/v1/kv/b/k"))).status).to.be.oneOf([200, 300]);
     }
-    for (const client of silent) client.destroy();
+    for (const client of idle) client.destroy();
   });
 
   it("serves small requests while large bodies are stalled, and soon evicts the stalled ones", async () => {

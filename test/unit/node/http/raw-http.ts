@@ -1,7 +1,7 @@
 import { connect, type Socket } from "node:net";
 import { connect as connectTls } from "node:tls";
 import type { TestCertificate } from "../../../certificates.ts";
-import { HANG_MS } from "../../until.ts";
+import { WAIT_TIMEOUT_MS } from "../../until.ts";
 
 /**
  * A raw-socket HTTP client, for requests that no HTTP library would send. It delimits responses by
@@ -62,7 +62,7 @@ export class RawConnection {
    * Reads the next response. Set `bodyless` for a response to HEAD. Rejects if the connection closes first.
    */
   async readResponse({ bodyless = false } = {}): Promise<RawResponse> {
-    const deadlineMs = performance.now() + HANG_MS;
+    const deadlineMs = performance.now() + WAIT_TIMEOUT_MS;
     for (;;) {
       const response = this.#parseResponse(bodyless);
       if (response !== undefined) return response;
@@ -74,7 +74,7 @@ export class RawConnection {
 
   /** Resolves when the server has closed the connection. */
   async closed(): Promise<void> {
-    const deadlineMs = performance.now() + HANG_MS;
+    const deadlineMs = performance.now() + WAIT_TIMEOUT_MS;
     while (!this.#isClosed) await this.#waitForData(deadlineMs, "the connection to close");
   }
 

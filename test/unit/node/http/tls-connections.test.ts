@@ -41,10 +41,10 @@ describe("a TLS port", () => {
   });
 
   it("counts connections before the handshake, so that idle ones cannot lock out others", async () => {
-    const silent = [1, 2, 3, 4].map(() => new RawConnection({ host: harness.host, port: harness.port }));
-    await silent[0]!.closed();
+    const idle = [1, 2, 3, 4].map(() => new RawConnection({ host: harness.host, port: harness.port }));
+    await idle[0]!.closed();
     expect((await sendRequest(harness, request("GET", "/v1/kv/a/b"))).status).to.equal(404);
-    for (const each of silent) each.destroy();
+    for (const each of idle) each.destroy();
   });
 
   it("serves a new certificate on new connections, and keeps existing ones open", async () => {

@@ -25,7 +25,7 @@ export class RedisHarness {
     this.server = new RedisServer({
       node: {
         service: this.http.service,
-        change: ({ change }) => {
+        conditionalWrite: ({ change }) => {
           this.conditionalWrites.push(change.kind);
           return Promise.resolve(
             failed("coordinator_lost", "the in-memory store has no conditional writes", true),

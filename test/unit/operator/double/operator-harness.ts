@@ -3,7 +3,7 @@ import { Controller } from "../../../../operator/controller/controller.ts";
 import { ApiConnection } from "../../../../operator/kube/api-connection.ts";
 import { KubeClient } from "../../../../operator/kube/client.ts";
 import { NodeClients } from "../../../../operator/kube/node-clients.ts";
-import { HANG_MS } from "../../until.ts";
+import { WAIT_TIMEOUT_MS } from "../../until.ts";
 import { makeCluster } from "../observed-cluster.ts";
 import { ApiServerDouble } from "./api-server-double.ts";
 import { JumpingClock } from "./jumping-clock.ts";
@@ -68,11 +68,11 @@ export class OperatorHarness {
   }
 
   async until(description: string, predicate: () => boolean): Promise<void> {
-    const deadlineMs = performance.now() + HANG_MS;
+    const deadlineMs = performance.now() + WAIT_TIMEOUT_MS;
     while (!predicate()) {
       if (performance.now() > deadlineMs)
         throw new Error(
-          `timed out after ${HANG_MS} ms waiting for: ${description}; ${JSON.stringify(this.status?.message)}`,
+          `timed out after ${WAIT_TIMEOUT_MS} ms waiting for: ${description}; ${JSON.stringify(this.status?.message)}`,
         );
       await new Promise((resolve) => setTimeout(resolve, 5));
     }

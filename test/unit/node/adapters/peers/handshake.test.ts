@@ -341,8 +341,8 @@ describe("TLS between peers", () => {
 
   it("exposes neither values nor names to an eavesdropper", async () => {
     const { a, b, relay } = await startBehindRelay();
-    for (const lane of ["foreground", "control"] as const)
-      expect(a.transport.send(b.id, Buffer.from(VALUE), lane)).to.equal(true);
+    for (const priority of ["foreground", "control"] as const)
+      expect(a.transport.send(b.id, Buffer.from(VALUE), priority)).to.equal(true);
     await until("b has both", () => b.messages.length === 2);
     expect(b.messages.map(({ bytes }) => Buffer.from(bytes).toString())).to.deep.equal([VALUE, VALUE]);
     const captured = Buffer.concat(relay.captured).toString("latin1");

@@ -176,11 +176,11 @@ describe("SqliteDatabase", () => {
 
   it("treats a corrupt identity as missing", () => {
     const database = openDatabase();
-    const seals = { reached: 0, passed: 0 };
+    const gcEpoch = { reached: 0, passed: 0 };
     const identity = {
       storeId: "00000000000000aa",
       sequence: 1,
-      gcEpoch: seals,
+      gcEpoch,
       lostStores: [],
       recovering: false,
       hasLocalEvidence: false,
@@ -250,13 +250,13 @@ describe("SqliteDatabase", () => {
     const data = openDatabase("write", 200 * 1024);
     const replies: WriterResponse[] = [];
     const pipe = new PipePair();
-    pipe.near.onMessage((message) => replies.push(decode(writerResponseCodec, message)));
+    pipe.main.onMessage((message) => replies.push(decode(writerResponseCodec, message)));
     const clock = { monotonicMs: () => 0, wallMs: () => 0 };
     const limits = { maxSiblings: 9, maxRecordBytes: 1 << 20, maxHintBytes: 1 << 30 };
     const engine = new GroupCommit({
       data,
       hints: data,
-      pipe: pipe.far,
+      pipe: pipe.worker,
       hash: md5Digester,
       random,
       clock,
@@ -264,10 +264,10 @@ describe("SqliteDatabase", () => {
     });
     const put = (call: number, value: Uint8Array): void => {
       const command = { kind: "coordinate", write: writeOf("cart", "", { value }) } as const;
-      pipe.near.post(encode(writesCodec, { firstCall: call, commands: [command] }));
-      pipe.far.deliver();
+      pipe.main.post(encode(writesCodec, { firstCall: call, commands: [command] }));
+      pipe.worker.deliver();
       while (engine.apply()) engine.commit();
-      pipe.near.deliver();
+      pipe.main.deliver();
     };
     put(0, new Uint8Array(100));
     put(1, new Uint8Array(500_000));

@@ -78,7 +78,8 @@ export const hash = new KeyedHash(
 export const CART = { bucket: utf8.encode("carts"), key: utf8.encode("cart") };
 const position = positionOf(CART, hash);
 
-type RetryOptions = Pick<PutRequest, "attempt" | "failedContext"> & Partial<Pick<PutRequest, "context">>;
+type RetryOptions = Pick<PutRequest, "attempt" | "previousAttemptContext"> &
+  Partial<Pick<PutRequest, "context">>;
 
 /**
  * One coordinator with the real RPC layer and codecs. The test controls its network, clock and local disk.
@@ -327,7 +328,7 @@ export function forwardedPut(text: string, options: Partial<RequestOptions> = {}
     value: utf8.encode(text),
     contentType: "",
   };
-  return { operation: "write", request, timing: { sentAtMs: 0, beginWithinMs: 40 } };
+  return { operation: "write", request, timing: { sentAtMs: 0, failoverAfterMs: 40 } };
 }
 
 /** The result of a write on a healthy disk that does not have the key. */

@@ -105,7 +105,7 @@ describe("Coordinator", () => {
       await owner.advance(elapsedMs);
       const options = { r: undefined, w: undefined, pr: undefined, pw: undefined, timeoutMs: 950 };
       const get = { operation: "get", request: { ...CART, requestId: "get", options } } as const;
-      const body = { ...get, timing: { sentAtMs: 0, beginWithinMs: 75 } } as const;
+      const body = { ...get, timing: { sentAtMs: 0, failoverAfterMs: 75 } } as const;
       const response = owner.accept(from, body);
       expect((await owner.sent()).length, `${elapsedMs} ms late`).to.equal(isStarted ? 1 : 0);
       await owner.advance(950 - elapsedMs);

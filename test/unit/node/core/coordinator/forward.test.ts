@@ -361,7 +361,7 @@ const bytes = (text: string) => new Uint8Array(Buffer.from(text));
 const options = { r: undefined, w: 1, pr: 0, pw: undefined, timeoutMs: 1_500 };
 const common = { bucket: bytes("carts"), key: bytes("a/b\0"), requestId: "req-1", options };
 
-const timing = { sentAtMs: 123_456_789_012, beginWithinMs: 40 };
+const timing = { sentAtMs: 123_456_789_012, failoverAfterMs: 40 };
 
 const write = {
   ...common,

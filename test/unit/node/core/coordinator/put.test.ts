@@ -154,9 +154,9 @@ describe("in a last-write-wins bucket", () => {
     const record = encodeRecord(put(row, { seen: row.vectorClock, dot: dots[1]!, value: second }));
     const response = { status: "found", record, digest: hash.md5(record), hintFor: [] } as const;
     const scope = { clusterId: ring.clusterId, position: positionOf(CART, hash) };
-    const failedContext = signContext(contextForRecord(row, true), scope, hash, first);
+    const previousAttemptContext = signContext(contextForRecord(row, true), scope, hash, first);
     harness.localRead = async () => response;
-    const result = harness.put("w", {}, { attempt: 2, failedContext });
+    const result = harness.put("w", {}, { attempt: 2, previousAttemptContext });
     await harness.respondToRead((await harness.sent())[0]!, { ...response, record: undefined });
     for (const sent of await harness.sent()) await harness.ack(sent);
     const written = await result;
@@ -164,10 +164,12 @@ describe("in a last-write-wins bucket", () => {
     // The client has not seen the later write, which may be a delete, so its context must not cover it.
     const expectedContext = signContext(contextForRecord(row, true), scope, hash);
     expect(written).to.deep.equal({ kind: "written", context: expectedContext });
-    const retry = harness.put("w", { timeoutMs: 1_000 }, { attempt: 3, failedContext });
+    const retry = harness.put("w", { timeoutMs: 1_000 }, { attempt: 3, previousAttemptContext });
     await harness.respondToRead((await harness.sent())[0]!, { ...response, record: undefined });
     await harness.advance(1_000);
-    expect(await retry, "the next attempt gets the same context").to.deep.include({ context: failedContext });
+    expect(await retry, "the next attempt gets the same context").to.deep.include({
+      context: previousAttemptContext,
+    });
   });
 
   it("retrying a delete that was stored and then superseded does not hide the later put", async () => {
@@ -185,9 +187,15 @@ describe("in a last-write-wins bucket", () => {
     const record = encodeRecord(after);
     const response = { status: "found", record, digest: hash.md5(record), hintFor: [] } as const;
     const scope = { clusterId: ring.clusterId, position: positionOf(CART, hash) };
-    const failedContext = signContext(contextForRecord(row, true), scope, hash, logout);
+    const previousAttemptContext = signContext(contextForRecord(row, true), scope, hash, logout);
     harness.localRead = async () => response;
-    const retry = { attempt: 2, failedContext, context: undefined, requestId: "out", options: noOptions };
+    const retry = {
+      attempt: 2,
+      previousAttemptContext,
+      context: undefined,
+      requestId: "out",
+      options: noOptions,
+    };
     const result = harness.coordinator.delete({ ...CART, ...retry });
     await harness.respondToRead((await harness.sent())[0]!, { ...response, record: undefined });
     for (const sent of await harness.sent()) await harness.ack(sent);

@@ -212,7 +212,7 @@ describe("quorum read", () => {
     const options = { r: 2, w: undefined, pr: undefined, pw: undefined, timeoutMs: 500 };
     const request = { ...CART, requestId: "get", options };
     let result: unknown = "still waiting";
-    const forwarded = { operation: "get", request, timing: { sentAtMs: 0, beginWithinMs: 40 } } as const;
+    const forwarded = { operation: "get", request, timing: { sentAtMs: 0, failoverAfterMs: 40 } } as const;
     void harness.accept(harness.node(0), forwarded).then((body) => {
       result = body;
     });
@@ -268,7 +268,7 @@ describe("quorum read", () => {
       harness.unreachable.add(harness.node(0)).add(harness.node(1));
       const options = { r: 2, w: undefined, pr: undefined, pw: undefined, timeoutMs: 1_000 };
       const request = { ...CART, requestId: "get", options };
-      const forwarded = { operation: "get", request, timing: { sentAtMs: 0, beginWithinMs: 40 } } as const;
+      const forwarded = { operation: "get", request, timing: { sentAtMs: 0, failoverAfterMs: 40 } } as const;
       const result = harness.accept(harness.node(3), forwarded);
       for (let round = 0; round < 4; round++) {
         const sent = await harness.sent();
@@ -295,7 +295,7 @@ describe("quorum read", () => {
       if (fault === "full") harness.full.add(harness.node(2));
       const options = { r: 2, w: undefined, pr: undefined, pw: undefined, timeoutMs: 1_000 };
       const request = { ...CART, requestId: "get", options };
-      const forwarded = { operation: "get", request, timing: { sentAtMs: 0, beginWithinMs: 40 } } as const;
+      const forwarded = { operation: "get", request, timing: { sentAtMs: 0, failoverAfterMs: 40 } } as const;
       const result = harness.accept(harness.node(3), forwarded);
       for (let round = 0; round < 4; round++) {
         for (const query of await harness.sent())

@@ -56,7 +56,7 @@ describe("a retried write", () => {
     const failed = await first;
     if (failed.kind !== "failed") throw new Error("written");
     expect(failed.maybeApplied).to.equal(true);
-    const retry = { failedContext: failed.context };
+    const retry = { previousAttemptContext: failed.context };
     for (const attempt of [2, 3, 4]) {
       const next = startNonOwner();
       void next.put("v", {}, { attempt, ...retry });
@@ -108,7 +108,7 @@ describe("a retried write", () => {
     for (const { context } of [await failed, await written]) {
       expect(context).to.not.have.length(0);
       const next = startNonOwner();
-      void next.put("w", {}, { attempt: 3, failedContext: context });
+      void next.put("w", {}, { attempt: 3, previousAttemptContext: context });
       const write = forwardedWrite(await next.sent());
       expect(write.assigned.dot).to.deep.equal(retryDot(write));
     }

@@ -61,7 +61,7 @@ class PageHarness extends CoordinatorHarness {
 
   async page(request: Partial<PageRequest> = {}): Promise<PageResult> {
     const defaults = { bucket: undefined, prefix: new Uint8Array(0), after: undefined, limit: 99 } as const;
-    const pending = this.coordinator.page({
+    const pending = this.coordinator.scanPage({
       ...defaults,
       projection: "keys",
       options: noOptions,

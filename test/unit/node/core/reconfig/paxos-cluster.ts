@@ -135,7 +135,7 @@ export class PaxosCluster {
     node.proposal = new this.#paxos.Proposal({
       self: node.id,
       active: state.active,
-      wanted: withDigest(result.ring),
+      proposed: withDigest(result.ring),
     });
     this.retry(node);
   }

@@ -9,7 +9,11 @@ import {
   toVoteRequest,
   toVoteResponse,
 } from "../../../../../node/core/reconfig/messages.ts";
-import { baseOf, type PaxosResponse, type PaxosMessage } from "../../../../../node/core/reconfig/paxos.ts";
+import {
+  baseRingOf,
+  type PaxosResponse,
+  type PaxosMessage,
+} from "../../../../../node/core/reconfig/paxos.ts";
 import { ringDigest } from "../../../../../node/core/ring/document.ts";
 import { join } from "./change-fixtures.ts";
 import { applyChange } from "./step-fixtures.ts";
@@ -21,7 +25,7 @@ const [one, two] = [stable, applyChange(stable, join(member(3))).transfer].map((
   digest: ringDigest(ring, md5Digester),
 }));
 const common = {
-  base: baseOf({ ring: stable, digest: ringDigest(stable, md5Digester) }),
+  base: baseRingOf({ ring: stable, digest: ringDigest(stable, md5Digester) }),
   ballot: { round: 3, node: nodeId(1) },
 };
 const messages: readonly PaxosMessage[] = [
@@ -31,7 +35,7 @@ const messages: readonly PaxosMessage[] = [
   { kind: "promised", ...common, accepted: { ballot: { round: 2, node: nodeId(0) }, value: two! } },
   { kind: "accepted", ...common },
   { kind: "preempted", ...common, promised: { round: 4, node: nodeId(2) } },
-  { kind: "abstained", ...common, reason: "its store is new" },
+  { kind: "abstained", ...common, reason: "it has a new ring store" },
   { kind: "decided", ring: one! },
   { kind: "decided", ring: two! },
 ];

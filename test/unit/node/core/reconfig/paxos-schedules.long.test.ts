@@ -40,8 +40,8 @@ describe("randomized Paxos schedules", () => {
     },
     "a proposer ignores an accepted value and proposes its own": {
       file: "reconfig/paxos",
-      search: "this.#highestAcceptedValue() ?? this.#wanted",
-      replace: "this.#wanted",
+      search: "this.#highestAcceptedValue() ?? this.#proposed",
+      replace: "this.#proposed",
     },
     "a proposer adopts the value of the lowest ballot": {
       file: "reconfig/paxos",

@@ -4,7 +4,7 @@ import {
   handlePaxosRequest,
   type Ballot,
   type AcceptorState,
-  baseOf,
+  baseRingOf,
   type PaxosMessage,
   applyDecided,
   allocateBallot,
@@ -28,11 +28,11 @@ const stateFor = (ring: Ring, n = 0): AcceptorState => ({
   accepted: undefined,
 });
 const prepare = (ring: Ring, by: Ballot) =>
-  ({ kind: "prepare", base: baseOf(withDigest(ring)), ballot: by }) satisfies PaxosMessage;
+  ({ kind: "prepare", base: baseRingOf(withDigest(ring)), ballot: by }) satisfies PaxosMessage;
 const accept = (ring: Ring, by: Ballot, next: Ring = epochs.transfer) =>
   ({
     kind: "accept",
-    base: baseOf(withDigest(ring)),
+    base: baseRingOf(withDigest(ring)),
     ballot: by,
     value: withDigest(next),
   }) satisfies PaxosMessage;

@@ -5,7 +5,7 @@ import {
   type Acceptance,
   MAX_ATTEMPTS,
   type AcceptorState,
-  baseOf,
+  baseRingOf,
   type PaxosResponse,
   Proposal,
 } from "../../../../../node/core/reconfig/paxos.ts";
@@ -21,7 +21,7 @@ const wantedBy = (n: number): RingWithDigest =>
   withDigest(applyChange(makeRing({ members: makeMembers(5), partitions: 8 }), join(member(n))).transfer);
 const [mine, theirs, third] = [wantedBy(5), wantedBy(6), wantedBy(7)];
 const [self, b, c, d] = [nodeId(0), nodeId(1), nodeId(2), nodeId(3)];
-const base = baseOf(active);
+const base = baseRingOf(active);
 const acceptor: AcceptorState = {
   active,
   store: ringStoreId(self),
@@ -31,7 +31,7 @@ const acceptor: AcceptorState = {
 
 /** Starts a proposal's first ballot, and returns helpers that deliver responses to it. */
 function startProposal() {
-  const proposal = new Proposal({ self, active, wanted: mine });
+  const proposal = new Proposal({ self, active, proposed: mine });
   const { next, message } = proposal.attempt(acceptor)!;
   if (message.kind !== "prepare") throw new Error(message.kind);
   const { ballot } = message;
@@ -105,8 +105,8 @@ describe("Paxos proposal", () => {
 
   it("records why voters abstain, and makes a bounded number of attempts", () => {
     const { proposal, ballot } = startProposal();
-    proposal.handleResponse(b, { kind: "abstained", base, ballot, reason: "its store is new" });
-    expect([...proposal.abstained]).to.deep.equal([[b, "its store is new"]]);
+    proposal.handleResponse(b, { kind: "abstained", base, ballot, reason: "it has a new ring store" });
+    expect([...proposal.abstained]).to.deep.equal([[b, "it has a new ring store"]]);
     for (let attempt = 1; attempt < MAX_ATTEMPTS; attempt++)
       expect(proposal.attempt(acceptor)).to.not.equal(undefined);
     expect(proposal.attempt(acceptor)).to.equal(undefined);
@@ -114,7 +114,7 @@ describe("Paxos proposal", () => {
 
   it("does not start on a node that has lost its ring store, is not a member, or has a newer ring", () => {
     const attempt = (overrides: Partial<AcceptorState>, proposer = self) =>
-      new Proposal({ self: proposer, active, wanted: mine }).attempt({ ...acceptor, ...overrides });
+      new Proposal({ self: proposer, active, proposed: mine }).attempt({ ...acceptor, ...overrides });
     expect(attempt({})).to.not.equal(undefined);
     expect(attempt({ store: ringStoreId(self, 1) })).to.equal(undefined);
     expect(attempt({}, nodeId(20))).to.equal(undefined);

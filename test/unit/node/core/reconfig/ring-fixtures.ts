@@ -52,7 +52,7 @@ export function countLoads(owners: readonly number[], count: number): number[] {
 }
 
 /** Counts the windows of `span` consecutive partitions, with wraparound, in which a label repeats. */
-export function countRepeats<T>(labels: readonly T[], span: number): number {
+export function countWindowsWithDuplicates<T>(labels: readonly T[], span: number): number {
   return labels.filter((_, start) => {
     const window = Array.from({ length: span }, (__, i) => labels[(start + i) % labels.length]);
     return new Set(window).size < span;

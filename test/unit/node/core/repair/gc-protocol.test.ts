@@ -30,7 +30,7 @@ const passRequest: PassRequest = { ring, digest: "d1", records: 3 };
 const normal: PassResponse = {
   ring: "d1",
   isRecovering: false,
-  steadyMs: 10 * TOMBSTONE_GC_GRACE_MS,
+  stallFreeMs: 10 * TOMBSTONE_GC_GRACE_MS,
   pauseMs: TOMBSTONE_GC_GRACE_MS,
   covered: [true, true, true],
 };
@@ -109,7 +109,7 @@ describe("tombstone GC round", () => {
       kind: "aborted",
       reason: "interrupted",
     });
-    const responses = responsesWith(nodeId(3), { steadyMs: TOMBSTONE_GC_GRACE_MS + 99 });
+    const responses = responsesWith(nodeId(3), { stallFreeMs: TOMBSTONE_GC_GRACE_MS + 99 });
     expect(runSecondPass(passRequest, responses)).to.deep.equal({
       kind: "aborted",
       node: nodeId(3),
@@ -149,7 +149,7 @@ const checked = fc.record({
   status: fc.constant("checked" as const),
   ring: fc.stringMatching(/^[0-9a-f]{32}$/),
   isRecovering: fc.boolean(),
-  steadyMs: fc.nat(),
+  stallFreeMs: fc.nat(),
   pauseMs: fc.nat(),
   addHintMarker: mark,
   covered: fc.array(fc.boolean(), { maxLength: 20 }),

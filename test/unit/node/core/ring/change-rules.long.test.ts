@@ -13,9 +13,9 @@ describe("ring change rules", () => {
   it("never let a read miss an acknowledged write, whichever epochs the nodes are in", () => {
     let ended = 0;
     for (let seed = 1; seed <= SEEDS; seed++) {
-      const { missed, hasEnded: hasExited } = runChange(seed);
+      const { missed, hasEnded } = runChange(seed);
       expect(missed, `seed ${seed}`).to.equal(undefined);
-      if (hasExited) ended++;
+      if (hasEnded) ended++;
     }
     expect(ended).to.be.greaterThan(SEEDS / 4);
   });

@@ -4,7 +4,7 @@ import type { NodeId } from "../../../../../node/core/node-id.ts";
 import { claim } from "../../../../../node/core/ring/claim.ts";
 import type { RingMember } from "../../../../../node/core/ring/ring.ts";
 import { scaled } from "../../../../property-defaults.ts";
-import { countLoads, member, makeMembers, countRepeats } from "../reconfig/ring-fixtures.ts";
+import { countLoads, member, makeMembers, countWindowsWithDuplicates } from "../reconfig/ring-fixtures.ts";
 
 const spread = (loads: readonly number[]): number => Math.max(...loads) - Math.min(...loads);
 const share = (partitions: number, memberCount: number): number => Math.ceil(partitions / memberCount);
@@ -53,7 +53,7 @@ describe("claim", () => {
           (partitions, replicas, count) => {
             fc.pre(Math.ceil(partitions / count) <= Math.floor(partitions / replicas));
             const owners = claim({ partitions, replicas, members: makeMembers(count) });
-            expect(countRepeats(owners, replicas)).to.equal(0);
+            expect(countWindowsWithDuplicates(owners, replicas)).to.equal(0);
           },
         ),
         { numRuns: scaled(300) },
@@ -70,7 +70,7 @@ describe("claim", () => {
             const members = makeMembers((n + more) * size, n + more);
             const owners = claim({ partitions: 256, replicas: n, members });
             expect(
-              countRepeats(
+              countWindowsWithDuplicates(
                 owners.map((owner) => members[owner]!.zone),
                 n,
               ),
@@ -95,7 +95,7 @@ describe("claim", () => {
             expect(ofZone.reduce((sum, load) => sum + load, 0)).to.be.at.most(Math.floor(256 / 3));
           });
           expect(
-            countRepeats(
+            countWindowsWithDuplicates(
               owners.map((owner) => members[owner]!.zone),
               3,
             ),
@@ -108,12 +108,12 @@ describe("claim", () => {
       const members = makeMembers(9, 3);
       const owners = claim({ partitions: 256, replicas: 3, members });
       expect(
-        countRepeats(
+        countWindowsWithDuplicates(
           owners.map((owner) => members[owner]!.zone),
           3,
         ),
       ).to.equal(2);
-      expect(countRepeats(owners, 3)).to.equal(0);
+      expect(countWindowsWithDuplicates(owners, 3)).to.equal(0);
     });
 
     it("with two zones has both in any three consecutive partitions, on distinct members if there are at least four", () => {
@@ -125,7 +125,7 @@ describe("claim", () => {
           (zone, i) => zone === zones[(i + 1) % 256] && zone === zones[(i + 2) % 256],
         );
         expect(violations, `${count} members`).to.have.length(0);
-        expect(countRepeats(owners, 3), `${count} members`).to.equal(0);
+        expect(countWindowsWithDuplicates(owners, 3), `${count} members`).to.equal(0);
       }
     });
   });
@@ -150,7 +150,7 @@ describe("claim", () => {
         const after = ownersOf(members, { ...settings, before });
         expect(moves(before, after), `${count} members`).to.be.at.most(share(256, count + 1));
         expect(after.every((owner, i) => owner === before[i] || owner === members[count]!.id)).to.equal(true);
-        expect(countRepeats(after, 3), `${count} members`).to.equal(0);
+        expect(countWindowsWithDuplicates(after, 3), `${count} members`).to.equal(0);
       }
     });
 
@@ -187,7 +187,7 @@ describe("claim", () => {
             if (change === "join") members = [...members, member(nextId++)];
             else members = members.filter((_, i) => i !== change % members.length);
             const after = ownersOf(members, { partitions: 256, replicas, before });
-            expect(countRepeats(after, replicas)).to.equal(0);
+            expect(countWindowsWithDuplicates(after, replicas)).to.equal(0);
             const loads = members.map(({ id }) => after.filter((owner) => owner === id).length);
             expect(spread(loads)).to.be.at.most(1);
             expect(moves(before, after)).to.be.at.most(2 * share(256, members.length) + 1);
@@ -205,7 +205,7 @@ describe("claim", () => {
         const after = ownersOf(members, { ...settings, before });
         const zoneOf = new Map(members.map(({ id, zone }) => [id, zone]));
         expect(
-          countRepeats(
+          countWindowsWithDuplicates(
             after.map((owner) => zoneOf.get(owner)),
             3,
           ),

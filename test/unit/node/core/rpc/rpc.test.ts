@@ -157,7 +157,7 @@ describe("RPC calls", () => {
       (...values: unknown[]) =>
         void log.push([name, ...values]);
     const node = new Node({
-      watch: { sent: record("sent"), responded: record("answered"), late: record("late") },
+      callObserver: { sent: record("sent"), responded: record("responded"), late: record("late") },
     });
     void node.rpc.call(peer, CONTROL, 0, { timeoutMs: 5_000 });
     void node.rpc.call(peer, DATA, 0, { timeoutMs: 5_000 });
@@ -170,9 +170,9 @@ describe("RPC calls", () => {
       ["sent", peer],
       ["sent", peer],
       ["sent", peer],
-      ["answered", peer, 300, undefined],
+      ["responded", peer, 300, undefined],
       ["late", peer, 0, "read"],
-      ["answered", peer, 2_300, "read"],
+      ["responded", peer, 2_300, "read"],
     ]);
   });
 });

@@ -1,6 +1,6 @@
 import { expect } from "chai";
 import type {
-  MisplacedStore,
+  MisplacedRowStore,
   PurgeResult,
   SweepStore,
   SweepResult,
@@ -21,7 +21,7 @@ function query(key: string, want: "record" | "digest" = "record"): ReplicaQuery 
 }
 
 /** A store whose operations the test completes by hand, in any order. */
-class ManualStore implements CacheableStore, MisplacedStore, SweepStore {
+class ManualStore implements CacheableStore, MisplacedRowStore, SweepStore {
   readonly reads: { query: ReplicaQuery; resolve: (read: ReplicaRead) => void }[] = [];
   readonly writes: ((stored: StoreResult) => void)[] = [];
 

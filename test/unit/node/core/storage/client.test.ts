@@ -51,8 +51,8 @@ class Harness {
 
   constructor() {
     this.client = new StoreClient({
-      writer: this.writer.near,
-      readers: this.readers.map(({ near }) => near),
+      writer: this.writer.main,
+      readers: this.readers.map(({ main }) => main),
       clock: { monotonicMs: () => this.nowMs, wallMs: () => 0 },
       timers: { after: () => () => undefined, soon: (run) => void this.#soon.push(run) },
       observer: { event: (event) => void this.events.push(event) },
@@ -71,9 +71,9 @@ class Harness {
         reads: { maxQueries: 4, maxMessagesPerReader: 1, maxBulkWaitMs: 30_000 },
       },
     });
-    this.writer.far.onMessage((message) => this.writes.push(decode(writesCodec, message)));
-    this.readers.forEach(({ far }, i) => {
-      far.onMessage((message) => {
+    this.writer.worker.onMessage((message) => this.writes.push(decode(writesCodec, message)));
+    this.readers.forEach(({ worker }, i) => {
+      worker.onMessage((message) => {
         const request = decode(readerRequestCodec, message);
         if (request.kind === "gets") this.queries[i]!.push(request.queries.length);
         if (request.kind === "hints") this.hintQueries.push(request.query);
@@ -84,21 +84,21 @@ class Harness {
   /** Ends an event loop iteration: sends the batched messages and delivers them. */
   tick(): void {
     for (const run of this.#soon.splice(0)) run();
-    this.writer.far.deliver();
-    for (const { far } of this.readers) far.deliver();
+    this.writer.worker.deliver();
+    for (const { worker } of this.readers) worker.deliver();
   }
 
   settle(firstCall: number, count: number, result: StoreResult = { ok: true }, stats = batch): void {
-    this.writer.far.post(
+    this.writer.worker.post(
       encode(writerResponseCodec, { kind: "settled", batch: stats, runs: [{ firstCall, count, result }] }),
     );
-    this.writer.near.deliver();
+    this.writer.main.deliver();
   }
 
   respond(reader: number, count: number): void {
     const reads = Array.from({ length: count }, () => ({ status: "not_found" }) as const);
-    this.readers[reader]!.far.post(encodeGetsResponse({ dataRowsCorrupt: 0, hintRowsCorrupt: 0, reads }));
-    this.readers[reader]!.near.deliver();
+    this.readers[reader]!.worker.post(encodeGetsResponse({ dataRowsCorrupt: 0, hintRowsCorrupt: 0, reads }));
+    this.readers[reader]!.main.deliver();
   }
 
   read() {
@@ -120,13 +120,13 @@ describe("StoreClient", () => {
     expect(harness.writes.map(({ commands }) => commands.length)).to.deep.equal([2]);
     const dot = { actor: parseActorId("00000000000000aa#1"), n: 1 };
     const record = new Uint8Array([7]);
-    harness.writer.far.post(
+    harness.writer.worker.post(
       encode(writerResponseCodec, {
         kind: "merged",
         merged: [{ call: 1, result: { ok: true, dot, record } }],
       }),
     );
-    harness.writer.near.deliver();
+    harness.writer.main.deliver();
     expect(await second.merged).to.deep.equal({ ok: true, dot, record });
     harness.settle(0, 2);
     expect([await first.durable, await second.durable]).to.deep.equal([committed, committed]);
@@ -259,8 +259,8 @@ describe("StoreClient", () => {
     expect(harness.client.pending).to.equal(2);
     const corruptHints = [{ position: new Uint8Array(16), database: "hints" }] as const;
     const response = { status: "read", hints: [], corruptHints, next: undefined } as const;
-    harness.readers[1]!.far.post(encode(bulkResponseCodecs.hints, response));
-    harness.readers[1]!.near.deliver();
+    harness.readers[1]!.worker.post(encode(bulkResponseCodecs.hints, response));
+    harness.readers[1]!.main.deliver();
     harness.respond(0, 1);
     expect([await hintRead, await read]).to.deep.equal([response, { status: "not_found" }]);
     expect(harness.events).to.deep.equal([{ kind: "row_corrupt", database: "hints" }]);

@@ -25,19 +25,19 @@ class Process {
   constructor(data: MemoryDatabase) {
     const hints = new MemoryDatabase();
     const timers = { after: () => () => undefined, soon: (run: () => void) => queueMicrotask(run) };
-    const readers = [new PipePair().near];
+    const readers = [new PipePair().main];
     const observer = { event: () => undefined };
     this.engine = new GroupCommit({
       data,
       hints,
-      pipe: this.#pipe.far,
+      pipe: this.#pipe.worker,
       hash: md5Digester,
       random,
       clock,
       limits,
     });
     const { opened } = this.engine;
-    this.store = new StoreClient({ writer: this.#pipe.near, readers, clock, timers, observer, opened });
+    this.store = new StoreClient({ writer: this.#pipe.main, readers, clock, timers, observer, opened });
   }
 
   /**
@@ -46,14 +46,14 @@ class Process {
   async run(until: "applied" | "committed" | "completed"): Promise<void> {
     for (;;) {
       await nextIteration();
-      const delivered = this.#pipe.far.deliver();
+      const delivered = this.#pipe.worker.deliver();
       const applied = this.engine.apply();
-      this.#pipe.near.deliver();
+      this.#pipe.main.deliver();
       await nextIteration();
       if (until === "applied") return;
       this.engine.commit();
       if (until === "committed") return;
-      this.#pipe.near.deliver();
+      this.#pipe.main.deliver();
       await nextIteration();
       if (delivered === 0 && !applied) return;
     }
@@ -112,7 +112,7 @@ class Scenario {
   /**
    * The number of writes at the time of the last data loss. Writes acknowledged after that must still exist.
    */
-  epochStart = 0;
+  writesBeforeLoss = 0;
   #process = new Process(this.data);
   #snapshot = emptyImage;
 
@@ -134,13 +134,13 @@ class Scenario {
         return;
       case "lose_row":
         this.data.remove(keyNamed(`key-${action.key}`).position);
-        this.epochStart = this.writes.length;
+        this.writesBeforeLoss = this.writes.length;
         return;
       case "lose_database":
       case "restore":
         this.#crash();
         this.data.restore(action.kind === "restore" ? this.#snapshot : emptyImage);
-        this.epochStart = this.writes.length;
+        this.writesBeforeLoss = this.writes.length;
     }
   }
 
@@ -189,7 +189,7 @@ describe("GroupCommit with crashes, failed commits, lost rows and rolled-back di
           dot === undefined ? [] : [`${key} ${dot.actor} ${dot.n}`],
         );
         expect(new Set(dots).size, "dots are distinct").to.equal(dots.length);
-        for (const { key, dot, acknowledged } of scenario.writes.slice(scenario.epochStart)) {
+        for (const { key, dot, acknowledged } of scenario.writes.slice(scenario.writesBeforeLoss)) {
           if (!acknowledged) continue;
           const row = scenario.data.read(keyNamed(`key-${key}`).position);
           expect(

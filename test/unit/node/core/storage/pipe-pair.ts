@@ -2,14 +2,16 @@ import type { MessagePipe } from "../../../../../node/core/ports/runtime.ts";
 
 /** Both ends of a pipe in one thread. Messages are queued until `deliver` is called, and arrive in order. */
 export class PipePair {
-  readonly near: QueueEnd;
-  readonly far: QueueEnd;
+  /** The main thread's end. */
+  readonly main: QueueEnd;
+  /** The storage thread's end. */
+  readonly worker: QueueEnd;
 
   constructor() {
-    this.near = new QueueEnd();
-    this.far = new QueueEnd();
-    this.near.other = this.far;
-    this.far.other = this.near;
+    this.main = new QueueEnd();
+    this.worker = new QueueEnd();
+    this.main.other = this.worker;
+    this.worker.other = this.main;
   }
 }
 

@@ -21,7 +21,7 @@ class Harness {
   constructor({ readers = 2, maxQueries = 10 } = {}) {
     this.readers = Array.from({ length: readers }, () => new PipePair());
     this.queue = new ReadQueue({
-      pipes: this.readers.map(({ near }) => near),
+      pipes: this.readers.map(({ main }) => main),
       timers: { after: (_, run) => this.#after(run), soon: (run) => void this.#soon.push(run) },
       limits: { maxQueries, maxMessagesPerReader: 2, maxBulkWaitMs: 30_000 },
       onCorrupt: ({ dataRowsCorrupt }) => void this.corrupt.push(dataRowsCorrupt),
@@ -65,21 +65,21 @@ class Harness {
 
   /** The kinds of the messages queued at each reader. */
   queued(): string[][] {
-    return this.readers.map(({ far }) =>
-      far.queued.map((message) => decode(readerRequestCodec, message).kind),
+    return this.readers.map(({ worker }) =>
+      worker.queued.map((message) => decode(readerRequestCodec, message).kind),
     );
   }
 
   /** Makes the reader respond to its oldest message. */
   respond(reader: number): void {
-    const { near, far } = this.readers[reader]!;
-    const [message] = far.queued.splice(0, 1);
+    const { main, worker } = this.readers[reader]!;
+    const [message] = worker.queued.splice(0, 1);
     const isTree = decode(readerRequestCodec, message!).kind === "records";
     const corrupt = [new Uint8Array(16), new Uint8Array(16)];
     const records = { status: "read", rows: [], positionsRead: 2, corrupt } as const;
     const gets = { dataRowsCorrupt: 0, hintRowsCorrupt: 0, reads: [{ status: "not_found" }] } as const;
-    far.post(isTree ? encode(bulkResponseCodecs.records, records) : encodeGetsResponse(gets));
-    near.deliver();
+    worker.post(isTree ? encode(bulkResponseCodecs.records, records) : encodeGetsResponse(gets));
+    main.deliver();
     this.tick();
   }
 }
@@ -196,10 +196,10 @@ describe("ReadQueue", () => {
     harness.tick();
     const reader = harness.readers[0]!;
     const respondToFirst = (): void => {
-      reader.far.post(
+      reader.worker.post(
         encodeGetsResponse({ dataRowsCorrupt: 0, hintRowsCorrupt: 0, reads: [{ status: "not_found" }] }),
       );
-      reader.near.deliver();
+      reader.main.deliver();
       harness.tick();
     };
     respondToFirst();

@@ -39,18 +39,18 @@ export class StoreHarness {
     const { hints = new MemoryDatabase(), readerHints = hints } = deps;
     const timers = { after: () => () => undefined, soon: (run: () => void) => queueMicrotask(run) };
     const shared = { hash: md5Digester, clock };
-    const writerDeps = { data, hints, pipe: this.#writer.far, random, limits, changesPerFold };
+    const writerDeps = { data, hints, pipe: this.#writer.worker, random, limits, changesPerFold };
     this.engine = new GroupCommit({ ...shared, ...writerDeps });
     const reader = new ReplicaReader({
       ...shared,
       data: readerData,
       hints: readerHints,
-      pipe: this.#reader.far,
+      pipe: this.#reader.worker,
     });
     void reader;
     this.store = new StoreClient({
-      writer: this.#writer.near,
-      readers: [this.#reader.near],
+      writer: this.#writer.main,
+      readers: [this.#reader.main],
       clock,
       timers,
       observer: { event: (event) => void this.events.push(event) },
@@ -63,13 +63,13 @@ export class StoreHarness {
   async run(until: "applied" | "committed" | "completed" = "completed"): Promise<void> {
     for (;;) {
       await nextIteration();
-      const requests = this.#writer.far.deliver() + this.#reader.far.deliver();
+      const requests = this.#writer.worker.deliver() + this.#reader.worker.deliver();
       const applied = this.engine.apply();
-      this.#writer.near.deliver();
+      this.#writer.main.deliver();
       if (until === "applied") return;
       this.engine.commit();
       if (until === "committed") return;
-      const responses = this.#writer.near.deliver() + this.#reader.near.deliver();
+      const responses = this.#writer.main.deliver() + this.#reader.main.deliver();
       if (requests + responses === 0 && !applied) return;
     }
   }

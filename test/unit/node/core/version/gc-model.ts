@@ -187,7 +187,7 @@ class GcRun {
     round.responses.set(nodeId(n), {
       ring: "d",
       isRecovering: false,
-      steadyMs: Infinity,
+      stallFreeMs: Infinity,
       pauseMs: TOMBSTONE_GC_GRACE_MS,
       covered: [covered],
     });

@@ -87,7 +87,7 @@ describe("Recovery", () => {
     await write();
     x.crash();
     x.disk.data.restore(emptyFile);
-    x.disk.acknowledgements = undefined;
+    x.disk.acknowledgments = undefined;
     x.writeRing(undefined);
     x.start();
     const results: boolean[] = [];
@@ -122,7 +122,7 @@ describe("Recovery", () => {
     await write();
     await x.restart(() => {
       x.disk.data.restore(emptyFile);
-      x.disk.acknowledgements = undefined;
+      x.disk.acknowledgments = undefined;
     });
     expect(recoveryEvents(x)[0]).to.equal("new_database");
     expect(x.core.recovery.isRecovering).to.equal(true);
@@ -145,11 +145,11 @@ describe("Recovery", () => {
   it("starts again if the process that found a new database crashed before persisting the loss", async () => {
     x.crash();
     x.disk.data.restore(emptyFile);
-    x.disk.acknowledgements = undefined;
+    x.disk.acknowledgments = undefined;
     x.start();
     expect(x.core.recovery.isRecovering).to.equal(true);
     x.crash();
-    x.disk.acknowledgements = undefined;
+    x.disk.acknowledgments = undefined;
     x.start();
     expect(x.core.recovery.isRecovering).to.equal(true);
   });
@@ -157,7 +157,7 @@ describe("Recovery", () => {
   it("reports once, after 2 s, that data.db rejects writes", async () => {
     x.crash();
     x.disk.data.restore(emptyFile);
-    x.disk.acknowledgements = undefined;
+    x.disk.acknowledgments = undefined;
     x.writeRing(undefined);
     await cluster.partition(x);
     x.start();
@@ -177,14 +177,14 @@ describe("Recovery", () => {
   it("does not start after a regular bootstrap, or at a later restart", async () => {
     x.crash();
     x.disk.data.restore(emptyFile);
-    x.disk.acknowledgements = undefined;
+    x.disk.acknowledgments = undefined;
     x.writeRing(undefined);
     await cluster.partition(x);
     x.start();
     void x.core.recovery.beforeFirstRing(false);
     await cluster.settle();
     x.crash();
-    x.disk.acknowledgements = undefined;
+    x.disk.acknowledgments = undefined;
     x.writeRing(RING);
     x.start();
     expect(x.core.recovery.isRecovering).to.equal(false);
@@ -192,11 +192,11 @@ describe("Recovery", () => {
 
   it("starts when a peer reports acks that the disk no longer has", async () => {
     await write(2);
-    const old = { data: x.disk.data.snapshot(), file: x.disk.acknowledgements };
+    const old = { data: x.disk.data.snapshot(), file: x.disk.acknowledgments };
     await write(2);
     await x.restart(() => {
       x.disk.data.restore(old.data);
-      x.disk.acknowledgements = old.file;
+      x.disk.acknowledgments = old.file;
     });
     expect(recoveryEvents(x)).to.deep.equal(["rolled_back"]);
     for (const peer of [y, z])
@@ -207,7 +207,7 @@ describe("Recovery", () => {
   });
 
   it("begins when a coordinator remembers the acknowledgment of a replicated write that the disk lost", async () => {
-    const old = { data: x.disk.data.snapshot(), file: x.disk.acknowledgements };
+    const old = { data: x.disk.data.snapshot(), file: x.disk.acknowledgments };
     // Otherwise a periodic poll could give y the latest point of x's store.
     const restorePolls = cluster.drop(({ endpoint }) => endpoint === "recovery.check_acks");
     await y.put("cart", "v");
@@ -215,21 +215,21 @@ describe("Recovery", () => {
     expect(x.values("cart")).to.deep.equal(["v"]);
     await x.restart(() => {
       x.disk.data.restore(old.data);
-      x.disk.acknowledgements = old.file;
+      x.disk.acknowledgments = old.file;
       restorePolls();
     });
     expect(recoveryEvents(x)).to.deep.equal(["rolled_back"]);
   });
 
   it("starts if a write that the node coordinated itself is lost, although no peer received an ack", async () => {
-    const old = { data: x.disk.data.snapshot(), file: x.disk.acknowledgements };
+    const old = { data: x.disk.data.snapshot(), file: x.disk.acknowledgments };
     const { durable } = x.store.coordinate(writeOf("of its own", "v"));
     await cluster.settle();
     expect((await durable).ok).to.equal(true);
     await cluster.advance(10_000);
     await x.restart(() => {
       x.disk.data.restore(old.data);
-      x.disk.acknowledgements = old.file;
+      x.disk.acknowledgments = old.file;
     });
     expect(recoveryEvents(x)).to.deep.equal(["rolled_back"]);
   });
@@ -237,9 +237,9 @@ describe("Recovery", () => {
   it("does not rewrite the ack log if nothing has changed", async () => {
     await write();
     await cluster.advance(10_000);
-    const file = y.disk.acknowledgements;
+    const file = y.disk.acknowledgments;
     await cluster.advance(60_000);
-    expect(y.disk.acknowledgements).to.equal(file);
+    expect(y.disk.acknowledgments).to.equal(file);
     expect(Object.keys(JSON.parse(Buffer.from(file!).toString()).content[y.id][0])).to.deep.equal([
       "storeId",
       "runId",
@@ -331,13 +331,13 @@ describe("Recovery", () => {
   it("does not start again when a peer that was unreachable throughout reports the same loss", async () => {
     await write(2);
     await replicate(cluster, z, x);
-    const old = { data: x.disk.data.snapshot(), file: x.disk.acknowledgements };
+    const old = { data: x.disk.data.snapshot(), file: x.disk.acknowledgments };
     await write(2);
     await replicate(cluster, z, x);
     await cluster.partition(x, [z]);
     await x.restart(() => {
       x.disk.data.restore(old.data);
-      x.disk.acknowledgements = old.file;
+      x.disk.acknowledgments = old.file;
     });
     for (const peer of [y, z]) markSynced(x, peer.id);
     await write();
@@ -356,7 +356,7 @@ describe("Recovery", () => {
       await cluster.advance(2_000);
       await x.restart(() => {
         x.disk.data.restore(old);
-        x.disk.acknowledgements = undefined;
+        x.disk.acknowledgments = undefined;
       });
       expect(x.core.recovery.isRecovering, `restore ${times}`).to.equal(true);
       for (const peer of [y, z]) markSynced(x, peer.id);
@@ -371,11 +371,11 @@ describe("Recovery", () => {
     await write(2);
     await x.restart(() => {
       x.disk.data.restore(old);
-      x.disk.acknowledgements = undefined;
+      x.disk.acknowledgments = undefined;
     });
     x.crash();
     x.disk.data.restore(old);
-    x.disk.acknowledgements = undefined;
+    x.disk.acknowledgments = undefined;
     await x.restart();
     expect(x.core.recovery.isRecovering).to.equal(true);
   });
@@ -387,7 +387,7 @@ describe("Recovery", () => {
     await write();
     await x.restart(() => {
       x.disk.data.restore(old);
-      x.disk.acknowledgements = undefined;
+      x.disk.acknowledgments = undefined;
     });
     for (const peer of [y, z]) markSynced(x, peer.id);
     await cluster.heal();
@@ -412,20 +412,20 @@ describe("Recovery", () => {
 
   it("reports an unreadable ack log and continues without it", async () => {
     await write();
-    await x.restart(() => (x.disk.acknowledgements = new Uint8Array([1, 2, 3])));
+    await x.restart(() => (x.disk.acknowledgments = new Uint8Array([1, 2, 3])));
     expect(recoveryEvents(x)).to.deep.equal(["ack_log_unreadable"]);
     expect(x.core.recovery.isRecovering).to.equal(false);
   });
 
   it("saves the ack log within a second, and at shutdown", async () => {
     await cluster.advance(1_100);
-    const before = y.disk.acknowledgements;
+    const before = y.disk.acknowledgments;
     await write();
     await cluster.advance(1_100);
-    const later = y.disk.acknowledgements;
+    const later = y.disk.acknowledgments;
     expect(later).not.to.equal(before);
     await write();
     await cluster.run(y.core.stop());
-    expect(y.disk.acknowledgements).not.to.equal(later);
+    expect(y.disk.acknowledgments).not.to.equal(later);
   });
 });

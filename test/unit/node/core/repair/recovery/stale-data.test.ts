@@ -157,8 +157,8 @@ describe("StaleDataDetector", () => {
     z.crash();
     await restore(x, snapshot);
     await cluster.advance(2_000);
-    const { isExcluded, peersAhead } = x.core.recovery.staleData;
-    expect([x.quarantined, isExcluded, peersAhead]).to.deep.equal([[], false, [y.id]]);
+    const { isStaleOrOutvoted, peersAhead } = x.core.recovery.staleData;
+    expect([x.quarantined, isStaleOrOutvoted, peersAhead]).to.deep.equal([[], false, [y.id]]);
     expect([exchanges(x)[0], exchanges(y)[0]]).to.deep.equal([false, false]);
     await z.restart();
     await cluster.advance(1_000);
@@ -194,10 +194,10 @@ describe("StaleDataDetector", () => {
     await restore(y, { data: emptyFile, hints: emptyFile });
     await cluster.heal();
     await cluster.advance(6_000);
-    expect([y.core.recovery.staleData.clock.passed, x.core.recovery.staleData.isExcluded]).to.deep.equal([
-      0,
-      false,
-    ]);
+    expect([
+      y.core.recovery.staleData.clock.passed,
+      x.core.recovery.staleData.isStaleOrOutvoted,
+    ]).to.deep.equal([0, false]);
     expect(exchanges(x)).to.deep.equal([true, false]);
   });
 
@@ -208,7 +208,10 @@ describe("StaleDataDetector", () => {
     await cluster.heal();
     for (const node of cluster.nodes) node.enable("antiEntropy");
     await cluster.advance(30_000);
-    expect([y.core.recovery.isRecovering, x.core.recovery.staleData.isExcluded]).to.deep.equal([true, false]);
+    expect([y.core.recovery.isRecovering, x.core.recovery.staleData.isStaleOrOutvoted]).to.deep.equal([
+      true,
+      false,
+    ]);
     expect(x.quarantined).to.deep.equal([]);
   });
 
@@ -217,20 +220,26 @@ describe("StaleDataDetector", () => {
     await runGcRound(100);
     await cluster.advance(6_000);
     for (const node of [x, y]) node.crash();
-    for (const node of [x, y]) node.disk.acknowledgements = undefined;
+    for (const node of [x, y]) node.disk.acknowledgments = undefined;
     await restore(x, snapshots[0]);
     await restore(y, snapshots[1]);
     markSynced(x, y.id);
     markSynced(y, x.id);
     await cluster.advance(6_000);
     expect([x, y].map(({ id, core }) => core.recovery.countsForQuorum(id))).to.deep.equal([false, false]);
-    expect([z.core.recovery.staleData.isExcluded, exchanges(z)]).to.deep.equal([false, [false, false]]);
+    expect([z.core.recovery.staleData.isStaleOrOutvoted, exchanges(z)]).to.deep.equal([
+      false,
+      [false, false],
+    ]);
   });
 
   it("rejects impossible epochs, and a request to pass a round that was not reached", async () => {
     const gc = { clock: { reached: 0, passed: 100 }, role: "witness", isBehind: false };
     for (const peer of [y, z]) await peer.call(x, CHECK_ACKS, { points: [], gc });
-    expect([x.core.recovery.staleData.isExcluded, exchanges(x)]).to.deep.equal([false, [false, false]]);
+    expect([x.core.recovery.staleData.isStaleOrOutvoted, exchanges(x)]).to.deep.equal([
+      false,
+      [false, false],
+    ]);
     expect(await x.core.recovery.staleData.advanceEpoch({ reached: 100, passed: 100 })).to.equal(undefined);
   });
 

@@ -55,14 +55,14 @@ describe("ReplicaReader", () => {
     hints = new MemoryDatabase();
     pipe = new PipePair();
     responses = [];
-    new ReplicaReader({ data, hints, pipe: pipe.far, hash, clock: { monotonicMs: () => 0 } });
-    pipe.near.onMessage((message) => responses.push(decodeGetsResponse(message)));
+    new ReplicaReader({ data, hints, pipe: pipe.worker, hash, clock: { monotonicMs: () => 0 } });
+    pipe.main.onMessage((message) => responses.push(decodeGetsResponse(message)));
   });
 
   function sendGets(...queries: ReplicaQuery[]) {
-    pipe.near.post(encode(readerRequestCodec, { kind: "gets", queries }));
-    pipe.far.deliver();
-    pipe.near.deliver();
+    pipe.main.post(encode(readerRequestCodec, { kind: "gets", queries }));
+    pipe.worker.deliver();
+    pipe.main.deliver();
     return responses.pop()!;
   }
 

@@ -510,7 +510,7 @@ describe("a retry that is delayed until its first attempt has been superseded", 
   });
 
   describe("SupersededLog", () => {
-    const entry = { retry: retry.siblings[0]!.dot.actor, supersededMs: 300, witness: dotOf(1) };
+    const entry = { retry: retry.siblings[0]!.dot.actor, supersededMs: 300, requiredDot: dotOf(1) };
     const isLogged = (at = position): boolean =>
       new SupersededLog(data.superseded).has(at, retry.siblings[0]!, later.vectorClock);
 

@@ -20,14 +20,14 @@ describe("GroupCommit: writes with a start deadline", () => {
     const engine = new GroupCommit({
       data,
       hints: new MemoryDatabase(),
-      pipe: pipe.far,
+      pipe: pipe.worker,
       hash: md5Digester,
       random: countingRandom(),
       clock: { monotonicMs: () => nowMs, wallMs: () => 0 },
       limits: { maxSiblings: 100, maxRecordBytes: 1 << 20, maxHintBytes: 1 << 30 },
     });
     const codes: string[] = [];
-    pipe.near.onMessage((message) => {
+    pipe.main.onMessage((message) => {
       const response = decode(writerResponseCodec, message);
       if (response.kind === "merged")
         codes.push(...response.merged.map(({ result }) => (result.ok ? "ok" : result.code)));
@@ -38,11 +38,11 @@ describe("GroupCommit: writes with a start deadline", () => {
       writeOf("b", "in time", { startDeadlineMs: 150 }),
       writeOf("c", "from a local client"),
     ].map((write) => ({ kind: "coordinate", write }) as const);
-    pipe.near.post(encode(writesCodec, { firstCall: 0, commands: writes }));
-    pipe.far.deliver();
+    pipe.main.post(encode(writesCodec, { firstCall: 0, commands: writes }));
+    pipe.worker.deliver();
     engine.apply();
     engine.commit();
-    pipe.near.deliver();
+    pipe.main.deliver();
     expect(codes).to.deep.equal(["deadline_exceeded", "ok", "ok"]);
     expect(data.count()).to.equal(2);
   });

@@ -17,23 +17,23 @@ describe("GroupCommit: small puts to keys with large siblings", () => {
     const engine = new GroupCommit({
       data: new MemoryDatabase(),
       hints: new MemoryDatabase(),
-      pipe: pipe.far,
+      pipe: pipe.worker,
       hash: md5Digester,
       random: countingRandom(),
       clock: { monotonicMs: () => 0, wallMs: () => 0 },
       limits: { maxSiblings: 100, maxRecordBytes: 1 << 20, maxHintBytes: 1 << 30 },
     });
     const responses: WriterResponse[] = [];
-    pipe.near.onMessage((message) => responses.push(decode(writerResponseCodec, message)));
+    pipe.main.onMessage((message) => responses.push(decode(writerResponseCodec, message)));
     const putToEach = (firstCall: number, overrides: object): void => {
       const commands = Array.from(
         { length: 8 },
         (_, key) => ({ kind: "coordinate", write: writeOf(`key-${key}`, "v", overrides) }) as const,
       );
-      pipe.near.post(encode(writesCodec, { firstCall, commands }));
-      pipe.far.deliver();
+      pipe.main.post(encode(writesCodec, { firstCall, commands }));
+      pipe.worker.deliver();
       while (engine.apply()) engine.commit();
-      pipe.near.deliver();
+      pipe.main.deliver();
     };
     putToEach(0, { value: new Uint8Array(800_000), requestId: "1" });
     responses.length = 0;

@@ -35,7 +35,7 @@ class Writer {
     this.engine = new GroupCommit({
       data,
       hints,
-      pipe: this.pipe.far,
+      pipe: this.pipe.worker,
       hash: md5Digester,
       random,
       clock,
@@ -43,13 +43,13 @@ class Writer {
     });
     // Do not count the commits made at startup.
     data.commits = 0;
-    this.pipe.near.onMessage((message) => this.responses.push(decode(writerResponseCodec, message)));
+    this.pipe.main.onMessage((message) => this.responses.push(decode(writerResponseCodec, message)));
   }
 
   send(...commands: WriteCommand[]): void {
-    this.pipe.near.post(encode(writesCodec, { firstCall: this.#calls, commands }));
+    this.pipe.main.post(encode(writesCodec, { firstCall: this.#calls, commands }));
     this.#calls += commands.length;
-    this.pipe.far.deliver();
+    this.pipe.worker.deliver();
   }
 
   put(name: string, text: string, overrides = {}): void {
@@ -58,7 +58,7 @@ class Writer {
 
   /** Returns the responses received since the previous call. */
   takeResponses(): WriterResponse[] {
-    this.pipe.near.deliver();
+    this.pipe.main.deliver();
     return this.responses.splice(0);
   }
 

@@ -8,11 +8,11 @@ import { readDurableRecords, rowKeyFor } from "./durable-records.ts";
 import { checkNoOpDelete, type ReadGuarantee } from "./reads.ts";
 
 /**
- * Checks a write when its acknowledgement reaches the client. W nodes must have persisted the write or one
+ * Checks a write when its acknowledgment reaches the client. W nodes must have persisted the write or one
  * that superseded it, and the returned context must cover exactly the expected dots. For a delete without a
  * context, `guarantee` is what the implicit read of the acknowledged attempt had to find.
  */
-export function checkAcknowledgement(
+export function checkAcknowledgment(
   cluster: Cluster,
   operation: WriteOperation,
   { w, guarantee }: { w: number; guarantee: ReadGuarantee | undefined },

@@ -6,7 +6,7 @@ import type { LoadPhase, LoadResult } from "./load.ts";
 /** The interface of a system under test, its resource usage, and its lifecycle. */
 
 /** A running system under test: DynamoKV, the minimal prototype, or another database. */
-export interface Contender {
+export interface SystemUnderTest {
   readonly name: string;
   readonly conditions: Conditions;
   /** A multiplier for the warm-up time. */
@@ -41,10 +41,10 @@ export interface RunningProcess {
   readonly dataDir: string;
 }
 
-/** Implements the resource usage methods of a Contender from its processes. */
+/** Implements the resource usage methods of a SystemUnderTest from its processes. */
 export function usageOf(
   processes: readonly RunningProcess[],
-): Pick<Contender, "cpuSeconds" | "memory" | "diskBytes"> {
+): Pick<SystemUnderTest, "cpuSeconds" | "memory" | "diskBytes"> {
   return {
     cpuSeconds: () => processes.reduce((sum, { pid }) => sum + cpuSecondsOf(pid), 0),
     memory: () => processes.map(({ pid }) => memoryOf(pid)),
@@ -100,18 +100,18 @@ function diskUsage(directory: string): number {
 export const BENCH_DIRECTORY = fileURLToPath(new URL("../.local", import.meta.url));
 
 /**
- * Starts a contender with all its data under `directory`. Cleans up after itself if it fails or is
+ * Starts a system with all its data under `directory`. Cleans up after itself if it fails or is
  * interrupted.
  */
-export type StartContender = (directory: string, interrupted: AbortSignal) => Promise<Contender>;
+export type StartSystem = (directory: string, interrupted: AbortSignal) => Promise<SystemUnderTest>;
 
 /**
- * Starts the contenders, runs `work`, then stops them and deletes their data. It also cleans up on Ctrl-C or
+ * Starts the systems, runs `work`, then stops them and deletes their data. It also cleans up on Ctrl-C or
  * when the terminal is closed, and then re-raises the signal.
  */
-export async function withContenders<T>(
-  starts: readonly StartContender[],
-  work: (contenders: readonly Contender[], interrupted: AbortSignal) => Promise<T>,
+export async function withSystems<T>(
+  starts: readonly StartSystem[],
+  work: (systems: readonly SystemUnderTest[], interrupted: AbortSignal) => Promise<T>,
 ): Promise<T> {
   const interruption = new AbortController();
   let received: NodeJS.Signals | undefined;
@@ -122,7 +122,7 @@ export async function withContenders<T>(
   for (const signal of SIGNALS) process.on(signal, interrupt);
   mkdirSync(BENCH_DIRECTORY, { recursive: true });
   const directory = mkdtempSync(join(BENCH_DIRECTORY, "bench-"));
-  const running: Contender[] = [];
+  const running: SystemUnderTest[] = [];
   try {
     for (const start of starts) {
       running.push(await start(directory, interruption.signal));
@@ -130,7 +130,7 @@ export async function withContenders<T>(
     }
     return await work(running, interruption.signal);
   } finally {
-    await Promise.all(running.map((contender) => contender.stop()));
+    await Promise.all(running.map((system) => system.stop()));
     rmSync(directory, { recursive: true, force: true });
     for (const signal of SIGNALS) process.off(signal, interrupt);
     if (received !== undefined) process.kill(process.pid, received);
