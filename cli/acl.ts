@@ -15,8 +15,9 @@ const RETRY_DELAY_MS = 200;
 const PROPAGATION_TIMEOUT_MS = 5_000;
 
 /**
- * Updates the ACL with a read-modify-write, retrying on a version conflict so that no concurrent change is
- * lost. Resolves once all members have the change, or after a timeout. Rejects with DynamoError.
+ * Updates the ACL with a read-modify-write, retrying on a version conflict. Of two concurrent updates through
+ * different nodes, the one with the higher hash wins (node/core/auth/acl-replicator.ts). Resolves once all
+ * members have this version or one that supersedes it, or after a timeout. Rejects with DynamoError.
  */
 export function updateAcl(
   admins: readonly AdminClient[],

@@ -40,8 +40,8 @@ const CONTROL_CHARACTERS = /(?![\n\t])[\p{Control}\p{Bidi_Control}]/gu;
 type NamedNode = Pick<AdminMember, "id" | "name"> & Partial<Pick<AdminMember, "state" | "reachable">>;
 
 /**
- * Maps node IDs to display names. Nodes that share a name, such as two machines called "localhost", get an ID
- * prefix as a suffix: `localhost~3f2a`. If only one of them is still present, it keeps the plain name, so a
+ * Maps node IDs to display names. Nodes that share a name, such as two machines called "localhost", get a short
+ * ID appended: `localhost~3f2a`. If only one of them is still present, it keeps the plain name, so a
  * replacement node is not renamed because of its predecessor.
  */
 export class NodeNames {

@@ -6,7 +6,7 @@ import { type CliIo, runAndClose, EXIT, type ExitCode, UsageError } from "../io.
 import { formatTable } from "../output.ts";
 import { updateBuckets, latestRing } from "../ring.ts";
 
-/** `dynamokv bucket`: manages per-bucket settings, which are the defaults for writes to that bucket. */
+/** `dynamokv bucket`: manages per-bucket settings: write defaults and the conflict policy. */
 export function addBucketCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
   const bucket = program.command("bucket").description("show and change bucket settings");
   const show = (buckets: readonly BucketSettings[], { output }: GlobalOptions): void => {
@@ -101,7 +101,7 @@ function bucketTable(buckets: readonly BucketSettings[]): string {
 }
 
 const setHelp = `
-Settings apply to future puts, and a put can always override them. Existing values are not changed.
+Settings apply to future puts, which can override all but --conflicts. Existing values are not changed.
 On Kubernetes, set spec.buckets of the DynamoCluster instead, because the operator reverts other changes.
 --conflicts last-write-wins is for caches and sessions: reads return one value, but an acknowledged write can be lost.
 

@@ -13,8 +13,8 @@ export function addConsoleCommand(program: Command, io: CliIo, exit: (code: Exit
     .option("--read-only", "grant read-only access", false)
     .addHelpText(
       "after",
-      `\nThe URL is valid for ${CONSOLE_TOKEN_TTL_SECONDS / 3_600} hours. Anyone who has it can read and change all values, and add and remove nodes.\n` +
-        "On Kubernetes, run `kubectl dynamokv demo console` instead.",
+      `\nThe URL is valid for ${CONSOLE_TOKEN_TTL_SECONDS / 3_600} hours. Unless it is --read-only, anyone who has it can change all values, and add and remove nodes.\n` +
+        "On Kubernetes, run `kubectl dynamokv CLUSTER console` instead.",
     )
     .action(async (_: unknown, command: Command) => {
       const options = globalOptions(command);

@@ -4,7 +4,7 @@ import { expect } from "chai";
 import { CRDS } from "../../operator/api/crds.ts";
 import { clusterRules, specSchema } from "../../operator/api/v1alpha1/cluster.ts";
 import type { Schema } from "../../operator/api/v1alpha1/schema-type.ts";
-import { findMissingFields } from "./missing-fields.ts";
+import { findMismatchedFields } from "./mismatched-fields.ts";
 import { INVALID_DATA_SPECS } from "./invalid-data-specs.ts";
 import { installOperator } from "./harness/installed-operator.ts";
 import { CommandFailed, kubectl } from "./harness/kubectl.ts";
@@ -344,7 +344,7 @@ describe("kubernetes: the CRD", function () {
   it("is stored by the API server unchanged, so GitOps tools never see it as out of sync", async () => {
     for (const definition of CRDS) {
       const stored = await kubectl(["get", "crd", definition.metadata.name, "--output", "json"]);
-      expect(findMissingFields(JSON.parse(stored), definition)).to.deep.equal([]);
+      expect(findMismatchedFields(JSON.parse(stored), definition)).to.deep.equal([]);
     }
   });
 

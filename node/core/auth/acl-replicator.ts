@@ -8,12 +8,12 @@ import {
   Access,
   MAX_ACCESS_BYTES,
   encodeAccess,
-  type AccessDocument,
+  type AclDocument,
   AccessInvalid,
   type AccessRules,
   type AccessVersion,
   type Anonymous,
-  checkAccess,
+  validateAcl,
   compareAccess,
   parseAccess,
   computeAccessVersion,
@@ -49,7 +49,7 @@ interface PeerAclVersion {
 type AclUpdateError = CoreError<"version_conflict" | "invalid_request" | "storage_failed" | "busy">;
 
 interface VersionedAcl {
-  readonly document: AccessDocument;
+  readonly document: AclDocument;
   readonly version: AccessVersion;
 }
 
@@ -65,7 +65,7 @@ export class AclReplicator {
   readonly #deps: AclReplicatorDeps;
   #active: VersionedAcl | undefined;
   /** The document that is on disk. */
-  #stored: AccessDocument | undefined;
+  #stored: AclDocument | undefined;
   #isStoring = false;
   #current: Access;
   #error = "";
@@ -206,7 +206,7 @@ export class AclReplicator {
 
   #applyFetched(payload: unknown, from: NodeId, advertisedVersion: AccessVersion): void {
     try {
-      const document = checkAccess(payload);
+      const document = validateAcl(payload);
       if (this.#isNewer(document)) this.#activate(document);
       void this.#persistActive();
     } catch (error) {
@@ -217,7 +217,7 @@ export class AclReplicator {
     }
   }
 
-  #isNewer(document: AccessDocument): boolean {
+  #isNewer(document: AclDocument): boolean {
     const own = this.#active?.version;
     return own === undefined || compareAccess(computeAccessVersion(document, this.#deps.hash), own) > 0;
   }
@@ -231,7 +231,7 @@ export class AclReplicator {
   }
 
   /** Resolves to undefined on success and never rejects. Call only within `#serialize`. */
-  async #save(document: AccessDocument): Promise<AclUpdateError | undefined> {
+  async #save(document: AclDocument): Promise<AclUpdateError | undefined> {
     try {
       await this.#deps.store.save(encodeAccess(document));
       this.#stored = document;
@@ -243,7 +243,7 @@ export class AclReplicator {
     }
   }
 
-  #activate(document: AccessDocument): AccessVersion {
+  #activate(document: AclDocument): AccessVersion {
     const aclVersion = computeAccessVersion(document, this.#deps.hash);
     this.#active = { document, version: aclVersion };
     this.#error = "";
@@ -267,6 +267,6 @@ export class AclReplicator {
   }
 }
 
-function sameRules({ anonymous, users }: AccessDocument, rules: AccessRules): boolean {
+function sameRules({ anonymous, users }: AclDocument, rules: AccessRules): boolean {
   return JSON.stringify({ anonymous, users }) === JSON.stringify(rules);
 }

@@ -15,7 +15,7 @@ import { MAX_BUCKET_BYTES, isBucketName } from "../ring/document.ts";
 const utf8 = new TextEncoder();
 
 /** The cluster-wide access control list (ACL). Each update increments its version. */
-export interface AccessDocument extends AccessRules {
+export interface AclDocument extends AccessRules {
   /** Starts at 1. */
   readonly version: number;
 }
@@ -61,11 +61,11 @@ export function compareAccess(a: AccessVersion, b: AccessVersion): number {
 }
 
 /** Equal documents in canonical form have equal bytes. */
-export function encodeAccess(document: AccessDocument): Uint8Array {
+export function encodeAccess(document: AclDocument): Uint8Array {
   return utf8.encode(JSON.stringify(document));
 }
 
-export function computeAccessVersion(document: AccessDocument, hash: Digester): AccessVersion {
+export function computeAccessVersion(document: AclDocument, hash: Digester): AccessVersion {
   return { version: document.version, hash: toHex(hash.md5(encodeAccess(document))) };
 }
 
@@ -199,17 +199,17 @@ const checkDocumentFields = validator(
 );
 
 /** Throws AccessInvalid. */
-export function parseAccess(bytes: Uint8Array): AccessDocument {
-  return checkAccess(parseDocument(bytes, MAX_ACCESS_BYTES, AccessInvalid));
+export function parseAccess(bytes: Uint8Array): AclDocument {
+  return validateAcl(parseDocument(bytes, MAX_ACCESS_BYTES, AccessInvalid));
 }
 
 /** Validates a document and returns it in canonical form. Throws AccessInvalid. */
-export function checkAccess(value: unknown): AccessDocument {
+export function validateAcl(value: unknown): AclDocument {
   const document = checkDocumentFields(value);
   return { version: document.version, ...canonicalize(document) };
 }
 
-/** Like `checkAccess`, for a document without a version. */
+/** Like `validateAcl`, for a document without a version. */
 export function checkAccessRules(value: unknown): AccessRules {
   return canonicalize(checkRuleFields(value));
 }

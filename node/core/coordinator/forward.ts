@@ -56,7 +56,7 @@ type Coordinate = (request: ForwardedRequest, plan: RequestPlan) => Promise<Oper
 export class Forwarder {
   readonly #deps: CoordinatorDeps;
   readonly #coordinate: Coordinate;
-  readonly #ages = new MessageAges();
+  readonly #ages = new QueueingDelayEstimator();
 
   constructor(deps: CoordinatorDeps, coordinate: Coordinate) {
     this.#deps = deps;
@@ -536,7 +536,7 @@ export const FORWARD = endpoint(
  * A peer's first message has age 0. Clocks drift by at most 0.05 ms per second in practice, so the fastest
  * sample is discarded after 5 to 10 s, but only if other messages have arrived since.
  */
-export class MessageAges {
+export class QueueingDelayEstimator {
   readonly #peers = new Map<NodeId, Offsets>();
 
   /**

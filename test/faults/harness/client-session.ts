@@ -2,7 +2,7 @@ import { randomInt } from "node:crypto";
 import type { DynamoClient } from "../../../client/client.ts";
 import type { Entry } from "../../../client/entry.ts";
 import { DynamoError } from "../../../client/errors.ts";
-import { decodeFaultValue, encodeFaultValue, type FaultValue } from "./fault-value.ts";
+import { decodeFaultValue, encodeFaultValue, type WorkloadValue } from "./fault-value.ts";
 import type { History, Write } from "./history.ts";
 import type { Operation, OperationLog } from "./operation-log.ts";
 
@@ -45,7 +45,7 @@ export interface KeyContext {
 
 export interface SessionRead extends KeyContext {
   readonly key: string;
-  readonly values: readonly FaultValue[];
+  readonly values: readonly WorkloadValue[];
   /** The number of values with a checksum mismatch. */
   readonly corrupt: number;
 }
@@ -89,7 +89,7 @@ export class ClientSession {
   async put(
     key: string,
     keyContext: KeyContext,
-    content: Pick<FaultValue, "elements" | "counts"> = {},
+    content: Pick<WorkloadValue, "elements" | "counts"> = {},
   ): Promise<Write> {
     const { client, bucket } = this.#options;
     const write = this.#begin("put", key, keyContext);

@@ -4,7 +4,7 @@ import { createHash } from "node:crypto";
  * The values that the fault test clients write. Each identifies its write, its key and the writes that its
  * writer had seen, and carries the workload's payload. A checksum detects any change to the bytes.
  */
-export interface FaultValue {
+export interface WorkloadValue {
   /** The ID of the write, which is also its request ID. */
   readonly id: string;
   readonly key: string;
@@ -19,16 +19,18 @@ export interface FaultValue {
 const CHECKSUM_DIGITS = 32;
 
 /** @param padding the number of filler bytes */
-export function encodeFaultValue(value: FaultValue, padding: number): Uint8Array {
+export function encodeFaultValue(value: WorkloadValue, padding: number): Uint8Array {
   const body = JSON.stringify({ ...value, padding: "x".repeat(padding) });
   return Buffer.from(checksumOf(body) + body);
 }
 
 /** Returns undefined on a checksum mismatch. */
-export function decodeFaultValue(bytes: Uint8Array): FaultValue | undefined {
+export function decodeFaultValue(bytes: Uint8Array): WorkloadValue | undefined {
   const text = Buffer.from(bytes).toString();
   const body = text.slice(CHECKSUM_DIGITS);
-  return text.slice(0, CHECKSUM_DIGITS) === checksumOf(body) ? (JSON.parse(body) as FaultValue) : undefined;
+  return text.slice(0, CHECKSUM_DIGITS) === checksumOf(body)
+    ? (JSON.parse(body) as WorkloadValue)
+    : undefined;
 }
 
 function checksumOf(body: string): string {

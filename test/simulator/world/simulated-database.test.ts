@@ -6,7 +6,7 @@ import { Incarnation } from "./incarnation.ts";
 import { SeededRandom } from "./seeded-random.ts";
 import { SimulatedDatabase, SimulatedReaderDatabase } from "./simulated-database.ts";
 import { SimulatedDisk } from "./simulated-disk.ts";
-import { VirtualThread } from "./virtual-thread.ts";
+import { SimulatedThread } from "./simulated-thread.ts";
 
 const position = new Uint8Array(16).fill(7);
 
@@ -19,11 +19,11 @@ function setUp(seed = 1) {
   const random = SeededRandom.fromSeed(seed);
   const loop = new EventLoop(random);
   const owner = new Incarnation(parseNodeId("00000000-0000-4000-8000-000000000001"), 1);
-  const thread = new VirtualThread(loop, owner);
+  const thread = new SimulatedThread(loop, owner);
   const disk = new SimulatedDisk();
   const hooks = { onWrite: () => undefined, onCommitStart: () => undefined, onCommitFailed: () => undefined };
   const database = new SimulatedDatabase({ file: disk.data, disk, thread, random, hooks });
-  const reader = new SimulatedReaderDatabase(disk.data, new VirtualThread(loop, owner));
+  const reader = new SimulatedReaderDatabase(disk.data, new SimulatedThread(loop, owner));
   return { random, loop, owner, thread, disk, database, reader };
 }
 

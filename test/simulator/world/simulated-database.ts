@@ -19,7 +19,7 @@ import {
 import { SimulatedExpiryIndex } from "./simulated-expiry-index.ts";
 import { SimulatedSupersededLog } from "./simulated-superseded-log.ts";
 import { OverlaidTree, treeOnDisk, type TreePart } from "./simulated-tree.ts";
-import type { VirtualThread } from "./virtual-thread.ts";
+import type { SimulatedThread } from "./simulated-thread.ts";
 
 /** In-memory implementations of the `Database` port on a simulated disk. */
 
@@ -42,7 +42,7 @@ export class SimulatedDatabase implements Database {
   readonly superseded: SimulatedSupersededLog;
   readonly #file: DatabaseFile;
   readonly #disk: SimulatedDisk;
-  readonly #thread: VirtualThread;
+  readonly #thread: SimulatedThread;
   readonly #random: SeededRandom;
   readonly #hooks: DatabaseHooks;
   #open: OpenTransaction | undefined;
@@ -56,7 +56,7 @@ export class SimulatedDatabase implements Database {
   constructor(options: {
     file: DatabaseFile;
     disk: SimulatedDisk;
-    thread: VirtualThread;
+    thread: SimulatedThread;
     random: SeededRandom;
     hooks: DatabaseHooks;
   }) {
@@ -246,9 +246,9 @@ export class SimulatedReaderDatabase implements Database {
   readonly expiry: SimulatedExpiryIndex;
   readonly superseded: SimulatedSupersededLog;
   readonly #file: DatabaseFile;
-  readonly #thread: VirtualThread;
+  readonly #thread: SimulatedThread;
 
-  constructor(file: DatabaseFile, thread: VirtualThread) {
+  constructor(file: DatabaseFile, thread: SimulatedThread) {
     this.tree = treeOnDisk(file);
     this.expiry = new SimulatedExpiryIndex(this.tree);
     this.superseded = new SimulatedSupersededLog(this.tree);

@@ -24,7 +24,7 @@ import {
   SimulatedRingStore,
 } from "./simulated-stores.ts";
 import { type HardwareClock, SkewedClock, SkewedTimers } from "./skewed-clock.ts";
-import { VirtualThread } from "./virtual-thread.ts";
+import { SimulatedThread } from "./simulated-thread.ts";
 
 const READER_THREADS = 2;
 
@@ -212,7 +212,7 @@ export class SimulatedHost {
     clock: SkewedClock,
   ): { pipe: MessagePipe; opened: OpenedStore } {
     const { hooks, changesPerFold } = this.#deps;
-    const thread = new VirtualThread(this.#deps.loop, incarnation);
+    const thread = new SimulatedThread(this.#deps.loop, incarnation);
     const pipe = this.#pipe(incarnation, random.fork("writer pipe"), thread);
     const disk = this.disk;
     const open = (name: "data" | "hints"): Database =>
@@ -256,7 +256,7 @@ export class SimulatedHost {
   }
 
   #startReader(incarnation: Incarnation, random: SeededRandom, index: number): MessagePipe {
-    const thread = new VirtualThread(this.#deps.loop, incarnation);
+    const thread = new SimulatedThread(this.#deps.loop, incarnation);
     const pipe = this.#pipe(incarnation, random.fork("reader pipe", index), thread);
     const reader = new ReplicaReader({
       data: new SimulatedReaderDatabase(this.disk.data, thread),
@@ -272,7 +272,7 @@ export class SimulatedHost {
   #pipe(
     owner: Incarnation,
     random: SeededRandom,
-    worker: VirtualThread,
+    worker: SimulatedThread,
   ): { main: MessagePipe; worker: MessagePipe } {
     const { loop, maxPipeDelayMs: maxDelayMs } = this.#deps;
     const main = {

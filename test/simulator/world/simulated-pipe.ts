@@ -8,7 +8,7 @@ import type { SeededRandom } from "./seeded-random.ts";
 const MAX_IN_FLIGHT = 100_000;
 
 /**
- * What a pipe needs from the thread at each end (virtual-thread.ts). Jobs on the main thread take no time.
+ * What a pipe needs from the thread at each end (simulated-thread.ts). Jobs on the main thread take no time.
  */
 export interface PipeThread {
   readonly localMs: number;

@@ -24,7 +24,7 @@ describe("scans and key listings", () => {
     return keys.sort((a, b) => (a < b ? -1 : 1));
   }
 
-  it("keys pages through a bucket and yields names that get accepts", async () => {
+  it("keys() paginates a bucket and yields keys that get() accepts", async () => {
     const names = ["a/b", "alice", "ali+ce", "..", "ü", "with space", "x%2F"];
     for (const name of names) await client.putBlind("carts", name, name);
     await client.putBlind("carts", Buffer.from([0xff, 0]), "bytes");

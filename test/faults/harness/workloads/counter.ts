@@ -1,6 +1,6 @@
 import type { Violation } from "../checker.ts";
 import type { ClientSession, SessionRead } from "../client-session.ts";
-import type { FaultValue } from "../fault-value.ts";
+import type { WorkloadValue } from "../fault-value.ts";
 import { History } from "../history.ts";
 import { HotKeys, ReadChecker, type Workload } from "./workload.ts";
 
@@ -85,7 +85,7 @@ export function checkCounter(
   ];
 }
 
-function mergeCounts(values: readonly FaultValue[]): Record<string, number> {
+function mergeCounts(values: readonly WorkloadValue[]): Record<string, number> {
   const merged: Record<string, number> = {};
   for (const { counts } of values) {
     for (const [name, count] of Object.entries(counts ?? {}))

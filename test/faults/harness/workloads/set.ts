@@ -1,6 +1,6 @@
 import type { Violation } from "../checker.ts";
 import { type ClientSession, EMPTY_CONTEXT, type SessionRead } from "../client-session.ts";
-import type { FaultValue } from "../fault-value.ts";
+import type { WorkloadValue } from "../fault-value.ts";
 import { History } from "../history.ts";
 import { HotKeys, ReadChecker, type Workload } from "./workload.ts";
 
@@ -83,6 +83,6 @@ export function checkSet(
   ];
 }
 
-function mergeElements(values: readonly FaultValue[]): string[] {
+function mergeElements(values: readonly WorkloadValue[]): string[] {
   return [...new Set(values.flatMap(({ elements }) => elements ?? []))];
 }

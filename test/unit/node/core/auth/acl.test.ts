@@ -6,7 +6,7 @@ import {
   encodeAccess,
   AccessInvalid,
   Principal,
-  checkAccess,
+  validateAcl,
   checkAccessRules,
   parseAccess,
   parseUtcMs,
@@ -160,7 +160,7 @@ describe("ACL validation", () => {
     const { users } = rulesFor([]);
     const one = { version: 3, anonymous: "read", users: { b: users["shop"], a: users["shop"] } };
     const other = { users: { a: users["shop"], b: users["shop"] }, anonymous: "read", version: 3 };
-    expect(encodeAccess(checkAccess(one))).to.deep.equal(encodeAccess(checkAccess(other)));
+    expect(encodeAccess(validateAcl(one))).to.deep.equal(encodeAccess(validateAcl(other)));
     expect(checkAccessRules(withPermissions(["write", "read", "read"].slice(0, 2)))).to.deep.equal(
       checkAccessRules(withPermissions(["read", "write"])),
     );
@@ -172,7 +172,7 @@ describe("ACL validation", () => {
     expect(() => parseAccess(new TextEncoder().encode("{"))).to.throw(AccessInvalid, "invalid JSON");
     expect(() => parseAccess(new Uint8Array(MAX_ACCESS_BYTES + 1))).to.throw(AccessInvalid, "exceed");
     for (const version of [0, 1.5, "1", 2 ** 53])
-      expect(() => checkAccess({ ...document, version }), String(version)).to.throw(AccessInvalid, "version");
+      expect(() => validateAcl({ ...document, version }), String(version)).to.throw(AccessInvalid, "version");
   });
 });
 

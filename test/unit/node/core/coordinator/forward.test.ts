@@ -3,7 +3,7 @@ import { ByteReader, MalformedBytes } from "../../../../../node/core/codec/bytes
 import {
   FORWARD,
   type ForwardedRequest,
-  MessageAges,
+  QueueingDelayEstimator,
   type OperationResult,
 } from "../../../../../node/core/coordinator/forward.ts";
 import type { AssignedVersion } from "../../../../../node/core/coordinator/put.ts";
@@ -145,7 +145,7 @@ describe("failover", () => {
     expect((await put).kind).to.equal("written");
   });
 
-  it("coordinates locally after two unresponsive owners, and hedges their replicas to fallback nodes immediately", async () => {
+  it("coordinates locally after two unresponsive owners, and sends hedged writes to fallback nodes immediately", async () => {
     const harness = await startNonOwner();
     const put = harness.put("v");
     await harness.advance(79);
@@ -209,7 +209,7 @@ describe("failover", () => {
     await harness.advance(30);
     await harness.respondToForward(get!, failed("quorum_unreachable"));
     await harness.advance(35);
-    expect(forwards(await harness.sent()), "40 ms have passed").to.deep.equal([]);
+    expect(forwards(await harness.sent()), "the 40 ms failover delay has passed").to.deep.equal([]);
     await harness.advance(20);
     expect(forwards(await harness.sent()).map(({ to }) => to)).to.deep.equal([harness.node(1)]);
   });
@@ -323,7 +323,7 @@ describe("failover", () => {
     expect(await put).to.include({ code: "too_many_siblings", maybeApplied: true });
   });
 
-  it("fails a get over like a put, and reads the replicas itself after two unresponsive owners", async () => {
+  it("lets a get fail over like a put, and reads the replicas itself after two unresponsive owners", async () => {
     const harness = await startNonOwner();
     const get = harness.get({ r: 1 });
     await harness.advance(40);
@@ -439,7 +439,7 @@ describe("forwarded message codec", () => {
     }
   });
 
-  it("rejects a message that is truncated anywhere before the value", () => {
+  it("rejects a message that is truncated at any byte", () => {
     const encoded = encodeForward(requests[0]!);
     for (let length = 0; length < encoded.length; length++) {
       expect(() => requestOf(FORWARD, encoded.subarray(0, length)), `${length} bytes`).to.throw(
@@ -454,13 +454,18 @@ const OTHER = "00000000-0000-4000-8000-000000000002" as NodeId;
 /** How far the sender's clock is behind this node's clock. */
 const BEHIND_MS = 777_000;
 
-function observeArrival(ages: MessageAges, from: NodeId, sentAtMs: number, transitMs: number): number {
+function observeArrival(
+  ages: QueueingDelayEstimator,
+  from: NodeId,
+  sentAtMs: number,
+  transitMs: number,
+): number {
   return ages.observe(from, sentAtMs, sentAtMs + BEHIND_MS + transitMs);
 }
 
-describe("MessageAges", () => {
+describe("QueueingDelayEstimator", () => {
   it("measures how much longer a message took than the sender's fastest one", () => {
-    const ages = new MessageAges();
+    const ages = new QueueingDelayEstimator();
     expect(observeArrival(ages, PEER, 0, 3)).to.equal(0);
     expect(observeArrival(ages, PEER, 100, 1)).to.equal(0);
     expect(observeArrival(ages, PEER, 200, 401)).to.equal(400);
@@ -468,14 +473,14 @@ describe("MessageAges", () => {
   });
 
   it("reports the true ages of a burst of messages that were delayed for up to a minute", () => {
-    const ages = new MessageAges();
+    const ages = new QueueingDelayEstimator();
     observeArrival(ages, PEER, 0, 1);
     const burst = [1_000, 20_000, 59_000].map((sentAtMs) => ages.observe(PEER, sentAtMs, 61_001 + BEHIND_MS));
     expect(burst).to.deep.equal([60_000, 41_000, 2_000]);
   });
 
   it("adapts to a lasting increase in latency or to clock drift", () => {
-    const ages = new MessageAges();
+    const ages = new QueueingDelayEstimator();
     observeArrival(ages, PEER, 0, 1);
     const observedAges = Array.from({ length: 200 }, (_, i) => observeArrival(ages, PEER, 100 * (i + 1), 51));
     expect(observedAges[0]).to.equal(50);
@@ -483,7 +488,7 @@ describe("MessageAges", () => {
   });
 
   it("starts over for a peer that has disconnected", () => {
-    const ages = new MessageAges();
+    const ages = new QueueingDelayEstimator();
     observeArrival(ages, PEER, 1_000_000, 1);
     ages.reset(PEER);
     expect(observeArrival(ages, PEER, 0, 1)).to.equal(0);

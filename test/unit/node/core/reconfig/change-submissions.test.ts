@@ -37,7 +37,7 @@ describe("change submission", () => {
       expect(checkSubmission(ring, change)).to.deep.equal({ kind: "in_progress" });
   });
 
-  it("conflicts with another change and with a different epoch, including the one after its own end", () => {
+  it("conflicts with another change and with a different epoch, including the epoch after it has completed", () => {
     const other = checkSubmission(transfer, { ...change, changeId: "other" });
     expect(other)
       .to.deep.include({ kind: "conflict" })

@@ -52,7 +52,7 @@ interface SiblingMeaning {
   readonly unknownFields: Readonly<Record<string, string>>;
 }
 
-export interface ContextMeaning extends VectorClockMeaning {
+export interface DecodedContext extends VectorClockMeaning {
   readonly about: string;
   readonly clusterId: string;
   readonly position: string;

@@ -23,7 +23,7 @@ import {
   sameVectorClock,
   withDot,
 } from "../../../../../node/core/version/vector-clock.ts";
-import { parseBytes, type ContextMeaning, toVectorClock, goldenFiles } from "../rpc/golden-files.ts";
+import { parseBytes, type DecodedContext, toVectorClock, goldenFiles } from "../rpc/golden-files.ts";
 
 /** A `Hash` that computes MACs with the given [key ID, secret] pairs. The last one is the current key. */
 function hashWith(...secrets: readonly (readonly [number, Uint8Array])[]): Hash {
@@ -74,7 +74,7 @@ function expectRejected(
 }
 
 describe("golden contexts", () => {
-  const goldens = goldenFiles<ContextMeaning>("context");
+  const goldens = goldenFiles<DecodedContext>("context");
 
   it("include the context of a get and of a put", () => {
     expect(goldens.map(({ name }) => name)).to.deep.equal(["context-get", "context-put"]);
@@ -122,7 +122,7 @@ describe("a context", () => {
     );
   });
 
-  it("records until when another replica may return a value that it covers", () => {
+  it("records when the values that it covers expire", () => {
     for (const untilMs of [0, 1, 1_700_000_000_000, Infinity]) {
       const result = verifyContext(
         signContext({ vectorClock: seen, untilMs, newestMs: 7, originMs: 5 }, scope, hash),
@@ -165,7 +165,7 @@ describe("a context", () => {
     }
   });
 
-  it("verifies with a previous signing key until that key is retired", () => {
+  it("verifies with a previous signing key until that key is removed", () => {
     const oldContext = signContext(withoutExpiry(seen), scope, hashWith(oldKey));
     expect(verify(oldContext, scope, hashWith(oldKey, newKey))).to.deep.equal(seen);
     expect(expectRejected(oldContext, scope, hashWith(newKey))).to.deep.equal({

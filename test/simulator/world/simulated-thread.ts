@@ -16,7 +16,7 @@ const EFFECT_GAP_MS = 1e-6;
  * before a commit therefore arrives before the commit is durable, one posted after it arrives later, and a
  * crash can occur between the two.
  */
-export class VirtualThread implements Timers {
+export class SimulatedThread implements Timers {
   readonly #loop: EventLoop;
   readonly #owner: Incarnation;
   readonly #jobs: (() => void)[] = [];
