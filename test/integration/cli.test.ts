@@ -113,8 +113,8 @@ describe("dynamokv on a real cluster", () => {
     const { out, err } = expectCode(await dynamokv(["node", ...flags]), 2);
     expect([out, err]).to.deep.equal([
       "",
-      `dynamokv node: cluster secret ${file}: line 1: the key is not base64 (with padding). ` +
-        "Use a copy of the file that the other nodes have, or make the first: dynamokv secret new FILE\n",
+      `dynamokv node: cluster secret ${file}: line 1: key is not valid padded base64. ` +
+        "Copy the file from another node, or create one for a new cluster with: dynamokv secret new FILE\n",
     ]);
   });
 

@@ -109,7 +109,7 @@ describe("local cluster of three nodes", () => {
   it("up is a no-op while all nodes are running", async () => {
     const before = nodes.map(pidOf);
     const again = expectCode(await harness.up(), 0);
-    expect(again.err).to.match(/running already/);
+    expect(again.err).to.match(/all 3 nodes are already running/);
     expect(nodes.map(pidOf)).to.deep.equal(before);
   });
 
@@ -149,7 +149,7 @@ describe("local cluster of three nodes", () => {
     expectCode(await harness.local("start", "node-2"), 0);
     expect((await sendRequest(second, "missed")).body).to.equal("x");
     expect(expectCode(await harness.local("stop", "node-7"), 1).err).to.include(
-      "no node is called node-7: there are node-1, node-2, node-3",
+      "unknown node node-7: the nodes are node-1, node-2, node-3",
     );
   });
 
@@ -168,7 +168,7 @@ describe("local cluster of three nodes", () => {
 
   it("rejects a size below the replication factor without persisting it", async () => {
     expect(expectCode(await harness.up("--nodes", "2"), 1).err).to.include(
-      "3 copies of each key need 3 nodes",
+      "3 replicas per key require at least 3 nodes",
     );
     expectCode(await harness.up(), 0);
   });
@@ -215,11 +215,13 @@ describe("local cluster of other sizes", () => {
       for (let i = 0; i < 30; i++)
         await sendRequest(harness.nodes(1)[0]!, `grown-${i}`, { method: "PUT", body: "x".repeat(10_000) });
       const { err } = expectCode(await harness.up("--nodes", "5"), 0);
-      const percentages = [...err.matchAll(/copies moved: (\d+) %/g)].map(([, percent]) => Number(percent));
+      const percentages = [...err.matchAll(/replicas transferred: (\d+) %/g)].map(([, percent]) =>
+        Number(percent),
+      );
       expect(percentages, err).to.not.be.empty;
       expect(percentages).to.deep.equal([...new Set(percentages)].toSorted((a, b) => a - b));
       expect(err)
-        .to.include("2 nodes join the ring")
+        .to.include("2 nodes joining the ring")
         .and.not.match(/delete|check/i);
       expect((await sendRequest(harness.nodes(5)[4]!, "grown-7")).body).to.have.length(10_000);
     } finally {

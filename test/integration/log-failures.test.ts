@@ -64,7 +64,7 @@ describe("cluster: a node at log level debug", () => {
     await node.waitUntilServing();
     expect(await node.roundTrips("confidential")).to.equal(true);
     const line = await waitForEvent(stdout!, "request_finished");
-    expect(line["message"]).to.match(/^PUT [0-9a-f-]{36} got 204 after \d+ ms$/);
+    expect(line["message"]).to.match(/^PUT [0-9a-f-]{36} returned 204 after \d+ ms$/);
     expect(JSON.stringify(line)).to.not.include("confidential");
   });
 });

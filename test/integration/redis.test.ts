@@ -162,7 +162,7 @@ describe("Redis clients", () => {
   it("are reported by doctor if they send an unsupported command", async () => {
     await sendCommand(connect(portOf(2)), "LPUSH", ["jobs", "1"]);
     const { out } = await harness.command(1, ["doctor"]);
-    expect(out).to.include("- a client without a user (ioredis) asks for LPUSH, which is not served");
+    expect(out).to.include("- an anonymous client (ioredis) sent the unsupported command LPUSH");
   });
 
   it("get an error, never nil, while the quorum is unreachable", async () => {

@@ -70,7 +70,7 @@ describe("cluster: TLS and plaintext listeners", () => {
       () => anonymous.members(),
       () => anonymous.preferenceList("a", "b"),
     ])
-      expect(await request().catch(String)).to.contain("admin reads over TLS need Authorization");
+      expect(await request().catch(String)).to.contain("admin reads over TLS require Authorization");
     anonymous.close();
   });
 

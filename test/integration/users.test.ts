@@ -79,7 +79,7 @@ describe("cluster: users on three nodes", () => {
   it("a node that was down while a user was removed rejects that user after it restarts", async () => {
     expectCode(await harness.local("stop", "node-3"), 0);
     const run = expectCode(await user("remove", "shop"), 0);
-    expect(run.err).to.include("Not there yet: node-3");
+    expect(run.err).to.include("Not yet applied on node-3");
     expect(await statusAt(second, { as: `shop:${password}` })).to.equal(401);
     expectCode(await harness.up(), 0);
     await expectEventually(nodes, 401, `shop:${password}`);
@@ -95,7 +95,7 @@ describe("cluster: users on three nodes", () => {
     harness.startOne(third, nodes, {});
     const doctor = async (): Promise<string> => (await harness.command(3, ["doctor"])).out;
     let output = await doctor();
-    while (!output.includes("node-3 lets no client in")) output = await doctor();
+    while (!output.includes("node-3 denies all clients")) output = await doctor();
     expect(output).to.include("access.json");
     expect(await statusAt(third)).to.equal(401);
     expect(readFileSync(path.join(harness.directory, "node-3", "log"), "utf8")).to.include(
@@ -103,7 +103,7 @@ describe("cluster: users on three nodes", () => {
     );
     expectCode(await harness.up(), 0);
     do output = await doctor();
-    while (output.includes("lets no client in"));
+    while (output.includes("denies all clients"));
     expectCode(await harness.command(3, ["put", "carts-1", "b", "v"]), 0);
   });
 });

@@ -43,7 +43,7 @@ describe("node identity", () => {
       ["{", "is not valid JSON"],
       ["null", 'must contain {"id", "createdAt"}'],
       ['{"id": 5, "createdAt": "x"}', 'must contain {"id", "createdAt"}'],
-      ['{"id": "NODE-1", "createdAt": "x"}', "not a node id"],
+      ['{"id": "NODE-1", "createdAt": "x"}', "invalid node ID"],
     ] as const) {
       const path = join(directory, "node.json");
       writeFileSync(path, text);

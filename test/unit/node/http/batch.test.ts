@@ -198,7 +198,11 @@ describe("POST /v1/batch", () => {
 
   it("omits values beyond 8 MiB, which a later batch can read", async () => {
     const value = base64("v".repeat(5 * 1024 * 1024));
-    for (const key of ["one", "two"]) await runBatch([{ op: "put", ...at(key), value }]);
+    // The timeout includes the upload, for which the default is too short on a busy machine.
+    for (const key of ["one", "two"]) {
+      const put = await post([{ op: "put", ...at(key), value }], [], "/v1/batch?timeout_ms=30000");
+      expect(put.body.toString()).to.include('"status":204');
+    }
     // A response of this size uses chunked encoding.
     const get = async (...keys: string[]): Promise<readonly Result[]> => {
       const body = JSON.stringify({ operations: keys.map((key) => ({ op: "get", ...at(key) })) });

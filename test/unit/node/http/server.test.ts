@@ -57,7 +57,7 @@ describe("client port", () => {
     });
     const [pageRequest, secondRequest] = lister.service.pages;
     expect(Buffer.from(pageRequest!.prefix).toString()).to.equal("a+");
-    expect(pageRequest).to.deep.include({ limit: 1, shows: "keys", after: undefined });
+    expect(pageRequest).to.deep.include({ limit: 1, projection: "keys", after: undefined });
     expect(pageRequest!.options).to.include({ r: 3 });
     expect(secondRequest).to.deep.include({ limit: 1_000, after: Buffer.from(next, "hex") });
     await lister.stop();
@@ -82,7 +82,7 @@ describe("client port", () => {
     expect(await scan("?values=false&limit=10000")).to.deep.equal([{ ...record, siblings: [sibling] }]);
     await scan("?bucket=carts&segment=15&segments=16&after=".concat("ff".repeat(16)));
     const pageRequest = harness.service.pages.at(-1)!;
-    expect(pageRequest).to.deep.include({ segment: { index: 15, of: 16 }, shows: "records" });
+    expect(pageRequest).to.deep.include({ segment: { index: 15, of: 16 }, projection: "records" });
     expect(Buffer.from(pageRequest.bucket!).toString()).to.equal("carts");
   });
 

@@ -131,7 +131,7 @@ describe("HTTP authentication", () => {
     harness.access = new Access({ anonymous: "write", users: {} });
     expect(await status()).to.equal(401);
     const expiry = new Date(harness.nowMs + 200).toISOString();
-    const shop = { ...rules.users["shop"]!, passwords: [{ sha256: sha256(PASSWORD), until: expiry }] };
+    const shop = { ...rules.users["shop"]!, passwords: [{ sha256: sha256(PASSWORD), expiresAt: expiry }] };
     harness.access = new Access({ anonymous: "none", users: { shop } });
     expect(await status()).to.equal(404);
     harness.nowMs += 200;

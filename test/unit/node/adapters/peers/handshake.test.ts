@@ -258,7 +258,7 @@ describe("peer handshake", () => {
 
   for (const [what, bytes, reason] of [
     ["an empty frame", Buffer.from("02000000", "hex"), "empty frame"],
-    ["an oversized frame", Buffer.from("02010001", "hex"), "frame of 65537 bytes"],
+    ["an oversized frame", Buffer.from("02010001", "hex"), "frame too large: 65537 bytes"],
     ["an unknown frame type", Buffer.from("7f00000100", "hex"), "unknown frame type 0x7f"],
     ["an oversized message", Buffer.from("12000009000000011fffffff00", "hex"), "exceeds the limit"],
   ] as const) {

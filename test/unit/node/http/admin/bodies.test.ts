@@ -11,7 +11,7 @@ describe("checkBody", () => {
   });
 
   it("rejects an invalid body, naming the field, the problem and the field's description", () => {
-    const epoch = "Description: Epoch of the ring that the caller has seen, from GET /admin/v1/ring.";
+    const epoch = "Description: Ring epoch that the client last read from GET /admin/v1/ring.";
     const cases: [unknown, string][] = [
       [[], "the body must be object"],
       [{ ...change, epoch: 0 }, `epoch must be >= 1. ${epoch}`],
@@ -19,7 +19,7 @@ describe("checkBody", () => {
       [{ ...change, type: "grow" }, "type must be one of join, leave, replace"],
       [
         { ...change, joining: [id, "node-1"] },
-        "joining[1] has an invalid format. Description: Id of a node: a UUID in lower case.",
+        "joining[1] has an invalid format. Description: Node ID: a lowercase UUID.",
       ],
       [{ ...change, "leaving/~": [] }, 'unknown field "leaving/~"'],
     ];
