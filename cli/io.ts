@@ -141,7 +141,7 @@ export type ExitCode = (typeof EXIT)[keyof typeof EXIT];
 
 export const exitCodesHelp = `Exit codes:
   0  success
-  1  failed; nothing was changed
+  1  failed (import and restore may have written some of the keys)
   2  invalid usage
   3  key not found
   4  the key has several concurrent values (get with text output)

@@ -1,3 +1,4 @@
+// Must come first: @peculiar/x509 uses tsyringe, which throws on load without this polyfill.
 import "reflect-metadata";
 import { randomBytes, webcrypto } from "node:crypto";
 import type { KubernetesObject, V1OwnerReference, V1Pod, V1Secret } from "@kubernetes/client-node";
