@@ -212,7 +212,7 @@ export class Keyspace {
   async change(
     key: Uint8Array,
     change: KeyOperation,
-    { isOnce: isNonIdempotent = change.kind !== "create" && change.kind !== "expire" } = {},
+    { isNonIdempotent = change.kind !== "create" && change.kind !== "expire" } = {},
   ): Promise<Exclude<ConditionalWriteResult, RequestError>> {
     this.#checkValue("value" in change ? change.value.length : 0);
     return this.#call("write", { key, deadlineMs: performance.now() + KEY_TIMEOUT_MS }, async (request) => {

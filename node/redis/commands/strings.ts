@@ -59,7 +59,7 @@ async function set(keyspace: Keyspace, [key, value, ...options]: readonly Buffer
     value: value!,
     ...(ttl && { timeToLive: ttl }),
   } as const;
-  const { isWritten, before } = await keyspace.change(key!, change, { isOnce: returnOld });
+  const { isWritten, before } = await keyspace.change(key!, change, { isNonIdempotent: returnOld });
   if (returnOld) return before ?? null;
   return isWritten ? "OK" : null;
 }
@@ -222,7 +222,7 @@ export async function applyIncrements(
   const runningTotals = (number: bigint): bigint[] => amounts.map((each) => (number += each));
   if (ttlMs !== undefined) {
     const first = { kind: "create", value: Buffer.from(String(sum)), timeToLive: toTtl(ttlMs) } as const;
-    if ((await keyspace.change(key, first, { isOnce: true })).isWritten)
+    if ((await keyspace.change(key, first, { isNonIdempotent: true })).isWritten)
       return { values: runningTotals(0n), wasCreated: true };
   }
   const { isWritten, after } = await keyspace.change(key, { kind: "add", amount: String(sum) });
