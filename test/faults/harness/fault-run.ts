@@ -106,7 +106,7 @@ async function runUnderFault(
   let toMs = fromMs;
   try {
     const heal = await scenario.fault.inject({ cluster, load, durationMs: faultMs });
-    await pause(faultMs - (performance.now() - fromMs));
+    await pause(Math.max(0, faultMs - (performance.now() - fromMs)));
     toMs = performance.now();
     await heal();
     await changes?.waitUntilSettled(MAX_SETTLE_MS);
