@@ -69,7 +69,7 @@ describe("cluster: slow health issues that doctor reports, and their remedies: t
     await up();
   });
 
-  it("stale data while a peer replica is down: fixed by starting that replica", async () => {
+  it("a restored node while a peer replica is down: fixed by starting that replica", async () => {
     const snapshot = path.join(harness.directory, "snapshot");
     await send(first, "PUT", "gone?w=3");
     await terminateNodes([third], "SIGTERM");
@@ -84,7 +84,8 @@ describe("cluster: slow health issues that doctor reports, and their remedies: t
     rmSync(third.dataDir, { recursive: true });
     cpSync(snapshot, third.dataDir, { recursive: true });
     harness.startOne(third, nodes, ENV);
-    assertRecommends(await untilIssue("stale_data"), /start the(?:se)? nodes/i);
+    // One peer is not enough to confirm that the data is stale.
+    assertRecommends(await untilIssue("gc_clock_conflict"), /start all members/i);
     await restoreHealth();
   });
 
