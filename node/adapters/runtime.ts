@@ -1,4 +1,4 @@
-import { createHmac, hash, randomFillSync, randomInt } from "node:crypto";
+import { createHmac, createSecretKey, hash, type KeyObject, randomFillSync, randomInt } from "node:crypto";
 import { performance } from "node:perf_hooks";
 import type { Clock, Digester, Hash, Random, Timers } from "../core/ports/runtime.ts";
 import type { ClusterSecret } from "./secret.ts";
@@ -19,6 +19,8 @@ export class CryptoRandom implements Random {
 /** MD5, and HMAC-SHA-256 keyed with the cluster secret. */
 export class KeyedHash implements Hash {
   readonly #secret: ClusterSecret;
+  /** On Node.js 24, an HMAC takes about 20 µs with a raw key and 3 µs with a KeyObject. */
+  readonly #keyObjects = new WeakMap<Uint8Array, KeyObject>();
 
   constructor(secret: ClusterSecret) {
     this.#secret = secret;
@@ -29,8 +31,11 @@ export class KeyedHash implements Hash {
   }
 
   mac(keyId: number, bytes: Uint8Array): Uint8Array | undefined {
-    const key = this.#secret.verificationKey(keyId);
-    return key && first16Bytes(createHmac("sha256", key.bytes).update(bytes).digest());
+    const rawKey = this.#secret.verificationKey(keyId)?.bytes;
+    if (rawKey === undefined) return undefined;
+    let key = this.#keyObjects.get(rawKey);
+    if (key === undefined) this.#keyObjects.set(rawKey, (key = createSecretKey(rawKey)));
+    return first16Bytes(createHmac("sha256", key).update(bytes).digest());
   }
 
   currentKeyId(): number {
