@@ -338,43 +338,35 @@ export class DynamoNode {
 
   put(request: PutRequest): Promise<WriteResult> {
     this.#throttle.recordRequest();
-    return this.recovery.staleData.isStaleOrOutvoted
-      ? Promise.resolve(staleDataError)
-      : this.#coordinator.put(request);
+    return this.#rejectIfStale() ?? this.#coordinator.put(request);
   }
 
   get(request: GetRequest): Promise<ReadResult> {
     this.#throttle.recordRequest();
-    return this.recovery.staleData.isStaleOrOutvoted
-      ? Promise.resolve(staleDataError)
-      : this.#coordinator.get(request);
+    return this.#rejectIfStale() ?? this.#coordinator.get(request);
   }
 
   scanPage(request: PageRequest): Promise<PageResult> {
-    return this.recovery.staleData.isStaleOrOutvoted
-      ? Promise.resolve(staleDataError)
-      : this.#coordinator.scanPage(request);
+    return this.#rejectIfStale() ?? this.#coordinator.scanPage(request);
   }
 
   renew(request: RenewRequest): Promise<RenewResult> {
     this.#throttle.recordRequest();
-    return this.recovery.staleData.isStaleOrOutvoted
-      ? Promise.resolve(staleDataError)
-      : this.#coordinator.renew(request);
+    return this.#rejectIfStale() ?? this.#coordinator.renew(request);
   }
 
   conditionalWrite(request: ClientConditionalWrite): Promise<ConditionalWriteResult> {
     this.#throttle.recordRequest();
-    return this.recovery.staleData.isStaleOrOutvoted
-      ? Promise.resolve(staleDataError)
-      : this.#coordinator.conditionalWrite(request);
+    return this.#rejectIfStale() ?? this.#coordinator.conditionalWrite(request);
   }
 
   delete(request: DeleteRequest): Promise<WriteResult> {
     this.#throttle.recordRequest();
-    return this.recovery.staleData.isStaleOrOutvoted
-      ? Promise.resolve(staleDataError)
-      : this.#coordinator.delete(request);
+    return this.#rejectIfStale() ?? this.#coordinator.delete(request);
+  }
+
+  #rejectIfStale(): Promise<typeof staleDataError> | undefined {
+    return this.recovery.staleData.isStaleOrOutvoted ? Promise.resolve(staleDataError) : undefined;
   }
 
   #onPeerConnected(peer: NodeId): void {

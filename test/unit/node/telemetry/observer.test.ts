@@ -90,10 +90,10 @@ describe("TelemetryObserver", () => {
     const proposed = { step: "begin", changeId: "grow-1", epoch: 4, ballots: 2, durationMs: 12 };
     const finished = { kind: "epoch_proposal_finished", ...proposed } as const;
     expect(
-      logged({ ...finished, result: "consensus_timeout", message: "2 of 3 voters must answer" }),
+      logged({ ...finished, result: "consensus_timeout", message: "2 of 3 voters must respond" }),
     ).to.include({
       level: "warn",
-      message: "begin of ring change grow-1: 2 of 3 voters must answer",
+      message: "begin of ring change grow-1: 2 of 3 voters must respond",
     });
     expect(logged({ ...finished, result: "decided", message: "" })).to.include({
       level: "info",
