@@ -134,7 +134,7 @@ demo-down: ## Stop and remove what `make demo` started
 sim: $(PACKAGES) ## Run the simulator, e.g. make sim ARGS="--seed 7"
 	@npm run sim -- $(ARGS)
 
-faults: $(PACKAGES) ## Inject faults into real clusters for HOURS=1 and update the table in docs/explanation/reliability.md
+faults: $(PACKAGES) ## Inject faults into real clusters for HOURS=1 and update the table in docs/concepts/reliability.md
 	@npm run --silent faults -- --hours $(HOURS) $(ARGS)
 
 bench: $(PACKAGES) ## Run the benchmarks

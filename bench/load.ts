@@ -5,7 +5,7 @@ import { promisify } from "node:util";
 /**
  * Runs closed-loop load generators, one process per node. Each process has its own keys, because putting the
  * same key without a context from two processes would create siblings. The latencies are those of a
- * closed-loop client; see docs/explanation/benchmarks.md.
+ * closed-loop client; see docs/concepts/benchmarks.md.
  */
 
 export interface LoadPhase {
@@ -95,7 +95,7 @@ export function combineResults(lines: readonly GeneratorLine[]): LoadResult {
   };
 }
 
-/** The workloads that both benchmarks support, described in docs/explanation/benchmarks.md. */
+/** The workloads that both benchmarks support, described in docs/concepts/benchmarks.md. */
 export const PHASES = ["put", "get", "overwrite", "blind", "put64k"] as const;
 export type PhaseName = (typeof PHASES)[number];
 

@@ -36,7 +36,7 @@ const DURABLE = Object.keys(PEERS).filter((name) => PEERS[name]!.syncsBeforeAck)
 const DURATIONS = { rounds: "5", seconds: "3", warmup: "15" };
 
 const ROOT = fileURLToPath(new URL("../..", import.meta.url));
-const PAGE = "docs/explanation/comparison.md";
+const PAGE = "docs/concepts/comparison.md";
 
 /** `npm run bench:peers -- etcd`: compares another system with DynamoKV. */
 const HELP = `usage: npm run bench:peers -- [OPTION…] [NAME…]

@@ -154,7 +154,7 @@ function deriveRequestId({ bucket, key }: Pick<Entry, "bucket" | "key">, sibling
 
 /**
  * From the third attempt on, the store identifies a write by its content alone
- * (docs/explanation/decisions/0002).
+ * (docs/contributing/decisions/0002).
  */
 const CONTENT_ADDRESSED_ATTEMPT = 3;
 

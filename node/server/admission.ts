@@ -6,7 +6,7 @@ import type { MemoryBudget, Reservation } from "../core/memory-budget.ts";
  * disk does not delay reads. A rejected request has not been applied.
  *
  * A request takes a slot only after its body has arrived, so slow clients cannot exhaust the slots. See
- * docs/explanation/decisions/0010-overload-and-memory.md.
+ * docs/contributing/decisions/0010-overload-and-memory.md.
  */
 
 export type RequestClass = "read" | "write" | "scan";

@@ -216,7 +216,7 @@ export function explainLoss({ lostClaims = [] }: ObservedState, node: NodeView):
 
 /**
  * Whether the current ring change is blocked by members whose volumes are lost. The cutover needs N−W+1 of
- * each partition's previous owners, and completion needs N−R+1 (docs/explanation/ring.md). Joining nodes do
+ * each partition's previous owners, and completion needs N−R+1 (docs/concepts/membership.md). Joining nodes do
  * not count. During a leave, any remaining member may gain partitions, so each one is considered necessary
  * for the cutover.
  */

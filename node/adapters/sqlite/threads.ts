@@ -83,7 +83,7 @@ const DEFAULTS = {
   minFreeBytes: 64 * MEBIBYTE,
   ballastBytes: 16 * MEBIBYTE,
   // SQLite scans the entire cache on nearly every commit, so a larger cache is slower until the file reaches
-  // 1 GiB (docs/explanation/decisions/0010).
+  // 1 GiB (docs/contributing/decisions/0010).
   writerCacheBytes: 4 * MEBIBYTE,
   readerCacheBytes: MEBIBYTE,
   maxWriteQueueBytes: defaultStoreClientLimits.writes.maxBytes,

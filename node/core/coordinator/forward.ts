@@ -166,7 +166,7 @@ type AttemptResult = OperationResult | "not_started" | "lost";
  * does not respond within the failover delay. After two unresponsive nodes, this node coordinates as a
  * fallback node. The first success is returned, and an error only when no attempt is left in flight.
  *
- * If two nodes execute the same write, it has the same dot on both (docs/explanation/decisions/0002 and
+ * If two nodes execute the same write, it has the same dot on both (docs/contributing/decisions/0002 and
  * 0007). A node that receives the write late rejects it.
  *
  * Worst-case latency of a put when a network partition drops packets but leaves connections open:

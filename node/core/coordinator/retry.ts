@@ -24,7 +24,7 @@ import type { RequestError } from "./types.ts";
 
 /**
  * Retry deduplication and the preassignment of dots, which together ensure that a write executed more than
- * once yields a single version (docs/explanation/decisions/0002).
+ * once yields a single version (docs/contributing/decisions/0002).
  */
 
 /**

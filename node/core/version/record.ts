@@ -292,7 +292,7 @@ export function findAttempt(record: KeyRecord, write: WriteIdentity): Sibling | 
 /**
  * The values that a reader gets at cluster time `nowMs`. If a retry reached a second coordinator, one write
  * has two dots and is returned only once. `merge` has to keep both dots to remain associative
- * (docs/explanation/decisions/0002).
+ * (docs/contributing/decisions/0002).
  */
 export function visibleSiblings(record: KeyRecord, nowMs: number): Sibling[] {
   const visible: Sibling[] = [];
@@ -482,7 +482,7 @@ export const lifetimeCodec: Codec<Lifetime> = struct({
 /**
  * Conflict resolution in last-write-wins buckets, where a read returns at most one value. Only coordinators
  * apply these rules; merges and storage treat such a record like any other
- * (docs/explanation/decisions/0023-last-write-wins.md).
+ * (docs/contributing/decisions/0023-last-write-wins.md).
  *
  * Every write has a timestamp, `modifiedMs`, which is later than that of every write it has seen. A value
  * also has an origin: the time at which its history began. A put without a context begins a new history, so
@@ -587,7 +587,7 @@ function findNewest<V extends Version>(
  *
  * The first attempt may have been stored under a dot that no reachable node knows, so the retry's dot is
  * derived from the write itself. Any node that has both attempts can then tell that they are the same write
- * (docs/explanation/decisions/0002).
+ * (docs/contributing/decisions/0002).
  *
  * The actor is a 64-bit hash of the request ID, operation, content type and value, with the reserved actor
  * epoch 0. Reusing a request ID for a different value therefore yields a different dot.

@@ -15,7 +15,7 @@ import { type ActorId, sameDot } from "./vector-clock.ts";
  * A client retries a write when it gets no response. The retry can get its own dot and then stay hidden for a
  * while, for example behind a network partition. Meanwhile a reader sees only the first attempt and
  * overwrites it. Because the reader's context does not cover the retry, a merge would treat the retry as a
- * concurrent write when it finally arrives (docs/explanation/decisions/0002).
+ * concurrent write when it finally arrives (docs/contributing/decisions/0002).
  *
  * Owners therefore log superseded attempts (storage/writer/superseded-log.ts), and fallback nodes carry them
  * to the owners in hints. It is enough for one owner to know, because the others merge its vector clock.

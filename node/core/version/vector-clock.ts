@@ -51,7 +51,7 @@ export function sameDot(left: Dot, right: Dot): boolean {
  * set has exactly one representation.
  *
  * Always test membership with `covers`, because the vector alone omits the dot cloud. Collapsing a put's
- * context into a plain vector entry would lose writes (docs/explanation/decisions/0001).
+ * context into a plain vector entry would lose writes (docs/contributing/decisions/0001).
  */
 export interface VectorClock {
   /** Every counter is at least 1. */
@@ -168,7 +168,7 @@ export function sameVectorClock(left: VectorClock, right: VectorClock): boolean 
  *   was lost, deleted or handed off, and then returns from a peer, therefore never continues an old counter.
  *
  * Unique counters alone are not sufficient: without the actor epochs, writes are lost
- * (docs/explanation/decisions/0001).
+ * (docs/contributing/decisions/0001).
  */
 export class ActorAllocator {
   #databaseActor: string;

@@ -141,7 +141,7 @@ export interface AdoptionState {
  *
  * A node that has lost its volume starts with a new ID, while the ring still lists the old one. If an
  * administrator has it adopt the old ID, its peer replicas treat it as a member that lost its disk: they do
- * not rely on its data, and they refill it (docs/explanation/decisions). Adoption is rejected if it could
+ * not rely on its data, and they refill it (docs/contributing/decisions). Adoption is rejected if it could
  * give two nodes the same ID, or put existing data under the wrong ID.
  */
 export function checkAdoption(

@@ -16,7 +16,7 @@ import { SeededRandom } from "./seeded-random.ts";
 
 const HELP = `usage: node test/faults/harness/main.ts [--hours 1] [--scenarios REGEXP] [--seed N] [--fresh] [--page-only] [--output json]
 
-Runs the fault tests repeatedly in a private network namespace, then updates the table in docs/explanation/reliability.md
+Runs the fault tests repeatedly in a private network namespace, then updates the table in docs/concepts/reliability.md
 from all stored results. Requires Linux, nft, cc, and either root or user namespaces.
 
   --hours N           how long to run; the last run is completed (default 1)
@@ -32,7 +32,7 @@ Faults:
 ${allFaults.map(({ name, description }) => `  ${name}: ${description}`).join("\n")}`;
 
 const ROOT = fileURLToPath(new URL("../../../", import.meta.url));
-const PAGE = path.join(ROOT, "docs/explanation/reliability.md");
+const PAGE = path.join(ROOT, "docs/concepts/reliability.md");
 const EXPLORATION = path.join(ROOT, "test/simulator/exploration.json");
 const HOUR_MS = 3_600_000;
 const MAX_CONVERGE_MS = 60_000;
@@ -108,7 +108,7 @@ async function main(args: readonly string[]): Promise<void> {
   print(
     options,
     `total: ${runs} runs, ${failedRuns} failed, ${operations} operations, ${lost} lost, ${resurrected} ` +
-      `resurrected, ${corrupt} corrupt; see docs/explanation/reliability.md`,
+      `resurrected, ${corrupt} corrupt; see docs/concepts/reliability.md`,
   );
 }
 

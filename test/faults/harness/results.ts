@@ -1,4 +1,4 @@
-/** Stores the results of `make faults` and generates the table in docs/explanation/reliability.md. */
+/** Stores the results of `make faults` and generates the table in docs/concepts/reliability.md. */
 import { appendFileSync, existsSync, mkdirSync, readFileSync, renameSync } from "node:fs";
 import path from "node:path";
 import { markdownRow, replaceGeneratedSection } from "../../../bench/report.ts";

@@ -21,7 +21,7 @@ import {
   withDot,
 } from "../../../../../node/core/version/vector-clock.ts";
 
-// See docs/explanation/decisions/0002. If a client sends one write to two coordinators, the write gets two
+// See docs/contributing/decisions/0002. If a client sends one write to two coordinators, the write gets two
 // dots. Both are stored, and a get returns the value once.
 const dotOf = (digit: string): Dot => ({ actor: parseActorId(`${digit.repeat(16)}#1`), n: 1 });
 const [d1, d2, d3, d4] = ["1", "2", "3", "4"].map(dotOf) as [Dot, Dot, Dot, Dot];
