@@ -79,7 +79,7 @@ interface NodeEnvironment {
 const STOP_GRACE_MS = 5_000;
 /** Timeout of an anti-entropy run that an administrator starts on all nodes. */
 const ANTI_ENTROPY_TIMEOUT_MS = 60_000;
-/** The most connections that a port accepts per event loop iteration (docs/contributing/decisions/0013). */
+/** The most connections that a port accepts per event loop iteration (see `copyListeners`). */
 const ACCEPTS_PER_ITERATION = 32;
 
 /** Starts a node on real sockets, threads and disks. Rejects with the error of the component that failed. */

@@ -5,7 +5,23 @@ import { readFileSync } from "node:fs";
  * …" comment are skipped. `page` is relative to the project root.
  */
 export function readShellBlocks(page: string): string[] {
-  const text = readFileSync(new URL(`../${page}`, import.meta.url), "utf8");
-  const blocks = [...text.matchAll(/```sh\n([^]*?)```/g)].map(([, block]) => block!);
-  return blocks.filter((block) => !block.trimStart().startsWith("# Needs "));
+  return findBlocks(readPage(page), "sh").filter((block) => !block.trimStart().startsWith("# Needs "));
+}
+
+/** Returns the code blocks in this language under a second-level heading of the README. Throws if it has none. */
+export function readReadmeBlocks(heading: string, language: string): string[] {
+  const sections = readPage("README.md").split(/^## /m);
+  const blocks = findBlocks(sections.find((section) => section.startsWith(`${heading}\n`)) ?? "", language);
+  if (blocks.length === 0) throw new Error(`README.md has no ${language} block under "${heading}"`);
+  return blocks;
+}
+
+function readPage(page: string): string {
+  return readFileSync(new URL(`../${page}`, import.meta.url), "utf8");
+}
+
+function findBlocks(markdown: string, language: string): string[] {
+  return [...markdown.matchAll(new RegExp(`\`\`\`${language}\n([^]*?)\`\`\``, "g"))].map(
+    ([, block]) => block!,
+  );
 }

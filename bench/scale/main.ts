@@ -3,7 +3,7 @@ import { type ClusterMetrics, measureCluster } from "../../test/simulator/scale-
 import { markdownReport } from "./report.ts";
 import { ringCosts } from "./ring-costs.ts";
 
-const HELP = `Measures how costs grow with cluster size; see docs/how-to/production-checklist.md.
+const HELP = `Measures how costs grow with cluster size; see docs/contributing/simulator.md.
 
   npm run scale             print the tables in Markdown
       --nodes LIST          cluster sizes to simulate (10,30,100), each with N=3 and 256 partitions; 300 nodes

@@ -9,6 +9,7 @@ import { promisify } from "node:util";
 import { expect } from "chai";
 import { DynamoClient } from "../../client/client.ts";
 import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
+import { readReadmeBlocks } from "../shell-blocks.ts";
 
 const ROOT = fileURLToPath(new URL("../..", import.meta.url));
 /**
@@ -75,24 +76,12 @@ describe("the dynamokv npm package", function () {
     expect(required).to.equal("function function function");
   });
 
-  it("the README's example type-checks and merges two blind puts", async () => {
-    const example = /```js\n([^]*?)```/.exec(readFileSync(path.join(ROOT, "README.md"), "utf8"))![1]!;
-    const runnable = example.replace(/\["http[^\]]+\]/, JSON.stringify([endpoint]));
-    writeFileSync(path.join(shop, "cart.mjs"), runnable);
-    writeFileSync(path.join(shop, "cart.ts"), runnable.replace(".json()", ".json() as string[]"));
+  it("has types with which the README's example compiles", () => {
+    writeFileSync(path.join(shop, "cart.ts"), readReadmeBlocks("Use it from code", "js")[0]!);
     const compiler = path.join(ROOT, "node_modules/.bin/tsc");
     const options = ["--strict", "--module", "nodenext", "--target", "es2022", "--types", ""];
     const compiled = spawnSync(compiler, [...options, "cart.ts"], { cwd: shop, encoding: "utf8" });
     expect(compiled.status, compiled.stdout).to.equal(0);
-
-    const client = new DynamoClient({ endpoints: [endpoint] });
-    try {
-      for (const item of ["milk", "bread"]) await client.putBlind("carts", "bob", [item]);
-      await run(CLIENT_NODE, ["cart.mjs"], { cwd: shop });
-      expect((await client.get("carts", "bob")).json()).to.have.members(["bread", "milk", "tea"]);
-    } finally {
-      client.close();
-    }
   });
 
   it("works behind a proxy that uses a path prefix and requires a header", async () => {

@@ -1,17 +1,16 @@
 import { spawn } from "node:child_process";
 import { once } from "node:events";
-import { cpSync, mkdirSync, mkdtempSync, readdirSync, rmSync, symlinkSync } from "node:fs";
+import { cpSync, mkdirSync, mkdtempSync, readdirSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import os from "node:os";
 import path from "node:path";
 import { fileURLToPath } from "node:url";
 import { expect } from "chai";
-import { readShellBlocks } from "../shell-blocks.ts";
+import { readReadmeBlocks, readShellBlocks } from "../shell-blocks.ts";
 
 const ROOT = fileURLToPath(new URL("../..", import.meta.url));
 
 /** The pages under test, each with a pattern for the last line that its commands print. */
 const PAGES = {
-  "README.md": /^Resolve: /,
   "docs/tutorials/cart-in-nodejs.md": /^\["bread","honey","jam","milk","tea"\]$/,
   "docs/tutorials/cart-in-python.md": /^\["bread","honey","jam","milk","tea"\]$/,
   "docs/how-to/backups.md": /^\["book"\]$/,
@@ -69,10 +68,25 @@ describe("the commands in the documentation run as written", function () {
       readdirSync(path.join(ROOT, directory)).map((name) => `${directory}/${name}`),
     );
     const withCommands = pages.filter((page) => readShellBlocks(page).length > 0);
-    expect([...Object.keys(PAGES), THREE_MACHINES, IN_KUBERNETES]).to.have.members([
-      "README.md",
-      ...withCommands,
-    ]);
+    expect([...Object.keys(PAGES), THREE_MACHINES, IN_KUBERNETES]).to.have.members(withCommands);
+  });
+
+  it("README.md, with every command run twice", async () => {
+    const blocks = ["Quick start", "Use it from code"].flatMap((heading) => readReadmeBlocks(heading, "sh"));
+    // test/kubernetes/other-installs.test.ts runs the remaining block.
+    expect([...blocks, ...readReadmeBlocks("Run in Kubernetes", "sh")]).to.have.members(
+      readShellBlocks("README.md"),
+    );
+    writeFileSync(path.join(checkout, "shop/merge.mjs"), readReadmeBlocks("Use it from code", "js")[0]!);
+    const commands = `${blocks.join("")}node shop/merge.mjs`
+      .replace("make up", "./dynamokv local up")
+      .split("\n");
+    // Values are printed without a newline.
+    const output = await shell(commands.map((command) => `${command}\necho\n`.repeat(2)).join(""));
+    const values = [`["apples"]`, `["apples","pears"]`, "[ 'bread', 'milk' ]"];
+    expect(output.split("\n").filter((line) => line.startsWith("["))).to.deep.equal(
+      values.flatMap((value) => [value, value]),
+    );
   });
 
   for (const [page, lastLine] of Object.entries(PAGES)) {
@@ -85,9 +99,7 @@ describe("the commands in the documentation run as written", function () {
         .replaceAll("make up", "./dynamokv local up")
         .replaceAll("make wipe", "echo && true")
         // A longer benchmark would test nothing more and would keep all cores busy.
-        .replaceAll("bench --seconds 10", "bench --seconds 2")
-        // This command demonstrates a conflict, which has exit code 4.
-        .replaceAll("get carts bob\n", "get carts bob 2>&1 || [ $? = 4 ]\n");
+        .replaceAll("bench --seconds 10", "bench --seconds 2");
       expect((await shell(commands)).trimEnd().split("\n").at(-1)).to.match(lastLine);
     });
   }

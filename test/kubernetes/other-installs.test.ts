@@ -6,6 +6,7 @@ import { readFile } from "node:fs/promises";
 
 import { expect } from "chai";
 
+import { readReadmeBlocks } from "../shell-blocks.ts";
 import { requireEnv, installOperator, projectFile, uninstallOperator } from "./harness/installed-operator.ts";
 import { helm, kubectl, run } from "./harness/kubectl.ts";
 import { TestNamespace } from "./harness/test-namespace.ts";
@@ -58,6 +59,28 @@ describe("kubernetes: other installation methods", function () {
       });
       expect(output.trim().split("\n").at(-1)).to.equal("hello");
     });
+
+    it("runs the README's commands twice, and kubectl prints the table that it shows", async () => {
+      const script = readReadmeBlocks("Run in Kubernetes", "sh")[0]!.replace(
+        /^IMAGE=.*$/m,
+        `IMAGE=${image()}`,
+      );
+      const [prompt = "", ...table] = readReadmeBlocks("Run in Kubernetes", "console")[0]!.split("\n");
+      const shell = (commands: string): Promise<string> =>
+        run("bash", ["-euo", "pipefail", "-c", commands], {
+          directory: projectFile(""),
+          env: { ARGS: process.env["DYNAMOKV_TEST_BUILD_OPTIONS"] ?? "" },
+          timeoutMs: 280_000,
+        });
+      const withoutAge = (text: string): string => text.replace(/\d\w+\n$/, "");
+      try {
+        for (const round of ["first run", "second run"])
+          expect(await shell(script), round).to.match(/\nhello$/);
+        expect(withoutAge(await shell(prompt.slice("$ ".length)))).to.equal(withoutAge(table.join("\n")));
+      } finally {
+        await kubectl(["delete", "namespace", "shop", "--ignore-not-found", "--wait=false"]);
+      }
+    }).timeout(600_000);
 
     it("switches from Helm to a single kubectl apply and keeps the same cluster", async () => {
       await helm(["uninstall", "dynamokv", "--namespace", QUICKSTART_NAMESPACE, "--wait"]);

@@ -87,7 +87,7 @@ export type ChangeError = CoreError<
 >;
 
 /**
- * The largest change that was tested: planning 500 joins takes about a second (decision 3). Split larger
+ * The largest change that was tested: planning 500 joins takes about a second. Split larger
  * changes into several.
  */
 export const MAX_CHANGED_NODES = 500;
