@@ -23,6 +23,8 @@ export const SECRET_FIELD = "cluster-secret";
 export const CA_FIELD = "ca.crt";
 /** The CA certificate together with its private key. Only nodes get this file. */
 export const ISSUER_FIELD = "issuer.pem";
+/** Names that every node adds to the certificate that it issues to itself. */
+export const LOOPBACK_NAMES = ["localhost", "127.0.0.1", "::1"] as const;
 export const CONTAINER_SECRET_FILE = `${CONTAINER_SECRET_DIRECTORY}/${SECRET_FIELD}`;
 export const CONTAINER_TEMPORARY_DIRECTORY = "/tmp";
 

@@ -5,6 +5,7 @@ import { isIP } from "node:net";
 import type { SecureContext } from "node:tls";
 import * as x509 from "@peculiar/x509";
 import type { Log } from "../../common/log.ts";
+import { findForbiddenNames, splitCertificates } from "../../common/name-constraints.ts";
 import type { Timers } from "../core/ports/runtime.ts";
 import { PEM_POLL_MS, readPemFile, createServerContext } from "./pem.ts";
 import { UnusableFile, watchFile } from "./watched-file.ts";
@@ -14,7 +15,7 @@ import { UnusableFile, watchFile } from "./watched-file.ts";
  * halfway through its lifetime, so it needs no manual renewal and cannot expire unnoticed.
  */
 export interface IssuerOptions {
-  /** A PEM file with the CA's certificate and private key. */
+  /** A PEM file with the CA's certificate, the rest of its chain if it is not a root, and its private key. */
   readonly issuerFile: string;
   /** Host names and IP addresses under which clients reach this node. */
   readonly names: readonly string[];
@@ -28,6 +29,8 @@ const BACKDATE_MS = DAY_MS;
 interface CertificateState {
   readonly context: SecureContext;
   readonly certificate: X509Certificate;
+  /** The names that were left out because the CA's name constraints forbid them. */
+  readonly omittedNames: readonly string[];
   readonly issuedAtMs: number;
   readonly issuerPem: Buffer;
 }
@@ -54,6 +57,10 @@ export class IssuedCertificate {
   /** Unix time in milliseconds. Never later than the expiry of the CA certificate. */
   get expiresAtMs(): number {
     return Date.parse(this.#state.certificate.validTo);
+  }
+
+  get omittedNames(): readonly string[] {
+    return this.#state.omittedNames;
   }
 
   hasName(name: string): boolean {
@@ -86,6 +93,14 @@ export function watchIssuedCertificate({
   log,
   intervalMs = PEM_POLL_MS,
 }: IssuedWatchOptions): void {
+  const warnOfOmittedNames = (): void => {
+    if (certificate.omittedNames.length === 0) return;
+    const message =
+      `the certificate does not cover ${certificate.omittedNames.join(", ")}, which the CA's name ` +
+      "constraints forbid. Replace the CA if clients use these names";
+    log({ level: "warn", event: "certificate_names_omitted", message });
+  };
+  warnOfOmittedNames();
   watchFile({
     intervalMs,
     timers,
@@ -94,6 +109,7 @@ export function watchIssuedCertificate({
       const validUntil = new Date(certificate.expiresAtMs).toISOString();
       const message = `issued a new certificate, valid until ${validUntil}`;
       log({ level: "info", event: "certificate_renewed", message });
+      warnOfOmittedNames();
     },
     onError: (problem) => {
       const validUntil = new Date(certificate.expiresAtMs).toISOString();
@@ -118,16 +134,22 @@ async function issue(
   }
 }
 
-/** Issues a server certificate for `names`. Rejects unless `issuerPem` holds a CA certificate and its key. */
+/**
+ * Issues a server certificate for those of `names` that the CA may sign for, because clients reject the whole
+ * certificate if one name is forbidden. Rejects unless `issuerPem` holds a CA certificate and its key.
+ */
 export async function issueCertificate(
   issuerPem: Buffer,
   names: readonly string[],
   nowMs: number,
-): Promise<Pick<CertificateState, "context" | "certificate">> {
+): Promise<Pick<CertificateState, "context" | "certificate" | "omittedNames">> {
   const issuer = new X509Certificate(issuerPem);
   const issuerKey = createPrivateKey(issuerPem);
   if (!issuer.ca) throw new Error("the certificate is not a CA certificate");
   if (!issuer.checkPrivateKey(issuerKey)) throw new Error("the key does not match the certificate");
+  const omittedNames = findForbiddenNames(issuerPem.toString(), names);
+  const permittedNames = names.filter((name) => !omittedNames.includes(name));
+  if (permittedNames.length === 0) throw new Error(`its name constraints forbid ${names.join(", ")}`);
   const keys = await webcrypto.subtle.generateKey(KEY_ALGORITHM, true, ["sign", "verify"]);
   const signingKey = await importSigningKey(issuerKey);
   const issued = await x509.X509CertificateGenerator.create({
@@ -145,7 +167,7 @@ export async function issueCertificate(
       new x509.KeyUsagesExtension(x509.KeyUsageFlags.digitalSignature, true),
       new x509.ExtendedKeyUsageExtension([x509.ExtendedKeyUsage.serverAuth]),
       new x509.SubjectAlternativeNameExtension(
-        names.map((name) => ({ type: isIP(name) === 0 ? "dns" : "ip", value: name })),
+        permittedNames.map((name) => ({ type: isIP(name) === 0 ? "dns" : "ip", value: name })),
       ),
       await x509.SubjectKeyIdentifierExtension.create(keys.publicKey),
       await x509.AuthorityKeyIdentifierExtension.create(new x509.X509Certificate(issuer.raw)),
@@ -153,10 +175,10 @@ export async function issueCertificate(
   });
   const key = await webcrypto.subtle.exportKey("pkcs8", keys.privateKey);
   const context = createServerContext({
-    cert: Buffer.from(`${issued.toString("pem")}\n${issuer.toString()}`),
+    cert: Buffer.from(`${issued.toString("pem")}\n${splitCertificates(issuerPem.toString()).join("")}`),
     key: Buffer.from(x509.PemConverter.encode(key, "PRIVATE KEY")),
   });
-  return { context, certificate: new X509Certificate(Buffer.from(issued.rawData)) };
+  return { context, certificate: new X509Certificate(Buffer.from(issued.rawData)), omittedNames };
 }
 
 const KEY_ALGORITHM = { name: "ECDSA", namedCurve: "P-256" };

@@ -1,5 +1,5 @@
 import { isIP } from "node:net";
-import { CLI_ENV, isLoopback, type SettingName } from "../../common/api/deployment.ts";
+import { CLI_ENV, isLoopback, type SettingName, LOOPBACK_NAMES } from "../../common/api/deployment.ts";
 import { invariant } from "../core/errors.ts";
 import { isNodeName } from "../core/node-id.ts";
 import { defaultSettings, type NodeSettings, SAFE_TOMBSTONE_GC_GRACE_MS } from "../core/settings.ts";
@@ -193,8 +193,7 @@ class SettingReader {
     const { text: issuerFile } = this.#lookUp("tlsIssuerFile");
     const names = this.value("tlsNames", parseTlsNames, []);
     if (issuerFile === "") return undefined;
-    const own = ["localhost", "127.0.0.1", "::1", advertisedHost];
-    return { issuerFile, names: [...new Set([...own, ...names])] };
+    return { issuerFile, names: [...new Set([...LOOPBACK_NAMES, advertisedHost, ...names])] };
   }
 
   plaintextAddress(name: SettingName, usesTls: boolean): HostAndPort | undefined {

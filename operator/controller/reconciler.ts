@@ -5,6 +5,7 @@ import type {
   V1StatefulSet,
 } from "@kubernetes/client-node";
 import type { Log } from "../../common/log.ts";
+import { findForbiddenNames } from "../../common/name-constraints.ts";
 import type { DynamoCluster, DynamoClusterStatus } from "../api/v1alpha1/cluster.ts";
 import type { Clock } from "../clock.ts";
 import { isConflict } from "../kube/api-connection.ts";
@@ -139,12 +140,22 @@ export class Reconciler {
     const lostClaims = await this.#lostVolumes.find(stateWithReports);
     const podCreationErrors = await this.#podErrors.find(stateWithReports);
     const ownedSecret = this.#secrets.findOwnedSecret(cluster);
+    const forbiddenNames = credentials && findForbiddenNames(credentials.ca, cluster.spec.tls.names ?? []);
     const backups = await this.#backups.observe(cluster);
     const cronJobError = this.#backups.getCronJobError(cluster);
     const canSyncUsers = setupError === undefined && credentials !== undefined && !isPaused(stateWithReports);
     const users = canSyncUsers ? await this.#users.reconcile(stateWithReports, credentials!) : undefined;
     const observed = await this.#withPreview(
-      { ...stateWithReports, users, lostClaims, podCreationErrors, ownedSecret, ...backups, cronJobError },
+      {
+        ...stateWithReports,
+        users,
+        lostClaims,
+        podCreationErrors,
+        ownedSecret,
+        forbiddenNames,
+        ...backups,
+        cronJobError,
+      },
       credentials,
     );
     const { step, failure } =

@@ -1,8 +1,5 @@
-// Must come first: @peculiar/x509 uses tsyringe, which throws on load without this polyfill.
-import "reflect-metadata";
-import { randomBytes, webcrypto } from "node:crypto";
+import { randomBytes } from "node:crypto";
 import type { KubernetesObject, V1OwnerReference, V1Pod, V1Secret } from "@kubernetes/client-node";
-import * as x509 from "@peculiar/x509";
 import { adminToken, parseSecretKeys, formatSecretFile } from "../../common/api/credentials.ts";
 import {
   ISSUER_FIELD,
@@ -15,8 +12,9 @@ import { isConflict, isNotFound } from "../kube/api-connection.ts";
 import { type KubeClient, RESOURCES } from "../kube/client.ts";
 import type { NodeCredentials } from "../kube/node-clients.ts";
 import { isPodReady, type ObservedState } from "../observe/state.ts";
-import { caSecretName, secretName } from "../resources/metadata.ts";
+import { caSecretName, certificateNames, secretName } from "../resources/metadata.ts";
 import { managedSecret, isSecretWronglyOwned } from "../resources/resources.ts";
+import { generateCa } from "./ca.ts";
 import { clusterKey, ReconcileError } from "./errors.ts";
 import { belongsToCluster, nameConflictError } from "./name-check.ts";
 
@@ -47,7 +45,7 @@ const CA: SecretKind<string> = {
   fields: [CA_FIELD, ISSUER_FIELD],
   generate: async (cluster) => {
     const { namespace, name } = cluster.metadata;
-    const { certificate, key } = await generateCa(`DynamoKV ${namespace}/${name}`);
+    const { certificate, key } = await generateCa(`DynamoKV ${namespace}/${name}`, certificateNames(cluster));
     return { [CA_FIELD]: certificate, [ISSUER_FIELD]: certificate + key };
   },
   parse: (getField) => {
@@ -280,39 +278,4 @@ function isBeingDeleted({ metadata }: KubernetesObject, cluster: DynamoCluster):
   const owners = metadata?.ownerReferences ?? [];
   const hasOtherOwner = owners.some(({ kind, uid }) => kind === KIND && uid !== cluster.metadata.uid);
   return hasOtherOwner || metadata?.deletionTimestamp !== undefined;
-}
-
-/** A CA that issues the certificates of one cluster's nodes. Both fields are PEM. */
-export interface CertificateAuthority {
-  readonly certificate: string;
-  readonly key: string;
-}
-
-const ALGORITHM = { name: "ECDSA", namedCurve: "P-256", hash: "SHA-256" };
-const DAY_MS = 24 * 60 * 60 * 1_000;
-/** The last time that X.509's UTCTime format can represent, so the CA never needs to be renewed. */
-const NOT_AFTER = new Date("2049-12-31T23:59:59Z");
-
-/** Generates a self-signed CA. `name` is its common name and is truncated to 64 characters. */
-export async function generateCa(name: string): Promise<CertificateAuthority> {
-  const keys = await webcrypto.subtle.generateKey(ALGORITHM, true, ["sign", "verify"]);
-  const certificate = await x509.X509CertificateGenerator.createSelfSigned({
-    name: [{ CN: [name.slice(0, 64)] }],
-    // Backdated to tolerate clock skew.
-    notBefore: new Date(Date.now() - 2 * DAY_MS),
-    notAfter: NOT_AFTER,
-    keys,
-    signingAlgorithm: ALGORITHM,
-    extensions: [
-      // Path length 0: the CA can issue node certificates but no intermediate CAs.
-      new x509.BasicConstraintsExtension(true, 0, true),
-      new x509.KeyUsagesExtension(x509.KeyUsageFlags.keyCertSign, true),
-      await x509.SubjectKeyIdentifierExtension.create(keys.publicKey),
-    ],
-  });
-  const key = await webcrypto.subtle.exportKey("pkcs8", keys.privateKey);
-  return {
-    certificate: `${certificate.toString("pem")}\n`,
-    key: `${x509.PemConverter.encode(key, "PRIVATE KEY")}\n`,
-  };
 }

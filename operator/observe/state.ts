@@ -42,6 +42,8 @@ export interface ObservedState {
   readonly users?: UsersState | undefined;
   /** A Secret that would be garbage collected with the cluster even though reclaimPolicy is Retain. */
   readonly ownedSecret?: { readonly name: string; readonly owners: readonly V1OwnerReference[] } | undefined;
+  /** The names in `tls.names` that the CA may not sign for. */
+  readonly forbiddenNames?: readonly string[] | undefined;
   /** PVCs whose volumes are pinned to hosts that no longer exist. */
   readonly lostClaims?: readonly string[] | undefined;
   /** Finished backups, newest first. Undefined if there is no backup CronJob. */

@@ -29,6 +29,18 @@ export function nodesServiceName(cluster: DynamoCluster): string {
   return `${cluster.metadata.name}-nodes`;
 }
 
+/**
+ * The names in the node certificates: all DNS names of the Services, and `tls.names`. The cluster domain is
+ * unknown, so the near-universal default is assumed.
+ */
+export function certificateNames(cluster: DynamoCluster): readonly string[] {
+  const { namespace } = cluster.metadata;
+  const services = [clientServiceName(cluster), `*.${nodesServiceName(cluster)}`];
+  const domains = ["", `.${namespace}`, `.${namespace}.svc`, `.${namespace}.svc.cluster.local`];
+  const serviceNames = services.flatMap((service) => domains.map((domain) => service + domain));
+  return [...serviceNames, ...(cluster.spec.tls.names ?? [])];
+}
+
 export function configMapName(cluster: DynamoCluster): string {
   return `${cluster.metadata.name}-nodes`;
 }

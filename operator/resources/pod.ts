@@ -43,8 +43,8 @@ import {
 import { nodeSettings } from "./config-map.ts";
 import {
   caSecretName,
+  certificateNames,
   clientHost,
-  clientServiceName,
   configMapName,
   computeDigest,
   nodesServiceName,
@@ -233,20 +233,13 @@ function redisEnv(cluster: DynamoCluster): V1EnvVar[] {
   ];
 }
 
-/**
- * Each node issues its own certificate for all DNS names of the Services. The cluster domain is unknown, so
- * the near-universal default is assumed.
- */
+/** Each node issues its own certificate. */
 function tlsEnv(cluster: DynamoCluster): V1EnvVar[] {
-  const { namespace } = cluster.metadata;
-  const { secretName: tlsSecret, names = [] } = cluster.spec.tls;
-  const services = [clientServiceName(cluster), `*.${nodesServiceName(cluster)}`];
-  const domains = ["", `.${namespace}`, `.${namespace}.svc`, `.${namespace}.svc.cluster.local`];
-  const serviceNames = services.flatMap((service) => domains.map((domain) => service + domain));
+  const { secretName: tlsSecret } = cluster.spec.tls;
   const file = (name: string): string => `${CONTAINER_SECRET_DIRECTORY}/${name}`;
   return [
     { name: ENV.tlsIssuerFile, value: file(ISSUER_FIELD) },
-    { name: ENV.tlsNames, value: [...serviceNames, ...names].join(",") },
+    { name: ENV.tlsNames, value: certificateNames(cluster).join(",") },
     ...(tlsSecret === undefined
       ? []
       : [

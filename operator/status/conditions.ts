@@ -34,6 +34,7 @@ export type ConditionType =
   | "Paused"
   | "Reconciled"
   | "Secured"
+  | "CertificatesReady"
   | "BackedUp"
   | "Restored";
 
@@ -60,6 +61,7 @@ export function evaluateConditions(summary: ClusterSummary): readonly ConditionR
     paused(summary),
     reconciled(summary),
     secured(summary),
+    certificatesReady(summary),
     ...(summary.observed.cluster.spec.backup === undefined ? [] : [backedUp(summary)]),
     ...(summary.observed.cluster.spec.restoreFrom === undefined ? [] : [restored(summary)]),
   ];
@@ -358,6 +360,14 @@ function usersNotSynced({ users }: ClusterSummary["observed"]): ConditionResult 
   return users?.kind === "pending"
     ? no("Secured", "UsersPending", "user changes are propagating to the nodes")
     : undefined;
+}
+
+/** Does not affect Ready, because the nodes keep serving with the certificates that they have. */
+function certificatesReady({ observed: { forbiddenNames = [] } }: ClusterSummary): ConditionResult {
+  if (forbiddenNames.length === 0)
+    return yes("CertificatesReady", "UpToDate", "the CA can sign for all names");
+  const message = `the CA's name constraints forbid ${forbiddenNames.join(", ")}, so the nodes omit these names. Replace the CA`;
+  return no("CertificatesReady", "NameNotPermitted", message);
 }
 
 /** Does not affect Ready, because a cluster serves without backups. */

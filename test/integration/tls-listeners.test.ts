@@ -6,7 +6,7 @@ import { expect } from "chai";
 import { adminTokenFrom } from "../../cli/secrets.ts";
 import { AdminClient } from "../../client/admin.ts";
 import { DynamoClient } from "../../client/client.ts";
-import { generateCa } from "../../operator/controller/secrets.ts";
+import { generateCa } from "../../operator/controller/ca.ts";
 import { certificate } from "../certificates.ts";
 import { SingleNode } from "./single-node.ts";
 
@@ -20,7 +20,7 @@ describe("cluster: TLS and plaintext listeners", () => {
   let ca: string;
 
   before(async () => {
-    const issuer = await generateCa("single");
+    const issuer = await generateCa("single", ["kv.test"]);
     ca = issuer.certificate;
     const file = path.join(node.directory, "issuer.pem");
     writeFileSync(file, issuer.certificate + issuer.key);

@@ -1,3 +1,4 @@
+import { X509Certificate } from "node:crypto";
 import { once } from "node:events";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import type { AddressInfo } from "node:net";
@@ -6,10 +7,14 @@ import { join } from "node:path";
 import { connect, createServer, type DetailedPeerCertificate } from "node:tls";
 import { expect } from "chai";
 import type { LogLine } from "../../../../common/log.ts";
-import { IssuedCertificate, watchIssuedCertificate } from "../../../../node/adapters/certificate-issuer.ts";
+import {
+  IssuedCertificate,
+  issueCertificate,
+  watchIssuedCertificate,
+} from "../../../../node/adapters/certificate-issuer.ts";
 import { ScopedTimers } from "../../../../node/adapters/runtime.ts";
 import { UnusableFile } from "../../../../node/adapters/watched-file.ts";
-import { type CertificateAuthority, generateCa } from "../../../../operator/controller/secrets.ts";
+import { type CertificateAuthority, generateCa } from "../../../../operator/controller/ca.ts";
 import { certificate } from "../../../certificates.ts";
 import { until } from "../../until.ts";
 
@@ -23,7 +28,7 @@ describe("IssuedCertificate", () => {
   const names = ["localhost", "127.0.0.1", "*.demo-nodes.shop.svc"];
 
   before(async () => {
-    testCa = await generateCa("demo in shop");
+    testCa = await generateCa("demo in shop", [...names, "shop", "2001:db8::1"]);
   });
   beforeEach(() => {
     directory = mkdtempSync(join(tmpdir(), "dynamokv-authority-"));
@@ -39,7 +44,7 @@ describe("IssuedCertificate", () => {
 
   /** Returns the certificate seen by a client that trusts only the test CA and requests `servername`. */
   async function fetchCertificate(
-    issued: IssuedCertificate,
+    issued: Pick<IssuedCertificate, "context">,
     servername: string,
   ): Promise<DetailedPeerCertificate> {
     const server = createServer({ SNICallback: (_, done) => done(null, issued.context) });
@@ -71,6 +76,29 @@ describe("IssuedCertificate", () => {
     expect(issued.hasName("kv.example")).to.equal(false);
   });
 
+  const foreignNames = ["login.example.com", "login.shop", "other.shop.svc", "192.0.2.1", "2001:db8::2"];
+
+  it("cannot be forged for other hosts with the key of a generated CA", async () => {
+    // An attacker ignores the constraints. So does a node whose copy of the CA has another OID in their place.
+    const der = new X509Certificate(testCa.certificate).raw.toString("hex");
+    const unconstrained = new X509Certificate(
+      Buffer.from(der.replace("0603551d1e0101ff", "0603551d7f010100"), "hex"),
+    ).toString();
+    const verify = async (name: string): Promise<string> => {
+      const pem = Buffer.from(unconstrained + testCa.key);
+      const forged = await issueCertificate(pem, ["localhost", name], Date.now());
+      return fetchCertificate(forged, "localhost").then(() => "accepted", String);
+    };
+    for (const name of ["shop", "2001:db8::1"]) expect(await verify(name), name).to.equal("accepted");
+    for (const name of foreignNames) expect(await verify(name), name).to.contain("subtree violation");
+  });
+
+  it("omits the names that its CA forbids, and stays valid for the others", async () => {
+    const issued = await IssuedCertificate.open({ issuerFile, names: ["shop", "::1", ...foreignNames] });
+    expect(issued.omittedNames).to.deep.equal(foreignNames);
+    await fetchCertificate(issued, "shop");
+  });
+
   it("is reissued halfway through its lifetime and not earlier", async () => {
     const issued = await IssuedCertificate.open({ issuerFile, names });
     const before = issued.context;
@@ -89,7 +117,7 @@ describe("IssuedCertificate", () => {
     writeFileSync(issuerFile, testCa.certificate);
     await until("the error is logged", () => lines.some(({ event }) => event === "certificate_rejected"));
     expect(issued.context).to.equal(before);
-    writeIssuer(await generateCa("another"));
+    writeIssuer(await generateCa("another", names));
     await until("another certificate is served", () => issued.context !== before);
     expect(await fetchCertificate(issued, "localhost").catch(String)).to.match(/self.signed certificate/);
   });
@@ -99,7 +127,7 @@ describe("IssuedCertificate", () => {
       const error = await IssuedCertificate.open({ issuerFile, names }).catch((reason: unknown) => reason);
       return error instanceof UnusableFile ? error.message : "accepted";
     };
-    writeIssuer({ ...testCa, key: (await generateCa("another")).key });
+    writeIssuer({ ...testCa, key: (await generateCa("another", names)).key });
     expect(await openError()).to.match(/issuer\.pem must contain .*: the key does not match the certificate/);
     const { cert, key } = certificate("first");
     writeIssuer({ certificate: cert.toString(), key: key.toString() });

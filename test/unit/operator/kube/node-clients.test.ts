@@ -4,7 +4,7 @@ import type { AddressInfo } from "node:net";
 import type { V1Pod } from "@kubernetes/client-node";
 import { expect } from "chai";
 import { issueCertificate } from "../../../../node/adapters/certificate-issuer.ts";
-import { generateCa } from "../../../../operator/controller/secrets.ts";
+import { generateCa } from "../../../../operator/controller/ca.ts";
 import { type NodeCredentials, NodeClients } from "../../../../operator/kube/node-clients.ts";
 
 const RESPONSE_DELAY_MS = 150;
@@ -18,9 +18,9 @@ describe("operator: NodeClients", () => {
   let credentials: NodeCredentials;
 
   before(async () => {
-    const { certificate, key } = await generateCa("shop");
-    credentials = { token: "secret", ca: certificate };
     const names = ["*.a-nodes.shop.svc", "*.b-nodes.shop.svc"];
+    const { certificate, key } = await generateCa("shop", names);
+    credentials = { token: "secret", ca: certificate };
     const { context } = await issueCertificate(Buffer.from(certificate + key), names, Date.now());
     for (const address of [A, B]) {
       const server = createServer({ SNICallback: (_, done) => done(null, context) }, (request, response) => {
@@ -68,7 +68,7 @@ describe("operator: NodeClients", () => {
   });
 
   it("sends the token only to a node whose certificate matches the cluster's CA and the pod's name", async () => {
-    const otherCredentials = { token: "secret", ca: (await generateCa("another")).certificate };
+    const otherCredentials = { token: "secret", ca: (await generateCa("another", [])).certificate };
     const [untrusted] = await clients.fetchReports("shop/a", [pod("a-0", A)], otherCredentials);
     expect(untrusted).to.have.property("reason").that.contains("self-signed certificate");
     const [misnamed] = await clients.fetchReports("shop/a", [pod("c-0", A)], credentials);
