@@ -102,7 +102,7 @@ function withNames(name: string, value: unknown, nodeNames: NodeNames): unknown 
 }
 
 /**
- * Replaces node IDs with names in the `peer` label. Events are counted by ID, which is cheaper and stays
+ * Replaces node IDs with names in the `peer` and `owner` labels. Events are counted by ID, which is cheaper and stays
  * correct if a name changes. dynamokv_peer_info maps names to IDs.
  */
 export function withPeerNames(
@@ -114,9 +114,9 @@ export function withPeerNames(
     const nodeNames = names();
     return {
       contentType,
-      text: text.replace(PEER_LABEL, (_label, id: string) => `peer="${nodeNames.of(id)}"`),
+      text: text.replace(NODE_ID_IN_LABEL, (id) => nodeNames.of(id)),
     };
   };
 }
 
-const PEER_LABEL = /(?<=[{,])peer="([0-9a-f-]{36})"/g;
+const NODE_ID_IN_LABEL = /(?<=[{,](?:peer|owner)=")[0-9a-f-]{36}(?=")/g;

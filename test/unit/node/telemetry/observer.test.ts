@@ -186,7 +186,7 @@ describe("the node log", () => {
 describe("the peer label of metrics", () => {
   it("shows the node name, while the id label keeps the ID", async () => {
     const id = nodeId(2);
-    const text = `a{peer="${id}",id="${id}"} 1\nb{code="x",peer="${id}"} 2\nc{peer="other"} 3\n`;
+    const text = `a{peer="${id}",id="${id}"} 1\nb{code="x",owner="${id}"} 2\nc{peer="other"} 3\n`;
     const names = new NodeNames([{ id, name: "node-2" }]);
     const metrics = withPeerNames(
       () => Promise.resolve({ contentType: "text/plain", text }),
@@ -194,7 +194,7 @@ describe("the peer label of metrics", () => {
     );
     expect(await metrics()).to.deep.equal({
       contentType: "text/plain",
-      text: `a{peer="node-2",id="${id}"} 1\nb{code="x",peer="node-2"} 2\nc{peer="other"} 3\n`,
+      text: `a{peer="node-2",id="${id}"} 1\nb{code="x",owner="node-2"} 2\nc{peer="other"} 3\n`,
     });
   });
 });
