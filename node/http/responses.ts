@@ -56,9 +56,13 @@ export function sendReadResult(ctx: RequestContext, result: ReadResult): void {
   // Proxies may strip the tag's "W/" prefix.
   if (ifNoneMatch?.includes(etag.slice(2)) === true) {
     ctx.end(304, headers);
-  } else if (withText || siblings.length > 1) {
-    const body = { siblings, context, ownersResponded, ownersTotal, withText };
-    sendSiblings(ctx, withText ? 200 : 300, headers, body);
+  } else if (withText) {
+    sendSiblings(ctx, 200, headers, { siblings, context, ownersResponded, ownersTotal, withText });
+  } else if (siblings.length > 1) {
+    // A person with curl is likely to read this response, so short values are also included as text.
+    const isShort = siblings.every(({ value }) => value.length <= MAX_READABLE_VALUE_BYTES);
+    const body = { siblings, context, ownersResponded, ownersTotal, withText: isShort };
+    sendSiblings(ctx, 300, headers, { ...body, message: SIBLINGS_MESSAGE });
   } else if (first === undefined) {
     ctx.endWithError({
       status: 404,
@@ -70,6 +74,11 @@ export function sendReadResult(ctx: RequestContext, result: ReadResult): void {
     sendValue(ctx, headers, first);
   }
 }
+
+const MAX_READABLE_VALUE_BYTES = 1_024;
+const SIBLINGS_MESSAGE =
+  "This key has several values (siblings), because it was written concurrently or without a context. " +
+  `Choose or merge them, then PUT the result with the context below in the ${CONTEXT_HEADER} header.`;
 
 /**
  * An entity tag that changes exactly when the visible versions change. In the common case of a single version
@@ -160,6 +169,8 @@ export interface SiblingsBody {
   readonly ownersTotal: number;
   /** Whether values that are valid UTF-8 are also included as text. */
   readonly withText: boolean;
+  /** An explanation for people, in ASCII. */
+  readonly message?: string;
 }
 
 /** Long values are escaped in chunks, because a control character expands to six bytes in JSON. */
@@ -173,7 +184,7 @@ export function* serializeSiblings(
   encodeValue: (value: Uint8Array) => string = base64,
 ): Generator<string, void, void> {
   const { siblings, withText, context, ownersResponded: responded, ownersTotal: total } = body;
-  let text = '{"dynamokv":"siblings","siblings":[';
+  let text = `${JSON.stringify({ dynamokv: "siblings", message: body.message }).slice(0, -1)},"siblings":[`;
   let prefix = "";
   for (const { value, contentType, modifiedMs, lifetime } of siblings) {
     text += `${prefix}{"value":"${encodeValue(value)}",`;

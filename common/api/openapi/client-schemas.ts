@@ -21,7 +21,8 @@ const Sibling = Type.Object(
     ),
     text: Type.Optional(
       Type.String({
-        description: "The value as text, if it is valid UTF-8 and the client requested the siblings format.",
+        description:
+          "The value as text, if it is valid UTF-8. A response with status 300 includes it only if no value exceeds 1 KiB.",
       }),
     ),
     contentType: Type.String(),
@@ -34,6 +35,11 @@ const Sibling = Type.Object(
 export const Siblings = Type.Object(
   {
     dynamokv: Type.Literal("siblings"),
+    message: Type.Optional(
+      Type.String({
+        description: "Only with status 300: why the key has siblings, and how to resolve them.",
+      }),
+    ),
     siblings: Type.Array(Sibling, { description: "Empty if the key does not exist." }),
     context: Type.String({ description: "Send this context with a write that is based on this response." }),
     owners: Type.Object(

@@ -131,11 +131,13 @@ describe("client port", () => {
     expect([both.status, both.headers.get("content-type")]).to.deep.equal([300, SIBLINGS_TYPE]);
     const modified = "2023-11-14T22:13:20.123Z";
     const sharedContext = both.headers.get("x-dynamo-context");
-    expect(JSON.parse(both.body.toString())).to.deep.equal({
+    const { message, ...body } = JSON.parse(both.body.toString()) as { message: string };
+    expect(message).to.match(/siblings.*PUT.*X-Dynamo-Context/);
+    expect(body).to.deep.equal({
       dynamokv: "siblings",
       siblings: [
-        { value: Buffer.from("one").toString("base64"), contentType: "text/a", modified },
-        { value: Buffer.from("two").toString("base64"), contentType: "text/b", modified },
+        { value: Buffer.from("one").toString("base64"), text: "one", contentType: "text/a", modified },
+        { value: Buffer.from("two").toString("base64"), text: "two", contentType: "text/b", modified },
       ],
       context: sharedContext,
       owners: { responded: 2, total: 3 },
