@@ -27,18 +27,18 @@ export interface GlobalOptions {
   readonly user: string | undefined;
   readonly timeoutMs: number;
   readonly output: "text" | "json";
-  readonly verbose: boolean;
+  readonly verbose?: boolean;
 }
 
 export function addGlobalOptions(program: Command): Command {
   return program
     .addOption(
-      new Option("--endpoint <url,...>", "client ports of the nodes (default: the local cluster)")
+      new Option("--endpoint <url,...>", "client URLs of the nodes; defaults to the local cluster")
         .env(CLI_ENV.endpoints)
         .argParser(collectList),
     )
     .addOption(
-      new Option("--admin <url,...>", "admin ports of the nodes (default: the local cluster)")
+      new Option("--admin <url,...>", "admin URLs of the nodes; defaults to the local cluster")
         .env(CLI_ENV.adminEndpoints)
         .argParser(collectList),
     )
@@ -58,8 +58,8 @@ export function addGlobalOptions(program: Command): Command {
     .addOption(
       new Option(
         "--user <name>",
-        `user for reads and writes, with the password in ${CLI_ENV.password} (default: "cluster", ` +
-          "using the secret)",
+        `user for reads and writes, with the password in ${CLI_ENV.password}; without it, the cluster ` +
+          "secret is used",
       ).env(CLI_ENV.user),
     )
     .addOption(
@@ -69,7 +69,7 @@ export function addGlobalOptions(program: Command): Command {
         .argParser((text) => parseCount(text, { min: 1, max: 600_000 })),
     )
     .addOption(new Option("-o, --output <format>", "output format").choices(["text", "json"]).default("text"))
-    .option("--verbose", "include node IDs and addresses in tables", false);
+    .option("--verbose", "show more detail, such as node IDs and addresses");
 }
 
 export function globalOptions(command: Command): GlobalOptions {
@@ -145,9 +145,11 @@ export function parseCount(text: string, { min, max }: { min: number; max: numbe
   throw new InvalidArgumentError(`Expected an integer from ${min} to ${max}.`);
 }
 
-function collectList(text: string, previous: readonly string[] | undefined): readonly string[] {
+/** Parses a comma-separated list, and appends it to the items from earlier uses of the same option. */
+export function collectList(text: string, previous: readonly string[] | undefined): readonly string[] {
   const items = text.split(",").map((item) => item.trim());
-  if (items.includes("")) throw new InvalidArgumentError("Expected a comma-separated list of addresses.");
+  if (items.includes(""))
+    throw new InvalidArgumentError("Expected a comma-separated list without empty items.");
   return [...(previous ?? []), ...items];
 }
 

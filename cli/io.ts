@@ -143,7 +143,7 @@ export const exitCodesHelp = `Exit codes:
   0  success
   1  failed (import and restore may have written some of the keys)
   2  invalid usage
-  3  key not found
-  4  the key has several concurrent values (get with text output)
+  3  key not found (get, delete, renew)
+  4  the key has siblings (get with text output), or still has a value (delete --context)
   5  a write failed but may have been applied; read the key before retrying
   6  some keys cannot be read or written (status, doctor)`;

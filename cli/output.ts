@@ -21,6 +21,11 @@ export function formatTable(header: readonly string[], rows: readonly (readonly 
     .join("");
 }
 
+/** Formats an API value as kubectl shows a status: `in_sync` becomes `InSync`, and an empty one `Unknown`. */
+export function formatWord(value: string): string {
+  return (value || "unknown").replaceAll(/(?:^|_)(.)/g, (_, letter: string) => letter.toUpperCase());
+}
+
 export interface NodeRow {
   /** The display name (see common/format.ts). */
   readonly name: string;
@@ -35,7 +40,7 @@ export interface NodeRow {
 export function nodeTable(
   columns: readonly string[],
   rows: readonly NodeRow[],
-  { verbose }: { readonly verbose: boolean },
+  { verbose }: { readonly verbose?: boolean },
 ): string {
   const details = ({ node }: NodeRow): string[] => [node?.address || "unknown", node?.id ?? "unknown"];
   return formatTable(
@@ -61,7 +66,7 @@ export async function knownNodes(admins: readonly AdminClient[]): Promise<readon
 export function formatRingPlan(
   plan: RingPlan,
   names: NodeNames,
-  options: { readonly verbose: boolean },
+  options: { readonly verbose?: boolean },
 ): string {
   const rows = sortByName(plan.nodes, ({ id }) => names.of(id)).map((node) => ({
     name: names.of(node.id),
@@ -75,24 +80,24 @@ export function formatRingPlan(
     ],
   }));
   const columns = ["ZONE", "ACTION", "PRIMARY PARTITIONS", "REPLICAS", "INCOMING"];
-  return `${planTitle(plan)}\n${nodeTable(columns, rows, options)}${formatTransfers(plan)}\n`;
+  return `${planTitle(plan)}\n\n${nodeTable(columns, rows, options)}\n${formatTransfers(plan)}\n`;
 }
 
 function planTitle({ type, joining, leaving, epoch }: RingPlan): string {
   const count = (nodes: readonly string[]): string => `${nodes.length} node${nodes.length === 1 ? "" : "s"}`;
   switch (type) {
     case "join":
-      return `Join of ${count(joining)}, planned at epoch ${epoch}:`;
+      return `Plan: add ${count(joining)} to the ring (epoch ${epoch})`;
     case "leave":
-      return `Leave of ${count(leaving)}, planned at epoch ${epoch}:`;
+      return `Plan: remove ${count(leaving)} from the ring (epoch ${epoch})`;
     case "replace":
-      return `Replacement of ${count(leaving)}, planned at epoch ${epoch}:`;
+      return `Plan: replace ${count(leaving)} (epoch ${epoch})`;
   }
 }
 
 function nodeAction({ joining, leaving }: RingPlan, { id }: RingPlanNode): string {
-  if (joining.includes(id)) return "joins";
-  return leaving.includes(id) ? "leaves" : "stays";
+  if (joining.includes(id)) return "Join";
+  return leaving.includes(id) ? "Leave" : "-";
 }
 
 function formatBeforeAfter({ before, after }: { before: number; after: number }): string {

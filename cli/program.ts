@@ -1,7 +1,15 @@
 import { readFileSync } from "node:fs";
-import { Command, CommanderError } from "commander";
+import { Command, CommanderError, Help } from "commander";
 import { addGlobalOptions } from "./global-options.ts";
-import { type CliIo, EXIT, type ExitCode, exitCodesHelp, reportError, withSafeTerminal } from "./io.ts";
+import {
+  type CliIo,
+  EXIT,
+  type ExitCode,
+  exitCodesHelp,
+  reportError,
+  UsageError,
+  withSafeTerminal,
+} from "./io.ts";
 
 /** Runs the CLI with the given arguments and returns the exit code. Never throws or exits the process. */
 export async function runCli(args: readonly string[], rawIo: CliIo): Promise<ExitCode> {
@@ -9,7 +17,9 @@ export async function runCli(args: readonly string[], rawIo: CliIo): Promise<Exi
   let code: ExitCode = EXIT.ok;
   const program = createProgram(io);
   try {
+    checkEncoding(args);
     await addCommands(program, args, io, (chosen) => (code = chosen));
+    rejectRepeatedOptions(program);
     await program.parseAsync(args, { from: "user" });
     return code;
   } catch (error) {
@@ -21,14 +31,52 @@ export async function runCli(args: readonly string[], rawIo: CliIo): Promise<Exi
 
 function createProgram(io: CliIo): Command {
   const program = new Command("dynamokv")
-    .description("Command-line interface for DynamoKV, an always-writable key-value store.")
+    .description("Command-line interface for DynamoKV, a distributed key-value store.")
     .version(readVersion(), "--version", "print the version")
     .exitOverride()
     .configureOutput({ writeOut: io.out, writeErr: io.err })
     .showHelpAfterError("(see --help)")
     .addHelpText("after", `\n${exitCodesHelp}\n\n${examples}`);
   addGlobalOptions(program);
-  return program.configureHelp({ showGlobalOptions: true });
+  return program.configureHelp({
+    showGlobalOptions: true,
+    subcommandTerm: (command) => command.name(),
+    formatHelp: formatCommandsFirst,
+  });
+}
+
+/** Moves the options below the commands, because the global options alone fill a screen. */
+function formatCommandsFirst(command: Command, help: Help): string {
+  const sections = Help.prototype.formatHelp.call(help, command, help).trimEnd().split("\n\n");
+  const rank = (section: string): number => Number(/^(?:Global )?Options:/.test(section));
+  return `${sections.toSorted((a, b) => rank(a) - rank(b)).join("\n\n")}\n`;
+}
+
+/** Node.js replaces invalid UTF-8 in an argument with U+FFFD, which would alter a key or a value. */
+function checkEncoding(args: readonly string[]): void {
+  const index = args.findIndex((arg) => arg.includes("\uFFFD"));
+  if (index !== -1)
+    throw new UsageError(
+      `argument ${index + 1} is not valid UTF-8; pass a binary value with --file or on stdin, and use the ` +
+        "HTTP API for a binary key",
+    );
+}
+
+/**
+ * Commander keeps only the last value of a repeated option, so this makes conflicting values a usage error.
+ * Lists, whose placeholders contain "...", accumulate instead.
+ */
+function rejectRepeatedOptions(command: Command): void {
+  for (const option of command.options) {
+    if (!option.required || option.flags.includes("...")) continue;
+    let first: string | undefined;
+    command.on(`option:${option.name()}`, (value: string) => {
+      first ??= value;
+      if (value !== first)
+        throw new UsageError(`${option.long} takes one value, but was given both "${first}" and "${value}"`);
+    });
+  }
+  command.commands.forEach(rejectRepeatedOptions);
 }
 
 /**
@@ -70,14 +118,14 @@ type Loader = () => Promise<(program: Command, ...rest: CommandArgs) => void>;
 
 /** In the order that the help lists them. */
 const COMMANDS = {
-  "Single keys:": {
+  "Key commands:": {
     put: async () => (await import("./commands/put.ts")).addPutCommand,
     get: async () => (await import("./commands/get.ts")).addGetCommand,
     delete: async () => (await import("./commands/delete.ts")).addDeleteCommand,
     renew: async () => (await import("./commands/renew.ts")).addRenewCommand,
     locate: async () => (await import("./commands/locate.ts")).addLocateCommand,
   },
-  "Bulk operations:": {
+  "Bulk commands:": {
     list: async () => (await import("./commands/list.ts")).addListCommand,
     count: async () => (await import("./commands/count.ts")).addCountCommand,
     buckets: async () => (await import("./commands/count.ts")).addBucketsCommand,
@@ -123,7 +171,7 @@ function readVersion(): string {
 
 const examples = `Examples:
   dynamokv local up --nodes 3
-  dynamokv put carts alice '["book"]'
+  dynamokv put carts alice '["book"]' --resolve
   dynamokv get carts alice
   dynamokv get carts alice --output json --endpoint http://10.0.0.7:8080
   dynamokv list carts

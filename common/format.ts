@@ -1,6 +1,13 @@
 import type { AdminMember } from "./api/admin.ts";
+import type { HealthStatus } from "./api/cluster.ts";
 
 /** Human-readable formatting of sizes, durations and node names. */
+
+export const HEALTH_LABELS: Readonly<Record<HealthStatus, string>> = {
+  ok: "Healthy",
+  degraded: "Degraded",
+  down: "Outage",
+};
 
 const UNITS = ["KiB", "MiB", "GiB", "TiB"] as const;
 

@@ -10,6 +10,7 @@ import { type CliIo, EXIT, type ExitCode, UsageError } from "../io.ts";
 export function addAcceptStaleDataCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
   program
     .command("accept-stale-data")
+    .summary("accept stale data after restoring all nodes from snapshots")
     .description("accept the stale data on the --admin nodes, after restoring all nodes from snapshots")
     .option("-y, --yes", "apply the change; without this, only list the affected nodes")
     .addHelpText(

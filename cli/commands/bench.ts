@@ -21,11 +21,7 @@ export function addBenchCommand(program: Command, io: CliIo, exit: (code: ExitCo
     .addOption(
       new Option("--value-bytes <n>", "size of each value").default(1_024).argParser(count(0, 1_048_576)),
     )
-    .option(
-      "-y, --yes",
-      "skip the confirmation prompt; required for a remote cluster without a terminal",
-      false,
-    )
+    .option("-y, --yes", "skip the confirmation prompt; required for a remote cluster without a terminal")
     .addHelpText(
       "after",
       `
@@ -103,7 +99,7 @@ function formatResult({ gets, puts, errors, seconds, generatorCores }: LoadResul
     time(calls.quantile(0.5)),
     time(calls.quantile(0.99)),
   ];
-  const table = formatTable(["", "PER SECOND", "P50", "P99"], [row("gets", gets), row("puts", puts)]);
+  const table = formatTable(["OPERATION", "OPS/S", "P50", "P99"], [row("get", gets), row("put", puts)]);
   const errorSummary = [...errors].map(([code, calls]) => `${calls} ${code}`).join(", ");
   const bottleneckNote =
     generatorCores > MAX_GENERATOR_CORES

@@ -25,7 +25,11 @@ export function addBucketCommand(program: Command, io: CliIo, exit: (code: ExitC
     .command("set")
     .description("change a bucket's settings; omitted settings are unchanged")
     .argument("<bucket>")
-    .addOption(new Option("--ttl <duration>", "default TTL for values, or never").argParser(parseTtl))
+    .addOption(
+      new Option("--ttl <duration>", "default TTL, such as 30m; never also removes --max-age").argParser(
+        parseTtl,
+      ),
+    )
     .addOption(
       new Option("--max-age <duration>", "limit on how long renewals can keep a value alive").argParser(
         parseSeconds,
@@ -41,6 +45,9 @@ export function addBucketCommand(program: Command, io: CliIo, exit: (code: ExitC
     .action(async (name: string, flags: SetOptions, command: Command) => {
       if (Object.keys(flags).length === 0)
         throw new UsageError("nothing to set; pass at least one setting, such as --ttl");
+      // Permissions accept such a pattern, but here it would configure a bucket that nobody uses.
+      if (name.endsWith("*"))
+        throw new UsageError("settings apply to one bucket; patterns are not supported");
       const options = globalOptions(command);
       const admins = await openAdmins(options, await readAdminToken(options));
       await runAndClose(admins, async () =>
@@ -55,9 +62,12 @@ export function addBucketCommand(program: Command, io: CliIo, exit: (code: ExitC
     .action(async (name: string, _: unknown, command: Command) => {
       const options = globalOptions(command);
       const admins = await openAdmins(options, await readAdminToken(options));
-      await runAndClose(admins, async () =>
-        show(await updateBuckets(admins, (buckets) => buckets.filter((each) => each.name !== name)), options),
-      );
+      await runAndClose(admins, async () => {
+        // Checked outside the update, which may be retried after it has taken effect.
+        if (!(await latestRing(admins)).ring.buckets.some((each) => each.name === name))
+          throw new UsageError(`bucket ${name} has no settings; see \`dynamokv bucket list\``);
+        show(await updateBuckets(admins, (buckets) => buckets.filter((each) => each.name !== name)), options);
+      });
     });
 }
 
@@ -78,6 +88,10 @@ function withSettings(
   const { ttlSeconds = 0, maxAgeSeconds, conflicts = "siblings" } = buckets[index] ?? { name };
   const { ttl, maxAge } = flags;
   const expiry = { ttl: ttl ?? ttlSeconds, maxAge: ttl === 0 ? maxAge : (maxAge ?? maxAgeSeconds) };
+  if (expiry.maxAge !== undefined && (expiry.ttl === 0 || expiry.ttl > expiry.maxAge))
+    throw new UsageError(
+      `a maximum age of ${formatExactDuration(expiry.maxAge)} requires a --ttl that is no longer`,
+    );
   const updated: BucketSettings = {
     name,
     ...(expiry.ttl === 0 ? {} : { ttlSeconds: expiry.ttl }),

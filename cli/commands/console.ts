@@ -10,7 +10,7 @@ export function addConsoleCommand(program: Command, io: CliIo, exit: (code: Exit
   program
     .command("console")
     .description("print a login URL for the web console")
-    .option("--read-only", "grant read-only access", false)
+    .option("--read-only", "grant read-only access")
     .addHelpText(
       "after",
       `\nThe URL is valid for ${CONSOLE_TOKEN_TTL_SECONDS / 3_600} hours. Unless it is --read-only, anyone who has it can change all values, and add and remove nodes.\n` +
@@ -20,7 +20,7 @@ export function addConsoleCommand(program: Command, io: CliIo, exit: (code: Exit
       const options = globalOptions(command);
       const token = await consoleTokenFrom(
         options.secretFile,
-        command.opts<{ readOnly: boolean }>().readOnly ? "viewer" : "editor",
+        command.opts<{ readOnly?: boolean }>().readOnly ? "viewer" : "editor",
       );
       const admins = await openAdmins(options);
       try {
@@ -28,12 +28,16 @@ export function addConsoleCommand(program: Command, io: CliIo, exit: (code: Exit
           await admin.readiness();
           return admin.endpoint;
         });
-        // Browsers never send the URL fragment, so the token does not end up in any log.
-        const url = `${endpoint}/console/#token=${token}`;
+        const url = consoleUrl(endpoint, token);
         io.out(options.output === "json" ? `${JSON.stringify({ url })}\n` : `${url}\n`);
         exit(EXIT.ok);
       } finally {
         for (const admin of admins) admin.close();
       }
     });
+}
+
+/** Browsers never send the URL fragment, so the token does not end up in the log of a node or a proxy. */
+export function consoleUrl(adminEndpoint: string, token: string): string {
+  return `${adminEndpoint}/console/#token=${token}`;
 }

@@ -39,7 +39,7 @@ Examples:
 export function addBucketsCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
   program
     .command("buckets")
-    .description("list the non-empty buckets and their key counts")
+    .description("list the buckets that contain keys")
     .addHelpText(
       "after",
       `${SCAN_COST_HELP}

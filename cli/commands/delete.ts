@@ -1,6 +1,7 @@
 import { type Command, Option } from "commander";
+import { DynamoError } from "../../client/errors.ts";
 import { globalOptions, openClient } from "../global-options.ts";
-import { type CliIo, EXIT, type ExitCode } from "../io.ts";
+import { type CliIo, EXIT, type ExitCode, UsageError } from "../io.ts";
 import { parseQuorum } from "./get.ts";
 import { formatWriteResult } from "./put.ts";
 
@@ -22,29 +23,40 @@ export function addDeleteCommand(program: Command, io: CliIo, exit: (code: ExitC
       "--context <context>",
       "delete only the values read with this context (default: the current values)",
     )
-    .addOption(new Option("--w <n>", "number of durable acknowledgments to wait for").argParser(parseQuorum))
+    .addOption(new Option("--w <n>", "write quorum: replicas that must acknowledge").argParser(parseQuorum))
     .addOption(
-      new Option("--pw <n>", "how many of those must come from owners of the key").argParser(parseQuorum),
+      new Option("--pw <n>", "how many of those must be owners, not fallback nodes").argParser(parseQuorum),
     )
     .addHelpText(
       "after",
       `
-Deleting a missing key is not an error.
+Exits with 3 if the key has no value, and with 4 if a value remains that --context does not cover.
 
 Example:
   dynamokv delete carts alice`,
     )
     .action(async (bucket: string, key: string, _: unknown, command: Command) => {
       const options = { ...globalOptions(command), ...command.opts<DeleteOptions>() };
+      const { context, w, pw } = options;
+      // Probably an unset shell variable. Treating it as no context would delete values that were never read.
+      if (context === "")
+        throw new UsageError("--context is empty; omit it to delete the current values, whatever they are");
       const client = openClient(options);
+      // A delete succeeds whether or not it removes anything, so only a read can tell. The read must not
+      // need more replicas than the delete does.
+      const hasValue = async (): Promise<boolean> =>
+        (await client.get(bucket, key, w === undefined ? {} : { r: w })).exists;
       try {
+        const hadValue = await hasValue();
         const result = await client.delete(
-          { bucket, key, context: options.context ?? "" },
-          {
-            ...(options.w === undefined ? {} : { w: options.w }),
-            ...(options.pw === undefined ? {} : { pw: options.pw }),
-          },
+          { bucket, key, context: context ?? "" },
+          { ...(w === undefined ? {} : { w }), ...(pw === undefined ? {} : { pw }) },
         );
+        if (!hadValue) throw new DynamoError("no such key", { code: "key_not_found" });
+        if (context !== undefined && (await hasValue())) {
+          io.err("dynamokv: the key still has a value that this context does not cover; read it again\n");
+          return exit(EXIT.severalValues);
+        }
         io.out(formatWriteResult("deleted", result.context, options.output));
         exit(EXIT.ok);
       } finally {

@@ -21,9 +21,8 @@ export function addDevCommand(program: Command, io: CliIo, exit: (code: ExitCode
     // Waiting for a signal does not keep the process alive.
     const keepAlive = setInterval(() => undefined, 60_000);
     try {
-      io.out(
-        formatWelcome(await localUp({ directory, nodes: undefined, portOffset, progress })) + NEXT_STEPS,
-      );
+      const nodes = await localUp({ directory, nodes: undefined, portOffset, progress });
+      io.out((await formatWelcome(nodes, directory)) + NEXT_STEPS);
       await shutdownSignal;
     } finally {
       clearInterval(keepAlive);

@@ -4,10 +4,10 @@ import { DynamoError } from "../../client/errors.ts";
 import type { AdminStatus } from "../../common/api/admin.ts";
 import type { AdminCluster, ClusterNode, HealthIssue } from "../../common/api/cluster.ts";
 import { isDown, withSeverity } from "../../common/api/health.ts";
-import { NodeNames, formatDuration, sortByName } from "../../common/format.ts";
+import { NodeNames, formatDuration, HEALTH_LABELS, sortByName } from "../../common/format.ts";
 import { globalOptions, openAdmins } from "../global-options.ts";
 import type { CliIo, ExitCode } from "../io.ts";
-import { formatTable } from "../output.ts";
+import { formatTable, formatWord } from "../output.ts";
 import { fetchClusterView, EXIT_BY_HEALTH, fetchAllViews } from "./status.ts";
 
 /**
@@ -17,7 +17,8 @@ import { fetchClusterView, EXIT_BY_HEALTH, fetchAllViews } from "./status.ts";
 export function addDoctorCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
   program
     .command("doctor")
-    .description("diagnose cluster problems and suggest fixes; same exit codes as status")
+    .description("diagnose cluster problems and suggest fixes")
+    .addHelpText("after", "\nThe exit codes are those of `dynamokv status`.")
     .action(async (_: unknown, command: Command) => {
       const options = globalOptions(command);
       const admins = await openAdmins(options);
@@ -99,7 +100,7 @@ function formatReport(
   const issueLines = issues.map(({ code, message, action }) =>
     action === "" ? `- ${code}: ${message}\n` : `- ${code}: ${message}\n  Action: ${action}\n`,
   );
-  const sections = [`${health.summary}\n`];
+  const sections = [`${HEALTH_LABELS[health.status]}: ${health.summary}\n`];
   if (issueLines.length > 0)
     sections.push(`${issueLines.join("")}Details: docs/how-to/troubleshooting.md#${issues[0]!.code}\n`);
   if (new Set(statuses.map(({ secret }) => JSON.stringify(secret))).size > 1)
@@ -114,7 +115,7 @@ function formatReport(
   if (hints.length > 0) sections.push(`Pending hints:\n${formatTable(["HELD BY", "OWNER", "HINTS"], hints)}`);
   const repairs = statuses.flatMap((status) => repairRows(status, names));
   const visibleRows =
-    repairs.length <= MAX_REPAIR_ROWS ? repairs : repairs.filter((row) => row[3] !== "in_sync");
+    repairs.length <= MAX_REPAIR_ROWS ? repairs : repairs.filter((row) => row[3] !== "InSync");
   if (repairs.length > 0) {
     const omitted = repairs.length - visibleRows.length;
     const title =
@@ -138,7 +139,7 @@ function secretTable(statuses: readonly AdminStatus[], names: NodeNames): string
 }
 
 /** An exchange that found differences appears only in the row of the node that started it. */
-const ANTI_ENTROPY_TITLE = "Anti-entropy: the last exchange that each node started, or that found it in sync";
+const ANTI_ENTROPY_TITLE = "Last anti-entropy exchange with each peer";
 /** About one screen. Above this, pairs that are in sync are omitted. */
 const MAX_REPAIR_ROWS = 30;
 
@@ -157,7 +158,7 @@ function repairRows({ node, antiEntropy }: AdminStatus, names: NodeNames): strin
     names.of(node.id),
     names.of(peer),
     formatDuration(last.ageMs),
-    last.status === "failed" ? "FAILED" : last.status,
+    formatWord(last.status),
     String(last.recordsMoved),
     last.lastSyncAgeMs === null ? "not since start" : `${formatDuration(last.lastSyncAgeMs)} ago`,
     last.reason || "-",

@@ -1,6 +1,7 @@
 import { type Command, Option } from "commander";
 import type { DynamoClient } from "../../client/client.ts";
 import type { Entry, Sibling } from "../../client/entry.ts";
+import { formatBytes } from "../../common/format.ts";
 import { globalOptions, openClient, parseCount } from "../global-options.ts";
 import { type CliIo, EXIT, type ExitCode, UsageError } from "../io.ts";
 
@@ -18,15 +19,15 @@ interface GetOptions {
 export function addGetCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
   program
     .command("get")
-    .description("write a key's value to stdout")
+    .description("print the value of a key")
     .argument("<bucket>")
     .argument("<key>")
-    .addOption(new Option("--r <n>", "number of replica responses to wait for").argParser(parseQuorum))
+    .addOption(new Option("--r <n>", "read quorum: replicas that must respond").argParser(parseQuorum))
     .addOption(
-      new Option("--pr <n>", "how many of those must come from owners of the key").argParser(parseQuorum),
+      new Option("--pr <n>", "how many of those must be owners, not fallback nodes").argParser(parseQuorum),
     )
     .addOption(
-      new Option("--sibling <i>", "if there are concurrent values, write the i-th (starting at 1)").argParser(
+      new Option("--sibling <i>", "if the key has siblings, print the i-th (starting at 1)").argParser(
         (text) => parseCount(text, { min: 1, max: 10_000 }),
       ),
     )
@@ -42,6 +43,8 @@ Examples:
     )
     .action(async (bucket: string, key: string, _options: unknown, command: Command) => {
       const options = { ...globalOptions(command), ...command.opts<GetOptions>() };
+      if (options.sibling !== undefined && options.output === "json")
+        throw new UsageError("--sibling requires text output, because JSON output includes all siblings");
       const client = openClient(options);
       try {
         const entry = await read(client, { bucket, key }, options);
@@ -83,12 +86,22 @@ function siblingJson(sibling: Sibling): Readonly<Record<string, unknown>> {
     expires: expires?.toISOString(),
   };
   try {
-    if (/^application\/(?:.*\+)?json\b/.test(contentType)) return { ...plain, json: sibling.json() };
+    if (/^application\/(?:.*\+)?json\b/.test(contentType))
+      return { ...plain, json: parseExactJson(sibling.text()) };
     if (contentType.startsWith("text/")) return { ...plain, text: sibling.text() };
   } catch {
     // The content type is only the writer's claim. The base64 value is included either way.
   }
   return plain;
+}
+
+/** Parses JSON so that `JSON.stringify` reproduces each number digit for digit instead of rounding it. */
+function parseExactJson(text: string): unknown {
+  // TypeScript has no declarations for JSON source text access (ES2026).
+  const { rawJSON } = JSON as unknown as { rawJSON: (source: string) => unknown };
+  return JSON.parse(text, (_name, value: unknown, context?: { source: string }) =>
+    typeof value === "number" ? rawJSON(context!.source) : value,
+  );
 }
 
 function showText(entry: Entry, index: number | undefined, io: CliIo): ExitCode {
@@ -123,7 +136,7 @@ function formatConflict({ bucket, key, siblings }: Entry): string {
   });
   const name = `${shellQuote(String(bucket))} ${shellQuote(String(key))}`;
   return [
-    `dynamokv: ${siblings.length} concurrent values:`,
+    `dynamokv: the key has ${siblings.length} siblings, because it was written concurrently or without a context:`,
     ...lines,
     `Print one:  dynamokv get ${name} --sibling 1`,
     `Resolve:    dynamokv put ${name} MERGED-VALUE --resolve`,
@@ -136,7 +149,7 @@ function preview(sibling: Sibling): string {
   const ellipsis = sibling.bytes.length > PREVIEW_BYTES ? "…" : "";
   // Quoting would make JSON hard to read, but unprintable characters need it.
   const readable = /^[[{]\P{C}*$/u.test(prefix) ? prefix : JSON.stringify(prefix);
-  return `${readable}${ellipsis}  (${sibling.bytes.length} bytes, ${sibling.contentType})`;
+  return `${readable}${ellipsis}  (${formatBytes(sibling.bytes.length)}, ${sibling.contentType})`;
 }
 
 function shellQuote(text: string): string {

@@ -19,6 +19,8 @@ import {
   localSecretFile,
 } from "../local/layout.ts";
 import { formatTable } from "../output.ts";
+import { consoleTokenFrom } from "../secrets.ts";
+import { consoleUrl } from "./console.ts";
 
 /**
  * `dynamokv local`: manages a cluster on this machine, and implements `make up`, `make down` and `make wipe`.
@@ -47,7 +49,7 @@ export function addLocalCommand(program: Command, io: CliIo, exit: (code: ExitCo
     )
     .addHelpText(
       "after",
-      "\nNode i listens on 127.0.0.1, with client port 808i, admin port 908i and peer port 708i.",
+      "\nNode i listens on 127.0.0.1, with HTTP port 808i, Redis port 638i, admin port 908i and peer port 708i.",
     )
     .action(async (_: unknown, command: Command) => {
       const { dir, nodes, portOffset } = command.opts<LocalOptions>();
@@ -56,7 +58,7 @@ export function addLocalCommand(program: Command, io: CliIo, exit: (code: ExitCo
       io.out(
         output === "json"
           ? `${JSON.stringify({ nodes: running.map(describeNode) })}\n`
-          : `${formatWelcome(running)}\n${formatEnvHint(running, dir)}${formatStopHint(dir)}\n`,
+          : `${await formatWelcome(running, dir)}\n${formatEnvHint(running, dir)}${formatStopHint(dir)}\n`,
       );
       exit(EXIT.ok);
     });
@@ -137,19 +139,23 @@ export const CLI_COMMAND = process.env[CLI_ENV.localListen]
   ? `docker exec ${hostname()} dynamokv`
   : "./dynamokv";
 
-/** Lists the nodes' addresses and some first commands to try. */
-export function formatWelcome(nodes: readonly LocalNode[]): string {
-  const rows = nodes.map((node) => [node.name, `http://${node.client}`, `http://${node.admin}`, node.peer]);
+/**
+ * Lists the nodes' addresses and some first commands, which can be run repeatedly. The console URL includes a
+ * login token, because whoever starts the cluster can read its secret anyway.
+ */
+export async function formatWelcome(nodes: readonly LocalNode[], directory: string): Promise<string> {
+  const rows = nodes.map((node) => [node.name, `http://${node.client}`, node.redis, `http://${node.admin}`]);
   const [first, last] = [nodes[0]!, nodes.at(-1)!];
+  const token = await consoleTokenFrom(localSecretFile(directory), "editor");
   // Without --endpoint, commands use the default ports.
   const isDefault = first.client === localNode(LOCAL_DIRECTORY, 1, 0).client;
   const endpoint = isDefault ? "" : ` --endpoint http://${first.client}`;
   return (
-    `\nThe cluster is ready.\n\n${formatTable(["NODE", "CLIENTS", "ADMIN", "PEERS"], rows)}` +
-    `\nWeb console: http://${first.admin}\n\nTry:\n` +
-    `  curl -i -X PUT -H 'Content-Type: text/plain' --data hello http://${first.client}/v1/kv/demo/greeting\n` +
-    `  curl -i http://${last.client}/v1/kv/demo/greeting\n` +
-    `  ${CLI_COMMAND} get demo greeting${endpoint}\n`
+    `\nThe cluster is ready.\n\n${formatTable(["NODE", "HTTP", "REDIS", "ADMIN"], rows)}` +
+    `\nWeb console: ${consoleUrl(`http://${first.admin}`, token)}\n\nTry:\n` +
+    `  ${CLI_COMMAND} put demo greeting hello --resolve${endpoint}\n` +
+    `  ${CLI_COMMAND} get demo greeting${endpoint}\n` +
+    `  curl -i http://${last.client}/v1/kv/demo/greeting\n`
   );
 }
 
@@ -157,10 +163,11 @@ function formatStatus(nodes: readonly { node: LocalNode; pid: number | undefined
   if (nodes.length === 0) return "no local cluster found; start one with `make up`\n";
   const rows = nodes.map(({ node, pid }) => [
     node.name,
-    pid === undefined ? "stopped" : `process ${pid}`,
+    pid === undefined ? "Stopped" : "Running",
+    String(pid ?? "-"),
     `http://${node.client}`,
     `http://${node.admin}`,
     node.logFile,
   ]);
-  return formatTable(["NODE", "STATE", "CLIENTS", "ADMIN", "LOG"], rows);
+  return formatTable(["NODE", "STATUS", "PID", "HTTP", "ADMIN", "LOG"], rows);
 }

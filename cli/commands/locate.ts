@@ -10,7 +10,7 @@ import { nodeTable } from "../output.ts";
 export function addLocateCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
   program
     .command("locate")
-    .description("show a key's preference list: its owners, then the fallback nodes")
+    .description("show the nodes that store a key (its preference list)")
     .argument("<bucket>")
     .argument("<key>")
     .addHelpText("after", "\nExample:\n  dynamokv locate carts alice")
@@ -33,11 +33,11 @@ function formatPreferenceList(
 ): string {
   const names = new NodeNames([...owners, ...fallbacks]);
   const buildRows = (role: string, nodes: AdminPreferenceList["owners"]) =>
-    nodes.map((node, i) => ({
+    nodes.map((node) => ({
       name: names.of(node.id),
       node,
-      cells: [`${role} ${i + 1}`, node.zone || "-"],
+      cells: [role, node.zone || "-"],
     }));
-  const rows = [...buildRows("owner", owners), ...buildRows("fallback", fallbacks)];
-  return `position ${position}, partition ${partition}\n${nodeTable(["ROLE", "ZONE"], rows, options)}`;
+  const rows = [...buildRows("Owner", owners), ...buildRows("Fallback", fallbacks)];
+  return `Position:   ${position}\nPartition:  ${partition}\n\n${nodeTable(["ROLE", "ZONE"], rows, options)}`;
 }

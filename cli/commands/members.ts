@@ -4,7 +4,7 @@ import type { AdminMember, AdminMembers } from "../../common/api/admin.ts";
 import { NodeNames, formatDuration, sortByName } from "../../common/format.ts";
 import { globalOptions, type GlobalOptions, unresponsiveNodeName, openAdmins } from "../global-options.ts";
 import { type CliIo, EXIT, type ExitCode } from "../io.ts";
-import { type NodeRow, nodeTable } from "../output.ts";
+import { formatWord, type NodeRow, nodeTable } from "../output.ts";
 
 /**
  * `dynamokv members`: shows the status of all members as seen by one node or, with --all, by every node.
@@ -19,8 +19,9 @@ type NodeView =
 export function addMembersCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
   program
     .command("members")
-    .description("show the status of each member, as seen by the first --admin node that responds")
+    .description("show which nodes are up, according to gossip and failure detection")
     .option("--all", "show the view of every --admin node; exits with 1 if any does not respond")
+    .addHelpText("after", "\nWithout --all, this is the view of the first --admin node that responds.")
     .action(async (_: unknown, command: Command) => {
       const options = globalOptions(command);
       const all = command.opts<{ all?: boolean }>().all === true;
@@ -58,16 +59,16 @@ function formatMembers(members: AdminMembers["members"], options: GlobalOptions)
     name: names.of(node.id),
     node,
     cells: [
-      node.zone || "-",
-      node.state,
-      node.self ? "self" : formatPeerStatus(node),
+      formatPeerStatus(node),
       // The self-reported state of a node that is down is out of date.
-      node.status === "down" ? "-" : node.reportedState || "-",
-      node.suspectedBy.map((id) => names.of(id)).join(" ") || "-",
+      node.status === "down" ? "-" : formatWord(node.reportedState),
+      formatWord(node.state),
+      node.zone || "-",
+      node.suspectedBy.map((id) => names.of(id)).join() || "-",
       node.version || "-",
     ],
   }));
-  const columns = ["ZONE", "STATE", "STATUS", "SELF-REPORTED", "SUSPECTED BY", "VERSION"];
+  const columns = ["STATUS", "STATE", "MEMBERSHIP", "ZONE", "SUSPECTED BY", "VERSION"];
   return nodeTable(
     columns,
     sortByName(rows, ({ name }) => name),
@@ -75,15 +76,12 @@ function formatMembers(members: AdminMembers["members"], options: GlobalOptions)
   );
 }
 
-/**
- * Formats a status such as "DOWN (timeout) 12 s": problems are capitalized and show their reason and
- * duration.
- */
-function formatPeerStatus({ status, reason, downSince }: AdminMember): string {
-  if (status === "up") return "up";
-  if (status === "slow") return `SLOW (${reason})`;
-  const since = downSince === null ? "" : ` ${formatDuration(Date.now() - Date.parse(downSince))}`;
-  return `DOWN (${reason.replaceAll("_", " ")})${since}`;
+/** Formats a status with its reason and duration, such as "Down (timeout, 12 s)". */
+function formatPeerStatus({ self, status, reason, downSince }: AdminMember): string {
+  if (self) return "Up (self)";
+  if (status === "up") return "Up";
+  const since = downSince === null ? "" : `, ${formatDuration(Date.now() - Date.parse(downSince))}`;
+  return `${formatWord(status)} (${reason.replaceAll("_", " ")}${since})`;
 }
 
 /** Formats a row for each queried node and a column for each node that any of them knows. */
@@ -101,13 +99,13 @@ function formatMatrix(views: readonly NodeView[], options: GlobalOptions): strin
     const byId = new Map(node.members.map((member) => [member.id, member]));
     const own = node.members.find(({ self }) => self)!;
     const statuses = ids.map((id) => formatCell(byId.get(id)));
-    return { name: names.of(own.id), node: own, cells: [...statuses, own.reportedState || "-"] };
+    return { name: names.of(own.id), node: own, cells: [...statuses, formatWord(own.reportedState)] };
   });
-  const table = nodeTable([...ids.map((id) => names.of(id)), "SELF-REPORTED"], rows, options);
+  const table = nodeTable([...ids.map((id) => names.of(id)), "STATE"], rows, options);
   return `Status of each node (column) as seen by each node (row):\n${table}`;
 }
 
 function formatCell(member: AdminMember | undefined): string {
-  if (member === undefined) return "unknown";
-  return member.self ? "self" : member.status === "up" ? "up" : member.status.toUpperCase();
+  if (member === undefined) return "Unknown";
+  return member.self ? "-" : formatWord(member.status);
 }

@@ -25,7 +25,7 @@ interface PutOptions {
 export function addPutCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
   program
     .command("put")
-    .description("store a value from an argument, --file or stdin")
+    .description("write a value, taken from the argument, --file or stdin")
     .argument("<bucket>")
     .argument("<key>")
     .argument("[value]")
@@ -46,9 +46,9 @@ export function addPutCommand(program: Command, io: CliIo, exit: (code: ExitCode
         parseSeconds,
       ),
     )
-    .addOption(new Option("--w <n>", "number of durable acknowledgments to wait for").argParser(parseQuorum))
+    .addOption(new Option("--w <n>", "write quorum: replicas that must acknowledge").argParser(parseQuorum))
     .addOption(
-      new Option("--pw <n>", "how many of those must come from owners of the key").argParser(parseQuorum),
+      new Option("--pw <n>", "how many of those must be owners, not fallback nodes").argParser(parseQuorum),
     )
     .addHelpText(
       "after",

@@ -2,7 +2,7 @@ import { type Command, Option } from "commander";
 import type { AdminClient } from "../../client/admin.ts";
 import type { AdminMember } from "../../common/api/admin.ts";
 import type { AdminRepair } from "../../common/api/replicas.ts";
-import { NodeNames } from "../../common/format.ts";
+import { formatBytes, NodeNames, sortByName } from "../../common/format.ts";
 import {
   globalOptions,
   type GlobalOptions,
@@ -12,7 +12,7 @@ import {
   readAdminToken,
 } from "../global-options.ts";
 import { type CliIo, EXIT, type ExitCode } from "../io.ts";
-import { knownNodes, type NodeRow, nodeTable } from "../output.ts";
+import { formatWord, knownNodes, type NodeRow, nodeTable } from "../output.ts";
 
 /**
  * `dynamokv repair`: runs anti-entropy between each --admin node and all its peer replicas. The nodes run one
@@ -28,7 +28,11 @@ const RESPONSE_MARGIN_MS = 5_000;
 export function addRepairCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
   program
     .command("repair")
-    .description("run anti-entropy now on each --admin node; exits with 1 unless every exchange completes")
+    .description("synchronize replicas now (anti-entropy)")
+    .addHelpText(
+      "after",
+      "\nRepairs each --admin node in turn. Exits with 1 unless every exchange completes.",
+    )
     .addOption(
       new Option("--repair-timeout-ms <ms>", "time limit for each node")
         .default(60_000)
@@ -107,24 +111,24 @@ function formatRepairs(
   const rows = repairs.flatMap((each): NodeRow[] => {
     if ("error" in each) {
       const name = unresponsiveNodeName(each.endpoint, options);
-      return [{ name, node: undefined, cells: ["-", "FAILED", "-", "-", "-", "-", each.error] }];
+      return [{ name, node: undefined, cells: ["-", "Failed", "-", "-", "-", "-", each.error] }];
     }
     const node = members.find(({ id }) => id === each.node);
     const buildRow = (...cells: string[]): NodeRow => ({ name: names.of(each.node), node, cells });
     if (each.repair.exchanges.length === 0)
-      return [buildRow("-", "alone", "0", "0", "0", "0", "no other node owns its partitions")];
-    return each.repair.exchanges.map((exchange) =>
+      return [buildRow("-", "Skipped", "0", "0", "0", "0 B", "no other node owns its partitions")];
+    return sortByName(each.repair.exchanges, ({ peer }) => names.of(peer)).map((exchange) =>
       buildRow(
         names.of(exchange.peer),
-        exchange.status,
+        formatWord(exchange.status),
         String(exchange.rowsDiffering),
         String(exchange.recordsPulled),
         String(exchange.recordsPushed),
-        String(exchange.bytesSent + exchange.bytesReceived),
+        formatBytes(exchange.bytesSent + exchange.bytesReceived),
         exchange.reason || "-",
       ),
     );
   });
-  const columns = ["PEER", "RESULT", "DIFFERING", "PULLED", "PUSHED", "BYTES", "REASON"];
+  const columns = ["PEER", "RESULT", "KEYS DIFFERING", "PULLED", "PUSHED", "TRAFFIC", "REASON"];
   return nodeTable(columns, rows, options);
 }

@@ -6,6 +6,7 @@ import { DynamoError } from "../../client/errors.ts";
 import type { AdminRing, BootstrapRingRequest, BootstrapRingResult } from "../../common/api/admin.ts";
 import { NodeNames } from "../../common/format.ts";
 import {
+  collectList,
   globalOptions,
   type GlobalOptions,
   openAdmins,
@@ -37,7 +38,7 @@ export function addRingBootstrapCommand(ring: Command, io: CliIo, exit: (code: E
       new Option(
         "--members <node,...>",
         "node names or IDs (default: all nodes without a ring that the first --admin node has discovered)",
-      ).argParser((text) => text.split(",")),
+      ).argParser(collectList),
     )
     .addOption(
       new Option(
@@ -60,10 +61,13 @@ export function addRingBootstrapCommand(ring: Command, io: CliIo, exit: (code: E
       const options = { ...globalOptions(command), ...command.opts<BootstrapOptions>() };
       const admins = await openAdmins(options, await readAdminToken(options));
       try {
-        const { request, result } = await bootstrapRing(admins, options);
+        const { request, result, existed } = await bootstrapRing(admins, options);
         const nodes = pluralize(request.members.length, "node", "nodes");
         const replicas = pluralize(request.replicas, "replica", "replicas");
-        const text = `bootstrapped ring ${result.clusterId}: ${nodes}, ${replicas} per key\n`;
+        const summary = existed
+          ? `ring ${result.clusterId} already exists`
+          : `bootstrapped ring ${result.clusterId}`;
+        const text = `${summary}: ${nodes}, ${replicas} per key\n`;
         io.out(options.output === "json" ? `${JSON.stringify(result)}\n` : text);
         exit(EXIT.ok);
       } finally {
@@ -80,13 +84,20 @@ function pluralize(count: number, singular: string, plural: string): string {
 async function bootstrapRing(
   admins: readonly AdminClient[],
   options: GlobalOptions & BootstrapOptions,
-): Promise<{ readonly request: Required<BootstrapRingRequest>; readonly result: BootstrapRingResult }> {
+): Promise<{
+  readonly request: Required<BootstrapRingRequest>;
+  readonly result: BootstrapRingResult;
+  readonly existed: boolean;
+}> {
   const deadlineMs = performance.now() + options.timeoutMs;
   const newId = `dynamokv-${randomBytes(4).toString("hex")}`;
+  let existed: boolean | undefined;
   for (;;) {
     try {
-      const request = await buildBootstrapRequest(admins, options, newId);
-      return { request, result: await admins[0]!.bootstrapRing(request) };
+      const activeRing = await fetchRing(admins[0]!);
+      existed ??= activeRing !== undefined;
+      const request = await buildBootstrapRequest(admins, options, { newId, activeRing });
+      return { existed, request, result: await admins[0]!.bootstrapRing(request) };
     } catch (error) {
       // A named node may not have been discovered yet.
       const isUnknown = error instanceof DynamoError && error.code === "invalid_argument";
@@ -101,10 +112,9 @@ async function bootstrapRing(
 async function buildBootstrapRequest(
   admins: readonly AdminClient[],
   options: GlobalOptions & BootstrapOptions,
-  newId: string,
+  { newId, activeRing }: { newId: string; activeRing: AdminRing | undefined },
 ): Promise<Required<BootstrapRingRequest>> {
   const { clusterId = newId, replicas = DEFAULT_REPLICAS, partitions = DEFAULT_PARTITIONS } = options;
-  const activeRing = await fetchRing(admins[0]!);
   const { members: known } = await admins[0]!.members();
   const listed = options.members?.map((name) => resolveNode(known, name).id);
   if (activeRing !== undefined) {

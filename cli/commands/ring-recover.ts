@@ -1,7 +1,7 @@
 import type { Command } from "commander";
 import type { AdminRing } from "../../common/api/admin.ts";
 import { NodeNames } from "../../common/format.ts";
-import { globalOptions, openAdmins, readAdminToken } from "../global-options.ts";
+import { collectList, globalOptions, openAdmins, readAdminToken } from "../global-options.ts";
 import { type CliIo, EXIT, type ExitCode, UsageError } from "../io.ts";
 import { latestRing, resolveNode } from "../ring.ts";
 
@@ -11,7 +11,7 @@ import { latestRing, resolveNode } from "../ring.ts";
  */
 
 interface RecoverOptions {
-  readonly survivors: string;
+  readonly survivors: readonly string[];
   readonly yes?: boolean;
 }
 
@@ -19,7 +19,7 @@ export function addRingRecoverCommand(ring: Command, io: CliIo, exit: (code: Exi
   ring
     .command("recover")
     .description("rebuild the ring from the survivors after permanently losing a majority of the members")
-    .requiredOption("--survivors <node,...>", "all surviving members, by name, ID or address")
+    .requiredOption("--survivors <node,...>", "all surviving members, by name, ID or address", collectList)
     .option("-y, --yes", "apply the change; without this, only describe it")
     .addHelpText(
       "after",
@@ -38,8 +38,7 @@ export function addRingRecoverCommand(ring: Command, io: CliIo, exit: (code: Exi
       try {
         const { ring: latest, admin } = await latestRing(admins, adminOptions.timeoutMs);
         const { members } = await admin.members();
-        const survivorNames = options.survivors.split(",").map((name) => name.trim());
-        const survivors = survivorNames.map((name) => resolveNode(members, name).id);
+        const survivors = options.survivors.map((name) => resolveNode(members, name).id);
         if (options.yes !== true)
           throw new UsageError(formatWarning(latest, survivors, new NodeNames(members)));
         const { generation, epoch } = latest;

@@ -5,17 +5,17 @@ import type { RingChangeProgress } from "../../common/api/ring.ts";
 import { NodeNames, sortByName } from "../../common/format.ts";
 import { globalOptions, type GlobalOptions, openAdmins } from "../global-options.ts";
 import { type CliIo, EXIT, type ExitCode } from "../io.ts";
-import { nodeTable } from "../output.ts";
+import { formatWord, nodeTable } from "../output.ts";
 import { addRingChangeCommands } from "./ring-change.ts";
 import { addRingBootstrapCommand } from "./ring-bootstrap.ts";
 import { addRingRecoverCommand } from "./ring-recover.ts";
 
 /** `dynamokv ring`: shows the ring and registers the subcommands that change it. */
 export function addRingCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
-  const ring = program.command("ring").description("show, bootstrap or change the ring");
+  const ring = program.command("ring").description("show the ring, or add, remove and replace nodes");
   ring
     .command("show", { isDefault: true })
-    .description("show the ring's members and their primary partition counts")
+    .description("show the ring's parameters, its members and any change in progress")
     .action(async (_: unknown, command: Command) => {
       const options = globalOptions(command);
       const admins = await openAdmins(options);
@@ -49,23 +49,30 @@ function formatRing(
   const rows = ring.members.map(({ id, zone, state }, i) => ({
     name: names.of(id),
     node: known.find((node) => node.id === id),
-    cells: [zone || "-", state, String(counts[i])],
+    cells: [
+      formatWord(state),
+      zone || "-",
+      String(counts[i]),
+      `${((100 * counts[i]!) / parameters.partitions).toFixed(1)}%`,
+    ],
   }));
-  const changeSummary = change === null ? "none" : `${change.type} ${change.changeId} (${change.phase})`;
-  const progressLine =
-    progress === undefined
-      ? ""
-      : `${progress.moved} of ${progress.total} replicas ` +
-        `transferred${progress.waitingFor === "" ? "" : `; ${progress.waitingFor}`}\n`;
-  const departedNames = departed.map((id) => names.of(id)).join(", ");
-  const departedLine = departedNames === "" ? "" : `departed, handoff not yet confirmed: ${departedNames}\n`;
-  return (
-    `cluster ${clusterId}, generation ${generation}, epoch ${epoch}, hash ${hash.slice(0, 8)}\n` +
-    `${parameters.partitions} partitions, ${parameters.replicas} replicas, change in progress: ${changeSummary}\n${progressLine}${departedLine}` +
-    nodeTable(
-      ["ZONE", "STATE", "PRIMARY PARTITIONS"],
-      sortByName(rows, ({ name }) => name),
-      options,
-    )
+  const fields = [
+    ["Cluster", clusterId],
+    ["Version", `generation ${generation}, epoch ${epoch}, hash ${hash.slice(0, 8)}`],
+    ["Partitions", String(parameters.partitions)],
+    ["Replicas", String(parameters.replicas)],
+    ["Change", change === null ? "none" : `${change.type} ${change.changeId} (${change.phase})`],
+  ];
+  if (progress !== undefined) {
+    const { moved, total, waitingFor } = progress;
+    fields.push(["Progress", `${moved} of ${total} replicas transferred${waitingFor && `; ${waitingFor}`}`]);
+  }
+  if (departed.length > 0)
+    fields.push(["Departed", `${departed.map((id) => names.of(id)).join(", ")} (handoff not yet confirmed)`]);
+  const table = nodeTable(
+    ["MEMBERSHIP", "ZONE", "PRIMARY PARTITIONS", "SHARE"],
+    sortByName(rows, ({ name }) => name),
+    options,
   );
+  return `${fields.map(([label, value]) => `${`${label}:`.padEnd(13)}${value}\n`).join("")}\n${table}`;
 }

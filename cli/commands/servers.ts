@@ -7,25 +7,18 @@ import { UsageError } from "../io.ts";
  */
 
 export function addNodeCommand(program: Command): void {
-  addServerCommand(
-    program,
-    "node",
-    "run a storage node; `dynamokv node --help` lists its flags and variables",
-  );
+  addServerCommand(program, "node", "run a storage node");
 }
 
 export function addOperatorCommand(program: Command): void {
-  addServerCommand(
-    program,
-    "operator",
-    "run the Kubernetes operator; `dynamokv operator --help` lists its variables",
-  );
+  addServerCommand(program, "operator", "run the Kubernetes operator");
 }
 
 function addServerCommand(program: Command, name: string, description: string): void {
   program
     .command(name)
-    .description(description)
+    .summary(description)
+    .description(`${description}; \`dynamokv ${name} --help\` lists its settings`)
     .argument("[flags...]")
     .allowUnknownOption()
     .action(() => {

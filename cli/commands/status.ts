@@ -3,10 +3,10 @@ import { type AdminClient, callAnyMember } from "../../client/admin.ts";
 import { DynamoError } from "../../client/errors.ts";
 import type { AdminCluster, ClusterNode, HealthStatus } from "../../common/api/cluster.ts";
 import { isDown } from "../../common/api/health.ts";
-import { formatBytes, formatDuration } from "../../common/format.ts";
+import { formatBytes, formatDuration, HEALTH_LABELS } from "../../common/format.ts";
 import { globalOptions, openAdmins } from "../global-options.ts";
 import { type CliIo, EXIT, type ExitCode } from "../io.ts";
-import { nodeTable } from "../output.ts";
+import { formatWord, nodeTable } from "../output.ts";
 
 /**
  * `dynamokv status`: queries one node for the health of the entire cluster, so a single address is enough.
@@ -14,16 +14,15 @@ import { nodeTable } from "../output.ts";
 export function addStatusCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
   program
     .command("status")
-    .description(
-      "show the health of the cluster and each node; exits with 1 if degraded, 6 if keys are unavailable",
-    )
-    .option("--all", "query every --admin node and show where they disagree", false)
+    .description("show the health of the cluster and its nodes")
+    .option("--all", "query every --admin node and show where they disagree")
+    .addHelpText("after", STATUS_HELP)
     .action(async (_: unknown, command: Command) => {
       const options = globalOptions(command);
       const admins = await openAdmins(options);
       try {
         const cluster = await fetchClusterView(admins);
-        const { all } = command.opts<{ all: boolean }>();
+        const { all } = command.opts<{ all?: boolean }>();
         const views = all ? await fetchAllViews(admins) : [];
         const healthByNode = views.map(({ reportedBy, health }) => ({ reportedBy, health }));
         if (options.output === "json")
@@ -35,6 +34,15 @@ export function addStatusCommand(program: Command, io: CliIo, exit: (code: ExitC
       }
     });
 }
+
+const STATUS_HELP = `
+Columns:
+  STATUS     Up, Slow or Down, as seen by the node that was queried
+  STATE      what the node reports about itself, such as Serving or Recovering, and whether it is Joining or Leaving
+  KEYS       keys stored on the node, including tombstones
+  HINTS      writes that other nodes hold for this node until it can receive them
+
+Exits with 0 if the cluster is healthy, 1 if it is degraded, and 6 if some keys are unavailable.`;
 
 export const EXIT_BY_HEALTH: Readonly<Record<HealthStatus, ExitCode>> = {
   ok: EXIT.ok,
@@ -82,24 +90,31 @@ function issueFingerprint({ health }: AdminCluster): string {
     .join();
 }
 
-function formatStatus({ health, nodes }: AdminCluster, options: { readonly verbose: boolean }): string {
-  const columns = ["STATE", "KEYS", "DISK FREE", "HINTS", "UPTIME"];
+function formatStatus({ health, nodes }: AdminCluster, options: { readonly verbose?: boolean }): string {
+  const columns = ["STATUS", "STATE", "ZONE", "KEYS", "DATA", "DISK FREE", "HINTS", "UPTIME"];
   const rows = nodes.map((node) => ({
     name: node.name,
     node: { id: node.id, address: node.clientAddress },
     cells: nodeCells(node),
   }));
   const action = health.issues.find((issue) => issue.action !== "")?.action;
-  const hint = action === undefined ? "" : `\nAction: ${action} Details: dynamokv doctor\n`;
-  return `${health.summary}\n\n${nodeTable(columns, rows, options)}${hint}`;
+  const hint = action === undefined ? "" : `\nAction: ${action}\nRun \`dynamokv doctor\` for details.\n`;
+  return `${HEALTH_LABELS[health.status]}: ${health.summary}\n\n${nodeTable(columns, rows, options)}${hint}`;
 }
 
 function nodeCells(node: ClusterNode): string[] {
-  const { state, membership, report, pendingHints } = node;
-  const displayState = isDown(node) ? "DOWN" : state || "unknown";
+  const { status, state, membership, zone, report, pendingHints } = node;
+  // The last state that a node reported before it went down is out of date.
+  const states = [
+    ...(isDown(node) ? [] : [state]),
+    ...(membership === "joining" || membership === "leaving" ? [membership] : []),
+  ];
   return [
-    membership === "joining" || membership === "leaving" ? `${displayState}, ${membership}` : displayState,
+    formatWord(isDown(node) ? "down" : status),
+    states.map(formatWord).join() || "-",
+    zone || "-",
     report === null ? "-" : String(report.keys),
+    report === null ? "-" : formatBytes(report.bytes),
     report === null ? "-" : formatBytes(report.freeBytes),
     String(pendingHints),
     report === null ? "-" : formatDuration(Math.max(1, report.uptimeSeconds) * 1_000),

@@ -4,7 +4,13 @@ import { callAnyNode } from "../../client/admin.ts";
 import type { AccessRules, AccessUser, BucketPermissions } from "../../common/api/auth.ts";
 import { updateAcl, type AclUpdate } from "../acl.ts";
 import { parseSeconds } from "../duration.ts";
-import { globalOptions, type GlobalOptions, openAdmins, readAdminToken } from "../global-options.ts";
+import {
+  collectList,
+  globalOptions,
+  type GlobalOptions,
+  openAdmins,
+  readAdminToken,
+} from "../global-options.ts";
 import { type CliIo, runAndClose, EXIT, type ExitCode, UsageError } from "../io.ts";
 import { formatTable } from "../output.ts";
 
@@ -62,10 +68,10 @@ export function addUserCommand(program: Command, io: CliIo, exit: (code: ExitCod
     );
 }
 
-/** Comma-separated lists of buckets. */
+/** Bucket names or patterns. */
 interface PermissionOptions {
-  readonly read?: string;
-  readonly write?: string;
+  readonly read?: readonly string[];
+  readonly write?: readonly string[];
 }
 
 const DAY_SECONDS = 86_400;
@@ -73,8 +79,8 @@ const PASSWORD_BYTES = 32;
 
 function withPermissionOptions(command: Command): Command {
   return command
-    .option("--read <bucket,...>", "buckets the user may read; a trailing * matches any suffix")
-    .option("--write <bucket,...>", "buckets the user may read and write");
+    .option("--read <bucket,...>", "buckets the user may read; a trailing * matches any suffix", collectList)
+    .option("--write <bucket,...>", "buckets the user may read and write", collectList);
 }
 
 class UserCommands {
@@ -116,20 +122,28 @@ class UserCommands {
 
   async set(name: string, flags: PermissionOptions, options: GlobalOptions): Promise<void> {
     const buckets = parsePermissions(flags);
-    const { rules } = await this.#change(options, (users) => ({
-      ...users,
-      [name]: { ...requireUser(users, name), buckets },
-    }));
+    let removed: readonly BucketPermissions[] = [];
+    const { rules } = await this.#change(options, (users) => {
+      const user = requireUser(users, name);
+      removed = user.buckets.filter((old) => !buckets.some((each) => each.name === old.name));
+      return { ...users, [name]: { ...user, buckets } };
+    });
+    if (removed.length > 0)
+      this.#io.err(
+        `Removed the permissions of ${name} for: ${removed.map((each) => each.name).join(", ")}\n`,
+      );
     this.#show(rules, options);
   }
 
   async rotate(name: string, graceSeconds: number, options: GlobalOptions): Promise<void> {
     const password = newPassword();
     const expiresAt = new Date(Date.now() + graceSeconds * 1_000).toISOString();
+    let revokesOlder = false;
     await this.#change(options, (users) => {
       const { buckets, passwords } = requireUser(users, name);
       // Keep only the most recent password, and never extend an earlier expiry.
-      const [latest] = passwords;
+      const [latest, ...older] = passwords;
+      revokesOlder = older.some((each) => Date.parse(each.expiresAt ?? "9999") > Date.now());
       const old = {
         ...latest!,
         expiresAt:
@@ -138,6 +152,8 @@ class UserCommands {
       return { ...users, [name]: { buckets, passwords: [{ sha256: hashPassword(password) }, old] } };
     });
     this.#showPassword(name, password, options);
+    if (revokesOlder)
+      this.#io.err("The password from before the previous rotation was still valid, and is now revoked.\n");
   }
 
   async remove(name: string, options: GlobalOptions): Promise<void> {
@@ -192,11 +208,12 @@ function requireUser(users: AccessRules["users"], name: string): AccessUser {
   return user;
 }
 
-function parsePermissions({ read = "", write = "" }: PermissionOptions): readonly BucketPermissions[] {
-  const names = (text: string): string[] => text.split(",").flatMap((name) => name.trim() || []);
+function parsePermissions({ read = [], write = [] }: PermissionOptions): readonly BucketPermissions[] {
+  const invalid = [...read, ...write].find((name) => name.slice(0, -1).includes("*"));
+  if (invalid !== undefined) throw new UsageError(`${invalid}: * is a wildcard only at the end of a name`);
   const buckets = [
-    ...names(write).map((name): BucketPermissions => ({ name, permissions: ["read", "write"] })),
-    ...names(read).map((name): BucketPermissions => ({ name, permissions: ["read"] })),
+    ...write.map((name): BucketPermissions => ({ name, permissions: ["read", "write"] })),
+    ...read.map((name): BucketPermissions => ({ name, permissions: ["read"] })),
   ];
   if (buckets.length === 0)
     throw new UsageError("specify at least one bucket, such as --write 'carts-*', or --write '*' for all");

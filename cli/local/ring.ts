@@ -39,7 +39,7 @@ export async function awaitServing({ nodes, cluster, token, progress }: AwaitSer
     // If even one node has the ring, the others learn it from that node.
     if (statuses.every(({ ring }) => ring.epoch === 0)) {
       const members = ids.slice(0, cluster.members);
-      progress(`bootstrapping a ring of ${members.length}`);
+      progress(`bootstrapping the ring with ${members.length} ${members.length === 1 ? "node" : "nodes"}`);
       await wait.until("for the ring to bootstrap", () =>
         admins[0]!.bootstrapRing({ clusterId, members, replicas }),
       );

@@ -11,7 +11,7 @@ export function storeTokenFromUrl(): void {
   const token = /^#token=([\w.-]+)$/.exec(window.location.hash)?.[1];
   if (token === undefined) return;
   sessionStorage.setItem(TOKEN_STORAGE_KEY, token);
-  window.location.replace("#data");
+  window.location.replace("#ring");
 }
 
 export function isSignedIn(): boolean {

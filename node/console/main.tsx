@@ -1,6 +1,7 @@
 import { render } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import type { AdminCluster, ClusterHealth } from "../../common/api/cluster.ts";
+import { HEALTH_LABELS } from "../../common/format.ts";
 import { apiGet, storeTokenFromUrl } from "./api.tsx";
 import { DataPage } from "./data-page.tsx";
 import { MetricsPage } from "./metrics-page.tsx";
@@ -152,7 +153,7 @@ function HealthBanner({ health }: { readonly health: ClusterHealth }) {
   return (
     <section class={`health ${status}`} aria-label="Cluster health">
       <p role="status">
-        <span class="status-label">{STATUS_LABELS[status]}</span> <strong>{summary}</strong>
+        <span class="status-label">{HEALTH_LABELS[status]}</span> <strong>{summary}</strong>
       </p>
       {status !== "ok" && worst !== undefined && worst.action !== "" && (
         <p class="issue-action">{renderInlineCode(worst.action)}</p>
@@ -185,5 +186,3 @@ function HealthBanner({ health }: { readonly health: ClusterHealth }) {
 function renderInlineCode(message: string) {
   return message.split("`").map((part, i) => (i % 2 === 1 ? <code key={i}>{part}</code> : part));
 }
-
-const STATUS_LABELS = { ok: "Healthy", degraded: "Degraded", down: "Outage" } as const;

@@ -100,6 +100,8 @@ describe("cluster: the web console", function () {
     await page.goto(`${address}/console/#data`);
     await page.getByRole("heading", { name: "Sign in to view keys and values" }).waitFor();
     await page.goto(expectCode(await harness.command(4, ["console"]), 0).out.trim());
+    await page.waitForURL(`${address}/console/#ring`);
+    await page.getByRole("link", { name: "Data" }).click();
     await page.getByRole("button", { name: "missed" }).waitFor();
     const client = connectToSurvivors();
     await expectConflictShown(page, client, "pages").finally(() => client.close());

@@ -69,6 +69,7 @@ describe("cluster: the web console with mutants, cross-origin requests and a dea
     const { out } = await harness.command(1, ["console"], { env: { NODE_OPTIONS: NINE_HOURS_AGO } });
     const page = await browser.newPage();
     await page.goto(out.trim());
+    await page.getByRole("link", { name: "Data" }).click();
     await page.getByRole("heading", { name: "Sign in to view keys and values" }).waitFor();
   });
 
@@ -129,6 +130,7 @@ describe("cluster: the web console with mutants, cross-origin requests and a dea
     }
     await page.goto(`http://${first.admin}/console/#token=${await createToken()}`);
     await page.getByText("All keys are available").waitFor();
+    await page.getByRole("link", { name: "Data" }).click();
     return page;
   }
 });

@@ -49,7 +49,7 @@ describe("cluster: doctor and alerts distinguish a network partition from a dead
       `http://${first!.admin},http://${fourth!.admin}`,
     ]);
     expect(out).to.match(
-      /^All keys are available[^]*\n1 of 2 responding nodes agree\.\nnode-4 reports: Reads in/,
+      /^Degraded: All keys are available[^]*\n1 of 2 responding nodes agree\.\nnode-4 reports: Reads in/,
     );
   });
 

@@ -43,6 +43,23 @@ describe("dynamokv on a real cluster", () => {
     expect((await run("get", "carts", "bob")).out).to.equal("pen and ink");
   });
 
+  it("delete --context reports a value that was written after the context was read", async () => {
+    const put = async (value: string): Promise<string> =>
+      (
+        JSON.parse((await run("put", "carts", "eve", value, "--resolve", "-o", "json")).out) as {
+          context: string;
+        }
+      ).context;
+    const [stale, current] = [await put("old"), await put("new")];
+    expectCode(await run("delete", "carts", "eve", "--context", stale), 4);
+    expect((await run("get", "carts", "eve")).out).to.equal("new");
+    expectCode(await run("delete", "carts", "eve", "--context", current), 0);
+  });
+
+  it("ring bootstrap does not claim to have created a ring that already exists", async () => {
+    expect(expectCode(await run("ring", "bootstrap"), 0).out).to.match(/^ring \S+ already exists/);
+  });
+
   it("stores bytes from stdin unchanged, including under keys that look like paths", async () => {
     const value = "line 1\nline 2 \u0000 ü\n";
     for (const key of ["..", "a/b?c#d%", "schlüssel"]) {
@@ -55,7 +72,8 @@ describe("dynamokv on a real cluster", () => {
     expectCode(await run("put", "carts", "gone", "x"), 0);
     expectCode(await run("delete", "carts", "gone"), 0);
     expect(expectCode(await run("get", "carts", "gone"), 3).err).to.match(/it was deleted/);
-    expectCode(await run("delete", "carts", "never-there"), 0);
+    expectCode(await run("delete", "carts", "never-there"), 3);
+    expectCode(await run("delete", "carts", "gone"), 3);
   });
 
   it("rejects an invalid context with exit code 1 and the reason", async () => {

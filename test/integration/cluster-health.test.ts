@@ -25,7 +25,7 @@ describe("cluster: one node reports on all four, N=3 R=2 W=2", function () {
 
   it("lists all nodes to a client that can reach only one", async () => {
     const { out } = expectCode(await harness.command(1, ["status"]), 0);
-    for (const { name } of nodes) expect(out).to.match(new RegExp(`^${name} +serving`, "m"));
+    for (const { name } of nodes) expect(out).to.match(new RegExp(`^${name} +Up +Serving`, "m"));
   });
 
   it("exports every metric that the alerts and the dashboard use", async () => {

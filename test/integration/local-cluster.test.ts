@@ -17,8 +17,8 @@ describe("local cluster of three nodes", () => {
 
   before(async () => {
     const up = expectCode(await harness.up("--nodes", "3"), 0);
-    for (const node of nodes) expect(up.out).to.include(`http://${node.client}`).and.include(node.peer);
-    expect(up.out).to.match(/Try:\n {2}curl .*\n {2}curl .*\n {2}\.\/dynamokv get /);
+    for (const node of nodes) expect(up.out).to.include(`http://${node.client}`).and.include(node.redis);
+    expect(up.out).to.match(/Try:\n {2}\.\/dynamokv put .*\n {2}\.\/dynamokv get .*\n {2}curl /);
   });
   after(() => harness.remove());
 

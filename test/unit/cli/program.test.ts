@@ -63,7 +63,7 @@ describe("dynamokv", () => {
 
     it("every command has its own help, including the global options", async () => {
       const { out: all } = await cli(["--help"]);
-      const listed = all.slice(all.indexOf("Single keys:"), all.indexOf("  help [command]"));
+      const listed = all.slice(all.indexOf("Key commands:"), all.indexOf("\n  help "));
       const commands = [...listed.matchAll(/^ {2}([a-z-]+) /gm)].map(([, name]) => name!);
       expect(commands).to.have.length.greaterThan(20);
       for (const command of commands) {
@@ -92,6 +92,14 @@ describe("dynamokv", () => {
         ["put", "b", "k", "v", "--context", "c", "--resolve"],
         ["put", "b", "", "v"],
         ["put", "b", "k", "v", "--ttl", "30"],
+        ["put", "b", "k", "v", "--ttl", "1h", "--ttl", "2h"],
+        ["put", "b", "k", "--file", "a", "-f", "b"],
+        // This is how Node.js decodes an argument that is not valid UTF-8.
+        ["put", "b", "k", "caf\uFFFD"],
+        ["get", "b", "k", "--sibling", "1", "--output", "json"],
+        ["get", "b", "k", "--user", "a", "--user", "b"],
+        ["delete", "b", "k", "--context", ""],
+        ["count", "--bucket", "a", "--bucket", "b"],
         ["renew", "b", "k"],
         ["list", ""],
         ["count", "--bucket", ""],
@@ -166,6 +174,13 @@ describe("dynamokv", () => {
       expect(body.siblings.map((sibling) => sibling.json)).to.deep.equal([["a"], ["b"]]);
       expect(Buffer.from(body.siblings[0]!.value, "base64").toString()).to.equal('["a"]');
     });
+
+    it("with JSON output, does not round the numbers in a value", async () => {
+      const value = '{"id":9007199254740993,"big":1e999}';
+      const server = await serve(() => severalValues(value, "[]"));
+      const run = await cli(["get", "b", "k", "-o", "json", "--endpoint", server.endpoint]);
+      expect(run.out).to.include(`"json":${value}`);
+    });
   });
 
   describe("put and delete", () => {
@@ -199,7 +214,6 @@ describe("dynamokv", () => {
       const run = await cli(["put", "b", "k", "v", "--context", "mine", ...to]);
       expect(JSON.parse(run.out)).to.deep.equal({ context: "after-write" });
       await cli(["put", "b", "k", "v", "--resolve", ...to]);
-      await cli(["delete", "b", "k", "--context", "mine", ...to]);
       const contexts = server.requests.map((request) => [
         request.method,
         request.headers["x-dynamo-context"],
@@ -208,7 +222,6 @@ describe("dynamokv", () => {
         ["PUT", "mine"],
         ["GET", undefined],
         ["PUT", "of-all"],
-        ["DELETE", "mine"],
       ]);
     });
 
@@ -265,8 +278,8 @@ describe("dynamokv", () => {
       const server = await serve(() => json({ members: [member(id, { self: true }), down] }));
       const run = await cli(["members", "--admin", server.endpoint]);
       expect(run.code).to.equal(0);
-      expect(run.out).to.match(/node-1 .* self +serving +- /);
-      expect(run.out).to.match(/node-2 .* DOWN \(timeout\) 2 min +- +node-1 /);
+      expect(run.out).to.match(/node-1 +Up \(self\) +Serving +Active +a +- /);
+      expect(run.out).to.match(/node-2 +Down \(timeout, 2 min\) +- +Active +a +node-1 /);
     });
 
     it("members --all shows each node's view and which nodes did not respond", async () => {
@@ -279,8 +292,8 @@ describe("dynamokv", () => {
       const admins = [first, second, stopped].map(({ endpoint }) => endpoint).join(",");
       const run = await cli(["members", "--all", "--admin", admins]);
       expect(run.code).to.equal(1);
-      expect(run.out).to.match(/NODE +node-1 +node-2 +SELF-REPORTED\nnode-1 +self +DOWN +serving\n/);
-      expect(run.out).to.match(/node-2 +up +self +serving\n/);
+      expect(run.out).to.match(/NODE +node-1 +node-2 +STATE\nnode-1 +- +Down +Serving\n/);
+      expect(run.out).to.match(/node-2 +Up +- +Serving\n/);
       expect(run.out).to.match(/\? +\? +.*cannot connect/);
       const asJson = await cli(["members", "--all", "--admin", first.endpoint, "-o", "json"]);
       const { nodes } = JSON.parse(asJson.out) as { nodes: { endpoint: string; members: unknown[] }[] };
@@ -304,7 +317,7 @@ describe("dynamokv", () => {
       await stopped.stop();
       const run = await cli(["locate", "a/b", "k", "--admin", `${stopped.endpoint},${server.endpoint}`]);
       expect(run.code).to.equal(0);
-      expect(run.out).to.match(/partition 7\n[^]*node-1 +owner 1[^]*node-2 +owner 2[^]*node-3 +fallback 1/);
+      expect(run.out).to.match(/Partition: +7\n[^]*node-1 +Owner[^]*node-2 +Owner[^]*node-3 +Fallback/);
       expect(server.requests[0]?.target).to.equal("/admin/v1/preference-list/a%2Fb/k");
     });
 

@@ -97,6 +97,16 @@ describe("dynamokv bucket", () => {
     expect(fake.buckets).to.deep.equal([{ name: "flags" }, { name: "sessions", ttlSeconds: 60 }]);
   });
 
+  it("rejects a change that would have no effect on any value", async () => {
+    for (const args of [
+      ["reset", "crats"],
+      ["set", "carts-*", "--ttl", "1h"],
+      ["set", "sessions", "--max-age", "1h"],
+    ])
+      expect((await bucket(...args)).code, args.join(" ")).to.equal(2);
+    expect(fake.epoch).to.equal(4);
+  });
+
   it("reset removes the settings of one bucket", async () => {
     expect((await bucket("reset", "carts", "--output", "json")).out).to.equal('{"buckets":[]}\n');
     expect(fake.buckets).to.deep.equal([]);

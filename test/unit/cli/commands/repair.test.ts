@@ -81,7 +81,7 @@ describe("dynamokv repair", () => {
     expect(post.target).to.equal("/admin/v1/anti-entropy?timeout_ms=1500");
     expect(post.headers.authorization).to.equal(`Bearer ${adminToken(KEY)}`);
     const [, row] = run.out.split("\n");
-    expect(row).to.match(/^node-1 +node-2 +repaired +3 +2 +1 +1000 +-$/);
+    expect(row).to.match(/^node-1 +node-2 +Repaired +3 +2 +1 +1000 B +-$/);
   });
 
   it("fails with the reason if an exchange fails, and still repairs the other nodes", async () => {
@@ -90,7 +90,7 @@ describe("dynamokv repair", () => {
     const admins = nodes.map(({ endpoint }) => endpoint).join(",");
     const run = await cli(["repair", "--admin", admins, ...secret]);
     expect(run.code).to.equal(1);
-    expect(run.out).to.include("failed").and.include("not connected").and.include("repaired");
+    expect(run.out).to.include("Failed").and.include("not connected").and.include("Repaired");
   });
 
   it("applies the normal timeout to an unresponsive node", async () => {
@@ -108,7 +108,7 @@ describe("dynamokv repair", () => {
       ...secret,
     ]);
     expect(run.code).to.equal(1);
-    expect(run.out).to.include("FAILED");
+    expect(run.out).to.include("Failed");
     unresponsive.close();
   });
 

@@ -205,8 +205,8 @@ describe("dynamokv ring plan, join, leave, replace, cancel and recover", () => {
   it("plan shows the transfers and their size, and changes nothing", async () => {
     const run = await ring("plan", "join", "10.0.0.3:8080", "demo-4");
     expect([run.code, run.err]).to.deep.equal([0, ""]);
-    expect(run.out).to.match(/demo-3 +- +joins +0 -> 2 +0 -> 5 +1\.5 MiB\n/);
-    expect(run.out).to.match(/demo-0 +- +stays +3 -> 2 +8 -> 5 +-\n/);
+    expect(run.out).to.match(/demo-3 +- +Join +0 -> 2 +0 -> 5 +1\.5 MiB\n/);
+    expect(run.out).to.match(/demo-0 +- +- +3 -> 2 +8 -> 5 +-\n/);
     expect(run.out)
       .to.include("Transfers 10 partition replicas")
       .and.include("the minimum possible")

@@ -83,13 +83,15 @@ describe("dynamokv status and doctor", () => {
   it("status prints the overall health first and reflects it in the exit code", async () => {
     const healthy = await cli(["status", "--admin", (await nodeWith({})).endpoint]);
     expect(healthy.code).to.equal(0);
-    expect(healthy.out).to.match(/^Every key is served\.\n\nNODE +STATE/);
-    expect(healthy.out).to.match(/node-1 +serving +208 +41 GiB +0 +21 min\nnode-2 +DOWN +- +- +61 +-\n$/);
+    expect(healthy.out).to.match(/^Healthy: Every key is served\.\n\nNODE +STATUS/);
+    expect(healthy.out).to.match(
+      /node-1 +Up +Serving .* 208 .* 41 GiB +0 +21 min\nnode-2 +Down +- .* 61 +-\n$/,
+    );
     const degraded = await nodeWith({ health: { ...HEALTHY, status: "degraded" } });
     expect((await cli(["status", "--admin", degraded.endpoint])).code).to.equal(1);
     const unavailable = await cli(["status", "--admin", (await nodeWith({ health: UNAVAILABLE })).endpoint]);
     expect(unavailable.code).to.equal(6);
-    expect(unavailable.out).to.include("Action: Do this. Details: dynamokv doctor");
+    expect(unavailable.out).to.include("Action: Do this.\nRun `dynamokv doctor`");
   });
 
   it("status tries the next node if one does not respond or is not in the ring", async () => {
@@ -108,7 +110,7 @@ describe("dynamokv status and doctor", () => {
     expect(run.code).to.equal(6);
     expect(run.out).to.include("- write_quorum_lost: Nothing can be written.\n  Action: Do this.\n");
     expect(run.out).to.match(/node-1 +node-2 +61\n/);
-    expect(run.out).to.match(/node-1 +node-2 +1 min +FAILED +4 +not since start +timeout/);
+    expect(run.out).to.match(/node-1 +node-2 +1 min +Failed +4 +not since start +timeout/);
     const json = JSON.parse((await cli(["doctor", "--admin", endpoint, "-o", "json"])).out) as ClusterHealth;
     expect(json.issues).to.deep.equal(UNAVAILABLE.issues);
   });

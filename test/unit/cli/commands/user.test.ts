@@ -79,6 +79,18 @@ describe("dynamokv user", () => {
     expect((await user()).out).to.match(/\nshop +1 +prices +carts-\*,sessions\n/);
   });
 
+  it("combines repeated --read and --write options", async () => {
+    await user("add", "shop", "--write", "carts", "--read", "a", "--write", "sessions", "--read", "b,c");
+    expect((await user()).out).to.match(/\nshop +1 +a,b,c +carts,sessions\n/);
+  });
+
+  it("reports the permissions that set removes, and a valid password that rotate revokes", async () => {
+    await user("add", "shop", "--write", "carts", "--read", "prices");
+    expect((await user("set", "shop", "--read", "prices")).err).to.match(/^Removed .*: carts\n$/);
+    expect((await user("rotate", "shop")).err).to.equal("");
+    expect((await user("rotate", "shop")).err).to.include("revoked");
+  });
+
   it("set changes only the permissions, and rotate only the password", async () => {
     const first = passwordIn(await user("add", "shop", "--write", "*"));
     await user("set", "shop", "--read", "a");
@@ -113,6 +125,8 @@ describe("dynamokv user", () => {
     const invalid = [
       ["add", "shop", "--read", "a"],
       ["add", "b"],
+      ["add", "b", "--read", "a", "--write", ""],
+      ["add", "b", "--read", "*-carts"],
       ["set", "nobody", "--read", "a"],
       ["anonymous", "all"],
     ];
