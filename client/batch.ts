@@ -11,7 +11,7 @@ import type { Call, CallResult } from "./retry.ts";
 /** Builds the call. All attempts share one request ID, so each write in the batch is applied at most once. */
 export function buildBatchCall(
   operations: readonly BatchOperation[],
-  { r, w, pr, pw, signal, requestId = randomUUID() }: BatchOptions,
+  { r, w, pr, pw, signal, attempt = 1, requestId = randomUUID() }: BatchOptions,
   timeoutMs: number,
 ): Call {
   const quorum = Object.entries({ r, w, pr, pw }).filter(([, count]) => count !== undefined);
@@ -25,7 +25,7 @@ export function buildBatchCall(
     timeoutMs,
     signal,
     writes: true,
-    firstAttempt: 1,
+    firstAttempt: attempt,
     expected: [200],
     preferred: [],
   };
@@ -75,7 +75,7 @@ function parseResult(operation: BatchOperation, result: Fields, meta: RequestMet
   const context = typeof rawContext === "string" && rawContext !== EMPTY_CONTEXT_TOKEN ? rawContext : "";
   if (isObject(error)) {
     const { code, message, maybeApplied } = error;
-    const retriable = Number(status) >= 500;
+    const retriable = status === 429 || Number(status) >= 500;
     const details = { status: Number(status), maybeApplied: maybeApplied === true, retriable };
     const fields = { ...meta, ...details, code: String(code), context: context || undefined };
     return { entry: undefined, expires: undefined, error: new DynamoError(String(message), fields) };
@@ -123,6 +123,12 @@ export type BatchOperation = { readonly bucket: Name; readonly key: Name } & (
       readonly contentType?: string;
       readonly ttlSeconds?: number;
       readonly maxAgeSeconds?: number;
+      /** The times of a sibling that is copied from a scan, instead of `ttlSeconds` and `maxAgeSeconds`. */
+      readonly expires?: Date | undefined;
+      readonly renewableUntil?: Date | undefined;
+      readonly modified?: Date | undefined;
+      /** Lets the application retry this put in another batch. Default: derived from the batch's ID. */
+      readonly requestId?: string;
     }
   | { readonly op: "delete"; readonly context?: string }
   | { readonly op: "renew"; readonly ttlSeconds: number }

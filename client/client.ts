@@ -315,6 +315,19 @@ export class DynamoClient {
     });
   }
 
+  /** Fetches the cluster time, by which values expire. It does not depend on this machine's clock. */
+  async time(options: CallOptions = {}): Promise<Date> {
+    const { response, endpoint, requestId } = await this.#read("/v1/time", "", options);
+    const body = parseJson(response.body);
+    const time = isObject(body) ? parseDate(body["time"]) : undefined;
+    if (time !== undefined) return time;
+    throw new DynamoError(`${endpoint} did not return a time`, {
+      code: "invalid_response",
+      requestId,
+      endpoint,
+    });
+  }
+
   /** Closes all connections. In-flight and later calls fail with the code aborted. */
   close(): void {
     this.#connections.close();

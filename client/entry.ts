@@ -112,12 +112,15 @@ export class Sibling {
   readonly modified: Date | undefined;
   /** Undefined if the value never expires. */
   readonly expires: Date | undefined;
+  /** The latest time to which a renewal can extend `expires`. Reported by scans. */
+  readonly renewableUntil: Date | undefined;
 
-  constructor({ bytes, contentType, modified, expires }: SiblingFields) {
+  constructor({ bytes, contentType, modified, expires, renewableUntil }: SiblingFields) {
     this.bytes = bytes;
     this.contentType = contentType;
     this.modified = modified;
     this.expires = expires;
+    this.renewableUntil = renewableUntil;
   }
 
   /** Throws DynamoError unreadable_value if the bytes are not UTF-8. */
@@ -149,6 +152,7 @@ export interface SiblingFields {
   readonly contentType: string;
   readonly modified: Date | undefined;
   readonly expires: Date | undefined;
+  readonly renewableUntil?: Date | undefined;
 }
 
 const strictUtf8 = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
@@ -242,17 +246,19 @@ export interface SiblingJson {
   readonly contentType: string;
   readonly modified?: string | undefined;
   readonly expires?: string | undefined;
+  readonly renewableUntil?: string | undefined;
 }
 
 export function entryToJson({ bucket, key, siblings }: Entry): RecordJson {
   return {
     bucket: pathSegment(bucket, "bucket"),
     key: pathSegment(key, "key"),
-    siblings: siblings.map(({ bytes, contentType, modified, expires }) => ({
+    siblings: siblings.map(({ bytes, contentType, modified, expires, renewableUntil }) => ({
       value: Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString("base64"),
       contentType,
       modified: modified?.toISOString(),
       expires: expires?.toISOString(),
+      renewableUntil: renewableUntil?.toISOString(),
     })),
   };
 }
@@ -277,7 +283,9 @@ export function parseSibling(json: unknown): Sibling | undefined {
   // Without these checks, a truncated value would pass as complete, and a malformed expiry as no expiry.
   if (bytes.length !== Buffer.byteLength(value, "base64")) return undefined;
   if (expires !== undefined && expiry === undefined) return undefined;
-  return new Sibling({ bytes, contentType, modified: parseDate(modified), expires: expiry });
+  const renewableUntil = parseDate(json["renewableUntil"]);
+  if (json["renewableUntil"] !== undefined && renewableUntil === undefined) return undefined;
+  return new Sibling({ bytes, contentType, modified: parseDate(modified), expires: expiry, renewableUntil });
 }
 
 /**

@@ -12,6 +12,7 @@ import type {
   RequestedTimeToLive,
   RequestError,
   BucketKey,
+  PutRequest,
   ReadResult,
   RenewResult,
   RequestOptions,
@@ -31,7 +32,7 @@ import {
   parseBucketAndKey,
   parseKvQuery,
 } from "./params.ts";
-import { checkSupported, declaredLength, valueTooLarge } from "./request.ts";
+import { checkSupported, declaredLength, REQUEST_ID, valueTooLarge } from "./request.ts";
 import {
   base64url,
   checkNotSiblingsBody,
@@ -45,8 +46,6 @@ import {
 
 const TARGET = /^\/v1\/batch(?:\?(.*))?$/;
 const MAX_BODY_BYTES = 8 * 1024 * 1024;
-/** The number of operations of one batch that run concurrently. */
-const MAX_CONCURRENT_OPERATIONS = 16;
 
 interface Batch {
   readonly ctx: RequestContext;
@@ -78,17 +77,14 @@ export async function handleBatch(ctx: RequestContext, principal: Principal, dep
     );
     const body = await ctx.readBody(MAX_BODY_BYTES, tooLarge);
     const deadlineMs = performance.now() + (options.timeoutMs ?? deps.requestTimeoutMs);
-    const pending = parseBatch(body, deps.maxValueBytes).entries();
+    const operations = parseBatch(body, deps.maxValueBytes);
     // The decoded values are copies, and the body also stays in memory.
     reservation.grow(body.length);
     if (reservation.isExceeded) throw new OverloadedError("inflight_bytes");
     if (ctx.isBlocked) await ctx.waitUntilUnblocked();
 
     const batch = { ctx, principal, options, attempt, deadlineMs, response: new BatchResponse(ctx) };
-    const worker = async (): Promise<void> => {
-      for (const [i, operation] of pending) await runOperation(batch, i, operation, deps);
-    };
-    await Promise.all(Array.from({ length: MAX_CONCURRENT_OPERATIONS }, worker));
+    await Promise.all(operations.map((operation, i) => runOperation(batch, i, operation, deps)));
     batch.response.send();
   } catch (error) {
     ctx.fail(error);
@@ -102,7 +98,7 @@ async function runOperation(
   { ctx, principal, options, attempt, deadlineMs, response }: Batch,
   i: number,
   operation: BatchOperation | HttpError,
-  { service, admission }: KvDeps,
+  { service, admission, nowMs }: KvDeps,
 ): Promise<void> {
   if (operation instanceof HttpError) return response.setError(i, operation);
   const requestClass = operation.op === "get" ? "read" : "write";
@@ -113,16 +109,18 @@ async function runOperation(
     if (timeoutMs < 1 || ctx.request.socket.destroyed) throw new OverloadedError("queue_timeout");
     slot = await admission.acquire(requestClass, principal.name, timeoutMs);
     const request = {
-      ...operation,
       requestId: `${ctx.requestId}.${i}`,
+      ...operation,
       options: { ...options, timeoutMs: slot.timeoutMs },
       reservation: ctx.openReservation(),
     };
     switch (request.op) {
       case "get":
         return response.setRead(i, await service.get(request));
-      case "put":
-        return response.setWrite(i, await service.put({ ...request, ...attempt }));
+      case "put": {
+        const times = resolveCopiedTimes(request.copiedTimes, nowMs());
+        return response.setWrite(i, await service.put({ ...request, ...times, ...attempt }));
+      }
       case "delete":
         return response.setWrite(i, await service.delete({ ...request, ...attempt }));
       case "renew":
@@ -133,6 +131,20 @@ async function runOperation(
   } finally {
     slot?.release();
   }
+}
+
+/** Converts the times of a copied value to a TTL, which counts from the write's timestamp. */
+function resolveCopiedTimes(
+  { modifiedMs, expiresAtMs, renewableUntilMs }: CopiedTimes,
+  nowMs: number,
+): Pick<PutRequest, "timestampMs" | "timeToLive"> {
+  // A timestamp in the future would let this value hide later writes.
+  const timestampMs = modifiedMs && Math.min(modifiedMs, nowMs);
+  if (expiresAtMs === undefined) return { timestampMs };
+  const until = (timeMs: number): number =>
+    Math.max(1, Math.min(Math.ceil(timeMs - (timestampMs ?? nowMs)), 1_000 * MAX_TTL_SECONDS));
+  const timeToLive = { ttlMs: until(expiresAtMs), maxAgeMs: until(renewableUntilMs ?? expiresAtMs) };
+  return { timestampMs, timeToLive };
 }
 
 function parseHead(
@@ -158,7 +170,11 @@ function parseHead(
       "a batch does not accept a TTL in the query: set ttlSeconds on each operation",
     );
   if (modifiedMs !== undefined)
-    throw new HttpError(400, "invalid_query", "modified_ms is not supported in a batch");
+    throw new HttpError(
+      400,
+      "invalid_query",
+      "a batch does not accept modified_ms: set modified on each put",
+    );
   const attempt = parseAttempt(request.headers);
   if (attempt.previousAttemptContext !== undefined)
     throw new HttpError(400, "invalid_attempt", `${FAILED_CONTEXT_HEADER} is not supported in a batch`);
@@ -195,10 +211,20 @@ type BatchOperation = BucketKey &
         readonly contentType: string;
         readonly context: Uint8Array;
         readonly timeToLive: RequestedTimeToLive;
+        readonly copiedTimes: CopiedTimes;
+        /** Replaces the ID that is derived from the batch's. */
+        readonly requestId?: string;
       }
     | { readonly op: "delete"; readonly context: Uint8Array | undefined }
     | { readonly op: "renew"; readonly ttlMs: number | undefined }
   );
+
+/** The original times of a value that is copied from a scan, in milliseconds since the Unix epoch. */
+interface CopiedTimes {
+  readonly modifiedMs: number | undefined;
+  readonly expiresAtMs: number | undefined;
+  readonly renewableUntilMs: number | undefined;
+}
 
 const MAX_BATCH_OPERATIONS = 100;
 
@@ -245,7 +271,7 @@ function parseOperationList(body: Uint8Array): readonly unknown[] | undefined {
   }
 }
 
-/** An operation has at most eight fields. The margin lets a malformed operation get its own error. */
+/** An operation has at most twelve fields. The margin lets a malformed operation get its own error. */
 const MAX_JSON_ELEMENTS = 32 * MAX_BATCH_OPERATIONS;
 
 /**
@@ -254,7 +280,17 @@ const MAX_JSON_ELEMENTS = 32 * MAX_BATCH_OPERATIONS;
  */
 const FIELDS = {
   get: [],
-  put: ["value", "contentType", "context", "ttlSeconds", "maxAgeSeconds"],
+  put: [
+    "value",
+    "contentType",
+    "context",
+    "ttlSeconds",
+    "maxAgeSeconds",
+    "modified",
+    "expires",
+    "renewableUntil",
+    "requestId",
+  ],
   delete: ["context"],
   renew: ["ttlSeconds"],
 } as const;
@@ -302,7 +338,33 @@ function parsePut(
   if (typeof type !== "string") throw invalid("contentType must be a string");
   const contentType = parseContentType({ headers: { "content-type": type }, rawHeaders: [] });
   const timeToLive = parseTtl(item);
-  return { op: "put", ...target, value, contentType, timeToLive };
+  const copiedTimes = parseCopiedTimes(item);
+  if (copiedTimes.modifiedMs !== undefined && target.context.length === 0)
+    throw invalid(
+      "modified requires a context, or the old value could replace a newer one: get the key first",
+    );
+  const put = { op: "put", ...target, value, contentType, timeToLive, copiedTimes } as const;
+  const { requestId } = item;
+  if (requestId === undefined) return put;
+  if (typeof requestId === "string" && REQUEST_ID.test(requestId)) return { ...put, requestId };
+  throw invalid(`requestId must be 1 to ${MAX_REQUEST_ID_LENGTH} printable ASCII characters without spaces`);
+}
+
+function parseCopiedTimes(item: JsonObject): CopiedTimes {
+  const [modifiedMs, expiresAtMs, renewableUntilMs] = ["modified", "expires", "renewableUntil"].map(
+    (name) => {
+      const text = item[name];
+      if (text === undefined) return undefined;
+      const timeMs = typeof text === "string" ? Date.parse(text) : Number.NaN;
+      if (timeMs > 0 && isoTime(timeMs) === text) return timeMs;
+      throw invalid(`${name} must be a time as a scan returns it, such as 2030-01-31T10:00:00.000Z`);
+    },
+  );
+  if (expiresAtMs !== undefined && (item["ttlSeconds"] !== undefined || item["maxAgeSeconds"] !== undefined))
+    throw new HttpError(400, "invalid_ttl", "expires cannot be combined with ttlSeconds or maxAgeSeconds");
+  if (renewableUntilMs !== undefined && renewableUntilMs < (expiresAtMs ?? Infinity))
+    throw new HttpError(400, "invalid_ttl", "renewableUntil requires expires, and must not be earlier");
+  return { modifiedMs, expiresAtMs, renewableUntilMs };
 }
 
 /**

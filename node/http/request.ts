@@ -239,7 +239,7 @@ function toOriginForm(url: string, host: string | undefined): string {
 }
 
 /** Duplicate headers are joined with ", ", so they fail this pattern. */
-const REQUEST_ID = new RegExp(`^[\\x21-\\x7e]{1,${MAX_REQUEST_ID_LENGTH}}$`);
+export const REQUEST_ID = new RegExp(`^[\\x21-\\x7e]{1,${MAX_REQUEST_ID_LENGTH}}$`);
 
 /**
  * The client's request ID, or a new one if it sent none or an invalid one (which `checkSupported` rejects).

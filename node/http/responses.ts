@@ -259,12 +259,15 @@ function recordToJson({ bucket, key, context, siblings }: ScannedRecord, withVal
     bucket: encodeName(bucket),
     key: encodeName(key),
     context: base64url(context),
-    siblings: siblings.map(({ value, contentType, modifiedMs, lifetime: { expiresAtMs } }) => ({
-      value: withValues ? base64(value) : undefined,
-      contentType,
-      modified: isoTime(modifiedMs),
-      expires: expiresAtMs < Infinity ? isoTime(expiresAtMs) : undefined,
-    })),
+    siblings: siblings.map(
+      ({ value, contentType, modifiedMs, lifetime: { expiresAtMs, renewableUntilMs } }) => ({
+        value: withValues ? base64(value) : undefined,
+        contentType,
+        modified: isoTime(modifiedMs),
+        expires: expiresAtMs < Infinity ? isoTime(expiresAtMs) : undefined,
+        renewableUntil: renewableUntilMs < Infinity ? isoTime(renewableUntilMs) : undefined,
+      }),
+    ),
   };
 }
 

@@ -136,15 +136,18 @@ export class ClientServer {
   }
 }
 
-function createClientApp({ routingTable, observer }: ClientServerOptions): Express {
+function createClientApp({ kv, routingTable, observer }: ClientServerOptions): Express {
   const app = createApp();
   app.get("/v1/ring", limitConcurrentReads(), (_request, response) => {
     const table = routingTable();
     if (table !== undefined) response.type("json").end(table);
     else sendError(response, { status: 503, code: "no_ring", message: "this node is not in a ring yet" });
   });
+  app.get("/v1/time", (_request, response) => {
+    response.set("Cache-Control", "no-store").json({ time: new Date(kv.nowMs()).toISOString() });
+  });
   addOpenApi(app, clientDocument);
-  for (const path of ["/v1/ring", "/v1/scan"]) app.all(path, methodNotAllowed("GET", "HEAD"));
+  for (const path of ["/v1/ring", "/v1/time", "/v1/scan"]) app.all(path, methodNotAllowed("GET", "HEAD"));
   app.all("/v1/batch", methodNotAllowed("POST"));
   addErrorHandlers(app, (error, requestId) => observer.handlerFailed(error, requestId));
   return app;

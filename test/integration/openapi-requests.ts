@@ -33,6 +33,7 @@ export async function exerciseClientApi(api: ValidatingClient): Promise<void> {
   ];
   await api.request(["post", "/v1/batch"], { status: 200, body: JSON.stringify({ operations }) });
   await api.request(["delete", KEY], { target, status: 204 });
+  await api.request(["get", "/v1/time"], { status: 200 });
   const table = await api.request(["get", "/v1/ring"], { status: 200 });
   expect([...api.calledOperations]).to.have.members(api.operations);
   // Negative control: validation must detect an undocumented field.

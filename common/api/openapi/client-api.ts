@@ -15,6 +15,7 @@ import {
   BatchResponse,
   BatchRequest,
   ClientError,
+  ClusterTime,
   KeyPage,
   RoutingTableSchema,
   ScanPage,
@@ -291,6 +292,12 @@ const ring: Operation = {
   responses: { 200: { description: "The routing table.", content: json(RoutingTableSchema) } },
 };
 
+const time: Operation = {
+  operationId: "time",
+  summary: "Get the cluster time, by which values expire",
+  responses: { 200: { description: "The cluster time.", content: json(ClusterTime) } },
+};
+
 const clientApi: Api = {
   title: "DynamoKV client API",
   hasUsers: true,
@@ -301,6 +308,7 @@ const clientApi: Api = {
     "/v1/scan": { get: SCAN },
     "/v1/batch": { post: batch },
     "/v1/ring": { get: ring },
+    "/v1/time": { get: time },
   },
 };
 

@@ -11,6 +11,11 @@ export const ClientError = Type.Object({ error: ErrorBody.properties.error }, { 
 
 const time = (description: string) => Type.String({ format: "date-time", description });
 
+export const ClusterTime = Type.Object(
+  { time: time("The median of the members' clocks.") },
+  { title: "ClusterTime" },
+);
+
 const Sibling = Type.Object(
   {
     value: Type.Optional(
@@ -28,6 +33,9 @@ const Sibling = Type.Object(
     contentType: Type.String(),
     modified: time("When the value was written."),
     expires: Type.Optional(time("When the value expires. Omitted if it never expires.")),
+    renewableUntil: Type.Optional(
+      time("The latest time to which a renewal can extend `expires`. Returned by scans."),
+    ),
   },
   { title: "Sibling" },
 );
@@ -104,6 +112,22 @@ export const BatchRequest = Type.Object(
             context,
             ttlSeconds,
             maxAgeSeconds: ttlSeconds,
+            expires: Type.Optional(
+              time(
+                "To copy a value from a scan: its expiry time, instead of `ttlSeconds` and `maxAgeSeconds`.",
+              ),
+            ),
+            renewableUntil: Type.Optional(time("The limit for renewals. Default: `expires`.")),
+            modified: Type.Optional(
+              time("For last-write-wins buckets only, like `modified_ms`. Requires a context."),
+            ),
+            requestId: Type.Optional(
+              Type.String({
+                description:
+                  "Identifies the write, so that it can be retried in another batch. Default: the request " +
+                  "ID of the batch and the operation's index.",
+              }),
+            ),
           },
           { title: "BatchPut", ...closed },
         ),

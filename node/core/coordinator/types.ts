@@ -138,7 +138,7 @@ export type ReadResult =
 /** A key that has at least one visible value. */
 export interface ScannedRecord extends BucketKey {
   /** As returned by a get. The siblings and the context are empty in a key listing. */
-  readonly siblings: readonly VisibleSibling[];
+  readonly siblings: readonly (VisibleSibling & { readonly lifetime: Pick<Lifetime, "renewableUntilMs"> })[];
   readonly context: Uint8Array;
 }
 

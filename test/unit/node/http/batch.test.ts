@@ -115,6 +115,28 @@ describe("POST /v1/batch", () => {
     expect(response.body.toString()).to.include("UTF-8");
   });
 
+  it("rejects a copied value whose times or request ID are invalid", async () => {
+    const put = { op: "put", ...at("k"), value: "" };
+    const [early, late] = ["2030-01-01T00:00:00.000Z", "2031-01-01T00:00:00.000Z"];
+    const results = await runBatch([
+      { ...put, expires: "tomorrow" },
+      { ...put, modified: early },
+      { ...put, requestId: "a b" },
+      { ...put, expires: early, ttlSeconds: 1 },
+      { ...put, expires: late, renewableUntil: early },
+      { ...put, renewableUntil: late },
+    ]);
+    const [operation, ttl] = ["invalid_operation", "invalid_ttl"];
+    expect(results.map(({ error }) => error?.code)).to.deep.equal([
+      operation,
+      operation,
+      operation,
+      ttl,
+      ttl,
+      ttl,
+    ]);
+  });
+
   it("fails only the operation that is invalid", async () => {
     const put = { op: "put", ...at("k"), value: "" };
     const results = await runBatch([
@@ -179,14 +201,12 @@ describe("POST /v1/batch", () => {
     ]);
   });
 
-  it("runs 16 operations concurrently, and reports each failure separately", async () => {
+  it("runs all operations concurrently, and reports each failure separately", async () => {
     let open!: () => void;
     harness.service.gate = new Promise((resolve) => (open = resolve));
     const pendingResults = runBatch(Array.from({ length: 20 }, (_, i) => ({ op: "get", ...at(String(i)) })));
-    while (harness.service.gets.length < 16) await new Promise(setImmediate);
-    await new Promise((resolve) => setTimeout(resolve, 20));
-    expect(harness.service.gets).to.have.length(16);
-    expect(harness.admission.load().requests).to.equal(16);
+    while (harness.service.gets.length < 20) await new Promise(setImmediate);
+    expect(harness.admission.load().requests).to.equal(20);
     harness.service.failure = failed("quorum_unreachable", "1 of 2");
     open();
     const results = await pendingResults;

@@ -75,6 +75,7 @@ describe("client port", () => {
       contentType: "text/a",
       modified: "2023-11-14T22:13:20.123Z",
       expires: "2023-11-14T22:14:20.123Z",
+      renewableUntil: "2023-11-14T22:14:20.123Z",
     };
     const record = { bucket: "scanned", key: "k", context };
     const value = Buffer.from("value").toString("base64");
