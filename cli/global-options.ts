@@ -91,19 +91,18 @@ export function openClient(
   });
 }
 
-/**
- * Without --user, authenticates with the cluster secret, which grants full access. The local cluster's secret
- * is never sent to other endpoints.
- */
-function resolveCredentials({
-  user,
-  secretFile,
-  endpoint,
-}: GlobalOptions): Pick<DynamoClientOptions, "user" | "password"> {
-  if (user !== undefined) return { user, password: process.env[CLI_ENV.password] };
-  const secretApplies = endpoint === undefined || secretFile !== localSecretFile(LOCAL_DIRECTORY);
-  if (!secretApplies || !existsSync(secretFile)) return {};
-  return { user: CLUSTER_USER, password: clusterPasswordFrom(secretFile) };
+/** Without --user, authenticates with the cluster secret, which grants full access. */
+function resolveCredentials(options: GlobalOptions): Pick<DynamoClientOptions, "user" | "password"> {
+  if (options.user !== undefined) return { user: options.user, password: process.env[CLI_ENV.password] };
+  if (!hasClusterSecret(options)) return {};
+  return { user: CLUSTER_USER, password: clusterPasswordFrom(options.secretFile) };
+}
+
+/** Whether `secretFile` exists and applies. The local cluster's secret is never used for other endpoints. */
+export function hasClusterSecret({ secretFile, endpoint }: GlobalOptions): boolean {
+  return (
+    (endpoint === undefined || secretFile !== localSecretFile(LOCAL_DIRECTORY)) && existsSync(secretFile)
+  );
 }
 
 /** Creates a client for each admin port, in order. */

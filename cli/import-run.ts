@@ -6,11 +6,14 @@ import type { GlobalOptions } from "./global-options.ts";
 import { type CliIo, EXIT, type ExitCode } from "./io.ts";
 import { ScanProgress } from "./progress.ts";
 
-type ImportJob = Pick<ImportLinesOptions, "lines" | "from" | "progress" | "admins" | "dryRun"> & {
+type ImportJob = Pick<
+  ImportLinesOptions,
+  "lines" | "from" | "progress" | "admins" | "startedAt" | "dryRun"
+> & {
   readonly client: DynamoClient;
   readonly verb: keyof typeof WORDS;
-  /** The backup ID, included in the JSON output. */
-  readonly backup?: string;
+  /** Additional fields of the JSON output. */
+  readonly summary?: object;
 };
 
 const WORDS = {
@@ -20,7 +23,7 @@ const WORDS = {
 
 /** Runs an import or restore with a progress bar, then prints a summary of the results. */
 export async function runImport(
-  { client, verb, progress, backup, ...job }: ImportJob,
+  { client, verb, progress, summary, ...job }: ImportJob,
   { replace, output }: GlobalOptions & { readonly replace: boolean },
   io: CliIo,
 ): Promise<ExitCode> {
@@ -33,7 +36,7 @@ export async function runImport(
   } catch (error) {
     // Rerunning would fail the same way, and the error already says what to change.
     if (error instanceof DynamoError && error.code === "invalid_argument") throw error;
-    io.err("Did not finish. Run the same command again to recheck all keys and write the missing ones.\n");
+    io.err(`The ${verb} did not finish. Run the same command again to write the remaining keys.\n`);
     throw error;
   } finally {
     bar.close();
@@ -42,7 +45,7 @@ export async function runImport(
   const text = job.dryRun
     ? `Dry run, nothing was written. A real run would report:\n${formatCounts(counts, verb)}`
     : formatCounts(counts, verb);
-  io.out(output === "json" ? `${JSON.stringify({ backup, ...counts })}\n` : text);
+  io.out(output === "json" ? `${JSON.stringify({ ...summary, ...counts })}\n` : text);
   return counts.rejected + counts.corrupt === 0 ? EXIT.ok : EXIT.failed;
 }
 

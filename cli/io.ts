@@ -135,6 +135,7 @@ export const EXIT = {
   severalValues: 4,
   maybeApplied: 5,
   unavailable: 6,
+  incomplete: 7,
 } as const;
 
 export type ExitCode = (typeof EXIT)[keyof typeof EXIT];
@@ -146,4 +147,5 @@ export const exitCodesHelp = `Exit codes:
   3  key not found (get, delete, renew)
   4  the key has siblings (get with text output), or still has a value (delete --context)
   5  a write failed but may have been applied; read the key before retrying
-  6  some keys cannot be read or written (status, doctor)`;
+  6  some keys cannot be read or written (status, doctor)
+  7  a backup was created, but acknowledged writes may be missing from it`;

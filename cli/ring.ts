@@ -11,7 +11,6 @@ import type {
   RingPlan,
 } from "../common/api/ring.ts";
 import { NodeNames, sortByName } from "../common/format.ts";
-import { withRetries } from "./export/export.ts";
 
 /**
  * Ring operations through the admin API: finding the latest ring, updating bucket settings, and starting,
@@ -299,7 +298,7 @@ export async function fetchVerifiedRing(
   admins: readonly AdminClient[],
 ): Promise<AdminRing> {
   const { ring } = await latestRing(admins);
-  const { clusterId } = await withRetries(() => client.ring());
+  const { clusterId } = await client.ring();
   if (clusterId === ring.clusterId) return ring;
   const message =
     `--endpoint points to cluster ${clusterId} but --admin points to ${ring.clusterId}; both must point ` +

@@ -29,6 +29,11 @@ export function clusterPasswordFrom(secretFile: string): string {
 }
 
 function readCurrentKey(secretFile: string): Uint8Array {
+  return readSecretKeys(secretFile)[0];
+}
+
+/** Returns all keys in the file, including retired ones. The current key is first. */
+export function readSecretKeys(secretFile: string): readonly [Uint8Array, ...Uint8Array[]] {
   let text: string;
   try {
     text = readFileSync(secretFile, "utf8");
@@ -42,7 +47,7 @@ function readCurrentKey(secretFile: string): Uint8Array {
   const current = keys.find(({ retiredMs }) => retiredMs === undefined);
   if (problems.length > 0 || current === undefined)
     throw invalidSecret(`${secretFile} is not a valid cluster secret: ${problems.join("; ")}`);
-  return current.bytes;
+  return [current.bytes, ...keys.filter((key) => key !== current).map(({ bytes }) => bytes)];
 }
 
 /**

@@ -7,11 +7,14 @@ import type { Entry } from "../../client/entry.ts";
 import { DynamoError } from "../../client/errors.ts";
 import type { Page, ScanOptions } from "../../client/options.ts";
 import type { AdminRing } from "../../common/api/admin.ts";
+import type { AccessRules } from "../../common/api/auth.ts";
 import type { AdminCluster } from "../../common/api/cluster.ts";
 import { clusterViewCacheMs } from "../../common/api/deployment.ts";
 import { encodeEntryLines, scanProgress, initialCursors, scanSegments } from "../export/export.ts";
+import { withRetries } from "../retry.ts";
 import { BackupCipher } from "./crypto.ts";
-import { type BackupFile, dataDirectory, type Manifest, manifestName, newManifest } from "./manifest.ts";
+import { ACCESS_NAME, type BackupFile, dataDirectory, type Manifest, writeManifest } from "./manifest.ts";
+import type { BackupSigner } from "./signature.ts";
 import type { BackupStorage } from "./storage.ts";
 
 /**
@@ -24,6 +27,9 @@ export interface BackupOptions {
   readonly client: DynamoClient;
   readonly fetchCluster: () => Promise<AdminCluster>;
   readonly ring: AdminRing;
+  /** Both are undefined without the cluster secret. */
+  readonly access: AccessRules | undefined;
+  readonly signer: BackupSigner | undefined;
   readonly storage: BackupStorage;
   /** The public keys of those who can read the backup. If empty, the backup is not encrypted. */
   readonly encryptTo: readonly string[];
@@ -49,12 +55,15 @@ export async function createBackup({
   client,
   fetchCluster,
   ring,
+  access,
+  signer,
   storage,
   encryptTo,
   onPage,
 }: BackupOptions): Promise<Manifest> {
   const crypto = encryptTo.length === 0 ? undefined : BackupCipher.generate(encryptTo);
-  const startedAt = new Date();
+  const startedAt = await withRetries(() => client.time());
+  const startedMs = performance.now();
   const { clusterId, buckets, parameters } = ring;
   const id = `${startedAt.toISOString().replaceAll(/[-:.]/g, "")}-${randomBytes(3).toString("hex")}`;
   const cluster = await fetchCluster();
@@ -94,21 +103,29 @@ export async function createBackup({
     ...unresponsive.warnings(writeQuorum),
     ...undelivered.slice(0, MAX_HINT_WARNINGS),
   ];
-  const manifest = newManifest({
-    id,
-    clusterId,
-    startedAt: startedAt.toISOString(),
-    completedAt: new Date().toISOString(),
-    complete: warnings.length === 0,
-    warnings,
-    keys,
-    bytes: files.reduce((sum, file) => sum + file.bytes, 0),
-    buckets,
-    encryption: crypto?.encryption,
-    files,
-  });
-  await storage.write(manifestName(manifest), Buffer.from(`${JSON.stringify(manifest, undefined, 1)}\n`));
-  return manifest;
+  return writeManifest(
+    storage,
+    {
+      id,
+      clusterId,
+      startedAt: startedAt.toISOString(),
+      completedAt: new Date(startedAt.getTime() + performance.now() - startedMs).toISOString(),
+      complete: warnings.length === 0,
+      warnings,
+      keys,
+      bytes: files.reduce((sum, file) => sum + file.bytes, 0),
+      buckets,
+      access: access && encodeAccess(access, crypto?.cipher),
+      encryption: crypto?.encryption,
+      files,
+    },
+    signer,
+  );
+}
+
+function encodeAccess(access: AccessRules, cipher: BackupCipher | undefined): string {
+  const bytes = Buffer.from(JSON.stringify(access));
+  return Buffer.from(cipher?.encrypt(ACCESS_NAME, bytes) ?? bytes).toString("base64");
 }
 
 /**

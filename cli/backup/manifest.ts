@@ -1,11 +1,11 @@
 import path from "node:path";
-import { DynamoError } from "../../client/errors.ts";
 import { isObject, parseJson } from "../../client/http.ts";
 import type { BucketSettings } from "../../common/api/admin.ts";
 import type { Encryption } from "./crypto.ts";
+import { type BackupSigner, isSigningKey, isValidSignature } from "./signature.ts";
 import type { BackupStorage } from "./storage.ts";
 
-/** Backup manifests: their format and validation, choosing a backup, and retention. */
+/** Backup manifests: their format, and how they are stored, validated and authenticated. */
 
 /**
  * A human-readable description of a backup. It is written last, so a backup without a manifest does not
@@ -16,7 +16,9 @@ export interface Manifest {
   /** Starts with the backup's timestamp, so IDs sort chronologically. */
   readonly id: string;
   readonly clusterId: string;
-  /** ISO 8601. */
+  /** The public key that the manifest claims to be signed with. Absent if it is not signed. */
+  readonly signedBy?: string | undefined;
+  /** ISO 8601, in cluster time. */
   readonly startedAt: string;
   readonly completedAt: string;
   /** False if acknowledged writes may be missing; `warnings` gives the reasons. */
@@ -26,6 +28,11 @@ export interface Manifest {
   /** The total stored size of all files. */
   readonly bytes: number;
   readonly buckets: readonly BucketSettings[];
+  /**
+   * The users and the anonymous setting: base64 of AccessRules in JSON, encrypted like the files. Absent if
+   * the backup was made without the cluster secret.
+   */
+  readonly access?: string | undefined;
   /** Absent if the files are not encrypted. */
   readonly encryption?: Encryption | undefined;
   readonly files: readonly BackupFile[];
@@ -44,22 +51,34 @@ export interface BackupFile {
 const FORMAT = 1;
 const MANIFEST_PREFIX = "manifests/";
 
-export function newManifest(fields: Omit<Manifest, "format">): Manifest {
-  return { format: FORMAT, ...fields };
+/** Stores the signature of the manifest's exact bytes, and then the manifest. */
+export async function writeManifest(
+  storage: BackupStorage,
+  fields: Omit<Manifest, "format" | "signedBy">,
+  signer: BackupSigner | undefined,
+): Promise<Manifest> {
+  const manifest = { format: FORMAT, signedBy: signer?.publicKey, ...fields } as const;
+  const bytes = Buffer.from(`${JSON.stringify(manifest, undefined, 1)}\n`);
+  if (signer !== undefined) await storage.write(signatureName(manifest), signer.sign(bytes));
+  await storage.write(manifestName(manifest), bytes);
+  return manifest;
 }
+
+/** The signature is stored with the backup's files, so that it is deleted with them. */
+function signatureName({ clusterId, id }: Pick<Manifest, "clusterId" | "id">): string {
+  return `${dataDirectory(clusterId)}${id}/manifest.sig`;
+}
+
+/** The name under which `Manifest.access` is encrypted. */
+export const ACCESS_NAME = "access";
 
 export function manifestName({ clusterId, id }: Pick<Manifest, "clusterId" | "id">): string {
   return `${MANIFEST_PREFIX}${clusterId}/${id}.json`;
 }
 
-/** Extracts the backup ID from a manifest's file name. */
-export function backupIdOf(name: string): string {
-  return path.posix.basename(name, ".json");
-}
-
 /** Returns when a backup started, or NaN if the text is not a backup ID and so belongs to a foreign file. */
 export function parseBackupTime(id: string): number {
-  const time = /^(\d{4})(\d\d)(\d\d)T(\d\d)(\d\d)(\d\d)(\d{3})Z-.*$/;
+  const time = /^(\d{4})(\d\d)(\d\d)T(\d\d)(\d\d)(\d\d)(\d{3})Z-\w+$/;
   return time.test(id) ? Date.parse(id.replace(time, "$1-$2-$3T$4:$5:$6.$7Z")) : Number.NaN;
 }
 
@@ -68,40 +87,85 @@ export function dataDirectory(clusterId: string): string {
   return `data/${clusterId}/`;
 }
 
+/** Decides which manifests may be used. */
+export interface Trust {
+  /** The accepted public keys, where undefined stands for an unsigned manifest, or "any" to skip the check. */
+  readonly signers: readonly (string | undefined)[] | "any";
+  /** The current time, in milliseconds since the Unix epoch. */
+  readonly nowMs: number;
+}
+
+/** Why a backup is neither chosen by default, nor counted or deleted by retention. */
+export type BackupProblem = "unreadable" | "unsigned" | "unknown key" | "bad signature" | "future date";
+
+export interface StoredBackup {
+  /** Taken from the file name. */
+  readonly id: string;
+  /** Undefined if it is corrupt, of another version, or was just deleted. Not authentic if there is a problem. */
+  readonly manifest: Manifest | undefined;
+  readonly problem: BackupProblem | undefined;
+}
+
+/** A backup with a later date would remain the latest one until then. */
+const MAX_CLOCK_SKEW_MS = 10 * 60_000;
+
 /**
- * Reads the manifests, newest first, of one cluster or by default of all. Unreadable manifests are skipped so
- * that they do not hide the other backups.
- *
- * @param select picks the fields to keep in memory, since the file list can be long
- * @param onUnreadable called with the name of each manifest that is corrupt, of another version, or just
- * deleted
+ * Reads and authenticates the manifests of one cluster, or by default of all, in descending order of their
+ * IDs, which is newest first. Holds one manifest in memory at a time.
  */
-export async function readManifests<T extends Pick<Manifest, "id">>(
+export async function* readManifests(
   storage: BackupStorage,
-  select: (manifest: Manifest) => T,
-  { clusterId, onUnreadable }: { clusterId?: string; onUnreadable: (name: string) => void },
-): Promise<T[]> {
+  { signers, nowMs }: Trust,
+  clusterId?: string,
+): AsyncGenerator<StoredBackup, void, undefined> {
+  const findProblem = async (manifest: Manifest, bytes: Uint8Array): Promise<BackupProblem | undefined> => {
+    const { id, signedBy } = manifest;
+    if (signers !== "any" && signedBy !== undefined) {
+      const signature = await storage.read(signatureName(manifest));
+      if (signature === undefined || !isValidSignature(bytes, signature, signedBy)) return "bad signature";
+    }
+    if (signers !== "any" && !signers.includes(signedBy))
+      return signedBy === undefined ? "unsigned" : "unknown key";
+    return parseBackupTime(id) > nowMs + MAX_CLOCK_SKEW_MS ? "future date" : undefined;
+  };
   const names = await storage.list(
     clusterId === undefined ? MANIFEST_PREFIX : `${MANIFEST_PREFIX}${clusterId}/`,
   );
-  const manifests: T[] = [];
-  for (const name of names.filter((each) => each.endsWith(".json"))) {
-    const manifest = parseJson((await storage.read(name)) ?? new Uint8Array());
-    if (isManifest(manifest, name)) manifests.push(select(manifest));
-    else onUnreadable(name);
+  const files = names
+    .filter((name) => name.endsWith(".json"))
+    .map((name) => ({ name, id: path.posix.basename(name, ".json") }));
+  for (const { name, id } of files.sort((a, b) => (a.id < b.id ? 1 : -1))) {
+    const bytes = (await storage.read(name)) ?? new Uint8Array();
+    const manifest = parseJson(bytes);
+    yield isManifest(manifest, name)
+      ? { id, manifest, problem: await findProblem(manifest, bytes) }
+      : { id, manifest: undefined, problem: "unreadable" };
   }
-  return manifests.sort((a, b) => (a.id < b.id ? 1 : -1));
+}
+
+/** Like `readManifests` for all clusters, but holds all manifests in memory. */
+export async function listBackups(storage: BackupStorage, trust: Trust): Promise<StoredBackup[]> {
+  const backups: StoredBackup[] = [];
+  for await (const backup of readManifests(storage, trust)) backups.push(backup);
+  return backups;
 }
 
 /** Also validates the names in the manifest, because they become file paths and the manifest is untrusted. */
 function isManifest(manifest: unknown, name: string): manifest is Manifest {
   if (!isObject(manifest) || manifest["format"] !== FORMAT) return false;
-  const { id, clusterId, completedAt, files, buckets, warnings, keys, encryption } =
+  const { id, clusterId, signedBy, access, completedAt, files, buckets, warnings, keys, encryption } =
     manifest as Partial<Manifest>;
-  if (typeof completedAt !== "string") return false;
+  if (typeof completedAt !== "string" || (access !== undefined && typeof access !== "string")) return false;
+  if (signedBy !== undefined && (typeof signedBy !== "string" || !isSigningKey(signedBy))) return false;
   if (encryption !== undefined && !isEncryption(encryption)) return false;
-  if (id === undefined || clusterId === undefined || manifestName({ clusterId, id }) !== name) return false;
-  if (!ID_PATTERN.test(id) || !Array.isArray(files) || !Array.isArray(buckets) || !Array.isArray(warnings))
+  if (typeof id !== "string" || typeof clusterId !== "string" || manifestName({ clusterId, id }) !== name)
+    return false;
+  if (
+    Number.isNaN(parseBackupTime(id)) ||
+    !Array.isArray(files) ||
+    !Array.isArray(buckets) ||
+    !Array.isArray(warnings)
+  )
     return false;
   const directory = `${dataDirectory(clusterId)}${id}/`;
   const validFiles = files.filter((file): file is BackupFile => isFileIn(directory, file));
@@ -123,89 +187,3 @@ function isFileIn(directory: string, file: unknown): boolean {
 
 /** A file name within the backup's directory. */
 const FILE_NAME_PATTERN = /^\w[\w.-]*$/;
-
-const ID_PATTERN = /^[\w-]+$/;
-
-/**
- * Returns the backup with the given ID or, without an ID, the latest complete one. Throws DynamoError
- * invalid_argument if there is none, or if the choice is ambiguous because several clusters have backups.
- */
-export function chooseBackup(manifests: readonly Manifest[], id: string | undefined): Manifest {
-  const found = manifests.find((each) => (id === undefined ? each.complete : each.id === id));
-  const clusters = new Set(manifests.map(({ clusterId }) => clusterId));
-  if (found !== undefined && (id !== undefined || clusters.size === 1)) return found;
-  throw new DynamoError(explainNoBackup(manifests, { id, clusters }), { code: "invalid_argument" });
-}
-
-function explainNoBackup(
-  manifests: readonly Manifest[],
-  { id, clusters }: { id: string | undefined; clusters: ReadonlySet<string> },
-): string {
-  const hint = "choose one from `dynamokv backup list` and pass it with --backup";
-  if (manifests.length === 0) return "no backups found in this location";
-  if (id !== undefined) return `backup ${id} not found in this location; ${hint}`;
-  if (clusters.size > 1) return `this location has backups of ${clusters.size} clusters; ${hint}`;
-  return `no backup in this location is complete; ${hint}`;
-}
-
-/** Longer than any backup takes, so older files without a manifest were left by an interrupted one. */
-const MAX_UNFINISHED_MS = 7 * 24 * 3_600_000;
-
-/**
- * Deletes a cluster's old backups and the files left by unfinished ones. Manifests are deleted first, so that
- * an interruption never leaves a manifest that refers to a missing file.
- */
-export async function pruneBackups(
-  storage: BackupStorage,
-  { clusterId, ...retention }: { clusterId: string; keep: number; createdId: string },
-  nowMs = Date.now(),
-): Promise<void> {
-  const unreadable: string[] = [];
-  const manifests = await readManifests(storage, ({ id, complete }) => ({ id, complete }), {
-    clusterId,
-    onUnreadable: (name) => unreadable.push(backupIdOf(name)),
-  });
-  const expired = selectExpired(manifests, retention);
-  for (const { id } of expired) await storage.remove(manifestName({ clusterId, id }));
-  const removed = new Set(expired.map(({ id }) => id));
-  // An unreadable manifest may be from a newer version, so keep its files.
-  const retained = new Set([
-    ...manifests.map(({ id }) => id).filter((id) => !removed.has(id)),
-    ...unreadable,
-  ]);
-  const directory = dataDirectory(clusterId);
-  for (const name of await storage.list(directory)) {
-    const [id = ""] = name.slice(directory.length).split("/");
-    if (retained.has(id)) continue;
-    if (removed.has(id) || nowMs - parseBackupTime(id) > MAX_UNFINISHED_MS) await storage.remove(name);
-  }
-}
-
-/**
- * Selects all but the newest `keep` backups for deletion. The latest complete backup is always retained, and
- * so is the one just created, because a clock that was once ahead may have left backups that look newer.
- *
- * @param createdId the ID of the backup just created
- */
-export function selectExpired<T extends Pick<Manifest, "id" | "complete">>(
-  newestFirst: readonly T[],
-  { keep, createdId }: { keep: number; createdId: string },
-): T[] {
-  const latestComplete = newestFirst.find(({ complete }) => complete);
-  return newestFirst.slice(keep).filter((each) => each !== latestComplete && each.id !== createdId);
-}
-
-/**
- * Returns the names of buckets whose settings differ. A bucket that is missing from a list has no settings.
- */
-export function diffBucketSettings(
-  left: readonly BucketSettings[],
-  right: readonly BucketSettings[],
-): readonly string[] {
-  const serialize = (buckets: readonly BucketSettings[], name: string): string => {
-    const { ttlSeconds, maxAgeSeconds, conflicts } = buckets.find((each) => each.name === name) ?? { name };
-    return JSON.stringify([ttlSeconds, maxAgeSeconds, conflicts]);
-  };
-  const names = new Set([...left, ...right].map(({ name }) => name));
-  return [...names].filter((name) => serialize(left, name) !== serialize(right, name)).sort();
-}

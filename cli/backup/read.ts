@@ -2,10 +2,11 @@ import { createHash } from "node:crypto";
 import { Readable } from "node:stream";
 import { createGunzip } from "node:zlib";
 import { parseEntry } from "../../client/entry.ts";
-import { parseJson } from "../../client/http.ts";
+import { isObject, parseJson } from "../../client/http.ts";
+import type { AccessRules } from "../../common/api/auth.ts";
 import { type Line, splitLines } from "../export/import.ts";
 import type { BackupCipher } from "./crypto.ts";
-import type { BackupFile, Manifest } from "./manifest.ts";
+import { ACCESS_NAME, type BackupFile, type Manifest } from "./manifest.ts";
 import type { BackupStorage } from "./storage.ts";
 
 /** Reads and verifies the files of a backup. */
@@ -83,6 +84,21 @@ async function readVerified(storage: BackupStorage, { name, sha256 }: BackupFile
   if (bytes === undefined) throw new CorruptFileError(`${name} is missing`);
   if (createHash("sha256").update(bytes).digest("hex") === sha256) return bytes;
   throw new CorruptFileError(`${name} is corrupt: its SHA-256 does not match the manifest`);
+}
+
+/** Returns the backup's users, if it includes them. Throws CorruptFileError if they cannot be decoded. */
+export function readAccess(
+  { id, access }: Manifest,
+  cipher: BackupCipher | undefined,
+): AccessRules | undefined {
+  if (access === undefined) return undefined;
+  const stored = Buffer.from(access, "base64");
+  const rules = parseJson(
+    (cipher === undefined ? stored : cipher.decrypt(ACCESS_NAME, stored)) ?? new Uint8Array(),
+  );
+  // A node validates the rest when the users are restored.
+  if (isObject(rules) && isObject(rules["users"])) return rules as unknown as AccessRules;
+  throw new CorruptFileError(`the manifest of ${id} is corrupt: cannot decode the users`);
 }
 
 export class CorruptFileError extends Error {

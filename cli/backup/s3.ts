@@ -6,7 +6,9 @@ import {
   NoSuchKey,
   PutObjectCommand,
   S3Client,
+  type S3ServiceException,
 } from "@aws-sdk/client-s3";
+import { withRetries } from "../retry.ts";
 import type { BackupStorage } from "./storage.ts";
 
 /**
@@ -32,7 +34,6 @@ export class S3Storage implements BackupStorage {
       responseChecksumValidation: "WHEN_REQUIRED",
       // The configured region may be only a default, with the bucket in another one.
       followRegionRedirects: true,
-      maxAttempts: MAX_ATTEMPTS,
       requestHandler: {
         connectionTimeout: CONNECT_TIMEOUT_MS,
         requestTimeout: REQUEST_TIMEOUT_MS,
@@ -50,26 +51,15 @@ export class S3Storage implements BackupStorage {
       // Buckets with Object Lock require a checksum, and every server supports MD5.
       ContentMD5: createHash("md5").update(bytes).digest("base64"),
     });
-    await this.#withErrorContext("write", name, () => this.#client.send(put));
+    await this.#send("write", name, () => this.#client.send(put));
   }
 
   read(name: string): Promise<Uint8Array | undefined> {
-    return this.#withErrorContext("read", name, async () => {
-      for (let attempt = 1; ; attempt++) {
-        const body = await this.#open(name);
-        if (body === undefined) return undefined;
-        try {
-          return await body.transformToByteArray();
-        } catch (error) {
-          // The connection broke mid-body. The SDK retries only failures that occur before the body.
-          if (attempt === MAX_ATTEMPTS) throw error;
-        }
-      }
-    });
+    return this.#send("read", name, async () => (await this.#open(name))?.transformToByteArray());
   }
 
   list(directory: string): Promise<string[]> {
-    return this.#withErrorContext("list", directory, async () => {
+    return this.#send("list", directory, async () => {
       const names: string[] = [];
       let continuationToken: string | undefined;
       do {
@@ -88,7 +78,7 @@ export class S3Storage implements BackupStorage {
   }
 
   async remove(name: string): Promise<void> {
-    await this.#withErrorContext("remove", name, () =>
+    await this.#send("remove", name, () =>
       this.#client.send(new DeleteObjectCommand(this.#objectParams(name))),
     );
   }
@@ -110,10 +100,13 @@ export class S3Storage implements BackupStorage {
     return { Bucket: this.#bucket, Key: this.#prefix + name };
   }
 
-  /** Adds the operation and the object name, which the SDK's errors omit. */
-  async #withErrorContext<T>(operation: string, name: string, call: () => Promise<T>): Promise<T> {
+  /**
+   * Retries transient errors, because the SDK gives up within a second and never retries a body that breaks
+   * off. Adds the operation and the object name, which the SDK's errors omit.
+   */
+  async #send<T>(operation: string, name: string, call: () => Promise<T>): Promise<T> {
     try {
-      return await call();
+      return await withRetries(call, { isTransient });
     } catch (cause) {
       const { name: code, message } = cause as Error;
       const description = `cannot ${operation} s3://${this.#bucket}/${this.#prefix}${name}`;
@@ -122,7 +115,20 @@ export class S3Storage implements BackupStorage {
   }
 }
 
-const MAX_ATTEMPTS = 5;
+/** Server errors, throttling, timeouts, and network errors such as ECONNRESET or EAI_AGAIN. */
+function isTransient(error: unknown): boolean {
+  const { name = "", code, $metadata } = error as Partial<S3ServiceException> & { code?: unknown };
+  const status = $metadata?.httpStatusCode ?? 0;
+  const isNetworkError = typeof code === "string" && /^E(?!RR_)[A-Z_]+$/.test(code);
+  return (
+    (status >= 500 && status !== 501) ||
+    status === 408 ||
+    status === 429 ||
+    name.includes("Timeout") ||
+    isNetworkError
+  );
+}
+
 const CONNECT_TIMEOUT_MS = 10_000;
 /** Covers an entire file, and allows for 5 MiB over a slow link. */
 const REQUEST_TIMEOUT_MS = 300_000;

@@ -1,4 +1,5 @@
 import type { Command } from "commander";
+import { DynamoError } from "../../client/errors.ts";
 import { BackupCipher, ensurePrivateKey, readPrivateKey } from "../backup/crypto.ts";
 import type { Manifest } from "../backup/manifest.ts";
 import { globalOptions } from "../global-options.ts";
@@ -26,10 +27,16 @@ the backups cannot be read.`,
 }
 
 /**
- * Returns the cipher for a backup's files, or undefined if they are not encrypted or no key file was given.
- * Throws DynamoError invalid_argument if the key does not match.
+ * Returns the cipher for a backup's files, or undefined if no key file was given. Throws DynamoError
+ * invalid_argument if the key does not match, or if the backup is not encrypted although the user expects it.
  */
-export function cipherFor({ encryption }: Manifest, keyFile: string | undefined): BackupCipher | undefined {
-  if (encryption === undefined || keyFile === undefined) return undefined;
-  return BackupCipher.of(encryption, readPrivateKey(keyFile));
+export function cipherFor(
+  { id, encryption }: Manifest,
+  keyFile: string | undefined,
+): BackupCipher | undefined {
+  if (keyFile === undefined) return undefined;
+  if (encryption !== undefined) return BackupCipher.of(encryption, readPrivateKey(keyFile));
+  throw new DynamoError(`backup ${id} is not encrypted; if you expect that, omit --key`, {
+    code: "invalid_argument",
+  });
 }

@@ -1,17 +1,28 @@
 import type { Command } from "commander";
-import { callAnyNode } from "../../client/admin.ts";
+import { callAnyMember } from "../../client/admin.ts";
 import { formatBytes } from "../../common/format.ts";
 import { createBackup } from "../backup/backup.ts";
-import { type Manifest, pruneBackups } from "../backup/manifest.ts";
+import { addTrustOptions, type TrustFlags, trustedSigners } from "../backup/choose.ts";
+import { type Manifest, listBackups, type StoredBackup } from "../backup/manifest.ts";
 import { openStorage } from "../backup/open.ts";
+import { pruneBackups } from "../backup/retention.ts";
+import { BackupSigner } from "../backup/signature.ts";
 import type { BackupStorage } from "../backup/storage.ts";
-import { withRetries } from "../export/export.ts";
-import { globalOptions, type GlobalOptions, openAdmins, openClient, parseCount } from "../global-options.ts";
-import { type CliIo, EXIT, type ExitCode } from "../io.ts";
+import {
+  globalOptions,
+  type GlobalOptions,
+  hasClusterSecret,
+  openAdmins,
+  openClient,
+  parseCount,
+  readAdminToken,
+} from "../global-options.ts";
+import { type CliIo, EXIT, type ExitCode, UsageError } from "../io.ts";
 import { formatTable } from "../output.ts";
 import { ScanProgress } from "../progress.ts";
-import { readBackups } from "../read-backups.ts";
+import { awaitCluster, withRetries } from "../retry.ts";
 import { fetchVerifiedRing } from "../ring.ts";
+import { readSecretKeys } from "../secrets.ts";
 import { addBackupKeyCommand } from "./backup-key.ts";
 import { addBackupVerifyCommand } from "./backup-verify.ts";
 import { SCAN_COST_HELP } from "./list.ts";
@@ -20,6 +31,7 @@ interface CreateOptions {
   readonly to: string;
   readonly keep?: number;
   readonly encryptTo?: readonly string[];
+  readonly withoutSecret: boolean;
 }
 
 /** `dynamokv backup`: backs up an entire cluster to a directory or an S3 bucket. */
@@ -27,63 +39,90 @@ export function addBackupCommand(program: Command, io: CliIo, exit: (code: ExitC
   const backup = program.command("backup").description("back up the cluster to a directory or S3");
   backup
     .command("create", { isDefault: true })
-    .description("back up all keys and values while the cluster is online")
+    .description("back up all keys, bucket settings and users while the cluster is online")
     .requiredOption("--to <location>", "a directory or s3://BUCKET/PREFIX")
-    .option("--keep <n>", "afterward, delete all but the newest n backups of this cluster", (text) =>
-      parseCount(text, { min: 1, max: 10_000 }),
+    .option(
+      "--keep <n>",
+      "afterward, delete this cluster's backups except the newest n complete ones",
+      (text) => parseCount(text, { min: 1, max: 10_000 }),
     )
     .option("--encrypt-to <key...>", "encrypt the backup for these public keys (see `dynamokv backup key`)")
+    .option(
+      "--without-secret",
+      "do not sign the backup or include users, which needs the cluster secret",
+      false,
+    )
     .addHelpText("after", createHelp)
     .action(async (flags: CreateOptions, command: Command) => {
-      const options = globalOptions(command);
+      const options = { ...globalOptions(command), ...flags };
+      if (!flags.withoutSecret && !hasClusterSecret(options))
+        throw new UsageError(
+          "signing the backup and including the users requires the cluster secret; pass --secret-file, " +
+            "or --without-secret to do neither",
+        );
       const storage = await openStorage(flags.to);
       try {
-        const manifest = await create(storage, { ...options, encryptTo: flags.encryptTo ?? [] }, io);
+        const manifest = await create(storage, options, io);
         // Prune only after success, so that a failed backup never deletes an older one.
-        const pruneError = flags.keep === undefined ? undefined : await prune(storage, manifest, flags.keep);
-        if (pruneError !== undefined)
-          io.err(`The backup succeeded, but older backups could not be deleted: ${pruneError}\n`);
+        const pruneError = await prune(storage, manifest, options);
+        if (pruneError !== undefined) io.err(`Older backups were not deleted: ${pruneError}\n`);
         const summary = { ...summarize(manifest), pruneError };
         io.out(options.output === "json" ? `${JSON.stringify(summary)}\n` : formatCreated(manifest));
-        exit(EXIT.ok);
+        exit(manifest.complete ? EXIT.ok : EXIT.incomplete);
       } finally {
         storage.close();
       }
     });
-  backup
-    .command("list")
-    .description("list the backups in a location, newest first")
-    .requiredOption("--from <location>", "a directory or s3://BUCKET/PREFIX")
-    .action(async (flags: { from: string }, command: Command) => {
-      const storage = await openStorage(flags.from);
-      try {
-        const backups = (await readBackups(storage, io)).map(summarize);
-        const { output } = globalOptions(command);
-        io.out(output === "json" ? `${JSON.stringify({ backups })}\n` : formatList(backups));
-        exit(EXIT.ok);
-      } finally {
-        storage.close();
-      }
-    });
+  addBackupListCommand(backup, io, exit);
   addBackupVerifyCommand(backup, io, exit);
   addBackupKeyCommand(backup, io, exit);
 }
 
+function addBackupListCommand(backup: Command, io: CliIo, exit: (code: ExitCode) => void): void {
+  const list = backup
+    .command("list")
+    .description("list the backups in a location, newest first")
+    .requiredOption("--from <location>", "a directory or s3://BUCKET/PREFIX");
+  addTrustOptions(list).action(async (flags: TrustFlags & { from: string }, command: Command) => {
+    const options = { ...globalOptions(command), ...flags };
+    const storage = await openStorage(flags.from);
+    try {
+      const trust = { signers: trustedSigners(options), nowMs: Date.now() };
+      const stored = await listBackups(storage, trust);
+      const backups = stored.map(({ id, manifest, problem }) => ({
+        id,
+        ...(manifest && summarize(manifest)),
+        problem,
+      }));
+      const okStatus = trust.signers === "any" ? "unverified" : "trusted";
+      io.out(options.output === "json" ? `${JSON.stringify({ backups })}\n` : formatList(stored, okStatus));
+      exit(EXIT.ok);
+    } finally {
+      storage.close();
+    }
+  });
+}
+
 async function create(
   storage: BackupStorage,
-  { encryptTo, ...options }: GlobalOptions & { readonly encryptTo: readonly string[] },
+  options: GlobalOptions & CreateOptions,
   io: CliIo,
 ): Promise<Manifest> {
+  const signer = options.withoutSecret ? undefined : new BackupSigner(readSecretKeys(options.secretFile)[0]);
   const client = openClient(options, { retries: 0 });
-  const admins = await openAdmins(options);
+  const admins = await openAdmins(options, signer && (await readAdminToken(options)));
   const progress = new ScanProgress(io, "backing up");
   try {
+    const ring = await awaitCluster(() => fetchVerifiedRing(client, admins), io);
+    const access = signer && (await withRetries(() => callAnyMember(admins, (admin) => admin.access())));
     return await createBackup({
       client,
-      fetchCluster: () => withRetries(() => callAnyNode(admins, (admin) => admin.cluster())),
-      ring: await fetchVerifiedRing(client, admins),
+      fetchCluster: () => withRetries(() => callAnyMember(admins, (admin) => admin.cluster())),
+      ring,
+      access: access?.rules,
+      signer,
       storage,
-      encryptTo,
+      encryptTo: options.encryptTo ?? [],
       onPage: ({ fraction, keys }) => progress.show(fraction, () => `${keys} keys`),
     });
   } finally {
@@ -94,58 +133,64 @@ async function create(
 }
 
 /**
- * Prunes old backups and returns the error message, if any. A failure does not fail the command: the new
+ * Applies --keep, and returns the reason if old backups remain. That does not fail the command: the new
  * backup is valid, the storage may forbid deletion, and a failed Job would only create yet another backup.
  */
 async function prune(
   storage: BackupStorage,
-  { clusterId, id }: Manifest,
-  keep: number,
+  { clusterId, id, completedAt }: Manifest,
+  options: GlobalOptions & CreateOptions,
 ): Promise<string | undefined> {
+  const { keep, withoutSecret } = options;
+  if (keep === undefined) return undefined;
   try {
-    await pruneBackups(storage, { clusterId, keep, createdId: id });
-    return undefined;
+    const trust = {
+      signers: withoutSecret ? [undefined] : trustedSigners(options),
+      nowMs: Date.parse(completedAt),
+    };
+    const ignored = await pruneBackups(storage, { clusterId, keep, createdId: id }, trust);
+    if (ignored.length === 0) return undefined;
+    return `${ignored.length} of this cluster's backups cannot be trusted, such as ${ignored[0]}; see \`dynamokv backup list\` and delete them manually`;
   } catch (error) {
     return error instanceof Error ? error.message : String(error);
   }
 }
 
-/** A manifest without the file list, which can be long. */
-type Summary = Omit<Manifest, "files" | "buckets" | "format">;
-
+/** The fields of a manifest that are printed. The file list can be long. */
 function summarize({
   id,
   clusterId,
+  signedBy,
   startedAt,
   completedAt,
   complete,
   warnings,
   keys,
   bytes,
-}: Manifest): Summary {
-  return { id, clusterId, startedAt, completedAt, complete, warnings, keys, bytes };
+}: Manifest) {
+  return { id, clusterId, signedBy, startedAt, completedAt, complete, warnings, keys, bytes };
 }
 
-function formatCreated({ id, keys, bytes, warnings }: Manifest): string {
+function formatCreated({ id, keys, bytes, signedBy, warnings }: Manifest): string {
   const lines = [
     `backup ${id}: ${keys} keys, ${formatBytes(bytes)}`,
+    signedBy === undefined ? "not signed, and without users" : `signed by ${signedBy}`,
     ...(warnings.length === 0 ? [] : ["The backup is incomplete: acknowledged writes may be missing."]),
     ...warnings.map((warning) => `  ${warning}`),
   ];
   return `${lines.join("\n")}\n`;
 }
 
-function formatList(backups: readonly Summary[]): string {
+/** @param okStatus the status of a backup without a problem */
+function formatList(backups: readonly StoredBackup[], okStatus: string): string {
   if (backups.length === 0) return "no backups found\n";
   return formatTable(
-    ["BACKUP", "CLUSTER", "KEYS", "SIZE", "COMPLETE"],
-    backups.map(({ id, clusterId, keys, bytes, complete }) => [
-      id,
-      clusterId,
-      String(keys),
-      formatBytes(bytes),
-      complete ? "yes" : "no",
-    ]),
+    ["BACKUP", "CLUSTER", "KEYS", "SIZE", "COMPLETE", "STATUS"],
+    backups.map(({ id, manifest, problem = okStatus }) => {
+      if (manifest === undefined) return [id, "-", "-", "-", "-", problem];
+      const { clusterId, keys, bytes, complete } = manifest;
+      return [id, clusterId, String(keys), formatBytes(bytes), complete ? "yes" : "no", problem];
+    }),
   );
 }
 
@@ -153,7 +198,10 @@ const createHelp = `${SCAN_COST_HELP}
 
 A backup contains every write that was acknowledged before it started. It is not a point-in-time snapshot: each key
 is read at some moment during the backup. If too many nodes are down, the backup is still created but is marked
-incomplete. It is safe to interrupt: no backup is recorded, and the next run starts over.
+incomplete, and the exit code is 7. It is safe to interrupt: no backup is recorded, and the next run starts over.
+
+The backup is signed with a key that is derived from the cluster secret. Record the public key that is printed: you
+need it, or the secret, to restore into a new cluster.
 
 For S3, the region, credentials and endpoint come from the standard AWS variables and files: AWS_REGION,
 AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and, for S3-compatible servers, AWS_ENDPOINT_URL_S3.

@@ -5,6 +5,7 @@ import { ExportFile, scanSegments } from "../export/export.ts";
 import { globalOptions, openClient } from "../global-options.ts";
 import { type CliIo, EXIT, type ExitCode } from "../io.ts";
 import { ScanProgress } from "../progress.ts";
+import { awaitCluster } from "../retry.ts";
 import { SCAN_COST_HELP } from "./list.ts";
 
 /** `dynamokv export`: writes all keys and values to a file that `dynamokv import` can read. */
@@ -20,8 +21,8 @@ export function addExportCommand(program: Command, io: CliIo, exit: (code: ExitC
 
 It is safe to interrupt: run the same command again to resume. Until the export is complete, the file is named
 FILE.part. Each key is read at some moment during the export and written as one line:
-  {"bucket", "key", "siblings": [{"value" (base64), "contentType", "modified", "expires"}]}
-Names are percent-encoded: "a%2Fb" is a/b.
+  {"bucket", "key", "siblings": [{"value" (base64), "contentType", "modified", "expires", "renewableUntil"}]}
+Names are percent-encoded: "a%2Fb" is a/b. Bucket settings and users are not exported; \`dynamokv backup\` includes them.
 
 Examples:
   dynamokv export store.jsonl
@@ -33,7 +34,7 @@ Examples:
       const client = openClient(options);
       let progress: ScanProgress | undefined;
       try {
-        const { clusterId } = await client.ring();
+        const { clusterId } = await awaitCluster(() => client.ring(), io);
         const file = new ExportFile(path, { clusterId, bucket });
         if (file.keys > 0) io.err(`Resuming after ${file.keys} keys.\n`);
         progress = new ScanProgress(io, "exporting", file.fraction);

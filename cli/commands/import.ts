@@ -4,6 +4,7 @@ import { ImportProgress, splitLines } from "../export/import.ts";
 import { globalOptions, openAdmins, openClient } from "../global-options.ts";
 import { runImport } from "../import-run.ts";
 import type { CliIo, ExitCode } from "../io.ts";
+import { awaitCluster } from "../retry.ts";
 
 /** `dynamokv import`: loads a file from `dynamokv export` into the same or another cluster. */
 export function addImportCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
@@ -19,9 +20,8 @@ By default, only keys that are unknown to the store are written. Keys that have 
 skipped, unless you pass --replace. Tombstones are purged after a few minutes, and a deleted key is unknown again
 after that.
 
-All siblings are imported with their content types; a last-write-wins bucket gets only the latest. Values keep their
-expiry times. An export does not record the max age, so renewals cannot extend those times unless the bucket has a
-default.
+All siblings are imported with their content types, expiry times and maximum ages; a last-write-wins bucket gets only
+the latest. An export has no bucket settings, so apply them first with \`dynamokv bucket set\`.
 
 It is safe to interrupt and repeat: each run checks every key and writes those that are missing.
 
@@ -36,10 +36,20 @@ Examples:
       const isRemote = options.endpoint !== undefined && options.admin === undefined;
       const admins = isRemote ? [] : await openAdmins(options);
       try {
+        const progress = new ImportProgress(statSync(path).size);
+        const startedAt = await awaitCluster(() => client.time(), io);
         const chunks = createReadStream(path, { highWaterMark: CHUNK_BYTES });
         const lines = splitLines(chunks, { name: path, start: 0 });
-        const progress = new ImportProgress(statSync(path).size);
-        const job = { client, admins, progress, lines, from: path, verb: "import", dryRun: false } as const;
+        const job = {
+          client,
+          admins,
+          startedAt,
+          progress,
+          lines,
+          from: path,
+          verb: "import",
+          dryRun: false,
+        } as const;
         exit(await runImport(job, options, io));
       } finally {
         client.close();

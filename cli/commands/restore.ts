@@ -1,68 +1,93 @@
-import { type Command, InvalidArgumentError } from "commander";
+import { type Command, InvalidArgumentError, Option } from "commander";
 import { DynamoError } from "../../client/errors.ts";
 import { pathSegment } from "../../client/http.ts";
+import { addTrustOptions, chooseBackup, type TrustFlags, trustedSigners } from "../backup/choose.ts";
 import type { BackupCipher } from "../backup/crypto.ts";
-import { type BackupFile, chooseBackup, type Manifest, diffBucketSettings } from "../backup/manifest.ts";
-import { type CorruptFileError, readBackupLines } from "../backup/read.ts";
+import type { BackupFile, Manifest } from "../backup/manifest.ts";
+import { type CorruptFileError, readAccess, readBackupLines } from "../backup/read.ts";
 import { openStorage } from "../backup/open.ts";
+import { restoreBucketSettings, restoreUsers } from "../backup/restore-settings.ts";
 import type { BackupStorage } from "../backup/storage.ts";
 import { ImportProgress } from "../export/import.ts";
-import { globalOptions, openAdmins, openClient } from "../global-options.ts";
+import {
+  globalOptions,
+  hasClusterSecret,
+  openAdmins,
+  openClient,
+  readAdminToken,
+} from "../global-options.ts";
 import { runImport } from "../import-run.ts";
 import type { CliIo, ExitCode } from "../io.ts";
-import { readBackups, warnIfIncomplete } from "../read-backups.ts";
+import { awaitCluster, withRetries } from "../retry.ts";
 import { fetchVerifiedRing } from "../ring.ts";
 import { cipherFor } from "./backup-key.ts";
 
-interface RestoreOptions {
+interface RestoreOptions extends TrustFlags {
   readonly from: string;
   readonly backup?: string;
-  readonly before: string;
+  /** In milliseconds since the Unix epoch. */
+  readonly before?: number;
   readonly bucket?: readonly string[];
   readonly key?: string;
   readonly replace: boolean;
+  readonly users: boolean;
+  readonly bucketSettings: boolean;
   readonly dryRun: boolean;
 }
 
-/** `dynamokv restore`: writes the keys of a backup to a cluster through the client API. */
+/** `dynamokv restore`: applies the settings of a backup, then writes its keys through the client API. */
 export function addRestoreCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
-  program
+  const restore = program
     .command("restore")
-    .description("restore keys from a backup")
+    .description("restore keys, bucket settings and users from a backup")
     .requiredOption("--from <location>", "a directory or s3://BUCKET/PREFIX")
     .option(
       "--backup <id>",
       "backup ID from `dynamokv backup list` (default: the latest complete backup, preferring this " +
         "cluster's)",
     )
-    .option("--before <time>", "use the latest backup completed by this time (default: now)", parseTime, "")
+    .addOption(
+      new Option("--before <time>", "use the latest backup completed by this time")
+        .argParser(parseTime)
+        .conflicts("backup"),
+    )
     .option("--bucket <bucket...>", "restore only these buckets")
-    .option("--replace", "also overwrite keys that have been changed or deleted", false)
+    .option("--replace", "also overwrite keys that have been changed or deleted, and existing users", false)
+    .option("--users", "also restore users, their permissions and the anonymous setting", false)
+    .option("--no-bucket-settings", "do not apply the backup's settings to buckets that have none")
     .option("--key <file>", "private key for an encrypted backup")
-    .option("--dry-run", "count what would be restored without writing anything", false)
+    .option("--dry-run", "report what would be restored without changing anything", false);
+  addTrustOptions(restore)
     .addHelpText("after", restoreHelp)
     .action(async (flags: RestoreOptions, command: Command) => {
       const options = { ...globalOptions(command), ...flags };
+      const hasSecret = hasClusterSecret(options);
       const storage = await openStorage(flags.from);
       const client = openClient(options);
-      const admins = await openAdmins(options);
+      const admins = await openAdmins(options, hasSecret ? await readAdminToken(options) : undefined);
       try {
-        const ring = await fetchVerifiedRing(client, admins);
-        const all = filterCompletedBy(await readBackups(storage, io), flags);
-        const own = all.filter(({ clusterId }) => clusterId === ring.clusterId);
-        // Backups of other clusters are considered only if this one has none, as when restoring to a new
-        // cluster.
-        const manifests = flags.backup === undefined && own.some(({ complete }) => complete) ? own : all;
-        const manifest = chooseBackup(manifests, flags.backup);
-        warnIfIncomplete(manifests, { chosen: manifest, isExplicit: flags.backup !== undefined }, io);
+        const ring = await awaitCluster(() => fetchVerifiedRing(client, admins), io);
+        const startedAt = await withRetries(() => client.time());
+        const trust = { signers: trustedSigners(options), nowMs: startedAt.getTime() };
+        const criteria = { trust, backup: flags.backup, beforeMs: flags.before, clusterId: ring.clusterId };
+        const { manifest, skipped } = await chooseBackup(storage, criteria, io);
         const cipher = cipherFor(manifest, flags.key);
         if (manifest.encryption !== undefined && cipher === undefined) throw missingKeyError(manifest);
-        io.err(`Restoring backup ${manifest.id} of cluster ${manifest.clusterId}.\n`);
-        for (const name of diffBucketSettings(manifest.buckets, ring.buckets))
-          io.err(`Bucket ${name} has different settings than in the backup; see \`dynamokv bucket\`.\n`);
+        const target = { ...flags, admins, hasSecret };
+        const users = await restoreUsers(readAccess(manifest, cipher), target, io);
+        const buckets = await restoreBucketSettings(manifest.buckets, ring.buckets, target, io);
         const { lines, progress } = linesToRestore(storage, { manifest, cipher, bucket: flags.bucket }, io);
-        const { id } = manifest;
-        const job = { client, admins, progress, lines, from: id, backup: id, dryRun: flags.dryRun } as const;
+        const summary = { backup: manifest.id, newerBackupsSkipped: skipped.length, ...users, ...buckets };
+        const job = {
+          client,
+          admins,
+          startedAt,
+          progress,
+          lines,
+          from: manifest.id,
+          summary,
+          dryRun: flags.dryRun,
+        };
         exit(await runImport({ ...job, verb: "restore" }, options, io));
       } finally {
         client.close();
@@ -92,11 +117,10 @@ function linesToRestore(
   const onMissingBuckets = (missing: readonly string[]): void => {
     // The keys may be in the corrupt files.
     if (progress.counts.corrupt > 0) return;
-    const message = `${manifest.id} has no keys in bucket ${missing.join(" or ")}; check the name or choose another backup`;
+    const others = missing.length < new Set(buckets).size ? " The other buckets were processed." : "";
+    const message = `${manifest.id} has no keys in bucket ${missing.join(" or ")}; check the name or choose another backup.`;
     // A mistyped bucket name must not look like a successful restore.
-    if (missing.length === new Set(buckets).size)
-      throw new DynamoError(message, { code: "invalid_argument" });
-    io.err(`${message}.\n`);
+    throw new DynamoError(message + others, { code: "invalid_argument" });
   };
   return {
     progress,
@@ -104,26 +128,10 @@ function linesToRestore(
   };
 }
 
-/** Applies --before, which is ignored if a backup is named explicitly. */
-function filterCompletedBy(
-  all: readonly Manifest[],
-  { backup, before }: RestoreOptions,
-): readonly Manifest[] {
-  if (backup !== undefined || before === "") return all;
-  const matching = all.filter(({ completedAt }) => truncateToSeconds(completedAt) <= before);
-  if (matching.length > 0 || all.length === 0) return matching;
-  const message = `no backup in this location was completed by ${before}Z; see \`dynamokv backup list\``;
-  throw new DynamoError(message, { code: "invalid_argument" });
-}
-
-/** Truncates "2030-01-31T10:00:00Z" to seconds, without the zone. The results sort chronologically. */
-function truncateToSeconds(time: string): string {
-  return time.slice(0, 19);
-}
-
-function parseTime(text: string): string {
-  const isTime = /^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?Z$/.test(text) && !Number.isNaN(Date.parse(text));
-  if (isTime) return truncateToSeconds(text);
+/** Returns the last millisecond of the given second, so that a backup completed within it qualifies. */
+function parseTime(text: string): number {
+  const timeMs = /^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?Z$/.test(text) ? Date.parse(text) : Number.NaN;
+  if (!Number.isNaN(timeMs)) return timeMs - (timeMs % 1_000) + 999;
   throw new InvalidArgumentError("Expected a UTC time, such as 2030-01-31T10:00:00Z.");
 }
 
@@ -138,9 +146,14 @@ By default, only keys that are unknown to the store are written. Keys that have 
 skipped, unless you pass --replace. Tombstones are purged after a few minutes, and a restore brings the deleted key
 back after that, so use --bucket if only one bucket is missing data.
 
-The cluster stays online and can have any number of nodes. Bucket settings are not restored; set them first.
+Only backups that were signed with the cluster secret are used. For a backup of another cluster, pass the public key
+that \`dynamokv backup\` printed with --signed-by. If the latest backup is empty, or less than half the size of another,
+you must choose one with --backup.
+
+The cluster stays online and can have any number of nodes. Values keep their expiry times and maximum ages. Buckets
+without settings get those of the backup; other buckets keep theirs.
 It is safe to interrupt and repeat: each run checks every key and writes those that are missing.
 
 Examples:
-  dynamokv restore --from s3://backups/dynamokv
+  dynamokv restore --from s3://backups/dynamokv --signed-by MCowBQYDK2VwAyEA... --users
   dynamokv restore --from backups --bucket carts --dry-run`;

@@ -15,8 +15,8 @@ import { type Entry, entryToJson } from "../../client/entry.ts";
 import { DynamoError } from "../../client/errors.ts";
 import { isObject, parseJson } from "../../client/http.ts";
 import type { Page, ScanOptions } from "../../client/options.ts";
-import { backoffMs, defaultRetryLimits, pause } from "../../client/retry.ts";
 import { writeAtomic } from "../atomic-file.ts";
+import { withRetries } from "../retry.ts";
 
 /** The resumable export file, and the segmented scan that export, backup and count share. */
 
@@ -187,7 +187,7 @@ export async function scanSegments<T>(
     const shard = { segment, segments: cursors.length };
     while (cursors[segment] !== null) {
       const after = cursors[segment] || undefined;
-      const { items, next } = await withRetries(() => fetchPage({ shard, after, signal }), signal);
+      const { items, next } = await withRetries(() => fetchPage({ shard, after, signal }), { signal });
       signal.throwIfAborted();
       cursors[segment] = next ?? null;
       await onPage(items, segment);
@@ -212,22 +212,4 @@ export function scanProgress(cursors: Cursors): number {
 /** Encodes entries in the format of exports and backups: one JSON object per line. */
 export function encodeEntryLines(entries: readonly Entry[]): Buffer {
   return Buffer.from(entries.map((entry) => `${JSON.stringify(entryToJson(entry))}\n`).join(""));
-}
-
-/** How long an export or import waits for an unavailable cluster, for example during a restart. */
-const RETRY_TIMEOUT_MS = 60_000;
-const LIMITS = { ...defaultRetryLimits, minBackoffMs: 100, maxBackoffMs: 5_000 };
-
-/** Retries `call` with backoff while its errors are retriable. `call` must be idempotent. */
-export async function withRetries<T>(call: () => Promise<T>, signal?: AbortSignal): Promise<T> {
-  const deadlineMs = performance.now() + RETRY_TIMEOUT_MS;
-  for (let retry = 0; ; retry++) {
-    try {
-      return await call();
-    } catch (error) {
-      const isTransient = error instanceof DynamoError && error.retriable && signal?.aborted !== true;
-      if (!isTransient || performance.now() >= deadlineMs) throw error;
-      await pause(Math.max(error.retryAfterMs ?? 0, backoffMs(retry, LIMITS, Math.random)), signal);
-    }
-  }
 }

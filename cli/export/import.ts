@@ -1,14 +1,14 @@
 import { createHash, randomUUID } from "node:crypto";
 import { type AdminClient, callAnyNode } from "../../client/admin.ts";
-import type { DynamoClient } from "../../client/client.ts";
+import type { BatchOperation, BatchOptions, BatchResult, DynamoClient } from "../../client/client.ts";
 import { type Entry, parseEntry, type Sibling } from "../../client/entry.ts";
 import { DynamoError } from "../../client/errors.ts";
 import { keyPath, parseJson, pathSegment } from "../../client/http.ts";
 import { MAX_TTL_SECONDS } from "../../common/api/http.ts";
-import { withRetries } from "./export.ts";
+import { withRetries } from "../retry.ts";
 
 /**
- * Imports the lines of an export or a backup through the client API. An import is idempotent, and by default
+ * Imports the lines of an export or a backup through the batch API. An import is idempotent, and by default
  * never overwrites or resurrects a key.
  */
 
@@ -22,6 +22,247 @@ import { withRetries } from "./export.ts";
  */
 export type EntryResult = "stored" | "same" | "changed" | "deleted" | "expired";
 
+export interface ImportLinesOptions {
+  readonly lines: AsyncIterable<Line>;
+  /** The name of the source, for error messages. */
+  readonly from: string;
+  readonly replace: boolean;
+  /** Counts the results without writing anything. */
+  readonly dryRun: boolean;
+  /** The cluster's admin ports. Without them, a partially imported key is not completed. */
+  readonly admins: readonly AdminClient[];
+  /** The cluster time at the start of the import. This machine's clock must not decide what has expired. */
+  readonly startedAt: Date;
+  readonly progress: ImportProgress;
+  /** Called after each line. */
+  readonly onLine: () => void;
+  /** Called when the store rejects a key. The import continues with the other keys. */
+  readonly onRejected: (name: string, error: DynamoError) => void;
+}
+
+/** The limit of the batch API. */
+const BATCH_KEYS = 100;
+/** A batch is sent once its lines reach this size. */
+const BATCH_BYTES = 1024 * 1024;
+/** Larger values are put individually, because the body of a batch is limited to 8 MiB of base64. */
+const MAX_BATCHED_VALUE_BYTES = 2 * 1024 * 1024;
+const CONCURRENT_BATCHES = 3;
+
+/** Imports the keys of an export or a backup. Rejects with the first persistent error. */
+export async function importLines(client: DynamoClient, options: ImportLinesOptions): Promise<void> {
+  const importer = new BatchImporter(client, options);
+  const inFlight = new Set<Promise<void>>();
+  const errors: unknown[] = [];
+  try {
+    for await (const batch of readBatches(options)) {
+      const work = importer
+        .import(batch)
+        .catch((error: unknown) => void errors.push(error))
+        .finally(() => inFlight.delete(work));
+      inFlight.add(work);
+      if (inFlight.size === CONCURRENT_BATCHES) await Promise.race(inFlight);
+      if (errors.length > 0) break;
+    }
+  } catch (error) {
+    // An earlier batch that fails takes precedence, because this error claims that all of them succeeded.
+    await Promise.all(inFlight);
+    errors.push(error);
+  }
+  await Promise.all(inFlight);
+  if (errors.length > 0) throw errors[0];
+}
+
+interface ParsedLine {
+  readonly entry: Entry;
+  /** The file offset of the next line. */
+  readonly end: number;
+}
+
+/** Groups lines into batches of distinct keys. Yields all lines that precede an error before throwing it. */
+async function* readBatches({
+  lines,
+  from,
+}: ImportLinesOptions): AsyncGenerator<ParsedLine[], void, undefined> {
+  const batch = new Map<string, ParsedLine>();
+  let batchBytes = 0;
+  const take = (): ParsedLine[] => {
+    const taken = [...batch.values()];
+    batch.clear();
+    batchBytes = 0;
+    return taken;
+  };
+  let lineNumber = 0;
+  try {
+    for await (const { bytes, end } of lines) {
+      lineNumber += 1;
+      const entry = parseEntry(parseJson(bytes));
+      if (entry === undefined || !entry.exists) throw invalidLineError(from, lineNumber);
+      const name = keyPath(entry.bucket, entry.key);
+      if (batch.has(name)) yield take();
+      batch.set(name, { entry, end });
+      batchBytes += bytes.length;
+      if (batch.size === BATCH_KEYS || batchBytes >= BATCH_BYTES) yield take();
+    }
+  } catch (error) {
+    if (batch.size > 0) yield take();
+    throw error;
+  }
+  if (batch.size > 0) yield take();
+}
+
+type Get = BatchOperation & { readonly op: "get" };
+type Put = BatchOperation & {
+  readonly op: "put";
+  readonly value: Uint8Array;
+  readonly context: string;
+  readonly contentType: string;
+  readonly requestId: string;
+};
+
+/** What to do with one key. There are puts only if the result is `stored`. */
+interface Decision {
+  readonly result: EntryResult | DynamoError;
+  readonly puts: readonly Put[];
+}
+
+/** Imports a batch of keys: reads them, decides what to write, and writes that. */
+class BatchImporter {
+  readonly #client: DynamoClient;
+  readonly #options: ImportLinesOptions;
+  readonly #buckets: BucketProbe;
+  readonly #startedMs = performance.now();
+
+  constructor(client: DynamoClient, options: ImportLinesOptions) {
+    this.#client = client;
+    this.#options = options;
+    this.#buckets = new BucketProbe(client);
+  }
+
+  async import(batch: readonly ParsedLine[]): Promise<void> {
+    const { dryRun, progress, onLine, onRejected } = this.#options;
+    const current = await this.#readFromOwners(batch.map(({ entry }) => entry));
+    const decisions = await Promise.all(batch.map(({ entry }, i) => this.#decide(entry, current[i]!)));
+    const rejections = await this.#write(dryRun ? [] : decisions.map(({ puts }) => puts));
+    for (const [i, { entry, end }] of batch.entries()) {
+      const { puts, result: decided } = decisions[i]!;
+      const result = puts.map((put) => rejections.get(put)).find(Boolean) ?? decided;
+      if (result instanceof DynamoError) onRejected(keyPath(entry.bucket, entry.key), result);
+      progress.add(result instanceof DynamoError ? "rejected" : result, { end });
+      onLine();
+    }
+  }
+
+  /**
+   * Reads each key from a majority of its owners. While owners are down, fallback nodes respond without
+   * knowing the key, so a deleted or changed key would look unknown and its old value would come back.
+   */
+  async #readFromOwners(entries: readonly Entry[]): Promise<BatchResult[]> {
+    const gets = entries.map(({ bucket, key }): Get => ({ op: "get", bucket, key }));
+    const results = await this.#run(gets, {});
+    let majority = 0;
+    const unconfirmed = gets.filter((get) => {
+      const owners = results.get(get)!.entry?.owners;
+      if (owners === undefined || 2 * owners.responded > owners.total) return false;
+      majority = Math.max(majority, Math.floor(owners.total / 2) + 1);
+      return true;
+    });
+    const confirmed = await this.#run(unconfirmed, { r: majority, pr: majority });
+    return gets.map((get) => confirmed.get(get) ?? results.get(get)!);
+  }
+
+  /** The exported values become siblings of each other. A last-write-wins bucket gets only the latest. */
+  async #decide(entry: Entry, { entry: current, error }: BatchResult): Promise<Decision> {
+    if (current === undefined) return { result: error!, puts: [] };
+    const { replace, admins } = this.#options;
+    const nowMs = this.#clusterTimeMs();
+    const unexpired = entry.siblings.filter((sibling) => expiryMs(sibling) > nowMs);
+    if (unexpired.length === 0) return { result: "expired", puts: [] };
+    const isLww = await this.#buckets.isLww(entry);
+    const values = isLww ? [latestSibling(unexpired)] : unexpired;
+    const result = classifyEntry(values, current, {
+      replace,
+      isDeleted: await this.#buckets.isDeleted(current),
+    });
+    // An earlier import may have been interrupted between two siblings of this key.
+    const isPartialImport =
+      result === "changed" &&
+      isSubset(current.siblings, values) &&
+      (await withRetries(() =>
+        replicasHaveWrite(admins, entry, new Set(values.map((each) => deriveRequestId(entry, each)))),
+      ));
+    if (result !== "stored" && !isPartialImport) return { result, puts: [] };
+    // If the key was not found, send the read's context so that a concurrent delete wins over this write.
+    const context = replace || !current.exists ? current.context : "";
+    // With the current time as its timestamp, the old value would win over a client's write since the get.
+    const modified = isLww ? latestSibling([...values, ...current.siblings]).modified : undefined;
+    return {
+      result: "stored",
+      puts: values.map((sibling) => buildPut(entry, sibling, { context, modified })),
+    };
+  }
+
+  /** Returns the puts that were rejected. A key may appear once per request, so its nth put goes in the nth. */
+  async #write(
+    putsByKey: readonly (readonly Put[])[],
+  ): Promise<Map<BatchOperation, DynamoError | undefined>> {
+    const rejections = new Map<BatchOperation, DynamoError | undefined>();
+    const isLarge = ({ value }: Put): boolean => value.length > MAX_BATCHED_VALUE_BYTES;
+    const requests: Put[][] = [];
+    for (const puts of putsByKey)
+      for (const [n, put] of puts.filter((each) => !isLarge(each)).entries()) (requests[n] ??= []).push(put);
+    const sent = requests.map((puts) => this.#run(puts, { attempt: CONTENT_ADDRESSED_ATTEMPT }));
+    for (const results of await Promise.all(sent))
+      for (const [put, { error }] of results) rejections.set(put, error);
+    for (const put of putsByKey.flat().filter(isLarge)) rejections.set(put, await this.#putLarge(put));
+    return rejections;
+  }
+
+  /** Returns the error if the value was rejected. A single put takes durations in seconds, not times. */
+  async #putLarge(put: Put): Promise<DynamoError | undefined> {
+    const { value, contentType, modified, expires, renewableUntil = expires, requestId } = put;
+    const secondsUntil = (time: Date): number => {
+      const sinceMs = Math.min(modified?.getTime() ?? Infinity, this.#clusterTimeMs());
+      return Math.min(MAX_TTL_SECONDS, Math.max(1, Math.ceil((time.getTime() - sinceMs) / 1_000)));
+    };
+    const options = { contentType, modified, requestId, attempt: CONTENT_ADDRESSED_ATTEMPT };
+    try {
+      await withRetries(() => {
+        const maxAge = renewableUntil === undefined ? {} : { maxAgeSeconds: secondsUntil(renewableUntil) };
+        const ttlSeconds = expires === undefined ? 0 : secondsUntil(expires);
+        return this.#client.put(put, value, { ...options, ...maxAge, ttlSeconds });
+      });
+      return undefined;
+    } catch (error) {
+      if (error instanceof DynamoError && isRejection(error)) return error;
+      throw error;
+    }
+  }
+
+  /**
+   * Runs a batch and resends the operations that fail transiently, so every error in the result is a
+   * rejection. Rejects if no operation completes for a minute.
+   */
+  async #run(
+    operations: readonly BatchOperation[],
+    options: BatchOptions,
+  ): Promise<Map<BatchOperation, BatchResult>> {
+    const completed = new Map<BatchOperation, BatchResult>();
+    while (completed.size < operations.length)
+      await withRetries(async () => {
+        const pending = operations.filter((operation) => !completed.has(operation));
+        const results = await this.#client.batch(pending, options);
+        for (const [i, result] of results.entries())
+          if (result.error === undefined || isRejection(result.error)) completed.set(pending[i]!, result);
+        if (!pending.some((operation) => completed.has(operation))) throw results[0]!.error!;
+      });
+    return completed;
+  }
+
+  #clusterTimeMs(): number {
+    return this.#options.startedAt.getTime() + performance.now() - this.#startedMs;
+  }
+}
+
 /**
  * Decides from the key's current state. By default only keys unknown to the store are written, so that values
  * replaced or deleted since the export do not come back.
@@ -31,14 +272,24 @@ function classifyEntry(
   current: Pick<Entry, "exists" | "siblings">,
   { replace, isDeleted }: { replace: boolean; isDeleted: boolean },
 ): EntryResult {
-  if (isSame(exported, current.siblings)) return "same";
-  if (replace) return "stored";
+  const isSame = exported.length === current.siblings.length && isSubset(exported, current.siblings);
+  if (replace) return isSame && !isExpiryChanged(exported, current.siblings) ? "same" : "stored";
+  if (isSame) return "same";
   if (current.exists) return "changed";
   return isDeleted ? "deleted" : "stored";
 }
 
-function isSame(exported: readonly Sibling[], current: readonly Sibling[]): boolean {
-  return exported.length === current.length && isSubset(exported, current);
+/** Whether the key's TTL was added, removed or shortened. A later expiry time is a renewal, not a change. */
+function isExpiryChanged(exported: readonly Sibling[], current: readonly Sibling[]): boolean {
+  const [exportedMs, currentMs] = [Math.max(...exported.map(expiryMs)), Math.max(...current.map(expiryMs))];
+  return currentMs === Infinity ? exportedMs < Infinity : currentMs + CLOCK_TOLERANCE_MS < exportedMs;
+}
+
+/** The node that receives a put and the node that coordinates it may disagree slightly about the time. */
+const CLOCK_TOLERANCE_MS = 1_000;
+
+function expiryMs({ expires }: Sibling): number {
+  return expires?.getTime() ?? Infinity;
 }
 
 /** Ignores expiry times, which renewals can change without changing the value. */
@@ -54,64 +305,6 @@ function isSubset(subset: readonly Sibling[], superset: readonly Sibling[]): boo
   return true;
 }
 
-export interface ImportEntryOptions {
-  readonly replace: boolean;
-  /** Only determines the result, without writing. */
-  readonly dryRun: boolean;
-  readonly buckets: BucketProbe;
-  /** Whether the store holds a write of this key with one of these request IDs. */
-  readonly hasWrite: (entry: Entry, requestIds: ReadonlySet<string>) => Promise<boolean>;
-}
-
-/**
- * Reads the key and writes the exported values if needed, as siblings of each other. A last-write-wins bucket
- * gets only the latest.
- */
-async function importEntry(
-  client: DynamoClient,
-  entry: Entry,
-  { replace, dryRun, buckets, hasWrite }: ImportEntryOptions,
-): Promise<EntryResult> {
-  const { bucket, key } = entry;
-  const nowMs = Date.now();
-  const unexpired = entry.siblings.filter(
-    ({ expires }) => expires === undefined || expires.getTime() > nowMs,
-  );
-  if (unexpired.length === 0) return "expired";
-  const isLww = await buckets.isLww(entry);
-  const values = isLww ? [latestSibling(unexpired)] : unexpired;
-  const current = await withRetries(() => readFromOwners(client, entry));
-  const result = classifyEntry(values, current, { replace, isDeleted: await buckets.isDeleted(current) });
-  // An earlier import may have been interrupted between two siblings of this key.
-  const isPartialImport =
-    result === "changed" &&
-    isSubset(current.siblings, values) &&
-    (await withRetries(() => hasWrite(entry, new Set(values.map((each) => deriveRequestId(entry, each))))));
-  if (result !== "stored" && !isPartialImport) return result;
-  if (dryRun) return "stored";
-  // If the key was not found, send the read's context so that a concurrent delete wins over this write.
-  const context = replace || !current.exists ? current.context : "";
-  // With the current time as its timestamp, the old value would win over a client's write since the get.
-  const modified = isLww ? latestSibling([...values, ...current.siblings]).modified : undefined;
-  await Promise.all(
-    values.map((sibling) => putIdempotent(client, { bucket, key, context }, sibling, modified)),
-  );
-  return "stored";
-}
-
-/**
- * Reads a key from a majority of its owners. While owners are down, fallback nodes respond without knowing
- * the key, so a deleted or changed key would look unknown and its old value would come back.
- */
-async function readFromOwners(client: DynamoClient, { bucket, key }: Entry): Promise<Entry> {
-  const current = await client.get(bucket, key);
-  if (current.owners === undefined) return current;
-  const majority = Math.floor(current.owners.total / 2) + 1;
-  return current.owners.responded >= majority
-    ? current
-    : client.get(bucket, key, { r: majority, pr: majority });
-}
-
 function latestSibling(siblings: readonly Sibling[]): Sibling {
   const timeOf = ({ modified }: Sibling): number => modified?.getTime() ?? 0;
   return siblings.reduce((latest, each) => (timeOf(each) > timeOf(latest) ? each : latest));
@@ -121,30 +314,17 @@ function latestSibling(siblings: readonly Sibling[]): Sibling {
  * Every import of the same value is an attempt of the same write. If the store has already seen it, nothing
  * changes, even if the value has been replaced since.
  */
-async function putIdempotent(
-  client: DynamoClient,
-  target: Pick<Entry, "bucket" | "key" | "context">,
+function buildPut(
+  entry: Entry,
   sibling: Sibling,
-  modified: Date | undefined,
-): Promise<void> {
-  const { bytes, contentType, expires } = sibling;
-  const requestId = deriveRequestId(target, sibling);
-  await withRetries(() => {
-    const ttlSeconds = remainingTtlSeconds(expires, Math.min(modified?.getTime() ?? Infinity, Date.now()));
-    return client.put(target, bytes, {
-      contentType,
-      ttlSeconds,
-      modified,
-      requestId,
-      attempt: CONTENT_ADDRESSED_ATTEMPT,
-    });
-  });
-}
-
-/** Returns an explicit 0 for a value without expiry; otherwise the bucket's default TTL would apply. */
-function remainingTtlSeconds(expires: Date | undefined, sinceMs: number): number {
-  if (expires === undefined) return 0;
-  return Math.min(MAX_TTL_SECONDS, Math.max(1, Math.ceil((expires.getTime() - sinceMs) / 1_000)));
+  { context, modified }: { context: string; modified: Date | undefined },
+): Put {
+  const { bytes: value, contentType, expires, renewableUntil } = sibling;
+  // Without an explicit 0, the bucket's default TTL would apply.
+  const expiry = expires === undefined ? { ttlSeconds: 0 } : { expires, renewableUntil };
+  const requestId = deriveRequestId(entry, sibling);
+  const { bucket, key } = entry;
+  return { op: "put", bucket, key, value, contentType, context, modified, requestId, ...expiry };
 }
 
 function deriveRequestId({ bucket, key }: Pick<Entry, "bucket" | "key">, sibling: Sibling): string {
@@ -157,89 +337,6 @@ function deriveRequestId({ bucket, key }: Pick<Entry, "bucket" | "key">, sibling
  * (docs/contributing/decisions/0002).
  */
 const CONTENT_ADDRESSED_ATTEMPT = 3;
-
-export interface ImportLinesOptions {
-  readonly lines: AsyncIterable<Line>;
-  /** The name of the source, for error messages. */
-  readonly from: string;
-  readonly replace: boolean;
-  /** Counts the results without writing anything. */
-  readonly dryRun: boolean;
-  /** The cluster's admin ports. Without them, a partially imported key is not completed. */
-  readonly admins: readonly AdminClient[];
-  readonly progress: ImportProgress;
-  /** Called after each line. */
-  readonly onLine: () => void;
-  /** Called when the store rejects a key. The import continues with the other keys. */
-  readonly onRejected: (name: string, error: DynamoError) => void;
-}
-
-/** How many keys are imported concurrently. */
-const CONCURRENCY = 32;
-/** Reading pauses while the lines in flight exceed this size. Each line is in memory several times over. */
-const MAX_INFLIGHT_BYTES = 8 * 1024 * 1024;
-
-/** Imports the keys of an export or a backup. Rejects with the first persistent error. */
-export async function importLines(client: DynamoClient, options: ImportLinesOptions): Promise<void> {
-  const { lines, from, progress } = options;
-  const buckets = new BucketProbe(client);
-  let lineNumber = 0;
-  const inFlight = new Set<Promise<void>>();
-  const errors: unknown[] = [];
-  let inflightBytes = 0;
-  let onCapacity = (): void => undefined;
-  const isFull = (): boolean => inFlight.size >= CONCURRENCY || inflightBytes >= MAX_INFLIGHT_BYTES;
-  const start = (entry: Entry, length: number, end: number): void => {
-    const work = importOrReject(client, { entry, buckets }, options)
-      .then((result) => {
-        progress.add(result, { end });
-        options.onLine();
-      })
-      .catch((error: unknown) => void errors.push(error))
-      .finally(() => {
-        inFlight.delete(work);
-        inflightBytes -= length;
-        if (!isFull()) onCapacity();
-      });
-    inFlight.add(work);
-    inflightBytes += length;
-  };
-  const waitForCapacity = (): Promise<void> => new Promise((resolve) => (onCapacity = resolve));
-  try {
-    for await (const { bytes, end } of lines) {
-      if (errors.length > 0) break;
-      lineNumber += 1;
-      const entry = parseEntry(parseJson(bytes));
-      if (entry === undefined) throw invalidLineError(from, lineNumber);
-      start(entry, bytes.length, end);
-      if (isFull()) await waitForCapacity();
-    }
-  } finally {
-    // Let in-flight writes finish before failing.
-    await Promise.all(inFlight);
-  }
-  if (errors.length > 0) throw errors[0];
-}
-
-async function importOrReject(
-  client: DynamoClient,
-  { entry, buckets }: { entry: Entry; buckets: BucketProbe },
-  { replace, dryRun, admins, onRejected }: ImportLinesOptions,
-): Promise<ImportResult> {
-  const entryOptions: ImportEntryOptions = {
-    replace,
-    dryRun,
-    buckets,
-    hasWrite: (target, requestIds) => replicasHaveWrite(admins, target, requestIds),
-  };
-  try {
-    return await importEntry(client, entry, entryOptions);
-  } catch (error) {
-    if (!(error instanceof DynamoError) || !isRejection(error)) throw error;
-    onRejected(keyPath(entry.bucket, entry.key), error);
-    return "rejected";
-  }
-}
 
 /**
  * Whether the node rejected this particular key or value, for example as too large, so that others may

@@ -38,6 +38,17 @@ describe("cluster: backups to a real S3 server", function () {
     s3.isFaulty = false;
   });
 
+  it("backup and restore outlast an outage that exhausts the retries of the S3 library", async () => {
+    for (const command of [
+      ["backup", "--to"],
+      ["restore", "--from"],
+    ]) {
+      s3.outageRequests = 20;
+      const run = await source.run(...command, location);
+      expect(run, run.err).to.include({ code: 0 });
+    }
+  });
+
   it("--keep deletes older backups from S3", async () => {
     for (let i = 0; i < 2; i++)
       expect((await source.run("backup", "--to", location, "--keep", "1")).code).to.equal(0);

@@ -27,6 +27,8 @@ export class S3Server {
   isFaulty = false;
   /** Emulates Object Lock: denies deletes, and uploads without a checksum. */
   isWriteOnce = false;
+  /** Responds with 503 to this many of the next requests. */
+  outageRequests = 0;
   /** The number of requests that got a 503 or had their connection dropped. */
   faults = 0;
 
@@ -65,7 +67,7 @@ export class S3Server {
     if (fault === 1 || fault === 2) this.faults += 1;
     const isUnchecked = method === "PUT" && headers["content-md5"] === undefined;
     const isLocked = this.isWriteOnce && (method === "DELETE" || isUnchecked);
-    const errorStatus = fault === 1 ? 503 : isLocked ? 403 : undefined;
+    const errorStatus = fault === 1 || this.outageRequests-- > 0 ? 503 : isLocked ? 403 : undefined;
     if (errorStatus !== undefined) {
       request.resume();
       response.writeHead(errorStatus).end();

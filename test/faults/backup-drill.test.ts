@@ -80,7 +80,7 @@ describe("cluster: restoring a lost cluster from its backup at a different size"
 
     const second = await start(clusters[1], 4);
     const restored = expectCode(
-      await clusters[1].command(4, ["restore", "--from", location, "-o", "json"]),
+      await clusters[1].command(4, ["restore", "--from", location, "--unverified", "-o", "json"]),
       0,
     );
     expect(JSON.parse(restored.out)).to.include({ stored: KEYS + COUNTERS, rejected: 0, corrupt: 0 });

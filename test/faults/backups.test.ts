@@ -1,9 +1,11 @@
 import { existsSync, readdirSync, rmSync } from "node:fs";
 import path from "node:path";
 import { expect } from "chai";
-import { type Manifest, readManifests } from "../../cli/backup/manifest.ts";
+import { listBackups, type Manifest } from "../../cli/backup/manifest.ts";
 import { readFileLines } from "../../cli/backup/read.ts";
+import { BackupSigner } from "../../cli/backup/signature.ts";
 import { DirectoryStorage } from "../../cli/backup/storage.ts";
+import { readSecretKeys } from "../../cli/secrets.ts";
 import { parseEntry } from "../../client/entry.ts";
 import { parseJson } from "../../client/http.ts";
 import { dynamokv, expectCode } from "../integration/local-cluster-harness.ts";
@@ -35,7 +37,16 @@ describe("faults: backups of five nodes under load", function () {
     const urls = (port: "client" | "admin"): string[] => cluster.nodes.map((node) => `http://${node[port]}`);
     directory = path.join(cluster.directory, "backups");
     const connectionFlags = ["--endpoint", urls("client").join(), "--admin", urls("admin").join()];
-    backup = ["backup", "--to", directory, "--keep", "1", ...connectionFlags];
+    backup = [
+      "backup",
+      "--to",
+      directory,
+      "--keep",
+      "1",
+      "--secret-file",
+      cluster.secretFile,
+      ...connectionFlags,
+    ];
     const loadOptions = { clients: 3, maxThinkMs: 400, maxPadding: 200 };
     load = new Workload({
       name: "b",
@@ -55,9 +66,11 @@ describe("faults: backups of five nodes under load", function () {
   /** Checks every existing backup against the history and returns the manifests. */
   async function checkBackups(): Promise<Manifest[]> {
     const storage = new DirectoryStorage(directory);
-    const manifests = await readManifests(storage, (each) => each, {
-      onUnreadable: (name) => expect.fail(name),
-    });
+    const signers = [new BackupSigner(readSecretKeys(cluster.secretFile)[0]).publicKey];
+    const backups = await listBackups(storage, { signers, nowMs: Date.now() });
+    const manifests = backups.map(({ id, manifest, problem }) =>
+      problem === undefined ? manifest! : expect.fail(`${id}: ${problem}`),
+    );
     for (const { files, startedAt, warnings } of manifests) {
       expect(warnings).to.deep.equal([]);
       const reads = new Map<string, Observation>();
@@ -133,6 +146,8 @@ describe("faults: backups of five nodes under load", function () {
       directory,
       "--backup",
       id,
+      "--secret-file",
+      cluster.secretFile,
       "--bucket",
       "own",
       "-o",

@@ -2,6 +2,7 @@ import { once } from "node:events";
 import http from "node:http";
 import type { AddressInfo } from "node:net";
 import path from "node:path";
+import { text } from "node:stream/consumers";
 import { expect } from "chai";
 import { DynamoClient } from "../../client/client.ts";
 import { dynamokv, expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
@@ -18,7 +19,7 @@ describe("faults: restores", function () {
     nodes.map(({ client }) => `http://${client}`),
   ) as [string[], string[]];
   const location = path.join(three.directory, "backups");
-  const loadOptions = { clients: 4, maxThinkMs: 40, retries: 0, timeoutMs: 30_000, preloadedKeys: 500 };
+  const loadOptions = { clients: 4, maxThinkMs: 40, retries: 0, timeoutMs: 30_000, preloadedKeys: 1_500 };
   const first = new Workload({ name: "first", endpoints: sourceUrls, ...loadOptions });
   const source = new DynamoClient({ endpoints: sourceUrls, timeoutMs: 30_000 });
   const target = new DynamoClient({ endpoints: targetUrls, timeoutMs: 30_000 });
@@ -33,27 +34,38 @@ describe("faults: restores", function () {
   let puts = 0;
 
   /** A proxy that writes the key `raced` between the restore's get and its put. */
-  const proxy = http.createServer((request, response) => {
+  const proxy = http.createServer(
+    (request, response) => void forward(request, response).catch(() => response.destroy()),
+  );
+
+  async function forward(request: http.IncomingMessage, response: http.ServerResponse): Promise<void> {
     const { method, url = "", headers } = request;
-    const raced = method === "PUT" ? /^\/v1\/kv\/([^/]+)\/raced/.exec(url)?.[1] : undefined;
-    if (method === "PUT") puts += 1;
-    void Promise.resolve(raced && target.update(raced, "raced", () => "new")).then(() => {
-      const upstream = http.request(
-        targetUrls[0]! + url,
-        { method, headers, agent: false },
-        (upstreamResponse) =>
-          upstreamResponse.pipe(response.writeHead(upstreamResponse.statusCode!, upstreamResponse.headers)),
-      );
-      request.pipe(upstream.on("error", () => response.destroy()));
-    });
-  });
+    const body = await text(request);
+    const { operations = [] } = JSON.parse(body || "{}") as {
+      operations?: Record<"op" | "bucket" | "key", string>[];
+    };
+    for (const { op, bucket, key } of operations) {
+      if (op === "put") puts += 1;
+      if (op === "put" && key === "raced") await target.update(bucket, key, () => "new");
+    }
+    const upstream = http.request(
+      targetUrls[0]! + url,
+      { method, headers, agent: false },
+      (upstreamResponse) =>
+        upstreamResponse.pipe(response.writeHead(upstreamResponse.statusCode!, upstreamResponse.headers)),
+    );
+    upstream.on("error", () => response.destroy()).end(body);
+  }
 
   function restore(extraFlags: readonly string[], killWhen = (): boolean => false) {
     const endpoint = `http://127.0.0.1:${(proxy.address() as AddressInfo).port}`;
     const connectionFlags = ["--endpoint", endpoint, "--admin", `http://${five.nodes(1)[0]!.admin}`];
-    return dynamokv(["restore", "--from", location, "-o", "json", ...connectionFlags, ...extraFlags], {
-      killWhen,
-    });
+    return dynamokv(
+      ["restore", "--from", location, "--unverified", "-o", "json", ...connectionFlags, ...extraFlags],
+      {
+        killWhen,
+      },
+    );
   }
 
   const readValues = async (bucket: string, key: string): Promise<string[]> =>
@@ -112,8 +124,8 @@ describe("faults: restores", function () {
     const second = new Workload({ name: "second", endpoints: targetUrls, ...loadOptions, preloadedKeys: 0 });
     second.start();
     try {
-      for (const more of [1, 100, 200]) {
-        const killAt = puts + more;
+      for (let kills = 0; kills < 3; kills++) {
+        const killAt = puts + 1;
         expect((await restore(["--bucket", "faults"], () => puts >= killAt)).code).to.equal(null);
       }
       expectCode(await restore(["--bucket", "faults"]), 0);

@@ -96,11 +96,10 @@ describe("cluster: list, count, export, import and bench on real nodes", () => {
     expect(imported.size).to.equal(KEYS);
     for (const [name, entry] of original) {
       expect(valuesOf(imported.get(name)!), name).to.deep.equal(valuesOf(entry));
-      // The remaining TTL is rounded up to whole seconds and counts from the arrival of the put.
       const [importedExpiry, originalExpiry] = [imported.get(name)!, entry].map(
         ({ siblings }) => siblings[0]!.expires?.getTime() ?? 0,
       );
-      expect(Math.abs(importedExpiry! - originalExpiry!), name).to.be.lessThan(120_000);
+      expect(Math.abs(importedExpiry! - originalExpiry!), name).to.be.lessThan(5_000);
     }
   });
 
@@ -143,7 +142,7 @@ describe("cluster: list, count, export, import and bench on real nodes", () => {
     const location = path.join(clusters.from.directory, "backups");
     const { out } = expectCode(await run("from", ["backup", "--to", location, "-o", "json"]), 0);
     expect(JSON.parse(out)).to.include({ keys: KEYS + 100, complete: true });
-    const restore = ["restore", "--from", location, "--bucket", "late"];
+    const restore = ["restore", "--from", location, "--unverified", "--bucket", "late"];
     expect(expectCode(await run("to", restore), 0).out).to.equal("restored 100 keys\n");
     expectCode(await clusters.from.up(), 0);
   });

@@ -42,7 +42,7 @@ export class FaultCluster {
   readonly directory = mkdtempSync(path.join(os.tmpdir(), "dynamokv-faults-"));
   readonly size: ClusterSize;
   readonly network: PacketFilter;
-  readonly #secretFile = path.join(this.directory, "cluster-secret");
+  readonly secretFile = path.join(this.directory, "cluster-secret");
   readonly #byId = new Map<string, FaultNode>();
   readonly #disks: Disks;
   #volatile: VolatileDisks | undefined;
@@ -67,7 +67,7 @@ export class FaultCluster {
         directory,
         peers,
         mayBeNonMember,
-        secretFile: this.#secretFile,
+        secretFile: this.secretFile,
       });
     });
     this.#members = this.#nodes.slice(0, size.members);
@@ -112,8 +112,8 @@ export class FaultCluster {
     await this.network.open();
     this.#prepareDisks();
     for (const node of this.nodes) node.env = { ...node.env, ...env };
-    await ensureClusterSecret(this.#secretFile);
-    this.#token = await adminTokenFrom(this.#secretFile);
+    await ensureClusterSecret(this.secretFile);
+    this.#token = await adminTokenFrom(this.secretFile);
     for (const node of this.nodes) node.spawn();
     if (this.size.partitions !== undefined) await this.#bootstrapWithPartitions(this.size.partitions);
     const { length } = this.members;

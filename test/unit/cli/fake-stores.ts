@@ -1,6 +1,7 @@
 import { mkdtempSync, rmSync } from "node:fs";
 import os from "node:os";
 import path from "node:path";
+import { ensureClusterSecret } from "../../../cli/secrets.ts";
 import { DynamoClient } from "../../../client/client.ts";
 import { FakeStore } from "../client/fake-store.ts";
 import { cli, type CliRun } from "./run-cli.ts";
@@ -16,12 +17,15 @@ interface StoreInstance {
 export class FakeStores {
   readonly #instances: StoreInstance[] = [];
   readonly directory = mkdtempSync(path.join(os.tmpdir(), "dynamokv-stores-"));
+  /** Shared by all stores, so that they trust each other's backups. */
+  readonly secretFile = path.join(this.directory, "secret");
 
   async start(): Promise<StoreInstance> {
     const store = await FakeStore.start();
     const { endpoint } = store.server;
     const client = new DynamoClient({ endpoints: [endpoint] });
-    const to = ["--endpoint", endpoint, "--admin", endpoint];
+    await ensureClusterSecret(this.secretFile);
+    const to = ["--endpoint", endpoint, "--admin", endpoint, "--secret-file", this.secretFile];
     const instance = { store, client, run: (...args: string[]) => cli([...args, ...to]) };
     this.#instances.push(instance);
     return instance;

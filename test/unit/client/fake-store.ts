@@ -59,6 +59,10 @@ export class FakeStore {
     // A URL parser would resolve the key ".." to another path.
     const [path = "", search] = request.target.split("?");
     if (path === "/admin/v1/ring") return json(this.#ring);
+    if (path === "/admin/v1/access")
+      return { ...json({ anonymous: "write", users: {} }), headers: { ETag: '"0"' } };
+    if (path === "/v1/time") return json({ time: new Date().toISOString() });
+    if (path === "/v1/batch") return this.#batch(request, search);
     if (path === "/admin/v1/cluster") return json({ ring: { writeQuorum: 2 }, nodes: [] });
     if (path.startsWith("/admin/v1/preference-list/")) return json({ owners: [{ id: "one" }] });
     if (path.startsWith("/admin/v1/replica/")) {
@@ -95,6 +99,34 @@ export class FakeStore {
     return request.method === "GET"
       ? rowResponse(row, this.alwaysHasContext)
       : this.#write(row, request, query);
+  }
+
+  /** Runs each operation as a single request, which `intercept` sees too. */
+  #batch({ headers, body }: RecordedRequest, search = ""): ScriptedResponse {
+    const { operations } = JSON.parse(body.toString()) as { operations: Partial<Record<string, string>>[] };
+    const results = operations.map(
+      ({ op, bucket, key, value = "", contentType, context, requestId, expires }) => {
+        const ttlSeconds = expires === undefined ? 0 : (Date.parse(expires) - Date.now()) / 1_000;
+        const single = {
+          method: op!.toUpperCase(),
+          target: `/v1/kv/${bucket}/${key}?ttl_s=${ttlSeconds}&${search}`,
+          headers: {
+            ...headers,
+            "content-type": contentType,
+            "x-dynamo-context": context,
+            "x-dynamo-request-id": requestId,
+          },
+          body: Buffer.from(value, "base64"),
+        };
+        const intercepted = this.intercept(single);
+        const { status, headers: result = {}, body: text } = intercepted ?? this.#handle(single);
+        if (status >= 400 && status !== 404) return { status, ...(JSON.parse(String(text)) as object) };
+        const [responded, total] = (result["X-Dynamo-Owners"] ?? "3/3").split("/").map(Number);
+        const siblings = status === 404 ? [] : this.rows.get(`${bucket}/${key}`)?.siblings;
+        return { status, siblings, context: result["X-Dynamo-Context"], owners: { responded, total } };
+      },
+    );
+    return json({ results });
   }
 
   get #ring(): unknown {

@@ -1,7 +1,12 @@
+import { randomBytes } from "node:crypto";
 import { readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { gunzipSync } from "node:zlib";
 import { expect } from "chai";
+import { type Manifest, writeManifest } from "../../../../cli/backup/manifest.ts";
+import { BackupSigner } from "../../../../cli/backup/signature.ts";
+import { DirectoryStorage } from "../../../../cli/backup/storage.ts";
+import { readSecretKeys } from "../../../../cli/secrets.ts";
 import { errorResponse } from "../../client/scripted-server.ts";
 import { cli } from "../run-cli.ts";
 import { FakeStores } from "../fake-stores.ts";
@@ -33,22 +38,48 @@ describe("dynamokv backup and restore", () => {
   /** The full paths of the files of all backups. */
   function files(subdirectory: "data" | "manifests"): string[] {
     const found = readdirSync(path.join(location, subdirectory), { recursive: true, withFileTypes: true });
-    return found.filter((file) => file.isFile()).map((file) => path.join(file.parentPath, file.name));
+    return found
+      .filter((file) => file.isFile() && file.name !== "manifest.sig")
+      .map((file) => path.join(file.parentPath, file.name));
+  }
+
+  /** Stores a modified copy of the latest manifest, signed with `secret`. With a new ID, it has no keys. */
+  async function rewriteLatest(
+    changes: Partial<Manifest>,
+    secret: Uint8Array | "unsigned" = readSecretKeys(stores.secretFile)[0],
+  ): Promise<Manifest> {
+    const { signedBy: _, ...latest } = JSON.parse(
+      readFileSync(files("manifests").sort().at(-1)!, "utf8"),
+    ) as Manifest;
+    const fields = { ...latest, ...(changes.id === undefined ? {} : { keys: 0, files: [] }), ...changes };
+    return writeManifest(
+      new DirectoryStorage(location),
+      fields,
+      secret === "unsigned" ? undefined : new BackupSigner(secret),
+    );
+  }
+
+  /** A backup ID that is dated this many seconds from now. */
+  function idIn(seconds: number): string {
+    return `${new Date(Date.now() + 1_000 * seconds).toISOString().replaceAll(/[-:.]/g, "")}-abcdef`;
   }
 
   it("lists and verifies a backup, and restores the same values to another cluster", async () => {
     const [from, to] = [await storeWithKeys(), await stores.start()];
     expect((await from.run("backup", "--to", location)).out).to.match(
-      /^backup \d{8}T\d{9}Z-\w{6}: 20 keys, .*B\n$/,
+      /^backup \d{8}T\d{9}Z-\w{6}: 20 keys, .*B\nsigned by \S+\n$/,
     );
-    expect((await from.run("backup", "list", "--from", location)).out).to.match(/ 20 .* yes\n$/);
+    expect((await from.run("backup", "list", "--from", location)).out).to.match(/ 20 .* yes +trusted\n$/);
     expect((await from.run("backup", "verify", "--from", location)).out).to.match(/ is valid: 20 keys\n$/);
     expect(await to.run("restore", "--from", location)).to.include({ code: 0, out: "restored 20 keys\n" });
     expect(to.store.liveValues()).to.deep.equal(from.store.liveValues());
     expect((await to.run("restore", "--from", location)).out).to.equal(
       "restored 0 keys\n20 already present\n",
     );
-    expect(readdirSync(stores.directory), "no checkpoint file is left behind").to.deep.equal(["backups"]);
+    expect(readdirSync(stores.directory), "no checkpoint file is left behind").to.have.members([
+      "backups",
+      "secret",
+    ]);
   });
 
   it("restore skips newer values and can be limited to one bucket", async () => {
@@ -68,26 +99,24 @@ describe("dynamokv backup and restore", () => {
   it("warns when it skips newer incomplete backups", async () => {
     const { run } = await storeWithKeys();
     for (let i = 0; i < 2; i++) await run("backup", "--to", location);
-    const latest = files("manifests").sort().at(-1)!;
-    writeFileSync(latest, readFileSync(latest, "utf8").replace('"complete": true', '"complete": false'));
-    const id = path.basename(latest, ".json");
+    const { id } = await rewriteLatest({ complete: false });
     for (const command of [["restore"], ["backup", "verify"]]) {
-      expect((await run(...command, "--from", location)).err).to.include(
-        "Newer incomplete backups skipped: 1.",
+      expect((await run(...command, "--from", location)).err).to.match(
+        new RegExp(`Skipping.*\\n  ${id}: .*incomplete`),
       );
       const { err } = await run(...command, "--from", location, "--backup", id);
-      expect(err).to.include(`${id} is incomplete`).and.not.to.include("Newer");
+      expect(err).to.include(`${id} is incomplete`).and.not.to.include("Skipping");
     }
   });
 
-  it("restore fails if the backup has none of the given buckets, and names each missing one", async () => {
+  it("restore fails if the backup lacks one of the given buckets", async () => {
     const [from, to] = [await storeWithKeys(), await stores.start()];
     await from.run("backup", "--to", location);
     const none = await to.run("restore", "--from", location, "--bucket", "cart");
     expect(none).to.include({ code: 2, out: "" });
     expect(none.err).to.include("has no keys in bucket cart;").and.not.to.include("Run the same command");
     const some = await to.run("restore", "--from", location, "--bucket", "cart", "carts");
-    expect(some).to.include({ code: 0, out: "restored 5 keys\n" });
+    expect([some.code, Object.keys(to.store.liveValues()).length]).to.deep.equal([2, 5]);
     expect(some.err).to.include("has no keys in bucket cart;");
   });
 
@@ -124,16 +153,14 @@ describe("dynamokv backup and restore", () => {
   it("restore --before picks the latest backup completed by that time", async () => {
     const [from, to] = [await storeWithKeys(), await stores.start()];
     await from.run("backup", "--to", location);
-    const [first] = files("manifests");
-    const { completedAt } = JSON.parse(readFileSync(first!, "utf8")) as { completedAt: string };
-    writeFileSync(first!, readFileSync(first!, "utf8").replace(completedAt, "2026-01-01T03:00:00.500Z"));
-    from.store.rows.clear();
+    await rewriteLatest({ completedAt: "2026-01-01T03:00:00.500Z" });
+    from.store.rows.delete("carts/k4");
     await from.run("backup", "--to", location);
     const restore = (before: string) =>
       to.run("restore", "--from", location, "--dry-run", "--before", before);
     expect((await restore("2026-01-01T03:00:00Z")).out).to.include("restored 20 keys");
-    expect((await restore("2999-01-01T00:00:00Z")).out).to.include("restored 0 keys");
-    expect((await restore("2026-01-01T02:59:59Z")).err).to.include("was completed by 2026-01-01T02:59:59Z");
+    expect((await restore("2999-01-01T00:00:00Z")).out).to.include("restored 19 keys");
+    expect((await restore("2026-01-01T02:59:59Z")).err).to.include("was completed by 2026-01-01T02:59:59");
     expect((await restore("yesterday")).err).to.include("2030-01-31T10:00:00Z");
   });
 
@@ -144,7 +171,14 @@ describe("dynamokv backup and restore", () => {
       ["backup", "--to", location, "--keep", "1"],
       ["restore", "--from", location],
     ]) {
-      const to = ["--endpoint", other.store.server.endpoint, "--admin", one.store.server.endpoint];
+      const to = [
+        "--endpoint",
+        other.store.server.endpoint,
+        "--admin",
+        one.store.server.endpoint,
+        "--secret-file",
+        stores.secretFile,
+      ];
       const { code, err } = await cli([...command, ...to]);
       expect([code, err.includes("both must point to the same cluster")], err).to.deep.equal([2, true]);
     }
@@ -157,15 +191,14 @@ describe("dynamokv backup and restore", () => {
     const [manifest] = files("manifests");
     const text = readFileSync(manifest!, "utf8");
     writeFileSync(manifest!, text.replace("/000001.jsonl.gz", "/../../../../000001.jsonl.gz"));
-    const { out, err } = await run("backup", "list", "--from", location);
-    expect([out.includes("yes"), err.includes("Skipping manifests/")]).to.deep.equal([false, true]);
+    expect((await run("backup", "list", "--from", location, "--unverified")).out).to.match(/ unreadable\n$/);
   });
 
   it("warns about buckets whose settings differ from the backup's", async () => {
     const { store, run } = await storeWithKeys();
     store.buckets = [{ name: "sessions", ttlSeconds: 60 }, { name: "same" }];
     await run("backup", "--to", location);
-    store.buckets = [{ name: "same" }];
+    store.buckets = [{ name: "same" }, { name: "sessions", ttlSeconds: 5 }];
     const { err } = await run("restore", "--from", location);
     expect(err).to.include("Bucket sessions has different settings").and.not.to.include("same");
   });
@@ -173,15 +206,17 @@ describe("dynamokv backup and restore", () => {
   it("rerunning a failed restore checks every key again, even if the restored keys were lost", async () => {
     const [from, to] = [await storeWithKeys(), await stores.start()];
     await from.run("backup", "--to", location);
-    // The key with two values comes late, so other keys have been restored by then.
     to.store.intercept = ({ method, body }) =>
-      method === "PUT" && body.length === 2 ? { status: 404, body: "not a node" } : undefined;
+      method === "POST" && body.includes('"AP8="') ? { status: 404, body: "not a node" } : undefined;
     expect(await to.run("restore", "--from", location)).to.include({ code: 1 });
     to.store.intercept = () => undefined;
     to.store.rows.clear();
     expect((await to.run("restore", "--from", location)).out).to.equal("restored 20 keys\n");
     expect(to.store.liveValues()).to.deep.equal(from.store.liveValues());
-    expect(readdirSync(stores.directory), "no checkpoint file is left behind").to.deep.equal(["backups"]);
+    expect(readdirSync(stores.directory), "no checkpoint file is left behind").to.have.members([
+      "backups",
+      "secret",
+    ]);
   });
 
   it("--dry-run counts keys without writing them", async () => {
@@ -247,10 +282,12 @@ describe("dynamokv backup and restore", () => {
     const { encryption, ...rest } = JSON.parse(readFileSync(manifest!, "utf8")) as { encryption: object };
     const restoreWith = (changed: object): ReturnType<typeof to.run> => {
       writeFileSync(manifest!, JSON.stringify({ ...rest, ...changed }));
-      return to.run("restore", "--from", location, "--key", "one.key");
+      return to.run("restore", "--from", location, "--key", "one.key", "--unverified");
     };
-    expect((await restoreWith({})).err).to.include("is not valid gzip. Its ");
-    expect((await restoreWith({ encryption: { recipients: [null] } })).err).to.include("Skipping manifests/");
+    expect((await restoreWith({})).err).to.include("is not encrypted");
+    expect((await restoreWith({ encryption: { recipients: [null] } })).err).to.include(
+      "the manifest is corrupt",
+    );
     expect(to.store.liveValues()).to.deep.equal({});
     expect((await restoreWith({ encryption })).code).to.equal(0);
   });
@@ -333,11 +370,11 @@ describe("dynamokv backup and restore", () => {
     writeFileSync(corrupt!, readFileSync(corrupt!).subarray(0, 500));
     expect((await run("backup", "--to", location, "--keep", "1")).code).to.equal(0);
     expect(files("data")).to.include.members(retained);
-    for (const command of [["backup", "list"], ["backup", "verify"], ["restore"]]) {
+    for (const command of [["backup", "verify"], ["restore"]]) {
       const { code, err } = await run(...command, "--from", location);
       expect([code, err]).to.satisfy(
         ([c, e]: [number, string]) =>
-          c === 0 && e.includes(`${path.basename(corrupt!)}: it is missing, corrupt`),
+          c === 0 && e.includes(`${path.basename(corrupt!, ".json")}: the manifest is corrupt`),
       );
     }
   });
@@ -355,7 +392,9 @@ describe("dynamokv backup and restore", () => {
     ];
     for (const each of forged) {
       writeFileSync(name!, JSON.stringify(each));
-      expect((await run("backup", "list", "--from", location)).out).to.equal("no backups found\n");
+      expect((await run("backup", "list", "--from", location, "--unverified")).out).to.match(
+        / unreadable\n$/,
+      );
     }
   });
 
@@ -368,6 +407,83 @@ describe("dynamokv backup and restore", () => {
     store.rows.clear();
     await run("import", file);
     expect(store.liveValues()).to.deep.equal(before);
+  });
+
+  it("skips forged, modified and future-dated backups, which retention neither counts nor deletes", async () => {
+    const [from, to] = [await storeWithKeys(), await stores.start()];
+    await from.run("backup", "--to", location);
+    const [genuine] = files("manifests");
+    const planted = {
+      unsigned: await rewriteLatest({ id: idIn(60) }, "unsigned"),
+      "unknown key": await rewriteLatest({ id: idIn(61) }, randomBytes(32)),
+      "bad signature": await rewriteLatest({ id: idIn(62) }),
+      "future date": await rewriteLatest({ id: idIn(86_400) }),
+    };
+    const modified = files("manifests").find((name) => name.includes(planted["bad signature"].id))!;
+    writeFileSync(modified, `${readFileSync(modified, "utf8")} `);
+
+    const restored = await to.run("restore", "--from", location);
+    expect(restored).to.include({ code: 0, out: "restored 20 keys\n" });
+    for (const [problem, { id }] of Object.entries(planted)) {
+      expect(restored.err).to.match(new RegExp(`${id}: .*${problem}`));
+      const { code } = await to.run("restore", "--from", location, "--backup", id);
+      expect(code, problem).to.equal(problem === "future date" ? 0 : 2);
+    }
+    expect((await to.run("backup", "verify", "--from", location)).code).to.equal(1);
+    const pruned = await from.run("backup", "--to", location, "--keep", "2");
+    expect(pruned.err).to.include("4 of this cluster's backups cannot be trusted");
+    expect(files("manifests")).to.have.length(6).and.to.include(genuine);
+  });
+
+  it("trusts a backup that was signed before the secret was rotated", async () => {
+    const { run } = await storeWithKeys();
+    await run("backup", "--to", location);
+    const newKey = `2 ${randomBytes(32).toString("base64")}\n`;
+    writeFileSync(
+      stores.secretFile,
+      `${readFileSync(stores.secretFile, "utf8").trim()} retired 2026-01-01\n${newKey}`,
+    );
+    expect((await run("backup", "verify", "--from", location)).code).to.equal(0);
+    writeFileSync(stores.secretFile, newKey);
+    expect((await run("backup", "verify", "--from", location)).code).to.equal(2);
+  });
+
+  it("a backup without the cluster secret must be requested, and is restored only with --unverified", async () => {
+    const { run } = await storeWithKeys();
+    rmSync(stores.secretFile);
+    expect((await run("backup", "--to", location)).code).to.equal(2);
+    for (let i = 0; i < 2; i++) await run("backup", "--to", location, "--without-secret", "--keep", "1");
+    expect(files("manifests")).to.have.length(1);
+    expect((await run("restore", "--from", location)).code).to.equal(2);
+    const { code, err } = await run("restore", "--from", location, "--unverified");
+    expect([code, err.includes("does not include users")], err).to.deep.equal([0, true]);
+  });
+
+  it("does not choose a backup that was made after most of the data was lost", async () => {
+    const { store, client, run } = await storeWithKeys();
+    const { id } = JSON.parse((await run("backup", "--to", location, "-o", "json")).out) as Manifest;
+    store.rows.clear();
+    await client.putBlind("health", "check", "ok");
+    await run("backup", "--to", location);
+    const { code, err } = await run("restore", "--from", location);
+    expect([code, err.includes(id), err.includes("--backup")], err).to.deep.equal([2, true, true]);
+    expect((await run("restore", "--from", location, "--backup", id)).out).to.equal("restored 20 keys\n");
+  });
+
+  it("backup, restore, export and import retry their first connection", async () => {
+    const { store, run } = await storeWithKeys();
+    for (const command of [
+      ["backup", "--to", location],
+      ["restore", "--from", location],
+      ["export", "f"],
+      ["import", "f"],
+    ]) {
+      // More failures than the client's own retries absorb.
+      let failures = command[0]!.endsWith("port") ? 6 : 2;
+      store.intercept = () => (failures-- > 0 ? errorResponse(503, { code: "overloaded" }) : undefined);
+      const { code, err } = await run(...command);
+      expect([code, err.includes("Waiting up to")], err).to.deep.equal([0, true]);
+    }
   });
 
   it("rejects an unsupported location", async () => {

@@ -2,8 +2,19 @@ import { writeFileSync } from "node:fs";
 import path from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { expect } from "chai";
+import type { FakeStore } from "../../client/fake-store.ts";
 import { errorResponse } from "../../client/scripted-server.ts";
 import { FakeStores } from "../fake-stores.ts";
+
+/** The put operations in all batches that a store has received. */
+function putsTo({ server }: FakeStore): Record<string, unknown>[] {
+  return server.requests
+    .filter(({ method }) => method === "POST")
+    .flatMap(
+      ({ body }) => (JSON.parse(body.toString()) as { operations: Record<string, unknown>[] }).operations,
+    )
+    .filter(({ op }) => op === "put");
+}
 
 describe("dynamokv export and import", () => {
   let stores: FakeStores;
@@ -27,13 +38,10 @@ describe("dynamokv export and import", () => {
     expect(types.sort()).to.deep.equal(["application/json", "application/octet-stream"]);
     const { expires } = (await to.client.get("sessions", "s")).siblings[0]!;
     expect(expires!.getTime() - Date.now()).to.be.within(500_000, 601_000);
-    const putsWithoutTtl = to.store.server.requests.filter(({ target }) =>
-      /^\/v1\/kv\/carts\/.*[?&]ttl_s=0&/.test(target),
-    );
-    expect(putsWithoutTtl).to.have.length(11);
-    const puts = to.store.server.requests.filter(({ method }) => method === "PUT").length;
+    const puts = putsTo(to.store);
+    expect(puts.filter(({ ttlSeconds }) => ttlSeconds === 0)).to.have.length(11);
     expect((await to.run("import", file)).out).to.equal("imported 0 keys\n11 already present\n");
-    expect(to.store.server.requests.filter(({ method }) => method === "PUT")).to.have.length(puts);
+    expect(putsTo(to.store)).to.have.length(puts.length);
   });
 
   it("import skips keys changed or deleted since the export, unless --replace is given", async () => {
@@ -66,10 +74,10 @@ describe("dynamokv export and import", () => {
     await to.client.delete(await to.client.putBlind("sessions", "out", "here"));
     expect((await to.run("import", file)).out).to.match(/^imported 1 keys\n1 skipped: deleted/);
     expect(to.store.liveValues()).to.deep.equal({ "sessions/in": ["second"] });
-    const put = to.store.server.requests.findLast(({ method }) => method === "PUT");
-    expect(put?.headers["x-dynamo-context"], "a concurrent delete wins").to.equal("nothing");
-    const writtenMs = Date.parse(from.store.rows.get("sessions/in")!.siblings[1]!.modified!);
-    expect(put?.target, "a concurrent put wins").to.include(`modified_ms=${writtenMs}`);
+    const put = putsTo(to.store).at(-1)!;
+    expect(put["context"], "a concurrent delete wins").to.equal("nothing");
+    const { modified } = from.store.rows.get("sessions/in")!.siblings[1]!;
+    expect(put["modified"], "a concurrent put wins").to.equal(modified);
     expect((await to.run("import", file)).out).to.match(/^imported 0 keys\n1 already present/);
   });
 
@@ -78,7 +86,7 @@ describe("dynamokv export and import", () => {
     for (const value of ["one", "two"]) await from.client.putBlind("b", "conflict", value);
     await from.run("export", file);
     to.store.intercept = ({ method, body }) =>
-      method === "PUT" && body.toString() === "two" ? { status: 404, body: "not a node" } : undefined;
+      method === "POST" && body.includes(btoa("two")) ? { status: 404, body: "not a node" } : undefined;
     expect((await to.run("import", file)).code).to.equal(1);
     expect(to.store.liveValues()).to.deep.equal({ "b/conflict": ["one"] });
     to.store.intercept = () => undefined;
@@ -87,6 +95,29 @@ describe("dynamokv export and import", () => {
     await to.client.update("b", "conflict", () => "one");
     expect((await to.run("import", file)).out).to.match(/1 skipped: different values/);
     expect(to.store.liveValues()).to.deep.equal({ "b/conflict": ["one"] });
+  });
+
+  it("import sends 100 keys per request, and resends only the operations that failed transiently", async () => {
+    const { store, run } = await stores.start();
+    const siblings = [{ value: "dg==", contentType: "text/plain" }];
+    const keys = [...Array.from({ length: 200 }, (_, i) => `k${i}`), "k199"];
+    writeFileSync(file, keys.map((key) => `${JSON.stringify({ bucket: "b", key, siblings })}\n`).join(""));
+    const failures = new Map([
+      ["GET k1", 429],
+      ["GET k2", 503],
+      ["PUT k3", 429],
+      ["PUT k4", 504],
+    ]);
+    store.intercept = ({ method, target }) => {
+      const name = `${method} ${/k\d+/.exec(target)?.[0]}`;
+      const status = failures.get(name);
+      return failures.delete(name) ? errorResponse(status!, { code: "overloaded" }) : undefined;
+    };
+    expect((await run("import", file)).code).to.equal(0);
+    expect(Object.values(store.liveValues())).to.deep.equal(Array.from({ length: 200 }, () => ["v"]));
+    const count = (key: string): number => putsTo(store).filter((put) => put["key"] === key).length;
+    expect([failures.size, count("k3"), count("k4"), count("k5")]).to.deep.equal([0, 2, 2, 1]);
+    expect(store.server.requests.length).to.be.below(12);
   });
 
   it("reports the number of an invalid line, and continues after a rejected key", async () => {

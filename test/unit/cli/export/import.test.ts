@@ -16,7 +16,15 @@ describe("importLines", () => {
       }
     }
     const callbacks = { onLine: () => undefined, onRejected: () => undefined };
-    const options = { from: "file", replace: false, dryRun: true, admins: [], progress, ...callbacks };
+    const options = {
+      from: "file",
+      replace: false,
+      dryRun: true,
+      admins: [],
+      startedAt: new Date(),
+      progress,
+      ...callbacks,
+    };
     await importLines(client, { ...options, lines: lines() });
     await stores.close();
     expect([progress.keys, peakInFlight]).to.deep.equal([6, 3]);

@@ -1,0 +1,164 @@
+import { type Command, InvalidArgumentError, Option } from "commander";
+import { DynamoError } from "../../client/errors.ts";
+import { formatDuration } from "../../common/format.ts";
+import { type GlobalOptions, hasClusterSecret } from "../global-options.ts";
+import type { CliIo } from "../io.ts";
+import { readSecretKeys } from "../secrets.ts";
+import { type Manifest, parseBackupTime, listBackups, type StoredBackup, type Trust } from "./manifest.ts";
+import { BackupSigner, isSigningKey } from "./signature.ts";
+import type { BackupStorage } from "./storage.ts";
+
+/** Chooses the backup that `restore` and `backup verify` read, and reports every backup that is passed over. */
+
+export interface TrustFlags {
+  readonly signedBy?: readonly string[];
+  readonly unverified?: boolean;
+}
+
+export function addTrustOptions(command: Command): Command {
+  return command
+    .option(
+      "--signed-by <key...>",
+      "trust these public keys (default: those of the cluster secret)",
+      parseSigningKey,
+    )
+    .addOption(new Option("--unverified", "do not check signatures").conflicts("signedBy"));
+}
+
+function parseSigningKey(text: string, previous: readonly string[] = []): readonly string[] {
+  if (isSigningKey(text)) return [...previous, text];
+  throw new InvalidArgumentError("Expected the public key that `dynamokv backup` printed after `signed by`.");
+}
+
+/** Without flags, trusts every key in the cluster secret, so that a rotation does not invalidate backups. */
+export function trustedSigners(options: GlobalOptions & TrustFlags): Trust["signers"] {
+  if (options.unverified === true) return "any";
+  if (options.signedBy !== undefined) return options.signedBy;
+  if (!hasClusterSecret(options)) return [];
+  return readSecretKeys(options.secretFile).map((key) => new BackupSigner(key).publicKey);
+}
+
+export interface Criteria {
+  /** A backup ID. Without one, the latest complete backup is chosen. */
+  readonly backup?: string | undefined;
+  /** Considers only backups completed by this time, in milliseconds since the Unix epoch. */
+  readonly beforeMs?: number | undefined;
+  /** Backups of other clusters are considered only if this one has none, as when it is new. */
+  readonly clusterId?: string;
+}
+
+export interface Choice {
+  readonly manifest: Manifest;
+  /** The newer backups that were passed over because they are incomplete or have a problem. */
+  readonly skipped: readonly StoredBackup[];
+}
+
+/** Throws DynamoError invalid_argument if no backup qualifies, or if the default choice may be a mistake. */
+export async function chooseBackup(
+  storage: BackupStorage,
+  { trust, ...criteria }: Criteria & { readonly trust: Trust },
+  io: CliIo,
+): Promise<Choice> {
+  const backups = await listBackups(storage, trust);
+  if (backups.length === 0) throw invalid("no backups found in this location");
+  const choice =
+    criteria.backup === undefined
+      ? chooseLatest(backups, criteria, io)
+      : { manifest: findBackup(backups, criteria.backup), skipped: [] };
+  const { id, clusterId, keys, complete, warnings } = choice.manifest;
+  const age = formatDuration(trust.nowMs - parseBackupTime(id));
+  const note = trust.signers === "any" ? ", signature not checked" : "";
+  io.err(`Using backup ${id} of cluster ${clusterId}: ${keys} keys, ${age} old${note}.\n`);
+  if (!complete)
+    io.err(
+      `${id} is incomplete: acknowledged writes may be missing.\n${warnings.map((each) => `  ${each}\n`).join("")}`,
+    );
+  return choice;
+}
+
+function findBackup(backups: readonly StoredBackup[], id: string): Manifest {
+  const named = backups.filter((backup) => backup.id === id);
+  if (named.length === 0)
+    throw invalid(`backup ${id} not found in this location; see \`dynamokv backup list\``);
+  // A wrong date matters only when looking for the latest backup.
+  const usable = named.find(({ problem }) => problem === undefined || problem === "future date");
+  if (usable?.manifest !== undefined) return usable.manifest;
+  throw invalid(`cannot use backup ${id}`, named);
+}
+
+function chooseLatest(all: readonly StoredBackup[], { beforeMs, clusterId }: Criteria, io: CliIo): Choice {
+  const backups = all.filter(
+    ({ id, manifest }) =>
+      beforeMs === undefined ||
+      (manifest ? Date.parse(manifest.completedAt) : parseBackupTime(id)) <= beforeMs,
+  );
+  if (backups.length === 0)
+    throw invalid(`no backup in this location was completed by ${new Date(beforeMs!).toISOString()}`, all);
+  const trusted = backups.flatMap(({ manifest, problem }) => (problem === undefined ? [manifest!] : []));
+  if (trusted.length === 0) throw invalid("no backup in this location can be trusted", backups);
+  const own = trusted.find((each) => each.complete && each.clusterId === clusterId);
+  const clusters = new Set(trusted.map((each) => each.clusterId)).size;
+  if (own === undefined && clusters > 1)
+    throw invalid(
+      `this location has backups of ${clusters} clusters; choose one with --backup`,
+      latestPerCluster(backups),
+    );
+  const manifest = own ?? trusted.find(({ complete }) => complete);
+  if (manifest === undefined)
+    throw invalid("no backup in this location is complete; choose one with --backup", backups);
+  const index = backups.findIndex((backup) => backup.manifest === manifest);
+
+  // A scheduled backup that runs after the data was lost is the latest one, but not the one to restore.
+  const larger = backups.filter((backup) => (backup.manifest?.keys ?? 0) > 2 * manifest.keys);
+  if (larger.length > 0) {
+    const size = manifest.keys === 0 ? "is empty" : "has less than half as many keys as another";
+    throw invalid(`the latest backup ${size}; choose one with --backup`, [backups[index]!, ...larger]);
+  }
+
+  const isForeign = (backup: StoredBackup): boolean =>
+    backup.manifest !== undefined && backup.manifest.clusterId !== manifest.clusterId;
+  const skipped = backups.slice(0, index).filter((backup) => !isForeign(backup));
+  const unreadable = backups.slice(index).filter(({ problem }) => problem === "unreadable");
+  const passedOver = [...skipped, ...unreadable, ...latestPerCluster(backups.filter(isForeign))];
+  if (passedOver.length > 0) io.err(`Skipping these backups:${formatBackups(passedOver)}\n`);
+  return { manifest, skipped };
+}
+
+function latestPerCluster(backups: readonly StoredBackup[]): StoredBackup[] {
+  const clusterIds = backups.map(({ manifest }) => manifest?.clusterId);
+  return backups.filter((_, i) => clusterIds.indexOf(clusterIds[i]) === i);
+}
+
+/** Keeps an error within the 2 KiB of log that Kubernetes reports for a failed Job. */
+const MAX_LISTED = 5;
+
+function formatBackups(backups: readonly StoredBackup[]): string {
+  const lines = backups.slice(0, MAX_LISTED).map((backup) => `${backup.id}: ${describe(backup)}`);
+  if (backups.length > MAX_LISTED)
+    lines.push(`and ${backups.length - MAX_LISTED} more; see \`dynamokv backup list\``);
+  return lines.map((line) => `\n  ${line}`).join("");
+}
+
+function describe({ manifest, problem }: StoredBackup): string {
+  if (manifest === undefined) return "the manifest is corrupt or from another version of dynamokv";
+  const { clusterId, keys, complete, signedBy } = manifest;
+  const detail = problem === "unknown key" ? `signed by unknown key ${signedBy}` : problem;
+  return [`cluster ${clusterId}`, `${keys} keys`, !complete && "incomplete", detail]
+    .filter(Boolean)
+    .join(", ");
+}
+
+function invalid(message: string, backups: readonly StoredBackup[] = []): DynamoError {
+  const has = (...problems: StoredBackup["problem"][]): boolean =>
+    backups.some(({ problem }) => problems.includes(problem));
+  const hints = [
+    has("unknown key") &&
+      "For a backup of another cluster, pass --signed-by with the public key that you recorded from `dynamokv backup`.",
+    has("unknown key", "unsigned", "bad signature") &&
+      "If nobody else could have written to this location, --unverified skips the signature check.",
+    has("future date") && "Check the clock, or choose a backup with a future date by passing --backup.",
+  ].filter((hint) => hint !== false);
+  return new DynamoError([message + formatBackups(backups), ...hints].join("\n"), {
+    code: "invalid_argument",
+  });
+}

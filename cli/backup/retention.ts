@@ -1,0 +1,64 @@
+import {
+  dataDirectory,
+  type Manifest,
+  manifestName,
+  parseBackupTime,
+  readManifests,
+  type Trust,
+} from "./manifest.ts";
+import type { BackupStorage } from "./storage.ts";
+
+/** Deletes old backups, but only those that newer backups have made redundant. */
+
+/** Longer than any backup takes, so older files without a manifest were left by an interrupted one. */
+const MAX_UNFINISHED_MS = 7 * 24 * 3_600_000;
+
+type Retained = Pick<Manifest, "id" | "complete" | "keys">;
+
+/**
+ * Deletes a cluster's old backups and the files left by unfinished ones. Manifests are deleted first, so that
+ * an interruption never leaves a manifest that refers to a missing file.
+ *
+ * A backup that cannot be authenticated may be forged, so it does not count. It may also be the only one left
+ * of an earlier cluster with the same ID, so it is not deleted. Returns the IDs of those backups.
+ */
+export async function pruneBackups(
+  storage: BackupStorage,
+  { clusterId, ...retention }: { clusterId: string; keep: number; createdId: string },
+  trust: Trust,
+): Promise<string[]> {
+  const trusted: Retained[] = [];
+  const ignored: string[] = [];
+  for await (const { id, manifest, problem } of readManifests(storage, trust, clusterId))
+    if (manifest === undefined || problem !== undefined) ignored.push(id);
+    else trusted.push({ id, complete: manifest.complete, keys: manifest.keys });
+  const expired = new Set(selectExpired(trusted, retention).map(({ id }) => id));
+  for (const id of expired) await storage.remove(manifestName({ clusterId, id }));
+  const listed = new Set([...trusted.map(({ id }) => id), ...ignored]);
+  const directory = dataDirectory(clusterId);
+  for (const name of await storage.list(directory)) {
+    const [id = ""] = name.slice(directory.length).split("/");
+    const isAbandoned = !listed.has(id) && trust.nowMs - parseBackupTime(id) > MAX_UNFINISHED_MS;
+    if (expired.has(id) || isAbandoned) await storage.remove(name);
+  }
+  return ignored;
+}
+
+/**
+ * Selects each backup for which there are `keep` newer ones that are at least as good. Incomplete or empty
+ * backups therefore never displace complete ones that have keys, and at most `keep` of each kind remain.
+ *
+ * @param createdId the backup just created, which is retained even if a clock was once ahead
+ */
+export function selectExpired(
+  newestFirst: readonly Retained[],
+  { keep, createdId }: { keep: number; createdId: string },
+): Retained[] {
+  const isAsGood = (newer: Retained, older: Retained): boolean =>
+    (newer.complete || !older.complete) && (newer.keys > 0 || older.keys === 0);
+  return newestFirst.filter(
+    (backup, i) =>
+      backup.id !== createdId &&
+      newestFirst.slice(0, i).filter((newer) => isAsGood(newer, backup)).length >= keep,
+  );
+}

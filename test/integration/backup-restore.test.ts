@@ -1,0 +1,149 @@
+import { randomBytes } from "node:crypto";
+import { mkdtempSync, rmSync } from "node:fs";
+import os from "node:os";
+import path from "node:path";
+import { expect } from "chai";
+import { DynamoClient, type Sibling } from "../../client/client.ts";
+import { DynamoError } from "../../client/errors.ts";
+import { type CommandOptions, expectCode, LocalClusterHarness } from "./local-cluster-harness.ts";
+
+/** Runs a command on a machine whose clock is wrong by this many hours. */
+function withClockOffset(hours: number): CommandOptions {
+  const source = `const Real = Date, now = () => Real.now() + ${hours * 3_600_000};
+    globalThis.Date = class extends Real {
+      constructor(...args) { super(...(args.length === 0 ? [now()] : args)); }
+      static now = now;
+    };`;
+  return { env: { NODE_OPTIONS: `--import=data:text/javascript,${encodeURIComponent(source)}` } };
+}
+
+describe("cluster: disaster recovery from a backup", () => {
+  const [lost, fresh] = [new LocalClusterHarness(), new LocalClusterHarness()];
+  const location = mkdtempSync(path.join(os.tmpdir(), "dynamokv-backups-"));
+  const env = { DYNAMOKV_MAX_VALUE_BYTES: String(8 * 2 ** 20) };
+  const large = randomBytes(7 * 2 ** 20);
+  const clients: DynamoClient[] = [];
+  let backup: { id: string; signedBy: string };
+  let original: Map<string, Sibling>;
+  let password = "";
+
+  const onLost = (args: string[], options?: CommandOptions) =>
+    lost.command(3, [...args, "--timeout-ms", "30000"], options);
+  const onFresh = (args: string[], options?: CommandOptions) =>
+    fresh.command(1, [...args, "--timeout-ms", "30000"], options);
+
+  function connect(cluster: LocalClusterHarness, credentials = {}): DynamoClient {
+    clients.push(
+      new DynamoClient({ endpoints: [cluster.nodes(1)[0]!.client], timeoutMs: 30_000, ...credentials }),
+    );
+    return clients.at(-1)!;
+  }
+
+  async function scanAll(client: DynamoClient): Promise<Map<string, Sibling>> {
+    const values = new Map<string, Sibling>();
+    let after: string | undefined;
+    do {
+      const page = await client.scan({ after });
+      for (const { key, current } of page.items) values.set(String(key), current!);
+      after = page.next;
+    } while (after !== undefined);
+    return values;
+  }
+
+  before(async () => {
+    for (const run of await Promise.all([
+      lost.upWith(env, "--nodes", "3"),
+      fresh.upWith(env, "--nodes", "1"),
+    ]))
+      expectCode(run, 0);
+    expectCode(
+      await onLost([
+        "bucket",
+        "set",
+        "sessions",
+        "--ttl",
+        "30m",
+        "--max-age",
+        "12h",
+        "--conflicts",
+        "last-write-wins",
+      ]),
+      0,
+    );
+    const client = connect(lost);
+    await client.putBlind("sessions", "token", "t", { ttlSeconds: 1_800, maxAgeSeconds: 1_800 });
+    await client.putBlind("sessions", "forever", "f", { ttlSeconds: 0 });
+    await client.putBlind("plain", "session", "s", { ttlSeconds: 1_800, maxAgeSeconds: 43_200 });
+    await client.putBlind("plain", "large", large, { ttlSeconds: 1_800, maxAgeSeconds: 7_200 });
+    original = await scanAll(client);
+    const user = await onLost(["user", "add", "shop", "--write", "carts", "-o", "json"]);
+    ({ password } = JSON.parse(expectCode(user, 0).out) as { password: string });
+    expectCode(await onLost(["user", "anonymous", "none"]), 0);
+    const created = await onLost(["backup", "--to", location, "-o", "json"], withClockOffset(24));
+    backup = JSON.parse(expectCode(created, 0).out) as typeof backup;
+  });
+  after(async () => {
+    for (const client of clients) client.close();
+    await Promise.all([lost.remove(), fresh.remove()]);
+    rmSync(location, { recursive: true });
+  });
+
+  it("restore trusts neither another cluster's backup nor the new cluster's empty one by default", async () => {
+    expect(expectCode(await onFresh(["restore", "--from", location]), 2).err).to.include("--signed-by");
+    expectCode(await onFresh(["backup", "--to", location]), 0);
+    const { err } = expectCode(await onFresh(["restore", "--from", location]), 2);
+    expect(err).to.include("is empty").and.to.include(backup.id);
+  });
+
+  it("restores bucket settings, expiry times and maximum ages, whatever the machine's clock says", async () => {
+    const restore = ["restore", "--from", location, "--signed-by", backup.signedBy];
+    const { out, err } = expectCode(await onFresh(restore, withClockOffset(1)), 0);
+    expect(out).to.equal("restored 4 keys\n");
+    expect(err).to.match(/--users: user shop, anonymous access "none"/);
+    expect(expectCode(await onFresh(["bucket", "list"]), 0).out).to.match(
+      /^sessions +30m +12h +last-write-wins$/m,
+    );
+    const restored = await scanAll(connect(fresh));
+    for (const [key, before] of original) {
+      const after = restored.get(key)!;
+      expect(Buffer.compare(after.bytes, before.bytes), key).to.equal(0);
+      for (const time of ["expires", "renewableUntil"] as const)
+        expect(after[time]?.getTime() ?? 0, `${key} ${time}`).to.be.closeTo(
+          before[time]?.getTime() ?? 0,
+          key === "large" ? 30_000 : 1_000,
+        );
+    }
+    const renewed = await connect(fresh).renew("plain", "session", { ttlSeconds: 86_400 });
+    expect(renewed).to.deep.equal(restored.get("session")!.renewableUntil);
+  });
+
+  it("restore --replace undoes a TTL that was added to an unchanged value", async () => {
+    const client = connect(fresh);
+    await client.putBlind("sessions", "forever", "f", { ttlSeconds: 600 });
+    const { out } = expectCode(
+      await onFresh(["restore", "--from", location, "--signed-by", backup.signedBy, "--replace"]),
+      0,
+    );
+    expect(out).to.equal("restored 1 keys\n3 already present\n");
+    expect((await client.get("sessions", "forever")).current!.expires).to.equal(undefined);
+  });
+
+  it("restore --users restores passwords, permissions and the anonymous setting", async () => {
+    expectCode(await onFresh(["restore", "--from", location, "--signed-by", backup.signedBy, "--users"]), 0);
+    const shop = connect(fresh, { user: "shop", password });
+    await shop.putBlind("carts", "alice", "book");
+    const statusOf = (call: Promise<unknown>) =>
+      call.catch((error: unknown) => error instanceof DynamoError && error.status);
+    expect(await statusOf(shop.get("plain", "session"))).to.equal(403);
+    expect(await statusOf(connect(fresh).get("carts", "alice"))).to.equal(401);
+  });
+
+  it("an incomplete backup is stored, exits with code 7, and does not displace the complete one", async () => {
+    for (const node of ["node-2", "node-3"]) expectCode(await lost.local("stop", node), 0);
+    expectCode(await onLost(["backup", "--to", location, "--keep", "1"]), 7);
+    const { out } = expectCode(await onLost(["backup", "list", "--from", location]), 0);
+    expect(out)
+      .to.match(/ no +trusted$/m)
+      .and.to.match(new RegExp(`^${backup.id} .* yes +trusted$`, "m"));
+  });
+});

@@ -1,0 +1,46 @@
+import { existsSync, mkdtempSync, rmSync } from "node:fs";
+import os from "node:os";
+import path from "node:path";
+import { expect } from "chai";
+import { pruneBackups, selectExpired } from "../../../../cli/backup/retention.ts";
+import { DirectoryStorage } from "../../../../cli/backup/storage.ts";
+
+describe("backup retention", () => {
+  /** Takes backups newest first, as c for complete, i for incomplete and e for empty, and blanks the expired. */
+  function retained(keep: number, kinds: string, createdId = "0"): string {
+    const backups = kinds
+      .split("")
+      .map((kind, i) => ({ id: String(i), complete: kind !== "i", keys: kind === "e" ? 0 : 1 }));
+    const expired = selectExpired(backups, { keep, createdId });
+    return backups.map((backup, i) => (expired.includes(backup) ? "." : kinds[i])).join("");
+  }
+
+  it("never lets incomplete or empty backups displace better ones", () => {
+    expect(retained(2, "cccc")).to.equal("cc..");
+    expect(retained(2, "iiiccc")).to.equal("ii.cc.");
+    expect(retained(2, "eeeccc")).to.equal("ee.cc.");
+    expect(retained(1, "eeii")).to.equal("e.i.");
+    expect(retained(2, "ccie")).to.equal("cc..");
+  });
+
+  it("never deletes the backup just created, even if a clock was once ahead", () => {
+    expect(retained(1, "ccc", "1")).to.equal("cc.");
+  });
+
+  it("deletes the files of an unfinished backup after a week, and never foreign files", async () => {
+    const directory = mkdtempSync(path.join(os.tmpdir(), "dynamokv-prune-"));
+    const storage = new DirectoryStorage(directory);
+    const [old, young, foreign] = ["20260101T000000000Z-aaaaaa", "20260109T000000000Z-bbbbbb", "notes"].map(
+      (id) => `data/c/${id}/1.jsonl.gz`,
+    );
+    for (const name of [old!, young!, foreign!]) await storage.write(name, Buffer.from("x"));
+    await pruneBackups(
+      storage,
+      { clusterId: "c", keep: 1, createdId: "" },
+      { signers: [], nowMs: Date.UTC(2026, 0, 10) },
+    );
+    const exists = [old!, young!, foreign!].map((name) => existsSync(path.join(directory, name)));
+    rmSync(directory, { recursive: true });
+    expect(exists).to.deep.equal([false, true, true]);
+  });
+});
