@@ -384,7 +384,9 @@ spec:
                       pattern: ^(@(hourly|daily|weekly|monthly)|\S+( +\S+){4})$
                     retentionCount:
                       type: integer
-                      description: Number of backups to retain. The latest complete backup is never deleted.
+                      description: >-
+                        Number of backups to retain. Incomplete or empty backups never displace complete ones that have
+                        keys.
                       default: 14
                       minimum: 1
                       maximum: 10000
@@ -620,6 +622,17 @@ spec:
                       minLength: 1
                       maxLength: 512
                       pattern: ^[\w-]+$
+                    signedBy:
+                      type: string
+                      description: >-
+                        Public key that the backup must be signed with, from `status.backup.signedBy` of the cluster
+                        that made it. Defaults to the keys of the target cluster's secret.
+                      minLength: 1
+                      maxLength: 512
+                      pattern: ^MCowBQYDK2VwAyEA[A-Za-z0-9+/]{43}=$
+                    unverified:
+                      type: boolean
+                      description: Skips the signature check. Anyone who can write to the location can then forge the backup.
                     privateKeySecretName:
                       type: string
                       description: >-
@@ -637,6 +650,8 @@ spec:
                   x-kubernetes-validations:
                     - rule: has(self.s3) != has(self.volumeClaim)
                       message: restoreFrom requires exactly one of s3 and volumeClaim
+                    - rule: '!has(self.signedBy) || !has(self.unverified) || !self.unverified'
+                      message: signedBy and unverified are mutually exclusive
                 service:
                   type: object
                   description: The Service that clients connect to.
@@ -957,6 +972,9 @@ spec:
                     id:
                       type: string
                       description: Backup ID, for dynamokv restore.
+                    signedBy:
+                      type: string
+                      description: 'Public key of the backup''s signature. Record it: a new cluster needs it in restoreFrom.signedBy.'
                     complete:
                       type: boolean
                       description: Whether the backup contains every write that was acknowledged before it.

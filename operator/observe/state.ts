@@ -316,6 +316,7 @@ export interface BackupRun {
 /** The output of `dynamokv backup --output json`. */
 export interface BackupSummary {
   readonly id: string;
+  readonly signedBy: string;
   readonly complete: boolean;
   readonly warnings: readonly string[];
   readonly keys: number;
@@ -326,8 +327,9 @@ export interface BackupSummary {
 
 /** Returns the finished backups, newest first. */
 export function backupRuns(pods: readonly V1Pod[]): readonly BackupRun[] {
-  return finishedPods(pods, BACKUP_CONTAINER).map(({ pod, finishedAt, exitCode, message }) => {
-    const summary = exitCode === 0 ? parseSummary(message) : undefined;
+  return finishedPods(pods, BACKUP_CONTAINER).map(({ pod, finishedAt, message }) => {
+    // An incomplete backup has a summary too, although its exit code is not 0.
+    const summary = parseSummary(message);
     return { pod, finishedAt, summary, message };
   });
 }

@@ -86,7 +86,7 @@ function statusFromJob(observed: ObservedRestore, job: V1Job): DynamoRestoreStat
   const summary = last === undefined ? undefined : parseSummary(last.message);
   const counts = { startTime, ...summaryToStatus(summary) };
   if (findTrueCondition("Complete") !== undefined) {
-    const message = summary === undefined ? "done" : `restored ${summary.stored} keys`;
+    const message = summary === undefined ? "done" : describeSuccess(summary);
     return buildStatus(observed, "Succeeded", { message, completionTime, ...counts });
   }
   const failure = findTrueCondition("Failed");
@@ -121,6 +121,9 @@ interface RestoreSummary {
   readonly expired: number;
   readonly rejected: number;
   readonly corrupt: number;
+  readonly newerBackupsSkipped: number;
+  /** The number of buckets whose settings in the cluster differ from those in the backup. */
+  readonly bucketsDiffering: number;
 }
 
 function parseSummary(message: string): RestoreSummary | undefined {
@@ -140,14 +143,34 @@ function summaryToStatus(
   return { backup: summary.backup, keys: summary.stored, unchanged: skippedKeys };
 }
 
+function describeSuccess({ stored, newerBackupsSkipped, bucketsDiffering }: RestoreSummary): string {
+  const notes = [`restored ${stored} keys`];
+  if (newerBackupsSkipped > 0)
+    notes.push(`Skipped ${newerBackupsSkipped} newer backups that are incomplete or not trusted`);
+  if (bucketsDiffering > 0)
+    notes.push(
+      `The settings of ${bucketsDiffering} buckets in the backup differ from spec.buckets; the Job's log names them`,
+    );
+  return notes.join(". ");
+}
+
 function describeFailure({ pod, message }: FinishedPod, summary: RestoreSummary | undefined): string {
-  if (summary === undefined) return message === "" ? `${pod} exited without a termination message` : message;
+  if (message === "") return `${pod} exited without a termination message`;
+  if (summary === undefined) return message.replaceAll(/--[a-z-]+/g, (flag) => SPEC_FIELDS[flag] ?? flag);
   const { rejected, corrupt } = summary;
   return (
     `${rejected} keys were rejected and ${corrupt} are in corrupt files; the rest were restored. For ` +
     `details, run \`kubectl logs ${pod}\``
   );
 }
+
+/** The Job's errors name command-line flags, which the user sets through these fields. */
+const SPEC_FIELDS: Readonly<Record<string, string>> = {
+  "--backup": "`backup`",
+  "--key": "`privateKeySecretName`",
+  "--signed-by": "`signedBy`",
+  "--unverified": "`unverified: true`",
+};
 
 /** The status after the Job was rejected. It stays Pending and is retried, because a quota may free up. */
 export function jobRejectedStatus(observed: ObservedRestore, reason: string): DynamoRestoreStatus {

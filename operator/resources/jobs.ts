@@ -3,6 +3,7 @@ import type {
   V1CronJob,
   V1EnvVar,
   V1Job,
+  V1PodFailurePolicy,
   V1PodTemplateSpec,
   V1Volume,
 } from "@kubernetes/client-node";
@@ -62,7 +63,7 @@ const KEY_VOLUME = "private-key";
 const KEY_PATH = "/private-key";
 /** The key within that Secret. */
 const KEY_FILE = "backup.key";
-/** A Job is terminated after this time. `dynamokv backup` relies on this bound (cli/backup/manifest.ts). */
+/** A Job is terminated after this time. `dynamokv backup` relies on this bound (cli/backup/retention.ts). */
 const ACTIVE_DEADLINE_SECONDS = 3 * 24 * 3_600;
 /** A scheduled backup is skipped if its Job cannot start within this time. */
 const STARTING_DEADLINE_SECONDS = 3_600;
@@ -121,7 +122,14 @@ export function backupJob(
       startingDeadlineSeconds: STARTING_DEADLINE_SECONDS,
       successfulJobsHistoryLimit: 1,
       failedJobsHistoryLimit: 1,
-      jobTemplate: { spec: { backoffLimit: 2, activeDeadlineSeconds: ACTIVE_DEADLINE_SECONDS, template } },
+      jobTemplate: {
+        spec: {
+          backoffLimit: 2,
+          activeDeadlineSeconds: ACTIVE_DEADLINE_SECONDS,
+          podFailurePolicy: failWithoutRetry(BACKUP_CONTAINER, [EXIT_USAGE, EXIT_INCOMPLETE]),
+          template,
+        },
+      },
     },
   };
 }
@@ -225,6 +233,13 @@ function environment(cluster: DynamoCluster, { location: { s3 } }: Pick<JobOptio
 
 /** The exit code of `dynamokv` for errors that a retry cannot fix, such as a wrong key. */
 const EXIT_USAGE = 2;
+/** The backup was stored but is incomplete. A retry would only put more load on the remaining nodes. */
+const EXIT_INCOMPLETE = 7;
+
+function failWithoutRetry(containerName: string, values: number[]): V1PodFailurePolicy {
+  return { rules: [{ action: "FailJob", onExitCodes: { containerName, operator: "In", values } }] };
+}
+
 /** A restore checks every key again, so it is safe to retry. */
 const MAX_RETRIES = 4;
 
@@ -259,7 +274,7 @@ export function resolveRestoreLocation({ spec }: DynamoRestore, cluster: DynamoC
 /** Returns undefined if no backup location is specified. */
 export function restoreJob(restore: DynamoRestore, cluster: DynamoCluster, image: string): V1Job | undefined {
   const { name, namespace, uid, creationTimestamp } = restore.metadata;
-  const { backup, buckets = [], mode, privateKeySecretName } = restore.spec;
+  const { backup, buckets = [], mode, signedBy, unverified, privateKeySecretName } = restore.spec;
   const location = resolveRestoreLocation(restore, cluster);
   if (location === undefined) return undefined;
   const labels = restoreLabels(cluster);
@@ -272,14 +287,7 @@ export function restoreJob(restore: DynamoRestore, cluster: DynamoCluster, image
       // A retry would overwrite what clients have written since the first attempt.
       backoffLimit: mode === "Replace" ? 0 : MAX_RETRIES,
       activeDeadlineSeconds: ACTIVE_DEADLINE_SECONDS,
-      podFailurePolicy: {
-        rules: [
-          {
-            action: "FailJob",
-            onExitCodes: { containerName: RESTORE_CONTAINER, operator: "In", values: [EXIT_USAGE] },
-          },
-        ],
-      },
+      podFailurePolicy: failWithoutRetry(RESTORE_CONTAINER, [EXIT_USAGE]),
       template: jobPod(cluster, {
         image,
         name: RESTORE_CONTAINER,
@@ -292,6 +300,10 @@ export function restoreJob(restore: DynamoRestore, cluster: DynamoCluster, image
           "json",
           // A retry must not pick a backup taken after the restore began, because it would be missing keys.
           backup === undefined ? `--before=${creationTimestamp}` : `--backup=${backup}`,
+          // The operator would revert settings that are not in spec.buckets.
+          "--no-bucket-settings",
+          ...(signedBy === undefined ? [] : [`--signed-by=${signedBy}`]),
+          ...(unverified === true ? ["--unverified"] : []),
           ...buckets.map((bucket) => `--bucket=${bucket}`),
           ...(mode === "Replace" ? ["--replace"] : []),
         ],

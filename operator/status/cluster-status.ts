@@ -46,8 +46,8 @@ export function buildClusterStatus(summary: ClusterSummary): DynamoClusterStatus
 function backupStatus({ backups = [] }: ClusterSummary["observed"]): Pick<DynamoClusterStatus, "backup"> {
   const latest = backups.find(({ summary }) => summary !== undefined);
   if (latest?.summary === undefined) return {};
-  const { id, complete, keys, bytes } = latest.summary;
-  return { backup: { completionTime: latest.finishedAt, id, complete, keys, bytes } };
+  const { id, signedBy, complete, keys, bytes } = latest.summary;
+  return { backup: { completionTime: latest.finishedAt, id, signedBy, complete, keys, bytes } };
 }
 
 export type Phase =

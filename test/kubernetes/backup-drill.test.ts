@@ -26,6 +26,7 @@ describe("kubernetes: a cluster that is restored from its backup", function () {
   /** The values of the application's counters just before the backup started. */
   let counts: Record<string, number>;
   let publicKey = "";
+  let signedBy = "";
 
   before(async () => {
     await Promise.all([installOperator(), namespace.create().then(() => shell.start())]);
@@ -94,6 +95,7 @@ describe("kubernetes: a cluster that is restored from its backup", function () {
     await namespace.kubectl(["create", "job", "backup-now", `--from=cronjob/${NAME}-backup`]);
     const { status } = await namespace.untilCondition(NAME, "BackedUp", "True", MAX_COPY_MS);
     expect(status?.backup).to.include({ complete: true }).and.to.have.property("keys").that.is.least(KEYS);
+    signedBy = status!.backup!.signedBy!;
     const { failed, failures, lost } = await load.stop();
     expect({ failed, lost }, failures.join()).to.deep.equal({ failed: 0, lost: [] });
   });
@@ -103,7 +105,7 @@ describe("kubernetes: a cluster that is restored from its backup", function () {
     await until("its claims are deleted", 90_000, async () =>
       (await namespace.listByLabels("pvc", `dynamokv.io/cluster=${NAME}`)).length === 0 ? true : undefined,
     );
-    const restoreFrom = { volumeClaim: "backups", privateKeySecretName: "backup-key" };
+    const restoreFrom = { volumeClaim: "backups", signedBy, privateKeySecretName: "backup-key" };
     await namespace.applyCluster(NAME, { size: 4, storage: STORAGE, pod: QUICK_STOP, restoreFrom });
     const isRestoring = (line: string): boolean => line === "Restoring";
     await namespace.watchUntil({ kind: "dyn", name: NAME }, "{.status.phase}", isRestoring, 180_000);
@@ -149,8 +151,9 @@ describe("kubernetes: a cluster that is restored from its backup", function () {
         metadata: { name },
         spec,
       });
-    const common = { cluster: NAME, volumeClaim: "backups", mode: "Replace", buckets: ["stored"] };
+    const common = { cluster: NAME, volumeClaim: "backups", signedBy, mode: "Replace", buckets: ["stored"] };
     await restore("no-key", common);
+    await restore("untrusted", { ...common, signedBy: undefined, privateKeySecretName: "backup-key" });
     await restore("no-secret", { ...common, privateKeySecretName: "missing" });
     await restore("stored", { ...common, privateKeySecretName: "backup-key" });
     const wait = ["wait", "dynamorestore/stored", "--for=condition=Succeeded", `--timeout=${MAX_COPY_MS}ms`];
@@ -164,6 +167,7 @@ describe("kubernetes: a cluster that is restored from its backup", function () {
         if (status?.phase === phase && status.message?.includes(text) === true) return true;
         throw new Error(JSON.stringify(status));
       });
+    await untilRestorePhase("untrusted", "Failed", "`signedBy`");
     await untilRestorePhase("no-key", "Failed", "is encrypted");
     expect((await namespace.get<V1Job>("job", "no-key"))?.status?.failed, "the Job is not retried").to.equal(
       1,

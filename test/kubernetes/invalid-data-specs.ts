@@ -23,6 +23,14 @@ export const INVALID_DATA_SPECS: readonly (readonly [string, object, string])[] 
     "restoreFrom requires exactly one of s3 and volumeClaim",
   ],
   [
+    "a restore that both checks and skips the signature",
+    {
+      size: 3,
+      restoreFrom: { volumeClaim: "nas", signedBy: `MCowBQYDK2VwAyEA${"A".repeat(43)}=`, unverified: true },
+    },
+    "signedBy and unverified are mutually exclusive",
+  ],
+  [
     "a private key in place of a public key",
     {
       size: 3,

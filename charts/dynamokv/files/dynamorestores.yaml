@@ -121,6 +121,17 @@ spec:
                   minLength: 1
                   maxLength: 512
                   pattern: ^[\w-]+$
+                signedBy:
+                  type: string
+                  description: >-
+                    Public key that the backup must be signed with, from `status.backup.signedBy` of the cluster that
+                    made it. Defaults to the keys of the target cluster's secret.
+                  minLength: 1
+                  maxLength: 512
+                  pattern: ^MCowBQYDK2VwAyEA[A-Za-z0-9+/]{43}=$
+                unverified:
+                  type: boolean
+                  description: Skips the signature check. Anyone who can write to the location can then forge the backup.
                 privateKeySecretName:
                   type: string
                   description: >-
@@ -159,6 +170,8 @@ spec:
                   message: >-
                     s3 and volumeClaim are mutually exclusive. Set one, or neither to use the cluster's backup
                     destination
+                - rule: '!has(self.signedBy) || !has(self.unverified) || !self.unverified'
+                  message: signedBy and unverified are mutually exclusive
                 - rule: self == oldSelf
                   message: spec is immutable. Create a new DynamoRestore
             status:

@@ -49,7 +49,8 @@ export const backupSchema = {
     ),
     retentionCount: {
       type: "integer",
-      description: "Number of backups to retain. The latest complete backup is never deleted.",
+      description:
+        "Number of backups to retain. Incomplete or empty backups never displace complete ones that have keys.",
       default: 14,
       minimum: 1,
       maximum: 10_000,
@@ -86,12 +87,26 @@ const source = {
     "Backup ID, as shown by `dynamokv backup list`. Defaults to the latest complete backup.",
     "^[\\w-]+$",
   ),
+  signedBy: text(
+    "Public key that the backup must be signed with, from `status.backup.signedBy` of the cluster that made " +
+      "it. Defaults to the keys of the target cluster's secret.",
+    "^MCowBQYDK2VwAyEA[A-Za-z0-9+/]{43}=$",
+  ),
+  unverified: {
+    type: "boolean",
+    description: "Skips the signature check. Anyone who can write to the location can then forge the backup.",
+  },
   privateKeySecretName: name(
     "Secret that holds the private key of an encrypted backup under `backup.key`. Delete it after " +
       "the restore has finished.",
   ),
   serviceAccountName: serviceAccountSchema,
 } as const satisfies Readonly<Record<string, Schema>>;
+
+const oneWayToTrust = {
+  rule: "!has(self.signedBy) || !has(self.unverified) || !self.unverified",
+  message: "signedBy and unverified are mutually exclusive",
+} as const;
 
 /** `spec.restoreFrom` of a DynamoCluster. */
 export const restoreFromSchema = {
@@ -105,6 +120,7 @@ export const restoreFromSchema = {
       rule: "has(self.s3) != has(self.volumeClaim)",
       message: "restoreFrom requires exactly one of s3 and volumeClaim",
     },
+    oneWayToTrust,
   ],
 } as const satisfies Schema;
 
@@ -145,6 +161,7 @@ export const restoreSpecSchema = {
         "s3 and volumeClaim are mutually exclusive. Set one, or neither to use the cluster's backup " +
         "destination",
     },
+    oneWayToTrust,
     { rule: "self == oldSelf", message: "spec is immutable. Create a new DynamoRestore" },
   ],
 } as const satisfies Schema;

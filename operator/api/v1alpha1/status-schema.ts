@@ -112,6 +112,9 @@ export const statusSchema = {
           format: "date-time",
         },
         id: text("Backup ID, for dynamokv restore."),
+        signedBy: text(
+          "Public key of the backup's signature. Record it: a new cluster needs it in restoreFrom.signedBy.",
+        ),
         complete: {
           type: "boolean",
           description: "Whether the backup contains every write that was acknowledged before it.",

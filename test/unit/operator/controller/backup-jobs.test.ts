@@ -45,12 +45,13 @@ describe("operator: backups", () => {
     await harness.untilReady();
     expect(harness.condition("BackedUp")).to.include({ status: "Unknown", reason: "NoBackupYet" });
 
-    const summary = { id: "one", complete: true, warnings: [], keys: 20, bytes: 800 };
+    const summary = { id: "one", signedBy: "KEY", complete: true, warnings: [], keys: 20, bytes: 800 };
     finishJob(1, { exitCode: 0, message: `${JSON.stringify(summary)}\n` });
     await harness.until("the backup is reported", () => harness.condition("BackedUp")?.status === "True");
     const expected = {
       completionTime: "2026-01-01T03:00:00Z",
       id: "one",
+      signedBy: "KEY",
       complete: true,
       keys: 20,
       bytes: 800,
@@ -76,7 +77,7 @@ describe("operator: backups", () => {
     ]);
 
     finishJob(4, {
-      exitCode: 0,
+      exitCode: 7,
       message: JSON.stringify({ ...summary, complete: false, warnings: ["why"] }),
     });
     await harness.until(

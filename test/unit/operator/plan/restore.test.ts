@@ -116,4 +116,13 @@ describe("operator: planRestore", () => {
     expect(partial).to.include({ phase: "Failed", keys: 3 });
     expect(plan({ job: jobWith("Failed") }).status.message).to.equal("DeadlineExceeded");
   });
+
+  it("reports what a restore left out, and names the spec fields that fix a failure", () => {
+    const counts = { backup: "one", stored: 3, same: 0, changed: 0, deleted: 0, expired: 0 };
+    const summary = JSON.stringify({ ...counts, newerBackupsSkipped: 1, bucketsDiffering: 2 });
+    const done = plan({ job: jobWith("Complete"), finishedPods: [finishedPod(0, summary)] });
+    expect(done.status.message).to.include("1 newer backups").and.to.include("2 buckets");
+    const failed = plan({ job: jobWith("Failed"), finishedPods: [finishedPod(2, "pass --signed-by")] });
+    expect(failed.status.message).to.equal("pass `signedBy`");
+  });
 });

@@ -1,4 +1,5 @@
 import { expect } from "chai";
+import { EXIT } from "../../../../cli/io.ts";
 import type { DynamoClusterSpec } from "../../../../operator/api/v1alpha1/cluster.ts";
 import { backupJob } from "../../../../operator/resources/jobs.ts";
 import { selectorLabels } from "../../../../operator/resources/metadata.ts";
@@ -48,6 +49,14 @@ describe("operator: the backup CronJob", () => {
   it("mounts the cluster secret but not the CA's private key", () => {
     const files = JSON.stringify(backupPod({ volumeClaim: "nas" }).spec.volumes![0]);
     expect(files).to.contain('"cluster-secret"').and.to.contain('"ca.crt"').and.to.not.contain("issuer.pem");
+  });
+
+  it("does not repeat a backup that is incomplete or misconfigured", () => {
+    const cluster = makeCluster({ backup: { ...backup, destination: { volumeClaim: "nas" } } });
+    const { podFailurePolicy } = backupJob(cluster, { image: IMAGE, isSuspended: false })!.spec!.jobTemplate
+      .spec!;
+    const onExitCodes = { containerName: "backup", operator: "In", values: [EXIT.usage, EXIT.incomplete] };
+    expect(podFailurePolicy!.rules).to.deep.equal([{ action: "FailJob", onExitCodes }]);
   });
 
   it("writes to a volume", () => {

@@ -22,7 +22,9 @@ function buildJob(spec: Partial<DynamoRestoreSpec>, cluster: Partial<DynamoClust
 describe("operator: the restore Job", () => {
   it("defaults to the cluster's backup location and credentials", () => {
     const { args, container, pod } = buildJob({}, { backup });
-    expect(args).to.equal("restore --from s3://b/p --output json --before=2026-01-01T03:00:00Z");
+    expect(args).to.equal(
+      "restore --from s3://b/p --output json --before=2026-01-01T03:00:00Z --no-bucket-settings",
+    );
     expect(container!.envFrom).to.deep.equal([{ secretRef: { name: "keys" } }]);
     expect(pod!.serviceAccountName).to.equal("backups");
     expect(buildJob({}).job).to.equal(undefined);
@@ -36,10 +38,17 @@ describe("operator: the restore Job", () => {
       privateKeySecretName: "key",
     });
     expect(args).to.equal(
-      "restore --from /backups --output json --backup=one --bucket=carts --bucket=-x --key=/private-key/backup.key",
+      "restore --from /backups --output json --backup=one --no-bucket-settings --bucket=carts --bucket=-x --key=/private-key/backup.key",
     );
     expect(pod!.volumes!.at(-1)!.secret).to.deep.equal({ secretName: "key" });
     expect(container!.volumeMounts!.at(-1)).to.include({ mountPath: "/private-key", readOnly: true });
+  });
+
+  it("trusts another cluster's backup only if the spec says so", () => {
+    const argsFor = (spec: Partial<DynamoRestoreSpec>) => buildJob({ volumeClaim: "nas", ...spec }).args;
+    expect(argsFor({ signedBy: "KEY=" })).to.include(" --signed-by=KEY=");
+    expect(argsFor({ unverified: true })).to.include(" --unverified");
+    expect(argsFor({ unverified: false })).to.not.match(/--unverified|--signed-by/);
   });
 
   it("is retried only if it does not replace existing values", () => {
@@ -47,7 +56,7 @@ describe("operator: the restore Job", () => {
     const replacing = buildJob({ volumeClaim: "nas", mode: "Replace" });
     expect([replacing.job!.spec!.backoffLimit, replacing.args]).to.deep.equal([
       0,
-      "restore --from /backups --output json --before=2026-01-01T03:00:00Z --replace",
+      "restore --from /backups --output json --before=2026-01-01T03:00:00Z --no-bucket-settings --replace",
     ]);
   });
 });
