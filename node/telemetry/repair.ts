@@ -238,7 +238,7 @@ export const handoffEvents: EventTable<HandoffEvent, ReturnType<typeof handoffMe
       message: `rejected ${pluralize(count, "hint")}: hints.db has reached its size limit at ${hintBytes} bytes`,
       action:
         "restart the nodes that are down, replace any node whose disk is lost " +
-        "(docs/how-to/operate-in-kubernetes.md, Hosts), or raise max-hint-bytes",
+        "(docs/how-to/recovery.md), or raise max-hint-bytes",
       throttleBy: "",
     }),
   },

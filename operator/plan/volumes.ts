@@ -234,7 +234,7 @@ export function isChangeStuck(
   return lost.length >= (change?.phase === "cutover" ? readQuorum : writeQuorum);
 }
 
-const SEE_TWO_LOST = 'See "Two volumes are lost" in docs/how-to/operate-in-kubernetes.md';
+const SEE_TWO_LOST = 'See "Two volumes are lost" in docs/how-to/recovery.md';
 
 /** Describes the administrator's options if replacing the volume could lose data. Undefined if it is safe. */
 function describeRequiredDecision(

@@ -32,7 +32,12 @@ describe("architecture: alerts", () => {
   it("has exactly one runbook section for each health issue and each alert", () => {
     const runbook = readFileSync(join(projectRoot(), "docs/how-to/troubleshooting.md"), "utf8");
     const codes = new Set([...Object.keys(ISSUE_SEVERITIES), ...alertCodes]);
-    expect(runbook.match(/(?<=^### ).*/gm)).to.have.members([...codes]);
+    expect(runbook.match(/(?<=^### )[a-z_]+$/gm)).to.have.members([...codes]);
+  });
+
+  it("links each alert to its runbook section", () => {
+    for (const { alert, labels, annotations } of ALERTS)
+      expect(annotations.runbook, alert).to.equal(`docs/how-to/troubleshooting.md#${labels.code}`);
   });
 
   it("uses only existing metrics and labels in the rules and the dashboard", () => {

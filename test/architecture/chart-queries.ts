@@ -9,6 +9,7 @@ export interface Alert {
   readonly expr: string;
   /** `code` names the alert's runbook section and, if it has one, its health issue. */
   readonly labels: { readonly code: string };
+  readonly annotations: { readonly runbook?: string };
 }
 
 const RULES = join(projectRoot(), "charts/dynamokv/files/alerts.yaml");

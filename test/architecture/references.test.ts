@@ -9,8 +9,8 @@ import { expect } from "chai";
 import { DynamoClient } from "../../client/client.ts";
 import { adminDocument } from "../../common/api/openapi/admin-api.ts";
 import { clientDocument } from "../../common/api/openapi/client-api.ts";
+import { referencePages } from "../../docs/generate-reference.ts";
 import { settingsTable } from "../../node/config/settings.ts";
-import { specSchema } from "../../operator/api/v1alpha1/cluster.ts";
 import { allMetrics } from "./all-metrics.ts";
 import { projectFiles, projectRoot } from "./source-tree.ts";
 
@@ -23,7 +23,7 @@ function readTableRows(markdown: string, prefix: string, columns: readonly strin
   return markdown.split("\n").flatMap((line) => {
     const plain = line.replaceAll(/\[([^\]]*)\]\([^)]*\)/g, "$1").replaceAll(/[`*]/g, "");
     const cells = plain.split("|").map((cell) => cell.trim());
-    if (cells[1] === columns[0]) header = cells;
+    if (cells[1]?.toLowerCase() === columns[0]) header = cells.map((cell) => cell.toLowerCase());
     if (!cells[1]?.startsWith(prefix)) return [];
     return [columns.map((column) => cells[header.indexOf(column)] ?? "").join(" | ")];
   });
@@ -63,19 +63,27 @@ describe("architecture: reference tables", () => {
       expect(JSON.parse(read(page)), page).to.deep.equal(JSON.parse(JSON.stringify(document)));
   });
 
+  it("the endpoint and CRD pages match their schemas (npm run openapi, npm run crds)", () => {
+    for (const [page, text] of Object.entries(referencePages())) expect(read(page), page).to.equal(text);
+  });
+
   it("docs/reference/settings.md lists exactly the node's settings", () => {
-    const [nodeSection] = read("docs/reference/settings.md").split("\n## The cluster secret\n");
     expectSame(
-      readTableRows(nodeSection!, "DYNAMOKV_", ["variable", "flag", "default", "meaning"]),
+      readTableRows(read("docs/reference/settings.md"), "DYNAMOKV_", [
+        "variable",
+        "flag",
+        "default",
+        "meaning",
+      ]),
       settingsTable.map(({ env, flag, defaultText = "required", description }) =>
         [env, flag, defaultText, description].join(" | "),
       ),
     );
   });
 
-  it("docs/reference/http-api.md lists exactly the paths of the admin port", () => {
+  it("docs/reference/admin-api.md lists exactly the paths of the admin port", () => {
     const rows = ["GET", "POST"].flatMap((method) =>
-      readTableRows(read("docs/reference/http-api.md"), `${method} /admin/`, ["request"]),
+      readTableRows(read("docs/reference/admin-api.md"), `${method} /admin/`, ["endpoint"]),
     );
     const routes = projectFiles((path) => path.startsWith("node/http/admin/"));
     const inCode = routes.flatMap(({ text }) => [...text.matchAll(/"(\/admin\/v1\/[a-z/-]+)"/g)]);
@@ -86,7 +94,7 @@ describe("architecture: reference tables", () => {
   });
 
   it("docs/reference/http-api.md lists every error code of the client port", () => {
-    const columns = ["status", "code", "meaning", "what to do"];
+    const columns = ["status", "code"];
     const rows = ["4", "5"].flatMap((status) =>
       readTableRows(read("docs/reference/http-api.md"), status, columns),
     );
@@ -120,7 +128,7 @@ describe("architecture: reference tables", () => {
 });
 
 /**
- * The operator reference must explain every field and enum value that a user can see. Enum values are
+ * The operator reference must explain every phase, condition and event that a user can see. They are
  * extracted from the union types in the source.
  */
 
@@ -136,26 +144,7 @@ function findUndocumented(terms: readonly string[]): string[] {
   return terms.filter((term) => !new RegExp(`\`(?:[a-z]+)?\\.?${term}\``).test(operatorPage));
 }
 
-interface AnySchema {
-  readonly type?: string;
-  readonly properties?: Readonly<Record<string, AnySchema>>;
-}
-
-/** Returns the names of the schema's leaf fields. */
-function listLeafFields({ properties = {} }: AnySchema): string[] {
-  return Object.entries(properties).flatMap(([name, field]) => {
-    const nestedFields = listLeafFields(field);
-    return nestedFields.length > 0 && name !== "resources" ? nestedFields : [name];
-  });
-}
-
 describe("architecture: docs/reference/operator.md", () => {
-  it("documents every field of the spec", () => {
-    const fields = listLeafFields(specSchema);
-    expect(fields).to.include.members(["size", "retentionCount"]);
-    expect(findUndocumented(fields)).to.deep.equal([]);
-  });
-
   it("documents every phase", () => {
     const phases = readUnionMembers("operator/status/cluster-status.ts", "Phase");
     expect(phases).to.have.length.above(5);

@@ -22,8 +22,10 @@ const PAGES = {
 };
 /** Needs three machines, so three-machines.test.ts covers it. */
 const THREE_MACHINES = "docs/how-to/three-machines.md";
-/** Needs Kubernetes, so test/kubernetes/applications.test.ts covers it. */
-const IN_KUBERNETES = "docs/how-to/operate-in-kubernetes.md";
+/** These need Kubernetes, so other-installs.test.ts and applications.test.ts in test/kubernetes cover them. */
+const IN_KUBERNETES = ["install-in-kubernetes", "operate-in-kubernetes", "recovery"].map(
+  (name) => `docs/how-to/${name}.md`,
+);
 
 /** Runs all `sh` blocks of a page in order in one shell, against a fresh cluster on the default ports. */
 describe("the commands in the documentation run as written", function () {
@@ -68,7 +70,7 @@ describe("the commands in the documentation run as written", function () {
       readdirSync(path.join(ROOT, directory)).map((name) => `${directory}/${name}`),
     );
     const withCommands = pages.filter((page) => readShellBlocks(page).length > 0);
-    expect([...Object.keys(PAGES), THREE_MACHINES, IN_KUBERNETES]).to.have.members(withCommands);
+    expect([...Object.keys(PAGES), THREE_MACHINES, ...IN_KUBERNETES]).to.have.members(withCommands);
   });
 
   it("README.md, with every command run twice", async () => {

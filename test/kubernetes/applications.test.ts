@@ -18,9 +18,9 @@ import { copyShopFiles, SHOP } from "./workload/shop-files.ts";
 
 const data = new TestNamespace("data");
 const shop = new TestNamespace("shop");
-const OPERATOR_PAGE = "docs/reference/operator.md";
+const APPLICATIONS_PAGE = "docs/how-to/kubernetes-applications.md";
 const REDIS_PAGE = "docs/how-to/redis-clients.md";
-const OPERATIONS_PAGE = "docs/how-to/operate-in-kubernetes.md";
+const OPERATIONS_PAGES = ["docs/how-to/operate-in-kubernetes.md", "docs/how-to/recovery.md"];
 
 /**
  * Appended to the documented Express application. Eight visitors count their requests in their sessions,
@@ -55,7 +55,7 @@ describe("kubernetes: applications in another namespace", function () {
 
   before(async () => {
     await Promise.all([installOperator(), data.create(), shop.create()]);
-    const input = [OPERATOR_PAGE, REDIS_PAGE]
+    const input = [APPLICATIONS_PAGE, REDIS_PAGE]
       .map((page) => findCodeBlock(page, "kind: DynamoUser"))
       .join("---\n")
       .replaceAll(/namespace: (data|dynamokv)\b/g, `namespace: ${data.name}`)
@@ -117,7 +117,7 @@ describe("kubernetes: applications in another namespace", function () {
     );
   });
 
-  it("still work after all commands of the operations guide, the last of which replace a volume", async () => {
+  it("still work after all commands of the operations and recovery guides, the last of which replace a volume", async () => {
     const volume = () => data.kubectl(["get", "pvc", "data-demo-1", "-o", "jsonpath={.metadata.uid}"]);
     const before = await volume();
     // The guide assumes a healthy cluster, but a rolling update has only just finished.
@@ -129,7 +129,7 @@ describe("kubernetes: applications in another namespace", function () {
       kubectl config view --flatten --minify >"$own/config"
       export KUBECONFIG=$own/config PATH=$own:$PATH
       kubectl config set-context --current --namespace ${data.name}
-      ${readShellBlocks(OPERATIONS_PAGE).join("").replace("sudo ", "").replace("/usr/local/bin/", '"$own"')}`;
+      ${OPERATIONS_PAGES.flatMap(readShellBlocks).join("").replace("sudo ", "").replace("/usr/local/bin/", '"$own"')}`;
     await run("bash", ["-euo", "pipefail", "-c", commands], { directory: projectFile("") });
     await until("the node has rejoined", 120_000, async () => {
       const events = await data.list("events", "--field-selector", "reason=NodeRejoined");
@@ -182,7 +182,7 @@ function findCodeBlock(page: string, text: string): string {
 /** Returns the variables and volumes that the two pages add to an application's pod. */
 function documentedMounts(): PodMounts {
   const { spec } = load(
-    findCodeBlock(OPERATOR_PAGE, "SERVICE_BINDING_ROOT").replace("demo-app", "checkout"),
+    findCodeBlock(APPLICATIONS_PAGE, "SERVICE_BINDING_ROOT").replace("demo-app", "checkout"),
   ) as V1Pod;
   const [, volumes = ""] = /`(volumes: .*?)`/.exec(readFileSync(projectFile(REDIS_PAGE), "utf8")) ?? [];
   const redis = load(findCodeBlock(REDIS_PAGE, "secretKeyRef") + volumes) as Required<PodMounts>;

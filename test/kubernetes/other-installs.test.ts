@@ -47,7 +47,7 @@ describe("kubernetes: other installation methods", function () {
     });
 
     it("builds and pushes the image, installs the chart, and gets a cluster that serves puts and gets", async () => {
-      const page = await readFile(projectFile("docs/reference/operator.md"), "utf8");
+      const page = await readFile(projectFile("docs/how-to/install-in-kubernetes.md"), "utf8");
       const [, commands = ""] = /## Quickstart\n[\s\S]*?```sh\n([\s\S]*?)```/.exec(page) ?? [];
       // The image is the only value that a reader must replace.
       const script = commands.replace(/^IMAGE=.*$/m, `IMAGE=${image()}`);

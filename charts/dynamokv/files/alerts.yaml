@@ -1,5 +1,5 @@
-# Prometheus alerting rules. The `code` label of each alert names its section in docs/how-to/troubleshooting.md. The
-# chart installs the rules if `monitoring.enabled` is set. Without Kubernetes, add this file to `rule_files`.
+# Prometheus alerting rules. The chart installs them if `monitoring.enabled` is set, and adds a `runbook_url` to each
+# if `monitoring.runbookUrl` is set. Without Kubernetes, add this file to `rule_files`.
 #
 # `dynamokv_health_issue` exposes the issues that `dynamokv doctor` and the console report. The other alerts depend
 # on a metric's history. A labeled counter does not exist until its first event, so `increase` misses that event;
@@ -13,17 +13,20 @@ groups:
         for: 10m
         labels: { code: no_ring, severity: critical }
         annotations:
+          runbook: docs/how-to/troubleshooting.md#no_ring
           summary: The ring has not been bootstrapped, so the cluster cannot serve requests.
       - alert: DynamoKVSplitBrain
         expr: sum by (namespace, cluster) (increase(dynamokv_ring_conflicts_total[15m])) > 0
         labels: { code: split_brain, severity: critical }
         annotations:
+          runbook: docs/how-to/troubleshooting.md#split_brain
           summary: Nodes have different rings for the same epoch.
       - alert: DynamoKVGCClockConflict
         expr: max by (namespace, cluster) (dynamokv_health_issue{code="gc_clock_conflict"})
         for: 1m
         labels: { code: gc_clock_conflict, severity: critical }
         annotations:
+          runbook: docs/how-to/troubleshooting.md#gc_clock_conflict
           summary: Nodes have stopped exchanging data because their tombstone GC epochs conflict.
       - alert: DynamoKVQuorumLost
         # An isolated node reports this issue even if the rest of the cluster is healthy, so require a majority of
@@ -39,6 +42,7 @@ groups:
         for: 1m
         labels: { code: quorum_lost, severity: critical }
         annotations:
+          runbook: docs/how-to/troubleshooting.md#quorum_lost
           summary: Some partitions have lost their read quorum, so reads fail or may be stale.
       - alert: DynamoKVWriteQuorumLost
         expr: >-
@@ -47,6 +51,7 @@ groups:
         for: 1m
         labels: { code: write_quorum_lost, severity: critical }
         annotations:
+          runbook: docs/how-to/troubleshooting.md#write_quorum_lost
           summary: Too few nodes are available to reach the write quorum.
       - alert: DynamoKVRequestErrors
         expr: >-
@@ -57,6 +62,7 @@ groups:
         for: 5m
         labels: { code: request_errors, severity: critical }
         annotations:
+          runbook: docs/how-to/troubleshooting.md#request_errors
           summary: More than 1% of requests are failing.
       - alert: DynamoKVDataLost
         expr: >-
@@ -65,11 +71,13 @@ groups:
             unless dynamokv_anti_entropy_corrupt_rows_total{result="lost"} offset 1h) > 0
         labels: { code: data_lost, severity: critical }
         annotations:
+          runbook: docs/how-to/troubleshooting.md#data_lost
           summary: "{{ or $labels.pod $labels.instance }} has corrupt rows for which no other node has a valid replica."
       - alert: DynamoKVHintsRejected
         expr: increase(dynamokv_handoff_hints_rejected_total[15m]) > 0
         labels: { code: hints_rejected, severity: critical }
         annotations:
+          runbook: docs/how-to/troubleshooting.md#hints_rejected
           summary: "{{ or $labels.pod $labels.instance }} is rejecting hints because its hint storage is full."
 
       # Warnings: these can wait until working hours.
@@ -82,24 +90,28 @@ groups:
         for: 10m
         labels: { code: node_down, severity: warning }
         annotations:
+          runbook: docs/how-to/troubleshooting.md#node_down
           summary: "{{ $labels.node }} is down."
       - alert: DynamoKVDiskFull
         expr: max by (namespace, cluster, node) (dynamokv_health_issue{code="disk_full"})
         for: 1m
         labels: { code: disk_full, severity: warning }
         annotations:
+          runbook: docs/how-to/troubleshooting.md#disk_full
           summary: "{{ $labels.node }} is rejecting writes because its disk is full."
       - alert: DynamoKVDiskFilling
         expr: predict_linear(dynamokv_storage_free_bytes[6h], 86400) < 0
         for: 1h
         labels: { code: disk_filling, severity: warning }
         annotations:
+          runbook: docs/how-to/troubleshooting.md#disk_filling
           summary: "The disk of {{ or $labels.pod $labels.instance }} will be full within a day."
       - alert: DynamoKVCertificateExpiring
         expr: dynamokv_certificate_expiry_timestamp_seconds > 0 and dynamokv_certificate_expiry_timestamp_seconds - time() < 14 * 86400
         for: 1h
         labels: { code: certificate_expiring, severity: warning }
         annotations:
+          runbook: docs/how-to/troubleshooting.md#certificate_expiring
           summary: "The certificate on the client port of {{ or $labels.pod $labels.instance }} expires within 14 days."
       - alert: DynamoKVDataCorruption
         expr: >-
@@ -107,36 +119,42 @@ groups:
           or (dynamokv_storage_corrupt_rows_total unless dynamokv_storage_corrupt_rows_total offset 1h) > 0
         labels: { code: data_corruption, severity: warning }
         annotations:
+          runbook: docs/how-to/troubleshooting.md#data_corruption
           summary: "{{ or $labels.pod $labels.instance }} found corrupt rows on its disk."
       - alert: DynamoKVDataRecovering
         expr: max by (namespace, cluster, node) (dynamokv_health_issue{code="data_recovering"})
         for: 1h
         labels: { code: data_recovering, severity: warning }
         annotations:
+          runbook: docs/how-to/troubleshooting.md#data_recovering
           summary: "{{ $labels.node }} lost data and has not finished recovering it."
       - alert: DynamoKVStaleData
         expr: max by (namespace, cluster, node) (dynamokv_health_issue{code="stale_data"})
         for: 10m
         labels: { code: stale_data, severity: warning }
         annotations:
+          runbook: docs/how-to/troubleshooting.md#stale_data
           summary: "{{ $labels.node }} has stopped serving because its data is stale."
       - alert: DynamoKVACLUnavailable
         expr: max by (namespace, cluster, node) (dynamokv_health_issue{code="acl_unavailable"})
         for: 10m
         labels: { code: acl_unavailable, severity: warning }
         annotations:
+          runbook: docs/how-to/troubleshooting.md#acl_unavailable
           summary: "{{ $labels.node }} is denying all clients because its ACL file is unusable."
       - alert: DynamoKVUnderReplicated
         expr: max by (namespace, cluster) (dynamokv_health_issue{code="under_replicated"})
         for: 10m
         labels: { code: under_replicated, severity: warning }
         annotations:
+          runbook: docs/how-to/troubleshooting.md#under_replicated
           summary: The cluster has fewer nodes than the replication factor.
       - alert: DynamoKVReplicasOutOfSync
         expr: max by (namespace, cluster, node) (dynamokv_health_issue{code="replicas_out_of_sync"})
         for: 10m
         labels: { code: replicas_out_of_sync, severity: warning }
         annotations:
+          runbook: docs/how-to/troubleshooting.md#replicas_out_of_sync
           summary: "{{ $labels.node }} has not been in sync with a peer replica for an hour."
       - alert: DynamoKVRebalancing
         expr: >-
@@ -145,6 +163,7 @@ groups:
         for: 1h
         labels: { code: rebalancing, severity: warning }
         annotations:
+          runbook: docs/how-to/troubleshooting.md#rebalancing
           summary: A ring change has made no progress for an hour.
       - alert: DynamoKVOverloaded
         expr: >-
@@ -153,6 +172,7 @@ groups:
         for: 10m
         labels: { code: overloaded, severity: warning }
         annotations:
+          runbook: docs/how-to/troubleshooting.md#overloaded
           summary: The nodes are overloaded and are shedding more than 1% of requests.
       - alert: DynamoKVSiblingExplosion
         expr: >-
@@ -161,11 +181,13 @@ groups:
         for: 15m
         labels: { code: sibling_explosion, severity: warning }
         annotations:
+          runbook: docs/how-to/troubleshooting.md#sibling_explosion
           summary: Some keys have more than 10 siblings because clients are not merging them.
       - alert: DynamoKVNodeStalls
         expr: increase(dynamokv_node_stalls_total[15m]) > 3
         labels: { code: node_stalls, severity: warning }
         annotations:
+          runbook: docs/how-to/troubleshooting.md#node_stalls
           summary: "The event loop of {{ or $labels.pod $labels.instance }} has repeatedly stalled for 500 ms or more."
 
   - name: dynamokv-operator
@@ -175,12 +197,14 @@ groups:
         for: 10m
         labels: { code: not_reconciled, severity: warning }
         annotations:
+          runbook: docs/how-to/troubleshooting.md#not_reconciled
           summary: "The operator cannot apply the spec of {{ $labels.cluster }}."
       - alert: DynamoKVBackupFailing
         expr: dynamokv_cluster_condition{condition="BackedUp"} == 0
         for: 10m
         labels: { code: backup_failing, severity: warning }
         annotations:
+          runbook: docs/how-to/troubleshooting.md#backup_failing
           summary: "The last backup of {{ $labels.cluster }} failed or may be incomplete."
       - alert: DynamoKVOperatorDown
         expr: >-
@@ -189,4 +213,5 @@ groups:
         for: 10m
         labels: { code: operator_down, severity: warning }
         annotations:
+          runbook: docs/how-to/troubleshooting.md#operator_down
           summary: No operator is the leader. Clusters keep serving requests but are not being reconciled.

@@ -76,16 +76,31 @@ const query = (name: string, description: string, schema: TSchema): Parameter =>
 /** On the operations that take this parameter, the receiving node forwards the request to the named node. */
 const NODE = query(
   "node",
-  "Name or ID of the node to query. Defaults to the node that receives the request.",
+  "Name or ID of a node to forward the request to. If that node does not respond, the result is " +
+    "503 `members_unreachable`.",
   Type.String(),
 );
 
 const TRUE = Type.Literal(true);
 
-const ready = readOperation("ready", "Check whether this node is ready to serve clients", Readiness);
-const repair = writeOperation("repair", "Run anti-entropy with every peer replica now", {
-  response: AdminRepair,
-});
+const ready = {
+  ...readOperation("ready", "Check whether this node is ready to serve clients", Readiness),
+  description:
+    "A node is not ready in the states `starting`, `no_ring`, `stale`, `draining` and `left`. " +
+    "Readiness never depends on a quorum.",
+};
+const repair = {
+  ...writeOperation("repair", "Run anti-entropy with every peer replica now", {
+    response: AdminRepair,
+  }),
+  description:
+    "The node runs one exchange at a time, and stops if the caller disconnects. The response is " +
+    "200 even if an exchange failed, so check each `status`. `dynamokv repair` sends this request " +
+    "to each node in turn.",
+  errors: {
+    409: "`busy`: an exchange is already in progress.",
+  },
+};
 const metrics = {
   operationId: "metrics",
   summary: "Get Prometheus metrics",
@@ -99,7 +114,10 @@ const metrics = {
 
 const adminApi: Api = {
   title: "DynamoKV admin API",
-  description: "Health, metrics and administration. Do not expose this port to clients.",
+  description:
+    "The admin port serves health checks, metrics and administration, and should not be exposed " +
+    "to clients. Requests refer to nodes by ID, because names need not be unique. A missing or " +
+    "wrong token is rejected with 401 `unauthorized`.",
   paths: {
     "/livez": {
       get: readOperation(
@@ -119,9 +137,14 @@ const adminApi: Api = {
     },
     "/metrics": { get: metrics },
     "/admin/v1/cluster": {
-      get: readOperation("cluster", "Get the state and health of the cluster", AdminCluster, [
-        query("owners", "Include the owners of each partition.", TRUE),
-      ]),
+      get: {
+        ...readOperation("cluster", "Get the state and health of the cluster", AdminCluster, [
+          query("owners", "Include the owners of each partition.", TRUE),
+        ]),
+        description:
+          "The node queries all other nodes and waits for up to 800 ms. It does so at most once a " +
+          "second, and callers share the result.",
+      },
     },
     "/admin/v1/status": {
       get: readOperation("status", "Get the node's state, ring and hints", AdminStatus, [NODE]),
@@ -142,28 +165,52 @@ const adminApi: Api = {
         [NODE],
       ),
     },
-    "/admin/v1/ring": { get: readOperation("ring", "Get the ring document", AdminRing) },
+    "/admin/v1/ring": {
+      get: {
+        ...readOperation("ring", "Get the ring document", AdminRing),
+        errors: {
+          404: "`no_ring`: this node is not in a ring.",
+        },
+      },
+    },
     "/admin/v1/preference-list/{bucket}/{key}": {
-      get: readOperation(
-        "preferenceList",
-        "Get the position, partition, owners and fallback nodes of a key",
-        AdminPreferenceList,
-        [BUCKET, KEY],
-      ),
+      get: {
+        ...readOperation(
+          "preferenceList",
+          "Get the position, partition, owners and fallback nodes of a key",
+          AdminPreferenceList,
+          [BUCKET, KEY],
+        ),
+        errors: {
+          503: "`no_ring`: this node is not in a ring.",
+        },
+      },
     },
     "/admin/v1/replica/{bucket}/{key}": {
-      get: readOperation("replica", "Get the metadata of this node's replica of a key", AdminReplica, [
-        BUCKET,
-        KEY,
-        NODE,
-      ]),
+      get: {
+        ...readOperation("replica", "Get the metadata of this node's replica of a key", AdminReplica, [
+          BUCKET,
+          KEY,
+          NODE,
+        ]),
+        errors: {
+          404: "`no_replica`: this node does not store the key.",
+          503: "`storage_failed`: the disk failed or did not respond within 10 seconds.",
+        },
+      },
     },
     "/admin/v1/partitions": {
-      get: readOperation(
-        "partitions",
-        "List the role, key count and Merkle root of each partition on this node",
-        AdminPartitions,
-      ),
+      get: {
+        ...readOperation(
+          "partitions",
+          "List the role, key count and Merkle root of each partition on this node",
+          AdminPartitions,
+        ),
+        description: "Hints are not included.",
+        errors: {
+          503: "`no_ring`, or `storage_failed` if the disk failed or did not respond within 10 seconds.",
+        },
+      },
     },
     "/admin/v1/anti-entropy": {
       post: {
@@ -190,21 +237,42 @@ const adminApi: Api = {
       },
     },
     "/admin/v1/stale-data/accept": {
-      post: writeOperation("acceptStaleData", "Accept this node's stale data after a restore", {
-        response: AcceptStaleDataResult,
-      }),
+      post: {
+        ...writeOperation("acceptStaleData", "Accept this node's stale data after a restore", {
+          response: AcceptStaleDataResult,
+        }),
+        description:
+          "The node serves its data although its tombstone GC epoch is behind, so deleted keys can " +
+          "reappear. The request also succeeds if the data is not stale.",
+      },
     },
     "/admin/v1/identity": {
-      post: writeOperation("adoptIdentity", "Assign an empty node the ID of a member whose volume was lost", {
-        body: AdoptedIdentity,
-        response: AdoptedIdentity,
-      }),
+      post: {
+        ...writeOperation("adoptIdentity", "Assign an empty node the ID of a member whose volume was lost", {
+          body: AdoptedIdentity,
+          response: AdoptedIdentity,
+        }),
+        description: "The node restarts as that member, and the other replicas refill it.",
+        errors: {
+          409: "`identity_rejected`: the message gives the reason.",
+        },
+      },
     },
     "/admin/v1/ring/bootstrap": {
-      post: writeOperation("bootstrapRing", "Bootstrap the ring", {
-        body: BootstrapRingRequest,
-        response: BootstrapRingResult,
-      }),
+      post: {
+        ...writeOperation("bootstrapRing", "Bootstrap the ring", {
+          body: BootstrapRingRequest,
+          response: BootstrapRingResult,
+        }),
+        description:
+          "Send this to one of the members. There must be at least as many members as replicas, and " +
+          "each must be reachable and have no ring. The request is idempotent, and succeeds once all " +
+          "members have persisted the ring.",
+        errors: {
+          409: "`ring_exists`: a member has another ring.",
+          503: "`members_unreachable`: no node is serving yet. Retry.",
+        },
+      },
     },
     "/admin/v1/ring/plan": {
       post: writeOperation(
@@ -217,16 +285,42 @@ const adminApi: Api = {
       ),
     },
     "/admin/v1/ring/changes": {
-      post: writeOperation("changeRing", "Start a membership change: join, leave or replace", {
-        body: RingChangeRequest,
-        response: RingChangeResult,
-      }),
+      post: {
+        ...writeOperation("changeRing", "Start a membership change: join, leave or replace", {
+          body: RingChangeRequest,
+          response: RingChangeResult,
+        }),
+        description:
+          "Send this to any member. It succeeds once a majority has decided to start the change, which " +
+          "then completes on its own.",
+        errors: {
+          400:
+            "`nothing_to_change`, `invalid_change_type`, `replacement_count_mismatch`, `duplicate_node` " +
+            "or `invalid_document`: the listed nodes do not form a valid change of this type.",
+          409:
+            "`stale_epoch` or `concurrent_change`: retry with the epoch of the `ring` in the response. " +
+            "`change_in_progress`: only one change can run at a time. `unknown_node`, `already_member`, " +
+            "`too_few_members` or `too_many_members`: the change does not fit the ring. `not_joinable`: a " +
+            "joining node is unreachable, still starting, too old a version, or has data from an earlier " +
+            "membership.",
+          503:
+            "`consensus_timeout`: no majority decided in time; retry with the same `changeId`. `no_ring`: " +
+            "this node is not in a ring.",
+        },
+      },
     },
     "/admin/v1/ring/changes/cancel": {
-      post: writeOperation("cancelRingChange", "Cancel the current membership change before its cutover", {
-        body: CancelRingChangeRequest,
-        response: RingChangeResult,
-      }),
+      post: {
+        ...writeOperation("cancelRingChange", "Cancel the current membership change before its cutover", {
+          body: CancelRingChangeRequest,
+          response: RingChangeResult,
+        }),
+        errors: {
+          409:
+            "`no_change`: no change is in progress. `change_id_mismatch`: another change is. " +
+            "`invalid_phase`: the change is past its cutover and must finish.",
+        },
+      },
     },
     "/admin/v1/ring/changes/current": {
       get: readOperation(
@@ -239,21 +333,44 @@ const adminApi: Api = {
       ),
     },
     "/admin/v1/ring/recover": {
-      post: writeOperation(
-        "recoverRing",
-        "Recover the ring from the surviving members after a majority is permanently lost",
-        {
-          body: RecoverRingRequest,
-          response: RecoverRingResult,
+      post: {
+        ...writeOperation(
+          "recoverRing",
+          "Recover the ring from the surviving members after a majority is permanently lost",
+          {
+            body: RecoverRingRequest,
+            response: RecoverRingResult,
+          },
+        ),
+        description:
+          "Use this only if no majority can be reached any more. Pass the generation and epoch of the " +
+          "latest ring that any survivor has. It succeeds once every survivor has accepted the next " +
+          "generation.",
+        errors: {
+          409:
+            "`majority_survives`: use a leave or replace instead. `unknown_node` or `stale_epoch`: the " +
+            "request does not match the ring.",
+          503: "`members_unreachable` or `consensus_timeout`: retry.",
         },
-      ),
+      },
     },
     "/admin/v1/buckets": {
       get: readOperation("buckets", "Get the bucket settings", BucketList),
-      put: writeOperation("setBuckets", "Replace all bucket settings", {
-        body: BucketList,
-        response: BucketListResult,
-      }),
+      put: {
+        ...writeOperation("setBuckets", "Replace all bucket settings", {
+          body: BucketList,
+          response: BucketListResult,
+        }),
+        description:
+          "Buckets that are not listed lose their settings. The request succeeds once a majority of the " +
+          "members has the list.",
+        errors: {
+          409:
+            "`stale_epoch` or `concurrent_change`: read the list again. `change_in_progress`: wait for " +
+            "the membership change to finish.",
+          503: "`consensus_timeout` or `no_ring`: retry, on another member if necessary.",
+        },
+      },
     },
     "/admin/v1/access": {
       get: {
@@ -269,6 +386,14 @@ const adminApi: Api = {
           body: AccessRules,
           response: AccessVersion,
         }),
+        description:
+          "Send this to any one node; the others follow within seconds. The document is limited to 1 " +
+          "MiB.",
+        errors: {
+          409: "`busy`: nothing was changed. Retry.",
+          412: "`version_conflict`: the ACL has changed. Read it again.",
+          428: "`precondition_required`: `If-Match` is missing.",
+        },
         parameters: [
           {
             name: "If-Match",

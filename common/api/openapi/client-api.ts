@@ -106,7 +106,9 @@ const MAX_AGE = query(
 );
 const MODIFIED = query(
   "modified_ms",
-  "In a last-write-wins bucket: when this value was originally written, as Unix time in milliseconds.",
+  "For copying a value into a last-write-wins bucket: when it was first written, as Unix time " +
+    "in milliseconds. The TTL and maximum age count from that time. Requires a context, and " +
+    "replaces what that context covers even if it is newer.",
   { minimum: 1 },
 );
 const REQUEST_ID: Parameter = {
@@ -136,7 +138,7 @@ const responseHeader = (name: string, description: string): Required<OperationRe
 const NEW_CONTEXT = responseHeader(CONTEXT_HEADER, "Send this context with the next write to the key.");
 const EXPIRES = responseHeader(
   EXPIRES_HEADER,
-  "When the value expires (ISO 8601). Omitted if it never expires.",
+  "When the value, or the earliest of several, expires (ISO 8601). Omitted if it never expires.",
 );
 const READ_HEADERS = {
   ...NEW_CONTEXT,
@@ -158,7 +160,10 @@ export const VALUE: Content = { "application/octet-stream": { schema: BYTES }, "
 const get: Operation = {
   operationId: "get",
   summary: "Read a value",
-  description: `Accept \`${SIBLINGS_TYPE}\` to get zero, one or many values in a single format.`,
+  description:
+    `With \`Accept: ${SIBLINGS_TYPE}\`, the response is 200 in the siblings ` +
+    "format, whether the key has zero, one or many values. HEAD returns the same headers without " +
+    "the body. To poll for changes, send the previous ETag as `If-None-Match`.",
   parameters: [
     BUCKET,
     KEY,
@@ -196,7 +201,9 @@ const put: Operation = {
   operationId: "put",
   summary: "Write a value",
   description:
-    "A put without a context supersedes nothing, so its value becomes a sibling of any existing values.",
+    "The put replaces the values that its context covers. Without a context, its value becomes a " +
+    "sibling of any existing values. The `Content-Type`, of up to 255 printable ASCII characters, " +
+    "is stored with the value and defaults to `application/octet-stream`.",
   parameters: [BUCKET, KEY, W, PW, TTL, MAX_AGE, MODIFIED, TIMEOUT, ...WRITE_HEADERS],
   requestBody: { required: true, content: VALUE },
   responses: {
@@ -207,6 +214,11 @@ const put: Operation = {
 const renew: Operation = {
   operationId: "renew",
   summary: "Extend the TTL of a value",
+  description:
+    "Makes every current value valid for at least `ttl_s` more seconds, up to its maximum age. It " +
+    "never shortens a TTL, and may grant up to a sixteenth more so that frequent renewals rarely " +
+    "write. A renewal needs no context and cannot revive a value that a concurrent delete or put " +
+    "has seen.",
   parameters: [BUCKET, KEY, TTL, W, PW, TIMEOUT, REQUEST_ID],
   responses: {
     204: { description: "W replicas have persisted the new expiry time.", headers: EXPIRES },
@@ -216,7 +228,11 @@ const renew: Operation = {
 const remove: Operation = {
   operationId: "delete",
   summary: "Delete a key",
-  description: "With a context, deletes only the values that the context covers.",
+  description:
+    "With a context, deletes only the values that the context covers. Without one, the node reads " +
+    "the key and deletes what it finds, so a retry may delete a newer value unless it sends " +
+    "`X-Dynamo-Failed-Context`. If that read finds nothing but reached fewer than R owners, the " +
+    "delete fails with 503 `quorum_unreachable`, except in a last-write-wins bucket.",
   parameters: [BUCKET, KEY, R, W, PR, PW, TIMEOUT, ...WRITE_HEADERS],
   responses: {
     204: { description: "All values covered by the delete have been deleted.", headers: NEW_CONTEXT },
@@ -235,8 +251,9 @@ export const LIST_KEYS: Operation = {
   operationId: "listKeys",
   summary: "List the keys of a bucket",
   description:
-    "Intended for interactive use and small tools, because a complete listing reads every row in the " +
-    "store. Request pages until `next` is absent.",
+    "Intended for interactive use and small tools, because a complete listing reads every row in " +
+    "the store, whatever the bucket or prefix. Request pages until `next` is absent; a page may " +
+    "be empty before that. Percent-encode `prefix` as in a path, where `+` is not a space.",
   parameters: [
     BUCKET,
     stringQuery("prefix", "Return only keys that start with these bytes."),
@@ -252,8 +269,10 @@ export const SCAN: Operation = {
   operationId: "scan",
   summary: "Scan all records",
   description:
-    "Every key that exists for the entire duration of the scan is returned exactly once. Request pages " +
-    "until `next` is absent.",
+    "Every key that exists for the entire scan is returned exactly once, even if nodes join, " +
+    "leave or fail. A scan is not a snapshot, and fallback nodes do not count toward `r`. A page " +
+    "ends early at 1 MiB or half of the timeout, so request pages until `next` is absent. Nodes " +
+    "throttle scans, and more than a few parallel segments do not help.",
   parameters: [
     stringQuery("bucket", "The bucket to scan. Defaults to all buckets."),
     query("limit", "Maximum number of records per page: up to 1,000, or 10,000 without values.", {
@@ -277,8 +296,11 @@ const batch: Operation = {
   operationId: "batch",
   summary: "Run up to 100 operations in one request",
   description:
-    "A batch is not a transaction, and its operations run in no particular order. Check the `status` " +
-    "of each result.",
+    "A batch is not a transaction, and its operations run in no particular order, 16 at a time. " +
+    "Check the `status` of each result. The query parameters apply to every operation. To retry, " +
+    "resend the whole batch with the same request ID and `X-Dynamo-Attempt`. Operation i gets the " +
+    "ID `ID.i`, which limits the ID to 61 characters. A request with an `Origin` must have the " +
+    "type `application/json`.",
   parameters: [R, W, PR, PW, TIMEOUT, REQUEST_ID],
   requestBody: { required: true, content: json(BatchRequest) },
   responses: {
@@ -290,6 +312,7 @@ const ring: Operation = {
   operationId: "ring",
   summary: "Get the routing table, to send requests directly to an owner",
   responses: { 200: { description: "The routing table.", content: json(RoutingTableSchema) } },
+  errors: { 503: "`no_ring`: the ring has not been bootstrapped." },
 };
 
 const time: Operation = {
@@ -301,7 +324,7 @@ const time: Operation = {
 const clientApi: Api = {
   title: "DynamoKV client API",
   hasUsers: true,
-  description: "Reads and writes keys. Any node can serve any request.",
+  description: "The client port reads and writes keys. Any node can serve any request.",
   paths: {
     "/v1/kv/{bucket}/{key}": { get, put, patch: renew, delete: remove },
     "/v1/kv/{bucket}": { get: LIST_KEYS },

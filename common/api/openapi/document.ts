@@ -17,6 +17,8 @@ export interface Operation {
   readonly requestBody?: { readonly required: true; readonly content: Content };
   /** By HTTP status. Any other response is an error. */
   readonly responses: Readonly<Record<string, OperationResponse>>;
+  /** The error codes that are specific to this operation, by HTTP status. */
+  readonly errors?: Readonly<Record<number, string>>;
   /** Whether the operation requires the admin token. */
   readonly needsToken?: boolean;
 }
@@ -50,10 +52,22 @@ export function openApiDocument(
     description: "An error. `code` is machine-readable.",
     content: json(error),
   };
-  const toOpenApiOperation = ({ needsToken = false, responses, ...operation }: Operation): object => ({
+  const toOpenApiOperation = ({
+    needsToken = false,
+    responses,
+    errors = {},
+    ...operation
+  }: Operation): object => ({
     ...operation,
     ...(needsToken ? { security: [{ token: [] }] } : {}),
-    responses: { ...responses, "4XX": errorResponse, "5XX": errorResponse },
+    responses: {
+      ...responses,
+      ...Object.fromEntries(
+        Object.entries(errors).map(([status, text]) => [status, { ...errorResponse, description: text }]),
+      ),
+      "4XX": errorResponse,
+      "5XX": errorResponse,
+    },
   });
   const anyNeedsToken = Object.values(paths).some((path) =>
     Object.values(path).some((operation) => operation.needsToken),

@@ -83,8 +83,9 @@ const RUNBOOK = new URL("../../../docs/how-to/troubleshooting.md", import.meta.u
  */
 export function assertRecommends({ code, action }: HealthIssue, remedy: RegExp): void {
   const [, steps = ""] =
-    new RegExp(`### ${code}\\n[^]*?\\*\\*Do\\*\\*([^]*?)(?:\\n#|$)`).exec(readFileSync(RUNBOOK, "utf8")) ??
-    [];
+    new RegExp(`### ${code}\\n[^]*?\\*\\*Action:\\*\\*([^]*?)(?:\\n#|$)`).exec(
+      readFileSync(RUNBOOK, "utf8"),
+    ) ?? [];
   expect(action).to.match(remedy);
   expect(steps, code).to.match(remedy);
   for (const command of action.match(/`[^`]+`/g) ?? []) expect(steps, code).to.include(command);
