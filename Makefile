@@ -1,7 +1,7 @@
 # `make help` lists the targets. Try `make up` first.
 
 .DEFAULT_GOAL := help
-.PHONY: help up down wipe status build lint check test test-unit test-integration test-e2e test-faults \
+.PHONY: help up shop down wipe status build lint check test test-unit test-integration test-e2e test-faults \
   test-faults-smoke test-redis test-volume test-kubernetes test-kubernetes-smoke test-all coverage image demo \
   demo-down sim faults bench bench-overload fmt clean node
 
@@ -40,6 +40,12 @@ help: ## Show this help
 
 up: build ## Start a local cluster of NODES=3 nodes, or resize it, and wait until it is ready
 	@$(DYNAMOKV) local up $(if $(NODES),--nodes $(NODES))
+
+# The shop imports the client by its package name. Linking the compiled one saves packing and installing it.
+SHOP_CLIENT := examples/shop/node_modules/dynamokv
+shop: up ## Start the local cluster and an example web shop, whose page can stop and start the nodes
+	@mkdir -p $(SHOP_CLIENT) && cp client/package.json $(SHOP_CLIENT) && ln -sfn ../../../../dist $(SHOP_CLIENT)/dist
+	@echo && exec node examples/shop/main.js
 
 down: dist/cli/main.js ## Stop the cluster and keep its data for the next `make up`
 	@$(DYNAMOKV) local down

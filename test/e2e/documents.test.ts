@@ -9,10 +9,20 @@ import { readReadmeBlocks, readShellBlocks } from "../shell-blocks.ts";
 
 const ROOT = fileURLToPath(new URL("../..", import.meta.url));
 
-/** The pages under test, each with a pattern for the last line that its commands print. */
+/** The tutorials, each with a pattern for the results that its text promises, in order. */
+const TUTORIALS = {
+  "docs/tutorials/cart-in-nodejs.md":
+    /"bread".*\n[^]*"bread".*"milk"[^]*Too few nodes[^]*"user":"grace".*"tea"[^]*^\{"lines":.*"tea".*"honey"[^]*Please log in/m,
+  "docs/tutorials/cart-in-python.md":
+    /^bread milk\nmerged 2 siblings\nbread honey milk tea\nbread cheese honey milk tea\n(valid\n)+expired$/m,
+};
+/** Runs `make shop` in the background instead of in a terminal of its own. */
+const START_SHOP = `./dynamokv local up
+make --old-file=up shop >.local/shop.log 2>&1 &
+trap "kill $!; rm .local/shop.log" EXIT
+curl -sSf --retry 60 --retry-delay 1 --retry-connrefused -o /dev/null http://127.0.0.1:3000`;
+/** The other pages under test, each with a pattern for the last line that its commands print. */
 const PAGES = {
-  "docs/tutorials/cart-in-nodejs.md": /^\["bread","honey","jam","milk","tea"\]$/,
-  "docs/tutorials/cart-in-python.md": /^\["bread","honey","jam","milk","tea"\]$/,
   "docs/how-to/backups.md": /^\["book"\]$/,
   "docs/how-to/choose-r-and-w.md": /^on$/,
   "docs/how-to/data-in-and-out.md": /^The load generator used \d+ %/,
@@ -37,8 +47,9 @@ describe("the commands in the documentation run as written", function () {
     checkout = mkdtempSync(path.join(os.tmpdir(), "dynamokv-page-"));
     for (const name of readdirSync(ROOT)) {
       const [from, to] = [path.join(ROOT, name), path.join(checkout, name)];
-      // Copied rather than linked, because two tests build the client package, possibly concurrently.
-      if (["client", "node"].includes(name)) cpSync(from, to, { recursive: true });
+      // Copied rather than linked, because the commands build the client package and link it into the shop.
+      if (["client", "node", "examples"].includes(name))
+        cpSync(from, to, { recursive: true, verbatimSymlinks: true });
       else if (![".git", ".local", ".ci", "shop"].includes(name)) symlinkSync(from, to);
     }
     // npm reuses the installed copy, so it needs no registry.
@@ -70,7 +81,9 @@ describe("the commands in the documentation run as written", function () {
       readdirSync(path.join(ROOT, directory)).map((name) => `${directory}/${name}`),
     );
     const withCommands = pages.filter((page) => readShellBlocks(page).length > 0);
-    expect([...Object.keys(PAGES), THREE_MACHINES, ...IN_KUBERNETES]).to.have.members(withCommands);
+    expect([...Object.keys({ ...TUTORIALS, ...PAGES }), THREE_MACHINES, ...IN_KUBERNETES]).to.have.members(
+      withCommands,
+    );
   });
 
   it("README.md, with every command run twice", async () => {
@@ -91,12 +104,21 @@ describe("the commands in the documentation run as written", function () {
     );
   });
 
+  for (const [page, results] of Object.entries(TUTORIALS)) {
+    it(page, async () => {
+      const commands = readShellBlocks(page)
+        .join("")
+        .replace("make shop", () => START_SHOP)
+        .replace("make wipe", "./dynamokv local wipe");
+      expect(await shell(commands)).to.match(results);
+    });
+  }
+
   for (const [page, lastLine] of Object.entries(PAGES)) {
     it(page, async () => {
       const commands = readShellBlocks(page)
         .join("")
         // Everything is already compiled.
-        .replaceAll("mkdir shop", "true")
         .replaceAll("make wipe && ", "./dynamokv local wipe && ")
         .replaceAll("make up", "./dynamokv local up")
         .replaceAll("make wipe", "echo && true")

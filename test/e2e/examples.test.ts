@@ -1,11 +1,14 @@
 import { type ChildProcess, execFile, spawn } from "node:child_process";
 import { once } from "node:events";
-import { copyFileSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import http from "node:http";
 import os from "node:os";
 import path from "node:path";
+import { createInterface } from "node:readline";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 import { expect } from "chai";
+import { type Browser, chromium, type Page } from "playwright-core";
 import { DynamoClient } from "../../client/client.ts";
 import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
 
@@ -28,93 +31,128 @@ describe("examples on a three-node cluster", function () {
     await harness.remove();
   });
 
-  describe("the shopping cart", () => {
-    const example = (name: string): string => path.join(ROOT, "examples/cart", name);
+  describe("the shop", () => {
+    const example = (name: string): string => path.join(ROOT, "examples/shop", name);
     const env = {
       ...process.env,
+      DYNAMOKV_LOCAL_DIR: harness.directory,
       DYNAMOKV_ENDPOINTS: endpoints,
       PYTHONPATH: path.join(ROOT, "client/python"),
     };
-    const commands: [file: string, ...args: string[]][] = [
-      [process.execPath, path.join(scratch, "cart.mjs")],
-      ["python3", "-B", example("cart.py")],
-      [path.join(scratch, "cart-in-go")],
-    ];
+    let shop: ChildProcess;
+    let url: string;
+    let browser: Browser;
 
     before(async () => {
-      const installed = path.join(scratch, "node_modules/dynamokv");
-      mkdirSync(installed, { recursive: true });
-      writeFileSync(path.join(installed, "package.json"), `{ "type": "module", "exports": "./index.js" }`);
-      const client = new URL("../../dist/client/client.js", import.meta.url).href;
-      writeFileSync(path.join(installed, "index.js"), `export * from ${JSON.stringify(client)};\n`);
-      for (const name of ["cart.mjs", "shop.mjs"]) copyFileSync(example(name), path.join(scratch, name));
-      await run("go", ["build", "-o", path.join(scratch, "cart-in-go"), example("cart.go")]);
+      shop = spawn("make", ["--old-file=up", "shop", "PORT=0"], {
+        cwd: ROOT,
+        env,
+        stdio: ["ignore", "pipe", "inherit"],
+      });
+      for await (const line of createInterface(shop.stdout!)) {
+        url = /http:\S+/.exec(line)?.[0] ?? "";
+        if (url !== "") break;
+      }
+      browser = await chromium.launch({ executablePath: "/usr/bin/chromium", args: ["--no-sandbox"] });
+    });
+    after(async () => {
+      shop.kill();
+      await browser?.close();
     });
 
-    it("loses no item when clients in all languages write concurrently and a node is killed", async () => {
-      const items = Array.from({ length: 6 }, (_, i) => i);
-      const victimPid = Number(readFileSync(nodes[1]!.pidFile, "utf8"));
+    async function logIn(user: string): Promise<Page> {
+      const page = await browser.newPage({ baseURL: url, viewport: { width: 1_360, height: 750 } });
+      page.setDefaultTimeout(60_000);
+      await page.goto("/");
+      await page.getByLabel("Name").fill(user);
+      await page.getByRole("button", { name: "Log in" }).click();
+      await page.getByText(`${user}'s cart`).waitFor();
+      return page;
+    }
+
+    async function readProducts(page: Page): Promise<string[]> {
+      const { lines } = (await (await page.request.get("/api/cart")).json()) as {
+        lines: { product: string }[];
+      };
+      return lines.map(({ product }) => product);
+    }
+
+    // `SHOP_PICTURE=docs/pictures/shop.png` saves the tutorial's screenshot.
+    it("keeps the session and the cart while its page stops and starts a node", async () => {
+      const page = await logIn("ada");
+      const press = (name: string): Promise<void> => page.getByRole("button", { name }).click();
+      await press("Add Bread");
+      await page.getByText("Bread × 1").waitFor();
+      await press("Stop node-2");
+      await page.getByText("Down", { exact: true }).waitFor();
+      await press("Add Apples");
+      await page.getByText("Apples × 1").waitFor();
+      await press("Add from two devices at once");
+      await page.getByText("Total $17.20").waitFor();
+      await page
+        .getByText(/to hand off/)
+        .first()
+        .waitFor();
+      const picture = process.env["SHOP_PICTURE"];
+      if (picture !== undefined) await page.screenshot({ path: picture });
+      await press("Start node-2");
+      await page.getByRole("button", { name: "Stop node-2", disabled: false }).waitFor();
+      await press("Remove Bread");
+      await page.getByText("Total $14.00").waitFor();
+      await press("Check out");
+      await page.getByText("Your cart is empty.").waitFor();
+      await press("Log out");
+      await page.getByRole("button", { name: "Log in" }).waitFor();
+      await page.close();
+    });
+
+    it("does not bring back a removed line that a concurrent writer still has", async () => {
+      const page = await logIn("grace");
+      const client = new DynamoClient({ endpoints: endpoints.split(",") });
+      await page.request.post("/api/cart/milk");
+      const stale = await client.get("shop-carts", "grace");
+      const { lines } = stale.json() as { lines: object };
+      await page.request.delete(`/api/cart/${Object.keys(lines)[0]}`);
+      await client.put(stale, { lines: { ...lines, phone: "tea" }, removed: {} });
+      client.close();
+      expect(await readProducts(page)).to.deep.equal(["tea"]);
+      await page.close();
+    });
+
+    it("loses no line when Node.js, Python and Go write concurrently and a node is killed", async () => {
+      const go = path.join(scratch, "cart-in-go");
+      await run("go", ["build", "-o", go, example("cart.go")]);
+      const page = await logIn("party");
+      const writers = {
+        apples: () => page.request.post("/api/cart/apples", { failOnStatusCode: true }),
+        bread: () => run("python3", ["-B", example("cart.py"), "party", "bread"], { env }),
+        cheese: () => run(go, ["party", "cheese"], { env }),
+      };
+      const rounds = [1, 2, 3, 4, 5, 6];
       await Promise.all(
-        commands.map(async ([file, ...args], language) => {
-          for (const i of items) {
-            if (language === 0 && i === 2) process.kill(victimPid, "SIGKILL");
-            await run(file, [...args, "party", `item-${language}-${i}`], { env });
+        Object.entries(writers).map(async ([product, add]) => {
+          for (const round of rounds) {
+            if (product === "apples" && round === 3)
+              process.kill(Number(readFileSync(nodes[1]!.pidFile, "utf8")), "SIGKILL");
+            await add();
           }
         }),
       );
-      const { stdout } = await run(commands[0]![0], [...commands[0]!.slice(1), "party"], { env });
-      const expected = commands.flatMap((_, language) => items.map((i) => `item-${language}-${i}`));
-      expect(stdout.trim().split(" ")).to.have.members(expected);
+      expect(await readProducts(page)).to.have.members(rounds.flatMap(() => Object.keys(writers)));
+      await page.close();
       expectCode(await harness.up(), 0);
     });
 
-    it("does not resurrect removed or paid items when others add to the cart concurrently", async () => {
-      const shop = async (...changes: string[]): Promise<string> => {
-        const { stdout } = await run(
-          process.execPath,
-          [path.join(scratch, "shop.mjs"), "grace", ...changes],
-          { env },
-        );
-        return stdout.trim();
+    it("rejects requests from other sites, and names of unknown nodes", async () => {
+      const stop = async (node: string, headers: Record<string, string>): Promise<number | undefined> => {
+        const request = http.request(`${url}/demo/nodes/${node}/stop`, { method: "POST", headers }).end();
+        const [response] = (await once(request, "response")) as [http.IncomingMessage];
+        return response.resume().statusCode;
       };
-      expect(await shop("+milk", "+bread")).to.equal("bread milk");
-      await Promise.all([shop("-milk"), shop("+tea")]);
-      expect(await shop()).to.equal("bread tea");
-      await Promise.all([shop("pay"), shop("+jam")]);
-      expect(["", "jam"]).to.include(await shop());
-    });
-  });
-
-  describe("the session service", () => {
-    const apps: ChildProcess[] = [];
-    afterEach(() => apps.splice(0).forEach((app) => app.kill()));
-
-    async function start(): Promise<string> {
-      const env = {
-        ...process.env,
-        DYNAMOKV_ENDPOINTS: endpoints,
-        PYTHONPATH: path.join(ROOT, "client/python"),
-      };
-      const app = spawn("python3", ["-B", path.join(ROOT, "examples/sessions/app.py"), "0"], { env });
-      apps.push(app);
-      const [line] = (await once(app.stdout, "data")) as [Buffer];
-      return line.toString().trim();
-    }
-
-    it("shares a login between its processes until logout", async () => {
-      const settings = ["--ttl", "30m", "--max-age", "12h", "--conflicts", "last-write-wins"];
-      expectCode(await harness.command(1, ["bucket", "set", "sessions", ...settings]), 0);
-      const [one, other] = await Promise.all([start(), start()]);
-      const login = await fetch(`${one}/login`, { method: "POST", body: "ada" });
-      const cookie = login.headers.get("set-cookie")!.split(";")[0]!;
-      const fetchUser = async (url: string, headers = { cookie }): Promise<[number, string]> => {
-        const response = await fetch(`${url}/me`, { headers });
-        return [response.status, (await response.json()) as string];
-      };
-      expect(await fetchUser(other)).to.deep.equal([200, "ada"]);
-      expect(await fetchUser(one, { cookie: "session=guessed" })).to.deep.equal([401, "log in first"]);
-      expect((await fetch(`${other}/login`, { method: "DELETE", headers: { cookie } })).status).to.equal(200);
-      expect(await fetchUser(one)).to.deep.equal([401, "log in first"]);
+      for (const origin of ["https://evil.example", "http://127.0.0.1:1", "null"])
+        expect(await stop("node-1", { origin }), origin).to.equal(403);
+      expect(await stop("node-1", { host: "evil.example", origin: "http://evil.example" })).to.equal(403);
+      expect(await stop("--help", {})).to.equal(404);
     });
   });
 

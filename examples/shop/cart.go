@@ -1,19 +1,24 @@
-// Adds items to a cart: go run cart.go CART ITEM…
-// There is no Go client library, so this example uses the HTTP API directly.
+// Adds a product to a cart of the shop: go run cart.go USER PRODUCT
+// There is no Go client library, so this example uses the HTTP API. cart.js describes the format of a cart.
 package main
 
 import (
 	"bytes"
+	"crypto/rand"
 	"encoding/json"
 	"fmt"
 	"log"
 	"net/http"
 	"net/url"
 	"os"
-	"slices"
 	"strings"
 	"time"
 )
+
+type Cart struct {
+	Lines   map[string]string `json:"lines"`
+	Removed map[string]int64  `json:"removed"`
+}
 
 func main() {
 	nodes := "http://127.0.0.1:8081,http://127.0.0.1:8082,http://127.0.0.1:8083"
@@ -21,11 +26,13 @@ func main() {
 		nodes = configured
 	}
 	endpoints := strings.Split(nodes, ",")
-	// Adding an item is idempotent, so after any failure, repeat the read and write on the next node.
+	// Adding a line with the same ID is idempotent, so after any failure, start over on the next node.
+	id := make([]byte, 16)
+	rand.Read(id)
+	lineID := fmt.Sprintf("%x", id)
 	for attempt := 0; ; attempt++ {
-		cart, err := add(endpoints[attempt%len(endpoints)], os.Args[1], os.Args[2:])
+		err := add(endpoints[attempt%len(endpoints)], os.Args[1], lineID, os.Args[2])
 		if err == nil {
-			fmt.Println(strings.Join(cart, " "))
 			return
 		}
 		if attempt == 9 {
@@ -35,12 +42,12 @@ func main() {
 	}
 }
 
-func add(endpoint, cart string, items []string) ([]string, error) {
-	key := endpoint + "/v1/kv/carts/" + url.PathEscape(cart)
+func add(endpoint, user, lineID, product string) error {
+	key := endpoint + "/v1/kv/shop-carts/" + url.PathEscape(user)
 	// With this Accept header, the response has the same format for zero, one or many siblings.
 	response, err := send("GET", key, "Accept", "application/vnd.dynamokv.siblings+json", nil)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	defer response.Body.Close()
 	var read struct {
@@ -48,28 +55,25 @@ func add(endpoint, cart string, items []string) ([]string, error) {
 		Context  string
 	}
 	if err := json.NewDecoder(response.Body).Decode(&read); err != nil {
-		return nil, err
+		return err
 	}
-	if len(read.Siblings) > 1 {
-		log.Printf("merging %d versions of the cart", len(read.Siblings))
-	}
-	merged := items
+	cart := Cart{Lines: map[string]string{lineID: product}, Removed: map[string]int64{}}
 	for _, sibling := range read.Siblings {
-		var siblingItems []string
-		if err := json.Unmarshal(sibling.Value, &siblingItems); err != nil {
-			return nil, err
+		// Unmarshal adds to the existing maps, which yields the union of all siblings.
+		if err := json.Unmarshal(sibling.Value, &cart); err != nil {
+			return err
 		}
-		merged = append(merged, siblingItems...)
 	}
-	slices.Sort(merged)
-	merged = slices.Compact(merged)
-	value, _ := json.Marshal(merged)
+	for id := range cart.Removed {
+		delete(cart.Lines, id)
+	}
+	value, _ := json.Marshal(cart)
 	// The context makes the write replace exactly the siblings that were read.
 	written, err := send("PUT", key, "X-Dynamo-Context", read.Context, value)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	return merged, written.Body.Close()
+	return written.Body.Close()
 }
 
 func send(method, address, header, text string, body []byte) (*http.Response, error) {

@@ -1,0 +1,82 @@
+// The shop's HTTP API. It keeps no state of its own, so any number of copies can serve the same users.
+import { DynamoError } from "dynamokv";
+import express from "express";
+import { Carts } from "./cart.js";
+import { Sessions } from "./sessions.js";
+
+const PRODUCTS = [
+  { id: "apples", name: "Apples", icon: "🍎", cents: 240 },
+  { id: "bread", name: "Bread", icon: "🥖", cents: 320 },
+  { id: "cheese", name: "Cheese", icon: "🧀", cents: 560 },
+  { id: "honey", name: "Honey", icon: "🍯", cents: 750 },
+  { id: "milk", name: "Milk", icon: "🥛", cents: 130 },
+  { id: "tea", name: "Tea", icon: "🍵", cents: 410 },
+];
+
+export function shopRoutes(client) {
+  const sessions = new Sessions(client);
+  const carts = new Carts(client);
+  const routes = express.Router().use(express.json());
+
+  routes.get("/products", (req, res) => res.json(PRODUCTS));
+
+  routes.post("/login", async (req, res) => {
+    const user = req.body?.user;
+    if (typeof user !== "string" || !/^\w{1,32}$/.test(user))
+      return res.status(400).json({ error: "A name has 1 to 32 letters, digits or underscores." });
+    // A real shop checks the password here, and sets `secure` on the cookie.
+    res.cookie("shop_session", await sessions.start(user), { httpOnly: true, sameSite: "strict" });
+    res.sendStatus(204);
+  });
+
+  routes.post("/logout", async (req, res) => {
+    await sessions.end(tokenOf(req));
+    res.clearCookie("shop_session").sendStatus(204);
+  });
+
+  // The remaining routes require a session.
+  routes.use(async (req, res, next) => {
+    req.user = await sessions.resume(tokenOf(req));
+    if (req.user === undefined) return res.status(401).json({ error: "Please log in." });
+    next();
+  });
+
+  routes.get("/cart", async (req, res) => {
+    res.json({ user: req.user, lines: await carts.lines(req.user) });
+  });
+
+  routes.post("/cart/:product", async (req, res) => {
+    const { product } = req.params;
+    if (!PRODUCTS.some(({ id }) => id === product))
+      return res.status(404).json({ error: "No such product." });
+    await carts.add(req.user, product);
+    res.sendStatus(204);
+  });
+
+  routes.delete("/cart/:line", async (req, res) => {
+    await carts.remove(req.user, [req.params.line]);
+    res.sendStatus(204);
+  });
+
+  routes.post("/checkout", async (req, res) => {
+    // Only the lines that the buyer saw are ordered. Whatever another device has added stays in the cart.
+    const ids = req.body?.lines;
+    if (!Array.isArray(ids)) return res.status(400).json({ error: "Send the IDs of the lines to order." });
+    // A real shop charges here, with the IDs as the idempotency key, because two devices may order at once.
+    await carts.remove(req.user, ids);
+    res.sendStatus(204);
+  });
+
+  // The client has already tried the other nodes, so an error here means that too few of them are available.
+  routes.use((error, req, res, next) => {
+    if (!(error instanceof DynamoError && error.retriable)) return next(error);
+    const advice = error.maybeApplied ? "Your change may have been saved anyway." : "Please try again.";
+    res.status(503).json({ error: `Too few nodes are available. ${advice}` });
+  });
+
+  return routes;
+}
+
+function tokenOf(req) {
+  return /(?:^|; )shop_session=(\w+)/.exec(req.get("Cookie"))?.[1] ?? "";
+}
