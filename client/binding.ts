@@ -6,7 +6,7 @@ import { DynamoError } from "./errors.ts";
 /** The connection settings and credentials for a cluster. */
 export interface Binding {
   readonly endpoints: readonly string[];
-  readonly ca: string | undefined;
+  readonly ca: (() => string) | undefined;
   readonly user: string | undefined;
   readonly password: string | (() => string) | undefined;
 }
@@ -32,7 +32,7 @@ export function findBinding(name?: string, env: NodeJS.ProcessEnv = process.env)
     throw invalidArgument(`no DynamoKV service binding found, and ${CLI_ENV.endpoints} is not set`);
   return {
     endpoints: endpoints.split(",").map((endpoint) => endpoint.trim()),
-    ca: caFile === undefined ? undefined : readCaFile(caFile),
+    ca: caFile === undefined ? undefined : followFile(caFile, readCaFile(caFile)),
     user: env[CLI_ENV.user],
     password: env[CLI_ENV.password],
   };
@@ -51,27 +51,26 @@ function listBindings(root: string): string[] {
 function readBinding(directory: string): Binding {
   const uri = readOptionalFile(directory, "uri");
   if (uri === undefined) throw invalidArgument(`binding ${directory} has no uri file`);
+  const ca = readOptionalFile(directory, "ca.crt");
   return {
     endpoints: [uri],
-    ca: readOptionalFile(directory, "ca.crt"),
+    ca: ca === undefined ? undefined : followFile(join(directory, "ca.crt"), ca),
     user: readOptionalFile(directory, "username"),
-    password: createPasswordReader(directory),
+    password: followFile(join(directory, "password"), readOptionalFile(directory, "password") ?? ""),
   };
 }
 
-const PASSWORD_REFRESH_MS = 60_000;
+const REFRESH_MS = 1_000;
 
-/**
- * Rereads the password periodically, because it can be rotated at runtime. The old one stays valid for a day.
- */
-function createPasswordReader(directory: string): () => string {
-  let password = "";
-  let lastReadMs = -Infinity;
+/** Rereads a file periodically, because passwords and CAs are rotated while applications run. */
+function followFile(path: string, initial: string): () => string {
+  let content = initial.trim();
+  let lastReadMs = performance.now();
   return () => {
-    if (performance.now() - lastReadMs < PASSWORD_REFRESH_MS) return password;
+    if (performance.now() - lastReadMs < REFRESH_MS) return content;
     lastReadMs = performance.now();
     // A file can be missing briefly while the binding is being updated.
-    return (password = readOptionalFile(directory, "password") ?? password);
+    return (content = readOptionalFile(path) || content);
   };
 }
 
@@ -79,9 +78,9 @@ function createPasswordReader(directory: string): () => string {
  * Returns the content without surrounding whitespace, such as a trailing newline, or undefined if there is no
  * file.
  */
-function readOptionalFile(directory: string, name: string): string | undefined {
+function readOptionalFile(...path: readonly string[]): string | undefined {
   try {
-    return readFileSync(join(directory, name), "utf8").trim();
+    return readFileSync(join(...path), "utf8").trim();
   } catch {
     return undefined;
   }

@@ -45,6 +45,7 @@ import {
   pause,
   RetryBudget,
   RetryingCaller,
+  type RetryingCallerDeps,
 } from "./retry.ts";
 import { EndpointPool, RoutingTableCache } from "./routing.ts";
 
@@ -82,10 +83,14 @@ export interface DynamoClientOptions {
    * proxy's URL may include a path: "https://shop.example/kv".
    */
   readonly endpoints: readonly string[];
-  /** A private CA certificate in PEM format, used instead of the public CAs to verify https endpoints. */
-  readonly ca?: string | undefined;
+  /**
+   * A private CA certificate in PEM format, used instead of the public CAs to verify https endpoints. A function
+   * is called before each attempt, to allow rotation.
+   */
+  readonly ca?: string | (() => string) | undefined;
   /**
    * Credentials sent with each request. A password function is called before each attempt, to allow rotation.
+   * If a node rejects a changed password, the request is repeated with the previous one.
    */
   readonly user?: string | undefined;
   readonly password?: string | (() => string) | undefined;
@@ -164,7 +169,7 @@ export class DynamoClient {
         connections: this.#connections,
         pool,
         budget: new RetryBudget(limits),
-        getHeaders: () => buildHeaders(options),
+        getHeaders: createHeaderSource(options),
         onEndpointDown: () => this.#routes?.invalidate(performance.now()),
       },
       limits,
@@ -441,11 +446,27 @@ class Bucket {
   }
 }
 
-function buildHeaders({ user, password = "", headers = {} }: DynamoClientOptions): RequestHeaders {
-  const extra = typeof headers === "function" ? headers() : headers;
-  if (user === undefined) return extra;
-  const secret = typeof password === "function" ? password() : password;
-  return { Authorization: `Basic ${Buffer.from(`${user}:${secret}`).toString("base64")}`, ...extra };
+function createHeaderSource({
+  user,
+  password = "",
+  headers = {},
+}: DynamoClientOptions): RetryingCallerDeps["getHeaders"] {
+  let current: string | undefined;
+  let previous: string | undefined;
+  return () => {
+    const extra = typeof headers === "function" ? headers() : headers;
+    if (user === undefined) return { headers: extra };
+    const latest = typeof password === "function" ? password() : password;
+    if (latest !== current) [previous, current] = [current, latest];
+    const withPassword = (secret: string): RequestHeaders => ({
+      Authorization: `Basic ${Buffer.from(`${user}:${secret}`).toString("base64")}`,
+      ...extra,
+    });
+    return {
+      headers: withPassword(latest),
+      fallback: previous === undefined ? undefined : withPassword(previous),
+    };
+  };
 }
 
 type KeyCall = Pick<Call, "method" | "query" | "expected"> & { readonly bucket: Name; readonly key: Name };

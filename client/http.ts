@@ -57,7 +57,7 @@ export class TransportError extends Error {
 /** How to verify the server's certificate. */
 export interface TlsOptions {
   /** See `DynamoClientOptions.ca`. */
-  readonly ca?: string | undefined;
+  readonly ca?: string | (() => string) | undefined;
   /** See `AdminClientOptions.servername`. */
   readonly servername?: string | undefined;
 }
@@ -74,10 +74,7 @@ export class HttpConnections {
    */
   constructor(maxPerEndpoint: number, { ca, servername }: TlsOptions = {}) {
     this.#maxPerEndpoint = maxPerEndpoint;
-    this.#tls = {
-      ...(ca === undefined ? {} : { ca }),
-      ...(servername === undefined ? {} : { servername }),
-    };
+    this.#tls = { ca, servername };
     // Every connection adds a listener, and Node.js warns about a leak above ten.
     setMaxListeners(0, this.#lifetime.signal);
   }
@@ -87,7 +84,10 @@ export class HttpConnections {
     const { endpoint, method, path, headers, body = null } = request;
     if (this.#lifetime.signal.aborted) throw new TransportError("aborted", false, "the client is closed");
     if (request.signal?.aborted) throw new TransportError("aborted", false, "aborted by the caller");
-    const entry = this.#pools.get(endpoint) ?? this.#open(endpoint);
+    const ca = typeof this.#tls.ca === "function" ? this.#tls.ca() : this.#tls.ca;
+    const existing = this.#pools.get(endpoint);
+    if (existing !== undefined && existing.ca !== ca) this.#discard(endpoint, existing);
+    const entry = this.#pools.get(endpoint) ?? this.#open(endpoint, ca);
     try {
       return await new Promise((resolve, reject) => {
         const attempt = new Attempt(request, { resolve, reject });
@@ -107,7 +107,8 @@ export class HttpConnections {
     this.#lifetime.abort();
   }
 
-  #open(endpoint: string): PoolEntry {
+  #open(endpoint: string, ca: string | undefined): PoolEntry {
+    const { servername } = this.#tls;
     const { origin, pathname } = new URL(endpoint);
     const pool = new Pool(origin, {
       connections: this.#maxPerEndpoint,
@@ -117,9 +118,13 @@ export class HttpConnections {
       headersTimeout: 0,
       bodyTimeout: 0,
       // Unlike closing the pool, the signal also aborts connections that are still being established.
-      connect: { signal: this.#lifetime.signal, ...this.#tls },
+      connect: {
+        signal: this.#lifetime.signal,
+        ...(ca === undefined ? {} : { ca }),
+        ...(servername === undefined ? {} : { servername }),
+      },
     });
-    const entry = { pool, path: pathname === "/" ? "" : pathname };
+    const entry = { pool, ca, path: pathname === "/" ? "" : pathname };
     this.#pools.set(endpoint, entry);
     const [oldest] = this.#pools.entries();
     if (this.#pools.size > MAX_POOLS) this.#discard(...oldest!);
@@ -141,6 +146,8 @@ export class HttpConnections {
 /** The connection pool for one endpoint, and the prefix for its request paths. */
 interface PoolEntry {
   readonly pool: Pool;
+  /** The CA that its connections trust. */
+  readonly ca: string | undefined;
   readonly path: string;
 }
 

@@ -57,8 +57,14 @@ export interface RetryingCallerDeps {
   readonly connections: HttpConnections;
   readonly pool: EndpointPool;
   readonly budget: RetryBudget;
-  /** Returns the application's headers. Called before each attempt. */
-  readonly getHeaders: () => Readonly<Record<string, string>>;
+  /**
+   * Returns the application's headers. Called before each attempt. `fallback` has the previous password, for
+   * nodes that do not know the current one yet.
+   */
+  readonly getHeaders: () => {
+    readonly headers: Call["headers"];
+    readonly fallback?: Call["headers"] | undefined;
+  };
   /**
    * Called when an endpoint does not respond or has no ring, which suggests that the routing table is stale.
    */
@@ -132,17 +138,20 @@ export class RetryingCaller {
     const query = `${call.query}${call.query === "" ? "" : "&"}timeout_ms=${serverMs}`;
     try {
       const { method, body, signal } = call;
-      const headers = { ...this.#deps.getHeaders(), ...call.headers };
-      const path = `${call.path}?${query}`;
-      const response = await this.#deps.connections.send({
-        method,
-        endpoint,
-        path,
-        headers,
-        body,
+      const { headers, fallback } = this.#deps.getHeaders();
+      const request = { method, endpoint, path: `${call.path}?${query}`, body, signal };
+      const sentMs = performance.now();
+      let response = await this.#deps.connections.send({
+        ...request,
+        headers: { ...headers, ...call.headers },
         timeoutMs,
-        signal,
       });
+      if (response.status === 401 && fallback !== undefined)
+        response = await this.#deps.connections.send({
+          ...request,
+          headers: { ...fallback, ...call.headers },
+          timeoutMs: Math.max(1, timeoutMs - (performance.now() - sentMs)),
+        });
       const isExpected = call.expected.includes(response.status);
       const error = isExpected ? undefined : errorFromResponse(response, { ...call, endpoint });
       if (error !== undefined && isUnavailable(error)) this.#markDown(endpoint);

@@ -33,6 +33,9 @@ describe("the Python client on three nodes", () => {
       const program = `from dynamokv import DynamoClient
 client = DynamoClient.from_binding()
 client.update("carts", "bound", lambda _: "python")
+passwords = iter([${JSON.stringify(password.trim())}, "a changed password that the nodes do not have yet"])
+client = DynamoClient.from_binding(password=lambda: next(passwords))
+client.get("carts", "bound")
 print(client.get("carts", "bound").current.text())`;
       const env = { ...process.env, SERVICE_BINDING_ROOT: root, PYTHONPATH: PYTHON_CLIENT };
       expectCode(await harness.command(1, ["user", "anonymous", "none"]), 0);

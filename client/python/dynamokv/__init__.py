@@ -15,7 +15,6 @@ import base64
 import itertools
 import json
 import random
-import ssl
 import time
 import uuid
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -24,7 +23,7 @@ from datetime import datetime, timedelta
 from typing import Any, Literal, TypeAlias, overload
 
 from ._binding import find_binding
-from ._endpoint import Endpoint, Response
+from ._endpoint import CaFile, Endpoint, Response
 from ._error import DynamoError
 from ._names import Name, decode_name, key_path, encode_segment
 
@@ -95,7 +94,9 @@ class DynamoClient:
     retries: the maximum number of attempts after the first.
     headers: extra headers for every request, for example for a proxy.
     ca_file: a PEM file with a private CA, which replaces the public CAs for verifying https endpoints.
+        It is reloaded when it changes.
     user, password: the credentials. To support rotation, `password` can be a function, which is called per request.
+        If a node rejects a changed password, the request is repeated with the previous one.
 
     Method options: `r` is the number of replicas that must respond to a read, and `w` the number that must persist
     a write. Of those, `pr` and `pw` must be owners of the key. A value expires after `ttl`, if one applies. Renewals
@@ -106,14 +107,16 @@ class DynamoClient:
                  headers: Mapping[str, str] | None = None, ca_file: str | None = None,
                  user: str | None = None, password: str | Callable[[], str] = "") -> None:
         addresses = [endpoints] if isinstance(endpoints, str) else endpoints
-        tls_context = None if ca_file is None else ssl.create_default_context(cafile=ca_file)
-        self._endpoints = [Endpoint(address, tls_context) for address in addresses]
+        ca = None if ca_file is None else CaFile(ca_file)
+        self._endpoints = [Endpoint(address, ca) for address in addresses]
         if not self._endpoints:
             raise DynamoError("endpoints is empty; specify one such as http://127.0.0.1:8081", "invalid_argument")
         self._timeout = timeout
         self._retries = retries
         self._headers = dict(headers or {})
         self._user, self._password = user, password
+        # The Authorization headers with the current and the previous password.
+        self._credentials: list[dict[str, str]] = []
         self._round_robin = itertools.count(random.randrange(len(self._endpoints)))
         self._retry_tokens = _MAX_RETRY_TOKENS
 
@@ -257,7 +260,8 @@ class DynamoClient:
         """Sends a request with retries. All attempts share one request ID, so a write is applied only once."""
         deadline = time.monotonic() + (self._timeout if timeout is None else timeout)
         path += "?" + "".join(f"{name}={value}&" for name, value in query.items() if value is not None)
-        all_headers = {**self._auth_headers(), **self._headers, **headers, "X-Dynamo-Request-Id": str(uuid.uuid4())}
+        credentials = self._auth_headers()
+        all_headers = {**self._headers, **headers, "X-Dynamo-Request-Id": str(uuid.uuid4())}
         is_write = method in ("PUT", "DELETE", "POST")
         tried: list[Endpoint] = []
         response_error: DynamoError | None = None
@@ -273,7 +277,13 @@ class DynamoClient:
             try:
                 # Give the node a slightly shorter timeout, so that its error response arrives in time.
                 target = f"{path}timeout_ms={max(1, int(950 * attempt_timeout))}"
-                return endpoint.request(method, target, all_headers, body, attempt_timeout)
+                try:
+                    return endpoint.request(method, target, {**credentials[0], **all_headers}, body, attempt_timeout)
+                except DynamoError as error:
+                    if error.status != 401 or len(credentials) == 1:
+                        raise
+                    remaining = max(0.001, min(attempt_timeout, deadline - time.monotonic()))
+                    return endpoint.request(method, target, {**credentials[1], **all_headers}, body, remaining)
             except DynamoError as error:
                 maybe_applied = maybe_applied or (error.maybe_applied and is_write)
                 context = error.context or context
@@ -297,11 +307,16 @@ class DynamoClient:
                     all_headers["X-Dynamo-Failed-Context"] = context
             time.sleep(delay)
 
-    def _auth_headers(self) -> dict[str, str]:
+    def _auth_headers(self) -> list[dict[str, str]]:
+        """Returns the headers with the current password, followed by those with the previous one, if any."""
         if self._user is None:
-            return {}
+            return [{}]
         password = self._password if isinstance(self._password, str) else self._password()
-        return {"Authorization": "Basic " + base64.b64encode(f"{self._user}:{password}".encode()).decode()}
+        current = {"Authorization": "Basic " + base64.b64encode(f"{self._user}:{password}".encode()).decode()}
+        credentials = self._credentials
+        if credentials[:1] != [current]:
+            credentials = self._credentials = [current, *credentials[:1]]
+        return credentials
 
     def _pick_endpoint(self, tried: Sequence[Endpoint]) -> Endpoint:
         """Picks the endpoint that this call has tried least. Ties go round-robin, avoiding those in backoff."""

@@ -8,7 +8,7 @@ from typing import Any
 
 from ._error import DynamoError
 
-_PASSWORD_REFRESH_SECONDS = 60.0
+_PASSWORD_REFRESH_SECONDS = 1.0
 
 
 def find_binding(name: str | None) -> dict[str, Any]:
@@ -52,7 +52,7 @@ def _read_binding(directory: Path) -> dict[str, Any]:
 
 
 def _password_reader(directory: Path) -> Callable[[], str]:
-    """Rereads the password periodically to pick up rotations. The previous password stays valid for a day."""
+    """Rereads the password periodically to pick up rotations."""
     password = ""
     read_at = float("-inf")
 

@@ -19,15 +19,33 @@ class Response:
     body: bytes
 
 
+class CaFile:
+    """A private CA, which is reloaded when its file changes, because it can be rotated at runtime."""
+
+    def __init__(self, path: str) -> None:
+        self._path = path
+        self._modified = os.stat(path).st_mtime_ns
+        self._context = ssl.create_default_context(cafile=path)
+
+    def context(self) -> ssl.SSLContext:
+        try:
+            modified = os.stat(self._path).st_mtime_ns
+            if modified != self._modified:
+                self._context, self._modified = ssl.create_default_context(cafile=self._path), modified
+        except OSError:
+            pass  # The file may be missing or incomplete while it is being updated. The next connection checks again.
+        return self._context
+
+
 class Endpoint:
     """A server address with its pool of idle connections and its backoff state."""
 
-    def __init__(self, address: str, tls_context: ssl.SSLContext | None) -> None:
+    def __init__(self, address: str, ca: CaFile | None) -> None:
         url = urlsplit(address if "://" in address else f"http://{address}")
         if url.scheme not in ("http", "https") or not url.hostname or url.query or url.username:
             raise DynamoError(f"invalid endpoint {address!r}: expected http://host:port", "invalid_argument")
         self._address = address
-        self._is_secure, self._tls_context = url.scheme == "https", tls_context
+        self._is_secure, self._ca = url.scheme == "https", ca
         self._host, self._port, self._path = url.hostname, url.port, url.path.rstrip("/")
         self._idle: dict[int, list[http.client.HTTPConnection]] = {}
         self.failures = 0
@@ -67,8 +85,9 @@ class Endpoint:
             return None
 
     def _connect(self, timeout: float) -> http.client.HTTPConnection:
+        context = None if self._ca is None else self._ca.context()
         connection = (
-            http.client.HTTPSConnection(self._host, self._port, timeout=timeout, context=self._tls_context)
+            http.client.HTTPSConnection(self._host, self._port, timeout=timeout, context=context)
             if self._is_secure else http.client.HTTPConnection(self._host, self._port, timeout=timeout)
         )
         try:

@@ -25,8 +25,9 @@ describe("findBinding", () => {
       password: "secret\n",
       "ca.crt": "PEM",
     });
-    const { password, ...found } = find();
-    expect(found).to.deep.equal({ endpoints: ["https://demo:8080"], ca: "PEM", user: "shop" });
+    const { password, ca, ...found } = find();
+    expect(ca!()).to.equal("PEM");
+    expect(found).to.deep.equal({ endpoints: ["https://demo:8080"], user: "shop" });
     expect((password as () => string)()).to.equal("secret");
   });
 

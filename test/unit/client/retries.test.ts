@@ -3,7 +3,14 @@ import { DynamoClient, type DynamoClientOptions } from "../../../client/client.t
 import { DynamoError } from "../../../client/errors.ts";
 import { FakeClock } from "../fake-clock.ts";
 import { until } from "../until.ts";
-import { errorResponse, oneValue, type Script, ScriptedServer, written } from "./scripted-server.ts";
+import {
+  errorResponse,
+  oneValue,
+  type RecordedRequest,
+  type Script,
+  ScriptedServer,
+  written,
+} from "./scripted-server.ts";
 
 /**
  * Failures from the application's point of view: which are masked, how long that takes, and the final error.
@@ -47,6 +54,25 @@ describe("DynamoClient: retries", () => {
     }
     throw new Error("expected the promise to reject");
   }
+
+  it("uses the previous password only while the nodes reject a changed one", async () => {
+    let [password, accepted] = ["old", "old"];
+    const passwordOf = ({ headers }: RecordedRequest): string =>
+      atob(headers.authorization!.slice(6)).slice(4);
+    const server = await serve((request) =>
+      passwordOf(request) === accepted ? written : errorResponse(401, { code: "unauthenticated" }),
+    );
+    const client = connect({ user: "app", password: () => password }, server.endpoint);
+    const put = () => client.putBlind("carts", "eve", "apples");
+    await put();
+    password = "new";
+    await put();
+    accepted = "new";
+    await put();
+    expect(server.requests.map(passwordOf)).to.deep.equal(["old", "new", "old", "new"]);
+    accepted = "neither";
+    expect(await expectError(put())).to.include({ code: "unauthenticated" });
+  });
 
   it("retries a put with the same request ID and body", async () => {
     const script: Script = (_, count) =>
