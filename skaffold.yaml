@@ -30,5 +30,5 @@ deploy:
               [
                 sh,
                 -c,
-                'kubectl --context "$SKAFFOLD_KUBE_CONTEXT" --namespace dynamokv apply --filename examples/cluster.yaml',
+                'kubectl --context "$SKAFFOLD_KUBE_CONTEXT" --namespace default apply --filename examples/cluster.yaml',
               ]

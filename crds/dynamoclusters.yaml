@@ -457,8 +457,8 @@ spec:
                     serviceAccountName:
                       type: string
                       description: >-
-                        ServiceAccount of the Job, for cloud workload identity. Defaults to the nodes' ServiceAccount,
-                        which has no permissions.
+                        ServiceAccount of the Job, for cloud workload identity. It must have the label
+                        `dynamokv.io/allow-jobs=true`. Defaults to the nodes' ServiceAccount, which has no permissions.
                       minLength: 1
                       maxLength: 253
                 access:
@@ -502,6 +502,13 @@ spec:
                         maxLength: 63
                         pattern: ^([*]|[a-z0-9]([-a-z0-9]*[a-z0-9])?)$
                       x-kubernetes-list-type: set
+                    passwordGraceSeconds:
+                      type: integer
+                      description: >-
+                        How long the previous password stays valid after a password has changed, in seconds. Lowering it
+                        also affects earlier changes, so 0 revokes all previous passwords. Defaults to 86400 (one day).
+                      minimum: 0
+                      maximum: 2592000
                 redis:
                   type: object
                   description: The Redis listener, which supports strings with expiry.
@@ -535,6 +542,31 @@ spec:
                         certificates do not cover.
                       minLength: 1
                       maxLength: 253
+                    ca:
+                      type: object
+                      description: >-
+                        The CA that issues the node certificates. When it changes, the operator adds the new CA to all
+                        users' Secrets, switches the nodes after overlapSeconds, and then removes the old CA.
+                      properties:
+                        secretName:
+                          type: string
+                          description: >-
+                            An existing Secret with your own CA in tls.crt and tls.key, and with its root in ca.crt if
+                            it is an intermediate CA. Every node gets the key. If unset, the operator generates a CA.
+                          minLength: 1
+                          maxLength: 253
+                        generation:
+                          type: integer
+                          description: Increase it to replace a generated CA with a new one. Defaults to 0.
+                          minimum: 0
+                          maximum: 1000000
+                        overlapSeconds:
+                          type: integer
+                          description: >-
+                            Time that applications have to load a new CA before the nodes switch to it, in seconds. The
+                            kubelet needs up to two minutes to update a mounted Secret. Defaults to 86400 (one day).
+                          minimum: 0
+                          maximum: 7776000
                 network:
                   type: object
                   description: Restricts connections to the pods. Requires a network plugin that enforces NetworkPolicies.
@@ -548,8 +580,9 @@ spec:
                     clients:
                       type: array
                       description: >-
-                        Sources that may connect to the client ports. Same format as `from` in a NetworkPolicy. If
-                        unset, all sources are allowed.
+                        Sources that may connect to the client ports. Defaults to the cluster's namespace and those in
+                        access.namespaces, or to all sources if service.type is not ClusterIP. Same format as `from` in
+                        a NetworkPolicy.
                       maxItems: 32
                       items:
                         type: object
@@ -559,8 +592,8 @@ spec:
                     metrics:
                       type: array
                       description: >-
-                        Sources that may connect to the probe and metrics port. Same format as `from` in a
-                        NetworkPolicy. If unset, all sources are allowed.
+                        Sources that may connect to the probe and metrics port. Defaults to the cluster's namespace and
+                        the chart's monitoring.from. Same format as `from` in a NetworkPolicy.
                       maxItems: 32
                       items:
                         type: object
@@ -643,8 +676,8 @@ spec:
                     serviceAccountName:
                       type: string
                       description: >-
-                        ServiceAccount of the Job, for cloud workload identity. Defaults to the nodes' ServiceAccount,
-                        which has no permissions.
+                        ServiceAccount of the Job, for cloud workload identity. It must have the label
+                        `dynamokv.io/allow-jobs=true`. Defaults to the nodes' ServiceAccount, which has no permissions.
                       minLength: 1
                       maxLength: 253
                   x-kubernetes-validations:
@@ -741,9 +774,12 @@ spec:
                     securityContext:
                       type: object
                       description: >-
-                        As in a pod spec. Replaces the default, which sets fsGroup. Without fsGroup, the platform must
-                        assign a group that can read the nodes' Secret, as OpenShift does.
+                        As in a pod spec. Each field overrides the same field of the default: runAsNonRoot, the
+                        RuntimeDefault seccomp profile, and fsGroup 1000.
                       x-kubernetes-preserve-unknown-fields: true
+                    omitFsGroup:
+                      type: boolean
+                      description: Whether to omit the default fsGroup, on platforms that assign one, such as OpenShift.
                     terminationGracePeriodSeconds:
                       type: integer
                       description: Termination grace period, as in a pod spec.

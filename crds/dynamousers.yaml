@@ -123,6 +123,14 @@ spec:
                   x-kubernetes-list-type: map
                   x-kubernetes-list-map-keys:
                     - name
+                passwordGraceSeconds:
+                  type: integer
+                  description: >-
+                    How long the previous password stays valid after a password has changed, in seconds. Lowering it
+                    also affects earlier changes, so 0 revokes all previous passwords. It defaults to, and cannot
+                    exceed, the cluster's access.passwordGraceSeconds.
+                  minimum: 0
+                  maximum: 2592000
                 redis:
                   type: object
                   description: Alternative to `buckets` for Redis clients. The Secret then contains a Redis URL.

@@ -478,8 +478,8 @@ spec:
                     serviceAccountName:
                       type: string
                       description: >-
-                        ServiceAccount of the Job, for cloud workload identity. Defaults to the nodes' ServiceAccount,
-                        which has no permissions.
+                        ServiceAccount of the Job, for cloud workload identity. It must have the label
+                        `dynamokv.io/allow-jobs=true`. Defaults to the nodes' ServiceAccount, which has no permissions.
                       minLength: 1
                       maxLength: 253
                 access:
@@ -523,6 +523,13 @@ spec:
                         maxLength: 63
                         pattern: ^([*]|[a-z0-9]([-a-z0-9]*[a-z0-9])?)$
                       x-kubernetes-list-type: set
+                    passwordGraceSeconds:
+                      type: integer
+                      description: >-
+                        How long the previous password stays valid after a password has changed, in seconds. Lowering it
+                        also affects earlier changes, so 0 revokes all previous passwords. Defaults to 86400 (one day).
+                      minimum: 0
+                      maximum: 2592000
                 redis:
                   type: object
                   description: The Redis listener, which supports strings with expiry.
@@ -556,6 +563,31 @@ spec:
                         certificates do not cover.
                       minLength: 1
                       maxLength: 253
+                    ca:
+                      type: object
+                      description: >-
+                        The CA that issues the node certificates. When it changes, the operator adds the new CA to all
+                        users' Secrets, switches the nodes after overlapSeconds, and then removes the old CA.
+                      properties:
+                        secretName:
+                          type: string
+                          description: >-
+                            An existing Secret with your own CA in tls.crt and tls.key, and with its root in ca.crt if
+                            it is an intermediate CA. Every node gets the key. If unset, the operator generates a CA.
+                          minLength: 1
+                          maxLength: 253
+                        generation:
+                          type: integer
+                          description: Increase it to replace a generated CA with a new one. Defaults to 0.
+                          minimum: 0
+                          maximum: 1000000
+                        overlapSeconds:
+                          type: integer
+                          description: >-
+                            Time that applications have to load a new CA before the nodes switch to it, in seconds. The
+                            kubelet needs up to two minutes to update a mounted Secret. Defaults to 86400 (one day).
+                          minimum: 0
+                          maximum: 7776000
                 network:
                   type: object
                   description: Restricts connections to the pods. Requires a network plugin that enforces NetworkPolicies.
@@ -569,8 +601,9 @@ spec:
                     clients:
                       type: array
                       description: >-
-                        Sources that may connect to the client ports. Same format as `from` in a NetworkPolicy. If
-                        unset, all sources are allowed.
+                        Sources that may connect to the client ports. Defaults to the cluster's namespace and those in
+                        access.namespaces, or to all sources if service.type is not ClusterIP. Same format as `from` in
+                        a NetworkPolicy.
                       maxItems: 32
                       items:
                         type: object
@@ -580,8 +613,8 @@ spec:
                     metrics:
                       type: array
                       description: >-
-                        Sources that may connect to the probe and metrics port. Same format as `from` in a
-                        NetworkPolicy. If unset, all sources are allowed.
+                        Sources that may connect to the probe and metrics port. Defaults to the cluster's namespace and
+                        the chart's monitoring.from. Same format as `from` in a NetworkPolicy.
                       maxItems: 32
                       items:
                         type: object
@@ -664,8 +697,8 @@ spec:
                     serviceAccountName:
                       type: string
                       description: >-
-                        ServiceAccount of the Job, for cloud workload identity. Defaults to the nodes' ServiceAccount,
-                        which has no permissions.
+                        ServiceAccount of the Job, for cloud workload identity. It must have the label
+                        `dynamokv.io/allow-jobs=true`. Defaults to the nodes' ServiceAccount, which has no permissions.
                       minLength: 1
                       maxLength: 253
                   x-kubernetes-validations:
@@ -762,9 +795,12 @@ spec:
                     securityContext:
                       type: object
                       description: >-
-                        As in a pod spec. Replaces the default, which sets fsGroup. Without fsGroup, the platform must
-                        assign a group that can read the nodes' Secret, as OpenShift does.
+                        As in a pod spec. Each field overrides the same field of the default: runAsNonRoot, the
+                        RuntimeDefault seccomp profile, and fsGroup 1000.
                       x-kubernetes-preserve-unknown-fields: true
+                    omitFsGroup:
+                      type: boolean
+                      description: Whether to omit the default fsGroup, on platforms that assign one, such as OpenShift.
                     terminationGracePeriodSeconds:
                       type: integer
                       description: Termination grace period, as in a pod spec.
@@ -1262,6 +1298,14 @@ spec:
                   x-kubernetes-list-type: map
                   x-kubernetes-list-map-keys:
                     - name
+                passwordGraceSeconds:
+                  type: integer
+                  description: >-
+                    How long the previous password stays valid after a password has changed, in seconds. Lowering it
+                    also affects earlier changes, so 0 revokes all previous passwords. It defaults to, and cannot
+                    exceed, the cluster's access.passwordGraceSeconds.
+                  minimum: 0
+                  maximum: 2592000
                 redis:
                   type: object
                   description: Alternative to `buckets` for Redis clients. The Secret then contains a Redis URL.
@@ -1493,8 +1537,8 @@ spec:
                 serviceAccountName:
                   type: string
                   description: >-
-                    ServiceAccount of the Job, for cloud workload identity. Defaults to the nodes' ServiceAccount, which
-                    has no permissions.
+                    ServiceAccount of the Job, for cloud workload identity. It must have the label
+                    `dynamokv.io/allow-jobs=true`. Defaults to the nodes' ServiceAccount, which has no permissions.
                   minLength: 1
                   maxLength: 253
                 buckets:
@@ -1615,7 +1659,50 @@ spec:
                   x-kubernetes-list-map-keys:
                     - type
 ---
-# Permissions to manage clusters. The operator can create Secrets and get them by name, but not list or modify them.
+# Kubernetes adds these rules to its built-in roles.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: dynamokv-operator-view
+  labels:
+    app.kubernetes.io/name: dynamokv
+    app.kubernetes.io/instance: "dynamokv"
+    app.kubernetes.io/component: operator
+    app.kubernetes.io/managed-by: kubectl
+    app.kubernetes.io/version: "0.1.0"
+    rbac.authorization.k8s.io/aggregate-to-view: "true"
+    rbac.authorization.k8s.io/aggregate-to-edit: "true"
+    rbac.authorization.k8s.io/aggregate-to-admin: "true"
+rules:
+  - apiGroups: [dynamokv.io]
+    resources: [dynamoclusters, dynamousers, dynamorestores]
+    verbs: [get, list, watch]
+  - apiGroups: [dynamokv.io]
+    resources: [dynamoclusters/scale, dynamoclusters/status, dynamousers/status, dynamorestores/status]
+    verbs: [get]
+---
+# Creating these resources is equivalent to creating pods, which the roles edit and admin already allow.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: dynamokv-operator-edit
+  labels:
+    app.kubernetes.io/name: dynamokv
+    app.kubernetes.io/instance: "dynamokv"
+    app.kubernetes.io/component: operator
+    app.kubernetes.io/managed-by: kubectl
+    app.kubernetes.io/version: "0.1.0"
+    rbac.authorization.k8s.io/aggregate-to-edit: "true"
+    rbac.authorization.k8s.io/aggregate-to-admin: "true"
+rules:
+  - apiGroups: [dynamokv.io]
+    resources: [dynamoclusters, dynamousers, dynamorestores]
+    verbs: [create, update, patch, delete, deletecollection]
+  - apiGroups: [dynamokv.io]
+    resources: [dynamoclusters/scale]
+    verbs: [update, patch]
+---
+# Permissions to manage clusters. SECURITY.md describes what they amount to.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -1664,8 +1751,9 @@ rules:
     resources: [services, configmaps, serviceaccounts]
     verbs: [get, list, watch, create, patch]
   - apiGroups: [""]
+    # No list or watch, which would reveal every Secret. Patch distributes a new CA.
     resources: [secrets]
-    verbs: [get, create]
+    verbs: [get, create, patch]
   - apiGroups: [policy]
     resources: [poddisruptionbudgets]
     verbs: [get, list, watch, create, patch, delete]
@@ -1764,20 +1852,22 @@ spec:
   template:
     metadata:
       labels:
-        app.kubernetes.io/name: dynamokv
-        app.kubernetes.io/instance: "dynamokv"
         app.kubernetes.io/component: operator
+        app.kubernetes.io/instance: dynamokv
         app.kubernetes.io/managed-by: kubectl
-        app.kubernetes.io/version: "0.1.0"
+        app.kubernetes.io/name: dynamokv
+        app.kubernetes.io/version: 0.1.0
     spec:
-      serviceAccountName: dynamokv-operator
+      serviceAccountName: "dynamokv-operator"
+      # An existing ServiceAccount may turn this off.
+      automountServiceAccountToken: true
       securityContext:
         runAsNonRoot: true
         seccompProfile:
           type: RuntimeDefault
       containers:
         - name: operator
-          image: dynamokv:0.1.0
+          image: dynamokv:TAG
           imagePullPolicy: IfNotPresent
           args: [operator]
           env:
@@ -1789,10 +1879,16 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.name
+            - name: DYNAMOKV_OPERATOR_ACCOUNT
+              valueFrom:
+                fieldRef:
+                  fieldPath: spec.serviceAccountName
             - name: DYNAMOKV_OPERATOR_IMAGE
-              value: dynamokv:0.1.0
+              value: dynamokv:TAG
             - name: DYNAMOKV_WATCH_NAMESPACE
               value: ""
+            - name: DYNAMOKV_METRICS_PEERS
+              value: "[]"
             - name: DYNAMOKV_LOG_LEVEL
               value: info
           ports:
@@ -1817,6 +1913,7 @@ spec:
               memory: 128Mi
           securityContext:
             allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
             capabilities:
-              drop: [ALL]
+              drop:
+              - ALL
+            readOnlyRootFilesystem: true

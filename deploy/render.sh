@@ -18,7 +18,8 @@ metadata:
     argocd.argoproj.io/sync-options: Prune=false,Delete=false
     kustomize.toolkit.fluxcd.io/prune: disabled
 END
-  helm template dynamokv charts/dynamokv --namespace dynamokv --kube-version 1.29 --set image.repository=dynamokv |
+  helm template dynamokv charts/dynamokv --namespace dynamokv --kube-version 1.29 --set image.repository=dynamokv \
+    --set image.tag=TAG |
     sed -e '/helm.sh\/chart:/d' -e '/^# Source:/d' -e 's/managed-by: Helm/managed-by: kubectl/'
 } >"$rendered"
 cat "$rendered" >"${1:-deploy/operator.yaml}"

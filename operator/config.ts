@@ -7,10 +7,14 @@ import { hostname } from "node:os";
  */
 
 export interface OperatorConfig {
-  /** Namespace of the managed clusters; empty for all namespaces. */
-  readonly watchNamespace: string;
+  /** Namespaces of the managed objects; empty for all namespaces. */
+  readonly watchNamespaces: readonly string[];
   /** Namespace of the leader election Lease. */
   readonly namespace: string;
+  /** The operator's ServiceAccount in that namespace; empty if unknown. */
+  readonly serviceAccount: string;
+  /** NetworkPolicy peers that may scrape the nodes by default. */
+  readonly metricsPeers: readonly object[];
   /** Unique identity of this process in leader election. */
   readonly identity: string;
   /**
@@ -26,8 +30,10 @@ export interface OperatorConfig {
 }
 
 export const OPERATOR_ENV = {
-  watchNamespace: "DYNAMOKV_WATCH_NAMESPACE",
+  watchNamespaces: "DYNAMOKV_WATCH_NAMESPACE",
   namespace: "DYNAMOKV_OPERATOR_NAMESPACE",
+  serviceAccount: "DYNAMOKV_OPERATOR_ACCOUNT",
+  metricsPeers: "DYNAMOKV_METRICS_PEERS",
   podName: "DYNAMOKV_OPERATOR_POD",
   image: "DYNAMOKV_OPERATOR_IMAGE",
   healthPort: "DYNAMOKV_OPERATOR_HEALTH_PORT",
@@ -60,10 +66,15 @@ export function parseOperatorConfig(env: Readonly<Record<string, string | undefi
         "from 0 to 65535",
     );
   }
+  const metricsPeers = parseJsonList(readVariable("metricsPeers", "[]"));
+  if (metricsPeers === undefined)
+    problems.push(`${OPERATOR_ENV.metricsPeers} must be a JSON list of NetworkPolicy peers`);
   const pod = readVariable("podName", "");
   const config: OperatorConfig = {
     pod,
-    watchNamespace: readVariable("watchNamespace", ""),
+    watchNamespaces: [...new Set(readVariable("watchNamespaces", "").match(/[^,\s]+/g))],
+    serviceAccount: readVariable("serviceAccount", ""),
+    metricsPeers: metricsPeers ?? [],
     namespace: readVariable("namespace"),
     identity: generateIdentity(pod === "" ? hostname() : pod),
     image: readVariable("image"),
@@ -71,6 +82,15 @@ export function parseOperatorConfig(env: Readonly<Record<string, string | undefi
     logLevel: isLogLevel(logLevel) ? logLevel : "info",
   };
   return problems.length === 0 ? { ok: true, config } : { ok: false, problems };
+}
+
+function parseJsonList(text: string): readonly object[] | undefined {
+  try {
+    const value: unknown = JSON.parse(text);
+    return Array.isArray(value) ? (value as object[]) : undefined;
+  } catch {
+    return undefined;
+  }
 }
 
 function generateIdentity(prefix: string): string {

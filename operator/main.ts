@@ -19,7 +19,9 @@ const HELP = `dynamokv operator: manages the DynamoClusters in a Kubernetes clus
 The operator takes no arguments and is configured with environment variables:
   ${OPERATOR_ENV.namespace}    namespace of the leader election Lease (required)
   ${OPERATOR_ENV.image}        operator image, also the default for nodes (required)
-  ${OPERATOR_ENV.watchNamespace}       namespace to watch (default: all namespaces)
+  ${OPERATOR_ENV.watchNamespaces}       comma-separated namespaces to watch (default: all)
+  ${OPERATOR_ENV.serviceAccount}      its ServiceAccount, which no Job may run as
+  ${OPERATOR_ENV.metricsPeers}         NetworkPolicy peers that may scrape nodes, as JSON
   ${OPERATOR_ENV.podName}          name of the operator's pod (default: the host name)
   ${OPERATOR_ENV.healthPort}  port of /livez, /readyz and /metrics (default: 8081)
   ${OPERATOR_ENV.logLevel}             error, warn, info or debug (default: info)
@@ -52,6 +54,7 @@ async function run(config: OperatorConfig, { log, linesDropped, fatal: die }: Pr
   const api = new ApiConnection(loadKubeConfig());
   const client = new KubeClient(api);
   const controller = new Controller({ ...config, api, client, log });
+  await controller.checkCrds();
   const election = new LeaderElection({
     client,
     lease: { namespace: config.namespace, name: LEASE_NAME },
@@ -67,6 +70,7 @@ async function run(config: OperatorConfig, { log, linesDropped, fatal: die }: Pr
   });
   const health = await startHealthServer(config.healthPort, {
     leading: () => election.isLeading,
+    crdProblem: () => controller.crdProblem,
     staleMs: () => (election.isLeading ? controller.staleMs() : undefined),
     queueDepth: () => controller.queueDepth,
     clusters: () => controller.clusters,

@@ -1,9 +1,340 @@
 // Must come first: @peculiar/x509 uses tsyringe, which throws on load without this polyfill.
 import "reflect-metadata";
-import { webcrypto } from "node:crypto";
+import { createPrivateKey, webcrypto, X509Certificate } from "node:crypto";
+import type { V1Secret } from "@kubernetes/client-node";
 import * as x509 from "@peculiar/x509";
-import { LOOPBACK_NAMES } from "../../common/api/deployment.ts";
-import { nameConstraintsExtension } from "../../common/name-constraints.ts";
+import { CA_FIELD, ISSUER_FIELD, LOOPBACK_NAMES } from "../../common/api/deployment.ts";
+import {
+  findForbiddenNames,
+  nameConstraintsExtension,
+  splitCertificates,
+} from "../../common/name-constraints.ts";
+import type { DynamoCluster } from "../api/v1alpha1/cluster.ts";
+import { isConflict } from "../kube/api-connection.ts";
+import { RESOURCES } from "../kube/client.ts";
+import type { NodeClients, NodeCredentials } from "../kube/node-clients.ts";
+import type { PolledCache } from "../kube/polled-cache.ts";
+import type { CertificatesState, ObservedState } from "../observe/state.ts";
+import { certificateNames, clientHost, nodesServiceName } from "../resources/metadata.ts";
+import { encodeSecretData, readSecretField } from "../kube/secret-data.ts";
+import { ReconcileError } from "./errors.ts";
+
+/**
+ * Manages a cluster's CA, which is either generated or copied from `tls.ca.secretName`.
+ *
+ * A rotation never presents a certificate that clients cannot verify:
+ *
+ * 1. Add the new root to `ca.crt`, and wait until the Secrets of all users have it.
+ * 2. Wait for `tls.ca.overlapSeconds`, during which applications load it.
+ * 3. Replace `issuer.pem`, and wait until every node presents a certificate from it.
+ * 4. Remove the old root from `ca.crt`.
+ *
+ * All progress is stored in the CA's Secret, so a rotation survives a restart of the operator.
+ */
+
+/** A CA that nodes can issue certificates with. */
+interface Issuer {
+  /** The CA's certificate, the rest of its chain up to the root, and its private key. */
+  readonly pem: string;
+  /** The `tls.ca.generation` that it was generated for. Undefined if it was provided. */
+  readonly generation: number | undefined;
+}
+
+/** The content of the CA's Secret. */
+interface CaState {
+  /** The roots that clients trust, as PEM. */
+  readonly bundle: string;
+  readonly current: Issuer;
+  /** `distributedAtMs` is the Unix time at which all users' Secrets had its root. */
+  readonly next?: (Issuer & { readonly distributedAtMs?: number }) | undefined;
+  /** The bundle has roots that are to be removed once no node depends on them. */
+  readonly hasOldRoots: boolean;
+}
+
+/** The Secret's key for the parts of CaState that pods do not mount. */
+const ROTATION_FIELD = "rotation.json";
+const DAY_MS = 24 * 60 * 60 * 1_000;
+const DEFAULT_OVERLAP_SECONDS = 86_400;
+/** The overlap ends this long before the current CA expires, which leaves the nodes time to switch. */
+const SWITCH_MARGIN_MS = 600_000;
+const EXPIRY_WARNING_MS = 14 * DAY_MS;
+const MAX_LISTED = 5;
+
+export class CaReconciler {
+  readonly #cache: PolledCache;
+  readonly #nodes: NodeClients;
+
+  constructor(cache: PolledCache, nodes: NodeClients) {
+    this.#cache = cache;
+    this.#nodes = nodes;
+  }
+
+  /**
+   * Advances a rotation by at most one stage, and checks the certificates. `observed.users` must have been
+   * reconciled with the `ca.crt` of `secret`. Never rejects, because the nodes keep serving meanwhile.
+   */
+  async reconcile(
+    observed: ObservedState,
+    secret: V1Secret,
+    credentials: NodeCredentials,
+  ): Promise<CertificatesState> {
+    const { cluster } = observed;
+    try {
+      const state = parseState(secret);
+      const { changed, progress } = await this.#rotate(observed, state, credentials);
+      if (changed !== undefined)
+        await this.#cache
+          .patch(cluster, secret, { data: encodeSecretData(formatState(changed)) })
+          .catch((error: unknown) => {
+            // The next reconcile starts from the newer Secret.
+            if (!isConflict(error)) throw error;
+          });
+      return (await this.#checkTlsSecret(cluster)) ?? progress ?? checkIssuer(cluster, state.current);
+    } catch (error) {
+      const message = error instanceof Error ? error.message : String(error);
+      return { reason: error instanceof ReconcileError ? "CAInvalid" : "RotationFailed", message };
+    }
+  }
+
+  async #rotate(
+    { cluster, users, pods }: ObservedState,
+    state: CaState,
+    credentials: NodeCredentials,
+  ): Promise<{ readonly changed?: CaState; readonly progress?: CertificatesState }> {
+    const provided = await readProvidedIssuer(cluster, this.#cache);
+    const isDesired = ({ pem, generation = -1 }: Issuer): boolean =>
+      provided === undefined ? generation >= (cluster.spec.tls.ca?.generation ?? 0) : pem === provided.pem;
+    const { bundle, current, next } = state;
+    if (isDesired(current)) {
+      if (!state.hasOldRoots) return {};
+      const root = rootOf(current);
+      const lagging = await this.#nodes.findUnverified(pods, { ...credentials, ca: root });
+      if (lagging.length === 0)
+        return {
+          changed: { bundle: root, current, hasOldRoots: false },
+          progress: { reason: "SwitchingNodes", message: "removing the old CA" },
+        };
+      const message = `waiting for a certificate from the new CA on ${formatList(lagging)}. The old CA is removed afterwards`;
+      return { progress: { reason: "SwitchingNodes", message } };
+    }
+    const distributing = (detail: string): CertificatesState => ({
+      reason: "DistributingCA",
+      message: `adding the new CA to the users' Secrets${detail}`,
+    });
+    if (next === undefined || !isDesired(next)) {
+      const issuer = provided ?? (await generateIssuer(cluster));
+      const roots = new Set([...splitCertificates(bundle), rootOf(issuer)]);
+      const changed = { bundle: [...roots].join(""), current, next: issuer, hasOldRoots: true };
+      return { changed, progress: distributing("") };
+    }
+    // Clients already trust an intermediate CA that was renewed under the same root.
+    const deadlineMs = rootOf(next) === rootOf(current) ? 0 : expiresAtMs(current) - SWITCH_MARGIN_MS;
+    const { overlapSeconds = DEFAULT_OVERLAP_SECONDS } = cluster.spec.tls.ca ?? {};
+    const switchAtMs = Math.min(deadlineMs, (next.distributedAtMs ?? Infinity) + overlapSeconds * 1_000);
+    if (Date.now() >= switchAtMs)
+      return {
+        changed: { bundle, current: next, hasOldRoots: true },
+        progress: { reason: "SwitchingNodes", message: "switching the nodes to the new CA" },
+      };
+    if (next.distributedAtMs !== undefined) {
+      const message =
+        `all Secrets have the new CA, and the nodes switch to it at ${new Date(switchAtMs).toISOString()}. ` +
+        "Until then, restart the applications that read ca.crt only at startup. To switch earlier, lower " +
+        "tls.ca.overlapSeconds";
+      return { progress: { reason: "WaitingForApplications", message } };
+    }
+    const outdated = users?.secretsWithoutCa;
+    if (outdated === undefined) return { progress: distributing("") };
+    if (outdated.length === 0)
+      return {
+        changed: { ...state, next: { ...next, distributedAtMs: Date.now() } },
+        progress: distributing(""),
+      };
+    const detail = `. Waiting for ${formatList(outdated)}. If another controller manages such a Secret, update ca.crt at its source`;
+    return { progress: distributing(detail) };
+  }
+
+  /** Running nodes keep their certificate if this Secret is unusable, but they could not start again. */
+  async #checkTlsSecret(cluster: DynamoCluster): Promise<CertificatesState | undefined> {
+    const { secretName: name } = cluster.spec.tls;
+    if (name === undefined) return undefined;
+    const { namespace } = cluster.metadata;
+    const secret = await this.#cache.get<V1Secret>(cluster, RESOURCES.secrets, { namespace, name });
+    const problem =
+      secret === undefined
+        ? "it does not exist"
+        : findProblem(() => {
+            const certificate = parseKeyPair(readKeyPair(secret));
+            assertValidNow(certificate);
+          });
+    if (problem === undefined) return undefined;
+    const message = `Secret ${name} (tls.secretName) is unusable: ${problem}. Correct it before a node restarts`;
+    return { reason: "CertificateInvalid", message };
+  }
+}
+
+function checkIssuer(cluster: DynamoCluster, issuer: Issuer): CertificatesState {
+  const advice =
+    issuer.generation === undefined
+      ? `Put a new CA into Secret ${cluster.spec.tls.ca?.secretName}`
+      : `To generate a new CA, set tls.ca.generation: ${issuer.generation + 1}`;
+  const expiry = new Date(expiresAtMs(issuer)).toISOString();
+  // Some CAs are meant to live for only a few days.
+  const lifetimeMs = expiresAtMs(issuer) - Date.parse(new X509Certificate(issuer.pem).validFrom);
+  if (expiresAtMs(issuer) - Date.now() < Math.min(EXPIRY_WARNING_MS, lifetimeMs / 4))
+    return { reason: "CAExpiring", message: `the CA is valid only until ${expiry}. ${advice}` };
+  const forbidden = findForbiddenNames(issuer.pem, cluster.spec.tls.names ?? []);
+  if (forbidden.length === 0) return { reason: "UpToDate", message: `the CA is valid until ${expiry}` };
+  const message = `the CA's name constraints forbid ${formatList(forbidden)}, so the nodes omit these names. ${advice}`;
+  return { reason: "NameNotPermitted", message };
+}
+
+function formatList(names: readonly string[]): string {
+  const rest = names.length > MAX_LISTED ? ` and ${names.length - MAX_LISTED} more` : "";
+  return names.slice(0, MAX_LISTED).join(", ") + rest;
+}
+
+/** The data of a new cluster's CA Secret. Rejects with ReconcileError or ApiError. */
+export async function initialCaData(
+  cluster: DynamoCluster,
+  cache: PolledCache,
+): Promise<Record<string, string>> {
+  const current = (await readProvidedIssuer(cluster, cache)) ?? (await generateIssuer(cluster));
+  return formatState({ bundle: rootOf(current), current, hasOldRoots: false });
+}
+
+/** Why the CA's Secret is invalid, or undefined if it is valid. */
+export function findCaSecretProblem(secret: V1Secret): string | undefined {
+  return findProblem(() => {
+    const { bundle, current } = parseState(secret);
+    if (splitCertificates(bundle).length === 0 || !current.pem.includes("PRIVATE KEY"))
+      throw new Error(
+        `it must contain ${CA_FIELD} with the CA certificate, and ${ISSUER_FIELD} with the certificate and its private key`,
+      );
+    assertIssuer(current.pem);
+    const last = new X509Certificate(rootOf(current));
+    if (!splitCertificates(bundle).some((root) => last.verify(new X509Certificate(root).publicKey)))
+      throw new Error(
+        `${CA_FIELD} does not contain the root of ${ISSUER_FIELD}, so clients would not trust the nodes`,
+      );
+  });
+}
+
+function parseState(secret: V1Secret): CaState {
+  // A Secret that was created or restored by hand has no rotation state.
+  const text = readSecretField(secret, ROTATION_FIELD) || '{"generation":0,"hasOldRoots":false}';
+  const { generation, ...rest } = JSON.parse(text) as Pick<Issuer, "generation"> &
+    Pick<CaState, "next" | "hasOldRoots">;
+  const current = { pem: readSecretField(secret, ISSUER_FIELD), generation };
+  return { bundle: readSecretField(secret, CA_FIELD), current, ...rest };
+}
+
+function formatState({ bundle, current: { pem, generation }, ...rest }: CaState): Record<string, string> {
+  return {
+    [CA_FIELD]: bundle,
+    [ISSUER_FIELD]: pem,
+    [ROTATION_FIELD]: JSON.stringify({ generation, ...rest }),
+  };
+}
+
+/**
+ * Reads `tls.ca.secretName`, which has the format that cert-manager writes. Resolves with undefined if the
+ * field is unset. Rejects with ReconcileError if the nodes or their clients could not use the CA.
+ */
+async function readProvidedIssuer(cluster: DynamoCluster, cache: PolledCache): Promise<Issuer | undefined> {
+  const name = cluster.spec.tls.ca?.secretName;
+  if (name === undefined) return undefined;
+  const { namespace } = cluster.metadata;
+  const secret = await cache.get<V1Secret>(cluster, RESOURCES.secrets, { namespace, name });
+  if (secret === undefined)
+    throw new ReconcileError(
+      "SecretMissing",
+      `Secret ${name} (tls.ca.secretName) does not exist. Create it with tls.crt and tls.key`,
+    );
+  const [certificates, key] = [readSecretField(secret, "tls.crt"), readSecretField(secret, "tls.key")];
+  let pem = "";
+  const problem = findProblem(() => {
+    assertIssuer(readKeyPair(secret));
+    pem = buildChain(splitCertificates(certificates + readSecretField(secret, CA_FIELD))).join("") + key;
+    const required = [clientHost(cluster), `*.${nodesServiceName(cluster)}.${namespace}.svc`];
+    const forbidden = findForbiddenNames(pem, required);
+    if (forbidden.length > 0) throw new Error(`its name constraints forbid ${forbidden.join(", ")}`);
+  });
+  if (problem === undefined) return { pem, generation: undefined };
+  throw new ReconcileError(
+    "SecretInvalid",
+    `Secret ${name} (tls.ca.secretName) is unusable: ${problem}. Correct it`,
+  );
+}
+
+/** The chain from the first certificate to its root. Throws if it is incomplete or not valid now. */
+function buildChain(pems: readonly string[]): readonly string[] {
+  const [first, ...others] = pems;
+  const certificate = new X509Certificate(first!);
+  assertValidNow(certificate);
+  if (certificate.verify(certificate.publicKey)) return [first!];
+  const parent = others.find((pem) => certificate.verify(new X509Certificate(pem).publicKey));
+  if (parent === undefined)
+    throw new Error(`the chain of tls.crt is incomplete. Add its root CA as ${CA_FIELD}`);
+  const constraints = new x509.X509Certificate(parent).getExtension(x509.BasicConstraintsExtension);
+  if (constraints?.pathLength === 0) throw new Error("its parent CA does not permit intermediate CAs");
+  return [first!, ...buildChain([parent, ...others.filter((pem) => pem !== parent)])];
+}
+
+/** Makes the same checks as a node (node/adapters/certificate-issuer.ts). */
+function assertIssuer(pem: string): void {
+  const { ca, publicKey } = parseKeyPair(pem);
+  if (!ca) throw new Error("the certificate is not a CA certificate");
+  const curve = publicKey.asymmetricKeyDetails?.namedCurve ?? "";
+  if (publicKey.asymmetricKeyType !== "rsa" && !["prime256v1", "secp384r1"].includes(curve))
+    throw new Error("the key must be RSA, or ECDSA on the curve P-256 or P-384");
+}
+
+function readKeyPair(secret: V1Secret): string {
+  const [certificate, key] = [readSecretField(secret, "tls.crt"), readSecretField(secret, "tls.key")];
+  if (splitCertificates(certificate).length === 0 || !key.includes("PRIVATE KEY"))
+    throw new Error("it must contain tls.crt and tls.key in PEM format");
+  return `${certificate}\n${key}`;
+}
+
+function parseKeyPair(pem: string): X509Certificate {
+  const certificate = new X509Certificate(pem);
+  if (!certificate.checkPrivateKey(createPrivateKey(pem)))
+    throw new Error("the key does not match the certificate");
+  return certificate;
+}
+
+function assertValidNow({ subject, validFrom, validTo }: X509Certificate): void {
+  if (Date.now() < Date.parse(validFrom) || Date.now() > Date.parse(validTo))
+    throw new Error(`the certificate ${subject} is valid only from ${validFrom} to ${validTo}`);
+}
+
+/** Returns the message of the error that `check` throws, if any. */
+function findProblem(check: () => void): string | undefined {
+  try {
+    check();
+    return undefined;
+  } catch (error) {
+    return error instanceof Error ? error.message : String(error);
+  }
+}
+
+function rootOf({ pem }: Issuer): string {
+  return splitCertificates(pem).at(-1)!;
+}
+
+function expiresAtMs({ pem }: Issuer): number {
+  return Math.min(...splitCertificates(pem).map((each) => Date.parse(new X509Certificate(each).validTo)));
+}
+
+async function generateIssuer(cluster: DynamoCluster): Promise<Issuer> {
+  const { namespace, name } = cluster.metadata;
+  const generation = cluster.spec.tls.ca?.generation ?? 0;
+  // Some TLS libraries try only the first trusted CA with a matching name, so each generation has its own.
+  const commonName = `DynamoKV ${generation} ${namespace}/${name}`;
+  const { certificate, key } = await generateCa(commonName, certificateNames(cluster));
+  return { pem: certificate + key, generation };
+}
 
 /** A CA that issues the certificates of one cluster's nodes. Both fields are PEM. */
 export interface CertificateAuthority {
@@ -12,7 +343,6 @@ export interface CertificateAuthority {
 }
 
 const ALGORITHM = { name: "ECDSA", namedCurve: "P-256", hash: "SHA-256" };
-const DAY_MS = 24 * 60 * 60 * 1_000;
 /** The last time that X.509's UTCTime format can represent, so the CA never needs to be renewed. */
 const NOT_AFTER = new Date("2049-12-31T23:59:59Z");
 

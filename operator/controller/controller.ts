@@ -4,9 +4,12 @@ import type { DynamoCluster } from "../api/v1alpha1/cluster.ts";
 import { type Clock, processClock } from "../clock.ts";
 import type { ApiConnection } from "../kube/api-connection.ts";
 import type { KubeClient } from "../kube/client.ts";
+import { CrdCheck } from "../kube/crd-check.ts";
 import { EventRecorder } from "../kube/event-recorder.ts";
 import { ClusterCaches } from "../kube/informer.ts";
 import { NodeClients } from "../kube/node-clients.ts";
+import { PolledCache } from "../kube/polled-cache.ts";
+import type { OperatorInfo } from "../resources/resources.ts";
 import { clusterKey } from "./errors.ts";
 import { Reconciler } from "./reconciler.ts";
 import { RestoreController } from "./restore-controller.ts";
@@ -17,14 +20,10 @@ import { WorkQueue } from "./work-queue.ts";
  * of clusters, and requeues every cluster every five minutes in case a change was missed.
  */
 
-export interface ControllerOptions {
+export interface ControllerOptions extends OperatorInfo {
   readonly api: ApiConnection;
   readonly client: KubeClient;
-  readonly watchNamespace: string;
   readonly identity: string;
-  readonly image: string;
-  /** The operator's own namespace. */
-  readonly namespace: string;
   readonly log: Log;
   readonly clock?: Clock;
   readonly nodes?: NodeClients;
@@ -35,6 +34,8 @@ const RESYNC_MS = 300_000;
 
 export class Controller {
   readonly #caches: ClusterCaches;
+  readonly #polled: PolledCache;
+  readonly #crds: CrdCheck;
   readonly #queue: WorkQueue;
   readonly #restores: RestoreController;
   readonly #nodes: NodeClients;
@@ -44,24 +45,28 @@ export class Controller {
   constructor({
     api,
     client,
-    watchNamespace,
     identity,
-    image,
-    namespace,
     log,
     clock = processClock,
     nodes = new NodeClients(),
+    ...operator
   }: ControllerOptions) {
     this.#nodes = nodes;
-    this.#caches = new ClusterCaches({
+    // Wait until all caches have synced. Otherwise a pod that has not been listed yet would appear to be missing.
+    const onChange = (key: string): void => {
+      if (this.#hasSynced) this.#queue.add(key);
+    };
+    const onError = (message: string): void => log({ level: "warn", event: "watch_failed", message });
+    this.#caches = new ClusterCaches({ api, namespaces: operator.watchNamespaces, onChange, onError, clock });
+    this.#polled = new PolledCache({ client, onChange, onError, clock });
+    this.#crds = new CrdCheck({
       api,
-      namespace: watchNamespace,
-      // Wait until all caches have synced. Otherwise a pod that has not been listed yet would appear to be
-      // missing.
-      onChange: (key) => {
-        if (this.#hasSynced) this.#queue.add(key);
+      onChange: () => {
+        const message = this.#crds.problem;
+        if (message !== undefined) log({ level: "error", event: "crd_outdated", message });
+        if (this.#hasSynced) this.#enqueueAll();
       },
-      onError: (message) => log({ level: "warn", event: "watch_failed", message }),
+      onError,
       clock,
     });
     const events = new EventRecorder(client, identity, (message) =>
@@ -70,11 +75,12 @@ export class Controller {
     this.#restores = new RestoreController({
       api,
       client,
-      namespace: watchNamespace,
-      image,
+      polled: this.#polled,
+      crds: this.#crds,
+      operator,
       events,
       getCluster: (clusterNamespace, name) => this.#caches.clusters.get(clusterNamespace, name),
-      onChange: (key) => this.#queue.add(key),
+      onChange,
       log,
       clock,
     });
@@ -84,7 +90,9 @@ export class Controller {
       restores: this.#restores,
       nodes: this.#nodes,
       events,
-      operator: { image, namespace },
+      polled: this.#polled,
+      crds: this.#crds,
+      operator,
       log,
       clock,
     });
@@ -104,9 +112,19 @@ export class Controller {
     });
   }
 
+  /** Resolves after the first check and keeps checking until `stop`. A standby does this too. */
+  checkCrds(): Promise<void> {
+    return this.#crds.start();
+  }
+
+  get crdProblem(): string | undefined {
+    return this.#crds.problem;
+  }
+
   async start(): Promise<void> {
     await this.#caches.start();
     this.#hasSynced = true;
+    this.#polled.start();
     this.#restores.start();
     this.#enqueueAll();
     this.#resync = setInterval(() => this.#enqueueAll(), RESYNC_MS);
@@ -115,6 +133,8 @@ export class Controller {
   async stop(): Promise<void> {
     clearInterval(this.#resync);
     this.#caches.stop();
+    this.#polled.stop();
+    this.#crds.stop();
     await Promise.all([this.#queue.stop(), this.#restores.stop()]);
     this.#nodes.close();
   }

@@ -18,7 +18,7 @@ import { claimName } from "../resources/metadata.ts";
  * Node object. A deleted Node means that the host is permanently gone, whereas a host that is only
  * unreachable keeps its Node.
  *
- * Only the PVCs of pods that are not ready are checked. With scope=namespace the operator cannot read Nodes
+ * Only the PVCs of pods that are not ready are checked. With watchNamespaces the operator cannot read Nodes
  * or PersistentVolumes, so it never finds a lost volume.
  */
 export class LostVolumeDetector {

@@ -16,6 +16,8 @@ interface ObservedCluster {
 
 export interface HealthSources {
   readonly leading: () => boolean;
+  /** Undefined unless a CRD is missing or outdated. */
+  readonly crdProblem: () => string | undefined;
   /** Undefined unless this operator is the leader. */
   readonly staleMs: () => number | undefined;
   readonly queueDepth: () => number;
@@ -43,6 +45,9 @@ export async function startHealthServer(port: number, sources: HealthSources): P
   });
   // A standby is ready too, so that a rollout of the Deployment does not wait for the Lease.
   app.get("/readyz", (_request, response) => {
+    // Stops a rollout, so that the previous operator keeps managing the clusters.
+    const problem = sources.crdProblem();
+    if (problem !== undefined) return void response.status(503).type("text").send(`${problem}\n`);
     response.type("text").send(sources.leading() ? "leading\n" : "standby\n");
   });
   app.get("/metrics", (_request, response, next) => {

@@ -5,14 +5,15 @@ import type {
   V1StatefulSet,
 } from "@kubernetes/client-node";
 import type { Log } from "../../common/log.ts";
-import { findForbiddenNames } from "../../common/name-constraints.ts";
 import type { DynamoCluster, DynamoClusterStatus } from "../api/v1alpha1/cluster.ts";
 import type { Clock } from "../clock.ts";
 import { isConflict } from "../kube/api-connection.ts";
 import { type KubeClient, RESOURCES } from "../kube/client.ts";
+import type { CrdCheck } from "../kube/crd-check.ts";
 import type { EventRecorder } from "../kube/event-recorder.ts";
 import { type ClusterCaches, filterByCluster } from "../kube/informer.ts";
 import type { NodeCredentials, NodeClients } from "../kube/node-clients.ts";
+import type { PolledCache } from "../kube/polled-cache.ts";
 import { buildNodeViews, type ObservedState, statefulSetOf } from "../observe/state.ts";
 import { isPaused, nextStep } from "../plan/next-step.ts";
 import { expectedPods } from "../plan/pods.ts";
@@ -32,12 +33,19 @@ import { shouldBlockClients } from "../resources/network.ts";
 import { desiredObjects, type OperatorInfo } from "../resources/resources.ts";
 import { resolveTemplate, templateHash } from "../resources/statefulset.ts";
 import { deriveEvents } from "../status/cluster-events.ts";
-import { buildClusterStatus } from "../status/cluster-status.ts";
-import { summarizeCluster, type Failure, isPersistentFailure } from "../status/cluster-summary.ts";
+import { buildBlockedStatus, buildClusterStatus } from "../status/cluster-status.ts";
+import {
+  summarizeCluster,
+  type Failure,
+  isPersistentFailure,
+  type PersistentFailure,
+} from "../status/cluster-summary.ts";
 import { DisruptionBudgets, ObjectApplier } from "./apply.ts";
 import { BackupJobs } from "./backup-jobs.ts";
+import { CaReconciler } from "./ca.ts";
 import { LostVolumeDetector, PodCreationErrors } from "./diagnose.ts";
 import { clusterKey, toFailure, isTransient, stepForError } from "./errors.ts";
+import { findAccountProblem } from "./job-account.ts";
 import { NameCheck } from "./name-check.ts";
 import type { RestoreController } from "./restore-controller.ts";
 import { ClusterSecrets } from "./secrets.ts";
@@ -56,6 +64,8 @@ import type { WorkResult } from "./work-queue.ts";
 export interface ReconcilerDeps {
   readonly client: KubeClient;
   readonly caches: ClusterCaches;
+  readonly polled: PolledCache;
+  readonly crds: CrdCheck;
   readonly restores: Pick<RestoreController, "find" | "isRestoring">;
   readonly nodes: NodeClients;
   readonly events: EventRecorder;
@@ -83,6 +93,7 @@ export class Reconciler {
   readonly #budgets: DisruptionBudgets;
   readonly #steps: StepExecutor;
   readonly #secrets: ClusterSecrets;
+  readonly #ca: CaReconciler;
   readonly #lostVolumes: LostVolumeDetector;
   readonly #podErrors: PodCreationErrors;
   readonly #backups: BackupJobs;
@@ -98,23 +109,26 @@ export class Reconciler {
     this.#lostVolumes = new LostVolumeDetector(deps.client);
     this.#podErrors = new PodCreationErrors(deps.client);
     this.#backups = new BackupJobs(deps.client, deps.caches);
-    this.#users = new UserReconciler({ ...deps, nowMs: deps.clock.nowMs });
+    this.#users = new UserReconciler(deps);
+    this.#ca = new CaReconciler(deps.polled, deps.nodes);
     this.#steps = new StepExecutor(deps.client, deps.nodes, deps.events);
-    this.#secrets = new ClusterSecrets(deps.client, {
+    this.#secrets = new ClusterSecrets({
+      cache: deps.polled,
       onRestored: (cluster, name) => {
         const note = `Secret ${name} was deleted; the operator recreated it with the same data`;
         deps.events.record(cluster, { type: "Warning", reason: "SecretRestored", note });
       },
-      nowMs: deps.clock.nowMs,
     });
   }
 
   /** `key` is "namespace/name". */
   async reconcile(key: string): Promise<WorkResult> {
-    const [namespace = "", name = ""] = key.split("/");
-    const cluster = this.#deps.caches.clusters.get(namespace, name);
+    // The name can come from a DynamoUser's spec, so it may contain slashes itself.
+    const namespace = key.slice(0, key.indexOf("/"));
+    const cluster = this.#deps.caches.clusters.get(namespace, key.slice(namespace.length + 1));
     if (cluster === undefined || cluster.metadata.deletionTimestamp !== undefined) {
       this.#secrets.forget(key);
+      this.#deps.polled.forget(key);
       this.#failingSinceMs.delete(key);
       this.#applier.forget(key);
       this.#backups.forget(key);
@@ -122,37 +136,48 @@ export class Reconciler {
       await this.#users.forget(key);
       return { requeueAfterMs: undefined };
     }
+    const blocker = this.#findBlocker(cluster);
+    if (blocker !== undefined) {
+      await this.reportBlocked(cluster, blocker);
+      return { requeueAfterMs: PERSISTENT_ERROR_MS };
+    }
     const initialState = this.#observe(cluster, []);
     let setupError: Error | undefined;
-    let credentials: NodeCredentials | undefined;
+    let backupBlocker: ObservedState["backupBlocker"];
     try {
       if (!isPaused(initialState)) await this.#names.checkConflicts(initialState);
-      credentials = await this.#secrets.getCredentials(initialState);
-      if (!isPaused(initialState)) await this.#applyAll(initialState);
+      await this.#secrets.reconcile(initialState);
+      backupBlocker = await this.#findBackupBlocker(cluster);
+      if (!isPaused(initialState)) await this.#applyAll({ ...initialState, backupBlocker });
     } catch (error) {
       setupError = asError(error);
-      credentials ??= this.#secrets.cached(key);
     }
+    const credentials = this.#secrets.credentials(cluster);
     const stateWithReports = this.#observe(
       cluster,
       credentials && (await this.#deps.nodes.fetchReports(key, ownedPods(initialState), credentials)),
     );
     const lostClaims = await this.#lostVolumes.find(stateWithReports);
     const podCreationErrors = await this.#podErrors.find(stateWithReports);
-    const ownedSecret = this.#secrets.findOwnedSecret(cluster);
-    const forbiddenNames = credentials && findForbiddenNames(credentials.ca, cluster.spec.tls.names ?? []);
     const backups = await this.#backups.observe(cluster);
     const cronJobError = this.#backups.getCronJobError(cluster);
     const canSyncUsers = setupError === undefined && credentials !== undefined && !isPaused(stateWithReports);
-    const users = canSyncUsers ? await this.#users.reconcile(stateWithReports, credentials!) : undefined;
+    const users = canSyncUsers ? await this.#users.reconcile(stateWithReports, credentials) : undefined;
+    const certificates =
+      users &&
+      (await this.#ca.reconcile(
+        { ...stateWithReports, users },
+        this.#secrets.caSecret(cluster)!,
+        credentials!,
+      ));
     const observed = await this.#withPreview(
       {
         ...stateWithReports,
         users,
         lostClaims,
         podCreationErrors,
-        ownedSecret,
-        forbiddenNames,
+        certificates,
+        backupBlocker,
         ...backups,
         cronJobError,
       },
@@ -167,6 +192,53 @@ export class Reconciler {
     if (isConflict(failure)) return { requeueAfterMs: AFTER_STEP_MS };
     if (step.kind === "none") throw failure;
     return { requeueAfterMs: Math.max(requeueAfterMs(step, observed), PERSISTENT_ERROR_MS) };
+  }
+
+  /** Reports that the cluster cannot be reconciled or even observed. Rejects with ApiError. */
+  async reportBlocked(cluster: DynamoCluster, failure: PersistentFailure): Promise<void> {
+    const status = buildBlockedStatus(cluster, failure, timestamp(0));
+    if (computeDigest(status) === computeDigest(cluster.status)) return;
+    const reason = failure.reason === "Failed" ? "ReconcileFailed" : failure.reason;
+    this.#deps.events.record(cluster, { type: "Warning", reason, note: failure.message });
+    await this.#deps.client.applyStatus(withStatus(cluster, status));
+  }
+
+  /** Must not read the spec, which lacks defaults if the CRD is outdated. */
+  #findBlocker(cluster: DynamoCluster): PersistentFailure | undefined {
+    const { crds, caches } = this.#deps;
+    if (crds.problem !== undefined) return { reason: "CRDOutdated", message: crds.problem };
+    const refusal = caches.refusal(cluster.metadata.namespace);
+    if (refusal !== undefined) {
+      const message = `the operator cannot list what it manages. Check its Role or ClusterRole: ${refusal}`;
+      return { reason: "Forbidden", message };
+    }
+    if (!this.#isInOperatorNamespace(cluster)) return undefined;
+    // Abandoning a cluster that was created before this rule applied would put its data at risk.
+    const hasRun =
+      Boolean(cluster.status?.clusterId) || filterByCluster(caches.statefulSets.list(), cluster).length > 0;
+    const message =
+      "an operator that watches all namespaces does not run clusters in its own, where their pods could " +
+      "read its Secrets. Create the cluster in another namespace";
+    return hasRun ? undefined : { reason: "OperatorNamespace", message };
+  }
+
+  #isInOperatorNamespace({ metadata }: DynamoCluster): boolean {
+    const { namespace, watchNamespaces } = this.#deps.operator;
+    return watchNamespaces.length === 0 && metadata.namespace === namespace;
+  }
+
+  /** Checks the objects that `spec.backup` refers to, so that a problem shows before the next backup is due. */
+  async #findBackupBlocker(cluster: DynamoCluster): Promise<ObservedState["backupBlocker"]> {
+    const { backup } = cluster.spec;
+    const problem = await findAccountProblem(cluster, backup?.serviceAccountName, this.#deps);
+    if (problem !== undefined)
+      return { reason: "ServiceAccountNotAllowed", message: `backups are suspended: ${problem}` };
+    const { namespace } = cluster.metadata;
+    const name = backup?.destination.s3?.secretName;
+    if (name === undefined || (await this.#deps.polled.get(cluster, RESOURCES.secrets, { namespace, name })))
+      return undefined;
+    const message = `Secret ${name} (backup.destination.s3.secretName) does not exist. Create it`;
+    return { reason: "SecretMissing", message };
   }
 
   async #executeNextStep(observed: ObservedState, credentials: NodeCredentials): Promise<ReconcileResult> {
@@ -238,6 +310,7 @@ export class Reconciler {
       claims: filterByCluster(claims.list(), cluster),
       reports: reports ?? [],
       lacksCredentials: reports === undefined,
+      isInOperatorNamespace: this.#isInOperatorNamespace(cluster),
       podCreationErrors: new Map(),
       areClientsBlocked: shouldBlockClients(cluster, services.get(namespace, clientServiceName(cluster))),
       isRestoring: this.#deps.restores.isRestoring(cluster),
@@ -344,11 +417,11 @@ function withStatus({ apiVersion, kind, metadata }: DynamoCluster, status: Dynam
   return { apiVersion, kind, metadata: { namespace, name }, status } as KubernetesObject;
 }
 
-function requeueAfterMs(step: Step, { reports, users }: ObservedState): number {
+function requeueAfterMs(step: Step, { reports, users, certificates }: ObservedState): number {
   if (step.kind === "wait") return step.afterMs;
   if (step.kind !== "none") return AFTER_STEP_MS;
   if (users?.kind === "pending") return USERS_PENDING_MS;
-  if (users?.kind === "failed") return PERSISTENT_ERROR_MS;
+  if (users?.kind === "failed" || certificates?.reason === "SwitchingNodes") return PERSISTENT_ERROR_MS;
   return reports.some((report) => report.responded && report.status.hints.count > 0)
     ? HINTS_PENDING_MS
     : IDLE_MS;

@@ -5,20 +5,25 @@ import type { DynamoRestore, DynamoRestoreStatus } from "../api/v1alpha1/restore
 import type { Clock } from "../clock.ts";
 import { type ApiConnection, isConflict, isNotFound, isRejected } from "../kube/api-connection.ts";
 import { type KubeClient, RESOURCES } from "../kube/client.ts";
+import type { CrdCheck } from "../kube/crd-check.ts";
 import type { EventRecorder } from "../kube/event-recorder.ts";
 import { Informer } from "../kube/informer.ts";
+import type { PolledCache } from "../kube/polled-cache.ts";
 import { finishedPods, activePod } from "../observe/state.ts";
 import { type ObservedRestore, planRestore, jobRejectedStatus } from "../plan/restore.ts";
-import { resolveRestoreLocation, restoreJob } from "../resources/jobs.ts";
+import { resolveRestoreLocation, restoreAccountName, restoreJob } from "../resources/jobs.ts";
 import { computeDigest, RESTORE_CONTAINER } from "../resources/metadata.ts";
+import type { OperatorInfo } from "../resources/resources.ts";
 import { PodCreationErrors } from "./diagnose.ts";
+import { findAccountProblem } from "./job-account.ts";
 import { WorkQueue, type WorkResult } from "./work-queue.ts";
 
 export interface RestoreControllerOptions {
   readonly api: ApiConnection;
   readonly client: KubeClient;
-  readonly namespace: string;
-  readonly image: string;
+  readonly polled: PolledCache;
+  readonly crds: CrdCheck;
+  readonly operator: OperatorInfo;
   readonly events: EventRecorder;
   readonly getCluster: (namespace: string, name: string) => DynamoCluster | undefined;
   /** Called when a restore that targets this cluster changes. */
@@ -44,13 +49,13 @@ export class RestoreController {
   #hasSynced = false;
 
   constructor(options: RestoreControllerOptions) {
-    const { api, namespace, clock, log } = options;
+    const { api, operator, clock, log } = options;
     this.#options = options;
     const onError = (message: string): void => log({ level: "warn", event: "watch_failed", message });
     const onChange = ({ metadata }: KubernetesObject): void => {
       if (this.#hasSynced) this.#queue.add(`${metadata!.namespace}/${metadata!.name}`);
     };
-    const common = { api, namespace, clock, onError, onChange };
+    const common = { api, namespaces: operator.watchNamespaces, clock, onError, onChange };
     this.#restores = new Informer({
       ...common,
       resource: RESOURCES.dynamoRestores,
@@ -76,9 +81,6 @@ export class RestoreController {
     });
   }
 
-  /**
-   * Does not wait for the caches to sync, so that clusters are reconciled even if this CRD is not installed.
-   */
   start(): void {
     this.#restores.start();
     this.#jobs.start();
@@ -123,6 +125,8 @@ export class RestoreController {
     const restore = this.#restores.get(namespace, name);
     if (restore === undefined || restore.metadata.deletionTimestamp !== undefined)
       return { requeueAfterMs: undefined };
+    // The cluster's status reports the problem.
+    if (this.#options.crds.problem !== undefined) return { requeueAfterMs: POLL_INTERVAL_MS };
     const observed = await this.#observe(restore);
     const plan = planRestore(observed);
     const jobError = plan.shouldCreateJob ? await this.#createJob(observed) : undefined;
@@ -151,6 +155,10 @@ export class RestoreController {
       restore,
       cluster,
       hasLocation: cluster !== undefined && resolveRestoreLocation(restore, cluster) !== undefined,
+      accountProblem:
+        cluster === undefined || job !== undefined
+          ? undefined
+          : await findAccountProblem(cluster, restoreAccountName(restore, cluster), this.#options),
       job,
       finishedPods: finishedPods(pods, RESTORE_CONTAINER),
       activePod: active,
@@ -172,8 +180,8 @@ export class RestoreController {
 
   /** Returns the API server's error message if it rejects the Job. */
   async #createJob({ restore, cluster }: ObservedRestore): Promise<string | undefined> {
-    const { client, image } = this.#options;
-    const job = restoreJob(restore, cluster!, cluster!.spec.image ?? image);
+    const { client, operator } = this.#options;
+    const job = restoreJob(restore, cluster!, cluster!.spec.image ?? operator.image);
     try {
       await client.create(job!);
     } catch (error) {

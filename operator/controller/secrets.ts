@@ -1,5 +1,5 @@
 import { randomBytes } from "node:crypto";
-import type { KubernetesObject, V1OwnerReference, V1Pod, V1Secret } from "@kubernetes/client-node";
+import type { KubernetesObject, V1Pod, V1Secret } from "@kubernetes/client-node";
 import { adminToken, parseSecretKeys, formatSecretFile } from "../../common/api/credentials.ts";
 import {
   ISSUER_FIELD,
@@ -8,89 +8,107 @@ import {
   SECRET_FIELD,
 } from "../../common/api/deployment.ts";
 import { type DynamoCluster, KIND } from "../api/v1alpha1/cluster.ts";
-import { isConflict, isNotFound } from "../kube/api-connection.ts";
-import { type KubeClient, RESOURCES } from "../kube/client.ts";
+import { RESOURCES } from "../kube/client.ts";
 import type { NodeCredentials } from "../kube/node-clients.ts";
+import type { PolledCache } from "../kube/polled-cache.ts";
 import { isPodReady, type ObservedState } from "../observe/state.ts";
-import { caSecretName, certificateNames, secretName } from "../resources/metadata.ts";
-import { managedSecret, isSecretWronglyOwned } from "../resources/resources.ts";
-import { generateCa } from "./ca.ts";
+import { isPaused } from "../plan/next-step.ts";
+import { caSecretName, ownerReference, secretName } from "../resources/metadata.ts";
+import { encodeSecretData, readSecretField } from "../kube/secret-data.ts";
+import { managedSecret } from "../resources/resources.ts";
+import { findCaSecretProblem, initialCaData } from "./ca.ts";
 import { clusterKey, ReconcileError } from "./errors.ts";
 import { belongsToCluster, nameConflictError } from "./name-check.ts";
 
 /** Manages the two Secrets that every cluster needs: the cluster secret and the CA. */
 
 /**
+ * Describes a Secret that a cluster needs for its entire lifetime. The operator creates it before any other
+ * object of the cluster.
+ *
+ * If the Secret is deleted, running nodes keep the files that they mounted, and nodes with different data
+ * could not interoperate with them. The operator therefore recreates a deleted Secret from memory. If it has
+ * not seen the data, it reports how an administrator can restore it.
+ */
+interface SecretKind {
+  readonly nameOf: (cluster: DynamoCluster) => string;
+  /** The Secret's keys that are mounted as files in CONTAINER_SECRET_DIRECTORY. */
+  readonly fields: readonly string[];
+  /** Generates the data for a new Secret. Rejects with ReconcileError or ApiError. */
+  readonly generate: (
+    cluster: DynamoCluster,
+    cache: PolledCache,
+  ) => Promise<Readonly<Record<string, string>>>;
+  /** Why the Secret is invalid, or undefined if it is valid. */
+  readonly findProblem: (secret: V1Secret) => string | undefined;
+  /**
+   * Explains the consequences of replacing the Secret while volumes exist, and how to do it. Undefined if the
+   * volumes do not depend on the Secret.
+   */
+  readonly replacementAdvice?: (create: string) => string;
+}
+
+/**
  * The cluster secret. A node with a different one would not be trusted by its peers, and contexts signed with
  * the old one would be rejected.
  */
-const SECRET: SecretKind<string> = {
+const SECRET: SecretKind = {
   nameOf: secretName,
   fields: [SECRET_FIELD],
   generate: () => Promise.resolve({ [SECRET_FIELD]: formatSecretFile(randomBytes(32)) }),
-  parse: (getField) => {
-    const { keys, problems } = parseSecretKeys(getField(SECRET_FIELD));
-    const current = keys.find(({ retiredMs }) => retiredMs === undefined);
-    return problems.length > 0 || current === undefined ? undefined : adminToken(current.bytes);
-  },
-  expectedContent: `a ${SECRET_FIELD} key with a line such as "1 BASE64": a key ID followed by at least 32 bytes in base64`,
+  findProblem: (secret) =>
+    readToken(secret) === undefined
+      ? `it must contain a ${SECRET_FIELD} key with a line such as "1 BASE64": a key ID followed by at least 32 bytes in base64`
+      : undefined,
   replacementAdvice: (create) =>
     "If there is no backup, create a new key, which invalidates the contexts that clients hold: " +
     `\`${create} --from-literal=${SECRET_FIELD}="1 $(head -c 32 /dev/urandom | base64)"\``,
 };
 
+function readToken(secret: V1Secret): string | undefined {
+  const { keys, problems } = parseSecretKeys(readSecretField(secret, SECRET_FIELD));
+  const current = keys.find(({ retiredMs }) => retiredMs === undefined);
+  return problems.length > 0 || current === undefined ? undefined : adminToken(current.bytes);
+}
+
 /** The CA that issues the node certificates. Clients use it to verify nodes. */
-const CA: SecretKind<string> = {
+const CA: SecretKind = {
   nameOf: caSecretName,
   fields: [CA_FIELD, ISSUER_FIELD],
-  generate: async (cluster) => {
-    const { namespace, name } = cluster.metadata;
-    const { certificate, key } = await generateCa(`DynamoKV ${namespace}/${name}`, certificateNames(cluster));
-    return { [CA_FIELD]: certificate, [ISSUER_FIELD]: certificate + key };
-  },
-  parse: (getField) => {
-    const isComplete = getField(CA_FIELD) !== "" && getField(ISSUER_FIELD).includes("PRIVATE KEY");
-    return isComplete ? getField(CA_FIELD) : undefined;
-  },
-  expectedContent: `${CA_FIELD} with the CA certificate, and ${ISSUER_FIELD} with the certificate and its private key`,
+  generate: initialCaData,
+  findProblem: findCaSecretProblem,
 };
+
+export interface ClusterSecretsOptions {
+  readonly cache: PolledCache;
+  readonly onRestored: (cluster: DynamoCluster, name: string) => void;
+}
 
 /** Provides the credentials for a cluster's admin API from its two Secrets. */
 export class ClusterSecrets {
-  readonly #secret: ManagedSecret<string>;
-  readonly #ca: ManagedSecret<string>;
+  readonly #secret: ManagedSecret;
+  readonly #ca: ManagedSecret;
 
-  constructor(client: KubeClient, options: ManagedSecretOptions) {
-    this.#secret = new ManagedSecret(client, SECRET, options);
-    this.#ca = new ManagedSecret(client, CA, options);
+  constructor(options: ClusterSecretsOptions) {
+    this.#secret = new ManagedSecret(SECRET, options);
+    this.#ca = new ManagedSecret(CA, options);
   }
 
-  /** Creates the Secrets if the cluster is new. Rejects with ReconcileError or ApiError. */
-  async getCredentials(observed: ObservedState): Promise<NodeCredentials> {
-    const { cluster, pods } = observed;
-    // Bypass the cache if a pod may be waiting for a Secret, or if the administrator was asked to change its
-    // owners.
-    const hasUnreadyPods = !pods.every(isPodReady);
-    const hasWrongOwner = this.findOwnedSecret(cluster) !== undefined;
-    const token = await this.#secret.read(observed, hasUnreadyPods || hasWrongOwner);
-    return { token, ca: await this.#ca.read(observed, hasUnreadyPods || hasWrongOwner) };
+  /** Reads the Secrets, and creates them if the cluster is new. Rejects with ReconcileError or ApiError. */
+  async reconcile(observed: ObservedState): Promise<void> {
+    await this.#secret.reconcile(observed);
+    await this.#ca.reconcile(observed);
   }
 
-  /** The credentials from the last read. Undefined unless both Secrets are cached. */
-  cached(key: string): NodeCredentials | undefined {
-    const [token, ca] = [this.#secret.cached(key), this.#ca.cached(key)];
-    return token === undefined || ca === undefined ? undefined : { token, ca };
+  /** The credentials from the last valid Secrets. Undefined unless both have been read. */
+  credentials(cluster: DynamoCluster): NodeCredentials | undefined {
+    const [secret, ca] = [this.#secret.lastValid(cluster), this.caSecret(cluster)];
+    return secret && ca && { token: readToken(secret)!, ca: readSecretField(ca, CA_FIELD) };
   }
 
-  /**
-   * The first Secret that would be garbage collected with the cluster even though reclaimPolicy is Retain.
-   */
-  findOwnedSecret(cluster: DynamoCluster): ObservedState["ownedSecret"] {
-    const key = clusterKey(cluster);
-    return [
-      { name: secretName(cluster), owners: this.#secret.ownersOf(key) ?? [] },
-      { name: caSecretName(cluster), owners: this.#ca.ownersOf(key) ?? [] },
-    ].find(({ owners }) => isSecretWronglyOwned(cluster, owners));
+  /** The last valid version of the CA's Secret. */
+  caSecret(cluster: DynamoCluster): V1Secret | undefined {
+    return this.#ca.lastValid(cluster);
   }
 
   forget(key: string): void {
@@ -99,135 +117,75 @@ export class ClusterSecrets {
   }
 }
 
-/**
- * Describes a Secret that a cluster needs for its entire lifetime. The operator creates it once, before any
- * other object of the cluster, and has no permission to update Secrets.
- *
- * If the Secret is deleted, running nodes keep the files that they mounted, and nodes with different data
- * could not interoperate with them. The operator therefore recreates a deleted Secret from its cache. If the
- * data is not cached, it reports how an administrator can restore it.
- */
-export interface SecretKind<Value> {
-  readonly nameOf: (cluster: DynamoCluster) => string;
-  /** The Secret's keys, which are mounted as files in CONTAINER_SECRET_DIRECTORY. */
-  readonly fields: readonly string[];
-  /** Generates the data for a new Secret. */
-  readonly generate: (cluster: DynamoCluster) => Promise<Readonly<Record<string, string>>>;
-  /** Returns undefined if the Secret is invalid. */
-  readonly parse: (getField: (field: string) => string) => Value | undefined;
-  /** What a valid Secret contains, phrased to complete an error message. */
-  readonly expectedContent: string;
-  /**
-   * Explains the consequences of replacing the Secret while volumes exist, and how to do it. Undefined if the
-   * volumes do not depend on the Secret.
-   */
-  readonly replacementAdvice?: (create: string) => string;
-}
+class ManagedSecret {
+  readonly #kind: SecretKind;
+  readonly #options: ClusterSecretsOptions;
+  /** Keyed by cluster. `uid` is the cluster's. */
+  readonly #lastValid = new Map<string, { readonly uid: string; readonly secret: V1Secret }>();
 
-interface CacheEntry {
-  readonly uid: string;
-  readonly secret: V1Secret;
-  readonly readMs: number;
-}
-
-export interface ManagedSecretOptions {
-  readonly onRestored: (cluster: DynamoCluster, name: string) => void;
-  readonly nowMs: () => number;
-}
-
-/** The operator may not list or watch Secrets, so it polls them at this interval to notice a deletion. */
-const REFRESH_INTERVAL_MS = 300_000;
-
-class ManagedSecret<Value> {
-  readonly #client: KubeClient;
-  readonly #kind: SecretKind<Value>;
-  readonly #options: ManagedSecretOptions;
-  /** Keyed by cluster. */
-  readonly #cache = new Map<string, CacheEntry>();
-
-  constructor(client: KubeClient, kind: SecretKind<Value>, options: ManagedSecretOptions) {
-    this.#client = client;
+  constructor(kind: SecretKind, options: ClusterSecretsOptions) {
     this.#kind = kind;
     this.#options = options;
   }
 
-  /** Reads the Secret, creating it if the cluster is new. Rejects with ReconcileError or ApiError. */
-  async read(observed: ObservedState, bypassCache: boolean): Promise<Value> {
+  async reconcile(observed: ObservedState): Promise<void> {
     const { cluster } = observed;
-    const { uid } = cluster.metadata;
-    const key = clusterKey(cluster);
-    let entry = this.#cache.get(key);
-    if (entry !== undefined && entry.uid !== uid) entry = undefined;
-    const isFresh = entry !== undefined && this.#options.nowMs() - entry.readMs < REFRESH_INTERVAL_MS;
-    if (entry === undefined || !isFresh || bypassCache) {
-      const secret = await this.#getOrCreate(observed, entry?.secret);
-      entry = { uid, secret, readMs: this.#options.nowMs() };
-      this.#cache.set(key, entry);
+    const { namespace, uid } = cluster.metadata;
+    const name = this.#kind.nameOf(cluster);
+    const secret =
+      (await this.#options.cache.get<V1Secret>(cluster, RESOURCES.secrets, { namespace, name })) ??
+      (await this.#create(observed));
+    if (secret.metadata?.ownerReferences?.some((owner) => owner.kind === KIND && owner.uid !== uid))
+      throw new ReconcileError(
+        "SecretTerminating",
+        `Secret ${name} still belongs to a deleted cluster with the same name. A new one will be created ` +
+          "once it is gone",
+      );
+    const problem = this.#kind.findProblem(secret);
+    if (problem !== undefined) {
+      const hasNoExpectedField = this.#kind.fields.every((field) => secret.data?.[field] === undefined);
+      if (hasNoExpectedField && !belongsToCluster(secret, cluster)) throw nameConflictError(secret, cluster);
+      throw new ReconcileError(
+        "SecretInvalid",
+        `Secret ${name} is invalid: ${problem}. Restore the previous Secret`,
+      );
     }
-    const value = this.#parse(entry.secret);
-    if (value !== undefined) return value;
-    this.#cache.delete(key);
-    const { fields, expectedContent } = this.#kind;
-    const hasNoExpectedField = fields.every((field) => entry.secret.data?.[field] === undefined);
-    if (hasNoExpectedField && !belongsToCluster(entry.secret, cluster))
-      throw nameConflictError({ ...entry.secret, kind: "Secret" }, cluster);
-    const message = `Secret ${this.#kind.nameOf(cluster)} is invalid. Restore the previous Secret. It must contain ${expectedContent}`;
-    throw new ReconcileError("SecretInvalid", message);
+    this.#lastValid.set(clusterKey(cluster), { uid, secret });
+    if (!isPaused(observed)) await this.#reconcileOwner(secret, cluster);
   }
 
-  /** The value from the last read. */
-  cached(key: string): Value | undefined {
-    const entry = this.#cache.get(key);
-    return entry === undefined ? undefined : this.#parse(entry.secret);
-  }
-
-  /** Undefined if the Secret has not been read. */
-  ownersOf(key: string): readonly V1OwnerReference[] | undefined {
-    const entry = this.#cache.get(key);
-    return entry === undefined ? undefined : (entry.secret.metadata?.ownerReferences ?? []);
+  lastValid(cluster: DynamoCluster): V1Secret | undefined {
+    const entry = this.#lastValid.get(clusterKey(cluster));
+    return entry?.uid === cluster.metadata.uid ? entry.secret : undefined;
   }
 
   forget(key: string): void {
-    this.#cache.delete(key);
+    this.#lastValid.delete(key);
   }
 
-  #parse({ data = {} }: V1Secret): Value | undefined {
-    return this.#kind.parse((field) => Buffer.from(data[field] ?? "", "base64").toString("utf8"));
-  }
-
-  async #getOrCreate(observed: ObservedState, cachedSecret: V1Secret | undefined): Promise<V1Secret> {
+  /** If another process creates the Secret first, this rejects with a conflict and the next reconcile reads it. */
+  async #create(observed: ObservedState): Promise<V1Secret> {
     const { cluster } = observed;
-    const name = { namespace: cluster.metadata.namespace, name: this.#kind.nameOf(cluster) };
-    try {
-      const secret = await this.#client.get<V1Secret>(RESOURCES.secrets, name);
-      const owner = secret.metadata?.ownerReferences?.find(({ kind }) => kind === KIND);
-      if (owner !== undefined && owner.uid !== cluster.metadata.uid) {
-        throw new ReconcileError(
-          "SecretTerminating",
-          `Secret ${name.name} still belongs to a deleted cluster with the same name. A new one will ` +
-            "be created once it is gone",
-        );
-      }
-      return secret;
-    } catch (error) {
-      if (!isNotFound(error)) throw error;
-    }
-    if (cachedSecret?.data === undefined) this.#assertNotInUse(observed);
-    const data = cachedSecret?.data ?? encodeData(await this.#kind.generate(cluster));
-    const created = await this.#create(managedSecret(cluster, name.name, data));
-    if (cachedSecret !== undefined) this.#options.onRestored(cluster, name.name);
+    const { cache, onRestored } = this.#options;
+    const name = this.#kind.nameOf(cluster);
+    const previous = this.lastValid(cluster)?.data;
+    if (previous === undefined) this.#assertNotInUse(observed);
+    const data = previous ?? encodeSecretData(await this.#kind.generate(cluster, cache));
+    const created = await cache.create(cluster, managedSecret(cluster, name, data));
+    if (previous !== undefined) onRestored(cluster, name);
     return created;
   }
 
-  /** If another process created the Secret first, returns that one, because nodes may already be using it. */
-  async #create(secret: V1Secret): Promise<V1Secret> {
-    const { namespace, name } = secret.metadata!;
-    try {
-      return await this.#client.create(secret);
-    } catch (error) {
-      if (!isConflict(error)) throw error;
-      return await this.#client.get<V1Secret>(RESOURCES.secrets, { namespace: namespace!, name: name! });
-    }
+  /** Gives the Secret the same lifetime as the volumes, unless something else provides it. */
+  async #reconcileOwner(secret: V1Secret, cluster: DynamoCluster): Promise<void> {
+    const owners = secret.metadata?.ownerReferences ?? [];
+    const others = owners.filter(({ uid }) => uid !== cluster.metadata.uid);
+    const isOwned = others.length < owners.length;
+    const isDeletedWithCluster = cluster.spec.storage.reclaimPolicy === "Delete";
+    if (isOwned === isDeletedWithCluster) return;
+    if (!isOwned && (others.length > 0 || !belongsToCluster(secret, cluster))) return;
+    const ownerReferences = isOwned ? others : [ownerReference(cluster)];
+    await this.#options.cache.patch(cluster, secret, { metadata: { ownerReferences } });
   }
 
   #assertNotInUse({ cluster, pods, claims, statefulSets }: ObservedState): void {
@@ -266,11 +224,6 @@ class ManagedSecret<Value> {
         replacementAdvice!(createCommand),
     );
   }
-}
-
-function encodeData(texts: Readonly<Record<string, string>>): Record<string, string> {
-  const fields = Object.entries(texts).map(([field, text]) => [field, Buffer.from(text).toString("base64")]);
-  return Object.fromEntries(fields) as Record<string, string>;
 }
 
 /** Whether the object is being deleted or belongs to a deleted cluster with the same name. */

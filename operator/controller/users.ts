@@ -4,15 +4,18 @@ import type { AccessVersion } from "../../common/api/auth.ts";
 import { MIN_PASSWORD_LENGTH } from "../../common/api/credentials.ts";
 import { CA_FIELD } from "../../common/api/deployment.ts";
 import type { Log } from "../../common/log.ts";
-import { ROTATE_ANNOTATION, USER_LABEL } from "../api/v1alpha1/annotations.ts";
+import { splitCertificates } from "../../common/name-constraints.ts";
+import { USER_LABEL } from "../api/v1alpha1/annotations.ts";
 import type { DynamoCluster } from "../api/v1alpha1/cluster.ts";
 import type { DynamoUser } from "../api/v1alpha1/user.ts";
-import { ApiError, isConflict, isNotFound } from "../kube/api-connection.ts";
+import { ApiError, isConflict } from "../kube/api-connection.ts";
 import { type KubeClient, RESOURCES } from "../kube/client.ts";
 import { type ClusterCaches, userClusterKey } from "../kube/informer.ts";
 import type { NodeCredentials, NodeClients } from "../kube/node-clients.ts";
+import type { PolledCache } from "../kube/polled-cache.ts";
 import type { SuccessfulReport, ObservedState, UsersState } from "../observe/state.ts";
 import { computeDigest } from "../resources/metadata.ts";
+import { encodeSecretData, readSecretField } from "../kube/secret-data.ts";
 import {
   buildAcl,
   bindingSecret,
@@ -29,14 +32,15 @@ import { clusterKey } from "./errors.ts";
  * Reconciles the users of each cluster and their Secrets.
  *
  * The ACL is updated first, and a Secret is created only after all nodes have its password. An application
- * therefore never holds a password that does not work yet, because its pod waits for the Secret.
+ * therefore never holds a password that does not work yet, because its pod waits for the Secret. A password
+ * that someone else changes reaches the nodes within the poll interval of the Secrets.
  */
 
 export interface UserReconcilerDeps {
   readonly client: KubeClient;
   readonly caches: Pick<ClusterCaches, "users">;
   readonly nodes: NodeClients;
-  readonly nowMs: () => number;
+  readonly polled: PolledCache;
   readonly log: Log;
 }
 
@@ -50,8 +54,11 @@ const PENDING: UserResult = {
 export class UserReconciler {
   readonly #deps: UserReconcilerDeps;
   readonly #acls: AclReconciler;
-  /** Keyed by cluster. */
-  readonly #passwords = new Map<string, UserPasswords>();
+  /**
+   * The state of each user's Secret at the last reconcile, by cluster and username. It holds a generated
+   * password until its Secret exists. If the operator exits before that, its successor generates a new one.
+   */
+  readonly #previous = new Map<string, ReadonlyMap<string, SecretState>>();
 
   constructor(deps: UserReconcilerDeps) {
     this.#deps = deps;
@@ -74,7 +81,7 @@ export class UserReconciler {
    * Discards the state of a cluster that does not exist and updates its users' status. Rejects with ApiError.
    */
   async forget(key: string): Promise<void> {
-    this.#passwords.delete(key);
+    this.#previous.delete(key);
     this.#acls.forget(key);
     const message = `DynamoCluster ${key} not found. Create it, or create a DynamoUser for another cluster`;
     for (const user of this.#listUsers(key))
@@ -86,26 +93,34 @@ export class UserReconciler {
     const key = clusterKey(cluster);
     const resources = this.#listUsers(key);
     const users = clusterUsers(cluster, resources);
-    const passwords = this.#passwords.get(key) ?? new UserPasswords(this.#deps.client, this.#deps.nowMs);
-    this.#passwords.set(key, passwords);
-    passwords.evictExcept(users);
-    const userPasswords: (readonly [ClusterUser, PasswordState])[] = [];
+    const previous = this.#previous.get(key);
     const rejections = findRejectedUsers(users);
-    for (const user of users) {
-      const message = rejections.get(user);
-      if (message === undefined) userPasswords.push([user, await passwords.get(user)]);
-      else userPasswords.push([user, { kind: "failed", reason: "Failed", message }]);
+    const secrets = new Map<string, SecretState>();
+    const aclUsers: AclUser[] = [];
+    for (const user of users.filter((each) => !rejections.has(each))) {
+      const { name, buckets, graceSeconds } = user;
+      const secret = await this.#readSecret(cluster, user, previous?.get(name));
+      secrets.set(name, secret);
+      aclUsers.push({ name, buckets, graceSeconds, sha256: hashOf(secret) });
     }
-    const aclUsers = userPasswords.flatMap(([{ name, buckets }, password]) =>
-      password.kind === "failed" ? [] : [{ name, buckets, sha256: password.sha256 }],
+    this.#previous.set(key, secrets);
+    let state: UsersState = await this.#acls.reconcile(observed, credentials, aclUsers).then(
+      (isSynced) => ({ kind: isSynced ? "synced" : "pending" }),
+      (error: unknown) => ({
+        kind: "failed",
+        message: error instanceof Error ? error.message : String(error),
+      }),
     );
-    const isSynced = await this.#acls.reconcile(observed, credentials, aclUsers);
-    let state: UsersState = isSynced ? { kind: "synced" } : { kind: "pending" };
-    for (const [user, password] of userPasswords) {
-      const result = isSynced
-        ? await this.#bind(cluster, user, { password, credentials })
-        : resultBeforeSync(user, password);
-      if (result === PENDING) state = { kind: "pending" };
+    const isSynced = state.kind === "synced";
+    const secretsWithoutCa: string[] = [];
+    for (const user of users) {
+      const secret = secrets.get(user.name) ?? invalid("Failed", rejections.get(user)!);
+      const isApplied =
+        (isSynced && secret.kind !== "unknown") || wasApplied(user, secret, previous?.get(user.name));
+      const result = await this.#bind(cluster, user, { secret, ca: credentials.ca, isApplied });
+      if (lacksCa(secret, credentials.ca))
+        secretsWithoutCa.push(`${user.secret.namespace}/${user.secret.name}`);
+      if (result === PENDING && state.kind === "synced") state = { kind: "pending" };
       if (user.resource !== undefined) await this.#updateStatus(user.resource, result);
       else if (result.reason !== "Applied" && result !== PENDING)
         state = { kind: "failed", message: result.message };
@@ -116,7 +131,7 @@ export class UserReconciler {
       await this.#updateStatus(user, namespaceNotAllowed(key)).catch((error: unknown) =>
         this.#logStatusError(user, error),
       );
-    return state;
+    return { ...state, secretsWithoutCa };
   }
 
   #logStatusError({ metadata }: DynamoUser, error: unknown): void {
@@ -138,29 +153,53 @@ export class UserReconciler {
     );
   }
 
-  /** Creates the user's Secret if it is missing. Never rejects. */
+  async #readSecret(
+    cluster: DynamoCluster,
+    user: ClusterUser,
+    previous: SecretState | undefined,
+  ): Promise<SecretState> {
+    let object: V1Secret | undefined;
+    try {
+      object = await this.#deps.polled.get<V1Secret>(cluster, RESOURCES.secrets, user.secret);
+    } catch (error) {
+      if (!(error instanceof ApiError)) throw error;
+      // An API server error must not revoke anyone's access.
+      return { kind: "unknown" };
+    }
+    const found = object && parseSecret(user, object);
+    if (found !== undefined) return found;
+    if (previous?.kind === "generated") return previous;
+    return { kind: "generated", password: randomBytes(32).toString("base64url") };
+  }
+
+  /** Creates or updates the user's Secret. `isApplied` means that the nodes have its password. Never rejects. */
   async #bind(
     cluster: DynamoCluster,
     user: ClusterUser,
     {
-      password: state,
-      credentials,
-    }: { readonly password: PasswordState; readonly credentials: NodeCredentials },
+      secret,
+      ca,
+      isApplied,
+    }: { readonly secret: SecretState; readonly ca: string; readonly isApplied: boolean },
   ): Promise<UserResult> {
-    if (user.resource?.spec.redis !== undefined && !cluster.spec.redis.enabled)
-      return redisDisabled(clusterKey(cluster));
-    if (state.kind === "failed") return state;
-    if (state.kind === "stored")
-      return state.ca?.includes(credentials.ca) === false ? caChanged(user) : APPLIED;
-    const secret = bindingSecret(cluster, user, { password: state.password, ca: credentials.ca });
+    const { polled } = this.#deps;
+    const isRedisDisabled = user.resource?.spec.redis !== undefined && !cluster.spec.redis.enabled;
     try {
-      await this.#passwords.get(clusterKey(cluster))!.create(user, secret, state.sha256);
-      return APPLIED;
+      if (secret.kind === "generated" && isApplied && !isRedisDisabled)
+        await polled.create(cluster, bindingSecret(cluster, user, { password: secret.password, ca }));
+      if (secret.object !== undefined) {
+        const password = secret.kind === "stored" && isApplied ? secret.password : undefined;
+        const data = encodeSecretData(findOutdatedFields(cluster, user, secret.object, { password, ca }));
+        if (Object.keys(data).length > 0) await polled.patch(cluster, secret.object, { data });
+      }
     } catch (error) {
-      // A Secret with this name exists and may be about to be deleted. The next reconcile checks again.
+      // The Secret has changed, or one with this name is about to be deleted. The next reconcile checks again.
       if (isConflict(error)) return PENDING;
       return { reason: "Failed", message: error instanceof Error ? error.message : String(error) };
     }
+    if (isRedisDisabled) return redisDisabled(clusterKey(cluster));
+    if (secret.kind === "invalid") return secret;
+    return isApplied ? APPLIED : PENDING;
   }
 
   async #updateStatus(user: DynamoUser, result: UserResult): Promise<void> {
@@ -173,22 +212,17 @@ export class UserReconciler {
   }
 }
 
-/** The result for a user while the nodes may not have the latest ACL. */
-function resultBeforeSync({ resource }: ClusterUser, state: PasswordState): UserResult {
-  if (state.kind === "failed") return state;
+/** Whether the nodes had this user's password and permissions before the ACL change that is propagating. */
+function wasApplied(
+  { resource }: ClusterUser,
+  secret: SecretState,
+  previous: SecretState | undefined,
+): boolean {
   const ready = resource?.status?.conditions?.find(({ type }) => type === "Ready");
-  const wasApplied = ready?.status === "True" && ready.observedGeneration === resource?.metadata.generation;
-  return state.kind === "stored" && wasApplied ? APPLIED : PENDING;
-}
-
-/** A DynamoUser and its Secret can outlive their cluster, and the operator may not update Secrets. */
-function caChanged({ secret: { namespace, name }, owner }: ClusterUser): UserResult {
-  const deleteCommand = `kubectl -n ${namespace} delete secret ${name}`;
-  const rotateCommand = `kubectl -n ${namespace} annotate ${owner.kind} ${owner.name} ${ROTATE_ANNOTATION}="$(date)" --overwrite`;
-  const message =
-    `the CA in Secret ${name} is not the cluster's current CA, so applications will not trust the ` +
-    `cluster. Run \`${deleteCommand} && ${rotateCommand}\`, then restart the applications`;
-  return { reason: "CAChanged", message };
+  const wasReady = ready?.status === "True" && ready.observedGeneration === resource?.metadata.generation;
+  const isUnchanged =
+    previous === undefined || secret.kind === "unknown" || hashOf(previous) === hashOf(secret);
+  return wasReady && secret.kind !== "generated" && isUnchanged;
 }
 
 function redisDisabled(key: string): UserResult {
@@ -202,8 +236,6 @@ function namespaceNotAllowed(key: string): UserResult {
     "to spec.access.namespaces";
   return { reason: "NamespaceNotAllowed", message };
 }
-
-const DAY_MS = 24 * 60 * 60 * 1_000;
 
 /**
  * Reconciles each cluster's ACL. The operator generates the entire ACL, which reverts any manual changes, and
@@ -243,8 +275,9 @@ class AclReconciler {
     if (lastSync?.desired !== desired || !isSameVersion(lastSync.aclVersion, current)) {
       const node = this.#nodes.getClient(key, pod, credentials);
       const { rules, version } = await node.access();
-      const [now, tomorrow] = [0, DAY_MS].map((laterMs) => new Date(Date.now() + laterMs).toISOString());
-      const next = buildAcl(cluster, users, { current: rules, now: now!, tomorrow: tomorrow! });
+      const nowMs = Date.now();
+      const timeIn = (seconds: number): string => new Date(nowMs + seconds * 1_000).toISOString();
+      const next = buildAcl(cluster, users, { current: rules, timeIn });
       const isUpToDate =
         version === current.version && version > 0 && computeDigest(next) === computeDigest(rules);
       const aclVersion = isUpToDate
@@ -275,126 +308,90 @@ function isSameVersion(one: AccessVersion, other: AccessVersion): boolean {
   return one.version === other.version && one.hash === other.hash;
 }
 
-/** The state of a user's password. */
-export type PasswordState =
-  /**
-   * The Secret holds a password with this hash, which is undefined if the Secret cannot be read right now.
-   * `ca` is the CA that the operator stored in it, which may belong to an earlier cluster.
-   */
-  | { readonly kind: "stored"; readonly sha256: string | undefined; readonly ca?: string | undefined }
+/** The state of a user's Secret. `object` is set if the Secret exists and is labeled for this user. */
+type SecretState = { readonly object?: V1Secret | undefined } & (
+  | { readonly kind: "stored"; readonly password: string }
   /** The Secret does not exist yet and will be created with this password. */
-  | { readonly kind: "generated"; readonly sha256: string; readonly password: string }
-  /** The Secret is unusable. `message` gives the cause and the fix. */
-  | { readonly kind: "failed"; readonly reason: "NameConflict" | "Failed"; readonly message: string };
+  | { readonly kind: "generated"; readonly password: string }
+  /** The Secret cannot be read right now. */
+  | { readonly kind: "unknown" }
+  /** `message` gives the cause and the fix. */
+  | { readonly kind: "invalid"; readonly reason: "NameConflict" | "Failed"; readonly message: string }
+);
 
-interface CacheEntry {
-  readonly state: PasswordState;
-  readonly rotation: string;
-  readonly ownerUid: string;
-  /** When to reread the Secret. */
-  readonly refreshAtMs: number;
+function invalid(reason: "NameConflict" | "Failed", message: string, object?: V1Secret): SecretState {
+  return { kind: "invalid", reason, message, object };
 }
 
-/** The operator may not list or watch Secrets, so it rereads each one within this interval. */
-const REFRESH_INTERVAL_MS = 3_600_000;
+/** Returns undefined if the Secret is about to be deleted. */
+function parseSecret(user: ClusterUser, object: V1Secret): SecretState | undefined {
+  const { namespace, name } = user.secret;
+  const { labels, ownerReferences = [] } = object.metadata ?? {};
+  if (labels?.[USER_LABEL] !== user.label) {
+    const labelCommand = `kubectl -n ${namespace} label secret ${name} ${USER_LABEL}=${user.label}`;
+    const message =
+      `Secret ${name} already exists and is not managed for this user. Use a different name or, if it ` +
+      `holds this user's password, run \`${labelCommand}\``;
+    return invalid("NameConflict", message);
+  }
+  // The Secret belongs to a deleted object with the same name and will be garbage collected.
+  if (ownerReferences.some(({ kind, uid }) => kind === user.owner.kind && uid !== user.owner.uid))
+    return undefined;
+  const password = readSecretField(object, "password");
+  // Some clients trim the password and others do not, so no hash would work for all of them.
+  if (password !== password.trim())
+    return invalid(
+      "Failed",
+      `the password in Secret ${name} begins or ends with whitespace, such as a newline. Remove it`,
+      object,
+    );
+  if (password.length >= MIN_PASSWORD_LENGTH) return { kind: "stored", password, object };
+  const message =
+    `the password in Secret ${name} has ${password.length} characters, but at least ` +
+    `${MIN_PASSWORD_LENGTH} are required. Change it or delete the Secret`;
+  return invalid("Failed", message, object);
+}
+
+function hashOf(secret: SecretState): AclUser["sha256"] {
+  if (secret.kind === "unknown") return undefined;
+  return secret.kind === "invalid" ? null : createHash("sha256").update(secret.password).digest("hex");
+}
+
+const CA_FIELDS = [CA_FIELD, "certificates"];
 
 /**
- * Caches the users' passwords from their Secrets. Only hashes are kept, except while a Secret is being
- * created. If the operator exits during that time, its successor generates a new password.
+ * The fields to update in an existing Secret. In a Secret that the operator created, these are the CA and the
+ * URL, which can contain the password. In one that an administrator provided, they are the fields that hold the
+ * cluster's CA. A Secret that another controller owns is left alone, because it would revert the change.
  */
-class UserPasswords {
-  readonly #client: KubeClient;
-  readonly #nowMs: () => number;
-  /** Keyed by Secret. */
-  readonly #cache = new Map<string, CacheEntry>();
-
-  constructor(client: KubeClient, nowMs: () => number) {
-    this.#client = client;
-    this.#nowMs = nowMs;
-  }
-
-  /** Never rejects with ApiError. */
-  async get(user: ClusterUser): Promise<PasswordState> {
-    const cached = this.#cache.get(cacheKey(user));
-    const isFresh =
-      cached?.state.kind === "stored" &&
-      cached.rotation === user.rotation &&
-      cached.ownerUid === user.owner.uid &&
-      this.#nowMs() < cached.refreshAtMs;
-    if (isFresh) return cached.state;
-    let found: PasswordState | undefined;
-    try {
-      found = await this.#read(user);
-    } catch (error) {
-      if (!(error instanceof ApiError)) throw error;
-      // An API server error must not revoke anyone's access.
-      return cached?.state ?? { kind: "stored", sha256: undefined };
-    }
-    const state = found ?? (cached?.state.kind === "generated" ? cached.state : generatePassword());
-    this.#store(user, state);
-    return state;
-  }
-
-  /** Evicts the entries of users that no longer exist. */
-  evictExcept(users: readonly ClusterUser[]): void {
-    const current = new Set(users.map(cacheKey));
-    for (const key of this.#cache.keys()) if (!current.has(key)) this.#cache.delete(key);
-  }
-
-  /** Creates the Secret with the password that `get` generated. Rejects with ApiError. */
-  async create(user: ClusterUser, secret: V1Secret, sha256: string): Promise<void> {
-    await this.#client.create(secret);
-    this.#store(user, { kind: "stored", sha256, ca: secret.stringData?.[CA_FIELD] });
-  }
-
-  #store(user: ClusterUser, state: PasswordState): void {
-    const { rotation, owner } = user;
-    // Add jitter, because a cluster can have thousands of users.
-    const refreshAtMs = this.#nowMs() + REFRESH_INTERVAL_MS * (0.5 + Math.random() / 2);
-    this.#cache.set(cacheKey(user), { state, rotation, ownerUid: owner.uid, refreshAtMs });
-  }
-
-  /** Returns undefined if the Secret does not exist or is about to be deleted. */
-  async #read(user: ClusterUser): Promise<PasswordState | undefined> {
-    let secret: V1Secret;
-    try {
-      secret = await this.#client.get<V1Secret>(RESOURCES.secrets, user.secret);
-    } catch (error) {
-      if (isNotFound(error)) return undefined;
-      throw error;
-    }
-    const { namespace, name } = user.secret;
-    const { labels, ownerReferences = [] } = secret.metadata ?? {};
-    if (labels?.[USER_LABEL] !== user.label) {
-      const labelCommand = `kubectl -n ${namespace} label secret ${name} ${USER_LABEL}=${user.label}`;
-      const message =
-        `Secret ${name} already exists and is not managed for this user. Use a different name or, if it ` +
-        `holds this user's password, run \`${labelCommand}\``;
-      return { kind: "failed", reason: "NameConflict", message };
-    }
-    // The Secret belongs to a deleted object with the same name and will be garbage collected.
-    if (ownerReferences.some(({ kind, uid }) => kind === user.owner.kind && uid !== user.owner.uid))
-      return undefined;
-    const getField = (field: string): string => Buffer.from(secret.data?.[field] ?? "", "base64").toString();
-    const password = getField("password");
-    const ca = ownerReferences.some(({ uid }) => uid === user.owner.uid) ? getField(CA_FIELD) : undefined;
-    if (password.length >= MIN_PASSWORD_LENGTH) return { kind: "stored", sha256: hashPassword(password), ca };
-    const message =
-      `the password in Secret ${name} has ${password.length} characters, but at least ` +
-      `${MIN_PASSWORD_LENGTH} are required. Change it or delete the Secret`;
-    return { kind: "failed", reason: "Failed", message };
-  }
+function findOutdatedFields(
+  cluster: DynamoCluster,
+  user: ClusterUser,
+  object: V1Secret,
+  { password, ca }: { readonly password: string | undefined; readonly ca: string },
+): Record<string, string> {
+  const owners = object.metadata?.ownerReferences ?? [];
+  if (owners.some(({ controller, uid }) => controller === true && uid !== user.owner.uid)) return {};
+  const desired = bindingSecret(cluster, user, { password: password ?? "", ca }).stringData!;
+  const fields = isCreatedByOperator(object)
+    ? [...CA_FIELDS, ...(password === undefined ? [] : ["uri"])]
+    : CA_FIELDS.filter((field) => countRoots(object, field, ca) > 0);
+  const outdated = fields.filter((field) => readSecretField(object, field) !== desired[field]);
+  return Object.fromEntries(outdated.map((field) => [field, desired[field]!]));
 }
 
-function generatePassword(): PasswordState {
-  const password = randomBytes(32).toString("base64url");
-  return { kind: "generated", sha256: hashPassword(password), password };
+/** Whether applications may take the cluster's CA from this Secret and not find all roots of `ca` in it. */
+function lacksCa({ kind, object }: SecretState, ca: string): boolean {
+  if (object === undefined) return kind === "unknown";
+  const roots = countRoots(object, CA_FIELD, ca);
+  return (roots > 0 || isCreatedByOperator(object)) && roots < splitCertificates(ca).length;
 }
 
-function hashPassword(password: string): string {
-  return createHash("sha256").update(password).digest("hex");
+function countRoots(object: V1Secret, field: string, ca: string): number {
+  const present = splitCertificates(readSecretField(object, field));
+  return splitCertificates(ca).filter((root) => present.includes(root)).length;
 }
 
-function cacheKey({ secret, label }: ClusterUser): string {
-  return `${secret.namespace}/${secret.name} ${label}`;
+function isCreatedByOperator({ metadata }: V1Secret): boolean {
+  return metadata?.labels?.["app.kubernetes.io/managed-by"] === "dynamokv-operator";
 }

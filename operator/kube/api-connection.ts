@@ -169,7 +169,8 @@ function reuseAgents(config: KubeConfig): void {
     if (agent === undefined) {
       // Rotated credentials need a new agent, and the previous one can be dropped.
       agents.clear();
-      agent = create(cluster, { ...options, keepAlive: true, maxSockets: 16 });
+      // Each watch occupies a connection, so a limit on active ones would starve all other requests.
+      agent = create(cluster, { ...options, keepAlive: true, maxFreeSockets: 16 });
       agents.set(credentials, agent);
     }
     return agent;

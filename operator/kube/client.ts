@@ -173,7 +173,8 @@ export function collectionPath({ apiVersion, plural }: ResourceKind, namespace: 
 }
 
 function objectPath(resource: ResourceKind, { namespace, name }: ObjectName): string {
-  return `${collectionPath(resource, namespace)}/${name}`;
+  // Names can come from a spec, and one such as ../../other/secrets/x must not reach another namespace.
+  return `${collectionPath(resource, namespace)}/${encodeURIComponent(name)}`;
 }
 
 export interface ObjectName {

@@ -30,7 +30,7 @@ export interface InformerOptions {
   readonly api: ApiConnection;
   readonly resource: ResourceKind;
   /** Empty for all namespaces. */
-  readonly namespace: string;
+  readonly namespaces: readonly string[];
   readonly labelSelector?: string;
   /** Called when an object is added, modified or deleted. */
   readonly onChange: (object: KubernetesObject) => void;
@@ -54,18 +54,68 @@ interface WatchEvent {
 }
 
 export class Informer<T extends KubernetesObject> {
+  /** Keyed by namespace, or by the empty string for all namespaces. */
+  readonly #watches: ReadonlyMap<string, NamespaceWatch<T>>;
+  /**
+   * Resolves when every namespace has been listed, or the API server has refused to list it. A namespace that
+   * was deleted along with the operator's Role must not block the others.
+   */
+  readonly synced: Promise<unknown>;
+
+  constructor(options: InformerOptions) {
+    const namespaces = options.namespaces.length === 0 ? [""] : options.namespaces;
+    this.#watches = new Map(
+      namespaces.map((namespace) => [namespace, new NamespaceWatch(options, namespace)]),
+    );
+    this.synced = Promise.all([...this.#watches.values()].map(({ synced }) => synced));
+  }
+
+  start(): void {
+    for (const watch of this.#watches.values()) watch.start();
+  }
+
+  stop(): void {
+    for (const watch of this.#watches.values()) watch.stop();
+  }
+
+  list(): readonly T[] {
+    return [...this.#watches.values()].flatMap((watch) => watch.list());
+  }
+
+  get(namespace: string, name: string): T | undefined {
+    return this.#watchOf(namespace)?.get(namespace, name);
+  }
+
+  /** The API server's error while it refuses to list the namespace, whose objects are then unknown. */
+  refusal(namespace: string): string | undefined {
+    return this.#watchOf(namespace)?.refusal;
+  }
+
+  /** Milliseconds since the last contact with the API server, which bounds the staleness of the cache. */
+  staleMs(): number {
+    return Math.max(...[...this.#watches.values()].map((watch) => watch.staleMs()));
+  }
+
+  #watchOf(namespace: string): NamespaceWatch<T> | undefined {
+    return this.#watches.get("") ?? this.#watches.get(namespace);
+  }
+}
+
+class NamespaceWatch<T extends KubernetesObject> {
   readonly #options: InformerOptions;
+  readonly #namespace: string;
+  refusal: string | undefined;
   readonly #objects = new Map<string, T>();
   #version: string | undefined;
   #stopped = false;
   #abort: (() => void) | undefined;
   #lastContactMs: number;
   #synced: (() => void) | undefined;
-  /** Resolves after the first complete list. */
   readonly synced: Promise<void>;
 
-  constructor(options: InformerOptions) {
+  constructor(options: InformerOptions, namespace: string) {
     this.#options = options;
+    this.#namespace = namespace;
     this.#lastContactMs = options.clock.nowMs();
     this.synced = new Promise((resolve) => (this.#synced = resolve));
   }
@@ -87,7 +137,6 @@ export class Informer<T extends KubernetesObject> {
     return this.#objects.get(`${namespace}/${name}`);
   }
 
-  /** Milliseconds since the last contact with the API server, which bounds the staleness of the cache. */
   staleMs(): number {
     return this.#options.clock.nowMs() - this.#lastContactMs;
   }
@@ -107,12 +156,21 @@ export class Informer<T extends KubernetesObject> {
         }
         failures += 1;
         const reason = error instanceof Error ? error.message : String(error);
+        if (error instanceof ApiError && [403, 404].includes(error.status)) this.#recordRefusal(reason);
         this.#options.onError(
           `watch of ${this.#options.resource.plural} failed and will be retried: ${reason}`,
         );
         await this.#backOff(failures);
       }
     }
+  }
+
+  /** A permission or a CRD is missing. This counts as contact, because a restart would not help. */
+  #recordRefusal(reason: string): void {
+    this.refusal = reason;
+    this.#version = undefined;
+    this.#recordContact();
+    this.#synced?.();
   }
 
   async #listAll(): Promise<void> {
@@ -134,6 +192,7 @@ export class Informer<T extends KubernetesObject> {
       if (continueToken === "") this.#version = response.metadata.resourceVersion;
     } while (continueToken !== "");
     this.#recordContact();
+    this.refusal = undefined;
     const previous = new Map(this.#objects);
     this.#objects.clear();
     for (const [key, object] of found) this.#objects.set(key, object);
@@ -205,9 +264,9 @@ export class Informer<T extends KubernetesObject> {
   }
 
   #path(query: Readonly<Record<string, string>>): string {
-    const { resource, namespace, labelSelector } = this.#options;
+    const { resource, labelSelector } = this.#options;
     const all = new URLSearchParams({ ...query, ...(labelSelector === undefined ? {} : { labelSelector }) });
-    return `${collectionPath(resource, namespace)}?${all.toString()}`;
+    return `${collectionPath(resource, this.#namespace)}?${all.toString()}`;
   }
 
   #backOff(failures: number): Promise<void> {
@@ -242,14 +301,14 @@ function objectKey({ metadata }: KubernetesObject): string {
 }
 
 /**
- * Options for the caches of everything that the operator reads, except Secrets, which it fetches
- * individually. The caches avoid API requests while nothing changes. Each change calls `onChange` with the
+ * Options for the caches of everything that the operator watches. The caches
+ * avoid API requests while nothing changes. Each change calls `onChange` with the
  * "namespace/name" key of the affected cluster.
  */
 export interface CachesOptions {
   readonly api: ApiConnection;
   /** Empty for all namespaces. */
-  readonly namespace: string;
+  readonly namespaces: readonly string[];
   readonly onChange: (clusterKey: string) => void;
   readonly onError: (message: string) => void;
   readonly clock: Clock;
@@ -276,7 +335,7 @@ export class ClusterCaches {
       const informer = new Informer<T>({
         api: options.api,
         resource,
-        namespace: options.namespace,
+        namespaces: options.namespaces,
         ...(labelSelector === undefined ? {} : { labelSelector }),
         onChange: (object) => {
           const key = findClusterKey(object, resource);
@@ -314,6 +373,11 @@ export class ClusterCaches {
   /** Looks up an object by kind and name. Objects without the operator's labels are not cached. */
   find({ kind, metadata }: KubernetesObject): KubernetesObject | undefined {
     return this.#byKind.get(kind ?? "")?.get(metadata?.namespace ?? "", metadata?.name ?? "");
+  }
+
+  /** The API server's error if it refuses to list any kind in the namespace. */
+  refusal(namespace: string): string | undefined {
+    return [...this.#byKind.values()].map((informer) => informer.refusal(namespace)).find(Boolean);
   }
 
   /** The staleness of the stalest cache, in milliseconds. */

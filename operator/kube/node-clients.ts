@@ -37,13 +37,35 @@ export class NodeClients {
     pods: readonly V1Pod[],
     credentials: NodeCredentials,
   ): Promise<NodeReport[]> {
-    this.#closeExcept(cluster, pods);
+    this.#closeExcept(
+      cluster,
+      pods.map((pod) => this.#clientKey(pod, credentials)),
+    );
     const running = pods.filter(
       ({ metadata, status }) => status?.podIP !== undefined && metadata?.deletionTimestamp === undefined,
     );
     return Promise.all(
       running.map((pod) => this.#fetchReport(this.getClient(cluster, pod, credentials), pod.metadata!.name!)),
     );
+  }
+
+  /** The pods that do not present a certificate from `credentials.ca` on a new connection. Never rejects. */
+  async findUnverified(pods: readonly V1Pod[], credentials: NodeCredentials): Promise<string[]> {
+    const results = await Promise.all(
+      pods.map(async (pod) => {
+        const name = pod.metadata!.name!;
+        if (pod.status?.podIP === undefined) return [name];
+        const client = this.#connect(pod, credentials);
+        return client
+          .members()
+          .then(
+            () => [],
+            () => [name],
+          )
+          .finally(() => client.close());
+      }),
+    );
+    return results.flat();
   }
 
   /** Requests a dry run of a leave, to find out how much data it would move. Never rejects. */
@@ -61,16 +83,12 @@ export class NodeClients {
   }
 
   /** Returns the client for a pod's node. Its methods reject with DynamoError. */
-  getClient(cluster: string, pod: V1Pod, { token, ca }: NodeCredentials): AdminClient {
-    const endpoint = this.#endpointOf(pod);
-    const key = `${endpoint} ${token} ${ca}`;
+  getClient(cluster: string, pod: V1Pod, credentials: NodeCredentials): AdminClient {
+    const key = this.#clientKey(pod, credentials);
     const clients = this.#clients.get(cluster) ?? new Map<string, AdminClient>();
     this.#clients.set(cluster, clients);
-    let client = clients.get(key);
-    if (client === undefined) {
-      client = new AdminClient({ endpoint, token, ca, servername: podDnsName(pod), timeoutMs: TIMEOUT_MS });
-      clients.set(key, client);
-    }
+    const client = clients.get(key) ?? this.#connect(pod, credentials);
+    clients.set(key, client);
     return client;
   }
 
@@ -82,6 +100,15 @@ export class NodeClients {
 
   close(): void {
     for (const cluster of this.#clients.keys()) this.forget(cluster);
+  }
+
+  #clientKey(pod: V1Pod, { token, ca }: NodeCredentials): string {
+    return `${this.#endpointOf(pod)} ${podDnsName(pod)} ${token} ${ca}`;
+  }
+
+  #connect(pod: V1Pod, credentials: NodeCredentials): AdminClient {
+    const endpoint = this.#endpointOf(pod);
+    return new AdminClient({ endpoint, ...credentials, servername: podDnsName(pod), timeoutMs: TIMEOUT_MS });
   }
 
   async #fetchReport(client: AdminClient, pod: string): Promise<NodeReport> {
@@ -100,23 +127,32 @@ export class NodeClients {
       ]);
       return { pod, responded: true, status, members: members.members, ring, progress, remainingKeys };
     } catch (error) {
-      return { pod, responded: false, reason: error instanceof Error ? error.message : String(error) };
+      const reason = error instanceof Error ? error.message : String(error);
+      return { pod, responded: false, reason, isUntrusted: isVerificationError(error) };
     }
   }
 
   /**
-   * Closes the connections to deleted pods, because Kubernetes reuses their addresses. Other clusters'
-   * clients are left alone, since concurrent reconciles may be using them.
+   * Closes the clients with outdated credentials, and those of deleted pods, whose addresses Kubernetes reuses.
+   * Other clusters' clients are left alone, since concurrent reconciles may be using them.
    */
-  #closeExcept(cluster: string, pods: readonly V1Pod[]): void {
+  #closeExcept(cluster: string, keys: readonly string[]): void {
     const clients = this.#clients.get(cluster) ?? new Map<string, AdminClient>();
-    const present = new Set(pods.map(this.#endpointOf));
     for (const [key, client] of clients) {
-      if (present.has(key.split(" ")[0]!)) continue;
+      if (keys.includes(key)) continue;
       client.close();
       clients.delete(key);
     }
   }
+}
+
+/** Matches Node.js's codes for a certificate that it rejects. Violated name constraints are UNSPECIFIED. */
+const VERIFICATION_CODES =
+  /CERT|^UNABLE_TO_VERIFY_LEAF_SIGNATURE$|^INVALID_(CA|PURPOSE)$|^PATH_LENGTH_EXCEEDED$|^UNSPECIFIED$/;
+
+function isVerificationError(error: unknown): boolean {
+  if (!(error instanceof Error)) return false;
+  return ("code" in error && VERIFICATION_CODES.test(String(error.code))) || isVerificationError(error.cause);
 }
 
 /** Counts the keys in all partitions that the node still stores. */

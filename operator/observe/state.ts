@@ -1,6 +1,5 @@
 import type {
   V1ContainerStateTerminated,
-  V1OwnerReference,
   V1PersistentVolumeClaim,
   V1Pod,
   V1StatefulSet,
@@ -40,10 +39,13 @@ export interface ObservedState {
   readonly lacksCredentials?: boolean;
   /** Whether the nodes have the desired users. Undefined if users were not reconciled. */
   readonly users?: UsersState | undefined;
-  /** A Secret that would be garbage collected with the cluster even though reclaimPolicy is Retain. */
-  readonly ownedSecret?: { readonly name: string; readonly owners: readonly V1OwnerReference[] } | undefined;
-  /** The names in `tls.names` that the CA may not sign for. */
-  readonly forbiddenNames?: readonly string[] | undefined;
+  /** Undefined if the operator is paused or blocked, and so has not checked the certificates. */
+  readonly certificates?: CertificatesState | undefined;
+  /** The cluster is in the namespace of an operator that watches all namespaces. */
+  readonly isInOperatorNamespace?: boolean;
+  /** Why backup Jobs cannot run, if an object that `spec.backup` refers to is missing or not allowed. */
+  readonly backupBlocker?:
+    { readonly reason: "ServiceAccountNotAllowed" | "SecretMissing"; readonly message: string } | undefined;
   /** PVCs whose volumes are pinned to hosts that no longer exist. */
   readonly lostClaims?: readonly string[] | undefined;
   /** Finished backups, newest first. Undefined if there is no backup CronJob. */
@@ -74,8 +76,27 @@ export interface ObservedState {
   readonly yesterday: string;
 }
 
-export type UsersState =
-  { readonly kind: "synced" | "pending" } | { readonly kind: "failed"; readonly message: string };
+export type UsersState = (
+  { readonly kind: "synced" | "pending" } | { readonly kind: "failed"; readonly message: string }
+) & {
+  /** The users' Secrets that may lack a root of the cluster's CA, as "namespace/name". Undefined if unknown. */
+  readonly secretsWithoutCa?: readonly string[];
+};
+
+/** The state of the CA and of `tls.secretName` (operator/controller/ca.ts). */
+export interface CertificatesState {
+  readonly reason:
+    | "UpToDate"
+    | "DistributingCA"
+    | "WaitingForApplications"
+    | "SwitchingNodes"
+    | "RotationFailed"
+    | "CAInvalid"
+    | "CAExpiring"
+    | "NameNotPermitted"
+    | "CertificateInvalid";
+  readonly message: string;
+}
 
 export type LeavePreview =
   | { readonly kind: "planned"; readonly plan: RingPlan }
@@ -100,6 +121,8 @@ export type NodeReport =
       readonly responded: false;
       /** A human-readable cause. */
       readonly reason: string;
+      /** The node accepted the connection, but its certificate failed verification. */
+      readonly isUntrusted?: boolean;
     };
 
 export type SuccessfulReport = Extract<NodeReport, { responded: true }>;
@@ -190,6 +213,7 @@ function explainNoReport(
     return creationError === undefined
       ? "its pod does not exist yet"
       : `Kubernetes cannot create its pod: ${creationError}`;
+  if (report?.isUntrusted === true) return `its certificate failed verification: ${report.reason}`;
   return (
     describePodProblem(pod) ??
     (report === undefined ? explainNotQueried(pod) : `it is not responding: ${report.reason}`)

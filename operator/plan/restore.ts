@@ -15,6 +15,8 @@ export interface ObservedRestore {
   readonly cluster: DynamoCluster | undefined;
   /** Whether the restore or the cluster specifies a backup location. */
   readonly hasLocation: boolean;
+  /** Why the Job may not run as the ServiceAccount that the restore asks for. */
+  readonly accountProblem?: string | undefined;
   /** The Job with the restore's name, even if something else owns it. */
   readonly job: V1Job | undefined;
   /** The Job's finished pods, newest first. */
@@ -58,13 +60,14 @@ export function planRestore(observed: ObservedRestore): RestorePlan {
   };
 }
 
-function findBlocker({ restore, cluster, hasLocation }: ObservedRestore): string | undefined {
+function findBlocker({ restore, cluster, hasLocation, accountProblem }: ObservedRestore): string | undefined {
   if (cluster === undefined) return `DynamoCluster ${restore.spec.cluster} not found in this namespace`;
   if (!hasLocation)
     return (
       "no backup location is specified in this spec or in the cluster's spec.backup. Create a " +
       "DynamoRestore with s3 or volumeClaim"
     );
+  if (accountProblem !== undefined) return accountProblem;
   if (isPaused({ cluster })) return "the cluster is paused";
   const available = cluster.status?.conditions?.find(({ type }) => type === "Available");
   if (available?.status !== "True")

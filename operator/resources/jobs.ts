@@ -76,7 +76,11 @@ const COMMAND = ["sh", "-c", 'exec dynamokv "$@" >/dev/termination-log', "sh"];
 /** Builds the CronJob for `spec.backup`. Undefined if backups are disabled. */
 export function backupJob(
   cluster: DynamoCluster,
-  { image, isSuspended }: { readonly image: string; readonly isSuspended: boolean },
+  {
+    image,
+    isSuspended,
+    isAccountAllowed = true,
+  }: { readonly image: string; readonly isSuspended: boolean; readonly isAccountAllowed?: boolean },
 ): V1CronJob | undefined {
   const { backup } = cluster.spec;
   if (backup === undefined) return undefined;
@@ -101,7 +105,8 @@ export function backupJob(
     labels: backupLabels(cluster),
     args: [...args, ...encryptionRecipients.map((key) => `--encrypt-to=${key}`)],
     location,
-    serviceAccountName: account,
+    // Suspending the CronJob is not enough, because a Job can also be created from it by hand.
+    serviceAccountName: isAccountAllowed ? account : undefined,
   });
   return {
     apiVersion: "batch/v1",
@@ -271,6 +276,11 @@ export function resolveRestoreLocation({ spec }: DynamoRestore, cluster: DynamoC
   return volumeClaim === undefined ? cluster.spec.backup?.destination : { volumeClaim };
 }
 
+/** The ServiceAccount that the restore asks for. Undefined for the default. */
+export function restoreAccountName({ spec }: DynamoRestore, cluster: DynamoCluster): string | undefined {
+  return spec.serviceAccountName ?? cluster.spec.backup?.serviceAccountName;
+}
+
 /** Returns undefined if no backup location is specified. */
 export function restoreJob(restore: DynamoRestore, cluster: DynamoCluster, image: string): V1Job | undefined {
   const { name, namespace, uid, creationTimestamp } = restore.metadata;
@@ -308,7 +318,7 @@ export function restoreJob(restore: DynamoRestore, cluster: DynamoCluster, image
           ...(mode === "Replace" ? ["--replace"] : []),
         ],
         location,
-        serviceAccountName: restore.spec.serviceAccountName ?? cluster.spec.backup?.serviceAccountName,
+        serviceAccountName: restoreAccountName(restore, cluster),
         privateKeySecretName,
       }),
     },

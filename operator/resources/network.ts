@@ -104,9 +104,16 @@ function serviceHeader(cluster: DynamoCluster, name: string) {
  */
 export function networkPolicy(
   cluster: DynamoCluster,
-  operatorNamespace: string,
+  {
+    namespace: operatorNamespace,
+    metricsPeers,
+  }: { readonly namespace: string; readonly metricsPeers: readonly object[] },
 ): V1NetworkPolicy | undefined {
-  const { policy, clients, metrics } = cluster.spec.network;
+  const {
+    policy,
+    clients = defaultClients(cluster),
+    metrics = [OWN_NAMESPACE, ...metricsPeers],
+  } = cluster.spec.network;
   if (!policy) return undefined;
   const { "app.kubernetes.io/name": name } = selectorLabels(cluster);
   // The cluster's nodes and Jobs.
@@ -141,12 +148,24 @@ export function networkPolicy(
           clients && [...(clients as V1NetworkPolicyPeer[]), clusterPods],
         ),
         // Kubernetes treats an empty list as "allow all", so denying all requires omitting the rule.
-        ...(metrics?.length === 0
-          ? []
-          : [ingressRule([ADMIN_PORT], metrics as V1NetworkPolicyPeer[] | undefined)]),
+        ...(metrics.length === 0 ? [] : [ingressRule([ADMIN_PORT], metrics as V1NetworkPolicyPeer[])]),
       ],
     },
   };
+}
+
+const OWN_NAMESPACE: V1NetworkPolicyPeer = { podSelector: {} };
+
+/**
+ * Policies are additive, so a default that admitted everyone would undo a namespace's own deny-all policy.
+ * Returns undefined for an exposed Service, whose traffic arrives from addresses that are not known here.
+ */
+function defaultClients({ spec }: DynamoCluster): readonly V1NetworkPolicyPeer[] | undefined {
+  if (spec.service.type !== "ClusterIP") return undefined;
+  const namespaces = (spec.access.namespaces ?? []).map((namespace) => ({
+    namespaceSelector: namespace === "*" ? {} : { matchLabels: { "kubernetes.io/metadata.name": namespace } },
+  }));
+  return [OWN_NAMESPACE, ...namespaces];
 }
 
 /**

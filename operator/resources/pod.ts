@@ -81,20 +81,18 @@ function podOverrides(cluster: DynamoCluster): PodOverrides {
   return cluster.spec.pod as unknown as PodOverrides;
 }
 
-const SECURITY: V1PodSecurityContext = {
-  runAsNonRoot: true,
-  // The group of the image's user. Volumes are owned by this group.
-  fsGroup: 1000,
-  fsGroupChangePolicy: "OnRootMismatch",
-  seccompProfile: { type: "RuntimeDefault" },
-};
+/** The group of the image's user. Volumes are owned by this group. */
+const FS_GROUP = 1000;
 
-/**
- * Applies to every pod of the cluster. Some platforms, such as OpenShift, assign the user and group
- * themselves.
- */
+/** Applies to every pod of the cluster. Overriding one field keeps the defaults of the others. */
 export function podSecurity(cluster: DynamoCluster): V1PodSecurityContext {
-  return podOverrides(cluster).securityContext ?? SECURITY;
+  return {
+    runAsNonRoot: true,
+    ...(cluster.spec.pod.omitFsGroup === true ? {} : { fsGroup: FS_GROUP }),
+    fsGroupChangePolicy: "OnRootMismatch",
+    seccompProfile: { type: "RuntimeDefault" },
+    ...podOverrides(cluster).securityContext,
+  };
 }
 
 /** Makes `kubectl logs` and `kubectl exec` default to the node container even if the user adds sidecars. */

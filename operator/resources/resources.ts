@@ -2,7 +2,6 @@ import type {
   V1ConfigMap,
   V1CronJob,
   V1NetworkPolicy,
-  V1OwnerReference,
   V1PodDisruptionBudget,
   V1Secret,
   V1Service,
@@ -44,6 +43,11 @@ export interface OperatorInfo {
   /** The default image of the nodes. */
   readonly image: string;
   readonly namespace: string;
+  readonly serviceAccount: string;
+  /** Empty for all namespaces. */
+  readonly watchNamespaces: readonly string[];
+  /** NetworkPolicy peers that may scrape the nodes by default. */
+  readonly metricsPeers: readonly object[];
 }
 
 /**
@@ -51,13 +55,18 @@ export interface OperatorInfo {
  * on the ring.
  */
 export function desiredObjects(
-  observed: Pick<ObservedState, "cluster" | "statefulSets" | "pods" | "areClientsBlocked" | "isRestoring">,
+  observed: Pick<
+    ObservedState,
+    "cluster" | "statefulSets" | "pods" | "areClientsBlocked" | "isRestoring" | "backupBlocker"
+  >,
   operator: OperatorInfo,
 ): readonly DesiredObject[] {
   const { cluster, statefulSets, areClientsBlocked, isRestoring } = observed;
   const image = cluster.spec.image ?? operator.image;
-  const backups = backupJob(cluster, { image, isSuspended: areClientsBlocked || isRestoring });
-  const policy = networkPolicy(cluster, operator.namespace);
+  const isAccountAllowed = observed.backupBlocker?.reason !== "ServiceAccountNotAllowed";
+  const isSuspended = areClientsBlocked || isRestoring || !isAccountAllowed;
+  const backups = backupJob(cluster, { image, isSuspended, isAccountAllowed });
+  const policy = networkPolicy(cluster, operator);
   return [
     serviceAccount(cluster),
     configMap(cluster),
@@ -118,17 +127,6 @@ export function disruptionBudget(cluster: DynamoCluster, nodes: number): V1PodDi
       selector: { matchLabels: { ...selectorLabels(cluster) } },
     },
   };
-}
-
-/**
- * Whether the Secret would be garbage collected with the cluster even though reclaimPolicy is Retain. This
- * happens if the policy was Delete when the Secret was created, because the operator may not update Secrets.
- */
-export function isSecretWronglyOwned(
-  { metadata, spec }: DynamoCluster,
-  owners: readonly V1OwnerReference[] = [],
-): boolean {
-  return spec.storage.reclaimPolicy === "Retain" && owners.some(({ uid }) => uid === metadata.uid);
 }
 
 /**

@@ -91,8 +91,9 @@ export function resolveTemplate(
 
 /** Digest of the spec fields that the pod template is built from. */
 function computeSpecHash({ spec }: DynamoCluster): string {
-  const { replication, settings, resources, image, imagePullPolicy, imagePullSecrets, pod, tls, access } =
-    spec;
+  const { replication, settings, resources, image, imagePullPolicy, imagePullSecrets, pod, access } = spec;
+  // Nodes load a new CA without a restart.
+  const { ca: _ca, ...tls } = spec.tls;
   const { plaintext } = access;
   const containerFields = { replication, settings, resources, image, imagePullPolicy, tls, plaintext };
   return computeDigest({ ...containerFields, imagePullSecrets, pod });

@@ -2,7 +2,7 @@ import type { V1OwnerReference, V1Secret } from "@kubernetes/client-node";
 import type { AccessRules, AccessUser, BucketPermissions } from "../../common/api/auth.ts";
 import { CA_FIELD, REDIS_PORT, TLS_CLIENT_PORT } from "../../common/api/deployment.ts";
 import { MAX_BUCKET_BYTES } from "../../common/api/http.ts";
-import { CLUSTER_LABEL, ROTATE_ANNOTATION, USER_LABEL } from "../api/v1alpha1/annotations.ts";
+import { CLUSTER_LABEL, USER_LABEL } from "../api/v1alpha1/annotations.ts";
 import type { DynamoCluster } from "../api/v1alpha1/cluster.ts";
 import type { DynamoUser } from "../api/v1alpha1/user.ts";
 import { appSecretName, clientEndpoint, clientHost, ownerReference } from "./metadata.ts";
@@ -20,31 +20,35 @@ export interface ClusterUser {
    */
   readonly label: string;
   readonly owner: V1OwnerReference;
-  /** The rotate annotation. Changing it makes the operator reread the Secret. */
-  readonly rotation: string;
+  /** How long a previous password stays valid. */
+  readonly graceSeconds: number;
   /** Undefined for the built-in user `app`. */
   readonly resource: DynamoUser | undefined;
 }
 
 const APP = "app";
+const DEFAULT_GRACE_SECONDS = 86_400;
 
 /** `resources` are the DynamoUsers that refer to this cluster. */
 export function clusterUsers(
   cluster: DynamoCluster,
   resources: readonly DynamoUser[],
 ): readonly ClusterUser[] {
+  const { passwordGraceSeconds: graceSeconds = DEFAULT_GRACE_SECONDS } = cluster.spec.access;
   const app: ClusterUser = {
     name: APP,
     buckets: [{ name: "*", permissions: ["read", "write"] }],
     secret: { namespace: cluster.metadata.namespace, name: appSecretName(cluster) },
     label: APP,
     owner: ownerReference(cluster),
-    rotation: cluster.metadata.annotations?.[ROTATE_ANNOTATION] ?? "",
+    graceSeconds,
     resource: undefined,
   };
   return [
     ...(cluster.spec.access.app ? [app] : []),
-    ...resources.filter((user) => isNamespaceAllowed(cluster, user)).map(toClusterUser),
+    ...resources
+      .filter((user) => isNamespaceAllowed(cluster, user))
+      .map((user) => toClusterUser(user, graceSeconds)),
   ];
 }
 
@@ -54,7 +58,7 @@ export function isNamespaceAllowed({ metadata, spec }: DynamoCluster, user: Dyna
   return namespaces.includes("*") || namespaces.includes(user.metadata.namespace);
 }
 
-function toClusterUser(user: DynamoUser): ClusterUser {
+function toClusterUser(user: DynamoUser, maxGraceSeconds: number): ClusterUser {
   const { metadata, spec, apiVersion, kind } = user;
   const buckets: readonly BucketPermissions[] =
     spec.redis === undefined
@@ -68,7 +72,7 @@ function toClusterUser(user: DynamoUser): ClusterUser {
     secret: { namespace, name },
     label: name,
     owner: { apiVersion, kind, name, uid, controller: true, blockOwnerDeletion: true },
-    rotation: metadata.annotations?.[ROTATE_ANNOTATION] ?? "",
+    graceSeconds: Math.min(spec.passwordGraceSeconds ?? Infinity, maxGraceSeconds),
     resource: user,
   };
 }
@@ -118,15 +122,17 @@ function connectionFields(
   if (redis === undefined)
     return { type: "dynamokv", port: String(TLS_CLIENT_PORT), uri: clientEndpoint(cluster) };
   const [port, database] = [String(REDIS_PORT), String(redis.database)];
-  const uri = `rediss://${name}:${password}@${clientHost(cluster)}:${port}/${database}`;
+  const uri = `rediss://${name}:${encodeURIComponent(password)}@${clientHost(cluster)}:${port}/${database}`;
   return { type: "redis", port, database, uri };
 }
 
 /**
- * A user and the hash of its current or future password. The hash is undefined if the Secret could not be
- * read, in which case the user keeps its existing passwords.
+ * A user and the hash of its current or future password. The hash is null if the Secret holds no valid
+ * password, and undefined if it could not be read, in which case the user keeps its existing passwords.
  */
-export type AclUser = Pick<ClusterUser, "name" | "buckets"> & { readonly sha256: string | undefined };
+export type AclUser = Pick<ClusterUser, "name" | "buckets" | "graceSeconds"> & {
+  readonly sha256: string | null | undefined;
+};
 
 /** The most passwords per user that a node accepts. */
 const MAX_PASSWORDS = 8;
@@ -136,34 +142,37 @@ const MAX_PASSWORDS_WHEN_FULL = 2;
 const MAX_RULES_BYTES = 1023 * 1024;
 
 /**
- * Builds a cluster's ACL (common/api/auth.ts) from the desired users and the `current` ACL. Times are ISO
- * strings as produced by `Date`, so they can be compared lexically.
+ * Builds a cluster's ACL (common/api/auth.ts) from the desired users and the `current` ACL. `timeIn` returns
+ * the time that many seconds from now as an ISO string from `Date`, so that times can be compared lexically.
  *
- * When a user's password changes, the previous ones stay valid for a day, so applications that read the old
- * Secret keep working until they restart.
+ * When a user's password changes, the previous ones stay valid for its grace period, so applications that
+ * read the old Secret keep working until they reload it.
  */
 export function buildAcl(
   { spec }: DynamoCluster,
   users: readonly AclUser[],
-  {
-    current,
-    now,
-    tomorrow,
-  }: { readonly current: AccessRules; readonly now: string; readonly tomorrow: string },
+  { current, timeIn }: { readonly current: AccessRules; readonly timeIn: (seconds: number) => string },
 ): AccessRules {
-  const previousPasswords = (existing: AccessUser["passwords"], sha256: string): AccessUser["passwords"] =>
-    existing
+  const passwordsOf = ({ name, sha256, graceSeconds }: AclUser): AccessUser["passwords"] => {
+    const existing = current.users[name]?.passwords ?? [];
+    if (sha256 === undefined) return existing;
+    const latest = timeIn(graceSeconds);
+    const previous = existing
       .filter((password) => password.sha256 !== sha256)
-      .map((password) => ({ sha256: password.sha256, expiresAt: password.expiresAt ?? tomorrow }))
-      .filter(({ expiresAt }) => expiresAt > now);
+      .map(({ sha256: hash, expiresAt = latest }) => ({
+        sha256: hash,
+        expiresAt: expiresAt < latest ? expiresAt : latest,
+      }))
+      .filter(({ expiresAt }) => expiresAt > timeIn(0));
+    return sha256 === null ? previous : [{ sha256 }, ...previous];
+  };
   const sorted = users.toSorted((a, b) => (a.name < b.name ? -1 : 1));
   const rulesWith = (maxPasswords: number): AccessRules => ({
     anonymous: spec.access.anonymous,
     users: Object.fromEntries(
-      sorted.flatMap(({ name, buckets, sha256 }) => {
-        const existing = current.users[name]?.passwords ?? [];
-        const passwords =
-          sha256 === undefined ? existing : [{ sha256 }, ...previousPasswords(existing, sha256)];
+      sorted.flatMap((user) => {
+        const { name, buckets } = user;
+        const passwords = passwordsOf(user);
         const permissions = buckets.map((bucket) => ({ ...bucket }));
         return passwords.length === 0
           ? []

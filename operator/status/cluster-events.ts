@@ -14,7 +14,12 @@ export type EventReason =
   | "ScalingBlocked"
   | "ScalingCompleted"
   | "VolumesTerminating"
-  | "SecretOwned"
+  | "CARotating"
+  | "CARotated"
+  | "CertificateProblem"
+  | "CRDOutdated"
+  | "Forbidden"
+  | "OperatorNamespace"
   | "QuorumLost"
   | "QuorumRestored"
   | "RingConflict"
@@ -48,7 +53,7 @@ export function deriveEvents(
     ...degradationEvents("RingConflict", before, after),
     ...degradationEvents("DecisionRequired", before, after),
     ...riskEvents({ type: "VolumesRetained", reason: "VolumesTerminating" }, before, after),
-    ...riskEvents({ type: "SecretRetained", reason: "SecretOwned" }, before, after),
+    ...certificateEvents(before, after),
     ...pauseEvents(before, after),
     ...rolloutEvents(before, after),
     ...scalingEvents(before, after),
@@ -86,6 +91,17 @@ function riskEvents(
   const current = findCondition(after, type);
   const isNew = current?.status === "False" && findCondition(before, type)?.message !== current.message;
   return isNew ? [warning(reason, current.message)] : [];
+}
+
+const ROTATION_REASONS = ["DistributingCA", "WaitingForApplications", "SwitchingNodes"];
+
+function certificateEvents(before: DynamoClusterStatus, after: DynamoClusterStatus): readonly ClusterEvent[] {
+  const previous = findCondition(before, "CertificatesReady")?.reason ?? "";
+  const current = findCondition(after, "CertificatesReady");
+  if (current === undefined || current.reason === previous || current.status === "Unknown") return [];
+  if (ROTATION_REASONS.includes(current.reason)) return [normal("CARotating", current.message)];
+  if (current.status === "False") return [warning("CertificateProblem", current.message)];
+  return ROTATION_REASONS.includes(previous) ? [normal("CARotated", current.message)] : [];
 }
 
 function pauseEvents(before: DynamoClusterStatus, after: DynamoClusterStatus): readonly ClusterEvent[] {

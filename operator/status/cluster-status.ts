@@ -1,5 +1,10 @@
 import { ZONE_LABEL } from "../api/v1alpha1/annotations.ts";
-import type { ClusterCondition, DynamoClusterStatus, NodeStatus } from "../api/v1alpha1/cluster.ts";
+import type {
+  ClusterCondition,
+  DynamoCluster,
+  DynamoClusterStatus,
+  NodeStatus,
+} from "../api/v1alpha1/cluster.ts";
 import { wasBootstrapped } from "../observe/members.ts";
 import { isRunning } from "../observe/state.ts";
 import { volumeSize } from "../plan/volumes.ts";
@@ -7,6 +12,7 @@ import { clientEndpoint, formatSelector } from "../resources/metadata.ts";
 import { evaluateConditions, type ConditionResult } from "./conditions.ts";
 import {
   type ClusterSummary,
+  type Failure,
   isJustBootstrapped,
   isServing,
   isPersistentFailure,
@@ -43,6 +49,43 @@ export function buildClusterStatus(summary: ClusterSummary): DynamoClusterStatus
   };
 }
 
+/**
+ * The status of a cluster that the operator cannot even observe. It uses only fields that every version of the
+ * CRD has. `Bootstrapped` is kept, because the planner must never forget that a ring exists. `now` is an RFC
+ * 3339 timestamp.
+ */
+export function buildBlockedStatus(
+  { metadata, status: previous }: DynamoCluster,
+  { reason, message }: Failure,
+  now: string,
+): DynamoClusterStatus {
+  const conditions = previous?.conditions ?? [];
+  const failed = ["Ready", "Reconciled"];
+  const types = new Set([...failed, ...conditions.map(({ type }) => type)]);
+  const isBootstrapped = conditions.some(({ type, status }) => type === "Bootstrapped" && status === "True");
+  return {
+    ...previous,
+    observedGeneration: metadata.generation,
+    phase: isBootstrapped ? "Degraded" : "Pending",
+    message,
+    conditions: [...types].map((type) => {
+      const before = conditions.find((condition) => condition.type === type);
+      if (type === "Bootstrapped") return before!;
+      const status = failed.includes(type) ? "False" : "Unknown";
+      const lastTransitionTime = before?.status === status ? before.lastTransitionTime : now;
+      const text = status === "False" ? message : "see the condition Reconciled";
+      return {
+        type,
+        status,
+        reason,
+        message: text,
+        lastTransitionTime,
+        observedGeneration: metadata.generation,
+      };
+    }),
+  };
+}
+
 function backupStatus({ backups = [] }: ClusterSummary["observed"]): Pick<DynamoClusterStatus, "backup"> {
   const latest = backups.find(({ summary }) => summary !== undefined);
   if (latest?.summary === undefined) return {};
@@ -67,7 +110,7 @@ function computePhase(summary: ClusterSummary, conditions: readonly ConditionRes
   const isTrue = (type: ConditionResult["type"]): boolean =>
     conditions.some((condition) => condition.type === type && condition.status === "True");
   const isBootstrapped = summary.ring !== undefined || wasBootstrapped(summary.observed);
-  if (isBootstrapped && summary.observed.lacksCredentials === true) return "Degraded";
+  if (conditions.some(({ type, status }) => type === "Available" && status === "Unknown")) return "Degraded";
   // Problems take precedence, so that a pause or a rollout cannot hide them.
   if (isBootstrapped && !isTrue("Available"))
     return isJustBootstrapped(summary.observed) ? "Starting" : "Unavailable";
@@ -90,7 +133,7 @@ function computePhase(summary: ClusterSummary, conditions: readonly ConditionRes
 
 /** Whether something is still intact but would be lost by the next restart or deletion. */
 function isAtRisk({ type, status }: ConditionResult): boolean {
-  return (type === "VolumesRetained" || type === "SecretRetained") && status === "False";
+  return type === "VolumesRetained" && status === "False";
 }
 
 function selectMessage(
@@ -102,6 +145,7 @@ function selectMessage(
   // One node is always down during a rollout, so what the rollout is waiting for is more informative.
   if (outdated.length > 0 && progressing !== undefined) return progressing.message;
   const problem =
+    conditions.find(({ type, status }) => type === "Available" && status === "Unknown") ??
     conditions.find(({ type, status }) => type === "Degraded" && status === "True") ??
     conditions.find(isAtRisk);
   // A required action takes precedence over what the operator is waiting for.

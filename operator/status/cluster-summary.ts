@@ -181,7 +181,15 @@ export function isJustBootstrapped(observed: ObservedState): boolean {
  * may be resolved by the next reconcile, so it is not yet treated as a problem.
  */
 export type FailureReason =
-  "Retrying" | "Failed" | "NameConflict" | "SecretMissing" | "SecretInvalid" | "SecretTerminating";
+  | "Retrying"
+  | "Failed"
+  | "NameConflict"
+  | "SecretMissing"
+  | "SecretInvalid"
+  | "SecretTerminating"
+  | "CRDOutdated"
+  | "Forbidden"
+  | "OperatorNamespace";
 
 export interface Failure {
   readonly reason: FailureReason;

@@ -3,7 +3,7 @@ import { wasBootstrapped } from "../observe/members.ts";
 import { type NodeView, type ActivePod, describeUnhealthy } from "../observe/state.ts";
 import { hasSingleReplica } from "../plan/data-safety.ts";
 import { initialRestoreStep } from "../plan/next-step.ts";
-import { backupJobName } from "../resources/metadata.ts";
+import { backupJobName, caSecretName } from "../resources/metadata.ts";
 import {
   type ClusterSummary,
   isJustBootstrapped,
@@ -25,7 +25,6 @@ export type ConditionType =
   | "Degraded"
   | "Bootstrapped"
   | "VolumesRetained"
-  | "SecretRetained"
   | "VolumesResized"
   | "Scaled"
   | "ZonesUnbalanced"
@@ -52,7 +51,6 @@ export function evaluateConditions(summary: ClusterSummary): readonly ConditionR
     degraded(summary),
     bootstrapped(summary),
     volumesRetained(summary),
-    secretRetained(summary),
     volumesResized(summary),
     scaled(summary),
     zonesUnbalanced(summary),
@@ -65,7 +63,12 @@ export function evaluateConditions(summary: ClusterSummary): readonly ConditionR
     ...(summary.observed.cluster.spec.backup === undefined ? [] : [backedUp(summary)]),
     ...(summary.observed.cluster.spec.restoreFrom === undefined ? [] : [restored(summary)]),
   ];
-  const masked = all.map((condition) => (isUnknown(condition, summary) ? toUnknown(condition) : condition));
+  const cause = explainUnknownNodes(summary);
+  const masked = all.map((condition): ConditionResult =>
+    cause !== undefined && NODE_REPORTED_CONDITIONS.includes(condition.type)
+      ? { type: condition.type, status: "Unknown", ...cause }
+      : condition,
+  );
   return [ready(summary, masked), ...masked];
 }
 
@@ -76,18 +79,23 @@ const NODE_REPORTED_CONDITIONS: readonly ConditionType[] = ["Available", "Degrad
  * A bootstrapped cluster may well be healthy while the operator cannot query it, so report Unknown, not a
  * failure.
  */
-function isUnknown({ type }: ConditionResult, { observed }: ClusterSummary): boolean {
-  return (
-    observed.lacksCredentials === true && wasBootstrapped(observed) && NODE_REPORTED_CONDITIONS.includes(type)
-  );
+function explainUnknownNodes(
+  summary: ClusterSummary,
+): Pick<ConditionResult, "reason" | "message"> | undefined {
+  const { observed } = summary;
+  if (!wasBootstrapped(observed)) return undefined;
+  if (observed.lacksCredentials === true) {
+    const message = "the operator cannot query the nodes because it cannot read the cluster's Secrets";
+    return { reason: "NodesNotQueried", message };
+  }
+  const untrusted = observed.reports.find((report) => !report.responded && report.isUntrusted === true);
+  if (untrusted?.responded !== false || quorumState(summary).hasQuorum) return undefined;
+  const message =
+    `the operator cannot query the nodes because their certificates fail verification. ${untrusted.pod}: ` +
+    `${untrusted.reason}. If Secret ${caSecretName(observed.cluster)} was changed, the nodes load it within ` +
+    "two minutes. Otherwise check its CA and the clocks";
+  return { reason: "TLSVerificationFailed", message };
 }
-
-function toUnknown({ type }: ConditionResult): ConditionResult {
-  const message = "the operator cannot query the nodes because it cannot read the cluster's Secrets";
-  return { type, status: "Unknown", reason: NODES_NOT_QUERIED, message };
-}
-
-const NODES_NOT_QUERIED = "NodesNotQueried";
 
 function isFailure({ type, status }: ConditionResult): boolean {
   return type === "Reconciled" && status === "False";
@@ -98,7 +106,6 @@ const REQUIRED_FOR_READY: readonly ConditionType[] = [
   "Scaled",
   "Reconciled",
   "VolumesRetained",
-  "SecretRetained",
   "VolumesResized",
   "Restored",
 ];
@@ -108,7 +115,7 @@ function ready(summary: ClusterSummary, others: readonly ConditionResult[]): Con
   const unready = summary.serving.find((node) => !node.isReady || !isServing(node));
   if (summary.ring === undefined && !wasBootstrapped(summary.observed))
     return no("Ready", "NoRing", messageOf(others, "Bootstrapped"));
-  const unknown = others.find(({ reason }) => reason === NODES_NOT_QUERIED);
+  const unknown = others.find(({ type, status }) => type === "Available" && status === "Unknown");
   if (unknown !== undefined) {
     const { reason, message } = others.find(isFailure) ?? unknown;
     return no("Ready", reason, message);
@@ -236,19 +243,6 @@ function volumesRetained({ terminatingVolumes, observed, ring }: ClusterSummary)
   return no("VolumesRetained", "ClaimsDeleted", message);
 }
 
-function secretRetained({ observed: { cluster, ownedSecret } }: ClusterSummary): ConditionResult {
-  if (ownedSecret === undefined)
-    return yes("SecretRetained", "AsExpected", "the Secret has the same lifetime as the volumes");
-  const { namespace, uid } = cluster.metadata;
-  const pointer = `/metadata/ownerReferences/${ownedSecret.owners.findIndex((owner) => owner.uid === uid)}`;
-  const patch = JSON.stringify([{ op: "remove", path: pointer }]);
-  const patchCommand = `kubectl -n ${namespace} patch secret ${ownedSecret.name} --type=json -p '${patch}'`;
-  const message =
-    "the volumes are retained, but their Secret would be deleted with the cluster because reclaimPolicy " +
-    `used to be Delete. Run \`${patchCommand}\``;
-  return no("SecretRetained", "OwnedByCluster", message);
-}
-
 function volumesResized({ expanding, recreatedSets, observed }: ClusterSummary): ConditionResult {
   const { size } = observed.cluster.spec.storage;
   if (expanding.length > 0) {
@@ -341,6 +335,12 @@ function secured({ observed }: ClusterSummary): ConditionResult {
       "port 8080 serves clients without TLS, so anyone on the network path can read passwords and values";
     return no("Secured", "Plaintext", message);
   }
+  if (observed.isInOperatorNamespace === true) {
+    const message =
+      "the cluster is in the operator's namespace, so anyone who can change it can read the operator's " +
+      "Secrets. Restore a backup into a cluster in another namespace";
+    return no("Secured", "OperatorNamespace", message);
+  }
   const previous = cluster.status?.conditions?.find(({ type }) => type === "Secured");
   if (users === undefined && previous?.status === "False")
     return no(
@@ -363,16 +363,18 @@ function usersNotSynced({ users }: ClusterSummary["observed"]): ConditionResult 
 }
 
 /** Does not affect Ready, because the nodes keep serving with the certificates that they have. */
-function certificatesReady({ observed: { forbiddenNames = [] } }: ClusterSummary): ConditionResult {
-  if (forbiddenNames.length === 0)
-    return yes("CertificatesReady", "UpToDate", "the CA can sign for all names");
-  const message = `the CA's name constraints forbid ${forbiddenNames.join(", ")}, so the nodes omit these names. Replace the CA`;
-  return no("CertificatesReady", "NameNotPermitted", message);
+function certificatesReady({ observed: { certificates } }: ClusterSummary): ConditionResult {
+  const type = "CertificatesReady";
+  if (certificates === undefined)
+    return { type, status: "Unknown", reason: "NotChecked", message: "the operator is paused or blocked" };
+  return { type, status: certificates.reason === "UpToDate" ? "True" : "False", ...certificates };
 }
 
 /** Does not affect Ready, because a cluster serves without backups. */
 function backedUp({ observed }: ClusterSummary): ConditionResult {
   const { backups: [latest] = [], cronJobError, backupPodError, activeBackup, cluster } = observed;
+  if (observed.backupBlocker !== undefined)
+    return { type: "BackedUp", status: "False", ...observed.backupBlocker };
   if (cronJobError !== undefined)
     return no(
       "BackedUp",

@@ -9,7 +9,6 @@ export interface UserResult {
     | "NamespaceNotAllowed"
     | "ClusterNotFound"
     | "RedisDisabled"
-    | "CAChanged"
     | "Failed";
   readonly message: string;
 }

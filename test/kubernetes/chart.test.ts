@@ -6,6 +6,7 @@ import { mkdtemp, readFile, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 
+import type { V1DeploymentSpec } from "@kubernetes/client-node";
 import { expect } from "chai";
 import { loadAll } from "js-yaml";
 
@@ -14,12 +15,16 @@ import { CommandFailed, helm, run } from "./harness/kubectl.ts";
 
 interface Manifest {
   readonly kind: string;
-  readonly metadata: { readonly name: string; readonly annotations?: Record<string, string> };
+  readonly metadata: {
+    readonly name: string;
+    readonly namespace?: string;
+    readonly annotations?: Record<string, string>;
+  };
   readonly rules?: readonly { readonly resources: readonly string[]; readonly verbs: readonly string[] }[];
   readonly spec?: unknown;
 }
 
-const IMAGE = ["--set", "image.repository=dynamokv"];
+const IMAGE = ["--set", "image.repository=dynamokv,image.tag=test"];
 const NOT_PRUNED = {
   "argocd.argoproj.io/sync-options": "Prune=false,Delete=false",
   "kustomize.toolkit.fluxcd.io/prune": "disabled",
@@ -42,8 +47,8 @@ describe("kubernetes: the chart", function () {
   it("prints the next steps in its NOTES", async () => {
     const output = await renderNotes();
     expect(output).to.contain("kubectl -n n rollout status deploy/t-operator");
-    expect(output).to.contain("kubectl apply -n n -f -").and.to.contain("name: demo");
-    expect(output).to.contain("kubectl exec -n n demo-1 -- dynamokv get greetings first");
+    expect(output).to.contain("kubectl apply -n dynamokv-demo -f -").and.to.contain("name: demo");
+    expect(output).to.contain("kubectl exec -n dynamokv-demo demo-1 -- dynamokv get greetings first");
   });
 
   it("retains the CRD, and therefore every cluster, when it is uninstalled", async () => {
@@ -57,18 +62,54 @@ describe("kubernetes: the chart", function () {
     expect(namespace?.metadata.annotations).to.deep.equal(NOT_PRUNED);
   });
 
-  it("requests only get and create on Secrets, and no wildcard permissions", async () => {
+  it("requests only get, create and patch on Secrets, and no wildcard permissions", async () => {
     const allRules = (await render()).flatMap(({ rules = [] }) => rules);
     const onSecrets = allRules.filter(({ resources }) => resources.includes("secrets"));
-    expect(onSecrets.map(({ verbs }) => verbs)).to.deep.equal([["get", "create"]]);
+    expect(onSecrets.map(({ verbs }) => verbs)).to.deep.equal([["get", "create", "patch"]]);
     expect(allRules.some(({ resources, verbs }) => resources.includes("*") || verbs.includes("*"))).to.equal(
       false,
     );
   });
 
-  it("requests no cluster-wide permissions with scope=namespace", async () => {
-    const kinds = (await render("--set", "scope=namespace")).map(({ kind }) => kind);
-    expect(kinds).to.include("Role").and.to.not.include("ClusterRole");
+  it("binds a Role in each watched namespace and nothing cluster-wide", async () => {
+    const bindings = async (value: string): Promise<readonly string[]> =>
+      (await render("--set", value))
+        .filter(({ kind, metadata }) => kind.endsWith("Binding") && !metadata.name.endsWith("-lease"))
+        .map(({ kind, metadata }) => `${kind} ${metadata.namespace}`);
+    expect(await bindings("watchNamespaces={a,b}")).to.deep.equal(["RoleBinding a", "RoleBinding b"]);
+    expect(await bindings("scope=namespace"), "the value of earlier charts").to.deep.equal(["RoleBinding n"]);
+    const kinds = (await render("--set", "watchNamespaces={n},crds.install=false")).map(({ kind }) => kind);
+    expect(kinds).to.not.include("ClusterRole");
+  });
+
+  it("customizes the operator's pod and keeps the defaults that are not overridden", async () => {
+    const values = [
+      "podLabels.team=shop,podLabels.app\\.kubernetes\\.io/name=other,priorityClassName=high",
+      "podSecurityContext.runAsUser=7,securityContext.readOnlyRootFilesystem=false",
+      "extraEnv[0].name=TZ,extraEnv[0].value=UTC,serviceAccount.existing=mine,imagePullSecrets[0].name=pull",
+    ];
+    const objects = await render("--set", values.join());
+    const { metadata, spec } = (objects.find(({ kind }) => kind === "Deployment")!.spec as V1DeploymentSpec)
+      .template;
+    expect(metadata!.labels).to.include({ team: "shop", "app.kubernetes.io/name": "dynamokv" });
+    expect(spec).to.deep.include({
+      priorityClassName: "high",
+      serviceAccountName: "mine",
+      imagePullSecrets: [{ name: "pull" }],
+      securityContext: { runAsUser: 7, runAsNonRoot: true, seccompProfile: { type: "RuntimeDefault" } },
+    });
+    const { env, securityContext } = spec!.containers[0]!;
+    expect(env).to.deep.include({ name: "TZ", value: "UTC" });
+    expect(securityContext).to.include({ readOnlyRootFilesystem: false, allowPrivilegeEscalation: false });
+    expect(objects.map(({ kind }) => kind)).to.not.include("ServiceAccount");
+    for (const binding of objects.filter(({ kind }) => kind.endsWith("Binding")))
+      expect(binding).to.have.nested.property("subjects[0].name", "mine");
+  });
+
+  it("has no default tag that two builds could share", async () => {
+    expect(await render("--set", "image.tag=").catch(String)).to.contain(
+      "image.tag or image.digest is required",
+    );
   });
 
   it("references the image by digest if one is given", async () => {

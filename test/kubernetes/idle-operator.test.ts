@@ -7,8 +7,11 @@ import { TestNamespace } from "./harness/test-namespace.ts";
 const CLUSTERS = 10;
 /** Longer than the 30-second interval at which the operator polls the nodes of every cluster. */
 const MEASURED_MS = 40_000;
-/** The operator renews its lease every five seconds and reopens thirteen watches every five minutes. */
-const MAX_REQUESTS_PER_MINUTE = 16;
+/**
+ * The operator renews its lease every five seconds, checks the CRDs twice a minute and reopens thirteen watches
+ * every five minutes. It also polls each cluster's three Secrets every five seconds.
+ */
+const MAX_REQUESTS_PER_MINUTE = 20 + CLUSTERS * 3 * 14;
 const MAX_RESIDENT_BYTES = 160 * 1024 * 1024;
 
 describe("kubernetes: an idle operator", function () {

@@ -56,6 +56,7 @@ function withAdditions(): { pod: object; service: object } {
   return {
     pod: {
       securityContext: PLATFORM_SECURITY_CONTEXT,
+      omitFsGroup: true,
       env: [...QUICK_STOP.env, { name: "TZ", value: "Asia/Tokyo" }],
       volumes: [{ name: "shared", emptyDir: {} }],
       volumeMounts,
@@ -108,7 +109,9 @@ describe("kubernetes: the lifecycle of a cluster", function () {
   it("runs with the user and group that the platform assigns, without an fsGroup", async () => {
     await namespace.untilSettled(SINGLE, 90_000);
     const [pod] = await listPods(SINGLE);
-    expect(pod?.spec?.securityContext).to.deep.equal(PLATFORM_SECURITY_CONTEXT);
+    expect(pod?.spec?.securityContext)
+      .to.deep.include(PLATFORM_SECURITY_CONTEXT)
+      .and.to.not.have.property("fsGroup");
     await shell.dynamokv(SINGLE, "put", "stored", "as", "somebody");
   });
 

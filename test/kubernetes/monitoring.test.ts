@@ -9,7 +9,6 @@ import {
   installOperator,
   OPERATOR_NAMESPACE,
   projectFile,
-  testImage,
 } from "./harness/installed-operator.ts";
 import { CommandFailed, helm, kubectl, run } from "./harness/kubectl.ts";
 import { QUICK_STOP } from "./harness/quick-stop.ts";
@@ -45,7 +44,7 @@ describe("kubernetes: monitoring a cluster", function () {
   after(() => namespace.delete());
 
   it("renders a PodMonitor and a PrometheusRule that prometheus-operator's CRDs accept", async () => {
-    const values = `monitoring.enabled=true,monitoring.runbookUrl=https://example.com,image.repository=${testImage()}`;
+    const values = `monitoring.enabled=true,monitoring.runbookUrl=https://example.com,image.repository=dynamokv,image.tag=test`;
     const chart = [
       "t",
       projectFile("charts/dynamokv"),

@@ -2,7 +2,7 @@
  * Covers the installation methods that the other tests do not use: the quickstart, plain manifests without
  * Helm, and permissions in a single namespace.
  */
-import { readFile } from "node:fs/promises";
+import { readFile, rm } from "node:fs/promises";
 
 import { expect } from "chai";
 
@@ -13,6 +13,8 @@ import { TestNamespace } from "./harness/test-namespace.ts";
 import { until } from "./harness/until.ts";
 
 const NAME = "demo";
+/** Written by `make image`. */
+const LAST_IMAGE = "charts/dynamokv/last-image";
 
 describe("kubernetes: other installation methods", function () {
   this.timeout(300_000);
@@ -21,7 +23,8 @@ describe("kubernetes: other installation methods", function () {
 
   describe("following only the quickstart", () => {
     /** The cluster name and the namespace that the quickstart uses. */
-    const [QUICKSTART_CLUSTER, QUICKSTART_NAMESPACE] = ["demo", "dynamokv"];
+    const [QUICKSTART_CLUSTER, QUICKSTART_NAMESPACE] = ["demo", "dynamokv-demo"];
+    const RELEASE_NAMESPACE = "dynamokv";
     const image = (): string => `${requireEnv("DYNAMOKV_TEST_REGISTRY")}/dynamokv`;
     const inNamespace = (...args: string[]): Promise<string> =>
       kubectl(["--namespace", QUICKSTART_NAMESPACE, ...args]);
@@ -33,7 +36,7 @@ describe("kubernetes: other installation methods", function () {
       if (ours.length === 0) return;
       const release = [
         "meta.helm.sh/release-name=dynamokv",
-        `meta.helm.sh/release-namespace=${QUICKSTART_NAMESPACE}`,
+        `meta.helm.sh/release-namespace=${RELEASE_NAMESPACE}`,
       ];
       await kubectl(["annotate", ...ours, ...release, "--overwrite"]);
       await kubectl(["label", ...ours, "app.kubernetes.io/managed-by=Helm", "--overwrite"]);
@@ -41,9 +44,21 @@ describe("kubernetes: other installation methods", function () {
 
     after(async () => {
       await inNamespace("delete", "dyn", QUICKSTART_CLUSTER, "--ignore-not-found");
-      await kubectl(["delete", "namespace", QUICKSTART_NAMESPACE, "--ignore-not-found", "--wait=false"]);
-      const clusterScoped = "clusterrole/dynamokv-operator,clusterrolebinding/dynamokv-operator".split(",");
-      await kubectl(["delete", "--ignore-not-found", ...clusterScoped]);
+      await kubectl([
+        "delete",
+        "namespace",
+        QUICKSTART_NAMESPACE,
+        RELEASE_NAMESPACE,
+        "--ignore-not-found",
+        "--wait=false",
+      ]);
+      await kubectl([
+        "delete",
+        "clusterroles,clusterrolebindings",
+        "--selector",
+        "app.kubernetes.io/name=dynamokv",
+      ]);
+      await rm(projectFile(LAST_IMAGE), { force: true });
     });
 
     it("builds and pushes the image, installs the chart, and gets a cluster that serves puts and gets", async () => {
@@ -83,18 +98,22 @@ describe("kubernetes: other installation methods", function () {
     }).timeout(600_000);
 
     it("switches from Helm to a single kubectl apply and keeps the same cluster", async () => {
-      await helm(["uninstall", "dynamokv", "--namespace", QUICKSTART_NAMESPACE, "--wait"]);
-      const manifests = (await readFile(projectFile("deploy/operator.yaml"), "utf8")).replace(
-        /dynamokv:/g,
-        `${image()}:`,
-      );
-      expect(
-        manifests.split(`${image()}:`),
-        "the operator's image and the default node image",
-      ).to.have.length(3);
+      await helm(["uninstall", "dynamokv", "--namespace", RELEASE_NAMESPACE, "--wait"]);
+      const pushed = (await readFile(projectFile(LAST_IMAGE), "utf8")).trim();
+      expect(pushed, "each build has its own tag").to.match(/:\d+\.\d+\.\d+-[0-9a-f]{12}$/);
+      const template = await readFile(projectFile("deploy/operator.yaml"), "utf8");
+      const manifests = template.replaceAll("dynamokv:TAG", pushed);
+      expect(manifests.split(pushed), "the operator's image and the default node image").to.have.length(3);
       // docs/how-to/install-in-kubernetes.md describes this switch from Helm to kubectl.
       await kubectl(["apply", "--server-side", "--force-conflicts", "-f", "-"], { input: manifests });
-      await inNamespace("rollout", "status", "deployment/dynamokv-operator", "--timeout=60s");
+      await kubectl([
+        "-n",
+        RELEASE_NAMESPACE,
+        "rollout",
+        "status",
+        "deployment/dynamokv-operator",
+        "--timeout=60s",
+      ]);
       await inNamespace(
         "patch",
         "dyn",
@@ -116,7 +135,7 @@ describe("kubernetes: other installation methods", function () {
     before(async () => {
       await namespace.create();
       await elsewhere.create();
-      await installOperator({ namespace: namespace.name, values: ["scope=namespace"] });
+      await installOperator({ namespace: namespace.name, values: [`watchNamespaces={${namespace.name}}`] });
     });
 
     after(async () => {

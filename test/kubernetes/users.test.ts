@@ -115,7 +115,6 @@ describe("kubernetes: users", function () {
   it("get a new password on request while the old one keeps working", async () => {
     const before = await readPassword("checkout");
     await shop.kubectl(["delete", "secret", "checkout"]);
-    await shop.kubectl(["annotate", "dynamouser", "checkout", "dynamokv.io/rotate=1"]);
     const after = await readPassword("checkout");
     expect(after).to.not.equal(before);
     const output = await program(`
@@ -166,7 +165,7 @@ describe("kubernetes: users", function () {
     expect(await shop.kubectl(create, long).catch(String)).to.contain("at most 255 bytes");
   });
 
-  it("do not require the operator to list or modify Secrets", async () => {
+  it("do not require the operator to list or delete Secrets", async () => {
     const accounts = await kubectl(["get", "serviceaccounts", "-n", OPERATOR_NAMESPACE, "-o", "name"]);
     const account = accounts
       .split("\n")
@@ -181,6 +180,6 @@ describe("kubernetes: users", function () {
     const results = await Promise.all(
       ["get", "create", "list", "watch", "update", "patch", "delete"].map(can),
     );
-    expect(results).to.deep.equal(["yes", "yes", "no", "no", "no", "no", "no"]);
+    expect(results).to.deep.equal(["yes", "yes", "no", "no", "no", "yes", "no"]);
   });
 });

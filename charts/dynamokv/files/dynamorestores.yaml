@@ -142,8 +142,8 @@ spec:
                 serviceAccountName:
                   type: string
                   description: >-
-                    ServiceAccount of the Job, for cloud workload identity. Defaults to the nodes' ServiceAccount, which
-                    has no permissions.
+                    ServiceAccount of the Job, for cloud workload identity. It must have the label
+                    `dynamokv.io/allow-jobs=true`. Defaults to the nodes' ServiceAccount, which has no permissions.
                   minLength: 1
                   maxLength: 253
                 buckets:

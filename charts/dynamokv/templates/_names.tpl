@@ -1,13 +1,35 @@
+{{- /*
+`helm upgrade --reuse-values` replaces values.yaml with the values of the previous release. Templates must therefore
+work without the values that were added since, and contain the defaults of those themselves.
+*/ -}}
+
 {{- define "dynamokv.name" -}}
 {{- printf "%s-operator" .Release.Name | trunc 63 | trimSuffix "-" -}}
 {{- end -}}
 
+{{- define "dynamokv.serviceAccount" -}}
+{{- (.Values.serviceAccount).existing | default (include "dynamokv.name" .) -}}
+{{- end -}}
+
+{{- /* A comma-separated list, or nothing for all namespaces. */ -}}
+{{- define "dynamokv.watchNamespaces" -}}
+{{- if .Values.watchNamespaces -}}
+{{ join "," .Values.watchNamespaces }}
+{{- else if eq (toString .Values.scope) "namespace" -}}
+{{ .Release.Namespace }}
+{{- end -}}
+{{- end -}}
+
+{{- /* There is no fixed default tag, because an upgrade to a new build would then change nothing. */ -}}
 {{- define "dynamokv.image" -}}
 {{- $repository := required "image.repository is required because DynamoKV is not published to a public registry. Build the image and push it to your own registry: make image IMAGE=registry.example.com/team/dynamokv. Then add --set image.repository=registry.example.com/team/dynamokv" .Values.image.repository -}}
 {{- if .Values.image.digest -}}
 {{ $repository }}@{{ .Values.image.digest }}
 {{- else -}}
-{{ $repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
+{{- $pushed := .Files.Get "last-image" | trim -}}
+{{- $prefix := printf "%s:" $repository -}}
+{{- $tag := .Values.image.tag | default (ternary (trimPrefix $prefix $pushed) "" (hasPrefix $prefix $pushed)) -}}
+{{ $prefix }}{{ required (printf "image.tag or image.digest is required. Run make image IMAGE=%s, or add --set-string image.tag=TAG with the tag that it printed" $repository) $tag }}
 {{- end -}}
 {{- end -}}
 

@@ -1,3 +1,7 @@
+{{- $podSecurity := dict "runAsNonRoot" true "seccompProfile" (dict "type" "RuntimeDefault") }}
+{{- $security := dict "allowPrivilegeEscalation" false "readOnlyRootFilesystem" true "capabilities" (dict "drop" (list "ALL")) }}
+{{- $prometheus := dict "namespaceSelector" (dict) "podSelector" (dict "matchLabels" (dict "app.kubernetes.io/name" "prometheus")) }}
+{{- $metricsPeers := .Values.monitoring.from | default (ternary (list $prometheus) (list) .Values.monitoring.enabled) -}}
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -10,16 +14,15 @@ spec:
     matchLabels: {{- include "dynamokv.selector" . | nindent 6 }}
   template:
     metadata:
-      labels: {{- include "dynamokv.labels" . | nindent 8 }}
+      labels: {{- merge (include "dynamokv.labels" . | fromYaml) (.Values.podLabels | default dict) | toYaml | nindent 8 }}
       {{- with .Values.podAnnotations }}
       annotations: {{- toYaml . | nindent 8 }}
       {{- end }}
     spec:
-      serviceAccountName: {{ include "dynamokv.name" . }}
-      securityContext:
-        runAsNonRoot: true
-        seccompProfile:
-          type: RuntimeDefault
+      serviceAccountName: {{ include "dynamokv.serviceAccount" . | quote }}
+      # An existing ServiceAccount may turn this off.
+      automountServiceAccountToken: true
+      securityContext: {{- mergeOverwrite $podSecurity (.Values.podSecurityContext | default dict) | toYaml | nindent 8 }}
       containers:
         - name: operator
           image: {{ include "dynamokv.image" . }}
@@ -34,12 +37,21 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.name
+            - name: DYNAMOKV_OPERATOR_ACCOUNT
+              valueFrom:
+                fieldRef:
+                  fieldPath: spec.serviceAccountName
             - name: DYNAMOKV_OPERATOR_IMAGE
               value: {{ include "dynamokv.image" . }}
             - name: DYNAMOKV_WATCH_NAMESPACE
-              value: {{ ternary "" .Release.Namespace (eq .Values.scope "cluster") | quote }}
+              value: {{ include "dynamokv.watchNamespaces" . | quote }}
+            - name: DYNAMOKV_METRICS_PEERS
+              value: {{ toJson $metricsPeers | quote }}
             - name: DYNAMOKV_LOG_LEVEL
               value: {{ .Values.logLevel }}
+            {{- with .Values.extraEnv }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
           ports:
             - name: health
               containerPort: 8081
@@ -55,11 +67,13 @@ spec:
               port: health
             periodSeconds: 5
           resources: {{- toYaml .Values.resources | nindent 12 }}
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities:
-              drop: [ALL]
+          securityContext: {{- mergeOverwrite $security (.Values.securityContext | default dict) | toYaml | nindent 12 }}
+      {{- with .Values.imagePullSecrets }}
+      imagePullSecrets: {{- toYaml . | nindent 8 }}
+      {{- end }}
+      {{- with .Values.priorityClassName }}
+      priorityClassName: {{ quote . }}
+      {{- end }}
       {{- with .Values.nodeSelector }}
       nodeSelector: {{- toYaml . | nindent 8 }}
       {{- end }}

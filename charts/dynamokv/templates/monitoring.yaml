@@ -16,10 +16,12 @@ spec:
   selector:
     matchLabels:
       app.kubernetes.io/name: dynamokv
-  {{- if eq .Values.scope "cluster" }}
   namespaceSelector:
+    {{- with include "dynamokv.watchNamespaces" . }}
+    matchNames: {{ append (splitList "," .) $.Release.Namespace | uniq | toJson }}
+    {{- else }}
     any: true
-  {{- end }}
+    {{- end }}
   podMetricsEndpoints:
     # The nodes.
     - port: probes

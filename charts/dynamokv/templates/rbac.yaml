@@ -1,14 +1,17 @@
 {{- $name := include "dynamokv.name" . }}
-{{- $clusterScoped := eq .Values.scope "cluster" }}
-# Permissions to manage clusters. The operator can create Secrets and get them by name, but not list or modify them.
+{{- $account := include "dynamokv.serviceAccount" . }}
+{{- range $namespace := include "dynamokv.watchNamespaces" . | splitList "," }}
+{{- $clusterScoped := eq $namespace "" }}
+---
+# Permissions to manage clusters. SECURITY.md describes what they amount to.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: {{ ternary "ClusterRole" "Role" $clusterScoped }}
 metadata:
   name: {{ $name | quote }}
   {{- if not $clusterScoped }}
-  namespace: {{ .Release.Namespace | quote }}
+  namespace: {{ quote $namespace }}
   {{- end }}
-  labels: {{- include "dynamokv.labels" . | nindent 4 }}
+  labels: {{- include "dynamokv.labels" $ | nindent 4 }}
 rules:
   - apiGroups: [dynamokv.io]
     resources: [dynamoclusters, dynamousers]
@@ -49,8 +52,9 @@ rules:
     resources: [services, configmaps, serviceaccounts]
     verbs: [get, list, watch, create, patch]
   - apiGroups: [""]
+    # No list or watch, which would reveal every Secret. Patch distributes a new CA.
     resources: [secrets]
-    verbs: [get, create]
+    verbs: [get, create, patch]
   - apiGroups: [policy]
     resources: [poddisruptionbudgets]
     verbs: [get, list, watch, create, patch, delete]
@@ -73,17 +77,18 @@ kind: {{ ternary "ClusterRoleBinding" "RoleBinding" $clusterScoped }}
 metadata:
   name: {{ $name | quote }}
   {{- if not $clusterScoped }}
-  namespace: {{ .Release.Namespace | quote }}
+  namespace: {{ quote $namespace }}
   {{- end }}
-  labels: {{- include "dynamokv.labels" . | nindent 4 }}
+  labels: {{- include "dynamokv.labels" $ | nindent 4 }}
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: {{ ternary "ClusterRole" "Role" $clusterScoped }}
   name: {{ $name | quote }}
 subjects:
   - kind: ServiceAccount
-    name: {{ $name | quote }}
-    namespace: {{ .Release.Namespace | quote }}
+    name: {{ $account | quote }}
+    namespace: {{ $.Release.Namespace | quote }}
+{{- end }}
 ---
 # Permissions for leader election.
 apiVersion: rbac.authorization.k8s.io/v1
@@ -113,5 +118,5 @@ roleRef:
   name: {{ $name }}-lease
 subjects:
   - kind: ServiceAccount
-    name: {{ $name | quote }}
+    name: {{ $account | quote }}
     namespace: {{ .Release.Namespace | quote }}

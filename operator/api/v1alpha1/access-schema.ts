@@ -2,6 +2,16 @@ import type { Schema } from "./schema-type.ts";
 
 /** Schemas for the access control, Redis, TLS and network policy sections of a DynamoCluster. */
 
+export const passwordGraceSchema = (byDefault: string) =>
+  ({
+    type: "integer",
+    description:
+      "How long the previous password stays valid after a password has changed, in seconds. Lowering it " +
+      `also affects earlier changes, so 0 revokes all previous passwords. ${byDefault}`,
+    minimum: 0,
+    maximum: 2_592_000,
+  }) as const satisfies Schema;
+
 export const accessSchema = {
   type: "object",
   description: "Client access control.",
@@ -38,6 +48,7 @@ export const accessSchema = {
       items: { type: "string", maxLength: 63, pattern: "^([*]|[a-z0-9]([-a-z0-9]*[a-z0-9])?)$" },
       "x-kubernetes-list-type": "set",
     },
+    passwordGraceSeconds: passwordGraceSchema("Defaults to 86400 (one day)."),
   },
 } as const satisfies Schema;
 
@@ -76,13 +87,43 @@ export const tlsSchema = {
       minLength: 1,
       maxLength: 253,
     },
+    ca: {
+      type: "object",
+      description:
+        "The CA that issues the node certificates. When it changes, the operator adds the new CA to all " +
+        "users' Secrets, switches the nodes after overlapSeconds, and then removes the old CA.",
+      properties: {
+        secretName: {
+          type: "string",
+          description:
+            "An existing Secret with your own CA in tls.crt and tls.key, and with its root in ca.crt if it " +
+            "is an intermediate CA. Every node gets the key. If unset, the operator generates a CA.",
+          minLength: 1,
+          maxLength: 253,
+        },
+        generation: {
+          type: "integer",
+          description: "Increase it to replace a generated CA with a new one. Defaults to 0.",
+          minimum: 0,
+          maximum: 1_000_000,
+        },
+        overlapSeconds: {
+          type: "integer",
+          description:
+            "Time that applications have to load a new CA before the nodes switch to it, in seconds. The " +
+            "kubelet needs up to two minutes to update a mounted Secret. Defaults to 86400 (one day).",
+          minimum: 0,
+          maximum: 7_776_000,
+        },
+      },
+    },
   },
 } as const satisfies Schema;
 
 const peers = (description: string) =>
   ({
     type: "array",
-    description: `${description} Same format as \`from\` in a NetworkPolicy. If unset, all sources are allowed.`,
+    description: `${description} Same format as \`from\` in a NetworkPolicy.`,
     maxItems: 32,
     items: {
       type: "object",
@@ -102,7 +143,13 @@ export const networkSchema = {
       description: "Whether the operator creates a NetworkPolicy for the cluster.",
       default: true,
     },
-    clients: peers("Sources that may connect to the client ports."),
-    metrics: peers("Sources that may connect to the probe and metrics port."),
+    clients: peers(
+      "Sources that may connect to the client ports. Defaults to the cluster's namespace and those in " +
+        "access.namespaces, or to all sources if service.type is not ClusterIP.",
+    ),
+    metrics: peers(
+      "Sources that may connect to the probe and metrics port. Defaults to the cluster's namespace and the " +
+        "chart's monitoring.from.",
+    ),
   },
 } as const satisfies Schema;

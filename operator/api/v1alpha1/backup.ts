@@ -34,8 +34,8 @@ const locationProperties = {
 } as const satisfies Readonly<Record<string, Schema>>;
 
 const serviceAccountSchema = name(
-  "ServiceAccount of the Job, for cloud workload identity. Defaults to the nodes' ServiceAccount, " +
-    "which has no permissions.",
+  "ServiceAccount of the Job, for cloud workload identity. It must have the label " +
+    "`dynamokv.io/allow-jobs=true`. Defaults to the nodes' ServiceAccount, which has no permissions.",
 );
 
 export const backupSchema = {

@@ -184,9 +184,13 @@ export const podSchema = {
     priorityClassName: { type: "string", description: "Priority class, as in a pod spec.", maxLength: 253 },
     securityContext: passthroughObject(
       "object",
-      "As in a pod spec. Replaces the default, which sets fsGroup. Without fsGroup, the platform must " +
-        "assign a group that can read the nodes' Secret, as OpenShift does.",
+      "As in a pod spec. Each field overrides the same field of the default: runAsNonRoot, the " +
+        "RuntimeDefault seccomp profile, and fsGroup 1000.",
     ),
+    omitFsGroup: {
+      type: "boolean",
+      description: "Whether to omit the default fsGroup, on platforms that assign one, such as OpenShift.",
+    },
     terminationGracePeriodSeconds: {
       type: "integer",
       description: "Termination grace period, as in a pod spec.",

@@ -1,3 +1,4 @@
+import { passwordGraceSchema } from "./access-schema.ts";
 import type { API_GROUP, API_VERSION } from "./cluster.ts";
 import type { FromSchema, Schema } from "./schema-type.ts";
 import { condition, waitingForOperator } from "./status-schema.ts";
@@ -90,6 +91,9 @@ export const userSpecSchema = {
       "x-kubernetes-list-type": "map",
       "x-kubernetes-list-map-keys": ["name"],
     },
+    passwordGraceSeconds: passwordGraceSchema(
+      "It defaults to, and cannot exceed, the cluster's access.passwordGraceSeconds.",
+    ),
     redis: {
       type: "object",
       description: "Alternative to `buckets` for Redis clients. The Secret then contains a Redis URL.",

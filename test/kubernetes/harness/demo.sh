@@ -10,17 +10,17 @@ info "installing the operator"
 helm upgrade --install dynamokv "$PROJECT/charts/dynamokv" --namespace dynamokv --create-namespace \
   --set image.repository=localhost/dynamokv --set-string image.tag=demo --wait --timeout 120s >/dev/null
 info "creating a cluster"
-kubectl apply --namespace dynamokv -f "$PROJECT/examples/cluster.yaml" >/dev/null
-kubectl --namespace dynamokv wait dyn/demo --for=condition=Ready --timeout=180s >/dev/null
-kubectl --namespace dynamokv get dyn
+kubectl apply -f "$PROJECT/examples/cluster.yaml" >/dev/null
+kubectl wait dyn/demo --for=condition=Ready --timeout=180s >/dev/null
+kubectl get dyn
 cat <<END
 
 Try:
   export KUBECONFIG=$KUBECONFIG PATH=$BIN:\$PATH
-  kubectl -n dynamokv exec demo-0 -- dynamokv put greetings first hello
-  kubectl -n dynamokv exec demo-1 -- dynamokv get greetings first
-  kubectl -n dynamokv scale dyn demo --replicas=5 && kubectl -n dynamokv get dyn --watch
-  kubectl -n dynamokv delete pod demo-2 && kubectl -n dynamokv get dyn --watch
+  kubectl exec demo-0 -- dynamokv put greetings first hello
+  kubectl exec demo-1 -- dynamokv get greetings first
+  kubectl scale dyn demo --replicas=5 && kubectl get dyn --watch
+  kubectl delete pod demo-2 && kubectl get dyn --watch
   $HARNESS/fault.sh kill host-b   # crashes a host; fault.sh start host-b restarts it
 
 Run make demo-down to remove everything.

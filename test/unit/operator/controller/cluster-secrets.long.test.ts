@@ -25,16 +25,9 @@ describe("operator: the cluster secret", () => {
     harness.api.objects.delete("Secret", "shop", "demo-secret");
   }
 
-  function markNotReady(pod: string): void {
-    harness.api.objects.mergePatch("Pod", "shop", pod, {
-      status: { conditions: [{ type: "Ready", status: "False" }] },
-    });
-  }
-
   it("is recreated with the same key if the operator has it cached", async () => {
     const before = key();
     deleteSecret();
-    markNotReady("demo-1");
     await harness.until("the Secret is recreated", () => key() !== undefined);
     expect(key()).to.equal(before);
     await harness.until("the event is recorded", () => harness.events.includes("SecretRestored"));
@@ -104,39 +97,15 @@ describe("operator: the cluster secret", () => {
     );
   });
 
-  it("is reported, with a command to fix it, if the cluster still owns it after a change to Retain", async () => {
-    await harness.stopOperator();
-    const owner = {
-      kind: "DynamoCluster",
-      name: "demo",
-      uid: harness.api.objects.list("DynamoCluster")[0]!.metadata.uid,
-    };
-    const ownerReferences = [{ uid: "1", kind: "ExternalSecret", name: "vault" }, owner];
-    harness.api.objects.mergePatch("Secret", "shop", "demo-secret", { metadata: { ownerReferences } });
-    harness.api.objects.mergePatch("Secret", "shop", "demo-ca", { metadata: { ownerReferences: [owner] } });
+  it("is owned by the cluster only while reclaimPolicy is Delete", async () => {
+    const owners = (): string =>
+      ["demo-secret", "demo-ca"]
+        .map((name) => harness.api.objects.get("Secret", "shop", name).metadata.ownerReferences?.length)
+        .join();
     harness.change({ storage: { reclaimPolicy: "Delete" } });
-    await harness.startOperator();
-    await harness.untilReady();
+    await harness.until("both Secrets are owned", () => owners() === "1,1");
     harness.change({ storage: { reclaimPolicy: "Retain" } });
-    await harness.until(
-      "SecretRetained is False",
-      () => harness.condition("SecretRetained")?.status === "False",
-    );
-    await harness.until("the event is recorded", () => harness.events.includes("SecretOwned"));
-    expect(harness.status).to.include({ phase: "Degraded" });
-    const { message } = harness.condition("SecretRetained")!;
-    expect(message).to.contain(
-      `kubectl -n shop patch secret demo-secret --type=json -p '[{"op":"remove","path":"/metadata/ownerReferences/1"}]'`,
-    );
-    harness.api.objects.mergePatch("Secret", "shop", "demo-secret", {
-      metadata: { ownerReferences: ownerReferences.slice(0, 1) },
-    });
-    await harness.until("the CA Secret is reported next", () =>
-      harness.condition("SecretRetained")!.message.includes("secret demo-ca"),
-    );
-    harness.api.objects.mergePatch("Secret", "shop", "demo-ca", { metadata: { ownerReferences: [] } });
-    await harness.advance(31_000);
-    await harness.untilReady();
+    await harness.until("neither Secret is owned", () => owners() === "0,0");
   });
 
   it("can have owners other than a cluster", async () => {

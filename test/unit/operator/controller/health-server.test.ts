@@ -8,6 +8,7 @@ const CONDITIONS = ["True", "False", "Unknown"].map((status) => ({ type: `Is${st
 
 const LEADING: HealthSources = {
   leading: () => true,
+  crdProblem: () => undefined,
   staleMs: () => 1_500,
   queueDepth: () => 3,
   clusters: () => [
@@ -43,6 +44,11 @@ describe("operator: health server", () => {
     expect((await get({ ...LEADING, staleMs: () => undefined }, "/livez")).status).to.equal(200);
     const stale = await get({ ...LEADING, staleMs: () => 600_000 }, "/livez");
     expect(stale).to.deep.equal({ status: 503, text: "no response from the API server for 600 s\n" });
+  });
+
+  it("is not ready while a CRD is outdated, so that a rollout keeps the previous operator", async () => {
+    const sources = { ...LEADING, leading: () => false, crdProblem: () => "outdated" };
+    expect(await get(sources, "/readyz")).to.deep.equal({ status: 503, text: "outdated\n" });
   });
 
   it("exports requests as a counter and the rest as gauges", async () => {

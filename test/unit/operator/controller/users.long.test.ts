@@ -21,11 +21,7 @@ describe("operator: users", () => {
 
   afterEach(() => harness.stop());
 
-  const readSecret = (namespace: string, name: string): Record<string, string> | undefined => {
-    const data = harness.api.objects.find("Secret", namespace, name)?.["data"] as Record<string, string>;
-    const text = ([field, value]: [string, string]) => [field, Buffer.from(value, "base64").toString()];
-    return data && (Object.fromEntries(Object.entries(data).map(text)) as Record<string, string>);
-  };
+  const readSecret = (namespace: string, name: string) => harness.readSecret(namespace, name);
   const hashOf = (password: string): string => createHash("sha256").update(password).digest("hex");
   const rules = (): AccessRules => harness.pods.access.rules;
   const user = (namespace: string, name: string): StoredObject | undefined =>
@@ -158,14 +154,15 @@ describe("operator: users", () => {
     expect(rules().users["sessions.till"]!.buckets).to.deep.equal([
       { name: "redis.3", permissions: ["read", "write"] },
     ]);
+    harness.writeSecret("till", "sessions", { password: `${"x".repeat(32)}@` });
+    await harness.until("the URL has the new password", () =>
+      readSecret("till", "sessions")!["uri"]!.includes("x%40@"),
+    );
   });
 
   it("rotates the password when the Secret is deleted and keeps the old one valid for a day", async () => {
     const before = readSecret("shop", "demo-app")!["password"]!;
     harness.api.objects.delete("Secret", "shop", "demo-app");
-    harness.api.objects.mergePatch("DynamoCluster", "shop", "demo", {
-      metadata: { annotations: { "dynamokv.io/rotate": "1" } },
-    });
     await harness.until("the Secret is recreated", () => readSecret("shop", "demo-app") !== undefined);
     const [first, second] = rules().users["app"]!.passwords;
     expect(first).to.deep.equal({ sha256: hashOf(readSecret("shop", "demo-app")!["password"]!) });
@@ -185,10 +182,6 @@ describe("operator: users", () => {
       rejections += 1;
       throw new StatusError(500, "InternalError", "busy");
     };
-    // The annotation makes the operator reread the Secrets.
-    harness.api.objects.mergePatch("DynamoCluster", "shop", "demo", {
-      metadata: { annotations: { "dynamokv.io/rotate": "1" } },
-    });
     await harness.until("the API server has rejected the requests", () => rejections > 1);
     await harness.advance(60_000);
     expect(harness.pods.access).to.deep.equal(before);
@@ -200,9 +193,6 @@ describe("operator: users", () => {
       metadata: { ownerReferences: [previousOwner] },
     });
     const before = readSecret("shop", "demo-app")!["password"]!;
-    harness.api.objects.mergePatch("DynamoCluster", "shop", "demo", {
-      metadata: { annotations: { "dynamokv.io/rotate": "1" } },
-    });
     await harness.until(
       "the nodes have a second password",
       () => rules().users["app"]!.passwords.length === 2,
@@ -214,18 +204,39 @@ describe("operator: users", () => {
     expect(second!.sha256).to.equal(hashOf(before));
   });
 
-  it("reports a Secret with an earlier cluster's CA and recreates it once it is deleted", async () => {
+  it("replaces the CA of an earlier cluster in a user's Secret and keeps the password", async () => {
     createUser("till", "checkout");
     await harness.until("the user is applied", () => reasonOf("till", "checkout") === "Applied");
-    await harness.stopOperator();
-    harness.api.objects.mergePatch("Secret", "till", "checkout", { data: { "ca.crt": btoa("earlier") } });
-    await harness.startOperator();
-    await harness.until("CAChanged is reported", () => reasonOf("till", "checkout") === "CAChanged");
-    harness.api.objects.delete("Secret", "till", "checkout");
-    const metadata = { annotations: { "dynamokv.io/rotate": "1" } };
-    harness.api.objects.mergePatch("DynamoUser", "till", "checkout", { metadata });
-    await harness.until("the user is applied again", () => reasonOf("till", "checkout") === "Applied");
-    expect(readSecret("till", "checkout")!["ca.crt"]).to.equal(readSecret("shop", "demo-ca")!["ca.crt"]);
+    const before = readSecret("till", "checkout")!;
+    harness.writeSecret("till", "checkout", { "ca.crt": "earlier" });
+    await harness.until("the CA is replaced", () => readSecret("till", "checkout")!["ca.crt"] !== "earlier");
+    expect(readSecret("till", "checkout")).to.deep.equal(before);
+  });
+
+  it("follows a password that is changed in place, until the previous ones are revoked", async () => {
+    const [first, second] = ["a".repeat(32), `${"b".repeat(32)}/@`];
+    const accepted = (): unknown[] => rules().users["own.till"]!.passwords.map(({ sha256 }) => sha256);
+    harness.writeSecret("till", "own", { password: first }, { labels: { "dynamokv.io/user": "own" } });
+    createUser("till", "own");
+    await harness.until("the user is applied", () => reasonOf("till", "own") === "Applied");
+    harness.writeSecret("till", "own", { password: `${second}\n` });
+    await harness.until("the newline is reported", () => reasonOf("till", "own") === "Failed");
+    expect(accepted()).to.deep.equal([hashOf(first)]);
+    harness.writeSecret("till", "own", { password: second });
+    await harness.until("the user is applied again", () => reasonOf("till", "own") === "Applied");
+    expect(accepted()).to.deep.equal([second, first].map(hashOf));
+    expect(readSecret("till", "own")).to.deep.equal({ password: second });
+    harness.api.objects.mergePatch("DynamoUser", "till", "own", { spec: { passwordGraceSeconds: 0 } });
+    await harness.until("the previous password is revoked", () => accepted().length === 1);
+    expect(accepted()).to.deep.equal([hashOf(second)]);
+  });
+
+  it("is not Ready while the nodes do not have a changed password", async () => {
+    createUser("till", "checkout");
+    await harness.until("the user is applied", () => reasonOf("till", "checkout") === "Applied");
+    harness.pods.canStoreAcl = () => false;
+    harness.writeSecret("till", "checkout", { password: "c".repeat(32) });
+    await harness.until("the user is pending", () => reasonOf("till", "checkout") === "Pending");
   });
 
   it("reports Pending and keeps the binding until the nodes have the new permissions", async () => {

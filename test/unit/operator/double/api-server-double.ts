@@ -2,7 +2,9 @@ import { once } from "node:events";
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from "node:http";
 import type { AddressInfo } from "node:net";
 import { KubeConfig } from "@kubernetes/client-node";
+import { CRDS } from "../../../../operator/api/crds.ts";
 import { RESOURCES } from "../../../../operator/kube/client.ts";
+import { OPENAPI_PATH } from "../../../../operator/kube/crd-check.ts";
 import { type Change, ObjectStore, StatusError, type StoredObject } from "./object-store.ts";
 
 /**
@@ -24,8 +26,14 @@ export class ApiServerDouble {
   /** While true, requests are accepted but get no response. */
   hangs = false;
   writes = 0;
+  /** The schemas of the installed CRDs, by kind. */
+  readonly schemas = new Map<string, object>(
+    CRDS.map(({ spec }) => [spec.names.kind, spec.versions[0]!.schema.openAPIV3Schema]),
+  );
+  /** The namespaces in which the operator has permissions. Undefined for all. */
+  allowedNamespaces: readonly string[] | undefined;
   readonly #server: Server;
-  readonly #watches = new Set<{ readonly kind: string; readonly response: ServerResponse }>();
+  readonly #watches = new Set<Watch>();
   readonly #bufferedChanges: Change[] = [];
 
   constructor() {
@@ -77,10 +85,20 @@ export class ApiServerDouble {
       chunks.length === 0 ? {} : (JSON.parse(Buffer.concat(chunks).toString()) as Record<string, unknown>);
     if (this.hangs) return;
     try {
+      if (url.pathname === OPENAPI_PATH) {
+        const schemas = [...this.schemas].map(
+          ([kind, schema]) => [`io.dynamokv.v1alpha1.${kind}`, schema] as const,
+        );
+        return send(response, 200, { components: { schemas: Object.fromEntries(schemas) } });
+      }
       const target = parseResourcePath(url.pathname);
+      if (target.kind.startsWith("Dynamo") && !this.schemas.has(target.kind))
+        throw new StatusError(404, "NotFound", "the server could not find the requested resource");
+      if (this.allowedNamespaces?.includes(target.namespace) === false)
+        throw new StatusError(403, "Forbidden", `${url.pathname} is forbidden`);
       if (request.method === "GET") this.beforeRead(url.searchParams.get("watch") === "true");
       if (request.method === "GET" && url.searchParams.get("watch") === "true") {
-        this.#watch(target.kind, Number(url.searchParams.get("resourceVersion")), response);
+        this.#watch(target, Number(url.searchParams.get("resourceVersion")), response);
         return;
       }
       const result = request.method === "GET" ? this.#read(target) : this.#write(request, url, target, body);
@@ -94,7 +112,8 @@ export class ApiServerDouble {
 
   #read({ kind, namespace, name }: ResourcePath): unknown {
     if (name !== "") return this.objects.get(kind, namespace, name);
-    return { metadata: { resourceVersion: String(this.objects.version) }, items: this.objects.list(kind) };
+    const items = this.objects.list(kind).filter((object) => isInNamespace(object, namespace));
+    return { metadata: { resourceVersion: String(this.objects.version) }, items };
   }
 
   #write(request: IncomingMessage, url: URL, target: ResourcePath, body: Record<string, unknown>): unknown {
@@ -130,10 +149,10 @@ export class ApiServerDouble {
     }
   }
 
-  #watch(kind: string, since: number, response: ServerResponse): void {
+  #watch({ kind, namespace }: ResourcePath, since: number, response: ServerResponse): void {
     response.writeHead(200, { "content-type": "application/json" });
     response.flushHeaders();
-    const watch = { kind, response };
+    const watch = { kind, namespace, response };
     this.#watches.add(watch);
     response.once("close", () => this.#watches.delete(watch));
     for (const change of this.objects.changes) if (change.version > since) writeChange(watch, change);
@@ -167,11 +186,17 @@ function parseResourcePath(path: string): ResourcePath {
   };
 }
 
-function writeChange(
-  { kind, response }: { kind: string; response: ServerResponse },
-  { type, object }: Change,
-): void {
-  if (object.kind === kind) response.write(`${JSON.stringify({ type, object })}\n`);
+interface Watch extends Pick<ResourcePath, "kind" | "namespace"> {
+  readonly response: ServerResponse;
+}
+
+function isInNamespace({ metadata }: StoredObject, namespace: string): boolean {
+  return namespace === "" || metadata.namespace === namespace;
+}
+
+function writeChange({ kind, namespace, response }: Watch, { type, object }: Change): void {
+  if (object.kind === kind && isInNamespace(object, namespace))
+    response.write(`${JSON.stringify({ type, object })}\n`);
 }
 
 function send(response: ServerResponse, status: number, body: unknown): void {

@@ -3,6 +3,7 @@ import { Controller } from "../../../../operator/controller/controller.ts";
 import { ApiConnection } from "../../../../operator/kube/api-connection.ts";
 import { KubeClient } from "../../../../operator/kube/client.ts";
 import { NodeClients } from "../../../../operator/kube/node-clients.ts";
+import { encodeSecretData } from "../../../../operator/kube/secret-data.ts";
 import { WAIT_TIMEOUT_MS } from "../../until.ts";
 import { makeCluster } from "../observed-cluster.ts";
 import { ApiServerDouble } from "./api-server-double.ts";
@@ -18,20 +19,25 @@ export class OperatorHarness {
   #controller: Controller | undefined;
   #connection: ApiConnection | undefined;
   image = "example/dynamokv:1";
+  namespace = "dynamokv";
+  watchNamespaces: readonly string[] = [];
 
   async startOperator(): Promise<void> {
     this.#connection ??= new ApiConnection(await this.api.start());
     this.#controller = new Controller({
       api: this.#connection,
       client: new KubeClient(this.#connection),
-      watchNamespace: "",
+      watchNamespaces: this.watchNamespaces,
+      serviceAccount: "operator",
+      metricsPeers: [],
       identity: "test",
       image: this.image,
-      namespace: "dynamokv",
+      namespace: this.namespace,
       log: () => undefined,
       clock: this.clock,
       nodes: new NodeClients((pod) => this.pods.endpointOf(pod)),
     });
+    await this.#controller.checkCrds();
     await this.#controller.start();
   }
 
@@ -52,6 +58,28 @@ export class OperatorHarness {
 
   change(spec: Record<string, unknown>): void {
     this.api.objects.mergePatch("DynamoCluster", "shop", "demo", { spec });
+  }
+
+  /** The decoded data of a Secret. */
+  readSecret(namespace: string, name: string): Record<string, string> | undefined {
+    const data = this.api.objects.find("Secret", namespace, name)?.["data"] as
+      Record<string, string> | undefined;
+    return data && Object.fromEntries(Object.entries(data).map(([field, value]) => [field, atob(value)]));
+  }
+
+  /** Creates the Secret or changes some of its keys. `metadata` applies to a new Secret. */
+  writeSecret(namespace: string, name: string, texts: Record<string, string>, metadata: object = {}): void {
+    const { objects } = this.api;
+    const data = encodeSecretData(texts);
+    if (objects.find("Secret", namespace, name) === undefined)
+      objects.create({ apiVersion: "v1", kind: "Secret", metadata: { namespace, name, ...metadata }, data });
+    else objects.mergePatch("Secret", namespace, name, { data });
+  }
+
+  /** Resolves with the condition's message. */
+  async untilReason(type: string, reason: string): Promise<string> {
+    await this.until(`${type} has the reason ${reason}`, () => this.condition(type)?.reason === reason);
+    return this.condition(type)!.message;
   }
 
   condition(type: string) {

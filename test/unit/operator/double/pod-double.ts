@@ -219,6 +219,11 @@ export class PodsDouble {
     this.serversByAddress.set(address, server);
   }
 
+  /** Makes the nodes load the current CA, as they do once the kubelet has updated their files. */
+  async reloadCertificates(): Promise<void> {
+    this.#context = await this.#newContext();
+  }
+
   /** Issues a certificate from the first cluster's CA Secret, as real nodes do. */
   async #newContext(): Promise<SecureContext> {
     const [secret] = this.#api.objects.list("Secret").filter(({ metadata }) => metadata.name === "demo-ca");

@@ -23,7 +23,7 @@ describe("operator: Informer", () => {
     informer = new Informer({
       api: connection,
       resource: RESOURCES.configMaps,
-      namespace: "",
+      namespaces: [],
       onChange: ({ metadata }) => changedNames.push(metadata!.name!),
       onError: (message) => errors.push(message),
       clock: new JumpingClock(),
@@ -84,7 +84,7 @@ describe("operator: Informer", () => {
     informer = new Informer({
       api: connection,
       resource: RESOURCES.configMaps,
-      namespace: "",
+      namespaces: [],
       onChange: ({ metadata }) => {
         changedNames.push(metadata!.name!);
         throw new Error("injected");

@@ -2,12 +2,18 @@ import { expect } from "chai";
 import { SPEC_HASH, TEMPLATE_HASH } from "../../../../operator/api/v1alpha1/annotations.ts";
 import { podNames, zoneShares } from "../../../../operator/resources/metadata.ts";
 import { clientService } from "../../../../operator/resources/network.ts";
-import { podTemplate } from "../../../../operator/resources/pod.ts";
+import { podSecurity, podTemplate } from "../../../../operator/resources/pod.ts";
 import { desiredObjects, disruptionBudget, managedSecret } from "../../../../operator/resources/resources.ts";
 import { statefulSet, resolveTemplate } from "../../../../operator/resources/statefulset.ts";
 import { makeCluster, IMAGE, makeObservedState } from "../observed-cluster.ts";
 
-const OPERATOR = { image: IMAGE, namespace: "dynamokv" };
+const OPERATOR = {
+  image: IMAGE,
+  namespace: "dynamokv",
+  serviceAccount: "",
+  watchNamespaces: [],
+  metricsPeers: [],
+};
 const emptyState = { statefulSets: [], pods: [], areClientsBlocked: false, isRestoring: false };
 
 describe("operator: desired objects", () => {
@@ -73,10 +79,16 @@ describe("operator: desired objects", () => {
     });
   });
 
-  it("set no fsGroup if the security context is overridden, as on OpenShift", () => {
-    const cluster = makeCluster({ pod: { terminationGracePeriodSeconds: 30, securityContext: {} } });
-    const { spec } = podTemplate(cluster, { zone: "", image: IMAGE });
-    expect(spec!.securityContext).to.deep.equal({});
+  it("keep the rest of the security context if part of it is overridden", () => {
+    const securityOf = (pod: object) =>
+      podSecurity(makeCluster({ pod: { terminationGracePeriodSeconds: 30, ...pod } }));
+    const { fsGroup, ...defaults } = securityOf({});
+    expect(securityOf({ securityContext: { runAsUser: 7 } })).to.deep.equal({
+      ...defaults,
+      fsGroup,
+      runAsUser: 7,
+    });
+    expect(securityOf({ omitFsGroup: true })).to.deep.equal(defaults);
   });
 
   it("merge the user's pod and Service customizations with the node's own settings", () => {

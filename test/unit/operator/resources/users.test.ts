@@ -5,13 +5,14 @@ import { buildAcl } from "../../../../operator/resources/users.ts";
 import { makeCluster } from "../observed-cluster.ts";
 
 const [NOW, TOMORROW] = ["2030-01-31T10:00:00.000Z", "2030-02-01T10:00:00.000Z"] as const;
+const timeIn = (seconds: number): string => new Date(Date.parse(NOW) + seconds * 1_000).toISOString();
 const ALL = [{ name: "*", permissions: ["read" as const] }];
 
 describe("operator: the ACL", () => {
   const aclUser = (sha256: string | undefined, passwords: AccessRules["users"][string]["passwords"]) => {
     const current: AccessRules = { anonymous: "none", users: { app: { passwords, buckets: [] } } };
-    const users = [{ name: "app", buckets: ALL, sha256 }];
-    return buildAcl(makeCluster(), users, { current, now: NOW, tomorrow: TOMORROW }).users["app"];
+    const users = [{ name: "app", buckets: ALL, graceSeconds: 86_400, sha256 }];
+    return buildAcl(makeCluster(), users, { current, timeIn }).users["app"];
   };
 
   it("expires a replaced password after one day and does not extend that deadline", () => {
@@ -35,13 +36,14 @@ describe("operator: the ACL", () => {
     const users = Array.from({ length: 2_000 }, (_, i) => ({
       name: `u${i}`,
       buckets: ALL,
+      graceSeconds: 86_400,
       ...passwords[0]!,
     }));
     const current: AccessRules = {
       anonymous: "none",
       users: Object.fromEntries(users.map(({ name }) => [name, { passwords, buckets: [] }])),
     };
-    const rules = buildAcl(makeCluster(), users, { current, now: NOW, tomorrow: TOMORROW });
+    const rules = buildAcl(makeCluster(), users, { current, timeIn });
     const parsed = parseAccess(Buffer.from(JSON.stringify({ version: 1, ...rules })));
     expect(parsed.users["u0"]!.passwords).to.deep.equal([
       passwords[0],

@@ -1,0 +1,148 @@
+import type { KubernetesObject } from "@kubernetes/client-node";
+import type { DynamoCluster } from "../api/v1alpha1/cluster.ts";
+import type { Clock } from "../clock.ts";
+import { isNotFound } from "./api-connection.ts";
+import { findResourceKind, type KubeClient, type ObjectName, type ResourceKind } from "./client.ts";
+
+export interface PolledCacheOptions {
+  readonly client: KubeClient;
+  /** Called with the cluster's "namespace/name" when an object that it has read changes, appears or disappears. */
+  readonly onChange: (clusterKey: string) => void;
+  readonly onError: (message: string) => void;
+  readonly clock: Clock;
+}
+
+interface Entry {
+  readonly clusterKey: string;
+  readonly resource: ResourceKind;
+  readonly name: ObjectName;
+  /** Undefined if it does not exist. */
+  readonly object: KubernetesObject | undefined;
+  usedMs: number;
+}
+
+const POLL_INTERVAL_MS = 5_000;
+/** With many objects the interval grows, so that polling averages at most 50 requests per second. */
+const INTERVAL_PER_OBJECT_MS = 20;
+/** Longer than the resync period, within which every cluster reads the objects that it still needs. */
+const UNUSED_MS = 600_000;
+
+/**
+ * A read-through cache of the objects that clusters refer to by name, kept current by polling. These are
+ * mostly Secrets, which the operator may not watch: that permission would reveal the contents of all of them.
+ */
+export class PolledCache {
+  readonly #options: PolledCacheOptions;
+  readonly #entries = new Map<string, Entry>();
+  #cancelPoll: (() => void) | undefined;
+  #isStopped = false;
+
+  constructor(options: PolledCacheOptions) {
+    this.#options = options;
+  }
+
+  start(): void {
+    const delayMs = Math.max(POLL_INTERVAL_MS, this.#entries.size * INTERVAL_PER_OBJECT_MS);
+    if (!this.#isStopped) this.#cancelPoll = this.#options.clock.after(delayMs, () => void this.#poll());
+  }
+
+  stop(): void {
+    this.#isStopped = true;
+    this.#cancelPoll?.();
+  }
+
+  /** Resolves with undefined if the object does not exist. Rejects with ApiError. */
+  async get<T extends KubernetesObject>(
+    cluster: DynamoCluster,
+    resource: ResourceKind,
+    name: ObjectName,
+  ): Promise<T | undefined> {
+    const cached = this.#entries.get(entryKey(cluster, resource, name));
+    const object = cached === undefined ? await this.#fetch(resource, name) : cached.object;
+    if (cached === undefined) this.#store(cluster, resource, name, object);
+    else cached.usedMs = this.#options.clock.nowMs();
+    return object as T | undefined;
+  }
+
+  /** Rejects with ApiError, after which the next `get` reads the object again. */
+  create<T extends KubernetesObject>(cluster: DynamoCluster, object: T): Promise<T> {
+    return this.#write(cluster, object, () => this.#options.client.create(object));
+  }
+
+  /** Applies a JSON merge patch unless the object has changed since it was read. Rejects like `create`. */
+  patch<T extends KubernetesObject>(
+    cluster: DynamoCluster,
+    object: T,
+    { metadata, ...fields }: { readonly metadata?: object; readonly data?: object },
+  ): Promise<T> {
+    const patch = { ...fields, metadata: { ...metadata, resourceVersion: object.metadata?.resourceVersion } };
+    return this.#write(cluster, object, (resource, name) =>
+      this.#options.client.mergePatch<T>(resource, name, patch),
+    );
+  }
+
+  forget(clusterKey: string): void {
+    for (const [key, entry] of this.#entries) if (entry.clusterKey === clusterKey) this.#entries.delete(key);
+  }
+
+  async #write<T extends KubernetesObject>(
+    cluster: DynamoCluster,
+    object: T,
+    send: (resource: ResourceKind, name: ObjectName) => Promise<T>,
+  ): Promise<T> {
+    const resource = findResourceKind(object);
+    const name = { namespace: object.metadata!.namespace!, name: object.metadata!.name! };
+    this.#entries.delete(entryKey(cluster, resource, name));
+    const result = await send(resource, name);
+    const { clusterKey } = this.#store(cluster, resource, name, result);
+    // A write that an admission webhook undoes must not cause a loop.
+    if (result.metadata?.resourceVersion !== object.metadata?.resourceVersion)
+      this.#options.onChange(clusterKey);
+    return result;
+  }
+
+  #store(cluster: DynamoCluster, resource: ResourceKind, name: ObjectName, object: Entry["object"]): Entry {
+    const clusterKey = `${cluster.metadata.namespace}/${cluster.metadata.name}`;
+    const entry = { clusterKey, resource, name, object, usedMs: this.#options.clock.nowMs() };
+    this.#entries.set(entryKey(cluster, resource, name), entry);
+    return entry;
+  }
+
+  async #poll(): Promise<void> {
+    for (const [key, entry] of Array.from(this.#entries)) {
+      if (this.#isStopped) return;
+      try {
+        await this.#refresh(key, entry);
+      } catch (error) {
+        this.#options.onError(`failed to check a ${entry.resource.kind} for changes: ${String(error)}`);
+      }
+    }
+    this.start();
+  }
+
+  async #refresh(key: string, entry: Entry): Promise<void> {
+    if (this.#options.clock.nowMs() - entry.usedMs > UNUSED_MS) return void this.#entries.delete(key);
+    const object = await this.#fetch(entry.resource, entry.name);
+    // A write that finished in the meantime may be newer than this response.
+    if (this.#entries.get(key) !== entry) return;
+    if (object?.metadata?.resourceVersion === entry.object?.metadata?.resourceVersion) return;
+    this.#entries.set(key, { ...entry, object });
+    this.#options.onChange(entry.clusterKey);
+  }
+
+  #fetch(resource: ResourceKind, name: ObjectName): Promise<KubernetesObject | undefined> {
+    return this.#options.client.get(resource, name).catch((error: unknown) => {
+      if (isNotFound(error)) return undefined;
+      throw error;
+    });
+  }
+}
+
+/** Includes the UID, so that a recreated cluster does not see what its predecessor read. */
+function entryKey(
+  { metadata }: DynamoCluster,
+  { kind }: ResourceKind,
+  { namespace, name }: ObjectName,
+): string {
+  return `${metadata.uid} ${kind} ${namespace}/${name}`;
+}
