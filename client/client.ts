@@ -213,7 +213,7 @@ export class DynamoClient {
   /**
    * Extends the TTL of a value, such as a session in use, up to the `maxAgeSeconds` of its put. Returns the
    * new expiry time, or undefined if the value never expires. Rejects with DynamoError key_not_found if it
-   * has expired or was deleted.
+   * has expired or was deleted, and with not_renewable if it has no maximum age or has reached it.
    */
   async renew(bucket: Name, key: Name, options: RenewOptions = {}): Promise<Date | undefined> {
     const { r, w, pr, pw, ttlSeconds: ttl_s } = options;

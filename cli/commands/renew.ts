@@ -19,7 +19,7 @@ export function addRenewCommand(program: Command, io: CliIo, exit: (code: ExitCo
       "after",
       `
 The TTL can be extended only up to the --max-age of the put. A renewal never shortens a TTL or restores a deleted
-value. Prints the new expiry time.
+value. Prints the new expiry time, or fails if the value has no maximum age or has reached it.
 
 Example:
   dynamokv renew sessions s1 --ttl 30m`,

@@ -100,6 +100,7 @@ function httpStatusFor(code: RequestErrorCode): number {
     case "too_many_siblings":
     case "key_collision":
     case "duplicate_request":
+    case "not_renewable":
       return 409;
     case "key_not_found":
       return 404;

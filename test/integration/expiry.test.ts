@@ -45,6 +45,16 @@ describe("cluster: values with a TTL: N=3 W=2 R=2, three real nodes", () => {
     expect(await statuses("short")).to.deep.equal([200, 200, 200]);
   });
 
+  it("cannot be renewed without a maximum age, and the error says so", async () => {
+    expect((await send(0, "PUT", "fixed?ttl_s=600", "v")).status).to.equal(204);
+    expect((await send(1, "PATCH", "fixed?ttl_s=60")).status, "enough time is left").to.equal(204);
+    const response = await fetch(`http://${nodes[1]!.client}/v1/kv/sessions/fixed?ttl_s=3600`, {
+      method: "PATCH",
+    });
+    expect(response.status).to.equal(409);
+    expect(await response.text()).to.match(/not_renewable.*max_age_s/);
+  });
+
   it("can be renewed up to their maximum age", async () => {
     expect((await send(0, "PUT", "kept?ttl_s=600&max_age_s=3600", "v")).status).to.equal(204);
     const renewed = await expectTtl(1_200_000, () => send(1, "PATCH", "kept?ttl_s=1200"));
@@ -53,10 +63,7 @@ describe("cluster: values with a TTL: N=3 W=2 R=2, three real nodes", () => {
     const last = await send(2, "PATCH", "kept?ttl_s=36000");
     expect([last.status, expiresMs(last) < Date.now() + 3_600_000]).to.deep.equal([204, true]);
     const more = await send(0, "PATCH", "kept?ttl_s=36000");
-    expect([more.status, expiresMs(more)], "the maximum age is reached").to.deep.equal([
-      204,
-      expiresMs(last),
-    ]);
+    expect(more.status, "the maximum age is reached").to.equal(409);
   });
 
   it("use the bucket's TTL if the put specifies none", async () => {

@@ -51,7 +51,9 @@ describe("volume: concurrent writes in a last-write-wins bucket", () => {
         const [logout, touch, save] = await Promise.all([
           jitter().then(() => http.request(node(i), `DELETE ${at}`, i % 2 === 0 ? { headers } : {})),
           jitter().then(() => http.request(node(i + batch), `PATCH ${at}&ttl_s=3600`)),
-          jitter().then(() => http.request(node(batch), `PUT ${at}&ttl_s=3600`, { headers, body: "saved" })),
+          jitter().then(() =>
+            http.request(node(batch), `PUT ${at}&ttl_s=3600&max_age_s=9000`, { headers, body: "saved" }),
+          ),
         ]);
         expect([logout.status, save.status], logout.text + save.text).to.deep.equal([204, 204]);
         expect(touch.status, touch.text).to.be.oneOf([204, 404]);

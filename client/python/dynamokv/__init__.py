@@ -166,7 +166,7 @@ class DynamoClient:
         """Extends the key's values to expire at least `ttl` seconds from now, limited by their `max_age`.
 
         `ttl` defaults to the bucket's TTL. Returns the new expiry time. Raises `key_not_found` if the key has
-        expired or was deleted.
+        expired or was deleted, and `not_renewable` if it has no `max_age` or has reached it.
         """
         query = {"r": r, "pr": pr, "w": w, "pw": pw, "ttl_s": _to_seconds(ttl)}
         response = self._call("PATCH", key_path(bucket, key), query, {}, None, timeout)

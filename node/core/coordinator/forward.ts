@@ -385,6 +385,7 @@ const NON_RETRYABLE_ERRORS: readonly RequestErrorCode[] = [
   "record_too_large",
   "key_collision",
   "key_not_found",
+  "not_renewable",
 ];
 
 const MAX_UNRESPONSIVE = 2;

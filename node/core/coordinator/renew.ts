@@ -3,7 +3,7 @@ import { resolveLww, renewRecord, visibleSiblings } from "../version/record.ts";
 import { isOnWriteQuorum, readMerged } from "./get.ts";
 import { requestError, formatOwnerCount, type RequestPlan } from "./plan.ts";
 import { storeAndReplicate, type WriteDeps } from "./put.ts";
-import type { RenewResult, RenewRequest, VisibleSibling } from "./types.ts";
+import type { RenewResult, RequestError, RenewRequest, VisibleSibling } from "./types.ts";
 
 /** A renewal request whose TTL has been resolved. */
 export type Renewal = RenewRequest & { readonly ttlMs: number };
@@ -15,6 +15,9 @@ export type Renewal = RenewRequest & { readonly ttlMs: number };
  *
  * A renewal is not a write and gets no dot, so it never resurrects a value that a delete or put has
  * superseded. It can be repeated, and several nodes may execute it.
+ *
+ * It fails with "not_renewable" if the value needs more time and can get none. The limit must be fixed by the
+ * put, because a delete keeps its tombstone only until then (version/record.ts).
  *
  * Nothing is written if W owners already have enough time left. Otherwise the TTL is extended by an extra
  * sixteenth, so that a session in constant use is written sixteen times per TTL rather than on every request.
@@ -38,9 +41,11 @@ export async function coordinateRenewal(
   const renewedSiblings = findVisible(renewedRecord, nowMs);
   // Hidden values may have been extended too, but that alone does not justify a write.
   const isExtended = renewedSiblings.some((sibling, i) => sibling !== siblings[i]);
-  if (!isExtended && isOnWriteQuorum(holders, plan)) return toRenewResult(siblings);
+  const isAtLimit = !isLongEnough && earliestExpiry(renewedSiblings) === earliestExpiry(siblings);
+  const result = isAtLimit ? notRenewable(earliestExpiry(siblings) - nowMs) : toRenewResult(renewedSiblings);
+  if (!isExtended && isOnWriteQuorum(holders, plan)) return result;
   const tracker = await storeAndReplicate(encodeRecord(renewedRecord), plan, deps);
-  if (tracker.reached) return toRenewResult(renewedSiblings);
+  if (tracker.reached) return result;
   const { w, pw } = plan.quorum;
   return {
     ...requestError(
@@ -62,6 +67,14 @@ function earliestExpiry(siblings: readonly Pick<VisibleSibling, "lifetime">[]): 
 function toRenewResult(siblings: readonly VisibleSibling[]): RenewResult {
   const expiresAtMs = earliestExpiry(siblings);
   return { kind: "renewed", expiresAtMs: expiresAtMs === Infinity ? undefined : expiresAtMs };
+}
+
+function notRenewable(remainingMs: number): RequestError {
+  return requestError(
+    "not_renewable",
+    `the value expires in ${Math.ceil(remainingMs / 1_000)} s and cannot be renewed, because it has no ` +
+      "maximum age or has reached it: put it again with a max_age_s above its ttl_s",
+  );
 }
 
 const notFound = requestError("key_not_found", "no value is stored under this key");

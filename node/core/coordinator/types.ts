@@ -169,8 +169,9 @@ export type RequestErrorCode =
   | "record_too_large"
   | "key_collision"
   | "duplicate_request"
-  /** Returned only by renewals. */
+  /** These two are returned only by renewals. */
   | "key_not_found"
+  | "not_renewable"
   | "no_ring"
   | "overloaded"
   | "read_only"

@@ -241,6 +241,7 @@ describe("client port", () => {
       too_many_siblings: 409,
       key_collision: 409,
       duplicate_request: 409,
+      not_renewable: 409,
       key_not_found: 404,
       record_too_large: 413,
       no_ring: 503,

@@ -57,7 +57,7 @@ describe("renew", () => {
     const harness = new CoordinatorHarness({ at: 0, members: makeMembers(5) });
     for (const [stored, expected] of [
       [session(60_000, 90_000), { kind: "renewed", expiresAtMs: NOW_MS + 90_000 }],
-      [session(60_000, 60_000), { kind: "renewed", expiresAtMs: NOW_MS + 60_000 }],
+      [session(60_000, 60_000), { code: "not_renewable", maybeApplied: false }],
       [session(0, 60_000), { code: "key_not_found", maybeApplied: false }],
       [
         { text: "", tombstone: true },
@@ -87,7 +87,7 @@ describe("renew", () => {
     for (const want of ["digest", "record"] as const)
       await harness.respondToRead((await harness.sent())[0]!, replicaRead(visible, want));
     for (const sent of await harness.sent()) await harness.ack(sent);
-    expect(await renewal).to.deep.equal({ kind: "renewed", expiresAtMs: NOW_MS + 60_000 });
+    expect(await renewal).to.include({ code: "not_renewable" });
   });
 
   it("is forwarded to an owner, and fails over if that owner disconnects", async () => {
