@@ -46,6 +46,7 @@ import { RedisServer } from "./redis/server.ts";
 import { Admission } from "./server/admission.ts";
 import { Authenticator } from "./server/authenticator.ts";
 import { copyListeners } from "./server/listener.ts";
+import { withRedisWriteQuorum } from "./server/service.ts";
 import { registerGauges } from "./telemetry/gauges.ts";
 import { History } from "./telemetry/history.ts";
 import { createNodeLog, TelemetryObserver, withPeerNames } from "./telemetry/observer.ts";
@@ -393,7 +394,8 @@ function createServers(
   const nowMs = (): number => node.clusterClock.nowMs();
   const authenticator = new Authenticator({ access: () => node.acl.current, clusterKeys, nowMs, observer });
   const admission = new Admission(config.maxRequests, budget);
-  const kv = { service: node, admission, maxValueBytes, requestTimeoutMs, maxRequestTimeoutMs, nowMs };
+  const service = withRedisWriteQuorum(node, () => ownerQuorums(node, config.settings).pw);
+  const kv = { service, admission, maxValueBytes, requestTimeoutMs, maxRequestTimeoutMs, nowMs };
   return {
     cluster,
     admission,
@@ -480,11 +482,7 @@ function createRedisServer({
       service: node,
       conditionalWrite: (request) => node.conditionalWrite(request),
       admission,
-      ownerQuorums: () => {
-        // All partitions have the same number of owners, which is less than N in a small ring.
-        const owners = node.ring.current() === undefined ? 0 : node.ring.routes(0).read.owners.length;
-        return { pr: Math.min(settings.readQuorum, owners), pw: Math.min(settings.writeQuorum, owners) };
-      },
+      ownerQuorums: () => ownerQuorums(node, settings),
       maxValueBytes,
       scanTimeoutMs: settings.maxRequestTimeoutMs,
       nowMs,
@@ -501,4 +499,11 @@ function createRedisServer({
     observer,
     maxConnections,
   });
+}
+
+/** The number of a key's owners that must respond to a read (PR) and acknowledge a write (PW) in a Redis database. */
+function ownerQuorums(node: DynamoNode, settings: NodeConfig["settings"]): { pr: number; pw: number } {
+  // All partitions have the same number of owners, which is less than N in a small ring.
+  const owners = node.ring.current() === undefined ? 0 : node.ring.routes(0).read.owners.length;
+  return { pr: Math.min(settings.readQuorum, owners), pw: Math.min(settings.writeQuorum, owners) };
 }

@@ -1,6 +1,10 @@
 import { AclReplicator } from "./auth/acl-replicator.ts";
 import type { Anonymous } from "./auth/acl.ts";
-import type { ClientConditionalWrite, ConditionalWriteResult } from "./coordinator/conditional-write.ts";
+import type {
+  ClientKeyOperation,
+  ConditionalWriteRequest,
+  ConditionalWriteResult,
+} from "./coordinator/conditional-write.ts";
 import { Coordinator } from "./coordinator/coordinator.ts";
 import { requestError } from "./coordinator/plan.ts";
 import type {
@@ -355,7 +359,7 @@ export class DynamoNode {
     return this.#rejectIfStale() ?? this.#coordinator.renew(request);
   }
 
-  conditionalWrite(request: ClientConditionalWrite): Promise<ConditionalWriteResult> {
+  conditionalWrite(request: ConditionalWriteRequest<ClientKeyOperation>): Promise<ConditionalWriteResult> {
     this.#throttle.recordRequest();
     return this.#rejectIfStale() ?? this.#coordinator.conditionalWrite(request);
   }

@@ -19,6 +19,7 @@ import {
   CommandReader,
   encodePush,
   encodeReply,
+  HttpRequestError,
   ProtocolError,
   RedisError,
   type Reply,
@@ -215,6 +216,8 @@ export class RedisConnection {
       if (command === undefined) return false;
       if (isAuthenticated) this.#preAuthLimiter.reset();
       if (this.#queuedBytes === 0) this.#partialSinceMs = Infinity;
+      // Like Redis, ignore an empty command.
+      if (command.length === 0) return true;
       // Unauthenticated commands are not activity, so such clients can neither stay connected nor displace
       // idle users.
       if (isAuthenticated) this.lastActiveMs = performance.now();
@@ -223,7 +226,7 @@ export class RedisConnection {
       if (!(error instanceof ProtocolError)) throw error;
       this.#isInputClosed = true;
       this.#reader = new CommandReader();
-      this.#deps.observer.connectionRejected("protocol");
+      this.#deps.observer.connectionRejected(error instanceof HttpRequestError ? "not_redis" : "protocol");
       this.#enqueueReply(Promise.resolve(new RedisError("ERR", `Protocol error: ${error.message}`)), "");
     }
     return !this.#isInputClosed;
@@ -321,8 +324,7 @@ export class RedisConnection {
     const keyspace = new Keyspace(this.#deps.node, database, principal?.name ?? "");
     reservations.push(keyspace);
     const keyArgs = extractKeys(command, args);
-    const orderKeys =
-      keyArgs === "all" ? keyArgs : keyArgs.map((key) => `${database} ${key.toString("latin1")}`);
+    const orderKeys = keyArgs === "all" ? keyArgs : keyArgs.map((key) => keyspace.qualify(key));
     this.#window.endsWithWrite = execReplySize === undefined && isShortWrite(command, args, keyArgs);
     return this.#commands.run({ command, args, keyspace, orderKeys }, execReplySize);
   }
@@ -355,8 +357,8 @@ export class RedisConnection {
   }
 
   /**
-   * EXEC runs like a pipeline: other clients see intermediate states, and an error does not stop later
-   * commands.
+   * The commands on one key are applied atomically (pipeline.ts), but different keys independently. As in
+   * Redis, an error does not stop later commands.
    */
   async #execute(reservations: Reservations): Promise<Reply> {
     const transaction = this.#transaction;

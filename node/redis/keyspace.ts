@@ -1,9 +1,11 @@
 import { randomUUID } from "node:crypto";
 import { setTimeout as pause } from "node:timers/promises";
 import { DEFAULT_CONTENT_TYPE, MAX_KEY_BYTES } from "../../common/api/http.ts";
-import type {
-  ClientConditionalWrite,
-  ConditionalWriteResult,
+import {
+  type ClientKeyOperation,
+  type ConditionalWriteRequest,
+  type ConditionalWriteResult,
+  isLoneDelete,
 } from "../core/coordinator/conditional-write.ts";
 import type {
   RequestedTimeToLive,
@@ -25,48 +27,24 @@ import { type ErrorCode, RedisError, type Reply } from "./resp.ts";
 /** The parts of the node that the Redis listener uses. */
 export interface RedisBackend {
   readonly service: KeyValueService;
-  /** Performs a conditional write. */
-  readonly conditionalWrite: (request: ClientConditionalWrite) => Promise<ConditionalWriteResult>;
+  readonly conditionalWrite: (
+    request: ConditionalWriteRequest<ClientKeyOperation>,
+  ) => Promise<ConditionalWriteResult>;
   /** Shared with the HTTP ports. */
   readonly admission: Admission;
   /** The number of a key's owners that must respond to a read (PR) and acknowledge a write (PW). */
   readonly ownerQuorums: () => Pick<RequestOptions, "pr" | "pw">;
   readonly maxValueBytes: number;
-  /** The time limit for commands that scan an entire database. */
+  /** The time limit for KEYS and DBSIZE, and for one page of SCAN. */
   readonly scanTimeoutMs: number;
   /** Cluster time, in milliseconds since the Unix epoch. */
   readonly nowMs: () => number;
 }
 
-export type Value = Pick<VisibleSibling, "value" | "modifiedMs"> & {
-  /** Infinity if the value never expires. */
-  readonly expiresAtMs: number;
-};
-
-/** See node/core/coordinator/conditional-write.ts. Without a `timeToLive`, the database's default applies. */
-type KeyOperation =
-  | {
-      readonly kind: "create" | "update" | "replace";
-      readonly value: Uint8Array;
-      readonly timeToLive?: RequestedTimeToLive;
-    }
-  | { readonly kind: "expire"; readonly timeToLive: RequestedTimeToLive }
-  | { readonly kind: "take" }
-  | { readonly kind: "add"; readonly amount: string };
-
-/** The result of a read. A write with its context replaces exactly the versions that were read. */
-export interface KeyState {
-  readonly value: Value | undefined;
+/** The result of a read. A delete with its context removes exactly the versions that were read. */
+interface KeyState {
+  readonly value: VisibleSibling | undefined;
   readonly context: Uint8Array;
-}
-
-interface WriteOptions {
-  /** Undefined selects the database's default. */
-  readonly ttl?: RequestedTimeToLive | undefined;
-  /** The read whose versions this write replaces. By default it replaces whatever is stored. */
-  readonly prior?: KeyState | undefined;
-  /** The original timestamp of a value that is being rewritten, so that a concurrent write wins. */
-  readonly timestampMs?: number | undefined;
 }
 
 export interface ScanScope {
@@ -90,7 +68,7 @@ export const BUCKETS: readonly Buffer[] = Array.from({ length: REDIS_DATABASES }
 /** The timeout for each key of a command. Rails times out after one second. */
 const KEY_TIMEOUT_MS = 800;
 const ADMISSION_RETRY_MS = 20;
-const READ_RETRY_MS = 100;
+const RETRY_MS = 100;
 /** Redis clients cannot send a context, so their writes replace whatever is stored. */
 const EMPTY = new Uint8Array(0);
 
@@ -125,6 +103,11 @@ export class Keyspace {
     for (const reservation of this.#reservations) reservation.release();
   }
 
+  /** A name for the key that is unique across databases. */
+  qualify(key: Buffer): string {
+    return `${this.#database} ${key.toString("latin1")}`;
+  }
+
   /** Runs a step whose values are not part of the reply, and releases its memory as soon as it finishes. */
   async withScope<T>(step: (scoped: Keyspace) => Promise<T>, database = this.#database): Promise<T> {
     const scoped = new Keyspace(this.node, database, this.#user);
@@ -135,103 +118,86 @@ export class Keyspace {
     }
   }
 
-  /** Reserves memory for part of a large reply. Throws if the memory budget is exhausted. */
-  reserve(bytes: number): void {
+  /** Charges part of a reply to the memory budget. Returns whether the reply still fits. */
+  reserve(bytes: number): boolean {
     this.#replyReservation ??= this.#openReservation();
     this.#replyReservation.grow(bytes);
-    if (this.#replyReservation.isExceeded)
-      throw retryableError("node overloaded: not enough memory for a reply of this size");
+    return !this.#replyReservation.isExceeded;
+  }
+
+  /** Throws if the key or the value cannot be stored. */
+  checkWrite(key: Uint8Array, value: Uint8Array = EMPTY): void {
+    if (!isStorable(key))
+      throw new RedisError("TOOLARGE", `key length must be from 1 to ${MAX_KEY_BYTES} bytes`);
+    if (value.length > this.node.maxValueBytes)
+      throw new RedisError("TOOLARGE", `value exceeds the limit of ${this.node.maxValueBytes} bytes`);
   }
 
   async read(key: Uint8Array): Promise<KeyState> {
-    const deadlineMs = performance.now() + KEY_TIMEOUT_MS;
-    for (;;) {
-      let result;
-      try {
-        result = await this.#call("read", { key, deadlineMs }, (request) => this.node.service.get(request));
-      } catch (error) {
-        if (!(error instanceof TransientError) || performance.now() + 2 * READ_RETRY_MS >= deadlineMs)
-          throw error;
-        await pause(READ_RETRY_MS);
-        continue;
-      }
-      const [sibling] = result.siblings;
-      if (sibling === undefined) return { value: undefined, context: result.context };
-      const { value, modifiedMs, lifetime } = sibling;
-      return { value: { value, modifiedMs, expiresAtMs: lifetime.expiresAtMs }, context: result.context };
-    }
+    if (!isStorable(key)) return { value: undefined, context: EMPTY };
+    const { siblings, context } = await retryTransient(KEY_TIMEOUT_MS, (deadlineMs) =>
+      this.#call("read", { key, deadlineMs }, (request) => this.node.service.get(request)),
+    );
+    return { value: siblings[0], context };
   }
 
+  /** Replaces whatever is stored. Without a `timeToLive`, the database's default applies. */
   async write(
     key: Uint8Array,
     value: Uint8Array,
-    { ttl, prior, timestampMs }: WriteOptions = {},
+    timeToLive: RequestedTimeToLive | undefined,
   ): Promise<void> {
-    this.#checkValue(value.length);
-    const deadlineMs = performance.now() + KEY_TIMEOUT_MS;
-    const context = prior?.context ?? EMPTY;
-    await this.#call("write", { key, deadlineMs }, (request) =>
+    this.checkWrite(key, value);
+    await this.#call("write", { key, deadlineMs: performance.now() + KEY_TIMEOUT_MS }, (request) =>
       this.node.service.put({
         value,
         contentType: DEFAULT_CONTENT_TYPE,
-        timeToLive: ttl,
-        timestampMs,
+        timeToLive,
         attempt: 1,
-        context,
+        context: EMPTY,
         ...request,
       }),
     );
   }
 
-  /** Deletes the versions in `prior`, or by default whatever is stored. */
+  /** Deletes the versions that an earlier read returned. */
   async remove(
     key: Uint8Array,
-    prior?: Pick<KeyState, "context">,
+    { context }: Pick<KeyState, "context">,
     timeoutMs = KEY_TIMEOUT_MS,
   ): Promise<void> {
     await this.#call("write", { key, deadlineMs: performance.now() + timeoutMs }, (request) =>
-      this.node.service.delete({ context: prior?.context, attempt: 1, ...request }),
+      this.node.service.delete({ context, attempt: 1, ...request }),
     );
   }
 
   /**
-   * Returns the new expiry time, or 0 if the key does not exist. The time may be earlier than requested,
-   * because no value outlives its maximum age.
+   * Applies the operations atomically, as one conditional write. `isNonIdempotent` means that a client must
+   * not retry them blindly. Operations that store a value must have passed `checkWrite`.
    */
-  async renew(key: Uint8Array, ttlMs: number): Promise<number> {
-    const deadlineMs = performance.now() + KEY_TIMEOUT_MS;
-    const result = await this.#call("write", { key, deadlineMs }, async (request) => {
-      const renewed = await this.node.service.renew({ ttlMs, ...request });
-      const isMissing = renewed.kind === "failed" && renewed.code === "key_not_found";
-      return isMissing ? { kind: "renewed" as const, expiresAtMs: 0 } : renewed;
-    });
-    return result.expiresAtMs ?? Infinity;
-  }
-
-  /** A conditional write. `isNonIdempotent` means that a client must not retry it blindly. */
-  async change(
+  async apply(
     key: Uint8Array,
-    change: KeyOperation,
-    { isNonIdempotent = change.kind !== "create" && change.kind !== "expire" } = {},
+    operations: readonly ClientKeyOperation[],
+    isNonIdempotent: boolean,
   ): Promise<Exclude<ConditionalWriteResult, RequestError>> {
-    this.#checkValue("value" in change ? change.value.length : 0);
-    return this.#call("write", { key, deadlineMs: performance.now() + KEY_TIMEOUT_MS }, async (request) => {
-      const timeoutMs = request.options.timeoutMs!;
-      const result = await this.node.conditionalWrite({
-        ...request,
-        timeoutMs,
-        change: "value" in change ? { timeToLive: undefined, ...change } : change,
-      });
-      if (result.kind === "failed" && result.maybeApplied && isNonIdempotent)
-        throw new RedisError("UNCERTAIN", `the command may have been applied: ${result.message}`);
-      if (result.kind === "changed") request.reservation.grow(result.before?.length ?? 0);
-      return result;
-    });
-  }
-
-  #checkValue(bytes: number): void {
-    if (bytes > this.node.maxValueBytes)
-      throw new RedisError("TOOLARGE", `value exceeds the limit of ${this.node.maxValueBytes} bytes`);
+    if (!isStorable(key)) {
+      const outcomes = operations.map(() => ({ isApplied: false, before: undefined, after: undefined }));
+      return { kind: "applied", nowMs: this.node.nowMs(), outcomes };
+    }
+    // A delete that gets no response from one owner needs as much time again for the next.
+    const timeoutMs = KEY_TIMEOUT_MS * (isLoneDelete(operations) ? 2 : 1);
+    return retryTransient(timeoutMs, (deadlineMs) =>
+      this.#call("write", { key, deadlineMs }, async ({ options, ...request }) => {
+        const result = await this.node.conditionalWrite({
+          ...request,
+          timeoutMs: options.timeoutMs!,
+          operations,
+        });
+        if (result.kind === "failed" && result.maybeApplied && isNonIdempotent)
+          throw new RedisError("UNCERTAIN", `the command may have been applied: ${result.message}`);
+        return result;
+      }),
+    );
   }
 
   /** Returns the next keys in position order, possibly none. `after` is undefined for the first page. */
@@ -271,8 +237,6 @@ export class Keyspace {
     }) => Promise<O | RequestError>,
   ): Promise<Exclude<O, RequestError>> {
     const { key = EMPTY, deadlineMs } = target;
-    if (target.key !== undefined && (key.length === 0 || key.length > MAX_KEY_BYTES))
-      throw new RedisError("TOOLARGE", `key length must be from 1 to ${MAX_KEY_BYTES} bytes`);
     const reservation = this.#openReservation();
     const slot = await this.#acquire(requestClass, deadlineMs);
     let failed = true;
@@ -313,15 +277,35 @@ export class Keyspace {
   }
 }
 
+/** Other keys cannot be written, so they never exist. */
+function isStorable(key: Uint8Array): boolean {
+  return key.length > 0 && key.length <= MAX_KEY_BYTES;
+}
+
+async function retryTransient<T>(timeoutMs: number, attempt: (deadlineMs: number) => Promise<T>): Promise<T> {
+  const deadlineMs = performance.now() + timeoutMs;
+  for (;;) {
+    try {
+      return await attempt(deadlineMs);
+    } catch (error) {
+      if (!(error instanceof TransientError) || performance.now() + 2 * RETRY_MS >= deadlineMs) throw error;
+      await pause(RETRY_MS);
+    }
+  }
+}
+
 function isFailure(result: { readonly kind: string }): result is RequestError {
   return result.kind === "failed";
 }
 
-/** Owners are unreachable or memory is exhausted, so an immediate retry may succeed. */
+/** Owners are unreachable or memory is exhausted, and nothing was written, so a retry may succeed. */
 class TransientError extends RedisError {}
 
-function toRedisError({ code, message }: RequestError, { isExceeded: isOver }: Reservation): RedisError {
-  if (code === "quorum_unreachable" || (code === "overloaded" && isOver))
+function toRedisError(
+  { code, message, maybeApplied }: RequestError,
+  { isExceeded }: Reservation,
+): RedisError {
+  if (!maybeApplied && (code === "quorum_unreachable" || (code === "overloaded" && isExceeded)))
     return new TransientError("LOADING", message);
   return new RedisError(REDIS_ERROR_CODES.get(code) ?? "LOADING", message);
 }

@@ -1,10 +1,9 @@
 import pLimit from "p-limit";
-import type { Command } from "./commands/command.ts";
-import { applyIncrements, setMany, type IncrementResult } from "./commands/strings.ts";
-import { retryableError, type Keyspace, type ReplySizeLimit, countValueBytes } from "./keyspace.ts";
+import { type Command, mapConcurrently, type Step } from "./commands/command.ts";
+import { countValueBytes, type Keyspace, ReplySizeLimit, retryableError } from "./keyspace.ts";
 import { BUFFER_OVERHEAD_BYTES, CLIENT_LIMITS, RedisError, type Reply } from "./resp.ts";
 
-/** Execution of a connection's pipelined commands: per-key ordering, write coalescing and MULTI. */
+/** Execution of a connection's pipelined commands: per-key ordering, batching and MULTI. */
 
 /**
  * An EXEC can contain thousands of commands. Limiting their concurrency gives each its full timeout once it
@@ -20,13 +19,13 @@ const CLOSE_GRACE_MS = 1_000;
 /** Runs the key commands of one connection. */
 export class KeyCommands {
   readonly #order = new KeyOrder();
-  readonly #coalescer = new WriteCoalescer();
+  readonly #batcher = new Batcher();
   readonly #limitExec = pLimit(MAX_CONCURRENT_EXEC_COMMANDS);
   #startDeadlineMs = Infinity;
 
-  /** Whether the last command was a write that a following EXPIRE can be coalesced with. */
+  /** Whether the last command was a write that a following EXPIRE should be batched with. */
   get awaitsExpire(): boolean {
-    return this.#coalescer.endsWithWrite;
+    return this.#batcher.awaitsExpire;
   }
 
   /**
@@ -39,7 +38,7 @@ export class KeyCommands {
 
   /** Call this for every command, in order. `execReplySize` is set for a command that is run by EXEC. */
   run(request: KeyCommand, execReplySize: ReplySizeLimit | undefined): Promise<Reply> {
-    const task = this.#coalescer.createTask(request);
+    const task = this.#batcher.createTask(request, execReplySize !== undefined);
     const run = async (): Promise<Reply> => {
       if (performance.now() > this.#startDeadlineMs) throw retryableError("the connection is closed");
       let isInReply = false;
@@ -92,19 +91,6 @@ export class KeyOrder {
   }
 }
 
-/**
- * A write that has not started yet, so the next command on one of its keys can still be coalesced into it.
- */
-interface PendingWrite {
-  /** The increments of INCR and its variants, in order. Empty for SET and MSET. */
-  readonly amounts: bigint[];
-  /** The TTLs requested by subsequent EXPIREs, by key. */
-  readonly ttlsMs: Map<string, number>;
-  increments?: Promise<IncrementResult>;
-  /** The write has applied those TTLs, so the EXPIREs have nothing left to do. */
-  ttlApplied: boolean;
-}
-
 interface KeyCommand {
   readonly command: Command;
   readonly args: readonly Buffer[];
@@ -113,88 +99,112 @@ interface KeyCommand {
   readonly orderKeys: readonly string[] | "all";
 }
 
-type Task = () => Promise<Reply>;
-
 /**
- * Coalesces a connection's queued commands on the same key into one write.
+ * Groups a connection's consecutive steps on one key into a batch, which is executed as one conditional write.
+ * A batch accepts steps until it starts. EXEC enqueues all its commands at once, so their steps on a key
+ * always share a batch, and that is what makes them atomic.
  *
- * - A write adopts the TTL of the EXPIRE that follows it. Otherwise an expiring value would replace a
- *   persistent one, and only tombstone GC can remove the result.
- * - Consecutive INCRs are applied together, and each returns its own running total.
+ * Pipelined commands are batched too. SET followed by EXPIRE then never stores a persistent value, whose
+ * successor only tombstone GC could remove, and a run of INCRs costs one write.
  *
- * Every command keeps its position in the KeyOrder. The first performs the write, and the others reuse its
- * result.
+ * Every command keeps its position in the KeyOrder. The first executes the batch, and the others take their
+ * replies from it.
  */
-class WriteCoalescer {
-  readonly #pending = new Map<string, PendingWrite>();
-  /** Whether the last command was a write that a following EXPIRE can be coalesced with. */
-  endsWithWrite = false;
+class Batcher {
+  /** The batches that still accept steps, by the key's name in KeyOrder. */
+  readonly #open = new Map<string, Batch>();
+  /** Whether the last command may have written a value without a TTL. */
+  awaitsExpire = false;
 
-  /** Returns the task to run once the command is unblocked. Call this for every command, in order. */
-  createTask(request: KeyCommand): Task {
-    const { command, args, keyspace, orderKeys } = request;
-    const standalone: Task = () => command.run(keyspace, args);
-    const op = command.toCoalescedOp?.(args);
-    this.endsWithWrite = op !== undefined && op.kind !== "expire";
-    if (orderKeys === "all") {
-      this.#pending.clear();
-      return standalone;
+  /**
+   * Returns the task to run once the command is unblocked. Call this for every command, in order. Throws if
+   * the arguments are invalid.
+   */
+  createTask(
+    { command, args, keyspace, orderKeys }: KeyCommand,
+    isInTransaction: boolean,
+  ): () => Promise<Reply> {
+    this.awaitsExpire = false;
+    if ("run" in command) {
+      for (const name of orderKeys === "all" ? this.#open.keys() : orderKeys) this.#open.delete(name);
+      return () => command.run(keyspace, args);
     }
-    if (op === undefined && this.#pending.size === 0) return standalone;
-    const previous = this.#pending.get(orderKeys[0]!);
-    for (const orderKey of orderKeys) this.#pending.delete(orderKey);
-    if (op === undefined) return standalone;
-    if (op.kind === "set") return this.#set(request, orderKeys);
-    if (op.kind === "add") return this.#add(request, orderKeys, op.amount, previous);
-    // After a SET, the effect of NX depends on the database's default TTL. A new counter never gets that
-    // default.
-    if (previous === undefined || (op.ifPersistent && previous.amounts.length === 0)) return standalone;
-    previous.ttlsMs.set(args[0]!.toString("latin1"), op.ttlMs);
-    return async () => (previous.ttlApplied ? 1 : standalone());
-  }
-
-  #set({ keyspace, args }: KeyCommand, orderKeys: readonly string[]): Task {
-    const write = newWrite();
-    for (const orderKey of orderKeys) this.#pending.set(orderKey, write);
+    const steps = command.toSteps(args, keyspace.node.nowMs());
+    for (const { key, operation } of steps) {
+      if (operation.kind !== "put" && operation.kind !== "add") continue;
+      keyspace.checkWrite(key, operation.kind === "put" ? operation.value : undefined);
+      this.awaitsExpire = operation.kind === "add" || operation.timeToLive === undefined;
+    }
+    const entries = steps.map((step) => this.#add(keyspace.qualify(step.key), step, isInTransaction));
     return async () => {
-      await this.#close(write, orderKeys);
-      const reply = await setMany(keyspace, args, write.ttlsMs);
-      write.ttlApplied = true;
-      return reply;
+      const replySize = new ReplySizeLimit();
+      try {
+        const replies = await mapConcurrently(entries, async ({ batch, index }) => {
+          batch.replies ??= keyspace.withScope((scoped) => this.#execute(batch, scoped));
+          const reply = (await batch.replies)[index]!;
+          const bytes = countValueBytes(reply);
+          if (bytes > 0) keyspace.reserve(bytes);
+          replySize.grow(bytes);
+          return reply;
+        });
+        return command.combine === undefined ? replies[0]! : command.combine(replies);
+      } finally {
+        // After a failure some batches never start, and a later command must not execute them.
+        for (const { batch } of entries) this.#close(batch);
+      }
     };
   }
 
-  #add(
-    request: KeyCommand,
-    orderKeys: readonly string[],
-    amount: bigint,
-    previous: PendingWrite | undefined,
-  ): Task {
-    const { command, keyspace, args } = request;
-    // If all increments have the same sign, no intermediate total overflows unless the final one does.
-    const write = (previous?.amounts[0] ?? 0n) * amount > 0n ? previous! : newWrite();
-    const index = write.amounts.push(amount) - 1;
-    this.#pending.set(orderKeys[0]!, write);
-    return async () => {
-      write.increments ??= this.#close(write, orderKeys).then(() =>
-        applyIncrements(keyspace, args[0]!, write.amounts, write.ttlsMs.values().next().value),
-      );
-      const { values, wasCreated } = await write.increments;
-      write.ttlApplied = wasCreated;
-      return values[index] ?? command.run(keyspace, args);
-    };
+  /**
+   * Outside a transaction, reads and deletes are not batched and a plain put only starts a batch. On their own,
+   * they succeed even if the owner that executes conditional writes does not respond.
+   */
+  #add(name: string, step: Step, isInTransaction: boolean): { batch: Batch; index: number } {
+    const { kind } = step.operation;
+    const isAlone = !isInTransaction && (kind === "read" || kind === "delete");
+    const isPlain = !isInTransaction && step.isPlain === true;
+    const joined = isAlone || isPlain ? undefined : this.#open.get(name);
+    const batch = joined ?? { name, steps: [], isPlain };
+    if (joined !== undefined) joined.isPlain = false;
+    if (isAlone) this.#open.delete(name);
+    else this.#open.set(name, batch);
+    return { batch, index: batch.steps.push(step) - 1 };
   }
 
-  /** Yields first, so that the connection can enqueue the other commands from the same chunk. */
-  async #close(write: PendingWrite, orderKeys: readonly string[]): Promise<void> {
+  #close(batch: Batch): void {
+    if (this.#open.get(batch.name) === batch) this.#open.delete(batch.name);
+  }
+
+  async #execute(batch: Batch, keyspace: Keyspace): Promise<readonly Reply[]> {
+    // Yield first, so that the connection can enqueue the other commands from the same chunk.
     await Promise.resolve();
-    for (const orderKey of orderKeys)
-      if (this.#pending.get(orderKey) === write) this.#pending.delete(orderKey);
+    this.#close(batch);
+    const { steps, isPlain } = batch;
+    const { key, operation, reply } = steps[0]!;
+    if (isPlain && operation.kind === "put") {
+      await keyspace.write(key, operation.value, operation.timeToLive);
+      return [reply({ isApplied: true }, keyspace.node.nowMs())];
+    }
+    if (isPlain) {
+      const { value } = await keyspace.read(key);
+      return [reply({ isApplied: false, before: value }, keyspace.node.nowMs())];
+    }
+    const { outcomes, nowMs } = await keyspace.apply(
+      key,
+      steps.map((step) => step.operation),
+      steps.some((step) => step.isNonIdempotent === true),
+    );
+    return steps.map((step, i) => step.reply(outcomes[i]!, nowMs));
   }
 }
 
-function newWrite(): PendingWrite {
-  return { amounts: [], ttlsMs: new Map(), ttlApplied: false };
+interface Batch {
+  readonly name: string;
+  readonly steps: Step[];
+  /** Whether it consists of one plain step, which needs no conditional write. */
+  isPlain: boolean;
+  /** One for each step. Set when the batch starts. */
+  replies?: Promise<readonly Reply[]>;
 }
 
 /** A command as received. */

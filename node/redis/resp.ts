@@ -2,7 +2,6 @@
 
 interface CommandLimits {
   /** Includes the command name. */
-  readonly minArguments: number;
   readonly maxArguments: number;
   /** The total size of one command's arguments. */
   readonly maxBytes: number;
@@ -10,13 +9,11 @@ interface CommandLimits {
 
 /** Limits before authentication, so that an unknown client cannot make the node buffer much. */
 export const UNAUTHENTICATED_LIMITS: CommandLimits = {
-  minArguments: 1,
   maxArguments: 10,
   maxBytes: 16 * 1024,
 };
 /** Generous, because session stores name all their sessions in one command. */
 export const CLIENT_LIMITS: CommandLimits = {
-  minArguments: 0,
   maxArguments: 100_000,
   maxBytes: 16 * 1024 * 1024,
 };
@@ -24,6 +21,11 @@ export const CLIENT_LIMITS: CommandLimits = {
 /** The input is not a valid command, so the start of the next one is unknown. */
 export class ProtocolError extends Error {}
 
+/** The input is an HTTP request. Any web page can send one, so no line of its body may run as a command. */
+export class HttpRequestError extends ProtocolError {}
+
+/** The longest inline command, as in Redis. */
+const MAX_INLINE_COMMAND_BYTES = 64 * 1024;
 /** The longest length line: a type byte, eight digits, CR and LF. */
 const MAX_LINE_BYTES = 12;
 /** Arguments up to this size are copied, so that they do not keep their entire chunk in memory. */
@@ -67,17 +69,18 @@ export class CommandReader {
 
   /**
    * Returns the next complete command including its name, or undefined if more input is needed. A command is
-   * an array of bulk strings, such as `*2\r\n$3\r\nGET\r\n$1\r\nk\r\n`. Every length is validated before its
-   * bytes are buffered. Throws ProtocolError.
+   * an array of bulk strings, such as `*2\r\n$3\r\nGET\r\n$1\r\nk\r\n`, or an inline command, such as
+   * `GET k\r\n`. Either can be empty. Every length is validated before its bytes are buffered. Throws
+   * ProtocolError.
    */
   next(): readonly Buffer[] | undefined {
     if (this.#chunkBytes > 0 && this.#bytes.length - this.#offset + this.#chunkBytes >= this.#bytesNeeded)
       this.#joinChunks();
-    while (this.#remainingArguments === 0) {
+    if (this.#remainingArguments === 0) {
+      if (this.#offset < this.#bytes.length && this.#bytes[this.#offset] !== ASTERISK)
+        return this.#readInline();
       const count = this.#readLength("*", this.limits.maxArguments, "arguments");
       if (count === undefined) return undefined;
-      if (count < this.limits.minArguments) throw new ProtocolError("empty command");
-      // Like Redis, ignore an empty command.
       this.#remainingArguments = count;
     }
     while (this.#remainingArguments > 0) if (!this.#readArgument()) return undefined;
@@ -85,6 +88,22 @@ export class CommandReader {
     this.#arguments = [];
     this.#argumentBytes = 0;
     return command;
+  }
+
+  /** Returns undefined if the line is incomplete. */
+  #readInline(): readonly Buffer[] | undefined {
+    const maxBytes = Math.min(this.limits.maxBytes, MAX_INLINE_COMMAND_BYTES);
+    const end = this.#bytes.indexOf(LF, this.#offset);
+    const length = (end === -1 ? this.#bytes.length : end) - this.#offset;
+    if (length > maxBytes) throw new ProtocolError("too big inline request");
+    if (end === -1) {
+      this.#needMore(length + 1);
+      return undefined;
+    }
+    const line = this.#bytes.toString("latin1", this.#offset, end);
+    this.#offset = end + 1;
+    if (HTTP_LINE.test(line)) throw new HttpRequestError("this port speaks the Redis protocol, not HTTP");
+    return splitInline(line).map((word) => Buffer.from(word, "latin1"));
   }
 
   /** Returns false if more input is needed. */
@@ -148,6 +167,30 @@ export class CommandReader {
 
 const CR = 13;
 const LF = 10;
+const ASTERISK = 42;
+
+/** An HTTP request line, or the header that every browser sends before a body. */
+const HTTP_LINE = /^(?:[a-z-]+ (?:[/*]|https?:)\S* HTTP\/\d|host:)/i;
+
+/** Unquoted characters, then an optional quoted part, which must end the word. */
+const INLINE_WORD = /([^ \t\r"']*)(?:"((?:\\[^]|[^"\\])*)"|'((?:\\'|\\(?!')|[^'\\])*)')?(?:[ \t\r]+|$)/y;
+const ESCAPES: Readonly<Record<string, string>> = { n: "\n", r: "\r", t: "\t", b: "\b", a: "\x07" };
+
+/** Splits an inline command into words, with the quoting rules of redis-cli. */
+function splitInline(line: string): string[] {
+  const words: string[] = [];
+  INLINE_WORD.lastIndex = /^[ \t\r]*/.exec(line)![0].length;
+  while (INLINE_WORD.lastIndex < line.length) {
+    const match = INLINE_WORD.exec(line);
+    if (match === null) throw new ProtocolError("unbalanced quotes in request");
+    const [, bare = "", doubleQuoted = "", singleQuoted = ""] = match;
+    const unescaped = doubleQuoted.replaceAll(/\\(x[\da-fA-F]{2}|[^])/g, (_, escape: string) =>
+      escape.length > 1 ? String.fromCodePoint(Number(`0${escape}`)) : (ESCAPES[escape] ?? escape),
+    );
+    words.push(bare + unescaped + singleQuoted.replaceAll("\\'", "'"));
+  }
+  return words;
+}
 
 /** A command's reply, which can be encoded in RESP2 or RESP3. */
 export type Reply =

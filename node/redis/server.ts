@@ -21,7 +21,7 @@ interface RedisPort {
   readonly allowPlaintext: boolean;
 }
 
-/** The time that a client has to authenticate, or to send its first byte. */
+/** The time that a client has to authenticate or to start TLS, where either is required. */
 const AUTH_TIMEOUT_MS = 10_000;
 /** The time that a client has to read its replies, or to complete a command. */
 const SLOW_CLIENT_TIMEOUT_MS = 60_000;
@@ -34,14 +34,15 @@ const MOVING_INTERVAL_MS = 100;
 /** TCP keepalive, to detect dead clients. */
 const KEEP_ALIVE_MS = 60_000;
 
-/** The first byte of a TLS handshake, and of a RESP command. */
+/** The first byte of a TLS handshake. */
 const TLS_RECORD = 0x16;
-const RESP_ARRAY = 0x2a;
+/** The first character of a RESP array or an inline command. */
+const COMMAND_START = /[*a-z"'\t\n\r ]/i;
 
 /**
  * Presents the entire cluster to Redis clients as a single standalone server. The first byte of a connection
- * distinguishes TLS from plaintext RESP. Any other byte closes the connection, which prevents a web page from
- * sending commands through a browser.
+ * distinguishes TLS from plaintext RESP. Any other byte closes the connection, so that a web page cannot embed
+ * commands in a binary protocol that its browser speaks. The command reader rejects HTTP (resp.ts).
  */
 export class RedisServer {
   readonly listener: Listener;
@@ -165,16 +166,17 @@ export class RedisServer {
     socket.removeAllListeners("end");
     socket.pause();
     socket.unshift(chunk);
+    const isCommand = COMMAND_START.test(chunk.toString("latin1", 0, 1));
     if (chunk[0] === TLS_RECORD && certificate !== undefined) {
       const secure = acceptTls(socket, tlsOptionsFor(certificate));
       secure.on("error", () => secure.destroy());
       secure.once("secure", () => this.#watchForSilence(secure));
       this.#serve(socket, secure);
-    } else if (chunk[0] === RESP_ARRAY && allowPlaintext) {
+    } else if (isCommand && allowPlaintext) {
       this.#serve(socket, socket);
     } else {
-      this.#options.observer.connectionRejected(chunk[0] === RESP_ARRAY ? "plaintext" : "not_redis");
-      socket.end(chunk[0] === RESP_ARRAY ? "-NOAUTH this server requires TLS: use rediss://\r\n" : "");
+      this.#options.observer.connectionRejected(isCommand ? "plaintext" : "not_redis");
+      socket.end(isCommand ? "-NOAUTH this server requires TLS: use rediss://\r\n" : "");
       socket.resume();
     }
   }
@@ -222,9 +224,11 @@ export class RedisServer {
     const slowTimeoutMs = this.#options.node.admission.isUnderPressure
       ? PRESSURE_TIMEOUT_MS
       : SLOW_CLIENT_TIMEOUT_MS;
+    const mayStaySilent =
+      this.#port.allowPlaintext && this.#options.authenticator.access().anonymous !== undefined;
     for (const [socket, connection] of this.#open) {
       if (!(connection instanceof RedisConnection)) {
-        if (nowMs - connection.lastActiveMs > AUTH_TIMEOUT_MS) socket.destroy();
+        if (!mayStaySilent && nowMs - connection.lastActiveMs > AUTH_TIMEOUT_MS) socket.destroy();
       } else if (!connection.isAuthenticated) {
         if (nowMs - connection.lastActiveMs > AUTH_TIMEOUT_MS || connection.session.hasUser) socket.destroy();
       } else if (nowMs - connection.waitingForClientSinceMs > slowTimeoutMs) {

@@ -3,6 +3,7 @@ import type { Access, Principal, Authentication } from "../core/auth/acl.ts";
 import { REDIS_DATABASES } from "../core/ring/ring.ts";
 import { hashPassword, type Authenticator } from "../server/authenticator.ts";
 import { checkArity, parseInteger, syntaxError, toKeyword, wrongArityError } from "./commands/command.ts";
+import { matches } from "./commands/scan.ts";
 import { type ProtocolVersion, RedisError, type Reply } from "./resp.ts";
 
 /** The state of a Redis connection, and the commands that do not access keys. */
@@ -136,15 +137,13 @@ function hello(session: Session, args: readonly Buffer[]): Reply {
 }
 
 function auth(session: Session, args: readonly Buffer[]): Reply {
-  if (args.length === 1)
-    throw new RedisError("WRONGPASS", "this server requires a user name as well as a password");
-  if (args.length !== 2) throw syntaxError();
-  session.authenticate(toUtf8(args[0]), toUtf8(args[1]));
+  if (args.length > 2) throw syntaxError();
+  session.authenticate(args.length === 1 ? "default" : toUtf8(args[0]), toUtf8(args.at(-1)));
   return "OK";
 }
 
 function select(session: Session, [database]: readonly Buffer[]): Reply {
-  const number = parseInteger(database);
+  const number = Number(parseInteger(database));
   if (number < 0 || number >= REDIS_DATABASES) throw new RedisError("ERR", "DB index is out of range");
   session.database = number;
   return "OK";
@@ -216,15 +215,38 @@ function info(_session: Session, _args: readonly Buffer[], { hasRing }: SessionD
   return Buffer.from(`${lines.join("\r\n")}\r\n`);
 }
 
-/** Libraries read maxmemory-policy to warn about servers that evict keys. This one never does. */
-function config(_session: Session, [subcommand, name]: readonly Buffer[]): Reply {
+/** The parameters that libraries and tools read. Nothing is evicted, and every write is logged to disk. */
+const CONFIG_PARAMETERS: Readonly<Record<string, string>> = {
+  appendonly: "yes",
+  databases: String(REDIS_DATABASES),
+  maxmemory: "0",
+  "maxmemory-policy": "noeviction",
+  save: "",
+};
+
+function config(_session: Session, [subcommand, ...patterns]: readonly Buffer[]): Reply {
   if (toKeyword(subcommand) !== "GET")
     throw new RedisError(
       "UNSUPPORTED",
       "only CONFIG GET is supported: configure nodes through `dynamokv node`",
     );
-  const isEvictionPolicy = toUtf8(name).toLowerCase() === "maxmemory-policy";
-  return new Map(isEvictionPolicy ? [["maxmemory-policy", Buffer.from("noeviction")]] : []);
+  if (patterns.length === 0) throw wrongArityError("CONFIG|GET");
+  const lowercase = patterns.map((pattern) =>
+    Buffer.from(pattern.toString("latin1", 0, MAX_NAME_BYTES).toLowerCase()),
+  );
+  return new Map(
+    Object.entries(CONFIG_PARAMETERS)
+      .filter(([name]) => lowercase.some((pattern) => matches(pattern, Buffer.from(name))))
+      .map(([name, value]) => [name, Buffer.from(value)]),
+  );
+}
+
+/** There are never any scripts, so flushing them succeeds. */
+function flushScripts(command: string): SessionHandler {
+  return (_session, [subcommand]) => {
+    if (toKeyword(subcommand) === "FLUSH") return "OK";
+    throw new RedisError("UNSUPPORTED", `${command} is not supported: Lua scripts cannot run on this server`);
+  };
 }
 
 function time(_session: Session, _args: readonly Buffer[], { nowMs }: SessionDeps): Reply {
@@ -265,7 +287,7 @@ export function isSessionCommand(command: string): boolean {
 }
 
 /** The arity has the same meaning as in Command. */
-const SESSION_COMMANDS: ReadonlyMap<string, readonly [arity: number, talk: SessionHandler]> = new Map<
+const SESSION_COMMANDS: ReadonlyMap<string, readonly [arity: number, handler: SessionHandler]> = new Map<
   string,
   readonly [number, SessionHandler]
 >([
@@ -281,4 +303,8 @@ const SESSION_COMMANDS: ReadonlyMap<string, readonly [arity: number, talk: Sessi
   ["CLIENT", [-2, client]],
   ["CONFIG", [-2, config]],
   ["UNWATCH", [1, () => "OK"]],
+  ["READONLY", [1, () => "OK"]],
+  ["READWRITE", [1, () => "OK"]],
+  ["SCRIPT", [-2, flushScripts("SCRIPT")]],
+  ["FUNCTION", [-2, flushScripts("FUNCTION")]],
 ]);

@@ -1,3 +1,4 @@
+import { toLatin1 } from "../core/codec/bytes.ts";
 import type {
   DeleteRequest,
   GetRequest,
@@ -9,6 +10,7 @@ import type {
   RenewRequest,
   WriteResult,
 } from "../core/coordinator/types.ts";
+import { isRedisBucket } from "../core/ring/ring.ts";
 
 /**
  * The coordinator's interface to the client listeners. Promises settle within the request's deadline.
@@ -20,4 +22,22 @@ export interface KeyValueService {
   delete(request: DeleteRequest): Promise<WriteResult>;
   renew(request: RenewRequest): Promise<RenewResult>;
   scanPage(request: PageRequest): Promise<PageResult>;
+}
+
+/**
+ * Makes every put to a Redis database reach at least `minOwners()` owners, as the Redis listener's own do. A
+ * GET or DEL reads only owners, so it would miss a value that fallback nodes had acknowledged.
+ */
+export function withRedisWriteQuorum(service: KeyValueService, minOwners: () => number): KeyValueService {
+  return {
+    put: (request) => {
+      if (!isRedisBucket(toLatin1(request.bucket))) return service.put(request);
+      const pw = Math.max(request.options.pw ?? 0, minOwners());
+      return service.put({ ...request, options: { ...request.options, pw } });
+    },
+    get: (request) => service.get(request),
+    delete: (request) => service.delete(request),
+    renew: (request) => service.renew(request),
+    scanPage: (request) => service.scanPage(request),
+  };
 }

@@ -1,6 +1,6 @@
 /**
  * A sequence of Redis commands, with the places where the Redis listener deliberately replies differently
- * from Redis. Each case starts with an empty database.
+ * from Redis (docs/reference/redis.md lists them all). Each case starts with an empty database.
  */
 export interface RedisCase {
   readonly name: string;
@@ -70,8 +70,6 @@ export const REDIS_CASES: readonly RedisCase[] = [
       ["TTL", "b"],
       ["SETEX", "b", "0", "1"],
     ],
-    // The TTL is capped at ten years.
-    differences: { 10: "ten years from now" },
   },
   {
     name: "expiry",
@@ -104,6 +102,18 @@ export const REDIS_CASES: readonly RedisCase[] = [
       ["EXPIRE", "a", "-1"],
       ["GET", "a"],
     ],
+  },
+  {
+    name: "the range of expiry times",
+    commands: [
+      ["SET", "a", "1", "EX", "10000000000000000"],
+      ["SET", "a", "1", "EX", "9000000000000000"],
+      ["PEXPIRE", "a", "9223372036854770000"],
+      ["PEXPIREAT", "a", "9223372036854770000"],
+      ["EXPIRETIME", "a"],
+      ["GET", "a"],
+    ],
+    differences: { 4: "the year 9999" },
   },
   {
     name: "conditional writes",
@@ -225,6 +235,9 @@ export const REDIS_CASES: readonly RedisCase[] = [
       ["CLIENT", "GETNAME"],
       ["HELLO", "9"],
       ["CONFIG", "GET", "maxmemory-policy"],
+      ["CONFIG", "GET", "data?ases"],
+      ["SCRIPT", "FLUSH"],
+      ["FUNCTION", "FLUSH"],
       ["AUTH", "nobody", "wrong"],
     ],
   },

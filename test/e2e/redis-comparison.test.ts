@@ -1,16 +1,29 @@
-import { type ChildProcess, spawn } from "node:child_process";
+import { type ChildProcess, execFile, spawn } from "node:child_process";
 import { once } from "node:events";
+import { promisify } from "node:util";
 import { expect } from "chai";
 import { Redis } from "ioredis";
 import { reservePorts } from "../integration/free-ports.ts";
 import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
+import { PROPERTY_SEED, scaled } from "../property-defaults.ts";
+import { mulberry } from "../unit/node/core/ring/seeded.ts";
 import { REDIS_CASES } from "./redis-cases.ts";
+import {
+  ABSOLUTE_FROM_MS,
+  type Call,
+  commandGenerator,
+  isLinearizable,
+  randomAtomicCommands,
+  type Words,
+} from "./redis-histories.ts";
 
 describe("the Redis listener replies as a real Redis server does", () => {
   const harness = new LocalClusterHarness();
   let server: ChildProcess;
   let real: Redis;
   let ours: Redis;
+  /** Four connections to each server. Those to the cluster are spread over its nodes. */
+  const pools = { Redis: [] as Redis[], DynamoKV: [] as Redis[] };
 
   before(async () => {
     const port = reservePorts([0]);
@@ -20,10 +33,15 @@ describe("the Redis listener replies as a real Redis server does", () => {
     expectCode(await harness.up(), 0);
     real = new Redis(port);
     ours = new Redis(`redis://${harness.nodes(1)[0]!.redis}`, { maxRetriesPerRequest: 0 });
+    for (let i = 0; i < 4; i++) {
+      const options = { maxRetriesPerRequest: 0, stringNumbers: true };
+      pools.Redis.push(new Redis(port, options));
+      pools.DynamoKV.push(new Redis(`redis://${harness.nodes(3)[i % 3]!.redis}`, options));
+    }
   });
 
   after(async () => {
-    for (const client of [real, ours]) client?.disconnect();
+    for (const client of [real, ours, ...pools.Redis, ...pools.DynamoKV]) client?.disconnect();
     if (server.kill()) await once(server, "exit");
     await harness.remove();
   });
@@ -48,7 +66,100 @@ describe("the Redis listener replies as a real Redis server does", () => {
         if (difference === "UNSUPPORTED") expect(actual, label).to.match(/^UNSUPPORTED /);
       }
     });
+
+  it("random commands, sent singly, pipelined or in a transaction to any node", async () => {
+    const random = mulberry(PROPERTY_SEED);
+    const nextCommand = commandGenerator(random);
+    for (const client of [real, ours]) await client.call("FLUSHDB");
+    const log: string[] = [];
+    for (let round = 0; round < scaled(1_000); round++) {
+      const mode = ["single", "pipeline", "MULTI"][Math.floor(random() * 3)]!;
+      const commands = Array.from({ length: mode === "single" ? 1 : 4 }, nextCommand);
+      const send = mode === "MULTI" ? sendTransaction : sendPipeline;
+      const expected = await send(pools.Redis[0]!, commands);
+      const actual = await send(pools.DynamoKV[round % 3]!, commands);
+      for (const [i, words] of commands.entries()) {
+        log.push(`${round} ${mode} ${JSON.stringify(words)}`);
+        const toleranceMs = clockToleranceMs(words[0]!, Number(expected[i]));
+        const label = `${log.slice(-12).join("\n")}\n`;
+        if (toleranceMs === 0) expect(actual[i], label).to.deep.equal(expected[i]);
+        else
+          expect(Number(actual[i]), label).to.be.closeTo(
+            Number(expected[i]),
+            toleranceMs / unitMs(words[0]!),
+          );
+      }
+    }
+  });
+
+  // Redis is the control, which shows that the model is right.
+  for (const [name, pool] of Object.entries(pools))
+    it(`concurrent atomic commands and transactions on one key are linearizable in ${name}`, async () => {
+      const random = mulberry(PROPERTY_SEED);
+      for (let round = 0; round < scaled(60); round++) {
+        const scripts = pool.map(() =>
+          Array.from({ length: 4 }, () => randomAtomicCommands(random, `key-${round}`)),
+        );
+        const calls: Call[] = [];
+        await Promise.all(
+          pool.map(async (client, i) => {
+            for (const commands of scripts[i]!) {
+              const send = commands.length > 1 ? sendTransaction : sendPipeline;
+              const startMs = performance.now();
+              const replies = await send(
+                client,
+                commands.map(({ words }) => words),
+              );
+              calls.push({ commands, replies, startMs, endMs: performance.now() });
+            }
+          }),
+        );
+        expect(isLinearizable(calls), calls.map((call) => JSON.stringify(call)).join("\n")).to.equal(true);
+      }
+    });
+
+  it("redis-cli and redis-benchmark work", async () => {
+    const [host, port] = harness.nodes(1)[0]!.redis.split(":");
+    const run = async (program: string, args: string, input = ""): Promise<string> => {
+      const running = promisify(execFile)(program, ["-h", host!, "-p", port!, ...args.split(" ")]);
+      running.child.stdin!.end(input);
+      const { stdout, stderr } = await running;
+      expect(stderr, `${program} ${args}`).to.equal("");
+      return stdout;
+    };
+    expect(await run("redis-cli", "-n 9 --pipe", 'SET piped "a b"\r\n')).to.include("errors: 0, replies: 1");
+    expect(await run("redis-cli", "-n 9 --scan")).to.equal("piped\n");
+    expect(await run("redis-cli", "-n 9 --bigkeys")).to.match(/Biggest string found.*piped.* has 3 bytes/);
+    expect(await run("redis-benchmark", "-t ping,set,get,incr,mset -n 20 -c 2 --csv")).to.include(
+      "PING_INLINE",
+    );
+  });
 });
+
+/** Returns each reply or error message. */
+async function sendPipeline(client: Redis, commands: readonly Words[]): Promise<unknown[]> {
+  return Promise.all(commands.map(([name, ...args]) => client.call(name!, ...args).catch(toMessage)));
+}
+
+async function sendTransaction(client: Redis, commands: readonly Words[]): Promise<unknown[]> {
+  const replies = await sendPipeline(client, [["MULTI"], ...commands, ["EXEC"]]);
+  return (replies.at(-1) as unknown[]).map(toMessage);
+}
+
+function toMessage(reply: unknown): unknown {
+  return reply instanceof Error ? reply.message : reply;
+}
+
+function unitMs(command: string): number {
+  return command.startsWith("P") ? 1 : 1_000;
+}
+
+/** The servers run a command at different moments, so only absolute deadlines are exactly equal. */
+function clockToleranceMs(command: string, reply: number): number {
+  const isTtl = command.endsWith("TTL");
+  const isRelativeDeadline = command.endsWith("EXPIRETIME") && reply * unitMs(command) < ABSOLUTE_FROM_MS;
+  return reply > 0 && (isTtl || isRelativeDeadline) ? 10_000 : 0;
+}
 
 /**
  * Returns the reply or the error message. A SCAN is followed to its end, because intermediate pages may be

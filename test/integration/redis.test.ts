@@ -112,6 +112,83 @@ describe("Redis clients", () => {
     expect(await pipeline("set n 1", "ttl n", "expire n 100")).to.deep.equal(["OK", -1, 1]);
   });
 
+  describe("sending commands for one key to different nodes at once", () => {
+    /** Runs 20 rounds on new keys, each with `setUp` first. Returns the sorted replies and the TTL of each. */
+    async function race(setUp: string, ...lines: string[]): Promise<{ replies: unknown[]; ttl: number }[]> {
+      const clients = lines.map((_, i) => connect(portOf(1 + i)));
+      const rounds = [];
+      for (let round = 0; round < 20; round++) {
+        const key = `${lines.join()} ${round}`;
+        const send = (line: string, i: number): Promise<unknown> => {
+          const [command, ...args] = line.split(" ");
+          return clients[i]!.call(command!, key, ...args);
+        };
+        await send(setUp, 0);
+        const replies = (await Promise.all(lines.map(send))).sort((a, b) => Number(a) - Number(b));
+        rounds.push({ replies, ttl: await clients[0]!.ttl(key) });
+      }
+      return rounds;
+    }
+
+    it("exactly one DEL or UNLINK finds the key", async () => {
+      for (const { replies } of await race("SET v", "DEL", "DEL", "UNLINK"))
+        expect(replies).to.deep.equal([0, 0, 1]);
+    });
+
+    it("exactly one EXPIRE NX succeeds, and the largest EXPIRE GT wins", async () => {
+      for (const { replies } of await race("SET v", "EXPIRE 100 NX", "EXPIRE 200 NX"))
+        expect(replies).to.deep.equal([0, 1]);
+      for (const { ttl } of await race("SET v EX 50", "EXPIRE 100 GT", "EXPIRE 1000 GT"))
+        expect(ttl).to.be.within(900, 1_000);
+    });
+
+    it("an EXPIRE never undoes a SET", async () => {
+      for (const { ttl } of await race("SET old EX 1000", "EXPIRE 2000 GT", "SET new"))
+        expect(ttl).to.equal(-1);
+    });
+  });
+
+  it("see no key expire in the middle of a transaction", async () => {
+    const client = connect(portOf(1));
+    for (let round = 0; round < 20; round++) {
+      const key = `limiter-${round}`;
+      const replies = await client.multi().set(key, 0, "PX", 1, "NX").incr(key).pttl(key).exec();
+      expect(replies!.map(([error, reply]) => error ?? reply)).to.deep.equal(["OK", 1, 1]);
+      expect(await client.set(`lock-${round}`, "v", "PX", 1, "NX")).to.equal("OK");
+    }
+  });
+
+  it("get exactly the deadline that they set, and keep it through other commands", async () => {
+    const client = connect(portOf(1));
+    const hourMs = Date.now() + 3_600_000;
+    for (const [line, deadlineMs] of [
+      [`SET exact 1 PXAT ${hourMs}`, hourMs],
+      [`PEXPIREAT exact ${hourMs + 1}`, hourMs + 1],
+      [`PEXPIREAT exact ${hourMs - 1}`, hourMs - 1],
+      ["EXPIREAT exact 4102444800", 4_102_444_800_000],
+      [`GETEX exact PXAT ${hourMs}`, hourMs],
+      ["INCR exact", hourMs],
+      ["SET exact 5 KEEPTTL", hourMs],
+    ] as const) {
+      const [command, ...args] = line.split(" ");
+      await client.call(command!, ...args);
+      expect(await connect(portOf(2)).pexpiretime("exact"), line).to.equal(deadlineMs);
+    }
+    await client.rename("exact", "renamed");
+    expect(await client.pexpiretime("renamed")).to.equal(hourMs);
+  });
+
+  it("can use every expiry that fits in 64 bits of milliseconds", async () => {
+    const client = connect(portOf(1));
+    expect(await sendCommand(client, "SET", ["far", "v", "EX", "10000000000000000"])).to.match(
+      /^ERR invalid expire/,
+    );
+    await client.set("far", "v");
+    expect(await client.pexpireat("far", "9223372036854770000")).to.equal(1);
+    const response = await fetch(`http://${harness.nodes(1)[0]!.client}/v1/kv/redis.0/far`);
+    expect(response.headers.get("X-Dynamo-Expires")).to.equal("9999-01-01T00:00:00.000Z");
+  });
+
   describe("changing a counter while another client increments it", () => {
     const keysOf = (name: string): string[] => Array.from({ length: 10 }, (_, i) => `${name}-${i}`);
 
@@ -148,8 +225,8 @@ describe("Redis clients", () => {
     });
 
     for (const [command, args, minTtl, maxTtl] of [
-      ["EXPIRE", [400], 1, 430],
-      ["PEXPIRE", [1_500_000], 1_200, 1_600],
+      ["EXPIRE", [400], 1, 400],
+      ["PEXPIRE", [1_500_000], 1_200, 1_500],
       ["PERSIST", [], -1, -1],
     ] as const)
       it(`the TTL set by ${command} is not lost`, async () => {
@@ -168,8 +245,11 @@ describe("Redis clients", () => {
   it("get an error, never nil, while the quorum is unreachable", async () => {
     const client = connect(portOf(1));
     await client.set("session", "user");
+    const tokens = Array.from({ length: 20 }, (_, i) => `token-${i}`);
+    await client.mset(tokens.flatMap((token) => [token, "v"]));
     await harness.local("stop", "node-2");
     expect(await client.get("session")).to.equal("user");
+    expect(await client.del(tokens), "node-2 is the first owner of some").to.equal(tokens.length);
     await harness.local("stop", "node-3");
     for (const key of ["session", "none"])
       expect(await sendCommand(client, "GET", [key]), key).to.match(/^LOADING /);

@@ -31,10 +31,7 @@ describe("redis: guarantees on five nodes, and mutants that violate them", () =>
   afterEach(() => activate(""));
   after(() => cluster.remove());
 
-  /**
-   * Returns how many sessions still exist afterward. Some touches only renew the TTL, and others rewrite the
-   * value.
-   */
+  /** Returns how many sessions still exist afterward. */
   async function logOutDuringTouches(count: number): Promise<number> {
     const keys = Array.from({ length: count }, () => randomUUID());
     const logOut = async (key: string): Promise<void> => {
@@ -61,26 +58,6 @@ describe("redis: guarantees on five nodes, and mutants that violate them", () =>
     const undone = await logOutDuringTouches(100);
     report("logouts undone by the mutant, out of 100", undone);
     expect(undone).to.be.above(0);
-  });
-
-  it("a continuously touched session gets a new expiry time about 17 times per TTL", async () => {
-    const ttlMs = sized(10_000, 30_000);
-    const client = clients[0]!;
-    await client.set("touched", "ada", "PX", ttlMs);
-    const expiryTimes = new Set<unknown>();
-    let touches = 0;
-    for (const untilMs = performance.now() + 2 * ttlMs; performance.now() < untilMs; touches++) {
-      const [found, endMs] = await Promise.all([
-        client.pexpire("touched", ttlMs),
-        client.pexpiretime("touched"),
-        pause(16),
-      ]);
-      expect(found).to.equal(1);
-      expiryTimes.add(endMs);
-    }
-    report("in two TTLs", { touches, writes: expiryTimes.size });
-    expect(expiryTimes.size).to.be.within(2, 36);
-    expect(touches, "most touches write nothing").to.be.above(expiryTimes.size);
   });
 
   it("INCR continues from the latest value after the first owner restarts", async () => {

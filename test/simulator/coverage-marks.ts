@@ -137,6 +137,7 @@ export const REQUIRED_MARKS = [
   "last-write-wins key checked",
   "counter incremented concurrently",
   "key created during link failures",
+  "delete failed over",
   "bucket settings changed",
   "write with a quorum during an outage, ring settled",
   "write with a quorum during an outage, ring transfer",

@@ -4,7 +4,7 @@ import { CoverageMarks } from "./coverage-marks.ts";
 import { Nemesis } from "./faults/nemesis.ts";
 import { checkAvailability } from "./phases/availability.ts";
 import { converge } from "./phases/converge.ts";
-import { checkConditionalWrites } from "./phases/conditional-writes.ts";
+import { checkConditionalDeletes, checkConditionalWrites } from "./phases/conditional-writes.ts";
 import { bootstrapRing } from "./phases/bootstrap.ts";
 import { checkLwwContention } from "./phases/lww-contention.ts";
 import { checkLwwKeys, checkLongOutage } from "./phases/long-outage.ts";
@@ -124,6 +124,7 @@ async function run(
   await checkConditionalWrites(cluster);
   if (scenario.outageKeys !== undefined) await checkLongOutage(cluster, scenario.outageKeys);
   await checkAvailability(cluster);
+  await checkConditionalDeletes(cluster);
   return convergedMs;
 }
 

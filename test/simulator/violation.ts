@@ -96,6 +96,8 @@ export type ViolationKind =
   | "increment_lost"
   /** Two clients both created the same key without a delete in between. */
   | "key_created_twice"
+  /** Two concurrent deletes both reported that they had removed the same value. */
+  | "key_deleted_twice"
   /**
    * Gossip: an older entry for a node replaced a newer one, or a node's current incarnation did not reach all
    * nodes.

@@ -1,53 +1,78 @@
-import { bool, byteString, literal, oneOf, optional, struct, text, varint } from "../codec/codec.ts";
+import { bool, byteString, list, literal, oneOf, optional, struct, text, varint } from "../codec/codec.ts";
 import { isError } from "../errors.ts";
+import type { Reservation } from "../memory-budget.ts";
 import type { NodeId } from "../node-id.ts";
 import { endpoint } from "../rpc/endpoint.ts";
 import { type FencedRequest, withRing } from "../rpc/replica-endpoints.ts";
 import { sleep } from "../scheduling.ts";
 import { emptyContext, type CausalContext, contextForRecord } from "../version/context.ts";
-import {
-  type KeyRecord,
-  resolveLww,
-  type WriteIdentity,
-  type Sibling,
-  findAttempt,
-} from "../version/record.ts";
+import { findAttempt, type KeyRecord, resolveLww, type Sibling, timeCodec } from "../version/record.ts";
 import { emptyVectorClock, withDot } from "../version/vector-clock.ts";
+import { canFailOver, type Forwarder, responseAllowanceMs } from "./forward.ts";
 import { readMerged } from "./get.ts";
-import { catchUpWithSender, requestError, planRequest, type RequestPlan } from "./plan.ts";
+import {
+  applyOperations,
+  type KeyOperation,
+  keyOperationCodec,
+  type Outcome,
+  type StoredValue,
+  valueCodec,
+} from "./key-operations.ts";
+import { catchUpWithSender, requestError, planRequest, remainingMs, type RequestPlan } from "./plan.ts";
 import { coordinatePut, type Write, type WriteDeps } from "./put.ts";
 import { majorityQuorum } from "./quorum.ts";
-import type {
-  RequestedTimeToLive,
-  RequestError,
-  RequestErrorCode,
-  BucketKey,
-  TimeToLive,
-  WriteResult,
-} from "./types.ts";
+import type { RequestedTimeToLive, RequestError, RequestErrorCode, BucketKey, WriteResult } from "./types.ts";
 
-/** The maximum random backoff after two concurrent creates of one key have both withdrawn. */
-const MAX_BACKOFF_MS = 40;
+export interface ConditionalWriteRequest<Operation = KeyOperation> extends BucketKey {
+  readonly requestId: string;
+  readonly timeoutMs: number;
+  /** At least one. They are applied in order, and either all take effect or none. */
+  readonly operations: readonly Operation[];
+  /** The memory reservation to which the records read for this request are charged. */
+  readonly reservation?: Reservation | undefined;
+}
+
+/** An operation as the client sent it, before the bucket's TTL defaults are applied. */
+export type ClientKeyOperation = KeyOperation<RequestedTimeToLive | undefined>;
+
+export type ConditionalWriteResult =
+  | {
+      readonly kind: "applied";
+      /** The cluster time at which all operations were applied. */
+      readonly nowMs: number;
+      /** One for each operation. */
+      readonly outcomes: readonly Outcome[];
+    }
+  | RequestError;
+
+/** The outcomes follow from these two fields, so a response contains at most one value. */
+type Execution =
+  | { readonly kind: "executed"; readonly nowMs: number; readonly found: StoredValue | undefined }
+  | RequestError;
 
 /**
- * Executes conditional writes, which depend on the current value, in last-write-wins buckets.
+ * Executes conditional writes in last-write-wins buckets. A conditional write reads a key, applies a list of
+ * operations to its value (key-operations.ts), and stores the result as one version.
  *
- * The first healthy owner of a key serializes its conditional writes, so normally no two clients can both
- * find the key absent. During a network partition, however, two nodes may each act as that owner. "create"
- * therefore reads the key again after writing it. Every read and write reaches a majority of the owners, so
- * at least one of two concurrent writers sees the other, withdraws its value and retries.
+ * The first healthy owner of a key executes its conditional writes one at a time, and every read and write
+ * reaches a majority of the owners. They are therefore linearizable while the owners can reach each other.
  *
- * "add" has no such check. It is exact while the owners can reach each other, but may lose increments during
- * a network partition.
+ * During a network partition, two nodes may each act as that owner, and one may overwrite the other's result.
+ * Only a put "ifAbsent" is protected against that, because locks depend on it: the owner reads the key again
+ * after writing it, so at least one of two concurrent writers sees the other, withdraws its value and retries.
  */
 export class ConditionalWrites {
   readonly #deps: WriteDeps;
+  readonly #forwarder: Pick<Forwarder, "recordMessage">;
   /** The tail of each key's queue of in-flight writes. These promises never reject. */
   readonly #queues = new Map<string, Promise<unknown>>();
 
-  constructor(deps: WriteDeps) {
+  constructor(deps: WriteDeps, forwarder: Pick<Forwarder, "recordMessage">) {
     this.#deps = deps;
-    deps.rpc.handle(CONDITIONAL_WRITE, (request, from) => this.#accept(request, from));
+    this.#forwarder = forwarder;
+    deps.rpc.handle(CONDITIONAL_WRITE, (request, from, reservation) =>
+      this.#accept(request, from, reservation),
+    );
   }
 
   /** Plans a request with the node's default quorum. */
@@ -57,40 +82,68 @@ export class ConditionalWrites {
   }
 
   /**
-   * Runs the write on the first healthy owner. If that node does not respond, no other one is tried, because it
-   * may have applied the write.
+   * Runs the write on the first healthy owner, or on the next one if that node cannot write at all, for
+   * example because its disk is full. An overloaded owner is never skipped, because it is still executing
+   * other writes to the key.
+   *
+   * An owner that does not respond may have applied the write, so only a lone delete, which is safe to repeat,
+   * then fails over. It gives each owner half of the timeout.
    */
-  async submit(
-    request: ConditionalWriteRequest,
-    { routes, ring }: RequestPlan,
-  ): Promise<ConditionalWriteResult> {
-    const owner = routes.read.owners.find(this.#deps.isHealthy);
-    if (owner === undefined) return noOwner;
-    if (owner === this.#deps.self) return this.#run(request);
-    const { rpc } = this.#deps;
-    const result = await rpc.call(
-      owner,
-      CONDITIONAL_WRITE,
-      { ringVersion: ring, body: request },
-      { timeoutMs: request.timeoutMs },
+  async submit(request: ConditionalWriteRequest, plan: RequestPlan): Promise<ConditionalWriteResult> {
+    const { self, isHealthy, rpc, clock, timers } = this.#deps;
+    const { operations } = request;
+    const isDelete = isLoneDelete(operations);
+    const owners = plan.routes.read.owners.filter(
+      (owner) => owner === self || (isHealthy(owner) && rpc.isOpen(owner, CONDITIONAL_WRITE)),
     );
-    return result.response ?? (result.status === "not_sent" ? noOwner : resultUnknown);
+    let error = noOwner;
+    for (const owner of owners) {
+      const timeoutMs = Math.floor(
+        Math.min(remainingMs(plan, this.#deps), isDelete ? request.timeoutMs / 2 : Infinity),
+      );
+      if (timeoutMs <= 0) break;
+      const deadlineMs = clock.monotonicMs() + timeoutMs;
+      const result = await this.#runOn(owner, { ...request, timeoutMs }, plan);
+      if (result.kind === "executed") {
+        const { found, nowMs } = result;
+        return { kind: "applied", nowMs, outcomes: applyOperations(operations, found, nowMs) };
+      }
+      error = { ...result, maybeApplied: result.maybeApplied || error.maybeApplied };
+      if (result.code === "overloaded" || !(isDelete || canFailOver(result))) break;
+      // Until its deadline, the owner may still read the key and delete what the client writes next.
+      if (result === resultUnknown) await sleep(Math.max(0, deadlineMs - clock.monotonicMs()), timers);
+    }
+    return error;
   }
 
-  /** Runs a write that another node submitted. */
+  async #runOn(owner: NodeId, request: ConditionalWriteRequest, { ring }: RequestPlan): Promise<Execution> {
+    const { self, rpc, clock } = this.#deps;
+    const { timeoutMs } = request;
+    if (owner === self) return this.#enqueue(request, clock.monotonicMs() + timeoutMs);
+    const body = {
+      ...request,
+      timeoutMs: timeoutMs - responseAllowanceMs(timeoutMs),
+      sentAtMs: Math.floor(clock.monotonicMs()),
+    };
+    const result = await rpc.call(owner, CONDITIONAL_WRITE, { ringVersion: ring, body }, { timeoutMs });
+    return result.response ?? (result.status === "not_sent" ? ownerBusy : resultUnknown);
+  }
+
+  /** Runs a write that another node submitted. Its timeout started when it was sent. */
   async #accept(
-    { ringVersion: senderRing, body: request }: FencedRequest<ConditionalWriteRequest>,
+    { ringVersion, body }: FencedRequest<ConditionalWriteRequest & { readonly sentAtMs: number }>,
     from: NodeId,
-  ): Promise<ConditionalWriteResult> {
-    const waitedMs = await catchUpWithSender(from, senderRing, this.#deps);
-    const timeoutMs = Math.max(0, request.timeoutMs - Math.ceil(waitedMs));
-    return this.#run({ ...request, timeoutMs });
+    reservation: Reservation,
+  ): Promise<Execution> {
+    const ageMs = this.#forwarder.recordMessage(from, body.sentAtMs);
+    const deadlineMs = this.#deps.clock.monotonicMs() - ageMs + body.timeoutMs;
+    await catchUpWithSender(from, ringVersion, this.#deps);
+    return this.#enqueue({ ...body, reservation }, deadlineMs);
   }
 
   /** Runs the writes to one key one at a time. */
-  async #run(request: ConditionalWriteRequest): Promise<ConditionalWriteResult> {
+  async #enqueue(request: ConditionalWriteRequest, deadlineMs: number): Promise<Execution> {
     const queueKey = `${request.bucket.join()} ${request.key.join()}`;
-    const deadlineMs = this.#deps.clock.monotonicMs() + request.timeoutMs;
     const previous = this.#queues.get(queueKey);
     const result = (previous ?? Promise.resolve()).then(() => this.#execute(request, deadlineMs));
     const tail = result.then(noop, noop);
@@ -102,202 +155,189 @@ export class ConditionalWrites {
     }
   }
 
-  async #execute(request: ConditionalWriteRequest, deadlineMs: number): Promise<ConditionalWriteResult> {
-    const { change } = request;
+  async #execute(request: ConditionalWriteRequest, deadlineMs: number): Promise<Execution> {
+    const { operations } = request;
     for (let attempt = 1; ; attempt++) {
-      const plan = this.#planMajority(request, deadlineMs);
-      if (isError(plan)) return plan;
-      const startedMs = this.#deps.clusterTimeMs();
-      const found = await this.#read(request, plan);
-      if (isError(found)) return found;
-      const { current, seen } = found;
-      const next = computeNextValue(change, current, startedMs);
-      if (next === undefined)
-        return { kind: "changed", isWritten: false, before: current?.value, after: current?.value };
-      const requestId = `${request.requestId}.${attempt}`;
-      // A new value is timestamped before the read, so that a plain write after the read wins.
-      const isNew = current === undefined || "value" in change;
-      const timestamped = isNew
-        ? { ...next, timestampMs: Math.max(startedMs, seen.newestMs + 1) }
-        : timestampAsSuccessor(seen, next, startedMs);
-      // A change that requires an existing value loses against a concurrent delete of that value.
-      const originMs = current === undefined || change.kind === "replace" ? undefined : seen.originMs;
-      const result = await this.#write({ ...request, requestId }, { ...timestamped, originMs, seen }, plan);
-      if (result.kind === "failed") return result;
-      const own = { value: next.value, requestId, contentType: CONTENT_TYPE, tombstone: false };
-      const isConfirmed =
-        change.kind === "create" ? await this.#confirmOrWithdraw(request, own, deadlineMs) : true;
+      // The time is taken before the read, so that a plain write after the read gets a later timestamp.
+      const nowMs = this.#deps.clusterTimeMs();
+      const read = await this.#read(request, deadlineMs);
+      if (isError(read)) return read;
+      const { record, plan } = read;
+      const [found] = record === undefined ? [] : resolveLww(record, nowMs);
+      const outcomes = applyOperations(operations, found, nowMs);
+      const applied = operations.filter((_, i) => outcomes[i]!.isApplied);
+      const execution = { kind: "executed", nowMs, found } as const;
+      if (applied.length === 0) return execution;
+
+      const seen = record === undefined ? emptyContext : contextForRecord(record, true);
+      const { after } = outcomes.at(-1)!;
+      const version = {
+        requestId: `${request.requestId}.${attempt}`,
+        ...(after === undefined
+          ? toTombstone(applied, seen, nowMs, this.#mayHaveMissedWrites(plan))
+          : toValue(after, applied, found, seen, nowMs)),
+      };
+      const written = await this.#write(request, version, plan);
+      if (written.kind === "failed") return written;
+
+      const isCreate = applied.some((each) => each.kind === "put" && each.condition === "ifAbsent");
+      if (!isCreate || after === undefined) return execution;
+      const isConfirmed = await this.#confirmOrWithdraw(request, version, nowMs, deadlineMs);
       if (isError(isConfirmed)) return { ...isConfirmed, maybeApplied: true };
-      if (isConfirmed)
-        return { kind: "changed", isWritten: true, before: current?.value, after: visibleValue(next) };
+      if (isConfirmed) return execution;
       await sleep(1 + this.#deps.random.below(MAX_BACKOFF_MS), this.#deps.timers);
     }
   }
 
-  /** Plans a read or write that reaches a majority of the owners, regardless of R and W. */
-  #planMajority({ bucket, key }: ConditionalWriteRequest, deadlineMs: number): RequestPlan | RequestError {
-    const timeoutMs = Math.floor(deadlineMs - this.#deps.clock.monotonicMs());
-    if (timeoutMs <= 0) return timedOut;
-    const plan = this.plan({ bucket, key }, timeoutMs);
-    if (isError(plan)) return plan;
-    return planRequest({ bucket, key, options: { ...majorityQuorum(plan.routes), timeoutMs } }, this.#deps);
-  }
-
+  /**
+   * Reads the key, and returns a plan for writing it. Both reach a majority of the owners, or R and W owners
+   * if those are larger, so that they also overlap with plain reads and writes.
+   */
   async #read(
     request: ConditionalWriteRequest,
-    plan: RequestPlan,
-  ): Promise<
-    { record: KeyRecord | undefined; current: Sibling | undefined; seen: CausalContext } | RequestError
-  > {
+    deadlineMs: number,
+  ): Promise<{ record: KeyRecord | undefined; plan: RequestPlan } | RequestError> {
+    const { clock } = this.#deps;
+    const timeoutMs = Math.floor(deadlineMs - clock.monotonicMs());
+    if (timeoutMs <= 0) return timedOut;
+    const defaults = this.plan(request, timeoutMs);
+    if (isError(defaults)) return defaults;
+    const majority = majorityQuorum(defaults.routes);
+    const [r, w] = [Math.max(majority.r, defaults.quorum.r), Math.max(majority.w, defaults.quorum.w)];
+    const plan = planRequest({ ...request, options: { r, w, pr: r, pw: w, timeoutMs } }, this.#deps);
+    if (isError(plan)) return plan;
     const read = await readMerged(request, plan, this.#deps);
-    if (read.kind === "failed") return read;
-    const record = read.found?.decode();
-    if (record === undefined) return { record, current: undefined, seen: emptyContext };
-    const [current] = resolveLww(record, this.#deps.clusterTimeMs());
-    return { record, current, seen: contextForRecord(record, true) };
+    // The time ran out in the queue, which says nothing about the other owners.
+    if (read.kind === "failed") return timeoutMs < request.timeoutMs / 2 ? timedOut : read;
+    // After a pause of this process, the record may contain writes that followed the client's timeout.
+    if (clock.monotonicMs() >= deadlineMs) return timedOut;
+    return { record: read.found?.decode(), plan };
   }
 
-  #write(
-    { bucket, key, requestId }: ConditionalWriteRequest,
-    {
-      seen,
-      timestampMs,
-      originMs,
-      value,
-      timeToLive,
-    }: NextValue & Pick<Write, "originMs"> & { readonly seen: CausalContext; readonly timestampMs: number },
-    plan: RequestPlan,
-  ): Promise<WriteResult> {
-    const write: Write = {
-      bucket,
-      key,
-      requestId,
-      timestampMs,
-      originMs,
-      value,
-      // The TTL is relative to the timestamp.
-      timeToLive:
-        timeToLive === "expired" ? { ttlMs: 1 - timestampMs, maxAgeMs: 1 - timestampMs } : timeToLive,
-      tombstone: false,
-      contentType: CONTENT_TYPE,
-      options: plan.options,
-      seen: seen.vectorClock,
-      seenUntilMs: seen.untilMs,
-      keepsUnseen: true,
-    };
+  /**
+   * Whether a replica may hold a value that a read with this plan does not return: one that was acknowledged
+   * by too few owners, or one that an unreachable owner has rewritten with a later expiry time.
+   */
+  #mayHaveMissedWrites({ routes, quorum }: RequestPlan): boolean {
+    const { self, isHealthy, settings } = this.#deps;
+    const { owners } = routes.read;
+    return quorum.r + settings.writeQuorum <= quorum.n || owners[0] !== self || !owners.every(isHealthy);
+  }
+
+  #write({ bucket, key }: BucketKey, version: NewVersion, plan: RequestPlan): Promise<WriteResult> {
+    const write = { ...version, bucket, key, options: plan.options, keepsUnseen: !version.tombstone };
     return coordinatePut(write, plan, this.#deps);
   }
 
   /**
-   * Returns true if a majority read finds this value and no other live one. Otherwise it withdraws the value
-   * by superseding it with one that expired long ago. A tombstone would also hide the competing value.
+   * Returns true if a majority read finds this value and no other one that is live at `nowMs`, the time of
+   * the write. Otherwise it withdraws the value by superseding it with one that expired long ago. A tombstone
+   * would also hide the competing value.
    */
   async #confirmOrWithdraw(
     request: ConditionalWriteRequest,
-    own: WriteIdentity,
+    own: NewVersion,
+    nowMs: number,
     deadlineMs: number,
   ): Promise<boolean | RequestError> {
-    const plan = this.#planMajority(request, deadlineMs);
-    if (isError(plan)) return plan;
-    const found = await this.#read(request, plan);
-    if (isError(found)) return found;
-    const nowMs = this.#deps.clusterTimeMs();
-    const ownSibling = found.record && findAttempt(found.record, own);
-    const others = found.record?.siblings.filter(
-      (each) => each !== ownSibling && !each.tombstone && each.lifetime.expiresAtMs > nowMs,
-    );
-    if (ownSibling !== undefined && found.current === ownSibling && others?.length === 0) return true;
-    if (ownSibling === undefined) return false;
-    const seen = {
-      vectorClock: withDot(emptyVectorClock, ownSibling.dot),
-      untilMs: ownSibling.lifetime.retainUntilMs,
-      newestMs: 0,
-      originMs: 0,
+    const read = await this.#read(request, deadlineMs);
+    if (isError(read)) return read;
+    const { record, plan } = read;
+    const ownSibling = record && findAttempt(record, own);
+    if (record === undefined || ownSibling === undefined) return false;
+    const hasRival = record.siblings.some((each) => each !== ownSibling && each.lifetime.expiresAtMs > nowMs);
+    if (!hasRival && resolveLww(record, nowMs)[0] === ownSibling) return true;
+    const withdrawal = {
+      requestId: `${own.requestId}.withdrawn`,
+      tombstone: false,
+      value: EMPTY,
+      contentType: CONTENT_TYPE,
+      timeToLive: { expiresAtMs: 1, renewableUntilMs: 1 },
+      timestampMs: 1,
+      seen: withDot(emptyVectorClock, ownSibling.dot),
+      seenUntilMs: ownSibling.lifetime.retainUntilMs,
     };
-    const requestId = `${own.requestId}.withdrawn`;
-    const withdrawal = await this.#write(
-      { ...request, requestId },
-      { ...EXPIRED_VALUE, seen, timestampMs: 1 },
-      plan,
-    );
-    return withdrawal.kind === "failed" ? withdrawal : false;
+    const written = await this.#write(request, withdrawal, plan);
+    return written.kind === "failed" ? written : false;
   }
 }
 
-/** The value that a conditional write stores. */
-export interface NextValue {
-  readonly value: Uint8Array;
-  /** Undefined means no expiry, and "expired" that the value is never visible. */
-  readonly timeToLive: TimeToLive | "expired" | undefined;
+/** Whether a conditional write only deletes, and so can fail over from an owner that does not respond. */
+export function isLoneDelete(operations: readonly Pick<KeyOperation, "kind">[]): boolean {
+  return operations.length === 1 && operations[0]!.kind === "delete";
 }
 
-const EXPIRED_VALUE: NextValue = { value: new Uint8Array(0), timeToLive: "expired" };
-const CONTENT_TYPE = "application/octet-stream";
-const [INT64_MIN, INT64_MAX] = [-(2n ** 63n), 2n ** 63n - 1n];
+type NewVersion = Omit<Write, keyof BucketKey | "options">;
 
 /**
- * Returns the value to write, or undefined if the condition fails. `nowMs` is the cluster time of the read.
+ * The version that stores `after`. Its timestamp decides races with plain writes that it has not seen:
+ *
+ * - a put has the current time, like a plain write;
+ * - an increment follows the value that it read by a millisecond, and a new expiry keeps that value's
+ *   timestamp. With the current time, either would undo a write that is still in flight.
+ *
+ * Whatever required the old value also continues its history, and so loses against a concurrent delete.
  */
-export function computeNextValue(
-  change: ConditionalOperation,
-  current: Pick<Sibling, "value" | "lifetime"> | undefined,
-  nowMs: number,
-): NextValue | undefined {
-  switch (change.kind) {
-    case "create":
-    case "update":
-    case "replace":
-      if (change.kind === (current === undefined ? "update" : "create")) return undefined;
-      return { value: change.value, timeToLive: change.timeToLive };
-    case "take":
-      // Expire the value instead of deleting it, because a tombstone would also hide a concurrent write.
-      return current && EXPIRED_VALUE;
-    case "expire":
-      return current && { value: current.value, timeToLive: change.timeToLive };
-    case "add": {
-      const digits = current === undefined ? "0" : decoder.decode(current.value);
-      if (!/^(?:0|-?[1-9]\d{0,18})$/.test(digits)) return undefined;
-      const sum = BigInt(digits) + BigInt(change.amount);
-      if (sum < INT64_MIN || sum > INT64_MAX) return undefined;
-      return { value: encoder.encode(String(sum)), timeToLive: remainingTtl(current, nowMs) };
-    }
-  }
-}
-
-/**
- * Timestamps a value that is derived from the current one immediately after that one, so that it loses to
- * every plain write that it has not seen. With the current time, an increment could undo a write still in
- * flight.
- */
-function timestampAsSuccessor(
+function toValue(
+  after: StoredValue,
+  applied: readonly KeyOperation[],
+  found: Sibling | undefined,
   seen: CausalContext,
-  { value, timeToLive }: NextValue,
   nowMs: number,
-): NextValue & { timestampMs: number } {
-  const timestampMs = seen.newestMs + 1;
-  if (typeof timeToLive !== "object") return { value, timeToLive, timestampMs };
-  const ageMs = nowMs - timestampMs;
-  const adjustedTtl = { ttlMs: ageMs + timeToLive.ttlMs, maxAgeMs: ageMs + timeToLive.maxAgeMs };
-  return { value, timeToLive: adjustedTtl, timestampMs };
-}
-
-function remainingTtl(current: Pick<Sibling, "lifetime"> | undefined, nowMs: number): TimeToLive | undefined {
-  if (current === undefined || current.lifetime.expiresAtMs === Infinity) return undefined;
-  const { expiresAtMs, renewableUntilMs } = current.lifetime;
+): Omit<NewVersion, "requestId"> {
+  const has = (kind: KeyOperation["kind"]): boolean => applied.some((each) => each.kind === kind);
+  const startsHistory =
+    found === undefined ||
+    has("delete") ||
+    has("take") ||
+    applied.some((each) => each.kind === "put" && each.condition !== "ifPresent");
+  const isNew = startsHistory || has("put");
   return {
-    ttlMs: Math.max(1, Math.floor(expiresAtMs - nowMs)),
-    maxAgeMs: Math.max(1, Math.floor(renewableUntilMs - nowMs)),
+    tombstone: false,
+    value: after.value,
+    contentType: after.value === found?.value ? found.contentType : CONTENT_TYPE,
+    timeToLive: after.lifetime.expiresAtMs === Infinity ? undefined : after.lifetime,
+    timestampMs: isNew ? Math.max(nowMs, seen.newestMs + 1) : seen.newestMs + (has("add") ? 1 : 0),
+    originMs: startsHistory ? undefined : seen.originMs,
+    seen: seen.vectorClock,
+    seenUntilMs: seen.untilMs,
   };
 }
 
-function visibleValue({ timeToLive, value }: NextValue): Uint8Array | undefined {
-  return timeToLive === "expired" ? undefined : value;
+/**
+ * A tombstone hides every history that began at or before its timestamp. Without a "delete" it has the
+ * timestamp of the value that was read, so a concurrent plain write survives. If the read may have missed a
+ * value, no expiry time is safe for the tombstone, and it is left to tombstone GC.
+ */
+function toTombstone(
+  applied: readonly KeyOperation[],
+  seen: CausalContext,
+  nowMs: number,
+  mayHaveMissedWrites: boolean,
+): Omit<NewVersion, "requestId"> {
+  const isDelete = applied.some(({ kind }) => kind === "delete");
+  return {
+    tombstone: true,
+    value: EMPTY,
+    contentType: "",
+    timeToLive: undefined,
+    timestampMs: isDelete ? Math.max(nowMs, seen.newestMs + 1) : Math.max(1, seen.newestMs),
+    seen: seen.vectorClock,
+    seenUntilMs: mayHaveMissedWrites ? Infinity : seen.untilMs,
+  };
 }
 
-const decoder = new TextDecoder();
-const encoder = new TextEncoder();
+/** The maximum random backoff after two concurrent creates of one key have both withdrawn. */
+const MAX_BACKOFF_MS = 40;
+const CONTENT_TYPE = "application/octet-stream";
+const EMPTY = new Uint8Array(0);
 
-const timedOut = requestError("overloaded", "conditional write timed out and nothing was written: retry");
+const timedOut = requestError("overloaded", "conditional write timed out: retry");
+
+const ownerBusy = requestError(
+  "overloaded",
+  "too many requests are in flight to the owner of this key, and nothing was written: retry",
+);
 
 const noOwner = requestError(
   "quorum_unreachable",
@@ -315,77 +355,29 @@ const resultUnknown: RequestError = {
 
 function noop(): void {}
 
-// The request that is sent to the executing owner, and its result.
-const MAX_BYTES = 256 * 1024 * 1024;
 const MAX_NAME_BYTES = 64 * 1024;
 
-export type ConditionalOperation<Ttl = TimeToLive | undefined> =
-  | {
-      /**
-       * "create" writes only if the key has no visible value, "update" only if it has one, and "replace"
-       * always.
-       */
-      readonly kind: "create" | "update" | "replace";
-      readonly value: Uint8Array;
-      /** Undefined means no expiry. */
-      readonly timeToLive: Ttl;
-    }
-  /** Deletes the value and returns it. */
-  | { readonly kind: "take" }
-  /** Adds to the current value (0 if absent), a 64-bit decimal integer, and preserves its TTL. */
-  | { readonly kind: "add"; readonly amount: string }
-  /** Sets a new TTL for the current value. */
-  | { readonly kind: "expire"; readonly timeToLive: Ttl };
-
-export interface ConditionalWriteRequest<Ttl = TimeToLive | undefined> extends BucketKey {
-  readonly requestId: string;
-  readonly timeoutMs: number;
-  readonly change: ConditionalOperation<Ttl>;
-}
-
-/** A conditional write as the client sent it, before the bucket's TTL defaults are applied. */
-export type ClientConditionalWrite = ConditionalWriteRequest<RequestedTimeToLive | undefined>;
-
-export type ConditionalWriteResult =
-  | {
-      readonly kind: "changed";
-      /** False if the condition was not met. */
-      readonly isWritten: boolean;
-      /** The previous visible value, if any. */
-      readonly before: Uint8Array | undefined;
-      /** The current visible value, if any. */
-      readonly after: Uint8Array | undefined;
-    }
-  | RequestError;
-
-const valueCodec = byteString(MAX_BYTES);
-const timeToLiveCodec = optional(struct({ ttlMs: varint, maxAgeMs: varint }));
-
-export const conditionalWriteRequestCodec = struct({
+const requestCodec = struct({
   bucket: byteString(MAX_NAME_BYTES),
   key: byteString(MAX_NAME_BYTES),
   requestId: text(MAX_NAME_BYTES),
   timeoutMs: varint,
-  change: oneOf(
-    {
-      create: struct({ kind: literal("create"), value: valueCodec, timeToLive: timeToLiveCodec }),
-      replace: struct({ kind: literal("replace"), value: valueCodec, timeToLive: timeToLiveCodec }),
-      take: struct({ kind: literal("take") }),
-      add: struct({ kind: literal("add"), amount: text(20) }),
-      update: struct({ kind: literal("update"), value: valueCodec, timeToLive: timeToLiveCodec }),
-      expire: struct({ kind: literal("expire"), timeToLive: timeToLiveCodec }),
-    },
-    ({ kind }) => kind,
-  ),
+  /** On the sender's monotonic clock. */
+  sentAtMs: varint,
+  operations: list(keyOperationCodec, Infinity),
 });
 
-export const conditionalWriteResultCodec = oneOf(
+const executionCodec = oneOf(
   {
-    changed: struct({
-      kind: literal("changed"),
-      isWritten: bool,
-      before: optional(valueCodec),
-      after: optional(valueCodec),
+    executed: struct({
+      kind: literal("executed"),
+      nowMs: varint,
+      found: optional(
+        struct({
+          value: valueCodec,
+          lifetime: struct({ expiresAtMs: timeCodec, renewableUntilMs: timeCodec }),
+        }),
+      ),
     }),
     failed: struct({
       kind: literal("failed"),
@@ -398,9 +390,4 @@ export const conditionalWriteResultCodec = oneOf(
   ({ kind }) => kind,
 );
 
-const CONDITIONAL_WRITE = endpoint(
-  "conditionalWrite",
-  withRing(conditionalWriteRequestCodec),
-  conditionalWriteResultCodec,
-  "foreground",
-);
+const CONDITIONAL_WRITE = endpoint("conditionalWrite", withRing(requestCodec), executionCodec, "foreground");

@@ -2,12 +2,14 @@ import { isError } from "../errors.ts";
 import type { CoreEvent } from "../ports/events.ts";
 import { type BucketSettings, BucketTable } from "../ring/ring.ts";
 import {
-  type ClientConditionalWrite,
+  type ClientKeyOperation,
+  type ConditionalWriteRequest,
   type ConditionalWriteResult,
   ConditionalWrites,
 } from "./conditional-write.ts";
 import { canFailOver, type ForwardedRequest, Forwarder, type OperationResult } from "./forward.ts";
 import { coordinateGet } from "./get.ts";
+import type { KeyOperation } from "./key-operations.ts";
 import {
   requestError,
   planRequest,
@@ -52,7 +54,7 @@ export class Coordinator {
     this.#deps = shared;
     this.#dots = new DotAllocator(deps.random);
     this.forwarder = new Forwarder(shared, (operation, plan) => this.#coordinate(operation, plan));
-    this.#conditionalWrites = new ConditionalWrites(shared);
+    this.#conditionalWrites = new ConditionalWrites(shared, this.forwarder);
   }
 
   put(request: PutRequest): Promise<WriteResult> {
@@ -89,16 +91,22 @@ export class Coordinator {
     return this.#timed("scan_page_finished", () => readPage(request, this.#deps));
   }
 
-  /** A conditional write is not idempotent, so it goes to a single owner and never fails over. */
-  async conditionalWrite(request: ClientConditionalWrite): Promise<ConditionalWriteResult> {
+  /** Applies operations to one key atomically, on the owner that serializes them (conditional-write.ts). */
+  async conditionalWrite(
+    request: ConditionalWriteRequest<ClientKeyOperation>,
+  ): Promise<ConditionalWriteResult> {
     const plan = this.#conditionalWrites.plan(request, request.timeoutMs);
     if (isError(plan)) return plan;
-    const { change } = request;
-    if (!("timeToLive" in change)) return this.#conditionalWrites.submit({ ...request, change }, plan);
     const bucket = this.#buckets.find(request.bucket, plan.ring.buckets);
-    const timeToLive = resolveTimeToLive(change.timeToLive, bucket, this.#deps.ttlMarginMs());
-    if (isError(timeToLive)) return timeToLive;
-    return this.#conditionalWrites.submit({ ...request, change: { ...change, timeToLive } }, plan);
+    const operations: KeyOperation[] = [];
+    for (const operation of request.operations) {
+      if ("timeToLive" in operation) {
+        const timeToLive = resolveTimeToLive(operation.timeToLive, bucket, this.#deps.ttlMarginMs());
+        if (isError(timeToLive)) return timeToLive;
+        operations.push({ ...operation, timeToLive });
+      } else operations.push(operation);
+    }
+    return this.#conditionalWrites.submit({ ...request, operations }, plan);
   }
 
   #write(request: WriteRequest): Promise<WriteResult> {

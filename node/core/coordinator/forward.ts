@@ -30,6 +30,7 @@ import {
   planRequest,
   remainingMs,
   type RequestPlan,
+  timeToLiveCodec,
 } from "./plan.ts";
 import { type AssignedWrite, contextTimestamps } from "./put.ts";
 import type { Renewal } from "./renew.ts";
@@ -282,10 +283,8 @@ class FailoverRequest {
     const { rpc, clock, observer } = this.#deps;
     const timeoutMs = Math.floor(remainingMs(this.#plan, this.#deps));
     if (timeoutMs <= 0) return "not_started";
-    // Give the coordinator a shorter timeout, so that even a last-moment response arrives here in time.
-    const returnMs = Math.min(MAX_RETURN_MS, Math.ceil(timeoutMs / 10));
     const { operation, request } = this.#forwarded;
-    const options = { ...request.options, timeoutMs: timeoutMs - returnMs };
+    const options = { ...request.options, timeoutMs: timeoutMs - responseAllowanceMs(timeoutMs) };
     const delayMs = failoverDelayMs(this.#deps);
     const sentAtMs = clock.monotonicMs();
     const timing = { sentAtMs: Math.floor(sentAtMs), failoverAfterMs: Math.ceil(delayMs) };
@@ -401,8 +400,12 @@ export const MAX_START_DELAY_MS = 600;
  * either missed the start deadline, or has had time for a hedge delay and a commit on a slow disk.
  */
 const MAX_BUSY_MS = MAX_START_DELAY_MS + 300;
-/** The time reserved for the response to a forwarded request to travel back. */
 const MAX_RETURN_MS = 50;
+
+/** How much shorter a forwarded request's timeout is, so that even a last-moment response arrives in time. */
+export function responseAllowanceMs(timeoutMs: number): number {
+  return Math.min(MAX_RETURN_MS, Math.ceil(timeoutMs / 10));
+}
 
 const EMPTY = new Uint8Array(0);
 
@@ -465,7 +468,7 @@ const writeCodec = struct({
   timestampMs: optionalNumber,
   originMs: optionalNumber,
   assigned: struct({ dot: dotCodec, modifiedMs: varint }),
-  timeToLive: optional(struct({ ttlMs: varint, maxAgeMs: varint })),
+  timeToLive: timeToLiveCodec,
   seen: vectorClockCodec,
   seenUntilMs: timeCodec,
   contentType: text(MAX_NAME_BYTES),

@@ -1,3 +1,4 @@
+import { type Codec, literal, oneOf, struct, varint } from "../codec/codec.ts";
 import type { Reservation } from "../memory-budget.ts";
 import type { NodeId } from "../node-id.ts";
 import type { ReplicaStore } from "../ports/replica-store.ts";
@@ -16,6 +17,7 @@ import {
 import type { Rpc } from "../rpc/rpc.ts";
 import { withTimeout } from "../scheduling.ts";
 import type { NodeSettings } from "../settings.ts";
+import type { Expiry } from "../version/record.ts";
 import { type Quorum, resolveQuorumFor } from "./quorum.ts";
 import type {
   RequestedTimeToLive,
@@ -273,7 +275,8 @@ export function resolveTimeToLive(
   requested: RequestedTimeToLive | undefined,
   settings: BucketSettings | undefined,
   marginMs = 0,
-): TimeToLive | undefined | RequestError {
+): TimeToLive | Expiry | undefined | RequestError {
+  if (requested?.expiry !== undefined) return requested.expiry;
   const defaultMs = 1_000 * (settings?.ttlSeconds ?? 0);
   const ttlMs = requested?.ttlMs ?? Math.min(defaultMs, requested?.maxAgeMs ?? Infinity);
   if (requested?.maxAgeMs !== undefined && (ttlMs === 0 || requested.maxAgeMs < ttlMs)) return invalidMaxAge;
@@ -281,6 +284,21 @@ export function resolveTimeToLive(
   const maxAgeMs = requested?.maxAgeMs ?? Math.max(ttlMs, 1_000 * (settings?.maxAgeSeconds ?? 0));
   return { ttlMs: ttlMs + marginMs, maxAgeMs: maxAgeMs + marginMs };
 }
+
+/** The expiry times of a value that is written at `writtenMs`. Undefined means no expiry. */
+export function toExpiry(timeToLive: TimeToLive | Expiry | undefined, writtenMs: number): Expiry | undefined {
+  if (timeToLive === undefined || "expiresAtMs" in timeToLive) return timeToLive;
+  return { expiresAtMs: writtenMs + timeToLive.ttlMs, renewableUntilMs: writtenMs + timeToLive.maxAgeMs };
+}
+
+export const timeToLiveCodec: Codec<TimeToLive | Expiry | undefined> = oneOf(
+  {
+    none: literal(undefined),
+    relative: struct({ ttlMs: varint, maxAgeMs: varint }),
+    absolute: struct({ expiresAtMs: varint, renewableUntilMs: varint }),
+  },
+  (value) => (value === undefined ? "none" : "ttlMs" in value ? "relative" : "absolute"),
+);
 
 /** Returns 0 for no expiry. */
 export function resolveTtlMs(requestedMs: number | undefined, settings: BucketSettings | undefined): number {

@@ -12,6 +12,7 @@ import {
   contextForRecord,
 } from "../version/context.ts";
 import {
+  type Expiry,
   recordVisibleUntil,
   siblingVisibleUntil,
   retryDot,
@@ -37,6 +38,7 @@ import {
   remainingMs,
   type RequestPlan,
   resolveTimeToLive,
+  toExpiry,
 } from "./plan.ts";
 import { type Quorum, WriteQuorumTracker } from "./quorum.ts";
 import { replicate, type ReplicationDeps } from "./replication.ts";
@@ -74,7 +76,7 @@ export interface Write extends BucketKey {
   readonly tombstone: boolean;
   readonly value: Uint8Array;
   readonly contentType: string;
-  readonly timeToLive: TimeToLive | undefined;
+  readonly timeToLive: TimeToLive | Expiry | undefined;
   readonly requestId: string;
   readonly options: RequestOptions;
   /** The write's timestamp. Set only in last-write-wins buckets (version/record.ts). */
@@ -183,7 +185,7 @@ function verifyRequestContext(
 
 /**
  * Whether a read with this plan sees every acknowledged write. With fallback nodes that depends on the PW of
- * earlier writers, which is known only for Redis databases: their listener sets it on every request.
+ * earlier writers, which is known only for Redis databases: every client port sets it (node/server/service.ts).
  */
 function quorumsOverlap({ quorum: { n, r, w, pr, pw }, ring }: RequestPlan, bucket: string): boolean {
   return ring.members.length > n ? isRedisBucket(bucket) && pr + pw > n : r + w > n;
@@ -231,10 +233,7 @@ export async function coordinatePut(
     modifiedMs,
     originMs: write.originMs,
     isLww: timestampMs !== undefined && write.keepsUnseen !== true,
-    expiry: timeToLive && {
-      expiresAtMs: modifiedMs + timeToLive.ttlMs,
-      renewableUntilMs: modifiedMs + timeToLive.maxAgeMs,
-    },
+    expiry: toExpiry(timeToLive, modifiedMs),
     hintFor: hintFor === undefined ? [] : [hintFor],
     ...(assigned === undefined ? {} : { dot: assigned.dot }),
     ...(plan.startDeadlineMs === undefined ? {} : { startDeadlineMs: plan.startDeadlineMs }),

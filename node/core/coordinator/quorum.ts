@@ -77,8 +77,8 @@ export function resolveQuorumFor(
   return resolveQuorum(overrides, defaults, read.owners.length, writeN);
 }
 
-/** The quorum of conditional writes: a majority of the owners, regardless of R and W. */
-export function majorityQuorum({ read }: PartitionRoutes): QuorumOverrides {
+/** The smallest quorum of conditional writes: a majority of the owners. */
+export function majorityQuorum({ read }: PartitionRoutes): Omit<Quorum, "n"> {
   const majority = Math.floor(read.owners.length / 2) + 1;
   return { r: majority, w: majority, pr: majority, pw: majority };
 }

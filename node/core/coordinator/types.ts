@@ -1,6 +1,6 @@
 import type { CoreError } from "../errors.ts";
 import type { Reservation } from "../memory-budget.ts";
-import type { Lifetime } from "../version/record.ts";
+import type { Expiry, Lifetime } from "../version/record.ts";
 import type { Dot } from "../version/vector-clock.ts";
 
 /**
@@ -36,6 +36,8 @@ export interface RequestedTimeToLive {
   /** 0 means no expiry. */
   readonly ttlMs?: number | undefined;
   readonly maxAgeMs?: number | undefined;
+  /** Points in cluster time, which are stored exactly. If set, the other fields are ignored. */
+  readonly expiry?: Expiry | undefined;
 }
 
 interface ClientRequest extends BucketKey {

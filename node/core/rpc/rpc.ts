@@ -218,7 +218,7 @@ export class Rpc {
     const { clock, transport, maxCallsPerPeer, callObserver } = this.#deps;
     const inFlight = this.#pendingPerPeer.get(to) ?? 0;
     const maxInFlight = maxCallsPerPeer + (priority === "control" ? EXTRA_CONTROL_CALLS : 0);
-    if (inFlight >= maxInFlight || timeoutMs <= 0 || !this.#isOpen(to, endpoint))
+    if (inFlight >= maxInFlight || timeoutMs <= 0 || !this.isOpen(to, endpoint))
       return Promise.resolve(NOT_SENT);
 
     const call = this.#nextCall();
@@ -334,7 +334,7 @@ export class Rpc {
       const route = this.#routes.get(envelope.kind);
       if (route === undefined) throw new MalformedBytes(`unknown endpoint ${envelope.kind}`);
       const { endpoint, handler, onResponded } = route;
-      if (!this.#isOpen(from, endpoint)) return;
+      if (!this.isOpen(from, endpoint)) return;
       const { call, remainingMs, clocks, request } = decodeRequest(endpoint, envelope);
       const deadlineMs = clock.monotonicMs() + remainingMs;
       if (clocks !== undefined) onPeerClocks?.(from, clocks);
@@ -342,7 +342,7 @@ export class Rpc {
       reservation = budget.createReservation();
       const response = await handler(request, from, reservation);
       // This node may have learned in the meantime that its data is stale.
-      if (!this.#isOpen(from, endpoint)) return reservation.release();
+      if (!this.isOpen(from, endpoint)) return reservation.release();
       const message = encodeResponse(endpoint.response, call, response);
       onResponded?.(request, response, from, message.length - RESPONSE_HEADER_BYTES);
       this.#respond(from, message, priority, deadlineMs, reservation);
@@ -375,7 +375,8 @@ export class Rpc {
       timers.after(FULL_WINDOW_RETRY_MS, () => this.#respond(to, message, priority, deadlineMs, reservation));
   }
 
-  #isOpen(peer: NodeId, endpoint: AnyEndpoint): boolean {
+  /** False while the stale-data gate blocks calls to and from this peer at the endpoint. */
+  isOpen(peer: NodeId, endpoint: Pick<AnyEndpoint, "priority">): boolean {
     return endpoint.priority === "control" || this.#deps.mayExchangeData(peer);
   }
 

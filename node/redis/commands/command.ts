@@ -1,4 +1,6 @@
-import type { RequestedTimeToLive } from "../../core/coordinator/types.ts";
+import type { ClientKeyOperation } from "../../core/coordinator/conditional-write.ts";
+import { isInt64, parseInt64 } from "../../core/coordinator/key-operations.ts";
+import type { RequestedTimeToLive, VisibleSibling } from "../../core/coordinator/types.ts";
 import type { Keyspace } from "../keyspace.ts";
 import { RedisError, type Reply } from "../resp.ts";
 
@@ -14,16 +16,50 @@ export interface KeySpec {
 }
 
 /**
- * What a command contributes to a write that is coalesced from adjacent commands (node/redis/pipeline.ts).
+ * A command that accesses keys. All of them are listed in table.ts. `args` excludes the command name, and a
+ * thrown RedisError becomes the reply.
  */
-type CoalescedOp =
-  | { readonly kind: "set" }
-  | { readonly kind: "add"; readonly amount: bigint }
-  /** With `ifPersistent` (NX), the TTL applies only to a value that has none. */
-  | { readonly kind: "expire"; readonly ttlMs: number; readonly ifPersistent: boolean };
+export type Command = CommandSpec &
+  (
+    | {
+        /** Translates the command to one step for each key, which node/redis/pipeline.ts executes. */
+        readonly toSteps: (args: readonly Buffer[], nowMs: number) => readonly Step[];
+        /** Builds the reply from those of the steps. The default is the reply of the first step. */
+        readonly combine?: (replies: readonly Reply[]) => Reply;
+      }
+    /** For commands that cannot be split by key. They are not atomic. */
+    | { readonly run: (keyspace: Keyspace, args: readonly Buffer[]) => Promise<Reply> }
+  );
 
-/** A command that accesses keys. All of them are listed in table.ts. */
-export interface Command {
+/** What a command does to one key. */
+export interface Step {
+  readonly key: Buffer;
+  readonly operation: ClientKeyOperation;
+  /** Computes the reply from the operation's effect at cluster time `nowMs`. */
+  readonly reply: (effect: Effect, nowMs: number) => Reply;
+  /** The reply contains the old value or depends on it, so a retry after an unknown result is unsafe. */
+  readonly isNonIdempotent?: boolean;
+  /** A read, or a put that ignores the old value. Outside a transaction, any owner can coordinate it. */
+  readonly isPlain?: boolean;
+}
+
+/** The value before and after an operation. See `Outcome` in node/core/coordinator/key-operations.ts. */
+export interface Effect {
+  readonly isApplied: boolean;
+  readonly before?:
+    (Pick<VisibleSibling, "value"> & { readonly lifetime: { readonly expiresAtMs: number } }) | undefined;
+  readonly after?: Pick<VisibleSibling, "value"> | undefined;
+}
+
+/** A step that only reads. */
+export function readStep(key: Buffer, reply: Step["reply"]): Step {
+  return { key, operation: { kind: "read" }, reply, isPlain: true };
+}
+
+export const oldValue: Step["reply"] = ({ before }) => before?.value ?? null;
+export const oneIfApplied: Step["reply"] = ({ isApplied }) => Number(isApplied);
+
+interface CommandSpec {
   /** The number of arguments including the name, as in Redis. A negative number is a minimum. */
   readonly arity: number;
   /** "all" for a command that applies to the entire database. */
@@ -34,10 +70,6 @@ export interface Command {
   readonly permissions: readonly ("read" | "write")[];
   /** Whether these arguments make the command return a value, which also requires read permission. */
   readonly alsoReads?: (args: readonly Buffer[]) => boolean;
-  /** Returns undefined if the command cannot be coalesced with these arguments. Never throws. */
-  readonly toCoalescedOp?: (args: readonly Buffer[]) => CoalescedOp | undefined;
-  /** `args` excludes the command name. A thrown RedisError becomes the reply. */
-  readonly run: (keyspace: Keyspace, args: readonly Buffer[]) => Promise<Reply>;
 }
 
 export const ONE_KEY: KeySpec = { first: 1, last: 1, step: 1 };
@@ -57,11 +89,15 @@ export function syntaxError(): RedisError {
   return new RedisError("ERR", "syntax error");
 }
 
-/** Parses an integer argument. Precision is lost above 2^53, but no valid time or count is that large. */
-export function parseInteger(argument: Buffer | undefined): number {
-  const text = argument?.toString("latin1") ?? "";
-  if (!/^-?\d{1,19}$/.test(text)) throw new RedisError("ERR", "value is not an integer or out of range");
-  return Number(text);
+export function notAnIntegerError(): RedisError {
+  return new RedisError("ERR", "value is not an integer or out of range");
+}
+
+/** Parses a signed 64-bit integer argument. */
+export function parseInteger(argument: Buffer | undefined): bigint {
+  const number = argument && parseInt64(argument);
+  if (number === undefined) throw notAnIntegerError();
+  return number;
 }
 
 /** Uppercases an argument, because command and option names are case-insensitive. */
@@ -99,87 +135,84 @@ export async function mapConcurrently<I, O>(
   return results;
 }
 
-/** Ten years. Longer TTLs are clamped to this. */
-const MAX_TTL_MS = 315_360_000_000;
-
 /** No expiry, regardless of the database's default TTL. */
 export const NO_EXPIRY: RequestedTimeToLive = { ttlMs: 0 };
 
-/**
- * Converts a Redis TTL to a TTL with a maximum age of twice that. The value can be renewed up to that age, so
- * a session that is touched constantly is rewritten only once per `ttlMs`.
- */
-export function toTtl(ttlMs: number): RequestedTimeToLive {
-  const bounded = Math.min(ttlMs, MAX_TTL_MS);
-  return { ttlMs: bounded, maxAgeMs: Math.min(2 * bounded, MAX_TTL_MS) };
-}
+/** Later expiry times are clamped to this, because the HTTP API reports them with a four-digit year. */
+const LATEST_EXPIRY_MS = Date.UTC(9999, 0, 1);
 
 /**
- * Like `toTtl`, for a value that retains its original timestamp, from which the TTL and maximum age are
- * counted.
+ * Expiry at a point in cluster time. As with a relative TTL, the maximum age is twice the TTL. A delete keeps
+ * its tombstone that long, so it also outlasts a copy whose TTL was refreshed on a replica that it missed.
  */
-export function toTtlSince(timestampMs: number, ttlMs: number, nowMs: number): RequestedTimeToLive {
-  const { ttlMs: clampedTtlMs = 0, maxAgeMs = 0 } = toTtl(ttlMs);
-  const ageMs = Math.max(0, nowMs - timestampMs);
-  return { ttlMs: ageMs + clampedTtlMs, maxAgeMs: ageMs + maxAgeMs };
+export function expiryAt(timeMs: number, nowMs: number): RequestedTimeToLive {
+  const expiresAtMs = Math.max(1, Math.min(timeMs, LATEST_EXPIRY_MS));
+  const renewableUntilMs = Math.min(expiresAtMs + Math.max(0, expiresAtMs - nowMs), LATEST_EXPIRY_MS);
+  return { expiry: { expiresAtMs, renewableUntilMs } };
 }
 
-const UNITS: ReadonlyMap<string, { readonly factor: number; readonly isAbsolute: boolean }> = new Map([
-  ["EX", { factor: 1_000, isAbsolute: false }],
-  ["PX", { factor: 1, isAbsolute: false }],
-  ["EXAT", { factor: 1_000, isAbsolute: true }],
-  ["PXAT", { factor: 1, isAbsolute: true }],
-]);
+/** The ways to specify an expiry, named after the options of SET. */
+export const TIME_UNITS = {
+  EX: { unitMs: 1_000, isAbsolute: false },
+  PX: { unitMs: 1, isAbsolute: false },
+  EXAT: { unitMs: 1_000, isAbsolute: true },
+  PXAT: { unitMs: 1, isAbsolute: true },
+};
 
-export function isTimeOption(option: string): boolean {
-  return UNITS.has(option);
-}
+export type TimeUnit = keyof typeof TIME_UNITS;
 
-/**
- * Converts an option such as `EX 10` to milliseconds from now. The result is 0 or less for a time in the
- * past. `command` is used in the error message.
- */
-export function parseTtlOption(
-  option: string,
-  amount: Buffer | undefined,
+/** Throws if the expiry time overflows 64 bits of milliseconds. `command` is used in the error message. */
+export function toTimeToLive(
+  unit: TimeUnit,
+  amount: bigint,
   nowMs: number,
   command: string,
-): number {
-  const unit = UNITS.get(option);
-  if (unit === undefined || amount === undefined) throw syntaxError();
-  const number = parseInteger(amount);
-  if (number <= 0) throw new RedisError("ERR", `invalid expire time in '${command}' command`);
-  return number * unit.factor - (unit.isAbsolute ? nowMs : 0);
+): RequestedTimeToLive {
+  const { unitMs, isAbsolute } = TIME_UNITS[unit];
+  const amountMs = amount * BigInt(unitMs);
+  const timeMs = isAbsolute ? amountMs : amountMs + BigInt(nowMs);
+  if (!isInt64(amountMs) || !isInt64(timeMs)) throw invalidExpiryError(command);
+  const ttlMs = Number(amountMs);
+  if (isAbsolute) return expiryAt(ttlMs, nowMs);
+  if (ttlMs <= 0) return expiryAt(0, nowMs);
+  // A relative TTL starts when the command is executed, which may be much later than `nowMs`.
+  return nowMs + 2 * ttlMs > LATEST_EXPIRY_MS
+    ? expiryAt(nowMs + ttlMs, nowMs)
+    : { ttlMs, maxAgeMs: 2 * ttlMs };
 }
 
-export interface SetOptions {
-  /** Relative to now. Undefined selects the database's default. */
-  readonly ttlMs: number | undefined;
-  readonly keepTtl: boolean;
-  /** XX: write only if the key exists. */
-  readonly mustExist: boolean;
-  /** NX: write only if the key does not exist. */
-  readonly mustNotExist: boolean;
-  /** GET: reply with the previous value. */
-  readonly returnOld: boolean;
+/** Like `toTimeToLive`, for the commands that accept only positive amounts. */
+export function parseTimeToLive(
+  unit: TimeUnit,
+  argument: Buffer,
+  nowMs: number,
+  command: string,
+): RequestedTimeToLive {
+  const amount = parseInteger(argument);
+  if (amount <= 0n) throw invalidExpiryError(command);
+  return toTimeToLive(unit, amount, nowMs, command);
 }
 
-/** Parses the arguments of SET that follow the key and value. */
-export function parseSetOptions(args: readonly Buffer[], nowMs: number): SetOptions {
-  let ttlMs: number | undefined;
-  let keepTtl = false;
-  let mustExist = false;
-  let mustNotExist = false;
-  let returnOld = false;
+function invalidExpiryError(command: string): RedisError {
+  return new RedisError("ERR", `invalid expire time in '${command}' command`);
+}
+
+/**
+ * Parses the options of SET or GETEX: the given flags, and at most one time unit with its amount. An option
+ * may be repeated, and the last amount counts. The caller checks which flags can be combined.
+ */
+export function parseOptions(
+  args: readonly Buffer[],
+  allowedFlags: readonly string[],
+): { flags: ReadonlySet<string>; time: { unit: TimeUnit; amount: Buffer } | undefined } {
+  const flags = new Set<string>();
+  let time: { unit: TimeUnit; amount: Buffer } | undefined;
   for (let i = 0; i < args.length; i++) {
     const option = toKeyword(args[i]);
-    if (option === "NX" && !mustExist) mustNotExist = true;
-    else if (option === "GET") returnOld = true;
-    else if (option === "XX" && !mustNotExist) mustExist = true;
-    else if (option === "KEEPTTL" && ttlMs === undefined) keepTtl = true;
-    else if (isTimeOption(option) && ttlMs === undefined && !keepTtl)
-      ttlMs = parseTtlOption(option, args[++i], nowMs, "set");
+    if (allowedFlags.includes(option)) flags.add(option);
+    else if (option in TIME_UNITS && i + 1 < args.length && (time?.unit ?? option) === option)
+      time = { unit: option as TimeUnit, amount: args[++i]! };
     else throw syntaxError();
   }
-  return { ttlMs, keepTtl, mustExist, mustNotExist, returnOld };
+  return { flags, time };
 }

@@ -90,7 +90,7 @@ function parseScanOptions(options: readonly Buffer[]): {
     const argument = options[i + 1]!;
     const option = toKeyword(options[i]);
     if (option === "MATCH") pattern = argument;
-    else if (option === "COUNT") count = parseInteger(argument);
+    else if (option === "COUNT") count = Number(parseInteger(argument));
     else if (option === "TYPE") isOtherType = toKeyword(argument) !== "STRING";
     else throw syntaxError();
   }
@@ -98,14 +98,15 @@ function parseScanOptions(options: readonly Buffer[]): {
   return { pattern, count, isOtherType };
 }
 
-/** Calls `visit` for every page of a database. `advice` supplies the remedy for the timeout error. */
+/**
+ * Calls `visit` for every page of a database. Only each page has a timeout, so the scan continues for as long
+ * as it makes progress.
+ */
 async function scanAll(
   keyspace: Keyspace,
-  advice: () => string,
   visit: (page: KeyPage) => Promise<void>,
   scope: ScanScope = {},
 ): Promise<void> {
-  const deadlineMs = performance.now() + keyspace.node.scanTimeoutMs;
   const read = (after: Uint8Array | undefined): Promise<KeyPage> =>
     keyspace.withScope((scoped) =>
       scoped.scanPage(after, PAGE_KEYS, performance.now() + STEP_TIMEOUT_MS, scope),
@@ -117,61 +118,62 @@ async function scanAll(
     // Its error is raised only after `visit` has finished, so that no delete continues after the reply.
     nextPage.catch(() => undefined);
     await visit(page);
-    if (performance.now() >= deadlineMs)
-      throw retryableError(
-        `scan of this database timed out after ${keyspace.node.scanTimeoutMs} ms: ${advice()}`,
-      );
     page = await nextPage;
   }
   await visit(page);
 }
 
+/** Like `scanAll`, but fails at the scan timeout, with `advice` as the remedy. */
+function scanKeys(
+  keyspace: Keyspace,
+  advice: string,
+  visit: (keys: readonly Uint8Array[]) => Promise<void>,
+): Promise<void> {
+  const { scanTimeoutMs } = keyspace.node;
+  const deadlineMs = performance.now() + scanTimeoutMs;
+  return scanAll(keyspace, async ({ keys, next }) => {
+    await visit(keys);
+    if (next !== undefined && performance.now() >= deadlineMs)
+      throw retryableError(`scan of this database timed out after ${scanTimeoutMs} ms: ${advice}`);
+  });
+}
+
 async function listKeys(keyspace: Keyspace, [pattern]: readonly Buffer[]): Promise<Reply> {
   const found: Uint8Array[] = [];
   const replySize = new ReplySizeLimit();
-  await scanAll(
-    keyspace,
-    () => "use SCAN",
-    async ({ keys: pageKeys }) => {
-      const matching = await filterByPattern(pageKeys, pattern);
-      const bytes = matching.reduce((sum, { length }) => sum + length, 0);
-      replySize.grow(bytes);
-      keyspace.reserve(bytes + matching.length * BUFFER_OVERHEAD_BYTES);
-      // Copy the keys, because a view would keep its entire page in memory.
-      found.push(...matching.map((key) => Buffer.from(key)));
-    },
-  );
+  await scanKeys(keyspace, "use SCAN", async (pageKeys) => {
+    const matching = await filterByPattern(pageKeys, pattern);
+    const bytes = matching.reduce((sum, { length }) => sum + length, 0);
+    replySize.grow(bytes);
+    if (!keyspace.reserve(bytes + matching.length * BUFFER_OVERHEAD_BYTES))
+      throw retryableError("node overloaded: not enough memory for a reply of this size");
+    // Copy the keys, because a view would keep its entire page in memory.
+    found.push(...matching.map((key) => Buffer.from(key)));
+  });
   return found;
 }
 
 async function countKeys(keyspace: Keyspace): Promise<Reply> {
   let count = 0;
-  await scanAll(
-    keyspace,
-    () => "use `dynamokv count`",
-    async ({ keys: pageKeys }) => void (count += pageKeys.length),
-  );
+  await scanKeys(keyspace, "use `dynamokv count`", async (pageKeys) => void (count += pageKeys.length));
   return count;
 }
 
 /**
  * Deletes only from the buckets that back Redis databases. Keys that are written concurrently may survive.
  */
-function flush(scope: ScanScope): Command["run"] {
+function flush(scope: ScanScope): (keyspace: Keyspace, args: readonly Buffer[]) => Promise<Reply> {
   return async (keyspace, args) => {
     if (args.length > 1 || (args.length === 1 && !["ASYNC", "SYNC"].includes(toKeyword(args[0]))))
       throw syntaxError();
-    let deleted = 0;
     // The page includes each record's context, so the delete needs no additional read.
     const remove = async (record: KeyPage["records"][number]): Promise<void> => {
       const database = BUCKETS.findIndex((each) => each.equals(record.bucket));
       if (database === -1) return;
       await keyspace.withScope((scoped) => scoped.remove(record.key, record, STEP_TIMEOUT_MS), database);
-      deleted += 1;
     };
     await scanAll(
       keyspace,
-      () => `${deleted} keys were deleted; repeat the command to delete the rest`,
       async ({ records }) => void (await mapConcurrently(records, remove, MAX_CONCURRENT_DELETES)),
       { ...scope, projection: "metadata" },
     );

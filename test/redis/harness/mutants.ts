@@ -3,8 +3,6 @@
  * if any.
  */
 import { readFileSync } from "node:fs";
-import type * as CommandModule from "../../../node/redis/commands/command.ts";
-import type * as ExpireModule from "../../../node/redis/commands/expire.ts";
 import type * as KeyspaceModule from "../../../node/redis/keyspace.ts";
 import type * as RespModule from "../../../node/redis/resp.ts";
 
@@ -12,8 +10,6 @@ import type * as RespModule from "../../../node/redis/resp.ts";
 const compiled = (name: string): Promise<unknown> =>
   import(new URL(`../../../dist/node/redis/${name}.js`, import.meta.url).href);
 const { Keyspace } = (await compiled("keyspace")) as typeof KeyspaceModule;
-const { toTtl } = (await compiled("commands/command")) as typeof CommandModule;
-const { EXPIRY_COMMANDS } = (await compiled("commands/expire")) as typeof ExpireModule;
 const { RedisError } = (await compiled("resp")) as typeof RespModule;
 type Keyspace = KeyspaceModule.Keyspace;
 
@@ -36,14 +32,13 @@ Keyspace.prototype.read = function (key) {
   });
 };
 
-const expire = EXPIRY_COMMANDS["EXPIRE"]!;
-const { run } = expire;
-Object.assign(expire, {
-  run: async (keys: Keyspace, args: readonly Buffer[]) => {
-    if (!isActive("EXPIRE is a plain put")) return run(keys, args);
-    const { value } = await keys.read(args[0]!);
-    if (value === undefined) return 0;
-    await keys.write(args[0]!, value.value, { ttl: toTtl(Number(args[1]) * 1_000) });
-    return 1;
-  },
-});
+const { apply } = Keyspace.prototype;
+Keyspace.prototype.apply = async function (key, operations, isNonIdempotent) {
+  const [first] = operations;
+  if (first?.kind !== "expire" || !isActive("EXPIRE is a plain put"))
+    return apply.call(this, key, operations, isNonIdempotent);
+  const { value } = await this.read(key);
+  if (value !== undefined) await this.write(key, value.value, first.timeToLive);
+  const outcome = { isApplied: value !== undefined, before: undefined, after: undefined };
+  return { kind: "applied", nowMs: this.node.nowMs(), outcomes: operations.map(() => outcome) };
+};

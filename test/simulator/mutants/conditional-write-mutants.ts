@@ -8,8 +8,8 @@ export const CONDITIONAL_WRITE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/coordinator/conditional-write.ts",
-        search: "const owner = routes.read.owners.find(this.#deps.isHealthy);",
-        replace: "const owner = routes.read.owners.length > 0 ? this.#deps.self : undefined;",
+        search: "for (const owner of owners) {",
+        replace: "for (const owner of owners.map(() => self)) {",
       },
     ],
   },
@@ -19,8 +19,8 @@ export const CONDITIONAL_WRITE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/coordinator/conditional-write.ts",
-        search: 'change.kind === "create" ? await this.#confirmOrWithdraw(request, own, deadlineMs) : true',
-        replace: "deadlineMs === 0 ? await this.#confirmOrWithdraw(request, own, deadlineMs) : true",
+        search: "if (!isCreate || after === undefined) return execution;",
+        replace: "if (!isCreate || deadlineMs !== 0) return execution;",
       },
     ],
   },
@@ -30,8 +30,41 @@ export const CONDITIONAL_WRITE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/coordinator/conditional-write.ts",
-        search: "      keepsUnseen: true,\n",
-        replace: "",
+        search: "keepsUnseen: !version.tombstone",
+        replace: "keepsUnseen: false",
+      },
+    ],
+  },
+  {
+    name: "delete_on_any_node",
+    breaks: "every receiving node applies a delete itself",
+    edits: [
+      {
+        file: "node/core/coordinator/conditional-write.ts",
+        search: "for (const owner of owners) {",
+        replace: "for (const owner of isDelete ? [self, ...owners] : owners) {",
+      },
+    ],
+  },
+  {
+    name: "delete_never_fails_over",
+    breaks: "a delete fails if the first owner does not respond",
+    edits: [
+      {
+        file: "node/core/coordinator/conditional-write.ts",
+        search: "const isDelete = isLoneDelete(operations);",
+        replace: "const isDelete = isLoneDelete([]);",
+      },
+    ],
+  },
+  {
+    name: "late_delete_applied",
+    breaks: "an owner that was paused applies a delete that has since failed over",
+    edits: [
+      {
+        file: "node/core/coordinator/conditional-write.ts",
+        search: "monotonicMs() - ageMs + body.timeoutMs",
+        replace: "monotonicMs() + 0 * ageMs + body.timeoutMs",
       },
     ],
   },

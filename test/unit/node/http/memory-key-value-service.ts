@@ -1,6 +1,11 @@
 import { KeyedHash } from "../../../../node/adapters/runtime.ts";
 import { ClusterSecret } from "../../../../node/adapters/secret.ts";
-import { resolveTimeToLive, ttlMissing, resolveTtlMs } from "../../../../node/core/coordinator/plan.ts";
+import {
+  resolveTimeToLive,
+  ttlMissing,
+  resolveTtlMs,
+  toExpiry,
+} from "../../../../node/core/coordinator/plan.ts";
 import type {
   DeleteRequest,
   RequestError,
@@ -134,10 +139,7 @@ export class MemoryKeyValueService implements KeyValueService {
     const { bucket, key, requestId } = request;
     const timeToLive = resolveTimeToLive("timeToLive" in request ? request.timeToLive : undefined, undefined);
     if (timeToLive !== undefined && "kind" in timeToLive) return timeToLive;
-    const expiry = timeToLive && {
-      expiresAtMs: NOW_MS + timeToLive.ttlMs,
-      renewableUntilMs: NOW_MS + timeToLive.maxAgeMs,
-    };
+    const expiry = toExpiry(timeToLive, NOW_MS);
     const record = put(this.#records.get(mapKey(request)) ?? emptyRecord(bucket, key), {
       seen: verified.vectorClock,
       dot,

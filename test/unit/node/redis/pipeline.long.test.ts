@@ -131,12 +131,16 @@ describe("pipelined Redis commands", () => {
     expect(harness.http.service.puts).to.have.length(0);
   });
 
-  it("map SET XX GET to an update, and report UNCERTAIN only with GET", async () => {
-    client.send(["SET", "a", "v"], ["SET", "a", "w", "XX", "GET"], ["SET", "a", "w", "NX", "GET"]);
-    client.send(["SET", "a", "w", "NX"]);
+  it("report UNCERTAIN only if a retry of their batch would be unsafe", async () => {
+    harness.http.service.failure = failed("coordinator_lost", "no response", true);
+    client.send(["SET", "a", "w", "NX", "GET"], ["SET", "b", "w", "NX"], ["INCR", "c"], ["EXPIRE", "c", "1"]);
     await until("all have replies", () => harness.observed.length === 4);
-    expect(harness.conditionalWrites).to.deep.equal(["update", "create", "create"]);
-    expect(harness.observed).to.deep.equal(["set ok", "set uncertain", "set uncertain", "set loading"]);
+    expect(harness.observed).to.have.members([
+      "set uncertain",
+      "set loading",
+      "incr uncertain",
+      "expire uncertain",
+    ]);
   });
 
   it("send keepalives only to redis-py clients that support push messages", async () => {

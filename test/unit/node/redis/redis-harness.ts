@@ -2,17 +2,20 @@ import { once } from "node:events";
 import net from "node:net";
 import type { Socket } from "node:net";
 import { createSecureContext } from "node:tls";
+import { applyOperations, type KeyOperation } from "../../../../node/core/coordinator/key-operations.ts";
+import { resolveTimeToLive } from "../../../../node/core/coordinator/plan.ts";
+import { NO_EXPIRY } from "../../../../node/core/version/record.ts";
+import type { RedisBackend } from "../../../../node/redis/keyspace.ts";
 import { RedisServer } from "../../../../node/redis/server.ts";
 import type { TestCertificate } from "../../../certificates.ts";
 import { HttpHarness } from "../http/http-harness.ts";
-import { failed } from "../http/memory-key-value-service.ts";
 
 /** A Redis listener and an HTTP client port on the loopback address, which share one in-memory store. */
 export class RedisHarness {
   readonly http: HttpHarness;
   readonly server: RedisServer;
   readonly observed: string[] = [];
-  /** The kind of each conditional write. All of them fail with an unknown result. */
+  /** The operations of each conditional write, such as "put expire". */
   readonly conditionalWrites: string[] = [];
   readonly #clients: RedisSocket[] = [];
   #port = 0;
@@ -25,12 +28,7 @@ export class RedisHarness {
     this.server = new RedisServer({
       node: {
         service: this.http.service,
-        conditionalWrite: ({ change }) => {
-          this.conditionalWrites.push(change.kind);
-          return Promise.resolve(
-            failed("coordinator_lost", "the in-memory store has no conditional writes", true),
-          );
-        },
+        conditionalWrite: (request) => this.#conditionalWrite(request),
         admission: this.http.admission,
         ownerQuorums: () => ({ pr: 2, pw: 2 }),
         maxValueBytes: 1024 * 1024,
@@ -53,6 +51,27 @@ export class RedisHarness {
       },
       maxConnections: options.maxConnections ?? 100,
     });
+  }
+
+  /** Applies the operations to the in-memory store, ignoring concurrency and the expiry of stored values. */
+  async #conditionalWrite(
+    request: Parameters<RedisBackend["conditionalWrite"]>[0],
+  ): ReturnType<RedisBackend["conditionalWrite"]> {
+    const { service, nowMs } = this.http;
+    this.conditionalWrites.push(request.operations.map(({ kind }) => kind).join(" "));
+    const common = { ...request, attempt: 1, options: { r: 2, w: 2, pr: 2, pw: 2, timeoutMs: undefined } };
+    const read = await service.get(common);
+    if (read.kind === "failed") return read;
+    const operations = request.operations.map((each) =>
+      "timeToLive" in each ? { ...each, timeToLive: resolveTimeToLive(each.timeToLive, undefined) } : each,
+    ) as KeyOperation[];
+    const found = read.siblings[0] && { value: read.siblings[0].value, lifetime: NO_EXPIRY };
+    const outcomes = applyOperations(operations, found, nowMs);
+    const { after } = outcomes.at(-1)!;
+    const { context } = read;
+    if (after === undefined) await service.delete({ ...common, context });
+    else if (after !== found) await service.put({ ...common, context, value: after.value, contentType: "" });
+    return { kind: "applied", nowMs, outcomes };
   }
 
   get port(): number {

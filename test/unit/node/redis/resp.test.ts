@@ -59,8 +59,15 @@ describe("CommandReader", () => {
     expect(reader.next()).to.have.length(1);
   });
 
-  it("ignores an empty command", () => {
-    expect(read("*0\r\n*1\r\n$4\r\nPING\r\n")).to.deep.equal([["PING"]]);
+  it("parses empty commands", () => {
+    expect(read("*0\r\n\r\n*1\r\n$4\r\nPING\r\n")).to.deep.equal([[], [], ["PING"]]);
+  });
+
+  it("parses inline commands with quotes and escapes", () => {
+    expect(read(" SET  k", ' "a b"\r', "\n", String.raw`x"\x41\n\"\q" 'it\'s\n' ""`, "\n")).to.deep.equal([
+      ["SET", "k", "a b"],
+      ['xA\n"q', String.raw`it's\n`, ""],
+    ]);
   });
 
   it("does not rescan buffered bytes for every chunk", function () {
@@ -74,6 +81,9 @@ describe("CommandReader", () => {
 
   for (const [what, input] of [
     ["an HTTP request", "POST / HTTP/1.1\r\n"],
+    ["an unclosed quote", 'SET k "a\r\n'],
+    ["text after a closing quote", 'SET k "a"b\r\n'],
+    ["an endless inline command", "a".repeat(70_000)],
     ["a non-numeric length", "*x\r\n"],
     ["a negative length", "*1\r\n$-1\r\n"],
     ["too many arguments", "*100001\r\n"],

@@ -121,8 +121,8 @@ describe("RedisServer", () => {
   it("counts only owners toward read and write quorums", async () => {
     await start();
     const client = await harness.connect();
-    client.send(["SET", "a", "v"], ["DEL", "a"]);
-    await expectText(client, "+OK\r\n:1\r\n");
+    client.send(["SET", "a", "v"], ["RENAME", "a", "b"]);
+    await expectText(client, "+OK\r\n+OK\r\n");
     const { puts, gets, deletes } = harness.http.service;
     for (const [first] of [puts, gets, deletes]) expect(first!.options).to.include({ pr: 2, pw: 2 });
   });
@@ -143,7 +143,7 @@ describe("RedisServer", () => {
     await until("MOVING without another error", () => reconnected.text.includes("MOVING"));
   });
 
-  it("coalesces a SET with the following EXPIRE, even in a long pipeline", async () => {
+  it("batches a SET with the following EXPIRE, even in a long pipeline", async () => {
     await start();
     const client = await harness.connect();
     const pairs = Array.from({ length: 100 }, (_, i) => [
@@ -152,12 +152,97 @@ describe("RedisServer", () => {
     ]);
     client.send(["PING"], ...pairs.flat());
     await expectText(client, `+PONG\r\n${"+OK\r\n:1\r\n".repeat(100)}`);
-    expect(harness.http.service.puts.map(({ timeToLive }) => timeToLive?.ttlMs)).to.deep.equal(
-      pairs.map(() => 60_000),
+    expect(harness.conditionalWrites).to.deep.equal(pairs.map(() => "put expire"));
+  });
+
+  it("keeps plain reads and writes on the direct path, and a DEL on its own", async () => {
+    await start();
+    const client = await harness.connect();
+    client.send(
+      ["SET", "a", "1"],
+      ["GET", "a"],
+      ["INCR", "a"],
+      ["DEL", "a"],
+      ["INCR", "a"],
+      ["SETEX", "a", "9", "2"],
+    );
+    await expectText(client, "+OK\r\n$1\r\n1\r\n:2\r\n:1\r\n:1\r\n+OK\r\n");
+    expect(harness.conditionalWrites).to.deep.equal(["add", "delete", "add"]);
+  });
+
+  it("reports a key that cannot be stored as missing, and rejects only writes to it", async () => {
+    await start();
+    const client = await harness.connect();
+    const long = "k".repeat(1_025);
+    client.send(["MGET", "", long], ["DEL", long], ["EXPIRE", "", "1"], ["INCR", long]);
+    await expectText(
+      client,
+      "*2\r\n$-1\r\n$-1\r\n:0\r\n:0\r\n-TOOLARGE key length must be from 1 to 1024 bytes\r\n",
     );
   });
 
-  it("gives each key of an MSET the TTL of its own EXPIRE", async () => {
+  it("accepts inline commands, and what standard tools send", async () => {
+    await start();
+    const client = await harness.connect();
+    client.socket.write("PING\r\n\r\nCONFIG GET databases\r\nREADONLY\nSCRIPT FLUSH\r\nFUNCTION FLUSH\r\n");
+    await expectText(client, `+PONG\r\n*2\r\n$9\r\ndatabases\r\n$2\r\n16\r\n${"+OK\r\n".repeat(3)}`);
+  });
+
+  it("runs no line of an HTTP request or of a binary protocol", async () => {
+    await start();
+    for (const head of [
+      "POST / HTTP/1.1\r\n",
+      "GET /a HTTP/1.0\r\n",
+      "PUT a\r\nHost: b\r\n",
+      "\0\u0001\r\n",
+    ]) {
+      const client = await harness.connect();
+      client.socket.write(`${head}\r\nSET a v\r\n`);
+      await until("the connection is closed", () => client.isClosed);
+    }
+    expect(harness.observed.filter((each) => each === "rejected not_redis")).to.have.length(4);
+    expect(harness.http.service.puts).to.have.length(0);
+  });
+
+  it("closes an unused connection only if clients must authenticate", async () => {
+    await start();
+    await harness.connect();
+    const client = await harness.connect();
+    await until("both are accepted", () => harness.server.connections === 2);
+    harness.server.checkConnections(performance.now() + 13_000);
+    client.send(["PING"]);
+    await expectText(client, "+PONG\r\n");
+    harness.http.access = new Access({ anonymous: "none", users: {} });
+    harness.server.checkConnections(performance.now() + 13_000);
+    await until("both are closed", () => harness.server.connections === 0);
+  });
+
+  it("treats AUTH with only a password as the user default", async () => {
+    await start();
+    const password = "a password of this test, and long enough";
+    const user = { passwords: [{ sha256: hash("sha256", password, "hex") }], buckets: [] };
+    harness.http.access = new Access({ anonymous: "none", users: { default: user } });
+    const client = await harness.connect();
+    client.send(["AUTH", password], ["PING"]);
+    await expectText(client, "+OK\r\n+PONG\r\n");
+  });
+
+  it("continues a flush beyond the time limit of other scans", async () => {
+    await start();
+    const client = await harness.connect();
+    client.send(["MSET", ...Array.from({ length: 1_100 }, (_, i) => [`k${i}`, "v"]).flat()]);
+    await expectText(client, "+OK\r\n");
+    const { service } = harness.http;
+    let open = (): void => undefined;
+    service.gate = new Promise((resolve) => (open = resolve));
+    client.send(["FLUSHDB"], ["DBSIZE"]);
+    await until("the first page is requested", () => service.pages.length > 0);
+    clock.skip(61_000);
+    open();
+    await expectText(client, "+OK\r\n+OK\r\n:0\r\n");
+  });
+
+  it("batches each key of an MSET with its own EXPIRE", async () => {
     await start();
     const client = await harness.connect();
     client.send(
@@ -168,11 +253,7 @@ describe("RedisServer", () => {
       ["EXEC"],
     );
     await expectText(client, `+OK\r\n${"+QUEUED\r\n".repeat(3)}*3\r\n+OK\r\n:1\r\n:1\r\n`);
-    expect(harness.http.service.puts.map(({ timeToLive }) => timeToLive?.ttlMs)).to.deep.equal([
-      5_000,
-      undefined,
-      7,
-    ]);
+    expect(harness.conditionalWrites).to.deep.equal(["put expire", "put", "put expire"]);
   });
 
   it("rejects a transaction that exceeds the size limit", async () => {

@@ -1,0 +1,160 @@
+/** Random Redis commands for redis-comparison.test.ts, and a linearizability checker for their histories. */
+
+/** Returns a number in [0, 1). */
+type Random = () => number;
+export type Words = readonly string[];
+
+/** 2100-01-01. Absolute deadlines are later than this and relative ones earlier, so a reply shows its kind. */
+export const ABSOLUTE_FROM_MS = 4_102_444_800_000;
+
+function pick<T>(random: Random, items: readonly T[]): T {
+  return items[Math.floor(random() * items.length)]!;
+}
+
+const KEYS = ["a", "a", "a", "b", "c"];
+const NUMBERS = ["0", "1", "-7", "41", "9223372036854775807", "-9223372036854775808"];
+const MALFORMED = ["", "x", "07", "-0", "+1", " 1", "1.5", "\uFEFF1", "9223372036854775808"];
+
+/** Each word that is a key of `placeholders` below is replaced with random arguments. */
+const TEMPLATES = [
+  ..."GET STRLEN TYPE TTL PTTL EXPIRETIME PEXPIRETIME PERSIST GETDEL INCR DECR"
+    .split(" ")
+    .map((name) => `${name} key`),
+  ..."MGET EXISTS TOUCH DEL UNLINK RENAME".split(" ").map((name) => `${name} key key`),
+  "DEL key",
+  "PEXPIRETIME key",
+  "SET key value",
+  "SET key value option",
+  "SET key value option option",
+  "SET key value option option option",
+  "SETEX key seconds value",
+  "PSETEX key millis value",
+  "SETNX key value",
+  "GETSET key value",
+  "MSET key value key value",
+  "INCRBY key value",
+  "DECRBY key value",
+  "GETEX key option",
+  "GETEX key option option",
+  "EXPIRE key seconds condition",
+  "PEXPIRE key millis condition condition",
+  "EXPIREAT key atSeconds condition",
+  "PEXPIREAT key atMillis condition",
+];
+
+/** Returns a generator of commands, valid and invalid, whose replies do not depend on timing. */
+export function commandGenerator(random: Random): () => Words {
+  const time = (valid: number): string[] => [
+    random() < 0.85 ? String(valid) : pick(random, ["0", "-1", "-9223372036854775808", ...MALFORMED]),
+  ];
+  // No two relative TTLs are within an hour of each other, so GT and LT do not depend on when they were set.
+  let serial = 0;
+  const ttlSeconds = (): number => 3_600 * (((++serial * 7_919) % 100_003) + 1);
+  const deadlineMs = (): number => ABSOLUTE_FROM_MS + 700 * pick(random, [1, 2, 3, 10]);
+  const placeholders: Readonly<Record<string, () => Words>> = {
+    key: () => [pick(random, KEYS)],
+    value: () => [pick(random, random() < 0.8 ? NUMBERS : MALFORMED)],
+    seconds: () => (random() < 0.05 ? ["10000000000000000"] : time(ttlSeconds())),
+    millis: () => (random() < 0.05 ? ["9223372036854775807"] : time(1_000 * ttlSeconds())),
+    atSeconds: () => time(random() < 0.1 ? 1 : Math.floor(deadlineMs() / 1_000)),
+    atMillis: () => time(random() < 0.1 ? 1 : deadlineMs()),
+    condition: () => pick(random, [[], [], ["NX"], ["xx"], ["GT"], ["LT"]]),
+    option: () =>
+      expand(
+        pick(
+          random,
+          "NX,xx,GET,KEEPTTL,PERSIST,EX seconds,px millis,EXAT atSeconds,PXAT atMillis".split(","),
+        ),
+      ),
+  };
+  const expand = (template: string): Words =>
+    template.split(" ").flatMap((word) => placeholders[word]?.() ?? word);
+  return () => expand(pick(random, TEMPLATES));
+}
+
+/** The state of one key. Undefined if it does not exist. */
+type State = { readonly value: number; readonly deadlineMs: number } | undefined;
+
+/** A command, and a model of it that returns its reply and the next state. */
+interface ModelCommand {
+  readonly words: Words;
+  readonly apply: (state: State) => readonly [reply: number | string | null, next: State];
+}
+
+/** Returns one atomic command, or the commands of a transaction. */
+export function randomAtomicCommands(random: Random, key: string): readonly ModelCommand[] {
+  const value = 100 * Math.floor(random() * 1_000);
+  const deadlineMs = ABSOLUTE_FROM_MS + Math.floor(random() * 1_000);
+  const persistent = { value, deadlineMs: Infinity };
+  const command = (line: string, apply: ModelCommand["apply"]): ModelCommand => ({
+    words: line.split(" "),
+    apply,
+  });
+  const expire = (option: string, holds: (oldMs: number) => boolean): ModelCommand =>
+    command(`PEXPIREAT ${key} ${deadlineMs} ${option}`, (state) =>
+      state && holds(state.deadlineMs) ? [1, { ...state, deadlineMs }] : [0, state],
+    );
+  const increment = command(`INCR ${key}`, (state) => {
+    const next = { deadlineMs: Infinity, ...state, value: (state?.value ?? 0) + 1 };
+    return [next.value, next];
+  });
+  const writes = [
+    increment,
+    increment,
+    command(`DEL ${key}`, (state) => [state ? 1 : 0, undefined]),
+    command(`GETDEL ${key}`, (state) => [state?.value ?? null, undefined]),
+    command(`GETSET ${key} ${value}`, (state) => [state?.value ?? null, persistent]),
+    command(`SETNX ${key} ${value}`, (state) => [state ? 0 : 1, state ?? persistent]),
+    command(`SET ${key} ${value} NX PXAT ${deadlineMs}`, (state) =>
+      state ? [null, state] : ["OK", { value, deadlineMs }],
+    ),
+    command(`SET ${key} ${value} XX`, (state) => (state ? ["OK", persistent] : [null, state])),
+    command(`SET ${key} ${value} KEEPTTL`, (state) => ["OK", { ...persistent, ...state, value }]),
+    command(`GETEX ${key} PXAT ${deadlineMs}`, (state) => [
+      state?.value ?? null,
+      state && { ...state, deadlineMs },
+    ]),
+    command(`PERSIST ${key}`, (state) =>
+      state && state.deadlineMs < Infinity ? [1, { ...state, deadlineMs: Infinity }] : [0, state],
+    ),
+    expire("NX", (oldMs) => oldMs === Infinity),
+    expire("GT", (oldMs) => deadlineMs > oldMs),
+    expire("LT", (oldMs) => deadlineMs < oldMs),
+  ];
+  if (random() < 0.7) return [pick(random, writes)];
+  return [
+    command(`GET ${key}`, (state) => [state?.value ?? null, state]),
+    pick(random, [...writes, command(`SET ${key} ${value}`, () => ["OK", persistent])]),
+    pick(random, writes),
+    command(`PEXPIRETIME ${key}`, (state) => [
+      !state ? -2 : state.deadlineMs < Infinity ? state.deadlineMs : -1,
+      state,
+    ]),
+  ];
+}
+
+export interface Call {
+  readonly commands: readonly ModelCommand[];
+  readonly replies: readonly unknown[];
+  readonly startMs: number;
+  readonly endMs: number;
+}
+
+/** Searches for an order of the calls that respects real time and explains every reply (Wing and Gong, 1993). */
+export function isLinearizable(calls: readonly Call[], initial?: State): boolean {
+  const firstEndMs = Math.min(...calls.map(({ endMs }) => endMs));
+  const canBeFirst = (call: Call): boolean => {
+    if (call.startMs > firstEndMs) return false;
+    let state = initial;
+    for (const [i, { apply }] of call.commands.entries()) {
+      const [reply, next] = apply(state);
+      if (String(reply) !== String(call.replies[i])) return false;
+      state = next;
+    }
+    return isLinearizable(
+      calls.filter((other) => other !== call),
+      state,
+    );
+  };
+  return calls.length === 0 || calls.some(canBeFirst);
+}
