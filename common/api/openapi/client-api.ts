@@ -218,12 +218,12 @@ const renew: Operation = {
     "Makes every current value valid for at least `ttl_s` more seconds, up to its maximum age. It " +
     "never shortens a TTL, and may grant up to a sixteenth more so that frequent renewals rarely " +
     "write. A renewal needs no context and cannot revive a value that a concurrent delete or put " +
-    "has seen. It fails with 409 `not_renewable` if the value needs more time but was put without " +
-    "`max_age_s` or has reached that age.",
+    "has seen.",
   parameters: [BUCKET, KEY, TTL, W, PW, TIMEOUT, REQUEST_ID],
   responses: {
     204: { description: "W replicas have persisted the new expiry time.", headers: EXPIRES },
   },
+  errors: { 409: "`not_renewable`: the value was put without `max_age_s`, or has reached that age." },
 };
 
 const remove: Operation = {
