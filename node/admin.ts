@@ -1,5 +1,6 @@
+import type { AdminStatus } from "../common/api/admin.ts";
 import type { Log } from "../common/log.ts";
-import { adoptIdentity } from "./adapters/node-identity.ts";
+import { writeIdentity } from "./adapters/node-identity.ts";
 import type { PeerTransport } from "./adapters/peers/transport.ts";
 import type { KeyedHash, ScopedTimers } from "./adapters/runtime.ts";
 import type { ClusterSecret } from "./adapters/secret.ts";
@@ -42,14 +43,20 @@ export function createRingAdmin({ self, node, transport, storage, timers }: Node
     changes: ringChanges,
     blockers: () => transfers.blockers(),
     store: storage.store,
-    storage: () => storageUsage(storage),
+    storage: () => storageStatus(storage),
     timers,
   });
 }
 
-function storageUsage(storage: Storage): { keys: number; bytes: number; volumeFreeBytes: number } {
-  const { dataRows, dataBytes, dataWalBytes, freeBytes } = storage.stats();
-  return { keys: dataRows, bytes: dataBytes + dataWalBytes, volumeFreeBytes: freeBytes };
+function storageStatus(storage: Storage): AdminStatus["storage"] {
+  const { dataRows, dataBytes, dataWalBytes, freeBytes, quarantined } = storage.stats();
+  return {
+    keys: dataRows,
+    bytes: dataBytes + dataWalBytes,
+    volumeFreeBytes: freeBytes,
+    error: storage.recentFailure(),
+    quarantined: quarantined.directories,
+  };
 }
 
 export function createNodeStatus(
@@ -92,7 +99,7 @@ export function createNodeStatus(
     tombstoneGc: node.tombstoneGc,
     access: node.acl,
     secret: () => ({ signingKeyId: secret.current.id, acceptedKeyIds: secret.accepted.map(({ id }) => id) }),
-    storage: () => storageUsage(storage),
+    storage: () => storageStatus(storage),
     startedMs: performance.now(),
     nowMs: () => performance.now(),
   });
@@ -131,7 +138,7 @@ export function createNodeAdmin(
     staleData: node.recovery.staleData,
     rows: () => storage.stats().dataRows + storage.stats().hintRows,
     adopt: (id) => {
-      adoptIdentity(dataDir, id);
+      writeIdentity(dataDir, id);
       const message = `${nodeName(self.id)} adopted the identity of ${nodeName(id)} and is restarting`;
       log({ level: "warn", event: "identity_adopted", message, adoptedId: id });
       requestRestart();

@@ -4,20 +4,15 @@ import { NodeNames } from "../common/format.ts";
 import type { Log } from "../common/log.ts";
 import { createRegistry, cachedMetrics } from "../common/metrics.ts";
 import { type NodeCertificates, openCertificates } from "./adapters/certificates.ts";
-import { FileAccessStore, FileAcknowledgmentStore, FileRingStore } from "./adapters/files.ts";
-import { type NodeIdentity, openNodeIdentity } from "./adapters/node-identity.ts";
+import { FileAccessStore, FileAcknowledgmentStore } from "./adapters/files.ts";
+import type { NodeIdentity } from "./adapters/node-identity.ts";
 import { startPeerTransport } from "./adapters/peers/transport.ts";
 import { CryptoRandom, KeyedHash, ScopedTimers, wallClock } from "./adapters/runtime.ts";
 import { ClusterSecret, readSecretFile, watchSecretFile } from "./adapters/secret.ts";
-import {
-  QUARANTINE_ACTION,
-  type QuarantinedData,
-  listQuarantinedData,
-  quarantineFiles,
-  storageFiles,
-} from "./adapters/sqlite/data-dir.ts";
+import { QUARANTINE_ACTION, storageFiles } from "./adapters/sqlite/data-dir.ts";
 import { measureHintLimit } from "./adapters/sqlite/disk-space.ts";
-import { startStorage, type Storage } from "./adapters/sqlite/threads.ts";
+import type { Storage, StorageOptions } from "./adapters/sqlite/threads.ts";
+import { Volume } from "./adapters/volume.ts";
 import {
   type NodeComponents,
   createClusterView,
@@ -28,10 +23,8 @@ import {
 import { formatHostAndPort, type NodeConfig } from "./config/config.ts";
 import { nodeName } from "./core/node-id.ts";
 import { DynamoNode, type NodePorts } from "./core/node.ts";
-import type { VolumePart } from "./core/ports/database.ts";
-import { generateId } from "./core/ports/runtime.ts";
+import type { QuarantineReason, VolumePart } from "./core/ports/database.ts";
 import type { AdminQueryHandler, PeerDescription } from "./core/ports/transport.ts";
-import { newRingStore } from "./core/reconfig/ring-store.ts";
 import { isEvicted, type Ring } from "./core/ring/ring.ts";
 import { defaultSettings, type NodeSettings } from "./core/settings.ts";
 import { createQueryHandler, type ClusterView } from "./http/admin/cluster.ts";
@@ -86,19 +79,26 @@ const ACCEPTS_PER_ITERATION = 32;
 /** Starts a node on real sockets, threads and disks. Rejects with the error of the component that failed. */
 export async function startNode(config: NodeConfig, environment: NodeEnvironment): Promise<RunningNode> {
   const { version } = environment;
-  const identity = openNodeIdentity(config.dataDir);
+  const volume = new Volume(config.dataDir);
+  const identity = volume.openIdentity();
   const self = describeSelf(identity, config, version);
   let names = (): NodeNames => new NodeNames([self]);
   const log = createNodeLog(environment.log, identity.id, () => names());
   const nodeEnvironment = { ...environment, log };
   let draining = false;
-  let pendingQuarantine: readonly VolumePart[] = [];
-  const requestQuarantine = (fileKinds: readonly VolumePart[]): void => {
-    pendingQuarantine = fileKinds;
+  const pendingQuarantine: Record<QuarantineReason, readonly VolumePart[]> = { stale: [], corrupt: [] };
+  const requestQuarantine: NodePorts["quarantineData"] = (parts, reason) => {
+    pendingQuarantine[reason] = parts;
     nodeEnvironment.requestRestart();
   };
   const isDraining = (): boolean => draining;
-  const member = await openMember(config, { ...nodeEnvironment, self, isDraining, requestQuarantine });
+  const member = await openMember(config, {
+    ...nodeEnvironment,
+    self,
+    volume,
+    isDraining,
+    requestQuarantine,
+  });
   const { registry, transport, storage, node, certificates } = member;
   names = () => knownNames({ self, directory: transport, membership: node.membership });
   const admin = createNodeAdmin(member, config, nodeEnvironment);
@@ -152,8 +152,10 @@ export async function startNode(config: NodeConfig, environment: NodeEnvironment
           const ring = node.ring.current();
           const isStillStale =
             node.recovery.staleData.isStale || (ring !== undefined && isEvicted(ring, identity.id));
-          if (pendingQuarantine.length > 0 && isStillStale)
-            quarantineData(config.dataDir, pendingQuarantine, log);
+          // If this throws, the process exits and finds the problem again at its next start.
+          const { stale, corrupt } = pendingQuarantine;
+          if (corrupt.length > 0) volume.quarantine(corrupt, "corrupt", log);
+          if (stale.length > 0 && isStillStale) volume.quarantine(stale, "stale", log);
         },
       }),
   };
@@ -161,12 +163,16 @@ export async function startNode(config: NodeConfig, environment: NodeEnvironment
 
 function logStart(
   log: Log,
-  {
-    quarantined,
-    identity,
-    version,
-  }: Pick<Member, "quarantined"> & { identity: NodeIdentity; version: string },
+  { storage, identity, version }: Pick<Member, "storage"> & { identity: NodeIdentity; version: string },
 ): void {
+  if (identity.origin === "restored")
+    log({
+      level: "error",
+      event: "identity_restored",
+      message: "node.json was missing or corrupt; restored the node's ID from ring.json",
+      action: "check the disk",
+    });
+  const { quarantined } = storage.stats();
   if (quarantined.bytes > 0)
     log({
       level: "warn",
@@ -176,7 +182,7 @@ function logStart(
       ...quarantined,
     });
   const message = `${nodeName(identity.id)} started, version ${version}`;
-  log({ level: "info", event: "node_started", message, created: identity.created, version });
+  log({ level: "info", event: "node_started", message, created: identity.origin === "created", version });
 }
 
 /** A node together with the components that it runs on. */
@@ -186,19 +192,18 @@ interface Member extends NodeComponents {
   readonly handleAdminQuery: AdminQueryHandler;
   readonly registry: ReturnType<typeof createRegistry>;
   readonly certificates: NodeCertificates;
-  /** Data that was quarantined before this start. */
-  readonly quarantined: QuarantinedData;
 }
 
 interface MemberEnvironment extends NodeEnvironment {
   readonly self: PeerDescription;
   readonly isDraining: () => boolean;
-  readonly requestQuarantine: (fileKinds: readonly VolumePart[]) => void;
+  readonly volume: Volume;
+  readonly requestQuarantine: NodePorts["quarantineData"];
 }
 
 async function openMember(
   config: NodeConfig,
-  { self, version, log, logLinesDropped, onFatal, isDraining, requestQuarantine }: MemberEnvironment,
+  { self, version, log, logLinesDropped, onFatal, volume, isDraining, requestQuarantine }: MemberEnvironment,
 ): Promise<Member> {
   const timers = new ScopedTimers();
   const secret = await openSecret(config.clusterSecretFile, { timers, log });
@@ -207,10 +212,9 @@ async function openMember(
   const observer = new TelemetryObserver(registry, log);
   const hash = new KeyedHash(secret);
   const settings = await resolveSettings(config);
-  const quarantined = listQuarantinedData(config.dataDir);
-  const storage = await openStorage(config, settings, { observer, timers, log, onFatal });
+  const options = storageOptions(config, settings, { observer, timers, log, onFatal });
+  const { storage, ringStore } = await volume.open(self.id, options, log);
   const random = new CryptoRandom();
-  const ringStore = await openRingStore(config.dataDir, random);
   let ring = (): Ring | undefined => undefined;
   const transport = await startPeerTransport({
     self: self.id,
@@ -265,6 +269,7 @@ async function openMember(
     () => void node.antiEntropy.compareNow(ANTI_ENTROPY_TIMEOUT_MS),
   );
   node.start();
+  storage.onBeyondRepair((database, message) => node.recovery.corruptDatabases.found(database, message));
   ring = () => node.ring.current();
   return {
     ...components,
@@ -273,12 +278,7 @@ async function openMember(
     handleAdminQuery: handleQuery,
     registry,
     certificates,
-    quarantined,
   };
-}
-
-function openRingStore(dataDir: string, random: CryptoRandom): Promise<FileRingStore> {
-  return FileRingStore.open(storageFiles(dataDir).ring, () => newRingStore(generateId(random)));
 }
 
 interface FileWatchDeps {
@@ -296,13 +296,12 @@ async function openSecret(path: string, deps: FileWatchDeps): Promise<ClusterSec
 
 type StorageEnvironment = Pick<NodeEnvironment, "log" | "onFatal"> & Pick<NodePorts, "observer" | "timers">;
 
-function openStorage(
-  { dataDir, readers, maxWriteQueueBytes, writerCacheBytes, readerCacheBytes }: NodeConfig,
+function storageOptions(
+  { readers, maxWriteQueueBytes, writerCacheBytes, readerCacheBytes }: NodeConfig,
   limits: NodeSettings,
   { observer, timers, log, onFatal }: StorageEnvironment,
-): Promise<Storage> {
-  return startStorage({
-    dataDir,
+): Omit<StorageOptions, "dataDir"> {
+  return {
     readers,
     writerCacheBytes,
     readerCacheBytes,
@@ -323,23 +322,7 @@ function openStorage(
         mode,
         reason,
       }),
-  });
-}
-
-/**
- * The databases must be closed. Throws if the disk fails, so that the process exits and retries on its next
- * start.
- */
-function quarantineData(dataDir: string, fileKinds: readonly VolumePart[], log: Log): void {
-  const directory = quarantineFiles(dataDir, fileKinds, new Date().toISOString());
-  log({
-    level: "warn",
-    event: "data_quarantined",
-    message: `quarantined stale data in ${directory}`,
-    action: QUARANTINE_ACTION,
-    directory,
-    files: fileKinds,
-  });
+  };
 }
 
 /** The data directory must exist. */

@@ -2,7 +2,8 @@ import { randomBytes, randomUUID } from "node:crypto";
 import { existsSync, mkdirSync, readFileSync } from "node:fs";
 import path from "node:path";
 import { isObject, parseJson } from "../../client/http.ts";
-import { CLI_ENV, NODE_IDENTITY_FILE, formatNodeIdentity } from "../../common/api/deployment.ts";
+import { CLI_ENV } from "../../common/api/deployment.ts";
+import { formatNodeIdentity, NODE_IDENTITY_FILE, parseNodeIdentity } from "../../common/node-identity.ts";
 import { writeAtomic } from "../atomic-file.ts";
 
 /**
@@ -158,7 +159,7 @@ export function ensureIdentity(node: LocalNode, id: string): void {
   if (existsSync(file) && readNodeId(file) === id) return;
   // Keep the data private from other users of this machine.
   mkdirSync(node.dataDir, { recursive: true, mode: 0o700 });
-  writeAtomic(file, formatNodeIdentity(id, new Date().toISOString()));
+  writeAtomic(file, formatNodeIdentity(id));
 }
 
 /** Reads the ring's size from the node's ring store. Returns undefined if the node has no ring. */
@@ -179,6 +180,5 @@ function identityFile(node: LocalNode): string {
 }
 
 function readNodeId(file: string): string | undefined {
-  const document = parseJson(readFileSync(file));
-  return isObject(document) && typeof document["id"] === "string" ? document["id"] : undefined;
+  return parseNodeIdentity(readFileSync(file, "utf8"));
 }

@@ -340,6 +340,14 @@ export const AdminStatus = Type.Object(
         }),
         bytes: Type.Number({ description: "Size of data.db and its write-ahead log." }),
         volumeFreeBytes: Type.Number({ description: "Bytes available to unprivileged users." }),
+        error: Type.String({
+          description:
+            "Describes a database that is corrupt beyond repair, or else a commit that failed in the last " +
+            "minute, unless for lack of space. Normally empty.",
+        }),
+        quarantined: Type.Array(Type.String(), {
+          description: "Subdirectories of the data directory that hold quarantined files, oldest first.",
+        }),
       },
       { description: "This node's own data and the volume that stores it." },
     ),

@@ -80,6 +80,10 @@ export const NodeReport = Type.Object(
       description:
         "IDs of up to 8 members whose tombstone GC epoch is ahead, so that no data is exchanged with them.",
     }),
+    storageError: Type.String({ description: "`storage.error` of the node's status. Normally empty." }),
+    quarantined: Type.Array(Type.String(), {
+      description: "The latest 3 subdirectories of the data directory that hold quarantined files.",
+    }),
     aclError: Type.String({ description: "Why the node denies all clients. Empty if its ACL is usable." }),
     uptimeSeconds: Type.Number(),
     trends: Type.Optional(NodeTrends),

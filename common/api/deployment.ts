@@ -102,17 +102,6 @@ export const LIVENESS_PATH = "/livez";
 export const READINESS_PATH = "/readyz";
 export const METRICS_PATH = "/metrics";
 
-/**
- * The file in the data directory that holds the node's identity. If an operator places it in an empty
- * directory, the node rejoins as a member that lost its disk and recovers its data from the other replicas.
- */
-export const NODE_IDENTITY_FILE = "node.json";
-
-/** @param createdAt ISO 8601; informational only */
-export function formatNodeIdentity(id: string, createdAt: string): string {
-  return `${JSON.stringify({ id, createdAt })}\n`;
-}
-
 /** Whether this host name or IP address is reachable only from the same machine. */
 export function isLoopback(host: string): boolean {
   return /^(?:127\.[\d.]+$|::1$|(?:.*\.)?localhost$)/i.test(host);

@@ -184,6 +184,29 @@ const diskFull: Rule = ({ nodes }) =>
         "Free up space on its volume or expand it. The node then resumes accepting writes automatically.",
     }));
 
+const storageFailing: Rule = ({ nodes }) =>
+  nodes
+    .filter(({ report }) => report !== null && report.storageError !== "")
+    .map(({ name, report }) => ({
+      code: "storage_failing",
+      nodes: [name],
+      message: `The storage of ${name} is failing: ${report!.storageError}`,
+      action:
+        "Check its disk, and start any nodes that it is waiting for. If this persists, follow the runbook.",
+    }));
+
+const dataQuarantined: Rule = ({ nodes }) =>
+  nodes
+    .filter(({ report }) => report !== null && report.quarantined.length > 0)
+    .map(({ name, report }) => ({
+      code: "data_quarantined",
+      nodes: [name],
+      message: `${name} has quarantined corrupt or stale files in ${formatList(report!.quarantined)}.`,
+      action:
+        "If the files were corrupt, check the disk. When the node has recovered and no data is missing, " +
+        "delete the directory from its volume.",
+    }));
+
 const dataRecovering: Rule = ({ nodes, ring }) =>
   nodes
     .filter((node) => node.state === "recovering" && !isStarting(node))
@@ -354,6 +377,7 @@ const RULES: readonly Rule[] = [
   writeQuorumLost,
   nodeDown,
   diskFull,
+  storageFailing,
   dataRecovering,
   staleData,
   aclUnavailable,
@@ -361,6 +385,7 @@ const RULES: readonly Rule[] = [
   replicasOutOfSync,
   overloaded,
   diskFilling,
+  dataQuarantined,
   hintsPending,
   nodeStarting,
   rebalancing,

@@ -156,13 +156,10 @@ export class FileAcknowledgmentStore implements AckLogStore {
   }
 }
 
-/** A corrupt ring file is fatal, because a node must not forget its Paxos promises. */
+/** A node must not use a corrupt ring file, because it would forget its Paxos promises. */
 export class CorruptRingFileError extends Error {
   constructor(path: string, problem: string) {
-    super(
-      `${path} is corrupt: ${problem}. It holds this node's ring and Paxos state. Remove it, and the ` +
-        "node will fetch the ring from its peers.",
-    );
+    super(`${path} is corrupt: ${problem}`);
     this.name = "CorruptRingFileError";
   }
 }
@@ -172,7 +169,8 @@ export class FileRingStore implements RingStore {
   readonly #path: string;
   readonly #file: ChecksummedFile;
 
-  private constructor(path: string) {
+  /** Use `open` unless the file exists. */
+  constructor(path: string) {
     this.#path = path;
     this.#file = new ChecksummedFile(path, "ring");
   }

@@ -1,87 +1,75 @@
 import { randomUUID } from "node:crypto";
-import { closeSync, fsyncSync, mkdirSync, openSync, readFileSync, renameSync, writeSync } from "node:fs";
-import { join } from "node:path";
-import { NODE_IDENTITY_FILE, formatNodeIdentity } from "../../common/api/deployment.ts";
+import {
+  closeSync,
+  existsSync,
+  fsyncSync,
+  mkdirSync,
+  openSync,
+  readFileSync,
+  renameSync,
+  writeFileSync,
+} from "node:fs";
+import { formatNodeIdentity, parseNodeIdentity } from "../../common/node-identity.ts";
 import { type NodeId, parseNodeId } from "../core/node-id.ts";
+import { storageFiles } from "./sqlite/data-dir.ts";
 
 /**
  * The node's identity, written once to node.json on its volume, separately from the databases. A pod's name
  * and address may change, but the ID must not, because the ring refers to owners by ID.
  *
- * Invariant: an existing file is never replaced, whatever it contains, because a new identity would leave the
- * ring with an owner that never returns. The only exception is an empty node that adopts a lost member's ID.
+ * Invariant: a directory that holds data or a ring never gets a new ID. The ring would be left with an owner
+ * that never returns, and the node would take itself for an evicted member and quarantine its data.
  */
 export interface NodeIdentity {
   readonly id: NodeId;
-  /** ISO 8601; informational only. */
-  readonly createdAt: string;
-  /** Whether this call created the identity. */
-  readonly created: boolean;
+  /** "restored" means that the file was missing or corrupt, and was written again from the ring. */
+  readonly origin: "read" | "created" | "restored";
 }
 
 /**
  * Reads the identity in `dataDir`, creating the directory and the identity if necessary. Throws an Error that
  * includes the remedy.
+ * @param idInRing the ID of the member that this directory's ring.json belongs to, if that is known
  */
-export function openNodeIdentity(dataDir: string): NodeIdentity {
+export function openNodeIdentity(dataDir: string, idInRing: NodeId | undefined): NodeIdentity {
   mkdirSync(dataDir, { recursive: true });
-  const path = join(dataDir, NODE_IDENTITY_FILE);
-  let text: string;
-  try {
-    text = readFileSync(path, "utf8");
-  } catch (error) {
-    if ((error as NodeJS.ErrnoException).code === "ENOENT") return createIdentity(dataDir, path);
-    throw new Error(`cannot read node identity ${path}: ${(error as Error).message}`, {
-      cause: error,
-    });
+  const { identity: path, data, ring } = storageFiles(dataDir);
+  const text = readIfExists(path);
+  const id = text === undefined ? undefined : parseNodeIdentity(text);
+  if (id !== undefined) {
+    if (idInRing === undefined || idInRing === id) return { id: parseNodeId(id), origin: "read" };
+    throw new Error(
+      `${path} has the ID ${id}, but the other files in the directory belong to ${idInRing}. Remove ` +
+        "node.json, and the node starts under the latter ID.",
+    );
   }
-  return parseIdentity(path, text);
+  if (idInRing === undefined && (text !== undefined || existsSync(data) || existsSync(ring)))
+    throw new Error(
+      `${path} is ${text === undefined ? "missing" : "corrupt"}, and ring.json does not identify this ` +
+        "node. Restore the file from a backup, or empty the data directory and replace this node in the ring.",
+    );
+  const newId = idInRing ?? parseNodeId(randomUUID());
+  writeIdentity(dataDir, newId);
+  return { id: newId, origin: idInRing === undefined ? "created" : "restored" };
 }
 
-function parseIdentity(path: string, text: string): NodeIdentity {
-  const remedy = "restore it from a backup, or empty the data directory and replace this node in the ring";
-  let document: unknown;
+function readIfExists(path: string): string | undefined {
   try {
-    document = JSON.parse(text);
-  } catch {
-    throw new Error(`${path} is not valid JSON (${text.length} characters): ${remedy}`);
-  }
-  const { id, createdAt } = (document ?? {}) as { id?: unknown; createdAt?: unknown };
-  if (typeof id !== "string" || typeof createdAt !== "string") {
-    throw new Error(`${path} must contain {"id", "createdAt"}: ${remedy}`);
-  }
-  try {
-    return { id: parseNodeId(id), createdAt, created: false };
+    return readFileSync(path, "utf8");
   } catch (error) {
-    throw new Error(`${path}: ${(error as Error).message}: ${remedy}`, { cause: error });
+    if ((error as NodeJS.ErrnoException).code === "ENOENT") return undefined;
+    throw new Error(`cannot read node identity ${path}: ${(error as Error).message}`, { cause: error });
   }
-}
-
-function createIdentity(dataDir: string, path: string): NodeIdentity {
-  const id = parseNodeId(randomUUID());
-  const createdAt = writeIdentity(dataDir, path, id);
-  return { id, createdAt, created: true };
 }
 
 /**
- * Makes `id` this node's ID from its next start. The caller must ensure that nothing is stored under the old
- * ID.
+ * Durably makes `id` this node's ID from its next start. The caller must ensure that nothing is stored under
+ * another ID.
  */
-export function adoptIdentity(dataDir: string, id: NodeId): void {
-  writeIdentity(dataDir, join(dataDir, NODE_IDENTITY_FILE), id);
-}
-
-/** Writes the file durably and returns its creation time. */
-function writeIdentity(dataDir: string, path: string, id: NodeId): string {
-  const createdAt = new Date().toISOString();
+export function writeIdentity(dataDir: string, id: NodeId): void {
+  const path = storageFiles(dataDir).identity;
   const temporary = `${path}.${process.pid}.new`;
-  const file = openSync(temporary, "w", 0o600);
-  try {
-    writeSync(file, formatNodeIdentity(id, createdAt));
-    fsyncSync(file);
-  } finally {
-    closeSync(file);
-  }
+  writeFileSync(temporary, formatNodeIdentity(id), { mode: 0o600, flush: true });
   renameSync(temporary, path);
   // The rename is durable only after the directory is fsynced.
   const directory = openSync(dataDir, "r");
@@ -90,5 +78,4 @@ function writeIdentity(dataDir: string, path: string, id: NodeId): string {
   } finally {
     closeSync(directory);
   }
-  return createdAt;
 }

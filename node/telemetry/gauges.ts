@@ -2,7 +2,6 @@ import { Gauge, type Registry } from "prom-client";
 import { ScrapeTimeMetrics } from "../../common/metrics.ts";
 import type { TransportCounters } from "../adapters/peers/connection.ts";
 import type { PeerTransport } from "../adapters/peers/transport.ts";
-import type { QuarantinedData } from "../adapters/sqlite/data-dir.ts";
 import type { Storage } from "../adapters/sqlite/threads.ts";
 import type { DynamoNode } from "../core/node.ts";
 import { countOrphanedHints } from "../core/repair/hinted-handoff.ts";
@@ -25,8 +24,6 @@ export interface GaugeDeps {
   /** Undefined if the client port does not use TLS. */
   readonly certificate: { readonly expiresAtMs: number } | undefined;
   readonly cluster: Pick<ClusterView, "localIssues">;
-  /** Measured when the node started. */
-  readonly quarantined: QuarantinedData;
 }
 
 /** Keyed by metric name. */
@@ -62,8 +59,8 @@ const GAUGES: MetricTable<GaugeDeps> = {
     ({ node }) => node.transfers.misplaced().keys ?? 0,
   ],
   dynamokv_quarantined_bytes: [
-    "bytes in the quarantine-… directories when the process started",
-    ({ quarantined }) => quarantined.bytes,
+    "bytes in the quarantine-… directories",
+    ({ storage }) => storage.stats().quarantined.bytes,
   ],
   dynamokv_recovering: [
     "1 while this node is recovering lost data",

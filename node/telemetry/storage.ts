@@ -91,6 +91,16 @@ export const storageEvents: EventTable<StorageEvent, ReturnType<typeof storageMe
       throttleBy: peerId,
     }),
   },
+  database_corrupt: {
+    count: ({ corruptRows }, { database }) => corruptRows.inc({ database }),
+    log: ({ message }) => ({
+      level: "error",
+      message: `${message}; the file cannot be repaired in place`,
+      action:
+        "check the disk; the node quarantines the file once the other replicas can replace it, and " +
+        "dynamokv doctor reports if they cannot",
+    }),
+  },
   identity_corrupt: {
     count: ({ corruptRows }) => corruptRows.inc({ database: "data" }),
     log: () => ({

@@ -79,6 +79,8 @@ function buildResponses({ nodes: count, isDegraded }: FakeClusterOptions) {
       partitionsRemaining: 0,
       outOfSync: [],
       peersAhead: [],
+      storageError: "",
+      quarantined: [],
       aclError: "",
       uptimeSeconds: 93_000,
     };

@@ -7,11 +7,13 @@ import type { LocalNode } from "../../cli/local/layout.ts";
 import { stopNode } from "../../cli/local/process.ts";
 import { DynamoClient } from "../../client/client.ts";
 import type { AdminStatus } from "../../common/api/admin.ts";
+import type { ClusterHealth } from "../../common/api/cluster.ts";
 import { md5Digester } from "../../node/adapters/runtime.ts";
 import { IDENTITY_SEQ } from "../../node/adapters/sqlite/tables.ts";
 import { decodeIdentity, encodeIdentity } from "../../node/core/storage/identity-codec.ts";
 import { fetchAdmin } from "../integration/fetch-admin.ts";
 import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
+import { assertRecommends } from "./harness/firing-alerts.ts";
 import { countTombstones } from "./tombstones.ts";
 
 const KEYS = Array.from({ length: 20 }, (_, i) => `key-${i}`);
@@ -144,6 +146,10 @@ describe("cluster: the only node has a corrupt identity row", function () {
     await cluster.restart([node], () => editIdentity(node, (row) => row.fill(0, 20, 21)));
     await until("it to stop serving", async () => (await status(node)).state === "stale");
     expect((await fetch(`http://${node.client}/v1/kv/carts/${KEYS[0]}`)).status).to.equal(503);
+    const doctor = await cluster.harness.command(1, ["doctor", "--output", "json"]);
+    const issue = (JSON.parse(doctor.out) as ClusterHealth).issues.find(({ code }) => code === "stale_data")!;
+    expect(issue.message).to.include("node-1 is not serving").and.include("`dynamokv accept-stale-data`");
+    assertRecommends(issue, /start the nodes that it is waiting for/i);
     expectCode(await cluster.harness.command(1, ["accept-stale-data", "--yes"]), 0);
     await expectAllKeys([node]);
     expect(quarantines(node)).to.deep.equal([]);

@@ -121,6 +121,18 @@ groups:
         annotations:
           runbook: docs/how-to/troubleshooting.md#data_corruption
           summary: "{{ or $labels.pod $labels.instance }} found corrupt rows on its disk."
+      - alert: DynamoKVStorageFailing
+        expr: max by (namespace, cluster, node) (dynamokv_health_issue{code="storage_failing"})
+        for: 10m
+        labels: { code: storage_failing, severity: warning }
+        annotations:
+          summary: "{{ $labels.node }} has a corrupt database or cannot write to its disk."
+      - alert: DynamoKVDataQuarantined
+        expr: max by (namespace, cluster, node) (dynamokv_health_issue{code="data_quarantined"})
+        for: 10m
+        labels: { code: data_quarantined, severity: warning }
+        annotations:
+          summary: "{{ $labels.node }} has quarantined corrupt or stale files."
       - alert: DynamoKVDataRecovering
         expr: max by (namespace, cluster, node) (dynamokv_health_issue{code="data_recovering"})
         for: 1h

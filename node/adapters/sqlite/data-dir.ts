@@ -6,16 +6,19 @@ import {
   openSync,
   readdirSync,
   renameSync,
-  statSync,
   truncateSync,
 } from "node:fs";
+import { readdir, stat } from "node:fs/promises";
 import { basename, join } from "node:path";
 import Sqlite from "better-sqlite3";
-import { DatabaseError, type VolumePart } from "../../core/ports/database.ts";
+import { NODE_IDENTITY_FILE } from "../../../common/node-identity.ts";
+import { DatabaseError, type QuarantineReason, type VolumePart } from "../../core/ports/database.ts";
 import { isCorruptionError, toDatabaseFailure } from "./schema.ts";
 
-/** The layout of a node's data directory, its lock, and the quarantine of stale data. */
+/** The layout of a node's data directory, its lock, and the quarantine of unusable files. */
 export interface StorageFiles {
+  /** The node's ID. */
+  readonly identity: string;
   /** The keys that this node owns. */
   readonly data: string;
   /** Hints for other owners. */
@@ -32,6 +35,7 @@ export interface StorageFiles {
 
 export function storageFiles(dataDir: string): StorageFiles {
   return {
+    identity: join(dataDir, NODE_IDENTITY_FILE),
     data: join(dataDir, "data.db"),
     hints: join(dataDir, "hints.db"),
     ring: join(dataDir, "ring.json"),
@@ -96,12 +100,14 @@ export class StorageLock {
  * lock.
  */
 function acquireLock(connection: Sqlite.Database, path: string): void {
+  // A journal file could not be created on a full volume.
+  const lock = "PRAGMA journal_mode = MEMORY; BEGIN EXCLUSIVE";
   try {
-    connection.exec("BEGIN EXCLUSIVE");
+    connection.exec(lock);
   } catch (error) {
     if (!isCorruptionError(error)) throw error;
     truncateSync(path);
-    connection.exec("BEGIN EXCLUSIVE");
+    connection.exec(lock);
   }
 }
 
@@ -114,10 +120,9 @@ function openLock(path: string): Sqlite.Database {
 }
 
 /**
- * Quarantined data: databases that must no longer be served (see node/core/ring/ring.ts and
- * node/core/repair/recovery/stale-data.ts). They are moved to a subdirectory next to node.json, along with a
- * ring store that was restored with them, where an administrator can still inspect them. The node never
- * deletes them.
+ * Quarantined data: files that are corrupt (node/adapters/volume.ts) or stale (node/core/ring/ring.ts and
+ * node/core/repair/recovery/stale-data.ts). They are moved to a subdirectory of the data directory, where an
+ * administrator can still inspect them. The node never deletes them.
  */
 export interface QuarantinedData {
   readonly directories: readonly string[];
@@ -125,22 +130,32 @@ export interface QuarantinedData {
 }
 
 export const QUARANTINE_ACTION =
-  "the quarantined data is unused because other replicas have replaced it; verify that nothing is " +
-  "missing, then delete it";
+  "the node no longer uses the quarantined files; when it has recovered, verify that nothing is " +
+  "missing, then delete them";
 
 const QUARANTINE_PREFIX = "quarantine-";
 
+const CORRUPT_SUFFIX = "-corrupt";
+const MIN_CORRUPT_INTERVAL_MS = 3_600_000;
+
 /**
- * Moves the given files to a new quarantine directory and returns its path. The databases must be closed, and
- * `now` is ISO 8601. Throws file system errors.
+ * Moves the given files to a new quarantine directory and returns its path. The databases must be closed.
+ * Throws file system errors, and throws instead of quarantining the same file as corrupt twice in an hour,
+ * because a failing disk would otherwise fill up with copies.
  *
  * A crash midway leaves some files in place for the next call to move. That can leave a database without its
  * WAL, but never a WAL without its database.
  */
-export function quarantineFiles(dataDir: string, fileKinds: readonly VolumePart[], now: string): string {
-  const directory = join(dataDir, QUARANTINE_PREFIX + now.replaceAll(":", "-"));
-  mkdirSync(directory, { recursive: true });
+export function quarantineFiles(
+  dataDir: string,
+  fileKinds: readonly VolumePart[],
+  reason: QuarantineReason,
+  nowMs: number,
+): string {
   const files = storageFiles(dataDir);
+  if (reason === "corrupt") for (const kind of fileKinds) rejectIfRecurring(dataDir, files[kind], nowMs);
+  const directory = join(dataDir, quarantineName(nowMs) + (reason === "corrupt" ? CORRUPT_SUFFIX : ""));
+  mkdirSync(directory, { recursive: true });
   // Move the WAL first. If it were left behind alone, SQLite would replay it into the next database.
   const paths = fileKinds.flatMap((name) => [`${files[name]}-shm`, walPath(files[name]), files[name]]);
   for (const file of paths) if (existsSync(file)) renameSync(file, join(directory, basename(file)));
@@ -148,19 +163,37 @@ export function quarantineFiles(dataDir: string, fileKinds: readonly VolumePart[
   return directory;
 }
 
-/** Lists the quarantine directories and their total size. Reads the disk synchronously, so call it rarely. */
-export function listQuarantinedData(dataDir: string): QuarantinedData {
+/** The names sort by time. */
+function quarantineName(timeMs: number): string {
+  return QUARANTINE_PREFIX + new Date(timeMs).toISOString().replaceAll(":", "-");
+}
+
+function rejectIfRecurring(dataDir: string, file: string, nowMs: number): void {
+  const earlier = readdirSync(dataDir).find(
+    (name) =>
+      name.endsWith(CORRUPT_SUFFIX) &&
+      name > quarantineName(nowMs - MIN_CORRUPT_INTERVAL_MS) &&
+      existsSync(join(dataDir, name, basename(file))),
+  );
+  if (earlier === undefined) return;
+  throw new Error(
+    `${file} is corrupt for the second time within an hour, so the disk is probably failing. Replace the ` +
+      `volume. To try this disk again, move ${join(dataDir, earlier)} away.`,
+  );
+}
+
+/** Lists the quarantine directories and their total size. Rejects with a file system error. */
+export async function listQuarantinedData(dataDir: string): Promise<QuarantinedData> {
   // An administrator may have archived a directory into a file with the same prefix.
-  const directories = readdirSync(dataDir, { withFileTypes: true })
+  const directories = (await readdir(dataDir, { withFileTypes: true }))
     .filter((entry) => entry.name.startsWith(QUARANTINE_PREFIX) && entry.isDirectory())
     .map(({ name }) => name)
     .sort();
-  const files = directories.flatMap((name) =>
-    readdirSync(join(dataDir, name)).map((file) => join(dataDir, name, file)),
-  );
-  // An administrator may delete files concurrently.
-  const sizes = files.map((file) => statSync(file, { throwIfNoEntry: false })?.size ?? 0);
-  return { directories, bytes: sizes.reduce((sum, size) => sum + size, 0) };
+  let bytes = 0;
+  for (const name of directories)
+    for (const file of await readdir(join(dataDir, name)))
+      bytes += (await stat(join(dataDir, name, file))).size;
+  return { directories, bytes };
 }
 
 function syncDirectory(path: string): void {

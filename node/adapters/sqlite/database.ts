@@ -13,11 +13,13 @@ import { compareBytes } from "../../core/version/record.ts";
 import {
   type ConnectionOptions,
   corruptFileError,
-  DROP_INDEXES,
+  type Disposal,
   isCorruptionError,
   openConnection,
   READ_DISPLACED,
   REBUILD_INDEXES,
+  reloadSchema,
+  removeIndexes,
   toDatabaseFailure,
 } from "./schema.ts";
 import {
@@ -36,8 +38,16 @@ import {
   unreadableRow,
 } from "./tables.ts";
 
+interface DatabaseOptions extends ConnectionOptions {
+  /** Called once, when the file turns out to be corrupt in a way that cannot be repaired in place. */
+  readonly onBeyondRepair?: (error: DatabaseError) => void;
+}
+
 /**
  * Implements the core's Database port on one SQLite file. Statements are prepared once and bound by position.
+ *
+ * The writer repairs what is derived or dispensable: it rebuilds the indexes and recreates the side tables.
+ * Corruption that survives this, or that is in any other table, is reported through `onBeyondRepair`.
  */
 export class SqliteDatabase implements Database {
   readonly tree: SqliteTree;
@@ -65,10 +75,9 @@ export class SqliteDatabase implements Database {
    * A statement hit corruption. That is usually in an index, so the next transaction rebuilds the indexes.
    */
   #areIndexesSuspect = false;
-  /**
-   * A rebuild did not help because rows are corrupt too. Further rebuilds would only read every row again.
-   */
-  #isRebuildFutile = false;
+  /** Further index rebuilds would only read every row again. */
+  #isBeyondRepair = false;
+  readonly #onBeyondRepair: DatabaseOptions["onBeyondRepair"];
   /**
    * Rows displaced by an index rebuild in the open transaction, because a newer row has the same position.
    */
@@ -78,9 +87,10 @@ export class SqliteDatabase implements Database {
   readonly #hintPositions: Sqlite.Statement;
 
   /** Throws DatabaseError. */
-  constructor(options: ConnectionOptions) {
+  constructor(options: DatabaseOptions) {
     const connection = openConnection(options);
     this.#file = options.path;
+    this.#onBeyondRepair = options.onBeyondRepair;
     this.#isWriter = options.role === "write";
     this.#connection = connection;
     this.#begin = connection.prepare(options.role === "write" ? "BEGIN IMMEDIATE" : "BEGIN");
@@ -123,18 +133,19 @@ export class SqliteDatabase implements Database {
     this.#hintPositions = connection
       .prepare(`SELECT position FROM ${hints} AND hint_for = ? AND position > ? ORDER BY position LIMIT ?`)
       .pluck();
-    this.#identity = new SqliteIdentity(connection, options.path);
+    const file = { path: options.path, fail: (error: unknown) => this.#giveUpIfCorrupt(error) };
+    this.#identity = new SqliteIdentity(connection, file);
     this.#usedBytes = connection
       .prepare(
         `SELECT (page_count - freelist_count) * page_size
          FROM pragma_page_count, pragma_freelist_count, pragma_page_size`,
       )
       .pluck();
-    this.#count = connection.prepare("SELECT count(*) FROM record INDEXED BY record_position").pluck();
+    this.#count = connection.prepare("SELECT count(*) FROM record INDEXED BY record_position").raw(true);
     this.#countTombstones = connection
       .prepare("SELECT count(*) FROM record INDEXED BY record_tombstone WHERE tombstone = 1")
       .pluck();
-    this.tree = new SqliteTree(connection, options.path);
+    this.tree = new SqliteTree(connection, file);
     const tableOptions = { file: options.path, isWriter: this.#isWriter };
     const [expiry, superseded] = [
       new SideTable(connection, "expiry", tableOptions),
@@ -147,27 +158,29 @@ export class SqliteDatabase implements Database {
 
   begin(): void {
     this.#run(this.#begin);
-    for (const table of this.#sideTables) if (table.isCorrupt) this.#recreateTable(table);
-    if (!this.#areIndexesSuspect) return;
-    this.#areIndexesSuspect = false;
-    try {
-      this.rebuildIndexes();
-    } catch (error) {
-      this.rollback();
-      if (!(error instanceof DatabaseError)) throw error;
-      this.#isRebuildFutile = true;
-      this.#run(this.#begin);
+    for (const table of this.#sideTables) {
+      if (!table.isCorrupt) continue;
+      this.#repair((disposal) => table.recreate(disposal));
+      table.isCorrupt = false;
     }
+    if (!this.#areIndexesSuspect) return;
+    this.#repair((disposal) => this.rebuildIndexes(disposal));
+    this.#areIndexesSuspect = false;
   }
 
-  #recreateTable(table: SideTable): void {
-    try {
-      table.recreate();
-    } catch (error) {
-      this.rollback();
-      if (!(error instanceof DatabaseError)) throw error;
-      this.#run(this.#begin);
-      if (table.isCorrupt) table.recreate();
+  /** Runs a repair at the start of a transaction. If it fails, the transaction starts again without it. */
+  #repair(replace: (disposal: Disposal) => void): void {
+    for (const disposal of ["drop", "abandon"] as const) {
+      try {
+        return replace(disposal);
+      } catch (error) {
+        this.rollback();
+        if (!(error instanceof DatabaseError)) throw error;
+        reloadSchema(this.#connection);
+        if (disposal === "abandon") this.#giveUpIfCorrupt(error);
+        this.#run(this.#begin);
+        if (!isCorruption(error)) return;
+      }
     }
   }
 
@@ -273,10 +286,23 @@ export class SqliteDatabase implements Database {
   }
 
   count(): number {
+    const [[count]] = this.#countWithFallback(this.#count) as [[number]];
+    return count;
+  }
+
+  /** Counts from the table if the index is corrupt, so that the node can start and then rebuild the index. */
+  #countWithFallback(statement: Sqlite.Statement): unknown[] {
     try {
-      return Number(this.#count.get());
+      return statement.all();
     } catch (error) {
-      throw this.#handleError(error);
+      const failure = this.#handleError(error);
+      if (!isCorruption(failure)) throw failure;
+    }
+    try {
+      const sql = statement.source.replace(/INDEXED BY \w+/, "NOT INDEXED");
+      return this.#connection.prepare(sql).raw(true).all();
+    } catch (error) {
+      throw this.#giveUpIfCorrupt(error);
     }
   }
 
@@ -288,13 +314,14 @@ export class SqliteDatabase implements Database {
     }
   }
 
-  rebuildIndexes(): void {
+  rebuildIndexes(disposal: Disposal = "drop"): void {
     try {
-      this.#connection.exec(DROP_INDEXES);
+      removeIndexes(this.#connection, disposal);
       const displaced = toRows(this.#connection.prepare(READ_DISPLACED).raw(true).all() as unknown[][]);
       this.#displaced = [...(this.#displaced ?? []), ...displaced];
       this.#connection.exec(REBUILD_INDEXES);
     } catch (error) {
+      this.#areIndexesSuspect = isCorruptionError(error) && !this.#isBeyondRepair;
       throw toDatabaseFailure(error, this.#file);
     }
   }
@@ -328,14 +355,10 @@ export class SqliteDatabase implements Database {
   countHints(): Omit<HintCounts, "hints"> {
     const hintsByOwner = new Map<string, number>();
     let markers = 0;
-    try {
-      for (const [hintFor, count] of this.#countHints.all() as [unknown, number][]) {
-        if (typeof hintFor !== "string") continue;
-        if (hintFor.startsWith(MARKER_PREFIX)) markers += count;
-        for (const owner of decodeHintOwners(hintFor) ?? []) addTo(hintsByOwner, owner, count);
-      }
-    } catch (error) {
-      throw this.#handleError(error);
+    for (const [hintFor, count] of this.#countWithFallback(this.#countHints) as [unknown, number][]) {
+      if (typeof hintFor !== "string") continue;
+      if (hintFor.startsWith(MARKER_PREFIX)) markers += count;
+      for (const owner of decodeHintOwners(hintFor) ?? []) addTo(hintsByOwner, owner, count);
     }
     return { markers, hintsByOwner };
   }
@@ -367,7 +390,7 @@ export class SqliteDatabase implements Database {
     try {
       statement.run(...values);
     } catch (error) {
-      if (!isIndexCorrupt(error) || this.#isRebuildFutile) throw this.#handleError(error);
+      if (!isIndexCorrupt(error) || this.#isBeyondRepair) throw this.#handleError(error);
       this.rebuildIndexes();
       this.#run(statement, ...values);
     }
@@ -376,10 +399,20 @@ export class SqliteDatabase implements Database {
   /** A transaction cannot write after SQLITE_CORRUPT, so the index rebuild is left to the next one. */
   #handleError(error: unknown): unknown {
     if (isCorruptionError(error)) {
-      if (this.#displaced !== undefined) this.#isRebuildFutile = true;
-      this.#areIndexesSuspect = this.#isWriter && !this.#isRebuildFutile;
+      // The indexes were rebuilt in this transaction, so the corruption is elsewhere.
+      if (this.#displaced !== undefined) return this.#giveUpIfCorrupt(error);
+      this.#areIndexesSuspect = this.#isWriter && !this.#isBeyondRepair;
     }
     return toDatabaseFailure(error, this.#file);
+  }
+
+  /** Returns the translated error. */
+  #giveUpIfCorrupt(error: unknown): unknown {
+    const failure = toDatabaseFailure(error, this.#file);
+    if (!isCorruption(failure) || this.#isBeyondRepair) return failure;
+    this.#isBeyondRepair = true;
+    this.#onBeyondRepair?.(failure);
+    return failure;
   }
 
   #ownerSetAfter(ownerSet: string): unknown {
@@ -402,6 +435,10 @@ export class SqliteDatabase implements Database {
 /** The empty owner matches owner sets that are corrupt. */
 function matchesOwner(owners: readonly string[] | undefined, owner: string): boolean {
   return owner === "" ? owners === undefined : owners?.includes(owner) === true;
+}
+
+function isCorruption(error: unknown): error is DatabaseError {
+  return error instanceof DatabaseError && error.code === "corrupt";
 }
 
 function isIndexCorrupt(error: unknown): boolean {

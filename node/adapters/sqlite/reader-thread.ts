@@ -3,7 +3,7 @@ import { ReplicaReader } from "../../core/storage/reader/reader.ts";
 import { md5Digester } from "../runtime.ts";
 import { storageFiles } from "./data-dir.ts";
 import { SqliteDatabase } from "./database.ts";
-import { PortPipe, serveThread } from "./worker.ts";
+import { PortPipe, reportBeyondRepair, serveThread } from "./worker.ts";
 
 /** A thread that reads committed rows on its own connections, so that gets never wait for an fsync. */
 interface ReaderThreadData {
@@ -16,8 +16,9 @@ const { dataDir, cacheBytes, port } = workerData as ReaderThreadData;
 
 serveThread(() => {
   const files = storageFiles(dataDir);
-  const data = new SqliteDatabase({ path: files.data, role: "read", cacheBytes });
-  const hints = new SqliteDatabase({ path: files.hints, role: "read", cacheBytes });
+  const options = { role: "read", cacheBytes, onBeyondRepair: reportBeyondRepair } as const;
+  const data = new SqliteDatabase({ ...options, path: files.data });
+  const hints = new SqliteDatabase({ ...options, path: files.hints });
   const clock = { monotonicMs: () => performance.now() };
   new ReplicaReader({ data, hints, pipe: new PortPipe(port), hash: md5Digester, clock });
   return {

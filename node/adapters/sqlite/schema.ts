@@ -1,4 +1,4 @@
-import { basename } from "node:path";
+import { closeSync, existsSync, openSync, readSync } from "node:fs";
 import Sqlite from "better-sqlite3";
 import { DatabaseError, type DatabaseErrorCode } from "../../core/ports/database.ts";
 
@@ -10,6 +10,7 @@ import { DatabaseError, type DatabaseErrorCode } from "../../core/ports/database
  * the position. The small columns precede the record so that they never land on overflow pages.
  */
 
+/** Increment this with any change to the SQL below, because a file whose schema differs counts as corrupt. */
 const SCHEMA_VERSION = 1;
 
 /** "DKV1": identifies a DynamoKV database, to this software and to the `file` command. */
@@ -26,11 +27,35 @@ const INDEXES = `
 `;
 
 /**
- * Run these three in order to rebuild the indexes. REINDEX would fail if a row missing from the index had
- * been written again.
+ * How a corrupt table or index is removed. SQLite must traverse it to drop it. If that fails, it is
+ * abandoned, and its pages remain in the file unused.
  */
-export const DROP_INDEXES =
-  "DROP INDEX record_position; DROP INDEX record_hint_for; DROP INDEX record_tombstone;";
+export type Disposal = "drop" | "abandon";
+
+/**
+ * The first step of an index rebuild, which READ_DISPLACED and REBUILD_INDEXES follow. REINDEX would fail if
+ * a row missing from the index had been written again. Must be called in a transaction. If that is rolled
+ * back after "abandon", call `reloadSchema`.
+ */
+export function removeIndexes(connection: Sqlite.Database, disposal: Disposal): void {
+  if (disposal === "drop") {
+    connection.exec("DROP INDEX record_position; DROP INDEX record_hint_for; DROP INDEX record_tombstone;");
+    return;
+  }
+  connection.unsafeMode(true).pragma("writable_schema = ON");
+  try {
+    connection.exec("DELETE FROM sqlite_schema WHERE type = 'index' AND tbl_name = 'record'");
+  } finally {
+    reloadSchema(connection);
+    connection.unsafeMode(false);
+  }
+}
+
+/** Makes the connection read the schema from the file again, and ends `writable_schema`. */
+export function reloadSchema(connection: Sqlite.Database): void {
+  connection.pragma("writable_schema = RESET");
+}
+
 export const READ_DISPLACED = `
   SELECT position, digest, local_actor, hint_for, record FROM record
   WHERE id NOT IN (SELECT max(id) FROM record GROUP BY position) ORDER BY id`;
@@ -46,7 +71,7 @@ const SIDE_TABLES = {
    * together are stored together.
    */
   expiry: `
-    CREATE TABLE IF NOT EXISTS expiry (
+    CREATE TABLE expiry (
       minute INTEGER NOT NULL,
       position BLOB NOT NULL,
       PRIMARY KEY (minute, position)
@@ -56,7 +81,7 @@ const SIDE_TABLES = {
    * table when that is dropped or renamed.
    */
   superseded: `
-    CREATE TABLE IF NOT EXISTS superseded (
+    CREATE TABLE superseded (
       id INTEGER PRIMARY KEY,
       latest_ms REAL NOT NULL,
       entries BLOB NOT NULL,
@@ -64,7 +89,6 @@ const SIDE_TABLES = {
     ) STRICT;`,
 };
 export type SideTableName = keyof typeof SIDE_TABLES;
-const CREATE_SIDE_TABLES = Object.values(SIDE_TABLES).join("");
 
 /**
  * The two merkle_ tables hold the Merkle tree of data.db (node/core/storage/merkle/tree.ts). They are empty
@@ -92,7 +116,7 @@ const CREATE_SCHEMA = `
     seq INTEGER PRIMARY KEY,
     changes BLOB NOT NULL
   ) STRICT;
-  ${CREATE_SIDE_TABLES}
+  ${Object.values(SIDE_TABLES).join("")}
   PRAGMA user_version = ${SCHEMA_VERSION};
   PRAGMA application_id = ${APPLICATION_ID};
 `;
@@ -100,20 +124,14 @@ const CREATE_SCHEMA = `
 /** Creates the schema in an empty file. Throws DatabaseError if this release cannot use the file. */
 function prepareSchema(connection: Sqlite.Database, file: string): void {
   if (isEmpty(connection)) connection.transaction(() => connection.exec(CREATE_SCHEMA)).exclusive();
-  else {
-    checkSchema(connection, file);
-    connection.exec(CREATE_SIDE_TABLES);
-  }
+  else checkSchema(connection, file);
 }
 
-/**
- * Replaces a corrupt side table with an empty one. Must be called in a transaction. Use "rename" if SQLite
- * cannot traverse the old table to free its pages, which then remain in the file.
- */
+/** Replaces a corrupt side table with an empty one. Must be called in a transaction. */
 export function recreateSideTable(
   connection: Sqlite.Database,
   name: SideTableName,
-  disposal: "drop" | "rename",
+  disposal: Disposal,
 ): void {
   const page: unknown = connection
     .prepare("SELECT rootpage FROM sqlite_schema WHERE name = ?")
@@ -129,26 +147,62 @@ export function recreateSideTable(
 
 /** Throws DatabaseError if this release cannot use the file. */
 function checkSchema(connection: Sqlite.Database, file: string): void {
-  if (readPragma(connection, "application_id") !== APPLICATION_ID) {
+  // The node leaves a foreign or newer file alone, and cannot distinguish it from a corrupt header.
+  const ifCorrupt =
+    "Otherwise its header is corrupt: move the file and its -wal and -shm files away, and the node " +
+    "recovers the data from the other replicas, if there are any.";
+  if (readPragma(connection, "application_id") !== APPLICATION_ID)
     throw new DatabaseError(
       "not_writable",
-      `${file} was created by a development build or another program; run \`make wipe\` or move the ` +
-        "file away",
+      `${file} is not marked as a DynamoKV database. If it belongs to another program, use another ` +
+        `data directory. ${ifCorrupt}`,
     );
-  }
   const version = readPragma(connection, "user_version");
-  if (version !== SCHEMA_VERSION) {
-    const explanation = `${file} has schema version ${version}, but this release supports only version ${SCHEMA_VERSION}`;
-    throw new DatabaseError("schema_newer", `${explanation}; run the release that wrote it or a later one`);
-  }
+  if (version !== SCHEMA_VERSION)
+    throw new DatabaseError(
+      "schema_newer",
+      `${file} has schema version ${version}, but this release supports only version ${SCHEMA_VERSION}. ` +
+        `If another release wrote it, run that release or a later one. ${ifCorrupt}`,
+    );
+  // SQLite accepts a bit flip in the stored SQL as long as the text still parses.
+  const stored = new Set(connection.prepare("SELECT sql FROM sqlite_schema").pluck().all().map(compact));
+  const isIntact = CREATE_SCHEMA.split(";")
+    .map(compact)
+    .every((statement) => !statement.startsWith("CREATE") || stored.has(statement));
+  if (!isIntact) throw corruptFileError(file, "the schema");
 }
 
+function compact(sql: unknown): string {
+  return String(sql).replaceAll(/\s/g, "");
+}
+
+/** A file with an application ID but no tables has lost its schema, and must not be initialized again. */
 function isEmpty(connection: Sqlite.Database): boolean {
-  return connection.prepare("SELECT count(*) FROM sqlite_schema").pluck().get() === 0;
+  const objects = connection.prepare("SELECT count(*) FROM sqlite_schema").pluck().get();
+  return objects === 0 && readPragma(connection, "application_id") === 0;
 }
 
 function readPragma(connection: Sqlite.Database, pragma: string): number {
   return Number(connection.pragma(pragma, { simple: true }));
+}
+
+const WRITE_VERSION_OFFSET = 18;
+const WAL_WRITE_VERSION = 2;
+
+/**
+ * Throws DatabaseError if the header has an unknown write version. SQLite would open the file read-only, and
+ * report the same error as for wrong permissions. Call this only while the process has no connection to the
+ * file, because closing a descriptor drops its locks.
+ */
+export function checkWriteVersion(path: string): void {
+  if (!existsSync(path)) return;
+  const [file, version] = [openSync(path, "r"), Buffer.alloc(1)];
+  try {
+    readSync(file, version, { position: WRITE_VERSION_OFFSET });
+  } finally {
+    closeSync(file);
+  }
+  if (version[0]! > WAL_WRITE_VERSION) throw corruptFileError(path, "the header");
 }
 
 /** Options for `openConnection`. */
@@ -193,6 +247,9 @@ export function openConnection(options: ConnectionOptions): Sqlite.Database {
     return connection;
   } catch (error) {
     connection?.close();
+    // The statements are constant, so a generic error such as "unsupported file format" is due to the file.
+    if (error instanceof Sqlite.SqliteError && error.code === "SQLITE_ERROR")
+      throw corruptFileError(path, `the header (${error.message})`);
     throw toDatabaseFailure(error, path);
   }
 }
@@ -232,19 +289,20 @@ function isNew(connection: Sqlite.Database): boolean {
 }
 
 /**
- * Translates a SQLite error into a DatabaseError whose message names the file and the remedy. Other errors
- * are bugs and are returned unchanged.
+ * Translates a SQLite error into a DatabaseError whose message names the file and the remedy, except that
+ * the node deals with corruption itself. Other errors are bugs and are returned unchanged.
  */
 export function toDatabaseFailure(error: unknown, file: string): unknown {
   if (!(error instanceof Sqlite.SqliteError)) return error;
   const code = toFailureCode(error.code);
-  const remedy = code === "corrupt" ? corruptionRemedy(file) : REMEDIES[code];
-  return new DatabaseError(code, `${file}: ${error.message} (${error.code}). ${remedy}`);
+  const cause = `${error.message} (${error.code})`;
+  if (code === "corrupt") return new DatabaseError(code, `${file} is corrupt: ${cause}`, file);
+  return new DatabaseError(code, `${file}: ${cause}. ${REMEDIES[code]}`);
 }
 
 /** The error for content that SQLite reads successfully but that the node cannot have written. */
 export function corruptFileError(file: string, subject: string): DatabaseError {
-  return new DatabaseError("corrupt", `${file}: cannot read ${subject}. ${corruptionRemedy(file)}`);
+  return new DatabaseError("corrupt", `${file} is corrupt: cannot read ${subject}`, file);
 }
 
 /** Whether SQLite reported corruption, which a retry would not fix. */
@@ -254,21 +312,6 @@ export function isCorruptionError(error: unknown): boolean {
 
 function isCorruptionCode(code: string): boolean {
   return code.startsWith("SQLITE_CORRUPT") || code === "SQLITE_NOTADB";
-}
-
-const CORRUPT_DATA_REMEDY =
-  "The file is corrupt. Stop this node, move the file and its -wal and -shm files away, and restart " +
-  "the node; it recovers its data from the other replicas. Delete the old file once recovery_finished " +
-  "is logged, and check the disk.";
-
-/** Unlike data.db, hints.db cannot be recovered from other replicas. */
-const CORRUPT_HINTS_REMEDY =
-  "The file is corrupt. Stop this node, move the file and its -wal and -shm files away, and restart " +
-  "the node; all members then run anti-entropy. Keep the old file, because it may hold the only copy " +
-  "of writes for owners that are down. Check the disk.";
-
-function corruptionRemedy(file: string): string {
-  return basename(file) === "hints.db" ? CORRUPT_HINTS_REMEDY : CORRUPT_DATA_REMEDY;
 }
 
 const REMEDIES: Readonly<Record<Exclude<DatabaseErrorCode, "corrupt">, string>> = {

@@ -1,4 +1,5 @@
 import { createHash } from "node:crypto";
+import { crc32 } from "node:zlib";
 import type Sqlite from "better-sqlite3";
 import {
   type ExpiryEntry,
@@ -18,6 +19,7 @@ import { decodeIdentity, encodeIdentity } from "../../core/storage/identity-code
 import { md5Digester } from "../runtime.ts";
 import {
   corruptFileError,
+  type Disposal,
   isCorruptionError,
   recreateSideTable,
   type SideTableName,
@@ -159,7 +161,10 @@ export class SqliteExpiryTable implements ExpiryTable {
   }
 }
 
-/** The log of superseded writes. Row 0 is the tail, and pages are numbered from 1. */
+/**
+ * The log of superseded writes. Row 0 is the tail, and pages are numbered from 1. The entries of a row are
+ * followed by their CRC-32, and are ignored if it does not match, because a wrong entry could drop a write.
+ */
 export class SqliteSupersededTable implements SupersededTable {
   readonly #table: SideTable;
   readonly #tail: Sqlite.Statement;
@@ -184,25 +189,45 @@ export class SqliteSupersededTable implements SupersededTable {
   }
 
   tail(): Uint8Array {
-    const found = this.#table.run(() => this.#tail.get(), undefined);
-    return found instanceof Uint8Array ? found : new Uint8Array(0);
+    return verifyEntries(this.#table.run(() => this.#tail.get(), undefined)) ?? EMPTY_BYTES;
   }
 
   writeTail(entries: Uint8Array): void {
-    this.#table.run(() => this.#writeTail.run(entries), undefined);
+    this.#table.run(() => this.#writeTail.run(withCrc(entries)), undefined);
   }
 
   addPage({ latestMs, entries }: SupersededPage, maxPages: number): void {
     this.#table.run(() => {
-      const { lastInsertRowid } = this.#addPage.run(latestMs, entries);
+      const { lastInsertRowid } = this.#addPage.run(latestMs, withCrc(entries));
       this.#dropPages.run(Number(lastInsertRowid) - maxPages);
     }, undefined);
   }
 
   pagesWith(name: Uint8Array, afterMs: number): Uint8Array[] {
     const pages = this.#table.run(() => this.#pagesWith.all(afterMs, name), []);
-    return pages.filter((entries) => entries instanceof Uint8Array);
+    return pages.map(verifyEntries).filter((entries) => entries !== undefined);
   }
+}
+
+const CRC_BYTES = 4;
+
+function withCrc(entries: Uint8Array): Buffer {
+  const stored = Buffer.concat([entries], entries.length + CRC_BYTES);
+  stored.writeUInt32BE(crc32(entries), entries.length);
+  return stored;
+}
+
+function verifyEntries(stored: unknown): Uint8Array | undefined {
+  if (!Buffer.isBuffer(stored) || stored.length < CRC_BYTES) return undefined;
+  const entries = stored.subarray(0, -CRC_BYTES);
+  return crc32(entries) === stored.readUInt32BE(entries.length) ? entries : undefined;
+}
+
+/** The file of a table that cannot be repaired in place. */
+interface EssentialTableFile {
+  readonly path: string;
+  /** Translates and returns an error, and reports the file as corrupt beyond repair if it is corruption. */
+  fail(error: unknown): unknown;
 }
 
 /**
@@ -210,7 +235,7 @@ export class SqliteSupersededTable implements SupersededTable {
  * small columns precede its leaves, so that heads can be read without the leaves.
  */
 export class SqliteTree implements TreeTables {
-  readonly #file: string;
+  readonly #file: EssentialTableFile;
   readonly #block: Sqlite.Statement;
   readonly #heads: Sqlite.Statement;
   readonly #writeBlock: Sqlite.Statement;
@@ -218,7 +243,7 @@ export class SqliteTree implements TreeTables {
   readonly #writeChanges: Sqlite.Statement;
   readonly #dropChanges: Sqlite.Statement;
 
-  constructor(connection: Sqlite.Database, file: string) {
+  constructor(connection: Sqlite.Database, file: EssentialTableFile) {
     this.#file = file;
     this.#block = connection
       .prepare("SELECT applied_seq, keys, root, leaves FROM merkle_block WHERE block = ?")
@@ -285,14 +310,14 @@ export class SqliteTree implements TreeTables {
   /** A bit flip in a row header changes the types of its columns. */
   #requireBytes(...values: readonly unknown[]): void {
     if (!values.every((value) => value instanceof Uint8Array))
-      throw corruptFileError(this.#file, "the Merkle tree");
+      throw this.#file.fail(corruptFileError(this.#file.path, "the Merkle tree"));
   }
 
   #try<T>(run: () => T): T {
     try {
       return run();
     } catch (error) {
-      throw toDatabaseFailure(error, this.#file);
+      throw this.#file.fail(error);
     }
   }
 }
@@ -305,11 +330,11 @@ export class SqliteTree implements TreeTables {
 export const IDENTITY_SEQ = Number.MAX_SAFE_INTEGER;
 
 export class SqliteIdentity {
-  readonly #file: string;
+  readonly #file: EssentialTableFile;
   readonly #read: Sqlite.Statement;
   readonly #write: Sqlite.Statement;
 
-  constructor(connection: Sqlite.Database, file: string) {
+  constructor(connection: Sqlite.Database, file: EssentialTableFile) {
     this.#file = file;
     this.#read = connection.prepare(`SELECT changes FROM merkle_changes WHERE seq = ${IDENTITY_SEQ}`).pluck();
     this.#write = connection.prepare(
@@ -327,7 +352,7 @@ export class SqliteIdentity {
       const stored = this.#read.get();
       return Buffer.isBuffer(stored) ? decodeIdentity(stored, md5Digester) : undefined;
     } catch (error) {
-      throw toDatabaseFailure(error, this.#file);
+      throw this.#file.fail(error);
     }
   }
 
@@ -336,7 +361,7 @@ export class SqliteIdentity {
     try {
       this.#write.run(encodeIdentity(identity, md5Digester));
     } catch (error) {
-      throw toDatabaseFailure(error, this.#file);
+      throw this.#file.fail(error);
     }
   }
 }
@@ -350,8 +375,8 @@ export class SideTable {
   readonly #name: SideTableName;
   readonly #file: string;
   readonly #isWriter: boolean;
-  /** How the next transaction disposes of the corrupt table. Undefined if the table is intact. */
-  #disposal: "drop" | "rename" | undefined;
+  /** Whether the next transaction must start with `recreate`. */
+  isCorrupt = false;
 
   constructor(
     connection: Sqlite.Database,
@@ -364,17 +389,9 @@ export class SideTable {
     this.#isWriter = options.isWriter;
   }
 
-  /** Whether the next transaction must start with `recreate`. */
-  get isCorrupt(): boolean {
-    return this.#disposal !== undefined;
-  }
-
-  /** Throws DatabaseError, in which case the caller should roll back and call it once more. */
-  recreate(): void {
-    const disposal = this.#disposal!;
-    this.#disposal = disposal === "drop" ? "rename" : undefined;
+  /** Must be called in a transaction. Throws DatabaseError. */
+  recreate(disposal: Disposal): void {
     this.run(() => recreateSideTable(this.#connection, this.#name, disposal), undefined);
-    this.#disposal = undefined;
   }
 
   /**
@@ -387,7 +404,7 @@ export class SideTable {
     } catch (error) {
       if (isCorruptionError(error)) {
         if (!this.#isWriter) return fallback;
-        this.#disposal ??= "drop";
+        this.isCorrupt = true;
       }
       throw toDatabaseFailure(error, this.#file);
     }

@@ -1,14 +1,25 @@
 import { type FileHandle, mkdir, open, stat } from "node:fs/promises";
 import { extname } from "node:path";
 import { invariant } from "../../core/errors.ts";
+import type { DatabaseError, DatabaseName } from "../../core/ports/database.ts";
 import type { CoreEvent, Observer } from "../../core/ports/events.ts";
 import type { CancelTimer, Clock, Timers } from "../../core/ports/runtime.ts";
 import { every, sleep } from "../../core/scheduling.ts";
 import { defaultStoreClientLimits, StoreClient } from "../../core/storage/client.ts";
 import type { StorageLimits } from "../../core/storage/writer/apply.ts";
-import { walPath, PAGE_BYTES, SHARED, type StorageFiles, storageFiles, StorageLock } from "./data-dir.ts";
+import {
+  listQuarantinedData,
+  type QuarantinedData,
+  walPath,
+  PAGE_BYTES,
+  SHARED,
+  type StorageFiles,
+  storageFiles,
+  StorageLock,
+} from "./data-dir.ts";
 import { DiskWatermark, type StorageMode } from "./disk-space.ts";
-import { PortPipe, startThread, type StorageThread } from "./worker.ts";
+import { checkWriteVersion } from "./schema.ts";
+import { PortPipe, startThread, type StorageThread, type ThreadOptions } from "./worker.ts";
 
 /**
  * Starts a node's storage: one writer thread, several reader threads and one checkpoint thread on data.db and
@@ -50,6 +61,13 @@ export interface Storage {
   mode(): StorageMode;
   /** Human-readable. Empty while the node accepts writes. */
   readOnlyReason(): string;
+  /** Why a commit failed in the last minute, unless for lack of space. Empty if none did. */
+  recentFailure(): string;
+  /**
+   * Calls `listener` for each database that is corrupt and cannot be repaired in place, including any that
+   * were found before this call. It may be called several times for one database.
+   */
+  onBeyondRepair(listener: (database: DatabaseName, message: string) => void): void;
   /** For metrics. Never waits for a storage thread. */
   stats(): StorageStats;
   /**
@@ -75,6 +93,7 @@ interface StorageStats {
   readonly hintBytes: number;
   readonly hintWalBytes: number;
   readonly freeBytes: number;
+  readonly quarantined: QuarantinedData;
 }
 
 const MEBIBYTE = 1024 * 1024;
@@ -91,6 +110,7 @@ const DEFAULTS = {
 } as const;
 
 const TOMBSTONE_COUNT_INTERVAL_MS = 3_000;
+const RECENT_FAILURE_MS = 60_000;
 const MAX_DRAIN_MS = 5_000;
 const DRAIN_POLL_MS = 5;
 
@@ -100,11 +120,20 @@ export async function startStorage(options: StorageOptions): Promise<Storage> {
   const files = storageFiles(options.dataDir);
   const lock = new StorageLock(files.lock);
   const fatal = new FatalRelay(options.onFatal);
+  const corruption = new CorruptionRelay(files);
   const resources: OpenResources = { threads: [], handles: [] };
   try {
+    for (const path of [files.data, files.hints]) checkWriteVersion(path);
     const shared = new Int32Array(new SharedArrayBuffer(SHARED.words * Int32Array.BYTES_PER_ELEMENT));
-    await startThreads(options, { ...resources, shared }, (error) => fatal.raise(error));
-    return await RunningStorage.start(options, { ...resources, files, lock, shared, fatal });
+    await startThreads(
+      options,
+      { ...resources, shared },
+      {
+        onFatal: (error) => fatal.raise(error),
+        onBeyondRepair: (error) => corruption.raise(error),
+      },
+    );
+    return await RunningStorage.start(options, { ...resources, files, lock, shared, fatal, corruption });
   } catch (error) {
     await closeAll(resources);
     lock.release();
@@ -122,14 +151,14 @@ interface OpenResources {
 async function startThreads(
   options: StorageOptions,
   { threads, handles, shared }: OpenResources & { readonly shared: Int32Array },
-  onFatal: (error: Error) => void,
+  handlers: Pick<ThreadOptions, "onFatal" | "onBeyondRepair">,
 ): Promise<void> {
   const { dataDir, limits, maxFileBytes } = options;
   const settings = { ...DEFAULTS, ...withoutUndefined(options) };
   const start = async (name: string, script: string, data: Record<string, unknown>): Promise<void> => {
     // Tests run this module from source, whereas nodes run the compiled version.
     const url = new URL(script + extname(import.meta.url), import.meta.url);
-    threads.push(await startThread({ name, script: url, data: { dataDir, ...data }, onFatal }));
+    threads.push(await startThread({ name, script: url, data: { dataDir, ...data }, ...handlers }));
   };
   const cacheBytes = settings.writerCacheBytes;
   await start("writer", "./writer-thread", { cacheBytes, limits, maxFileBytes, shared });
@@ -171,12 +200,35 @@ class FatalRelay {
   }
 }
 
+/** Holds the threads' reports of corrupt databases until there is a listener. */
+class CorruptionRelay {
+  readonly #files: StorageFiles;
+  readonly #messages = new Map<DatabaseName, string>();
+  #listener: ((database: DatabaseName, message: string) => void) | undefined;
+
+  constructor(files: StorageFiles) {
+    this.#files = files;
+  }
+
+  raise({ file, message }: DatabaseError): void {
+    const database = file === this.#files.data ? "data" : "hints";
+    this.#messages.set(database, message);
+    this.#listener?.(database, message);
+  }
+
+  listen(listener: (database: DatabaseName, message: string) => void): void {
+    this.#listener = listener;
+    for (const [database, message] of this.#messages) listener(database, message);
+  }
+}
+
 interface StorageDeps extends OpenResources {
   readonly files: StorageFiles;
   readonly lock: StorageLock;
   /** See SHARED in data-dir.ts. */
   readonly shared: Int32Array;
   readonly fatal: FatalRelay;
+  readonly corruption: CorruptionRelay;
 }
 
 class RunningStorage implements Storage {
@@ -186,6 +238,8 @@ class RunningStorage implements Storage {
   readonly #watermark: DiskWatermark;
   #bytes = { dataBytes: 0, dataWalBytes: 0, hintBytes: 0, hintWalBytes: 0, freeBytes: 0 };
   #tombstones = 0;
+  #quarantined: QuarantinedData = { directories: [], bytes: 0 };
+  #lastFailure = { message: "", atMs: -Infinity };
   #stopCounting: CancelTimer | undefined;
 
   private constructor(options: StorageOptions, deps: StorageDeps) {
@@ -222,6 +276,9 @@ class RunningStorage implements Storage {
   static async start(options: StorageOptions, deps: StorageDeps): Promise<RunningStorage> {
     const storage = new RunningStorage(options, deps);
     await storage.#watermark.start();
+    // An empty sweep begins a transaction in both databases, which rebuilds any index that was found corrupt
+    // when the rows were counted.
+    await storage.store.sweep({ expiredBeforeMs: 0, maxRows: 0 });
     await storage.#countTombstones();
     storage.#stopCounting = every(TOMBSTONE_COUNT_INTERVAL_MS, options.timers, () =>
       storage.#countTombstones(),
@@ -237,6 +294,15 @@ class RunningStorage implements Storage {
     return this.#watermark.readOnlyReason;
   }
 
+  recentFailure(): string {
+    const { message, atMs } = this.#lastFailure;
+    return this.#options.clock.monotonicMs() - atMs < RECENT_FAILURE_MS ? message : "";
+  }
+
+  onBeyondRepair(listener: (database: DatabaseName, message: string) => void): void {
+    this.#deps.corruption.listen(listener);
+  }
+
   stats(): StorageStats {
     const { data, hints, markers, hintsByOwner } = this.store.rows();
     const hintBytesUsed = this.store.hintBytes();
@@ -247,6 +313,7 @@ class RunningStorage implements Storage {
       hintMarkers: markers,
       hintBytesUsed,
       hintsByOwner,
+      quarantined: this.#quarantined,
       ...this.#bytes,
     };
   }
@@ -277,8 +344,9 @@ class RunningStorage implements Storage {
 
   #observe(event: CoreEvent): void {
     this.#options.observer.event(event);
-    if (event.kind === "commit_failed" && event.code === "disk_full")
-      this.#watermark.reportFull(event.message);
+    if (event.kind !== "commit_failed") return;
+    if (event.code === "disk_full") this.#watermark.reportFull(event.message);
+    else this.#lastFailure = { message: event.message, atMs: this.#options.clock.monotonicMs() };
   }
 
   #changeMode(mode: StorageMode, reason: string): void {
@@ -300,6 +368,8 @@ class RunningStorage implements Storage {
       hintWalBytes: hintWalBytes!,
       freeBytes,
     };
+    // An administrator may be deleting a directory, in which case the next poll succeeds.
+    this.#quarantined = await listQuarantinedData(this.#options.dataDir).catch(() => this.#quarantined);
   }
 }
 

@@ -5,9 +5,10 @@ import {
   receiveMessageOnPort,
   Worker,
 } from "node:worker_threads";
-import { DatabaseError, type DatabaseErrorCode, type OpenedStore } from "../../core/ports/database.ts";
+import { DatabaseError, type OpenedStore } from "../../core/ports/database.ts";
 import type { MessagePipe } from "../../core/ports/runtime.ts";
 import type { RowCounts } from "../../core/storage/rows.ts";
+import { toDatabaseFailure } from "./schema.ts";
 
 /** Worker thread plumbing for the storage threads: startup, shutdown and message passing, on both sides. */
 
@@ -20,7 +21,7 @@ export interface StorageThread {
   close(): Promise<void>;
 }
 
-interface ThreadOptions {
+export interface ThreadOptions {
   readonly name: string;
   readonly script: URL;
   /** Passed to the thread as workerData, along with `port`. */
@@ -30,6 +31,8 @@ interface ThreadOptions {
    * unknown.
    */
   onFatal(error: Error): void;
+  /** Receives what the thread passes to `reportBeyondRepair`, also during startup. */
+  onBeyondRepair(error: DatabaseError): void;
 }
 
 /**
@@ -40,7 +43,8 @@ const RESOURCE_LIMITS = { maxYoungGenerationSizeMb: 3 };
 const REMEDY = "All acknowledged writes are on disk; restart the node";
 
 /** Resolves when the thread has opened its files. Rejects with DatabaseError if it cannot. */
-export async function startThread({ name, script, data, onFatal }: ThreadOptions): Promise<StorageThread> {
+export async function startThread(options: ThreadOptions): Promise<StorageThread> {
+  const { name, script, data, onFatal, onBeyondRepair } = options;
   const { port1, port2 } = new MessageChannel();
   const workerData = { ...data, port: port2 };
   const worker = new Worker(script, {
@@ -50,7 +54,15 @@ export async function startThread({ name, script, data, onFatal }: ThreadOptions
     resourceLimits: RESOURCE_LIMITS,
   });
   const exited = new Promise<void>((resolve) => worker.once("exit", () => resolve()));
-  const info = await waitUntilReady(worker, name);
+  worker.on("message", (message: ThreadMessage) => {
+    if (message.kind === "beyond_repair") onBeyondRepair(toError(message));
+  });
+  const info = await waitUntilReady(worker, name).catch(async (error: unknown) => {
+    // The caller may move the files, so they must be closed first.
+    await exited;
+    port1.close();
+    throw error;
+  });
   let closing = false;
   worker.on("error", (error) =>
     onFatal(new Error(`storage thread ${name} crashed: ${error.message}. ${REMEDY}`, { cause: error })),
@@ -75,22 +87,35 @@ function waitUntilReady(worker: Worker, name: string): Promise<ThreadStartupInfo
       reject(new Error(`storage thread ${name} exited with code ${code} during startup`));
     worker.once("error", onError);
     worker.once("exit", onExit);
-    worker.once("message", (message: StartupMessage) => {
+    worker.on("message", (message: ThreadMessage) => {
+      if (message.kind === "beyond_repair") return;
       worker.off("error", onError);
       worker.off("exit", onExit);
       if (message.kind === "ready") resolve(message.info);
-      else reject(new DatabaseError(message.code as DatabaseErrorCode, message.message));
+      else reject(toError(message));
     });
   });
 }
 
 /**
- * The message with which a storage thread reports whether it could open its files. Later errors are not
- * caught, because the process must exit if a thread's state is unknown.
+ * A storage thread reports once whether it could open its files. Later errors are not caught, because the
+ * process must exit if a thread's state is unknown.
  */
-type StartupMessage =
+type ThreadMessage =
   | { readonly kind: "ready"; readonly info: ThreadStartupInfo }
-  | { readonly kind: "failed"; readonly code: string; readonly message: string };
+  | ({ readonly kind: "failed" | "beyond_repair" } & ErrorFields);
+
+/** A DatabaseError loses its class and its fields when it is posted. */
+type ErrorFields = Pick<DatabaseError, "code" | "message" | "file">;
+
+function toError({ code, message, file }: ErrorFields): DatabaseError {
+  return new DatabaseError(code, message, file);
+}
+
+/** Tells the main thread that a database is corrupt and cannot be repaired in place. */
+export function reportBeyondRepair({ code, message, file }: DatabaseError): void {
+  parentPort?.postMessage({ kind: "beyond_repair", code, message, file } satisfies ThreadMessage);
+}
 
 /** What a thread found when it opened its files. Only the writer reports anything. */
 interface ThreadStartupInfo {
@@ -117,11 +142,14 @@ export function serveThread(open: () => ThreadService): void {
       service.close();
       process.exit(0);
     });
-    port.postMessage({ kind: "ready", info: service.info } satisfies StartupMessage);
+    port.postMessage({ kind: "ready", info: service.info } satisfies ThreadMessage);
   } catch (error) {
-    if (!(error instanceof DatabaseError)) throw error;
-    port.postMessage({ kind: "failed", code: error.code, message: error.message } satisfies StartupMessage);
-    port.close();
+    // A SqliteError would reach the main thread without its message.
+    const failure = toDatabaseFailure(error, "a database");
+    if (!(failure instanceof DatabaseError)) throw error;
+    const { code, message, file } = failure;
+    port.postMessage({ kind: "failed", code, message, file } satisfies ThreadMessage);
+    process.exit(1);
   }
 }
 

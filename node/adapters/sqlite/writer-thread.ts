@@ -4,7 +4,7 @@ import { GroupCommit } from "../../core/storage/writer/group-commit.ts";
 import { CryptoRandom, md5Digester, wallClock } from "../runtime.ts";
 import { SHARED, storageFiles } from "./data-dir.ts";
 import { SqliteDatabase } from "./database.ts";
-import { PortPipe, serveThread } from "./worker.ts";
+import { PortPipe, reportBeyondRepair, serveThread } from "./worker.ts";
 
 /**
  * The only thread that writes. It just relays messages; core/storage forms the batches and acknowledges them.
@@ -26,14 +26,9 @@ const { dataDir, cacheBytes, maxFileBytes, limits, shared, port } = workerData a
 
 serveThread(() => {
   const files = storageFiles(dataDir);
-  const data = new SqliteDatabase({ path: files.data, role: "write", cacheBytes, maxFileBytes });
-  const hints = new SqliteDatabase({
-    path: files.hints,
-    role: "write",
-    cacheBytes,
-    maxFileBytes,
-    isShrinkable: true,
-  });
+  const options = { role: "write", cacheBytes, maxFileBytes, onBeyondRepair: reportBeyondRepair } as const;
+  const data = new SqliteDatabase({ ...options, path: files.data });
+  const hints = new SqliteDatabase({ ...options, path: files.hints, isShrinkable: true });
   const pipe = new PortPipe(port, commitAll);
   const engine = new GroupCommit({
     data,

@@ -216,10 +216,13 @@ export type DatabaseErrorCode = "disk_full" | "io_error" | "corrupt" | "schema_n
 
 export class DatabaseError extends Error {
   readonly code: DatabaseErrorCode;
-  constructor(code: DatabaseErrorCode, message: string) {
+  /** The path of the file, if the code is "corrupt". */
+  readonly file: string | undefined;
+  constructor(code: DatabaseErrorCode, message: string, file?: string) {
     super(message);
     this.name = "DatabaseError";
     this.code = code;
+    this.file = file;
   }
 }
 
@@ -250,6 +253,8 @@ export type DatabaseName = "data" | "hints";
  * The parts of a node's volume that can be quarantined. "ring" includes the node's Paxos promises and votes.
  */
 export type VolumePart = DatabaseName | "ring";
+/** "stale": the files may contain deleted keys. "corrupt": they cannot be repaired in place. */
+export type QuarantineReason = "stale" | "corrupt";
 
 /**
  * A database's progress in tombstone GC, which reveals a database that was restored from an old backup

@@ -335,6 +335,8 @@ export type StorageEvent =
       readonly localGcEpoch: number;
       readonly peerGcEpoch: number;
     }
+  /** A database cannot be repaired in place (repair/recovery/corrupt-databases.ts). */
+  | { readonly kind: "database_corrupt"; readonly database: "data" | "hints"; readonly message: string }
   /** data.db has rows, but its identity row is corrupt. The node proceeds as after a restore of unknown age. */
   | { readonly kind: "identity_corrupt" }
   /** An administrator decided to serve the stale data anyway. */

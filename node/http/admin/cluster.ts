@@ -239,6 +239,8 @@ interface SelfReport {
 
 const MAX_OWNERS = 32;
 const MAX_OUT_OF_SYNC_PEERS = 8;
+const MAX_ERROR_LENGTH = 400;
+const MAX_QUARANTINED = 3;
 const MAX_PEERS_AHEAD = 8;
 /** Replicas normally synchronize every few minutes. */
 const MAX_SYNC_AGE_MS = 60 * 60_000;
@@ -280,6 +282,8 @@ export function buildSelfReport(status: AdminStatus, history: AdminHistory): Sel
       partitionsRemaining: recovery.recovering ? recovery.partitionsRemaining : 0,
       outOfSync: outOfSync.slice(0, MAX_OUT_OF_SYNC_PEERS),
       peersAhead: recovery.peersAhead.slice(0, MAX_PEERS_AHEAD),
+      storageError: storage.error.slice(0, MAX_ERROR_LENGTH),
+      quarantined: storage.quarantined.slice(-MAX_QUARANTINED),
       aclError: access.error,
       trends: computeTrends(history),
       uptimeSeconds,

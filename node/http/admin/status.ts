@@ -55,7 +55,7 @@ export interface StatusDeps extends PeerSources {
   readonly isDraining: () => boolean;
   readonly history: () => AdminHistory;
   readonly unsupportedCommands: { recent(nowMs: number): string[] };
-  readonly recovery: Pick<Recovery, "isRecovering" | "partitionsRemaining"> & {
+  readonly recovery: Pick<Recovery, "isRecovering" | "partitionsRemaining" | "corruptDatabases"> & {
     readonly staleData: Pick<
       Recovery["staleData"],
       "isStale" | "isStaleOrOutvoted" | "waitingFor" | "peersAhead" | "peersBehind"
@@ -110,7 +110,7 @@ export class NodeStatus {
   }
 
   status(): AdminStatus {
-    const { self, ring, antiEntropy, hints, tombstones, secret, storage, startedMs, nowMs } = this.#deps;
+    const { self, ring, antiEntropy, hints, tombstones, secret, startedMs, nowMs } = this.#deps;
     const current = ring.current();
     const names = knownNames(this.#deps);
     return {
@@ -130,7 +130,7 @@ export class NodeStatus {
       peers: this.#peerCounts(),
       antiEntropy: { lastExchange: describeLastExchanges(antiEntropy.lastExchanges(), names) },
       secret: secret(),
-      storage: storage(),
+      storage: this.#storage(names),
       misplaced: this.#misplaced(),
       recovery: this.#recovery(),
       redisUnsupported: this.#deps.unsupportedCommands.recent(performance.now()),
@@ -248,6 +248,13 @@ export class NodeStatus {
   #access(): AdminStatus["access"] {
     const { access } = this.#deps;
     return { ...(access.version() ?? { version: 0, hash: "" }), error: access.error };
+  }
+
+  /** A corrupt database is reported instead of the failed commits that it causes. */
+  #storage(names: NodeNames): AdminStatus["storage"] {
+    const storage = this.#deps.storage();
+    const corruption = names.replaceIds(this.#deps.recovery.corruptDatabases.describe());
+    return { ...storage, error: corruption || storage.error };
   }
 
   #misplaced(): AdminStatus["misplaced"] {

@@ -230,7 +230,13 @@ function makeReport({
         peerReplicas(id, ring).flatMap((peer) => (uptimeSeconds > 5 ? [[peer, IN_SYNC]] : [])),
       ),
     },
-    storage: { keys: hasRing ? 100 : 0, bytes: 1_000_000, volumeFreeBytes: 10 * 2 ** 30 },
+    storage: {
+      keys: hasRing ? 100 : 0,
+      bytes: 1_000_000,
+      volumeFreeBytes: 10 * 2 ** 30,
+      error: "",
+      quarantined: [],
+    },
     uptimeSeconds,
   } as unknown as AdminStatus;
   return {

@@ -105,7 +105,13 @@ function adjustReport(
       ...report.status,
       state: ownRing === undefined ? "no_ring" : remainingKeys === undefined ? report.status.state : "left",
       hints: { ...report.status.hints, pending: {}, count: 0 },
-      storage: { keys: ownRing === undefined ? 0 : 100, bytes: 1_000_000, volumeFreeBytes: freeBytes },
+      storage: {
+        keys: ownRing === undefined ? 0 : 100,
+        bytes: 1_000_000,
+        volumeFreeBytes: freeBytes,
+        error: "",
+        quarantined: [],
+      },
     },
   };
 }

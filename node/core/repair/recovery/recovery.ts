@@ -7,6 +7,7 @@ import { endpoint, json } from "../../rpc/endpoint.ts";
 import { isStale, REPLICATE } from "../../rpc/replica-endpoints.ts";
 import type { Rpc } from "../../rpc/rpc.ts";
 import { AckLog, decodeAckLog, encodeAckLog, storePointSchema, storePointsSchema } from "./ack-log.ts";
+import { CorruptDatabases, type CorruptDatabasesDeps } from "./corrupt-databases.ts";
 import { LocalRecovery, type LocalRecoveryDeps } from "./data-loss.ts";
 import {
   type GcEpochReport,
@@ -25,8 +26,9 @@ import {
  * A crash can lose the last second of the log. The node then remembers less, but nothing incorrect.
  */
 
-export interface RecoveryDeps extends LocalRecoveryDeps, Omit<StaleDataDetectorDeps, "recovery"> {
-  readonly store: LocalRecoveryDeps["store"] & StaleDataDetectorDeps["store"];
+export interface RecoveryDeps
+  extends LocalRecoveryDeps, Omit<StaleDataDetectorDeps, "recovery" | "isDataCorrupt"> {
+  readonly store: LocalRecoveryDeps["store"] & StaleDataDetectorDeps["store"] & CorruptDatabasesDeps["store"];
   readonly ackLog: AckLogStore;
   readonly isConnected: (peer: NodeId) => boolean;
 }
@@ -54,6 +56,7 @@ export const CHECK_ACKS = endpoint(
 export class Recovery {
   /** Detects databases that were restored from a backup that is too old to be used. */
   readonly staleData: StaleDataDetector;
+  readonly corruptDatabases: CorruptDatabases;
   readonly #deps: RecoveryDeps;
   readonly #local: LocalRecovery;
   readonly #peers: PeerStores;
@@ -66,7 +69,9 @@ export class Recovery {
   constructor(deps: RecoveryDeps) {
     this.#deps = deps;
     this.#local = new LocalRecovery(deps);
-    this.staleData = new StaleDataDetector({ ...deps, recovery: this.#local });
+    this.corruptDatabases = new CorruptDatabases(deps);
+    const isDataCorrupt = (): boolean => this.corruptDatabases.has("data");
+    this.staleData = new StaleDataDetector({ ...deps, recovery: this.#local, isDataCorrupt });
     this.#peers = new PeerStores({
       ...deps,
       ackLog: () => this.#log,

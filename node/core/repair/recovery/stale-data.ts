@@ -7,6 +7,7 @@ import {
   type IdentityStore,
   maxGcEpoch,
   type GcEpoch,
+  type QuarantineReason,
   type VolumePart,
 } from "../../ports/database.ts";
 import type { Runtime } from "../../ports/runtime.ts";
@@ -48,8 +49,10 @@ export interface StaleDataDetectorDeps extends Runtime {
     /** Whether this node has all the data of the partitions that it owns in its current ring. */
     readonly hasOwnedData: boolean;
   };
+  /** Whether data.db is corrupt beyond repair (corrupt-databases.ts). */
+  readonly isDataCorrupt: () => boolean;
   /** Shuts this node down gracefully, so that it restarts without these files. */
-  readonly quarantineData: (volumeParts: readonly VolumePart[]) => void;
+  readonly quarantineData: (volumeParts: readonly VolumePart[], reason: QuarantineReason) => void;
 }
 
 /**
@@ -94,7 +97,7 @@ const CONFIRM_REFILL = endpoint(
   "control",
 );
 const CONFIRM_TIMEOUT_MS = 1_000;
-const CONFIRM_RETRY_MS = 500;
+export const CONFIRM_RETRY_MS = 500;
 const DATABASES: readonly DatabaseName[] = ["data", "hints"];
 
 export class StaleDataDetector {
@@ -240,6 +243,7 @@ export class StaleDataDetector {
       this.clock.reached >= round &&
       !this.isStaleOrOutvoted &&
       recovery.hasOwnedData &&
+      !this.#deps.isDataCorrupt() &&
       ringDigest === ring.hash()
     );
   }
@@ -369,37 +373,54 @@ export class StaleDataDetector {
     this.#isQuarantining = false;
     // Most likely the entire volume was restored, so the ring store has lost its Paxos promises too.
     const ring = this.#staleDatabases.includes("data") ? (["ring"] as const) : [];
-    if (this.isStale) quarantine([...this.#staleDatabases, ...ring]);
+    if (this.isStale) quarantine([...this.#staleDatabases, ...ring], "stale");
   }
 
-  /** Always false for a node without a ring, and for the only replica of a partition. */
   async #isRefillConfirmed(): Promise<boolean> {
-    const { self, ring, rpc, writeQuorum } = this.#deps;
-    const partitions = [...Array(ring.current()?.parameters.partitions ?? 0).keys()];
-    const replicaSets = partitions
-      .map((partition) => ring.preferenceList(partition).owners)
-      .filter((owners) => owners.includes(self))
-      .map((owners) => owners.filter((owner) => owner !== self));
-    if (partitions.length === 0 || replicaSets.some((others) => others.length === 0)) {
-      this.#waitingFor = [];
-      return false;
-    }
-    const request = { round: this.#missedRound, ring: ring.hash() };
-    const confirmed = new Set<NodeId>();
-    const requestConfirmation = async (peer: NodeId): Promise<void> => {
-      const { response } = await rpc.call(peer, CONFIRM_REFILL, request, { timeoutMs: CONFIRM_TIMEOUT_MS });
-      if (response?.isConfirmed === true) confirmed.add(peer);
-    };
-    await Promise.all([...new Set(replicaSets.flat())].map(requestConfirmation));
-    const missing = replicaSets.flatMap((others) => {
-      const unconfirmed = others.filter((owner) => !confirmed.has(owner));
-      // Any N − W + 1 other replicas include a copy of every write that W replicas acknowledged.
-      const needed = Math.min(others.length, Math.max(1, others.length + 2 - writeQuorum));
-      return others.length - unconfirmed.length < needed ? unconfirmed : [];
-    });
-    this.#waitingFor = [...new Set(missing)].sort();
-    return missing.length === 0 && ring.hash() === request.ring;
+    const { isConfirmed, waitingFor } = await confirmRefill(this.#deps, this.#missedRound);
+    this.#waitingFor = waitingFor;
+    return isConfirmed;
   }
+}
+
+export interface RefillConfirmation {
+  readonly isConfirmed: boolean;
+  /** The replicas that have yet to confirm. Empty if none can, so that only an administrator can decide. */
+  readonly waitingFor: readonly NodeId[];
+}
+
+/**
+ * Asks the other replicas whether they can refill this node's data.db, which requires that they have reached
+ * GC round `round`. Never confirmed for a node without a ring, or for the only replica of a partition.
+ */
+export async function confirmRefill(
+  { self, ring, rpc, writeQuorum }: Pick<StaleDataDetectorDeps, "self" | "ring" | "rpc" | "writeQuorum">,
+  round: number,
+): Promise<RefillConfirmation> {
+  const partitions = [...Array(ring.current()?.parameters.partitions ?? 0).keys()];
+  const replicaSets = partitions
+    .map((partition) => ring.preferenceList(partition).owners)
+    .filter((owners) => owners.includes(self))
+    .map((owners) => owners.filter((owner) => owner !== self));
+  if (partitions.length === 0 || replicaSets.some((others) => others.length === 0))
+    return { isConfirmed: false, waitingFor: [] };
+  const request = { round, ring: ring.hash() };
+  const confirmed = new Set<NodeId>();
+  const requestConfirmation = async (peer: NodeId): Promise<void> => {
+    const { response } = await rpc.call(peer, CONFIRM_REFILL, request, { timeoutMs: CONFIRM_TIMEOUT_MS });
+    if (response?.isConfirmed === true) confirmed.add(peer);
+  };
+  await Promise.all([...new Set(replicaSets.flat())].map(requestConfirmation));
+  const missing = replicaSets.flatMap((others) => {
+    const unconfirmed = others.filter((owner) => !confirmed.has(owner));
+    // Any N − W + 1 other replicas include a copy of every write that W replicas acknowledged.
+    const needed = Math.min(others.length, Math.max(1, others.length + 2 - writeQuorum));
+    return others.length - unconfirmed.length < needed ? unconfirmed : [];
+  });
+  return {
+    isConfirmed: missing.length === 0 && ring.hash() === request.ring,
+    waitingFor: [...new Set(missing)].sort(),
+  };
 }
 
 function isServing(role: Role): boolean {

@@ -50,15 +50,15 @@ function flipValues({ nodes, canChange }: FaultCluster, marker: string): void {
 }
 
 /**
- * Starts the node. If its log reports a corrupt database, deletes the databases and retries, as an
- * administrator would.
+ * Starts the node. If it exits and leaves a corrupt database to an administrator, deletes the databases and
+ * retries.
  */
 async function startOrWipe(node: FaultNode): Promise<void> {
   try {
     await node.start();
   } catch (error) {
     await node.terminate("SIGKILL");
-    if (!/The file is corrupt/.test(logTail(node, 1))) throw error;
+    if (!/its header is corrupt|second time within an hour/.test(logTail(node, 1))) throw error;
     deleteDatabases(node);
     await node.start();
   }

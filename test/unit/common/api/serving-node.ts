@@ -28,6 +28,8 @@ export const SERVING_NODE = {
     partitionsRemaining: 0,
     outOfSync: [],
     peersAhead: [],
+    storageError: "",
+    quarantined: [],
     aclError: "",
     uptimeSeconds: 1_260,
   },

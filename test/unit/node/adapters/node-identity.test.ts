@@ -2,8 +2,10 @@ import { expect } from "chai";
 import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { adoptIdentity, openNodeIdentity } from "../../../../node/adapters/node-identity.ts";
+import { writeIdentity, openNodeIdentity } from "../../../../node/adapters/node-identity.ts";
 import { parseNodeId } from "../../../../node/core/node-id.ts";
+
+const ID = parseNodeId("11111111-1111-4111-8111-111111111111");
 
 describe("node identity", () => {
   let directory: string;
@@ -16,55 +18,54 @@ describe("node identity", () => {
 
   it("is created once, along with its directory, and then reused", () => {
     const dataDir = join(directory, "a", "b");
-    const first = openNodeIdentity(dataDir);
-    expect(first.created).to.equal(true);
+    const first = openNodeIdentity(dataDir, undefined);
+    expect(first.origin).to.equal("created");
     expect(parseNodeId(first.id)).to.equal(first.id);
-    expect(openNodeIdentity(dataDir)).to.deep.equal({ ...first, created: false });
+    expect(openNodeIdentity(dataDir, undefined)).to.deep.equal({ ...first, origin: "read" });
     expect(readdirSync(dataDir)).to.deep.equal(["node.json"]);
   });
 
   it("differs between directories", () => {
-    expect(openNodeIdentity(join(directory, "a")).id).not.to.equal(openNodeIdentity(join(directory, "b")).id);
+    expect(openNodeIdentity(join(directory, "a"), undefined).id).not.to.equal(
+      openNodeIdentity(join(directory, "b"), undefined).id,
+    );
   });
 
-  it("ignores unknown fields written by a later release", () => {
-    const document = {
-      id: "11111111-1111-4111-8111-111111111111",
-      createdAt: "2026-01-01T00:00:00Z",
-      later: 1,
-    };
-    writeFileSync(join(directory, "node.json"), JSON.stringify(document));
-    expect(openNodeIdentity(directory)).to.include({ id: document.id, createdAt: document.createdAt });
-  });
-
-  it("fails with the path and leaves the file unchanged when it is invalid", () => {
-    for (const [text, expectedError] of [
-      ["", "is not valid JSON"],
-      ["{", "is not valid JSON"],
-      ["null", 'must contain {"id", "createdAt"}'],
-      ['{"id": 5, "createdAt": "x"}', 'must contain {"id", "createdAt"}'],
-      ['{"id": "NODE-1", "createdAt": "x"}', "invalid node ID"],
-    ] as const) {
-      const path = join(directory, "node.json");
-      writeFileSync(path, text);
-      expect(() => openNodeIdentity(directory), text)
-        .to.throw(expectedError)
-        .with.property("message")
-        .contain(path);
-      expect(readFileSync(path, "utf8")).to.equal(text);
+  it("fails with the path and leaves the file unchanged when any bit of it is flipped", () => {
+    writeIdentity(directory, ID);
+    const path = join(directory, "node.json");
+    const intact = readFileSync(path);
+    // The last byte is a newline.
+    for (let bit = 0; bit < 8 * (intact.length - 1); bit++) {
+      const flipped = Buffer.from(intact);
+      flipped[bit >> 3]! ^= 1 << (bit % 8);
+      writeFileSync(path, flipped);
+      expect(() => openNodeIdentity(directory, undefined), `bit ${bit}`).to.throw(`${path} is corrupt`);
+      expect(readFileSync(path)).to.deep.equal(flipped);
     }
+  });
+
+  for (const file of ["data.db", "ring.json"])
+    it(`is not created next to ${file}`, () => {
+      writeFileSync(join(directory, file), "");
+      expect(() => openNodeIdentity(directory, undefined)).to.throw("node.json is missing");
+    });
+
+  it("fails, naming both IDs, when the file is another node's", () => {
+    const { id } = openNodeIdentity(directory, undefined);
+    expect(() => openNodeIdentity(directory, ID)).to.throw(new RegExp(`node.json has the ID ${id}.*${ID}`));
   });
 
   it("changes at the next start after an empty node adopts a lost member's ID", () => {
     const id = parseNodeId("22222222-2222-4222-8222-222222222222");
-    expect(openNodeIdentity(directory).id).not.to.equal(id);
-    adoptIdentity(directory, id);
-    expect(openNodeIdentity(directory)).to.include({ id, created: false });
+    expect(openNodeIdentity(directory, undefined).id).not.to.equal(id);
+    writeIdentity(directory, id);
+    expect(openNodeIdentity(directory, undefined)).to.include({ id, origin: "read" });
     expect(readdirSync(directory)).to.deep.equal(["node.json"]);
   });
 
   it("fails when the file is unreadable", () => {
     mkdirSync(join(directory, "node.json"));
-    expect(() => openNodeIdentity(directory)).to.throw("cannot read node identity");
+    expect(() => openNodeIdentity(directory, undefined)).to.throw("cannot read node identity");
   });
 });

@@ -24,7 +24,7 @@ describe("gauges", () => {
         cache: { counts: () => ({ hits: 3, misses: 2, bytes: 1 }) },
       },
       storage: {
-        stats: () => stats,
+        stats: () => ({ ...stats, quarantined: { bytes: 0 } }),
         mode: () => "read_only",
         store: { oldestWriteAgeMs: () => 1_500 },
       },
@@ -38,7 +38,6 @@ describe("gauges", () => {
       status: { ready: () => ({ ready: true }) },
       redis: { connections: 0 },
       admission: { load: () => load },
-      quarantined: { bytes: 0 },
       certificate: { expiresAtMs: 7_000 },
       cluster: {
         localIssues: () => Promise.resolve([{ code: "disk_full", severity: "degraded", nodes: ["a"] }]),

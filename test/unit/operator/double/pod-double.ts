@@ -369,7 +369,13 @@ export class PodsDouble {
         bytes: 0,
         maxBytes: 1,
       },
-      storage: { keys: ring === undefined ? 0 : this.keysPerMember, bytes: 10_000, volumeFreeBytes: 2 ** 33 },
+      storage: {
+        keys: ring === undefined ? 0 : this.keysPerMember,
+        bytes: 10_000,
+        volumeFreeBytes: 2 ** 33,
+        error: "",
+        quarantined: [],
+      },
       access: { ...this.#aclVersion, error: "" },
       antiEntropy: {
         lastExchange: Object.fromEntries(others.map((other) => [other.id, { ageMs: 0, status: "in_sync" }])),

@@ -76,41 +76,64 @@ describe("quarantine", () => {
   });
   afterEach(() => rmSync(directory, { recursive: true }));
 
-  it("moves both databases and their WALs to a new directory each time, and nothing else", () => {
+  it("moves both databases and their WALs to a new directory each time, and nothing else", async () => {
     createFiles("data.db", "data.db-wal", "hints.db", "hints.db-shm", "ring.json", "node.json");
-    const first = quarantineFiles(directory, ["data", "hints"], "2026-01-02T03:04:05.678Z");
+    const first = quarantineFiles(
+      directory,
+      ["data", "hints"],
+      "stale",
+      Date.parse("2026-01-02T03:04:05.678Z"),
+    );
     expect(first).to.equal(join(directory, "quarantine-2026-01-02T03-04-05.678Z"));
     expect(readdirSync(first).sort()).to.deep.equal(["data.db", "data.db-wal", "hints.db", "hints.db-shm"]);
     createFiles("data.db");
-    quarantineFiles(directory, ["data", "hints"], "2026-01-03T00:00:00.000Z");
+    quarantineFiles(directory, ["data", "hints"], "stale", Date.parse("2026-01-03T00:00:00.000Z"));
     expect(readdirSync(directory).filter((name) => !name.startsWith("quarantine-"))).to.deep.equal([
       "node.json",
       "ring.json",
     ]);
-    const { directories, bytes } = listQuarantinedData(directory);
+    const { directories, bytes } = await listQuarantinedData(directory);
     expect(directories).to.have.length(2);
     expect(bytes).to.equal("data.dbdata.db-walhints.dbhints.db-shmdata.db".length);
   });
 
   it("moves only the requested files", () => {
     createFiles("data.db", "hints.db", "hints.db-wal", "ring.json");
-    const hints = quarantineFiles(directory, ["hints"], "2026-01-02T03:04:05.678Z");
+    const hints = quarantineFiles(directory, ["hints"], "stale", Date.parse("2026-01-02T03:04:05.678Z"));
     expect(readdirSync(hints).sort()).to.deep.equal(["hints.db", "hints.db-wal"]);
-    const rest = quarantineFiles(directory, ["data", "ring"], "2026-01-03T00:00:00.000Z");
+    const rest = quarantineFiles(
+      directory,
+      ["data", "ring"],
+      "stale",
+      Date.parse("2026-01-03T00:00:00.000Z"),
+    );
     expect(readdirSync(rest).sort()).to.deep.equal(["data.db", "ring.json"]);
   });
 
-  it("ignores an archive file with the quarantine prefix", () => {
+  it("refuses to quarantine the same file as corrupt twice within an hour", () => {
+    const quarantineAt = (minute: number, part: "data" | "hints", reason: "stale" | "corrupt"): string => {
+      createFiles(`${part}.db`);
+      return quarantineFiles(directory, [part], reason, minute * 60_000);
+    };
+    quarantineAt(100, "data", "stale");
+    const first = quarantineAt(101, "data", "corrupt");
+    quarantineAt(102, "hints", "corrupt");
+    expect(() => quarantineAt(160, "data", "corrupt")).to.throw(`To try this disk again, move ${first} away`);
+    expect(readdirSync(directory)).to.include("data.db");
+    quarantineAt(162, "data", "corrupt");
+  });
+
+  it("ignores an archive file with the quarantine prefix", async () => {
     createFiles("data.db", "quarantine-2026-01-01T00-00-00.000Z.tar.gz");
-    quarantineFiles(directory, ["data", "hints"], "2026-01-02T03:04:05.678Z");
-    expect(listQuarantinedData(directory)).to.deep.equal({
+    quarantineFiles(directory, ["data", "hints"], "stale", Date.parse("2026-01-02T03:04:05.678Z"));
+    expect(await listQuarantinedData(directory)).to.deep.equal({
       directories: ["quarantine-2026-01-02T03-04-05.678Z"],
       bytes: "data.db".length,
     });
   });
 
-  it("is empty by default", () => {
-    expect(listQuarantinedData(directory)).to.deep.equal({ directories: [], bytes: 0 });
+  it("is empty by default", async () => {
+    expect(await listQuarantinedData(directory)).to.deep.equal({ directories: [], bytes: 0 });
     expect(existsSync(join(directory, "data.db"))).to.equal(false);
   });
 });

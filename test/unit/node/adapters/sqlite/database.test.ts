@@ -174,6 +174,24 @@ describe("SqliteDatabase", () => {
     expect(database.tree.changes(0)).to.deep.equal([]);
   });
 
+  it("ignores entries of the superseded log that fail their checksum", () => {
+    const database = openDatabase();
+    const entries = Buffer.from("an entry of the log");
+    inTransaction(database, () => {
+      database.superseded.writeTail(entries);
+      database.superseded.addPage({ entries, latestMs: 1 }, 10);
+    });
+    const read = (): unknown => [
+      database.superseded.tail().length,
+      database.superseded.pagesWith(entries.subarray(0, 8), 0),
+    ];
+    expect(read()).to.deep.equal([entries.length, [entries]]);
+    const raw = new Sqlite(path);
+    raw.exec("UPDATE superseded SET entries = unhex(replace(hex(entries), hex('log'), hex('lof')))");
+    raw.close();
+    expect(read()).to.deep.equal([0, []]);
+  });
+
   it("treats a corrupt identity as missing", () => {
     const database = openDatabase();
     const gcEpoch = { reached: 0, passed: 0 };
@@ -292,18 +310,24 @@ describe("SqliteDatabase", () => {
     for (const role of ["write", "read"] as const) {
       const failure = catchFailure(() => openDatabase(role));
       expect(failure.code).to.equal("schema_newer");
-      expect(failure.message).to.include("schema version 4").and.include("or a later one");
+      expect(failure.message)
+        .to.include("schema version 4")
+        .and.include("or a later one")
+        .and.include("its header is corrupt");
     }
   });
 
-  it("rejects a file from a development build or another program and explains the remedy", () => {
+  it("rejects a file of another program, and names corruption as a possible cause", () => {
     const raw = new Sqlite(path);
     raw.pragma("journal_mode = WAL");
     raw.exec("CREATE TABLE record (id); PRAGMA application_id = 0x44794b56; PRAGMA user_version = 1;");
     raw.close();
     for (const role of ["write", "read"] as const) {
       const { message } = catchFailure(() => openDatabase(role));
-      expect(message).to.include("created by a development build").and.include("run `make wipe`");
+      expect(message)
+        .to.include("another program")
+        .and.include("its header is corrupt")
+        .and.not.include("wipe");
     }
   });
 

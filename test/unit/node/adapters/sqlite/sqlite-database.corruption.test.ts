@@ -1,4 +1,4 @@
-import { closeSync, mkdtempSync, openSync, rmSync, writeSync } from "node:fs";
+import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import Sqlite from "better-sqlite3";
@@ -138,11 +138,17 @@ describe("SqliteDatabase: a row corrupted on disk while the writer has it cached
       closeAll();
       const raw = new Sqlite(path).unsafeMode();
       raw.pragma("writable_schema = ON");
-      raw.exec("UPDATE sqlite_schema SET sql = replace(sql, 'NOT NULL', '') WHERE name = 'record'");
+      const schema = raw
+        .prepare("SELECT sql FROM sqlite_schema WHERE name = 'record'")
+        .pluck()
+        .get() as string;
+      const setSchema = "UPDATE sqlite_schema SET sql = ? WHERE name = 'record'";
+      raw.prepare(setSchema).run(schema.replaceAll("NOT NULL", ""));
+      raw.pragma("writable_schema = RESET");
+      raw.exec(`UPDATE record SET ${column} = NULL`);
+      raw.pragma("writable_schema = ON");
+      raw.prepare(setSchema).run(schema);
       raw.close();
-      const reopened = new Sqlite(path);
-      reopened.exec(`UPDATE record SET ${column} = NULL`);
-      reopened.close();
       await expectRepaired();
     });
   }
@@ -306,15 +312,5 @@ describe("SqliteDatabase: a row corrupted on disk while the writer has it cached
     await scrub();
     const rebuilt = harness.events.filter(({ kind }) => kind === "indexes_rebuilt");
     expect(rebuilt).to.deep.equal([{ kind: "indexes_rebuilt", database: "data", rowsDisplaced: 0 }]);
-  });
-
-  it("explains the remedy when the entire file is corrupt", () => {
-    closeAll();
-    const file = openSync(path, "r+");
-    writeSync(file, Buffer.alloc(8_192, 0xff), 0, 8_192, 0);
-    closeSync(file);
-    expect(() => new SqliteDatabase({ path, role: "write", cacheBytes })).to.throw(
-      /data\.db: .*\(SQLITE_(?:NOTADB|CORRUPT)\)\. The file is corrupt\. Stop this node, move the file and/,
-    );
   });
 });

@@ -117,14 +117,6 @@ describe("SqliteDatabase with a corrupt expiry index", () => {
       reader.close();
       database.close();
     });
-
-  it("creates the table if it is missing", () => {
-    const database = reopen(open(), (raw) => raw.exec("DROP TABLE expiry"));
-    database.begin();
-    database.expiry.add(entry(5, 1));
-    database.commit();
-    database.close();
-  });
 });
 
 describe("SqliteDatabase Merkle tree", () => {

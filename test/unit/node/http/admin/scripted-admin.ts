@@ -79,7 +79,7 @@ export class ScriptedAdmin implements Pick<NodeAdmin, keyof NodeAdmin>, Pick<Nod
       peers: { up: 2, slow: 0, down: 0 },
       antiEntropy: { lastExchange: {} },
       secret: { signingKeyId: 1, acceptedKeyIds: [1] },
-      storage: { keys: 12, bytes: 81_920, volumeFreeBytes: 1_073_741_824 },
+      storage: { keys: 12, bytes: 81_920, volumeFreeBytes: 1_073_741_824, error: "", quarantined: [] },
       misplaced: { keys: 0, waitingFor: [] },
       recovery: { recovering: false, partitionsRemaining: 0, waitingFor: [], peersAhead: [] },
       uptimeSeconds: 1,

@@ -1,0 +1,179 @@
+import { accessSync, constants, existsSync, rmSync, statfsSync, statSync } from "node:fs";
+import { basename, dirname } from "node:path";
+import type { Log } from "../../common/log.ts";
+import type { NodeId } from "../core/node-id.ts";
+import { DatabaseError, type QuarantineReason, type VolumePart } from "../core/ports/database.ts";
+import { generateId } from "../core/ports/runtime.ts";
+import type { RingState } from "../core/reconfig/ring-state.ts";
+import { decodeRingState, newRingStore } from "../core/reconfig/ring-store.ts";
+import { computeRoutes } from "../core/ring/preference-list.ts";
+import { CorruptRingFileError, FileRingStore } from "./files.ts";
+import { type NodeIdentity, openNodeIdentity } from "./node-identity.ts";
+import { CryptoRandom, md5Digester } from "./runtime.ts";
+import { QUARANTINE_ACTION, quarantineFiles, storageFiles } from "./sqlite/data-dir.ts";
+import { startStorage, type Storage, type StorageOptions } from "./sqlite/threads.ts";
+
+/**
+ * Opens the files of a node's data directory, and decides what happens if one is unusable. A file that is too
+ * corrupt to open is quarantined, and the node continues as if it had been lost: it recovers the content from
+ * its peers (node/core/repair/recovery/). Corruption that a running node finds is handled in
+ * corrupt-databases.ts there.
+ *
+ * Invariant: a node never starts without its data.db unless its ring shows that all of its partitions have
+ * other replicas. Its recovery would otherwise finish at once, and it would report its keys as not found.
+ *
+ * All methods throw errors that include the remedy.
+ */
+export class Volume {
+  readonly #dataDir: string;
+
+  constructor(dataDir: string) {
+    this.#dataDir = dataDir;
+  }
+
+  /** Creates the directory and the identity at the first start. */
+  openIdentity(): NodeIdentity {
+    try {
+      const state = this.#readRing();
+      const members = state?.state === "serving" ? state.ring.members : [];
+      return openNodeIdentity(this.#dataDir, members.find(({ ringStore }) => ringStore === state?.store)?.id);
+    } catch (error) {
+      throw this.#explain(error);
+    }
+  }
+
+  /** Starts the storage threads, which lock the directory, and opens the ring store. */
+  async open(
+    self: NodeId,
+    options: Omit<StorageOptions, "dataDir">,
+    log: Log,
+  ): Promise<{ storage: Storage; ringStore: FileRingStore }> {
+    const { data, ballast } = storageFiles(this.#dataDir);
+    try {
+      const isDataLost = (statSync(data, { throwIfNoEntry: false })?.size ?? 0) === 0;
+      if (isDataLost && this.#isOnlyReplica(self) === true)
+        throw onlyReplicaError(`${data} is missing or empty`);
+      // SQLite needs a little space even to open a database. The ballast is recreated when there is room.
+      if (this.#isFull()) rmSync(ballast, { force: true });
+      const storage = await this.#startStorage(self, options, log);
+      return { storage, ringStore: await this.#openRingStore(log) };
+    } catch (error) {
+      throw this.#explain(error);
+    }
+  }
+
+  /** Moves the files to a new quarantine directory. The databases must be closed. */
+  quarantine(parts: readonly VolumePart[], reason: QuarantineReason, log: Log): void {
+    const files = storageFiles(this.#dataDir);
+    const directory = quarantineFiles(this.#dataDir, parts, reason, Date.now());
+    log({
+      level: reason === "corrupt" ? "error" : "warn",
+      event: "data_quarantined",
+      message: `quarantined the ${reason} ${parts.map((part) => basename(files[part])).join(", ")} in ${directory}`,
+      action: QUARANTINE_ACTION,
+      directory,
+      files: parts,
+    });
+  }
+
+  /** The loop ends, because `quarantine` throws if it is called for the same file again. */
+  async #startStorage(self: NodeId, options: Omit<StorageOptions, "dataDir">, log: Log): Promise<Storage> {
+    const files = storageFiles(this.#dataDir);
+    for (;;) {
+      try {
+        return await startStorage({ ...options, dataDir: this.#dataDir });
+      } catch (error) {
+        if (!(error instanceof DatabaseError)) throw error;
+        const database = (["data", "hints"] as const).find((name) => files[name] === error.file);
+        if (database === undefined) throw error;
+        if (database === "data" && this.#isOnlyReplica(self) !== false) throw onlyReplicaError(error.message);
+        this.#quarantineCorrupt(database, error, log);
+      }
+    }
+  }
+
+  async #openRingStore(log: Log): Promise<FileRingStore> {
+    const open = (): Promise<FileRingStore> =>
+      FileRingStore.open(storageFiles(this.#dataDir).ring, () =>
+        newRingStore(generateId(new CryptoRandom())),
+      );
+    const store = await open();
+    try {
+      store.load();
+      return store;
+    } catch (error) {
+      if (!(error instanceof CorruptRingFileError)) throw error;
+      // The new store has another ID, so this node has no vote until the other members readmit it.
+      this.#quarantineCorrupt("ring", error, log);
+      return open();
+    }
+  }
+
+  #quarantineCorrupt(part: VolumePart, { message }: Error, log: Log): void {
+    log({ level: "error", event: "file_corrupt", message, action: "check the disk" });
+    this.quarantine([part], "corrupt", log);
+  }
+
+  /** Whether some partition has no other owner. Undefined if the node has no readable ring. */
+  #isOnlyReplica(self: NodeId): boolean | undefined {
+    const state = this.#readRing();
+    if (state?.state !== "serving") return undefined;
+    return computeRoutes(state.ring).some(({ read }) => read.owners.every((owner) => owner === self));
+  }
+
+  /** Undefined if the file is missing or corrupt. */
+  #readRing(): RingState | undefined {
+    const { ring } = storageFiles(this.#dataDir);
+    try {
+      return existsSync(ring) ? decodeRingState(new FileRingStore(ring).load(), md5Digester) : undefined;
+    } catch (error) {
+      if (error instanceof CorruptRingFileError) return undefined;
+      throw error;
+    }
+  }
+
+  /** SQLite reports a full or read-only volume as whichever operation happened to fail first. */
+  #explain(error: unknown): unknown {
+    const code = error instanceof Error && "code" in error ? error.code : undefined;
+    const problem = this.#isReadOnly()
+      ? "is mounted read-only. Mount it read-write. If the kernel remounted it after disk errors, replace it."
+      : this.#isFull() && code !== undefined
+        ? "is full, and the node cannot start without free space. Free up space on it or expand it."
+        : undefined;
+    return problem === undefined
+      ? error
+      : new Error(`the volume of ${this.#dataDir} ${problem}`, { cause: error });
+  }
+
+  #isReadOnly(): boolean {
+    try {
+      accessSync(this.#nearestDirectory(), constants.W_OK);
+      return false;
+    } catch (error) {
+      return (error as NodeJS.ErrnoException).code === "EROFS";
+    }
+  }
+
+  #isFull(): boolean {
+    const { bavail, bsize } = statfsSync(this.#nearestDirectory());
+    return bavail * bsize < MIN_STARTUP_BYTES;
+  }
+
+  /** The data directory, or its nearest ancestor if it could not be created. */
+  #nearestDirectory(): string {
+    let path = this.#dataDir;
+    while (!existsSync(path) && path !== dirname(path)) path = dirname(path);
+    return path;
+  }
+}
+
+/** Enough for the shared-memory files and the first commits of both databases. */
+const MIN_STARTUP_BYTES = 1024 * 1024;
+
+function onlyReplicaError(problem: string): Error {
+  return new Error(
+    `${problem}. This node knows of no other replica of its data, so it does not start without the file. ` +
+      "Restore the data directory from a snapshot. Or move data.db, its -wal and -shm files and ring.json " +
+      "away to start empty, and then restore a backup.",
+  );
+}

@@ -1,0 +1,376 @@
+import { execFileSync } from "node:child_process";
+import {
+  cpSync,
+  existsSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  statSync,
+  truncateSync,
+  writeFileSync,
+} from "node:fs";
+import path from "node:path";
+import { setTimeout as delay } from "node:timers/promises";
+import Sqlite from "better-sqlite3";
+import { expect } from "chai";
+import type { LocalNode } from "../../cli/local/layout.ts";
+import { logTail, runningPid, stopNode } from "../../cli/local/process.ts";
+import { DynamoClient } from "../../client/client.ts";
+import type { AdminStatus } from "../../common/api/admin.ts";
+import type { ClusterHealth, HealthIssue, HealthIssueCode } from "../../common/api/cluster.ts";
+import type { AdminPartitions } from "../../common/api/replicas.ts";
+import { PAGE_BYTES } from "../../node/adapters/sqlite/data-dir.ts";
+import { IDENTITY_SEQ } from "../../node/adapters/sqlite/tables.ts";
+import { fetchAdmin } from "../integration/fetch-admin.ts";
+import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
+import { flipBit, listPages, type Page, zeroBlock } from "../unit/node/adapters/sqlite/flip-bit.ts";
+import { assertRecommends } from "./harness/firing-alerts.ts";
+import { fillDisk, freeDisk, makeDiskSmall, removeSmallDisk } from "./harness/node-disks.ts";
+import { terminateNodes } from "./harness/node-signals.ts";
+import { compileShim } from "./harness/preloaded-library.ts";
+
+/**
+ * Injects one storage fault at a time into one of three nodes, after Ganesan et al., "Redundancy Does Not
+ * Imply Fault Tolerance" (FAST 2017). Throughout, the other nodes must return the right values and stay
+ * unaffected. The victim must never return a wrong value, and must end up with all its data and accept writes.
+ */
+const ENV = { DYNAMOKV_SCRUB_INTERVAL_MS: "1000", DYNAMOKV_SHUTDOWN_DELAY_MS: "0" };
+const MAX_WAIT_MS = 60_000;
+/** Enough keys for an index with an internal page, and one value that needs overflow pages. */
+const VALUES = new Map(
+  Array.from({ length: 200 }, (_, i) => [`key-${i}`, `value-${i} `.repeat(i === 7 ? 2_000 : 8)]),
+);
+const DELETED = "deleted";
+
+const DATABASES = ["data.db", "hints.db"];
+/** What dbstat lists, and the pages that it omits. */
+const STRUCTURES = [
+  "expiry",
+  "freelist",
+  "merkle_block",
+  "merkle_changes",
+  "pointer map",
+  "record",
+  "record_hint_for",
+  "record_position",
+  "record_tombstone",
+  "sqlite_autoindex_superseded_1",
+  "sqlite_schema",
+  "superseded",
+];
+const FILES = [...DATABASES, "access.json", "ack-log.json", "ballast", "lock.db", "node.json", "ring.json"];
+/** These exist only after a crash. */
+const CRASH_FILES = DATABASES.flatMap((name) => [`${name}-shm`, `${name}-wal`]);
+
+const FILE_FAULTS: Record<string, (file: string) => void> = {
+  "flip a bit": (file) => flipBit(file, middleOf(file)),
+  "zero a block": (file) => zeroBlock(file, middleOf(file) - (middleOf(file) % PAGE_BYTES)),
+  truncate: (file) => truncateSync(file, middleOf(file)),
+  delete: (file) => rmSync(file),
+};
+
+describe("cluster: storage faults on one of three nodes, N=3 R=2 W=2", function () {
+  this.timeout(300_000);
+  const harness = new LocalClusterHarness();
+  const nodes = harness.nodes(3);
+  const [first, second, victim] = nodes as [LocalNode, LocalNode, LocalNode];
+  const [healthyClient, victimClient] = [first, victim].map(
+    ({ client }) => new DynamoClient({ endpoints: [`http://${client}`], retries: 0, timeoutMs: 10_000 }),
+  ) as [DynamoClient, DynamoClient];
+  const snapshot = path.join(harness.directory, "snapshot");
+  const inVictim = (name: string): string => path.join(victim.dataDir, name);
+  let writes = 0;
+
+  before(async () => {
+    mkdirSync(victim.dataDir, { recursive: true });
+    makeDiskSmall(victim);
+    expectCode(await harness.upWith(ENV, "--nodes", "3"), 0);
+    expectCode(await harness.command(3, ["user", "anonymous", "write"]), 0);
+    // With a node down, the victim also stores hints. Overwrites fill the superseded log and the Merkle tree.
+    await stopNode(second);
+    const large = await victimClient.putBlind("carts", DELETED, "x".repeat(100_000));
+    for (const [key, value] of VALUES)
+      await victimClient.put(await victimClient.putBlind("carts", key, "old"), value);
+    await victimClient.delete(large);
+    await stopNode(victim);
+    cpSync(victim.dataDir, snapshot, { recursive: true });
+    harness.startOne(second, nodes, ENV);
+    await withFault("no fault", () => undefined);
+  });
+
+  after(async () => {
+    healthyClient.close();
+    victimClient.close();
+    await harness.local("down");
+    removeSmallDisk(victim);
+    await harness.remove();
+  });
+
+  it("covers every file and every table", () => {
+    expect(readdirSync(snapshot)).to.have.members(FILES);
+    const pages = DATABASES.flatMap((name) => pageOfEachKind(path.join(snapshot, name)));
+    expect([...new Set(pages.map(({ name }) => name))]).to.have.members(STRUCTURES);
+    const recordPages = pages.filter(({ name }) => name === "record").map(({ type }) => type);
+    expect(recordPages).to.include.members(["internal", "leaf", "overflow"]);
+  });
+
+  for (const database of DATABASES)
+    for (const structure of STRUCTURES)
+      it(`${database}: each kind of page of ${structure}`, async () => {
+        for (const page of pageOfEachKind(path.join(snapshot, database))) {
+          if (page.name !== structure) continue;
+          const file = inVictim(database);
+          await withFault(`flip a bit in a ${page.type} page`, () => flipBit(file, firstCellOf(file, page)));
+          await withFault(`zero a ${page.type} page`, () => zeroBlock(file, page.offset));
+        }
+      });
+
+  for (const name of [...FILES, ...CRASH_FILES])
+    it(`${name}: the entire file`, async () => {
+      for (const [fault, inject] of Object.entries(FILE_FAULTS))
+        await withFault(fault, async () => {
+          if (CRASH_FILES.includes(name)) await crashAfterWrites();
+          // lock.db is empty.
+          if (statSync(inVictim(name)).size === 0) writeFileSync(inVictim(name), "garbage");
+          inject(inVictim(name));
+        });
+    });
+
+  it("a zeroed table page: reported while a replica is down, then quarantined until the directory is deleted", async () => {
+    await reset();
+    const leaf = pageOfEachKind(inVictim("data.db")).find(
+      ({ name, type }) => name === "record" && type === "leaf",
+    )!;
+    zeroBlock(inVictim("data.db"), leaf.offset);
+    await stopNode(second);
+    try {
+      await start();
+      await eventually(async () =>
+        expect((await issue("storage_failing"))?.message).to.match(/node-3.*data\.db is corrupt.*: node-2/),
+      );
+      assertRecommends((await issue("storage_failing"))!, /start any nodes that it is waiting for/i);
+      expect((await status(victim)).storage.quarantined).to.deep.equal([]);
+    } finally {
+      harness.startOne(second, nodes, ENV);
+    }
+    await expectHealed();
+    const [directory] = (await status(victim)).storage.quarantined;
+    expect(readdirSync(inVictim(directory!))).to.include("data.db");
+    await eventually(async () => expect((await issue("data_quarantined"))?.message).to.include(directory));
+    assertRecommends((await issue("data_quarantined"))!, /delete the directory/);
+    rmSync(inVictim(directory!), { recursive: true });
+    await eventually(async () => expect(await issue("data_quarantined")).to.equal(undefined));
+  });
+
+  for (const operation of ["read", "write", "sync"])
+    it(`every ${operation} fails with EIO for a while`, async () => {
+      await reset();
+      const control = path.join(harness.directory, operation);
+      await start({
+        LD_PRELOAD: compileShim("failing-disk", harness.directory),
+        FAILING_DISK_ROOT: victim.dataDir,
+        FAILING_DISK_CONTROL: harness.directory,
+      });
+      await expectHealed();
+      writeFileSync(control, "");
+      try {
+        await stopNode(second);
+        // The victim is needed for W=2, and must not acknowledge what it could not store.
+        await eventually(async () =>
+          expect(await write(healthyClient).then(() => "acknowledged", String)).to.not.equal("acknowledged"),
+        );
+        await eventually(async () =>
+          expect((await issue("storage_failing"))?.nodes).to.deep.equal(["node-3"]),
+        );
+      } finally {
+        rmSync(control);
+        harness.startOne(second, nodes, ENV);
+      }
+      await expectHealed();
+    });
+
+  it("a full volume: starts read-only on the space of its ballast, and otherwise says that it cannot start", async () => {
+    await reset();
+    fillDisk(victim);
+    await start();
+    await eventually(async () => expect((await status(victim)).state).to.equal("read_only"));
+    await stopNode(victim);
+    fillDisk(victim);
+    await expectExit("is full, and the node cannot start");
+    freeDisk(victim);
+  });
+
+  it("a read-only volume: says so", async () => {
+    await reset();
+    execFileSync("mount", ["-o", "remount,bind,ro", victim.dataDir]);
+    try {
+      await expectExit("is mounted read-only");
+    } finally {
+      execFileSync("mount", ["-o", "remount,bind,rw", victim.dataDir]);
+    }
+  });
+
+  async function withFault(fault: string, inject: () => void | Promise<void>): Promise<void> {
+    try {
+      await reset();
+      await inject();
+      await start();
+      if (writes > 0) expect(await readAll(healthyClient, [...VALUES.keys(), DELETED], {})).to.deep.equal([]);
+      await expectHealed();
+    } catch (error) {
+      throw new Error(`${fault}: ${(error as Error).message}\n${logTail(victim, 15)}`, { cause: error });
+    }
+  }
+
+  /**
+   * Stops the victim and gives it the databases of the snapshot. They get its latest identity rows, because
+   * the peers would otherwise detect a rollback, and that recovery would hide the effect of the fault.
+   */
+  async function reset(): Promise<void> {
+    const isHealthy = await status(victim).then(
+      ({ state }) => state === "serving",
+      () => false,
+    );
+    await stopNode(victim);
+    for (const name of isHealthy ? FILES : []) {
+      if (!existsSync(inVictim(name))) continue;
+      if (DATABASES.includes(name)) copyIdentity(inVictim(name), path.join(snapshot, name));
+      else if (name.endsWith(".json")) cpSync(inVictim(name), path.join(snapshot, name));
+    }
+    for (const name of readdirSync(victim.dataDir)) rmSync(inVictim(name), { recursive: true });
+    cpSync(snapshot, victim.dataDir, { recursive: true });
+  }
+
+  async function crashAfterWrites(): Promise<void> {
+    await start();
+    await eventually(() => write(victimClient, 3));
+    await terminateNodes([victim], "SIGKILL");
+  }
+
+  async function start(env: Readonly<Record<string, string>> = {}): Promise<void> {
+    Object.assign(process.env, env);
+    harness.startOne(victim, nodes, ENV);
+    for (const name of Object.keys(env)) Reflect.deleteProperty(process.env, name);
+    await eventually(() => status(victim));
+  }
+
+  async function expectExit(message: string): Promise<void> {
+    harness.startOne(victim, nodes, ENV);
+    await eventually(async () => expect(await runningPid(victim)).to.equal(undefined));
+    expect(logTail(victim, 1)).to.include(message);
+  }
+
+  async function expectHealed(): Promise<void> {
+    let unread = [...VALUES.keys(), DELETED];
+    await eventually(async () => {
+      expect((await status(victim)).state).to.equal("serving");
+      unread = await readAll(victimClient, unread, { r: 3, pr: 3 });
+      expect(unread, "keys that not all replicas return").to.deep.equal([]);
+      // A put, an overwrite and a delete change every table and index.
+      const written = await victimClient.putBlind("scratch", `key-${writes++}`, "v", { w: 3, pw: 3 });
+      await victimClient.delete(await victimClient.put(written, "w", { w: 3, pw: 3 }), { w: 3, pw: 3 });
+      const { state, storage, hints } = await status(victim);
+      expect([state, hints.count]).to.deep.equal(["serving", 0]);
+      expect(storage.error).to.not.match(/^\w+\.db is corrupt/);
+      expect(await merkleRoots(victim), "Merkle roots").to.deep.equal(await merkleRoots(first));
+    });
+    for (const node of [first, second])
+      expect(
+        readFileSync(node.logFile, "utf8").match(
+          /"event":"(?:recovery_started|stale_data_detected|\w*corrupt\w*)"/,
+        ),
+        node.name,
+      ).to.equal(null);
+  }
+
+  async function write(client: DynamoClient, w = 2): Promise<void> {
+    await client.putBlind("scratch", `key-${writes++}`, "v", { w, pw: w });
+  }
+
+  async function issue(code: HealthIssueCode): Promise<HealthIssue | undefined> {
+    const { out } = await harness.command(1, ["doctor", "--output", "json"]);
+    return (JSON.parse(out) as ClusterHealth).issues.find((each) => each.code === code);
+  }
+});
+
+class WrongValue extends Error {}
+
+/** Returns the keys whose read failed. Throws WrongValue if a read returns anything but the right value. */
+async function readAll(
+  client: DynamoClient,
+  keys: readonly string[],
+  options: { r?: number; pr?: number },
+): Promise<string[]> {
+  const failed: string[] = [];
+  const pending = [...keys];
+  const work = async (): Promise<void> => {
+    for (let key = pending.pop(); key !== undefined; key = pending.pop()) {
+      const read = await client.get("carts", key, options).catch(() => undefined);
+      const values = read?.siblings.map((sibling) => sibling.text()).join();
+      if (values === undefined) failed.push(key);
+      else if (values !== (VALUES.get(key) ?? "")) throw new WrongValue(`${key} is "${values}"`);
+    }
+  };
+  await Promise.all(Array.from({ length: 8 }, work));
+  return failed;
+}
+
+/** Repeats `check` until it succeeds. A wrong value fails at once. */
+async function eventually(check: () => Promise<unknown>): Promise<void> {
+  const deadlineMs = performance.now() + MAX_WAIT_MS;
+  for (;;) {
+    try {
+      await check();
+      return;
+    } catch (error) {
+      if (error instanceof WrongValue || performance.now() > deadlineMs) throw error;
+    }
+    await delay(100);
+  }
+}
+
+function status(node: LocalNode): Promise<AdminStatus> {
+  return fetchAdmin<AdminStatus>(node, "status");
+}
+
+async function merkleRoots(node: LocalNode): Promise<string> {
+  return (await fetchAdmin<AdminPartitions>(node, "partitions")).partitions.map(({ root }) => root).join();
+}
+
+/** The first page of each type in each structure. */
+function pageOfEachKind(file: string): Page[] {
+  const pages = listPages(file).toReversed();
+  const header = readFileSync(file);
+  const [freelistTrunk, largestRoot] = [header.readUInt32BE(32), header.readUInt32BE(52)];
+  if (freelistTrunk > 0)
+    pages.push({ name: "freelist", type: "trunk", offset: (freelistTrunk - 1) * PAGE_BYTES });
+  if (largestRoot > 0) pages.push({ name: "pointer map", type: "map", offset: PAGE_BYTES });
+  return [...new Map(pages.map((page) => [`${page.name} ${page.type}`, page])).values()];
+}
+
+/**
+ * The offset of a byte that SQLite interprets: the length or child pointer of a B-tree page's first cell, the
+ * type of an empty page, or the link at the start of other pages. Checksums cover the bytes of values.
+ */
+function firstCellOf(file: string, { type, offset }: Page): number {
+  if (type !== "leaf" && type !== "internal") return offset + 3;
+  const bytes = readFileSync(file);
+  // The first page starts with the file header.
+  const header = offset === 0 ? 100 : offset;
+  if (bytes.readUInt16BE(header + 3) === 0) return header;
+  return offset + bytes.readUInt16BE(header + (type === "leaf" ? 8 : 12));
+}
+
+function middleOf(file: string): number {
+  return Math.floor(statSync(file).size / 2);
+}
+
+function copyIdentity(from: string, to: string): void {
+  const [source, target] = [new Sqlite(from), new Sqlite(to)];
+  const where = `WHERE seq = ${IDENTITY_SEQ}`;
+  const identity = source.prepare(`SELECT changes FROM merkle_changes ${where}`).pluck().get();
+  target.prepare(`UPDATE merkle_changes SET changes = ? ${where}`).run(identity);
+  source.close();
+  target.close();
+}

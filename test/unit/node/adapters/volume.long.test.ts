@@ -1,0 +1,177 @@
+import { cpSync, mkdtempSync, readdirSync, readFileSync, rmSync, statSync, truncateSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { expect } from "chai";
+import { FileRingStore } from "../../../../node/adapters/files.ts";
+import { writeIdentity } from "../../../../node/adapters/node-identity.ts";
+import { md5Digester, nodeTimers, wallClock } from "../../../../node/adapters/runtime.ts";
+import type { Storage } from "../../../../node/adapters/sqlite/threads.ts";
+import { Volume } from "../../../../node/adapters/volume.ts";
+import { serving } from "../../../../node/core/reconfig/ring-state.ts";
+import { encodeRingState } from "../../../../node/core/reconfig/ring-store.ts";
+import { withDigest } from "../../../../node/core/ring/document.ts";
+import { until } from "../../until.ts";
+import { makeMembers, makeRing, nodeId, ringStoreId } from "../core/reconfig/ring-fixtures.ts";
+import { writeOf } from "../core/storage/sample-writes.ts";
+import { findOffset, flipBit, listPages, zeroBlock } from "./sqlite/flip-bit.ts";
+import { MEBIBYTE, put, readValues } from "./sqlite/threaded-storage.ts";
+
+const SELF = nodeId(0);
+const KEYS = Array.from({ length: 400 }, (_, i) => `key-${i}`);
+
+/** test/faults/corruption.test.ts shows that a cluster then refills the node. */
+describe("Volume with corrupt files", () => {
+  let root: string;
+  let dataDir: string;
+  let storage: Storage | undefined;
+  const file = (name: string): string => join(dataDir, name);
+
+  before(async () => {
+    root = mkdtempSync(join(tmpdir(), "dynamokv-volume-"));
+    dataDir = join(root, "data");
+    const opened = await open();
+    await Promise.all(KEYS.map((key) => put(opened, key, key)));
+    await close();
+    writeIdentity(dataDir, SELF);
+    await writeRing(3);
+    cpSync(dataDir, join(root, "intact"), { recursive: true });
+  });
+  beforeEach(() => {
+    rmSync(dataDir, { recursive: true });
+    cpSync(join(root, "intact"), dataDir, { recursive: true });
+  });
+  afterEach(close);
+  after(() => rmSync(root, { recursive: true }));
+
+  async function open(): Promise<Storage> {
+    const options = {
+      readers: 1,
+      limits: { maxSiblings: 100, maxRecordBytes: MEBIBYTE, maxHintBytes: MEBIBYTE },
+      clock: wallClock,
+      timers: nodeTimers,
+      observer: { event: () => undefined },
+      onFatal: (error: Error) => expect.fail(error.message),
+      ballastBytes: 0,
+      minFreeBytes: 0,
+    };
+    ({ storage } = await new Volume(dataDir).open(SELF, options, () => undefined));
+    return storage;
+  }
+
+  async function close(): Promise<void> {
+    await storage?.close();
+    storage = undefined;
+  }
+
+  const openError = (): Promise<string> => open().then(() => "it opened", String);
+
+  async function writeRing(members: number): Promise<void> {
+    const active = withDigest(makeRing({ members: makeMembers(members), partitions: 8 }), md5Digester);
+    const state = serving({ active, store: ringStoreId(SELF), promised: undefined, accepted: undefined });
+    await new FileRingStore(file("ring.json")).save(encodeRingState(state));
+  }
+
+  function quarantined(): string[] {
+    return readdirSync(dataDir)
+      .filter((name) => name.startsWith("quarantine-"))
+      .flatMap((name) => readdirSync(file(name)))
+      .filter((name) => !/-(?:wal|shm)$/.test(name));
+  }
+
+  function zeroLastLeaf(table: string): void {
+    const pages = listPages(file("data.db"));
+    zeroBlock(file("data.db"), pages.findLast(({ name, type }) => name === table && type === "leaf")!.offset);
+  }
+
+  const UNOPENABLE: Record<string, [name: string, corrupt: (path: string) => void]> = {
+    "its first page is zeroed": ["data.db", (path) => zeroBlock(path, 0)],
+    "it is truncated to half": ["data.db", (path) => truncateSync(path, statSync(path).size / 2)],
+    "the page with its identity is zeroed": ["data.db", () => zeroLastLeaf("merkle_changes")],
+    "a column name has a flipped bit": ["data.db", (path) => flipBit(path, findOffset(path, "local_actor"))],
+    "a column type has a flipped bit": ["data.db", (path) => flipBit(path, findOffset(path, "KEY,"), 0x20)],
+    "its schema format has a flipped bit": ["data.db", (path) => flipBit(path, 47)],
+    "its write version has a flipped bit": ["data.db", (path) => flipBit(path, 18)],
+    "its header is zeroed": ["hints.db", (path) => zeroBlock(path, 0)],
+    "it has a flipped bit": ["ring.json", (path) => flipBit(path, 200)],
+  };
+  for (const [what, [name, corrupt]] of Object.entries(UNOPENABLE))
+    it(`quarantines ${name} and starts without it if ${what}`, async () => {
+      corrupt(file(name));
+      const opened = await open();
+      expect(quarantined()).to.deep.equal([name]);
+      expect(opened.stats().dataRows).to.equal(name === "data.db" ? 0 : KEYS.length);
+      await put(opened, "new", "value");
+    });
+
+  it("rebuilds an index with a zeroed page, even on an only replica", async () => {
+    await writeRing(1);
+    zeroLastLeaf("record_position");
+    const opened = await open();
+    expect(await Promise.all(KEYS.map((key) => readValues(opened, key)))).to.deep.equal(
+      KEYS.map((key) => [key]),
+    );
+    await put(opened, "new", "value");
+    await close();
+    expect((await open()).stats().dataRows).to.equal(KEYS.length + 1);
+    expect(quarantined()).to.deep.equal([]);
+  });
+
+  it("reports a zeroed table page as beyond repair, and keeps serving the other rows", async () => {
+    zeroLastLeaf("record");
+    const opened = await open();
+    const reported: string[] = [];
+    opened.onBeyondRepair((database) => reported.push(database));
+    expect(await readValues(opened, KEYS.at(-1)!)).to.equal("corrupt");
+    expect((await opened.store.coordinate(writeOf(KEYS.at(-1)!, "again")).durable).ok).to.equal(false);
+    await until(() => reported.includes("data"));
+    expect(await readValues(opened, KEYS[0]!)).to.deep.equal([KEYS[0]]);
+  });
+
+  const LOST: Record<string, (path: string) => void> = {
+    "is corrupt": (path) => zeroBlock(path, 0),
+    "is empty": (path) => truncateSync(path),
+    "is missing": (path) => rmSync(path),
+  };
+  for (const [what, corrupt] of Object.entries(LOST))
+    it(`never starts an only replica whose data.db ${what}`, async () => {
+      await writeRing(1);
+      corrupt(file("data.db"));
+      for (let start = 0; start < 2; start++)
+        expect(await openError()).to.match(/data\.db .*no other replica/);
+      expect(quarantined()).to.deep.equal([]);
+    });
+
+  it("keeps a corrupt data.db if there is no ring to show that other replicas exist", async () => {
+    rmSync(file("ring.json"));
+    zeroBlock(file("data.db"), 0);
+    expect(await openError()).to.include("no other replica");
+  });
+
+  it("stops if the replacement is corrupt too", async () => {
+    zeroBlock(file("data.db"), 0);
+    await open();
+    await close();
+    zeroBlock(file("data.db"), 0);
+    expect(await openError()).to.include("the disk is probably failing");
+    expect(quarantined()).to.deep.equal(["data.db"]);
+  });
+
+  for (const [field, offset] of [
+    ["application ID", 71],
+    ["schema version", 63],
+  ] as const)
+    it(`leaves a file with another ${field} alone`, async () => {
+      flipBit(file("data.db"), offset);
+      expect(await openError()).to.match(/data\.db .*its header is corrupt: move the file/);
+      expect(quarantined()).to.deep.equal([]);
+    });
+
+  it("restores a corrupt or missing node.json from the ring", () => {
+    const intact = readFileSync(file("node.json"), "utf8");
+    for (const corrupt of [(path: string) => flipBit(path, findOffset(path, SELF)), rmSync]) {
+      corrupt(file("node.json"));
+      expect(new Volume(dataDir).openIdentity()).to.deep.equal({ id: SELF, origin: "restored" });
+      expect(readFileSync(file("node.json"), "utf8")).to.equal(intact);
+    }
+  });
+});
