@@ -96,7 +96,8 @@ describe("cluster: storage faults on one of three nodes, N=3 R=2 W=2", function 
     await stopNode(victim);
     cpSync(victim.dataDir, snapshot, { recursive: true });
     harness.startOne(second, nodes, ENV);
-    await withFault("no fault", () => undefined);
+    await start();
+    await expectHealed();
   });
 
   after(async () => {
@@ -216,7 +217,7 @@ describe("cluster: storage faults on one of three nodes, N=3 R=2 W=2", function 
       await reset();
       await inject();
       await start();
-      if (writes > 0) expect(await readAll(healthyClient, [...VALUES.keys(), DELETED], {})).to.deep.equal([]);
+      expect(await readAll(healthyClient, [...VALUES.keys(), DELETED], {})).to.deep.equal([]);
       await expectHealed();
     } catch (error) {
       throw new Error(`${fault}: ${(error as Error).message}\n${logTail(victim, 15)}`, { cause: error });

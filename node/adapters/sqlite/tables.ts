@@ -242,6 +242,7 @@ export class SqliteTree implements TreeTables {
   readonly #changes: Sqlite.Statement;
   readonly #writeChanges: Sqlite.Statement;
   readonly #dropChanges: Sqlite.Statement;
+  readonly #checkPages: Sqlite.Statement;
 
   constructor(connection: Sqlite.Database, file: EssentialTableFile) {
     this.#file = file;
@@ -265,6 +266,7 @@ export class SqliteTree implements TreeTables {
       `INSERT INTO merkle_changes (seq, changes) VALUES (?, ?)
        ON CONFLICT (seq) DO UPDATE SET changes = excluded.changes`,
     );
+    this.#checkPages = connection.prepare("SELECT * FROM pragma_quick_check('merkle_block') LIMIT 1").pluck();
     this.#dropChanges = connection.prepare(
       `DELETE FROM merkle_changes WHERE seq <= ? AND seq < ${IDENTITY_SEQ}`,
     );
@@ -305,6 +307,12 @@ export class SqliteTree implements TreeTables {
 
   dropChanges(appliedSeq: number): void {
     this.#try(() => this.#dropChanges.run(appliedSeq));
+  }
+
+  /** Reads at most 256 blocks of 20 KiB. */
+  checkPages(): void {
+    if (this.#try(() => this.#checkPages.get()) !== "ok")
+      throw this.#file.fail(corruptFileError(this.#file.path, "the Merkle tree"));
   }
 
   /** A bit flip in a row header changes the types of its columns. */

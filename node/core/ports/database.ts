@@ -163,6 +163,11 @@ export interface TreeTables {
   writeChanges(changes: TreeChanges): void;
   /** Deletes the change lists with seq <= `maxSeq`. */
   dropChanges(maxSeq: number): void;
+  /**
+   * Throws if the pages that store the blocks are linked incorrectly. Blocks are overwritten in place, so a
+   * rebuild would follow a wrong link, destroy another page, and never succeed.
+   */
+  checkPages(): void;
 }
 
 export interface TreeBlockHead {

@@ -72,6 +72,10 @@ export class OverlaidTree implements TreeTables {
     this.#writable().set(changesName(changes.seq), { kind: "changes", changes: copyChanges(changes) });
   }
 
+  checkPages(): void {
+    // The simulated disk has no pages.
+  }
+
   dropChanges(through: number): void {
     for (const { seq } of this.changes(0))
       if (seq <= through) this.#writable().set(changesName(seq), undefined);

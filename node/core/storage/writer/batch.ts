@@ -184,6 +184,7 @@ export class BatchTable {
     this.markChanged();
     // Readers found the corruption on disk, and cached pages may mask it.
     this.database.dropPageCache();
+    this.database.tree.checkPages();
     const relocated = relocateRows(this.database, leaves, hash);
     if (relocated.length > 0) {
       this.areRowsRestored = true;

@@ -15,6 +15,7 @@ import {
 import { GroupCommit } from "../../../../../node/core/storage/writer/group-commit.ts";
 import { PipePair } from "../../core/storage/pipe-pair.ts";
 import { countingRandom, keyNamed, writeOf } from "../../core/storage/sample-writes.ts";
+import { flipBit, listPages } from "./flip-bit.ts";
 
 const cacheBytes = 1 << 20;
 const random = countingRandom(9_000);
@@ -190,6 +191,17 @@ describe("SqliteDatabase", () => {
     raw.exec("UPDATE superseded SET entries = unhex(replace(hex(entries), hex('log'), hex('lof')))");
     raw.close();
     expect(read()).to.deep.equal([0, []]);
+  });
+
+  it("detects a Merkle block whose overflow page links to a wrong page", () => {
+    const database = openDatabase();
+    const block = { appliedSeq: 0, keys: 0, root: new Uint8Array(16), leaves: new Uint8Array(20_480) };
+    inTransaction(database, () => [0, 1].forEach((i) => database.tree.writeBlock({ ...block, block: i })));
+    database.tree.checkPages();
+    database.restartWal(0);
+    flipBit(path, listPages(path).find(({ type }) => type === "overflow")!.offset + 3);
+    database.dropPageCache();
+    expect(catchFailure(() => database.tree.checkPages()).code).to.equal("corrupt");
   });
 
   it("treats a corrupt identity as missing", () => {
