@@ -126,12 +126,14 @@ groups:
         for: 10m
         labels: { code: storage_failing, severity: warning }
         annotations:
+          runbook: docs/how-to/troubleshooting.md#storage_failing
           summary: "{{ $labels.node }} has a corrupt database or cannot write to its disk."
       - alert: DynamoKVDataQuarantined
         expr: max by (namespace, cluster, node) (dynamokv_health_issue{code="data_quarantined"})
         for: 10m
         labels: { code: data_quarantined, severity: warning }
         annotations:
+          runbook: docs/how-to/troubleshooting.md#data_quarantined
           summary: "{{ $labels.node }} has quarantined corrupt or stale files."
       - alert: DynamoKVDataRecovering
         expr: max by (namespace, cluster, node) (dynamokv_health_issue{code="data_recovering"})
