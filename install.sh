@@ -7,7 +7,7 @@
 #
 # Groups:
 #   namespaces  nftables, iproute2 and a C compiler, to partition nodes and to inject disk faults
-#   faults      namespaces, Chromium and promtool
+#   faults      namespaces, Chromium and Prometheus
 #   e2e         faults, Python, Go, shells, proxies, a Redis server and an S3 server
 #   redis       namespaces, HAProxy, and the Python, Go, Java, Ruby and PHP toolchains
 #   kubernetes  a container runtime and an image builder
@@ -37,7 +37,7 @@ install_node() {
 }
 
 # The functions below add what is missing to these lists.
-debian= conda= promtool=
+debian= conda= prometheus=
 
 # Arguments: COMMAND:DEBIAN-PACKAGE...
 commands() { for pair in "$@"; do has "${pair%%:*}" || debian="$debian ${pair#*:}"; done; }
@@ -50,7 +50,7 @@ namespaces() {
 faults() {
   namespaces
   commands chromium:chromium
-  has promtool || promtool=promtool
+  has prometheus && has promtool || prometheus=prometheus
 }
 
 python_and_go() {
@@ -104,7 +104,7 @@ for group in "$@"; do
   esac
 done
 # shellcheck disable=SC2086 # These are lists of words.
-missing=$(printf '%s\n' $debian $conda $promtool | sort -u | xargs)
+missing=$(printf '%s\n' $debian $conda $prometheus | sort -u | xargs)
 [ -n "$missing" ] || exit 0
 [ $check = no ] || fail "not installed: $missing. On Debian, run: sudo ./install.sh $*"
 [ "$(id -u)" = 0 ] || fail "installing $missing needs root: sudo ./install.sh $*"
@@ -122,12 +122,12 @@ for spec in $conda; do
   micromamba create -y -q -p "/opt/$name" -c conda-forge "$spec" >/dev/null
   ln -sf "/opt/$name/bin/$name" "/usr/local/bin/$name"
 done
-if [ -n "$promtool" ]; then
-  # Extract only promtool, because installing the package would start a service.
+if [ -n "$prometheus" ]; then
+  # Extract only the programs, because installing the package would start a service.
   scratch=$(mktemp -d)
   trap 'rm -rf "$scratch"' EXIT
   cd "$scratch"
   $apt download prometheus
-  dpkg-deb --fsys-tarfile prometheus_*.deb | tar -x ./usr/bin/promtool
-  mv usr/bin/promtool /usr/local/bin/
+  dpkg-deb --fsys-tarfile prometheus_*.deb | tar -x ./usr/bin/prometheus ./usr/bin/promtool
+  mv usr/bin/prometheus usr/bin/promtool /usr/local/bin/
 fi

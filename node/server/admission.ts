@@ -22,7 +22,7 @@ export interface Slot {
 /** The `reason` label of `dynamokv_http_requests_shed_total`. */
 export type ShedReason = keyof typeof SHED_MESSAGES;
 
-const SHED_MESSAGES = {
+export const SHED_MESSAGES = {
   queue_full: "this node has too many queued requests: retry, or use another node",
   queue_timeout: "the request waited too long in this node's queue: retry, or use another node",
   inflight_bytes: "this node's memory budget for requests is exhausted: retry, or use another node",

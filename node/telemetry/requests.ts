@@ -6,6 +6,7 @@ import type { AclEvent, RequestEvent } from "../core/ports/events.ts";
 import type { HttpObserver } from "../http/limits.ts";
 import type { CommandGroup } from "../redis/commands/table.ts";
 import type { RedisObserver } from "../redis/connection.ts";
+import { SHED_MESSAGES } from "../server/admission.ts";
 import type { EventTable } from "./event-table.ts";
 
 /** Metrics and log lines for client requests: the coordinator, the HTTP and Redis servers, and the ACL. */
@@ -152,6 +153,9 @@ export function httpEvents(registry: Registry, log: Log, level: LogLevel = "info
     label: { name: "method", values: METHODS },
   });
   const shed = counter("dynamokv_http_requests_shed_total", "requests shed because of overload", "reason");
+  // `rate()` misses the first increase of a series that did not exist before, and with it a short burst of errors.
+  for (const method of METHODS) for (const status of [500, 503]) responses.inc({ method, status }, 0);
+  for (const reason of Object.keys(SHED_MESSAGES)) shed.inc({ reason }, 0);
   const anonymous = counter(
     "dynamokv_http_anonymous_requests_total",
     "unauthenticated requests that were allowed, including Redis commands",

@@ -19,16 +19,29 @@ const { groups } = load(readFileSync(RULES, "utf8")) as {
 
 export const ALERTS = groups.flatMap(({ rules }) => rules);
 
+interface Dashboard {
+  readonly templating: { readonly list: readonly { readonly query: string | { readonly query: string } }[] };
+  readonly panels: readonly {
+    readonly title: string;
+    /** Omitted for the heading of a row. */
+    readonly targets?: readonly { readonly expr: string; readonly legendFormat: string }[];
+  }[];
+}
+
+const DASHBOARD_FILE = join(projectRoot(), "charts/dynamokv/files/dashboard.json");
+export const DASHBOARD = JSON.parse(readFileSync(DASHBOARD_FILE, "utf8")) as Dashboard;
+
+/** Substitutes the variables as Grafana does when all namespaces and clusters are selected. */
+export function expandVariables(query: string, rateInterval = "5m"): string {
+  return query.replaceAll("$__rate_interval", rateInterval).replaceAll(/\$(namespace|cluster)/g, ".*");
+}
+
 /**
  * Returns the panel queries, starting with cluster health, followed by the queries of the template variables.
  */
 export function dashboardQueries(): string[] {
-  const dashboard = readFileSync(join(projectRoot(), "charts/dynamokv/files/dashboard.json"), "utf8");
-  const texts = (name: string): string[] =>
-    [...dashboard.matchAll(new RegExp(`"${name}": ("(?:[^"\\\\]|\\\\.)*")`, "g"))].map(
-      ([, text]) => JSON.parse(text!) as string,
-    );
-  return [...texts("expr"), ...texts("query")]
-    .filter((query) => query.includes("dynamokv_"))
-    .map((query) => query.replaceAll("$__rate_interval", "5m").replaceAll(/\$(namespace|cluster)/g, ".*"));
+  return [
+    ...DASHBOARD.panels.flatMap(({ targets = [] }) => targets.map(({ expr }) => expr)),
+    ...DASHBOARD.templating.list.flatMap(({ query }) => (typeof query === "string" ? [] : [query.query])),
+  ].map((query) => expandVariables(query));
 }

@@ -8,9 +8,8 @@ import { ALERT_CASES, type Series } from "../architecture/alert-cases.ts";
 import { type Alert, ALERTS, dashboardQueries } from "../architecture/chart-queries.ts";
 
 describe("the chart's alerts and dashboard, evaluated by promtool", () => {
-  it("every dashboard query is valid PromQL, and the health panel shows the status that most nodes report", () => {
-    const queries = dashboardQueries().filter((query) => !query.startsWith("label_values"));
-    const healthQuery = queries[0]!;
+  it("the health panel shows the status that most nodes report", () => {
+    const healthQuery = dashboardQueries()[0]!;
     const members = Object.fromEntries(
       ["a", "b", "c"].flatMap((node) => [
         [`dynamokv_ring_epoch{cluster="c",instance="${node}"}`, "4x9"],
@@ -26,6 +25,7 @@ describe("the chart's alerts and dashboard, evaluated by promtool", () => {
       );
     const cases: readonly (readonly [Series, number])[] = [
       [members, 0],
+      [{ 'dynamokv_ring_epoch{cluster="c",instance="a"}': "0x9" }, 2],
       [{ ...members, ...issues("degraded", "a") }, 1],
       // A network partition isolates c.
       [{ ...members, ...issues("degraded", "a", "b"), ...issues("down", "c") }, 1],
@@ -34,11 +34,7 @@ describe("the chart's alerts and dashboard, evaluated by promtool", () => {
     const tests = cases.map(([series, value]) => ({
       interval: "1m",
       input_series: Object.entries(series).map(([name, values]) => ({ series: name, values })),
-      promql_expr_test: [
-        { expr: healthQuery, eval_time: "5m", exp_samples: [{ labels: "{}", value }] },
-        // The other queries have no input series here, so this only checks that Prometheus can evaluate them.
-        ...queries.slice(1).map((query) => ({ expr: `(${query}) unless on () vector(1)`, eval_time: "5m" })),
-      ],
+      promql_expr_test: [{ expr: healthQuery, eval_time: "5m", exp_samples: [{ labels: "{}", value }] }],
     }));
     runPromtool({ dashboard: { tests } });
   });

@@ -28,6 +28,9 @@ spec:
       relabelings:
         - sourceLabels: [__meta_kubernetes_pod_label_dynamokv_io_cluster]
           targetLabel: cluster
+        # The default is the pod's IP address, which means nothing in a legend and changes with every restart.
+        - sourceLabels: [__meta_kubernetes_pod_name]
+          targetLabel: instance
     # The operator, whose condition metrics carry their own namespace and cluster labels.
     - port: health
       honorLabels: true
