@@ -1,6 +1,5 @@
 import { readFile } from "node:fs/promises";
 import { type Command, Option } from "commander";
-import type { DynamoClient, Target } from "../../client/client.ts";
 import { parseTtl, parseSeconds } from "../duration.ts";
 import { globalOptions, openClient } from "../global-options.ts";
 import { type CliIo, EXIT, type ExitCode, UsageError } from "../io.ts";
@@ -65,17 +64,19 @@ Examples:
     )
     .action(async (bucket: string, key: string, value: string | undefined, _: unknown, command: Command) => {
       const options = { ...globalOptions(command), ...command.opts<PutOptions>() };
-      const bytes = await readValue(value, options.file, io);
+      const content = await readValue(value, options.file, io);
       const client = openClient(options);
       try {
-        const target = await resolveTarget(client, { bucket, key }, options);
-        const result = await client.put(target, bytes, {
-          contentType: options.contentType ?? (value === undefined ? OCTETS : TEXT),
+        const putOptions = {
+          ...(options.contentType === undefined ? {} : { contentType: options.contentType }),
           ...(options.ttl === undefined ? {} : { ttlSeconds: options.ttl }),
           ...(options.maxAge === undefined ? {} : { maxAgeSeconds: options.maxAge }),
           ...(options.w === undefined ? {} : { w: options.w }),
           ...(options.pw === undefined ? {} : { pw: options.pw }),
-        });
+        };
+        const result = options.resolve
+          ? await client.update(bucket, key, () => content, putOptions)
+          : await client.put({ bucket, key, context: options.context ?? "" }, content, putOptions);
         io.out(formatWriteResult("stored", result.context, options.output));
         exit(EXIT.ok);
       } finally {
@@ -98,10 +99,10 @@ async function readValue(
   value: string | undefined,
   file: string | undefined,
   io: CliIo,
-): Promise<Uint8Array> {
+): Promise<string | Uint8Array> {
   if (value !== undefined && file !== undefined)
     throw new UsageError("pass either a value or --file, not both");
-  if (value !== undefined) return Buffer.from(value, "utf8");
+  if (value !== undefined) return value;
   if (file !== undefined) return readFile(file);
   if (io.stdinIsTerminal)
     throw new UsageError("no value given; pass it as an argument, with --file, or on stdin");
@@ -109,15 +110,3 @@ async function readValue(
   for await (const chunk of io.stdin) chunks.push(chunk);
   return Buffer.concat(chunks);
 }
-
-async function resolveTarget(
-  client: DynamoClient,
-  name: { bucket: string; key: string },
-  options: PutOptions,
-): Promise<Target> {
-  if (options.resolve) return client.get(name.bucket, name.key);
-  return { ...name, context: options.context ?? "" };
-}
-
-const TEXT = "text/plain; charset=utf-8";
-const OCTETS = "application/octet-stream";
