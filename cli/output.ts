@@ -21,11 +21,6 @@ export function formatTable(header: readonly string[], rows: readonly (readonly 
     .join("");
 }
 
-/** Formats an API value as kubectl shows a status: `in_sync` becomes `InSync`, and an empty one `Unknown`. */
-export function formatWord(value: string): string {
-  return (value || "unknown").replaceAll(/(?:^|_)(.)/g, (_, letter: string) => letter.toUpperCase());
-}
-
 export interface NodeRow {
   /** The display name (see common/format.ts). */
   readonly name: string;

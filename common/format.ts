@@ -11,6 +11,11 @@ export const HEALTH_LABELS: Readonly<Record<HealthStatus, string>> = {
 
 const UNITS = ["KiB", "MiB", "GiB", "TiB"] as const;
 
+/** Formats an API value as kubectl shows a status: `in_sync` becomes `InSync`, and an empty one `Unknown`. */
+export function formatWord(value: string): string {
+  return (value || "unknown").replaceAll(/(?:^|_)(.)/g, (_, letter: string) => letter.toUpperCase());
+}
+
 /** Formats a size, such as "812 B", "1.4 MiB" or "37 GiB". */
 export function formatBytes(bytes: number): string {
   if (bytes < 1_024) return `${Math.round(bytes)} B`;

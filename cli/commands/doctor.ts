@@ -4,10 +4,10 @@ import { DynamoError } from "../../client/errors.ts";
 import type { AdminStatus } from "../../common/api/admin.ts";
 import type { AdminCluster, ClusterNode, HealthIssue } from "../../common/api/cluster.ts";
 import { isDown, withSeverity } from "../../common/api/health.ts";
-import { NodeNames, formatDuration, HEALTH_LABELS, sortByName } from "../../common/format.ts";
+import { formatWord, NodeNames, formatDuration, HEALTH_LABELS, sortByName } from "../../common/format.ts";
 import { globalOptions, openAdmins } from "../global-options.ts";
 import type { CliIo, ExitCode } from "../io.ts";
-import { formatTable, formatWord } from "../output.ts";
+import { formatTable } from "../output.ts";
 import { fetchClusterView, EXIT_BY_HEALTH, fetchAllViews } from "./status.ts";
 
 /**

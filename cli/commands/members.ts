@@ -1,10 +1,10 @@
 import type { Command } from "commander";
 import { type AdminClient, callAnyNode } from "../../client/admin.ts";
 import type { AdminMember, AdminMembers } from "../../common/api/admin.ts";
-import { NodeNames, formatDuration, sortByName } from "../../common/format.ts";
+import { formatWord, NodeNames, formatDuration, sortByName } from "../../common/format.ts";
 import { globalOptions, type GlobalOptions, unresponsiveNodeName, openAdmins } from "../global-options.ts";
 import { type CliIo, EXIT, type ExitCode } from "../io.ts";
-import { formatWord, type NodeRow, nodeTable } from "../output.ts";
+import { type NodeRow, nodeTable } from "../output.ts";
 
 /**
  * `dynamokv members`: shows the status of all members as seen by one node or, with --all, by every node.

@@ -2,7 +2,7 @@ import { type Command, Option } from "commander";
 import type { AdminClient } from "../../client/admin.ts";
 import type { AdminMember } from "../../common/api/admin.ts";
 import type { AdminRepair } from "../../common/api/replicas.ts";
-import { formatBytes, NodeNames, sortByName } from "../../common/format.ts";
+import { formatWord, formatBytes, NodeNames, sortByName } from "../../common/format.ts";
 import {
   globalOptions,
   type GlobalOptions,
@@ -12,7 +12,7 @@ import {
   readAdminToken,
 } from "../global-options.ts";
 import { type CliIo, EXIT, type ExitCode } from "../io.ts";
-import { formatWord, knownNodes, type NodeRow, nodeTable } from "../output.ts";
+import { knownNodes, type NodeRow, nodeTable } from "../output.ts";
 
 /**
  * `dynamokv repair`: runs anti-entropy between each --admin node and all its peer replicas. The nodes run one

@@ -3,10 +3,10 @@ import { type AdminClient, callAnyMember } from "../../client/admin.ts";
 import { DynamoError } from "../../client/errors.ts";
 import type { AdminCluster, ClusterNode, HealthStatus } from "../../common/api/cluster.ts";
 import { isDown } from "../../common/api/health.ts";
-import { formatBytes, formatDuration, HEALTH_LABELS } from "../../common/format.ts";
+import { formatWord, formatBytes, formatDuration, HEALTH_LABELS } from "../../common/format.ts";
 import { globalOptions, openAdmins } from "../global-options.ts";
 import { type CliIo, EXIT, type ExitCode } from "../io.ts";
-import { formatWord, nodeTable } from "../output.ts";
+import { nodeTable } from "../output.ts";
 
 /**
  * `dynamokv status`: queries one node for the health of the entire cluster, so a single address is enough.

@@ -30,6 +30,18 @@ export function timeToX(timeMs: number, { nowMs, lengthMs }: TimeRange): number 
   return CHART_WIDTH * (1 - (nowMs - timeMs) / lengthMs);
 }
 
+const TICK_STEPS_MS = [20, 30, 60, 120, 300, 600, 900].map((seconds) => 1_000 * seconds);
+const MAX_TICKS = 4;
+
+/** Up to MAX_TICKS round times within the range, for the x axis. */
+export function timeTicks({ nowMs, lengthMs }: TimeRange): number[] {
+  const stepMs =
+    TICK_STEPS_MS.find((step) => lengthMs / step < MAX_TICKS) ?? 1_200_000 * Math.ceil(lengthMs / 4_000_000);
+  const ticks = [];
+  for (let at = Math.ceil((nowMs - lengthMs) / stepMs) * stepMs; at <= nowMs; at += stepMs) ticks.push(at);
+  return ticks;
+}
+
 /** The SVG path of one series, with gaps for missing samples. `top` is the value at the upper edge. */
 export function linePath(
   timestampsMs: readonly number[],

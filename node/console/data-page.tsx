@@ -77,13 +77,13 @@ export function DataPage() {
               />
             </label>
             <span class="buttons">
-              <button type="submit">List</button>
+              <button type="submit">List keys</button>
               <button
                 type="button"
                 disabled={bucket === "" || prefix === ""}
                 onClick={() => setSelected({ bucket, key: encodeURIComponent(prefix) })}
               >
-                Open
+                Open key
               </button>
             </span>
           </form>
@@ -118,7 +118,7 @@ export function DataPage() {
           name={selected.key}
         />
       ) : (
-        <p class="empty">Select a key to see its values.</p>
+        <p class="empty">Choose a bucket, then a key, to see its value.</p>
       )}
     </main>
   );
@@ -128,7 +128,7 @@ export function DataPage() {
 function Progress({ listing, loadMore }: { readonly listing: Listing; readonly loadMore: () => void }) {
   const { keys, progress, next } = listing;
   const count = `${keys.length} ${keys.length === 1 ? "key" : "keys"}`;
-  if (next === undefined) return <p role="status">{count}. End of list.</p>;
+  if (next === undefined) return <p role="status">{count}</p>;
   return (
     <p role="status">
       {count} found in {Math.round(progress * 100)} % of the store.{" "}

@@ -1,8 +1,17 @@
 import { useEffect, useState } from "preact/hooks";
 import type { AdminPreferenceList } from "../../common/api/admin.ts";
 import type { AdminReplica } from "../../common/api/replicas.ts";
-import { apiGet, replaceKey } from "./api.tsx";
-import { diffLines, decodeName, suggestMergedValue, formatValue, type StoredKey } from "./values.ts";
+import { apiGet, nodeTimeMs, replaceKey } from "./api.tsx";
+import {
+  diffLines,
+  decodeName,
+  editableText,
+  expiryQuery,
+  suggestMergedValue,
+  formatValue,
+  type SiblingJson,
+  type StoredKey,
+} from "./values.ts";
 
 interface KeyViewProps {
   /** Both are percent-encoded as in a URL path. */
@@ -40,17 +49,23 @@ export function KeyView({ bucket, name }: KeyViewProps) {
   const segments = diffLines(values.map(({ text }) => text));
   return (
     <section class="key-view">
-      <h2>{decodeName(name)}</h2>
+      <h2>
+        <span class="bucket">{decodeName(bucket)} /</span> {decodeName(name)}
+      </h2>
       {error !== "" && <p class="warning">{error}</p>}
       {stored !== undefined && stored.siblings.length === 0 && <p>This key currently has no value.</p>}
       {stored !== undefined && stored.siblings.length > 1 && (
-        <p class="warning">{stored.siblings.length} siblings were written concurrently.</p>
+        <p>
+          <span class="warning">This key has {stored.siblings.length} siblings.</span> They were written
+          concurrently or without a context, so none replaced the others.
+        </p>
       )}
       <div class="values">
         {stored?.siblings.map((sibling, i) => {
           const { details } = values[i]!;
           return (
             <article class="card" key={sibling.modified + sibling.value.slice(0, 64)}>
+              {values.length > 1 && <h3>Sibling {i + 1}</h3>}
               <pre tabIndex={0}>
                 {segments[i]!.map(({ text, differs }, line) =>
                   differs ? <mark key={line}>{text}</mark> : text,
@@ -137,35 +152,70 @@ interface KeyEditorProps {
  * else survives as a sibling.
  */
 function KeyEditor({ path, stored: { siblings, context }, onChange }: KeyEditorProps) {
-  const newest = siblings.toSorted((a, b) => b.modified.localeCompare(a.modified))[0];
-  const [text, setText] = useState(() => suggestMergedValue(siblings));
+  const hasSiblings = siblings.length > 1;
+  const suggestion = suggestMergedValue(siblings);
+  /** Undefined until the user has chosen or entered a value, so that an untouched form discards nothing. */
+  const [text, setText] = useState(suggestion);
+  // A binary content type, such as an image's, would be wrong for the text that the user enters.
+  const [contentType, setContentType] = useState(
+    siblings.find((sibling) => sibling.text !== undefined)?.contentType ?? "text/plain",
+  );
   const [isDeleting, setIsDeleting] = useState(false);
   const [error, setError] = useState("");
   const replace = async (value?: { text: string; contentType: string }): Promise<void> => {
-    const result = await replaceKey(path, context, value);
+    const query = value === undefined ? "" : expiryQuery(siblings, nodeTimeMs());
+    const result = await replaceKey(path + query, context, value);
     setError("error" in result ? result.error : "");
     if (!("error" in result)) await onChange();
   };
   const write = (event: Event): void => {
     event.preventDefault();
-    // A binary content type, such as an image's, would be wrong for the text that the user entered.
-    const isText = newest?.text !== undefined;
-    void replace({ text, contentType: (isText && newest.contentType) || "text/plain" });
+    if (text !== undefined) void replace({ text, contentType });
   };
-  const hasSiblings = siblings.length > 1;
+  const startFrom = (sibling: SiblingJson): void => {
+    setText(editableText(sibling));
+    setContentType(sibling.contentType);
+  };
   return (
     <details class="card" open={hasSiblings}>
-      <summary>{hasSiblings ? "Merge siblings" : "Edit value"}</summary>
+      <summary>
+        {hasSiblings ? "Merge siblings" : siblings.length === 0 ? "Write a value" : "Edit value"}
+      </summary>
+      {hasSiblings && (
+        <p class="choice">
+          {siblings.map((sibling, i) => (
+            <button
+              key={i}
+              type="button"
+              disabled={editableText(sibling) === undefined}
+              onClick={() => startFrom(sibling)}
+            >
+              Start from sibling {i + 1}
+            </button>
+          ))}
+        </p>
+      )}
       <form onSubmit={write}>
         <label class="wide">
           New value
           <textarea
-            rows={Math.min(MAX_ROWS, text.split("\n").length + 1)}
-            value={text}
+            rows={Math.min(MAX_ROWS, (text ?? "\n\n").split("\n").length + 1)}
+            value={text ?? ""}
+            placeholder={hasSiblings ? "Enter the merged value, or start from one of the siblings." : ""}
             onInput={({ currentTarget }) => setText(currentTarget.value)}
           />
         </label>
-        <button type="submit">{hasSiblings ? "Replace all siblings" : "Write"}</button>
+        <label>
+          Content type
+          <input
+            value={contentType}
+            onInput={({ currentTarget }) => setContentType(currentTarget.value)}
+            required
+          />
+        </label>
+        <button type="submit" disabled={text === undefined}>
+          {hasSiblings ? "Replace all siblings" : "Write"}
+        </button>
         {siblings.length > 0 &&
           (isDeleting ? (
             <>
@@ -182,13 +232,13 @@ function KeyEditor({ path, stored: { siblings, context }, onChange }: KeyEditorP
             </button>
           ))}
       </form>
-      {hasSiblings && (
-        <p class="note">
-          Only JSON arrays are merged automatically. Otherwise the newest value is prefilled.
-        </p>
+      {siblings.some((sibling) => editableText(sibling) === undefined) && (
+        <p class="note">Binary values and text with carriage returns cannot be edited here, only replaced.</p>
       )}
-      {newest?.expires !== undefined && (
-        <p class="note">A value written here gets the bucket's default TTL.</p>
+      {siblings.some(({ expires }) => expires !== undefined) && (
+        <p class="note">
+          The new value keeps the expiry time{hasSiblings && " of the sibling that lives longest"}.
+        </p>
       )}
       {error !== "" && (
         <p class="warning" role="alert">

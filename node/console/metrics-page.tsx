@@ -1,12 +1,13 @@
 import { useEffect, useState } from "preact/hooks";
 import type { AdminCluster, ClusterNode } from "../../common/api/cluster.ts";
 import type { AdminHistory, Sample } from "../../common/api/replicas.ts";
-import { formatBytes, formatDuration } from "../../common/format.ts";
+import { formatBytes } from "../../common/format.ts";
 import { apiGet } from "./api.tsx";
 import {
   CHART_HEIGHT,
   CHART_WIDTH,
   linePath,
+  timeTicks,
   timeToX,
   type TimeRange,
   computeTimeRange,
@@ -24,17 +25,19 @@ interface ChartSpec {
   readonly text: (value: number) => string;
   /** The y axis ends at a round multiple of this unit. */
   readonly unit?: number;
+  /** Whether the values are whole numbers, so that the ticks must be too. */
+  readonly isCount?: true;
 }
 
 const CHARTS: readonly ChartSpec[] = [
-  { series: "requests", title: "Requests per second", text: formatNumber },
-  { series: "p99Ms", title: "Request latency, p99", text: formatMs },
-  { series: "p50Ms", title: "Request latency, p50", text: formatMs },
-  { series: "errors", title: "Errors per second", text: formatNumber },
-  { series: "shed", title: "Requests shed per second", text: formatNumber },
-  { series: "commitP99Ms", title: "Commit latency, p99", text: formatMs },
-  { series: "pendingHints", title: "Pending hints", text: formatNumber },
-  { series: "siblingsP99", title: "Siblings per get, p99", text: formatNumber },
+  { series: "requests", title: "HTTP request rate", text: formatRate },
+  { series: "p99Ms", title: "HTTP latency (p99)", text: formatMs },
+  { series: "p50Ms", title: "HTTP latency (p50)", text: formatMs },
+  { series: "errors", title: "HTTP errors (5xx)", text: formatRate },
+  { series: "shed", title: "Requests shed under overload", text: formatRate },
+  { series: "commitP99Ms", title: "Disk commit latency (p99)", text: formatMs },
+  { series: "pendingHints", title: "Hints held for other nodes", text: formatNumber, isCount: true },
+  { series: "siblingsP99", title: "Siblings per get (p99)", text: formatNumber, isCount: true },
   { series: "freeBytes", title: "Free disk space", text: formatBytes, unit: 2 ** 30 },
 ];
 
@@ -125,10 +128,12 @@ interface ChartProps {
 }
 
 function Chart({ spec, lines, range, hoverMs, setHoverMs }: ChartProps) {
-  const { series, title, text, unit = 1 } = spec;
-  const top =
-    unit *
-    computeAxisMax(lines.flatMap(({ history }) => history[series]).map((value) => (value ?? 0) / unit));
+  const { series, title, text, unit = 1, isCount } = spec;
+  const max = computeAxisMax(
+    lines.flatMap(({ history }) => history[series]).map((value) => (value ?? 0) / unit),
+  );
+  const top = isCount ? 2 * Math.ceil(max / 2) : unit * max;
+  const ticks = timeTicks(range);
   const formatSample = (value: Sample): string => (value === null ? "–" : text(value));
   const onPointerMove = ({ currentTarget, offsetX }: PointerEvent): void => {
     const { clientWidth } = currentTarget as Element;
@@ -143,8 +148,13 @@ function Chart({ spec, lines, range, hoverMs, setHoverMs }: ChartProps) {
     <section class="card chart">
       <header>
         <h2>{title}</h2>
-        <span class="scale">0 to {text(top)}</span>
+        {hoverMs !== undefined && <span class="axis">{formatClock(hoverMs, true)}</span>}
       </header>
+      <p class="axis y-axis" aria-hidden="true">
+        {[1, 0.5, 0].map((fraction) => (
+          <span key={fraction}>{text(top * fraction)}</span>
+        ))}
+      </p>
       <svg
         viewBox={`0 0 ${CHART_WIDTH} ${CHART_HEIGHT}`}
         preserveAspectRatio="none"
@@ -156,6 +166,9 @@ function Chart({ spec, lines, range, hoverMs, setHoverMs }: ChartProps) {
         {[0, 0.5, 1].map((fraction) => (
           <path key={fraction} class="grid" d={`M0 ${CHART_HEIGHT * fraction}H${CHART_WIDTH}`} />
         ))}
+        {ticks.map((timeMs) => (
+          <path key={timeMs} class="grid" d={`M${timeToX(timeMs, range)} 0V${CHART_HEIGHT + 4}`} />
+        ))}
         {lines.map(({ node, color, history }) => (
           <path
             key={node.id}
@@ -166,10 +179,16 @@ function Chart({ spec, lines, range, hoverMs, setHoverMs }: ChartProps) {
         ))}
         {hoverX !== undefined && <path class="crosshair" d={`M${hoverX} 0V${CHART_HEIGHT}`} />}
       </svg>
-      <p class="times">
-        <span>{formatDuration(range.lengthMs)} ago</span>
-        <span>{hoverMs === undefined ? "now" : new Date(hoverMs).toLocaleTimeString()}</span>
-      </p>
+      <svg class="axis x-axis" aria-hidden="true">
+        {ticks.map((timeMs) => (
+          <text key={timeMs} x={`${(100 * timeToX(timeMs, range)) / CHART_WIDTH}%`} y="1em">
+            {formatClock(
+              timeMs,
+              ticks.some((tick) => tick % 60_000 !== 0),
+            )}
+          </text>
+        ))}
+      </svg>
       <ul class="legend">
         {allEqual ? (
           <li>
@@ -214,6 +233,14 @@ function useHistories(ids: readonly string[]): ReadonlyMap<string, AdminHistory>
 
 function formatNumber(value: number): string {
   return value.toLocaleString("en");
+}
+
+function formatRate(value: number): string {
+  return `${formatNumber(value)} req/s`;
+}
+
+function formatClock(timeMs: number, withSeconds: boolean): string {
+  return new Date(timeMs).toLocaleTimeString("en-GB", { timeStyle: withSeconds ? "medium" : "short" });
 }
 
 function formatMs(value: number): string {

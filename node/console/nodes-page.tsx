@@ -1,6 +1,6 @@
 import type { AdminCluster, ClusterNode } from "../../common/api/cluster.ts";
 import { isDown } from "../../common/api/health.ts";
-import { formatBytes, formatDuration } from "../../common/format.ts";
+import { formatBytes, formatDuration, formatWord } from "../../common/format.ts";
 import { NodeChip } from "./node-chip.tsx";
 import {
   linkStatus,
@@ -31,7 +31,7 @@ const NODE_FIELDS: readonly NodeField[] = [
   },
   { title: "Zone", format: ({ zone }) => zone || "none" },
   { title: "Version", format: ({ version }) => version || null },
-  { title: "Client address", format: ({ clientAddress }) => clientAddress || null },
+  { title: "HTTP address", format: ({ clientAddress }) => clientAddress || null },
 ];
 
 /** The Nodes page: the state of each node and the connectivity between them. */
@@ -163,7 +163,7 @@ function ConnectivityMatrix({
                   const status = linkStatus(reportedBy, from, to);
                   return (
                     <td key={to.id} class={status}>
-                      {status}
+                      {status && formatWord(status)}
                     </td>
                   );
                 })}
@@ -173,7 +173,7 @@ function ConnectivityMatrix({
         </table>
       </div>
       <p class="note">
-        As reported to {reportedBy} by each node. The view from a node that is down is unknown.
+        Each row shows how one node sees the others. The view from a node that is down is unknown.
       </p>
     </section>
   );

@@ -1,13 +1,14 @@
 import type { AdminCluster, ClusterNode } from "../../common/api/cluster.ts";
 import { isDown } from "../../common/api/health.ts";
+import { formatWord } from "../../common/format.ts";
 
 /** Helpers for presenting nodes in the console: state labels, connectivity and colors. */
 
 /** A short label for the node's state. */
 export function formatState(node: ClusterNode): string {
-  const state = isDown(node) ? "down" : node.state.replace("_", " ") || "unknown";
+  const state = formatWord(isDown(node) ? "down" : node.state);
   if (node.membership === "active") return state;
-  return `${state}, ${node.membership === "none" ? "not a member" : node.membership}`;
+  return `${state}, ${node.membership === "none" ? "not a member" : formatWord(node.membership)}`;
 }
 
 export function isHealthy(node: ClusterNode): boolean {

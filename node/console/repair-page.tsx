@@ -2,7 +2,7 @@ import { useEffect, useRef, useState } from "preact/hooks";
 import type { AdminStatus } from "../../common/api/admin.ts";
 import type { AdminCluster } from "../../common/api/cluster.ts";
 import { isDown } from "../../common/api/health.ts";
-import { formatDuration } from "../../common/format.ts";
+import { formatDuration, formatWord } from "../../common/format.ts";
 import { apiPost, apiGet, isSignedIn } from "./api.tsx";
 import { NodeChip } from "./node-chip.tsx";
 import { nodeColors, MAX_DISTINCT_NODES } from "./nodes.ts";
@@ -37,13 +37,15 @@ export function RepairPage({ cluster }: { readonly cluster: AdminCluster }) {
       <HandoffCard cluster={cluster} chip={chip} />
       <TombstoneGcCard statuses={statuses} chip={chip} />
       <section class="card wide">
-        <h2>
+        <h2>Anti-entropy</h2>
+        <p>
           {livePairs.length === 0
-            ? "No anti-entropy exchanges yet"
-            : `${inSyncCount} of ${livePairs.length} node pairs were in sync within the last ten minutes`}
-        </h2>
+            ? "No exchange has run yet."
+            : `${inSyncCount} of ${livePairs.length} node pairs were in sync within the last ten minutes.`}
+        </p>
         <p class="note">
-          Nodes that replicate the same keys run anti-entropy every minute and repair any differences.
+          Nodes that replicate the same keys compare them every minute and repair any differences. The table
+          shows when each pair was last in sync.
         </p>
         <RunAntiEntropyButton />
         {nodes.length <= MAX_DISTINCT_NODES && pairs.length > 0 && (
@@ -109,7 +111,7 @@ function PairMatrix({
                       downIds.has(id) || downIds.has(other) ? "unknown" : isInSync(pair) ? "in-sync" : "down"
                     }
                   >
-                    {pair.lastSyncAgeMs === null ? "not yet" : formatDuration(pair.lastSyncAgeMs)}
+                    {pair.lastSyncAgeMs === null ? "not yet" : `${formatDuration(pair.lastSyncAgeMs)} ago`}
                   </td>
                 );
               })}
@@ -149,7 +151,8 @@ function PairTable({ pairs, chip }: { readonly pairs: readonly PairComparison[];
                   {lastSyncAgeMs === null ? "not since startup" : `${formatDuration(lastSyncAgeMs)} ago`}
                 </td>
                 <td class={last.status === "failed" ? "warning" : ""}>
-                  {last.status}, {formatDuration(last.ageMs)} ago{last.reason !== "" && `: ${last.reason}`}
+                  {formatWord(last.status)}, {formatDuration(last.ageMs)} ago
+                  {last.reason !== "" && `: ${last.reason}`}
                 </td>
                 <td class="number">{last.recordsMoved}</td>
               </tr>
@@ -173,8 +176,9 @@ function HandoffCard({ cluster, chip }: { readonly cluster: AdminCluster; readon
   });
   return (
     <section class="card">
-      <h2>Pending hints</h2>
-      {rows.length === 0 && <p>None. All hints have been delivered.</p>}
+      <h2>Hinted handoff</h2>
+      <p class="note">A hint is a write that another node holds until its owner is reachable again.</p>
+      {rows.length === 0 && <p>No hints are pending.</p>}
       {rows.map(({ id, pendingHints, peak, partitionsRemaining }) => (
         <div key={id} class="hint-progress">
           {chip(id)}
@@ -205,6 +209,7 @@ function TombstoneGcCard({
   return (
     <section class="card">
       <h2>Tombstone GC</h2>
+      <p class="note">A delete leaves a tombstone, which is purged once every node has seen it.</p>
       <p>
         {tombstones === 0
           ? "No tombstones are stored."

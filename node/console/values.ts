@@ -26,6 +26,7 @@ export interface SiblingJson {
   readonly contentType: string;
   readonly modified: string;
   readonly expires?: string;
+  readonly renewableUntil?: string;
 }
 
 /** Decodes a name for display. A name that is not valid UTF-8 stays percent-encoded. */
@@ -51,16 +52,44 @@ export function formatValue({ text, value, contentType }: SiblingJson): {
   return { text: indentJson(text), details };
 }
 
+/** The exact text of a value, or undefined if a text area would alter it: it is binary, or has carriage returns. */
+export function editableText({ text }: SiblingJson): string | undefined {
+  return text?.includes("\r") === true ? undefined : text;
+}
+
 /**
- * Suggests the new value of a key. JSON arrays are merged into their union. Anything else needs a human
- * decision, so the suggestion is the newest value, or empty if that is not text.
+ * Suggests a value that loses nothing of any sibling: their common text if they are identical, or the union
+ * of JSON arrays. Returns undefined if the user has to decide.
  */
-export function suggestMergedValue(siblings: readonly SiblingJson[]): string {
-  const byAge = siblings.toSorted((a, b) => a.modified.localeCompare(b.modified));
-  const lists = byAge.map(({ text = "" }) => splitArrayItems(text));
-  if (lists.length > 1 && lists.every((list) => list !== undefined))
-    return indentJson(`[${[...new Set(lists.flat())].join()}]`);
-  return indentJson(byAge.at(-1)?.text ?? "");
+export function suggestMergedValue(siblings: readonly SiblingJson[]): string | undefined {
+  if (new Set(siblings.map(({ contentType }) => contentType)).size !== 1) return undefined;
+  const texts = siblings.toSorted((a, b) => a.modified.localeCompare(b.modified)).map(editableText);
+  if (new Set(texts).size === 1) return texts[0];
+  const lists = texts.map((text = "") => splitArrayItems(text));
+  if (!lists.every((list) => list !== undefined)) return undefined;
+  // An item that one array repeats is kept as often as it occurs there.
+  const union = new Map<string, string>();
+  for (const list of lists) {
+    const counts = new Map<string, number>();
+    for (const item of list) {
+      counts.set(item, (counts.get(item) ?? 0) + 1);
+      union.set(`${counts.get(item)} ${item}`, item);
+    }
+  }
+  return indentJson(`[${[...union.values()].join()}]`);
+}
+
+/**
+ * The query of a put that preserves the expiry and the maximum age of the sibling that lives longest, to the
+ * second. It is empty for a new key, which gets the bucket's defaults.
+ */
+export function expiryQuery(siblings: readonly SiblingJson[], nowMs: number): string {
+  if (siblings.length === 0) return "";
+  if (siblings.some(({ expires }) => expires === undefined)) return "?ttl_s=0";
+  const secondsUntil = (time: (sibling: SiblingJson) => string): number =>
+    Math.max(1, ...siblings.map((sibling) => Math.floor((Date.parse(time(sibling)) - nowMs) / 1_000)));
+  const ttl = secondsUntil(({ expires }) => expires!);
+  return `?ttl_s=${ttl}&max_age_s=${secondsUntil(({ expires, renewableUntil }) => renewableUntil ?? expires!)}`;
 }
 
 /** Highlighting more lines would make the page slow. */

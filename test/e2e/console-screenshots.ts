@@ -1,7 +1,9 @@
 /**
  * `npm run screenshots -- NODES DIRECTORY` takes screenshots of every console page for manual review. Up to nine
- * nodes run as real processes, some of which are then killed. Larger clusters are faked.
+ * nodes run as real processes, some of which are then killed. Larger clusters are faked. With the default of
+ * three nodes, it also updates docs/pictures.
  */
+import { copyFileSync } from "node:fs";
 import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { chromium, type Page } from "playwright-core";
@@ -22,6 +24,12 @@ const PAGES = {
   data: "table",
   repair: "text=/node pairs/",
   metrics: ".chart",
+};
+/** The screenshots that the documentation shows, with their names in docs/pictures. */
+const DOCS_PICTURES: Readonly<Record<string, string>> = {
+  "3-degraded-ring-wide-light.png": "console-light.png",
+  "3-degraded-ring-wide-dark.png": "console-dark.png",
+  "3-healthy-data-wide-light.png": "console-data.png",
 };
 
 const [, , count = "3", outputDirectory = ".local/screenshots"] = process.argv;
@@ -103,14 +111,14 @@ async function takeScreenshots(page: Page, state: string): Promise<void> {
       await page.getByRole("button", { name: "Locate" }).click();
     } else if (name === "data") {
       await page.getByLabel("Bucket", { exact: true }).fill("carts");
-      await page.getByRole("button", { name: "List" }).click();
+      await page.getByRole("button", { name: "List keys" }).click();
       await page
         .getByText(/^\d+ keys?\b/)
         .or(page.getByRole("alert"))
         .first()
         .waitFor();
       await page.getByLabel("Key or prefix").fill("bob");
-      await page.getByRole("button", { name: "Open" }).click();
+      await page.getByRole("button", { name: "Open key" }).click();
     }
     await page.locator(`.${name}-page`).locator(readySelector).first().waitFor();
     await page.mouse.move(0, 0);
@@ -120,6 +128,8 @@ async function takeScreenshots(page: Page, state: string): Promise<void> {
         await page.emulateMedia({ colorScheme });
         const file = path.join(outputDirectory, `${count}-${state}-${name}-${layout}-${colorScheme}.png`);
         await page.screenshot({ path: file, fullPage: true });
+        const picture = DOCS_PICTURES[path.basename(file)];
+        if (picture !== undefined) copyFileSync(file, path.join("docs/pictures", picture));
       }
   }
 }

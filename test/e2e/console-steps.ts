@@ -23,13 +23,15 @@ export async function expectConflictShown(page: Page, client: DynamoClient, buck
   await page.getByRole("button", { name: "a/b" }).waitFor();
   await tabTo(page, "a/b");
   await page.keyboard.press("Enter");
-  await page.getByText("2 siblings were written concurrently.").waitFor();
+  await page.getByText("This key has 2 siblings.").waitFor();
   expect(await page.locator("pre").allTextContents(), "values as text").to.have.members([HTML, "other"]);
 }
 
 /** Merges the siblings by keyboard after another client has made a concurrent write. */
 export async function mergeConflict(page: Page, client: DynamoClient, bucket: string): Promise<void> {
   await client.putBlind(bucket, "a/b", "later", { w: 3 });
+  const submit = page.getByRole("button", { name: "Replace all siblings" });
+  expect(await submit.isDisabled(), "an untouched form cannot discard a sibling").to.equal(true);
   await tabTo(page, "New value");
   await page.keyboard.press("Control+A");
   await page.keyboard.type("merged");

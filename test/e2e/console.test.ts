@@ -26,9 +26,10 @@ describe("cluster: the web console", function () {
   const browserErrors: string[] = [];
   let browser: Browser;
   let page: Page;
+  let printedUrl: string;
 
   before(async () => {
-    expectCode(await harness.up("--nodes", "4"), 0);
+    printedUrl = /^Web console: (.*)$/m.exec(expectCode(await harness.up("--nodes", "4"), 0).out)![1]!;
     browser = await chromium.launch({ executablePath: CHROMIUM, args: ["--no-sandbox"] });
     page = await browser.newPage();
     page.setDefaultTimeout(WAIT_MS);
@@ -95,11 +96,11 @@ describe("cluster: the web console", function () {
     await page.getByText("All keys are available on all replicas.").waitFor();
   });
 
-  it("requires authentication to show keys and values, and renders values as text", async () => {
+  it("shows keys and values only after opening the URL that `local up` printed, and renders values as text", async () => {
     expect((await fetch(`${address}/v1/scan`)).status).to.equal(401);
     await page.goto(`${address}/console/#data`);
     await page.getByRole("heading", { name: "Sign in to view keys and values" }).waitFor();
-    await page.goto(expectCode(await harness.command(4, ["console"]), 0).out.trim());
+    await page.goto(printedUrl);
     await page.waitForURL(`${address}/console/#ring`);
     await page.getByRole("link", { name: "Data" }).click();
     await page.getByRole("button", { name: "missed" }).waitFor();
@@ -123,6 +124,24 @@ describe("cluster: the web console", function () {
     await page.getByRole("button", { name: "Delete…" }).click();
     await page.getByRole("button", { name: "Confirm delete" }).click();
     await page.getByText("This key currently has no value.").waitFor();
+  });
+
+  it("edits a value without changing its formatting, content type or expiry", async () => {
+    const client = connectToSurvivors();
+    const options = { contentType: "application/x.token+json", ttlSeconds: 600, maxAgeSeconds: 3_600, w: 3 };
+    await client.putBlind("tokens", "t", Buffer.from('{"n":1}'), options);
+    const [old] = (await client.get("tokens", "t")).siblings;
+    await page.getByLabel("Bucket").fill("tokens");
+    await page.getByLabel("Key or prefix").fill("t");
+    await page.getByRole("button", { name: "Open key" }).click();
+    await page.getByText("Edit value").click();
+    const editor = page.getByLabel("New value");
+    await editor.fill((await editor.inputValue()).replace("1", "2"));
+    await page.getByRole("button", { name: "Write" }).click();
+    await page.locator("pre", { hasText: "2" }).waitFor();
+    const [edited] = (await client.get("tokens", "t").finally(() => client.close())).siblings;
+    expect([edited!.text(), edited!.contentType]).to.deep.equal(['{"n":2}', options.contentType]);
+    expect(Number(edited!.expires)).to.be.closeTo(Number(old!.expires), 10_000);
   });
 
   it("cancels a ring change that is waiting for a paused node", async () => {
@@ -155,7 +174,7 @@ describe("cluster: the web console", function () {
     await page.getByRole("button", { name: "Add node-5 to the ring…" }).click();
     await page.getByRole("button", { name: "Start" }).click();
     await page.getByRole("button", { name: "Add node-5 to the ring…" }).waitFor({ state: "detached" });
-    await page.getByRole("row", { name: /^node-5 serving \d/ }).waitFor();
+    await page.getByRole("row", { name: /^node-5 Serving \d/ }).waitFor();
     joined.abort();
     await writing;
     client.close();
@@ -170,7 +189,10 @@ describe("cluster: the web console", function () {
 
   it("charts the metrics history of each node", async () => {
     await page.goto(`${address}/console/#metrics`);
-    await page.getByRole("img", { name: /^Requests per second/ }).waitFor();
+    await page.getByRole("img", { name: /^HTTP request rate/ }).waitFor();
+    const chart = page.locator(".chart").first();
+    expect(await chart.locator(".y-axis span").last().innerText()).to.equal("0 req/s");
+    expect(await chart.locator(".x-axis text").first().textContent()).to.match(/^\d\d:\d\d/);
     for (const { name } of nodes) await page.getByRole("button", { name, pressed: true }).waitFor();
   });
 

@@ -44,7 +44,7 @@ describe("cluster: the web console with mutants, cross-origin requests and a dea
   });
 
   it("catches a mutant that merges without the context", async () => {
-    const page = await open(["key-view", "(path, context,", `(path, "${EMPTY_CONTEXT_TOKEN}",`]);
+    const page = await open(["key-view", "query, context,", `query, "${EMPTY_CONTEXT_TOKEN}",`]);
     await expectConflictShown(page, client, "blind");
     expect(await mergeConflict(page, client, "blind").catch(String)).to.include("values after the merge");
   });
@@ -58,7 +58,7 @@ describe("cluster: the web console with mutants, cross-origin requests and a dea
       await sleep(500);
     const page = await open();
     await page.getByRole("link", { name: "Metrics" }).click();
-    const chart = page.locator(".chart", { hasText: "Request latency, p99" });
+    const chart = page.locator(".chart", { hasText: "HTTP latency (p99)" });
     const displayed = await chart.locator("li", { hasText: "node-2" }).locator(".number").innerText();
     const scraped = computeP99Ms(await (await fetch(`http://${second.admin}/metrics`)).text());
     console.log(`      console: ${displayed}; /metrics: ${scraped.toFixed(2)} ms`);

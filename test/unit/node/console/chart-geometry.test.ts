@@ -3,6 +3,7 @@ import {
   CHART_HEIGHT,
   CHART_WIDTH,
   linePath,
+  timeTicks,
   timeToX,
   computeTimeRange,
   computeAxisMax,
@@ -23,6 +24,16 @@ describe("chart geometry", () => {
       0,
       CHART_WIDTH / 2,
       CHART_WIDTH,
+    ]);
+  });
+
+  it("puts a few ticks at round times on the x axis", () => {
+    const ticks = (minutes: number): number[] =>
+      timeTicks({ nowMs: 61 * MINUTE_MS, lengthMs: minutes * MINUTE_MS }).map((at) => at / MINUTE_MS);
+    expect([ticks(3), ticks(17), ticks(60)]).to.deep.equal([
+      [58, 59, 60, 61],
+      [45, 50, 55, 60],
+      [20, 40, 60],
     ]);
   });
 

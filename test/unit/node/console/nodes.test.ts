@@ -34,7 +34,7 @@ describe("the console with many nodes", () => {
   it("sorts unhealthy nodes first", () => {
     const sorted = sortUnhealthyFirst(makeNodes(40, [7, 30]));
     expect(sorted.slice(0, 3).map(({ name }) => name)).to.deep.equal(["node-7", "node-30", "node-1"]);
-    expect(sorted.slice(0, 3).map(formatState)).to.deep.equal(["down", "down", "serving"]);
+    expect(sorted.slice(0, 3).map(formatState)).to.deep.equal(["Down", "Down", "Serving"]);
   });
 
   it("shows one ring marker per zone instead of per node", () => {

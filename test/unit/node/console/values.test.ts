@@ -1,6 +1,6 @@
 import { expect } from "chai";
 import fc from "fast-check";
-import { diffLines, suggestMergedValue, formatValue } from "../../../../node/console/values.ts";
+import { diffLines, expiryQuery, suggestMergedValue, formatValue } from "../../../../node/console/values.ts";
 
 describe("console values", () => {
   const format = (text: string | undefined, contentType = ""): ReturnType<typeof formatValue> => {
@@ -36,8 +36,8 @@ describe("console values", () => {
     expect(marked).to.deep.equal([{ text: "b\n", differs: true }]);
   });
 
-  it("suggests the union of array siblings, and otherwise the newest value", () => {
-    const suggest = (...texts: readonly (string | undefined)[]): string =>
+  it("suggests a value only if it loses nothing of any sibling", () => {
+    const suggest = (...texts: readonly (string | undefined)[]): string | undefined =>
       suggestMergedValue(
         texts.map((text, i) => ({
           value: "",
@@ -46,16 +46,34 @@ describe("console values", () => {
           modified: `${i}`,
         })),
       );
-    expect(JSON.parse(suggest('["milk",{"a":1}]', '["bread","milk",{"a":1}]'))).to.deep.equal([
+    expect(JSON.parse(suggest('["milk",{"a":1}]', '["bread","milk",{"a":1}]')!)).to.deep.equal([
       "milk",
       { a: 1 },
       "bread",
     ]);
-    expect(suggest('["milk"]', "bread")).to.equal("bread");
-    expect(suggest("old", undefined)).to.equal("");
+    expect(JSON.parse(suggest("[1,1,2]", "[1,3]")!), "repeated items").to.deep.equal([1, 1, 2, 3]);
+    expect(suggest('{"a":1}', '{"a":1}')).to.equal('{"a":1}');
+    for (const texts of [
+      ['{"milk":1}', '{"bread":1}'],
+      ['["milk"]', "bread"],
+      ["old", undefined],
+      [undefined],
+      ["a\r\nb"],
+      [],
+    ])
+      expect(suggest(...texts), texts.join()).to.equal(undefined);
     expect(suggest("[9007199254740993]", "[]", "[9007199254740992]")).to.equal(
       "[\n  9007199254740993,\n  9007199254740992\n]",
     );
-    expect(suggest()).to.equal("");
+  });
+
+  it("keeps the expiry of the sibling that lives longest", () => {
+    const at = (seconds: number): string => new Date(1_000 * seconds).toISOString();
+    const permanent = { value: "", contentType: "", modified: "" };
+    const renewable = { ...permanent, expires: at(70), renewableUntil: at(510) };
+    const fixed = { ...permanent, expires: at(100) };
+    expect(
+      [[renewable, fixed], [fixed, permanent], []].map((siblings) => expiryQuery(siblings, 10_000)),
+    ).to.deep.equal(["?ttl_s=90&max_age_s=500", "?ttl_s=0", ""]);
   });
 });
