@@ -122,6 +122,13 @@ export const antiEntropyEvents: EventTable<AntiEntropyEvent, ReturnType<typeof a
 
 export function antiEntropyMetrics(registry: Registry) {
   const counter = counterFactory(registry);
+  const records = counter(
+    "dynamokv_anti_entropy_records_total",
+    "records pulled and pushed in exchanges initiated by this node",
+    "direction",
+  );
+  // Without a sample of zero, `rate()` would miss the first exchange, which repairs the most.
+  for (const direction of ["pulled", "pushed"]) records.inc({ direction }, 0);
   return {
     exchanges: counter(
       "dynamokv_anti_entropy_exchanges_total",
@@ -132,11 +139,7 @@ export function antiEntropyMetrics(registry: Registry) {
       name: "dynamokv_anti_entropy_exchange_duration_seconds",
       help: "duration of an exchange from its first request, including a one-second pause",
     }),
-    records: counter(
-      "dynamokv_anti_entropy_records_total",
-      "records pulled and pushed in exchanges initiated by this node",
-      "direction",
-    ),
+    records,
     bytes: counter(
       "dynamokv_anti_entropy_bytes_total",
       "bytes sent and received in exchanges initiated by this node",

@@ -105,10 +105,11 @@ describe("cluster: the Grafana dashboard's queries, in a Prometheus that scrapes
 
   it("shows the repair of a node that has lost its data", async () => {
     rmSync(third.dataDir, { recursive: true });
-    const up = harness.up();
-    await expectPanel("Records repaired", (readings) => expect(sum(readings)).to.be.above(0));
-    expectCode(await up, 0);
     stopLoad.abort();
+    expectCode(await harness.up(), 0);
+    await harness.command(3, ["repair"]);
+    // The node may be repaired before its first scrape, so look back to the samples from before it stopped.
+    await expectPanel("Records repaired", (readings) => expect(sum(readings)).to.be.above(0), "10m");
     await expectPanel("Pending hints", only(names, 0, 0));
     await expectPanel("Nodes marked down", equals({}));
     await harness.command(3, ["repair"]);
@@ -141,12 +142,16 @@ describe("cluster: the Grafana dashboard's queries, in a Prometheus that scrapes
   }
 
   /** Waits until the panel's readings pass the assertion. */
-  async function expectPanel(title: string, assert: (readings: Readings) => unknown): Promise<void> {
+  async function expectPanel(
+    title: string,
+    assert: (readings: Readings) => unknown,
+    rateInterval?: string,
+  ): Promise<void> {
     checkedPanels.add(title);
     for (const deadlineMs = performance.now() + WAIT_MS; ; await sleep(500)) {
       let readings: Readings | undefined;
       try {
-        readings = await readPanel(title);
+        readings = await readPanel(title, rateInterval);
         assert(readings);
         return;
       } catch (cause) {
@@ -157,12 +162,12 @@ describe("cluster: the Grafana dashboard's queries, in a Prometheus that scrapes
   }
 
   /** Evaluates a panel's queries. The rows of a table are named by their labels. */
-  async function readPanel(title: string): Promise<Readings> {
+  async function readPanel(title: string, rateInterval = RATE_INTERVAL): Promise<Readings> {
     const readings: Record<string, number> = {};
     for (const { expr, legendFormat } of DASHBOARD.panels.find((panel) => panel.title === title)!.targets!) {
       const { result } = await callApi<{
         result: readonly { metric: Record<string, string>; value: [number, string] }[];
-      }>("query", { query: expandVariables(expr, RATE_INTERVAL) });
+      }>("query", { query: expandVariables(expr, rateInterval) });
       for (const { metric, value } of result) {
         const legend = legendFormat.replaceAll(/\{\{(\w+)\}\}/g, (_, label: string) => metric[label] ?? "");
         readings[legend || Object.values(metric).join(" ")] = Number(value[1]);
