@@ -180,6 +180,7 @@ function BucketPicker({ onSelect }: { readonly onSelect: (bucket: string) => voi
   return (
     <>
       <p class="choice">
+        <span class="note">{buckets.length === 0 ? "The store is empty." : "Buckets:"}</span>
         {buckets.slice(0, MAX_BUCKETS).map((bucket) => (
           <button key={bucket} type="button" onClick={() => onSelect(bucket)}>
             {bucket}

@@ -57,7 +57,7 @@ export function KeyView({ bucket, name }: KeyViewProps) {
       {stored !== undefined && stored.siblings.length > 1 && (
         <p>
           <span class="warning">This key has {stored.siblings.length} siblings.</span> They were written
-          concurrently or without a context, so none replaced the others.
+          concurrently or without a context.
         </p>
       )}
       <div class="values">
@@ -89,7 +89,7 @@ export function KeyView({ bucket, name }: KeyViewProps) {
             <thead>
               <tr>
                 <th scope="col">Owner</th>
-                <th scope="col">Replica</th>
+                <th scope="col">Stored versions</th>
               </tr>
             </thead>
             <tbody>
@@ -128,7 +128,7 @@ async function fetchReplicas(bucket: string, name: string): Promise<ReplicaSumma
       return {
         node,
         versions: replica.dots.map(({ actor, counter }) => `${actor} ${counter}`).join(),
-        text: text.join("; "),
+        text: text.join("\n"),
       };
     }),
   );

@@ -41,7 +41,7 @@ export function RepairPage({ cluster }: { readonly cluster: AdminCluster }) {
         <p>
           {livePairs.length === 0
             ? "No exchange has run yet."
-            : `${inSyncCount} of ${livePairs.length} node pairs were in sync within the last ten minutes.`}
+            : `${inSyncCount} of ${livePairs.length} reachable node pairs were in sync within the last ten minutes.`}
         </p>
         <p class="note">
           Nodes that replicate the same keys compare them every minute and repair any differences. The table

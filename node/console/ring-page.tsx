@@ -36,8 +36,8 @@ export function RingPage({ cluster, owners }: RingPageProps) {
           <h2>Ownership</h2>
           <OwnerTable {...{ nodes, owners, selected, onSelect }} />
           <p class="note">
-            {ring.partitions} partitions with {ring.replicas} replicas each. Read quorum {ring.readQuorum} and
-            write quorum {ring.writeQuorum}. Epoch {ring.epoch}.
+            {ring.partitions} partitions with {ring.replicas} replicas each; R = {ring.readQuorum}, W ={" "}
+            {ring.writeQuorum}; epoch {ring.epoch}.
           </p>
         </section>
         <RingChanges cluster={cluster} selected={selected} />

@@ -184,7 +184,7 @@ describe("cluster: the web console", function () {
     await page.goto(`${address}/console/#repair`);
     await page.getByRole("button", { name: "Run anti-entropy now" }).click();
     await page.getByText("Started anti-entropy on 5 nodes.").waitFor();
-    await page.getByText(/^(\d+) of \1 node pairs were in sync/).waitFor();
+    await page.getByText(/^(\d+) of \1 reachable node pairs were in sync/).waitFor();
   });
 
   it("charts the metrics history of each node", async () => {
