@@ -192,7 +192,8 @@ function Chart({ spec, lines, range, hoverMs, setHoverMs }: ChartProps) {
       <ul class="legend">
         {allEqual ? (
           <li>
-            All nodes <span class="number">{values[0]}</span>
+            <span class="chip">All nodes</span>
+            <span class="number">{values[0]}</span>
           </li>
         ) : (
           lines.map(
