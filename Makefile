@@ -3,7 +3,7 @@
 .DEFAULT_GOAL := help
 .PHONY: help up shop down wipe status build lint check test test-unit test-integration test-e2e test-faults \
   test-faults-smoke test-redis test-volume test-kubernetes test-kubernetes-smoke test-all coverage image demo \
-  demo-down sim faults bench bench-overload fmt clean node
+  demo-down sim faults bench bench-overload docs docs-build fmt clean node
 
 # Size of the local cluster, 1 to 9. Defaults to its current size, or 3 for a new cluster.
 NODES ?=
@@ -20,6 +20,7 @@ JOBS ?= $(shell node -p 'os.availableParallelism()')
 
 DYNAMOKV := ./dynamokv
 PACKAGES := node_modules/.package-lock.json
+DOCS_PACKAGES := docs/node_modules/.package-lock.json
 MOCHA := node_modules/.bin/mocha
 UNIT := test/unit test/paper test/architecture test/simulator
 # The test files in a directory, or FILE if it is set.
@@ -149,11 +150,17 @@ bench: $(PACKAGES) ## Run the benchmarks
 bench-overload: $(PACKAGES) ## Measure a cluster under loads of up to twice its capacity
 	@npm run bench:overload -- $(ARGS)
 
+docs: $(DOCS_PACKAGES) ## Serve the documentation site at http://localhost:5173
+	@npm run --silent --prefix docs dev -- $(ARGS)
+
+docs-build: $(DOCS_PACKAGES) ## Build the documentation site into docs/.vitepress/dist, and fail on a dead link
+	@npm run --silent --prefix docs build
+
 fmt: $(PACKAGES) ## Format all files
 	@npm run format
 
 clean: ## Delete the build output, but not the local cluster's data
-	rm -rf dist coverage
+	rm -rf dist coverage docs/.vitepress/dist
 
 # Runs only if nothing is compiled yet, so that a cluster can be stopped even while the sources are broken.
 dist/cli/main.js:
@@ -163,6 +170,11 @@ dist/cli/main.js:
 $(PACKAGES): package-lock.json | node
 	@echo "installing packages into node_modules (npm ci)"
 	@npm ci --ignore-scripts --no-audit --no-fund --no-update-notifier --loglevel=error
+	@touch $@
+
+$(DOCS_PACKAGES): docs/package-lock.json | node
+	@echo "installing packages into docs/node_modules (npm ci)"
+	@npm ci --prefix docs --ignore-scripts --no-audit --no-fund --no-update-notifier --loglevel=error
 	@touch $@
 
 node:

@@ -332,7 +332,9 @@ spec:
                       maximum: 60000
                     maxValueBytes:
                       type: integer
-                      description: Maximum size of a value, in bytes.
+                      description: >-
+                        Maximum size of a value, in bytes. A memory limit must be at least 256Mi plus 12 times this
+                        size.
                       minimum: 1024
                       maximum: 16777216
                     maxSiblings:

@@ -26,38 +26,44 @@ function readJson(name: string): unknown {
   return JSON.parse(readFileSync(join(projectRoot(), name), "utf8"));
 }
 
-describe("architecture: packages", () => {
-  const { packages } = readJson("package-lock.json") as { packages: Record<string, LockedPackage> };
+for (const directory of ["", "docs/"])
+  describe(`architecture: ${directory}package-lock.json`, () => {
+    const { packages } = readJson(`${directory}package-lock.json`) as {
+      packages: Record<string, LockedPackage>;
+    };
 
-  it("has a lockfile entry for every dependency, including optional ones for other platforms", () => {
-    const names = new Set(Object.keys(packages).map((path) => path.replace(/^.*node_modules\//, "")));
-    const dependencyNames = Object.values(packages).flatMap((entry) => [
-      ...Object.keys(entry.dependencies ?? {}),
-      ...Object.keys(entry.devDependencies ?? {}),
-      ...Object.keys(entry.optionalDependencies ?? {}),
-    ]);
-    expect(dependencyNames.length).to.be.greaterThan(100);
-    expect(dependencyNames.filter((name) => !names.has(name))).to.deep.equal([]);
+    it("has a lockfile entry for every dependency, including optional ones for other platforms", () => {
+      const names = new Set(Object.keys(packages).map((path) => path.replace(/^.*node_modules\//, "")));
+      const dependencyNames = Object.values(packages).flatMap((entry) => [
+        ...Object.keys(entry.dependencies ?? {}),
+        ...Object.keys(entry.devDependencies ?? {}),
+        ...Object.keys(entry.optionalDependencies ?? {}),
+      ]);
+      expect(dependencyNames.length).to.be.greaterThan(100);
+      expect(dependencyNames.filter((name) => !names.has(name))).to.deep.equal([]);
+    });
+
+    it("has an integrity hash and no registry URL for every package, so a mirror cannot substitute one", () => {
+      const entries = Object.entries(packages).filter(([path]) => path !== "");
+      expect(entries.filter(([, entry]) => entry.integrity === undefined)).to.deep.equal([]);
+      expect(entries.filter(([, entry]) => entry.resolved !== undefined)).to.deep.equal([]);
+    });
+
+    it("pins exact versions in package.json and the same versions in the lockfile", () => {
+      const manifest = readJson(`${directory}package.json`) as LockedPackage;
+      const pinned = { ...manifest.dependencies, ...manifest.devDependencies };
+      expect(pinned).to.not.deep.equal({});
+      for (const [name, version] of Object.entries(pinned)) {
+        expect(version, name).to.match(/^\d+\.\d+\.\d+$/);
+        expect(packages[`node_modules/${name}`]?.version, name).to.equal(version);
+      }
+    });
   });
 
-  it("has an integrity hash and no registry URL for every package, so a mirror cannot substitute one", () => {
-    const entries = Object.entries(packages).filter(([path]) => path !== "");
-    expect(entries.filter(([, entry]) => entry.integrity === undefined)).to.deep.equal([]);
-    expect(entries.filter(([, entry]) => entry.resolved !== undefined)).to.deep.equal([]);
-  });
-
-  it("pins exact versions in package.json and the same versions in the lockfile", () => {
-    const manifest = readJson("package.json") as LockedPackage;
-    const pinned = { ...manifest.dependencies, ...manifest.devDependencies };
-    expect(Object.keys(pinned).length).to.be.greaterThan(10);
-    for (const [name, version] of Object.entries(pinned)) {
-      expect(version, name).to.match(/^\d+\.\d+\.\d+$/);
-      expect(packages[`node_modules/${name}`]?.version, name).to.equal(version);
-    }
-  });
-
+describe("architecture: package versions", () => {
   it("gives the client package and the chart the repository's version, and the client the same undici", () => {
     const { version, dependencies } = readJson("package.json") as LockedPackage;
+    const { packages } = readJson("package-lock.json") as { packages: Record<string, LockedPackage> };
     const client = readJson("client/package.json") as LockedPackage;
     const chart = readFileSync(join(projectRoot(), "charts/dynamokv/Chart.yaml"), "utf8");
     const versions = [

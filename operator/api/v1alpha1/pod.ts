@@ -37,7 +37,8 @@ export const settingsSchema = {
     },
     maxValueBytes: {
       type: "integer",
-      description: "Maximum size of a value, in bytes.",
+      description:
+        "Maximum size of a value, in bytes. A memory limit must be at least 256Mi plus 12 times this size.",
       minimum: 1_024,
       maximum: 16_777_216,
     },

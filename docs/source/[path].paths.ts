@@ -1,0 +1,6 @@
+/** A VitePress dynamic route that publishes the files outside docs/ that pages link to. */
+import { sourcePages } from "../.vitepress/links.ts";
+
+export default {
+  paths: () => [...sourcePages()].map(([path, content]) => ({ params: { path }, content })),
+};
