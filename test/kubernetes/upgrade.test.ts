@@ -63,7 +63,7 @@ describe("kubernetes: upgrading the chart", function () {
 
   async function expectUpgraded(watched: string): Promise<void> {
     await namespace.kubectl(["rollout", "status", "deployment/dynamokv-operator", "--timeout=50s"]);
-    const { spec } = (await namespace.get<V1Deployment>("deployment", "dynamokv-operator"))!;
+    const { spec } = (await namespace.list<V1Deployment>("deployments"))[0]!;
     const { image, env } = spec!.template.spec!.containers[0]!;
     expect(image).to.equal(nextTestImage());
     expect(env!.find(({ name }) => name === "DYNAMOKV_WATCH_NAMESPACE")!.value ?? "").to.equal(watched);
