@@ -1,6 +1,7 @@
 import { setTimeout as delay } from "node:timers/promises";
 import { type AdminClient, callAnyNode } from "../client/admin.ts";
 import { DynamoError } from "../client/errors.ts";
+import type { AdminStatus } from "../common/api/admin.ts";
 import type { AccessRules, AccessVersion } from "../common/api/auth.ts";
 
 export interface AclUpdate {
@@ -15,9 +16,9 @@ const RETRY_DELAY_MS = 200;
 const PROPAGATION_TIMEOUT_MS = 5_000;
 
 /**
- * Updates the ACL with a read-modify-write, retrying on a version conflict. Of two concurrent updates through
- * different nodes, the one with the higher hash wins (node/core/auth/acl-replicator.ts). Resolves once all
- * members have this version or one that supersedes it, or after a timeout. Rejects with DynamoError.
+ * Updates the ACL with a read-modify-write, retrying on a version conflict. Concurrent updates through
+ * different nodes are merged (node/core/auth/acl-document.ts). Resolves once all members have the update, or
+ * after a timeout. Rejects with DynamoError.
  */
 export function updateAcl(
   admins: readonly AdminClient[],
@@ -25,10 +26,10 @@ export function updateAcl(
 ): Promise<AclUpdate> {
   return callAnyNode(admins, async (admin) => {
     for (let attempt = 1; ; attempt++) {
-      const { version, rules } = await admin.access();
+      const { etag, rules } = await admin.access();
       const newRules = change(rules);
       try {
-        const aclVersion = await admin.setAccess(newRules, version);
+        const aclVersion = await admin.setAccess(newRules, etag);
         return { rules: newRules, pendingMembers: await awaitPropagation(aclVersion, admin) };
       } catch (error) {
         const isVersionConflict = error instanceof DynamoError && error.code === "version_conflict";
@@ -43,24 +44,25 @@ async function awaitPropagation(aclVersion: AccessVersion, admin: AdminClient): 
   const deadlineMs = performance.now() + PROPAGATION_TIMEOUT_MS;
   const { members } = await admin.members();
   let pendingMembers = members.filter(({ state, self }) => state !== "none" && !self);
-  for (;;) {
-    const upToDate = await Promise.all(pendingMembers.map(({ id }) => hasAclVersion(id, aclVersion, admin)));
-    pendingMembers = pendingMembers.filter((_, i) => !upToDate[i]);
-    if (pendingMembers.length === 0 || performance.now() > deadlineMs)
-      return pendingMembers.map(({ name, id }) => name || id);
-    await delay(RETRY_DELAY_MS);
+  // Every later document of the node that accepted the update includes it.
+  const hashes = new Set([aclVersion.hash]);
+  while (pendingMembers.length > 0 && performance.now() < deadlineMs) {
+    const [own, ...others] = await Promise.all(
+      [admin.status(), ...pendingMembers.map(({ id }) => admin.nodeStatus(id))].map(readAclHash),
+    );
+    if (own !== undefined) hashes.add(own);
+    pendingMembers = pendingMembers.filter((_, i) => others[i] === undefined || !hashes.has(others[i]));
+    if (pendingMembers.length > 0) await delay(RETRY_DELAY_MS);
   }
+  return pendingMembers.map(({ name, id }) => name || id);
 }
 
-async function hasAclVersion(node: string, aclVersion: AccessVersion, admin: AdminClient): Promise<boolean> {
+/** Undefined if the node does not respond. */
+async function readAclHash(status: Promise<AdminStatus>): Promise<string | undefined> {
   try {
-    const { access } = await admin.nodeStatus(node);
-    return (
-      access.version > aclVersion.version ||
-      (access.version === aclVersion.version && access.hash >= aclVersion.hash)
-    );
+    return (await status).access.hash;
   } catch (error) {
-    if (error instanceof DynamoError) return false;
+    if (error instanceof DynamoError) return undefined;
     throw error;
   }
 }

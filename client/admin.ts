@@ -186,18 +186,15 @@ export class AdminClient {
     return (await this.#json("PUT", "/admin/v1/buckets", { body: list })) as BucketListResult;
   }
 
-  /** Fetches the ACL. `version` is 0 if it has never been set. */
-  async access(): Promise<{ readonly version: number; readonly rules: AccessRules }> {
+  /** Fetches the ACL. `etag` is opaque. */
+  async access(): Promise<{ readonly etag: string; readonly rules: AccessRules }> {
     const { parsed, response } = await this.#request("GET", "/admin/v1/access", { sendToken: true });
-    return { version: Number(getHeader(response, "etag").replaceAll('"', "")), rules: parsed as AccessRules };
+    return { etag: getHeader(response, "etag"), rules: parsed as AccessRules };
   }
 
-  /**
-   * Replaces the ACL. Rejects with version_conflict unless `expectedVersion`, as returned by `access`, is
-   * current.
-   */
-  async setAccess(rules: AccessRules, expectedVersion: number): Promise<AccessVersion> {
-    const headers = { "If-Match": `"${expectedVersion}"` };
+  /** Replaces the ACL. Rejects with version_conflict unless `etag`, as returned by `access`, is current. */
+  async setAccess(rules: AccessRules, etag: string): Promise<AccessVersion> {
+    const headers = { "If-Match": etag };
     const { parsed } = await this.#request("PUT", "/admin/v1/access", { body: rules, headers });
     return parsed as AccessVersion;
   }

@@ -40,7 +40,7 @@ export type AccessUser = Infer<typeof AccessUser>;
 
 /**
  * The ACL: response of GET /admin/v1/access and body of PUT /admin/v1/access, which any node accepts. The
- * response carries the ACL version as its ETag, and a PUT must send the version it is based on in If-Match.
+ * response carries an opaque ETag, which a PUT that is based on it must send in If-Match.
  *
  * - 400 `invalid_request`: the message names the invalid field.
  * - 412 `version_conflict`: the ACL was modified concurrently. Read it again.
@@ -61,9 +61,12 @@ export const AccessRules = Type.Object(
 );
 export type AccessRules = Infer<typeof AccessRules>;
 
-/** Identifies one revision of the ACL. The higher version wins, and the higher hash breaks ties. */
+/** Identifies one revision of the ACL. */
 export const AccessVersion = Type.Object(
-  { version: Type.Integer(), hash: Type.String() },
+  {
+    version: Type.Integer({ description: "Number of updates that the ACL includes." }),
+    hash: Type.String({ description: "Equal on nodes that have received the same updates." }),
+  },
   { title: "AccessVersion" },
 );
 export type AccessVersion = Infer<typeof AccessVersion>;

@@ -1,7 +1,7 @@
 import { createHash } from "node:crypto";
-import { existsSync, readFileSync } from "node:fs";
+import { readFileSync, statSync } from "node:fs";
 import { open, rename, rm, writeFile } from "node:fs/promises";
-import { dirname } from "node:path";
+import { dirname, join } from "node:path";
 import type { AclStore, AckLogStore, RingStore } from "../core/ports/runtime.ts";
 
 /** File-backed stores for the ring state, the ACL and the ack log. */
@@ -97,30 +97,45 @@ function sha256(bytes: Uint8Array): string {
   return createHash("sha256").update(bytes).digest("hex");
 }
 
-/** Stores the ACL in a file, which is created on the first save. */
+/**
+ * Stores the ACL in a file, which is created on the first save. An empty marker file next to it distinguishes
+ * a lost ACL from one that never existed, because a node without an ACL may be open to anonymous clients.
+ */
 export class FileAccessStore implements AclStore {
   readonly #path: string;
+  readonly #markerPath: string;
   readonly #file: ChecksummedFile;
 
   /** The directory of `path` must exist. */
   constructor(path: string) {
     this.#path = path;
+    this.#markerPath = join(dirname(path), "access.expected");
     this.#file = new ChecksummedFile(path, "access");
   }
 
-  /** Throws an error that names the file if it is corrupt or unreadable. */
+  /** Throws an error that names the file if it is corrupt, unreadable or lost. */
   load(): Uint8Array | undefined {
-    if (!existsSync(this.#path)) return undefined;
     try {
-      return this.#file.load();
+      if (exists(this.#path)) return this.#file.load();
+      if (exists(this.#markerPath)) throw new Error("the file is missing");
+      return undefined;
     } catch (error) {
       throw new Error(`${this.#path}: ${(error as Error).message}`, { cause: error });
     }
   }
 
-  save(bytes: Uint8Array): Promise<void> {
-    return this.#file.save(bytes);
+  /** The marker follows the file, so that a failed first save does not look like a loss. */
+  async save(bytes: Uint8Array): Promise<void> {
+    await this.#file.save(bytes);
+    if (exists(this.#markerPath)) return;
+    await writeDurably(this.#markerPath, new Uint8Array(0));
+    await syncDirectory(dirname(this.#path));
   }
+}
+
+/** Unlike `existsSync`, throws if it cannot tell, for example after an I/O error. */
+function exists(path: string): boolean {
+  return statSync(path, { throwIfNoEntry: false }) !== undefined;
 }
 
 /**
@@ -181,7 +196,7 @@ export class FileRingStore implements RingStore {
    */
   static async open(path: string, create: () => Uint8Array): Promise<FileRingStore> {
     const store = new FileRingStore(path);
-    if (!existsSync(path)) await store.save(create());
+    if (!exists(path)) await store.save(create());
     return store;
   }
 

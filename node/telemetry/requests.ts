@@ -279,6 +279,15 @@ export const accessEvents: EventTable<AclEvent, undefined> = {
         (ANONYMOUS_ACCESS_LABELS[anonymous] ?? anonymous),
     }),
   },
+  acl_conflict: {
+    log: ({ settings }) => ({
+      level: "warn",
+      message:
+        `concurrent ACL changes conflict for ${pluralize(settings.length, "setting")}, and only what all of ` +
+        `them allow remains: ${settings.slice(0, 20).join(", ")}`,
+      action: "check `dynamokv user list`, and repeat any change that is still needed",
+    }),
+  },
   acl_invalid: {
     log: ({ reason }) => ({
       level: "error",

@@ -274,15 +274,14 @@ class AclReconciler {
     let lastSync = this.#lastSync.get(key);
     if (lastSync?.desired !== desired || !isSameVersion(lastSync.aclVersion, current)) {
       const node = this.#nodes.getClient(key, pod, credentials);
-      const { rules, version } = await node.access();
+      const { rules, etag } = await node.access();
       const nowMs = Date.now();
       const timeIn = (seconds: number): string => new Date(nowMs + seconds * 1_000).toISOString();
       const next = buildAcl(cluster, users, { current: rules, timeIn });
-      const isUpToDate =
-        version === current.version && version > 0 && computeDigest(next) === computeDigest(rules);
+      const isUpToDate = etag === `"${current.hash}"` && computeDigest(next) === computeDigest(rules);
       const aclVersion = isUpToDate
         ? current
-        : await node.setAccess(next, version).catch((error: unknown) => {
+        : await node.setAccess(next, etag).catch((error: unknown) => {
             this.#failures.set(key, failures + 1);
             throw error;
           });

@@ -138,7 +138,7 @@ export type AclUser = Pick<ClusterUser, "name" | "buckets" | "graceSeconds"> & {
 const MAX_PASSWORDS = 8;
 /** The limit if the ACL would be too large. `findRejectedUsers` reserves space for two passwords per user. */
 const MAX_PASSWORDS_WHEN_FULL = 2;
-/** Nodes accept 1 MiB, including the version. */
+/** Nodes accept 1 MiB. */
 const MAX_RULES_BYTES = 1023 * 1024;
 
 /**

@@ -1,4 +1,4 @@
-import { appendFileSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
+import { appendFileSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { expect } from "chai";
 import type { LocalNode } from "../../cli/local/layout.ts";
@@ -89,21 +89,23 @@ describe("cluster: users on three nodes", () => {
     await expectEventually(nodes, 401);
   });
 
-  it("a node with a corrupt ACL file denies all clients, reports it, and recovers the ACL from a peer", async () => {
-    expectCode(await harness.local("down"), 0);
-    appendFileSync(path.join(third.dataDir, "access.json"), " ");
-    harness.startOne(third, nodes, {});
-    const doctor = async (): Promise<string> => (await harness.command(3, ["doctor"])).out;
-    let output = await doctor();
-    while (!output.includes("node-3 denies all clients")) output = await doctor();
-    expect(output).to.include("access.json");
-    expect(await statusAt(third)).to.equal(401);
-    expect(readFileSync(path.join(harness.directory, "node-3", "log"), "utf8")).to.include(
-      '"event":"acl_invalid"',
-    );
-    expectCode(await harness.up(), 0);
-    do output = await doctor();
-    while (output.includes("denies all clients"));
-    expectCode(await harness.command(3, ["put", "carts-1", "b", "v"]), 0);
-  });
+  const damages = { corrupt: (file: string) => appendFileSync(file, " "), missing: rmSync };
+  for (const [name, damage] of Object.entries(damages))
+    it(`a node whose ACL file is ${name} denies all clients, reports it, and recovers it from a peer`, async () => {
+      expectCode(await harness.local("down"), 0);
+      damage(path.join(third.dataDir, "access.json"));
+      harness.startOne(third, nodes, {});
+      const doctor = async (): Promise<string> => (await harness.command(3, ["doctor"])).out;
+      let output = await doctor();
+      while (!output.includes("node-3 denies all clients")) output = await doctor();
+      expect(output).to.include("access.json");
+      expect(await statusAt(third)).to.equal(401);
+      expect(readFileSync(path.join(harness.directory, "node-3", "log"), "utf8")).to.include(
+        '"event":"acl_invalid"',
+      );
+      expectCode(await harness.up(), 0);
+      do output = await doctor();
+      while (output.includes("denies all clients"));
+      expectCode(await harness.command(3, ["put", "carts-1", "b", "v"]), 0);
+    });
 });

@@ -20,7 +20,7 @@ describe("simulator: ACL propagation", () => {
     await cluster.bootstrap();
     const hasVersion = (version: number) => (): boolean =>
       cluster.hosts.every(({ node }) => node === undefined || node.acl.version()?.version === version);
-    void cluster.nodes[0]!.acl.replace(rules("first"), 0);
+    void cluster.nodes[0]!.acl.replace(rules("first"), "0");
     await cluster.until("the first ACL change", MAX_PROPAGATION_MS, hasVersion(1));
     // The change takes effect immediately and is persisted shortly afterwards.
     await cluster.until("the ACL on every disk", MAX_PROPAGATION_MS, () =>
@@ -28,7 +28,8 @@ describe("simulator: ACL propagation", () => {
     );
     const downHosts = cluster.hosts.slice(0, 20);
     for (const host of downHosts) host.crash("power");
-    void cluster.hosts[25]!.node!.acl.replace(rules("second"), 1);
+    const { acl } = cluster.hosts[25]!.node!;
+    void acl.replace(rules("second"), acl.etag());
     await cluster.until("an ACL change without a majority", MAX_PROPAGATION_MS, hasVersion(2));
     for (const host of downHosts) host.start();
     expect(cluster.nodes[3]!.acl.version()?.version).to.equal(1);

@@ -139,6 +139,7 @@ export const REQUIRED_MARKS = [
   "key created during link failures",
   "delete failed over",
   "bucket settings changed",
+  "user changed concurrently",
   "write with a quorum during an outage, ring settled",
   "write with a quorum during an outage, ring transfer",
   "write with a quorum during an outage, ring cutover",

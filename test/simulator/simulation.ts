@@ -2,6 +2,7 @@ import { checkFinalStates } from "./checkers/final-state.ts";
 import { Cluster } from "./cluster.ts";
 import { CoverageMarks } from "./coverage-marks.ts";
 import { Nemesis } from "./faults/nemesis.ts";
+import { checkAcl } from "./phases/acl.ts";
 import { checkAvailability } from "./phases/availability.ts";
 import { converge } from "./phases/converge.ts";
 import { checkConditionalDeletes, checkConditionalWrites } from "./phases/conditional-writes.ts";
@@ -125,6 +126,7 @@ async function run(
   if (scenario.outageKeys !== undefined) await checkLongOutage(cluster, scenario.outageKeys);
   await checkAvailability(cluster);
   await checkConditionalDeletes(cluster);
+  if (cluster.violations.length === 0) await checkAcl(cluster);
   return convergedMs;
 }
 

@@ -127,5 +127,9 @@ export type ViolationKind =
   | "unavailable_with_quorum"
   /** A valid request was rejected as invalid, or a healed cluster does not serve requests. */
   | "wrongly_rejected"
+  /** After a merge, the ACL allows a request that one of the concurrent changes had revoked. */
+  | "revocation_undone"
+  /** After a merge, the ACL lacks a change that conflicted with no other. */
+  | "acl_change_lost"
   /** The core threw an error, either a failed invariant or an unhandled promise rejection. */
   | "core_threw";

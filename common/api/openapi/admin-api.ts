@@ -374,11 +374,7 @@ const adminApi: Api = {
     },
     "/admin/v1/access": {
       get: {
-        ...readOperation(
-          "access",
-          "Get the users and their permissions, with the ACL version as ETag",
-          AccessRules,
-        ),
+        ...readOperation("access", "Get the users and their permissions, with an ETag", AccessRules),
         needsToken: true,
       },
       put: {
@@ -398,8 +394,7 @@ const adminApi: Api = {
           {
             name: "If-Match",
             in: "header",
-            description:
-              'The ACL version that this update is based on, such as "12", or "0" if there is no ACL yet.',
+            description: "The ETag of the response that this update is based on.",
             schema: Type.String(),
           },
         ],

@@ -1,29 +1,30 @@
 import * as Type from "typebox/type";
 import { type CoreError, coreError } from "../errors.ts";
 import type { NodeId } from "../node-id.ts";
-import type { AclStore, Runtime } from "../ports/runtime.ts";
+import { type AclStore, generateId, type Runtime } from "../ports/runtime.ts";
 import { empty, endpoint, json } from "../rpc/endpoint.ts";
 import type { Rpc } from "../rpc/rpc.ts";
 import {
-  Access,
-  MAX_ACCESS_BYTES,
-  encodeAccess,
-  type AclDocument,
-  AccessInvalid,
-  type AccessRules,
   type AccessVersion,
-  type Anonymous,
-  validateAcl,
-  compareAccess,
-  parseAccess,
+  type AclDocument,
   computeAccessVersion,
-} from "./acl.ts";
+  decodeDocument,
+  EMPTY_ACL,
+  encodeDocument,
+  findConflicts,
+  isEqual,
+  mergeDocuments,
+  resolveRules,
+  updateDocument,
+  validateDocument,
+} from "./acl-document.ts";
+import { Access, AccessInvalid, type AccessRules, type Anonymous } from "./acl.ts";
 
 /**
  * Replicates the access control list (ACL) and keeps this node's copy on disk and in memory. Any node accepts
- * an update. Gossip advertises each node's ACL version, and a node with an older version fetches the newer
- * one. No majority is required, so access can be revoked while most nodes are down. An isolated node keeps
- * enforcing its own version until it reconnects.
+ * an update. Gossip advertises the hash of each node's document, and a node that sees an unknown hash fetches
+ * that document and merges it (acl-document.ts). No majority is required, so access can be revoked while most
+ * nodes are down. An isolated node keeps enforcing its own version until it reconnects.
  *
  * Invariant: the node that accepts an update persists it before it takes effect anywhere. Other nodes apply
  * it without waiting for their disks, because a full or stalled disk would otherwise leave a removed user
@@ -46,10 +47,11 @@ interface PeerAclVersion {
   readonly version: AccessVersion;
 }
 
-type AclUpdateError = CoreError<"version_conflict" | "invalid_request" | "storage_failed" | "busy">;
+type AclUpdateError = CoreError<"version_conflict" | "storage_failed" | "busy">;
 
 interface VersionedAcl {
   readonly document: AclDocument;
+  readonly rules: AccessRules;
   readonly version: AccessVersion;
 }
 
@@ -59,6 +61,8 @@ const GET_ACCESS = endpoint("access.get", empty, json(Type.Object({ document: Ty
 const FETCH_TIMEOUT_MS = 2_000;
 /** Limits the updates waiting for the disk, each of which can be up to 1 MiB. */
 const MAX_WAITING = 16;
+/** Forgetting a hash only costs another fetch. */
+const MAX_KNOWN_HASHES = 1_024;
 const DENY_ALL: AccessRules = { anonymous: "none", users: {} };
 
 export class AclReplicator {
@@ -69,8 +73,10 @@ export class AclReplicator {
   #isStoring = false;
   #current: Access;
   #error = "";
-  /** The last version that failed validation. It is not fetched again. */
-  #invalidVersion: AccessVersion | undefined;
+  /** The documents that need not be fetched, because the active one includes them or they are invalid. */
+  readonly #knownHashes = new Set<string>();
+  /** Unique to this process, so that a node whose file was lost or restored never reuses a counter. */
+  #actor: string | undefined;
   #isFetching = false;
   #lastUpdate: Promise<unknown> = Promise.resolve();
   #waiting = 0;
@@ -81,12 +87,12 @@ export class AclReplicator {
     deps.rpc.handle(GET_ACCESS, () => ({ document: this.#active?.document ?? null }));
   }
 
-  /** Loads the persisted ACL. If the file is corrupt, the node fails closed and denies all access. */
+  /** Loads the persisted ACL. If the file is corrupt or was lost, the node fails closed and denies all access. */
   load(): void {
     try {
       const bytes = this.#deps.store.load();
       if (bytes === undefined) return;
-      this.#stored = parseAccess(bytes);
+      this.#stored = decodeDocument(bytes);
       this.#activate(this.#stored);
     } catch (error) {
       this.#denyAll(error instanceof Error ? error.message : "cannot read the ACL file");
@@ -101,7 +107,7 @@ export class AclReplicator {
 
   /** The rules from which `current` was built. */
   rules(): AccessRules {
-    if (this.#active !== undefined) return this.#active.document;
+    if (this.#active !== undefined) return this.#active.rules;
     return this.#error === "" ? { anonymous: this.#deps.anonymous, users: {} } : DENY_ALL;
   }
 
@@ -110,73 +116,68 @@ export class AclReplicator {
     return this.#active?.version;
   }
 
+  /** Identifies the active document for `replace`. It is "0" if this node has no ACL. */
+  etag(): string {
+    return this.#active?.version.hash ?? "0";
+  }
+
   /** Explains why this node lacks an ACL although the cluster has one. Empty if there is no problem. */
   get error(): string {
     return this.#error;
   }
 
   /**
-   * Replaces the rules and increments the version. `expectedVersion` is the version that the client read, or
-   * 0 if there was none. Submitting the rules already in force is a no-op, so the request can be retried.
+   * Replaces the rules, which must be in canonical form. `etag` identifies the document that the client read,
+   * from which the changed settings are derived. Submitting the rules already in force is a no-op, so the
+   * request can be retried.
    */
-  async replace(rules: AccessRules, expectedVersion: number): Promise<AccessVersion | AclUpdateError> {
-    await this.#fetchNewer();
+  async replace(rules: AccessRules, etag: string): Promise<AccessVersion | AclUpdateError> {
+    await this.#fetchUnknown();
     if (this.#waiting >= MAX_WAITING)
       return coreError(
         "busy",
         `${MAX_WAITING} ACL updates are already waiting to be saved on this node; retry in a second`,
       );
     const result = await this.#serialize(async () => {
-      const version = this.#active?.document.version ?? 0;
-      // An update based on an outdated document would be lost, or would undo one that its author never saw.
+      // An update based on an outdated document could cause a conflict that is easy to avoid.
       if (this.#isBehind())
         return coreError(
           "version_conflict",
-          `this node has ACL version ${version} and has not yet fetched a newer one from its peers; ` +
-            "read the ACL again and retry",
+          "this node has not yet fetched a newer ACL from its peers; read the ACL again and retry",
         );
-      if (this.#active !== undefined && sameRules(this.#active.document, rules)) return this.#active.version;
-      if (expectedVersion !== version)
+      if (this.#active !== undefined && isEqual(this.#active.rules, rules)) return this.#active.version;
+      if (etag !== this.etag())
         return coreError(
           "version_conflict",
-          `the ACL is at version ${version}, not ${expectedVersion}; read it again and retry`,
+          "the ACL has changed since it was read; read it again and retry",
         );
-      const document = { version: version + 1, ...rules };
-      const { length } = encodeAccess(document);
-      if (length > MAX_ACCESS_BYTES)
-        return coreError(
-          "invalid_request",
-          `ACL too large: ${length} bytes exceeds the limit of ${MAX_ACCESS_BYTES}`,
-        );
-      const saveError = await this.#save(document);
-      if (saveError !== undefined) return saveError;
-      return this.#isNewer(document)
-        ? this.#activate(document)
-        : coreError(
-            "version_conflict",
-            "another node accepted a concurrent ACL update; read the ACL again and retry",
-          );
+      this.#actor ??= generateId(this.#deps.random);
+      const document = updateDocument(this.#active?.document ?? EMPTY_ACL, rules, this.#actor);
+      // A peer's document may arrive during the save.
+      return (await this.#save(document)) ?? this.#merge(document);
     });
-    if (!("kind" in result)) this.#deps.gossipNow();
+    if ("kind" in result) return result;
+    void this.#persistActive();
+    this.#deps.gossipNow();
     return result;
   }
 
-  /** Called after gossip arrives. Fetches a newer ACL if a peer has one, and retries a failed save. */
+  /** Called after gossip arrives. Fetches a document that this node lacks, and retries a failed save. */
   onGossip(): void {
-    void this.#fetchNewer();
+    void this.#fetchUnknown();
     void this.#persistActive();
   }
 
   /** Never rejects. */
-  async #fetchNewer(): Promise<void> {
+  async #fetchUnknown(): Promise<void> {
     const peerVersions = this.#deps.peerVersions();
     if (this.#active === undefined && this.#error === "" && peerVersions.length > 0)
       this.#denyAll("other nodes have an ACL that this node has not fetched yet");
-    const newer = this.#findNewest(peerVersions);
-    if (newer.length === 0 || this.#isFetching) return;
+    const unknown = peerVersions.filter(({ version }) => !this.#knownHashes.has(version.hash));
+    if (unknown.length === 0 || this.#isFetching) return;
     this.#isFetching = true;
     try {
-      const { node, version } = newer[this.#deps.random.below(newer.length)]!;
+      const { node, version } = unknown[this.#deps.random.below(unknown.length)]!;
       const { response } = await this.#deps.rpc.call(node, GET_ACCESS, undefined, {
         timeoutMs: FETCH_TIMEOUT_MS,
       });
@@ -187,39 +188,40 @@ export class AclReplicator {
     }
   }
 
-  /** Whether a healthy peer has a newer ACL, including one that this node could not parse. */
+  /** Whether a healthy peer certainly has updates that this node lacks, even ones that it cannot parse. */
   #isBehind(): boolean {
-    const own = this.#active?.version;
-    return this.#deps
-      .peerVersions()
-      .some(({ version }) => own === undefined || compareAccess(version, own) > 0);
-  }
-
-  /** Returns the peers that have the newest ACL, if it is newer than this node's. */
-  #findNewest(peerVersions: readonly PeerAclVersion[]): readonly PeerAclVersion[] {
-    const known = [this.#active?.version, this.#invalidVersion].filter((version) => version !== undefined);
-    const newer = peerVersions.filter(({ version }) =>
-      known.every((each) => compareAccess(version, each) > 0),
-    );
-    return newer.filter(({ version }) => newer.every((other) => compareAccess(other.version, version) <= 0));
+    const own = this.#active?.version.version ?? 0;
+    return this.#deps.peerVersions().some(({ version }) => version.version > own);
   }
 
   #applyFetched(payload: unknown, from: NodeId, advertisedVersion: AccessVersion): void {
     try {
-      const document = validateAcl(payload);
-      if (this.#isNewer(document)) this.#activate(document);
+      this.#merge(validateDocument(payload));
       void this.#persistActive();
     } catch (error) {
       if (!(error instanceof AccessInvalid)) throw error;
-      this.#invalidVersion = advertisedVersion;
+      this.#rememberHash(advertisedVersion.hash);
       const reason = `invalid ACL: ${error.message}`;
       this.#deps.observer.event({ kind: "peer_message_rejected", peerId: from, reason });
     }
   }
 
-  #isNewer(document: AclDocument): boolean {
-    const own = this.#active?.version;
-    return own === undefined || compareAccess(computeAccessVersion(document, this.#deps.hash), own) > 0;
+  /** Merges a document into the active one, and returns the version of the result. */
+  #merge(document: AclDocument): AccessVersion {
+    const before = this.#active?.document ?? EMPTY_ACL;
+    const merged = mergeDocuments(before, document);
+    this.#rememberHash(computeAccessVersion(document, this.#deps.hash).hash);
+    if (this.#active !== undefined && isEqual(merged.vector, before.vector)) return this.#active.version;
+    const earlier = new Set(findConflicts(before));
+    const settings = findConflicts(merged).filter((setting) => !earlier.has(setting));
+    if (settings.length > 0) this.#deps.observer.event({ kind: "acl_conflict", settings });
+    // Keeping the same object tells `#persistActive` whether the file is up to date.
+    return this.#activate(isEqual(merged.vector, document.vector) ? document : merged);
+  }
+
+  #rememberHash(hash: string): void {
+    if (this.#knownHashes.size >= MAX_KNOWN_HASHES) this.#knownHashes.clear();
+    this.#knownHashes.add(hash);
   }
 
   /** Brings the file up to date. A failure is retried after the next gossip message. Never rejects. */
@@ -233,7 +235,7 @@ export class AclReplicator {
   /** Resolves to undefined on success and never rejects. Call only within `#serialize`. */
   async #save(document: AclDocument): Promise<AclUpdateError | undefined> {
     try {
-      await this.#deps.store.save(encodeAccess(document));
+      await this.#deps.store.save(encodeDocument(document));
       this.#stored = document;
       return undefined;
     } catch (error) {
@@ -245,10 +247,12 @@ export class AclReplicator {
 
   #activate(document: AclDocument): AccessVersion {
     const aclVersion = computeAccessVersion(document, this.#deps.hash);
-    this.#active = { document, version: aclVersion };
+    const rules = resolveRules(document);
+    this.#active = { document, rules, version: aclVersion };
+    this.#rememberHash(aclVersion.hash);
     this.#error = "";
-    this.#current = new Access(document);
-    const { anonymous, users } = document;
+    this.#current = new Access(rules);
+    const { anonymous, users } = rules;
     const count = Object.keys(users).length;
     this.#deps.observer.event({ kind: "acl_changed", version: aclVersion.version, anonymous, users: count });
     return aclVersion;
@@ -265,8 +269,4 @@ export class AclReplicator {
     this.#lastUpdate = done.catch(() => undefined);
     return done;
   }
-}
-
-function sameRules({ anonymous, users }: AclDocument, rules: AccessRules): boolean {
-  return JSON.stringify({ anonymous, users }) === JSON.stringify(rules);
 }

@@ -1,33 +1,19 @@
 import * as Type from "typebox/type";
-import { toHex } from "../codec/bytes.ts";
-import {
-  dictionary,
-  integer,
-  InvalidField,
-  parseDocument,
-  quote,
-  stringWhere,
-  validator,
-} from "../codec/schema.ts";
-import type { Digester } from "../ports/runtime.ts";
+import { dictionary, InvalidField, quote, stringWhere, validator } from "../codec/schema.ts";
 import { MAX_BUCKET_BYTES, isBucketName } from "../ring/document.ts";
 
 const utf8 = new TextEncoder();
 
-/** The cluster-wide access control list (ACL). Each update increments its version. */
-export interface AclDocument extends AccessRules {
-  /** Starts at 1. */
-  readonly version: number;
-}
-
+/** The cluster-wide access control list (ACL), as administrators read and write it. */
 export interface AccessRules {
   /** The permissions of unauthenticated requests, in every bucket. */
   readonly anonymous: Anonymous;
   readonly users: Readonly<Record<string, AccessUser>>;
 }
 
-/** "write" includes "read". */
-export type Anonymous = "none" | "read" | "write";
+/** In ascending order: "write" includes "read". */
+export const ANONYMOUS_LEVELS = ["none", "read", "write"] as const;
+export type Anonymous = (typeof ANONYMOUS_LEVELS)[number];
 export type Permission = "read" | "write";
 
 export interface AccessUser {
@@ -47,26 +33,6 @@ export interface BucketPermissions {
   /** A bucket name, or a prefix followed by `*`. */
   readonly name: string;
   readonly permissions: readonly Permission[];
-}
-
-/** Identifies one version of the ACL in gossip. */
-export interface AccessVersion {
-  readonly version: number;
-  readonly hash: string;
-}
-
-/** Positive if `a` is newer. If two nodes assign the same version number, the greater hash wins. */
-export function compareAccess(a: AccessVersion, b: AccessVersion): number {
-  return a.version - b.version || (a.hash < b.hash ? -1 : a.hash === b.hash ? 0 : 1);
-}
-
-/** Equal documents in canonical form have equal bytes. */
-export function encodeAccess(document: AclDocument): Uint8Array {
-  return utf8.encode(JSON.stringify(document));
-}
-
-export function computeAccessVersion(document: AclDocument, hash: Digester): AccessVersion {
-  return { version: document.version, hash: toHex(hash.md5(encodeAccess(document))) };
 }
 
 /** The identity on whose behalf a request runs. */
@@ -145,7 +111,8 @@ function matchesBucket({ bytes, isPrefix }: Grant, bucket: Uint8Array | undefine
   return true;
 }
 
-function expiryMs({ expiresAt }: AccessPassword): number {
+/** In milliseconds since the Unix epoch, or Infinity. */
+export function expiryMs({ expiresAt }: AccessPassword): number {
   return expiresAt === undefined ? Infinity : (parseUtcMs(expiresAt) ?? -Infinity);
 }
 
@@ -153,14 +120,17 @@ export class AccessInvalid extends InvalidField {
   override name = "AccessInvalid";
 }
 
+/** The limit for the rules as JSON. */
 export const MAX_ACCESS_BYTES = 1024 * 1024;
+/** Per user. */
+export const MAX_BUCKET_PATTERNS = 256;
 /** The built-in user, whose password is derived from the cluster secret (common/api/credentials.ts). */
 const CLUSTER_USER = "cluster";
 const USER_NAME = /^[A-Za-z0-9][A-Za-z0-9._-]{0,319}$/;
-const PERMISSIONS = ["read", "write"] as const;
+export const PERMISSIONS = ["read", "write"] as const;
 
 /** Unknown fields are rejected, because ignoring a restriction from a newer version would grant access. */
-const strict = { additionalProperties: false };
+export const strict = { additionalProperties: false };
 
 const passwordSchema = Type.Object(
   {
@@ -183,33 +153,21 @@ const bucketPermissionsSchema = Type.Object(
   strict,
 );
 
-const userSchema = Type.Object(
+export const userSchema = Type.Object(
   {
     passwords: Type.Array(passwordSchema, { minItems: 1, maxItems: 8 }),
-    buckets: Type.Array(bucketPermissionsSchema, { maxItems: 256 }),
+    buckets: Type.Array(bucketPermissionsSchema, { maxItems: MAX_BUCKET_PATTERNS }),
   },
   strict,
 );
 
-const ruleFields = { anonymous: Type.Enum(["none", "read", "write"]), users: dictionary(userSchema) };
-const checkRuleFields = validator(Type.Object(ruleFields, strict), AccessInvalid);
-const checkDocumentFields = validator(
-  Type.Object({ version: integer(1, 2 ** 52), ...ruleFields }, strict),
+export const anonymousSchema = Type.Enum([...ANONYMOUS_LEVELS]);
+const checkRuleFields = validator(
+  Type.Object({ anonymous: anonymousSchema, users: dictionary(userSchema) }, strict),
   AccessInvalid,
 );
 
-/** Throws AccessInvalid. */
-export function parseAccess(bytes: Uint8Array): AclDocument {
-  return validateAcl(parseDocument(bytes, MAX_ACCESS_BYTES, AccessInvalid));
-}
-
-/** Validates a document and returns it in canonical form. Throws AccessInvalid. */
-export function validateAcl(value: unknown): AclDocument {
-  const document = checkDocumentFields(value);
-  return { version: document.version, ...canonicalize(document) };
-}
-
-/** Like `validateAcl`, for a document without a version. */
+/** Validates the rules and returns them in canonical form. Throws AccessInvalid. */
 export function checkAccessRules(value: unknown): AccessRules {
   return canonicalize(checkRuleFields(value));
 }

@@ -1,5 +1,5 @@
 import * as Type from "typebox/type";
-import type { AccessVersion } from "../auth/acl.ts";
+import type { AccessVersion } from "../auth/acl-document.ts";
 import { integer, nodeIdSchema, stringWhere } from "../codec/schema.ts";
 import { isNodeName, type NodeId } from "../node-id.ts";
 import type { Runtime } from "../ports/runtime.ts";

@@ -1,4 +1,4 @@
-import type { AccessVersion } from "../auth/acl.ts";
+import type { AccessVersion } from "../auth/acl-document.ts";
 import type { NodeId } from "../node-id.ts";
 import type { Runtime } from "../ports/runtime.ts";
 import type { PeerDirectory } from "../ports/transport.ts";

@@ -284,7 +284,9 @@ export type AclEvent =
       readonly anonymous: string;
       readonly users: number;
     }
-  /** The stored ACL is corrupt, so this node denies all clients. */
+  /** Concurrent changes to these settings, such as "user shop", were merged restrictively. */
+  | { readonly kind: "acl_conflict"; readonly settings: readonly string[] }
+  /** The stored ACL is corrupt or lost, so this node denies all clients. */
   | { readonly kind: "acl_invalid"; readonly reason: string }
   | { readonly kind: "acl_save_failed"; readonly reason: string };
 

@@ -93,7 +93,7 @@ export interface RingStore {
 
 /** Stores the ACL durably (auth/acl-replicator.ts). */
 export interface AclStore {
-  /** Returns the bytes that were last saved, or undefined if there are none. Throws if they are corrupt. */
+  /** Returns the last saved bytes, or undefined if none were ever saved. Throws if they are corrupt or lost. */
   load(): Uint8Array | undefined;
   /** Replaces the content atomically. Resolves when it is durable. */
   save(bytes: Uint8Array): Promise<void>;

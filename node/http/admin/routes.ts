@@ -171,7 +171,7 @@ const ONLY_EMPTY = "only an empty node can adopt an ID";
 
 /** Dependencies of the routes that read and replace the ACL. The response types are in common/api/auth.ts. */
 export interface AccessRouteDeps {
-  readonly access: Pick<AclReplicator, "rules" | "version" | "replace">;
+  readonly access: Pick<AclReplicator, "rules" | "etag" | "replace">;
   /** Middleware that requires permission to read user data. */
   readonly requireAuth: RequestHandler;
 }
@@ -181,32 +181,26 @@ export const ACCESS_PATH = "/admin/v1/access";
 export function addAccessRoutes(app: Express, { access, requireAuth }: AccessRouteDeps): void {
   app.get(ACCESS_PATH, requireAuth, (_request, response) => {
     const rules: AccessRules = access.rules();
-    response.set("ETag", formatEtag(access.version()?.version ?? 0));
+    response.set("ETag", `"${access.etag()}"`);
     response.json({ anonymous: rules.anonymous, users: rules.users });
   });
   app.put(ACCESS_PATH, jsonBody(MAX_ACCESS_BYTES), async (request: Request, response: Response) => {
-    const expectedVersion = parseIfMatch(request.headers["if-match"]);
-    if (expectedVersion === undefined) {
-      const message =
-        'If-Match is required: send the version that you read, such as "12", or "0" if there was none';
+    const etag = parseIfMatch(request.headers["if-match"]);
+    if (etag === undefined) {
+      const message = `If-Match is required: send the ETag of GET ${ACCESS_PATH}`;
       sendError(response, { status: 428, code: "precondition_required", message });
       return;
     }
-    const result = await access.replace(parseRules(request.body), expectedVersion);
-    if (!("kind" in result)) response.set("ETag", formatEtag(result.version));
+    const result = await access.replace(parseRules(request.body), etag);
+    if (!("kind" in result)) response.set("ETag", `"${result.hash}"`);
     sendResult(response, result satisfies AccessVersion | object);
   });
   app.all(ACCESS_PATH, methodNotAllowed("GET", "HEAD", "PUT"));
 }
 
-function formatEtag(version: number): string {
-  return `"${version}"`;
-}
-
-/** Accepts the version with or without quotes, because they are easy to forget. */
-function parseIfMatch(header: string | undefined): number | undefined {
-  const digits = /^"?(\d{1,16})"?$/.exec(header ?? "")?.[1];
-  return digits === undefined ? undefined : Number(digits);
+/** Accepts the ETag with or without quotes, because they are easy to forget. */
+function parseIfMatch(header: string | undefined): string | undefined {
+  return /^"?(\w{1,64})"?$/.exec(header ?? "")?.[1];
 }
 
 function parseRules(body: unknown): ReturnType<typeof checkAccessRules> {

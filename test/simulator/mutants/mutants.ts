@@ -1,3 +1,4 @@
+import { ACL_MUTANTS } from "./acl-mutants.ts";
 import { CONDITIONAL_WRITE_MUTANTS } from "./conditional-write-mutants.ts";
 import { CONVERGENCE_MUTANTS } from "./convergence-mutants.ts";
 import { EXPIRY_MUTANTS } from "./expiry-mutants.ts";
@@ -341,6 +342,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...CONVERGENCE_MUTANTS,
   ...TOMBSTONE_GC_MUTANTS,
   ...METADATA_MUTANTS,
+  ...ACL_MUTANTS,
   ...EXPIRY_MUTANTS,
   ...SCAN_MUTANTS,
   ...RING_MUTANTS,

@@ -1,4 +1,13 @@
-import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
+import {
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  statSync,
+  symlinkSync,
+  writeFileSync,
+} from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect } from "chai";
@@ -22,6 +31,14 @@ describe("FileAccessStore", () => {
     );
     expect(statSync(path).mode & 0o777).to.equal(0o600);
     expect(Buffer.from(new FileAccessStore(path).load()!).toString()).to.equal("{}");
+  });
+
+  it("does not mistake a lost or inaccessible file for one that never existed", async () => {
+    symlinkSync(path, path);
+    expect(() => new FileAccessStore(path).load()).to.throw("ELOOP");
+    await new FileAccessStore(path).save(Buffer.from("{}"));
+    rmSync(path);
+    expect(() => new FileAccessStore(path).load()).to.throw(`${path}: the file is missing`);
   });
 
   it("names the file when it is corrupt or of the wrong kind", async () => {

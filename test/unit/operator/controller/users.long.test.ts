@@ -1,7 +1,7 @@
 import { createHash } from "node:crypto";
 import { expect } from "chai";
 import type { AccessRules } from "../../../../common/api/auth.ts";
-import { parseAccess } from "../../../../node/core/auth/acl.ts";
+import { checkAccessRules, MAX_ACCESS_BYTES } from "../../../../node/core/auth/acl.ts";
 import { StatusError, type StoredObject } from "../double/object-store.ts";
 import { OperatorHarness } from "../double/operator-harness.ts";
 
@@ -138,7 +138,8 @@ describe("operator: users", () => {
     await harness.until("a valid user is applied", () => reasonOf("till", "checkout") === "Applied");
     const reasons = ["umlauts", "wide-10", "wide-25"].map((name) => reasonOf("shop", name));
     expect(reasons).to.deep.equal(["Failed", "Applied", "Failed"]);
-    const parsed = parseAccess(Buffer.from(JSON.stringify({ version: 1, ...rules() })));
+    expect(Buffer.byteLength(JSON.stringify(rules()))).to.be.at.most(MAX_ACCESS_BYTES);
+    const parsed = checkAccessRules(rules());
     expect(parsed.users).to.include.keys("app", "checkout.till");
   });
 

@@ -209,7 +209,7 @@ export class PodsDouble {
       request.on("end", () => {
         const path = request.method === "PUT" ? `PUT ${request.url}` : (request.url ?? "");
         const { status, body } = this.#handle(name, path, Buffer.concat(chunks).toString());
-        const headers = { "content-type": "application/json", etag: `"${this.access.version}"` };
+        const headers = { "content-type": "application/json", etag: `"${this.#aclVersion.hash || 0}"` };
         response.writeHead(status, headers).end(JSON.stringify(body));
       });
     });

@@ -1,6 +1,6 @@
 import { expect } from "chai";
 import type { AccessRules } from "../../../../common/api/auth.ts";
-import { parseAccess } from "../../../../node/core/auth/acl.ts";
+import { checkAccessRules, MAX_ACCESS_BYTES } from "../../../../node/core/auth/acl.ts";
 import { buildAcl } from "../../../../operator/resources/users.ts";
 import { makeCluster } from "../observed-cluster.ts";
 
@@ -44,7 +44,8 @@ describe("operator: the ACL", () => {
       users: Object.fromEntries(users.map(({ name }) => [name, { passwords, buckets: [] }])),
     };
     const rules = buildAcl(makeCluster(), users, { current, timeIn });
-    const parsed = parseAccess(Buffer.from(JSON.stringify({ version: 1, ...rules })));
+    expect(Buffer.byteLength(JSON.stringify(rules))).to.be.at.most(MAX_ACCESS_BYTES);
+    const parsed = checkAccessRules(rules);
     expect(parsed.users["u0"]!.passwords).to.deep.equal([
       passwords[0],
       { ...passwords[1], expiresAt: TOMORROW },

@@ -1,5 +1,4 @@
 import { expect } from "chai";
-import fc from "fast-check";
 import type { AccessRules } from "../../../../../node/core/auth/acl.ts";
 import { type ClusterHarness, startCluster, type TestNode } from "../cluster-harness.ts";
 import { PASSWORD, rulesFor, sha256 } from "./acl-fixtures.ts";
@@ -20,8 +19,8 @@ describe("ACL replicator", () => {
     return [...cluster.nodes] as [TestNode, TestNode, TestNode];
   }
 
-  const replace = ({ core }: TestNode, rules: AccessRules, expectedVersion: number) =>
-    cluster.run(core.acl.replace(rules, expectedVersion));
+  const replace = ({ core }: TestNode, rules: AccessRules, etag = core.acl.etag()) =>
+    cluster.run(core.acl.replace(rules, etag));
   const dropFetches = () => cluster.drop(({ endpoint }) => endpoint === "access.get");
 
   /** Lets any fetch in flight time out, then has all nodes gossip twice. */
@@ -49,7 +48,7 @@ describe("ACL replicator", () => {
 
   it("replicates an update to all nodes and persists it across a restart", async () => {
     const nodes = await start(3);
-    expect(await replace(nodes[1], carts, 0)).to.include({ version: 1 });
+    expect(await replace(nodes[1], carts)).to.include({ version: 1 });
     await gossip();
     expect(nodes.map(canShopRead)).to.deep.equal([true, true, true]);
     expect(nodes.map(({ core }) => core.acl.current.anonymous)).to.deep.equal([
@@ -63,65 +62,51 @@ describe("ACL replicator", () => {
 
   it("rejects an update based on an outdated version, but accepts a retry of the last update", async () => {
     const [node] = await start(1);
-    const first = await replace(node, carts, 0);
-    expect(await replace(node, prices, 0)).to.include({ code: "version_conflict" });
-    expect(await replace(node, carts, 0)).to.deep.equal(first);
-    expect(await replace(node, prices, 1)).to.include({ version: 2 });
+    const first = await replace(node, carts);
+    expect(await replace(node, prices, "0")).to.include({ code: "version_conflict" });
+    expect(await replace(node, carts, "0")).to.deep.equal(first);
+    expect(await replace(node, prices)).to.include({ version: 2 });
     const both = await cluster.run(
-      Promise.all([carts, rulesFor([])].map((rules) => node.core.acl.replace(rules, 2))),
+      Promise.all([carts, rulesFor([])].map((rules) => node.core.acl.replace(rules, node.core.acl.etag()))),
     );
     expect(both.map((result) => "code" in result)).to.deep.equal([false, true]);
   });
 
   it("rejects an update when it knows that a peer has a newer version", async () => {
     const [one, other] = await start(2);
-    await replace(one, carts, 0);
+    await replace(one, carts);
     await gossip();
     await cluster.partition(other);
-    await replace(one, rulesFor([]), 1);
+    await replace(one, rulesFor([]));
     const restoreFetches = dropFetches();
     await cluster.heal();
-    expect(await replace(other, prices, 1)).to.include({ code: "version_conflict" });
+    expect(await replace(other, prices)).to.include({ code: "version_conflict" });
     restoreFetches();
     await gossip();
     expect([one, other].map(canShopRead)).to.deep.equal([false, false]);
-    expect(await replace(other, prices, 2)).to.include({ version: 3 });
+    expect(await replace(other, prices)).to.include({ version: 3 });
   });
 
-  it("converges on one ACL after any sequence of network partitions, updates and restarts", async () => {
-    const step = fc.record({
-      node: fc.nat(2),
-      action: fc.constantFrom("change", "leave", "return", "restart"),
-      name: fc.constantFrom("a", "b", "c"),
-    });
-    await fc.assert(
-      fc.asyncProperty(fc.array(step, { maxLength: 12 }), async (steps) => {
-        const nodes = await start(3);
-        let latestVersion = 0;
-        for (const { node: i, action, name } of steps) {
-          const node = nodes[i]!;
-          if (action === "restart") await node.restart();
-          else if (action !== "change")
-            await (action === "leave" ? cluster.partition(node) : cluster.heal(node));
-          else {
-            const expectedVersion = node.core.acl.version()?.version ?? 0;
-            const rules = rulesFor([{ name, permissions: ["write"] }]);
-            const result = await replace(node, rules, expectedVersion);
-            if (!("code" in result)) latestVersion = Math.max(latestVersion, result.version);
-          }
-        }
-        await cluster.heal();
-        await gossip();
-        const [first, ...others] = nodes.map(({ core }) => core.acl.version());
-        expect(first?.version ?? 0).to.equal(latestVersion);
-        for (const other of others) expect(other).to.deep.equal(first);
-      }),
-    );
+  it("keeps a user removed, and the other changes, after more updates on a node that missed the removal", async () => {
+    const [one, , stale] = await start(3);
+    await replace(one, carts);
+    await gossip();
+    await cluster.partition(stale);
+    await replace(one, { anonymous: "none", users: {} });
+    const bob = carts.users["shop"]!;
+    await replace(stale, { ...carts, users: { bob, ...carts.users } });
+    await replace(stale, { ...carts, users: { bob, ...prices.users } });
+    await cluster.heal();
+    await gossip();
+    for (const { core, events } of cluster.nodes) {
+      expect(core.acl.rules().users).to.deep.equal({ bob });
+      expect(events).to.deep.include({ kind: "acl_conflict", settings: ["user shop"] });
+    }
   });
 
   it("denies all access if its file is corrupt, reports the error, and fetches the ACL from a peer", async () => {
     const [healthy, broken] = await start(2);
-    await replace(healthy, carts, 0);
+    await replace(healthy, carts);
     await gossip();
     broken.disk.access = new TextEncoder().encode("{");
     await cluster.partition(healthy);
@@ -137,7 +122,7 @@ describe("ACL replicator", () => {
   it("denies all access as soon as it learns that the cluster has an ACL that it lacks", async () => {
     const [one, fresh] = await start(2);
     await cluster.partition(fresh);
-    await replace(one, carts, 0);
+    await replace(one, carts);
     expect(fresh.core.acl.current.anonymous?.hasPermission("write", bucket)).to.equal(true);
     dropFetches();
     await cluster.heal();
@@ -147,21 +132,21 @@ describe("ACL replicator", () => {
   it("limits the number of updates that wait for the disk", async () => {
     const [node] = await start(1);
     const all = await cluster.run(
-      Promise.all(Array.from({ length: 100 }, () => node.core.acl.replace(carts, 0))),
+      Promise.all(Array.from({ length: 100 }, () => node.core.acl.replace(carts, "0"))),
     );
     const rejected = all.filter((result) => "code" in result && result.code === "busy");
     expect(all.length - rejected.length).to.be.within(1, 16);
-    expect(await replace(node, prices, 1)).to.include({ version: 2 });
+    expect(await replace(node, prices)).to.include({ version: 2 });
   });
 
   for (const fault of ["full", "stalled"] as const)
     it(`enforces a revocation while the disk is ${fault}, and persists it later`, async () => {
       const [one, faulty] = await start(2);
-      await replace(one, carts, 0);
+      await replace(one, carts);
       await gossip();
       const fixDisk = breakDisk(faulty, fault);
-      for (const [expectedVersion, rules] of [prices, carts, prices].entries()) {
-        await replace(one, rules, expectedVersion + 1);
+      for (const rules of [prices, carts, prices]) {
+        await replace(one, rules);
         await gossip();
         expect(canShopRead(faulty)).to.equal(rules === carts);
       }
@@ -171,15 +156,15 @@ describe("ACL replicator", () => {
       expect(faulty.core.acl.version()).to.deep.equal(one.core.acl.version());
     });
 
-  it("rejects an update that is superseded while it is being persisted", async () => {
+  it("merges an update with those that arrive while it is being persisted", async () => {
     const [one, slow] = await start(2);
     const fixDisk = breakDisk(slow, "stalled");
-    const superseded = slow.core.acl.replace(carts, 0);
-    await replace(one, prices, 0);
-    await replace(one, rulesFor([]), 1);
+    const update = slow.core.acl.replace(carts, "0");
+    await replace(one, prices);
+    await replace(one, rulesFor([]));
     await gossip();
     fixDisk();
-    expect(await cluster.run(superseded)).to.include({ code: "version_conflict" });
+    expect(await cluster.run(update)).to.include({ version: 3 });
     expect(canShopRead(slow)).to.equal(false);
     await gossip();
     await slow.restart();
@@ -189,10 +174,10 @@ describe("ACL replicator", () => {
   it("rejects an update that it cannot persist", async () => {
     const [node] = await start(1);
     const fixDisk = breakDisk(node, "full");
-    expect(await replace(node, carts, 0)).to.include({ code: "storage_failed" });
+    expect(await replace(node, carts)).to.include({ code: "storage_failed" });
     expect(node.core.acl.version()).to.equal(undefined);
     expect(node.events.at(-1)).to.deep.equal({ kind: "acl_save_failed", reason: "no space left" });
     fixDisk();
-    expect(await replace(node, carts, 0)).to.include({ version: 1 });
+    expect(await replace(node, carts)).to.include({ version: 1 });
   });
 });

@@ -2,13 +2,9 @@ import { expect } from "chai";
 import fc from "fast-check";
 import {
   Access,
-  MAX_ACCESS_BYTES,
-  encodeAccess,
   AccessInvalid,
   Principal,
-  validateAcl,
   checkAccessRules,
-  parseAccess,
   parseUtcMs,
 } from "../../../../../node/core/auth/acl.ts";
 import { OTHER_PASSWORD, PASSWORD, rulesFor, sha256 } from "./acl-fixtures.ts";
@@ -158,21 +154,12 @@ describe("ACL validation", () => {
   it("produces the same canonical document regardless of input order", () => {
     const withPermissions = (permissions: string[]): unknown => user([{ permissions, name: "carts-*" }]);
     const { users } = rulesFor([]);
-    const one = { version: 3, anonymous: "read", users: { b: users["shop"], a: users["shop"] } };
-    const other = { users: { a: users["shop"], b: users["shop"] }, anonymous: "read", version: 3 };
-    expect(encodeAccess(validateAcl(one))).to.deep.equal(encodeAccess(validateAcl(other)));
+    const one = { anonymous: "read", users: { b: users["shop"], a: users["shop"] } };
+    const other = { users: { a: users["shop"], b: users["shop"] }, anonymous: "read" };
+    expect(JSON.stringify(checkAccessRules(one))).to.equal(JSON.stringify(checkAccessRules(other)));
     expect(checkAccessRules(withPermissions(["write", "read", "read"].slice(0, 2)))).to.deep.equal(
       checkAccessRules(withPermissions(["read", "write"])),
     );
-  });
-
-  it("round-trips a document and rejects invalid bytes", () => {
-    const document = { version: 7, ...rulesFor([{ name: "carts-*", permissions: ["read", "write"] }]) };
-    expect(parseAccess(encodeAccess(document))).to.deep.equal(document);
-    expect(() => parseAccess(new TextEncoder().encode("{"))).to.throw(AccessInvalid, "invalid JSON");
-    expect(() => parseAccess(new Uint8Array(MAX_ACCESS_BYTES + 1))).to.throw(AccessInvalid, "exceed");
-    for (const version of [0, 1.5, "1", 2 ** 53])
-      expect(() => validateAcl({ ...document, version }), String(version)).to.throw(AccessInvalid, "version");
   });
 });
 

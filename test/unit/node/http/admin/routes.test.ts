@@ -50,12 +50,14 @@ describe("ACL routes", () => {
     expect(errorCode(await put(rules))).to.equal("precondition_required");
     expect(errorCode(await put({ ...rules, users: [] }, 'If-Match: "0"'))).to.equal("invalid_request");
     const stored = await put(rules, 'If-Match: "0"');
-    expect([stored.status, stored.headers.get("etag")]).to.deep.equal([200, '"1"']);
+    expect(stored.status).to.equal(200);
     expect(JSON.parse(stored.body.toString())).to.include({ version: 1 });
     const stale = await put({ ...rules, anonymous: "none", users: {} }, 'If-Match: "0"');
     expect([stale.status, errorCode(stale)]).to.deep.equal([412, "version_conflict"]);
     const read = await sendRequest(target, request("GET", path, [token]));
     expect(JSON.parse(read.body.toString())).to.deep.equal(rules);
+    expect(read.headers.get("etag")).to.equal(stored.headers.get("etag"));
+    expect((await put(rulesFor([]), `If-Match: ${read.headers.get("etag")}`)).status).to.equal(200);
   });
 });
 

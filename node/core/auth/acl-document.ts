@@ -1,0 +1,254 @@
+import * as Type from "typebox/type";
+import { toHex } from "../codec/bytes.ts";
+import { dictionary, integer, parseDocument, randomIdSchema, validator } from "../codec/schema.ts";
+import type { Digester } from "../ports/runtime.ts";
+import {
+  AccessInvalid,
+  type AccessPassword,
+  type AccessRules,
+  type AccessUser,
+  ANONYMOUS_LEVELS,
+  type Anonymous,
+  anonymousSchema,
+  type BucketPermissions,
+  expiryMs,
+  MAX_BUCKET_PATTERNS,
+  PERMISSIONS,
+  strict,
+  userSchema,
+} from "./acl.ts";
+
+/**
+ * The replicated form of the ACL. Any node may update it without a majority, so documents are merged rather
+ * than chosen between.
+ *
+ * Each setting that can be changed separately is a multi-value register: the anonymous permission, and each
+ * user's existence, passwords and buckets. An update replaces the writes that it has seen, so a register holds
+ * several only if they are concurrent, and the rules then allow only what all of them allow. A write that one
+ * document lacks although its vector covers it was replaced or removed, so no tombstones are needed.
+ *
+ * Invariant: a revocation is never undone by a change whose author had not seen it, and concurrent changes to
+ * different settings all take effect.
+ */
+export interface AclDocument {
+  /** The number of updates that the document includes, by actor. An actor is one process of one node. */
+  readonly vector: Readonly<Record<string, number>>;
+  readonly anonymous: Register<Anonymous>;
+  readonly users: Readonly<Record<string, UserRegisters>>;
+}
+
+interface UserRegisters {
+  /** Written only when the user is added, so that a change to the others cannot undo a removal. */
+  readonly exists: Register<true>;
+  readonly passwords: Register<AccessUser["passwords"]>;
+  readonly buckets: Register<AccessUser["buckets"]>;
+}
+
+/** Concurrent writes, sorted by actor. */
+type Register<Value> = readonly Write<Value>[];
+
+interface Write<Value> {
+  readonly actor: string;
+  readonly counter: number;
+  readonly value: Value;
+}
+
+/** Identifies a document in gossip. */
+export interface AccessVersion {
+  /** The number of updates that it includes. Different documents can have the same number. */
+  readonly version: number;
+  readonly hash: string;
+}
+
+export const EMPTY_ACL: AclDocument = { vector: {}, anonymous: [], users: {} };
+const NO_USER: UserRegisters = { exists: [], passwords: [], buckets: [] };
+
+/**
+ * Returns the document whose rules are `rules`, which must be in canonical form. Only the settings that differ
+ * are written. `actor` must never have updated a document that this one does not include.
+ */
+export function updateDocument(document: AclDocument, rules: AccessRules, actor: string): AclDocument {
+  const counter = (document.vector[actor] ?? 0) + 1;
+  const write = <Value>(value: Value): Register<Value> => [{ actor, counter, value }];
+  const users = Object.entries(rules.users).map(([name, { passwords, buckets }]): [string, UserRegisters] => {
+    const registers = registersOf(document, name);
+    const current = resolveUser(registers);
+    return [
+      name,
+      {
+        exists: current === undefined ? write(true) : registers.exists,
+        passwords: isEqual(passwords, current?.passwords) ? registers.passwords : write(passwords),
+        buckets: isEqual(buckets, current?.buckets) ? registers.buckets : write(buckets),
+      },
+    ];
+  });
+  return {
+    vector: sortedRecord(Object.entries({ ...document.vector, [actor]: counter })),
+    anonymous: resolveAnonymous(document) === rules.anonymous ? document.anonymous : write(rules.anonymous),
+    users: sortedRecord(users),
+  };
+}
+
+/** Commutative, associative and idempotent, so nodes converge in whatever order they exchange documents. */
+export function mergeDocuments(a: AclDocument, b: AclDocument): AclDocument {
+  const isSeenBy = ({ vector }: AclDocument, { actor, counter }: Write<unknown>): boolean =>
+    counter <= (vector[actor] ?? 0);
+  const merge = <Value>(inA: Register<Value>, inB: Register<Value>): Register<Value> =>
+    [
+      ...inA.filter(
+        (write) =>
+          !isSeenBy(b, write) ||
+          inB.some(({ actor, counter }) => actor === write.actor && counter === write.counter),
+      ),
+      ...inB.filter((write) => !isSeenBy(a, write)),
+    ].sort((one, other) => (one.actor < other.actor ? -1 : 1));
+  const users = Object.keys({ ...a.users, ...b.users }).map((name): [string, UserRegisters] => {
+    const [inA, inB] = [registersOf(a, name), registersOf(b, name)];
+    return [
+      name,
+      {
+        exists: merge(inA.exists, inB.exists),
+        passwords: merge(inA.passwords, inB.passwords),
+        buckets: merge(inA.buckets, inB.buckets),
+      },
+    ];
+  });
+  const actors = Object.keys({ ...a.vector, ...b.vector });
+  return {
+    vector: sortedRecord(
+      actors.map((actor) => [actor, Math.max(a.vector[actor] ?? 0, b.vector[actor] ?? 0)]),
+    ),
+    anonymous: merge(a.anonymous, b.anonymous),
+    users: sortedRecord(users.filter(([, registers]) => !isEqual(registers, NO_USER))),
+  };
+}
+
+/** The rules that a document puts into effect, in canonical form. */
+export function resolveRules(document: AclDocument): AccessRules {
+  const users = Object.entries(document.users).flatMap(([name, registers]): [string, AccessUser][] => {
+    const user = resolveUser(registers);
+    return user === undefined ? [] : [[name, user]];
+  });
+  return { anonymous: resolveAnonymous(document) ?? "none", users: Object.fromEntries(users) };
+}
+
+/** Describes the settings for which a concurrent change was overruled, such as "user shop". */
+export function findConflicts(document: AclDocument): string[] {
+  const isContested = (register: Register<unknown>): boolean =>
+    register.some(({ value }) => !isEqual(value, register[0]!.value));
+  const users = Object.entries(document.users).filter(
+    ([, { exists, passwords, buckets }]) =>
+      exists.length === 0 || isContested(passwords) || isContested(buckets),
+  );
+  return [
+    ...(isContested(document.anonymous) ? ["anonymous access"] : []),
+    ...users.map(([name]) => `user ${name}`),
+  ];
+}
+
+function resolveAnonymous({ anonymous }: AclDocument): Anonymous | undefined {
+  return ANONYMOUS_LEVELS.find((level) => anonymous.some(({ value }) => value === level));
+}
+
+/** Undefined if the user was removed, or if concurrent changes have no password in common. */
+function resolveUser(registers: UserRegisters): AccessUser | undefined {
+  const passwords = intersectWrites(registers.passwords, intersectPasswords);
+  if (registers.exists.length === 0 || passwords.length === 0) return undefined;
+  return { passwords, buckets: intersectWrites(registers.buckets, intersectBuckets) };
+}
+
+function intersectWrites<Item>(
+  [first, ...others]: Register<readonly Item[]>,
+  intersect: (a: readonly Item[], b: readonly Item[]) => readonly Item[],
+): readonly Item[] {
+  return others.reduce((result, { value }) => intersect(result, value), first?.value ?? []);
+}
+
+/** The passwords that both lists have, each with its earlier expiry. */
+function intersectPasswords(a: readonly AccessPassword[], b: readonly AccessPassword[]): AccessPassword[] {
+  return a.flatMap((one) => {
+    const other = b.find(({ sha256 }) => sha256 === one.sha256);
+    if (other === undefined) return [];
+    return expiryMs(other) < expiryMs(one) ? other : one;
+  });
+}
+
+/** What both lists allow. Two patterns overlap only if one contains the other, so no new one is needed. */
+function intersectBuckets(
+  a: readonly BucketPermissions[],
+  b: readonly BucketPermissions[],
+): BucketPermissions[] {
+  const names = new Set([...a, ...b].map(({ name }) => name));
+  const buckets = [...names].map((name) => ({
+    name,
+    permissions: PERMISSIONS.filter((permission) =>
+      [a, b].every((list) =>
+        list.some((each) => each.permissions.includes(permission) && containsPattern(each.name, name)),
+      ),
+    ),
+  }));
+  return buckets.filter(({ permissions }) => permissions.length > 0).slice(0, MAX_BUCKET_PATTERNS);
+}
+
+function containsPattern(outer: string, inner: string): boolean {
+  return outer.endsWith("*") ? inner.replace(/\*$/, "").startsWith(outer.slice(0, -1)) : outer === inner;
+}
+
+/** "constructor" is a valid user name. */
+function registersOf({ users }: AclDocument, name: string): UserRegisters {
+  return Object.hasOwn(users, name) ? users[name]! : NO_USER;
+}
+
+function sortedRecord<Value>(entries: readonly (readonly [string, Value])[]): Record<string, Value> {
+  return Object.fromEntries(entries.toSorted(([a], [b]) => (a < b ? -1 : 1)));
+}
+
+/** Both values must be in canonical form. */
+export function isEqual(a: unknown, b: unknown): boolean {
+  return JSON.stringify(a) === JSON.stringify(b);
+}
+
+/** Documents that include the same updates have the same bytes. */
+export function encodeDocument(document: AclDocument): Uint8Array {
+  return new TextEncoder().encode(JSON.stringify(document));
+}
+
+export function computeAccessVersion(document: AclDocument, hash: Digester): AccessVersion {
+  const version = Object.values(document.vector).reduce((sum, updates) => sum + updates, 0);
+  return { version, hash: toHex(hash.md5(encodeDocument(document))) };
+}
+
+/** Throws AccessInvalid. There is no size limit, because a merge can exceed the limit of either side. */
+export function decodeDocument(bytes: Uint8Array): AclDocument {
+  return validateDocument(parseDocument(bytes, Infinity, AccessInvalid));
+}
+
+const counterSchema = integer(1, 2 ** 32);
+const registerSchema = <Value extends Type.TSchema>(value: Value) =>
+  Type.Array(Type.Object({ actor: randomIdSchema, counter: counterSchema, value }, strict));
+
+/** Throws AccessInvalid. */
+export const validateDocument: (value: unknown) => AclDocument = validator(
+  Type.Object(
+    {
+      vector: Type.Refine(
+        dictionary(counterSchema),
+        (vector) => Object.keys(vector).length > 0,
+        () => "must not be empty",
+      ),
+      anonymous: registerSchema(anonymousSchema),
+      users: dictionary(
+        Type.Object(
+          {
+            exists: registerSchema(Type.Literal(true)),
+            passwords: registerSchema(userSchema.properties.passwords),
+            buckets: registerSchema(userSchema.properties.buckets),
+          },
+          strict,
+        ),
+      ),
+    },
+    strict,
+  ),
+  AccessInvalid,
+);
