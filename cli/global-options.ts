@@ -92,7 +92,7 @@ export function openClient(
 }
 
 /** Without --user, authenticates with the cluster secret, which grants full access. */
-function resolveCredentials(options: GlobalOptions): Pick<DynamoClientOptions, "user" | "password"> {
+function resolveCredentials(options: GlobalOptions): { user?: string; password?: string | undefined } {
   if (options.user !== undefined) return { user: options.user, password: process.env[CLI_ENV.password] };
   if (!hasClusterSecret(options)) return {};
   return { user: CLUSTER_USER, password: clusterPasswordFrom(options.secretFile) };
@@ -112,7 +112,9 @@ export async function openAdmins(options: GlobalOptions, token?: string): Promis
   if (endpoints.some((endpoint) => endpoint.startsWith("https:"))) token ??= await readAdminToken(options);
   const { timeoutMs } = options;
   const ca = readCa(options);
-  return endpoints.map((endpoint) => new AdminClient({ endpoint, token, timeoutMs, ca }));
+  const credentials = (): ReturnType<typeof resolveCredentials> =>
+    resolveCredentials({ ...options, endpoint: options.admin });
+  return endpoints.map((endpoint) => new AdminClient({ endpoint, token, credentials, timeoutMs, ca }));
 }
 
 function readCa({ caFile }: GlobalOptions): string | undefined {

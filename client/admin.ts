@@ -63,6 +63,8 @@ export interface AdminClientOptions {
   readonly endpoint: string;
   /** Required for writes and, over TLS, for reads too. See common/api/credentials.ts. */
   readonly token?: string | undefined;
+  /** Returns the user for `replica` and `partitions` if there is no token. It must be allowed to read the data. */
+  readonly credentials?: () => { readonly user?: string | undefined; readonly password?: string | undefined };
   readonly timeoutMs: number;
   /** See `DynamoClientOptions.ca`. */
   readonly ca?: string | undefined;
@@ -73,12 +75,14 @@ export interface AdminClientOptions {
 export class AdminClient {
   readonly endpoint: string;
   readonly #token: string | undefined;
+  readonly #credentials: AdminClientOptions["credentials"];
   readonly #timeoutMs: number;
   readonly #connections: HttpConnections;
 
   constructor(options: AdminClientOptions) {
     this.endpoint = parseEndpoint(options.endpoint);
     this.#token = options.token;
+    this.#credentials = options.credentials;
     this.#timeoutMs = options.timeoutMs;
     this.#connections = new HttpConnections(4, options);
   }
@@ -123,11 +127,11 @@ export class AdminClient {
    */
   async replica(node: string, bucket: string | Uint8Array, key: string | Uint8Array): Promise<AdminReplica> {
     const path = `/admin/v1/replica/${pathSegment(bucket, "bucket")}/${pathSegment(key, "key")}?node=${node}`;
-    return (await this.#json("GET", path, {})) as AdminReplica;
+    return (await this.#json("GET", path, this.#asReader())) as AdminReplica;
   }
 
   async partitions(): Promise<AdminPartitions> {
-    return (await this.#json("GET", "/admin/v1/partitions", {})) as AdminPartitions;
+    return (await this.#json("GET", "/admin/v1/partitions", this.#asReader())) as AdminPartitions;
   }
 
   /**
@@ -219,6 +223,14 @@ export class AdminClient {
   /** Without TLS the token could be intercepted, so it is omitted from reads, which do not need it there. */
   get #isEncrypted(): boolean {
     return this.endpoint.startsWith("https:");
+  }
+
+  /** Authenticates a read that reveals something about stored keys. */
+  #asReader(): RequestOptions {
+    if (this.#token !== undefined) return { sendToken: true };
+    const { user, password = "" } = this.#credentials?.() ?? {};
+    if (user === undefined) return {};
+    return { headers: { Authorization: `Basic ${Buffer.from(`${user}:${password}`).toString("base64")}` } };
   }
 
   async #json(method: Method, path: string, options: RequestOptions): Promise<unknown> {

@@ -65,7 +65,8 @@ export function createNodeStatus(
     isDraining,
     history,
     unsupportedCommands,
-  }: Pick<StatusDeps, "isDraining" | "history" | "unsupportedCommands">,
+    certificateError,
+  }: Pick<StatusDeps, "isDraining" | "history" | "unsupportedCommands" | "certificateError">,
 ): NodeStatus {
   return new NodeStatus({
     self,
@@ -83,6 +84,7 @@ export function createNodeStatus(
     isDraining,
     history,
     unsupportedCommands,
+    certificateError,
     hints: () => {
       const { hintsByOwner, hintMarkers, hintBytesUsed } = storage.stats();
       const pending = Object.fromEntries(hintsByOwner);

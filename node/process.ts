@@ -54,7 +54,7 @@ export async function runNodeProcess(args: readonly string[]): Promise<void> {
     while ((await runIncarnation()) === "restart");
     setTimeout(() => process.exit(0), 100).unref();
   } catch (error) {
-    // The secret and certificates are read before anything is started, so there is nothing to clean up.
+    // The secret and certificates are read before storage is opened, so there is nothing to close.
     if (error instanceof UnusableFile) return reportUsageError([error.message]);
     fatal("node_failed", "the node failed to start or shut down")(error);
   }
@@ -81,10 +81,12 @@ function parseFlags(args: readonly string[], version: string): Record<string, st
   return Object.fromEntries(options.map((option) => [option.long, values[option.attributeName()]]));
 }
 
-/** Reports a usage or configuration error, without a stack trace that would obscure the message. */
+/** Exits after a usage or configuration error, without a stack trace that would obscure the message. */
 function reportUsageError(lines: readonly string[]): void {
-  process.stderr.write(lines.map((line) => `dynamokv node: ${line}\n`).join(""));
-  process.exitCode = EXIT_USAGE;
+  // Timers that have already started would keep the process alive.
+  process.stderr.write(lines.map((line) => `dynamokv node: ${line}\n`).join(""), () =>
+    process.exit(EXIT_USAGE),
+  );
 }
 
 function waitForShutdownSignal(): Promise<NodeJS.Signals> {

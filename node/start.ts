@@ -32,13 +32,13 @@ import type { NodeAdmin } from "./http/admin/routes.ts";
 import { AdminServer } from "./http/admin/server.ts";
 import { knownNames, type NodeStatus, RoutingTableCache } from "./http/admin/status.ts";
 import { adminHttpLimits, defaultHttpLimits } from "./http/limits.ts";
-import { type HostPort, shutDownGracefully, type PlaintextListener } from "./http/listen.ts";
+import { shutDownGracefully } from "./http/listen.ts";
 import { ClientServer } from "./http/server.ts";
 import type { RedisObserver } from "./redis/connection.ts";
 import { RedisServer } from "./redis/server.ts";
 import { Admission } from "./server/admission.ts";
 import { Authenticator } from "./server/authenticator.ts";
-import { copyListeners } from "./server/listener.ts";
+import { type Certificate, copyListeners, HandshakeLimit, ServerTls } from "./server/listener.ts";
 import { withRedisWriteQuorum } from "./server/service.ts";
 import { registerGauges } from "./telemetry/gauges.ts";
 import { History } from "./telemetry/history.ts";
@@ -102,21 +102,17 @@ export async function startNode(config: NodeConfig, environment: NodeEnvironment
   const { registry, transport, storage, node, certificates } = member;
   names = () => knownNames({ self, directory: transport, membership: node.membership });
   const admin = createNodeAdmin(member, config, nodeEnvironment);
-  const { clients, redis, adminServer, cluster, admission } = createServers(member, config, {
-    names,
-    admin,
-    log,
-  });
+  const servers = createServers(member, config, { names, admin, log });
+  const { clients, redis, adminServer, probeServer, cluster, admission } = servers;
   const certificate = certificates.clients;
   registerGauges(registry, { ...member, certificate, version, admission, redis, cluster });
   await node.clusterClock.settled(member.timers);
-  await startListeners(config, { clients, redis, adminServer, certificates });
+  await startListeners(config, servers, certificates);
   // Until this completes, each port accepts only one connection per event loop iteration.
   const listenersCopied = copyListeners(
-    [transport.listener, adminServer.listener, clients.listener].flatMap((port) => [
-      port,
-      ...port.secondaries,
-    ]),
+    [transport, adminServer, clients, ...(config.probeListen ? [probeServer] : [])].flatMap(
+      ({ listener }) => [listener, ...listener.secondaries],
+    ),
     ACCEPTS_PER_ITERATION - 1,
   ).then((missing) => {
     const message =
@@ -146,7 +142,7 @@ export async function startNode(config: NodeConfig, environment: NodeEnvironment
           await transport.close();
           await storage.close();
           member.timers.stop();
-          await adminServer.stop(STOP_GRACE_MS);
+          await Promise.all([adminServer.stop(STOP_GRACE_MS), probeServer.stop(STOP_GRACE_MS)]);
           await listenersCopied;
           // Skip the quarantine if a newer ring or an administrator has accepted the data in the meantime.
           const ring = node.ring.current();
@@ -262,6 +258,7 @@ async function openMember(
   const status = createNodeStatus(components, {
     isDraining,
     unsupportedCommands,
+    certificateError: certificates.renewalError,
     history: () => history.read(),
   });
   const handleQuery = createQueryHandler(
@@ -352,17 +349,7 @@ interface ServerDeps {
   readonly log: Log;
 }
 
-function createServers(
-  member: Member,
-  config: NodeConfig,
-  { names, admin, log }: ServerDeps,
-): {
-  clients: ClientServer;
-  redis: RedisServer;
-  adminServer: AdminServer;
-  cluster: ClusterView;
-  admission: Admission;
-} {
+function createServers(member: Member, config: NodeConfig, { names, admin, log }: ServerDeps): Servers {
   const { maxValueBytes, maxConnections } = config;
   const { self, node, status, secret, registry, transport } = member;
   const { membership, ring, budget } = node;
@@ -379,9 +366,25 @@ function createServers(
   const admission = new Admission(config.maxRequests, budget);
   const service = withRedisWriteQuorum(node, () => ownerQuorums(node, config.settings).pw);
   const kv = { service, admission, maxValueBytes, requestTimeoutMs, maxRequestTimeoutMs, nowMs };
+  const adminOptions = {
+    status,
+    admin,
+    ringChanges,
+    cluster,
+    keys: clusterKeys,
+    access: node.acl,
+    authenticator,
+    kv,
+    metrics: withPeerNames(cachedMetrics(registry), names),
+    limits: adminHttpLimits,
+    observer,
+  };
   return {
     cluster,
     admission,
+    handshakes: new HandshakeLimit(Math.ceil(maxConnections / 2), () =>
+      observer.connectionRejected("max_handshakes"),
+    ),
     clients: new ClientServer({
       kv,
       authenticator,
@@ -391,18 +394,8 @@ function createServers(
       observer,
     }),
     redis: createRedisServer({ node, admission, authenticator, config, observer: redisObserver }),
-    adminServer: new AdminServer({
-      status,
-      admin,
-      ringChanges,
-      cluster,
-      keys: clusterKeys,
-      access: node.acl,
-      kv,
-      metrics: withPeerNames(cachedMetrics(registry), names),
-      limits: adminHttpLimits,
-      observer,
-    }),
+    adminServer: new AdminServer(adminOptions),
+    probeServer: new AdminServer({ ...adminOptions, isProbeListener: true }),
   };
 }
 
@@ -410,40 +403,37 @@ interface Servers {
   readonly clients: ClientServer;
   readonly redis: RedisServer;
   readonly adminServer: AdminServer;
-  readonly certificates: NodeCertificates;
+  readonly probeServer: AdminServer;
+  readonly handshakes: HandshakeLimit;
+  readonly cluster: ClusterView;
+  readonly admission: Admission;
 }
 
 /** Starts all client and admin listeners. */
 async function startListeners(
   config: NodeConfig,
-  { clients, redis, adminServer, certificates }: Servers,
+  { clients, redis, adminServer, probeServer, handshakes }: Servers,
+  certificates: NodeCertificates,
 ): Promise<void> {
   const { allowedHosts, plaintextClientListen, redisListen, probeListen, consoleListen } = config;
+  const tlsWith = (certificate?: Certificate): ServerTls | undefined =>
+    certificate && new ServerTls(certificate, handshakes);
   await clients.start(config.clientListen, {
     allowedHosts,
-    certificate: certificates.clients,
-    plaintextListeners: plaintextListener(plaintextClientListen, "all"),
+    tls: tlsWith(certificates.clients),
+    plaintextAddress: plaintextClientListen,
   });
   // Like HTTP clients, Redis clients may connect without TLS if a plaintext listener is configured.
-  const allowsPlaintext = certificates.clients === undefined || plaintextClientListen !== undefined;
+  const allowPlaintext = certificates.clients === undefined || plaintextClientListen !== undefined;
   if (redisListen !== undefined)
-    await redis.start({ ...redisListen, certificate: certificates.clients, allowPlaintext: allowsPlaintext });
-  // Start this last, because it reports whether the node is ready for clients.
+    await redis.start({ ...redisListen, tls: tlsWith(certificates.clients), allowPlaintext });
+  // Start these last, because they report whether the node is ready for clients.
   await adminServer.start(config.adminListen, {
     allowedHosts,
-    certificate: certificates.admin,
-    plaintextListeners: [
-      ...plaintextListener(consoleListen, "all"),
-      ...plaintextListener(probeListen, "probes"),
-    ],
+    tls: tlsWith(certificates.admin),
+    plaintextAddress: consoleListen,
   });
-}
-
-function plaintextListener(
-  address: HostPort | undefined,
-  serves: PlaintextListener["serves"],
-): readonly PlaintextListener[] {
-  return address === undefined ? [] : [{ address, serves }];
+  if (probeListen !== undefined) await probeServer.start(probeListen, { allowedHosts });
 }
 
 function createRedisServer({

@@ -384,6 +384,13 @@ export const AdminStatus = Type.Object(
           "node exchanges no data with them. Normally empty.",
       }),
     }),
+    certificateError: Type.Optional(
+      Type.String({
+        description:
+          "Why the node cannot use its current certificate files and still serves an earlier certificate. " +
+          "Absent if it can.",
+      }),
+    ),
     redisUnsupported: Type.Optional(
       Type.Array(Type.String(), {
         description: "Unsupported commands that Redis clients sent in the last hour.",

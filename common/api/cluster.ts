@@ -85,6 +85,9 @@ export const NodeReport = Type.Object(
       description: "The latest 3 subdirectories of the data directory that hold quarantined files.",
     }),
     aclError: Type.String({ description: "Why the node denies all clients. Empty if its ACL is usable." }),
+    certificateError: Type.Optional(
+      Type.String({ description: "Why the node rejected a renewed certificate." }),
+    ),
     uptimeSeconds: Type.Number(),
     trends: Type.Optional(NodeTrends),
   },

@@ -15,6 +15,7 @@ export const ISSUE_SEVERITIES = {
   data_recovering: "degraded",
   stale_data: "degraded",
   acl_unavailable: "degraded",
+  certificate_rejected: "degraded",
   under_replicated: "degraded",
   replicas_out_of_sync: "degraded",
   overloaded: "degraded",

@@ -269,6 +269,16 @@ const aclUnavailable: Rule = ({ nodes }) =>
         "`dynamokv user`.",
     }));
 
+const certificateRejected: Rule = ({ nodes }) =>
+  nodes
+    .filter(({ report }) => report?.certificateError !== undefined)
+    .map(({ name, report }) => ({
+      code: "certificate_rejected",
+      nodes: [name],
+      message: `${name} cannot renew its certificate and would fail to restart: ${report!.certificateError}.`,
+      action: "Correct the files, or the Secret in Kubernetes. The node checks them every 30 seconds.",
+    }));
+
 const underReplicated: Rule = ({ ring }) => {
   if (ring === null || ring.members >= ring.replicas) return [];
   const replicasText = ring.members === 1 ? "1 replica" : `${ring.members} replicas`;
@@ -381,6 +391,7 @@ const RULES: readonly Rule[] = [
   dataRecovering,
   staleData,
   aclUnavailable,
+  certificateRejected,
   underReplicated,
   replicasOutOfSync,
   overloaded,

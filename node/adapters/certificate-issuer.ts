@@ -8,7 +8,7 @@ import type { Log } from "../../common/log.ts";
 import { findForbiddenNames, splitCertificates } from "../../common/name-constraints.ts";
 import type { Timers } from "../core/ports/runtime.ts";
 import { PEM_POLL_MS, readPemFile, createServerContext } from "./pem.ts";
-import { UnusableFile, watchFile } from "./watched-file.ts";
+import { type ReloadError, UnusableFile, watchFile } from "./watched-file.ts";
 
 /**
  * A certificate that the node issues to itself with a CA key. It exists only in memory and is reissued
@@ -63,6 +63,17 @@ export class IssuedCertificate {
     return this.#state.omittedNames;
   }
 
+  /** What the CA lacks for clients that verify with OpenSSL's X509_V_FLAG_X509_STRICT. */
+  get missingForStrictClients(): string[] {
+    const issuer = new x509.X509Certificate(new X509Certificate(this.#state.issuerPem).raw);
+    const requirements = {
+      "a key usage extension": issuer.getExtension(x509.KeyUsagesExtension) !== null,
+      "critical basic constraints": issuer.getExtension(x509.BasicConstraintsExtension)?.critical === true,
+      "a subject key identifier": issuer.getExtension(x509.SubjectKeyIdentifierExtension) !== null,
+    };
+    return Object.entries(requirements).flatMap(([requirement, isMet]) => (isMet ? [] : requirement));
+  }
+
   hasName(name: string): boolean {
     return this.#state.certificate.checkHost(name) !== undefined;
   }
@@ -92,16 +103,24 @@ export function watchIssuedCertificate({
   timers,
   log,
   intervalMs = PEM_POLL_MS,
-}: IssuedWatchOptions): void {
-  const warnOfOmittedNames = (): void => {
+}: IssuedWatchOptions): ReloadError {
+  const warnAboutCa = (): void => {
+    const missing = certificate.missingForStrictClients;
+    if (missing.length > 0)
+      log({
+        level: "warn",
+        event: "certificate_authority_nonconforming",
+        message: `the CA lacks ${missing.join(" and ")}, so strict clients such as Python 3.13 reject it`,
+        action: "replace the CA, as described in docs/how-to/tls-and-secrets.md",
+      });
     if (certificate.omittedNames.length === 0) return;
     const message =
       `the certificate does not cover ${certificate.omittedNames.join(", ")}, which the CA's name ` +
       "constraints forbid. Replace the CA if clients use these names";
     log({ level: "warn", event: "certificate_names_omitted", message });
   };
-  warnOfOmittedNames();
-  watchFile({
+  warnAboutCa();
+  return watchFile({
     intervalMs,
     timers,
     reload: async () => {
@@ -109,7 +128,7 @@ export function watchIssuedCertificate({
       const validUntil = new Date(certificate.expiresAtMs).toISOString();
       const message = `issued a new certificate, valid until ${validUntil}`;
       log({ level: "info", event: "certificate_renewed", message });
-      warnOfOmittedNames();
+      warnAboutCa();
     },
     onError: (problem) => {
       const validUntil = new Date(certificate.expiresAtMs).toISOString();
@@ -152,8 +171,11 @@ export async function issueCertificate(
   if (permittedNames.length === 0) throw new Error(`its name constraints forbid ${names.join(", ")}`);
   const keys = await webcrypto.subtle.generateKey(KEY_ALGORITHM, true, ["sign", "verify"]);
   const signingKey = await importSigningKey(issuerKey);
+  const parsedIssuer = new x509.X509Certificate(issuer.raw);
+  // Tools compute this identifier differently, and clients find the CA only if it matches.
+  const issuerKeyId = parsedIssuer.getExtension(x509.SubjectKeyIdentifierExtension)?.keyId;
   const issued = await x509.X509CertificateGenerator.create({
-    issuer: new x509.X509Certificate(issuer.raw).subjectName,
+    issuer: parsedIssuer.subjectName,
     // Clients check the alternative names below. The subject is limited to 64 characters, too few for a host
     // name.
     subject: [{ CN: ["dynamokv"] }],
@@ -170,7 +192,7 @@ export async function issueCertificate(
         permittedNames.map((name) => ({ type: isIP(name) === 0 ? "dns" : "ip", value: name })),
       ),
       await x509.SubjectKeyIdentifierExtension.create(keys.publicKey),
-      await x509.AuthorityKeyIdentifierExtension.create(new x509.X509Certificate(issuer.raw)),
+      ...(issuerKeyId === undefined ? [] : [new x509.AuthorityKeyIdentifierExtension(issuerKeyId)]),
     ],
   });
   const key = await webcrypto.subtle.exportKey("pkcs8", keys.privateKey);

@@ -7,7 +7,7 @@ import type { Certificate } from "../server/listener.ts";
 import type { IssuedCertificate } from "./certificate-issuer.ts";
 import { PEM_POLL_MS, readPemFile, createServerContext } from "./pem.ts";
 import type { ScopedTimers } from "./runtime.ts";
-import { UnusableFile, watchFile } from "./watched-file.ts";
+import { type ReloadError, UnusableFile, watchFile } from "./watched-file.ts";
 
 /** Loads the TLS certificates of a node's client and admin ports and keeps them up to date. */
 
@@ -20,6 +20,8 @@ interface CertificateDeps {
 export interface NodeCertificates {
   readonly clients: (Certificate & { readonly expiresAtMs: number }) | undefined;
   readonly admin: Certificate | undefined;
+  /** Why the node still serves an earlier certificate, or "". It could not restart with the current files. */
+  readonly renewalError: ReloadError;
 }
 
 /**
@@ -34,10 +36,11 @@ export async function openCertificates(
   deps: CertificateDeps,
 ): Promise<NodeCertificates> {
   const fromFiles = files && (await FileCertificate.open(files));
-  if (fromFiles !== undefined) watchCertificate({ files: files!, certificate: fromFiles, ...deps });
-  const issued = issuer && (await openIssued(issuer, deps));
+  const filesError = fromFiles && watchCertificate({ files: files!, certificate: fromFiles, ...deps });
+  const [issued, issuerError] = issuer ? await openIssued(issuer, deps) : [];
+  const renewalError = (): string => [filesError?.(), issuerError?.()].filter(Boolean).join("; ");
   if (fromFiles === undefined || issued === undefined)
-    return { clients: fromFiles ?? issued, admin: fromFiles ?? issued };
+    return { clients: fromFiles ?? issued, admin: fromFiles ?? issued, renewalError };
   const clients = {
     get context() {
       return issued.context;
@@ -48,18 +51,17 @@ export async function openCertificates(
     },
     contextFor: (name: string) => (issued.hasName(name) ? issued : fromFiles).context,
   };
-  return { clients, admin: issued };
+  return { clients, admin: issued, renewalError };
 }
 
 /** Imports the issuer lazily, because its signing library costs memory and startup time. */
 async function openIssued(
   issuer: NonNullable<NodeConfig["issuer"]>,
   deps: CertificateDeps,
-): Promise<IssuedCertificate> {
+): Promise<[IssuedCertificate, ReloadError]> {
   const issuerModule = await import("./certificate-issuer.ts");
   const certificate = await issuerModule.IssuedCertificate.open(issuer);
-  issuerModule.watchIssuedCertificate({ certificate, ...deps });
-  return certificate;
+  return [certificate, issuerModule.watchIssuedCertificate({ certificate, ...deps })];
 }
 
 /** The PEM files with the certificate that this node presents to clients, and its key. */
@@ -122,7 +124,7 @@ export interface CertificateWatchOptions {
   readonly intervalMs?: number;
 }
 
-export function watchCertificate(options: CertificateWatchOptions): void {
+export function watchCertificate(options: CertificateWatchOptions): ReloadError {
   const { files, certificate, timers, log, intervalMs = PEM_POLL_MS } = options;
   let lastDaysRemaining = EXPIRY_WARNING_DAYS;
   const warnOnceADay = (): void => {
@@ -142,7 +144,7 @@ export function watchCertificate(options: CertificateWatchOptions): void {
     lastDaysRemaining = Math.min(EXPIRY_WARNING_DAYS, daysRemaining);
   };
   warnOnceADay();
-  watchFile({
+  return watchFile({
     intervalMs,
     timers,
     reload: async () => {

@@ -31,8 +31,11 @@ export interface FileWatch {
   readonly onError: (problem: string) => void;
 }
 
+/** Returns why the last reload failed, or "" if it succeeded. */
+export type ReloadError = () => string;
+
 /** Calls `reload` periodically, never concurrently. */
-export function watchFile({ intervalMs, timers, reload, onError }: FileWatch): void {
+export function watchFile({ intervalMs, timers, reload, onError }: FileWatch): ReloadError {
   let lastProblem = "";
   const schedule = (): void => void timers.after(intervalMs, () => void poll());
   const poll = async (): Promise<void> => {
@@ -47,4 +50,5 @@ export function watchFile({ intervalMs, timers, reload, onError }: FileWatch): v
     schedule();
   };
   schedule();
+  return () => lastProblem;
 }

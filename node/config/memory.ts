@@ -15,7 +15,7 @@ export interface MemoryLimits {
   readonly readerCacheBytes: number;
   /** Each connection can buffer up to 24 KiB of incomplete headers. */
   readonly maxConnections: number;
-  /** The connection limit with TLS, where an incomplete handshake can hold 240 KiB. */
+  /** The limit per listener with TLS. All listeners together may have half as many unfinished handshakes. */
   readonly maxTlsConnections: number;
 }
 

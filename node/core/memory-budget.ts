@@ -72,6 +72,11 @@ export class Reservation {
     if (!this.#add(bytes, this.#bytes)) this.#isExceeded = true;
   }
 
+  /** Grows the reservation to at least `bytes`. */
+  growTo(bytes: number): void {
+    if (bytes > this.#bytes) this.grow(bytes - this.#bytes);
+  }
+
   release(): void {
     if (this.#isReleased) return;
     this.#isReleased = true;

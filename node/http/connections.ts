@@ -301,6 +301,9 @@ const MAX_CHUNK_BYTES = 2 * 1024;
 /** The same limit while a body is arriving. Further requests may follow the body in the same chunk. */
 const MAX_BODY_CHUNK_BYTES = 16 * 1024;
 
+/** This many bytes of a new connection are parsed without waiting for a time slice: enough for a probe. */
+const PRIORITY_BYTES = 256;
+
 /** Listeners for a socket's `data` and `end` events. */
 interface SocketReader {
   readonly data: (chunk: Buffer) => void;
@@ -347,6 +350,7 @@ export class ParserFeed {
   readonly #state: ConnectionState;
   readonly #scheduler: ParserScheduler;
   readonly #parser: SocketReader;
+  #priorityBytes = PRIORITY_BYTES;
 
   /** Redirects the socket's events to `reader`, which forwards whatever is meant for the parser. */
   constructor(socket: Socket, { server, onConnection, scheduler }: ParserSource, reader: SocketReader) {
@@ -374,12 +378,15 @@ export class ParserFeed {
     for (let chunks = 0; consumed < chunk.length; chunks++) {
       // The remaining bytes are not needed, and the parser may have been reused for another connection.
       if (socket.destroyed || this.#state.isMalformed) return chunk.length;
-      if (!this.#scheduler.canParse(chunks)) {
+      const hasTimeSlice = this.#scheduler.canParse(chunks);
+      if (!hasTimeSlice && this.#priorityBytes === 0) {
         this.#scheduler.wait(socket, chunk.length - consumed > MAX_CHUNK_BYTES);
         break;
       }
       const isBody = this.#state.last?.request.complete === false;
-      const slice = chunk.subarray(consumed, consumed + (isBody ? MAX_BODY_CHUNK_BYTES : MAX_CHUNK_BYTES));
+      const maxBytes = !hasTimeSlice ? this.#priorityBytes : isBody ? MAX_BODY_CHUNK_BYTES : MAX_CHUNK_BYTES;
+      const slice = chunk.subarray(consumed, consumed + maxBytes);
+      this.#priorityBytes = Math.max(0, this.#priorityBytes - slice.length);
       this.#scheduler.run(() => this.#parser.data.call(socket, slice));
       consumed += slice.length;
       // Node.js pauses a client that is not reading its responses, and resumes it later by itself.

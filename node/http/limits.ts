@@ -49,6 +49,8 @@ export const defaultHttpLimits: HttpLimits = {
 export const adminHttpLimits: HttpLimits = {
   ...defaultHttpLimits,
   maxConnections: 512,
+  // Its clients do not pipeline, but a request can arrive just before the last response is reported as sent.
+  maxPipelinedRequests: 2,
   keepAliveTimeoutMs: 5_000,
   maxHeaderBytes: 16 * 1024,
 };

@@ -1,10 +1,10 @@
 import { once } from "node:events";
 import http, { type Server } from "node:http";
 import net, { type AddressInfo, type Socket } from "node:net";
-import { acceptTls, BACKLOG, type Certificate, Listener, tlsOptionsFor } from "../server/listener.ts";
+import { BACKLOG, Listener, type ServerTls } from "../server/listener.ts";
 import type { Connections } from "./connections.ts";
 import { MAX_HEADERS, type HttpLimits } from "./limits.ts";
-import { connectionState, type ConnectionState, AllowedHosts } from "./request.ts";
+import { connectionState, AllowedHosts } from "./request.ts";
 
 /** Lifecycle of the HTTP ports: creating a server, listening with or without TLS, and graceful shutdown. */
 
@@ -18,8 +18,9 @@ export interface PortOptions {
   /** Additional names to accept in the Host header. See AllowedHosts in request.ts. */
   readonly allowedHosts?: readonly string[];
   /** If set, the port accepts only TLS. Otherwise it serves plain HTTP. */
-  readonly certificate?: Certificate | undefined;
-  readonly plaintextListeners?: readonly PlaintextListener[];
+  readonly tls?: ServerTls | undefined;
+  /** An additional address for plain HTTP. Its connections count toward the port's limits. */
+  readonly plaintextAddress?: HostPort | undefined;
 }
 
 /** Creates an http.Server with the given limits. */
@@ -57,9 +58,9 @@ export function createServer(limits: HttpLimits): Server {
 export async function listen(
   server: Server,
   { host, port }: HostPort,
-  { certificate }: PortOptions = {},
+  { tls }: PortOptions = {},
 ): Promise<HostPort> {
-  if (certificate !== undefined) enableTls(server, certificate);
+  if (tls !== undefined) enableTls(server, tls);
   server.listen({ port, backlog: BACKLOG, ...(host === "::" ? {} : { host }) });
   await once(server, "listening");
   return { host, port: (server.address() as AddressInfo).port };
@@ -114,40 +115,22 @@ function destroyAll(connections: Connections): void {
 
 const IDLE_SWEEP_MS = 20;
 
-/**
- * An additional address on which a TLS port accepts plain HTTP. Its connections count toward the port's
- * limits.
- */
-export interface PlaintextListener {
-  readonly address: { readonly host: string; readonly port: number };
-  /** `probes` restricts the listener to health probes and metrics. */
-  readonly serves: "all" | "probes";
-}
-
 /** Call this after all `connection` listeners are registered, and before TLS is enabled. */
-export async function openPlaintextListeners(
-  port: Listener<Server>,
-  { plaintextListeners = [], allowedHosts = [] }: Pick<PortOptions, "plaintextListeners" | "allowedHosts">,
+export async function openPlaintextListener(
+  { server, secondaries }: Listener<Server>,
+  { plaintextAddress, allowedHosts }: PortOptions,
 ): Promise<void> {
-  for (const { address, serves } of plaintextListeners) {
-    const hosts = new AllowedHosts(address.host, allowedHosts);
-    port.secondaries.push(await openPlaintextListener(port.server, address, { serves, hosts }));
-  }
-}
-
-async function openPlaintextListener(
-  server: Server,
-  { host, port }: PlaintextListener["address"],
-  listenerInfo: NonNullable<ConnectionState["plaintextListener"]>,
-): Promise<Listener> {
+  if (plaintextAddress === undefined) return;
+  const { host, port } = plaintextAddress;
+  const hosts = new AllowedHosts(host, allowedHosts);
   const listeners = server.listeners("connection") as ((socket: Socket) => void)[];
   const plaintextServer = net.createServer({ allowHalfOpen: true, noDelay: true }, (socket) => {
-    connectionState(socket).plaintextListener = listenerInfo;
+    connectionState(socket).allowedHosts = hosts;
     for (const onConnection of listeners) onConnection.call(server, socket);
   });
   plaintextServer.listen({ port, backlog: BACKLOG, ...(host === "::" ? {} : { host }) });
   await once(plaintextServer, "listening");
-  return new Listener(plaintextServer, { allowHalfOpen: true });
+  secondaries.push(new Listener(plaintextServer, { allowHalfOpen: true }));
 }
 
 /**
@@ -155,11 +138,11 @@ async function openPlaintextListener(
  * receive the TLS socket before its handshake, so the limits on idle and slow clients also apply to
  * handshakes.
  */
-function enableTls(server: Server, certificate: Certificate): void {
+function enableTls(server: Server, tls: ServerTls): void {
   const listeners = server.listeners("connection") as ((socket: Socket) => void)[];
   server.removeAllListeners("connection");
   server.on("connection", (socket) => {
-    const secure = acceptTls(socket, { ...tlsOptionsFor(certificate), ALPNProtocols: ["http/1.1"] });
+    const secure = tls.accept(socket, ["http/1.1"]);
     for (const onConnection of listeners) onConnection.call(server, secure);
   });
 }

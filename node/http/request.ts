@@ -43,11 +43,10 @@ export class ConnectionState {
   last: { readonly request: IncomingMessage; readonly response: ServerResponse } | undefined;
   /** False until the fast path attaches Node's parser to the connection (fast-path.ts). */
   hasParser = true;
-  /**
-   * Set if the connection arrived through a plaintext listener instead of the port's main address
-   * (listen.ts).
-   */
-  plaintextListener: { readonly serves: "all" | "probes"; readonly hosts: AllowedHosts } | undefined;
+  /** Replaces the port's allowed hosts if the connection arrived through its plaintext listener (listen.ts). */
+  allowedHosts: AllowedHosts | undefined;
+  /** On the admin port, the number of requests whose responses have not been sent yet. */
+  unsentResponses = 0;
   /** The last Host header that was accepted. */
   acceptedHost: string | undefined;
   /** The last valid credentials. */
@@ -223,7 +222,7 @@ export function checkHead(
     throw new HttpError(400, "invalid_request", "HTTP/1.1 requires a Host header");
   }
   if (host === connection.acceptedHost) return;
-  (connection.plaintextListener?.hosts ?? hosts).check(host);
+  (connection.allowedHosts ?? hosts).check(host);
   connection.acceptedHost = host;
 }
 

@@ -29,7 +29,7 @@ import {
   createServer,
   type HostPort,
   listen,
-  openPlaintextListeners,
+  openPlaintextListener,
   type PortOptions,
 } from "./listen.ts";
 import { checkHead, connectionState, AllowedHosts } from "./request.ts";
@@ -91,7 +91,7 @@ export class ClientServer {
   /** Resolves with the bound address. Rejects if the port is in use. */
   async start(address: HostPort, options: PortOptions = {}): Promise<HostPort> {
     this.#hosts = new AllowedHosts(address.host, options.allowedHosts);
-    await openPlaintextListeners(this.listener, options);
+    await openPlaintextListener(this.listener, options);
     const bound = await listen(this.listener.server, address, options);
     this.#slowClientCheck = setInterval(() => {
       if (this.#options.kv.admission.isUnderPressure) this.#connections.evictSlowClients(performance.now());

@@ -1,6 +1,6 @@
 import { once } from "node:events";
 import net, { type AddressInfo, type Server, type Socket } from "node:net";
-import { acceptTls, BACKLOG, type Certificate, Listener, tlsOptionsFor } from "../server/listener.ts";
+import { BACKLOG, Listener, type ServerTls } from "../server/listener.ts";
 import { CommandScheduler, type ConnectionDeps, RedisConnection } from "./connection.ts";
 import { encodePush, type Reply } from "./resp.ts";
 
@@ -16,7 +16,7 @@ interface RedisPort {
   readonly host: string;
   readonly port: number;
   /** Undefined disables TLS. */
-  readonly certificate?: Certificate | undefined;
+  readonly tls?: ServerTls | undefined;
   /** Whether clients may connect without TLS. */
   readonly allowPlaintext: boolean;
 }
@@ -162,13 +162,13 @@ export class RedisServer {
   }
 
   #detectProtocol(socket: Socket, chunk: Buffer): void {
-    const { certificate, allowPlaintext } = this.#port;
+    const { tls, allowPlaintext } = this.#port;
     socket.removeAllListeners("end");
     socket.pause();
     socket.unshift(chunk);
     const isCommand = COMMAND_START.test(chunk.toString("latin1", 0, 1));
-    if (chunk[0] === TLS_RECORD && certificate !== undefined) {
-      const secure = acceptTls(socket, tlsOptionsFor(certificate));
+    if (chunk[0] === TLS_RECORD && tls !== undefined) {
+      const secure = tls.accept(socket);
       secure.on("error", () => secure.destroy());
       secure.once("secure", () => this.#watchForSilence(secure));
       this.#serve(socket, secure);

@@ -110,10 +110,58 @@ export interface Certificate {
   readonly contextFor?: (name: string) => SecureContext;
 }
 
-/** The TLS options for one connection. */
-export function tlsOptionsFor({ context, contextFor }: Certificate): TLSSocketOptions {
-  if (contextFor === undefined) return { secureContext: context };
-  return { secureContext: context, SNICallback: (name, done) => done(null, contextFor(name)) };
+/** Accepts TLS connections for one listener. */
+export class ServerTls {
+  readonly #certificate: Certificate;
+  readonly #handshakes: HandshakeLimit;
+
+  constructor(certificate: Certificate, handshakes: HandshakeLimit) {
+    this.#certificate = certificate;
+    this.#handshakes = handshakes;
+  }
+
+  /** @param protocols The ALPN protocols that the listener supports. */
+  accept(socket: Socket, protocols: string[] = []): TLSSocket {
+    const { context, contextFor } = this.#certificate;
+    const secure = acceptTls(socket, {
+      secureContext: context,
+      ...(contextFor && { SNICallback: (name, done) => done(null, contextFor(name)) }),
+      ...(protocols.length > 0 && { ALPNProtocols: protocols }),
+    });
+    this.#handshakes.add(this, secure);
+    return secure;
+  }
+}
+
+/**
+ * Limits the unfinished TLS handshakes of several listeners together. OpenSSL allocates a buffer for the
+ * announced size of a message, so each can hold about 240 KiB, however little its client has sent.
+ *
+ * At the limit, the listener with the most handshakes loses its oldest. A flood therefore neither blocks new
+ * clients nor affects the other listeners.
+ */
+export class HandshakeLimit {
+  readonly #maxHandshakes: number;
+  readonly #onEvicted: () => void;
+  readonly #byListener = new Map<ServerTls, Set<TLSSocket>>();
+
+  constructor(maxHandshakes: number, onEvicted: () => void) {
+    this.#maxHandshakes = maxHandshakes;
+    this.#onEvicted = onEvicted;
+  }
+
+  add(listener: ServerTls, socket: TLSSocket): void {
+    const own = this.#byListener.get(listener) ?? new Set();
+    this.#byListener.set(listener, own.add(socket));
+    for (const event of ["secure", "close"]) socket.once(event, () => own.delete(socket));
+    const all = [...this.#byListener.values()];
+    if (all.reduce((sum, { size }) => sum + size, 0) <= this.#maxHandshakes) return;
+    const largest = all.reduce((a, b) => (b.size > a.size ? b : a));
+    const [oldest] = largest;
+    largest.delete(oldest!);
+    oldest!.destroy();
+    this.#onEvicted();
+  }
 }
 
 /**

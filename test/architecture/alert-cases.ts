@@ -150,6 +150,7 @@ export const ALERT_CASES: Readonly<Record<string, AlertCase>> = {
   },
   stale_data: persistentIssue("stale_data"),
   acl_unavailable: persistentIssue("acl_unavailable"),
+  certificate_rejected: persistentIssue("certificate_rejected"),
   under_replicated: persistentIssue("under_replicated"),
   replicas_out_of_sync: persistentIssue("replicas_out_of_sync"),
   rebalancing: {

@@ -11,6 +11,7 @@ import { expect } from "chai";
 import { type Browser, chromium, type Page } from "playwright-core";
 import { DynamoClient } from "../../client/client.ts";
 import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
+import { request, sendRequest } from "../unit/node/http/raw-http.ts";
 
 const ROOT = fileURLToPath(new URL("../..", import.meta.url));
 const run = promisify(execFile);
@@ -184,6 +185,11 @@ describe("examples on a three-node cluster", function () {
             await client.update(name, key, ([sibling]) => `${sibling!.text()}y`);
             expect((await client.get(name, key)).text(), key).to.equal("xy");
           }
+          const { port, pathname } = new URL(`${endpoint}/v1/ring`);
+          const rebound = request("GET", pathname).replace("localhost", "rebound.example");
+          expect((await sendRequest({ host: "127.0.0.1", port: Number(port) }, rebound)).status).to.equal(
+            421,
+          );
           expectCode(await harness.local("stop", "node-3"), 0);
           for (let i = 0; i < 20; i++) await client.putBlind(name, `outage-${i}`, "x");
           for (let i = 0; i < 20; i++)

@@ -1,6 +1,7 @@
 import { once } from "node:events";
 import { writeFileSync } from "node:fs";
 import path from "node:path";
+import { text as readText } from "node:stream/consumers";
 import { connect } from "node:tls";
 import { expect } from "chai";
 import { adminTokenFrom } from "../../cli/secrets.ts";
@@ -102,5 +103,16 @@ describe("cluster: TLS and plaintext listeners", () => {
 
   it("all close when the node stops", async () => {
     expect(await node.terminate()).to.equal(0);
+  });
+
+  it("do not open with a key that does not match the certificate, and the node exits with code 2", async () => {
+    const settings = {
+      "tls-certificate-file": certificate("first").certFile,
+      "tls-key-file": certificate("second").keyFile,
+    };
+    const child = await node.spawn({ settings, stdio: ["ignore", "ignore", "pipe"] });
+    const [stderr] = await Promise.all([readText(child.stderr!), once(child, "exit")]);
+    expect(child.exitCode).to.equal(2);
+    expect(stderr).to.contain(settings["tls-key-file"]);
   });
 });

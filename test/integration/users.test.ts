@@ -2,7 +2,10 @@ import { appendFileSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "
 import path from "node:path";
 import { expect } from "chai";
 import type { LocalNode } from "../../cli/local/layout.ts";
+import { AdminClient } from "../../client/admin.ts";
 import { DynamoClient } from "../../client/client.ts";
+import type { DynamoError } from "../../client/errors.ts";
+import type { AdminMembers } from "../../common/api/admin.ts";
 import { type CommandRun, expectCode, LocalClusterHarness } from "./local-cluster-harness.ts";
 
 /** How long an ACL change may take to propagate to all reachable nodes. */
@@ -56,6 +59,26 @@ describe("cluster: users on three nodes", () => {
     expect(await statusAt(third)).to.equal(200);
     expectCode(await user("anonymous", "none"), 0);
     await expectEventually(nodes, 401);
+  });
+
+  it("a user can inspect the replicas of its own buckets on the admin port, as `import` does", async () => {
+    const { members } = (await (
+      await fetch(`http://${first.admin}/admin/v1/members`)
+    ).json()) as AdminMembers;
+    const inspect = async (bucket: string, credentials: object): Promise<unknown> => {
+      const admin = new AdminClient({
+        endpoint: `http://${first.admin}`,
+        credentials: () => credentials,
+        timeoutMs: 30_000,
+      });
+      return admin
+        .replica(members[0]!.id, bucket, "absent")
+        .catch((error: unknown) => (error as DynamoError).code)
+        .finally(() => admin.close());
+    };
+    expect(await inspect("carts-1", {})).to.equal("unauthorized");
+    expect(await inspect("carts-1", { user: "shop", password })).to.equal("no_replica");
+    expect(await inspect("other", { user: "shop", password })).to.equal("forbidden");
   });
 
   it("the client reads the endpoint and credentials from a service binding", async () => {

@@ -156,6 +156,13 @@ groups:
         annotations:
           runbook: docs/how-to/troubleshooting.md#acl_unavailable
           summary: "{{ $labels.node }} is denying all clients because its ACL file is unusable."
+      - alert: DynamoKVCertificateRejected
+        expr: max by (namespace, cluster, node) (dynamokv_health_issue{code="certificate_rejected"})
+        for: 10m
+        labels: { code: certificate_rejected, severity: warning }
+        annotations:
+          runbook: docs/how-to/troubleshooting.md#certificate_rejected
+          summary: "{{ $labels.node }} cannot use its renewed certificate and would fail to restart."
       - alert: DynamoKVUnderReplicated
         expr: max by (namespace, cluster) (dynamokv_health_issue{code="under_replicated"})
         for: 10m

@@ -193,6 +193,8 @@ const adminApi: Api = {
           KEY,
           NODE,
         ]),
+        description:
+          "Unless anonymous clients may read, this requires the token or a user who may read the bucket.",
         errors: {
           404: "`no_replica`: this node does not store the key.",
           503: "`storage_failed`: the disk failed or did not respond within 10 seconds.",
@@ -206,7 +208,9 @@ const adminApi: Api = {
           "List the role, key count and Merkle root of each partition on this node",
           AdminPartitions,
         ),
-        description: "Hints are not included.",
+        description:
+          "Hints are not included. Unless anonymous clients may read, this requires the token or a user who " +
+          "may read all buckets.",
         errors: {
           503: "`no_ring`, or `storage_failed` if the disk failed or did not respond within 10 seconds.",
         },

@@ -345,6 +345,8 @@ export class Rpc {
       if (!this.isOpen(from, endpoint)) return reservation.release();
       const message = encodeResponse(endpoint.response, call, response);
       onResponded?.(request, response, from, message.length - RESPONSE_HEADER_BYTES);
+      // Only handlers that can reject a request charge what they read, but every response may have to wait.
+      reservation.growTo(message.length);
       this.#respond(from, message, priority, deadlineMs, reservation);
     } catch (error) {
       reservation?.release();

@@ -257,6 +257,7 @@ export function buildSelfReport(status: AdminStatus, history: AdminHistory): Sel
     recovery,
     antiEntropy,
     access,
+    certificateError,
     uptimeSeconds,
   } = status;
   const hintCounts = Object.entries(hints.pending).toSorted(([, a], [, b]) => b - a);
@@ -285,6 +286,7 @@ export function buildSelfReport(status: AdminStatus, history: AdminHistory): Sel
       storageError: storage.error.slice(0, MAX_ERROR_LENGTH),
       quarantined: storage.quarantined.slice(-MAX_QUARANTINED),
       aclError: access.error,
+      ...(certificateError !== undefined && { certificateError }),
       trends: computeTrends(history),
       uptimeSeconds,
     },

@@ -11,7 +11,9 @@ import { Principal } from "../../core/auth/acl.ts";
 import type { BucketKey } from "../../core/coordinator/types.ts";
 import { parseNodeId } from "../../core/node-id.ts";
 import { OverloadedError } from "../../server/admission.ts";
+import type { Authenticator } from "../../server/authenticator.ts";
 import { Listener } from "../../server/listener.ts";
+import { authenticate, authorize } from "../auth.ts";
 import { handleConnectionErrors, Connections, enableFairParsing, rejectRequest } from "../connections.ts";
 import { HttpError, overloadedResponse } from "../errors.ts";
 import { RequestContext, type RequestContextDeps } from "../request-context.ts";
@@ -31,7 +33,7 @@ import {
   createServer,
   type HostPort,
   listen,
-  openPlaintextListeners,
+  openPlaintextListener,
   type PortOptions,
 } from "../listen.ts";
 import { isKvTarget, parseBucketAndKey } from "../params.ts";
@@ -51,8 +53,9 @@ import { type NodeStatus, NO_RING_ERROR } from "./status.ts";
 
 /**
  * The admin port: health probes, metrics, the web console and the admin API. Clients need no access to it.
- * Writes require the token derived from the cluster secret; over TLS, reads do too. Liveness means that the
- * process responds, and readiness that it should receive client traffic.
+ * Writes require the token derived from the cluster secret; over TLS, reads do too, and so do reads that
+ * reveal something about stored keys. Liveness means that the process responds,
+ * and readiness that it should receive client traffic.
  */
 
 interface AdminServerOptions {
@@ -63,11 +66,17 @@ interface AdminServerOptions {
   /** The currently valid keys of the cluster secret. */
   readonly keys: () => readonly Uint8Array[];
   readonly access: AccessRouteDeps["access"];
+  readonly authenticator: Authenticator;
   /** For the web console, because a browser can only call the port that served the page. */
   readonly kv: KvDeps;
   readonly metrics: () => Promise<{ contentType: string; text: string }>;
   readonly limits: HttpLimits;
   readonly observer: HttpObserver;
+  /**
+   * Serves only probes and metrics. The probe listener is a separate server, so that its clients, who need no
+   * credentials, cannot take the connections and read slots of the admin port.
+   */
+  readonly isProbeListener?: boolean;
 }
 
 export class AdminServer {
@@ -98,7 +107,7 @@ export class AdminServer {
 
   async start(address: HostPort, options: PortOptions = {}): Promise<HostPort> {
     this.#hosts = new AllowedHosts(address.host, options.allowedHosts);
-    await openPlaintextListeners(this.listener, options);
+    await openPlaintextListener(this.listener, options);
     return listen(this.listener.server, address, options);
   }
 
@@ -108,11 +117,18 @@ export class AdminServer {
 
   #dispatch(request: IncomingMessage, response: ServerResponse): void {
     const connection = connectionState(request.socket);
+    if (connection.isClosing) return;
     connection.recordRequest(request, response);
+    response.once("close", () => (connection.unsentResponses -= 1));
+    if (++connection.unsentResponses > this.#options.limits.maxPipelinedRequests) {
+      // Stop parsing, because a connection with a backlog cannot be evicted and delays all others.
+      connection.isClosing = connection.isMalformed = true;
+      rejectRequest(request, response, overloadedResponse(new OverloadedError("pipeline")));
+      return;
+    }
     try {
       checkHead(request, connection, this.#hosts);
-      if (connection.plaintextListener?.serves === "probes" && !PROBE_PATHS.has(request.url ?? ""))
-        throw TLS_REQUIRED;
+      if (this.#options.isProbeListener === true && !PROBE_PATHS.has(request.url ?? "")) throw TLS_REQUIRED;
     } catch (error) {
       if (!(error instanceof HttpError)) throw error;
       rejectRequest(request, response, error);
@@ -125,9 +141,7 @@ export class AdminServer {
     const { pipeline } = connection;
     const entry = pipeline.enter(isSafeMethod(request.method ?? ""));
     response.once("close", () => pipeline.leave(entry));
-    if (pipeline.length > this.#options.limits.maxPipelinedRequests)
-      rejectRequest(request, response, overloadedResponse(new OverloadedError("pipeline")));
-    else if (entry.isRunning) this.#app(request, response);
+    if (entry.isRunning) this.#app(request, response);
     else entry.onStart = () => this.#app(request, response);
   }
 
@@ -182,6 +196,15 @@ function createAdminApp(options: AdminServerOptions): Express {
   ];
   app.use(requireToken(keys), (request, response, next) =>
     (request.path === "/admin/v1/cluster" ? clusterLimit : defaultLimit)(request, response, next),
+  );
+  // These precede `?node=` forwarding. A Merkle root allows offline guessing of the values below it.
+  app.use(
+    "/admin/v1/replica",
+    requireReader(options, (path) => parseBucketAndKey(path).bucket),
+  );
+  app.use(
+    "/admin/v1/partitions",
+    requireReader(options, () => undefined),
   );
   addCluster(app, options.cluster);
   addStatusRoutes(app, status);
@@ -377,6 +400,26 @@ function checkToken(request: IncomingMessage, keys: readonly Uint8Array[], prote
 export function requireToken(keys: () => readonly Uint8Array[], { protectReads = false } = {}) {
   return (request: Request, _response: Response, next: NextFunction): void => {
     checkToken(request, keys(), protectReads);
+    next();
+  };
+}
+
+/**
+ * Admits a token, or a client that may read the same data on the client port.
+ *
+ * @param bucketOf Given the path below the route, returns the bucket, or undefined for all buckets.
+ */
+function requireReader(
+  { keys, authenticator, kv }: AdminServerOptions,
+  bucketOf: (path: string) => Uint8Array | undefined,
+) {
+  return (request: Request, _response: Response, next: NextFunction): void => {
+    if (/^Basic /i.test(request.headers.authorization ?? "")) {
+      const user = authenticate(request.headers, connectionState(request.socket), authenticator, kv.nowMs);
+      authorize(user, "read", bucketOf(request.url.slice(1).replace(/\?.*$/, "")));
+    } else if (authenticator.access().anonymous === undefined) {
+      checkToken(request, keys(), true);
+    }
     next();
   };
 }

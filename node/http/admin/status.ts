@@ -54,6 +54,7 @@ export interface StatusDeps extends PeerSources {
   readonly readOnlyReason: () => string;
   readonly isDraining: () => boolean;
   readonly history: () => AdminHistory;
+  readonly certificateError: () => string;
   readonly unsupportedCommands: { recent(nowMs: number): string[] };
   readonly recovery: Pick<Recovery, "isRecovering" | "partitionsRemaining" | "corruptDatabases"> & {
     readonly staleData: Pick<
@@ -110,6 +111,7 @@ export class NodeStatus {
   }
 
   status(): AdminStatus {
+    const certificateError = this.#deps.certificateError();
     const { self, ring, antiEntropy, hints, tombstones, secret, startedMs, nowMs } = this.#deps;
     const current = ring.current();
     const names = knownNames(this.#deps);
@@ -133,6 +135,7 @@ export class NodeStatus {
       storage: this.#storage(names),
       misplaced: this.#misplaced(),
       recovery: this.#recovery(),
+      ...(certificateError !== "" && { certificateError }),
       redisUnsupported: this.#deps.unsupportedCommands.recent(performance.now()),
       uptimeSeconds: Math.floor((nowMs() - startedMs) / 1_000),
     };

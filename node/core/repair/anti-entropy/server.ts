@@ -1,4 +1,5 @@
 import { MalformedBytes } from "../../codec/bytes.ts";
+import type { Reservation } from "../../memory-budget.ts";
 import { type NodeId, nodeName } from "../../node-id.ts";
 import type { LeafHash, LeafRange, MerkleStore } from "../../ports/replica-store.ts";
 import type { Runtime } from "../../ports/runtime.ts";
@@ -66,19 +67,23 @@ export class ExchangeServer {
     >[]) {
       deps.rpc.handle(
         endpoint,
-        (request, from) => this.#handle(from, request),
+        (request, from, reservation) => this.#handle(from, request, reservation),
         ({ kind: request }, { status: result }, peerId, bytes) =>
           deps.observer.event({ kind: "anti_entropy_request_served", peerId, request, result, bytes }),
       );
     }
   }
 
-  async #handle(from: NodeId, request: ExchangeRequest): Promise<ExchangeResponse<RequestKind>> {
+  async #handle(
+    from: NodeId,
+    request: ExchangeRequest,
+    reservation: Reservation,
+  ): Promise<ExchangeResponse<RequestKind>> {
     const rejection = this.#findRejection(from, request);
     if (rejection !== undefined) return rejection;
     this.#inFlight.push(from);
     try {
-      return await this.#dispatch(from, request);
+      return await this.#dispatch(from, request, reservation);
     } finally {
       this.#inFlight.splice(this.#inFlight.indexOf(from), 1);
     }
@@ -148,7 +153,11 @@ export class ExchangeServer {
     }
   }
 
-  #dispatch(from: NodeId, request: ExchangeRequest): Promise<ExchangeResponse<RequestKind>> {
+  #dispatch(
+    from: NodeId,
+    request: ExchangeRequest,
+    reservation: Reservation,
+  ): Promise<ExchangeResponse<RequestKind>> {
     switch (request.kind) {
       case "roots":
         return this.#roots(from, request);
@@ -159,7 +168,7 @@ export class ExchangeServer {
       case "versions":
         return this.#versions(request.positions);
       case "records":
-        return this.#records(request.positions);
+        return this.#records(request.positions, reservation);
     }
   }
 
@@ -216,10 +225,19 @@ export class ExchangeServer {
     return { status: "ok", body: { positionsRead: read.positionsRead, corrupt, found } };
   }
 
-  async #records(positions: readonly Uint8Array[]): Promise<ExchangeResponse<RequestKind>> {
+  async #records(
+    positions: readonly Uint8Array[],
+    reservation: Reservation,
+  ): Promise<ExchangeResponse<RequestKind>> {
     const read = await this.#deps.merkle.recordsAt({ positions, maxBytes: MAX_RESPONSE_BYTES });
     if (read.status === "failed") return read;
     for (const position of read.corrupt) this.#deps.onCorrupt(position);
+    for (const { record } of read.rows) reservation.grow(record.length);
+    if (reservation.isExceeded)
+      return {
+        status: "busy",
+        message: `${nodeName(this.#deps.self)} has no memory to spare for these records`,
+      };
     const indexOf = indexIn(positions);
     const corrupt = read.corrupt.map(indexOf);
     const found = read.rows.map((row) => ({ ...row, index: indexOf(row.position) }));

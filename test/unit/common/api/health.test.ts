@@ -147,6 +147,13 @@ describe("cluster health", () => {
     expect(evaluateHealth(beforeRecovery).status).to.equal("ok");
   });
 
+  it("warns that a node which rejected a renewed certificate would fail to restart", () => {
+    const rejecting = { 2: { report: { ...report, certificateError: "key values mismatch" } } };
+    const [issue] = evaluateHealth(makeSnapshot(rejecting)).issues;
+    expect(issue).to.deep.include({ code: "certificate_rejected", nodes: ["node-2"] });
+    expect(issue!.message).to.include("key values mismatch");
+  });
+
   it("names a node that denies all clients, with the reason", () => {
     const denying = { 2: { report: { ...report, aclError: "access.json is corrupt" } } };
     expect(evaluateHealth(makeSnapshot(denying)).summary).to.include(

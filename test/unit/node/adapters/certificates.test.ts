@@ -38,13 +38,20 @@ describe("FileCertificate", () => {
     const loaded = await FileCertificate.open(files);
     const before = loaded.context;
     const lines: LogLine[] = [];
-    watchCertificate({ files, certificate: loaded, timers, log: (line) => lines.push(line), intervalMs: 5 });
+    const error = watchCertificate({
+      files,
+      certificate: loaded,
+      timers,
+      log: (line) => lines.push(line),
+      intervalMs: 5,
+    });
     writeFileSync(files.keyFile, "nonsense");
     await until("the error is logged", () => lines.some(({ event }) => event === "certificate_rejected"));
     expect(loaded.context).to.equal(before);
+    expect(error()).to.contain(files.keyFile);
     install("second");
     await until("the new certificate is served", () => loaded.context !== before);
-    expect(lines.at(-1)?.event).to.equal("certificate_renewed");
+    expect([lines.at(-1)?.event, error()]).to.deep.equal(["certificate_renewed", ""]);
     expect(new Date(loaded.expiresAtMs).getUTCFullYear()).to.equal(2120);
   });
 

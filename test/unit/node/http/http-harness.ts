@@ -6,10 +6,18 @@ import { defaultHttpLimits, type HttpLimits, type HttpObserver } from "../../../
 import { ClientServer } from "../../../../node/http/server.ts";
 import { Admission } from "../../../../node/server/admission.ts";
 import { Authenticator } from "../../../../node/server/authenticator.ts";
+import { HandshakeLimit, ServerTls } from "../../../../node/server/listener.ts";
 import type { TestCertificate } from "../../../certificates.ts";
 import { MemoryKeyValueService } from "./memory-key-value-service.ts";
 
 export const CLUSTER_KEY = new Uint8Array(32).fill(9);
+
+export function serverTls(
+  certificate: TestCertificate,
+  handshakes = new HandshakeLimit(Infinity, () => {}),
+): ServerTls {
+  return new ServerTls({ context: createSecureContext(certificate) }, handshakes);
+}
 
 /**
  * Timeouts long enough that a slow test process cannot trigger them. Tests override the ones that they
@@ -89,8 +97,8 @@ export class HttpHarness {
   }
 
   async start(): Promise<void> {
-    const certificate = this.certificate && { context: createSecureContext(this.certificate) };
-    this.port = (await this.server.start({ host: this.host, port: 0 }, { certificate })).port;
+    const tls = this.certificate && serverTls(this.certificate);
+    this.port = (await this.server.start({ host: this.host, port: 0 }, { tls })).port;
   }
 
   async stop(): Promise<void> {

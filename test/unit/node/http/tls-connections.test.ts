@@ -2,8 +2,9 @@ import { once } from "node:events";
 import { connect, createSecureContext } from "node:tls";
 import { expect } from "chai";
 import { DynamoClient } from "../../../../client/client.ts";
+import { HandshakeLimit, ServerTls } from "../../../../node/server/listener.ts";
 import { certificate } from "../../../certificates.ts";
-import { HttpHarness } from "./http-harness.ts";
+import { HttpHarness, serverTls } from "./http-harness.ts";
 import { sendRequest, RawConnection, request } from "./raw-http.ts";
 
 describe("a TLS port", () => {
@@ -47,10 +48,35 @@ describe("a TLS port", () => {
     for (const each of idle) each.destroy();
   });
 
+  it("shares a limit on unfinished handshakes, which costs only the busiest listener its oldest", async () => {
+    let evicted = 0;
+    const handshakes = new HandshakeLimit(3, () => (evicted += 1));
+    const servers = [new HttpHarness().server, new HttpHarness().server];
+    const [quiet, flooded] = await Promise.all(
+      servers.map((server) =>
+        server.start({ host: "127.0.0.1", port: 0 }, { tls: serverTls(certificate("first"), handshakes) }),
+      ),
+    );
+    const established = new RawConnection({ ...flooded!, certificate: certificate("first") });
+    const get = async (): Promise<number> => {
+      established.write(request("GET", "/v1/kv/a/b"));
+      return (await established.readResponse()).status;
+    };
+    await get();
+    const unfinished = [quiet!, flooded!, flooded!, flooded!].map((target) => new RawConnection(target));
+    await unfinished[1]!.closed();
+    expect([await get(), evicted, unfinished[0]!.socket.readable]).to.deep.equal([404, 1, true]);
+    for (const each of [established, ...unfinished]) each.destroy();
+    await Promise.all(servers.map((server) => server.stop(200)));
+  });
+
   it("serves a new certificate on new connections, and keeps existing ones open", async () => {
     const current = { context: createSecureContext(certificate("first")) };
     const { server } = new HttpHarness();
-    const { port } = await server.start({ host: "127.0.0.1", port: 0 }, { certificate: current });
+    const { port } = await server.start(
+      { host: "127.0.0.1", port: 0 },
+      { tls: new ServerTls(current, new HandshakeLimit(Infinity, () => {})) },
+    );
     const open = new RawConnection({ host: "127.0.0.1", port, certificate: certificate("first") });
     const presentedName = async (): Promise<unknown> => {
       const socket = connect({ port, host: "127.0.0.1", ca: certificate("first").ca });

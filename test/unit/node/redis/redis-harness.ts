@@ -1,14 +1,13 @@
 import { once } from "node:events";
 import net from "node:net";
 import type { Socket } from "node:net";
-import { createSecureContext } from "node:tls";
 import { applyOperations, type KeyOperation } from "../../../../node/core/coordinator/key-operations.ts";
 import { resolveTimeToLive } from "../../../../node/core/coordinator/plan.ts";
 import { NO_EXPIRY } from "../../../../node/core/version/record.ts";
 import type { RedisBackend } from "../../../../node/redis/keyspace.ts";
 import { RedisServer } from "../../../../node/redis/server.ts";
 import type { TestCertificate } from "../../../certificates.ts";
-import { HttpHarness } from "../http/http-harness.ts";
+import { HttpHarness, serverTls } from "../http/http-harness.ts";
 
 /** A Redis listener and an HTTP client port on the loopback address, which share one in-memory store. */
 export class RedisHarness {
@@ -87,7 +86,7 @@ export class RedisHarness {
     this.#port = await this.server.start({
       host: "127.0.0.1",
       port: 0,
-      certificate: certificate && { context: createSecureContext(certificate) },
+      tls: certificate && serverTls(certificate),
       allowPlaintext: true,
     });
   }

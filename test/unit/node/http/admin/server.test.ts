@@ -3,13 +3,15 @@ import { setTimeout as delay } from "node:timers/promises";
 import { expect } from "chai";
 import type { AdminCluster } from "../../../../../common/api/cluster.ts";
 import { adminToken, type Role, createConsoleToken } from "../../../../../common/api/credentials.ts";
+import { Access } from "../../../../../node/core/auth/acl.ts";
 import { coreError } from "../../../../../node/core/errors.ts";
 import { MemoryBudget } from "../../../../../node/core/memory-budget.ts";
 import type { RingAdmin } from "../../../../../node/http/admin/ring.ts";
 import { AdminServer } from "../../../../../node/http/admin/server.ts";
 import { adminHttpLimits } from "../../../../../node/http/limits.ts";
 import { Admission } from "../../../../../node/server/admission.ts";
-import { standaloneAccess } from "../../core/auth/acl-fixtures.ts";
+import { Authenticator } from "../../../../../node/server/authenticator.ts";
+import { PASSWORD, rulesFor, standaloneAccess } from "../../core/auth/acl-fixtures.ts";
 import { GENEROUS_LIMITS } from "../http-harness.ts";
 import { failed, MemoryKeyValueService } from "../memory-key-value-service.ts";
 import { errorCode, sendRequest, type RawResponse, RawConnection, request } from "../raw-http.ts";
@@ -26,6 +28,7 @@ describe("admin port", () => {
   const target = { host: "127.0.0.1", port: 0 };
   const failures: string[] = [];
   const metrics = { scrape: (): Promise<void> => Promise.resolve() };
+  let access: Access;
   const server = new AdminServer({
     status: admin,
     admin,
@@ -39,6 +42,12 @@ describe("admin port", () => {
     },
     keys: () => [SECRET, RETIRED],
     access: standaloneAccess("read"),
+    authenticator: new Authenticator({
+      access: () => access,
+      clusterKeys: () => [SECRET],
+      nowMs: () => Date.now(),
+      observer: { recordAnonymousAccess: () => {} },
+    }),
     kv: {
       service,
       admission: new Admission(256, new MemoryBudget(1_000_000)),
@@ -63,6 +72,7 @@ describe("admin port", () => {
   before(async () => (target.port = (await server.start({ host: "127.0.0.1", port: 0 })).port));
   after(() => server.stop(200));
   beforeEach(() => {
+    access = new Access({ anonymous: "read", users: {} });
     admin.isReady = true;
     admin.hasRing = true;
     admin.bootstraps.length = 0;
@@ -102,6 +112,38 @@ describe("admin port", () => {
     expect(json(read)).to.deep.include({ dynamokv: "siblings", siblings: [] });
     const accept = request("POST", "/admin/v1/stale-data/accept", [consoleAuth]);
     expect(errorCode(await sendRequest(target, accept))).to.equal("unauthorized");
+  });
+
+  it("reveals replicas and Merkle roots only to a token or to a client that may read the data", async () => {
+    access = new Access(rulesFor([{ name: "carts", permissions: ["read"] }]));
+    const basic = (password: string): string => `Authorization: Basic ${btoa(`shop:${password}`)}`;
+    const viewer = `Authorization: Bearer ${createConsoleToken(SECRET, Date.now(), "viewer")}`;
+    const clients = [[], ["Authorization: Bearer x"], [basic(`x${PASSWORD}`)], [basic(PASSWORD)], [viewer]];
+    const expected = {
+      "/admin/v1/replica/carts/k": [401, 401, 401, 200, 200],
+      "/admin/v1/replica/c%61rts/k?node=node-2": [401, 401, 401, 200, 200],
+      "/admin/v1/replica/prices/k": [401, 401, 401, 403, 200],
+      "http://localhost/admin/v1/replica/prices/k?node=node-2": [401, 401, 401, 403, 200],
+      "/admin/v1/partitions": [401, 401, 401, 403, 200],
+      "/admin/v1/status": [200, 200, 200, 200, 200],
+    };
+    for (const [path, statuses] of Object.entries(expected)) {
+      const responses = await Promise.all(
+        clients.map((head) => sendRequest(target, request("GET", path, head))),
+      );
+      expect(
+        responses.map(({ status }) => status),
+        path,
+      ).to.deep.equal(statuses);
+    }
+    admin.requestedKeys.length = 0;
+  });
+
+  it("closes a connection that pipelines more than two requests", async () => {
+    const client = new RawConnection(target);
+    client.write(request("GET", "/livez").repeat(100));
+    for (const status of [200, 200, 503]) expect((await client.readResponse()).status).to.equal(status);
+    await client.closed();
   });
 
   it("is live whenever it responds, and ready only when the node reports so", async () => {

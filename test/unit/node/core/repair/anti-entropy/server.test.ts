@@ -1,4 +1,5 @@
 import { expect } from "chai";
+import { MemoryBudget } from "../../../../../../node/core/memory-budget.ts";
 import type { NodeId } from "../../../../../../node/core/node-id.ts";
 import type { LeavesRead, MerkleStore } from "../../../../../../node/core/ports/replica-store.ts";
 import {
@@ -29,7 +30,9 @@ class ServerHarness {
   mayBegin = true;
   nowMs = 0;
   readonly inSync: NodeId[] = [];
-  readonly #rpc = new DirectRpc();
+  readonly budget = new MemoryBudget(1_000);
+  records: Awaited<ReturnType<MerkleStore["recordsAt"]>> = { status: "failed", message: "disk" };
+  readonly #rpc = new DirectRpc(undefined, { budget: this.budget });
 
   constructor() {
     const merkle: Partial<MerkleStore> = {
@@ -39,7 +42,7 @@ class ServerHarness {
           partitions: Array.from({ length: partitions }, () => ({ root: new Uint8Array(16), keys: 0 })),
         }),
       leafHashes: () => new Promise((resolve) => this.pendingReads.push(resolve)),
-      recordsAt: () => Promise.resolve({ status: "failed", message: "disk" }),
+      recordsAt: () => Promise.resolve(this.records),
     };
     new ExchangeServer({
       ...idleRuntime,
@@ -83,6 +86,24 @@ const rootsRequest = (count: number): ExchangeRequest => ({
 });
 
 describe("anti-entropy server", () => {
+  it("is busy while the requested records do not fit into the memory budget", async () => {
+    const server = new ServerHarness();
+    const row = {
+      position: positionIn(0),
+      bucket: Uint8Array.of(1),
+      key: Uint8Array.of(2),
+      record: new Uint8Array(600),
+      digest: new Uint8Array(16),
+    };
+    server.records = { status: "read", rows: [row], corrupt: [], positionsRead: 1 };
+    const request: ExchangeRequest = { kind: "records", ring: ringId, positions: [row.position] };
+    const clients = server.budget.createReservation();
+    clients.grow(600);
+    expect(await server.send(nodeId(1), request)).to.equal("busy");
+    clients.release();
+    expect(await server.send(nodeId(1), request)).to.equal("ok");
+  });
+
   it("serves a peer replica only the partitions that both own", async () => {
     const harness = new ServerHarness();
     expect(await harness.send(nodeId(1), leavesRequest(1))).to.equal("rejected");
