@@ -36,7 +36,7 @@ export async function openCertificates(
   deps: CertificateDeps,
 ): Promise<NodeCertificates> {
   const fromFiles = files && (await FileCertificate.open(files));
-  const filesError = fromFiles && watchCertificate({ files: files!, certificate: fromFiles, ...deps });
+  const filesError = fromFiles && watchCertificate({ files, certificate: fromFiles, ...deps });
   const [issued, issuerError] = issuer ? await openIssued(issuer, deps) : [];
   const renewalError = (): string => [filesError?.(), issuerError?.()].filter(Boolean).join("; ");
   if (fromFiles === undefined || issued === undefined)

@@ -97,7 +97,6 @@ describe("a node with TLS under a flood without credentials", function () {
     });
     await client.putBlind("carts", "ada", "apples").finally(() => client.close());
     const peakKib = /^VmHWM:\s*(\d+) kB/m.exec(readFileSync(`/proc/${node.child!.pid}/status`, "utf8"))![1];
-    if (process.env["SHOW"]) console.log(peakKib);
     expect(Number(peakKib) / 1_024).to.be.below(MAX_RESIDENT_MIB);
   });
 });

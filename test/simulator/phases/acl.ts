@@ -62,7 +62,8 @@ async function changeInIsolation(cluster: Cluster, host: SimulatedHost, random: 
     if (random.chance(0.2)) {
       rules = { ...rules, anonymous: random.pick(ANONYMOUS_LEVELS) };
     } else {
-      const name = random.pick(USERS);
+      // Most changes go to one user, so that they often conflict.
+      const name = random.chance(0.6) ? USERS[0]! : random.pick(USERS);
       const users = new Map(Object.entries(rules.users));
       const user = users.has(name) ? changeUser(users.get(name)!, random) : generateUser(random);
       if (user === undefined) users.delete(name);
@@ -91,7 +92,8 @@ function generateUser(random: SeededRandom): AccessUser {
 function changeUser(user: AccessUser, random: SeededRandom): AccessUser | undefined {
   const { passwords, buckets } = generateUser(random);
   const previous = { ...user.passwords[0]!, expiresAt: `${random.pick(EXPIRY_YEARS)}-01-01T00:00:00Z` };
-  return random.pick([undefined, { ...user, buckets }, { ...user, passwords: [...passwords, previous] }]);
+  if (random.chance(0.2)) return undefined;
+  return random.pick([{ ...user, buckets }, { ...user, passwords: [...passwords, previous] }]);
 }
 
 async function submit(cluster: Cluster, host: SimulatedHost, rules: AccessRules): Promise<void> {
