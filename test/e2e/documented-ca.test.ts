@@ -50,7 +50,9 @@ describe("the CA from the TLS instructions", () => {
   });
 
   it("also passes with a key identifier that another tool computed differently", async () => {
-    expect(await tryCa(addExtension("subjectKeyIdentifier=01:02:03"))).to.include({
+    expect(
+      await tryCa(addExtension("subjectKeyIdentifier=01:02:03 -addext authorityKeyIdentifier=none")),
+    ).to.include({
       isAccepted: true,
       warns: false,
     });

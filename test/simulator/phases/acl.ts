@@ -14,7 +14,7 @@ import { reconnect } from "./settle.ts";
 
 /** The ACL phase: nodes change the ACL while they cannot reach each other. */
 
-const ROUNDS = 3;
+const ROUNDS = 8;
 const LIMIT_MS = 60_000;
 const USERS = ["ada", "bob", "constructor"];
 const PATTERNS = ["*", "a*", "ab*", "ab", "b"];
@@ -58,7 +58,7 @@ interface Side {
 async function changeInIsolation(cluster: Cluster, host: SimulatedHost, random: SeededRandom): Promise<Side> {
   let rules = host.node!.acl.rules();
   const touched = new Set<string>();
-  for (let changes = random.below(4); changes > 0; changes--) {
+  for (let changes = 1 + random.below(3); changes > 0; changes--) {
     if (random.chance(0.2)) {
       rules = { ...rules, anonymous: random.pick(ANONYMOUS_LEVELS) };
     } else {
