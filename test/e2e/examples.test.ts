@@ -11,7 +11,7 @@ import { expect } from "chai";
 import { type Browser, chromium, type Page } from "playwright-core";
 import { DynamoClient } from "../../client/client.ts";
 import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
-import { request, sendRequest } from "../unit/node/http/raw-http.ts";
+import { request as rawRequest, sendRequest } from "../unit/node/http/raw-http.ts";
 
 const ROOT = fileURLToPath(new URL("../..", import.meta.url));
 const run = promisify(execFile);
@@ -186,7 +186,7 @@ describe("examples on a three-node cluster", function () {
             expect((await client.get(name, key)).text(), key).to.equal("xy");
           }
           const { port, pathname } = new URL(`${endpoint}/v1/ring`);
-          const rebound = request("GET", pathname).replace("localhost", "rebound.example");
+          const rebound = rawRequest("GET", pathname).replace("localhost", "rebound.example");
           expect((await sendRequest({ host: "127.0.0.1", port: Number(port) }, rebound)).status).to.equal(
             421,
           );

@@ -59,6 +59,7 @@ const STRUCTURES = [
   "sqlite_schema",
   "superseded",
 ];
+/** All files with contents. */
 const FILES = [...DATABASES, "access.json", "ack-log.json", "ballast", "lock.db", "node.json", "ring.json"];
 /** These exist only after a crash. */
 const CRASH_FILES = DATABASES.flatMap((name) => [`${name}-shm`, `${name}-wal`]);
@@ -109,7 +110,7 @@ describe("cluster: storage faults on one of three nodes, N=3 R=2 W=2", function 
   });
 
   it("covers every file and every table", () => {
-    expect(readdirSync(snapshot)).to.have.members(FILES);
+    expect(readdirSync(snapshot)).to.have.members([...FILES, "access.expected"]);
     const pages = DATABASES.flatMap((name) => pageOfEachKind(path.join(snapshot, name)));
     expect([...new Set(pages.map(({ name }) => name))]).to.have.members(STRUCTURES);
     const recordPages = pages.filter(({ name }) => name === "record").map(({ type }) => type);

@@ -93,7 +93,10 @@ function changeUser(user: AccessUser, random: SeededRandom): AccessUser | undefi
   const { passwords, buckets } = generateUser(random);
   const previous = { ...user.passwords[0]!, expiresAt: `${random.pick(EXPIRY_YEARS)}-01-01T00:00:00Z` };
   if (random.chance(0.2)) return undefined;
-  return random.pick([{ ...user, buckets }, { ...user, passwords: [...passwords, previous] }]);
+  return random.pick([
+    { ...user, buckets },
+    { ...user, passwords: [...passwords, previous] },
+  ]);
 }
 
 async function submit(cluster: Cluster, host: SimulatedHost, rules: AccessRules): Promise<void> {
