@@ -3,7 +3,7 @@ import { pathSegment } from "../../client/http.ts";
 import { formatBytes } from "../../common/format.ts";
 import { ExportFile, scanSegments } from "../export/export.ts";
 import { globalOptions, openClient } from "../global-options.ts";
-import { type CliIo, EXIT, type ExitCode } from "../io.ts";
+import { type CliIo, EXIT, type ExitCode, UsageError } from "../io.ts";
 import { ScanProgress } from "../progress.ts";
 import { awaitCluster } from "../retry.ts";
 import { SCAN_COST_HELP } from "./list.ts";
@@ -49,12 +49,19 @@ Examples:
           },
         );
         progress.close();
+        // A mistyped bucket name must not look like a successful export.
+        if (options.bucket !== undefined && file.keys === 0) {
+          file.discard();
+          throw new UsageError(
+            `bucket ${options.bucket} has no keys; check its name with \`dynamokv buckets\``,
+          );
+        }
         file.finish();
         const { keys, bytes } = file;
         io.out(options.output === "json" ? `${JSON.stringify({ keys, bytes })}\n` : `exported ${note()}\n`);
         exit(EXIT.ok);
       } catch (error) {
-        if (progress !== undefined)
+        if (progress !== undefined && !(error instanceof UsageError))
           io.err("The export did not finish. Run the same command again to resume.\n");
         throw error;
       } finally {

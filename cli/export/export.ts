@@ -97,6 +97,12 @@ export class ExportFile {
     rmSync(checkpointPath(this.#path));
   }
 
+  /** Deletes the partial file and its checkpoint. */
+  discard(): void {
+    closeSync(this.#file);
+    for (const path of [checkpointPath(this.#path), partialPath(this.#path)]) rmSync(path, { force: true });
+  }
+
   /** Syncs the lines before writing the checkpoint; otherwise a power failure could leave a gap. */
   #save(): void {
     if (fstatSync(this.#file).size !== this.#bytes)

@@ -1,4 +1,4 @@
-import { writeFileSync } from "node:fs";
+import { readdirSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { expect } from "chai";
@@ -42,6 +42,13 @@ describe("dynamokv export and import", () => {
     expect(puts.filter(({ ttlSeconds }) => ttlSeconds === 0)).to.have.length(11);
     expect((await to.run("import", file)).out).to.equal("imported 0 keys\n11 already present\n");
     expect(putsTo(to.store)).to.have.length(puts.length);
+  });
+
+  it("export fails and leaves no file if the bucket has no keys", async () => {
+    const { client, run } = await stores.start();
+    await client.putBlind("carts", "k", "v");
+    expect((await run("export", file, "--bucket", "cart")).code).to.equal(2);
+    expect(readdirSync(stores.directory)).to.deep.equal(["secret"]);
   });
 
   it("import skips keys changed or deleted since the export, unless --replace is given", async () => {
