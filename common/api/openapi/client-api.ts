@@ -297,7 +297,7 @@ const batch: Operation = {
   operationId: "batch",
   summary: "Run up to 100 operations in one request",
   description:
-    "A batch is not a transaction, and its operations run in no particular order, 16 at a time. " +
+    "A batch is not a transaction, and its operations run concurrently, in no particular order. " +
     "Check the `status` of each result. The query parameters apply to every operation. To retry, " +
     "resend the whole batch with the same request ID and `X-Dynamo-Attempt`. Operation i gets the " +
     "ID `ID.i`, which limits the ID to 61 characters. A request with an `Origin` must have the " +
