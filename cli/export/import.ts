@@ -282,11 +282,8 @@ function classifyEntry(
 /** Whether the key's TTL was added, removed or shortened. A later expiry time is a renewal, not a change. */
 function isExpiryChanged(exported: readonly Sibling[], current: readonly Sibling[]): boolean {
   const [exportedMs, currentMs] = [Math.max(...exported.map(expiryMs)), Math.max(...current.map(expiryMs))];
-  return currentMs === Infinity ? exportedMs < Infinity : currentMs + CLOCK_TOLERANCE_MS < exportedMs;
+  return currentMs === Infinity ? exportedMs < Infinity : currentMs < exportedMs;
 }
-
-/** The node that receives a put and the node that coordinates it may disagree slightly about the time. */
-const CLOCK_TOLERANCE_MS = 1_000;
 
 function expiryMs({ expires }: Sibling): number {
   return expires?.getTime() ?? Infinity;

@@ -12,7 +12,6 @@ import type {
   RequestedTimeToLive,
   RequestError,
   BucketKey,
-  PutRequest,
   ReadResult,
   RenewResult,
   RequestOptions,
@@ -118,8 +117,9 @@ async function runOperation(
       case "get":
         return response.setRead(i, await service.get(request));
       case "put": {
-        const times = resolveCopiedTimes(request.copiedTimes, nowMs());
-        return response.setWrite(i, await service.put({ ...request, ...times, ...attempt }));
+        // A timestamp in the future would let this value hide later writes.
+        const timestampMs = request.modifiedMs && Math.min(request.modifiedMs, nowMs());
+        return response.setWrite(i, await service.put({ ...request, timestampMs, ...attempt }));
       }
       case "delete":
         return response.setWrite(i, await service.delete({ ...request, ...attempt }));
@@ -131,20 +131,6 @@ async function runOperation(
   } finally {
     slot?.release();
   }
-}
-
-/** Converts the times of a copied value to a TTL, which counts from the write's timestamp. */
-function resolveCopiedTimes(
-  { modifiedMs, expiresAtMs, renewableUntilMs }: CopiedTimes,
-  nowMs: number,
-): Pick<PutRequest, "timestampMs" | "timeToLive"> {
-  // A timestamp in the future would let this value hide later writes.
-  const timestampMs = modifiedMs && Math.min(modifiedMs, nowMs);
-  if (expiresAtMs === undefined) return { timestampMs };
-  const until = (timeMs: number): number =>
-    Math.max(1, Math.min(Math.ceil(timeMs - (timestampMs ?? nowMs)), 1_000 * MAX_TTL_SECONDS));
-  const timeToLive = { ttlMs: until(expiresAtMs), maxAgeMs: until(renewableUntilMs ?? expiresAtMs) };
-  return { timestampMs, timeToLive };
 }
 
 function parseHead(
@@ -211,20 +197,13 @@ type BatchOperation = BucketKey &
         readonly contentType: string;
         readonly context: Uint8Array;
         readonly timeToLive: RequestedTimeToLive;
-        readonly copiedTimes: CopiedTimes;
+        readonly modifiedMs: number | undefined;
         /** Replaces the ID that is derived from the batch's. */
         readonly requestId?: string;
       }
     | { readonly op: "delete"; readonly context: Uint8Array | undefined }
     | { readonly op: "renew"; readonly ttlMs: number | undefined }
   );
-
-/** The original times of a value that is copied from a scan, in milliseconds since the Unix epoch. */
-interface CopiedTimes {
-  readonly modifiedMs: number | undefined;
-  readonly expiresAtMs: number | undefined;
-  readonly renewableUntilMs: number | undefined;
-}
 
 const MAX_BATCH_OPERATIONS = 100;
 
@@ -337,34 +316,37 @@ function parsePut(
   checkNotSiblingsBody(value);
   if (typeof type !== "string") throw invalid("contentType must be a string");
   const contentType = parseContentType({ headers: { "content-type": type }, rawHeaders: [] });
-  const timeToLive = parseTtl(item);
-  const copiedTimes = parseCopiedTimes(item);
-  if (copiedTimes.modifiedMs !== undefined && target.context.length === 0)
+  const timeToLive = parseExpiry(item) ?? parseTtl(item);
+  const modifiedMs = parseTime(item, "modified");
+  if (modifiedMs !== undefined && target.context.length === 0)
     throw invalid(
       "modified requires a context, or the old value could replace a newer one: get the key first",
     );
-  const put = { op: "put", ...target, value, contentType, timeToLive, copiedTimes } as const;
+  const put = { op: "put", ...target, value, contentType, timeToLive, modifiedMs } as const;
   const { requestId } = item;
   if (requestId === undefined) return put;
   if (typeof requestId === "string" && REQUEST_ID.test(requestId)) return { ...put, requestId };
   throw invalid(`requestId must be 1 to ${MAX_REQUEST_ID_LENGTH} printable ASCII characters without spaces`);
 }
 
-function parseCopiedTimes(item: JsonObject): CopiedTimes {
-  const [modifiedMs, expiresAtMs, renewableUntilMs] = ["modified", "expires", "renewableUntil"].map(
-    (name) => {
-      const text = item[name];
-      if (text === undefined) return undefined;
-      const timeMs = typeof text === "string" ? Date.parse(text) : Number.NaN;
-      if (timeMs > 0 && isoTime(timeMs) === text) return timeMs;
-      throw invalid(`${name} must be a time as a scan returns it, such as 2030-01-31T10:00:00.000Z`);
-    },
-  );
-  if (expiresAtMs !== undefined && (item["ttlSeconds"] !== undefined || item["maxAgeSeconds"] !== undefined))
-    throw new HttpError(400, "invalid_ttl", "expires cannot be combined with ttlSeconds or maxAgeSeconds");
+/** Parses the expiry times of a value that is copied from a scan. Returns undefined if there are none. */
+function parseExpiry(item: JsonObject): RequestedTimeToLive | undefined {
+  const [expiresAtMs, renewableUntilMs] = [parseTime(item, "expires"), parseTime(item, "renewableUntil")];
   if (renewableUntilMs !== undefined && renewableUntilMs < (expiresAtMs ?? Infinity))
     throw new HttpError(400, "invalid_ttl", "renewableUntil requires expires, and must not be earlier");
-  return { modifiedMs, expiresAtMs, renewableUntilMs };
+  if (expiresAtMs === undefined) return undefined;
+  if (item["ttlSeconds"] !== undefined || item["maxAgeSeconds"] !== undefined)
+    throw new HttpError(400, "invalid_ttl", "expires cannot be combined with ttlSeconds or maxAgeSeconds");
+  return { expiry: { expiresAtMs, renewableUntilMs: renewableUntilMs ?? expiresAtMs } };
+}
+
+/** Returns milliseconds since the Unix epoch, or undefined if the field is absent. */
+function parseTime(item: JsonObject, name: string): number | undefined {
+  const text = item[name];
+  if (text === undefined) return undefined;
+  const timeMs = typeof text === "string" ? Date.parse(text) : Number.NaN;
+  if (timeMs > 0 && isoTime(timeMs) === text) return timeMs;
+  throw invalid(`${name} must be a time as a scan returns it, such as 2030-01-31T10:00:00.000Z`);
 }
 
 /**

@@ -110,7 +110,7 @@ describe("cluster: disaster recovery from a backup", () => {
       for (const time of ["expires", "renewableUntil"] as const)
         expect(after[time]?.getTime() ?? 0, `${key} ${time}`).to.be.closeTo(
           before[time]?.getTime() ?? 0,
-          key === "large" ? 30_000 : 1_000,
+          key === "large" ? 30_000 : 0,
         );
     }
     const renewed = await connect(fresh).renew("plain", "session", { ttlSeconds: 86_400 });

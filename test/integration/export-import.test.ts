@@ -99,7 +99,7 @@ describe("cluster: list, count, export, import and bench on real nodes", () => {
       const [importedExpiry, originalExpiry] = [imported.get(name)!, entry].map(
         ({ siblings }) => siblings[0]!.expires?.getTime() ?? 0,
       );
-      expect(Math.abs(importedExpiry! - originalExpiry!), name).to.be.lessThan(5_000);
+      expect(importedExpiry, name).to.equal(originalExpiry);
     }
   });
 
