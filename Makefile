@@ -13,7 +13,7 @@ HOURS ?= 1
 IMAGE ?=
 # Extra arguments for the target's command, e.g. make sim ARGS="--seed 7" or make test ARGS="--grep quorum".
 ARGS ?=
-# Test files to run instead of a whole suite, e.g. make test FILE=test/unit/client/entry.test.ts.
+# Test files to run instead of a whole suite, e.g. make test FILE=test/unit/client/value.test.ts.
 FILE ?=
 # Number of test files to run in parallel.
 JOBS ?= $(shell node -p 'os.availableParallelism()')

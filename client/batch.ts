@@ -1,10 +1,11 @@
 import { randomUUID } from "node:crypto";
 import { EMPTY_CONTEXT_TOKEN, REQUEST_ID_HEADER } from "../common/api/http.ts";
-import { encodeValue, Entry, type OwnersResponded, Sibling, type Value } from "./entry.ts";
+import { Entry, type OwnersResponded, Sibling } from "./entry.ts";
 import { DynamoError } from "./errors.ts";
 import { type RequestMeta, isObject, parseJson, pathSegment } from "./http.ts";
 import type { Name, ReadOptions, WriteOptions } from "./options.ts";
 import type { Call, CallResult } from "./retry.ts";
+import { encodeValue, type Value } from "./value.ts";
 
 /** Encodes batch requests and decodes their responses. */
 
@@ -47,7 +48,7 @@ function encodeBody(operations: readonly BatchOperation[]): Uint8Array {
  * operations.
  */
 export function parseBatchResults(
-  { response, endpoint }: CallResult,
+  { response, endpoint, maybeAppliedBefore }: CallResult,
   operations: readonly BatchOperation[],
   requestId: string,
 ): BatchResult[] {
@@ -57,9 +58,10 @@ export function parseBatchResults(
     const message = `${endpoint} did not return a result for each operation; is it a DynamoKV node?`;
     throw new DynamoError(message, { code: "invalid_response", requestId, endpoint });
   }
-  return operations.map((operation, i) =>
-    parseResult(operation, results[i] as Fields, { endpoint, requestId: `${requestId}.${i}`, writes: false }),
-  );
+  return operations.map((operation, i) => {
+    const meta = { endpoint, requestId: `${requestId}.${i}`, writes: operation.op !== "get" };
+    return parseResult(operation, results[i] as Fields, meta, maybeAppliedBefore);
+  });
 }
 
 type Fields = Readonly<Record<string, unknown>>;
@@ -68,15 +70,21 @@ function isResult(op: BatchOperation["op"], result: unknown): boolean {
   return isObject(result) && (op !== "get" || isObject(result["error"]) || Array.isArray(result["siblings"]));
 }
 
-function parseResult(operation: BatchOperation, result: Fields, meta: RequestMeta): BatchResult {
+function parseResult(
+  operation: BatchOperation,
+  result: Fields,
+  meta: RequestMeta,
+  maybeAppliedBefore: boolean,
+): BatchResult {
   const { bucket, key, op } = operation;
   const { status, error, siblings, owners, context: rawContext } = result;
   // As with a single get, an unknown key has an empty context.
   const context = typeof rawContext === "string" && rawContext !== EMPTY_CONTEXT_TOKEN ? rawContext : "";
   if (isObject(error)) {
-    const { code, message, maybeApplied } = error;
+    const { code, message } = error;
+    const maybeApplied = error["maybeApplied"] === true || (maybeAppliedBefore && meta.writes);
     const retriable = status === 429 || Number(status) >= 500;
-    const details = { status: Number(status), maybeApplied: maybeApplied === true, retriable };
+    const details = { status: Number(status), maybeApplied, retriable };
     const fields = { ...meta, ...details, code: String(code), context: context || undefined };
     return { entry: undefined, expires: undefined, error: new DynamoError(String(message), fields) };
   }
@@ -91,12 +99,13 @@ function parseResult(operation: BatchOperation, result: Fields, meta: RequestMet
   return { entry, expires, error: undefined };
 }
 
-function decodeSibling({ value, contentType, modified, expires }: Fields): Sibling {
+function decodeSibling({ value, contentType, modified, expires, renewableUntil }: Fields): Sibling {
   return new Sibling({
     bytes: Buffer.from(String(value), "base64"),
     contentType: String(contentType),
     modified: toDate(modified),
     expires: toDate(expires),
+    renewableUntil: toDate(renewableUntil),
   });
 }
 
@@ -104,8 +113,11 @@ function toDate(text: unknown): Date | undefined {
   return typeof text === "string" ? new Date(text) : undefined;
 }
 
+/** An empty context has seen nothing, whereas a delete without a context removes everything. */
 function contextOf(operation: BatchOperation): string | undefined {
-  return "context" in operation && operation.context !== "" ? operation.context : undefined;
+  if (!("context" in operation)) return undefined;
+  if (operation.context !== "") return operation.context;
+  return operation.op === "delete" ? EMPTY_CONTEXT_TOKEN : undefined;
 }
 
 function toBase64(bytes: Uint8Array): string {

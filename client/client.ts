@@ -1,6 +1,12 @@
 import { randomInt, randomUUID } from "node:crypto";
 import { setMaxListeners } from "node:events";
-import { CONTEXT_HEADER, EXPIRES_HEADER, REQUEST_ID_HEADER, type RoutingTable } from "../common/api/http.ts";
+import {
+  CONTEXT_HEADER,
+  EMPTY_CONTEXT_TOKEN,
+  EXPIRES_HEADER,
+  REQUEST_ID_HEADER,
+  type RoutingTable,
+} from "../common/api/http.ts";
 import {
   buildBatchCall,
   type BatchOperation,
@@ -9,7 +15,7 @@ import {
   parseBatchResults,
 } from "./batch.ts";
 import { findBinding } from "./binding.ts";
-import { parseDate, encodeValue, Entry, withKeyInErrors, Sibling, type Value } from "./entry.ts";
+import { parseDate, Entry, latestExpiry, withKeyInErrors, Sibling } from "./entry.ts";
 import { DynamoError } from "./errors.ts";
 import {
   type RequestMeta,
@@ -33,6 +39,7 @@ import {
   type RenewOptions,
   type ScanOptions,
   type UpdateOptions,
+  withDefaults,
   type WriteOptions,
 } from "./options.ts";
 import { parseReadResponse, Scanner } from "./responses.ts";
@@ -42,12 +49,14 @@ import {
   CallQueue,
   type CallResult,
   defaultRetryLimits,
+  MIN_ATTEMPT_MS,
   pause,
   RetryBudget,
   RetryingCaller,
   type RetryingCallerDeps,
 } from "./retry.ts";
 import { EndpointPool, RoutingTableCache } from "./routing.ts";
+import { encodeValue, keptContentType, type Value } from "./value.ts";
 
 /**
  * The DynamoKV client (Dynamo §4.4, §4.5): get, put, delete, renew and update over HTTP. This is the entry
@@ -123,12 +132,18 @@ export type Resolve = (siblings: readonly Sibling[]) => Value;
 
 /**
  * Computes the new value from the current siblings: none for a new key, usually one, several after concurrent
- * writes. If it returns undefined, nothing is written.
+ * writes.
  */
 export type Merge = (
   siblings: readonly Sibling[],
   entry: Entry,
-) => Value | undefined | Promise<Value | undefined>;
+) => Value | typeof NO_CHANGE | Promise<Value | typeof NO_CHANGE>;
+
+/**
+ * Returned by a merge function to write nothing. Undefined is an error, because it usually is a forgotten
+ * `return`.
+ */
+export const NO_CHANGE = Symbol("NO_CHANGE");
 
 /** A key and its causal context: either an Entry, or a context that the application stored elsewhere. */
 export interface Target {
@@ -142,6 +157,7 @@ export class DynamoClient {
   readonly #connections: HttpConnections;
   readonly #caller: RetryingCaller;
   readonly #queue: CallQueue;
+  readonly #budget = new RetryBudget(defaultRetryLimits);
   readonly #routes: RoutingTableCache | undefined;
   readonly #scanner = new Scanner((path, query, options) => this.#read(path, query, options));
 
@@ -152,8 +168,9 @@ export class DynamoClient {
     return new DynamoClient({ ...findBinding(name), ...options });
   }
 
-  /** Throws DynamoError invalid_argument if an endpoint is invalid. Connections are opened on first use. */
+  /** Throws DynamoError invalid_argument for an invalid option. Connections are opened on first use. */
   constructor(options: DynamoClientOptions) {
+    assertOptions("DynamoClient", options);
     const {
       endpoints,
       maxConcurrency = DEFAULT_MAX_CONCURRENCY,
@@ -168,7 +185,7 @@ export class DynamoClient {
       {
         connections: this.#connections,
         pool,
-        budget: new RetryBudget(limits),
+        budget: this.#budget,
         getHeaders: createHeaderSource(options),
         onEndpointDown: () => this.#routes?.invalidate(performance.now()),
       },
@@ -181,6 +198,7 @@ export class DynamoClient {
 
   /** Reads a key. A missing key is not an error: the result is an Entry without siblings. */
   async get(bucket: Name, key: Name, options: ReadOptions = {}): Promise<Entry> {
+    assertOptions("get", options);
     const query = buildQuery({ r: options.r, pr: options.pr });
     const call = this.#keyCall({ method: "GET", bucket, key, query, expected: [200, 300, 404] }, options);
     const { response, endpoint } = await this.#send(call);
@@ -198,8 +216,10 @@ export class DynamoClient {
   async put(target: Target, value: Value, options: PutOptions = {}): Promise<Entry> {
     const { bucket, key } = target;
     if (typeof target === "string") throw new DynamoError(PUT_BY_NAME_MESSAGE, { code: "invalid_argument" });
+    assertOptions("put", options);
     const { bytes, contentType } = encodeValue(value, options.contentType);
-    const call = this.#write({ method: "PUT", target, contentType, body: bytes }, options);
+    const context = contextOf(target) || undefined;
+    const call = this.#write({ method: "PUT", bucket, key, context, contentType, body: bytes }, options);
     const { response } = await this.#send(call);
     const expires = parseDate(getHeader(response, EXPIRES_HEADER));
     return new Entry({
@@ -216,6 +236,7 @@ export class DynamoClient {
    * has expired or was deleted, and with not_renewable if it has no maximum age or has reached it.
    */
   async renew(bucket: Name, key: Name, options: RenewOptions = {}): Promise<Date | undefined> {
+    assertOptions("renew", options);
     const { r, w, pr, pw, ttlSeconds: ttl_s } = options;
     const query = buildQuery({ r, w, pr, pw, ttl_s });
     const call = this.#keyCall({ method: "PATCH", bucket, key, query, expected: [204] }, options);
@@ -239,29 +260,40 @@ export class DynamoClient {
   delete(bucket: Name, key: Name, options?: WriteOptions): Promise<Entry>;
   async delete(first: Target | Name, second?: Name | WriteOptions, third?: WriteOptions): Promise<Entry> {
     const isByName = typeof first === "string" || first instanceof Uint8Array;
-    const target = isByName ? { bucket: first, key: second as Name, context: "" } : first;
+    const { bucket, key } = isByName ? { bucket: first, key: second as Name } : first;
+    // The entry of a missing key has seen nothing, whereas a delete without a context removes everything.
+    const context = isByName ? undefined : contextOf(first) || EMPTY_CONTEXT_TOKEN;
     const options = (isByName ? third : (second as WriteOptions | undefined)) ?? {};
-    const call = this.#write({ method: "DELETE", target }, options);
-    const { bucket, key } = target;
+    assertOptions("delete", options);
+    const call = this.#write({ method: "DELETE", bucket, key, context }, options);
     const { response } = await this.#send(call);
     return new Entry({ bucket, key, siblings: [], context: getHeader(response, CONTEXT_HEADER) });
   }
 
   /**
    * Read-modify-write: reads a key, calls `merge` with all siblings, and writes the result with the read's
-   * context, so that it replaces exactly what `merge` saw.
+   * context, so that it replaces exactly what `merge` saw. The value keeps its expiry, maximum age and content
+   * type, unless `options` has new ones.
    *
    * A concurrent write does not cause a failure; it becomes a sibling for the next read. If the key has too
    * many siblings, the client reads, merges and writes again, so `merge` may run more than once and must have
    * no side effects.
    */
   async update(bucket: Name, key: Name, merge: Merge, options: UpdateOptions = {}): Promise<Entry> {
+    assertOptions("update", options);
     for (let merges = 1; ; merges++) {
-      const entry = await this.get(bucket, key, options);
+      const entry = await this.get(bucket, key, withDefaults<ReadOptions>("get", options));
       const value = await withKeyInErrors(entry, () => merge(entry.siblings, entry));
-      if (value === undefined) return entry;
+      if (value === NO_CHANGE) return entry;
+      if (value === undefined) throw new DynamoError(NO_RETURN_MESSAGE, { code: "invalid_argument" });
+      const contentType = options.contentType ?? keptContentType(entry.siblings, value);
+      const putOptions = {
+        ...withDefaults<PutOptions>("put", options),
+        ...keptExpiry(entry.siblings, options),
+        ...(contentType === undefined ? {} : { contentType }),
+      };
       try {
-        return await this.put(entry, value, options);
+        return await this.put(entry, value, putOptions);
       } catch (error) {
         if (merges === MAX_MERGES || !isSiblingLimitError(error)) throw error;
         await pause(backoffMs(merges, defaultRetryLimits, Math.random), options.signal);
@@ -272,16 +304,46 @@ export class DynamoClient {
   /**
    * Sends up to 100 operations in one request and returns their results in order. A batch is not a
    * transaction: some operations may fail while others succeed. Each key may appear only once.
+   *
+   * Operations that an overloaded node has rejected are retried in a new batch. That needs a new request ID,
+   * so a caller that passes its own must retry them itself.
    */
   async batch(operations: readonly BatchOperation[], options: BatchOptions = {}): Promise<BatchResult[]> {
-    const call = buildBatchCall(operations, options, this.#timeoutMs(options));
-    return parseBatchResults(await this.#send(call), operations, call.requestId);
+    assertOptions("batch", options);
+    const send = async (batch: readonly BatchOperation[], timeoutMs: number): Promise<BatchResult[]> => {
+      const call = buildBatchCall(batch, options, timeoutMs);
+      return parseBatchResults(await this.#send(call), batch, call.requestId);
+    };
+    const deadlineMs = performance.now() + this.#timeoutMs(options);
+    const results = await send(operations, this.#timeoutMs(options));
+    const retries =
+      options.requestId === undefined ? (this.#options.retries ?? defaultRetryLimits.retries) : 0;
+    for (let retry = 0; retry < retries; retry++) {
+      const rejected = results.flatMap(({ error }, i) =>
+        error?.status === 429 && !error.maybeApplied ? [i] : [],
+      );
+      if (rejected.length === 0 || !this.#budget.take()) break;
+      const waitMs = backoffMs(retry, defaultRetryLimits, Math.random);
+      await pause(Math.min(waitMs, deadlineMs - performance.now()), options.signal);
+      const remainingMs = deadlineMs - performance.now();
+      if (remainingMs < MIN_ATTEMPT_MS) break;
+      const retried = await send(
+        rejected.map((i) => operations[i]!),
+        remainingMs,
+      ).catch(
+        // Rejecting would hide the results of the other operations.
+        (error: DynamoError) => rejected.map(() => ({ entry: undefined, expires: undefined, error })),
+      );
+      for (const [n, i] of rejected.entries()) results[i] = retried[n]!;
+    }
+    return results;
   }
 
   /**
    * Returns a view of this client that is bound to one bucket, with `options` as the defaults for every call.
    */
   bucket(name: Name, options: UpdateOptions = {}): Bucket {
+    assertOptions("update", options);
     return new Bucket(this, name, options);
   }
 
@@ -354,16 +416,18 @@ export class DynamoClient {
     return { ...(await this.#send(call)), requestId: call.requestId, writes: false };
   }
 
-  #write(
-    write: { method: "PUT" | "DELETE"; target: Target; contentType?: string; body?: Uint8Array },
-    options: PutOptions,
-  ): Call {
-    const { method, body, contentType, target } = write;
-    const { bucket, key, context } = target;
-    const { w, pw, ttlSeconds: ttl_s, maxAgeSeconds: max_age_s } = options;
-    const query = buildQuery({ w, pw, ttl_s, max_age_s, modified_ms: options.modified?.getTime() });
+  #write({ method, bucket, key, context, contentType, body }: Write, options: PutOptions): Call {
+    const query = buildQuery({
+      w: options.w,
+      pw: options.pw,
+      ttl_s: options.ttlSeconds,
+      max_age_s: options.maxAgeSeconds,
+      expires_ms: options.expires?.getTime(),
+      renewable_until_ms: options.renewableUntil?.getTime(),
+      modified_ms: options.modified?.getTime(),
+    });
     const headers = {
-      ...(context === "" ? {} : { [CONTEXT_HEADER]: context }),
+      ...(context === undefined ? {} : { [CONTEXT_HEADER]: context }),
       ...(contentType === undefined ? {} : { "Content-Type": contentType }),
     };
     const call = this.#keyCall({ method, bucket, key, query, expected: [204] }, options);
@@ -372,7 +436,6 @@ export class DynamoClient {
   }
 
   #keyCall({ bucket, key, ...fields }: KeyCall, options: CallOptions): Call {
-    assertOptions(options);
     const names = { bucket: nameBytes(bucket, "bucket"), key: nameBytes(key, "key") };
     const preferred = this.#routes?.ownersOf(names.bucket, names.key, performance.now()) ?? [];
     return this.#call({ ...fields, path: keyPath(names.bucket, names.key), preferred }, options);
@@ -418,31 +481,31 @@ class Bucket {
   }
 
   get(key: Name, options?: ReadOptions): Promise<Entry> {
-    return this.#client.get(this.name, key, { ...this.#options, ...options });
+    return this.#client.get(this.name, key, withDefaults("get", this.#options, options));
   }
 
   put(target: Target, value: Value, options?: PutOptions): Promise<Entry> {
-    return this.#client.put(target, value, { ...this.#options, ...options });
+    return this.#client.put(target, value, withDefaults("put", this.#options, options));
   }
 
   putBlind(key: Name, value: Value, options?: PutOptions): Promise<Entry> {
-    return this.#client.putBlind(this.name, key, value, { ...this.#options, ...options });
+    return this.#client.putBlind(this.name, key, value, withDefaults("put", this.#options, options));
   }
 
   renew(key: Name, options?: RenewOptions): Promise<Date | undefined> {
-    return this.#client.renew(this.name, key, { ...this.#options, ...options });
+    return this.#client.renew(this.name, key, withDefaults("renew", this.#options, options));
   }
 
   delete(key: Name, options?: WriteOptions): Promise<Entry> {
-    return this.#client.delete(this.name, key, { ...this.#options, ...options });
+    return this.#client.delete(this.name, key, withDefaults("delete", this.#options, options));
   }
 
   keys(options?: KeysOptions): AsyncGenerator<Name, void, undefined> {
-    return this.#client.keys(this.name, { ...this.#options, ...options });
+    return this.#client.keys(this.name, withDefaults("keys", this.#options, options));
   }
 
   update(key: Name, merge: Merge, options?: UpdateOptions): Promise<Entry> {
-    return this.#client.update(this.name, key, merge, { ...this.#options, ...options });
+    return this.#client.update(this.name, key, merge, withDefaults("update", this.#options, options));
   }
 }
 
@@ -471,6 +534,30 @@ function createHeaderSource({
 
 type KeyCall = Pick<Call, "method" | "query" | "expected"> & { readonly bucket: Name; readonly key: Name };
 
+type Write = BucketKey &
+  Partial<Pick<Call, "body">> & {
+    readonly method: "PUT" | "DELETE";
+    readonly context: string | undefined;
+    readonly contentType?: string;
+  };
+
+function contextOf({ context }: Target): string {
+  if (typeof context === "string") return context;
+  throw new DynamoError("the entry has no context; pass what get returned", { code: "invalid_argument" });
+}
+
+/** The options that give a merged value the times of its siblings, where `options` has no new ones. */
+function keptExpiry(siblings: readonly Sibling[], options: UpdateOptions): PutOptions {
+  if (siblings.length === 0 || options.ttlSeconds === 0) return {};
+  const hasTtl = (options.ttlSeconds ?? options.expires) !== undefined;
+  const hasMaxAge = (options.maxAgeSeconds ?? options.renewableUntil) !== undefined;
+  const { expires, renewableUntil } = latestExpiry(siblings);
+  // A value that never expires must not get the bucket's default TTL.
+  if (expires === undefined) return hasTtl || hasMaxAge ? {} : { ttlSeconds: 0 };
+  return { ...(hasTtl ? {} : { expires }), ...(hasMaxAge ? {} : { renewableUntil }) };
+}
+
+const NO_RETURN_MESSAGE = "the merge function returned undefined; return the new value, or NO_CHANGE";
 /** Without type checking, `put(bucket, key, value)` is a common first mistake. */
 const PUT_BY_NAME_MESSAGE =
   "put(entry, value) takes an entry returned by get. To write by bucket and key, use update(bucket, " +
@@ -492,5 +579,5 @@ function isSiblingLimitError(error: unknown): boolean {
 
 function resolveSiblings(resolve: Resolve, siblings: readonly Sibling[]): Sibling {
   const { bytes, contentType } = encodeValue(resolve(siblings), undefined);
-  return new Sibling({ bytes, contentType, modified: undefined, expires: undefined });
+  return new Sibling({ bytes, contentType, modified: undefined, ...latestExpiry(siblings) });
 }

@@ -1,7 +1,8 @@
 import { DynamoError } from "./errors.ts";
 import { isObject, pathSegment } from "./http.ts";
+import { findRoundedInteger } from "./value.ts";
 
-/** Entries, siblings and values, and their JSON representation in scans and exports. */
+/** Entries and siblings, and their JSON representation in scans and exports. */
 
 /**
  * The result of reading a key: its siblings and the context that covers exactly those. Because the entry
@@ -112,7 +113,7 @@ export class Sibling {
   readonly modified: Date | undefined;
   /** Undefined if the value never expires. */
   readonly expires: Date | undefined;
-  /** The latest time to which a renewal can extend `expires`. Reported by scans. */
+  /** The latest time to which a renewal can extend `expires`. Not reported by writes. */
   readonly renewableUntil: Date | undefined;
 
   constructor({ bytes, contentType, modified, expires, renewableUntil }: SiblingFields) {
@@ -135,15 +136,23 @@ export class Sibling {
     }
   }
 
-  /** Throws DynamoError unreadable_value if the bytes are not JSON. */
+  /**
+   * Throws DynamoError unreadable_value if the bytes are not JSON, or contain an integer that a JavaScript
+   * number would round.
+   */
   json(): unknown {
     const text = this.text();
+    let value: unknown;
     try {
-      return JSON.parse(text) as unknown;
+      value = JSON.parse(text);
     } catch (cause) {
       const message = `the value is not JSON (its content type is ${this.contentType}); use text() or bytes`;
       throw new DynamoError(message, { code: "unreadable_value", cause });
     }
+    const integer = findRoundedInteger(text);
+    if (integer === undefined) return value;
+    const message = `the integer ${integer} does not fit in a JavaScript number; parse text() yourself`;
+    throw new DynamoError(message, { code: "unreadable_value" });
   }
 }
 
@@ -158,77 +167,16 @@ export interface SiblingFields {
 const strictUtf8 = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 
 /**
- * A value that an application can store. The server stores only bytes with a content type, so a Uint8Array is
- * sent unchanged, a string as UTF-8 text, and anything else as JSON.
+ * The times of a value that merges these siblings: the latest ones, because it contains the data of them all.
+ * Both are undefined if there is no sibling, or one never expires.
  */
-export type Value =
-  string | number | boolean | null | Uint8Array | { readonly [name: string]: unknown } | JsonObject;
-
-/**
- * Any object that JSON serializes field by field. Map, Set, Promise and ArrayBuffer are excluded by their
- * toStringTag.
- */
-export type JsonObject = object & { readonly [Symbol.toStringTag]?: never };
-
-export interface EncodedValue {
-  readonly bytes: Uint8Array;
-  readonly contentType: string;
-}
-
-/** Throws DynamoError invalid_argument if the value, or any field in it, cannot be represented in JSON. */
-export function encodeValue(value: Value, contentType: string | undefined): EncodedValue {
-  if (value instanceof Uint8Array)
-    return { bytes: value, contentType: contentType ?? "application/octet-stream" };
-  if (typeof value === "string") {
-    return { bytes: Buffer.from(value, "utf8"), contentType: contentType ?? "text/plain; charset=utf-8" };
-  }
-  return { bytes: Buffer.from(stringifyJson(value), "utf8"), contentType: contentType ?? "application/json" };
-}
-
-function stringifyJson(value: unknown): string {
-  let text: string | undefined;
-  try {
-    text = JSON.stringify(value, rejectLossyValues);
-  } catch (cause) {
-    if (cause instanceof DynamoError) throw cause;
-    throw invalidValue(`the value cannot be serialized as JSON: ${String(cause)}`, cause);
-  }
-  if (text === undefined)
-    throw invalidValue(`a value of type ${typeof value} cannot be stored; use delete() to remove a key`);
-  return text;
-}
-
-/**
- * A replacer for JSON.stringify that rejects values it would silently corrupt, such as a Map becoming {}.
- *
- * @param this holds the original field; `field` has been through toJSON, which turns a Buffer into numbers
- */
-function rejectLossyValues(this: unknown, name: string, field: unknown): unknown {
-  if (typeof field !== "object" || field === null) return field;
-  const original = (this as Readonly<Record<string, unknown>>)[name];
-  const kind = original instanceof Uint8Array ? "Uint8Array" : tagOf(field);
-  if (kind === undefined) return field;
-  const location = name === "" ? "the value" : name;
-  throw invalidValue(
-    `${location}: a ${kind} cannot be stored as JSON. ${SUGGESTIONS[kind] ?? DEFAULT_SUGGESTION}`,
-  );
-}
-
-function tagOf(value: object): string | undefined {
-  return Symbol.toStringTag in value ? String(value[Symbol.toStringTag]) : undefined;
-}
-
-const SUGGESTIONS: Readonly<Record<string, string>> = {
-  Set: "Use an array.",
-  Map: "Use Object.fromEntries(map).",
-  Promise: "Is an await missing?",
-  ArrayBuffer: "Wrap an ArrayBuffer: new Uint8Array(buffer).",
-  Uint8Array: "Store bytes as a separate value, or encode them as text.",
-};
-const DEFAULT_SUGGESTION = "Use plain objects and arrays.";
-
-function invalidValue(message: string, cause?: unknown): DynamoError {
-  return new DynamoError(message, { code: "invalid_argument", cause });
+export function latestExpiry(siblings: readonly Sibling[]): Pick<Sibling, "expires" | "renewableUntil"> {
+  const latest = (times: readonly (Date | undefined)[]): Date | undefined =>
+    times.length === 0 || times.includes(undefined) ? undefined : new Date(Math.max(...times.map(Number)));
+  return {
+    expires: latest(siblings.map(({ expires }) => expires)),
+    renewableUntil: latest(siblings.map(({ expires, renewableUntil }) => renewableUntil ?? expires)),
+  };
 }
 
 /**

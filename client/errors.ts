@@ -40,7 +40,7 @@ export class DynamoError extends Error {
 /**
  * Error codes that originate in the client:
  *
- * - invalid_argument: nothing was sent
+ * - invalid_argument: nothing was written
  * - unreachable: the connection could not be established
  * - connection_lost: the connection closed before the response arrived
  * - timeout: the deadline passed

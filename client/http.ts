@@ -288,7 +288,7 @@ export function nameBytes(name: string | Uint8Array, kind: "bucket" | "key"): Ui
   return bytes;
 }
 
-const LONE_SURROGATE = /\p{Surrogate}/u;
+export const LONE_SURROGATE = /\p{Surrogate}/u;
 
 const ENCODED: readonly string[] = Array.from({ length: 256 }, (_, byte) => {
   const character = String.fromCharCode(byte);

@@ -44,6 +44,10 @@ export interface PutOptions extends WriteOptions {
    * bucket's setting.
    */
   readonly maxAgeSeconds?: number;
+  /** The time of expiry as a read reports it, instead of `ttlSeconds`. */
+  readonly expires?: Date | undefined;
+  /** The limit for renewals as a read reports it, instead of `maxAgeSeconds`. */
+  readonly renewableUntil?: Date | undefined;
   /**
    * For last-write-wins buckets only: the original write time of a value that is being copied, so that newer
    * writes still win. `ttlSeconds` and `maxAgeSeconds` count from this time.
@@ -57,34 +61,7 @@ export interface RenewOptions extends ReadOptions, WriteOptions {
 }
 
 /** Applied to every read and write of an update. Each write gets its own request ID. */
-export type UpdateOptions = Omit<PutOptions & ReadOptions, "requestId">;
-
-/**
- * Throws DynamoError invalid_argument for an unknown option of a single-key call. Plain JavaScript would not
- * catch the mistake: with `ttl` instead of `ttlSeconds`, a session would never expire.
- */
-export function assertOptions(options: UpdateOptions): void {
-  for (const name of Object.keys(options)) {
-    if (Object.hasOwn(OPTIONS, name)) continue;
-    const message = `unknown option ${JSON.stringify(name)}; valid options: ${Object.keys(OPTIONS).join(", ")}`;
-    throw new DynamoError(message, { code: "invalid_argument" });
-  }
-}
-
-const OPTIONS: Readonly<Record<keyof (PutOptions & ReadOptions), true>> = {
-  timeoutMs: true,
-  signal: true,
-  requestId: true,
-  attempt: true,
-  r: true,
-  pr: true,
-  w: true,
-  pw: true,
-  contentType: true,
-  ttlSeconds: true,
-  maxAgeSeconds: true,
-  modified: true,
-};
+export type UpdateOptions = Omit<PutOptions & ReadOptions, "requestId" | "attempt">;
 
 /** One page of a scan. */
 export interface Page<T> {
@@ -117,4 +94,71 @@ export interface ScanOptions extends CallOptions {
   readonly r?: number;
   /** Scans only one segment of the store, so that several scans can run in parallel. */
   readonly shard?: { readonly segment: number; readonly segments: number };
+}
+
+const CALL = ["timeoutMs", "signal"] as const;
+const READ = ["r", "pr"] as const;
+const WRITE = ["w", "pw"] as const;
+const RETRY = ["requestId", "attempt"] as const;
+const VALUE = [
+  "contentType",
+  "ttlSeconds",
+  "maxAgeSeconds",
+  "expires",
+  "renewableUntil",
+  "modified",
+] as const;
+
+/** The options that each kind of call uses. */
+const OPTIONS = {
+  DynamoClient: [
+    "endpoints",
+    "ca",
+    "user",
+    "password",
+    "timeoutMs",
+    "retries",
+    "maxConcurrency",
+    "queueTimeoutMs",
+    "headers",
+    "resolve",
+    "routing",
+  ],
+  get: [...CALL, ...READ, "requestId"],
+  put: [...CALL, ...WRITE, ...VALUE, ...RETRY],
+  delete: [...CALL, ...WRITE, ...RETRY],
+  renew: [...CALL, ...READ, ...WRITE, "ttlSeconds", ...RETRY],
+  update: [...CALL, ...READ, ...WRITE, ...VALUE],
+  batch: [...CALL, ...READ, ...WRITE, ...RETRY],
+  keys: [...CALL, "r", "prefix", "onProgress"],
+  scan: [...CALL, "r", "requestId", "bucket", "after", "limit", "shard"],
+} satisfies Record<string, readonly string[]>;
+
+type CallKind = keyof typeof OPTIONS;
+
+/**
+ * Throws DynamoError invalid_argument for an option that the call would ignore. Plain JavaScript would not
+ * catch the mistake: with `ttl` instead of `ttlSeconds`, a session would never expire.
+ */
+export function assertOptions(call: CallKind, options: object): void {
+  const valid: readonly string[] = OPTIONS[call];
+  const invalid = (problem: string): DynamoError =>
+    new DynamoError(`${call} ${problem}; valid options: ${valid.join(", ")}`, { code: "invalid_argument" });
+  if (typeof options !== "object" || options === null) throw invalid("takes its options as an object");
+  for (const [name, value] of Object.entries(options))
+    if (value !== undefined && !valid.includes(name)) throw invalid(`has no option ${JSON.stringify(name)}`);
+}
+
+/** Fills in what `options` leaves undefined from those of the `defaults` that apply to the call. */
+export function withDefaults<T extends object>(
+  call: CallKind,
+  defaults: UpdateOptions,
+  options = {} as T,
+): T {
+  assertOptions(call, options);
+  const valid: readonly string[] = OPTIONS[call];
+  const entries = [...Object.entries(defaults), ...Object.entries(options)];
+  return Object.fromEntries(
+    entries.filter(([name, value]) => value !== undefined && valid.includes(name)),
+  ) as T;
 }

@@ -4,6 +4,7 @@ import {
   EXPIRES_HEADER,
   MODIFIED_HEADER,
   OWNERS_HEADER,
+  RENEWABLE_UNTIL_HEADER,
 } from "../common/api/http.ts";
 import {
   parseDate,
@@ -25,7 +26,15 @@ import {
   pathSegment,
   buildQuery,
 } from "./http.ts";
-import type { CallOptions, KeysOptions, Name, BucketKey, Page, ScanOptions } from "./options.ts";
+import {
+  assertOptions,
+  type CallOptions,
+  type KeysOptions,
+  type Name,
+  type BucketKey,
+  type Page,
+  type ScanOptions,
+} from "./options.ts";
 import type { CallResult } from "./retry.ts";
 
 /** Parses the responses to reads, and fetches the pages of scans and key listings. */
@@ -49,8 +58,9 @@ export function parseReadResponse(response: HttpResponse, meta: RequestMeta): Re
       const modified = parseDate(getHeader(response, MODIFIED_HEADER));
       if (context === "") throw invalidResponse("a value without a context", meta);
       const expires = parseDate(getHeader(response, EXPIRES_HEADER));
+      const renewableUntil = parseDate(getHeader(response, RENEWABLE_UNTIL_HEADER));
       return {
-        siblings: [new Sibling({ bytes: response.body, contentType, modified, expires })],
+        siblings: [new Sibling({ bytes: response.body, contentType, modified, expires, renewableUntil })],
         context,
         owners,
       };
@@ -155,6 +165,7 @@ export class Scanner {
   }
 
   async *keys(bucket: Name, options: KeysOptions): AsyncGenerator<Name, void, undefined> {
+    assertOptions("keys", options);
     const { prefix = "", r, onProgress, ...callOptions } = options;
     const path = `/v1/kv/${pathSegment(bucket, "bucket")}`;
     const parameters = { prefix: prefix.length === 0 ? undefined : pathSegment(prefix, "key"), r };
@@ -169,11 +180,13 @@ export class Scanner {
   }
 
   async records(options: ScanOptions): Promise<Page<Entry>> {
+    assertOptions("scan", options);
     const result = await this.#read("/v1/scan", scanQuery(options), options);
     return parseRecordPage(result.response, result);
   }
 
   async bucketKeys(options: ScanOptions): Promise<Page<BucketKey>> {
+    assertOptions("scan", options);
     const result = await this.#read("/v1/scan", `${scanQuery(options)}&values=false`, options);
     return parseBucketKeyPage(result.response, result);
   }

@@ -51,6 +51,8 @@ export interface Call {
 export interface CallResult {
   readonly response: HttpResponse;
   readonly endpoint: string;
+  /** Whether an earlier attempt of the call may have been applied. */
+  readonly maybeAppliedBefore: boolean;
 }
 
 export interface RetryingCallerDeps {
@@ -88,7 +90,10 @@ export class RetryingCaller {
 
   /** Rejects with DynamoError. */
   async call(call: Call): Promise<CallResult> {
-    const deadlineMs = performance.now() + call.timeoutMs;
+    const startedMs = performance.now();
+    const deadlineMs = startedMs + call.timeoutMs;
+    // An attempt with less time would only replace the last real error with a timeout.
+    const lastStartMs = deadlineMs - Math.min(MIN_ATTEMPT_MS, call.timeoutMs / 10);
     const tried: string[] = [];
     let maybeApplied = false;
     let context: string | undefined;
@@ -107,7 +112,8 @@ export class RetryingCaller {
           retriesLeft: this.#limits.retries - retry,
         },
       );
-      if (!(result instanceof DynamoError)) return { response: result, endpoint };
+      if (!(result instanceof DynamoError))
+        return { response: result, endpoint, maybeAppliedBefore: maybeApplied };
       maybeApplied ||= result.maybeApplied;
       context = result.context ?? context;
       if (result.status !== undefined) serverError = result;
@@ -116,12 +122,15 @@ export class RetryingCaller {
       tried.push(endpoint);
       const waitMs = this.#retryDelayMs(result, retry, tried);
       const isFinal = !result.retriable || retry >= this.#limits.retries;
-      if (isFinal || performance.now() + waitMs >= deadlineMs || !this.#mayRetry(result)) {
-        // An error returned by a node is more informative than another node being down.
-        const last = result.code === "unreachable" ? (serverError ?? result) : result;
-        throw finalError(last, { attempts: retry + 1, tried, maybeApplied, context });
+      if (!isFinal && performance.now() + waitMs < lastStartMs && this.#mayRetry(result)) {
+        await pause(waitMs, call.signal);
+        // On a busy machine, the pause can take much longer than requested.
+        if (performance.now() < lastStartMs) continue;
       }
-      await pause(waitMs, call.signal);
+      // An error returned by a node is more informative than another node being down.
+      const last = result.code === "unreachable" ? (serverError ?? result) : result;
+      const elapsedMs = performance.now() - startedMs;
+      throw finalError(last, { attempts: retry + 1, tried, elapsedMs, maybeApplied, context });
     }
   }
 
@@ -211,19 +220,27 @@ function isUnavailable({ code, maybeApplied }: DynamoError): boolean {
   return code === "unreachable" || (code === "no_ring" && !maybeApplied);
 }
 
+interface FailedCall {
+  readonly attempts: number;
+  readonly tried: readonly string[];
+  readonly elapsedMs: number;
+  readonly maybeApplied: boolean;
+  readonly context: string | undefined;
+}
+
 function finalError(
   last: DynamoError,
-  {
-    attempts,
-    tried,
-    maybeApplied,
-    context,
-  }: { attempts: number; tried: readonly string[]; maybeApplied: boolean; context: string | undefined },
+  { attempts, tried, elapsedMs, maybeApplied, context }: FailedCall,
 ): DynamoError {
   const endpointList = tried.length === 1 ? "" : ` at ${tried.join(", ")}`;
   const suffix = attempts === 1 ? "" : ` (after ${attempts} attempts${endpointList})`;
   const { code, status, requestId, retriable, endpoint, retryAfterMs, cause } = last;
-  return new DynamoError(last.message + suffix, {
+  // The last attempt had only a part of the time that the caller has waited.
+  const message =
+    code === "timeout"
+      ? `${endpoint} did not respond; gave up after ${Math.round(elapsedMs)} ms`
+      : last.message;
+  return new DynamoError(message + suffix, {
     code,
     status,
     requestId,
@@ -317,7 +334,7 @@ function attemptTimeoutMs({
   return retriesLeft > 0 ? Math.max(Math.min(remainingMs, MIN_ATTEMPT_MS), remainingMs / 2) : remainingMs;
 }
 
-const MIN_ATTEMPT_MS = 50;
+export const MIN_ATTEMPT_MS = 50;
 
 /**
  * A FIFO queue that limits the number of concurrent calls. Without it, a burst of thousands of calls would

@@ -48,10 +48,10 @@ Example:
         (await client.get(bucket, key, w === undefined ? {} : { r: w })).exists;
       try {
         const hadValue = await hasValue();
-        const result = await client.delete(
-          { bucket, key, context: context ?? "" },
-          { ...(w === undefined ? {} : { w }), ...(pw === undefined ? {} : { pw }) },
-        );
+        const quorums = { ...(w === undefined ? {} : { w }), ...(pw === undefined ? {} : { pw }) };
+        const result = await (context === undefined
+          ? client.delete(bucket, key, quorums)
+          : client.delete({ bucket, key, context }, quorums));
         if (!hadValue) throw new DynamoError("no such key", { code: "key_not_found" });
         if (context !== undefined && (await hasValue())) {
           io.err("dynamokv: the key still has a value that this context does not cover; read it again\n");

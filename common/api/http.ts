@@ -42,6 +42,9 @@ export const MODIFIED_HEADER = "X-Dynamo-Modified";
  */
 export const EXPIRES_HEADER = "X-Dynamo-Expires";
 
+/** The latest time to which a renewal can extend the single value of a 200 response (ISO 8601). */
+export const RENEWABLE_UNTIL_HEADER = "X-Dynamo-Renewable-Until";
+
 /** Ten years. */
 export const MAX_TTL_SECONDS = 315_360_000;
 

@@ -14,6 +14,7 @@ import { authorize } from "./auth.ts";
 import { HttpError } from "./errors.ts";
 import type { RequestContext, KvRequest } from "./request-context.ts";
 import {
+  invalidTtl,
   parseAttempt,
   parseContentType,
   parseContext,
@@ -24,6 +25,7 @@ import {
   parseKvQuery,
   parseKvTarget,
   parsePageTarget,
+  toRequestedTimeToLive,
 } from "./params.ts";
 import { checkNoBody, checkSupported, declaredLength, RequestAborted, valueTooLarge } from "./request.ts";
 import { sendPage, sendReadResult, sendWriteResult, checkNotSiblingsBody } from "./responses.ts";
@@ -142,7 +144,7 @@ function parseOperation(request: KvRequest, { maxRequestTimeoutMs, nowMs }: KvDe
         key,
         context,
         contentType,
-        timeToLive,
+        timeToLive: toRequestedTimeToLive(timeToLive, () => stampMs ?? nowMs()),
         timestampMs: stampMs,
         attempt,
         previousAttemptContext,
@@ -156,6 +158,8 @@ function parseOperation(request: KvRequest, { maxRequestTimeoutMs, nowMs }: KvDe
         params: { bucket, key, context: parseContext(headers), ...parseAttempt(headers) },
       };
     case "PATCH":
+      if (Object.keys(timeToLive).some((field) => field !== "ttlMs"))
+        throw invalidTtl("PATCH accepts only ttl_s; to change the maximum age, put the value again");
       // A renewal is idempotent, so it needs neither a context nor an attempt number.
       return { type: "renew", options, params: { bucket, key, ttlMs: timeToLive.ttlMs } };
     default: {

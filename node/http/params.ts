@@ -136,17 +136,38 @@ function tooLong({ code, name, maxBytes }: SegmentRules): HttpError {
 }
 
 /**
- * The parsed query of a key-value request: r, w, pr, pw, timeout_ms, ttl_s, max_age_s and modified_ms. Each
+ * The parsed query of a key-value request: r, w, pr, pw, timeout_ms, modified_ms and the TTL parameters. Each
  * is a decimal integer and may appear once. Unknown names are rejected, because ignoring a misspelled `w=3`
  * would silently weaken durability. The coordinator validates quorums against N and the TTL against the
  * bucket settings, since both are stored in the ring.
  */
 interface KvQuery {
   readonly options: RequestOptions;
-  readonly timeToLive: RequestedTimeToLive;
+  readonly timeToLive: QueryTimeToLive;
   /** For a put, the time at which the value was originally written. */
   readonly modifiedMs?: number | undefined;
 }
+
+/** Durations and points in cluster time, in milliseconds. */
+interface QueryTimeToLive {
+  readonly ttlMs?: number;
+  readonly maxAgeMs?: number;
+  readonly expiresAtMs?: number;
+  readonly renewableUntilMs?: number;
+}
+
+/** The end of the year 9999, the latest time that ISO 8601 can express. */
+const MAX_TIME_MS = 253_402_300_799_999;
+
+const TTL_PARAMETERS = new Map<
+  string,
+  { field: keyof QueryTimeToLive; unitMs: number; min: number; max: number }
+>([
+  ["ttl_s", { field: "ttlMs", unitMs: 1_000, min: 0, max: MAX_TTL_SECONDS }],
+  ["max_age_s", { field: "maxAgeMs", unitMs: 1_000, min: 0, max: MAX_TTL_SECONDS }],
+  ["expires_ms", { field: "expiresAtMs", unitMs: 1, min: 1, max: MAX_TIME_MS }],
+  ["renewable_until_ms", { field: "renewableUntilMs", unitMs: 1, min: 1, max: MAX_TIME_MS }],
+]);
 
 const EMPTY_QUERY: KvQuery = {
   options: { r: undefined, w: undefined, pr: undefined, pw: undefined, timeoutMs: undefined },
@@ -162,20 +183,20 @@ type Writable<T> = { -readonly [K in keyof T]: T[K] };
 export function parseKvQuery(query: string, maxTimeoutMs: number): KvQuery {
   if (query === "") return EMPTY_QUERY;
   const options: Writable<RequestOptions> = { ...EMPTY_QUERY.options };
-  const timeToLive: Writable<RequestedTimeToLive> = {};
+  const timeToLive: Writable<QueryTimeToLive> = {};
   let modifiedMs: number | undefined;
   for (const part of query.split("&")) {
     const equals = part.indexOf("=");
     const name = equals === -1 ? part : part.slice(0, equals);
     const text = equals === -1 ? "" : part.slice(equals + 1);
-    if (name === "ttl_s" || name === "max_age_s") {
-      const field = name === "ttl_s" ? "ttlMs" : "maxAgeMs";
-      if (timeToLive[field] !== undefined)
-        throw new HttpError(400, "invalid_ttl", `${name} is specified more than once`);
-      const seconds = parseInteger(text);
-      if (seconds === undefined || seconds > MAX_TTL_SECONDS)
-        throw new HttpError(400, "invalid_ttl", `${name} must be an integer from 0 to ${MAX_TTL_SECONDS}`);
-      timeToLive[field] = 1_000 * seconds;
+    const ttlParameter = TTL_PARAMETERS.get(name);
+    if (ttlParameter !== undefined) {
+      const { field, unitMs, min, max } = ttlParameter;
+      if (timeToLive[field] !== undefined) throw invalidTtl(`${name} is specified more than once`);
+      const value = parseInteger(text);
+      if (value === undefined || value < min || value > max)
+        throw invalidTtl(`${name} must be an integer from ${min} to ${max}`);
+      timeToLive[field] = unitMs * value;
       continue;
     }
     if (name === "modified_ms") {
@@ -186,7 +207,7 @@ export function parseKvQuery(query: string, maxTimeoutMs: number): KvQuery {
     }
     const field = optionName(name);
     if (field === undefined) {
-      const known = "r, w, pr, pw, timeout_ms, ttl_s, max_age_s, modified_ms";
+      const known = "r, w, pr, pw, timeout_ms, ttl_s, max_age_s, expires_ms, renewable_until_ms, modified_ms";
       throw new HttpError(
         400,
         "invalid_query",
@@ -206,6 +227,32 @@ export function parseKvQuery(query: string, maxTimeoutMs: number): KvQuery {
     options[field] = field === "timeoutMs" ? Math.min(value, maxTimeoutMs) : value;
   }
   return { options, timeToLive, modifiedMs };
+}
+
+/**
+ * The TTL of a put that is written at `writtenMs`. A client that changes only one of the two limits sends a
+ * duration for that one and the point in time that it has read for the other. If they contradict each other,
+ * the duration wins.
+ */
+export function toRequestedTimeToLive(query: QueryTimeToLive, writtenMs: () => number): RequestedTimeToLive {
+  const { ttlMs, maxAgeMs, expiresAtMs, renewableUntilMs } = query;
+  if (expiresAtMs !== undefined && ttlMs !== undefined)
+    throw invalidTtl("specify either ttl_s or expires_ms");
+  if (renewableUntilMs !== undefined && maxAgeMs !== undefined)
+    throw invalidTtl("specify either max_age_s or renewable_until_ms");
+  if (expiresAtMs === undefined) {
+    if (renewableUntilMs === undefined) return query;
+    if (!ttlMs) throw invalidTtl("renewable_until_ms requires a positive ttl_s, or expires_ms");
+    return { ttlMs, maxAgeMs: Math.max(ttlMs, renewableUntilMs - writtenMs()) };
+  }
+  if (maxAgeMs === 0) throw invalidTtl("max_age_s must be positive");
+  const untilMs =
+    maxAgeMs === undefined ? Math.max(expiresAtMs, renewableUntilMs ?? 0) : writtenMs() + maxAgeMs;
+  return { expiry: { expiresAtMs: Math.min(expiresAtMs, untilMs), renewableUntilMs: untilMs } };
+}
+
+export function invalidTtl(message: string): HttpError {
+  return new HttpError(400, "invalid_ttl", message);
 }
 
 function optionName(name: string): keyof RequestOptions | undefined {

@@ -7,6 +7,7 @@ import {
   MODIFIED_HEADER,
   EMPTY_CONTEXT_TOKEN,
   OWNERS_HEADER,
+  RENEWABLE_UNTIL_HEADER,
   REQUEST_ID_HEADER,
   SIBLINGS_TYPE,
 } from "../../common/api/http.ts";
@@ -94,9 +95,11 @@ function computeEtag(siblings: readonly VisibleSibling[]): string {
 
 /** A stored value is untrusted user data, so a browser must neither sniff its type nor execute it. */
 function sendValue(ctx: RequestContext, headers: string[], sibling: VisibleSibling): void {
-  const { contentType, value, modifiedMs } = sibling;
+  const { contentType, value, modifiedMs, lifetime } = sibling;
   headers.push("Content-Type", contentType, "Content-Length", String(value.length));
   headers.push(MODIFIED_HEADER, isoTime(modifiedMs));
+  if (lifetime.renewableUntilMs < Infinity)
+    headers.push(RENEWABLE_UNTIL_HEADER, isoTime(lifetime.renewableUntilMs));
   headers.push("X-Content-Type-Options", "nosniff", "Content-Security-Policy", "sandbox");
   ctx.end(200, headers, sibling.value);
 }
@@ -197,7 +200,8 @@ export function* serializeSiblings(
       text += '",';
     }
     const expires = lifetime.expiresAtMs < Infinity ? isoTime(lifetime.expiresAtMs) : undefined;
-    const metadata = JSON.stringify({ contentType, modified: isoTime(modifiedMs), expires });
+    const renewableUntil = expires && isoTime(lifetime.renewableUntilMs);
+    const metadata = JSON.stringify({ contentType, modified: isoTime(modifiedMs), expires, renewableUntil });
     yield text + metadata.slice(1);
     text = "";
     prefix = ",";

@@ -15,6 +15,14 @@ describe("the Python client on three nodes", () => {
   before(async () => void expectCode(await harness.up(), 0));
   after(() => harness.remove());
 
+  it("rejects arguments that it would otherwise change or ignore", () => {
+    const program = fileURLToPath(new URL("python_arguments.py", import.meta.url));
+    const endpoint = `http://${harness.nodes(1)[0]!.client}`;
+    const env = { ...process.env, PYTHONPATH: PYTHON_CLIENT };
+    const { status, stderr } = spawnSync("python3", ["-B", program, endpoint], { env, encoding: "utf8" });
+    expect(status, stderr).to.equal(0);
+  });
+
   describeClientCases(harness, () => new PythonRunner());
 
   describe("with users", () => {

@@ -36,7 +36,15 @@ def run(job):
             saved[step["as"]] = entry
         if "expires" in step:
             assert all((sibling.expires is not None) == step["expires"] for sibling in entry.siblings), entry
+        if "hasType" in step:
+            assert entry.current.content_type == step["hasType"], entry
+        for name in step.get("keeps", ()):
+            field = name.replace("Until", "_until")
+            assert getattr(entry.current, field) == getattr(saved["before"].current, field) is not None, entry
+        for field, seconds in zip(("expires", "renewable_until"), step.get("lives", ())):
+            assert abs((getattr(entry.current, field) - entry.current.modified).total_seconds() - seconds) < 30, entry
         if "shows" in step:
+            assert bool(entry) == entry.exists == bool(step["shows"]), entry
             actual = sorted((sibling.content_type, sibling.value) for sibling in entry.siblings)
             expected = sorted(encode_content(content) for content in step["shows"])
             assert actual == expected, f"expected {str(expected)[:500]}, got {str(actual)[:500]}"
@@ -45,19 +53,22 @@ def run(job):
 def run_step(step, client, bucket, target):
     key = to_value(step.get("key", ""))
     value = to_value(step.get("value", ""))
-    expiry = {"ttl": step.get("ttl"), "max_age": step.get("maxAge")}
+    options = {"ttl": step.get("ttl"), "max_age": step.get("maxAge"), "content_type": step.get("contentType")}
     if step["do"] == "get":
         return client.get(bucket, key)
     if step["do"] == "put":
-        return client.put(target, value, **expiry)
+        return client.put(target, value, **options)
     if step["do"] == "putBlind":
-        return client.put_blind(bucket, key, value, **expiry)
+        return client.put_blind(bucket, key, value, **options)
     if step["do"] == "delete":
         return client.delete(target)
     if step["do"] == "deleteKey":
         return client.delete(bucket, key)
     if step["do"] == "renew":
         assert client.renew(bucket, key, ttl=timedelta(seconds=step["ttl"])) > datetime.now(timezone.utc)
+        return client.get(bucket, key)
+    if step["do"] == "replace":
+        client.update(bucket, key, lambda _: value, **options)
         return client.get(bucket, key)
     if step["do"] == "keys":
         found = client.keys(bucket, prefix=key)

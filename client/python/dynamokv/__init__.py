@@ -12,25 +12,33 @@ thread-safe. Its methods raise DynamoError on failure.
 from __future__ import annotations
 
 import base64
+import enum
 import itertools
 import json
+import math
 import random
 import time
 import uuid
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
-from typing import Any, Literal, TypeAlias, overload
+from typing import Any, Final, Literal, overload
 
 from ._binding import find_binding
 from ._endpoint import CaFile, Endpoint, Response
 from ._error import DynamoError
 from ._names import Name, decode_name, key_path, encode_segment
+from ._value import Value, encode_value, kept_content_type
 
-__all__ = ["DynamoClient", "DynamoError", "Entry", "Name", "Operation", "Sibling", "Value"]
+__all__ = ["NO_CHANGE", "DynamoClient", "DynamoError", "Entry", "Name", "Operation", "Sibling", "Value"]
 
-Value: TypeAlias = str | bytes | int | float | Sequence[Any] | Mapping[str, Any]
-"""Bytes are stored unchanged, text as UTF-8, and anything else as JSON."""
+
+class _NoChange(enum.Enum):
+    NO_CHANGE = enum.auto()
+
+
+NO_CHANGE: Final = _NoChange.NO_CHANGE
+"""Returned by a merge function to write nothing. None is an error, because it usually is a forgotten `return`."""
 
 
 @dataclass(frozen=True)
@@ -43,6 +51,8 @@ class Sibling:
     """The time of the write, by the median of the nodes' clocks. None in an entry returned by a write."""
     expires: datetime | None = None
     """None if the value never expires."""
+    renewable_until: datetime | None = None
+    """The latest time to which a renewal can extend `expires`. None in an entry returned by a write."""
 
     def text(self) -> str:
         return self.value.decode()
@@ -53,7 +63,10 @@ class Sibling:
 
 @dataclass(frozen=True)
 class Entry:
-    """The result of reading a key. `put(entry, value)` replaces exactly these siblings."""
+    """The result of reading a key. `put(entry, value)` replaces exactly these siblings.
+
+    An entry is true if the key has a value, even an empty one.
+    """
 
     bucket: Name
     key: Name
@@ -61,6 +74,13 @@ class Entry:
     context: str
     owners: tuple[int, int] | None = None
     """How many of the key's owners responded to the read, and their total. None in an entry returned by a write."""
+
+    @property
+    def exists(self) -> bool:
+        return len(self.siblings) > 0
+
+    def __bool__(self) -> bool:
+        return self.exists
 
     @property
     def current(self) -> Sibling | None:
@@ -78,7 +98,7 @@ class Operation:
     op: Literal["get", "put", "delete", "renew"]
     bucket: Name
     key: Name
-    value: Value = b""
+    value: Value | None = None
     context: str | None = None
     """The context of the entry to replace or delete. Without it, a put replaces nothing."""
     content_type: str | None = None
@@ -100,7 +120,8 @@ class DynamoClient:
 
     Method options: `r` is the number of replicas that must respond to a read, and `w` the number that must persist
     a write. Of those, `pr` and `pw` must be owners of the key. A value expires after `ttl`, if one applies. Renewals
-    can extend it up to `max_age` after the put, which defaults to `ttl`. Both are integer seconds or a `timedelta`.
+    can extend it up to `max_age` after the put. Both default to the bucket's settings, and are integer seconds or a
+    positive `timedelta`, which is rounded up to whole seconds. A `ttl` of 0 means no expiry.
     """
 
     def __init__(self, endpoints: str | Iterable[str], *, timeout: float = 5, retries: int = 4,
@@ -145,12 +166,8 @@ class DynamoClient:
 
         Returns the new entry, which can be used for another put without reading the key again.
         """
-        encoded = _encode_value(value, content_type)
-        headers = {"X-Dynamo-Context": entry.context, "Content-Type": encoded.content_type}
         query = {"w": w, "pw": pw, "ttl_s": _to_seconds(ttl), "max_age_s": _to_seconds(max_age)}
-        response = self._call("PUT", key_path(entry.bucket, entry.key), query, headers, encoded.value, timeout)
-        written = replace(encoded, expires=_parse_time(response.headers.get("X-Dynamo-Expires")))
-        return Entry(entry.bucket, entry.key, (written,), response.headers.get("X-Dynamo-Context", _EMPTY_CONTEXT))
+        return self._put(entry, value, content_type, query, timeout)
 
     def put_blind(self, bucket: Name, key: Name, value: Value, *, content_type: str | None = None,
                   ttl: int | timedelta | None = None, max_age: int | timedelta | None = None,
@@ -182,33 +199,42 @@ class DynamoClient:
     def delete(self, target: Entry | Name, key: Name = "", /, *,
                w: int | None = None, pw: int | None = None, timeout: float | None = None) -> Entry:
         """Given an entry, deletes only its siblings. Given a bucket and key, deletes all current values."""
+        if isinstance(target, Entry) and key != "":
+            raise DynamoError("delete takes either an entry, or a bucket and a key", "invalid_argument")
         headers = {"X-Dynamo-Context": target.context} if isinstance(target, Entry) else {}
         bucket, key = (target.bucket, target.key) if isinstance(target, Entry) else (target, key)
         response = self._call("DELETE", key_path(bucket, key), {"w": w, "pw": pw}, headers, None, timeout)
         return Entry(bucket, key, (), response.headers.get("X-Dynamo-Context", _EMPTY_CONTEXT))
 
-    def update(self, bucket: Name, key: Name, merge: Callable[[Sequence[Sibling]], Value | None], *,
+    def update(self, bucket: Name, key: Name, merge: Callable[[Sequence[Sibling]], Value | _NoChange], *,
                content_type: str | None = None, ttl: int | timedelta | None = None,
-               max_age: int | timedelta | None = None, r: int | None = None, w: int | None = None,
-               timeout: float | None = None) -> Entry:
+               max_age: int | timedelta | None = None, r: int | None = None, pr: int | None = None,
+               w: int | None = None, pw: int | None = None, timeout: float | None = None) -> Entry:
         """Reads a key, calls `merge` to combine its siblings into one value, and writes the result.
 
         `merge` receives no siblings for a new key, usually one, and several after concurrent writes. If it
-        returns None, nothing is written. It may be called more than once, so it must have no side effects.
+        returns NO_CHANGE, nothing is written. It may be called more than once, so it must have no side effects.
+
+        The value keeps its expiry, maximum age and content type, unless new ones are given. `timeout` applies to
+        each request.
         """
-        deadline = time.monotonic() + (self._timeout if timeout is None else timeout)
         attempts = 0
         while True:
-            entry = self.get(bucket, key, r=r, timeout=deadline - time.monotonic())
+            entry = self.get(bucket, key, r=r, pr=pr, timeout=timeout)
             value = merge(entry.siblings)
-            if value is None:
+            if value is NO_CHANGE:
                 return entry
+            if value is None:
+                raise DynamoError("merge returned None; return the new value, or NO_CHANGE", "invalid_argument")
+            query = {"w": w, "pw": pw, **_kept_expiry(entry.siblings, _to_seconds(ttl), _to_seconds(max_age))}
+            kept_type = kept_content_type({sibling.content_type for sibling in entry.siblings}, value)
             try:
-                return self.put(entry, value, content_type=content_type, ttl=ttl, max_age=max_age, w=w,
-                                timeout=deadline - time.monotonic())
+                return self._put(entry, value, kept_type if content_type is None else content_type, query, timeout)
             except DynamoError as error:
                 attempts += 1
-                if error.code != "too_many_siblings" or attempts == _MAX_UPDATE_ATTEMPTS:
+                # If the write may have been applied, another merge could apply the change twice.
+                is_full = error.code in ("too_many_siblings", "record_too_large") and not error.maybe_applied
+                if not is_full or attempts == _MAX_UPDATE_ATTEMPTS:
                     raise
             time.sleep(random.uniform(0, 0.1))
 
@@ -240,25 +266,57 @@ class DynamoClient:
 
         A batch is not a transaction, so its operations succeed or fail independently. For each operation, in
         order, the result is what the corresponding method would return, or the DynamoError it would raise.
+        Operations that an overloaded node has rejected are retried.
         """
-        body = json.dumps({"operations": [_operation_to_json(operation) for operation in operations]}).encode()
-        headers = {"Content-Type": "application/json"}
-        response = self._call("POST", "/v1/batch", {"r": r, "w": w}, headers, body, timeout)
-        try:
-            results = json.loads(response.body)["results"]
-            return [_parse_result(*pair) for pair in zip(operations, results, strict=True)]
-        except (ValueError, LookupError, TypeError, AttributeError) as error:
-            raise DynamoError(f"not a valid DynamoKV response: {error!r}", "invalid_response") from error
+        deadline = time.monotonic() + (self._timeout if timeout is None else timeout)
+        results = self._send_batch(operations, {"r": r, "w": w}, timeout)
+        for retry in range(self._retries):
+            rejected = [i for i, result in enumerate(results)
+                        if isinstance(result, DynamoError) and result.status == 429 and not result.maybe_applied]
+            delay = _backoff(retry)
+            if not rejected or time.monotonic() + delay + _MIN_ATTEMPT_S >= deadline or not self._take_retry_token():
+                break
+            time.sleep(delay)
+            try:
+                retried = self._send_batch([operations[i] for i in rejected], {"r": r, "w": w},
+                                           deadline - time.monotonic())
+            except DynamoError as error:
+                # Raising would hide the results of the other operations.
+                retried = [error] * len(rejected)
+            for i, result in zip(rejected, retried):
+                results[i] = result
+        return results
 
     def close(self) -> None:
         """Closes idle connections. The client remains usable."""
         for endpoint in self._endpoints:
             endpoint.close_idle()
 
+    def _put(self, entry: Entry, value: Value, content_type: str | None, query: Mapping[str, int | None],
+             timeout: float | None) -> Entry:
+        body, content_type = encode_value(value, content_type)
+        headers = {"X-Dynamo-Context": entry.context, "Content-Type": content_type}
+        response = self._call("PUT", key_path(entry.bucket, entry.key), query, headers, body, timeout)
+        written = Sibling(body, content_type, expires=_parse_time(response.headers.get("X-Dynamo-Expires")))
+        return Entry(entry.bucket, entry.key, (written,), response.headers.get("X-Dynamo-Context", _EMPTY_CONTEXT))
+
+    def _send_batch(self, operations: Sequence[Operation], query: Mapping[str, int | None],
+                    timeout: float | None) -> list[Entry | datetime | DynamoError | None]:
+        body = json.dumps({"operations": [_operation_to_json(operation) for operation in operations]}).encode()
+        response = self._call("POST", "/v1/batch", query, {"Content-Type": "application/json"}, body, timeout)
+        try:
+            pairs = zip(operations, json.loads(response.body)["results"], strict=True)
+            return [_parse_result(operation, result, response.maybe_applied_before) for operation, result in pairs]
+        except (ValueError, LookupError, TypeError, AttributeError) as error:
+            raise DynamoError(f"not a valid DynamoKV response: {error!r}", "invalid_response") from error
+
     def _call(self, method: str, path: str, query: Mapping[str, int | str | None],
               headers: Mapping[str, str], body: bytes | None, timeout: float | None) -> Response:
         """Sends a request with retries. All attempts share one request ID, so a write is applied only once."""
-        deadline = time.monotonic() + (self._timeout if timeout is None else timeout)
+        timeout = self._timeout if timeout is None else timeout
+        deadline = time.monotonic() + timeout
+        # An attempt with less time would only replace the last real error with a timeout.
+        last_start = deadline - min(_MIN_ATTEMPT_S, timeout / 10)
         path += "?" + "".join(f"{name}={value}&" for name, value in query.items() if value is not None)
         credentials = self._auth_headers()
         all_headers = {**self._headers, **headers, "X-Dynamo-Request-Id": str(uuid.uuid4())}
@@ -273,17 +331,18 @@ class DynamoClient:
             attempt_timeout = max(0.001, deadline - time.monotonic())
             if len(tried) < self._retries:
                 # Reserve time to fail over in case this node is unresponsive.
-                attempt_timeout = max(min(attempt_timeout, 0.05), attempt_timeout / 2)
+                attempt_timeout = max(min(attempt_timeout, _MIN_ATTEMPT_S), attempt_timeout / 2)
             try:
                 # Give the node a slightly shorter timeout, so that its error response arrives in time.
                 target = f"{path}timeout_ms={max(1, int(950 * attempt_timeout))}"
                 try:
-                    return endpoint.request(method, target, {**credentials[0], **all_headers}, body, attempt_timeout)
+                    response = endpoint.request(method, target, credentials[0] | all_headers, body, attempt_timeout)
                 except DynamoError as error:
                     if error.status != 401 or len(credentials) == 1:
                         raise
                     remaining = max(0.001, min(attempt_timeout, deadline - time.monotonic()))
-                    return endpoint.request(method, target, {**credentials[1], **all_headers}, body, remaining)
+                    response = endpoint.request(method, target, credentials[1] | all_headers, body, remaining)
+                return replace(response, maybe_applied_before=True) if maybe_applied else response
             except DynamoError as error:
                 maybe_applied = maybe_applied or (error.maybe_applied and is_write)
                 context = error.context or context
@@ -293,7 +352,7 @@ class DynamoClient:
                 if error.status is not None:
                     response_error = error
                 delay = self._retry_delay(error, tried)
-                if delay is None or time.monotonic() + delay >= deadline:
+                if delay is None or time.monotonic() + delay >= last_start:
                     if error.code != "unreachable" or response_error is None:
                         if len(set(tried)) > 1:
                             error.message += f" (after {len(tried)} attempts on {len(set(tried))} nodes)"
@@ -335,50 +394,60 @@ class DynamoClient:
             return None
         has_untried = len(set(tried)) < len(self._endpoints)
         if error.code not in ("unreachable", "no_ring"):
-            # All calls share one retry budget, which prevents a retry storm when the whole cluster is failing.
-            if self._retry_tokens < 1:
+            if not self._take_retry_token():
                 return None
-            self._retry_tokens -= 1
         elif has_untried:
             return 0
-        backoff = random.random() * min(1, 0.01 * 2.0 ** len(tried))
+        backoff = _backoff(len(tried) - 1)
         may_reach_other_node = has_untried or (error.code == "no_ring" and len(tried) <= _QUICK_RETRIES)
         return backoff if may_reach_other_node else max(backoff, error.retry_after)
+
+    def _take_retry_token(self) -> bool:
+        """All calls share one retry budget, which prevents a retry storm when the whole cluster is failing."""
+        if self._retry_tokens < 1:
+            return False
+        self._retry_tokens -= 1
+        return True
 
 
 _SIBLINGS_MEDIA_TYPE = "application/vnd.dynamokv.siblings+json"
 _EMPTY_CONTEXT = "none"
 _MAX_CONTEXT_CHARS = 16 * 1024  # combined length of a retry's two contexts, to stay within the header limit
 _MAX_RETRY_TOKENS = 200.0
+_MIN_ATTEMPT_S = 0.05
 _QUICK_RETRIES = 3  # a node without a ring closes the connection, so a load balancer may pick another node
 _MAX_UPDATE_ATTEMPTS = 10
 
 
-def _encode_value(value: Value, content_type: str | None) -> Sibling:
-    if value is None:
-        raise DynamoError("None cannot be stored; use delete() to remove a key", "invalid_argument")
-    if content_type is not None and not (content_type.isascii() and content_type.isprintable()):
-        raise DynamoError("content_type must contain only printable ASCII characters", "invalid_argument")
-    if isinstance(value, (bytes, bytearray, memoryview)):
-        return Sibling(bytes(value), content_type or "application/octet-stream")
-    try:
-        if isinstance(value, str):
-            return Sibling(value.encode(), content_type or "text/plain; charset=utf-8")
-        text = json.dumps(value, ensure_ascii=False, allow_nan=False, separators=(",", ":"))
-        return Sibling(text.encode(), content_type or "application/json")
-    except (TypeError, ValueError, RecursionError) as error:
-        raise DynamoError(f"the value cannot be stored: {error}", "invalid_argument") from error
+def _backoff(retry: int) -> float:
+    return random.random() * min(1, 0.02 * 2.0 ** retry)
+
+
+def _kept_expiry(siblings: Sequence[Sibling], ttl: int | None, max_age: int | None) -> dict[str, int | None]:
+    """The query parameters that give a merged value the latest times of its siblings, unless new ones are given."""
+    query = {"ttl_s": ttl, "max_age_s": max_age}
+    if not siblings or ttl == 0:
+        return query
+    times = [(sibling.expires, sibling.renewable_until or sibling.expires) for sibling in siblings if sibling.expires]
+    if len(times) < len(siblings):
+        # A sibling never expires, so the bucket's default TTL must not apply.
+        return {"ttl_s": 0} if ttl is None and max_age is None else query
+    expires_ms, until_ms = (round(max(column).timestamp() * 1000) for column in zip(*times))
+    return {**query, "expires_ms": expires_ms if ttl is None else None,
+            "renewable_until_ms": until_ms if max_age is None else None}
 
 
 def _operation_to_json(operation: Operation) -> dict[str, Any]:
     """Converts an operation to the JSON of a batch request, omitting unset fields."""
-    encoded = _encode_value(operation.value, operation.content_type) if operation.op == "put" else None
+    body, content_type = None, operation.content_type
+    if operation.op == "put" or operation.value is not None:
+        body, content_type = encode_value(operation.value, content_type)
     fields = {
         "op": operation.op,
         "bucket": encode_segment(operation.bucket, "bucket"),
         "key": encode_segment(operation.key, "key"),
-        "value": encoded and base64.b64encode(encoded.value).decode(),
-        "contentType": encoded and encoded.content_type,
+        "value": None if body is None else base64.b64encode(body).decode(),
+        "contentType": content_type,
         "context": operation.context,
         "ttlSeconds": _to_seconds(operation.ttl),
         "maxAgeSeconds": _to_seconds(operation.max_age),
@@ -386,30 +455,36 @@ def _operation_to_json(operation: Operation) -> dict[str, Any]:
     return {name: field for name, field in fields.items() if field is not None}
 
 
-def _parse_result(operation: Operation, result: Mapping[str, Any]) -> Entry | datetime | DynamoError | None:
+def _parse_result(operation: Operation, result: Mapping[str, Any],
+                  maybe_applied_before: bool) -> Entry | datetime | DynamoError | None:
     status = int(result["status"])
     if "error" in result:
         error = result["error"]
-        return DynamoError(str(error["message"]), str(error["code"]), status, bool(error.get("maybeApplied")),
-                           status >= 500, context=result.get("context"))
+        maybe_applied = bool(error.get("maybeApplied")) or (maybe_applied_before and operation.op != "get")
+        return DynamoError(str(error["message"]), str(error["code"]), status, maybe_applied,
+                           status == 429 or status >= 500, context=result.get("context"))
     expires = _parse_time(result.get("expires"))
     if operation.op == "renew":
         return expires
     siblings = tuple(_parse_sibling(item) for item in result.get("siblings", ()))
     if operation.op == "put":
-        siblings = (replace(_encode_value(operation.value, operation.content_type), expires=expires),)
+        siblings = (Sibling(*encode_value(operation.value, operation.content_type), expires=expires),)
     owners = (int(result["owners"]["responded"]), int(result["owners"]["total"])) if "owners" in result else None
     return Entry(operation.bucket, operation.key, siblings, str(result.get("context", _EMPTY_CONTEXT)), owners)
 
 
 def _parse_sibling(fields: Mapping[str, str]) -> Sibling:
     value = base64.b64decode(fields["value"])
-    return Sibling(value, fields["contentType"], _parse_time(fields["modified"]), _parse_time(fields.get("expires")))
+    times = (_parse_time(fields.get(name)) for name in ("modified", "expires", "renewableUntil"))
+    return Sibling(value, fields["contentType"], *times)
 
 
 def _to_seconds(duration: int | timedelta | None) -> int | None:
-    """Converts a `timedelta` to at least one second, because 0 means no expiry."""
-    return max(1, round(duration.total_seconds())) if isinstance(duration, timedelta) else duration
+    if not isinstance(duration, timedelta):
+        return duration
+    if duration <= timedelta(0):
+        raise DynamoError(f"a timedelta must be positive, got {duration.total_seconds()} s", "invalid_argument")
+    return math.ceil(duration.total_seconds())
 
 
 def _parse_time(text: str | None) -> datetime | None:

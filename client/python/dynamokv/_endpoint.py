@@ -17,6 +17,8 @@ class Response:
     status: int
     headers: http.client.HTTPMessage
     body: bytes
+    maybe_applied_before: bool = False
+    """Whether an earlier attempt of the same call may have been applied."""
 
 
 class CaFile:

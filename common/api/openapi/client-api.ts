@@ -6,6 +6,7 @@ import {
   FAILED_CONTEXT_HEADER,
   MODIFIED_HEADER,
   OWNERS_HEADER,
+  RENEWABLE_UNTIL_HEADER,
   REQUEST_ID_HEADER,
   MAX_REQUEST_ID_LENGTH,
   SIBLINGS_TYPE,
@@ -104,6 +105,18 @@ const MAX_AGE = query(
     maximum: MAX_TTL_SECONDS,
   },
 );
+const EXPIRES_AT = query(
+  "expires_ms",
+  "When the value expires, as Unix time in milliseconds, instead of `ttl_s`. Use it to keep the expiry of " +
+    "the value that you have read.",
+  { minimum: 1 },
+);
+const RENEWABLE_UNTIL = query(
+  "renewable_until_ms",
+  "The limit for renewals, as Unix time in milliseconds, instead of `max_age_s`. Requires `ttl_s` or " +
+    "`expires_ms`, which takes precedence if it is later.",
+  { minimum: 1 },
+);
 const MODIFIED = query(
   "modified_ms",
   "For copying a value into a last-write-wins bucket: when it was first written, as Unix time " +
@@ -178,6 +191,10 @@ const get: Operation = {
       description: "The value, or all values in the siblings format if the client requested it.",
       headers: {
         ...READ_HEADERS,
+        ...responseHeader(
+          RENEWABLE_UNTIL_HEADER,
+          "The latest time to which a renewal can extend the value (ISO 8601).",
+        ),
         ...responseHeader(MODIFIED_HEADER, "When the value was written (ISO 8601)."),
       },
       content: { ...VALUE, [SIBLINGS_TYPE]: { schema: Siblings } },
@@ -204,7 +221,19 @@ const put: Operation = {
     "The put replaces the values that its context covers. Without a context, its value becomes a " +
     "sibling of any existing values. The `Content-Type`, of up to 255 printable ASCII characters, " +
     "is stored with the value and defaults to `application/octet-stream`.",
-  parameters: [BUCKET, KEY, W, PW, TTL, MAX_AGE, MODIFIED, TIMEOUT, ...WRITE_HEADERS],
+  parameters: [
+    BUCKET,
+    KEY,
+    W,
+    PW,
+    TTL,
+    MAX_AGE,
+    EXPIRES_AT,
+    RENEWABLE_UNTIL,
+    MODIFIED,
+    TIMEOUT,
+    ...WRITE_HEADERS,
+  ],
   requestBody: { required: true, content: VALUE },
   responses: {
     204: { description: "W replicas have persisted the value.", headers: { ...NEW_CONTEXT, ...EXPIRES } },

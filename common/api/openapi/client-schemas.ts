@@ -33,9 +33,7 @@ const Sibling = Type.Object(
     contentType: Type.String(),
     modified: time("When the value was written."),
     expires: Type.Optional(time("When the value expires. Omitted if it never expires.")),
-    renewableUntil: Type.Optional(
-      time("The latest time to which a renewal can extend `expires`. Returned by scans."),
-    ),
+    renewableUntil: Type.Optional(time("The latest time to which a renewal can extend `expires`.")),
   },
   { title: "Sibling" },
 );

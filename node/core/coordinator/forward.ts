@@ -497,7 +497,7 @@ const siblingCodec = struct({
   contentType: text(MAX_NAME_BYTES),
   modifiedMs: varint,
   value: payload,
-  lifetime: struct({ expiresAtMs: timeCodec }),
+  lifetime: struct({ expiresAtMs: timeCodec, renewableUntilMs: timeCodec }),
 });
 
 const resultCodec = oneOf(

@@ -111,7 +111,7 @@ export interface VisibleSibling {
   readonly value: Uint8Array;
   readonly contentType: string;
   readonly modifiedMs: number;
-  readonly lifetime: Pick<Lifetime, "expiresAtMs">;
+  readonly lifetime: Pick<Lifetime, "expiresAtMs" | "renewableUntilMs">;
 }
 
 export type WriteResult =
@@ -140,7 +140,7 @@ export type ReadResult =
 /** A key that has at least one visible value. */
 export interface ScannedRecord extends BucketKey {
   /** As returned by a get. The siblings and the context are empty in a key listing. */
-  readonly siblings: readonly (VisibleSibling & { readonly lifetime: Pick<Lifetime, "renewableUntilMs"> })[];
+  readonly siblings: readonly VisibleSibling[];
   readonly context: Uint8Array;
 }
 

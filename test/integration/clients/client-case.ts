@@ -1,5 +1,5 @@
 import { readFileSync } from "node:fs";
-import type { JsonObject } from "../../../client/entry.ts";
+import type { JsonObject } from "../../../client/value.ts";
 
 /** One test case from `cases.json`. Each client has a runner for these cases in its own language. */
 export interface ClientCase {
@@ -20,13 +20,22 @@ export interface Addresses {
 }
 
 export interface Step {
-  readonly do: "get" | "put" | "putBlind" | "delete" | "deleteKey" | "renew" | "update" | "keys" | "batch";
+  /** "update" adds items to a list, and "replace" is an update that returns `value`. */
+  readonly do:
+    "get" | "put" | "putBlind" | "delete" | "deleteKey" | "renew" | "update" | "replace" | "keys" | "batch";
   /** For a `keys` step, this is the prefix. */
   readonly key?: Content;
   readonly value?: Content;
   /** The TTL of a put or a renewal, in seconds. */
   readonly ttl?: number;
   readonly maxAge?: number;
+  readonly contentType?: string;
+  /** The expected content type of the returned entry's only value. */
+  readonly hasType?: string;
+  /** Which times of the only value are expected to be exactly those of the entry saved as "before". */
+  readonly keeps?: readonly ("expires" | "renewableUntil")[];
+  /** The expected seconds from the write of the only value to its expiry and to its limit for renewals. */
+  readonly lives?: readonly [ttl: number, maxAge: number];
   /** Whether the values of the returned entry are expected to have an expiry time. */
   readonly expires?: boolean;
   /**

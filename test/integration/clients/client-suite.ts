@@ -54,6 +54,39 @@ export function describeClientCases(harness: LocalClusterHarness, startRunner: (
       expect(new Set(sentHeader("x-dynamo-request-id")).size).to.equal(1);
     });
 
+    it("an update applies the bucket's TTL to a new key, but not to a value without expiry", async () => {
+      const { code } = await harness.command(1, ["bucket", "set", "expiring", "--ttl", "10m"]);
+      expect(code).to.equal(0);
+      const steps = [
+        { do: "replace", key: "new", expires: true },
+        { do: "putBlind", key: "permanent", ttl: 0 },
+        { do: "replace", key: "permanent", expires: false },
+      ] as const;
+      await runner.run({
+        bucket: "expiring",
+        endpoints: addresses.cluster.slice(0, 1),
+        timeoutMs: CASE_TIMEOUT_MS,
+        steps,
+      });
+    });
+
+    it("a batch retries only the operations that an overloaded node has rejected", async () => {
+      const overloaded = { status: 429, error: { code: "overloaded", message: "planted" } };
+      const done = { status: 204, context: "written" };
+      const read = { status: 200, siblings: [], context: "none" };
+      const missing = { status: 404, error: { code: "key_not_found", message: "planted" } };
+      const responses = [[done, overloaded], [done], [read, read, missing]];
+      const node = await ScriptedServer.start((_, count) => ({
+        status: 200,
+        body: JSON.stringify({ results: responses[count - 1] }),
+      }));
+      const steps = [{ do: "batch", key: "k", items: 2 }] as const;
+      await runner
+        .run({ bucket: "b", endpoints: [node.endpoint], timeoutMs: CASE_TIMEOUT_MS, steps })
+        .finally(() => void node.stop());
+      expect(node.requests[1]!.body.toString()).to.include("k%2F1").and.not.include("k%2F0");
+    });
+
     for (const { name, at = "cluster", killsANode, steps } of loadClientCases())
       it(name, async () => {
         const timeoutMs = at === "silent" ? UNRESPONSIVE_TIMEOUT_MS : CASE_TIMEOUT_MS;

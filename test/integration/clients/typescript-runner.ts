@@ -1,7 +1,8 @@
 import { expect } from "chai";
 import { DynamoClient } from "../../../client/client.ts";
-import { encodeValue, Entry, Sibling, type Value } from "../../../client/entry.ts";
+import { Entry, Sibling } from "../../../client/entry.ts";
 import { DynamoError } from "../../../client/errors.ts";
+import { encodeValue, type Value } from "../../../client/value.ts";
 import type { CaseJob, ClientRunner, Content, Step } from "./client-case.ts";
 
 export class TypeScriptRunner implements ClientRunner {
@@ -28,6 +29,14 @@ export class TypeScriptRunner implements ClientRunner {
       if (step.as !== undefined) savedEntries.set(step.as, entry);
       if (step.expires !== undefined)
         for (const { expires } of entry.siblings) expect(expires !== undefined).to.equal(step.expires);
+      const [first] = entry.siblings;
+      if (step.hasType !== undefined) expect(first!.contentType).to.equal(step.hasType);
+      for (const time of step.keeps ?? [])
+        expect(first![time]!.getTime(), time).to.equal(savedEntries.get("before")!.current![time]!.getTime());
+      for (const [i, seconds] of step.lives?.entries() ?? []) {
+        const time = [first!.expires, first!.renewableUntil][i]!;
+        expect((time.getTime() - first!.modified!.getTime()) / 1_000).to.be.closeTo(seconds, 30);
+      }
       if (step.shows === undefined) continue;
       const expected = step.shows.map((content) => encodeValue(valueOf(content), undefined));
       expect(
@@ -47,17 +56,18 @@ async function runStep(
 ): Promise<Entry> {
   const key = valueOf(step.key ?? "") as string | Uint8Array;
   const value = valueOf(step.value ?? "");
-  const expiry = {
+  const options = {
     ...(step.ttl === undefined ? {} : { ttlSeconds: step.ttl }),
     ...(step.maxAge === undefined ? {} : { maxAgeSeconds: step.maxAge }),
+    ...(step.contentType === undefined ? {} : { contentType: step.contentType }),
   };
   switch (step.do) {
     case "get":
       return client.get(bucket, key);
     case "put":
-      return client.put(target!, value, expiry);
+      return client.put(target!, value, options);
     case "putBlind":
-      return client.putBlind(bucket, key, value, expiry);
+      return client.putBlind(bucket, key, value, options);
     case "delete":
       return client.delete(target!);
     case "deleteKey":
@@ -77,7 +87,7 @@ async function runStep(
       const items = makeItems(step.items!);
       const at = (item: string) => ({ bucket, key: `${String(key)}/${item}` });
       const puts = await client.batch(
-        items.map((item) => ({ op: "put", ...at(item), value: item, ...expiry })),
+        items.map((item) => ({ op: "put", ...at(item), value: item, ...options })),
       );
       for (const { error } of puts) expect(error).to.equal(undefined);
       const gets = items.map((item) => ({ op: "get", ...at(item) }) as const);
@@ -85,11 +95,12 @@ async function runStep(
       expect(read.pop()!.error!.code).to.equal("key_not_found");
       return new Entry({ bucket, key, context: "", siblings: read.flatMap(({ entry }) => entry!.siblings) });
     }
+    case "replace":
+      await client.update(bucket, key, () => value, options);
+      return client.get(bucket, key);
     case "update": {
-      const add = async (item: string): Promise<Entry> => {
-        const read = await client.get(bucket, key);
-        return client.put(read, mergeItems(read.siblings, item));
-      };
+      const add = (item: string): Promise<Entry> =>
+        client.update(bucket, key, (siblings) => mergeItems(siblings, item));
       const items = makeItems(step.items!);
       if (step.concurrent === true) return (await Promise.all(items.map(add)))[0]!;
       let entry: Entry | undefined;

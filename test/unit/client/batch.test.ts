@@ -48,7 +48,7 @@ describe("DynamoClient.batch", () => {
       operations: [
         { op: "get", ...at("a%2Fb") },
         { ...put, context: "before", ttlSeconds: 5 },
-        { op: "delete", ...at("d") },
+        { op: "delete", ...at("d"), context: "none" },
         { op: "renew", ...at("r"), ttlSeconds: 5 },
       ],
     });
@@ -58,6 +58,14 @@ describe("DynamoClient.batch", () => {
     expect(written!.expires).to.deep.equal(new Date(expires));
     expect([deleted!.entry!.exists, deleted!.error]).to.deep.equal([false, undefined]);
     expect(renewed!.error).to.include({ code: "quorum_unreachable", maybeApplied: true, retriable: true });
+  });
+
+  it("does not resend a rejected write that an earlier attempt may have applied, and says so", async () => {
+    const results = [{ status: 429, error: { code: "overloaded", message: "busy" } }];
+    const [server, client] = await connect((_, count) => (count === 1 ? "hang_up" : json({ results })));
+    const [result] = await client.batch([{ op: "put", bucket: "b", key: "k", value: 1 }]);
+    expect(result!.error).to.include({ code: "overloaded", maybeApplied: true, retriable: true });
+    expect(server.requests).to.have.length(2);
   });
 
   it("retries with the same request ID after a lost response, and rejects a malformed response", async () => {

@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import { DynamoClient, type DynamoClientOptions } from "../../../client/client.ts";
+import { DynamoClient, type DynamoClientOptions, NO_CHANGE } from "../../../client/client.ts";
 import type { Sibling } from "../../../client/entry.ts";
 import { DynamoError } from "../../../client/errors.ts";
 import {
@@ -101,6 +101,15 @@ describe("DynamoClient", () => {
         ["put", ["sessions", "s1", "v"], "putBlind(bucket, key, value)"],
         ["putBlind", ["sessions", "s1", "v", { ttl: 60 }], "ttlSeconds"],
         ["renew", ["sessions", "s1", { ttl: 60 }], "ttlSeconds"],
+        ["putBlind", ["sessions", "s1", "v", 60], "as an object"],
+        ["renew", ["sessions", "s1", { maxAgeSeconds: 60 }], 'renew has no option "maxAgeSeconds"'],
+        ["get", ["sessions", "s1", { ttlSeconds: 60 }], 'get has no option "ttlSeconds"'],
+        ["delete", ["sessions", "s1", { context: "seen" }], 'delete has no option "context"'],
+        ["delete", [{ bucket: "sessions", key: "s1" }], "no context"],
+        ["put", [{ bucket: "sessions", key: "s1" }, "v"], "no context"],
+        ["update", ["sessions", "s1", () => 1, { requestId: "a" }], 'update has no option "requestId"'],
+        ["batch", [[], { ttlSeconds: 60 }], 'batch has no option "ttlSeconds"'],
+        ["scan", [{ prefix: "a" }], 'scan has no option "prefix"'],
         ["get", ["sessions"], "the key must be a string"],
         ["get", ["sessions", 7], "the key must be a string"],
       ] as const) {
@@ -110,6 +119,8 @@ describe("DynamoClient", () => {
       expect(server.requests).to.deep.equal([]);
       const address = server.endpoint as unknown as string[];
       expect(() => new DynamoClient({ endpoints: address })).to.throw(DynamoError, "must be a list");
+      const misspelled = { endpoints: [server.endpoint], username: "shop" };
+      expect(() => new DynamoClient(misspelled)).to.throw(DynamoError, 'no option "username"');
     });
 
     it("suggests text() if a value is not JSON", async () => {
@@ -224,13 +235,19 @@ describe("DynamoClient", () => {
       expect(server.requests[1]?.headers["x-dynamo-context"]).to.equal("of-all");
     });
 
-    it("update passes no siblings for a missing key, and writes nothing if merge returns undefined", async () => {
+    it("update passes no siblings for a missing key, and writes nothing if merge returns NO_CHANGE", async () => {
       const server = await serve(() => noValue());
       const entry = await connect({}, server).update("carts", "alice", (siblings) => {
         expect(siblings).to.deep.equal([]);
-        return undefined;
+        return NO_CHANGE;
       });
       expect([entry.exists, server.requests.length]).to.deep.equal([false, 1]);
+    });
+
+    it("update rejects a merge function that returns nothing", async () => {
+      const client = connect({}, await serve(() => noValue()));
+      // @ts-expect-error: the return is missing
+      expect((await expectError(client.update("b", "k", () => {}))).message).to.include("NO_CHANGE");
     });
 
     it("update reads and merges again on too_many_siblings, up to ten times", async () => {
@@ -252,15 +269,15 @@ describe("DynamoClient", () => {
 
     it("a bucket view applies its name and default options", async () => {
       const server = await serve((request) => (request.method === "GET" ? oneValue("1") : written));
-      const carts = connect({}, server).bucket("carts", { w: 3 });
-      await carts.update("alice", () => 2);
+      const carts = connect({}, server).bucket("carts", { w: 3, ttlSeconds: 60 });
+      await carts.update("alice", () => 2, { ttlSeconds: undefined as unknown as number });
       await carts.delete("alice", { w: 1 });
       const requests = server.requests.map(
         ({ method, target }) => `${method} ${target.split("&timeout_ms")[0]}`,
       );
       expect(requests[0]).to.match(/^GET .v1.kv.carts.alice\?timeout_ms=/);
       expect(requests.slice(1)).to.deep.equal([
-        "PUT /v1/kv/carts/alice?w=3",
+        "PUT /v1/kv/carts/alice?w=3&ttl_s=60",
         "DELETE /v1/kv/carts/alice?w=1",
       ]);
     });
@@ -312,6 +329,20 @@ describe("DynamoClient", () => {
       const sent = server.requests.map(({ headers }) => headers["traceparent"] ?? headers.authorization);
       expect(sent).to.deep.equal(["t-1", "t-2", "Bearer x"]);
     });
+  });
+
+  it("reports the error of a node instead of starting an attempt that has no time left", async () => {
+    // After this delay, at most 45 ms of the timeout would be left.
+    const server = await serve(() => errorResponse(503, { code: "overloaded" }, { "Retry-After": "9.955" }));
+    const error = await expectError(connect({ timeoutMs: 10_000 }, server).get("b", "k"));
+    expect([error.code, server.requests.length]).to.deep.equal(["overloaded", 1]);
+  });
+
+  it("reports the duration of the whole call in a timeout, rather than that of its last attempt", async () => {
+    const { message } = await expectError(
+      connect({ timeoutMs: 400 }, await serve(() => "no_response")).get("b", "k"),
+    );
+    expect(Number(/gave up after (\d+) ms/.exec(message)?.[1]), message).to.be.above(300);
   });
 
   it("after close, calls fail immediately and nothing more is sent", async () => {

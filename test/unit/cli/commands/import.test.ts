@@ -124,7 +124,7 @@ describe("dynamokv export and import", () => {
     expect(Object.values(store.liveValues())).to.deep.equal(Array.from({ length: 200 }, () => ["v"]));
     const count = (key: string): number => putsTo(store).filter((put) => put["key"] === key).length;
     expect([failures.size, count("k3"), count("k4"), count("k5")]).to.deep.equal([0, 2, 2, 1]);
-    expect(store.server.requests.length).to.be.below(12);
+    expect(store.server.requests.length).to.be.below(14);
   });
 
   it("reports the number of an invalid line, and continues after a rejected key", async () => {

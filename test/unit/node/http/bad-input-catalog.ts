@@ -165,7 +165,16 @@ function describeTargets(send: Send, expectRejected: ExpectRejected): void {
       await expectRejected(request("PUT", `${KEY_PREFIX}k?${query}`, [], "v"), 400, "invalid_ttl");
     for (const query of ["max_age_s=60", "ttl_s=0&max_age_s=60", "ttl_s=60&max_age_s=59"])
       await expectRejected(request("PUT", `${KEY_PREFIX}k?${query}`, [], "v"), 400, "invalid_ttl");
-    for (const query of ["", "?ttl_s=0", "?max_age_s=9"])
+    for (const query of [
+      "expires_ms=0",
+      "expires_ms=999999999999999",
+      "expires_ms=5&ttl_s=5",
+      "expires_ms=5&max_age_s=0",
+      "renewable_until_ms=5",
+      "ttl_s=5&max_age_s=5&renewable_until_ms=5",
+    ])
+      await expectRejected(request("PUT", `${KEY_PREFIX}k?${query}`, [], "v"), 400, "invalid_ttl");
+    for (const query of ["", "?ttl_s=0", "?ttl_s=5&max_age_s=9", "?ttl_s=5&expires_ms=9"])
       await expectRejected(request("PATCH", `${KEY_PREFIX}k${query}`), 400, "invalid_ttl");
     await expectRejected(request("GET", `${KEY_PREFIX}k?r=2&r=2`), 400, "invalid_quorum");
     await expectRejected(request("GET", `${KEY_PREFIX}k?r=7`), 400, "invalid_quorum");

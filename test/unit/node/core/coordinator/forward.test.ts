@@ -412,8 +412,11 @@ describe("forwarded message codec", () => {
       modifiedMs: 1_700_000_000_000,
       value: bytes("v"),
     };
-    const sibling = { ...plain, lifetime: { expiresAtMs: Infinity } };
-    const expiring = { ...plain, lifetime: { expiresAtMs: 1_700_000_060_000 } };
+    const sibling = { ...plain, lifetime: { expiresAtMs: Infinity, renewableUntilMs: Infinity } };
+    const expiring = {
+      ...plain,
+      lifetime: { expiresAtMs: 1_700_000_060_000, renewableUntilMs: 1_700_000_600_000 },
+    };
     for (const result of [
       { kind: "written" as const, context: bytes("ctx"), expiresAtMs: undefined },
       { kind: "written" as const, context: bytes("ctx"), expiresAtMs: 1_700_000_060_000 },

@@ -1,0 +1,137 @@
+import { DynamoError } from "./errors.ts";
+import { LONE_SURROGATE, parseJson } from "./http.ts";
+
+/**
+ * Converts between application values and the bytes that the server stores. Whatever a conversion would
+ * change or drop is an error.
+ */
+
+/** A Uint8Array is stored unchanged, a string as UTF-8 text, and anything else as JSON. */
+export type Value =
+  string | number | boolean | null | Uint8Array | { readonly [name: string]: unknown } | JsonObject;
+
+/**
+ * A plain object, an array, or an object with a toJSON method. The type system can exclude only those others
+ * that have a toStringTag, such as Map, Set, Promise and ArrayBuffer.
+ */
+export type JsonObject = object & { readonly [Symbol.toStringTag]?: never };
+
+export interface EncodedValue {
+  readonly bytes: Uint8Array;
+  readonly contentType: string;
+}
+
+/** Throws DynamoError invalid_argument if the value, or any part of it, cannot be stored exactly. */
+export function encodeValue(value: Value, contentType: string | undefined): EncodedValue {
+  // Copied, because the caller may reuse the buffer while the request is queued or retried.
+  if (value instanceof Uint8Array)
+    return { bytes: Buffer.from(value), contentType: contentType ?? "application/octet-stream" };
+  if (typeof value === "string") {
+    if (LONE_SURROGATE.test(value))
+      throw invalidValue("the value contains a lone surrogate, which UTF-8 cannot encode; store it as bytes");
+    return { bytes: Buffer.from(value, "utf8"), contentType: contentType ?? "text/plain; charset=utf-8" };
+  }
+  if (value === undefined) throw invalidValue("undefined cannot be stored; use delete() to remove a key");
+  try {
+    return { bytes: Buffer.from(toJson(value, "value", new Set())), contentType: contentType ?? JSON_TYPE };
+  } catch (cause) {
+    if (cause instanceof DynamoError) throw cause;
+    throw invalidValue(`the value cannot be serialized as JSON: ${String(cause)}`, cause);
+  }
+}
+
+const JSON_TYPE = "application/json";
+
+/**
+ * Like JSON.stringify, which however writes NaN as null, -0 as 0 and an Error as {}. A property whose value is
+ * undefined is omitted, because it also reads back as undefined.
+ *
+ * @param path names the value in errors
+ * @param ancestors the objects that contain the value
+ */
+function toJson(original: unknown, path: string, ancestors: Set<object>): string {
+  const reject = (what: string, suggestion: string): DynamoError =>
+    invalidValue(`${path}: ${what} cannot be stored as JSON. ${suggestion}`);
+  if (original instanceof Date && Number.isNaN(original.getTime())) throw reject("an invalid Date", USE_NULL);
+  // The toJSON of a Buffer returns a list of numbers, which would not read back as bytes.
+  const value = hasToJson(original) && !(original instanceof Uint8Array) ? original.toJSON() : original;
+  if (value === null || typeof value === "string" || typeof value === "boolean") return JSON.stringify(value);
+  if (typeof value === "number") {
+    if (!Number.isFinite(value)) throw reject(String(value), USE_NULL);
+    return Object.is(value, -0) ? "-0" : String(value);
+  }
+  if (value === undefined) throw reject("undefined", USE_NULL);
+  if (typeof value === "bigint") throw reject("a BigInt", "Convert it to a string.");
+  if (typeof value !== "object") throw reject(`a ${typeof value}`, "Remove it.");
+  if (ancestors.has(value)) throw reject("a circular reference", "Remove it.");
+  if (
+    Object.getOwnPropertySymbols(value).some((key) => Object.prototype.propertyIsEnumerable.call(value, key))
+  )
+    throw reject("a symbol key", "Use string keys.");
+
+  ancestors.add(value);
+  let json: string;
+  if (Array.isArray(value)) {
+    const items = Array.from(value, (item, i) => toJson(item, `${path}[${i}]`, ancestors));
+    if (Object.keys(value).length > items.length) throw reject("an array with properties", "Use an object.");
+    json = `[${items.join()}]`;
+  } else if (isPlain(value)) {
+    const fields = Object.entries(value)
+      .filter(([, field]) => field !== undefined)
+      .map(([name, field]) => `${JSON.stringify(name)}:${toJson(field, `${path}.${name}`, ancestors)}`);
+    json = `{${fields.join()}}`;
+  } else {
+    // There is no way to tell whether an instance has private fields or internal state.
+    const kind = value instanceof Uint8Array ? "Uint8Array" : value.constructor.name;
+    throw reject(`an instance of ${kind}`, SUGGESTIONS[kind] ?? "Use a plain object, or define toJSON().");
+  }
+  ancestors.delete(value);
+  return json;
+}
+
+function hasToJson(value: unknown): value is { toJSON(): unknown } {
+  return typeof (value as { toJSON?: unknown } | null | undefined)?.toJSON === "function";
+}
+
+/** Does not compare with Object.prototype, because test runners such as Jest have one per sandbox. */
+function isPlain(value: object): boolean {
+  const prototype = Object.getPrototypeOf(value) as object | null;
+  return prototype === null || Object.getPrototypeOf(prototype) === null;
+}
+
+const USE_NULL = "Use null or a string.";
+const SUGGESTIONS: Readonly<Record<string, string>> = {
+  Set: "Use an array.",
+  Map: "Use Object.fromEntries(map).",
+  Promise: "Is an await missing?",
+  ArrayBuffer: "Wrap it: new Uint8Array(buffer).",
+  Uint8Array: "Store bytes as a separate value, or encode them as text.",
+  Sibling: "Use its json(), text() or bytes.",
+};
+
+function invalidValue(message: string, cause?: unknown): DynamoError {
+  return new DynamoError(message, { code: "invalid_argument", cause });
+}
+
+/**
+ * Returns the first integer in valid JSON that JSON.parse would round, such as a 64-bit ID that another
+ * language has written. An update would store the rounded number.
+ */
+export function findRoundedInteger(json: string): string | undefined {
+  if (!/\d{16}/.test(json)) return undefined;
+  for (const [token] of json.matchAll(STRING_OR_NUMBER))
+    if (/^-?\d{16,}$/.test(token) && String(Number(token)) !== token) return token;
+  return undefined;
+}
+
+const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g;
+
+/** Returns the content type of the replaced siblings, if they agree on it and it can describe `value`. */
+export function keptContentType(siblings: readonly EncodedValue[], value: Value): string | undefined {
+  const [kept, ...others] = new Set(siblings.map(({ contentType }) => contentType));
+  if (kept === undefined || others.length > 0) return undefined;
+  if (!(value instanceof Uint8Array) && /charset=(?!"?utf-?8)/i.test(kept)) return undefined;
+  const isJsonType = /^[^;]*[/+]json\s*(?:;|$)/i.test(kept);
+  if (typeof value !== "string" && !(value instanceof Uint8Array)) return isJsonType ? kept : undefined;
+  return !isJsonType || parseJson(Buffer.from(value)) !== undefined ? kept : undefined;
+}

@@ -1,0 +1,36 @@
+"""Checks the arguments that only Python can express, and that cases.json therefore lacks. Takes a node's URL."""
+
+import sys
+from collections import namedtuple
+from datetime import timedelta
+from decimal import Decimal
+
+from dynamokv import NO_CHANGE, DynamoClient, DynamoError, Operation
+
+client = DynamoClient(sys.argv[1], timeout=20)
+
+
+def expect_rejected(function, *args, **options):
+    try:
+        function(*args, **options)
+    except DynamoError as error:
+        assert error.code == "invalid_argument", error
+    else:
+        raise AssertionError(f"{function.__name__} accepted {args!r} {options!r}")
+
+
+for value in [None, float("nan"), [float("inf")], {1: "a"}, [{"a": {None: 1}}], {"a": {1}}, {"a": b"bytes"},
+              Decimal(1), ValueError("x"), [namedtuple("Point", "x y")(1, 2)], "half \ud83d"]:
+    expect_rejected(client.put_blind, "arguments", "k", value)
+for options in [{"ttl": timedelta(0)}, {"ttl": timedelta(seconds=-5)}, {"content_type": ""}]:
+    expect_rejected(client.put_blind, "arguments", "k", "v", **options)
+expect_rejected(client.update, "arguments", "k", lambda siblings: None)
+expect_rejected(client.batch, [Operation("put", "arguments", "k")])
+expect_rejected(client.delete, client.get("arguments", "k"), "k")
+assert not client.update("arguments", "k", lambda siblings: NO_CHANGE)
+assert not client.get("arguments", "k")
+
+client.put_blind("arguments", "k", [2**64 + 1, (1, 2), -0.0])
+assert repr(client.get("arguments", "k").current.json()) == repr([2**64 + 1, [1, 2], -0.0])
+client.put_blind("arguments", "empty", b"")
+assert client.get("arguments", "empty")
