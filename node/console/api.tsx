@@ -18,13 +18,6 @@ export function isSignedIn(): boolean {
   return sessionStorage.getItem(TOKEN_STORAGE_KEY) !== null;
 }
 
-let clockOffsetMs = 0;
-
-/** The time on the node, to within a second. The browser's own clock may be wrong. */
-export function nodeTimeMs(): number {
-  return Date.now() + clockOffsetMs;
-}
-
 export interface ApiError {
   readonly error: string;
   /** 0 if there was no response. */
@@ -70,8 +63,6 @@ async function request<T extends object>(
   try {
     const signal = AbortSignal.timeout(TIMEOUT_MS);
     const response = await fetch(path, { ...options, headers: { ...headers, ...authHeader }, signal });
-    const date = response.headers.get("Date");
-    if (date !== null) clockOffsetMs = Date.parse(date) - Date.now();
     const body = (response.status === 204 ? {} : await response.json()) as T | ErrorBody;
     if (response.ok) return body as T;
     if (response.status === 401) sessionStorage.removeItem(TOKEN_STORAGE_KEY);

@@ -1,7 +1,7 @@
 import { useEffect, useState } from "preact/hooks";
 import type { AdminPreferenceList } from "../../common/api/admin.ts";
 import type { AdminReplica } from "../../common/api/replicas.ts";
-import { apiGet, nodeTimeMs, replaceKey } from "./api.tsx";
+import { apiGet, replaceKey } from "./api.tsx";
 import {
   diffLines,
   decodeName,
@@ -163,7 +163,7 @@ function KeyEditor({ path, stored: { siblings, context }, onChange }: KeyEditorP
   const [isDeleting, setIsDeleting] = useState(false);
   const [error, setError] = useState("");
   const replace = async (value?: { text: string; contentType: string }): Promise<void> => {
-    const query = value === undefined ? "" : expiryQuery(siblings, nodeTimeMs());
+    const query = value === undefined ? "" : expiryQuery(siblings);
     const result = await replaceKey(path + query, context, value);
     setError("error" in result ? result.error : "");
     if (!("error" in result)) await onChange();

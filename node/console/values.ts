@@ -80,16 +80,16 @@ export function suggestMergedValue(siblings: readonly SiblingJson[]): string | u
 }
 
 /**
- * The query of a put that preserves the expiry and the maximum age of the sibling that lives longest, to the
- * second. It is empty for a new key, which gets the bucket's defaults.
+ * The query of a put that preserves the expiry and the maximum age of the sibling that lives longest.
+ * It is empty for a new key, which gets the bucket's defaults.
  */
-export function expiryQuery(siblings: readonly SiblingJson[], nowMs: number): string {
+export function expiryQuery(siblings: readonly SiblingJson[]): string {
   if (siblings.length === 0) return "";
   if (siblings.some(({ expires }) => expires === undefined)) return "?ttl_s=0";
-  const secondsUntil = (time: (sibling: SiblingJson) => string): number =>
-    Math.max(1, ...siblings.map((sibling) => Math.floor((Date.parse(time(sibling)) - nowMs) / 1_000)));
-  const ttl = secondsUntil(({ expires }) => expires!);
-  return `?ttl_s=${ttl}&max_age_s=${secondsUntil(({ expires, renewableUntil }) => renewableUntil ?? expires!)}`;
+  const latestMs = (time: (sibling: SiblingJson) => string): number =>
+    Math.max(...siblings.map((sibling) => Date.parse(time(sibling))));
+  const untilMs = latestMs(({ expires, renewableUntil }) => renewableUntil ?? expires!);
+  return `?expires_ms=${latestMs(({ expires }) => expires!)}&renewable_until_ms=${untilMs}`;
 }
 
 /** Highlighting more lines would make the page slow. */

@@ -73,7 +73,7 @@ describe("console values", () => {
     const renewable = { ...permanent, expires: at(70), renewableUntil: at(510) };
     const fixed = { ...permanent, expires: at(100) };
     expect(
-      [[renewable, fixed], [fixed, permanent], []].map((siblings) => expiryQuery(siblings, 10_000)),
-    ).to.deep.equal(["?ttl_s=90&max_age_s=500", "?ttl_s=0", ""]);
+      [[renewable, fixed], [fixed, permanent], []].map((siblings) => expiryQuery(siblings)),
+    ).to.deep.equal(["?expires_ms=100000&renewable_until_ms=510000", "?ttl_s=0", ""]);
   });
 });
