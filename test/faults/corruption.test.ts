@@ -59,8 +59,16 @@ const STRUCTURES = [
   "sqlite_schema",
   "superseded",
 ];
-/** All files with contents. */
-const FILES = [...DATABASES, "access.json", "ack-log.json", "ballast", "lock.db", "node.json", "ring.json"];
+const FILES = [
+  ...DATABASES,
+  "access.expected",
+  "access.json",
+  "ack-log.json",
+  "ballast",
+  "lock.db",
+  "node.json",
+  "ring.json",
+];
 /** These exist only after a crash. */
 const CRASH_FILES = DATABASES.flatMap((name) => [`${name}-shm`, `${name}-wal`]);
 
@@ -110,7 +118,7 @@ describe("cluster: storage faults on one of three nodes, N=3 R=2 W=2", function 
   });
 
   it("covers every file and every table", () => {
-    expect(readdirSync(snapshot)).to.have.members([...FILES, "access.expected"]);
+    expect(readdirSync(snapshot)).to.have.members(FILES);
     const pages = DATABASES.flatMap((name) => pageOfEachKind(path.join(snapshot, name)));
     expect([...new Set(pages.map(({ name }) => name))]).to.have.members(STRUCTURES);
     const recordPages = pages.filter(({ name }) => name === "record").map(({ type }) => type);
@@ -133,7 +141,7 @@ describe("cluster: storage faults on one of three nodes, N=3 R=2 W=2", function 
       for (const [fault, inject] of Object.entries(FILE_FAULTS))
         await withFault(fault, async () => {
           if (CRASH_FILES.includes(name)) await crashAfterWrites();
-          // lock.db is empty.
+          // access.expected and lock.db are empty.
           if (statSync(inVictim(name)).size === 0) writeFileSync(inVictim(name), "garbage");
           inject(inVictim(name));
         });
