@@ -179,8 +179,8 @@ spec:
                     className:
                       type: string
                       description: >-
-                        StorageClass of the volumes. Defaults to the default StorageClass. Immutable once a volume
-                        exists.
+                        StorageClass of the volumes. Defaults to the default StorageClass. Changing it replaces the
+                        volumes one at a time, which requires a writeQuorum of at least 2.
                       minLength: 1
                       maxLength: 253
                     reclaimPolicy:
@@ -283,6 +283,9 @@ spec:
                   type: boolean
                   description: Pauses reconciliation. The operator makes no changes but continues to report status.
                   default: false
+                hibernated:
+                  type: boolean
+                  description: Stops all pods and suspends backups. The volumes, Services and Secrets are kept. Unset it to resume.
                 disruptionBudget:
                   type: boolean
                   description: >-
@@ -423,10 +426,15 @@ spec:
                               default: us-east-1
                             endpoint:
                               type: string
-                              description: Endpoint URL. Defaults to Amazon S3.
+                              description: Endpoint URL. Defaults to Amazon S3. Requests use path-style URLs.
                               minLength: 1
                               maxLength: 512
                               pattern: ^https?://\S+$
+                            caSecretName:
+                              type: string
+                              description: Secret whose `ca.crt` is trusted for the endpoint, in addition to the public CAs.
+                              minLength: 1
+                              maxLength: 253
                             secretName:
                               type: string
                               description: >-
@@ -635,10 +643,15 @@ spec:
                           default: us-east-1
                         endpoint:
                           type: string
-                          description: Endpoint URL. Defaults to Amazon S3.
+                          description: Endpoint URL. Defaults to Amazon S3. Requests use path-style URLs.
                           minLength: 1
                           maxLength: 512
                           pattern: ^https?://\S+$
+                        caSecretName:
+                          type: string
+                          description: Secret whose `ca.crt` is trusted for the endpoint, in addition to the public CAs.
+                          minLength: 1
+                          maxLength: 253
                         secretName:
                           type: string
                           description: >-
@@ -887,10 +900,6 @@ spec:
                       message: >-
                         pod.env contains a variable that the operator sets. Use the matching field in spec.settings or
                         spec.replication if there is one; otherwise it cannot be changed
-                    - rule: '!has(self.containers) || self.containers.all(c, c.name != ''node'')'
-                      message: pod.containers must not use the name node, which is reserved for the DynamoKV container
-                    - rule: '!has(self.initContainers) || self.initContainers.all(c, c.name != ''node'')'
-                      message: pod.initContainers must not use the name node, which is reserved for the DynamoKV container
                     - rule: '!has(self.volumes) || self.volumes.all(v, !(v.name in [''data'', ''cluster-secret'', ''tmp'']))'
                       message: pod.volumes must not use a reserved name (data, cluster-secret, tmp)
                     - rule: >-
@@ -899,6 +908,185 @@ spec:
                       message: >-
                         pod.volumeMounts must not use a path that contains .. or lies in a reserved directory
                         (/var/lib/dynamokv, /etc/dynamokv, /tmp)
+                    - rule: '!has(self.containers) || self.containers.all(c, c.name != ''node'')'
+                      message: pod.containers must not use the name node, which is reserved for the DynamoKV container
+                    - rule: '!has(self.initContainers) || self.initContainers.all(c, c.name != ''node'')'
+                      message: pod.initContainers must not use the name node, which is reserved for the DynamoKV container
+                jobPod:
+                  type: object
+                  description: >-
+                    Customization of the backup and restore pods. They inherit labels, annotations, env, nodeSelector,
+                    tolerations, priorityClassName and securityContext from `pod`. Labels, annotations and env are
+                    merged by name; the other fields replace the inherited value.
+                  properties:
+                    labels:
+                      type: object
+                      description: Labels added to the pods.
+                      additionalProperties:
+                        type: string
+                        maxLength: 63
+                        pattern: ^([A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?)?$
+                      maxProperties: 64
+                    annotations:
+                      type: object
+                      description: Annotations added to the pods.
+                      additionalProperties:
+                        type: string
+                        maxLength: 1024
+                      maxProperties: 64
+                    nodeSelector:
+                      type: object
+                      description: Node selector of the pods.
+                      additionalProperties:
+                        type: string
+                        maxLength: 63
+                        pattern: ^([A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?)?$
+                      maxProperties: 64
+                    tolerations:
+                      type: array
+                      description: Tolerations, as in a pod spec.
+                      maxItems: 32
+                      items:
+                        type: object
+                        description: A toleration.
+                        x-kubernetes-preserve-unknown-fields: true
+                      x-kubernetes-list-type: atomic
+                    affinity:
+                      type: object
+                      description: Affinity, as in a pod spec.
+                      x-kubernetes-preserve-unknown-fields: true
+                    priorityClassName:
+                      type: string
+                      description: Priority class, as in a pod spec.
+                      maxLength: 253
+                    resources:
+                      type: object
+                      description: >-
+                        As in a pod spec. Each amount overrides the same amount of the default: requests of 100m CPU and
+                        256Mi memory, and a memory limit of 512Mi.
+                      x-kubernetes-preserve-unknown-fields: true
+                    env:
+                      type: array
+                      description: Additional environment variables, for example for a proxy.
+                      maxItems: 32
+                      items:
+                        type: object
+                        description: As in a pod spec.
+                        required:
+                          - name
+                        properties:
+                          name:
+                            type: string
+                            maxLength: 512
+                        x-kubernetes-preserve-unknown-fields: true
+                      x-kubernetes-list-type: atomic
+                    volumeMounts:
+                      type: array
+                      description: Additional volume mounts.
+                      maxItems: 32
+                      items:
+                        type: object
+                        description: As in a pod spec.
+                        required:
+                          - mountPath
+                        properties:
+                          mountPath:
+                            type: string
+                            maxLength: 512
+                        x-kubernetes-preserve-unknown-fields: true
+                      x-kubernetes-list-type: atomic
+                    volumes:
+                      type: array
+                      description: Additional volumes, as in a pod spec.
+                      maxItems: 32
+                      items:
+                        type: object
+                        description: As in a pod spec.
+                        required:
+                          - name
+                        properties:
+                          name:
+                            type: string
+                            maxLength: 512
+                        x-kubernetes-preserve-unknown-fields: true
+                      x-kubernetes-list-type: atomic
+                    initContainers:
+                      type: array
+                      description: 'Init containers, as in a pod spec. Use `restartPolicy: Always` for a sidecar.'
+                      maxItems: 32
+                      items:
+                        type: object
+                        description: As in a pod spec.
+                        required:
+                          - name
+                        properties:
+                          name:
+                            type: string
+                            maxLength: 512
+                        x-kubernetes-preserve-unknown-fields: true
+                      x-kubernetes-list-type: atomic
+                  x-kubernetes-validations:
+                    - rule: >-
+                        !has(self.labels) || self.labels.all(k, !k.startsWith('app.kubernetes.io/') &&
+                        !k.startsWith('dynamokv.io/'))
+                      message: >-
+                        jobPod.labels must not use the prefixes app.kubernetes.io/ or dynamokv.io/, which the operator
+                        reserves for selecting its pods
+                    - rule: '!has(self.annotations) || self.annotations.all(k, !k.startsWith(''dynamokv.io/''))'
+                      message: jobPod.annotations must not use the prefix dynamokv.io/, which the operator reserves
+                    - rule: >-
+                        !has(self.env) || self.env.all(e, !(e.name in ['POD_NAME', 'MALLOC_MMAP_THRESHOLD_',
+                        'DYNAMOKV_ENDPOINTS', 'DYNAMOKV_ADMIN_ENDPOINTS', 'DYNAMOKV_CA_FILE', 'DYNAMOKV_DATA_DIR',
+                        'DYNAMOKV_CLIENT_LISTEN', 'DYNAMOKV_ADMIN_LISTEN', 'DYNAMOKV_PEER_LISTEN',
+                        'DYNAMOKV_ADVERTISE_ADDRESS', 'DYNAMOKV_ADVERTISE_CLIENT_ADDRESS', 'DYNAMOKV_SEEDS',
+                        'DYNAMOKV_ZONE', 'DYNAMOKV_CLUSTER_SECRET_FILE', 'DYNAMOKV_TLS_CERTIFICATE_FILE',
+                        'DYNAMOKV_TLS_KEY_FILE', 'DYNAMOKV_TLS_ISSUER_FILE', 'DYNAMOKV_TLS_NAMES',
+                        'DYNAMOKV_PLAINTEXT_CLIENT_LISTEN', 'DYNAMOKV_REDIS_LISTEN', 'DYNAMOKV_PROBE_LISTEN',
+                        'DYNAMOKV_CONSOLE_LISTEN', 'DYNAMOKV_ANONYMOUS', 'DYNAMOKV_READ_QUORUM',
+                        'DYNAMOKV_WRITE_QUORUM', 'DYNAMOKV_LOG_LEVEL', 'DYNAMOKV_REQUEST_TIMEOUT_MS',
+                        'DYNAMOKV_MAX_VALUE_BYTES', 'DYNAMOKV_MAX_SIBLINGS', 'DYNAMOKV_READ_CACHE_BYTES',
+                        'DYNAMOKV_MAX_REQUESTS']))
+                      message: >-
+                        jobPod.env contains a variable that the operator sets. Use the matching field in spec.settings
+                        or spec.replication if there is one; otherwise it cannot be changed
+                    - rule: '!has(self.volumes) || self.volumes.all(v, !(v.name in [''data'', ''cluster-secret'', ''tmp'']))'
+                      message: jobPod.volumes must not use a reserved name (data, cluster-secret, tmp)
+                    - rule: >-
+                        !has(self.volumeMounts) || self.volumeMounts.all(m,
+                        !m.mountPath.matches('^([.]?/+([.]/+)*)?(var/+([.]/+)*lib/+([.]/+)*dynamokv|etc/+([.]/+)*dynamokv|tmp)(/|$)|(^|/)[.][.](/|$)'))
+                      message: >-
+                        jobPod.volumeMounts must not use a path that contains .. or lies in a reserved directory
+                        (/var/lib/dynamokv, /etc/dynamokv, /tmp)
+                inheritedMetadata:
+                  type: object
+                  description: >-
+                    Labels and annotations for every object that the operator generates in the cluster's namespace,
+                    including pods, PVCs and Secrets. Changing them triggers a rolling restart.
+                  properties:
+                    labels:
+                      type: object
+                      description: Labels added to the objects.
+                      additionalProperties:
+                        type: string
+                        maxLength: 63
+                        pattern: ^([A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?)?$
+                      maxProperties: 64
+                    annotations:
+                      type: object
+                      description: Annotations added to the objects.
+                      additionalProperties:
+                        type: string
+                        maxLength: 1024
+                      maxProperties: 64
+                  x-kubernetes-validations:
+                    - rule: >-
+                        !has(self.labels) || self.labels.all(k, k == 'app.kubernetes.io/part-of' ||
+                        !k.startsWith('app.kubernetes.io/') && !k.startsWith('dynamokv.io/'))
+                      message: >-
+                        inheritedMetadata.labels must not use the prefixes app.kubernetes.io/ (except part-of) or
+                        dynamokv.io/, which the operator reserves
+                    - rule: '!has(self.annotations) || self.annotations.all(k, !k.startsWith(''dynamokv.io/''))'
+                      message: inheritedMetadata.annotations must not use the prefix dynamokv.io/, which the operator reserves
               x-kubernetes-validations:
                 - rule: >-
                     !has(self.settings.maxValueBytes) || !(has(self.resources.limits) && 'memory' in
@@ -995,7 +1183,7 @@ spec:
                       minimum: 0
                 backup:
                   type: object
-                  description: The latest successful backup.
+                  description: The latest backup that was stored.
                   required:
                     - completionTime
                     - id
@@ -1025,6 +1213,14 @@ spec:
                       description: Stored size, in bytes.
                       minimum: 0
                       format: int64
+                backupsEnabledTime:
+                  type: string
+                  description: Time at which the operator first saw spec.backup.
+                  format: date-time
+                backupDeadline:
+                  type: string
+                  description: 'Time at which the next backup is overdue: one hour after it is scheduled.'
+                  format: date-time
                 operation:
                   type: object
                   description: The operation in progress.
@@ -1033,7 +1229,9 @@ spec:
                   properties:
                     type:
                       type: string
-                      description: Bootstrap, Rollout, ScaleUp, ScaleDown, Replace, Cancel, Rejoin or VolumeResize.
+                      description: >-
+                        Bootstrap, Rollout, ScaleUp, ScaleDown, Replace, Cancel, Rejoin, VolumeResize or
+                        VolumeMigration.
                     node:
                       type: string
                       description: The affected pod.
@@ -1140,10 +1338,12 @@ spec:
                 metadata.name and the longest zone name together exceed 51 characters, which is too long for a pod.
                 Choose a shorter name
             - rule: >-
-                !has(self.status) || !has(self.status.volumeSize) || (has(self.spec.storage.className) ==
-                has(oldSelf.spec.storage.className) && (!has(self.spec.storage.className) || self.spec.storage.className
-                == oldSelf.spec.storage.className))
-              message: storage.className is immutable because volumes cannot move to another class. Create a new cluster
+                !has(self.status) || !has(self.status.volumeSize) || self.spec.replication.factor > 1 ||
+                !has(self.spec.storage.className) || (has(oldSelf.spec.storage.className) && self.spec.storage.className
+                == oldSelf.spec.storage.className)
+              message: >-
+                storage.className cannot be changed with replication.factor 1, because no other replica could refill a
+                new volume. Restore a backup into a new cluster
             - rule: >-
                 !has(self.status) || !has(self.status.volumeSize) || !isQuantity(self.spec.storage.size) ||
                 !isQuantity(oldSelf.spec.storage.size) ||

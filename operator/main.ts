@@ -74,7 +74,6 @@ async function run(config: OperatorConfig, { log, linesDropped, fatal: die }: Pr
     staleMs: () => (election.isLeading ? controller.staleMs() : undefined),
     queueDepth: () => controller.queueDepth,
     clusters: () => controller.clusters,
-    backupAges: () => controller.backupAges(),
     requestsSent: () => api.requestCounts,
     logLinesDropped: linesDropped,
   });

@@ -207,19 +207,32 @@ const dataQuarantined: Rule = ({ nodes }) =>
         "delete the directory from its volume.",
     }));
 
-const dataRecovering: Rule = ({ nodes, ring }) =>
-  nodes
-    .filter((node) => node.state === "recovering" && !isStarting(node))
-    .map(({ name, report }) => ({
-      code: "data_recovering",
-      nodes: [name],
-      message:
-        `${name} is recovering lost data` +
-        (report === null
-          ? "."
-          : `: ${report.partitionsRemaining} of ${ring?.partitions ?? "?"} partitions remaining.`),
-      action: "Keep all other nodes running until recovery finishes, then check this node's disk.",
-    }));
+const dataRecovering: Rule = ({ nodes, ring, owners }) =>
+  nodes.flatMap((node, index) => {
+    if (node.state !== "recovering" || isStarting(node)) return [];
+    const { name, report } = node;
+    const message =
+      `${name} is recovering lost data` +
+      (report === null
+        ? "."
+        : `: ${report.partitionsRemaining} of ${ring?.partitions ?? "?"} partitions remaining.`);
+    const issue = { code: "data_recovering", nodes: [name] } as const;
+    const peers = new Set(owners.filter((indexes) => indexes.includes(index)).flat());
+    const down = nodes.find((other, otherIndex) => other !== node && peers.has(otherIndex) && isDown(other));
+    if (down === undefined) {
+      const action = "Keep all other nodes running until recovery finishes, then check this node's disk.";
+      return { ...issue, message, action };
+    }
+    return {
+      ...issue,
+      message: `${message} It cannot finish while ${down.name} is down.`,
+      action:
+        `Start ${down.name}. If its data is gone for good, you must decide to give up the writes that reached ` +
+        `only these two nodes. To do so in Kubernetes, run \`kubectl delete pvc/data-${down.name} ` +
+        `pod/${down.name} --force --wait=false\`. Elsewhere, start it with only its node.json, or use ` +
+        "`dynamokv ring replace`.",
+    };
+  });
 
 const staleData: Rule = ({ nodes }) =>
   nodes

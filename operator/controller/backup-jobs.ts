@@ -1,27 +1,26 @@
-import type { V1Pod } from "@kubernetes/client-node";
+import type { V1Job, V1Pod } from "@kubernetes/client-node";
 import type { DynamoCluster } from "../api/v1alpha1/cluster.ts";
 import { isNotFound, isRejected } from "../kube/api-connection.ts";
 import { type KubeClient, RESOURCES } from "../kube/client.ts";
-import type { ClusterCaches } from "../kube/informer.ts";
-import { backupRuns, type ObservedState, activePod } from "../observe/state.ts";
+import { type ClusterCaches, filterByCluster } from "../kube/informer.ts";
+import { type BackupRun, backupRuns, type ObservedState, activePod } from "../observe/state.ts";
 import { BACKUP_CONTAINER, backupJobName, backupLabels } from "../resources/metadata.ts";
 import type { DesiredObject } from "../resources/resources.ts";
 import type { ObjectApplier } from "./apply.ts";
-import { PodCreationErrors } from "./diagnose.ts";
+import { EventReader } from "./diagnose.ts";
 import { clusterKey } from "./errors.ts";
 import { belongsToCluster } from "./name-check.ts";
 
 type BackupState = Pick<ObservedState, "backups" | "activeBackup" | "backupPodError">;
 
 /**
- * Manages a cluster's backup CronJob and observes its runs. Pods are listed only when the CronJob has
- * changed, which happens when a Job starts or finishes, and on every reconcile while a Job is active, because
- * its pod may be unable to start.
+ * Manages a cluster's backup CronJob and observes its runs. Pods are listed only when a Job has changed, and on
+ * every reconcile while one is active, because its pod may be unable to start.
  */
 export class BackupJobs {
   readonly #client: KubeClient;
   readonly #caches: ClusterCaches;
-  /** The last observation per cluster, with the CronJob's resourceVersion at that time. */
+  /** The last observation per cluster, with the resourceVersions of its Jobs at that time. */
   readonly #cache = new Map<string, { readonly version: string; readonly state: BackupState }>();
 
   /** The API server's error per cluster, if it rejected the CronJob. */
@@ -47,28 +46,47 @@ export class BackupJobs {
     }
   }
 
-  getCronJobError(cluster: DynamoCluster): string | undefined {
-    return this.#errors.get(clusterKey(cluster));
+  /** Includes Jobs that were created by hand. Rejects with ApiError. */
+  async observe({
+    cluster,
+    now,
+  }: ObservedState): Promise<BackupState & Pick<ObservedState, "cronJob" | "cronJobError">> {
+    if (cluster.spec.backup === undefined) return {};
+    const live = this.#getCronJob(cluster);
+    return {
+      ...(await this.#observeRuns(cluster, now)),
+      cronJob: live && { isSuspended: live.spec?.suspend === true },
+      cronJobError: this.#errors.get(clusterKey(cluster)),
+    };
   }
 
-  /** Returns an empty object if there is no CronJob. Rejects with ApiError. */
-  async observe(cluster: DynamoCluster): Promise<BackupState> {
-    const live = this.#getCronJob(cluster);
-    const version = live?.metadata?.resourceVersion;
-    if (version === undefined) return {};
+  async #observeRuns(cluster: DynamoCluster, now: string): Promise<BackupState> {
+    const { namespace, creationTimestamp = "" } = cluster.metadata;
+    // A Job that was created by hand can outlive a cluster with the same name.
+    const isCurrent = ({ metadata }: V1Job | V1Pod): boolean =>
+      String(metadata?.creationTimestamp ?? now) >= creationTimestamp;
+    const jobs = filterByCluster(this.#caches.backupJobs.list(), cluster).filter(isCurrent);
+    if (jobs.length === 0) return {};
+    const version = jobs.map(({ metadata }) => metadata?.resourceVersion).join();
+    const active = jobs.find(
+      (job) => (findCondition(job, "Complete") ?? findCondition(job, "Failed")) === undefined,
+    );
     const key = clusterKey(cluster);
     const cached = this.#cache.get(key);
-    const [job] = live?.status?.active ?? [];
-    if (cached?.version === version && job === undefined) return cached.state;
+    if (cached?.version === version && active === undefined) return cached.state;
     const labels = Object.entries(backupLabels(cluster)).map(([name, value]) => `${name}=${value}`);
-    const { namespace } = cluster.metadata;
-    const pods = await this.#client.list<V1Pod>(RESOURCES.pods, { namespace, labels: labels.join(",") });
-    const activeBackup = activePod(pods, BACKUP_CONTAINER);
+    const listed = await this.#client.list<V1Pod>(RESOURCES.pods, { namespace, labels: labels.join(",") });
+    const pods = listed.filter(isCurrent);
+    const events = new EventReader(this.#client);
+    const warnings = await events.findPodWarnings(pods, now);
+    const activeBackup = activePod(pods, BACKUP_CONTAINER, { warnings, now });
     const backupPodError =
-      job?.uid === undefined || activeBackup !== undefined
+      active === undefined || activeBackup !== undefined
         ? undefined
-        : await new PodCreationErrors(this.#client).findForJob(namespace, job.uid);
-    const state = { backups: backupRuns(pods), activeBackup, backupPodError };
+        : await events.findForJob(namespace, active.metadata!.uid!);
+    const runs = [...backupRuns(pods), ...jobs.flatMap((job) => failureWithoutPod(job, pods))];
+    const backups = runs.toSorted((a, b) => (a.finishedAt < b.finishedAt ? 1 : -1));
+    const state = { backups, activeBackup, backupPodError };
     this.#cache.set(key, { version, state });
     return state;
   }
@@ -98,4 +116,18 @@ export class BackupJobs {
   #getCronJob(cluster: DynamoCluster) {
     return this.#caches.cronJobs.get(cluster.metadata.namespace, backupJobName(cluster));
   }
+}
+
+/** Kubernetes deletes the pods of a Job that exceeds its deadline, and evicted pods may be gone as well. */
+function failureWithoutPod(job: V1Job, pods: readonly V1Pod[]): BackupRun[] {
+  const failure = findCondition(job, "Failed");
+  const { name = "", uid } = job.metadata!;
+  const hasPod = pods.some(({ metadata }) => metadata?.ownerReferences?.some((owner) => owner.uid === uid));
+  if (failure === undefined || hasPod) return [];
+  const message = failure.message ?? failure.reason ?? "no reason given";
+  return [{ pod: name, finishedAt: String(failure.lastTransitionTime), summary: undefined, message }];
+}
+
+function findCondition({ status }: V1Job, type: string) {
+  return status?.conditions?.find((condition) => condition.type === type && condition.status === "True");
 }

@@ -1,5 +1,4 @@
 import type { Log } from "../../common/log.ts";
-import { CLUSTER_LABEL } from "../api/v1alpha1/annotations.ts";
 import type { DynamoCluster } from "../api/v1alpha1/cluster.ts";
 import { type Clock, processClock } from "../clock.ts";
 import type { ApiConnection } from "../kube/api-connection.ts";
@@ -150,19 +149,6 @@ export class Controller {
 
   get clusters(): readonly DynamoCluster[] {
     return this.#caches.clusters.list();
-  }
-
-  /**
-   * Seconds since each cluster's last successful backup, or since its CronJob was created if none has
-   * succeeded.
-   */
-  backupAges(): (readonly [cluster: string, seconds: number])[] {
-    return this.#caches.cronJobs.list().map(({ metadata, status }) => {
-      // Timestamps are strings at runtime, despite the declared type.
-      const since = Date.parse(String(status?.lastSuccessfulTime ?? metadata?.creationTimestamp));
-      const cluster = `${metadata?.namespace}/${metadata?.labels?.[CLUSTER_LABEL]}`;
-      return [cluster, Math.max(0, (Date.now() - since) / 1_000)];
-    });
   }
 
   #enqueueAll(): void {

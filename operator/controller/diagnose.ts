@@ -1,17 +1,21 @@
 import type {
   EventsV1Event,
+  KubernetesObject,
+  V1Pod,
   V1Node,
   V1PersistentVolume,
   V1PersistentVolumeClaim,
 } from "@kubernetes/client-node";
 import { ApiError, isNotFound } from "../kube/api-connection.ts";
 import { type KubeClient, RESOURCES } from "../kube/client.ts";
-import { isPodReady, type ObservedState } from "../observe/state.ts";
+import { isPastSettling, type Warnings } from "../observe/pod-problems.ts";
+import { isPodReady, isUnbound, type ObservedState } from "../observe/state.ts";
+import { isHibernating } from "../plan/hibernation.ts";
 import { expectedPods } from "../plan/pods.ts";
-import { isNodeClaim } from "../plan/volumes.ts";
+import { expandingClaims, isNodeClaim } from "../plan/volumes.ts";
 import { claimName } from "../resources/metadata.ts";
 
-/** Diagnoses pods that are missing or not ready: lost volumes and pod creation errors. */
+/** Diagnoses pods that are missing or not ready: lost volumes, and the errors that only events report. */
 
 /**
  * Finds PVCs whose volumes were lost with their hosts. A volume is lost if it is pinned to hosts that have no
@@ -30,6 +34,7 @@ export class LostVolumeDetector {
 
   /** Returns the names of the PVCs. Rejects with ApiError. */
   async find({ claims, pods, statefulSets }: ObservedState): Promise<readonly string[]> {
+    if (isHibernating({ statefulSets })) return [];
     const ready = new Set(pods.filter(isPodReady).map(({ metadata }) => claimName(metadata!.name!)));
     const suspects = claims.filter(
       ({ metadata, spec }) =>
@@ -74,12 +79,15 @@ export function getPinnedHosts({ spec }: V1PersistentVolume): readonly string[] 
 
 const HOST_NAME_LABEL = "kubernetes.io/hostname";
 
+/** Stuck objects tend to share their cause, and each one costs a request per reconcile. */
+const MAX_DIAGNOSED = 3;
+
 /**
- * Finds out why a pod could not be created, for example because of a quota, an admission policy or a
- * forbidden security context. Kubernetes reports this only in the events of the StatefulSet or Job, which are
- * read only while a pod is missing.
+ * Reads the errors that Kubernetes reports only in events: why a pod cannot be created (a quota, an admission
+ * policy), why its volumes cannot be mounted, and why a PVC cannot be provisioned or expanded. Events are read
+ * only while an object is missing or stuck.
  */
-export class PodCreationErrors {
+export class EventReader {
   readonly #client: KubeClient;
 
   constructor(client: KubeClient) {
@@ -87,7 +95,7 @@ export class PodCreationErrors {
   }
 
   /** Returns the errors by pod name, or none if the operator may not read events. Rejects with ApiError. */
-  async find(
+  async findCreationErrors(
     observed: Pick<ObservedState, "cluster" | "statefulSets" | "pods">,
   ): Promise<ReadonlyMap<string, string>> {
     const present = new Set(observed.pods.map(({ metadata }) => metadata?.name));
@@ -114,6 +122,36 @@ export class PodCreationErrors {
     return last?.reason === "FailedCreate" ? last.note : undefined;
   }
 
+  /** Diagnoses the cluster's pending pods, and its PVCs that are unbound or too small. Rejects with ApiError. */
+  async findNodeWarnings(observed: ObservedState): Promise<Warnings> {
+    const { pods, claims, now } = observed;
+    const expanding = expandingClaims(observed);
+    const stuck = claims.filter((claim) => isUnbound(claim) || expanding.includes(claim.metadata!.name!));
+    const warnings = new Map(await this.findPodWarnings(pods, now));
+    for (const { metadata } of oldEnough(stuck, now)) {
+      // A provisioner's failures alternate with normal events that announce its next attempt.
+      const events = await this.#listEvents(metadata!.namespace!, `regarding.uid=${metadata!.uid}`);
+      const note = latestEvent(events.filter(({ type }) => type === "Warning"))?.note;
+      if (note !== undefined) warnings.set(metadata!.uid!, note);
+    }
+    return warnings;
+  }
+
+  /** Diagnoses pods that are pending on their host. Rejects with ApiError. */
+  async findPodWarnings(pods: readonly V1Pod[], now: string): Promise<Warnings> {
+    const pending = pods.filter(
+      ({ spec, status }) => status?.phase === "Pending" && spec?.nodeName !== undefined,
+    );
+    const warnings = new Map<string, string>();
+    for (const { metadata } of oldEnough(pending, now)) {
+      const events = await this.#listEvents(metadata!.namespace!, `regarding.uid=${metadata!.uid}`);
+      // A later normal event, such as the start of an image pull, means that the problem is over.
+      const last = latestEvent(events.filter(({ reason = "" }) => !reason.includes("Schedul")));
+      if (last?.type === "Warning" && last.note !== undefined) warnings.set(metadata!.uid!, last.note);
+    }
+    return warnings;
+  }
+
   async #listEvents(namespace: string, fields: string): Promise<readonly EventsV1Event[]> {
     try {
       return await this.#client.list<EventsV1Event>(RESOURCES.events, { namespace, fields });
@@ -122,6 +160,13 @@ export class PodCreationErrors {
       throw error;
     }
   }
+}
+
+function oldEnough(objects: readonly KubernetesObject[], now: string): readonly KubernetesObject[] {
+  return objects
+    .filter((object) => isPastSettling(object, now))
+    .toSorted((a, b) => (a.metadata!.name! < b.metadata!.name! ? -1 : 1))
+    .slice(0, MAX_DIAGNOSED);
 }
 
 /** The API server's error for the latest attempt to create the pod. Undefined if that attempt succeeded. */

@@ -10,6 +10,7 @@ import { createRegistry, ScrapeTimeMetrics, cachedMetrics } from "../../common/m
 interface ObservedCluster {
   readonly metadata: { readonly namespace: string; readonly name: string };
   readonly status?: {
+    readonly backupDeadline?: string | undefined;
     readonly conditions?: readonly { readonly type: string; readonly status: string }[] | undefined;
   };
 }
@@ -23,7 +24,6 @@ export interface HealthSources {
   readonly queueDepth: () => number;
   /** The clusters that this operator manages. */
   readonly clusters: () => readonly ObservedCluster[];
-  readonly backupAges: () => Iterable<readonly [cluster: string, seconds: number]>;
   readonly requestsSent: () => ReadonlyMap<string, number>;
   readonly logLinesDropped: () => number;
 }
@@ -69,10 +69,6 @@ export function createOperatorMetrics(sources: HealthSources): Registry {
     "number of DynamoClusters that this operator manages",
     () => sources.clusters().length,
   );
-  readings.gauges("dynamokv_operator_backup_age_seconds", "time since the cluster's last successful backup", {
-    label: "cluster",
-    read: sources.backupAges,
-  });
   readings.gauge(
     "dynamokv_operator_queue_depth",
     "number of objects that are queued or being reconciled",
@@ -99,6 +95,20 @@ export function createOperatorMetrics(sources: HealthSources): Registry {
           const labels = { namespace: metadata.namespace, cluster: metadata.name, condition: type };
           if (value !== "Unknown") this.set(labels, Number(value === "True"));
         }
+    },
+  });
+  new Gauge({
+    name: "dynamokv_cluster_backup_deadline_timestamp_seconds",
+    help: "Unix time at which the next backup of the DynamoCluster is overdue",
+    labelNames: ["namespace", "cluster"],
+    registers: [registry],
+    collect() {
+      this.reset();
+      for (const { metadata, status } of sources.clusters()) {
+        if (status?.backupDeadline === undefined) continue;
+        const labels = { namespace: metadata.namespace, cluster: metadata.name };
+        this.set(labels, Date.parse(status.backupDeadline) / 1_000);
+      }
     },
   });
   return registry;

@@ -7,7 +7,7 @@ import type {
 import type { Log } from "../../common/log.ts";
 import type { DynamoCluster, DynamoClusterStatus } from "../api/v1alpha1/cluster.ts";
 import type { Clock } from "../clock.ts";
-import { isConflict } from "../kube/api-connection.ts";
+import { ApiError, isConflict, isRejected } from "../kube/api-connection.ts";
 import { type KubeClient, RESOURCES } from "../kube/client.ts";
 import type { CrdCheck } from "../kube/crd-check.ts";
 import type { EventRecorder } from "../kube/event-recorder.ts";
@@ -19,11 +19,12 @@ import { isPaused, nextStep } from "../plan/next-step.ts";
 import { expectedPods } from "../plan/pods.ts";
 import { leaveToPreview } from "../plan/scale.ts";
 import type { Step } from "../plan/step.ts";
-import { isNodeClaim } from "../plan/volumes.ts";
+import { hasOtherClass, isNodeClaim } from "../plan/volumes.ts";
 import { initialRestore } from "../resources/jobs.ts";
 import {
   clientServiceName,
   computeDigest,
+  inheritedPatch,
   initialRestoreName,
   networkPolicyName,
   ownerReference,
@@ -43,7 +44,7 @@ import {
 import { DisruptionBudgets, ObjectApplier } from "./apply.ts";
 import { BackupJobs } from "./backup-jobs.ts";
 import { CaReconciler } from "./ca.ts";
-import { LostVolumeDetector, PodCreationErrors } from "./diagnose.ts";
+import { EventReader, LostVolumeDetector } from "./diagnose.ts";
 import { clusterKey, toFailure, isTransient, stepForError } from "./errors.ts";
 import { findAccountProblem } from "./job-account.ts";
 import { NameCheck } from "./name-check.ts";
@@ -95,11 +96,13 @@ export class Reconciler {
   readonly #secrets: ClusterSecrets;
   readonly #ca: CaReconciler;
   readonly #lostVolumes: LostVolumeDetector;
-  readonly #podErrors: PodCreationErrors;
+  readonly #eventReader: EventReader;
   readonly #backups: BackupJobs;
   readonly #users: UserReconciler;
   /** When each cluster's current run of failures began. */
   readonly #failingSinceMs = new Map<string, number>();
+  /** The cached status can lag behind this one, and would then report a transition twice. */
+  readonly #writtenStatus = new Map<string, { readonly uid: string; readonly status: DynamoClusterStatus }>();
 
   constructor(deps: ReconcilerDeps) {
     this.#deps = deps;
@@ -107,7 +110,7 @@ export class Reconciler {
     this.#applier = new ObjectApplier(deps.client, deps.caches);
     this.#budgets = new DisruptionBudgets(deps.caches, this.#applier);
     this.#lostVolumes = new LostVolumeDetector(deps.client);
-    this.#podErrors = new PodCreationErrors(deps.client);
+    this.#eventReader = new EventReader(deps.client);
     this.#backups = new BackupJobs(deps.client, deps.caches);
     this.#users = new UserReconciler(deps);
     this.#ca = new CaReconciler(deps.polled, deps.nodes);
@@ -130,6 +133,7 @@ export class Reconciler {
       this.#secrets.forget(key);
       this.#deps.polled.forget(key);
       this.#failingSinceMs.delete(key);
+      this.#writtenStatus.delete(key);
       this.#applier.forget(key);
       this.#backups.forget(key);
       this.#deps.nodes.forget(key);
@@ -138,9 +142,24 @@ export class Reconciler {
     }
     const blocker = this.#findBlocker(cluster);
     if (blocker !== undefined) {
-      await this.reportBlocked(cluster, blocker);
+      await this.#reportBlocked(cluster, blocker);
       return { requeueAfterMs: PERSISTENT_ERROR_MS };
     }
+    const { step, failure, observed } = await this.#reconcileCluster(cluster).catch(
+      async (error: unknown) => {
+        await this.#reportUnexpected(cluster, asError(error));
+        throw error;
+      },
+    );
+    if (failure === undefined) return { requeueAfterMs: requeueAfterMs(step, observed) };
+    if (isConflict(failure)) return { requeueAfterMs: AFTER_STEP_MS };
+    if (step.kind === "none") throw failure;
+    return { requeueAfterMs: Math.max(requeueAfterMs(step, observed), PERSISTENT_ERROR_MS) };
+  }
+
+  /** Resolves once the status is written, even if it reports a failure. */
+  async #reconcileCluster(cluster: DynamoCluster): Promise<ReconcileResult & { observed: ObservedState }> {
+    const key = clusterKey(cluster);
     const initialState = this.#observe(cluster, []);
     let setupError: Error | undefined;
     let backupBlocker: ObservedState["backupBlocker"];
@@ -158,9 +177,10 @@ export class Reconciler {
       credentials && (await this.#deps.nodes.fetchReports(key, ownedPods(initialState), credentials)),
     );
     const lostClaims = await this.#lostVolumes.find(stateWithReports);
-    const podCreationErrors = await this.#podErrors.find(stateWithReports);
-    const backups = await this.#backups.observe(cluster);
-    const cronJobError = this.#backups.getCronJobError(cluster);
+    const podCreationErrors = await this.#eventReader.findCreationErrors(stateWithReports);
+    const warnings = await this.#eventReader.findNodeWarnings(stateWithReports);
+    const isClassMissing = await this.#isClassMissing(stateWithReports);
+    const backups = await this.#backups.observe(stateWithReports);
     const canSyncUsers = setupError === undefined && credentials !== undefined && !isPaused(stateWithReports);
     const users = canSyncUsers ? await this.#users.reconcile(stateWithReports, credentials) : undefined;
     const certificates =
@@ -178,8 +198,9 @@ export class Reconciler {
         podCreationErrors,
         certificates,
         backupBlocker,
+        warnings,
+        isClassMissing,
         ...backups,
-        cronJobError,
       },
       credentials,
     );
@@ -188,19 +209,25 @@ export class Reconciler {
         ? await this.#executeNextStep(observed, credentials!)
         : resultForError(setupError, observed);
     await this.#updateStatus(observed, step, failure);
-    if (failure === undefined) return { requeueAfterMs: requeueAfterMs(step, observed) };
-    if (isConflict(failure)) return { requeueAfterMs: AFTER_STEP_MS };
-    if (step.kind === "none") throw failure;
-    return { requeueAfterMs: Math.max(requeueAfterMs(step, observed), PERSISTENT_ERROR_MS) };
+    return { step, failure, observed };
+  }
+
+  /** The previous status must not stay in place, unless the API server had only a brief outage. */
+  async #reportUnexpected(cluster: DynamoCluster, error: Error): Promise<void> {
+    const mayPass = error instanceof ApiError && !isRejected(error);
+    if (mayPass && !isPersistentFailure(this.#classifyError(clusterKey(cluster), error))) return;
+    const message = `the reconcile failed and is being retried: ${String(error)}. See the operator's log`;
+    // The caller logs the original error, which matters more than this one.
+    await this.#reportBlocked(cluster, { reason: "Failed", message }).catch(() => undefined);
   }
 
   /** Reports that the cluster cannot be reconciled or even observed. Rejects with ApiError. */
-  async reportBlocked(cluster: DynamoCluster, failure: PersistentFailure): Promise<void> {
+  async #reportBlocked(cluster: DynamoCluster, failure: PersistentFailure): Promise<void> {
     const status = buildBlockedStatus(cluster, failure, timestamp(0));
     if (computeDigest(status) === computeDigest(cluster.status)) return;
     const reason = failure.reason === "Failed" ? "ReconcileFailed" : failure.reason;
     this.#deps.events.record(cluster, { type: "Warning", reason, note: failure.message });
-    await this.#deps.client.applyStatus(withStatus(cluster, status));
+    await this.#writeStatus(cluster, status);
   }
 
   /** Must not read the spec, which lacks defaults if the CRD is outdated. */
@@ -234,11 +261,29 @@ export class Reconciler {
     if (problem !== undefined)
       return { reason: "ServiceAccountNotAllowed", message: `backups are suspended: ${problem}` };
     const { namespace } = cluster.metadata;
-    const name = backup?.destination.s3?.secretName;
-    if (name === undefined || (await this.#deps.polled.get(cluster, RESOURCES.secrets, { namespace, name })))
-      return undefined;
-    const message = `Secret ${name} (backup.destination.s3.secretName) does not exist. Create it`;
-    return { reason: "SecretMissing", message };
+    for (const field of ["secretName", "caSecretName"] as const) {
+      const name = backup?.destination.s3?.[field];
+      if (
+        name === undefined ||
+        (await this.#deps.polled.get(cluster, RESOURCES.secrets, { namespace, name }))
+      )
+        continue;
+      const message = `Secret ${name} (backup.destination.s3.${field}) does not exist. Create it`;
+      return { reason: "SecretMissing", message };
+    }
+    return undefined;
+  }
+
+  /** A misspelled class must not cost a replica. With watchNamespaces the operator cannot check this. */
+  async #isClassMissing({ cluster, claims }: ObservedState): Promise<boolean> {
+    if (!claims.some((claim) => hasOtherClass(claim, cluster))) return false;
+    const name = { namespace: "", name: cluster.spec.storage.className! };
+    try {
+      return (await this.#deps.polled.get(cluster, RESOURCES.storageClasses, name)) === undefined;
+    } catch (error) {
+      if (isRejected(error)) return false;
+      throw error;
+    }
   }
 
   async #executeNextStep(observed: ObservedState, credentials: NodeCredentials): Promise<ReconcileResult> {
@@ -332,21 +377,25 @@ export class Reconciler {
     if (!cluster.spec.network.policy)
       await this.#applier.remove(cluster, RESOURCES.networkPolicies, networkPolicyName(cluster));
     for (const claim of observed.claims)
-      if (isNodeClaim(claim.metadata!.name!, observed)) await this.#reconcileClaimOwner(claim, cluster);
+      if (isNodeClaim(claim.metadata!.name!, observed)) await this.#reconcileClaim(claim, cluster);
   }
 
   /**
-   * Makes the cluster the PVC's owner only if reclaimPolicy is Delete, so that it is garbage collected with
-   * it.
+   * Updates the PVC's inherited metadata, and makes the cluster its owner only if reclaimPolicy is Delete, so
+   * that it is garbage collected with it.
    */
-  async #reconcileClaimOwner({ metadata }: V1PersistentVolumeClaim, cluster: DynamoCluster): Promise<void> {
+  async #reconcileClaim({ metadata }: V1PersistentVolumeClaim, cluster: DynamoCluster): Promise<void> {
     const owners = metadata?.ownerReferences ?? [];
     const isOwned = owners.some(({ uid }) => uid === cluster.metadata.uid);
     const mustBeOwned = cluster.spec.storage.reclaimPolicy === "Delete";
-    if (isOwned === mustBeOwned) return;
+    const inherited = inheritedPatch(cluster, metadata);
+    if (isOwned === mustBeOwned && inherited === undefined) return;
     const others = owners.filter(({ kind }) => kind !== cluster.kind);
     const patch = {
-      metadata: { ownerReferences: mustBeOwned ? [...others, ownerReference(cluster)] : others },
+      metadata: {
+        ...inherited,
+        ownerReferences: mustBeOwned ? [...others, ownerReference(cluster)] : others,
+      },
     };
     const name = { namespace: cluster.metadata.namespace, name: metadata!.name! };
     await this.#deps.client.mergePatch(RESOURCES.claims, name, patch);
@@ -357,13 +406,27 @@ export class Reconciler {
     const reportedFailure = this.#classifyError(clusterKey(cluster), failure);
     const summary = summarizeCluster({ observed, step, failure: reportedFailure });
     const status = buildClusterStatus(summary);
-    for (const event of deriveEvents(cluster.status, status)) this.#deps.events.record(cluster, event);
     if (isPersistentFailure(reportedFailure)) {
       const reason = reportedFailure.reason === "Failed" ? "ReconcileFailed" : reportedFailure.reason;
       this.#deps.events.record(cluster, { type: "Warning", reason, note: reportedFailure.message });
     }
     if (computeDigest(status) === computeDigest(cluster.status)) return;
-    await this.#deps.client.applyStatus(withStatus(cluster, status));
+    const { before, version } = await this.#writeStatus(cluster, status);
+    // A failing pod alternates between a few messages. Any other transition is a new occurrence.
+    for (const event of deriveEvents(before, status))
+      this.#deps.events.record(cluster, event, event.reason === "PodFailing" ? "" : version);
+  }
+
+  /** Resolves with the status that was replaced, and the new resourceVersion. */
+  async #writeStatus(cluster: DynamoCluster, status: DynamoClusterStatus) {
+    const { uid } = cluster.metadata;
+    const written = this.#writtenStatus.get(clusterKey(cluster));
+    const { metadata } = await this.#deps.client.applyStatus(withStatus(cluster, status));
+    this.#writtenStatus.set(clusterKey(cluster), { uid, status });
+    return {
+      before: written?.uid === uid ? written.status : cluster.status,
+      version: metadata?.resourceVersion,
+    };
   }
 
   /**
@@ -420,6 +483,7 @@ function withStatus({ apiVersion, kind, metadata }: DynamoCluster, status: Dynam
 function requeueAfterMs(step: Step, { reports, users, certificates }: ObservedState): number {
   if (step.kind === "wait") return step.afterMs;
   if (step.kind !== "none") return AFTER_STEP_MS;
+  if (step.reason === "Hibernated") return IDLE_MS;
   if (users?.kind === "pending") return USERS_PENDING_MS;
   if (users?.kind === "failed" || certificates?.reason === "SwitchingNodes") return PERSISTENT_ERROR_MS;
   return reports.some((report) => report.responded && report.status.hints.count > 0)

@@ -14,7 +14,7 @@ import { type ObservedRestore, planRestore, jobRejectedStatus } from "../plan/re
 import { resolveRestoreLocation, restoreAccountName, restoreJob } from "../resources/jobs.ts";
 import { computeDigest, RESTORE_CONTAINER } from "../resources/metadata.ts";
 import type { OperatorInfo } from "../resources/resources.ts";
-import { PodCreationErrors } from "./diagnose.ts";
+import { EventReader } from "./diagnose.ts";
 import { findAccountProblem } from "./job-account.ts";
 import { WorkQueue, type WorkResult } from "./work-queue.ts";
 
@@ -127,13 +127,35 @@ export class RestoreController {
       return { requeueAfterMs: undefined };
     // The cluster's status reports the problem.
     if (this.#options.crds.problem !== undefined) return { requeueAfterMs: POLL_INTERVAL_MS };
+    if (isFinished(restore.status)) return { requeueAfterMs: undefined };
+    try {
+      return await this.#advance(restore);
+    } catch (error) {
+      const message = `the operator failed to reconcile this restore and is retrying: ${String(error)}`;
+      this.#warn(restore, message);
+      await this.#updateStatus(restore, {
+        ...restore.status,
+        phase: restore.status?.phase ?? "Pending",
+        message,
+      });
+      throw error;
+    }
+  }
+
+  async #advance(restore: DynamoRestore): Promise<WorkResult> {
     const observed = await this.#observe(restore);
     const plan = planRestore(observed);
     const jobError = plan.shouldCreateJob ? await this.#createJob(observed) : undefined;
     const status = jobError === undefined ? plan.status : jobRejectedStatus(observed, jobError);
     await this.#updateStatus(restore, status);
-    const isFinished = status.phase === "Succeeded" || status.phase === "Failed";
-    return { requeueAfterMs: isFinished ? undefined : POLL_INTERVAL_MS };
+    if (isFinished(status)) return { requeueAfterMs: undefined };
+    const problem = jobError ?? observed.accountProblem ?? observed.podError ?? observed.activePod?.problem;
+    if (problem !== undefined) this.#warn(restore, status.message!);
+    return { requeueAfterMs: POLL_INTERVAL_MS };
+  }
+
+  #warn(restore: DynamoRestore, note: string): void {
+    this.#options.events.record(restore, { type: "Warning", reason: "RestoreStalled", note });
   }
 
   async #observe(restore: DynamoRestore): Promise<ObservedRestore> {
@@ -149,7 +171,12 @@ export class RestoreController {
             namespace,
             labels: `batch.kubernetes.io/job-name=${name}`,
           });
-    const active = activePod(pods, RESTORE_CONTAINER);
+    const now = `${new Date().toISOString().slice(0, 19)}Z`;
+    const events = new EventReader(client);
+    const active = activePod(pods, RESTORE_CONTAINER, {
+      warnings: await events.findPodWarnings(pods, now),
+      now,
+    });
     const lacksPod = job !== undefined && active === undefined && restore.status?.phase === "Running";
     return {
       restore,
@@ -162,10 +189,8 @@ export class RestoreController {
       job,
       finishedPods: finishedPods(pods, RESTORE_CONTAINER),
       activePod: active,
-      podError: lacksPod
-        ? await new PodCreationErrors(client).findForJob(namespace, job.metadata!.uid!)
-        : undefined,
-      now: `${new Date().toISOString().slice(0, 19)}Z`,
+      podError: lacksPod ? await events.findForJob(namespace, job.metadata!.uid!) : undefined,
+      now,
     };
   }
 
@@ -214,6 +239,10 @@ export class RestoreController {
   #notifyCluster({ metadata: { namespace }, spec }: DynamoRestore): void {
     this.#options.onChange(`${namespace}/${spec.cluster}`);
   }
+}
+
+function isFinished(status: DynamoRestoreStatus | undefined): boolean {
+  return status?.phase === "Succeeded" || status?.phase === "Failed";
 }
 
 const EVENTS = {

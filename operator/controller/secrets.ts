@@ -13,7 +13,7 @@ import type { NodeCredentials } from "../kube/node-clients.ts";
 import type { PolledCache } from "../kube/polled-cache.ts";
 import { isPodReady, type ObservedState } from "../observe/state.ts";
 import { isPaused } from "../plan/next-step.ts";
-import { caSecretName, ownerReference, secretName } from "../resources/metadata.ts";
+import { caSecretName, inheritedPatch, ownerReference, secretName } from "../resources/metadata.ts";
 import { encodeSecretData, readSecretField } from "../kube/secret-data.ts";
 import { managedSecret } from "../resources/resources.ts";
 import { findCaSecretProblem, initialCaData } from "./ca.ts";
@@ -151,7 +151,12 @@ class ManagedSecret {
       );
     }
     this.#lastValid.set(clusterKey(cluster), { uid, secret });
-    if (!isPaused(observed)) await this.#reconcileOwner(secret, cluster);
+    if (isPaused(observed)) return;
+    const metadata = {
+      ...ownerPatch(secret, cluster),
+      ...(belongsToCluster(secret, cluster) ? inheritedPatch(cluster, secret.metadata) : undefined),
+    };
+    if (Object.keys(metadata).length > 0) await this.#options.cache.patch(cluster, secret, { metadata });
   }
 
   lastValid(cluster: DynamoCluster): V1Secret | undefined {
@@ -174,18 +179,6 @@ class ManagedSecret {
     const created = await cache.create(cluster, managedSecret(cluster, name, data));
     if (previous !== undefined) onRestored(cluster, name);
     return created;
-  }
-
-  /** Gives the Secret the same lifetime as the volumes, unless something else provides it. */
-  async #reconcileOwner(secret: V1Secret, cluster: DynamoCluster): Promise<void> {
-    const owners = secret.metadata?.ownerReferences ?? [];
-    const others = owners.filter(({ uid }) => uid !== cluster.metadata.uid);
-    const isOwned = others.length < owners.length;
-    const isDeletedWithCluster = cluster.spec.storage.reclaimPolicy === "Delete";
-    if (isOwned === isDeletedWithCluster) return;
-    if (!isOwned && (others.length > 0 || !belongsToCluster(secret, cluster))) return;
-    const ownerReferences = isOwned ? others : [ownerReference(cluster)];
-    await this.#options.cache.patch(cluster, secret, { metadata: { ownerReferences } });
   }
 
   #assertNotInUse({ cluster, pods, claims, statefulSets }: ObservedState): void {
@@ -224,6 +217,17 @@ class ManagedSecret {
         replacementAdvice!(createCommand),
     );
   }
+}
+
+/** Gives the Secret the same lifetime as the volumes, unless something else provides it. */
+function ownerPatch(secret: V1Secret, cluster: DynamoCluster): object | undefined {
+  const owners = secret.metadata?.ownerReferences ?? [];
+  const others = owners.filter(({ uid }) => uid !== cluster.metadata.uid);
+  const isOwned = others.length < owners.length;
+  const isDeletedWithCluster = cluster.spec.storage.reclaimPolicy === "Delete";
+  if (isOwned === isDeletedWithCluster) return undefined;
+  if (!isOwned && (others.length > 0 || !belongsToCluster(secret, cluster))) return undefined;
+  return { ownerReferences: isOwned ? others : [ownerReference(cluster)] };
 }
 
 /** Whether the object is being deleted or belongs to a deleted cluster with the same name. */

@@ -1,5 +1,5 @@
 import type { V1Pod } from "@kubernetes/client-node";
-import { DECOMMISSIONED_ANNOTATION } from "../api/v1alpha1/annotations.ts";
+import { DECOMMISSIONED_ANNOTATION, HIBERNATED_PODS } from "../api/v1alpha1/annotations.ts";
 import type { DynamoCluster } from "../api/v1alpha1/cluster.ts";
 import { isConflict } from "../kube/api-connection.ts";
 import { type KubeClient, RESOURCES } from "../kube/client.ts";
@@ -8,6 +8,7 @@ import type { NodeCredentials, NodeClients } from "../kube/node-clients.ts";
 import type { ObservedState } from "../observe/state.ts";
 import type { Step } from "../plan/step.ts";
 import { initialRestore } from "../resources/jobs.ts";
+import { computeDigest } from "../resources/metadata.ts";
 import { clientService } from "../resources/network.ts";
 import { clusterKey } from "./errors.ts";
 
@@ -28,8 +29,11 @@ export class StepExecutor {
 
   async execute(step: Step, observed: ObservedState, credentials: NodeCredentials): Promise<void> {
     await this.#perform(step, observed, credentials);
-    if (step.event !== undefined)
-      this.#events.record(observed.cluster, { ...step.event, note: step.message });
+    if (step.event === undefined) return;
+    // A step identifies the exact object or epoch that it acts on, except that it names pods.
+    const pod = "pod" in step ? observed.pods.find(({ metadata }) => metadata?.name === step.pod) : undefined;
+    const occurrence = pod?.metadata?.uid ?? computeDigest(step);
+    this.#events.record(observed.cluster, { ...step.event, note: step.message }, occurrence);
   }
 
   async #perform(
@@ -117,10 +121,14 @@ export class StepExecutor {
    * unchanged since it was observed.
    */
   #scale(
-    { name, uid, resourceVersion, to }: Extract<Step, { kind: "scale_stateful_set" }>,
+    { name, uid, resourceVersion, to, hibernatedPods }: Extract<Step, { kind: "scale_stateful_set" }>,
     cluster: DynamoCluster,
   ): Promise<unknown> {
-    const patch = { metadata: { uid, resourceVersion }, spec: { replicas: to } };
+    const record =
+      hibernatedPods === undefined
+        ? {}
+        : { annotations: { [HIBERNATED_PODS]: hibernatedPods?.toString() ?? null } };
+    const patch = { metadata: { uid, resourceVersion, ...record }, spec: { replicas: to } };
     return this.#client.mergePatch(RESOURCES.statefulSets, objectName(cluster, name), patch);
   }
 
@@ -136,16 +144,20 @@ export class StepExecutor {
   /**
    * Deletes the PVC first; it stays in Terminating until its pod is gone. The pod is then force-deleted,
    * because a lost host never confirms termination.
+   *
+   * A serving node is evicted first instead. If the disruption budget forbids that, or the operator exits
+   * before it has deleted the PVC, the node keeps its volume.
    */
   async #replaceVolume(
-    { pod, podUid, claim, claimUid, claimVersion }: Extract<Step, { kind: "replace_volume" }>,
+    { pod, podUid, isServing, claim, claimUid, claimVersion }: Extract<Step, { kind: "replace_volume" }>,
     cluster: DynamoCluster,
   ): Promise<void> {
+    if (isServing) await this.#client.evict(objectName(cluster, pod), { uid: podUid! });
     const claimPreconditions = { uid: claimUid, resourceVersion: claimVersion };
     await this.#client.delete(RESOURCES.claims, objectName(cluster, claim), {
       preconditions: claimPreconditions,
     });
-    if (podUid === undefined) return;
+    if (podUid === undefined || isServing) return;
     const preconditions = { uid: podUid };
     await this.#client.delete(RESOURCES.pods, objectName(cluster, pod), { preconditions, graceSeconds: 0 });
   }

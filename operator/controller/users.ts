@@ -14,7 +14,7 @@ import { type ClusterCaches, userClusterKey } from "../kube/informer.ts";
 import type { NodeCredentials, NodeClients } from "../kube/node-clients.ts";
 import type { PolledCache } from "../kube/polled-cache.ts";
 import type { SuccessfulReport, ObservedState, UsersState } from "../observe/state.ts";
-import { computeDigest } from "../resources/metadata.ts";
+import { computeDigest, inheritedPatch } from "../resources/metadata.ts";
 import { encodeSecretData, readSecretField } from "../kube/secret-data.ts";
 import {
   buildAcl,
@@ -190,7 +190,11 @@ export class UserReconciler {
       if (secret.object !== undefined) {
         const password = secret.kind === "stored" && isApplied ? secret.password : undefined;
         const data = encodeSecretData(findOutdatedFields(cluster, user, secret.object, { password, ca }));
-        if (Object.keys(data).length > 0) await polled.patch(cluster, secret.object, { data });
+        const inherits =
+          user.secret.namespace === cluster.metadata.namespace && isCreatedByOperator(secret.object);
+        const metadata = inherits ? inheritedPatch(cluster, secret.object.metadata) : undefined;
+        if (Object.keys(data).length > 0 || metadata !== undefined)
+          await polled.patch(cluster, secret.object, { data, metadata: metadata ?? {} });
       }
     } catch (error) {
       // The Secret has changed, or one with this name is about to be deleted. The next reconcile checks again.

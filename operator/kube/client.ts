@@ -149,6 +149,7 @@ export const RESOURCES = {
   pods: { apiVersion: "v1", kind: "Pod", plural: "pods" },
   claims: { apiVersion: "v1", kind: "PersistentVolumeClaim", plural: "persistentvolumeclaims" },
   volumes: { apiVersion: "v1", kind: "PersistentVolume", plural: "persistentvolumes" },
+  storageClasses: { apiVersion: "storage.k8s.io/v1", kind: "StorageClass", plural: "storageclasses" },
   hosts: { apiVersion: "v1", kind: "Node", plural: "nodes" },
   services: { apiVersion: "v1", kind: "Service", plural: "services" },
   configMaps: { apiVersion: "v1", kind: "ConfigMap", plural: "configmaps" },

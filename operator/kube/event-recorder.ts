@@ -14,8 +14,8 @@ const MAX_TRACKED_EVENTS = 1_000;
 const MAX_NOTE_LENGTH = 1_000;
 
 /**
- * Records Kubernetes events for clusters and restores. Identical events are suppressed for ten minutes. An
- * event that cannot be written is logged and dropped.
+ * Records Kubernetes events for clusters and restores. An event that cannot be written is
+ * logged and dropped.
  */
 export class EventRecorder {
   readonly #client: KubeClient;
@@ -29,9 +29,13 @@ export class EventRecorder {
     this.#onError = onError;
   }
 
-  record(object: InvolvedObject, event: ClusterEvent): void {
+  /**
+   * An identical event is suppressed for ten minutes, unless it has another `occurrence`. That value tells a
+   * repeated attempt from the same thing happening again, such as a second restart of a pod.
+   */
+  record(object: InvolvedObject, event: ClusterEvent, occurrence = ""): void {
     const { namespace, name, uid } = object.metadata;
-    const key = `${uid} ${event.reason} ${event.note}`;
+    const key = `${uid} ${occurrence} ${event.reason} ${event.note}`;
     const nowMs = performance.now();
     if (nowMs - (this.#lastRecordedMs.get(key) ?? -Infinity) < DEDUPLICATION_WINDOW_MS) return;
     if (this.#lastRecordedMs.size >= MAX_TRACKED_EVENTS) this.#lastRecordedMs.clear();

@@ -3,6 +3,7 @@ import type {
   KubernetesObject,
   V1ConfigMap,
   V1CronJob,
+  V1Job,
   V1NetworkPolicy,
   V1PersistentVolumeClaim,
   V1Pod,
@@ -315,6 +316,7 @@ export interface CachesOptions {
 }
 
 const NODE_SELECTOR = "app.kubernetes.io/name=dynamokv,app.kubernetes.io/component=node";
+const BACKUP_SELECTOR = "app.kubernetes.io/name=dynamokv,app.kubernetes.io/component=backup";
 
 export class ClusterCaches {
   readonly clusters: Informer<DynamoCluster & KubernetesObject>;
@@ -326,6 +328,7 @@ export class ClusterCaches {
   readonly serviceAccounts: Informer<V1ServiceAccount>;
   readonly disruptionBudgets: Informer<V1PodDisruptionBudget>;
   readonly cronJobs: Informer<V1CronJob>;
+  readonly backupJobs: Informer<V1Job>;
   readonly networkPolicies: Informer<V1NetworkPolicy>;
   readonly users: Informer<DynamoUser & KubernetesObject>;
   readonly #byKind = new Map<string, Informer<KubernetesObject>>();
@@ -356,6 +359,7 @@ export class ClusterCaches {
     this.serviceAccounts = createInformer(RESOURCES.serviceAccounts, NODE_SELECTOR);
     this.disruptionBudgets = createInformer(RESOURCES.disruptionBudgets, NODE_SELECTOR);
     this.cronJobs = createInformer(RESOURCES.cronJobs, NODE_SELECTOR);
+    this.backupJobs = createInformer(RESOURCES.jobs, BACKUP_SELECTOR);
     this.networkPolicies = createInformer(RESOURCES.networkPolicies, NODE_SELECTOR);
     this.users = createInformer(RESOURCES.dynamoUsers);
   }

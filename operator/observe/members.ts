@@ -143,3 +143,9 @@ export function readOwners(ring: AdminRing): (readonly string[])[] {
   // The admin API returns the ring document itself, only with looser types.
   return computeRoutes(ring as unknown as Ring).map(({ read }) => read.owners);
 }
+
+/** The IDs of the other members that share a partition with this one. */
+export function peerReplicas(ring: AdminRing, id: string): ReadonlySet<string> {
+  const shared = readOwners(ring).filter((owners) => owners.includes(id));
+  return new Set(shared.flat().filter((owner) => owner !== id));
+}

@@ -1,16 +1,20 @@
-import type {
-  V1ContainerStateTerminated,
-  V1PersistentVolumeClaim,
-  V1Pod,
-  V1StatefulSet,
-} from "@kubernetes/client-node";
+import type { V1PersistentVolumeClaim, V1Pod, V1StatefulSet } from "@kubernetes/client-node";
 import type { AdminMember, AdminRing, AdminStatus, NodeState } from "../../common/api/admin.ts";
 import type { RingChangeProgress, RingPlan } from "../../common/api/ring.ts";
-import { DECOMMISSIONED_ANNOTATION, TEMPLATE_HASH } from "../api/v1alpha1/annotations.ts";
+import { DECOMMISSIONED_ANNOTATION, HIBERNATED_PODS, TEMPLATE_HASH } from "../api/v1alpha1/annotations.ts";
 import type { DynamoCluster } from "../api/v1alpha1/cluster.ts";
 import { NODE_CONTAINER } from "../api/v1alpha1/pod.ts";
 import type { DynamoRestore } from "../api/v1alpha1/restore.ts";
 import { BACKUP_CONTAINER, claimName } from "../resources/metadata.ts";
+import {
+  describeExit,
+  explainEviction,
+  findPodProblem,
+  findRecentCrash,
+  isPastSettling,
+  type PodProblem,
+  type Warnings,
+} from "./pod-problems.ts";
 
 /** The observed state of a cluster, and helpers that interpret its pods, PVCs and Jobs. */
 
@@ -33,6 +37,9 @@ export interface ObservedState {
   readonly claims: readonly V1PersistentVolumeClaim[];
   /** The API server's errors for pods that could not be created, by pod name. */
   readonly podCreationErrors: ReadonlyMap<string, string>;
+  readonly warnings?: Warnings;
+  /** Some volumes must move to `storage.className`, but no such StorageClass exists. */
+  readonly isClassMissing?: boolean;
   /** One report per running pod. Pods without an IP address have none. */
   readonly reports: readonly NodeReport[];
   /** The operator could not read the cluster's Secrets, so it cannot query the nodes. */
@@ -48,8 +55,10 @@ export interface ObservedState {
     { readonly reason: "ServiceAccountNotAllowed" | "SecretMissing"; readonly message: string } | undefined;
   /** PVCs whose volumes are pinned to hosts that no longer exist. */
   readonly lostClaims?: readonly string[] | undefined;
-  /** Finished backups, newest first. Undefined if there is no backup CronJob. */
+  /** Finished backups, newest first. Undefined if backups are disabled. */
   readonly backups?: readonly BackupRun[] | undefined;
+  /** Undefined if it does not exist. */
+  readonly cronJob?: { readonly isSuspended: boolean } | undefined;
   /** The API server's error, if it rejected the CronJob. */
   readonly cronJobError?: string | undefined;
   /** The API server's error, if it rejected the pod of the active backup Job. */
@@ -134,8 +143,10 @@ export interface NodeView {
   readonly object: V1Pod | undefined;
   readonly claim: V1PersistentVolumeClaim | undefined;
   readonly report: SuccessfulReport | undefined;
-  /** The API server's error, if the pod could not be created. */
-  readonly creationError: string | undefined;
+  /** Why Kubernetes cannot create or run the pod right now. */
+  readonly problem: PodProblem | undefined;
+  /** A crash in the last hour, after which the container was restarted. */
+  readonly recentCrash: PodProblem | undefined;
   /** Why the node has no report. Empty if it has one. */
   readonly noReportReason: string;
   readonly isReady: boolean;
@@ -150,17 +161,53 @@ export function buildNodeViews(observed: ObservedState, podNames: readonly strin
   return podNames.map((pod) => {
     const object = pods.get(pod);
     const report = reports.get(pod);
+    const claim = claims.get(claimName(pod));
+    const problem =
+      object === undefined ? findCreationProblem(pod, observed) : findNodeProblem(object, claim, observed);
+    const recentCrash = object && findRecentCrash(object, observed.now);
     return {
       pod,
       object,
-      claim: claims.get(claimName(pod)),
+      claim,
       report: report?.responded === true ? report : undefined,
-      creationError: object === undefined ? observed.podCreationErrors.get(pod) : undefined,
-      noReportReason: explainNoReport(object, report, observed.podCreationErrors.get(pod)),
+      problem,
+      recentCrash,
+      noReportReason: explainNoReport(object, report, problem, recentCrash),
       isReady: isPodReady(object),
       isTerminating: object?.metadata?.deletionTimestamp !== undefined,
     };
   });
+}
+
+function findCreationProblem(pod: string, { podCreationErrors }: ObservedState): PodProblem | undefined {
+  const error = podCreationErrors.get(pod);
+  if (error === undefined) return undefined;
+  return { reason: "PodRejected", message: `Kubernetes cannot create its pod: ${error}` };
+}
+
+function findNodeProblem(
+  pod: V1Pod,
+  claim: V1PersistentVolumeClaim | undefined,
+  { warnings }: ObservedState,
+): PodProblem | undefined {
+  const isWaitingForVolume = claim !== undefined && isUnbound(claim);
+  const claimWarning = isWaitingForVolume ? warnings?.get(claim.metadata?.uid ?? "") : undefined;
+  const problem = findPodProblem(pod, warnings, claimWarning);
+  if (problem?.message.includes("PersistentVolumeClaim") !== true) return problem;
+  const hint = `For details, run \`kubectl describe pvc ${claimName(pod.metadata!.name!)}\``;
+  return { ...problem, message: `${problem.message}. ${hint}` };
+}
+
+/** The number of pods that a hibernated StatefulSet had. Undefined if it is not hibernated. */
+export function hibernatedPods({ metadata }: V1StatefulSet): number | undefined {
+  const pods = metadata?.annotations?.[HIBERNATED_PODS];
+  return pods === undefined ? undefined : Number(pods) || 0;
+}
+
+/** Whether the last status says that the cluster is hibernated, or has resumed but is not available yet. */
+export function wasHibernated({ status }: DynamoCluster): boolean {
+  const available = status?.conditions?.find(({ type }) => type === "Available");
+  return available?.reason === "Hibernated" || available?.reason === "Resuming";
 }
 
 export function isPodReady(pod: V1Pod | undefined): boolean {
@@ -188,8 +235,14 @@ export function isRunning({ object, report }: NodeView): boolean {
 }
 
 /** Why a node is unhealthy, as a clause that follows its pod name. */
-export function describeUnhealthy({ noReportReason, report }: NodeView): string {
-  return report === undefined ? noReportReason : STATE_DESCRIPTIONS[report.status.state];
+export function describeUnhealthy({ noReportReason, report, problem }: NodeView): string {
+  if (report === undefined) return noReportReason;
+  const { state, stateReason } = report.status;
+  // A failing sidecar keeps the pod from becoming ready.
+  if (state === "serving" && problem !== undefined) return problem.message;
+  return stateReason
+    ? `it is ${state.replace("_", "-")}: ${stateReason.replace(/\.$/, "")}`
+    : STATE_DESCRIPTIONS[state];
 }
 
 const STATE_DESCRIPTIONS: Readonly<Record<NodeState, string>> = {
@@ -206,18 +259,15 @@ const STATE_DESCRIPTIONS: Readonly<Record<NodeState, string>> = {
 function explainNoReport(
   pod: V1Pod | undefined,
   report: ObservedState["reports"][number] | undefined,
-  creationError: string | undefined,
+  problem: PodProblem | undefined,
+  recentCrash: PodProblem | undefined,
 ): string {
   if (report?.responded === true) return "";
-  if (pod === undefined)
-    return creationError === undefined
-      ? "its pod does not exist yet"
-      : `Kubernetes cannot create its pod: ${creationError}`;
   if (report?.isUntrusted === true) return `its certificate failed verification: ${report.reason}`;
-  return (
-    describePodProblem(pod) ??
-    (report === undefined ? explainNotQueried(pod) : `it is not responding: ${report.reason}`)
-  );
+  if (problem !== undefined) return problem.message;
+  if (pod === undefined) return "its pod does not exist yet";
+  if (report === undefined) return explainNotQueried(pod);
+  return `it is not responding: ${report.reason}${recentCrash === undefined ? "" : `. Earlier, ${recentCrash.message}`}`;
 }
 
 function explainNotQueried({ metadata, status }: V1Pod): string {
@@ -226,67 +276,29 @@ function explainNotQueried({ metadata, status }: V1Pod): string {
   return "its pod is not owned by a StatefulSet of this cluster, so it is not queried";
 }
 
-/** Only the PVC's own events explain why it is unbound. */
-function claimHint({ metadata }: V1Pod): string {
-  return `. For details, run \`kubectl describe pvc ${claimName(metadata!.name!)}\``;
-}
-
-/** The problem that Kubernetes reports for a pod, if any. */
-export function describePodProblem(pod: V1Pod): string | undefined {
-  const unscheduled = pod.status?.conditions?.find(
-    ({ type, status }) => type === "PodScheduled" && status === "False",
-  );
-  if (unscheduled !== undefined) {
-    const { message, reason = "no reason given" } = unscheduled;
-    const hint = message?.includes("PersistentVolumeClaim") === true ? claimHint(pod) : "";
-    return `its pod cannot be scheduled: ${message ?? reason}${hint}`;
-  }
-  const { initContainerStatuses = [], containerStatuses = [] } = pod.status ?? {};
-  for (const { state, lastState } of [...initContainerStatuses, ...containerStatuses]) {
-    const waiting = state?.waiting;
-    if (waiting?.reason === undefined || NORMAL_WAITING_REASONS.includes(waiting.reason)) continue;
-    const termination = lastState?.terminated;
-    const lastExit =
-      termination === undefined
-        ? ""
-        : `. It exited with code ${termination.exitCode}${formatTerminationMessage(termination)}`;
-    return `its container is waiting: ${waiting.reason}${waiting.message === undefined ? "" : `: ${waiting.message}`}${lastExit}`;
-  }
-  return undefined;
-}
-
-const NORMAL_WAITING_REASONS = ["ContainerCreating", "PodInitializing"];
-
-/**
- * Kubernetes keeps up to 2 KiB of the log, which is too long for a table. The end is the most useful part.
- */
-const MAX_TERMINATION_MESSAGE_LENGTH = 400;
-
-function formatTerminationMessage({ message = "" }: V1ContainerStateTerminated): string {
-  const tail = message.trim().replaceAll(/\s+/g, " ").slice(-MAX_TERMINATION_MESSAGE_LENGTH);
-  return tail === "" ? "" : `: ${tail}`;
-}
-
-/** A Job's pod whose container has terminated. */
+/** A Job's pod that has succeeded or failed. */
 export interface FinishedPod {
   readonly pod: string;
   /** An RFC 3339 timestamp. */
   readonly finishedAt: string;
-  readonly exitCode: number;
-  /** The termination message. */
+  /** The termination message, or the cause if the container did not get to write one. */
   readonly message: string;
 }
 
 /** Returns the newest first. The container is selected by name because a service mesh may inject others. */
 export function finishedPods(pods: readonly V1Pod[], container: string): readonly FinishedPod[] {
-  const finished = pods.flatMap(({ metadata, status }) => {
+  const finished = pods.flatMap((pod) => {
+    const { metadata, status } = pod;
     const containerStatus = status?.containerStatuses?.find(({ name }) => name === container);
     const termination = containerStatus?.state?.terminated;
-    if (termination === undefined) return [];
-    const { exitCode, message = "", finishedAt } = termination;
+    if (termination === undefined && status?.phase !== "Failed") return [];
+    const output = termination?.reason === "OOMKilled" ? "" : (termination?.message ?? "").trim();
+    const message =
+      (termination?.exitCode === 0 ? undefined : explainEviction(pod)) ??
+      (output || ((containerStatus && describeExit(containerStatus)) ?? findPodProblem(pod))?.message);
     // Timestamps are strings at runtime, despite the declared type.
-    const time = String(finishedAt ?? "");
-    return [{ pod: metadata?.name ?? "", finishedAt: time, exitCode, message: message.trim() }];
+    const finishedAt = String(termination?.finishedAt ?? metadata?.creationTimestamp ?? "");
+    return [{ pod: metadata?.name ?? "", finishedAt, message: message ?? "its pod failed" }];
   });
   return finished.toSorted((a, b) => (a.finishedAt < b.finishedAt ? 1 : -1));
 }
@@ -301,7 +313,11 @@ export interface ActivePod {
 }
 
 /** Returns the oldest active pod. */
-export function activePod(pods: readonly V1Pod[], container: string): ActivePod | undefined {
+export function activePod(
+  pods: readonly V1Pod[],
+  container: string,
+  { warnings, now }: Pick<ObservedState, "warnings" | "now">,
+): ActivePod | undefined {
   const active = pods.filter(
     ({ spec, status }) =>
       spec?.containers.some(({ name }) => name === container) === true &&
@@ -311,23 +327,20 @@ export function activePod(pods: readonly V1Pod[], container: string): ActivePod 
   const summaries = active.map((pod) => ({
     pod: pod.metadata?.name ?? "",
     since: String(pod.metadata?.creationTimestamp ?? ""),
-    problem: explainNotRunning(pod),
+    problem: isPastSettling(pod, now) ? explainNotRunning(pod, warnings) : undefined,
   }));
   return summaries.toSorted((a, b) => (a.since < b.since ? -1 : 1))[0];
 }
 
-function explainNotRunning(pod: V1Pod): string | undefined {
-  const { conditions = [], phase } = pod.status ?? {};
-  const unscheduled = conditions.find(({ type, status }) => type === "PodScheduled" && status === "False");
-  if (unscheduled !== undefined)
-    return `its pod cannot be scheduled: ${unscheduled.message ?? "no reason given"}`;
-  const problem = describePodProblem(pod);
-  if (problem !== undefined || phase !== "Pending") return problem;
+function explainNotRunning(pod: V1Pod, warnings: Warnings | undefined): string | undefined {
+  const problem = findPodProblem(pod, warnings);
+  if (problem !== undefined || pod.status?.phase !== "Pending") return problem?.message;
   return `its pod has not started yet. If this persists, run \`kubectl describe pod ${pod.metadata?.name}\``;
 }
 
 /** A finished backup, as reported by its Job's pod. */
 export interface BackupRun {
+  /** The name of the Job if it failed without leaving a pod. */
   readonly pod: string;
   /** An RFC 3339 timestamp. */
   readonly finishedAt: string;

@@ -2,6 +2,7 @@ import type { AdminRing } from "../../common/api/admin.ts";
 import { respondingIds, latestRing, lastKnownPods } from "../observe/members.ts";
 import { isDecommissioned, isUnbound, type NodeView, type ObservedState } from "../observe/state.ts";
 import { claimName } from "../resources/metadata.ts";
+import { decisionRequired, hasSingleReplica } from "./data-safety.ts";
 import type { Step } from "./step.ts";
 import { isLost, isNodeClaim } from "./volumes.ts";
 
@@ -49,8 +50,10 @@ export function identityStep(observed: ObservedState, nodes: readonly NodeView[]
         id: lost,
         reason: "NodeRejoining",
         message:
-          `${pod} came back with an empty volume. It rejoins as member ${lost} and recovers its data ` +
-          "from the other nodes",
+          `${pod} came back with an empty volume. It rejoins as member ${lost}` +
+          (hasSingleReplica(ring)
+            ? ", but its keys are lost because they had no other replica. Restore them from a backup"
+            : " and recovers its data from the other nodes"),
         operation: { type: "Rejoin", node: pod },
         event: { type: "Warning", reason: "NodeRejoined" },
       };
@@ -61,11 +64,12 @@ export function identityStep(observed: ObservedState, nodes: readonly NodeView[]
         (newNodes.includes(other) || isLost(observed, other)) &&
         findLostMember(other.pod, otherUnresponsive, witnesses) !== undefined,
     );
-    const message =
-      otherLost === undefined
-        ? `${pod} came back with an empty volume. It can rejoin once the other ${others.length} members ` +
-          "respond"
-        : `${pod} and ${otherLost.pod} lost their volumes, so some keys may be lost. ${recoveryAdvice(witnesses.length, ring, { lost, id: report!.status.node.id })}`;
+    if (otherLost !== undefined)
+      return decisionRequired(
+        `${pod} and ${otherLost.pod} lost their volumes, so some keys may be lost. You must decide whether to ` +
+          `continue without them. ${recoveryAdvice(witnesses.length, ring, { lost, id: report!.status.node.id })}`,
+      );
+    const message = `${pod} came back with an empty volume. It can rejoin once the other ${others.length} members respond`;
     return { kind: "wait", reason: "WaitingForNodes", message, afterMs: 2_000 };
   }
   return undefined;

@@ -9,11 +9,13 @@ import {
   preBootstrapScaleStep,
 } from "./bootstrap.ts";
 import { countConfirmingMembers } from "./data-safety.ts";
+import { hibernationStep } from "./hibernation.ts";
 import { identityStep } from "./identity.ts";
 import { expectedPods, missingStatefulSets } from "./pods.ts";
 import { brokenPodStep, rolloutStep } from "./rollout.ts";
 import { unblockStep, scaleStep } from "./scale.ts";
 import type { Step } from "./step.ts";
+import { storageClassStep } from "./storage-class.ts";
 import { lostVolumeStep, volumeStep } from "./volumes.ts";
 
 /** The planner: a pure function from the observed state of a cluster to the next step. */
@@ -43,7 +45,7 @@ export function nextStep(observed: ObservedState): Step {
       "this persists, check the Reconciled condition";
     return { kind: "wait", reason: "WaitingForPods", message, afterMs: 1_000 };
   }
-  const repair = brokenPodStep(observed, nodes) ?? volumeStep(observed);
+  const repair = hibernationStep(observed, nodes) ?? brokenPodStep(observed, nodes) ?? volumeStep(observed);
   if (repair !== undefined) return repair;
   const conflict = findRingConflict(nodes);
   if (conflict !== undefined)
@@ -58,6 +60,7 @@ export function nextStep(observed: ObservedState): Step {
     bucketStep(observed, nodes) ??
     (restore?.kind === "wait" ? undefined : restore) ??
     scaleOrRolloutStep(observed, nodes) ??
+    storageClassStep(observed, nodes) ??
     healthStep(nodes) ??
     restore ?? { kind: "none", reason: "Idle", message: "no changes are pending" }
   );

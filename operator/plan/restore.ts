@@ -95,7 +95,7 @@ function statusFromJob(observed: ObservedRestore, job: V1Job): DynamoRestoreStat
   const failure = findTrueCondition("Failed");
   if (failure !== undefined) {
     const failureMessage =
-      last === undefined
+      last === undefined || failure.reason === "DeadlineExceeded"
         ? (failure.message ?? failure.reason ?? "no reason given")
         : describeFailure(last, summary);
     return buildStatus(observed, "Failed", { message: failureMessage, completionTime, ...counts });
@@ -158,7 +158,6 @@ function describeSuccess({ stored, newerBackupsSkipped, bucketsDiffering }: Rest
 }
 
 function describeFailure({ pod, message }: FinishedPod, summary: RestoreSummary | undefined): string {
-  if (message === "") return `${pod} exited without a termination message`;
   if (summary === undefined) return message.replaceAll(/--[a-z-]+/g, (flag) => SPEC_FIELDS[flag] ?? flag);
   const { rejected, corrupt } = summary;
   return (

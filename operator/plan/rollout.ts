@@ -1,5 +1,5 @@
 import type { AdminRing, NodeState } from "../../common/api/admin.ts";
-import { latestRing, readOwners, resolveMemberships } from "../observe/members.ts";
+import { latestRing, peerReplicas, readOwners, resolveMemberships } from "../observe/members.ts";
 import {
   isRunning,
   type NodeView,
@@ -90,11 +90,12 @@ function nodesWithData(nodes: readonly NodeView[], ring: AdminRing): readonly No
 }
 
 /** Why this node cannot be restarted now, as a sentence. Undefined if it can. */
-function findRestartBlocker(target: NodeView, dataNodes: readonly NodeView[]): string | undefined {
+export function findRestartBlocker(target: NodeView, dataNodes: readonly NodeView[]): string | undefined {
   const others = dataNodes.filter((node) => node !== target);
   for (const node of others) {
     const { pod, isTerminating, isReady, report, noReportReason } = node;
-    if (isTerminating || node.object === undefined) return `${pod} is being replaced`;
+    if (isTerminating || node.object === undefined)
+      return node.problem === undefined ? `${pod} is being replaced` : `${pod}: ${node.problem.message}`;
     // A node that has left only hands off data. Its hints are checked below.
     if (report?.status.state === "left") continue;
     // Two pods that are both not ready must not wait for each other.
@@ -146,6 +147,23 @@ function findUnsyncedNode(target: NodeView, nodes: readonly NodeView[]): string 
     }
   }
   return undefined;
+}
+
+/** Describes a peer replica that has not completed anti-entropy with `node` since the later of their starts. */
+export function findUnsyncedPeer(
+  node: NodeView,
+  nodes: readonly NodeView[],
+  ring: AdminRing,
+): string | undefined {
+  const peers = peerReplicas(ring, idOf(node));
+  const unsynced = nodes.find((other) => {
+    if (!peers.has(idOf(other))) return false;
+    return !(
+      (uptimeOf(node) <= uptimeOf(other) && hasSyncedSinceStart(node, other)) ||
+      (uptimeOf(other) <= uptimeOf(node) && hasSyncedSinceStart(other, node))
+    );
+  });
+  return unsynced && `${node.pod} has not completed anti-entropy with ${unsynced.pod} yet`;
 }
 
 /**

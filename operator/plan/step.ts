@@ -26,6 +26,10 @@ export type StepReason =
   | "Idle"
   | "Paused"
   | "Blocked"
+  | "Hibernating"
+  | "Hibernated"
+  | "Resuming"
+  | "MigrationRefused"
   | "RingConflict"
   | "DecisionRequired"
   | "WaitingForPods"
@@ -56,6 +60,9 @@ export type StepEventReason =
   | "NodeRestarted"
   | "VolumeResizing"
   | "VolumeReplaced"
+  | "VolumeMigrating"
+  | "Hibernating"
+  | "Resuming"
   | "VolumeDeleted"
   | "ScalingStarted"
   | "ScalingCanceled"
@@ -117,16 +124,20 @@ export type StepAction =
       readonly uid: string;
       readonly resourceVersion: string;
       readonly to: number;
+      /** The pod count to record for resuming. Null removes the record. */
+      readonly hibernatedPods?: number | null;
     }
   /**
-   * Deletes a node's PVC and pod so that Kubernetes recreates them, because the volume is permanently lost or
-   * was never provisioned.
+   * Deletes a node's PVC and pod so that Kubernetes recreates them, because the volume is permanently lost,
+   * was never provisioned or has the wrong StorageClass.
    */
   | {
       readonly kind: "replace_volume";
       readonly pod: string;
       /** Undefined if the pod does not exist. */
       readonly podUid: string | undefined;
+      /** The node is running, so it is evicted and shuts down gracefully. */
+      readonly isServing?: true;
       readonly claim: string;
       readonly claimUid: string;
       /** Needed as a precondition because an unbound PVC can become bound at any time. */

@@ -3,9 +3,15 @@ import type { AdminRing } from "../../common/api/admin.ts";
 import { parseQuantity } from "../api/quantity.ts";
 import { LOST_ANNOTATION, STORAGE_HASH } from "../api/v1alpha1/annotations.ts";
 import type { DynamoCluster } from "../api/v1alpha1/cluster.ts";
-import { latestRing, podNameOf, type NodeMembership, resolveMemberships } from "../observe/members.ts";
+import {
+  latestRing,
+  peerReplicas,
+  podNameOf,
+  type NodeMembership,
+  resolveMemberships,
+} from "../observe/members.ts";
 import { isUnbound, type NodeView, type ObservedState, describeUnhealthy } from "../observe/state.ts";
-import { claimName } from "../resources/metadata.ts";
+import { claimName, inheritedPatch } from "../resources/metadata.ts";
 import { type Storage, storageHash, storageOf } from "../resources/statefulset.ts";
 import {
   decisionRequired,
@@ -35,6 +41,8 @@ export function volumeStep(observed: ObservedState): Step | undefined {
     if (requested === undefined || name === undefined || !isNodeClaim(name, observed)) continue;
     // Kubernetes does not allow changing an unbound PVC. See `unboundClaimStep`.
     if (isUnbound(claim) || claim.status?.phase === "Pending") continue;
+    // It is about to be replaced, and its class may not support expansion.
+    if (hasOtherClass(claim, cluster)) continue;
     const isTooSmall = parseQuantity(requested) < parseQuantity(desired);
     if (!isTooSmall && !canReduceRequest(claim, desired)) continue;
     return {
@@ -48,11 +56,15 @@ export function volumeStep(observed: ObservedState): Step | undefined {
   }
   for (const set of statefulSets) {
     const requested = storageOf(set);
-    if (requested === undefined || storageHash(requested) === storageHash(cluster.spec.storage)) continue;
+    if (requested === undefined) continue;
+    const hasStorage = storageHash(requested) === storageHash(cluster.spec.storage);
+    const hasMetadata = inheritedPatch(cluster, set.spec?.volumeClaimTemplates?.[0]?.metadata) === undefined;
+    if (hasStorage && hasMetadata) continue;
     const { name, uid } = set.metadata!;
-    const message =
-      `recreating StatefulSet ${name} so that new pods get ${formatStorage(cluster.spec.storage)} instead of ` +
-      `${formatStorage(requested)}; its pods keep running`;
+    const change = hasStorage
+      ? "new PVCs get spec.inheritedMetadata"
+      : `new pods get ${formatStorage(cluster.spec.storage)} instead of ${formatStorage(requested)}`;
+    const message = `recreating StatefulSet ${name} so that ${change}; its pods keep running`;
     return { kind: "replace_stateful_set", name: name!, uid: uid!, ...RESIZING, message };
   }
   return unboundClaimStep(observed);
@@ -89,6 +101,12 @@ function unboundClaimStep(observed: ObservedState): Step | undefined {
     };
   }
   return undefined;
+}
+
+/** Whether the PVC has a volume of a class other than `storage.className`. If that is unset, any class will do. */
+export function hasOtherClass(claim: V1PersistentVolumeClaim, { spec }: DynamoCluster): boolean {
+  const { className } = spec.storage;
+  return className !== undefined && !isUnbound(claim) && claim.spec?.storageClassName !== className;
 }
 
 function formatStorage({ className, size }: Storage): string {
@@ -244,13 +262,25 @@ function describeRequiredDecision(
   const choice = "Bring its host back, or discard that data with";
   if (hasSingleReplica(ring))
     return `there is no other replica of its data. ${choice} ${discardVolumesCommand(observed, [lost.pod])}`;
-  const otherLost = resolveMemberships(nodes, ring).find(
+  const memberships = resolveMemberships(nodes, ring);
+  const otherLost = memberships.find(
     ({ node, membership }) => node !== lost && membership === "member" && isLost(observed, node),
   );
   if (otherLost !== undefined)
     return (
       `the volume of ${otherLost.node.pod} is also lost, so some keys may be lost unless a host comes ` +
       `back. ${SEE_TWO_LOST}`
+    );
+  // Such a node is refilled from all its peer replicas, so it waits for the lost one indefinitely.
+  const lostId = memberships.find(({ node }) => node === lost)!.id ?? "";
+  const waiting = memberships.find(
+    ({ node, id = "" }) =>
+      ["recovering", "stale"].includes(node.report?.status.state ?? "") && peerReplicas(ring, id).has(lostId),
+  );
+  if (waiting !== undefined)
+    return (
+      `${waiting.node.pod} is being refilled and needs ${lost.pod} to finish, so writes that reached only these ` +
+      `two nodes are at risk. ${choice} ${discardVolumesCommand(observed, [lost.pod])}. ${SEE_TWO_LOST}`
     );
   const { metadata, spec } = observed.cluster;
   if (spec.replication.writeQuorum < 2 && !isMarkedLost(lost)) {
@@ -279,12 +309,6 @@ function findReplacementBlocker(
   for (const { node, membership } of resolveMemberships(nodes, ring)) {
     if (node === lost || membership !== "member") continue;
     const { state } = node.report?.status ?? {};
-    // Such a node waits for its peer replicas, and never finishes if it needs the lost one.
-    if (state === "recovering" || state === "stale")
-      return (
-        `${node.pod} must be serving: ${describeUnhealthy(node)}. It may need ${lost.pod} to recover. If it ` +
-        `makes no progress, you must decide whether to accept that some keys may be lost. ${SEE_TWO_LOST}`
-      );
     // A node with a full disk can still transfer data out.
     if (node.report === undefined || (state !== "serving" && state !== "read_only"))
       return `${node.pod} must be serving: ${describeUnhealthy(node)}`;

@@ -13,8 +13,7 @@ import {
   clientEndpoint,
   configMapName,
   nodesServiceName,
-  objectLabels,
-  ownerReference,
+  objectMetadata,
   podNames,
   zoneShares,
 } from "./metadata.ts";
@@ -29,12 +28,7 @@ export function configMap(cluster: DynamoCluster): V1ConfigMap {
   return {
     apiVersion: "v1",
     kind: "ConfigMap",
-    metadata: {
-      name: configMapName(cluster),
-      namespace: cluster.metadata.namespace,
-      labels: { ...objectLabels(cluster) },
-      ownerReferences: [ownerReference(cluster)],
-    },
+    metadata: objectMetadata(cluster, configMapName(cluster)),
     data: {
       ...nodeSettings(cluster),
       [ENV.seeds]: seeds(cluster).join(","),

@@ -5,7 +5,9 @@ import type {
   V1Job,
   V1PodFailurePolicy,
   V1PodTemplateSpec,
+  V1PodSpec,
   V1Volume,
+  V1VolumeMount,
 } from "@kubernetes/client-node";
 import {
   CA_FIELD,
@@ -31,11 +33,11 @@ import {
   backupLabels,
   initialRestoreName,
   type Labels,
-  objectLabels,
-  ownerReference,
+  objectMetadata,
   RESTORE_CONTAINER,
   restoreLabels,
   serviceAccountName,
+  withInherited,
 } from "./metadata.ts";
 import { podSecurity, secretVolume } from "./pod.ts";
 
@@ -63,10 +65,12 @@ const KEY_VOLUME = "private-key";
 const KEY_PATH = "/private-key";
 /** The key within that Secret. */
 const KEY_FILE = "backup.key";
+const S3_CA_VOLUME = "s3-ca";
+const S3_CA_PATH = "/s3-ca";
 /** A Job is terminated after this time. `dynamokv backup` relies on this bound (cli/backup/retention.ts). */
 const ACTIVE_DEADLINE_SECONDS = 3 * 24 * 3_600;
 /** A scheduled backup is skipped if its Job cannot start within this time. */
-const STARTING_DEADLINE_SECONDS = 3_600;
+export const STARTING_DEADLINE_SECONDS = 3_600;
 /**
  * Redirects the result to the termination message, where the operator reads it, so the Job needs no API
  * permissions. Errors go to the log, which Kubernetes uses as the fallback termination message.
@@ -111,12 +115,7 @@ export function backupJob(
   return {
     apiVersion: "batch/v1",
     kind: "CronJob",
-    metadata: {
-      name: backupJobName(cluster),
-      namespace: cluster.metadata.namespace,
-      labels: { ...objectLabels(cluster) },
-      ownerReferences: [ownerReference(cluster)],
-    },
+    metadata: objectMetadata(cluster, backupJobName(cluster)),
     spec: {
       schedule: backup.schedule,
       timeZone: "Etc/UTC",
@@ -128,6 +127,7 @@ export function backupJob(
       successfulJobsHistoryLimit: 1,
       failedJobsHistoryLimit: 1,
       jobTemplate: {
+        metadata: withInherited(cluster, { labels: backupLabels(cluster) }),
         spec: {
           backoffLimit: 2,
           activeDeadlineSeconds: ACTIVE_DEADLINE_SECONDS,
@@ -139,58 +139,72 @@ export function backupJob(
   };
 }
 
+/** The fields of `spec.jobPod`. The API server validates them as part of the Job. */
+type JobOverrides = Pick<
+  V1PodSpec,
+  "nodeSelector" | "tolerations" | "affinity" | "priorityClassName" | "volumes" | "initContainers"
+> &
+  Pick<V1Container, "env" | "resources" | "volumeMounts"> & {
+    readonly labels?: Labels;
+    readonly annotations?: Labels;
+  };
+
 /** The pod template of a backup or restore Job. */
 function jobPod(cluster: DynamoCluster, options: JobOptions): V1PodTemplateSpec {
-  const { imagePullSecrets = [], pod } = cluster.spec;
+  const { imagePullSecrets = [] } = cluster.spec;
+  const inherited = cluster.spec.pod as unknown as JobOverrides;
+  const overrides = (cluster.spec.jobPod ?? {}) as JobOverrides;
+  // The nodes' affinity often keeps pods off their hosts, and their volumes may allow only one host.
+  const { nodeSelector, tolerations, priorityClassName } = { ...inherited, ...overrides };
+  const { affinity, initContainers, volumes = [] } = overrides;
+  const optional = { nodeSelector, tolerations, priorityClassName, affinity, initContainers };
   return {
-    metadata: {
-      labels: { ...options.labels },
-      annotations: { "kubectl.kubernetes.io/default-container": options.name },
-    },
+    metadata: withInherited(cluster, {
+      labels: { ...inherited.labels, ...overrides.labels, ...options.labels },
+      annotations: {
+        ...inherited.annotations,
+        "kubectl.kubernetes.io/default-container": options.name,
+        ...overrides.annotations,
+      },
+    }),
     spec: {
       restartPolicy: "Never",
       serviceAccountName: options.serviceAccountName ?? serviceAccountName(cluster),
       enableServiceLinks: false,
       securityContext: podSecurity(cluster),
-      // The affinity is not inherited, because it often keeps pods off the nodes' hosts.
-      ...(pod.nodeSelector === undefined ? {} : { nodeSelector: { ...pod.nodeSelector } }),
-      ...(pod.tolerations === undefined ? {} : { tolerations: [...pod.tolerations] as object[] }),
+      ...Object.fromEntries(Object.entries(optional).filter(([, value]) => value !== undefined)),
       ...(imagePullSecrets.length === 0
         ? {}
         : { imagePullSecrets: imagePullSecrets.map((name) => ({ name })) }),
-      containers: [container(cluster, options)],
+      containers: [container(cluster, options, overrides)],
       volumes: [
         // The Job needs the cluster secret to authenticate to the nodes, but not the CA's private key.
         secretVolume(cluster, [CA_FIELD]),
         { name: TEMPORARY_VOLUME, emptyDir: { sizeLimit: "64Mi" } },
-        ...backupVolumes(options),
-        ...privateKeyVolumes(options),
+        ...optionalVolumes(options).map(({ volume }) => volume),
+        ...volumes,
       ],
     },
   };
 }
 
-function container(cluster: DynamoCluster, options: JobOptions): V1Container {
-  const { name, image, args } = options;
+function container(cluster: DynamoCluster, options: JobOptions, overrides: JobOverrides): V1Container {
+  const { name, image, args, privateKeySecretName } = options;
   const { secretName } = options.location.s3 ?? {};
-  const mounts = [
-    ...backupVolumes(options).map((volume) => ({ name: volume.name, mountPath: VOLUME_PATH })),
-    ...privateKeyVolumes(options).map((volume) => ({
-      name: volume.name,
-      mountPath: KEY_PATH,
-      readOnly: true,
-    })),
-  ];
+  const { resources, volumeMounts = [] } = overrides;
   return {
     name,
     image,
     imagePullPolicy: cluster.spec.imagePullPolicy,
     command: COMMAND,
-    args: [...args, ...privateKeyVolumes(options).map(() => `--key=${KEY_PATH}/${KEY_FILE}`)],
-    env: environment(cluster, options),
+    args: [...args, ...(privateKeySecretName === undefined ? [] : [`--key=${KEY_PATH}/${KEY_FILE}`])],
+    env: environment(cluster, options, overrides),
     ...(secretName === undefined ? {} : { envFrom: [{ secretRef: { name: secretName } }] }),
     // Measured usage is below 200 MiB regardless of the data size. A 16 MiB record adds about 100 MiB.
-    resources: { requests: { cpu: "100m", memory: "256Mi" }, limits: { memory: "512Mi" } },
+    resources: {
+      requests: { cpu: "100m", memory: "256Mi", ...resources?.requests },
+      limits: { memory: "512Mi", ...resources?.limits },
+    },
     terminationMessagePolicy: "FallbackToLogsOnError",
     securityContext: {
       allowPrivilegeEscalation: false,
@@ -200,14 +214,33 @@ function container(cluster: DynamoCluster, options: JobOptions): V1Container {
     volumeMounts: [
       { name: SECRET_VOLUME, mountPath: CONTAINER_SECRET_DIRECTORY, readOnly: true },
       { name: TEMPORARY_VOLUME, mountPath: CONTAINER_TEMPORARY_DIRECTORY },
-      ...mounts,
+      ...optionalVolumes(options).map(({ mount }) => mount),
+      ...volumeMounts,
     ],
   };
 }
 
-function privateKeyVolumes({ privateKeySecretName }: JobOptions): V1Volume[] {
-  if (privateKeySecretName === undefined) return [];
-  return [{ name: KEY_VOLUME, secret: { secretName: privateKeySecretName } }];
+/** The volumes for the backups, the private key and the CA of the S3 endpoint, as far as the Job has them. */
+function optionalVolumes({
+  location: { volumeClaim: claimName, s3 },
+  privateKeySecretName: keySecret,
+}: JobOptions): { volume: V1Volume; mount: V1VolumeMount }[] {
+  const mounted = (mountPath: string, volume: V1Volume) => [
+    { volume, mount: { name: volume.name, mountPath, ...(volume.secret && { readOnly: true }) } },
+  ];
+  // A Secret from cert-manager also holds a private key, which the Job does not need.
+  const items = [{ key: CA_FIELD, path: CA_FIELD }];
+  return [
+    ...(claimName === undefined
+      ? []
+      : mounted(VOLUME_PATH, { name: VOLUME, persistentVolumeClaim: { claimName } })),
+    ...(keySecret === undefined
+      ? []
+      : mounted(KEY_PATH, { name: KEY_VOLUME, secret: { secretName: keySecret } })),
+    ...(s3?.caSecretName === undefined
+      ? []
+      : mounted(S3_CA_PATH, { name: S3_CA_VOLUME, secret: { secretName: s3.caSecretName, items } })),
+  ];
 }
 
 /** The location in the format of `dynamokv backup --to`. */
@@ -215,25 +248,29 @@ function formatLocation({ location: { s3 } }: Pick<JobOptions, "location">): str
   return s3 === undefined ? VOLUME_PATH : `s3://${s3.bucket}/${s3.prefix ?? ""}`;
 }
 
-function backupVolumes({ location: { volumeClaim } }: Pick<JobOptions, "location">): V1Volume[] {
-  if (volumeClaim === undefined) return [];
-  return [{ name: VOLUME, persistentVolumeClaim: { claimName: volumeClaim } }];
-}
-
-function environment(cluster: DynamoCluster, { location: { s3 } }: Pick<JobOptions, "location">): V1EnvVar[] {
+function environment(
+  cluster: DynamoCluster,
+  { location: { s3 } }: JobOptions,
+  { env: overrides = [] }: JobOverrides,
+): V1EnvVar[] {
   const settings = {
     ...cliSettings(cluster),
     // Bypass the client Service, which has no endpoints while a new cluster is being restored.
     [CLI_ENV.endpoints]: nodeUrls(cluster, TLS_CLIENT_PORT),
     [ENV.clusterSecretFile]: CONTAINER_SECRET_FILE,
-  };
-  return [
-    ...Object.entries(settings).map(([name, value]) => ({ name, value })),
     // Limit the heap to leave memory for the files in transit.
-    { name: "NODE_OPTIONS", value: "--max-old-space-size=256 --max-semi-space-size=4" },
-    ...(s3 === undefined ? [] : [{ name: "AWS_REGION", value: s3.region }]),
-    ...(s3?.endpoint === undefined ? [] : [{ name: "AWS_ENDPOINT_URL_S3", value: s3.endpoint }]),
+    NODE_OPTIONS: "--max-old-space-size=256 --max-semi-space-size=4",
+    ...(s3 === undefined ? {} : { AWS_REGION: s3.region }),
+    ...(s3?.endpoint === undefined ? {} : { AWS_ENDPOINT_URL_S3: s3.endpoint }),
+    ...(s3?.caSecretName === undefined ? {} : { NODE_EXTRA_CA_CERTS: `${S3_CA_PATH}/${CA_FIELD}` }),
+  };
+  const variables: V1EnvVar[] = [
+    ...((cluster.spec.pod as unknown as JobOverrides).env ?? []),
+    ...Object.entries(settings).map(([name, value]) => ({ name, value })),
+    ...overrides,
   ];
+  // Server-side apply rejects duplicate names.
+  return [...new Map(variables.map((variable) => [variable.name, variable])).values()];
 }
 
 /** The exit code of `dynamokv` for errors that a retry cannot fix, such as a wrong key. */
@@ -252,16 +289,11 @@ const MAX_RETRIES = 4;
 export function initialRestore(cluster: DynamoCluster): Omit<DynamoRestore, "metadata"> & {
   readonly metadata: object;
 } {
-  const { name, namespace } = cluster.metadata;
+  const { name } = cluster.metadata;
   return {
     apiVersion: `${API_GROUP}/${API_VERSION}`,
     kind: RESTORE_KIND,
-    metadata: {
-      name: initialRestoreName(cluster),
-      namespace,
-      labels: { ...restoreLabels(cluster) },
-      ownerReferences: [ownerReference(cluster)],
-    },
+    metadata: objectMetadata(cluster, initialRestoreName(cluster), { labels: restoreLabels(cluster) }),
     spec: { cluster: name, mode: "Missing", ...cluster.spec.restoreFrom },
   };
 }
@@ -292,7 +324,7 @@ export function restoreJob(restore: DynamoRestore, cluster: DynamoCluster, image
   return {
     apiVersion: "batch/v1",
     kind: "Job",
-    metadata: { name, namespace, labels: { ...labels }, ownerReferences: [owner] },
+    metadata: { name, namespace, ...withInherited(cluster, { labels }), ownerReferences: [owner] },
     spec: {
       // A retry would overwrite what clients have written since the first attempt.
       backoffLimit: mode === "Replace" ? 0 : MAX_RETRIES,

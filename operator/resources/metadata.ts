@@ -1,7 +1,7 @@
 import { createHash } from "node:crypto";
-import type { V1OwnerReference, V1Pod } from "@kubernetes/client-node";
+import type { V1ObjectMeta, V1OwnerReference, V1Pod } from "@kubernetes/client-node";
 import { TLS_CLIENT_PORT } from "../../common/api/deployment.ts";
-import { CLUSTER_LABEL } from "../api/v1alpha1/annotations.ts";
+import { CLUSTER_LABEL, INHERITED_KEYS } from "../api/v1alpha1/annotations.ts";
 import { API_GROUP, API_VERSION, type DynamoCluster, KIND } from "../api/v1alpha1/cluster.ts";
 import { DATA_VOLUME } from "../api/v1alpha1/pod.ts";
 
@@ -139,6 +139,59 @@ export function backupLabels(cluster: DynamoCluster): Labels {
 /** Set on restore Jobs and their pods, which no Service selects. */
 export function restoreLabels(cluster: DynamoCluster): Labels {
   return { ...objectLabels(cluster), "app.kubernetes.io/component": "restore" };
+}
+
+/** The labels and annotations of a generated object: `spec.inheritedMetadata`, overridden by its own. */
+export function withInherited(
+  { spec: { inheritedMetadata } }: DynamoCluster,
+  own: { readonly labels: Labels; readonly annotations?: Labels | undefined },
+): V1ObjectMeta {
+  const annotations = { ...inheritedMetadata?.annotations, ...own.annotations };
+  return {
+    labels: { ...inheritedMetadata?.labels, ...own.labels },
+    ...(Object.keys(annotations).length === 0 ? {} : { annotations }),
+  };
+}
+
+/** The metadata of an object that the cluster owns. `labels` are added to `objectLabels`. */
+export function objectMetadata(
+  cluster: DynamoCluster,
+  name: string,
+  { labels, annotations }: { readonly labels?: Labels; readonly annotations?: Labels | undefined } = {},
+): V1ObjectMeta {
+  return {
+    name,
+    namespace: cluster.metadata.namespace,
+    ...withInherited(cluster, { labels: { ...objectLabels(cluster), ...labels }, annotations }),
+    ownerReferences: [ownerReference(cluster)],
+  };
+}
+
+/**
+ * Like `withInherited`, for PVCs and Secrets. They are not written with server-side apply, so they record the
+ * keys that they inherited, and `inheritedPatch` keeps them up to date.
+ */
+export function withTrackedInherited(
+  cluster: DynamoCluster,
+  { labels, annotations }: { readonly labels: Labels; readonly annotations?: Labels },
+): V1ObjectMeta {
+  const inherited = cluster.spec.inheritedMetadata;
+  const keys = Object.keys({ ...inherited?.labels, ...inherited?.annotations }).toSorted();
+  const tracking = keys.length === 0 ? {} : { [INHERITED_KEYS]: keys.join() };
+  return withInherited(cluster, { labels, annotations: { ...annotations, ...tracking } });
+}
+
+/** The merge patch that gives this metadata the current `spec.inheritedMetadata`. Undefined if it has it. */
+export function inheritedPatch(cluster: DynamoCluster, live: V1ObjectMeta | undefined): object | undefined {
+  const desired = withTrackedInherited(cluster, { labels: {} });
+  const previousKeys = [INHERITED_KEYS, ...(live?.annotations?.[INHERITED_KEYS]?.split(",") ?? [])];
+  const patches = (["labels", "annotations"] as const).flatMap((field) => {
+    const changes = [...previousKeys, ...Object.keys(desired[field] ?? {})]
+      .filter((key) => live?.[field]?.[key] !== desired[field]?.[key])
+      .map((key) => [key, desired[field]?.[key] ?? null] as const);
+    return changes.length === 0 ? [] : [[field, Object.fromEntries(changes)] as const];
+  });
+  return patches.length === 0 ? undefined : Object.fromEntries(patches);
 }
 
 /** The selector as a string, as the scale subresource requires. */

@@ -19,8 +19,7 @@ import {
   clientServiceName,
   networkPolicyName,
   nodesServiceName,
-  objectLabels,
-  ownerReference,
+  objectMetadata,
   selectorLabels,
 } from "./metadata.ts";
 
@@ -34,11 +33,11 @@ export function clientService(
   cluster: DynamoCluster,
   { areClientsBlocked }: { readonly areClientsBlocked: boolean },
 ): V1Service {
-  const { metadata, ...header } = serviceHeader(cluster, clientServiceName(cluster));
   const { type, annotations } = cluster.spec.service;
   return {
-    ...header,
-    metadata: { ...metadata, ...(annotations === undefined ? {} : { annotations: { ...annotations } }) },
+    apiVersion: "v1",
+    kind: "Service",
+    metadata: objectMetadata(cluster, clientServiceName(cluster), { annotations }),
     spec: {
       type,
       selector: { ...selectorLabels(cluster), ...(areClientsBlocked ? { [RESTORING_LABEL]: "true" } : {}) },
@@ -62,7 +61,9 @@ export function shouldBlockClients({ spec }: DynamoCluster, live: V1Service | un
  */
 export function nodesService(cluster: DynamoCluster): V1Service {
   return {
-    ...serviceHeader(cluster, nodesServiceName(cluster)),
+    apiVersion: "v1",
+    kind: "Service",
+    metadata: objectMetadata(cluster, nodesServiceName(cluster)),
     spec: {
       clusterIP: "None",
       publishNotReadyAddresses: true,
@@ -83,19 +84,6 @@ function clientPorts({ spec }: DynamoCluster): V1ServicePort[] {
 /** Targets the container port with the same name. */
 function servicePort(name: string, port: number): V1ServicePort {
   return { name, port, targetPort: name, protocol: "TCP" };
-}
-
-function serviceHeader(cluster: DynamoCluster, name: string) {
-  return {
-    apiVersion: "v1",
-    kind: "Service",
-    metadata: {
-      name,
-      namespace: cluster.metadata.namespace,
-      labels: { ...objectLabels(cluster) },
-      ownerReferences: [ownerReference(cluster)],
-    },
-  };
 }
 
 /**
@@ -131,12 +119,7 @@ export function networkPolicy(
   return {
     apiVersion: "networking.k8s.io/v1",
     kind: "NetworkPolicy",
-    metadata: {
-      name: networkPolicyName(cluster),
-      namespace: cluster.metadata.namespace,
-      labels: { ...objectLabels(cluster) },
-      ownerReferences: [ownerReference(cluster)],
-    },
+    metadata: objectMetadata(cluster, networkPolicyName(cluster)),
     spec: {
       podSelector: { matchLabels: { ...selectorLabels(cluster) } },
       policyTypes: ["Ingress"],

@@ -52,6 +52,7 @@ import {
   secretName,
   selectorLabels,
   serviceAccountName,
+  withInherited,
 } from "./metadata.ts";
 
 /**
@@ -102,14 +103,14 @@ export function podTemplate(cluster: DynamoCluster, input: PodTemplateInput): V1
   const { pod } = cluster.spec;
   const overrides = podOverrides(cluster);
   const template: V1PodTemplateSpec = {
-    metadata: {
+    metadata: withInherited(cluster, {
       labels: {
         ...pod.labels,
         ...objectLabels(cluster),
         ...(input.zone === "" ? {} : { [ZONE_LABEL]: input.zone }),
       },
       annotations: { ...DEFAULT_CONTAINER, ...pod.annotations },
-    },
+    }),
     spec: {
       serviceAccountName: serviceAccountName(cluster),
       automountServiceAccountToken: false,

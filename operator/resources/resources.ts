@@ -9,16 +9,18 @@ import type {
   V1StatefulSet,
 } from "@kubernetes/client-node";
 import type { DynamoCluster } from "../api/v1alpha1/cluster.ts";
-import type { ObservedState } from "../observe/state.ts";
+import { type ObservedState, wasHibernated } from "../observe/state.ts";
 import { configMap } from "./config-map.ts";
 import { backupJob } from "./jobs.ts";
 import {
   disruptionBudgetName,
   objectLabels,
+  objectMetadata,
   ownerReference,
   impliedReplicas,
   selectorLabels,
   serviceAccountName,
+  withTrackedInherited,
   zoneShares,
 } from "./metadata.ts";
 import { clientService, networkPolicy, nodesService } from "./network.ts";
@@ -64,7 +66,7 @@ export function desiredObjects(
   const { cluster, statefulSets, areClientsBlocked, isRestoring } = observed;
   const image = cluster.spec.image ?? operator.image;
   const isAccountAllowed = observed.backupBlocker?.reason !== "ServiceAccountNotAllowed";
-  const isSuspended = areClientsBlocked || isRestoring || !isAccountAllowed;
+  const isSuspended = areClientsBlocked || isRestoring || !isAccountAllowed || wasHibernated(cluster);
   const backups = backupJob(cluster, { image, isSuspended, isAccountAllowed });
   const policy = networkPolicy(cluster, operator);
   return [
@@ -91,12 +93,7 @@ function serviceAccount(cluster: DynamoCluster): V1ServiceAccount {
   return {
     apiVersion: "v1",
     kind: "ServiceAccount",
-    metadata: {
-      name: serviceAccountName(cluster),
-      namespace: cluster.metadata.namespace,
-      labels: { ...objectLabels(cluster) },
-      ownerReferences: [ownerReference(cluster)],
-    },
+    metadata: objectMetadata(cluster, serviceAccountName(cluster)),
     automountServiceAccountToken: false,
   };
 }
@@ -115,12 +112,7 @@ export function disruptionBudget(cluster: DynamoCluster, nodes: number): V1PodDi
   return {
     apiVersion: "policy/v1",
     kind: "PodDisruptionBudget",
-    metadata: {
-      name: disruptionBudgetName(cluster),
-      namespace: cluster.metadata.namespace,
-      labels: { ...objectLabels(cluster) },
-      ownerReferences: [ownerReference(cluster)],
-    },
+    metadata: objectMetadata(cluster, disruptionBudgetName(cluster)),
     spec: {
       minAvailable: nodes - 1,
       unhealthyPodEvictionPolicy: "AlwaysAllow",
@@ -144,7 +136,7 @@ export function managedSecret(
     metadata: {
       name,
       namespace: cluster.metadata.namespace,
-      labels: { ...objectLabels(cluster) },
+      ...withTrackedInherited(cluster, { labels: objectLabels(cluster) }),
       ...(cluster.spec.storage.reclaimPolicy === "Delete"
         ? { ownerReferences: [ownerReference(cluster)] }
         : {}),

@@ -7,8 +7,9 @@ import {
   computeDigest,
   nodesServiceName,
   objectLabels,
-  ownerReference,
+  objectMetadata,
   selectorLabels,
+  withTrackedInherited,
   type ZoneShare,
 } from "./metadata.ts";
 import { podTemplate } from "./pod.ts";
@@ -42,13 +43,10 @@ export function statefulSet(
   return {
     apiVersion: "apps/v1",
     kind: "StatefulSet",
-    metadata: {
-      name: share.statefulSet,
-      namespace: cluster.metadata.namespace,
-      labels: { ...objectLabels(cluster), ...(zone === "" ? {} : { [ZONE_LABEL]: zone }) },
+    metadata: objectMetadata(cluster, share.statefulSet, {
+      labels: zone === "" ? {} : { [ZONE_LABEL]: zone },
       annotations: { [SPEC_HASH]: template.specHash },
-      ownerReferences: [ownerReference(cluster)],
-    },
+    }),
     spec: {
       // Keep the live count. The planner adjusts it as nodes join and leave (operator/plan/scale.ts).
       replicas: live?.spec?.replicas ?? Math.max(share.nodes, orphanedPods),
@@ -96,7 +94,7 @@ function computeSpecHash({ spec }: DynamoCluster): string {
   const { ca: _ca, ...tls } = spec.tls;
   const { plaintext } = access;
   const containerFields = { replication, settings, resources, image, imagePullPolicy, tls, plaintext };
-  return computeDigest({ ...containerFields, imagePullSecrets, pod });
+  return computeDigest({ ...containerFields, imagePullSecrets, pod, metadata: spec.inheritedMetadata });
 }
 
 // Kubernetes creates each new pod's PVC from the PVC template. Every PVC carries a digest of its request, so
@@ -127,14 +125,16 @@ export function claimTemplate(
 ): V1PersistentVolumeClaim {
   const storage = (live === undefined ? undefined : storageOf(live)) ?? cluster.spec.storage;
   const { className, size } = storage;
+  const { labels = {}, annotations = {} } =
+    live?.spec?.volumeClaimTemplates?.[0]?.metadata ??
+    withTrackedInherited(cluster, {
+      labels: objectLabels(cluster),
+      annotations: { [STORAGE_HASH]: storageHash(storage) },
+    });
   return {
     apiVersion: "v1",
     kind: "PersistentVolumeClaim",
-    metadata: {
-      name: DATA_VOLUME,
-      labels: { ...objectLabels(cluster) },
-      annotations: { [STORAGE_HASH]: storageHash(storage) },
-    },
+    metadata: { name: DATA_VOLUME, labels, annotations },
     spec: {
       accessModes: ["ReadWriteOnce"],
       volumeMode: "Filesystem",

@@ -5,7 +5,13 @@ import { MAX_BUCKET_BYTES } from "../../common/api/http.ts";
 import { CLUSTER_LABEL, USER_LABEL } from "../api/v1alpha1/annotations.ts";
 import type { DynamoCluster } from "../api/v1alpha1/cluster.ts";
 import type { DynamoUser } from "../api/v1alpha1/user.ts";
-import { appSecretName, clientEndpoint, clientHost, ownerReference } from "./metadata.ts";
+import {
+  appSecretName,
+  clientEndpoint,
+  clientHost,
+  ownerReference,
+  withTrackedInherited,
+} from "./metadata.ts";
 
 /** Builds a cluster's ACL and its users' Secrets. */
 
@@ -86,17 +92,20 @@ export function bindingSecret(
   user: ClusterUser,
   { password, ca }: { readonly password: string; readonly ca: string },
 ): V1Secret {
+  const labels = {
+    "app.kubernetes.io/name": "dynamokv",
+    "app.kubernetes.io/managed-by": "dynamokv-operator",
+    [CLUSTER_LABEL]: cluster.metadata.name,
+    [USER_LABEL]: user.label,
+  };
+  // Labels and annotations instruct other controllers, so a cluster's author may not set them elsewhere.
+  const isLocal = user.secret.namespace === cluster.metadata.namespace;
   return {
     apiVersion: "v1",
     kind: "Secret",
     metadata: {
       ...user.secret,
-      labels: {
-        "app.kubernetes.io/name": "dynamokv",
-        "app.kubernetes.io/managed-by": "dynamokv-operator",
-        [CLUSTER_LABEL]: cluster.metadata.name,
-        [USER_LABEL]: user.label,
-      },
+      ...(isLocal ? withTrackedInherited(cluster, { labels }) : { labels }),
       ownerReferences: [user.owner],
     },
     type: `servicebinding.io/${user.resource?.spec.redis === undefined ? "dynamokv" : "redis"}`,

@@ -14,6 +14,11 @@ export type EventReason =
   | "ScalingBlocked"
   | "ScalingCompleted"
   | "VolumesTerminating"
+  | "MigrationRefused"
+  | "PodFailing"
+  | "NodeFailing"
+  | "BackupFailing"
+  | "RestoreStalled"
   | "CARotating"
   | "CARotated"
   | "CertificateProblem"
@@ -53,6 +58,12 @@ export function deriveEvents(
     ...degradationEvents("RingConflict", before, after),
     ...degradationEvents("DecisionRequired", before, after),
     ...riskEvents({ type: "VolumesRetained", reason: "VolumesTerminating" }, before, after),
+    ...degradationEvents("NodeFailing", before, after),
+    ...riskEvents({ type: "PodsHealthy", reason: "PodFailing" }, before, after),
+    ...riskEvents({ type: "BackedUp", reason: "BackupFailing" }, before, after),
+    ...(findCondition(after, "VolumesResized")?.reason === "MigrationRefused"
+      ? riskEvents({ type: "VolumesResized", reason: "MigrationRefused" }, before, after)
+      : []),
     ...certificateEvents(before, after),
     ...pauseEvents(before, after),
     ...rolloutEvents(before, after),
@@ -123,7 +134,9 @@ function rolloutEvents(before: DynamoClusterStatus, after: DynamoClusterStatus):
 
 /** Whether the operator is not restarting pods right now, even if some are outdated. */
 function isRolloutSuspended(status: DynamoClusterStatus): boolean {
-  return ["Paused", "Blocked"].includes(findCondition(status, "Progressing")?.reason ?? "");
+  return ["Paused", "Blocked", "Hibernating", "Hibernated"].includes(
+    findCondition(status, "Progressing")?.reason ?? "",
+  );
 }
 
 const SCALING_BLOCKED_REASONS = ["InsufficientCapacity", "ClaimRetained", "NodeLeft"];
@@ -133,7 +146,9 @@ function scalingEvents(before: DynamoClusterStatus, after: DynamoClusterStatus):
   const current = findCondition(after, "Scaled");
   if (current === undefined || previous === undefined || current.reason === previous.reason) return [];
   if (SCALING_BLOCKED_REASONS.includes(current.reason)) return [warning("ScalingBlocked", current.message)];
-  return current.status === "True" ? [normal("ScalingCompleted", current.message)] : [];
+  return current.status === "True" && previous.status === "False"
+    ? [normal("ScalingCompleted", current.message)]
+    : [];
 }
 
 function countOutdated({ nodes = [] }: DynamoClusterStatus): number {

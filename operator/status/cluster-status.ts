@@ -19,8 +19,8 @@ import {
 } from "./cluster-summary.ts";
 
 /**
- * Builds a cluster's status from its summary. The previous status supplies only the transition times of
- * unchanged conditions and, while no member responds, `clusterId` and `Bootstrapped`.
+ * Builds a cluster's status from its summary. The previous status supplies only what cannot be observed:
+ * transition times, the backup history and, while no member responds, `clusterId` and `Bootstrapped`.
  */
 export function buildClusterStatus(summary: ClusterSummary): DynamoClusterStatus {
   const { cluster } = summary.observed;
@@ -42,7 +42,7 @@ export function buildClusterStatus(summary: ClusterSummary): DynamoClusterStatus
     ...(largestVolume === undefined ? {} : { volumeSize: largestVolume }),
     endpoint: clientEndpoint(cluster),
     ring: { epoch: ring?.epoch ?? 0, hash: ring?.hash ?? "", members: ring?.members.length ?? 0 },
-    ...backupStatus(summary.observed),
+    ...summary.backups?.fields,
     ...(summary.step.operation === undefined ? {} : { operation: summary.step.operation }),
     nodes: nodes.map((node) => nodeStatus(node, summary)),
     conditions: conditions.map((condition) => toClusterCondition(condition, summary)),
@@ -86,13 +86,6 @@ export function buildBlockedStatus(
   };
 }
 
-function backupStatus({ backups = [] }: ClusterSummary["observed"]): Pick<DynamoClusterStatus, "backup"> {
-  const latest = backups.find(({ summary }) => summary !== undefined);
-  if (latest?.summary === undefined) return {};
-  const { id, signedBy, complete, keys, bytes } = latest.summary;
-  return { backup: { completionTime: latest.finishedAt, id, signedBy, complete, keys, bytes } };
-}
-
 export type Phase =
   | "Pending"
   | "Bootstrapping"
@@ -103,14 +96,21 @@ export type Phase =
   | "Scaling"
   | "Degraded"
   | "Unavailable"
-  | "Paused";
+  | "Paused"
+  | "Hibernating"
+  | "Hibernated";
 
 /** Reduces the conditions to one word for `kubectl get`. */
 function computePhase(summary: ClusterSummary, conditions: readonly ConditionResult[]): Phase {
   const isTrue = (type: ConditionResult["type"]): boolean =>
     conditions.some((condition) => condition.type === type && condition.status === "True");
   const isBootstrapped = summary.ring !== undefined || wasBootstrapped(summary.observed);
+  if (summary.hibernation === "Hibernated") {
+    if (conditions.some(isAtRisk) || isPersistentFailure(summary.failure)) return "Degraded";
+    return isTrue("Hibernated") ? "Hibernated" : "Hibernating";
+  }
   if (conditions.some(({ type, status }) => type === "Available" && status === "Unknown")) return "Degraded";
+  if (summary.hibernation === "Resuming") return "Starting";
   // Problems take precedence, so that a pause or a rollout cannot hide them.
   if (isBootstrapped && !isTrue("Available"))
     return isJustBootstrapped(summary.observed) ? "Starting" : "Unavailable";
@@ -137,7 +137,7 @@ function isAtRisk({ type, status }: ConditionResult): boolean {
 }
 
 function selectMessage(
-  { outdated, scaleBlocker, failure }: ClusterSummary,
+  { outdated, scaleBlocker, failure, observed }: ClusterSummary,
   conditions: readonly ConditionResult[],
 ): string {
   const progressing = conditions.find(({ type, status }) => type === "Progressing" && status === "True");
@@ -149,7 +149,18 @@ function selectMessage(
     conditions.find(({ type, status }) => type === "Degraded" && status === "True") ??
     conditions.find(isAtRisk);
   // A required action takes precedence over what the operator is waiting for.
-  return (problem ?? scaleBlocker ?? progressing ?? conditions[0]!).message;
+  const hibernated = conditions.find(
+    ({ type }) => type === "Hibernated" && observed.cluster.spec.hibernated === true,
+  );
+  const message = (problem ?? hibernated ?? scaleBlocker ?? progressing)?.message;
+  if (message !== undefined) return message;
+  const ready = conditions[0]!;
+  // These do not affect Ready, but need attention.
+  const warnings = conditions.filter(
+    ({ type, status }) =>
+      status === "False" && ["PodsHealthy", "BackedUp", "CertificatesReady"].includes(type),
+  );
+  return [ready.message, ...warnings.map((warning) => `${warning.type}: ${warning.message}`)].join(". ");
 }
 
 function nodeStatus(

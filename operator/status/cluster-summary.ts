@@ -7,21 +7,24 @@ import {
   type NodeMembership,
   resolveMemberships,
 } from "../observe/members.ts";
+import { isPastSettling } from "../observe/pod-problems.ts";
 import {
   type NodeView,
   buildNodeViews,
   type ObservedState,
   runningSince,
-  describePodProblem,
   unreadySince,
+  wasHibernated,
 } from "../observe/state.ts";
 import { findRingConflict } from "../plan/bootstrap.ts";
+import { isHibernating } from "../plan/hibernation.ts";
 import { isPaused } from "../plan/next-step.ts";
 import { expectedPods, isOutdated, missingStatefulSets } from "../plan/pods.ts";
 import { type ScaleBlocker, findScaleBlocker } from "../plan/scale.ts";
 import type { Step } from "../plan/step.ts";
 import { expandingClaims, isVolumeTerminating } from "../plan/volumes.ts";
 import { impliedReplicas } from "../resources/metadata.ts";
+import { type BackupStatus, evaluateBackups } from "./backup-status.ts";
 
 /**
  * The values that conditions are evaluated from. They are derived once, so that the conditions cannot
@@ -47,6 +50,10 @@ export interface ClusterSummary {
   readonly scaleBlocker: ScaleBlocker | undefined;
   readonly conflict: string | undefined;
   readonly paused: boolean;
+  /** `Hibernated` includes stopping. `Resuming` lasts while the pods start normally and there is no quorum yet. */
+  readonly hibernation: "Hibernated" | "Resuming" | undefined;
+  /** Undefined if backups are disabled. */
+  readonly backups: BackupStatus | undefined;
   readonly outdated: readonly NodeView[];
   readonly expanding: readonly string[];
   /** StatefulSets that are being recreated to change their PVC template. */
@@ -70,7 +77,7 @@ export function summarizeCluster({ observed, step, failure }: ClusterSummaryInpu
   const memberPods = new Set(
     memberships.filter(({ membership }) => membership === "member").map(({ node }) => node.pod),
   );
-  return {
+  const summary = {
     observed,
     step,
     nodes,
@@ -85,6 +92,7 @@ export function summarizeCluster({ observed, step, failure }: ClusterSummaryInpu
     scaleBlocker: findScaleBlocker(observed, nodes),
     conflict: findRingConflict(nodes),
     paused: isPaused(observed),
+    backups: evaluateBackups(observed),
     outdated: nodes.filter((node) => isOutdated(node, observed)),
     expanding: expandingClaims(observed),
     recreatedSets: [
@@ -94,6 +102,28 @@ export function summarizeCluster({ observed, step, failure }: ClusterSummaryInpu
     terminatingVolumes: nodes.filter(isVolumeTerminating).map(({ pod }) => pod),
     failure,
   };
+  if (isHibernating(observed)) return { ...summary, hibernation: "Hibernated" };
+  const isResuming =
+    wasHibernated(observed.cluster) &&
+    !quorumState(summary).hasQuorum &&
+    nodes.every((node) => isServing(node) || isNew(node, observed));
+  return { ...summary, hibernation: isResuming ? "Resuming" : undefined };
+}
+
+/** Whether the pod is about to be created or was just created, and has no lasting problem. */
+function isNew(node: NodeView, observed: ObservedState): boolean {
+  if (lastingProblem(node, observed) !== undefined) return false;
+  const { object, isTerminating } = node;
+  return (
+    object === undefined ||
+    isTerminating ||
+    timestampString(object.metadata?.creationTimestamp) > observed.recentCutoff
+  );
+}
+
+/** The pod's problem, unless it is a wait that a normal start can also have. */
+export function lastingProblem({ problem, object }: NodeView, { now }: ObservedState): NodeView["problem"] {
+  return problem?.reason === "Unschedulable" && !isPastSettling(object!, now) ? undefined : problem;
 }
 
 function mayServeReads(
@@ -121,7 +151,11 @@ export interface QuorumState {
   readonly serving: number;
 }
 
-export function quorumState({ ring, nodes, observed }: ClusterSummary): QuorumState {
+export function quorumState({
+  ring,
+  nodes,
+  observed,
+}: Pick<ClusterSummary, "ring" | "nodes" | "observed">): QuorumState {
   const serving = nodes.filter(isServing).length;
   if (ring === undefined) return { hasQuorum: false, unreadablePartitions: 0, serving };
   const readable = nodes.filter((node) => isServing(node) || node.report?.status.state === "read_only");
@@ -147,15 +181,14 @@ export function quorumState({ ring, nodes, observed }: ClusterSummary): QuorumSt
  * problem with it.
  */
 export function isStarting(
-  { object, report, creationError, isReady }: NodeView,
+  { object, report, problem, isReady }: NodeView,
   { recentCutoff }: Pick<ObservedState, "recentCutoff">,
 ): boolean {
-  if (object === undefined) return creationError === undefined;
+  if (object === undefined) return problem === undefined;
   const { creationTimestamp, deletionTimestamp } = object.metadata ?? {};
   // deletionTimestamp is the deadline by which the pod must have terminated.
   if (deletionTimestamp !== undefined) return timestampString(deletionTimestamp) > recentCutoff;
-  if (timestampString(creationTimestamp) <= recentCutoff || describePodProblem(object) !== undefined)
-    return false;
+  if (timestampString(creationTimestamp) <= recentCutoff || problem !== undefined) return false;
   const since = runningSince(object);
   if (isReady || (since !== undefined && unreadySince(object) > since)) return false;
   return report === undefined || ["starting", "no_ring"].includes(report.status.state);
@@ -170,7 +203,8 @@ function timestampString(time: Date | undefined): string {
 export function isJustBootstrapped(observed: ObservedState): boolean {
   const { cluster, recentCutoff } = observed;
   const available = cluster.status?.conditions?.find(({ type }) => type === "Available");
-  if (available?.status !== "False" || available.reason === "QuorumLost") return false;
+  if (available?.status !== "False" || available.reason === "QuorumLost" || wasHibernated(cluster))
+    return false;
   const since = bootstrapTime(observed);
   return since === undefined || since > recentCutoff;
 }

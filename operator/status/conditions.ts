@@ -1,14 +1,17 @@
 import type { ClusterCondition } from "../api/v1alpha1/cluster.ts";
-import { wasBootstrapped } from "../observe/members.ts";
-import { type NodeView, type ActivePod, describeUnhealthy } from "../observe/state.ts";
+import { readOwners, wasBootstrapped } from "../observe/members.ts";
+import { type NodeView, describeUnhealthy, hibernatedPods } from "../observe/state.ts";
 import { hasSingleReplica } from "../plan/data-safety.ts";
+import { findHibernationBlocker } from "../plan/hibernation.ts";
 import { initialRestoreStep } from "../plan/next-step.ts";
-import { backupJobName, caSecretName } from "../resources/metadata.ts";
+import { nodesToMove } from "../plan/storage-class.ts";
+import { caSecretName, claimName } from "../resources/metadata.ts";
 import {
   type ClusterSummary,
   isJustBootstrapped,
   isServing,
   isStarting,
+  lastingProblem,
   quorumState,
 } from "./cluster-summary.ts";
 
@@ -23,14 +26,17 @@ export type ConditionType =
   | "Available"
   | "Progressing"
   | "Degraded"
+  | "PodsHealthy"
   | "Bootstrapped"
   | "VolumesRetained"
   | "VolumesResized"
   | "Scaled"
   | "ZonesUnbalanced"
+  | "ReplicasShareHost"
   | "QuorumsOverlap"
   | "RequiresUpdate"
   | "Paused"
+  | "Hibernated"
   | "Reconciled"
   | "Secured"
   | "CertificatesReady"
@@ -45,24 +51,36 @@ export interface ConditionResult {
 }
 
 export function evaluateConditions(summary: ClusterSummary): readonly ConditionResult[] {
-  const all = [
+  const all: readonly ConditionResult[] = [
     available(summary),
     progressing(summary),
     degraded(summary),
+    podsHealthy(summary),
     bootstrapped(summary),
     volumesRetained(summary),
     volumesResized(summary),
     scaled(summary),
     zonesUnbalanced(summary),
+    replicasShareHost(summary),
     quorumsOverlap(summary),
     requiresUpdate(summary),
     paused(summary),
+    hibernated(summary),
     reconciled(summary),
     secured(summary),
     certificatesReady(summary),
-    ...(summary.observed.cluster.spec.backup === undefined ? [] : [backedUp(summary)]),
+    // Does not affect Ready, because a cluster serves without backups.
+    ...(summary.backups === undefined ? [] : [{ type: "BackedUp" as const, ...summary.backups.condition }]),
     ...(summary.observed.cluster.spec.restoreFrom === undefined ? [] : [restored(summary)]),
   ];
+  if (summary.hibernation === "Hibernated") {
+    const cause = { reason: "Hibernated", message: "the cluster is hibernated" };
+    const stopped = all.map((condition): ConditionResult => {
+      const status = STATUS_WHILE_HIBERNATED[condition.type];
+      return status === undefined ? condition : { type: condition.type, status, ...cause };
+    });
+    return [{ type: "Ready", status: "False", ...cause }, ...stopped];
+  }
   const cause = explainUnknownNodes(summary);
   const masked = all.map((condition): ConditionResult =>
     cause !== undefined && NODE_REPORTED_CONDITIONS.includes(condition.type)
@@ -71,6 +89,15 @@ export function evaluateConditions(summary: ClusterSummary): readonly ConditionR
   );
   return [ready(summary, masked), ...masked];
 }
+
+const STATUS_WHILE_HIBERNATED: Partial<Record<ConditionType, ConditionResult["status"]>> = {
+  Available: "False",
+  Degraded: "False",
+  PodsHealthy: "Unknown",
+  Scaled: "Unknown",
+  VolumesResized: "Unknown",
+  Secured: "Unknown",
+};
 
 /** Conditions that depend on reports from the nodes. */
 const NODE_REPORTED_CONDITIONS: readonly ConditionType[] = ["Available", "Degraded", "Scaled"];
@@ -115,14 +142,16 @@ function ready(summary: ClusterSummary, others: readonly ConditionResult[]): Con
   const unready = summary.serving.find((node) => !node.isReady || !isServing(node));
   if (summary.ring === undefined && !wasBootstrapped(summary.observed))
     return no("Ready", "NoRing", messageOf(others, "Bootstrapped"));
-  const unknown = others.find(({ type, status }) => type === "Available" && status === "Unknown");
-  if (unknown !== undefined) {
-    const { reason, message } = others.find(isFailure) ?? unknown;
+  const unobserved = others.find(({ type, status }) => type === "Available" && status === "Unknown");
+  if (unobserved !== undefined) {
+    const { reason, message } = others.find(isFailure) ?? unobserved;
     return no("Ready", reason, message);
   }
   if (unready !== undefined) {
     return no("Ready", "NodesNotReady", `${unready.pod}: ${describeUnhealthy(unready)}`);
   }
+  if (summary.observed.cluster.spec.hibernated === true && !summary.paused)
+    return no("Ready", "Hibernating", messageOf(others, "Hibernated"));
   const blocking = others.find(
     ({ type, status }) =>
       (REQUIRED_FOR_READY.includes(type) && status === "False") || (type === "Degraded" && status === "True"),
@@ -148,6 +177,8 @@ function wasReady({ cluster: { status, metadata } }: ClusterSummary["observed"])
 
 function available(summary: ClusterSummary): ConditionResult {
   const { ring, observed, nodes } = summary;
+  if (summary.hibernation === "Resuming")
+    return no("Available", "Resuming", "the nodes are starting after hibernation");
   const unresponsive = nodes.filter(({ report }) => report === undefined);
   if (ring === undefined) {
     if (!wasBootstrapped(observed)) return no("Available", "NoRing", "the cluster has no ring yet");
@@ -188,15 +219,47 @@ function degraded(summary: ClusterSummary): ConditionResult {
     return yes("Degraded", "DecisionRequired", summary.step.message);
   if (summary.ring === undefined && !wasBootstrapped(summary.observed))
     return no("Degraded", "NotBootstrapped", "the cluster has no ring yet");
+  if (summary.hibernation === "Resuming")
+    return no("Degraded", "NodesStarting", "the nodes are starting after hibernation");
   const absent = summary.serving.filter((node) => !isServing(node));
   const impaired = absent.filter((node) => !isStarting(node, summary.observed));
   const missing = membersMissing(summary);
   if (impaired.length === 0 && missing !== undefined) return yes("Degraded", "MembersMissing", missing);
+  const [fault] = summary.serving.flatMap((node) => describeFault(node) ?? []);
+  if (impaired.length === 0 && fault !== undefined) return yes("Degraded", "NodeFailing", fault);
   if (absent.length > 0 && impaired.length === 0)
     return no("Degraded", "NodesStarting", `starting: ${absent.map(({ pod }) => pod).join(", ")}`);
   if (impaired.length === 0) return no("Degraded", "AllNodesReady", "all nodes are serving");
   const message = `${impaired.length} of ${summary.serving.length} nodes are not serving${describeFirst(impaired)}`;
   return yes("Degraded", "NodesDown", message);
+}
+
+/** A new node lacks its ACL until it has received it from a peer. */
+const ACL_GRACE_SECONDS = 30;
+
+/** What keeps a node from working even though its state is `serving`. */
+function describeFault({ pod, report }: NodeView): string | undefined {
+  if (report === undefined) return undefined;
+  const { storage, access, recovery, uptimeSeconds } = report.status;
+  const advice = "Run `dynamokv doctor`";
+  if (storage.error !== "")
+    return `${pod}: its storage is failing: ${storage.error.replace(/\.$/, "")}. ${advice}`;
+  if (access.error !== "" && uptimeSeconds >= ACL_GRACE_SECONDS)
+    return `${pod}: it denies all clients: ${access.error}. ${advice}`;
+  if (recovery.peersAhead.length > 0)
+    return `${pod}: it exchanges no data with some members, because their tombstone GC epochs conflict. ${advice}`;
+  return undefined;
+}
+
+/** Does not affect Ready, because it also reports a crash that the node has recovered from. */
+function podsHealthy({ nodes, observed }: ClusterSummary): ConditionResult {
+  const [first] = [
+    ...nodes.map((node) => ({ pod: node.pod, problem: lastingProblem(node, observed) })),
+    ...nodes.map(({ pod, recentCrash }) => ({ pod, problem: recentCrash })),
+  ].filter(({ problem }) => problem !== undefined);
+  if (first?.problem === undefined)
+    return yes("PodsHealthy", "NoProblems", "no pod is failing or has crashed in the last hour");
+  return no("PodsHealthy", first.problem.reason, `${first.pod}: ${first.problem.message}`);
 }
 
 /**
@@ -228,6 +291,15 @@ function bootstrapped({ ring, step, observed }: ClusterSummary): ConditionResult
 }
 
 function volumesRetained({ terminatingVolumes, observed, ring }: ClusterSummary): ConditionResult {
+  const gone = observed.statefulSets
+    .flatMap((set) =>
+      Array.from({ length: hibernatedPods(set) ?? 0 }, (_, i) => claimName(`${set.metadata!.name}-${i}`)),
+    )
+    .filter((claim) => !observed.claims.some(({ metadata }) => metadata?.name === claim));
+  if (gone.length > 0 && wasBootstrapped(observed)) {
+    const message = `PVC ${gone.join(", ")} no longer exists. Its node will resume with an empty volume`;
+    return no("VolumesRetained", "ClaimsDeleted", message);
+  }
   if (terminatingVolumes.length === 0)
     return yes("VolumesRetained", "Retained", "no volume is pending deletion");
   const sets = observed.statefulSets.map(({ metadata }) => metadata!.name).join(" ");
@@ -243,11 +315,26 @@ function volumesRetained({ terminatingVolumes, observed, ring }: ClusterSummary)
   return no("VolumesRetained", "ClaimsDeleted", message);
 }
 
-function volumesResized({ expanding, recreatedSets, observed }: ClusterSummary): ConditionResult {
-  const { size } = observed.cluster.spec.storage;
+function volumesResized({
+  expanding,
+  recreatedSets,
+  observed,
+  nodes,
+  step,
+}: ClusterSummary): ConditionResult {
+  const { size, className } = observed.cluster.spec.storage;
+  if (step.reason === "MigrationRefused") return no("VolumesResized", step.reason, step.message);
+  const moving = nodesToMove(observed, nodes).map(({ pod }) => pod);
+  if (moving.length > 0)
+    return no(
+      "VolumesResized",
+      "Migrating",
+      `not yet moved to StorageClass ${className}: ${moving.join(", ")}`,
+    );
   if (expanding.length > 0) {
-    const message = `not yet resized to ${size}: ${expanding.join(", ")}. See \`kubectl describe pvc ${expanding[0]}\``;
-    return no("VolumesResized", "Resizing", message);
+    const uid = observed.claims.find(({ metadata }) => metadata?.name === expanding[0])?.metadata?.uid;
+    const cause = observed.warnings?.get(uid ?? "") ?? `See \`kubectl describe pvc ${expanding[0]}\``;
+    return no("VolumesResized", "Resizing", `not yet resized to ${size}: ${expanding.join(", ")}. ${cause}`);
   }
   if (recreatedSets.length > 0) {
     const message = `recreating StatefulSet ${recreatedSets.join(", ")} so that new pods also get ${size}`;
@@ -259,9 +346,10 @@ function volumesResized({ expanding, recreatedSets, observed }: ClusterSummary):
 function scaled({ observed, ring, nodes, scaleBlocker, step }: ClusterSummary): ConditionResult {
   const { size } = observed.cluster.spec;
   if (scaleBlocker !== undefined) return no("Scaled", scaleBlocker.reason, scaleBlocker.message);
-  const members = ring?.members.length ?? nodes.length;
-  const isSettled = ring === undefined || (ring.change === null && nodes.length === size);
-  if (members === 0 || (members === size && isSettled)) return yes("Scaled", "AsExpected", `${size} nodes`);
+  if (ring === undefined) return unknown("Scaled", "NoRing", "no node reports a ring");
+  const members = ring.members.length;
+  if (members === size && ring.change === null && nodes.length === size)
+    return yes("Scaled", "AsExpected", `${size} nodes`);
   const gap = members === size ? [] : [`the ring has ${members} members, but size is ${size}`];
   return no("Scaled", "ScalingInProgress", [...gap, step.message].join(": "));
 }
@@ -282,8 +370,31 @@ function zonesUnbalanced({ observed, ring }: ClusterSummary): ConditionResult {
 }
 
 /** Informational: does not affect Ready. */
-function quorumsOverlap({ observed }: ClusterSummary): ConditionResult {
+function replicasShareHost({ ring, nodes }: ClusterSummary): ConditionResult {
+  const type = "ReplicasShareHost";
+  if (ring === undefined) return unknown(type, "NoRing", "no node reports a ring");
+  const byId = new Map(nodes.map((node) => [node.report?.status.node.id, node]));
+  const hostOf = (node: NodeView): string | undefined => node.object?.spec?.nodeName;
+  for (const owners of readOwners(ring)) {
+    const replicas = owners.flatMap((id) => byId.get(id) ?? []);
+    const hosts = replicas.flatMap((node) => hostOf(node) ?? []);
+    const host = hosts.find((each, index) => hosts.indexOf(each) !== index);
+    if (host === undefined) continue;
+    const pods = nodes.filter((node) => hostOf(node) === host).map(({ pod }) => pod);
+    const message =
+      `${pods.join(", ")} run on host ${host}, so its failure takes several replicas of some keys with it. To ` +
+      "require distinct hosts, set whenUnsatisfiable: DoNotSchedule in pod.topologySpreadConstraints";
+    return yes(type, "SharedHost", message);
+  }
+  return no(type, "DistinctHosts", "no two responding replicas of a key are on the same host");
+}
+
+/** Informational: does not affect Ready. */
+function quorumsOverlap({ observed, outdated }: ClusterSummary): ConditionResult {
   const { factor: n, readQuorum: r, writeQuorum: w } = observed.cluster.spec.replication;
+  const previous = observed.cluster.status?.conditions?.find(({ type }) => type === "QuorumsOverlap");
+  if (r + w > n && previous?.status === "False" && outdated.length > 0)
+    return no("QuorumsOverlap", "ReadsMayBeStale", "some pods still use the previous quorums");
   if (r + w > n)
     return yes(
       "QuorumsOverlap",
@@ -310,7 +421,28 @@ function paused({ paused: isPaused, step }: ClusterSummary): ConditionResult {
   return no("Paused", "NotRequested", "the operator is not paused");
 }
 
-function reconciled({ failure }: ClusterSummary): ConditionResult {
+function hibernated({ observed, nodes, hibernation, paused: isPaused }: ClusterSummary): ConditionResult {
+  if (hibernation === "Hibernated") {
+    const { length } = observed.pods;
+    return length === 0
+      ? yes("Hibernated", "Requested", "all pods are stopped. To resume, set spec.hibernated: false")
+      : no("Hibernated", "Stopping", `hibernating: ${length} pods have not stopped yet`);
+  }
+  if (observed.cluster.spec.hibernated !== true)
+    return no("Hibernated", "NotRequested", "the cluster is not hibernated");
+  const blocker = isPaused ? "the operator must be resumed" : findHibernationBlocker(observed, nodes);
+  return blocker === undefined
+    ? no("Hibernated", "Stopping", "hibernating: stopping the pods")
+    : no("Hibernated", "Waiting", `before the cluster can hibernate, ${blocker}`);
+}
+
+function reconciled({ failure, paused: isPaused }: ClusterSummary): ConditionResult {
+  if (failure === undefined && isPaused)
+    return unknown(
+      "Reconciled",
+      "Paused",
+      "changes to the spec are not applied while the operator is paused",
+    );
   if (failure === undefined) return yes("Reconciled", "Applied", "the spec has been applied");
   return no("Reconciled", failure.reason, failure.message);
 }
@@ -330,7 +462,9 @@ function secured({ observed }: ClusterSummary): ConditionResult {
       `anyone who can reach the cluster can ${operations} all keys. ${advice}`,
     );
   }
-  if (plaintext) {
+  // The port stays open until each pod has been restarted.
+  const ports = observed.pods.flatMap(({ spec }) => spec?.containers[0]?.ports ?? []);
+  if (plaintext || ports.some(({ name }) => name === "plain")) {
     const message =
       "port 8080 serves clients without TLS, so anyone on the network path can read passwords and values";
     return no("Secured", "Plaintext", message);
@@ -363,64 +497,18 @@ function usersNotSynced({ users }: ClusterSummary["observed"]): ConditionResult 
 }
 
 /** Does not affect Ready, because the nodes keep serving with the certificates that they have. */
-function certificatesReady({ observed: { certificates } }: ClusterSummary): ConditionResult {
+function certificatesReady({ observed: { certificates }, nodes }: ClusterSummary): ConditionResult {
   const type = "CertificatesReady";
-  if (certificates === undefined)
-    return { type, status: "Unknown", reason: "NotChecked", message: "the operator is paused or blocked" };
+  const rejecting = nodes.find(({ report }) => report?.status.certificateError !== undefined);
+  // A problem with the Secret is the more precise diagnosis of the same fault.
+  if (rejecting !== undefined && certificates?.reason !== "CertificateInvalid") {
+    const message =
+      `${rejecting.pod} rejected its new certificate and would fail to restart: ` +
+      `${rejecting.report!.status.certificateError}. Correct the Secret`;
+    return no(type, "CertificateRejected", message);
+  }
+  if (certificates === undefined) return unknown(type, "NotChecked", "the operator is paused or blocked");
   return { type, status: certificates.reason === "UpToDate" ? "True" : "False", ...certificates };
-}
-
-/** Does not affect Ready, because a cluster serves without backups. */
-function backedUp({ observed }: ClusterSummary): ConditionResult {
-  const { backups: [latest] = [], cronJobError, backupPodError, activeBackup, cluster } = observed;
-  if (observed.backupBlocker !== undefined)
-    return { type: "BackedUp", status: "False", ...observed.backupBlocker };
-  if (cronJobError !== undefined)
-    return no(
-      "BackedUp",
-      "CronJobRejected",
-      `the API server rejected the CronJob for spec.backup: ${cronJobError}`,
-    );
-  if (backupPodError !== undefined)
-    return no("BackedUp", "Stalled", `the API server rejected the backup pod: ${backupPodError}`);
-  if (activeBackup !== undefined && isStalled(activeBackup, observed))
-    return no(
-      "BackedUp",
-      "Stalled",
-      `the backup that started at ${activeBackup.since} has not finished. ${activeBackup.pod}: ` +
-        `${activeBackup.problem ?? "it is still running; check its log"}. No other backup can start until ` +
-        "it finishes",
-    );
-  if (latest === undefined && activeBackup !== undefined)
-    return {
-      type: "BackedUp",
-      status: "Unknown",
-      reason: "Running",
-      message: `the first backup has been running since ${activeBackup.since}`,
-    };
-  if (latest === undefined) {
-    const createJobCommand = `kubectl -n ${cluster.metadata.namespace} create job backup-now --from=cronjob/${backupJobName(cluster)}`;
-    const message = `no backup has finished yet. To start one now, run \`${createJobCommand}\``;
-    return { type: "BackedUp", status: "Unknown", reason: "NoBackupYet", message };
-  }
-  const { finishedAt, pod, summary } = latest;
-  if (summary === undefined)
-    return no("BackedUp", "BackupFailed", `the backup in ${pod} failed at ${finishedAt}: ${latest.message}`);
-  const { complete, keys, pruneError } = summary;
-  if (complete) {
-    const pruneNote = pruneError === undefined ? "" : `. Failed to delete older backups: ${pruneError}`;
-    return yes("BackedUp", "Complete", `backed up ${keys} keys at ${finishedAt}${pruneNote}`);
-  }
-  const message = `the backup that finished at ${finishedAt} may be missing acknowledged writes: ${summary.warnings.join(", ")}`;
-  return no("BackedUp", "Incomplete", message);
-}
-
-/** A backup is stalled if its pod has been unable to start for two minutes, or has been running for a day. */
-function isStalled(
-  { since, problem }: ActivePod,
-  { yesterday, recentCutoff }: ClusterSummary["observed"],
-): boolean {
-  return since <= (problem === undefined ? yesterday : recentCutoff);
 }
 
 function restored({ observed, nodes }: ClusterSummary): ConditionResult {
@@ -440,4 +528,8 @@ function yes(type: ConditionType, reason: string, message: string): ConditionRes
 
 function no(type: ConditionType, reason: string, message: string): ConditionResult {
   return { type, status: "False", reason, message };
+}
+
+function unknown(type: ConditionType, reason: string, message: string): ConditionResult {
+  return { type, status: "Unknown", reason, message };
 }

@@ -20,6 +20,9 @@ function healthIssue(code: string, instance: string, node = ""): string {
   return `dynamokv_health_issue{code="${code}",cluster="c",instance="${instance}",node="${node}"}`;
 }
 
+const BACKUP_DEADLINE = 'dynamokv_cluster_backup_deadline_timestamp_seconds{job="o",cluster="c"}';
+const LEADER = 'dynamokv_operator_is_leader{job="o"}';
+
 const epoch = (instance: string): string => `dynamokv_ring_epoch{cluster="c",instance="${instance}"}`;
 /** Three ring members and three unjoined nodes, which report no health issues. */
 const THREE_MEMBERS = {
@@ -85,6 +88,11 @@ export const ALERT_CASES: Readonly<Record<string, AlertCase>> = {
       ...reportedByMajority("quorum_lost").quiet,
       { [condition("Available")]: "0x200", [condition("Bootstrapped")]: "0x200" },
       { [condition("Available")]: "1x200", [condition("Bootstrapped")]: "1x200" },
+      {
+        [condition("Available")]: "0x200",
+        [condition("Bootstrapped")]: "1x200",
+        [condition("Hibernated")]: "1x200",
+      },
     ],
   },
   write_quorum_lost: reportedByMajority("write_quorum_lost"),
@@ -196,8 +204,17 @@ export const ALERT_CASES: Readonly<Record<string, AlertCase>> = {
     quiet: [{ [condition("Reconciled")]: "1x200" }],
   },
   backup_failing: {
-    fires: [{ [condition("BackedUp")]: "0x200" }],
-    quiet: [{ [condition("BackedUp")]: "1x200" }],
+    fires: [
+      { [condition("BackedUp")]: "0x200" },
+      // The deadline, at minute 100, passes while the operator is down.
+      { [BACKUP_DEADLINE]: "6000x50", [LEADER]: "1x50" },
+    ],
+    quiet: [
+      { [condition("BackedUp")]: "1x200", [BACKUP_DEADLINE]: "6000x200", [LEADER]: "1x200" },
+      { [BACKUP_DEADLINE]: "60000x50", [LEADER]: "1x50" },
+      // The cluster was deleted before the operator went down.
+      { [BACKUP_DEADLINE]: "6000x20", [LEADER]: "1x50" },
+    ],
   },
   operator_down: {
     fires: [{ 'dynamokv_operator_is_leader{namespace="o",pod="a"}': "1x100 _x100" }],

@@ -12,7 +12,7 @@ import { ALERTS, dashboardQueries } from "./chart-queries.ts";
 import { projectRoot } from "./source-tree.ts";
 
 /** Labels that Prometheus or the chart adds, plus the histogram bucket label. */
-const ADDED_LABELS = ["namespace", "cluster", "instance", "pod", "le"];
+const ADDED_LABELS = ["namespace", "cluster", "job", "instance", "pod", "le"];
 
 describe("architecture: alerts", () => {
   const alertCodes = ALERTS.map(({ labels }) => labels.code);

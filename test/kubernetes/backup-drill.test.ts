@@ -172,6 +172,6 @@ describe("kubernetes: a cluster that is restored from its backup", function () {
     expect((await namespace.get<V1Job>("job", "no-key"))?.status?.failed, "the Job is not retried").to.equal(
       1,
     );
-    await untilRestorePhase("no-secret", "Running", "kubectl describe pod no-secret");
+    await untilRestorePhase("no-secret", "Running", 'secret "missing" not found');
   });
 });

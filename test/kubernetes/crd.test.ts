@@ -204,11 +204,6 @@ const IMMUTABLE_CHANGES: readonly (readonly [string, object, string])[] = [
     "restoreFrom can only be set when the cluster is created",
   ],
   [
-    "the storage class",
-    { storage: { className: "two" } },
-    "storage.className is immutable because volumes cannot move to another class. Create a new cluster",
-  ],
-  [
     "the storage size to a smaller one",
     { storage: { size: "1Gi" } },
     "storage.size cannot be reduced because volumes can only be expanded",

@@ -8,7 +8,7 @@ const CLUSTERS = 10;
 /** Longer than the 30-second interval at which the operator polls the nodes of every cluster. */
 const MEASURED_MS = 40_000;
 /**
- * The operator renews its lease every five seconds, checks the CRDs twice a minute and reopens thirteen watches
+ * The operator renews its lease every five seconds, checks the CRDs twice a minute and reopens fourteen watches
  * every five minutes. It also polls each cluster's three Secrets every five seconds.
  */
 const MAX_REQUESTS_PER_MINUTE = 20 + CLUSTERS * 3 * 14;

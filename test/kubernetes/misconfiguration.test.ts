@@ -2,6 +2,7 @@
  * Clusters that never start because of typical mistakes in the spec. Editing the spec must be enough to fix
  * them.
  */
+import type { CoreV1Event } from "@kubernetes/client-node";
 import { installOperator } from "./harness/installed-operator.ts";
 import { TestNamespace } from "./harness/test-namespace.ts";
 import { until } from "./harness/until.ts";
@@ -39,15 +40,26 @@ const CASES = [
   {
     name: "bad-env",
     spec: { ...SINGLE_NODE, pod: { env: [{ name: "DYNAMOKV_READERS", value: "0" }] } },
-    expectedMessage:
-      "It exited with code 2: dynamokv node: DYNAMOKV_READERS=0 must be an integer from 1 to 64",
+    expectedMessage: "dynamokv node: DYNAMOKV_READERS=0 must be an integer from 1 to 64",
     remedy: { pod: { env: null } },
   },
   {
     name: "classless",
     spec: { ...SINGLE_NODE, storage: { ...STORAGE, className: "no-such-class" } },
-    expectedMessage: "kubectl describe pvc data-classless-0",
+    expectedMessage: '"no-such-class" not found',
     remedy: { storage: { className: null } },
+  },
+  {
+    name: "unmounted",
+    spec: {
+      ...SINGLE_NODE,
+      pod: {
+        volumes: [{ name: "extra", secret: { secretName: "absent" } }],
+        volumeMounts: [{ name: "extra", mountPath: "/extra" }],
+      },
+    },
+    expectedMessage: 'secret "absent" not found',
+    remedy: { pod: { volumes: null, volumeMounts: null } },
   },
 ] as const;
 
@@ -62,12 +74,14 @@ describe("kubernetes: a misconfigured cluster that never starts", function () {
 
   after(() => namespace.delete());
 
-  it("reports Kubernetes' own error in its status", async () => {
+  it("reports Kubernetes' own error in its status and in an event", async () => {
     for (const { name, expectedMessage } of CASES)
       await until(`the status of ${name} reports the error`, 60_000, async () => {
         const { status } = await namespace.cluster(name);
-        if (status?.message?.includes(expectedMessage) === true) return true;
-        throw new Error(status?.message);
+        if (status?.message?.includes(expectedMessage) !== true) throw new Error(status?.message);
+        const selector = `--field-selector=reason=PodFailing,involvedObject.name=${name}`;
+        const events = await namespace.list<CoreV1Event>("events", selector);
+        return events.find(({ message }) => message?.includes(expectedMessage));
       });
   });
 

@@ -38,6 +38,7 @@ groups:
           or max by (namespace, cluster) (
             dynamokv_cluster_condition{condition="Available"} == 0
             and on (namespace, cluster) dynamokv_cluster_condition{condition="Bootstrapped"} == 1
+            unless on (namespace, cluster) dynamokv_cluster_condition{condition="Hibernated"} == 1
           ) == 0
         for: 1m
         labels: { code: quorum_lost, severity: critical }
@@ -221,12 +222,23 @@ groups:
           runbook: docs/how-to/troubleshooting.md#not_reconciled
           summary: "The operator cannot apply the spec of {{ $labels.cluster }}."
       - alert: DynamoKVBackupFailing
-        expr: dynamokv_cluster_condition{condition="BackedUp"} == 0
+        # While the operator is down, use the last deadline that it exported. Clusters whose deadline had
+        # disappeared before that were deleted or hibernated.
+        expr: >-
+          max by (namespace, cluster) (dynamokv_cluster_condition{condition="BackedUp"}) == 0
+          or max by (namespace, cluster) (
+            max by (job, namespace, cluster) (last_over_time(dynamokv_cluster_backup_deadline_timestamp_seconds[32d])) < time()
+            and (
+              max by (job, namespace, cluster) (max_over_time(timestamp(dynamokv_cluster_backup_deadline_timestamp_seconds > 0)[32d:10m]))
+              >= on (job) group_left max by (job) (max_over_time(timestamp(dynamokv_operator_is_leader > 0)[32d:10m]))
+            )
+            unless on (job) dynamokv_operator_is_leader > 0
+          )
         for: 10m
         labels: { code: backup_failing, severity: warning }
         annotations:
           runbook: docs/how-to/troubleshooting.md#backup_failing
-          summary: "The last backup of {{ $labels.cluster }} failed or may be incomplete."
+          summary: "The last backup of {{ $labels.cluster }} failed, may be incomplete or is overdue."
       - alert: DynamoKVOperatorDown
         expr: >-
           sum by (namespace) (max_over_time(dynamokv_operator_is_leader[1d])) > 0

@@ -99,10 +99,15 @@ spec:
                       default: us-east-1
                     endpoint:
                       type: string
-                      description: Endpoint URL. Defaults to Amazon S3.
+                      description: Endpoint URL. Defaults to Amazon S3. Requests use path-style URLs.
                       minLength: 1
                       maxLength: 512
                       pattern: ^https?://\S+$
+                    caSecretName:
+                      type: string
+                      description: Secret whose `ca.crt` is trusted for the endpoint, in addition to the public CAs.
+                      minLength: 1
+                      maxLength: 253
                     secretName:
                       type: string
                       description: >-

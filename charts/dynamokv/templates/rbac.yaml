@@ -47,6 +47,10 @@ rules:
   - apiGroups: [""]
     resources: [nodes]
     verbs: [list]
+  - apiGroups: [storage.k8s.io]
+    # Used to check that a class exists before a volume is replaced with one of that class.
+    resources: [storageclasses]
+    verbs: [get]
   {{- end }}
   - apiGroups: [""]
     resources: [services, configmaps, serviceaccounts]

@@ -24,3 +24,7 @@ export const USER_LABEL = "dynamokv.io/user";
 export const RESTARTED_AT = "kubectl.kubernetes.io/restartedAt";
 /** Added to the client Service's selector while a new cluster is being restored. No pod has this label. */
 export const RESTORING_LABEL = "dynamokv.io/restoring";
+/** Set on the StatefulSets of a hibernated cluster. The value is the number of pods to start again. */
+export const HIBERNATED_PODS = "dynamokv.io/hibernated-pods";
+/** The keys of `spec.inheritedMetadata` that a PVC or Secret has received, so that they can be removed again. */
+export const INHERITED_KEYS = "dynamokv.io/inherited-keys";

@@ -23,7 +23,8 @@ const locationProperties = {
         ...text("Region of the bucket.", "^[a-zA-Z0-9-]+$"),
         default: "us-east-1",
       },
-      endpoint: text("Endpoint URL. Defaults to Amazon S3.", "^https?://\\S+$"),
+      endpoint: text("Endpoint URL. Defaults to Amazon S3. Requests use path-style URLs.", "^https?://\\S+$"),
+      caSecretName: name("Secret whose `ca.crt` is trusted for the endpoint, in addition to the public CAs."),
       secretName: name(
         "Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. Omit it if serviceAccountName grants " +
           "access to the bucket.",

@@ -1,6 +1,6 @@
 import { accessSchema, networkSchema, redisSchema, tlsSchema } from "./access-schema.ts";
 import { backupSchema, restoreFromSchema } from "./backup.ts";
-import { podSchema, settingsSchema, stringMap } from "./pod.ts";
+import { inheritedMetadataSchema, jobPodSchema, podSchema, settingsSchema, stringMap } from "./pod.ts";
 import type { FromSchema, Schema, ValidationRule } from "./schema-type.ts";
 import type { statusSchema } from "./status-schema.ts";
 
@@ -8,7 +8,7 @@ import type { statusSchema } from "./status-schema.ts";
  * The DynamoCluster resource. The types describe it as the API server returns it, with defaults applied.
  *
  * Every spec field except `size` is optional, and every validation message says how to fix the problem. The
- * API server rejects changes to N, Q and the zones, and to the storage class once a volume exists.
+ * API server rejects changes to N, Q and the zones.
  */
 
 export const API_GROUP = "dynamokv.io";
@@ -161,7 +161,8 @@ const storage = {
     className: {
       type: "string",
       description:
-        "StorageClass of the volumes. Defaults to the default StorageClass. Immutable once a volume exists.",
+        "StorageClass of the volumes. Defaults to the default StorageClass. Changing it replaces the volumes " +
+        "one at a time, which requires a writeQuorum of at least 2.",
       minLength: 1,
       maxLength: 253,
     },
@@ -302,8 +303,8 @@ const rules: readonly ValidationRule[] = [
 ];
 
 const HAS_NO_VOLUME = "!has(self.status) || !has(self.status.volumeSize)";
-const SAME_CLASS =
-  "has(self.spec.storage.className) == has(oldSelf.spec.storage.className) && (!has(self.spec.storage.className) || self.spec.storage.className == oldSelf.spec.storage.className)";
+const KEEPS_VOLUMES =
+  "!has(self.spec.storage.className) || (has(oldSelf.spec.storage.className) && self.spec.storage.className == oldSelf.spec.storage.className)";
 const IS_NOT_REDUCED = "quantity(self.spec.storage.size).compareTo(quantity(oldSelf.spec.storage.size)) >= 0";
 const EXCEEDS_VOLUME_SIZE =
   "isQuantity(self.status.volumeSize) && quantity(self.spec.storage.size).compareTo(quantity(self.status.volumeSize)) > 0";
@@ -323,9 +324,10 @@ export const clusterRules: readonly ValidationRule[] = [
       "pod. Choose a shorter name",
   },
   {
-    rule: `${HAS_NO_VOLUME} || (${SAME_CLASS})`,
+    rule: `${HAS_NO_VOLUME} || self.spec.replication.factor > 1 || ${KEEPS_VOLUMES}`,
     message:
-      "storage.className is immutable because volumes cannot move to another class. Create a new cluster",
+      "storage.className cannot be changed with replication.factor 1, because no other replica could refill " +
+      "a new volume. Restore a backup into a new cluster",
   },
   {
     rule: `${HAS_NO_VOLUME} || !isQuantity(self.spec.storage.size) || !isQuantity(oldSelf.spec.storage.size) || ${IS_NOT_REDUCED} || (${EXCEEDS_VOLUME_SIZE})`,
@@ -411,6 +413,11 @@ export const specSchema = {
       description: "Pauses reconciliation. The operator makes no changes but continues to report status.",
       default: false,
     },
+    hibernated: {
+      type: "boolean",
+      description:
+        "Stops all pods and suspends backups. The volumes, Services and Secrets are kept. Unset it to resume.",
+    },
     disruptionBudget: {
       type: "boolean",
       description:
@@ -428,6 +435,8 @@ export const specSchema = {
     restoreFrom: restoreFromSchema,
     service,
     pod: podSchema,
+    jobPod: jobPodSchema,
+    inheritedMetadata: inheritedMetadataSchema,
   },
   "x-kubernetes-validations": rules,
 } as const satisfies Schema;

@@ -6,7 +6,7 @@ import {
   ENV,
   type SettingName,
 } from "../../../common/api/deployment.ts";
-import type { Schema } from "./schema-type.ts";
+import type { Schema, ValidationRule } from "./schema-type.ts";
 
 /**
  * Schemas for node settings and pod customization. The pod fields have the same names as in a pod spec.
@@ -206,22 +206,7 @@ export const podSchema = {
     initContainers: passthroughList("name", "Init containers, as in a pod spec."),
   },
   "x-kubernetes-validations": [
-    {
-      rule: "!has(self.labels) || self.labels.all(k, !k.startsWith('app.kubernetes.io/') && !k.startsWith('dynamokv.io/'))",
-      message:
-        "pod.labels must not use the prefixes app.kubernetes.io/ or dynamokv.io/, which the operator " +
-        "reserves for selecting its pods",
-    },
-    {
-      rule: "!has(self.annotations) || self.annotations.all(k, !k.startsWith('dynamokv.io/'))",
-      message: "pod.annotations must not use the prefix dynamokv.io/, which the operator reserves",
-    },
-    {
-      rule: `!has(self.env) || self.env.all(e, !(e.name in ${toCelList(RESERVED_ENV)}))`,
-      message:
-        "pod.env contains a variable that the operator sets. Use the matching field in spec.settings " +
-        "or spec.replication if there is one; otherwise it cannot be changed",
-    },
+    ...reservedNameRules("pod"),
     {
       rule: `!has(self.containers) || self.containers.all(c, c.name != '${NODE_CONTAINER}')`,
       message: `pod.containers must not use the name ${NODE_CONTAINER}, which is reserved for the DynamoKV container`,
@@ -232,15 +217,89 @@ export const podSchema = {
         `pod.initContainers must not use the name ${NODE_CONTAINER}, which is reserved for the DynamoKV ` +
         "container",
     },
+  ],
+} as const satisfies Schema;
+
+export const jobPodSchema = {
+  type: "object",
+  description:
+    "Customization of the backup and restore pods. They inherit labels, annotations, env, nodeSelector, " +
+    "tolerations, priorityClassName and securityContext from `pod`. Labels, annotations and env are merged " +
+    "by name; the other fields replace the inherited value.",
+  properties: {
+    labels: podSchema.properties.labels,
+    annotations: podSchema.properties.annotations,
+    nodeSelector: podSchema.properties.nodeSelector,
+    tolerations: podSchema.properties.tolerations,
+    affinity: passthroughObject("object", "Affinity, as in a pod spec."),
+    priorityClassName: podSchema.properties.priorityClassName,
+    resources: passthroughObject(
+      "object",
+      "As in a pod spec. Each amount overrides the same amount of the default: requests of 100m CPU and " +
+        "256Mi memory, and a memory limit of 512Mi.",
+    ),
+    env: passthroughList("name", "Additional environment variables, for example for a proxy."),
+    volumeMounts: passthroughList("mountPath", "Additional volume mounts."),
+    volumes: podSchema.properties.volumes,
+    initContainers: passthroughList(
+      "name",
+      "Init containers, as in a pod spec. Use `restartPolicy: Always` for a sidecar.",
+    ),
+  },
+  "x-kubernetes-validations": reservedNameRules("jobPod"),
+} as const satisfies Schema;
+
+export const inheritedMetadataSchema = {
+  type: "object",
+  description:
+    "Labels and annotations for every object that the operator generates in the cluster's namespace, " +
+    "including pods, PVCs and Secrets. Changing them triggers a rolling restart.",
+  properties: {
+    labels: labelMap("Labels added to the objects."),
+    annotations: stringMap("Annotations added to the objects."),
+  },
+  "x-kubernetes-validations": [
+    {
+      rule: "!has(self.labels) || self.labels.all(k, k == 'app.kubernetes.io/part-of' || !k.startsWith('app.kubernetes.io/') && !k.startsWith('dynamokv.io/'))",
+      message:
+        "inheritedMetadata.labels must not use the prefixes app.kubernetes.io/ (except part-of) or " +
+        "dynamokv.io/, which the operator reserves",
+    },
+    reservedAnnotationsRule("inheritedMetadata"),
+  ],
+} as const satisfies Schema;
+
+function reservedNameRules(field: string): readonly ValidationRule[] {
+  return [
+    {
+      rule: "!has(self.labels) || self.labels.all(k, !k.startsWith('app.kubernetes.io/') && !k.startsWith('dynamokv.io/'))",
+      message:
+        `${field}.labels must not use the prefixes app.kubernetes.io/ or dynamokv.io/, which the operator ` +
+        "reserves for selecting its pods",
+    },
+    reservedAnnotationsRule(field),
+    {
+      rule: `!has(self.env) || self.env.all(e, !(e.name in ${toCelList(RESERVED_ENV)}))`,
+      message:
+        `${field}.env contains a variable that the operator sets. Use the matching field in spec.settings ` +
+        "or spec.replication if there is one; otherwise it cannot be changed",
+    },
     {
       rule: `!has(self.volumes) || self.volumes.all(v, !(v.name in ${toCelList(RESERVED_VOLUMES)}))`,
-      message: `pod.volumes must not use a reserved name (${RESERVED_VOLUMES.join(", ")})`,
+      message: `${field}.volumes must not use a reserved name (${RESERVED_VOLUMES.join(", ")})`,
     },
     {
       rule: `!has(self.volumeMounts) || self.volumeMounts.all(m, !m.mountPath.matches('${RESERVED_PATH_PATTERN}|(^|/)[.][.](/|$)'))`,
       message:
-        "pod.volumeMounts must not use a path that contains .. or lies in a reserved directory " +
+        `${field}.volumeMounts must not use a path that contains .. or lies in a reserved directory ` +
         `(${RESERVED_PATHS.join(", ")})`,
     },
-  ],
-} as const satisfies Schema;
+  ];
+}
+
+function reservedAnnotationsRule(field: string): ValidationRule {
+  return {
+    rule: "!has(self.annotations) || self.annotations.all(k, !k.startsWith('dynamokv.io/'))",
+    message: `${field}.annotations must not use the prefix dynamokv.io/, which the operator reserves`,
+  };
+}

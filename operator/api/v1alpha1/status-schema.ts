@@ -103,7 +103,7 @@ export const statusSchema = {
     },
     backup: {
       type: "object",
-      description: "The latest successful backup.",
+      description: "The latest backup that was stored.",
       required: ["completionTime", "id", "complete", "keys", "bytes"],
       properties: {
         completionTime: {
@@ -123,12 +123,24 @@ export const statusSchema = {
         bytes: { ...count("Stored size, in bytes."), format: "int64" },
       },
     },
+    backupsEnabledTime: {
+      type: "string",
+      description: "Time at which the operator first saw spec.backup.",
+      format: "date-time",
+    },
+    backupDeadline: {
+      type: "string",
+      description: "Time at which the next backup is overdue: one hour after it is scheduled.",
+      format: "date-time",
+    },
     operation: {
       type: "object",
       description: "The operation in progress.",
       required: ["type"],
       properties: {
-        type: text("Bootstrap, Rollout, ScaleUp, ScaleDown, Replace, Cancel, Rejoin or VolumeResize."),
+        type: text(
+          "Bootstrap, Rollout, ScaleUp, ScaleDown, Replace, Cancel, Rejoin, VolumeResize or VolumeMigration.",
+        ),
         node: text("The affected pod."),
         phase: text("Phase of the operation, for example transfer, cutover, decommission, pods or volume."),
         message: text("Progress of the operation."),

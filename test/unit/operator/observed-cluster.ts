@@ -117,6 +117,14 @@ export function makeObservedState(
   };
 }
 
+/** Overrides top-level fields of the status that one node reports. */
+export function withNodeStatus(observed: ObservedState, pod: string, status: object): ObservedState {
+  const reports = observed.reports.map((report) =>
+    report.responded && report.pod === pod ? { ...report, status: { ...report.status, ...status } } : report,
+  );
+  return { ...observed, reports };
+}
+
 /** A node's anti-entropy peers, computed from the same preference lists that real nodes use. */
 function peerReplicas(id: string, ring: AdminRing): readonly string[] {
   const lists = preferenceLists(ring as unknown as Ring).map(({ owners }) => owners as readonly string[]);
@@ -237,6 +245,9 @@ function makeReport({
       error: "",
       quarantined: [],
     },
+    access: { error: "" },
+    misplaced: { keys: 0 },
+    recovery: { peersAhead: [] },
     uptimeSeconds,
   } as unknown as AdminStatus;
   return {

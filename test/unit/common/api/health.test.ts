@@ -194,6 +194,13 @@ describe("cluster health", () => {
     ]);
   });
 
+  it("asks for a decision if a recovering node needs one that is down", () => {
+    const { issues } = evaluateHealth(makeSnapshot({ 1: down, 2: { state: "recovering" } }));
+    const { message, action } = issues.find(({ code }) => code === "data_recovering")!;
+    expect(message).to.include("cannot finish while node-1 is down");
+    expect(action).to.include("you must decide").and.include("kubectl delete pvc/data-node-1 pod/node-1");
+  });
+
   it("reports a node that is recovering lost data, and one with stale data", () => {
     const recovering = { state: "recovering", report: { ...report, partitionsRemaining: 3 } } as const;
     expect(evaluateHealth(makeSnapshot({ 2: recovering })).summary).to.include("3 of 4 partitions remaining");

@@ -12,9 +12,22 @@ describe("operator: backups", () => {
   });
   afterEach(() => harness.stop());
 
-  /** Simulates a finished Job, which Kubernetes also records in the CronJob's status. */
+  /** Kubernetes records a Job that was created by hand nowhere else, so this leaves the CronJob alone. */
+  function createJob(name: string, status: object = {}): void {
+    const labels = { "dynamokv.io/cluster": "demo" };
+    harness.api.objects.create({
+      apiVersion: "batch/v1",
+      kind: "Job",
+      metadata: { name, namespace: "shop", labels },
+      status,
+    });
+  }
+
+  /** In the future, so that no backup is overdue. */
+  const timeOf = (day: number): string => `2126-01-0${day}T03:00:00Z`;
+
   function finishJob(day: number, { exitCode, message }: { exitCode: number; message: string }): void {
-    const finishedAt = `2026-01-0${day}T03:00:00Z`;
+    const finishedAt = timeOf(day);
     const metadata = {
       name: `demo-backup-${day}`,
       namespace: "shop",
@@ -35,8 +48,7 @@ describe("operator: backups", () => {
         ],
       },
     });
-    const status = { lastScheduleTime: finishedAt };
-    harness.api.objects.mergePatch("CronJob", "shop", "demo-backup", { status });
+    createJob(metadata.name, { conditions: [{ type: "Complete", status: "True" }] });
   }
 
   it("creates a CronJob and reports the result of each backup in the status", async () => {
@@ -49,7 +61,7 @@ describe("operator: backups", () => {
     finishJob(1, { exitCode: 0, message: `${JSON.stringify(summary)}\n` });
     await harness.until("the backup is reported", () => harness.condition("BackedUp")?.status === "True");
     const expected = {
-      completionTime: "2026-01-01T03:00:00Z",
+      completionTime: timeOf(1),
       id: "one",
       signedBy: "KEY",
       complete: true,
@@ -72,7 +84,7 @@ describe("operator: backups", () => {
     );
     expect(harness.condition("BackedUp")?.message).to.include("no such bucket");
     expect([harness.status?.backup, harness.status?.phase]).to.deep.equal([
-      { ...expected, completionTime: "2026-01-02T03:00:00Z" },
+      { ...expected, completionTime: timeOf(2) },
       "Ready",
     ]);
 
@@ -85,6 +97,12 @@ describe("operator: backups", () => {
       () => harness.condition("BackedUp")?.reason === "Incomplete",
     );
 
+    const failed = { type: "Failed", status: "True", message: "deadline", lastTransitionTime: timeOf(5) };
+    createJob("without-pods", { conditions: [failed] });
+    expect(await harness.untilReason("BackedUp", "BackupFailed")).to.include("deadline");
+    expect(harness.status?.message).to.include("deadline");
+    await harness.until("there is an event", () => harness.events.includes("BackupFailing"));
+
     harness.change({ backup: null });
     await harness.until("the CronJob is deleted", () => harness.api.objects.list("CronJob").length === 0);
     await harness.until("the condition is removed", () => harness.condition("BackedUp") === undefined);
@@ -96,6 +114,9 @@ describe("operator: backups", () => {
     await harness.untilReady();
     const minutesAgo = (minutes: number): string =>
       `${new Date(Date.now() - minutes * 60_000).toISOString().slice(0, 19)}Z`;
+    harness.api.objects.mergePatch("DynamoCluster", "shop", "demo", {
+      metadata: { creationTimestamp: minutesAgo(48 * 60) },
+    });
     const pod = (name: string, { since, status }: { since: string; status: object }): void => {
       harness.api.objects.create({
         apiVersion: "v1",
@@ -104,7 +125,7 @@ describe("operator: backups", () => {
         spec: { containers: [{ name: "backup" }] },
         status,
       });
-      harness.api.objects.mergePatch("CronJob", "shop", "demo-backup", { status: { active: [{ name }] } });
+      createJob(name);
     };
     const waiting = { reason: "CreateContainerConfigError", message: 'secret "s3-keys" not found' };
     pod("demo-backup-1", {
@@ -145,9 +166,7 @@ describe("operator: backups", () => {
       reason: "FailedCreate",
       note: "must specify limits.cpu",
     });
-    harness.api.objects.mergePatch("CronJob", "shop", "demo-backup", {
-      status: { active: [{ uid: "job" }] },
-    });
+    createJob("rejected");
     await harness.until("the backup is stalled", () => harness.condition("BackedUp")?.reason === "Stalled");
     expect(harness.condition("BackedUp")?.message).to.include("must specify limits.cpu");
   });

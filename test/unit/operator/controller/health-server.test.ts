@@ -12,10 +12,12 @@ const LEADING: HealthSources = {
   staleMs: () => 1_500,
   queueDepth: () => 3,
   clusters: () => [
-    { metadata: { namespace: "shop", name: "carts" }, status: { conditions: CONDITIONS } },
+    {
+      metadata: { namespace: "shop", name: "carts" },
+      status: { conditions: CONDITIONS, backupDeadline: "1970-01-01T00:01:00Z" },
+    },
     { metadata: { namespace: "shop", name: "new" } },
   ],
-  backupAges: () => [["shop/demo", 60]] as const,
   requestsSent: () => new Map([["PUT", 12]]),
   logLinesDropped: () => 4,
 };
@@ -55,6 +57,7 @@ describe("operator: health server", () => {
     const { text } = await get(LEADING, "/metrics");
     expect(text).to.contain("# TYPE dynamokv_operator_api_requests_total counter");
     expect(text).to.contain('dynamokv_operator_api_requests_total{method="PUT"} 12');
+    expect(text).to.contain('backup_deadline_timestamp_seconds{namespace="shop",cluster="carts"} 60');
     expect(text).to.contain("dynamokv_log_lines_dropped_total 4");
     expect(text)
       .to.contain("# TYPE dynamokv_operator_clusters gauge")

@@ -152,7 +152,7 @@ export class PodsDouble {
     const { objects } = this.#api;
     const { namespace, labels } = set.metadata;
     const template = set.spec!["template"] as {
-      metadata: { annotations: Record<string, string> };
+      metadata: { labels: Record<string, string>; annotations: Record<string, string> };
       spec: { containers: { image: string }[] };
     };
     const claim = `data-${name}`;
@@ -182,7 +182,7 @@ export class PodsDouble {
       metadata: {
         name,
         namespace,
-        labels,
+        labels: { ...template.metadata.labels },
         annotations: { ...template.metadata.annotations },
         ownerReferences: [controllerReference(set)],
       },
@@ -380,6 +380,8 @@ export class PodsDouble {
       antiEntropy: {
         lastExchange: Object.fromEntries(others.map((other) => [other.id, { ageMs: 0, status: "in_sync" }])),
       },
+      misplaced: { keys: 0 },
+      recovery: { peersAhead: [] },
       uptimeSeconds: 100,
     };
   }

@@ -254,6 +254,12 @@ describe("operator: data safety", function () {
       LOST_ANNOTATION,
     ],
     ["two volumes are lost", makeScenario([HEALTHY, HOST_GONE, HOST_GONE]), "Two volumes are lost"],
+    [
+      "a volume is lost while another is being refilled",
+      makeScenario([{ ...HEALTHY, pod: "recovering" }, HOST_GONE, HEALTHY]),
+      discard,
+    ],
+    ["two nodes came back empty", makeScenario([HEALTHY, EMPTY, EMPTY]), "dynamokv ring recover"],
   ] as const) {
     it(`requests a decision in the status and in an event if ${situation}`, () => {
       const status = statusOf(observe(scenario));

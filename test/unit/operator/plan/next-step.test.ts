@@ -317,6 +317,11 @@ describe("operator: a lost volume", () => {
     expect(step).to.deep.equal(adoptStep);
   });
 
+  it("does not promise a recovery if there is no other replica", () => {
+    const cluster = makeCluster({ replication: { factor: 1, readQuorum: 1, writeQuorum: 1 } });
+    expect(nextStep(makeObservedState(cluster, [{}, emptyNode, {}])).message).to.include("its keys are lost");
+  });
+
   describe("when no node knows the member's address", () => {
     const withUnknownAddress = (scenario: Partial<ScalingScenario> = {}): ObservedState =>
       makeScalingState({

@@ -33,8 +33,8 @@ function jobWith(type?: "Complete" | "Failed", uid = "u") {
   return { metadata: { ownerReferences: [owner] }, status: { conditions } };
 }
 
-function finishedPod(exitCode: number, message: string): FinishedPod {
-  return { pod: "back-1", finishedAt: "2026-01-01T12:00:00Z", exitCode, message };
+function finishedPod(message: string): FinishedPod {
+  return { pod: "back-1", finishedAt: "2026-01-01T12:00:00Z", message };
 }
 
 describe("operator: planRestore", () => {
@@ -84,7 +84,7 @@ describe("operator: planRestore", () => {
       phase: "Running",
       message: "back-2: its container is waiting: ErrImagePull",
     });
-    const retrying = plan({ job: jobWith(), finishedPods: [finishedPod(1, "no such bucket")] }).status;
+    const retrying = plan({ job: jobWith(), finishedPods: [finishedPod("no such bucket")] }).status;
     expect([retrying.phase, retrying.message]).to.satisfy(
       ([phase, message]: [string, string]) => phase === "Running" && message.includes("no such bucket"),
     );
@@ -103,14 +103,14 @@ describe("operator: planRestore", () => {
     };
     const done = plan({
       job: jobWith("Complete"),
-      finishedPods: [finishedPod(0, JSON.stringify(counts))],
+      finishedPods: [finishedPod(JSON.stringify(counts))],
       restore: running,
     });
     expect(done.status).to.include({ phase: "Succeeded", keys: 3, unchanged: 2, startTime: STARTED });
     expect(done.status.conditions![0]).to.include({ type: "Succeeded", status: "True" });
     const partial = plan({
       job: jobWith("Failed"),
-      finishedPods: [finishedPod(1, JSON.stringify(counts))],
+      finishedPods: [finishedPod(JSON.stringify(counts))],
     }).status;
     expect(partial.message).to.match(/^2 keys were rejected and 5 are in corrupt files/);
     expect(partial).to.include({ phase: "Failed", keys: 3 });
@@ -120,9 +120,9 @@ describe("operator: planRestore", () => {
   it("reports what a restore left out, and names the spec fields that fix a failure", () => {
     const counts = { backup: "one", stored: 3, same: 0, changed: 0, deleted: 0, expired: 0 };
     const summary = JSON.stringify({ ...counts, newerBackupsSkipped: 1, bucketsDiffering: 2 });
-    const done = plan({ job: jobWith("Complete"), finishedPods: [finishedPod(0, summary)] });
+    const done = plan({ job: jobWith("Complete"), finishedPods: [finishedPod(summary)] });
     expect(done.status.message).to.include("1 newer backups").and.to.include("2 buckets");
-    const failed = plan({ job: jobWith("Failed"), finishedPods: [finishedPod(2, "pass --signed-by")] });
+    const failed = plan({ job: jobWith("Failed"), finishedPods: [finishedPod("pass --signed-by")] });
     expect(failed.status.message).to.equal("pass `signedBy`");
   });
 });

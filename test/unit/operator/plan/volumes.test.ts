@@ -61,7 +61,7 @@ describe("operator: a volume that was lost with its host", () => {
   it("is not replaced while any other precondition fails, and the message names it", () => {
     const cases: [string, Partial<ScalingScenario>][] = [
       ["demo-2 must be serving", { nodeOverrides: { 2: UNRESPONSIVE } }],
-      ["demo-0 must be serving", { nodeOverrides: { 0: { state: "recovering" } } }],
+      ["demo-0 must be serving", { nodeOverrides: { 0: { state: "draining" } } }],
       ["the nodes that have left the ring must respond", { departed: [7] }],
       ["all 4 members must have a pod", { members: [0, 1, 2, 3] }],
     ];
@@ -88,11 +88,11 @@ describe("operator: a volume that was lost with its host", () => {
   it("requires a decision if another node has also lost data and may be waiting for this one", () => {
     for (const state of ["recovering", "stale"] as const) {
       const step = nextStep(withLostVolume({ nodeOverrides: { 0: { state } } }));
-      expect(step, state).to.include({ kind: "wait" });
+      expect(step, state).to.include({ kind: "wait", reason: "DecisionRequired" });
       expect(step)
         .to.have.property("message")
-        .that.includes("may need demo-1")
-        .and.includes("you must decide");
+        .that.includes("needs demo-1")
+        .and.includes("delete pvc/data-demo-1");
     }
   });
 

@@ -38,12 +38,33 @@ describe("operator: the backup CronJob", () => {
       expect(variables[name]!.split(",")).to.have.length(3);
   });
 
-  it("inherits the nodes' node selector and tolerations", () => {
+  it("inherits from spec.pod, and applies spec.jobPod on top", () => {
     const hosts = { nodeSelector: { pool: "data" }, tolerations: [{ key: "data", operator: "Exists" }] };
-    const pod = { ...makeCluster().spec.pod, ...hosts };
-    const cluster = makeCluster({ pod, backup: { ...backup, destination: { volumeClaim: "nas" } } });
-    const job = backupJob(cluster, { image: IMAGE, isSuspended: false })!;
-    expect(job.spec!.jobTemplate.spec!.template.spec).to.deep.include(hosts);
+    const env = (value: string, ...names: string[]) => names.map((name) => ({ name, value }));
+    const pod = {
+      ...makeCluster().spec.pod,
+      ...hosts,
+      labels: { team: "shop", tier: "node" },
+      annotations: { "linkerd.io/inject": "disabled" },
+      priorityClassName: "high",
+      env: env("node", "HTTPS_PROXY", "TZ", "NODE_OPTIONS"),
+    };
+    const jobPod = {
+      labels: { tier: "job" },
+      priorityClassName: "low",
+      env: env("job", "TZ"),
+      resources: { limits: { cpu: "1" } },
+    };
+    const cluster = makeCluster({ pod, jobPod, backup: { ...backup, destination: { volumeClaim: "nas" } } });
+    const { metadata, spec } = backupJob(cluster, { image: IMAGE, isSuspended: false })!.spec!.jobTemplate
+      .spec!.template;
+    expect(metadata!.labels).to.include({ team: "shop", tier: "job" });
+    expect(metadata!.annotations).to.include(pod.annotations);
+    expect(spec).to.deep.include({ ...hosts, priorityClassName: "low" });
+    const [container] = spec!.containers;
+    const custom = container!.env!.filter(({ value }) => value === "node" || value === "job");
+    expect(custom).to.deep.equal([...env("node", "HTTPS_PROXY"), ...env("job", "TZ")]);
+    expect(container!.resources!.limits).to.deep.equal({ memory: "512Mi", cpu: "1" });
   });
 
   it("mounts the cluster secret but not the CA's private key", () => {

@@ -106,8 +106,7 @@ describe("operator: status", () => {
     const status = statusOf({ ...observed, pods: [crashed, ...rest] });
     expect(status.phase).to.equal("Pending");
     expect(status.message).to.contain(
-      "demo-0: its container is waiting: CrashLoopBackOff. It exited with code 2: DYNAMOKV_READERS is " +
-        "0 See: --help",
+      "demo-0: its container node exited with code 2: DYNAMOKV_READERS is 0 See: --help",
     );
   });
 

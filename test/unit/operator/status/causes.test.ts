@@ -1,0 +1,203 @@
+import { expect } from "chai";
+import type { DynamoClusterStatus } from "../../../../operator/api/v1alpha1/cluster.ts";
+import { backupRuns, type ObservedState } from "../../../../operator/observe/state.ts";
+import { nextStep } from "../../../../operator/plan/next-step.ts";
+import { deriveEvents } from "../../../../operator/status/cluster-events.ts";
+import { buildClusterStatus } from "../../../../operator/status/cluster-status.ts";
+import { summarizeCluster } from "../../../../operator/status/cluster-summary.ts";
+import { makeCluster, makeObservedState, UNRESPONSIVE, withNodeStatus } from "../observed-cluster.ts";
+
+function statusOf(observed: ObservedState): DynamoClusterStatus {
+  return buildClusterStatus(summarizeCluster({ observed, step: nextStep(observed), failure: undefined }));
+}
+
+function condition(observed: ObservedState, type: string) {
+  return statusOf(observed).conditions!.find((each) => each.type === type)!;
+}
+
+/** Asserts that both status.message and a warning event contain the text. */
+function expectReported(observed: ObservedState, text: string): void {
+  const status = statusOf(observed);
+  expect(status.message).to.include(text);
+  const warnings = deriveEvents(statusOf(makeObservedState()), status).filter(
+    ({ type }) => type === "Warning",
+  );
+  expect(warnings.map(({ note }) => note).join()).to.include(text);
+}
+
+/** Overrides fields of the status of demo-0's pod. */
+function withPodStatus(observed: ObservedState, status: object): ObservedState {
+  const [first, ...others] = observed.pods;
+  return { ...observed, pods: [{ ...first, status: { ...first!.status, ...status } }, ...others] };
+}
+
+function withPrevious(observed: ObservedState, status: DynamoClusterStatus): ObservedState {
+  return { ...observed, cluster: { ...observed.cluster, status } };
+}
+
+const container = (fields: object) => ({ containerStatuses: [{ name: "node", restartCount: 4, ...fields }] });
+const OOM = { terminated: { reason: "OOMKilled", exitCode: 137, finishedAt: "2025-12-31T23:58:00Z" } };
+
+describe("operator: the cause of a failing pod", () => {
+  const down = makeObservedState(makeCluster(), [UNRESPONSIVE]);
+
+  for (const [failure, status, text] of [
+    [
+      "an image pull",
+      container({ state: { waiting: { reason: "ErrImagePull", message: "unauthorized" } } }),
+      "ErrImagePull: unauthorized",
+    ],
+    [
+      "an OOM kill before the restart",
+      container({ state: OOM }),
+      "OOM-killed (restarts: 4). Raise spec.resources.limits.memory",
+    ],
+    ["an OOM kill during the restart", container({ state: { running: {} }, lastState: OOM }), "OOM-killed"],
+    [
+      "a crash",
+      container({ state: { terminated: { exitCode: 2, message: "the key does not match\n" } } }),
+      "exited with code 2 (restarts: 4): the key does not match",
+    ],
+    [
+      "an eviction",
+      { phase: "Failed", reason: "Evicted", message: "low on resource: memory" },
+      "Evicted: low on resource: memory",
+    ],
+    [
+      "a preemption",
+      { conditions: [{ type: "DisruptionTarget", status: "True", reason: "PreemptionByScheduler" }] },
+      "PreemptionByScheduler",
+    ],
+    [
+      "scheduling",
+      { conditions: [{ type: "PodScheduled", status: "False", message: "Insufficient cpu" }] },
+      "Insufficient cpu",
+    ],
+  ] as const)
+    it(`is reported for ${failure}`, () => expectReported(withPodStatus(down, status), text));
+
+  it("is reported for a volume that cannot be mounted or provisioned", () => {
+    const pending = withPodStatus(down, container({ state: { waiting: { reason: "ContainerCreating" } } }));
+    expectReported(
+      { ...pending, warnings: new Map([["uid-of-demo-0", "secret not found"]]) },
+      "secret not found",
+    );
+    const claims = [{ metadata: { name: "data-demo-0", uid: "claim" }, spec: {} }, ...down.claims.slice(1)];
+    expectReported({ ...down, claims, warnings: new Map([["claim", "disk quota"]]) }, "disk quota");
+  });
+
+  it("is reported for a pod that is rejected during a rollout", () => {
+    const rolling = makeObservedState(makeCluster(), [{ missing: "pod" }, { upToDate: false }]);
+    expectReported(
+      { ...rolling, podCreationErrors: new Map([["demo-0", "no PriorityClass"]]) },
+      "no PriorityClass",
+    );
+  });
+
+  it("is reported for an hour after the node has recovered", () => {
+    const recovered = withPodStatus(
+      makeObservedState(),
+      container({ state: { running: {} }, lastState: OOM }),
+    );
+    expectReported(recovered, "OOM-killed (restarts: 4)");
+    expect(statusOf(recovered).phase).to.equal("Ready");
+    expect(condition({ ...recovered, now: "2026-01-01T01:00:00Z" }, "PodsHealthy").status).to.equal("True");
+  });
+
+  it("is reported for a backup pod that left no message", () => {
+    const failed = (status: object) => backupRuns([{ status: { phase: "Failed", ...status } }])[0]!.message;
+    expect(failed(container({ name: "backup", state: OOM }))).to.include(
+      "spec.jobPod.resources.limits.memory",
+    );
+    expect(failed({ reason: "OutOfcpu", message: "not enough" })).to.include("OutOfcpu: not enough");
+  });
+});
+
+describe("operator: conditions that must not stay True", () => {
+  const healthy = makeObservedState();
+
+  it("reports what a serving node knows to be wrong", () => {
+    const certificates = { reason: "UpToDate", message: "" } as const;
+    for (const [status, type, text] of [
+      [{ certificateError: "key mismatch" }, "CertificatesReady", "key mismatch"],
+      [{ storage: { error: "I/O error" } }, "Ready", "I/O error"],
+      [{ access: { error: "access.json is corrupt" } }, "Ready", "access.json is corrupt"],
+      [{ recovery: { peersAhead: ["x"] } }, "Ready", "GC epochs conflict"],
+    ] as const) {
+      const observed = withNodeStatus({ ...healthy, certificates }, "demo-1", status);
+      expect(condition(observed, type).status, text).to.equal("False");
+      expectReported(observed, text);
+    }
+  });
+
+  it("reports replicas that share a host", () => {
+    const on = (...hosts: string[]) => {
+      const pods = healthy.pods.map((pod, i) => ({ ...pod, spec: { nodeName: hosts[i]!, containers: [] } }));
+      return condition({ ...healthy, pods }, "ReplicasShareHost");
+    };
+    expect(on("a", "b", "c").status).to.equal("False");
+    expect(on("a", "b", "a").message).to.include("demo-0, demo-2 run on host a");
+  });
+
+  it("does not claim a setting before the pods have it", () => {
+    const spec = { containers: [{ name: "node", ports: [{ name: "plain", containerPort: 8080 }] }] };
+    const pods = healthy.pods.map((pod) => ({ ...pod, spec }));
+    expect(condition({ ...healthy, pods }, "Secured").reason).to.equal("Plaintext");
+    const weak = makeCluster({ replication: { factor: 3, readQuorum: 1, writeQuorum: 1 } });
+    const rolling = makeObservedState(makeCluster(), [{ upToDate: false }]);
+    expect(
+      condition(withPrevious(rolling, statusOf(makeObservedState(weak))), "QuorumsOverlap").status,
+    ).to.equal("False");
+    expect(condition(makeObservedState(makeCluster({ paused: true })), "Reconciled").status).to.equal(
+      "Unknown",
+    );
+  });
+
+  it("does not claim a size while no node responds", () => {
+    const silent = makeObservedState(makeCluster(), [UNRESPONSIVE, UNRESPONSIVE, UNRESPONSIVE]);
+    expect(condition(withPrevious(silent, statusOf(healthy)), "Scaled").status).to.equal("Unknown");
+  });
+});
+
+describe("operator: overdue backups", () => {
+  const scheduled = (schedule: string): ObservedState => ({
+    ...makeObservedState(
+      makeCluster({ backup: { schedule, retentionCount: 1, destination: { volumeClaim: "nas" } } }),
+    ),
+    cronJob: { isSuspended: false },
+  });
+  const daily = scheduled("0 3 * * *");
+  const summary = { id: "one", signedBy: "KEY", complete: true, warnings: [], keys: 1, bytes: 1 };
+  const backups = [{ pod: "job", finishedAt: "2026-01-01T03:10:00Z", summary, message: "" }];
+  /** The Jobs have been deleted since the first backup. */
+  const backedUp = withPrevious(daily, statusOf({ ...daily, backups }));
+  const now = "2026-01-02T04:00:01Z";
+
+  it("include a schedule that never fires", () => {
+    expectReported(scheduled("0 0 30 2 *"), "never fires");
+  });
+
+  it("include a first backup that never ran", () => {
+    const waiting = withPrevious(daily, statusOf(daily));
+    expect(condition({ ...waiting, now: "2026-01-01T03:59:00Z" }, "BackedUp").reason).to.equal("NoBackupYet");
+    expect(condition({ ...waiting, now }, "BackedUp")).to.include({ status: "False", reason: "Overdue" });
+  });
+
+  it("are reported an hour after the scheduled time, with the cause", () => {
+    expect(statusOf(backedUp)).to.include({ backupDeadline: "2026-01-02T04:00:00Z" });
+    expect(condition({ ...backedUp, now: "2026-01-02T04:00:00Z" }, "BackedUp").status).to.equal("True");
+    expectReported({ ...backedUp, now }, "a scheduled backup was missed");
+    expectReported({ ...backedUp, now, cronJob: { isSuspended: true } }, "CronJob demo-backup is suspended");
+    expectReported({ ...backedUp, now, cronJob: undefined }, "CronJob demo-backup does not exist");
+  });
+
+  it("exclude a long backup that started in time", () => {
+    const running = (since: string) =>
+      condition(
+        { ...backedUp, now: "2026-01-02T09:00:00Z", activeBackup: { pod: "job", since, problem: undefined } },
+        "BackedUp",
+      );
+    expect(running("2026-01-02T03:00:00Z").status).to.equal("True");
+    expect(running("2026-01-02T08:00:00Z").reason).to.equal("Overdue");
+  });
+});
