@@ -144,8 +144,8 @@ sim: $(PACKAGES) ## Run the simulator, e.g. make sim ARGS="--seed 7"
 faults: $(PACKAGES) ## Inject faults into real clusters for HOURS=1 and update the table in docs/concepts/reliability.md
 	@npm run --silent faults -- --hours $(HOURS) $(ARGS)
 
-bench: $(PACKAGES) ## Run the benchmarks
-	@npm run bench -- $(ARGS)
+bench: $(PACKAGES) ## Compare the CPU time per request with etcd's; see ARGS=--help
+	@npm run --silent bench -- $(ARGS)
 
 bench-overload: $(PACKAGES) ## Measure a cluster under loads of up to twice its capacity
 	@npm run bench:overload -- $(ARGS)

@@ -1,173 +1,129 @@
-import { availableParallelism, cpus } from "node:os";
-import {
-  type SystemUnderTest,
-  generatorCpuSeconds,
-  type Memory,
-  type StartSystem,
-  withSystems,
-} from "./system.ts";
-import { CONNECTIONS, buildPhase, type LoadResult, type PhaseName } from "./load.ts";
+import { availableParallelism, cpus, totalmem } from "node:os";
+import { type Load, runGenerator } from "./generator.ts";
+import { anonymousMibOf, cpuSecondsOf, type SystemUnderTest } from "./system.ts";
 
 /**
- * Compares systems in interleaved runs of a few seconds while all of them stay up. The order alternates
- * between rounds, so background load affects all systems alike and the ratio within a round is meaningful
- * even when the absolute figures are not. CPU time per response is more stable than throughput.
+ * Compares two systems by saturating both at the same time, and dividing each one's CPU time by its
+ * successful requests. Whatever else happens on the machine then affects both alike, which it does not if they
+ * take turns. Rates and latencies are not reported, because they depend on how the kernel shares the cores.
  */
 
-/** The default durations of a comparison. */
-export interface Durations {
-  readonly rounds: string;
-  readonly seconds: string;
-  readonly warmup: string;
+/** In the order in which they run. The gets come first, while both systems have the same keys. */
+export const WORKLOADS = {
+  "cached-get": { title: "Get, cached", mode: "get", valueBytes: 1_024, maxKeys: 5_000 },
+  "uniform-get": { title: "Get, uniform", mode: "get", valueBytes: 1_024, maxKeys: Infinity },
+  put: { title: "Put, 1 KiB", mode: "put", valueBytes: 1_024, maxKeys: Infinity },
+  "large-put": { title: "Put, 64 KiB", mode: "put", valueBytes: 65_536, maxKeys: Infinity },
+} as const;
+export type Workload = keyof typeof WORKLOADS;
+
+/** Requests in flight per system: 22 for each of three nodes. */
+const CONNECTIONS = 66;
+
+export interface Plan {
+  readonly workloads: readonly Workload[];
+  /** How many values of 1 KiB each system stores before the first workload. */
+  readonly keys: number;
+  /** Unmeasured load before the first round of each workload. */
+  readonly warmupSeconds: number;
+  readonly rounds: number;
+  /** The length of a round. */
+  readonly seconds: number;
 }
 
-/** The `parseArgs` options of a comparison command. */
-export const comparisonOptions = ({ rounds, seconds, warmup }: Durations) =>
-  ({
-    rounds: { type: "string", default: rounds },
-    seconds: { type: "string", default: seconds },
-    warmup: { type: "string", default: warmup },
-    output: { type: "string", default: "text" },
-    help: { type: "boolean", default: false },
-  }) as const;
+/** Something that exists once for this checkout of DynamoKV and once for the system it is compared with. */
+export type Pair<T> = readonly [own: T, other: T];
 
-export const comparisonHelp = ({ rounds, seconds, warmup }: Durations): string =>
-  `  --rounds N      runs per system; the report shows medians (default ${rounds})
-  --seconds N     length of each run (default ${seconds})
-  --warmup N      seconds of each workload before its first round; the first 3 count as cold (default ${warmup})
-  --output NAME   text (default): a Markdown table; json: all measurements, with the table on stderr`;
-
+/** One comparison, as printed by `--output json` and stored by `--publish`. */
 export interface Comparison {
-  /** The first system is the baseline for all ratios. */
-  readonly starts: readonly StartSystem[];
-  readonly phases: readonly PhaseName[];
-  /** The command that reproduces the measurement. */
-  readonly command: string;
-  readonly values: Durations;
-}
-
-/** Starts the systems, measures them in interleaved runs, and stops them. */
-export function compare({ starts, phases, command, values }: Comparison): Promise<Report> {
-  const [rounds, seconds, warmup] = [values.rounds, values.seconds, values.warmup].map(Number);
-  const progress = (line: string): void => console.error(line);
-  const schedule = { phases, rounds: rounds!, seconds: seconds!, warmup: warmup!, progress };
-  return withSystems(starts, async (systems, interrupted) => ({
-    date: new Date().toISOString().slice(0, 10),
-    machine: describeMachine(),
-    command,
-    systems: systems.map(({ name, conditions }) => ({ name, conditions })),
-    measurements: await measureInterleaved(systems, schedule, interrupted),
-  }));
-}
-
-export function describeMachine(): string {
-  return `${availableParallelism()} × ${cpus()[0]?.model ?? "CPU"}, Node.js ${process.version}, load generators on the same cores`;
-}
-
-export type Output = "text" | "json";
-
-export function parseOutput(text: string): Output {
-  if (text !== "text" && text !== "json") throw new Error(`--output must be text or json, got ${text}`);
-  return text;
-}
-
-/** Prints the table, plus the raw measurements for JSON output. */
-export function printResult(measurements: unknown, table: string, output: Output): void {
-  if (output === "text") return console.log(`\n${table}`);
-  console.error(`\n${table}`);
-  console.log(JSON.stringify(measurements));
-}
-
-/** All measurements of one comparison, as printed by `--output json`. */
-export interface Report {
+  /** YYYY-MM-DD, in UTC. */
   readonly date: string;
   readonly machine: string;
-  /** The command that reproduces the measurement. */
-  readonly command: string;
-  readonly systems: readonly Pick<SystemUnderTest, "name" | "conditions">[];
-  readonly measurements: readonly Measurement[];
+  readonly nodeVersion: string;
+  readonly systems: Pair<Pick<SystemUnderTest, "name" | "version" | "settings">>;
+  readonly plan: Plan;
+  readonly results: readonly WorkloadResult[];
 }
 
-export interface Schedule {
-  readonly phases: readonly PhaseName[];
-  readonly rounds: number;
-  readonly seconds: number;
-  /** Seconds of each workload per system before the first round. */
-  readonly warmup: number;
-  readonly progress: (line: string) => void;
+export interface WorkloadResult {
+  readonly workload: Workload;
+  readonly rounds: readonly Pair<Sample>[];
 }
 
-/** One run of one workload against one system. */
-export interface Measurement extends LoadResult {
-  readonly system: string;
-  readonly phase: PhaseName;
-  /**
-   * "cold" is the first run of this workload after startup, and "warm-up" is the rest of the warm-up. Rounds
-   * are numbered from 1.
-   */
-  readonly round: "cold" | "warm-up" | number;
-  /** The CPU time of all nodes per successful response. */
-  readonly cpuUs: number;
-  /** The same for the load generators, which compete with the nodes for CPU. */
-  readonly generatorCpuUs: number;
-  /** Per node, after the run. */
-  readonly memory: readonly Memory[];
-  readonly diskBytes: number;
+/** What one system did in one round. */
+export interface Sample {
+  /** At least 1. */
+  readonly succeeded: number;
+  readonly failed: number;
+  /** Summed over the nodes, without the load generator. */
+  readonly cpuSeconds: number;
+  /** The anonymous memory of the largest node at the end of the round. */
+  readonly memoryMib: number;
 }
 
-const COLD_SECONDS = 3;
+export const cpuUsPerRequest = ({ cpuSeconds, succeeded }: Sample): number => (cpuSeconds / succeeded) * 1e6;
 
-export async function measureInterleaved(
-  systems: readonly SystemUnderTest[],
-  { phases, rounds, seconds, warmup, progress }: Schedule,
+/** Prints its progress to stderr. Rejects if no request to a system succeeds in a round. */
+export async function compare(
+  systems: Pair<SystemUnderTest>,
+  plan: Plan,
   interrupted: AbortSignal,
-): Promise<Measurement[]> {
-  const measurements: Measurement[] = [];
-  /** How many keys the put warm-up wrote, for the gets to read. */
-  const writtenKeys = new Map<SystemUnderTest, number>();
-  const measure = async (
-    system: SystemUnderTest,
-    phase: PhaseName,
-    round: Measurement["round"],
-    length: number,
-  ): Promise<void> => {
-    const prefix = phase === "get" ? "put-warm-up-" : `${phase}-${round}-`;
-    const load = buildPhase(phase, { seconds: length, prefix, keysWritten: writtenKeys.get(system) ?? 0 });
-    const [cpu, generatorCpu] = [system.cpuSeconds(), generatorCpuSeconds()];
-    const result = await system.load(load, interrupted);
-    const measurement: Measurement = {
-      system: system.name,
-      phase,
-      round,
-      ...result,
-      cpuUs: ((system.cpuSeconds() - cpu) / result.good) * 1e6,
-      generatorCpuUs: ((generatorCpuSeconds() - generatorCpu) / result.good) * 1e6,
-      memory: system.memory(),
-      diskBytes: system.diskBytes(),
-    };
-    measurements.push(measurement);
-    progress(formatProgress(measurement));
-    if (phase === "put" && round === "warm-up")
-      writtenKeys.set(system, Math.max(1, result.keysWritten - CONNECTIONS));
-  };
-  // Puts are always warmed up, because gets read what they wrote.
-  for (const phase of new Set<PhaseName>(["put", ...phases])) {
-    for (const system of systems) {
-      await measure(system, phase, "cold", COLD_SECONDS);
-      await measure(system, phase, "warm-up", Math.max(1, warmup * system.warmupFactor - COLD_SECONDS));
+): Promise<Comparison> {
+  const { keys, warmupSeconds, seconds } = plan;
+  const onBoth = <T>(work: (system: SystemUnderTest) => Promise<T>): Promise<Pair<T>> =>
+    Promise.all([work(systems[0]), work(systems[1])]);
+  const generate = (system: SystemUnderTest, load: Load): Promise<string> =>
+    runGenerator(system, { ...load, connections: CONNECTIONS }, interrupted);
+
+  console.error(`writing ${keys} keys to each system, which also warms them up`);
+  await onBoth((system) => generate(system, { mode: "fill", prefix: "stored", keys }));
+
+  const results: WorkloadResult[] = [];
+  for (const workload of plan.workloads) {
+    const { mode, valueBytes, maxKeys } = WORKLOADS[workload];
+    const buildLoad = (round: number): Load => ({
+      mode,
+      // Every put has a new key, because overwriting without a context would create siblings.
+      prefix: mode === "get" ? "stored" : `${workload}-${round}`,
+      keys: Math.min(keys, maxKeys),
+      "value-bytes": valueBytes,
+      seconds: round === 0 ? warmupSeconds : seconds,
+    });
+    console.error(`${workload}: warming up for ${warmupSeconds} s`);
+    await onBoth((system) => generate(system, buildLoad(0)));
+    const rounds: Pair<Sample>[] = [];
+    for (let round = 1; round <= plan.rounds; round += 1) {
+      const samples = await onBoth((system) => measure(system, () => generate(system, buildLoad(round))));
+      const costs = samples.map(
+        (sample, i) => `${systems[i]!.name} ${cpuUsPerRequest(sample).toFixed(0)} µs`,
+      );
+      console.error(`${workload}: round ${round} of ${plan.rounds}: ${costs.join(", ")}`);
+      rounds.push(samples);
     }
-    if (!phases.includes(phase)) continue;
-    for (let round = 1; round <= rounds; round += 1)
-      for (const system of round % 2 === 1 ? systems : systems.toReversed())
-        await measure(system, phase, round, seconds);
+    results.push({ workload, rounds });
   }
-  return measurements;
+  return {
+    date: new Date().toISOString().slice(0, 10),
+    machine: `${availableParallelism()} × ${cpus()[0]?.model ?? "CPU"}, ${Math.round(totalmem() / 2 ** 30)} GiB`,
+    nodeVersion: process.versions.node,
+    systems: [describe(systems[0]), describe(systems[1])],
+    plan,
+    results,
+  };
 }
 
-function formatProgress({ system, phase, round, requestsPerSecond, cpuUs, bad }: Measurement): string {
-  const label = typeof round === "number" ? `round ${round}` : round;
-  return (
-    `${phase}, ${label}, ${system}: ${Math.round(requestsPerSecond)}/s, CPU ${Math.round(cpuUs)} µs, ` +
-    `${bad} errors`
-  );
+async function measure(system: SystemUnderTest, generate: () => Promise<string>): Promise<Sample> {
+  const before = cpuSecondsOf(system);
+  const { succeeded, failed } = JSON.parse(await generate()) as Pick<Sample, "succeeded" | "failed">;
+  if (succeeded === 0) throw new Error(`all ${failed} requests to ${system.name} failed`);
+  return {
+    succeeded,
+    failed,
+    cpuSeconds: Number((cpuSecondsOf(system) - before).toFixed(2)),
+    memoryMib: Math.round(Math.max(...system.pids.map(anonymousMibOf))),
+  };
+}
+
+function describe({ name, version, settings }: SystemUnderTest): Comparison["systems"][number] {
+  return { name, version, settings };
 }

@@ -5,9 +5,3 @@ export function median(values: readonly number[]): number {
   if (sorted.length % 2 === 1) return sorted[half]!;
   return sorted.length === 0 ? Number.NaN : (sorted[half - 1]! + sorted[half]!) / 2;
 }
-
-/** Formats the median with the minimum and maximum, such as "5.2 (4.0 to 9.1)". */
-export function formatRange(values: readonly number[]): string {
-  const [middle, min, max] = [median(values), Math.min(...values), Math.max(...values)];
-  return `${middle.toFixed(1)} (${min.toFixed(1)} to ${max.toFixed(1)})`;
-}

@@ -1,6 +1,5 @@
 import { type ChildProcess, spawn } from "node:child_process";
 import { closeSync, mkdirSync, openSync, readFileSync } from "node:fs";
-import type { RunningProcess } from "./system.ts";
 
 /** Starts and stops the server processes of other systems. */
 
@@ -11,7 +10,7 @@ export interface ServerCommand {
 }
 
 export interface Servers {
-  readonly processes: readonly RunningProcess[];
+  readonly pids: readonly number[];
   /** Kills the servers; their data is not needed afterward. */
   stop(): Promise<void>;
 }
@@ -32,8 +31,7 @@ export async function startServers(
     const output = commands.map(({ dataDir }) => readFileSync(logPath(dataDir), "utf8").slice(-1_000));
     throw new Error(`servers failed to start. Last output:\n${output.join("\n")}`, { cause: error });
   }
-  const processes = commands.map(({ dataDir }, index) => ({ pid: children[index]!.pid!, dataDir }));
-  return { processes, stop };
+  return { pids: children.map(({ pid }) => pid!), stop };
 }
 
 /** Retries until `attempt` succeeds, for up to 30 seconds. */

@@ -1,103 +1,49 @@
-import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, statSync } from "node:fs";
+import { mkdirSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
-import type { LoadPhase, LoadResult } from "./load.ts";
 
-/** The interface of a system under test, its resource usage, and its lifecycle. */
+/** A system under test, its resource usage, and its lifecycle. */
 
-/** A running system under test: DynamoKV, the minimal prototype, or another database. */
+/** A running cluster of DynamoKV or of another database. */
 export interface SystemUnderTest {
   readonly name: string;
-  readonly conditions: Conditions;
-  /** A multiplier for the warm-up time. */
-  readonly warmupFactor: number;
-  /** Rejects if the run is interrupted. */
-  load(phase: LoadPhase, interrupted: AbortSignal): Promise<LoadResult>;
-  /** The CPU seconds used by all processes so far. */
-  cpuSeconds(): number;
-  /** Memory usage per process. */
-  memory(): Memory[];
-  /** The disk usage of all data directories. */
-  diskBytes(): number;
+  /** A release number, or for DynamoKV a commit. */
+  readonly version: string;
+  /** What a reader needs to know about its configuration. */
+  readonly settings: string;
+  /** The name of its client in the load generator. */
+  readonly client: string;
+  /** The addresses over which the load generator spreads its requests. */
+  readonly endpoints: readonly string[];
+  /** One process per node. */
+  readonly pids: readonly number[];
   stop(): Promise<void>;
 }
 
-/** What a reader needs to know before comparing results. */
-export interface Conditions {
-  readonly version: string;
-  readonly settings: string;
-  /** Whether writes are on disk before they are acknowledged. */
-  readonly syncsBeforeAck: boolean;
+/** The user and system time of all nodes so far, including their threads and their exited children. */
+export function cpuSecondsOf({ pids }: SystemUnderTest): number {
+  const hundredths = pids.flatMap((pid) => {
+    const stat = readFileSync(`/proc/${pid}/stat`, "utf8");
+    const fields = stat.slice(stat.lastIndexOf(")") + 2).split(" ");
+    return fields.slice(11, 15).map(Number);
+  });
+  return hundredths.reduce((sum, time) => sum + time, 0) / 100;
 }
 
-export interface Memory {
-  readonly residentMib: number;
-  /** Excludes file-backed pages, which the kernel can reclaim at any time. */
-  readonly anonymousMib: number;
+/** The resident memory of a process without file-backed pages, which the kernel can reclaim at any time. */
+export function anonymousMibOf(pid: number): number {
+  const status = readFileSync(`/proc/${pid}/status`, "utf8");
+  return Number(/^RssAnon:\s+(\d+) kB/m.exec(status)?.[1]) / 1_024;
 }
 
-export interface RunningProcess {
-  readonly pid: number;
-  readonly dataDir: string;
-}
-
-/** Implements the resource usage methods of a SystemUnderTest from its processes. */
-export function usageOf(
-  processes: readonly RunningProcess[],
-): Pick<SystemUnderTest, "cpuSeconds" | "memory" | "diskBytes"> {
-  return {
-    cpuSeconds: () => processes.reduce((sum, { pid }) => sum + cpuSecondsOf(pid), 0),
-    memory: () => processes.map(({ pid }) => memoryOf(pid)),
-    diskBytes: () => processes.reduce((sum, { dataDir }) => sum + diskUsage(dataDir), 0),
-  };
-}
-
-/** The CPU seconds of all load generators that have exited so far. */
-export function generatorCpuSeconds(): number {
-  const [, , childrenUser, childrenSystem] = cpuTimes("self");
-  return childrenUser! + childrenSystem!;
-}
-
-/**
- * Includes threads that have exited. The sum comes from the scheduler's accounting, not from sampled clock
- * ticks.
- */
-function cpuSecondsOf(pid: number): number {
-  const [user, system] = cpuTimes(pid);
-  return user! + system!;
-}
-
-/** The user and system time of the process, then of its exited children. */
-function cpuTimes(pid: number | "self"): number[] {
-  const stat = readFileSync(`/proc/${pid}/stat`, "utf8");
-  const fields = stat.slice(stat.lastIndexOf(")") + 2).split(" ");
-  return fields.slice(11, 15).map((hundredths) => Number(hundredths) / 100);
-}
-
-function memoryOf(pid: number): Memory {
-  const text = readFileSync(`/proc/${pid}/status`, "utf8");
-  const mib = (name: string): number =>
-    Number(new RegExp(`^${name}:\\s+(\\d+) kB`, "m").exec(text)?.[1] ?? 0) / 1_024;
-  return { residentMib: mib("VmRSS"), anonymousMib: mib("RssAnon") };
-}
-
-/** Counts blocks, because some systems preallocate file space. Files may be deleted during the walk. */
-function diskUsage(directory: string): number {
-  let bytes = 0;
-  for (const entry of readdirSync(directory, { withFileTypes: true })) {
-    const path = join(directory, entry.name);
-    if (entry.isDirectory()) bytes += diskUsage(path);
-    else if (entry.isFile() && entry.name !== "ballast")
-      bytes += (statSync(path, { throwIfNoEntry: false })?.blocks ?? 0) * 512;
-  }
-  return bytes;
-}
+/** The root of this checkout. */
+export const ROOT = fileURLToPath(new URL("..", import.meta.url));
 
 /**
  * Where benchmarks install software and write data. It is inside the checkout because on some machines /tmp
  * is in memory, where fsync is free.
  */
-export const BENCH_DIRECTORY = fileURLToPath(new URL("../.local", import.meta.url));
+export const BENCH_DIRECTORY = join(ROOT, ".local");
 
 /**
  * Starts a system with all its data under `directory`. Cleans up after itself if it fails or is

@@ -2,8 +2,8 @@ import { mkdirSync, mkdtempSync, rmSync } from "node:fs";
 import { cpus, setPriority } from "node:os";
 import { join } from "node:path";
 import { parseArgs } from "node:util";
-import { OWN_DIST, startCluster } from "../cluster.ts";
-import { BENCH_DIRECTORY } from "../system.ts";
+import { BENCH_PORT_OFFSET, startCluster } from "../cluster.ts";
+import { BENCH_DIRECTORY, ROOT } from "../system.ts";
 import { ARRIVAL_PROCESSES, type ArrivalProcess, type Quantiles, seededRandom } from "./generator.ts";
 import { type Workload, WORKLOADS } from "./load-sender.ts";
 import {
@@ -34,7 +34,7 @@ requests are sent on a schedule regardless of earlier responses, and latency is 
   --value-bytes N    value size for puts (default 1024)
   --arrivals NAME    poisson (default) or uniform
   --port-offset N    offset of the cluster's ports (default 650)
-  --dist PATH        measure the build in this dist directory of another checkout
+  --checkout PATH    measure another compiled checkout
   --output NAME      text (default) or json
 
 If possible, the load generator runs on the last core and the nodes on the others. Disregard any step in which more
@@ -52,8 +52,8 @@ const OPTIONS = {
   "deadline-ms": { type: "string", default: "1000" },
   "value-bytes": { type: "string", default: "1024" },
   arrivals: { type: "string", default: "poisson" },
-  "port-offset": { type: "string", default: "650" },
-  dist: { type: "string", default: OWN_DIST },
+  "port-offset": { type: "string", default: String(BENCH_PORT_OFFSET) },
+  checkout: { type: "string", default: ROOT },
   output: { type: "string", default: "text" },
   help: { type: "boolean" },
 } as const;
@@ -82,9 +82,9 @@ async function main(): Promise<void> {
     console.error("the generator shares its cores with the nodes, which reduces their capacity");
   mkdirSync(BENCH_DIRECTORY, { recursive: true });
   const directory = mkdtempSync(join(BENCH_DIRECTORY, "overload-"));
-  const build = { name: "dynamokv", dist: values.dist };
+  const portOffset = positive("port-offset", values["port-offset"]);
   if (cores !== undefined) pinToCores(cores.nodes);
-  const cluster = await startCluster(directory, build, positive("port-offset", values["port-offset"]));
+  const cluster = await startCluster(directory, { name: "DynamoKV", checkout: values.checkout, portOffset });
   if (cores !== undefined) pinToCores(cores.generator);
   raiseGeneratorPriority();
   try {

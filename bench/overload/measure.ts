@@ -1,7 +1,7 @@
 import { execFileSync } from "node:child_process";
 import { readFileSync } from "node:fs";
 import type { Cluster } from "../cluster.ts";
-import type { SystemUnderTest } from "../system.ts";
+import { cpuSecondsOf } from "../system.ts";
 import {
   type ArrivalProcess,
   type LoadTarget,
@@ -56,7 +56,7 @@ export interface MeasuredStep extends StepResult {
 }
 
 /** The number of keys that gets read. */
-export const KEYS = 5_000;
+const KEYS = 5_000;
 
 export async function measureOverload(cluster: Cluster, plan: OverloadPlan): Promise<OverloadResult> {
   const { progress, seconds, percents, clients } = plan;
@@ -105,10 +105,7 @@ function dropAfterOverload(percents: readonly number[]): number | undefined {
 }
 
 /** Writes the keys that gets will read. */
-export async function preload(
-  baseUrls: readonly string[],
-  buildPut: (index: number) => string,
-): Promise<void> {
+async function preload(baseUrls: readonly string[], buildPut: (index: number) => string): Promise<void> {
   const sender = new LoadSender(baseUrls, { maxConnections: PRELOAD_CONNECTIONS });
   const results = Array.from({ length: KEYS }, (_, index) => {
     const node = index % baseUrls.length;
@@ -126,9 +123,9 @@ export async function preload(
 
 const PRELOAD_CONNECTIONS = 16;
 
-function cpuSeconds(cluster: SystemUnderTest): { nodes: number; generator: number } {
+function cpuSeconds(cluster: Cluster): { nodes: number; generator: number } {
   const { user, system } = process.cpuUsage();
-  return { nodes: cluster.cpuSeconds(), generator: (user + system) / 1e6 };
+  return { nodes: cpuSecondsOf(cluster), generator: (user + system) / 1e6 };
 }
 
 /**

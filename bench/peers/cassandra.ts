@@ -1,7 +1,7 @@
 import { mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
-import type { ComparedSystem } from "./peer.ts";
+import type { Peer } from "./peer.ts";
 
 const ADDRESSES = ["127.0.0.1", "127.0.0.2", "127.0.0.3"];
 const JAVA_OPTIONS = fileURLToPath(new URL("cassandra.options", import.meta.url));
@@ -13,22 +13,19 @@ const LOGGING = `<configuration>
 </configuration>
 `;
 
-const cassandraWith = (settings: string, syncsBeforeAck: boolean, commitLog: object): ComparedSystem => ({
-  system: "cassandra",
-  settings: `${settings}; 3 nodes, 3 replicas, QUORUM, 1.5 GiB heaps`,
-  syncsBeforeAck,
+export const cassandra: Peer = {
+  name: "Cassandra",
+  client: "cassandra",
+  settings: "commitlog_sync batch; 3 nodes, 3 replicas, QUORUM, 1.5 GiB heaps",
   endpoints: ADDRESSES,
   // On two cores, its gets keep speeding up for about a minute.
-  warmupFactor: 3,
+  warmupSeconds: 60,
   servers: (installDir, directory) =>
     ADDRESSES.map((address) => {
       const dataDir = join(directory, `cassandra-${address}`);
       mkdirSync(dataDir);
       // JSON is valid YAML.
-      writeFileSync(
-        join(dataDir, "cassandra.yaml"),
-        JSON.stringify({ ...buildConfig(address), ...commitLog }),
-      );
+      writeFileSync(join(dataDir, "cassandra.yaml"), JSON.stringify(buildConfig(address)));
       writeFileSync(join(dataDir, "logback.xml"), LOGGING);
       const options = [
         `-Dcassandra.config=file://${dataDir}/cassandra.yaml`,
@@ -43,11 +40,12 @@ const cassandraWith = (settings: string, syncsBeforeAck: boolean, commitLog: obj
       const program = ["-cp", join(installDir, "jars/*"), "org.apache.cassandra.service.CassandraDaemon"];
       return { dataDir, command: ["java", `@${JAVA_OPTIONS}`, ...options, ...program] };
     }),
-});
+};
 
 const buildConfig = (address: string): object => ({
   cluster_name: "bench",
   num_tokens: 16,
+  commitlog_sync: "batch",
   partitioner: "org.apache.cassandra.dht.Murmur3Partitioner",
   endpoint_snitch: "SimpleSnitch",
   seed_provider: [
@@ -58,12 +56,4 @@ const buildConfig = (address: string): object => ({
   ],
   listen_address: address,
   rpc_address: address,
-});
-
-export const cassandra = cassandraWith("commitlog_sync batch", true, { commitlog_sync: "batch" });
-
-/** Uses the commit log settings that Cassandra ships with. */
-export const cassandraDefault = cassandraWith("commitlog_sync periodic (default)", false, {
-  commitlog_sync: "periodic",
-  commitlog_sync_period: "10000ms",
 });

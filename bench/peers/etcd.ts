@@ -1,14 +1,14 @@
 import { join } from "node:path";
-import type { ComparedSystem } from "./peer.ts";
+import type { Peer } from "./peer.ts";
 
 const MEMBERS = [1, 2, 3] as const;
 const clientUrl = (member: number): string => `http://127.0.0.1:2237${member}`;
 const peerUrl = (member: number): string => `http://127.0.0.1:2238${member}`;
 
-export const etcd: ComparedSystem = {
-  system: "etcd",
-  settings: "defaults; 3 members, linearizable gets",
-  syncsBeforeAck: true,
+export const etcd: Peer = {
+  name: "etcd",
+  client: "etcd",
+  settings: "defaults with a quota of 8 GiB; 3 members, linearizable gets",
   endpoints: MEMBERS.map((member) => `127.0.0.1:2237${member}`),
   servers: (installDir, directory) =>
     MEMBERS.map((member) => ({

@@ -3,7 +3,7 @@ import { mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { promisify } from "node:util";
 import { retryUntilSuccess } from "../servers.ts";
-import type { ComparedSystem } from "./peer.ts";
+import type { Peer } from "./peer.ts";
 
 const NODES = [1, 2, 3] as const;
 const configFile = (directory: string, node: number): string => join(directory, `garage-${node}.toml`);
@@ -12,43 +12,43 @@ const configFile = (directory: string, node: number): string => join(directory, 
 const KEY_ID = `GK${"0".repeat(24)}`;
 const SECRET_KEY = "0".repeat(64);
 
-const garageWith = (settings: string, syncsBeforeAck: boolean): ComparedSystem => ({
-  system: "garage",
-  settings: `${settings}; K2V on LMDB, 3 nodes, 3 replicas`,
-  syncsBeforeAck,
+export const garage: Peer = {
+  name: "Garage",
+  client: "garage",
+  settings: "metadata_fsync; K2V on LMDB, 3 nodes, 3 replicas",
   endpoints: NODES.map((node) => `127.0.0.1:39${node}4`),
   servers: (installDir, directory) =>
     NODES.map((node) => {
       const dataDir = join(directory, `garage-${node}`);
       mkdirSync(dataDir);
-      writeFileSync(configFile(directory, node), buildConfigToml(node, dataDir, syncsBeforeAck));
+      writeFileSync(configFile(directory, node), buildConfigToml(node, dataDir));
       const program = [join(installDir, "bin/garage"), "-c", configFile(directory, node), "server"];
       // Otherwise it logs every request.
       return { dataDir, command: ["env", "RUST_LOG=garage=warn", ...program] };
     }),
   join: async (installDir, directory) => {
-    const garage = async (node: number, ...args: string[]): Promise<string> => {
+    const admin = async (node: number, ...args: string[]): Promise<string> => {
       const fullArgs = ["-c", configFile(directory, node), ...args];
       return (await promisify(execFile)(join(installDir, "bin/garage"), fullArgs)).stdout.trim();
     };
-    for (const node of NODES) await retryUntilSuccess(() => garage(node, "status"));
+    for (const node of NODES) await retryUntilSuccess(() => admin(node, "status"));
     // Each node generates its own key at startup and is addressed as "KEY@ADDRESS".
-    const ids = await Promise.all(NODES.map((node) => garage(node, "node", "id", "--quiet")));
-    for (const id of ids.slice(1)) await garage(1, "node", "connect", id);
+    const ids = await Promise.all(NODES.map((node) => admin(node, "node", "id", "--quiet")));
+    for (const id of ids.slice(1)) await admin(1, "node", "connect", id);
     for (const id of ids)
-      await garage(1, "layout", "assign", "--zone", "here", "--capacity", "10G", id.split("@")[0]!);
-    await garage(1, "layout", "apply", "--version", "1");
-    await garage(1, "key", "import", "--yes", "-n", "bench", KEY_ID, SECRET_KEY);
-    await garage(1, "bucket", "create", "bench");
-    await garage(1, "bucket", "allow", "--read", "--write", "--key", KEY_ID, "bench");
+      await admin(1, "layout", "assign", "--zone", "here", "--capacity", "10G", id.split("@")[0]!);
+    await admin(1, "layout", "apply", "--version", "1");
+    await admin(1, "key", "import", "--yes", "-n", "bench", KEY_ID, SECRET_KEY);
+    await admin(1, "bucket", "create", "bench");
+    await admin(1, "bucket", "allow", "--read", "--write", "--key", KEY_ID, "bench");
   },
-});
+};
 
-const buildConfigToml = (node: number, dataDir: string, syncsBeforeAck: boolean): string => `
+const buildConfigToml = (node: number, dataDir: string): string => `
 metadata_dir = "${dataDir}/meta"
 data_dir = "${dataDir}/data"
 db_engine = "lmdb"
-metadata_fsync = ${syncsBeforeAck}
+metadata_fsync = true
 replication_factor = 3
 rpc_bind_addr = "127.0.0.1:39${node}1"
 rpc_public_addr = "127.0.0.1:39${node}1"
@@ -59,6 +59,3 @@ api_bind_addr = "127.0.0.1:39${node}0"
 [k2v_api]
 api_bind_addr = "127.0.0.1:39${node}4"
 `;
-
-export const garage = garageWith("metadata_fsync", true);
-export const garageDefault = garageWith("defaults", false);

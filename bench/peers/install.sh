@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Installs the load generator and a system to compare with DynamoKV into .local/peers, unless the system is already
-# there. Prints its version on the last line.
+# Installs a database to compare with DynamoKV into .local/peers, unless it is already there.
+# Prints its version.
 #
 #   bench/peers/install.sh cassandra|etcd|garage|mongodb|redis|valkey
 set -euo pipefail
@@ -17,16 +17,13 @@ home=$peers/$system-$version
 # need COMMAND HOW-TO-GET-IT
 need() { command -v "$1" >/dev/null || { echo "$1 is required but not installed ($2)" >&2 && exit 1; }; }
 
-# go_build FILE PACKAGE: builds without cgo, so that no C compiler is needed.
-go_build() { CGO_ENABLED=0 go build -trimpath -ldflags "-s -w" -o "$1" "$2"; }
-
 # `go install` does not work for etcd's module. Building it from an otherwise empty module selects the same
 # dependency versions as its releases.
 install_etcd() {
   mkdir "$home" && cd "$home"
   go mod init etcd
   go get "go.etcd.io/etcd/server/v3@v$version"
-  go_build etcd go.etcd.io/etcd/server/v3
+  CGO_ENABLED=0 go build -trimpath -o etcd go.etcd.io/etcd/server/v3
 }
 
 install_cassandra() {
@@ -63,9 +60,7 @@ install_mongodb() { install_from_conda mongodb; }
 install_redis() { install_from_conda redis-server; }
 install_valkey() { install_from_conda valkey-server; }
 
-need go https://go.dev/dl
 mkdir -p "$peers"
-(cd generator && go_build "$peers/generator" .) >&2
 if [ ! -d "$home" ]; then
   echo "installing $system $version" >&2
   # Remove a partial installation, so that the next run does not mistake it for a complete one.

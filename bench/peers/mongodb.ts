@@ -1,15 +1,15 @@
 import { join } from "node:path";
-import type { ComparedSystem } from "./peer.ts";
+import type { Peer } from "./peer.ts";
 
 const PORTS = [27117, 27118, 27119];
 /** Clients are given all members. The load generator initiates the replica set. */
 const MEMBERS = PORTS.map((port) => `127.0.0.1:${port}`).join(",");
 
-export const mongodb: ComparedSystem = {
-  system: "mongodb",
+export const mongodb: Peer = {
+  name: "MongoDB",
+  client: "mongodb",
   settings: "read and write concern majority; 3 members, 1 GiB caches, gets from the primary",
-  syncsBeforeAck: true,
-  endpoints: [MEMBERS, MEMBERS, MEMBERS],
+  endpoints: [MEMBERS],
   servers: (installDir, directory) =>
     PORTS.map((port) => {
       const dataDir = join(directory, `mongodb-${port}`);

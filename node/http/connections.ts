@@ -21,7 +21,7 @@ import { type ConnectionState, connectionState, endAndLinger, LINGER_MS, request
  * its client to send a body or read a response is evicted only if none is idle.
  *
  * There is deliberately no LRU list. Reordering a map on every request doubled the garbage collector's
- * copying and cost a seventh more CPU per get (docs/concepts/benchmarks.md).
+ * copying and cost a seventh more CPU per get.
  */
 export class Connections {
   readonly #limits: HttpLimits;

@@ -3,7 +3,7 @@ import { connect } from "node:net";
 import { setTimeout as pause } from "node:timers/promises";
 import { expect } from "chai";
 import { chromium } from "playwright-core";
-import { usageOf } from "../../bench/system.ts";
+import { anonymousMibOf } from "../../bench/system.ts";
 import { median } from "../../bench/median.ts";
 import { REDIS_CASES } from "../e2e/redis-cases.ts";
 import { PORTS } from "../faults/harness/fault-node.ts";
@@ -78,7 +78,7 @@ describe("redis: bad input", () => {
 
   it(`memory stays flat and another client is served during ${SECONDS} s of malformed and endless input`, async () => {
     const client = await cluster.connect(node.redis, 12);
-    const usage = usageOf([{ pid: Number(readFileSync(node.pidFile, "utf8")), dataDir: node.dataDir }]);
+    const pid = Number(readFileSync(node.pidFile, "utf8"));
     const endMs = performance.now() + SECONDS * 1_000;
     const sent = { connections: 0, bytes: 0 };
     const [mib, latenciesMs]: [number[], number[]] = [[], []];
@@ -108,7 +108,7 @@ describe("redis: bad input", () => {
         failures.push(`${new Date().toISOString()} ${String(error)}`);
       }
       latenciesMs.push(performance.now() - startMs);
-      mib.push(usage.memory()[0]!.anonymousMib);
+      mib.push(anonymousMibOf(pid));
       await pause(500);
     };
     let next = 0;

@@ -9,8 +9,8 @@ import (
 
 type cassandra struct{ session *gocql.Session }
 
-// The driver balances requests over all nodes that it discovers, so a host filter pins each generator to one
-// node. The first generator to connect creates the table.
+// The driver balances requests over all nodes that it discovers, so a host filter pins each client to one
+// node. The first client to connect creates the table.
 func openCassandra(endpoint string, _ int) (store, error) {
 	cluster := gocql.NewCluster(endpoint)
 	cluster.Consistency = gocql.Quorum

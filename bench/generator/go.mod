@@ -1,4 +1,4 @@
-module dynamokv.io/bench/peers/generator
+module dynamokv.io/bench/generator
 
 go 1.26.8
 
@@ -7,6 +7,7 @@ require (
 	github.com/gomodule/redigo v1.9.3
 	go.etcd.io/etcd/client/v3 v3.6.16
 	go.mongodb.org/mongo-driver/v2 v2.11.0
+	go.uber.org/zap v1.27.0
 )
 
 require (
@@ -23,7 +24,6 @@ require (
 	go.etcd.io/etcd/api/v3 v3.6.16 // indirect
 	go.etcd.io/etcd/client/pkg/v3 v3.6.16 // indirect
 	go.uber.org/multierr v1.11.0 // indirect
-	go.uber.org/zap v1.27.0 // indirect
 	golang.org/x/crypto v0.58.0 // indirect
 	golang.org/x/net v0.61.0 // indirect
 	golang.org/x/sync v0.24.0 // indirect

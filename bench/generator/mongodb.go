@@ -30,7 +30,7 @@ func openMongoDB(members string, connections int) (store, error) {
 	return mongodb{client.Database("bench").Collection("items")}, nil
 }
 
-// The first generator to connect initiates the replica set.
+// The first client to connect initiates the replica set.
 func initiateReplicaSet(hosts []string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
 	defer cancel()

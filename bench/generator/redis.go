@@ -8,26 +8,17 @@ import (
 )
 
 // redisNode is a client for a Redis or Valkey primary.
-type redisNode struct {
-	pool *redis.Pool
-	// Whether a put waits until the primary and one of its two replicas have synced it to disk.
-	synced bool
+type redisNode struct{ pool *redis.Pool }
+
+func openRedis(endpoint string, connections int) (store, error) {
+	dial := func(ctx context.Context) (redis.Conn, error) { return redis.DialContext(ctx, "tcp", endpoint) }
+	return redisNode{&redis.Pool{MaxIdle: connections, DialContext: dial}}, nil
 }
 
-func openRedis(synced bool) func(string, int) (store, error) {
-	return func(endpoint string, connections int) (store, error) {
-		dial := func(ctx context.Context) (redis.Conn, error) { return redis.DialContext(ctx, "tcp", endpoint) }
-		return redisNode{&redis.Pool{MaxIdle: connections, DialContext: dial}, synced}, nil
-	}
-}
-
+// A put waits until the primary and one of its two replicas have synced it to disk.
 func (s redisNode) put(_ context.Context, key string, value []byte) error {
 	connection := s.pool.Get()
 	defer connection.Close()
-	if !s.synced {
-		_, err := connection.Do("SET", key, value)
-		return err
-	}
 	// The commands are pipelined, so WAITAOF adds no round trip.
 	if err := connection.Send("SET", key, value); err != nil {
 		return err

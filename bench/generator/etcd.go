@@ -5,13 +5,14 @@ import (
 	"errors"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
 )
 
 type etcd struct{ client *clientv3.Client }
 
 // All requests are multiplexed over one connection, as is usual for etcd clients.
 func openEtcd(endpoint string, _ int) (store, error) {
-	client, err := clientv3.New(clientv3.Config{Endpoints: []string{endpoint}})
+	client, err := clientv3.New(clientv3.Config{Endpoints: []string{endpoint}, Logger: zap.NewNop()})
 	return etcd{client}, err
 }
 

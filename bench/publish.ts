@@ -1,0 +1,59 @@
+import { readFileSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { format, resolveConfig } from "prettier";
+import type { Comparison } from "./comparison.ts";
+import { markdownReport, replaceGeneratedSection, svgChart } from "./report.ts";
+import { ROOT } from "./system.ts";
+
+/** Stores the latest comparison with each system, and generates the charts and tables of the docs from them. */
+
+export const RESULTS = "bench/results.json";
+export const PAGE = "docs/concepts/benchmarks.md";
+
+/** Published results must describe what users run, so this throws unless Node.js has the image's major version. */
+export function assertImageNodeVersion(): void {
+  const major = /library\/node:(\d+)/.exec(read("Dockerfile"))?.[1];
+  if (process.versions.node.split(".")[0] !== major)
+    throw new Error(`--publish requires Node.js ${major}, as in the image, but this is ${process.version}`);
+}
+
+/** Replaces the stored comparison with the same system, or adds this one after the others. */
+export async function publish(comparison: Comparison): Promise<void> {
+  const all = [...readResults(), comparison];
+  const latest = new Map(all.map((entry) => [entry.systems[1].name, entry]));
+  write(RESULTS, await formatFile(RESULTS, JSON.stringify([...latest.values()])));
+  await writeGeneratedFiles();
+}
+
+export async function writeGeneratedFiles(): Promise<void> {
+  for (const [path, text] of Object.entries(await generateFiles())) write(path, text);
+}
+
+/** What the page and the charts must contain, given the stored results. The keys are paths in the repository. */
+export async function generateFiles(): Promise<Record<string, string>> {
+  const files: Record<string, string> = {};
+  const sections = readResults().map((comparison) => {
+    const { name } = comparison.systems[1];
+    const chart = `pictures/benchmark-${name.toLowerCase()}.svg`;
+    files[`docs/${chart}`] = svgChart(comparison);
+    const image = `![CPU time per request of DynamoKV and ${name}](../${chart})`;
+    return [`### ${name}`, image, markdownReport(comparison)].join("\n\n");
+  });
+  const content = sections.join("\n\n") || "No results are stored.";
+  files[PAGE] = await formatFile(PAGE, replaceGeneratedSection(read(PAGE), "results", content));
+  return files;
+}
+
+const readResults = (): readonly Comparison[] => JSON.parse(read(RESULTS)) as Comparison[];
+
+const read = (path: string): string => readFileSync(join(ROOT, path), "utf8");
+
+function write(path: string, text: string): void {
+  writeFileSync(join(ROOT, path), text);
+  console.error(`wrote ${path}`);
+}
+
+async function formatFile(path: string, text: string): Promise<string> {
+  const filepath = join(ROOT, path);
+  return format(text, { ...(await resolveConfig(filepath)), filepath });
+}

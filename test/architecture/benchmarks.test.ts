@@ -1,0 +1,13 @@
+/** Checks that the benchmark charts and tables show the stored results. */
+import { expect } from "chai";
+import { generateFiles } from "../../bench/publish.ts";
+import { projectFiles } from "./source-tree.ts";
+
+describe("architecture: benchmark results", () => {
+  it("the charts and tables match bench/results.json (npm run bench -- --render)", async () => {
+    const files = projectFiles((path) => /^docs\/(?:concepts|pictures)\/benchmark/.test(path));
+    expect(Object.fromEntries(files.map(({ path, text }) => [path, text]))).to.deep.equal(
+      await generateFiles(),
+    );
+  });
+});
