@@ -33,6 +33,8 @@ const PAGES = {
 };
 /** Needs three machines, so three-machines.test.ts covers it. */
 const THREE_MACHINES = "docs/how-to/three-machines.md";
+/** documented-ca.test.ts covers it. */
+const TLS = "docs/how-to/tls-and-secrets.md";
 /** These need Kubernetes, so other-installs.test.ts and applications.test.ts in test/kubernetes cover them. */
 const IN_KUBERNETES = ["install-in-kubernetes", "operate-in-kubernetes", "recovery"].map(
   (name) => `docs/how-to/${name}.md`,
@@ -82,9 +84,12 @@ describe("the commands in the documentation run as written", function () {
       readdirSync(path.join(ROOT, directory)).map((name) => `${directory}/${name}`),
     );
     const withCommands = pages.filter((page) => readShellBlocks(page).length > 0);
-    expect([...Object.keys({ ...TUTORIALS, ...PAGES }), THREE_MACHINES, ...IN_KUBERNETES]).to.have.members(
-      withCommands,
-    );
+    expect([
+      ...Object.keys({ ...TUTORIALS, ...PAGES }),
+      THREE_MACHINES,
+      TLS,
+      ...IN_KUBERNETES,
+    ]).to.have.members(withCommands);
   });
 
   it("README.md, with every command run twice", async () => {
