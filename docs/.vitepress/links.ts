@@ -28,14 +28,20 @@ function resolveLink(from: string, link: string): string | undefined {
 
 /** Maps a path from the repository root to a link from the root of the site. */
 export function sitePath(path: string): string {
-  return path.startsWith("docs/") ? path.slice("docs".length) : `/source/${path}.html`;
+  return path.startsWith("docs/") ? path.slice("docs".length) : `/source/${sourcePageName(path)}`;
+}
+
+/** Replaces the dots in the file name, because VitePress would treat `app.py` or `index.html` as an asset. */
+export function sourcePageName(path: string): string {
+  return path.replace(/[^/]+$/, (name) => name.replaceAll(".", "-"));
 }
 
 /** A markdown-it plugin that points each relative link at its target's page on the site. */
 export function rewriteLinks(md: MarkdownRenderer): void {
   md.core.ruler.push("rewrite_links", ({ tokens, env }) => {
     const page = (env as { relativePath?: string }).relativePath ?? "";
-    const from = page.startsWith("source/") ? page.slice("source/".length, -".md".length) : `docs/${page}`;
+    // Only the directory of `from` matters, and a source page has the same directory as its file.
+    const from = page.startsWith("source/") ? page.slice("source/".length) : `docs/${page}`;
     for (const token of tokens.flatMap(({ children }) => children ?? [])) {
       const link = token.attrGet("href");
       const target = link === null ? undefined : resolveLink(from, link);
@@ -92,5 +98,7 @@ export function assertNoDeadLinks(outDir: string, base: string): void {
       return existsSync(`${outDir}/${target}`) && hasAnchor ? [] : [`${page}: ${link}`];
     }),
   );
+  // If a page fails to render, VitePress logs the error and writes its "not found" page instead.
+  for (const [page, html] of pages) if (html.includes('class="NotFound"')) dead.push(`${page}: not rendered`);
   if (dead.length > 0) throw new Error(`dead links:\n${[...new Set(dead)].join("\n")}`);
 }

@@ -1,6 +1,7 @@
 /** A VitePress dynamic route that publishes the files outside docs/ that pages link to. */
-import { sourcePages } from "../.vitepress/links.ts";
+import { sourcePageName, sourcePages } from "../.vitepress/links.ts";
 
 export default {
-  paths: () => [...sourcePages()].map(([path, content]) => ({ params: { path }, content })),
+  paths: () =>
+    [...sourcePages()].map(([path, content]) => ({ params: { path: sourcePageName(path) }, content })),
 };
