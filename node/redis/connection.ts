@@ -1,5 +1,6 @@
 import type { Socket } from "node:net";
 import type { Reservation } from "../core/memory-budget.ts";
+import { wrongArityError } from "./commands/command.ts";
 import {
   checkPermissions,
   lookupCommand,
@@ -29,6 +30,7 @@ import {
   PRE_AUTH_COMMANDS,
   checkSessionCommand,
   isSessionCommand,
+  parseDatabase,
   Session,
   type SessionDeps,
 } from "./session.ts";
@@ -65,6 +67,7 @@ const MAX_UNCOUNTED_BYTES = 16 * 1024;
 /** A single-key command always finishes within this time, so anything slower is long-running. */
 const LONG_RUNNING_MS = 2_500;
 
+const TRANSACTION_COMMANDS: ReadonlySet<string> = new Set(["MULTI", "EXEC", "DISCARD"]);
 /** Inside MULTI, these run immediately. Other commands are queued until EXEC. */
 const ENDS_TRANSACTION: ReadonlySet<string> = new Set(["QUIT", "RESET"]);
 
@@ -300,6 +303,7 @@ export class RedisConnection {
   #run(request: ParsedCommand, reservations: Reservations): Reply | Promise<Reply> {
     const { name } = request;
     if (!PRE_AUTH_COMMANDS.has(name)) this.session.requireAuth();
+    if (TRANSACTION_COMMANDS.has(name) && request.args.length > 0) throw this.#rejectArguments(name);
     if (name === "MULTI") return this.#beginTransaction();
     if (name === "EXEC") return this.#execute(reservations);
     if (name === "DISCARD") return this.#discard();
@@ -329,24 +333,37 @@ export class RedisConnection {
     return this.#commands.run({ command, args, keyspace, orderKeys }, execReplySize);
   }
 
+  /** MULTI, EXEC and DISCARD take no arguments. */
+  #rejectArguments(name: string): RedisError {
+    const error = wrongArityError(name);
+    this.#transaction?.abort();
+    if (name !== "EXEC") return error;
+    this.#transaction = undefined;
+    return new RedisError("EXECABORT", `Transaction discarded because of: ${error.message}`);
+  }
+
   #beginTransaction(): Reply {
     if (this.#transaction !== undefined) throw new RedisError("ERR", "MULTI calls can not be nested");
     this.#transaction = new Transaction();
     return "OK";
   }
 
+  /** A rejected command aborts the transaction. EXEC checks permissions again, because they may change. */
   #queue(request: ParsedCommand, transaction: Transaction): Reply {
+    const { name, args } = request;
+    const { database = this.session.database } = transaction;
     try {
       // Its reply is a hundred times the size of the command, and would not be charged to the memory budget.
-      if (request.name === "COMMAND")
-        throw new RedisError("UNSUPPORTED", "COMMAND is not supported inside MULTI");
-      if (isSessionCommand(request.name)) checkSessionCommand(request.name, request.args);
-      else lookupCommand(request.name, request.args);
+      if (name === "COMMAND") throw new RedisError("UNSUPPORTED", "COMMAND is not supported inside MULTI");
+      if (isSessionCommand(name)) checkSessionCommand(name, args);
+      else
+        checkPermissions(lookupCommand(name, args), args, { principal: this.session.principal(), database });
     } catch (error) {
       transaction.abort();
       throw error;
     }
     transaction.add(request);
+    if (name === "SELECT") transaction.database = parseDatabase(args[0]!) ?? database;
     return "QUEUED";
   }
 

@@ -5,7 +5,7 @@ import {
   type ClientKeyOperation,
   type ConditionalWriteRequest,
   type ConditionalWriteResult,
-  isLoneDelete,
+  isRepeatable,
 } from "../core/coordinator/conditional-write.ts";
 import type {
   RequestedTimeToLive,
@@ -184,8 +184,8 @@ export class Keyspace {
       const outcomes = operations.map(() => ({ isApplied: false, before: undefined, after: undefined }));
       return { kind: "applied", nowMs: this.node.nowMs(), outcomes };
     }
-    // A delete that gets no response from one owner needs as much time again for the next.
-    const timeoutMs = KEY_TIMEOUT_MS * (isLoneDelete(operations) ? 2 : 1);
+    // A write that fails over from an unresponsive owner needs as much time again for the next.
+    const timeoutMs = KEY_TIMEOUT_MS * (isRepeatable(operations) ? 2 : 1);
     return retryTransient(timeoutMs, (deadlineMs) =>
       this.#call("write", { key, deadlineMs }, async ({ options, ...request }) => {
         const result = await this.node.conditionalWrite({

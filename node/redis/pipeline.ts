@@ -156,13 +156,17 @@ class Batcher {
   }
 
   /**
-   * Outside a transaction, reads and deletes are not batched and a plain put only starts a batch. On their own,
-   * they succeed even if the owner that executes conditional writes does not respond.
+   * Outside a transaction, reads, deletes and plain puts with a TTL are not batched, and other plain puts only
+   * start a batch. On their own, they succeed even if the owner that executes conditional writes does not
+   * respond.
    */
   #add(name: string, step: Step, isInTransaction: boolean): { batch: Batch; index: number } {
-    const { kind } = step.operation;
-    const isAlone = !isInTransaction && (kind === "read" || kind === "delete");
+    const { operation } = step;
     const isPlain = !isInTransaction && step.isPlain === true;
+    const isAlone =
+      operation.kind === "put"
+        ? isPlain && operation.timeToLive !== undefined
+        : !isInTransaction && (operation.kind === "read" || operation.kind === "delete");
     const joined = isAlone || isPlain ? undefined : this.#open.get(name);
     const batch = joined ?? { name, steps: [], isPlain };
     if (joined !== undefined) joined.isPlain = false;
@@ -192,10 +196,17 @@ class Batcher {
     const { outcomes, nowMs } = await keyspace.apply(
       key,
       steps.map((step) => step.operation),
-      steps.some((step) => step.isNonIdempotent === true),
+      isNonIdempotent(steps),
     );
     return steps.map((step, i) => step.reply(outcomes[i]!, nowMs));
   }
+}
+
+/** Like GETDEL and GETSET, a transaction that reads a value and then replaces it cannot read it again. */
+function isNonIdempotent(steps: readonly Step[]): boolean {
+  const kinds = steps.map(({ operation }) => operation.kind);
+  const lastWrite = Math.max(kinds.lastIndexOf("put"), kinds.lastIndexOf("delete"));
+  return steps.some((step, i) => step.isNonIdempotent === true || (kinds[i] === "read" && i < lastWrite));
 }
 
 interface Batch {
@@ -221,6 +232,8 @@ export class Transaction {
   #arguments = 0;
   #bytes = 0;
   #isAborted = false;
+  /** The database in which the next queued command will run, if a SELECT has been queued. */
+  database: number | undefined;
 
   /** The memory used by the queued commands. */
   get bufferedBytes(): number {

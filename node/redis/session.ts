@@ -1,8 +1,15 @@
 import { MIN_PASSWORD_LENGTH } from "../../common/api/credentials.ts";
 import type { Access, Principal, Authentication } from "../core/auth/acl.ts";
+import { parseInt64 } from "../core/coordinator/key-operations.ts";
 import { REDIS_DATABASES } from "../core/ring/ring.ts";
 import { hashPassword, type Authenticator } from "../server/authenticator.ts";
-import { checkArity, parseInteger, syntaxError, toKeyword, wrongArityError } from "./commands/command.ts";
+import {
+  checkArity,
+  notAnIntegerError,
+  syntaxError,
+  toKeyword,
+  wrongArityError,
+} from "./commands/command.ts";
 import { matches } from "./commands/scan.ts";
 import { type ProtocolVersion, RedisError, type Reply } from "./resp.ts";
 
@@ -142,9 +149,16 @@ function auth(session: Session, args: readonly Buffer[]): Reply {
   return "OK";
 }
 
+/** Returns undefined unless the argument is the number of a database. */
+export function parseDatabase(argument: Buffer): number | undefined {
+  const number = Number(parseInt64(argument));
+  return number >= 0 && number < REDIS_DATABASES ? number : undefined;
+}
+
 function select(session: Session, [database]: readonly Buffer[]): Reply {
-  const number = Number(parseInteger(database));
-  if (number < 0 || number >= REDIS_DATABASES) throw new RedisError("ERR", "DB index is out of range");
+  const number = parseDatabase(database!);
+  if (parseInt64(database!) === undefined) throw notAnIntegerError();
+  if (number === undefined) throw new RedisError("ERR", "DB index is out of range");
   session.database = number;
   return "OK";
 }

@@ -1,5 +1,6 @@
 /** Redis clients against real nodes. To the clients, the cluster looks like a single standalone server. */
 import { once } from "node:events";
+import { readFileSync } from "node:fs";
 import type { Server } from "node:http";
 import type { AddressInfo } from "node:net";
 import { setTimeout as pause } from "node:timers/promises";
@@ -96,6 +97,18 @@ describe("Redis clients", () => {
     // Scrapes within the same second return cached values.
     await retryUntilSuccess(async () => expect(await writes()).to.be.above(writesBefore));
     expect((await writes()) - writesBefore).to.be.at.most(100);
+  });
+
+  it("can increment one counter on 200 connections at once", async () => {
+    const clients = Array.from({ length: 200 }, (_, i) => connect(portOf(1 + (i % 3))));
+    await Promise.all(clients.map((client) => client.ping()));
+    const counts: number[] = [];
+    await Promise.all(
+      clients.map(async (client) => {
+        for (let i = 0; i < 5; i++) counts.push(await client.incr("hot"));
+      }),
+    );
+    expect(counts.sort((a, b) => a - b)).to.deep.equal(Array.from({ length: 1_000 }, (_, i) => i + 1));
   });
 
   it("get the usual replies when pipelined counter commands are coalesced", async () => {
@@ -240,6 +253,22 @@ describe("Redis clients", () => {
     await sendCommand(connect(portOf(2)), "LPUSH", ["jobs", "1"]);
     const { out } = await harness.command(1, ["doctor"]);
     expect(out).to.include("- an anonymous client (ioredis) sent the unsupported command LPUSH");
+  });
+
+  it("can touch sessions while a node dies with their commands in flight", async () => {
+    const client = connect(portOf(1));
+    const sessions = Array.from({ length: 20 }, (_, i) => `touched-${i}`);
+    for (const key of sessions) await client.set(key, "ada", "EX", 100);
+    const pid = Number(readFileSync(harness.nodes(3)[2]!.pidFile, "utf8"));
+    process.kill(pid, "SIGSTOP");
+    const touches = sessions.map((key) => sendCommand(client, "EXPIRE", [key, "1000"]));
+    // Some sessions have another first owner. Once those are touched, the others have been sent to node-3.
+    await Promise.race(touches);
+    process.kill(pid, "SIGKILL");
+    const replies = await Promise.all(touches);
+    expectCode(await harness.local("start", "node-3"), 0);
+    expect(replies).to.deep.equal(sessions.map(() => 1));
+    for (const key of sessions) expect(await client.ttl(key), key).to.be.above(100);
   });
 
   it("get an error, never nil, while the quorum is unreachable", async () => {

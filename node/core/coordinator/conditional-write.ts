@@ -50,12 +50,26 @@ type Execution =
   | { readonly kind: "executed"; readonly nowMs: number; readonly found: StoredValue | undefined }
   | RequestError;
 
+interface QueuedWrite extends ConditionalWriteRequest {
+  /** On this node's monotonic clock. The write must not start later. */
+  readonly deadlineMs: number;
+}
+
+/** Writes to one key that share a read and a stored version. It accepts more writes until it starts. */
+interface Batch {
+  readonly writes: QueuedWrite[];
+  hasStarted: boolean;
+  /** One for each write. */
+  readonly executions: Promise<readonly Execution[]>;
+}
+
 /**
  * Executes conditional writes in last-write-wins buckets. A conditional write reads a key, applies a list of
  * operations to its value (key-operations.ts), and stores the result as one version.
  *
- * The first healthy owner of a key executes its conditional writes one at a time, and every read and write
- * reaches a majority of the owners. They are therefore linearizable while the owners can reach each other.
+ * The first healthy owner of a key executes its conditional writes in order, and every read and write reaches
+ * a majority of the owners. They are therefore linearizable while the owners can reach each other. All writes
+ * that are waiting for a key are executed together, so that none waits for more than one other read and write.
  *
  * During a network partition, two nodes may each act as that owner, and one may overwrite the other's result.
  * Only a put "ifAbsent" is protected against that, because locks depend on it: the owner reads the key again
@@ -64,8 +78,8 @@ type Execution =
 export class ConditionalWrites {
   readonly #deps: WriteDeps;
   readonly #forwarder: Pick<Forwarder, "recordMessage">;
-  /** The tail of each key's queue of in-flight writes. These promises never reject. */
-  readonly #queues = new Map<string, Promise<unknown>>();
+  /** The latest batch of each key that has writes in flight. */
+  readonly #batches = new Map<string, Batch>();
 
   constructor(deps: WriteDeps, forwarder: Pick<Forwarder, "recordMessage">) {
     this.#deps = deps;
@@ -86,31 +100,33 @@ export class ConditionalWrites {
    * example because its disk is full. An overloaded owner is never skipped, because it is still executing
    * other writes to the key.
    *
-   * An owner that does not respond may have applied the write, so only a lone delete, which is safe to repeat,
-   * then fails over. It gives each owner half of the timeout.
+   * An owner that does not respond may have applied the write, so only a write that is safe to repeat then
+   * fails over. It gives each owner half of the timeout.
    */
   async submit(request: ConditionalWriteRequest, plan: RequestPlan): Promise<ConditionalWriteResult> {
     const { self, isHealthy, rpc, clock, timers } = this.#deps;
     const { operations } = request;
-    const isDelete = isLoneDelete(operations);
+    const canRepeat = isRepeatable(operations);
     const owners = plan.routes.read.owners.filter(
       (owner) => owner === self || (isHealthy(owner) && rpc.isOpen(owner, CONDITIONAL_WRITE)),
     );
     let error = noOwner;
     for (const owner of owners) {
       const timeoutMs = Math.floor(
-        Math.min(remainingMs(plan, this.#deps), isDelete ? request.timeoutMs / 2 : Infinity),
+        Math.min(remainingMs(plan, this.#deps), canRepeat ? request.timeoutMs / 2 : Infinity),
       );
       if (timeoutMs <= 0) break;
       const deadlineMs = clock.monotonicMs() + timeoutMs;
-      const result = await this.#runOn(owner, { ...request, timeoutMs }, plan);
+      // Each owner may add other writes to the version, so the store must not take it for an earlier attempt.
+      const requestId = `${request.requestId}.${owners.indexOf(owner)}`;
+      const result = await this.#runOn(owner, { ...request, requestId, timeoutMs }, plan);
       if (result.kind === "executed") {
         const { found, nowMs } = result;
         return { kind: "applied", nowMs, outcomes: applyOperations(operations, found, nowMs) };
       }
       error = { ...result, maybeApplied: result.maybeApplied || error.maybeApplied };
-      if (result.code === "overloaded" || !(isDelete || canFailOver(result))) break;
-      // Until its deadline, the owner may still read the key and delete what the client writes next.
+      if (result.code === "overloaded" || !(canRepeat || canFailOver(result))) break;
+      // Until its deadline, the owner may still read the key and change what the client writes next.
       if (result === resultUnknown) await sleep(Math.max(0, deadlineMs - clock.monotonicMs()), timers);
     }
     return error;
@@ -119,7 +135,7 @@ export class ConditionalWrites {
   async #runOn(owner: NodeId, request: ConditionalWriteRequest, { ring }: RequestPlan): Promise<Execution> {
     const { self, rpc, clock } = this.#deps;
     const { timeoutMs } = request;
-    if (owner === self) return this.#enqueue(request, clock.monotonicMs() + timeoutMs);
+    if (owner === self) return this.#enqueue({ ...request, deadlineMs: clock.monotonicMs() + timeoutMs });
     const body = {
       ...request,
       timeoutMs: timeoutMs - responseAllowanceMs(timeoutMs),
@@ -138,53 +154,84 @@ export class ConditionalWrites {
     const ageMs = this.#forwarder.recordMessage(from, body.sentAtMs);
     const deadlineMs = this.#deps.clock.monotonicMs() - ageMs + body.timeoutMs;
     await catchUpWithSender(from, ringVersion, this.#deps);
-    return this.#enqueue({ ...body, reservation }, deadlineMs);
+    return this.#enqueue({ ...body, reservation, deadlineMs });
   }
 
-  /** Runs the writes to one key one at a time. */
-  async #enqueue(request: ConditionalWriteRequest, deadlineMs: number): Promise<Execution> {
-    const queueKey = `${request.bucket.join()} ${request.key.join()}`;
-    const previous = this.#queues.get(queueKey);
-    const result = (previous ?? Promise.resolve()).then(() => this.#execute(request, deadlineMs));
-    const tail = result.then(noop, noop);
-    this.#queues.set(queueKey, tail);
+  /** Adds the write to the key's waiting batch. The batches of a key run one at a time. */
+  async #enqueue(write: QueuedWrite): Promise<Execution> {
+    const name = `${write.bucket.join()} ${write.key.join()}`;
+    const latest = this.#batches.get(name);
+    const batch = latest?.hasStarted === false ? latest : this.#createBatch(latest);
+    this.#batches.set(name, batch);
+    const index = batch.writes.push(write) - 1;
     try {
-      return await result;
+      return (await batch.executions)[index]!;
     } finally {
-      if (this.#queues.get(queueKey) === tail) this.#queues.delete(queueKey);
+      if (this.#batches.get(name) === batch) this.#batches.delete(name);
     }
   }
 
-  async #execute(request: ConditionalWriteRequest, deadlineMs: number): Promise<Execution> {
-    const { operations } = request;
+  #createBatch(previous: Batch | undefined): Batch {
+    const start = (): Promise<readonly Execution[]> => {
+      batch.hasStarted = true;
+      return this.#execute(batch.writes);
+    };
+    const executions = Promise.resolve(previous?.executions).then(start, start);
+    const batch: Batch = { writes: [], hasStarted: false, executions };
+    return batch;
+  }
+
+  async #execute(writes: readonly QueuedWrite[]): Promise<Execution[]> {
+    // The batch runs under the latest deadline, so that a write that is out of time does not fail the others.
+    const request = writes.reduce((latest, each) => (each.deadlineMs > latest.deadlineMs ? each : latest));
     for (let attempt = 1; ; attempt++) {
+      // Another owner may have built on the version of an earlier attempt.
+      const fail = (error: RequestError): RequestError =>
+        attempt > 1 ? { ...error, maybeApplied: true } : error;
       // The time is taken before the read, so that a plain write after the read gets a later timestamp.
       const nowMs = this.#deps.clusterTimeMs();
-      const read = await this.#read(request, deadlineMs);
-      if (isError(read)) return read;
+      const read = await this.#read(request);
+      if (isError(read)) return writes.map(() => fail(read));
       const { record, plan } = read;
       const [found] = record === undefined ? [] : resolveLww(record, nowMs);
-      const outcomes = applyOperations(operations, found, nowMs);
-      const applied = operations.filter((_, i) => outcomes[i]!.isApplied);
-      const execution = { kind: "executed", nowMs, found } as const;
-      if (applied.length === 0) return execution;
+
+      // After a write's deadline, the record may contain what its client wrote following the timeout.
+      const readAtMs = this.#deps.clock.monotonicMs();
+      const applied: KeyOperation[] = [];
+      let current: StoredValue | undefined = found;
+      const executions: Execution[] = [];
+      for (const { operations, deadlineMs } of writes) {
+        const isLate = readAtMs >= deadlineMs;
+        executions.push(isLate ? fail(timedOut) : { kind: "executed", nowMs, found: current });
+        if (isLate) continue;
+        for (const [i, { isApplied, after }] of applyOperations(operations, current, nowMs).entries()) {
+          if (isApplied) applied.push(operations[i]!);
+          current = after;
+        }
+      }
+      if (applied.length === 0) return executions;
 
       const seen = record === undefined ? emptyContext : contextForRecord(record, true);
-      const { after } = outcomes.at(-1)!;
+      const isRemoval =
+        current === undefined || applied.some(({ kind }) => kind === "delete" || kind === "take");
       const version = {
         requestId: `${request.requestId}.${attempt}`,
-        ...(after === undefined
-          ? toTombstone(applied, seen, nowMs, this.#mayHaveMissedWrites(plan))
-          : toValue(after, applied, found, seen, nowMs)),
+        seen: seen.vectorClock,
+        // If the read may have missed a value, no expiry time is safe for what removes it. That is left to
+        // tombstone GC.
+        seenUntilMs: isRemoval && this.#mayHaveMissedWrites(plan) ? Infinity : seen.untilMs,
+        ...(current === undefined
+          ? toTombstone(applied, seen, nowMs)
+          : toValue(current, applied, found, seen, nowMs)),
       };
       const written = await this.#write(request, version, plan);
-      if (written.kind === "failed") return written;
+      if (written.kind === "failed") return writes.map(() => fail(written));
 
       const isCreate = applied.some((each) => each.kind === "put" && each.condition === "ifAbsent");
-      if (!isCreate || after === undefined) return execution;
-      const isConfirmed = await this.#confirmOrWithdraw(request, version, nowMs, deadlineMs);
-      if (isError(isConfirmed)) return { ...isConfirmed, maybeApplied: true };
-      if (isConfirmed) return execution;
+      if (!isCreate || current === undefined) return executions;
+      const isConfirmed = await this.#confirmOrWithdraw(request, version, nowMs);
+      if (isError(isConfirmed)) return writes.map(() => ({ ...isConfirmed, maybeApplied: true }));
+      if (isConfirmed) return executions;
       await sleep(1 + this.#deps.random.below(MAX_BACKOFF_MS), this.#deps.timers);
     }
   }
@@ -194,11 +241,9 @@ export class ConditionalWrites {
    * if those are larger, so that they also overlap with plain reads and writes.
    */
   async #read(
-    request: ConditionalWriteRequest,
-    deadlineMs: number,
+    request: QueuedWrite,
   ): Promise<{ record: KeyRecord | undefined; plan: RequestPlan } | RequestError> {
-    const { clock } = this.#deps;
-    const timeoutMs = Math.floor(deadlineMs - clock.monotonicMs());
+    const timeoutMs = Math.floor(request.deadlineMs - this.#deps.clock.monotonicMs());
     if (timeoutMs <= 0) return timedOut;
     const defaults = this.plan(request, timeoutMs);
     if (isError(defaults)) return defaults;
@@ -209,8 +254,6 @@ export class ConditionalWrites {
     const read = await readMerged(request, plan, this.#deps);
     // The time ran out in the queue, which says nothing about the other owners.
     if (read.kind === "failed") return timeoutMs < request.timeoutMs / 2 ? timedOut : read;
-    // After a pause of this process, the record may contain writes that followed the client's timeout.
-    if (clock.monotonicMs() >= deadlineMs) return timedOut;
     return { record: read.found?.decode(), plan };
   }
 
@@ -235,12 +278,11 @@ export class ConditionalWrites {
    * would also hide the competing value.
    */
   async #confirmOrWithdraw(
-    request: ConditionalWriteRequest,
+    request: QueuedWrite,
     own: NewVersion,
     nowMs: number,
-    deadlineMs: number,
   ): Promise<boolean | RequestError> {
-    const read = await this.#read(request, deadlineMs);
+    const read = await this.#read(request);
     if (isError(read)) return read;
     const { record, plan } = read;
     const ownSibling = record && findAttempt(record, own);
@@ -262,12 +304,22 @@ export class ConditionalWrites {
   }
 }
 
-/** Whether a conditional write only deletes, and so can fail over from an owner that does not respond. */
-export function isLoneDelete(operations: readonly Pick<KeyOperation, "kind">[]): boolean {
-  return operations.length === 1 && operations[0]!.kind === "delete";
+/**
+ * Whether a conditional write can fail over from an owner that may have applied it. That holds for a lone
+ * delete, and for reads and unconditional new TTLs, with which sessions are touched. None of them can bring
+ * back a value. A new expiry time does not qualify, because it may remove a value that the client needs.
+ */
+export function isRepeatable(operations: readonly KeyOperation<object | undefined>[]): boolean {
+  if (operations.length === 1 && operations[0]!.kind === "delete") return true;
+  return operations.every(
+    (each) =>
+      each.kind === "read" ||
+      (each.kind === "expire" && each.conditions.length === 0 && "ttlMs" in (each.timeToLive ?? {})),
+  );
 }
 
 type NewVersion = Omit<Write, keyof BucketKey | "options">;
+type VersionContent = Omit<NewVersion, "requestId" | "seen" | "seenUntilMs">;
 
 /**
  * The version that stores `after`. Its timestamp decides races with plain writes that it has not seen:
@@ -284,7 +336,7 @@ function toValue(
   found: Sibling | undefined,
   seen: CausalContext,
   nowMs: number,
-): Omit<NewVersion, "requestId"> {
+): VersionContent {
   const has = (kind: KeyOperation["kind"]): boolean => applied.some((each) => each.kind === kind);
   const startsHistory =
     found === undefined ||
@@ -299,22 +351,14 @@ function toValue(
     timeToLive: after.lifetime.expiresAtMs === Infinity ? undefined : after.lifetime,
     timestampMs: isNew ? Math.max(nowMs, seen.newestMs + 1) : seen.newestMs + (has("add") ? 1 : 0),
     originMs: startsHistory ? undefined : seen.originMs,
-    seen: seen.vectorClock,
-    seenUntilMs: seen.untilMs,
   };
 }
 
 /**
  * A tombstone hides every history that began at or before its timestamp. Without a "delete" it has the
- * timestamp of the value that was read, so a concurrent plain write survives. If the read may have missed a
- * value, no expiry time is safe for the tombstone, and it is left to tombstone GC.
+ * timestamp of the value that was read, so a concurrent plain write survives.
  */
-function toTombstone(
-  applied: readonly KeyOperation[],
-  seen: CausalContext,
-  nowMs: number,
-  mayHaveMissedWrites: boolean,
-): Omit<NewVersion, "requestId"> {
+function toTombstone(applied: readonly KeyOperation[], seen: CausalContext, nowMs: number): VersionContent {
   const isDelete = applied.some(({ kind }) => kind === "delete");
   return {
     tombstone: true,
@@ -322,8 +366,6 @@ function toTombstone(
     contentType: "",
     timeToLive: undefined,
     timestampMs: isDelete ? Math.max(nowMs, seen.newestMs + 1) : Math.max(1, seen.newestMs),
-    seen: seen.vectorClock,
-    seenUntilMs: mayHaveMissedWrites ? Infinity : seen.untilMs,
   };
 }
 
@@ -352,8 +394,6 @@ const resultUnknown: RequestError = {
   ),
   maybeApplied: true,
 };
-
-function noop(): void {}
 
 const MAX_NAME_BYTES = 64 * 1024;
 

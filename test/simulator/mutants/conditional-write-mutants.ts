@@ -19,8 +19,8 @@ export const CONDITIONAL_WRITE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/coordinator/conditional-write.ts",
-        search: "if (!isCreate || after === undefined) return execution;",
-        replace: "if (!isCreate || deadlineMs !== 0) return execution;",
+        search: "if (!isCreate || current === undefined) return executions;",
+        replace: "if (!isCreate || nowMs !== 0) return executions;",
       },
     ],
   },
@@ -42,7 +42,7 @@ export const CONDITIONAL_WRITE_MUTANTS: readonly Mutant[] = [
       {
         file: "node/core/coordinator/conditional-write.ts",
         search: "for (const owner of owners) {",
-        replace: "for (const owner of isDelete ? [self, ...owners] : owners) {",
+        replace: "for (const owner of canRepeat ? [self, ...owners] : owners) {",
       },
     ],
   },
@@ -52,8 +52,8 @@ export const CONDITIONAL_WRITE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/coordinator/conditional-write.ts",
-        search: "const isDelete = isLoneDelete(operations);",
-        replace: "const isDelete = isLoneDelete([]);",
+        search: "const canRepeat = isRepeatable(operations);",
+        replace: 'const canRepeat = isRepeatable(operations) && operations[0]!.kind !== "delete";',
       },
     ],
   },
@@ -65,6 +65,28 @@ export const CONDITIONAL_WRITE_MUTANTS: readonly Mutant[] = [
         file: "node/core/coordinator/conditional-write.ts",
         search: "monotonicMs() - ageMs + body.timeoutMs",
         replace: "monotonicMs() + 0 * ageMs + body.timeoutMs",
+      },
+    ],
+  },
+  {
+    name: "touch_never_fails_over",
+    breaks: "a new TTL fails if the first owner does not respond",
+    edits: [
+      {
+        file: "node/core/coordinator/conditional-write.ts",
+        search: "each.conditions.length === 0",
+        replace: "each.conditions.length < 0",
+      },
+    ],
+  },
+  {
+    name: "batched_writes_share_result",
+    breaks: "every write of a batch gets the result of the first",
+    edits: [
+      {
+        file: "node/core/coordinator/conditional-write.ts",
+        search: "nowMs, found: current }",
+        replace: "nowMs, found }",
       },
     ],
   },

@@ -8,6 +8,7 @@ import { callNode } from "../workload/client-link.ts";
 import type { SeededRandom } from "../world/seeded-random.ts";
 import { simulatedHash } from "../world/simulated-hash.ts";
 import type { SimulatedHost } from "../world/simulated-host.ts";
+import { reconnect } from "./settle.ts";
 
 const TIMEOUT_MS = 2_000;
 const MAX_PHASE_MS = 120_000;
@@ -47,6 +48,11 @@ async function checkIncrements(cluster: Cluster, rng: SeededRandom): Promise<voi
   );
   // Without a response, it is unknown whether the increment was applied.
   if (results.some((result) => result?.kind !== "applied")) return;
+  const counts = results.map(
+    (result) => result?.kind === "applied" && String(result.outcomes[0]!.after?.value),
+  );
+  if (new Set(counts).size < results.length)
+    cluster.reportViolation("increment_lost", "two increments returned the same count");
   const last = await sendConditionalWrite(
     cluster,
     "count.last",
@@ -85,11 +91,13 @@ async function checkCreateRace(cluster: Cluster, key: string, rng: SeededRandom)
 
 /**
  * The conditional delete phase, on a healthy cluster. Of concurrent deletes, only one may find the value. A
- * delete must also succeed while the key's first owner is paused, and must not run again when it resumes.
+ * delete and a concurrent touch must also succeed while the key's first owner is paused, and must not run again
+ * when it resumes.
  */
 export async function checkConditionalDeletes(cluster: Cluster): Promise<void> {
   const { loop, random } = cluster;
   const rng = random.fork("conditional deletes");
+  await reconnect(cluster);
   await loop.runUntil(loop.nowMs + MAX_PHASE_MS, () => isHealthy(cluster));
   if (!isHealthy(cluster)) return;
   let isDone = false;
@@ -123,12 +131,16 @@ async function checkDeleteFailover(cluster: Cluster, rng: SeededRandom): Promise
   const pauseMs = rng.between(0.6 * TIMEOUT_MS, 2 * TIMEOUT_MS);
   cluster.hosts.find(({ id }) => id === owners[0])!.pause(pauseMs);
   const resumed = sleep(cluster, pauseMs + TIMEOUT_MS);
-  const deleted = await send("logout", { kind: "delete" });
-  if (deleted?.kind === "failed")
-    cluster.reportViolation(
-      "unavailable_with_quorum",
-      `a delete without its first owner: ${deleted.message}`,
-    );
+  const [deleted, touched] = await Promise.all([
+    send("logout", { kind: "delete" }),
+    send("touch", { kind: "expire", timeToLive: { ttlMs: MAX_PHASE_MS }, conditions: [] }),
+  ]);
+  for (const result of [deleted, touched])
+    if (result?.kind === "failed")
+      cluster.reportViolation(
+        "unavailable_with_quorum",
+        `a ${result === deleted ? "delete" : "touch"} without its first owner: ${result.message}`,
+      );
   const again = await send("second login", put("new", "always"));
   await resumed;
   const read = await send("read", { kind: "read" });

@@ -143,6 +143,13 @@ describe("pipelined Redis commands", () => {
     ]);
   });
 
+  it("report UNCERTAIN for a transaction that replaces the value that it read", async () => {
+    harness.http.service.failure = failed("coordinator_lost", "no response", true);
+    client.send(["MULTI"], ["GET", "a"], ["DEL", "a"], ["SET", "b", "v"], ["GET", "b"], ["EXEC"]);
+    await until("four errors", () => client.text.match(/^-/gm)?.length === 4);
+    expect(client.text.match(/^-\w+/gm)).to.deep.equal(["-UNCERTAIN", "-UNCERTAIN", "-LOADING", "-LOADING"]);
+  });
+
   it("send keepalives only to redis-py clients that support push messages", async () => {
     const [old, other] = [await harness.connect(), await harness.connect()];
     const subscribe = ["CLIENT", "MAINT_NOTIFICATIONS", "ON"];

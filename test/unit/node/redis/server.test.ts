@@ -155,6 +155,14 @@ describe("RedisServer", () => {
     expect(harness.conditionalWrites).to.deep.equal(pairs.map(() => "put expire"));
   });
 
+  it("keeps a SET with a TTL on the direct path when an EXPIRE follows", async () => {
+    await start();
+    const client = await harness.connect();
+    client.send(["SET", "session", "v", "EX", "60"], ["EXPIRE", "session", "60"]);
+    await expectText(client, "+OK\r\n:1\r\n");
+    expect(harness.conditionalWrites).to.deep.equal(["expire"]);
+  });
+
   it("keeps plain reads and writes on the direct path, and a DEL on its own", async () => {
     await start();
     const client = await harness.connect();
@@ -289,6 +297,32 @@ describe("RedisServer", () => {
       `${"+OK\r\n".repeat(3)}-NOPERM this user has no write permission in database ` +
         `0\r\n${"+OK\r\n".repeat(2)}`,
     );
+  });
+
+  it("runs nothing of a transaction that contains a forbidden command", async () => {
+    await start();
+    const password = "a password of this test, and long enough";
+    const passwords = [{ sha256: hash("sha256", password, "hex") }];
+    const shop = { passwords, buckets: [{ name: "redis.3", permissions: ["write"] }] } as const;
+    harness.http.access = new Access({ anonymous: "none", users: { shop } });
+    const client = await harness.connect();
+    const set = ["SET", "a", "v"];
+    client.send(["AUTH", "shop", password], ["MULTI"], ["SELECT", "3"], set, ["SELECT", "4"], set, ["EXEC"]);
+    await expectText(
+      client,
+      `+OK\r\n+OK\r\n${"+QUEUED\r\n".repeat(3)}-NOPERM this user has no write permission in database 4\r\n` +
+        "-EXECABORT Transaction discarded because of previous errors.\r\n",
+    );
+  });
+
+  it("runs nothing of a transaction if MULTI, EXEC or DISCARD has arguments", async () => {
+    await start();
+    const client = await harness.connect();
+    for (const name of ["MULTI", "DISCARD", "EXEC"])
+      client.send(["MULTI"], ["SET", "a", "v"], [name, "x"], ["EXEC"]);
+    await until("the last reply", () => client.text.endsWith("-ERR EXEC without MULTI\r\n"));
+    expect(client.text.match(/^-EXECABORT/gm)).to.have.length(3);
+    expect(harness.conditionalWrites).to.deep.equal([]);
   });
 
   it("flushes all databases in one scan", async () => {
