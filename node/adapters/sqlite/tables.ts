@@ -46,8 +46,16 @@ export function toRow(columns: readonly unknown[], position: Uint8Array): Stored
   const hintFor = typeof owners === "string" ? decodeHintOwners(owners) : undefined;
   const isValid =
     isBytes(digest, DIGEST_BYTES) && isBytes(localActor) && isBytes(record) && hintFor !== undefined;
-  if (isValid) return { position, digest, localActor, hintFor, record };
+  if (isValid) return { position, digest, localActor: verifyCrc(localActor) ?? EMPTY_BYTES, hintFor, record };
   return { ...unreadableRow(position), hintFor: hintFor ?? NO_OWNERS };
+}
+
+/**
+ * Encodes the local_actor column, which the row's digest does not cover. A flipped bit could name an earlier
+ * actor of the key and reuse its dots. An actor that fails its checksum reads as none, which is always safe.
+ */
+export function encodeLocalActor(actor: Uint8Array): Uint8Array {
+  return actor.length === 0 ? actor : withCrc(actor);
 }
 
 /** A placeholder that fails validation, for a row at this position that cannot be read. */
@@ -189,7 +197,7 @@ export class SqliteSupersededTable implements SupersededTable {
   }
 
   tail(): Uint8Array {
-    return verifyEntries(this.#table.run(() => this.#tail.get(), undefined)) ?? EMPTY_BYTES;
+    return verifyCrc(this.#table.run(() => this.#tail.get(), undefined)) ?? EMPTY_BYTES;
   }
 
   writeTail(entries: Uint8Array): void {
@@ -205,22 +213,22 @@ export class SqliteSupersededTable implements SupersededTable {
 
   pagesWith(name: Uint8Array, afterMs: number): Uint8Array[] {
     const pages = this.#table.run(() => this.#pagesWith.all(afterMs, name), []);
-    return pages.map(verifyEntries).filter((entries) => entries !== undefined);
+    return pages.map(verifyCrc).filter((entries) => entries !== undefined);
   }
 }
 
 const CRC_BYTES = 4;
 
-function withCrc(entries: Uint8Array): Buffer {
-  const stored = Buffer.concat([entries], entries.length + CRC_BYTES);
-  stored.writeUInt32BE(crc32(entries), entries.length);
+function withCrc(bytes: Uint8Array): Buffer {
+  const stored = Buffer.concat([bytes], bytes.length + CRC_BYTES);
+  stored.writeUInt32BE(crc32(bytes), bytes.length);
   return stored;
 }
 
-function verifyEntries(stored: unknown): Uint8Array | undefined {
+function verifyCrc(stored: unknown): Uint8Array | undefined {
   if (!Buffer.isBuffer(stored) || stored.length < CRC_BYTES) return undefined;
-  const entries = stored.subarray(0, -CRC_BYTES);
-  return crc32(entries) === stored.readUInt32BE(entries.length) ? entries : undefined;
+  const bytes = stored.subarray(0, -CRC_BYTES);
+  return crc32(bytes) === stored.readUInt32BE(bytes.length) ? bytes : undefined;
 }
 
 /** The file of a table that cannot be repaired in place. */
@@ -380,7 +388,7 @@ export class SqliteIdentity {
  */
 export class SideTable {
   readonly #connection: Sqlite.Database;
-  readonly #name: SideTableName;
+  readonly name: SideTableName;
   readonly #file: string;
   readonly #isWriter: boolean;
   /** Whether the next transaction must start with `recreate`. */
@@ -392,14 +400,14 @@ export class SideTable {
     options: { file: string; isWriter: boolean },
   ) {
     this.#connection = connection;
-    this.#name = name;
+    this.name = name;
     this.#file = options.file;
     this.#isWriter = options.isWriter;
   }
 
   /** Must be called in a transaction. Throws DatabaseError. */
   recreate(disposal: Disposal): void {
-    this.run(() => recreateSideTable(this.#connection, this.#name, disposal), undefined);
+    this.run(() => recreateSideTable(this.#connection, this.name, disposal), undefined);
   }
 
   /**

@@ -202,6 +202,12 @@ export class TreeWriter {
     this.#invalidBlocks.add(blockOf(leaf));
   }
 
+  /** The number of rows that the leaf includes, with the changes of this transaction. Must precede `rebuild`. */
+  keyCount(leaf: number): number {
+    this.#collectPending(this.#state!);
+    return this.#currentBlock(blockOf(leaf), this.#state!).keyCount(leaf);
+  }
+
   /** Writes the changes. Call this in each transaction, after its last change. */
   flush(): void {
     const state = this.#state!;
@@ -288,15 +294,19 @@ export class TreeWriter {
   }
 
   /** Appends the change that makes the leaf match its rows. */
-  #correctLeaf(leaf: number, { open, pending }: State): void {
-    const block = blockOf(leaf);
-    const leaves = new LeafBlock(block, this.#database.tree.block(block));
-    const changes = pending.get(block);
-    if (changes !== undefined) leaves.apply(changes);
+  #correctLeaf(leaf: number, state: State): void {
+    const leaves = this.#currentBlock(blockOf(leaf), state);
     const { keys, hash } = computeLeaf(this.#database, leaf);
     xorHash(hash, 0, leaves.hashOf(leaf));
     const keyDelta = keys - leaves.keyCount(leaf);
-    open.add(leaf, keyDelta, hash);
+    state.open.add(leaf, keyDelta, hash);
+  }
+
+  #currentBlock(block: number, { pending }: State): LeafBlock {
+    const leaves = new LeafBlock(block, this.#database.tree.block(block));
+    const changes = pending.get(block);
+    if (changes !== undefined) leaves.apply(changes);
+    return leaves;
   }
 }
 

@@ -185,7 +185,8 @@ export class BatchTable {
     // Readers found the corruption on disk, and cached pages may mask it.
     this.database.dropPageCache();
     this.database.tree.checkPages();
-    const relocated = relocateRows(this.database, leaves, hash);
+    const expectedRows = leaves.reduce((sum, leaf) => sum + (this.#tree?.keyCount(leaf) ?? 0), 0);
+    const relocated = relocateRows(this.database, { leaves, expectedRows }, hash);
     if (relocated.length > 0) {
       this.areRowsRestored = true;
       this.#watch?.clear();
@@ -332,19 +333,27 @@ function countMarkers(row: StoredRow | undefined): number {
  * of sync with the peer replicas. Usually the index is corrupt and is rebuilt. If instead the position column
  * of a valid row is corrupt, the row is rewritten at its correct position.
  *
+ * The index is also rebuilt if it lists fewer rows than the leaves include, because an entry may have moved to
+ * another leaf. Its row would otherwise stay hidden until the scrub gets there, and would resurrect the key if
+ * that has been deleted and purged in the meantime.
+ *
  * Must be called in a transaction. Returns the leaves that changed in addition to the given ones.
  */
-function relocateRows(database: Database, leaves: readonly number[], hash: Digester): number[] {
+function relocateRows(
+  database: Database,
+  { leaves, expectedRows }: { leaves: readonly number[]; expectedRows: number },
+  hash: Digester,
+): number[] {
   const found = findMisplaced(database, leaves, hash);
-  if (found === "index_corrupt") {
+  if (found === "index_corrupt" || (found.misplaced.length === 0 && found.rowsListed < expectedRows)) {
     database.rebuildIndexes();
     return [];
   }
-  if (found.length === 0) return [];
-  const touched = found.map((row) => leafOf(expectedPosition(row, hash)));
+  if (found.misplaced.length === 0) return [];
+  const touched = found.misplaced.map((row) => leafOf(expectedPosition(row, hash)));
   database.rebuildIndexes();
   const remaining = findMisplaced(database, leaves, hash);
-  if (remaining !== "index_corrupt") for (const row of remaining) relocateRow(database, row, hash);
+  if (remaining !== "index_corrupt") for (const row of remaining.misplaced) relocateRow(database, row, hash);
   return touched;
 }
 
@@ -397,7 +406,8 @@ function findMisplaced(
   database: Database,
   leaves: readonly number[],
   hash: Digester,
-): StoredRow[] | "index_corrupt" {
+): { misplaced: StoredRow[]; rowsListed: number } | "index_corrupt" {
+  let rowsListed = 0;
   const misplaced: StoredRow[] = [];
   for (const leaf of leaves) {
     for (let after: Uint8Array | undefined = leafLowerBound(leaf); after !== undefined;) {
@@ -407,10 +417,11 @@ function findMisplaced(
         if (row === undefined || leafOf(position) !== leaf) return "index_corrupt";
         if (isAtWrongPosition(row, database, hash)) misplaced.push(row);
       }
+      rowsListed += rows.length;
       after = rows.length < ROWS_PER_READ ? undefined : rows.at(-1)!.position;
     }
   }
-  return misplaced;
+  return { misplaced, rowsListed };
 }
 
 /** The position that the record's key hashes to. Throws MalformedBytes. */

@@ -7,6 +7,7 @@ import { md5Digester } from "../../../../../node/adapters/runtime.ts";
 import { SqliteDatabase } from "../../../../../node/adapters/sqlite/database.ts";
 import type { ReplicaStore } from "../../../../../node/core/ports/replica-store.ts";
 import { RecordCache } from "../../../../../node/core/storage/cache.ts";
+import { leafOf } from "../../../../../node/core/storage/merkle/leaves.ts";
 import { decodeRecord } from "../../../../../node/core/version/codec.ts";
 import { keyNamed, writeOf } from "../../core/storage/sample-writes.ts";
 import { StoreHarness } from "../../core/storage/store-harness.ts";
@@ -86,6 +87,15 @@ describe("SqliteDatabase: a row corrupted on disk while the writer has it cached
     expect(await readStatus()).to.equal("corrupt");
     expect(await store({})).to.equal(true);
     expect(await readStatus()).to.equal("corrupt");
+  });
+
+  it("loses its local actor instead of taking another when that column has a flipped bit", () => {
+    const { position } = keyNamed("cart");
+    const actor = Uint8Array.from(databases[0]!.read(position)!.localActor);
+    closeAll();
+    corrupt(actor, { offset: actor.length - 1 });
+    reopen();
+    expect(databases[0]!.read(position)!.localActor).to.have.length(0);
   });
 
   it("is repaired by a forced rewrite, leaving the Merkle tree unchanged", async () => {
@@ -191,6 +201,12 @@ describe("SqliteDatabase: a row corrupted on disk while the writer has it cached
       expect(await scrub()).to.equal(0);
     });
   }
+
+  it("is found when anti-entropy rebuilds only its leaf, so that it cannot outlive its tombstone", async () => {
+    corruptPosition("index", 0);
+    await harness.until(harness.store.rebuildLeaves([leafOf(keyNamed("cart").position)]));
+    expect(await readStatus()).to.equal("found");
+  });
 
   it("is recovered even though the writer has an intact index page cached", async () => {
     flipBit(path, offsetInIndex());
