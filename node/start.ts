@@ -150,7 +150,7 @@ export async function startNode(config: NodeConfig, environment: NodeEnvironment
             node.recovery.staleData.isStale || (ring !== undefined && isEvicted(ring, identity.id));
           // If this throws, the process exits and finds the problem again at its next start.
           const { stale, corrupt } = pendingQuarantine;
-          if (corrupt.length > 0) volume.quarantine(corrupt, "corrupt", log);
+          volume.quarantineDatabases(identity.id, corrupt, log);
           if (stale.length > 0 && isStillStale) volume.quarantine(stale, "stale", log);
         },
       }),

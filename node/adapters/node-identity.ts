@@ -39,8 +39,9 @@ export function openNodeIdentity(dataDir: string, idInRing: NodeId | undefined):
   if (id !== undefined) {
     if (idInRing === undefined || idInRing === id) return { id: parseNodeId(id), origin: "read" };
     throw new Error(
-      `${path} has the ID ${id}, but the other files in the directory belong to ${idInRing}. Remove ` +
-        "node.json, and the node starts under the latter ID.",
+      `${path} has the ID ${id}, but ring.json belongs to ${idInRing}. Remove whichever of the two ` +
+        "was copied from another node, and this node restores it. Do not remove the other one, or two " +
+        "nodes would run under the same ID.",
     );
   }
   if (idInRing === undefined && (text !== undefined || existsSync(data) || existsSync(ring)))

@@ -10,7 +10,8 @@ import { computeRoutes } from "../core/ring/preference-list.ts";
 import { CorruptRingFileError, FileRingStore } from "./files.ts";
 import { type NodeIdentity, openNodeIdentity } from "./node-identity.ts";
 import { CryptoRandom, md5Digester } from "./runtime.ts";
-import { QUARANTINE_ACTION, quarantineFiles, storageFiles } from "./sqlite/data-dir.ts";
+import { PAGE_BYTES, QUARANTINE_ACTION, quarantineFiles, storageFiles } from "./sqlite/data-dir.ts";
+import { FileCheck, readFailure } from "./sqlite/file-check.ts";
 import { startStorage, type Storage, type StorageOptions } from "./sqlite/threads.ts";
 
 /**
@@ -19,8 +20,8 @@ import { startStorage, type Storage, type StorageOptions } from "./sqlite/thread
  * its peers (node/core/repair/recovery/). Corruption that a running node finds is handled in
  * corrupt-databases.ts there.
  *
- * Invariant: a node never starts without its data.db unless its ring shows that all of its partitions have
- * other replicas. Its recovery would otherwise finish at once, and it would report its keys as not found.
+ * Invariant: a node never starts without its data.db if its ring shows that it is the only replica of a
+ * partition. Its recovery would finish at once, and it would report its keys as not found.
  *
  * All methods throw errors that include the remedy.
  */
@@ -50,9 +51,10 @@ export class Volume {
   ): Promise<{ storage: Storage; ringStore: FileRingStore }> {
     const { data, ballast } = storageFiles(this.#dataDir);
     try {
-      const isDataLost = (statSync(data, { throwIfNoEntry: false })?.size ?? 0) === 0;
+      // SQLite takes even a file of one byte for a new database.
+      const isDataLost = (statSync(data, { throwIfNoEntry: false })?.size ?? 0) < PAGE_BYTES;
       if (isDataLost && this.#isOnlyReplica(self) === true)
-        throw onlyReplicaError(`${data} is missing or empty`);
+        throw onlyReplicaError(`${data} is missing or truncated`);
       // SQLite needs a little space even to open a database. The ballast is recreated when there is room.
       if (this.#isFull()) rmSync(ballast, { force: true });
       const storage = await this.#startStorage(self, options, log);
@@ -60,6 +62,15 @@ export class Volume {
     } catch (error) {
       throw this.#explain(error);
     }
+  }
+
+  /**
+   * Quarantines the databases that the running node found corrupt. It keeps data.db if a ring change has made
+   * it an only replica since its peers confirmed the quarantine.
+   */
+  quarantineDatabases(self: NodeId, parts: readonly VolumePart[], log: Log): void {
+    const replaceable = parts.filter((part) => part !== "data" || this.#isOnlyReplica(self) === false);
+    if (replaceable.length > 0) this.quarantine(replaceable, "corrupt", log);
   }
 
   /** Moves the files to a new quarantine directory. The databases must be closed. */
@@ -79,6 +90,7 @@ export class Volume {
   /** The loop ends, because `quarantine` throws if it is called for the same file again. */
   async #startStorage(self: NodeId, options: Omit<StorageOptions, "dataDir">, log: Log): Promise<Storage> {
     const files = storageFiles(this.#dataDir);
+    const readable = new Set<string>();
     for (;;) {
       try {
         return await startStorage({ ...options, dataDir: this.#dataDir });
@@ -86,7 +98,15 @@ export class Volume {
         if (!(error instanceof DatabaseError)) throw error;
         const database = (["data", "hints"] as const).find((name) => files[name] === error.file);
         if (database === undefined) throw error;
-        if (database === "data" && this.#isOnlyReplica(self) !== false) throw onlyReplicaError(error.message);
+        if (!readable.has(database)) {
+          // SQLite also reports failed reads as corruption, so only a second error counts (file-check.ts).
+          requireReadable(files[database]);
+          readable.add(database);
+          continue;
+        }
+        const isOnlyReplica = database === "data" && this.#isOnlyReplica(self);
+        if (isOnlyReplica === undefined) throw unknownReplicasError(error.message);
+        if (isOnlyReplica) throw onlyReplicaError(error.message);
         this.#quarantineCorrupt(database, error, log);
       }
     }
@@ -138,7 +158,7 @@ export class Volume {
     const problem = this.#isReadOnly()
       ? "is mounted read-only. Mount it read-write. If the kernel remounted it after disk errors, replace it."
       : this.#isFull() && code !== undefined
-        ? "is full, and the node cannot start without free space. Free up space on it or expand it."
+        ? "is full, and the node cannot start without free space and inodes. Free up some or expand it."
         : undefined;
     return problem === undefined
       ? error
@@ -155,8 +175,9 @@ export class Volume {
   }
 
   #isFull(): boolean {
-    const { bavail, bsize } = statfsSync(this.#nearestDirectory());
-    return bavail * bsize < MIN_STARTUP_BYTES;
+    const { bavail, bsize, files, ffree } = statfsSync(this.#nearestDirectory());
+    // File systems that allocate inodes on demand report a total of 0.
+    return bavail * bsize < MIN_STARTUP_BYTES || (files > 0 && ffree < MIN_STARTUP_INODES);
   }
 
   /** The data directory, or its nearest ancestor if it could not be created. */
@@ -169,6 +190,24 @@ export class Volume {
 
 /** Enough for the shared-memory files and the first commits of both databases. */
 const MIN_STARTUP_BYTES = 1024 * 1024;
+/** The -wal and -shm files of both databases. */
+const MIN_STARTUP_INODES = 4;
+
+/** The database must be closed. */
+function requireReadable(path: string): void {
+  const check = new FileCheck(path);
+  const readError = check.findReadError();
+  check.close();
+  if (readError !== undefined) throw readFailure(readError);
+}
+
+function unknownReplicasError(problem: string): Error {
+  return new Error(
+    `${problem}. Without a usable ring.json, this node cannot tell whether its data has other replicas. If ` +
+      "it does, move data.db and its -wal and -shm files away, and they refill the node. Otherwise restore " +
+      "the data directory from a snapshot.",
+  );
+}
 
 function onlyReplicaError(problem: string): Error {
   return new Error(

@@ -6,6 +6,7 @@ import {
   readdirSync,
   readFileSync,
   rmSync,
+  statfsSync,
   statSync,
   truncateSync,
   writeFileSync,
@@ -35,7 +36,11 @@ import { compileShim } from "./harness/preloaded-library.ts";
  * Imply Fault Tolerance" (FAST 2017). Throughout, the other nodes must return the right values and stay
  * unaffected. The victim must never return a wrong value, and must end up with all its data and accept writes.
  */
-const ENV = { DYNAMOKV_SCRUB_INTERVAL_MS: "1000", DYNAMOKV_SHUTDOWN_DELAY_MS: "0" };
+const ENV = {
+  DYNAMOKV_ANTI_ENTROPY_INTERVAL_MS: "500",
+  DYNAMOKV_SCRUB_INTERVAL_MS: "1000",
+  DYNAMOKV_SHUTDOWN_DELAY_MS: "0",
+};
 const MAX_WAIT_MS = 60_000;
 /** Enough keys for an index with an internal page, and one value that needs overflow pages. */
 const VALUES = new Map(
@@ -173,15 +178,11 @@ describe("cluster: storage faults on one of three nodes, N=3 R=2 W=2", function 
     await eventually(async () => expect(await issue("data_quarantined")).to.equal(undefined));
   });
 
-  for (const operation of ["read", "write", "sync"])
-    it(`every ${operation} fails with EIO for a while`, async () => {
+  for (const operation of ["read", "read-pages", "write", "sync"])
+    it(`the operation "${operation}" fails with EIO for a while`, async () => {
       await reset();
       const control = path.join(harness.directory, operation);
-      await start({
-        LD_PRELOAD: compileShim("failing-disk", harness.directory),
-        FAILING_DISK_ROOT: victim.dataDir,
-        FAILING_DISK_CONTROL: harness.directory,
-      });
+      await start(failingDisk());
       await expectHealed();
       writeFileSync(control, "");
       try {
@@ -198,7 +199,30 @@ describe("cluster: storage faults on one of three nodes, N=3 R=2 W=2", function 
         harness.startOne(second, nodes, ENV);
       }
       await expectHealed();
+      expect((await status(victim)).storage.quarantined).to.deep.equal([]);
     });
+
+  it("reads beyond the first page fail with EIO at startup: says so, and keeps the file", async () => {
+    await reset();
+    const control = path.join(harness.directory, "read-pages");
+    writeFileSync(control, "");
+    await expectExit("cannot read", failingDisk());
+    rmSync(control);
+    expect(readdirSync(victim.dataDir).join()).not.to.include("quarantine");
+  });
+
+  it("a volume without free inodes: says that it is full", async () => {
+    await reset();
+    const { files, ffree } = statfsSync(victim.dataDir);
+    const limitInodes = (count: number): unknown =>
+      execFileSync("mount", ["--options-mode=ignore", "-o", `remount,nr_inodes=${count}`, victim.dataDir]);
+    limitInodes(files - ffree);
+    try {
+      await expectExit("is full, and the node cannot start");
+    } finally {
+      limitInodes(files);
+    }
+  });
 
   it("a full volume: starts read-only on the space of its ballast, and otherwise says that it cannot start", async () => {
     await reset();
@@ -258,15 +282,27 @@ describe("cluster: storage faults on one of three nodes, N=3 R=2 W=2", function 
     await terminateNodes([victim], "SIGKILL");
   }
 
-  async function start(env: Readonly<Record<string, string>> = {}): Promise<void> {
+  function failingDisk(): Environment {
+    return {
+      LD_PRELOAD: compileShim("failing-disk", harness.directory),
+      FAILING_DISK_ROOT: victim.dataDir,
+      FAILING_DISK_CONTROL: harness.directory,
+    };
+  }
+
+  function spawnVictim(env: Environment): void {
     Object.assign(process.env, env);
     harness.startOne(victim, nodes, ENV);
     for (const name of Object.keys(env)) Reflect.deleteProperty(process.env, name);
+  }
+
+  async function start(env: Environment = {}): Promise<void> {
+    spawnVictim(env);
     await eventually(() => status(victim));
   }
 
-  async function expectExit(message: string): Promise<void> {
-    harness.startOne(victim, nodes, ENV);
+  async function expectExit(message: string, env: Environment = {}): Promise<void> {
+    spawnVictim(env);
     await eventually(async () => expect(await runningPid(victim)).to.equal(undefined));
     expect(logTail(victim, 1)).to.include(message);
   }
@@ -303,6 +339,8 @@ describe("cluster: storage faults on one of three nodes, N=3 R=2 W=2", function 
     return (JSON.parse(out) as ClusterHealth).issues.find((each) => each.code === code);
   }
 });
+
+type Environment = Readonly<Record<string, string>>;
 
 class WrongValue extends Error {}
 

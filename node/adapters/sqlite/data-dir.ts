@@ -144,7 +144,8 @@ const MIN_CORRUPT_INTERVAL_MS = 3_600_000;
  * because a failing disk would otherwise fill up with copies.
  *
  * A crash midway leaves some files in place for the next call to move. That can leave a database without its
- * WAL, but never a WAL without its database.
+ * WAL, but never a WAL without its database. The ring moves first, because only the databases would reveal
+ * again that it is stale.
  */
 export function quarantineFiles(
   dataDir: string,
@@ -157,7 +158,9 @@ export function quarantineFiles(
   const directory = join(dataDir, quarantineName(nowMs) + (reason === "corrupt" ? CORRUPT_SUFFIX : ""));
   mkdirSync(directory, { recursive: true });
   // Move the WAL first. If it were left behind alone, SQLite would replay it into the next database.
-  const paths = fileKinds.flatMap((name) => [`${files[name]}-shm`, walPath(files[name]), files[name]]);
+  const paths = (["ring", "data", "hints"] as const)
+    .filter((name) => fileKinds.includes(name))
+    .flatMap((name) => [`${files[name]}-shm`, walPath(files[name]), files[name]]);
   for (const file of paths) if (existsSync(file)) renameSync(file, join(directory, basename(file)));
   for (const path of [directory, dataDir]) syncDirectory(path);
   return directory;

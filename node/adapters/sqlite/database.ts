@@ -10,6 +10,7 @@ import {
 import type { RowDigest } from "../../core/ports/replica-store.ts";
 import { addTo, isTombstoneRecord } from "../../core/storage/rows.ts";
 import { compareBytes } from "../../core/version/record.ts";
+import { FileCheck, readFailure } from "./file-check.ts";
 import {
   type ConnectionOptions,
   corruptFileError,
@@ -32,6 +33,7 @@ import {
   SqliteSupersededTable,
   SqliteTree,
   encodeHintOwners,
+  encodeLocalActor,
   toDigests,
   toRow,
   toRows,
@@ -48,6 +50,7 @@ interface DatabaseOptions extends ConnectionOptions {
  *
  * The writer repairs what is derived or dispensable: it rebuilds the indexes and recreates the side tables.
  * Corruption that survives this, or that is in any other table, is reported through `onBeyondRepair`.
+ * Both that and the loss of a side table need the confirmation of a FileCheck.
  */
 export class SqliteDatabase implements Database {
   readonly tree: SqliteTree;
@@ -55,6 +58,7 @@ export class SqliteDatabase implements Database {
   readonly superseded: SqliteSupersededTable;
   readonly #sideTables: readonly SideTable[];
   readonly #file: string;
+  readonly #check: FileCheck;
   readonly #connection: Sqlite.Database;
   readonly #begin: Sqlite.Statement;
   readonly #commit: Sqlite.Statement;
@@ -90,6 +94,7 @@ export class SqliteDatabase implements Database {
   constructor(options: DatabaseOptions) {
     const connection = openConnection(options);
     this.#file = options.path;
+    this.#check = new FileCheck(options.path);
     this.#onBeyondRepair = options.onBeyondRepair;
     this.#isWriter = options.role === "write";
     this.#connection = connection;
@@ -160,7 +165,7 @@ export class SqliteDatabase implements Database {
     this.#run(this.#begin);
     for (const table of this.#sideTables) {
       if (!table.isCorrupt) continue;
-      this.#repair((disposal) => table.recreate(disposal));
+      if (this.#check.confirmsCorruption(table.name)) this.#repair((disposal) => table.recreate(disposal));
       table.isCorrupt = false;
     }
     if (!this.#areIndexesSuspect) return;
@@ -223,7 +228,7 @@ export class SqliteDatabase implements Database {
       this.#write,
       position,
       digest,
-      localActor,
+      encodeLocalActor(localActor),
       encodeHintOwners(hintFor, record),
       record,
       tombstone,
@@ -321,7 +326,7 @@ export class SqliteDatabase implements Database {
       this.#displaced = [...(this.#displaced ?? []), ...displaced];
       this.#connection.exec(REBUILD_INDEXES);
     } catch (error) {
-      this.#areIndexesSuspect = isCorruptionError(error) && !this.#isBeyondRepair;
+      this.#areIndexesSuspect = isCorruptionError(error) && this.#mayRebuild;
       throw toDatabaseFailure(error, this.#file);
     }
   }
@@ -380,6 +385,11 @@ export class SqliteDatabase implements Database {
 
   close(): void {
     this.#connection.close();
+    this.#check.close();
+  }
+
+  get #mayRebuild(): boolean {
+    return this.#isWriter && !this.#isBeyondRepair && !this.#check.isPaused;
   }
 
   /**
@@ -401,7 +411,8 @@ export class SqliteDatabase implements Database {
     if (isCorruptionError(error)) {
       // The indexes were rebuilt in this transaction, so the corruption is elsewhere.
       if (this.#displaced !== undefined) return this.#giveUpIfCorrupt(error);
-      this.#areIndexesSuspect = this.#isWriter && !this.#isBeyondRepair;
+      this.#areIndexesSuspect = this.#mayRebuild;
+      if (this.#check.isPaused) return readFailure(this.#file);
     }
     return toDatabaseFailure(error, this.#file);
   }
@@ -410,6 +421,7 @@ export class SqliteDatabase implements Database {
   #giveUpIfCorrupt(error: unknown): unknown {
     const failure = toDatabaseFailure(error, this.#file);
     if (!isCorruption(failure) || this.#isBeyondRepair) return failure;
+    if (!this.#check.confirmsCorruption()) return readFailure(this.#file);
     this.#isBeyondRepair = true;
     this.#onBeyondRepair?.(failure);
     return failure;

@@ -18,7 +18,7 @@ const APPLICATION_ID = 0x444b5631;
 
 /**
  * record_hint_for finds one owner's hints among millions for others. It contains only hints, so it costs
- * data.db nothing. record_tombstone exists only to count tombstones.
+ * data.db nothing. record_tombstone and its column exist only for a gauge, so they need no checksum.
  */
 const INDEXES = `
   CREATE UNIQUE INDEX record_position ON record (position);

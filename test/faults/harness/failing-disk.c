@@ -1,6 +1,7 @@
 /*
  * An LD_PRELOAD library that makes SQLite's I/O fail with EIO. While a file named "read", "write" or "sync"
  * exists in the directory FAILING_DISK_CONTROL, that operation fails for every file under FAILING_DISK_ROOT.
+ * "read-pages" spares reads within the first 4 KiB, as if those were cached.
  */
 #define _GNU_SOURCE
 #include <dlfcn.h>
@@ -26,6 +27,7 @@ static int fails(const char *operation, int fd) {
 #define NEXT(function) ((__typeof__(&function))dlsym(RTLD_NEXT, #function))
 
 ssize_t pread64(int fd, void *buffer, size_t count, off64_t offset) {
+  if (offset + count > 4096 && fails("read-pages", fd)) return -1;
   return fails("read", fd) ? -1 : NEXT(pread64)(fd, buffer, count, offset);
 }
 

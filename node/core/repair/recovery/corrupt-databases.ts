@@ -1,5 +1,5 @@
 import { type NodeId, nodeName } from "../../node-id.ts";
-import type { DatabaseName } from "../../ports/database.ts";
+import type { DatabaseName, IdentityStore } from "../../ports/database.ts";
 import type { NodeStore } from "../../ports/node-store.ts";
 import { sleep } from "../../scheduling.ts";
 import {
@@ -21,14 +21,18 @@ export interface CorruptDatabasesDeps extends Pick<
   StaleDataDetectorDeps,
   "self" | "ring" | "rpc" | "timers" | "observer" | "writeQuorum" | "quarantineData"
 > {
-  readonly store: Pick<NodeStore, "hintOwners">;
+  readonly store: Pick<NodeStore, "hintOwners"> & Pick<IdentityStore, "rows">;
   readonly isConnected: (peer: NodeId) => boolean;
 }
+
+/** Hints that remain after this long without a delivery are taken to be undeliverable. */
+const HANDOFF_STALL_MS = 3_000;
 
 export class CorruptDatabases {
   readonly #deps: CorruptDatabasesDeps;
   /** The last attempt to confirm the quarantine of each corrupt database, once there has been one. */
   readonly #corrupt = new Map<DatabaseName, RefillConfirmation | undefined>();
+  readonly #ready: DatabaseName[] = [];
 
   constructor(deps: CorruptDatabasesDeps) {
     this.#deps = deps;
@@ -53,21 +57,24 @@ export class CorruptDatabases {
       .join(" ");
   }
 
+  /**
+   * Waits for the confirmation, and then for hinted handoff to deliver what is readable. A hint, or the row
+   * that a hint marker refers to, may be the last copy of an acknowledged write.
+   */
   async #quarantine(database: DatabaseName): Promise<void> {
-    const { timers, quarantineData } = this.#deps;
-    do {
-      // Waiting first gives hinted handoff time to deliver what is readable.
+    const { store, timers, quarantineData } = this.#deps;
+    let fewestHints = Infinity;
+    for (let stalledMs = 0; fewestHints > 0 && stalledMs < HANDOFF_STALL_MS;) {
       await sleep(CONFIRM_RETRY_MS, timers);
-      this.#corrupt.set(
-        database,
-        database === "data" ? await confirmRefill(this.#deps, 0) : this.#confirmHints(),
-      );
-    } while (!this.#corrupt.get(database)!.isConfirmed);
-    const confirmed = [...this.#corrupt].filter(([, confirmation]) => confirmation?.isConfirmed === true);
-    quarantineData(
-      confirmed.map(([name]) => name),
-      "corrupt",
-    );
+      const confirmation = database === "data" ? await confirmRefill(this.#deps, 0) : this.#confirmHints();
+      this.#corrupt.set(database, confirmation);
+      const { hints } = store.rows();
+      stalledMs = hints < fewestHints ? 0 : stalledMs + CONFIRM_RETRY_MS;
+      fewestHints = confirmation.isConfirmed ? Math.min(fewestHints, hints) : Infinity;
+      if (!confirmation.isConfirmed) stalledMs = 0;
+    }
+    this.#ready.push(database);
+    quarantineData([...this.#ready], "corrupt");
   }
 
   /** No replica can refill hints.db, so it is kept while a member that it has hints for is down. */

@@ -51,9 +51,11 @@ describe("node identity", () => {
       expect(() => openNodeIdentity(directory, undefined)).to.throw("node.json is missing");
     });
 
-  it("fails, naming both IDs, when the file is another node's", () => {
+  it("fails, naming both IDs, when the file or the ring is another node's", () => {
     const { id } = openNodeIdentity(directory, undefined);
-    expect(() => openNodeIdentity(directory, ID)).to.throw(new RegExp(`node.json has the ID ${id}.*${ID}`));
+    expect(() => openNodeIdentity(directory, ID)).to.throw(
+      new RegExp(`node.json has the ID ${id}.*${ID}.*whichever`),
+    );
   });
 
   it("changes at the next start after an empty node adopts a lost member's ID", () => {

@@ -130,6 +130,7 @@ describe("Volume with corrupt files", () => {
   const LOST: Record<string, (path: string) => void> = {
     "is corrupt": (path) => zeroBlock(path, 0),
     "is empty": (path) => truncateSync(path),
+    "has one byte left": (path) => truncateSync(path, 1),
     "is missing": (path) => rmSync(path),
   };
   for (const [what, corrupt] of Object.entries(LOST))
@@ -144,7 +145,13 @@ describe("Volume with corrupt files", () => {
   it("keeps a corrupt data.db if there is no ring to show that other replicas exist", async () => {
     rmSync(file("ring.json"));
     zeroBlock(file("data.db"), 0);
-    expect(await openError()).to.include("no other replica");
+    expect(await openError()).to.include("cannot tell whether its data has other replicas");
+  });
+
+  it("keeps the data.db of a node that became an only replica after its quarantine was confirmed", async () => {
+    await writeRing(1);
+    new Volume(dataDir).quarantineDatabases(SELF, ["data", "hints"], () => undefined);
+    expect(quarantined()).to.deep.equal(["hints.db"]);
   });
 
   it("stops if the replacement is corrupt too", async () => {

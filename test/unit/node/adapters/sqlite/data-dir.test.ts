@@ -1,6 +1,6 @@
 import { spawn } from "node:child_process";
 import { once } from "node:events";
-import { existsSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from "node:fs";
+import { existsSync, mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import os from "node:os";
 import { join } from "node:path";
@@ -108,6 +108,13 @@ describe("quarantine", () => {
       Date.parse("2026-01-03T00:00:00.000Z"),
     );
     expect(readdirSync(rest).sort()).to.deep.equal(["data.db", "ring.json"]);
+  });
+
+  it("never leaves a stale ring behind without its databases when it is interrupted", () => {
+    createFiles("data.db", "hints.db", "ring.json");
+    mkdirSync(join(directory, "quarantine-1970-01-01T00-00-00.000Z", "hints.db"), { recursive: true });
+    expect(() => quarantineFiles(directory, ["data", "hints", "ring"], "stale", 0)).to.throw("EISDIR");
+    expect(readdirSync(directory)).not.to.include("ring.json");
   });
 
   it("refuses to quarantine the same file as corrupt twice within an hour", () => {

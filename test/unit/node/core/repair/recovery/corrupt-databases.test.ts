@@ -49,13 +49,14 @@ describe("CorruptDatabases", () => {
     expect(only.core.recovery.corruptDatabases.describe()).to.include("no other replica");
   });
 
-  it("keeps hints.db while a member that it has hints for is down", async () => {
+  it("keeps hints.db while a member that it has hints for is down, and until they are delivered", async () => {
     y.crash();
-    await x.put("cart", "v", { hintFor: [y.id] });
+    for (let i = 0; i < 20; i++) await x.put(`cart-${i}`, "v".repeat(500_000), { hintFor: [y.id] });
     await corrupt("hints", x);
     expect(x.quarantined).to.deep.equal([]);
     await y.restart();
-    await cluster.advance(5_000);
+    for (let i = 0; i < 500 && x.quarantined.length === 0; i++) await cluster.advance(10);
     expect(x.quarantined).to.deep.equal([["hints"]]);
+    expect(y.disk.data.rows.size).to.equal(20);
   });
 });
