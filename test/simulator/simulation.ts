@@ -6,6 +6,7 @@ import { checkAcl } from "./phases/acl.ts";
 import { checkAvailability } from "./phases/availability.ts";
 import { converge } from "./phases/converge.ts";
 import { checkConditionalDeletes, checkConditionalWrites } from "./phases/conditional-writes.ts";
+import { checkCorruptDatabase } from "./phases/corrupt-database.ts";
 import { bootstrapRing } from "./phases/bootstrap.ts";
 import { checkLwwContention } from "./phases/lww-contention.ts";
 import { checkLwwKeys, checkLongOutage } from "./phases/long-outage.ts";
@@ -127,6 +128,7 @@ async function run(
   await checkAvailability(cluster);
   await checkConditionalDeletes(cluster);
   if (cluster.violations.length === 0) await checkAcl(cluster);
+  if (cluster.violations.length === 0) await checkCorruptDatabase(cluster);
   return convergedMs;
 }
 

@@ -68,6 +68,8 @@ export type ViolationKind =
   | "false_data_loss"
   /** A node with intact, current data stopped serving or quarantined its data because of another node. */
   | "intact_node_excluded"
+  /** A node quarantined a corrupt data.db that may hold the last readable copy of an acknowledged write. */
+  | "quarantined_too_early"
   /**
    * I4: long after healing, replicas differ, a hint is pending, a Merkle tree is inconsistent, or a node is
    * still recovering.

@@ -54,4 +54,20 @@ export const METADATA_MUTANTS: readonly Mutant[] = [
       },
     ],
   },
+  {
+    name: "quarantine_unconfirmed",
+    breaks: "a running node quarantines a corrupt database without waiting for the other replicas",
+    edits: [
+      {
+        file: "node/core/repair/recovery/corrupt-databases.ts",
+        search: "await confirmRefill(this.#deps, 0)",
+        replace: "{ isConfirmed: true, waitingFor: [] }",
+      },
+    ],
+  },
+  {
+    name: "corrupt_replica_confirms",
+    breaks: "a node whose data.db is corrupt confirms that it can refill another",
+    edits: [{ file: STALE_DATA_FILE, search: "!this.#deps.isDataCorrupt() &&", replace: "" }],
+  },
 ];
