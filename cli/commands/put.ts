@@ -53,6 +53,7 @@ export function addPutCommand(program: Command, io: CliIo, exit: (code: ExitCode
       "after",
       `
 Without --context or --resolve, nothing is replaced: the new value becomes a sibling of any existing one.
+With --resolve, --w is also the quorum of the read.
 Prints the new context, which covers this value and those it replaced.
 
 Examples:
@@ -74,8 +75,10 @@ Examples:
           ...(options.w === undefined ? {} : { w: options.w }),
           ...(options.pw === undefined ? {} : { pw: options.pw }),
         };
+        // As in `delete`, the read must not need more replicas than the write does.
+        const readOptions = options.w === undefined ? {} : { r: options.w };
         const result = options.resolve
-          ? await client.update(bucket, key, () => content, putOptions)
+          ? await client.update(bucket, key, () => content, { ...readOptions, ...putOptions })
           : await client.put({ bucket, key, context: options.context ?? "" }, content, putOptions);
         io.out(formatWriteResult("stored", result.context, options.output));
         exit(EXIT.ok);

@@ -206,14 +206,15 @@ describe("dynamokv", () => {
       ]);
     });
 
-    it("--context sends the given context, and --resolve reads one first", async () => {
+    it("--context sends the given context, and --resolve first reads one from --w replicas", async () => {
       const server = await serve((request) =>
         request.method === "GET" ? severalValues('["a"]', '["b"]') : written,
       );
       const to = ["--endpoint", server.endpoint, "--output", "json"];
       const run = await cli(["put", "b", "k", "v", "--context", "mine", ...to]);
       expect(JSON.parse(run.out)).to.deep.equal({ context: "after-write" });
-      await cli(["put", "b", "k", "v", "--resolve", ...to]);
+      await cli(["put", "b", "k", "v", "--resolve", "--w", "1", ...to]);
+      expect(server.requests[1]!.target).to.match(/[?&]r=1\b/);
       const contexts = server.requests.map((request) => [
         request.method,
         request.headers["x-dynamo-context"],
