@@ -15,7 +15,10 @@ app.use("/demo/nodes", clusterRoutes);
 app.get("/demo/requests", (req, res) => res.json(recentRequests));
 
 const server = app.listen(process.env.PORT ?? 3000, "127.0.0.1", (error) => {
-  if (error) throw new Error(`${error.message}; choose another port with \`make shop PORT=3001\``);
+  if (error) {
+    console.error(`${error.message}; choose another port with \`make shop PORT=3001\``);
+    process.exit(1);
+  }
   console.log(`The shop is open at http://127.0.0.1:${server.address().port}`);
   console.log("Ctrl-C stops the shop, and `make down` stops the nodes.");
 });
