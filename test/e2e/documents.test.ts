@@ -53,11 +53,11 @@ describe("the commands in the documentation run as written", function () {
       // Copied rather than linked, because the commands build the client package and link it into the shop.
       if (["client", "node", "examples"].includes(name))
         cpSync(from, to, { recursive: true, verbatimSymlinks: true });
-      else if (![".git", ".local", ".ci", "shop"].includes(name)) symlinkSync(from, to);
+      else if (![".git", ".local", ".ci", "myapp"].includes(name)) symlinkSync(from, to);
     }
     // npm reuses the installed copy, so it needs no registry.
-    mkdirSync(path.join(checkout, "shop/node_modules"), { recursive: true });
-    cpSync(path.join(ROOT, "node_modules/undici"), path.join(checkout, "shop/node_modules/undici"), {
+    mkdirSync(path.join(checkout, "myapp/node_modules"), { recursive: true });
+    cpSync(path.join(ROOT, "node_modules/undici"), path.join(checkout, "myapp/node_modules/undici"), {
       recursive: true,
     });
   });
@@ -98,8 +98,8 @@ describe("the commands in the documentation run as written", function () {
     expect([...blocks, ...readReadmeBlocks("Run in Kubernetes", "sh")]).to.have.members(
       readShellBlocks("README.md"),
     );
-    writeFileSync(path.join(checkout, "shop/merge.mjs"), readReadmeBlocks("Use it from code", "js")[0]!);
-    const commands = `${blocks.join("")}node shop/merge.mjs`
+    writeFileSync(path.join(checkout, "myapp/merge.mjs"), readReadmeBlocks("Use it from code", "js")[0]!);
+    const commands = `${blocks.join("")}node myapp/merge.mjs`
       .replace("make up", "./dynamokv local up")
       .split("\n");
     // Values are printed without a newline.
