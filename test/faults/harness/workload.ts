@@ -64,17 +64,22 @@ export class Workload {
     this.#client = createClient(options);
   }
 
-  /** Writes the initial keys. Rejects if any of the puts fails. */
+  /**
+   * Writes the initial keys, and rejects if any of the puts fails. It retries even if the workload does not,
+   * because nodes that have just started may shed part of such a burst.
+   */
   async preload(): Promise<void> {
+    const client = createClient({ endpoints: this.#options.endpoints, timeoutMs: 60_000 });
     let next = 0;
     const work = async (): Promise<void> => {
       while (next < this.#preloadedKeys) {
         const key = this.#preloadedKey(next);
         next += 1;
-        await this.#put({ bucket: BUCKET, key, context: "", seenIds: [] });
+        await this.#put({ bucket: BUCKET, key, context: "", seenIds: [] }, client);
       }
     };
     await Promise.all(Array.from({ length: PRELOAD_CONCURRENCY }, work));
+    client.close();
     if (this.history.errors.length > 0) throw new Error(`preload failed: ${this.history.errors[0]}`);
   }
 
@@ -139,14 +144,14 @@ export class Workload {
     return { bucket: BUCKET, key: `${this.#options.name}-own-${this.#writeCount}`, context: "", seenIds: [] };
   }
 
-  async #put(target: WriteTarget): Promise<void> {
+  async #put(target: WriteTarget, client = this.#client): Promise<void> {
     const { key, seenIds } = target;
     const write = this.#begin("put", target);
     const value = encodeValue(
       { id: write.id, key, observedIds: seenIds },
       randomInt(this.#options.maxPadding ?? MAX_PADDING),
     );
-    await this.#executeWrite(write, () => this.#client.put(target, value, { requestId: write.id }));
+    await this.#executeWrite(write, () => client.put(target, value, { requestId: write.id }));
   }
 
   async #delete(target: WriteTarget): Promise<void> {
