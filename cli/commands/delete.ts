@@ -1,4 +1,5 @@
 import { type Command, Option } from "commander";
+import type { Entry } from "../../client/entry.ts";
 import { DynamoError } from "../../client/errors.ts";
 import { globalOptions, openClient } from "../global-options.ts";
 import { type CliIo, EXIT, type ExitCode, UsageError } from "../io.ts";
@@ -44,16 +45,16 @@ Example:
       const client = openClient(options);
       // A delete succeeds whether or not it removes anything, so only a read can tell. The read must not
       // need more replicas than the delete does.
-      const hasValue = async (): Promise<boolean> =>
-        (await client.get(bucket, key, w === undefined ? {} : { r: w })).exists;
+      const read = (): Promise<Entry> => client.get(bucket, key, w === undefined ? {} : { r: w });
       try {
-        const hadValue = await hasValue();
+        const before = await read();
         const quorums = { ...(w === undefined ? {} : { w }), ...(pw === undefined ? {} : { pw }) };
-        const result = await (context === undefined
-          ? client.delete(bucket, key, quorums)
-          : client.delete({ bucket, key, context }, quorums));
-        if (!hadValue) throw new DynamoError("no such key", { code: "key_not_found" });
-        if (context !== undefined && (await hasValue())) {
+        const result = await client.delete(
+          context === undefined ? before : { bucket, key, context },
+          quorums,
+        );
+        if (!before.exists) throw new DynamoError("no such key", { code: "key_not_found" });
+        if (context !== undefined && (await read()).exists) {
           io.err("dynamokv: the key still has a value that this context does not cover; read it again\n");
           return exit(EXIT.severalValues);
         }
