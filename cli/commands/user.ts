@@ -76,6 +76,8 @@ interface PermissionOptions {
 
 const DAY_SECONDS = 86_400;
 const PASSWORD_BYTES = 32;
+/** A node accepts eight passwords per user. */
+const MAX_OLD_PASSWORDS = 7;
 
 function withPermissionOptions(command: Command): Command {
   return command
@@ -141,15 +143,18 @@ class UserCommands {
     let revokesOlder = false;
     await this.#change(options, (users) => {
       const { buckets, passwords } = requireUser(users, name);
-      // Keep only the most recent password, and never extend an earlier expiry.
-      const [latest, ...older] = passwords;
-      revokesOlder = older.some((each) => Date.parse(each.expiresAt ?? "9999") > Date.now());
-      const old = {
-        ...latest!,
-        expiresAt:
-          latest!.expiresAt !== undefined && latest!.expiresAt < expiresAt ? latest!.expiresAt : expiresAt,
-      };
-      return { ...users, [name]: { buckets, passwords: [{ sha256: hashPassword(password) }, old] } };
+      // Keep only the current passwords, of which concurrent rotations leave several, and never extend an expiry.
+      const current = passwords
+        .filter((each, i) => i === 0 || each.expiresAt === undefined)
+        .slice(0, MAX_OLD_PASSWORDS);
+      revokesOlder = passwords.some(
+        (each) => !current.includes(each) && Date.parse(each.expiresAt ?? "9999") > Date.now(),
+      );
+      const old = current.map(({ sha256, expiresAt: earlier = expiresAt }) => ({
+        sha256,
+        expiresAt: earlier < expiresAt ? earlier : expiresAt,
+      }));
+      return { ...users, [name]: { buckets, passwords: [{ sha256: hashPassword(password) }, ...old] } };
     });
     this.#showPassword(name, password, options);
     if (revokesOlder)

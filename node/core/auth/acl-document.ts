@@ -13,6 +13,7 @@ import {
   type BucketPermissions,
   expiryMs,
   MAX_BUCKET_PATTERNS,
+  MAX_PASSWORDS,
   PERMISSIONS,
   strict,
   userSchema,
@@ -24,8 +25,9 @@ import {
  *
  * Each setting that can be changed separately is a multi-value register: the anonymous permission, and each
  * user's existence, passwords and buckets. An update replaces the writes that it has seen, so a register holds
- * several only if they are concurrent, and the rules then allow only what all of them allow. A write that one
- * document lacks although its vector covers it was replaced or removed, so no tombstones are needed.
+ * several only if they are concurrent, and the rules then allow only what all of them allow. The exception is a
+ * new password, which the other authors cannot have revoked. A write that one document lacks although its
+ * vector covers it was replaced or removed, so no tombstones are needed.
  *
  * Invariant: a revocation is never undone by a change whose author had not seen it, and concurrent changes to
  * different settings all take effect.
@@ -41,10 +43,12 @@ interface UserRegisters {
   /** Written only when the user is added, so that a change to the others cannot undo a removal. */
   readonly exists: Register<true>;
   readonly passwords: Register<AccessUser["passwords"]>;
+  /** The write that added each password (`additionOf`). It remains until an update removes that password. */
+  readonly additions: Register<string>;
   readonly buckets: Register<AccessUser["buckets"]>;
 }
 
-/** Concurrent writes, sorted by actor. */
+/** Writes that no update has replaced, in the order of `sortWrites`. */
 type Register<Value> = readonly Write<Value>[];
 
 interface Write<Value> {
@@ -61,7 +65,7 @@ export interface AccessVersion {
 }
 
 export const EMPTY_ACL: AclDocument = { vector: {}, anonymous: [], users: {} };
-const NO_USER: UserRegisters = { exists: [], passwords: [], buckets: [] };
+const NO_USER: UserRegisters = { exists: [], passwords: [], additions: [], buckets: [] };
 
 /**
  * Returns the document whose rules are `rules`, which must be in canonical form. Only the settings that differ
@@ -73,11 +77,18 @@ export function updateDocument(document: AclDocument, rules: AccessRules, actor:
   const users = Object.entries(rules.users).map(([name, { passwords, buckets }]): [string, UserRegisters] => {
     const registers = registersOf(document, name);
     const current = resolveUser(registers);
+    const exists = current === undefined ? write<true>(true) : registers.exists;
+    const additions = [...new Set(passwords.map(({ sha256 }) => sha256))].flatMap((sha256) => {
+      const addition = additionOf(sha256, exists);
+      const isNew = current?.passwords.some((each) => each.sha256 === sha256) !== true;
+      return isNew ? write(addition) : registers.additions.filter(({ value }) => value === addition);
+    });
     return [
       name,
       {
-        exists: current === undefined ? write(true) : registers.exists,
+        exists,
         passwords: isEqual(passwords, current?.passwords) ? registers.passwords : write(passwords),
+        additions: sortWrites(additions),
         buckets: isEqual(buckets, current?.buckets) ? registers.buckets : write(buckets),
       },
     ];
@@ -94,14 +105,10 @@ export function mergeDocuments(a: AclDocument, b: AclDocument): AclDocument {
   const isSeenBy = ({ vector }: AclDocument, { actor, counter }: Write<unknown>): boolean =>
     counter <= (vector[actor] ?? 0);
   const merge = <Value>(inA: Register<Value>, inB: Register<Value>): Register<Value> =>
-    [
-      ...inA.filter(
-        (write) =>
-          !isSeenBy(b, write) ||
-          inB.some(({ actor, counter }) => actor === write.actor && counter === write.counter),
-      ),
+    sortWrites([
+      ...inA.filter((write) => !isSeenBy(b, write) || inB.some((other) => isEqual(other, write))),
       ...inB.filter((write) => !isSeenBy(a, write)),
-    ].sort((one, other) => (one.actor < other.actor ? -1 : 1));
+    ]);
   const users = Object.keys({ ...a.users, ...b.users }).map((name): [string, UserRegisters] => {
     const [inA, inB] = [registersOf(a, name), registersOf(b, name)];
     return [
@@ -109,6 +116,7 @@ export function mergeDocuments(a: AclDocument, b: AclDocument): AclDocument {
       {
         exists: merge(inA.exists, inB.exists),
         passwords: merge(inA.passwords, inB.passwords),
+        additions: merge(inA.additions, inB.additions),
         buckets: merge(inA.buckets, inB.buckets),
       },
     ];
@@ -150,27 +158,34 @@ function resolveAnonymous({ anonymous }: AclDocument): Anonymous | undefined {
   return ANONYMOUS_LEVELS.find((level) => anonymous.some(({ value }) => value === level));
 }
 
-/** Undefined if the user was removed, or if concurrent changes have no password in common. */
+/** Undefined if the user was removed, or if concurrent changes leave it without a password. */
 function resolveUser(registers: UserRegisters): AccessUser | undefined {
-  const passwords = intersectWrites(registers.passwords, intersectPasswords);
+  const passwords = resolvePasswords(registers);
   if (registers.exists.length === 0 || passwords.length === 0) return undefined;
-  return { passwords, buckets: intersectWrites(registers.buckets, intersectBuckets) };
+  const lists = registers.buckets.map(({ value }) => value);
+  return { passwords, buckets: lists.slice(1).reduce(intersectBuckets, lists[0] ?? []) };
 }
 
-function intersectWrites<Item>(
-  [first, ...others]: Register<readonly Item[]>,
-  intersect: (a: readonly Item[], b: readonly Item[]) => readonly Item[],
-): readonly Item[] {
-  return others.reduce((result, { value }) => intersect(result, value), first?.value ?? []);
+/**
+ * Of concurrent lists, a password remains if all of them have it, or if the others lack it only because their
+ * authors had not seen it. It gets its earliest expiry, and the passwords that last longest come first.
+ */
+function resolvePasswords({ exists, passwords, additions }: UserRegisters): readonly AccessPassword[] {
+  if (passwords.length === 1) return passwords[0]!.value;
+  const isKept = ({ sha256 }: AccessPassword): boolean =>
+    additions.some(({ value }) => value === additionOf(sha256, exists)) ||
+    passwords.every(({ value }) => value.some((each) => each.sha256 === sha256));
+  const latestFirst = (a: AccessPassword, b: AccessPassword): number =>
+    expiryMs(a) === expiryMs(b) ? 0 : expiryMs(b) - expiryMs(a);
+  const all = passwords.flatMap(({ value }) => value).sort(latestFirst);
+  return all
+    .filter((one, i) => isKept(one) && all.findLastIndex(({ sha256 }) => sha256 === one.sha256) === i)
+    .slice(0, MAX_PASSWORDS);
 }
 
-/** The passwords that both lists have, each with its earlier expiry. */
-function intersectPasswords(a: readonly AccessPassword[], b: readonly AccessPassword[]): AccessPassword[] {
-  return a.flatMap((one) => {
-    const other = b.find(({ sha256 }) => sha256 === one.sha256);
-    if (other === undefined) return [];
-    return expiryMs(other) < expiryMs(one) ? other : one;
-  });
+/** Includes the writes that created the user, so that a password never passes to another user of that name. */
+function additionOf(sha256: string, exists: Register<true>): string {
+  return [sha256, ...exists.map(({ actor, counter }) => `${actor}.${counter}`)].join(" ");
 }
 
 /** What both lists allow. Two patterns overlap only if one contains the other, so no new one is needed. */
@@ -197,6 +212,10 @@ function containsPattern(outer: string, inner: string): boolean {
 /** "constructor" is a valid user name. */
 function registersOf({ users }: AclDocument, name: string): UserRegisters {
   return Object.hasOwn(users, name) ? users[name]! : NO_USER;
+}
+
+function sortWrites<Value>(writes: Register<Value>): Register<Value> {
+  return writes.toSorted((a, b) => (JSON.stringify(a) < JSON.stringify(b) ? -1 : 1));
 }
 
 function sortedRecord<Value>(entries: readonly (readonly [string, Value])[]): Record<string, Value> {
@@ -242,6 +261,7 @@ export const validateDocument: (value: unknown) => AclDocument = validator(
           {
             exists: registerSchema(Type.Literal(true)),
             passwords: registerSchema(userSchema.properties.passwords),
+            additions: registerSchema(Type.String()),
             buckets: registerSchema(userSchema.properties.buckets),
           },
           strict,

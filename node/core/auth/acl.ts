@@ -124,6 +124,8 @@ export class AccessInvalid extends InvalidField {
 export const MAX_ACCESS_BYTES = 1024 * 1024;
 /** Per user. */
 export const MAX_BUCKET_PATTERNS = 256;
+/** Per user. */
+export const MAX_PASSWORDS = 8;
 /** The built-in user, whose password is derived from the cluster secret (common/api/credentials.ts). */
 const CLUSTER_USER = "cluster";
 const USER_NAME = /^[A-Za-z0-9][A-Za-z0-9._-]{0,319}$/;
@@ -155,7 +157,7 @@ const bucketPermissionsSchema = Type.Object(
 
 export const userSchema = Type.Object(
   {
-    passwords: Type.Array(passwordSchema, { minItems: 1, maxItems: 8 }),
+    passwords: Type.Array(passwordSchema, { minItems: 1, maxItems: MAX_PASSWORDS }),
     buckets: Type.Array(bucketPermissionsSchema, { maxItems: MAX_BUCKET_PATTERNS }),
   },
   strict,

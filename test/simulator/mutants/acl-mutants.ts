@@ -23,6 +23,24 @@ export const ACL_MUTANTS: readonly Mutant[] = [
   {
     name: "acl_conflict_takes_one_side",
     breaks: "of two concurrent changes to a user, one takes effect even if the other is more restrictive",
-    edits: [{ file: DOCUMENT_FILE, search: "=> intersect(result, value)", replace: "=> value ?? result" }],
+    edits: [
+      {
+        file: DOCUMENT_FILE,
+        search: "lists.slice(1).reduce(intersectBuckets, lists[0] ?? [])",
+        replace: "lists.at(-1) ?? []",
+      },
+      { file: DOCUMENT_FILE, search: "(passwords.length === 1)", replace: "(passwords.length >= 1)" },
+    ],
+  },
+  {
+    name: "acl_rotations_cancel_out",
+    breaks: "after concurrent rotations of a password, only the old one works",
+    edits: [
+      {
+        file: DOCUMENT_FILE,
+        search: "additions.some(({ value }) => value === additionOf(sha256, exists)) ||",
+        replace: "",
+      },
+    ],
   },
 ];

@@ -24,7 +24,8 @@ const EXPIRY_YEARS = [2030, 2031];
 
 /**
  * The ACL invariants: after a network partition all nodes converge on rules that deny whatever any side had
- * revoked, and that include every change to a user whom only one side changed.
+ * revoked, that include every change to a user whom only one side changed, and that accept the new passwords of
+ * concurrent rotations.
  *
  * The check uses only the rules that were submitted and the requests that the result allows.
  */
@@ -53,11 +54,12 @@ interface Side {
   readonly rules: AccessRules;
   /** The users that it added, changed or removed. */
   readonly touched: ReadonlySet<string>;
+  readonly removed: ReadonlySet<string>;
 }
 
 async function changeInIsolation(cluster: Cluster, host: SimulatedHost, random: SeededRandom): Promise<Side> {
   let rules = host.node!.acl.rules();
-  const touched = new Set<string>();
+  const [touched, removed] = [new Set<string>(), new Set<string>()];
   for (let changes = 1 + random.below(3); changes > 0; changes--) {
     if (random.chance(0.2)) {
       rules = { ...rules, anonymous: random.pick(ANONYMOUS_LEVELS) };
@@ -68,6 +70,7 @@ async function changeInIsolation(cluster: Cluster, host: SimulatedHost, random: 
       const user = users.has(name) ? changeUser(users.get(name)!, random) : generateUser(random);
       if (user === undefined) users.delete(name);
       else users.set(name, user);
+      if (user === undefined) removed.add(name);
       touched.add(name);
       rules = checkAccessRules({ ...rules, users: Object.fromEntries(users) });
     }
@@ -77,7 +80,7 @@ async function changeInIsolation(cluster: Cluster, host: SimulatedHost, random: 
     host.crash("power");
     host.start();
   }
-  return { rules, touched };
+  return { rules, touched, removed };
 }
 
 function generateUser(random: SeededRandom): AccessUser {
@@ -137,6 +140,12 @@ function checkMerge(
     if (other !== undefined) cluster.marks.hit("user changed concurrently");
     else if (!isDeepStrictEqual(merged.users[name], (author?.rules ?? base).users[name]))
       cluster.reportViolation("acl_change_lost", `user ${name} differs from its only change`);
+    if (!Object.hasOwn(base.users, name) || sides.some(({ removed }) => removed.has(name))) continue;
+    const hashesIn = ({ users }: AccessRules): string[] =>
+      Object.hasOwn(users, name) ? users[name]!.passwords.map(({ sha256 }) => sha256) : [];
+    const known = [...hashesIn(base), ...hashesIn(merged)];
+    if (sides.some(({ rules }) => hashesIn(rules).some((hash) => !known.includes(hash))))
+      cluster.reportViolation("acl_change_lost", `a new password of user ${name} does not work`);
   }
 }
 

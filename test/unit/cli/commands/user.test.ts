@@ -106,6 +106,14 @@ describe("dynamokv user", () => {
     ]);
   });
 
+  it("rotate gives a grace period to each password that concurrent rotations left", async () => {
+    const passwords = ["one", "other"].map((text) => ({ sha256: hashOf(text) }));
+    fake.rules = { anonymous: "none", users: { shop: { passwords, buckets: [] } } };
+    await user("rotate", "shop");
+    const expiring = fake.rules.users["shop"]!.passwords.filter(({ expiresAt }) => expiresAt !== undefined);
+    expect(expiring.map(({ sha256 }) => ({ sha256 }))).to.deep.equal(passwords);
+  });
+
   it("disables anonymous access and removes a user", async () => {
     await user("add", "shop", "--write", "*");
     expect((await user("anonymous", "none")).out).to.include("Clients without a password have no access.");

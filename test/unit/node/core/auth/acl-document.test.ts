@@ -47,7 +47,7 @@ describe("ACL document", () => {
     "a password of a removed user does not pass to a new user of that name": [
       [withoutShop, withShop({ passwords: [password("successor")] })],
       [withShop(rotated("new", 2030))],
-      withoutShop,
+      withShop({ passwords: [password("successor")] }),
       true,
     ],
     "changes to a user's passwords and buckets both take effect": [
@@ -62,10 +62,22 @@ describe("ACL document", () => {
       withShop({ buckets: [read("c"), read("ab*"), write("ac")] }),
       true,
     ],
-    "only common passwords remain, with the earlier expiry": [
+    "both new passwords of two rotations work, and the old one has the earlier expiry": [
       [withShop(rotated("one", 2031))],
       [withShop(rotated("other", 2030))],
-      withShop({ passwords: [password("old", 2030)] }),
+      withShop({ passwords: [password("one"), password("other"), password("old", 2030)] }),
+      true,
+    ],
+    "a password that one side revoked is gone, even if the other side added to it": [
+      [withShop({ passwords: [password("old"), password("one")] })],
+      [withShop(rotated("interim", 2030)), withShop({ passwords: [password("other")] })],
+      withShop({ passwords: [password("one"), password("other")] }),
+      true,
+    ],
+    "two users that were added under one name do not share their permissions": [
+      [withoutShop, withShop({ passwords: [password("one")] })],
+      [withoutShop, withShop({ passwords: [password("other")] })],
+      withoutShop,
       true,
     ],
     "the lower anonymous permission wins": [
