@@ -26,13 +26,26 @@ import { type ConnectionState, connectionState, endAndLinger, LINGER_MS, request
 export class Connections {
   readonly #limits: HttpLimits;
   readonly #observer: Pick<HttpObserver, "connectionRejected">;
+  readonly #evictsAfterResponse: boolean;
   readonly #open = new Set<Socket>();
   /** The connections that had been idle longest at the last scan. The last element is evicted first. */
   #evictionCandidates: Socket[] = [];
   #lastScanMs = 0;
 
-  /** `server` must not be listening yet. */
-  constructor(server: Server, limits: HttpLimits, observer: Pick<HttpObserver, "connectionRejected">) {
+  /**
+   * `server` must not be listening yet.
+   *
+   * @param evictsAfterResponse Treats a connection as idle once a response has been written to it, even if its
+   * client reads nothing or still owes a body. Otherwise such clients could fill a port that needs no
+   * credentials, and each new connection would evict the previous one before its request is read.
+   */
+  constructor(
+    server: Server,
+    limits: HttpLimits,
+    observer: Pick<HttpObserver, "connectionRejected">,
+    { evictsAfterResponse = false } = {},
+  ) {
+    this.#evictsAfterResponse = evictsAfterResponse;
     this.#limits = limits;
     this.#observer = observer;
     server.on("connection", (socket) => this.#onConnection(socket));
@@ -73,7 +86,7 @@ export class Connections {
   #onTimeout(socket: Socket): void {
     const state = connectionState(socket);
     const isUnderPressure = socket.timeout === this.#limits.pressureIdleTimeoutMs;
-    if (isIdle(state)) {
+    if (this.#isIdle(socket)) {
       socket.destroy();
     } else if (
       waitingForClientSinceMs(state) === Infinity ||
@@ -108,6 +121,14 @@ export class Connections {
     else abortBody("insufficient_capacity");
   }
 
+  /** Whether the response to every request on the connection has been flushed, or need not be. */
+  #isIdle(socket: Socket): boolean {
+    const { last, isFastPathBusy } = connectionState(socket);
+    if (isFastPathBusy) return false;
+    if (last === undefined || last.response.writableFinished) return true;
+    return this.#evictsAfterResponse && (last.response.headersSent || socket.writableLength > 0);
+  }
+
   #nextIdle(): Socket | undefined {
     for (
       let next = this.#evictionCandidates.pop();
@@ -115,10 +136,10 @@ export class Connections {
       next = this.#evictionCandidates.pop()
     ) {
       const state = connectionState(next);
-      if (this.#open.has(next) && isIdle(state) && state.lastActiveMs <= this.#lastScanMs) return next;
+      if (this.#open.has(next) && this.#isIdle(next) && state.lastActiveMs <= this.#lastScanMs) return next;
     }
     this.#lastScanMs = performance.now();
-    const idle = [...this.#open].filter((socket) => isIdle(connectionState(socket)));
+    const idle = [...this.#open].filter((socket) => this.#isIdle(socket));
     // Scanning all connections takes milliseconds, so one scan selects candidates for many evictions.
     this.#evictionCandidates = idle
       .sort((a, b) => connectionState(a).lastActiveMs - connectionState(b).lastActiveMs)
@@ -138,11 +159,6 @@ export class Connections {
     }
     return longest;
   }
-}
-
-/** Whether the response to every request on the connection has been flushed. */
-function isIdle({ last, isFastPathBusy }: ConnectionState): boolean {
-  return !isFastPathBusy && (last === undefined || last.response.writableFinished);
 }
 
 /**
@@ -301,7 +317,10 @@ const MAX_CHUNK_BYTES = 2 * 1024;
 /** The same limit while a body is arriving. Further requests may follow the body in the same chunk. */
 const MAX_BODY_CHUNK_BYTES = 16 * 1024;
 
-/** This many bytes of a new connection are parsed without waiting for a time slice: enough for a probe. */
+/**
+ * This many bytes of a new connection are parsed without waiting for a time slice: enough for a probe. They are
+ * parsed separately, so that rejecting a client that pipelines costs only a few requests.
+ */
 const PRIORITY_BYTES = 256;
 
 /** Listeners for a socket's `data` and `end` events. */
@@ -384,7 +403,7 @@ export class ParserFeed {
         break;
       }
       const isBody = this.#state.last?.request.complete === false;
-      const maxBytes = !hasTimeSlice ? this.#priorityBytes : isBody ? MAX_BODY_CHUNK_BYTES : MAX_CHUNK_BYTES;
+      const maxBytes = this.#priorityBytes || (isBody ? MAX_BODY_CHUNK_BYTES : MAX_CHUNK_BYTES);
       const slice = chunk.subarray(consumed, consumed + maxBytes);
       this.#priorityBytes = Math.max(0, this.#priorityBytes - slice.length);
       this.#scheduler.run(() => this.#parser.data.call(socket, slice));

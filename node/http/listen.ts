@@ -58,10 +58,10 @@ export function createServer(limits: HttpLimits): Server {
 export async function listen(
   server: Server,
   { host, port }: HostPort,
-  { tls }: PortOptions = {},
+  { tls, backlog = BACKLOG }: PortOptions & { readonly backlog?: number } = {},
 ): Promise<HostPort> {
   if (tls !== undefined) enableTls(server, tls);
-  server.listen({ port, backlog: BACKLOG, ...(host === "::" ? {} : { host }) });
+  server.listen({ port, backlog, ...(host === "::" ? {} : { host }) });
   await once(server, "listening");
   return { host, port: (server.address() as AddressInfo).port };
 }

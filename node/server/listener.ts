@@ -20,11 +20,16 @@ export class Listener<Kind extends Server = Server> {
   /** Listeners on additional addresses of the same port, which are closed together with this one. */
   readonly secondaries: Listener[] = [];
   readonly #allowHalfOpen: boolean;
+  readonly #backlog: number;
   readonly #copies: Server[] = [];
   #closed = false;
 
-  /** `allowHalfOpen` must match the server's setting. */
-  constructor(server: Kind, { allowHalfOpen }: { readonly allowHalfOpen: boolean }) {
+  /** Both options must match the server's settings. */
+  constructor(
+    server: Kind,
+    { allowHalfOpen, backlog = BACKLOG }: { readonly allowHalfOpen: boolean; readonly backlog?: number },
+  ) {
+    this.#backlog = backlog;
     this.server = server;
     this.#allowHalfOpen = allowHalfOpen;
   }
@@ -33,7 +38,7 @@ export class Listener<Kind extends Server = Server> {
   add(handle: unknown): void {
     const onConnection = (socket: Socket): void => void this.server.emit("connection", socket);
     const copy = net.createServer({ allowHalfOpen: this.#allowHalfOpen, noDelay: true }, onConnection);
-    copy.listen(handle, BACKLOG);
+    copy.listen(handle, this.#backlog);
     if (this.#closed) copy.close();
     else this.#copies.push(copy);
   }

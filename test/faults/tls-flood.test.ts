@@ -79,6 +79,17 @@ describe("a node with TLS under a flood without credentials", function () {
     await expectAdminResponds();
   });
 
+  it("queues a probe behind 1,000 connections that it has not accepted yet, instead of dropping it", async () => {
+    node.child!.kill("SIGSTOP");
+    try {
+      let connected = 0;
+      for (let i = 0; i <= 1_000; i++) connect(portOf("probe")).once("connect", () => (connected += 1));
+      await until("the kernel has queued all connections", () => connected > 1_000);
+    } finally {
+      node.child!.kill("SIGCONT");
+    }
+  });
+
   it("stays within its memory and accepts clients while thousands of handshakes are unfinished", async () => {
     const hello = unfinishedClientHello();
     const open = async (port: number): Promise<void> => {

@@ -79,6 +79,12 @@ interface AdminServerOptions {
   readonly isProbeListener?: boolean;
 }
 
+/**
+ * The kernel drops a connection that finds the accept queue full, and its client tries again only after a
+ * second, which fails a probe. These connections are cheap, so it is faster to wait behind a flood of them.
+ */
+const ADMIN_BACKLOG = 4_096;
+
 export class AdminServer {
   readonly listener: Listener<Server>;
   readonly #connections: Connections;
@@ -94,8 +100,8 @@ export class AdminServer {
     this.#app = createAdminApp(options);
     const server = createServer(limits);
     enableFairParsing(server, observer);
-    this.listener = new Listener(server, { allowHalfOpen: true });
-    this.#connections = new Connections(server, limits, observer);
+    this.listener = new Listener(server, { allowHalfOpen: true, backlog: ADMIN_BACKLOG });
+    this.#connections = new Connections(server, limits, observer, { evictsAfterResponse: true });
     // Listening for expectations ensures that "100 Continue" is sent only by routes that read a body
     // (bodies.ts).
     for (const event of ["request", "checkContinue", "checkExpectation"])
@@ -108,7 +114,7 @@ export class AdminServer {
   async start(address: HostPort, options: PortOptions = {}): Promise<HostPort> {
     this.#hosts = new AllowedHosts(address.host, options.allowedHosts);
     await openPlaintextListener(this.listener, options);
-    return listen(this.listener.server, address, options);
+    return listen(this.listener.server, address, { ...options, backlog: ADMIN_BACKLOG });
   }
 
   async stop(graceMs: number): Promise<void> {

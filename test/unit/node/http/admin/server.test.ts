@@ -1,3 +1,4 @@
+import { once } from "node:events";
 import { connect } from "node:net";
 import { setTimeout as delay } from "node:timers/promises";
 import { expect } from "chai";
@@ -153,6 +154,19 @@ describe("admin port", () => {
     const unready = await get("/readyz");
     expect([unready.status, json(unready)]).to.deep.equal([503, { ready: false, reason: "draining" }]);
     expect((await get("/livez")).status).to.equal(200);
+  });
+
+  it("responds to a probe while all other connections owe the body of a rejected request", async () => {
+    const clients: RawConnection[] = [];
+    while (clients.length < adminHttpLimits.maxConnections) {
+      const client = new RawConnection(target);
+      clients.push(client);
+      await once(client.socket, "connect");
+    }
+    for (const client of clients) client.write(request("POST", "/livez", ["Content-Length: 9"]));
+    for (const client of clients) expect((await client.readResponse()).status).to.equal(405);
+    expect((await get("/livez")).status).to.equal(200);
+    for (const client of clients) client.destroy();
   });
 
   it("responds to a probe while other clients hold the maximum number of connections", async () => {
