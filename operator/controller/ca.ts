@@ -366,6 +366,8 @@ export async function generateCa(
       // Path length 0: the CA can issue node certificates but no intermediate CAs.
       new x509.BasicConstraintsExtension(true, 0, true),
       new x509.KeyUsagesExtension(x509.KeyUsageFlags.keyCertSign, true),
+      // Name constraints do not cover the identities in client, email and code signing certificates.
+      new x509.ExtendedKeyUsageExtension([x509.ExtendedKeyUsage.serverAuth]),
       nameConstraintsExtension([...LOOPBACK_NAMES, ...permittedNames]),
       await x509.SubjectKeyIdentifierExtension.create(keys.publicKey),
     ],

@@ -38,7 +38,12 @@ export function certificateNames(cluster: DynamoCluster): readonly string[] {
   const services = [clientServiceName(cluster), `*.${nodesServiceName(cluster)}`];
   const domains = ["", `.${namespace}`, `.${namespace}.svc`, `.${namespace}.svc.cluster.local`];
   const serviceNames = services.flatMap((service) => domains.map((domain) => service + domain));
-  return [...serviceNames, ...(cluster.spec.tls.names ?? [])];
+  const names = [...serviceNames, ...(cluster.spec.tls.names ?? [])];
+  // A CA that may sign for both `shop` and `shop.shop` cannot be kept from signing for all of `.shop`.
+  const service = clientServiceName(cluster);
+  return names.some((name) => name.endsWith(`.${service}`))
+    ? names.filter((name) => name !== service)
+    : names;
 }
 
 export function configMapName(cluster: DynamoCluster): string {

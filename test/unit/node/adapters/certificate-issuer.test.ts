@@ -93,6 +93,10 @@ describe("IssuedCertificate", () => {
     for (const name of foreignNames) expect(await verify(name), name).to.contain("subtree violation");
   });
 
+  it("has a CA that is limited to server certificates", () => {
+    expect(new X509Certificate(testCa.certificate).keyUsage).to.deep.equal(["1.3.6.1.5.5.7.3.1"]);
+  });
+
   it("omits the names that its CA forbids, and stays valid for the others", async () => {
     const issued = await IssuedCertificate.open({ issuerFile, names: ["shop", "::1", ...foreignNames] });
     expect(issued.omittedNames).to.deep.equal(foreignNames);

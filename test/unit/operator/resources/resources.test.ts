@@ -1,6 +1,6 @@
 import { expect } from "chai";
 import { SPEC_HASH, TEMPLATE_HASH } from "../../../../operator/api/v1alpha1/annotations.ts";
-import { podNames, zoneShares } from "../../../../operator/resources/metadata.ts";
+import { certificateNames, podNames, zoneShares } from "../../../../operator/resources/metadata.ts";
 import { clientService } from "../../../../operator/resources/network.ts";
 import { podSecurity, podTemplate } from "../../../../operator/resources/pod.ts";
 import { desiredObjects, disruptionBudget, managedSecret } from "../../../../operator/resources/resources.ts";
@@ -20,6 +20,15 @@ describe("operator: desired objects", () => {
   it("are deterministic", () => {
     const twice = [1, 2].map(() => JSON.stringify(desiredObjects(makeObservedState(), OPERATOR)));
     expect(twice[0]).to.equal(twice[1]);
+  });
+
+  it("omit a short Service name that would let the CA sign for a whole top-level domain", () => {
+    const cluster = makeCluster();
+    expect(certificateNames(cluster)).to.include("demo");
+    for (const name of ["shop", "local"]) {
+      const names = certificateNames({ ...cluster, metadata: { ...cluster.metadata, name } });
+      expect(names).to.include(`${name}.shop`).and.not.include(name);
+    }
   });
 
   it("omit Argo CD's tracking label, which would get the Secret and retained PVCs pruned", () => {
