@@ -99,7 +99,7 @@ export interface Trust {
 export type BackupProblem = "unreadable" | "unsigned" | "unknown key" | "bad signature" | "future date";
 
 export interface StoredBackup {
-  /** Taken from the file name. */
+  /** Taken from the file name, without the characters that could forge terminal output. */
   readonly id: string;
   /** Undefined if it is corrupt, of another version, or was just deleted. Not authentic if there is a problem. */
   readonly manifest: Manifest | undefined;
@@ -133,7 +133,7 @@ export async function* readManifests(
   );
   const files = names
     .filter((name) => name.endsWith(".json"))
-    .map((name) => ({ name, id: path.posix.basename(name, ".json") }));
+    .map((name) => ({ name, id: path.posix.basename(name, ".json").replace(/[^\w.-]/g, "?") }));
   for (const { name, id } of files.sort((a, b) => (a.id < b.id ? 1 : -1))) {
     const bytes = (await storage.read(name)) ?? new Uint8Array();
     const manifest = parseJson(bytes);
@@ -150,7 +150,7 @@ export async function listBackups(storage: BackupStorage, trust: Trust): Promise
   return backups;
 }
 
-/** Also validates the names in the manifest, because they become file paths and the manifest is untrusted. */
+/** The manifest is untrusted, so this also validates the fields that become file paths or are printed. */
 function isManifest(manifest: unknown, name: string): manifest is Manifest {
   if (!isObject(manifest) || manifest["format"] !== FORMAT) return false;
   const { id, clusterId, signedBy, access, completedAt, files, buckets, warnings, keys, encryption } =
@@ -160,6 +160,7 @@ function isManifest(manifest: unknown, name: string): manifest is Manifest {
   if (encryption !== undefined && !isEncryption(encryption)) return false;
   if (typeof id !== "string" || typeof clusterId !== "string" || manifestName({ clusterId, id }) !== name)
     return false;
+  if (!/^[\w-]+$/.test(clusterId) || ![keys, manifest["bytes"]].every(Number.isSafeInteger)) return false;
   if (
     Number.isNaN(parseBackupTime(id)) ||
     !Array.isArray(files) ||
@@ -186,4 +187,4 @@ function isFileIn(directory: string, file: unknown): boolean {
 }
 
 /** A file name within the backup's directory. */
-const FILE_NAME_PATTERN = /^\w[\w.-]*$/;
+export const FILE_NAME_PATTERN = /^\w[\w.-]*$/;

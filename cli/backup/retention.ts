@@ -1,5 +1,6 @@
 import {
   dataDirectory,
+  FILE_NAME_PATTERN,
   type Manifest,
   manifestName,
   parseBackupTime,
@@ -37,7 +38,9 @@ export async function pruneBackups(
   const listed = new Set([...trusted.map(({ id }) => id), ...ignored]);
   const directory = dataDirectory(clusterId);
   for (const name of await storage.list(directory)) {
-    const [id = ""] = name.slice(directory.length).split("/");
+    const [id = "", ...rest] = name.slice(directory.length).split("/");
+    // An object's name can contain `..`, which some servers and proxies resolve to another backup's file.
+    if (!FILE_NAME_PATTERN.test(rest.join("/"))) continue;
     const isAbandoned = !listed.has(id) && trust.nowMs - parseBackupTime(id) > MAX_UNFINISHED_MS;
     if (expired.has(id) || isAbandoned) await storage.remove(name);
   }

@@ -43,4 +43,23 @@ describe("backup retention", () => {
     rmSync(directory, { recursive: true });
     expect(exists).to.deep.equal([false, true, true]);
   });
+
+  it("never deletes an object whose name leads to another backup", async () => {
+    const directory = mkdtempSync(path.join(os.tmpdir(), "dynamokv-prune-"));
+    const genuine = "data/c/20260109T000000000Z-bbbbbb/1.jsonl.gz";
+    // Unlike a directory, an object store can list such a name.
+    const planted = genuine.replace("data/c/", "data/c/20200101T000000000Z-aaaaaa/../");
+    const storage = Object.assign(new DirectoryStorage(directory), {
+      list: (prefix: string) => Promise.resolve(prefix === "data/c/" ? [planted] : []),
+    });
+    await storage.write(genuine, Buffer.from("x"));
+    await pruneBackups(
+      storage,
+      { clusterId: "c", keep: 1, createdId: "" },
+      { signers: [], nowMs: Date.UTC(2026, 0, 10) },
+    );
+    const exists = existsSync(path.join(directory, genuine));
+    rmSync(directory, { recursive: true });
+    expect(exists).to.equal(true);
+  });
 });

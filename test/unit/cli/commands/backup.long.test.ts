@@ -388,6 +388,8 @@ describe("dynamokv backup and restore", () => {
     const forged = [
       { ...manifest, id: "../../forged" },
       { ...manifest, files: others },
+      { ...manifest, files: [{ ...first, keys: "\u001b[2J" }], keys: "0\u001b[2J" },
+      { ...manifest, bytes: { toString: 1 } },
       { ...manifest, files: [{ ...first, name: "../secret" }, ...others] },
     ];
     for (const each of forged) {
