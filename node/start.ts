@@ -222,6 +222,7 @@ async function openMember(
     advertise: self.address,
     clientAddress: self.clientAddress,
     seeds: config.seeds,
+    limits: { maxUnauthenticated: config.maxPeerHandshakes },
     secret,
     clusterId: () => ring()?.clusterId ?? "",
     isMember: (id) => ring()?.members.some((member) => member.id === id) ?? false,

@@ -49,6 +49,7 @@ export interface NodeConfig {
   readonly writerCacheBytes: number;
   readonly readerCacheBytes: number;
   readonly maxConnections: number;
+  readonly maxPeerHandshakes: number;
   readonly readers: number;
   readonly shutdownDelayMs: number;
 }
@@ -137,6 +138,7 @@ function readAll(reader: SettingReader, limits: MemoryLimits): NodeConfig {
     writerCacheBytes: limits.writerCacheBytes,
     readerCacheBytes: limits.readerCacheBytes,
     maxConnections: reader.optionalCount("maxConnections") ?? maxConnections,
+    maxPeerHandshakes: limits.maxPeerHandshakes,
     readers: reader.count("readers"),
     shutdownDelayMs: reader.count("shutdownDelayMs"),
   };

@@ -17,6 +17,8 @@ export interface MemoryLimits {
   readonly maxConnections: number;
   /** The limit per listener with TLS. All listeners together may have half as many unfinished handshakes. */
   readonly maxTlsConnections: number;
+  /** Unauthenticated connections to the peer listener, each of which can hold about 240 KiB. */
+  readonly maxPeerHandshakes: number;
 }
 
 const MEBIBYTE = 1024 * 1024;
@@ -36,6 +38,7 @@ const FULL_LIMITS: MemoryLimits = {
   readerCacheBytes: MEBIBYTE,
   maxConnections: 8_192,
   maxTlsConnections: 2_048,
+  maxPeerHandshakes: 1_024,
 };
 
 /** `memoryBytes` is undefined if there is no limit. */
@@ -51,5 +54,6 @@ export function computeMemoryLimits(memoryBytes = FULL_MEMORY_BYTES): MemoryLimi
     readerCacheBytes: scale(FULL_LIMITS.readerCacheBytes),
     maxConnections: scale(FULL_LIMITS.maxConnections),
     maxTlsConnections: scale(FULL_LIMITS.maxTlsConnections),
+    maxPeerHandshakes: scale(FULL_LIMITS.maxPeerHandshakes),
   };
 }

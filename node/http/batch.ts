@@ -24,6 +24,7 @@ import type { RequestContext, KvRequest } from "./request-context.ts";
 import type { KvDeps } from "./kv.ts";
 import {
   type Attempt,
+  MAX_TIME_MS,
   parseAttempt,
   parseContentType,
   parseContext,
@@ -345,8 +346,10 @@ function parseTime(item: JsonObject, name: string): number | undefined {
   const text = item[name];
   if (text === undefined) return undefined;
   const timeMs = typeof text === "string" ? Date.parse(text) : Number.NaN;
-  if (timeMs > 0 && isoTime(timeMs) === text) return timeMs;
-  throw invalid(`${name} must be a time as a scan returns it, such as 2030-01-31T10:00:00.000Z`);
+  if (timeMs > 0 && timeMs <= MAX_TIME_MS && isoTime(timeMs) === text) return timeMs;
+  throw invalid(
+    `${name} must be a time from 1970 to 9999 as a scan returns it, such as 2030-01-31T10:00:00.000Z`,
+  );
 }
 
 /**

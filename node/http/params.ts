@@ -157,7 +157,7 @@ interface QueryTimeToLive {
 }
 
 /** The end of the year 9999, the latest time that ISO 8601 can express. */
-const MAX_TIME_MS = 253_402_300_799_999;
+export const MAX_TIME_MS = 253_402_300_799_999;
 
 const TTL_PARAMETERS = new Map<
   string,

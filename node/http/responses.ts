@@ -101,6 +101,8 @@ function sendValue(ctx: RequestContext, headers: string[], sibling: VisibleSibli
   if (lifetime.renewableUntilMs < Infinity)
     headers.push(RENEWABLE_UNTIL_HEADER, isoTime(lifetime.renewableUntilMs));
   headers.push("X-Content-Type-Options", "nosniff", "Content-Security-Policy", "sandbox");
+  // A page can load a script or an image from another origin without CORS, even from the loopback.
+  headers.push("Cross-Origin-Resource-Policy", "same-origin");
   ctx.end(200, headers, sibling.value);
 }
 

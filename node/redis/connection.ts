@@ -42,7 +42,7 @@ export interface RedisObserver {
   /** `result` is "ok", or the error code in lowercase. */
   replied(command: string, result: string, durationMs: number, group: CommandGroup): void;
   /** A client sent a valid Redis command that is not supported. */
-  unsupportedCommand(command: string, client: string): void;
+  unsupportedCommand(command: string, client: Pick<Session, "userName" | "library">): void;
   connectionRejected(code: string): void;
   /** A command threw something other than a RedisError. This is a bug. */
   commandFailed(error: unknown, command: string): void;
@@ -406,7 +406,7 @@ export class RedisConnection {
       const result = isError(failure) ? failure.code.toLowerCase() : "ok";
       this.#deps.observer.replied(metricLabel(name), result, performance.now() - startMs, commandGroup(name));
       if (result === "unsupported" && UNSUPPORTED_COMMANDS.has(name))
-        this.#deps.observer.unsupportedCommand(name, this.session.description);
+        this.#deps.observer.unsupportedCommand(name, this.session);
       pending.chunks = encodeReply(value, version);
       if (result === "loading") this.#deps.onLoading();
       this.#send();

@@ -93,10 +93,9 @@ export class Session {
     return this.#user !== undefined;
   }
 
-  /** A description for administrators, such as "checkout.shop (ioredis)". */
-  get description(): string {
-    const user = this.#user?.name ?? "an anonymous client";
-    return this.library === "" ? user : `${user} (${this.library})`;
+  /** Undefined for an anonymous client. */
+  get userName(): string | undefined {
+    return this.#user?.name;
   }
 
   reset(): void {

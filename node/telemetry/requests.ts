@@ -250,11 +250,13 @@ export function redisEvents(
       commands.inc({ command, result });
       durations.observe({ group }, durationMs / 1_000);
     },
-    unsupportedCommand: (command, client) => {
+    unsupportedCommand: (command, { userName, library }) => {
       unsupported.inc({ command: command.toLowerCase() });
-      const message = `${client} sent the unsupported command ${command}`;
+      // Only the log names the user, because the status can be read without credentials.
+      const summary = `a client${library === "" ? "" : ` (${library})`} sent the unsupported command ${command}`;
+      const message = userName === undefined ? summary : `${summary} as user ${userName}`;
       const action = "keep using Redis for this part of the application";
-      if (unsupportedCommands.record(message, performance.now()))
+      if (unsupportedCommands.record({ message, summary }, performance.now()))
         log({ level: "warn", event: "redis_unsupported", message, action });
     },
     connectionRejected: (code) => rejected.inc({ code }),
@@ -283,8 +285,8 @@ export const accessEvents: EventTable<AclEvent, undefined> = {
     log: ({ settings }) => ({
       level: "warn",
       message:
-        `concurrent ACL changes conflict for ${pluralize(settings.length, "setting")}, and only what all of ` +
-        `them allow remains: ${settings.slice(0, 20).join(", ")}`,
+        `concurrent ACL changes conflict for ${pluralize(settings.length, "setting")}, and the restrictions of ` +
+        `all of them apply: ${settings.slice(0, 20).join(", ")}`,
       action: "check `dynamokv user list`, and repeat any change that is still needed",
     }),
   },
@@ -319,23 +321,29 @@ const MAX_UNSUPPORTED_COMMANDS = 32;
 
 /** The unsupported commands that Redis clients sent in the last hour, for `dynamokv doctor`. */
 export class UnsupportedCommands {
-  readonly #entries = new Map<string, { loggedAtMs: number; lastSeenMs: number }>();
+  readonly #entries = new Map<string, { summary: string; loggedAtMs: number; lastSeenMs: number }>();
 
   /** Records an occurrence. Returns whether to log it, which is at most once an hour. */
-  record(text: string, nowMs: number): boolean {
-    const entry = this.#entries.get(text);
+  record({ message, summary }: { message: string; summary: string }, nowMs: number): boolean {
+    const entry = this.#entries.get(message);
     if (entry !== undefined && nowMs - entry.loggedAtMs < HOUR_MS) {
       entry.lastSeenMs = nowMs;
       return false;
     }
-    if (entry === undefined && this.recent(nowMs).length >= MAX_UNSUPPORTED_COMMANDS) return false;
-    this.#entries.set(text, { loggedAtMs: nowMs, lastSeenMs: nowMs });
+    this.#expire(nowMs);
+    if (entry === undefined && this.#entries.size >= MAX_UNSUPPORTED_COMMANDS) return false;
+    this.#entries.set(message, { summary, loggedAtMs: nowMs, lastSeenMs: nowMs });
     return true;
   }
 
+  /** Returns the distinct summaries. */
   recent(nowMs: number): string[] {
-    for (const [text, { lastSeenMs }] of this.#entries)
-      if (nowMs - lastSeenMs >= HOUR_MS) this.#entries.delete(text);
-    return [...this.#entries.keys()];
+    this.#expire(nowMs);
+    return [...new Set([...this.#entries.values()].map(({ summary }) => summary))];
+  }
+
+  #expire(nowMs: number): void {
+    for (const [message, { lastSeenMs }] of this.#entries)
+      if (nowMs - lastSeenMs >= HOUR_MS) this.#entries.delete(message);
   }
 }

@@ -252,7 +252,7 @@ describe("Redis clients", () => {
   it("are reported by doctor if they send an unsupported command", async () => {
     await sendCommand(connect(portOf(2)), "LPUSH", ["jobs", "1"]);
     const { out } = await harness.command(1, ["doctor"]);
-    expect(out).to.include("- an anonymous client (ioredis) sent the unsupported command LPUSH");
+    expect(out).to.include("- a client (ioredis) sent the unsupported command LPUSH");
   });
 
   it("can touch sessions while a node dies with their commands in flight", async () => {

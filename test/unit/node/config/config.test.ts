@@ -217,7 +217,7 @@ describe("node config", () => {
     ]);
   });
 
-  it("shrinks the write queue when memory is low, because peers send records of any size", () => {
+  it("shrinks the write queue and the peer handshakes when memory is low", () => {
     const queueAt = (mebibytes: number) => {
       const result = parseNodeConfig({
         env: REQUIRED,
@@ -225,9 +225,12 @@ describe("node config", () => {
         hostName: "box",
         memoryBytes: mebibytes * 1024 ** 2,
       });
-      return result.ok && result.config.maxWriteQueueBytes;
+      return result.ok && [result.config.maxWriteQueueBytes, result.config.maxPeerHandshakes];
     };
-    expect([queueAt(640), queueAt(65_536)]).to.deep.equal([32 * 1024 ** 2, 64 * 1024 ** 2]);
+    expect([queueAt(640), queueAt(65_536)]).to.deep.equal([
+      [32 * 1024 ** 2, 512],
+      [64 * 1024 ** 2, 1_024],
+    ]);
   });
 
   it("lowers the connection limit when memory is low, unless it is set explicitly", () => {

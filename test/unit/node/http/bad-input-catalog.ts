@@ -200,6 +200,7 @@ function describeHeaders(send: Send, expectRejected: ExpectRejected): void {
     expect(response.headers.get("content-type")).to.equal(odd);
     expect(response.headers.get("x-content-type-options")).to.equal("nosniff");
     expect(response.headers.get("content-security-policy")).to.equal("sandbox");
+    expect(response.headers.get("cross-origin-resource-policy")).to.equal("same-origin");
     const untyped = `${KEY_PREFIX}untyped-${Date.now()}`;
     expect((await send(request("PUT", untyped, [], "v"))).status).to.equal(204);
     expect((await send(request("GET", untyped))).headers.get("content-type")).to.equal(

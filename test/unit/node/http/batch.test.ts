@@ -120,6 +120,7 @@ describe("POST /v1/batch", () => {
     const [early, late] = ["2030-01-01T00:00:00.000Z", "2031-01-01T00:00:00.000Z"];
     const results = await runBatch([
       { ...put, expires: "tomorrow" },
+      { ...put, expires: "+010000-01-01T00:00:00.000Z" },
       { ...put, modified: early },
       { ...put, requestId: "a b" },
       { ...put, expires: early, ttlSeconds: 1 },
@@ -128,6 +129,7 @@ describe("POST /v1/batch", () => {
     ]);
     const [operation, ttl] = ["invalid_operation", "invalid_ttl"];
     expect(results.map(({ error }) => error?.code)).to.deep.equal([
+      operation,
       operation,
       operation,
       operation,

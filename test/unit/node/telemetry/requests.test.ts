@@ -1,7 +1,7 @@
 import { expect } from "chai";
 import { Registry } from "prom-client";
 import type { LogLine } from "../../../../common/log.ts";
-import { httpEvents, UnsupportedCommands } from "../../../../node/telemetry/requests.ts";
+import { httpEvents, redisEvents, UnsupportedCommands } from "../../../../node/telemetry/requests.ts";
 
 describe("HTTP server events", () => {
   it("are counted by status and a bounded set of methods, and only internal errors are logged", async () => {
@@ -31,15 +31,33 @@ const MINUTE_MS = 60_000;
 describe("unsupported Redis commands", () => {
   it("are logged once an hour, and expire an hour after their last occurrence", () => {
     const commands = new UnsupportedCommands();
-    const shouldLog = [0, 59, 60, 100].map((minute) => commands.record("LPUSH", minute * MINUTE_MS));
+    const shouldLog = [0, 59, 60, 100].map((minute) =>
+      commands.record({ message: "LPUSH", summary: "LPUSH" }, minute * MINUTE_MS),
+    );
     expect(shouldLog).to.deep.equal([true, false, true, false]);
     expect(commands.recent(159 * MINUTE_MS)).to.deep.equal(["LPUSH"]);
     expect(commands.recent(160 * MINUTE_MS)).to.deep.equal([]);
   });
 
+  it("name their user in the log, but not in the status, which needs no credentials", () => {
+    const commands = new UnsupportedCommands();
+    const logged: LogLine[] = [];
+    const observer = redisEvents(new Registry(), (line) => logged.push(line), commands);
+    for (const userName of ["ada", "bob"])
+      observer.unsupportedCommand("LPUSH", { userName, library: "ioredis" });
+    const summary = "a client (ioredis) sent the unsupported command LPUSH";
+    expect(commands.recent(performance.now())).to.deep.equal([summary]);
+    expect(logged.map(({ message }) => message)).to.deep.equal([
+      `${summary} as user ada`,
+      `${summary} as user bob`,
+    ]);
+  });
+
   it("are limited in number, to bound memory and logging", () => {
     const commands = new UnsupportedCommands();
-    const shouldLog = Array.from({ length: 1_000 }, (_, i) => commands.record(String(i), 0));
+    const shouldLog = Array.from({ length: 1_000 }, (_, i) =>
+      commands.record({ message: String(i), summary: "" }, 0),
+    );
     expect(shouldLog.filter(Boolean)).to.have.length(32);
   });
 });
