@@ -11,6 +11,7 @@ import {
   formatValue,
   type SiblingJson,
   type StoredKey,
+  withRenewals,
 } from "./values.ts";
 
 interface KeyViewProps {
@@ -163,7 +164,10 @@ function KeyEditor({ path, stored: { siblings, context }, onChange }: KeyEditorP
   const [isDeleting, setIsDeleting] = useState(false);
   const [error, setError] = useState("");
   const replace = async (value?: { text: string; contentType: string }): Promise<void> => {
-    const query = value === undefined ? "" : expiryQuery(siblings);
+    // The form may have been open for minutes, and an outdated expiry would end a session that is in use.
+    const current = await apiGet<StoredKey>(path);
+    if ("error" in current) return setError(current.error);
+    const query = value === undefined ? "" : expiryQuery(withRenewals(siblings, current.siblings));
     const result = await replaceKey(path + query, context, value);
     setError("error" in result ? result.error : "");
     if (!("error" in result)) await onChange();

@@ -92,6 +92,18 @@ export function expiryQuery(siblings: readonly SiblingJson[]): string {
   return `?expires_ms=${latestMs(({ expires }) => expires!)}&renewable_until_ms=${untilMs}`;
 }
 
+/** The displayed siblings with their current expiry times, which renewals may have extended since. */
+export function withRenewals(
+  displayed: readonly SiblingJson[],
+  current: readonly SiblingJson[],
+): SiblingJson[] {
+  return displayed.map(
+    (sibling) =>
+      current.find(({ modified, value }) => modified === sibling.modified && value === sibling.value) ??
+      sibling,
+  );
+}
+
 /** Highlighting more lines would make the page slow. */
 const MAX_HIGHLIGHTED_LINES = 500;
 

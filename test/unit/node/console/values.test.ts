@@ -1,6 +1,12 @@
 import { expect } from "chai";
 import fc from "fast-check";
-import { diffLines, expiryQuery, suggestMergedValue, formatValue } from "../../../../node/console/values.ts";
+import {
+  diffLines,
+  expiryQuery,
+  withRenewals,
+  suggestMergedValue,
+  formatValue,
+} from "../../../../node/console/values.ts";
 
 describe("console values", () => {
   const format = (text: string | undefined, contentType = ""): ReturnType<typeof formatValue> => {
@@ -75,5 +81,9 @@ describe("console values", () => {
     expect(
       [[renewable, fixed], [fixed, permanent], []].map((siblings) => expiryQuery(siblings)),
     ).to.deep.equal(["?expires_ms=100000&renewable_until_ms=510000", "?ttl_s=0", ""]);
+    const concurrent = { ...permanent, modified: at(1) };
+    expect(expiryQuery(withRenewals([renewable], [concurrent, { ...renewable, expires: at(200) }]))).to.equal(
+      "?expires_ms=200000&renewable_until_ms=510000",
+    );
   });
 });
