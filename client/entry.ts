@@ -1,6 +1,6 @@
 import { DynamoError } from "./errors.ts";
 import { isObject, pathSegment } from "./http.ts";
-import { findRoundedInteger } from "./value.ts";
+import { findRoundedNumber } from "./value.ts";
 
 /** Entries and siblings, and their JSON representation in scans and exports. */
 
@@ -137,8 +137,8 @@ export class Sibling {
   }
 
   /**
-   * Throws DynamoError unreadable_value if the bytes are not JSON, or contain an integer that a JavaScript
-   * number would round.
+   * Throws DynamoError unreadable_value if the bytes are not JSON, or contain a number that JavaScript
+   * would round.
    */
   json(): unknown {
     const text = this.text();
@@ -149,9 +149,9 @@ export class Sibling {
       const message = `the value is not JSON (its content type is ${this.contentType}); use text() or bytes`;
       throw new DynamoError(message, { code: "unreadable_value", cause });
     }
-    const integer = findRoundedInteger(text);
-    if (integer === undefined) return value;
-    const message = `the integer ${integer} does not fit in a JavaScript number; parse text() yourself`;
+    const rounded = findRoundedNumber(text);
+    if (rounded === undefined) return value;
+    const message = `${rounded} does not fit in a JavaScript number; parse text() yourself`;
     throw new DynamoError(message, { code: "unreadable_value" });
   }
 }

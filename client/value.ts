@@ -114,16 +114,25 @@ function invalidValue(message: string, cause?: unknown): DynamoError {
 }
 
 /**
- * Returns the first integer in valid JSON that JSON.parse would round, such as a 64-bit ID that another
- * language has written. An update would store the rounded number.
+ * Returns the first number in valid JSON that JSON.parse would round, such as a 64-bit ID or a decimal amount
+ * that another language has written. An update would store the rounded number.
  */
-export function findRoundedInteger(json: string): string | undefined {
-  if (!/\d{16}/.test(json)) return undefined;
+export function findRoundedNumber(json: string): string | undefined {
+  if (!/[\d.]{16}|\d[eE][+-]?\d{3}/.test(json)) return undefined;
   for (const [token] of json.matchAll(STRING_OR_NUMBER))
-    if (/^-?\d{16,}$/.test(token) && String(Number(token)) !== token) return token;
+    if (!token.startsWith('"') && isRounded(token)) return token;
   return undefined;
 }
 
+function isRounded(token: string): boolean {
+  const number = Number(token);
+  if (/^-?\d{16,}$/.test(token)) return String(number) !== token;
+  const digits = /[1-9](?:\d*[1-9])?/.exec(token.split(/e/i)[0]!.replace(".", ""))?.[0].length ?? 0;
+  return digits > MAX_DOUBLE_DIGITS || (digits > 0 && (number === 0 || !Number.isFinite(number)));
+}
+
+/** Some languages print every double with this many digits, so only longer numbers are more precise. */
+const MAX_DOUBLE_DIGITS = 17;
 const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g;
 
 /** Returns the content type of the replaced siblings, if they agree on it and it can describe `value`. */

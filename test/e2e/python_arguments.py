@@ -5,16 +5,16 @@ from collections import namedtuple
 from datetime import timedelta
 from decimal import Decimal
 
-from dynamokv import NO_CHANGE, DynamoClient, DynamoError, Operation
+from dynamokv import NO_CHANGE, DynamoClient, DynamoError, Operation, Sibling
 
 client = DynamoClient(sys.argv[1], timeout=20)
 
 
-def expect_rejected(function, *args, **options):
+def expect_rejected(function, *args, code="invalid_argument", **options):
     try:
         function(*args, **options)
     except DynamoError as error:
-        assert error.code == "invalid_argument", error
+        assert error.code == code, error
     else:
         raise AssertionError(f"{function.__name__} accepted {args!r} {options!r}")
 
@@ -34,3 +34,8 @@ client.put_blind("arguments", "k", [2**64 + 1, (1, 2), -0.0])
 assert repr(client.get("arguments", "k").current.json()) == repr([2**64 + 1, [1, 2], -0.0])
 client.put_blind("arguments", "empty", b"")
 assert client.get("arguments", "empty")
+
+for stored in [b"text", b"\xff", b"NaN", b"1.123456789012345678", b"[1e-400]", b"-1E400"]:
+    expect_rejected(Sibling(stored, "application/json").json, code="unreadable_value")
+assert Sibling(b"[1.50000000000000000000, 0e-400, 0.12345678901234567]", "").json() == [1.5, 0, 0.12345678901234567]
+assert client.update("arguments", "k", lambda siblings: "NaN").current.content_type.startswith("text/plain")

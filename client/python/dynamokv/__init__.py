@@ -28,7 +28,7 @@ from ._binding import find_binding
 from ._endpoint import CaFile, Endpoint, Response
 from ._error import DynamoError
 from ._names import Name, decode_name, key_path, encode_segment
-from ._value import Value, encode_value, kept_content_type
+from ._value import Value, decode_json, decode_text, encode_value, kept_content_type
 
 __all__ = ["NO_CHANGE", "DynamoClient", "DynamoError", "Entry", "Name", "Operation", "Sibling", "Value"]
 
@@ -55,10 +55,12 @@ class Sibling:
     """The latest time to which a renewal can extend `expires`. None in an entry returned by a write."""
 
     def text(self) -> str:
-        return self.value.decode()
+        """Raises `unreadable_value` if the value is not UTF-8."""
+        return decode_text(self.value)
 
     def json(self) -> Any:
-        return json.loads(self.value)
+        """Raises `unreadable_value` if the value is not JSON, or has a number that a float would round."""
+        return decode_json(self.value)
 
 
 @dataclass(frozen=True)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import math
 import re
 from collections.abc import Collection, Mapping, Sequence
 from typing import Any, TypeAlias
@@ -49,6 +50,35 @@ def _check_lossless(value: object) -> None:
             _check_lossless(item)
 
 
+def decode_text(value: bytes) -> str:
+    """Raises `unreadable_value` if the bytes are not UTF-8."""
+    try:
+        return value.decode()
+    except UnicodeDecodeError as error:
+        raise DynamoError("the value is not valid UTF-8; use its bytes instead", "unreadable_value") from error
+
+
+def decode_json(value: bytes) -> Any:
+    """Raises `unreadable_value` if the bytes are not JSON, or contain a number that a float would round."""
+    try:
+        return json.loads(decode_text(value), parse_float=_parse_float, parse_constant=_reject_constant)
+    except ValueError as error:
+        raise DynamoError(f"the value is not JSON ({error}); use text() or its bytes", "unreadable_value") from error
+
+
+def _parse_float(token: str) -> float:
+    number = float(token)
+    digits = len(token.lower().partition("e")[0].replace(".", "").strip("-0"))
+    # Some languages print every float with 17 digits, so only longer numbers are more precise.
+    if digits > 17 or (digits > 0 and (number == 0 or math.isinf(number))):
+        raise DynamoError(f"{token} does not fit in a float; parse text() yourself", "unreadable_value")
+    return number
+
+
+def _reject_constant(token: str) -> None:
+    raise ValueError(f"JSON has no {token}")
+
+
 def kept_content_type(content_types: Collection[str], value: Value) -> str | None:
     """Returns the content type of the replaced siblings, if they agree on it and it can describe `value`."""
     if len(content_types) != 1:
@@ -61,7 +91,7 @@ def kept_content_type(content_types: Collection[str], value: Value) -> str | Non
         return kept if is_json_type else None
     if is_json_type:
         try:
-            json.loads(encode_value(value, None)[0])
+            json.loads(encode_value(value, None)[0].decode(), parse_constant=_reject_constant)
         except ValueError:
             return None
     return kept

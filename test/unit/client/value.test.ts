@@ -80,10 +80,18 @@ describe("Value", () => {
     expect(stored.text()).to.equal("a");
   });
 
-  it("refuses to round an integer that another language has written", () => {
-    expect(() => store('{"id":9007199254740993}').json())
-      .to.throw(DynamoError, "9007199254740993")
-      .with.property("code", "unreadable_value");
+  it("refuses to round a number that another language has written", () => {
+    for (const number of [
+      "9007199254740993",
+      "1.123456789012345678",
+      "123456789.123456789",
+      "1e-400",
+      "-1E400",
+    ])
+      expect(() => store(`{"id":${number}}`).json())
+        .to.throw(DynamoError, number)
+        .with.property("code", "unreadable_value");
+    expect(store("[1.50000000000000000000, 0e-400, 1e300]").json()).to.deep.equal([1.5, 0, 1e300]);
     expect(store('["\\"9007199254740993", 0.12345678901234567, 9007199254740991]').json()).to.have.length(3);
   });
 });
