@@ -124,6 +124,9 @@ function parseOperation(request: KvRequest, { maxRequestTimeoutMs, nowMs }: KvDe
   }
   const { bucket, key, query } = parseKvTarget(url);
   const { options, timeToLive, modifiedMs } = parseKvQuery(query, maxRequestTimeoutMs);
+  // Ignoring them would make `DELETE ?ttl_s=60` look like a delayed delete, and `GET ?ttl_s=60` like a renewal.
+  if (Object.keys(timeToLive).length > 0 && (method === "GET" || method === "HEAD" || method === "DELETE"))
+    throw invalidTtl(`${method} does not accept a TTL; use PUT to set one, or PATCH to extend it`);
   switch (method ?? "") {
     case "GET":
     case "HEAD":

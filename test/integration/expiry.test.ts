@@ -55,6 +55,11 @@ describe("cluster: values with a TTL: N=3 W=2 R=2, three real nodes", () => {
     expect(await response.text()).to.match(/not_renewable.*max_age_s/);
   });
 
+  it("are neither read nor deleted by a request with a TTL, which would have no effect", async () => {
+    for (const method of ["GET", "DELETE"])
+      expect((await send(0, method, "k?ttl_s=60")).status).to.equal(400);
+  });
+
   it("can be renewed up to their maximum age", async () => {
     expect((await send(0, "PUT", "kept?ttl_s=600&max_age_s=3600", "v")).status).to.equal(204);
     const renewed = await expectTtl(1_200_000, () => send(1, "PATCH", "kept?ttl_s=1200"));
