@@ -34,7 +34,8 @@ export function addGetCommand(program: Command, io: CliIo, exit: (code: ExitCode
     .addHelpText(
       "after",
       `
-With --output json: {"siblings": [{"value" (base64), "contentType", "modified", "expires", "text" or "json"}], "context"}.
+With --output json: {"siblings": [{"value" (base64), "contentType", "modified", "expires", "renewableUntil",
+"text" or "json"}], "context"}.
 
 Examples:
   dynamokv get carts alice
@@ -78,12 +79,13 @@ function showJson(entry: Entry, io: CliIo): ExitCode {
 }
 
 function siblingJson(sibling: Sibling): Readonly<Record<string, unknown>> {
-  const { bytes, contentType, modified, expires } = sibling;
+  const { bytes, contentType, modified, expires, renewableUntil } = sibling;
   const plain = {
     value: Buffer.from(bytes).toString("base64"),
     contentType,
     modified: modified?.toISOString(),
     expires: expires?.toISOString(),
+    renewableUntil: renewableUntil?.toISOString(),
   };
   try {
     if (/^application\/(?:.*\+)?json\b/.test(contentType))
@@ -107,14 +109,13 @@ function parseExactJson(text: string): unknown {
 function showText(entry: Entry, index: number | undefined, io: CliIo): ExitCode {
   const { siblings } = entry;
   if (siblings.length === 0) {
-    const { owners, context } = entry;
-    const deleted = context === "" ? "" : " (it was deleted)";
+    const { owners } = entry;
     // If no majority of the owners responded, the key may exist on the others.
     const quorumNote =
       owners !== undefined && owners.responded * 2 <= owners.total
         ? `; only ${owners.responded} of ${owners.total} owners responded`
         : "";
-    io.err(`dynamokv: no such key${deleted}${quorumNote}\n`);
+    io.err(`dynamokv: no such key${quorumNote}\n`);
     return EXIT.notFound;
   }
   if (index === undefined && siblings.length > 1) {

@@ -54,6 +54,7 @@ export function addPutCommand(program: Command, io: CliIo, exit: (code: ExitCode
       `
 Without --context or --resolve, nothing is replaced: the new value becomes a sibling of any existing one.
 With --resolve, --w is also the quorum of the read.
+With --resolve, the value keeps its expiry, maximum age and content type unless you pass new ones.
 Prints the new context, which covers this value and those it replaced.
 
 Examples:

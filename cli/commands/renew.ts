@@ -11,9 +11,10 @@ export function addRenewCommand(program: Command, io: CliIo, exit: (code: ExitCo
     .argument("<bucket>")
     .argument("<key>")
     .addOption(
-      new Option("--ttl <duration>", "minimum time to live from now, such as 90s, 30m, 12h or 7d")
-        .argParser(parseSeconds)
-        .makeOptionMandatory(),
+      new Option(
+        "--ttl <duration>",
+        "minimum time to live from now, such as 30m (default: the bucket's TTL)",
+      ).argParser(parseSeconds),
     )
     .addHelpText(
       "after",
@@ -25,7 +26,7 @@ Example:
   dynamokv renew sessions s1 --ttl 30m`,
     )
     .action(async (bucket: string, key: string, _: unknown, command: Command) => {
-      const options = { ...globalOptions(command), ...command.opts<{ ttl: number }>() };
+      const options = { ...globalOptions(command), ...command.opts<{ ttl?: number }>() };
       const client = openClient(options);
       try {
         const expires = await client.renew(bucket, key, { ttlSeconds: options.ttl });

@@ -100,7 +100,6 @@ describe("dynamokv", () => {
         ["get", "b", "k", "--user", "a", "--user", "b"],
         ["delete", "b", "k", "--context", ""],
         ["count", "--bucket", "a", "--bucket", "b"],
-        ["renew", "b", "k"],
         ["list", ""],
         ["count", "--bucket", ""],
         ["export", path.join(scratch, "e"), "--bucket", ""],
@@ -127,7 +126,7 @@ describe("dynamokv", () => {
       const server = await serve(() => noValue("of-tombstone"));
       const text = await cli(["get", "b", "k", "--endpoint", server.endpoint]);
       expect([text.code, text.out]).to.deep.equal([3, ""]);
-      expect(text.err).to.match(/no such key \(it was deleted\)/);
+      expect(text.err).to.match(/no such key$/m);
       const json = await cli(["get", "b", "k", "--endpoint", server.endpoint, "--output", "json"]);
       expect(json.code).to.equal(3);
       expect(JSON.parse(json.out)).to.deep.equal({
