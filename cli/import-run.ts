@@ -50,18 +50,21 @@ export async function runImport(
 }
 
 function formatCounts(
-  { stored, same, changed, deleted, expired, rejected, corrupt }: Counts,
+  { stored, same, changed, deleted, expired, rejected, corrupt, droppedSiblings }: Counts,
   verb: ImportJob["verb"],
 ): string {
   const { done, source, origin } = WORDS[verb];
   const lines = [
     `${done} ${stored} keys`,
     ...(same === 0 ? [] : [`${same} already present`]),
-    ...(changed === 0 ? [] : [`${changed} skipped: different values in the store`]),
+    ...(changed === 0 ? [] : [`${changed} skipped: different values or expiry in the store`]),
     ...(deleted === 0 ? [] : [`${deleted} skipped: deleted or expired in the store`]),
     ...(expired === 0 ? [] : [`${expired} expired since the ${origin}`]),
     ...(rejected === 0 ? [] : [`${rejected} rejected`]),
     ...(corrupt === 0 ? [] : [`${corrupt} in corrupt ${origin} files`]),
+    ...(droppedSiblings === 0
+      ? []
+      : [`${droppedSiblings} older siblings dropped: their bucket is last-write-wins`]),
     ...(changed + deleted === 0
       ? []
       : [`Pass --replace to overwrite the skipped keys with the values from the ${source}.`]),

@@ -136,6 +136,7 @@ export const EXIT = {
   maybeApplied: 5,
   unavailable: 6,
   incomplete: 7,
+  notPruned: 8,
 } as const;
 
 export type ExitCode = (typeof EXIT)[keyof typeof EXIT];
@@ -148,4 +149,5 @@ export const exitCodesHelp = `Exit codes:
   4  the key has siblings (get with text output), or still has a value (delete --context)
   5  a write failed but may have been applied; read the key before retrying
   6  some keys cannot be read or written (status, doctor)
-  7  a backup was created, but acknowledged writes may be missing from it`;
+  7  the backup that was created, verified or restored may be missing acknowledged writes
+  8  a backup was created, but --keep failed to delete older ones`;

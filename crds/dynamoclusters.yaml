@@ -390,10 +390,10 @@ spec:
                     retentionCount:
                       type: integer
                       description: >-
-                        Number of backups to retain. Incomplete or empty backups never displace complete ones that have
-                        keys.
+                        Number of backups to retain, or 0 to delete none. Incomplete or empty backups never displace
+                        complete ones that have keys.
                       default: 14
-                      minimum: 1
+                      minimum: 0
                       maximum: 10000
                     destination:
                       type: object
@@ -666,7 +666,9 @@ spec:
                       maxLength: 253
                     backup:
                       type: string
-                      description: Backup ID, as shown by `dynamokv backup list`. Defaults to the latest complete backup.
+                      description: >-
+                        Backup ID, as shown by `dynamokv backup list`. Defaults to the latest backup, if that is
+                        complete and trusted.
                       minLength: 1
                       maxLength: 512
                       pattern: ^[\w-]+$

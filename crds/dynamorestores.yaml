@@ -122,7 +122,9 @@ spec:
                   maxLength: 253
                 backup:
                   type: string
-                  description: Backup ID, as shown by `dynamokv backup list`. Defaults to the latest complete backup.
+                  description: >-
+                    Backup ID, as shown by `dynamokv backup list`. Defaults to the latest backup, if that is complete
+                    and trusted.
                   minLength: 1
                   maxLength: 512
                   pattern: ^[\w-]+$

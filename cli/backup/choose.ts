@@ -4,7 +4,14 @@ import { formatDuration } from "../../common/format.ts";
 import { type GlobalOptions, hasClusterSecret } from "../global-options.ts";
 import type { CliIo } from "../io.ts";
 import { readSecretKeys } from "../secrets.ts";
-import { type Manifest, parseBackupTime, listBackups, type StoredBackup, type Trust } from "./manifest.ts";
+import {
+  hasLostKeys,
+  type Manifest,
+  parseBackupTime,
+  listBackups,
+  type StoredBackup,
+  type Trust,
+} from "./manifest.ts";
 import { BackupSigner, isSigningKey } from "./signature.ts";
 import type { BackupStorage } from "./storage.ts";
 
@@ -39,7 +46,7 @@ export function trustedSigners(options: GlobalOptions & TrustFlags): Trust["sign
 }
 
 export interface Criteria {
-  /** A backup ID. Without one, the latest complete backup is chosen. */
+  /** A backup ID. Without one, the latest backup is chosen, provided that it is complete and trusted. */
   readonly backup?: string | undefined;
   /** Considers only backups completed by this time, in milliseconds since the Unix epoch. */
   readonly beforeMs?: number | undefined;
@@ -47,25 +54,19 @@ export interface Criteria {
   readonly clusterId?: string;
 }
 
-export interface Choice {
-  readonly manifest: Manifest;
-  /** The newer backups that were passed over because they are incomplete or have a problem. */
-  readonly skipped: readonly StoredBackup[];
-}
-
 /** Throws DynamoError invalid_argument if no backup qualifies, or if the default choice may be a mistake. */
 export async function chooseBackup(
   storage: BackupStorage,
   { trust, ...criteria }: Criteria & { readonly trust: Trust },
   io: CliIo,
-): Promise<Choice> {
+): Promise<Manifest> {
   const backups = await listBackups(storage, trust);
   if (backups.length === 0) throw invalid("no backups found in this location");
-  const choice =
+  const manifest =
     criteria.backup === undefined
       ? chooseLatest(backups, criteria, io)
-      : { manifest: findBackup(backups, criteria.backup), skipped: [] };
-  const { id, clusterId, keys, complete, warnings } = choice.manifest;
+      : findBackup(backups, criteria.backup);
+  const { id, clusterId, keys, complete, warnings } = manifest;
   const age = formatDuration(trust.nowMs - parseBackupTime(id));
   const note = trust.signers === "any" ? ", signature not checked" : "";
   io.err(`Using backup ${id} of cluster ${clusterId}: ${keys} keys, ${age} old${note}.\n`);
@@ -73,7 +74,7 @@ export async function chooseBackup(
     io.err(
       `${id} is incomplete: acknowledged writes may be missing.\n${warnings.map((each) => `  ${each}\n`).join("")}`,
     );
-  return choice;
+  return manifest;
 }
 
 function findBackup(backups: readonly StoredBackup[], id: string): Manifest {
@@ -86,7 +87,7 @@ function findBackup(backups: readonly StoredBackup[], id: string): Manifest {
   throw invalid(`cannot use backup ${id}`, named);
 }
 
-function chooseLatest(all: readonly StoredBackup[], { beforeMs, clusterId }: Criteria, io: CliIo): Choice {
+function chooseLatest(all: readonly StoredBackup[], { beforeMs, clusterId }: Criteria, io: CliIo): Manifest {
   const backups = all.filter(
     ({ id, manifest }) =>
       beforeMs === undefined ||
@@ -109,7 +110,7 @@ function chooseLatest(all: readonly StoredBackup[], { beforeMs, clusterId }: Cri
   const index = backups.findIndex((backup) => backup.manifest === manifest);
 
   // A scheduled backup that runs after the data was lost is the latest one, but not the one to restore.
-  const larger = backups.filter((backup) => (backup.manifest?.keys ?? 0) > 2 * manifest.keys);
+  const larger = backups.filter((backup) => hasLostKeys(manifest, backup.manifest ?? manifest));
   if (larger.length > 0) {
     const size = manifest.keys === 0 ? "is empty" : "has less than half as many keys as another";
     throw invalid(`the latest backup ${size}; choose one with --backup`, [backups[index]!, ...larger]);
@@ -117,11 +118,19 @@ function chooseLatest(all: readonly StoredBackup[], { beforeMs, clusterId }: Cri
 
   const isForeign = (backup: StoredBackup): boolean =>
     backup.manifest !== undefined && backup.manifest.clusterId !== manifest.clusterId;
-  const skipped = backups.slice(0, index).filter((backup) => !isForeign(backup));
+  // After a rotation of the secret, an outdated --signed-by would otherwise select a backup from before it.
+  const newer = backups.slice(0, index).filter((backup) => !isForeign(backup));
+  if (newer.length > 0)
+    throw invalid(
+      `${manifest.id} is the latest backup that is complete and trusted, but there are newer ones; choose ` +
+        "one with --backup",
+      newer,
+    );
+
   const unreadable = backups.slice(index).filter(({ problem }) => problem === "unreadable");
-  const passedOver = [...skipped, ...unreadable, ...latestPerCluster(backups.filter(isForeign))];
+  const passedOver = [...unreadable, ...latestPerCluster(backups.filter(isForeign))];
   if (passedOver.length > 0) io.err(`Skipping these backups:${formatBackups(passedOver)}\n`);
-  return { manifest, skipped };
+  return manifest;
 }
 
 function latestPerCluster(backups: readonly StoredBackup[]): StoredBackup[] {
@@ -153,7 +162,7 @@ function invalid(message: string, backups: readonly StoredBackup[] = []): Dynamo
     backups.some(({ problem }) => problems.includes(problem));
   const hints = [
     has("unknown key") &&
-      "For a backup of another cluster, pass --signed-by with the public key that you recorded from `dynamokv backup`.",
+      "For a backup of another cluster or secret, pass --signed-by with the public key that you recorded from `dynamokv backup`.",
     has("unknown key", "unsigned", "bad signature") &&
       "If nobody else could have written to this location, --unverified skips the signature check.",
     has("future date") && "Check the clock, or choose a backup with a future date by passing --backup.",

@@ -76,6 +76,11 @@ export function manifestName({ clusterId, id }: Pick<Manifest, "clusterId" | "id
   return `${MANIFEST_PREFIX}${clusterId}/${id}.json`;
 }
 
+/** Whether a backup has less than half as many keys as another, and so may have been made after a data loss. */
+export function hasLostKeys(backup: Pick<Manifest, "keys">, other: Pick<Manifest, "keys">): boolean {
+  return 2 * backup.keys < other.keys;
+}
+
 /** Returns when a backup started, or NaN if the text is not a backup ID and so belongs to a foreign file. */
 export function parseBackupTime(id: string): number {
   const time = /^(\d{4})(\d\d)(\d\d)T(\d\d)(\d\d)(\d\d)(\d{3})Z-\w+$/;

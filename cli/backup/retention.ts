@@ -1,6 +1,7 @@
 import {
   dataDirectory,
   FILE_NAME_PATTERN,
+  hasLostKeys,
   type Manifest,
   manifestName,
   parseBackupTime,
@@ -21,21 +22,24 @@ type Retained = Pick<Manifest, "id" | "complete" | "keys">;
  * an interruption never leaves a manifest that refers to a missing file.
  *
  * A backup that cannot be authenticated may be forged, so it does not count. It may also be the only one left
- * of an earlier cluster with the same ID, so it is not deleted. Returns the IDs of those backups.
+ * of an earlier cluster with the same ID, so it is not deleted.
+ *
+ * Returns the IDs of those backups, and of the ones that remain only because later backups have lost keys.
  */
 export async function pruneBackups(
   storage: BackupStorage,
   { clusterId, ...retention }: { clusterId: string; keep: number; createdId: string },
   trust: Trust,
-): Promise<string[]> {
+): Promise<{ untrusted: string[]; larger: string[] }> {
   const trusted: Retained[] = [];
-  const ignored: string[] = [];
+  const untrusted: string[] = [];
   for await (const { id, manifest, problem } of readManifests(storage, trust, clusterId))
-    if (manifest === undefined || problem !== undefined) ignored.push(id);
+    if (manifest === undefined || problem !== undefined) untrusted.push(id);
     else trusted.push({ id, complete: manifest.complete, keys: manifest.keys });
-  const expired = new Set(selectExpired(trusted, retention).map(({ id }) => id));
+  const selected = selectExpired(trusted, retention);
+  const expired = new Set(selected.expired.map(({ id }) => id));
   for (const id of expired) await storage.remove(manifestName({ clusterId, id }));
-  const listed = new Set([...trusted.map(({ id }) => id), ...ignored]);
+  const listed = new Set([...trusted.map(({ id }) => id), ...untrusted]);
   const directory = dataDirectory(clusterId);
   for (const name of await storage.list(directory)) {
     const [id = "", ...rest] = name.slice(directory.length).split("/");
@@ -44,24 +48,30 @@ export async function pruneBackups(
     const isAbandoned = !listed.has(id) && trust.nowMs - parseBackupTime(id) > MAX_UNFINISHED_MS;
     if (expired.has(id) || isAbandoned) await storage.remove(name);
   }
-  return ignored;
+  return { untrusted, larger: selected.larger.map(({ id }) => id) };
 }
 
 /**
  * Selects each backup for which there are `keep` newer ones that are at least as good. Incomplete or empty
  * backups therefore never displace complete ones that have keys, and at most `keep` of each kind remain.
  *
+ * The last backup before the key count fell by more than half is returned as `larger` instead. It may be the
+ * only copy of lost data, however many scheduled backups have run since.
+ *
  * @param createdId the backup just created, which is retained even if a clock was once ahead
  */
 export function selectExpired(
   newestFirst: readonly Retained[],
   { keep, createdId }: { keep: number; createdId: string },
-): Retained[] {
+): { expired: Retained[]; larger: Retained[] } {
   const isAsGood = (newer: Retained, older: Retained): boolean =>
     (newer.complete || !older.complete) && (newer.keys > 0 || older.keys === 0);
-  return newestFirst.filter(
-    (backup, i) =>
-      backup.id !== createdId &&
-      newestFirst.slice(0, i).filter((newer) => isAsGood(newer, backup)).length >= keep,
-  );
+  const expired: Retained[] = [];
+  const larger: Retained[] = [];
+  for (const [i, backup] of newestFirst.entries()) {
+    const successors = newestFirst.slice(0, i).filter((newer) => isAsGood(newer, backup));
+    if (backup.id === createdId || successors.length < keep) continue;
+    (successors.every((newer) => hasLostKeys(newer, backup)) ? larger : expired).push(backup);
+  }
+  return { expired, larger };
 }

@@ -17,7 +17,7 @@ export function addBackupVerifyCommand(backup: Command, io: CliIo, exit: (code: 
     .command("verify")
     .description("check a backup's signature and the integrity of every file")
     .requiredOption("--from <location>", "a directory or s3://BUCKET/PREFIX")
-    .option("--backup <id>", "backup ID from `dynamokv backup list` (default: the latest complete backup)")
+    .option("--backup <id>", "backup ID from `dynamokv backup list` (default: the latest)")
     .option("--key <file>", "private key, to also check the contents of an encrypted backup");
   addTrustOptions(verifyCommand).action(
     async (flags: TrustFlags & { from: string; backup?: string; key?: string }, command: Command) => {
@@ -25,23 +25,20 @@ export function addBackupVerifyCommand(backup: Command, io: CliIo, exit: (code: 
       const storage = await openStorage(flags.from);
       try {
         const trust = { signers: trustedSigners(options), nowMs: Date.now() };
-        const { manifest, skipped } = await chooseBackup(storage, { trust, backup: flags.backup }, io);
+        const manifest = await chooseBackup(storage, { trust, backup: flags.backup }, io);
         const cipher = cipherFor(manifest, flags.key);
         const errors = await verify(storage, { manifest, cipher }, io);
-        const { id, keys, encryption } = manifest;
+        const { id, keys, complete, encryption } = manifest;
         if (encryption !== undefined && cipher === undefined)
           io.err(
             "The backup is encrypted, so only checksums were verified. Pass --key to check its " +
               "contents too.\n",
           );
-        if (options.output === "json") io.out(`${JSON.stringify({ id, keys, errors })}\n`);
+        if (options.output === "json") io.out(`${JSON.stringify({ id, keys, complete, errors })}\n`);
         else if (errors.length === 0) io.out(`${id} is valid: ${keys} keys\n`);
         else io.out(`${id} is corrupt:\n${errors.map((error) => `  ${error}\n`).join("")}`);
-        // The user asked about the latest backup, so a valid older one is not a success.
-        const newer = skipped.find(({ problem }) => problem !== undefined);
-        if (newer !== undefined)
-          io.err(`However, ${newer.id} is newer and cannot be used: ${newer.problem}.\n`);
-        exit(errors.length === 0 && newer === undefined ? EXIT.ok : EXIT.failed);
+        if (errors.length > 0) exit(EXIT.failed);
+        else exit(complete ? EXIT.ok : EXIT.incomplete);
       } finally {
         storage.close();
       }

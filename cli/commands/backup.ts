@@ -64,11 +64,13 @@ export function addBackupCommand(program: Command, io: CliIo, exit: (code: ExitC
       try {
         const manifest = await create(storage, options, io);
         // Prune only after success, so that a failed backup never deletes an older one.
-        const pruneError = await prune(storage, manifest, options);
-        if (pruneError !== undefined) io.err(`Older backups were not deleted: ${pruneError}\n`);
-        const summary = { ...summarize(manifest), pruneError };
+        const { pruneError, retained } = await prune(storage, manifest, options);
+        if (pruneError !== undefined) io.err(`Failed to delete older backups: ${pruneError}\n`);
+        if (retained !== undefined) io.err(`${retained}\n`);
+        const summary = { ...summarize(manifest), pruneError, retained };
         io.out(options.output === "json" ? `${JSON.stringify(summary)}\n` : formatCreated(manifest));
-        exit(manifest.complete ? EXIT.ok : EXIT.incomplete);
+        if (!manifest.complete) exit(EXIT.incomplete);
+        else exit(pruneError === undefined ? EXIT.ok : EXIT.notPruned);
       } finally {
         storage.close();
       }
@@ -132,27 +134,31 @@ async function create(
   }
 }
 
-/**
- * Applies --keep, and returns the reason if old backups remain. That does not fail the command: the new
- * backup is valid, the storage may forbid deletion, and a failed Job would only create yet another backup.
- */
+/** Applies --keep. Returns the error if that fails, or else a note on the backups that it deliberately left. */
 async function prune(
   storage: BackupStorage,
   { clusterId, id, completedAt }: Manifest,
   options: GlobalOptions & CreateOptions,
-): Promise<string | undefined> {
+): Promise<{ pruneError?: string; retained?: string }> {
   const { keep, withoutSecret } = options;
-  if (keep === undefined) return undefined;
+  if (keep === undefined) return {};
   try {
     const trust = {
       signers: withoutSecret ? [undefined] : trustedSigners(options),
       nowMs: Date.parse(completedAt),
     };
-    const ignored = await pruneBackups(storage, { clusterId, keep, createdId: id }, trust);
-    if (ignored.length === 0) return undefined;
-    return `${ignored.length} of this cluster's backups cannot be trusted, such as ${ignored[0]}; see \`dynamokv backup list\` and delete them manually`;
+    const { untrusted, larger } = await pruneBackups(storage, { clusterId, keep, createdId: id }, trust);
+    const reasons = [
+      larger.length > 0 && `${larger[0]} has more than twice as many keys as any later backup`,
+      untrusted.length > 0 &&
+        `${untrusted.length} of this cluster's backups cannot be trusted, such as ${untrusted[0]}`,
+    ].filter((reason) => reason !== false);
+    if (reasons.length === 0) return {};
+    return {
+      retained: `Some older backups were kept: ${reasons.join(", and ")}; see \`dynamokv backup list\`, and delete them manually if you do not need them`,
+    };
   } catch (error) {
-    return error instanceof Error ? error.message : String(error);
+    return { pruneError: error instanceof Error ? error.message : String(error) };
   }
 }
 
@@ -199,6 +205,7 @@ const createHelp = `${SCAN_COST_HELP}
 A backup contains every write that was acknowledged before it started. It is not a point-in-time snapshot: each key
 is read at some moment during the backup. If too many nodes are down, the backup is still created but is marked
 incomplete, and the exit code is 7. It is safe to interrupt: no backup is recorded, and the next run starts over.
+If --keep fails to delete older backups, the exit code is 8.
 
 The backup is signed with a key that is derived from the cluster secret. Record the public key that is printed: you
 need it, or the secret, to restore into a new cluster.

@@ -1,9 +1,10 @@
 import { createReadStream, statSync } from "node:fs";
 import type { Command } from "commander";
+import { isUnfinishedExport } from "../export/export.ts";
 import { ImportProgress, splitLines } from "../export/import.ts";
 import { globalOptions, openAdmins, openClient } from "../global-options.ts";
 import { runImport } from "../import-run.ts";
-import type { CliIo, ExitCode } from "../io.ts";
+import { type CliIo, type ExitCode, UsageError } from "../io.ts";
 import { awaitCluster } from "../retry.ts";
 
 /** `dynamokv import`: loads a file from `dynamokv export` into the same or another cluster. */
@@ -31,6 +32,8 @@ Examples:
     )
     .action(async (path: string, _: unknown, command: Command) => {
       const options = { ...globalOptions(command), ...command.opts<{ replace: boolean }>() };
+      if (isUnfinishedExport(path))
+        throw new UsageError(`${path} is an unfinished export; run \`dynamokv export\` again to complete it`);
       const client = openClient(options);
       // The default admin ports belong to the local cluster, so they must not be used with other endpoints.
       const isRemote = options.endpoint !== undefined && options.admin === undefined;

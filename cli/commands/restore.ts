@@ -17,7 +17,7 @@ import {
   readAdminToken,
 } from "../global-options.ts";
 import { runImport } from "../import-run.ts";
-import type { CliIo, ExitCode } from "../io.ts";
+import { type CliIo, EXIT, type ExitCode } from "../io.ts";
 import { awaitCluster, withRetries } from "../retry.ts";
 import { fetchVerifiedRing } from "../ring.ts";
 import { cipherFor } from "./backup-key.ts";
@@ -43,8 +43,7 @@ export function addRestoreCommand(program: Command, io: CliIo, exit: (code: Exit
     .requiredOption("--from <location>", "a directory or s3://BUCKET/PREFIX")
     .option(
       "--backup <id>",
-      "backup ID from `dynamokv backup list` (default: the latest complete backup, preferring this " +
-        "cluster's)",
+      "backup ID from `dynamokv backup list` (default: the latest, preferring this cluster's)",
     )
     .addOption(
       new Option("--before <time>", "use the latest backup completed by this time")
@@ -70,14 +69,14 @@ export function addRestoreCommand(program: Command, io: CliIo, exit: (code: Exit
         const startedAt = await withRetries(() => client.time());
         const trust = { signers: trustedSigners(options), nowMs: startedAt.getTime() };
         const criteria = { trust, backup: flags.backup, beforeMs: flags.before, clusterId: ring.clusterId };
-        const { manifest, skipped } = await chooseBackup(storage, criteria, io);
+        const manifest = await chooseBackup(storage, criteria, io);
         const cipher = cipherFor(manifest, flags.key);
         if (manifest.encryption !== undefined && cipher === undefined) throw missingKeyError(manifest);
         const target = { ...flags, admins, hasSecret };
         const users = await restoreUsers(readAccess(manifest, cipher), target, io);
         const buckets = await restoreBucketSettings(manifest.buckets, ring.buckets, target, io);
         const { lines, progress } = linesToRestore(storage, { manifest, cipher, bucket: flags.bucket }, io);
-        const summary = { backup: manifest.id, newerBackupsSkipped: skipped.length, ...users, ...buckets };
+        const summary = { backup: manifest.id, complete: manifest.complete, ...users, ...buckets };
         const job = {
           client,
           admins,
@@ -88,7 +87,8 @@ export function addRestoreCommand(program: Command, io: CliIo, exit: (code: Exit
           summary,
           dryRun: flags.dryRun,
         };
-        exit(await runImport({ ...job, verb: "restore" }, options, io));
+        const code = await runImport({ ...job, verb: "restore" }, options, io);
+        exit(code === EXIT.ok && !manifest.complete ? EXIT.incomplete : code);
       } finally {
         client.close();
         for (const admin of admins) admin.close();
@@ -147,8 +147,8 @@ skipped, unless you pass --replace. Tombstones are purged after a few minutes, a
 back after that, so use --bucket if only one bucket is missing data.
 
 Only backups that were signed with the cluster secret are used. For a backup of another cluster, pass the public key
-that \`dynamokv backup\` printed with --signed-by. If the latest backup is empty, or less than half the size of another,
-you must choose one with --backup.
+that \`dynamokv backup\` printed with --signed-by. If the latest backup is incomplete, untrusted, empty, or less than
+half the size of another, you must choose one with --backup. Restoring an incomplete backup exits with code 7.
 
 The cluster stays online and can have any number of nodes. Values keep their expiry times and maximum ages. Buckets
 without settings get those of the backup; other buckets keep theirs.

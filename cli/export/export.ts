@@ -124,6 +124,11 @@ export class ExportFile {
 const partialPath = (path: string): string => `${path}.part`;
 const checkpointPath = (path: string): string => `${path}.progress`;
 
+/** Whether this is the partial file of an export, which has valid lines but lacks keys. */
+export function isUnfinishedExport(path: string): boolean {
+  return path.endsWith(partialPath(""));
+}
+
 /** Returns undefined if there is nothing to resume. */
 function loadCheckpoint(path: string, { clusterId, bucket }: ExportSource): ExportState | undefined {
   const state = readState<ExportState>(checkpointPath(path));

@@ -1,10 +1,9 @@
 import { createHash, randomUUID } from "node:crypto";
 import { type AdminClient, callAnyNode } from "../../client/admin.ts";
 import type { BatchOperation, BatchOptions, BatchResult, DynamoClient } from "../../client/client.ts";
-import { type Entry, parseEntry, type Sibling } from "../../client/entry.ts";
+import { type Entry, latestExpiry, parseEntry, type RecordJson, type Sibling } from "../../client/entry.ts";
 import { DynamoError } from "../../client/errors.ts";
 import { keyPath, parseJson, pathSegment } from "../../client/http.ts";
-import { MAX_TTL_SECONDS } from "../../common/api/http.ts";
 import { withRetries } from "../retry.ts";
 
 /**
@@ -16,7 +15,7 @@ import { withRetries } from "../retry.ts";
  * The result of importing one key. Only `stored` writes anything.
  *
  * - same: the key already has these values
- * - changed: the key has different values
+ * - changed: the key has different values, expiry times or maximum ages
  * - deleted: the key was deleted or has expired, and the store still has its tombstone
  * - expired: the exported values have expired since the export
  */
@@ -95,8 +94,7 @@ async function* readBatches({
   try {
     for await (const { bytes, end } of lines) {
       lineNumber += 1;
-      const entry = parseEntry(parseJson(bytes));
-      if (entry === undefined || !entry.exists) throw invalidLineError(from, lineNumber);
+      const entry = parseLine(bytes, `${from}:${lineNumber}`);
       const name = keyPath(entry.bucket, entry.key);
       if (batch.has(name)) yield take();
       batch.set(name, { entry, end });
@@ -123,6 +121,8 @@ type Put = BatchOperation & {
 interface Decision {
   readonly result: EntryResult | DynamoError;
   readonly puts: readonly Put[];
+  /** The exported values that a last-write-wins bucket has no room for. */
+  readonly droppedSiblings?: number;
 }
 
 /** Imports a batch of keys: reads them, decides what to write, and writes that. */
@@ -144,10 +144,11 @@ class BatchImporter {
     const decisions = await Promise.all(batch.map(({ entry }, i) => this.#decide(entry, current[i]!)));
     const rejections = await this.#write(dryRun ? [] : decisions.map(({ puts }) => puts));
     for (const [i, { entry, end }] of batch.entries()) {
-      const { puts, result: decided } = decisions[i]!;
+      const { puts, result: decided, droppedSiblings = 0 } = decisions[i]!;
       const result = puts.map((put) => rejections.get(put)).find(Boolean) ?? decided;
       if (result instanceof DynamoError) onRejected(keyPath(entry.bucket, entry.key), result);
       progress.add(result instanceof DynamoError ? "rejected" : result, { end });
+      progress.counts.droppedSiblings += droppedSiblings;
       onLine();
     }
   }
@@ -186,6 +187,7 @@ class BatchImporter {
     // An earlier import may have been interrupted between two siblings of this key.
     const isPartialImport =
       result === "changed" &&
+      current.siblings.length < values.length &&
       isSubset(current.siblings, values) &&
       (await withRetries(() =>
         replicasHaveWrite(admins, entry, new Set(values.map((each) => deriveRequestId(entry, each)))),
@@ -198,6 +200,7 @@ class BatchImporter {
     return {
       result: "stored",
       puts: values.map((sibling) => buildPut(entry, sibling, { context, modified })),
+      droppedSiblings: unexpired.length - values.length,
     };
   }
 
@@ -217,20 +220,13 @@ class BatchImporter {
     return rejections;
   }
 
-  /** Returns the error if the value was rejected. A single put takes durations in seconds, not times. */
+  /** Returns the error if the value was rejected. */
   async #putLarge(put: Put): Promise<DynamoError | undefined> {
-    const { value, contentType, modified, expires, renewableUntil = expires, requestId } = put;
-    const secondsUntil = (time: Date): number => {
-      const sinceMs = Math.min(modified?.getTime() ?? Infinity, this.#clusterTimeMs());
-      return Math.min(MAX_TTL_SECONDS, Math.max(1, Math.ceil((time.getTime() - sinceMs) / 1_000)));
-    };
-    const options = { contentType, modified, requestId, attempt: CONTENT_ADDRESSED_ATTEMPT };
+    const { op: _, bucket, key, context, value, ...options } = put;
     try {
-      await withRetries(() => {
-        const maxAge = renewableUntil === undefined ? {} : { maxAgeSeconds: secondsUntil(renewableUntil) };
-        const ttlSeconds = expires === undefined ? 0 : secondsUntil(expires);
-        return this.#client.put(put, value, { ...options, ...maxAge, ttlSeconds });
-      });
+      await withRetries(() =>
+        this.#client.put({ bucket, key, context }, value, { ...options, attempt: CONTENT_ADDRESSED_ATTEMPT }),
+      );
       return undefined;
     } catch (error) {
       if (error instanceof DynamoError && isRejection(error)) return error;
@@ -273,19 +269,21 @@ function classifyEntry(
   { replace, isDeleted }: { replace: boolean; isDeleted: boolean },
 ): EntryResult {
   const isSame = exported.length === current.siblings.length && isSubset(exported, current.siblings);
-  if (replace) return isSame && !isExpiryChanged(exported, current.siblings) ? "same" : "stored";
-  if (isSame) return "same";
+  if (isSame && !isExpiryChanged(exported, current.siblings)) return "same";
+  if (replace) return "stored";
   if (current.exists) return "changed";
   return isDeleted ? "deleted" : "stored";
 }
 
-/** Whether the key's TTL was added, removed or shortened. A later expiry time is a renewal, not a change. */
+/** Whether the key's TTL or maximum age has changed. A later expiry under the same limit is only a renewal. */
 function isExpiryChanged(exported: readonly Sibling[], current: readonly Sibling[]): boolean {
-  const [exportedMs, currentMs] = [Math.max(...exported.map(expiryMs)), Math.max(...current.map(expiryMs))];
-  return currentMs === Infinity ? exportedMs < Infinity : currentMs < exportedMs;
+  const [before, after] = [latestExpiry(exported), latestExpiry(current)];
+  return (
+    before.renewableUntil?.getTime() !== after.renewableUntil?.getTime() || expiryMs(after) < expiryMs(before)
+  );
 }
 
-function expiryMs({ expires }: Sibling): number {
+function expiryMs({ expires }: Pick<Sibling, "expires">): number {
   return expires?.getTime() ?? Infinity;
 }
 
@@ -343,15 +341,38 @@ function isRejection({ status, code, retriable }: DynamoError): boolean {
   return status !== undefined && status < 500 && !retriable && code !== "invalid_response";
 }
 
-function invalidLineError(from: string, line: number): DynamoError {
-  const message = `${from}:${line}: not a valid export line. All earlier lines were imported; fix this one and import again`;
-  return new DynamoError(message, { code: "invalid_argument" });
+/**
+ * Throws DynamoError invalid_argument for a malformed line. That includes unknown fields, because another tool
+ * may have written the file, and ignoring its `ttlSeconds` would store a session forever.
+ */
+function parseLine(bytes: Uint8Array, position: string): Entry {
+  const invalid = (problem: string): DynamoError =>
+    new DynamoError(
+      `${position}: ${problem}. All earlier lines were imported; fix this one and import again`,
+      {
+        code: "invalid_argument",
+      },
+    );
+  const record = parseJson(bytes);
+  const entry = parseEntry(record);
+  if (entry === undefined || !entry.exists) throw invalid("not a valid export line");
+  const check = (object: object, fields: readonly string[]): void => {
+    const unknown = Object.keys(object).find((name) => !fields.includes(name));
+    if (unknown !== undefined)
+      throw invalid(`unknown field ${JSON.stringify(unknown)}; valid fields are ${fields.join(", ")}`);
+  };
+  // A record from a scan also has a context.
+  check(record as RecordJson, ["bucket", "key", "siblings", "context"]);
+  for (const sibling of (record as RecordJson).siblings)
+    check(sibling, ["value", "contentType", "modified", "expires", "renewableUntil"]);
+  return entry;
 }
 
 /** The result for one key. `corrupt` means that its backup file could not be read. */
 export type ImportResult = EntryResult | "rejected" | "corrupt";
 
-export type Counts = Record<ImportResult, number>;
+/** `droppedSiblings` counts values, and the others count keys. */
+export type Counts = Record<ImportResult | "droppedSiblings", number>;
 
 /**
  * Counts the results of an import. There is deliberately no checkpoint: it would be wrong as soon as an
@@ -366,6 +387,7 @@ export class ImportProgress {
     expired: 0,
     rejected: 0,
     corrupt: 0,
+    droppedSiblings: 0,
   };
   /** The total size of all lines, in bytes. */
   readonly size: number;

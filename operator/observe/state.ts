@@ -360,12 +360,14 @@ export interface BackupSummary {
   readonly bytes: number;
   /** The error, if older backups could not be deleted. */
   readonly pruneError?: string;
+  /** Explains why older backups were deliberately kept. */
+  readonly retained?: string;
 }
 
 /** Returns the finished backups, newest first. */
 export function backupRuns(pods: readonly V1Pod[]): readonly BackupRun[] {
   return finishedPods(pods, BACKUP_CONTAINER).map(({ pod, finishedAt, message }) => {
-    // An incomplete backup has a summary too, although its exit code is not 0.
+    // Every backup that was stored has a summary, even if its exit code is not 0.
     const summary = parseSummary(message);
     return { pod, finishedAt, summary, message };
   });

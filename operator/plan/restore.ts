@@ -88,11 +88,13 @@ function statusFromJob(observed: ObservedRestore, job: V1Job): DynamoRestoreStat
   const completionTime = last?.finishedAt ?? observed.now;
   const summary = last === undefined ? undefined : parseSummary(last.message);
   const counts = { startTime, ...summaryToStatus(summary) };
-  if (findTrueCondition("Complete") !== undefined) {
+  const failure = findTrueCondition("Failed");
+  // An incomplete backup fails the Job even if all of it was restored. The spec named it, so the cluster may open.
+  const isFullyRestored = summary?.complete === false && summary.rejected + summary.corrupt === 0;
+  if (findTrueCondition("Complete") !== undefined || (failure !== undefined && isFullyRestored)) {
     const message = summary === undefined ? "done" : describeSuccess(summary);
     return buildStatus(observed, "Succeeded", { message, completionTime, ...counts });
   }
-  const failure = findTrueCondition("Failed");
   if (failure !== undefined) {
     const failureMessage =
       last === undefined || failure.reason === "DeadlineExceeded"
@@ -124,7 +126,9 @@ interface RestoreSummary {
   readonly expired: number;
   readonly rejected: number;
   readonly corrupt: number;
-  readonly newerBackupsSkipped: number;
+  /** False if the backup may be missing acknowledged writes. */
+  readonly complete: boolean;
+  readonly droppedSiblings: number;
   /** The number of buckets whose settings in the cluster differ from those in the backup. */
   readonly bucketsDiffering: number;
 }
@@ -146,10 +150,10 @@ function summaryToStatus(
   return { backup: summary.backup, keys: summary.stored, unchanged: skippedKeys };
 }
 
-function describeSuccess({ stored, newerBackupsSkipped, bucketsDiffering }: RestoreSummary): string {
+function describeSuccess({ stored, complete, droppedSiblings, bucketsDiffering }: RestoreSummary): string {
   const notes = [`restored ${stored} keys`];
-  if (newerBackupsSkipped > 0)
-    notes.push(`Skipped ${newerBackupsSkipped} newer backups that are incomplete or not trusted`);
+  if (!complete) notes.push("The backup is incomplete: acknowledged writes may be missing");
+  if (droppedSiblings > 0) notes.push(`Dropped ${droppedSiblings} older siblings in last-write-wins buckets`);
   if (bucketsDiffering > 0)
     notes.push(
       `The settings of ${bucketsDiffering} buckets in the backup differ from spec.buckets; the Job's log names them`,

@@ -98,8 +98,7 @@ export function backupJob(
     "backup",
     "--to",
     formatLocation({ location }),
-    "--keep",
-    String(retentionCount),
+    ...(retentionCount === 0 ? [] : ["--keep", String(retentionCount)]),
     "--output",
     "json",
   ];
@@ -131,7 +130,11 @@ export function backupJob(
         spec: {
           backoffLimit: 2,
           activeDeadlineSeconds: ACTIVE_DEADLINE_SECONDS,
-          podFailurePolicy: failWithoutRetry(BACKUP_CONTAINER, [EXIT_USAGE, EXIT_INCOMPLETE]),
+          podFailurePolicy: failWithoutRetry(BACKUP_CONTAINER, [
+            EXIT_USAGE,
+            EXIT_INCOMPLETE,
+            EXIT_NOT_PRUNED,
+          ]),
           template,
         },
       },
@@ -275,8 +278,10 @@ function environment(
 
 /** The exit code of `dynamokv` for errors that a retry cannot fix, such as a wrong key. */
 const EXIT_USAGE = 2;
-/** The backup was stored but is incomplete. A retry would only put more load on the remaining nodes. */
+/** The backup was stored or restored, but is incomplete. A retry would only put more load on the nodes. */
 const EXIT_INCOMPLETE = 7;
+/** The backup was stored, but older ones remain. A retry would only add another. */
+const EXIT_NOT_PRUNED = 8;
 
 function failWithoutRetry(containerName: string, values: number[]): V1PodFailurePolicy {
   return { rules: [{ action: "FailJob", onExitCodes: { containerName, operator: "In", values } }] };
@@ -329,7 +334,7 @@ export function restoreJob(restore: DynamoRestore, cluster: DynamoCluster, image
       // A retry would overwrite what clients have written since the first attempt.
       backoffLimit: mode === "Replace" ? 0 : MAX_RETRIES,
       activeDeadlineSeconds: ACTIVE_DEADLINE_SECONDS,
-      podFailurePolicy: failWithoutRetry(RESTORE_CONTAINER, [EXIT_USAGE]),
+      podFailurePolicy: failWithoutRetry(RESTORE_CONTAINER, [EXIT_USAGE, EXIT_INCOMPLETE]),
       template: jobPod(cluster, {
         image,
         name: RESTORE_CONTAINER,

@@ -110,9 +110,9 @@ function checkAge(
     return activeBackup === undefined
       ? unknown("NoBackupYet", `no backup has finished yet. ${startNow}`)
       : unknown("Running", `the first backup has been running since ${activeBackup.since}`);
-  const { pruneError } = backups[0]?.summary ?? {};
-  const pruneNote = pruneError === undefined ? "" : `. Failed to delete older backups: ${pruneError}`;
-  const message = `backed up ${backup.keys} keys at ${backup.completionTime}${pruneNote}`;
+  const { pruneError, retained } = backups[0]?.summary ?? {};
+  const note = pruneError === undefined ? retained : `Failed to delete older backups: ${pruneError}`;
+  const message = `backed up ${backup.keys} keys at ${backup.completionTime}${note === undefined ? "" : `. ${note}`}`;
   return { status: "True", reason: "Complete", message };
 }
 

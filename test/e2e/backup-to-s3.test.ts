@@ -57,12 +57,12 @@ describe("cluster: backups to a real S3 server", function () {
     expect((await source.run("backup", "verify", "--from", location)).code).to.equal(0);
   });
 
-  it("a backup succeeds if the bucket denies deletes", async () => {
+  it("a backup is stored but exits with code 8 if the bucket denies deletes", async () => {
     s3.isWriteOnce = true;
     const { code, out, err } = await source.run("backup", "--to", location, "--keep", "1", "-o", "json");
     s3.isWriteOnce = false;
     const { complete, pruneError } = JSON.parse(out) as { complete: boolean; pruneError: string };
-    expect({ code, complete }).to.deep.equal({ code: 0, complete: true });
+    expect({ code, complete }).to.deep.equal({ code: 8, complete: true });
     expect(pruneError).to.include("cannot remove s3://backups/a/prefix/manifests");
     expect(err).to.include(pruneError);
   });

@@ -108,24 +108,27 @@ describe("cluster: disaster recovery from a backup", () => {
       const after = restored.get(key)!;
       expect(Buffer.compare(after.bytes, before.bytes), key).to.equal(0);
       for (const time of ["expires", "renewableUntil"] as const)
-        expect(after[time]?.getTime() ?? 0, `${key} ${time}`).to.be.closeTo(
-          before[time]?.getTime() ?? 0,
-          key === "large" ? 30_000 : 0,
-        );
+        expect(after[time], `${key} ${time}`).to.deep.equal(before[time]);
     }
     const renewed = await connect(fresh).renew("plain", "session", { ttlSeconds: 86_400 });
     expect(renewed).to.deep.equal(restored.get("session")!.renewableUntil);
   });
 
-  it("restore --replace undoes a TTL that was added to an unchanged value", async () => {
+  it("restore --replace undoes a changed TTL or maximum age of an unchanged value", async () => {
     const client = connect(fresh);
     await client.putBlind("sessions", "forever", "f", { ttlSeconds: 600 });
+    await client.update("plain", "session", () => "s", { maxAgeSeconds: 86_400 });
+    const skipped = await onFresh(["restore", "--from", location, "--signed-by", backup.signedBy]);
+    expect(skipped.out).to.include("2 already present\n2 skipped");
     const { out } = expectCode(
       await onFresh(["restore", "--from", location, "--signed-by", backup.signedBy, "--replace"]),
       0,
     );
-    expect(out).to.equal("restored 1 keys\n3 already present\n");
+    expect(out).to.equal("restored 2 keys\n2 already present\n");
     expect((await client.get("sessions", "forever")).current!.expires).to.equal(undefined);
+    expect((await client.get("plain", "session")).current!.renewableUntil).to.deep.equal(
+      original.get("session")!.renewableUntil,
+    );
   });
 
   it("restore --users restores passwords, permissions and the anonymous setting", async () => {

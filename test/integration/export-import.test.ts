@@ -122,7 +122,7 @@ describe("cluster: list, count, export, import and bench on real nodes", () => {
     expect(await importValues("one", "two")).to.equal("imported 1 keys\n");
     expect((await clients.to.get("half", "k")).siblings).to.have.length(2);
     await clients.to.update("half", "k", () => "one", { contentType: "text/plain" });
-    expect(await importValues("one", "two")).to.include("1 skipped: different values in the store");
+    expect(await importValues("one", "two")).to.include("1 skipped: different values");
     await clients.to.delete("half", "k");
   });
 

@@ -51,9 +51,9 @@ export const backupSchema = {
     retentionCount: {
       type: "integer",
       description:
-        "Number of backups to retain. Incomplete or empty backups never displace complete ones that have keys.",
+        "Number of backups to retain, or 0 to delete none. Incomplete or empty backups never displace complete ones that have keys.",
       default: 14,
-      minimum: 1,
+      minimum: 0,
       maximum: 10_000,
     },
     destination: {
@@ -85,7 +85,7 @@ export const backupSchema = {
 const source = {
   ...locationProperties,
   backup: text(
-    "Backup ID, as shown by `dynamokv backup list`. Defaults to the latest complete backup.",
+    "Backup ID, as shown by `dynamokv backup list`. Defaults to the latest backup, if that is complete and trusted.",
     "^[\\w-]+$",
   ),
   signedBy: text(

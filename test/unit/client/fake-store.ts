@@ -106,10 +106,10 @@ export class FakeStore {
     const { operations } = JSON.parse(body.toString()) as { operations: Partial<Record<string, string>>[] };
     const results = operations.map(
       ({ op, bucket, key, value = "", contentType, context, requestId, expires }) => {
-        const ttlSeconds = expires === undefined ? 0 : (Date.parse(expires) - Date.now()) / 1_000;
+        const expiry = expires === undefined ? "ttl_s=0" : `expires_ms=${Date.parse(expires)}`;
         const single = {
           method: op!.toUpperCase(),
-          target: `/v1/kv/${bucket}/${key}?ttl_s=${ttlSeconds}&${search}`,
+          target: `/v1/kv/${bucket}/${key}?${expiry}&${search}`,
           headers: {
             ...headers,
             "content-type": contentType,
@@ -164,11 +164,12 @@ export class FakeStore {
     if (!row.writeIds.has(id)) {
       row.siblings = row.siblings.filter((sibling) => !context.includes(sibling.id) && method === "PUT");
       const ttlMs = Number(query.get("ttl_s") ?? 0) * 1_000;
+      const expiresMs = Number(query.get("expires_ms") ?? (ttlMs && Date.now() + ttlMs));
       const fields = {
         value: body.toString("base64"),
         contentType: String(headers["content-type"]),
         modified: new Date().toISOString(),
-        expires: ttlMs === 0 ? undefined : new Date(Date.now() + ttlMs).toISOString(),
+        expires: expiresMs === 0 ? undefined : new Date(expiresMs).toISOString(),
       };
       if (method === "PUT") row.siblings.push({ id, ...fields });
       row.writeIds.add(id);

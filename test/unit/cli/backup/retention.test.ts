@@ -11,7 +11,7 @@ describe("backup retention", () => {
     const backups = kinds
       .split("")
       .map((kind, i) => ({ id: String(i), complete: kind !== "i", keys: kind === "e" ? 0 : 1 }));
-    const expired = selectExpired(backups, { keep, createdId });
+    const { expired } = selectExpired(backups, { keep, createdId });
     return backups.map((backup, i) => (expired.includes(backup) ? "." : kinds[i])).join("");
   }
 
@@ -21,6 +21,15 @@ describe("backup retention", () => {
     expect(retained(2, "eeeccc")).to.equal("ee.cc.");
     expect(retained(1, "eeii")).to.equal("e.i.");
     expect(retained(2, "ccie")).to.equal("cc..");
+  });
+
+  it("keeps the last backup before most keys were lost", () => {
+    const backups = [3, 2, 1, 90, 100, 110].map((keys) => ({ id: String(keys), complete: true, keys }));
+    const { expired, larger } = selectExpired(backups, { keep: 2, createdId: "3" });
+    expect([expired, larger].map((list) => list.map(({ keys }) => keys))).to.deep.equal([
+      [1, 100, 110],
+      [90],
+    ]);
   });
 
   it("never deletes the backup just created, even if a clock was once ahead", () => {

@@ -96,16 +96,16 @@ describe("dynamokv backup and restore", () => {
     expect(both.out).to.match(/^restored 1 keys\n18 already present/);
   });
 
-  it("warns when it skips newer incomplete backups", async () => {
+  it("neither passes over an incomplete backup nor reports success for one", async () => {
     const { run } = await storeWithKeys();
     for (let i = 0; i < 2; i++) await run("backup", "--to", location);
     const { id } = await rewriteLatest({ complete: false });
     for (const command of [["restore"], ["backup", "verify"]]) {
-      expect((await run(...command, "--from", location)).err).to.match(
-        new RegExp(`Skipping.*\\n  ${id}: .*incomplete`),
-      );
-      const { err } = await run(...command, "--from", location, "--backup", id);
-      expect(err).to.include(`${id} is incomplete`).and.not.to.include("Skipping");
+      const refused = await run(...command, "--from", location);
+      expect(refused).to.include({ code: 2, out: "" });
+      expect(refused.err).to.match(new RegExp(`--backup\\n  ${id}: .*incomplete`));
+      const { code, err } = await run(...command, "--from", location, "--backup", id);
+      expect([code, err.includes(`${id} is incomplete`)], err).to.deep.equal([7, true]);
     }
   });
 
@@ -137,8 +137,8 @@ describe("dynamokv backup and restore", () => {
     const [older, latest] = files("manifests").sort() as [string, string];
     writeFileSync(latest, readFileSync(latest).subarray(0, 500));
     const { code, err } = await run("backup", "verify", "--from", location);
-    expect(code).to.equal(1);
-    expect(err).to.include(`${path.basename(latest, ".json")} is newer`);
+    expect(code).to.equal(2);
+    expect(err).to.include(`${path.basename(latest, ".json")}: the manifest is corrupt`);
     const explicit = await run(
       "backup",
       "verify",
@@ -411,7 +411,7 @@ describe("dynamokv backup and restore", () => {
     expect(store.liveValues()).to.deep.equal(before);
   });
 
-  it("skips forged, modified and future-dated backups, which retention neither counts nor deletes", async () => {
+  it("rejects forged, modified and future-dated backups, which retention neither counts nor deletes", async () => {
     const [from, to] = [await storeWithKeys(), await stores.start()];
     await from.run("backup", "--to", location);
     const [genuine] = files("manifests");
@@ -425,13 +425,14 @@ describe("dynamokv backup and restore", () => {
     writeFileSync(modified, `${readFileSync(modified, "utf8")} `);
 
     const restored = await to.run("restore", "--from", location);
-    expect(restored).to.include({ code: 0, out: "restored 20 keys\n" });
+    expect(restored).to.include({ code: 2, out: "" });
+    expect(restored.err).to.include(path.basename(genuine!, ".json"));
     for (const [problem, { id }] of Object.entries(planted)) {
       expect(restored.err).to.match(new RegExp(`${id}: .*${problem}`));
       const { code } = await to.run("restore", "--from", location, "--backup", id);
       expect(code, problem).to.equal(problem === "future date" ? 0 : 2);
     }
-    expect((await to.run("backup", "verify", "--from", location)).code).to.equal(1);
+    expect((await to.run("backup", "verify", "--from", location)).code).to.equal(2);
     const pruned = await from.run("backup", "--to", location, "--keep", "2");
     expect(pruned.err).to.include("4 of this cluster's backups cannot be trusted");
     expect(files("manifests")).to.have.length(6).and.to.include(genuine);
@@ -461,12 +462,12 @@ describe("dynamokv backup and restore", () => {
     expect([code, err.includes("does not include users")], err).to.deep.equal([0, true]);
   });
 
-  it("does not choose a backup that was made after most of the data was lost", async () => {
+  it("a backup that was made after most of the data was lost neither is chosen nor displaces the last good one", async () => {
     const { store, client, run } = await storeWithKeys();
     const { id } = JSON.parse((await run("backup", "--to", location, "-o", "json")).out) as Manifest;
     store.rows.clear();
     await client.putBlind("health", "check", "ok");
-    await run("backup", "--to", location);
+    expect((await run("backup", "--to", location, "--keep", "1")).err).to.include(`kept: ${id}`);
     const { code, err } = await run("restore", "--from", location);
     expect([code, err.includes(id), err.includes("--backup")], err).to.deep.equal([2, true, true]);
     expect((await run("restore", "--from", location, "--backup", id)).out).to.equal("restored 20 keys\n");

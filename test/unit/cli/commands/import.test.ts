@@ -79,7 +79,9 @@ describe("dynamokv export and import", () => {
     await from.run("export", file);
     to.store.alwaysHasContext = true;
     await to.client.delete(await to.client.putBlind("sessions", "out", "here"));
-    expect((await to.run("import", file)).out).to.match(/^imported 1 keys\n1 skipped: deleted/);
+    expect((await to.run("import", file)).out).to.match(
+      /^imported 1 keys\n1 skipped: deleted.*\n1 older siblings dropped/,
+    );
     expect(to.store.liveValues()).to.deep.equal({ "sessions/in": ["second"] });
     const put = putsTo(to.store).at(-1)!;
     expect(put["context"], "a concurrent delete wins").to.equal("nothing");
@@ -125,6 +127,21 @@ describe("dynamokv export and import", () => {
     const count = (key: string): number => putsTo(store).filter((put) => put["key"] === key).length;
     expect([failures.size, count("k3"), count("k4"), count("k5")]).to.deep.equal([0, 2, 2, 1]);
     expect(store.server.requests.length).to.be.below(14);
+  });
+
+  it("import rejects an unfinished export, and fields that it would ignore", async () => {
+    const { store, run } = await stores.start();
+    const sibling = { value: "dg==", contentType: "text/plain" };
+    for (const [name, fields, problem] of [
+      [`${file}.part`, { siblings: [sibling] }, "unfinished export"],
+      [file, { siblings: [{ ...sibling, ttlSeconds: 60 }] }, 'unknown field "ttlSeconds"'],
+      [file, { siblings: [sibling], expires: "2040-01-01" }, 'unknown field "expires"'],
+    ] as const) {
+      writeFileSync(name, JSON.stringify({ bucket: "b", key: "k", ...fields }));
+      const { code, err } = await run("import", name);
+      expect([code, err.includes(problem)], err).to.deep.equal([2, true]);
+    }
+    expect(store.liveValues()).to.deep.equal({});
   });
 
   it("reports the number of an invalid line, and continues after a rejected key", async () => {

@@ -70,7 +70,7 @@ describe("operator: backups", () => {
     };
     expect(harness.status?.backup).to.deep.equal(expected);
 
-    finishJob(2, { exitCode: 0, message: JSON.stringify({ ...summary, pruneError: "AccessDenied" }) });
+    finishJob(2, { exitCode: 8, message: JSON.stringify({ ...summary, pruneError: "AccessDenied" }) });
     await harness.until(
       "the prune error is reported",
       () => harness.condition("BackedUp")?.message.includes("AccessDenied") === true,

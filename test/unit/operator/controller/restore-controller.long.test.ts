@@ -6,6 +6,7 @@ import { OperatorHarness } from "../double/operator-harness.ts";
 const NAS = { volumeClaim: "nas" };
 const SUMMARY = {
   backup: "one",
+  complete: true,
   stored: 20,
   same: 1,
   changed: 2,

@@ -119,9 +119,16 @@ describe("operator: planRestore", () => {
 
   it("reports what a restore left out, and names the spec fields that fix a failure", () => {
     const counts = { backup: "one", stored: 3, same: 0, changed: 0, deleted: 0, expired: 0 };
-    const summary = JSON.stringify({ ...counts, newerBackupsSkipped: 1, bucketsDiffering: 2 });
-    const done = plan({ job: jobWith("Complete"), finishedPods: [finishedPod(summary)] });
-    expect(done.status.message).to.include("1 newer backups").and.to.include("2 buckets");
+    const summary = JSON.stringify({
+      ...counts,
+      rejected: 0,
+      corrupt: 0,
+      complete: false,
+      bucketsDiffering: 2,
+    });
+    const done = plan({ job: jobWith("Failed"), finishedPods: [finishedPod(summary)] });
+    expect(done.status.phase).to.equal("Succeeded");
+    expect(done.status.message).to.include("is incomplete").and.to.include("2 buckets");
     const failed = plan({ job: jobWith("Failed"), finishedPods: [finishedPod("pass --signed-by")] });
     expect(failed.status.message).to.equal("pass `signedBy`");
   });

@@ -72,11 +72,23 @@ describe("operator: the backup CronJob", () => {
     expect(files).to.contain('"cluster-secret"').and.to.contain('"ca.crt"').and.to.not.contain("issuer.pem");
   });
 
-  it("does not repeat a backup that is incomplete or misconfigured", () => {
+  it("deletes no backups if retentionCount is 0", () => {
+    const cluster = makeCluster({
+      backup: { ...backup, retentionCount: 0, destination: { volumeClaim: "nas" } },
+    });
+    const job = backupJob(cluster, { image: IMAGE, isSuspended: false })!.spec!.jobTemplate.spec!;
+    expect(job.template.spec!.containers[0]!.args).to.include("--to").and.not.to.include("--keep");
+  });
+
+  it("does not repeat a backup that is incomplete, misconfigured or cannot delete older ones", () => {
     const cluster = makeCluster({ backup: { ...backup, destination: { volumeClaim: "nas" } } });
     const { podFailurePolicy } = backupJob(cluster, { image: IMAGE, isSuspended: false })!.spec!.jobTemplate
       .spec!;
-    const onExitCodes = { containerName: "backup", operator: "In", values: [EXIT.usage, EXIT.incomplete] };
+    const onExitCodes = {
+      containerName: "backup",
+      operator: "In",
+      values: [EXIT.usage, EXIT.incomplete, EXIT.notPruned],
+    };
     expect(podFailurePolicy!.rules).to.deep.equal([{ action: "FailJob", onExitCodes }]);
   });
 
