@@ -93,6 +93,24 @@ const INVALID_SPECS: readonly (readonly [string, object, string])[] = [
     { size: 3, pod: { annotations: { "dynamokv.io/template-hash": "0" } } },
     "pod.annotations must not use the prefix dynamokv.io/, which the operator reserves",
   ],
+  ...(
+    [
+      ["jobPod", "labels", { "app.kubernetes.io/component": "node" }],
+      ["jobPod", "annotations", { "dynamokv.io/template-hash": "0" }],
+      ["jobPod", "env", [{ name: "DYNAMOKV_ENDPOINTS", value: "" }]],
+      ["jobPod", "volumes", [{ name: "tmp" }]],
+      ["jobPod", "volumeMounts", [{ mountPath: "/etc/dynamokv" }]],
+      ["inheritedMetadata", "labels", { "dynamokv.io/allow-jobs": "true" }],
+      ["inheritedMetadata", "annotations", { "dynamokv.io/lost": "true" }],
+    ] as const
+  ).map(([parent, field, value]) => {
+    const error = `${parent}.${field} ${field === "env" ? "contains a variable" : "must not use"}`;
+    return [
+      `a reserved name in ${parent}.${field}`,
+      { size: 3, [parent]: { [field]: value } },
+      error,
+    ] as const;
+  }),
   [
     "a memory limit that is too low for a node",
     { size: 3, resources: { limits: { memory: "200Mi" } } },
@@ -202,6 +220,11 @@ const IMMUTABLE_CHANGES: readonly (readonly [string, object, string])[] = [
     "restoreFrom on an existing cluster",
     { restoreFrom: { volumeClaim: "backups" } },
     "restoreFrom can only be set when the cluster is created",
+  ],
+  [
+    "the storage class with a single replica",
+    { replication: FACTOR_1, storage: { className: "two" } },
+    "storage.className cannot be changed with replication.factor 1",
   ],
   [
     "the storage size to a smaller one",
