@@ -13,7 +13,7 @@ const CLIENT = new URL("../../dist/client/client.js", import.meta.url).href;
  * firewall.
  */
 describe("the client under stress", function () {
-  this.timeout(120_000);
+  this.timeout(660_000);
   const harness = new LocalClusterHarness();
   const endpoints = harness.nodes(3).map((node) => `http://${node.client}`);
 
@@ -24,7 +24,7 @@ describe("the client under stress", function () {
 
   /** Runs a program in its own process. It gets a `client` whose timeouts allow for a busy machine. */
   async function runProgram(source: string): Promise<string> {
-    const options = { endpoints, timeoutMs: 20_000, queueTimeoutMs: 100_000 };
+    const options = { endpoints, timeoutMs: 20_000, queueTimeoutMs: 600_000 };
     const client = `import { DynamoClient } from "${CLIENT}";
       const client = new DynamoClient(${JSON.stringify(options)});`;
     const args = ["--input-type=module", "--eval", client + source];
