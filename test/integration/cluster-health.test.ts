@@ -33,7 +33,7 @@ describe("cluster: one node reports on all four, N=3 R=2 W=2", function () {
     const files = ["alerts.yaml", "dashboard.json"].map((file) =>
       readFileSync(join(projectRoot(), "charts/dynamokv/files", file), "utf8"),
     );
-    const used = files.join().match(/\bdynamokv_(?!operator_|cluster_condition)\w+/g)!;
+    const used = files.join().match(/\bdynamokv_(?!operator_|cluster_condition|cluster_backup_)\w+/g)!;
     const missing = [...used, "dynamokv_nonexistent"].filter(
       (name) => !metrics.includes(`# TYPE ${name.replace(/_bucket$/, "")} `),
     );

@@ -1,4 +1,5 @@
-import { existsSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { execFileSync } from "node:child_process";
+import { createWriteStream, existsSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { expect } from "chai";
 import { DynamoClient, type Entry } from "../../client/client.ts";
@@ -88,7 +89,18 @@ describe("cluster: list, count, export, import and bench on real nodes", () => {
       // Scan keys only, because a scan with values would be throttled until the import had finished.
       while (!hasStarted) hasStarted = (await clients.to.scanKeys({ limit: 1 })).items.length > 0;
     })();
-    const killed = await run("to", ["import", file], { killWhen: () => hasStarted });
+    // The import reads from a pipe that stays open, so it cannot finish before it is killed.
+    const pipe = path.join(clusters.to.directory, "pipe.jsonl");
+    execFileSync("mkfifo", [pipe]);
+    const writer = createWriteStream(pipe, { flags: "r+" });
+    writer.write(
+      readFileSync(file, "utf8")
+        .split("\n")
+        .slice(0, KEYS / 2)
+        .join("\n"),
+    );
+    const killed = await run("to", ["import", pipe], { killWhen: () => hasStarted });
+    writer.destroy();
     await polling;
     expect(killed.code).to.equal(null);
     expectCode(await run("to", ["import", file]), 0);
@@ -96,10 +108,11 @@ describe("cluster: list, count, export, import and bench on real nodes", () => {
     expect(imported.size).to.equal(KEYS);
     for (const [name, entry] of original) {
       expect(valuesOf(imported.get(name)!), name).to.deep.equal(valuesOf(entry));
-      const [importedExpiry, originalExpiry] = [imported.get(name)!, entry].map(
-        ({ siblings }) => siblings[0]!.expires?.getTime() ?? 0,
+      // Siblings are unordered, and each has its own expiry time.
+      const [importedExpiry, originalExpiry] = [imported.get(name)!, entry].map(({ siblings }) =>
+        siblings.map((sibling) => `${sibling.bytes.join()} ${sibling.expires?.getTime()}`),
       );
-      expect(importedExpiry, name).to.equal(originalExpiry);
+      expect(importedExpiry, name).to.have.members(originalExpiry!);
     }
   });
 
