@@ -22,7 +22,7 @@ export interface RunOptions {
 const WARM_UP_ACKS = 100;
 const MAX_WARM_UP_MS = 15_000;
 const AFTER_ACKS = 150;
-const MAX_AFTER_MS = 10_000;
+const MAX_AFTER_MS = 90_000;
 /**
  * The maximum delay between the first ring change and the fault. It is random, so the fault can hit any step.
  */

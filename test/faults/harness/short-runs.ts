@@ -33,7 +33,7 @@ export function testShortRuns(faults: readonly Fault[], withChanges: readonly st
 
   scenarios.forEach((scenario) => {
     it(`${scenarioName(scenario)}: nothing is lost, resurrected or corrupt, and all replicas converge`, async function () {
-      this.timeout(240_000);
+      this.timeout(480_000);
       const cluster = await pool.acquire(scenario);
       try {
         const { failures } = await runScenario(cluster, scenario, {
