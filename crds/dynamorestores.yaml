@@ -108,6 +108,7 @@ spec:
                       description: Secret whose `ca.crt` is trusted for the endpoint, in addition to the public CAs.
                       minLength: 1
                       maxLength: 253
+                      pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
                     secretName:
                       type: string
                       description: >-
@@ -115,11 +116,13 @@ spec:
                         access to the bucket.
                       minLength: 1
                       maxLength: 253
+                      pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
                 volumeClaim:
                   type: string
                   description: An existing PersistentVolumeClaim that the Job can mount.
                   minLength: 1
                   maxLength: 253
+                  pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
                 backup:
                   type: string
                   description: >-
@@ -146,6 +149,7 @@ spec:
                     restore has finished.
                   minLength: 1
                   maxLength: 253
+                  pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
                 serviceAccountName:
                   type: string
                   description: >-
@@ -153,6 +157,7 @@ spec:
                     `dynamokv.io/allow-jobs=true`. Defaults to the nodes' ServiceAccount, which has no permissions.
                   minLength: 1
                   maxLength: 253
+                  pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
                 buckets:
                   type: array
                   description: Buckets to restore. Defaults to all buckets.

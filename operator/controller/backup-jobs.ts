@@ -1,6 +1,6 @@
 import type { V1Job, V1Pod } from "@kubernetes/client-node";
 import type { DynamoCluster } from "../api/v1alpha1/cluster.ts";
-import { isNotFound, isRejected } from "../kube/api-connection.ts";
+import { isConflict, isNotFound, isRejected } from "../kube/api-connection.ts";
 import { type KubeClient, RESOURCES } from "../kube/client.ts";
 import { type ClusterCaches, filterByCluster } from "../kube/informer.ts";
 import { type BackupRun, backupRuns, type ObservedState, activePod } from "../observe/state.ts";
@@ -105,6 +105,28 @@ export class BackupJobs {
       .delete(RESOURCES.cronJobs, name, { preconditions: { uid: live.metadata.uid } })
       .catch((error: unknown) => {
         if (!isNotFound(error)) throw error;
+      });
+  }
+
+  /**
+   * Deletes a CronJob that still runs as a ServiceAccount that it may not use. Applying the CronJob normally
+   * removes the account, but the cluster's author can prevent that, by pausing the cluster or with a spec that
+   * the API server rejects. Rejects with ApiError.
+   */
+  async removeIfRevoked(
+    cluster: DynamoCluster,
+    findProblem: (account: string | undefined) => Promise<string | undefined>,
+  ): Promise<void> {
+    const live = this.#getCronJob(cluster);
+    if (live === undefined || !belongsToCluster(live, cluster)) return;
+    if ((await findProblem(live.spec?.jobTemplate.spec?.template.spec?.serviceAccountName)) === undefined)
+      return;
+    const { namespace = "", name = "", uid = "", resourceVersion = "" } = live.metadata!;
+    await this.#client
+      .delete(RESOURCES.cronJobs, { namespace, name }, { preconditions: { uid, resourceVersion } })
+      .catch((error: unknown) => {
+        // A conflict means that the cache lags behind an apply.
+        if (!isNotFound(error) && !isConflict(error)) throw error;
       });
   }
 

@@ -130,6 +130,12 @@ export class CaReconciler {
     // Clients already trust an intermediate CA that was renewed under the same root.
     const deadlineMs = rootOf(next) === rootOf(current) ? 0 : expiresAtMs(current) - SWITCH_MARGIN_MS;
     const { overlapSeconds = DEFAULT_OVERLAP_SECONDS } = cluster.spec.tls.ca ?? {};
+    const outdated = users?.secretsWithoutCa;
+    // A Secret can lose the new CA again, or be created without it. The overlap then starts over.
+    if (next.distributedAtMs !== undefined && outdated !== undefined && outdated.length > 0) {
+      const changed = { ...state, next: { pem: next.pem, generation: next.generation } };
+      return { changed, progress: distributing("") };
+    }
     const switchAtMs = Math.min(deadlineMs, (next.distributedAtMs ?? Infinity) + overlapSeconds * 1_000);
     if (Date.now() >= switchAtMs)
       return {
@@ -143,7 +149,6 @@ export class CaReconciler {
         "tls.ca.overlapSeconds";
       return { progress: { reason: "WaitingForApplications", message } };
     }
-    const outdated = users?.secretsWithoutCa;
     if (outdated === undefined) return { progress: distributing("") };
     if (outdated.length === 0)
       return {

@@ -131,7 +131,11 @@ export class EventReader {
     for (const { metadata } of oldEnough(stuck, now)) {
       // A provisioner's failures alternate with normal events that announce its next attempt.
       const events = await this.#listEvents(metadata!.namespace!, `regarding.uid=${metadata!.uid}`);
-      const note = latestEvent(events.filter(({ type }) => type === "Warning"))?.note;
+      const failure = latestEvent(events.filter(({ type }) => type === "Warning"));
+      // A provisioner that is not running reports no failure.
+      const isOverdue = String(metadata!.creationTimestamp) <= observed.recentCutoff;
+      const wait = events.find(({ reason }) => isOverdue && reason === "ExternalProvisioning");
+      const note = (failure ?? (expanding.includes(metadata!.name!) ? undefined : wait))?.note;
       if (note !== undefined) warnings.set(metadata!.uid!, note);
     }
     return warnings;

@@ -2,8 +2,10 @@ import type {
   KubernetesObject,
   V1PersistentVolumeClaim,
   V1Pod,
+  V1Secret,
   V1StatefulSet,
 } from "@kubernetes/client-node";
+import { CA_FIELD } from "../../common/api/deployment.ts";
 import type { Log } from "../../common/log.ts";
 import type { DynamoCluster, DynamoClusterStatus } from "../api/v1alpha1/cluster.ts";
 import type { Clock } from "../clock.ts";
@@ -143,6 +145,7 @@ export class Reconciler {
     const blocker = this.#findBlocker(cluster);
     if (blocker !== undefined) {
       await this.#reportBlocked(cluster, blocker);
+      await this.#users.reportUnchecked(cluster);
       return { requeueAfterMs: PERSISTENT_ERROR_MS };
     }
     const { step, failure, observed } = await this.#reconcileCluster(cluster).catch(
@@ -163,14 +166,19 @@ export class Reconciler {
     const initialState = this.#observe(cluster, []);
     let setupError: Error | undefined;
     let backupBlocker: ObservedState["backupBlocker"];
+    let hasSecrets = false;
     try {
       if (!isPaused(initialState)) await this.#names.checkConflicts(initialState);
       await this.#secrets.reconcile(initialState);
+      hasSecrets = true;
       backupBlocker = await this.#findBackupBlocker(cluster);
       if (!isPaused(initialState)) await this.#applyAll({ ...initialState, backupBlocker });
     } catch (error) {
       setupError = asError(error);
     }
+    await this.#backups.removeIfRevoked(cluster, (account) =>
+      findAccountProblem(cluster, account, this.#deps),
+    );
     const credentials = this.#secrets.credentials(cluster);
     const stateWithReports = this.#observe(
       cluster,
@@ -181,7 +189,8 @@ export class Reconciler {
     const warnings = await this.#eventReader.findNodeWarnings(stateWithReports);
     const isClassMissing = await this.#isClassMissing(stateWithReports);
     const backups = await this.#backups.observe(stateWithReports);
-    const canSyncUsers = setupError === undefined && credentials !== undefined && !isPaused(stateWithReports);
+    // An object that the API server rejects must not delay a new password or a revocation.
+    const canSyncUsers = hasSecrets && credentials !== undefined && !isPaused(stateWithReports);
     const users = canSyncUsers ? await this.#users.reconcile(stateWithReports, credentials) : undefined;
     const certificates =
       users &&
@@ -261,15 +270,24 @@ export class Reconciler {
     if (problem !== undefined)
       return { reason: "ServiceAccountNotAllowed", message: `backups are suspended: ${problem}` };
     const { namespace } = cluster.metadata;
+    const { polled } = this.#deps;
+    const { s3, volumeClaim } = backup?.destination ?? {};
+    if (
+      volumeClaim !== undefined &&
+      !(await polled.get(cluster, RESOURCES.claims, { namespace, name: volumeClaim }))
+    ) {
+      const message = `PVC ${volumeClaim} (backup.destination.volumeClaim) does not exist. Create it`;
+      return { reason: "ClaimMissing", message };
+    }
     for (const field of ["secretName", "caSecretName"] as const) {
-      const name = backup?.destination.s3?.[field];
-      if (
-        name === undefined ||
-        (await this.#deps.polled.get(cluster, RESOURCES.secrets, { namespace, name }))
-      )
-        continue;
-      const message = `Secret ${name} (backup.destination.s3.${field}) does not exist. Create it`;
-      return { reason: "SecretMissing", message };
+      const name = s3?.[field];
+      if (name === undefined) continue;
+      const secret = await polled.get<V1Secret>(cluster, RESOURCES.secrets, { namespace, name });
+      const subject = `Secret ${name} (backup.destination.s3.${field})`;
+      if (secret === undefined)
+        return { reason: "SecretMissing", message: `${subject} does not exist. Create it` };
+      if (field === "caSecretName" && secret.data?.[CA_FIELD] === undefined)
+        return { reason: "SecretInvalid", message: `${subject} has no key ${CA_FIELD}. Add it` };
     }
     return undefined;
   }
@@ -406,6 +424,8 @@ export class Reconciler {
     const reportedFailure = this.#classifyError(clusterKey(cluster), failure);
     const summary = summarizeCluster({ observed, step, failure: reportedFailure });
     const status = buildClusterStatus(summary);
+    if (observed.users === undefined && (isPaused(observed) || isPersistentFailure(reportedFailure)))
+      await this.#users.reportUnchecked(cluster);
     if (isPersistentFailure(reportedFailure)) {
       const reason = reportedFailure.reason === "Failed" ? "ReconcileFailed" : reportedFailure.reason;
       this.#deps.events.record(cluster, { type: "Warning", reason, note: reportedFailure.message });

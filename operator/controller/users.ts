@@ -88,6 +88,18 @@ export class UserReconciler {
       await this.#updateStatus(user, { reason: "ClusterNotFound", message });
   }
 
+  /** Reports that the operator is not checking this cluster's users, whose Secrets may change. Never rejects. */
+  async reportUnchecked(cluster: DynamoCluster): Promise<void> {
+    const key = clusterKey(cluster);
+    const message =
+      "changes to this user and its Secret are not applied while the operator is paused or blocked. See the " +
+      `condition Reconciled of DynamoCluster ${key}`;
+    for (const user of this.#listUsers(key).filter((each) => each.status?.binding !== undefined))
+      await this.#updateStatus(user, { reason: "WaitingForOperator", message }).catch((error: unknown) =>
+        this.#logStatusError(user, error),
+      );
+  }
+
   async #reconcile(observed: ObservedState, credentials: NodeCredentials): Promise<UsersState> {
     const { cluster } = observed;
     const key = clusterKey(cluster);
@@ -140,8 +152,7 @@ export class UserReconciler {
       level: "warn",
       event: "user_status_update_failed",
       message:
-        `failed to update the status of rejected DynamoUser ${metadata?.namespace}/${metadata?.name}: ` +
-        reason,
+        `failed to update the status of DynamoUser ${metadata?.namespace}/${metadata?.name}: ` + reason,
       throttleBy: "",
     });
   }

@@ -42,9 +42,15 @@ export function isConflict(error: unknown): boolean {
   return error instanceof ApiError && error.status === 409;
 }
 
-/** Whether the error is 400 Bad Request, 403 Forbidden (a quota or policy) or 422 Invalid. */
+/**
+ * Whether the error is 400 Bad Request, 403 Forbidden (a quota or policy) or 422 Invalid, or the 500 with which
+ * server-side apply rejects an unknown field or a duplicate name.
+ */
 export function isRejected(error: unknown): error is ApiError {
-  return error instanceof ApiError && [400, 403, 422].includes(error.status);
+  if (!(error instanceof ApiError)) return false;
+  return (
+    [400, 403, 422].includes(error.status) || error.message.includes("failed to create typed patch object")
+  );
 }
 
 export class ApiConnection {

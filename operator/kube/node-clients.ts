@@ -125,7 +125,17 @@ export class NodeClients {
         ring === undefined || ring.change === null ? undefined : client.ringChangeProgress(),
         status.state === "left" ? countKeys(client) : undefined,
       ]);
-      return { pod, responded: true, status, members: members.members, ring, progress, remainingKeys };
+      // Nodes keep their version when the operator is upgraded, and earlier ones do not report this field.
+      const storage = { ...status.storage, error: status.storage.error ?? "" };
+      return {
+        pod,
+        responded: true,
+        status: { ...status, storage },
+        members: members.members,
+        ring,
+        progress,
+        remainingKeys,
+      };
     } catch (error) {
       const reason = error instanceof Error ? error.message : String(error);
       return { pod, responded: false, reason, isUntrusted: isVerificationError(error) };

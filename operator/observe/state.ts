@@ -52,7 +52,11 @@ export interface ObservedState {
   readonly isInOperatorNamespace?: boolean;
   /** Why backup Jobs cannot run, if an object that `spec.backup` refers to is missing or not allowed. */
   readonly backupBlocker?:
-    { readonly reason: "ServiceAccountNotAllowed" | "SecretMissing"; readonly message: string } | undefined;
+    | {
+        readonly reason: "ServiceAccountNotAllowed" | "ClaimMissing" | "SecretMissing" | "SecretInvalid";
+        readonly message: string;
+      }
+    | undefined;
   /** PVCs whose volumes are pinned to hosts that no longer exist. */
   readonly lostClaims?: readonly string[] | undefined;
   /** Finished backups, newest first. Undefined if backups are disabled. */
@@ -292,7 +296,8 @@ export function finishedPods(pods: readonly V1Pod[], container: string): readonl
     const containerStatus = status?.containerStatuses?.find(({ name }) => name === container);
     const termination = containerStatus?.state?.terminated;
     if (termination === undefined && status?.phase !== "Failed") return [];
-    const output = termination?.reason === "OOMKilled" ? "" : (termination?.message ?? "").trim();
+    const output =
+      termination?.reason === "OOMKilled" ? "" : unwrapError((termination?.message ?? "").trim());
     const message =
       (termination?.exitCode === 0 ? undefined : explainEviction(pod)) ??
       (output || ((containerStatus && describeExit(containerStatus)) ?? findPodProblem(pod))?.message);
@@ -301,6 +306,19 @@ export function finishedPods(pods: readonly V1Pod[], container: string): readonl
     return [{ pod: metadata?.name ?? "", finishedAt, message: message ?? "its pod failed" }];
   });
   return finished.toSorted((a, b) => (a.finishedAt < b.finishedAt ? 1 : -1));
+}
+
+/** Extracts the message from an error in the format of `--output json`. Returns any other output unchanged. */
+function unwrapError(output: string): string {
+  try {
+    const { message } = (JSON.parse(output) as { error: { message: string } }).error;
+    // Node.js suggests one of its own flags for a certificate from an unknown CA.
+    return /s3:\/\/.*(self-signed|issuer|verify the first) certificate/.test(message)
+      ? `${message.replace(/; if the root CA.*/, "")}. If the endpoint has a private CA, set s3.caSecretName`
+      : message.trim();
+  } catch {
+    return output;
+  }
 }
 
 /** A Job's pod that has not finished yet. */

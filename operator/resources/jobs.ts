@@ -6,6 +6,7 @@ import type {
   V1PodFailurePolicy,
   V1PodTemplateSpec,
   V1PodSpec,
+  V1ResourceRequirements,
   V1Volume,
   V1VolumeMount,
 } from "@kubernetes/client-node";
@@ -18,6 +19,7 @@ import {
   ENV,
   TLS_CLIENT_PORT,
 } from "../../common/api/deployment.ts";
+import { parseQuantity } from "../api/quantity.ts";
 import {
   API_GROUP,
   API_VERSION,
@@ -203,11 +205,7 @@ function container(cluster: DynamoCluster, options: JobOptions, overrides: JobOv
     args: [...args, ...(privateKeySecretName === undefined ? [] : [`--key=${KEY_PATH}/${KEY_FILE}`])],
     env: environment(cluster, options, overrides),
     ...(secretName === undefined ? {} : { envFrom: [{ secretRef: { name: secretName } }] }),
-    // Measured usage is below 200 MiB regardless of the data size. A 16 MiB record adds about 100 MiB.
-    resources: {
-      requests: { cpu: "100m", memory: "256Mi", ...resources?.requests },
-      limits: { memory: "512Mi", ...resources?.limits },
-    },
+    resources: withDefaultResources(resources),
     terminationMessagePolicy: "FallbackToLogsOnError",
     securityContext: {
       allowPrivilegeEscalation: false,
@@ -220,6 +218,20 @@ function container(cluster: DynamoCluster, options: JobOptions, overrides: JobOv
       ...optionalVolumes(options).map(({ mount }) => mount),
       ...volumeMounts,
     ],
+  };
+}
+
+/** A memory default gives way to an override that it conflicts with, because a request must not exceed its limit. */
+function withDefaultResources({ requests, limits }: V1ResourceRequirements = {}): V1ResourceRequirements {
+  const [request, limit] = [String(requests?.["memory"]), String(limits?.["memory"])];
+  // Measured usage is below 200 MiB regardless of the data size. A 16 MiB record adds about 100 MiB.
+  return {
+    requests: {
+      cpu: "100m",
+      memory: parseQuantity(limit) < parseQuantity("256Mi") ? limit : "256Mi",
+      ...requests,
+    },
+    limits: { memory: parseQuantity(request) > parseQuantity("512Mi") ? request : "512Mi", ...limits },
   };
 }
 

@@ -67,7 +67,18 @@ export function desiredObjects(
   const image = cluster.spec.image ?? operator.image;
   const isAccountAllowed = observed.backupBlocker?.reason !== "ServiceAccountNotAllowed";
   const isSuspended = areClientsBlocked || isRestoring || !isAccountAllowed || wasHibernated(cluster);
-  const backups = backupJob(cluster, { image, isSuspended, isAccountAllowed });
+  const sets = zoneShares(cluster).map((share) => {
+    const live = statefulSets.find(({ metadata }) => metadata?.name === share.statefulSet);
+    return statefulSet(cluster, {
+      share,
+      image,
+      live,
+      orphanedPods: impliedReplicas(share.statefulSet, observed),
+    });
+  });
+  // While an update is deferred, a newer `dynamokv backup` could need endpoints that the nodes lack.
+  const nodeImage = sets[0]!.spec!.template.spec!.containers[0]!.image!;
+  const backups = backupJob(cluster, { image: nodeImage, isSuspended, isAccountAllowed });
   const policy = networkPolicy(cluster, operator);
   return [
     serviceAccount(cluster),
@@ -75,15 +86,7 @@ export function desiredObjects(
     nodesService(cluster),
     clientService(cluster, { areClientsBlocked }),
     ...(policy === undefined ? [] : [policy]),
-    ...zoneShares(cluster).map((share) => {
-      const live = statefulSets.find(({ metadata }) => metadata?.name === share.statefulSet);
-      return statefulSet(cluster, {
-        share,
-        image,
-        live,
-        orphanedPods: impliedReplicas(share.statefulSet, observed),
-      });
-    }),
+    ...sets,
     ...(backups === undefined ? [] : [backups]),
   ];
 }

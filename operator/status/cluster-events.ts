@@ -50,21 +50,24 @@ export function deriveEvents(
   before: DynamoClusterStatus | undefined,
   after: DynamoClusterStatus,
 ): readonly ClusterEvent[] {
-  if (before?.observedGeneration === undefined) {
-    return [normal("ClusterCreated", `creating the cluster (N/R/W: ${after.quorum ?? ""})`)];
-  }
+  // These problems can exist from the start, in which case no later transition would report them.
+  const problems = [
+    ...riskEvents({ type: "PodsHealthy", reason: "PodFailing" }, before ?? {}, after),
+    ...riskEvents({ type: "BackedUp", reason: "BackupFailing" }, before ?? {}, after),
+    ...certificateEvents(before ?? {}, after),
+  ];
+  if (before?.observedGeneration === undefined)
+    return [normal("ClusterCreated", `creating the cluster (N/R/W: ${after.quorum ?? ""})`), ...problems];
   return [
     ...availabilityEvents(before, after),
     ...degradationEvents("RingConflict", before, after),
     ...degradationEvents("DecisionRequired", before, after),
     ...riskEvents({ type: "VolumesRetained", reason: "VolumesTerminating" }, before, after),
     ...degradationEvents("NodeFailing", before, after),
-    ...riskEvents({ type: "PodsHealthy", reason: "PodFailing" }, before, after),
-    ...riskEvents({ type: "BackedUp", reason: "BackupFailing" }, before, after),
+    ...problems,
     ...(findCondition(after, "VolumesResized")?.reason === "MigrationRefused"
       ? riskEvents({ type: "VolumesResized", reason: "MigrationRefused" }, before, after)
       : []),
-    ...certificateEvents(before, after),
     ...pauseEvents(before, after),
     ...rolloutEvents(before, after),
     ...scalingEvents(before, after),

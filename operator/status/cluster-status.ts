@@ -71,6 +71,12 @@ export function buildBlockedStatus(
     conditions: [...types].map((type) => {
       const before = conditions.find((condition) => condition.type === type);
       if (type === "Bootstrapped") return before!;
+      // Unknown raises no alert, so a backup counts as failed until one is seen to complete.
+      if (type === "BackedUp" && before!.status === "False") return before!;
+      if (type === "BackedUp" && (previous!.backupDeadline ?? now) < now) {
+        const overdue = "a scheduled backup is not known to have completed; see the condition Reconciled";
+        return { ...before!, status: "False", reason: "Overdue", message: overdue, lastTransitionTime: now };
+      }
       const status = failed.includes(type) ? "False" : "Unknown";
       const lastTransitionTime = before?.status === status ? before.lastTransitionTime : now;
       const text = status === "False" ? message : "see the condition Reconciled";

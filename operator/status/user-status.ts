@@ -5,6 +5,7 @@ export interface UserResult {
   readonly reason:
     | "Applied"
     | "Pending"
+    | "WaitingForOperator"
     | "NameConflict"
     | "NamespaceNotAllowed"
     | "ClusterNotFound"
@@ -20,12 +21,14 @@ export function buildUserStatus(
   now: string,
 ): DynamoUserStatus {
   const isReady = reason === "Applied";
-  // Keep the binding while a permission change propagates.
-  const isBound = isReady || (reason === "Pending" && status?.binding !== undefined);
+  const isUnchecked = reason === "WaitingForOperator";
+  // Keep the binding while a permission change propagates, or waits to be applied.
+  const isBound = isReady || ((reason === "Pending" || isUnchecked) && status?.binding !== undefined);
   const previous = status?.conditions?.find(({ type }) => type === "Ready");
-  const readyStatus = isReady ? "True" : "False";
+  const readyStatus = isReady ? "True" : isUnchecked ? "Unknown" : "False";
   return {
-    observedGeneration: metadata.generation,
+    // `findRejectedUsers` infers from this which permissions the ACL already has.
+    observedGeneration: isUnchecked ? (status?.observedGeneration ?? 0) : metadata.generation,
     username: `${metadata.name}.${metadata.namespace}`,
     ...(isBound ? { binding: { name: metadata.name } } : {}),
     conditions: [

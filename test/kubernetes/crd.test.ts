@@ -16,6 +16,11 @@ const FACTOR_1 = { factor: 1, readQuorum: 1, writeQuorum: 1 };
 /** Each entry has a description, an invalid spec and the expected error. */
 const INVALID_SPECS: readonly (readonly [string, object, string])[] = [
   ["a missing size", {}, "spec.size: Required value"],
+  [
+    "a CA in the Secret that the operator manages",
+    { size: 3, tls: { ca: { secretName: "bad-ca" } } },
+    "tls.ca.secretName must not be the cluster's name with the suffix -ca, because the operator manages that Secret. Give your CA's Secret another name",
+  ],
   ["a size of zero", { size: 0 }, "spec.size in body should be greater than or equal to 1"],
   ["a size below the replication factor", { size: 2 }, "size is less than replication.factor. Increase size"],
   [

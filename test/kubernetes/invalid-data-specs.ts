@@ -13,6 +13,14 @@ export const INVALID_DATA_SPECS: readonly (readonly [string, object, string])[] 
     "Duplicate value",
   ],
   [
+    "a path in place of a Secret's name",
+    {
+      size: 3,
+      backup: { schedule: "@daily", destination: { s3: { bucket: "bucket", secretName: "../other" } } },
+    },
+    "spec.backup.destination.s3.secretName in body should match",
+  ],
+  [
     "a backup without a destination",
     { size: 3, backup: { schedule: "@daily", destination: {} } },
     "backup.destination requires exactly one",

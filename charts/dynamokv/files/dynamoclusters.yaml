@@ -183,6 +183,7 @@ spec:
                         volumes one at a time, which requires a writeQuorum of at least 2.
                       minLength: 1
                       maxLength: 253
+                      pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
                     reclaimPolicy:
                       type: string
                       description: >-
@@ -435,6 +436,7 @@ spec:
                               description: Secret whose `ca.crt` is trusted for the endpoint, in addition to the public CAs.
                               minLength: 1
                               maxLength: 253
+                              pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
                             secretName:
                               type: string
                               description: >-
@@ -442,11 +444,13 @@ spec:
                                 grants access to the bucket.
                               minLength: 1
                               maxLength: 253
+                              pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
                         volumeClaim:
                           type: string
                           description: An existing PersistentVolumeClaim that the Job can mount.
                           minLength: 1
                           maxLength: 253
+                          pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
                       x-kubernetes-validations:
                         - rule: has(self.s3) != has(self.volumeClaim)
                           message: backup.destination requires exactly one of s3 and volumeClaim
@@ -471,6 +475,7 @@ spec:
                         `dynamokv.io/allow-jobs=true`. Defaults to the nodes' ServiceAccount, which has no permissions.
                       minLength: 1
                       maxLength: 253
+                      pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
                 access:
                   type: object
                   description: Client access control.
@@ -552,6 +557,7 @@ spec:
                         certificates do not cover.
                       minLength: 1
                       maxLength: 253
+                      pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
                     ca:
                       type: object
                       description: >-
@@ -565,6 +571,7 @@ spec:
                             it is an intermediate CA. Every node gets the key. If unset, the operator generates a CA.
                           minLength: 1
                           maxLength: 253
+                          pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
                         generation:
                           type: integer
                           description: Increase it to replace a generated CA with a new one. Defaults to 0.
@@ -652,6 +659,7 @@ spec:
                           description: Secret whose `ca.crt` is trusted for the endpoint, in addition to the public CAs.
                           minLength: 1
                           maxLength: 253
+                          pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
                         secretName:
                           type: string
                           description: >-
@@ -659,11 +667,13 @@ spec:
                             grants access to the bucket.
                           minLength: 1
                           maxLength: 253
+                          pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
                     volumeClaim:
                       type: string
                       description: An existing PersistentVolumeClaim that the Job can mount.
                       minLength: 1
                       maxLength: 253
+                      pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
                     backup:
                       type: string
                       description: >-
@@ -690,6 +700,7 @@ spec:
                         restore has finished.
                       minLength: 1
                       maxLength: 253
+                      pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
                     serviceAccountName:
                       type: string
                       description: >-
@@ -697,6 +708,7 @@ spec:
                         `dynamokv.io/allow-jobs=true`. Defaults to the nodes' ServiceAccount, which has no permissions.
                       minLength: 1
                       maxLength: 253
+                      pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
                   x-kubernetes-validations:
                     - rule: has(self.s3) != has(self.volumeClaim)
                       message: restoreFrom requires exactly one of s3 and volumeClaim
@@ -1339,6 +1351,12 @@ spec:
               message: >-
                 metadata.name and the longest zone name together exceed 51 characters, which is too long for a pod.
                 Choose a shorter name
+            - rule: >-
+                !has(self.spec.tls.ca) || !has(self.spec.tls.ca.secretName) || self.spec.tls.ca.secretName !=
+                self.metadata.name + '-ca'
+              message: >-
+                tls.ca.secretName must not be the cluster's name with the suffix -ca, because the operator manages that
+                Secret. Give your CA's Secret another name
             - rule: >-
                 !has(self.status) || !has(self.status.volumeSize) || self.spec.replication.factor > 1 ||
                 !has(self.spec.storage.className) || (has(oldSelf.spec.storage.className) && self.spec.storage.className

@@ -1,3 +1,4 @@
+import { name } from "./backup.ts";
 import type { Schema } from "./schema-type.ts";
 
 /** Schemas for the access control, Redis, TLS and network policy sections of a DynamoCluster. */
@@ -79,28 +80,20 @@ export const tlsSchema = {
       },
       "x-kubernetes-list-type": "set",
     },
-    secretName: {
-      type: "string",
-      description:
-        "An existing Secret of type kubernetes.io/tls, for clients that connect with a name that the " +
+    secretName: name(
+      "An existing Secret of type kubernetes.io/tls, for clients that connect with a name that the " +
         "node certificates do not cover.",
-      minLength: 1,
-      maxLength: 253,
-    },
+    ),
     ca: {
       type: "object",
       description:
         "The CA that issues the node certificates. When it changes, the operator adds the new CA to all " +
         "users' Secrets, switches the nodes after overlapSeconds, and then removes the old CA.",
       properties: {
-        secretName: {
-          type: "string",
-          description:
-            "An existing Secret with your own CA in tls.crt and tls.key, and with its root in ca.crt if it " +
+        secretName: name(
+          "An existing Secret with your own CA in tls.crt and tls.key, and with its root in ca.crt if it " +
             "is an intermediate CA. Every node gets the key. If unset, the operator generates a CA.",
-          minLength: 1,
-          maxLength: 253,
-        },
+        ),
         generation: {
           type: "integer",
           description: "Increase it to replace a generated CA with a new one. Defaults to 0.",

@@ -3,8 +3,15 @@ import { condition, count, waitingForOperator } from "./status-schema.ts";
 
 /** Schemas for scheduled backups and for restores. */
 
+/** The name of another object. The operator puts it into the path of a request, so it must be a valid one. */
 export const name = (description: string) =>
-  ({ type: "string", description, minLength: 1, maxLength: 253 }) as const satisfies Schema;
+  ({
+    type: "string",
+    description,
+    minLength: 1,
+    maxLength: 253,
+    pattern: "^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$",
+  }) as const satisfies Schema;
 
 /** A field that is passed to the Job as an argument or environment variable. */
 export const text = (description: string, pattern: string) =>

@@ -1,5 +1,5 @@
 import { accessSchema, networkSchema, redisSchema, tlsSchema } from "./access-schema.ts";
-import { backupSchema, restoreFromSchema } from "./backup.ts";
+import { backupSchema, name, restoreFromSchema } from "./backup.ts";
 import { inheritedMetadataSchema, jobPodSchema, podSchema, settingsSchema, stringMap } from "./pod.ts";
 import type { FromSchema, Schema, ValidationRule } from "./schema-type.ts";
 import type { statusSchema } from "./status-schema.ts";
@@ -158,14 +158,10 @@ const storage = {
       ),
       default: "10Gi",
     },
-    className: {
-      type: "string",
-      description:
-        "StorageClass of the volumes. Defaults to the default StorageClass. Changing it replaces the volumes " +
+    className: name(
+      "StorageClass of the volumes. Defaults to the default StorageClass. Changing it replaces the volumes " +
         "one at a time, which requires a writeQuorum of at least 2.",
-      minLength: 1,
-      maxLength: 253,
-    },
+    ),
     reclaimPolicy: {
       type: "string",
       description:
@@ -322,6 +318,12 @@ export const clusterRules: readonly ValidationRule[] = [
     message:
       "metadata.name and the longest zone name together exceed 51 characters, which is too long for a " +
       "pod. Choose a shorter name",
+  },
+  {
+    rule: "!has(self.spec.tls.ca) || !has(self.spec.tls.ca.secretName) || self.spec.tls.ca.secretName != self.metadata.name + '-ca'",
+    message:
+      "tls.ca.secretName must not be the cluster's name with the suffix -ca, because the operator manages " +
+      "that Secret. Give your CA's Secret another name",
   },
   {
     rule: `${HAS_NO_VOLUME} || self.spec.replication.factor > 1 || ${KEEPS_VOLUMES}`,

@@ -9,6 +9,7 @@ describe("operator: backups", () => {
 
   beforeEach(() => {
     harness = new OperatorHarness();
+    harness.createClaim("nas");
   });
   afterEach(() => harness.stop());
 
@@ -169,6 +170,57 @@ describe("operator: backups", () => {
     createJob("rejected");
     await harness.until("the backup is stalled", () => harness.condition("BackedUp")?.reason === "Stalled");
     expect(harness.condition("BackedUp")?.message).to.include("must specify limits.cpu");
+  });
+
+  it("reports a missing claim or CA before a backup is due, until it appears", async () => {
+    harness.create({ backup: { ...BACKUP, destination: { volumeClaim: "later" } } });
+    await harness.startOperator();
+    expect(await harness.untilReason("BackedUp", "ClaimMissing")).to.include("PVC later");
+    await harness.until("there is an event", () => harness.events.includes("BackupFailing"));
+    harness.createClaim("later");
+    await harness.untilReason("BackedUp", "NoBackupYet");
+    harness.writeSecret("shop", "s3-ca", { "ca.pem": "x" });
+    const s3 = { bucket: "backups", region: "eu", caSecretName: "s3-ca" };
+    harness.change({ backup: { destination: { volumeClaim: null, s3 } } });
+    expect(await harness.untilReason("BackedUp", "SecretInvalid")).to.include("no key ca.crt");
+  });
+
+  it("keeps backing up with the nodes' image after an operator upgrade, and tolerates their older status", async () => {
+    const hasImage = (image: string): boolean =>
+      JSON.stringify(harness.api.objects.list("CronJob")).includes(image);
+    harness.create({ backup: BACKUP });
+    await harness.startOperator();
+    await harness.untilReady();
+    await harness.stopOperator();
+    harness.image = "example/dynamokv:2";
+    harness.pods.storageHealth = {};
+    await harness.startOperator();
+    await harness.untilReason("RequiresUpdate", "OperatorChanged");
+    expect([harness.status!.phase, hasImage("example/dynamokv:1")]).to.deep.equal(["Ready", true]);
+    harness.change({ updatePolicy: "Automatic" });
+    await harness.until("the CronJob follows the nodes", () => hasImage("example/dynamokv:2"));
+  });
+
+  it("says what to set if the S3 endpoint's certificate is not trusted", async () => {
+    harness.create({ backup: BACKUP });
+    await harness.startOperator();
+    const cause = "cannot write s3://b/x: unable to verify the first certificate";
+    const message = `${cause}; if the root CA is installed locally, try running Node.js with --use-system-ca`;
+    finishJob(1, { exitCode: 1, message: JSON.stringify({ error: { code: "failed", message } }) });
+    expect(await harness.untilReason("BackedUp", "BackupFailed")).to.include(
+      `${timeOf(1)}: ${cause}. If the endpoint has a private CA, set s3.caSecretName`,
+    );
+  });
+
+  it("still reconciles the cluster when server-side apply cannot parse the CronJob", async () => {
+    harness.api.beforeWrite = (request) => {
+      if (request.includes("cronjobs"))
+        throw new StatusError(500, "InternalError", "failed to create typed patch object: duplicate entries");
+    };
+    harness.create({ backup: BACKUP });
+    await harness.startOperator();
+    await harness.untilReady();
+    expect(await harness.untilReason("BackedUp", "CronJobRejected")).to.include("duplicate entries");
   });
 
   it("still reconciles the cluster when the API server rejects the schedule", async () => {

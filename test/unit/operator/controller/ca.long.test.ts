@@ -47,7 +47,12 @@ describe("operator: the CA", () => {
     expect(["demo-app", "by-hand", "synced"].map((name) => roots(name).length)).to.deep.equal([2, 2, 1]);
     harness.writeSecret("shop", "synced", { "ca.crt": roots().join("") });
     await untilReason("WaitingForApplications");
-    const [, newRoot] = roots();
+    const [oldRoot, newRoot] = roots();
+    // Its controller reverts the change, which must stop the countdown.
+    harness.writeSecret("shop", "synced", { "ca.crt": oldRoot! });
+    await untilReason("DistributingCA");
+    harness.writeSecret("shop", "synced", { "ca.crt": roots().join("") });
+    await untilReason("WaitingForApplications");
     await harness.stopOperator();
     await harness.startOperator();
     await harness.advance(60_000);

@@ -2,7 +2,11 @@ import { expect } from "chai";
 import { StatusError } from "../double/object-store.ts";
 import { OperatorHarness } from "../double/operator-harness.ts";
 
-const BACKUP = { schedule: "0 3 * * *", retentionCount: 14, destination: { volumeClaim: "nas" } };
+const BACKUP = {
+  schedule: "0 3 * * *",
+  retentionCount: 14,
+  destination: { s3: { bucket: "backups", region: "eu" } },
+};
 
 describe("operator: a running cluster", () => {
   let harness: OperatorHarness;

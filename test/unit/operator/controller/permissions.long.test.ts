@@ -1,5 +1,6 @@
 import type { V1CronJob } from "@kubernetes/client-node";
 import { expect } from "chai";
+import { StatusError } from "../double/object-store.ts";
 import { OperatorHarness } from "../double/operator-harness.ts";
 
 describe("operator: permissions and CRDs", () => {
@@ -49,6 +50,24 @@ describe("operator: permissions and CRDs", () => {
     optIn("true");
     await harness.until("the restore starts", () => count("Job") === 1);
   });
+
+  for (const evasion of ["pauses the cluster", "makes the CronJob invalid"]) {
+    it(`stops using a ServiceAccount that opts out, even if the author ${evasion}`, async () => {
+      createAccount("deployer", { "dynamokv.io/allow-jobs": "true" });
+      harness.create({ backup: { ...BACKUP, serviceAccountName: "deployer" } });
+      await harness.startOperator();
+      await harness.untilReady();
+      if (evasion === "pauses the cluster") harness.change({ paused: true });
+      else
+        harness.api.beforeWrite = (request) => {
+          if (/^PATCH .*cronjobs/.test(request)) throw new StatusError(422, "Invalid", "duplicate volume");
+        };
+      await harness.advance(60_000);
+      expect(cronJob()).to.deep.equal([false, "deployer"]);
+      harness.api.objects.delete("ServiceAccount", "shop", "deployer");
+      await harness.until("the CronJob is deleted", () => count("CronJob") === 0);
+    });
+  }
 
   it("never runs Jobs as its own ServiceAccount", async () => {
     [harness.namespace, harness.watchNamespaces] = ["shop", ["shop"]];

@@ -86,6 +86,25 @@ describe("operator: reconcile", () => {
     expect(harness.pods.bootstraps).to.have.length(1);
   });
 
+  it("reports a volume whose provisioner does not respond", async () => {
+    harness.pods.canProvision = () => false;
+    harness.create();
+    await harness.startOperator();
+    const { objects } = harness.api;
+    await harness.until("the claims exist", () => objects.list("PersistentVolumeClaim").length === 3);
+    const note = "Waiting for a volume to be created by the external provisioner";
+    const event = { type: "Normal", reason: "ExternalProvisioning", note };
+    objects.create({
+      apiVersion: "events.k8s.io/v1",
+      kind: "Event",
+      metadata: { name: "wait", namespace: "shop" },
+      ...event,
+    });
+    const metadata = { creationTimestamp: "2020-01-01T00:00:00Z" };
+    objects.mergePatch("PersistentVolumeClaim", "shop", "data-demo-0", { metadata });
+    await harness.until("the status has the cause", () => harness.status?.message?.includes(note) === true);
+  });
+
   it("reports an exhausted disruption budget and resumes the rollout afterwards", async () => {
     harness.create();
     await harness.startOperator();

@@ -60,6 +60,34 @@ describe("operator: users", () => {
     expect(harness.condition("Secured")).to.include({ status: "True", reason: "AuthenticationRequired" });
   });
 
+  it("applies a new password while the API server rejects another object of the cluster", async () => {
+    harness.api.beforeWrite = (request) => {
+      if (request.includes("/services/")) throw new StatusError(403, "Forbidden", "exceeded quota");
+    };
+    harness.change({ service: { type: "LoadBalancer" } });
+    await harness.untilReason("Reconciled", "Failed");
+    const password = "p".repeat(32);
+    harness.writeSecret("shop", "demo-app", { password });
+    await harness.until(
+      "the nodes have it",
+      () => rules().users["app"]!.passwords[0]!.sha256 === hashOf(password),
+    );
+  });
+
+  it("does not call a user ready while the cluster is paused or blocked", async () => {
+    const untilUser = (reason: string): Promise<void> =>
+      harness.until(`the user is ${reason}`, () => reasonOf("till", "checkout") === reason);
+    createUser("till", "checkout");
+    await untilUser("Applied");
+    harness.change({ paused: true });
+    await untilUser("WaitingForOperator");
+    expect(user("till", "checkout")!.status).to.deep.include({ binding: { name: "checkout" } });
+    harness.change({ paused: false });
+    await untilUser("Applied");
+    harness.writeSecret("shop", "demo-ca", { "ca.crt": "" });
+    await untilUser("WaitingForOperator");
+  });
+
   it("creates the Secret in the application's namespace only after the nodes have the password", async () => {
     let aclEntry: unknown;
     harness.api.beforeWrite = (request) => {

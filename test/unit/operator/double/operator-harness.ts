@@ -60,6 +60,15 @@ export class OperatorHarness {
     this.api.objects.mergePatch("DynamoCluster", "shop", "demo", { spec });
   }
 
+  /** Creates a PVC that belongs to no cluster, such as one for backups. */
+  createClaim(name: string): void {
+    this.api.objects.create({
+      apiVersion: "v1",
+      kind: "PersistentVolumeClaim",
+      metadata: { namespace: "shop", name },
+    });
+  }
+
   /** The decoded data of a Secret. */
   readSecret(namespace: string, name: string): Record<string, string> | undefined {
     const data = this.api.objects.find("Secret", namespace, name)?.["data"] as

@@ -50,6 +50,8 @@ export class PodsDouble {
   /** Whether such a volume can be provisioned. If not, the PVC stays unbound and its pod is not scheduled. */
   canProvision: (storage: Storage) => boolean = () => true;
   keysPerMember = 10;
+  /** The fields of `storage` in a node's status that earlier versions lack. */
+  storageHealth: object = { error: "", quarantined: [] };
   /** Each node's pending hints, by owner. */
   hints: Readonly<Record<string, number>> = {};
   /** A ring change completes after this many requests for the ring. */
@@ -187,7 +189,7 @@ export class PodsDouble {
         ownerReferences: [controllerReference(set)],
       },
       spec: {
-        nodeName: "host-a",
+        ...(hasVolume ? { nodeName: "host-a" } : {}),
         subdomain: set.spec!["serviceName"],
         containers: template.spec.containers,
       },
@@ -373,8 +375,7 @@ export class PodsDouble {
         keys: ring === undefined ? 0 : this.keysPerMember,
         bytes: 10_000,
         volumeFreeBytes: 2 ** 33,
-        error: "",
-        quarantined: [],
+        ...this.storageHealth,
       },
       access: { ...this.#aclVersion, error: "" },
       antiEntropy: {

@@ -25,7 +25,7 @@ describe("operator: NodeClients", () => {
     for (const address of [A, B]) {
       const server = createServer({ SNICallback: (_, done) => done(null, context) }, (request, response) => {
         tokens.add(request.headers.authorization);
-        const body = request.url === "/admin/v1/members" ? { members: [] } : { epoch: 1 };
+        const body = request.url === "/admin/v1/members" ? { members: [] } : { epoch: 1, storage: {} };
         setTimeout(() => response.end(JSON.stringify(body)), RESPONSE_DELAY_MS);
       });
       server.listen(0, "127.0.0.1");

@@ -67,6 +67,21 @@ describe("operator: the backup CronJob", () => {
     expect(container!.resources!.limits).to.deep.equal({ memory: "512Mi", cpu: "1" });
   });
 
+  it("never has a default for memory that conflicts with an override", () => {
+    for (const [field, memory] of [
+      ["requests", "1Gi"],
+      ["limits", "200Mi"],
+    ] as const) {
+      const jobPod = { resources: { [field]: { memory } } };
+      const cluster = makeCluster({ jobPod, backup: { ...backup, destination: { volumeClaim: "nas" } } });
+      const { template } = backupJob(cluster, { image: IMAGE, isSuspended: false })!.spec!.jobTemplate.spec!;
+      expect(template.spec!.containers[0]!.resources).to.deep.equal({
+        requests: { cpu: "100m", memory },
+        limits: { memory },
+      });
+    }
+  });
+
   it("mounts the cluster secret but not the CA's private key", () => {
     const files = JSON.stringify(backupPod({ volumeClaim: "nas" }).spec.volumes![0]);
     expect(files).to.contain('"cluster-secret"').and.to.contain('"ca.crt"').and.to.not.contain("issuer.pem");

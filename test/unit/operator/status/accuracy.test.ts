@@ -3,7 +3,7 @@ import type { DynamoClusterStatus } from "../../../../operator/api/v1alpha1/clus
 import type { ObservedState } from "../../../../operator/observe/state.ts";
 import { nextStep } from "../../../../operator/plan/next-step.ts";
 import { deriveEvents } from "../../../../operator/status/cluster-events.ts";
-import { buildClusterStatus } from "../../../../operator/status/cluster-status.ts";
+import { buildBlockedStatus, buildClusterStatus } from "../../../../operator/status/cluster-status.ts";
 import { summarizeCluster, type Failure } from "../../../../operator/status/cluster-summary.ts";
 import { makeCluster, makeObservedState, UNRESPONSIVE, type NodeOverrides } from "../observed-cluster.ts";
 
@@ -149,5 +149,19 @@ describe("operator: problem reporting", () => {
     expect(deriveEvents(statusOf(observed), status).map(({ reason }) => reason)).to.deep.equal([
       "VolumesTerminating",
     ]);
+  });
+
+  it("raises the backup alert once a backup is due while the operator is blocked, and does not clear it", () => {
+    const lastTransitionTime = "2026-01-01T03:00:00Z";
+    const conditions = [
+      { type: "BackedUp", status: "True", reason: "Complete", message: "", lastTransitionTime },
+    ] as const;
+    let status: DynamoClusterStatus = { backupDeadline: "2026-01-02T04:00:00Z", conditions };
+    const results = ["02T03", "02T05", "02T06"].map((time) => {
+      const failure = { reason: "CRDOutdated", message: "outdated" } as const;
+      status = buildBlockedStatus({ ...makeCluster(), status }, failure, `2026-01-${time}:00:00Z`);
+      return condition(status, "BackedUp").status;
+    });
+    expect(results).to.deep.equal(["Unknown", "False", "False"]);
   });
 });
