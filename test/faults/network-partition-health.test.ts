@@ -66,8 +66,8 @@ describe("cluster: doctor and alerts distinguish a network partition from a dead
       await page.goto(`http://${first!.admin}/console/#nodes`);
       const row = (...cells: readonly string[]) =>
         page.getByRole("row", { name: cells.join(" "), exact: true });
-      await row("node-1", "up", "down", "down").waitFor();
-      await row("node-3", "up", "down", "down").waitFor();
+      await row("node-1", "Up", "Down", "Down").waitFor();
+      await row("node-3", "Up", "Down", "Down").waitFor();
       await page
         .getByText(/^Reads in \d+ of 256 partitions fail/)
         .first()
