@@ -37,16 +37,7 @@ describe("faults: backups of five nodes under load", function () {
     const urls = (port: "client" | "admin"): string[] => cluster.nodes.map((node) => `http://${node[port]}`);
     directory = path.join(cluster.directory, "backups");
     const connectionFlags = ["--endpoint", urls("client").join(), "--admin", urls("admin").join()];
-    backup = [
-      "backup",
-      "--to",
-      directory,
-      "--keep",
-      "1",
-      "--secret-file",
-      cluster.secretFile,
-      ...connectionFlags,
-    ];
+    backup = ["backup", "--to", directory, "--secret-file", cluster.secretFile, ...connectionFlags];
     const loadOptions = { clients: 3, maxThinkMs: 400, maxPadding: 200 };
     load = new Workload({
       name: "b",
@@ -93,7 +84,8 @@ describe("faults: backups of five nodes under load", function () {
   }
 
   it("a backup killed at any point leaves only complete backups, and the next one succeeds", async () => {
-    expectCode(await cli(backup), 0);
+    const keepOne = [...backup, "--keep", "1"];
+    expectCode(await cli(keepOne), 0);
     const [data, manifests] = [path.join(directory, "data/faults"), path.join(directory, "manifests/faults")];
     let unfinished = 0;
     // Kill it at each data file, at the manifest, and while it deletes the older backup.
@@ -105,13 +97,13 @@ describe("faults: backups of five nodes under load", function () {
         const current = readdirSync(data).find((name) => !oldBackups.includes(name));
         return current !== undefined && readdirSync(path.join(data, current)).length >= step;
       };
-      const { code, err } = await dynamokv(backup, { killWhen });
+      const { code, err } = await dynamokv(keepOne, { killWhen });
       expect(code, err).to.be.oneOf([null, 0]);
       const [latest] = await checkBackups();
       if (oldBackups.includes(latest!.id)) unfinished += 1;
     }
     expect(unfinished).to.be.greaterThan(FILES / 2);
-    expectCode(await cli(backup), 0);
+    expectCode(await cli(keepOne), 0);
     expect(await checkBackups()).to.have.length(1);
   });
 
