@@ -104,7 +104,7 @@ describe("scaling a local three-node cluster out and in", function () {
     const { epoch } = await fetchAdmin<AdminRing>(nodes[0]!, "ring");
     const text = expectCode(await run("ring", "plan", "leave", nodes[4]!.client), 0);
     expect(text.out)
-      .to.match(/node-5 .* leaves /)
+      .to.match(/node-5 .* Leave /)
       .and.to.match(/Transfers \d+ partition replicas/);
     const json = expectCode(await run("ring", "plan", "leave", nodes[4]!.client, "--output", "json"), 0);
     const plan = JSON.parse(json.out) as RingPlan;
