@@ -94,13 +94,13 @@ describe("cluster: slow health issues that doctor reports, and their remedies: t
     await restoreHealth();
   });
 
-  it("lost databases while a peer replica is down: fixed by running all other nodes", async () => {
+  it("lost databases while a peer replica is down: fixed by starting that replica", async () => {
     await send(first, "PUT", "kept?w=3");
     await terminateNodes([second, third], "SIGKILL");
     for (const name of readdirSync(third.dataDir))
       if (name.includes(".db")) rmSync(path.join(third.dataDir, name));
     harness.startOne(third, nodes, ENV);
-    assertRecommends(await untilIssue("data_recovering"), /keep all other nodes running/i);
+    assertRecommends(await untilIssue("data_recovering"), /^Start node-2\. /);
     await restoreHealth();
   });
 
