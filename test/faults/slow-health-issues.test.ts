@@ -100,7 +100,7 @@ describe("cluster: slow health issues that doctor reports, and their remedies: t
     for (const name of readdirSync(third.dataDir))
       if (name.includes(".db")) rmSync(path.join(third.dataDir, name));
     harness.startOne(third, nodes, ENV);
-    assertRecommends(await untilIssue("data_recovering"), /^Start node-2\. /);
+    assertRecommends(await untilIssue("data_recovering"), /start (node-2|the nodes that are down)/i);
     await restoreHealth();
   });
 

@@ -88,5 +88,7 @@ export function assertRecommends({ code, action }: HealthIssue, remedy: RegExp):
     ) ?? [];
   expect(action).to.match(remedy);
   expect(steps, code).to.match(remedy);
-  for (const command of action.match(/`[^`]+`/g) ?? []) expect(steps, code).to.include(command);
+  // The runbook cannot contain a command that names a node of this cluster.
+  const commands = (action.match(/`[^`]+`/g) ?? []).filter((command) => !/node-\d/.test(command));
+  for (const command of commands) expect(steps, code).to.include(command);
 }
