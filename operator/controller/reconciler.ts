@@ -243,9 +243,9 @@ export class Reconciler {
   #findBlocker(cluster: DynamoCluster): PersistentFailure | undefined {
     const { crds, caches } = this.#deps;
     if (crds.problem !== undefined) return { reason: "CRDOutdated", message: crds.problem };
-    const refusal = caches.refusal(cluster.metadata.namespace);
-    if (refusal !== undefined) {
-      const message = `the operator cannot list what it manages. Check its Role or ClusterRole: ${refusal}`;
+    const listError = caches.listError(cluster.metadata.namespace);
+    if (listError !== undefined) {
+      const message = `the operator cannot list what it manages. Check its Role or ClusterRole: ${listError}`;
       return { reason: "Forbidden", message };
     }
     if (!this.#isInOperatorNamespace(cluster)) return undefined;

@@ -88,8 +88,8 @@ export class Informer<T extends KubernetesObject> {
   }
 
   /** The API server's error while it refuses to list the namespace, whose objects are then unknown. */
-  refusal(namespace: string): string | undefined {
-    return this.#watchOf(namespace)?.refusal;
+  listError(namespace: string): string | undefined {
+    return this.#watchOf(namespace)?.listError;
   }
 
   /** Milliseconds since the last contact with the API server, which bounds the staleness of the cache. */
@@ -105,7 +105,7 @@ export class Informer<T extends KubernetesObject> {
 class NamespaceWatch<T extends KubernetesObject> {
   readonly #options: InformerOptions;
   readonly #namespace: string;
-  refusal: string | undefined;
+  listError: string | undefined;
   readonly #objects = new Map<string, T>();
   #version: string | undefined;
   #stopped = false;
@@ -157,7 +157,7 @@ class NamespaceWatch<T extends KubernetesObject> {
         }
         failures += 1;
         const reason = error instanceof Error ? error.message : String(error);
-        if (error instanceof ApiError && [403, 404].includes(error.status)) this.#recordRefusal(reason);
+        if (error instanceof ApiError && [403, 404].includes(error.status)) this.#recordListError(reason);
         this.#options.onError(
           `watch of ${this.#options.resource.plural} failed and will be retried: ${reason}`,
         );
@@ -167,8 +167,8 @@ class NamespaceWatch<T extends KubernetesObject> {
   }
 
   /** A permission or a CRD is missing. This counts as contact, because a restart would not help. */
-  #recordRefusal(reason: string): void {
-    this.refusal = reason;
+  #recordListError(reason: string): void {
+    this.listError = reason;
     this.#version = undefined;
     this.#recordContact();
     this.#synced?.();
@@ -193,7 +193,7 @@ class NamespaceWatch<T extends KubernetesObject> {
       if (continueToken === "") this.#version = response.metadata.resourceVersion;
     } while (continueToken !== "");
     this.#recordContact();
-    this.refusal = undefined;
+    this.listError = undefined;
     const previous = new Map(this.#objects);
     this.#objects.clear();
     for (const [key, object] of found) this.#objects.set(key, object);
@@ -380,8 +380,8 @@ export class ClusterCaches {
   }
 
   /** The API server's error if it refuses to list any kind in the namespace. */
-  refusal(namespace: string): string | undefined {
-    return [...this.#byKind.values()].map((informer) => informer.refusal(namespace)).find(Boolean);
+  listError(namespace: string): string | undefined {
+    return [...this.#byKind.values()].map((informer) => informer.listError(namespace)).find(Boolean);
   }
 
   /** The staleness of the stalest cache, in milliseconds. */

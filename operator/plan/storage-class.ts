@@ -24,9 +24,9 @@ export function storageClassStep(observed: ObservedState, nodes: readonly NodeVi
   const [first] = remaining;
   if (first === undefined || ring === undefined) return undefined;
   const { className } = observed.cluster.spec.storage;
-  const refusal = explainRefusal(observed, ring);
-  if (refusal !== undefined) {
-    const message = `the volumes cannot move to StorageClass ${className}: ${refusal}`;
+  const rejection = explainRejection(observed, ring);
+  if (rejection !== undefined) {
+    const message = `the volumes cannot move to StorageClass ${className}: ${rejection}`;
     return { kind: "wait", reason: "MigrationRefused", message, afterMs: 10_000 };
   }
   const operation = { type: "VolumeMigration", message: `${remaining.length} remaining` };
@@ -56,7 +56,7 @@ export function nodesToMove({ cluster }: ObservedState, nodes: readonly NodeView
   return nodes.filter(({ claim }) => claim !== undefined && hasOtherClass(claim, cluster));
 }
 
-function explainRefusal({ cluster, isClassMissing }: ObservedState, ring: AdminRing): string | undefined {
+function explainRejection({ cluster, isClassMissing }: ObservedState, ring: AdminRing): string | undefined {
   if (hasSingleReplica(ring))
     return "no other replica could refill a new volume. Revert storage.className, or restore a backup into a new cluster";
   if (cluster.spec.replication.writeQuorum < 2)
