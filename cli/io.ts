@@ -1,6 +1,7 @@
 import type { AdminClient } from "../client/admin.ts";
 import { DynamoError } from "../client/errors.ts";
 import { escapeControlCharacters } from "../common/format.ts";
+import { localCommand } from "./installation.ts";
 
 /** The CLI's standard streams, confirmation prompts, error reporting and exit codes. */
 
@@ -89,8 +90,8 @@ function hintForError(error: DynamoError): string {
   switch (error.code) {
     case "unreachable":
       return (
-        "Is the cluster running (`make up`)? Specify its nodes with --endpoint, or with --admin for " +
-        "cluster commands."
+        `Is the cluster running (\`${localCommand("up")}\`)? Specify its nodes with --endpoint, or with ` +
+        "--admin for cluster commands."
       );
     case "timeout":
       return "Try again, or increase --timeout-ms.";

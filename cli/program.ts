@@ -1,6 +1,6 @@
-import { readFileSync } from "node:fs";
 import { Command, CommanderError, Help } from "commander";
 import { addGlobalOptions } from "./global-options.ts";
+import { readVersion } from "./installation.ts";
 import {
   type CliIo,
   EXIT,
@@ -162,12 +162,6 @@ const COMMANDS = {
     completion: async () => (await import("./commands/completion.ts")).addCompletionCommand,
   },
 } satisfies Record<string, Record<string, Loader>>;
-
-function readVersion(): string {
-  const root = import.meta.url.endsWith(".ts") ? "../" : "../../";
-  const text = readFileSync(new URL(`${root}package.json`, import.meta.url), "utf8");
-  return (JSON.parse(text) as { version: string }).version;
-}
 
 const examples = `Examples:
   dynamokv local up --nodes 3

@@ -1,9 +1,10 @@
 import { once } from "node:events";
 import type { Command } from "commander";
+import { CLI_COMMAND } from "../installation.ts";
 import { type CliIo, EXIT, type ExitCode } from "../io.ts";
 import { localDown, localUp } from "../local/cluster.ts";
 import { removeLockWithOwnPid } from "../local/lock.ts";
-import { type LocalOptions, CLI_COMMAND, formatWelcome, withPortOffsetOption } from "./local.ts";
+import { type LocalOptions, formatWelcome, withPortOffsetOption } from "./local.ts";
 
 /**
  * `dynamokv dev`: runs a local cluster for as long as this process lives. Containers run it to try out

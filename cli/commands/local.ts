@@ -1,7 +1,6 @@
-import { hostname } from "node:os";
 import { type Command, Option } from "commander";
-import { CLI_ENV } from "../../common/api/deployment.ts";
 import { globalOptions, parseCount } from "../global-options.ts";
+import { CLI_COMMAND, localCommand } from "../installation.ts";
 import { type CliIo, EXIT, type ExitCode } from "../io.ts";
 import {
   localDown,
@@ -123,8 +122,8 @@ function formatEnvHint(nodes: readonly LocalNode[], directory: string): string {
 
 function formatStopHint(directory: string): string {
   const isDefault = directory === LOCAL_DIRECTORY;
-  const [down, wipe] = ["down", "wipe"].map((verb) =>
-    isDefault ? `make ${verb}` : `${CLI_COMMAND} local ${verb} --dir ${directory}`,
+  const [down, wipe] = (["down", "wipe"] as const).map((verb) =>
+    isDefault ? localCommand(verb) : `${CLI_COMMAND} local ${verb} --dir ${directory}`,
   );
   return `Stop the cluster with \`${down}\` (keeps the data), or delete it with \`${wipe}\`.`;
 }
@@ -133,11 +132,6 @@ function describeNode(node: LocalNode): Readonly<Record<string, unknown>> {
   const { index, name, client, admin, peer, logFile, dataDir } = node;
   return { index, name, client: `http://${client}`, admin: `http://${admin}`, peer, log: logFile, dataDir };
 }
-
-/** How to invoke this program in examples. In a container, the user runs it from the host. */
-export const CLI_COMMAND = process.env[CLI_ENV.localListen]
-  ? `docker exec ${hostname()} dynamokv`
-  : "./dynamokv";
 
 /**
  * Lists the nodes' addresses and some first commands, which can be run repeatedly. The console URL includes a
@@ -160,7 +154,7 @@ export async function formatWelcome(nodes: readonly LocalNode[], directory: stri
 }
 
 function formatStatus(nodes: readonly { node: LocalNode; pid: number | undefined }[]): string {
-  if (nodes.length === 0) return "no local cluster found; start one with `make up`\n";
+  if (nodes.length === 0) return `no local cluster found; start one with \`${localCommand("up")}\`\n`;
   const rows = nodes.map(({ node, pid }) => [
     node.name,
     pid === undefined ? "Stopped" : "Running",

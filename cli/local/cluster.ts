@@ -2,6 +2,7 @@ import { existsSync, readdirSync, rmdirSync, rmSync } from "node:fs";
 import path from "node:path";
 import { AdminClient } from "../../client/admin.ts";
 import { CLI_ENV, ENV } from "../../common/api/deployment.ts";
+import { CLI_COMMAND, localCommand } from "../installation.ts";
 import { adminTokenFrom, ensureClusterSecret } from "../secrets.ts";
 import {
   resolveNodeIds,
@@ -56,7 +57,7 @@ async function start(options: LocalClusterOptions): Promise<readonly LocalNode[]
   if (size < stored.replicas)
     throw new Error(
       `nothing was changed: ${stored.replicas} replicas per key require at least ${stored.replicas} ` +
-        `nodes (make up NODES=${stored.replicas})`,
+        `nodes (${CLI_COMMAND} local up --nodes ${stored.replicas})`,
     );
   // Nodes that are about to leave must be running to hand off their data.
   const nodes = localNodes(directory, { ...stored, nodes: Math.max(size, stored.ids.length) });
@@ -198,8 +199,8 @@ async function assertPortsFree(nodes: readonly LocalNode[]): Promise<void> {
   if (conflicts.length === 0) return;
   throw new Error(
     `nothing was started because these ports are in use:\n${conflicts.join("\n")}\n` +
-      "Stop those processes (for a local cluster in another directory, run `make down` there), or use other ports:\n" +
-      "  ./dynamokv local up --port-offset 100",
+      `Stop those processes (for a local cluster in another directory, run \`${localCommand("down")}\` there), ` +
+      `or use other ports:\n  ${CLI_COMMAND} local up --port-offset 100`,
   );
 }
 

@@ -5,6 +5,7 @@ import { isObject, parseJson } from "../../client/http.ts";
 import { CLI_ENV } from "../../common/api/deployment.ts";
 import { formatNodeIdentity, NODE_IDENTITY_FILE, parseNodeIdentity } from "../../common/node-identity.ts";
 import { writeAtomic } from "../atomic-file.ts";
+import { localCommand } from "../installation.ts";
 
 /**
  * The ports and files of a local cluster; no other module computes them. Node i (starting at 1) listens on
@@ -105,8 +106,8 @@ export function readStoredCluster(directory: string): StoredCluster | undefined 
   const stored = parse(text);
   if (stored === undefined) {
     throw new Error(
-      `${file} does not describe a local cluster; remove it and run \`make up\` to recreate it, or ` +
-        "delete all data with `make wipe`",
+      `${file} does not describe a local cluster; remove it and run \`${localCommand("up")}\` to recreate ` +
+        `it, or delete all data with \`${localCommand("wipe")}\``,
     );
   }
   return stored;

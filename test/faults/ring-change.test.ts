@@ -154,7 +154,7 @@ describe("scaling a local three-node cluster out and in", function () {
   it("rejects a size below the replication factor and suggests a fix", async () => {
     const failedRun = await harness.up("--nodes", "2");
     expect(failedRun.code).to.equal(1);
-    expect(failedRun.err).to.include("3 replicas per key require at least 3 nodes").and.include("NODES=3");
+    expect(failedRun.err).to.include("3 replicas per key require at least 3 nodes").and.include("--nodes 3");
     expect((await fetchAdmin<AdminRing>(nodes[0]!, "ring")).members).to.have.length(3);
   });
 });
