@@ -2,8 +2,8 @@
 
 .DEFAULT_GOAL := help
 .PHONY: help up shop down wipe status build lint check test test-unit test-integration test-e2e test-faults \
-  test-faults-smoke test-redis test-volume test-kubernetes test-kubernetes-smoke test-all coverage image demo \
-  demo-down sim faults bench bench-overload docs docs-build fmt clean node
+  test-faults-smoke test-redis test-volume test-kubernetes test-kubernetes-smoke test-release test-all coverage image \
+  release demo demo-down sim faults bench bench-overload docs docs-build fmt clean node
 
 # Size of the local cluster, 1 to 9. Defaults to its current size, or 3 for a new cluster.
 NODES ?=
@@ -11,6 +11,8 @@ NODES ?=
 HOURS ?= 1
 # The image repository to push to, without a tag.
 IMAGE ?=
+# The registry path to which `make release` pushes the image and the chart.
+REGISTRY ?=
 # Extra arguments for the target's command, e.g. make sim ARGS="--seed 7" or make test ARGS="--grep quorum".
 ARGS ?=
 # Test files to run instead of a whole suite, e.g. make test FILE=test/unit/client/value.test.ts.
@@ -117,6 +119,10 @@ test-kubernetes: build ## Test the operator and the chart (needs: root, micromam
 test-kubernetes-smoke: build ## Test installation, reads and writes, scaling and restarts (same requirements)
 	@DYNAMOKV_TEST_FIXTURES= $(WITH_KUBERNETES) $(MOCHA) $(ARGS) test/kubernetes/smoke.test.ts
 
+test-release: build ## Rehearse a release of HEAD with a local registry and key (also needs: sudo ./install.sh release)
+	@./install.sh --check release
+	@DYNAMOKV_TEST_FIXTURES= $(WITH_KUBERNETES) $(MOCHA) $(ARGS) test/release
+
 SUITES ?= test test-e2e test-faults test-redis test-kubernetes
 test-all: export PROPERTY_SCALE ?= 4
 test-all: ## Run test, test-e2e, test-faults, test-redis and test-kubernetes (needs: root, sudo ./install.sh all)
@@ -131,6 +137,9 @@ coverage: $(PACKAGES) ## Measure the coverage of the unit tests, or of FILE, and
 
 image: ## Build the image and push it to a registry: make image IMAGE=registry.example.com/team/dynamokv
 	@deploy/image.sh "$(IMAGE)" $(ARGS)
+
+release: node ## Build, push and sign the release that HEAD is tagged as: make release REGISTRY=ghcr.io/example
+	@release/release.sh "$(REGISTRY)" $(ARGS)
 
 demo: build ## Start a disposable local Kubernetes with the operator and a cluster, and leave it running
 	@test/kubernetes/harness/demo.sh

@@ -11,13 +11,14 @@
 #   e2e         faults, Python, Go, shells, proxies, a Redis server and an S3 server
 #   redis       namespaces, HAProxy, and the Python, Go, Java, Ruby and PHP toolchains
 #   kubernetes  a container runtime and an image builder
+#   release     an image builder, Python, cosign and syft
 #   all         all of them
 set -eu
 cd "$(dirname "$0")"
 # Some tools are in these directories, which are not in the PATH of non-root users.
 PATH=$PATH:/usr/local/sbin:/usr/sbin:/sbin
 
-usage() { sed -n '2,14s/^# \{0,1\}//p' install.sh >&2 && exit 2; }
+usage() { sed -n '2,15s/^# \{0,1\}//p' install.sh >&2 && exit 2; }
 fail() { echo "$*" >&2 && exit 1; }
 has() { command -v "$1" >/dev/null; }
 
@@ -53,8 +54,10 @@ faults() {
   has prometheus && has promtool || prometheus=prometheus
 }
 
+python() { python3 -c 'import ensurepip, pip' 2>/dev/null || debian="$debian python3-venv python3-pip"; }
+
 python_and_go() {
-  python3 -c 'import ensurepip, pip' 2>/dev/null || debian="$debian python3-venv python3-pip"
+  python
   has go || conda="$conda go>=1.26"
 }
 
@@ -89,6 +92,13 @@ kubernetes() {
   done
 }
 
+release() {
+  python
+  commands buildah:buildah
+  has cosign || conda="$conda cosign=3.0.4"
+  has syft || conda="$conda syft=1.44.0"
+}
+
 check=no
 case "${1:-}" in
   node) install_node && exit ;;
@@ -98,8 +108,8 @@ esac
 [ "$(uname -s)" = Linux ] || fail "these tests need Linux"
 for group in "$@"; do
   case $group in
-    namespaces | faults | e2e | redis | kubernetes) $group ;;
-    all) e2e && redis && kubernetes ;;
+    namespaces | faults | e2e | redis | kubernetes | release) $group ;;
+    all) e2e && redis && kubernetes && release ;;
     *) usage ;;
   esac
 done
@@ -117,7 +127,7 @@ $apt update
 # shellcheck disable=SC2086
 [ -z "$debian" ] || $apt install -y --no-install-recommends $debian >/dev/null
 for spec in $conda; do
-  name=${spec%%>*}
+  name=${spec%%[>=]*}
   has micromamba || fail "install $spec, or micromamba (https://mamba.readthedocs.io) and run this again"
   micromamba create -y -q -p "/opt/$name" -c conda-forge "$spec" >/dev/null
   ln -sf "/opt/$name/bin/$name" "/usr/local/bin/$name"

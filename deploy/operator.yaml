@@ -17,7 +17,7 @@ metadata:
     app.kubernetes.io/instance: "dynamokv"
     app.kubernetes.io/component: operator
     app.kubernetes.io/managed-by: kubectl
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.9.0"
 ---
 # Generated from operator/api by `npm run crds`; do not edit.
 apiVersion: apiextensions.k8s.io/v1
@@ -1903,7 +1903,7 @@ metadata:
     app.kubernetes.io/instance: "dynamokv"
     app.kubernetes.io/component: operator
     app.kubernetes.io/managed-by: kubectl
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.9.0"
     rbac.authorization.k8s.io/aggregate-to-view: "true"
     rbac.authorization.k8s.io/aggregate-to-edit: "true"
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
@@ -1925,7 +1925,7 @@ metadata:
     app.kubernetes.io/instance: "dynamokv"
     app.kubernetes.io/component: operator
     app.kubernetes.io/managed-by: kubectl
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.9.0"
     rbac.authorization.k8s.io/aggregate-to-edit: "true"
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
@@ -1946,7 +1946,7 @@ metadata:
     app.kubernetes.io/instance: "dynamokv"
     app.kubernetes.io/component: operator
     app.kubernetes.io/managed-by: kubectl
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.9.0"
 rules:
   - apiGroups: [dynamokv.io]
     resources: [dynamoclusters, dynamousers]
@@ -2018,7 +2018,7 @@ metadata:
     app.kubernetes.io/instance: "dynamokv"
     app.kubernetes.io/component: operator
     app.kubernetes.io/managed-by: kubectl
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.9.0"
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -2039,7 +2039,7 @@ metadata:
     app.kubernetes.io/instance: "dynamokv"
     app.kubernetes.io/component: operator
     app.kubernetes.io/managed-by: kubectl
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.9.0"
 rules:
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
@@ -2059,7 +2059,7 @@ metadata:
     app.kubernetes.io/instance: "dynamokv"
     app.kubernetes.io/component: operator
     app.kubernetes.io/managed-by: kubectl
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.9.0"
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -2079,7 +2079,7 @@ metadata:
     app.kubernetes.io/instance: "dynamokv"
     app.kubernetes.io/component: operator
     app.kubernetes.io/managed-by: kubectl
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.9.0"
 spec:
   replicas: 1
   selector:
@@ -2094,7 +2094,7 @@ spec:
         app.kubernetes.io/instance: dynamokv
         app.kubernetes.io/managed-by: kubectl
         app.kubernetes.io/name: dynamokv
-        app.kubernetes.io/version: 0.1.0
+        app.kubernetes.io/version: 0.9.0
     spec:
       serviceAccountName: "dynamokv-operator"
       # An existing ServiceAccount may turn this off.

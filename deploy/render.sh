@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Generates deploy/operator.yaml for installations without Helm: the namespace, followed by the output of `helm
-# template`. Requires helm. A test checks that the file matches the chart.
+# render.sh [FILE [REPOSITORY TAG]]: generates the manifest for installations without Helm: the namespace, followed by
+# the output of `helm template`. Requires helm. A test checks that the default, deploy/operator.yaml, matches the chart.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 # Render to a temporary file first, so that a failure leaves the existing file intact.
@@ -18,8 +18,8 @@ metadata:
     argocd.argoproj.io/sync-options: Prune=false,Delete=false
     kustomize.toolkit.fluxcd.io/prune: disabled
 END
-  helm template dynamokv charts/dynamokv --namespace dynamokv --kube-version 1.29 --set image.repository=dynamokv \
-    --set image.tag=TAG |
+  helm template dynamokv charts/dynamokv --namespace dynamokv --kube-version 1.29 \
+    --set "image.repository=${2:-dynamokv}" --set-string "image.tag=${3:-TAG}" |
     sed -e '/helm.sh\/chart:/d' -e '/^# Source:/d' -e 's/managed-by: Helm/managed-by: kubectl/'
 } >"$rendered"
 cat "$rendered" >"${1:-deploy/operator.yaml}"

@@ -34,6 +34,19 @@ jobs:
           node-version: 20
       - run: CLIENT_NODE=$(command -v node) make test FILE=test/e2e/client-package.test.ts
 
+  dependencies:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 10
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 24
+          cache: npm
+      - run: make test FILE=test/architecture/packages.test.ts ARGS="--grep license"
+      - if: ${{ !cancelled() }}
+        run: npm audit --omit=dev
+
   suites:
     uses: ./.github/workflows/suites.yaml
     with:
@@ -42,4 +55,5 @@ jobs:
          {"target": "test-faults", "tools": "faults"},
          {"target": "test-redis", "tools": "redis"},
          {"target": "test-volume", "tools": "namespaces"},
-         {"target": "test-kubernetes", "tools": "kubernetes"}]
+         {"target": "test-kubernetes", "tools": "kubernetes"},
+         {"target": "test-release", "tools": "kubernetes release"}]

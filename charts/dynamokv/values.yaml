@@ -1,8 +1,8 @@
 # The operator's image. Nodes also use it, unless their DynamoCluster specifies a different one.
 image:
-  # Required. `make image IMAGE=…` builds the image and pushes it to this repository.
+  # Defaults to the release's repository. In a checkout, set it to the one that `make image IMAGE=…` pushed to.
   repository: ""
-  # The tag that `make image` printed. Defaults to that of the last image that it pushed from this checkout.
+  # Defaults to the release's version or, in a checkout, to the tag that `make image` last pushed.
   tag: ""
   # An image digest (sha256:…). Takes precedence over the tag.
   digest: ""

@@ -15,6 +15,8 @@ import { projectRoot } from "./source-tree.ts";
 
 interface LockedPackage {
   readonly version?: string;
+  readonly license?: string;
+  readonly dev?: boolean;
   readonly integrity?: string;
   readonly resolved?: string;
   readonly dependencies?: Readonly<Record<string, string>>;
@@ -59,6 +61,27 @@ for (const directory of ["", "docs/"])
       }
     });
   });
+
+describe("architecture: licenses", () => {
+  const PERMISSIVE = [
+    "0BSD",
+    "Apache-2.0",
+    "BSD-2-Clause",
+    "BSD-3-Clause",
+    "ISC",
+    "MIT",
+    "Python-2.0",
+    "Unlicense",
+  ];
+
+  it("ships only npm packages with a permissive license", () => {
+    const { packages } = readJson("package-lock.json") as { packages: Record<string, LockedPackage> };
+    const others = Object.entries(packages)
+      .filter(([, { dev, license = "" }]) => dev !== true && !PERMISSIVE.includes(license))
+      .map(([path, { license }]) => `${path}: ${license}`);
+    expect(others).to.deep.equal([]);
+  });
+});
 
 describe("architecture: package versions", () => {
   it("gives the client package and the chart the repository's version, and the client the same undici", () => {

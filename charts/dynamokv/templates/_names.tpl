@@ -20,15 +20,19 @@ work without the values that were added since, and contain the defaults of those
 {{- end -}}
 {{- end -}}
 
-{{- /* There is no fixed default tag, because an upgrade to a new build would then change nothing. */ -}}
+{{- /*
+The default image is in a file, written by `make release` or `make image`. As a value, it would be kept by
+`helm upgrade --reuse-values`, and the upgrade would change nothing.
+*/ -}}
 {{- define "dynamokv.image" -}}
-{{- $repository := required "image.repository is required because DynamoKV is not published to a public registry. Build the image and push it to your own registry: make image IMAGE=registry.example.com/team/dynamokv. Then add --set image.repository=registry.example.com/team/dynamokv" .Values.image.repository -}}
+{{- $released := .Files.Get "release-repository" | trim -}}
+{{- $repository := required "image.repository is required because this chart is not from a release. Build the image and push it to your own registry: make image IMAGE=registry.example.com/team/dynamokv. Then add --set image.repository=registry.example.com/team/dynamokv" (.Values.image.repository | default $released) -}}
 {{- if .Values.image.digest -}}
 {{ $repository }}@{{ .Values.image.digest }}
 {{- else -}}
 {{- $pushed := .Files.Get "last-image" | trim -}}
 {{- $prefix := printf "%s:" $repository -}}
-{{- $tag := .Values.image.tag | default (ternary (trimPrefix $prefix $pushed) "" (hasPrefix $prefix $pushed)) -}}
+{{- $tag := .Values.image.tag | default (ternary (trimPrefix $prefix $pushed) "" (hasPrefix $prefix $pushed)) | default (and $released .Chart.AppVersion) -}}
 {{ $prefix }}{{ required (printf "image.tag or image.digest is required. Run make image IMAGE=%s, or add --set-string image.tag=TAG with the tag that it printed" $repository) $tag }}
 {{- end -}}
 {{- end -}}

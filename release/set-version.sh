@@ -1,0 +1,15 @@
+#!/usr/bin/env bash
+# set-version.sh VERSION: writes the version into every file that contains it. Requires helm.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+new=${1:-}
+# PyPI and npm spell pre-releases differently, and a release has one version.
+[[ $new =~ ^[0-9]+\.[0-9]+\.[0-9]+$ ]] || { echo "usage: release/set-version.sh MAJOR.MINOR.PATCH" >&2 && exit 2; }
+
+npm version --no-git-tag-version --allow-same-version "$new" >/dev/null
+npm pkg set --prefix client "version=$new"
+npm pkg set --prefix examples/shop "dependencies.dynamokv=$new"
+perl -pi -e "s/^((?:app[Vv]|v)ersion(?:: | = \")|demo .* Ready +)\d+\.\d+\.\d+/\${1}$new/" \
+  charts/dynamokv/Chart.yaml client/python/pyproject.toml README.md
+deploy/render.sh
+git status --short
