@@ -3,6 +3,7 @@ import { CLI_ENV, isLoopback, type SettingName, LOOPBACK_NAMES } from "../../com
 import { invariant } from "../core/errors.ts";
 import { isNodeName } from "../core/node-id.ts";
 import { defaultSettings, type NodeSettings, SAFE_TOMBSTONE_GC_GRACE_MS } from "../core/settings.ts";
+import { MAX_DOCUMENT_BYTES } from "../core/version/document.ts";
 import { MIN_MEMORY_BYTES, type MemoryLimits, computeMemoryLimits } from "./memory.ts";
 import { type SettingDescription, settingsTable } from "./settings.ts";
 
@@ -104,6 +105,7 @@ function readAll(reader: SettingReader, limits: MemoryLimits): NodeConfig {
   const redisListen = reader.optionalAddress("redisListen");
   const clientListeners = [clientListen, plaintextClientListen, redisListen];
   const maxConnections = usesTls ? limits.maxTlsConnections : limits.maxConnections;
+  const maxValueBytes = reader.count("maxValueBytes");
   return {
     name: reader.name(),
     dataDir: reader.required("dataDir"),
@@ -128,11 +130,13 @@ function readAll(reader: SettingReader, limits: MemoryLimits): NodeConfig {
     settings: {
       ...defaultSettings,
       ...reader.coreCounts(),
+      // Half, so that a restore can write the union of two sides of a network partition as one value.
+      maxDocumentBytes: Math.min(MAX_DOCUMENT_BYTES, Math.floor(maxValueBytes / 2)),
       maxInflightBytes: reader.optionalCount("maxInflightBytes") ?? limits.maxInflightBytes,
       readCacheBytes: reader.optionalCount("readCacheBytes") ?? limits.readCacheBytes,
     },
     maxHintBytes: reader.optionalCount("maxHintBytes"),
-    maxValueBytes: reader.count("maxValueBytes"),
+    maxValueBytes,
     maxRequests: reader.count("maxRequests"),
     maxWriteQueueBytes: limits.maxWriteQueueBytes,
     writerCacheBytes: limits.writerCacheBytes,

@@ -16,6 +16,7 @@ import type {
   ReadResult,
   RenewResult,
   RenewRequest,
+  UpdateRequest,
   WriteResult,
 } from "./coordinator/types.ts";
 import { ClusterClock } from "./membership/cluster-clock.ts";
@@ -217,6 +218,7 @@ export class DynamoNode {
       isHealthy,
       countsForQuorum,
       store: this.cache,
+      allHealthyMs: () => this.membership.allHealthyMs(),
       isSlow: (node) => this.membership.isSlow(node),
       probe: (node) => this.membership.probe(node),
       clusterTimeMs: () => this.clusterClock.nowMs(),
@@ -352,6 +354,11 @@ export class DynamoNode {
 
   scanPage(request: PageRequest): Promise<PageResult> {
     return this.#rejectIfStale() ?? this.#coordinator.scanPage(request);
+  }
+
+  update(request: UpdateRequest): Promise<ReadResult> {
+    this.#throttle.recordRequest();
+    return this.#rejectIfStale() ?? this.#coordinator.update(request);
   }
 
   renew(request: RenewRequest): Promise<RenewResult> {

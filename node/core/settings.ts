@@ -15,6 +15,17 @@ export interface NodeSettings {
   readonly maxSiblings: number;
   /** Like `maxSiblings`, for the size of the entire record. */
   readonly maxRecordBytes: number;
+  /** An update cannot grow the paths and values of a document beyond this size. */
+  readonly maxDocumentBytes: number;
+  /** How many first attempts a document remembers in order to recognize their retries, and how many retries. */
+  readonly maxDocumentRequests: number;
+  /** After this many increments, a counter's increments share cells (version/document-update.ts). */
+  readonly busyCounterIncrements: number;
+  /**
+   * The age at which a document forgets a request and compacts a counter cell. It must be the same on all nodes,
+   * so only tests change it.
+   */
+  readonly documentIdleMs: number;
   /**
    * Bounds of the hedge delay, after which a request to an unresponsive replica is also sent to another node.
    */
@@ -83,6 +94,10 @@ export const defaultSettings: NodeSettings = {
   maxRequestTimeoutMs: 60_000,
   maxSiblings: 100,
   maxRecordBytes: 16 * 1024 * 1024,
+  maxDocumentBytes: 512 * 1024,
+  maxDocumentRequests: 128,
+  busyCounterIncrements: 16,
+  documentIdleMs: 86_400_000,
   minHedgeDelayMs: 20,
   maxHedgeDelayMs: 250,
   maxFailoverDelayMs: 75,

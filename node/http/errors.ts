@@ -101,6 +101,8 @@ function httpStatusFor(code: RequestErrorCode): number {
     case "key_collision":
     case "duplicate_request":
     case "not_renewable":
+    case "wrong_type":
+    case "out_of_range":
       return 409;
     case "key_not_found":
       return 404;

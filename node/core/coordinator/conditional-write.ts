@@ -6,6 +6,7 @@ import { endpoint } from "../rpc/endpoint.ts";
 import { type FencedRequest, withRing } from "../rpc/replica-endpoints.ts";
 import { sleep } from "../scheduling.ts";
 import { emptyContext, type CausalContext, contextForRecord } from "../version/context.ts";
+import { visibleValues } from "../version/document.ts";
 import { findAttempt, type KeyRecord, resolveLww, type Sibling, timeCodec } from "../version/record.ts";
 import { emptyVectorClock, withDot } from "../version/vector-clock.ts";
 import { canFailOver, type Forwarder, responseAllowanceMs } from "./forward.ts";
@@ -18,6 +19,7 @@ import {
   type StoredValue,
   valueCodec,
 } from "./key-operations.ts";
+import { KeyQueue } from "./key-queue.ts";
 import { catchUpWithSender, requestError, planRequest, remainingMs, type RequestPlan } from "./plan.ts";
 import { coordinatePut, type Write, type WriteDeps } from "./put.ts";
 import { majorityQuorum } from "./quorum.ts";
@@ -55,14 +57,6 @@ interface QueuedWrite extends ConditionalWriteRequest {
   readonly deadlineMs: number;
 }
 
-/** Writes to one key that share a read and a stored version. It accepts more writes until it starts. */
-interface Batch {
-  readonly writes: QueuedWrite[];
-  hasStarted: boolean;
-  /** One for each write. */
-  readonly executions: Promise<readonly Execution[]>;
-}
-
 /**
  * Executes conditional writes in last-write-wins buckets. A conditional write reads a key, applies a list of
  * operations to its value (key-operations.ts), and stores the result as one version.
@@ -78,8 +72,7 @@ interface Batch {
 export class ConditionalWrites {
   readonly #deps: WriteDeps;
   readonly #forwarder: Pick<Forwarder, "recordMessage">;
-  /** The latest batch of each key that has writes in flight. */
-  readonly #batches = new Map<string, Batch>();
+  readonly #queue = new KeyQueue<QueuedWrite, Execution>((writes) => this.#execute(writes));
 
   constructor(deps: WriteDeps, forwarder: Pick<Forwarder, "recordMessage">) {
     this.#deps = deps;
@@ -135,7 +128,8 @@ export class ConditionalWrites {
   async #runOn(owner: NodeId, request: ConditionalWriteRequest, { ring }: RequestPlan): Promise<Execution> {
     const { self, rpc, clock } = this.#deps;
     const { timeoutMs } = request;
-    if (owner === self) return this.#enqueue({ ...request, deadlineMs: clock.monotonicMs() + timeoutMs });
+    if (owner === self)
+      return this.#queue.enqueue({ ...request, deadlineMs: clock.monotonicMs() + timeoutMs });
     const body = {
       ...request,
       timeoutMs: timeoutMs - responseAllowanceMs(timeoutMs),
@@ -154,31 +148,7 @@ export class ConditionalWrites {
     const ageMs = this.#forwarder.recordMessage(from, body.sentAtMs);
     const deadlineMs = this.#deps.clock.monotonicMs() - ageMs + body.timeoutMs;
     await catchUpWithSender(from, ringVersion, this.#deps);
-    return this.#enqueue({ ...body, reservation, deadlineMs });
-  }
-
-  /** Adds the write to the key's waiting batch. The batches of a key run one at a time. */
-  async #enqueue(write: QueuedWrite): Promise<Execution> {
-    const name = `${write.bucket.join()} ${write.key.join()}`;
-    const latest = this.#batches.get(name);
-    const batch = latest?.hasStarted === false ? latest : this.#createBatch(latest);
-    this.#batches.set(name, batch);
-    const index = batch.writes.push(write) - 1;
-    try {
-      return (await batch.executions)[index]!;
-    } finally {
-      if (this.#batches.get(name) === batch) this.#batches.delete(name);
-    }
-  }
-
-  #createBatch(previous: Batch | undefined): Batch {
-    const start = (): Promise<readonly Execution[]> => {
-      batch.hasStarted = true;
-      return this.#execute(batch.writes);
-    };
-    const executions = Promise.resolve(previous?.executions).then(start, start);
-    const batch: Batch = { writes: [], hasStarted: false, executions };
-    return batch;
+    return this.#queue.enqueue({ ...body, reservation, deadlineMs });
   }
 
   async #execute(writes: readonly QueuedWrite[]): Promise<Execution[]> {
@@ -193,7 +163,7 @@ export class ConditionalWrites {
       const read = await this.#read(request);
       if (isError(read)) return writes.map(() => fail(read));
       const { record, plan } = read;
-      const [found] = record === undefined ? [] : resolveLww(record, nowMs);
+      const [found] = record === undefined ? [] : visibleValues(record, nowMs, true);
 
       // After a write's deadline, the record may contain what its client wrote following the timeout.
       const readAtMs = this.#deps.clock.monotonicMs();

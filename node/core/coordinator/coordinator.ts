@@ -18,7 +18,7 @@ import {
   ttlMissing,
   resolveTtlMs,
 } from "./plan.ts";
-import { coordinatePut, prepareWrite, type Write, type WriteDeps, type WriteRequest } from "./put.ts";
+import { coordinatePut, prepareWrite, type Write, type WriteRequest } from "./put.ts";
 import { ReadRepair } from "./read-repair.ts";
 import { coordinateRenewal } from "./renew.ts";
 import { MissedWrites } from "./replication.ts";
@@ -34,8 +34,10 @@ import type {
   ReadResult,
   RenewResult,
   RenewRequest,
+  UpdateRequest,
   WriteResult,
 } from "./types.ts";
+import { type UpdateDeps, Updates } from "./update.ts";
 
 /**
  * Entry point for client requests on any node (Dynamo §5). A node coordinates the requests for keys that it
@@ -45,14 +47,19 @@ import type {
 export class Coordinator {
   readonly forwarder: Forwarder;
   readonly #conditionalWrites: ConditionalWrites;
-  readonly #deps: PageDeps & WriteDeps;
-  readonly #dots: DotAllocator;
+  readonly #updates: Updates;
+  readonly #deps: PageDeps & UpdateDeps;
   readonly #buckets = new BucketTable();
 
   constructor(deps: PageDeps) {
-    const shared = { ...deps, readRepair: new ReadRepair(deps), missedWrites: new MissedWrites(deps) };
+    const shared = {
+      ...deps,
+      readRepair: new ReadRepair(deps),
+      missedWrites: new MissedWrites(deps),
+      dots: new DotAllocator(deps.random),
+    };
     this.#deps = shared;
-    this.#dots = new DotAllocator(deps.random);
+    this.#updates = new Updates(shared);
     this.forwarder = new Forwarder(shared, (operation, plan) => this.#coordinate(operation, plan));
     this.#conditionalWrites = new ConditionalWrites(shared, this.forwarder);
   }
@@ -83,6 +90,22 @@ export class Coordinator {
       const isLww = bucket?.conflicts === "last-write-wins";
       const renewal = { ...request, ttlMs: ttlMs + this.#deps.ttlMarginMs(), isLww };
       return this.#execute("renewed", { operation: "renew", request: renewal }, plan);
+    });
+  }
+
+  /** Applies operations to the document at a key (update.ts). */
+  update(request: UpdateRequest): Promise<ReadResult> {
+    return this.#withPlan("put_finished", request, async (plan, bucket) => {
+      const timeToLive = resolveTimeToLive(request.timeToLive, bucket, this.#deps.ttlMarginMs());
+      if (isError(timeToLive)) return timeToLive;
+      const update = {
+        ...request,
+        timeToLive,
+        keepsExpiry: timeToLive === undefined && request.timeToLive?.ttlMs === undefined,
+        isLww: bucket?.conflicts === "last-write-wins",
+        isRetry: request.attempt > 1,
+      };
+      return this.#execute("read", { operation: "update", request: update }, plan);
     });
   }
 
@@ -131,10 +154,14 @@ export class Coordinator {
     let localError: RequestError | undefined;
     if (plan.routes.read.owners.includes(this.#deps.self)) {
       const result = await this.#coordinate(operation, plan);
-      if (!canFailOver(result)) return checkKind(expected, result);
+      if (!canFailOver(result)) return checkKind(expected, operation, result);
       localError = result;
     }
-    return checkKind(expected, await this.forwarder.forward(this.#assignDot(operation), plan, localError));
+    return checkKind(
+      expected,
+      operation,
+      await this.forwarder.forward(this.#assignDot(operation), plan, localError),
+    );
   }
 
   #coordinate({ operation, request }: Operation, plan: RequestPlan): Promise<OperationResult> {
@@ -143,6 +170,8 @@ export class Coordinator {
         return coordinatePut(request, plan, this.#deps);
       case "get":
         return coordinateGet(request, plan, this.#deps);
+      case "update":
+        return this.#updates.coordinate(request, plan);
       case "renew":
         return coordinateRenewal(request, plan, this.#deps);
     }
@@ -156,7 +185,7 @@ export class Coordinator {
     if (operation.operation !== "write") return operation;
     const write = operation.request;
     const assigned = write.assigned ?? {
-      dot: this.#dots.next(write.seen),
+      dot: this.#deps.dots.next(write.seen),
       modifiedMs: this.#deps.clusterTimeMs(),
     };
     return { operation: "write", request: { ...write, assigned } };
@@ -217,10 +246,14 @@ function finishedEvent(
 /** A peer's response can be well-formed and still be the result of another kind of operation. */
 function checkKind<K extends OperationResult["kind"]>(
   expected: K,
+  { operation }: Operation,
   result: OperationResult,
 ): Extract<OperationResult, { kind: K }> | RequestError {
   if (result.kind === "failed") return result;
   if (result.kind === expected) return result as Extract<OperationResult, { kind: K }>;
   const message = `unexpected response from a peer: got "${result.kind}", expected "${expected}"`;
-  return { ...requestError("coordinator_lost", message), maybeApplied: expected === "written" };
+  return {
+    ...requestError("coordinator_lost", message),
+    maybeApplied: operation === "write" || operation === "update",
+  };
 }

@@ -18,6 +18,7 @@ import { endpoint } from "../rpc/endpoint.ts";
 import { type FencedRequest, withRing } from "../rpc/replica-endpoints.ts";
 import { vectorClockCodec, dotCodec } from "../version/codec.ts";
 import { signContext } from "../version/context.ts";
+import { documentOperationCodec } from "../version/document-update.ts";
 import { timeCodec } from "../version/record.ts";
 import { withDot } from "../version/vector-clock.ts";
 import {
@@ -42,6 +43,7 @@ import type {
   RenewResult,
   WriteResult,
 } from "./types.ts";
+import type { Update } from "./update.ts";
 
 /**
  * Request forwarding (Dynamo §5): finds a coordinator for a request that this node cannot coordinate, fails
@@ -71,10 +73,7 @@ export class Forwarder {
     plan: RequestPlan,
     localError: RequestError | undefined,
   ): Promise<OperationResult> {
-    const local = {
-      coordinate: (localPlan: RequestPlan) => this.#coordinate(request, localPlan),
-      error: localError,
-    };
+    const local = { coordinate: this.#coordinate, error: localError };
     return new FailoverRequest(request, plan, this.#deps, local).run();
   }
 
@@ -92,13 +91,12 @@ export class Forwarder {
     const ageMs = this.#ages.observe(from, sentAtMs, nowMs);
     // The sender may have failed over to another node by now. A write that started this late could be applied
     // after a delete that never saw it.
-    if (forwarded.operation === "write" && ageMs > failoverAfterMs + AGE_TOLERANCE_MS)
-      return writeTooLate(ageMs);
+    if (isWrite(forwarded) && ageMs > failoverAfterMs + AGE_TOLERANCE_MS) return writeTooLate(ageMs);
     const waitedMs = await catchUpWithSender(from, senderRing, this.#deps);
     const plan = planRequest({ ...forwarded.request, reservation }, this.#deps);
     if (isError(plan)) return plan;
     const deadlineMs = plan.deadlineMs - waitedMs;
-    if (forwarded.operation === "write") {
+    if (isWrite(forwarded)) {
       const startDeadlineMs = Math.floor(nowMs - ageMs + MAX_START_DELAY_MS);
       return this.#coordinate(forwarded, { ...plan, deadlineMs, startDeadlineMs });
     }
@@ -131,6 +129,11 @@ export function canFailOver(result: OperationResult): result is RequestError {
   return NODE_LOCAL_ERRORS.includes(result.code);
 }
 
+/** Whether the request must not run after its client has moved on, and may have been applied if it fails. */
+function isWrite({ operation }: ForwardedRequest): boolean {
+  return operation === "write" || operation === "update";
+}
+
 /** Allowance for the drift of two nodes' clocks since the last measurement. */
 const AGE_TOLERANCE_MS = 10;
 
@@ -150,7 +153,7 @@ function requestTooLate(ageMs: number): RequestError {
 
 /** The option of coordinating the request on this node. */
 interface LocalAttempt {
-  readonly coordinate: (plan: RequestPlan) => Promise<OperationResult>;
+  readonly coordinate: Coordinate;
   /** Why this node could not coordinate, or undefined if it has not tried. */
   readonly error: RequestError | undefined;
 }
@@ -168,7 +171,8 @@ type AttemptResult = OperationResult | "not_started" | "lost";
  * fallback node. The first success is returned, and an error only when no attempt is left in flight.
  *
  * If two nodes execute the same write, it has the same dot on both (docs/contributing/decisions/0002 and
- * 0007). A node that receives the write late rejects it.
+ * 0007). A node that receives the write late rejects it. Two executions of an update have different dots, and
+ * are recognized when they merge (version/cells.ts).
  *
  * Worst-case latency of a put when a network partition drops packets but leaves connections open:
  *
@@ -181,7 +185,7 @@ type AttemptResult = OperationResult | "not_started" | "lost";
  * already found unresponsive here, replication.ts hedges to a fallback node immediately.
  */
 class FailoverRequest {
-  readonly #forwarded: ForwardedRequest;
+  #forwarded: ForwardedRequest;
   readonly #plan: RequestPlan;
   readonly #deps: CoordinatorDeps;
   readonly #local: LocalAttempt;
@@ -231,6 +235,8 @@ class FailoverRequest {
       return;
     }
     const attempt = ++this.#latestAttempt;
+    if (attempt > 1 && this.#forwarded.operation === "update")
+      this.#forwarded = { operation: "update", request: { ...this.#forwarded.request, isRetry: true } };
     this.#inFlight += 1;
     const pending = node === this.#deps.self ? this.#coordinateLocally() : this.#forward(node, attempt);
     void pending.then((result) => this.#onAttemptFinished(attempt, result), this.#reject);
@@ -258,7 +264,7 @@ class FailoverRequest {
   }
 
   #coordinateLocally(): Promise<OperationResult> {
-    return this.#local.coordinate({ ...this.#plan, unresponsive: this.#unresponsive });
+    return this.#local.coordinate(this.#forwarded, { ...this.#plan, unresponsive: this.#unresponsive });
   }
 
   #onAttemptFinished(attempt: number, result: AttemptResult): void {
@@ -267,8 +273,9 @@ class FailoverRequest {
     let shouldFailOver = true;
     if (result === "lost") this.#mayBeApplied = true;
     else if (result !== "not_started") {
-      if (result.kind !== "failed" || result === memoryBudgetExceeded) return this.#finish(result);
-      if (NON_RETRYABLE_ERRORS.includes(result.code)) return this.#finish(this.#markIfMaybeApplied(result));
+      if (result.kind !== "failed") return this.#finish(result);
+      if (result === memoryBudgetExceeded || NON_RETRYABLE_ERRORS.includes(result.code))
+        return this.#finish(this.#markIfMaybeApplied(result));
       if (result.maybeApplied || this.#error?.maybeApplied !== true) this.#error = result;
       // Failing over is safe even if the write may have been applied, because the next node uses the same
       // dot.
@@ -294,10 +301,12 @@ class FailoverRequest {
     this.#scheduleFailover(node, attempt, { delayMs, sentAtMs });
     const result = await call;
     if (result.status !== "ok")
-      return result.status !== "not_sent" && operation === "write" ? "lost" : "not_started";
+      return result.status !== "not_sent" && isWrite(this.#forwarded) ? "lost" : "not_started";
     const { reservation } = this.#plan;
     reservation?.grow(result.responseBytes);
-    return reservation?.isExceeded === true && operation !== "write" ? memoryBudgetExceeded : result.response;
+    return reservation?.isExceeded === true && !isWrite(this.#forwarded)
+      ? memoryBudgetExceeded
+      : result.response;
   }
 
   /**
@@ -322,8 +331,7 @@ class FailoverRequest {
     const quietMs = timing.delayMs * PROBE_AFTER;
     this.#timer = timers.after(quietMs, () => {
       if (isSuperseded()) return;
-      if (this.#forwarded.operation === "write" && !rpc.hasRespondedSince(node, checkedAtMs))
-        this.#deps.probe(node);
+      if (isWrite(this.#forwarded) && !rpc.hasRespondedSince(node, checkedAtMs)) this.#deps.probe(node);
       this.#timer = timers.after(timing.delayMs - quietMs, check);
     });
   }
@@ -341,9 +349,10 @@ class FailoverRequest {
    * stored.
    */
   #markIfMaybeApplied(error: RequestError): RequestError {
-    if (this.#forwarded.operation !== "write") return error;
+    if (!isWrite(this.#forwarded)) return error;
     const mayBeOnOtherNode = this.#mayBeApplied || this.#inFlight > 0 || this.#error?.maybeApplied === true;
     if (!error.maybeApplied && !mayBeOnOtherNode) return error;
+    if (this.#forwarded.operation !== "write") return { ...error, maybeApplied: true };
     const { request } = this.#forwarded;
     // No node has reported what the write superseded, so there is no time limit.
     const writeContext = {
@@ -385,6 +394,8 @@ const NON_RETRYABLE_ERRORS: readonly RequestErrorCode[] = [
   "key_collision",
   "key_not_found",
   "not_renewable",
+  "wrong_type",
+  "out_of_range",
 ];
 
 const MAX_UNRESPONSIVE = 2;
@@ -431,7 +442,8 @@ const coordinatorLost: RequestError = {
 export type ForwardedRequest =
   | { readonly operation: "get"; readonly request: GetRequest }
   | { readonly operation: "renew"; readonly request: Renewal }
-  | { readonly operation: "write"; readonly request: AssignedWrite };
+  | { readonly operation: "write"; readonly request: AssignedWrite }
+  | { readonly operation: "update"; readonly request: Update };
 
 /** Tells the receiver by when it must start, because the sender fails over after that. */
 export interface ForwardTiming {
@@ -488,6 +500,18 @@ const messageCodec = oneOf(
       request: struct({ ...requestFields, isLww: bool, ttlMs: varint }),
     }),
     write: struct({ operation: literal("write"), timing: timingCodec, request: writeCodec }),
+    update: struct({
+      operation: literal("update"),
+      timing: timingCodec,
+      request: struct({
+        ...requestFields,
+        isLww: bool,
+        isRetry: bool,
+        timeToLive: timeToLiveCodec,
+        keepsExpiry: bool,
+        operations: list(documentOperationCodec, Infinity),
+      }),
+    }),
   },
   ({ operation }) => operation,
 );

@@ -44,6 +44,8 @@ export interface CoordinatorDeps extends Runtime {
   readonly ttlMarginMs: () => number;
   /** Whether the local failure detector considers the member up. Always true for this node. */
   readonly isHealthy: (node: NodeId) => boolean;
+  /** For how long this node has continuously considered all members healthy. */
+  readonly allHealthyMs: () => number;
   /** Whether the member responds with high latency. It is still used, but tried after the others. */
   readonly isSlow: (node: NodeId) => boolean;
   /**
@@ -258,7 +260,7 @@ export const memoryBudgetExceeded: RequestError = {
 };
 
 /** Formats the owner count for a quorum error. Empty if the request did not require any owners. */
-export function formatOwnerCount(name: "pr" | "pw", actual: number, required: number): string {
+export function formatOwnerCount(name: "r" | "pr" | "pw", actual: number, required: number): string {
   return required === 0 ? "" : ` (owners: ${actual} of ${name}=${required})`;
 }
 

@@ -204,7 +204,8 @@ export async function coordinatePut(
   plan: RequestPlan,
   deps: ReplicationDeps,
 ): Promise<WriteResult> {
-  if (deps.store.oldestWriteAgeMs() > maxStoreQueueAgeMs(plan, deps)) return diskOverloaded;
+  const overloaded = checkDiskQueue(plan, deps);
+  if (overloaded !== undefined) return overloaded;
   const targets = selectReplicas(plan, deps);
   const hintFor = findHintOwner(deps.self, targets, plan);
   const {
@@ -270,7 +271,7 @@ export function contextTimestamps({
   return { newestMs: Math.max(timestampMs, originMs), originMs };
 }
 
-function writeQuorumError(
+export function writeQuorumError(
   tracker: WriteQuorumTracker,
   { quorum: { w, pw } }: RequestPlan,
   context: Uint8Array,
@@ -334,8 +335,12 @@ function selectReplicas({ routes, zoneOf }: RequestPlan, { isHealthy }: Replicat
  * A write that would miss its start deadline in the queue is rejected immediately, so that its sender can
  * fail over.
  */
-function maxStoreQueueAgeMs({ startDeadlineMs = Infinity }: RequestPlan, deps: ReplicationDeps): number {
-  return Math.min(deps.settings.maxStoreQueueAgeMs, startDeadlineMs - deps.clock.monotonicMs());
+export function checkDiskQueue(
+  { startDeadlineMs = Infinity }: RequestPlan,
+  deps: ReplicationDeps,
+): RequestError | undefined {
+  const maxAgeMs = Math.min(deps.settings.maxStoreQueueAgeMs, startDeadlineMs - deps.clock.monotonicMs());
+  return deps.store.oldestWriteAgeMs() > maxAgeMs ? diskOverloaded : undefined;
 }
 
 const diskOverloaded = requestError("overloaded", "node overloaded: the disk write queue is too long; retry");

@@ -1,5 +1,6 @@
 import { encodeRecord } from "../version/codec.ts";
-import { resolveLww, renewRecord, visibleSiblings } from "../version/record.ts";
+import { visibleVersions } from "../version/document.ts";
+import { renewRecord } from "../version/record.ts";
 import { isOnWriteQuorum, readMerged } from "./get.ts";
 import { requestError, formatOwnerCount, type RequestPlan } from "./plan.ts";
 import { storeAndReplicate, type WriteDeps } from "./put.ts";
@@ -32,13 +33,13 @@ export async function coordinateRenewal(
   const { found, holders, plan } = read;
   const record = found?.decode();
   const nowMs = deps.clusterTimeMs();
-  const findVisible = request.isLww === true ? resolveLww : visibleSiblings;
-  const siblings = record === undefined ? [] : findVisible(record, nowMs);
+  const isLww = request.isLww === true;
+  const siblings = record === undefined ? [] : visibleVersions(record, nowMs, isLww);
   if (record === undefined || siblings.length === 0) return notFound;
   const isLongEnough = earliestExpiry(siblings) >= nowMs + request.ttlMs;
   if (isLongEnough && isOnWriteQuorum(holders, plan)) return toRenewResult(siblings);
   const renewedRecord = renewRecord(record, nowMs, nowMs + Math.ceil(request.ttlMs * (1 + TTL_SLACK)));
-  const renewedSiblings = findVisible(renewedRecord, nowMs);
+  const renewedSiblings = visibleVersions(renewedRecord, nowMs, isLww);
   // Hidden values may have been extended too, but that alone does not justify a write.
   const isExtended = renewedSiblings.some((sibling, i) => sibling !== siblings[i]);
   const isAtLimit = !isLongEnough && earliestExpiry(renewedSiblings) === earliestExpiry(siblings);

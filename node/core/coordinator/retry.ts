@@ -109,60 +109,86 @@ async function readCurrent(write: Write, plan: RequestPlan, deps: ReadDeps): Pro
 const READ_SHARE = 0.25;
 
 /**
- * Allocates dots for the writes that this node forwards. The dot is assigned before any node executes the
- * write, so every node that executes it stores the same value under the same dot.
+ * Allocates dots for the writes that this node forwards, and for updates of documents. The dot of a write is
+ * assigned before any node executes it, so every node that executes it stores the same value under the same dot.
  *
- * An actor consists of a random ID of this process and an actor epoch. If the client's context contains the
- * latest dot of such an actor, the next dot continues its counter, so a key's vector has only as many entries
- * as there are nodes that receive requests for it. Otherwise a new actor epoch begins.
+ * An actor consists of a random ID of this process and an actor epoch. If the vector clock that was read
+ * contains the latest dot of such an actor, the next dot continues its counter, so a key's vector has only as
+ * many entries as there are nodes that receive requests for it. Otherwise a new actor epoch begins.
  *
- * Only the latest 2^20 actor epochs can be continued, at 4 bytes each. A key that has not been written
- * through this node for longer gains a vector entry, which tombstone GC prunes later.
+ * Only 2^20 actor epochs can be continued, at 9 bytes each. A new one replaces the oldest that has not been
+ * continued since the previous pass (second-chance replacement), so a busy key keeps its actor. An idle key
+ * gains a vector entry, which tombstone GC prunes later.
  */
 export class DotAllocator {
   readonly #random: Random;
   /** Generated along with the first actor epoch. */
   #processId = "unassigned";
   #lastEpoch = MAX_EPOCH;
-  /** The latest counter of each actor epoch, indexed by the epoch modulo the array's length. */
+  /** These are indexed by the epoch modulo their length. */
+  #epochs = new Uint32Array(1_024);
   #counters = new Uint32Array(1_024);
+  #wasContinued = new Uint8Array(1_024);
 
   constructor(random: Random) {
     this.#random = random;
   }
 
-  /** Returns a new dot that `seen`, the vector clock of the client's context, does not cover. */
+  /** Returns a new dot that `seen`, the vector clock of a context or a record, does not cover. */
   next(seen: VectorClock): Dot {
+    const dot = this.peek(seen);
+    this.take(dot);
+    return dot;
+  }
+
+  /** Like `next`, for a write that may still be rejected. Unless it is, call `take` before any other method. */
+  peek(seen: VectorClock): Dot {
     for (const [actor, n] of seen.vector) {
       if (!actor.startsWith(this.#processId) || seen.dotCloud.has(actor)) continue;
-      const epoch = Number(actor.slice(this.#processId.length + 1));
-      if (!this.#isTracked(epoch) || this.#counters[this.#slot(epoch)] !== n || n >= MAX_COUNTER) continue;
-      this.#counters[this.#slot(epoch)] = n + 1;
-      return { actor, n: n + 1 };
+      const epoch = this.#epochOf(actor);
+      const slot = this.#slot(epoch);
+      if (this.#epochs[slot] === epoch && this.#counters[slot] === n && n < MAX_COUNTER)
+        return { actor, n: n + 1 };
     }
     return { actor: this.#newActor(), n: 1 };
   }
 
+  take({ actor, n }: Dot): void {
+    const epoch = this.#epochOf(actor);
+    const slot = this.#slot(epoch);
+    this.#epochs[slot] = epoch;
+    this.#counters[slot] = n;
+    this.#wasContinued[slot] = Number(n > 1);
+  }
+
   #newActor(): ActorId {
-    if (this.#lastEpoch === MAX_EPOCH) {
-      this.#processId = generateId(this.#random);
-      this.#lastEpoch = 0;
+    for (;;) {
+      if (this.#lastEpoch === MAX_EPOCH) {
+        this.#processId = generateId(this.#random);
+        this.#lastEpoch = 0;
+      }
+      const epoch = ++this.#lastEpoch;
+      if (epoch >= this.#counters.length && this.#counters.length < MAX_TRACKED_EPOCHS) this.#grow();
+      const slot = this.#slot(epoch);
+      if (this.#wasContinued[slot] === 0) return `${this.#processId}#${epoch}` as ActorId;
+      this.#wasContinued[slot] = 0;
     }
-    const epoch = ++this.#lastEpoch;
-    if (epoch >= this.#counters.length && this.#counters.length < MAX_TRACKED_EPOCHS) this.#grow();
-    this.#counters[this.#slot(epoch)] = 1;
-    return `${this.#processId}#${epoch}` as ActorId;
   }
 
-  /** Called only before the array has wrapped around, so no entries need to move. */
+  /** Called only before the arrays have wrapped around, so no entries need to move. */
   #grow(): void {
-    const grown = new Uint32Array(this.#counters.length * 2);
-    grown.set(this.#counters);
-    this.#counters = grown;
+    const length = this.#counters.length * 2;
+    const grow = <A extends Uint8Array | Uint32Array>(old: A, grown: A): A => {
+      grown.set(old);
+      return grown;
+    };
+    this.#epochs = grow(this.#epochs, new Uint32Array(length));
+    this.#counters = grow(this.#counters, new Uint32Array(length));
+    this.#wasContinued = grow(this.#wasContinued, new Uint8Array(length));
   }
 
-  #isTracked(epoch: number): boolean {
-    return epoch >= 1 && epoch <= this.#lastEpoch && epoch > this.#lastEpoch - this.#counters.length;
+  #epochOf(actor: ActorId): number {
+    return Number(actor.slice(this.#processId.length + 1));
   }
 
   #slot(epoch: number): number {

@@ -5,7 +5,8 @@ import type { PageContent, PageQuery, PageRange, PageRead, PageRow } from "../po
 import { BucketTable, endOfShard, partitionOf } from "../ring/ring.ts";
 import { isStale, PAGE } from "../rpc/replica-endpoints.ts";
 import { EncodedRecord } from "../version/context.ts";
-import { compareBytes, resolveLww, visibleSiblings } from "../version/record.ts";
+import { visibleValues } from "../version/document.ts";
+import { compareBytes } from "../version/record.ts";
 import { readMerged, type ReadDeps } from "./get.ts";
 import {
   beforeDeadline,
@@ -155,8 +156,7 @@ class PageScan {
     const nowMs = this.#deps.clusterTimeMs();
     const isLww = this.#buckets.find(bucket, ring.buckets)?.conflicts === "last-write-wins";
     if (this.#request.projection === "keys") {
-      const findVisible = isLww ? resolveLww : visibleSiblings;
-      if (findVisible(record.decode(), nowMs).length === 0) return;
+      if (visibleValues(record.decode(), nowMs, isLww).length === 0) return;
       this.#records.push({ bucket, key, siblings: [], context: EMPTY });
       this.#bytes += bucket.length + key.length;
       return;

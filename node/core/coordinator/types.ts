@@ -1,5 +1,6 @@
 import type { CoreError } from "../errors.ts";
 import type { Reservation } from "../memory-budget.ts";
+import type { DocumentOperation } from "../version/document-update.ts";
 import type { Expiry, Lifetime } from "../version/record.ts";
 import type { Dot } from "../version/vector-clock.ts";
 
@@ -70,6 +71,19 @@ export interface PutRequest extends ClientRequest {
 }
 
 export type GetRequest = ClientRequest;
+
+/** Changes the document at a key. Its result is that of a get directly afterwards. */
+export interface UpdateRequest extends ClientRequest {
+  /**
+   * At least one. No path may be a prefix of another, with a member as the last name of its path, because
+   * duplicates are recognized by the cells that each execution leaves (version/cells.ts).
+   */
+  readonly operations: readonly DocumentOperation[];
+  /** If neither the request nor the bucket has a TTL, the document keeps its expiry. */
+  readonly timeToLive?: RequestedTimeToLive | undefined;
+  /** See `PutRequest`. */
+  readonly attempt: number;
+}
 
 export interface RenewRequest extends ClientRequest {
   /**
@@ -174,6 +188,9 @@ export type RequestErrorCode =
   /** These two are returned only by renewals. */
   | "key_not_found"
   | "not_renewable"
+  /** These two are returned only by updates of documents. */
+  | "wrong_type"
+  | "out_of_range"
   | "no_ring"
   | "overloaded"
   | "read_only"

@@ -82,6 +82,7 @@ type MeasuredCall = "replicate" | "read";
 interface Peer {
   connected: boolean;
   health: PeerHealth;
+  healthySinceMs: number;
   /**
    * The tick of the first call since the peer's last message (or response, below); NONE if there was none.
    */
@@ -232,6 +233,11 @@ export class FailureDetector implements CallObserver {
     return peer !== undefined && peer.health.status !== "down";
   }
 
+  /** How long ago the peer was last marked down, or 0 if it is down. */
+  healthyMs(id: NodeId): number {
+    return this.isHealthy(id) ? this.#deps.nowMs() - this.#peers.get(id)!.healthySinceMs : 0;
+  }
+
   isSlow(id: NodeId): boolean {
     return this.#peers.get(id)?.health.status === "slow";
   }
@@ -250,6 +256,7 @@ export class FailureDetector implements CallObserver {
       awaitingMessageSince: NONE,
       awaitingResponseSince: NONE,
       lastMessageTick: this.#tick,
+      healthySinceMs: 0,
       onProbation: false,
       probeTick: this.#tick,
       probes: 0,
@@ -309,6 +316,7 @@ export class FailureDetector implements CallObserver {
     const before = peer.health;
     if (before.status === status && before.reason === reason) return;
     peer.health = { status, reason, sinceMs: this.#deps.nowMs() };
+    if (before.status === "down") peer.healthySinceMs = peer.health.sinceMs;
     peer.probes = 0;
     if (status === "down") peer.probeTick = this.#tick;
     // Earlier late calls are irrelevant once the peer has recovered.

@@ -109,6 +109,16 @@ export class Membership {
     return id === this.#deps.self || this.#deps.health.detector.isHealthy(id);
   }
 
+  /** For how long this process has run without a stall and with no member or departed node marked down. */
+  allHealthyMs(): number {
+    const { self, ring, health } = this.#deps;
+    const current = ring.current();
+    const peers = [...(current?.members ?? []).map(({ id }) => id), ...departedOf(current)].filter(
+      (id) => id !== self,
+    );
+    return Math.min(health.detector.stallFreeMs(), ...peers.map((id) => health.detector.healthyMs(id)));
+  }
+
   /**
    * Whether the node should be tried last, because it is slow or reports that it is draining or recovering.
    */

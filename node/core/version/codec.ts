@@ -1,15 +1,23 @@
 import { ByteReader, ByteWriter, MalformedBytes, varintBytes } from "../codec/bytes.ts";
-import type { Codec } from "../codec/codec.ts";
+import { bool, type Codec, decode, encode } from "../codec/codec.ts";
+import { type Cell, compareCells, type LoggedRequest, type StoredDocument } from "./cells.ts";
 import {
   NO_EXPIRY,
-  isRetryDot,
   type KeyRecord,
   type Lifetime,
   type SupersededAttempt,
   type Sibling,
   type UnknownField,
 } from "./record.ts";
-import { type ActorId, compareDots, type VectorClock, covers, type Dot, MAX_EPOCH } from "./vector-clock.ts";
+import {
+  type ActorId,
+  compareDots,
+  type VectorClock,
+  covers,
+  type Dot,
+  isRetryDot,
+  MAX_EPOCH,
+} from "./vector-clock.ts";
 
 /**
  * The binary format of a record, used on disk, between nodes and as the input of Merkle digests.
@@ -41,7 +49,8 @@ const MIN_SIBLING_BYTES = 20;
  * The field tags of a sibling. The first four are required and appear in this order.
  *
  * Tags 5 to 8 are absent for a value without an expiry. The times in tags 7 and 8 are written only if they
- * are later than the expiry, and 0 means forever. Tags 9 and 10 occur only in last-write-wins buckets.
+ * are later than the expiry, and 0 means forever. Tags 9 and 10 occur only in last-write-wins buckets, and
+ * tag 11 only in heads.
  */
 const TAG = {
   value: 1,
@@ -54,22 +63,28 @@ const TAG = {
   retainUntilMs: 8,
   originMs: 9,
   deletedMs: 10,
+  head: 11,
 } as const;
 
-/** The only known record-level field: a sequence of (retry dot, time) pairs. */
+/** The known fields of a record: a sequence of (retry dot, time) pairs, and the document. */
 const SUPERSEDED_TAG = 1;
+const DOCUMENT_TAG = 2;
 
 export function encodeRecord(record: KeyRecord): Uint8Array {
   let size = 64 + record.bucket.length + record.key.length + 24 * record.vectorClock.vector.size;
   for (const sibling of record.siblings) size += 128 + sibling.value.length;
-  const writer = new ByteWriter(size);
+  const document = record.document && encodeDocument(record.document);
+  const writer = new ByteWriter(size + (document?.length ?? 0));
   writer.u8(RECORD_VERSION).bytes(record.bucket).bytes(record.key);
   writeVectorClock(writer, record.vectorClock);
   writer.varint(record.siblings.length);
   for (const sibling of record.siblings) writeSibling(writer, sibling);
-  writer.varint(Number(record.superseded !== undefined) + record.unknownFields.length);
+  writer.varint(
+    Number(record.superseded !== undefined) + Number(document !== undefined) + record.unknownFields.length,
+  );
   if (record.superseded !== undefined)
     writer.varint(SUPERSEDED_TAG).bytes(encodeSuperseded(record.superseded));
+  if (document !== undefined) writer.varint(DOCUMENT_TAG).bytes(document);
   writeFields(writer, record.unknownFields);
   return writer.finish();
 }
@@ -99,10 +114,116 @@ export function decodeRecord(bytes: Uint8Array): KeyRecord {
   }
   const fields = readFields(reader);
   reader.end();
-  if (fields[0]?.tag !== SUPERSEDED_TAG) return { bucket, key, vectorClock, siblings, unknownFields: fields };
-  const superseded = decodeSuperseded(fields[0].bytes);
-  return { bucket, key, vectorClock, siblings, superseded, unknownFields: fields.slice(1) };
+  if (fields.length === 0) return { bucket, key, vectorClock, siblings, unknownFields: fields };
+  const [superseded, document] = [SUPERSEDED_TAG, DOCUMENT_TAG].map((known) =>
+    fields.find(({ tag }) => tag === known),
+  );
+  return {
+    bucket,
+    key,
+    vectorClock,
+    siblings,
+    unknownFields: fields.filter(({ tag }) => tag > DOCUMENT_TAG),
+    ...(superseded && { superseded: decodeSuperseded(superseded.bytes) }),
+    ...(document && { document: decodeDocument(document.bytes, vectorClock) }),
+  };
 }
+
+const CELL_KINDS = ["register", "member", "counter"] as const;
+
+/**
+ *   document = cell count · cells · request count · requests
+ *   cell = u8 kind · path · dot · the fields of its kind
+ *   request = dot · ID · time · is retry · increment count · (path, amount)…
+ */
+function encodeDocument({ cells, requests }: StoredDocument): Uint8Array {
+  const writer = new ByteWriter(16 + 48 * (cells.length + requests.length));
+  writer.varint(cells.length);
+  for (const cell of cells) {
+    writeDot(writer.u8(CELL_KINDS.indexOf(cell.kind)).text(cell.path), cell.dot);
+    if (cell.kind !== "member") writer.varint(cell.modifiedMs);
+    if (cell.kind !== "counter") writer.text(cell.value);
+    else {
+      bigintCodec.write(writer, cell.total);
+      writer.varint(cell.count).varint(cell.last).varint(cell.canceled.size);
+      for (const [n, by] of [...cell.canceled].sort(([a], [b]) => a - b))
+        bigintCodec.write(writer.varint(n), by);
+    }
+  }
+  writer.varint(requests.length);
+  for (const { dot, id, executedMs, isRetry, increments } of requests) {
+    writeDot(writer, dot);
+    bool.write(writer.varint(id).varint(executedMs), isRetry);
+    writer.varint(increments.length);
+    for (const { path, by } of increments) bigintCodec.write(writer.text(path), by);
+  }
+  return writer.finish();
+}
+
+function decodeDocument(bytes: Uint8Array, vectorClock: VectorClock): StoredDocument {
+  const reader = new ByteReader(bytes);
+  const cells = readSorted(reader, readCell, compareCells);
+  const requests = readSorted(reader, readRequest, (a, b) => compareDots(a.dot, b.dot));
+  reader.end();
+  if (cells.length + requests.length === 0) throw new MalformedBytes("a record has an empty document");
+  if (![cells, requests].every((list) => list.every(({ dot }) => covers(vectorClock, dot))))
+    throw new MalformedBytes("a dot in the document is not covered by the vector clock");
+  return { cells, requests };
+}
+
+function readSorted<T>(
+  reader: ByteReader,
+  read: (reader: ByteReader) => T,
+  compare: (a: T, b: T) => number,
+): T[] {
+  const items: T[] = [];
+  for (let remaining = reader.varint(); remaining > 0; remaining--) {
+    const item = read(reader);
+    if (items.length > 0 && compare(items.at(-1)!, item) >= 0)
+      throw new MalformedBytes("the parts of a document are not in ascending order");
+    items.push(item);
+  }
+  return items;
+}
+
+function readCell(reader: ByteReader): Cell {
+  const kind = CELL_KINDS[reader.u8()];
+  if (kind === undefined) throw new MalformedBytes("a cell has an unknown kind");
+  const path = reader.text(MAX_RECORD_BYTES);
+  if (path !== "" && !path.endsWith("\0")) throw new MalformedBytes("a cell's path is not terminated");
+  const dot = readDot(reader);
+  if (kind === "member") return { kind, path, dot, value: reader.text(MAX_RECORD_BYTES) };
+  const modifiedMs = reader.varint();
+  if (kind === "register") return { kind, path, dot, value: reader.text(MAX_RECORD_BYTES), modifiedMs };
+  const [total, count, last] = [bigintCodec.read(reader), reader.varint(), reader.varint()];
+  const readAmount = () => [reader.varint(), bigintCodec.read(reader)] as const;
+  const canceled = new Map(readSorted(reader, readAmount, ([a], [b]) => a - b));
+  return { kind, path, dot, total, count, last, modifiedMs, canceled };
+}
+
+function readRequest(reader: ByteReader): LoggedRequest {
+  const dot = readDot(reader);
+  const id = reader.varint();
+  const executedMs = reader.varint();
+  const isRetry = bool.read(reader);
+  const increments = [];
+  for (let remaining = reader.varint(); remaining > 0; remaining--)
+    increments.push({ path: reader.text(MAX_RECORD_BYTES), by: bigintCodec.read(reader) });
+  return { dot, id, executedMs, isRetry, increments };
+}
+
+const MAX_BIGINT_DIGITS = 64;
+
+/** An integer in its shortest decimal form. The total of a counter cell is not limited to 64 bits. */
+export const bigintCodec: Codec<bigint> = {
+  write: (writer, value) => writer.text(String(value)),
+  read: (reader) => {
+    const digits = reader.text(MAX_BIGINT_DIGITS);
+    if (!/^(?:0|-?[1-9]\d*)$/.test(digits)) throw new MalformedBytes("an amount is not a decimal integer");
+    return BigInt(digits);
+  },
+  maxBytes: () => 1 + MAX_BIGINT_DIGITS,
+};
 
 function encodeSuperseded(attempts: readonly SupersededAttempt[]): Uint8Array {
   const writer = new ByteWriter(20 * attempts.length);
@@ -126,12 +247,13 @@ function decodeSuperseded(bytes: Uint8Array): SupersededAttempt[] {
 }
 
 function writeSibling(writer: ByteWriter, sibling: Sibling): void {
-  const { lifetime, tombstone, originMs, deletedMs, unknownFields } = sibling;
+  const { lifetime, tombstone, originMs, deletedMs, head, unknownFields } = sibling;
   writeDot(writer, sibling.dot);
   const optionalFields =
     (lifetime === NO_EXPIRY ? 0 : countLifetimeFields(sibling)) +
     Number(originMs !== undefined) +
-    Number(deletedMs !== undefined);
+    Number(deletedMs !== undefined) +
+    Number(head !== undefined);
   writer.varint(4 + optionalFields + unknownFields.length);
   writer.varint(TAG.value).bytes(sibling.value);
   writer.varint(TAG.contentType).text(sibling.contentType);
@@ -146,6 +268,7 @@ function writeSibling(writer: ByteWriter, sibling: Sibling): void {
   }
   if (originMs !== undefined) writeNumberField(writer, TAG.originMs, originMs);
   if (deletedMs !== undefined) writeNumberField(writer, TAG.deletedMs, deletedMs);
+  if (head !== undefined) writer.varint(TAG.head).bytes(encode(vectorClockCodec, head));
   writeFields(writer, unknownFields);
 }
 
@@ -192,7 +315,7 @@ function readSibling(reader: ByteReader): Sibling {
 }
 
 type OptionalFields = Pick<Sibling, "tombstone" | "lifetime" | "unknownFields"> & {
-  readonly history?: Pick<Sibling, "originMs" | "deletedMs"> | undefined;
+  readonly history?: Pick<Sibling, "originMs" | "deletedMs" | "head"> | undefined;
 };
 
 function readOptionalFields(reader: ByteReader, count: number): OptionalFields {
@@ -208,6 +331,8 @@ function readOptionalFields(reader: ByteReader, count: number): OptionalFields {
     else if (tag === TAG.retainUntilMs) times.retainUntilMs = readNumberField(reader);
     else if (tag === TAG.originMs) history = { originMs: readNumberField(reader) };
     else if (tag === TAG.deletedMs) history = { ...history, deletedMs: readNumberField(reader) };
+    else if (tag === TAG.head)
+      history = { ...history, head: decode(vectorClockCodec, reader.bytes(MAX_RECORD_BYTES)) };
     else unknownFields = [...unknownFields, { tag, bytes: reader.bytes(MAX_RECORD_BYTES) }];
   }
   return { tombstone, lifetime: parseLifetime(times, tombstone), history, unknownFields };

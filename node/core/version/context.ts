@@ -1,19 +1,18 @@
 import { ByteReader, fromLatin1, ByteWriter, toLatin1, MalformedBytes } from "../codec/bytes.ts";
 import type { Hash } from "../ports/runtime.ts";
 import { decodeRecord, readVectorClock, readDot, writeVectorClock, writeDot } from "./codec.ts";
+import { visibleValues } from "./document.ts";
 import {
   recordVisibleUntil,
   retryDot,
   isTombstone,
   type KeyRecord,
-  resolveLww,
   MAX_CLOCK_SKEW_MS,
   type WriteIdentity,
   newestOrigin,
   newestTimestamp,
   type Sibling,
   timeCodec,
-  visibleSiblings,
 } from "./record.ts";
 import { type VectorClock, type Dot, emptyVectorClock, withDot } from "./vector-clock.ts";
 
@@ -188,6 +187,26 @@ export interface RecordView {
 }
 
 /**
+ * Returns the values that are visible at cluster time `nowMs`, and their context. `scope` must be that of the
+ * record's key, and `isLww` selects last-write-wins resolution (record.ts).
+ */
+export function viewRecord(
+  record: KeyRecord,
+  scope: ContextScope,
+  hash: Hash,
+  nowMs: number,
+  isLww: boolean,
+  signRecordContext = (): Uint8Array => signContext(contextForRecord(record, isLww), scope, hash),
+): RecordView {
+  const siblings = visibleValues(record, nowMs, isLww);
+  const context =
+    isLww && siblings.length === 0
+      ? signContext(contextForMiss(contextForRecord(record, true), nowMs), scope, hash)
+      : signRecordContext();
+  return { siblings, context, isDeleted: isTombstone(record) };
+}
+
+/**
  * An encoded record that can produce the result of a get. The read cache holds these objects with their
  * signed context, so a get of a hot key computes no HMAC. The record is decoded again for every get, because
  * the decoded objects would take as much memory as a 1 KiB value.
@@ -215,18 +234,12 @@ export class EncodedRecord {
     return decodeRecord(this.bytes);
   }
 
-  /**
-   * Returns the siblings that are visible at cluster time `nowMs`, and their context. `scope` must be that of
-   * the record's key, and `isLww` selects last-write-wins resolution (record.ts). Throws MalformedBytes.
-   */
+  /** See `viewRecord`. Throws MalformedBytes. */
   view(scope: ContextScope, hash: Hash, nowMs: number, isLww = false): RecordView {
     const record = this.decode();
-    const siblings = isLww ? resolveLww(record, nowMs) : visibleSiblings(record, nowMs);
-    const context =
-      isLww && siblings.length === 0
-        ? signContext(contextForMiss(contextForRecord(record, true), nowMs), scope, hash)
-        : this.#signedContext(record, scope, hash, isLww);
-    return { siblings, context, isDeleted: isTombstone(record) };
+    return viewRecord(record, scope, hash, nowMs, isLww, () =>
+      this.#signedContext(record, scope, hash, isLww),
+    );
   }
 
   #signedContext(record: KeyRecord, scope: ContextScope, hash: Hash, isLww: boolean): Uint8Array {

@@ -2,7 +2,7 @@ import { byteString, list, md5, type Codec, struct, text, varint } from "../code
 import type { GcEpoch } from "../ports/database.ts";
 import { vectorClockCodec, dotCodec } from "./codec.ts";
 import { finalExpiry, isRemovedByExpiry, type KeyRecord, timeCodec } from "./record.ts";
-import { type VectorClock, type Dot, includes, sameDot } from "./vector-clock.ts";
+import { type ActorId, type VectorClock, type Dot, includes, onlyActors, sameDot } from "./vector-clock.ts";
 
 /**
  * The per-record rules of tombstone GC: which records are collectable, and when a replica may purge or prune
@@ -59,7 +59,7 @@ export function toGcCandidate(record: KeyRecord, expiredBeforeMs: number): GcCan
  * cannot cause a purge.
  */
 export function isCovered(
-  local: Pick<KeyRecord, "vectorClock" | "siblings"> | undefined,
+  local: Pick<KeyRecord, "vectorClock" | "siblings" | "document"> | undefined,
   candidate: GcCandidate,
   expiredBeforeMs: number,
 ): boolean {
@@ -70,12 +70,14 @@ export function isCovered(
     (isDead(candidate) && finalExpiry(local) > expiredBeforeMs)
   )
     return false;
+  // A copy that is behind may have cells that the candidate has removed.
+  if (local.document !== undefined && !includes(local.vectorClock, candidate.vectorClock)) return false;
   return local.siblings.every(({ dot }) => candidate.dots.some((each) => sameDot(each, dot)));
 }
 
 /**
  * Returns what a member retains of the key after a successful round. A record without a live value is
- * dropped, and a live one keeps its siblings and the vector clock entries of their actors.
+ * dropped, and a live one keeps its siblings, its document and the vector clock entries of their actors.
  *
  * The decision is based on the member's current record, which stays unchanged ("keep") if it was written
  * after the member's last check. A pruned row also loses its `localActor` (vector-clock.ts).
@@ -97,24 +99,17 @@ export function isDead({ endedMs }: Pick<GcCandidate, "endedMs">): boolean {
 }
 
 function pruneVectorClock(record: KeyRecord): KeyRecord {
-  const { vector, dotCloud } = record.vectorClock;
-  const live = new Set(record.siblings.map(({ dot }) => dot.actor));
-  return {
-    ...record,
-    vectorClock: {
-      vector: new Map([...vector].filter(([actor]) => live.has(actor))),
-      dotCloud: new Map([...dotCloud].filter(([actor]) => live.has(actor))),
-    },
-  };
+  return { ...record, vectorClock: onlyActors(record.vectorClock, liveActors(record)) };
 }
 
-function countIdleActors({
-  vectorClock: { vector, dotCloud },
-  siblings,
-}: Pick<KeyRecord, "vectorClock" | "siblings">): number {
-  const actors = new Set([...vector.keys(), ...dotCloud.keys()]);
-  for (const { dot } of siblings) actors.delete(dot.actor);
-  return actors.size;
+function liveActors({ siblings, document }: KeyRecord): Set<ActorId> {
+  const parts = [...siblings, ...(document?.cells ?? []), ...(document?.requests ?? [])];
+  return new Set(parts.map(({ dot }) => dot.actor));
+}
+
+function countIdleActors(record: KeyRecord): number {
+  const { vector, dotCloud } = record.vectorClock;
+  return new Set([...vector.keys(), ...dotCloud.keys()]).size - liveActors(record).size;
 }
 
 const MAX_NAME_BYTES = 64 * 1024;

@@ -2,6 +2,13 @@ import { encodeUtf8 } from "../codec/bytes.ts";
 import { type Codec, struct } from "../codec/codec.ts";
 import { invariant } from "../errors.ts";
 import {
+  coveredCells,
+  hasLiveCell,
+  mergeDocuments,
+  type StoredDocument,
+  withoutDuplicates,
+} from "./cells.ts";
+import {
   type ActorId,
   compareDots,
   type VectorClock,
@@ -10,6 +17,7 @@ import {
   emptyVectorClock,
   isEmptyVectorClock,
   join,
+  RETRY_SUFFIX,
   sameDot,
   withDot,
 } from "./vector-clock.ts";
@@ -23,6 +31,7 @@ import {
  * Everything that a node stores for one key:
  *
  * - `siblings`: the concurrently written values, each with its dot;
+ * - `document`: the cells of a document, if the key has been updated as one;
  * - `vectorClock`: every write that this record contains or has superseded.
  *
  * Replicas always exchange entire records rather than single values. A vector clock without its siblings
@@ -34,6 +43,8 @@ export interface KeyRecord {
   readonly vectorClock: VectorClock;
   /** Sorted by dot. Each dot is unique and covered by the vector clock. */
   readonly siblings: readonly Sibling[];
+  /** Never empty. */
+  readonly document?: StoredDocument;
   /** Present only in hints, which carry it to their owners, and never empty. `merge` and `put` omit it. */
   readonly superseded?: readonly SupersededAttempt[];
   /** Fields written by a newer release, which are preserved and replicated unchanged. */
@@ -63,6 +74,11 @@ export interface Sibling {
   /** The client's idempotency key, by which a retry finds the dot of its first attempt. */
   readonly requestId: string;
   readonly lifetime: Lifetime;
+  /**
+   * Set if the sibling is a head: the version that an update of a document wrote. It has no value of its own,
+   * but stands for the cells whose dots this clock covers (cells.ts).
+   */
+  readonly head?: VectorClock;
   readonly unknownFields: readonly UnknownField[];
 }
 
@@ -97,13 +113,20 @@ export function emptyRecord({ bucket, key }: { bucket: Uint8Array; key: Uint8Arr
  */
 export function merge(left: KeyRecord, right: KeyRecord): KeyRecord {
   const vectorClock = join(left.vectorClock, right.vectorClock);
-  return {
+  const merged = {
     bucket: left.bucket,
     key: left.key,
     vectorClock,
     siblings: withoutSupersededAttempts(mergeSiblings(left, right), vectorClock),
     unknownFields: joinUnknownFields(left.unknownFields, right.unknownFields),
   };
+  if (left.document === undefined && right.document === undefined) return merged;
+  return withDocument(merged, mergeDocuments(left, right));
+}
+
+/** Adds a document to a record that has none, unless it is empty, so that a record has one encoding. */
+export function withDocument(record: KeyRecord, document: StoredDocument): KeyRecord {
+  return document.cells.length + document.requests.length === 0 ? record : { ...record, document };
 }
 
 /** A merge join of the two sorted sibling lists. */
@@ -182,6 +205,8 @@ export interface NewValue extends WriteIdentity {
   readonly originMs?: number | undefined;
   /** Undefined if the value does not expire. */
   readonly expiry?: Expiry | undefined;
+  /** See `Sibling`. */
+  readonly head?: VectorClock;
 }
 
 /** The fields that identify a write, independent of its coordinator and time. */
@@ -209,7 +234,8 @@ export interface Put {
  * Returns the record after a put, in which the new value supersedes the siblings that the client has seen.
  *
  * A retried write can appear under several dots. If the client has seen any of them, all are superseded.
- * Throws InvariantViolation if `dot` is not new.
+ * Of a document, the cells that the client has seen are removed. Its requests stay, so that a delayed retry
+ * does not bring them back. Throws InvariantViolation if `dot` is not new.
  */
 export function put(
   record: KeyRecord,
@@ -223,7 +249,7 @@ export function put(
   // A last-write-wins tombstone also deletes versions that it has not seen.
   const supersedesOthers = !isEmptyVectorClock(seen) || (isLww && tombstone);
   const lifetime = computeLifetime(value, supersedesOthers ? seenUntilMs : 0);
-  const newSibling = withHistory(
+  const plainSibling = withHistory(
     {
       dot,
       tombstone,
@@ -237,6 +263,7 @@ export function put(
     originMs,
     isLww ? inheritedDeletedMs(record.siblings, unseen) : 0,
   );
+  const newSibling = value.head === undefined ? plainSibling : { ...plainSibling, head: value.head };
   // A first attempt that arrives after its retry was superseded is dropped below, so it must displace
   // nothing.
   const displaces = isLww && withoutSupersededAttempts([newSibling], previousClock).length > 0;
@@ -244,9 +271,18 @@ export function put(
   const siblings = concurrent.filter((sibling) => siblingVisibleUntil(sibling) > expiredBeforeMs);
   siblings.push(newSibling);
   if (siblings.length > 1) siblings.sort((a, b) => compareDots(a.dot, b.dot));
-  const { bucket, key, unknownFields } = record;
+  const { bucket, key, document, unknownFields } = record;
   const survivors = withoutSupersededAttempts(siblings, vectorClock);
-  return { bucket, key, vectorClock, siblings: inheritRetention(record, survivors, dot), unknownFields };
+  const after = {
+    bucket,
+    key,
+    vectorClock,
+    siblings: inheritRetention(record, survivors, dot),
+    unknownFields,
+  };
+  if (document === undefined) return after;
+  const unseenCells = document.cells.filter((cell) => !covers(seen, cell.dot));
+  return withDocument(after, { cells: coveredCells(unseenCells, survivors), requests: document.requests });
 }
 
 /**
@@ -425,8 +461,22 @@ export function removableAt({ siblings }: Pick<KeyRecord, "siblings">): number {
 }
 
 /** When the last of the record's own values expires on every replica, even with all possible renewals. */
-export function finalExpiry({ siblings }: Pick<KeyRecord, "siblings">): number {
-  return siblings.reduce((latest, { lifetime }) => Math.max(latest, lifetime.renewableUntilMs), 0);
+export function finalExpiry(record: Pick<KeyRecord, "siblings" | "document">): number {
+  let latest = 0;
+  for (const sibling of record.siblings)
+    if (!isEmptyHead(sibling, record)) latest = Math.max(latest, sibling.lifetime.renewableUntilMs);
+  return latest;
+}
+
+/** The head of a document from which everything has been removed is collected like a tombstone. */
+function isEmptyHead(
+  sibling: Sibling,
+  { siblings, document }: Pick<KeyRecord, "siblings" | "document">,
+): boolean {
+  const { head } = sibling;
+  if (head === undefined || document === undefined) return head !== undefined;
+  const cells = withoutDuplicates(coveredCells(document.cells, siblings), document.requests);
+  return !hasLiveCell(head, cells);
 }
 
 /**
@@ -434,9 +484,10 @@ export function finalExpiry({ siblings }: Pick<KeyRecord, "siblings">): number {
  * that it needs no tombstone GC. That is preferable, because restoring a backup can resurrect only values
  * whose tombstones GC has purged.
  */
-export function isRemovedByExpiry(record: Pick<KeyRecord, "siblings">): boolean {
+export function isRemovedByExpiry(record: Pick<KeyRecord, "siblings" | "document">): boolean {
   const endedMs = record.siblings.reduce(
-    (latest, { tombstone, modifiedMs }) => (tombstone ? Math.max(latest, modifiedMs) : latest),
+    (latest, { tombstone, head, modifiedMs }) =>
+      tombstone || head !== undefined ? Math.max(latest, modifiedMs) : latest,
     finalExpiry(record),
   );
   return removableAt(record) <= endedMs + DAY_MS;
@@ -496,7 +547,7 @@ export const lifetimeCodec: Codec<Lifetime> = struct({
  * - A tombstone does not affect values written after it could have been swept. Otherwise a node that returns
  *   with a copy of it would hide a value that the other nodes have been serving.
  */
-type Version = Pick<Sibling, "dot" | "modifiedMs" | "originMs" | "deletedMs" | "tombstone">;
+type Version = Pick<Sibling, "dot" | "modifiedMs" | "originMs" | "deletedMs" | "tombstone" | "head">;
 
 /** The largest difference between two nodes' cluster time for which these rules hold, in milliseconds. */
 export const MAX_CLOCK_SKEW_MS = 1_000;
@@ -529,11 +580,12 @@ function inheritedDeletedMs(siblings: readonly Sibling[], unseen: readonly Sibli
 /**
  * The concurrent siblings that a last-write-wins write keeps: those that can still affect the result of
  * `resolveLww`, now or after any later merge. Including the write itself, a record then has at most four
- * siblings.
+ * siblings, apart from concurrent heads, which form one value.
  */
 function selectLwwSurvivors(unseen: readonly Sibling[], write: Version): Sibling[] {
   const { values, tombstones } = splitVersions([write, ...unseen]);
   const relevant = [findNewest(values), findNewest(tombstones), findNewest(values, originOf)];
+  if (relevant.some((each) => each?.head !== undefined)) relevant.push(...values.filter(({ head }) => head));
   return unseen.filter((each) => relevant.includes(each));
 }
 
@@ -541,15 +593,24 @@ function selectLwwSurvivors(unseen: readonly Sibling[], write: Version): Sibling
  * What a get returns at cluster time `nowMs`: the newest value that is not deleted, unless it has
  * expired. An older value never takes the place of an expired one.
  */
-export function resolveLww({ siblings }: Pick<KeyRecord, "siblings">, nowMs: number): Sibling[] {
+export function resolveLww(record: Pick<KeyRecord, "siblings">, nowMs: number): Sibling[] {
+  const { newest } = lwwValues(record);
+  return newest === undefined || newest.lifetime.expiresAtMs <= nowMs ? [] : [newest];
+}
+
+/** The values that are not deleted, and the newest of them. */
+export function lwwValues({ siblings }: Pick<KeyRecord, "siblings">): {
+  values: Sibling[];
+  newest: Sibling | undefined;
+} {
   const { values, tombstones } = splitVersions(siblings);
   const isDeleted = (value: Sibling): boolean =>
     tombstones.some(
       ({ modifiedMs, lifetime }) =>
         modifiedMs >= originOf(value) && value.modifiedMs < lifetime.retainUntilMs + SWEEP_DELAY_MS,
     );
-  const newest = findNewest(values.filter((value) => !isDeleted(value)));
-  return newest === undefined || newest.lifetime.expiresAtMs <= nowMs ? [] : [newest];
+  const remaining = values.filter((value) => !isDeleted(value));
+  return { values: remaining, newest: findNewest(remaining) };
 }
 
 /**
@@ -631,10 +692,6 @@ function withoutSupersededAttempts(siblings: Sibling[], vectorClock: VectorClock
   });
 }
 
-export function isRetryDot({ actor }: Dot): boolean {
-  return actor.endsWith(RETRY_SUFFIX);
-}
-
 /** Almost always false, which saves hashing the values. */
 function hasRetries({ vector }: VectorClock): boolean {
   for (const actor of vector.keys()) if (actor.endsWith(RETRY_SUFFIX)) return true;
@@ -678,5 +735,3 @@ function mix(lane: number, word: number): number {
   const product = Math.imul(lane ^ word, 0x01000193);
   return product ^ (product >>> 15);
 }
-
-const RETRY_SUFFIX = "#0";

@@ -1,13 +1,12 @@
 import {
   siblingVisibleUntil,
   retryDot,
-  isRetryDot,
   type KeyRecord,
   newestTimestamp,
   type SupersededAttempt,
   type Sibling,
 } from "./record.ts";
-import { type ActorId, sameDot } from "./vector-clock.ts";
+import { type ActorId, isRetryDot, sameDot } from "./vector-clock.ts";
 
 /**
  * Prevents a delayed retry from resurrecting a value whose first attempt has been superseded.

@@ -40,6 +40,13 @@ export function sameDot(left: Dot, right: Dot): boolean {
   return left.n === right.n && left.actor === right.actor;
 }
 
+/** The actor epoch 0 is reserved for the dot that all retries of a write share (`retryDot` in record.ts). */
+export const RETRY_SUFFIX = "#0";
+
+export function isRetryDot({ actor }: Dot): boolean {
+  return actor.endsWith(RETRY_SUFFIX);
+}
+
 /**
  * An immutable set of dots. The version vector holds each actor's contiguous range 1…n, and the dot cloud
  * holds the dots after a gap.
@@ -106,6 +113,14 @@ export function withoutActor(vectorClock: VectorClock, actor: ActorId): VectorCl
   vector.delete(actor);
   dotCloud.delete(actor);
   return { vector, dotCloud };
+}
+
+/** Keeps only the dots of these actors. */
+export function onlyActors({ vector, dotCloud }: VectorClock, actors: ReadonlySet<ActorId>): VectorClock {
+  return {
+    vector: new Map([...vector].filter(([actor]) => actors.has(actor))),
+    dotCloud: new Map([...dotCloud].filter(([actor]) => actors.has(actor))),
+  };
 }
 
 /** The union of two clocks. Commutative, associative and idempotent. */

@@ -344,6 +344,8 @@ function projectRecord(bytes: Uint8Array, content: PageContent): Uint8Array | un
   if (content === "digests") return undefined;
   if (content === "records") return bytes;
   const record = decodeRecord(bytes);
+  // The plain values next to a document determine whether they merge into it.
+  if (record.document !== undefined) return bytes;
   return encodeRecord({
     ...record,
     siblings: record.siblings.map((sibling) => ({ ...sibling, value: EMPTY })),

@@ -13,7 +13,6 @@ import {
   compareBytes,
   emptyRecord,
   removableAt,
-  isRetryDot,
   type KeyRecord,
   merge,
   put,
@@ -36,6 +35,7 @@ import {
   covers,
   type Dot,
   emptyVectorClock,
+  isRetryDot,
   maxCounter,
   sameDot,
 } from "../../version/vector-clock.ts";

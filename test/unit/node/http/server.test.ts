@@ -242,6 +242,8 @@ describe("client port", () => {
       key_collision: 409,
       duplicate_request: 409,
       not_renewable: 409,
+      wrong_type: 409,
+      out_of_range: 409,
       key_not_found: 404,
       record_too_large: 413,
       no_ring: 503,

@@ -158,6 +158,7 @@ export class CoordinatorHarness implements ReplicaStore, PageStore {
       rpc: this.rpc,
       clusterTimeMs: clock.wallMs,
       ttlMarginMs: () => 0,
+      allHealthyMs: () => Infinity,
       clock,
       timers,
       hash,

@@ -2,8 +2,9 @@ import { expect } from "chai";
 import type { AssignedWrite } from "../../../../../node/core/coordinator/put.ts";
 import { DotAllocator } from "../../../../../node/core/coordinator/retry.ts";
 import { decodeRecord } from "../../../../../node/core/version/codec.ts";
-import { retryDot, isRetryDot } from "../../../../../node/core/version/record.ts";
+import { retryDot } from "../../../../../node/core/version/record.ts";
 import {
+  isRetryDot,
   type VectorClock,
   covers,
   type Dot,

@@ -1,7 +1,6 @@
 import {
   retryDot,
   emptyRecord,
-  isRetryDot,
   type KeyRecord,
   merge,
   put,
@@ -9,6 +8,7 @@ import {
   visibleSiblings,
 } from "../../../../../node/core/version/record.ts";
 import {
+  isRetryDot,
   type VectorClock,
   covers,
   type Dot,

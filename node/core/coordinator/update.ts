@@ -1,0 +1,275 @@
+import { encode, list, struct, text } from "../codec/codec.ts";
+import { isError } from "../errors.ts";
+import { toPath } from "../version/cells.ts";
+import { encodeRecord } from "../version/codec.ts";
+import { viewRecord } from "../version/context.ts";
+import {
+  applyDocumentOperations,
+  compactCounters,
+  type DocumentOperation,
+  documentOperationCodec,
+  logRequest,
+  writeDocument,
+} from "../version/document-update.ts";
+import { readDocument } from "../version/document.ts";
+import {
+  emptyRecord,
+  type Expiry,
+  type KeyRecord,
+  mergeLifetimes,
+  newestOrigin,
+  newestTimestamp,
+  type Sibling,
+} from "../version/record.ts";
+import { readMerged } from "./get.ts";
+import { KeyQueue } from "./key-queue.ts";
+import {
+  beforeDeadline,
+  formatOwnerCount,
+  remainingMs,
+  requestError,
+  type RequestPlan,
+  toExpiry,
+} from "./plan.ts";
+import { checkDiskQueue, storeAndReplicate, type WriteDeps, writeQuorumError } from "./put.ts";
+import type { DotAllocator } from "./retry.ts";
+import type { BucketKey, ReadResult, RequestError, TimeToLive, UpdateRequest } from "./types.ts";
+
+/** An update whose bucket settings have been resolved. */
+export interface Update extends Pick<
+  UpdateRequest,
+  keyof BucketKey | "requestId" | "options" | "operations"
+> {
+  readonly isLww: boolean;
+  /** Whether another node may have executed the request, for an earlier attempt or before a failover. */
+  readonly isRetry: boolean;
+  /** Undefined means no expiry, unless `keepsExpiry` is set. */
+  readonly timeToLive: TimeToLive | Expiry | undefined;
+  readonly keepsExpiry: boolean;
+}
+
+export type UpdateDeps = WriteDeps & { readonly dots: DotAllocator };
+
+interface QueuedUpdate extends Update {
+  readonly plan: RequestPlan;
+}
+
+/** A batch is computed without yielding to other requests, and the cost of each update grows with the document. */
+const MAX_BATCH_UPDATES = 64;
+
+/**
+ * Coordinates the updates of documents on this node. An update reads the record with R, applies its operations
+ * (version/document-update.ts), and replicates the resulting record like a put.
+ *
+ * Any node can do so at any time, because the results merge. The queue only saves work: updates that are
+ * waiting for the same key share one read and one write, and continue one actor.
+ */
+export class Updates {
+  readonly #deps: UpdateDeps;
+  readonly #queue = new KeyQueue<QueuedUpdate, ReadResult>((batch) => this.#execute(batch), canJoin);
+
+  constructor(deps: UpdateDeps) {
+    this.#deps = deps;
+  }
+
+  /** Returns what a get would return directly after the update. */
+  async coordinate(update: Update, plan: RequestPlan): Promise<ReadResult> {
+    const overloaded = checkDiskQueue(plan, this.#deps);
+    if (overloaded !== undefined) return overloaded;
+    // The batch may run under a later deadline, and its own error is more precise if it has the same one.
+    const limit = { deadlineMs: plan.deadlineMs + 1 };
+    return (
+      (await beforeDeadline(this.#queue.enqueue({ ...update, plan }), limit, this.#deps)) ?? resultUnknown
+    );
+  }
+
+  async #execute(batch: readonly QueuedUpdate[]): Promise<ReadResult[]> {
+    const deps = this.#deps;
+    // The batch runs under the latest deadline, so that an update that is out of time does not fail the others.
+    const latest = batch.reduce((a, b) => (b.plan.deadlineMs > a.plan.deadlineMs ? b : a));
+    if (remainingMs(latest.plan, deps) <= 0) return batch.map(() => timedOut);
+    // The time is taken before the read, so that a put after the read gets a later timestamp.
+    const nowMs = deps.clusterTimeMs();
+    const read = await readForUpdate(latest, latest.plan, deps);
+    if (isError(read)) return batch.map(() => read);
+    const { plan, ownersResponded } = read;
+    let record = read.record ?? emptyRecord(latest);
+    const modifiedMs = latest.isLww ? Math.max(nowMs, newestTimestamp(record) + 1) : nowMs;
+    const results = batch.map((update): ReadResult => {
+      // Its client may have retried since, or written something that this update must not overwrite.
+      if (remainingMs(update.plan, deps) <= 0) return timedOut;
+      const updated = applyUpdate(record, update, { ...read, nowMs, modifiedMs }, deps);
+      if (isError(updated)) return updated;
+      record = updated;
+      const { siblings, context } = viewRecord(record, plan, deps.hash, nowMs, update.isLww);
+      update.plan.reservation?.grow(siblings[0]?.value.length ?? 0);
+      return {
+        kind: "read",
+        siblings,
+        context,
+        ownersResponded,
+        ownersTotal: plan.routes.read.owners.length,
+      };
+    });
+    // A record that a retry has left unchanged is written too, because it may not have reached W replicas.
+    if (record.siblings.length === 0 || results.every(isError)) return results;
+    const error = await storeDocument(record, plan, deps);
+    return error === undefined ? results : results.map((result) => (isError(result) ? result : error));
+  }
+}
+
+function canJoin(batch: readonly QueuedUpdate[], { plan, isLww }: QueuedUpdate): boolean {
+  const first = batch[0]!;
+  const hasSameQuorum = (["r", "w", "pr", "pw"] as const).every(
+    (name) => plan.quorum[name] === first.plan.quorum[name],
+  );
+  return (
+    batch.length < MAX_BATCH_UPDATES &&
+    hasSameQuorum &&
+    plan.ring === first.plan.ring &&
+    isLww === first.isLww
+  );
+}
+
+export interface UpdateRead {
+  /** Undefined if no replica that responded has the key. */
+  readonly record: KeyRecord | undefined;
+  /** See `MergedRead`. */
+  readonly plan: RequestPlan;
+  readonly ownersResponded: number;
+  /** Whether `compactCounters` may be applied to the record. */
+  readonly canCompact: boolean;
+}
+
+/**
+ * Reads the record for an update. If it has counters to compact, it is read again from all owners.
+ *
+ * Compaction requires that their copies are identical and that no hint holds a removal that they have not seen.
+ * This is the only rule of documents that assumes timing: hints are delivered within an hour of all members
+ * being up.
+ */
+export async function readForUpdate(
+  key: BucketKey,
+  initialPlan: RequestPlan,
+  deps: WriteDeps,
+): Promise<UpdateRead | RequestError> {
+  const read = await readMerged(key, initialPlan, deps);
+  if (isError(read)) return read;
+  const { plan, ownersResponded } = read;
+  const record = read.found?.decode();
+  const cells = record?.document?.cells ?? [];
+  const { settings, clock } = deps;
+  const isWorthwhile = compactCounters(cells, deps.clusterTimeMs(), settings) !== cells;
+  if (
+    isWorthwhile &&
+    plan.routes.writeSets.length === 1 &&
+    deps.allHealthyMs() >= settings.documentIdleMs / 24
+  ) {
+    const n = plan.routes.read.owners.length;
+    const deadlineMs = clock.monotonicMs() + remainingMs(plan, deps) / 4;
+    const all = await readMerged(key, { ...plan, quorum: { ...plan.quorum, r: n, pr: n }, deadlineMs }, deps);
+    if (!isError(all) && all.plan.ring === plan.ring && all.holders.length === n && all.ownersResponded === n)
+      return { record: all.found?.decode(), plan, ownersResponded: n, canCompact: true };
+  }
+  return { record, plan, ownersResponded, canCompact: false };
+}
+
+/** Returns an error unless W replicas have stored the record. */
+export async function storeDocument(
+  record: KeyRecord,
+  plan: RequestPlan,
+  deps: WriteDeps,
+): Promise<RequestError | undefined> {
+  const { superseded: _, ...withoutHintFields } = record;
+  const tracker = await storeAndReplicate(encodeRecord(withoutHintFields), plan, deps);
+  return tracker.reached ? undefined : writeQuorumError(tracker, plan, new Uint8Array(0));
+}
+
+/** Returns `record` itself if it already has the request, or if the key is unknown and nothing is added. */
+function applyUpdate(
+  record: KeyRecord,
+  update: Update,
+  batch: Omit<UpdateRead, "record"> & { readonly nowMs: number; readonly modifiedMs: number },
+  { dots, hash, settings }: UpdateDeps,
+): KeyRecord | RequestError {
+  const { operations, isLww, isRetry } = update;
+  const { nowMs, modifiedMs } = batch;
+  const digest = hash.md5(encode(identityCodec, update));
+  const id = digest.subarray(0, 6).reduce((number, byte) => number * 256 + byte, 0);
+  const log = record.document?.requests ?? [];
+  if (log.some((request) => request.id === id)) return record;
+
+  const { cells: found, sources, others } = readDocument(record, nowMs, isLww);
+  if (sources.length === 0 && others.length > 0) return notConvertible;
+  const before = batch.canCompact ? compactCounters(found, nowMs, settings) : found;
+  const dot = dots.peek(record.vectorClock);
+  const applied = applyDocumentOperations(before, operations, { dot, nowMs, settings });
+  if (isError(applied)) return requestError(applied.code, applied.message);
+  const { r } = batch.plan.quorum;
+  if (
+    batch.ownersResponded < r &&
+    operations.some((each, i) => isIncompleteRemove(each, applied.results[i]!))
+  )
+    return tooFewOwners(batch.ownersResponded, r);
+  if (record.siblings.length === 0 && applied.cells.length === 0) return record;
+
+  dots.take(dot);
+  const increments = operations.flatMap((each) =>
+    each.op === "increment" ? { path: toPath(each.path), by: each.by } : [],
+  );
+  return writeDocument(record, {
+    cells: applied.cells,
+    requests: logRequest(log, { dot, id, executedMs: nowMs, isRetry, increments }, settings),
+    dot,
+    nowMs,
+    modifiedMs,
+    // The update continues the document's history, and so loses against a concurrent delete.
+    originMs: isLww && sources.length > 0 ? newestOrigin({ siblings: sources }) : undefined,
+    expiry: update.keepsExpiry ? latestExpiry(sources) : toExpiry(update.timeToLive, nowMs),
+    isLww,
+  });
+}
+
+/** A request ID that is reused with other operations is a different request, which must not be lost. */
+const identityCodec = struct({
+  requestId: text(Infinity),
+  operations: list(documentOperationCodec, Infinity),
+});
+
+/** What a remove did not find may be on an owner that did not respond, and would come back. */
+function isIncompleteRemove(operation: DocumentOperation, removed: bigint): boolean {
+  return operation.op === "remove" && removed < (operation.members ? new Set(operation.members).size : 1);
+}
+
+function latestExpiry(sources: readonly Sibling[]): Expiry | undefined {
+  if (sources.length === 0) return undefined;
+  const latest = sources.map(({ lifetime }) => lifetime).reduce(mergeLifetimes);
+  return latest.expiresAtMs === Infinity ? undefined : latest;
+}
+
+function tooFewOwners(ownersResponded: number, r: number): RequestError {
+  return requestError(
+    "quorum_unreachable",
+    `nothing was changed: what the update removes was not found${formatOwnerCount("r", ownersResponded, r)}, ` +
+      "but the owners that did not respond may have it. Retry when they are back.",
+  );
+}
+
+const notConvertible = requestError(
+  "wrong_type",
+  "the key's value cannot become a document, because it is not JSON with the content type application/json, " +
+    "or is too large: delete it first, or use another key",
+);
+
+const timedOut = requestError(
+  "overloaded",
+  "the update timed out waiting for other updates of this key: retry",
+);
+
+const resultUnknown: RequestError = {
+  ...requestError(
+    "quorum_unreachable",
+    "the update timed out and may have been applied; retry with the same request ID.",
+  ),
+  maybeApplied: true,
+};

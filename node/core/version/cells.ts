@@ -1,0 +1,249 @@
+import { compareDots, covers, type Dot, isRetryDot, sameDot, type VectorClock } from "./vector-clock.ts";
+
+/**
+ * The stored form of a document, and how two copies of it merge
+ * (docs/contributing/decisions/0029-documents.md).
+ *
+ * A document is a JSON value that is split into cells: one for each register, set member and contribution to a
+ * counter. Like a sibling, a cell has a dot that the record's vector clock covers, so a copy that covers the
+ * dot but lacks the cell has removed it. Removals therefore leave nothing behind.
+ */
+export interface StoredDocument {
+  /** Sorted by `compareCells`, without duplicates. */
+  readonly cells: readonly Cell[];
+  /** The most recent requests, by which retries are recognized. Sorted by dot. */
+  readonly requests: readonly LoggedRequest[];
+}
+
+export type Cell = Register | Member | Counter;
+
+interface CellBase {
+  readonly path: Path;
+  /** The update that created the cell, or the plain value from which it was converted. */
+  readonly dot: Dot;
+}
+
+/** A last-write-wins register. If it is an integer, the counter cells at the same path add to it. */
+export interface Register extends CellBase {
+  readonly kind: "register";
+  /** JSON text. */
+  readonly value: string;
+  readonly modifiedMs: number;
+}
+
+/** A member of the set at `path`. */
+export interface Member extends CellBase {
+  readonly kind: "member";
+  readonly value: string;
+}
+
+/**
+ * The sum of one or more increments by the actor of `dot`. Only that actor adds to the cell, and the cell keeps
+ * its dot: under a new one, a concurrent remove would leave the entire total in place.
+ */
+export interface Counter extends CellBase {
+  readonly kind: "counter";
+  readonly total: bigint;
+  /** The number of increments in `total`. */
+  readonly count: number;
+  /** The dot counter of the latest increment. */
+  readonly last: number;
+  readonly modifiedMs: number;
+  /** The increments in `total` that must not count (`withoutDuplicates`), as amounts by dot counter. */
+  readonly canceled: ReadonlyMap<number, bigint>;
+}
+
+/** One execution of a client's request. */
+export interface LoggedRequest {
+  readonly dot: Dot;
+  /** A 48-bit hash of the request ID and the operations, which all executions of the request share. */
+  readonly id: number;
+  readonly executedMs: number;
+  readonly isRetry: boolean;
+  readonly increments: readonly { readonly path: Path; readonly by: bigint }[];
+}
+
+/**
+ * The names that lead from the root to a cell. Each is followed by NUL, so that a path sorts directly before
+ * its descendants and is a prefix of exactly those. The root is the empty string.
+ */
+export type Path = string;
+
+export function toPath(names: readonly string[]): Path {
+  let path = "";
+  for (const name of names) path += `${name.replaceAll("\x01", "\x01\x02").replaceAll("\0", "\x01\x01")}\0`;
+  return path;
+}
+
+/** The last name of `child`, which must be one name longer than `parent`. */
+export function childName(parent: Path, child: Path): string {
+  const escaped = child.slice(parent.length, -1);
+  if (!escaped.includes("\x01")) return escaped;
+  // oxlint-disable-next-line no-control-regex
+  return escaped.replace(/\x01[\x01\x02]/g, (pair) => (pair === "\x01\x01" ? "\0" : "\x01"));
+}
+
+export function compareCells(left: Cell, right: Cell): number {
+  return compareElements(left, right) || compareDots(left.dot, right.dot);
+}
+
+function compareElements(left: Cell, right: Cell): number {
+  if (left.path !== right.path) return left.path < right.path ? -1 : 1;
+  if (left.kind !== right.kind) return left.kind < right.kind ? -1 : 1;
+  if (left.kind !== "member" || right.kind !== "member" || left.value === right.value) return 0;
+  return left.value < right.value ? -1 : 1;
+}
+
+/** False for a counter cell whose increments have all been canceled. */
+export function isLive(cell: Cell): boolean {
+  return cell.kind !== "counter" || cell.count > cell.canceled.size;
+}
+
+export function amountOf({ total, canceled }: Counter): bigint {
+  let amount = total;
+  for (const by of canceled.values()) amount -= by;
+  return amount;
+}
+
+/** The parts of a record that determine the merge of its document. */
+interface Copy {
+  readonly vectorClock: VectorClock;
+  readonly siblings: readonly { readonly dot: Dot; readonly head?: VectorClock }[];
+  readonly document?: StoredDocument;
+}
+
+export const emptyDocument: StoredDocument = { cells: [], requests: [] };
+
+/** A cell or request survives if both copies have it, or if the other copy has not seen it yet. */
+export function mergeDocuments(left: Copy, right: Copy): StoredDocument {
+  const [ours, theirs] = [left.document ?? emptyDocument, right.document ?? emptyDocument];
+  return {
+    cells: mergeSorted(ours.cells, theirs.cells, {
+      compare: compareCells,
+      combine: mergeSameCell,
+      survives: (cell, isLeft) => !hasRemoved(isLeft ? right : left, cell),
+    }),
+    requests: mergeSorted(ours.requests, theirs.requests, {
+      compare: (a, b) => compareDots(a.dot, b.dot),
+      combine: (request) => request,
+      survives: ({ dot }, isLeft) => !covers((isLeft ? right : left).vectorClock, dot),
+    }),
+  };
+}
+
+/**
+ * Whether a copy that lacks the cell has removed it. It has not if it still has the plain value from which the
+ * cell was converted.
+ *
+ * A retried put has two dots, and a copy that has converted one attempt discards the other as superseded
+ * (superseded.ts). Two copies that converted different attempts would thus remove all of each other's cells.
+ * The cells of the retry therefore also survive where the other copy has an equal one.
+ */
+function hasRemoved({ vectorClock, siblings, document }: Copy, cell: Cell): boolean {
+  if (!covers(vectorClock, cell.dot)) return false;
+  if (siblings.some(({ dot, head }) => head === undefined && sameDot(dot, cell.dot))) return false;
+  if (!isRetryDot(cell.dot) || document === undefined || cell.kind === "counter") return true;
+  return !document.cells.some(
+    (other) => other.kind !== "counter" && compareElements(other, cell) === 0 && other.value === cell.value,
+  );
+}
+
+function mergeSorted<T>(
+  left: readonly T[],
+  right: readonly T[],
+  rules: {
+    compare: (left: T, right: T) => number;
+    combine: (left: T, right: T) => T;
+    /** Decides about an element that only one side has. */
+    survives: (element: T, isLeft: boolean) => boolean;
+  },
+): T[] {
+  const merged: T[] = [];
+  for (let l = 0, r = 0; l < left.length || r < right.length;) {
+    const order = l === left.length ? 1 : r === right.length ? -1 : rules.compare(left[l]!, right[r]!);
+    if (order === 0) merged.push(rules.combine(left[l++]!, right[r++]!));
+    else {
+      const element = order < 0 ? left[l++]! : right[r++]!;
+      if (rules.survives(element, order < 0)) merged.push(element);
+    }
+  }
+  return merged;
+}
+
+/**
+ * An increment raises `last`, and compaction raises `count`. The times of a converted register differ if two
+ * nodes executed the put of its plain value.
+ */
+function mergeSameCell(left: Cell, right: Cell): Cell {
+  if (left.kind === "register" && right.kind === "register")
+    return left.modifiedMs >= right.modifiedMs ? left : right;
+  if (left.kind !== "counter" || right.kind !== "counter") return left;
+  const later = (left.last - right.last || left.count - right.count) >= 0 ? left : right;
+  if (left.canceled.size === 0 && right.canceled.size === 0) return later;
+  return { ...later, canceled: new Map([...left.canceled, ...right.canceled]) };
+}
+
+/**
+ * The cells that one of these siblings covers as a head. Every update writes a head, which has the document's
+ * expiry, so the cells of an expired document never appear in its successor.
+ */
+export function coveredCells(cells: readonly Cell[], siblings: Copy["siblings"]): Cell[] {
+  return cells.filter(({ dot }) => siblings.some(({ head }) => head !== undefined && covers(head, dot)));
+}
+
+export function hasLiveCell(head: VectorClock, cells: readonly Cell[]): boolean {
+  return cells.some((cell) => isLive(cell) && covers(head, cell.dot));
+}
+
+/**
+ * Makes a request that several nodes have executed take effect once. If one execution's cell is gone, a client
+ * has removed it, and the other executions are removed too. Otherwise only the increment with the smallest dot
+ * counts. Equal registers and members need no such choice.
+ */
+export function withoutDuplicates(
+  cells: readonly Cell[],
+  requests: readonly LoggedRequest[],
+): readonly Cell[] {
+  if (new Set(requests.map(({ id }) => id)).size === requests.length) return cells;
+  const byId = new Map<number, LoggedRequest[]>();
+  for (const request of requests) byId.set(request.id, [...(byId.get(request.id) ?? []), request]);
+  let result = cells;
+  for (const executions of byId.values()) {
+    if (executions.length < 2) continue;
+    const dots = executions.map(({ dot }) => dot);
+    result = withoutRemovedCopies(result, dots);
+    for (const increment of executions[0]!.increments) result = cancelCopies(result, dots, increment);
+  }
+  return result;
+}
+
+/** Drops the registers and members that only some of the executions `dots` still have. */
+function withoutRemovedCopies(cells: readonly Cell[], dots: readonly Dot[]): readonly Cell[] {
+  const written = cells.filter(({ kind, dot }) => kind !== "counter" && dots.some((d) => sameDot(d, dot)));
+  const removed = new Set<Cell>();
+  for (let start = 0, end = 0; start < written.length; start = end) {
+    while (end < written.length && compareElements(written[start]!, written[end]!) === 0) end++;
+    if (end - start < dots.length) for (const cell of written.slice(start, end)) removed.add(cell);
+  }
+  return removed.size === 0 ? cells : cells.filter((cell) => !removed.has(cell));
+}
+
+function cancelCopies(
+  cells: readonly Cell[],
+  dots: readonly Dot[],
+  { path, by }: LoggedRequest["increments"][number],
+): readonly Cell[] {
+  const holds = (cell: Cell, { actor, n }: Dot): boolean =>
+    cell.kind === "counter" &&
+    cell.path === path &&
+    cell.dot.actor === actor &&
+    cell.dot.n <= n &&
+    n <= cell.last;
+  const isRemoved = dots.some((dot) => !cells.some((cell) => holds(cell, dot)));
+  const losers = isRemoved ? dots : dots.slice(1);
+  return cells.map((cell) => {
+    if (cell.kind !== "counter") return cell;
+    const amounts = losers.filter((dot) => holds(cell, dot)).map(({ n }) => [n, by] as const);
+    return amounts.length === 0 ? cell : { ...cell, canceled: new Map([...cell.canceled, ...amounts]) };
+  });
+}

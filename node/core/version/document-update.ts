@@ -1,0 +1,402 @@
+import { encodeUtf8 } from "../codec/bytes.ts";
+import { checked, type Codec, list, literal, oneOf, optional, struct, text } from "../codec/codec.ts";
+import { coreError, type CoreError, isError } from "../errors.ts";
+import type { NodeSettings } from "../settings.ts";
+import {
+  amountOf,
+  type Cell,
+  compareCells,
+  type Counter,
+  isLive,
+  type LoggedRequest,
+  type Path,
+  toPath,
+} from "./cells.ts";
+import { bigintCodec, MAX_RECORD_BYTES } from "./codec.ts";
+import {
+  counterValue,
+  MAX_DOCUMENT_ELEMENTS,
+  MAX_PATH_NAMES,
+  readDocument,
+  toCells,
+  typeOfCells,
+} from "./document.ts";
+import { type Expiry, type KeyRecord, put, recordVisibleUntil, withDocument } from "./record.ts";
+import { compareDots, type Dot, emptyVectorClock, onlyActors, withDot } from "./vector-clock.ts";
+
+/**
+ * The operations on a document, as pure functions: from cells to cells, and from those to the record that
+ * stores them. coordinator/update.ts performs the reads and writes around them.
+ */
+
+/** A path has at most MAX_PATH_NAMES names. Names and members must pass `isName`. */
+export type DocumentOperation =
+  /** Replaces everything at the path. `value` is valid JSON text. */
+  | { readonly op: "set"; readonly path: readonly string[]; readonly value: string }
+  /** Adds to an integer, to a string of decimal digits, or to 0 if nothing is there. */
+  | { readonly op: "increment"; readonly path: readonly string[]; readonly by: bigint }
+  | { readonly op: "add"; readonly path: readonly string[]; readonly members: readonly string[] }
+  /** Removes these members, or everything at the path. */
+  | {
+      readonly op: "remove";
+      readonly path: readonly string[];
+      readonly members: readonly string[] | undefined;
+    };
+
+export type DocumentSettings = Pick<
+  NodeSettings,
+  "maxDocumentBytes" | "maxDocumentRequests" | "documentIdleMs" | "busyCounterIncrements"
+>;
+
+export interface Execution {
+  /**
+   * Must be new, and may continue an actor only if the cells were read from a record that covers that actor's
+   * latest dot (`DotAllocator`). Otherwise a counter cell could be continued from an outdated total.
+   */
+  readonly dot: Dot;
+  readonly nowMs: number;
+  readonly settings: DocumentSettings;
+}
+
+export type DocumentError = CoreError<"wrong_type" | "out_of_range" | "record_too_large">;
+
+export interface AppliedOperations {
+  readonly kind: "applied";
+  readonly cells: readonly Cell[];
+  /** For each operation: a counter's new value, or the number of elements that were created or removed. */
+  readonly results: readonly bigint[];
+}
+
+/** Applies all operations in order, or none. A document that is over the limits can still shrink. */
+export function applyDocumentOperations(
+  before: readonly Cell[],
+  operations: readonly DocumentOperation[],
+  execution: Execution,
+): AppliedOperations | DocumentError {
+  const cells = [...before];
+  const results: bigint[] = [];
+  for (const operation of operations) {
+    const result = applyOperation(cells, operation, execution);
+    if (isError(result)) return result;
+    results.push(BigInt(result));
+  }
+  const { maxDocumentBytes } = execution.settings;
+  return exceedsLimits(before, cells, maxDocumentBytes)
+    ? tooLarge(maxDocumentBytes)
+    : { kind: "applied", cells, results };
+}
+
+/** Changes the sorted `cells` in place. */
+function applyOperation(
+  cells: Cell[],
+  operation: DocumentOperation,
+  execution: Execution,
+): bigint | number | DocumentError {
+  const { op, path: names } = operation;
+  for (let depth = 0; depth < names.length; depth++) {
+    const error = checkParent(cells, names.slice(0, depth), op);
+    if (error !== undefined) return error;
+  }
+  const path = toPath(names);
+  const start = firstAt(cells, path);
+  const old = cells.slice(start, endOfDescendants(cells, path));
+  const replacesAnyType = op === "set" || (op === "remove" && operation.members === undefined);
+  const type = typeOfCells(old, path);
+  const expected = op === "increment" ? "register" : "set";
+  if (!replacesAnyType && type !== undefined && type !== expected) return wrongType(op, names, type);
+  const change = changeAt(old, path, operation, { ...execution, isCrowded: cells.length > MAX_FRESH_CELLS });
+  if (isError(change)) return change;
+  const after = cells.splice(start).slice(old.length);
+  for (const part of [change.cells, after]) for (const cell of part) cells.push(cell);
+  return change.result;
+}
+
+/** A parent must be a map or missing. What a map hides is dropped, so that it cannot reappear later. */
+function checkParent(cells: Cell[], names: readonly string[], op: string): DocumentError | undefined {
+  const path = toPath(names);
+  const start = firstAt(cells, path);
+  if (cells[start]?.path !== path) return undefined;
+  const descendants = cells.slice(start, endOfDescendants(cells, path));
+  const type = typeOfCells(descendants, path);
+  if (type !== undefined && type !== "map") return wrongType(`${op} a field of`, names, type);
+  cells.splice(start, descendants.filter((cell) => cell.path === path).length);
+  return undefined;
+}
+
+/** The index of the first cell whose path is not before `path`. */
+function firstAt(cells: readonly Cell[], path: Path): number {
+  let [low, high] = [0, cells.length];
+  while (low < high) {
+    const middle = (low + high) >>> 1;
+    if (cells[middle]!.path < path) low = middle + 1;
+    else high = middle;
+  }
+  return low;
+}
+
+function endOfDescendants(cells: readonly Cell[], path: Path): number {
+  return path === "" ? cells.length : firstAt(cells, `${path.slice(0, -1)}\x01`);
+}
+
+/** The sorted cells that replace those at and below a path. */
+interface Change {
+  readonly cells: readonly Cell[];
+  readonly result: bigint | number;
+}
+
+/** A write creates new cells even if the value is unchanged, so that it survives a concurrent remove. */
+function changeAt(
+  old: readonly Cell[],
+  path: Path,
+  operation: DocumentOperation,
+  execution: Execution & { readonly isCrowded: boolean },
+): Change | DocumentError {
+  const { dot, nowMs, settings } = execution;
+  if (operation.op === "increment") return increment(old, path, operation, execution);
+  if (operation.op === "set") {
+    const cells = toCells(JSON.parse(operation.value), operation.path, { dot, modifiedMs: nowMs });
+    return cells === undefined
+      ? tooLarge(settings.maxDocumentBytes)
+      : { cells, result: Number(!old.some(isLive)) };
+  }
+  if (operation.members === undefined) return { cells: [], result: Number(old.some(isLive)) };
+  const named = new Set(operation.members);
+  const members = old.filter((cell) => cell.kind === "member");
+  const kept = members.filter(({ value }) => !named.has(value));
+  const found = new Set(members.flatMap(({ value }) => (named.has(value) ? value : []))).size;
+  if (operation.op === "remove") return { cells: kept, result: found };
+  const added = [...named].map((value): Cell => ({ kind: "member", path, dot, value }));
+  return { cells: [...kept, ...added].sort(compareCells), result: named.size - found };
+}
+
+/** In a document with more cells than this, all counters are busy. */
+const MAX_FRESH_CELLS = 1_000;
+
+/**
+ * The first increments of a counter each get their own cell, so that a concurrent remove deletes exactly those
+ * that it has seen. Once the counter is busy, an actor continues its newest cell instead, which bounds the size.
+ * A cell that compaction may soon claim is never continued.
+ */
+function increment(
+  old: readonly Cell[],
+  path: Path,
+  { path: names, by }: Extract<DocumentOperation, { op: "increment" }>,
+  { dot, nowMs, settings, isCrowded }: Execution & { readonly isCrowded: boolean },
+): Change | DocumentError {
+  const before = counterValue(old);
+  if (before === undefined) return wrongType("increment", names, "register");
+  const result = before + by;
+  if (BigInt.asIntN(64, result) !== result && result * by > 0n)
+    return coreError("out_of_range", `cannot increment ${formatPath(names)}: ${result} exceeds 64 bits`);
+  const counters = old.filter((cell) => cell.kind === "counter");
+  const isBusy =
+    isCrowded || counters.reduce((sum, { count }) => sum + count, 0) >= settings.busyCounterIncrements;
+  const own = counters.findLast((cell) => cell.dot.actor === dot.actor);
+  const isContinued =
+    own !== undefined &&
+    (own.last === dot.n || (isBusy && own.modifiedMs > nowMs - settings.documentIdleMs / 2));
+  const base = isContinued
+    ? own
+    : ({ kind: "counter", path, dot, total: 0n, count: 0, canceled: NONE } as const);
+  const cell = { ...base, total: base.total + by, count: base.count + 1, last: dot.n, modifiedMs: nowMs };
+  return { cells: [...old.filter((each) => each !== base), cell].sort(compareCells), result };
+}
+
+const NONE: Counter["canceled"] = new Map();
+
+function exceedsLimits(before: readonly Cell[], after: readonly Cell[], maxBytes: number): boolean {
+  const length = after.reduce((sum, cell) => sum + cell.path.length + textOf(cell).length, 0);
+  if (after.length <= MAX_DOCUMENT_ELEMENTS && length * MAX_BYTES_PER_CHARACTER <= maxBytes) return false;
+  const [old, size] = [measure(before), measure(after)];
+  return (
+    size.elements > Math.max(MAX_DOCUMENT_ELEMENTS, old.elements) ||
+    size.bytes > Math.max(maxBytes, old.bytes)
+  );
+}
+
+/** A control character in JSON text, such as \u0001. */
+const MAX_BYTES_PER_CHARACTER = 6;
+
+/** Counts each field and member once, with at least the bytes that it takes in the JSON text. */
+function measure(cells: readonly Cell[]): { elements: number; bytes: number } {
+  const size = { elements: 0, bytes: 0 };
+  const live = cells.filter(isLive);
+  for (const [i, cell] of live.entries()) {
+    const previous = live[i - 1];
+    const isNew = previous?.path !== cell.path || (cell.kind === "member" && textOf(previous) !== cell.value);
+    if (isNew) size.elements += 1;
+    else if (cell.kind !== "register") continue;
+    const value = cell.kind === "member" ? JSON.stringify(cell.value) : textOf(cell);
+    size.bytes += encodeUtf8(JSON.stringify(cell.path) + value).length;
+  }
+  return size;
+}
+
+/** A counter takes the space of the longest 64-bit integer, so that later increments always fit. */
+function textOf(cell: Cell): string {
+  return cell.kind === "counter" ? "-9223372036854775808" : cell.value;
+}
+
+function tooLarge(maxBytes: number): DocumentError {
+  return coreError(
+    "record_too_large",
+    `the document would exceed ${MAX_DOCUMENT_ELEMENTS} fields and members, or ${maxBytes} bytes of paths and ` +
+      "values: remove something, or spread it over several keys",
+  );
+}
+
+function wrongType(
+  action: string,
+  names: readonly string[],
+  type: "map" | "set" | "register",
+): DocumentError {
+  const verb = action === "add" ? "add members to" : action === "remove" ? "remove members from" : action;
+  const found = { map: "an object", set: "a set", register: "a value of another type" }[type];
+  return coreError(
+    "wrong_type",
+    `cannot ${verb} ${formatPath(names)}, which is ${found}: set or remove it first`,
+  );
+}
+
+function formatPath(names: readonly string[]): string {
+  return names.length === 0 ? "the document" : JSON.stringify(names).slice(0, 200);
+}
+
+/**
+ * Adds the idle cells of each counter into the one that has been idle longest, because every restart of a
+ * coordinator leaves a cell behind. Returns `cells` itself if there is nothing to compact.
+ *
+ * This is safe only if every replica has seen these cells and all removals of them (`readForUpdate`). The
+ * remaining cell keeps its dot, so two nodes that compact concurrently do not count anything twice.
+ */
+export function compactCounters(
+  cells: readonly Cell[],
+  nowMs: number,
+  { documentIdleMs }: DocumentSettings,
+): readonly Cell[] {
+  const idle = new Map<Path, Counter[]>();
+  for (const cell of cells) {
+    if (cell.kind === "counter" && cell.modifiedMs < nowMs - documentIdleMs)
+      idle.set(cell.path, [...(idle.get(cell.path) ?? []), cell]);
+  }
+  const replacements = new Map<Cell, Cell[]>();
+  for (const counters of idle.values()) {
+    const [target, ...rest] = counters.sort((a, b) => a.modifiedMs - b.modifiedMs) as [Counter, ...Counter[]];
+    if (rest.length === 0) continue;
+    const total = rest.reduce((sum, cell) => sum + amountOf(cell), target.total);
+    const count = rest.reduce((sum, cell) => sum + cell.count - cell.canceled.size, target.count);
+    replacements.set(target, [{ ...target, total, count }]);
+    for (const cell of rest) replacements.set(cell, []);
+  }
+  return replacements.size === 0 ? cells : cells.flatMap((cell) => replacements.get(cell) ?? cell);
+}
+
+/** The result of an update. */
+export interface DocumentVersion {
+  readonly cells: readonly Cell[];
+  /** Defaults to those of the record. */
+  readonly requests?: readonly LoggedRequest[];
+  readonly dot: Dot;
+  /** The time at which the record was read with `readDocument`. */
+  readonly nowMs: number;
+  /** See `NewValue`. */
+  readonly modifiedMs: number;
+  readonly originMs?: number | undefined;
+  readonly expiry: Expiry | undefined;
+  readonly isLww: boolean;
+  /** See `Put`. Defaults to the latest time of the superseded siblings. */
+  readonly seenUntilMs?: number | undefined;
+}
+
+/**
+ * Returns the record with these cells and a new head. The head supersedes all siblings, except visible values
+ * that cannot be converted. In a last-write-wins bucket it supersedes those too.
+ */
+export function writeDocument(record: KeyRecord, version: DocumentVersion): KeyRecord {
+  const { cells, requests = record.document?.requests ?? [], dot, nowMs, isLww } = version;
+  const { modifiedMs, originMs, expiry } = version;
+  const hasPlainValues = !isLww && record.siblings.some(({ head, tombstone }) => !head && !tombstone);
+  const others = hasPlainValues ? readDocument(record, nowMs, isLww).others : [];
+  // The other attempts of a retried put are hidden, but superseding one of them would supersede the put.
+  const superseded = record.siblings.filter(
+    (each) =>
+      !others.some(
+        (other) => other === each || (other.requestId !== "" && other.requestId === each.requestId),
+      ),
+  );
+  const seen = superseded.reduce((clock, sibling) => withDot(clock, sibling.dot), emptyVectorClock);
+  const seenUntilMs = version.seenUntilMs ?? recordVisibleUntil({ ...record, siblings: superseded });
+  const head = onlyActors(withDot(record.vectorClock, dot), new Set(cells.map((cell) => cell.dot.actor)));
+  const value = {
+    tombstone: false,
+    value: EMPTY,
+    contentType: "",
+    requestId: "",
+    modifiedMs,
+    originMs,
+    expiry,
+    head,
+  };
+  const { document: _, ...plain } = record;
+  return withDocument(put(plain, { seen, seenUntilMs, dot, value, isLww }), { cells, requests });
+}
+
+const EMPTY = new Uint8Array(0);
+
+/**
+ * Adds a request to the log, and drops the oldest. Retries are kept apart from first attempts, so that a busy
+ * key still remembers a retry when the node that executed its first attempt returns.
+ */
+export function logRequest(
+  requests: readonly LoggedRequest[],
+  request: LoggedRequest,
+  { maxDocumentRequests, documentIdleMs }: DocumentSettings,
+): LoggedRequest[] {
+  const earlier = requests.toSorted((a, b) => b.executedMs - a.executedMs || b.dot.n - a.dot.n);
+  const groups = [
+    { requests: 0, increments: 0, pathLength: 0 },
+    { requests: 0, increments: 0, pathLength: 0 },
+  ];
+  const kept = [request, ...earlier].filter((each) => {
+    const group = groups[Number(each.isRetry)]!;
+    group.requests += 1;
+    group.increments += each.increments.length;
+    for (const { path } of each.increments) group.pathLength += path.length;
+    const fits =
+      group.requests <= maxDocumentRequests &&
+      group.increments <= MAX_LOGGED_INCREMENTS &&
+      group.pathLength <= MAX_LOGGED_PATH_LENGTH;
+    return each === request || (fits && each.executedMs >= request.executedMs - documentIdleMs);
+  });
+  return kept.sort((a, b) => compareDots(a.dot, b.dot));
+}
+
+/** These bound the size of each group of the log. */
+const MAX_LOGGED_INCREMENTS = 512;
+const MAX_LOGGED_PATH_LENGTH = 128 * 1024;
+
+const nameList = list(text(MAX_RECORD_BYTES), Infinity);
+const pathCodec = list(text(MAX_RECORD_BYTES), MAX_PATH_NAMES);
+
+export const documentOperationCodec: Codec<DocumentOperation> = oneOf(
+  {
+    set: struct({
+      op: literal("set"),
+      path: pathCodec,
+      value: checked(text(MAX_RECORD_BYTES), isJson, "the value of a set operation is not JSON"),
+    }),
+    increment: struct({ op: literal("increment"), path: pathCodec, by: bigintCodec }),
+    add: struct({ op: literal("add"), path: pathCodec, members: nameList }),
+    remove: struct({ op: literal("remove"), path: pathCodec, members: optional(nameList) }),
+  },
+  ({ op }) => op,
+);
+
+function isJson(value: string): boolean {
+  try {
+    JSON.parse(value);
+    return true;
+  } catch {
+    return false;
+  }
+}

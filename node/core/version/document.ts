@@ -1,0 +1,239 @@
+import { encodeUtf8, toLatin1, tryDecode } from "../codec/bytes.ts";
+import { parseBoundedJson } from "../codec/json.ts";
+import {
+  amountOf,
+  type Cell,
+  childName,
+  compareCells,
+  coveredCells,
+  emptyDocument,
+  hasLiveCell,
+  isLive,
+  type Path,
+  type Register,
+  toPath,
+  withoutDuplicates,
+} from "./cells.ts";
+import {
+  type KeyRecord,
+  lwwValues,
+  mergeLifetimes,
+  resolveLww,
+  retryDot,
+  type Sibling,
+  visibleSiblings,
+} from "./record.ts";
+import type { Dot } from "./vector-clock.ts";
+
+/**
+ * What a reader sees of a record: the conversion of JSON to the cells of a document (cells.ts) and back.
+ *
+ * Objects are maps, arrays of distinct strings are sets, and everything else is a register. Concurrent updates
+ * can leave several types at one path. A map then hides a set, and a set hides a register or counter.
+ */
+
+export const DOCUMENT_CONTENT_TYPE = "application/vnd.dynamokv.document+json";
+
+/** The most names in a path. An object at that depth is a register. */
+export const MAX_PATH_NAMES = 8;
+/** An update cannot grow a document beyond this many fields and members. */
+export const MAX_DOCUMENT_ELEMENTS = 2_000;
+/** The highest limit on the size of a document's paths and values. */
+export const MAX_DOCUMENT_BYTES = 4 * 1024 * 1024;
+
+/**
+ * The values that a reader gets at cluster time `nowMs`. A document is one value: its JSON text, under a dot
+ * that is derived from that text, so that its ETag changes whenever a merge changes the text.
+ */
+export function visibleValues(record: KeyRecord, nowMs: number, isLww: boolean): Sibling[] {
+  if (record.document === undefined)
+    return (isLww ? resolveLww(record, nowMs) : visibleSiblings(record, nowMs)).filter(isPlain);
+  const { cells, sources, others } = readDocument(record, nowMs, isLww);
+  // Plain values are returned as they were written, unless there is a document for them to merge into.
+  if (sources.every(isPlain)) return [...sources, ...others];
+  const value = encodeUtf8(renderCells(cells)!);
+  const content = { tombstone: false, value, contentType: DOCUMENT_CONTENT_TYPE, requestId: "" };
+  const document = {
+    ...content,
+    dot: retryDot(content),
+    modifiedMs: Math.max(...sources.map(({ modifiedMs }) => modifiedMs)),
+    lifetime: sources.map(({ lifetime }) => lifetime).reduce(mergeLifetimes),
+    unknownFields: [],
+  };
+  return [document, ...others];
+}
+
+/** Like `visibleValues`, but with the siblings that form a document, each of which has its own expiry. */
+export function visibleVersions(record: KeyRecord, nowMs: number, isLww: boolean): Sibling[] {
+  if (record.document === undefined) return visibleValues(record, nowMs, isLww);
+  const { sources, others } = readDocument(record, nowMs, isLww);
+  return [...sources, ...others];
+}
+
+function isPlain({ head }: Sibling): boolean {
+  return head === undefined;
+}
+
+/** A record as an update sees it. */
+export interface DocumentView {
+  /** The visible cells, including those of converted values. Sorted. */
+  readonly cells: readonly Cell[];
+  /** The heads and plain values that the cells come from. Empty if the key has no document. */
+  readonly sources: readonly Sibling[];
+  /** The visible values that cannot be converted. */
+  readonly others: readonly Sibling[];
+}
+
+/** A head without a live cell is not among the sources, because it acts as a tombstone. */
+export function readDocument(record: KeyRecord, nowMs: number, isLww: boolean): DocumentView {
+  const visible = isLww ? visibleLwwVersions(record, nowMs) : visibleSiblings(record, nowMs);
+  const { cells: stored, requests } = record.document ?? emptyDocument;
+  let cells = withoutDuplicates(coveredCells(stored, visible), requests);
+  const sources = visible.filter(({ head }) => head !== undefined && hasLiveCell(head, cells));
+  const others: Sibling[] = [];
+  for (const sibling of visible.filter(isPlain)) {
+    const converted = convertValue(sibling);
+    (converted === undefined ? others : sources).push(sibling);
+    if (converted !== undefined) cells = sortCells([...cells, ...converted]);
+  }
+  return { cells, sources, others };
+}
+
+/** The newest value wins as in `resolveLww`, except that concurrent heads form one value. */
+function visibleLwwVersions(record: KeyRecord, nowMs: number): Sibling[] {
+  const { values, newest } = lwwValues(record);
+  const winners = values.filter((each) => each === newest || (!isPlain(each) && !isPlain(newest!)));
+  return winners.filter(({ lifetime }) => lifetime.expiresAtMs > nowMs);
+}
+
+/** Also removes duplicates, which the record's encoding does not allow. */
+function sortCells(cells: Cell[]): Cell[] {
+  return cells.sort(compareCells).filter((cell, i) => i === 0 || compareCells(cells[i - 1]!, cell) !== 0);
+}
+
+/**
+ * Returns the sorted cells of a plain value, or undefined unless it is a decimal integer, or JSON that has a
+ * JSON content type and is within twice the limits of a document. The factor allows for restoring a document
+ * that a merge has grown.
+ *
+ * The cells take the value's dot. Two nodes that convert it therefore produce the same cells, and a delete that
+ * has seen the value removes them.
+ */
+export function convertValue({
+  value,
+  contentType,
+  dot,
+  modifiedMs,
+}: Pick<Sibling, "value" | "contentType" | "dot" | "modifiedMs">): Cell[] | undefined {
+  const digits = value.length <= MAX_INTEGER_LENGTH ? toLatin1(value) : "";
+  if (INTEGER.test(digits))
+    return [{ kind: "register", path: "", dot, value: formatInteger(BigInt(digits)), modifiedMs }];
+  const mediaType = contentType.split(";", 1)[0]!.trim().toLowerCase();
+  if (mediaType !== "application/json" && mediaType !== DOCUMENT_CONTENT_TYPE) return undefined;
+  if (value.length > 2 * MAX_DOCUMENT_BYTES) return undefined;
+  const json = tryDecode(() => parseBoundedJson(value, MAX_JSON_ELEMENTS));
+  return json === undefined ? undefined : toCells(json, [], { dot, modifiedMs });
+}
+
+/** Bounds the time and memory for parsing a value. Registers can contain large arrays. */
+const MAX_JSON_ELEMENTS = 512 * 1024;
+
+/** Returns the sorted cells of a JSON value at a path, or undefined if they exceed twice the limits. */
+export function toCells(
+  json: unknown,
+  names: readonly string[],
+  { dot, modifiedMs }: { readonly dot: Dot; readonly modifiedMs: number },
+): Cell[] | undefined {
+  const cells: Cell[] = [];
+  let length = 0;
+  const add = (cell: Cell & { value: string }): boolean => {
+    length += cell.path.length + cell.value.length;
+    return cells.push(cell) <= 2 * MAX_DOCUMENT_ELEMENTS && length <= 2 * MAX_DOCUMENT_BYTES;
+  };
+  const visit = (value: unknown, path: Path, depth: number): boolean => {
+    if (isSet(value)) return value.every((member) => add({ kind: "member", path, dot, value: member }));
+    if (depth < MAX_PATH_NAMES && isMap(value))
+      return Object.entries(value).every(([name, child]) => visit(child, path + toPath([name]), depth + 1));
+    return add({ kind: "register", path, dot, value: JSON.stringify(value), modifiedMs });
+  };
+  return visit(json, toPath(names), names.length) ? cells.sort(compareCells) : undefined;
+}
+
+function isSet(value: unknown): value is string[] {
+  return Array.isArray(value) && value.every(isName) && new Set(value).size === value.length;
+}
+
+function isMap(value: unknown): value is Record<string, unknown> {
+  return (
+    typeof value === "object" && value !== null && !Array.isArray(value) && Object.keys(value).every(isName)
+  );
+}
+
+/** Whether the value can be a field name or set member. They are stored as UTF-8, which has no surrogates. */
+export function isName(value: unknown): value is string {
+  return typeof value === "string" && !/\p{Surrogate}/u.test(value);
+}
+
+/** The visible type of sorted cells that are all at or below `path`, or undefined if none is live. */
+export function typeOfCells(cells: readonly Cell[], path: Path = ""): "map" | "set" | "register" | undefined {
+  const last = cells.findLast(isLive);
+  if (last === undefined) return undefined;
+  if (last.path !== path) return "map";
+  return cells.some((cell) => cell.kind === "member" && cell.path === path) ? "set" : "register";
+}
+
+/** Returns the JSON text of sorted cells, with sorted names and members, or undefined if none is live. */
+export function renderCells(cells: readonly Cell[]): string | undefined {
+  const live = cells.filter(isLive);
+  return live.length === 0 ? undefined : render(live, "");
+}
+
+function render(cells: readonly Cell[], path: Path): string {
+  const type = typeOfCells(cells, path);
+  if (type === "register") return renderRegister(cells);
+  if (type === "set")
+    return JSON.stringify([...new Set(cells.flatMap((cell) => (cell.kind === "member" ? cell.value : [])))]);
+  const fields: string[] = [];
+  for (
+    let start = cells.findIndex((cell) => cell.path !== path), end = start;
+    start < cells.length;
+    start = end
+  ) {
+    const first = cells[start]!.path;
+    const child = first.slice(0, first.indexOf("\0", path.length) + 1);
+    while (end < cells.length && cells[end]!.path.startsWith(child)) end++;
+    fields.push(`${JSON.stringify(childName(path, child))}:${render(cells.slice(start, end), child)}`);
+  }
+  return `{${fields.join(",")}}`;
+}
+
+/** A register that is not an integer hides the increments that were concurrent with it. */
+function renderRegister(cells: readonly Cell[]): string {
+  const total = cells.some(({ kind }) => kind === "counter") ? counterValue(cells) : undefined;
+  return total === undefined ? newestRegister(cells)!.value : formatInteger(total);
+}
+
+/** The value of the counter that the cells of one path form, or undefined if their register is no integer. */
+export function counterValue(cells: readonly Cell[]): bigint | undefined {
+  const text = newestRegister(cells)?.value ?? "0";
+  const digits = text.startsWith('"') ? text.slice(1, -1) : text;
+  if (digits.length > MAX_INTEGER_LENGTH || !INTEGER.test(digits)) return undefined;
+  return cells.reduce((sum, cell) => (cell.kind === "counter" ? sum + amountOf(cell) : sum), BigInt(digits));
+}
+
+/** Ties go to the greater dot. */
+function newestRegister(cells: readonly Cell[]): Register | undefined {
+  let newest: Register | undefined;
+  for (const cell of cells)
+    if (cell.kind === "register" && cell.modifiedMs >= (newest?.modifiedMs ?? 0)) newest = cell;
+  return newest;
+}
+
+const INTEGER = /^(?:0|-?[1-9]\d*)$/;
+/** Longer than a 64-bit integer, because the sum of concurrent increments can be too. */
+const MAX_INTEGER_LENGTH = 24;
+
+/** JSON parsers round integers beyond 2^53, so those become strings. */
+function formatInteger(number: bigint): string {
+  return Number.isSafeInteger(Number(number)) ? String(number) : `"${number}"`;
+}

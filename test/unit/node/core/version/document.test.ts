@@ -1,0 +1,346 @@
+import { expect } from "chai";
+import fc from "fast-check";
+import { decodeUtf8, encodeUtf8 } from "../../../../../node/core/codec/bytes.ts";
+import { isError } from "../../../../../node/core/errors.ts";
+import { defaultSettings } from "../../../../../node/core/settings.ts";
+import { toPath } from "../../../../../node/core/version/cells.ts";
+import { decodeRecord, encodeRecord } from "../../../../../node/core/version/codec.ts";
+import {
+  applyDocumentOperations,
+  compactCounters,
+  type DocumentOperation,
+  logRequest,
+  writeDocument,
+} from "../../../../../node/core/version/document-update.ts";
+import { readDocument, visibleValues } from "../../../../../node/core/version/document.ts";
+import { applyGc, isCovered, toGcCandidate } from "../../../../../node/core/version/gc.ts";
+import {
+  emptyRecord,
+  type KeyRecord,
+  merge,
+  put,
+  retryDot,
+} from "../../../../../node/core/version/record.ts";
+import {
+  type Dot,
+  emptyVectorClock,
+  maxCounter,
+  parseActorId,
+} from "../../../../../node/core/version/vector-clock.ts";
+
+const DAY_MS = defaultSettings.documentIdleMs;
+const EMPTY = emptyRecord({ bucket: encodeUtf8("carts"), key: encodeUtf8("bob") });
+
+const set = (path: string[], value: unknown): DocumentOperation => ({
+  op: "set",
+  path,
+  value: JSON.stringify(value),
+});
+const increment = (path: string[], by = 1n): DocumentOperation => ({ op: "increment", path, by });
+const add = (path: string[], ...members: string[]): DocumentOperation => ({ op: "add", path, members });
+const remove = (path: string[], members?: string[]): DocumentOperation => ({ op: "remove", path, members });
+
+interface Options {
+  /** The coordinator. Each may write only one branch of a history, as `DotAllocator` ensures. */
+  readonly node?: number;
+  readonly nowMs?: number;
+  readonly id?: number;
+  readonly ttlMs?: number;
+  readonly compact?: boolean;
+}
+
+function nextDot({ vectorClock }: KeyRecord, node: number): Dot {
+  const actor = parseActorId(`${String(node).padStart(16, "0")}#1`);
+  return { actor, n: maxCounter(vectorClock, actor) + 1 };
+}
+
+let lastId = 1_000;
+
+/** Throws the error code if the operations are rejected. The result has been encoded and decoded. */
+function update(record: KeyRecord, operations: DocumentOperation[], options: Options = {}): KeyRecord {
+  const { node = 1, nowMs = 1, id = ++lastId, ttlMs } = options;
+  const [dot, settings] = [nextDot(record, node), defaultSettings];
+  const { cells } = readDocument(record, nowMs, false);
+  const before = options.compact === true ? compactCounters(cells, nowMs, settings) : cells;
+  const applied = applyDocumentOperations(before, operations, { dot, nowMs, settings });
+  if (isError(applied)) throw new Error(applied.code);
+  const increments = operations.flatMap((each) =>
+    each.op === "increment" ? { path: toPath(each.path), by: each.by } : [],
+  );
+  const request = { dot, id, executedMs: nowMs, isRetry: false, increments };
+  const requests = logRequest(record.document?.requests ?? [], request, settings);
+  const expiry =
+    ttlMs === undefined ? undefined : { expiresAtMs: nowMs + ttlMs, renewableUntilMs: nowMs + ttlMs };
+  const version = { cells: applied.cells, requests, dot, nowMs, modifiedMs: nowMs, expiry, isLww: false };
+  return decodeRecord(encodeRecord(writeDocument(record, version)));
+}
+
+function plain(text: string, requestId = "", contentType = "application/json") {
+  return { tombstone: false, value: encodeUtf8(text), contentType, requestId, modifiedMs: 1 };
+}
+
+function putBlind(record: KeyRecord, text: string, contentType?: string): KeyRecord {
+  return put(record, {
+    seen: emptyVectorClock,
+    dot: nextDot(record, 8),
+    value: plain(text, "", contentType),
+  });
+}
+
+function deleteSeen(record: KeyRecord, node = 9): KeyRecord {
+  const value = { ...plain(""), tombstone: true };
+  return put(record, { seen: record.vectorClock, dot: nextDot(record, node), value });
+}
+
+function shown(record: KeyRecord, nowMs = 1): string {
+  return visibleValues(record, nowMs, false)
+    .map(({ value }) => decodeUtf8(value))
+    .join(" | ");
+}
+
+function concurrently(base: KeyRecord, left: DocumentOperation, right: DocumentOperation): KeyRecord {
+  return merge(update(base, [left], { node: 2, nowMs: 2 }), update(base, [right], { node: 3, nowMs: 3 }));
+}
+
+function repeat(times: number, record: KeyRecord, options: Options = {}): KeyRecord {
+  return Array.from({ length: times }).reduce<KeyRecord>(
+    (each) => update(each, [increment([])], options),
+    record,
+  );
+}
+
+describe("documents", () => {
+  const cart = update(EMPTY, [increment(["milk"], 2n), add(["tags"], "a", "b"), set(["city"], "Rome")]);
+
+  describe("concurrent operations", () => {
+    const cases: [string, DocumentOperation, DocumentOperation, object][] = [
+      ["both increments count", increment(["milk"]), increment(["milk"], 4n), { milk: 7 }],
+      ["a remove spares an increment", remove(["milk"]), increment(["milk"]), { milk: 1 }],
+      ["an increment adds to a set value", set(["milk"], 10), increment(["milk"]), { milk: 11 }],
+      ["an add wins over a remove", add(["tags"], "a"), remove(["tags"]), { tags: ["a"] }],
+      ["the later register wins", set(["city"], "Oslo"), set(["city"], "Bern"), { city: "Bern" }],
+      ["objects merge", set(["city"], { a: 1 }), set(["city"], { b: [2] }), { city: { a: 1, b: [2] } }],
+      ["a map hides a set", set(["tags"], { a: 1 }), add(["tags"], "c"), { tags: { a: 1 } }],
+      ["a set hides a counter", set(["milk"], ["x"]), increment(["milk"]), { milk: ["x"] }],
+    ];
+    for (const [name, left, right, changed] of cases)
+      it(name, () => {
+        const expected = { city: "Rome", milk: 2, tags: ["a", "b"], ...changed };
+        expect(shown(concurrently(cart, left, right))).to.equal(JSON.stringify(expected));
+      });
+
+    it("does not show a hidden value again when what hid it is removed", () => {
+      const both = concurrently(EMPTY, set(["x"], { a: 1 }), set(["x"], "hidden"));
+      expect(shown(update(both, [remove(["x", "a"])]))).to.equal("");
+    });
+
+    it("keeps only the update that a delete has not seen", () => {
+      expect(shown(merge(deleteSeen(cart), update(cart, [increment(["milk"])])))).to.equal('{"milk":1}');
+    });
+  });
+
+  describe("rejected operations", () => {
+    const cases: [DocumentOperation, string][] = [
+      [increment(["city"]), "wrong_type"],
+      [increment(["tags"]), "wrong_type"],
+      [increment([]), "wrong_type"],
+      [add(["milk"], "a"), "wrong_type"],
+      [remove(["city"], ["a"]), "wrong_type"],
+      [set(["city", "name"], 1), "wrong_type"],
+      [set(["tags", "a"], 1), "wrong_type"],
+      [increment(["milk"], 2n ** 63n - 2n), "out_of_range"],
+      [add(["tags"], ...Array.from({ length: 1_997 }, (_, i) => String(i))), "record_too_large"],
+      [set(["city"], "é".repeat(defaultSettings.maxDocumentBytes / 2)), "record_too_large"],
+    ];
+    for (const [i, [operation, code]] of cases.entries())
+      it(`${i}: ${operation.op} at /${operation.path.join("/")} fails with ${code}`, () => {
+        expect(() => update(cart, [operation])).to.throw(code);
+      });
+
+    it("lets a document that a merge has grown beyond the limit change but not grow", () => {
+      const members = (prefix: string) => Array.from({ length: 2_000 }, (_, i) => prefix + i);
+      const large = concurrently(EMPTY, add([], ...members("a")), add([], ...members("b")));
+      expect(() => update(large, [add([], "c")])).to.throw("record_too_large");
+      const restored = putBlind(EMPTY, shown(large));
+      expect(JSON.parse(shown(update(restored, [remove([], ["a1"])])))).to.have.length(3_999);
+    });
+  });
+
+  describe("plain values", () => {
+    it("converts any JSON so that it reads the same after a second conversion", () => {
+      const names = fc.oneof(
+        fc.string({ unit: "binary", maxLength: 2 }),
+        fc.constantFrom("\0", "\x01", "__proto__", "\ud800"),
+      );
+      const json = fc.oneof(
+        fc.jsonValue({ maxDepth: 10 }),
+        fc.dictionary(names, fc.oneof(fc.integer(), fc.uniqueArray(names))),
+      );
+      fc.assert(
+        fc.property(json, (value) => {
+          const first = shown(update(EMPTY, [set(["x"], value), set(["y"], 1)]));
+          expect(shown(update(putBlind(EMPTY, first), [set(["y"], 1)]))).to.equal(first);
+        }),
+      );
+    });
+
+    it("keeps names with control characters apart", () => {
+      const value = { "": 1, "\0": { "\x01": 2 }, "\0\x01": 3, "\x01\x01": 4, a: { "\ud800": 5 } };
+      expect(shown(update(EMPTY, [set([], value)]))).to.equal(JSON.stringify(value));
+    });
+
+    it("counts an integer exactly beyond 2^53", () => {
+      const counter = update(putBlind(EMPTY, "9007199254740993", "text/plain"), [increment([])]);
+      expect(shown(counter)).to.equal('"9007199254740994"');
+      expect(shown(update(putBlind(EMPTY, shown(counter)), [increment([], -3n)]))).to.equal(
+        "9007199254740991",
+      );
+    });
+
+    it("converts a value once if two nodes do so, and deletes it with its context", () => {
+      const value = putBlind(EMPTY, '{"n":5,"old":true}');
+      const both = concurrently(value, increment(["n"]), remove(["old"]));
+      expect(shown(merge(both, value))).to.equal('{"n":6}');
+      expect(shown(merge(both, deleteSeen(value)))).to.equal('{"n":1}');
+    });
+
+    it("keeps a retried put whose two attempts were converted by different nodes", () => {
+      const value = plain('{"old":true}', "request");
+      const first = put(EMPTY, { seen: emptyVectorClock, dot: nextDot(EMPTY, 8), value });
+      const retry = put(EMPTY, { seen: emptyVectorClock, dot: retryDot(value), value });
+      const converted = update(first, [set(["a"], 1)], { node: 2 });
+      // The storage writer drops a delayed retry, and `merge` a delayed first attempt.
+      const left = { ...merge(converted, retry), siblings: converted.siblings };
+      const right = merge(update(retry, [set(["b"], 1)], { node: 3 }), first);
+      expect(shown(merge(left, right))).to.equal('{"a":1,"b":1,"old":true}');
+    });
+
+    it("merges a blind put of JSON into the document, and keeps any other value as a sibling", () => {
+      const record = putBlind(putBlind(update(EMPTY, [set(["a"], 1)]), '{"b":2}'), "text", "text/plain");
+      expect(shown(record)).to.equal('{"a":1,"b":2} | text');
+      expect(shown(update(record, [remove(["a"])]))).to.equal('{"b":2} | text');
+    });
+  });
+
+  describe("a request that two nodes execute", () => {
+    const request = [increment(["milk"]), add(["tags"], "c")];
+    const [first, second] = [2, 3].map((node) => update(cart, request, { node, id: 7 })) as [
+      KeyRecord,
+      KeyRecord,
+    ];
+
+    it("counts once, also after the log has forgotten it", () => {
+      const later = update(merge(first, second), [remove(["city"])], { nowMs: 2 * DAY_MS });
+      const last = update(later, [remove(["tags"])], { nowMs: 4 * DAY_MS });
+      expect(shown(merge(merge(last, first), second))).to.equal('{"milk":3}');
+    });
+
+    it("does not bring back what was removed after either execution", () => {
+      const removed = update(second, [remove(["milk"]), remove(["tags"], ["c"])]);
+      expect(shown(merge(first, removed))).to.equal('{"city":"Rome","tags":["a","b"]}');
+      expect(shown(merge(first, deleteSeen(second)))).to.equal("");
+    });
+  });
+
+  describe("size", () => {
+    it("gives a busy counter one more cell per actor, and a bounded log", () => {
+      const { cells, requests } = repeat(200, repeat(200, EMPTY), { node: 2 }).document!;
+      expect([cells.length, requests.length]).to.deep.equal([17, 128]);
+    });
+
+    it("compacts idle counter cells, also on two nodes at once", () => {
+      const idle = repeat(5, repeat(5, EMPTY), { node: 2 });
+      const [left, right] = [3, 4].map((node) => repeat(1, idle, { node, nowMs: 2 * DAY_MS, compact: true }));
+      const merged = merge(merge(left!, idle), right!);
+      expect([shown(merged), merged.document!.cells.length]).to.deep.equal(["12", 3]);
+    });
+
+    it("collects a document that two concurrent removes have emptied, once no copy is behind", () => {
+      const base = update(EMPTY, [add([], "a", "b")]);
+      const left = update(base, [remove([], ["a"])], { node: 2 });
+      const emptied = merge(left, update(base, [remove([], ["b"])], { node: 3 }));
+      expect(toGcCandidate(left, 1)).to.equal(undefined);
+      const candidate = toGcCandidate(emptied, 1)!;
+      expect(isCovered(left, candidate, 1)).to.equal(false);
+      expect(applyGc(emptied, candidate, 1)).to.equal("drop");
+    });
+
+    it("keeps the actors of cells when it prunes the vector clock", () => {
+      let record = update(EMPTY, [set(["kept"], 1)]);
+      for (let node = 10; node < 50; node++)
+        record = update(record, [set(["x"], node)], { node, nowMs: node * 2 * DAY_MS });
+      const pruned = applyGc(record, toGcCandidate(record, 1)!, 1) as KeyRecord;
+      expect(pruned.vectorClock.vector.size).to.equal(2);
+      expect(shown(decodeRecord(encodeRecord(pruned)))).to.equal('{"kept":1,"x":49}');
+    });
+  });
+
+  it("starts from nothing after the document has expired, even if an old copy returns", () => {
+    const expiring = update(EMPTY, [increment(["old"])], { ttlMs: 10 });
+    expect(shown(expiring, 11)).to.equal("");
+    const successor = update(EMPTY, [increment(["new"])], { node: 2, nowMs: 20 });
+    expect(shown(merge(expiring, successor), 20)).to.equal('{"new":1}');
+  });
+
+  it("merges commutatively, associatively and idempotently, to equal bytes", () => {
+    const path = fc.array(fc.constantFrom("a", "b"), { maxLength: 2 });
+    const member = fc.constantFrom("x", "y");
+    const operation = fc.oneof(
+      fc
+        .tuple(path, fc.constantFrom<unknown>(1, "text", ["x"], { a: 1 }))
+        .map(([at, value]) => set(at, value)),
+      path.map((at) => increment(at)),
+      fc.tuple(path, member).map(([at, name]) => add(at, name)),
+      fc.tuple(path, fc.option(fc.tuple(member), { nil: undefined })).map(([at, names]) => remove(at, names)),
+    );
+    const node = fc.nat(2);
+    const action = fc.oneof(
+      { weight: 5, arbitrary: fc.record({ request: fc.nat(19), repeats: fc.constantFrom(1, 1, 9) }) },
+      { weight: 3, arbitrary: fc.record({ from: node }) },
+      { weight: 1, arbitrary: fc.constantFrom("delete", "put") },
+    );
+    const history = fc.array(fc.tuple(node, action), { minLength: 5, maxLength: 25 });
+    const picks = fc.tuple(fc.nat(), fc.nat(), fc.nat());
+    fc.assert(
+      fc.property(
+        fc.array(operation, { minLength: 20, maxLength: 20 }),
+        history,
+        picks,
+        (requests, steps, indexes) => {
+          const replicas = [EMPTY, EMPTY, EMPTY];
+          const copies = steps.map(([i, step], nowMs) => {
+            let record = replicas[i]!;
+            if (step === "delete") record = deleteSeen(record, i);
+            else if (step === "put")
+              record = put(record, {
+                seen: emptyVectorClock,
+                dot: nextDot(record, i),
+                value: plain('{"a":{"b":2}}'),
+              });
+            else if ("from" in step) record = merge(record, replicas[step.from]!);
+            else {
+              const operations = [requests[step.request]!];
+              const execution = { dot: nextDot(record, i), nowMs, settings: defaultSettings };
+              const isValid = !isError(
+                applyDocumentOperations(readDocument(record, nowMs, false).cells, operations, execution),
+              );
+              for (let n = 0; isValid && n < step.repeats; n++)
+                record = update(record, operations, { node: i, nowMs, id: 10 * step.request + n });
+            }
+            return (replicas[i] = record);
+          });
+          const [a, b, c] = indexes.map((index) => copies[index % copies.length]!) as [
+            KeyRecord,
+            KeyRecord,
+            KeyRecord,
+          ];
+          const bytes = (record: KeyRecord): string => Buffer.from(encodeRecord(record)).toString("hex");
+          expect(bytes(merge(a, a))).to.equal(bytes(a));
+          expect(bytes(merge(a, b))).to.equal(bytes(merge(b, a)));
+          expect(bytes(merge(merge(a, b), c))).to.equal(bytes(merge(a, merge(b, c))));
+        },
+      ),
+      { numRuns: 200 },
+    );
+  }).timeout(20_000);
+});
