@@ -388,6 +388,7 @@ function createServers(member: Member, config: NodeConfig, { names, admin, log }
     ),
     clients: new ClientServer({
       kv,
+      watches: node.watches,
       authenticator,
       routingTable: () => routingTable.read(),
       hasLeft: () => ring.membershipState() === "left",

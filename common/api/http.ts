@@ -45,6 +45,9 @@ export const EXPIRES_HEADER = "X-Dynamo-Expires";
 /** The latest time to which a renewal can extend the single value of a 200 response (ISO 8601). */
 export const RENEWABLE_UNTIL_HEADER = "X-Dynamo-Renewable-Until";
 
+/** The longest that a watch request can wait (`wait_ms`). */
+export const MAX_WAIT_MS = 60_000;
+
 /** Ten years. */
 export const MAX_TTL_SECONDS = 315_360_000;
 

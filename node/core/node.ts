@@ -19,6 +19,7 @@ import type {
   UpdateRequest,
   WriteResult,
 } from "./coordinator/types.ts";
+import { Watches } from "./coordinator/watches.ts";
 import { ClusterClock } from "./membership/cluster-clock.ts";
 import type { MemberCondition, OwnDescription } from "./membership/member-table.ts";
 import { HealthMonitor, Membership } from "./membership/membership.ts";
@@ -91,6 +92,7 @@ export class DynamoNode {
    */
   readonly budget: MemoryBudget;
   readonly cache: RecordCache;
+  readonly watches: Watches;
   readonly antiEntropy: AntiEntropy;
   readonly recovery: Recovery;
   readonly hintLosses: HintLosses;
@@ -224,6 +226,14 @@ export class DynamoNode {
       clusterTimeMs: () => this.clusterClock.nowMs(),
       ttlMarginMs: () => this.clusterClock.ttlMarginMs(),
     });
+    this.watches = new Watches({
+      ...runtime,
+      rpc,
+      ring,
+      isHealthy,
+      clusterTimeMs: () => this.clusterClock.nowMs(),
+    });
+    this.cache.onWritten((position) => this.watches.subscribers.written(position));
 
     // Repair
     this.antiEntropy = new AntiEntropy({

@@ -149,7 +149,8 @@ function parseHead(
     throw new HttpError(400, "invalid_request_id", message);
   }
   const [, query = ""] = TARGET.exec(request.url ?? "")!;
-  const { options, timeToLive, modifiedMs } = parseKvQuery(query, maxTimeoutMs);
+  const { options, timeToLive, modifiedMs, waitMs } = parseKvQuery(query, maxTimeoutMs);
+  if (waitMs !== undefined) throw new HttpError(400, "invalid_query", "a batch does not accept wait_ms");
   if (Object.keys(timeToLive).length > 0)
     throw new HttpError(
       400,

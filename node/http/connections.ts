@@ -70,11 +70,12 @@ export class Connections {
     }
     this.#open.add(socket);
     // This creates the connection's state, which marks it as active now.
-    const { unflushed } = connectionState(socket);
+    const state = connectionState(socket);
     socket.once("close", () => {
       this.#open.delete(socket);
+      state.interruptWatch?.();
       // Node.js does not notify a response that is queued behind another one when the connection closes.
-      for (const onFlushed of unflushed.keys()) onFlushed();
+      for (const onFlushed of state.unflushed.keys()) onFlushed();
     });
   }
 

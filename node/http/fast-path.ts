@@ -164,6 +164,7 @@ class FastPathConnection {
 
   readonly #onData = (chunk: Buffer): void => {
     const socket = this.#socket;
+    this.#state.interruptWatch?.();
     if (this.#state.isFastPathBusy) {
       // The client is pipelining, so push the chunk back until the response is flushed. Node.js may read one
       // more chunk before it pauses. Both are charged to the request in flight.
@@ -195,6 +196,8 @@ class FastPathConnection {
   };
 
   readonly #onEnd = (): void => {
+    // A client that has gone cannot be told apart from one that has only finished sending.
+    this.#state.interruptWatch?.();
     if (this.#state.isFastPathBusy) this.#isHalfClosed = true;
     // The parser closes the socket on `end` unless it knows of a pending response.
     else if (this.#parser === undefined) this.#socket.end();

@@ -27,8 +27,16 @@ import {
   parsePageTarget,
   toRequestedTimeToLive,
 } from "./params.ts";
-import { checkNoBody, checkSupported, declaredLength, RequestAborted, valueTooLarge } from "./request.ts";
-import { sendPage, sendReadResult, sendWriteResult, checkNotSiblingsBody } from "./responses.ts";
+import {
+  checkNoBody,
+  checkSupported,
+  declaredLength,
+  isSafeMethod,
+  RequestAborted,
+  valueTooLarge,
+} from "./request.ts";
+import { sendPage, sendReadResult, sendWriteResult, checkNotSiblingsBody, toSnapshot } from "./responses.ts";
+import type { WatchHandler } from "./watch.ts";
 
 export interface KvDeps {
   readonly service: KeyValueService;
@@ -40,10 +48,12 @@ export interface KvDeps {
   readonly maxRequestTimeoutMs: number;
   /** Cluster time, in milliseconds since the Unix epoch. */
   readonly nowMs: () => number;
+  /** Undefined on the admin port, which has too few connections for watches. */
+  readonly watchHandler?: WatchHandler;
 }
 
 /** A parsed request head. `params` are the fields that go to the coordinator unchanged. */
-type Operation = { readonly options: RequestOptions } & (
+type Operation = { readonly options: RequestOptions; readonly waitMs?: number | undefined } & (
   | { readonly type: "get"; readonly params: BucketKey }
   | { readonly type: "put"; readonly params: Omit<PutRequest, "value" | keyof CallContext> }
   | { readonly type: "delete"; readonly params: Omit<DeleteRequest, keyof CallContext> }
@@ -90,6 +100,18 @@ export async function handleKv(ctx: RequestContext, principal: Principal, deps: 
     const tooLarge = (): HttpError => valueTooLarge(maxValueBytes);
     const bodyBytes = isPut ? declaredLength(request, maxValueBytes, tooLarge) : 0;
     const reservation = ctx.admit(requestClass, principal.name, bodyBytes);
+    if (operation.type === "get" && operation.waitMs !== undefined && ctx.isAlone) {
+      const { params, waitMs, options } = operation;
+      const { service } = deps;
+      return await deps.watchHandler!.serve(ctx, principal, reservation, {
+        target: params,
+        bucket: params.bucket,
+        waitMs,
+        options: { ...options, timeoutMs: options.timeoutMs ?? deps.requestTimeoutMs },
+        read: async (call) => toSnapshot(await service.get({ ...params, ...call, requestId })),
+        send: (result) => sendReadResult(ctx, result),
+      });
+    }
     const value = isPut ? await ctx.readBody(maxValueBytes, tooLarge) : NO_BODY;
     checkNotSiblingsBody(value);
 
@@ -115,7 +137,7 @@ export async function handleKv(ctx: RequestContext, principal: Principal, deps: 
 }
 
 /** @throws HttpError */
-function parseOperation(request: KvRequest, { maxRequestTimeoutMs, nowMs }: KvDeps): Operation {
+function parseOperation(request: KvRequest, { maxRequestTimeoutMs, nowMs, watchHandler }: KvDeps): Operation {
   const { method, url = "", headers } = request;
   checkSupported(request);
   if (isPageRequest(request)) {
@@ -123,14 +145,15 @@ function parseOperation(request: KvRequest, { maxRequestTimeoutMs, nowMs }: KvDe
     return { type: "scan", options: params.options, params };
   }
   const { bucket, key, query } = parseKvTarget(url);
-  const { options, timeToLive, modifiedMs } = parseKvQuery(query, maxRequestTimeoutMs);
+  const { options, timeToLive, modifiedMs, waitMs } = parseKvQuery(query, maxRequestTimeoutMs);
+  if (waitMs !== undefined) checkWatch(request, watchHandler);
   // Ignoring them would make `DELETE ?ttl_s=60` look like a delayed delete, and `GET ?ttl_s=60` like a renewal.
   if (Object.keys(timeToLive).length > 0 && (method === "GET" || method === "HEAD" || method === "DELETE"))
     throw invalidTtl(`${method} does not accept a TTL; use PUT to set one, or PATCH to extend it`);
   switch (method ?? "") {
     case "GET":
     case "HEAD":
-      return { type: "get", options, params: { bucket, key } };
+      return { type: "get", options, waitMs, params: { bucket, key } };
     case "PUT": {
       const context = parseContext(headers) ?? NO_CONTEXT;
       const { attempt, previousAttemptContext } = parseAttempt(headers);
@@ -170,6 +193,15 @@ function parseOperation(request: KvRequest, { maxRequestTimeoutMs, nowMs }: KvDe
       throw new HttpError(405, "method_not_allowed", message, ["Allow", "GET, HEAD, PUT, PATCH, DELETE"]);
     }
   }
+}
+
+/** @throws HttpError unless the request may have `wait_ms`. */
+function checkWatch({ method = "", headers }: KvRequest, handler: WatchHandler | undefined): void {
+  const invalid = (problem: string): HttpError => new HttpError(400, "invalid_query", `wait_ms ${problem}`);
+  if (!isSafeMethod(method)) throw invalid("applies only to GET and HEAD");
+  if (handler === undefined) throw invalid("is not supported on the admin port: use the client port");
+  if (headers["if-none-match"]?.includes('"') !== true)
+    throw invalid("requires If-None-Match with the ETag of an earlier response, including its quotes");
 }
 
 /** Calls the coordinator and sends its result. */

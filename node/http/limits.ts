@@ -61,9 +61,9 @@ export const adminHttpLimits: HttpLimits = {
 export interface HttpObserver {
   /**
    * A key-value request completed. `durationMs` runs from the end of its headers until its response is
-   * written.
+   * written, and is undefined for a watch.
    */
-  responded(method: string, status: number, durationMs: number, requestId?: string): void;
+  responded(method: string, status: number, durationMs: number | undefined, requestId?: string): void;
   /** Admission control rejected a request. */
   shed(reason: ShedReason): void;
   /** A request without credentials was admitted. */

@@ -11,6 +11,7 @@ import {
   EMPTY_CONTEXT_TOKEN,
   REQUEST_ID_HEADER,
   MAX_TTL_SECONDS,
+  MAX_WAIT_MS,
 } from "../../common/api/http.ts";
 import type {
   RequestedTimeToLive,
@@ -136,7 +137,7 @@ function tooLong({ code, name, maxBytes }: SegmentRules): HttpError {
 }
 
 /**
- * The parsed query of a key-value request: r, w, pr, pw, timeout_ms, modified_ms and the TTL parameters. Each
+ * The parsed query of a key-value request: r, w, pr, pw, timeout_ms, wait_ms, modified_ms and the TTL parameters. Each
  * is a decimal integer and may appear once. Unknown names are rejected, because ignoring a misspelled `w=3`
  * would silently weaken durability. The coordinator validates quorums against N and the TTL against the
  * bucket settings, since both are stored in the ring.
@@ -146,6 +147,8 @@ interface KvQuery {
   readonly timeToLive: QueryTimeToLive;
   /** For a put, the time at which the value was originally written. */
   readonly modifiedMs?: number | undefined;
+  /** For a watch, how long to wait for a change. */
+  readonly waitMs?: number | undefined;
 }
 
 /** Durations and points in cluster time, in milliseconds. */
@@ -185,6 +188,7 @@ export function parseKvQuery(query: string, maxTimeoutMs: number): KvQuery {
   const options: Writable<RequestOptions> = { ...EMPTY_QUERY.options };
   const timeToLive: Writable<QueryTimeToLive> = {};
   let modifiedMs: number | undefined;
+  let waitMs: number | undefined;
   for (const part of query.split("&")) {
     const equals = part.indexOf("=");
     const name = equals === -1 ? part : part.slice(0, equals);
@@ -205,9 +209,17 @@ export function parseKvQuery(query: string, maxTimeoutMs: number): KvQuery {
       modifiedMs = Number(text);
       continue;
     }
+    if (name === "wait_ms") {
+      if (waitMs !== undefined) throw invalid("wait_ms is specified more than once");
+      waitMs = parseInteger(text);
+      if (!waitMs || waitMs > MAX_WAIT_MS)
+        throw invalid(`wait_ms must be an integer from 1 to ${MAX_WAIT_MS}`);
+      continue;
+    }
     const field = optionName(name);
     if (field === undefined) {
-      const known = "r, w, pr, pw, timeout_ms, ttl_s, max_age_s, expires_ms, renewable_until_ms, modified_ms";
+      const known =
+        "r, w, pr, pw, timeout_ms, wait_ms, ttl_s, max_age_s, expires_ms, renewable_until_ms, modified_ms";
       throw new HttpError(
         400,
         "invalid_query",
@@ -226,7 +238,7 @@ export function parseKvQuery(query: string, maxTimeoutMs: number): KvQuery {
     }
     options[field] = field === "timeoutMs" ? Math.min(value, maxTimeoutMs) : value;
   }
-  return { options, timeToLive, modifiedMs };
+  return { options, timeToLive, modifiedMs, waitMs };
 }
 
 /**

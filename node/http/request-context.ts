@@ -53,7 +53,8 @@ export class RequestContext {
   readonly #deps: RequestContextDeps;
   readonly #connection: ConnectionState;
   readonly #entry: PipelineEntry;
-  readonly #startMs = performance.now();
+  /** Undefined for a watch, whose duration is not a latency. */
+  #startMs: number | undefined = performance.now();
   /** The first one counts the request body. A batch adds one for each operation. */
   readonly #reservations: Reservation[] = [];
   #isSettled = false;
@@ -107,6 +108,19 @@ export class RequestContext {
   /** Whether an earlier request on the connection must finish first. */
   get isBlocked(): boolean {
     return !this.#entry.isRunning;
+  }
+
+  /**
+   * Whether no other request is in flight on the connection. Only then may a request wait for a change, because
+   * a connection with a waiting request is exempt from the timeouts for slow clients.
+   */
+  get isAlone(): boolean {
+    return this.#connection.pipeline.length === 1 && this.#connection.unflushed.size === 0;
+  }
+
+  /** Keeps this request out of the latency metrics. */
+  stopTiming(): void {
+    this.#startMs = undefined;
   }
 
   /** Call after `admit`, and only while `isBlocked`. Returns the wait in milliseconds. */
@@ -248,6 +262,7 @@ export class RequestContext {
   #settle(status: number): void {
     this.#isSettled = true;
     this.#connection.pipeline.leave(this.#entry);
-    this.#deps.observer.responded(this.method, status, performance.now() - this.#startMs, this.requestId);
+    const durationMs = this.#startMs === undefined ? undefined : performance.now() - this.#startMs;
+    this.#deps.observer.responded(this.method, status, durationMs, this.requestId);
   }
 }

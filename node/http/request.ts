@@ -53,6 +53,11 @@ export class ConnectionState {
   cachedAuth: CachedAuth | undefined;
   /** Aborts the body that is being read. Node.js does not notify the reader when a response is sent early. */
   abortBody: ((reason: "aborted" | "insufficient_capacity") => void) | undefined;
+  /**
+   * Ends the wait of a watch request. Call it when the client sends anything more or disconnects, because
+   * responses are sent in order and later ones would otherwise be held in memory until the wait is over.
+   */
+  interruptWatch: (() => void) | undefined;
   /** The input is malformed, so the start of the next request is unknown and the connection must close. */
   isMalformed = false;
   /** A response had "Connection: close", so no later request may run (RFC 9112, section 9.6). */
@@ -63,6 +68,7 @@ export class ConnectionState {
   reservation: Pick<Reservation, "grow"> | undefined;
 
   recordRequest(request: IncomingMessage, response: ServerResponse): void {
+    this.interruptWatch?.();
     this.requests += 1;
     this.lastActiveMs = performance.now();
     this.last = { request, response };

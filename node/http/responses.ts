@@ -1,5 +1,6 @@
 import { isUtf8 } from "node:buffer";
 import { hash } from "node:crypto";
+import type { IncomingHttpHeaders } from "node:http";
 import { StringDecoder } from "node:string_decoder";
 import {
   CONTEXT_HEADER,
@@ -21,6 +22,7 @@ import type {
   VisibleSibling,
   WriteResult,
 } from "../core/coordinator/types.ts";
+import type { Snapshot } from "../core/coordinator/watches.ts";
 import { toErrorResponse, HttpError } from "./errors.ts";
 import type { RequestContext } from "./request-context.ts";
 
@@ -41,7 +43,7 @@ export function sendReadResult(ctx: RequestContext, result: ReadResult): void {
     return;
   }
   const { siblings, ownersResponded, ownersTotal } = result;
-  const { accept, "if-none-match": ifNoneMatch } = ctx.request.headers;
+  const { accept } = ctx.request.headers;
   const withText = accept !== undefined && accept.toLowerCase().includes(SIBLINGS_TYPE);
   const context = result.context.length > 0 ? base64url(result.context) : withText ? EMPTY_CONTEXT_TOKEN : "";
   const etag = computeEtag(siblings);
@@ -54,8 +56,7 @@ export function sendReadResult(ctx: RequestContext, result: ReadResult): void {
   );
   if (expiresAtMs < Infinity) headers.push(EXPIRES_HEADER, isoTime(expiresAtMs));
   const first = siblings[0];
-  // Proxies may strip the tag's "W/" prefix.
-  if (ifNoneMatch?.includes(etag.slice(2)) === true) {
+  if (matchesEtag(ctx.request.headers, etag)) {
     ctx.end(304, headers);
   } else if (withText) {
     sendSiblings(ctx, 200, headers, { siblings, context, ownersResponded, ownersTotal, withText });
@@ -74,6 +75,31 @@ export function sendReadResult(ctx: RequestContext, result: ReadResult): void {
   } else {
     sendValue(ctx, headers, first);
   }
+}
+
+/** Whether If-None-Match lists the tag. Proxies may strip its "W/" prefix. */
+export function matchesEtag(headers: IncomingHttpHeaders, etag: string): boolean {
+  return headers["if-none-match"]?.includes(etag.slice(2)) === true;
+}
+
+/** Ends a watch during which nothing has changed. */
+export function sendNotModified(ctx: RequestContext, etag: string): void {
+  ctx.end(304, [
+    REQUEST_ID_HEADER,
+    ctx.requestId,
+    "Cache-Control",
+    "no-store",
+    "Vary",
+    "Accept",
+    "ETag",
+    etag,
+  ]);
+}
+
+/** Describes a read to a watch. */
+export function toSnapshot(result: ReadResult): Snapshot<ReadResult> {
+  if (result.kind === "failed") return { result, tag: undefined, siblings: [] };
+  return { result, tag: computeEtag(result.siblings), siblings: result.siblings };
 }
 
 const MAX_READABLE_VALUE_BYTES = 1_024;

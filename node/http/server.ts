@@ -2,6 +2,7 @@ import type { IncomingMessage, Server, ServerResponse } from "node:http";
 import type { Express } from "express";
 import { clientDocument } from "../../common/api/openapi/client-api.ts";
 import type { Principal } from "../core/auth/acl.ts";
+import type { Watches } from "../core/coordinator/watches.ts";
 import type { Authenticator } from "../server/authenticator.ts";
 import { Listener } from "../server/listener.ts";
 import { authenticate } from "./auth.ts";
@@ -33,9 +34,11 @@ import {
   type PortOptions,
 } from "./listen.ts";
 import { checkHead, connectionState, AllowedHosts } from "./request.ts";
+import { WatchHandler } from "./watch.ts";
 
 interface ClientServerOptions {
   readonly kv: KvDeps;
+  readonly watches: Pick<Watches, "watch">;
   /** Returns the routing table as JSON, or undefined if the node has no ring. */
   readonly routingTable: () => string | undefined;
   readonly authenticator: Authenticator;
@@ -55,6 +58,7 @@ const SLOW_CLIENT_CHECK_MS = 50;
 export class ClientServer {
   readonly listener: Listener<Server>;
   readonly #options: ClientServerOptions;
+  readonly #kv: Required<KvDeps>;
   readonly #requestDeps: RequestContextDeps;
   readonly #connections: Connections;
   readonly #app: Express;
@@ -63,10 +67,18 @@ export class ClientServer {
   #slowClientCheck: NodeJS.Timeout | undefined;
 
   constructor(options: ClientServerOptions) {
-    const { kv, limits, observer, hasLeft } = options;
+    const { kv, watches, authenticator, limits, observer, hasLeft } = options;
     // A load balancer does not move open connections, so clients would keep using a node that has left.
     const mustCloseConnection = (): boolean => this.#isDraining || hasLeft();
     this.#options = options;
+    const watchHandler = new WatchHandler({
+      watches,
+      admission: kv.admission,
+      maxConnections: limits.maxConnections,
+      authenticate: ({ headers, socket }) =>
+        authenticate(headers, connectionState(socket), authenticator, kv.nowMs),
+    });
+    this.#kv = { ...kv, watchHandler };
     this.#requestDeps = { admission: kv.admission, limits, observer, mustCloseConnection };
     this.#app = createClientApp(options);
     const server = createServer(limits);
@@ -110,6 +122,7 @@ export class ClientServer {
   /** Resolves when all connections are closed. Those still busy after `graceMs` are destroyed. */
   async stop(graceMs: number): Promise<void> {
     this.drain();
+    this.#kv.watchHandler.stop();
     await closeGracefully(this.listener, this.#connections, graceMs);
     clearInterval(this.#slowClientCheck);
   }
@@ -131,7 +144,7 @@ export class ClientServer {
     }
     const handle = isKvRequest(request) ? handleKv : isBatchRequest(request) ? handleBatch : undefined;
     if (handle === undefined) return false;
-    void handle(new RequestContext(request, response, this.#requestDeps), principal, kv);
+    void handle(new RequestContext(request, response, this.#requestDeps), principal, this.#kv);
     return true;
   }
 }

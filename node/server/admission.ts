@@ -27,6 +27,7 @@ export const SHED_MESSAGES = {
   queue_timeout: "the request waited too long in this node's queue: retry, or use another node",
   inflight_bytes: "this node's memory budget for requests is exhausted: retry, or use another node",
   pipeline: "this connection has too many pipelined requests: wait for responses, or open another connection",
+  watches: "this node has too many waiting watch requests: retry, or use another node",
 } as const;
 
 /** The request was rejected before the coordinator received it. */
@@ -195,7 +196,7 @@ class RequestQueue {
 }
 
 /** Holds only users with a nonzero count. */
-class UserCounts {
+export class UserCounts {
   readonly #counts = new Map<string, number>();
 
   get(user: string): number {

@@ -38,6 +38,10 @@ const GAUGES: MetricTable<GaugeDeps> = {
     ({ certificate }) => (certificate?.expiresAtMs ?? 0) / 1_000,
   ],
   dynamokv_redis_connections: ["open Redis client connections", ({ redis }) => redis.connections],
+  dynamokv_watch_waiting: [
+    "watch requests that are waiting for a change",
+    ({ node }) => node.watches.counts().waiting,
+  ],
   dynamokv_clock_offset_seconds: [
     "how far this node's clock is ahead of the median of the members' clocks",
     ({ node }) => node.clusterClock.offsetMs() / 1_000,
@@ -179,6 +183,11 @@ export function registerGauges(registry: Registry, deps: GaugeDeps): void {
     "dynamokv_storage_read_cache_misses_total",
     "reads sent to a reader thread",
     () => node.cache.counts().misses,
+  );
+  metrics.total(
+    "dynamokv_watch_reads_total",
+    "reads on behalf of watch requests; identical requests share a read",
+    () => node.watches.counts().reads,
   );
   for (const [name, [help, read]] of Object.entries(PEER_COUNTERS))
     metrics.totals(name, help, {

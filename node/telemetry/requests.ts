@@ -75,6 +75,15 @@ export const requestEvents: EventTable<RequestEvent, ReturnType<typeof requestMe
       throttleBy: "",
     }),
   },
+  watch_subscription_dropped: {
+    log: () => ({
+      level: "warn",
+      message:
+        "too many of this node's keys are watched; changes to further keys are noticed up to 15 s late",
+      action: "watch fewer keys, or add nodes",
+      throttleBy: "",
+    }),
+  },
 };
 
 const SCANNED_RECORDS_HELP = "records in scan pages; reread counts those on which the replicas disagreed";
@@ -179,11 +188,12 @@ export function httpEvents(registry: Registry, log: Log, level: LogLevel = "info
     responded: (method, status, durationMs, requestId) => {
       const label = METHODS.includes(method) ? method : "other";
       responses.inc({ method: label, status });
-      durations.observe({ method: label }, durationMs / 1_000);
+      if (durationMs !== undefined) durations.observe({ method: label }, durationMs / 1_000);
       // Avoid formatting a line for every request unless it will be logged.
       if (level !== "debug" || !requestId) return;
       const summary = status === 0 ? "was aborted" : `returned ${status}`;
-      const message = `${method} ${requestId} ${summary} after ${Math.round(durationMs)} ms`;
+      const duration = durationMs === undefined ? "watching" : `${Math.round(durationMs)} ms`;
+      const message = `${method} ${requestId} ${summary} after ${duration}`;
       log({ level, event: "request_finished", message, requestId, method, status, durationMs });
     },
     shed: (reason) => shed.inc({ reason }),

@@ -14,6 +14,8 @@ export async function exerciseClientApi(api: ValidatingClient): Promise<void> {
   const acceptSiblings = { headers: { Accept: SIBLINGS_TYPE } };
   await api.request(["get", KEY], { target, status: 404 });
   await api.request(["get", KEY], { target, status: 200, ...acceptSiblings });
+  const headers = { "If-None-Match": 'W/"none"' };
+  await api.request(["get", KEY], { target: `${target}?wait_ms=1`, status: 304, headers });
   await api.request(["put", KEY], { target: `${target}?ttl_s=600&max_age_s=6000`, status: 204, body: "one" });
   await api.request(["get", KEY], { target, status: 200 });
   await api.request(["patch", KEY], { target: `${target}?ttl_s=1200`, status: 204 });

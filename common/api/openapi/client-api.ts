@@ -11,6 +11,7 @@ import {
   MAX_REQUEST_ID_LENGTH,
   SIBLINGS_TYPE,
   MAX_TTL_SECONDS,
+  MAX_WAIT_MS,
 } from "../http.ts";
 import {
   BatchResponse,
@@ -93,6 +94,12 @@ const PW = query(
   },
 );
 const TIMEOUT = query("timeout_ms", "Request timeout in milliseconds. Defaults to 2,000.", { minimum: 1 });
+const WAIT = query(
+  "wait_ms",
+  "Requires `If-None-Match`. Waits for up to this many milliseconds until the ETag differs, and then " +
+    "responds as usual. Responds with 304 if it still matches. `timeout_ms` applies to each read.",
+  { minimum: 1, maximum: MAX_WAIT_MS },
+);
 const TTL = query("ttl_s", "Time to live in seconds, or 0 for no expiry. Defaults to the bucket's setting.", {
   minimum: 0,
   maximum: MAX_TTL_SECONDS,
@@ -176,13 +183,14 @@ const get: Operation = {
   description:
     `With \`Accept: ${SIBLINGS_TYPE}\`, the response is 200 in the siblings ` +
     "format, whether the key has zero, one or many values. HEAD returns the same headers without " +
-    "the body. To poll for changes, send the previous ETag as `If-None-Match`.",
+    "the body. To watch for changes, send the previous ETag as `If-None-Match`, together with `wait_ms`.",
   parameters: [
     BUCKET,
     KEY,
     R,
     PR,
     TIMEOUT,
+    WAIT,
     REQUEST_ID,
     header("If-None-Match", "The ETag of an earlier response."),
   ],
@@ -204,7 +212,7 @@ const get: Operation = {
       headers: READ_HEADERS,
       content: { [SIBLINGS_TYPE]: { schema: Siblings } },
     },
-    304: { description: "Not modified.", headers: READ_HEADERS },
+    304: { description: "Not modified. After a wait, only the ETag is included.", headers: READ_HEADERS },
     404: {
       description:
         "The key has no value. The response includes a context if the key was deleted or has expired.",

@@ -56,7 +56,9 @@ export type RequestEvent =
   | { readonly kind: "fallback_used"; readonly peerId: string; readonly fallbackId: string }
   | { readonly kind: "hedge_sent"; readonly operation: "put" | "get" }
   | { readonly kind: "read_repaired"; readonly peerId: string; readonly ok: boolean }
-  | { readonly kind: "read_repair_dropped" };
+  | { readonly kind: "read_repair_dropped" }
+  /** Emitted by a replica that has too many subscriptions to accept another (coordinator/watches.ts). */
+  | { readonly kind: "watch_subscription_dropped" };
 
 export type HandoffEvent =
   /** A batch of hints was sent. `results` has one entry per hint (repair/hinted-handoff.ts). */

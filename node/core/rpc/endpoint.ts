@@ -55,6 +55,8 @@ export const ENDPOINT_IDS = {
   "handoff.compare": 23,
   "access.get": 24,
   "admin.query": 25,
+  "watch.subscribe": 27,
+  "watch.notify": 28,
 } as const;
 
 export type EndpointName = keyof typeof ENDPOINT_IDS;

@@ -53,6 +53,7 @@ export class RecordCache implements ReplicaStore, MisplacedRowStore, SweepStore 
   #bytes = 0;
   #hits = 0;
   #misses = 0;
+  #onWritten: (position: Uint8Array) => void = () => undefined;
 
   constructor(store: CachedStore & CacheableStore, maxBytes: number) {
     this.#store = store;
@@ -60,17 +61,28 @@ export class RecordCache implements ReplicaStore, MisplacedRowStore, SweepStore 
     store.onRowsRestored(() => this.#clear());
   }
 
+  /** Sets the single listener that is called when a write, a hint or a repair is durable and visible to reads. */
+  onWritten(listener: (position: Uint8Array) => void): void {
+    this.#onWritten = listener;
+  }
+
   coordinate(write: CoordinatedWrite): { merged: Promise<MergeResult>; durable: Promise<StoreResult> } {
     const cacheKey = this.#beginWrite(write.position);
     const promises = this.#store.coordinate(write);
-    void promises.durable.then(() => this.#endWrite(cacheKey));
+    void promises.durable.then(({ ok }) => {
+      this.#endWrite(cacheKey);
+      if (ok) this.#onWritten(write.position);
+    });
     return promises;
   }
 
   store(incoming: IncomingRecord): Promise<StoreResult> {
     const cacheKey = this.#beginWrite(incoming.position);
     const result = this.#store.store(incoming);
-    void result.then(() => this.#endWrite(cacheKey));
+    void result.then(({ ok }) => {
+      this.#endWrite(cacheKey);
+      if (ok) this.#onWritten(incoming.position);
+    });
     return result;
   }
 

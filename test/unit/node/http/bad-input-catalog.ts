@@ -185,6 +185,14 @@ function describeTargets(send: Send, expectRejected: ExpectRejected): void {
     for (const query of ["R=1", "rr=1", "x", "&", "r=1&", "r=1;w=1".replace("r=1;", "z;")]) {
       await expectRejected(request("GET", `${KEY_PREFIX}k?${query}`), 400, "invalid_query");
     }
+    for (const value of ["0", "-1", "60001", "1.5", "", "1&wait_ms=1"]) {
+      const watch = request("GET", `${KEY_PREFIX}k?wait_ms=${value}`, ['If-None-Match: W/"none"']);
+      await expectRejected(watch, 400, "invalid_query");
+    }
+    for (const headers of [[], ["If-None-Match: "], ["If-None-Match: none"]])
+      await expectRejected(request("GET", `${KEY_PREFIX}k?wait_ms=1`, headers), 400, "invalid_query");
+    await expectRejected(request("DELETE", `${KEY_PREFIX}k?wait_ms=1`), 400, "invalid_query");
+    await expectRejected(request("GET", "/v1/scan?wait_ms=1"), 400, "invalid_query");
     expect((await send(request("GET", `${KEY_PREFIX}k?r=1&timeout_ms=1000000000000`))).status).to.be.oneOf([
       200, 300, 404,
     ]);

@@ -181,6 +181,7 @@ describe("POST /v1/batch", () => {
     for (const operations of [many, [], "x"])
       expect(errorCode(await post(operations))).to.equal("invalid_batch");
     expect(errorCode(await post([put], [], "/v1/batch?ttl_s=5"))).to.equal("invalid_ttl");
+    expect(errorCode(await post([put], [], "/v1/batch?wait_ms=5"))).to.equal("invalid_query");
     expect(errorCode(await post([put], [`X-Dynamo-Request-Id: ${"i".repeat(62)}`]))).to.equal(
       "invalid_request_id",
     );

@@ -1,13 +1,18 @@
 import { createSecureContext } from "node:tls";
 import type { RoutingTable } from "../../../../common/api/http.ts";
+import { nodeTimers, wallClock } from "../../../../node/adapters/runtime.ts";
 import { Access } from "../../../../node/core/auth/acl.ts";
+import { Watches } from "../../../../node/core/coordinator/watches.ts";
 import { MemoryBudget } from "../../../../node/core/memory-budget.ts";
+import { computeRoutes } from "../../../../node/core/ring/preference-list.ts";
 import { defaultHttpLimits, type HttpLimits, type HttpObserver } from "../../../../node/http/limits.ts";
 import { ClientServer } from "../../../../node/http/server.ts";
 import { Admission } from "../../../../node/server/admission.ts";
 import { Authenticator } from "../../../../node/server/authenticator.ts";
 import { HandshakeLimit, ServerTls } from "../../../../node/server/listener.ts";
 import type { TestCertificate } from "../../../certificates.ts";
+import { makeMembers, makeRing } from "../core/reconfig/ring-fixtures.ts";
+import { createRpc, idleRuntime } from "../core/rpc/rpc-fixtures.ts";
 import { MemoryKeyValueService } from "./memory-key-value-service.ts";
 
 export const CLUSTER_KEY = new Uint8Array(32).fill(9);
@@ -35,9 +40,20 @@ export const GENEROUS_LIMITS = {
 
 export type HarnessLimits = Partial<HttpLimits & { maxValueBytes: number; maxRequests: number }>;
 
+const RING = makeRing({ members: makeMembers(1), replicas: 1, partitions: 8 });
+
 /** A ClientServer on a free loopback port, backed by an in-memory store. */
 export class HttpHarness {
   readonly service = new MemoryKeyValueService();
+  readonly watches = new Watches({
+    ...idleRuntime,
+    clock: wallClock,
+    timers: nodeTimers,
+    rpc: createRpc(),
+    ring: { current: () => RING, routes: (partition) => computeRoutes(RING)[partition]! },
+    isHealthy: () => true,
+    clusterTimeMs: () => this.nowMs,
+  });
   readonly observed: string[] = [];
   anonymousRequests = 0;
   access = new Access({ anonymous: "write", users: {} });
@@ -79,6 +95,7 @@ export class HttpHarness {
     });
     this.limits = { ...defaultHttpLimits, ...GENEROUS_LIMITS, ...limits };
     this.admission = new Admission(maxRequests, new MemoryBudget(maxInflightBytes));
+    this.service.onWritten = (position) => this.watches.subscribers.written(position);
     this.server = new ClientServer({
       kv: {
         service: this.service,
@@ -88,6 +105,7 @@ export class HttpHarness {
         maxRequestTimeoutMs: 60_000,
         nowMs: () => this.nowMs,
       },
+      watches: this.watches,
       authenticator: this.authenticator,
       routingTable: () => this.routingTable && JSON.stringify(this.routingTable),
       hasLeft: () => this.hasLeft,

@@ -1,0 +1,127 @@
+import type { Principal } from "../core/auth/acl.ts";
+import type { BucketKey, RequestOptions } from "../core/coordinator/types.ts";
+import type { Snapshot, Watches, WatchResult } from "../core/coordinator/watches.ts";
+import type { Reservation } from "../core/memory-budget.ts";
+import { type Admission, OverloadedError, UserCounts } from "../server/admission.ts";
+import { authorize } from "./auth.ts";
+import type { KvRequest, RequestContext } from "./request-context.ts";
+import { connectionState, RequestAborted } from "./request.ts";
+import { matchesEtag, sendNotModified } from "./responses.ts";
+
+/** A GET or HEAD with `wait_ms` and If-None-Match. */
+export interface WatchOperation<Result> {
+  readonly target: BucketKey;
+  /** The bucket whose read permission is required. */
+  readonly bucket: Uint8Array;
+  readonly waitMs: number;
+  /** `timeoutMs` applies to each read. */
+  readonly options: RequestOptions & { readonly timeoutMs: number };
+  /** Reads the target. The tag of the snapshot is its ETag. */
+  readonly read: (call: { options: RequestOptions; reservation: Reservation }) => Promise<Snapshot<Result>>;
+  readonly send: (result: Result) => void;
+}
+
+interface WatchHandlerDeps {
+  readonly watches: Pick<Watches, "watch">;
+  readonly admission: Admission;
+  readonly maxConnections: number;
+  /** @throws HttpError */
+  readonly authenticate: (request: KvRequest) => Principal;
+}
+
+/**
+ * A waiting request occupies a connection that cannot be evicted, so the limits are shares of the connection
+ * limit. The rest remains for other users and for ordinary requests.
+ */
+const [MAX_SHARE, MAX_USER_SHARE] = [3 / 4, 1 / 2];
+
+/**
+ * Serves the watch requests of the client port. A waiting request holds neither an admission slot nor memory
+ * for a value. Each of its reads is admitted like a GET.
+ */
+export class WatchHandler {
+  readonly #deps: WatchHandlerDeps;
+  /** The function that ends the wait of each request. */
+  readonly #waiting = new Set<() => void>();
+  readonly #waitingByUser = new UserCounts();
+  #isStopped = false;
+
+  constructor(deps: WatchHandlerDeps) {
+    this.#deps = deps;
+  }
+
+  /**
+   * Call this without yielding after the request was parsed, so that no event on its connection is missed.
+   * `reservation` is charged for the response. Throws what `RequestContext.fail` accepts.
+   */
+  async serve<Result>(
+    ctx: RequestContext,
+    { name: user }: Principal,
+    reservation: Reservation,
+    operation: WatchOperation<Result>,
+  ): Promise<void> {
+    const { maxConnections, authenticate } = this.#deps;
+    if (
+      this.#waiting.size >= MAX_SHARE * maxConnections ||
+      this.#waitingByUser.get(user) >= MAX_USER_SHARE * maxConnections
+    )
+      throw new OverloadedError("watches");
+    ctx.stopTiming();
+    const watched = await this.#wait(ctx, user, operation);
+    if (ctx.request.socket.destroyed) throw new RequestAborted();
+    // The password or the permission may have been revoked during the wait.
+    authorize(authenticate(ctx.request), "read", operation.bucket);
+    if (watched.kind === "unchanged") return sendNotModified(ctx, watched.tag);
+    // The read was shared, but each response may buffer its own encoding of the values.
+    for (const { value } of watched.siblings) reservation.grow(value.length);
+    if (reservation.isExceeded) throw new OverloadedError("inflight_bytes");
+    operation.send(watched.result);
+  }
+
+  /** Ends all waits, now and in the future, so that they do not delay the shutdown. */
+  stop(): void {
+    this.#isStopped = true;
+    for (const interrupt of this.#waiting) interrupt();
+  }
+
+  async #wait<Result>(
+    ctx: RequestContext,
+    user: string,
+    operation: WatchOperation<Result>,
+  ): Promise<WatchResult<Result>> {
+    const { headers, socket, url = "" } = ctx.request;
+    const { interrupt, result } = this.#deps.watches.watch({
+      // Users do not share reads, because a read is admitted on behalf of one user.
+      id: `${user} ${url.replace(/(?<=[?&]wait_ms=)\d+/, "")}`,
+      target: operation.target,
+      waitMs: operation.waitMs,
+      read: () => this.#read(user, operation),
+      isKnown: (etag) => matchesEtag(headers, etag),
+    });
+    const connection = connectionState(socket);
+    if (this.#isStopped) interrupt();
+    connection.interruptWatch = interrupt;
+    this.#waiting.add(interrupt);
+    this.#waitingByUser.add(user, 1);
+    try {
+      return await result;
+    } finally {
+      connection.interruptWatch = undefined;
+      this.#waiting.delete(interrupt);
+      this.#waitingByUser.add(user, -1);
+    }
+  }
+
+  /** It serves several requests, so it uses the resources of none of them. */
+  async #read<Result>(user: string, { read, options }: WatchOperation<Result>): Promise<Snapshot<Result>> {
+    const { admission } = this.#deps;
+    const slot = await admission.acquire("read", user, options.timeoutMs);
+    const reservation = admission.openReservation();
+    try {
+      return await read({ options: { ...options, timeoutMs: slot.timeoutMs }, reservation });
+    } finally {
+      reservation.release();
+      slot.release();
+    }
+  }
+}
