@@ -50,6 +50,8 @@ export const REQUIRED_MARKS = [
   "no-op delete checked",
   "connection lost",
   "message lost or duplicated",
+  "watched value expired",
+  "watched key written during a partition",
   "network partition",
   "one-way network partition",
   "link clogged",

@@ -128,6 +128,8 @@ export interface Scenario {
   readonly outageKeys?: readonly string[];
   /** Whether clients also run scans. */
   readonly scans?: boolean;
+  /** Whether the run includes the watch phase (phases/watches.ts). */
+  readonly watches?: boolean;
   /** If set, some values have a TTL, and clients renew them. */
   readonly expiry?: ExpiryScenario;
   /** If set, the maximum delay of purge requests and of later messages on the same link. */
@@ -231,6 +233,7 @@ export function generateScenario(seed: number): Scenario {
     ...overrides?.tombstoneGc,
     ...(expiry && { expiry }),
     ...(random.fork("scans").chance(0.25) && { scans: true }),
+    ...(random.fork("watches").chance(0.2) && { watches: true }),
     ...(!losesMajority &&
       Math.min(cluster.replicas, nodes.length) > 1 &&
       generateLwwKeys(random.fork("lww"))),

@@ -12,6 +12,7 @@ import { checkLwwContention } from "./phases/lww-contention.ts";
 import { checkLwwKeys, checkLongOutage } from "./phases/long-outage.ts";
 import { checkServes } from "./phases/serve.ts";
 import { settle } from "./phases/settle.ts";
+import { checkWatches } from "./phases/watches.ts";
 import { type Scenario, generateScenario } from "./scenario.ts";
 import type { Schedule } from "./schedule.ts";
 import type { Violation } from "./violation.ts";
@@ -127,6 +128,7 @@ async function run(
   if (scenario.outageKeys !== undefined) await checkLongOutage(cluster, scenario.outageKeys);
   await checkAvailability(cluster);
   await checkConditionalDeletes(cluster);
+  if (scenario.watches === true && cluster.violations.length === 0) await checkWatches(cluster);
   if (cluster.violations.length === 0) await checkAcl(cluster);
   if (cluster.violations.length === 0) await checkCorruptDatabase(cluster);
   return convergedMs;

@@ -123,6 +123,10 @@ export type ViolationKind =
   | "marked_down_too_early"
   /** A running node still considers a peer up long after its last message. */
   | "unresponsive_peer_not_detected"
+  /** A watcher lacks a change after 1 s on a healthy cluster, or after 20 s if notifications were lost. */
+  | "watch_missed_change"
+  /** A watch returned a state older than one that was acknowledged before the request, although R + W > N. */
+  | "watch_went_back"
   /** I14: a request got no response by its deadline. */
   | "deadline_missed"
   /** A request with default quorums failed during a stable outage although a quorum was reachable. */

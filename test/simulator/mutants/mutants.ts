@@ -8,6 +8,7 @@ import { RING_MUTANTS } from "./ring-mutants.ts";
 import { SCAN_MUTANTS } from "./scan-mutants.ts";
 import { METADATA_MUTANTS } from "./metadata-mutants.ts";
 import { TOMBSTONE_GC_MUTANTS } from "./tombstone-gc-mutants.ts";
+import { WATCH_MUTANTS } from "./watch-mutants.ts";
 
 /** All mutants that the simulator must detect. mutant.ts defines the format. */
 export const MUTANTS: readonly Mutant[] = [
@@ -345,6 +346,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...ACL_MUTANTS,
   ...EXPIRY_MUTANTS,
   ...SCAN_MUTANTS,
+  ...WATCH_MUTANTS,
   ...RING_MUTANTS,
   ...LWW_MUTANTS,
   ...CONDITIONAL_WRITE_MUTANTS,
