@@ -39,6 +39,7 @@ import {
   type RenewOptions,
   type ScanOptions,
   type UpdateOptions,
+  type WatchOptions,
   withDefaults,
   type WriteOptions,
 } from "./options.ts";
@@ -57,6 +58,7 @@ import {
 } from "./retry.ts";
 import { EndpointPool, RoutingTableCache } from "./routing.ts";
 import { encodeValue, keptContentType, type Value } from "./value.ts";
+import { watchResponses } from "./watch.ts";
 
 /**
  * The DynamoKV client (Dynamo §4.4, §4.5): get, put, delete, renew and update over HTTP. This is the entry
@@ -84,6 +86,7 @@ export type {
   ScanOptions,
   Sibling,
   Value,
+  WatchOptions,
 };
 
 export interface DynamoClientOptions {
@@ -156,6 +159,9 @@ export class DynamoClient {
   readonly #options: DynamoClientOptions;
   readonly #connections: HttpConnections;
   readonly #caller: RetryingCaller;
+  /** Watches bypass the queue and have their own connections, so that they cannot block other calls. */
+  readonly #watchConnections: HttpConnections;
+  readonly #watchCaller: RetryingCaller;
   readonly #queue: CallQueue;
   readonly #budget = new RetryBudget(defaultRetryLimits);
   readonly #routes: RoutingTableCache | undefined;
@@ -181,16 +187,15 @@ export class DynamoClient {
     this.#options = options;
     this.#queue = new CallQueue({ maxConcurrency, queueTimeoutMs });
     this.#connections = new HttpConnections(maxConcurrency, options);
-    this.#caller = new RetryingCaller(
-      {
-        connections: this.#connections,
-        pool,
-        budget: this.#budget,
-        getHeaders: createHeaderSource(options),
-        onEndpointDown: () => this.#routes?.invalidate(performance.now()),
-      },
-      limits,
-    );
+    this.#watchConnections = new HttpConnections(Number.MAX_SAFE_INTEGER, options);
+    const deps = {
+      pool,
+      budget: this.#budget,
+      getHeaders: createHeaderSource(options),
+      onEndpointDown: () => this.#routes?.invalidate(performance.now()),
+    };
+    this.#caller = new RetryingCaller({ ...deps, connections: this.#connections }, limits);
+    this.#watchCaller = new RetryingCaller({ ...deps, connections: this.#watchConnections }, limits);
     const urls = pool.configured.map((endpoint) => new URL(endpoint));
     const routing = options.routing === true && urls.every(({ pathname }) => pathname === "/");
     this.#routes = routing ? new RoutingTableCache(() => this.ring(), urls[0]!.protocol) : undefined;
@@ -199,13 +204,21 @@ export class DynamoClient {
   /** Reads a key. A missing key is not an error: the result is an Entry without siblings. */
   async get(bucket: Name, key: Name, options: ReadOptions = {}): Promise<Entry> {
     assertOptions("get", options);
-    const query = buildQuery({ r: options.r, pr: options.pr });
-    const call = this.#keyCall({ method: "GET", bucket, key, query, expected: [200, 300, 404] }, options);
-    const { response, endpoint } = await this.#send(call);
-    const result = parseReadResponse(response, { endpoint, requestId: call.requestId, writes: false });
-    const { resolve } = this.#options;
-    if (result.siblings.length < 2 || resolve === undefined) return new Entry({ bucket, key, ...result });
-    return new Entry({ bucket, key, ...result, resolved: resolveSiblings(resolve, result.siblings) });
+    const call = this.#getCall({ bucket, key }, options);
+    return this.#toEntry({ bucket, key }, { ...(await this.#send(call)), requestId: call.requestId });
+  }
+
+  /**
+   * Yields the current entry, and then the latest one after each change, including a delete or an expiry.
+   * Intermediate states may be skipped. It ends when `options.signal` is aborted or the client is closed.
+   *
+   * The first read fails like `get`. After that, the watch retries on any node for as long as an error is
+   * retriable.
+   */
+  async *watch(bucket: Name, key: Name, options: WatchOptions = {}): AsyncGenerator<Entry, void, undefined> {
+    assertOptions("watch", options);
+    for await (const result of this.#watch(() => this.#getCall({ bucket, key }, options), options))
+      yield this.#toEntry({ bucket, key }, result);
   }
 
   /**
@@ -398,6 +411,7 @@ export class DynamoClient {
   /** Closes all connections. In-flight and later calls fail with the code aborted. */
   close(): void {
     this.#connections.close();
+    this.#watchConnections.close();
   }
 
   /**
@@ -408,6 +422,25 @@ export class DynamoClient {
     // Many calls can share one signal, and Node.js warns about a leak above ten listeners.
     if (call.signal !== undefined) setMaxListeners(0, call.signal);
     return this.#queue.run(() => this.#caller.call(call), call.signal);
+  }
+
+  #watch(createCall: () => Call, options: WatchOptions): ReturnType<typeof watchResponses> {
+    if (options.signal !== undefined) setMaxListeners(0, options.signal);
+    const send = (call: Call): Promise<CallResult> =>
+      call.waitMs === undefined ? this.#send(call) : this.#watchCaller.call(call);
+    return watchResponses(createCall, send, options);
+  }
+
+  #getCall(name: BucketKey, options: ReadOptions): Call {
+    const query = buildQuery({ r: options.r, pr: options.pr });
+    return this.#keyCall({ method: "GET", ...name, query, expected: [200, 300, 404] }, options);
+  }
+
+  #toEntry(name: BucketKey, { response, endpoint, requestId }: CallResult & Pick<Call, "requestId">): Entry {
+    const result = parseReadResponse(response, { endpoint, requestId, writes: false });
+    const { resolve } = this.#options;
+    if (result.siblings.length < 2 || resolve === undefined) return new Entry({ ...name, ...result });
+    return new Entry({ ...name, ...result, resolved: resolveSiblings(resolve, result.siblings) });
   }
 
   /** Sends a GET that is not for a single key. */
@@ -482,6 +515,10 @@ class Bucket {
 
   get(key: Name, options?: ReadOptions): Promise<Entry> {
     return this.#client.get(this.name, key, withDefaults("get", this.#options, options));
+  }
+
+  watch(key: Name, options?: WatchOptions): AsyncGenerator<Entry, void, undefined> {
+    return this.#client.watch(this.name, key, withDefaults("watch", this.#options, options));
   }
 
   put(target: Target, value: Value, options?: PutOptions): Promise<Entry> {

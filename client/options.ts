@@ -21,6 +21,12 @@ export interface ReadOptions extends CallOptions {
   readonly pr?: number;
 }
 
+/** `timeoutMs` applies to each read, not to the wait for a change. */
+export interface WatchOptions extends Omit<ReadOptions, "requestId"> {
+  /** Called for each failed call that the watch will repeat. Until one succeeds, changes go unnoticed. */
+  readonly onError?: (error: DynamoError) => void;
+}
+
 export interface WriteOptions extends CallOptions {
   /**
    * `w` is the number of durable acknowledgments to wait for, and `pw` how many of those must come from
@@ -125,6 +131,7 @@ const OPTIONS = {
     "routing",
   ],
   get: [...CALL, ...READ, "requestId"],
+  watch: [...CALL, ...READ, "onError"],
   put: [...CALL, ...WRITE, ...VALUE, ...RETRY],
   delete: [...CALL, ...WRITE, ...RETRY],
   renew: [...CALL, ...READ, ...WRITE, "ttlSeconds", ...RETRY],

@@ -6,6 +6,7 @@ import {
 } from "../common/api/http.ts";
 import { DynamoError } from "./errors.ts";
 import {
+  buildQuery,
   type HttpResponse,
   errorFromResponse,
   errorFromTransport,
@@ -38,6 +39,8 @@ export interface Call {
   readonly requestId: string;
   /** Covers all attempts. */
   readonly timeoutMs: number;
+  /** For a watch, how long the node may wait for a change. Each attempt gets this much more time. */
+  readonly waitMs?: number;
   readonly signal: AbortSignal | undefined;
   readonly writes: boolean;
   /** The number of the first attempt; greater than 1 if the application has sent this write before. */
@@ -144,7 +147,9 @@ export class RetryingCaller {
     // Give the node a slightly shorter timeout than ours, so that its response, with maybeApplied, arrives in
     // time.
     const serverMs = Math.max(1, Math.floor(timeoutMs * 0.95));
-    const query = `${call.query}${call.query === "" ? "" : "&"}timeout_ms=${serverMs}`;
+    const { waitMs } = call;
+    const query = `${call.query}${call.query === "" ? "" : "&"}${buildQuery({ wait_ms: waitMs, timeout_ms: serverMs })}`;
+    const responseMs = timeoutMs + (waitMs ?? 0);
     try {
       const { method, body, signal } = call;
       const { headers, fallback } = this.#deps.getHeaders();
@@ -153,13 +158,13 @@ export class RetryingCaller {
       let response = await this.#deps.connections.send({
         ...request,
         headers: { ...headers, ...call.headers },
-        timeoutMs,
+        timeoutMs: responseMs,
       });
       if (response.status === 401 && fallback !== undefined)
         response = await this.#deps.connections.send({
           ...request,
           headers: { ...fallback, ...call.headers },
-          timeoutMs: Math.max(1, timeoutMs - (performance.now() - sentMs)),
+          timeoutMs: Math.max(1, responseMs - (performance.now() - sentMs)),
         });
       const isExpected = call.expected.includes(response.status);
       const error = isExpected ? undefined : errorFromResponse(response, { ...call, endpoint });

@@ -1,9 +1,8 @@
 import { type Command, Option } from "commander";
-import type { DynamoClient } from "../../client/client.ts";
 import type { Entry, Sibling } from "../../client/entry.ts";
 import { formatBytes } from "../../common/format.ts";
 import { globalOptions, openClient, parseCount } from "../global-options.ts";
-import { type CliIo, EXIT, type ExitCode, UsageError } from "../io.ts";
+import { type CliIo, EXIT, type ExitCode, reportError, UsageError } from "../io.ts";
 
 /**
  * `dynamokv get`. With text output, stdout contains only the value's bytes, so that it can be piped. A
@@ -14,6 +13,7 @@ interface GetOptions {
   readonly r?: number;
   readonly pr?: number;
   readonly sibling?: number;
+  readonly watch?: boolean;
 }
 
 export function addGetCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
@@ -31,15 +31,24 @@ export function addGetCommand(program: Command, io: CliIo, exit: (code: ExitCode
         (text) => parseCount(text, { min: 1, max: 10_000 }),
       ),
     )
+    .addOption(
+      new Option("--watch", "print the value, then again after each change, until interrupted").conflicts(
+        "sibling",
+      ),
+    )
     .addHelpText(
       "after",
       `
 With --output json: {"siblings": [{"value" (base64), "contentType", "modified", "expires", "renewableUntil",
 "text" or "json"}], "context"}.
 
+With --watch, a newline follows each value, and JSON output has one line for each state of the key. A missing
+key, siblings and errors that are retried are reported on stderr, and the watch continues.
+
 Examples:
   dynamokv get carts alice
   dynamokv get carts alice --output json
+  dynamokv get config flags --watch
   dynamokv get images logo > logo.png`,
     )
     .action(async (bucket: string, key: string, _options: unknown, command: Command) => {
@@ -48,24 +57,20 @@ Examples:
         throw new UsageError("--sibling requires text output, because JSON output includes all siblings");
       const client = openClient(options);
       try {
-        const entry = await read(client, { bucket, key }, options);
-        exit(options.output === "json" ? showJson(entry, io) : showText(entry, options.sibling, io));
+        const show = (entry: Entry): ExitCode =>
+          options.output === "json" ? showJson(entry, io) : showText(entry, options, io);
+        if (options.watch !== true) return exit(show(await client.get(bucket, key, readQuorums(options))));
+        const onError = (error: unknown): void => void reportError(error, io, options.output);
+        for await (const entry of client.watch(bucket, key, { ...readQuorums(options), onError }))
+          show(entry);
       } finally {
         client.close();
       }
     });
 }
 
-function read(
-  client: DynamoClient,
-  { bucket, key }: { bucket: string; key: string },
-  options: GetOptions,
-): Promise<Entry> {
-  const quorums = {
-    ...(options.r === undefined ? {} : { r: options.r }),
-    ...(options.pr === undefined ? {} : { pr: options.pr }),
-  };
-  return client.get(bucket, key, quorums);
+function readQuorums({ r, pr }: GetOptions): Pick<GetOptions, "r" | "pr"> {
+  return { ...(r === undefined ? {} : { r }), ...(pr === undefined ? {} : { pr }) };
 }
 
 export function parseQuorum(text: string): number {
@@ -106,7 +111,7 @@ function parseExactJson(text: string): unknown {
   );
 }
 
-function showText(entry: Entry, index: number | undefined, io: CliIo): ExitCode {
+function showText(entry: Entry, { sibling: index, watch }: GetOptions, io: CliIo): ExitCode {
   const { siblings } = entry;
   if (siblings.length === 0) {
     const { owners } = entry;
@@ -126,7 +131,7 @@ function showText(entry: Entry, index: number | undefined, io: CliIo): ExitCode 
   if (sibling === undefined)
     throw new UsageError(`--sibling ${index}: the key has ${siblings.length} value(s)`);
   io.out(sibling.bytes);
-  if (io.stdoutIsTerminal && sibling.bytes.at(-1) !== NEWLINE) io.out("\n");
+  if ((io.stdoutIsTerminal || watch === true) && sibling.bytes.at(-1) !== NEWLINE) io.out("\n");
   return EXIT.ok;
 }
 

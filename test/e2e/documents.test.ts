@@ -26,6 +26,7 @@ const PAGES = {
   "docs/how-to/backups.md": /^\["book"\]$/,
   "docs/how-to/choose-r-and-w.md": /^on$/,
   "docs/how-to/data-in-and-out.md": /^The load generator used \d+ %/,
+  "docs/how-to/feature-flags.md": /^\{"newCheckout":true\}$/,
   "docs/how-to/redis-clients.md": /^DYNAMOKV_PASSWORD=\S+$/,
   "docs/how-to/run-locally.md": /^hello$/,
   "docs/how-to/sessions.md": /^404$/,

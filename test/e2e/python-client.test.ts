@@ -23,6 +23,25 @@ describe("the Python client on three nodes", () => {
     expect(status, stderr).to.equal(0);
   });
 
+  it("watches a key through a put and a delete", () => {
+    const program = `import sys, threading
+from dynamokv import DynamoClient
+client = DynamoClient(sys.argv[1:], timeout=20)
+changes = [lambda: client.put_blind("config", "flags", "on"), lambda: client.delete("config", "flags")]
+for entry in client.watch("config", "flags"):
+    print(entry.current and entry.current.text())
+    if not changes:
+        break
+    threading.Timer(0.2, changes.pop(0)).start()`;
+    const endpoints = harness.nodes(3).map(({ client }) => `http://${client}`);
+    const env = { ...process.env, PYTHONPATH: PYTHON_CLIENT };
+    const { stdout, stderr } = spawnSync("python3", ["-B", "-c", program, ...endpoints], {
+      env,
+      encoding: "utf8",
+    });
+    expect(stdout, stderr).to.equal("None\non\nNone\n");
+  });
+
   describeClientCases(harness, () => new PythonRunner());
 
   describe("with users", () => {

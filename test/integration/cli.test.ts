@@ -30,6 +30,18 @@ describe("dynamokv on a real cluster", () => {
     }
   });
 
+  it("prints a value and then its change with --watch", async () => {
+    expectCode(await run("put", "config", "flags", "off"), 0);
+    let change: Promise<CommandRun> | undefined;
+    const killWhen = (out: string): boolean => {
+      if (out !== "") change ??= run("put", "config", "flags", "on", "--resolve");
+      return out.endsWith("on\n");
+    };
+    const watched = await harness.command(3, ["get", "config", "flags", "--watch"], { killWhen });
+    expect(watched).to.include({ out: "off\non\n", err: "" });
+    expectCode(await change!, 0);
+  });
+
   it("shows siblings and resolves them with a context", async () => {
     expectCode(await run("put", "carts", "bob", "pen"), 0);
     expectCode(await run("put", "carts", "bob", "ink"), 0);

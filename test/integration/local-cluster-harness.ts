@@ -31,8 +31,8 @@ export interface CommandRun {
 export interface CommandOptions {
   readonly stdin?: string;
   readonly env?: Readonly<Record<string, string>>;
-  /** Kills the command as soon as this returns true. */
-  readonly killWhen?: () => boolean;
+  /** Kills the command as soon as this returns true. `out` is its output so far. */
+  readonly killWhen?: (out: string) => boolean;
 }
 
 /**
@@ -52,7 +52,7 @@ export function dynamokv(
   child.stdout.on("data", (bytes: Buffer) => (out += bytes.toString()));
   child.stderr.on("data", (bytes: Buffer) => (err += bytes.toString()));
   child.stdin.end(stdin);
-  const killTimer = setInterval(() => killWhen?.() === true && child.kill("SIGKILL"), POLL_MS);
+  const killTimer = setInterval(() => killWhen?.(out) === true && child.kill("SIGKILL"), POLL_MS);
   return new Promise((resolve) =>
     child.once("close", (code) => {
       clearInterval(killTimer);

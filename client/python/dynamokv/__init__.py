@@ -153,13 +153,17 @@ class DynamoClient:
         """Reads a key. If it does not exist, the entry has no siblings."""
         headers = {"Accept": _SIBLINGS_MEDIA_TYPE}
         response = self._call("GET", key_path(bucket, key), {"r": r, "pr": pr}, headers, None, timeout)
-        try:
-            body = json.loads(response.body)
-            owners = (int(body["owners"]["responded"]), int(body["owners"]["total"]))
-            siblings = tuple(_parse_sibling(item) for item in body["siblings"])
-            return Entry(bucket, key, siblings, str(body["context"]), owners)
-        except (ValueError, LookupError, TypeError) as error:
-            raise DynamoError(f"not a valid DynamoKV response: {error!r}", "invalid_response") from error
+        return _parse_entry(bucket, key, response)
+
+    def watch(self, bucket: Name, key: Name, *, on_error: Callable[[DynamoError], object] | None = None,
+              r: int | None = None, pr: int | None = None, timeout: float | None = None) -> Iterator[Entry]:
+        """Yields the current entry, and then the latest one after each change, including a delete or an expiry.
+
+        Intermediate states may be skipped. The first read fails like `get`. After that, the watch passes each
+        retriable error to `on_error` and retries on any node. `timeout` applies to each read, not to the wait.
+        """
+        for response in self._watch(key_path(bucket, key), {"r": r, "pr": pr}, on_error, timeout):
+            yield _parse_entry(bucket, key, response)
 
     def put(self, entry: Entry, value: Value, *, content_type: str | None = None,
             ttl: int | timedelta | None = None, max_age: int | timedelta | None = None,
@@ -312,9 +316,40 @@ class DynamoClient:
         except (ValueError, LookupError, TypeError, AttributeError) as error:
             raise DynamoError(f"not a valid DynamoKV response: {error!r}", "invalid_response") from error
 
+    def _watch(self, path: str, query: Mapping[str, int | str | None],
+               on_error: Callable[[DynamoError], object] | None, timeout: float | None) -> Iterator[Response]:
+        """Long polling: yields the response to a read, and then each response with a different ETag."""
+        headers = {"Accept": _SIBLINGS_MEDIA_TYPE}
+        response = self._call("GET", path, query, headers, None, timeout)
+        while True:
+            if response.status != 304:
+                etag = response.headers.get("ETag")
+                if etag is None or etag == headers.get("If-None-Match"):
+                    # Continuing would poll without ever waiting.
+                    raise DynamoError("the response has no usable ETag; does a proxy alter it?", "invalid_response")
+                headers["If-None-Match"] = etag
+                yield response
+            for failures in itertools.count():
+                try:
+                    # One node keeps reading the same replicas. Another could miss a write that is still in flight,
+                    # and the watch would go back to the previous value for a moment.
+                    response = self._call("GET", path, {**query, "wait_ms": 1000 * _WAIT_S}, headers, None, timeout,
+                                          wait=_WAIT_S, preferred=None if failures else response.endpoint)
+                    break
+                except DynamoError as error:
+                    if not error.retriable:
+                        raise
+                    if on_error is not None:
+                        on_error(error)
+                    time.sleep(error.retry_after or _backoff(min(failures, 10)))
+
     def _call(self, method: str, path: str, query: Mapping[str, int | str | None],
-              headers: Mapping[str, str], body: bytes | None, timeout: float | None) -> Response:
-        """Sends a request with retries. All attempts share one request ID, so a write is applied only once."""
+              headers: Mapping[str, str], body: bytes | None, timeout: float | None, *,
+              wait: float = 0, preferred: Endpoint | None = None) -> Response:
+        """Sends a request with retries. All attempts share one request ID, so a write is applied only once.
+
+        Each attempt gets `wait` more seconds. The first one goes to `preferred`.
+        """
         timeout = self._timeout if timeout is None else timeout
         deadline = time.monotonic() + timeout
         # An attempt with less time would only replace the last real error with a timeout.
@@ -329,7 +364,7 @@ class DynamoClient:
         context: str | None = None
         self._retry_tokens = min(_MAX_RETRY_TOKENS, self._retry_tokens + 0.1)
         while True:
-            endpoint = self._pick_endpoint(tried)
+            endpoint = preferred if preferred and not tried else self._pick_endpoint(tried)
             attempt_timeout = max(0.001, deadline - time.monotonic())
             if len(tried) < self._retries:
                 # Reserve time to fail over in case this node is unresponsive.
@@ -338,12 +373,13 @@ class DynamoClient:
                 # Give the node a slightly shorter timeout, so that its error response arrives in time.
                 target = f"{path}timeout_ms={max(1, int(950 * attempt_timeout))}"
                 try:
-                    response = endpoint.request(method, target, credentials[0] | all_headers, body, attempt_timeout)
+                    response = endpoint.request(method, target, credentials[0] | all_headers, body,
+                                                attempt_timeout + wait)
                 except DynamoError as error:
                     if error.status != 401 or len(credentials) == 1:
                         raise
                     remaining = max(0.001, min(attempt_timeout, deadline - time.monotonic()))
-                    response = endpoint.request(method, target, credentials[1] | all_headers, body, remaining)
+                    response = endpoint.request(method, target, credentials[1] | all_headers, body, remaining + wait)
                 return replace(response, maybe_applied_before=True) if maybe_applied else response
             except DynamoError as error:
                 maybe_applied = maybe_applied or (error.maybe_applied and is_write)
@@ -419,6 +455,7 @@ _MAX_RETRY_TOKENS = 200.0
 _MIN_ATTEMPT_S = 0.05
 _QUICK_RETRIES = 3  # a node without a ring closes the connection, so a load balancer may pick another node
 _MAX_UPDATE_ATTEMPTS = 10
+_WAIT_S = 10  # bounds the time to notice a node that has vanished, and is below the timeouts of common proxies
 
 
 def _backoff(retry: int) -> float:
@@ -473,6 +510,16 @@ def _parse_result(operation: Operation, result: Mapping[str, Any],
         siblings = (Sibling(*encode_value(operation.value, operation.content_type), expires=expires),)
     owners = (int(result["owners"]["responded"]), int(result["owners"]["total"])) if "owners" in result else None
     return Entry(operation.bucket, operation.key, siblings, str(result.get("context", _EMPTY_CONTEXT)), owners)
+
+
+def _parse_entry(bucket: Name, key: Name, response: Response) -> Entry:
+    try:
+        body = json.loads(response.body)
+        owners = (int(body["owners"]["responded"]), int(body["owners"]["total"]))
+        siblings = tuple(_parse_sibling(item) for item in body["siblings"])
+        return Entry(bucket, key, siblings, str(body["context"]), owners)
+    except (ValueError, LookupError, TypeError) as error:
+        raise DynamoError(f"not a valid DynamoKV response: {error!r}", "invalid_response") from error
 
 
 def _parse_sibling(fields: Mapping[str, str]) -> Sibling:

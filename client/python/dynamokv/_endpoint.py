@@ -17,6 +17,7 @@ class Response:
     status: int
     headers: http.client.HTTPMessage
     body: bytes
+    endpoint: Endpoint
     maybe_applied_before: bool = False
     """Whether an earlier attempt of the same call may have been applied."""
 
@@ -64,7 +65,8 @@ class Endpoint:
             self._back_off()
             raise
         self.failures = 0
-        if response.status == (200 if method in ("GET", "POST") else 204):
+        is_unchanged = response.status == 304 and "If-None-Match" in headers
+        if is_unchanged or response.status == (200 if method in ("GET", "POST") else 204):
             return response
         error = self._parse_error(response)
         if error.code == "no_ring":
@@ -127,7 +129,7 @@ class Endpoint:
                 connection.close()
         if connection.sock is not None:
             self._idle.setdefault(os.getpid(), []).append(connection)
-        return Response(response.status, response.headers, b"".join(chunks))
+        return Response(response.status, response.headers, b"".join(chunks), self)
 
     def _parse_error(self, response: Response) -> DynamoError:
         status, headers = response.status, response.headers
