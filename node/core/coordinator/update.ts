@@ -1,6 +1,7 @@
 import { encode, list, struct, text } from "../codec/codec.ts";
 import { isError } from "../errors.ts";
-import { toPath } from "../version/cells.ts";
+import type { Hash } from "../ports/runtime.ts";
+import { emptyDocument, toPath } from "../version/cells.ts";
 import { encodeRecord } from "../version/codec.ts";
 import { viewRecord } from "../version/context.ts";
 import {
@@ -194,15 +195,15 @@ function applyUpdate(
 ): KeyRecord | RequestError {
   const { operations, isLww, isRetry } = update;
   const { nowMs, modifiedMs } = batch;
-  const digest = hash.md5(encode(identityCodec, update));
-  const id = digest.subarray(0, 6).reduce((number, byte) => number * 256 + byte, 0);
-  const log = record.document?.requests ?? [];
+  const id = requestHash(update, hash);
+  const { requests: log, requestClock } = record.document ?? emptyDocument;
   if (log.some((request) => request.id === id)) return record;
 
   const { cells: found, sources, others } = readDocument(record, nowMs, isLww);
   if (sources.length === 0 && others.length > 0) return notConvertible;
   const before = batch.canCompact ? compactCounters(found, nowMs, settings) : found;
-  const dot = dots.peek(record.vectorClock);
+  // An actor continues only if this log has had its latest request.
+  const dot = dots.peek(requestClock);
   const applied = applyDocumentOperations(before, operations, { dot, nowMs, settings });
   if (isError(applied)) return requestError(applied.code, applied.message);
   const { r } = batch.plan.quorum;
@@ -231,6 +232,11 @@ function applyUpdate(
 }
 
 /** A request ID that is reused with other operations is a different request, which must not be lost. */
+export function requestHash(update: Pick<Update, "requestId" | "operations">, hash: Hash): number {
+  const digest = hash.md5(encode(identityCodec, update));
+  return digest.subarray(0, 6).reduce((number, byte) => number * 256 + byte, 0);
+}
+
 const identityCodec = struct({
   requestId: text(Infinity),
   operations: list(documentOperationCodec, Infinity),

@@ -1,4 +1,13 @@
-import { compareDots, covers, type Dot, isRetryDot, sameDot, type VectorClock } from "./vector-clock.ts";
+import {
+  compareDots,
+  covers,
+  type Dot,
+  emptyVectorClock,
+  isRetryDot,
+  join,
+  sameDot,
+  type VectorClock,
+} from "./vector-clock.ts";
 
 /**
  * The stored form of a document, and how two copies of it merge
@@ -13,6 +22,11 @@ export interface StoredDocument {
   readonly cells: readonly Cell[];
   /** The most recent requests, by which retries are recognized. Sorted by dot. */
   readonly requests: readonly LoggedRequest[];
+  /**
+   * The updates that `requests` has or has dropped. The record's clock cannot tell: a put or delete adds its
+   * context to that clock even on a node that never had those requests, and a merge would then drop them.
+   */
+  readonly requestClock: VectorClock;
 }
 
 export type Cell = Register | Member | Counter;
@@ -112,7 +126,7 @@ interface Copy {
   readonly document?: StoredDocument;
 }
 
-export const emptyDocument: StoredDocument = { cells: [], requests: [] };
+export const emptyDocument: StoredDocument = { cells: [], requests: [], requestClock: emptyVectorClock };
 
 /** A cell or request survives if both copies have it, or if the other copy has not seen it yet. */
 export function mergeDocuments(left: Copy, right: Copy): StoredDocument {
@@ -126,8 +140,9 @@ export function mergeDocuments(left: Copy, right: Copy): StoredDocument {
     requests: mergeSorted(ours.requests, theirs.requests, {
       compare: (a, b) => compareDots(a.dot, b.dot),
       combine: (request) => request,
-      survives: ({ dot }, isLeft) => !covers((isLeft ? right : left).vectorClock, dot),
+      survives: ({ dot }, isLeft) => !covers((isLeft ? theirs : ours).requestClock, dot),
     }),
+    requestClock: join(ours.requestClock, theirs.requestClock),
   };
 }
 

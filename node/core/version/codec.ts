@@ -132,11 +132,11 @@ export function decodeRecord(bytes: Uint8Array): KeyRecord {
 const CELL_KINDS = ["register", "member", "counter"] as const;
 
 /**
- *   document = cell count · cells · request count · requests
+ *   document = cell count · cells · request count · requests · request clock
  *   cell = u8 kind · path · dot · the fields of its kind
  *   request = dot · ID · time · is retry · increment count · (path, amount)…
  */
-function encodeDocument({ cells, requests }: StoredDocument): Uint8Array {
+function encodeDocument({ cells, requests, requestClock }: StoredDocument): Uint8Array {
   const writer = new ByteWriter(16 + 48 * (cells.length + requests.length));
   writer.varint(cells.length);
   for (const cell of cells) {
@@ -157,6 +157,7 @@ function encodeDocument({ cells, requests }: StoredDocument): Uint8Array {
     writer.varint(increments.length);
     for (const { path, by } of increments) bigintCodec.write(writer.text(path), by);
   }
+  writeVectorClock(writer, requestClock);
   return writer.finish();
 }
 
@@ -164,11 +165,12 @@ function decodeDocument(bytes: Uint8Array, vectorClock: VectorClock): StoredDocu
   const reader = new ByteReader(bytes);
   const cells = readSorted(reader, readCell, compareCells);
   const requests = readSorted(reader, readRequest, (a, b) => compareDots(a.dot, b.dot));
+  const requestClock = readVectorClock(reader);
   reader.end();
   if (cells.length + requests.length === 0) throw new MalformedBytes("a record has an empty document");
   if (![cells, requests].every((list) => list.every(({ dot }) => covers(vectorClock, dot))))
     throw new MalformedBytes("a dot in the document is not covered by the vector clock");
-  return { cells, requests };
+  return { cells, requests, requestClock };
 }
 
 function readSorted<T>(

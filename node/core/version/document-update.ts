@@ -7,6 +7,7 @@ import {
   type Cell,
   compareCells,
   type Counter,
+  emptyDocument,
   isLive,
   type LoggedRequest,
   type Path,
@@ -22,7 +23,7 @@ import {
   typeOfCells,
 } from "./document.ts";
 import { type Expiry, type KeyRecord, put, recordVisibleUntil, withDocument } from "./record.ts";
-import { compareDots, type Dot, emptyVectorClock, onlyActors, withDot } from "./vector-clock.ts";
+import { compareDots, type Dot, emptyVectorClock, join, onlyActors, withDot } from "./vector-clock.ts";
 
 /**
  * The operations on a document, as pure functions: from cells to cells, and from those to the record that
@@ -337,8 +338,14 @@ export function writeDocument(record: KeyRecord, version: DocumentVersion): KeyR
     expiry,
     head,
   };
-  const { document: _, ...plain } = record;
-  return withDocument(put(plain, { seen, seenUntilMs, dot, value, isLww }), { cells, requests });
+  const { document = emptyDocument, ...plain } = record;
+  const upToDot = { ...emptyVectorClock, vector: new Map([[dot.actor, dot.n]]) };
+  const requestClock = requests.length === 0 ? emptyVectorClock : join(document.requestClock, upToDot);
+  return withDocument(put(plain, { seen, seenUntilMs, dot, value, isLww }), {
+    cells,
+    requests,
+    requestClock,
+  });
 }
 
 const EMPTY = new Uint8Array(0);

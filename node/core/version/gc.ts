@@ -99,7 +99,13 @@ export function isDead({ endedMs }: Pick<GcCandidate, "endedMs">): boolean {
 }
 
 function pruneVectorClock(record: KeyRecord): KeyRecord {
-  return { ...record, vectorClock: onlyActors(record.vectorClock, liveActors(record)) };
+  const { vectorClock, document } = record;
+  const live = liveActors(record);
+  return {
+    ...record,
+    vectorClock: onlyActors(vectorClock, live),
+    ...(document && { document: { ...document, requestClock: onlyActors(document.requestClock, live) } }),
+  };
 }
 
 function liveActors({ siblings, document }: KeyRecord): Set<ActorId> {

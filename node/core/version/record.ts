@@ -282,7 +282,7 @@ export function put(
   };
   if (document === undefined) return after;
   const unseenCells = document.cells.filter((cell) => !covers(seen, cell.dot));
-  return withDocument(after, { cells: coveredCells(unseenCells, survivors), requests: document.requests });
+  return withDocument(after, { ...document, cells: coveredCells(unseenCells, survivors) });
 }
 
 /**

@@ -240,6 +240,12 @@ describe("documents", () => {
       expect(shown(merge(first, removed))).to.equal('{"city":"Rome","tags":["a","b"]}');
       expect(shown(merge(first, deleteSeen(second)))).to.equal("");
     });
+
+    it("is remembered after a delete on a node that knew it only from the context", () => {
+      const value = { ...plain(""), tombstone: true };
+      const deleted = put(cart, { seen: second.vectorClock, dot: nextDot(cart, 9), value });
+      expect(shown(merge(merge(second, deleted), first))).to.equal("");
+    });
   });
 
   describe("size", () => {
@@ -272,6 +278,16 @@ describe("documents", () => {
       const pruned = applyGc(record, toGcCandidate(record, 1)!, 1) as KeyRecord;
       expect(pruned.vectorClock.vector.size).to.equal(2);
       expect(shown(decodeRecord(encodeRecord(pruned)))).to.equal('{"kept":1,"x":49}');
+    });
+
+    it("does not prune while a copy has a cell that a concurrent update removed", () => {
+      let base = update(EMPTY, [set(["removed"], 1)]);
+      for (let node = 10; node < 50; node++)
+        base = update(base, [set(["x"], node)], { node, nowMs: node * 2 * DAY_MS });
+      const behind = update(base, [set(["y"], 1)], { node: 2 });
+      const merged = merge(behind, update(base, [remove(["removed"])], { node: 3 }));
+      const candidate = toGcCandidate(merged, 1)!;
+      expect([merged, behind].map((copy) => isCovered(copy, candidate, 1))).to.deep.equal([true, false]);
     });
   });
 
