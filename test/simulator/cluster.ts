@@ -1,5 +1,6 @@
 import { FORWARD } from "../../node/core/coordinator/forward.ts";
 import type { NodeId } from "../../node/core/node-id.ts";
+import { DynamoNode, type NodePorts } from "../../node/core/node.ts";
 import type { CoreEvent } from "../../node/core/ports/events.ts";
 import type { PartitionRoutes } from "../../node/core/ring/preference-list.ts";
 import {
@@ -11,7 +12,7 @@ import {
   type RingVersion,
 } from "../../node/core/ring/ring.ts";
 import { decodeEnvelope, decodeRequest, KIND } from "../../node/core/rpc/messages.ts";
-import { defaultSettings } from "../../node/core/settings.ts";
+import { defaultSettings, type NodeSettings } from "../../node/core/settings.ts";
 import { type VectorClock, join } from "../../node/core/version/vector-clock.ts";
 import { AntiEntropyChecker } from "./checkers/anti-entropy.ts";
 import { FailureDetectionChecker } from "./checkers/failure-detection.ts";
@@ -37,6 +38,7 @@ import { DotRegistry } from "./workload/dot-registry.ts";
 import { History } from "./workload/history.ts";
 import { EventLoop } from "./world/event-loop.ts";
 import { SeededRandom } from "./world/seeded-random.ts";
+import { toRowKey } from "./world/simulated-disk.ts";
 import { simulatedHash } from "./world/simulated-hash.ts";
 import { SimulatedHost } from "./world/simulated-host.ts";
 import { SimulatedNetwork } from "./world/simulated-network.ts";
@@ -56,6 +58,8 @@ export class Cluster {
   readonly hosts: readonly SimulatedHost[];
   readonly registry: DotRegistry;
   readonly history = new History();
+  /** By row key: called when a process passes an encoded record to its store. */
+  readonly storeObservers = new Map<string, (record: Uint8Array, process: object) => void>();
   readonly hints = new HintChecker({
     host: (node) => this.host(node),
     hasLostData: (node) => this.#lastDataLossMs.has(node),
@@ -177,8 +181,13 @@ export class Cluster {
 
   /** The keys of all workloads that run during fault injection. */
   get keys(): readonly string[] {
-    const { keys, lwwKeys = [], outageKeys = [] } = this.scenario;
-    return [...keys, ...lwwKeys, ...outageKeys];
+    const { keys, lwwKeys = [], outageKeys = [], documentKeys = [], agingKeys = [] } = this.scenario;
+    return [...keys, ...lwwKeys, ...outageKeys, ...documentKeys, ...agingKeys];
+  }
+
+  /** All nodes have the same settings. */
+  get settings(): NodeSettings {
+    return this.hosts[0]!.settings;
   }
 
   get changesRing(): boolean {
@@ -358,6 +367,7 @@ export class Cluster {
       },
       maxPipeDelayMs: scenario.maxPipeDelayMs,
       observer: { event: (event) => this.#onEvent(id, event) },
+      createNode: (ports) => this.#createNode(ports),
       hooks: {
         onWrite: (row) => {
           // A corrupt hint may be written back for its remaining owners.
@@ -389,6 +399,16 @@ export class Cluster {
       this.hints.onHintsCommit(host, changes, loop.nowMs);
     };
     return host;
+  }
+
+  /** Observes an update before the store merges its record with the local replica, which it has not read. */
+  #createNode(ports: NodePorts): DynamoNode {
+    const store = ports.store.store.bind(ports.store);
+    ports.store.store = (incoming) => {
+      this.storeObservers.get(toRowKey(incoming.position))?.(incoming.record, ports);
+      return store(incoming);
+    };
+    return new DynamoNode(ports);
   }
 
   #onSend(from: NodeId, to: NodeId, message: Uint8Array): void {

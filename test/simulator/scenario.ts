@@ -1,6 +1,6 @@
 import { type NodeId, parseNodeId } from "../../node/core/node-id.ts";
 import type { NodeSettings } from "../../node/core/settings.ts";
-import { LWW_PREFIX } from "./workload/bucket.ts";
+import { DOCUMENT_PREFIX, LWW_PREFIX } from "./workload/bucket.ts";
 import { SeededRandom } from "./world/seeded-random.ts";
 import type { NetworkConditions } from "./world/simulated-network.ts";
 
@@ -99,7 +99,9 @@ export type ScenarioSettings = Pick<
   | "readCacheBytes"
 > &
   /** Set only if tombstone GC is enabled. */
-  Partial<Pick<NodeSettings, "tombstoneGcIntervalMs" | "tombstoneGcGraceMs" | "maxRequestTimeoutMs">>;
+  Partial<Pick<NodeSettings, "tombstoneGcIntervalMs" | "tombstoneGcGraceMs" | "maxRequestTimeoutMs">> &
+  /** Set only if there are documents. */
+  Partial<Pick<NodeSettings, "busyCounterIncrements" | "maxDocumentRequests">>;
 
 export interface Scenario {
   readonly seed: number;
@@ -126,6 +128,10 @@ export interface Scenario {
   readonly lwwKeys?: readonly string[];
   /** Last-write-wins keys that are written around a long outage at the end of the run (phases/long-outage.ts). */
   readonly outageKeys?: readonly string[];
+  /** Documents that additional clients update concurrently (workload/document-clients.ts). */
+  readonly documentKeys?: readonly string[];
+  /** Documents that are updated over several days at the end of the run (phases/document-aging.ts). */
+  readonly agingKeys?: readonly string[];
   /** Whether clients also run scans. */
   readonly scans?: boolean;
   /** Whether the run includes the watch phase (phases/watches.ts). */
@@ -211,6 +217,7 @@ export function generateScenario(seed: number): Scenario {
   // lose data.
   const losesMajority = changes?.faults.includes("lost_majority") === true;
   const dataLossCount = losesMajority ? 0 : Math.min(writeQuorum - 1, nodes.length);
+  const documents = generateDocuments(random.fork("documents"));
   return {
     seed,
     ...cluster,
@@ -237,8 +244,10 @@ export function generateScenario(seed: number): Scenario {
     ...(!losesMajority &&
       Math.min(cluster.replicas, nodes.length) > 1 &&
       generateLwwKeys(random.fork("lww"))),
+    ...documents?.keys,
     settings: {
       ...generateSettings(random.fork("settings")),
+      ...documents?.settings,
       ...changes?.settings,
       ...tombstoneGc?.settings,
     },
@@ -274,6 +283,26 @@ function generateLwwKeys(random: SeededRandom): Pick<Scenario, "lwwKeys" | "outa
   return {
     ...(random.chance(0.3) && { lwwKeys: keys("k", 24) }),
     ...(random.chance(0.08) && { outageKeys: keys("outage", 40) }),
+  };
+}
+
+/**
+ * Adds documents to one in three seeds, of which two in five also let some age. Small limits make counters busy
+ * and requests forgotten within a short run.
+ */
+function generateDocuments(random: SeededRandom) {
+  if (!random.chance(1 / 3)) return undefined;
+  const names = (...kinds: string[]): string[] => kinds.map((kind) => `${DOCUMENT_PREFIX}-${kind}`);
+  const optional = [...names("counting", "removing"), `${LWW_PREFIX}-replaced`];
+  return {
+    keys: {
+      documentKeys: [...names("replaced", "expiring"), random.pick(optional)],
+      ...(random.chance(0.4) && { agingKeys: names("aging-counting", "aging-removing") }),
+    },
+    settings: {
+      busyCounterIncrements: random.pick([2, 4, 16]),
+      maxDocumentRequests: random.pick([8, 128, 128]),
+    },
   };
 }
 

@@ -7,6 +7,7 @@ import { checkAvailability } from "./phases/availability.ts";
 import { converge } from "./phases/converge.ts";
 import { checkConditionalDeletes, checkConditionalWrites } from "./phases/conditional-writes.ts";
 import { checkCorruptDatabase } from "./phases/corrupt-database.ts";
+import { checkDocumentAging, checkDocuments } from "./phases/document-aging.ts";
 import { bootstrapRing } from "./phases/bootstrap.ts";
 import { checkLwwContention } from "./phases/lww-contention.ts";
 import { checkLwwKeys, checkLongOutage } from "./phases/long-outage.ts";
@@ -17,6 +18,7 @@ import { type Scenario, generateScenario } from "./scenario.ts";
 import type { Schedule } from "./schedule.ts";
 import type { Violation } from "./violation.ts";
 import { Client } from "./workload/client.ts";
+import { DocumentClients } from "./workload/document-clients.ts";
 import type { ScheduledOperation } from "./workload/history.ts";
 import { LwwClients } from "./workload/lww-clients.ts";
 import { Trace } from "./world/trace.ts";
@@ -111,6 +113,9 @@ async function run(
   activeClients += lwwClients.length;
   for (const each of lwwClients)
     void each.run((random) => random.between(0, LWW_SPAN_MS)).finally(() => (activeClients -= 1));
+  const documents = (scenario.documentKeys ?? []).map((key) => new DocumentClients(cluster, key));
+  activeClients += documents.length;
+  for (const each of documents) void each.run().finally(() => (activeClients -= 1));
   await loop.runUntil(startedMs + VIRTUAL_LIMIT_MS, () => activeClients === 0);
   if (activeClients > 0)
     cluster.reportViolation(
@@ -122,6 +127,7 @@ async function run(
   const convergedMs = await converge(cluster);
   checkFinalStates(cluster);
   await checkLwwKeys(cluster, lwwClients);
+  await checkDocuments(cluster, documents);
   await checkServes(cluster, clients);
   await checkLwwContention(cluster);
   await checkConditionalWrites(cluster);
@@ -129,6 +135,8 @@ async function run(
   await checkAvailability(cluster);
   await checkConditionalDeletes(cluster);
   if (scenario.watches === true && cluster.violations.length === 0) await checkWatches(cluster);
+  if (cluster.violations.length === 0 && scenario.agingKeys !== undefined)
+    await checkDocumentAging(cluster, scenario.agingKeys);
   if (cluster.violations.length === 0) await checkAcl(cluster);
   if (cluster.violations.length === 0) await checkCorruptDatabase(cluster);
   return convergedMs;

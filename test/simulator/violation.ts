@@ -96,6 +96,14 @@ export type ViolationKind =
   | "delete_undone"
   /** A counter's value differs from the number of acknowledged increments. */
   | "increment_lost"
+  /** An increment counts twice, or a retry of an update was not recognized. */
+  | "update_applied_twice"
+  /** A document shows a field, member or increment that a remove had observed. */
+  | "removed_element_resurrected"
+  /** The merge of a document's records is not commutative, associative and idempotent. */
+  | "merge_depends_on_order"
+  /** A counter has several cells after a quiet day. */
+  | "counter_not_compacted"
   /** Two clients both created the same key without a delete in between. */
   | "key_created_twice"
   /** Two concurrent deletes both reported that they had removed the same value. */

@@ -1,6 +1,8 @@
 import type { StoredRow } from "../../../node/core/ports/database.ts";
 import { TOMBSTONE_GC } from "../../../node/core/repair/gc-protocol.ts";
 import { decodeEnvelope, decodeRequest, KIND } from "../../../node/core/rpc/messages.ts";
+import { isLive } from "../../../node/core/version/cells.ts";
+import { readDocument, visibleVersions } from "../../../node/core/version/document.ts";
 import { isDead } from "../../../node/core/version/gc.ts";
 import {
   finalExpiry,
@@ -86,7 +88,7 @@ export class TombstoneGcChecker {
       const members = host.node?.ring.current()?.members ?? [];
       const countsAsPurge = !this.#deps.changesRing() || (members.length === 1 && members[0]!.id === host.id);
       const isDeleted = row === undefined && record !== undefined && !this.#deps.isPurgeable(record);
-      if (countsAsPurge && isDeleted && isTombstone(record))
+      if (countsAsPurge && isDeleted && isDeletedOrEmpty(record))
         this.#recordPurge(rowKey, record.vectorClock, listDeleteIds(record));
       this.#checkRow(host, rowKey, row);
     }
@@ -150,15 +152,22 @@ interface PurgedWrites {
 }
 
 /** Finds a purged value that a read at `nowMs` would still return. */
-function findPurgedValue(
-  { siblings }: KeyRecord,
-  purgedClock: VectorClock,
-  nowMs: number,
-): string | undefined {
-  const value = siblings.find(
-    ({ dot, lifetime }) => lifetime.expiresAtMs > nowMs && covers(purgedClock, dot),
+function findPurgedValue(record: KeyRecord, purgedClock: VectorClock, nowMs: number): string | undefined {
+  const cells = record.document === undefined ? [] : readDocument(record, nowMs, false).cells;
+  const cell = cells.find((each) => isLive(each) && covers(purgedClock, each.dot));
+  if (cell !== undefined) return `a cell (${formatDot(cell.dot)})`;
+  const value = record.siblings.find(
+    ({ dot, head, lifetime }) =>
+      head === undefined && lifetime.expiresAtMs > nowMs && covers(purgedClock, dot),
   );
   return value && `${value.requestId} (${formatDot(value.dot)})`;
+}
+
+/** Whether only tombstones remain, or a document from which everything has been removed. */
+function isDeletedOrEmpty(record: KeyRecord): boolean {
+  return (
+    isTombstone(record) || (record.document !== undefined && visibleVersions(record, 0, false).length === 0)
+  );
 }
 
 function listDeleteIds(record: KeyRecord | undefined): string[] {
@@ -175,7 +184,9 @@ export function findRemainingTombstone(hosts: readonly SimulatedHost[]): string 
     for (const { rows } of [disk.data, disk.hints])
       for (const row of rows.values()) {
         const record = decodeValidRecord(row);
-        if (record === undefined || !isTombstone(record)) continue;
+        if (record === undefined || !isDeletedOrEmpty(record)) continue;
+        // The expiry sweep removes an empty document that has a TTL.
+        if (!isTombstone(record) && isRemovedByExpiry(record)) continue;
         if (!isTimeTrusted && (finalExpiry(record) > 0 || isRemovedByExpiry(record))) continue;
         return `${id.slice(-2)} still has a tombstone for ${new TextDecoder().decode(record.key)}`;
       }
