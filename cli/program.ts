@@ -123,6 +123,7 @@ const COMMANDS = {
     get: async () => (await import("./commands/get.ts")).addGetCommand,
     delete: async () => (await import("./commands/delete.ts")).addDeleteCommand,
     renew: async () => (await import("./commands/renew.ts")).addRenewCommand,
+    items: async () => (await import("./commands/items.ts")).addItemsCommand,
     locate: async () => (await import("./commands/locate.ts")).addLocateCommand,
   },
   "Bulk commands:": {

@@ -35,8 +35,10 @@ import {
   HttpConnections,
   isObject,
   parseJson,
+  namePath,
   pathSegment,
 } from "./http.ts";
+import { type Key, type Name, toBucketKey } from "./options.ts";
 import { parseEndpoint } from "./routing.ts";
 
 /** Client for a node's admin API, and helpers that fail over between several nodes. */
@@ -122,11 +124,11 @@ export class AdminClient {
   }
 
   /**
-   * Fetches the metadata of a key's replica on the given node, without the values. Rejects with no_replica if
+   * Fetches the metadata of the replica of a key or item on the given node, without the values. Rejects with no_replica if
    * the node has none, and with members_unreachable if it does not respond.
    */
-  async replica(node: string, bucket: string | Uint8Array, key: string | Uint8Array): Promise<AdminReplica> {
-    const path = `/admin/v1/replica/${pathSegment(bucket, "bucket")}/${pathSegment(key, "key")}?node=${node}`;
+  async replica(node: string, bucket: Name, key: Key): Promise<AdminReplica> {
+    const path = `/admin/v1/replica/${namePath(toBucketKey(bucket, key))}?node=${node}`;
     return (await this.#json("GET", path, this.#asReader())) as AdminReplica;
   }
 

@@ -3,7 +3,7 @@ import { EMPTY_CONTEXT_TOKEN, REQUEST_ID_HEADER } from "../common/api/http.ts";
 import { Entry, type OwnersResponded, Sibling } from "./entry.ts";
 import { DynamoError } from "./errors.ts";
 import { type RequestMeta, isObject, parseJson, pathSegment } from "./http.ts";
-import type { Name, ReadOptions, WriteOptions } from "./options.ts";
+import type { BucketKey, ReadOptions, WriteOptions } from "./options.ts";
 import type { Call, CallResult } from "./retry.ts";
 import { encodeValue, type Value } from "./value.ts";
 
@@ -35,7 +35,11 @@ export function buildBatchCall(
 /** Throws DynamoError invalid_argument if a name or value cannot be stored. */
 function encodeBody(operations: readonly BatchOperation[]): Uint8Array {
   const encoded = operations.map((operation) => {
-    const names = { bucket: pathSegment(operation.bucket, "bucket"), key: pathSegment(operation.key, "key") };
+    const names = {
+      bucket: pathSegment(operation.bucket, "bucket"),
+      key: pathSegment(operation.key, "key"),
+      sort: operation.sort === undefined ? undefined : pathSegment(operation.sort, "sort key"),
+    };
     if (operation.op !== "put") return { ...operation, ...names, context: contextOf(operation) };
     const { bytes, contentType } = encodeValue(operation.value, operation.contentType);
     return { ...operation, ...names, context: contextOf(operation), value: toBase64(bytes), contentType };
@@ -76,7 +80,7 @@ function parseResult(
   meta: RequestMeta,
   maybeAppliedBefore: boolean,
 ): BatchResult {
-  const { bucket, key, op } = operation;
+  const { bucket, key, sort, op } = operation;
   const { status, error, siblings, owners, context: rawContext } = result;
   // As with a single get, an unknown key has an empty context.
   const context = typeof rawContext === "string" && rawContext !== EMPTY_CONTEXT_TOKEN ? rawContext : "";
@@ -95,7 +99,14 @@ function parseResult(
     const encoded = encodeValue(operation.value, operation.contentType);
     values.push(new Sibling({ ...encoded, modified: new Date(), expires }));
   }
-  const entry = new Entry({ bucket, key, siblings: values, context, owners: owners as OwnersResponded });
+  const entry = new Entry({
+    bucket,
+    key,
+    sort,
+    siblings: values,
+    context,
+    owners: owners as OwnersResponded,
+  });
   return { entry, expires, error: undefined };
 }
 
@@ -125,26 +136,27 @@ function toBase64(bytes: Uint8Array): string {
 }
 
 /** One operation in a batch. The fields have the same meaning as in the corresponding single call. */
-export type BatchOperation = { readonly bucket: Name; readonly key: Name } & (
-  | { readonly op: "get" }
-  | {
-      readonly op: "put";
-      readonly value: Value;
-      /** The context of the entry to replace. Without one, the put replaces nothing. */
-      readonly context?: string;
-      readonly contentType?: string;
-      readonly ttlSeconds?: number;
-      readonly maxAgeSeconds?: number;
-      /** The times of a sibling that is copied from a scan, instead of `ttlSeconds` and `maxAgeSeconds`. */
-      readonly expires?: Date | undefined;
-      readonly renewableUntil?: Date | undefined;
-      readonly modified?: Date | undefined;
-      /** Lets the application retry this put in another batch. Default: derived from the batch's ID. */
-      readonly requestId?: string;
-    }
-  | { readonly op: "delete"; readonly context?: string }
-  | { readonly op: "renew"; readonly ttlSeconds: number }
-);
+export type BatchOperation = BucketKey &
+  (
+    | { readonly op: "get" }
+    | {
+        readonly op: "put";
+        readonly value: Value;
+        /** The context of the entry to replace. Without one, the put replaces nothing. */
+        readonly context?: string;
+        readonly contentType?: string;
+        readonly ttlSeconds?: number;
+        readonly maxAgeSeconds?: number;
+        /** The times of a sibling that is copied from a scan, instead of `ttlSeconds` and `maxAgeSeconds`. */
+        readonly expires?: Date | undefined;
+        readonly renewableUntil?: Date | undefined;
+        readonly modified?: Date | undefined;
+        /** Lets the application retry this put in another batch. Default: derived from the batch's ID. */
+        readonly requestId?: string;
+      }
+    | { readonly op: "delete"; readonly context?: string }
+    | { readonly op: "renew"; readonly ttlSeconds: number }
+  );
 
 export type BatchOptions = ReadOptions & WriteOptions;
 

@@ -15,7 +15,7 @@ import {
   parseBatchResults,
 } from "./batch.ts";
 import { findBinding } from "./binding.ts";
-import { parseDate, Entry, latestExpiry, withKeyInErrors, Sibling } from "./entry.ts";
+import { parseDate, Entry, type EntryFields, latestExpiry, withKeyInErrors, Sibling } from "./entry.ts";
 import { DynamoError } from "./errors.ts";
 import {
   type RequestMeta,
@@ -24,25 +24,31 @@ import {
   isObject,
   keyPath,
   nameBytes,
+  namePath,
   parseJson,
   buildQuery,
 } from "./http.ts";
 import {
   assertOptions,
   type CallOptions,
+  type DeleteRangeOptions,
+  type Key,
   type KeysOptions,
   type Name,
   type BucketKey,
   type Page,
   type PutOptions,
+  type RangeOptions,
   type ReadOptions,
   type RenewOptions,
   type ScanOptions,
+  toBucketKey,
   type UpdateOptions,
   type WatchOptions,
   withDefaults,
   type WriteOptions,
 } from "./options.ts";
+import { Ranges, type SendRange } from "./ranges.ts";
 import { parseReadResponse, Scanner } from "./responses.ts";
 import {
   backoffMs,
@@ -79,9 +85,13 @@ export type {
   BatchOptions,
   BatchResult,
   Bucket,
+  DeleteRangeOptions,
+  Items,
+  Key,
   KeysOptions,
   BucketKey,
   Page,
+  RangeOptions,
   RoutingTable,
   ScanOptions,
   Sibling,
@@ -149,9 +159,7 @@ export type Merge = (
 export const NO_CHANGE = Symbol("NO_CHANGE");
 
 /** A key and its causal context: either an Entry, or a context that the application stored elsewhere. */
-export interface Target {
-  readonly bucket: Name;
-  readonly key: Name;
+export interface Target extends BucketKey {
   readonly context: string;
 }
 
@@ -202,10 +210,11 @@ export class DynamoClient {
   }
 
   /** Reads a key. A missing key is not an error: the result is an Entry without siblings. */
-  async get(bucket: Name, key: Name, options: ReadOptions = {}): Promise<Entry> {
+  async get(bucket: Name, key: Key, options: ReadOptions = {}): Promise<Entry> {
     assertOptions("get", options);
-    const call = this.#getCall({ bucket, key }, options);
-    return this.#toEntry({ bucket, key }, { ...(await this.#send(call)), requestId: call.requestId });
+    const name = toBucketKey(bucket, key);
+    const call = this.#getCall(name, options);
+    return this.#toEntry(name, { ...(await this.#send(call)), requestId: call.requestId });
   }
 
   /**
@@ -215,10 +224,11 @@ export class DynamoClient {
    * The first read fails like `get`. After that, the watch retries on any node for as long as an error is
    * retriable.
    */
-  async *watch(bucket: Name, key: Name, options: WatchOptions = {}): AsyncGenerator<Entry, void, undefined> {
+  async *watch(bucket: Name, key: Key, options: WatchOptions = {}): AsyncGenerator<Entry, void, undefined> {
     assertOptions("watch", options);
-    for await (const result of this.#watch(() => this.#getCall({ bucket, key }, options), options))
-      yield this.#toEntry({ bucket, key }, result);
+    const name = toBucketKey(bucket, key);
+    for await (const result of this.#watch(() => this.#getCall(name, options), options))
+      yield this.#toEntry(name, result);
   }
 
   /**
@@ -227,17 +237,21 @@ export class DynamoClient {
    * passed to another put.
    */
   async put(target: Target, value: Value, options: PutOptions = {}): Promise<Entry> {
-    const { bucket, key } = target;
+    const { bucket, key, sort } = target;
     if (typeof target === "string") throw new DynamoError(PUT_BY_NAME_MESSAGE, { code: "invalid_argument" });
     assertOptions("put", options);
     const { bytes, contentType } = encodeValue(value, options.contentType);
     const context = contextOf(target) || undefined;
-    const call = this.#write({ method: "PUT", bucket, key, context, contentType, body: bytes }, options);
+    const call = this.#write(
+      { method: "PUT", bucket, key, sort, context, contentType, body: bytes },
+      options,
+    );
     const { response } = await this.#send(call);
     const expires = parseDate(getHeader(response, EXPIRES_HEADER));
     return new Entry({
       bucket,
       key,
+      sort,
       context: getHeader(response, CONTEXT_HEADER),
       siblings: [new Sibling({ bytes, contentType, modified: new Date(), expires })],
     });
@@ -248,11 +262,14 @@ export class DynamoClient {
    * new expiry time, or undefined if the value never expires. Rejects with DynamoError key_not_found if it
    * has expired or was deleted, and with not_renewable if it has no maximum age or has reached it.
    */
-  async renew(bucket: Name, key: Name, options: RenewOptions = {}): Promise<Date | undefined> {
+  async renew(bucket: Name, key: Key, options: RenewOptions = {}): Promise<Date | undefined> {
     assertOptions("renew", options);
     const { r, w, pr, pw, ttlSeconds: ttl_s } = options;
     const query = buildQuery({ r, w, pr, pw, ttl_s });
-    const call = this.#keyCall({ method: "PATCH", bucket, key, query, expected: [204] }, options);
+    const call = this.#keyCall(
+      { method: "PATCH", ...toBucketKey(bucket, key), query, expected: [204] },
+      options,
+    );
     const { response } = await this.#send(call);
     return parseDate(getHeader(response, EXPIRES_HEADER));
   }
@@ -261,8 +278,8 @@ export class DynamoClient {
    * A put without a context. It replaces nothing, so any existing value becomes a sibling. Use it for keys
    * that are known to be new, and in last-write-wins buckets, where it replaces the current value.
    */
-  putBlind(bucket: Name, key: Name, value: Value, options: PutOptions = {}): Promise<Entry> {
-    return this.put({ bucket, key, context: "" }, value, options);
+  putBlind(bucket: Name, key: Key, value: Value, options: PutOptions = {}): Promise<Entry> {
+    return this.put({ ...toBucketKey(bucket, key), context: "" }, value, options);
   }
 
   /**
@@ -270,17 +287,17 @@ export class DynamoClient {
    * values. Deleting a missing key is not an error.
    */
   delete(target: Target, options?: WriteOptions): Promise<Entry>;
-  delete(bucket: Name, key: Name, options?: WriteOptions): Promise<Entry>;
-  async delete(first: Target | Name, second?: Name | WriteOptions, third?: WriteOptions): Promise<Entry> {
+  delete(bucket: Name, key: Key, options?: WriteOptions): Promise<Entry>;
+  async delete(first: Target | Name, second?: Key | WriteOptions, third?: WriteOptions): Promise<Entry> {
     const isByName = typeof first === "string" || first instanceof Uint8Array;
-    const { bucket, key } = isByName ? { bucket: first, key: second as Name } : first;
+    const { bucket, key, sort } = isByName ? toBucketKey(first, second as Key) : first;
     // The entry of a missing key has seen nothing, whereas a delete without a context removes everything.
     const context = isByName ? undefined : contextOf(first) || EMPTY_CONTEXT_TOKEN;
     const options = (isByName ? third : (second as WriteOptions | undefined)) ?? {};
     assertOptions("delete", options);
-    const call = this.#write({ method: "DELETE", bucket, key, context }, options);
+    const call = this.#write({ method: "DELETE", bucket, key, sort, context }, options);
     const { response } = await this.#send(call);
-    return new Entry({ bucket, key, siblings: [], context: getHeader(response, CONTEXT_HEADER) });
+    return new Entry({ bucket, key, sort, siblings: [], context: getHeader(response, CONTEXT_HEADER) });
   }
 
   /**
@@ -292,7 +309,7 @@ export class DynamoClient {
    * many siblings, the client reads, merges and writes again, so `merge` may run more than once and must have
    * no side effects.
    */
-  async update(bucket: Name, key: Name, merge: Merge, options: UpdateOptions = {}): Promise<Entry> {
+  async update(bucket: Name, key: Key, merge: Merge, options: UpdateOptions = {}): Promise<Entry> {
     assertOptions("update", options);
     for (let merges = 1; ; merges++) {
       const entry = await this.get(bucket, key, withDefaults<ReadOptions>("get", options));
@@ -361,6 +378,23 @@ export class DynamoClient {
   }
 
   /**
+   * Returns a view of this client that is bound to the items of one key, with `options` as the defaults for
+   * every call. The items are independent of the key's own value.
+   */
+  items(bucket: Name, key: Name, options: UpdateOptions = {}): Items {
+    assertOptions("update", options);
+    const collection = { bucket, key };
+    const path = `/v1/items/${namePath(collection)}`;
+    const send: SendRange = async (method, query, callOptions) => {
+      const writes = method === "DELETE";
+      const call = this.#keyCall({ method, ...collection, query, expected: [200] }, callOptions);
+      return { ...(await this.#send({ ...call, path, writes })), requestId: call.requestId, writes };
+    };
+    const ranges = new Ranges(collection, send, (fields) => this.#resolvedEntry(fields));
+    return new Items(this, collection, ranges, options);
+  }
+
+  /**
    * Iterates over the live keys of a bucket, each exactly once and in no particular order. A full iteration
    * reads every key in the store from R replicas, regardless of bucket and prefix.
    */
@@ -369,7 +403,7 @@ export class DynamoClient {
   }
 
   /**
-   * Returns one page of keys with their values. Omit `after` for the first page, then pass the previous
+   * Returns one page of keys and items with their values. Omit `after` for the first page, then pass the previous
    * page's `next` until it is undefined. A key that exists throughout the scan is returned exactly once.
    */
   scan(options: ScanOptions = {}): Promise<Page<Entry>> {
@@ -438,9 +472,13 @@ export class DynamoClient {
 
   #toEntry(name: BucketKey, { response, endpoint, requestId }: CallResult & Pick<Call, "requestId">): Entry {
     const result = parseReadResponse(response, { endpoint, requestId, writes: false });
+    return this.#resolvedEntry({ ...name, ...result });
+  }
+
+  #resolvedEntry(fields: EntryFields): Entry {
     const { resolve } = this.#options;
-    if (result.siblings.length < 2 || resolve === undefined) return new Entry({ ...name, ...result });
-    return new Entry({ ...name, ...result, resolved: resolveSiblings(resolve, result.siblings) });
+    if (fields.siblings.length < 2 || resolve === undefined) return new Entry(fields);
+    return new Entry({ ...fields, resolved: resolveSiblings(resolve, fields.siblings) });
   }
 
   /** Sends a GET that is not for a single key. */
@@ -449,7 +487,7 @@ export class DynamoClient {
     return { ...(await this.#send(call)), requestId: call.requestId, writes: false };
   }
 
-  #write({ method, bucket, key, context, contentType, body }: Write, options: PutOptions): Call {
+  #write({ method, bucket, key, sort, context, contentType, body }: Write, options: PutOptions): Call {
     const query = buildQuery({
       w: options.w,
       pw: options.pw,
@@ -463,15 +501,15 @@ export class DynamoClient {
       ...(context === undefined ? {} : { [CONTEXT_HEADER]: context }),
       ...(contentType === undefined ? {} : { "Content-Type": contentType }),
     };
-    const call = this.#keyCall({ method, bucket, key, query, expected: [204] }, options);
+    const call = this.#keyCall({ method, bucket, key, sort, query, expected: [204] }, options);
     const { attempt: firstAttempt = 1 } = options;
     return { ...call, body, writes: true, firstAttempt, headers: { ...call.headers, ...headers } };
   }
 
-  #keyCall({ bucket, key, ...fields }: KeyCall, options: CallOptions): Call {
+  #keyCall({ bucket, key, sort, ...fields }: KeyCall, options: CallOptions): Call {
     const names = { bucket: nameBytes(bucket, "bucket"), key: nameBytes(key, "key") };
     const preferred = this.#routes?.ownersOf(names.bucket, names.key, performance.now()) ?? [];
-    return this.#call({ ...fields, path: keyPath(names.bucket, names.key), preferred }, options);
+    return this.#call({ ...fields, path: keyPath({ ...names, sort }), preferred }, options);
   }
 
   #call(
@@ -499,26 +537,30 @@ export class DynamoClient {
   }
 }
 
-/**
- * A DynamoClient bound to one bucket, with default options. Its methods behave like those of DynamoClient.
- */
-class Bucket {
-  readonly name: Name;
+/** The methods of DynamoClient for one key or item, bound to a bucket or collection and to default options. */
+abstract class View {
+  readonly #bucket: Name;
   readonly #client: DynamoClient;
   readonly #options: UpdateOptions;
 
-  constructor(client: DynamoClient, name: Name, options: UpdateOptions) {
+  constructor(client: DynamoClient, bucket: Name, options: UpdateOptions) {
     this.#client = client;
-    this.name = name;
+    this.#bucket = bucket;
     this.#options = options;
   }
 
+  protected abstract resolveKey(name: Name): Key;
+
   get(key: Name, options?: ReadOptions): Promise<Entry> {
-    return this.#client.get(this.name, key, withDefaults("get", this.#options, options));
+    return this.#client.get(this.#bucket, this.resolveKey(key), withDefaults("get", this.#options, options));
   }
 
   watch(key: Name, options?: WatchOptions): AsyncGenerator<Entry, void, undefined> {
-    return this.#client.watch(this.name, key, withDefaults("watch", this.#options, options));
+    return this.#client.watch(
+      this.#bucket,
+      this.resolveKey(key),
+      withDefaults("watch", this.#options, options),
+    );
   }
 
   put(target: Target, value: Value, options?: PutOptions): Promise<Entry> {
@@ -526,23 +568,100 @@ class Bucket {
   }
 
   putBlind(key: Name, value: Value, options?: PutOptions): Promise<Entry> {
-    return this.#client.putBlind(this.name, key, value, withDefaults("put", this.#options, options));
+    return this.#client.putBlind(
+      this.#bucket,
+      this.resolveKey(key),
+      value,
+      withDefaults("put", this.#options, options),
+    );
   }
 
   renew(key: Name, options?: RenewOptions): Promise<Date | undefined> {
-    return this.#client.renew(this.name, key, withDefaults("renew", this.#options, options));
+    return this.#client.renew(
+      this.#bucket,
+      this.resolveKey(key),
+      withDefaults("renew", this.#options, options),
+    );
   }
 
   delete(key: Name, options?: WriteOptions): Promise<Entry> {
-    return this.#client.delete(this.name, key, withDefaults("delete", this.#options, options));
+    return this.#client.delete(
+      this.#bucket,
+      this.resolveKey(key),
+      withDefaults("delete", this.#options, options),
+    );
+  }
+
+  update(key: Name, merge: Merge, options?: UpdateOptions): Promise<Entry> {
+    return this.#client.update(
+      this.#bucket,
+      this.resolveKey(key),
+      merge,
+      withDefaults("update", this.#options, options),
+    );
+  }
+}
+
+/** A DynamoClient bound to one bucket. */
+class Bucket extends View {
+  readonly name: Name;
+  readonly #client: DynamoClient;
+  readonly #options: UpdateOptions;
+
+  constructor(client: DynamoClient, name: Name, options: UpdateOptions) {
+    super(client, name, options);
+    this.name = name;
+    this.#client = client;
+    this.#options = options;
   }
 
   keys(options?: KeysOptions): AsyncGenerator<Name, void, undefined> {
     return this.#client.keys(this.name, withDefaults("keys", this.#options, options));
   }
 
-  update(key: Name, merge: Merge, options?: UpdateOptions): Promise<Entry> {
-    return this.#client.update(this.name, key, merge, withDefaults("update", this.#options, options));
+  protected resolveKey(key: Name): Key {
+    return key;
+  }
+}
+
+/** A DynamoClient bound to the items of one key. Its methods take a sort key in place of a key. */
+class Items extends View {
+  readonly #key: Name;
+  readonly #ranges: Ranges;
+  readonly #options: UpdateOptions;
+
+  constructor(client: DynamoClient, { bucket, key }: BucketKey, ranges: Ranges, options: UpdateOptions) {
+    super(client, bucket, options);
+    this.#key = key;
+    this.#ranges = ranges;
+    this.#options = options;
+  }
+
+  /**
+   * Iterates over the items in the order of their sort keys. An item that exists throughout is returned
+   * exactly once, but the result is not a snapshot.
+   */
+  range(options?: RangeOptions): AsyncGenerator<Entry, void, undefined> {
+    return this.#ranges.entries(withDefaults("range", this.#options, options));
+  }
+
+  /** Like `range`, but cheaper because it returns only the sort keys. */
+  keys(options?: RangeOptions): AsyncGenerator<Name, void, undefined> {
+    return this.#ranges.sortKeys(withDefaults("range", this.#options, options));
+  }
+
+  /**
+   * Deletes the items in the range as it reads them, and returns their number, without those that a failed
+   * attempt has deleted. It is not atomic: if it rejects with `maybeApplied`, some items may be gone.
+   */
+  async deleteRange(options: DeleteRangeOptions): Promise<number> {
+    return this.#ranges.delete(withDefaults("deleteRange", this.#options, options));
+  }
+
+  protected resolveKey(sort: Name): Key {
+    // An undefined sort key would name the plain key.
+    nameBytes(sort, "sort key");
+    return { key: this.#key, sort };
   }
 }
 
@@ -569,7 +688,7 @@ function createHeaderSource({
   };
 }
 
-type KeyCall = Pick<Call, "method" | "query" | "expected"> & { readonly bucket: Name; readonly key: Name };
+type KeyCall = Pick<Call, "method" | "query" | "expected"> & BucketKey;
 
 type Write = BucketKey &
   Partial<Pick<Call, "body">> & {

@@ -1,5 +1,6 @@
 import { DynamoError } from "./errors.ts";
 import { isObject, pathSegment } from "./http.ts";
+import type { BucketKey } from "./options.ts";
 import { findRoundedNumber } from "./value.ts";
 
 /** Entries and siblings, and their JSON representation in scans and exports. */
@@ -11,6 +12,8 @@ import { findRoundedNumber } from "./value.ts";
 export class Entry {
   readonly bucket: string | Uint8Array;
   readonly key: string | Uint8Array;
+  /** The sort key of an item. Undefined for a plain key. */
+  readonly sort: string | Uint8Array | undefined;
   /**
    * Empty if the key was not found. Several siblings are concurrent versions that the reader must reconcile.
    */
@@ -24,6 +27,7 @@ export class Entry {
   constructor(fields: EntryFields) {
     this.bucket = fields.bucket;
     this.key = fields.key;
+    this.sort = fields.sort;
     this.siblings = fields.siblings;
     this.context = fields.context;
     this.owners = fields.owners;
@@ -71,10 +75,14 @@ export class Entry {
 }
 
 /** Runs `read` and adds the bucket and key to the message of any unreadable_value error. */
-export function withKeyInErrors<T>({ bucket, key }: Pick<Entry, "bucket" | "key">, read: () => T): T {
+export function withKeyInErrors<T>(
+  { bucket, key, sort }: Pick<Entry, "bucket" | "key" | "sort">,
+  read: () => T,
+): T {
   const annotate = (error: unknown): unknown => {
     if (!(error instanceof DynamoError) || error.code !== "unreadable_value") return error;
-    const name = [bucket, key].map((part) => (typeof part === "string" ? part : utf8.decode(part))).join("/");
+    const parts = sort === undefined ? [bucket, key] : [bucket, key, sort];
+    const name = parts.map((part) => (typeof part === "string" ? part : utf8.decode(part))).join("/");
     if (error.message.startsWith(name)) return error;
     return new DynamoError(`${name}: ${error.message}`, { code: error.code, cause: error });
   };
@@ -93,6 +101,7 @@ const utf8 = new TextDecoder();
 export interface EntryFields {
   readonly bucket: string | Uint8Array;
   readonly key: string | Uint8Array;
+  readonly sort?: string | Uint8Array | undefined;
   readonly siblings: readonly Sibling[];
   readonly context: string;
   readonly owners?: OwnersResponded | undefined;
@@ -186,6 +195,8 @@ export function latestExpiry(siblings: readonly Sibling[]): Pick<Sibling, "expir
 export interface RecordJson {
   readonly bucket: string;
   readonly key: string;
+  /** Present for an item. */
+  readonly sort?: string | undefined;
   readonly siblings: readonly SiblingJson[];
 }
 
@@ -197,10 +208,11 @@ export interface SiblingJson {
   readonly renewableUntil?: string | undefined;
 }
 
-export function entryToJson({ bucket, key, siblings }: Entry): RecordJson {
+export function entryToJson({ bucket, key, sort, siblings }: Entry): RecordJson {
   return {
     bucket: pathSegment(bucket, "bucket"),
     key: pathSegment(key, "key"),
+    ...(sort !== undefined && { sort: pathSegment(sort, "sort key") }),
     siblings: siblings.map(({ bytes, contentType, modified, expires, renewableUntil }) => ({
       value: Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString("base64"),
       contentType,
@@ -214,11 +226,20 @@ export function entryToJson({ bucket, key, siblings }: Entry): RecordJson {
 /** Returns undefined if the JSON is malformed. */
 export function parseEntry(record: unknown): Entry | undefined {
   if (!isObject(record) || !Array.isArray(record["siblings"])) return undefined;
-  const [bucket, key] = [decodeName(record["bucket"]), decodeName(record["key"])];
+  const name = parseBucketKey(record);
   const siblings = record["siblings"].map(parseSibling);
-  if (bucket === undefined || key === undefined || siblings.includes(undefined)) return undefined;
+  if (name === undefined || siblings.includes(undefined)) return undefined;
   const context = typeof record["context"] === "string" ? record["context"] : "";
-  return new Entry({ bucket, key, context, siblings: siblings as Sibling[] });
+  return new Entry({ ...name, context, siblings: siblings as Sibling[] });
+}
+
+/** Returns undefined if the JSON is malformed. An item must never be mistaken for its plain key. */
+export function parseBucketKey(record: unknown): BucketKey | undefined {
+  if (!isObject(record)) return undefined;
+  const [bucket, key, sort] = ["bucket", "key", "sort"].map((field) => decodeName(record[field]));
+  if (bucket === undefined || key === undefined) return undefined;
+  if (!("sort" in record)) return { bucket, key };
+  return sort === undefined ? undefined : { bucket, key, sort };
 }
 
 /** Returns undefined if the JSON is malformed. */

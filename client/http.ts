@@ -3,6 +3,7 @@ import type { Dispatcher } from "undici";
 import Pool from "undici/lib/dispatcher/pool.js";
 import { CONTEXT_HEADER, REQUEST_ID_HEADER } from "../common/api/http.ts";
 import { DynamoError } from "./errors.ts";
+import type { BucketKey } from "./options.ts";
 
 /**
  * The client's HTTP layer: single requests with a timeout over keep-alive connections, URL encoding, and the
@@ -252,19 +253,27 @@ const MAX_HEADER_BYTES = 256 * 1024;
 const MAX_POOLS = 1_024;
 
 /**
- * Builds the URL path of a key. Buckets and keys are opaque bytes, so every byte that is not unreserved (RFC
+ * Builds the URL path of a key or item. Buckets and keys are opaque bytes, so every byte that is not unreserved (RFC
  * 3986) is percent-encoded, which preserves "/", "?", "%" and invalid UTF-8. The names "." and ".." are
  * encoded too, because any program that parses the path would resolve them.
  */
-export function keyPath(bucket: string | Uint8Array, key: string | Uint8Array): string {
-  return `/v1/kv/${pathSegment(bucket, "bucket")}/${pathSegment(key, "key")}`;
+export function keyPath(name: BucketKey): string {
+  return `/v1/${name.sort === undefined ? "kv" : "items"}/${namePath(name)}`;
 }
+
+/** `bucket/key` or `bucket/key/sort`. */
+export function namePath({ bucket, key, sort }: BucketKey): string {
+  const path = `${pathSegment(bucket, "bucket")}/${pathSegment(key, "key")}`;
+  return sort === undefined ? path : `${path}/${pathSegment(sort, "sort key")}`;
+}
+
+type NameKind = "bucket" | "key" | "sort key";
 
 /**
  * Percent-encodes a name. Throws DynamoError invalid_argument if it is empty, contains a lone surrogate, or
  * is neither a string nor bytes.
  */
-export function pathSegment(name: string | Uint8Array, kind: "bucket" | "key"): string {
+export function pathSegment(name: string | Uint8Array, kind: NameKind): string {
   const bytes = nameBytes(name, kind);
   let encoded = "";
   for (const byte of bytes) encoded += ENCODED[byte]!;
@@ -272,7 +281,7 @@ export function pathSegment(name: string | Uint8Array, kind: "bucket" | "key"): 
 }
 
 /** Throws the same errors as pathSegment. */
-export function nameBytes(name: string | Uint8Array, kind: "bucket" | "key"): Uint8Array {
+export function nameBytes(name: string | Uint8Array, kind: NameKind): Uint8Array {
   if (typeof name === "string" && LONE_SURROGATE.test(name)) {
     throw new DynamoError(`the ${kind} is not well-formed Unicode (it contains a lone surrogate)`, {
       code: "invalid_argument",

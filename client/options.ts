@@ -5,6 +5,9 @@ import { DynamoError } from "./errors.ts";
 /** A bucket or key name. A string stands for its UTF-8 bytes. */
 export type Name = string | Uint8Array;
 
+/** A key, or with `sort` one of its items. */
+export type Key = Name | { readonly key: Name; readonly sort?: Name | undefined };
+
 export interface CallOptions {
   readonly timeoutMs?: number;
   readonly signal?: AbortSignal;
@@ -79,6 +82,38 @@ export interface Page<T> {
 export interface BucketKey {
   readonly bucket: Name;
   readonly key: Name;
+  /** The sort key of an item. Undefined for a plain key. */
+  readonly sort?: Name | undefined;
+}
+
+export function toBucketKey(bucket: Name, key: Key): BucketKey {
+  const isObject = typeof key === "object" && key !== null && "key" in key;
+  return isObject ? { bucket, key: key.key, sort: key.sort } : { bucket, key };
+}
+
+/** Sort keys are compared as unsigned bytes. The bounds apply together. `timeoutMs` applies to each page. */
+interface Bounds extends Omit<CallOptions, "requestId"> {
+  /** The inclusive lower bound. */
+  readonly from?: Name | undefined;
+  /** The exclusive upper bound. */
+  readonly to?: Name | undefined;
+  readonly prefix?: Name | undefined;
+  /** The number of owners that must respond. With 1, items may be missed. */
+  readonly r?: number;
+}
+
+export interface RangeOptions extends Bounds {
+  /** Descending order. `from` and `to` keep their meaning. */
+  readonly reverse?: boolean;
+  /** Starts behind this sort key, in the direction of reading. */
+  readonly after?: Name | undefined;
+  /** The maximum number of items. Default: no limit. */
+  readonly limit?: number;
+}
+
+export interface DeleteRangeOptions extends Bounds, Pick<WriteOptions, "w" | "pw"> {
+  /** Deletes every item. Required if there is no bound. */
+  readonly all?: boolean;
 }
 
 export interface KeysOptions extends Omit<CallOptions, "requestId"> {
@@ -138,6 +173,8 @@ const OPTIONS = {
   update: [...CALL, ...READ, ...WRITE, ...VALUE],
   batch: [...CALL, ...READ, ...WRITE, ...RETRY],
   keys: [...CALL, "r", "prefix", "onProgress"],
+  range: [...CALL, "r", "from", "to", "prefix", "reverse", "after", "limit"],
+  deleteRange: [...CALL, "r", ...WRITE, "from", "to", "prefix", "all"],
   scan: [...CALL, "r", "requestId", "bucket", "after", "limit", "shard"],
 } satisfies Record<string, readonly string[]>;
 

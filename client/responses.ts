@@ -9,6 +9,7 @@ import {
 import {
   parseDate,
   type Entry,
+  parseBucketKey,
   parseEntry,
   decodeName,
   type OwnersResponded,
@@ -92,7 +93,7 @@ function parseSiblings(response: HttpResponse, meta: RequestMeta): Sibling[] {
   });
 }
 
-function invalidResponse(problem: string, meta: RequestMeta): DynamoError {
+export function invalidResponse(problem: string, meta: RequestMeta): DynamoError {
   return new DynamoError(
     `${meta.endpoint} returned ${problem}; is it a DynamoKV node of a supported version?`,
     {
@@ -126,7 +127,7 @@ function parseBucketKeyPage(response: HttpResponse, meta: RequestMeta): Page<Buc
   return { items, next };
 }
 
-function parsePage<T>(
+export function parsePage<T>(
   response: HttpResponse,
   meta: RequestMeta,
   { list, parseItem }: { list: string; parseItem: (item: unknown) => T | undefined },
@@ -141,12 +142,6 @@ function parsePage<T>(
     return parsed;
   });
   return { page, items, next };
-}
-
-function parseBucketKey(record: unknown): BucketKey | undefined {
-  if (!isObject(record)) return undefined;
-  const [bucket, key] = [decodeName(record["bucket"]), decodeName(record["key"])];
-  return bucket === undefined || key === undefined ? undefined : { bucket, key };
 }
 
 function invalidPage({ endpoint, requestId }: RequestMeta): DynamoError {

@@ -12,7 +12,7 @@ const HELP = `Measures how costs grow with cluster size; see docs/contributing/s
       --idle SECONDS        virtual time for measuring idle traffic (60)
       --seed N              random seed (1)
       --costs LIST          member counts of the rings to plan (10,30,100,300,1000)
-      --partitions LIST     their partition counts (64,256,1024,4096,16384), if at least the member count
+      --partitions LIST     their partition counts (64,256,1024,4096), if at least the member count
 
 Cluster figures use virtual time, so a seed gives the same results everywhere. Planning times depend on this machine.
 `;
@@ -24,7 +24,7 @@ const { values } = parseArgs({
     idle: { type: "string", default: "60" },
     seed: { type: "string", default: "1" },
     costs: { type: "string", default: "10,30,100,300,1000" },
-    partitions: { type: "string", default: "64,256,1024,4096,16384" },
+    partitions: { type: "string", default: "64,256,1024,4096" },
     help: { type: "boolean" },
   },
 });

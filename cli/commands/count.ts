@@ -18,6 +18,8 @@ export function addCountCommand(program: Command, io: CliIo, exit: (code: ExitCo
     .addHelpText(
       "after",
       `${SCAN_COST_HELP}
+Each item counts as a key.
+
 With --output json: {"keys": 42}.
 
 Examples:

@@ -3,12 +3,13 @@ import type { Entry } from "../../client/entry.ts";
 import { DynamoError } from "../../client/errors.ts";
 import { globalOptions, openClient } from "../global-options.ts";
 import { type CliIo, EXIT, type ExitCode, UsageError } from "../io.ts";
-import { parseQuorum } from "./get.ts";
+import { parseQuorum, sortOption } from "./get.ts";
 import { formatWriteResult } from "./put.ts";
 
 /** `dynamokv delete`: deletes the values that a context covers, or else the current values. */
 
 interface DeleteOptions {
+  readonly sort?: string;
   readonly context?: string;
   readonly w?: number;
   readonly pw?: number;
@@ -20,6 +21,7 @@ export function addDeleteCommand(program: Command, io: CliIo, exit: (code: ExitC
     .description("delete a key")
     .argument("<bucket>")
     .argument("<key>")
+    .addOption(sortOption())
     .option(
       "--context <context>",
       "delete only the values read with this context (default: the current values)",
@@ -32,25 +34,26 @@ export function addDeleteCommand(program: Command, io: CliIo, exit: (code: ExitC
       "after",
       `
 Exits with 3 if the key has no value, and with 4 if a value remains that --context does not cover.
+The items of the key are not deleted; see \`dynamokv items --delete\`.
 
 Example:
   dynamokv delete carts alice`,
     )
     .action(async (bucket: string, key: string, _: unknown, command: Command) => {
       const options = { ...globalOptions(command), ...command.opts<DeleteOptions>() };
-      const { context, w, pw } = options;
+      const { sort, context, w, pw } = options;
       // Probably an unset shell variable. Treating it as no context would delete values that were never read.
       if (context === "")
         throw new UsageError("--context is empty; omit it to delete the current values, whatever they are");
       const client = openClient(options);
       // A delete succeeds whether or not it removes anything, so only a read can tell. The read must not
       // need more replicas than the delete does.
-      const read = (): Promise<Entry> => client.get(bucket, key, w === undefined ? {} : { r: w });
+      const read = (): Promise<Entry> => client.get(bucket, { key, sort }, w === undefined ? {} : { r: w });
       try {
         const before = await read();
         const quorums = { ...(w === undefined ? {} : { w }), ...(pw === undefined ? {} : { pw }) };
         const result = await client.delete(
-          context === undefined ? before : { bucket, key, context },
+          context === undefined ? before : { bucket, key, sort, context },
           quorums,
         );
         if (!before.exists) throw new DynamoError("no such key", { code: "key_not_found" });

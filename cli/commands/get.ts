@@ -10,6 +10,7 @@ import { type CliIo, EXIT, type ExitCode, reportError, UsageError } from "../io.
  */
 
 interface GetOptions {
+  readonly sort?: string;
   readonly r?: number;
   readonly pr?: number;
   readonly sibling?: number;
@@ -22,6 +23,7 @@ export function addGetCommand(program: Command, io: CliIo, exit: (code: ExitCode
     .description("print the value of a key")
     .argument("<bucket>")
     .argument("<key>")
+    .addOption(sortOption())
     .addOption(new Option("--r <n>", "read quorum: replicas that must respond").argParser(parseQuorum))
     .addOption(
       new Option("--pr <n>", "how many of those must be owners, not fallback nodes").argParser(parseQuorum),
@@ -49,6 +51,7 @@ Examples:
   dynamokv get carts alice
   dynamokv get carts alice --output json
   dynamokv get config flags --watch
+  dynamokv get mail ada --sort 2026-12-24
   dynamokv get images logo > logo.png`,
     )
     .action(async (bucket: string, key: string, _options: unknown, command: Command) => {
@@ -59,9 +62,10 @@ Examples:
       try {
         const show = (entry: Entry): ExitCode =>
           options.output === "json" ? showJson(entry, io) : showText(entry, options, io);
-        if (options.watch !== true) return exit(show(await client.get(bucket, key, readQuorums(options))));
+        const name = { key, sort: options.sort };
+        if (options.watch !== true) return exit(show(await client.get(bucket, name, readQuorums(options))));
         const onError = (error: unknown): void => void reportError(error, io, options.output);
-        for await (const entry of client.watch(bucket, key, { ...readQuorums(options), onError }))
+        for await (const entry of client.watch(bucket, name, { ...readQuorums(options), onError }))
           show(entry);
       } finally {
         client.close();
@@ -71,6 +75,10 @@ Examples:
 
 function readQuorums({ r, pr }: GetOptions): Pick<GetOptions, "r" | "pr"> {
   return { ...(r === undefined ? {} : { r }), ...(pr === undefined ? {} : { pr }) };
+}
+
+export function sortOption(): Option {
+  return new Option("--sort <sort>", "use the item with this sort key instead of the key's own value");
 }
 
 export function parseQuorum(text: string): number {
@@ -83,7 +91,7 @@ function showJson(entry: Entry, io: CliIo): ExitCode {
   return entry.exists ? EXIT.ok : EXIT.notFound;
 }
 
-function siblingJson(sibling: Sibling): Readonly<Record<string, unknown>> {
+export function siblingJson(sibling: Sibling): Readonly<Record<string, unknown>> {
   const { bytes, contentType, modified, expires, renewableUntil } = sibling;
   const plain = {
     value: Buffer.from(bytes).toString("base64"),
@@ -135,12 +143,14 @@ function showText(entry: Entry, { sibling: index, watch }: GetOptions, io: CliIo
   return EXIT.ok;
 }
 
-function formatConflict({ bucket, key, siblings }: Entry): string {
+function formatConflict({ bucket, key, sort, siblings }: Entry): string {
   const lines = siblings.map((sibling, i) => {
     const timestamp = sibling.modified === undefined ? "" : `  ${sibling.modified.toISOString()}`;
     return `  [${i + 1}]${timestamp}  ${preview(sibling)}`;
   });
-  const name = `${shellQuote(String(bucket))} ${shellQuote(String(key))}`;
+  const name = [bucket, key, ...(sort === undefined ? [] : ["--sort", sort])]
+    .map((part) => shellQuote(String(part)))
+    .join(" ");
   return [
     `dynamokv: the key has ${siblings.length} siblings, because it was written concurrently or without a context:`,
     ...lines,

@@ -33,6 +33,8 @@ export function addListCommand(program: Command, io: CliIo, exit: (code: ExitCod
       "after",
       `${SCAN_COST_HELP}
 
+A key that has only items is not listed; \`dynamokv items\` lists the items of a key.
+
 With --output json: {"keys": ["alice", "a%2Fb"]}. Names in JSON are percent-encoded, which preserves every byte.
 
 Examples:
@@ -109,7 +111,7 @@ const MAX_NAMES_BYTES = 64 * 1024 * 1024;
 const NAME_OVERHEAD_BYTES = 100;
 
 /** A pipe receives the raw bytes of the names. */
-function textOutput(io: CliIo): NameOutput {
+export function textOutput(io: CliIo): NameOutput {
   const lineEnd = Buffer.from("\n");
   const write = (names: readonly Uint8Array[]): void =>
     io.out(

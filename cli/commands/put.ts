@@ -3,7 +3,7 @@ import { type Command, Option } from "commander";
 import { parseTtl, parseSeconds } from "../duration.ts";
 import { globalOptions, openClient } from "../global-options.ts";
 import { type CliIo, EXIT, type ExitCode, UsageError } from "../io.ts";
-import { parseQuorum } from "./get.ts";
+import { parseQuorum, sortOption } from "./get.ts";
 
 /**
  * `dynamokv put`. The value comes from an argument, a file or stdin, and the context from --context or a
@@ -11,6 +11,7 @@ import { parseQuorum } from "./get.ts";
  */
 
 interface PutOptions {
+  readonly sort?: string;
   readonly file?: string;
   readonly context?: string;
   readonly resolve?: boolean;
@@ -28,6 +29,7 @@ export function addPutCommand(program: Command, io: CliIo, exit: (code: ExitCode
     .argument("<bucket>")
     .argument("<key>")
     .argument("[value]")
+    .addOption(sortOption())
     .option("-f, --file <path>", "read the value from a file")
     .addOption(new Option("--context <context>", "replace the values that were read with this context"))
     .addOption(
@@ -61,6 +63,7 @@ Examples:
   dynamokv put carts alice '["book"]'
   dynamokv put carts alice '["book","pen"]' --resolve
   dynamokv put sessions s1 '{"user":7}' --ttl 30m --max-age 12h
+  dynamokv put mail ada --sort 2026-12-24 'Merry Christmas'
   dynamokv put images logo --file logo.png --content-type image/png
   tar c src | dynamokv put backups src`,
     )
@@ -78,9 +81,10 @@ Examples:
         };
         // As in `delete`, the read must not need more replicas than the write does.
         const readOptions = options.w === undefined ? {} : { r: options.w };
+        const name = { key, sort: options.sort };
         const result = options.resolve
-          ? await client.update(bucket, key, () => content, { ...readOptions, ...putOptions })
-          : await client.put({ bucket, key, context: options.context ?? "" }, content, putOptions);
+          ? await client.update(bucket, name, () => content, { ...readOptions, ...putOptions })
+          : await client.put({ bucket, ...name, context: options.context ?? "" }, content, putOptions);
         io.out(formatWriteResult("stored", result.context, options.output));
         exit(EXIT.ok);
       } finally {

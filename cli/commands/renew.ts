@@ -2,6 +2,7 @@ import { type Command, Option } from "commander";
 import { parseSeconds } from "../duration.ts";
 import { globalOptions, openClient } from "../global-options.ts";
 import { type CliIo, EXIT, type ExitCode } from "../io.ts";
+import { sortOption } from "./get.ts";
 
 /** `dynamokv renew`: extends the TTL of a value. */
 export function addRenewCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
@@ -10,6 +11,7 @@ export function addRenewCommand(program: Command, io: CliIo, exit: (code: ExitCo
     .description("extend the TTL of a value")
     .argument("<bucket>")
     .argument("<key>")
+    .addOption(sortOption())
     .addOption(
       new Option(
         "--ttl <duration>",
@@ -26,10 +28,10 @@ Example:
   dynamokv renew sessions s1 --ttl 30m`,
     )
     .action(async (bucket: string, key: string, _: unknown, command: Command) => {
-      const options = { ...globalOptions(command), ...command.opts<{ ttl?: number }>() };
+      const options = { ...globalOptions(command), ...command.opts<{ sort?: string; ttl?: number }>() };
       const client = openClient(options);
       try {
-        const expires = await client.renew(bucket, key, { ttlSeconds: options.ttl });
+        const expires = await client.renew(bucket, { key, sort: options.sort }, { ttlSeconds: options.ttl });
         const text = expires === undefined ? "never expires" : `expires ${expires.toISOString()}`;
         io.out(options.output === "json" ? `${JSON.stringify({ expires })}\n` : `${text}\n`);
         exit(EXIT.ok);

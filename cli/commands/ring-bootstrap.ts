@@ -51,7 +51,7 @@ export function addRingBootstrapCommand(ring: Command, io: CliIo, exit: (code: E
       new Option(
         "--partitions <q>",
         `Q: number of partitions, a power of two; cannot be changed later (default: ${DEFAULT_PARTITIONS})`,
-      ).argParser((text) => parseCount(text, { min: 8, max: 65_536 })),
+      ).argParser((text) => parseCount(text, { min: 8, max: 4_096 })),
     )
     .addHelpText(
       "after",

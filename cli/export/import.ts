@@ -95,7 +95,7 @@ async function* readBatches({
     for await (const { bytes, end } of lines) {
       lineNumber += 1;
       const entry = parseLine(bytes, `${from}:${lineNumber}`);
-      const name = keyPath(entry.bucket, entry.key);
+      const name = keyPath(entry);
       if (batch.has(name)) yield take();
       batch.set(name, { entry, end });
       batchBytes += bytes.length;
@@ -146,7 +146,7 @@ class BatchImporter {
     for (const [i, { entry, end }] of batch.entries()) {
       const { puts, result: decided, droppedSiblings = 0 } = decisions[i]!;
       const result = puts.map((put) => rejections.get(put)).find(Boolean) ?? decided;
-      if (result instanceof DynamoError) onRejected(keyPath(entry.bucket, entry.key), result);
+      if (result instanceof DynamoError) onRejected(keyPath(entry), result);
       progress.add(result instanceof DynamoError ? "rejected" : result, { end });
       progress.counts.droppedSiblings += droppedSiblings;
       onLine();
@@ -158,7 +158,7 @@ class BatchImporter {
    * knowing the key, so a deleted or changed key would look unknown and its old value would come back.
    */
   async #readFromOwners(entries: readonly Entry[]): Promise<BatchResult[]> {
-    const gets = entries.map(({ bucket, key }): Get => ({ op: "get", bucket, key }));
+    const gets = entries.map(({ bucket, key, sort }): Get => ({ op: "get", bucket, key, sort }));
     const results = await this.#run(gets, {});
     let majority = 0;
     const unconfirmed = gets.filter((get) => {
@@ -222,10 +222,13 @@ class BatchImporter {
 
   /** Returns the error if the value was rejected. */
   async #putLarge(put: Put): Promise<DynamoError | undefined> {
-    const { op: _, bucket, key, context, value, ...options } = put;
+    const { op: _, bucket, key, sort, context, value, ...options } = put;
     try {
       await withRetries(() =>
-        this.#client.put({ bucket, key, context }, value, { ...options, attempt: CONTENT_ADDRESSED_ATTEMPT }),
+        this.#client.put({ bucket, key, sort, context }, value, {
+          ...options,
+          attempt: CONTENT_ADDRESSED_ATTEMPT,
+        }),
       );
       return undefined;
     } catch (error) {
@@ -318,12 +321,12 @@ function buildPut(
   // Without an explicit 0, the bucket's default TTL would apply.
   const expiry = expires === undefined ? { ttlSeconds: 0 } : { expires, renewableUntil };
   const requestId = deriveRequestId(entry, sibling);
-  const { bucket, key } = entry;
-  return { op: "put", bucket, key, value, contentType, context, modified, requestId, ...expiry };
+  const { bucket, key, sort } = entry;
+  return { op: "put", bucket, key, sort, value, contentType, context, modified, requestId, ...expiry };
 }
 
-function deriveRequestId({ bucket, key }: Pick<Entry, "bucket" | "key">, sibling: Sibling): string {
-  const identity = `${keyPath(bucket, key)}\n${sibling.contentType}\n${sibling.modified?.toISOString() ?? ""}\n`;
+function deriveRequestId(entry: Entry, sibling: Sibling): string {
+  const identity = `${keyPath(entry)}\n${sibling.contentType}\n${sibling.modified?.toISOString() ?? ""}\n`;
   return createHash("sha256").update(identity).update(sibling.bytes).digest("base64url");
 }
 
@@ -362,7 +365,7 @@ function parseLine(bytes: Uint8Array, position: string): Entry {
       throw invalid(`unknown field ${JSON.stringify(unknown)}; valid fields are ${fields.join(", ")}`);
   };
   // A record from a scan also has a context.
-  check(record as RecordJson, ["bucket", "key", "siblings", "context"]);
+  check(record as RecordJson, ["bucket", "key", "sort", "siblings", "context"]);
   for (const sibling of (record as RecordJson).siblings)
     check(sibling, ["value", "contentType", "modified", "expires", "renewableUntil"]);
   return entry;
@@ -465,14 +468,14 @@ const MAX_BUCKETS = 10_000;
  */
 async function replicasHaveWrite(
   admins: readonly AdminClient[],
-  { bucket, key }: Pick<Entry, "bucket" | "key">,
+  { bucket, key, sort }: Entry,
   requestIds: ReadonlySet<string>,
 ): Promise<boolean> {
   if (admins.length === 0) return false;
   const { owners } = await callAnyNode(admins, (admin) => admin.preferenceList(bucket, key));
   for (const { id } of owners) {
     try {
-      const { dots } = await callAnyNode(admins, (admin) => admin.replica(id, bucket, key));
+      const { dots } = await callAnyNode(admins, (admin) => admin.replica(id, bucket, { key, sort }));
       if (dots.some(({ requestId }) => requestIds.has(requestId))) return true;
     } catch (error) {
       // Another owner may have a replica and be reachable.

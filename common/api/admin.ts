@@ -463,7 +463,7 @@ export const AdminPreferenceList = Type.Object(
 );
 export type AdminPreferenceList = Infer<typeof AdminPreferenceList>;
 
-const PARTITION_COUNTS = Array.from({ length: 14 }, (_, i) => 8 * 2 ** i);
+const PARTITION_COUNTS = Array.from({ length: 10 }, (_, i) => 8 * 2 ** i);
 
 /** POST /admin/v1/ring/bootstrap */
 export const BootstrapRingRequest = Type.Object(
@@ -480,7 +480,7 @@ export const BootstrapRingRequest = Type.Object(
     partitions: Type.Optional(
       Type.Unsafe<number>({
         enum: PARTITION_COUNTS,
-        description: "Q: a power of two from 8 to 65,536. Defaults to 256. Cannot be changed later.",
+        description: "Q: a power of two from 8 to 4,096. Defaults to 256. Cannot be changed later.",
       }),
     ),
     replicas: Type.Optional(

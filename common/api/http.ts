@@ -58,6 +58,7 @@ export const MAX_REQUEST_ID_LENGTH = 64;
 export const MAX_CONTEXT_HEADER_LENGTH = 16 * 1024;
 
 export const MAX_BUCKET_BYTES = 255;
+/** Also the limit of a sort key. */
 export const MAX_KEY_BYTES = 1024;
 export const MAX_CONTENT_TYPE_LENGTH = 255;
 export const DEFAULT_CONTENT_TYPE = "application/octet-stream";
@@ -67,7 +68,7 @@ export interface RoutingTable {
   readonly clusterId: string;
   readonly epoch: number;
   readonly hash: string;
-  /** A key's position is md5(LEB128 length of bucket · bucket · key). The top bits select the partition. */
+  /** A key's position is md5(LEB128 length of bucket · bucket · key). The top bits select the partition, which also holds the key's items. */
   readonly partitions: number;
   readonly replicas: number;
   readonly members: readonly RoutingMember[];

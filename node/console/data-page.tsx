@@ -128,6 +128,10 @@ export function DataPage() {
 function Progress({ listing, loadMore }: { readonly listing: Listing; readonly loadMore: () => void }) {
   const { keys, progress, next } = listing;
   const count = `${keys.length} ${keys.length === 1 ? "key" : "keys"}`;
+  if (next === undefined && keys.length === 0)
+    return (
+      <p role="status">{count}. A key that has only items is not listed, but you can open it by name.</p>
+    );
   if (next === undefined) return <p role="status">{count}</p>;
   return (
     <p role="status">

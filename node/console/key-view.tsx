@@ -2,12 +2,14 @@ import { useEffect, useState } from "preact/hooks";
 import type { AdminPreferenceList } from "../../common/api/admin.ts";
 import type { AdminReplica } from "../../common/api/replicas.ts";
 import { apiGet, replaceKey } from "./api.tsx";
+import { ItemTable } from "./item-table.tsx";
 import {
   diffLines,
   decodeName,
   editableText,
   expiryQuery,
   suggestMergedValue,
+  formatTime,
   formatValue,
   type SiblingJson,
   type StoredKey,
@@ -28,18 +30,60 @@ interface ReplicaSummary {
   readonly text: string;
 }
 
-/** Shows the values of one key, and which versions each owner has. */
+/** Shows the values of a key, or of the item that is selected in the table of its items. */
 export function KeyView({ bucket, name }: KeyViewProps) {
+  const [sort, setSort] = useState<string>();
+  const [writes, setWrites] = useState(0);
+  const select = (item: string | undefined): void => {
+    setSort(item);
+    window.scrollTo({ top: 0 });
+  };
+  return (
+    <section class="key-view">
+      <h2>
+        <span class="bucket">{decodeName(bucket)} /</span>{" "}
+        {sort === undefined ? (
+          decodeName(name)
+        ) : (
+          <>
+            <button type="button" onClick={() => select(undefined)}>
+              {decodeName(name)}
+            </button>{" "}
+            <span class="bucket">/</span> {decodeName(sort)}
+          </>
+        )}
+      </h2>
+      <Values key={sort ?? ""} {...{ bucket, name, sort }} onWrite={() => setWrites(writes + 1)} />
+      {!isDotSegment(name) && (
+        <ItemTable collection={`${bucket}/${name}`} selected={sort} revision={writes} onSelect={select} />
+      )}
+    </section>
+  );
+}
+
+/** Browsers resolve these names as segments of the path, even when percent-encoded. */
+function isDotSegment(name: string): boolean {
+  return /^\.\.?$/.test(decodeName(name));
+}
+
+interface ValuesProps extends KeyViewProps {
+  /** Percent-encoded. Undefined for the key itself. */
+  readonly sort: string | undefined;
+  readonly onWrite: () => void;
+}
+
+/** Shows the values of one key or item, and which versions each owner has. */
+function Values({ bucket, name, sort, onWrite }: ValuesProps) {
   const [stored, setStored] = useState<StoredKey>();
   const [replicas, setReplicas] = useState<readonly ReplicaSummary[]>([]);
   const [error, setError] = useState("");
-  const path = `/v1/kv/${bucket}/${name}`;
+  const fullName = sort === undefined ? `${bucket}/${name}` : `${bucket}/${name}/${sort}`;
+  const path = `/v1/${sort === undefined ? "kv" : "items"}/${fullName}`;
   const load = async (): Promise<void> => {
-    // Browsers treat these as dot segments of the path, even when percent-encoded.
-    if (/^\.\.?$/.test(decodeName(name)))
+    if (isDotSegment(name) || isDotSegment(sort ?? ""))
       return setError("A browser cannot request this key. Use dynamokv get instead.");
     // Fetch the replicas first, because the get triggers read repair.
-    const replicasBeforeRead = await fetchReplicas(bucket, name);
+    const replicasBeforeRead = await fetchReplicas(`${bucket}/${name}`, fullName);
     const result = await apiGet<StoredKey>(path);
     setError("error" in result ? result.error : "");
     setReplicas(replicasBeforeRead);
@@ -49,12 +93,11 @@ export function KeyView({ bucket, name }: KeyViewProps) {
   const values = stored?.siblings.map(formatValue) ?? [];
   const segments = diffLines(values.map(({ text }) => text));
   return (
-    <section class="key-view">
-      <h2>
-        <span class="bucket">{decodeName(bucket)} /</span> {decodeName(name)}
-      </h2>
+    <>
       {error !== "" && <p class="warning">{error}</p>}
-      {stored !== undefined && stored.siblings.length === 0 && <p>This key currently has no value.</p>}
+      {stored !== undefined && stored.siblings.length === 0 && (
+        <p>This {sort === undefined ? "key" : "item"} currently has no value.</p>
+      )}
       {stored !== undefined && stored.siblings.length > 1 && (
         <p>
           <span class="warning">This key has {stored.siblings.length} siblings.</span> They were written
@@ -82,7 +125,9 @@ export function KeyView({ bucket, name }: KeyViewProps) {
           );
         })}
       </div>
-      {stored !== undefined && <KeyEditor key={stored.context} {...{ path, stored }} onChange={load} />}
+      {stored !== undefined && (
+        <KeyEditor key={stored.context} {...{ path, stored }} onChange={() => load().then(onWrite)} />
+      )}
       {replicas.length > 0 && (
         <section class="card">
           <h2>{describeAgreement(replicas)}</h2>
@@ -104,7 +149,7 @@ export function KeyView({ bucket, name }: KeyViewProps) {
           </table>
         </section>
       )}
-    </section>
+    </>
   );
 }
 
@@ -115,12 +160,13 @@ function describeAgreement(replicas: readonly ReplicaSummary[]): string {
   return `${known.length} of ${replicas.length} owners responded`;
 }
 
-async function fetchReplicas(bucket: string, name: string): Promise<ReplicaSummary[]> {
-  const list = await apiGet<AdminPreferenceList>(`/admin/v1/preference-list/${bucket}/${name}`);
+/** An item has the owners of its key. */
+async function fetchReplicas(key: string, name: string): Promise<ReplicaSummary[]> {
+  const list = await apiGet<AdminPreferenceList>(`/admin/v1/preference-list/${key}`);
   if ("error" in list) return [];
   return Promise.all(
     list.owners.map(async ({ id, name: node }) => {
-      const replica = await apiGet<AdminReplica>(`/admin/v1/replica/${bucket}/${name}?node=${id}`);
+      const replica = await apiGet<AdminReplica>(`/admin/v1/replica/${name}?node=${id}`);
       if ("error" in replica)
         return { node, versions: replica.status === 404 ? "" : undefined, text: replica.error };
       const text = replica.dots.map(
@@ -133,11 +179,6 @@ async function fetchReplicas(bucket: string, name: string): Promise<ReplicaSumma
       };
     }),
   );
-}
-
-/** Formats an ISO 8601 time in the user's locale. */
-function formatTime(iso: string): string {
-  return new Date(iso).toLocaleString([], { dateStyle: "medium", timeStyle: "medium" });
 }
 
 const MAX_ROWS = 16;

@@ -170,3 +170,8 @@ function tokenize(text: string): string[] | undefined {
 function depthChange(token: string): number {
   return Number(token === "[" || token === "{") - Number(token === "]" || token === "}");
 }
+
+/** Formats an ISO 8601 time in the user's locale. */
+export function formatTime(iso: string): string {
+  return new Date(iso).toLocaleString([], { dateStyle: "medium", timeStyle: "medium" });
+}

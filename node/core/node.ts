@@ -12,6 +12,10 @@ import type {
   GetRequest,
   PageResult,
   PageRequest,
+  RangeDeleteRequest,
+  RangeDeleteResult,
+  RangeRequest,
+  RangeResult,
   PutRequest,
   ReadResult,
   RenewResult,
@@ -369,6 +373,16 @@ export class DynamoNode {
   update(request: UpdateRequest): Promise<ReadResult> {
     this.#throttle.recordRequest();
     return this.#rejectIfStale() ?? this.#coordinator.update(request);
+  }
+
+  readRange(request: RangeRequest): Promise<RangeResult> {
+    this.#throttle.recordRequest();
+    return this.#rejectIfStale() ?? this.#coordinator.readRange(request);
+  }
+
+  deleteRange(request: RangeDeleteRequest): Promise<RangeDeleteResult> {
+    this.#throttle.recordRequest();
+    return this.#rejectIfStale() ?? this.#coordinator.deleteRange(request);
   }
 
   renew(request: RenewRequest): Promise<RenewResult> {

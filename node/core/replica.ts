@@ -3,12 +3,13 @@ import type { NodeId } from "./node-id.ts";
 import type { PageStore } from "./ports/node-store.ts";
 import type { ReplicaRead, ReplicaStore, StoreResult } from "./ports/replica-store.ts";
 import type { Runtime } from "./ports/runtime.ts";
-import type { PageQuery, PageRead } from "./ports/scan.ts";
+import type { PageRead } from "./ports/scan.ts";
 import type { PlanningRing } from "./ring/preference-list.ts";
 import { fence, type RingVersion } from "./ring/ring.ts";
 import {
   PAGE,
   type FencedRequest,
+  RANGE,
   READ,
   type ReadRequest,
   REPLICATE,
@@ -45,7 +46,12 @@ export class Replica {
     this.#deps = deps;
     deps.rpc.handle(REPLICATE, (request, from) => this.#replicate(request, from));
     deps.rpc.handle(READ, (request, from, reservation) => this.#read(request, from, reservation));
-    deps.rpc.handle(PAGE, (request, from, reservation) => this.#readPage(request, from, reservation));
+    deps.rpc.handle(PAGE, ({ ringVersion, body }, from, reservation) =>
+      this.#readPage(() => deps.pages.readPage(body), ringVersion, from, reservation),
+    );
+    deps.rpc.handle(RANGE, ({ ringVersion, body }, from, reservation) =>
+      this.#readPage(() => deps.pages.readRange(body), ringVersion, from, reservation),
+    );
   }
 
   /** Responds only when the record is durable. */
@@ -87,9 +93,10 @@ export class Replica {
     return hasFailed || this.#deps.countsForQuorum() ? read : { ...read, recovering: true };
   }
 
-  /** Serves one page of a scan. Fails while recovering, because rows may be missing. */
+  /** Serves one page of a scan or range read. Fails while recovering, because rows may be missing. */
   async #readPage(
-    { ringVersion: senderRing, body: query }: FencedRequest<PageQuery>,
+    readRows: () => Promise<PageRead>,
+    senderRing: RingVersion,
     from: NodeId,
     reservation: Reservation,
   ): Promise<PageRead | StaleRing> {
@@ -97,7 +104,7 @@ export class Replica {
     if (decision === "fetch") decision = await this.#catchUpAndCheck(from, senderRing);
     if (decision === "stale") return this.#rejectStale(from);
     if (decision === "fetch") return { status: "failed", message: ringFetchFailed(senderRing) };
-    const read = await this.#deps.pages.readPage(query);
+    const read = await readRows();
     if (this.#checkFence(senderRing) === "stale") return this.#rejectStale(from);
     if (!this.#deps.countsForQuorum()) return { status: "failed", message: RECOVERING };
     if (read.status === "failed") return read;

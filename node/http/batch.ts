@@ -17,6 +17,7 @@ import type {
   RequestOptions,
   WriteResult,
 } from "../core/coordinator/types.ts";
+import { toClientName } from "../core/version/item-name.ts";
 import { OverloadedError, type Slot } from "../server/admission.ts";
 import { authorize } from "./auth.ts";
 import { type ErrorResponse, toErrorResponse, HttpError } from "./errors.ts";
@@ -29,7 +30,7 @@ import {
   parseContentType,
   parseContext,
   NO_CONTEXT,
-  parseBucketAndKey,
+  parseName,
   parseKvQuery,
 } from "./params.ts";
 import { checkSupported, declaredLength, REQUEST_ID, valueTooLarge } from "./request.ts";
@@ -104,7 +105,7 @@ async function runOperation(
   const requestClass = operation.op === "get" ? "read" : "write";
   let slot: Slot | undefined;
   try {
-    authorize(principal, requestClass, operation.bucket);
+    authorize(principal, requestClass, toClientName(operation).bucket);
     const timeoutMs = deadlineMs - performance.now();
     if (timeoutMs < 1 || ctx.request.socket.destroyed) throw new OverloadedError("queue_timeout");
     slot = await admission.acquire(requestClass, principal.name, timeoutMs);
@@ -252,11 +253,11 @@ function parseOperationList(body: Uint8Array): readonly unknown[] | undefined {
   }
 }
 
-/** An operation has at most twelve fields. The margin lets a malformed operation get its own error. */
+/** An operation has at most thirteen fields. The margin lets a malformed operation get its own error. */
 const MAX_JSON_ELEMENTS = 32 * MAX_BATCH_OPERATIONS;
 
 /**
- * The fields allowed in addition to op, bucket and key. Unknown fields are rejected, because ignoring a
+ * The fields allowed in addition to op, bucket, key and sort. Unknown fields are rejected, because ignoring a
  * misspelled `ttlSeconds` would store a session forever.
  */
 const FIELDS = {
@@ -278,21 +279,22 @@ const FIELDS = {
 
 function parseOperation(item: unknown, maxValueBytes: number): BatchOperation {
   if (!isJsonObject(item)) throw invalid("an operation must be a JSON object");
-  const { op, bucket, key } = item;
+  const { op, bucket, key, sort } = item;
   if (op !== "get" && op !== "put" && op !== "delete" && op !== "renew")
     throw invalid("op must be get, put, delete or renew");
-  const known: readonly string[] = ["op", "bucket", "key", ...FIELDS[op]];
+  const known: readonly string[] = ["op", "bucket", "key", "sort", ...FIELDS[op]];
   const unknown = Object.keys(item).find((name) => !known.includes(name));
   if (unknown !== undefined)
     throw invalid(
       `unknown field ${JSON.stringify(unknown.slice(0, 40))} for ${op}; valid fields are ${known.join(", ")}`,
     );
-  if (typeof bucket !== "string" || typeof key !== "string") throw invalid("bucket and key must be strings");
-  if (/[/?]/.test(bucket + key))
+  const parts = sort === undefined ? [bucket, key] : [bucket, key, sort];
+  if (!parts.every((part) => typeof part === "string")) throw invalid("bucket, key and sort must be strings");
+  if (/[/?]/.test(parts.join("")))
     throw invalid(
-      "bucket and key must be percent-encoded as in a path: use %2F for a slash and %3F for a question mark",
+      "bucket, key and sort must be percent-encoded as in a path: use %2F for a slash and %3F for a question mark",
     );
-  const names = parseBucketAndKey(`${bucket}/${key}`);
+  const names = parseName(parts.join("/"));
   const context = parseContextField(item);
   switch (op) {
     case "get":

@@ -33,7 +33,7 @@ export interface FastRequest {
 const MAX_CHUNK_BYTES = 64 * 1024;
 const MAX_HEAD_BYTES = 4 * 1024;
 const HEAD_END = Buffer.from("\r\n\r\n");
-const REQUEST_LINE = /^(GET|PUT) (\/v1\/kv\/[\x21-\x7e]+) HTTP\/1\.1\r\n/;
+const REQUEST_LINE = /^(GET|PUT) (\/v1\/(?:kv|items)\/[\x21-\x7e]+) HTTP\/1\.1\r\n/;
 /**
  * A header line of printable characters, without folding or bare CR or LF. The pattern is unambiguous,
  * because with backtracking a header full of spaces would take a third of a second to match.

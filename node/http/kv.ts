@@ -1,3 +1,5 @@
+import { randomUUID } from "node:crypto";
+import { CONTEXT_HEADER } from "../../common/api/http.ts";
 import type { Principal } from "../core/auth/acl.ts";
 import type {
   DeleteRequest,
@@ -7,6 +9,7 @@ import type {
   RequestOptions,
 } from "../core/coordinator/types.ts";
 import type { Reservation } from "../core/memory-budget.ts";
+import { toClientName } from "../core/version/item-name.ts";
 import { type Admission, OverloadedError, type RequestClass, type Slot } from "../server/admission.ts";
 import { roundCursor } from "../server/scan-cursor.ts";
 import type { KeyValueService } from "../server/service.ts";
@@ -20,11 +23,14 @@ import {
   parseContext,
   isKvTarget,
   isPageRequest,
+  isRangeTarget,
   NO_CONTEXT,
   type PageTarget,
   parseKvQuery,
   parseKvTarget,
   parsePageTarget,
+  parseRangeTarget,
+  type RangeTarget,
   toRequestedTimeToLive,
 } from "./params.ts";
 import {
@@ -35,7 +41,15 @@ import {
   RequestAborted,
   valueTooLarge,
 } from "./request.ts";
-import { sendPage, sendReadResult, sendWriteResult, checkNotSiblingsBody, toSnapshot } from "./responses.ts";
+import {
+  sendPage,
+  sendRange,
+  sendRangeDeleteResult,
+  sendReadResult,
+  sendWriteResult,
+  checkNotSiblingsBody,
+  toSnapshot,
+} from "./responses.ts";
 import type { WatchHandler } from "./watch.ts";
 
 export interface KvDeps {
@@ -59,6 +73,7 @@ type Operation = { readonly options: RequestOptions; readonly waitMs?: number | 
   | { readonly type: "delete"; readonly params: Omit<DeleteRequest, keyof CallContext> }
   | { readonly type: "renew"; readonly params: Omit<RenewRequest, keyof CallContext> }
   | { readonly type: "scan"; readonly params: PageTarget }
+  | { readonly type: "range" | "deleteRange"; readonly params: RangeTarget }
 );
 
 interface CallContext {
@@ -73,6 +88,8 @@ const REQUEST_CLASSES: Readonly<Record<Operation["type"], RequestClass>> = {
   delete: "write",
   renew: "write",
   scan: "scan",
+  range: "read",
+  deleteRange: "write",
 };
 
 const NO_BODY = new Uint8Array(0);
@@ -82,7 +99,7 @@ export function isKvRequest(request: KvRequest): boolean {
 }
 
 /**
- * Serves `/v1/kv/{bucket}/{key}`, key listings and scans, on both ports and for both HTTP parsers. The port
+ * Serves keys, items, ranges, key listings and scans, on both ports and for both HTTP parsers. The port
  * has already authenticated `principal`. Everything that can be validated from the headers is checked before
  * the body is read. Never rejects.
  */
@@ -93,7 +110,10 @@ export async function handleKv(ctx: RequestContext, principal: Principal, deps: 
   try {
     const operation = parseOperation(request, deps);
     const requestClass = REQUEST_CLASSES[operation.type];
-    authorize(principal, requestClass === "write" ? "write" : "read", operation.params.bucket);
+    const { bucket } = operation.type === "scan" ? operation.params : toClientName(operation.params);
+    authorize(principal, requestClass === "write" ? "write" : "read", bucket);
+    // Its response reveals sort keys.
+    if (operation.type === "deleteRange") authorize(principal, "read", bucket);
 
     const isPut = operation.type === "put";
     if (!isPut) checkNoBody(request);
@@ -105,7 +125,7 @@ export async function handleKv(ctx: RequestContext, principal: Principal, deps: 
       const { service } = deps;
       return await deps.watchHandler!.serve(ctx, principal, reservation, {
         target: params,
-        bucket: params.bucket,
+        bucket: toClientName(params).bucket,
         waitMs,
         options: { ...options, timeoutMs: options.timeoutMs ?? deps.requestTimeoutMs },
         read: async (call) => toSnapshot(await service.get({ ...params, ...call, requestId })),
@@ -144,6 +164,7 @@ function parseOperation(request: KvRequest, { maxRequestTimeoutMs, nowMs, watchH
     const params = parsePageTarget(url, maxRequestTimeoutMs);
     return { type: "scan", options: params.options, params };
   }
+  if (isRangeTarget(url)) return parseRangeOperation(request, maxRequestTimeoutMs);
   const { bucket, key, query } = parseKvTarget(url);
   const { options, timeToLive, modifiedMs, waitMs } = parseKvQuery(query, maxRequestTimeoutMs);
   if (waitMs !== undefined) checkWatch(request, watchHandler);
@@ -189,7 +210,7 @@ function parseOperation(request: KvRequest, { maxRequestTimeoutMs, nowMs, watchH
       // A renewal is idempotent, so it needs neither a context nor an attempt number.
       return { type: "renew", options, params: { bucket, key, ttlMs: timeToLive.ttlMs } };
     default: {
-      const message = `method ${method} is not allowed for /v1/kv/{bucket}/{key}; use PUT to store a value`;
+      const message = `method ${method} is not allowed for a key or item; use PUT to store a value`;
       throw new HttpError(405, "method_not_allowed", message, ["Allow", "GET, HEAD, PUT, PATCH, DELETE"]);
     }
   }
@@ -202,6 +223,21 @@ function checkWatch({ method = "", headers }: KvRequest, handler: WatchHandler |
   if (handler === undefined) throw invalid("is not supported on the admin port: use the client port");
   if (headers["if-none-match"]?.includes('"') !== true)
     throw invalid("requires If-None-Match with the ETag of an earlier response, including its quotes");
+}
+
+function parseRangeOperation({ method, url = "", headers }: KvRequest, maxTimeoutMs: number): Operation {
+  const isDelete = method === "DELETE";
+  if (!isDelete && method !== "GET" && method !== "HEAD") {
+    const message = `method ${method} is not allowed for a range; an item is at /v1/items/{bucket}/{key}/{sort}`;
+    throw new HttpError(405, "method_not_allowed", message, ["Allow", "GET, HEAD, DELETE"]);
+  }
+  // Ignoring it would delete versions that the client has not seen.
+  if (isDelete && headers["x-dynamo-context"] !== undefined) {
+    const message = `a range delete does not accept ${CONTEXT_HEADER}; delete each item with its own context`;
+    throw new HttpError(400, "invalid_context", message);
+  }
+  const params = parseRangeTarget(url, isDelete, maxTimeoutMs);
+  return { type: isDelete ? "deleteRange" : "range", options: params.options, params };
 }
 
 /** Calls the coordinator and sends its result. */
@@ -223,5 +259,12 @@ async function execute(
       return sendWriteResult(ctx, await service.renew({ ...params, ...call }));
     case "scan":
       return sendPage(ctx, roundCursor(await service.scanPage({ ...params, ...call }), params), params);
+    case "range":
+      return sendRange(ctx, await service.readRange({ ...params, ...call }), params);
+    case "deleteRange":
+      return sendRangeDeleteResult(
+        ctx,
+        await service.deleteRange({ ...params, ...call, requestId: randomUUID() }),
+      );
   }
 }

@@ -18,53 +18,64 @@ import type {
   BucketKey,
   PageRequest,
   PutRequest,
+  RangeRequest,
   RequestOptions,
 } from "../core/coordinator/types.ts";
 import { endOfShard } from "../core/ring/ring.ts";
+import { toStoredName } from "../core/version/item-name.ts";
+import { compareBytes } from "../core/version/record.ts";
 import { HttpError, type BadRequestCode } from "./errors.ts";
 
 /**
  * Parsers for the target, query and headers of key-value requests. They throw HttpError for invalid input.
  */
 
-const PREFIX = "/v1/kv/";
+const KV_PREFIX = "/v1/kv/";
+const ITEMS_PREFIX = "/v1/items/";
 
+/** The name is the stored one (version/item-name.ts). */
 interface KvTarget extends BucketKey {
   /** The text after the question mark, or "" if there is none. */
   readonly query: string;
 }
 
 export function isKvTarget(target: string): boolean {
-  return target.startsWith(PREFIX);
+  return target.startsWith(KV_PREFIX) || target.startsWith(ITEMS_PREFIX);
 }
 
 /**
- * Parses `/v1/kv/{bucket}/{key}?query`. `target` must start with `/v1/kv/`.
+ * Parses `/v1/kv/{bucket}/{key}?query` or `/v1/items/{bucket}/{key}/{sort}?query`. `target` must satisfy
+ * `isKvTarget`.
  *
- * Buckets and keys are opaque bytes, so nothing is normalized: not `..`, `//`, a trailing slash, case or
+ * Names are opaque bytes, so nothing is normalized: not `..`, `//`, a trailing slash, case or
  * Unicode. A slash, a question mark, a percent sign and any byte outside printable ASCII must be written as
  * `%XX`, and any other byte may be. NUL is allowed. A URL parser is unsuitable because it would resolve `..`
  * and reject `%ff`.
  */
 export function parseKvTarget(target: string): KvTarget {
-  const queryStart = target.indexOf("?", PREFIX.length);
-  const path = queryStart === -1 ? target : target.slice(0, queryStart);
-  const slash = path.indexOf("/", PREFIX.length);
-  if (slash === -1 || path.indexOf("/", slash + 1) !== -1) {
-    throw new HttpError(
-      404,
-      "not_found",
-      "expected /v1/kv/{bucket}/{key}; encode a slash inside a key as %2F",
-    );
+  const isItem = target.startsWith(ITEMS_PREFIX);
+  const queryStart = target.indexOf("?");
+  const path = target.slice(
+    (isItem ? ITEMS_PREFIX : KV_PREFIX).length,
+    queryStart === -1 ? undefined : queryStart,
+  );
+  const [bucket, key, sort, excess] = path.split("/", 4);
+  if (key === undefined || (sort !== undefined) !== isItem || excess !== undefined) {
+    const expected = isItem ? "/v1/items/{bucket}/{key}[/{sort}]" : "/v1/kv/{bucket}/{key}";
+    throw new HttpError(404, "not_found", `expected ${expected}; encode a slash inside a key as %2F`);
   }
-  const bucket = decodeSegment(path.slice(PREFIX.length, slash), bucketRules);
-  const key = decodeSegment(path.slice(slash + 1), keyRules);
-  return { bucket, key, query: queryStart === -1 ? "" : target.slice(queryStart + 1) };
+  const name = toStoredName({
+    bucket: decodeSegment(bucket!, bucketRules),
+    key: decodeSegment(key, keyRules),
+    sort: sort === undefined ? undefined : decodeSegment(sort, sortRules),
+  });
+  return { bucket: name.bucket, key: name.key, query: queryStart === -1 ? "" : target.slice(queryStart + 1) };
 }
 
-/** Parses `{bucket}/{key}`, as used by admin routes and batches. */
-export function parseBucketAndKey(path: string): BucketKey {
-  const { bucket, key } = parseKvTarget(PREFIX + path);
+/** Parses `{bucket}/{key}` or `{bucket}/{key}/{sort}`, as used by admin routes and batches, into a stored name. */
+export function parseName(path: string): BucketKey {
+  const isItem = /^[^/?]*\/[^/?]*\//.test(path);
+  const { bucket, key } = parseKvTarget((isItem ? ITEMS_PREFIX : KV_PREFIX) + path);
   return { bucket, key };
 }
 
@@ -81,7 +92,7 @@ interface SegmentRules {
 
 const bucketRules: SegmentRules = { code: "invalid_bucket", name: "bucket", maxBytes: MAX_BUCKET_BYTES };
 const keyRules: SegmentRules = { code: "invalid_key", name: "key", maxBytes: MAX_KEY_BYTES };
-
+const sortRules: SegmentRules = { code: "invalid_key", name: "sort key", maxBytes: MAX_KEY_BYTES };
 const prefixRules: SegmentRules = { code: "invalid_query", name: "prefix", maxBytes: MAX_KEY_BYTES };
 
 /** Printable ASCII except `#`, which would start a fragment. A request target must not have one. */
@@ -398,7 +409,12 @@ const SCAN_PARAMETERS = [
   "r",
   "timeout_ms",
 ] as const;
-type Parameter = (typeof LIST_PARAMETERS)[number] | (typeof SCAN_PARAMETERS)[number];
+const BOUNDS = ["from", "to", "prefix"] as const;
+const RANGE_PARAMETERS = [...BOUNDS, "after", "reverse", "limit", "values", "r", "timeout_ms"] as const;
+const RANGE_DELETE_PARAMETERS = [...BOUNDS, "all", "after", "limit", "r", "w", "pw", "timeout_ms"] as const;
+type Parameter = (
+  typeof LIST_PARAMETERS | typeof SCAN_PARAMETERS | typeof RANGE_PARAMETERS | typeof RANGE_DELETE_PARAMETERS
+)[number];
 
 const PAGE = /^\/v1\/(?:scan|kv\/([^/?]+))(?:\?(.*))?$/;
 
@@ -417,20 +433,74 @@ export function parsePageTarget(target: string, maxTimeoutMs: number): PageTarge
   const [, bucket, query = ""] = PAGE.exec(target)!;
   const params = parseParameters(query, bucket === undefined ? SCAN_PARAMETERS : LIST_PARAMETERS);
   const text = (name: Parameter): string | undefined => params.get(name);
-  const kvParamNames = (["r", "timeout_ms"] as const).filter((name) => params.has(name));
-  const kvQuery = parseKvQuery(kvParamNames.map((name) => `${name}=${text(name)}`).join("&"), maxTimeoutMs);
+  const options = parseOptions(params, maxTimeoutMs);
   const bucketText = bucket ?? text("bucket");
   const bucketName = bucketText === undefined ? undefined : decodeSegment(bucketText, bucketRules);
   const prefix = decodePrefix(text("prefix") ?? "");
-  const values = text("values") ?? "true";
-  if (values !== "true" && values !== "false") throw invalid("values must be true or false");
-  const projection = bucket !== undefined ? "keys" : values === "true" ? "records" : "metadata";
+  const withValues = parseBoolean(params, "values") ?? true;
+  const projection = bucket !== undefined ? "keys" : withValues ? "records" : "metadata";
   const limit = parseIntegerParam(params, "limit", {
     max: projection === "records" ? MAX_LIMIT_WITH_VALUES : MAX_LIMIT,
   });
   const cursor = parseCursor(params);
-  const { options } = kvQuery;
   return { bucket: bucketName, prefix, ...cursor, limit: limit ?? DEFAULT_LIMIT, projection, options };
+}
+
+/** A request to read or delete one page of a collection. */
+export type RangeTarget = Omit<RangeRequest, "reservation">;
+
+const RANGE = /^\/v1\/items\/([^/?]*)\/([^/?]*)(?:\?(.*))?$/;
+const DEFAULT_RANGE_LIMIT = 100;
+const MAX_RANGE_DELETE_LIMIT = 100;
+
+export function isRangeTarget(target: string): boolean {
+  return RANGE.test(target);
+}
+
+/** `target` must satisfy `isRangeTarget`. The timeout is clamped to `maxTimeoutMs`. */
+export function parseRangeTarget(target: string, isDelete: boolean, maxTimeoutMs: number): RangeTarget {
+  const [, bucketText, keyText, query = ""] = RANGE.exec(target)!;
+  const [bucket, key] = [decodeSegment(bucketText!, bucketRules), decodeSegment(keyText!, keyRules)];
+  const params = parseParameters(query, isDelete ? RANGE_DELETE_PARAMETERS : RANGE_PARAMETERS);
+  const [from, to, prefix, after] = ([...BOUNDS, "after"] as const).map((name) => {
+    const text = params.get(name);
+    // In a delete, an empty bound is more likely an unset variable than a wish to delete more.
+    const isUnbounded = text === "" && !isDelete && (name === "from" || name === "prefix");
+    if (text === undefined || isUnbounded) return undefined;
+    return decodeSegment(text, { ...prefixRules, name: `parameter ${name}` });
+  });
+  if (from !== undefined && to !== undefined && compareBytes(from, to) >= 0)
+    throw invalid("from must be less than to, even with reverse=true");
+  const isBounded = BOUNDS.some((name) => params.has(name));
+  if (isDelete && isBounded === (parseBoolean(params, "all") ?? false))
+    throw invalid("a range delete requires either from, to or prefix, or all=true to delete every item");
+  const limit = parseIntegerParam(params, "limit", {
+    max: isDelete ? MAX_RANGE_DELETE_LIMIT : MAX_LIMIT_WITH_VALUES,
+  });
+  return {
+    bucket,
+    key,
+    from,
+    to,
+    prefix,
+    after,
+    isReverse: parseBoolean(params, "reverse") ?? false,
+    limit: limit ?? DEFAULT_RANGE_LIMIT,
+    projection: parseBoolean(params, "values") === false ? "metadata" : "records",
+    options: parseOptions(params, maxTimeoutMs),
+  };
+}
+
+function parseOptions(params: ReadonlyMap<Parameter, string>, maxTimeoutMs: number): RequestOptions {
+  const parts = [...params].filter(([name]) => optionName(name) !== undefined).map((part) => part.join("="));
+  return parseKvQuery(parts.join("&"), maxTimeoutMs).options;
+}
+
+function parseBoolean(params: ReadonlyMap<Parameter, string>, name: Parameter): boolean | undefined {
+  const text = params.get(name);
+  if (text !== undefined && text !== "true" && text !== "false")
+    throw invalid(`${name} must be true or false`);
+  return text === undefined ? undefined : text === "true";
 }
 
 /**

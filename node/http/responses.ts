@@ -17,12 +17,17 @@ import type {
   ScannedRecord,
   PageResult,
   PageRequest,
+  RangeDeleteResult,
+  RangeItem,
+  RangeRequest,
+  RangeResult,
   ReadResult,
   RenewResult,
   VisibleSibling,
   WriteResult,
 } from "../core/coordinator/types.ts";
 import type { Snapshot } from "../core/coordinator/watches.ts";
+import { toClientName } from "../core/version/item-name.ts";
 import { toErrorResponse, HttpError } from "./errors.ts";
 import type { RequestContext } from "./request-context.ts";
 
@@ -163,11 +168,58 @@ export function sendPage(
   const headers = [REQUEST_ID_HEADER, ctx.requestId, "Cache-Control", "no-store"];
   headers.push("Content-Type", "application/json", "X-Content-Type-Options", "nosniff");
   if (projection !== "keys") {
-    ctx.endStreaming(200, headers, serializeRecords(result, { withValues: projection === "records" }));
+    const toJson = (record: ScannedRecord): object => recordToJson(record, projection === "records");
+    ctx.endStreaming(
+      200,
+      headers,
+      serializePage("records", result.records, toJson, encodeCursor(result.next)),
+    );
     return;
   }
   const text = serializeKeys(result);
   headers.push("Content-Length", String(text.length));
+  ctx.end(200, headers, text);
+}
+
+/** Responds with 304 if the client's If-None-Match matches the page. */
+export function sendRange(
+  ctx: RequestContext,
+  result: RangeResult,
+  { projection }: Pick<RangeRequest, "projection">,
+): void {
+  if (result.kind === "failed") {
+    sendFailure(ctx, result, false);
+    return;
+  }
+  const { items, next } = result;
+  const etag = rangeEtag(items);
+  const headers = [REQUEST_ID_HEADER, ctx.requestId, "Cache-Control", "no-store", "ETag", etag];
+  if (matchesEtag(ctx.request.headers, etag)) {
+    ctx.end(304, headers);
+    return;
+  }
+  headers.push("Content-Type", "application/json", "X-Content-Type-Options", "nosniff");
+  const toJson = (item: RangeItem): object => ({
+    sort: encodeName(item.sort),
+    ...versionsToJson(item, projection === "records"),
+  });
+  ctx.endStreaming(200, headers, serializePage("items", items, toJson, next && encodeName(next)));
+}
+
+/** An entity tag that changes exactly when the page's items or their visible versions change. */
+function rangeEtag(items: readonly RangeItem[]): string {
+  const tags = items.map(({ sort, siblings }) => `${base64url(sort)} ${computeEtag(siblings)}`);
+  return `W/"${hash("md5", tags.join(), "base64url")}"`;
+}
+
+export function sendRangeDeleteResult(ctx: RequestContext, result: RangeDeleteResult): void {
+  if (result.kind === "failed") {
+    sendFailure(ctx, result, true);
+    return;
+  }
+  const text = JSON.stringify({ deleted: result.deleted, next: result.next && encodeName(result.next) });
+  const headers = [REQUEST_ID_HEADER, ctx.requestId, "Cache-Control", "no-store"];
+  headers.push("Content-Type", "application/json", "Content-Length", String(text.length));
   ctx.end(200, headers, text);
 }
 
@@ -272,24 +324,31 @@ function serializeKeys({ records, next }: Page): string {
   return JSON.stringify({ keys, progress: Math.round(progress * 1e4) / 1e4, next: encodeCursor(next) });
 }
 
-/** Generates the body one record at a time. */
-function* serializeRecords(
-  { records, next }: Page,
-  { withValues }: { withValues: boolean },
+/** Generates the body in chunks of whole records. `next` must not need escaping in JSON. */
+function* serializePage<T>(
+  field: "records" | "items",
+  records: readonly T[],
+  toJson: (record: T) => object,
+  next: string | undefined,
 ): Generator<string, void, void> {
-  let prefix = '{"records":[';
-  for (const record of records) {
-    yield prefix + JSON.stringify(recordToJson(record, withValues));
-    prefix = ",";
+  let text = `{"${field}":[`;
+  for (const [i, record] of records.entries()) {
+    text += (i === 0 ? "" : ",") + JSON.stringify(toJson(record));
+    if (text.length < CHUNK_BYTES) continue;
+    yield text;
+    text = "";
   }
-  if (records.length === 0) yield prefix;
-  yield next === undefined ? "]}" : `],"next":"${encodeCursor(next)}"}`;
+  yield text + (next === undefined ? "]}" : `],"next":"${next}"}`);
 }
 
-function recordToJson({ bucket, key, context, siblings }: ScannedRecord, withValues: boolean): object {
+function recordToJson(record: ScannedRecord, withValues: boolean): object {
+  const { bucket, key, sort } = toClientName(record);
+  const name = { bucket: encodeName(bucket), key: encodeName(key), sort: sort && encodeName(sort) };
+  return { ...name, ...versionsToJson(record, withValues) };
+}
+
+function versionsToJson({ context, siblings }: ScannedRecord | RangeItem, withValues: boolean): object {
   return {
-    bucket: encodeName(bucket),
-    key: encodeName(key),
     context: base64url(context),
     siblings: siblings.map(
       ({ value, contentType, modifiedMs, lifetime: { expiresAtMs, renewableUntilMs } }) => ({

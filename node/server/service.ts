@@ -5,12 +5,17 @@ import type {
   PageResult,
   PageRequest,
   PutRequest,
+  RangeDeleteRequest,
+  RangeDeleteResult,
+  RangeRequest,
+  RangeResult,
   ReadResult,
   RenewResult,
   RenewRequest,
   WriteResult,
 } from "../core/coordinator/types.ts";
 import { isRedisBucket } from "../core/ring/ring.ts";
+import { toClientName } from "../core/version/item-name.ts";
 
 /**
  * The coordinator's interface to the client listeners. Promises settle within the request's deadline.
@@ -22,6 +27,8 @@ export interface KeyValueService {
   delete(request: DeleteRequest): Promise<WriteResult>;
   renew(request: RenewRequest): Promise<RenewResult>;
   scanPage(request: PageRequest): Promise<PageResult>;
+  readRange(request: RangeRequest): Promise<RangeResult>;
+  deleteRange(request: RangeDeleteRequest): Promise<RangeDeleteResult>;
 }
 
 /**
@@ -31,7 +38,7 @@ export interface KeyValueService {
 export function withRedisWriteQuorum(service: KeyValueService, minOwners: () => number): KeyValueService {
   return {
     put: (request) => {
-      if (!isRedisBucket(toLatin1(request.bucket))) return service.put(request);
+      if (!isRedisBucket(toLatin1(toClientName(request).bucket))) return service.put(request);
       const pw = Math.max(request.options.pw ?? 0, minOwners());
       return service.put({ ...request, options: { ...request.options, pw } });
     },
@@ -39,5 +46,7 @@ export function withRedisWriteQuorum(service: KeyValueService, minOwners: () => 
     delete: (request) => service.delete(request),
     renew: (request) => service.renew(request),
     scanPage: (request) => service.scanPage(request),
+    readRange: (request) => service.readRange(request),
+    deleteRange: (request) => service.deleteRange(request),
   };
 }

@@ -32,6 +32,13 @@ export const requestEvents: EventTable<RequestEvent, ReturnType<typeof requestMe
       scannedRecords.inc({ result: "returned" }, records);
     },
   },
+  range_read_finished: {
+    count: ({ requests, durations, scannedRecords }, { result, durationMs, records }) => {
+      requests.inc({ operation: "range", result });
+      durations.observe({ operation: "range" }, durationMs / 1_000);
+      scannedRecords.inc({ result: "returned" }, records);
+    },
+  },
   scan_record_reread: { count: ({ scannedRecords }) => scannedRecords.inc({ result: "reread" }) },
   request_forwarded: { count: ({ forwards }, { peerId }) => forwards.inc({ peer: peerId }) },
   request_failed_over: {
@@ -86,21 +93,22 @@ export const requestEvents: EventTable<RequestEvent, ReturnType<typeof requestMe
   },
 };
 
-const SCANNED_RECORDS_HELP = "records in scan pages; reread counts those on which the replicas disagreed";
+const SCANNED_RECORDS_HELP =
+  "records in the pages of scans and ranges; reread counts those on which the replicas disagreed";
 
 export function requestMetrics(registry: Registry) {
   const counter = counterFactory(registry);
   return {
     requests: counter(
       "dynamokv_coordinator_requests_total",
-      "requests by result (ok or the error code); deletes and renewals count as put, pages as scan",
+      "requests by result (ok or the error code); deletes and renewals count as put, pages as scan or range",
       "operation",
       "result",
     ),
     durations: histogram(registry, {
       name: "dynamokv_coordinator_request_duration_seconds",
       help: "request latency in the coordinator, excluding HTTP",
-      label: { name: "operation", values: ["put", "get", "scan"] },
+      label: { name: "operation", values: ["put", "get", "scan", "range"] },
     }),
     siblings: histogram(registry, {
       name: "dynamokv_coordinator_get_siblings",

@@ -88,7 +88,7 @@ describe("architecture: reference tables", () => {
     const routes = projectFiles((path) => path.startsWith("node/http/admin/"));
     const inCode = routes.flatMap(({ text }) => [...text.matchAll(/"(\/admin\/v1\/[a-z/-]+)"/g)]);
     expectSame(
-      rows.map((row) => row.replace(/^[A-Z]+ /, "").replace("/{bucket}/{key}", "")),
+      rows.map((row) => row.replace(/^[A-Z]+ /, "").replace(/\/\{bucket\}.*/, "")),
       inCode.map(([, path]) => path!),
     );
   });

@@ -144,6 +144,30 @@ describe("cluster: the web console", function () {
     expect(Number(edited!.expires)).to.be.closeTo(Number(old!.expires), 10_000);
   });
 
+  it("pages through the items of a key, and deletes the item that is opened", async () => {
+    const client = connectToSurvivors();
+    const inbox = client.items("mail", "ada");
+    await client.putBlind("mail", "ada", "settings");
+    await Promise.all(
+      Array.from({ length: 30 }, (_, i) => inbox.putBlind(`m/${10 + i}`, `message ${10 + i}`, { w: 3 })),
+    );
+    await page.getByLabel("Bucket").fill("mail");
+    await page.getByLabel("Key or prefix").fill("ada");
+    await page.getByRole("button", { name: "Open key" }).click();
+    await page.getByRole("button", { name: "Next" }).click();
+    const row = page.getByRole("button", { name: "m/37" });
+    await row.click();
+    await page.locator("pre", { hasText: "message 37" }).waitFor();
+    await page.getByText("Edit value").click();
+    await page.getByRole("button", { name: "Delete…" }).click();
+    await page.getByRole("button", { name: "Confirm delete" }).click();
+    await row.waitFor({ state: "detached" });
+    const entries = await Promise.all([inbox.get("m/37"), client.get("mail", "ada")]).finally(() =>
+      client.close(),
+    );
+    expect(entries.map((entry) => entry.text())).to.deep.equal([undefined, "settings"]);
+  });
+
   it("cancels a ring change that is waiting for a paused node", async () => {
     await page.goto(`${address}/console/#ring`);
     await page.getByRole("button", { name: "node-4", exact: true }).click();

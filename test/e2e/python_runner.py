@@ -54,22 +54,33 @@ def run_step(step, client, bucket, target):
     key = to_value(step.get("key", ""))
     value = to_value(step.get("value", ""))
     options = {"ttl": step.get("ttl"), "max_age": step.get("maxAge"), "content_type": step.get("contentType")}
+    sort = to_value(step["sort"]) if "sort" in step else None
+    name = key if sort is None else (key, sort)
+    bounds = {{"from": "start", "to": "stop"}.get(field, field): each for field, each in step.get("range", {}).items()}
+    if step["do"] == "range":
+        entries = list(client.items(bucket, key).range(**bounds))
+        sorts = [entry.sort for entry in entries]
+        assert len(sorts) == step["count"] if "count" in step else sorts == list(map(to_value, step["sorts"])), sorts
+        return entries[-1] if entries else target
+    if step["do"] == "deleteRange":
+        assert client.items(bucket, key).delete_range(**bounds) == step["count"]
+        return target
     if step["do"] == "get":
-        return client.get(bucket, key)
+        return client.get(bucket, key) if sort is None else client.items(bucket, key).get(sort)
     if step["do"] == "put":
         return client.put(target, value, **options)
     if step["do"] == "putBlind":
-        return client.put_blind(bucket, key, value, **options)
+        return client.put_blind(bucket, name, value, **options)
     if step["do"] == "delete":
         return client.delete(target)
     if step["do"] == "deleteKey":
-        return client.delete(bucket, key)
+        return client.delete(bucket, name)
     if step["do"] == "renew":
         assert client.renew(bucket, key, ttl=timedelta(seconds=step["ttl"])) > datetime.now(timezone.utc)
         return client.get(bucket, key)
     if step["do"] == "replace":
-        client.update(bucket, key, lambda _: value, **options)
-        return client.get(bucket, key)
+        client.update(bucket, name, lambda _: value, **options)
+        return client.get(bucket, name)
     if step["do"] == "keys":
         found = client.keys(bucket, prefix=key)
         return Entry(bucket, key, tuple(Sibling(value, kind) for kind, value in map(encode_content, found)), "")
@@ -77,9 +88,11 @@ def run_step(step, client, bucket, target):
     if step["do"] == "batch":
         items = make_items(step["items"])
         puts = [Operation("put", bucket, f"{key}/{item}", value=item, ttl=step.get("ttl")) for item in items]
+        if sort is not None:
+            puts = [Operation("put", bucket, key, value=item, sort=sort + item) for item in items]
         assert all(isinstance(result, Entry) for result in client.batch(puts))
         missing = Operation("renew", bucket, key, ttl=60)
-        *read, error = client.batch([Operation("get", bucket, put.key) for put in puts] + [missing])
+        *read, error = client.batch([Operation("get", bucket, put.key, sort=put.sort) for put in puts] + [missing])
         assert error.code == "key_not_found", error
         return Entry(bucket, key, tuple(sibling for entry in read for sibling in entry.siblings), "")
 

@@ -58,6 +58,7 @@ const STRUCTURES = [
   "pointer map",
   "record",
   "record_hint_for",
+  "record_item",
   "record_position",
   "record_tombstone",
   "sqlite_autoindex_superseded_1",

@@ -8,6 +8,9 @@ import type { ValidatingClient } from "./validating-client.ts";
  */
 
 const KEY = "/v1/kv/{bucket}/{key}";
+const RANGE = "/v1/items/{bucket}/{key}";
+const ITEM = `${RANGE}/{sort}`;
+const [range, item] = ["/v1/items/documented/c", "/v1/items/documented/c/1"];
 
 export async function exerciseClientApi(api: ValidatingClient): Promise<void> {
   const target = "/v1/kv/documented/a%2Fb";
@@ -24,6 +27,13 @@ export async function exerciseClientApi(api: ValidatingClient): Promise<void> {
   const document = await api.request(["get", KEY], { target, status: 200, ...acceptSiblings });
   expect(document).to.have.nested.property("siblings.length", 2);
   await api.request(["get", KEY], { target: `${target}?w=x`, status: 400 });
+  await api.request(["put", ITEM], { target: `${item}?ttl_s=600&max_age_s=6000`, status: 204, body: "one" });
+  await api.request(["put", ITEM], { target: `${range}/2`, status: 204, body: "two" });
+  await api.request(["get", ITEM], { target: item, status: 200 });
+  await api.request(["patch", ITEM], { target: `${item}?ttl_s=1200`, status: 204 });
+  await api.request(["get", RANGE], { target: `${range}?limit=1`, status: 200 });
+  await api.request(["delete", RANGE], { target: `${range}?from=2&limit=1`, status: 200 });
+  await api.request(["delete", ITEM], { target: `${range}/2`, status: 204 });
   await api.request(["get", "/v1/kv/{bucket}"], { target: "/v1/kv/documented?limit=1", status: 200 });
   await api.request(["get", "/v1/scan"], { target: "/v1/scan?bucket=documented", status: 200 });
   await api.request(["get", "/v1/scan"], { target: "/v1/scan?values=false&limit=1", status: 200 });
@@ -59,21 +69,26 @@ export async function exerciseAdminApi(api: ValidatingClient): Promise<void> {
   await get("/admin/v1/ring/changes/current");
   await get("/v1/scan", "/v1/scan?values=false");
   await get("/v1/kv/{bucket}", "/v1/kv/documented");
-  const target = "/v1/kv/documented/c";
-  for (const [method, body] of [
-    ["put", "new"],
-    ["delete", undefined],
-  ] as const) {
-    const { context } = (await get(KEY, target)) as { context: string };
-    await api.request([method, KEY], {
-      target,
-      status: 204,
-      headers: { "X-Dynamo-Context": context },
-      ...(body !== undefined && { body }),
-    });
-  }
+  await get(RANGE, range);
+  for (const [path, target] of [
+    [KEY, "/v1/kv/documented/c"],
+    [ITEM, item],
+  ] as const)
+    for (const [method, body] of [
+      ["put", "new"],
+      ["delete", undefined],
+    ] as const) {
+      const { context } = (await get(path, target)) as { context: string };
+      await api.request([method, path], {
+        target,
+        status: 204,
+        headers: { "X-Dynamo-Context": context },
+        ...(body !== undefined && { body }),
+      });
+    }
   await get(`/admin/v1/preference-list/{bucket}/{key}`, "/admin/v1/preference-list/documented/c");
   await get(`/admin/v1/replica/{bucket}/{key}`, "/admin/v1/replica/documented/c");
+  await get(`/admin/v1/replica/{bucket}/{key}/{sort}`, "/admin/v1/replica/documented/c/1");
   const post = (path: string, status: number, body?: object): Promise<unknown> =>
     api.request(["post", path], { status, ...(body === undefined ? {} : { body: JSON.stringify(body) }) });
   await post("/admin/v1/anti-entropy", 200);

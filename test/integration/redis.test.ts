@@ -58,14 +58,15 @@ describe("Redis clients", () => {
       await client.close();
     });
 
-  it("can empty all databases with FLUSHALL without affecting other buckets", async () => {
+  it("can empty all databases with FLUSHALL without affecting other buckets or items", async () => {
     const clients = [0, 15].map((db) => connect(portOf(1), { db }));
-    const others = ["carts", "redis.16"].map(
-      (bucket) => `http://${harness.nodes(1)[0]!.client}/v1/kv/${bucket}/a`,
+    const others = ["kv/carts/a", "kv/redis.16/a", "items/redis.0/a/1"].map(
+      (path) => `http://${harness.nodes(1)[0]!.client}/v1/${path}`,
     );
     for (const client of clients) await client.set("a", "tea");
     for (const url of others) await fetch(url, { method: "PUT", body: "tea" });
     await clients[0]!.flushall();
+    await clients[0]!.flushdb();
     for (const client of clients) expect(await client.dbsize()).to.equal(0);
     for (const url of others) expect(await (await fetch(url)).text()).to.equal("tea");
   });

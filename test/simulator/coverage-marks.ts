@@ -130,6 +130,9 @@ export const REQUIRED_MARKS = [
   "scan page checked",
   "scanned record reread",
   "scan finished",
+  "range finished",
+  "reverse range finished",
+  "item deleted by a range delete",
   "expired rows purged",
   "expired rows purged in time",
   "rows expired on a read-only node",
@@ -164,6 +167,8 @@ export const RARE_MARKS = [
   "proposer killed while completing a change",
   "ring recovered",
   "scan finished under a different ring",
+  "range finished under a different ring",
+  "reverse range finished under a different ring",
   "snapshot restored after a GC round",
   "stale data detected",
 ] as const;

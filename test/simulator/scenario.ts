@@ -115,6 +115,7 @@ export interface Scenario {
   readonly readQuorum: number;
   readonly writeQuorum: number;
   readonly requestTimeoutMs: number;
+  /** "key/sort" is an item. If there are items, clients also read and delete ranges. */
   readonly keys: readonly string[];
   readonly clients: number;
   readonly operationsPerClient: number;
@@ -224,7 +225,7 @@ export function generateScenario(seed: number): Scenario {
     nodes: [...nodes, ...unjoinedNodes],
     ...(unjoinedNodes.length > 0 && { unjoinedNodes: unjoinedNodes.map(({ id }) => id) }),
     ...generateBootstrapCrash(random.fork("formation"), nodes),
-    keys: Array.from({ length: overrides?.keys ?? clients.pick([1, 1, 2, 3, 5]) }, (_, i) => `k${i}`),
+    keys: generateKeys(random.fork("items"), overrides?.keys ?? clients.pick([1, 1, 2, 3, 5])),
     clients: overrides?.clients ?? clients.pick([2, 3, 4, 6]),
     operationsPerClient: overrides?.operationsPerClient ?? 15 + clients.below(45),
     maxThinkMs: overrides?.maxThinkMs ?? clients.pick([5, 40, 150, 400]),
@@ -271,6 +272,15 @@ export function generateScenario(seed: number): Scenario {
         .slice(0, dataLossCount),
     ),
   };
+}
+
+/**
+ * In one in three seeds with several keys, the keys after the first are replaced by items: a collection under
+ * the first key, and one item under another key, which no range of the first may return.
+ */
+function generateKeys(random: SeededRandom, count: number): string[] {
+  if (count === 1 || !random.chance(1 / 3)) return Array.from({ length: count }, (_, i) => `k${i}`);
+  return ["k0", ...["a", "b", "ba", "c"].slice(0, count + 1).map((sort) => `k0/${sort}`), "k1/a"];
 }
 
 /**

@@ -41,9 +41,9 @@ export type ViolationKind =
   | "corrupt_value_served"
   /** A read misses a write that N-R+1 owners had when it started. */
   | "read_missed_durable_write"
-  /** A scan page misses a write that N-R+1 owners had throughout the request, or is out of order. */
+  /** A page of a scan or range misses a write that N-R+1 owners had throughout the request, or is out of order. */
   | "page_missed_durable_item"
-  /** A scan misses a key that N-R+1 owners had throughout, regardless of membership changes. */
+  /** A scan or range misses a key that N-R+1 owners had throughout, regardless of membership changes. */
   | "scan_missed_key"
   /**
    * A delete was acknowledged without writing anything, although N-R+1 owners had a value when it started.

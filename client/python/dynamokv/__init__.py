@@ -27,10 +27,11 @@ from typing import Any, Final, Literal, overload
 from ._binding import find_binding
 from ._endpoint import CaFile, Endpoint, Response
 from ._error import DynamoError
-from ._names import Name, decode_name, key_path, encode_segment
+from ._names import Key, Name, decode_name, key_path, encode_segment, range_path
 from ._value import Value, decode_json, decode_text, encode_value, kept_content_type
 
-__all__ = ["NO_CHANGE", "DynamoClient", "DynamoError", "Entry", "Name", "Operation", "Sibling", "Value"]
+__all__ = ["NO_CHANGE", "DynamoClient", "DynamoError", "Entry", "Items", "Key", "Name", "Operation", "Sibling",
+           "Value"]
 
 
 class _NoChange(enum.Enum):
@@ -76,6 +77,8 @@ class Entry:
     context: str
     owners: tuple[int, int] | None = None
     """How many of the key's owners responded to the read, and their total. None in an entry returned by a write."""
+    sort: Name | None = None
+    """The sort key of an item. None for a plain key."""
 
     @property
     def exists(self) -> bool:
@@ -106,6 +109,8 @@ class Operation:
     content_type: str | None = None
     ttl: int | timedelta | None = None
     max_age: int | timedelta | None = None
+    sort: Name | None = None
+    """Selects an item of the key."""
 
 
 class DynamoClient:
@@ -148,14 +153,14 @@ class DynamoClient:
         """Creates a client from a service binding or from environment variables. See README.md."""
         return cls(**{**find_binding(name), **options})
 
-    def get(self, bucket: Name, key: Name, *,
+    def get(self, bucket: Name, key: Key, *,
             r: int | None = None, pr: int | None = None, timeout: float | None = None) -> Entry:
         """Reads a key. If it does not exist, the entry has no siblings."""
         headers = {"Accept": _SIBLINGS_MEDIA_TYPE}
         response = self._call("GET", key_path(bucket, key), {"r": r, "pr": pr}, headers, None, timeout)
         return _parse_entry(bucket, key, response)
 
-    def watch(self, bucket: Name, key: Name, *, on_error: Callable[[DynamoError], object] | None = None,
+    def watch(self, bucket: Name, key: Key, *, on_error: Callable[[DynamoError], object] | None = None,
               r: int | None = None, pr: int | None = None, timeout: float | None = None) -> Iterator[Entry]:
         """Yields the current entry, and then the latest one after each change, including a delete or an expiry.
 
@@ -175,15 +180,15 @@ class DynamoClient:
         query = {"w": w, "pw": pw, "ttl_s": _to_seconds(ttl), "max_age_s": _to_seconds(max_age)}
         return self._put(entry, value, content_type, query, timeout)
 
-    def put_blind(self, bucket: Name, key: Name, value: Value, *, content_type: str | None = None,
+    def put_blind(self, bucket: Name, key: Key, value: Value, *, content_type: str | None = None,
                   ttl: int | timedelta | None = None, max_age: int | timedelta | None = None,
                   w: int | None = None, pw: int | None = None, timeout: float | None = None) -> Entry:
         """Writes without a context, so existing values remain as siblings. Use it for keys known to be new."""
-        empty = Entry(bucket, key, (), _EMPTY_CONTEXT)
+        empty = _entry(bucket, key, (), _EMPTY_CONTEXT)
         return self.put(empty, value, content_type=content_type, ttl=ttl, max_age=max_age, w=w, pw=pw,
                         timeout=timeout)
 
-    def renew(self, bucket: Name, key: Name, *, ttl: int | timedelta | None = None,
+    def renew(self, bucket: Name, key: Key, *, ttl: int | timedelta | None = None,
               r: int | None = None, pr: int | None = None,
               w: int | None = None, pw: int | None = None, timeout: float | None = None) -> datetime | None:
         """Extends the key's values to expire at least `ttl` seconds from now, limited by their `max_age`.
@@ -199,20 +204,20 @@ class DynamoClient:
     def delete(self, entry: Entry, /, *,
                w: int | None = None, pw: int | None = None, timeout: float | None = None) -> Entry: ...
     @overload
-    def delete(self, bucket: Name, key: Name, /, *,
+    def delete(self, bucket: Name, key: Key, /, *,
                w: int | None = None, pw: int | None = None, timeout: float | None = None) -> Entry: ...
 
-    def delete(self, target: Entry | Name, key: Name = "", /, *,
+    def delete(self, target: Entry | Name, key: Key = "", /, *,
                w: int | None = None, pw: int | None = None, timeout: float | None = None) -> Entry:
         """Given an entry, deletes only its siblings. Given a bucket and key, deletes all current values."""
         if isinstance(target, Entry) and key != "":
             raise DynamoError("delete takes either an entry, or a bucket and a key", "invalid_argument")
         headers = {"X-Dynamo-Context": target.context} if isinstance(target, Entry) else {}
-        bucket, key = (target.bucket, target.key) if isinstance(target, Entry) else (target, key)
+        bucket, key = (target.bucket, _key_of(target)) if isinstance(target, Entry) else (target, key)
         response = self._call("DELETE", key_path(bucket, key), {"w": w, "pw": pw}, headers, None, timeout)
-        return Entry(bucket, key, (), response.headers.get("X-Dynamo-Context", _EMPTY_CONTEXT))
+        return _entry(bucket, key, (), response.headers.get("X-Dynamo-Context", _EMPTY_CONTEXT))
 
-    def update(self, bucket: Name, key: Name, merge: Callable[[Sequence[Sibling]], Value | _NoChange], *,
+    def update(self, bucket: Name, key: Key, merge: Callable[[Sequence[Sibling]], Value | _NoChange], *,
                content_type: str | None = None, ttl: int | timedelta | None = None,
                max_age: int | timedelta | None = None, r: int | None = None, pr: int | None = None,
                w: int | None = None, pw: int | None = None, timeout: float | None = None) -> Entry:
@@ -266,6 +271,10 @@ class DynamoClient:
             if query["after"] is None:
                 return
 
+    def items(self, bucket: Name, key: Name) -> Items:
+        """Returns a view of this client for the items of one key. They are independent of the key's own value."""
+        return Items(self, bucket, key)
+
     def batch(self, operations: Sequence[Operation], *, r: int | None = None, w: int | None = None,
               timeout: float | None = None) -> list[Entry | datetime | DynamoError | None]:
         """Sends up to 100 operations in one request. A key may appear only once.
@@ -302,9 +311,10 @@ class DynamoClient:
              timeout: float | None) -> Entry:
         body, content_type = encode_value(value, content_type)
         headers = {"X-Dynamo-Context": entry.context, "Content-Type": content_type}
-        response = self._call("PUT", key_path(entry.bucket, entry.key), query, headers, body, timeout)
+        response = self._call("PUT", key_path(entry.bucket, _key_of(entry)), query, headers, body, timeout)
         written = Sibling(body, content_type, expires=_parse_time(response.headers.get("X-Dynamo-Expires")))
-        return Entry(entry.bucket, entry.key, (written,), response.headers.get("X-Dynamo-Context", _EMPTY_CONTEXT))
+        context = response.headers.get("X-Dynamo-Context", _EMPTY_CONTEXT)
+        return _entry(entry.bucket, _key_of(entry), (written,), context)
 
     def _send_batch(self, operations: Sequence[Operation], query: Mapping[str, int | None],
                     timeout: float | None) -> list[Entry | datetime | DynamoError | None]:
@@ -448,6 +458,86 @@ class DynamoClient:
         return True
 
 
+class Items:
+    """The ordered items of one key. The methods of DynamoClient take a sort key here, and the same options.
+
+    To replace or delete an entry that was read, pass it to `DynamoClient.put` or `DynamoClient.delete`.
+
+    A range has the sort keys with `start <= sort < stop` that begin with `prefix`, compared as unsigned bytes.
+    `timeout` applies to each page.
+    """
+
+    def __init__(self, client: DynamoClient, bucket: Name, key: Name) -> None:
+        self._client, self._bucket, self._key = client, bucket, key
+        self._path = range_path(bucket, key)
+
+    def get(self, sort: Name, **options: Any) -> Entry:
+        return self._client.get(self._bucket, (self._key, sort), **options)
+
+    def watch(self, sort: Name, **options: Any) -> Iterator[Entry]:
+        return self._client.watch(self._bucket, (self._key, sort), **options)
+
+    def put_blind(self, sort: Name, value: Value, **options: Any) -> Entry:
+        return self._client.put_blind(self._bucket, (self._key, sort), value, **options)
+
+    def renew(self, sort: Name, **options: Any) -> datetime | None:
+        return self._client.renew(self._bucket, (self._key, sort), **options)
+
+    def delete(self, sort: Name, **options: Any) -> Entry:
+        return self._client.delete(self._bucket, (self._key, sort), **options)
+
+    def update(self, sort: Name, merge: Callable[[Sequence[Sibling]], Value | _NoChange], **options: Any) -> Entry:
+        return self._client.update(self._bucket, (self._key, sort), merge, **options)
+
+    def range(self, *, start: Name | None = None, stop: Name | None = None, prefix: Name | None = None,
+              after: Name | None = None, reverse: bool = False, limit: int | None = None,
+              r: int | None = None, timeout: float | None = None) -> Iterator[Entry]:
+        """Yields up to `limit` items in order, beginning behind `after` in the direction of reading.
+
+        An item that exists throughout is returned exactly once, but the result is not a snapshot.
+        """
+        query = {**_range_query(start, stop, prefix, after), "reverse": "true" if reverse else None, "r": r}
+        while True:
+            query["limit"] = None if limit is None else min(limit, _MAX_PAGE_ITEMS)
+            entries, query["after"] = self._parse_page(self._client._call("GET", self._path, query, {}, None, timeout))
+            yield from entries
+            limit = None if limit is None else limit - len(entries)
+            if query["after"] is None or limit == 0:
+                return
+
+    def delete_range(self, *, start: Name | None = None, stop: Name | None = None, prefix: Name | None = None,
+                     all: bool = False, r: int | None = None, w: int | None = None, pw: int | None = None,
+                     timeout: float | None = None) -> int:
+        """Deletes the items in the range as it reads them. Without a bound, it requires `all=True`.
+
+        Returns their number, without those that a failed attempt has deleted. It is not atomic: if it raises an
+        error with `maybe_applied`, some items may be gone.
+        """
+        query = {**_range_query(start, stop, prefix, None), "all": "true" if all else None, "r": r, "w": w, "pw": pw}
+        count = 0
+        while True:
+            try:
+                page = json.loads(self._client._call("DELETE", self._path, query, {}, None, timeout).body)
+                count += int(page["deleted"])
+            except DynamoError as error:
+                error.maybe_applied = error.maybe_applied or count > 0
+                raise
+            except (ValueError, LookupError, TypeError) as error:
+                raise DynamoError(f"not a valid DynamoKV response: {error!r}", "invalid_response") from error
+            query["after"] = page.get("next")
+            if query["after"] is None:
+                return count
+
+    def _parse_page(self, response: Response) -> tuple[list[Entry], str | None]:
+        try:
+            page = json.loads(response.body)
+            return [Entry(self._bucket, self._key, tuple(map(_parse_sibling, item["siblings"])), str(item["context"]),
+                          sort=decode_name(item["sort"])) for item in page["items"]], page.get("next")
+        except (ValueError, LookupError, TypeError, AttributeError) as error:
+            raise DynamoError(f"not a valid DynamoKV response: {error!r}", "invalid_response") from error
+
+
+_MAX_PAGE_ITEMS = 1000
 _SIBLINGS_MEDIA_TYPE = "application/vnd.dynamokv.siblings+json"
 _EMPTY_CONTEXT = "none"
 _MAX_CONTEXT_CHARS = 16 * 1024  # combined length of a retry's two contexts, to stay within the header limit
@@ -456,6 +546,24 @@ _MIN_ATTEMPT_S = 0.05
 _QUICK_RETRIES = 3  # a node without a ring closes the connection, so a load balancer may pick another node
 _MAX_UPDATE_ATTEMPTS = 10
 _WAIT_S = 10  # bounds the time to notice a node that has vanished, and is below the timeouts of common proxies
+
+
+def _entry(bucket: Name, key: Key, siblings: tuple[Sibling, ...], context: str,
+           owners: tuple[int, int] | None = None) -> Entry:
+    name, sort = key if isinstance(key, tuple) else (key, None)
+    return Entry(bucket, name, siblings, context, owners, sort)
+
+
+def _key_of(target: Entry | Operation) -> Key:
+    return target.key if target.sort is None else (target.key, target.sort)
+
+
+def _range_query(start: Name | None, stop: Name | None, prefix: Name | None,
+                 after: Name | None) -> dict[str, int | str | None]:
+    """An empty bound is sent as it is, because the node accepts it in a read and rejects it in a delete."""
+    bounds = {"from": start, "to": stop, "prefix": prefix, "after": after}
+    return {name: encode_segment(bound, "sort key") if len(bound) else ""
+            for name, bound in bounds.items() if bound is not None}
 
 
 def _backoff(retry: int) -> float:
@@ -485,6 +593,7 @@ def _operation_to_json(operation: Operation) -> dict[str, Any]:
         "op": operation.op,
         "bucket": encode_segment(operation.bucket, "bucket"),
         "key": encode_segment(operation.key, "key"),
+        "sort": None if operation.sort is None else encode_segment(operation.sort, "sort key"),
         "value": None if body is None else base64.b64encode(body).decode(),
         "contentType": content_type,
         "context": operation.context,
@@ -509,15 +618,15 @@ def _parse_result(operation: Operation, result: Mapping[str, Any],
     if operation.op == "put":
         siblings = (Sibling(*encode_value(operation.value, operation.content_type), expires=expires),)
     owners = (int(result["owners"]["responded"]), int(result["owners"]["total"])) if "owners" in result else None
-    return Entry(operation.bucket, operation.key, siblings, str(result.get("context", _EMPTY_CONTEXT)), owners)
+    return _entry(operation.bucket, _key_of(operation), siblings, str(result.get("context", _EMPTY_CONTEXT)), owners)
 
 
-def _parse_entry(bucket: Name, key: Name, response: Response) -> Entry:
+def _parse_entry(bucket: Name, key: Key, response: Response) -> Entry:
     try:
         body = json.loads(response.body)
         owners = (int(body["owners"]["responded"]), int(body["owners"]["total"]))
         siblings = tuple(_parse_sibling(item) for item in body["siblings"])
-        return Entry(bucket, key, siblings, str(body["context"]), owners)
+        return _entry(bucket, key, siblings, str(body["context"]), owners)
     except (ValueError, LookupError, TypeError) as error:
         raise DynamoError(f"not a valid DynamoKV response: {error!r}", "invalid_response") from error
 

@@ -66,7 +66,8 @@ class Endpoint:
             raise
         self.failures = 0
         is_unchanged = response.status == 304 and "If-None-Match" in headers
-        if is_unchanged or response.status == (200 if method in ("GET", "POST") else 204):
+        is_range = path.startswith("/v1/items/") and path.count("/") == 4
+        if is_unchanged or response.status == (200 if method in ("GET", "POST") or is_range else 204):
             return response
         error = self._parse_error(response)
         if error.code == "no_ring":

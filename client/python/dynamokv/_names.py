@@ -8,9 +8,18 @@ from ._error import DynamoError
 Name: TypeAlias = str | bytes
 """A bucket name or key. A str is encoded as UTF-8."""
 
+Key: TypeAlias = Name | tuple[Name, Name]
+"""A key, or the key and sort key of an item."""
 
-def key_path(bucket: Name, key: Name) -> str:
+
+def key_path(bucket: Name, key: Key) -> str:
+    if isinstance(key, tuple):
+        return f"{range_path(bucket, key[0])}/{encode_segment(key[1], 'sort key')}"
     return f"/v1/kv/{encode_segment(bucket, 'bucket')}/{encode_segment(key, 'key')}"
+
+
+def range_path(bucket: Name, key: Name) -> str:
+    return f"/v1/items/{encode_segment(bucket, 'bucket')}/{encode_segment(key, 'key')}"
 
 
 def decode_name(escaped: str) -> Name:

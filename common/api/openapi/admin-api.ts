@@ -28,7 +28,7 @@ import {
   RingPlan,
 } from "../ring.ts";
 import { closed } from "../schema.ts";
-import { BUCKET, CONTEXT, KEY, LIST_KEYS, SCAN, VALUE } from "./client-api.ts";
+import { BUCKET, CONTEXT, KEY, LIST_KEYS, forItems, READ_RANGE, SCAN, VALUE } from "./client-api.ts";
 import { Siblings } from "./client-schemas.ts";
 import { type Api, json, openApiDocument, type Operation, type Parameter } from "./document.ts";
 
@@ -112,6 +112,35 @@ const metrics = {
   },
 };
 
+const replicaOperations = {
+  get: {
+    ...readOperation("replica", "Get the metadata of this node's replica of a key", AdminReplica, [
+      BUCKET,
+      KEY,
+      NODE,
+    ]),
+    description:
+      "Unless anonymous clients may read, this requires the token or a user who may read the bucket.",
+    errors: {
+      404: "`no_replica`: this node does not store the key.",
+      503: "`storage_failed`: the disk failed or did not respond within 10 seconds.",
+    },
+  },
+};
+
+const keyOperations: Api["paths"][string] = {
+  get: {
+    ...readOperation("getKey", "Get all values of a key in the siblings format", Siblings, [BUCKET, KEY]),
+    responses: { 200: { description: "Success.", content: { [SIBLINGS_TYPE]: { schema: Siblings } } } },
+    needsToken: true,
+  },
+  put: {
+    ...keyWriteOperation("replaceKey", "Replace the values covered by the context"),
+    requestBody: { required: true, content: VALUE },
+  },
+  delete: keyWriteOperation("deleteKey", "Delete the values covered by the context"),
+};
+
 const adminApi: Api = {
   title: "DynamoKV admin API",
   description:
@@ -181,26 +210,14 @@ const adminApi: Api = {
           AdminPreferenceList,
           [BUCKET, KEY],
         ),
+        description: "The items of the key have the same partition, owners and fallback nodes.",
         errors: {
           503: "`no_ring`: this node is not in a ring.",
         },
       },
     },
-    "/admin/v1/replica/{bucket}/{key}": {
-      get: {
-        ...readOperation("replica", "Get the metadata of this node's replica of a key", AdminReplica, [
-          BUCKET,
-          KEY,
-          NODE,
-        ]),
-        description:
-          "Unless anonymous clients may read, this requires the token or a user who may read the bucket.",
-        errors: {
-          404: "`no_replica`: this node does not store the key.",
-          503: "`storage_failed`: the disk failed or did not respond within 10 seconds.",
-        },
-      },
-    },
+    "/admin/v1/replica/{bucket}/{key}": replicaOperations,
+    "/admin/v1/replica/{bucket}/{key}/{sort}": forItems(replicaOperations),
     "/admin/v1/partitions": {
       get: {
         ...readOperation(
@@ -406,18 +423,9 @@ const adminApi: Api = {
     },
     "/v1/scan": { get: { ...SCAN, needsToken: true } },
     "/v1/kv/{bucket}": { get: { ...LIST_KEYS, needsToken: true } },
-    "/v1/kv/{bucket}/{key}": {
-      get: {
-        ...readOperation("getKey", "Get all values of a key in the siblings format", Siblings, [BUCKET, KEY]),
-        responses: { 200: { description: "Success.", content: { [SIBLINGS_TYPE]: { schema: Siblings } } } },
-        needsToken: true,
-      },
-      put: {
-        ...keyWriteOperation("replaceKey", "Replace the values covered by the context"),
-        requestBody: { required: true, content: VALUE },
-      },
-      delete: keyWriteOperation("deleteKey", "Delete the values covered by the context"),
-    },
+    "/v1/kv/{bucket}/{key}": keyOperations,
+    "/v1/items/{bucket}/{key}/{sort}": forItems(keyOperations),
+    "/v1/items/{bucket}/{key}": { get: { ...READ_RANGE, needsToken: true } },
   },
 };
 

@@ -19,6 +19,8 @@ import {
   ClientError,
   ClusterTime,
   KeyPage,
+  RangeDeletion,
+  RangePage,
   RoutingTableSchema,
   ScanPage,
   Siblings,
@@ -61,6 +63,7 @@ const query = (
 
 export const BUCKET = path("bucket", "1 to 255 bytes.");
 export const KEY = path("key", "1 to 1,024 bytes.");
+const SORT = path("sort", "The sort key: 1 to 1,024 bytes, compared as unsigned bytes.");
 const R = query(
   "r",
   "Number of replicas that must respond to a read. Defaults to the node's setting, normally 2.",
@@ -283,6 +286,10 @@ const stringQuery = (name: string, description: string): Parameter => ({
   description,
   schema: Type.String(),
 });
+const booleanQuery = (name: string, description: string): Parameter => ({
+  ...stringQuery(name, description),
+  schema: Type.Boolean(),
+});
 const AFTER = stringQuery("after", "The `next` cursor from the previous page.");
 
 export const LIST_KEYS: Operation = {
@@ -307,7 +314,7 @@ export const SCAN: Operation = {
   operationId: "scan",
   summary: "Scan all records",
   description:
-    "Every key that exists for the entire scan is returned exactly once, even if nodes join, " +
+    "Every key or item that exists for the entire scan is returned exactly once, even if nodes join, " +
     "leave or fail. A scan is not a snapshot, and fallback nodes do not count toward `r`. A page " +
     "ends early at 1 MiB or half of the timeout, so request pages until `next` is absent. Nodes " +
     "throttle scans, and more than a few parallel segments do not help.",
@@ -317,7 +324,7 @@ export const SCAN: Operation = {
       minimum: 1,
       maximum: 10_000,
     }),
-    { ...stringQuery("values", "Set to `false` to omit the values."), schema: Type.Boolean() },
+    booleanQuery("values", "Set to `false` to omit the values."),
     AFTER,
     query("segment", "Zero-based index of the segment to scan.", {
       minimum: 0,
@@ -328,6 +335,70 @@ export const SCAN: Operation = {
     TIMEOUT,
   ],
   responses: { 200: { description: "One page of records.", content: json(ScanPage) } },
+};
+
+/** The same operations on an item instead of a key. */
+export function forItems(operations: Readonly<Record<string, Operation>>): Record<string, Operation> {
+  const forItem = ({ operationId, summary, parameters = [], ...operation }: Operation): Operation => ({
+    ...operation,
+    operationId: `${operationId.replace(/Key$/, "")}Item`,
+    summary: `${summary} (item)`,
+    description: "The same as for a key, but on the item with this sort key.",
+    parameters: parameters.flatMap((parameter) => (parameter === KEY ? [KEY, SORT] : parameter)),
+  });
+  return Object.fromEntries(Object.entries(operations).map(([method, each]) => [method, forItem(each)]));
+}
+
+const RANGE = [
+  BUCKET,
+  KEY,
+  stringQuery("from", "The inclusive lower bound of the sort keys."),
+  stringQuery("to", "The exclusive upper bound of the sort keys."),
+  stringQuery("prefix", "Select only sort keys that start with these bytes."),
+  stringQuery("after", "Start behind this sort key, such as the `next` of the previous page."),
+];
+const PAGE_ETAG = responseHeader("ETag", "Changes if and only if the returned items change.");
+
+export const READ_RANGE: Operation = {
+  operationId: "readRange",
+  summary: "Read the items of a key in order",
+  description:
+    "Every item that exists throughout is returned exactly once, but the pages are not a snapshot. " +
+    "Fallback nodes do not count toward `r`. A page ends early at 1 MiB or half of the timeout and may " +
+    "be empty, so request pages until `next` is absent. Percent-encode the bounds as in a path, where " +
+    "`+` is not a space.",
+  parameters: [
+    ...RANGE,
+    booleanQuery("reverse", "Set to `true` for descending order. `from` and `to` keep their meaning."),
+    query("limit", "Maximum number of items per page. Defaults to 100.", { minimum: 1, maximum: 1_000 }),
+    booleanQuery("values", "Set to `false` to omit the values."),
+    R,
+    TIMEOUT,
+    header("If-None-Match", "The ETag of an earlier response."),
+  ],
+  responses: {
+    200: { description: "One page of items.", headers: PAGE_ETAG, content: json(RangePage) },
+    304: { description: "Not modified.", headers: PAGE_ETAG },
+  },
+};
+
+const deleteRange: Operation = {
+  operationId: "deleteRange",
+  summary: "Delete a range of items",
+  description:
+    "Reads one page and deletes each item with the context that was read. Repeat with `after` until " +
+    "`next` is absent. It is not atomic: after an error, some items may have been deleted, and a retry " +
+    "deletes what the range holds at that time. Requires both the read and the write permission.",
+  parameters: [
+    ...RANGE,
+    booleanQuery("all", "Set to `true` instead of `from`, `to` or `prefix` to delete every item."),
+    query("limit", "Maximum number of items to delete. Defaults to 100.", { minimum: 1, maximum: 100 }),
+    R,
+    W,
+    PW,
+    TIMEOUT,
+  ],
+  responses: { 200: { description: "The page has been deleted.", content: json(RangeDeletion) } },
 };
 
 const batch: Operation = {
@@ -359,13 +430,17 @@ const time: Operation = {
   responses: { 200: { description: "The cluster time.", content: json(ClusterTime) } },
 };
 
+const keyOperations = { get, put, patch: renew, delete: remove };
+
 const clientApi: Api = {
   title: "DynamoKV client API",
   hasUsers: true,
-  description: "The client port reads and writes keys. Any node can serve any request.",
+  description: "The client port reads and writes keys and items. Any node can serve any request.",
   paths: {
-    "/v1/kv/{bucket}/{key}": { get, put, patch: renew, delete: remove },
+    "/v1/kv/{bucket}/{key}": keyOperations,
     "/v1/kv/{bucket}": { get: LIST_KEYS },
+    "/v1/items/{bucket}/{key}/{sort}": forItems(keyOperations),
+    "/v1/items/{bucket}/{key}": { get: READ_RANGE, delete: deleteRange },
     "/v1/scan": { get: SCAN },
     "/v1/batch": { post: batch },
     "/v1/ring": { get: ring },

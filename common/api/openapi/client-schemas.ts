@@ -21,7 +21,7 @@ const Sibling = Type.Object(
     value: Type.Optional(
       Type.String({
         contentEncoding: "base64",
-        description: "Base64-encoded. Omitted in a scan without values.",
+        description: "Base64-encoded. Omitted in a scan or range without values.",
       }),
     ),
     text: Type.Optional(
@@ -78,6 +78,7 @@ export const ScanPage = Type.Object(
         {
           bucket: Type.String(),
           key: Type.String(),
+          sort: Type.Optional(Type.String({ description: "The sort key, if the record is an item." })),
           context: Type.String(),
           siblings: Type.Array(Sibling),
         },
@@ -89,9 +90,34 @@ export const ScanPage = Type.Object(
   { title: "ScanPage" },
 );
 
+export const RangePage = Type.Object(
+  {
+    items: Type.Array(
+      Type.Object(
+        {
+          sort: Type.String({ description: "Percent-encoded as in a URL path." }),
+          context: Type.String(),
+          siblings: Type.Array(Sibling),
+        },
+        { title: "Item" },
+      ),
+    ),
+    next,
+  },
+  { title: "RangePage" },
+);
+
+export const RangeDeletion = Type.Object(
+  { deleted: Type.Integer({ description: "The number of items that this request deleted." }), next },
+  { title: "RangeDeletion" },
+);
+
 const keyFields = {
   bucket: Type.String({ description: "Percent-encoded as in a URL path." }),
   key: Type.String({ description: "Percent-encoded as in a URL path." }),
+  sort: Type.Optional(
+    Type.String({ description: "Selects an item of the key. Percent-encoded like the key." }),
+  ),
 };
 const context = Type.Optional(Type.String({ description: "Without a context, a put supersedes nothing." }));
 const ttlSeconds = Type.Optional(Type.Integer({ minimum: 0 }));
@@ -138,7 +164,7 @@ export const BatchRequest = Type.Object(
           { title: "BatchRenew", ...closed },
         ),
       ]),
-      { minItems: 1, maxItems: 100, description: "Each key may appear at most once." },
+      { minItems: 1, maxItems: 100, description: "Each key or item may appear at most once." },
     ),
   },
   { title: "BatchRequest", ...closed },
@@ -182,7 +208,7 @@ export const RoutingTableSchema = Type.Object(
     partitions: Type.Integer({
       description:
         "A key's position is md5(LEB128 length of bucket · bucket · key). The top bits select the " +
-        "partition.",
+        "partition, which also holds the key's items.",
     }),
     replicas: Type.Integer(),
     members: Type.Array(

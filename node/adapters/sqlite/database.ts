@@ -3,12 +3,13 @@ import {
   type Database,
   DatabaseError,
   type HintCounts,
+  type ItemRange,
   type RebuiltIndexes,
   type StoredRow,
   type StoreIdentity,
 } from "../../core/ports/database.ts";
 import type { RowDigest } from "../../core/ports/replica-store.ts";
-import { addTo, isTombstoneRecord } from "../../core/storage/rows.ts";
+import { addTo, isTombstoneRecord, itemIndexKey } from "../../core/storage/rows.ts";
 import { compareBytes } from "../../core/version/record.ts";
 import { FileCheck, readFailure } from "./file-check.ts";
 import {
@@ -70,6 +71,8 @@ export class SqliteDatabase implements Database {
   readonly #scan: Sqlite.Statement;
   readonly #digests: Sqlite.Statement;
   readonly #positions: Sqlite.Statement;
+  readonly #itemsAscending: Sqlite.Statement;
+  readonly #itemsDescending: Sqlite.Statement;
   readonly #count: Sqlite.Statement;
   readonly #countTombstones: Sqlite.Statement;
   readonly #usedBytes: Sqlite.Statement;
@@ -110,9 +113,10 @@ export class SqliteDatabase implements Database {
       .prepare("SELECT position FROM record WHERE id = (SELECT id FROM record WHERE position = ?)")
       .pluck();
     this.#write = connection.prepare(
-      `INSERT INTO record (${columns}, tombstone) VALUES (?, ?, ?, ?, ?, ?)
+      `INSERT INTO record (${columns}, tombstone, item) VALUES (?, ?, ?, ?, ?, ?, ?)
        ON CONFLICT (position) DO UPDATE SET digest = excluded.digest, local_actor = excluded.local_actor,
-       hint_for = excluded.hint_for, record = excluded.record, tombstone = excluded.tombstone`,
+       hint_for = excluded.hint_for, record = excluded.record, tombstone = excluded.tombstone,
+       item = excluded.item`,
     );
     this.#remove = connection.prepare("DELETE FROM record WHERE position = ?");
     this.#scan = connection
@@ -127,6 +131,10 @@ export class SqliteDatabase implements Database {
     this.#positions = connection
       .prepare("SELECT position FROM record WHERE position > ? AND position < ? ORDER BY position LIMIT ?")
       .pluck();
+    const items = "SELECT item FROM record INDEXED BY record_item WHERE item >= ? AND item < ? ORDER BY item";
+    // With a bare parameter as its limit, SQLite would compile the statement again for every call.
+    this.#itemsAscending = connection.prepare(`${items} LIMIT +?`).pluck();
+    this.#itemsDescending = connection.prepare(`${items} DESC LIMIT +?`).pluck();
     // Reads in file order, because position order would cost a random page read per row.
     const hints = "record INDEXED BY record_hint_for WHERE hint_for <> ''";
     this.#countHints = connection
@@ -232,6 +240,7 @@ export class SqliteDatabase implements Database {
       encodeHintOwners(hintFor, record),
       record,
       tombstone,
+      itemIndexKey(record) ?? null,
     );
   }
 
@@ -285,6 +294,16 @@ export class SqliteDatabase implements Database {
   positions(after: Uint8Array, before: Uint8Array, limit: number): Uint8Array[] {
     try {
       return this.#positions.all(after, before, limit).filter(isPosition);
+    } catch (error) {
+      throw this.#handleError(error);
+    }
+  }
+
+  itemKeys({ from, to, isReverse }: ItemRange, limit: number): Uint8Array[] {
+    try {
+      const keys = (isReverse ? this.#itemsDescending : this.#itemsAscending).all(from, to, limit);
+      if (keys.every((key) => key instanceof Uint8Array)) return keys;
+      throw corruptFileError(this.#file, "the item index");
     } catch (error) {
       throw this.#handleError(error);
     }

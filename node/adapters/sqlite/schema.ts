@@ -11,7 +11,7 @@ import { DatabaseError, type DatabaseErrorCode } from "../../core/ports/database
  */
 
 /** Increment this with any change to the SQL below, because a file whose schema differs counts as corrupt. */
-const SCHEMA_VERSION = 1;
+const SCHEMA_VERSION = 2;
 
 /** "DKV1": identifies a DynamoKV database, to this software and to the `file` command. */
 const APPLICATION_ID = 0x444b5631;
@@ -19,11 +19,13 @@ const APPLICATION_ID = 0x444b5631;
 /**
  * record_hint_for finds one owner's hints among millions for others. It contains only hints, so it costs
  * data.db nothing. record_tombstone and its column exist only for a gauge, so they need no checksum.
+ * record_item orders the items that are not deleted. The scrub verifies it against the records.
  */
 const INDEXES = `
   CREATE UNIQUE INDEX record_position ON record (position);
   CREATE INDEX record_hint_for ON record (hint_for, position) WHERE hint_for <> '';
   CREATE INDEX record_tombstone ON record (tombstone) WHERE tombstone = 1;
+  CREATE INDEX record_item ON record (item) WHERE item IS NOT NULL;
 `;
 
 /**
@@ -39,7 +41,8 @@ export type Disposal = "drop" | "abandon";
  */
 export function removeIndexes(connection: Sqlite.Database, disposal: Disposal): void {
   if (disposal === "drop") {
-    connection.exec("DROP INDEX record_position; DROP INDEX record_hint_for; DROP INDEX record_tombstone;");
+    for (const name of ["position", "hint_for", "tombstone", "item"])
+      connection.exec(`DROP INDEX record_${name}`);
     return;
   }
   connection.unsafeMode(true).pragma("writable_schema = ON");
@@ -102,6 +105,7 @@ const CREATE_SCHEMA = `
     local_actor BLOB NOT NULL,
     tombstone INTEGER NOT NULL,
     hint_for TEXT NOT NULL,
+    item BLOB,
     record BLOB NOT NULL
   ) STRICT;
   ${INDEXES}

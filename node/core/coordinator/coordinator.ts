@@ -10,6 +10,7 @@ import {
 import { canFailOver, type ForwardedRequest, Forwarder, type OperationResult } from "./forward.ts";
 import { coordinateGet } from "./get.ts";
 import type { KeyOperation } from "./key-operations.ts";
+import type { PageDeps } from "./page.ts";
 import {
   requestError,
   planRequest,
@@ -19,11 +20,12 @@ import {
   resolveTtlMs,
 } from "./plan.ts";
 import { coordinatePut, prepareWrite, type Write, type WriteRequest } from "./put.ts";
+import { deleteRange, readRange } from "./range.ts";
 import { ReadRepair } from "./read-repair.ts";
 import { coordinateRenewal } from "./renew.ts";
 import { MissedWrites } from "./replication.ts";
 import { deduplicateRetry, DotAllocator } from "./retry.ts";
-import { type PageDeps, readPage } from "./scan.ts";
+import { readScanPage } from "./scan.ts";
 import type {
   DeleteRequest,
   RequestError,
@@ -31,6 +33,10 @@ import type {
   PageResult,
   PageRequest,
   PutRequest,
+  RangeDeleteRequest,
+  RangeDeleteResult,
+  RangeRequest,
+  RangeResult,
   ReadResult,
   RenewResult,
   RenewRequest,
@@ -111,7 +117,16 @@ export class Coordinator {
 
   /** Reads one page of a scan. A page spans partitions, so it is never forwarded. */
   scanPage(request: PageRequest): Promise<PageResult> {
-    return this.#timed("scan_page_finished", () => readPage(request, this.#deps));
+    return this.#timed("scan_page_finished", () => readScanPage(request, this.#deps));
+  }
+
+  /** Reads one page of a collection. It is not forwarded, since the records would cross the network twice. */
+  readRange(request: RangeRequest): Promise<RangeResult> {
+    return this.#timed("range_read_finished", () => readRange(request, this.#deps));
+  }
+
+  deleteRange(request: RangeDeleteRequest): Promise<RangeDeleteResult> {
+    return deleteRange(request, this, this.#deps);
   }
 
   /** Applies operations to one key atomically, on the owner that serializes them (conditional-write.ts). */
@@ -120,7 +135,7 @@ export class Coordinator {
   ): Promise<ConditionalWriteResult> {
     const plan = this.#conditionalWrites.plan(request, request.timeoutMs);
     if (isError(plan)) return plan;
-    const bucket = this.#buckets.find(request.bucket, plan.ring.buckets);
+    const bucket = this.#buckets.find(request, plan.ring.buckets);
     const operations: KeyOperation[] = [];
     for (const operation of request.operations) {
       if ("timeToLive" in operation) {
@@ -199,11 +214,11 @@ export class Coordinator {
   ): Promise<R | RequestError> {
     return this.#timed<R | RequestError>(event, () => {
       const plan = planRequest(request, this.#deps);
-      return isError(plan) ? plan : run(plan, this.#buckets.find(request.bucket, plan.ring.buckets));
+      return isError(plan) ? plan : run(plan, this.#buckets.find(request, plan.ring.buckets));
     });
   }
 
-  async #timed<R extends OperationResult | PageResult>(
+  async #timed<R extends OperationResult | PageResult | RangeResult>(
     event: FinishedEvent["kind"],
     run: () => R | Promise<R>,
   ): Promise<R> {
@@ -220,11 +235,14 @@ type Operation =
   | Exclude<ForwardedRequest, { operation: "write" }>
   | { readonly operation: "write"; readonly request: Write };
 
-type FinishedEvent = Extract<CoreEvent, { kind: "put_finished" | "get_finished" | "scan_page_finished" }>;
+type FinishedEvent = Extract<
+  CoreEvent,
+  { kind: "put_finished" | "get_finished" | "scan_page_finished" | "range_read_finished" }
+>;
 
 function finishedEvent(
   kind: FinishedEvent["kind"],
-  result: OperationResult | PageResult,
+  result: OperationResult | PageResult | RangeResult,
   durationMs: number,
 ): FinishedEvent {
   const code = result.kind === "failed" ? result.code : "ok";
@@ -240,6 +258,8 @@ function finishedEvent(
       };
     case "scan_page_finished":
       return { kind, result: code, durationMs, records: result.kind === "page" ? result.records.length : 0 };
+    case "range_read_finished":
+      return { kind, result: code, durationMs, records: result.kind === "range" ? result.items.length : 0 };
   }
 }
 

@@ -333,7 +333,7 @@ class ReadRound {
  * for most keys, so its requests are batched, which matters because a socket write costs more than the
  * request in it.
  */
-function nextOwnerFirst(owners: readonly NodeId[], self: NodeId): readonly NodeId[] {
+export function nextOwnerFirst(owners: readonly NodeId[], self: NodeId): readonly NodeId[] {
   if (!owners.includes(self)) return owners;
   const comesBefore = (a: NodeId, b: NodeId): boolean => (a > self === b > self ? a < b : a > self);
   const nextOwner = owners.reduce((first, node) => (comesBefore(node, first) ? node : first));

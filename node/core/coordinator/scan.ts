@@ -1,201 +1,43 @@
-import { isError } from "../errors.ts";
 import type { NodeId } from "../node-id.ts";
-import type { PageStore } from "../ports/node-store.ts";
-import type { PageContent, PageQuery, PageRange, PageRead, PageRow } from "../ports/scan.ts";
-import { BucketTable, endOfShard, partitionOf } from "../ring/ring.ts";
-import { isStale, PAGE } from "../rpc/replica-endpoints.ts";
-import { EncodedRecord } from "../version/context.ts";
-import { visibleValues } from "../version/document.ts";
+import type { PageContent, PageQuery, PageRange } from "../ports/scan.ts";
+import { endOfShard, partitionOf } from "../ring/ring.ts";
+import { PAGE } from "../rpc/replica-endpoints.ts";
 import { compareBytes } from "../version/record.ts";
-import { readMerged, type ReadDeps } from "./get.ts";
+import type { ReadDeps } from "./get.ts";
 import {
-  beforeDeadline,
-  rankNodes,
-  type CoordinatorDeps,
-  requestError,
-  isFencedLocally,
-  memoryBudgetExceeded,
-  planRequest,
-  remainingMs,
-  type RequestPlan,
-} from "./plan.ts";
-import type { RequestError, BucketKey, ScannedRecord, PageResult, PageRequest } from "./types.ts";
+  type OwnerList,
+  type PageDeps,
+  type PageSource,
+  queryOwner,
+  readPage,
+  type RowOrder,
+} from "./page.ts";
+import { rankNodes, remainingMs, type RequestPlan } from "./plan.ts";
+import type { BucketKey, PageResult, PageRequest } from "./types.ts";
 
-/**
- * Coordinates one page of a scan, in position order. Any member can do this. R owners of each partition list
- * their rows; a record on which they agree is returned directly, and any other is read with an ordinary get,
- * which merges and repairs it. Every record is therefore as consistent as a get with the same R.
- *
- * Positions never change, so a scan that resumes after its last position misses no key, however the ring
- * changes.
- */
-export function readPage(request: PageRequest, deps: PageDeps & ReadDeps): Promise<PageResult> {
-  return new PageScan(request, deps).run();
+/** Reads one page of a scan (page.ts), in position order and across partitions. */
+export function readScanPage(request: PageRequest, deps: PageDeps & ReadDeps): Promise<PageResult> {
+  const { bucket, prefix, projection, segment = { index: 0, of: 1 } } = request;
+  const through = endOfShard(segment.index, segment.of);
+  const content = projection === "records" ? projection : "metadata";
+  const filter = { bucket, prefix, withItems: projection !== "keys" };
+  const source: PageSource = {
+    order: POSITION_ORDER,
+    after: request.after ?? endOfShard(segment.index - 1, segment.of),
+    through,
+    planKey: anyKey,
+    list: (span, plan) => queryOwners({ ...span, ...filter, through, content }, plan, deps),
+  };
+  return readPage(source, request, deps);
 }
 
-const MAX_ROUNDS = 4;
-/**
- * Limits the size of a page's records, or of their buckets and keys in a key listing. The last one may exceed
- * it.
- */
-const MAX_PAGE_BYTES = 1024 * 1024;
-const MAX_CONCURRENT_GETS = 16;
-/** A scan yields to the event loop after running for this long. */
-const TIME_SLICE_MS = 2;
+export const POSITION_ORDER: RowOrder = { cursor: "position", compare: compareBytes };
 
-class PageScan {
-  readonly #request: PageRequest;
-  readonly #deps: PageDeps & ReadDeps;
-  readonly #first: Uint8Array;
-  readonly #through: Uint8Array;
-  readonly #buckets = new BucketTable();
-  readonly #records: ScannedRecord[] = [];
-  /** The cursor: the page is complete up to this position. */
-  #after: Uint8Array;
-  #bytes = 0;
-  #sliceStartMs = 0;
-
-  constructor(request: PageRequest, deps: PageDeps & ReadDeps) {
-    const { after, segment = { index: 0, of: 1 } } = request;
-    this.#request = request;
-    this.#deps = deps;
-    this.#first = after ?? endOfShard(segment.index - 1, segment.of);
-    this.#after = this.#first;
-    this.#through = endOfShard(segment.index, segment.of);
-  }
-
-  async run(): Promise<PageResult> {
-    const { clock, ring, settings } = this.#deps;
-    const timeoutMs = Math.min(
-      this.#request.options.timeoutMs ?? settings.requestTimeoutMs,
-      settings.maxRequestTimeoutMs,
-    );
-    const startedMs = clock.monotonicMs();
-    let error: RequestError | undefined;
-    for (let round = 1; round <= MAX_ROUNDS && !this.#isFull; round++) {
-      const timeLeftMs = timeoutMs - (clock.monotonicMs() - startedMs);
-      if (round > 1 && timeLeftMs < timeoutMs / 2) break;
-      const initialRing = ring.current();
-      error = await this.#round(timeLeftMs);
-      if (error === memoryBudgetExceeded) return memoryBudgetExceeded;
-      if (this.#isAtEnd) return { kind: "page", records: this.#records, next: undefined };
-      // If a replica rejected the query because it has a newer ring, this node has fetched it by now and can
-      // retry.
-      if (error !== undefined && initialRing === ring.current()) break;
-    }
-    if (error !== undefined && this.#after === this.#first) return error;
-    return { kind: "page", records: this.#records, next: this.#after };
-  }
-
-  get #isAtEnd(): boolean {
-    return compareBytes(this.#after, this.#through) >= 0;
-  }
-
-  get #isFull(): boolean {
-    return this.#records.length >= this.#request.limit || this.#bytes >= MAX_PAGE_BYTES;
-  }
-
-  /** Continues the page from `#after`. Returns the error that stopped it early, if any. */
-  async #round(timeoutMs: number): Promise<RequestError | undefined> {
-    const plan = this.#plan(anyKey, timeoutMs);
-    if (isError(plan)) return plan;
-    const { bucket, prefix, limit, projection, reservation } = this.#request;
-    const span = {
-      after: this.#after,
-      through: this.#through,
-      bucket,
-      prefix,
-      content: projection === "records" ? projection : "metadata",
-      maxRows: limit - this.#records.length,
-    } as const;
-    const { lists, complete } = await queryOwners(span, plan, this.#deps);
-    for (const { rows } of lists) for (const { record } of rows) reservation?.grow(record?.length ?? 0);
-    if (reservation?.isExceeded === true) return memoryBudgetExceeded;
-    const end = findPageEnd(lists, complete);
-    const error = await this.#appendRows(mergeLists(lists, { end, r: plan.quorum.r }), plan);
-    if (error !== undefined || this.#isFull) return error;
-    if (compareBytes(end, this.#after) > 0) this.#after = end;
-    return complete === span.after ? scanQuorumError(plan) : undefined;
-  }
-
-  async #appendRows(rows: readonly MergedRow[], plan: RequestPlan): Promise<RequestError | undefined> {
-    this.#sliceStartMs = this.#deps.clock.monotonicMs();
-    for (let i = 0; i < rows.length; i += MAX_CONCURRENT_GETS) {
-      const batch = rows.slice(i, i + MAX_CONCURRENT_GETS);
-      const found = await Promise.all(batch.map((row) => this.#resolveRecord(row, plan)));
-      for (const [j, row] of batch.entries()) {
-        const record = found[j];
-        if (isError(record)) return record;
-        if (record !== undefined) this.#appendRecord(row, record, plan);
-        this.#after = row.position;
-        if (this.#isFull) return undefined;
-      }
-      await this.#yieldIfDue();
-    }
-    return undefined;
-  }
-
-  /** Returns undefined if no replica has the key. */
-  async #resolveRecord({ bucket, key, record }: MergedRow, plan: RequestPlan) {
-    if (record !== undefined) return new EncodedRecord(record);
-    this.#deps.observer.event({ kind: "scan_record_reread" });
-    const timeLeftMs = plan.deadlineMs - this.#deps.clock.monotonicMs();
-    // PR = R, because fallback nodes do not count here either.
-    const keyPlan = this.#plan({ bucket, key }, timeLeftMs, plan.quorum.r);
-    if (isError(keyPlan)) return keyPlan;
-    const read = await readMerged({ bucket, key }, keyPlan, this.#deps);
-    return read.kind === "failed" ? read : read.found;
-  }
-
-  #appendRecord(
-    { bucket, key, position }: MergedRow,
-    record: EncodedRecord,
-    { clusterId, ring }: RequestPlan,
-  ): void {
-    const { hash } = this.#deps;
-    const nowMs = this.#deps.clusterTimeMs();
-    const isLww = this.#buckets.find(bucket, ring.buckets)?.conflicts === "last-write-wins";
-    if (this.#request.projection === "keys") {
-      if (visibleValues(record.decode(), nowMs, isLww).length === 0) return;
-      this.#records.push({ bucket, key, siblings: [], context: EMPTY });
-      this.#bytes += bucket.length + key.length;
-      return;
-    }
-    const { siblings, context } = record.view({ clusterId, position }, hash, nowMs, isLww);
-    if (siblings.length === 0) return;
-    this.#records.push({ bucket, key, siblings, context });
-    this.#bytes += record.bytes.length;
-  }
-
-  #plan(key: BucketKey, timeoutMs: number, pr?: number) {
-    const { reservation, options } = this.#request;
-    return planRequest({ ...key, options: { ...options, pr, timeoutMs }, reservation }, this.#deps);
-  }
-
-  async #yieldIfDue(): Promise<void> {
-    const { clock, timers } = this.#deps;
-    if (clock.monotonicMs() - this.#sliceStartMs < TIME_SLICE_MS) return;
-    await new Promise<void>((resolve) => timers.soon(resolve));
-    this.#sliceStartMs = clock.monotonicMs();
-  }
-}
-
-const EMPTY = new Uint8Array(0);
 /** A placeholder for planning, since R and the deadline are the same for every key. */
-const anyKey: BucketKey = { bucket: EMPTY, key: EMPTY };
-
-function scanQuorumError({ quorum: { r } }: RequestPlan): RequestError {
-  return requestError(
-    "quorum_unreachable",
-    `scan quorum not reached: fewer than r=${r} owners of the next keys responded before the timeout; ` +
-      "retry, or use a smaller r and accept that keys may be missed",
-  );
-}
-
-export type PageDeps = CoordinatorDeps & { readonly pages: PageStore };
+const anyKey: BucketKey = { bucket: new Uint8Array(0), key: new Uint8Array(0) };
 
 /** The range to read: after < position <= through. */
-interface PageSpan extends Pick<PageQuery, "bucket" | "prefix"> {
+interface PageSpan extends Pick<PageQuery, "bucket" | "prefix" | "withItems"> {
   readonly after: Uint8Array;
   readonly through: Uint8Array;
   readonly content: Exclude<PageContent, "digests">;
@@ -219,9 +61,7 @@ const MAX_BYTES = 1024 * 1024;
 
 /**
  * Queries R owners of each partition, with one request per owner for all its partitions, and replaces an
- * owner that fails with the next one. Fallback nodes do not count, because they hold only hints and a scan
- * must not silently miss keys. `complete` is the position up to which R owners responded, which is
- * `span.after` if the first partition has too few.
+ * owner that fails with the next one. See `PageSource.list`.
  */
 async function queryOwners(
   span: PageSpan,
@@ -244,11 +84,14 @@ async function queryOwners(
     if (assignments.size === 0) return { lists, complete };
     // Each node may return twice its even share of the rows, because keys are not distributed exactly evenly.
     const share = Math.min(1, (2 * r) / assignments.size);
-    const { bucket, prefix, maxRows } = span;
+    const { bucket, prefix, withItems, maxRows } = span;
     const limits = { maxRows: Math.ceil(maxRows * share), maxBytes: Math.ceil(MAX_BYTES * share) };
     const calls = [...assignments].map(async ([node, assignment]) => {
-      const query = { ranges: coalesceRanges(assignment), bucket, prefix, ...limits };
-      const read = await queryOwner(node, query, plan, deps);
+      const query = { ranges: coalesceRanges(assignment), bucket, prefix, withItems, ...limits };
+      // An owner gets half of the remaining time, which leaves enough to try another one.
+      const timeoutMs = remainingMs(plan, deps) / 2;
+      const readLocally = () => deps.pages.readPage(query);
+      const read = await queryOwner(node, { endpoint: PAGE, query, readLocally, timeoutMs }, plan, deps);
       if (read.status !== "read") return;
       lists.push(read);
       for (const { partition, content } of assignment) {
@@ -310,85 +153,4 @@ function coalesceRanges(assignment: Assignment): PageRange[] {
     else ranges.push({ after, through, content });
   }
   return ranges;
-}
-
-/** An owner gets half of the remaining time, which leaves enough to try another one. */
-async function queryOwner(
-  node: NodeId,
-  query: PageQuery,
-  plan: RequestPlan,
-  deps: PageDeps,
-): Promise<PageRead> {
-  const timeoutMs = remainingMs(plan, deps) / 2;
-  const deadlineMs = deps.clock.monotonicMs() + timeoutMs;
-  const isLocal = node === deps.self;
-  const readFromPeer = async (): Promise<PageRead> => {
-    const { status, response } = await deps.rpc.call(
-      node,
-      PAGE,
-      { ringVersion: plan.ring, body: query },
-      { timeoutMs },
-    );
-    if (response === undefined) return { status: "failed", message: status };
-    if (!isStale(response)) return response;
-    // The failure is reported once this node has the owner's ring, so that the next attempt uses it.
-    await deps.ring.catchUp(node, response.replicaRing);
-    return { status: "failed", message: response.status };
-  };
-  const pending = isLocal ? deps.pages.readPage(query) : readFromPeer();
-  const read = await beforeDeadline(pending, { deadlineMs }, deps);
-  if (read === undefined) return unavailable;
-  return isLocal && (isFencedLocally(plan, deps) || !deps.countsForQuorum(node)) ? unavailable : read;
-}
-
-const unavailable = { status: "failed", message: "this node cannot serve the scan right now" } as const;
-
-/** The rows that one owner returned. Each partition of a page is listed by R owners. */
-export type OwnerList = Pick<Extract<PageRead, { status: "read" }>, "rows" | "through">;
-
-/** A record that at least one owner returned. */
-export interface MergedRow extends Pick<PageRow, "position" | "bucket" | "key"> {
-  /** The record, if R owners returned the same one. Otherwise it must be read with a get. */
-  readonly record: Uint8Array | undefined;
-}
-
-/**
- * A page ends at the lowest `through`, because beyond it one owner has not yet listed rows that another may
- * be missing. `limit` is the end if no list is truncated.
- */
-export function findPageEnd(lists: readonly OwnerList[], limit: Uint8Array): Uint8Array {
-  return lists.reduce(
-    (end, { through }) => (through !== undefined && compareBytes(through, end) < 0 ? through : end),
-    limit,
-  );
-}
-
-/**
- * Merges the lists in position order, up to `end`. A record that some owner lacks is not trusted, because
- * either that owner missed a write or the others missed a delete.
- * @param r the number of owners that list a record if all of them have it
- */
-export function mergeLists(
-  lists: readonly OwnerList[],
-  { end, r }: { readonly end: Uint8Array; readonly r: number },
-): MergedRow[] {
-  const merged: MergedRow[] = [];
-  const next = lists.map(() => 0);
-  for (;;) {
-    let same: PageRow[] = [];
-    for (const [i, { rows }] of lists.entries()) {
-      const row = rows[next[i]!];
-      if (row === undefined) continue;
-      const order = same.length === 0 ? 0 : compareBytes(row.position, same[0]!.position);
-      if (order < 0) same = [row];
-      else if (order === 0) same.push(row);
-    }
-    const [first] = same;
-    if (first === undefined || compareBytes(first.position, end) > 0) return merged;
-    for (const [i, { rows }] of lists.entries()) if (same.includes(rows[next[i]!]!)) next[i]! += 1;
-    const { position, bucket, key, digest } = first;
-    const isAgreed = same.length === r && same.every((row) => compareBytes(row.digest, digest) === 0);
-    const record = isAgreed ? same.find((row) => row.record !== undefined)?.record : undefined;
-    merged.push({ position, bucket, key, record });
-  }
 }

@@ -104,11 +104,45 @@ export interface PageRequest {
   /** For parallel scans, selects one of `of` equal segments of the hash space, numbered from 0. */
   readonly segment?: { readonly index: number; readonly of: number } | undefined;
   readonly limit: number;
-  /** "metadata" returns the siblings without their values. */
+  /** "metadata" returns the siblings without their values. "keys" omits items. */
   readonly projection: "keys" | "metadata" | "records";
   readonly options: RequestOptions;
   /** See `ClientRequest`. */
   readonly reservation?: Reservation | undefined;
+}
+
+/**
+ * Selects items of the collection with this bucket and key. The bounds are sort keys, compared as unsigned
+ * bytes, and all of them apply together.
+ */
+interface RangeSelection extends BucketKey {
+  /** The inclusive lower bound, whatever the direction. */
+  readonly from?: Uint8Array | undefined;
+  /** The exclusive upper bound, whatever the direction. */
+  readonly to?: Uint8Array | undefined;
+  readonly prefix?: Uint8Array | undefined;
+  /** Starts behind this sort key, in the direction of reading. */
+  readonly after?: Uint8Array | undefined;
+  readonly limit: number;
+  readonly options: RequestOptions;
+  /** See `ClientRequest`. */
+  readonly reservation?: Reservation | undefined;
+}
+
+/** Requests one page of items in sort key order. The page ends early like that of a scan. */
+export interface RangeRequest extends RangeSelection {
+  readonly isReverse: boolean;
+  /** "metadata" returns the siblings without their values. */
+  readonly projection: "metadata" | "records";
+}
+
+/** Deletes the items of one page, in ascending order. */
+export interface RangeDeleteRequest extends RangeSelection {
+  /**
+   * The request ID of each delete. A retry reads again, so its deletes are new writes: it must use a new ID,
+   * or an earlier tombstone would pass for the delete of a newer value.
+   */
+  readonly requestId: string;
 }
 
 export interface DeleteRequest extends ClientRequest {
@@ -151,7 +185,7 @@ export type ReadResult =
     }
   | RequestError;
 
-/** A key that has at least one visible value. */
+/** A key or item that has at least one visible value, under its stored name (version/item-name.ts). */
 export interface ScannedRecord extends BucketKey {
   /** As returned by a get. The siblings and the context are empty in a key listing. */
   readonly siblings: readonly VisibleSibling[];
@@ -164,6 +198,29 @@ export type PageResult =
       /** In position order. */
       readonly records: readonly ScannedRecord[];
       /** The cursor for the next page, or undefined at the end of the scan. */
+      readonly next: Uint8Array | undefined;
+    }
+  | RequestError;
+
+/** An item that has at least one visible value. The siblings and the context are as returned by a get. */
+export interface RangeItem extends Pick<ScannedRecord, "siblings" | "context"> {
+  readonly sort: Uint8Array;
+}
+
+export type RangeResult =
+  | {
+      readonly kind: "range";
+      readonly items: readonly RangeItem[];
+      /** The sort key after which to continue, or undefined at the end of the range. */
+      readonly next: Uint8Array | undefined;
+    }
+  | RequestError;
+
+export type RangeDeleteResult =
+  | {
+      readonly kind: "range_deleted";
+      readonly deleted: number;
+      /** See `RangeResult`. */
       readonly next: Uint8Array | undefined;
     }
   | RequestError;

@@ -37,6 +37,11 @@ export interface Database {
   digests(after: Uint8Array, before: Uint8Array, limit: number): RowDigest[];
   /** Like `digests`, but returns only positions. It reads no rows, so it is much cheaper. */
   positions(after: Uint8Array, before: Uint8Array, limit: number): Uint8Array[];
+  /**
+   * Returns the stored keys of up to `limit` items in the range, in its order, from the index alone. Deleted
+   * items are not indexed (`itemIndexKey` in storage/rows.ts), so they add nothing to the cost.
+   */
+  itemKeys(range: ItemRange, limit: number): Uint8Array[];
   count(): number;
   /** Counts the rows whose siblings are all tombstones. The cost is proportional to the result. */
   countTombstones(): number;
@@ -73,6 +78,13 @@ export interface Database {
   readonly tree: TreeTables;
   readonly expiry: ExpiryTable;
   readonly superseded: SupersededTable;
+}
+
+/** The stored keys (version/item-name.ts) with from <= key < to. */
+export interface ItemRange {
+  readonly from: Uint8Array;
+  readonly to: Uint8Array;
+  readonly isReverse: boolean;
 }
 
 /**

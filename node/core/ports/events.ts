@@ -22,6 +22,12 @@ export interface EventsBySubject {
   readonly acl: AclEvent;
 }
 
+interface FinishedPage {
+  readonly result: string;
+  readonly records: number;
+  readonly durationMs: number;
+}
+
 /** Emitted by the coordinator of a request, unless noted otherwise. */
 export type RequestEvent =
   | { readonly kind: "put_finished"; readonly result: string; readonly durationMs: number }
@@ -31,13 +37,9 @@ export type RequestEvent =
       readonly siblings: number;
       readonly durationMs: number;
     }
-  | {
-      readonly kind: "scan_page_finished";
-      readonly result: string;
-      readonly records: number;
-      readonly durationMs: number;
-    }
-  /** The owners of a key returned different records during a scan, so it was read again with a get. */
+  | ({ readonly kind: "scan_page_finished" } & FinishedPage)
+  | ({ readonly kind: "range_read_finished" } & FinishedPage)
+  /** The owners of a key returned different records for a page, so it was read again with a get. */
   | { readonly kind: "scan_record_reread" }
   | { readonly kind: "request_forwarded"; readonly peerId: string }
   /** The peer did not respond in time, so the request was also sent to the next candidate. */
@@ -54,7 +56,7 @@ export type RequestEvent =
     }
   /** A fallback node, possibly this one, durably stored a hint for the owner `peerId`. */
   | { readonly kind: "fallback_used"; readonly peerId: string; readonly fallbackId: string }
-  | { readonly kind: "hedge_sent"; readonly operation: "put" | "get" }
+  | { readonly kind: "hedge_sent"; readonly operation: "put" | "get" | "range" }
   | { readonly kind: "read_repaired"; readonly peerId: string; readonly ok: boolean }
   | { readonly kind: "read_repair_dropped" }
   /** Emitted by a replica that has too many subscriptions to accept another (coordinator/watches.ts). */

@@ -2,7 +2,7 @@ import type { NodeId } from "../node-id.ts";
 import type { GcCandidateRow, WatchMark } from "../version/gc.ts";
 import type { IdentityStore } from "./database.ts";
 import type { CacheableStore, MerkleStore, ReadError, RowDigest, StoreResult } from "./replica-store.ts";
-import type { PageQuery, PageRead } from "./scan.ts";
+import type { PageQuery, PageRead, RangeQuery } from "./scan.ts";
 
 /**
  * The operations on data.db and hints.db that several components share or that go through storage/cache.ts. A
@@ -159,10 +159,12 @@ export interface TombstoneGcStore {
   purge(rows: readonly GcCandidateRow[]): Promise<PurgeResult>;
 }
 
-/** The storage operation behind scans. Promises never reject. */
+/** The storage operations behind scans and range reads. Promises never reject. */
 export interface PageStore {
   /** Reads committed rows of both databases. Calls run one at a time, and gets take priority. */
   readPage(query: PageQuery): Promise<PageRead>;
+  /** Reads committed items of both databases. A client is waiting, so calls run concurrently, like gets. */
+  readRange(query: RangeQuery): Promise<PageRead>;
 }
 
 /** Deletes expired rows that no node needs anymore (storage/writer/gc.ts). Promises never reject. */

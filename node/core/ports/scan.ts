@@ -1,4 +1,5 @@
 import {
+  bool,
   byteString,
   list,
   literal,
@@ -12,8 +13,8 @@ import {
 } from "../codec/codec.ts";
 
 /**
- * The query that a scan sends to an owner for the rows in some ranges of positions, and its result. The same
- * encoding is used between nodes and between threads.
+ * The queries that a scan and a range read send to an owner, and their result. The same encoding is used
+ * between nodes and between threads.
  */
 const MAX_NAME_BYTES = 64 * 1024;
 const MAX_RECORD_BYTES = 256 * 1024 * 1024;
@@ -38,12 +39,18 @@ export const pageQueryCodec = struct({
   bucket: optional(name),
   // The key prefix.
   prefix: name,
+  // Whether items are listed too. The bucket and the prefix then apply to the key of their collection.
+  withItems: bool,
   maxRows: varint,
   // The result ends with the row that exceeds this size.
   maxBytes: varint,
 });
 export type PageQuery = TypeOf<typeof pageQueryCodec>;
 export type PageRange = PageQuery["ranges"][number];
+
+/** Selects the items whose stored keys (version/item-name.ts) satisfy from <= key < to. */
+export const rangeQueryCodec = struct({ from: name, to: name, isReverse: bool, content, maxRows: varint });
+export type RangeQuery = TypeOf<typeof rangeQueryCodec>;
 
 const rowCodec = struct({
   position: md5,
@@ -59,10 +66,10 @@ export const pageReadCodec = oneOf(
   {
     read: struct({
       status: literal("read"),
-      // In ascending order of position, including deleted and expired records.
+      // In the order of the query. Expired records are included, and in a scan also deleted ones.
       rows: list(rowCodec, Infinity),
-      // If the result is truncated, the position up to which it is complete.
-      through: optional(md5),
+      // If the result is truncated, the position or stored key up to which it is complete.
+      through: optional(name),
       // The positions of the rows that failed verification.
       corrupt: list(md5, Infinity),
     }),

@@ -24,6 +24,7 @@ import { pullRecords, type RecordSyncDeps } from "./anti-entropy/sync.ts";
  *   the original bytes.
  * - A leaf is not the sum of its rows.
  * - A row will expire but is missing from the expiry index, so it would stay on disk.
+ * - An item is missing from the item index, so this node would not list it.
  *
  * Incorrect leaves are rebuilt and missing index entries restored. `CorruptRows` fetches corrupt rows from
  * peer replicas.

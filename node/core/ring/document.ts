@@ -14,6 +14,7 @@ import type { NodeId } from "../node-id.ts";
 import type { Digester } from "../ports/runtime.ts";
 import { claim } from "./claim.ts";
 import {
+  MAX_PARTITIONS,
   MAX_BUCKETS,
   type BucketSettings,
   FIRST_RING_VERSION,
@@ -63,7 +64,7 @@ const BUCKET = [
   "conflicts",
 ] as const satisfies readonly (keyof BucketSettings)[];
 
-/** Larger documents are rejected unparsed. 65,536 partitions and 10,000 members take less than 2 MiB. */
+/** Larger documents are rejected unparsed. 4,096 partitions and 10,000 members take less than 2 MiB. */
 const MAX_RING_BYTES = 4 * 1024 * 1024;
 const utf8 = new TextEncoder();
 
@@ -163,7 +164,7 @@ export const MAX_TTL_SECONDS = 315_360_000;
 
 const parametersSchema = Type.Object({
   partitions: Type.Refine(
-    integer(8, 65_536),
+    integer(8, MAX_PARTITIONS),
     (count) => Number.isInteger(Math.log2(count)),
     () => "must be a power of two",
   ),

@@ -1,6 +1,7 @@
 import { ByteWriter, toLatin1 } from "../codec/bytes.ts";
 import type { NodeId } from "../node-id.ts";
 import type { Digester } from "../ports/runtime.ts";
+import { toClientName } from "../version/item-name.ts";
 
 /**
  * The versioned ring document (Dynamo §4.2, §4.8.1, and strategy 3 of §6.2), which lists the members and the
@@ -37,7 +38,7 @@ export interface Ring {
 
 /** Fixed for the lifetime of a cluster. Nodes with different parameters reject each other. */
 export interface RingParameters {
-  /** Q: a power of two, 8 to 65,536. */
+  /** Q: a power of two, 8 to `MAX_PARTITIONS`. */
   readonly partitions: number;
   /** N: the number of replicas of each key, 1 to 7. */
   readonly replicas: number;
@@ -213,16 +214,29 @@ export function withDeparted(ring: Ring, nodes: readonly NodeId[]): Ring {
 /**
  * A key's position on the ring: the 16-byte MD5 of bucket and key (Dynamo §4.2). The bucket is
  * length-prefixed so that different pairs never produce the same input.
+ *
+ * An item (version/item-name.ts) takes its top 12 bits from the position of its key. A collection thus lies
+ * in the partition of its key in every ring, and still spreads over 64 Merkle leaves.
  */
-export function positionOf(
-  { bucket, key }: { bucket: Uint8Array; key: Uint8Array },
-  hash: Digester,
-): Uint8Array {
+export function positionOf(name: { bucket: Uint8Array; key: Uint8Array }, hash: Digester): Uint8Array {
+  const position = hashName(name, hash);
+  const item = toClientName(name);
+  if (item.sort === undefined) return position;
+  const keyPosition = hashName(item, hash);
+  position[0] = keyPosition[0]!;
+  position[1] = (keyPosition[1]! & 0xf0) | (position[1]! & 0x0f);
+  return position;
+}
+
+/** With more partitions, the 12 bits that the items of a collection share would not determine their owners. */
+export const MAX_PARTITIONS = 4_096;
+
+function hashName({ bucket, key }: { bucket: Uint8Array; key: Uint8Array }, hash: Digester): Uint8Array {
   return hash.md5(new ByteWriter(1 + bucket.length + key.length).bytes(bucket).raw(key).finish());
 }
 
 /**
- * The partition of a position, given by its top bits. `partitionCount` is a power of two up to 65,536, so
+ * The partition of a position, given by its top bits. `partitionCount` is a power of two, so
  * each partition is one contiguous range in the index on positions.
  */
 export function partitionOf(position: Uint8Array, partitionCount: number): number {
@@ -312,17 +326,20 @@ export function effectiveSettings(requested: BucketSettings): BucketSettings {
   return isRedisBucket(requested.name) ? { ...requested, conflicts: "last-write-wins" } : requested;
 }
 
-/** Looks up bucket settings by the bytes of the name. Caches the index of the most recently used list. */
+/** Looks up the bucket settings of a key or item by its stored name. Caches the index of the most recently used list. */
 export class BucketTable {
   #buckets: readonly BucketSettings[] | undefined;
   #byName: ReadonlyMap<string, BucketSettings> = indexByName([]);
 
-  find(bucket: Uint8Array, buckets: readonly BucketSettings[] | undefined): BucketSettings | undefined {
+  find(
+    name: { bucket: Uint8Array; key: Uint8Array },
+    buckets: readonly BucketSettings[] | undefined,
+  ): BucketSettings | undefined {
     if (buckets !== this.#buckets) {
       this.#buckets = buckets;
       this.#byName = indexByName(buckets ?? []);
     }
-    return this.#byName.get(toLatin1(bucket));
+    return this.#byName.get(toLatin1(toClientName(name).bucket));
   }
 }
 

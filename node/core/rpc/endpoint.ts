@@ -55,6 +55,7 @@ export const ENDPOINT_IDS = {
   "handoff.compare": 23,
   "access.get": 24,
   "admin.query": 25,
+  range: 26,
   "watch.subscribe": 27,
   "watch.notify": 28,
 } as const;

@@ -2,7 +2,7 @@ import { type ByteReader, MalformedBytes } from "../codec/bytes.ts";
 import { literal, oneOf, commitPointCodec, type Codec, struct, varint } from "../codec/codec.ts";
 import { isNodeId, type NodeId } from "../node-id.ts";
 import type { ReplicaRead, StoreResult, StoreErrorCode } from "../ports/replica-store.ts";
-import { pageQueryCodec, pageReadCodec } from "../ports/scan.ts";
+import { pageQueryCodec, pageReadCodec, rangeQueryCodec } from "../ports/scan.ts";
 import type { RingVersion } from "../ring/ring.ts";
 import { endpoint } from "./endpoint.ts";
 
@@ -163,6 +163,9 @@ export const READ = endpoint("read", withRing(readRequestCodec), orStale(readRes
 
 /** Lists the replica's rows for one page of a scan. */
 export const PAGE = endpoint("page", withRing(pageQueryCodec), orStale(pageReadCodec), "bulk");
+
+/** Lists the replica's items for one page of a range read. */
+export const RANGE = endpoint("range", withRing(rangeQueryCodec), orStale(pageReadCodec), "foreground");
 
 export function withRing<Body>(body: Codec<Body>): Codec<FencedRequest<Body>> {
   return struct({ ringVersion: ringVersionCodec, body });

@@ -40,7 +40,7 @@ import type {
   VerifyRead,
 } from "../ports/replica-store.ts";
 import type { MessagePipe, Timers, Runtime } from "../ports/runtime.ts";
-import type { PageQuery, PageRead } from "../ports/scan.ts";
+import type { PageQuery, PageRead, RangeQuery } from "../ports/scan.ts";
 import type { Throttle } from "../scheduling.ts";
 import type { GcCandidateRow, WatchMark } from "../version/gc.ts";
 import {
@@ -248,6 +248,10 @@ export class StoreClient implements NodeStore {
     return this.#readBulk("page", query);
   }
 
+  readRange(query: RangeQuery): Promise<PageRead> {
+    return this.#readBulk("range", query);
+  }
+
   /** Sends a series of small commands, like `rebuildLeaves`. */
   async checkCandidates({ rows, since }: GcCheckRequest): Promise<GcCheckResult> {
     const covered: boolean[] = [];
@@ -432,6 +436,11 @@ export class ThrottledPageStore implements PageStore {
     const { page } = await step;
     this.#waiting -= 1;
     return page;
+  }
+
+  /** Not throttled, because a range read is a foreground request. */
+  readRange(query: RangeQuery): Promise<PageRead> {
+    return this.#deps.store.readRange(query);
   }
 }
 

@@ -31,7 +31,7 @@ import type {
   StoreErrorCode,
   VerifyRead,
 } from "../ports/replica-store.ts";
-import { pageQueryCodec, type PageRead, pageReadCodec } from "../ports/scan.ts";
+import { pageQueryCodec, type PageRead, pageReadCodec, rangeQueryCodec } from "../ports/scan.ts";
 import { dotCodec, readDot, MAX_RECORD_BYTES, writeDot } from "../version/codec.ts";
 import { watchMarkCodec, gcEpochCodec, gcCandidateRowCodec } from "../version/gc.ts";
 import { type Expiry, timeCodec } from "../version/record.ts";
@@ -255,6 +255,7 @@ export const readerRequestCodec = oneOf(
       }),
     }),
     page: struct({ kind: literal("page"), query: pageQueryCodec }),
+    range: struct({ kind: literal("range"), query: rangeQueryCodec }),
     tombstones: struct({ kind: literal("tombstones"), query: literal(undefined) }),
   },
   ({ kind }) => kind,
@@ -270,6 +271,7 @@ export interface BulkResponses {
   readonly verify: VerifyRead;
   readonly collectable: CollectableRead;
   readonly page: PageRead;
+  readonly range: PageRead;
   readonly tombstones: { readonly status: "read"; readonly count: number } | ReadError;
 }
 export type BulkKind = keyof BulkResponses;
@@ -326,6 +328,7 @@ export const bulkResponseCodecs: { readonly [K in BulkKind]: Codec<BulkResponses
     struct({ status: literal("read"), rows: list(gcCandidateRowCodec, Infinity), next: after }),
   ),
   page: pageReadCodec,
+  range: pageReadCodec,
   tombstones: orFailed(struct({ status: literal("read"), count: varint })),
 };
 

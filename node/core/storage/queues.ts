@@ -31,6 +31,7 @@ import {
  * time, which leaves another reader free for gets. The total number of pending reads is bounded.
  *
  * Gets can overtake a bulk request only `MAX_OVERTAKES` times, so that they cannot starve repair under load.
+ * A range read is also a message of its own, but a client is waiting for it, so gets overtake it only once.
  *
  * A bulk request times out after `maxBulkWaitMs`, so that a hung disk does not block its caller forever.
  * Until the reader's late response arrives, gets go to another reader if there is one.
@@ -166,7 +167,8 @@ export class ReadQueue {
   }
 
   #flush(): void {
-    if (this.#overtakes >= MAX_OVERTAKES) this.#sendBulk();
+    const isRangeWaiting = this.#bulk.some(({ request }) => request.kind === "range");
+    if (this.#overtakes >= (isRangeWaiting ? 1 : MAX_OVERTAKES)) this.#sendBulk();
     if (this.#queued.length > 0) {
       const reader = this.#leastLoaded();
       if (reader === undefined) return;
@@ -196,7 +198,8 @@ export class ReadQueue {
   /** The index of the next bulk request that may be sent, or -1 if there is none. */
   #nextBulk(): number {
     if (this.#bulk.length === 0) return -1;
-    const isLong = (each: InFlightMessage): boolean => "request" in each && each.request.kind !== "hints";
+    const isLong = (each: InFlightMessage): boolean =>
+      "request" in each && each.request.kind !== "hints" && each.request.kind !== "range";
     const maySendLong = !this.#readers.some(({ inFlight }) => inFlight.some(isLong));
     return this.#bulk.findIndex((queued) => maySendLong || !isLong(queued));
   }
@@ -266,8 +269,7 @@ export interface CorruptRows {
 }
 
 /**
- * A request that is sent to a reader as its own message, because its response is large and no client is
- * waiting for it. Exactly one of `onResponse` and `onError` is called, once.
+ * A request that is sent to a reader as its own message, because its response is large. Exactly one of `onResponse` and `onError` is called, once.
  */
 interface BulkRequest {
   readonly kind: BulkKind;

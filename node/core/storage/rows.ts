@@ -44,6 +44,20 @@ export function isTombstoneRecord(record: Uint8Array): boolean {
 }
 
 /**
+ * The key under which the item index lists an encoded record. Undefined for a plain key, a deleted item, a
+ * hint marker and undecodable bytes.
+ */
+export function itemIndexKey(record: Uint8Array): Uint8Array | undefined {
+  if (record.length === 0) return undefined;
+  return tryDecode(() => {
+    const { bucket, key } = decodeRecordKey(record);
+    const isLiveItem =
+      bucket.length === 0 && decodeRecord(record).siblings.some(({ tombstone }) => !tombstone);
+    return isLiveItem ? key : undefined;
+  });
+}
+
+/**
  * Whether a column of this hints.db row is unreadable, in which case it is unknown how the row was counted.
  */
 export function isUnreadableHint({ record, hintFor }: StoredRow): boolean {

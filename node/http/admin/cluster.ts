@@ -19,7 +19,7 @@ import type { AdminQueryHandler, AdminQueryRelay } from "../../core/ports/transp
 import type { PartitionRoutes, PlanningRing } from "../../core/ring/preference-list.ts";
 import type { Ring } from "../../core/ring/ring.ts";
 import { HttpError } from "../errors.ts";
-import { parseBucketAndKey } from "../params.ts";
+import { parseName } from "../params.ts";
 import type { AdminError } from "./bodies.ts";
 import type { NodeStatus } from "./status.ts";
 
@@ -365,7 +365,7 @@ export function createQueryHandler(
     if (query === HISTORY) return status.history();
     if (!query.startsWith(REPLICA)) return undefined;
     try {
-      return await status.replica(parseBucketAndKey(query.slice(REPLICA.length)));
+      return await status.replica(parseName(query.slice(REPLICA.length)));
     } catch (error) {
       if (error instanceof HttpError) return undefined;
       throw error;

@@ -10,6 +10,7 @@ import { adminDocument } from "../../../common/api/openapi/admin-api.ts";
 import { Principal } from "../../core/auth/acl.ts";
 import type { BucketKey } from "../../core/coordinator/types.ts";
 import { parseNodeId } from "../../core/node-id.ts";
+import { toClientName } from "../../core/version/item-name.ts";
 import { OverloadedError } from "../../server/admission.ts";
 import type { Authenticator } from "../../server/authenticator.ts";
 import { Listener } from "../../server/listener.ts";
@@ -36,7 +37,7 @@ import {
   openPlaintextListener,
   type PortOptions,
 } from "../listen.ts";
-import { isKvTarget, parseBucketAndKey } from "../params.ts";
+import { isKvTarget, parseName } from "../params.ts";
 import { checkHead, connectionState, isSafeMethod, AllowedHosts } from "../request.ts";
 import { sendResult, checkBody, jsonBody } from "./bodies.ts";
 import { canForward, type ClusterView } from "./cluster.ts";
@@ -206,7 +207,7 @@ function createAdminApp(options: AdminServerOptions): Express {
   // These precede `?node=` forwarding. A Merkle root allows offline guessing of the values below it.
   app.use(
     "/admin/v1/replica",
-    requireReader(options, (path) => parseBucketAndKey(path).bucket),
+    requireReader(options, (path) => toClientName(parseName(path)).bucket),
   );
   app.use(
     "/admin/v1/partitions",
@@ -349,7 +350,7 @@ function keyRoute(handle: (key: BucketKey, response: Response) => void | Promise
       methodNotAllowed("GET", "HEAD")(request, response);
       return;
     }
-    await handle(parseBucketAndKey(request.url.slice(1)), response);
+    await handle(parseName(request.url.slice(1)), response);
   };
 }
 

@@ -1,4 +1,5 @@
 import { readFileSync } from "node:fs";
+import type { DeleteRangeOptions, RangeOptions } from "../../../client/options.ts";
 import type { JsonObject } from "../../../client/value.ts";
 
 /** One test case from `cases.json`. Each client has a runner for these cases in its own language. */
@@ -22,9 +23,30 @@ export interface Addresses {
 export interface Step {
   /** "update" adds items to a list, and "replace" is an update that returns `value`. */
   readonly do:
-    "get" | "put" | "putBlind" | "delete" | "deleteKey" | "renew" | "update" | "replace" | "keys" | "batch";
+    | "get"
+    | "put"
+    | "putBlind"
+    | "delete"
+    | "deleteKey"
+    | "renew"
+    | "update"
+    | "replace"
+    | "keys"
+    | "batch"
+    | "range"
+    | "deleteRange";
   /** For a `keys` step, this is the prefix. */
   readonly key?: Content;
+  /** Selects an item of the key. A batch with this field puts items instead of keys. */
+  readonly sort?: Content;
+  readonly range?: Pick<
+    RangeOptions & DeleteRangeOptions,
+    "from" | "to" | "prefix" | "after" | "reverse" | "limit" | "all"
+  >;
+  /** The sort keys that a range is expected to return, in order. The step's entry is the last of them. */
+  readonly sorts?: readonly Content[];
+  /** How many items a range is expected to return or delete. */
+  readonly count?: number;
   readonly value?: Content;
   /** The TTL of a put or a renewal, in seconds. */
   readonly ttl?: number;

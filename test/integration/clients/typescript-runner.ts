@@ -61,17 +61,29 @@ async function runStep(
     ...(step.maxAge === undefined ? {} : { maxAgeSeconds: step.maxAge }),
     ...(step.contentType === undefined ? {} : { contentType: step.contentType }),
   };
+  const sort = step.sort === undefined ? undefined : (valueOf(step.sort) as string | Uint8Array);
   switch (step.do) {
+    case "range": {
+      const entries: Entry[] = [];
+      for await (const entry of client.items(bucket, key).range(step.range)) entries.push(entry);
+      expect(entries.length).to.equal(step.count ?? step.sorts!.length);
+      if (step.sorts !== undefined)
+        expect(entries.map((entry) => entry.sort)).to.deep.equal(step.sorts.map(valueOf));
+      return entries.at(-1) ?? target!;
+    }
+    case "deleteRange":
+      expect(await client.items(bucket, key).deleteRange(step.range!)).to.equal(step.count);
+      return target!;
     case "get":
-      return client.get(bucket, key);
+      return sort === undefined ? client.get(bucket, key) : client.items(bucket, key).get(sort);
     case "put":
       return client.put(target!, value, options);
     case "putBlind":
-      return client.putBlind(bucket, key, value, options);
+      return client.putBlind(bucket, { key, sort }, value, options);
     case "delete":
       return client.delete(target!);
     case "deleteKey":
-      return client.delete(bucket, key);
+      return client.delete(bucket, { key, sort });
     case "renew":
       expect(await client.renew(bucket, key, { ttlSeconds: step.ttl! })).to.be.greaterThan(new Date());
       return client.get(bucket, key);
@@ -85,7 +97,10 @@ async function runStep(
     }
     case "batch": {
       const items = makeItems(step.items!);
-      const at = (item: string) => ({ bucket, key: `${String(key)}/${item}` });
+      const at = (item: string) =>
+        sort === undefined
+          ? { bucket, key: `${String(key)}/${item}` }
+          : { bucket, key, sort: String(sort) + item };
       const puts = await client.batch(
         items.map((item) => ({ op: "put", ...at(item), value: item, ...options })),
       );
@@ -96,8 +111,8 @@ async function runStep(
       return new Entry({ bucket, key, context: "", siblings: read.flatMap(({ entry }) => entry!.siblings) });
     }
     case "replace":
-      await client.update(bucket, key, () => value, options);
-      return client.get(bucket, key);
+      await client.update(bucket, { key, sort }, () => value, options);
+      return client.get(bucket, { key, sort });
     case "update": {
       const add = (item: string): Promise<Entry> =>
         client.update(bucket, key, (siblings) => mergeItems(siblings, item));

@@ -4,7 +4,7 @@ import { readVectorClock } from "../../../node/core/version/codec.ts";
 import { verifyContext } from "../../../node/core/version/context.ts";
 import { type VectorClock, covers, includes } from "../../../node/core/version/vector-clock.ts";
 import type { Cluster } from "../cluster.ts";
-import { BUCKET } from "../workload/bucket.ts";
+import { bucketAndKey } from "../workload/bucket.ts";
 import { type KnownDot, formatDot } from "../workload/dot-registry.ts";
 import type { WriteOperation } from "../workload/history.ts";
 import { simulatedHash } from "../world/simulated-hash.ts";
@@ -22,7 +22,7 @@ export function decodeContextClock(context: Uint8Array): VectorClock {
 
 /** Whether the context has a valid signature for this key and cluster. */
 export function isSignedFor(key: string, context: Uint8Array, clusterId: string): boolean {
-  const position = positionOf({ bucket: BUCKET, key: new TextEncoder().encode(key) }, simulatedHash);
+  const position = positionOf(bucketAndKey(key), simulatedHash);
   return verifyContext(context, { clusterId, position }, simulatedHash).ok;
 }
 

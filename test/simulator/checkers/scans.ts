@@ -1,25 +1,43 @@
-import type { PageResult } from "../../../node/core/coordinator/types.ts";
+import type { RangeItem } from "../../../node/core/coordinator/types.ts";
 import { positionOf } from "../../../node/core/ring/ring.ts";
 import { compareBytes } from "../../../node/core/version/record.ts";
 import { sameDot } from "../../../node/core/version/vector-clock.ts";
 import type { Cluster } from "../cluster.ts";
-import { BUCKET } from "../workload/bucket.ts";
-import { keyText, type KnownDot } from "../workload/dot-registry.ts";
+import { bucketAndKey, keyText } from "../workload/bucket.ts";
+import type { KnownDot } from "../workload/dot-registry.ts";
+import type { ReceivedContext } from "../workload/history.ts";
 import { simulatedHash } from "../world/simulated-hash.ts";
 import { mergeAllReplicas } from "./durable-records.ts";
 import { checkRead, hasOwnerLostData, type ReadGuarantee, captureReadGuarantee } from "./reads.ts";
 
-type Page = Extract<PageResult, { kind: "page" }>;
+/** `next` is a cursor of the checker's `PageOrder`. */
+export interface Page {
+  readonly records: readonly (Pick<RangeItem, "siblings" | "context"> & Parameters<typeof keyText>[0])[];
+  readonly next: Uint8Array | undefined;
+}
+
+/** What a scan or range covers, and in which order. */
+export interface PageOrder {
+  readonly name: "scan" | "range" | "reverse range";
+  readonly keys: readonly string[];
+  readonly cursorOf: (key: string) => Uint8Array;
+}
+
+export function scanOrder({ scenario: { keys } }: Cluster): PageOrder {
+  return { name: "scan", keys, cursorOf: (key) => positionOf(bucketAndKey(key), simulatedHash) };
+}
+
 type KeyGuarantees = ReadonlyMap<string, ReadGuarantee>;
 
 /**
- * Checks one scan. Every returned record must satisfy the same guarantees as a get. A page must include
+ * Checks one scan or range read. Every returned record must satisfy the same guarantees as a get. A page must include
  * everything that enough owners had for the duration of its request, and the scan as a whole must include
  * everything that they had for the duration of the scan.
  */
 export class ScanChecker {
   readonly #cluster: Cluster;
   readonly #r: number;
+  readonly #order: PageOrder;
   readonly #rings: ReadonlySet<string>;
   readonly #initialGuarantees: KeyGuarantees;
   readonly #returnedKeys = new Set<string>();
@@ -28,9 +46,10 @@ export class ScanChecker {
    * them.
    */
   readonly #hidden = new Set<string>();
-  #after: Uint8Array = new Uint8Array(16);
+  #after: Uint8Array | undefined;
 
-  constructor(cluster: Cluster, r: number) {
+  constructor(cluster: Cluster, r: number, order: PageOrder) {
+    this.#order = order;
     this.#cluster = cluster;
     this.#r = r;
     this.#initialGuarantees = this.captureGuarantees();
@@ -39,37 +58,48 @@ export class ScanChecker {
 
   /** Captures what the next page is guaranteed to include. Must be called before the page is requested. */
   captureGuarantees(): KeyGuarantees {
-    const { keys } = this.#cluster.scenario;
+    const { keys } = this.#order;
     return new Map(keys.map((key) => [key, captureReadGuarantee(this.#cluster, key, this.#r)]));
   }
 
-  checkPage({ records, next }: Page, guarantees: KeyGuarantees): void {
+  /** Returns the context of each record that passed the checks, by key. */
+  checkPage({ records, next }: Page, guarantees: KeyGuarantees): Map<string, ReceivedContext> {
     const cluster = this.#cluster;
-    const pageEnd = next ?? new Uint8Array(16).fill(0xff);
+    const contexts = new Map<string, ReceivedContext>();
+    const { keys, cursorOf } = this.#order;
     let last = this.#after;
-    for (const { key: name, siblings, context } of records) {
+    for (const { siblings, context, ...name } of records) {
       const key = keyText(name);
-      const position = keyPosition(key);
-      if (compareBytes(position, last) <= 0 || compareBytes(position, pageEnd) > 0)
+      if (!keys.includes(key) || !this.#isBetween(key, last, next)) {
         cluster.reportViolation("page_missed_durable_item", `${key} was returned twice or out of order`);
-      last = position;
+        continue;
+      }
+      last = cursorOf(key);
       this.#returnedKeys.add(key);
       const owners = { ownersResponded: this.#r, ownersTotal: cluster.preferenceList(key).owners.length };
       const result = { kind: "read", siblings, context, ...owners } as const;
-      checkRead(cluster, { key, r: this.#r, result, guarantee: guarantees.get(key)! });
+      const received = checkRead(cluster, { key, r: this.#r, result, guarantee: guarantees.get(key)! });
+      if (received !== undefined) contexts.set(key, received);
     }
     // During a membership change, one page does not reveal which owners count, so only `checkComplete` checks
     // for missing keys.
     for (const [key, guarantee] of cluster.changesRing ? [] : guarantees) {
-      const position = keyPosition(key);
-      if (compareBytes(position, this.#after) <= 0 || compareBytes(position, pageEnd) > 0) continue;
-      if (this.#returnedKeys.has(key)) continue;
+      if (!this.#isBetween(key, this.#after, next) || this.#returnedKeys.has(key)) continue;
       const missed = this.#listLiveWrites(key, guarantee, guarantee.dots);
       if (missed !== "")
         cluster.reportViolation("page_missed_durable_item", `${key}: r=${this.#r}, missing ${missed}`);
     }
     cluster.marks.hit("scan page checked");
-    this.#after = pageEnd;
+    this.#after = next;
+    return contexts;
+  }
+
+  /** Whether after < key <= through in the order of reading. An undefined bound is an end of the range. */
+  #isBetween(key: string, after: Uint8Array | undefined, through: Uint8Array | undefined): boolean {
+    const { name, cursorOf } = this.#order;
+    const isBehind = (bound: Uint8Array): boolean =>
+      compareBytes(cursorOf(key), bound) * (name === "reverse range" ? -1 : 1) > 0;
+    return (after === undefined || isBehind(after)) && (through === undefined || !isBehind(through));
   }
 
   /** Checks the scan after its last page. The ring may have changed in the meantime. */
@@ -85,7 +115,7 @@ export class ScanChecker {
         cluster.reportViolation("scan_missed_key", `${key}: r=${this.#r}, missing ${missed}`);
     }
     const hasRingChanged = [...activeRingHashes(cluster)].some((ring) => !this.#rings.has(ring));
-    cluster.marks.hit(hasRingChanged ? "scan finished under a different ring" : "scan finished");
+    cluster.marks.hit(`${this.#order.name} finished${hasRingChanged ? " under a different ring" : ""}`);
   }
 
   /** Lists the IDs of the given writes that have been neither superseded nor expired. */
@@ -111,8 +141,4 @@ export class ScanChecker {
 
 function activeRingHashes(cluster: Cluster): ReadonlySet<string> {
   return new Set(cluster.changesRing ? cluster.hostsByActiveRing().map(({ node }) => node!.ring.hash()) : []);
-}
-
-function keyPosition(key: string): Uint8Array {
-  return positionOf({ bucket: BUCKET, key: new TextEncoder().encode(key) }, simulatedHash);
 }

@@ -1,6 +1,6 @@
 import type { Mutant } from "./mutant.ts";
 
-/** Mutants of scans. */
+/** Mutants of scans and ranges. */
 export const SCAN_MUTANTS: readonly Mutant[] = [
   {
     name: "page_ends_at_furthest_owner",
@@ -9,8 +9,8 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
       "earlier",
     edits: [
       {
-        file: "node/core/coordinator/scan.ts",
-        search: "(through !== undefined && compareBytes(through, end) < 0 ? through : end)",
+        file: "node/core/coordinator/page.ts",
+        search: "(through !== undefined && compare(through, end) < 0 ? through : end)",
         replace: "(through !== undefined && lists.length === 1 ? through : end)",
       },
     ],
@@ -20,7 +20,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
     breaks: "a page returns one owner's record although the other owners returned a different one or none",
     edits: [
       {
-        file: "node/core/coordinator/scan.ts",
+        file: "node/core/coordinator/page.ts",
         search: "const isAgreed = same.length === r && same.every(",
         replace: "const isAgreed = same.length > r || same.some(",
       },
@@ -34,6 +34,53 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
         file: "node/core/coordinator/scan.ts",
         search: "deps.ring.routes(partition).read;",
         replace: "{ owners: deps.ring.routes(partition).writeOwners };",
+      },
+    ],
+  },
+  {
+    name: "range_ends_at_furthest_owner",
+    breaks: "a page of a range extends beyond the point at which one owner's list stopped",
+    edits: [
+      {
+        file: "node/core/coordinator/page.ts",
+        search: "const end = findPageEnd(lists, complete, order);",
+        replace:
+          'const end = order.cursor === "position" || lists.length === 0 ? findPageEnd(lists, complete, order) : ' +
+          "lists.map(({ through }) => through ?? complete).sort(order.compare).at(-1)!;",
+      },
+    ],
+  },
+  {
+    name: "range_trusts_one_list",
+    breaks:
+      "a range returns an item that only one owner lists without reading it, although the others deleted it",
+    edits: [
+      {
+        file: "node/core/coordinator/page.ts",
+        search: "same.length === r &&",
+        replace: '(same.length === r || cursor === "key") &&',
+      },
+    ],
+  },
+  {
+    name: "range_reads_joining_owners",
+    breaks: "a range counts the lists of joining owners that have not received their data yet",
+    edits: [
+      {
+        file: "node/core/coordinator/range.ts",
+        search: "nextOwnerFirst(plan.routes.read.owners,",
+        replace: "nextOwnerFirst(plan.routes.writeOwners,",
+      },
+    ],
+  },
+  {
+    name: "range_delete_without_context",
+    breaks: "a range delete removes an item's current versions instead of those that it read",
+    edits: [
+      {
+        file: "node/core/coordinator/range.ts",
+        search: "sort }), context, ...call",
+        replace: "sort }), context: undefined, ...call",
       },
     ],
   },

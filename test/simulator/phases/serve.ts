@@ -1,5 +1,5 @@
 import type { Cluster } from "../cluster.ts";
-import { BUCKET } from "../workload/bucket.ts";
+import { bucketAndKey } from "../workload/bucket.ts";
 import type { Client } from "../workload/client.ts";
 import { callNode } from "../workload/client-link.ts";
 import { reconnect } from "./settle.ts";
@@ -39,8 +39,7 @@ async function checkWrite(
     clientTimeoutMs: 60_000,
     invoke: (node: NonNullable<typeof host.node>) =>
       node.delete({
-        bucket: BUCKET,
-        key: new TextEncoder().encode(key),
+        ...bucketAndKey(key),
         requestId: id,
         attempt: 1,
         context: new Uint8Array(0),

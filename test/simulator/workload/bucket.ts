@@ -1,4 +1,5 @@
 import { redisBucket } from "../../../node/core/ring/ring.ts";
+import { toClientName, toStoredName } from "../../../node/core/version/item-name.ts";
 
 const utf8 = new TextEncoder();
 
@@ -13,7 +14,27 @@ const LWW_BUCKET = utf8.encode(redisBucket(1));
 export const DOCUMENT_PREFIX = "doc";
 const DOCUMENT_BUCKET = utf8.encode("documents");
 
-export function bucketAndKey(key: string): { bucket: Uint8Array; key: Uint8Array } {
-  if (key.startsWith(DOCUMENT_PREFIX)) return { bucket: DOCUMENT_BUCKET, key: utf8.encode(key) };
-  return { bucket: key.startsWith(LWW_PREFIX) ? LWW_BUCKET : BUCKET, key: utf8.encode(key) };
+/** The workload calls an item "key/sort". `sort` is undefined for a plain key. */
+export function splitItem(name: string): { key: string; sort: string | undefined } {
+  const [key, sort] = name.split("/");
+  return { key: key!, sort };
+}
+
+/** The stored name of a key or item of the workload. */
+export function bucketAndKey(name: string): { bucket: Uint8Array; key: Uint8Array } {
+  const { key, sort } = splitItem(name);
+  const bucket = key.startsWith(DOCUMENT_PREFIX)
+    ? DOCUMENT_BUCKET
+    : key.startsWith(LWW_PREFIX)
+      ? LWW_BUCKET
+      : BUCKET;
+  return toStoredName({ bucket, key: utf8.encode(key), sort: sort === undefined ? sort : utf8.encode(sort) });
+}
+
+const decoder = new TextDecoder();
+
+/** The inverse of `bucketAndKey`. */
+export function keyText(stored: { bucket: Uint8Array; key: Uint8Array }): string {
+  const { key, sort } = toClientName(stored);
+  return sort === undefined ? decoder.decode(key) : `${decoder.decode(key)}/${decoder.decode(sort)}`;
 }

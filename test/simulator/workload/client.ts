@@ -1,20 +1,27 @@
+import { deleteRange } from "../../../node/core/coordinator/range.ts";
 import type {
+  DeleteRequest,
   PutRequest,
+  RangeRequest,
+  RangeResult,
+  RequestError,
   ReadResult,
   RequestOptions,
   TimeToLive,
   WriteResult,
 } from "../../../node/core/coordinator/types.ts";
+import { requestError } from "../../../node/core/coordinator/plan.ts";
 import type { DynamoNode } from "../../../node/core/node.ts";
+import { toStoredName } from "../../../node/core/version/item-name.ts";
 import { includes } from "../../../node/core/version/vector-clock.ts";
 import { checkAcknowledgment } from "../checkers/acknowledgments.ts";
 import { decodeContextClock } from "../checkers/contexts.ts";
-import { ScanChecker } from "../checkers/scans.ts";
+import { type Page, type PageOrder, ScanChecker, scanOrder } from "../checkers/scans.ts";
 import { checkRead, captureReadGuarantee } from "../checkers/reads.ts";
 import type { Cluster } from "../cluster.ts";
 import type { ExpiryScenario } from "../scenario.ts";
 import type { SeededRandom } from "../world/seeded-random.ts";
-import { BUCKET } from "./bucket.ts";
+import { BUCKET, bucketAndKey, keyText, splitItem } from "./bucket.ts";
 import { type CallResult, callNode } from "./client-link.ts";
 import type { ReceivedContext, WriteOperation, ScheduledOperation } from "./history.ts";
 import { encodeValue } from "./written-value.ts";
@@ -27,10 +34,23 @@ const KINDS = ["get", "get", "get", "put", "put", "put", "put", "delete"] as con
 const RENEW_RATIO = 0.2;
 /** The fraction of operations that are scans, in seeds with scans. */
 const SCAN_RATIO = 0.08;
+/** The fraction of the operations on an item that apply to a range of its collection instead. */
+const RANGE_RATIO = 0.2;
+const RANGE_KINDS = ["range", "range", "range", "deleteRange"] as const;
 const MAX_PAGES = 20;
 const TTL_RATIOS = [1 / 3, 1] as const;
 const NO_OPTIONS = { r: undefined, w: undefined, pr: undefined, pw: undefined, timeoutMs: undefined };
 const utf8 = new TextEncoder();
+
+const BOUNDS = [{}, {}, {}, { from: "b" }, { to: "ba" }, { prefix: "b" }];
+
+function toPage(
+  collection: { bucket: Uint8Array; key: Uint8Array },
+  { items, next }: Extract<RangeResult, { kind: "range" }>,
+) {
+  const records = items.map(({ sort, ...item }) => ({ ...toStoredName({ ...collection, sort }), ...item }));
+  return { kind: "page", records, next } as const;
+}
 
 function generateTimeToLive(random: SeededRandom, { maxTtlMs }: ExpiryScenario): TimeToLive {
   const ttlMs = 1_000 + random.below(maxTtlMs);
@@ -82,12 +102,12 @@ export class Client {
       else {
         const renews = expiry !== undefined && random.fork("renews").chance(RENEW_RATIO);
         const operation = { kind: renews ? "renew" : random.pick(KINDS), key: random.pick(keys) } as const;
-        await this.#execute(
-          n,
-          scans === true && random.fork("scans").chance(SCAN_RATIO)
-            ? { ...operation, kind: "scan" }
-            : operation,
-        );
+        const ranges = random.fork("ranges");
+        if (scans === true && random.fork("scans").chance(SCAN_RATIO))
+          await this.#execute(n, { ...operation, kind: "scan" });
+        else if (splitItem(operation.key).sort !== undefined && ranges.chance(RANGE_RATIO))
+          await this.#execute(n, { ...operation, kind: ranges.pick(RANGE_KINDS) });
+        else await this.#execute(n, operation);
       }
     }
   }
@@ -109,6 +129,8 @@ export class Client {
     if (kind === "get") await this.get(key, random);
     else if (kind === "renew") await this.#renew(key, random);
     else if (kind === "scan") await this.#scan(random);
+    else if (kind === "range") await this.#readRange(key, random);
+    else if (kind === "deleteRange") await this.#deleteRange(key, random, `${this.#name}.${n}`);
     else await this.#write(kind, key, { random, id: `${this.#name}.${n}` });
   }
 
@@ -120,7 +142,7 @@ export class Client {
     const r = Math.max(options.r ?? scenario.readQuorum, options.pr ?? 0);
     const guarantee = captureReadGuarantee(this.#cluster, key, r);
     const readStartMs = loop.nowMs;
-    const request = { bucket: BUCKET, key: utf8.encode(key), requestId: "", options };
+    const request = { ...bucketAndKey(key), requestId: "", options };
     const response = await this.#call(random, "get", (node) => node.get(request));
     if (response.kind !== "response") return undefined;
     const { result } = response;
@@ -155,7 +177,7 @@ export class Client {
     const { ttlMs } = generateTimeToLive(random.fork("life"), scenario.expiry!);
     const guarantee = captureReadGuarantee(this.#cluster, key, scenario.readQuorum);
     const live = guarantee.dots.filter(({ writeId }) => !expiry.mayHaveExpired(writeId));
-    const request = { bucket: BUCKET, key: utf8.encode(key), requestId: "", options: NO_OPTIONS, ttlMs };
+    const request = { ...bucketAndKey(key), requestId: "", options: NO_OPTIONS, ttlMs };
     const response = await this.#call(random, `renew ${key}`, (node) => node.renew(request));
     if (response.kind !== "response" || response.result.kind !== "renewed") return;
     marks.hit("value renewed");
@@ -168,18 +190,57 @@ export class Client {
     }
   }
 
-  /** Scans the whole bucket, requesting each page from a random node and retrying failed pages. */
-  async #scan(random: SeededRandom): Promise<void> {
+  /** Scans the whole bucket. */
+  #scan(random: SeededRandom): Promise<void> {
+    const query = { bucket: BUCKET, prefix: new Uint8Array(0), projection: "records" } as const;
+    return this.#readPages(random, scanOrder(this.#cluster), (node, page) =>
+      node.scanPage({ ...query, ...page }),
+    );
+  }
+
+  #readRange(item: string, random: SeededRandom): Promise<void> {
+    const { range, order } = this.#pickRange(item, random, random.fork("reverse").chance(0.5));
+    return this.#readPages(random, order, async (node, page) => {
+      const result = await node.readRange({ ...range, ...page, projection: "records" });
+      return result.kind === "failed" ? result : toPage(range, result);
+    });
+  }
+
+  /** Picks a range of the item's collection. */
+  #pickRange(item: string, random: SeededRandom, isReverse: boolean) {
+    const { key } = splitItem(item);
+    const bounds = random.fork("bounds").pick<{ from?: string; to?: string; prefix?: string }>(BOUNDS);
+    const { from = "", to = "z", prefix = "" } = bounds;
+    const keys = this.#cluster.scenario.keys.filter((name) => {
+      const { key: own, sort } = splitItem(name);
+      return own === key && sort !== undefined && sort >= from && sort < to && sort.startsWith(prefix);
+    });
+    const cursorOf = (name: string): Uint8Array => utf8.encode(splitItem(name).sort);
+    const order: PageOrder = { name: isReverse ? "reverse range" : "range", keys, cursorOf };
+    const encoded = Object.fromEntries(
+      Object.entries(bounds).map(([name, bound]) => [name, utf8.encode(bound)]),
+    );
+    return { range: { ...bucketAndKey(key), ...encoded, isReverse }, order };
+  }
+
+  /** Requests each page from a random node, and retries failed pages. */
+  async #readPages(
+    random: SeededRandom,
+    order: PageOrder,
+    read: (
+      node: DynamoNode,
+      page: Pick<RangeRequest, "limit" | "options"> & { after: Uint8Array | undefined },
+    ) => Promise<(Page & { kind: "page" }) | RequestError>,
+  ): Promise<void> {
     const { scenario, trace, loop } = this.#cluster;
     const { r } = this.#options(random, "get");
-    const checker = new ScanChecker(this.#cluster, r ?? scenario.readQuorum);
+    const checker = new ScanChecker(this.#cluster, r ?? scenario.readQuorum, order);
     let after: Uint8Array | undefined;
     for (let pageNumber = 1; pageNumber <= MAX_PAGES; pageNumber++) {
       const pageRandom = random.fork("page", pageNumber);
       const guarantee = checker.captureGuarantees();
-      const query = { bucket: BUCKET, prefix: new Uint8Array(0), after, limit: 1 + pageRandom.below(3) };
-      const request = { ...query, projection: "records", options: { ...NO_OPTIONS, r } } as const;
-      const response = await this.#call(pageRandom, "page", (node) => node.scanPage(request));
+      const request = { after, limit: 1 + pageRandom.below(3), options: { ...NO_OPTIONS, r } };
+      const response = await this.#call(pageRandom, "page", (node) => read(node, request));
       const page = response.kind === "response" ? response.result : undefined;
       trace.line(loop.nowMs, `${this.#name} page ${pageNumber}: ${page?.kind ?? response.kind}`);
       if (page?.kind !== "page") {
@@ -193,13 +254,64 @@ export class Client {
     }
   }
 
+  /**
+   * Runs the coordinator's range delete, whose read and deletes go to random nodes and are checked like any
+   * others. The history records each delete with the context that the read returned, so a delete that removes
+   * anything else is a violation.
+   */
+  async #deleteRange(item: string, random: SeededRandom, id: string): Promise<void> {
+    const { loop, marks, scenario } = this.#cluster;
+    const { range, order } = this.#pickRange(item, random, false);
+    const readStartMs = loop.nowMs;
+    let contexts = new Map<string, ReceivedContext>();
+    const operations = {
+      readRange: async (request: RangeRequest): Promise<RangeResult> => {
+        const checker = new ScanChecker(this.#cluster, scenario.readQuorum, order);
+        const guarantees = checker.captureGuarantees();
+        // The checker needs the values.
+        const response = await this.#call(random, "page", (node) =>
+          node.readRange({ ...request, projection: "records" }),
+        );
+        if (response.kind !== "response") return requestError("coordinator_lost", response.kind);
+        const { result } = response;
+        if (result.kind === "range") contexts = checker.checkPage(toPage(range, result), guarantees);
+        return result;
+      },
+      delete: async (request: DeleteRequest): Promise<WriteResult> => {
+        const key = keyText(request);
+        const read = contexts.get(key);
+        if (read !== undefined) {
+          const write = { random: random.fork(key), id: `${id}.${splitItem(key).sort}` };
+          await this.#write("delete", key, {
+            ...write,
+            fixed: { read: { ...read, readStartMs }, sent: request.context },
+          });
+          marks.hit("item deleted by a range delete");
+        }
+        return { kind: "written", context: new Uint8Array(0) };
+      },
+    };
+    const request = {
+      ...range,
+      requestId: id,
+      limit: 1 + random.fork("limit").below(4),
+      options: NO_OPTIONS,
+    };
+    await deleteRange(request, operations, { clock: { monotonicMs: () => loop.nowMs }, settings: scenario });
+  }
+
+  /** `fixed` replaces the client's choice of a context: what it has read, and what it sends. */
   async #write(
     kind: "put" | "delete",
     key: string,
-    { random, id }: { random: SeededRandom; id: string },
+    {
+      random,
+      id,
+      fixed,
+    }: { random: SeededRandom; id: string; fixed?: { read: ReceivedContext; sent: Uint8Array | undefined } },
   ): Promise<void> {
     const { history, loop, scenario } = this.#cluster;
-    const context = this.#contextFor(key, random.fork("context"));
+    const context = fixed?.read ?? this.#contextFor(key, random.fork("context"));
     const observedIds = context?.observedIds ?? [];
     const { expiry } = scenario;
     const ttlRatio = this.#cluster.random.fork("share that expires", key).pick(TTL_RATIOS);
@@ -227,10 +339,10 @@ export class Client {
     history.recordWrite(operation);
     const value = encodeValue({ id, key, observedIds }, random.below(scenario.maxPadding + 1));
     const options = this.#options(random, "put");
-    const common = { bucket: BUCKET, key: utf8.encode(key), requestId: id, options };
+    const common = { ...bucketAndKey(key), requestId: id, options };
     const invoke = (node: DynamoNode, attempt: Attempt): Promise<WriteResult> =>
       kind === "delete"
-        ? node.delete({ ...common, ...attempt, context: context?.bytes })
+        ? node.delete({ ...common, ...attempt, context: fixed === undefined ? context?.bytes : fixed.sent })
         : node.put({
             ...common,
             ...attempt,

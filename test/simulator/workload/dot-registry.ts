@@ -11,6 +11,7 @@ import {
   type Dot,
 } from "../../../node/core/version/vector-clock.ts";
 import type { Violation } from "../violation.ts";
+import { keyText } from "./bucket.ts";
 
 /** A dot that some node stored or sent. */
 export interface KnownDot {
@@ -51,7 +52,7 @@ export class DotRegistry {
   onStore(record: KeyRecord, localActor = ""): void {
     this.#register(record);
     const n = record.vectorClock.vector.get(localActor as ActorId);
-    if (n !== undefined) this.#reservedDots.add(`${keyText(record.key)} ${localActor}:${n}`);
+    if (n !== undefined) this.#reservedDots.add(`${keyText(record)} ${localActor}:${n}`);
   }
 
   onSend(message: Uint8Array): void {
@@ -64,7 +65,7 @@ export class DotRegistry {
   /** A forwarded write has its dot before any node applies it. */
   #registerForwarded(forwarded: ForwardedRequest): void {
     if (forwarded.operation === "write")
-      this.#registerDot(keyText(forwarded.request.key), {
+      this.#registerDot(keyText(forwarded.request), {
         ...forwarded.request,
         ...forwarded.request.assigned,
       });
@@ -116,7 +117,7 @@ export class DotRegistry {
   }
 
   #register(record: KeyRecord): void {
-    const key = keyText(record.key);
+    const key = keyText(record);
     for (const sibling of record.siblings) this.#registerDot(key, sibling);
     // A retry never becomes a sibling if its coordinator knows that the first attempt was superseded.
     for (const actor of record.vectorClock.vector.keys()) {
@@ -153,12 +154,6 @@ type DottedValue = Pick<Sibling, "dot" | "tombstone" | "value" | "contentType" |
 
 export function formatDot(dot: Dot): string {
   return `${dot.actor}:${dot.n}`;
-}
-
-const utf8 = new TextDecoder();
-
-export function keyText(key: Uint8Array): string {
-  return utf8.decode(key);
 }
 
 /**

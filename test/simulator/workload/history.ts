@@ -100,6 +100,6 @@ export interface ScheduledOperation {
   readonly client: number;
   readonly n: number;
   readonly atMs: number;
-  readonly kind: "get" | "put" | "delete" | "renew" | "scan";
+  readonly kind: "get" | "put" | "delete" | "renew" | "scan" | "range" | "deleteRange";
   readonly key: string;
 }

@@ -1,7 +1,8 @@
-import type { StoredRow } from "../../../node/core/ports/database.ts";
-import { addTo, isMarker, isTombstoneRecord } from "../../../node/core/storage/rows.ts";
+import type { ItemRange, StoredRow } from "../../../node/core/ports/database.ts";
+import { addTo, isMarker, isTombstoneRecord, itemIndexKey } from "../../../node/core/storage/rows.ts";
+import { compareBytes } from "../../../node/core/version/record.ts";
 
-/** Row counts for the in-memory databases. */
+/** Row counts and the item index of the in-memory databases. */
 
 /** Implements `Database.countHints` for in-memory rows. */
 export function countHintsIn(rows: Iterable<StoredRow>): {
@@ -20,4 +21,17 @@ export function countHintsIn(rows: Iterable<StoredRow>): {
 /** Implements `Database.countTombstones` for in-memory rows. */
 export function countTombstonesIn(rows: Iterable<StoredRow>): number {
   return [...rows].filter(({ record }) => isTombstoneRecord(record)).length;
+}
+
+/** Implements `Database.itemKeys` for in-memory rows. */
+export function itemKeysIn(
+  rows: Iterable<StoredRow>,
+  { from, to, isReverse }: ItemRange,
+  limit: number,
+): Uint8Array[] {
+  const keys = [...rows]
+    .flatMap(({ record }) => itemIndexKey(record) ?? [])
+    .filter((key) => compareBytes(from, key) <= 0 && compareBytes(key, to) < 0)
+    .sort(compareBytes);
+  return (isReverse ? keys.reverse() : keys).slice(0, limit);
 }

@@ -2,12 +2,13 @@ import { invariant } from "../../../node/core/errors.ts";
 import {
   type Database,
   DatabaseError,
+  type ItemRange,
   type RebuiltIndexes,
   type StoredRow,
   type StoreIdentity,
 } from "../../../node/core/ports/database.ts";
 import type { RowDigest } from "../../../node/core/ports/replica-store.ts";
-import { countHintsIn, countTombstonesIn } from "./row-counts.ts";
+import { countHintsIn, countTombstonesIn, itemKeysIn } from "./row-counts.ts";
 import type { SeededRandom } from "./seeded-random.ts";
 import {
   applyTo,
@@ -160,6 +161,10 @@ export class SimulatedDatabase implements Database {
     return this.digests(after, before, limit).map(({ position }) => position);
   }
 
+  itemKeys(range: ItemRange, limit: number): Uint8Array[] {
+    return itemKeysIn(this.#view().values(), range, limit);
+  }
+
   /**
    * There are no indexes to rebuild, but the writer recounts its rows afterwards and so detects a lost hint.
    */
@@ -296,6 +301,10 @@ export class SimulatedReaderDatabase implements Database {
 
   positions(after: Uint8Array, before: Uint8Array, limit: number): Uint8Array[] {
     return this.digests(after, before, limit).map(({ position }) => position);
+  }
+
+  itemKeys(range: ItemRange, limit: number): Uint8Array[] {
+    return itemKeysIn(this.#file.rows.values(), range, limit);
   }
 
   rebuildIndexes(): void {

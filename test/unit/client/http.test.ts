@@ -8,7 +8,7 @@ describe("keyPath", () => {
     const name = (maxLength: number): fc.Arbitrary<Uint8Array> => fc.uint8Array({ minLength: 1, maxLength });
     fc.assert(
       fc.property(name(255), name(1024), (bucket, key) => {
-        const target = parseKvTarget(keyPath(bucket, key));
+        const target = parseKvTarget(keyPath({ bucket, key }));
         expect(Buffer.compare(target.bucket, bucket)).to.equal(0);
         expect(Buffer.compare(target.key, key)).to.equal(0);
       }),
@@ -16,7 +16,7 @@ describe("keyPath", () => {
   });
 
   it("leaves readable names unchanged and encodes '.' and '..'", () => {
-    expect(keyPath("carts", "user-1.json")).to.equal("/v1/kv/carts/user-1.json");
-    expect(keyPath(".", "..")).to.equal("/v1/kv/%2E/%2E%2E");
+    expect(keyPath({ bucket: "carts", key: "user-1.json" })).to.equal("/v1/kv/carts/user-1.json");
+    expect(keyPath({ bucket: ".", key: ".." })).to.equal("/v1/kv/%2E/%2E%2E");
   });
 });

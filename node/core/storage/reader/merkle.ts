@@ -22,7 +22,7 @@ import type { BulkResponses, ReaderRequest } from "../messages.ts";
 import { hasValidDigest } from "../rows.ts";
 import { verifyRows } from "./verify.ts";
 
-type MerkleRequest = Exclude<ReaderRequest, { kind: "gets" | "hints" | "page" }>;
+type MerkleRequest = Exclude<ReaderRequest, { kind: "gets" | "hints" | "page" | "range" }>;
 type MerkleResponse = BulkResponses[MerkleRequest["kind"]];
 
 /**

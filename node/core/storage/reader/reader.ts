@@ -10,8 +10,10 @@ import {
 } from "../../ports/node-store.ts";
 import type { ReadError, ReplicaQuery, ReplicaRead } from "../../ports/replica-store.ts";
 import type { Clock, Digester, MessagePipe } from "../../ports/runtime.ts";
-import type { PageContent, PageQuery, PageRange, PageRead, PageRow } from "../../ports/scan.ts";
+import type { PageContent, PageQuery, PageRange, PageRead, PageRow, RangeQuery } from "../../ports/scan.ts";
+import { positionOf } from "../../ring/ring.ts";
 import { decodeRecord, encodeRecord } from "../../version/codec.ts";
+import { type ClientName, ITEM_BUCKET, successorOf, toClientName } from "../../version/item-name.ts";
 import { compareBytes, merge } from "../../version/record.ts";
 import { stripSuperseded } from "../../version/superseded.ts";
 import {
@@ -75,13 +77,14 @@ export class ReplicaReader {
   /** Anti-entropy, the scrub and tombstone GC read only data.db, so they still work if hints.db fails. */
   #databasesFor(kind: BulkKind): Database[] {
     const { data, hints } = this.#deps;
-    return kind === "hints" || kind === "page" ? [data, hints] : [data];
+    return kind === "hints" || kind === "page" || kind === "range" ? [data, hints] : [data];
   }
 
   #handleBulk(request: Exclude<ReaderRequest, { kind: "gets" }>): BulkResponses[BulkKind] {
     const { data, hash } = this.#deps;
     if (request.kind === "hints") return readHints(request.query, this.#deps, hash);
     if (request.kind === "page") return readPage(request.query, this.#deps, this.#deps);
+    if (request.kind === "range") return this.#readRange(request.query);
     return handleMerkleRequest(request, data, hash);
   }
 
@@ -106,6 +109,30 @@ export class ReplicaReader {
       return reads;
     });
     return Array.isArray(result) ? result : queries.map(() => result);
+  }
+
+  /** Reads each item that the index lists as a get would, within the same bounds as a page of a scan. */
+  #readRange(query: RangeQuery): PageRead {
+    const { hints, hash, clock } = this.#deps;
+    const untilMs = clock.monotonicMs() + MAX_READ_MS;
+    const anyHints = mayHoldRows(hints);
+    const keys = listItemKeys(query, this.#deps);
+    const rows: PageRow[] = [];
+    const corrupt: Uint8Array[] = [];
+    this.#bytesRead = 0;
+    for (const key of keys) {
+      const isFull = rows.length >= query.maxRows || this.#bytesRead >= MAX_BYTES;
+      if (rows.length > 0 && (isFull || clock.monotonicMs() >= untilMs))
+        return { status: "read", rows, through: rows.at(-1)!.key, corrupt };
+      const name = { bucket: ITEM_BUCKET, key };
+      const position = positionOf(name, hash);
+      const read = this.#read({ ...name, position, want: "record" }, anyHints);
+      if (read.status === "corrupt") corrupt.push(position);
+      // An unreadable item is still listed, so that the coordinator reads it from other replicas.
+      const { digest, record } = read.status === "found" ? read : { digest: NO_DIGEST, record: undefined };
+      rows.push({ ...name, position, digest, record: record && projectRecord(record, query.content) });
+    }
+    return { status: "read", rows, through: undefined, corrupt };
   }
 
   #read(query: ReplicaQuery, anyHints: boolean): ReplicaRead {
@@ -295,9 +322,7 @@ function* positionsIn(
   database: Database,
   { after, through }: PageRange,
 ): Generator<Uint8Array, void, undefined> {
-  // Appending a byte turns the inclusive bound into an exclusive one.
-  const before = new Uint8Array(through.length + 1);
-  before.set(through);
+  const before = successorOf(through);
   for (let from = after; ;) {
     const positions = database.positions(from, before, POSITIONS_PER_READ);
     yield* positions;
@@ -320,7 +345,7 @@ function readPageRow(
     const copy = pending?.state === "record" ? pending : own;
     if (copy === undefined) return pending === undefined ? undefined : "corrupt";
     const { bucket, key } = decodeRecordKey(copy.record);
-    if (!matchesQuery(bucket, key, query)) return undefined;
+    if (!matchesQuery(toClientName({ bucket, key }), query)) return undefined;
     if (copy === own && !hasValidDigest(own, hash)) return "corrupt";
     return { position, digest: copy.digest, bucket, key, record: projectRecord(copy.record, content) };
   } catch (error) {
@@ -330,15 +355,35 @@ function readPageRow(
 }
 
 function matchesQuery(
-  bucket: Uint8Array,
-  key: Uint8Array,
-  { bucket: queryBucket, prefix }: PageQuery,
+  { bucket, key, sort }: ClientName,
+  { bucket: queryBucket, prefix, withItems }: PageQuery,
 ): boolean {
+  if (sort !== undefined && !withItems) return false;
   if (queryBucket !== undefined && compareBytes(bucket, queryBucket) !== 0) return false;
   return prefix.length === 0 || compareBytes(key.subarray(0, prefix.length), prefix) === 0;
 }
 
+/**
+ * The first keys of the range in either database, in order. One more than `maxRows` tells whether the range
+ * continues. Throws DatabaseError if an index is out of order, because the coordinator's cursor could then
+ * skip items or move backwards.
+ */
+function listItemKeys(query: RangeQuery, { data, hints }: Tables): Uint8Array[] {
+  const compare = (a: Uint8Array, b: Uint8Array): number => compareBytes(a, b) * (query.isReverse ? -1 : 1);
+  const keys = [data, hints].flatMap((database) => {
+    const listed = database.itemKeys(query, query.maxRows + 1);
+    const isValid = (key: Uint8Array, i: number): boolean =>
+      compareBytes(query.from, key) <= 0 &&
+      compareBytes(key, query.to) < 0 &&
+      (i === 0 || compare(listed[i - 1]!, key) <= 0);
+    if (listed.every(isValid)) return listed;
+    throw new DatabaseError("corrupt", "the item index is out of order");
+  });
+  return keys.sort(compare).filter((key, i) => i === 0 || compare(keys[i - 1]!, key) !== 0);
+}
+
 const EMPTY = new Uint8Array(0);
+const NO_DIGEST = new Uint8Array(16);
 
 function projectRecord(bytes: Uint8Array, content: PageContent): Uint8Array | undefined {
   if (content === "digests") return undefined;

@@ -1,19 +1,20 @@
 import { tryDecode } from "../../codec/bytes.ts";
-import type { Database, StoredRow } from "../../ports/database.ts";
+import { type Database, DatabaseError, type StoredRow } from "../../ports/database.ts";
 import { LEAF_COUNT, type RowDigest, type VerifyQuery, type VerifyRead } from "../../ports/replica-store.ts";
 import type { Digester } from "../../ports/runtime.ts";
 import { decodeRecord } from "../../version/codec.ts";
 import { isCollectable } from "../../version/gc.ts";
+import { successorOf } from "../../version/item-name.ts";
 import { compareBytes } from "../../version/record.ts";
 import { blockOf, leafLowerBound, HASH_BYTES, leafOf, LEAVES_PER_BLOCK, xorHash } from "../merkle/leaves.ts";
 import { TreeReader } from "../merkle/tree.ts";
-import { hasValidDigest } from "../rows.ts";
+import { hasValidDigest, itemIndexKey } from "../rows.ts";
 import { isAtWrongPosition, expectedPosition } from "../writer/batch.ts";
 import { expiryMinutes } from "../writer/gc.ts";
 
 /**
  * Performs one step of the scrub. It verifies rows against their digests, leaves against their rows, blocks
- * against their leaves, and the expiry index against the rows. That finds corrupt rows that no request reads,
+ * against their leaves, and the expiry and item indexes against the rows. That finds corrupt rows that no request reads,
  * and also lost rows, because their leaf still includes them.
  *
  * A leaf is verified by the step that passes its end, so each pass verifies every leaf once regardless of
@@ -22,10 +23,10 @@ import { expiryMinutes } from "../writer/gc.ts";
 export function verifyRows({ after, maxRows }: VerifyQuery, data: Database, hash: Digester): VerifyRead {
   const from = after ?? leafLowerBound(0);
   const digests = data.digests(from, leafLowerBound(LEAF_COUNT), maxRows + 1);
-  const expiryCheck = new ExpiryIndexCheck(data);
+  const indexCheck = new IndexCheck(data);
   const { rowsChecked, corrupt, misplaced } = checkRecords(
     digests.slice(0, maxRows),
-    { data, expiryCheck },
+    { data, indexCheck },
     hash,
   );
   const rows = digests.slice(0, rowsChecked);
@@ -36,10 +37,11 @@ export function verifyRows({ after, maxRows }: VerifyQuery, data: Database, hash
     end: next === undefined ? LEAF_COUNT : leafOf(next),
     tree: new TreeReader(data.tree),
   };
-  const earlier = after === undefined ? [] : rowsUpTo(after, first, data);
+  // A leaf of a large collection takes many steps, of which only the last needs its earlier rows.
+  const earlier = after === undefined || passed.end === first ? [] : rowsUpTo(after, first, data);
   const invalid = new Set([...findInvalidLeaves([...earlier, ...rows], passed), ...misplaced]);
   const invalidLeaves = [...invalid].sort((a, b) => a - b);
-  const misindexed = expiryCheck.misindexed(from, next ?? leafLowerBound(LEAF_COUNT), maxRows);
+  const misindexed = indexCheck.misindexed(from, next ?? leafLowerBound(LEAF_COUNT), maxRows);
   return { status: "read", rowsChecked, corrupt, invalidLeaves, misindexed, next };
 }
 
@@ -49,7 +51,7 @@ const ROWS_PER_READ = 1_024;
 
 function checkRecords(
   rows: readonly RowDigest[],
-  { data, expiryCheck }: { readonly data: Database; readonly expiryCheck: ExpiryIndexCheck },
+  { data, indexCheck }: { readonly data: Database; readonly indexCheck: IndexCheck },
   hash: Digester,
 ): { rowsChecked: number; corrupt: Uint8Array[]; misplaced: number[] } {
   const corrupt: Uint8Array[] = [];
@@ -72,7 +74,7 @@ function checkRecords(
       // rewritten.
       const correctPosition = expectedPosition(row, hash);
       if (!isValid && data.read(correctPosition) === undefined) corrupt.push(correctPosition);
-    } else if (isValid) expiryCheck.checkRow(row);
+    } else if (isValid) indexCheck.checkRow(row);
     else corrupt.push(position);
   }
   return { rowsChecked, corrupt, misplaced };
@@ -138,10 +140,11 @@ function sumsByBlock(rows: readonly RowDigest[]): Map<number, Map<number, LeafSu
 }
 
 /**
- * Verifies the expiry index (storage/writer/gc.ts) against the rows of one scrub step. False positives, such
+ * Verifies the expiry index (storage/writer/gc.ts) and the item index against the rows of one scrub step.
+ * False positives, such
  * as renewed rows, are harmless because the writer rechecks each one.
  */
-class ExpiryIndexCheck {
+class IndexCheck {
   readonly #data: Database;
   readonly #misindexed: Uint8Array[] = [];
   readonly #collectable = new Set<string>();
@@ -156,8 +159,20 @@ class ExpiryIndexCheck {
     if (record === undefined) return;
     if (isCollectable(record, Infinity)) this.#collectable.add(position.join());
     const minutes = expiryMinutes(record);
-    if (minutes.length > 0 && !minutes.some((minute) => this.#data.expiry.has({ minute, position })))
-      this.#misindexed.push(position);
+    const lacksExpiry =
+      minutes.length > 0 && !minutes.some((minute) => this.#data.expiry.has({ minute, position }));
+    if (lacksExpiry || this.#lacksItem(itemIndexKey(bytes))) this.#misindexed.push(position);
+  }
+
+  #lacksItem(key: Uint8Array | undefined): boolean {
+    if (key === undefined) return false;
+    try {
+      const [listed] = this.#data.itemKeys({ from: key, to: successorOf(key), isReverse: false }, 1);
+      return listed === undefined || compareBytes(listed, key) !== 0;
+    } catch (error) {
+      if (error instanceof DatabaseError && error.code === "corrupt") return true;
+      throw error;
+    }
   }
 
   /**

@@ -6,7 +6,7 @@ import { encodeRecord } from "../../version/codec.ts";
 import { applyGc, isCovered, isDead, isCollectable, type GcCandidateRow } from "../../version/gc.ts";
 import { finalExpiry, removableAt, isRemovedByExpiry, type KeyRecord } from "../../version/record.ts";
 import { gcCheckResultCodec, purgeResultCodec, sweepResultCodec } from "../messages.ts";
-import { type CheckedRow, isMarker, sameKey } from "../rows.ts";
+import { type CheckedRow, isMarker, itemIndexKey, sameKey } from "../rows.ts";
 import type { BatchTable } from "./batch.ts";
 import type { RowWatch } from "./row-watch.ts";
 
@@ -194,7 +194,10 @@ export class ExpiryIndex {
     for (const position of positions) {
       const checked = check(data, data.read(position));
       data.removeExpiryEntry({ minute: GC_CANDIDATE_MINUTE, position });
-      if (checked.state === "valid") data.reindexExpiry(position, checked.record);
+      if (checked.state !== "valid") continue;
+      data.reindexExpiry(position, checked.record);
+      // Writing an item again restores its entry in the item index, or reveals that the index is corrupt.
+      if (itemIndexKey(checked.row.record) !== undefined) data.replace(checked.row, checked.row);
     }
   }
 

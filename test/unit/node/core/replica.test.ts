@@ -53,7 +53,7 @@ class ReplicaHarness implements Pick<ReplicaStore, "store" | "read"> {
         },
       },
       store: this as unknown as ReplicaStore,
-      pages: { readPage: async () => emptyPage },
+      pages: { readPage: async () => emptyPage, readRange: async () => emptyPage },
       observer: { event: (event) => void this.events.push(event) },
       countsForQuorum: () => this.countsForQuorum,
       onCorrupt: () => undefined,
@@ -138,7 +138,14 @@ describe("Replica", () => {
 
   it("applies the same rules to scan pages, and fails them while it is recovering", async () => {
     const harness = new ReplicaHarness(transfer);
-    const pageQuery = { ranges: [], bucket: undefined, prefix: new Uint8Array(0), maxRows: 1, maxBytes: 1 };
+    const pageQuery = {
+      ranges: [],
+      bucket: undefined,
+      prefix: new Uint8Array(0),
+      withItems: false,
+      maxRows: 1,
+      maxBytes: 1,
+    };
     const readPage = async (senderRing: Ring) =>
       (await harness.rpc.serve(FROM, PAGE, { ringVersion: senderRing, body: pageQuery })).response;
     expect(await readPage(stable)).to.deep.equal(stale(transfer)[0]);

@@ -14,6 +14,8 @@ import type {
   PageResult,
   PageRequest,
   PutRequest,
+  RangeDeleteResult,
+  RangeResult,
   ReadResult,
   RenewResult,
   RenewRequest,
@@ -104,6 +106,15 @@ export class MemoryKeyValueService implements KeyValueService {
     const visible = records.filter(({ siblings }) => siblings.length > 0);
     const next = visible.length > request.limit ? this.next : undefined;
     return { kind: "page", records: visible.slice(0, request.limit), next };
+  }
+
+  /** Finds no items. test/integration/items.test.ts reads ranges from real nodes. */
+  async readRange(): Promise<RangeResult> {
+    return this.failure ?? { kind: "range", items: [], next: undefined };
+  }
+
+  async deleteRange(): Promise<RangeDeleteResult> {
+    return this.failure ?? { kind: "range_deleted", deleted: 0, next: undefined };
   }
 
   async renew({ ttlMs: requestedTtlMs, ...request }: RenewRequest): Promise<RenewResult> {

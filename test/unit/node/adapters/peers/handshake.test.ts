@@ -94,7 +94,7 @@ describe("peer handshake", () => {
         rejection: {
           code: "protocol",
           reason:
-            "no common protocol version: this node supports 1, you support 7–9; this node must be upgraded",
+            "no common protocol version: this node supports 2, you support 7–9; this node must be upgraded",
         },
       },
     ]);
@@ -290,8 +290,8 @@ function failureCount(node: TestNode, code: string): number {
 
 function hello(nodeId: NodeId = newNodeId(), incarnation = "by-hand"): Hello {
   return {
-    minProtocol: 1,
-    maxProtocol: 1,
+    minProtocol: 2,
+    maxProtocol: 2,
     features: 0,
     clusterId: "",
     nodeId,

@@ -198,7 +198,7 @@ describe("startStorage under load and across restarts", () => {
     );
     expect(failure).to.be.instanceOf(DatabaseError).with.property("code", "schema_newer");
     const repaired = new Sqlite(join(dataDir(), "hints.db"));
-    repaired.pragma("user_version = 1");
+    repaired.pragma("user_version = 2");
     repaired.close();
     await put(await start(), "cart", "a");
   });

@@ -21,7 +21,7 @@ import type {
   ReplicaStore,
   StoreResult,
 } from "../../../../../node/core/ports/replica-store.ts";
-import type { PageQuery, PageRead } from "../../../../../node/core/ports/scan.ts";
+import type { PageQuery, PageRead, RangeQuery } from "../../../../../node/core/ports/scan.ts";
 import { type PartitionRoutes, computeRoutes } from "../../../../../node/core/ring/preference-list.ts";
 import {
   compareRings,
@@ -38,6 +38,7 @@ import { decodeEnvelope, encodeResponse } from "../../../../../node/core/rpc/mes
 import {
   PAGE,
   type FencedRequest,
+  RANGE,
   READ,
   type ReadRequest,
   REPLICATE,
@@ -59,6 +60,7 @@ type PeerRequest =
   | ({ readonly kind: "replicate" } & FencedRequest<ReplicateRequest>)
   | ({ readonly kind: "read" } & FencedRequest<ReadRequest>)
   | ({ readonly kind: "page" } & FencedRequest<PageQuery>)
+  | ({ readonly kind: "range" } & FencedRequest<RangeQuery>)
   | ({ readonly kind: "forward" } & FencedRequest<ForwardedMessage>);
 
 /** A request that the coordinator has sent to a peer and that awaits a response. */
@@ -109,6 +111,7 @@ export class CoordinatorHarness implements ReplicaStore, PageStore {
   });
   localRead: (query: ReplicaQuery) => Promise<ReplicaRead> = async () => ({ status: "not_found" });
   readPage: (query: PageQuery) => Promise<PageRead> = async () => emptyPage;
+  readRange: (query: RangeQuery) => Promise<PageRead> = async () => emptyPage;
   readonly storedRecords: IncomingRecord[] = [];
   readonly hintMarkers: HintMarker[] = [];
   readonly probed: NodeId[] = [];
@@ -297,7 +300,9 @@ export class CoordinatorHarness implements ReplicaStore, PageStore {
   #send(to: NodeId, message: Uint8Array): boolean {
     if (this.unreachable.has(to) || this.full.has(to) || to === this.self) return false;
     const kind = endpointOf(message) as PeerRequest["kind"];
-    const endpoint = { replicate: REPLICATE, read: READ, page: PAGE, forward: FORWARD }[kind] as typeof READ;
+    const endpoint = { replicate: REPLICATE, read: READ, page: PAGE, range: RANGE, forward: FORWARD }[
+      kind
+    ] as typeof READ;
     const request = { kind, ...requestOf(endpoint, message) } as PeerRequest;
     this.#sent.push({ to, call: decodeEnvelope(message).call, request });
     return true;

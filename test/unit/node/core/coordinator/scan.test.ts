@@ -1,5 +1,6 @@
 import { expect } from "chai";
-import { findPageEnd, mergeLists, type OwnerList } from "../../../../../node/core/coordinator/scan.ts";
+import { findPageEnd, mergeLists, type OwnerList } from "../../../../../node/core/coordinator/page.ts";
+import { POSITION_ORDER } from "../../../../../node/core/coordinator/scan.ts";
 import type { PageResult, PageRequest, ReadResult } from "../../../../../node/core/coordinator/types.ts";
 import type { NodeId } from "../../../../../node/core/node-id.ts";
 import type { StoredRow } from "../../../../../node/core/ports/database.ts";
@@ -244,8 +245,8 @@ function isScanCorrect(seed: number, rules: Rules): boolean {
   const returned: [number, number][] = [];
   for (let after = new Uint8Array(16) as Uint8Array; compareBytes(after, END) < 0;) {
     const lists = pickOwners(R).map((owner) => listOf(stored[owner]!, after, 1 + below(6)));
-    const end = rules.end(lists, END);
-    for (const { position, record } of mergeLists(lists, { end, r: R })) {
+    const end = rules.end(lists, END, POSITION_ORDER);
+    for (const { position, record } of mergeLists(lists, { end, r: R, order: POSITION_ORDER })) {
       const key = keyAt(position);
       const listed = rules.trustsAnyList ? firstOf(lists, position) : record;
       const version = listed === undefined ? get(key)?.version : listed[0];

@@ -303,7 +303,14 @@ describe("StoreClient", () => {
   });
 });
 
-const query = { ranges: [], bucket: undefined, prefix: new Uint8Array(0), maxRows: 1, maxBytes: 1 };
+const query = {
+  ranges: [],
+  bucket: undefined,
+  prefix: new Uint8Array(0),
+  withItems: false,
+  maxRows: 1,
+  maxBytes: 1,
+};
 const page: PageRead = { status: "read", rows: [], through: undefined, corrupt: [] };
 
 describe("ThrottledPageStore", () => {
@@ -325,7 +332,10 @@ describe("ThrottledPageStore", () => {
     const pages = new ThrottledPageStore({
       clock,
       throttle,
-      store: { readPage: () => new Promise((resolve) => pageReads.push(resolve)) },
+      store: {
+        readPage: () => new Promise((resolve) => pageReads.push(resolve)),
+        readRange: () => new Promise(() => {}),
+      },
     });
     const statuses: string[] = [];
     for (let i = 0; i < 17; i++) void pages.readPage(query).then(({ status }) => statuses.push(status));

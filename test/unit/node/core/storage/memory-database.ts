@@ -1,11 +1,12 @@
 import type {
   Database,
   DatabaseError,
+  ItemRange,
   StoredRow,
   StoreIdentity,
 } from "../../../../../node/core/ports/database.ts";
 import type { RowDigest } from "../../../../../node/core/ports/replica-store.ts";
-import { countHintsIn, countTombstonesIn } from "../../../../simulator/world/row-counts.ts";
+import { countHintsIn, countTombstonesIn, itemKeysIn } from "../../../../simulator/world/row-counts.ts";
 import { SimulatedExpiryIndex } from "../../../../simulator/world/simulated-expiry-index.ts";
 import { SimulatedSupersededLog } from "../../../../simulator/world/simulated-superseded-log.ts";
 import { OverlaidTree, type TreeByName, type TreePart } from "../../../../simulator/world/simulated-tree.ts";
@@ -100,6 +101,10 @@ export class MemoryDatabase implements Database {
 
   positions(after: Uint8Array, before: Uint8Array, limit: number): Uint8Array[] {
     return this.digests(after, before, limit).map(({ position }) => position);
+  }
+
+  itemKeys(range: ItemRange, limit: number): Uint8Array[] {
+    return itemKeysIn((this.#open ?? this.#committed).values(), range, limit);
   }
 
   rebuildIndexes(): void {

@@ -69,11 +69,27 @@ const readerRequest: fc.Arbitrary<ReaderRequest> = fc.oneof(
       ranges: fc.array(fc.record({ after: bytes16, through: bytes16, content })),
       bucket: fc.option(name, { nil: undefined }),
       prefix: name,
+      withItems: fc.boolean(),
       maxRows: fc.nat(),
       maxBytes: fc.nat(),
     }),
   }),
 );
+
+const page = fc.record({
+  status,
+  rows: fc.array(
+    fc.record({
+      position: bytes16,
+      digest: bytes16,
+      bucket: name,
+      key: name,
+      record: fc.option(name, { nil: undefined }),
+    }),
+  ),
+  through: after,
+  corrupt: fc.array(bytes16),
+});
 
 const responses: { readonly [K in BulkKind]: fc.Arbitrary<BulkResponses[K]> } = {
   tombstones: fc.record({ status, count: fc.nat() }),
@@ -113,20 +129,8 @@ const responses: { readonly [K in BulkKind]: fc.Arbitrary<BulkResponses[K]> } = 
     next: after,
   }),
   collectable: fc.record({ status, rows: fc.array(gcCandidateRow), next: after }),
-  page: fc.record({
-    status,
-    rows: fc.array(
-      fc.record({
-        position: bytes16,
-        digest: bytes16,
-        bucket: name,
-        key: name,
-        record: fc.option(name, { nil: undefined }),
-      }),
-    ),
-    through: after,
-    corrupt: fc.array(bytes16),
-  }),
+  page,
+  range: page,
 };
 
 describe("reader requests", () => {

@@ -59,7 +59,14 @@ class Harness {
   }
 
   scan(): void {
-    const query = { ranges: [], bucket: undefined, prefix: new Uint8Array(0), maxRows: 1, maxBytes: 1 };
+    const query = {
+      ranges: [],
+      bucket: undefined,
+      prefix: new Uint8Array(0),
+      withItems: false,
+      maxRows: 1,
+      maxBytes: 1,
+    };
     this.queue.submitBulk(createBulkRequest("page", query, () => undefined));
   }
 

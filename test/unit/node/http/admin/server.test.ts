@@ -219,7 +219,7 @@ describe("admin port", () => {
     for (const path of [
       "/admin/v1/replica",
       "/admin/v1/replica/b",
-      "/admin/v1/replica/b/k/x",
+      "/admin/v1/replica/b/k/s/x",
       "/admin/v1/Replica/b/k",
     ]) {
       expect((await get(path)).status, path).to.equal(404);

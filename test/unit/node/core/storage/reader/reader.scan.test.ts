@@ -51,6 +51,7 @@ describe("readPage", () => {
       ranges: [all],
       bucket: undefined,
       prefix: new Uint8Array(0),
+      withItems: false,
       maxRows: 99,
       maxBytes: 1e6,
     };

@@ -1,0 +1,122 @@
+import { type Entry, type EntryFields, decodeName, parseEntry } from "./entry.ts";
+import { DynamoError } from "./errors.ts";
+import { buildQuery, isObject, parseJson, pathSegment, type RequestMeta } from "./http.ts";
+import type { BucketKey, CallOptions, DeleteRangeOptions, Name, Page, RangeOptions } from "./options.ts";
+import { invalidResponse, parsePage } from "./responses.ts";
+import type { CallResult } from "./retry.ts";
+
+/** Sends one request to /v1/items/{bucket}/{key}. */
+export type SendRange = (
+  method: "GET" | "DELETE",
+  query: string,
+  options: CallOptions,
+) => Promise<CallResult & RequestMeta>;
+
+const DEFAULT_PAGE_ITEMS = 100;
+const MAX_PAGE_ITEMS = 1_000;
+
+/** Reads and deletes ranges of one collection, page by page. Each page is a call with its own retries. */
+export class Ranges {
+  readonly #collection: BucketKey;
+  readonly #send: SendRange;
+  readonly #resolve: (fields: EntryFields) => Entry;
+
+  /** `resolve` applies the client's resolver to the siblings. */
+  constructor(collection: BucketKey, send: SendRange, resolve: (fields: EntryFields) => Entry) {
+    this.#collection = collection;
+    this.#send = send;
+    this.#resolve = resolve;
+  }
+
+  async *entries(options: RangeOptions): AsyncGenerator<Entry, void, undefined> {
+    for await (const entry of this.#read(options, {}, (result) => parseRangePage(this.#collection, result)))
+      yield entry.conflicted ? this.#resolve(entry) : entry;
+  }
+
+  sortKeys(options: RangeOptions): AsyncGenerator<Name, void, undefined> {
+    const parseItem = (item: unknown): Name | undefined =>
+      isObject(item) ? decodeName(item["sort"]) : undefined;
+    return this.#read(options, { values: "false" }, (result) =>
+      parsePage(result.response, result, { list: "items", parseItem }),
+    );
+  }
+
+  async delete(options: DeleteRangeOptions): Promise<number> {
+    const { all, r, w, pw } = options;
+    const parameters = { ...encodeBounds(options), all: all === undefined ? all : String(all), r, w, pw };
+    let count = 0;
+    let after: string | undefined;
+    do {
+      const result = await this.#send("DELETE", buildQuery({ ...parameters, after }), options).catch(
+        (error: DynamoError) => Promise.reject(count === 0 ? error : afterPartialDelete(error, count)),
+      );
+      const body = parseJson(result.response.body);
+      const { deleted, next } = isObject(body) ? body : { deleted: undefined, next: undefined };
+      if (typeof deleted !== "number" || (next !== undefined && typeof next !== "string"))
+        throw invalidResponse("no count of deleted items", result);
+      count += deleted;
+      after = next;
+    } while (after !== undefined);
+    return count;
+  }
+
+  async *#read<T>(
+    options: RangeOptions,
+    extra: { readonly values?: string },
+    parse: (result: CallResult & RequestMeta) => Page<T>,
+  ): AsyncGenerator<T, void, undefined> {
+    const parameters = { ...rangeParameters(options), ...extra };
+    let { after } = parameters;
+    let remaining = options.limit ?? Infinity;
+    do {
+      const limit = remaining === Infinity ? DEFAULT_PAGE_ITEMS : Math.min(remaining, MAX_PAGE_ITEMS);
+      const { items, next } = parse(
+        await this.#send("GET", buildQuery({ ...parameters, after, limit }), options),
+      );
+      yield* items;
+      remaining -= items.length;
+      after = next;
+    } while (after !== undefined && remaining > 0);
+  }
+}
+
+/** The query parameters of the first page, except for its limit. */
+function rangeParameters(options: RangeOptions) {
+  const { after, reverse, r } = options;
+  return {
+    ...encodeBounds(options),
+    after: after === undefined ? undefined : pathSegment(after, "sort key"),
+    reverse: reverse === undefined ? undefined : String(reverse),
+    r,
+  };
+}
+
+/** An empty bound is sent as it is, because the node accepts it in a read and rejects it in a delete. */
+function encodeBounds({ from, to, prefix }: RangeOptions | DeleteRangeOptions) {
+  const encode = (bound: Name | undefined): string | undefined =>
+    bound === undefined ? undefined : bound?.length === 0 ? "" : pathSegment(bound, "sort key");
+  return { from: encode(from), to: encode(to), prefix: encode(prefix) };
+}
+
+function parseRangePage({ bucket, key }: BucketKey, result: CallResult & RequestMeta): Page<Entry> {
+  const name = { bucket: pathSegment(bucket, "bucket"), key: pathSegment(key, "key") };
+  // Without a sort key, the entry would name the plain key.
+  const parseItem = (item: unknown): Entry | undefined =>
+    isObject(item) && item["sort"] !== undefined ? parseEntry({ ...item, ...name }) : undefined;
+  return parsePage(result.response, result, { list: "items", parseItem });
+}
+
+function afterPartialDelete(error: DynamoError, deleted: number): DynamoError {
+  const { code, status, requestId, retriable, endpoint, retryAfterMs } = error;
+  const details = {
+    code,
+    status,
+    requestId,
+    retriable,
+    endpoint,
+    retryAfterMs,
+    maybeApplied: true,
+    cause: error,
+  };
+  return new DynamoError(`${error.message} (after deleting ${deleted} items)`, details);
+}

@@ -1,0 +1,103 @@
+import { useEffect, useState } from "preact/hooks";
+import { apiGet } from "./api.tsx";
+import { decodeName, formatTime, type SiblingJson } from "./values.ts";
+
+const PAGE_ITEMS = 25;
+
+/** A response of `GET /v1/items/{bucket}/{key}?values=false`. Sort keys are percent-encoded. */
+interface ItemPage {
+  readonly items: readonly {
+    readonly sort: string;
+    readonly siblings: readonly Omit<SiblingJson, "value">[];
+  }[];
+  readonly next?: string;
+}
+
+interface ItemTableProps {
+  /** `{bucket}/{key}`, percent-encoded. */
+  readonly collection: string;
+  readonly selected: string | undefined;
+  /** Changes when an item has been written, so that the page is read again. */
+  readonly revision: number;
+  readonly onSelect: (sort: string) => void;
+}
+
+/** The items of a key, one page at a time. Shows nothing for a key without items. */
+export function ItemTable({ collection, selected, revision, onSelect }: ItemTableProps) {
+  const [isReverse, setIsReverse] = useState(false);
+  /** The `after` of each page up to the current one, except the first. */
+  const [cursors, setCursors] = useState<readonly string[]>([]);
+  const [page, setPage] = useState<ItemPage | { readonly error: string }>();
+  useEffect(() => {
+    let isCurrent = true;
+    const after = cursors.length === 0 ? "" : `&after=${cursors.at(-1)}`;
+    const query = `values=false&limit=${PAGE_ITEMS}&reverse=${isReverse}${after}`;
+    void apiGet<ItemPage>(`/v1/items/${collection}?${query}`).then((result) => isCurrent && setPage(result));
+    return () => void (isCurrent = false);
+  }, [isReverse, cursors, revision]);
+  if (page === undefined) return null;
+  if ("error" in page) return <p class="warning">Cannot list the items: {page.error}</p>;
+  const { items, next } = page;
+  if (items.length === 0 && next === undefined && cursors.length === 0) return null;
+  const reverse = (): void => {
+    setIsReverse(!isReverse);
+    setCursors([]);
+  };
+  return (
+    <section class="card items">
+      <h2>Items</h2>
+      <table>
+        <thead>
+          <tr>
+            <th scope="col">Sort key</th>
+            <th scope="col">Content type</th>
+            <th scope="col">Written</th>
+          </tr>
+        </thead>
+        <tbody>
+          {items.map(({ sort, siblings }) => (
+            <tr key={sort}>
+              <th scope="row">
+                <button type="button" aria-pressed={sort === selected} onClick={() => onSelect(sort)}>
+                  {decodeName(sort)}
+                </button>
+              </th>
+              {siblings.length > 1 ? (
+                <td class="warning">{siblings.length} siblings</td>
+              ) : (
+                <td>{siblings[0]!.contentType}</td>
+              )}
+              <td>
+                {formatTime(
+                  siblings
+                    .map(({ modified }) => modified)
+                    .toSorted()
+                    .at(-1)!,
+                )}
+              </td>
+            </tr>
+          ))}
+        </tbody>
+      </table>
+      <p class="choice">
+        <button
+          type="button"
+          disabled={cursors.length === 0}
+          onClick={() => setCursors(cursors.slice(0, -1))}
+        >
+          Previous
+        </button>
+        <button
+          type="button"
+          disabled={next === undefined || next === cursors.at(-1)}
+          onClick={() => setCursors([...cursors, next!])}
+        >
+          Next
+        </button>
+        <button type="button" aria-pressed={isReverse} onClick={reverse}>
+          Descending
+        </button>
+      </p>
+    </section>
+  );
+}

@@ -1,0 +1,305 @@
+import { isError } from "../errors.ts";
+import type { NodeId } from "../node-id.ts";
+import type { PageStore } from "../ports/node-store.ts";
+import type { PageRead, PageRow } from "../ports/scan.ts";
+import { BucketTable } from "../ring/ring.ts";
+import type { Endpoint } from "../rpc/endpoint.ts";
+import { type FencedRequest, isStale, type StaleRing } from "../rpc/replica-endpoints.ts";
+import { EncodedRecord } from "../version/context.ts";
+import { visibleValues } from "../version/document.ts";
+import { compareBytes } from "../version/record.ts";
+import { readMerged, type ReadDeps } from "./get.ts";
+import {
+  beforeDeadline,
+  type CoordinatorDeps,
+  requestError,
+  isFencedLocally,
+  memoryBudgetExceeded,
+  planRequest,
+  type RequestPlan,
+} from "./plan.ts";
+import type { RequestError, BucketKey, ScannedRecord, PageResult, PageRequest } from "./types.ts";
+
+/**
+ * Coordinates one page of a scan (scan.ts) or of a range read (range.ts). Any member can do this. R owners
+ * list their rows; a record on which they agree is returned directly, and any other is read with an ordinary
+ * get, which merges and repairs it. Every record is therefore as consistent as a get with the same R.
+ *
+ * A row's cursor never changes, so a reader that resumes after its last cursor misses no key, however the ring
+ * changes.
+ */
+export function readPage(source: PageSource, request: PageOptions, deps: ReadDeps): Promise<PageResult> {
+  return new PageScan(source, request, deps).run();
+}
+
+export type PageDeps = CoordinatorDeps & { readonly pages: PageStore };
+
+type PageOptions = Pick<PageRequest, "limit" | "projection" | "options" | "reservation">;
+
+/** The rows that a page is read from: those with after < cursor <= through. */
+export interface PageSource {
+  readonly order: RowOrder;
+  readonly after: Uint8Array;
+  readonly through: Uint8Array;
+  /** The key whose plan `list` receives. */
+  readonly planKey: BucketKey;
+  /**
+   * Queries R owners for the rows that follow `after`. Fallback nodes do not count, because they hold only
+   * hints and a page must not silently miss keys. `complete` is the cursor up to which R owners responded,
+   * which is `after` itself if there were too few.
+   */
+  list(
+    span: { readonly after: Uint8Array; readonly maxRows: number },
+    plan: RequestPlan,
+  ): Promise<{ lists: OwnerList[]; complete: Uint8Array }>;
+}
+
+export interface RowOrder {
+  /** The field of a row that is its cursor. */
+  readonly cursor: "position" | "key";
+  /** Negative if `a` is read before `b`. */
+  readonly compare: (a: Uint8Array, b: Uint8Array) => number;
+}
+
+const MAX_ROUNDS = 4;
+/**
+ * Limits the size of a page's records, or of their buckets and keys in a key listing. The last one may exceed
+ * it.
+ */
+const MAX_PAGE_BYTES = 1024 * 1024;
+const MAX_CONCURRENT_GETS = 16;
+/** A page yields to the event loop after running for this long. */
+const TIME_SLICE_MS = 2;
+
+class PageScan {
+  readonly #source: PageSource;
+  readonly #request: PageOptions;
+  readonly #deps: ReadDeps;
+  readonly #buckets = new BucketTable();
+  readonly #records: ScannedRecord[] = [];
+  /** The page is complete up to this cursor. */
+  #after: Uint8Array;
+  #bytes = 0;
+  #sliceStartMs = 0;
+
+  constructor(source: PageSource, request: PageOptions, deps: ReadDeps) {
+    this.#source = source;
+    this.#request = request;
+    this.#deps = deps;
+    this.#after = source.after;
+  }
+
+  async run(): Promise<PageResult> {
+    const { clock, ring, settings } = this.#deps;
+    const timeoutMs = Math.min(
+      this.#request.options.timeoutMs ?? settings.requestTimeoutMs,
+      settings.maxRequestTimeoutMs,
+    );
+    const startedMs = clock.monotonicMs();
+    let error: RequestError | undefined;
+    for (let round = 1; round <= MAX_ROUNDS && !this.#isFull; round++) {
+      const timeLeftMs = timeoutMs - (clock.monotonicMs() - startedMs);
+      if (round > 1 && timeLeftMs < timeoutMs / 2) break;
+      const initialRing = ring.current();
+      error = await this.#round(timeLeftMs);
+      if (error === memoryBudgetExceeded) return memoryBudgetExceeded;
+      if (this.#isAtEnd) return { kind: "page", records: this.#records, next: undefined };
+      // If a replica rejected the query because it has a newer ring, this node has fetched it by now and can
+      // retry.
+      if (error !== undefined && initialRing === ring.current()) break;
+    }
+    if (error !== undefined && this.#after === this.#source.after) return error;
+    return { kind: "page", records: this.#records, next: this.#after };
+  }
+
+  get #isAtEnd(): boolean {
+    return this.#source.order.compare(this.#after, this.#source.through) >= 0;
+  }
+
+  get #isFull(): boolean {
+    return this.#records.length >= this.#request.limit || this.#bytes >= MAX_PAGE_BYTES;
+  }
+
+  /** Continues the page from `#after`. Returns the error that stopped it early, if any. */
+  async #round(timeoutMs: number): Promise<RequestError | undefined> {
+    const { order, planKey } = this.#source;
+    const plan = this.#plan(planKey, timeoutMs);
+    if (isError(plan)) return plan;
+    const { limit, reservation } = this.#request;
+    const span = { after: this.#after, maxRows: limit - this.#records.length };
+    const { lists, complete } = await this.#source.list(span, plan);
+    for (const { rows } of lists) for (const { record } of rows) reservation?.grow(record?.length ?? 0);
+    if (reservation?.isExceeded === true) return memoryBudgetExceeded;
+    const end = findPageEnd(lists, complete, order);
+    const error = await this.#appendRows(mergeLists(lists, { end, r: plan.quorum.r, order }), plan);
+    if (error !== undefined || this.#isFull) return error;
+    if (order.compare(end, this.#after) > 0) this.#after = end;
+    return complete === span.after ? pageQuorumError(plan) : undefined;
+  }
+
+  async #appendRows(rows: readonly MergedRow[], plan: RequestPlan): Promise<RequestError | undefined> {
+    this.#sliceStartMs = this.#deps.clock.monotonicMs();
+    for (let i = 0; i < rows.length; i += MAX_CONCURRENT_GETS) {
+      const batch = rows.slice(i, i + MAX_CONCURRENT_GETS);
+      const found = await Promise.all(batch.map((row) => this.#resolveRecord(row, plan)));
+      for (const [j, row] of batch.entries()) {
+        const record = found[j];
+        if (isError(record)) return record;
+        if (record !== undefined) this.#appendRecord(row, record, plan);
+        this.#after = row[this.#source.order.cursor];
+        if (this.#isFull) return undefined;
+      }
+      await this.#yieldIfDue();
+    }
+    return undefined;
+  }
+
+  /** Returns undefined if no replica has the key. */
+  async #resolveRecord({ bucket, key, record }: MergedRow, plan: RequestPlan) {
+    if (record !== undefined) return new EncodedRecord(record);
+    this.#deps.observer.event({ kind: "scan_record_reread" });
+    const timeLeftMs = plan.deadlineMs - this.#deps.clock.monotonicMs();
+    // PR = R, because fallback nodes do not count here either.
+    const keyPlan = this.#plan({ bucket, key }, timeLeftMs, plan.quorum.r);
+    if (isError(keyPlan)) return keyPlan;
+    const read = await readMerged({ bucket, key }, keyPlan, this.#deps);
+    return read.kind === "failed" ? read : read.found;
+  }
+
+  #appendRecord(
+    { bucket, key, position }: MergedRow,
+    record: EncodedRecord,
+    { clusterId, ring }: RequestPlan,
+  ): void {
+    const { hash } = this.#deps;
+    const nowMs = this.#deps.clusterTimeMs();
+    const isLww = this.#buckets.find({ bucket, key }, ring.buckets)?.conflicts === "last-write-wins";
+    if (this.#request.projection === "keys") {
+      if (visibleValues(record.decode(), nowMs, isLww).length === 0) return;
+      this.#records.push({ bucket, key, siblings: [], context: EMPTY });
+      this.#bytes += bucket.length + key.length;
+      return;
+    }
+    const { siblings, context } = record.view({ clusterId, position }, hash, nowMs, isLww);
+    if (siblings.length === 0) return;
+    this.#records.push({ bucket, key, siblings, context });
+    this.#bytes += record.bytes.length;
+  }
+
+  #plan(key: BucketKey, timeoutMs: number, pr?: number) {
+    const { reservation, options } = this.#request;
+    return planRequest({ ...key, options: { ...options, pr, timeoutMs }, reservation }, this.#deps);
+  }
+
+  async #yieldIfDue(): Promise<void> {
+    const { clock, timers } = this.#deps;
+    if (clock.monotonicMs() - this.#sliceStartMs < TIME_SLICE_MS) return;
+    await new Promise<void>((resolve) => timers.soon(resolve));
+    this.#sliceStartMs = clock.monotonicMs();
+  }
+}
+
+const EMPTY = new Uint8Array(0);
+
+function pageQuorumError({ quorum: { r } }: RequestPlan): RequestError {
+  return requestError(
+    "quorum_unreachable",
+    `read quorum not reached: fewer than r=${r} owners of the next keys responded before the timeout; ` +
+      "retry, or use a smaller r and accept that keys may be missed",
+  );
+}
+
+/** One owner's part of `PageSource.list`. */
+interface OwnerQuery<Query> {
+  readonly endpoint: Endpoint<FencedRequest<Query>, PageRead | StaleRing>;
+  readonly query: Query;
+  readonly readLocally: () => Promise<PageRead>;
+  readonly timeoutMs: number;
+}
+
+export async function queryOwner<Query>(
+  node: NodeId,
+  { endpoint, query, readLocally, timeoutMs }: OwnerQuery<Query>,
+  plan: RequestPlan,
+  deps: CoordinatorDeps,
+): Promise<PageRead> {
+  const deadlineMs = deps.clock.monotonicMs() + timeoutMs;
+  const isLocal = node === deps.self;
+  const readFromPeer = async (): Promise<PageRead> => {
+    const { status, response } = await deps.rpc.call(
+      node,
+      endpoint,
+      { ringVersion: plan.ring, body: query },
+      { timeoutMs },
+    );
+    if (response === undefined) return { status: "failed", message: status };
+    if (!isStale(response)) return response;
+    // The failure is reported once this node has the owner's ring, so that the next attempt uses it.
+    await deps.ring.catchUp(node, response.replicaRing);
+    return { status: "failed", message: response.status };
+  };
+  const pending = isLocal ? readLocally() : readFromPeer();
+  const read = await beforeDeadline(pending, { deadlineMs }, deps);
+  if (read === undefined) return unavailable;
+  return isLocal && (isFencedLocally(plan, deps) || !deps.countsForQuorum(node)) ? unavailable : read;
+}
+
+const unavailable = { status: "failed", message: "this node cannot serve the page right now" } as const;
+
+/** The rows that one owner returned. Each partition of a page is listed by R owners. */
+export type OwnerList = Pick<Extract<PageRead, { status: "read" }>, "rows" | "through">;
+
+/** A record that at least one owner returned. */
+interface MergedRow extends Pick<PageRow, "position" | "bucket" | "key"> {
+  /** The record, if R owners returned the same one. Otherwise it must be read with a get. */
+  readonly record: Uint8Array | undefined;
+}
+
+/**
+ * A page ends at the nearest `through`, because beyond it one owner has not yet listed rows that another may
+ * be missing. `limit` is the end if no list is truncated.
+ */
+export function findPageEnd(
+  lists: readonly OwnerList[],
+  limit: Uint8Array,
+  { compare }: RowOrder,
+): Uint8Array {
+  return lists.reduce(
+    (end, { through }) => (through !== undefined && compare(through, end) < 0 ? through : end),
+    limit,
+  );
+}
+
+/**
+ * Merges the lists in order, up to `end`. A record that some owner lacks is not trusted, because
+ * either that owner missed a write or the others missed a delete.
+ * @param r the number of owners that list a record if all of them have it
+ */
+export function mergeLists(
+  lists: readonly OwnerList[],
+  {
+    end,
+    r,
+    order: { cursor, compare },
+  }: { readonly end: Uint8Array; readonly r: number; readonly order: RowOrder },
+): MergedRow[] {
+  const merged: MergedRow[] = [];
+  const next = lists.map(() => 0);
+  for (;;) {
+    let same: PageRow[] = [];
+    for (const [i, { rows }] of lists.entries()) {
+      const row = rows[next[i]!];
+      if (row === undefined) continue;
+      const order = same.length === 0 ? 0 : compare(row[cursor], same[0]![cursor]);
+      if (order < 0) same = [row];
+      else if (order === 0) same.push(row);
+    }
+    const [first] = same;
+    if (first === undefined || compare(first[cursor], end) > 0) return merged;
+    for (const [i, { rows }] of lists.entries()) if (same.includes(rows[next[i]!]!)) next[i]! += 1;
+    const { position, bucket, key, digest } = first;
+    const isAgreed = same.length === r && same.every((row) => compareBytes(row.digest, digest) === 0);
+    const record = isAgreed ? same.find((row) => row.record !== undefined)?.record : undefined;
+    merged.push({ position, bucket, key, record });
+  }
+}

@@ -1,0 +1,192 @@
+import type { ItemRange } from "../ports/database.ts";
+import type { CancelTimer, Clock } from "../ports/runtime.ts";
+import type { PageContent, RangeQuery } from "../ports/scan.ts";
+import { RANGE } from "../rpc/replica-endpoints.ts";
+import type { NodeSettings } from "../settings.ts";
+import { successorOf, toStoredName } from "../version/item-name.ts";
+import { compareBytes } from "../version/record.ts";
+import type { ReadDeps } from "./get.ts";
+import { type OwnerList, type PageDeps, type PageSource, queryOwner, readPage } from "./page.ts";
+import { hedgeDelayMs, rankNodes, remainingMs, type RequestPlan } from "./plan.ts";
+import { nextOwnerFirst } from "./quorum-read.ts";
+import type {
+  DeleteRequest,
+  RangeDeleteRequest,
+  RangeDeleteResult,
+  RangeRequest,
+  RangeResult,
+  WriteResult,
+} from "./types.ts";
+
+/**
+ * Reads one page (page.ts) of a collection, in sort key order. The cursor is an item's stored key
+ * (version/item-name.ts), and all rows are in the partition of the collection's key.
+ *
+ * Owners do not list deleted items. If one owner has missed a delete, only it lists the item, so the item is
+ * read with a get, which finds the tombstone.
+ */
+export async function readRange(request: RangeRequest, deps: PageDeps & ReadDeps): Promise<RangeResult> {
+  const { bucket, key, isReverse, projection: content } = request;
+  const storedKey = (sort: Uint8Array = EMPTY): Uint8Array => toStoredName({ bucket, key, sort }).key;
+  // Neither of these is the key of an item, so they serve as the cursors of the two ends.
+  const [lowest, highest] = [storedKey(), endOfPrefix(storedKey())];
+  const prefix = storedKey(request.prefix);
+  const range = {
+    from: max(prefix, storedKey(request.from)),
+    to: min(endOfPrefix(prefix), request.to === undefined ? highest : storedKey(request.to)),
+    isReverse,
+  };
+  const [start, through] = isReverse ? [highest, lowest] : [lowest, highest];
+  let minRows = 0;
+  const source: PageSource = {
+    order: { cursor: "key", compare: isReverse ? (a, b) => compareBytes(b, a) : compareBytes },
+    after: request.after === undefined ? start : storedKey(request.after),
+    through,
+    planKey: request,
+    list: async ({ after, maxRows }, plan) => {
+      const query = { ...behind(after, range), content, maxRows: Math.max(maxRows, minRows) };
+      minRows = MIN_ROWS_AFTER_SHORT_ROUND;
+      const lists = await queryOwners(query, plan, deps);
+      return lists === undefined ? { lists: [], complete: after } : { lists, complete: through };
+    },
+  };
+  const page = await readPage(source, request, deps);
+  if (page.kind === "failed") return page;
+  const items = page.records.map((record) => ({
+    sort: record.key.subarray(lowest.length),
+    siblings: record.siblings,
+    context: record.context,
+  }));
+  return { kind: "range", items, next: page.next?.subarray(lowest.length) };
+}
+
+const EMPTY = new Uint8Array(0);
+
+/**
+ * A round that does not fill the page has met expired items, or deletes that an owner has missed. There may be
+ * many more, which a small limit would pass only a few at a time.
+ */
+const MIN_ROWS_AFTER_SHORT_ROUND = 100;
+
+/** The part of the range that follows the cursor in the direction of reading. */
+function behind(cursor: Uint8Array, range: ItemRange): ItemRange {
+  if (range.isReverse) return { ...range, to: min(range.to, cursor) };
+  return { ...range, from: max(range.from, successorOf(cursor)) };
+}
+
+/** The first byte string after all that start with `prefix`. A stored key never consists only of 0xff. */
+function endOfPrefix(prefix: Uint8Array): Uint8Array {
+  const last = prefix.findLastIndex((byte) => byte < 0xff);
+  return Uint8Array.of(...prefix.subarray(0, last), prefix[last]! + 1);
+}
+
+function min(a: Uint8Array, b: Uint8Array): Uint8Array {
+  return compareBytes(a, b) <= 0 ? a : b;
+}
+
+function max(a: Uint8Array, b: Uint8Array): Uint8Array {
+  return compareBytes(a, b) >= 0 ? a : b;
+}
+
+/**
+ * Returns the lists of the first R owners that respond, or undefined if there are fewer. One of the initial R
+ * is asked for records, and so is every owner that is added after a failure or a delay. Any R lists therefore
+ * include the records.
+ */
+function queryOwners(query: RangeQuery, plan: RequestPlan, deps: PageDeps): Promise<OwnerList[] | undefined> {
+  const { r } = plan.quorum;
+  // The same order as in a get, so that reading an item again repairs the owner whose list was outdated.
+  const owners = nextOwnerFirst(plan.routes.read.owners, deps.self);
+  const candidates = rankNodes(owners, plan, deps).filter(deps.countsForQuorum);
+  if (candidates.length < r) return Promise.resolve(undefined);
+  return new Promise((resolve) => {
+    const lists: OwnerList[] = [];
+    let waiting = 0;
+    let isDone = false;
+    let cancelHedge: CancelTimer | undefined;
+    const send = async (content: PageContent): Promise<void> => {
+      const node = candidates.shift();
+      if (node === undefined) return;
+      waiting += 1;
+      const own = { ...query, content };
+      const readLocally = () => deps.pages.readRange(own);
+      const timeoutMs = remainingMs(plan, deps);
+      const read = await queryOwner(
+        node,
+        { endpoint: RANGE, query: own, readLocally, timeoutMs },
+        plan,
+        deps,
+      );
+      waiting -= 1;
+      if (isDone) return;
+      if (read.status === "read") lists.push(read);
+      else if (remainingMs(plan, deps) > 0) void send(query.content);
+      isDone = lists.length === r || waiting === 0;
+      if (!isDone) return;
+      cancelHedge?.();
+      resolve(lists.length === r ? lists : undefined);
+    };
+    const scheduleHedge = (): void => {
+      cancelHedge = deps.timers.after(hedgeDelayMs("read", deps), () => {
+        if (candidates.length === 0) return;
+        deps.observer.event({ kind: "hedge_sent", operation: "range" });
+        void send(query.content);
+        scheduleHedge();
+      });
+    };
+    for (let i = 0; i < r; i++) void send(i === 0 ? query.content : "digests");
+    scheduleHedge();
+  });
+}
+
+const MAX_CONCURRENT_DELETES = 16;
+
+interface ItemOperations {
+  readRange(request: RangeRequest): Promise<RangeResult>;
+  delete(request: DeleteRequest): Promise<WriteResult>;
+}
+
+/**
+ * Reads one page and deletes each item with the context that it read, so a write that the read did not see
+ * survives. It is not atomic. There are no range tombstones, which would cover such writes and need their own
+ * garbage collection. Like a page, it ends early after half of its timeout.
+ */
+export async function deleteRange(
+  request: RangeDeleteRequest,
+  coordinator: ItemOperations,
+  {
+    clock,
+    settings,
+  }: { clock: Pick<Clock, "monotonicMs">; settings: Pick<NodeSettings, "requestTimeoutMs"> },
+): Promise<RangeDeleteResult> {
+  const { bucket, key, requestId, reservation } = request;
+  const timeoutMs = request.options.timeoutMs ?? settings.requestTimeoutMs;
+  const deadlineMs = clock.monotonicMs() + timeoutMs;
+  const page = await coordinator.readRange({ ...request, isReverse: false, projection: "metadata" });
+  if (page.kind === "failed") return page;
+  const { items, next } = page;
+  for (let deleted = 0; deleted < items.length; deleted += MAX_CONCURRENT_DELETES) {
+    const timeLeftMs = Math.max(1, Math.floor(deadlineMs - clock.monotonicMs()));
+    if (deleted > 0 && timeLeftMs < timeoutMs / 2)
+      return { kind: "range_deleted", deleted, next: items[deleted - 1]!.sort };
+    const call = {
+      requestId,
+      attempt: 1,
+      options: { ...request.options, timeoutMs: timeLeftMs },
+      reservation,
+    };
+    const results = await Promise.all(
+      items
+        .slice(deleted, deleted + MAX_CONCURRENT_DELETES)
+        .map(({ sort, context }) =>
+          coordinator.delete({ ...toStoredName({ bucket, key, sort }), context, ...call }),
+        ),
+    );
+    const error = results.find((result) => result.kind === "failed");
+    if (error === undefined) continue;
+    const maybeApplied =
+      deleted > 0 || results.some((result) => result.kind !== "failed" || result.maybeApplied);
+    return { ...error, maybeApplied, context: EMPTY };
+  }
+  return { kind: "range_deleted", deleted: items.length, next };
+}
