@@ -1,5 +1,6 @@
 import { createHmac, createSecretKey, hash, type KeyObject, randomFillSync, randomInt } from "node:crypto";
 import { performance } from "node:perf_hooks";
+import { fromLatin1 } from "../core/codec/bytes.ts";
 import type { Clock, Digester, Hash, Random, Timers } from "../core/ports/runtime.ts";
 import type { ClusterSecret } from "./secret.ts";
 
@@ -35,7 +36,7 @@ export class KeyedHash implements Hash {
     if (rawKey === undefined) return undefined;
     let key = this.#keyObjects.get(rawKey);
     if (key === undefined) this.#keyObjects.set(rawKey, (key = createSecretKey(rawKey)));
-    return first16Bytes(createHmac("sha256", key).update(bytes).digest());
+    return first16Bytes(createHmac("sha256", key).update(bytes).digest("binary"));
   }
 
   currentKeyId(): number {
@@ -46,12 +47,15 @@ export class KeyedHash implements Hash {
 export const md5Digester: Digester = { md5 };
 
 function md5(bytes: Uint8Array): Uint8Array {
-  return first16Bytes(hash("md5", bytes, "buffer"));
+  return first16Bytes(hash("md5", bytes, "binary"));
 }
 
-/** Returns a plain Uint8Array, because the core relies on `slice` copying, which a Buffer's does not. */
-function first16Bytes(digest: Buffer): Uint8Array {
-  return new Uint8Array(digest.subarray(0, 16));
+/**
+ * Takes the digest as a string with one character per byte. A Buffer would be allocated outside the heap,
+ * which costs as much as hashing a kilobyte.
+ */
+function first16Bytes(digest: string): Uint8Array {
+  return fromLatin1(digest.slice(0, 16));
 }
 
 /** The longest delay that setTimeout supports. A longer delay would fire immediately. */

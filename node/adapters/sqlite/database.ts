@@ -119,8 +119,9 @@ export class SqliteDatabase implements Database {
        item = excluded.item`,
     );
     this.#remove = connection.prepare("DELETE FROM record WHERE position = ?");
+    // Readers run this for every message. With a bare parameter as the limit, SQLite would recompile it each time.
     this.#scan = connection
-      .prepare(`SELECT ${columns} FROM record WHERE position > ? ORDER BY position LIMIT ?`)
+      .prepare(`SELECT ${columns} FROM record WHERE position > ? ORDER BY position LIMIT +?`)
       .raw(true);
     this.#digests = connection
       .prepare(
