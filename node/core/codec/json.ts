@@ -14,15 +14,45 @@ export const MAX_JSON_DEPTH = 64;
  * @param maxElements limits the total number of arrays, objects and commas. `JSON.parse` allocates an object
  * for each pair of brackets, so 8 MiB of brackets would take 600 MiB of memory and two seconds.
  */
-export function parseBoundedJson(bytes: Uint8Array, maxElements = Infinity): unknown {
+export function parseBoundedJson(
+  bytes: Uint8Array,
+  maxElements = Infinity,
+  parse: (text: string) => unknown = JSON.parse,
+): unknown {
   checkSize(bytes, maxElements);
   try {
-    return JSON.parse(decodeUtf8(bytes));
+    return parse(decodeUtf8(bytes));
   } catch (error) {
     throw new MalformedBytes(
       `invalid JSON or UTF-8 (${error instanceof Error ? error.message : "unreadable"})`,
     );
   }
+}
+
+/** Node.js 22 has these, but TypeScript's ES2023 library does not. */
+const ExactJSON = JSON as unknown as {
+  parse(text: string, revive: (key: string, value: unknown, context: { source: string }) => unknown): unknown;
+  rawJSON(text: string): object;
+  isRawJSON(value: unknown): boolean;
+};
+
+/**
+ * Like `JSON.parse`, but a number that a double might round, such as a 64-bit ID, becomes an opaque object
+ * (`isExactNumber`) that `JSON.stringify` writes with its original digits.
+ */
+export function parseExactJson(text: string): unknown {
+  if (!LONG_NUMBER.test(text)) return JSON.parse(text);
+  return ExactJSON.parse(text, (_, value, { source }) =>
+    typeof value === "number" && LONG_NUMBER.test(source) && String(value) !== source
+      ? ExactJSON.rawJSON(source)
+      : value,
+  );
+}
+
+const LONG_NUMBER = /[\d.]{16}|\d[eE][+-]?\d{3}/;
+
+export function isExactNumber(value: unknown): boolean {
+  return ExactJSON.isRawJSON(value);
 }
 
 /** Counts brackets and commas outside strings. The count is exact for valid JSON. */

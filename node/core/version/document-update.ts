@@ -1,5 +1,6 @@
 import { encodeUtf8 } from "../codec/bytes.ts";
 import { checked, type Codec, list, literal, oneOf, optional, struct, text } from "../codec/codec.ts";
+import { parseExactJson } from "../codec/json.ts";
 import { coreError, type CoreError, isError } from "../errors.ts";
 import type { NodeSettings } from "../settings.ts";
 import {
@@ -155,7 +156,7 @@ function changeAt(
   const { dot, nowMs, settings } = execution;
   if (operation.op === "increment") return increment(old, path, operation, execution);
   if (operation.op === "set") {
-    const cells = toCells(JSON.parse(operation.value), operation.path, { dot, modifiedMs: nowMs });
+    const cells = toCells(parseExactJson(operation.value), operation.path, { dot, modifiedMs: nowMs });
     return cells === undefined
       ? tooLarge(settings.maxDocumentBytes)
       : { cells, result: Number(!old.some(isLive)) };

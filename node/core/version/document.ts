@@ -1,5 +1,5 @@
 import { encodeUtf8, toLatin1, tryDecode } from "../codec/bytes.ts";
-import { parseBoundedJson } from "../codec/json.ts";
+import { isExactNumber, parseBoundedJson, parseExactJson } from "../codec/json.ts";
 import {
   amountOf,
   type Cell,
@@ -131,12 +131,12 @@ export function convertValue({
   const mediaType = contentType.split(";", 1)[0]!.trim().toLowerCase();
   if (mediaType !== "application/json" && mediaType !== DOCUMENT_CONTENT_TYPE) return undefined;
   if (value.length > 2 * MAX_DOCUMENT_BYTES) return undefined;
-  const json = tryDecode(() => parseBoundedJson(value, MAX_JSON_ELEMENTS));
+  const json = tryDecode(() => parseBoundedJson(value, MAX_JSON_ELEMENTS, parseExactJson));
   return json === undefined ? undefined : toCells(json, [], { dot, modifiedMs });
 }
 
 /** Bounds the time and memory for parsing a value. Registers can contain large arrays. */
-const MAX_JSON_ELEMENTS = 512 * 1024;
+export const MAX_JSON_ELEMENTS = 512 * 1024;
 
 /** Returns the sorted cells of a JSON value at a path, or undefined if they exceed twice the limits. */
 export function toCells(
@@ -165,7 +165,11 @@ function isSet(value: unknown): value is string[] {
 
 function isMap(value: unknown): value is Record<string, unknown> {
   return (
-    typeof value === "object" && value !== null && !Array.isArray(value) && Object.keys(value).every(isName)
+    typeof value === "object" &&
+    value !== null &&
+    !Array.isArray(value) &&
+    !isExactNumber(value) &&
+    Object.keys(value).every(isName)
   );
 }
 

@@ -204,4 +204,14 @@ describe("DotAllocator", () => {
     for (let epoch = 0; epoch < 2 ** 20; epoch++) dots.next(emptyVectorClock);
     expect(dots.next(withDot(emptyVectorClock, first))).to.include({ n: 1 });
   });
+
+  it("keeps an actor that is in use, however many others begin", () => {
+    const dots = new DotAllocator(random);
+    let seen = emptyVectorClock;
+    for (let epoch = 0; epoch < 2 ** 20 + 2 ** 18; epoch++) {
+      if (epoch % 2 ** 17 === 0) seen = withDot(seen, dots.next(seen));
+      dots.next(emptyVectorClock);
+    }
+    expect(seen.vector.size).to.equal(1);
+  }).timeout(20_000);
 });

@@ -1,4 +1,5 @@
 import { readdirSync, readFileSync } from "node:fs";
+import type { StoredDocument } from "../../../../../node/core/version/cells.ts";
 import type { KeyRecord, Sibling, UnknownField } from "../../../../../node/core/version/record.ts";
 import { type VectorClock, type Dot, parseActorId } from "../../../../../node/core/version/vector-clock.ts";
 
@@ -34,11 +35,24 @@ export interface RecordMeaning extends VectorClockMeaning {
   readonly bucket: string;
   readonly key: string;
   readonly siblings: readonly SiblingMeaning[];
+  readonly document?: DocumentMeaning;
   readonly superseded?: readonly { readonly retry: string; readonly supersededMs: number }[];
   readonly unknownFields: Readonly<Record<string, string>>;
 }
 
+/** Like `StoredDocument`, with dots and amounts as text. */
+interface DocumentMeaning {
+  readonly cells: readonly {
+    readonly dot: string;
+    readonly total?: string;
+    readonly canceled?: [number, string][];
+  }[];
+  readonly requests: readonly { readonly dot: string; readonly increments: { path: string; by: string }[] }[];
+  readonly requestClock: VectorClockMeaning;
+}
+
 interface SiblingMeaning {
+  readonly head?: VectorClockMeaning;
   readonly dot: string;
   readonly tombstone: boolean;
   readonly value: string;
@@ -70,6 +84,7 @@ export function toRecord(meaning: RecordMeaning): KeyRecord {
     key: parseBytes(meaning.key),
     vectorClock: toVectorClock(meaning),
     siblings: meaning.siblings.map(toSibling),
+    ...(meaning.document && { document: toDocument(meaning.document) }),
     ...(meaning.superseded && {
       superseded: meaning.superseded.map(({ retry, supersededMs }) => ({
         retry: parseActorId(retry),
@@ -87,9 +102,29 @@ export function toVectorClock({ vector, dotCloud }: VectorClockMeaning): VectorC
   };
 }
 
+function toDocument({ cells, requests, requestClock }: DocumentMeaning): StoredDocument {
+  return {
+    cells: cells.map(({ dot, total, canceled = [], ...rest }) => ({
+      ...rest,
+      dot: parseDot(dot),
+      ...(total !== undefined && {
+        total: BigInt(total),
+        canceled: new Map(canceled.map(([n, by]) => [n, BigInt(by)])),
+      }),
+    })),
+    requests: requests.map(({ dot, increments, ...rest }) => ({
+      ...rest,
+      dot: parseDot(dot),
+      increments: increments.map(({ path, by }) => ({ path, by: BigInt(by) })),
+    })),
+    requestClock: toVectorClock(requestClock),
+  } as unknown as StoredDocument;
+}
+
 function toSibling(meaning: SiblingMeaning): Sibling {
   return {
     dot: parseDot(meaning.dot),
+    ...(meaning.head && { head: toVectorClock(meaning.head) }),
     tombstone: meaning.tombstone,
     value: parseBytes(meaning.value),
     contentType: meaning.contentType,

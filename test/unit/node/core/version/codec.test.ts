@@ -40,8 +40,9 @@ function expectCanonicalOrRejected(bytes: Uint8Array): boolean {
 const FLIPS = [1, 2, 4, 8, 16, 32, 64, 128, 0x7f, 0xff, 0x03];
 
 describe("golden records", () => {
-  it("cover live values, siblings, tombstones, a dot cloud, unknown fields, expiry, hints, text and no siblings", () => {
+  it("cover values, documents, siblings, tombstones, a dot cloud, unknown fields, expiry, hints, text and no siblings", () => {
     expect(goldens.map(({ name }) => name)).to.deep.equal([
+      "record-document",
       "record-dot-cloud",
       "record-expires",
       "record-hint",

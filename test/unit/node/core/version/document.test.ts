@@ -189,6 +189,11 @@ describe("documents", () => {
       expect(shown(update(EMPTY, [set([], value)]))).to.equal(JSON.stringify(value));
     });
 
+    it("does not round the numbers of a value that it converts", () => {
+      const numbers = '"a":9007199254740993,"b":[0.12345678901234567890123,1e400]';
+      expect(shown(update(putBlind(EMPTY, `{${numbers}}`), [set(["c"], 1)]))).to.equal(`{${numbers},"c":1}`);
+    });
+
     it("counts an integer exactly beyond 2^53", () => {
       const counter = update(putBlind(EMPTY, "9007199254740993", "text/plain"), [increment([])]);
       expect(shown(counter)).to.equal('"9007199254740994"');
@@ -340,7 +345,7 @@ describe("documents", () => {
               const isValid = !isError(
                 applyDocumentOperations(readDocument(record, nowMs, false).cells, operations, execution),
               );
-              for (let n = 0; isValid && n < step.repeats; n++)
+              for (let n = 0; n < (isValid ? step.repeats : 0); n++)
                 record = update(record, operations, { node: i, nowMs, id: 10 * step.request + n });
             }
             return (replicas[i] = record);
