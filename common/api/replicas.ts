@@ -57,6 +57,9 @@ export const AdminReplica = Type.Object(
       description: "Each actor's counters beyond the contiguous range.",
     }),
     dots: Type.Array(AdminDot, { description: "The siblings, sorted by dot." }),
+    cells: Type.Integer({
+      description: "The number of cells of the key's document, or 0 for a plain value.",
+    }),
     tombstone: Type.Boolean({ description: "True if every sibling is a tombstone." }),
     hintFor: Type.Array(Type.String(), {
       description: "IDs of the owners that this replica is a hint for. Empty on an owner's own replica.",

@@ -172,6 +172,8 @@ async function fetchReplicas(key: string, name: string): Promise<ReplicaSummary[
       const text = replica.dots.map(
         ({ modified, tombstone }) => `${tombstone ? "deleted" : "written"} ${formatTime(modified)}`,
       );
+      if (replica.cells > 0)
+        text.push(`document of ${replica.cells} ${replica.cells === 1 ? "cell" : "cells"}`);
       return {
         node,
         versions: replica.dots.map(({ actor, counter }) => `${actor} ${counter}`).join(),

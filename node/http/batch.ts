@@ -33,7 +33,7 @@ import {
   parseName,
   parseKvQuery,
 } from "./params.ts";
-import { checkSupported, declaredLength, REQUEST_ID, valueTooLarge } from "./request.ts";
+import { checkNotCrossSite, checkSupported, declaredLength, REQUEST_ID, valueTooLarge } from "./request.ts";
 import {
   base64url,
   checkNotSiblingsBody,
@@ -140,11 +140,7 @@ function parseHead(
   maxTimeoutMs: number,
 ): Pick<Batch, "options" | "attempt"> {
   checkSupported(request);
-  if (mayBeCrossSite(request)) {
-    const message =
-      "possible cross-site request: a batch with an Origin header requires Content-Type: application/json";
-    throw new HttpError(403, "forbidden", message);
-  }
+  checkNotCrossSite(request);
   if (requestId.length > MAX_REQUEST_ID_LENGTH - 3) {
     const message = `${REQUEST_ID_HEADER} of a batch must be at most ${MAX_REQUEST_ID_LENGTH - 3} characters`;
     throw new HttpError(400, "invalid_request_id", message);
@@ -168,15 +164,6 @@ function parseHead(
   if (attempt.previousAttemptContext !== undefined)
     throw new HttpError(400, "invalid_attempt", `${FAILED_CONTEXT_HEADER} is not supported in a batch`);
   return { options, attempt };
-}
-
-/**
- * CSRF protection. Any web page can make a browser send a POST, even to a loopback address. A JSON POST
- * requires a CORS preflight, which a node never approves. Browsers send Origin with every POST, and other
- * clients do not.
- */
-function mayBeCrossSite({ headers }: KvRequest): boolean {
-  return headers.origin !== undefined && !/^application\/json\s*(?:;|$)/i.test(headers["content-type"] ?? "");
 }
 
 function tooLarge(): HttpError {

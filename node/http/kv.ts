@@ -7,6 +7,7 @@ import type {
   PutRequest,
   RenewRequest,
   RequestOptions,
+  UpdateRequest,
 } from "../core/coordinator/types.ts";
 import type { Reservation } from "../core/memory-budget.ts";
 import { toClientName } from "../core/version/item-name.ts";
@@ -35,6 +36,7 @@ import {
 } from "./params.ts";
 import {
   checkNoBody,
+  checkNotCrossSite,
   checkSupported,
   declaredLength,
   isSafeMethod,
@@ -50,6 +52,7 @@ import {
   checkNotSiblingsBody,
   toSnapshot,
 } from "./responses.ts";
+import { parseUpdateBody } from "./update-body.ts";
 import type { WatchHandler } from "./watch.ts";
 
 export interface KvDeps {
@@ -70,6 +73,7 @@ export interface KvDeps {
 type Operation = { readonly options: RequestOptions; readonly waitMs?: number | undefined } & (
   | { readonly type: "get"; readonly params: BucketKey }
   | { readonly type: "put"; readonly params: Omit<PutRequest, "value" | keyof CallContext> }
+  | { readonly type: "update"; readonly params: Omit<UpdateRequest, "operations" | keyof CallContext> }
   | { readonly type: "delete"; readonly params: Omit<DeleteRequest, keyof CallContext> }
   | { readonly type: "renew"; readonly params: Omit<RenewRequest, keyof CallContext> }
   | { readonly type: "scan"; readonly params: PageTarget }
@@ -85,6 +89,7 @@ interface CallContext {
 const REQUEST_CLASSES: Readonly<Record<Operation["type"], RequestClass>> = {
   get: "read",
   put: "write",
+  update: "write",
   delete: "write",
   renew: "write",
   scan: "scan",
@@ -112,13 +117,13 @@ export async function handleKv(ctx: RequestContext, principal: Principal, deps: 
     const requestClass = REQUEST_CLASSES[operation.type];
     const { bucket } = operation.type === "scan" ? operation.params : toClientName(operation.params);
     authorize(principal, requestClass === "write" ? "write" : "read", bucket);
-    // Its response reveals sort keys.
-    if (operation.type === "deleteRange") authorize(principal, "read", bucket);
+    // Their responses reveal sort keys and values.
+    if (operation.type === "deleteRange" || operation.type === "update") authorize(principal, "read", bucket);
 
-    const isPut = operation.type === "put";
-    if (!isPut) checkNoBody(request);
+    const hasBody = operation.type === "put" || operation.type === "update";
+    if (!hasBody) checkNoBody(request);
     const tooLarge = (): HttpError => valueTooLarge(maxValueBytes);
-    const bodyBytes = isPut ? declaredLength(request, maxValueBytes, tooLarge) : 0;
+    const bodyBytes = hasBody ? declaredLength(request, maxValueBytes, tooLarge) : 0;
     const reservation = ctx.admit(requestClass, principal.name, bodyBytes);
     if (operation.type === "get" && operation.waitMs !== undefined && ctx.isAlone) {
       const { params, waitMs, options } = operation;
@@ -132,7 +137,7 @@ export async function handleKv(ctx: RequestContext, principal: Principal, deps: 
         send: (result) => sendReadResult(ctx, result),
       });
     }
-    const value = isPut ? await ctx.readBody(maxValueBytes, tooLarge) : NO_BODY;
+    const value = hasBody ? await ctx.readBody(maxValueBytes, tooLarge) : NO_BODY;
     checkNotSiblingsBody(value);
 
     // Waiting for earlier pipelined requests counts against the client's timeout. If the client specified
@@ -198,6 +203,14 @@ function parseOperation(request: KvRequest, { maxRequestTimeoutMs, nowMs, watchH
       };
       return { type: "put", options, params };
     }
+    case "POST": {
+      checkNotCrossSite(request);
+      if (modifiedMs !== undefined)
+        throw new HttpError(400, "invalid_query", "an update does not accept modified_ms");
+      const { attempt } = parseAttempt(headers);
+      const params = { bucket, key, attempt, timeToLive: toRequestedTimeToLive(timeToLive, nowMs) };
+      return { type: "update", options, params };
+    }
     case "DELETE":
       return {
         type: "delete",
@@ -211,7 +224,10 @@ function parseOperation(request: KvRequest, { maxRequestTimeoutMs, nowMs, watchH
       return { type: "renew", options, params: { bucket, key, ttlMs: timeToLive.ttlMs } };
     default: {
       const message = `method ${method} is not allowed for a key or item; use PUT to store a value`;
-      throw new HttpError(405, "method_not_allowed", message, ["Allow", "GET, HEAD, PUT, PATCH, DELETE"]);
+      throw new HttpError(405, "method_not_allowed", message, [
+        "Allow",
+        "GET, HEAD, PUT, POST, PATCH, DELETE",
+      ]);
     }
   }
 }
@@ -253,6 +269,11 @@ async function execute(
       return sendReadResult(ctx, await service.get({ ...params, ...call }));
     case "put":
       return sendWriteResult(ctx, await service.put({ ...params, ...call, value }));
+    case "update":
+      return sendReadResult(
+        ctx,
+        await service.update({ ...params, ...call, operations: parseUpdateBody(value) }),
+      );
     case "delete":
       return sendWriteResult(ctx, await service.delete({ ...params, ...call }));
     case "renew":

@@ -297,6 +297,19 @@ export function checkSupported(
   }
 }
 
+/**
+ * CSRF protection for POST. Any web page can make a browser send one, even to a loopback address. A JSON POST
+ * requires a CORS preflight, which a node never approves. Browsers send Origin with every POST, and other
+ * clients do not.
+ */
+export function checkNotCrossSite({ headers }: Pick<IncomingMessage, "headers">): void {
+  if (headers.origin === undefined || /^application\/json\s*(?:;|$)/i.test(headers["content-type"] ?? ""))
+    return;
+  const message =
+    "possible cross-site request: a POST with an Origin header requires Content-Type: application/json";
+  throw new HttpError(403, "forbidden", message);
+}
+
 function unsupportedPrecondition(name: string): HttpError {
   const message = `${name} is not supported: send ${CONTEXT_HEADER} instead; concurrent writes become siblings`;
   return new HttpError(400, "precondition_unsupported", message);

@@ -40,11 +40,12 @@ import type { RequestContext } from "./request-context.ts";
 /**
  * Responds with 200 for one value, 300 for several and 404 for none. The 404 for a deleted key carries a
  * context. A client that accepts SIBLINGS_TYPE gets 200 and the siblings format in all three cases, and a
- * client whose If-None-Match matches gets 304.
+ * client whose If-None-Match matches gets 304. An update has the same response, but 204 in place of 404.
  */
 export function sendReadResult(ctx: RequestContext, result: ReadResult): void {
+  const isUpdate = ctx.request.method === "POST";
   if (result.kind === "failed") {
-    sendFailure(ctx, result, false);
+    sendFailure(ctx, result, isUpdate);
     return;
   }
   const { siblings, ownersResponded, ownersTotal } = result;
@@ -70,6 +71,8 @@ export function sendReadResult(ctx: RequestContext, result: ReadResult): void {
     const isShort = siblings.every(({ value }) => value.length <= MAX_READABLE_VALUE_BYTES);
     const body = { siblings, context, ownersResponded, ownersTotal, withText: isShort };
     sendSiblings(ctx, 300, headers, { ...body, message: SIBLINGS_MESSAGE });
+  } else if (first === undefined && isUpdate) {
+    ctx.end(204, headers);
   } else if (first === undefined) {
     ctx.endWithError({
       status: 404,

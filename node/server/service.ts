@@ -12,6 +12,7 @@ import type {
   ReadResult,
   RenewResult,
   RenewRequest,
+  UpdateRequest,
   WriteResult,
 } from "../core/coordinator/types.ts";
 import { isRedisBucket } from "../core/ring/ring.ts";
@@ -24,6 +25,7 @@ import { toClientName } from "../core/version/item-name.ts";
 export interface KeyValueService {
   put(request: PutRequest): Promise<WriteResult>;
   get(request: GetRequest): Promise<ReadResult>;
+  update(request: UpdateRequest): Promise<ReadResult>;
   delete(request: DeleteRequest): Promise<WriteResult>;
   renew(request: RenewRequest): Promise<RenewResult>;
   scanPage(request: PageRequest): Promise<PageResult>;
@@ -32,16 +34,20 @@ export interface KeyValueService {
 }
 
 /**
- * Makes every put to a Redis database reach at least `minOwners()` owners, as the Redis listener's own do. A
+ * Makes every put and update in a Redis database reach at least `minOwners()` owners, as the Redis listener's own do. A
  * GET or DEL reads only owners, so it would miss a value that fallback nodes had acknowledged.
  */
 export function withRedisWriteQuorum(service: KeyValueService, minOwners: () => number): KeyValueService {
+  const withQuorum = <R extends PutRequest | UpdateRequest>(request: R): R => {
+    if (!isRedisBucket(toLatin1(toClientName(request).bucket))) return request;
+    return {
+      ...request,
+      options: { ...request.options, pw: Math.max(request.options.pw ?? 0, minOwners()) },
+    };
+  };
   return {
-    put: (request) => {
-      if (!isRedisBucket(toLatin1(toClientName(request).bucket))) return service.put(request);
-      const pw = Math.max(request.options.pw ?? 0, minOwners());
-      return service.put({ ...request, options: { ...request.options, pw } });
-    },
+    put: (request) => service.put(withQuorum(request)),
+    update: (request) => service.update(withQuorum(request)),
     get: (request) => service.get(request),
     delete: (request) => service.delete(request),
     renew: (request) => service.renew(request),

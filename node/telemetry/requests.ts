@@ -101,7 +101,7 @@ export function requestMetrics(registry: Registry) {
   return {
     requests: counter(
       "dynamokv_coordinator_requests_total",
-      "requests by result (ok or the error code); deletes and renewals count as put, pages as scan or range",
+      "requests by result (ok or the error code); deletes, updates and renewals count as put, pages as scan or range",
       "operation",
       "result",
     ),
@@ -223,7 +223,7 @@ export function httpEvents(registry: Registry, log: Log, level: LogLevel = "info
   };
 }
 
-const METHODS: readonly string[] = ["GET", "PUT", "DELETE", "HEAD", "other"];
+const METHODS: readonly string[] = ["GET", "PUT", "POST", "DELETE", "HEAD", "other"];
 
 const GROUPS: readonly CommandGroup[] = [
   "read",

@@ -27,6 +27,13 @@ export async function exerciseClientApi(api: ValidatingClient): Promise<void> {
   const document = await api.request(["get", KEY], { target, status: 200, ...acceptSiblings });
   expect(document).to.have.nested.property("siblings.length", 2);
   await api.request(["get", KEY], { target: `${target}?w=x`, status: 400 });
+  const operation = (op: string) => JSON.stringify({ operations: [{ op, path: ["n"] }] });
+  await api.request(["post", KEY], {
+    target: "/v1/kv/documented/n",
+    status: 200,
+    body: operation("increment"),
+  });
+  await api.request(["post", ITEM], { target: `${range}/n`, status: 204, body: operation("remove") });
   await api.request(["put", ITEM], { target: `${item}?ttl_s=600&max_age_s=6000`, status: 204, body: "one" });
   await api.request(["put", ITEM], { target: `${range}/2`, status: 204, body: "two" });
   await api.request(["get", ITEM], { target: item, status: 200 });

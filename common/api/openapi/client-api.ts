@@ -24,6 +24,7 @@ import {
   RoutingTableSchema,
   ScanPage,
   Siblings,
+  UpdateRequest,
 } from "./client-schemas.ts";
 import {
   type OperationResponse,
@@ -145,13 +146,14 @@ export const CONTEXT = header(
   CONTEXT_HEADER,
   "The context from the response that this write is based on. Without it, the write supersedes nothing.",
 );
+const ATTEMPT: Parameter = {
+  ...header(ATTEMPT_HEADER, "The attempt number of this write."),
+  schema: Type.Integer({ minimum: 1, maximum: 999 }),
+};
 const WRITE_HEADERS = [
   CONTEXT,
   REQUEST_ID,
-  {
-    ...header(ATTEMPT_HEADER, "The attempt number of this write."),
-    schema: Type.Integer({ minimum: 1, maximum: 999 }),
-  },
+  ATTEMPT,
   header(FAILED_CONTEXT_HEADER, "The context from the response to a failed attempt."),
 ];
 
@@ -248,6 +250,51 @@ const put: Operation = {
   requestBody: { required: true, content: VALUE },
   responses: {
     204: { description: "W replicas have persisted the value.", headers: { ...NEW_CONTEXT, ...EXPIRES } },
+  },
+};
+
+const update: Operation = {
+  operationId: "update",
+  summary: "Update a document",
+  description:
+    "Applies the operations together or not at all, and responds as a get would afterwards. Concurrent " +
+    "updates merge, and a retry with the same request ID is applied once. A plain JSON value is converted " +
+    "first. If neither the request nor the bucket has a TTL, the document keeps its expiry. Requires both " +
+    "the read and the write permission. A request with an `Origin` must have the type `application/json`.",
+  parameters: [
+    BUCKET,
+    KEY,
+    R,
+    W,
+    PR,
+    PW,
+    TTL,
+    MAX_AGE,
+    EXPIRES_AT,
+    RENEWABLE_UNTIL,
+    TIMEOUT,
+    REQUEST_ID,
+    ATTEMPT,
+  ],
+  requestBody: { required: true, content: json(UpdateRequest) },
+  responses: {
+    200: {
+      ...get.responses[200]!,
+      description: "The new document, or all values in the siblings format if the client requested it.",
+      content: {
+        "application/vnd.dynamokv.document+json": { schema: Type.Unknown({ description: "The document." }) },
+        [SIBLINGS_TYPE]: { schema: Siblings },
+      },
+    },
+    204: { description: "The update was applied, and nothing is left.", headers: READ_HEADERS },
+    300: {
+      ...get.responses[300]!,
+      description: "The update was applied, and the key also has a value that is not JSON.",
+    },
+  },
+  errors: {
+    409: "`wrong_type`: a path holds another type, or the value is not JSON. `out_of_range`: a counter would exceed 64 bits.",
+    413: "`record_too_large`: the document would grow beyond its limits.",
   },
 };
 
@@ -430,7 +477,7 @@ const time: Operation = {
   responses: { 200: { description: "The cluster time.", content: json(ClusterTime) } },
 };
 
-const keyOperations = { get, put, patch: renew, delete: remove };
+const keyOperations = { get, put, post: update, patch: renew, delete: remove };
 
 const clientApi: Api = {
   title: "DynamoKV client API",

@@ -170,6 +170,41 @@ export const BatchRequest = Type.Object(
   { title: "BatchRequest", ...closed },
 );
 
+const documentPath = Type.Array(Type.String(), {
+  maxItems: 8,
+  description: "The names that lead from the root to a field. Empty for the whole document.",
+});
+const members = Type.Array(Type.String(), { minItems: 1 });
+const operation = <Fields extends Type.TProperties>(
+  op: string,
+  title: string,
+  description: string,
+  fields: Fields,
+) => Type.Object({ op: Type.Literal(op), path: documentPath, ...fields }, { title, description, ...closed });
+
+export const UpdateRequest = Type.Object(
+  {
+    operations: Type.Array(
+      Type.Union([
+        operation("set", "SetOperation", "Replaces everything at the path.", {
+          value: Type.Unknown({ description: "Any JSON value." }),
+        }),
+        operation("increment", "IncrementOperation", "Adds to an integer, or to 0 if nothing is there.", {
+          by: Type.Optional(
+            Type.Integer({ format: "int64", description: "At most ±(2^53−1). Defaults to 1." }),
+          ),
+        }),
+        operation("add", "AddOperation", "Adds members to a set.", { members }),
+        operation("remove", "RemoveOperation", "Removes these members, or everything at the path.", {
+          members: Type.Optional(members),
+        }),
+      ]),
+      { minItems: 1, maxItems: 100, description: "No path may be a prefix of another." },
+    ),
+  },
+  { title: "UpdateRequest", ...closed },
+);
+
 const status = Type.Integer({
   description: "The HTTP status that the equivalent single request would return.",
 });

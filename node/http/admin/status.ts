@@ -361,6 +361,7 @@ function describeReplica(
       modified: new Date(sibling.modifiedMs).toISOString(),
       requestId: sibling.requestId,
     })),
+    cells: record.document?.cells.length ?? 0,
     tombstone: isTombstone(record),
     hintFor,
   };

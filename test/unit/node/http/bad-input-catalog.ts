@@ -45,10 +45,53 @@ export function describeBadInput(target: () => RawTarget): void {
   describeHeaderLimits(send, expectRejected);
   describeHeaders(send, expectRejected);
   describeContexts(send, expectRejected);
+  describeUpdates(expectRejected);
 }
 
 type Send = (data: string | Uint8Array) => Promise<RawResponse>;
 type ExpectRejected = (data: string | Uint8Array, status: number, code?: string) => Promise<void>;
+
+function describeUpdates(expectRejected: ExpectRejected): void {
+  const post = (body: string, headers: string[] = []): string =>
+    request("POST", `${KEY_PREFIX}document`, headers, body);
+
+  it("rejects an update whose operations are malformed or overlap", async () => {
+    const increment = { op: "increment", path: ["a"] };
+    const lists = [
+      [],
+      Array.from({ length: 101 }, (_, i) => ({ op: "increment", path: [String(i)] })),
+      [null],
+      [{ op: "constructor", path: [] }],
+      [{ op: "remove" }],
+      [{ op: "remove", path: ["a"], member: ["x"] }],
+      [{ op: "remove", path: ["a"], members: [] }],
+      [{ op: "remove", path: ["a"], members: null }],
+      [{ op: "add", path: [], members: [1] }],
+      [{ op: "add", path: [], members: ["\ud800"] }],
+      [{ op: "set", path: ["a"] }],
+      [{ op: "set", path: "abcdefghi".split(""), value: 1 }],
+      [
+        {
+          op: "set",
+          path: "abcdefgh".split(""),
+          value: JSON.parse("[".repeat(60) + "]".repeat(60)) as unknown,
+        },
+      ],
+      ...[1.5, "1", null, 2 ** 53].map((by) => [{ ...increment, by }]),
+      [increment, increment],
+      [increment, { op: "remove", path: [] }],
+      [{ op: "add", path: [], members: ["a"] }, increment],
+      ["add", "remove"].map((op) => ({ op, path: [], members: [op, "a"] })),
+    ];
+    const bodies = ["", "{", '["a"]', ...lists.map((operations) => JSON.stringify({ operations }))];
+    for (const body of bodies) await expectRejected(post(body), 400, "invalid_operation");
+  });
+
+  it("rejects an update that a page of another site could have sent", async () => {
+    const headers = ["Origin: https://evil.example", "Content-Type: text/plain"];
+    await expectRejected(post('{"operations":[{"op":"remove","path":[]}]}', headers), 403, "forbidden");
+  });
+}
 
 function describeTargets(send: Send, expectRejected: ExpectRejected): void {
   const expectRoundTrip = async (key: string, value: string): Promise<void> => {
@@ -118,11 +161,11 @@ function describeTargets(send: Send, expectRejected: ExpectRejected): void {
   });
 
   it("returns 405 with Allow for other methods, and 400 for other protocols", async () => {
-    for (const method of ["POST", "OPTIONS", "TRACE", "PROPFIND"]) {
+    for (const method of ["OPTIONS", "TRACE", "PROPFIND"]) {
       await expectRejected(request(method, `${KEY_PREFIX}k`), 405, "method_not_allowed");
     }
-    const response = await send(request("POST", `${KEY_PREFIX}k`));
-    expect(response.headers.get("allow")).to.equal("GET, HEAD, PUT, PATCH, DELETE");
+    const response = await send(request("OPTIONS", `${KEY_PREFIX}k`));
+    expect(response.headers.get("allow")).to.equal("GET, HEAD, PUT, POST, PATCH, DELETE");
     await expectRejected(request("CONNECT", "elsewhere:443"), 405);
     await expectRejected(request("FOO", `${KEY_PREFIX}k`), 400);
     await expectRejected(

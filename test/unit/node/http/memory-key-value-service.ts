@@ -109,6 +109,11 @@ export class MemoryKeyValueService implements KeyValueService {
   }
 
   /** Finds no items. test/integration/items.test.ts reads ranges from real nodes. */
+  /** Documents are tested on real nodes. */
+  async update(): Promise<ReadResult> {
+    return { kind: "read", siblings: [], context: new Uint8Array(0), ownersResponded: 1, ownersTotal: 1 };
+  }
+
   async readRange(): Promise<RangeResult> {
     return this.failure ?? { kind: "range", items: [], next: undefined };
   }

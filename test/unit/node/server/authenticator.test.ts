@@ -85,6 +85,16 @@ describe("HTTP authentication", () => {
     expect(harness.observed.filter((line) => line === "denied forbidden")).to.have.lengthOf(3);
   });
 
+  it("requires both permissions for an update, because its response is the document", async () => {
+    const update = request("POST", "/v1/kv/carts/a", [SHOP], '{"operations":[{"op":"remove","path":["a"]}]}');
+    const statuses: number[] = [];
+    for (const permissions of [["read"], ["write"], ["read", "write"]] as const) {
+      harness.access = new Access(rulesFor([{ name: "carts", permissions: [...permissions] }]));
+      statuses.push((await send(update)).status);
+    }
+    expect(statuses).to.deep.equal([403, 403, 204]);
+  });
+
   it("serves the ring and the OpenAPI document to any authenticated user, and to nobody else", async () => {
     harness.routingTable = { epoch: 1 } as never;
     for (const path of ["/v1/ring", "/openapi.json", "/nothing"]) {

@@ -16,6 +16,7 @@ const REPLICA: AdminReplica = {
   versionVector: { "00000000000000aa#1": 1 },
   dotCloud: {},
   dots: [],
+  cells: 0,
   tombstone: false,
   hintFor: [],
 };
