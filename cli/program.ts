@@ -124,6 +124,7 @@ const COMMANDS = {
     delete: async () => (await import("./commands/delete.ts")).addDeleteCommand,
     renew: async () => (await import("./commands/renew.ts")).addRenewCommand,
     items: async () => (await import("./commands/items.ts")).addItemsCommand,
+    doc: async () => (await import("./commands/doc.ts")).addDocCommand,
     locate: async () => (await import("./commands/locate.ts")).addLocateCommand,
   },
   "Bulk commands:": {

@@ -15,6 +15,7 @@ import {
   parseBatchResults,
 } from "./batch.ts";
 import { findBinding } from "./binding.ts";
+import { DocumentHandle, type DocumentOperation, type Path } from "./document.ts";
 import { parseDate, Entry, type EntryFields, latestExpiry, withKeyInErrors, Sibling } from "./entry.ts";
 import { DynamoError } from "./errors.ts";
 import {
@@ -29,9 +30,11 @@ import {
   buildQuery,
 } from "./http.ts";
 import {
+  type ApplyOptions,
   assertOptions,
   type CallOptions,
   type DeleteRangeOptions,
+  type DocumentOptions,
   type Key,
   type KeysOptions,
   type Name,
@@ -71,12 +74,12 @@ import { watchResponses } from "./watch.ts";
  * point of the `dynamokv` package, so it re-exports everything that an application needs.
  *
  * - Entries carry the causal context.
- * - The application supplies the function that merges siblings.
+ * - Documents merge by themselves. For other values, the application supplies the function that merges siblings.
  * - Retries within a deadline mask failures of individual nodes. A retried put keeps its request ID, so it is
  *   stored only once.
  *
  *     const client = new DynamoClient({ endpoints: ["http://127.0.0.1:8081"] });
- *     await client.update("carts", "alice", (siblings) => mergedCart(siblings, "book"));
+ *     await client.document("carts", "alice").increment("books");
  */
 
 export { DynamoError, Entry };
@@ -86,11 +89,15 @@ export type {
   BatchResult,
   Bucket,
   DeleteRangeOptions,
+  DocumentHandle,
+  DocumentOperation,
+  DocumentOptions,
   Items,
   Key,
   KeysOptions,
   BucketKey,
   Page,
+  Path,
   RangeOptions,
   RoutingTable,
   ScanOptions,
@@ -331,6 +338,21 @@ export class DynamoClient {
     }
   }
 
+  /** Returns a handle to the document at a key, with `options` as the defaults for every call. */
+  document(bucket: Name, key: Key, options: DocumentOptions = {}): DocumentHandle {
+    assertOptions("document", options);
+    const name = toBucketKey(bucket, key);
+    const post = async (operations: Value, callOptions: ApplyOptions): Promise<Entry> => {
+      const { bytes: body, contentType } = encodeValue(operations, undefined);
+      const write = { method: "POST", ...name, context: undefined, contentType, body } as const;
+      const call = { ...this.#write(write, callOptions), expected: [200, 204, 300] };
+      const result = await this.#send(call);
+      if (result.response.status === 204) return new Entry({ ...name, siblings: [], context: "" });
+      return this.#toEntry(name, { ...result, requestId: call.requestId });
+    };
+    return new DocumentHandle({ get: (callOptions) => this.get(bucket, key, callOptions), post }, options);
+  }
+
   /**
    * Sends up to 100 operations in one request and returns their results in order. A batch is not a
    * transaction: some operations may fail while others succeed. Each key may appear only once.
@@ -487,8 +509,13 @@ export class DynamoClient {
     return { ...(await this.#send(call)), requestId: call.requestId, writes: false };
   }
 
-  #write({ method, bucket, key, sort, context, contentType, body }: Write, options: PutOptions): Call {
+  #write(
+    { method, bucket, key, sort, context, contentType, body }: Write,
+    options: PutOptions & ReadOptions,
+  ): Call {
     const query = buildQuery({
+      r: options.r,
+      pr: options.pr,
       w: options.w,
       pw: options.pw,
       ttl_s: options.ttlSeconds,
@@ -592,6 +619,14 @@ abstract class View {
     );
   }
 
+  document(key: Name, options?: DocumentOptions): DocumentHandle {
+    return this.#client.document(
+      this.#bucket,
+      this.resolveKey(key),
+      withDefaults("document", this.#options, options),
+    );
+  }
+
   update(key: Name, merge: Merge, options?: UpdateOptions): Promise<Entry> {
     return this.#client.update(
       this.#bucket,
@@ -692,7 +727,7 @@ type KeyCall = Pick<Call, "method" | "query" | "expected"> & BucketKey;
 
 type Write = BucketKey &
   Partial<Pick<Call, "body">> & {
-    readonly method: "PUT" | "DELETE";
+    readonly method: "PUT" | "POST" | "DELETE";
     readonly context: string | undefined;
     readonly contentType?: string;
   };

@@ -72,6 +72,11 @@ export interface RenewOptions extends ReadOptions, WriteOptions {
 /** Applied to every read and write of an update. Each write gets its own request ID. */
 export type UpdateOptions = Omit<PutOptions & ReadOptions, "requestId" | "attempt">;
 
+/** The defaults of a document's calls. Without a TTL here or in the bucket, an update keeps the expiry. */
+export type DocumentOptions = Omit<UpdateOptions, "contentType" | "modified">;
+
+export type ApplyOptions = DocumentOptions & Pick<WriteOptions, "requestId" | "attempt">;
+
 /** One page of a scan. */
 export interface Page<T> {
   readonly items: readonly T[];
@@ -141,14 +146,8 @@ const CALL = ["timeoutMs", "signal"] as const;
 const READ = ["r", "pr"] as const;
 const WRITE = ["w", "pw"] as const;
 const RETRY = ["requestId", "attempt"] as const;
-const VALUE = [
-  "contentType",
-  "ttlSeconds",
-  "maxAgeSeconds",
-  "expires",
-  "renewableUntil",
-  "modified",
-] as const;
+const EXPIRY = ["ttlSeconds", "maxAgeSeconds", "expires", "renewableUntil"] as const;
+const VALUE = ["contentType", ...EXPIRY, "modified"] as const;
 
 /** The options that each kind of call uses. */
 const OPTIONS = {
@@ -171,6 +170,8 @@ const OPTIONS = {
   delete: [...CALL, ...WRITE, ...RETRY],
   renew: [...CALL, ...READ, ...WRITE, "ttlSeconds", ...RETRY],
   update: [...CALL, ...READ, ...WRITE, ...VALUE],
+  document: [...CALL, ...READ, ...WRITE, ...EXPIRY],
+  apply: [...CALL, ...READ, ...WRITE, ...EXPIRY, ...RETRY],
   batch: [...CALL, ...READ, ...WRITE, ...RETRY],
   keys: [...CALL, "r", "prefix", "onProgress"],
   range: [...CALL, "r", "from", "to", "prefix", "reverse", "after", "limit"],

@@ -65,6 +65,12 @@ def run_step(step, client, bucket, target):
     if step["do"] == "deleteRange":
         assert client.items(bucket, key).delete_range(**bounds) == step["count"]
         return target
+    if step["do"] == "document":
+        document = client.document(bucket, name, ttl=step.get("ttl"))
+        method, *arguments = step["call"]
+        result = getattr(document, method)(*arguments)
+        assert result == step.get("returns"), result
+        return client.get(bucket, name)
     if step["do"] == "get":
         return client.get(bucket, key) if sort is None else client.items(bucket, key).get(sort)
     if step["do"] == "put":

@@ -3,10 +3,10 @@
     from dynamokv import DynamoClient
 
     client = DynamoClient(["http://127.0.0.1:8081", "http://127.0.0.1:8082"])
-    client.update("carts", "bob", lambda carts: sorted({i for cart in carts for i in cart.json()} | {"milk"}))
+    client.document("carts", "bob").increment("milk")
 
-Concurrent writes to a key create siblings, which `update` passes to a merge function. The client is
-thread-safe. Its methods raise DynamoError on failure.
+Concurrent updates of a document merge automatically. Concurrent writes of other values create siblings, which
+`update` passes to a merge function. The client is thread-safe. Its methods raise DynamoError on failure.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ import math
 import random
 import time
 import uuid
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 from typing import Any, Final, Literal, overload
@@ -30,7 +30,7 @@ from ._error import DynamoError
 from ._names import Key, Name, decode_name, key_path, encode_segment, range_path
 from ._value import Value, decode_json, decode_text, encode_value, kept_content_type
 
-__all__ = ["NO_CHANGE", "DynamoClient", "DynamoError", "Entry", "Items", "Key", "Name", "Operation", "Sibling",
+__all__ = ["NO_CHANGE", "Document", "DynamoClient", "DynamoError", "Entry", "Items", "Key", "Name", "Operation", "Sibling",
            "Value"]
 
 
@@ -271,6 +271,13 @@ class DynamoClient:
             if query["after"] is None:
                 return
 
+    def document(self, bucket: Name, key: Key, *, ttl: int | timedelta | None = None,
+                 max_age: int | timedelta | None = None, r: int | None = None, pr: int | None = None,
+                 w: int | None = None, pw: int | None = None, timeout: float | None = None) -> Document:
+        """Returns a handle to the document at a key. Without a `ttl` here or in the bucket, updates keep its expiry."""
+        query = {"r": r, "pr": pr, "w": w, "pw": pw, "ttl_s": _to_seconds(ttl), "max_age_s": _to_seconds(max_age)}
+        return Document(self, bucket, key, query, timeout)
+
     def items(self, bucket: Name, key: Name) -> Items:
         """Returns a view of this client for the items of one key. They are independent of the key's own value."""
         return Items(self, bucket, key)
@@ -458,6 +465,65 @@ class DynamoClient:
         return True
 
 
+class Document:
+    """A JSON value whose counters, sets and maps merge automatically. A retried update is applied once.
+
+    A path is one name, or up to eight that lead from the root to a field; `[]` is the whole document. Each method
+    returns the entire document, or None if there is none. It raises `wrong_type` if the path holds another type, and
+    `siblings_unresolved` if the key also has a value that is not JSON.
+    """
+
+    def __init__(self, client: DynamoClient, bucket: Name, key: Key, query: Mapping[str, int | None],
+                 timeout: float | None) -> None:
+        self._client, self._bucket, self._key, self._query, self._timeout = client, bucket, key, query, timeout
+
+    def get(self) -> Any:
+        r, pr = self._query["r"], self._query["pr"]
+        current = self._client.get(self._bucket, self._key, r=r, pr=pr, timeout=self._timeout).current
+        return None if current is None else current.json()
+
+    def set(self, path: str | Sequence[str], value: Any) -> Any:
+        """Replaces everything at the path with a JSON value."""
+        return self.apply([{"op": "set", "path": path, "value": value}])
+
+    def increment(self, path: str | Sequence[str], by: int = 1) -> Any:
+        """Adds an integer, which may be negative, to a counter. A missing counter starts at 0."""
+        return self.apply([{"op": "increment", "path": path, "by": by}])
+
+    def add(self, path: str | Sequence[str], members: Collection[str]) -> Any:
+        """Adds one or more strings to a set."""
+        return self.apply([{"op": "add", "path": path, "members": members}])
+
+    def remove(self, path: str | Sequence[str], members: Collection[str] | None = None) -> Any:
+        """Removes these members from a set, or everything at the path. A missing element is not an error."""
+        return self.apply([{"op": "remove", "path": path, **({} if members is None else {"members": members})}])
+
+    def apply(self, operations: Iterable[Mapping[str, Any]]) -> Any:
+        """Applies 1 to 100 operations, such as `{"op": "increment", "path": "milk", "by": 2}`, together or not at all.
+
+        No path may be a prefix of another.
+        """
+        body, content_type = encode_value({"operations": [_document_operation(each) for each in operations]}, None)
+        headers = {"Accept": _SIBLINGS_MEDIA_TYPE, "Content-Type": content_type}
+        path = key_path(self._bucket, self._key)
+        response = self._client._call("POST", path, self._query, headers, body, self._timeout)
+        try:
+            current = _parse_entry(self._bucket, self._key, response).current
+            return None if current is None else current.json()
+        except DynamoError as error:
+            message = f"the update was applied, but its result cannot be returned: {error.message}"
+            raise DynamoError(message, error.code, maybe_applied=True) from error
+
+
+def _document_operation(operation: Mapping[str, Any]) -> dict[str, Any]:
+    fields = dict(operation)
+    if isinstance(fields.get("path"), str):
+        fields["path"] = [fields["path"]]
+    if isinstance(fields.get("members"), Collection) and not isinstance(fields["members"], str):
+        fields["members"] = list(fields["members"])
+    return fields
+
+
 class Items:
     """The ordered items of one key. The methods of DynamoClient take a sort key here, and the same options.
 
@@ -488,6 +554,9 @@ class Items:
 
     def update(self, sort: Name, merge: Callable[[Sequence[Sibling]], Value | _NoChange], **options: Any) -> Entry:
         return self._client.update(self._bucket, (self._key, sort), merge, **options)
+
+    def document(self, sort: Name, **options: Any) -> Document:
+        return self._client.document(self._bucket, (self._key, sort), **options)
 
     def range(self, *, start: Name | None = None, stop: Name | None = None, prefix: Name | None = None,
               after: Name | None = None, reverse: bool = False, limit: int | None = None,

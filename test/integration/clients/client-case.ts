@@ -26,6 +26,7 @@ export interface Step {
     | "get"
     | "put"
     | "putBlind"
+    | "document"
     | "delete"
     | "deleteKey"
     | "renew"
@@ -48,6 +49,12 @@ export interface Step {
   /** How many items a range is expected to return or delete. */
   readonly count?: number;
   readonly value?: Content;
+  /** A method of a document with its arguments, and the expected result. */
+  readonly call?: readonly [
+    method: "get" | "set" | "increment" | "add" | "remove" | "apply",
+    ...args: unknown[],
+  ];
+  readonly returns?: unknown;
   /** The TTL of a put or a renewal, in seconds. */
   readonly ttl?: number;
   readonly maxAge?: number;

@@ -74,6 +74,18 @@ async function runStep(
     case "deleteRange":
       expect(await client.items(bucket, key).deleteRange(step.range!)).to.equal(step.count);
       return target!;
+    case "document": {
+      const document = client.document(
+        bucket,
+        { key, sort },
+        step.ttl === undefined ? {} : { ttlSeconds: step.ttl },
+      );
+      const [method, ...args] = step.call!;
+      expect(await (document[method] as (...args: unknown[]) => Promise<unknown>)(...args)).to.deep.equal(
+        step.returns,
+      );
+      return client.get(bucket, { key, sort });
+    }
     case "get":
       return sort === undefined ? client.get(bucket, key) : client.items(bucket, key).get(sort);
     case "put":

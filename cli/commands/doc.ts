@@ -1,0 +1,132 @@
+import { type Command, InvalidArgumentError, Option } from "commander";
+import type { DocumentOperation } from "../../client/client.ts";
+import { findRoundedNumber } from "../../client/value.ts";
+import { parseTtl } from "../duration.ts";
+import { globalOptions, openClient } from "../global-options.ts";
+import { type CliIo, EXIT, type ExitCode } from "../io.ts";
+import { parseQuorum, sortOption } from "./get.ts";
+
+interface DocOptions {
+  readonly sort?: string;
+  readonly ttl?: number;
+  readonly w?: number;
+}
+
+/** `dynamokv doc`: applies one operation to a document, and prints the new document. */
+export function addDocCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
+  const doc = program
+    .command("doc")
+    .description("change a document: JSON with counters, sets and maps")
+    .addHelpText("after", HELP);
+
+  /** The caller adds the last argument. */
+  const addOperation = <Argument>(
+    op: DocumentOperation["op"],
+    description: string,
+    toOperation: (path: string[], argument: Argument) => DocumentOperation,
+  ): Command =>
+    doc
+      .command(op)
+      .description(description)
+      .argument("<bucket>")
+      .argument("<key>")
+      .argument("<path>", "names separated by slashes, such as items/milk", parsePath)
+      .addOption(sortOption())
+      .addOption(
+        new Option("--ttl <duration>", "new time to live, such as 30m, 7d or never").argParser(parseTtl),
+      )
+      .addOption(
+        new Option("--w <n>", "replicas that must respond to the read and the write").argParser(parseQuorum),
+      )
+      .addHelpText("after", HELP)
+      .action(
+        async (
+          bucket: string,
+          key: string,
+          path: string[],
+          argument: Argument,
+          _: unknown,
+          command: Command,
+        ) => {
+          const { sort, ttl, w } = command.opts<DocOptions>();
+          const options = globalOptions(command);
+          const client = openClient(options);
+          try {
+            const callOptions = {
+              ...(ttl !== undefined && { ttlSeconds: ttl }),
+              ...(w !== undefined && { r: w, w }),
+            };
+            const document = await client
+              .document(bucket, { key, sort }, callOptions)
+              .apply([toOperation(path, argument)]);
+            if (document !== undefined || options.output === "json")
+              io.out(`${JSON.stringify(document ?? null)}\n`);
+            exit(EXIT.ok);
+          } finally {
+            client.close();
+          }
+        },
+      );
+
+  addOperation("set", "replace everything at a path", (path, json: string) => ({
+    op: "set",
+    path,
+    value: JSON.parse(json),
+  })).argument("<json>", "the new value", checkJson);
+  addOperation("increment", "add to a counter", (path, by: number) => ({
+    op: "increment",
+    path,
+    by,
+  })).argument("[amount]", "an integer", parseAmount, 1);
+  addOperation("add", "add members to a set", (path, members: string[]) => ({
+    op: "add",
+    path,
+    members,
+  })).argument("<members...>");
+  addOperation("remove", "remove members from a set, or everything at a path", (path, members: string[]) => ({
+    op: "remove",
+    path,
+    members: members.length > 0 ? members : undefined,
+  })).argument("[members...]");
+}
+
+const HELP = `
+The path / is the whole document. In a name, write a slash as %2F and a percent sign as %25.
+Prints the new document. Read it with get, and delete it with delete.
+
+Examples:
+  dynamokv doc increment carts bob items/milk 2
+  dynamokv doc increment carts bob items/milk -1
+  dynamokv doc set carts bob address/city '"Rome"' --ttl 30d
+  dynamokv doc add carts bob coupons WELCOME SPRING
+  dynamokv doc remove carts bob coupons SPRING
+  dynamokv doc increment views home /`;
+
+function parsePath(text: string): string[] {
+  if (text === "/") return [];
+  const names = text.replace(/^\//, "").split("/");
+  // An unset shell variable must not select the whole document, or a field with an empty name.
+  if (names.includes("")) throw new InvalidArgumentError("It has an empty name. The whole document is /.");
+  try {
+    return names.map((name) => decodeURIComponent(name));
+  } catch {
+    throw new InvalidArgumentError("It has an invalid escape. Write a percent sign as %25.");
+  }
+}
+
+function checkJson(text: string): string {
+  try {
+    JSON.parse(text);
+  } catch {
+    throw new InvalidArgumentError(`Expected JSON. A string needs quotes: '"text"'.`);
+  }
+  const rounded = findRoundedNumber(text);
+  if (rounded !== undefined)
+    throw new InvalidArgumentError(`${rounded} would be rounded. Store it as a string.`);
+  return text;
+}
+
+function parseAmount(text: string): number {
+  if (/^-?\d+$/.test(text) && Number.isSafeInteger(Number(text))) return Number(text);
+  throw new InvalidArgumentError("Expected an integer.");
+}
