@@ -1,5 +1,5 @@
 // Writes and reads a key from a pod that mounts a DynamoUser's Secret: go run cart.go
-// See ../cart/cart.go for how to merge siblings and retry.
+// See ../shop/cart.go for how to update a document and retry.
 package main
 
 import (

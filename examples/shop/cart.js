@@ -1,62 +1,35 @@
-// Shopping carts, one key per user.
+// Shopping carts, one document per user, with a counter for each product:
 //
-// If two devices change a cart at the same time, DynamoKV keeps both versions as siblings, and the
-// application merges them. A union of their items would bring back what one device has removed, so every line
-// has a unique ID and a cart also records its removals:
+//     { "bread": 1, "tea": 2 }
 //
-//     { "lines": { "<id>": "tea" }, "removed": { "<id>": <time of removal> } }
-import { randomUUID } from "node:crypto";
-
-/** A removal must be remembered until every replica of the cart has seen it, even after an outage. */
-const KEEP_REMOVALS_MS = 30 * 24 * 60 * 60 * 1000;
+// DynamoKV merges concurrent changes to a document by itself, even if two devices reach different sides of a
+// network partition.
+const BUCKET = "shop-carts";
 
 export class Carts {
-  #bucket;
+  #client;
 
   constructor(client) {
-    this.#bucket = client.bucket("shop-carts");
+    this.#client = client;
   }
 
-  /** Returns the user's cart as a list of `{ id, product }`. */
-  async lines(user) {
-    const { siblings } = await this.#bucket.get(user);
-    return Object.entries(merge(siblings).lines).map(([id, product]) => ({ id, product }));
+  /** Returns the quantities by product, and a context that identifies exactly those for `checkOut`. */
+  async read(user) {
+    const entry = await this.#client.get(BUCKET, user);
+    return { items: entry.json() ?? {}, context: entry.context };
   }
 
+  /** If a node fails, the client retries on another one, and the product is still added only once. */
   async add(user, product) {
-    // Chosen outside the callback, which update() may call more than once.
-    const id = randomUUID();
-    // update() reads the siblings, and replaces exactly those with the value that the callback returns.
-    await this.#bucket.update(user, (siblings) => {
-      const cart = merge(siblings);
-      cart.lines[id] = product;
-      return cart;
-    });
+    await this.#client.document(BUCKET, user).increment(product);
   }
 
-  async remove(user, ids) {
-    await this.#bucket.update(user, (siblings) => {
-      const cart = merge(siblings);
-      for (const id of ids) {
-        delete cart.lines[id];
-        cart.removed[id] = Date.now();
-      }
-      return cart;
-    });
+  async remove(user, product) {
+    await this.#client.document(BUCKET, user).remove(product);
   }
-}
 
-/** Keeps the lines that any sibling has and no sibling has removed. A new cart has no siblings. */
-function merge(siblings) {
-  const cart = { lines: {}, removed: {} };
-  for (const sibling of siblings) {
-    const { lines, removed } = sibling.json();
-    Object.assign(cart.lines, lines);
-    Object.assign(cart.removed, removed);
+  /** Removes what the buyer has seen. Whatever another device has added since stays in the cart. */
+  async checkOut(user, context) {
+    await this.#client.delete({ bucket: BUCKET, key: user, context });
   }
-  for (const [id, time] of Object.entries(cart.removed)) {
-    delete cart.lines[id];
-    if (time < Date.now() - KEEP_REMOVALS_MS) delete cart.removed[id];
-  }
-  return cart;
 }

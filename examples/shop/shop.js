@@ -42,7 +42,7 @@ export function shopRoutes(client) {
   });
 
   routes.get("/cart", async (req, res) => {
-    res.json({ user: req.user, lines: await carts.lines(req.user) });
+    res.json({ user: req.user, ...(await carts.read(req.user)) });
   });
 
   routes.post("/cart/:product", async (req, res) => {
@@ -53,23 +53,24 @@ export function shopRoutes(client) {
     res.sendStatus(204);
   });
 
-  routes.delete("/cart/:line", async (req, res) => {
-    await carts.remove(req.user, [req.params.line]);
+  routes.delete("/cart/:product", async (req, res) => {
+    await carts.remove(req.user, req.params.product);
     res.sendStatus(204);
   });
 
   routes.post("/checkout", async (req, res) => {
-    // Only the lines that the buyer saw are ordered. Whatever another device has added stays in the cart.
-    const ids = req.body?.lines;
-    if (!Array.isArray(ids)) return res.status(400).json({ error: "Send the IDs of the lines to order." });
-    // A real shop charges here, with the IDs as the idempotency key, because two devices may order at once.
-    await carts.remove(req.user, ids);
+    const context = req.body?.context;
+    if (typeof context !== "string") return res.status(400).json({ error: "Send the context of the cart." });
+    // A real shop charges here, with an idempotency key, because two devices may order at once.
+    await carts.checkOut(req.user, context);
     res.sendStatus(204);
   });
 
-  // The client has already tried the other nodes, so an error here means that too few of them are available.
   routes.use((error, req, res, next) => {
+    if (error instanceof DynamoError && error.status === 400)
+      return res.status(400).json({ error: "The request is not valid. Please reload the page." });
     if (!(error instanceof DynamoError && error.retriable)) return next(error);
+    // The client has already tried the other nodes, so too few of them are available.
     const advice = error.maybeApplied ? "Your change may have been saved anyway." : "Please try again.";
     res.status(503).json({ error: `Too few nodes are available. ${advice}` });
   });

@@ -12,9 +12,9 @@ const ROOT = fileURLToPath(new URL("../..", import.meta.url));
 /** The tutorials, each with a pattern for the results that its text promises, in order. */
 const TUTORIALS = {
   "docs/tutorials/cart-in-nodejs.md":
-    /"bread".*\n[^]*"bread".*"milk"[^]*Too few nodes[^]*"user":"grace".*"tea"[^]*^\{"lines":.*"tea".*"honey"[^]*Please log in/m,
+    /"bread".*\n[^]*"bread".*"milk"[^]*Too few nodes[^]*"user":"grace".*"tea"[^]*^\{"honey":1\}[^]*Please log in/m,
   "docs/tutorials/cart-in-python.md":
-    /^bread milk\nmerged 2 siblings\nbread honey milk tea\nbread cheese honey milk tea\n(valid\n)+expired$/m,
+    /^\{'bread': 1, 'milk': 1\}\nmerging 2 siblings\n.*'ada'.*\n\{'bread': 1, 'cheese': 1, 'milk': 1\}\n(valid\n)+expired$/m,
 };
 /** Runs `make shop` in the background instead of in a terminal of its own. */
 const START_SHOP = `./dynamokv local up
@@ -24,6 +24,7 @@ curl -sSf --retry 60 --retry-delay 1 --retry-connrefused -o /dev/null http://127
 /** The other pages under test, each with a pattern for the last line that its commands print. */
 const PAGES = {
   "docs/how-to/backups.md": /^\["book"\]$/,
+  "docs/how-to/carts.md": /^\{"items":\{"tea":1\}\}$/,
   "docs/how-to/choose-r-and-w.md": /^on$/,
   "docs/how-to/data-in-and-out.md": /^The load generator used \d+ %/,
   "docs/how-to/feature-flags.md": /^\{"newCheckout":true\}$/,
@@ -100,14 +101,14 @@ describe("the commands in the documentation run as written", function () {
     expect([...blocks, ...readReadmeBlocks("Run in Kubernetes", "sh")]).to.have.members(
       readShellBlocks("README.md"),
     );
-    writeFileSync(path.join(checkout, "myapp/merge.mjs"), readReadmeBlocks("Use it from code", "js")[0]!);
-    const commands = `${blocks.join("")}node myapp/merge.mjs`
+    writeFileSync(path.join(checkout, "myapp/cart.mjs"), readReadmeBlocks("Use it from code", "js")[0]!);
+    const commands = `${blocks.join("")}node myapp/cart.mjs`
       .replace("make up", "./dynamokv local up")
       .split("\n");
     // Values are printed without a newline.
     const output = await shell(commands.map((command) => `${command}\necho\n`.repeat(2)).join(""));
-    const values = [`["apples"]`, `["apples","pears"]`, "[ 'bread', 'milk' ]"];
-    expect(output.split("\n").filter((line) => line.startsWith("["))).to.deep.equal(
+    const values = [`["apples"]`, `["apples","pears"]`, "{ bread: 1, tea: 2 }"];
+    expect(output.split("\n").filter((line) => /^(\[|\{ )/.test(line))).to.deep.equal(
       values.flatMap((value) => [value, value]),
     );
   });

@@ -71,11 +71,8 @@ describe("examples on a three-node cluster", function () {
       return page;
     }
 
-    async function readProducts(page: Page): Promise<string[]> {
-      const { lines } = (await (await page.request.get("/api/cart")).json()) as {
-        lines: { product: string }[];
-      };
-      return lines.map(({ product }) => product);
+    async function readCart(page: Page): Promise<{ items: object; context: string }> {
+      return (await (await page.request.get("/api/cart")).json()) as { items: object; context: string };
     }
 
     // `SHOP_PICTURE=docs/pictures/shop.png` saves the tutorial's screenshot.
@@ -107,20 +104,17 @@ describe("examples on a three-node cluster", function () {
       await page.close();
     });
 
-    it("does not bring back a removed line that a concurrent writer still has", async () => {
+    it("checks out only what the buyer has seen", async () => {
       const page = await logIn("grace");
-      const client = new DynamoClient({ endpoints: endpoints.split(",") });
       await page.request.post("/api/cart/milk");
-      const stale = await client.get("shop-carts", "grace");
-      const { lines } = stale.json() as { lines: object };
-      await page.request.delete(`/api/cart/${Object.keys(lines)[0]}`);
-      await client.put(stale, { lines: { ...lines, phone: "tea" }, removed: {} });
-      client.close();
-      expect(await readProducts(page)).to.deep.equal(["tea"]);
+      const { context } = await readCart(page);
+      for (const product of ["milk", "tea"]) await page.request.post(`/api/cart/${product}`);
+      await page.request.post("/api/checkout", { data: { context }, failOnStatusCode: true });
+      expect((await readCart(page)).items).to.deep.equal({ milk: 1, tea: 1 });
       await page.close();
     });
 
-    it("loses no line when Node.js, Python and Go write concurrently and a node is killed", async () => {
+    it("counts every product once when Node.js, Python and Go write concurrently and a node is killed", async () => {
       const go = path.join(scratch, "cart-in-go");
       await run("go", ["build", "-o", go, example("cart.go")]);
       const page = await logIn("party");
@@ -139,7 +133,7 @@ describe("examples on a three-node cluster", function () {
           }
         }),
       );
-      expect(await readProducts(page)).to.have.members(rounds.flatMap(() => Object.keys(writers)));
+      expect((await readCart(page)).items).to.deep.equal({ apples: 6, bread: 6, cheese: 6 });
       await page.close();
       expectCode(await harness.up(), 0);
     });

@@ -11,7 +11,7 @@ const currentSteps = new AsyncLocalStorage();
 
 /** Express middleware that adds the request to `recentRequests` once it has finished. */
 export function logRequest(req, res, next) {
-  const request = `${req.method} ${req.path.replace(/([\da-f]{4})[\da-f-]{32}/, "$1…")}`;
+  const request = `${req.method} ${req.path}`;
   const steps = [];
   const start = performance.now();
   res.on("finish", () => {
@@ -33,7 +33,7 @@ function log(entry, ms) {
   recentRequests.splice(MAX_REQUESTS);
 }
 
-/** update() and putBlind() are built on get() and put(), so they appear as those. */
+/** putBlind() is built on put(), and the updates of a document on its apply(). */
 export class LoggingClient extends DynamoClient {
   get(bucket, ...rest) {
     return record("get", bucket, super.get(bucket, ...rest));
@@ -47,8 +47,15 @@ export class LoggingClient extends DynamoClient {
     return record("renew", bucket, super.renew(bucket, ...rest));
   }
 
-  delete(bucket, ...rest) {
-    return record("delete", bucket, super.delete(bucket, ...rest));
+  delete(target, ...rest) {
+    return record("delete", target.bucket ?? target, super.delete(target, ...rest));
+  }
+
+  document(bucket, ...rest) {
+    const document = super.document(bucket, ...rest);
+    const apply = document.apply.bind(document);
+    document.apply = (operations) => record(operations[0].op, bucket, apply(operations));
+    return document;
   }
 }
 
@@ -56,12 +63,7 @@ async function record(operation, bucket, call) {
   const step = { text: `${operation} ${bucket.replace(/^shop-|s$/g, "")}`, outcome: "ok" };
   currentSteps.getStore().push(step);
   try {
-    const result = await call;
-    if (result?.conflicted) {
-      step.text += `: merged ${result.siblings.length} siblings`;
-      step.outcome = "merged";
-    }
-    return result;
+    return await call;
   } catch (error) {
     step.text += `: ${error.code}`;
     step.outcome = "failed";

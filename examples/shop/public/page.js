@@ -13,11 +13,8 @@ $("login").addEventListener("submit", (event) => {
   void act("POST", "/api/login", { user: event.target.user.value });
 });
 $("logout").addEventListener("click", () => void act("POST", "/api/logout"));
-$("checkout").addEventListener(
-  "click",
-  () => void act("POST", "/api/checkout", { lines: cart.lines.map((line) => line.id) }),
-);
-// Both requests normally read the same version of the cart, so their writes become siblings.
+$("checkout").addEventListener("click", () => void act("POST", "/api/checkout", { context: cart.context }));
+// The two requests normally reach different nodes, which update the cart concurrently.
 $("conflict").addEventListener("click", () => {
   void act("POST", "/api/cart/tea");
   void act("POST", "/api/cart/honey");
@@ -60,9 +57,9 @@ async function refreshCart() {
   render("products", products.map(productCard));
   if (cart === undefined) return;
   const groups = products
-    .map((product) => ({ ...product, lines: cart.lines.filter((line) => line.product === product.id) }))
-    .filter(({ lines }) => lines.length > 0);
-  const total = groups.reduce((sum, { cents, lines }) => sum + cents * lines.length, 0);
+    .map((product) => ({ ...product, quantity: cart.items[product.id] }))
+    .filter(({ quantity }) => quantity > 0);
+  const total = groups.reduce((sum, { cents, quantity }) => sum + cents * quantity, 0);
   $("owner").textContent = `${cart.user}'s cart`;
   $("total").textContent = total > 0 ? `Total ${price(total)}` : "Your cart is empty.";
   $("checkout").disabled = total === 0;
@@ -82,15 +79,11 @@ function productCard({ id, name, icon, cents }) {
   ]);
 }
 
-function cartLine({ name, icon, cents, lines }) {
-  const path = `/api/cart/${encodeURIComponent(lines[0].id)}`;
-  const remove = button("Remove", name, true, () => act("DELETE", path));
-  // Makes render() replace the button when it stands for another line.
-  remove.value = path;
+function cartLine({ id, name, icon, cents, quantity }) {
   return element("li", "", [
-    element("span", "", [`${icon} ${name} × ${lines.length}`]),
-    element("span", "", [price(cents * lines.length)]),
-    remove,
+    element("span", "", [`${icon} ${name} × ${quantity}`]),
+    element("span", "", [price(cents * quantity)]),
+    button("Remove", name, true, () => act("DELETE", `/api/cart/${id}`)),
   ]);
 }
 
