@@ -137,10 +137,12 @@ export class CommandReader {
       return undefined;
     }
     const digits = line.slice(1, Math.max(1, end));
-    if (!/^\d+$/.test(digits)) throw new ProtocolError(`invalid length after '${typeByte}'`);
+    // Redis takes a negative number of arguments for an empty command.
+    const isValid = /^\d+$/.test(digits) || (typeByte === "*" && /^-[1-9]\d*$/.test(digits));
+    if (!isValid) throw new ProtocolError(`invalid length after '${typeByte}'`);
     if (Number(digits) > max) throw new ProtocolError(`more than ${max} ${unit} in one command`);
     this.#offset += end + 2;
-    return Number(digits);
+    return Math.max(0, Number(digits));
   }
 
   #needMore(bytes: number): false {
@@ -205,7 +207,9 @@ export type Reply =
   | RedisError
   | readonly Reply[]
   /** RESP2 has no maps, so its clients receive a flat array of names and values. */
-  | ReadonlyMap<string, Reply>;
+  | ReadonlyMap<string | Uint8Array, Reply>
+  /** An array in RESP2. */
+  | ReadonlySet<Uint8Array>;
 
 /**
  * Error prefixes. `ERR` is used only where Redis would use it, because some clients treat it as a missing
@@ -213,6 +217,7 @@ export type Reply =
  */
 export type ErrorCode =
   | "ERR"
+  | "WRONGTYPE"
   /** Temporarily unavailable. Retrying is safe, and many clients do so automatically. */
   | "LOADING"
   /** The command may have been applied, and a retry could apply it twice. */
@@ -255,7 +260,9 @@ export function encodeReply(reply: Reply, version: ProtocolVersion): (string | U
     else if (value === null) text += version === 3 ? "_\r\n" : "$-1\r\n";
     else if (value instanceof RedisError) text += `-${value.code} ${oneLine(value.message)}\r\n`;
     else if (value instanceof Uint8Array) addBytes(value);
-    else if (value instanceof Map) addMap(value as ReadonlyMap<string, Reply>);
+    else if (value instanceof Map) addMap(value as ReadonlyMap<string | Uint8Array, Reply>);
+    else if (value instanceof Set)
+      addArray([...(value as ReadonlySet<Uint8Array>)], version === 3 ? "~" : "*");
     else addArray(value as readonly Reply[]);
   };
   const addBytes = (bytes: Uint8Array): void => {
@@ -273,14 +280,14 @@ export function encodeReply(reply: Reply, version: ProtocolVersion): (string | U
     }
     text += "\r\n";
   };
-  const addArray = (items: readonly Reply[]): void => {
-    text += `*${items.length}\r\n`;
+  const addArray = (items: readonly Reply[], typeByte = "*"): void => {
+    text += `${typeByte}${items.length}\r\n`;
     for (const item of items) add(item);
   };
-  const addMap = (map: ReadonlyMap<string, Reply>): void => {
+  const addMap = (map: ReadonlyMap<string | Uint8Array, Reply>): void => {
     text += version === 3 ? `%${map.size}\r\n` : `*${2 * map.size}\r\n`;
     for (const [name, value] of map) {
-      add(Buffer.from(name));
+      add(typeof name === "string" ? Buffer.from(name) : name);
       add(value);
     }
   };

@@ -60,7 +60,7 @@ describe("CommandReader", () => {
   });
 
   it("parses empty commands", () => {
-    expect(read("*0\r\n\r\n*1\r\n$4\r\nPING\r\n")).to.deep.equal([[], [], ["PING"]]);
+    expect(read("*0\r\n\r\n*-1\r\n*-70\r\n*1\r\n$4\r\nPING\r\n")).to.deep.equal([[], [], [], [], ["PING"]]);
   });
 
   it("parses inline commands with quotes and escapes", () => {
