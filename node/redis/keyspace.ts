@@ -7,6 +7,7 @@ import {
   type ConditionalWriteResult,
   isRepeatable,
 } from "../core/coordinator/conditional-write.ts";
+import { NO_EFFECT } from "../core/coordinator/key-operations.ts";
 import type {
   RequestedTimeToLive,
   RequestError,
@@ -20,7 +21,7 @@ import { REDIS_DATABASES, redisBucket } from "../core/ring/ring.ts";
 import { type Admission, OverloadedError, type RequestClass, type Slot } from "../server/admission.ts";
 import { roundCursor } from "../server/scan-cursor.ts";
 import type { KeyValueService } from "../server/service.ts";
-import { type ErrorCode, RedisError, type Reply } from "./resp.ts";
+import { BUFFER_OVERHEAD_BYTES, type ErrorCode, RedisError, type Reply } from "./resp.ts";
 
 /** Maps Redis key operations to coordinator requests, and coordinator errors to Redis errors. */
 
@@ -49,12 +50,12 @@ interface KeyState {
 
 export interface ScanScope {
   readonly allBuckets?: boolean;
-  readonly projection?: "keys" | "metadata";
+  readonly projection?: "keys" | "metadata" | "records";
 }
 
 export interface KeyPage {
   readonly keys: readonly Uint8Array[];
-  /** The same keys as records. They include contexts if the scan requested metadata. */
+  /** The same keys as records. They include what the projection of the scan selects. */
   readonly records: readonly ScannedRecord[];
   /** The position that the scan has reached. Undefined when it is complete. */
   readonly next: Uint8Array | undefined;
@@ -146,12 +147,13 @@ export class Keyspace {
     key: Uint8Array,
     value: Uint8Array,
     timeToLive: RequestedTimeToLive | undefined,
+    contentType = DEFAULT_CONTENT_TYPE,
   ): Promise<void> {
     this.checkWrite(key, value);
     await this.#call("write", { key, deadlineMs: performance.now() + KEY_TIMEOUT_MS }, (request) =>
       this.node.service.put({
         value,
-        contentType: DEFAULT_CONTENT_TYPE,
+        contentType,
         timeToLive,
         attempt: 1,
         context: EMPTY,
@@ -181,8 +183,7 @@ export class Keyspace {
     isNonIdempotent: boolean,
   ): Promise<Exclude<ConditionalWriteResult, RequestError>> {
     if (!isStorable(key)) {
-      const outcomes = operations.map(() => ({ isApplied: false, before: undefined, after: undefined }));
-      return { kind: "applied", nowMs: this.node.nowMs(), outcomes };
+      return { kind: "applied", nowMs: this.node.nowMs(), outcomes: operations.map(() => NO_EFFECT) };
     }
     // A write that fails over from an unresponsive owner needs as much time again for the next.
     const timeoutMs = KEY_TIMEOUT_MS * (isRepeatable(operations) ? 2 : 1);
@@ -313,6 +314,7 @@ function toRedisError(
 /** All other errors map to LOADING, which is safe to retry. */
 const REDIS_ERROR_CODES: ReadonlyMap<RequestErrorCode, ErrorCode> = new Map([
   ["read_only", "OOM"],
+  ["wrong_type", "WRONGTYPE"],
   ["record_too_large", "TOOLARGE"],
   ["too_many_siblings", "TOOLARGE"],
   ["key_collision", "UNSUPPORTED"],
@@ -324,9 +326,16 @@ export function retryableError(message: string): RedisError {
   return new RedisError("LOADING", message);
 }
 
-const MAX_REPLY_BYTES = 64 * 1024 * 1024;
+export const MAX_REPLY_BYTES = 64 * 1024 * 1024;
 /** Beyond this size, an EXEC's reply stops growing when the node is under memory pressure. */
 const MAX_SMALL_REPLY_BYTES = 1024 * 1024;
+
+export function replyTooLargeError(): RedisError {
+  return new RedisError(
+    "TOOLARGE",
+    `reply exceeds the limit of ${MAX_REPLY_BYTES} bytes: request fewer keys`,
+  );
+}
 
 /** Limits the size of a reply that grows with each key, or with each command of a transaction. */
 export class ReplySizeLimit {
@@ -335,11 +344,7 @@ export class ReplySizeLimit {
   /** Throws if the reply exceeds the limit. */
   grow(bytes: number): void {
     this.#bytes += bytes;
-    if (this.#bytes > MAX_REPLY_BYTES)
-      throw new RedisError(
-        "TOOLARGE",
-        `reply exceeds the limit of ${MAX_REPLY_BYTES} bytes: request fewer keys`,
-      );
+    if (this.#bytes > MAX_REPLY_BYTES) throw replyTooLargeError();
   }
 
   /**
@@ -358,9 +363,12 @@ export class ReplySizeLimit {
   }
 }
 
-/** The total size of the keys and values in a reply. */
+/** The memory used by the keys and values in a reply. */
 export function countValueBytes(reply: Reply): number {
   if (reply instanceof Uint8Array) return reply.length;
-  if (!Array.isArray(reply)) return 0;
-  return (reply as readonly Reply[]).reduce<number>((sum, each) => sum + countValueBytes(each), 0);
+  if (typeof reply !== "object" || reply === null || reply instanceof RedisError) return 0;
+  let bytes = 0;
+  for (const each of reply)
+    bytes += countValueBytes(each) + (each instanceof Uint8Array ? BUFFER_OVERHEAD_BYTES : 0);
+  return bytes;
 }

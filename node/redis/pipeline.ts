@@ -1,6 +1,21 @@
 import pLimit from "p-limit";
-import { type Command, mapConcurrently, type Step } from "./commands/command.ts";
-import { countValueBytes, type Keyspace, ReplySizeLimit, retryableError } from "./keyspace.ts";
+import {
+  applyOperations,
+  isRead,
+  NO_EFFECT,
+  type OperationError,
+  type Outcome,
+} from "../core/coordinator/key-operations.ts";
+import { MAX_DOCUMENT_BYTES, MAX_DOCUMENT_ELEMENTS } from "../core/version/document.ts";
+import { type Command, mapConcurrently, notAnIntegerError, type Step } from "./commands/command.ts";
+import {
+  countValueBytes,
+  type Keyspace,
+  MAX_REPLY_BYTES,
+  ReplySizeLimit,
+  replyTooLargeError,
+  retryableError,
+} from "./keyspace.ts";
 import { BUFFER_OVERHEAD_BYTES, CLIENT_LIMITS, RedisError, type Reply } from "./resp.ts";
 
 /** Execution of a connection's pipelined commands: per-key ordering, batching and MULTI. */
@@ -15,6 +30,16 @@ const MAX_CONCURRENT_EXEC_COMMANDS = 64;
  * replies.
  */
 const CLOSE_GRACE_MS = 1_000;
+/** Each read of a whole hash or set copies it, and a batch holds all copies at once. */
+const MAX_FULL_READS = 100;
+
+/** The operations that can create a key. */
+const CREATING_KINDS: ReadonlySet<Step["operation"]["kind"]> = new Set([
+  "put",
+  "increment",
+  "putElements",
+  "incrementField",
+]);
 
 /** Runs the key commands of one connection. */
 export class KeyCommands {
@@ -131,9 +156,9 @@ class Batcher {
     }
     const steps = command.toSteps(args, keyspace.node.nowMs());
     for (const { key, operation } of steps) {
-      if (operation.kind !== "put" && operation.kind !== "add") continue;
+      if (!CREATING_KINDS.has(operation.kind)) continue;
       keyspace.checkWrite(key, operation.kind === "put" ? operation.value : undefined);
-      this.awaitsExpire = operation.kind === "add" || operation.timeToLive === undefined;
+      this.awaitsExpire = operation.kind !== "put" || operation.timeToLive === undefined;
     }
     const entries = steps.map((step) => this.#add(keyspace.qualify(step.key), step, isInTransaction));
     return async () => {
@@ -147,7 +172,7 @@ class Batcher {
           replySize.grow(bytes);
           return reply;
         });
-        return command.combine === undefined ? replies[0]! : command.combine(replies);
+        return command.combine === undefined ? replies[0]! : await command.combine(replies, args);
       } finally {
         // After a failure some batches never start, and a later command must not execute them.
         for (const { batch } of entries) this.#close(batch);
@@ -166,9 +191,18 @@ class Batcher {
     const isAlone =
       operation.kind === "put"
         ? isPlain && operation.timeToLive !== undefined
-        : !isInTransaction && (operation.kind === "read" || operation.kind === "delete");
+        : !isInTransaction && (isRead(operation) || operation.kind === "delete");
     const joined = isAlone || isPlain ? undefined : this.#open.get(name);
-    const batch = joined ?? { name, steps: [], isPlain };
+    const batch = joined ?? { name, steps: [], isPlain, fullReads: 0 };
+    if (
+      operation.kind === "readElements" &&
+      operation.names === undefined &&
+      ++batch.fullReads > MAX_FULL_READS
+    )
+      throw new RedisError(
+        "TOOLARGE",
+        `MULTI exceeds the limit of ${MAX_FULL_READS} reads of all elements of one key: read it once`,
+      );
     if (joined !== undefined) joined.isPlain = false;
     if (isAlone) this.#open.delete(name);
     else this.#open.set(name, batch);
@@ -184,29 +218,66 @@ class Batcher {
     await Promise.resolve();
     this.#close(batch);
     const { steps, isPlain } = batch;
-    const { key, operation, reply } = steps[0]!;
+    const { key, operation } = steps[0]!;
     if (isPlain && operation.kind === "put") {
       await keyspace.write(key, operation.value, operation.timeToLive);
-      return [reply({ isApplied: true }, keyspace.node.nowMs())];
+      return toReplies(steps, [{ ...NO_EFFECT, isApplied: true }], keyspace.node.nowMs(), keyspace);
     }
-    if (isPlain) {
+    if (isPlain && isRead(operation)) {
       const { value } = await keyspace.read(key);
-      return [reply({ isApplied: false, before: value }, keyspace.node.nowMs())];
+      const nowMs = keyspace.node.nowMs();
+      return toReplies(steps, applyOperations([operation], value, nowMs, Infinity), nowMs, keyspace);
     }
     const { outcomes, nowMs } = await keyspace.apply(
       key,
       steps.map((step) => step.operation),
       isNonIdempotent(steps),
     );
-    return steps.map((step, i) => step.reply(outcomes[i]!, nowMs));
+    return toReplies(steps, outcomes, nowMs, keyspace);
   }
 }
 
-/** Like GETDEL and GETSET, a transaction that reads a value and then replaces it cannot read it again. */
+function toReplies(
+  steps: readonly Step[],
+  outcomes: readonly Outcome[],
+  nowMs: number,
+  keyspace: Keyspace,
+): Reply[] {
+  let elementBytes = 0;
+  return outcomes.map((outcome, i) => {
+    const { operation, reply } = steps[i]!;
+    if (outcome.error !== undefined) return toRedisError(outcome.error, keyspace);
+    if (operation.kind !== "readElements") return reply(outcome, nowMs);
+    // Unlike a string, an element is copied for each reply, so stop before the copies exhaust the memory.
+    if (elementBytes > MAX_REPLY_BYTES) return replyTooLargeError();
+    const elements = reply(outcome, nowMs);
+    elementBytes += countValueBytes(elements);
+    return elements;
+  });
+}
+
+function toRedisError(error: OperationError, { node }: Keyspace): RedisError {
+  switch (error) {
+    case "wrong_type":
+      return new RedisError("WRONGTYPE", "Operation against a key holding the wrong kind of value");
+    case "not_an_integer":
+      return notAnIntegerError();
+    case "field_not_an_integer":
+      return new RedisError("ERR", "hash value is not an integer");
+    case "overflow":
+      return new RedisError("ERR", "increment or decrement would overflow");
+    case "too_large":
+      return new RedisError(
+        "TOOLARGE",
+        `a hash or set is limited to ${MAX_DOCUMENT_ELEMENTS} elements and ${Math.min(node.maxValueBytes >> 1, MAX_DOCUMENT_BYTES)} bytes: use several keys`,
+      );
+  }
+}
+
+/** Like GETDEL and GETSET, a transaction that reads a value and then changes it cannot read it again. */
 function isNonIdempotent(steps: readonly Step[]): boolean {
-  const kinds = steps.map(({ operation }) => operation.kind);
-  const lastWrite = Math.max(kinds.lastIndexOf("put"), kinds.lastIndexOf("delete"));
-  return steps.some((step, i) => step.isNonIdempotent === true || (kinds[i] === "read" && i < lastWrite));
+  const lastWrite = steps.findLastIndex(({ operation }) => !isRead(operation) && operation.kind !== "expire");
+  return steps.some((step, i) => step.isNonIdempotent === true || (isRead(step.operation) && i < lastWrite));
 }
 
 interface Batch {
@@ -214,6 +285,8 @@ interface Batch {
   readonly steps: Step[];
   /** Whether it consists of one plain step, which needs no conditional write. */
   isPlain: boolean;
+  /** How many steps read all elements of a hash or set. */
+  fullReads: number;
   /** One for each step. Set when the batch starts. */
   replies?: Promise<readonly Reply[]>;
 }

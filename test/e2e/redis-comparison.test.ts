@@ -15,6 +15,7 @@ import {
   isLinearizable,
   randomAtomicCommands,
   type Words,
+  WORKLOADS,
 } from "./redis-histories.ts";
 
 describe("the Redis listener replies as a real Redis server does", () => {
@@ -67,30 +68,32 @@ describe("the Redis listener replies as a real Redis server does", () => {
       }
     });
 
-  it("random commands, sent singly, pipelined or in a transaction to any node", async () => {
-    const random = mulberry(PROPERTY_SEED);
-    const nextCommand = commandGenerator(random);
-    for (const client of [real, ours]) await client.call("FLUSHDB");
-    const log: string[] = [];
-    for (let round = 0; round < scaled(1_000); round++) {
-      const mode = ["single", "pipeline", "MULTI"][Math.floor(random() * 3)]!;
-      const commands = Array.from({ length: mode === "single" ? 1 : 4 }, nextCommand);
-      const send = mode === "MULTI" ? sendTransaction : sendPipeline;
-      const expected = await send(pools.Redis[0]!, commands);
-      const actual = await send(pools.DynamoKV[round % 3]!, commands);
-      for (const [i, words] of commands.entries()) {
-        log.push(`${round} ${mode} ${JSON.stringify(words)}`);
-        const toleranceMs = clockToleranceMs(words[0]!, Number(expected[i]));
-        const label = `${log.slice(-12).join("\n")}\n`;
-        if (toleranceMs === 0) expect(actual[i], label).to.deep.equal(expected[i]);
-        else
-          expect(Number(actual[i]), label).to.be.closeTo(
-            Number(expected[i]),
-            toleranceMs / unitMs(words[0]!),
-          );
+  for (const [workload, templates] of Object.entries(WORKLOADS))
+    it(`random commands on ${workload}, sent singly, pipelined or in a transaction to any node`, async () => {
+      const random = mulberry(PROPERTY_SEED);
+      const nextCommand = commandGenerator(random, templates);
+      for (const client of [real, ours]) await client.call("FLUSHDB");
+      const log: string[] = [];
+      for (let round = 0; round < scaled(1_000); round++) {
+        const mode = ["single", "pipeline", "MULTI"][Math.floor(random() * 3)]!;
+        const commands = Array.from({ length: mode === "single" ? 1 : 4 }, nextCommand);
+        const send = mode === "MULTI" ? sendTransaction : sendPipeline;
+        const expected = await send(pools.Redis[0]!, commands);
+        const actual = await send(pools.DynamoKV[round % 3]!, commands);
+        for (const [i, words] of commands.entries()) {
+          log.push(`${round} ${mode} ${JSON.stringify(words)}`);
+          const toleranceMs = clockToleranceMs(words[0]!, Number(expected[i]));
+          const label = `${log.slice(-12).join("\n")}\n`;
+          if (toleranceMs === 0)
+            expect(ignoreOrder(words, actual[i]), label).to.deep.equal(ignoreOrder(words, expected[i]));
+          else
+            expect(Number(actual[i]), label).to.be.closeTo(
+              Number(expected[i]),
+              toleranceMs / unitMs(words[0]!),
+            );
+        }
       }
-    }
-  });
+    });
 
   // Redis is the control, which shows that the model is right.
   for (const [name, pool] of Object.entries(pools))
@@ -130,7 +133,7 @@ describe("the Redis listener replies as a real Redis server does", () => {
     expect(await run("redis-cli", "-n 9 --pipe", 'SET piped "a b"\r\n')).to.include("errors: 0, replies: 1");
     expect(await run("redis-cli", "-n 9 --scan")).to.equal("piped\n");
     expect(await run("redis-cli", "-n 9 --bigkeys")).to.match(/Biggest string found.*piped.* has 3 bytes/);
-    expect(await run("redis-benchmark", "-t ping,set,get,incr,mset -n 20 -c 2 --csv")).to.include(
+    expect(await run("redis-benchmark", "-t ping,set,get,incr,mset,hset,sadd -n 20 -c 2 --csv")).to.include(
       "PING_INLINE",
     );
   });
@@ -148,6 +151,18 @@ async function sendTransaction(client: Redis, commands: readonly Words[]): Promi
 
 function toMessage(reply: unknown): unknown {
   return reply instanceof Error ? reply.message : reply;
+}
+
+/** Sorts the elements of a hash or set, which have no defined order. */
+function ignoreOrder(words: Words, reply: unknown): unknown {
+  const command = words[0]!;
+  if (!Array.isArray(reply) || !/^(?:HGETALL|HKEYS|HVALS|SMEMBERS|[HS]SCAN)$/.test(command)) return reply;
+  const [cursor, items] = (command.endsWith("SCAN") ? reply : ["", reply]) as [string, string[]];
+  const hasPairs = command === "HGETALL" || (command === "HSCAN" && !words.includes("NOVALUES"));
+  const elements = hasPairs
+    ? items.flatMap((name, i) => (i % 2 === 0 ? `${name}=${items[i + 1]}` : []))
+    : items;
+  return [cursor, elements.toSorted()];
 }
 
 function unitMs(command: string): number {

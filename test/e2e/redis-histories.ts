@@ -16,7 +16,7 @@ const NUMBERS = ["0", "1", "-7", "41", "9223372036854775807", "-9223372036854775
 const MALFORMED = ["", "x", "07", "-0", "+1", " 1", "1.5", "\uFEFF1", "9223372036854775808"];
 
 /** Each word that is a key of `placeholders` below is replaced with random arguments. */
-const TEMPLATES = [
+const STRING_TEMPLATES = [
   ..."GET STRLEN TYPE TTL PTTL EXPIRETIME PEXPIRETIME PERSIST GETDEL INCR DECR"
     .split(" ")
     .map((name) => `${name} key`),
@@ -42,8 +42,52 @@ const TEMPLATES = [
   "PEXPIREAT key atMillis condition",
 ];
 
+const KEY_TEMPLATES = [
+  ..."TYPE EXISTS DEL PERSIST PEXPIRETIME".split(" ").map((name) => `${name} key`),
+  "RENAME key key",
+  "PEXPIREAT key atMillis condition",
+];
+
+/** The last two would collide if the encoding of binary names were ambiguous. */
+const NAMES = ["f", "f", "g", "h", "", "7", "__proto__", "\uFEFFé", "\0", "\0AA=="];
+
+const HASH_TEMPLATES = [
+  ..."HGETALL HKEYS HVALS HLEN".split(" ").map((name) => `${name} key`),
+  ..."HGET HEXISTS HSTRLEN HDEL HDEL".split(" ").map((name) => `${name} key name`),
+  "HMGET key name name name",
+  "HDEL key name name name name",
+  "HSET key name value",
+  "HSET key name name name value",
+  "HSET key name value name",
+  "HMSET key name value name value",
+  "HSETNX key name value",
+  "HINCRBY key name value",
+  "HINCRBY key name value",
+  "HSCAN key 0 scanOption scanOption",
+];
+
+const SET_TEMPLATES = [
+  "SMEMBERS key",
+  "SCARD key",
+  "SISMEMBER key name",
+  "SMISMEMBER key name name",
+  "SADD key name",
+  "SADD key name name name",
+  "SREM key name",
+  "SREM key name name name name",
+  "SSCAN key 0 scanOption",
+];
+
+/** The templates of each workload. With one type at a time, values grow and few commands get WRONGTYPE. */
+export const WORKLOADS = {
+  strings: STRING_TEMPLATES,
+  hashes: [...HASH_TEMPLATES, ...HASH_TEMPLATES, ...KEY_TEMPLATES],
+  sets: [...SET_TEMPLATES, ...SET_TEMPLATES, ...SET_TEMPLATES, ...KEY_TEMPLATES],
+  "all types": [...STRING_TEMPLATES, ...HASH_TEMPLATES, ...SET_TEMPLATES, ...SET_TEMPLATES],
+};
+
 /** Returns a generator of commands, valid and invalid, whose replies do not depend on timing. */
-export function commandGenerator(random: Random): () => Words {
+export function commandGenerator(random: Random, templates: readonly string[]): () => Words {
   const time = (valid: number): string[] => [
     random() < 0.85 ? String(valid) : pick(random, ["0", "-1", "-9223372036854775808", ...MALFORMED]),
   ];
@@ -54,6 +98,18 @@ export function commandGenerator(random: Random): () => Words {
   const placeholders: Readonly<Record<string, () => Words>> = {
     key: () => [pick(random, KEYS)],
     value: () => [pick(random, random() < 0.8 ? NUMBERS : MALFORMED)],
+    name: () => [pick(random, NAMES)],
+    scanOption: () =>
+      pick(random, [
+        [],
+        [],
+        ["MATCH", "[fg7]"],
+        ["match", "*"],
+        ["COUNT", "1000"],
+        ["COUNT", "0"],
+        ["NOVALUES"],
+        ["TYPE", "set"],
+      ]),
     seconds: () => (random() < 0.05 ? ["10000000000000000"] : time(ttlSeconds())),
     millis: () => (random() < 0.05 ? ["9223372036854775807"] : time(1_000 * ttlSeconds())),
     atSeconds: () => time(random() < 0.1 ? 1 : Math.floor(deadlineMs() / 1_000)),
@@ -69,7 +125,7 @@ export function commandGenerator(random: Random): () => Words {
   };
   const expand = (template: string): Words =>
     template.split(" ").flatMap((word) => placeholders[word]?.() ?? word);
-  return () => expand(pick(random, TEMPLATES));
+  return () => expand(pick(random, templates));
 }
 
 /** The state of one key. Undefined if it does not exist. */

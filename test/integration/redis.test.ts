@@ -58,6 +58,64 @@ describe("Redis clients", () => {
       await client.close();
     });
 
+  it("share hashes, sets and counters with HTTP clients as documents, and can store any bytes", async () => {
+    const client = connect(portOf(1), { db: 7 });
+    const url = (key: string): string => `http://${harness.nodes(2)[1]!.client}/v1/kv/redis.7/${key}`;
+    const binary = Buffer.from([0xac, 0xed, 0]);
+    await client.hset("cart", "tea", "2", binary, binary);
+    const operations = [
+      { op: "increment", path: ["tea"] },
+      { op: "set", path: ["address"], value: { city: "Rome" } },
+    ];
+    const response = await fetch(url("cart"), {
+      method: "POST",
+      headers: { "content-type": "application/json" },
+      body: JSON.stringify({ operations }),
+    });
+    expect(await response.json()).to.deep.equal({ "\0rO0A": "\0rO0A", address: { city: "Rome" }, tea: 3 });
+    expect(await client.hmget("cart", "tea", "address")).to.deep.equal(["3", '{"city":"Rome"}']);
+    expect(await client.hgetBuffer("cart", binary)).to.deep.equal(binary);
+    await client.sadd("tags", "b", "a");
+    await client.incrby("views", 7);
+    for (const [key, json] of Object.entries({ tags: ["a", "b"], views: 7 }))
+      expect(await (await fetch(url(key))).json()).to.deep.equal(json);
+  });
+
+  it("get the database's default TTL for a new hash or set, and keep a TTL through later writes", async () => {
+    expectCode(await harness.command(1, ["bucket", "set", "redis.8", "--ttl", "1d"]), 0);
+    const client = connect(portOf(1), { db: 8 });
+    await client.sadd("tags", "a");
+    await client.hset("cart", "tea", "1");
+    for (const key of ["tags", "cart"]) expect(await client.ttl(key)).to.be.within(80_000, 86_400);
+    await client.persist("cart");
+    await client.hset("cart", "jam", "1");
+    expect(await client.ttl("cart")).to.equal(-1);
+  });
+
+  it("cannot grow a hash or set beyond its limits, and lose no other write of the batch", async () => {
+    const client = connect(portOf(1), { db: 7 });
+    const members = Array.from({ length: 2_000 }, (_, i) => String(i));
+    const large = "x".repeat(300_000);
+    const replies = await Promise.all(
+      [
+        ["SADD", "full", ...members],
+        ["SADD", "full", "0", "one more"],
+        ["SREM", "full", "0"],
+        ["SADD", "full", "one more"],
+        ["HSET", "large", "a", large],
+        ["HSET", "large", "b", large],
+        ["HSET", "large", "c", "small"],
+      ].map(([name, ...args]) => sendCommand(client, name!, args)),
+    );
+    expect(replies.map((reply) => String(reply).split(" ")[0]).join(" ")).to.equal(
+      "2000 TOOLARGE 1 1 1 TOOLARGE 1",
+    );
+    await client.rename("full", "renamed");
+    expect(await client.srem("renamed", "1")).to.equal(1);
+    expect(await client.scard("renamed")).to.equal(1_999);
+    expect(await client.hkeys("large")).to.have.members(["a", "c"]);
+  });
+
   it("can empty all databases with FLUSHALL without affecting other buckets or items", async () => {
     const clients = [0, 15].map((db) => connect(portOf(1), { db }));
     const others = ["kv/carts/a", "kv/redis.16/a", "items/redis.0/a/1"].map(

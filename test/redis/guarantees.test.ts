@@ -7,11 +7,36 @@ import { retryUntilSuccess } from "../../bench/servers.ts";
 import { mapConcurrently } from "../../node/redis/commands/command.ts";
 import { waitForConvergence } from "../faults/harness/convergence.ts";
 import type { FaultNode } from "../faults/harness/fault-node.ts";
+import { slowDown } from "../faults/harness/node-disks.ts";
+import { between } from "../faults/harness/packet-filter.ts";
 import { BalancedCluster } from "./harness/balanced-cluster.ts";
 import type { Mutant } from "./harness/mutants.ts";
 import { report, sized } from "./harness/run-size.ts";
 
 const LOGOUTS = sized(200, 10_000);
+
+/** The types whose concurrent changes merge. Each can hold a sum of distinct amounts. */
+const TYPES: readonly {
+  readonly name: string;
+  readonly add: (client: Redis, key: string, amount: number) => Promise<number>;
+  readonly total: (client: Redis, key: string) => Promise<number>;
+}[] = [
+  {
+    name: "counter",
+    add: (client, key, amount) => client.incrby(key, amount),
+    total: async (client, key) => Number(await client.get(key)),
+  },
+  {
+    name: "hash",
+    add: (client, key, amount) => client.hincrby(key, "sum", amount),
+    total: async (client, key) => Number(await client.hget(key, "sum")),
+  },
+  {
+    name: "set",
+    add: (client, key, amount) => client.sadd(key, amount),
+    total: async (client, key) => (await client.smembers(key)).reduce((sum, each) => sum + Number(each), 0),
+  },
+];
 
 describe("redis: guarantees on five nodes, and mutants that violate them", () => {
   const cluster = new BalancedCluster(5);
@@ -75,6 +100,101 @@ describe("redis: guarantees on five nodes, and mutants that violate them", () =>
     let counted = 0;
     await retryUntilSuccess(async () => (counted = await at(first!).incr("views")));
     expect(counted).to.equal(22);
+  });
+
+  describe("while two owners execute the commands for one key", () => {
+    const KEYS = 12;
+    const BURSTS = 12;
+    let owners: FaultNode[];
+    let nextKey = 0;
+
+    before(async () => {
+      await waitForConvergence(cluster.faults, 120_000);
+      owners = await cluster.faults.ownersOf("redis.0", "contested");
+    });
+
+    after(() => owners.forEach((node) => slowDown(node, 0)));
+
+    async function findKeys(): Promise<string[]> {
+      const keys: string[] = [];
+      while (keys.length < KEYS) {
+        const key = `contested-${nextKey++}`;
+        const [first, second] = await cluster.faults.ownersOf("redis.0", key);
+        if (first === owners[0] && second === owners[1]) keys.push(key);
+      }
+      return keys;
+    }
+
+    /**
+     * Sends bursts of writes through the first two owners, and calls `onBurst` after each. Returns the replies
+     * for each key, with undefined for a failure. Write `i` adds 4^i, so a total shows how often each counted.
+     */
+    async function write(
+      keys: readonly string[],
+      onBurst: (burst: number) => unknown,
+    ): Promise<(number | undefined)[][]> {
+      const replies = keys.map((): Promise<number | undefined>[] => []);
+      for (let burst = 0; burst < BURSTS; burst++) {
+        for (const [k, key] of keys.entries())
+          for (const client of owners.slice(0, 2).map(at)) {
+            const amount = 4 ** replies[k]!.length;
+            const reply = TYPES[k % TYPES.length]!.add(client, key, amount);
+            replies[k]!.push(reply.catch(() => undefined));
+          }
+        await onBurst(burst);
+        await pause(400);
+      }
+      return Promise.all(replies.map((each) => Promise.all(each)));
+    }
+
+    /** Returns how many increments did not see an earlier one, because another owner was executing that. */
+    async function expectNoneLost(
+      keys: readonly string[],
+      replies: readonly (number | undefined)[][],
+    ): Promise<number> {
+      await waitForConvergence(cluster.faults, 120_000);
+      const counts = { acknowledged: 0, failed: 0, concurrent: 0 };
+      for (const [k, key] of keys.entries()) {
+        const type = TYPES[k % TYPES.length]!;
+        const total = await type.total(clients[0]!, key);
+        const previousValues = new Set<number>();
+        for (const [i, reply] of replies[k]!.entries()) {
+          const count = Math.floor(total / 4 ** i) % 4;
+          expect(count, `write ${i} to the ${type.name} ${key}`).to.be.within(reply === undefined ? 0 : 1, 1);
+          counts[reply === undefined ? "failed" : "acknowledged"] += 1;
+          if (reply === undefined || type.name === "set") continue;
+          if (previousValues.has(reply - 4 ** i)) counts.concurrent += 1;
+          previousValues.add(reply - 4 ** i);
+        }
+      }
+      report("writes", counts);
+      expect(counts.acknowledged).to.be.above(0);
+      return counts.concurrent;
+    }
+
+    it("no INCRBY, HINCRBY or SADD is lost in a network partition", async () => {
+      const keys = await findKeys();
+      // Both still reach a majority, through the third owner.
+      await cluster.faults.network.cut(between([owners[0]!.host], [owners[1]!.host]), "reject");
+      const replies = await write(keys, () => undefined);
+      await cluster.faults.network.heal();
+      expect(await expectNoneLost(keys, replies), "concurrent increments").to.be.above(0);
+    });
+
+    it("no INCRBY, HINCRBY or SADD is lost when a frozen first owner resumes", async () => {
+      // The second owner yields as soon as it hears from the first. Slow disks keep its last writes in flight.
+      for (const node of owners) slowDown(node, 100);
+      for (let round = 0, concurrent = 0; round < sized(1, 30) || concurrent === 0; round++) {
+        expect(round, "rounds without a race").to.be.below(40);
+        const keys = await findKeys();
+        const replies = await write(keys, async (burst) => {
+          // The owner freezes while it is executing the writes of this burst, and resumes during a later one.
+          if (burst === 1) await pause(Math.random() * 10).then(() => owners[0]!.signal("SIGSTOP"));
+          if (burst === BURSTS - 3) owners[0]!.signal("SIGCONT");
+        });
+        concurrent += await expectNoneLost(keys, replies);
+      }
+    });
   });
 
   describe("on the minority side of a network partition", () => {

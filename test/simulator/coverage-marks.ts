@@ -141,6 +141,7 @@ export const REQUIRED_MARKS = [
   "old values imported",
   "last-write-wins key checked",
   "counter incremented concurrently",
+  "counter incremented by two owners",
   "key created during link failures",
   "delete failed over",
   "update executed twice",

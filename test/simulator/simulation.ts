@@ -5,7 +5,11 @@ import { Nemesis } from "./faults/nemesis.ts";
 import { checkAcl } from "./phases/acl.ts";
 import { checkAvailability } from "./phases/availability.ts";
 import { converge } from "./phases/converge.ts";
-import { checkConditionalDeletes, checkConditionalWrites } from "./phases/conditional-writes.ts";
+import {
+  checkConditionalDeletes,
+  checkConditionalWrites,
+  checkContestedCounter,
+} from "./phases/conditional-writes.ts";
 import { checkCorruptDatabase } from "./phases/corrupt-database.ts";
 import { checkDocumentAging, checkDocuments } from "./phases/document-aging.ts";
 import { bootstrapRing } from "./phases/bootstrap.ts";
@@ -139,6 +143,7 @@ async function run(
     await checkDocumentAging(cluster, scenario.agingKeys);
   if (cluster.violations.length === 0) await checkAcl(cluster);
   if (cluster.violations.length === 0) await checkCorruptDatabase(cluster);
+  if (cluster.violations.length === 0) await checkContestedCounter(cluster);
   return convergedMs;
 }
 

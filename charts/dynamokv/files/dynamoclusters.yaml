@@ -526,7 +526,7 @@ spec:
                       maximum: 2592000
                 redis:
                   type: object
-                  description: The Redis listener, which supports strings with expiry.
+                  description: The Redis listener, which supports strings, hashes and sets.
                   default:
                     enabled: false
                   properties:

@@ -6,24 +6,42 @@ import { endpoint } from "../rpc/endpoint.ts";
 import { type FencedRequest, withRing } from "../rpc/replica-endpoints.ts";
 import { sleep } from "../scheduling.ts";
 import { emptyContext, type CausalContext, contextForRecord } from "../version/context.ts";
-import { visibleValues } from "../version/document.ts";
-import { findAttempt, type KeyRecord, resolveLww, type Sibling, timeCodec } from "../version/record.ts";
+import {
+  applyDocumentOperations,
+  compactCounters,
+  type DocumentOperation,
+  writeDocument,
+} from "../version/document-update.ts";
+import { DOCUMENT_CONTENT_TYPE, readDocument, visibleValues } from "../version/document.ts";
+import {
+  emptyRecord,
+  type Expiry,
+  findAttempt,
+  type KeyRecord,
+  resolveLww,
+  type Sibling,
+  timeCodec,
+} from "../version/record.ts";
 import { emptyVectorClock, withDot } from "../version/vector-clock.ts";
 import { canFailOver, type Forwarder, responseAllowanceMs } from "./forward.ts";
-import { readMerged } from "./get.ts";
 import {
   applyOperations,
+  isRead,
   type KeyOperation,
   keyOperationCodec,
+  KeyState,
   type Outcome,
+  parseInt64,
   type StoredValue,
+  STRING_CONTENT_TYPE,
   valueCodec,
 } from "./key-operations.ts";
 import { KeyQueue } from "./key-queue.ts";
 import { catchUpWithSender, requestError, planRequest, remainingMs, type RequestPlan } from "./plan.ts";
-import { coordinatePut, type Write, type WriteDeps } from "./put.ts";
+import { checkDiskQueue, coordinatePut, type Write } from "./put.ts";
 import { majorityQuorum } from "./quorum.ts";
 import type { RequestedTimeToLive, RequestError, RequestErrorCode, BucketKey, WriteResult } from "./types.ts";
+import { readForUpdate, storeDocument, type UpdateDeps, type UpdateRead } from "./update.ts";
 
 export interface ConditionalWriteRequest<Operation = KeyOperation> extends BucketKey {
   readonly requestId: string;
@@ -47,9 +65,14 @@ export type ConditionalWriteResult =
     }
   | RequestError;
 
-/** The outcomes follow from these two fields, so a response contains at most one value. */
+/** The outcomes follow from these fields, so a response contains at most one value. */
 type Execution =
-  | { readonly kind: "executed"; readonly nowMs: number; readonly found: StoredValue | undefined }
+  | {
+      readonly kind: "executed";
+      readonly nowMs: number;
+      readonly maxDocumentBytes: number;
+      readonly found: StoredValue | undefined;
+    }
   | RequestError;
 
 interface QueuedWrite extends ConditionalWriteRequest {
@@ -65,16 +88,17 @@ interface QueuedWrite extends ConditionalWriteRequest {
  * a majority of the owners. They are therefore linearizable while the owners can reach each other. All writes
  * that are waiting for a key are executed together, so that none waits for more than one other read and write.
  *
- * During a network partition, two nodes may each act as that owner, and one may overwrite the other's result.
- * Only a put "ifAbsent" is protected against that, because locks depend on it: the owner reads the key again
- * after writing it, so at least one of two concurrent writers sees the other, withdraws its value and retries.
+ * During a network partition, two nodes may each act as that owner. Their changes to counters, hashes and sets
+ * merge, because those are stored as documents. Otherwise one may overwrite the other's result. Only a put
+ * "ifAbsent" is protected against that, because locks depend on it: the owner reads the key again after writing
+ * it, so at least one of two concurrent writers sees the other, withdraws its value and retries.
  */
 export class ConditionalWrites {
-  readonly #deps: WriteDeps;
+  readonly #deps: UpdateDeps;
   readonly #forwarder: Pick<Forwarder, "recordMessage">;
   readonly #queue = new KeyQueue<QueuedWrite, Execution>((writes) => this.#execute(writes));
 
-  constructor(deps: WriteDeps, forwarder: Pick<Forwarder, "recordMessage">) {
+  constructor(deps: UpdateDeps, forwarder: Pick<Forwarder, "recordMessage">) {
     this.#deps = deps;
     this.#forwarder = forwarder;
     deps.rpc.handle(CONDITIONAL_WRITE, (request, from, reservation) =>
@@ -114,8 +138,12 @@ export class ConditionalWrites {
       const requestId = `${request.requestId}.${owners.indexOf(owner)}`;
       const result = await this.#runOn(owner, { ...request, requestId, timeoutMs }, plan);
       if (result.kind === "executed") {
-        const { found, nowMs } = result;
-        return { kind: "applied", nowMs, outcomes: applyOperations(operations, found, nowMs) };
+        const { found, nowMs, maxDocumentBytes } = result;
+        return {
+          kind: "applied",
+          nowMs,
+          outcomes: applyOperations(operations, found, nowMs, maxDocumentBytes),
+        };
       }
       error = { ...result, maybeApplied: result.maybeApplied || error.maybeApplied };
       if (result.code === "overloaded" || !(canRepeat || canFailOver(result))) break;
@@ -168,28 +196,42 @@ export class ConditionalWrites {
       // After a write's deadline, the record may contain what its client wrote following the timeout.
       const readAtMs = this.#deps.clock.monotonicMs();
       const applied: KeyOperation[] = [];
-      let current: StoredValue | undefined = found;
+      const { maxDocumentBytes } = this.#deps.settings;
+      const state = new KeyState(found, nowMs, maxDocumentBytes);
       const executions: Execution[] = [];
       for (const { operations, deadlineMs } of writes) {
         const isLate = readAtMs >= deadlineMs;
-        executions.push(isLate ? fail(timedOut) : { kind: "executed", nowMs, found: current });
+        executions.push(
+          isLate ? fail(timedOut) : { kind: "executed", nowMs, maxDocumentBytes, found: state.stored },
+        );
         if (isLate) continue;
-        for (const [i, { isApplied, after }] of applyOperations(operations, current, nowMs).entries()) {
-          if (isApplied) applied.push(operations[i]!);
-          current = after;
-        }
+        for (const operation of operations) if (state.apply(operation).isApplied) applied.push(operation);
       }
       if (applied.length === 0) return executions;
 
+      const current = state.stored;
       const seen = record === undefined ? emptyContext : contextForRecord(record, true);
       const isRemoval =
         current === undefined || applied.some(({ kind }) => kind === "delete" || kind === "take");
+      // If the read may have missed a value, no expiry time is safe for what removes it. That is left to
+      // tombstone GC.
+      const seenUntilMs = isRemoval && this.#mayHaveMissedWrites(plan) ? Infinity : seen.untilMs;
+
+      const changes = state.toDocumentOperations();
+      // Without changes, the operations have only set the expiry of the value that was found.
+      if (changes !== undefined && (changes.length > 0 || isDocumentOrInteger(record!, found!, nowMs))) {
+        // An emptied hash or set is no tombstone, which would also hide elements that were added concurrently.
+        const value = current ?? found;
+        if (value === undefined) return executions;
+        const head = { ...toValue(value, applied, found, seen, nowMs), seenUntilMs };
+        const error = await this.#writeDocument({ ...request, ...read }, changes, head, nowMs);
+        return error === undefined ? executions : writes.map(() => fail(error));
+      }
+
       const version = {
         requestId: `${request.requestId}.${attempt}`,
         seen: seen.vectorClock,
-        // If the read may have missed a value, no expiry time is safe for what removes it. That is left to
-        // tombstone GC.
-        seenUntilMs: isRemoval && this.#mayHaveMissedWrites(plan) ? Infinity : seen.untilMs,
+        seenUntilMs,
         ...(current === undefined
           ? toTombstone(applied, seen, nowMs)
           : toValue(current, applied, found, seen, nowMs)),
@@ -210,9 +252,7 @@ export class ConditionalWrites {
    * Reads the key, and returns a plan for writing it. Both reach a majority of the owners, or R and W owners
    * if those are larger, so that they also overlap with plain reads and writes.
    */
-  async #read(
-    request: QueuedWrite,
-  ): Promise<{ record: KeyRecord | undefined; plan: RequestPlan } | RequestError> {
+  async #read(request: QueuedWrite): Promise<UpdateRead | RequestError> {
     const timeoutMs = Math.floor(request.deadlineMs - this.#deps.clock.monotonicMs());
     if (timeoutMs <= 0) return timedOut;
     const defaults = this.plan(request, timeoutMs);
@@ -221,10 +261,10 @@ export class ConditionalWrites {
     const [r, w] = [Math.max(majority.r, defaults.quorum.r), Math.max(majority.w, defaults.quorum.w)];
     const plan = planRequest({ ...request, options: { r, w, pr: r, pw: w, timeoutMs } }, this.#deps);
     if (isError(plan)) return plan;
-    const read = await readMerged(request, plan, this.#deps);
+    const read = await readForUpdate(request, plan, this.#deps);
     // The time ran out in the queue, which says nothing about the other owners.
-    if (read.kind === "failed") return timeoutMs < request.timeoutMs / 2 ? timedOut : read;
-    return { record: read.found?.decode(), plan };
+    if (isError(read)) return timeoutMs < request.timeoutMs / 2 ? timedOut : read;
+    return read;
   }
 
   /**
@@ -235,6 +275,33 @@ export class ConditionalWrites {
     const { self, isHealthy, settings } = this.#deps;
     const { owners } = routes.read;
     return quorum.r + settings.writeQuorum <= quorum.n || owners[0] !== self || !owners.every(isHealthy);
+  }
+
+  /** Applies the operations to the document that was read, and stores it under the head `version`. */
+  async #writeDocument(
+    read: UpdateRead & BucketKey,
+    operations: readonly DocumentOperation[],
+    version: Pick<NewVersion, "seenUntilMs"> & ValueVersion,
+    nowMs: number,
+  ): Promise<RequestError | undefined> {
+    const { dots, settings } = this.#deps;
+    const overloaded = checkDiskQueue(read.plan, this.#deps);
+    if (overloaded !== undefined) return overloaded;
+    const record = read.record ?? emptyRecord(read);
+    const { cells, others } = readDocument(record, nowMs, true);
+    if (others.length > 0) return notConvertible;
+    const dot = dots.peek(record.vectorClock);
+    const applied = applyDocumentOperations(
+      read.canCompact ? compactCounters(cells, nowMs, settings) : cells,
+      operations,
+      // KeyState has enforced the size limit for each operation, so that it does not fail the whole batch.
+      { dot, nowMs, settings: { ...settings, maxDocumentBytes: Infinity } },
+    );
+    if (isError(applied)) return requestError(applied.code, applied.message);
+    dots.take(dot);
+    const { timestampMs: modifiedMs, timeToLive: expiry, originMs, seenUntilMs } = version;
+    const head = { dot, nowMs, modifiedMs, originMs, expiry, seenUntilMs, isLww: true };
+    return storeDocument(writeDocument(record, { ...head, cells: applied.cells }), read.plan, this.#deps);
   }
 
   #write({ bucket, key }: BucketKey, version: NewVersion, plan: RequestPlan): Promise<WriteResult> {
@@ -263,7 +330,7 @@ export class ConditionalWrites {
       requestId: `${own.requestId}.withdrawn`,
       tombstone: false,
       value: EMPTY,
-      contentType: CONTENT_TYPE,
+      contentType: STRING_CONTENT_TYPE,
       timeToLive: { expiresAtMs: 1, renewableUntilMs: 1 },
       timestampMs: 1,
       seen: withDot(emptyVectorClock, ownSibling.dot),
@@ -283,19 +350,32 @@ export function isRepeatable(operations: readonly KeyOperation<object | undefine
   if (operations.length === 1 && operations[0]!.kind === "delete") return true;
   return operations.every(
     (each) =>
-      each.kind === "read" ||
+      isRead(each) ||
       (each.kind === "expire" && each.conditions.length === 0 && "ttlMs" in (each.timeToLive ?? {})),
   );
 }
 
 type NewVersion = Omit<Write, keyof BucketKey | "options">;
 type VersionContent = Omit<NewVersion, "requestId" | "seen" | "seenUntilMs">;
+type ValueVersion = VersionContent & {
+  readonly timestampMs: number;
+  readonly timeToLive: Expiry | undefined;
+};
+
+/**
+ * Whether a new expiry for the value must be written as a document. A plain copy would supersede its cells, and
+ * so undo the changes that another owner is making. That includes a plain value that it may be converting.
+ */
+function isDocumentOrInteger(record: KeyRecord, { value, contentType }: Sibling, nowMs: number): boolean {
+  if (contentType !== DOCUMENT_CONTENT_TYPE) return parseInt64(value) !== undefined;
+  return readDocument(record, nowMs, true).cells.length > 0;
+}
 
 /**
  * The version that stores `after`. Its timestamp decides races with plain writes that it has not seen:
  *
  * - a put has the current time, like a plain write;
- * - an increment follows the value that it read by a millisecond, and a new expiry keeps that value's
+ * - a change to a document follows the value that it read by a millisecond, and a new expiry keeps that value's
  *   timestamp. With the current time, either would undo a write that is still in flight.
  *
  * Whatever required the old value also continues its history, and so loses against a concurrent delete.
@@ -306,7 +386,7 @@ function toValue(
   found: Sibling | undefined,
   seen: CausalContext,
   nowMs: number,
-): VersionContent {
+): ValueVersion {
   const has = (kind: KeyOperation["kind"]): boolean => applied.some((each) => each.kind === kind);
   const startsHistory =
     found === undefined ||
@@ -317,9 +397,11 @@ function toValue(
   return {
     tombstone: false,
     value: after.value,
-    contentType: after.value === found?.value ? found.contentType : CONTENT_TYPE,
+    contentType: after.contentType,
     timeToLive: after.lifetime.expiresAtMs === Infinity ? undefined : after.lifetime,
-    timestampMs: isNew ? Math.max(nowMs, seen.newestMs + 1) : seen.newestMs + (has("add") ? 1 : 0),
+    timestampMs: isNew
+      ? Math.max(nowMs, seen.newestMs + 1)
+      : seen.newestMs + (applied.every(({ kind }) => kind === "expire") ? 0 : 1),
     originMs: startsHistory ? undefined : seen.originMs,
   };
 }
@@ -341,10 +423,14 @@ function toTombstone(applied: readonly KeyOperation[], seen: CausalContext, nowM
 
 /** The maximum random backoff after two concurrent creates of one key have both withdrawn. */
 const MAX_BACKOFF_MS = 40;
-const CONTENT_TYPE = "application/octet-stream";
 const EMPTY = new Uint8Array(0);
 
 const timedOut = requestError("overloaded", "conditional write timed out: retry");
+
+const notConvertible = requestError(
+  "record_too_large",
+  "the key's value is too large to be changed as a hash or set: delete it, or use another key",
+);
 
 const ownerBusy = requestError(
   "overloaded",
@@ -382,9 +468,11 @@ const executionCodec = oneOf(
     executed: struct({
       kind: literal("executed"),
       nowMs: varint,
+      maxDocumentBytes: varint,
       found: optional(
         struct({
           value: valueCodec,
+          contentType: text(MAX_NAME_BYTES),
           lifetime: struct({ expiresAtMs: timeCodec, renewableUntilMs: timeCodec }),
         }),
       ),

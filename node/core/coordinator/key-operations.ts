@@ -1,5 +1,19 @@
-import { fromLatin1, toLatin1 } from "../codec/bytes.ts";
-import { bool, byteString, checked, type Codec, list, literal, oneOf, struct, text } from "../codec/codec.ts";
+import { encodeUtf8, fromLatin1, toLatin1, tryDecode } from "../codec/bytes.ts";
+import {
+  bool,
+  byteString,
+  checked,
+  type Codec,
+  list,
+  literal,
+  oneOf,
+  optional,
+  struct,
+  text,
+} from "../codec/codec.ts";
+import { isExactNumber, parseBoundedJson, parseExactJson } from "../codec/json.ts";
+import type { DocumentOperation } from "../version/document-update.ts";
+import { DOCUMENT_CONTENT_TYPE, MAX_DOCUMENT_ELEMENTS, MAX_JSON_ELEMENTS } from "../version/document.ts";
 import { type Expiry, NO_EXPIRY } from "../version/record.ts";
 import { timeToLiveCodec, toExpiry } from "./plan.ts";
 import type { TimeToLive } from "./types.ts";
@@ -9,11 +23,22 @@ import type { TimeToLive } from "./types.ts";
  * function of that value and one point in time.
  */
 
-/** A `timeToLive` of undefined means no expiry. A value whose expiry time has passed is removed. */
+/**
+ * A document is a hash if it is an object, and a set if it is an array of strings. Every other value is a
+ * string. The *elements* of a hash are its fields, and those of a set are its members, whose values are empty.
+ */
+export type KeyType = "string" | CollectionType;
+export type CollectionType = "hash" | "set";
+
+/**
+ * A `timeToLive` of undefined means no expiry. A value is removed when its expiry time has passed, and a hash
+ * or set also with its last element. An operation with a `type` fails if the key has another.
+ */
 export type KeyOperation<Ttl = TimeToLive | Expiry | undefined> =
-  | { readonly kind: "read" }
+  | { readonly kind: "read"; readonly type: KeyType | undefined }
   | {
       readonly kind: "put";
+      readonly type: KeyType | undefined;
       readonly value: Uint8Array;
       readonly condition: "always" | "ifAbsent" | "ifPresent";
       readonly timeToLive: Ttl;
@@ -23,11 +48,39 @@ export type KeyOperation<Ttl = TimeToLive | Expiry | undefined> =
   /** Removes the value, and also earlier writes that the conditional write could not read. */
   | { readonly kind: "delete" }
   /** Removes only the value that it read, so that it never discards a value that no client has received. */
-  | { readonly kind: "take" }
-  /** Adds to a 64-bit decimal integer (0 if absent) and keeps its expiry. Not applied to other values. */
-  | { readonly kind: "add"; readonly amount: string }
+  | { readonly kind: "take"; readonly type: "string" }
+  /** Adds to a 64-bit decimal integer (0 if absent) and keeps its expiry. */
+  | { readonly kind: "increment"; readonly type: "string"; readonly amount: string }
   /** Changes the expiry of an existing value if all conditions hold. */
-  | { readonly kind: "expire"; readonly timeToLive: Ttl; readonly conditions: readonly ExpiryCondition[] };
+  | {
+      readonly kind: "expire";
+      readonly type: KeyType | undefined;
+      readonly timeToLive: Ttl;
+      readonly conditions: readonly ExpiryCondition[];
+    }
+  /** Reads the elements with these names, or all if `names` is undefined. */
+  | {
+      readonly kind: "readElements";
+      readonly type: CollectionType;
+      readonly names: readonly string[] | undefined;
+    }
+  /** Here and in "incrementField", `timeToLive` applies only if the key has no value. */
+  | {
+      readonly kind: "putElements";
+      readonly type: CollectionType;
+      readonly elements: readonly { readonly name: string; readonly value: string }[];
+      /** If true, it is applied only if none of the elements exists. */
+      readonly isIfAbsent: boolean;
+      readonly timeToLive: Ttl;
+    }
+  | { readonly kind: "removeElements"; readonly type: CollectionType; readonly names: readonly string[] }
+  | {
+      readonly kind: "incrementField";
+      readonly type: "hash";
+      readonly name: string;
+      readonly amount: string;
+      readonly timeToLive: Ttl;
+    };
 
 const EXPIRY_CONDITIONS = {
   ifPersistent: (oldMs: number) => oldMs === Infinity,
@@ -38,69 +91,299 @@ const EXPIRY_CONDITIONS = {
 
 export type ExpiryCondition = keyof typeof EXPIRY_CONDITIONS;
 
+/** A value as a get returns it. */
 export interface StoredValue {
   readonly value: Uint8Array;
+  readonly contentType: string;
   readonly lifetime: Expiry;
 }
 
-/** The effect of one operation. */
-export interface Outcome {
-  /** False if the operation only read the value, or its condition did not hold. */
-  readonly isApplied: boolean;
-  readonly before: StoredValue | undefined;
-  readonly after: StoredValue | undefined;
+/** A value without its elements. */
+export interface TypedValue {
+  readonly type: KeyType;
+  /** Empty unless it is a string. */
+  readonly value: Uint8Array;
+  /** The number of elements. */
+  readonly size: number;
+  readonly lifetime: Expiry;
 }
 
-/** Applies the operations in order. No time passes between them, so a value cannot expire halfway. */
+export type OperationError =
+  "wrong_type" | "not_an_integer" | "field_not_an_integer" | "overflow" | "too_large";
+
+/** The effect of one operation. */
+export interface Outcome {
+  /** False if the operation only read the value, its condition did not hold, or it failed. */
+  readonly isApplied: boolean;
+  readonly error: OperationError | undefined;
+  readonly before: TypedValue | undefined;
+  readonly after: TypedValue | undefined;
+  /** The previous values of the existing elements that the operation names. */
+  readonly elements: ReadonlyMap<string, string>;
+}
+
+export const STRING_CONTENT_TYPE = "application/octet-stream";
+const EMPTY = new Uint8Array(0);
+const NO_ELEMENTS: ReadonlyMap<string, string> = new Map();
+
+/** The outcome of an operation that found no value and stored none. */
+export const NO_EFFECT: Outcome = {
+  isApplied: false,
+  error: undefined,
+  before: undefined,
+  after: undefined,
+  elements: NO_ELEMENTS,
+};
+
+export function isRead(operation: KeyOperation<unknown>): operation is ReadOperation {
+  return operation.kind === "read" || operation.kind === "readElements";
+}
+
+type ReadOperation = Extract<KeyOperation, { kind: "read" | "readElements" }>;
+
+/** Applies the operations in order. See `KeyState` for the parameters. */
 export function applyOperations(
   operations: readonly KeyOperation[],
   initial: StoredValue | undefined,
   nowMs: number,
+  maxElementBytes: number,
 ): Outcome[] {
-  let current = initial;
-  return operations.map((operation) => {
-    const before = current;
-    const next = apply(operation, before, nowMs);
-    if (next === "unchanged") return { isApplied: false, before, after: before };
-    current = next !== undefined && next.lifetime.expiresAtMs > nowMs ? next : undefined;
-    return { isApplied: true, before, after: current };
-  });
+  const state = new KeyState(initial, nowMs, maxElementBytes);
+  return operations.map((operation) => state.apply(operation));
 }
 
-function apply(
-  operation: KeyOperation,
-  current: StoredValue | undefined,
-  nowMs: number,
-): StoredValue | undefined | "unchanged" {
-  switch (operation.kind) {
-    case "read":
-      return "unchanged";
-    case "put": {
-      const { value, condition, timeToLive, keepsExpiry } = operation;
-      if (condition === (current === undefined ? "ifPresent" : "ifAbsent")) return "unchanged";
-      const kept = keepsExpiry ? current?.lifetime : undefined;
-      return { value, lifetime: kept ?? toExpiry(timeToLive, nowMs) ?? NO_EXPIRY };
+type Effect = "applied" | "unchanged" | OperationError;
+
+/** The value of one key while operations are applied to it, and their combined change. */
+export class KeyState {
+  readonly #nowMs: number;
+  readonly #maxElementBytes: number;
+  #current: TypedValue | undefined;
+  /** Updated in place, because a copy for each operation would take quadratic time. */
+  #elements = new Map<string, string>();
+  /** The size of `#elements`. Computed when an element is first written. */
+  #elementBytes: number | undefined;
+  /** The encoding of the value. Undefined after a change. */
+  #content: Omit<StoredValue, "lifetime"> | undefined;
+  /** The type of the document that the changes apply to. */
+  #documentType: KeyType | undefined;
+  /** What was added to the whole value, if it is a counter. */
+  #increment: bigint | undefined;
+  /** The elements that were written or removed, and the amounts added to those that were only incremented. */
+  readonly #changes = new Map<string, "overwritten" | bigint>();
+  #isReplaced = false;
+
+  /**
+   * All operations are applied at cluster time `nowMs`, so a value cannot expire between them. A hash or set
+   * cannot grow beyond `maxElementBytes` of names and values in JSON.
+   */
+  constructor(initial: StoredValue | undefined, nowMs: number, maxElementBytes: number) {
+    this.#nowMs = nowMs;
+    this.#maxElementBytes = maxElementBytes;
+    this.#content = initial;
+    if (initial === undefined) return;
+    const { type, value, elements = this.#elements } = parseValue(initial);
+    this.#current = { type, value, size: elements.size, lifetime: initial.lifetime };
+    this.#elements = elements;
+    this.#documentType = type;
+  }
+
+  /** The current value. Undefined if there is none. */
+  get stored(): StoredValue | undefined {
+    if (this.#current === undefined) return undefined;
+    this.#content ??= encodeValue(this.#current, this.#elements);
+    const { value, contentType } = this.#content;
+    return { value, contentType, lifetime: this.#current.lifetime };
+  }
+
+  /**
+   * The document operations that turn the initial value into the current one, apart from its expiry. Undefined
+   * if the value was replaced as a whole.
+   */
+  toDocumentOperations(): DocumentOperation[] | undefined {
+    if (this.#isReplaced) return undefined;
+    if (this.#increment !== undefined) return [{ op: "increment", path: [], by: this.#increment }];
+    if (this.#changes.size === 0) return [];
+    if (this.#documentType === "set") {
+      const members = [...this.#changes.keys()];
+      return [
+        { op: "remove", path: [], members },
+        { op: "add", path: [], members: members.filter((member) => this.#elements.has(member)) },
+      ];
     }
-    case "delete":
-      return undefined;
-    case "take":
-      return current === undefined ? "unchanged" : undefined;
-    case "add": {
-      const number = current === undefined ? 0n : parseInt64(current.value);
-      if (number === undefined) return "unchanged";
-      const sum = number + BigInt(operation.amount);
-      if (!isInt64(sum)) return "unchanged";
-      return { value: fromLatin1(String(sum)), lifetime: current?.lifetime ?? NO_EXPIRY };
-    }
-    case "expire": {
-      if (current === undefined) return "unchanged";
-      const lifetime = toExpiry(operation.timeToLive, nowMs) ?? NO_EXPIRY;
-      const isAllowed = operation.conditions.every((condition) =>
-        EXPIRY_CONDITIONS[condition](current.lifetime.expiresAtMs, lifetime.expiresAtMs),
-      );
-      return isAllowed ? { value: current.value, lifetime } : "unchanged";
+    return [...this.#changes].map(([name, change]): DocumentOperation => {
+      const value = this.#elements.get(name);
+      if (value === undefined) return { op: "remove", path: [name], members: undefined };
+      if (change === "overwritten") return { op: "set", path: [name], value: JSON.stringify(value) };
+      return { op: "increment", path: [name], by: change };
+    });
+  }
+
+  apply(operation: KeyOperation): Outcome {
+    const before = this.#current;
+    const type = "type" in operation ? operation.type : undefined;
+    const isWrongType = type !== undefined && before !== undefined && type !== before.type;
+    const elements = isWrongType ? NO_ELEMENTS : this.#findElements(operation);
+    const effect = isWrongType ? "wrong_type" : this.#apply(operation, elements);
+    if (effect === "applied" && (this.#current?.lifetime.expiresAtMs ?? Infinity) <= this.#nowMs)
+      this.#replace(undefined);
+    const error = effect === "applied" || effect === "unchanged" ? undefined : effect;
+    return { isApplied: effect === "applied", error, before, after: this.#current, elements };
+  }
+
+  #findElements(operation: KeyOperation): ReadonlyMap<string, string> {
+    const select = (names: Iterable<string>): Map<string, string> => {
+      const found = new Map<string, string>();
+      for (const name of names) if (this.#elements.has(name)) found.set(name, this.#elements.get(name)!);
+      return found;
+    };
+    if ("names" in operation) return select(operation.names ?? this.#elements.keys());
+    if ("elements" in operation) return select(operation.elements.map(({ name }) => name));
+    return "name" in operation ? select([operation.name]) : NO_ELEMENTS;
+  }
+
+  #apply(operation: KeyOperation, found: ReadonlyMap<string, string>): Effect {
+    const current = this.#current;
+    switch (operation.kind) {
+      case "read":
+      case "readElements":
+        return "unchanged";
+      case "put": {
+        const { value, condition, timeToLive, keepsExpiry } = operation;
+        if (condition === (current === undefined ? "ifPresent" : "ifAbsent")) return "unchanged";
+        const lifetime = (keepsExpiry ? current?.lifetime : undefined) ?? this.#toLifetime(timeToLive);
+        return this.#replace({ type: "string", value, size: 0, lifetime });
+      }
+      case "delete":
+        return this.#replace(undefined);
+      case "take":
+        return current === undefined ? "unchanged" : this.#replace(undefined);
+      case "increment": {
+        const sum = addInt64(current?.value, operation.amount);
+        if (typeof sum !== "bigint") return sum;
+        this.#increment = (this.#increment ?? 0n) + BigInt(operation.amount);
+        return this.#update("string", fromLatin1(String(sum)), undefined);
+      }
+      case "expire": {
+        if (current === undefined) return "unchanged";
+        const lifetime = this.#toLifetime(operation.timeToLive);
+        const isAllowed = operation.conditions.every((condition) =>
+          EXPIRY_CONDITIONS[condition](current.lifetime.expiresAtMs, lifetime.expiresAtMs),
+        );
+        if (isAllowed) this.#current = { ...current, lifetime };
+        return isAllowed ? "applied" : "unchanged";
+      }
+      case "putElements": {
+        if (operation.isIfAbsent && found.size > 0) return "unchanged";
+        const elements = new Map(operation.elements.map(({ name, value }) => [name, value]));
+        if (!this.#putIfFits(elements, found)) return "too_large";
+        for (const name of elements.keys()) this.#changes.set(name, "overwritten");
+        return this.#update(operation.type, EMPTY, operation.timeToLive);
+      }
+      case "removeElements":
+        if (found.size === 0) return "unchanged";
+        if (this.#elementBytes !== undefined) this.#elementBytes -= countBytes(found);
+        for (const name of found.keys()) {
+          this.#elements.delete(name);
+          this.#changes.set(name, "overwritten");
+        }
+        return this.#update(operation.type, EMPTY, undefined);
+      case "incrementField": {
+        const { name, amount, timeToLive } = operation;
+        const sum = addInt64(found.has(name) ? encodeUtf8(found.get(name)!) : undefined, amount);
+        if (typeof sum !== "bigint") return sum === "overflow" ? sum : "field_not_an_integer";
+        if (!this.#putIfFits(new Map([[name, String(sum)]]), found)) return "too_large";
+        const earlier = this.#changes.get(name) ?? 0n;
+        if (earlier !== "overwritten") this.#changes.set(name, earlier + BigInt(amount));
+        return this.#update("hash", EMPTY, timeToLive);
+      }
     }
   }
+
+  /** A merge can exceed the limits, so a write fails only if it also grows the value. */
+  #putIfFits(elements: ReadonlyMap<string, string>, replaced: ReadonlyMap<string, string>): boolean {
+    this.#elementBytes ??= countBytes(this.#elements);
+    const addedElements = elements.size - replaced.size;
+    const addedBytes = countBytes(elements) - countBytes(replaced);
+    if (addedElements > 0 && this.#elements.size + addedElements > MAX_DOCUMENT_ELEMENTS) return false;
+    if (addedBytes > 0 && this.#elementBytes + addedBytes > this.#maxElementBytes) return false;
+    this.#elementBytes += addedBytes;
+    for (const [name, value] of elements) this.#elements.set(name, value);
+    return true;
+  }
+
+  #update(type: KeyType, value: Uint8Array, timeToLive: TimeToLive | Expiry | undefined): Effect {
+    const { size } = this.#elements;
+    const lifetime = this.#current?.lifetime ?? this.#toLifetime(timeToLive);
+    this.#current = type !== "string" && size === 0 ? undefined : { type, value, size, lifetime };
+    this.#content = undefined;
+    // A hash or set that was emptied can be followed by a value of another type.
+    if ((this.#documentType ??= type) !== type) this.#isReplaced = true;
+    return "applied";
+  }
+
+  #replace(value: TypedValue | undefined): Effect {
+    this.#current = value;
+    this.#elements.clear();
+    this.#elementBytes = 0;
+    this.#content = undefined;
+    this.#isReplaced = true;
+    return "applied";
+  }
+
+  #toLifetime(timeToLive: TimeToLive | Expiry | undefined): Expiry {
+    return toExpiry(timeToLive, this.#nowMs) ?? NO_EXPIRY;
+  }
+}
+
+function countBytes(elements: ReadonlyMap<string, string>): number {
+  return encodeUtf8(
+    [...elements]
+      .flat()
+      .map((each) => JSON.stringify(each))
+      .join(""),
+  ).length;
+}
+
+/** The HTTP API can store any JSON in a field. Unless that is a string, the field's value is its JSON text. */
+export function parseValue({ value, contentType }: Omit<StoredValue, "lifetime">): {
+  readonly type: KeyType;
+  readonly value: Uint8Array;
+  readonly elements?: Map<string, string>;
+} {
+  if (contentType !== DOCUMENT_CONTENT_TYPE) return { type: "string", value };
+  // A put can store anything with this content type.
+  const json = tryDecode(() => parseBoundedJson(value, MAX_JSON_ELEMENTS, parseExactJson));
+  // This includes a counter beyond 2^53.
+  if (typeof json === "string") return { type: "string", value: encodeUtf8(json) };
+  if (typeof json !== "object" || json === null || isExactNumber(json)) return { type: "string", value };
+  if (Array.isArray(json)) {
+    const isSet =
+      json.length > 0 && json.every((each) => typeof each === "string") && new Set(json).size === json.length;
+    if (!isSet) return { type: "string", value };
+    return { type: "set", value: EMPTY, elements: new Map(json.map((member) => [member, ""])) };
+  }
+  const elements = new Map<string, string>();
+  for (const [name, each] of Object.entries(json))
+    elements.set(name, typeof each === "string" ? each : JSON.stringify(each));
+  return elements.size === 0 ? { type: "string", value } : { type: "hash", value: EMPTY, elements };
+}
+
+function encodeValue(
+  { type, value }: TypedValue,
+  elements: ReadonlyMap<string, string>,
+): Omit<StoredValue, "lifetime"> {
+  if (type === "string") return { value, contentType: STRING_CONTENT_TYPE };
+  const json = type === "hash" ? Object.fromEntries(elements) : [...elements.keys()];
+  return { value: encodeUtf8(JSON.stringify(json)), contentType: DOCUMENT_CONTENT_TYPE };
+}
+
+/** A missing value counts as 0. */
+function addInt64(value: Uint8Array | undefined, amount: string): bigint | "not_an_integer" | "overflow" {
+  const number = value === undefined ? 0n : parseInt64(value);
+  if (number === undefined) return "not_an_integer";
+  const sum = number + BigInt(amount);
+  return isInt64(sum) ? sum : "overflow";
 }
 
 const MAX_INTEGER_BYTES = 20;
@@ -118,26 +401,32 @@ export function isInt64(number: bigint): boolean {
   return BigInt.asIntN(64, number) === number;
 }
 
-export const valueCodec = byteString(256 * 1024 * 1024);
+const MAX_VALUE_BYTES = 256 * 1024 * 1024;
+export const valueCodec = byteString(MAX_VALUE_BYTES);
+
+const elementText = text(MAX_VALUE_BYTES);
+const namesCodec = list(elementText, Infinity);
+const typeCodec = optional(text<KeyType>(16));
+const collectionTypeCodec = text<CollectionType>(16);
+const amountCodec = checked(text(MAX_INTEGER_BYTES), (amount) => /^-?\d+$/.test(amount), "invalid increment");
 
 export const keyOperationCodec: Codec<KeyOperation> = oneOf(
   {
-    read: struct({ kind: literal("read") }),
+    read: struct({ kind: literal("read"), type: typeCodec }),
     put: struct({
       kind: literal("put"),
+      type: typeCodec,
       value: valueCodec,
       condition: text<"always" | "ifAbsent" | "ifPresent">(16),
       timeToLive: timeToLiveCodec,
       keepsExpiry: bool,
     }),
     delete: struct({ kind: literal("delete") }),
-    take: struct({ kind: literal("take") }),
-    add: struct({
-      kind: literal("add"),
-      amount: checked(text(MAX_INTEGER_BYTES), (amount) => /^-?\d+$/.test(amount), "invalid increment"),
-    }),
+    take: struct({ kind: literal("take"), type: literal("string") }),
+    increment: struct({ kind: literal("increment"), type: literal("string"), amount: amountCodec }),
     expire: struct({
       kind: literal("expire"),
+      type: typeCodec,
       timeToLive: timeToLiveCodec,
       conditions: list(
         checked(
@@ -147,6 +436,26 @@ export const keyOperationCodec: Codec<KeyOperation> = oneOf(
         ),
         4,
       ),
+    }),
+    readElements: struct({
+      kind: literal("readElements"),
+      type: collectionTypeCodec,
+      names: optional(namesCodec),
+    }),
+    putElements: struct({
+      kind: literal("putElements"),
+      type: collectionTypeCodec,
+      elements: list(struct({ name: elementText, value: elementText }), Infinity),
+      isIfAbsent: bool,
+      timeToLive: timeToLiveCodec,
+    }),
+    removeElements: struct({ kind: literal("removeElements"), type: collectionTypeCodec, names: namesCodec }),
+    incrementField: struct({
+      kind: literal("incrementField"),
+      type: literal("hash"),
+      name: elementText,
+      amount: amountCodec,
+      timeToLive: timeToLiveCodec,
     }),
   },
   ({ kind }) => kind,

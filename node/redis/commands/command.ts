@@ -1,6 +1,6 @@
 import type { ClientKeyOperation } from "../../core/coordinator/conditional-write.ts";
-import { isInt64, parseInt64 } from "../../core/coordinator/key-operations.ts";
-import type { RequestedTimeToLive, VisibleSibling } from "../../core/coordinator/types.ts";
+import { isInt64, type KeyType, type Outcome, parseInt64 } from "../../core/coordinator/key-operations.ts";
+import type { RequestedTimeToLive } from "../../core/coordinator/types.ts";
 import type { Keyspace } from "../keyspace.ts";
 import { RedisError, type Reply } from "../resp.ts";
 
@@ -25,7 +25,7 @@ export type Command = CommandSpec &
         /** Translates the command to one step for each key, which node/redis/pipeline.ts executes. */
         readonly toSteps: (args: readonly Buffer[], nowMs: number) => readonly Step[];
         /** Builds the reply from those of the steps. The default is the reply of the first step. */
-        readonly combine?: (replies: readonly Reply[]) => Reply;
+        readonly combine?: (replies: readonly Reply[], args: readonly Buffer[]) => Reply | Promise<Reply>;
       }
     /** For commands that cannot be split by key. They are not atomic. */
     | { readonly run: (keyspace: Keyspace, args: readonly Buffer[]) => Promise<Reply> }
@@ -35,28 +35,21 @@ export type Command = CommandSpec &
 export interface Step {
   readonly key: Buffer;
   readonly operation: ClientKeyOperation;
-  /** Computes the reply from the operation's effect at cluster time `nowMs`. */
-  readonly reply: (effect: Effect, nowMs: number) => Reply;
+  /** Computes the reply from the operation's outcome at cluster time `nowMs`, unless that is an error. */
+  readonly reply: (outcome: Outcome, nowMs: number) => Reply;
   /** The reply contains the old value or depends on it, so a retry after an unknown result is unsafe. */
   readonly isNonIdempotent?: boolean;
   /** A read, or a put that ignores the old value. Outside a transaction, any owner can coordinate it. */
   readonly isPlain?: boolean;
 }
 
-/** The value before and after an operation. See `Outcome` in node/core/coordinator/key-operations.ts. */
-export interface Effect {
-  readonly isApplied: boolean;
-  readonly before?:
-    (Pick<VisibleSibling, "value"> & { readonly lifetime: { readonly expiresAtMs: number } }) | undefined;
-  readonly after?: Pick<VisibleSibling, "value"> | undefined;
-}
-
-/** A step that only reads. */
-export function readStep(key: Buffer, reply: Step["reply"]): Step {
-  return { key, operation: { kind: "read" }, reply, isPlain: true };
+/** A step that only reads. With a `type`, it fails if the key has another. */
+export function readStep(key: Buffer, reply: Step["reply"], type?: KeyType): Step {
+  return { key, operation: { kind: "read", type }, reply, isPlain: true };
 }
 
 export const oldValue: Step["reply"] = ({ before }) => before?.value ?? null;
+export const okIfApplied: Step["reply"] = ({ isApplied }) => (isApplied ? "OK" : null);
 export const oneIfApplied: Step["reply"] = ({ isApplied }) => Number(isApplied);
 
 interface CommandSpec {

@@ -1,4 +1,4 @@
-import type { ExpiryCondition } from "../../core/coordinator/key-operations.ts";
+import type { ExpiryCondition, KeyType } from "../../core/coordinator/key-operations.ts";
 import type { RequestedTimeToLive } from "../../core/coordinator/types.ts";
 import { RedisError } from "../resp.ts";
 import {
@@ -90,15 +90,19 @@ function getAndExpire([key, ...options]: readonly Buffer[], nowMs: number): Step
   const { flags, time } = parseOptions(options, ["PERSIST"]);
   if (time === undefined)
     return [
-      flags.has("PERSIST") ? expireStep(key!, NO_EXPIRY, ["ifExpiring"], oldValue) : readStep(key!, oldValue),
+      flags.has("PERSIST")
+        ? expireStep(key!, NO_EXPIRY, ["ifExpiring"], oldValue, "string")
+        : readStep(key!, oldValue, "string"),
     ];
   if (flags.has("PERSIST")) throw syntaxError();
   try {
-    return [expireStep(key!, parseTimeToLive(time.unit, time.amount, nowMs, "getex"), [], oldValue)];
+    return [
+      expireStep(key!, parseTimeToLive(time.unit, time.amount, nowMs, "getex"), [], oldValue, "string"),
+    ];
   } catch (error) {
     if (!(error instanceof RedisError)) throw error;
     // Redis rejects the amount only if the key exists.
-    return [readStep(key!, ({ before }) => (before === undefined ? null : error))];
+    return [readStep(key!, ({ before }) => (before === undefined ? null : error), "string")];
   }
 }
 
@@ -107,6 +111,7 @@ function expireStep(
   timeToLive: RequestedTimeToLive,
   conditions: readonly ExpiryCondition[],
   reply: Step["reply"],
+  type?: KeyType,
 ): Step {
-  return { key, operation: { kind: "expire", timeToLive, conditions }, reply };
+  return { key, operation: { kind: "expire", type, timeToLive, conditions }, reply };
 }

@@ -1,4 +1,5 @@
 import { setImmediate as turn } from "node:timers/promises";
+import { type CollectionType, parseValue } from "../../core/coordinator/key-operations.ts";
 import {
   BUCKETS,
   retryableError,
@@ -45,13 +46,21 @@ function positionAfter(cursor: bigint): Uint8Array {
 async function scan(keyspace: Keyspace, [start, ...options]: readonly Buffer[]): Promise<Reply> {
   const text = start!.toString("latin1");
   if (!/^\d{1,16}$/.test(text) || BigInt(text) >= CURSOR_LIMIT) throw new RedisError("ERR", "invalid cursor");
-  const { pattern, count, isOtherType } = parseScanOptions(options);
+  const { pattern, count, type } = parseScanOptions(options, "database");
   const deadlineMs = performance.now() + keyspace.node.scanTimeoutMs;
   const limit = Math.max(MIN_PAGE_KEYS, Math.min(count, PAGE_KEYS));
   const cursor = BigInt(text);
-  const page = await keyspace.scanPage(cursor === 0n ? undefined : positionAfter(cursor), limit, deadlineMs);
-  const { found, next } = await extendToCursorBoundary(keyspace, page, deadlineMs);
-  const matching = isOtherType ? [] : await filterByPattern(found, pattern);
+  // Only its value shows the type of a document.
+  const scope: ScanScope = { projection: type === undefined ? "keys" : "records" };
+  const readPage = (after: Uint8Array | undefined, pageLimit: number): Promise<KeyPage> =>
+    keyspace.scanPage(after, pageLimit, deadlineMs, scope);
+  const page = await readPage(cursor === 0n ? undefined : positionAfter(cursor), limit);
+  const { found, next } = await extendToCursorBoundary(page, readPage);
+  const ofType = found.filter(({ siblings }) => type === undefined || parseValue(siblings[0]!).type === type);
+  const matching = await filterByPattern(
+    ofType.map(({ key }) => key),
+    pattern,
+  );
   return [Buffer.from(next === undefined ? "0" : String(toCursor(next))), matching];
 }
 
@@ -60,42 +69,47 @@ async function scan(keyspace: Keyspace, [start, ...options]: readonly Buffer[]):
  * the end of the scan.
  */
 async function extendToCursorBoundary(
-  keyspace: Keyspace,
-  { keys: first, next: end }: KeyPage,
-  deadlineMs: number,
-): Promise<{ found: readonly Uint8Array[]; next: Uint8Array | undefined }> {
+  { records: first, next: end }: KeyPage,
+  readPage: (after: Uint8Array, limit: number) => Promise<KeyPage>,
+): Promise<{ found: KeyPage["records"]; next: Uint8Array | undefined }> {
   const found = [...first];
   let next = end;
   while (next !== undefined) {
-    const more = await keyspace.scanPage(next, 1, deadlineMs);
+    const more = await readPage(next, 1);
     const isAtBoundary =
       more.next !== undefined && toCursor(more.next) !== toCursor(next) && toCursor(next) > 0n;
     if (isAtBoundary) break;
-    found.push(...more.keys);
+    found.push(...more.records);
     ({ next } = more);
   }
   return { found, next };
 }
 
-function parseScanOptions(options: readonly Buffer[]): {
-  pattern: Buffer | undefined;
-  count: number;
-  isOtherType: boolean;
-} {
+/** Parses the options of SCAN, HSCAN or SSCAN. */
+export function parseScanOptions(
+  options: readonly Buffer[],
+  target: "database" | CollectionType,
+): { pattern: Buffer | undefined; count: number; type: string | undefined; hasValues: boolean } {
   let pattern: Buffer | undefined;
   let count = MIN_PAGE_KEYS;
-  let isOtherType = false;
-  if (options.length % 2 === 1) throw syntaxError();
-  for (let i = 0; i < options.length; i += 2) {
-    const argument = options[i + 1]!;
+  let type: string | undefined;
+  let hasValues = target === "hash";
+  for (let i = 0; i < options.length; i++) {
     const option = toKeyword(options[i]);
+    if (option === "NOVALUES") {
+      if (target !== "hash") throw new RedisError("ERR", "NOVALUES option can only be used in HSCAN");
+      hasValues = false;
+      continue;
+    }
+    const argument = options[++i];
+    if (argument === undefined) throw syntaxError();
     if (option === "MATCH") pattern = argument;
     else if (option === "COUNT") count = Number(parseInteger(argument));
-    else if (option === "TYPE") isOtherType = toKeyword(argument) !== "STRING";
+    else if (option === "TYPE" && target === "database") type = toKeyword(argument).toLowerCase();
     else throw syntaxError();
+    if (count < 1) throw syntaxError();
   }
-  if (count < 1) throw syntaxError();
-  return { pattern, count, isOtherType };
+  return { pattern, count, type, hasValues };
 }
 
 /**

@@ -1,5 +1,5 @@
 import type { ClientKeyOperation } from "../../core/coordinator/conditional-write.ts";
-import { isInt64, parseInt64 } from "../../core/coordinator/key-operations.ts";
+import { isInt64, type KeyType, parseInt64 } from "../../core/coordinator/key-operations.ts";
 import type { Keyspace } from "../keyspace.ts";
 import { RedisError, type Reply } from "../resp.ts";
 import {
@@ -7,7 +7,7 @@ import {
   type Command,
   expiryAt,
   NO_EXPIRY,
-  notAnIntegerError,
+  okIfApplied,
   oldValue,
   ONE_KEY,
   oneIfApplied,
@@ -45,14 +45,15 @@ const DEL: Command = {
 };
 
 export const STRING_COMMANDS: Readonly<Record<string, Command>> = {
-  GET: readOne(oldValue),
-  STRLEN: readOne(({ before }) => before?.value.length ?? 0),
-  TYPE: readOne(({ before }) => (before === undefined ? "none" : "string")),
+  GET: readOne(oldValue, "string"),
+  STRLEN: readOne(({ before }) => before?.value.length ?? 0, "string"),
+  TYPE: readOne(({ before }) => before?.type ?? "none"),
   MGET: {
     arity: -2,
     keys: ALL_ARGUMENTS,
     permissions: ["read"],
-    toSteps: (keys) => keys.map((key) => readStep(key, oldValue)),
+    toSteps: (keys) =>
+      keys.map((key) => readStep(key, ({ before }) => (before?.type === "string" ? before.value : null))),
     combine: (replies) => replies,
   },
   EXISTS,
@@ -79,16 +80,21 @@ export const CONDITIONAL_COMMANDS: Readonly<Record<string, Command>> = {
     operation: put(value, { condition: "ifAbsent" }),
     reply: oneIfApplied,
   })),
-  GETSET: readAndWrite(3, (key, value) => returningOldValue(key, put(value))),
-  GETDEL: readAndWrite(2, (key) => returningOldValue(key, { kind: "take" })),
-  INCR: readAndWrite(2, (key) => add(key, 1n)),
-  DECR: readAndWrite(2, (key) => add(key, -1n)),
-  INCRBY: readAndWrite(3, (key, amount) => add(key, parseInteger(amount))),
-  DECRBY: readAndWrite(3, (key, amount) => add(key, -parseInteger(amount))),
+  GETSET: readAndWrite(3, (key, value) => returningOldValue(key, put(value, { type: "string" }))),
+  GETDEL: readAndWrite(2, (key) => returningOldValue(key, { kind: "take", type: "string" })),
+  INCR: readAndWrite(2, (key) => increment(key, 1n)),
+  DECR: readAndWrite(2, (key) => increment(key, -1n)),
+  INCRBY: readAndWrite(3, (key, amount) => increment(key, parseInteger(amount))),
+  DECRBY: readAndWrite(3, (key, amount) => increment(key, -parseInteger(amount))),
 };
 
-function readOne(reply: Step["reply"]): Command {
-  return { arity: 2, keys: ONE_KEY, permissions: ["read"], toSteps: ([key]) => [readStep(key!, reply)] };
+function readOne(reply: Step["reply"], type?: KeyType): Command {
+  return {
+    arity: 2,
+    keys: ONE_KEY,
+    permissions: ["read"],
+    toSteps: ([key]) => [readStep(key!, reply, type)],
+  };
 }
 
 function readAndWrite(arity: 2 | 3, toStep: (key: Buffer, argument: Buffer) => Step): Command {
@@ -104,13 +110,21 @@ type Put = Extract<ClientKeyOperation, { kind: "put" }>;
 
 /** By default, replaces any value and applies the database's default TTL. */
 function put(value: Buffer, options: Partial<Put> = {}): Put {
-  return { kind: "put", value, condition: "always", timeToLive: undefined, keepsExpiry: false, ...options };
+  return {
+    kind: "put",
+    type: undefined,
+    value,
+    condition: "always",
+    timeToLive: undefined,
+    keepsExpiry: false,
+    ...options,
+  };
 }
 
 /** Replies OK, or nil if the condition does not hold. */
 function putStep(key: Buffer, operation: Put): Step {
   const isPlain = operation.condition === "always" && !operation.keepsExpiry;
-  return { key, operation, reply: ({ isApplied }) => (isApplied ? "OK" : null), isPlain };
+  return { key, operation, reply: okIfApplied, isPlain };
 }
 
 function returningOldValue(key: Buffer, operation: ClientKeyOperation): Step {
@@ -122,6 +136,7 @@ function set([key, value, ...options]: readonly Buffer[], nowMs: number): Step[]
   if ((flags.has("NX") && flags.has("XX")) || (flags.has("KEEPTTL") && time !== undefined))
     throw syntaxError();
   const operation = put(value!, {
+    type: flags.has("GET") ? "string" : undefined,
     condition: flags.has("NX") ? "ifAbsent" : flags.has("XX") ? "ifPresent" : "always",
     timeToLive: time && parseTimeToLive(time.unit, time.amount, nowMs, "set"),
     keepsExpiry: flags.has("KEEPTTL"),
@@ -150,24 +165,23 @@ function lastPerKey(steps: readonly Step[]): Step[] {
   return [...new Map(steps.map((step) => [step.key.toString("latin1"), step])).values()];
 }
 
-function add(key: Buffer, amount: bigint): Step {
+function increment(key: Buffer, amount: bigint): Step {
   if (!isInt64(amount)) throw new RedisError("ERR", "decrement would overflow");
-  const reply: Step["reply"] = ({ isApplied, before, after }) => {
-    if (isApplied) return parseInt64(after!.value)!;
-    if (parseInt64(before!.value) === undefined) return notAnIntegerError();
-    return new RedisError("ERR", "increment or decrement would overflow");
-  };
-  return { key, operation: { kind: "add", amount: String(amount) }, reply, isNonIdempotent: true };
+  const operation = { kind: "increment", type: "string", amount: String(amount) } as const;
+  return { key, operation, reply: ({ after }) => parseInt64(after!.value)!, isNonIdempotent: true };
 }
 
-/** Copies and then deletes, so both keys may exist after a failure. */
+/**
+ * Copies and then deletes, so both keys may exist after a failure. The content type makes the copy of a
+ * document a document again.
+ */
 async function rename(keyspace: Keyspace, [from, to]: readonly Buffer[]): Promise<Reply> {
   const current = await keyspace.read(from!);
   if (current.value === undefined) throw new RedisError("ERR", "no such key");
   if (from!.equals(to!)) return "OK";
   const { expiresAtMs } = current.value.lifetime;
   const timeToLive = expiresAtMs === Infinity ? NO_EXPIRY : expiryAt(expiresAtMs, keyspace.node.nowMs());
-  await keyspace.write(to!, current.value.value, timeToLive);
+  await keyspace.write(to!, current.value.value, timeToLive, current.value.contentType);
   await keyspace.remove(from!, current);
   return "OK";
 }

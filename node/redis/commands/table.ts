@@ -3,6 +3,7 @@ import { REDIS_DATABASES } from "../../core/ring/ring.ts";
 import { BUCKETS } from "../keyspace.ts";
 import { RedisError, type Reply } from "../resp.ts";
 import { isSessionCommand } from "../session.ts";
+import { COLLECTION_COMMANDS, CONDITIONAL_HASH_COMMANDS } from "./collections.ts";
 import { checkArity, type Command, type KeySpec } from "./command.ts";
 import { EXPIRY_COMMANDS } from "./expire.ts";
 import { SCAN_COMMANDS } from "./scan.ts";
@@ -15,7 +16,14 @@ import { CONDITIONAL_COMMANDS, STRING_COMMANDS } from "./strings.ts";
 
 /** All commands that access keys, by name. */
 export const COMMANDS: ReadonlyMap<string, Command> = new Map(
-  Object.entries({ ...STRING_COMMANDS, ...CONDITIONAL_COMMANDS, ...EXPIRY_COMMANDS, ...SCAN_COMMANDS }),
+  Object.entries({
+    ...STRING_COMMANDS,
+    ...CONDITIONAL_COMMANDS,
+    ...COLLECTION_COMMANDS,
+    ...CONDITIONAL_HASH_COMMANDS,
+    ...EXPIRY_COMMANDS,
+    ...SCAN_COMMANDS,
+  }),
 );
 
 /** Throws if the command is unsupported or has the wrong number of arguments. `args` excludes the name. */
@@ -84,7 +92,7 @@ export function commandGroup(name: string): CommandGroup {
   if (command.keys === "all") return "database";
   if (!command.permissions.includes("write")) return "read";
   if (name in EXPIRY_COMMANDS) return "expiry";
-  return name in CONDITIONAL_COMMANDS ? "conditional" : "write";
+  return name in CONDITIONAL_COMMANDS || name in CONDITIONAL_HASH_COMMANDS ? "conditional" : "write";
 }
 
 /** Implements COMMAND, which some clients use to find out which arguments are keys. */
@@ -122,7 +130,7 @@ const UNSUPPORTED_GROUPS: readonly (readonly [reason: string, names: string])[] 
     "lists, sorted sets and streams require a total order of writes, or two clients could get the same " +
       "element",
     "LPUSH RPUSH LPUSHX RPUSHX LPOP RPOP LLEN LRANGE LINDEX LSET LREM LTRIM LINSERT LPOS LMOVE LMPOP BLPOP BRPOP " +
-      "BLMOVE BLMPOP RPOPLPUSH BRPOPLPUSH SPOP SMOVE ZADD ZREM ZSCORE ZMSCORE ZINCRBY ZCARD ZCOUNT ZRANGE " +
+      "BLMOVE BLMPOP RPOPLPUSH BRPOPLPUSH ZADD ZREM ZSCORE ZMSCORE ZINCRBY ZCARD ZCOUNT ZRANGE " +
       "ZREVRANGE ZRANGEBYSCORE ZREVRANGEBYSCORE ZRANGEBYLEX ZREVRANGEBYLEX ZRANGESTORE ZRANK ZREVRANK ZPOPMIN " +
       "ZPOPMAX BZPOPMIN BZPOPMAX ZMPOP BZMPOP ZLEXCOUNT ZREMRANGEBYRANK ZREMRANGEBYSCORE ZREMRANGEBYLEX ZUNION " +
       "ZINTER ZDIFF ZUNIONSTORE ZINTERSTORE ZDIFFSTORE ZINTERCARD ZRANDMEMBER ZSCAN XADD XREAD XREADGROUP XRANGE " +
@@ -130,19 +138,22 @@ const UNSUPPORTED_GROUPS: readonly (readonly [reason: string, names: string])[] 
   ],
   [
     "this server provides neither optimistic locking nor atomic multi-key writes",
-    "WATCH MSETNX COPY RENAMENX",
+    "WATCH MSETNX COPY RENAMENX SMOVE SUNIONSTORE SINTERSTORE SDIFFSTORE",
   ],
   [
-    "hashes and sets are not implemented yet",
-    "HSET HSETNX HMSET HGET HMGET HGETALL HDEL HEXISTS HINCRBY HINCRBYFLOAT HKEYS HVALS HLEN HSTRLEN HSCAN " +
-      "HRANDFIELD HEXPIRE HPEXPIRE HEXPIREAT HPEXPIREAT HEXPIRETIME HPEXPIRETIME HTTL HPTTL HPERSIST HGETDEL " +
-      "HGETEX HSETEX SADD SREM SMEMBERS SISMEMBER SMISMEMBER SCARD SRANDMEMBER SUNION SINTER SDIFF SUNIONSTORE " +
-      "SINTERSTORE SDIFFSTORE SINTERCARD SSCAN",
+    "read the whole hash or set with HGETALL or SMEMBERS, and compute the result in the client",
+    "HRANDFIELD SRANDMEMBER SUNION SINTER SDIFF SINTERCARD",
   ],
+  ["during a network partition, two clients could get the same element", "SPOP HGETDEL"],
+  [
+    "only a whole key can have a TTL",
+    "HEXPIRE HPEXPIRE HEXPIREAT HPEXPIREAT HEXPIRETIME HPEXPIRETIME HTTL HPTTL HPERSIST HGETEX HSETEX",
+  ],
+  ["counters are integers: use INCRBY or HINCRBY with a smaller unit", "INCRBYFLOAT HINCRBYFLOAT"],
   ["Lua scripts cannot run on this server", "EVAL EVALSHA EVAL_RO EVALSHA_RO FCALL FCALL_RO FUNCTION SCRIPT"],
   [
     "values can only be read and written in full",
-    "APPEND SETRANGE GETRANGE SUBSTR SETBIT GETBIT BITCOUNT BITPOS BITOP BITFIELD BITFIELD_RO INCRBYFLOAT LCS " +
+    "APPEND SETRANGE GETRANGE SUBSTR SETBIT GETBIT BITCOUNT BITPOS BITOP BITFIELD BITFIELD_RO LCS " +
       "PFADD PFCOUNT PFMERGE GEOADD GEODIST GEOHASH GEOPOS GEORADIUS GEORADIUS_RO " +
       "GEORADIUSBYMEMBER GEORADIUSBYMEMBER_RO GEOSEARCH GEOSEARCHSTORE",
   ],

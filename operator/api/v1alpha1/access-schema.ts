@@ -55,7 +55,7 @@ export const accessSchema = {
 
 export const redisSchema = {
   type: "object",
-  description: "The Redis listener, which supports strings with expiry.",
+  description: "The Redis listener, which supports strings, hashes and sets.",
   default: { enabled: false },
   properties: {
     enabled: { type: "boolean", description: "Whether to serve Redis clients on port 6379.", default: false },

@@ -39,6 +39,12 @@ Keyspace.prototype.apply = async function (key, operations, isNonIdempotent) {
     return apply.call(this, key, operations, isNonIdempotent);
   const { value } = await this.read(key);
   if (value !== undefined) await this.write(key, value.value, first.timeToLive);
-  const outcome = { isApplied: value !== undefined, before: undefined, after: undefined };
+  const outcome = {
+    isApplied: value !== undefined,
+    error: undefined,
+    before: undefined,
+    after: undefined,
+    elements: new Map(),
+  };
   return { kind: "applied", nowMs: this.node.nowMs(), outcomes: operations.map(() => outcome) };
 };

@@ -85,8 +85,30 @@ export const CONDITIONAL_WRITE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/coordinator/conditional-write.ts",
-        search: "nowMs, found: current }",
-        replace: "nowMs, found }",
+        search: "found: state.stored }",
+        replace: "found }",
+      },
+    ],
+  },
+  {
+    name: "increment_writes_plain_value",
+    breaks: "an increment stores its result as a plain value, which overwrites those of another owner",
+    edits: [
+      {
+        file: "node/core/coordinator/key-operations.ts",
+        search: "if (this.#isReplaced) return undefined;",
+        replace: "if (this.#isReplaced || this.#increment !== undefined) return undefined;",
+      },
+    ],
+  },
+  {
+    name: "new_expiry_rewrites_counter",
+    breaks: "a new expiry stores a counter as a plain value, which undoes the increments of another owner",
+    edits: [
+      {
+        file: "node/core/coordinator/conditional-write.ts",
+        search: "isDocumentOrInteger(record!, found!, nowMs)",
+        replace: "(isDocumentOrInteger(record!, found!, nowMs) && nowMs < 0)",
       },
     ],
   },

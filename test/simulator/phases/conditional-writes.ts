@@ -2,6 +2,7 @@ import type {
   ClientKeyOperation,
   ConditionalWriteResult,
 } from "../../../node/core/coordinator/conditional-write.ts";
+import type { NodeId } from "../../../node/core/node-id.ts";
 import { partitionOf, positionOf, redisBucket } from "../../../node/core/ring/ring.ts";
 import type { Cluster } from "../cluster.ts";
 import { callNode } from "../workload/client-link.ts";
@@ -43,7 +44,7 @@ async function checkIncrements(cluster: Cluster, rng: SeededRandom): Promise<voi
     Array.from({ length: 4 + rng.below(6) }, async (_, i) => {
       const clientRng = rng.fork("client", i);
       await sleep(cluster, clientRng.between(0, WINDOW_MS));
-      return sendConditionalWrite(cluster, `count.${i}`, "counter", { kind: "add", amount: "1" }, clientRng);
+      return sendConditionalWrite(cluster, `count.${i}`, "counter", increment(1n), clientRng);
     }),
   );
   // Without a response, it is unknown whether the increment was applied.
@@ -53,13 +54,7 @@ async function checkIncrements(cluster: Cluster, rng: SeededRandom): Promise<voi
   );
   if (new Set(counts).size < results.length)
     cluster.reportViolation("increment_lost", "two increments returned the same count");
-  const last = await sendConditionalWrite(
-    cluster,
-    "count.last",
-    "counter",
-    { kind: "add", amount: "0" },
-    rng.fork("last"),
-  );
+  const last = await sendConditionalWrite(cluster, "count.last", "counter", increment(0n), rng.fork("last"));
   if (last?.kind !== "applied") return;
   cluster.marks.hit("counter incremented concurrently");
   const total = new TextDecoder().decode(last.outcomes[0]!.after?.value);
@@ -94,16 +89,21 @@ async function checkCreateRace(cluster: Cluster, key: string, rng: SeededRandom)
  * delete and a concurrent touch must also succeed while the key's first owner is paused, and must not run again
  * when it resumes.
  */
-export async function checkConditionalDeletes(cluster: Cluster): Promise<void> {
-  const { loop, random } = cluster;
-  const rng = random.fork("conditional deletes");
+export function checkConditionalDeletes(cluster: Cluster): Promise<void> {
+  const rng = cluster.random.fork("conditional deletes");
+  return whenHealthy(cluster, async () => {
+    await checkDeleteRace(cluster, rng.fork("race"));
+    await checkDeleteFailover(cluster, rng.fork("failover"));
+  });
+}
+
+async function whenHealthy(cluster: Cluster, check: () => Promise<void>): Promise<void> {
+  const { loop } = cluster;
   await reconnect(cluster);
   await loop.runUntil(loop.nowMs + MAX_PHASE_MS, () => isHealthy(cluster));
   if (!isHealthy(cluster)) return;
   let isDone = false;
-  void checkDeleteRace(cluster, rng.fork("race"))
-    .then(() => checkDeleteFailover(cluster, rng.fork("failover")))
-    .finally(() => (isDone = true));
+  void check().finally(() => (isDone = true));
   await loop.runUntil(loop.nowMs + MAX_PHASE_MS, () => isDone);
 }
 
@@ -120,8 +120,7 @@ async function checkDeleteRace(cluster: Cluster, rng: SeededRandom): Promise<voi
 
 async function checkDeleteFailover(cluster: Cluster, rng: SeededRandom): Promise<void> {
   const { ring } = members(cluster)[0]!.node!;
-  const position = positionOf({ bucket: BUCKET, key: utf8.encode("session") }, simulatedHash);
-  const { owners } = ring.routes(partitionOf(position, ring.current()!.parameters.partitions)).read;
+  const owners = ownersOf(cluster, "session");
   const { readQuorum, writeQuorum } = cluster.scenario;
   if (owners.length <= Math.max(2, readQuorum, writeQuorum) || ring.current()!.change !== null) return;
   const others = members(cluster).filter(({ id }) => id !== owners[0]);
@@ -133,7 +132,7 @@ async function checkDeleteFailover(cluster: Cluster, rng: SeededRandom): Promise
   const resumed = sleep(cluster, pauseMs + TIMEOUT_MS);
   const [deleted, touched] = await Promise.all([
     send("logout", { kind: "delete" }),
-    send("touch", { kind: "expire", timeToLive: { ttlMs: MAX_PHASE_MS }, conditions: [] }),
+    send("touch", { kind: "expire", type: undefined, timeToLive: { ttlMs: MAX_PHASE_MS }, conditions: [] }),
   ]);
   for (const result of [deleted, touched])
     if (result?.kind === "failed")
@@ -143,7 +142,7 @@ async function checkDeleteFailover(cluster: Cluster, rng: SeededRandom): Promise
       );
   const again = await send("second login", put("new", "always"));
   await resumed;
-  const read = await send("read", { kind: "read" });
+  const read = await send("read", { kind: "read", type: undefined });
   if (deleted?.kind !== "applied" || again?.kind !== "applied" || read?.kind !== "applied") return;
   cluster.marks.hit("delete failed over");
   if (!hasFoundValue(read))
@@ -153,8 +152,78 @@ async function checkDeleteFailover(cluster: Cluster, rng: SeededRandom): Promise
     );
 }
 
+/**
+ * The contested counter phase. The first owner of a counter is paused or cut off from the second, so that both
+ * execute its increments. Each acknowledged increment must count once, and any other at most once.
+ */
+export function checkContestedCounter(cluster: Cluster): Promise<void> {
+  return whenHealthy(cluster, () => contestCounter(cluster, cluster.random.fork("contested counter")));
+}
+
+async function contestCounter(cluster: Cluster, rng: SeededRandom): Promise<void> {
+  const owners = ownersOf(cluster, "views").map((owner) => cluster.hosts.find(({ id }) => id === owner)!);
+  const [first, second] = owners;
+  if (first === undefined || second === undefined || owners.length < 3) return;
+  const send = (id: string, operation: ClientKeyOperation, hosts?: SimulatedHost[]) =>
+    sendConditionalWrite(cluster, `views.${id}`, "views", operation, rng.fork(id), hosts);
+  const isAcknowledged = async (id: string, operation: ClientKeyOperation, hosts?: SimulatedHost[]) =>
+    (await send(id, operation, hosts))?.kind === "applied";
+  // Each write has its own digit of the total in base 4, which shows how often it counted.
+  const startsAtOne = rng.below(2) === 0;
+  if (startsAtOne && !(await isAcknowledged("set", put("1", "always")))) return;
+  const acknowledged = [Promise.resolve(startsAtOne)];
+
+  const bursts = 8;
+  const burstMs = TIMEOUT_MS / 2;
+  if (rng.below(2) === 0) {
+    cluster.network.block(first.id, second.id);
+    cluster.network.block(second.id, first.id);
+    await sleep(cluster, rng.between(0, 2 * TIMEOUT_MS));
+  } else cluster.loop.after(rng.between(0, WINDOW_MS), () => first.pause(rng.between(2, bursts) * burstMs));
+  const touch = { kind: "expire", type: undefined, timeToLive: { ttlMs: 0 }, conditions: [] } as const;
+  for (let burst = 0; burst < bursts; burst++) {
+    for (const host of [first, second]) {
+      const digit = acknowledged.length;
+      if (rng.below(4) === 0) void send(`touch.${burst}.${host.id}`, touch, [host]);
+      else acknowledged.push(isAcknowledged(`add.${digit}`, increment(4n ** BigInt(digit)), [host]));
+    }
+    await sleep(cluster, burstMs);
+  }
+  const results = await Promise.all(acknowledged);
+  cluster.network.heal();
+  const read = await send("read", { kind: "read", type: "string" });
+  if (read?.kind !== "applied") return;
+  cluster.marks.hit("counter incremented by two owners");
+  const total = BigInt(new TextDecoder().decode(read.outcomes[0]!.before?.value));
+  for (const [digit, wasAcknowledged] of results.entries()) {
+    const count = Number((total >> BigInt(2 * digit)) & 3n);
+    if (count > 1 || (count === 0 && wasAcknowledged))
+      cluster.reportViolation(
+        "increment_lost",
+        `write ${digit} to a contested counter counted ${count} times`,
+      );
+  }
+}
+
+function ownersOf(cluster: Cluster, key: string): readonly NodeId[] {
+  const { ring } = members(cluster)[0]!.node!;
+  const position = positionOf({ bucket: BUCKET, key: utf8.encode(key) }, simulatedHash);
+  return ring.routes(partitionOf(position, ring.current()!.parameters.partitions)).read.owners;
+}
+
+function increment(amount: bigint): ClientKeyOperation {
+  return { kind: "increment", type: "string", amount: String(amount) };
+}
+
 function put(text: string, condition: "always" | "ifAbsent"): ClientKeyOperation {
-  return { kind: "put", value: utf8.encode(text), condition, timeToLive: undefined, keepsExpiry: false };
+  return {
+    kind: "put",
+    type: undefined,
+    value: utf8.encode(text),
+    condition,
+    timeToLive: undefined,
+    keepsExpiry: false,
+  };
 }
 
 function hasFoundValue(result: ConditionalWriteResult | undefined): boolean {

@@ -1,7 +1,7 @@
 import { once } from "node:events";
 import net from "node:net";
 import type { Socket } from "node:net";
-import { applyOperations, type KeyOperation } from "../../../../node/core/coordinator/key-operations.ts";
+import { type KeyOperation, KeyState } from "../../../../node/core/coordinator/key-operations.ts";
 import { resolveTimeToLive } from "../../../../node/core/coordinator/plan.ts";
 import { NO_EXPIRY } from "../../../../node/core/version/record.ts";
 import type { RedisBackend } from "../../../../node/redis/keyspace.ts";
@@ -64,12 +64,14 @@ export class RedisHarness {
     const operations = request.operations.map((each) =>
       "timeToLive" in each ? { ...each, timeToLive: resolveTimeToLive(each.timeToLive, undefined) } : each,
     ) as KeyOperation[];
-    const found = read.siblings[0] && { value: read.siblings[0].value, lifetime: NO_EXPIRY };
-    const outcomes = applyOperations(operations, found, nowMs);
-    const { after } = outcomes.at(-1)!;
+    const found = read.siblings[0] && { ...read.siblings[0], lifetime: NO_EXPIRY };
+    const state = new KeyState(found, nowMs, 512 * 1024);
+    const outcomes = operations.map((operation) => state.apply(operation));
+    const after = state.stored;
     const { context } = read;
     if (after === undefined) await service.delete({ ...common, context });
-    else if (after !== found) await service.put({ ...common, context, value: after.value, contentType: "" });
+    else if (outcomes.some(({ isApplied }) => isApplied))
+      await service.put({ ...common, context, value: after.value, contentType: after.contentType });
     return { kind: "applied", nowMs, outcomes };
   }
 

@@ -175,7 +175,7 @@ describe("RedisServer", () => {
       ["SETEX", "a", "9", "2"],
     );
     await expectText(client, "+OK\r\n$1\r\n1\r\n:2\r\n:1\r\n:1\r\n+OK\r\n");
-    expect(harness.conditionalWrites).to.deep.equal(["add", "delete", "add"]);
+    expect(harness.conditionalWrites).to.deep.equal(["increment", "delete", "increment"]);
   });
 
   it("reports a key that cannot be stored as missing, and rejects only writes to it", async () => {
@@ -272,6 +272,33 @@ describe("RedisServer", () => {
     await until("the reply to EXEC", () => client.text.includes("EXECABORT"));
     expect(client.text).to.include("-TOOLARGE MULTI exceeds the limit");
     expect(harness.http.service.puts).to.have.length(0);
+  });
+
+  it("bounds the copies of a hash that one transaction reads", async () => {
+    await start();
+    const client = await harness.connect();
+    const repeat = (count: number, ...command: string[]): string[][] =>
+      Array.from({ length: count }, () => command);
+    client.send(["HSET", "h", "f", "v"], ["MULTI"], ...repeat(101, "HKEYS", "h"), ["EXEC"]);
+    await until("the reply to EXEC", () =>
+      client.text.includes("-TOOLARGE MULTI exceeds the limit of 100 reads"),
+    );
+    expect(client.text.split("$1\r\nf\r\n")).to.have.length(101);
+    await expectMemoryReleased();
+  });
+
+  it("replies with maps and sets in RESP3, and with arrays in RESP2", async () => {
+    await start();
+    const client = await harness.connect();
+    const binary = Buffer.from([0xff]);
+    const reads = [
+      ["HGETALL", "h"],
+      ["SMEMBERS", "s"],
+    ];
+    client.send(["HSET", "h", binary, "v"], ["SADD", "s", binary], ...reads, ["HELLO", "3"], ...reads);
+    const [field, member] = ["$1\r\n\xff\r\n$1\r\nv\r\n", "$1\r\n\xff\r\n"];
+    await until("the replies in RESP3", () => client.text.endsWith(`%1\r\n${field}~1\r\n${member}`));
+    expect(client.text).to.include(`:1\r\n:1\r\n*2\r\n${field}*1\r\n${member}`);
   });
 
   it("accepts a large first command if anonymous access is allowed", async () => {
