@@ -6,7 +6,7 @@ import { retryUntilSuccess } from "../../bench/servers.ts";
 import { REDIS_CASES } from "../e2e/redis-cases.ts";
 import { slowDown } from "../faults/harness/node-disks.ts";
 import { BalancedCluster, REDIS_URL } from "./harness/balanced-cluster.ts";
-import { CACHE_MANAGER, CACHES } from "./harness/frameworks.ts";
+import { CACHE_MANAGER, CACHES, SPRING_SHOP } from "./harness/frameworks.ts";
 import { type Command, INSTALLED, PYTHON } from "./harness/programs.ts";
 import { report, sized } from "./harness/run-size.ts";
 
@@ -18,7 +18,7 @@ const LIBRARIES = {
   "node-redis": [process.execPath, "test/redis/libraries/node-cases.ts", "node-redis"],
   "redis-py": [PYTHON, "test/redis/libraries/redis_py_cases.py"],
   "go-redis": [`${INSTALLED}/go-redis`],
-  Jedis: ["java", "-cp", `${INSTALLED}/jars/*:${INSTALLED}/classes`, "JedisCases"],
+  Jedis: ["java", "-cp", `${INSTALLED}/jedis/jars/*:${INSTALLED}/jedis/classes`, "JedisCases"],
 };
 
 describe("redis: libraries and frameworks", () => {
@@ -46,13 +46,18 @@ describe("redis: libraries and frameworks", () => {
         // Error messages quote the command in different ways.
         return lines.map((line) => (line.startsWith("error ") ? line.split("'")[0]! : line));
       };
+      const startMs = performance.now();
       const [real, ours] = [await collectReplies(`redis://${REAL_REDIS}`), await collectReplies(REDIS_URL)];
+      const elapsedSeconds = Math.ceil((performance.now() - startMs) / 1_000);
       expect(ours).to.have.length(steps.length);
       const mismatches = steps.flatMap(({ argv: command, isSame }, i) => {
         // Each server paginates differently. test/integration/redis.test.ts follows a SCAN to its end.
         const isPage =
           command[0] === "SCAN" && ![real[i]!, ours[i]!].some((line) => line.startsWith("error "));
-        return isPage || (real[i] === ours[i]) === isSame
+        // A TTL counts down from the command that set it, which takes longer on one server than on the other.
+        const ttls = command[0] === "TTL" ? [Number(real[i]), Number(ours[i])] : [];
+        const isSameTtl = ttls.every((ttl) => ttl > 0) && Math.abs(ttls[0]! - ttls[1]!) <= elapsedSeconds;
+        return isPage || (isSameTtl || real[i] === ours[i]) === isSame
           ? []
           : [`${command.join(" ")}: ${ours[i]}, Redis: ${real[i]}`];
       });
@@ -74,6 +79,28 @@ describe("redis: libraries and frameworks", () => {
       expect(await run(command, "use", database)).to.equal(expectedOutput);
       expect(await (await cluster.connect(undefined, database)).keys("*tea")).to.have.length(1);
     });
+
+  it("the example for Spring Session works", async () => {
+    const shop = await cluster.serve(SPRING_SHOP);
+    const client = await cluster.connect();
+    const load = async (path: string, cookie = ""): Promise<{ body: string; cookie: string }> => {
+      const response = await fetch(shop + path, { headers: { cookie } });
+      const body = await response.text();
+      expect(response.status, `${path}: ${body}`).to.equal(200);
+      return { body, cookie: response.headers.getSetCookie()[0]?.split(";")[0] ?? "" };
+    };
+    const anonymous = (await load("/visit")).cookie;
+    const { cookie } = await load("/login/ada", anonymous);
+    expect((await load("/visit", cookie)).body).to.equal("ada 2");
+    expect((await load("/name", anonymous)).body, "the ID before the login").to.equal("nobody");
+    const keys = await client.keys("spring:session:*");
+    expect(keys).to.have.length(1);
+    expect(await client.type(keys[0]!)).to.equal("hash");
+    expect(await client.ttl(keys[0]!)).to.be.within(1, 1_801);
+    await load("/logout", cookie);
+    expect((await load("/name", cookie)).body).to.equal("nobody");
+    expect(await client.exists(keys)).to.equal(0);
+  });
 
   it("no ioredis, node-redis or redis-py call fails during a rolling restart", async () => {
     // Slow disks keep calls in flight at all times, even under a light load.

@@ -1,6 +1,6 @@
 #!/bin/sh
-# Installs the Python, Go and Java Redis clients into .local/redis-clients, reusing what is already there.
-# `make test-redis` runs this script. `./install.sh redis` installs the toolchains.
+# Installs the Python, Go and Java Redis clients and frameworks into .local/redis-clients, reusing what is
+# already there. `make test-redis` runs this script. `./install.sh redis` installs the toolchains.
 set -eu
 cd "$(dirname "$0")"
 home=$(cd ../.. && pwd)/.local/redis-clients
@@ -8,6 +8,11 @@ mkdir -p "$home"
 python3 -m venv "$home/python"
 "$home/python/bin/pip" install --quiet --disable-pip-version-check --no-compile --requirement requirements.txt
 (cd libraries/go-redis && CGO_ENABLED=0 go build -buildvcs=false -o "$home/go-redis" .)
-mvn --batch-mode --quiet --file libraries/pom.xml \
-  org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies "-DoutputDirectory=$home/jars"
-javac -cp "$home/jars/*" -d "$home/classes" libraries/JedisCases.java
+# Usage: build_java SOURCE TARGET. The dependencies are those of the pom.xml next to the source file.
+build_java() {
+  mvn --batch-mode --quiet --file "$(dirname "$1")/pom.xml" \
+    org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies "-DoutputDirectory=$2/jars"
+  javac -cp "$2/jars/*" -d "$2/classes" "$1"
+}
+build_java libraries/JedisCases.java "$home/jedis"
+build_java applications/spring/SpringShop.java "$home/spring"

@@ -1,5 +1,5 @@
 /** Applications that are configured verbatim from the examples on the how-to page. */
-import { type Command, readExample, PYTHON } from "./programs.ts";
+import { type Command, INSTALLED, readExample, PYTHON } from "./programs.ts";
 
 const DIRECTORY = "test/redis/applications";
 
@@ -20,6 +20,22 @@ export const SHOPS = {
   Django: python("django_shop.py", "Django"),
   "django-redis": python("django_shop.py", "django-redis"),
   Flask: python("flask_shop.py", "Flask"),
+};
+
+/**
+ * Has the same routes, but is not among the shops that race with logouts: Spring Session writes on every
+ * request, which can recreate a deleted session on any Redis server.
+ */
+export const SPRING_SHOP: Command = {
+  argv: [
+    "java",
+    "-cp",
+    `${INSTALLED}/spring/jars/*:${INSTALLED}/spring/classes`,
+    "shop.SpringShop",
+    "--server.address=127.0.0.1",
+    "--server.port=${PORT}",
+    `--${readExample("Spring Session").trim()}`,
+  ],
 };
 
 const laravelSettings = readExample("Laravel").trim().split("\n");
