@@ -9,6 +9,7 @@ import {
   isRemovedByExpiry,
   isTombstone,
   type KeyRecord,
+  removableAt,
 } from "../../../node/core/version/record.ts";
 import {
   type VectorClock,
@@ -186,7 +187,7 @@ export function findRemainingTombstone(hosts: readonly SimulatedHost[]): string 
         const record = decodeValidRecord(row);
         if (record === undefined || !isDeletedOrEmpty(record)) continue;
         // The expiry sweep removes an empty document that has a TTL.
-        if (!isTombstone(record) && isRemovedByExpiry(record)) continue;
+        if (!isTombstone(record) && removableAt(record) < Infinity) continue;
         if (!isTimeTrusted && (finalExpiry(record) > 0 || isRemovedByExpiry(record))) continue;
         return `${id.slice(-2)} still has a tombstone for ${new TextDecoder().decode(record.key)}`;
       }

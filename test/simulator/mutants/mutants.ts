@@ -1,6 +1,7 @@
 import { ACL_MUTANTS } from "./acl-mutants.ts";
 import { CONDITIONAL_WRITE_MUTANTS } from "./conditional-write-mutants.ts";
 import { CONVERGENCE_MUTANTS } from "./convergence-mutants.ts";
+import { DOCUMENT_MUTANTS } from "./document-mutants.ts";
 import { EXPIRY_MUTANTS } from "./expiry-mutants.ts";
 import type { Mutant } from "./mutant.ts";
 import { LWW_MUTANTS } from "./lww-mutants.ts";
@@ -349,5 +350,6 @@ export const MUTANTS: readonly Mutant[] = [
   ...WATCH_MUTANTS,
   ...RING_MUTANTS,
   ...LWW_MUTANTS,
+  ...DOCUMENT_MUTANTS,
   ...CONDITIONAL_WRITE_MUTANTS,
 ];

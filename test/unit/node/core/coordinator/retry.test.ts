@@ -180,6 +180,13 @@ describe("DotAllocator", () => {
     expect(seen.dotCloud.size).to.equal(0);
   });
 
+  it("starts a new actor after a read that lacks its latest dot, so that no counter continues from an old total", () => {
+    const dots = new DotAllocator(random);
+    const stale = withDot(emptyVectorClock, dots.next(emptyVectorClock));
+    const latest = dots.next(stale);
+    expect(dots.next(stale).actor).to.not.equal(latest.actor);
+  });
+
   it("never allocates a dot twice, whatever contexts clients send", () => {
     const dots = new DotAllocator(random);
     const contexts: VectorClock[] = [emptyVectorClock];

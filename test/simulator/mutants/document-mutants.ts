@@ -1,0 +1,152 @@
+import type { Mutant } from "./mutant.ts";
+
+const CELLS = "node/core/version/cells.ts";
+const OPERATIONS = "node/core/version/document-update.ts";
+const RECORD = "node/core/version/record.ts";
+const UPDATE = "node/core/coordinator/update.ts";
+
+/** Mutants of documents. */
+export const DOCUMENT_MUTANTS: readonly Mutant[] = [
+  {
+    name: "counter_continued_by_any_node",
+    breaks: "a node adds to the counter cell of another actor",
+    edits: [
+      {
+        file: OPERATIONS,
+        search: "counters.findLast((cell) => cell.dot.actor === dot.actor)",
+        replace: "counters.at(-1)",
+      },
+    ],
+  },
+  {
+    name: "counter_always_busy",
+    breaks: "increments share a cell from the start, so a remove discards concurrent ones",
+    edits: [{ file: OPERATIONS, search: ">= settings.busyCounterIncrements", replace: ">= 0" }],
+  },
+  {
+    name: "plain_value_removes_its_cells",
+    breaks: "a replica that still has a plain value removes the cells that were converted from it",
+    edits: [
+      {
+        file: CELLS,
+        search: "head === undefined && sameDot(dot, cell.dot)",
+        replace: "head === null && sameDot(dot, cell.dot)",
+      },
+    ],
+  },
+  {
+    name: "compaction_during_partition",
+    breaks: "counters are compacted while members are down and replicas differ",
+    edits: [{ file: UPDATE, search: "canCompact: false", replace: "canCompact: true" }],
+  },
+  {
+    name: "idle_cell_continued",
+    breaks: "an actor adds to a cell that another node may be compacting",
+    edits: [
+      {
+        file: OPERATIONS,
+        search: "own.modifiedMs > nowMs - settings.documentIdleMs / 2",
+        replace: "own.modifiedMs > 0",
+      },
+    ],
+  },
+  {
+    name: "cells_merge_by_union",
+    breaks: "a merge keeps the cells that the other replica has removed",
+    edits: [{ file: CELLS, search: "!hasRemoved(isLeft ? right : left, cell)", replace: "true" }],
+  },
+  {
+    name: "delete_keeps_cells",
+    breaks: "a put or delete leaves the cells that it has seen to a concurrent head",
+    edits: [
+      {
+        file: RECORD,
+        search: "coveredCells(unseenCells, survivors)",
+        replace: "coveredCells(document.cells, survivors)",
+      },
+    ],
+  },
+  {
+    name: "conversion_takes_new_dot",
+    breaks: "the cells of a plain value get the dot of the update that converts it",
+    edits: [
+      {
+        file: OPERATIONS,
+        search: "const cells = [...before];",
+        replace:
+          'const cells = before\n    .map((cell) => ("isConverted" in cell ? { ...cell, dot: execution.dot } : cell))\n    .sort(compareCells)\n    .filter((cell, i, all) => i === 0 || compareCells(all[i - 1]!, cell) !== 0);',
+      },
+      {
+        file: "node/core/version/document.ts",
+        search: "[...cells, ...converted]",
+        replace: "[...cells, ...converted.map((cell) => ({ ...cell, isConverted: true }))]",
+      },
+    ],
+  },
+  {
+    name: "removed_duplicate_leaves_other",
+    breaks: "removing one execution of a request leaves the other in place",
+    edits: [
+      { file: CELLS, search: "isRemoved ? dots : dots.slice(1)", replace: "dots.slice(1)" },
+      { file: CELLS, search: "end - start < dots.length", replace: "end - start < 0" },
+    ],
+  },
+  {
+    name: "update_retry_applied_again",
+    breaks: "a coordinator executes a request that the document has already logged",
+    edits: [{ file: UPDATE, search: "request.id === id", replace: "request.id === -id" }],
+  },
+  {
+    name: "duplicate_increments_counted",
+    breaks: "an increment that two nodes executed counts twice",
+    edits: [{ file: CELLS, search: "isRemoved ? dots : dots.slice(1)", replace: "isRemoved ? dots : []" }],
+  },
+  {
+    name: "delete_drops_requests",
+    breaks: "a put or delete empties the request log",
+    edits: [
+      {
+        file: RECORD,
+        search: "{ ...document, cells: coveredCells",
+        replace: "{ ...document, requests: [], cells: coveredCells",
+      },
+    ],
+  },
+  {
+    name: "compaction_takes_new_dot",
+    breaks: "a compacted cell gets the dot of the update that compacts it",
+    edits: [
+      {
+        file: UPDATE,
+        search: "applyDocumentOperations(before, ",
+        replace:
+          "applyDocumentOperations(before.map((cell) => (found.includes(cell) ? cell : { ...cell, dot, last: dot.n })).sort(compareCells), ",
+      },
+      { file: UPDATE, search: "import { emptyDocument,", replace: "import { compareCells, emptyDocument," },
+    ],
+  },
+  {
+    name: "counters_never_compacted",
+    breaks: "idle counter cells accumulate",
+    edits: [{ file: UPDATE, search: "canCompact: true", replace: "canCompact: false" }],
+  },
+  {
+    name: "any_head_shows_every_cell",
+    breaks: "the cells of an expired document are visible under a concurrent head",
+    edits: [
+      { file: CELLS, search: "head !== undefined && covers(head, dot)", replace: "head !== undefined" },
+    ],
+  },
+  {
+    name: "cancellations_not_merged",
+    breaks: "of two versions of a counter cell, only one's canceled increments are kept",
+    edits: [
+      { file: CELLS, search: "new Map([...left.canceled, ...right.canceled])", replace: "later.canceled" },
+    ],
+  },
+  {
+    name: "empty_document_kept",
+    breaks: "tombstone GC takes a document without cells for a live value",
+    edits: [{ file: RECORD, search: "return !hasLiveCell(head, cells);", replace: "return false;" }],
+  },
+];
