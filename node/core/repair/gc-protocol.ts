@@ -69,7 +69,7 @@ export type PassResult =
 
 export type AbortReason = Exclude<GcRoundResult, "completed">;
 
-/** Keeps requests and responses small. A partition with more rows takes more rounds. */
+/** Keeps requests and responses small. A round sends many of them. */
 export const MAX_GC_BATCH_ROWS = 1_024;
 
 /**
@@ -138,14 +138,14 @@ function abortRound(reason: AbortReason, node: NodeId | undefined): PassResult {
 
 // The requests and responses of the `TOMBSTONE_GC` endpoint. A release that does not know a request rejects
 // it, which aborts the round.
-const rows = list(gcCandidateRowCodec, MAX_GC_BATCH_ROWS);
+export const gcRowsCodec = list(gcCandidateRowCodec, MAX_GC_BATCH_ROWS);
 
 export const gcRequestCodec = oneOf(
   {
-    first: struct({ kind: literal("check"), since: literal(undefined), rows }),
+    first: struct({ kind: literal("check"), since: literal(undefined), rows: gcRowsCodec }),
     // `since` is the mark from the member's first response.
-    second: struct({ kind: literal("check"), since: watchMarkCodec, rows }),
-    purge: struct({ kind: literal("purge"), rows }),
+    second: struct({ kind: literal("check"), since: watchMarkCodec, rows: gcRowsCodec }),
+    purge: struct({ kind: literal("purge"), rows: gcRowsCodec }),
     // Sent between the passes to advance the GC epoch; see tombstone-gc.ts.
     advance: struct({ kind: literal("advance"), clock: gcEpochCodec }),
   },

@@ -1,7 +1,8 @@
+import { decode, encode } from "../codec/codec.ts";
 import { type NodeId, nodeName } from "../node-id.ts";
 import type { GcEpoch } from "../ports/database.ts";
 import type { GcRoundResult } from "../ports/events.ts";
-import type { CollectableRead, TombstoneGcStore } from "../ports/node-store.ts";
+import type { TombstoneGcStore } from "../ports/node-store.ts";
 import { LEAF_COUNT } from "../ports/replica-store.ts";
 import type { Runtime } from "../ports/runtime.ts";
 import type { RingView } from "../ring/preference-list.ts";
@@ -10,9 +11,11 @@ import { sleep, type Throttle, withTimeout } from "../scheduling.ts";
 import type { NodeSettings } from "../settings.ts";
 import { leafLowerBound } from "../storage/merkle/leaves.ts";
 import { WRITE_TIMED_OUT, WRITE_TIMEOUT_MS } from "../storage/timeouts.ts";
+import { MAX_WATCHED_ROWS } from "../storage/writer/row-watch.ts";
 import { type GcCandidateRow, gcCandidateRowCodec, type WatchMark } from "../version/gc.ts";
 import {
   firstPass,
+  gcRowsCodec,
   type AbortReason,
   type PassResult,
   requiredGraceMs,
@@ -29,9 +32,9 @@ import {
  * Tombstone garbage collection. Purges tombstones that expiry alone never removes, and prunes idle vector
  * clock entries. See gc-protocol.ts for the safety argument.
  *
- * Once per interval, each node scans the partitions for which it is the first owner. A round handles up to
- * `MAX_GROUPS` groups of rows together, because most of its duration is the grace period. No round starts
- * while a member is down.
+ * Once per interval, each node scans the partitions for which it is the first owner. Most of a round's duration is the
+ * grace period, so the size of a round determines the rate of collection. A round takes as many rows as memory
+ * allows, one group per request, and the next round follows at once. No round starts while a member is down.
  *
  * A round persists nothing but its GC epoch. If it is aborted or its process dies, a later scan starts over,
  * and also collects the rows that only some members have purged.
@@ -60,15 +63,17 @@ export interface LastRound {
   readonly collected: number;
 }
 
-/** The maximum number of groups per round. Each has at most `MAX_GC_BATCH_ROWS` rows. */
-const MAX_GROUPS = 8;
+/** Limits the encoded rows that a round keeps between its passes. */
+const MAX_ROUND_BYTES = 32 * 1024 * 1024;
 /** Extends the grace period to allow for clock drift. */
 const GRACE_MARGIN = 1.01;
 
 type RoundResult = Omit<LastRound, "ageMs">;
 
+/** Rows that have passed the first pass. */
 interface Group {
-  readonly rows: readonly GcCandidateRow[];
+  /** Encoded, because a decoded row takes about ten times as much memory. */
+  readonly rows: Uint8Array;
   readonly marks: ReadonlyMap<NodeId, WatchMark>;
 }
 
@@ -106,16 +111,13 @@ export class TombstoneGc {
   }
 
   async #scan(): Promise<void> {
-    const { ring, self, store, expiredBeforeMs } = this.#deps;
+    const { ring } = this.#deps;
     const digest = ring.hash();
-    const scan = new CollectableScan(store, ring, self, expiredBeforeMs());
-    while (!scan.isDone && ring.hash() === digest) {
-      const groups = await this.#gatherGroups(scan);
-      if (groups === undefined) return;
-      if (groups.length === 0) continue;
+    const scan = new CollectableScan(this.#deps, this.#deps.expiredBeforeMs());
+    while (ring.hash() === digest && (await scan.hasNext())) {
       const obstacle = this.#findObstacle();
       if (obstacle !== undefined) return this.#recordResult({ ...obstacle, candidates: 0, collected: 0 });
-      const result = await this.#round(groups, digest);
+      const result = await this.#round(scan, digest);
       this.#recordResult(result);
       if (result.status !== "completed") return;
     }
@@ -130,30 +132,24 @@ export class TombstoneGc {
     return unreachable && { status: "timeout", node: unreachable.id };
   }
 
-  /** Returns undefined if rows cannot be read. The scrubber reports the cause. */
-  async #gatherGroups(scan: CollectableScan): Promise<readonly GcCandidateRow[][] | undefined> {
-    const rowGroups = new RowGroups();
-    while (!scan.isDone && rowGroups.groups.length < MAX_GROUPS) {
-      const startMs = this.#nowMs();
-      const read = await scan.step();
-      if (read.status === "failed") return undefined;
-      for (const row of read.rows) rowGroups.add(row);
-      await this.#deps.throttle.afterStep(startMs);
-    }
-    return rowGroups.groups;
-  }
-
-  async #round(groups: readonly GcCandidateRow[][], digest: string): Promise<RoundResult> {
-    const candidates = groups.reduce((sum, { length }) => sum + length, 0);
+  async #round(scan: CollectableScan, digest: string): Promise<RoundResult> {
+    // All members may be running a round, and each of them watches the rows of all rounds.
+    const maxRows = MAX_WATCHED_ROWS / this.#participants().length;
     const roundStartMs = this.#nowMs();
     const passed: Group[] = [];
-    let graceMs = 0;
-    for (const rows of groups) {
-      const { pass, group, responses } = await this.#runFirstPass(rows, digest);
+    let [candidates, bytes, graceMs] = [0, 0, 0];
+    do {
+      const rows = scan.next();
+      candidates += rows.length;
+      const { pass, marks, responses } = await this.#runFirstPass(rows, digest);
       if (pass.kind === "aborted") return { status: pass.reason, node: pass.node, candidates, collected: 0 };
-      if (group.rows.length > 0) passed.push(group);
       graceMs = Math.max(graceMs, requiredGraceMs(responses));
-    }
+      if (pass.covered.length === 0) continue;
+      // Copied, because the encoder's buffer is larger than the result.
+      const encoded = encode(gcRowsCodec, coveredRows(rows, pass)).slice();
+      passed.push({ rows: encoded, marks });
+      bytes += encoded.length;
+    } while (candidates < maxRows && bytes < MAX_ROUND_BYTES && (await scan.hasNext()));
     const firstMs = this.#nowMs();
     let collected = 0;
     if (passed.length > 0) {
@@ -176,11 +172,10 @@ export class TombstoneGc {
       rows,
     }));
     const pass = markRejected(firstPass(this.#passRequest(rows), responses), rejectedBy);
-    const group: Group = { rows: coveredRows(rows, pass), marks };
     const isSame = this.#deps.ring.hash() === digest;
     return {
       pass: isSame ? pass : ({ kind: "aborted", node: undefined, reason: "ring_changing" } as const),
-      group,
+      marks,
       responses: responses.values(),
     };
   }
@@ -208,12 +203,13 @@ export class TombstoneGc {
   }
 
   async #runSecondPass(
-    { rows, marks }: Group,
+    { rows: encoded, marks }: Group,
     { digest, roundStartMs, firstMs }: { digest: string; roundStartMs: number; firstMs: number },
   ) {
     const newcomer = this.#participants().find(({ id }) => !marks.has(id));
     if (newcomer !== undefined)
       return { pass: { kind: "aborted", node: newcomer.id, reason: "ring_changing" } as const, rows: [] };
+    const rows = decode(gcRowsCodec, encoded);
     const pausedMs = this.#nowMs() - firstMs;
     const { responses, rejectedBy } = await this.#callAll((id) => ({
       kind: "check",
@@ -259,7 +255,9 @@ export class TombstoneGc {
   /** A member that cannot be reached keeps its rows, which a later round collects. */
   async #purgeAll(rows: readonly GcCandidateRow[]): Promise<void> {
     if (rows.length === 0) return;
+    const startMs = this.#nowMs();
     await Promise.all(this.#participants().map(({ id }) => this.#client.call(id, { kind: "purge", rows })));
+    await this.#deps.throttle.afterStep(startMs);
   }
 
   #recordResult(result: RoundResult): void {
@@ -308,7 +306,8 @@ export interface GcServerDeps extends Runtime {
   readonly settings: NodeSettings;
 }
 
-const MAX_CONCURRENT_REQUESTS = 4;
+/** A round has one request in flight. A second can arrive if the first has timed out. */
+const MAX_REQUESTS_PER_MEMBER = 2;
 
 export class GcServer {
   readonly #deps: GcServerDeps;
@@ -327,10 +326,10 @@ export class GcServer {
   }
 
   async respond(request: GcRequest): Promise<GcResponse> {
-    if (this.#inFlight >= MAX_CONCURRENT_REQUESTS)
+    if (this.#inFlight >= MAX_REQUESTS_PER_MEMBER * (this.#deps.ring.current()?.members.length ?? 0))
       return {
         status: "rejected",
-        message: `${nodeName(this.#deps.self)} is busy with ${MAX_CONCURRENT_REQUESTS} tombstone GC requests`,
+        message: `${nodeName(this.#deps.self)} is busy with ${this.#inFlight} tombstone GC requests`,
       };
     this.#inFlight += 1;
     try {
@@ -476,48 +475,60 @@ async function advanceAll(
   return { reachedBefore };
 }
 
-/**
- * `CollectableScan` reads the GC candidates (storage/writer/gc.ts) of the partitions for which this node is
- * the first owner. Each step reads only this many rows, and the caller throttles between steps.
- */
 const ROWS_PER_STEP = 512;
 const BYTES_PER_GROUP = 512 * 1024;
+/** Groups are smaller in a large cluster, so that one request from each member adds up to at most this. */
+const MAX_ROWS_IN_FLIGHT = 8_192;
 
+interface CollectableScanDeps extends Pick<Runtime, "self" | "clock"> {
+  readonly store: Pick<TombstoneGcStore, "collectableRows">;
+  readonly ring: RingView;
+  readonly throttle: Throttle;
+}
+
+/**
+ * Reads the GC candidates (storage/writer/gc.ts) of the partitions for which this node is the first owner, in
+ * throttled steps. It ends early if rows cannot be read, and the scrub then reports the cause.
+ */
 export class CollectableScan {
-  readonly #store: Pick<TombstoneGcStore, "collectableRows">;
-  readonly #ranges: { after: Uint8Array; readonly before: Uint8Array }[];
-
+  readonly #deps: CollectableScanDeps;
   readonly #expiredBeforeMs: number;
+  readonly #ranges: { after: Uint8Array; readonly before: Uint8Array }[];
+  readonly #pending: RowGroups;
 
   /** @param expiredBeforeMs the cluster time up to which values count as expired for good */
-  constructor(
-    store: Pick<TombstoneGcStore, "collectableRows">,
-    ring: RingView,
-    self: NodeId,
-    expiredBeforeMs: number,
-  ) {
-    this.#store = store;
+  constructor(deps: CollectableScanDeps, expiredBeforeMs: number) {
+    this.#deps = deps;
     this.#expiredBeforeMs = expiredBeforeMs;
-    this.#ranges = primaryRanges(ring, self);
+    this.#ranges = primaryRanges(deps.ring, deps.self);
+    const members = deps.ring.current()?.members.length ?? 1;
+    this.#pending = new RowGroups(Math.min(MAX_GC_BATCH_ROWS, Math.ceil(MAX_ROWS_IN_FLIGHT / members)));
   }
 
-  get isDone(): boolean {
-    return this.#ranges.length === 0;
+  /** Reads until a group is complete. Resolves to false if there are no more rows. */
+  async hasNext(): Promise<boolean> {
+    const { store, clock, throttle } = this.#deps;
+    const { groups } = this.#pending;
+    while (this.#ranges.length > 0 && groups.length < 2) {
+      const startMs = clock.monotonicMs();
+      const range = this.#ranges[0]!;
+      const query = { ...range, maxRows: ROWS_PER_STEP, expiredBeforeMs: this.#expiredBeforeMs };
+      const read = await store.collectableRows(query);
+      if (read.status === "failed") {
+        this.#ranges.length = 0;
+        break;
+      }
+      if (read.next === undefined) this.#ranges.shift();
+      else range.after = read.next;
+      for (const row of read.rows) this.#pending.add(row);
+      await throttle.afterStep(startMs);
+    }
+    return groups.length > 0;
   }
 
-  /** Returns the next rows in order. The list is often empty. */
-  async step(): Promise<CollectableRead> {
-    const range = this.#ranges[0];
-    if (range === undefined) return { status: "read", rows: [], next: undefined };
-    const read = await this.#store.collectableRows({
-      ...range,
-      maxRows: ROWS_PER_STEP,
-      expiredBeforeMs: this.#expiredBeforeMs,
-    });
-    if (read.status === "failed") return read;
-    if (read.next === undefined) this.#ranges.shift();
-    else range.after = read.next;
-    return read;
+  /** Returns the next group. Call it only after `hasNext` has resolved to true. */
+  next(): readonly GcCandidateRow[] {
+    return this.#pending.groups.shift()!;
   }
 }
 
@@ -541,20 +552,21 @@ function primaryRanges(ring: RingView, self: NodeId): { after: Uint8Array; befor
 /** Batches rows into groups, one per request. */
 export class RowGroups {
   readonly groups: GcCandidateRow[][] = [];
+  readonly #maxRows: number;
   #bytes = Infinity;
+
+  constructor(maxRows: number) {
+    this.#maxRows = maxRows;
+  }
 
   add(row: GcCandidateRow): void {
     const bytes = gcCandidateRowCodec.maxBytes(row);
     // A single row always fits in a new group, whatever its size.
-    if (this.#bytes + bytes > BYTES_PER_GROUP || this.groups.at(-1)!.length >= MAX_GC_BATCH_ROWS) {
+    if (this.#bytes + bytes > BYTES_PER_GROUP || this.groups.at(-1)!.length >= this.#maxRows) {
       this.groups.push([]);
       this.#bytes = 0;
     }
-    // Copied, because the views would keep the reader's entire message in memory.
-    const { bucket, key, position } = row;
-    this.groups
-      .at(-1)!
-      .push({ ...row, bucket: bucket.slice(), key: key.slice(), position: position.slice() });
+    this.groups.at(-1)!.push(row);
     this.#bytes += bytes;
   }
 }

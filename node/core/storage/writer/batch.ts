@@ -288,7 +288,7 @@ export class BatchTable {
     const position = (after ?? before)?.position;
     if (position === undefined) return;
     this.#tree?.recordRowChange(position, before?.digest, after?.digest);
-    this.#watch?.changed(position);
+    this.#watch?.release(position);
   }
 
   /** Merges a displaced row back in. Its leaf is invalidated because it still includes that row's digest. */

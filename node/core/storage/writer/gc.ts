@@ -1,7 +1,7 @@
 import { encode } from "../../codec/codec.ts";
 import type { Database, ExpiryEntry, StoredRow } from "../../ports/database.ts";
 import type { GcCheckRequest, SweepRequest } from "../../ports/node-store.ts";
-import type { Clock, Digester } from "../../ports/runtime.ts";
+import type { Digester } from "../../ports/runtime.ts";
 import { encodeRecord } from "../../version/codec.ts";
 import { applyGc, isCovered, isDead, isCollectable, type GcCandidateRow } from "../../version/gc.ts";
 import { finalExpiry, removableAt, isRemovedByExpiry, type KeyRecord } from "../../version/record.ts";
@@ -27,18 +27,17 @@ export interface GcDeps {
   readonly watch: RowWatch;
   readonly expiry: ExpiryIndex;
   readonly hash: Digester;
-  readonly clock: Clock;
 }
 
 /** Runs one pass of a GC round. Returns the encoded result, with the mark from which the rows are watched. */
 export function checkCandidates({ rows, since }: GcCheckRequest, deps: GcDeps): Uint8Array {
-  const { watch, clock } = deps;
+  const { watch } = deps;
   const covered = rows.map(
     (row) =>
       (since === undefined || watch.isUnchangedSince(row.position, since)) && subsumesLocalCopies(row, deps),
   );
   const positions = rows.map(({ position }) => position);
-  return encode(gcCheckResultCodec, { covered, mark: since ?? watch.begin(positions, clock.monotonicMs()) });
+  return encode(gcCheckResultCodec, { covered, mark: since ?? watch.begin(positions) });
 }
 
 /** Purges or prunes the rows that a GC round found collectable. Returns the encoded counts. */

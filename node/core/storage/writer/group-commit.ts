@@ -109,7 +109,6 @@ export class GroupCommit {
       watch: this.#watch,
       expiry: this.#expiry,
       hash: deps.hash,
-      clock: deps.clock,
     };
     deps.pipe.onMessage((message) => this.#receive(message));
   }

@@ -1,4 +1,3 @@
-import { toLatin1 } from "../../codec/bytes.ts";
 import type { WatchMark } from "../../version/gc.ts";
 
 /**
@@ -8,72 +7,94 @@ import type { WatchMark } from "../../version/gc.ts";
  *
  * Invariant: `isUnchangedSince(position, mark)` is true only if the position has been watched since the mark
  * and has had no write in either database, committed or not. The state is kept only in memory, so after a
- * restart, or if the table was full, a row counts as changed.
+ * restart, or if its entry was evicted, a row counts as changed.
+ *
+ * Every member watches all rows that the cluster collects in one grace period, so the table must be compact.
+ * It is set-associative, like a CPU cache: the position, which is a hash, selects a set and provides a 32-bit
+ * tag. An entry is a tag and the time since which it has been watched. A write removes the entry, so two
+ * positions with the same set and tag can only make each other count as changed.
  */
 export class RowWatch {
   readonly #generateWriterId: () => string;
   #writerId: string | undefined;
   #at = 0;
-  /** By position, with the most recently checked last. */
-  readonly #watched = new Map<string, WatchedRow>();
+  /** By the last byte of the position, and allocated on first use. 16 MiB in total. */
+  readonly #shards = new Map<number, Shard>();
 
   constructor(generateWriterId: () => string) {
     this.#generateWriterId = generateWriterId;
   }
 
-  /** Starts watching these positions, as far as capacity allows. */
-  begin(positions: readonly Uint8Array[], nowMs: number): WatchMark {
-    const before = this.#at;
+  /** Starts watching these positions. A full set evicts its oldest entry, such as one of an aborted round. */
+  begin(positions: readonly Uint8Array[]): WatchMark {
     this.#at += 1;
     for (const position of positions) {
-      const rowKey = toLatin1(position);
-      const existing = this.#watched.get(rowKey);
-      if (existing !== undefined) this.#watched.delete(rowKey);
-      else if (!this.#makeSpace(nowMs)) continue;
-      this.#watched.set(rowKey, { changedAt: existing?.changedAt ?? before, checkedAtMs: nowMs });
+      const shard = this.#shards.get(position[15]!) ?? this.#allocate(position[15]!);
+      if (findEntry(shard, position) !== undefined) continue;
+      const first = firstEntryOfSet(position);
+      let oldest = first;
+      for (let i = first; i < first + WAYS; i++) if (shard.since[i]! < shard.since[oldest]!) oldest = i;
+      shard.tags[oldest] = tagOf(position);
+      shard.since[oldest] = this.#at;
     }
     this.#writerId ??= this.#generateWriterId();
     return { writerId: this.#writerId, at: this.#at };
   }
 
   isUnchangedSince(position: Uint8Array, { writerId, at }: WatchMark): boolean {
-    const watched = this.#watched.get(toLatin1(position));
-    return watched !== undefined && writerId === this.#writerId && watched.changedAt < at;
+    const shard = this.#shards.get(position[15]!);
+    if (shard === undefined || writerId !== this.#writerId) return false;
+    const entry = findEntry(shard, position);
+    return entry !== undefined && shard.since[entry]! <= at;
   }
 
-  /** Call this for every row that is written or deleted. */
-  changed(position: Uint8Array): void {
-    if (this.#watched.size === 0) return;
-    const watched = this.#watched.get(toLatin1(position));
-    if (watched !== undefined) watched.changedAt = this.#at;
-  }
-
-  /** Stops watching a row whose GC round has finished. */
+  /** Call this for every row that is written or deleted, and when the round of a row has finished. */
   release(position: Uint8Array): void {
-    this.#watched.delete(toLatin1(position));
+    const shard = this.#shards.get(position[15]!);
+    if (shard === undefined) return;
+    const entry = findEntry(shard, position);
+    if (entry !== undefined) shard.since[entry] = FREE;
   }
 
   /** Treats all rows as changed. Call this when rows may have changed without a write. */
   clear(): void {
-    this.#watched.clear();
+    this.#shards.clear();
   }
 
-  #makeSpace(nowMs: number): boolean {
-    if (this.#watched.size < MAX_WATCHED_ROWS) return true;
-    const [oldest] = this.#watched;
-    if (oldest === undefined || nowMs - oldest[1].checkedAtMs < MIN_WATCHED_MS) return false;
-    this.#watched.delete(oldest[0]);
-    return true;
+  #allocate(index: number): Shard {
+    const entries = SETS_PER_SHARD * WAYS;
+    const shard = { tags: new Uint32Array(entries), since: new Uint32Array(entries) };
+    this.#shards.set(index, shard);
+    return shard;
   }
 }
 
-interface WatchedRow {
-  /** The value of `#at` at the row's last write, or just before it was first watched. */
-  changedAt: number;
-  checkedAtMs: number;
+interface Shard {
+  readonly tags: Uint32Array;
+  /** The `at` of the mark with which the entry was added, or FREE. */
+  readonly since: Uint32Array;
 }
 
-/** About 10 MiB. */
-const MAX_WATCHED_ROWS = 65_536;
-/** Longer than a GC round takes. When the table is full, entries older than this are evicted. */
-const MIN_WATCHED_MS = 900_000;
+const FREE = 0;
+const WAYS = 16;
+const SETS_PER_SHARD = 512;
+
+/** How many rows the rounds of all nodes may watch at once. At this load, about 1% of them are evicted. */
+export const MAX_WATCHED_ROWS = 0.7 * 256 * SETS_PER_SHARD * WAYS;
+
+function findEntry({ tags, since }: Shard, position: Uint8Array): number | undefined {
+  const first = firstEntryOfSet(position);
+  const tag = tagOf(position);
+  for (let i = first; i < first + WAYS; i++) if (tags[i] === tag && since[i] !== FREE) return i;
+  return undefined;
+}
+
+// Both avoid the first bytes of the position, which the rows of a round have in common.
+
+function firstEntryOfSet(position: Uint8Array): number {
+  return (((position[13]! << 8) | position[14]!) % SETS_PER_SHARD) * WAYS;
+}
+
+function tagOf(position: Uint8Array): number {
+  return ((position[9]! << 24) | (position[10]! << 16) | (position[11]! << 8) | position[12]!) >>> 0;
+}

@@ -14,6 +14,7 @@ import {
   type GcClient,
   RowGroups,
 } from "../../../../../node/core/repair/tombstone-gc.ts";
+import { Throttle } from "../../../../../node/core/scheduling.ts";
 import { leafLowerBound } from "../../../../../node/core/storage/merkle/leaves.ts";
 import { decodeRecord } from "../../../../../node/core/version/codec.ts";
 import { emptyVectorClock } from "../../../../../node/core/version/vector-clock.ts";
@@ -22,7 +23,7 @@ import { leave } from "../reconfig/change-fixtures.ts";
 import { applyChange, mustApplyStep } from "../reconfig/step-fixtures.ts";
 import { member, makeMembers, nodeId, makeRing } from "../reconfig/ring-fixtures.ts";
 import { requestOf } from "../rpc/rpc-fixtures.ts";
-import { keyNamed, OWNER_A, seenBytes } from "../storage/sample-writes.ts";
+import { keyNamed, OWNER_A, seenBytes, writeOf } from "../storage/sample-writes.ts";
 
 const keys = Array.from({ length: 12 }, (_, i) => `key-${i}`);
 const INTERVAL_MS = 1_000;
@@ -185,7 +186,7 @@ describe("tombstone GC", () => {
   });
 
   it("splits rows into groups of bounded count and size", async () => {
-    const groups = new RowGroups();
+    const groups = new RowGroups(MAX_GC_BATCH_ROWS);
     const row = { ...keyNamed("a"), vectorClock: emptyVectorClock, dots: [], endedMs: 0 };
     for (let n = 0; n <= MAX_GC_BATCH_ROWS; n++) groups.add(row);
     groups.add({ ...row, key: new Uint8Array(600_000) });
@@ -205,15 +206,33 @@ describe("tombstone GC", () => {
           fallbacks: [],
         }),
       };
-      const scan = new CollectableScan(cluster.nodes[0]!.store, state, node.id, 0);
-      while (!scan.isDone) {
-        const read = await cluster.run(scan.step());
-        if (read.status === "read") found.push(...read.rows.map(({ key }) => Buffer.from(key).toString()));
-      }
+      const { ports } = cluster.nodes[0]!;
+      const throttle = new Throttle(ports);
+      const scan = new CollectableScan({ ...ports, ring: state, self: node.id, throttle }, 0);
+      while (await cluster.run(scan.hasNext()))
+        found.push(...scan.next().map(({ key }) => Buffer.from(key).toString()));
     }
     expect(found.sort()).to.deep.equal([...keys].sort());
     expect(leafLowerBound(LEAF_COUNT).length).to.equal(17);
   });
+});
+
+describe("tombstone GC with a backlog", () => {
+  it("purges many groups of rows after a single grace period", async () => {
+    const single = makeRing({ members: makeMembers(1), replicas: 1, partitions: 8 });
+    const cluster = await startCluster({ nodes: 1, ring: single, settings, tasks: ["membership"] });
+    const node = cluster.nodes[0]!;
+    const backlog = Array.from({ length: 9 * MAX_GC_BATCH_ROWS }, (_, i) => `key-${i}`);
+    await node.put(backlog, "value");
+    const deletes = backlog.map((key) => {
+      const seen = seenBytes(decodeRecord(node.record(key)!).vectorClock);
+      return node.store.coordinate(writeOf(key, "", { seen, tombstone: true })).durable;
+    });
+    await cluster.run(Promise.all(deletes));
+    node.enable("tombstoneGc");
+    await cluster.advance(ROUND_MS);
+    expect(node.disk.data.rows.size).to.equal(0);
+  }).timeout(30_000);
 });
 
 describe("GC epochs", () => {

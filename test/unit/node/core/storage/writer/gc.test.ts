@@ -64,17 +64,12 @@ describe("tombstone GC in the writer", () => {
     return result.mark;
   }
 
-  it("releases the watch slots of purged rows, so that more rows can be collected than watched at once", async () => {
-    const { row } = await putAndDelete("a");
-    const candidates = Array.from({ length: 65_536 }, (_, n) => {
-      const position = new Uint8Array(16);
-      new DataView(position.buffer).setUint32(0, n);
-      return { ...row, position };
-    });
-    await beginWatch(candidates);
-    expect(await check([row], await beginWatch([row])), "all watch slots are in use").to.deep.equal([false]);
-    await harness.until(harness.store.purge(candidates.slice(0, 64)));
-    expect(await check([row], await beginWatch([row]))).to.deep.equal([true]);
+  it("stops watching a purged row on a member that does not store it", async () => {
+    const row = { ...(await putAndDelete("a")).row, ...keyNamed("absent") };
+    const mark = await beginWatch([row]);
+    expect(await check([row], mark)).to.deep.equal([true]);
+    await harness.until(harness.store.purge([row]));
+    expect(await check([row], mark)).to.deep.equal([false]);
   });
 
   it("finds collectable rows in steps", async () => {

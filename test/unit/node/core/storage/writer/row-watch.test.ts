@@ -1,11 +1,11 @@
+import { hash } from "node:crypto";
 import { expect } from "chai";
-import { RowWatch } from "../../../../../../node/core/storage/writer/row-watch.ts";
+import { MAX_WATCHED_ROWS, RowWatch } from "../../../../../../node/core/storage/writer/row-watch.ts";
 
-const positionAt = (n: number): Uint8Array => {
-  const position = new Uint8Array(16);
-  new DataView(position.buffer).setUint32(0, n);
-  return position;
-};
+const positionAt = (n: number): Uint8Array => hash("md5", String(n), "buffer");
+
+/** Positions that differ only in their tags. */
+const inSameSet = (tag: number): Uint8Array => new Uint8Array(16).fill(tag, 12, 13);
 
 describe("RowWatch", () => {
   let watch: RowWatch;
@@ -14,53 +14,58 @@ describe("RowWatch", () => {
   });
 
   it("reports a row as unchanged until it is written", () => {
-    const mark = watch.begin([positionAt(1), positionAt(2)], 0);
+    const mark = watch.begin([positionAt(1), positionAt(2)]);
     expect(watch.isUnchangedSince(positionAt(1), mark)).to.equal(true);
-    watch.changed(positionAt(1));
+    watch.release(positionAt(1));
     expect(watch.isUnchangedSince(positionAt(1), mark)).to.equal(false);
     expect(watch.isUnchangedSince(positionAt(2), mark)).to.equal(true);
   });
 
   it("does not report a row as unchanged if it was not watched since the mark", () => {
-    const early = watch.begin([positionAt(1)], 0);
+    const early = watch.begin([positionAt(1)]);
     expect(watch.isUnchangedSince(positionAt(2), early)).to.equal(false);
-    const late = watch.begin([positionAt(2)], 0);
+    const late = watch.begin([positionAt(2)]);
     expect(watch.isUnchangedSince(positionAt(2), early)).to.equal(false);
     expect(watch.isUnchangedSince(positionAt(2), late)).to.equal(true);
   });
 
   it("still reports a write to an earlier round after a later round has begun", () => {
-    const first = watch.begin([positionAt(1)], 0);
-    watch.changed(positionAt(1));
-    const second = watch.begin([positionAt(1)], 0);
+    const first = watch.begin([positionAt(1)]);
+    watch.release(positionAt(1));
+    const second = watch.begin([positionAt(1)]);
     expect(watch.isUnchangedSince(positionAt(1), first)).to.equal(false);
     expect(watch.isUnchangedSince(positionAt(1), second)).to.equal(true);
   });
 
   it("reports no row as unchanged for another process's mark, or after rows changed without a write", () => {
-    const mark = watch.begin([positionAt(1)], 0);
+    const mark = watch.begin([positionAt(1)]);
     const other = new RowWatch(() => "b");
-    other.begin([positionAt(1)], 0);
+    other.begin([positionAt(1)]);
     expect(other.isUnchangedSince(positionAt(1), mark)).to.equal(false);
     watch.clear();
     expect(watch.isUnchangedSince(positionAt(1), mark)).to.equal(false);
   });
 
-  it("does not report a released row as unchanged, even if it is watched again", () => {
-    const mark = watch.begin([positionAt(1)], 0);
-    watch.release(positionAt(1));
-    expect(watch.isUnchangedSince(positionAt(1), mark)).to.equal(false);
-    watch.begin([positionAt(1)], 0);
-    expect(watch.isUnchangedSince(positionAt(1), mark)).to.equal(false);
+  it("does not miss a write to a row that shares its entry with another row", () => {
+    const [one, other] = [inSameSet(1), inSameSet(1).fill(7, 0, 1)];
+    const mark = watch.begin([one]);
+    watch.release(one);
+    watch.begin([other]);
+    expect(watch.isUnchangedSince(one, mark)).to.equal(false);
   });
 
-  it("limits the number of watched rows, and evicts old ones for new ones", () => {
-    const many = Array.from({ length: 65_536 }, (_, n) => positionAt(n));
-    watch.begin(many, 0);
-    const full = watch.begin([positionAt(100_000)], 1_000);
-    expect(watch.isUnchangedSince(positionAt(100_000), full)).to.equal(false);
-    const later = watch.begin([positionAt(100_000)], 900_000);
-    expect(watch.isUnchangedSince(positionAt(100_000), later)).to.equal(true);
-    expect(watch.isUnchangedSince(positionAt(0), later)).to.equal(false);
+  it("evicts the oldest row of a full set, which then counts as changed", () => {
+    const positions = Array.from({ length: 17 }, (_, tag) => inSameSet(tag));
+    const marks = positions.map((position) => watch.begin([position]));
+    const changed = positions.filter((position, i) => !watch.isUnchangedSince(position, marks[i]!));
+    expect(changed).to.deep.equal([positions[0]]);
+  });
+
+  it("retains nearly all rows at its limit", () => {
+    // The shards are independent, so one of them stands for all.
+    const positions = Array.from({ length: MAX_WATCHED_ROWS / 256 }, (_, n) => positionAt(n).fill(0, 15));
+    const mark = watch.begin(positions);
+    const retained = positions.filter((position) => watch.isUnchangedSince(position, mark));
+    expect(retained.length / positions.length).to.be.above(0.98);
   });
 });
