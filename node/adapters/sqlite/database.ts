@@ -123,9 +123,10 @@ export class SqliteDatabase implements Database {
     this.#scan = connection
       .prepare(`SELECT ${columns} FROM record WHERE position > ? ORDER BY position LIMIT +?`)
       .raw(true);
+    // Runs once per leaf. With a plain `LIMIT ?`, SQLite would recompile the statement each time.
     this.#digests = connection
       .prepare(
-        `SELECT position, digest FROM record WHERE position > ? AND position < ? ORDER BY position LIMIT ?`,
+        `SELECT position, digest FROM record WHERE position > ? AND position < ? ORDER BY position LIMIT +?`,
       )
       .raw(true);
     // Served entirely from the index.

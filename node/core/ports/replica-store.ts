@@ -201,7 +201,8 @@ export interface MerkleStore {
 
 export const LEAF_BITS = 18;
 export const LEAF_COUNT = 2 ** LEAF_BITS;
-export const MAX_LEAVES_PER_READ = 1_024;
+/** Four blocks of the tree. Most of the cost of reading one block is loading the pending changes of all. */
+export const MAX_LEAVES_PER_READ = 4_096;
 
 export interface PartitionSummary {
   /** 16 bytes. */

@@ -244,16 +244,23 @@ export class Exchange {
   async #findDifferingLeaves(groups: readonly LeafRange[][], client: ExchangeClient): Promise<number[]> {
     const differing: number[] = [];
     for (const ranges of groups) {
-      const ours: LeafHash[] = [];
-      for (const range of ranges) {
-        const read = readOrAbort(await this.#deps.merkle.leafHashes(range));
-        ours.push(...read.leaves);
-        for (const leaf of read.invalidRoots) this.#rootsWrong.add(leaf);
-      }
-      const theirs = await client.send({ kind: "leaves", ranges });
+      const [ours, theirs] = await Promise.all([
+        this.#readLeaves(ranges),
+        client.send({ kind: "leaves", ranges }),
+      ]);
       differing.push(...differingLeaves(ours, theirs.leaves));
     }
     return differing;
+  }
+
+  async #readLeaves(ranges: readonly LeafRange[]): Promise<LeafHash[]> {
+    const leaves: LeafHash[] = [];
+    for (const range of ranges) {
+      const read = readOrAbort(await this.#deps.merkle.leafHashes(range));
+      leaves.push(...read.leaves);
+      for (const leaf of read.invalidRoots) this.#rootsWrong.add(leaf);
+    }
+    return leaves;
   }
 
   /** Returns the leaves in which no row differed. */

@@ -245,8 +245,9 @@ export class AntiEntropy {
     const report = this.#queue.then(async () => {
       // The deadline may have passed, or the caller given up, while this exchange was queued.
       if (this.#nowMs() >= timeLimit.deadlineMs || !timeLimit.isWanted()) return undefined;
-      const limits = { ...timeLimit, recheckMs: this.#deps.settings.antiEntropyRecheckMs };
-      const exchange = new Exchange(peer, limits, this.#exchangeDeps);
+      // A node that has lost data expects real differences, so a recheck would only delay its recovery.
+      const recheckMs = this.#deps.lacksOwnedData() ? undefined : this.#deps.settings.antiEntropyRecheckMs;
+      const exchange = new Exchange(peer, { ...timeLimit, recheckMs }, this.#exchangeDeps);
       this.#activeExchange = exchange;
       this.#activeSinceMs = this.#nowMs();
       try {

@@ -138,7 +138,7 @@ describe("shared partitions", () => {
   it("are merged into ranges where adjacent, so that a ring with many partitions needs few ranges", () => {
     const all = Array.from({ length: 65_536 }, (_, i) => i);
     const groups = leafGroups(all, 65_536);
-    expect(groups.length).to.equal(256);
+    expect(groups.length).to.equal(LEAF_COUNT / MAX_LEAVES_PER_READ);
     expect(groups.every((ranges) => ranges.length === 1)).to.equal(true);
   });
 });

@@ -36,7 +36,7 @@ describe("anti-entropy requests", () => {
   }
 
   const invalidRequests: [string, ExchangeRequest][] = [
-    ["too many leaves", { kind: "leaves", ring, ranges: [{ first: 0, count: 1_025 }] }],
+    ["too many leaves", { kind: "leaves", ring, ranges: [{ first: 0, count: 4_097 }] }],
     [
       "overlapping ranges",
       {
