@@ -3,7 +3,7 @@
 .DEFAULT_GOAL := help
 .PHONY: help up shop down wipe status build lint check test test-unit test-integration test-e2e test-faults \
   test-faults-smoke test-redis test-volume test-kubernetes test-kubernetes-smoke test-release test-all coverage image \
-  release demo demo-down sim faults bench bench-overload docs docs-build fmt clean node
+  release demo demo-down sim faults bench bench-bulk bench-overload docs docs-build fmt clean node
 
 # Size of the local cluster, 1 to 9. Defaults to its current size, or 3 for a new cluster.
 NODES ?=
@@ -155,6 +155,9 @@ faults: $(PACKAGES) ## Inject faults into real clusters for HOURS=1 and update t
 
 bench: $(PACKAGES) ## Compare the CPU time per request with etcd's; see ARGS=--help
 	@npm run --silent bench -- $(ARGS)
+
+bench-bulk: $(PACKAGES) ## Measure scans, backups, refills and other bulk operations beside clients
+	@npm run --silent bench:bulk -- $(ARGS)
 
 bench-overload: $(PACKAGES) ## Measure a cluster under loads of up to twice its capacity
 	@npm run bench:overload -- $(ARGS)

@@ -62,7 +62,7 @@ export async function startCluster(
  * one result therefore does not change the commit that the next one cites.
  */
 async function describeCommit(checkout: string): Promise<string> {
-  const paths = ["--", ":!docs", ":!test", ":!README.md", ":!bench/results.json"];
+  const paths = ["--", ":!docs", ":!test", ":!README.md", ":!bench/*results.json"];
   const git = async (...args: string[]): Promise<string> =>
     (await run("git", ["-C", checkout, ...args, ...paths])).stdout.trim();
   const commit = await git("log", "-1", "--format=%h");

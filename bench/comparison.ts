@@ -1,6 +1,5 @@
-import { availableParallelism, cpus, totalmem } from "node:os";
 import { type Load, runGenerator } from "./generator.ts";
-import { anonymousMibOf, cpuSecondsOf, type SystemUnderTest } from "./system.ts";
+import { anonymousMibOf, cpuSecondsOf, describeMachine, type SystemUnderTest } from "./system.ts";
 
 /**
  * Compares two systems by saturating both at the same time, and dividing each one's CPU time by its
@@ -104,7 +103,7 @@ export async function compare(
   }
   return {
     date: new Date().toISOString().slice(0, 10),
-    machine: `${availableParallelism()} × ${cpus()[0]?.model ?? "CPU"}, ${Math.round(totalmem() / 2 ** 30)} GiB`,
+    machine: describeMachine(),
     nodeVersion: process.versions.node,
     systems: [describe(systems[0]), describe(systems[1])],
     plan,

@@ -10,7 +10,8 @@ const GENERATOR = join(BENCH_DIRECTORY, "generator");
 
 /** The generator's flags, which generator/main.go describes. */
 export interface Load {
-  readonly mode: "ready" | "fill" | "put" | "get";
+  readonly mode: "ready" | "fill" | "put" | "get" | "steady";
+  readonly rate?: number;
   readonly seconds?: number;
   readonly prefix?: string;
   readonly keys?: number;
@@ -26,24 +27,33 @@ export async function buildGenerator(): Promise<void> {
   });
 }
 
-/** Returns what the generator printed. Rejects if it fails or is interrupted. */
+/**
+ * Returns what the generator printed. Rejects if it fails or is interrupted. A steady load runs until `until`
+ * settles.
+ */
 export function runGenerator(
   { client, endpoints }: Pick<SystemUnderTest, "client" | "endpoints">,
   load: Load,
   interrupted: AbortSignal,
+  until?: Promise<unknown>,
 ): Promise<string> {
   const flags = Object.entries({ client, endpoints: endpoints.join(" "), ...load });
   const args = flags.map(([name, value]) => `-${name}=${value}`);
-  return runProgram(GENERATOR, args, interrupted);
+  return runProgram(GENERATOR, args, interrupted, until);
 }
 
-/** Returns a program's standard output. Its progress and errors go to the terminal as they happen. */
+/**
+ * Returns a program's standard output. Its progress and errors go to the terminal as they happen. Its standard
+ * input is empty, and stays open until `until` settles.
+ */
 export async function runProgram(
   file: string,
   args: readonly string[],
   signal?: AbortSignal,
+  until?: Promise<unknown>,
 ): Promise<string> {
-  const child = spawn(file, args, { signal, stdio: ["ignore", "pipe", "inherit"] });
+  const child = spawn(file, args, { signal, stdio: ["pipe", "pipe", "inherit"] });
+  void Promise.allSettled([until]).then(() => child.stdin.destroy());
   const [output] = await Promise.all([text(child.stdout), once(child, "close")]);
   if (child.exitCode !== 0) throw new Error(`${file} exited with ${child.exitCode ?? child.signalCode}`);
   return output.trim();

@@ -53,7 +53,7 @@ function write(path: string, text: string): void {
   console.error(`wrote ${path}`);
 }
 
-async function formatFile(path: string, text: string): Promise<string> {
+export async function formatFile(path: string, text: string): Promise<string> {
   const filepath = join(ROOT, path);
   return format(text, { ...(await resolveConfig(filepath)), filepath });
 }

@@ -104,7 +104,7 @@ export function svgChart({ date, machine, systems, results }: Comparison): strin
   return `<svg xmlns="http://www.w3.org/2000/svg" ${size}>\n  ${elements.join("\n  ")}\n</svg>\n`;
 }
 
-const formatInteger = (value: number): string => Math.round(value).toLocaleString("en-US");
+export const formatInteger = (value: number): string => Math.round(value).toLocaleString("en-US");
 
 export const markdownRow = (cells: readonly string[]): string => `| ${cells.join(" | ")} |`;
 

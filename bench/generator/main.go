@@ -5,8 +5,9 @@
 //	fill   writes the keys PREFIX-1 to PREFIX-KEYS, and fails if it cannot write one of them
 //	put    writes new keys PREFIX-1, PREFIX-2, and so on
 //	get    reads keys from PREFIX-1 to PREFIX-KEYS, uniformly at random
+//	steady mixes puts and gets at a fixed rate, until standard input is closed
 //
-// put and get print a result as JSON.
+// put, get and steady print a result as JSON.
 package main
 
 import (
@@ -40,11 +41,12 @@ func main() {
 	var l load
 	client := flag.String("client", "", "the client library")
 	endpoints := flag.String("endpoints", "", "the nodes to send requests to, separated by spaces")
-	mode := flag.String("mode", "", "ready, fill, put or get")
+	mode := flag.String("mode", "", "ready, fill, put, get or steady")
+	rate := flag.Int("rate", 1, "requests per second (steady)")
 	seconds := flag.Int("seconds", 1, "how long to run (put, get) or to wait (ready)")
 	valueBytes := flag.Int("value-bytes", 1024, "the size of values")
 	flag.StringVar(&l.prefix, "prefix", "key", "the prefix of keys")
-	flag.Int64Var(&l.keys, "keys", 1, "the number of keys (fill, get)")
+	flag.Int64Var(&l.keys, "keys", 1, "the number of keys (fill, get, steady)")
 	flag.IntVar(&l.connections, "connections", 1, "the number of requests in flight, over all endpoints")
 	flag.Parse()
 	log.SetFlags(0)
@@ -78,6 +80,8 @@ func main() {
 		err = json.NewEncoder(os.Stdout).Encode(l.run(duration, l.putNewKey))
 	case "get":
 		err = json.NewEncoder(os.Stdout).Encode(l.run(duration, l.getRandomKey))
+	case "steady":
+		err = json.NewEncoder(os.Stdout).Encode(l.steady(*rate))
 	default:
 		log.Fatalf("unknown mode %q", *mode)
 	}
