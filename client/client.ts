@@ -48,10 +48,11 @@ import {
   toBucketKey,
   type UpdateOptions,
   type WatchOptions,
+  type WatchRangeOptions,
   withDefaults,
   type WriteOptions,
 } from "./options.ts";
-import { Ranges, type SendRange } from "./ranges.ts";
+import { Ranges, type SendRange, type WatchRange } from "./ranges.ts";
 import { parseReadResponse, Scanner } from "./responses.ts";
 import {
   backoffMs,
@@ -104,6 +105,7 @@ export type {
   Sibling,
   Value,
   WatchOptions,
+  WatchRangeOptions,
 };
 
 export interface DynamoClientOptions {
@@ -412,7 +414,11 @@ export class DynamoClient {
       const call = this.#keyCall({ method, ...collection, query, expected: [200] }, callOptions);
       return { ...(await this.#send({ ...call, path, writes })), requestId: call.requestId, writes };
     };
-    const ranges = new Ranges(collection, send, (fields) => this.#resolvedEntry(fields));
+    const watch: WatchRange = (query, watchOptions) => {
+      const fields = { method: "GET", ...collection, query, expected: [200] } as const;
+      return this.#watch(() => ({ ...this.#keyCall(fields, watchOptions), path }), watchOptions);
+    };
+    const ranges = new Ranges(collection, send, watch, (fields) => this.#resolvedEntry(fields));
     return new Items(this, collection, ranges, options);
   }
 
@@ -678,6 +684,14 @@ class Items extends View {
    */
   range(options?: RangeOptions): AsyncGenerator<Entry, void, undefined> {
     return this.#ranges.entries(withDefaults("range", this.#options, options));
+  }
+
+  /**
+   * Yields the first page of a range, and then again after each change to that page. It fails, retries and
+   * ends like `DynamoClient.watch`. A page ends early at 1 MiB, and items beyond it are not watched.
+   */
+  watchRange(options?: WatchRangeOptions): AsyncGenerator<Entry[], void, undefined> {
+    return this.#ranges.watch(withDefaults("watchRange", this.#options, options));
   }
 
   /** Like `range`, but cheaper because it returns only the sort keys. */

@@ -116,6 +116,9 @@ export interface RangeOptions extends Bounds {
   readonly limit?: number;
 }
 
+/** `limit` is 1 to 1,000, and defaults to 100. */
+export type WatchRangeOptions = RangeOptions & Pick<WatchOptions, "onError">;
+
 export interface DeleteRangeOptions extends Bounds, Pick<WriteOptions, "w" | "pw"> {
   /** Deletes every item. Required if there is no bound. */
   readonly all?: boolean;
@@ -175,6 +178,7 @@ const OPTIONS = {
   batch: [...CALL, ...READ, ...WRITE, ...RETRY],
   keys: [...CALL, "r", "prefix", "onProgress"],
   range: [...CALL, "r", "from", "to", "prefix", "reverse", "after", "limit"],
+  watchRange: [...CALL, "r", "from", "to", "prefix", "reverse", "after", "limit", "onError"],
   deleteRange: [...CALL, "r", ...WRITE, "from", "to", "prefix", "all"],
   scan: [...CALL, "r", "requestId", "bucket", "after", "limit", "shard"],
 } satisfies Record<string, readonly string[]>;

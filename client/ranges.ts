@@ -1,7 +1,16 @@
 import { type Entry, type EntryFields, decodeName, parseEntry } from "./entry.ts";
 import { DynamoError } from "./errors.ts";
 import { buildQuery, isObject, parseJson, pathSegment, type RequestMeta } from "./http.ts";
-import type { BucketKey, CallOptions, DeleteRangeOptions, Name, Page, RangeOptions } from "./options.ts";
+import type {
+  BucketKey,
+  CallOptions,
+  DeleteRangeOptions,
+  Name,
+  Page,
+  RangeOptions,
+  WatchOptions,
+  WatchRangeOptions,
+} from "./options.ts";
 import { invalidResponse, parsePage } from "./responses.ts";
 import type { CallResult } from "./retry.ts";
 
@@ -12,6 +21,12 @@ export type SendRange = (
   options: CallOptions,
 ) => Promise<CallResult & RequestMeta>;
 
+/** Watches one page of /v1/items/{bucket}/{key}. */
+export type WatchRange = (
+  query: string,
+  options: WatchOptions,
+) => AsyncIterable<CallResult & Pick<RequestMeta, "requestId">>;
+
 const DEFAULT_PAGE_ITEMS = 100;
 const MAX_PAGE_ITEMS = 1_000;
 
@@ -19,18 +34,33 @@ const MAX_PAGE_ITEMS = 1_000;
 export class Ranges {
   readonly #collection: BucketKey;
   readonly #send: SendRange;
+  readonly #watch: WatchRange;
   readonly #resolve: (fields: EntryFields) => Entry;
 
   /** `resolve` applies the client's resolver to the siblings. */
-  constructor(collection: BucketKey, send: SendRange, resolve: (fields: EntryFields) => Entry) {
+  constructor(
+    collection: BucketKey,
+    send: SendRange,
+    watch: WatchRange,
+    resolve: (fields: EntryFields) => Entry,
+  ) {
     this.#collection = collection;
     this.#send = send;
+    this.#watch = watch;
     this.#resolve = resolve;
   }
 
   async *entries(options: RangeOptions): AsyncGenerator<Entry, void, undefined> {
     for await (const entry of this.#read(options, {}, (result) => parseRangePage(this.#collection, result)))
       yield entry.conflicted ? this.#resolve(entry) : entry;
+  }
+
+  async *watch(options: WatchRangeOptions): AsyncGenerator<Entry[], void, undefined> {
+    const query = buildQuery({ ...rangeParameters(options), limit: options.limit });
+    for await (const result of this.#watch(query, options)) {
+      const { items } = parseRangePage(this.#collection, { ...result, writes: false });
+      yield items.map((entry) => (entry.conflicted ? this.#resolve(entry) : entry));
+    }
   }
 
   sortKeys(options: RangeOptions): AsyncGenerator<Name, void, undefined> {

@@ -1,9 +1,9 @@
 import { type Command, Option } from "commander";
-import type { Items } from "../../client/client.ts";
+import type { Entry, Items } from "../../client/client.ts";
 import { nameBytes, pathSegment } from "../../client/http.ts";
 import type { RangeOptions } from "../../client/options.ts";
 import { globalOptions, openClient, parseCount } from "../global-options.ts";
-import { type CliIo, EXIT, type ExitCode, UsageError } from "../io.ts";
+import { type CliIo, EXIT, type ExitCode, reportError, UsageError } from "../io.ts";
 import { parseQuorum, siblingJson } from "./get.ts";
 import { textOutput } from "./list.ts";
 
@@ -12,6 +12,7 @@ import { textOutput } from "./list.ts";
 interface ItemsOptions extends Pick<RangeOptions, "from" | "to" | "prefix" | "reverse" | "limit" | "r"> {
   readonly delete?: boolean;
   readonly all?: boolean;
+  readonly watch?: boolean;
 }
 
 export function addItemsCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
@@ -34,6 +35,11 @@ export function addItemsCommand(program: Command, io: CliIo, exit: (code: ExitCo
       new Option("--delete", "delete the items instead of listing them").conflicts(["reverse", "limit"]),
     )
     .addOption(new Option("--all", "with --delete: delete every item").conflicts(["from", "to", "prefix"]))
+    .addOption(
+      new Option("--watch", "list the items, then again after each change, until interrupted").conflicts(
+        "delete",
+      ),
+    )
     .addHelpText(
       "after",
       `
@@ -42,14 +48,18 @@ Prints one sort key a line. To read or write one item, pass --sort to get, put, 
 With --output json, each line is an item: {"sort" (percent-encoded), "siblings" (as in get), "context"}.
 With --delete and --output json: {"deleted": 42}.
 
+--watch covers one page: the first --limit items (100 by default, at most 1,000), or 1 MiB. An empty line follows
+each listing. With --output json, each listing is one line: {"items": [...]}.
+
 Examples:
   dynamokv items mail ada --reverse --limit 20
+  dynamokv items mail ada --reverse --limit 20 --watch
   dynamokv items mail ada --prefix 2026-12 --output json
   dynamokv items mail ada --to 2026 --delete`,
     )
     .action(async (bucket: string, key: string, flags: ItemsOptions, command: Command) => {
       const options = globalOptions(command);
-      const { delete: deletes = false, all = false, ...range } = flags;
+      const { delete: deletes = false, all = false, watch = false, ...range } = flags;
       const bounds = [range.from, range.to, range.prefix].filter((bound) => bound !== undefined);
       if (all && !deletes) throw new UsageError("--all requires --delete");
       if (deletes && !all && (bounds.length === 0 || bounds.includes("")))
@@ -62,7 +72,8 @@ Examples:
           io.out(
             options.output === "json" ? `${JSON.stringify({ deleted })}\n` : `deleted ${deleted} items\n`,
           );
-        } else await (options.output === "json" ? printItems : printSortKeys)(items, range, io);
+        } else if (watch) await watchItems(items, range, options.output, io);
+        else await (options.output === "json" ? printItems : printSortKeys)(items, range, io);
         exit(EXIT.ok);
       } finally {
         client.close();
@@ -76,8 +87,23 @@ async function printSortKeys(items: Items, range: RangeOptions, io: CliIo): Prom
 }
 
 async function printItems(items: Items, range: RangeOptions, io: CliIo): Promise<void> {
-  for await (const { sort, siblings, context } of items.range(range)) {
-    const item = { sort: pathSegment(sort!, "sort key"), siblings: siblings.map(siblingJson), context };
-    io.out(`${JSON.stringify(item)}\n`);
+  for await (const entry of items.range(range)) io.out(`${JSON.stringify(itemJson(entry))}\n`);
+}
+
+async function watchItems(
+  items: Items,
+  range: RangeOptions,
+  output: "text" | "json",
+  io: CliIo,
+): Promise<void> {
+  const onError = (error: unknown): void => void reportError(error, io, output);
+  for await (const entries of items.watchRange({ ...range, onError })) {
+    if (output === "json") io.out(JSON.stringify({ items: entries.map(itemJson) }));
+    else textOutput(io).write(entries.map(({ sort }) => nameBytes(sort!, "sort key")));
+    io.out("\n");
   }
+}
+
+function itemJson({ sort, siblings, context }: Entry): object {
+  return { sort: pathSegment(sort!, "sort key"), siblings: siblings.map(siblingJson), context };
 }

@@ -66,6 +66,10 @@ export class Reservation {
     return this.#isExceeded;
   }
 
+  get bytes(): number {
+    return this.#bytes;
+  }
+
   grow(bytes: number): void {
     if (this.#isReleased) return;
     this.#bytes += bytes;

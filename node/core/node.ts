@@ -237,7 +237,7 @@ export class DynamoNode {
       isHealthy,
       clusterTimeMs: () => this.clusterClock.nowMs(),
     });
-    this.cache.onWritten((position) => this.watches.subscribers.written(position));
+    this.cache.onWritten((write) => this.watches.subscribers.written(write));
 
     // Repair
     this.antiEntropy = new AntiEntropy({

@@ -50,6 +50,7 @@ import {
   sendReadResult,
   sendWriteResult,
   checkNotSiblingsBody,
+  toRangeSnapshot,
   toSnapshot,
 } from "./responses.ts";
 import { parseUpdateBody } from "./update-body.ts";
@@ -70,14 +71,15 @@ export interface KvDeps {
 }
 
 /** A parsed request head. `params` are the fields that go to the coordinator unchanged. */
-type Operation = { readonly options: RequestOptions; readonly waitMs?: number | undefined } & (
-  | { readonly type: "get"; readonly params: BucketKey }
+type Operation = { readonly options: RequestOptions } & (
+  | { readonly type: "get"; readonly params: BucketKey; readonly waitMs: number | undefined }
   | { readonly type: "put"; readonly params: Omit<PutRequest, "value" | keyof CallContext> }
   | { readonly type: "update"; readonly params: Omit<UpdateRequest, "operations" | keyof CallContext> }
   | { readonly type: "delete"; readonly params: Omit<DeleteRequest, keyof CallContext> }
   | { readonly type: "renew"; readonly params: Omit<RenewRequest, keyof CallContext> }
   | { readonly type: "scan"; readonly params: PageTarget }
-  | { readonly type: "range" | "deleteRange"; readonly params: RangeTarget }
+  | { readonly type: "range"; readonly params: RangeTarget; readonly waitMs: number | undefined }
+  | { readonly type: "deleteRange"; readonly params: RangeTarget }
 );
 
 interface CallContext {
@@ -125,18 +127,8 @@ export async function handleKv(ctx: RequestContext, principal: Principal, deps: 
     const tooLarge = (): HttpError => valueTooLarge(maxValueBytes);
     const bodyBytes = hasBody ? declaredLength(request, maxValueBytes, tooLarge) : 0;
     const reservation = ctx.admit(requestClass, principal.name, bodyBytes);
-    if (operation.type === "get" && operation.waitMs !== undefined && ctx.isAlone) {
-      const { params, waitMs, options } = operation;
-      const { service } = deps;
-      return await deps.watchHandler!.serve(ctx, principal, reservation, {
-        target: params,
-        bucket: toClientName(params).bucket,
-        waitMs,
-        options: { ...options, timeoutMs: options.timeoutMs ?? deps.requestTimeoutMs },
-        read: async (call) => toSnapshot(await service.get({ ...params, ...call, requestId })),
-        send: (result) => sendReadResult(ctx, result),
-      });
-    }
+    if ("waitMs" in operation && operation.waitMs !== undefined && ctx.isAlone)
+      return await watch(ctx, principal, reservation, { ...operation, waitMs: operation.waitMs }, deps);
     const value = hasBody ? await ctx.readBody(maxValueBytes, tooLarge) : NO_BODY;
     checkNotSiblingsBody(value);
 
@@ -169,7 +161,7 @@ function parseOperation(request: KvRequest, { maxRequestTimeoutMs, nowMs, watchH
     const params = parsePageTarget(url, maxRequestTimeoutMs);
     return { type: "scan", options: params.options, params };
   }
-  if (isRangeTarget(url)) return parseRangeOperation(request, maxRequestTimeoutMs);
+  if (isRangeTarget(url)) return parseRangeOperation(request, maxRequestTimeoutMs, watchHandler);
   const { bucket, key, query } = parseKvTarget(url);
   const { options, timeToLive, modifiedMs, waitMs } = parseKvQuery(query, maxRequestTimeoutMs);
   if (waitMs !== undefined) checkWatch(request, watchHandler);
@@ -241,7 +233,12 @@ function checkWatch({ method = "", headers }: KvRequest, handler: WatchHandler |
     throw invalid("requires If-None-Match with the ETag of an earlier response, including its quotes");
 }
 
-function parseRangeOperation({ method, url = "", headers }: KvRequest, maxTimeoutMs: number): Operation {
+function parseRangeOperation(
+  request: KvRequest,
+  maxTimeoutMs: number,
+  watchHandler: WatchHandler | undefined,
+): Operation {
+  const { method, url = "", headers } = request;
   const isDelete = method === "DELETE";
   if (!isDelete && method !== "GET" && method !== "HEAD") {
     const message = `method ${method} is not allowed for a range; an item is at /v1/items/{bucket}/{key}/{sort}`;
@@ -252,8 +249,36 @@ function parseRangeOperation({ method, url = "", headers }: KvRequest, maxTimeou
     const message = `a range delete does not accept ${CONTEXT_HEADER}; delete each item with its own context`;
     throw new HttpError(400, "invalid_context", message);
   }
-  const params = parseRangeTarget(url, isDelete, maxTimeoutMs);
-  return { type: isDelete ? "deleteRange" : "range", options: params.options, params };
+  const { waitMs, ...params } = parseRangeTarget(url, isDelete, maxTimeoutMs);
+  if (waitMs !== undefined) checkWatch(request, watchHandler);
+  const { options } = params;
+  return isDelete ? { type: "deleteRange", options, params } : { type: "range", options, waitMs, params };
+}
+
+/** Serves a get or a range read that has `wait_ms`. */
+function watch(
+  ctx: RequestContext,
+  principal: Principal,
+  reservation: Reservation,
+  { type, params, options, waitMs }: Extract<Operation, { waitMs: unknown }> & { waitMs: number },
+  { service, watchHandler, requestTimeoutMs }: KvDeps,
+): Promise<void> {
+  const common = {
+    target: params,
+    waitMs,
+    options: { ...options, timeoutMs: options.timeoutMs ?? requestTimeoutMs },
+  };
+  if (type === "range")
+    return watchHandler!.serve(ctx, principal, reservation, {
+      ...common,
+      read: async (call) => toRangeSnapshot(await service.readRange({ ...params, ...call })),
+      send: (result) => sendRange(ctx, result, params),
+    });
+  return watchHandler!.serve(ctx, principal, reservation, {
+    ...common,
+    read: async (call) => toSnapshot(await service.get({ ...params, ...call, requestId: ctx.requestId })),
+    send: (result) => sendReadResult(ctx, result),
+  });
 }
 
 /** Calls the coordinator and sends its result. */

@@ -410,7 +410,16 @@ const SCAN_PARAMETERS = [
   "timeout_ms",
 ] as const;
 const BOUNDS = ["from", "to", "prefix"] as const;
-const RANGE_PARAMETERS = [...BOUNDS, "after", "reverse", "limit", "values", "r", "timeout_ms"] as const;
+const RANGE_PARAMETERS = [
+  ...BOUNDS,
+  "after",
+  "reverse",
+  "limit",
+  "values",
+  "r",
+  "timeout_ms",
+  "wait_ms",
+] as const;
 const RANGE_DELETE_PARAMETERS = [...BOUNDS, "all", "after", "limit", "r", "w", "pw", "timeout_ms"] as const;
 type Parameter = (
   typeof LIST_PARAMETERS | typeof SCAN_PARAMETERS | typeof RANGE_PARAMETERS | typeof RANGE_DELETE_PARAMETERS
@@ -458,7 +467,11 @@ export function isRangeTarget(target: string): boolean {
 }
 
 /** `target` must satisfy `isRangeTarget`. The timeout is clamped to `maxTimeoutMs`. */
-export function parseRangeTarget(target: string, isDelete: boolean, maxTimeoutMs: number): RangeTarget {
+export function parseRangeTarget(
+  target: string,
+  isDelete: boolean,
+  maxTimeoutMs: number,
+): RangeTarget & Pick<KvQuery, "waitMs"> {
   const [, bucketText, keyText, query = ""] = RANGE.exec(target)!;
   const [bucket, key] = [decodeSegment(bucketText!, bucketRules), decodeSegment(keyText!, keyRules)];
   const params = parseParameters(query, isDelete ? RANGE_DELETE_PARAMETERS : RANGE_PARAMETERS);
@@ -488,6 +501,7 @@ export function parseRangeTarget(target: string, isDelete: boolean, maxTimeoutMs
     limit: limit ?? DEFAULT_RANGE_LIMIT,
     projection: parseBoolean(params, "values") === false ? "metadata" : "records",
     options: parseOptions(params, maxTimeoutMs),
+    waitMs: parseIntegerParam(params, "wait_ms", { max: MAX_WAIT_MS }),
   };
 }
 

@@ -209,6 +209,12 @@ export function sendRange(
   ctx.endStreaming(200, headers, serializePage("items", items, toJson, next && encodeName(next)));
 }
 
+/** Describes a range read to a watch. */
+export function toRangeSnapshot(result: RangeResult): Snapshot<RangeResult> {
+  if (result.kind === "failed") return { result, tag: undefined, siblings: [] };
+  return { result, tag: rangeEtag(result.items), siblings: result.items.flatMap(({ siblings }) => siblings) };
+}
+
 /** An entity tag that changes exactly when the page's items or their visible versions change. */
 function rangeEtag(items: readonly RangeItem[]): string {
   const tags = items.map(({ sort, siblings }) => `${base64url(sort)} ${computeEtag(siblings)}`);

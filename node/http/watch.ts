@@ -2,6 +2,7 @@ import type { Principal } from "../core/auth/acl.ts";
 import type { BucketKey, RequestOptions } from "../core/coordinator/types.ts";
 import type { Snapshot, Watches, WatchResult } from "../core/coordinator/watches.ts";
 import type { Reservation } from "../core/memory-budget.ts";
+import { toClientName } from "../core/version/item-name.ts";
 import { type Admission, OverloadedError, UserCounts } from "../server/admission.ts";
 import { authorize } from "./auth.ts";
 import type { KvRequest, RequestContext } from "./request-context.ts";
@@ -10,15 +11,20 @@ import { matchesEtag, sendNotModified } from "./responses.ts";
 
 /** A GET or HEAD with `wait_ms` and If-None-Match. */
 export interface WatchOperation<Result> {
+  /** See `WatchRequest`. */
   readonly target: BucketKey;
-  /** The bucket whose read permission is required. */
-  readonly bucket: Uint8Array;
   readonly waitMs: number;
   /** `timeoutMs` applies to each read. */
   readonly options: RequestOptions & { readonly timeoutMs: number };
   /** Reads the target. The tag of the snapshot is its ETag. */
   readonly read: (call: { options: RequestOptions; reservation: Reservation }) => Promise<Snapshot<Result>>;
   readonly send: (result: Result) => void;
+}
+
+/** A result with the memory that its read has used. */
+interface Sized<Result> {
+  readonly value: Result;
+  readonly bytes: number;
 }
 
 interface WatchHandlerDeps {
@@ -70,12 +76,12 @@ export class WatchHandler {
     const watched = await this.#wait(ctx, user, operation);
     if (ctx.request.socket.destroyed) throw new RequestAborted();
     // The password or the permission may have been revoked during the wait.
-    authorize(authenticate(ctx.request), "read", operation.bucket);
+    authorize(authenticate(ctx.request), "read", toClientName(operation.target).bucket);
     if (watched.kind === "unchanged") return sendNotModified(ctx, watched.tag);
     // The read was shared, but each response may buffer its own encoding of the values.
-    for (const { value } of watched.siblings) reservation.grow(value.length);
+    reservation.grow(watched.result.bytes);
     if (reservation.isExceeded) throw new OverloadedError("inflight_bytes");
-    operation.send(watched.result);
+    operation.send(watched.result.value);
   }
 
   /** Ends all waits, now and in the future, so that they do not delay the shutdown. */
@@ -88,7 +94,7 @@ export class WatchHandler {
     ctx: RequestContext,
     user: string,
     operation: WatchOperation<Result>,
-  ): Promise<WatchResult<Result>> {
+  ): Promise<WatchResult<Sized<Result>>> {
     const { headers, socket, url = "" } = ctx.request;
     const { interrupt, result } = this.#deps.watches.watch({
       // Users do not share reads, because a read is admitted on behalf of one user.
@@ -113,12 +119,16 @@ export class WatchHandler {
   }
 
   /** It serves several requests, so it uses the resources of none of them. */
-  async #read<Result>(user: string, { read, options }: WatchOperation<Result>): Promise<Snapshot<Result>> {
+  async #read<Result>(
+    user: string,
+    { read, options }: WatchOperation<Result>,
+  ): Promise<Snapshot<Sized<Result>>> {
     const { admission } = this.#deps;
     const slot = await admission.acquire("read", user, options.timeoutMs);
     const reservation = admission.openReservation();
     try {
-      return await read({ options: { ...options, timeoutMs: slot.timeoutMs }, reservation });
+      const snapshot = await read({ options: { ...options, timeoutMs: slot.timeoutMs }, reservation });
+      return { ...snapshot, result: { value: snapshot.result, bytes: reservation.bytes } };
     } finally {
       reservation.release();
       slot.release();

@@ -42,6 +42,22 @@ describe("dynamokv on a real cluster", () => {
     expectCode(await change!, 0);
   });
 
+  it("lists the newest items and then their change with --watch", async () => {
+    let changes: Promise<CommandRun> | undefined;
+    for (const sort of ["a", "b"]) expectCode(await run("put", "mail", "watched", "hi", "--sort", sort), 0);
+    const killWhen = (out: string): boolean => {
+      // The first write is outside the watched page.
+      if (out !== "")
+        changes ??= run("delete", "mail", "watched", "--sort", "a").then(() =>
+          run("put", "mail", "watched", "hi", "--sort", "c"),
+        );
+      return out.endsWith("c\n\n");
+    };
+    const args = ["items", "mail", "watched", "--reverse", "--limit", "1", "--watch"];
+    expect(await harness.command(3, args, { killWhen })).to.include({ out: "b\n\nc\n\n", err: "" });
+    expectCode(await changes!, 0);
+  });
+
   it("shows siblings and resolves them with a context", async () => {
     expectCode(await run("put", "carts", "bob", "pen"), 0);
     expectCode(await run("put", "carts", "bob", "ink"), 0);

@@ -574,6 +574,20 @@ class Items:
             if query["after"] is None or limit == 0:
                 return
 
+    def watch_range(self, *, start: Name | None = None, stop: Name | None = None, prefix: Name | None = None,
+                    after: Name | None = None, reverse: bool = False, limit: int = 100,
+                    on_error: Callable[[DynamoError], object] | None = None,
+                    r: int | None = None, timeout: float | None = None) -> Iterator[list[Entry]]:
+        """Yields the first page of a range, and then again after each change to that page.
+
+        It fails and retries like `DynamoClient.watch`. A page has up to `limit` items (at most 1,000) and ends early
+        at 1 MiB. Items beyond it are not watched.
+        """
+        query = {**_range_query(start, stop, prefix, after), "reverse": "true" if reverse else None,
+                 "limit": limit, "r": r}
+        for response in self._client._watch(self._path, query, on_error, timeout):
+            yield self._parse_page(response)[0]
+
     def delete_range(self, *, start: Name | None = None, stop: Name | None = None, prefix: Name | None = None,
                      all: bool = False, r: int | None = None, w: int | None = None, pw: int | None = None,
                      timeout: float | None = None) -> int:

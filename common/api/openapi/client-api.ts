@@ -421,6 +421,7 @@ export const READ_RANGE: Operation = {
     booleanQuery("values", "Set to `false` to omit the values."),
     R,
     TIMEOUT,
+    WAIT,
     header("If-None-Match", "The ETag of an earlier response."),
   ],
   responses: {

@@ -1,11 +1,14 @@
 import { fromLatin1, toLatin1 } from "../codec/bytes.ts";
 import { list, md5 } from "../codec/codec.ts";
 import type { NodeId } from "../node-id.ts";
+import type { IncomingRecord } from "../ports/replica-store.ts";
 import type { CancelTimer, Runtime } from "../ports/runtime.ts";
 import { partitionOf, positionOf } from "../ring/ring.ts";
 import { empty, endpoint } from "../rpc/endpoint.ts";
 import type { Rpc } from "../rpc/rpc.ts";
 import { withTimeout } from "../scheduling.ts";
+import { decodeRecordKey } from "../storage/rows.ts";
+import { toClientName } from "../version/item-name.ts";
 import type { CoordinatorDeps } from "./plan.ts";
 import { writeTargets } from "./sloppy-quorum.ts";
 import type { BucketKey, VisibleSibling } from "./types.ts";
@@ -29,6 +32,7 @@ import type { BucketKey, VisibleSibling } from "./types.ts";
 export interface WatchRequest<Result> {
   /** Requests with the same ID share their reads, so their `target` and `read` must be equivalent. */
   readonly id: string;
+  /** The stored name of a key or item. A range is watched through the plain key of its collection. */
   readonly target: BucketKey;
   readonly waitMs: number;
   /** Must settle in bounded time. If it rejects, so do the requests that it serves. */
@@ -273,9 +277,12 @@ class Subscribers {
     this.#scheduleSweep();
   }
 
-  /** Call this when a write to the position has become durable and visible to reads. */
-  written(position: Uint8Array): void {
-    if (this.#byPosition.size > 0) this.#notify(toLatin1(position));
+  /** Call this when a write has become durable and visible to reads. */
+  written(write: IncomingRecord | (BucketKey & Pick<IncomingRecord, "position">)): void {
+    if (this.#byPosition.size === 0) return;
+    this.#notify(toLatin1(write.position));
+    const { bucket, key, sort } = toClientName("record" in write ? decodeRecordKey(write.record) : write);
+    if (sort !== undefined) this.#notify(toLatin1(positionOf({ bucket, key }, this.#deps.hash)));
   }
 
   #notify(position: PositionKey): void {

@@ -53,7 +53,7 @@ export class RecordCache implements ReplicaStore, MisplacedRowStore, SweepStore 
   #bytes = 0;
   #hits = 0;
   #misses = 0;
-  #onWritten: (position: Uint8Array) => void = () => undefined;
+  #onWritten: (write: CoordinatedWrite | IncomingRecord) => void = () => undefined;
 
   constructor(store: CachedStore & CacheableStore, maxBytes: number) {
     this.#store = store;
@@ -62,7 +62,7 @@ export class RecordCache implements ReplicaStore, MisplacedRowStore, SweepStore 
   }
 
   /** Sets the single listener that is called when a write, a hint or a repair is durable and visible to reads. */
-  onWritten(listener: (position: Uint8Array) => void): void {
+  onWritten(listener: (write: CoordinatedWrite | IncomingRecord) => void): void {
     this.#onWritten = listener;
   }
 
@@ -71,7 +71,7 @@ export class RecordCache implements ReplicaStore, MisplacedRowStore, SweepStore 
     const promises = this.#store.coordinate(write);
     void promises.durable.then(({ ok }) => {
       this.#endWrite(cacheKey);
-      if (ok) this.#onWritten(write.position);
+      if (ok) this.#onWritten(write);
     });
     return promises;
   }
@@ -81,7 +81,7 @@ export class RecordCache implements ReplicaStore, MisplacedRowStore, SweepStore 
     const result = this.#store.store(incoming);
     void result.then(({ ok }) => {
       this.#endWrite(cacheKey);
-      if (ok) this.#onWritten(incoming.position);
+      if (ok) this.#onWritten(incoming);
     });
     return result;
   }

@@ -22,10 +22,15 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/storage/cache.ts",
-        search: "if (ok) this.#onWritten(incoming.position);",
+        search: "if (ok) this.#onWritten(incoming);",
         replace: "",
       },
     ],
+  },
+  {
+    name: "item_write_misses_range_watch",
+    breaks: "a write to an item notifies the watches of that item, but not those of its collection",
+    edits: [{ file, search: "if (sort !== undefined) this.#notify(", replace: "if (false) this.#notify(" }],
   },
   {
     name: "watch_never_rechecks",

@@ -4,7 +4,7 @@ import type { DynamoNode } from "../../../node/core/node.ts";
 import { positionOf } from "../../../node/core/ring/ring.ts";
 import { decodeValidRecord } from "../checkers/valid-record.ts";
 import type { Cluster } from "../cluster.ts";
-import { BUCKET } from "../workload/bucket.ts";
+import { bucketAndKey } from "../workload/bucket.ts";
 import { callNode } from "../workload/client-link.ts";
 import { decodeValue, encodeValue } from "../workload/written-value.ts";
 import type { SeededRandom } from "../world/seeded-random.ts";
@@ -25,12 +25,19 @@ const PUTS = 6;
 const TIMEOUT_MS = 2_000;
 const OPTIONS = { r: undefined, w: undefined, pr: undefined, pw: undefined, timeoutMs: TIMEOUT_MS };
 const KEY = "watched";
-const NAME = { bucket: BUCKET, key: new TextEncoder().encode(KEY) };
+const RANGE = {
+  ...bucketAndKey(KEY),
+  isReverse: false,
+  limit: 10,
+  projection: "records",
+  options: OPTIONS,
+} as const;
 const MISSING = "";
 
 /**
- * The watch phase. One client writes a key, lets it expire and deletes it, while others watch it through every
- * member. All must learn of each change in time, and none may get a state older than the one that was
+ * The watch phase. One client writes a key or an item, lets it expire and deletes it, while others watch it, or
+ * the item's collection, through every member.
+ * All must learn of each change in time, and none may get a state older than the one that was
  * acknowledged when it sent its request. The last write happens while one member is cut off.
  */
 export async function checkWatches(cluster: Cluster): Promise<void> {
@@ -48,7 +55,9 @@ class WatchPhase {
   readonly #cluster: Cluster;
   readonly #random: SeededRandom;
   readonly #members: readonly SimulatedHost[];
-  /** The key's states in order, each as the ID of its value. */
+  /** The key or item that is written. */
+  readonly #name: string;
+  /** Its states in order, each as the ID of its value. */
   readonly #states = [MISSING];
   /** The index of the oldest state that a new request may return. */
   #minState = 0;
@@ -61,6 +70,7 @@ class WatchPhase {
   constructor(cluster: Cluster) {
     this.#cluster = cluster;
     this.#random = cluster.random.fork("watches");
+    this.#name = this.#random.fork("name").pick([KEY, `${KEY}/item`]);
     this.#members = cluster.hosts.filter(({ node }) => node?.ring.isMember() === true);
   }
 
@@ -122,8 +132,8 @@ class WatchPhase {
   }
 
   #isOnAllOwners(): boolean {
-    const rowKey = toRowKey(positionOf(NAME, simulatedHash));
-    return this.#cluster.preferenceList(KEY).owners.every((id) => {
+    const rowKey = toRowKey(positionOf(bucketAndKey(this.#name), simulatedHash));
+    return this.#cluster.preferenceList(this.#name).owners.every((id) => {
       const row = this.#cluster.host(id).disk.data.rows.get(rowKey);
       return toState((row && decodeValidRecord(row))?.siblings ?? []) === this.#states.at(-1);
     });
@@ -132,8 +142,14 @@ class WatchPhase {
   /** Replaces the previous state, and returns whether that was acknowledged. */
   async #write(state: string, host: SimulatedHost, ttlMs?: number): Promise<boolean> {
     const requestId = `watch.${this.#states.push(state)}`;
-    const request = { ...NAME, requestId, attempt: 1, context: this.#context, options: OPTIONS };
-    const value = encodeValue({ id: state, key: KEY, observedIds: [] }, 0);
+    const request = {
+      ...bucketAndKey(this.#name),
+      requestId,
+      attempt: 1,
+      context: this.#context,
+      options: OPTIONS,
+    };
+    const value = encodeValue({ id: state, key: this.#name, observedIds: [] }, 0);
     const invoke = (node: DynamoNode): Promise<WriteResult> =>
       state === MISSING
         ? node.delete(request)
@@ -184,15 +200,21 @@ class WatchPhase {
     random: SeededRandom,
   ): Promise<string | undefined> {
     const minState = this.#minState;
+    const isRange = this.#name !== KEY && random.chance(0.5);
+    const target = isRange ? RANGE : bucketAndKey(this.#name);
     const read = async (): Promise<Snapshot<undefined>> => {
-      const result = await node!.get({ ...NAME, requestId: "", options: OPTIONS });
+      const result = await (isRange
+        ? node!.readRange(RANGE)
+        : node!.get({ ...target, requestId: "", options: OPTIONS }));
       if (random.chance(0.5)) await this.#sleep(random.between(0, MAX_READ_DELAY_MS));
       if (result.kind === "failed") return { result: undefined, tag: undefined, siblings: [] };
-      return { result: undefined, tag: toState(result.siblings), siblings: result.siblings };
+      const siblings =
+        result.kind === "read" ? result.siblings : result.items.flatMap((item) => item.siblings);
+      return { result: undefined, tag: toState(siblings), siblings };
     };
     const watch = node!.watches.watch({
       id: KEY,
-      target: NAME,
+      target,
       waitMs,
       read,
       isKnown: (tag) => tag === known,

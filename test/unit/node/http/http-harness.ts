@@ -95,7 +95,7 @@ export class HttpHarness {
     });
     this.limits = { ...defaultHttpLimits, ...GENEROUS_LIMITS, ...limits };
     this.admission = new Admission(maxRequests, new MemoryBudget(maxInflightBytes));
-    this.service.onWritten = (position) => this.watches.subscribers.written(position);
+    this.service.onWritten = (write) => this.watches.subscribers.written(write);
     this.server = new ClientServer({
       kv: {
         service: this.service,

@@ -58,7 +58,7 @@ export class MemoryKeyValueService implements KeyValueService {
   failure: RequestError | undefined;
   /** If set, requests wait for this promise. */
   gate: Promise<void> | undefined;
-  onWritten: (position: Uint8Array) => void = () => undefined;
+  onWritten: (write: BucketKey & { position: Uint8Array }) => void = () => undefined;
 
   constructor() {
     const key = { id: 1, bytes: new Uint8Array(32).fill(7), retiredMs: undefined };
@@ -164,7 +164,7 @@ export class MemoryKeyValueService implements KeyValueService {
     });
     if (record.siblings.length > MAX_SIBLINGS) return failed("too_many_siblings", "read and resolve them");
     this.#records.set(mapKey(request), record);
-    this.onWritten(this.#scope(request).position);
+    this.onWritten({ bucket, key, position: this.#scope(request).position });
     const causalContext = {
       vectorClock: withDot(verified.vectorClock, dot),
       untilMs: Infinity,

@@ -128,6 +128,19 @@ describe("client port: watches", () => {
     expect((await sendRequest(node, watchRequest())).status).to.equal(200);
   });
 
+  it("on an item or a range need only the read permission on their bucket", async () => {
+    await start();
+    node.access = new Access(rulesFor([{ name: "mail", permissions: ["read"] }]));
+    for (const target of ["/v1/items/mail/ada/1", "/v1/items/mail/ada"]) {
+      const etag = (await sendRequest(node, request("GET", target, [SHOP]))).headers.get("etag")!;
+      const watched = request("GET", `${target}?wait_ms=1`, [SHOP, `If-None-Match: ${etag}`]);
+      expect((await sendRequest(node, watched)).status).to.equal(304);
+      expect(errorCode(await sendRequest(node, request("GET", `${target}?wait_ms=1`, [SHOP])))).to.equal(
+        "invalid_query",
+      );
+    }
+  });
+
   it("need the read permission, and do not return a value after it was revoked", async () => {
     await start();
     node.access = new Access(rulesFor([{ name: "config", permissions: ["read"] }], { anonymous: "write" }));
