@@ -58,7 +58,7 @@ describe("kubernetes: applications in another namespace", function () {
     const input = [APPLICATIONS_PAGE, REDIS_PAGE]
       .map((page) => findCodeBlock(page, "kind: DynamoUser"))
       .join("---\n")
-      .replaceAll(/namespace: (data|dynamokv)\b/g, `namespace: ${data.name}`)
+      .replaceAll(/namespace: (data|dynamokv-demo)\b/g, `namespace: ${data.name}`)
       .replaceAll(/\bshop\b/g, shop.name);
     await kubectl(["apply", "-f", "-"], { input });
     await data.untilSettled("demo", 120_000);
