@@ -123,6 +123,7 @@ describe("cluster: users on three nodes", () => {
       while (!output.includes("node-3 denies all clients")) output = await doctor();
       expect(output).to.include("access.json");
       expect(await statusAt(third)).to.equal(401);
+      expect((await fetch(`http://${third.admin}/readyz`)).status).to.equal(503);
       expect(readFileSync(path.join(harness.directory, "node-3", "log"), "utf8")).to.include(
         '"event":"acl_invalid"',
       );

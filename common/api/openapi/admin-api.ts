@@ -86,8 +86,8 @@ const TRUE = Type.Literal(true);
 const ready = {
   ...readOperation("ready", "Check whether this node is ready to serve clients", Readiness),
   description:
-    "A node is not ready in the states `starting`, `no_ring`, `stale`, `draining` and `left`. " +
-    "Readiness never depends on a quorum.",
+    "A node is not ready in the states `starting`, `no_ring`, `stale`, `draining` and `left`, or while it " +
+    "denies all clients because it lacks the ACL. Readiness never depends on a quorum.",
 };
 const repair = {
   ...writeOperation("repair", "Run anti-entropy with every peer replica now", {

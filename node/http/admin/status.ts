@@ -99,15 +99,21 @@ export class NodeStatus {
   }
 
   /**
-   * A node is ready if it is a ring member, its storage is open, and it is not draining. Readiness does not
-   * depend on a quorum, because a network partition would then remove every endpoint from the Kubernetes
-   * Service.
+   * A node is ready if it is a ring member, its storage is open, it has the ACL, and it is not draining.
+   * Readiness does not depend on a quorum, because a network partition would then remove every endpoint from
+   * the Kubernetes Service.
    */
   ready(): Readiness {
     const state = this.#state();
-    if (state === "serving" || state === "recovering" || state === "read_only")
-      return { ready: true, reason: "serving" };
-    return { ready: false, reason: NOT_READY_REASONS[state] };
+    if (state !== "serving" && state !== "recovering" && state !== "read_only")
+      return { ready: false, reason: NOT_READY_REASONS[state] };
+    // Clients do not retry a 401 on another node.
+    if (this.#deps.access.error !== "")
+      return {
+        ready: false,
+        reason: "the node has no usable ACL and denies all clients: run `dynamokv doctor`",
+      };
+    return { ready: true, reason: "serving" };
   }
 
   status(): AdminStatus {
