@@ -1318,7 +1318,7 @@ spec:
                         minimum: 0
                       upToDate:
                         type: boolean
-                        description: Whether the pod matches the current spec.
+                        description: Whether the pod matches the current spec. After an update, it must also have become ready.
                   x-kubernetes-list-type: map
                   x-kubernetes-list-map-keys:
                     - pod

@@ -81,7 +81,7 @@ function containerStatuses({ status }: V1Pod): readonly V1ContainerStatus[] {
   return [...(status?.initContainerStatuses ?? []), ...(status?.containerStatuses ?? [])];
 }
 
-/** Kubernetes keeps up to 2 KiB of the log, which is too long for a table. The end is the most useful part. */
+/** Kubernetes keeps up to 2 KiB of the log, which is too long for a table. */
 const MAX_TERMINATION_MESSAGE_LENGTH = 400;
 
 const MEMORY_FIELDS: Readonly<Record<string, string>> = {
@@ -105,9 +105,20 @@ export function describeExit({
     const field = MEMORY_FIELDS[name] ?? "its memory limit";
     return { reason, message: `its container ${name} was OOM-killed${restarts}. Raise ${field}` };
   }
-  const tail = message.trim().replaceAll(/\s+/g, " ").slice(-MAX_TERMINATION_MESSAGE_LENGTH);
+  const cause = extractCause(message);
   return {
     reason: "Crashed",
-    message: `its container ${name} exited with code ${exitCode}${restarts}${tail === "" ? "" : `: ${tail}`}`,
+    message: `its container ${name} exited with code ${exitCode}${restarts}${cause === "" ? "" : `: ${cause}`}`,
   };
+}
+
+/**
+ * A node logs a fatal error with its stack trace (common/log.ts), which would fill the entire excerpt. The
+ * line cannot be parsed as a whole, because Kubernetes may have cut off its beginning.
+ */
+function extractCause(log: string): string {
+  const error = [...log.matchAll(/"error":\{"message":"((?:[^"\\]|\\.)*)","stack"/g)].at(-1)?.[1];
+  return error === undefined
+    ? log.trim().replaceAll(/\s+/g, " ").slice(-MAX_TERMINATION_MESSAGE_LENGTH)
+    : error.replaceAll(/\\(["\\])/g, "$1").slice(0, MAX_TERMINATION_MESSAGE_LENGTH);
 }

@@ -239,14 +239,41 @@ export function isRunning({ object, report }: NodeView): boolean {
 }
 
 /** Why a node is unhealthy, as a clause that follows its pod name. */
-export function describeUnhealthy({ noReportReason, report, problem }: NodeView): string {
+export function describeUnhealthy(node: NodeView): string {
+  const { noReportReason, report, problem } = node;
   if (report === undefined) return noReportReason;
   const { state, stateReason } = report.status;
   // A failing sidecar keeps the pod from becoming ready.
-  if (state === "serving" && problem !== undefined) return problem.message;
+  const cause = state === "serving" ? (problem?.message ?? describeFault(node)) : undefined;
+  if (cause !== undefined) return cause;
   return stateReason
     ? `it is ${state.replace("_", "-")}: ${stateReason.replace(/\.$/, "")}`
     : STATE_DESCRIPTIONS[state];
+}
+
+/**
+ * What keeps a node from working even if its state is `serving`, as a clause that follows its pod name. A node
+ * that has just started lacks its connections and perhaps its ACL, so `areNodesStarting` ignores both.
+ */
+export function describeFault(node: NodeView, { areNodesStarting = false } = {}): string | undefined {
+  if (node.report === undefined) return undefined;
+  const { storage, access, recovery } = node.report.status;
+  const advice = "Run `dynamokv doctor`";
+  if (storage.error !== "") return `its storage is failing: ${storage.error.replace(/\.$/, "")}. ${advice}`;
+  if (recovery.peersAhead.length > 0)
+    return `it exchanges no data with some members, because their tombstone GC epochs conflict. ${advice}`;
+  if (areNodesStarting) return undefined;
+  if (access.error !== "") return `it denies all clients: ${access.error}. ${advice}`;
+  if (isIsolated(node))
+    return "it cannot reach any other member. Check its log for an incompatible version, and the network";
+  return undefined;
+}
+
+/** Whether the node responds to the operator, but is connected to none of the other members. */
+export function isIsolated({ report }: NodeView): boolean {
+  const ownId = report?.status.node.id;
+  const peers = report?.members.filter(({ id, state }) => id !== ownId && state !== "none") ?? [];
+  return peers.length > 0 && peers.every(({ reachable }) => !reachable);
 }
 
 const STATE_DESCRIPTIONS: Readonly<Record<NodeState, string>> = {

@@ -1,6 +1,8 @@
 import type { AdminRing, NodeState } from "../../common/api/admin.ts";
 import { latestRing, peerReplicas, readOwners, resolveMemberships } from "../observe/members.ts";
 import {
+  describeFault,
+  isIsolated,
   isRunning,
   type NodeView,
   decommissionedNodeId,
@@ -19,8 +21,8 @@ import { isVolumeTerminating } from "./volumes.ts";
  * Broken pods are replaced first and without waiting. They serve no clients, and waiting for them to become
  * healthy would block the rollout that may fix them.
  *
- * Any other pod is replaced only if the other nodes are serving, agree on the ring and are not missing data
- * that this one may have, so a key is never short of more than one replica. A problem with the pod itself
+ * Any other pod is replaced only if the other nodes are serving clients, agree on the ring and are not missing
+ * data that this one may have, so a key is never short of more than one replica. A problem with the pod itself
  * does not block its replacement, because the new template may be the fix.
  */
 
@@ -41,7 +43,7 @@ export function rolloutStep(observed: ObservedState, nodes: readonly NodeView[])
   const blocker = (node: NodeView): string | undefined => {
     const risk = isVolumeTerminating(node) ? explainReplicationRisk(node, nodes, ring) : undefined;
     return risk === undefined
-      ? findRestartBlocker(node, dataNodes)
+      ? findRestartBlocker(node, dataNodes, { keepsVolume: !isVolumeTerminating(node) })
       : `Its volume will be deleted with it, so ${risk}`;
   };
   const next = outdated.find((node) => blocker(node) === undefined);
@@ -90,8 +92,13 @@ function nodesWithData(nodes: readonly NodeView[], ring: AdminRing): readonly No
 }
 
 /** Why this node cannot be restarted now, as a sentence. Undefined if it can. */
-export function findRestartBlocker(target: NodeView, dataNodes: readonly NodeView[]): string | undefined {
+export function findRestartBlocker(
+  target: NodeView,
+  dataNodes: readonly NodeView[],
+  { keepsVolume }: { readonly keepsVolume: boolean },
+): string | undefined {
   const others = dataNodes.filter((node) => node !== target);
+  const isTargetWorking = target.report !== undefined && describeFault(target) === undefined;
   for (const node of others) {
     const { pod, isTerminating, isReady, report, noReportReason } = node;
     if (isTerminating || node.object === undefined)
@@ -102,6 +109,8 @@ export function findRestartBlocker(target: NodeView, dataNodes: readonly NodeVie
     if (!isReady && target.isReady) return `${pod} must be ready first: ${describeUnhealthy(node)}`;
     if (report === undefined) return `${pod} must respond first: ${noReportReason}`;
     if (report.status.state !== "serving") return `${pod} must be serving first: ${describeUnhealthy(node)}`;
+    const fault = isTargetWorking ? describeFault(node) : undefined;
+    if (fault !== undefined) return `${pod} must be working first: ${fault}`;
   }
   if (target.report === undefined && others.some((node) => uptimeOf(node) < SETTLED_SECONDS))
     return `${target.pod} is not responding and may hold hints for nodes that started recently`;
@@ -109,7 +118,9 @@ export function findRestartBlocker(target: NodeView, dataNodes: readonly NodeVie
   const hashes = new Set(members.map(({ report }) => report!.status.ring.hash));
   if (hashes.size > 1) return "The other nodes do not agree on the ring yet";
   const responding = dataNodes.filter(({ report }) => report !== undefined);
-  for (const { pod, report } of responding) {
+  // An isolated node cannot deliver its hints until it is replaced, for example by a compatible version.
+  const hintHolders = keepsVolume && isIsolated(target) ? others : responding;
+  for (const { pod, report } of hintHolders) {
     const { count, pending } = report!.status.hints;
     const hintsForOthers = count - (pending[target.report?.status.node.id ?? ""] ?? 0);
     if (hintsForOthers > 0) return `${pod} still has ${hintsForOthers} hints to deliver to other nodes`;

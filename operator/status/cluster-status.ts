@@ -20,7 +20,7 @@ import {
 
 /**
  * Builds a cluster's status from its summary. The previous status supplies only what cannot be observed:
- * transition times, the backup history and, while no member responds, `clusterId` and `Bootstrapped`.
+ * transition times, the backup history, which pods are being updated and, while no member responds, `clusterId` and `Bootstrapped`.
  */
 export function buildClusterStatus(summary: ClusterSummary): DynamoClusterStatus {
   const { cluster } = summary.observed;
@@ -171,10 +171,11 @@ function selectMessage(
 
 function nodeStatus(
   node: ClusterSummary["nodes"][number],
-  { memberPods, outdated }: ClusterSummary,
+  { memberPods, outdated, observed }: ClusterSummary,
 ): NodeStatus {
   const { pod, report, object, isReady, noReportReason } = node;
   const id = report?.status.node.id;
+  const wasOutdated = observed.cluster.status?.nodes?.find((each) => each.pod === pod)?.upToDate === false;
   return {
     pod,
     ...(id === undefined ? {} : { id }),
@@ -186,7 +187,7 @@ function nodeStatus(
     ...(report === undefined
       ? {}
       : { version: report.status.node.version, hintsPending: report.status.hints.count }),
-    upToDate: !outdated.includes(node),
+    upToDate: !outdated.includes(node) && (isReady || !wasOutdated),
   };
 }
 

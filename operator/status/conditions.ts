@@ -1,6 +1,6 @@
 import type { ClusterCondition } from "../api/v1alpha1/cluster.ts";
 import { readOwners, wasBootstrapped } from "../observe/members.ts";
-import { type NodeView, describeUnhealthy, hibernatedPods } from "../observe/state.ts";
+import { type NodeView, describeFault, describeUnhealthy, hibernatedPods } from "../observe/state.ts";
 import { hasSingleReplica } from "../plan/data-safety.ts";
 import { findHibernationBlocker } from "../plan/hibernation.ts";
 import { initialRestoreStep } from "../plan/next-step.ts";
@@ -225,7 +225,13 @@ function degraded(summary: ClusterSummary): ConditionResult {
   const impaired = absent.filter((node) => !isStarting(node, summary.observed));
   const missing = membersMissing(summary);
   if (impaired.length === 0 && missing !== undefined) return yes("Degraded", "MembersMissing", missing);
-  const [fault] = summary.serving.flatMap((node) => describeFault(node) ?? []);
+  const areNodesStarting = summary.serving.some(
+    ({ report }) => (report?.status.uptimeSeconds ?? 0) < STARTUP_GRACE_SECONDS,
+  );
+  const [fault] = summary.serving.flatMap((node) => {
+    const cause = describeFault(node, { areNodesStarting });
+    return cause === undefined ? [] : [`${node.pod}: ${cause}`];
+  });
   if (impaired.length === 0 && fault !== undefined) return yes("Degraded", "NodeFailing", fault);
   if (absent.length > 0 && impaired.length === 0)
     return no("Degraded", "NodesStarting", `starting: ${absent.map(({ pod }) => pod).join(", ")}`);
@@ -234,22 +240,8 @@ function degraded(summary: ClusterSummary): ConditionResult {
   return yes("Degraded", "NodesDown", message);
 }
 
-/** A new node lacks its ACL until it has received it from a peer. */
-const ACL_GRACE_SECONDS = 30;
-
-/** What keeps a node from working even though its state is `serving`. */
-function describeFault({ pod, report }: NodeView): string | undefined {
-  if (report === undefined) return undefined;
-  const { storage, access, recovery, uptimeSeconds } = report.status;
-  const advice = "Run `dynamokv doctor`";
-  if (storage.error !== "")
-    return `${pod}: its storage is failing: ${storage.error.replace(/\.$/, "")}. ${advice}`;
-  if (access.error !== "" && uptimeSeconds >= ACL_GRACE_SECONDS)
-    return `${pod}: it denies all clients: ${access.error}. ${advice}`;
-  if (recovery.peersAhead.length > 0)
-    return `${pod}: it exchanges no data with some members, because their tombstone GC epochs conflict. ${advice}`;
-  return undefined;
-}
+/** The time that a node has to connect to its peers and fetch the ACL from them. */
+const STARTUP_GRACE_SECONDS = 30;
 
 /** Does not affect Ready, because it also reports a crash that the node has recovered from. */
 function podsHealthy({ nodes, observed }: ClusterSummary): ConditionResult {

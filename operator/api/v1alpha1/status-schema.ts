@@ -47,7 +47,11 @@ const node = {
     member: { type: "boolean", description: "Whether the node is a ring member." },
     version: text("Software version."),
     hintsPending: count("Number of hinted writes that the node holds for other nodes."),
-    upToDate: { type: "boolean", description: "Whether the pod matches the current spec." },
+    upToDate: {
+      type: "boolean",
+      description:
+        "Whether the pod matches the current spec. After an update, it must also have become ready.",
+    },
   },
 } as const satisfies Schema;
 

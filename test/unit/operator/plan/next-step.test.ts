@@ -9,6 +9,7 @@ import {
   makeObservedState,
   UNRESPONSIVE,
   type NodeOverrides,
+  withNodeStatus,
 } from "../observed-cluster.ts";
 import { type ScalingScenario, makeScalingState } from "../resizing-cluster.ts";
 
@@ -206,6 +207,41 @@ describe("operator: rollout", () => {
       expect(nextStep(observed)).to.include({ kind: "restart_pod", method: "evict" });
     });
   }
+
+  describe("to an image whose nodes start but do not work", () => {
+    const denying = (observed: ObservedState): ObservedState =>
+      withNodeStatus(observed, "demo-1", { access: { error: "access.json is invalid" } });
+    const isolated = (observed: ObservedState): ObservedState => {
+      const reports = observed.reports.map((report) =>
+        report.responded && report.pod === "demo-1"
+          ? { ...report, members: report.members.map((member) => ({ ...member, reachable: member.self })) }
+          : report,
+      );
+      const hints = { count: 2, pending: { [nodeIdOf(0)]: 2 } };
+      return withNodeStatus({ ...observed, reports }, "demo-1", { hints });
+    };
+
+    for (const [withFault, ready, cause] of [
+      [denying, true, "denies all clients: access.json is invalid"],
+      [denying, false, "denies all clients: access.json is invalid"],
+      [isolated, true, "cannot reach any other member"],
+    ] as const)
+      it(`stops at the first node and can be reverted, if it is ${ready ? "" : "not "}ready and ${cause}`, () => {
+        const stopped = nextStep(
+          withFault(makeObservedState(makeCluster(), [outdated, { ready }, outdated])),
+        );
+        expect(stopped.kind).to.equal("wait");
+        expect(stopped.message).to.include(cause);
+        const reverted = makeObservedState(makeCluster(), [{}, { ...outdated, ready }, {}]);
+        expect(nextStep(withFault(reverted))).to.include({ kind: "restart_pod", pod: "demo-1" });
+      });
+
+    it("does not discard the hints of an isolated node together with its volume", () => {
+      const observed = isolated(makeObservedState(makeCluster(), [{}, outdated, {}]));
+      observed.claims[1]!.metadata!.deletionTimestamp = new Date(0);
+      expect(nextStep(observed).message).to.include("demo-1 still has 2 hints");
+    });
+  });
 
   it("does not evict a healthy pod while any node is out of sync, even if another started later", () => {
     const zones = ["a", "b", "c"];

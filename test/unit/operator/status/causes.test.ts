@@ -37,6 +37,10 @@ function withPrevious(observed: ObservedState, status: DynamoClusterStatus): Obs
 
 const container = (fields: object) => ({ containerStatuses: [{ name: "node", restartCount: 4, ...fields }] });
 const OOM = { terminated: { reason: "OOMKilled", exitCode: 137, finishedAt: "2025-12-31T23:58:00Z" } };
+const FATAL_LINE = JSON.stringify({
+  event: "node_failed",
+  error: { message: '"data.db" has schema version 2', stack: "at open (schema.js:1:1)\n".repeat(30) },
+});
 
 describe("operator: the cause of a failing pod", () => {
   const down = makeObservedState(makeCluster(), [UNRESPONSIVE]);
@@ -57,6 +61,11 @@ describe("operator: the cause of a failing pod", () => {
       "a crash",
       container({ state: { terminated: { exitCode: 2, message: "the key does not match\n" } } }),
       "exited with code 2 (restarts: 4): the key does not match",
+    ],
+    [
+      "a fatal error, without its stack trace",
+      container({ state: { terminated: { exitCode: 1, message: FATAL_LINE.slice(20) } } }),
+      'exited with code 1 (restarts: 4): "data.db" has schema version 2',
     ],
     [
       "an eviction",

@@ -50,13 +50,22 @@ describe("operator: events derived from the status", () => {
     expect(eventReasons(statusOf([], true), statusOf())).to.deep.equal(["Resumed"]);
   });
 
-  it("report the start and completion of a rollout", () => {
+  it("report the start of a rollout, and its completion once the last pod is ready", () => {
     expect(eventReasons(statusOf(), statusOf([outdated, outdated, outdated]))).to.deep.equal([
       "RolloutStarted",
     ]);
-    expect(eventReasons(statusOf([{}, outdated]), statusOf([{}, { missing: "pod" }]))).to.deep.equal([
-      "RolloutCompleted",
-    ]);
+    let status = statusOf([{}, outdated]);
+    const events = ([{ missing: "pod" }, UNRESPONSIVE, { ready: false }, {}, UNRESPONSIVE, {}] as const).map(
+      (lastPod) => {
+        const before = status;
+        const observed = makeObservedState({ ...makeCluster(), status }, [{}, lastPod]);
+        status = buildClusterStatus(
+          summarizeCluster({ observed, step: nextStep(observed), failure: undefined }),
+        );
+        return eventReasons(before, status).join();
+      },
+    );
+    expect(events).to.deep.equal(["", "", "", "RolloutCompleted", "", ""]);
   });
 
   it("report when scaling completes or is blocked", () => {
