@@ -19,7 +19,7 @@ import { kubectl, run } from "./harness/kubectl.ts";
 import { QUICK_STOP } from "./harness/quick-stop.ts";
 import { TestNamespace } from "./harness/test-namespace.ts";
 import { until } from "./harness/until.ts";
-import { fetchFromNode, LoadPod, ShellPod } from "./workload/pods.ts";
+import { fetchAllFromNode, fetchFromNode, LoadPod, ShellPod } from "./workload/pods.ts";
 
 const NAME = "lossy";
 const KEYS = 20;
@@ -69,7 +69,9 @@ describe("kubernetes: infrastructure failures", function () {
     await namespace.untilCondition(NAME, "VolumesRetained", "True", 240_000);
     for (const [index, pod] of pods.entries())
       await untilMemberServes(pod, { id: before[index]!, oldUid: oldUid[index]! });
-    for (const pod of pods) expect(await countLocalKeys(pod)).to.equal(KEYS);
+    // A node responds with 404 if it has no replica of the key.
+    const replicas = Array.from({ length: KEYS }, (_, key) => `/admin/v1/replica/stored/key-${key}`);
+    for (const pod of pods) expect(await fetchAllFromNode(namespace, pod, replicas)).to.have.length(KEYS);
     const events = await namespace.kubectl(["get", "events", "--field-selector", "reason=NodeRejoined"]);
     expect(events).to.contain("came back with an empty volume");
   });
@@ -209,19 +211,6 @@ describe("kubernetes: infrastructure failures", function () {
     );
     const all = new Set(roots.flat());
     return roots[0]!.length === 256 ? all.size - 256 : -1;
-  }
-
-  /** Counts the test keys in this node's local replicas. */
-  async function countLocalKeys(pod: string): Promise<number> {
-    const program = `
-      let count = 0;
-      for (let key = 0; key < ${KEYS}; key++) {
-        const response = await fetch("http://127.0.0.1:9079/admin/v1/replica/stored/key-" + key);
-        if (response.status === 200) count += 1;
-      }
-      console.log(count);`;
-    const command = ["exec", pod, "--", "node", "--input-type=module", "--eval", program];
-    return Number(await namespace.kubectl(command));
   }
 });
 

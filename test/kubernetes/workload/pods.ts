@@ -6,6 +6,7 @@ import { readFile } from "node:fs/promises";
 
 import type { V1Secret } from "@kubernetes/client-node";
 
+import { CONTAINER_SECRET_FILE } from "../../../common/api/deployment.ts";
 import { readLog } from "../harness/api-reader.ts";
 import { testImage } from "../harness/installed-operator.ts";
 import { run, type RunOptions } from "../harness/kubectl.ts";
@@ -133,10 +134,30 @@ function bindingMounts(secretName: string): Required<PodMounts> {
   };
 }
 
-/** GETs a path from the admin API of the node in this pod. A program inside the pod needs no token. */
+/** GETs a path from the admin API of the node in this pod, with the admin token. Rejects on an error status. */
 export async function fetchFromNode<T>(namespace: TestNamespace, node: string, path: string): Promise<T> {
-  const program = `fetch("http://127.0.0.1:9079${path}").then((response) => response.text()).then(console.log)`;
-  return JSON.parse(await namespace.kubectl(["exec", node, "--", "node", "--eval", program])) as T;
+  const [body] = await fetchAllFromNode<T>(namespace, node, [path]);
+  return body!;
+}
+
+/** Like `fetchFromNode`, for several paths in one `kubectl exec`. */
+export async function fetchAllFromNode<T>(
+  namespace: TestNamespace,
+  node: string,
+  paths: readonly string[],
+): Promise<T[]> {
+  const program = `
+    import { adminTokenFrom } from "/app/dist/cli/secrets.js";
+    const headers = { authorization: "Bearer " + (await adminTokenFrom("${CONTAINER_SECRET_FILE}")) };
+    const bodies = [];
+    for (const path of ${JSON.stringify(paths)}) {
+      const response = await fetch("http://127.0.0.1:9079" + path, { headers });
+      if (!response.ok) throw new Error(path + ": " + (await response.text()));
+      bodies.push(await response.json());
+    }
+    console.log(JSON.stringify(bodies));`;
+  const command = ["exec", node, "--", "node", "--input-type=module", "--eval", program];
+  return JSON.parse(await namespace.kubectl(command)) as T[];
 }
 
 /** Runs `steady-load.ts` in a pod between `start` and `stop`. */
