@@ -30,6 +30,7 @@ export function nameConstraintsExtension(names: readonly string[]): Extension {
   // Permitting a host also permits its subdomains, and a Service may be named like a top-level domain.
   const excluded = hosts
     .filter((host) => !host.startsWith("*.") && !hosts.some((other) => other.endsWith(`.${host}`)))
+    .filter((host) => !hasWildcardNearby(host, hosts))
     .map((host) => ({ dNSName: `.${host}` }));
   const toSubtrees = (bases: readonly Partial<GeneralName>[]): GeneralSubtrees =>
     new GeneralSubtrees(bases.map((base) => new GeneralSubtree({ base: new GeneralName(base) })));
@@ -38,6 +39,15 @@ export function nameConstraintsExtension(names: readonly string[]): Extension {
     ...(excluded.length === 0 ? {} : { excludedSubtrees: toSubtrees(excluded) }),
   });
   return new Extension(id_ce_nameConstraints, true, AsnConvert.serialize(constraints));
+}
+
+/**
+ * Whether a wildcard lies anywhere below the host's parent domain. Go 1.24 would reject the entire certificate
+ * if that host's subdomains were excluded: it takes `*.b.example` to conflict with `.a.example`.
+ */
+function hasWildcardNearby(host: string, hosts: readonly string[]): boolean {
+  const dot = host.indexOf(".");
+  return dot !== -1 && hosts.some((other) => other.startsWith("*.") && other.endsWith(host.slice(dot)));
 }
 
 /** Returns the names that any CA in `pem` may not sign for. Throws if a certificate is malformed. */
