@@ -27,7 +27,7 @@ const OPERATIONS_PAGES = ["docs/how-to/operate-in-kubernetes.md", "docs/how-to/r
  * without retries, until the file `stop` exists.
  */
 const VISITORS = `
-  import { existsSync, writeFileSync } from "node:fs";
+  import { existsSync, readFileSync, writeFileSync } from "node:fs";
   app.get("/", (request, response) => response.json((request.session.count = (request.session.count ?? 0) + 1)));
   const failures = [];
   // A session that cannot be saved is reported here, after the response has started.
@@ -103,7 +103,9 @@ describe("kubernetes: applications in another namespace", function () {
   });
 
   it("keep their Express sessions through a rolling update, with no failed request and no warning event", async () => {
-    const program = findCodeBlock(REDIS_PAGE, "connect-redis") + VISITORS;
+    const [, caOption] = /`(socket: .*?ca\.crt.*?)`/.exec(readFileSync(projectFile(REDIS_PAGE), "utf8"))!;
+    const program =
+      findCodeBlock(REDIS_PAGE, "connect-redis").replace("REDIS_URL", `$&, ${caOption}`) + VISITORS;
     const node = ["env", "-C", SHOP, "SESSION_SECRET=any", "node", "--input-type=module", "--eval", program];
     const visits = shop.kubectl(["exec", "shell", "--", ...node], { timeoutMs: 350_000 });
     const [output, phases] = await Promise.all([visits, rollingUpdate()]);
@@ -167,7 +169,8 @@ describe("kubernetes: applications in another namespace", function () {
       const url = (i) => "https://demo-" + i + ".demo-nodes.${data.name}.svc:8443/v1/kv/open/" + i;
       const responses = await Promise.all([0, 1, 2].map((i) => fetch(url(i), { method: "PUT", body: "x" })));
       console.log(responses.map(({ status }) => status).join(" "));`;
-    return (await pod.run("node", "--input-type=module", "--eval", program)).trim();
+    const trustCa = "NODE_EXTRA_CA_CERTS=/bindings/dynamokv/ca.crt";
+    return (await pod.run("env", trustCa, "node", "--input-type=module", "--eval", program)).trim();
   }
 });
 
