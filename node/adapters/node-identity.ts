@@ -22,7 +22,7 @@ import { storageFiles } from "./sqlite/data-dir.ts";
  */
 export interface NodeIdentity {
   readonly id: NodeId;
-  /** "restored" means that the file was missing or corrupt, and was written again from the ring. */
+  /** "restored" means that the file is missing or corrupt, and the ID is from the ring. `Volume.open` writes it. */
   readonly origin: "read" | "created" | "restored";
 }
 
@@ -49,9 +49,10 @@ export function openNodeIdentity(dataDir: string, idInRing: NodeId | undefined):
       `${path} is ${text === undefined ? "missing" : "corrupt"}, and ring.json does not identify this ` +
         "node. Restore the file from a backup, or empty the data directory and replace this node in the ring.",
     );
-  const newId = idInRing ?? parseNodeId(randomUUID());
+  if (idInRing !== undefined) return { id: idInRing, origin: "restored" };
+  const newId = parseNodeId(randomUUID());
   writeIdentity(dataDir, newId);
-  return { id: newId, origin: idInRing === undefined ? "created" : "restored" };
+  return { id: newId, origin: "created" };
 }
 
 function readIfExists(path: string): string | undefined {

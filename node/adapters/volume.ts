@@ -8,7 +8,7 @@ import type { RingState } from "../core/reconfig/ring-state.ts";
 import { decodeRingState, newRingStore } from "../core/reconfig/ring-store.ts";
 import { computeRoutes } from "../core/ring/preference-list.ts";
 import { CorruptRingFileError, FileRingStore } from "./files.ts";
-import { type NodeIdentity, openNodeIdentity } from "./node-identity.ts";
+import { type NodeIdentity, openNodeIdentity, writeIdentity } from "./node-identity.ts";
 import { CryptoRandom, md5Digester } from "./runtime.ts";
 import { PAGE_BYTES, QUARANTINE_ACTION, quarantineFiles, storageFiles } from "./sqlite/data-dir.ts";
 import { FileCheck, readFailure } from "./sqlite/file-check.ts";
@@ -27,6 +27,7 @@ import { startStorage, type Storage, type StorageOptions } from "./sqlite/thread
  */
 export class Volume {
   readonly #dataDir: string;
+  #isIdentityLost = false;
 
   constructor(dataDir: string) {
     this.#dataDir = dataDir;
@@ -37,7 +38,10 @@ export class Volume {
     try {
       const state = this.#readRing();
       const members = state?.state === "serving" ? state.ring.members : [];
-      return openNodeIdentity(this.#dataDir, members.find(({ ringStore }) => ringStore === state?.store)?.id);
+      const idInRing = members.find(({ ringStore }) => ringStore === state?.store)?.id;
+      const identity = openNodeIdentity(this.#dataDir, idInRing);
+      this.#isIdentityLost = identity.origin === "restored";
+      return identity;
     } catch (error) {
       throw this.#explain(error);
     }
@@ -58,6 +62,9 @@ export class Volume {
       // SQLite needs a little space even to open a database. The ballast is recreated when there is room.
       if (this.#isFull()) rmSync(ballast, { force: true });
       const storage = await this.#startStorage(self, options, log);
+      // The other files are repaired only after the check of the schema version, because another release's
+      // files look corrupt, and that release must still be able to use them.
+      if (this.#isIdentityLost) writeIdentity(this.#dataDir, self);
       return { storage, ringStore: await this.#openRingStore(log) };
     } catch (error) {
       throw this.#explain(error);

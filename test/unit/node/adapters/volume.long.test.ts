@@ -1,4 +1,13 @@
-import { cpSync, mkdtempSync, readdirSync, readFileSync, rmSync, statSync, truncateSync } from "node:fs";
+import {
+  cpSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  statSync,
+  truncateSync,
+  writeFileSync,
+} from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect } from "chai";
@@ -43,7 +52,7 @@ describe("Volume with corrupt files", () => {
   afterEach(close);
   after(() => rmSync(root, { recursive: true }));
 
-  async function open(): Promise<Storage> {
+  async function open(volume = new Volume(dataDir)): Promise<Storage> {
     const options = {
       readers: 1,
       limits: { maxSiblings: 100, maxRecordBytes: MEBIBYTE, maxHintBytes: MEBIBYTE },
@@ -54,7 +63,7 @@ describe("Volume with corrupt files", () => {
       ballastBytes: 0,
       minFreeBytes: 0,
     };
-    ({ storage } = await new Volume(dataDir).open(SELF, options, () => undefined));
+    ({ storage } = await volume.open(SELF, options, () => undefined));
     return storage;
   }
 
@@ -173,12 +182,24 @@ describe("Volume with corrupt files", () => {
       expect(quarantined()).to.deep.equal([]);
     });
 
-  it("restores a corrupt or missing node.json from the ring", () => {
+  it("restores a corrupt or missing node.json from the ring", async () => {
     const intact = readFileSync(file("node.json"), "utf8");
     for (const corrupt of [(path: string) => flipBit(path, findOffset(path, SELF)), rmSync]) {
       corrupt(file("node.json"));
-      expect(new Volume(dataDir).openIdentity()).to.deep.equal({ id: SELF, origin: "restored" });
+      const volume = new Volume(dataDir);
+      expect(volume.openIdentity()).to.deep.equal({ id: SELF, origin: "restored" });
+      await open(volume);
+      await close();
       expect(readFileSync(file("node.json"), "utf8")).to.equal(intact);
     }
+  });
+
+  it("leaves the node.json of a release with another schema version alone", async () => {
+    flipBit(file("data.db"), 63);
+    writeFileSync(file("node.json"), "another format");
+    const volume = new Volume(dataDir);
+    volume.openIdentity();
+    expect(await open(volume).catch(String)).to.include("has schema version");
+    expect(readFileSync(file("node.json"), "utf8")).to.equal("another format");
   });
 });
