@@ -263,7 +263,8 @@ export function describeFault(node: NodeView, { areNodesStarting = false } = {})
   if (recovery.peersAhead.length > 0)
     return `it exchanges no data with some members, because their tombstone GC epochs conflict. ${advice}`;
   if (areNodesStarting) return undefined;
-  if (access.error !== "") return `it denies all clients: ${access.error}. ${advice}`;
+  if (access.error !== "")
+    return `it denies all clients because it has no usable ACL: ${access.error}. ${advice}`;
   if (isIsolated(node))
     return "it cannot reach any other member. Check its log for an incompatible version, and the network";
   return undefined;

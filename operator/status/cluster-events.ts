@@ -121,8 +121,9 @@ function certificateEvents(before: DynamoClusterStatus, after: DynamoClusterStat
 function pauseEvents(before: DynamoClusterStatus, after: DynamoClusterStatus): readonly ClusterEvent[] {
   const previous = findCondition(before, "Paused")?.status;
   const current = findCondition(after, "Paused");
-  if (current === undefined || previous === current.status || previous === undefined) return [];
-  return [current.status === "True" ? normal("Paused", current.message) : normal("Resumed", current.message)];
+  // The condition is Unknown while the operator is blocked, which is not a pause.
+  if (previous === "False" && current?.status === "True") return [normal("Paused", current.message)];
+  return previous === "True" && current?.status === "False" ? [normal("Resumed", current.message)] : [];
 }
 
 function rolloutEvents(before: DynamoClusterStatus, after: DynamoClusterStatus): readonly ClusterEvent[] {

@@ -222,8 +222,8 @@ describe("operator: rollout", () => {
     };
 
     for (const [withFault, ready, cause] of [
-      [denying, true, "denies all clients: access.json is invalid"],
-      [denying, false, "denies all clients: access.json is invalid"],
+      [denying, true, "has no usable ACL: access.json is invalid"],
+      [denying, false, "has no usable ACL: access.json is invalid"],
       [isolated, true, "cannot reach any other member"],
     ] as const)
       it(`stops at the first node and can be reverted, if it is ${ready ? "" : "not "}ready and ${cause}`, () => {

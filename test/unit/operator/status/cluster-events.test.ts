@@ -3,7 +3,7 @@ import type { DynamoClusterStatus } from "../../../../operator/api/v1alpha1/clus
 import { statusSchema } from "../../../../operator/api/v1alpha1/status-schema.ts";
 import { nextStep } from "../../../../operator/plan/next-step.ts";
 import { deriveEvents } from "../../../../operator/status/cluster-events.ts";
-import { buildClusterStatus } from "../../../../operator/status/cluster-status.ts";
+import { buildBlockedStatus, buildClusterStatus } from "../../../../operator/status/cluster-status.ts";
 import { summarizeCluster } from "../../../../operator/status/cluster-summary.ts";
 import { makeCluster, makeObservedState, UNRESPONSIVE, type NodeOverrides } from "../observed-cluster.ts";
 import { leavePlan, makeScalingState } from "../resizing-cluster.ts";
@@ -48,6 +48,13 @@ describe("operator: events derived from the status", () => {
   it("report pausing and resuming", () => {
     expect(eventReasons(statusOf(), statusOf([], true))).to.deep.equal(["Paused"]);
     expect(eventReasons(statusOf([], true), statusOf())).to.deep.equal(["Resumed"]);
+    const failure = { reason: "CRDOutdated", message: "" } as const;
+    const blocked = buildBlockedStatus(
+      { ...makeCluster(), status: statusOf() },
+      failure,
+      "2026-01-01T00:00:00Z",
+    );
+    expect(eventReasons(blocked, statusOf())).to.deep.equal([]);
   });
 
   it("report the start of a rollout, and its completion once the last pod is ready", () => {
