@@ -111,19 +111,20 @@ export class ReplicaReader {
     return Array.isArray(result) ? result : queries.map(() => result);
   }
 
-  /** Reads each item that the index lists as a get would, within the same bounds as a page of a scan. */
+  /**
+   * Reads each item that the index lists as a get would. Like a message of gets, it is bounded by size but not
+   * by time, so that a busy node returns the same page as an idle one.
+   */
   #readRange(query: RangeQuery): PageRead {
-    const { hints, hash, clock } = this.#deps;
-    const untilMs = clock.monotonicMs() + MAX_READ_MS;
+    const { hints, hash } = this.#deps;
     const anyHints = mayHoldRows(hints);
     const keys = listItemKeys(query, this.#deps);
     const rows: PageRow[] = [];
     const corrupt: Uint8Array[] = [];
     this.#bytesRead = 0;
     for (const key of keys) {
-      const isFull = rows.length >= query.maxRows || this.#bytesRead >= MAX_BYTES;
-      if (rows.length > 0 && (isFull || clock.monotonicMs() >= untilMs))
-        return { status: "read", rows, through: rows.at(-1)!.key, corrupt };
+      const isFull = rows.length >= query.maxRows || this.#bytesRead >= MAX_MESSAGE_BYTES;
+      if (rows.length > 0 && isFull) return { status: "read", rows, through: rows.at(-1)!.key, corrupt };
       const name = { bucket: ITEM_BUCKET, key };
       const position = positionOf(name, hash);
       const read = this.#read({ ...name, position, want: "record" }, anyHints);
