@@ -15,6 +15,8 @@ interface Target {
   readonly client: string;
 }
 
+/** A node runs 256 writes at once. On a slow machine, it sheds those that have to queue. */
+const BATCHES_PER_NODE = 2;
 const MAX_ATTEMPTS = 20;
 const RETRY_MS = 500;
 
@@ -62,11 +64,17 @@ export class BulkClient {
 
   /** Runs the operations 0 to `count` - 1 as fast as the nodes allow. Throws unless every one returns 204. */
   async fill(nodes: readonly Target[], count: number, operation: (index: number) => object): Promise<void> {
-    await inParallel({ count: count / BATCH_OPERATIONS, concurrency: 8 * nodes.length }, async (batch) => {
-      const results = await this.batch(nodes[batch % nodes.length]!, indexesOf(batch).map(operation));
-      const failed = results.find(({ status }) => status !== 204);
-      if (failed !== undefined) throw new Error(`batch ${batch}: ${JSON.stringify(failed)}`);
-    });
+    let next = 0;
+    // Each worker keeps to one node, because they would otherwise pile up at the slowest.
+    const work = async (node: Target): Promise<void> => {
+      while (next < count / BATCH_OPERATIONS) {
+        const batch = next++;
+        const results = await this.batch(node, indexesOf(batch).map(operation));
+        const failed = results.find(({ status }) => status !== 204);
+        if (failed !== undefined) throw new Error(`batch ${batch}: ${JSON.stringify(failed)}`);
+      }
+    };
+    await Promise.all(nodes.flatMap((node) => Array.from({ length: BATCHES_PER_NODE }, () => work(node))));
   }
 
   close(): Promise<void> {

@@ -102,7 +102,9 @@ class RangeHarness extends CoordinatorHarness {
     const pending = this.coordinator.readRange({ ...defaults, ...request });
     let isDone = false;
     void pending.then(() => (isDone = true));
-    for (let sent = await this.sent(); !isDone || sent.length > 0; sent = await this.sent()) {
+    for (;;) {
+      const sent = await this.sent();
+      if (isDone && sent.length === 0) break;
       await Promise.all(sent.filter(({ to }) => !this.silent.has(to)).map((each) => this.#respondTo(each)));
       if (this.silent.size > 0) await this.advance(5);
     }
