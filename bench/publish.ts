@@ -1,6 +1,7 @@
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { format, resolveConfig } from "prettier";
+import { BULK_RESULTS, bulkReport, type BulkResult } from "./bulk/report.ts";
 import type { Comparison } from "./comparison.ts";
 import { markdownReport, replaceGeneratedSection, svgChart } from "./report.ts";
 import { ROOT } from "./system.ts";
@@ -40,7 +41,9 @@ export async function generateFiles(): Promise<Record<string, string>> {
     return [`### ${name}`, image, markdownReport(comparison)].join("\n\n");
   });
   const content = sections.join("\n\n") || "No results are stored.";
-  files[PAGE] = await formatFile(PAGE, replaceGeneratedSection(read(PAGE), "results", content));
+  const bulk = bulkReport(JSON.parse(read(BULK_RESULTS)) as BulkResult);
+  const page = replaceGeneratedSection(read(PAGE), "bulk", bulk);
+  files[PAGE] = await formatFile(PAGE, replaceGeneratedSection(page, "results", content));
   return files;
 }
 

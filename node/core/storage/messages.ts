@@ -51,7 +51,7 @@ const FIXED_BYTES = 112;
 const OWNER_BYTES = 48;
 /** Encodes an absent `startDeadlineMs`. A running clock never reads 0. */
 const NO_DEADLINE = 0;
-/** Limits the GC candidates in one command to a few milliseconds of the writer's time. */
+/** Limits the GC candidates in one command to about 15 ms of the writer's time. */
 export const MAX_GC_ROWS_PER_COMMAND = 256;
 
 const originCodec = optional(varint);
