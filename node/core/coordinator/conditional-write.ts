@@ -300,7 +300,7 @@ export class ConditionalWrites {
     if (isError(applied)) return requestError(applied.code, applied.message);
     dots.take(dot);
     const { timestampMs: modifiedMs, timeToLive: expiry, originMs, seenUntilMs } = version;
-    const head = { dot, nowMs, modifiedMs, originMs, expiry, seenUntilMs, isLww: true };
+    const head = { dot, nowMs, modifiedMs, originMs, expiry, seenUntilMs, isLww: true, settings };
     return storeDocument(writeDocument(record, { ...head, cells: applied.cells }), read.plan, this.#deps);
   }
 

@@ -228,6 +228,7 @@ function applyUpdate(
     originMs: isLww && sources.length > 0 ? newestOrigin({ siblings: sources }) : undefined,
     expiry: update.keepsExpiry ? latestExpiry(sources) : toExpiry(update.timeToLive, nowMs),
     isLww,
+    settings,
   });
 }
 

@@ -308,6 +308,7 @@ export interface DocumentVersion {
   readonly isLww: boolean;
   /** See `Put`. Defaults to the latest time of the superseded siblings. */
   readonly seenUntilMs?: number | undefined;
+  readonly settings: DocumentSettings;
 }
 
 /**
@@ -315,7 +316,10 @@ export interface DocumentVersion {
  * that cannot be converted. In a last-write-wins bucket it supersedes those too.
  */
 export function writeDocument(record: KeyRecord, version: DocumentVersion): KeyRecord {
-  const { cells, requests = record.document?.requests ?? [], dot, nowMs, isLww } = version;
+  const { document = emptyDocument, ...plain } = record;
+  const { cells, requests: log = document.requests, dot, nowMs, isLww, settings } = version;
+  // A request must not outlast the compaction of its cell, or its duplicate would count as removed.
+  const requests = log.filter(({ executedMs }) => executedMs >= nowMs - settings.documentIdleMs);
   const { modifiedMs, originMs, expiry } = version;
   const hasPlainValues = !isLww && record.siblings.some(({ head, tombstone }) => !head && !tombstone);
   const others = hasPlainValues ? readDocument(record, nowMs, isLww).others : [];
@@ -339,9 +343,8 @@ export function writeDocument(record: KeyRecord, version: DocumentVersion): KeyR
     expiry,
     head,
   };
-  const { document = emptyDocument, ...plain } = record;
   const upToDot = { ...emptyVectorClock, vector: new Map([[dot.actor, dot.n]]) };
-  const requestClock = requests.length === 0 ? emptyVectorClock : join(document.requestClock, upToDot);
+  const requestClock = requests.length === 0 ? document.requestClock : join(document.requestClock, upToDot);
   return withDocument(put(plain, { seen, seenUntilMs, dot, value, isLww }), {
     cells,
     requests,
@@ -358,7 +361,7 @@ const EMPTY = new Uint8Array(0);
 export function logRequest(
   requests: readonly LoggedRequest[],
   request: LoggedRequest,
-  { maxDocumentRequests, documentIdleMs }: DocumentSettings,
+  { maxDocumentRequests }: DocumentSettings,
 ): LoggedRequest[] {
   const earlier = requests.toSorted((a, b) => b.executedMs - a.executedMs || b.dot.n - a.dot.n);
   const groups = [
@@ -374,7 +377,7 @@ export function logRequest(
       group.requests <= maxDocumentRequests &&
       group.increments <= MAX_LOGGED_INCREMENTS &&
       group.pathLength <= MAX_LOGGED_PATH_LENGTH;
-    return each === request || (fits && each.executedMs >= request.executedMs - documentIdleMs);
+    return each === request || fits;
   });
   return kept.sort((a, b) => compareDots(a.dot, b.dot));
 }

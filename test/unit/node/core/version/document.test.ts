@@ -72,7 +72,7 @@ function update(record: KeyRecord, operations: DocumentOperation[], options: Opt
   const expiry =
     ttlMs === undefined ? undefined : { expiresAtMs: nowMs + ttlMs, renewableUntilMs: nowMs + ttlMs };
   const version = { cells: applied.cells, requests, dot, nowMs, modifiedMs: nowMs, expiry, isLww: false };
-  return decodeRecord(encodeRecord(writeDocument(record, version)));
+  return decodeRecord(encodeRecord(writeDocument(record, { ...version, settings })));
 }
 
 function plain(text: string, requestId = "", contentType = "application/json") {
@@ -244,6 +244,16 @@ describe("documents", () => {
       const removed = update(second, [remove(["milk"]), remove(["tags"], ["c"])]);
       expect(shown(merge(first, removed))).to.equal('{"city":"Rome","tags":["a","b"]}');
       expect(shown(merge(first, deleteSeen(second)))).to.equal("");
+    });
+
+    it("counts once after a Redis command, which logs no request, has compacted the counter", () => {
+      const both = merge(
+        ...([2, 3].map((node) => repeat(1, EMPTY, { node, id: 7 })) as [KeyRecord, KeyRecord]),
+      );
+      const [nowMs, settings] = [2 * DAY_MS, defaultSettings];
+      const cells = compactCounters(readDocument(both, nowMs, true).cells, nowMs, settings);
+      const head = { dot: nextDot(both, 4), nowMs, modifiedMs: nowMs, expiry: undefined, isLww: true };
+      expect(shown(merge(both, writeDocument(both, { ...head, cells, settings })))).to.equal("1");
     });
 
     it("is remembered after a delete on a node that knew it only from the context", () => {
