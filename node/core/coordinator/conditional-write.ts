@@ -37,7 +37,14 @@ import {
   valueCodec,
 } from "./key-operations.ts";
 import { KeyQueue } from "./key-queue.ts";
-import { catchUpWithSender, requestError, planRequest, remainingMs, type RequestPlan } from "./plan.ts";
+import {
+  beforeDeadline,
+  catchUpWithSender,
+  requestError,
+  planRequest,
+  remainingMs,
+  type RequestPlan,
+} from "./plan.ts";
 import { checkDiskQueue, coordinatePut, type Write } from "./put.ts";
 import { majorityQuorum } from "./quorum.ts";
 import type { RequestedTimeToLive, RequestError, RequestErrorCode, BucketKey, WriteResult } from "./types.ts";
@@ -156,8 +163,12 @@ export class ConditionalWrites {
   async #runOn(owner: NodeId, request: ConditionalWriteRequest, { ring }: RequestPlan): Promise<Execution> {
     const { self, rpc, clock } = this.#deps;
     const { timeoutMs } = request;
-    if (owner === self)
-      return this.#queue.enqueue({ ...request, deadlineMs: clock.monotonicMs() + timeoutMs });
+    if (owner === self) {
+      const deadlineMs = clock.monotonicMs() + timeoutMs;
+      const execution = this.#queue.enqueue({ ...request, deadlineMs });
+      const limit = { deadlineMs: deadlineMs + BATCH_GRACE_MS };
+      return (await beforeDeadline(execution, limit, this.#deps)) ?? resultUnknown;
+    }
     const body = {
       ...request,
       timeoutMs: timeoutMs - responseAllowanceMs(timeoutMs),
@@ -421,6 +432,11 @@ function toTombstone(applied: readonly KeyOperation[], seen: CausalContext, nowM
   };
 }
 
+/**
+ * How long a write waits for its batch after its deadline. The batch may run under a later deadline, but its
+ * error is more precise if it has the same one.
+ */
+const BATCH_GRACE_MS = 50;
 /** The maximum random backoff after two concurrent creates of one key have both withdrawn. */
 const MAX_BACKOFF_MS = 40;
 const EMPTY = new Uint8Array(0);
