@@ -181,8 +181,15 @@ export class Cluster {
 
   /** The keys of all workloads that run during fault injection. */
   get keys(): readonly string[] {
-    const { keys, lwwKeys = [], outageKeys = [], documentKeys = [], agingKeys = [] } = this.scenario;
-    return [...keys, ...lwwKeys, ...outageKeys, ...documentKeys, ...agingKeys];
+    const {
+      keys,
+      lwwKeys = [],
+      outageKeys = [],
+      documentKeys = [],
+      agingKeys = [],
+      counterKey = [],
+    } = this.scenario;
+    return [...keys, ...lwwKeys, ...outageKeys, ...documentKeys, ...agingKeys].concat(counterKey);
   }
 
   /** All nodes have the same settings. */

@@ -147,6 +147,7 @@ export const REQUIRED_MARKS = [
   "update executed twice",
   "final document checked",
   "compacted counter checked",
+  "Redis counter checked",
   "bucket settings changed",
   "user changed concurrently",
   "write with a quorum during an outage, ring settled",

@@ -133,6 +133,8 @@ export interface Scenario {
   readonly documentKeys?: readonly string[];
   /** Documents that are updated over several days at the end of the run (phases/document-aging.ts). */
   readonly agingKeys?: readonly string[];
+  /** A Redis counter that additional clients increment (workload/redis-counter.ts). */
+  readonly counterKey?: string;
   /** Whether clients also run scans. */
   readonly scans?: boolean;
   /** Whether the run includes the watch phase (phases/watches.ts). */
@@ -245,7 +247,7 @@ export function generateScenario(seed: number): Scenario {
     ...(!losesMajority &&
       Math.min(cluster.replicas, nodes.length) > 1 &&
       generateLwwKeys(random.fork("lww"))),
-    ...documents?.keys,
+    ...(documents?.keys ?? (random.fork("counter").chance(0.3) && { counterKey: `${LWW_PREFIX}-counter` })),
     settings: {
       ...generateSettings(random.fork("settings")),
       ...documents?.settings,

@@ -25,6 +25,7 @@ import { Client } from "./workload/client.ts";
 import { DocumentClients } from "./workload/document-clients.ts";
 import type { ScheduledOperation } from "./workload/history.ts";
 import { LwwClients } from "./workload/lww-clients.ts";
+import { RedisCounter } from "./workload/redis-counter.ts";
 import { Trace } from "./world/trace.ts";
 
 /** Runs one simulation through all of its phases. */
@@ -117,7 +118,10 @@ async function run(
   activeClients += lwwClients.length;
   for (const each of lwwClients)
     void each.run((random) => random.between(0, LWW_SPAN_MS)).finally(() => (activeClients -= 1));
-  const documents = (scenario.documentKeys ?? []).map((key) => new DocumentClients(cluster, key));
+  const documents = [
+    ...(scenario.documentKeys ?? []).map((key) => new DocumentClients(cluster, key)),
+    ...(scenario.counterKey === undefined ? [] : [new RedisCounter(cluster, scenario.counterKey)]),
+  ];
   activeClients += documents.length;
   for (const each of documents) void each.run().finally(() => (activeClients -= 1));
   await loop.runUntil(startedMs + VIRTUAL_LIMIT_MS, () => activeClients === 0);

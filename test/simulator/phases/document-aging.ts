@@ -62,7 +62,10 @@ export async function checkDocumentAging(cluster: Cluster, keys: readonly string
 }
 
 /** Checks the final state of each document. The cluster must have converged. */
-export async function checkDocuments(cluster: Cluster, documents: readonly DocumentClients[]): Promise<void> {
+export async function checkDocuments(
+  cluster: Cluster,
+  documents: readonly Pick<DocumentClients, "checkFinalState">[],
+): Promise<void> {
   if (documents.length === 0) return;
   await reconnect(cluster);
   await complete(
