@@ -18,6 +18,7 @@ import type {
 } from "../core/coordinator/types.ts";
 import type { Reservation } from "../core/memory-budget.ts";
 import { REDIS_DATABASES, redisBucket } from "../core/ring/ring.ts";
+import { toClientName } from "../core/version/item-name.ts";
 import { type Admission, OverloadedError, type RequestClass, type Slot } from "../server/admission.ts";
 import { roundCursor } from "../server/scan-cursor.ts";
 import type { KeyValueService } from "../server/service.ts";
@@ -221,8 +222,9 @@ export class Keyspace {
       async ({ options, reservation }) =>
         roundCursor(await this.node.service.scanPage({ ...pageRequest, options, reservation }), pageRequest),
     );
-    const { records, next } = result;
-    return { keys: records.map(({ key }) => key), records, next };
+    // HTTP clients can store items in a database's bucket, but Redis has no names for them.
+    const records = result.records.filter((record) => toClientName(record).sort === undefined);
+    return { keys: records.map(({ key }) => key), records, next: result.next };
   }
 
   /** Acquires an admission slot and calls the coordinator. The command is not shed before its deadline. */

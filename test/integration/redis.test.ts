@@ -116,6 +116,14 @@ describe("Redis clients", () => {
     expect(await client.hkeys("large")).to.have.members(["a", "c"]);
   });
 
+  it("do not see the items in a database's bucket, whichever way they list its keys", async () => {
+    const client = connect(portOf(1), { db: 9 });
+    await client.set("a", "tea");
+    await fetch(`http://${harness.nodes(1)[0]!.client}/v1/items/redis.9/a/1`, { method: "PUT", body: "tea" });
+    expect(await client.keys("*")).to.deep.equal(["a"]);
+    expect(await client.scanStream({ type: "string" }).toArray()).to.deep.equal([["a"]]);
+  });
+
   it("can empty all databases with FLUSHALL without affecting other buckets or items", async () => {
     const clients = [0, 15].map((db) => connect(portOf(1), { db }));
     const others = ["kv/carts/a", "kv/redis.16/a", "items/redis.0/a/1"].map(
