@@ -22,8 +22,8 @@ import type {
  * Reads one page (page.ts) of a collection, in sort key order. The cursor is an item's stored key
  * (version/item-name.ts), and all rows are in the partition of the collection's key.
  *
- * Owners do not list deleted items. If one owner has missed a delete, only it lists the item, so the item is
- * read with a get, which finds the tombstone.
+ * Owners do not list deleted or expired items. If one owner has missed a delete, only it lists the item, so the
+ * item is read with a get, which finds the tombstone.
  */
 export async function readRange(request: RangeRequest, deps: PageDeps & ReadDeps): Promise<RangeResult> {
   const { bucket, key, isReverse, projection: content } = request;
@@ -44,7 +44,8 @@ export async function readRange(request: RangeRequest, deps: PageDeps & ReadDeps
     through,
     planKey: request,
     list: async ({ after, maxRows }, plan) => {
-      const query = { ...behind(after, range), content, maxRows: Math.max(maxRows, minRows) };
+      const nowMs = Math.floor(deps.clusterTimeMs());
+      const query = { ...behind(after, range), nowMs, content, maxRows: Math.max(maxRows, minRows) };
       minRows = MIN_ROWS_AFTER_SHORT_ROUND;
       const lists = await queryOwners(query, plan, deps);
       return lists === undefined ? { lists: [], complete: after } : { lists, complete: through };
@@ -63,8 +64,8 @@ export async function readRange(request: RangeRequest, deps: PageDeps & ReadDeps
 const EMPTY = new Uint8Array(0);
 
 /**
- * A round that does not fill the page has met expired items, or deletes that an owner has missed. There may be
- * many more, which a small limit would pass only a few at a time.
+ * A round that does not fill the page may have met deletes that an owner has missed. There may be many more,
+ * which a small limit would pass only a few at a time.
  */
 const MIN_ROWS_AFTER_SHORT_ROUND = 100;
 

@@ -49,7 +49,15 @@ export type PageQuery = TypeOf<typeof pageQueryCodec>;
 export type PageRange = PageQuery["ranges"][number];
 
 /** Selects the items whose stored keys (version/item-name.ts) satisfy from <= key < to. */
-export const rangeQueryCodec = struct({ from: name, to: name, isReverse: bool, content, maxRows: varint });
+export const rangeQueryCodec = struct({
+  from: name,
+  to: name,
+  isReverse: bool,
+  // The coordinator's cluster time. Items that have expired by then are omitted.
+  nowMs: varint,
+  content,
+  maxRows: varint,
+});
 export type RangeQuery = TypeOf<typeof rangeQueryCodec>;
 
 const rowCodec = struct({
@@ -66,7 +74,7 @@ export const pageReadCodec = oneOf(
   {
     read: struct({
       status: literal("read"),
-      // In the order of the query. Expired records are included, and in a scan also deleted ones.
+      // In the order of the query. A scan includes deleted and expired records.
       rows: list(rowCodec, Infinity),
       // If the result is truncated, the position or stored key up to which it is complete.
       through: optional(name),

@@ -1,6 +1,6 @@
 import { MalformedBytes, tryDecode } from "../../codec/bytes.ts";
 import { decode, encode, type Codec } from "../../codec/codec.ts";
-import { type Database, DatabaseError, type StoredRow } from "../../ports/database.ts";
+import { type Database, DatabaseError, type ItemRange, type StoredRow } from "../../ports/database.ts";
 import {
   CORRUPT_INDEX_POSITION,
   type HintBatch,
@@ -14,7 +14,7 @@ import type { PageContent, PageQuery, PageRange, PageRead, PageRow, RangeQuery }
 import { positionOf } from "../../ring/ring.ts";
 import { decodeRecord, encodeRecord } from "../../version/codec.ts";
 import { type ClientName, ITEM_BUCKET, successorOf, toClientName } from "../../version/item-name.ts";
-import { compareBytes, merge } from "../../version/record.ts";
+import { compareBytes, merge, visibleSiblings } from "../../version/record.ts";
 import { stripSuperseded } from "../../version/superseded.ts";
 import {
   type BulkResponses,
@@ -45,6 +45,8 @@ interface ReplicaReaderDeps {
  * resends the remaining queries. A single record may exceed the limit.
  */
 const MAX_MESSAGE_BYTES = 1024 * 1024;
+/** Limits the work of one range query, including the expired items that it skips. Gets may be waiting. */
+const [MAX_ITEMS_READ, MAX_ITEM_BYTES_READ] = [2_500, 4 * 1024 * 1024];
 
 type Tables = Pick<ReplicaReaderDeps, "data" | "hints">;
 
@@ -114,23 +116,34 @@ export class ReplicaReader {
   /**
    * Reads each item that the index lists as a get would. Like a message of gets, it is bounded by size but not
    * by time, so that a busy node returns the same page as an idle one.
+   *
+   * Expired items stay in the index until they are swept, so a collection with a TTL always has some. They are
+   * omitted like deleted ones, so that they do not take the place of the items that follow them. If another
+   * owner has a renewal or a newer value, it lists the item and the coordinator reads it with a get.
    */
   #readRange(query: RangeQuery): PageRead {
     const { hints, hash } = this.#deps;
     const anyHints = mayHoldRows(hints);
-    const keys = listItemKeys(query, this.#deps);
     const rows: PageRow[] = [];
     const corrupt: Uint8Array[] = [];
+    let rowsRead = 0;
+    let bytes = 0;
+    let through: Uint8Array | undefined;
     this.#bytesRead = 0;
-    for (const key of keys) {
-      const isFull = rows.length >= query.maxRows || this.#bytesRead >= MAX_MESSAGE_BYTES;
-      if (rows.length > 0 && isFull) return { status: "read", rows, through: rows.at(-1)!.key, corrupt };
+    for (const key of itemKeysIn(query, this.#deps)) {
+      const isFull = rows.length >= query.maxRows || bytes >= MAX_MESSAGE_BYTES;
+      const isExhausted = rowsRead >= MAX_ITEMS_READ || this.#bytesRead >= MAX_ITEM_BYTES_READ;
+      if (rowsRead > 0 && (isFull || isExhausted)) return { status: "read", rows, through, corrupt };
+      rowsRead += 1;
+      through = key;
       const name = { bucket: ITEM_BUCKET, key };
       const position = positionOf(name, hash);
       const read = this.#read({ ...name, position, want: "record" }, anyHints);
       if (read.status === "corrupt") corrupt.push(position);
       // An unreadable item is still listed, so that the coordinator reads it from other replicas.
       const { digest, record } = read.status === "found" ? read : { digest: NO_DIGEST, record: undefined };
+      if (record !== undefined && hasNoValue(record, query.nowMs)) continue;
+      bytes += record?.length ?? 0;
       rows.push({ ...name, position, digest, record: record && projectRecord(record, query.content) });
     }
     return { status: "read", rows, through: undefined, corrupt };
@@ -364,23 +377,41 @@ function matchesQuery(
   return prefix.length === 0 || compareBytes(key.subarray(0, prefix.length), prefix) === 0;
 }
 
+/** Yields the union of the range's keys in both databases, in order. */
+function* itemKeysIn(query: RangeQuery, tables: Tables): Generator<Uint8Array, void, undefined> {
+  let range: ItemRange = query;
+  // Unless items have expired, one more than `maxRows` is enough to tell whether the range continues.
+  for (let limit = query.maxRows + 1; ; limit = POSITIONS_PER_READ) {
+    const keys = listItemKeys(range, limit, tables);
+    yield* keys.filter((key, i) => i === 0 || compareBytes(keys[i - 1]!, key) !== 0);
+    if (keys.length < limit) return;
+    const last = keys.at(-1)!;
+    range = range.isReverse ? { ...range, to: last } : { ...range, from: successorOf(last) };
+  }
+}
+
 /**
- * The first keys of the range in either database, in order. One more than `maxRows` tells whether the range
- * continues. Throws DatabaseError if an index is out of order, because the coordinator's cursor could then
- * skip items or move backwards.
+ * The first `limit` index entries of the range, in order. A key that is in both databases appears twice. Throws
+ * DatabaseError if an index is out of order, because the coordinator's cursor could then skip items or move
+ * backwards.
  */
-function listItemKeys(query: RangeQuery, { data, hints }: Tables): Uint8Array[] {
-  const compare = (a: Uint8Array, b: Uint8Array): number => compareBytes(a, b) * (query.isReverse ? -1 : 1);
+function listItemKeys(range: ItemRange, limit: number, { data, hints }: Tables): Uint8Array[] {
+  const compare = (a: Uint8Array, b: Uint8Array): number => compareBytes(a, b) * (range.isReverse ? -1 : 1);
   const keys = [data, hints].flatMap((database) => {
-    const listed = database.itemKeys(query, query.maxRows + 1);
+    const listed = database.itemKeys(range, limit);
     const isValid = (key: Uint8Array, i: number): boolean =>
-      compareBytes(query.from, key) <= 0 &&
-      compareBytes(key, query.to) < 0 &&
+      compareBytes(range.from, key) <= 0 &&
+      compareBytes(key, range.to) < 0 &&
       (i === 0 || compare(listed[i - 1]!, key) <= 0);
     if (listed.every(isValid)) return listed;
     throw new DatabaseError("corrupt", "the item index is out of order");
   });
-  return keys.sort(compare).filter((key, i) => i === 0 || compare(keys[i - 1]!, key) !== 0);
+  return keys.sort(compare).slice(0, limit);
+}
+
+/** False for undecodable bytes. */
+function hasNoValue(record: Uint8Array, nowMs: number): boolean {
+  return tryDecode(() => visibleSiblings(decodeRecord(record), nowMs).length) === 0;
 }
 
 const EMPTY = new Uint8Array(0);

@@ -33,8 +33,10 @@ const numbered = (from: number, to: number): string[] =>
 const bytesOf = (text: string): Uint8Array => Buffer.from(text, "latin1");
 const textOf = (bytes: Uint8Array): string => Buffer.from(bytes).toString("latin1");
 
+type ItemState = "live" | "expired" | "deleted";
+
 /** The record of an item after its put, or after the delete that follows it. */
-function itemRecord(sort: string, state: "live" | "deleted", key: Uint8Array = CART.key): IncomingRecord {
+function itemRecord(sort: string, state: ItemState, key: Uint8Array = CART.key): IncomingRecord {
   const name = toStoredName({ ...CART, key, sort: bytesOf(sort) });
   const value = {
     tombstone: false,
@@ -42,6 +44,7 @@ function itemRecord(sort: string, state: "live" | "deleted", key: Uint8Array = C
     contentType: "",
     modifiedMs: NOW_MS,
     requestId: "",
+    expiry: state === "expired" ? { expiresAtMs: NOW_MS, renewableUntilMs: NOW_MS } : undefined,
   };
   let record = put(emptyRecord(name), { seen: emptyVectorClock, dot: { actor: ACTOR, n: 1 }, value });
   if (state === "deleted") {
@@ -156,7 +159,7 @@ describe("a range read", () => {
   beforeEach(() => (cluster = new RangeHarness()));
   afterEach(() => cluster.close());
 
-  const plant = (sorts: readonly string[], state: "live" | "deleted", owners = EVERYWHERE): Promise<void> =>
+  const plant = (sorts: readonly string[], state: ItemState, owners = EVERYWHERE): Promise<void> =>
     cluster.plant(
       sorts.map((sort) => itemRecord(sort, state)),
       owners,
@@ -197,6 +200,21 @@ describe("a range read", () => {
       [0],
     );
     expect(await cluster.all({ options: { ...noOptions, r: 1 } })).to.deep.equal(["a", "c"]);
+  });
+
+  it("fills a page with the items behind a run of expired ones, since a watch covers only one page", async () => {
+    await plant([...numbered(0, 500), ...numbered(502, 1_000)], "expired");
+    await plant(numbered(500, 502), "live");
+    for (const isReverse of [false, true]) {
+      const { sorts, next } = await cluster.page({ isReverse, limit: 3 });
+      expect([sorts.sort(), next]).to.deep.equal([numbered(500, 502), undefined]);
+    }
+  });
+
+  it("includes an item that has expired on one owner, which missed its renewal", async () => {
+    await plant(["a"], "expired", [0]);
+    await plant(["a"], "live", [1, 2]);
+    expect(await cluster.all()).to.deep.equal(["a"]);
   });
 
   it("hedges instead of waiting for a silent owner, and fails without R owners", async () => {
