@@ -19,7 +19,9 @@ import {
   counterValue,
   MAX_DOCUMENT_ELEMENTS,
   MAX_PATH_NAMES,
+  MAX_STORED_LENGTH,
   readDocument,
+  storedLength,
   toCells,
   typeOfCells,
 } from "./document.ts";
@@ -77,12 +79,15 @@ export function applyDocumentOperations(
 ): AppliedOperations | DocumentError {
   const cells = [...before];
   const results: bigint[] = [];
+  const maxLength = Math.max(MAX_STORED_LENGTH, storedLength(before));
+  const { maxDocumentBytes } = execution.settings;
   for (const operation of operations) {
     const result = applyOperation(cells, operation, execution);
     if (isError(result)) return result;
+    // Checking the exact limits takes time in proportion to this length.
+    if (storedLength(cells) > maxLength) return tooLarge(maxDocumentBytes);
     results.push(BigInt(result));
   }
-  const { maxDocumentBytes } = execution.settings;
   return exceedsLimits(before, cells, maxDocumentBytes)
     ? tooLarge(maxDocumentBytes)
     : { kind: "applied", cells, results };

@@ -40,6 +40,23 @@ export const MAX_PATH_NAMES = 8;
 export const MAX_DOCUMENT_ELEMENTS = 2_000;
 /** The highest limit on the size of a document's paths and values. */
 export const MAX_DOCUMENT_BYTES = 4 * 1024 * 1024;
+/**
+ * Neither an operation nor a conversion grows the cells of a document beyond this `storedLength`. Every cell
+ * repeats its path, so a few kilobytes of JSON could otherwise take gigabytes.
+ */
+export const MAX_STORED_LENGTH = 2 * MAX_DOCUMENT_BYTES;
+
+/** The approximate size of cells in a record, in characters. It takes constant time for each cell. */
+export function storedLength(cells: readonly Cell[]): number {
+  return cells.reduce((sum, cell) => sum + cellLength(cell), 0);
+}
+
+function cellLength(cell: Cell): number {
+  return CELL_OVERHEAD + cell.path.length + (cell.kind === "counter" ? 0 : cell.value.length);
+}
+
+/** The kind, dot and time of a cell. */
+const CELL_OVERHEAD = 24;
 
 /**
  * The values that a reader gets at cluster time `nowMs`. A document is one value: its JSON text, under a dot
@@ -84,7 +101,10 @@ export interface DocumentView {
   readonly others: readonly Sibling[];
 }
 
-/** A head without a live cell is not among the sources, because it acts as a tombstone. */
+/**
+ * A head without a live cell is not among the sources, because it acts as a tombstone. A plain value for which
+ * the document has no room is among the others.
+ */
 export function readDocument(record: KeyRecord, nowMs: number, isLww: boolean): DocumentView {
   const visible = isLww ? visibleLwwVersions(record, nowMs) : visibleSiblings(record, nowMs);
   const { cells: stored, requests } = record.document ?? emptyDocument;
@@ -92,7 +112,7 @@ export function readDocument(record: KeyRecord, nowMs: number, isLww: boolean): 
   const sources = visible.filter(({ head }) => head !== undefined && hasLiveCell(head, cells));
   const others: Sibling[] = [];
   for (const sibling of visible.filter(isPlain)) {
-    const converted = convertValue(sibling);
+    const converted = convertValue(sibling, MAX_STORED_LENGTH - storedLength(cells));
     (converted === undefined ? others : sources).push(sibling);
     if (converted !== undefined) cells = sortCells([...cells, ...converted]);
   }
@@ -114,17 +134,15 @@ function sortCells(cells: Cell[]): Cell[] {
 /**
  * Returns the sorted cells of a plain value, or undefined unless it is a decimal integer, or JSON that has a
  * JSON content type and is within twice the limits of a document. The factor allows for restoring a document
- * that a merge has grown.
+ * that a merge has grown. `maxLength` limits the `storedLength` of the cells of JSON.
  *
  * The cells take the value's dot. Two nodes that convert it therefore produce the same cells, and a delete that
  * has seen the value removes them.
  */
-export function convertValue({
-  value,
-  contentType,
-  dot,
-  modifiedMs,
-}: Pick<Sibling, "value" | "contentType" | "dot" | "modifiedMs">): Cell[] | undefined {
+function convertValue(
+  { value, contentType, dot, modifiedMs }: Sibling,
+  maxLength: number,
+): Cell[] | undefined {
   const digits = value.length <= MAX_INTEGER_LENGTH ? toLatin1(value) : "";
   if (INTEGER.test(digits))
     return [{ kind: "register", path: "", dot, value: formatInteger(BigInt(digits)), modifiedMs }];
@@ -132,7 +150,7 @@ export function convertValue({
   if (mediaType !== "application/json" && mediaType !== DOCUMENT_CONTENT_TYPE) return undefined;
   if (value.length > 2 * MAX_DOCUMENT_BYTES) return undefined;
   const json = tryDecode(() => parseBoundedJson(value, MAX_JSON_ELEMENTS, parseExactJson));
-  return json === undefined ? undefined : toCells(json, [], { dot, modifiedMs });
+  return json === undefined ? undefined : toCells(json, [], { dot, modifiedMs }, maxLength);
 }
 
 /** Bounds the time and memory for parsing a value. Registers can contain large arrays. */
@@ -143,12 +161,13 @@ export function toCells(
   json: unknown,
   names: readonly string[],
   { dot, modifiedMs }: { readonly dot: Dot; readonly modifiedMs: number },
+  maxLength = MAX_STORED_LENGTH,
 ): Cell[] | undefined {
   const cells: Cell[] = [];
   let length = 0;
-  const add = (cell: Cell & { value: string }): boolean => {
-    length += cell.path.length + cell.value.length;
-    return cells.push(cell) <= 2 * MAX_DOCUMENT_ELEMENTS && length <= 2 * MAX_DOCUMENT_BYTES;
+  const add = (cell: Cell): boolean => {
+    length += cellLength(cell);
+    return cells.push(cell) <= 2 * MAX_DOCUMENT_ELEMENTS && length <= maxLength;
   };
   const visit = (value: unknown, path: Path, depth: number): boolean => {
     if (isSet(value)) return value.every((member) => add({ kind: "member", path, dot, value: member }));

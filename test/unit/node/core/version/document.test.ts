@@ -3,9 +3,10 @@ import fc from "fast-check";
 import { decodeUtf8, encodeUtf8 } from "../../../../../node/core/codec/bytes.ts";
 import { isError } from "../../../../../node/core/errors.ts";
 import { defaultSettings } from "../../../../../node/core/settings.ts";
-import { toPath } from "../../../../../node/core/version/cells.ts";
+import { type Cell, toPath } from "../../../../../node/core/version/cells.ts";
 import { decodeRecord, encodeRecord } from "../../../../../node/core/version/codec.ts";
 import {
+  type AppliedOperations,
   applyDocumentOperations,
   compactCounters,
   type DocumentOperation,
@@ -164,6 +165,21 @@ describe("documents", () => {
       const restored = putBlind(EMPTY, shown(large));
       expect(JSON.parse(shown(update(restored, [remove([], ["a1"])])))).to.have.length(3_999);
     });
+
+    it("limits the stored size as well, in which every cell repeats its path", () => {
+      const operation = increment(["x".repeat(500_000)]);
+      const execution = (node: number) => ({
+        dot: nextDot(EMPTY, node),
+        nowMs: 1,
+        settings: defaultSettings,
+      });
+      let cells: readonly Cell[] = [];
+      for (let node = 1; node <= 16; node++)
+        ({ cells } = applyDocumentOperations(cells, [operation], execution(node)) as AppliedOperations);
+      expect(applyDocumentOperations(cells, [operation], execution(17))).to.include({
+        code: "record_too_large",
+      });
+    });
   });
 
   describe("plain values", () => {
@@ -224,6 +240,14 @@ describe("documents", () => {
       const record = putBlind(putBlind(update(EMPTY, [set(["a"], 1)]), '{"b":2}'), "text", "text/plain");
       expect(shown(record)).to.equal('{"a":1,"b":2} | text');
       expect(shown(update(record, [remove(["a"])]))).to.equal('{"b":2} | text');
+    });
+
+    it("keeps JSON as a sibling if the document has no room for its cells", () => {
+      const members = Array.from({ length: 100 }, (_, i) => String(i));
+      const [first, second] = ["a", "b"].map((name) => JSON.stringify({ [name.repeat(50_000)]: members }));
+      const record = update(putBlind(putBlind(EMPTY, first!), second!), [remove(["missing"])]);
+      expect(record.document!.cells).to.have.length(100);
+      expect(shown(record).split(" | ")[1]).to.equal(second);
     });
   });
 
