@@ -12,7 +12,12 @@ import {
   type DocumentOperation,
   writeDocument,
 } from "../version/document-update.ts";
-import { DOCUMENT_CONTENT_TYPE, readDocument, visibleValues } from "../version/document.ts";
+import {
+  DOCUMENT_CONTENT_TYPE,
+  MAX_STORED_LENGTH,
+  readDocument,
+  visibleValues,
+} from "../version/document.ts";
 import {
   emptyRecord,
   type Expiry,
@@ -306,7 +311,7 @@ export class ConditionalWrites {
       read.canCompact ? compactCounters(cells, nowMs, settings) : cells,
       operations,
       // KeyState has enforced the size limit for each operation, so that it does not fail the whole batch.
-      { dot, nowMs, settings: { ...settings, maxDocumentBytes: Infinity } },
+      { dot, nowMs, settings: { ...settings, maxDocumentBytes: MAX_STORED_LENGTH } },
     );
     if (isError(applied)) return requestError(applied.code, applied.message);
     dots.take(dot);

@@ -265,7 +265,7 @@ function tooFewOwners(ownersResponded: number, r: number): RequestError {
 const notConvertible = requestError(
   "wrong_type",
   "the key's value cannot become a document, because it is not JSON with the content type application/json, " +
-    "or is too large: delete it first, or use another key",
+    "or is too large: put it again with that content type, delete it, or use another key",
 );
 
 const timedOut = requestError(
