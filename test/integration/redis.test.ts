@@ -81,6 +81,17 @@ describe("Redis clients", () => {
       expect(await (await fetch(url(key))).json()).to.deep.equal(json);
   });
 
+  it("can read and remove any member that an HTTP client has added, and get back their own", async () => {
+    const client = connect(portOf(1), { db: 7 });
+    const operations = [{ op: "add", path: [], members: ["\0", "\0!!", "\0dGVh"] }];
+    const url = `http://${harness.nodes(2)[1]!.client}/v1/kv/redis.7/odd`;
+    await fetch(url, { method: "POST", body: JSON.stringify({ operations }) });
+    await client.sadd("odd", "\0rO0A");
+    const members = await client.smembers("odd");
+    expect(members).to.have.members(["\0", "\0!!", "\0dGVh", "\0rO0A"]);
+    expect(await client.srem("odd", ...members)).to.equal(4);
+  });
+
   it("get the database's default TTL for a new hash or set, and keep a TTL through later writes", async () => {
     expectCode(await harness.command(1, ["bucket", "set", "redis.8", "--ttl", "1d"]), 0);
     const client = connect(portOf(1), { db: 8 });

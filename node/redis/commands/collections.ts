@@ -165,11 +165,21 @@ function incrementField(key: Buffer, [field, argument]: readonly Buffer[]): Step
   };
 }
 
-/** Documents hold text, so bytes that are not UTF-8, or that begin with NUL, become NUL and their base64. */
+/**
+ * Documents hold text, so bytes that are not UTF-8 are escaped as NUL and their base64, and so are bytes that
+ * would read as such an escape. Any other text that an HTTP client stores therefore stands for itself.
+ */
 function toText(bytes: Buffer): string {
-  return bytes[0] !== 0 && isUtf8(bytes) ? bytes.toString() : `\0${bytes.toString("base64")}`;
+  const text = isUtf8(bytes) ? bytes.toString() : undefined;
+  return text !== undefined && decodeEscape(text) === undefined ? text : `\0${bytes.toString("base64")}`;
 }
 
 function toBytes(text: string): Buffer {
-  return text.startsWith("\0") ? Buffer.from(text.slice(1), "base64") : Buffer.from(text);
+  return decodeEscape(text) ?? Buffer.from(text);
+}
+
+function decodeEscape(text: string): Buffer | undefined {
+  if (!text.startsWith("\0")) return undefined;
+  const bytes = Buffer.from(text.slice(1), "base64");
+  return toText(bytes) === text ? bytes : undefined;
 }
