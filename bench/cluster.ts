@@ -2,6 +2,8 @@ import { execFile } from "node:child_process";
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { promisify } from "node:util";
+import { localNode } from "../cli/local/layout.ts";
+import { preload } from "./preload.ts";
 import type { SystemUnderTest } from "./system.ts";
 
 /** Starts a local DynamoKV cluster from a compiled checkout. */
@@ -14,6 +16,16 @@ export interface Cluster extends SystemUnderTest {
   readonly adminUrls: readonly string[];
 }
 
+export interface ClusterOptions {
+  readonly name: string;
+  readonly checkout: string;
+  readonly portOffset: number;
+  /** From 3 to 9. Defaults to 3. */
+  readonly size?: number;
+  /** See `preload`. Requires three nodes. */
+  readonly preloadedKeys?: number;
+}
+
 interface RunningNode {
   readonly client: string;
   readonly admin: string;
@@ -23,12 +35,13 @@ interface RunningNode {
 const run = promisify(execFile);
 
 /**
- * Starts three nodes the way a user would, because the defaults are what is being measured. It uses the
+ * Starts the nodes the way a user would, because the defaults are what is being measured. It uses the
  * checkout's own CLI, so that older and newer commits can be measured.
  */
 export async function startCluster(
   directory: string,
-  { name, checkout, portOffset }: { name: string; checkout: string; portOffset: number },
+  { name, checkout, portOffset, size = 3, preloadedKeys }: ClusterOptions,
+  interrupted?: AbortSignal,
 ): Promise<Cluster> {
   const cli = join(checkout, "dist/cli/main.js");
   if (!existsSync(cli)) throw new Error(`${cli} does not exist; run \`make build\` in ${checkout}`);
@@ -38,15 +51,22 @@ export async function startCluster(
     await local("wipe");
   };
   try {
-    await local("up", "--nodes", "3", "--port-offset", String(portOffset));
+    await local("up", "--nodes", String(size), "--port-offset", String(portOffset));
+    if (preloadedKeys !== undefined) {
+      await local("down");
+      const dataDirs = [1, 2, 3].map((index) => localNode(directory, index, portOffset).dataDir);
+      await preload(dataDirs, preloadedKeys, interrupted);
+      await local("up");
+    }
     const { nodes } = JSON.parse(await local("status")) as { nodes: readonly RunningNode[] };
     return {
       name,
       version: await describeCommit(checkout),
-      settings: "defaults; 3 nodes, N=3, W=2, R=2",
+      settings: `defaults; ${size} nodes, N=3, W=2, R=2`,
       client: "dynamokv",
       endpoints: nodes.map(({ client }) => new URL(client).host),
       pids: nodes.map(({ pid }) => pid),
+      preloadedKeys,
       baseUrls: nodes.map(({ client }) => client),
       adminUrls: nodes.map(({ admin }) => admin),
       stop,

@@ -1,37 +1,39 @@
-import { type Load, runGenerator } from "./generator.ts";
+import { type Load, runGenerator, STORED_PREFIX, STORED_VALUE_BYTES } from "./generator.ts";
 import { anonymousMibOf, cpuSecondsOf, describeMachine, type SystemUnderTest } from "./system.ts";
 
 /**
- * Compares two systems by saturating both at the same time, and dividing each one's CPU time by its
- * successful requests. Whatever else happens on the machine then affects both alike, which it does not if they
+ * Compares systems by saturating all of them at the same time, and dividing each one's CPU time by its
+ * successful requests. Whatever else happens on the machine then affects them alike, which it does not if they
  * take turns. Rates and latencies are not reported, because they depend on how the kernel shares the cores.
  */
 
-/** In the order in which they run. The gets come first, while both systems have the same keys. */
+/** In the order in which they run. The gets come first, before the puts add keys. */
 export const WORKLOADS = {
-  "cached-get": { title: "Get, cached", mode: "get", valueBytes: 1_024, maxKeys: 5_000 },
-  "uniform-get": { title: "Get, uniform", mode: "get", valueBytes: 1_024, maxKeys: Infinity },
+  "cached-get": { title: "Get, cached", mode: "get", valueBytes: STORED_VALUE_BYTES, maxKeys: 5_000 },
+  "uniform-get": { title: "Get, uniform", mode: "get", valueBytes: STORED_VALUE_BYTES, maxKeys: Infinity },
   put: { title: "Put, 1 KiB", mode: "put", valueBytes: 1_024, maxKeys: Infinity },
   "large-put": { title: "Put, 64 KiB", mode: "put", valueBytes: 65_536, maxKeys: Infinity },
 } as const;
 export type Workload = keyof typeof WORKLOADS;
 
-/** Requests in flight per system: 22 for each of three nodes. */
-const CONNECTIONS = 66;
+const REQUESTS_IN_FLIGHT_PER_NODE = 22;
+const WARMUP_STEP_SECONDS = 2;
 
 export interface Plan {
+  /** What is compared, such as "etcd" or "Cluster size". It identifies a stored result. */
+  readonly title: string;
   readonly workloads: readonly Workload[];
-  /** How many values of 1 KiB each system stores before the first workload. */
+  /** How many keys are written to each system before the first workload, unless it was preloaded. */
   readonly keys: number;
-  /** Unmeasured load before the first round of each workload. */
-  readonly warmupSeconds: number;
+  /**
+   * The CPU time per node that unmeasured load uses before each workload. It is not wall time, because caches
+   * fill and compilers optimize only while a node runs, which is rarely on a busy machine or in a large cluster.
+   */
+  readonly warmupCpuSeconds: number;
   readonly rounds: number;
   /** The length of a round. */
   readonly seconds: number;
 }
-
-/** Something that exists once for this checkout of DynamoKV and once for the system it is compared with. */
-export type Pair<T> = readonly [own: T, other: T];
 
 /** One comparison, as printed by `--output json` and stored by `--publish`. */
 export interface Comparison {
@@ -39,14 +41,16 @@ export interface Comparison {
   readonly date: string;
   readonly machine: string;
   readonly nodeVersion: string;
-  readonly systems: Pair<Pick<SystemUnderTest, "name" | "version" | "settings">>;
+  /** The first is the baseline for the others. */
+  readonly systems: readonly Pick<SystemUnderTest, "name" | "version" | "settings" | "preloadedKeys">[];
   readonly plan: Plan;
   readonly results: readonly WorkloadResult[];
 }
 
 export interface WorkloadResult {
   readonly workload: Workload;
-  readonly rounds: readonly Pair<Sample>[];
+  /** Each round has a sample per system. */
+  readonly rounds: readonly (readonly Sample[])[];
 }
 
 /** What one system did in one round. */
@@ -64,35 +68,49 @@ export const cpuUsPerRequest = ({ cpuSeconds, succeeded }: Sample): number => (c
 
 /** Prints its progress to stderr. Rejects if no request to a system succeeds in a round. */
 export async function compare(
-  systems: Pair<SystemUnderTest>,
+  systems: readonly SystemUnderTest[],
   plan: Plan,
   interrupted: AbortSignal,
 ): Promise<Comparison> {
-  const { keys, warmupSeconds, seconds } = plan;
-  const onBoth = <T>(work: (system: SystemUnderTest) => Promise<T>): Promise<Pair<T>> =>
-    Promise.all([work(systems[0]), work(systems[1])]);
+  const onAll = <T>(work: (system: SystemUnderTest) => Promise<T>): Promise<T[]> =>
+    Promise.all(systems.map(work));
   const generate = (system: SystemUnderTest, load: Load): Promise<string> =>
-    runGenerator(system, { ...load, connections: CONNECTIONS }, interrupted);
+    runGenerator(
+      system,
+      { ...load, connections: REQUESTS_IN_FLIGHT_PER_NODE * system.pids.length },
+      interrupted,
+    );
 
-  console.error(`writing ${keys} keys to each system, which also warms them up`);
-  await onBoth((system) => generate(system, { mode: "fill", prefix: "stored", keys }));
+  await onAll(async (system) => {
+    if (system.preloadedKeys !== undefined) return;
+    console.error(`writing ${plan.keys} keys to ${system.name}`);
+    const load = { prefix: STORED_PREFIX, keys: plan.keys, "value-bytes": STORED_VALUE_BYTES };
+    await generate(system, { mode: "fill", ...load });
+  });
 
   const results: WorkloadResult[] = [];
+  let runs = 0;
   for (const workload of plan.workloads) {
     const { mode, valueBytes, maxKeys } = WORKLOADS[workload];
-    const buildLoad = (round: number): Load => ({
-      mode,
-      // Every put has a new key, because overwriting without a context would create siblings.
-      prefix: mode === "get" ? "stored" : `${workload}-${round}`,
-      keys: Math.min(keys, maxKeys),
-      "value-bytes": valueBytes,
-      seconds: round === 0 ? warmupSeconds : seconds,
+    const run = (system: SystemUnderTest, seconds: number): Promise<Sample> =>
+      measure(system, () =>
+        generate(system, {
+          mode,
+          // Every put has a new key, because overwriting without a context would create siblings.
+          prefix: mode === "get" ? STORED_PREFIX : `${workload}-${++runs}`,
+          keys: Math.min(system.preloadedKeys ?? plan.keys, maxKeys),
+          "value-bytes": valueBytes,
+          seconds,
+        }),
+      );
+    console.error(`${workload}: warming up`);
+    await onAll(async (system) => {
+      const until = cpuSecondsOf(system) + plan.warmupCpuSeconds * system.pids.length;
+      while (cpuSecondsOf(system) < until) await run(system, WARMUP_STEP_SECONDS);
     });
-    console.error(`${workload}: warming up for ${warmupSeconds} s`);
-    await onBoth((system) => generate(system, buildLoad(0)));
-    const rounds: Pair<Sample>[] = [];
+    const rounds: Sample[][] = [];
     for (let round = 1; round <= plan.rounds; round += 1) {
-      const samples = await onBoth((system) => measure(system, () => generate(system, buildLoad(round))));
+      const samples = await onAll((system) => run(system, plan.seconds));
       const costs = samples.map(
         (sample, i) => `${systems[i]!.name} ${cpuUsPerRequest(sample).toFixed(0)} µs`,
       );
@@ -105,7 +123,12 @@ export async function compare(
     date: new Date().toISOString().slice(0, 10),
     machine: describeMachine(),
     nodeVersion: process.versions.node,
-    systems: [describe(systems[0]), describe(systems[1])],
+    systems: systems.map(({ name, version, settings, preloadedKeys }) => ({
+      name,
+      version,
+      settings,
+      preloadedKeys,
+    })),
     plan,
     results,
   };
@@ -121,8 +144,4 @@ async function measure(system: SystemUnderTest, generate: () => Promise<string>)
     cpuSeconds: Number((cpuSecondsOf(system) - before).toFixed(2)),
     memoryMib: Math.round(Math.max(...system.pids.map(anonymousMibOf))),
   };
-}
-
-function describe({ name, version, settings }: SystemUnderTest): Comparison["systems"][number] {
-  return { name, version, settings };
 }

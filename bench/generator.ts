@@ -8,6 +8,10 @@ import { BENCH_DIRECTORY, ROOT, type SystemUnderTest } from "./system.ts";
 
 const GENERATOR = join(BENCH_DIRECTORY, "generator");
 
+/** The keys that the gets read are `stored-1`, `stored-2`, and so on. */
+export const STORED_PREFIX = "stored";
+export const STORED_VALUE_BYTES = 1_024;
+
 /** The generator's flags, which generator/main.go describes. */
 export interface Load {
   readonly mode: "ready" | "fill" | "put" | "get" | "steady";

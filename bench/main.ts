@@ -1,7 +1,7 @@
 import { join, resolve } from "node:path";
 import { Command, InvalidArgumentError, Option } from "commander";
 import { format } from "prettier";
-import { BENCH_PORT_OFFSET, startCluster } from "./cluster.ts";
+import { BENCH_PORT_OFFSET, type ClusterOptions, startCluster } from "./cluster.ts";
 import { compare, type Comparison, type Plan, type Workload, WORKLOADS } from "./comparison.ts";
 import { buildGenerator } from "./generator.ts";
 import { cassandra } from "./peers/cassandra.ts";
@@ -11,10 +11,10 @@ import { mongodb } from "./peers/mongodb.ts";
 import { startPeer } from "./peers/peer.ts";
 import { redis, valkey } from "./peers/redis.ts";
 import { assertImageNodeVersion, PAGE, publish, RESULTS, writeGeneratedFiles } from "./publish.ts";
-import { markdownReport } from "./report.ts";
+import { formatInteger, markdownReport } from "./report.ts";
 import { ROOT, type StartSystem, withSystems } from "./system.ts";
 
-/** `make bench`: compares this checkout with another database or another checkout. */
+/** `make bench`: compares this checkout with another database or checkout, or with itself at other sizes. */
 
 const PEERS = { etcd, redis, valkey, mongodb, cassandra, garage };
 const WORKLOAD_NAMES = Object.keys(WORKLOADS) as Workload[];
@@ -22,6 +22,8 @@ const WORKLOAD_NAMES = Object.keys(WORKLOADS) as Workload[];
 interface Options {
   readonly peer: keyof typeof PEERS;
   readonly checkout?: string;
+  readonly nodes?: readonly number[];
+  readonly preload?: readonly number[];
   readonly workloads: readonly Workload[];
   readonly keys: number;
   readonly warmup?: number;
@@ -32,11 +34,11 @@ interface Options {
   readonly render?: true;
 }
 
-const WARMUP_SECONDS = 8;
+const WARMUP_CPU_SECONDS = 4;
 
 const program = new Command("npm run bench --")
   .description(
-    "Saturates a three-node DynamoKV cluster and another system at the same time, and reports the CPU time " +
+    "Saturates a DynamoKV cluster and another system at the same time, and reports the CPU time " +
       `that each needs per successful request. ${PAGE} describes the method.`,
   )
   .addOption(
@@ -46,6 +48,16 @@ const program = new Command("npm run bench --")
     new Option("--checkout <directory>", "compare with another compiled checkout instead").conflicts("peer"),
   )
   .addOption(
+    new Option("--nodes <n...>", "compare DynamoKV clusters of these sizes instead, each from 3 to 9")
+      .argParser(collectCounts)
+      .conflicts(["peer", "checkout"]),
+  )
+  .addOption(
+    new Option("--preload <keys...>", "compare DynamoKV clusters that store these numbers of keys instead")
+      .argParser(collectCounts)
+      .conflicts(["peer", "checkout", "nodes", "keys"]),
+  )
+  .addOption(
     new Option("--workloads <name...>", "the workloads to run")
       .choices(WORKLOAD_NAMES)
       .default(WORKLOAD_NAMES, "all"),
@@ -53,7 +65,7 @@ const program = new Command("npm run bench --")
   .option("--keys <n>", "keys to store before the first workload", parseCount, 100_000)
   .option(
     "--warmup <seconds>",
-    `unmeasured load before each workload (default: ${WARMUP_SECONDS}, or ${cassandra.warmupSeconds} with Cassandra)`,
+    `CPU time per node to warm up for each workload (default: ${WARMUP_CPU_SECONDS}, or ${cassandra.warmupCpuSeconds} with Cassandra)`,
     parseCount,
   )
   .option("--rounds <n>", "measurements per workload", parseCount, 3)
@@ -71,7 +83,8 @@ const program = new Command("npm run bench --")
     "after",
     `
 Requires Linux and Go. A database is installed under .local/peers on first use: etcd is built from source,
-Cassandra requires Java 17, Maven and 6 GiB of memory, and the others require micromamba.`,
+Cassandra requires Java 17, Maven and 6 GiB of memory, and the others require micromamba. A million
+preloaded keys take 4 GiB of disk.`,
   );
 
 async function main(options: Options): Promise<void> {
@@ -84,32 +97,60 @@ async function main(options: Options): Promise<void> {
 }
 
 async function startAndCompare(options: Options): Promise<Comparison> {
-  const { checkout, keys, rounds, seconds } = options;
-  const peer = PEERS[options.peer];
+  const { keys, rounds, seconds } = options;
+  const { title, starts } = chooseSystems(options);
   const plan: Plan = {
+    title,
     workloads: WORKLOAD_NAMES.filter((name) => options.workloads.includes(name)),
     keys,
-    warmupSeconds: options.warmup ?? peer.warmupSeconds ?? WARMUP_SECONDS,
+    warmupCpuSeconds: options.warmup ?? PEERS[options.peer].warmupCpuSeconds ?? WARMUP_CPU_SECONDS,
     rounds,
     seconds,
   };
-  const startOwn: StartSystem = (directory) =>
-    startCluster(join(directory, "own"), { name: "DynamoKV", checkout: ROOT, portOffset: BENCH_PORT_OFFSET });
-  const startOther: StartSystem = (directory, interrupted) =>
-    checkout === undefined
-      ? startPeer(peer, directory, interrupted)
-      : startCluster(join(directory, "other"), {
-          name: "Other checkout",
-          checkout: resolve(checkout),
-          portOffset: BENCH_PORT_OFFSET + 10,
-        });
   console.error("building the load generator");
   await buildGenerator();
-  console.error(`starting ${checkout ?? peer.name} and DynamoKV`);
-  // The other system starts first, because its installation can take minutes or fail.
-  return withSystems([startOther, startOwn], ([other, own], interrupted) =>
-    compare([own!, other!], plan, interrupted),
-  );
+  console.error("starting the systems");
+  return withSystems(starts, (systems, interrupted) => compare(systems, plan, interrupted));
+}
+
+/** The baseline comes first. It also starts first, because installing a peer can take minutes or fail. */
+function chooseSystems({ peer, checkout, nodes, preload }: Options): {
+  title: string;
+  starts: StartSystem[];
+} {
+  if (nodes !== undefined)
+    return {
+      title: "Cluster size",
+      starts: nodes.map((size, i) => cluster(i, { name: `${size} nodes`, size })),
+    };
+  if (preload !== undefined) {
+    const starts = preload.map((keys, i) =>
+      cluster(i, { name: `${formatInteger(keys)} keys`, preloadedKeys: keys }),
+    );
+    return { title: "Data size", starts };
+  }
+  const own = cluster(0, { name: "DynamoKV" });
+  if (checkout !== undefined)
+    return {
+      title: checkout,
+      starts: [cluster(1, { name: "Other checkout", checkout: resolve(checkout) }), own],
+    };
+  const other: StartSystem = (directory, interrupted) => startPeer(PEERS[peer], directory, interrupted);
+  return { title: PEERS[peer].name, starts: [other, own] };
+}
+
+/** `index` gives the cluster a directory and ports of its own. */
+function cluster(
+  index: number,
+  options: Pick<ClusterOptions, "name"> & Partial<ClusterOptions>,
+): StartSystem {
+  const defaults = { checkout: ROOT, portOffset: BENCH_PORT_OFFSET + 10 * index };
+  return (directory, interrupted) =>
+    startCluster(join(directory, `cluster-${index}`), { ...defaults, ...options }, interrupted);
+}
+
+function collectCounts(text: string, previous: readonly number[] = []): number[] {
+  return [...previous, parseCount(text)];
 }
 
 function parseCount(text: string): number {

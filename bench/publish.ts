@@ -6,7 +6,7 @@ import type { Comparison } from "./comparison.ts";
 import { markdownReport, replaceGeneratedSection, svgChart } from "./report.ts";
 import { ROOT } from "./system.ts";
 
-/** Stores the latest comparison with each system, and generates the charts and tables of the docs from them. */
+/** Stores the latest comparison of each kind, and generates the charts and tables of the docs from them. */
 
 export const RESULTS = "bench/results.json";
 export const PAGE = "docs/concepts/benchmarks.md";
@@ -18,10 +18,10 @@ export function assertImageNodeVersion(): void {
     throw new Error(`--publish requires Node.js ${major}, as in the image, but this is ${process.version}`);
 }
 
-/** Replaces the stored comparison with the same system, or adds this one after the others. */
+/** Replaces the stored comparison with the same title, or adds this one after the others. */
 export async function publish(comparison: Comparison): Promise<void> {
   const all = [...readResults(), comparison];
-  const latest = new Map(all.map((entry) => [entry.systems[1].name, entry]));
+  const latest = new Map(all.map((entry) => [entry.plan.title, entry]));
   write(RESULTS, await formatFile(RESULTS, JSON.stringify([...latest.values()])));
   await writeGeneratedFiles();
 }
@@ -34,11 +34,11 @@ export async function writeGeneratedFiles(): Promise<void> {
 export async function generateFiles(): Promise<Record<string, string>> {
   const files: Record<string, string> = {};
   const sections = readResults().map((comparison) => {
-    const { name } = comparison.systems[1];
-    const chart = `pictures/benchmark-${name.toLowerCase()}.svg`;
+    const { title } = comparison.plan;
+    const chart = `pictures/benchmark-${title.toLowerCase().replaceAll(" ", "-")}.svg`;
     files[`docs/${chart}`] = svgChart(comparison);
-    const image = `![CPU time per request of DynamoKV and ${name}](../${chart})`;
-    return [`### ${name}`, image, markdownReport(comparison)].join("\n\n");
+    const image = `![CPU time per request: ${comparison.systems.map(({ name }) => name).join("; ")}](../${chart})`;
+    return [`### ${title}`, image, markdownReport(comparison)].join("\n\n");
   });
   const content = sections.join("\n\n") || "No results are stored.";
   const bulk = bulkReport(JSON.parse(read(BULK_RESULTS)) as BulkResult);

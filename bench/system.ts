@@ -18,6 +18,8 @@ export interface SystemUnderTest {
   readonly endpoints: readonly string[];
   /** One process per node. */
   readonly pids: readonly number[];
+  /** How many keys it stored before it started, if any. The benchmark then writes none before its gets. */
+  readonly preloadedKeys?: number | undefined;
   stop(): Promise<void>;
 }
 

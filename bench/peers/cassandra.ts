@@ -18,8 +18,8 @@ export const cassandra: Peer = {
   client: "cassandra",
   settings: "commitlog_sync batch; 3 nodes, 3 replicas, QUORUM, 1.5 GiB heaps",
   endpoints: ADDRESSES,
-  // On two cores, its gets keep speeding up for about a minute.
-  warmupSeconds: 60,
+  // The JVM compiles for much longer than V8.
+  warmupCpuSeconds: 20,
   servers: (installDir, directory) =>
     ADDRESSES.map((address) => {
       const dataDir = join(directory, `cassandra-${address}`);

@@ -8,8 +8,8 @@ import { BENCH_DIRECTORY, ROOT, type SystemUnderTest } from "../system.ts";
  * two before acknowledging it. `install.sh` knows it by its name in lower case.
  */
 export interface Peer extends Pick<SystemUnderTest, "name" | "settings" | "client" | "endpoints"> {
-  /** The warm-up per workload, if it needs more than the default. */
-  readonly warmupSeconds?: number;
+  /** See `Plan`. Set it if the default is not enough. */
+  readonly warmupCpuSeconds?: number;
   /** The commands that start its servers. */
   servers(installDir: string, directory: string): readonly ServerCommand[];
   /** Joins the servers into a cluster, if they do not do so on their own. */

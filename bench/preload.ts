@@ -1,0 +1,86 @@
+import { randomBytes, randomUUID } from "node:crypto";
+import { copyFile } from "node:fs/promises";
+import { md5Digester, nodeTimers, wallClock } from "../node/adapters/runtime.ts";
+import { storageFiles } from "../node/adapters/sqlite/data-dir.ts";
+import { SqliteDatabase } from "../node/adapters/sqlite/database.ts";
+import { startStorage } from "../node/adapters/sqlite/threads.ts";
+import type { CoordinatedWrite } from "../node/core/ports/replica-store.ts";
+import { positionOf } from "../node/core/ring/ring.ts";
+import { defaultSettings } from "../node/core/settings.ts";
+import { STORED_PREFIX, STORED_VALUE_BYTES } from "./generator.ts";
+
+/**
+ * Gives a cluster many keys at a fraction of the cost of quorum writes. One node's storage engine writes them,
+ * and the other nodes get a copy of its database.
+ */
+
+const BUCKET = Buffer.from("bench");
+const KEYS_PER_STEP = 10_000;
+const KEYS_PER_PROGRESS_LINE = 200_000;
+
+/**
+ * Stores the keys that the generator's fill mode would write. The nodes must be stopped, have no keys, and
+ * all be owners of every key.
+ */
+export async function preload(
+  [first, ...others]: readonly string[],
+  keys: number,
+  interrupted?: AbortSignal,
+): Promise<void> {
+  await writeKeys(first!, keys, interrupted);
+  for (const dataDir of others) await copyDatabase(storageFiles(first!).data, storageFiles(dataDir).data);
+}
+
+async function writeKeys(dataDir: string, keys: number, interrupted?: AbortSignal): Promise<void> {
+  const storage = await startStorage({
+    dataDir,
+    limits: defaultSettings,
+    clock: wallClock,
+    timers: nodeTimers,
+    observer: { event: () => {} },
+    onFatal: (error) => console.error(error.message),
+  });
+  const value = randomBytes(STORED_VALUE_BYTES);
+  try {
+    for (let written = 0; written < keys; written += KEYS_PER_STEP) {
+      interrupted?.throwIfAborted();
+      if (written % KEYS_PER_PROGRESS_LINE === 0) console.error(`  preloaded ${written} of ${keys} keys`);
+      const writes = Array.from(
+        { length: Math.min(KEYS_PER_STEP, keys - written) },
+        (_, i) => storage.store.coordinate(buildWrite(written + i + 1, value)).durable,
+      );
+      for (const result of await Promise.all(writes))
+        if (!result.ok) throw new Error(`cannot preload ${dataDir}: ${result.message}`);
+    }
+  } finally {
+    await storage.close();
+  }
+}
+
+function buildWrite(n: number, value: Uint8Array): CoordinatedWrite {
+  const key = Buffer.from(`${STORED_PREFIX}-${n}`);
+  return {
+    position: positionOf({ bucket: BUCKET, key }, md5Digester),
+    bucket: BUCKET,
+    key,
+    seen: new Uint8Array(0),
+    tombstone: false,
+    value,
+    contentType: "application/octet-stream",
+    modifiedMs: Date.now(),
+    requestId: randomUUID(),
+    hintFor: [],
+  };
+}
+
+/** The copy keeps the identity of the file that it replaces, or its node would start to recover lost data. */
+async function copyDatabase(from: string, to: string): Promise<void> {
+  const options = { path: to, role: "write", cacheBytes: 1024 * 1024 } as const;
+  const replaced = new SqliteDatabase(options);
+  const identity = replaced.identity()!;
+  replaced.close();
+  await copyFile(from, to);
+  const copy = new SqliteDatabase(options);
+  copy.writeIdentity(identity);
+  copy.close();
+}
