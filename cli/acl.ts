@@ -1,7 +1,7 @@
 import { setTimeout as delay } from "node:timers/promises";
 import { type AdminClient, callAnyNode } from "../client/admin.ts";
 import { DynamoError } from "../client/errors.ts";
-import type { AdminStatus } from "../common/api/admin.ts";
+import type { AdminMember, AdminStatus } from "../common/api/admin.ts";
 import type { AccessRules, AccessVersion } from "../common/api/auth.ts";
 
 export interface AclUpdate {
@@ -25,12 +25,14 @@ export function updateAcl(
   change: (rules: AccessRules) => AccessRules,
 ): Promise<AclUpdate> {
   return callAnyNode(admins, async (admin) => {
+    // Read them first, because the change may revoke the caller's own access.
+    const { members } = await admin.members();
     for (let attempt = 1; ; attempt++) {
       const { etag, rules } = await admin.access();
       const newRules = change(rules);
       try {
         const aclVersion = await admin.setAccess(newRules, etag);
-        return { rules: newRules, pendingMembers: await awaitPropagation(aclVersion, admin) };
+        return { rules: newRules, pendingMembers: await awaitPropagation(aclVersion, members, admin) };
       } catch (error) {
         const isVersionConflict = error instanceof DynamoError && error.code === "version_conflict";
         if (!isVersionConflict || attempt === MAX_ATTEMPTS) throw error;
@@ -40,9 +42,12 @@ export function updateAcl(
   });
 }
 
-async function awaitPropagation(aclVersion: AccessVersion, admin: AdminClient): Promise<readonly string[]> {
+async function awaitPropagation(
+  aclVersion: AccessVersion,
+  members: readonly AdminMember[],
+  admin: AdminClient,
+): Promise<readonly string[]> {
   const deadlineMs = performance.now() + PROPAGATION_TIMEOUT_MS;
-  const { members } = await admin.members();
   let pendingMembers = members.filter(({ state, self }) => state !== "none" && !self);
   // Every later document of the node that accepted the update includes it.
   const hashes = new Set([aclVersion.hash]);

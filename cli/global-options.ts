@@ -45,7 +45,7 @@ export function addGlobalOptions(program: Command): Command {
     .addOption(
       new Option(
         "--secret-file <path>",
-        "cluster secret file, for commands that change the cluster and for admin ports with TLS",
+        "cluster secret file, to authenticate without --user and to sign backups",
       )
         .env("DYNAMOKV_CLUSTER_SECRET_FILE")
         .default(localSecretFile(LOCAL_DIRECTORY), `${LOCAL_DIRECTORY}/cluster-secret`),
@@ -58,7 +58,7 @@ export function addGlobalOptions(program: Command): Command {
     .addOption(
       new Option(
         "--user <name>",
-        `user for reads and writes, with the password in ${CLI_ENV.password}; without it, the cluster ` +
+        `user or administrator, with the password in ${CLI_ENV.password}; without it, the cluster ` +
           "secret is used",
       ).env(CLI_ENV.user),
     )
@@ -108,7 +108,7 @@ export function hasClusterSecret({ secretFile, endpoint }: GlobalOptions): boole
 /** Creates a client for each admin port, in order. */
 export async function openAdmins(options: GlobalOptions, token?: string): Promise<AdminClient[]> {
   const endpoints = options.admin ?? localCluster().map(({ admin }) => `http://${admin}`);
-  // Over TLS, a node requires the token for reads too.
+  // Over TLS, a node requires an administrator for reads too.
   if (endpoints.some((endpoint) => endpoint.startsWith("https:"))) token ??= await readAdminToken(options);
   const { timeoutMs } = options;
   const ca = readCa(options);
@@ -135,8 +135,9 @@ export function unresponsiveNodeName(endpoint: string, { admin }: GlobalOptions)
   return local.find((node) => endpoint === `http://${node.admin}`)?.name ?? endpoint;
 }
 
-export function readAdminToken(options: GlobalOptions): Promise<string> {
-  return adminTokenFrom(options.secretFile);
+/** Undefined with --user, so that the admin port sees that user even if the cluster secret is available. */
+export async function readAdminToken(options: GlobalOptions): Promise<string | undefined> {
+  return options.user === undefined ? adminTokenFrom(options.secretFile) : undefined;
 }
 
 /** Parses an integer within the bounds, or throws an error that commander prints with the option's name. */

@@ -107,9 +107,8 @@ function hintForError(error: DynamoError): string {
     case "majority_survives":
       return "`dynamokv ring leave` and `dynamokv ring replace` work without the lost members.";
     case "unauthenticated":
-      return "Pass the cluster secret with --secret-file, or set DYNAMOKV_USER and DYNAMOKV_PASSWORD.";
     case "unauthorized":
-      return "Pass the cluster secret with --secret-file.";
+      return "Pass the cluster secret with --secret-file, or set DYNAMOKV_USER and DYNAMOKV_PASSWORD.";
     default:
       return error.retriable ? "Nothing was applied; try again." : "";
   }

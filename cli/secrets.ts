@@ -39,7 +39,7 @@ export function readSecretKeys(secretFile: string): readonly [Uint8Array, ...Uin
     text = readFileSync(secretFile, "utf8");
   } catch (cause) {
     throw invalidSecret(
-      `cannot read cluster secret ${secretFile}: ${String(cause)}; specify the file with --secret-file`,
+      `cannot read cluster secret ${secretFile}: ${String(cause)}; specify the file with --secret-file, or an administrator with --user`,
       cause,
     );
   }

@@ -50,10 +50,8 @@ interface RequestOptions {
   /** Status codes that count as success. Default: 200. */
   readonly expected?: readonly number[];
   readonly headers?: Readonly<Record<string, string>>;
-  /**
-   * Whether to send the admin token. By default it is sent with every write, and with reads only over TLS.
-   */
-  readonly sendToken?: boolean;
+  /** Whether to send the credentials. By default they are sent with every write, and with reads only over TLS. */
+  readonly authenticate?: boolean;
 }
 
 /**
@@ -63,9 +61,12 @@ interface RequestOptions {
 export interface AdminClientOptions {
   /** For example "http://127.0.0.1:9081". */
   readonly endpoint: string;
-  /** Required for writes and, over TLS, for reads too. See common/api/credentials.ts. */
+  /** The token that is derived from the cluster secret. See common/api/credentials.ts. */
   readonly token?: string | undefined;
-  /** Returns the user for `replica` and `partitions` if there is no token. It must be allowed to read the data. */
+  /**
+   * Returns the user to authenticate as if there is no token. Writes, `access` and all reads over TLS require an
+   * administrator. `replica` and `partitions` require permission to read the data.
+   */
   readonly credentials?: () => { readonly user?: string | undefined; readonly password?: string | undefined };
   readonly timeoutMs: number;
   /** See `DynamoClientOptions.ca`. */
@@ -129,11 +130,11 @@ export class AdminClient {
    */
   async replica(node: string, bucket: Name, key: Key): Promise<AdminReplica> {
     const path = `/admin/v1/replica/${namePath(toBucketKey(bucket, key))}?node=${node}`;
-    return (await this.#json("GET", path, this.#asReader())) as AdminReplica;
+    return (await this.#json("GET", path, { authenticate: true })) as AdminReplica;
   }
 
   async partitions(): Promise<AdminPartitions> {
-    return (await this.#json("GET", "/admin/v1/partitions", this.#asReader())) as AdminPartitions;
+    return (await this.#json("GET", "/admin/v1/partitions", { authenticate: true })) as AdminPartitions;
   }
 
   /**
@@ -194,7 +195,7 @@ export class AdminClient {
 
   /** Fetches the ACL. `etag` is opaque. */
   async access(): Promise<{ readonly etag: string; readonly rules: AccessRules }> {
-    const { parsed, response } = await this.#request("GET", "/admin/v1/access", { sendToken: true });
+    const { parsed, response } = await this.#request("GET", "/admin/v1/access", { authenticate: true });
     return { etag: getHeader(response, "etag"), rules: parsed as AccessRules };
   }
 
@@ -222,17 +223,16 @@ export class AdminClient {
     this.#connections.close();
   }
 
-  /** Without TLS the token could be intercepted, so it is omitted from reads, which do not need it there. */
+  /** Without TLS credentials could be intercepted, so they are omitted from reads that do not need them. */
   get #isEncrypted(): boolean {
     return this.endpoint.startsWith("https:");
   }
 
-  /** Authenticates a read that reveals something about stored keys. */
-  #asReader(): RequestOptions {
-    if (this.#token !== undefined) return { sendToken: true };
+  #authorization(): Readonly<Record<string, string>> {
+    if (this.#token !== undefined) return { Authorization: `Bearer ${this.#token}` };
     const { user, password = "" } = this.#credentials?.() ?? {};
     if (user === undefined) return {};
-    return { headers: { Authorization: `Basic ${Buffer.from(`${user}:${password}`).toString("base64")}` } };
+    return { Authorization: `Basic ${Buffer.from(`${user}:${password}`).toString("base64")}` };
   }
 
   async #json(method: Method, path: string, options: RequestOptions): Promise<unknown> {
@@ -265,14 +265,14 @@ export class AdminClient {
     {
       body,
       meta,
-      sendToken = method !== "GET" || this.#isEncrypted,
+      authenticate = method !== "GET" || this.#isEncrypted,
       headers: extraHeaders,
     }: RequestOptions & { meta: RequestMeta },
   ): Promise<HttpResponse> {
     const headers = {
       ...extraHeaders,
       [REQUEST_ID_HEADER]: meta.requestId,
-      ...(this.#token !== undefined && sendToken ? { Authorization: `Bearer ${this.#token}` } : {}),
+      ...(authenticate ? this.#authorization() : {}),
       ...(body === undefined ? {} : { "Content-Type": "application/json" }),
     };
     const bytes = body === undefined ? undefined : Buffer.from(JSON.stringify(body));

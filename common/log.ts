@@ -24,6 +24,8 @@ export interface LogLine {
    * with the wrong secret reconnects every few seconds, and a port scanner connects thousands of times.
    */
   readonly throttleBy?: string | undefined;
+  /** Marks an entry of the audit log, which is written at every log level. */
+  readonly audit?: true;
   readonly [field: string]: unknown;
 }
 
@@ -38,7 +40,8 @@ const LEVELS = { error: 0, warn: 1, info: 2, debug: 3 } as const;
 
 export function createLog({ level, base, stream }: LogOptions): Log {
   const logger = winston.createLogger({
-    level,
+    // Lines are filtered below, before they are formatted.
+    level: "debug",
     levels: LEVELS,
     format: winston.format.printf(({ message }) => String(message)),
     transports: [new winston.transports.Stream({ stream })],
@@ -46,7 +49,7 @@ export function createLog({ level, base, stream }: LogOptions): Log {
   });
   const throttle = new Throttle();
   return (line) => {
-    if (LEVELS[line.level] > LEVELS[level] || throttle.shouldDrop(line)) return;
+    if ((LEVELS[line.level] > LEVELS[level] && line.audit !== true) || throttle.shouldDrop(line)) return;
     logger.log({ level: line.level, message: formatLine(line, base) });
   };
 }

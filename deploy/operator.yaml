@@ -1520,6 +1520,14 @@ spec:
                   x-kubernetes-list-type: map
                   x-kubernetes-list-map-keys:
                     - name
+                admin:
+                  type: string
+                  description: >-
+                    Makes the user an administrator, who can inspect (read) or also change (write) the cluster. Allowed
+                    only in the cluster's own namespace. Access to stored values depends on `buckets` alone.
+                  enum:
+                    - read
+                    - write
                 passwordGraceSeconds:
                   type: integer
                   description: >-
@@ -1540,8 +1548,8 @@ spec:
                       minimum: 0
                       maximum: 15
               x-kubernetes-validations:
-                - rule: has(self.buckets) != has(self.redis)
-                  message: exactly one of spec.buckets and spec.redis is required
+                - rule: (has(self.buckets) || has(self.admin)) != has(self.redis)
+                  message: either spec.redis, or at least one of spec.buckets and spec.admin, is required
                 - rule: has(self.redis) == has(oldSelf.redis) && (!has(self.redis) || self.redis == oldSelf.redis)
                   message: spec.redis is immutable because it is stored in the Secret. Create a new DynamoUser
             status:
@@ -1936,7 +1944,7 @@ rules:
     resources: [dynamoclusters/scale]
     verbs: [update, patch]
 ---
-# Permissions to manage clusters. SECURITY.md describes what they amount to.
+# Permissions to manage clusters. docs/concepts/threat-model.md describes what they amount to.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:

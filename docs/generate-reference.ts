@@ -92,7 +92,7 @@ function renderOperation(operation: Operation): string[] {
   const responses = Object.entries(operation.responses).filter(([status]) => !status.endsWith("XX"));
   const headers = new Map(responses.flatMap(([, response]) => Object.entries(response.headers ?? {})));
   return [
-    `${summary}.${security === undefined ? "" : " Requires the [admin token](http-api.md#authentication)."}`,
+    `${summary}.${security === undefined ? "" : " Requires an [administrator](http-api.md#authentication)."}`,
     description,
     table(
       ["Parameter", "In", "Type", "Description"],

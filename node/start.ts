@@ -37,6 +37,7 @@ import { ClientServer } from "./http/server.ts";
 import type { RedisObserver } from "./redis/connection.ts";
 import { RedisServer } from "./redis/server.ts";
 import { Admission } from "./server/admission.ts";
+import { AuditLog } from "./server/audit-log.ts";
 import { Authenticator } from "./server/authenticator.ts";
 import { type Certificate, copyListeners, HandshakeLimit, ServerTls } from "./server/listener.ts";
 import { withRedisWriteQuorum } from "./server/service.ts";
@@ -84,7 +85,9 @@ export async function startNode(config: NodeConfig, environment: NodeEnvironment
   const self = describeSelf(identity, config, version);
   let names = (): NodeNames => new NodeNames([self]);
   const log = createNodeLog(environment.log, identity.id, () => names());
-  const nodeEnvironment = { ...environment, log };
+  // Unlike `log`, it does not replace node IDs with names, because it records what the caller sent.
+  const audit = new AuditLog((line) => environment.log({ nodeId: identity.id, ...line }));
+  const nodeEnvironment = { ...environment, log, audit };
   let draining = false;
   const pendingQuarantine: Record<QuarantineReason, readonly VolumePart[]> = { stale: [], corrupt: [] };
   const requestQuarantine: NodePorts["quarantineData"] = (parts, reason) => {
@@ -102,7 +105,7 @@ export async function startNode(config: NodeConfig, environment: NodeEnvironment
   const { registry, transport, storage, node, certificates } = member;
   names = () => knownNames({ self, directory: transport, membership: node.membership });
   const admin = createNodeAdmin(member, config, nodeEnvironment);
-  const servers = createServers(member, config, { names, admin, log });
+  const servers = createServers(member, config, { names, admin, log, audit });
   const { clients, redis, adminServer, probeServer, cluster, admission } = servers;
   const certificate = certificates.clients;
   registerGauges(registry, { ...member, certificate, version, admission, redis, cluster });
@@ -143,6 +146,7 @@ export async function startNode(config: NodeConfig, environment: NodeEnvironment
           await storage.close();
           member.timers.stop();
           await Promise.all([adminServer.stop(STOP_GRACE_MS), probeServer.stop(STOP_GRACE_MS)]);
+          audit.flush();
           await listenersCopied;
           // Skip the quarantine if a newer ring or an administrator has accepted the data in the meantime.
           const ring = node.ring.current();
@@ -192,15 +196,15 @@ interface Member extends NodeComponents {
 
 interface MemberEnvironment extends NodeEnvironment {
   readonly self: PeerDescription;
+  readonly audit: AuditLog;
   readonly isDraining: () => boolean;
   readonly volume: Volume;
   readonly requestQuarantine: NodePorts["quarantineData"];
 }
 
-async function openMember(
-  config: NodeConfig,
-  { self, version, log, logLinesDropped, onFatal, volume, isDraining, requestQuarantine }: MemberEnvironment,
-): Promise<Member> {
+async function openMember(config: NodeConfig, environment: MemberEnvironment): Promise<Member> {
+  const { self, version, log, audit, logLinesDropped, onFatal, volume, isDraining, requestQuarantine } =
+    environment;
   const timers = new ScopedTimers();
   const secret = await openSecret(config.clusterSecretFile, { timers, log });
   const certificates = await openCertificates(config, { timers, log });
@@ -227,6 +231,7 @@ async function openMember(
     clusterId: () => ring()?.clusterId ?? "",
     isMember: (id) => ring()?.members.some((member) => member.id === id) ?? false,
     log,
+    audit,
   });
   const node = new DynamoNode({
     self: self.id,
@@ -348,9 +353,14 @@ interface ServerDeps {
   readonly names: () => NodeNames;
   readonly admin: NodeAdmin;
   readonly log: Log;
+  readonly audit: AuditLog;
 }
 
-function createServers(member: Member, config: NodeConfig, { names, admin, log }: ServerDeps): Servers {
+function createServers(
+  member: Member,
+  config: NodeConfig,
+  { names, admin, log, audit }: ServerDeps,
+): Servers {
   const { maxValueBytes, maxConnections } = config;
   const { self, node, status, secret, registry, transport } = member;
   const { membership, ring, budget } = node;
@@ -363,7 +373,13 @@ function createServers(member: Member, config: NodeConfig, { names, admin, log }
   const clusterKeys = (): readonly Uint8Array[] => secret.accepted.map(({ bytes }) => bytes);
   const cluster = createClusterView(member, { status, handleQuery: member.handleAdminQuery, ringChanges });
   const nowMs = (): number => node.clusterClock.nowMs();
-  const authenticator = new Authenticator({ access: () => node.acl.current, clusterKeys, nowMs, observer });
+  const authenticator = new Authenticator({
+    access: () => node.acl.current,
+    clusterKeys,
+    nowMs,
+    observer,
+    audit,
+  });
   const admission = new Admission(config.maxRequests, budget);
   const service = withRedisWriteQuorum(node, () => ownerQuorums(node, config.settings).pw);
   const kv = { service, admission, maxValueBytes, requestTimeoutMs, maxRequestTimeoutMs, nowMs };
@@ -375,6 +391,7 @@ function createServers(member: Member, config: NodeConfig, { names, admin, log }
     keys: clusterKeys,
     access: node.acl,
     authenticator,
+    audit,
     kv,
     metrics: withPeerNames(cachedMetrics(registry), names),
     limits: adminHttpLimits,

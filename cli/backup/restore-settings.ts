@@ -13,7 +13,8 @@ import { latestRing, updateBuckets } from "../ring.ts";
 /** The cluster, and the flags of `dynamokv restore`. */
 interface Target {
   readonly admins: readonly AdminClient[];
-  readonly hasSecret: boolean;
+  /** Whether there is a user, who may be an administrator, or the cluster secret. */
+  readonly hasCredentials: boolean;
   readonly bucket?: readonly string[];
   readonly bucketSettings: boolean;
   readonly users: boolean;
@@ -29,7 +30,7 @@ interface Target {
 export async function restoreBucketSettings(
   backedUp: readonly BucketSettings[],
   current: readonly BucketSettings[],
-  { admins, hasSecret, bucket: selected, bucketSettings, dryRun }: Target,
+  { admins, hasCredentials, bucket: selected, bucketSettings, dryRun }: Target,
   io: CliIo,
 ): Promise<{ bucketsConfigured: number; bucketsDiffering: number }> {
   const differing = [...new Set([...backedUp, ...current].map(({ name }) => name))].filter(
@@ -38,9 +39,9 @@ export async function restoreBucketSettings(
   const hasNone = (buckets: readonly BucketSettings[], name: string): boolean =>
     settingsOf(buckets, name) === settingsOf([], name);
   const missing = bucketSettings ? differing.filter((name) => hasNone(current, name)) : [];
-  if (missing.length > 0 && !hasSecret)
+  if (missing.length > 0 && !hasCredentials)
     throw new UsageError(
-      `restoring the settings of bucket ${missing.join(", ")} requires the cluster secret; pass --secret-file, ` +
+      `restoring the settings of bucket ${missing.join(", ")} requires the cluster secret or an administrator; pass --secret-file or --user, ` +
         "or --no-bucket-settings to restore only the keys",
     );
   if (missing.length > 0 && !dryRun) {
@@ -89,10 +90,13 @@ async function awaitLatestRing(admins: readonly AdminClient[]): Promise<void> {
  */
 export async function restoreUsers(
   backedUp: AccessRules | undefined,
-  { admins, hasSecret, users, replace, dryRun }: Target,
+  { admins, hasCredentials, users, replace, dryRun }: Target,
   io: CliIo,
 ): Promise<{ usersRestored: number; usersSkipped: number }> {
-  if (users && !hasSecret) throw new UsageError("--users requires the cluster secret; pass --secret-file");
+  if (users && !hasCredentials)
+    throw new UsageError(
+      "--users requires the cluster secret or an administrator; pass --secret-file or --user",
+    );
   if (backedUp === undefined) {
     if (users) throw new UsageError("this backup has no users, because it was made with --without-secret");
     io.err("The backup does not include users.\n");
@@ -102,10 +106,14 @@ export async function restoreUsers(
     anonymous: replace || Object.keys(current.users).length === 0 ? backedUp.anonymous : current.anonymous,
     users: replace ? { ...current.users, ...backedUp.users } : { ...backedUp.users, ...current.users },
   });
-  // Without the secret, assume a new cluster.
-  const before: AccessRules = hasSecret
-    ? (await withRetries(() => callAnyMember(admins, (admin) => admin.access()))).rules
-    : { anonymous: "write", users: {} };
+  // If the users cannot be read, assume a new cluster.
+  let before: AccessRules = { anonymous: "write", users: {} };
+  try {
+    if (hasCredentials)
+      before = (await withRetries(() => callAnyMember(admins, (admin) => admin.access()))).rules;
+  } catch (error) {
+    if (users || !(error instanceof DynamoError) || error.code !== "forbidden") throw error;
+  }
   let after = users ? merge(before) : before;
   if (!dryRun && !isDeepStrictEqual(before, after)) {
     const { rules, pendingMembers } = await withRetries(() => updateAcl(admins, merge));

@@ -1,4 +1,4 @@
-import type { Command } from "commander";
+import { type Command, Option } from "commander";
 import { callAnyMember } from "../../client/admin.ts";
 import { formatBytes } from "../../common/format.ts";
 import { createBackup } from "../backup/backup.ts";
@@ -31,6 +31,7 @@ interface CreateOptions {
   readonly to: string;
   readonly keep?: number;
   readonly encryptTo?: readonly string[];
+  readonly signingKey?: string;
   readonly withoutSecret: boolean;
 }
 
@@ -47,18 +48,20 @@ export function addBackupCommand(program: Command, io: CliIo, exit: (code: ExitC
       (text) => parseCount(text, { min: 1, max: 10_000 }),
     )
     .option("--encrypt-to <key...>", "encrypt the backup for these public keys (see `dynamokv backup key`)")
-    .option(
-      "--without-secret",
-      "do not sign the backup or include users, which needs the cluster secret",
-      false,
+    .addOption(
+      new Option(
+        "--signing-key <file>",
+        "sign with this key instead of the cluster secret (see `dynamokv secret new`)",
+      ).conflicts("withoutSecret"),
     )
+    .option("--without-secret", "do not sign the backup or include users", false)
     .addHelpText("after", createHelp)
     .action(async (flags: CreateOptions, command: Command) => {
       const options = { ...globalOptions(command), ...flags };
-      if (!flags.withoutSecret && !hasClusterSecret(options))
+      if (!flags.withoutSecret && flags.signingKey === undefined && !hasClusterSecret(options))
         throw new UsageError(
           "signing the backup and including the users requires the cluster secret; pass --secret-file, " +
-            "or --without-secret to do neither",
+            "or --signing-key as an administrator, or --without-secret to do neither",
         );
       const storage = await openStorage(flags.to);
       try {
@@ -110,7 +113,7 @@ async function create(
   options: GlobalOptions & CreateOptions,
   io: CliIo,
 ): Promise<Manifest> {
-  const signer = options.withoutSecret ? undefined : new BackupSigner(readSecretKeys(options.secretFile)[0]);
+  const [signer] = signers(options);
   const client = openClient(options, { retries: 0 });
   const admins = await openAdmins(options, signer && (await readAdminToken(options)));
   const progress = new ScanProgress(io, "backing up");
@@ -134,17 +137,28 @@ async function create(
   }
 }
 
+/** One for each key in the file, the current one first. A backup without a signature has the signer undefined. */
+function signers({
+  withoutSecret,
+  signingKey,
+  secretFile,
+}: GlobalOptions & CreateOptions): (BackupSigner | undefined)[] {
+  return withoutSecret
+    ? [undefined]
+    : readSecretKeys(signingKey ?? secretFile).map((key) => new BackupSigner(key));
+}
+
 /** Applies --keep. Returns the error if that fails, or else a note on the backups that it deliberately left. */
 async function prune(
   storage: BackupStorage,
   { clusterId, id, completedAt }: Manifest,
   options: GlobalOptions & CreateOptions,
 ): Promise<{ pruneError?: string; retained?: string }> {
-  const { keep, withoutSecret } = options;
+  const { keep } = options;
   if (keep === undefined) return {};
   try {
     const trust = {
-      signers: withoutSecret ? [undefined] : trustedSigners(options),
+      signers: signers(options).map((signer) => signer?.publicKey),
       nowMs: Date.parse(completedAt),
     };
     const { untrusted, larger } = await pruneBackups(storage, { clusterId, keep, createdId: id }, trust);
@@ -208,7 +222,8 @@ incomplete, and the exit code is 7. It is safe to interrupt: no backup is record
 If --keep fails to delete older backups, the exit code is 8.
 
 The backup is signed with a key that is derived from the cluster secret. Record the public key that is printed: you
-need it, or the secret, to restore into a new cluster.
+need it, or the secret, to restore into a new cluster. An administrator (--user) who may read all buckets needs no
+cluster secret with --signing-key. Restoring such a backup always requires the public key.
 
 For S3, the region, credentials and endpoint come from the standard AWS variables and files: AWS_REGION,
 AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and, for S3-compatible servers, AWS_ENDPOINT_URL_S3.

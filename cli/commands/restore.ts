@@ -60,10 +60,10 @@ export function addRestoreCommand(program: Command, io: CliIo, exit: (code: Exit
     .addHelpText("after", restoreHelp)
     .action(async (flags: RestoreOptions, command: Command) => {
       const options = { ...globalOptions(command), ...flags };
-      const hasSecret = hasClusterSecret(options);
+      const hasCredentials = options.user !== undefined || hasClusterSecret(options);
       const storage = await openStorage(flags.from);
       const client = openClient(options);
-      const admins = await openAdmins(options, hasSecret ? await readAdminToken(options) : undefined);
+      const admins = await openAdmins(options, hasCredentials ? await readAdminToken(options) : undefined);
       try {
         const ring = await awaitCluster(() => fetchVerifiedRing(client, admins), io);
         const startedAt = await withRetries(() => client.time());
@@ -72,7 +72,7 @@ export function addRestoreCommand(program: Command, io: CliIo, exit: (code: Exit
         const manifest = await chooseBackup(storage, criteria, io);
         const cipher = cipherFor(manifest, flags.key);
         if (manifest.encryption !== undefined && cipher === undefined) throw missingKeyError(manifest);
-        const target = { ...flags, admins, hasSecret };
+        const target = { ...flags, admins, hasCredentials };
         const users = await restoreUsers(readAccess(manifest, cipher), target, io);
         const buckets = await restoreBucketSettings(manifest.buckets, ring.buckets, target, io);
         const { lines, progress } = linesToRestore(storage, { manifest, cipher, bucket: flags.bucket }, io);

@@ -14,7 +14,7 @@ import {
 import { type CliIo, runAndClose, EXIT, type ExitCode, UsageError } from "../io.ts";
 import { formatTable } from "../output.ts";
 
-/** `dynamokv user`: manages users and their bucket permissions. */
+/** `dynamokv user`: manages users, administrators and their permissions. */
 export function addUserCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
   const user = program.command("user").description("manage users and their bucket permissions");
   const commands = new UserCommands(io, exit);
@@ -68,8 +68,9 @@ export function addUserCommand(program: Command, io: CliIo, exit: (code: ExitCod
     );
 }
 
-/** Bucket names or patterns. */
 interface PermissionOptions {
+  readonly adminPermission?: AccessUser["admin"];
+  /** Bucket names or patterns. */
   readonly read?: readonly string[];
   readonly write?: readonly string[];
 }
@@ -82,7 +83,13 @@ const MAX_OLD_PASSWORDS = 7;
 function withPermissionOptions(command: Command): Command {
   return command
     .option("--read <bucket,...>", "buckets the user may read; a trailing * matches any suffix", collectList)
-    .option("--write <bucket,...>", "buckets the user may read and write", collectList);
+    .option("--write <bucket,...>", "buckets the user may read and write", collectList)
+    .addOption(
+      new Option(
+        "--admin-permission <level>",
+        "let the user inspect (read) or also change (write) the cluster and its users",
+      ).choices(["read", "write"]),
+    );
 }
 
 class UserCommands {
@@ -104,14 +111,14 @@ class UserCommands {
   }
 
   async add(name: string, flags: PermissionOptions, options: GlobalOptions): Promise<void> {
-    const buckets = parsePermissions(flags);
+    const permissions = parsePermissions(flags);
     const password = newPassword();
     const result = await this.#change(options, (users) => {
       if (Object.hasOwn(users, name))
         throw new UsageError(
           `user ${name} already exists; change it with \`dynamokv user set\` or \`dynamokv user rotate\``,
         );
-      return { ...users, [name]: { passwords: [{ sha256: hashPassword(password) }], buckets } };
+      return { ...users, [name]: { passwords: [{ sha256: hashPassword(password) }], ...permissions } };
     });
     this.#showPassword(name, password, options);
     const { anonymous } = result.rules;
@@ -123,17 +130,17 @@ class UserCommands {
   }
 
   async set(name: string, flags: PermissionOptions, options: GlobalOptions): Promise<void> {
-    const buckets = parsePermissions(flags);
-    let removed: readonly BucketPermissions[] = [];
+    const permissions = parsePermissions(flags);
+    let removed: string[] = [];
     const { rules } = await this.#change(options, (users) => {
       const user = requireUser(users, name);
-      removed = user.buckets.filter((old) => !buckets.some((each) => each.name === old.name));
-      return { ...users, [name]: { ...user, buckets } };
+      removed = user.buckets
+        .map((old) => old.name)
+        .filter((old) => !permissions.buckets.some((each) => each.name === old));
+      if (user.admin !== undefined && permissions.admin === undefined) removed.push("the admin API");
+      return { ...users, [name]: { passwords: user.passwords, ...permissions } };
     });
-    if (removed.length > 0)
-      this.#io.err(
-        `Removed the permissions of ${name} for: ${removed.map((each) => each.name).join(", ")}\n`,
-      );
+    if (removed.length > 0) this.#io.err(`Removed the permissions of ${name} for: ${removed.join(", ")}\n`);
     this.#show(rules, options);
   }
 
@@ -142,7 +149,7 @@ class UserCommands {
     const expiresAt = new Date(Date.now() + graceSeconds * 1_000).toISOString();
     let revokesOlder = false;
     await this.#change(options, (users) => {
-      const { buckets, passwords } = requireUser(users, name);
+      const { passwords, ...permissions } = requireUser(users, name);
       // Keep only the current passwords, of which concurrent rotations leave several, and never extend an expiry.
       const current = passwords
         .filter((each, i) => i === 0 || each.expiresAt === undefined)
@@ -154,7 +161,10 @@ class UserCommands {
         sha256,
         expiresAt: earlier < expiresAt ? earlier : expiresAt,
       }));
-      return { ...users, [name]: { buckets, passwords: [{ sha256: hashPassword(password) }, ...old] } };
+      return {
+        ...users,
+        [name]: { ...permissions, passwords: [{ sha256: hashPassword(password) }, ...old] },
+      };
     });
     this.#showPassword(name, password, options);
     if (revokesOlder)
@@ -213,16 +223,23 @@ function requireUser(users: AccessRules["users"], name: string): AccessUser {
   return user;
 }
 
-function parsePermissions({ read = [], write = [] }: PermissionOptions): readonly BucketPermissions[] {
+function parsePermissions({
+  read = [],
+  write = [],
+  adminPermission,
+}: PermissionOptions): Omit<AccessUser, "passwords"> {
   const invalid = [...read, ...write].find((name) => name.slice(0, -1).includes("*"));
   if (invalid !== undefined) throw new UsageError(`${invalid}: * is a wildcard only at the end of a name`);
   const buckets = [
     ...write.map((name): BucketPermissions => ({ name, permissions: ["read", "write"] })),
     ...read.map((name): BucketPermissions => ({ name, permissions: ["read"] })),
   ];
+  if (adminPermission !== undefined) return { buckets, admin: adminPermission };
   if (buckets.length === 0)
-    throw new UsageError("specify at least one bucket, such as --write 'carts-*', or --write '*' for all");
-  return buckets;
+    throw new UsageError(
+      "specify --admin-permission or at least one bucket, such as --write 'carts-*', or --write '*' for all",
+    );
+  return { buckets };
 }
 
 function newPassword(): string {
@@ -234,13 +251,15 @@ function hashPassword(password: string): string {
 }
 
 function formatUsers({ anonymous, users }: AccessRules): string {
-  const rows = Object.entries(users).map(([name, { passwords, buckets }]) => [
+  const rows = Object.entries(users).map(([name, { passwords, buckets, admin = "-" }]) => [
     name,
+    admin,
     String(passwords.length),
     formatBucketNames(buckets, (permissions) => !permissions.includes("write")),
     formatBucketNames(buckets, (permissions) => permissions.includes("write")),
   ]);
-  const table = rows.length === 0 ? "" : formatTable(["USER", "PASSWORDS", "READ", "READ-WRITE"], rows);
+  const table =
+    rows.length === 0 ? "" : formatTable(["USER", "ADMIN", "PASSWORDS", "READ", "READ-WRITE"], rows);
   return `${table}Clients without a password ${ANONYMOUS_ACCESS_TEXT[anonymous]}.\n`;
 }
 
@@ -263,4 +282,4 @@ The password is shown only once; the nodes store only its hash.
 
 Examples:
   dynamokv user add checkout --write 'carts-*' --read prices
-  dynamokv user add admin --write '*'`;
+  dynamokv user add ada --admin-permission write --read '*'`;

@@ -33,6 +33,13 @@ export const AccessUser = Type.Object(
       description: "All listed passwords are valid, which allows rotation without downtime.",
     }),
     buckets: Type.Array(BucketPermissions, { maxItems: 256 }),
+    admin: Type.Optional(
+      Type.Enum(["read", "write"], {
+        description:
+          "Makes the user an administrator. `read` allows reading the cluster's state and users, and `write` " +
+          "also allows every change. Access to stored values depends on `buckets` alone.",
+      }),
+    ),
   },
   { title: "AccessUser", ...closed },
 );

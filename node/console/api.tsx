@@ -3,19 +3,41 @@ import type { ErrorBody } from "../../common/api/admin.ts";
 /** The console's client for the admin API of the node that served the page. */
 
 const TIMEOUT_MS = 5_000;
-/** The sessionStorage key of the console token, which therefore lasts as long as the tab. */
-const TOKEN_STORAGE_KEY = "dynamokv-sign-in";
+/** The sessionStorage key of the Authorization header, which therefore lasts as long as the tab. */
+const STORAGE_KEY = "dynamokv-sign-in";
 
 /** Moves a token from the URL to sessionStorage, so that it does not end up in the browser history. */
 export function storeTokenFromUrl(): void {
   const token = /^#token=([\w.-]+)$/.exec(window.location.hash)?.[1];
   if (token === undefined) return;
-  sessionStorage.setItem(TOKEN_STORAGE_KEY, token);
+  sessionStorage.setItem(STORAGE_KEY, `Bearer ${token}`);
   window.location.replace("#ring");
 }
 
+/** Stores the credentials if they belong to an administrator. Otherwise returns the reason. Never rejects. */
+export async function signIn(user: string, password: string): Promise<string | undefined> {
+  const authorization = `Basic ${btoa(String.fromCodePoint(...new TextEncoder().encode(`${user}:${password}`)))}`;
+  // Every administrator may read this resource, and nobody else.
+  const init = {
+    method: "HEAD",
+    headers: { Authorization: authorization },
+    signal: AbortSignal.timeout(TIMEOUT_MS),
+  };
+  const status = (await fetch("/admin/v1/access", init).catch(() => undefined))?.status;
+  if (status === 401) return "Invalid user name or password.";
+  if (status === 403) return `${user} is not an administrator.`;
+  if (status !== 200) return "This node is not responding. Try again.";
+  sessionStorage.setItem(STORAGE_KEY, authorization);
+  return undefined;
+}
+
+export function signOut(): void {
+  sessionStorage.removeItem(STORAGE_KEY);
+  window.location.reload();
+}
+
 export function isSignedIn(): boolean {
-  return sessionStorage.getItem(TOKEN_STORAGE_KEY) !== null;
+  return sessionStorage.getItem(STORAGE_KEY) !== null;
 }
 
 export interface ApiError {
@@ -58,14 +80,15 @@ async function request<T extends object>(
   path: string,
   { headers, ...options }: RequestOptions,
 ): Promise<T | ApiError> {
-  const token = sessionStorage.getItem(TOKEN_STORAGE_KEY);
-  const authHeader = token === null ? {} : { Authorization: `Bearer ${token}` };
+  const authorization = sessionStorage.getItem(STORAGE_KEY);
+  const authHeader = authorization === null ? {} : { Authorization: authorization };
   try {
     const signal = AbortSignal.timeout(TIMEOUT_MS);
     const response = await fetch(path, { ...options, headers: { ...headers, ...authHeader }, signal });
     const body = (response.status === 204 ? {} : await response.json()) as T | ErrorBody;
     if (response.ok) return body as T;
-    if (response.status === 401) sessionStorage.removeItem(TOKEN_STORAGE_KEY);
+    // The user may have signed in since this request was sent.
+    if (response.status === 401 && authorization !== null) sessionStorage.removeItem(STORAGE_KEY);
     return { error: (body as ErrorBody).error.message, status: response.status };
   } catch {
     return { error: "This node is not responding. Retrying.", status: 0 };

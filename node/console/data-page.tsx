@@ -1,6 +1,7 @@
 import { useEffect, useRef, useState } from "preact/hooks";
 import { apiGet, isSignedIn } from "./api.tsx";
 import { KeyView } from "./key-view.tsx";
+import { SignIn } from "./sign-in.tsx";
 import { type KeyPage, decodeName } from "./values.ts";
 
 /** The most keys that the page lists. Use `dynamokv list` for larger buckets. */
@@ -26,7 +27,7 @@ export function DataPage() {
   const [error, setError] = useState("");
   /** The current listing. Responses that belong to an earlier one are discarded. */
   const latest = useRef<Listing | undefined>(undefined);
-  if (!isSignedIn()) return <SignIn error={error} />;
+  if (!isSignedIn()) return <SignIn title="Sign in to view keys and values" error={error} />;
 
   const loadMore = async (from: Listing, pages = 1): Promise<void> => {
     latest.current = from;
@@ -146,19 +147,6 @@ function Progress({ listing, loadMore }: { readonly listing: Listing; readonly l
         </>
       )}
     </p>
-  );
-}
-
-function SignIn({ error }: { readonly error: string }) {
-  return (
-    <main class="card sign-in">
-      <h2>Sign in to view keys and values</h2>
-      {error !== "" && <p class="warning">{error}</p>}
-      <p>
-        Run <code>./dynamokv console</code> on a machine that has the cluster secret, and open the URL that it
-        prints. The URL is valid for eight hours. Add <code>--read-only</code> to prevent changes.
-      </p>
-    </main>
   );
 }
 

@@ -2,13 +2,14 @@ import { render } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import type { AdminCluster, ClusterHealth } from "../../common/api/cluster.ts";
 import { HEALTH_LABELS } from "../../common/format.ts";
-import { apiGet, storeTokenFromUrl } from "./api.tsx";
+import { type ApiError, apiGet, isSignedIn, signOut, storeTokenFromUrl } from "./api.tsx";
 import { DataPage } from "./data-page.tsx";
 import { MetricsPage } from "./metrics-page.tsx";
 import { NodesPage } from "./nodes-page.tsx";
 import { nodeColors } from "./nodes.ts";
 import { RepairPage } from "./repair-page.tsx";
 import { RingPage } from "./ring-page.tsx";
+import { SignIn } from "./sign-in.tsx";
 
 /** The console's pages, selected by the URL fragment. */
 const PAGES = { ring: "Ring", nodes: "Nodes", data: "Data", repair: "Repair", metrics: "Metrics" } as const;
@@ -27,13 +28,19 @@ interface ClusterState {
 function Console() {
   const [state, setState] = useState<ClusterState>();
   const [error, setError] = useState("");
+  /** Over TLS, even the cluster state requires an administrator. */
+  const [isDenied, setDenied] = useState(false);
   const page = usePage();
   useEffect(() => {
     let last: ClusterState | undefined;
+    let wasDenied = false;
     const poll = async (): Promise<void> => {
-      if (document.hidden) return;
+      // Every attempt without credentials would be an entry in the audit log.
+      if (document.hidden || (wasDenied && !isSignedIn())) return;
       const result = await fetchClusterState(last);
       setError("error" in result ? result.error : "");
+      wasDenied = "error" in result && (result.status === 401 || result.status === 403);
+      setDenied(wasDenied);
       if ("error" in result) return;
       last = result;
       setState(result);
@@ -47,6 +54,7 @@ function Console() {
       document.removeEventListener("visibilitychange", startPoll);
     };
   }, []);
+  if (isDenied) return <SignIn title="Sign in to DynamoKV" error="" />;
   return (
     <>
       <header>
@@ -75,6 +83,11 @@ function Console() {
             {state.cluster.clusterId !== "" && <strong>{state.cluster.clusterId}</strong>} as seen by{" "}
             {state.cluster.reportedBy}
           </p>
+        )}
+        {isSignedIn() && (
+          <button type="button" class="action" onClick={signOut}>
+            Sign out
+          </button>
         )}
       </header>
       {error !== "" && (
@@ -121,9 +134,7 @@ function pageFromUrl(): Page {
  * Fetches the cluster state. The owner list is large, so it is refetched only if the ring or the nodes
  * changed.
  */
-async function fetchClusterState(
-  last: ClusterState | undefined,
-): Promise<ClusterState | { readonly error: string }> {
+async function fetchClusterState(last: ClusterState | undefined): Promise<ClusterState | ApiError> {
   if (last !== undefined) {
     const cluster = await apiGet<AdminCluster>("/admin/v1/cluster");
     if ("error" in cluster) return cluster;

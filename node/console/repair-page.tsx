@@ -252,7 +252,7 @@ function RunAntiEntropyButton() {
   if (!isSignedIn())
     return (
       <p class="note">
-        To run it now, sign in using the URL that <code>dynamokv console</code> prints.
+        To run it now, <a href="#data">sign in</a>.
       </p>
     );
   return (

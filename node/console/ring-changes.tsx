@@ -58,7 +58,7 @@ export function RingChanges({ cluster, selected }: RingChangesProps) {
       )}
       {!isSignedIn() ? (
         <p class="note">
-          To change the membership, sign in using the URL that <code>dynamokv console</code> prints.
+          To change the membership, <a href="#data">sign in</a>.
         </p>
       ) : change !== null ? (
         <p>

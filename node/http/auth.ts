@@ -1,12 +1,12 @@
-import type { IncomingHttpHeaders } from "node:http";
+import type { IncomingMessage } from "node:http";
 import { MIN_PASSWORD_LENGTH } from "../../common/api/credentials.ts";
-import type { Access, Principal, Permission, Authentication } from "../core/auth/acl.ts";
+import type { Principal, Permission, Authentication } from "../core/auth/acl.ts";
 import { hashPassword, type Authenticator } from "../server/authenticator.ts";
 import { HttpError } from "./errors.ts";
-import type { ConnectionState } from "./request.ts";
+import { connectionState } from "./request.ts";
 
 /** Credentials in any other scheme are assumed to be meant for a proxy. */
-const BASIC_SCHEME = /^Basic(?: |$)/i;
+export const BASIC_SCHEME = /^Basic(?: |$)/i;
 const BASIC = /^Basic +([A-Za-z0-9+/]{1,1000}={0,2})$/i;
 
 const CHALLENGE = ["WWW-Authenticate", 'Basic realm="dynamokv", charset="UTF-8"'];
@@ -33,13 +33,13 @@ const INVALID_CREDENTIALS = new HttpError(
  * @throws HttpError 401. Invalid credentials are never treated as an anonymous request.
  */
 export function authenticate(
-  { authorization }: IncomingHttpHeaders,
-  connection: ConnectionState,
+  { headers: { authorization }, socket }: Pick<IncomingMessage, "headers" | "socket">,
   authenticator: Authenticator,
   nowMs: () => number,
 ): Principal {
   const access = authenticator.access();
-  if (authorization === undefined) return authenticateAnonymous(access, authenticator);
+  if (authorization === undefined) return authenticateAnonymous(socket, authenticator);
+  const connection = connectionState(socket);
   const cached = connection.cachedAuth;
   if (
     cached?.authorization === authorization &&
@@ -47,27 +47,39 @@ export function authenticate(
     performance.now() < cached.untilMs
   )
     return cached.principal;
-  if (!BASIC_SCHEME.test(authorization)) return authenticateAnonymous(access, authenticator);
-  const user = verifyCredentials(authorization, authenticator);
-  if (user === undefined) throw INVALID_CREDENTIALS;
+  if (!BASIC_SCHEME.test(authorization)) return authenticateAnonymous(socket, authenticator);
+  const { name, user } = verifyBasic(authorization, authenticator);
+  if (user === undefined) {
+    authenticator.recordFailure("client", socket.remoteAddress, name);
+    throw INVALID_CREDENTIALS;
+  }
   const untilMs = performance.now() + user.untilMs - nowMs();
   connection.cachedAuth = { authorization, access, principal: user.principal, untilMs };
   return user.principal;
 }
 
-function authenticateAnonymous({ anonymous }: Access, authenticator: Authenticator): Principal {
-  if (anonymous === undefined) throw MISSING_CREDENTIALS;
+function authenticateAnonymous(socket: IncomingMessage["socket"], authenticator: Authenticator): Principal {
+  const { anonymous } = authenticator.access();
+  if (anonymous === undefined) {
+    authenticator.recordFailure("client", socket.remoteAddress, undefined);
+    throw MISSING_CREDENTIALS;
+  }
   authenticator.recordAnonymousAccess();
   return anonymous;
 }
 
-function verifyCredentials(authorization: string, authenticator: Authenticator): Authentication | undefined {
+/** Checks an Authorization header. `user` is undefined if it is invalid, and `name` is empty if it is malformed. */
+export function verifyBasic(
+  authorization: string,
+  authenticator: Authenticator,
+): { name: string; user: Authentication | undefined } {
   const text = Buffer.from(BASIC.exec(authorization)?.[1] ?? "", "base64").toString("utf8");
   const colon = text.indexOf(":");
-  const password = text.slice(colon + 1);
-  if (colon === -1 || password.length < MIN_PASSWORD_LENGTH) return undefined;
+  if (colon === -1) return { name: "", user: undefined };
+  const [name, password] = [text.slice(0, colon), text.slice(colon + 1)];
+  if (password.length < MIN_PASSWORD_LENGTH) return { name, user: undefined };
   // Hash before the lookup, so that an unknown user takes as long as a known one.
-  return authenticator.check(text.slice(0, colon), hashPassword(password));
+  return { name, user: authenticator.check(name, hashPassword(password)) };
 }
 
 /**

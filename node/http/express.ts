@@ -158,7 +158,7 @@ const pendingBySocket = new WeakMap<Socket, Set<() => void>>();
  * Calls `callback` once, when the response has been flushed or never will be. The response's `close` event is
  * not enough, because Node.js does not emit it for a response that is queued behind another one.
  */
-function onResponseDone(response: ServerResponse, callback: () => void): void {
+export function onResponseDone(response: ServerResponse, callback: () => void): void {
   const { socket } = response.req;
   if (socket.destroyed) return callback();
   const pending = pendingBySocket.get(socket) ?? watch(socket);

@@ -75,8 +75,7 @@ export class ClientServer {
       watches,
       admission: kv.admission,
       maxConnections: limits.maxConnections,
-      authenticate: ({ headers, socket }) =>
-        authenticate(headers, connectionState(socket), authenticator, kv.nowMs),
+      authenticate: (request) => authenticate(request, authenticator, kv.nowMs),
     });
     this.#kv = { ...kv, watchHandler };
     this.#requestDeps = { admission: kv.admission, limits, observer, mustCloseConnection };
@@ -137,7 +136,7 @@ export class ClientServer {
     let principal: Principal;
     try {
       checkHead(request, connection, this.#hosts);
-      principal = authenticate(request.headers, connection, authenticator, kv.nowMs);
+      principal = authenticate(request, authenticator, kv.nowMs);
     } catch (error) {
       new RequestContext(request, response, this.#requestDeps).fail(error);
       return true;

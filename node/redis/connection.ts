@@ -110,7 +110,7 @@ export class RedisConnection {
     this.#socket = socket;
     this.#deps = deps;
     this.#throttle = new ReadThrottle(deps, this.#resume);
-    this.session = new Session(id, deps);
+    this.session = new Session(id, socket.remoteAddress, deps);
     socket.on("data", (chunk) => this.#receive(chunk));
     socket.on("drain", () => this.#resume());
     socket.on("end", () => this.end());

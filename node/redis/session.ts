@@ -19,7 +19,7 @@ import { type ProtocolVersion, RedisError, type Reply } from "./resp.ts";
 const REDIS_VERSION = "7.2.0";
 
 export interface SessionDeps {
-  readonly authenticator: Pick<Authenticator, "access" | "check" | "recordAnonymousAccess">;
+  readonly authenticator: Pick<Authenticator, "access" | "check" | "recordAnonymousAccess" | "recordFailure">;
   /** Reported as `loading` in INFO, which clients wait on. */
   readonly hasRing: () => boolean;
   readonly nowMs: () => number;
@@ -32,6 +32,7 @@ export interface SessionDeps {
  */
 export class Session {
   readonly id: number;
+  readonly #remote: string | undefined;
   readonly #deps: SessionDeps;
   version: ProtocolVersion = 2;
   database = 0;
@@ -52,8 +53,10 @@ export class Session {
     | (Authentication & { readonly name: string; readonly sha256: string; readonly access: Access })
     | undefined;
 
-  constructor(id: number, deps: SessionDeps) {
+  /** @param remote The client's IP address. */
+  constructor(id: number, remote: string | undefined, deps: SessionDeps) {
     this.id = id;
+    this.#remote = remote;
     this.#deps = deps;
   }
 
@@ -71,13 +74,23 @@ export class Session {
 
   /** Call this for each command that requires authentication. Throws NOAUTH if there is no principal. */
   requireAuth(): void {
-    if (this.principal() === undefined) throw AUTH_REQUIRED;
+    try {
+      if (this.principal() === undefined) throw AUTH_REQUIRED;
+    } catch (error) {
+      this.#deps.authenticator.recordFailure("redis", this.#remote, this.userName);
+      throw error;
+    }
     if (!this.hasUser) this.#deps.authenticator.recordAnonymousAccess();
   }
 
   authenticate(name: string, password: string): void {
-    if (password.length < MIN_PASSWORD_LENGTH) throw WRONG_PASSWORD;
-    this.#verify(name, hashPassword(password));
+    try {
+      if (password.length < MIN_PASSWORD_LENGTH) throw WRONG_PASSWORD;
+      this.#verify(name, hashPassword(password));
+    } catch (error) {
+      this.#deps.authenticator.recordFailure("redis", this.#remote, name);
+      throw error;
+    }
   }
 
   #verify(name: string, sha256: string): Principal {

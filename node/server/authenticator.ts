@@ -1,6 +1,7 @@
 import { hash } from "node:crypto";
-import { CLUSTER_USER, clusterPassword } from "../../common/api/credentials.ts";
+import { CLUSTER_USER, clusterPassword, MIN_PASSWORD_LENGTH } from "../../common/api/credentials.ts";
 import type { Access, Authentication } from "../core/auth/acl.ts";
+import type { AuditLog } from "./audit-log.ts";
 
 interface AuthenticatorDeps {
   readonly access: () => Access;
@@ -9,6 +10,7 @@ interface AuthenticatorDeps {
   /** Cluster time, in milliseconds since the Unix epoch. */
   readonly nowMs: () => number;
   readonly observer: { recordAnonymousAccess(): void };
+  readonly audit: Pick<AuditLog, "authenticationFailed">;
 }
 
 /**
@@ -16,7 +18,7 @@ interface AuthenticatorDeps {
  */
 const MAX_CACHE_MS = 60_000;
 
-/** Verifies the passwords of HTTP and Redis clients against the ACL and the cluster secret. */
+/** Verifies the passwords of clients and administrators against the ACL and the cluster secret. */
 export class Authenticator {
   readonly #deps: AuthenticatorDeps;
 
@@ -31,6 +33,19 @@ export class Authenticator {
   /** Counts an anonymous request, so that administrators can see the impact of disabling anonymous access. */
   recordAnonymousAccess(): void {
     this.#deps.observer.recordAnonymousAccess();
+  }
+
+  /** Records a rejected client in the audit log. `name` is undefined if it sent no credentials. */
+  recordFailure(listener: "client" | "redis", remote: string | undefined, name: string | undefined): void {
+    const credential = name === undefined ? "none" : "password";
+    const claimedUser = this.loggableName(name ?? "");
+    this.#deps.audit.authenticationFailed({ listener, remote, credential, claimedUser });
+  }
+
+  /** Returns an unauthenticated user name, or undefined if it is malformed or could be a misplaced password. */
+  loggableName(name: string): string | undefined {
+    const isHarmless = name.length < MIN_PASSWORD_LENGTH && /^[\w.-]+$/.test(name);
+    return isHarmless || this.#deps.access().hasUser(name) ? name : undefined;
   }
 
   /**

@@ -110,10 +110,10 @@ export class UserReconciler {
     const secrets = new Map<string, SecretState>();
     const aclUsers: AclUser[] = [];
     for (const user of users.filter((each) => !rejections.has(each))) {
-      const { name, buckets, graceSeconds } = user;
+      const { name, buckets, admin, graceSeconds } = user;
       const secret = await this.#readSecret(cluster, user, previous?.get(name));
       secrets.set(name, secret);
-      aclUsers.push({ name, buckets, graceSeconds, sha256: hashOf(secret) });
+      aclUsers.push({ name, buckets, admin, graceSeconds, sha256: hashOf(secret) });
     }
     this.#previous.set(key, secrets);
     let state: UsersState = await this.#acls.reconcile(observed, credentials, aclUsers).then(

@@ -20,6 +20,7 @@ export interface ClusterUser {
   /** The username that clients authenticate with. */
   readonly name: string;
   readonly buckets: readonly BucketPermissions[];
+  readonly admin?: AccessUser["admin"] | undefined;
   readonly secret: { readonly namespace: string; readonly name: string };
   /**
    * The value of the Secret's user label. A Secret with the same name but without it belongs to someone else.
@@ -75,6 +76,7 @@ function toClusterUser(user: DynamoUser, maxGraceSeconds: number): ClusterUser {
     // Namespace names cannot contain dots, so usernames are unique.
     name: `${name}.${namespace}`,
     buckets: buckets.map((bucket) => ({ name: bucket.name, permissions: [...bucket.permissions] })),
+    admin: spec.admin,
     secret: { namespace, name },
     label: name,
     owner: { apiVersion, kind, name, uid, controller: true, blockOwnerDeletion: true },
@@ -139,7 +141,7 @@ function connectionFields(
  * A user and the hash of its current or future password. The hash is null if the Secret holds no valid
  * password, and undefined if it could not be read, in which case the user keeps its existing passwords.
  */
-export type AclUser = Pick<ClusterUser, "name" | "buckets" | "graceSeconds"> & {
+export type AclUser = Pick<ClusterUser, "name" | "buckets" | "admin" | "graceSeconds"> & {
   readonly sha256: string | null | undefined;
 };
 
@@ -180,12 +182,12 @@ export function buildAcl(
     anonymous: spec.access.anonymous,
     users: Object.fromEntries(
       sorted.flatMap((user) => {
-        const { name, buckets } = user;
+        const { name, buckets, admin } = user;
         const passwords = passwordsOf(user);
-        const permissions = buckets.map((bucket) => ({ ...bucket }));
+        const permissions = { buckets: buckets.map((bucket) => ({ ...bucket })), ...(admin && { admin }) };
         return passwords.length === 0
           ? []
-          : [[name, { passwords: passwords.slice(0, maxPasswords), buckets: permissions }] as const];
+          : [[name, { passwords: passwords.slice(0, maxPasswords), ...permissions }] as const];
       }),
     ),
   });
@@ -200,9 +202,9 @@ const MAX_USERS_BYTES = 960 * 1024;
 const PASSWORDS_BYTES = 210;
 
 /**
- * Finds the users that would make the nodes reject the entire ACL, with a reason for each. They are omitted,
- * because otherwise one DynamoUser could prevent all others from being added or removed. Users that are
- * already in the ACL take precedence, unless they outgrow the remaining space.
+ * Finds the users that must be omitted from the ACL, with a reason for each: administrators from other
+ * namespaces, and users that would make the nodes reject the entire ACL and so block the changes of all others.
+ * Users that are already in the ACL take precedence, unless they outgrow the remaining space.
  */
 export function findRejectedUsers(users: readonly ClusterUser[]): ReadonlyMap<ClusterUser, string> {
   const rejections = new Map<ClusterUser, string>();
@@ -213,8 +215,10 @@ export function findRejectedUsers(users: readonly ClusterUser[]): ReadonlyMap<Cl
       ({ name }) => byteLength(name.replace(/\*$/, "")) > MAX_BUCKET_BYTES,
     );
     const userBytes =
-      byteLength(JSON.stringify({ [user.name]: { buckets: user.buckets } })) + PASSWORDS_BYTES;
-    if (tooLongIndex >= 0)
+      byteLength(JSON.stringify({ [user.name]: { buckets: user.buckets, admin: user.admin } })) +
+      PASSWORDS_BYTES;
+    if (user.admin !== undefined && !isInClusterNamespace(user)) rejections.set(user, FOREIGN_ADMIN);
+    else if (tooLongIndex >= 0)
       rejections.set(
         user,
         `spec.buckets[${tooLongIndex}].name exceeds ${MAX_BUCKET_BYTES} bytes. Shorten it`,
@@ -225,6 +229,11 @@ export function findRejectedUsers(users: readonly ClusterUser[]): ReadonlyMap<Cl
   return rejections;
 }
 
+function isInClusterNamespace({ resource, secret }: ClusterUser): boolean {
+  return (resource?.spec.cluster.namespace ?? secret.namespace) === secret.namespace;
+}
+
+const FOREIGN_ADMIN = "spec.admin is allowed only in the namespace of the cluster. Remove it";
 const ACL_FULL =
   "the cluster's ACL has reached its size limit. Delete some users or permissions, or cover several " +
   "buckets with one `*` pattern";

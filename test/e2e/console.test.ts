@@ -96,6 +96,29 @@ describe("cluster: the web console", function () {
     await page.getByText("All keys are available on all replicas.").waitFor();
   });
 
+  it("lets an administrator sign in with a name and password, and sign out", async () => {
+    const { out } = expectCode(
+      await harness.command(1, ["user", "add", "ada", "--admin-permission", "read"]),
+      0,
+    );
+    // A separate tab, because the browser reports the rejected password as an error.
+    const tab = await browser.newPage();
+    tab.setDefaultTimeout(WAIT_MS);
+    await tab.goto(`${address}/console/#data`);
+    const signIn = async (password: string): Promise<void> => {
+      await tab.getByLabel("User").fill("ada");
+      await tab.getByLabel("Password").fill(password);
+      await tab.getByRole("button", { name: "Sign in" }).click();
+    };
+    await signIn("wrong");
+    await tab.getByText("Invalid user name or password.").waitFor();
+    await signIn(/PASSWORD=(\S+)/.exec(out)![1]!);
+    await tab.getByRole("heading", { name: "Browse a bucket" }).waitFor();
+    await tab.getByRole("button", { name: "Sign out" }).click();
+    await tab.getByRole("heading", { name: "Sign in to view keys and values" }).waitFor();
+    await tab.close();
+  });
+
   it("shows keys and values only after opening the URL that `local up` printed, and renders values as text", async () => {
     expect((await fetch(`${address}/v1/scan`)).status).to.equal(401);
     await page.goto(`${address}/console/#data`);

@@ -145,8 +145,8 @@ const adminApi: Api = {
   title: "DynamoKV admin API",
   description:
     "The admin port serves health checks, metrics and administration, and should not be exposed " +
-    "to clients. Requests refer to nodes by ID, because names need not be unique. A missing or " +
-    "wrong token is rejected with 401 `unauthorized`.",
+    "to clients. Requests refer to nodes by ID, because names need not be unique. Missing or " +
+    "wrong credentials are rejected with 401 `unauthorized`, and a missing permission with 403 `forbidden`.",
   paths: {
     "/livez": {
       get: readOperation(

@@ -19,7 +19,7 @@ export interface Operation {
   readonly responses: Readonly<Record<string, OperationResponse>>;
   /** The error codes that are specific to this operation, by HTTP status. */
   readonly errors?: Readonly<Record<number, string>>;
-  /** Whether the operation requires the admin token. */
+  /** Whether the operation requires an administrator or the admin token. */
   readonly needsToken?: boolean;
 }
 
@@ -59,7 +59,7 @@ export function openApiDocument(
     ...operation
   }: Operation): object => ({
     ...operation,
-    ...(needsToken ? { security: [{ token: [] }] } : {}),
+    ...(needsToken ? { security: [{ administrator: [] }, { token: [] }] } : {}),
     responses: {
       ...responses,
       ...Object.fromEntries(
@@ -72,7 +72,10 @@ export function openApiDocument(
   const anyNeedsToken = Object.values(paths).some((path) =>
     Object.values(path).some((operation) => operation.needsToken),
   );
-  const schemes = { ...(anyNeedsToken ? { token: TOKEN } : {}), ...(hasUsers ? { user: USER } : {}) };
+  const schemes = {
+    ...(anyNeedsToken ? { administrator: ADMINISTRATOR, token: TOKEN } : {}),
+    ...(hasUsers ? { user: USER } : {}),
+  };
   const operations = Object.entries(paths).map(([path, methods]) => [
     path,
     Object.fromEntries(
@@ -89,6 +92,12 @@ export function openApiDocument(
     components: { schemas, ...(Object.keys(schemes).length === 0 ? {} : { securitySchemes: schemes }) },
   };
 }
+
+const ADMINISTRATOR = {
+  type: "http",
+  scheme: "basic",
+  description: "The name and password of a user with an admin permission. See docs/how-to/users.md.",
+};
 
 const TOKEN = {
   type: "http",

@@ -4,6 +4,7 @@ import type { Log } from "../../../common/log.ts";
 import { formatHostAndPort, isWildcard } from "../../config/config.ts";
 import type { NodeId } from "../../core/node-id.ts";
 import type { HandshakeRejection, Hello, LinkChannel } from "../../core/rpc/handshake.ts";
+import type { AuditLog } from "../../server/audit-log.ts";
 import type { ClusterSecret } from "../secret.ts";
 import type { PeerLimits } from "./connection.ts";
 import type { DialResult, DialTarget, PeerAddress } from "./dialer.ts";
@@ -28,6 +29,7 @@ export interface PeerConnectorOptions {
   readonly server: Server;
   readonly limits: PeerLimits;
   readonly log: Log;
+  readonly audit: Pick<AuditLog, "authenticationFailed">;
   readonly secret: ClusterSecret;
   createHello(channel: LinkChannel): OwnHello;
   /** See HandshakeOptions.admit. */
@@ -189,6 +191,10 @@ export class PeerConnector {
     if (this.#closed) return;
     const { code, reason, closedBy, peerHello } = result;
     this.#failures.set(code, (this.#failures.get(code) ?? 0) + 1);
+    if (code === "secret" || code === "garbage") {
+      const credential = code === "secret" ? "cluster_secret" : "none";
+      this.#options.audit.authenticationFailed({ listener: "peer", remote, credential });
+    }
     const isRejected = code !== "closed" && code !== "timeout";
     const summary = !isRejected
       ? `cannot establish a connection with ${remote}`

@@ -35,7 +35,7 @@ import {
   PeerDialer,
 } from "./dialer.ts";
 import type { OwnHello } from "./handshake.ts";
-import { PeerConnector } from "./listener.ts";
+import { PeerConnector, type PeerConnectorOptions } from "./listener.ts";
 import { type Peer, PeerRegistry } from "./registry.ts";
 
 /**
@@ -69,6 +69,7 @@ export interface PeerTransportOptions {
   /** Whether the given node is a member of the active ring. */
   readonly isMember: (id: NodeId) => boolean;
   readonly log: Log;
+  readonly audit: PeerConnectorOptions["audit"];
   readonly limits?: Partial<PeerLimits>;
 }
 
@@ -125,6 +126,7 @@ export class PeerTransport implements Transport, PeerDirectory {
       server,
       limits: this.#limits,
       log: this.#log,
+      audit: options.audit,
       secret: options.secret,
       createHello: (channel) => this.#createHello(channel),
       admit: (peerHello, socket, dialed) => this.#registry.admit(peerHello, socket, dialed),

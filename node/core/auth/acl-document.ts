@@ -7,6 +7,7 @@ import {
   type AccessPassword,
   type AccessRules,
   type AccessUser,
+  adminField,
   ANONYMOUS_LEVELS,
   type Anonymous,
   anonymousSchema,
@@ -24,7 +25,7 @@ import {
  * than chosen between.
  *
  * Each setting that can be changed separately is a multi-value register: the anonymous permission, and each
- * user's existence, passwords and buckets. An update replaces the writes that it has seen, so a register holds
+ * user's existence, passwords and permissions. An update replaces the writes that it has seen, so a register holds
  * several only if they are concurrent, and the rules then allow only what all of them allow. The exception is a
  * new password, which the other authors cannot have revoked. A write that one document lacks although its
  * vector covers it was replaced or removed, so no tombstones are needed.
@@ -45,8 +46,11 @@ interface UserRegisters {
   readonly passwords: Register<AccessUser["passwords"]>;
   /** The write that added each password (`additionOf`). It remains until an update removes that password. */
   readonly additions: Register<string>;
-  readonly buckets: Register<AccessUser["buckets"]>;
+  readonly buckets: readonly PermissionsWrite[];
 }
+
+/** The admin permission is written with the buckets, so that it never passes to another user of that name. */
+type PermissionsWrite = Write<AccessUser["buckets"]> & Pick<AccessUser, "admin">;
 
 /** Writes that no update has replaced, in the order of `sortWrites`. */
 type Register<Value> = readonly Write<Value>[];
@@ -74,7 +78,8 @@ const NO_USER: UserRegisters = { exists: [], passwords: [], additions: [], bucke
 export function updateDocument(document: AclDocument, rules: AccessRules, actor: string): AclDocument {
   const counter = (document.vector[actor] ?? 0) + 1;
   const write = <Value>(value: Value): Register<Value> => [{ actor, counter, value }];
-  const users = Object.entries(rules.users).map(([name, { passwords, buckets }]): [string, UserRegisters] => {
+  const users = Object.entries(rules.users).map(([name, user]): [string, UserRegisters] => {
+    const { passwords, buckets, admin } = user;
     const registers = registersOf(document, name);
     const current = resolveUser(registers);
     const exists = current === undefined ? write<true>(true) : registers.exists;
@@ -89,7 +94,10 @@ export function updateDocument(document: AclDocument, rules: AccessRules, actor:
         exists,
         passwords: isEqual(passwords, current?.passwords) ? registers.passwords : write(passwords),
         additions: sortWrites(additions),
-        buckets: isEqual(buckets, current?.buckets) ? registers.buckets : write(buckets),
+        buckets:
+          isEqual(buckets, current?.buckets) && admin === current?.admin
+            ? registers.buckets
+            : [{ actor, counter, value: buckets, ...adminField(admin) }],
       },
     ];
   });
@@ -104,7 +112,7 @@ export function updateDocument(document: AclDocument, rules: AccessRules, actor:
 export function mergeDocuments(a: AclDocument, b: AclDocument): AclDocument {
   const isSeenBy = ({ vector }: AclDocument, { actor, counter }: Write<unknown>): boolean =>
     counter <= (vector[actor] ?? 0);
-  const merge = <Value>(inA: Register<Value>, inB: Register<Value>): Register<Value> =>
+  const merge = <W extends Write<unknown>>(inA: readonly W[], inB: readonly W[]): readonly W[] =>
     sortWrites([
       ...inA.filter((write) => !isSeenBy(b, write) || inB.some((other) => isEqual(other, write))),
       ...inB.filter((write) => !isSeenBy(a, write)),
@@ -146,7 +154,10 @@ export function findConflicts(document: AclDocument): string[] {
     register.some(({ value }) => !isEqual(value, register[0]!.value));
   const users = Object.entries(document.users).filter(
     ([, { exists, passwords, buckets }]) =>
-      exists.length === 0 || isContested(passwords) || isContested(buckets),
+      exists.length === 0 ||
+      isContested(passwords) ||
+      isContested(buckets) ||
+      buckets.some(({ admin }) => admin !== buckets[0]!.admin),
   );
   return [
     ...(isContested(document.anonymous) ? ["anonymous access"] : []),
@@ -163,7 +174,13 @@ function resolveUser(registers: UserRegisters): AccessUser | undefined {
   const passwords = resolvePasswords(registers);
   if (registers.exists.length === 0 || passwords.length === 0) return undefined;
   const lists = registers.buckets.map(({ value }) => value);
-  return { passwords, buckets: lists.slice(1).reduce(intersectBuckets, lists[0] ?? []) };
+  const admins = registers.buckets.map(({ admin }) => admin);
+  const lowest = admins.includes(undefined) ? undefined : PERMISSIONS.find((each) => admins.includes(each));
+  return {
+    passwords,
+    buckets: lists.slice(1).reduce(intersectBuckets, lists[0] ?? []),
+    ...adminField(lowest),
+  };
 }
 
 /**
@@ -214,7 +231,7 @@ function registersOf({ users }: AclDocument, name: string): UserRegisters {
   return Object.hasOwn(users, name) ? users[name]! : NO_USER;
 }
 
-function sortWrites<Value>(writes: Register<Value>): Register<Value> {
+function sortWrites<W extends Write<unknown>>(writes: readonly W[]): readonly W[] {
   return writes.toSorted((a, b) => (JSON.stringify(a) < JSON.stringify(b) ? -1 : 1));
 }
 
@@ -243,8 +260,13 @@ export function decodeDocument(bytes: Uint8Array): AclDocument {
 }
 
 const counterSchema = integer(1, 2 ** 32);
+const writeFields = { actor: randomIdSchema, counter: counterSchema };
 const registerSchema = <Value extends Type.TSchema>(value: Value) =>
-  Type.Array(Type.Object({ actor: randomIdSchema, counter: counterSchema, value }, strict));
+  Type.Array(Type.Object({ ...writeFields, value }, strict));
+const permissionsWriteSchema = Type.Object(
+  { ...writeFields, value: userSchema.properties.buckets, admin: userSchema.properties.admin },
+  strict,
+);
 
 /** Throws AccessInvalid. */
 export const validateDocument: (value: unknown) => AclDocument = validator(
@@ -262,7 +284,7 @@ export const validateDocument: (value: unknown) => AclDocument = validator(
             exists: registerSchema(Type.Literal(true)),
             passwords: registerSchema(userSchema.properties.passwords),
             additions: registerSchema(Type.String()),
-            buckets: registerSchema(userSchema.properties.buckets),
+            buckets: Type.Array(permissionsWriteSchema),
           },
           strict,
         ),

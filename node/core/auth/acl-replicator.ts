@@ -130,8 +130,14 @@ export class AclReplicator {
    * Replaces the rules, which must be in canonical form. `etag` identifies the document that the client read,
    * from which the changed settings are derived. Submitting the rules already in force is a no-op, so the
    * request can be retried.
+   *
+   * @param onChange Called with the rules that are being replaced, unless the update is rejected or a no-op.
    */
-  async replace(rules: AccessRules, etag: string): Promise<AccessVersion | AclUpdateError> {
+  async replace(
+    rules: AccessRules,
+    etag: string,
+    onChange?: (previous: AccessRules) => void,
+  ): Promise<AccessVersion | AclUpdateError> {
     await this.#fetchUnknown();
     if (this.#waiting >= MAX_WAITING)
       return coreError(
@@ -151,6 +157,7 @@ export class AclReplicator {
           "version_conflict",
           "the ACL has changed since it was read; read it again and retry",
         );
+      onChange?.(this.rules());
       this.#actor ??= generateId(this.#deps.random);
       const document = updateDocument(this.#active?.document ?? EMPTY_ACL, rules, this.#actor);
       // A peer's document may arrive during the save.

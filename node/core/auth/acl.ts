@@ -20,6 +20,8 @@ export interface AccessUser {
   /** Any of them is accepted, so that a password can be rotated without downtime. */
   readonly passwords: readonly AccessPassword[];
   readonly buckets: readonly BucketPermissions[];
+  /** The permission on the admin API, where "write" includes "read". It grants no access to buckets. */
+  readonly admin?: Permission;
 }
 
 export interface AccessPassword {
@@ -39,10 +41,13 @@ export interface BucketPermissions {
 export class Principal {
   /** Empty for an unauthenticated request. */
   readonly name: string;
+  /** Undefined unless this is an administrator. */
+  readonly admin: Permission | undefined;
   readonly #grants: readonly Grant[];
 
-  constructor(name: string, buckets: readonly BucketPermissions[]) {
+  constructor(name: string, buckets: readonly BucketPermissions[], admin?: Permission) {
     this.name = name;
+    this.admin = admin;
     this.#grants = buckets.map(toGrant);
   }
 
@@ -70,11 +75,15 @@ export class Access {
   constructor({ anonymous, users }: AccessRules) {
     this.anonymous = anonymous === "none" ? undefined : new Principal("", allBuckets(anonymous));
     this.#users = new Map(
-      Object.entries(users).map(([name, { passwords, buckets }]) => [
+      Object.entries(users).map(([name, { passwords, buckets, admin }]) => [
         name,
-        { passwords, principal: new Principal(name, buckets) },
+        { passwords, principal: new Principal(name, buckets, admin) },
       ]),
     );
+  }
+
+  hasUser(name: string): boolean {
+    return this.#users.has(name);
   }
 
   /** `sha256` is the hex hash of the presented password. Returns undefined if the credentials are invalid. */
@@ -159,6 +168,7 @@ export const userSchema = Type.Object(
   {
     passwords: Type.Array(passwordSchema, { minItems: 1, maxItems: MAX_PASSWORDS }),
     buckets: Type.Array(bucketPermissionsSchema, { maxItems: MAX_BUCKET_PATTERNS }),
+    admin: Type.Optional(Type.Enum([...PERMISSIONS])),
   },
   strict,
 );
@@ -178,7 +188,7 @@ export function checkAccessRules(value: unknown): AccessRules {
 function canonicalize({ anonymous, users }: AccessRules): AccessRules {
   const entries = Object.entries(users)
     .sort(([a], [b]) => (a < b ? -1 : 1))
-    .map(([userName, { passwords, buckets }]): [string, AccessUser] => [
+    .map(([userName, { passwords, buckets, admin }]): [string, AccessUser] => [
       checkUserName(userName),
       {
         passwords: passwords.map(({ sha256, expiresAt }) =>
@@ -188,9 +198,15 @@ function canonicalize({ anonymous, users }: AccessRules): AccessRules {
           name,
           permissions: PERMISSIONS.filter((permission) => permissions.includes(permission)),
         })),
+        ...adminField(admin),
       },
     ]);
   return { anonymous, users: Object.fromEntries(entries) };
+}
+
+/** In canonical form, a user who is not an administrator has no `admin` field. */
+export function adminField(admin: Permission | undefined): Pick<AccessUser, "admin"> {
+  return admin === undefined ? {} : { admin };
 }
 
 function checkUserName(name: string): string {

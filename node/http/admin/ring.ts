@@ -38,6 +38,7 @@ import { type Blocker, countReplicasMoved } from "../../core/reconfig/transition
 import type { RingView } from "../../core/ring/preference-list.ts";
 import type { Ring } from "../../core/ring/ring.ts";
 import { methodNotAllowed, sendError } from "../express.ts";
+import { addAuditDetails } from "./audit.ts";
 import { type AdminError, sendResult, checkBody, invalidBody, jsonBody } from "./bodies.ts";
 import { knownNames, knownPeers, type PeerSources, withNames } from "./status.ts";
 import { withReadTimeout } from "./read-timeout.ts";
@@ -284,9 +285,11 @@ function addPost<Schema extends TSchema>(
   schema: Schema,
   handle: (body: Infer<Schema>, response: Response) => Promise<void>,
 ): void {
-  app.post(path, jsonBody(MAX_BODY_BYTES), (request: Request, response: Response) =>
-    handle(checkBody(schema, request.body), response),
-  );
+  app.post(path, jsonBody(MAX_BODY_BYTES), (request: Request, response: Response) => {
+    const body = checkBody(schema, request.body);
+    addAuditDetails(response, body);
+    return handle(body, response);
+  });
   app.all(path, methodNotAllowed("POST"));
 }
 

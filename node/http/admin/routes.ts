@@ -9,6 +9,7 @@ import {
 import type { AccessRules, AccessVersion } from "../../../common/api/auth.ts";
 import type { AdminRepair } from "../../../common/api/replicas.ts";
 import type { AclReplicator } from "../../core/auth/acl-replicator.ts";
+import { isEqual } from "../../core/auth/acl-document.ts";
 import { MAX_ACCESS_BYTES, AccessInvalid, checkAccessRules } from "../../core/auth/acl.ts";
 import { coreError } from "../../core/errors.ts";
 import { type NodeId, nodeName } from "../../core/node-id.ts";
@@ -19,6 +20,7 @@ import type { AntiEntropy } from "../../core/repair/anti-entropy/scheduler.ts";
 import type { Recovery } from "../../core/repair/recovery/recovery.ts";
 import { checkBuckets, RingInvalid } from "../../core/ring/document.ts";
 import { methodNotAllowed, sendError } from "../express.ts";
+import { addAuditDetails } from "./audit.ts";
 import { type AdminError, sendResult, checkBody, invalidBody, jsonBody } from "./bodies.ts";
 import { type RingAdmin, type BootstrapParams, sendConsensusTimeout } from "./ring.ts";
 import {
@@ -172,7 +174,7 @@ const ONLY_EMPTY = "only an empty node can adopt an ID";
 /** Dependencies of the routes that read and replace the ACL. The response types are in common/api/auth.ts. */
 export interface AccessRouteDeps {
   readonly access: Pick<AclReplicator, "rules" | "etag" | "replace">;
-  /** Middleware that requires permission to read user data. */
+  /** Middleware that admits only administrators. */
   readonly requireAuth: RequestHandler;
 }
 
@@ -191,11 +193,30 @@ export function addAccessRoutes(app: Express, { access, requireAuth }: AccessRou
       sendError(response, { status: 428, code: "precondition_required", message });
       return;
     }
-    const result = await access.replace(parseRules(request.body), etag);
+    const rules = parseRules(request.body);
+    const result = await access.replace(rules, etag, (previous) =>
+      addAuditDetails(response, describeAclChange(previous, rules)),
+    );
     if (!("kind" in result)) response.set("ETag", `"${result.hash}"`);
     sendResult(response, result satisfies AccessVersion | object);
   });
   app.all(ACCESS_PATH, methodNotAllowed("GET", "HEAD", "PUT"));
+}
+
+/** What an update changes, for the audit log. It shows that passwords changed, but never their hashes. */
+function describeAclChange(before: AccessRules, after: AccessRules): object {
+  const [oldUsers, newUsers] = [new Map(Object.entries(before.users)), new Map(Object.entries(after.users))];
+  const users = [...new Set([...oldUsers.keys(), ...newUsers.keys()])].flatMap((name): object[] => {
+    const [old, user] = [oldUsers.get(name), newUsers.get(name)];
+    if (user === undefined) return [{ name, change: "removed" }];
+    if (isEqual(old, user)) return [];
+    const permissions = { admin: user.admin, buckets: user.buckets };
+    if (old === undefined) return [{ name, change: "added", ...permissions }];
+    return [
+      { name, change: "updated", passwordsChanged: !isEqual(old.passwords, user.passwords), ...permissions },
+    ];
+  });
+  return { anonymous: before.anonymous === after.anonymous ? undefined : after.anonymous, users };
 }
 
 /** Accepts the ETag with or without quotes, because they are easy to forget. */
@@ -235,7 +256,9 @@ export function addBucketRoutes(app: Express, { changes, ring }: BucketRouteDeps
     response.json(list);
   });
   app.put("/admin/v1/buckets", jsonBody(MAX_BODY_BYTES), async (request: Request, response: Response) => {
-    const result = await changes.configure(parseBucketList(request.body));
+    const settings = parseBucketList(request.body);
+    addAuditDetails(response, settings);
+    const result = await changes.configure(settings);
     if (result.kind === "consensus_timeout") {
       sendConsensusTimeout(result.message, response, result.maybeApplied);
     } else if (result.kind === "failed") {

@@ -1,20 +1,17 @@
-import { timingSafeEqual } from "node:crypto";
 import type { IncomingMessage, Server, ServerResponse } from "node:http";
-import { TLSSocket } from "node:tls";
 import type { Express, NextFunction, Request, Response } from "express";
 import { type AdminRing, AdoptedIdentity } from "../../../common/api/admin.ts";
-import { adminToken, type Role, verifyConsoleToken } from "../../../common/api/credentials.ts";
 import { LIVENESS_PATH, METRICS_PATH, READINESS_PATH } from "../../../common/api/deployment.ts";
 import { CONTEXT_HEADER, SIBLINGS_TYPE } from "../../../common/api/http.ts";
 import { adminDocument } from "../../../common/api/openapi/admin-api.ts";
-import { Principal } from "../../core/auth/acl.ts";
+import type { Principal } from "../../core/auth/acl.ts";
 import type { BucketKey } from "../../core/coordinator/types.ts";
 import { parseNodeId } from "../../core/node-id.ts";
 import { toClientName } from "../../core/version/item-name.ts";
 import { OverloadedError } from "../../server/admission.ts";
+import type { AuditLog } from "../../server/audit-log.ts";
 import type { Authenticator } from "../../server/authenticator.ts";
 import { Listener } from "../../server/listener.ts";
-import { authenticate, authorize } from "../auth.ts";
 import { handleConnectionErrors, Connections, enableFairParsing, rejectRequest } from "../connections.ts";
 import { HttpError, overloadedResponse } from "../errors.ts";
 import { RequestContext, type RequestContextDeps } from "../request-context.ts";
@@ -37,8 +34,10 @@ import {
   openPlaintextListener,
   type PortOptions,
 } from "../listen.ts";
-import { isKvTarget, parseName } from "../params.ts";
+import { parseName } from "../params.ts";
 import { checkHead, connectionState, isSafeMethod, AllowedHosts } from "../request.ts";
+import { addAuditDetails, auditRequest } from "./audit.ts";
+import { AdminAuth, ANTI_ENTROPY_ALL } from "./auth.ts";
 import { sendResult, checkBody, jsonBody } from "./bodies.ts";
 import { canForward, type ClusterView } from "./cluster.ts";
 import { addConsole } from "./console.ts";
@@ -54,9 +53,9 @@ import { type NodeStatus, NO_RING_ERROR } from "./status.ts";
 
 /**
  * The admin port: health probes, metrics, the web console and the admin API. Clients need no access to it.
- * Writes require the token derived from the cluster secret; over TLS, reads do too, and so do reads that
- * reveal something about stored keys. Liveness means that the process responds,
- * and readiness that it should receive client traffic.
+ * Writes require an administrator (auth.ts); over TLS, reads do too, and so do reads that reveal something
+ * about users or stored keys. Liveness means that the process responds, and
+ * readiness that it should receive client traffic.
  */
 
 interface AdminServerOptions {
@@ -68,6 +67,7 @@ interface AdminServerOptions {
   readonly keys: () => readonly Uint8Array[];
   readonly access: AccessRouteDeps["access"];
   readonly authenticator: Authenticator;
+  readonly audit: AuditLog;
   /** For the web console, because a browser can only call the port that served the page. */
   readonly kv: KvDeps;
   readonly metrics: () => Promise<{ contentType: string; text: string }>;
@@ -89,6 +89,7 @@ const ADMIN_BACKLOG = 4_096;
 export class AdminServer {
   readonly listener: Listener<Server>;
   readonly #connections: Connections;
+  readonly #auth: AdminAuth;
   readonly #app: Express;
   readonly #options: AdminServerOptions;
   readonly #requestDeps: RequestContextDeps;
@@ -98,7 +99,8 @@ export class AdminServer {
     this.#options = options;
     const { kv, limits, observer } = options;
     this.#requestDeps = { admission: kv.admission, limits, observer, mustCloseConnection: () => false };
-    this.#app = createAdminApp(options);
+    this.#auth = new AdminAuth(options.keys, options.authenticator);
+    this.#app = createAdminApp(options, this.#auth);
     const server = createServer(limits);
     enableFairParsing(server, observer);
     this.listener = new Listener(server, { allowHalfOpen: true, backlog: ADMIN_BACKLOG });
@@ -125,6 +127,7 @@ export class AdminServer {
   #dispatch(request: IncomingMessage, response: ServerResponse): void {
     const connection = connectionState(request.socket);
     if (connection.isClosing) return;
+    auditRequest(request, response, { auth: this.#auth, audit: this.#options.audit });
     connection.recordRequest(request, response);
     response.once("close", () => (connection.unsentResponses -= 1));
     if (++connection.unsentResponses > this.#options.limits.maxPipelinedRequests) {
@@ -152,11 +155,12 @@ export class AdminServer {
     else entry.onStart = () => this.#app(request, response);
   }
 
-  /** Serves the key-value API to a client with the admin token or a console token. */
+  /** Serves the key-value API to an administrator, within their bucket permissions. */
   #handleKvRequest(request: IncomingMessage, response: ServerResponse): void {
     const ctx = new RequestContext(request, response, this.#requestDeps);
+    let principal: Principal;
     try {
-      checkToken(request, this.#options.keys(), true);
+      principal = this.#auth.requireAdministrator(request);
       // Requiring a context ensures that a console user replaces only the values that the page displayed.
       if (!isSafeMethod(ctx.method) && request.headers["x-dynamo-context"] === undefined)
         throw new HttpError(
@@ -170,13 +174,11 @@ export class AdminServer {
     }
     // Always respond with JSON, so that no stored value is served as a page of the console's origin.
     request.headers.accept = SIBLINGS_TYPE;
-    void handleKv(ctx, CONSOLE_USER, this.#options.kv);
+    void handleKv(ctx, principal, this.#options.kv);
   }
 }
 
 const CONSOLE_METHODS: ReadonlySet<string> = new Set(["GET", "HEAD", "PUT", "DELETE"]);
-/** Not a valid user name, so admission control counts the console separately from every client. */
-const CONSOLE_USER = new Principal("(console)", [{ name: "*", permissions: ["read", "write"] }]);
 
 const PROBE_PATHS: ReadonlySet<string> = new Set([LIVENESS_PATH, READINESS_PATH, METRICS_PATH]);
 const TLS_REQUIRED = new HttpError(
@@ -187,8 +189,8 @@ const TLS_REQUIRED = new HttpError(
 
 const MAX_BOOTSTRAP_BODY_BYTES = 64 * 1024;
 
-function createAdminApp(options: AdminServerOptions): Express {
-  const { status, admin, ringChanges, keys, metrics, observer } = options;
+function createAdminApp(options: AdminServerOptions, auth: AdminAuth): Express {
+  const { status, admin, ringChanges, metrics, observer } = options;
   const app = createApp({ versioned: [ACCESS_PATH] });
   addProbes(app, status);
   // Public resources have their own concurrency limit, so unauthenticated clients cannot lock out
@@ -201,17 +203,17 @@ function createAdminApp(options: AdminServerOptions): Express {
     limitConcurrentReads(MAX_CONCURRENT_CLUSTER_READS),
     limitConcurrentReads(),
   ];
-  app.use(requireToken(keys), (request, response, next) =>
+  app.use(auth.protectApi, (request, response, next) =>
     (request.path === "/admin/v1/cluster" ? clusterLimit : defaultLimit)(request, response, next),
   );
   // These precede `?node=` forwarding. A Merkle root allows offline guessing of the values below it.
   app.use(
     "/admin/v1/replica",
-    requireReader(options, (path) => toClientName(parseName(path)).bucket),
+    auth.requireReader((path) => toClientName(parseName(path)).bucket),
   );
   app.use(
     "/admin/v1/partitions",
-    requireReader(options, () => undefined),
+    auth.requireReader(() => undefined),
   );
   addCluster(app, options.cluster);
   addStatusRoutes(app, status);
@@ -240,7 +242,9 @@ function createAdminApp(options: AdminServerOptions): Express {
     "/admin/v1/ring/bootstrap",
     jsonBody(MAX_BOOTSTRAP_BODY_BYTES),
     async (request: Request, response: Response) => {
-      sendResult(response, await admin.bootstrapRing(parseBootstrapParams(request.body)));
+      const params = parseBootstrapParams(request.body);
+      addAuditDetails(response, params);
+      sendResult(response, await admin.bootstrapRing(params));
     },
   );
   app.all("/admin/v1/ring/bootstrap", methodNotAllowed("POST"));
@@ -249,10 +253,9 @@ function createAdminApp(options: AdminServerOptions): Express {
   });
   app.all("/admin/v1/stale-data/accept", methodNotAllowed("POST"));
   addIdentity(app, admin);
-  const requireAuth = requireToken(keys, { protectReads: true });
   const ring = (): AdminRing | undefined => status.ring();
   addRingChangeRoutes(app, { changes: ringChanges, ring });
-  addAccessRoutes(app, { access: options.access, requireAuth });
+  addAccessRoutes(app, { access: options.access, requireAuth: auth.protectReads });
   addBucketRoutes(app, { changes: ringChanges, ring });
   addErrorHandlers(app, (error, requestId) => observer.handlerFailed(error, requestId));
   return app;
@@ -263,7 +266,9 @@ function addIdentity(app: Express, admin: AdminServerOptions["admin"]): void {
     "/admin/v1/identity",
     jsonBody(MAX_IDENTITY_BODY_BYTES),
     (request: Request, response: Response) => {
-      sendResult(response, admin.adoptIdentity(parseNodeId(checkBody(AdoptedIdentity, request.body).id)));
+      const id = parseNodeId(checkBody(AdoptedIdentity, request.body).id);
+      addAuditDetails(response, { id });
+      sendResult(response, admin.adoptIdentity(id));
     },
   );
   app.all("/admin/v1/identity", methodNotAllowed("POST"));
@@ -371,83 +376,3 @@ function parseTimeoutMs(url: string): number | undefined {
  * separate, higher limit.
  */
 const MAX_CONCURRENT_CLUSTER_READS = 128;
-
-/**
- * Authorizes an admin request. Every write requires the admin token (common/api/credentials.ts), so
- * individual routes need no check of their own. Over TLS, reads require it too, which closes that port to
- * unauthenticated clients. A console token is sufficient for reads and for the actions that the console
- * offers.
- *
- * @param keys The valid keys of the cluster secret, fetched for each request so that a rotation takes effect
- * immediately. Each key yields a valid token; with no keys, every write is denied.
- * @param protectReads Whether reads require a token even without TLS, because they expose user data.
- */
-function checkToken(request: IncomingMessage, keys: readonly Uint8Array[], protectReads: boolean): void {
-  const isRead = isSafeMethod(request.method ?? "");
-  if (isRead && !protectReads && !(request.socket instanceof TLSSocket)) return;
-  const token = /^Bearer ([\x21-\x7e]{1,256})$/i.exec(request.headers.authorization ?? "")?.[1] ?? "";
-  const allowedRoles: readonly Role[] = isRead
-    ? ["viewer", "editor"]
-    : isConsoleAction(request)
-      ? ["editor"]
-      : [];
-  const grantedRoles = keys.flatMap((key) => verifyConsoleToken(token, key, Date.now()) ?? []);
-  if (
-    keys.some((key) => constantTimeEqual(token, adminToken(key))) ||
-    grantedRoles.some((role) => allowedRoles.includes(role))
-  )
-    return;
-  if (allowedRoles.length > 0 && grantedRoles.length > 0)
-    throw new HttpError(403, "forbidden", READ_ONLY_TOKEN);
-  const subject = !isRead ? "admin writes" : protectReads ? "reads of user data" : "admin reads over TLS";
-  const message = `${subject} require Authorization: Bearer <token derived from the cluster secret>`;
-  throw new HttpError(401, "unauthorized", message, ["WWW-Authenticate", 'Bearer realm="dynamokv admin"']);
-}
-
-export function requireToken(keys: () => readonly Uint8Array[], { protectReads = false } = {}) {
-  return (request: Request, _response: Response, next: NextFunction): void => {
-    checkToken(request, keys(), protectReads);
-    next();
-  };
-}
-
-/**
- * Admits a token, or a client that may read the same data on the client port.
- *
- * @param bucketOf Given the path below the route, returns the bucket, or undefined for all buckets.
- */
-function requireReader(
-  { keys, authenticator, kv }: AdminServerOptions,
-  bucketOf: (path: string) => Uint8Array | undefined,
-) {
-  return (request: Request, _response: Response, next: NextFunction): void => {
-    if (/^Basic /i.test(request.headers.authorization ?? "")) {
-      const user = authenticate(request.headers, connectionState(request.socket), authenticator, kv.nowMs);
-      authorize(user, "read", bucketOf(request.url.slice(1).replace(/\?.*$/, "")));
-    } else if (authenticator.access().anonymous === undefined) {
-      checkToken(request, keys(), true);
-    }
-    next();
-  };
-}
-
-const ANTI_ENTROPY_ALL = "/admin/v1/anti-entropy?all=true";
-const CONSOLE_ACTIONS: readonly string[] = [
-  ANTI_ENTROPY_ALL,
-  "/admin/v1/ring/plan",
-  "/admin/v1/ring/changes",
-  "/admin/v1/ring/changes/cancel",
-];
-
-/** Whether the web console offers this request to the `editor` role. */
-function isConsoleAction({ method, url = "" }: IncomingMessage): boolean {
-  return method === "POST" ? CONSOLE_ACTIONS.includes(url) : isKvTarget(url);
-}
-
-const READ_ONLY_TOKEN = "this console token is read-only: run `dynamokv console` without --read-only";
-
-function constantTimeEqual(left: string, right: string): boolean {
-  const a = Buffer.from(left);
-  const b = Buffer.from(right);
-  return a.length === b.length && timingSafeEqual(a, b);
-}

@@ -91,6 +91,13 @@ export const userSpecSchema = {
       "x-kubernetes-list-type": "map",
       "x-kubernetes-list-map-keys": ["name"],
     },
+    admin: {
+      type: "string",
+      description:
+        "Makes the user an administrator, who can inspect (read) or also change (write) the cluster. Allowed " +
+        "only in the cluster's own namespace. Access to stored values depends on `buckets` alone.",
+      enum: ["read", "write"],
+    },
     passwordGraceSeconds: passwordGraceSchema(
       "It defaults to, and cannot exceed, the cluster's access.passwordGraceSeconds.",
     ),
@@ -110,8 +117,8 @@ export const userSpecSchema = {
   },
   "x-kubernetes-validations": [
     {
-      rule: "has(self.buckets) != has(self.redis)",
-      message: "exactly one of spec.buckets and spec.redis is required",
+      rule: "(has(self.buckets) || has(self.admin)) != has(self.redis)",
+      message: "either spec.redis, or at least one of spec.buckets and spec.admin, is required",
     },
     {
       rule: "has(self.redis) == has(oldSelf.redis) && (!has(self.redis) || self.redis == oldSelf.redis)",

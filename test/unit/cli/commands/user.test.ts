@@ -76,12 +76,20 @@ describe("dynamokv user", () => {
         { name: "prices", permissions: ["read"] },
       ],
     });
-    expect((await user()).out).to.match(/\nshop +1 +prices +carts-\*,sessions\n/);
+    expect((await user()).out).to.match(/\nshop +- +1 +prices +carts-\*,sessions\n/);
+  });
+
+  it("keeps the admin permission through a rotation, and reports when set removes it", async () => {
+    await user("add", "ada", "--admin-permission", "read");
+    await user("rotate", "ada");
+    expect((await user()).out).to.match(/\nada +read +2 +- +-\n/);
+    expect((await user("set", "ada", "--read", "a")).err).to.include("the admin API");
+    expect(fake.rules.users["ada"]).not.to.have.property("admin");
   });
 
   it("combines repeated --read and --write options", async () => {
     await user("add", "shop", "--write", "carts", "--read", "a", "--write", "sessions", "--read", "b,c");
-    expect((await user()).out).to.match(/\nshop +1 +a,b,c +carts,sessions\n/);
+    expect((await user()).out).to.match(/\nshop +- +1 +a,b,c +carts,sessions\n/);
   });
 
   it("reports the permissions that set removes, and a valid password that rotate revokes", async () => {

@@ -92,6 +92,7 @@ export class HttpHarness {
       clusterKeys: () => this.clusterKeys,
       nowMs: () => this.nowMs,
       observer,
+      audit: { authenticationFailed: () => undefined },
     });
     this.limits = { ...defaultHttpLimits, ...GENEROUS_LIMITS, ...limits };
     this.admission = new Admission(maxRequests, new MemoryBudget(maxInflightBytes));

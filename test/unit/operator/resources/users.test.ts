@@ -1,7 +1,8 @@
 import { expect } from "chai";
 import type { AccessRules } from "../../../../common/api/auth.ts";
 import { checkAccessRules, MAX_ACCESS_BYTES } from "../../../../node/core/auth/acl.ts";
-import { buildAcl } from "../../../../operator/resources/users.ts";
+import type { DynamoUser } from "../../../../operator/api/v1alpha1/user.ts";
+import { buildAcl, clusterUsers, findRejectedUsers } from "../../../../operator/resources/users.ts";
 import { makeCluster } from "../observed-cluster.ts";
 
 const [NOW, TOMORROW] = ["2030-01-31T10:00:00.000Z", "2030-02-01T10:00:00.000Z"] as const;
@@ -14,6 +15,24 @@ describe("operator: the ACL", () => {
     const users = [{ name: "app", buckets: ALL, graceSeconds: 86_400, sha256 }];
     return buildAcl(makeCluster(), users, { current, timeIn }).users["app"];
   };
+
+  it("accepts an administrator only from the cluster's own namespace", () => {
+    const cluster = makeCluster({ access: { ...makeCluster().spec.access, app: false, namespaces: ["*"] } });
+    const resources = ["shop", "other"].map((namespace): DynamoUser => ({
+      apiVersion: "dynamokv.io/v1alpha1",
+      kind: "DynamoUser",
+      metadata: { name: "ada", namespace, uid: namespace, generation: 1 },
+      spec: { cluster: { name: "demo", namespace: "shop" }, admin: "write" },
+    }));
+    const users = clusterUsers(cluster, resources);
+    const rejected = findRejectedUsers(users);
+    const accepted = users.filter((user) => !rejected.has(user)).map((user) => ({ ...user, sha256: "new" }));
+    expect(
+      buildAcl(cluster, accepted, { current: { anonymous: "none", users: {} }, timeIn }).users,
+    ).to.deep.equal({
+      "ada.shop": { passwords: [{ sha256: "new" }], buckets: [], admin: "write" },
+    });
+  });
 
   it("expires a replaced password after one day and does not extend that deadline", () => {
     const rotated = aclUser("new", [{ sha256: "old" }])!;

@@ -33,12 +33,14 @@ describe("peer handshake", () => {
   afterEach(stopAll);
 
   it("rejects a peer with a different secret, and both sides log it", async () => {
-    const a = await startNode();
+    const audited: object[] = [];
+    const a = await startNode({ audit: { authenticationFailed: (entry) => audited.push(entry) } });
     const b = await startNode({ secret: makeSecret(8), seeds: [a.address] });
     await until(
       "both sides report the mismatch",
       () => failureCount(a, "secret") > 0 && failureCount(b, "secret") > 0,
     );
+    expect(audited[0]).to.deep.equal({ listener: "peer", remote: "127.0.0.1", credential: "cluster_secret" });
     for (const node of [a, b]) {
       const line = node.lines.find((each) => each["code"] === "secret");
       expect(line).to.include({ event: "peer_rejected", level: "warn" });

@@ -63,6 +63,7 @@ export async function startNode(options: Partial<PeerTransportOptions> = {}): Pr
     clusterId: () => "",
     isMember: () => false,
     log: (line) => lines.push(line),
+    audit: { authenticationFailed: () => undefined },
     ...options,
     limits: { ...SHORT_TIMEOUTS, ...LONG_TIMEOUTS, ...options.limits },
   });

@@ -80,6 +80,24 @@ describe("ACL document", () => {
       withoutShop,
       true,
     ],
+    "the lower admin permission wins": [
+      [withShop({ admin: "write" })],
+      [withShop({ admin: "read" })],
+      withShop({ admin: "read" }),
+      true,
+    ],
+    "a revocation of the admin permission wins over a grant": [
+      [withShop({ admin: "read" }), withShop({})],
+      [withShop({ admin: "write" })],
+      withShop({}),
+      true,
+    ],
+    "the admin permission of a removed user does not pass to a new user of that name": [
+      [withoutShop, withShop({ passwords: [password("successor")] })],
+      [withShop({ admin: "write" })],
+      withShop({ passwords: [password("successor")] }),
+      true,
+    ],
     "the lower anonymous permission wins": [
       [{ ...withShop({}), anonymous: "write" }],
       [{ ...withShop({}), anonymous: "none" }],
@@ -99,10 +117,14 @@ describe("ACL document", () => {
     });
 
   it("applies every update exactly, and merges to the same bytes in any order", () => {
-    const user = fc.record({
-      passwords: fc.subarray([password("a"), password("b", 2030)], { minLength: 1 }),
-      buckets: fc.subarray([read("*"), write("a")]),
-    });
+    const user = fc.record(
+      {
+        passwords: fc.subarray([password("a"), password("b", 2030)], { minLength: 1 }),
+        buckets: fc.subarray([read("*"), write("a")]),
+        admin: fc.constantFrom("read", "write"),
+      },
+      { requiredKeys: ["passwords", "buckets"] },
+    );
     const anyRules = fc.record({
       anonymous: fc.constantFrom(...ANONYMOUS_LEVELS),
       users: fc.dictionary(fc.constantFrom("ada", "constructor", "7"), user),

@@ -21,7 +21,6 @@ import {
   type RingAdminDeps,
 } from "../../../../../node/http/admin/ring.ts";
 import { addBucketRoutes } from "../../../../../node/http/admin/routes.ts";
-import { requireToken } from "../../../../../node/http/admin/server.ts";
 import { Connections } from "../../../../../node/http/connections.ts";
 import { addErrorHandlers, createApp } from "../../../../../node/http/express.ts";
 import { defaultHttpLimits } from "../../../../../node/http/limits.ts";
@@ -30,6 +29,7 @@ import { Listener } from "../../../../../node/server/listener.ts";
 import { applyChange } from "../../core/reconfig/step-fixtures.ts";
 import { member, makeMembers, nodeId, makeRing } from "../../core/reconfig/ring-fixtures.ts";
 import { errorCode, sendRequest, type RawResponse, request } from "../raw-http.ts";
+import { adminAuth } from "./auth-fixture.ts";
 
 const PARTITIONS = 16;
 
@@ -210,7 +210,7 @@ describe("ring change routes", () => {
       configure: (settings) => changes.configure(settings),
       progress: () => changes.progress(),
     };
-    app.use(requireToken(() => [SECRET]));
+    app.use(adminAuth(SECRET).protectApi);
     addRingChangeRoutes(app, { changes: forward, ring: () => RING });
     addBucketRoutes(app, { changes: forward, ring: () => RING });
     addErrorHandlers(app, () => {});

@@ -11,10 +11,10 @@ import {
   type AdoptionState,
   checkAdoption,
 } from "../../../../../node/http/admin/routes.ts";
-import { requireToken } from "../../../../../node/http/admin/server.ts";
 import { addErrorHandlers, createApp } from "../../../../../node/http/express.ts";
 import { rulesFor, standaloneAccess } from "../../core/auth/acl-fixtures.ts";
 import { errorCode, sendRequest, type RawResponse, request } from "../raw-http.ts";
+import { adminAuth } from "./auth-fixture.ts";
 
 const SECRET = new Uint8Array(32).fill(9);
 
@@ -22,8 +22,9 @@ describe("ACL routes", () => {
   const target = { host: "127.0.0.1", port: 0 };
   const app = createApp({ versioned: [ACCESS_PATH] });
   const access = standaloneAccess("read");
-  app.use(requireToken(() => [SECRET]));
-  addAccessRoutes(app, { access, requireAuth: requireToken(() => [SECRET], { protectReads: true }) });
+  const auth = adminAuth(SECRET);
+  app.use(auth.protectApi);
+  addAccessRoutes(app, { access, requireAuth: auth.protectReads });
   addErrorHandlers(app, () => {});
   const server = createServer(app);
   before(async () => {

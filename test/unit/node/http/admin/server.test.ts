@@ -4,6 +4,7 @@ import { setTimeout as delay } from "node:timers/promises";
 import { expect } from "chai";
 import type { AdminCluster } from "../../../../../common/api/cluster.ts";
 import { adminToken, type Role, createConsoleToken } from "../../../../../common/api/credentials.ts";
+import type { LogLine } from "../../../../../common/log.ts";
 import { Access } from "../../../../../node/core/auth/acl.ts";
 import { coreError } from "../../../../../node/core/errors.ts";
 import { MemoryBudget } from "../../../../../node/core/memory-budget.ts";
@@ -11,8 +12,9 @@ import type { RingAdmin } from "../../../../../node/http/admin/ring.ts";
 import { AdminServer } from "../../../../../node/http/admin/server.ts";
 import { adminHttpLimits } from "../../../../../node/http/limits.ts";
 import { Admission } from "../../../../../node/server/admission.ts";
+import { AuditLog } from "../../../../../node/server/audit-log.ts";
 import { Authenticator } from "../../../../../node/server/authenticator.ts";
-import { PASSWORD, rulesFor, standaloneAccess } from "../../core/auth/acl-fixtures.ts";
+import { PASSWORD, rulesFor, sha256, standaloneAccess } from "../../core/auth/acl-fixtures.ts";
 import { GENEROUS_LIMITS } from "../http-harness.ts";
 import { failed, MemoryKeyValueService } from "../memory-key-value-service.ts";
 import { errorCode, sendRequest, type RawResponse, RawConnection, request } from "../raw-http.ts";
@@ -30,6 +32,8 @@ describe("admin port", () => {
   const failures: string[] = [];
   const metrics = { scrape: (): Promise<void> => Promise.resolve() };
   let access: Access;
+  const audited: LogLine[] = [];
+  const audit = new AuditLog((line) => audited.push(line));
   const server = new AdminServer({
     status: admin,
     admin,
@@ -48,7 +52,9 @@ describe("admin port", () => {
       clusterKeys: () => [SECRET],
       nowMs: () => Date.now(),
       observer: { recordAnonymousAccess: () => {} },
+      audit,
     }),
+    audit,
     kv: {
       service,
       admission: new Admission(256, new MemoryBudget(1_000_000)),
@@ -77,6 +83,8 @@ describe("admin port", () => {
     admin.isReady = true;
     admin.hasRing = true;
     admin.bootstraps.length = 0;
+    audit.flush();
+    audited.length = 0;
   });
 
   const get = (path: string): Promise<RawResponse> => sendRequest(target, request("GET", path));
@@ -138,6 +146,63 @@ describe("admin port", () => {
       ).to.deep.equal(statuses);
     }
     admin.requestedKeys.length = 0;
+  });
+
+  it("gives a user what its admin permission allows, and stored values only from its own buckets", async () => {
+    const user = {
+      passwords: [{ sha256: sha256(PASSWORD) }],
+      buckets: [{ name: "carts", permissions: ["read"] }],
+    } as const;
+    const users = { shop: user, bob: { ...user, admin: "read" }, ada: { ...user, admin: "write" } } as const;
+    access = new Access({ anonymous: "write", users });
+    const expected = {
+      "GET /admin/v1/access": [401, 403, 200, 200],
+      "POST /admin/v1/stale-data/accept": [401, 403, 403, 200],
+      "GET /v1/kv/carts/k": [401, 403, 200, 200],
+      "GET /v1/kv/prices/k": [401, 403, 403, 403],
+    };
+    for (const [line, statuses] of Object.entries(expected)) {
+      const [method, path] = line.split(" ");
+      const responses = await Promise.all(
+        ["eve", "shop", "bob", "ada"].map((name) =>
+          sendRequest(
+            target,
+            request(method!, path!, [`Authorization: Basic ${btoa(`${name}:${PASSWORD}`)}`]),
+          ),
+        ),
+      );
+      expect(
+        responses.map(({ status }) => status),
+        line,
+      ).to.deep.equal(statuses);
+      expect(responses[0]!.headers.get("www-authenticate"), "browsers must not cache a password").to.match(
+        /^Bearer/,
+      );
+    }
+  });
+
+  it("audits every request except routine reads, even on an unknown route, and omits keys and passwords", async () => {
+    const viewer = `Authorization: Bearer ${createConsoleToken(SECRET, Date.now(), "viewer")}`;
+    const basic = (name: string): string => `Authorization: Basic ${btoa(`${name}:${PASSWORD}`)}`;
+    for (const [method, path, header] of [
+      ["GET", "/admin/v1/status", bearer(SECRET)],
+      ["GET", "/admin/v1/future", bearer(SECRET)],
+      ["GET", "/v1/kv/carts?prefix=private", viewer],
+      ["DELETE", "/v1/items/carts/private/private", viewer],
+      ["POST", "http://localhost/admin/v1/identity", basic(`${PASSWORD}-private`)],
+      ["GET", "/admin/v1/replica/carts/private", basic('private\n{"audit":true}')],
+    ] as const)
+      await sendRequest(target, request(method, path, [header]));
+    expect(
+      audited.map(({ event, user, credential, path, outcome }) => [event, user, credential, path, outcome]),
+    ).to.deep.equal([
+      ["admin_request", "cluster", "cluster_secret", "/admin/v1/future", "failed"],
+      ["admin_request", "cluster", "console_token", "/v1/kv/carts", "allowed"],
+      ["admin_request", "cluster", "console_token", "/v1/items/carts/*", "denied"],
+      ["authentication_failed", undefined, "password", "/admin/v1/identity", "denied"],
+      ["authentication_failed", undefined, "password", "/admin/v1/replica/carts/*", "denied"],
+    ]);
+    expect(JSON.stringify(audited)).not.to.include("private");
   });
 
   it("closes a connection that pipelines more than two requests", async () => {
@@ -322,6 +387,18 @@ describe("admin port", () => {
     expect(admin.hangsUntilAbandoned, "while the client is connected").to.equal(true);
     client.destroy();
     while (admin.hangsUntilAbandoned) await delay(5);
+  });
+
+  it("audits a request whose client resets the connection, and later its result", async () => {
+    admin.hangsUntilAbandoned = true;
+    const before = admin.repairs.length;
+    const client = connect(target.port, target.host);
+    client.write(request("POST", "/admin/v1/anti-entropy", [bearer(SECRET)]));
+    while (admin.repairs.length === before) await delay(5);
+    client.resetAndDestroy();
+    while (audited.length < 2) await delay(5);
+    expect(audited[0]).to.include({ outcome: "unknown", user: "cluster", remote: "127.0.0.1" });
+    expect(audited[1]!["status"]).to.be.a("number");
   });
 
   it("bootstraps a ring only with a valid token, including one from a retired key", async () => {
