@@ -2,6 +2,7 @@ import { randomUUID } from "node:crypto";
 import type {
   AdminMembers,
   AdminPreferenceList,
+  AdminQuotas,
   AdminRing,
   AdminStatus,
   BucketList,
@@ -191,6 +192,10 @@ export class AdminClient {
    */
   async setBuckets(list: BucketList): Promise<BucketListResult> {
     return (await this.#json("PUT", "/admin/v1/buckets", { body: list })) as BucketListResult;
+  }
+
+  async quotas(): Promise<AdminQuotas> {
+    return (await this.#json("GET", "/admin/v1/quotas", {})) as AdminQuotas;
   }
 
   /** Fetches the ACL. `etag` is opaque. */

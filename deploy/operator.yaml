@@ -359,8 +359,8 @@ spec:
                 buckets:
                   type: array
                   description: >-
-                    Per-bucket defaults for writes that do not override them. A bucket does not have to be listed. The
-                    operator removes the settings of buckets that are not in this list.
+                    Per-bucket quotas, and defaults for writes that do not override them. A bucket does not have to be
+                    listed. The operator removes the settings of buckets that are not in this list.
                   maxItems: 256
                   items:
                     type: object
@@ -390,6 +390,16 @@ spec:
                           acknowledged write can be lost. If unset, reads return all siblings.
                         enum:
                           - last-write-wins
+                      quotaBytes:
+                        type: integer
+                        description: Approximate limit on the size of the bucket in bytes, counting one replica of each key.
+                        minimum: 1
+                        maximum: 9007199254740991
+                      quotaKeys:
+                        type: integer
+                        description: Approximate limit on the number of keys and items in the bucket.
+                        minimum: 1
+                        maximum: 9007199254740991
                     x-kubernetes-validations:
                       - rule: '!has(self.maxAgeSeconds) || (has(self.ttlSeconds) && self.ttlSeconds <= self.maxAgeSeconds)'
                         message: maxAgeSeconds requires ttlSeconds and must be at least ttlSeconds. Increase or remove it

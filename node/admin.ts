@@ -138,6 +138,7 @@ export function createNodeAdmin(
     directory: transport,
     antiEntropy: node.antiEntropy,
     staleData: node.recovery.staleData,
+    quotas: node.quotas,
     rows: () => storage.stats().dataRows + storage.stats().hintRows,
     adopt: (id) => {
       writeIdentity(dataDir, id);

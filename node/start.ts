@@ -473,6 +473,7 @@ function createRedisServer({
     node: {
       service: node,
       conditionalWrite: (request) => node.conditionalWrite(request),
+      checkQuota: (name) => node.quotas.check(name),
       admission,
       ownerQuorums: () => ownerQuorums(node, settings),
       maxValueBytes,

@@ -63,8 +63,10 @@ export async function restoreBucketSettings(
 
 /** Serializes a bucket's settings for comparison. A bucket that is not in the list has none. */
 function settingsOf(buckets: readonly BucketSettings[], name: string): string {
-  const { ttlSeconds, maxAgeSeconds, conflicts } = buckets.find((each) => each.name === name) ?? { name };
-  return JSON.stringify([ttlSeconds, maxAgeSeconds, conflicts]);
+  const { ttlSeconds, maxAgeSeconds, conflicts, quotaBytes, quotaKeys } = buckets.find(
+    (each) => each.name === name,
+  ) ?? { name };
+  return JSON.stringify([ttlSeconds, maxAgeSeconds, conflicts, quotaBytes, quotaKeys]);
 }
 
 /** Waits until every member that responds has the latest ring, which holds the bucket settings. */

@@ -1,12 +1,14 @@
-import { type Command, Option } from "commander";
-import type { BucketSettings } from "../../common/api/admin.ts";
+import { type Command, InvalidArgumentError, Option } from "commander";
+import { callAnyMember } from "../../client/admin.ts";
+import type { AdminQuotas, BucketSettings } from "../../common/api/admin.ts";
+import { formatBytes } from "../../common/format.ts";
 import { formatExactDuration, parseTtl, parseSeconds } from "../duration.ts";
 import { globalOptions, type GlobalOptions, openAdmins, readAdminToken } from "../global-options.ts";
 import { type CliIo, runAndClose, EXIT, type ExitCode, UsageError } from "../io.ts";
 import { formatTable } from "../output.ts";
 import { updateBuckets, latestRing } from "../ring.ts";
 
-/** `dynamokv bucket`: manages per-bucket settings: write defaults and the conflict policy. */
+/** `dynamokv bucket`: manages per-bucket settings: write defaults, the conflict policy and quotas. */
 export function addBucketCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
   const bucket = program.command("bucket").description("show and change bucket settings");
   const show = (buckets: readonly BucketSettings[], { output }: GlobalOptions): void => {
@@ -20,6 +22,19 @@ export function addBucketCommand(program: Command, io: CliIo, exit: (code: ExitC
       const options = globalOptions(command);
       const admins = await openAdmins(options);
       await runAndClose(admins, async () => show((await latestRing(admins)).ring.buckets, options));
+    });
+  bucket
+    .command("usage")
+    .description("show how much the buckets that have a quota store")
+    .addHelpText("after", "\nExample:\n  dynamokv bucket usage")
+    .action(async (_: unknown, command: Command) => {
+      const options = globalOptions(command);
+      const admins = await openAdmins(options);
+      await runAndClose(admins, async () => {
+        const quotas = await callAnyMember(admins, (admin) => admin.quotas());
+        io.out(options.output === "json" ? `${JSON.stringify(quotas)}\n` : usageTable(quotas));
+        exit(EXIT.ok);
+      });
     });
   bucket
     .command("set")
@@ -41,6 +56,8 @@ export function addBucketCommand(program: Command, io: CliIo, exit: (code: ExitC
         "siblings",
       ]),
     )
+    .option("--quota-bytes <size>", "approximate limit on the size, such as 10GiB, or none", parseQuotaBytes)
+    .option("--quota-keys <count>", "approximate limit on the keys and items, or none", parseQuotaKeys)
     .addHelpText("after", setHelp)
     .action(async (name: string, flags: SetOptions, command: Command) => {
       if (Object.keys(flags).length === 0)
@@ -71,11 +88,29 @@ export function addBucketCommand(program: Command, io: CliIo, exit: (code: ExitC
     });
 }
 
-/** A `ttl` of 0 means no expiry. */
+const SIZE_UNITS = ["B", "KiB", "MiB", "GiB", "TiB"];
+
+function parseQuotaBytes(text: string): number {
+  if (text === "none") return 0;
+  const [, count, unit = "B"] = /^([1-9]\d*)(B|[KMGT]iB)?$/.exec(text) ?? [];
+  const bytes = Number(count) * 1_024 ** SIZE_UNITS.indexOf(unit);
+  if (Number.isSafeInteger(bytes)) return bytes;
+  throw new InvalidArgumentError("Expected a size such as 4096, 500MiB or 10GiB, or none.");
+}
+
+function parseQuotaKeys(text: string): number {
+  if (text === "none") return 0;
+  if (/^[1-9]\d{0,14}$/.test(text)) return Number(text);
+  throw new InvalidArgumentError("Expected a positive integer, or none.");
+}
+
+/** A `ttl` of 0 means no expiry, and a quota of 0 means no quota. */
 interface SetOptions {
   readonly ttl?: number;
   readonly maxAge?: number;
   readonly conflicts?: "last-write-wins" | "siblings";
+  readonly quotaBytes?: number;
+  readonly quotaKeys?: number;
 }
 
 /** Returns the list with the given settings applied to one bucket. */
@@ -87,6 +122,7 @@ function withSettings(
   const index = buckets.findIndex((each) => each.name === name);
   const { ttlSeconds = 0, maxAgeSeconds, conflicts = "siblings" } = buckets[index] ?? { name };
   const { ttl, maxAge } = flags;
+  const { quotaBytes = 0, quotaKeys = 0 } = { ...buckets[index], ...flags };
   const expiry = { ttl: ttl ?? ttlSeconds, maxAge: ttl === 0 ? maxAge : (maxAge ?? maxAgeSeconds) };
   if (expiry.maxAge !== undefined && (expiry.ttl === 0 || expiry.ttl > expiry.maxAge))
     throw new UsageError(
@@ -97,6 +133,8 @@ function withSettings(
     ...(expiry.ttl === 0 ? {} : { ttlSeconds: expiry.ttl }),
     ...(expiry.maxAge === undefined ? {} : { maxAgeSeconds: expiry.maxAge }),
     ...((flags.conflicts ?? conflicts) === "last-write-wins" ? { conflicts: "last-write-wins" } : {}),
+    ...(quotaBytes === 0 ? {} : { quotaBytes }),
+    ...(quotaKeys === 0 ? {} : { quotaKeys }),
   };
   return index < 0 ? [...buckets, updated] : buckets.with(index, updated);
 }
@@ -105,20 +143,40 @@ function bucketTable(buckets: readonly BucketSettings[]): string {
   if (buckets.length === 0) return "no bucket has settings\n";
   const format = (seconds: number | undefined, fallback: string): string =>
     seconds === undefined ? fallback : formatExactDuration(seconds);
-  const rows = buckets.map(({ name, ttlSeconds, maxAgeSeconds, conflicts = "siblings" }) => [
+  const rows = buckets.map(({ name, ttlSeconds, maxAgeSeconds, conflicts = "siblings", ...quotas }) => [
     name,
     format(ttlSeconds, "never"),
     format(maxAgeSeconds ?? ttlSeconds, "-"),
     conflicts,
+    formatQuotas(quotas),
   ]);
-  return formatTable(["BUCKET", "TTL", "MAX AGE", "CONFLICTS"], rows);
+  return formatTable(["BUCKET", "TTL", "MAX AGE", "CONFLICTS", "QUOTA"], rows);
+}
+
+function usageTable({ buckets }: AdminQuotas): string {
+  if (buckets.length === 0) return "no bucket has a quota\n";
+  const rows = buckets.map(({ name, bytes, keys, usedRatio, complete, ...quotas }) => [
+    name,
+    formatBytes(bytes),
+    String(keys),
+    formatQuotas(quotas),
+    `${complete ? "" : "at least "}${Math.floor(100 * usedRatio)}%`,
+  ]);
+  return formatTable(["BUCKET", "SIZE", "KEYS", "QUOTA", "USED"], rows);
+}
+
+function formatQuotas({ quotaBytes, quotaKeys }: Pick<BucketSettings, "quotaBytes" | "quotaKeys">): string {
+  const limits = [quotaBytes && formatBytes(quotaBytes), quotaKeys && `${quotaKeys} keys`];
+  return limits.filter(Boolean).join(", ") || "none";
 }
 
 const setHelp = `
-Settings apply to future puts, which can override all but --conflicts. Existing values are not changed.
+Settings apply to future puts, which can override --ttl and --max-age. Existing values are not changed.
 On Kubernetes, set spec.buckets of the DynamoCluster instead, because the operator reverts other changes.
 --conflicts last-write-wins is for caches and sessions: reads return one value, but an acknowledged write can be lost.
+A bucket that has reached a quota rejects writes that add data, but still accepts deletes.
 
 Examples:
   dynamokv bucket set sessions --ttl 30m --max-age 12h --conflicts last-write-wins
-  dynamokv bucket set sessions --ttl never`;
+  dynamokv bucket set sessions --ttl never
+  dynamokv bucket set uploads --quota-bytes 10GiB --quota-keys 1000000`;

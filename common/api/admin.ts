@@ -10,7 +10,24 @@ import { AccessVersion } from "./auth.ts";
 import { MAX_TTL_SECONDS } from "./http.ts";
 import { closed, withDescription, dictionary, nodeId, nodeIds, type Infer } from "./schema.ts";
 
-/** Per-bucket defaults for subsequent writes that do not specify their own values. */
+const quotas = {
+  quotaBytes: Type.Optional(
+    Type.Integer({
+      minimum: 1,
+      maximum: Number.MAX_SAFE_INTEGER,
+      description: "Writes that add data are rejected while one replica of the bucket has this many bytes.",
+    }),
+  ),
+  quotaKeys: Type.Optional(
+    Type.Integer({
+      minimum: 1,
+      maximum: Number.MAX_SAFE_INTEGER,
+      description: "Writes that add data are rejected while the bucket has this many keys and items.",
+    }),
+  ),
+};
+
+/** A bucket's quotas, and its defaults for subsequent writes that do not specify their own values. */
 export const BucketSettings = Type.Object(
   {
     name: Type.String({ description: "1 to 255 bytes of UTF-8." }),
@@ -37,6 +54,7 @@ export const BucketSettings = Type.Object(
           "can be lost. If omitted, reads return all concurrently written values.",
       }),
     ),
+    ...quotas,
   },
   { title: "BucketSettings", ...closed },
 );
@@ -70,6 +88,32 @@ export const BucketListResult = Type.Object(
   { title: "BucketListResult" },
 );
 export type BucketListResult = Infer<typeof BucketListResult>;
+
+/** Response of GET /admin/v1/quotas: the usage in the whole cluster, as this node last measured it. */
+export const AdminQuotas = Type.Object(
+  {
+    buckets: Type.Array(
+      Type.Object(
+        {
+          name: Type.String(),
+          ...quotas,
+          bytes: Type.Integer({ description: "Size of the bucket's records, counting one replica of each." }),
+          keys: Type.Integer({ description: "Keys and items that have a value." }),
+          usedRatio: Type.Number({
+            description: "The larger of the used fractions of the two quotas. Writes are rejected at 1.",
+          }),
+          complete: Type.Boolean({
+            description: "False if some partitions have not been measured. The usage is then a lower bound.",
+          }),
+        },
+        { title: "QuotaUsage" },
+      ),
+      { description: "The buckets that have a quota." },
+    ),
+  },
+  { title: "AdminQuotas" },
+);
+export type AdminQuotas = Infer<typeof AdminQuotas>;
 
 /** The last tombstone GC round, as reported by GET /admin/v1/status. */
 export const AdminTombstoneGcRound = Type.Object(

@@ -6,8 +6,11 @@ import type {
   ConditionalWriteResult,
 } from "./coordinator/conditional-write.ts";
 import { Coordinator } from "./coordinator/coordinator.ts";
+import { addsData } from "./coordinator/key-operations.ts";
 import { requestError } from "./coordinator/plan.ts";
+import { Quotas } from "./coordinator/quotas.ts";
 import type {
+  BucketKey,
   DeleteRequest,
   GetRequest,
   PageResult,
@@ -20,6 +23,7 @@ import type {
   ReadResult,
   RenewResult,
   RenewRequest,
+  RequestError,
   UpdateRequest,
   WriteResult,
 } from "./coordinator/types.ts";
@@ -97,6 +101,7 @@ export class DynamoNode {
   readonly budget: MemoryBudget;
   readonly cache: RecordCache;
   readonly watches: Watches;
+  readonly quotas: Quotas;
   readonly antiEntropy: AntiEntropy;
   readonly recovery: Recovery;
   readonly hintLosses: HintLosses;
@@ -238,6 +243,16 @@ export class DynamoNode {
       clusterTimeMs: () => this.clusterClock.nowMs(),
     });
     this.cache.onWritten((write) => this.watches.subscribers.written(write));
+    this.quotas = new Quotas({
+      ...runtime,
+      throttle,
+      rpc,
+      ring,
+      store,
+      isHealthy,
+      hasCurrentData: () => !this.recovery.lacksOwnedData && !this.recovery.staleData.isStaleOrOutvoted,
+      clusterTimeMs: () => this.clusterClock.nowMs(),
+    });
 
     // Repair
     this.antiEntropy = new AntiEntropy({
@@ -337,6 +352,7 @@ export class DynamoNode {
       this.antiEntropy.ringChanged();
       this.recovery.ringChanged();
       this.transfers.ringChanged();
+      this.quotas.ringChanged();
     });
     this.antiEntropy.onCompared((peer, partitions) => this.recovery.compared(peer, partitions));
     this.#health.onRecovered((peer) => this.#catchUpWith(peer));
@@ -347,6 +363,7 @@ export class DynamoNode {
     this.transfers.ringChanged();
     this.tombstoneGc.start();
     this.sweeps.start();
+    this.quotas.ringChanged();
   }
 
   /**
@@ -358,7 +375,7 @@ export class DynamoNode {
 
   put(request: PutRequest): Promise<WriteResult> {
     this.#throttle.recordRequest();
-    return this.#rejectIfStale() ?? this.#coordinator.put(request);
+    return this.#rejectIfStale() ?? this.#rejectIfOverQuota(request) ?? this.#coordinator.put(request);
   }
 
   get(request: GetRequest): Promise<ReadResult> {
@@ -372,7 +389,12 @@ export class DynamoNode {
 
   update(request: UpdateRequest): Promise<ReadResult> {
     this.#throttle.recordRequest();
-    return this.#rejectIfStale() ?? this.#coordinator.update(request);
+    const onlyRemoves = request.operations.every(({ op }) => op === "remove");
+    return (
+      this.#rejectIfStale() ??
+      (onlyRemoves ? undefined : this.#rejectIfOverQuota(request)) ??
+      this.#coordinator.update(request)
+    );
   }
 
   readRange(request: RangeRequest): Promise<RangeResult> {
@@ -392,7 +414,11 @@ export class DynamoNode {
 
   conditionalWrite(request: ConditionalWriteRequest<ClientKeyOperation>): Promise<ConditionalWriteResult> {
     this.#throttle.recordRequest();
-    return this.#rejectIfStale() ?? this.#coordinator.conditionalWrite(request);
+    return (
+      this.#rejectIfStale() ??
+      (request.operations.some(addsData) ? this.#rejectIfOverQuota(request) : undefined) ??
+      this.#coordinator.conditionalWrite(request)
+    );
   }
 
   delete(request: DeleteRequest): Promise<WriteResult> {
@@ -402,6 +428,11 @@ export class DynamoNode {
 
   #rejectIfStale(): Promise<typeof staleDataError> | undefined {
     return this.recovery.staleData.isStaleOrOutvoted ? Promise.resolve(staleDataError) : undefined;
+  }
+
+  #rejectIfOverQuota(name: BucketKey): Promise<RequestError> | undefined {
+    const error = this.quotas.check(name);
+    return error && Promise.resolve(error);
   }
 
   #onPeerConnected(peer: NodeId): void {

@@ -104,6 +104,8 @@ function httpStatusFor(code: RequestErrorCode): number {
     case "wrong_type":
     case "out_of_range":
       return 409;
+    case "quota_exceeded":
+      return 403;
     case "key_not_found":
       return 404;
     case "record_too_large":

@@ -9,6 +9,7 @@ import {
 } from "../core/coordinator/conditional-write.ts";
 import { NO_EFFECT } from "../core/coordinator/key-operations.ts";
 import type {
+  BucketKey,
   RequestedTimeToLive,
   RequestError,
   RequestErrorCode,
@@ -32,6 +33,8 @@ export interface RedisBackend {
   readonly conditionalWrite: (
     request: ConditionalWriteRequest<ClientKeyOperation>,
   ) => Promise<ConditionalWriteResult>;
+  /** See `Quotas.check`. */
+  readonly checkQuota: (name: BucketKey) => RequestError | undefined;
   /** Shared with the HTTP ports. */
   readonly admission: Admission;
   /** The number of a key's owners that must respond to a read (PR) and acknowledge a write (PW). */
@@ -133,6 +136,12 @@ export class Keyspace {
       throw new RedisError("TOOLARGE", `key length must be from 1 to ${MAX_KEY_BYTES} bytes`);
     if (value.length > this.node.maxValueBytes)
       throw new RedisError("TOOLARGE", `value exceeds the limit of ${this.node.maxValueBytes} bytes`);
+  }
+
+  /** Throws if the database has reached its quota. */
+  checkQuota(key: Uint8Array): void {
+    const error = this.node.checkQuota({ bucket: this.#bucket, key });
+    if (error !== undefined) throw new RedisError("OOM", error.message);
   }
 
   async read(key: Uint8Array): Promise<KeyState> {
@@ -316,6 +325,7 @@ function toRedisError(
 /** All other errors map to LOADING, which is safe to retry. */
 const REDIS_ERROR_CODES: ReadonlyMap<RequestErrorCode, ErrorCode> = new Map([
   ["read_only", "OOM"],
+  ["quota_exceeded", "OOM"],
   ["wrong_type", "WRONGTYPE"],
   ["record_too_large", "TOOLARGE"],
   ["too_many_siblings", "TOOLARGE"],

@@ -1,5 +1,6 @@
 import pLimit from "p-limit";
 import {
+  addsData,
   applyOperations,
   isRead,
   NO_EFFECT,
@@ -32,14 +33,6 @@ const MAX_CONCURRENT_EXEC_COMMANDS = 64;
 const CLOSE_GRACE_MS = 1_000;
 /** Each read of a whole hash or set copies it, and a batch holds all copies at once. */
 const MAX_FULL_READS = 100;
-
-/** The operations that can create a key. */
-const CREATING_KINDS: ReadonlySet<Step["operation"]["kind"]> = new Set([
-  "put",
-  "increment",
-  "putElements",
-  "incrementField",
-]);
 
 /** Runs the key commands of one connection. */
 export class KeyCommands {
@@ -156,8 +149,10 @@ class Batcher {
     }
     const steps = command.toSteps(args, keyspace.node.nowMs());
     for (const { key, operation } of steps) {
-      if (!CREATING_KINDS.has(operation.kind)) continue;
+      if (!addsData(operation)) continue;
       keyspace.checkWrite(key, operation.kind === "put" ? operation.value : undefined);
+      // A batch over quota fails as a whole. A transaction needs that, but a pipelined delete must not suffer.
+      if (!isInTransaction) keyspace.checkQuota(key);
       this.awaitsExpire = operation.kind !== "put" || operation.timeToLive === undefined;
     }
     const entries = steps.map((step) => this.#add(keyspace.qualify(step.key), step, isInTransaction));

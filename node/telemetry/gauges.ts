@@ -3,6 +3,7 @@ import { ScrapeTimeMetrics } from "../../common/metrics.ts";
 import type { TransportCounters } from "../adapters/peers/connection.ts";
 import type { PeerTransport } from "../adapters/peers/transport.ts";
 import type { Storage } from "../adapters/sqlite/threads.ts";
+import type { QuotaStatus } from "../core/coordinator/quotas.ts";
 import type { DynamoNode } from "../core/node.ts";
 import { countOrphanedHints } from "../core/repair/hinted-handoff.ts";
 import type { ClusterView } from "../http/admin/cluster.ts";
@@ -163,6 +164,16 @@ const PEER_COUNTERS: MetricTable<TransportCounters["peers"][number]> = {
   ],
 };
 
+/** Gauges with one series per bucket that has a quota. */
+const QUOTA_GAUGES: MetricTable<QuotaStatus> = {
+  dynamokv_quota_used_bytes: ["size of the bucket, counting one replica of each key", ({ bytes }) => bytes],
+  dynamokv_quota_used_keys: ["keys and items in the bucket", ({ keys }) => keys],
+  dynamokv_quota_used_ratio: [
+    "the larger of the used fractions of the two quotas; writes are rejected at 1",
+    ({ usedRatio }) => usedRatio,
+  ],
+};
+
 export function registerGauges(registry: Registry, deps: GaugeDeps): void {
   const { version, node, storage, transport, admission } = deps;
   const metrics = new ScrapeTimeMetrics(registry);
@@ -203,6 +214,19 @@ export function registerGauges(registry: Registry, deps: GaugeDeps): void {
     "dynamokv_anti_entropy_last_sync_age_seconds",
     "time since this node was last in sync with the peer",
     { label: "peer", read: () => lastSyncAges(node) },
+  );
+  for (const [name, [help, read]] of Object.entries(QUOTA_GAUGES))
+    metrics.gauges(name, help, {
+      label: "bucket",
+      read: () => node.quotas.status().map((bucket) => [bucket.name, read(bucket)]),
+    });
+  metrics.totals(
+    "dynamokv_quota_rejected_writes_total",
+    "writes that this node rejected because of the quota",
+    {
+      label: "bucket",
+      read: () => node.quotas.rejectedWrites(),
+    },
   );
   registerMembers(registry, node);
   registerHealthIssues(registry, deps);

@@ -255,6 +255,8 @@ const SETTINGS = [
   "ttlSeconds",
   "maxAgeSeconds",
   "conflicts",
+  "quotaBytes",
+  "quotaKeys",
 ] as const satisfies readonly (keyof BucketSettings)[];
 
 /** Order matters, because the ring preserves the order of the spec. */

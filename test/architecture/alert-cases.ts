@@ -179,6 +179,10 @@ export const ALERT_CASES: Readonly<Record<string, AlertCase>> = {
       },
     ],
   },
+  quota_usage: {
+    fires: [{ 'dynamokv_quota_used_ratio{bucket="b"}': "0.95x200" }],
+    quiet: [{ 'dynamokv_quota_used_ratio{bucket="b"}': "0.85x200" }],
+  },
   sibling_explosion: {
     fires: [
       {

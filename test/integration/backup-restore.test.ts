@@ -101,7 +101,7 @@ describe("cluster: disaster recovery from a backup", () => {
     expect(out).to.equal("restored 4 keys\n");
     expect(err).to.match(/--users: user shop, anonymous access "none"/);
     expect(expectCode(await onFresh(["bucket", "list"]), 0).out).to.match(
-      /^sessions +30m +12h +last-write-wins$/m,
+      /^sessions +30m +12h +last-write-wins +none$/m,
     );
     const restored = await scanAll(connect(fresh));
     for (const [key, before] of original) {

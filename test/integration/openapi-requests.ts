@@ -117,9 +117,10 @@ export async function exerciseAdminApi(api: ValidatingClient): Promise<void> {
     generation,
     epoch,
   });
-  const buckets = [{ name: "documented", ttlSeconds: 60 }];
+  const buckets = [{ name: "documented", ttlSeconds: 60, quotaKeys: 1_000 }];
   await api.request(["put", "/admin/v1/buckets"], { status: 200, body: JSON.stringify({ epoch, buckets }) });
   await get("/admin/v1/buckets");
+  await get("/admin/v1/quotas");
   await get("/admin/v1/ring");
   const access = ["/admin/v1/access", { "If-Match": '"0"' }] as const;
   const rules = (await get(access[0])) as object;

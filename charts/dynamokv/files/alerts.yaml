@@ -205,6 +205,13 @@ groups:
         annotations:
           runbook: docs/how-to/troubleshooting.md#sibling_explosion
           summary: Some keys have more than 10 siblings because clients are not merging them.
+      - alert: DynamoKVQuotaUsage
+        expr: max by (namespace, cluster, bucket) (dynamokv_quota_used_ratio) >= 0.9
+        for: 1m
+        labels: { code: quota_usage, severity: warning }
+        annotations:
+          runbook: docs/how-to/troubleshooting.md#quota_usage
+          summary: "Bucket {{ $labels.bucket }} uses {{ $value | humanizePercentage }} of its quota. Writes are rejected at 100%."
       - alert: DynamoKVNodeStalls
         expr: increase(dynamokv_node_stalls_total[15m]) > 3
         labels: { code: node_stalls, severity: warning }

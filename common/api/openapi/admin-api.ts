@@ -2,6 +2,7 @@ import { type TSchema, Type } from "typebox";
 import {
   AdminMembers,
   AdminPreferenceList,
+  AdminQuotas,
   AdminRing,
   AdminStatus,
   AdoptedIdentity,
@@ -392,6 +393,9 @@ const adminApi: Api = {
           503: "`consensus_timeout` or `no_ring`: retry, on another member if necessary.",
         },
       },
+    },
+    "/admin/v1/quotas": {
+      get: readOperation("quotas", "Get the usage of the buckets that have a quota", AdminQuotas),
     },
     "/admin/v1/access": {
       get: {

@@ -227,6 +227,9 @@ const get: Operation = {
   },
 };
 
+const QUOTA_EXCEEDED =
+  "`quota_exceeded`: the bucket has reached its quota. `forbidden`: the user lacks the permission.";
+
 const put: Operation = {
   operationId: "put",
   summary: "Write a value",
@@ -251,6 +254,7 @@ const put: Operation = {
   responses: {
     204: { description: "W replicas have persisted the value.", headers: { ...NEW_CONTEXT, ...EXPIRES } },
   },
+  errors: { 403: QUOTA_EXCEEDED },
 };
 
 const update: Operation = {
@@ -293,6 +297,7 @@ const update: Operation = {
     },
   },
   errors: {
+    403: QUOTA_EXCEEDED,
     409: "`wrong_type`: a path holds another type, or the value is not JSON. `out_of_range`: a counter would exceed 64 bits.",
     413: "`record_too_large`: the document would grow beyond its limits.",
   },

@@ -1,6 +1,7 @@
 import * as Type from "typebox/type";
 import { dictionary, InvalidField, quote, stringWhere, validator } from "../codec/schema.ts";
-import { MAX_BUCKET_BYTES, isBucketName } from "../ring/document.ts";
+import { isBucketName } from "../ring/document.ts";
+import { MAX_BUCKET_BYTES } from "../ring/ring.ts";
 
 const utf8 = new TextEncoder();
 

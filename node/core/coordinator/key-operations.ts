@@ -139,6 +139,11 @@ export function isRead(operation: KeyOperation<unknown>): operation is ReadOpera
   return operation.kind === "read" || operation.kind === "readElements";
 }
 
+/** Whether the operation can create a key or add to its value. */
+export function addsData({ kind }: KeyOperation<unknown>): boolean {
+  return kind === "put" || kind === "increment" || kind === "putElements" || kind === "incrementField";
+}
+
 type ReadOperation = Extract<KeyOperation, { kind: "read" | "readElements" }>;
 
 /** Applies the operations in order. See `KeyState` for the parameters. */

@@ -242,6 +242,7 @@ export type RequestErrorCode =
   | "record_too_large"
   | "key_collision"
   | "duplicate_request"
+  | "quota_exceeded"
   /** These two are returned only by renewals. */
   | "key_not_found"
   | "not_renewable"

@@ -15,6 +15,7 @@ import type { Digester } from "../ports/runtime.ts";
 import { claim } from "./claim.ts";
 import {
   MAX_PARTITIONS,
+  MAX_BUCKET_BYTES,
   MAX_BUCKETS,
   type BucketSettings,
   FIRST_RING_VERSION,
@@ -62,6 +63,8 @@ const BUCKET = [
   "ttlSeconds",
   "maxAgeSeconds",
   "conflicts",
+  "quotaBytes",
+  "quotaKeys",
 ] as const satisfies readonly (keyof BucketSettings)[];
 
 /** Larger documents are rejected unparsed. 4,096 partitions and 10,000 members take less than 2 MiB. */
@@ -158,8 +161,7 @@ export class RingInvalid extends InvalidField {
 
 /** Larger rings are untested. Preference lists grow with partitions × members. */
 const MAX_MEMBERS = 10_000;
-/** These limits match the client API's (common/api/http.ts). */
-export const MAX_BUCKET_BYTES = 255;
+/** This limit matches the client API's (common/api/http.ts). */
 export const MAX_TTL_SECONDS = 315_360_000;
 
 const parametersSchema = Type.Object({
@@ -193,6 +195,8 @@ const bucketsSchema = Type.Array(
     conflicts: Type.Optional(Type.Literal("last-write-wins")),
     ttlSeconds: Type.Optional(integer(1, MAX_TTL_SECONDS)),
     maxAgeSeconds: Type.Optional(integer(1, MAX_TTL_SECONDS)),
+    quotaBytes: Type.Optional(integer(1)),
+    quotaKeys: Type.Optional(integer(1)),
   }),
   { minItems: 1, maxItems: MAX_BUCKETS },
 );

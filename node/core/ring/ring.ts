@@ -284,7 +284,7 @@ export function fence(ring: Ring, requestVersion: RingVersion): "serve" | "stale
 }
 
 /**
- * Defaults for writes to a bucket that do not specify their own. They are part of the ring document, so every
+ * The quotas of a bucket, and defaults for writes that do not specify their own. They are part of the ring document, so every
  * member has them on disk before it serves requests and updates to them are totally ordered.
  */
 export interface BucketSettings {
@@ -298,9 +298,15 @@ export interface BucketSettings {
   readonly maxAgeSeconds?: number;
   /** If set, reads return only the latest value (version/record.ts); otherwise they return all siblings. */
   readonly conflicts?: "last-write-wins";
+  /** Writes that add data are rejected while the bucket has this many bytes (coordinator/quotas.ts). */
+  readonly quotaBytes?: number;
+  /** Like `quotaBytes`, for the number of keys and items. */
+  readonly quotaKeys?: number;
 }
 
 export const MAX_BUCKETS = 256;
+/** This limit matches the client API's (common/api/http.ts). */
+export const MAX_BUCKET_BYTES = 255;
 
 /**
  * The number of Redis databases. Redis clients cannot merge siblings, so their buckets are always

@@ -58,6 +58,7 @@ export const ENDPOINT_IDS = {
   range: 26,
   "watch.subscribe": 27,
   "watch.notify": 28,
+  "quota.usage": 29,
 } as const;
 
 export type EndpointName = keyof typeof ENDPOINT_IDS;

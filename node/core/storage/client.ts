@@ -1,4 +1,4 @@
-import { decode, type Codec, type CommitPoint } from "../codec/codec.ts";
+import { bool, decode, type Codec, type CommitPoint } from "../codec/codec.ts";
 import { invariant } from "../errors.ts";
 import type { NodeId } from "../node-id.ts";
 import type { PersistedIdentity, OpenedStore, GcEpoch } from "../ports/database.ts";
@@ -41,6 +41,13 @@ import type {
 } from "../ports/replica-store.ts";
 import type { MessagePipe, Timers, Runtime } from "../ports/runtime.ts";
 import type { PageQuery, PageRead, RangeQuery } from "../ports/scan.ts";
+import {
+  type UsageCount,
+  type UsageQuery,
+  type UsageReport,
+  usageReportCodec,
+  type UsageStore,
+} from "../ports/usage.ts";
 import type { Throttle } from "../scheduling.ts";
 import type { GcCandidateRow, WatchMark } from "../version/gc.ts";
 import {
@@ -103,7 +110,7 @@ const overloaded: StoreError = {
   message: "node overloaded: the disk write queue is full; retry",
 };
 
-export class StoreClient implements NodeStore {
+export class StoreClient implements NodeStore, UsageStore {
   readonly #writes: WriteQueue;
   readonly #reads: ReadQueue;
   readonly #timers: Timers;
@@ -284,6 +291,16 @@ export class StoreClient implements NodeStore {
   async sweep(request: SweepRequest): Promise<SweepResult> {
     const response = await this.#executeForResult({ kind: "sweep", sweep: request }, sweepResultCodec);
     return response.status === "failed" ? response : { status: "swept", ...response.value };
+  }
+
+  async countUsage(start: UsageCount | undefined): ReturnType<UsageStore["countUsage"]> {
+    const response = await this.#executeForResult({ kind: "count_usage", start }, bool);
+    return response.status === "failed" ? response : { status: "counted", isDone: response.value };
+  }
+
+  async readUsage(query: UsageQuery): Promise<UsageReport> {
+    const response = await this.#executeForResult({ kind: "read_usage", query }, usageReportCodec);
+    return response.status === "failed" ? [] : response.value;
   }
 
   onRowsRestored(listener: () => void): void {

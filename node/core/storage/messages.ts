@@ -32,6 +32,7 @@ import type {
   VerifyRead,
 } from "../ports/replica-store.ts";
 import { pageQueryCodec, type PageRead, pageReadCodec, rangeQueryCodec } from "../ports/scan.ts";
+import { usageCountCodec, usageQueryCodec } from "../ports/usage.ts";
 import { dotCodec, readDot, MAX_RECORD_BYTES, writeDot } from "../version/codec.ts";
 import { watchMarkCodec, gcEpochCodec, gcCandidateRowCodec } from "../version/gc.ts";
 import { type Expiry, timeCodec } from "../version/record.ts";
@@ -186,6 +187,8 @@ export const commandCodec = oneOf(
     }),
     purge: struct({ kind: literal("purge"), rows: gcCandidates }),
     sweep: struct({ kind: literal("sweep"), sweep: struct({ expiredBeforeMs: varint, maxRows: varint }) }),
+    count_usage: struct({ kind: literal("count_usage"), start: optional(usageCountCodec) }),
+    read_usage: struct({ kind: literal("read_usage"), query: usageQueryCodec }),
   },
   ({ kind }) => kind,
 );

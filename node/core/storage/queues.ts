@@ -362,6 +362,7 @@ export const ALLOWED_WHEN_READ_ONLY: ReadonlySet<WriteCommand["kind"]> = new Set
   "purge",
   "sweep",
   "reindex",
+  "count_usage",
 ]);
 
 export class WriteQueue {

@@ -1,5 +1,6 @@
 import type { Express, Request, RequestHandler, Response } from "express";
 import {
+  type AdminQuotas,
   type AdminRing,
   BucketList,
   type BucketListResult,
@@ -11,6 +12,7 @@ import type { AdminRepair } from "../../../common/api/replicas.ts";
 import type { AclReplicator } from "../../core/auth/acl-replicator.ts";
 import { isEqual } from "../../core/auth/acl-document.ts";
 import { MAX_ACCESS_BYTES, AccessInvalid, checkAccessRules } from "../../core/auth/acl.ts";
+import type { Quotas } from "../../core/coordinator/quotas.ts";
 import { coreError } from "../../core/errors.ts";
 import { type NodeId, nodeName } from "../../core/node-id.ts";
 import type { PeerDirectory } from "../../core/ports/transport.ts";
@@ -41,6 +43,7 @@ interface AdminDeps extends PeerSources {
   readonly ring: RingManager;
   readonly antiEntropy: Pick<AntiEntropy, "compareNow">;
   readonly staleData: Pick<Recovery["staleData"], "acceptStaleData">;
+  readonly quotas: Pick<Quotas, "status">;
   /** The number of rows in the data and hint databases. */
   readonly rows: () => number;
   /** Persists the ID and restarts the node with it. */
@@ -112,6 +115,10 @@ export class NodeAdmin {
       case "invalid_request":
         return coreError("invalid_request", result.message);
     }
+  }
+
+  quotas(): AdminQuotas | AdminError<"no_ring"> {
+    return this.#deps.ring.current() === undefined ? NO_RING_ERROR : { buckets: this.#deps.quotas.status() };
   }
 
   /** Declares this node's stale data valid (see node/core/repair/recovery/stale-data.ts). */

@@ -257,6 +257,8 @@ function createAdminApp(options: AdminServerOptions, auth: AdminAuth): Express {
   addRingChangeRoutes(app, { changes: ringChanges, ring });
   addAccessRoutes(app, { access: options.access, requireAuth: auth.protectReads });
   addBucketRoutes(app, { changes: ringChanges, ring });
+  app.get("/admin/v1/quotas", (_request, response) => sendResult(response, admin.quotas()));
+  app.all("/admin/v1/quotas", methodNotAllowed("GET", "HEAD"));
   addErrorHandlers(app, (error, requestId) => observer.handlerFailed(error, requestId));
   return app;
 }

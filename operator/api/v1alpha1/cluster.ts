@@ -43,7 +43,7 @@ export interface DynamoCluster {
 const bucketsSchema = {
   type: "array",
   description:
-    "Per-bucket defaults for writes that do not override them. A bucket does not have to be listed. " +
+    "Per-bucket quotas, and defaults for writes that do not override them. A bucket does not have to be listed. " +
     "The operator removes the settings of buckets that are not in this list.",
   maxItems: 256,
   items: {
@@ -75,6 +75,19 @@ const bucketsSchema = {
           "With last-write-wins, reads return only the latest of several concurrent values, so an " +
           "acknowledged write can be lost. If unset, reads return all siblings.",
         enum: ["last-write-wins"],
+      },
+      quotaBytes: {
+        type: "integer",
+        description:
+          "Approximate limit on the size of the bucket in bytes, counting one replica of each key.",
+        minimum: 1,
+        maximum: Number.MAX_SAFE_INTEGER,
+      },
+      quotaKeys: {
+        type: "integer",
+        description: "Approximate limit on the number of keys and items in the bucket.",
+        minimum: 1,
+        maximum: Number.MAX_SAFE_INTEGER,
       },
     },
     "x-kubernetes-validations": [

@@ -23,6 +23,7 @@ import {
 import { applyIncoming } from "./apply.ts";
 import type { RowWatch } from "./row-watch.ts";
 import { type LoggedAttempt, SupersededLog } from "./superseded-log.ts";
+import type { UsageMeter } from "./usage-meter.ts";
 
 /**
  * The state of one group commit batch (group-commit.ts): its transactions, its stats, and the repair of rows
@@ -104,6 +105,7 @@ interface RowListeners {
   readonly expiry: ExpiryListener;
   readonly tree?: TreeWriter;
   readonly watch?: RowWatch;
+  readonly usage?: UsageMeter;
 }
 
 /** One database within one batch. Begins its transaction on first access, and tracks how its rows change. */
@@ -133,6 +135,7 @@ export class BatchTable {
   /** Undefined for hints.db, which has no Merkle tree. */
   readonly #tree: TreeWriter | undefined;
   readonly #watch: RowWatch | undefined;
+  readonly #usage: UsageMeter | undefined;
   readonly #expiry: ExpiryListener;
   readonly #supersededLog: SupersededLog;
 
@@ -142,6 +145,7 @@ export class BatchTable {
     this.#supersededLog = new SupersededLog(database.superseded);
     this.#tree = listeners.tree;
     this.#watch = listeners.watch;
+    this.#usage = listeners.usage;
   }
 
   read(position: Uint8Array): StoredRow | undefined {
@@ -261,11 +265,13 @@ export class BatchTable {
 
   commit(): void {
     if (this.touched) this.database.commit();
+    this.#usage?.commit();
   }
 
   rollback(): void {
     if (this.touched) this.database.rollback();
     this.#tree?.rollback();
+    this.#usage?.rollback();
   }
 
   /**
@@ -289,6 +295,7 @@ export class BatchTable {
     if (position === undefined) return;
     this.#tree?.recordRowChange(position, before?.digest, after?.digest);
     this.#watch?.release(position);
+    this.#usage?.changed(before, after);
   }
 
   /** Merges a displaced row back in. Its leaf is invalidated because it still includes that row's digest. */

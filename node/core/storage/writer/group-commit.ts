@@ -1,9 +1,10 @@
-import { decode, encode } from "../../codec/codec.ts";
+import { bool, decode, encode } from "../../codec/codec.ts";
 import { invariant } from "../../errors.ts";
 import { type Database, DatabaseError, type OpenedStore, type StoredRow } from "../../ports/database.ts";
 import type { DroppedRow } from "../../ports/node-store.ts";
 import type { CoordinatedWrite, MergeResult, StoreResult, StoreError } from "../../ports/replica-store.ts";
 import { type Clock, type Digester, generateId, type MessagePipe, type Random } from "../../ports/runtime.ts";
+import { usageReportCodec } from "../../ports/usage.ts";
 import { compareBytes } from "../../version/record.ts";
 import { ActorAllocator } from "../../version/vector-clock.ts";
 import { TreeWriter } from "../merkle/tree.ts";
@@ -40,6 +41,7 @@ import { checkCandidates, ExpiryIndex, purgeRows, type GcDeps } from "./gc.ts";
 import { HintBudget, HintChanges } from "./hints.ts";
 import { DataDbIdentity } from "./identity.ts";
 import { RowWatch } from "./row-watch.ts";
+import { UsageMeter } from "./usage-meter.ts";
 
 /**
  * The engine of the writer thread, which uses group commit to share one fsync among many writes. All queued
@@ -108,6 +110,7 @@ export class GroupCommit {
       check: (table, row) => this.#check(table, row),
       watch: this.#watch,
       expiry: this.#expiry,
+      usage: new UsageMeter(deps.data, deps.clock),
       hash: deps.hash,
     };
     deps.pipe.onMessage((message) => this.#receive(message));
@@ -185,7 +188,7 @@ export class GroupCommit {
     const startMs = clock.monotonicMs();
     const listeners = { expiry: this.#expiry, watch: this.#watch };
     const tables = {
-      data: new BatchTable(data, { ...listeners, tree: this.#tree }),
+      data: new BatchTable(data, { ...listeners, tree: this.#tree, usage: this.#commandDeps.usage }),
       hints: new BatchTable(hints, listeners),
     };
     this.#hintBudget.startBatch();
@@ -387,6 +390,7 @@ function toMergeResult(applied: CoordinateResult): MergeResult {
 interface CommandDeps extends Omit<GcDeps, "data" | "hints"> {
   readonly identity: DataDbIdentity;
   readonly hintChanges: HintChanges;
+  readonly usage: UsageMeter;
 }
 
 /** A command that does not carry a client's write or a replica's record. */
@@ -437,6 +441,12 @@ function applyCommand({ call, command }: QueuedCommand, batch: Batch, deps: Comm
       return STORED;
     case "sweep":
       returnValues.push({ call, bytes: deps.expiry.sweep(command.sweep, { ...deps, data, hints }) });
+      return STORED;
+    case "count_usage":
+      returnValues.push({ call, bytes: encode(bool, deps.usage.count(command.start)) });
+      return STORED;
+    case "read_usage":
+      returnValues.push({ call, bytes: encode(usageReportCodec, deps.usage.read(command.query)) });
       return STORED;
   }
 }

@@ -61,7 +61,7 @@ describe("dynamokv bucket", () => {
     cli(["bucket", ...args, "--admin", server.endpoint, "--secret-file", path.join(scratch, "secret")]);
 
   it("lists the settings with durations that set accepts", async () => {
-    expect((await bucket()).out).to.match(/^BUCKET .*\ncarts +90m +90m +siblings\n$/);
+    expect((await bucket()).out).to.match(/^BUCKET .*\ncarts +90m +90m +siblings +none\n$/);
     fake.buckets = [];
     expect((await bucket("list")).out).to.equal("no bucket has settings\n");
   });
@@ -78,7 +78,7 @@ describe("dynamokv bucket", () => {
       "last-write-wins",
     );
     expect([run.code, run.err]).to.deep.equal([0, ""]);
-    expect(run.out).to.match(/\nsessions +30m +12h +last-write-wins\n$/);
+    expect(run.out).to.match(/\nsessions +30m +12h +last-write-wins +none\n$/);
     await bucket("set", "sessions", "--ttl", "1h");
     expect(fake.buckets).to.deep.equal([
       { name: "carts", ttlSeconds: 5_400 },
@@ -89,6 +89,16 @@ describe("dynamokv bucket", () => {
     await bucket("set", "sessions", "--conflicts", "siblings");
     expect(fake.buckets[1]).to.deep.equal({ name: "sessions" });
     expect((await bucket("set", "sessions")).code, "no setting given").to.equal(2);
+  });
+
+  it("sets and removes each quota separately", async () => {
+    await bucket("set", "carts", "--quota-bytes", "10GiB");
+    expect((await bucket("set", "carts", "--quota-keys", "500")).out).to.match(/ 10 GiB, 500 keys\n$/);
+    expect(fake.buckets[0]).to.include({ quotaBytes: 10 * 1_024 ** 3, quotaKeys: 500 });
+    await bucket("set", "carts", "--quota-bytes", "none");
+    expect(fake.buckets).to.deep.equal([{ name: "carts", ttlSeconds: 5_400, quotaKeys: 500 }]);
+    for (const size of ["0", "10GB", "1.5GiB", "9000TiB"])
+      expect((await bucket("set", "carts", "--quota-bytes", size)).code, size).to.equal(2);
   });
 
   it("retries with the new list after a concurrent update", async () => {

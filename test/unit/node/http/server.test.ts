@@ -244,6 +244,7 @@ describe("client port", () => {
       not_renewable: 409,
       wrong_type: 409,
       out_of_range: 409,
+      quota_exceeded: 403,
       key_not_found: 404,
       record_too_large: 413,
       no_ring: 503,

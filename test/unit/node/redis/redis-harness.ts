@@ -28,6 +28,7 @@ export class RedisHarness {
       node: {
         service: this.http.service,
         conditionalWrite: (request) => this.#conditionalWrite(request),
+        checkQuota: () => undefined,
         admission: this.http.admission,
         ownerQuorums: () => ({ pr: 2, pw: 2 }),
         maxValueBytes: 1024 * 1024,

@@ -139,6 +139,10 @@ export class ScriptedAdmin implements Pick<NodeAdmin, keyof NodeAdmin>, Pick<Nod
     return this.repairResult;
   }
 
+  quotas(): ResultOf<"quotas"> {
+    return { buckets: [] };
+  }
+
   async acceptStaleData(): Promise<ResultOf<"acceptStaleData">> {
     return { accepted: true };
   }
