@@ -11,7 +11,7 @@ import { countStoredRows } from "./stored-rows.ts";
 
 const KEYS = Array.from({ length: 100 }, (_, i) => `cart-${i}`);
 const INCREMENTS = 10_000;
-const WRITERS = 24;
+const WRITERS = 80;
 const FAULT_MS = 2_500;
 const CONVERGENCE_TIMEOUT_MS = 180_000;
 const ENV = {
@@ -28,7 +28,7 @@ describe("faults: documents on five nodes", function () {
   const below = (limit: number): number => Math.floor(random.next() * limit);
   /** One for each node, so that requests keep reaching both sides of a network partition. */
   const clients = cluster.nodes.map(
-    ({ client }) => new DynamoClient({ endpoints: [client], retries: 0, timeoutMs: 1_000 }),
+    ({ client }) => new DynamoClient({ endpoints: [client], retries: 0, timeoutMs: 2_000 }),
   );
   let uncertainAttempts = 0;
 
@@ -74,7 +74,8 @@ describe("faults: documents on five nodes", function () {
   it("counts every acknowledged increment once, and no removed member returns", async () => {
     const expected = new Map(KEYS.map((key) => [key, { total: 0, members: [] as string[] }]));
     const counts = { increments: 0, removals: 0, faultRounds: 0 };
-    const isRunning = (): boolean => counts.increments < INCREMENTS || counts.faultRounds < 3;
+    let hasEnded = false;
+    const isRunning = (): boolean => !hasEnded && (counts.increments < INCREMENTS || counts.faultRounds < 3);
     const write = async (): Promise<void> => {
       while (isRunning()) {
         const key = KEYS[below(KEYS.length)]!;
@@ -96,7 +97,9 @@ describe("faults: documents on five nodes", function () {
     const disturb = async (): Promise<void> => {
       for (; isRunning(); counts.faultRounds++) await injectFaults();
     };
-    await Promise.all([disturb(), ...Array.from({ length: WRITERS }, write)]);
+    await Promise.all([disturb(), ...Array.from({ length: WRITERS }, write)]).finally(
+      () => (hasEnded = true),
+    );
     console.log(`      ${JSON.stringify({ ...counts, uncertainAttempts })}`);
     expect(uncertainAttempts, "attempts that may have been applied before their retry").to.be.greaterThan(0);
 
