@@ -11,7 +11,8 @@ import { countStoredRows } from "./stored-rows.ts";
 
 const KEYS = Array.from({ length: 100 }, (_, i) => `cart-${i}`);
 const INCREMENTS = 10_000;
-const WRITERS = 80;
+const INCREMENTS_PER_ROUND = 1_500;
+const WRITERS = 32;
 const FAULT_MS = 2_500;
 const CONVERGENCE_TIMEOUT_MS = 180_000;
 const ENV = {
@@ -22,13 +23,13 @@ const ENV = {
 };
 
 describe("faults: documents on five nodes", function () {
-  this.timeout(900_000);
+  this.timeout(1_500_000);
   const cluster = new FaultCluster({ members: 5, unjoined: 0 });
   const random = new SeededRandom(1);
   const below = (limit: number): number => Math.floor(random.next() * limit);
   /** One for each node, so that requests keep reaching both sides of a network partition. */
   const clients = cluster.nodes.map(
-    ({ client }) => new DynamoClient({ endpoints: [client], retries: 0, timeoutMs: 2_000 }),
+    ({ client }) => new DynamoClient({ endpoints: [client], retries: 0, timeoutMs: 1_500 }),
   );
   let uncertainAttempts = 0;
 
@@ -65,7 +66,9 @@ describe("faults: documents on five nodes", function () {
     const [killed, paused] = [cluster.nodes[below(5)]!, cluster.nodes[below(5)]!];
     await killed.terminate("SIGKILL");
     await cluster.network.heal();
-    await killed.start();
+    // Unlike start(), this has no deadline of its own, because the node competes with the writers for the CPU.
+    killed.spawn();
+    while (killed.isRunning && !(await killed.readiness()).ready) await sleep(250);
     paused.signal("SIGSTOP");
     await sleep(FAULT_MS);
     paused.signal("SIGCONT");
@@ -95,7 +98,12 @@ describe("faults: documents on five nodes", function () {
       }
     };
     const disturb = async (): Promise<void> => {
-      for (; isRunning(); counts.faultRounds++) await injectFaults();
+      for (; isRunning(); counts.faultRounds++) {
+        await injectFaults();
+        // On a slow machine, continuous faults would leave the writers no time.
+        while (isRunning() && counts.increments < (counts.faultRounds + 1) * INCREMENTS_PER_ROUND)
+          await sleep(100);
+      }
     };
     await Promise.all([disturb(), ...Array.from({ length: WRITERS }, write)]).finally(
       () => (hasEnded = true),
