@@ -135,7 +135,10 @@ export function mergeDocuments(left: Copy, right: Copy): StoredDocument {
     cells: mergeSorted(ours.cells, theirs.cells, {
       compare: compareCells,
       combine: mergeSameCell,
-      survives: (cell, isLeft) => !hasRemoved(isLeft ? right : left, cell),
+      survives: (cell, isLeft) => {
+        const [own, other] = isLeft ? [left, right] : [right, left];
+        return !hasRemoved(other, cell) || replacesEqualCells(cell, own, other);
+      },
     }),
     requests: mergeSorted(ours.requests, theirs.requests, {
       compare: (a, b) => compareDots(a.dot, b.dot),
@@ -149,18 +152,31 @@ export function mergeDocuments(left: Copy, right: Copy): StoredDocument {
 /**
  * Whether a copy that lacks the cell has removed it. It has not if it still has the plain value from which the
  * cell was converted.
+ */
+function hasRemoved({ vectorClock, siblings }: Copy, cell: Cell): boolean {
+  if (!covers(vectorClock, cell.dot)) return false;
+  return !siblings.some(({ dot, head }) => head === undefined && sameDot(dot, cell.dot));
+}
+
+/**
+ * Whether a cell of `own` survives although `other` seems to have removed it.
  *
  * A retried put has two dots, and a copy that has converted one attempt discards the other as superseded
  * (superseded.ts). Two copies that converted different attempts would thus remove all of each other's cells.
- * The cells of the retry therefore also survive where the other copy has an equal one.
+ * The cell of a retry therefore takes the place of the equal cells that `other` loses, unless one of them can
+ * take its place instead.
  */
-function hasRemoved({ vectorClock, siblings, document }: Copy, cell: Cell): boolean {
-  if (!covers(vectorClock, cell.dot)) return false;
-  if (siblings.some(({ dot, head }) => head === undefined && sameDot(dot, cell.dot))) return false;
-  if (!isRetryDot(cell.dot) || document === undefined || cell.kind === "counter") return true;
-  return !document.cells.some(
-    (other) => other.kind !== "counter" && compareElements(other, cell) === 0 && other.value === cell.value,
-  );
+function replacesEqualCells(cell: Cell, own: Copy, other: Copy): boolean {
+  if (!isRetryDot(cell.dot) || cell.kind === "counter") return false;
+  const equalCells = ({ document = emptyDocument }: Copy): Cell[] =>
+    document.cells.filter(
+      (each) => each.kind !== "counter" && compareElements(each, cell) === 0 && each.value === cell.value,
+    );
+  const [ours, theirs] = [equalCells(own), equalCells(other)];
+  const isLost = (each: Cell): boolean =>
+    hasRemoved(own, each) && !ours.some(({ dot }) => sameDot(dot, each.dot));
+  const takesPrecedence = ({ dot }: Cell): boolean => isRetryDot(dot) && compareDots(dot, cell.dot) > 0;
+  return theirs.length > 0 && theirs.every((each) => isLost(each) && !takesPrecedence(each));
 }
 
 function mergeSorted<T>(

@@ -53,7 +53,7 @@ export const DOCUMENT_MUTANTS: readonly Mutant[] = [
   {
     name: "cells_merge_by_union",
     breaks: "a merge keeps the cells that the other replica has removed",
-    edits: [{ file: CELLS, search: "!hasRemoved(isLeft ? right : left, cell)", replace: "true" }],
+    edits: [{ file: CELLS, search: "!hasRemoved(other, cell)", replace: "true" }],
   },
   {
     name: "delete_keeps_cells",

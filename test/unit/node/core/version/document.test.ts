@@ -236,6 +236,16 @@ describe("documents", () => {
       expect(shown(merge(left, right))).to.equal('{"a":1,"b":1,"old":true}');
     });
 
+    it("does not bring back the removed cell of a retried put next to an equal cell", () => {
+      const value = plain('["x"]', "request");
+      const converted = update(put(EMPTY, { seen: emptyVectorClock, dot: retryDot(value), value }), [
+        add([], "y"),
+      ]);
+      const added = merge(converted, update(EMPTY, [add([], "x")], { node: 2 }));
+      const both = merge(update(converted, [remove([], ["x"])], { node: 3 }), added);
+      expect(encodeRecord(merge(both, added))).to.deep.equal(encodeRecord(both));
+    });
+
     it("merges a blind put of JSON into the document, and keeps any other value as a sibling", () => {
       const record = putBlind(putBlind(update(EMPTY, [set(["a"], 1)]), '{"b":2}'), "text", "text/plain");
       expect(shown(record)).to.equal('{"a":1,"b":2} | text');
