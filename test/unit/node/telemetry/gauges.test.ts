@@ -22,6 +22,8 @@ describe("gauges", () => {
         transfers: { blockerCount: 4, misplaced: () => ({ keys: 3 }) },
         antiEntropy: { lastExchanges: () => [{ peer: PEER, lastSyncAgeMs: 2_500 }] },
         cache: { counts: () => ({ hits: 3, misses: 2, bytes: 1 }) },
+        watches: { counts: () => ({ waiting: 0, reads: 0 }) },
+        quotas: { status: () => [], rejectedWrites: () => [] },
       },
       storage: {
         stats: () => ({ ...stats, quarantined: { bytes: 0 } }),

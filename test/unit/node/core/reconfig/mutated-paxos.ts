@@ -21,7 +21,7 @@ export async function loadPaxosMutant({ file, search, replace }: Mutation): Prom
   try {
     writeFileSync(join(directory, "package.json"), '{"type":"module"}');
     symlinkSync(join(CORE, "../../node_modules"), join(directory, "node_modules"));
-    for (const entry of ["ring", "reconfig", "codec", "errors.ts", "node-id.ts"])
+    for (const entry of ["ring", "reconfig", "codec", "version", "errors.ts", "node-id.ts"])
       cpSync(join(CORE, entry), join(directory, entry), { recursive: true });
     const path = join(directory, `${file}.ts`);
     const parts = readFileSync(path, "utf8").split(search);
