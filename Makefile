@@ -24,6 +24,8 @@ DYNAMOKV := ./dynamokv
 PACKAGES := node_modules/.package-lock.json
 DOCS_PACKAGES := docs/node_modules/.package-lock.json
 MOCHA := node_modules/.bin/mocha
+# With --parallel and one job, mocha loads files with require(), which fails on top-level await.
+PARALLEL = $(if $(filter 1,$(JOBS)),,--parallel --jobs $(JOBS))
 UNIT := test/unit test/paper test/architecture test/simulator
 # The test files in a directory, or FILE if it is set.
 files = $(or $(FILE),$(shell find test/$(1) -name '*.test.ts' | sort))
@@ -68,7 +70,7 @@ lint: $(PACKAGES) ## Check format, types and lint rules
 	@npm run --silent format:check & npm run --silent typecheck && npm run --silent lint; status=$$?; wait $$! && exit $$status
 
 check: lint ## Run lint and the unit tests, except the slow *.long.test.ts
-	@$(MOCHA) --parallel --jobs $(JOBS) --reporter dot --ignore '**/*.long.test.ts' $(ARGS) $(UNIT)
+	@$(MOCHA) $(PARALLEL) --reporter dot --ignore '**/*.long.test.ts' $(ARGS) $(UNIT)
 
 test: $(PACKAGES) ## Run lint, test-unit and test-integration, or only FILE=path/to/file.test.ts
 ifdef FILE
@@ -78,10 +80,10 @@ else
 endif
 
 test-unit: $(PACKAGES) ## Run the unit tests, and the simulator with fixed seeds
-	@$(MOCHA) --parallel --jobs $(JOBS) --reporter dot $(ARGS) $(or $(FILE),$(UNIT))
+	@$(MOCHA) $(PARALLEL) --reporter dot $(ARGS) $(or $(FILE),$(UNIT))
 
 test-integration: $(PACKAGES) ## Run real nodes on free loopback ports
-	@$(MOCHA) --parallel --jobs $(JOBS) $(ARGS) $(or $(FILE),test/integration)
+	@$(MOCHA) $(PARALLEL) $(ARGS) $(or $(FILE),test/integration)
 
 test-e2e: build ## Test the console, the Python client, S3, examples and docs (needs: sudo ./install.sh e2e)
 	@./install.sh --check e2e
