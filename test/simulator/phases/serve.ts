@@ -6,12 +6,20 @@ import { reconnect } from "./settle.ts";
 
 const SERVE_LIMIT_MS = 600_000;
 const MAX_ATTEMPTS = 5;
+/** An administrator resolves a false GC epoch some seconds after the fault (faults/corrupt-metadata.ts). */
+const ADMINISTRATOR_LIMIT_MS = 10_000;
 
 /** Checks that a healed cluster serves requests: every key can be read, and written through every member. */
 export async function checkServes(cluster: Cluster, clients: readonly Client[]): Promise<void> {
   const { loop, hosts, scenario } = cluster;
   const random = cluster.random.fork("last reads");
   await reconnect(cluster);
+  const isOutvoted = ({ node }: Cluster["hosts"][number]): boolean =>
+    node?.ring.isMember() === true &&
+    node.recovery.staleData.isStaleOrOutvoted &&
+    !node.recovery.staleData.isStale;
+  if (hosts.some(isOutvoted))
+    await loop.runUntil(loop.nowMs + ADMINISTRATOR_LIMIT_MS, () => !hosts.some(isOutvoted));
   let isDone = false;
   // Requests are sent sequentially so that a small send window does not cause rejections.
   const serve = async (): Promise<void> => {
