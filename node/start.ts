@@ -1,5 +1,4 @@
 import { randomBytes } from "node:crypto";
-import { join } from "node:path";
 import { NodeNames } from "../common/format.ts";
 import type { Log } from "../common/log.ts";
 import { createRegistry, cachedMetrics } from "../common/metrics.ts";
@@ -255,7 +254,7 @@ async function openMember(config: NodeConfig, environment: MemberEnvironment): P
     ringStore,
     aclStore: new FileAccessStore(storageFiles(config.dataDir).access),
     anonymous: config.anonymous,
-    ackLogStore: new FileAcknowledgmentStore(join(config.dataDir, "ack-log.json")),
+    ackLogStore: new FileAcknowledgmentStore(storageFiles(config.dataDir).ackLog),
     quarantineData: requestQuarantine,
     handleAdminQuery: (question) => handleQuery(question),
   });

@@ -51,7 +51,7 @@ class ChecksummedFile {
 
   async #replace(bytes: Uint8Array): Promise<void> {
     const temporary = `${this.#path}.new`;
-    const header = `dynamokv-${this.#kind} 1 sha256=${sha256(bytes)} bytes=${bytes.length}\n`;
+    const header = `dynamokv-${this.#kind} ${HEADER_VERSION} sha256=${sha256(bytes)} bytes=${bytes.length}\n`;
     try {
       await writeDurably(temporary, Buffer.concat([Buffer.from(header, "latin1"), bytes]));
       await rename(temporary, this.#path);
@@ -71,7 +71,9 @@ class CorruptFileError extends Error {
   }
 }
 
-const HEADER = /^dynamokv-([a-z]+) 1 sha256=([0-9a-f]{64}) bytes=(\d{1,10})\n/;
+/** The format of the header and the content. An older release refuses a higher one (file-formats.ts). */
+export const HEADER_VERSION = 1;
+const HEADER = new RegExp(`^dynamokv-([a-z]+) ${HEADER_VERSION} sha256=([0-9a-f]{64}) bytes=(\\d{1,10})\\n`);
 const MAX_HEADER_BYTES = 128;
 
 async function writeDurably(path: string, bytes: Uint8Array): Promise<void> {

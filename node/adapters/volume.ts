@@ -6,7 +6,9 @@ import { DatabaseError, type QuarantineReason, type VolumePart } from "../core/p
 import { generateId } from "../core/ports/runtime.ts";
 import type { RingState } from "../core/reconfig/ring-state.ts";
 import { decodeRingState, newRingStore } from "../core/reconfig/ring-store.ts";
+import { RingInvalid } from "../core/ring/document.ts";
 import { computeRoutes } from "../core/ring/preference-list.ts";
+import { rejectNewerFormats } from "./file-formats.ts";
 import { CorruptRingFileError, FileRingStore } from "./files.ts";
 import { type NodeIdentity, openNodeIdentity, writeIdentity } from "./node-identity.ts";
 import { CryptoRandom, md5Digester } from "./runtime.ts";
@@ -33,9 +35,10 @@ export class Volume {
     this.#dataDir = dataDir;
   }
 
-  /** Creates the directory and the identity at the first start. */
+  /** Creates the directory and the identity at the first start. Call this before the other methods. */
   openIdentity(): NodeIdentity {
     try {
+      rejectNewerFormats(this.#dataDir);
       const state = this.#readRing();
       const members = state?.state === "serving" ? state.ring.members : [];
       const idInRing = members.find(({ ringStore }) => ringStore === state?.store)?.id;
@@ -155,7 +158,12 @@ export class Volume {
       return existsSync(ring) ? decodeRingState(new FileRingStore(ring).load(), md5Digester) : undefined;
     } catch (error) {
       if (error instanceof CorruptRingFileError) return undefined;
-      throw error;
+      if (!(error instanceof RingInvalid)) throw error;
+      throw new Error(
+        `${ring} is intact, but this release cannot use it (${error.message}). If a newer release wrote it, ` +
+          "run that release or a later one.",
+        { cause: error },
+      );
     }
   }
 

@@ -27,6 +27,8 @@ export interface StorageFiles {
   readonly ring: string;
   /** The ACL. Does not exist until one is configured. */
   readonly access: string;
+  /** The latest commits that each node is known to have acknowledged. */
+  readonly ackLog: string;
   /** Locked by the process that uses the directory. */
   readonly lock: string;
   /** Reserved space, so that SQLite can still checkpoint on a full disk. */
@@ -40,6 +42,7 @@ export function storageFiles(dataDir: string): StorageFiles {
     hints: join(dataDir, "hints.db"),
     ring: join(dataDir, "ring.json"),
     access: join(dataDir, "access.json"),
+    ackLog: join(dataDir, "ack-log.json"),
     lock: join(dataDir, "lock.db"),
     ballast: join(dataDir, "ballast"),
   };

@@ -11,10 +11,10 @@ import { DatabaseError, type DatabaseErrorCode } from "../../core/ports/database
  */
 
 /** Increment this with any change to the SQL below, because a file whose schema differs counts as corrupt. */
-const SCHEMA_VERSION = 2;
+export const SCHEMA_VERSION = 2;
 
 /** "DKV1": identifies a DynamoKV database, to this software and to the `file` command. */
-const APPLICATION_ID = 0x444b5631;
+export const APPLICATION_ID = 0x444b5631;
 
 /**
  * record_hint_for finds one owner's hints among millions for others. It contains only hints, so it costs

@@ -14,6 +14,7 @@ import { expect } from "chai";
 import { FileRingStore } from "../../../../node/adapters/files.ts";
 import { writeIdentity } from "../../../../node/adapters/node-identity.ts";
 import { md5Digester, nodeTimers, wallClock } from "../../../../node/adapters/runtime.ts";
+import { SCHEMA_VERSION } from "../../../../node/adapters/sqlite/schema.ts";
 import type { Storage } from "../../../../node/adapters/sqlite/threads.ts";
 import { Volume } from "../../../../node/adapters/volume.ts";
 import { serving } from "../../../../node/core/reconfig/ring-state.ts";
@@ -194,8 +195,8 @@ describe("Volume with corrupt files", () => {
     }
   });
 
-  it("leaves the node.json of a release with another schema version alone", async () => {
-    flipBit(file("data.db"), 63);
+  it("leaves the node.json of a release with an older schema version alone", async () => {
+    flipBit(file("data.db"), 63, SCHEMA_VERSION);
     writeFileSync(file("node.json"), "another format");
     const volume = new Volume(dataDir);
     volume.openIdentity();
