@@ -3,7 +3,7 @@
 .DEFAULT_GOAL := help
 .PHONY: help up shop down wipe status build lint check test test-unit test-integration test-e2e test-faults \
   test-faults-smoke test-redis test-volume test-kubernetes test-kubernetes-smoke test-release test-all coverage image \
-  release demo demo-down sim faults bench bench-bulk bench-overload docs docs-build fmt clean node
+  fixtures release demo demo-down sim faults bench bench-bulk bench-overload docs docs-build fmt clean node
 
 # Size of the local cluster, 1 to 9. Defaults to its current size, or 3 for a new cluster.
 NODES ?=
@@ -139,6 +139,9 @@ coverage: $(PACKAGES) ## Measure the coverage of the unit tests, or of FILE, and
 
 image: ## Build the image and push it to a registry: make image IMAGE=registry.example.com/team/dynamokv
 	@deploy/image.sh "$(IMAGE)" $(ARGS)
+
+fixtures: build ## Record the data directory, backup and peer messages of this version, for later ones to read
+	@node test/compatibility/record.ts
 
 release: node ## Build, push and sign the release that HEAD is tagged as: make release REGISTRY=ghcr.io/example
 	@release/release.sh "$(REGISTRY)" $(ARGS)
