@@ -111,7 +111,7 @@ export class DocumentHistory {
       const both = merge(a, b);
       if (differ(both, merge(b, a))) return "commutative";
       if (differ(both, merge(both, b))) return "idempotent";
-      // The order decides whether a redundant cell of a retried put stays next to an equal one.
+      // The order decides whether the cell of a retried put replaces an equal one (version/cells.ts).
       if ([a, b, c].some(({ document }) => document!.cells.some(({ dot }) => isRetryDot(dot)))) continue;
       if (differ(merge(both, c), merge(a, merge(b, c)))) return "associative";
     }
