@@ -104,8 +104,10 @@ export async function compare(
         }),
       );
     console.error(`${workload}: warming up`);
+    // The first gets also fill the read caches.
+    const warmupCpuSeconds = plan.warmupCpuSeconds * (workload === "cached-get" ? 2 : 1);
     await onAll(async (system) => {
-      const until = cpuSecondsOf(system) + plan.warmupCpuSeconds * system.pids.length;
+      const until = cpuSecondsOf(system) + warmupCpuSeconds * system.pids.length;
       while (cpuSecondsOf(system) < until) await run(system, WARMUP_STEP_SECONDS);
     });
     const rounds: Sample[][] = [];

@@ -65,7 +65,7 @@ const program = new Command("npm run bench --")
   .option("--keys <n>", "keys to store before the first workload", parseCount, 100_000)
   .option(
     "--warmup <seconds>",
-    `CPU time per node to warm up for each workload (default: ${WARMUP_CPU_SECONDS}, or ${cassandra.warmupCpuSeconds} with Cassandra)`,
+    `CPU time per node to warm up for each workload, doubled for cached gets (default: ${WARMUP_CPU_SECONDS}, or ${cassandra.warmupCpuSeconds} with Cassandra)`,
     parseCount,
   )
   .option("--rounds <n>", "measurements per workload", parseCount, 3)
