@@ -16,7 +16,8 @@ export const WORKLOADS = {
 } as const;
 export type Workload = keyof typeof WORKLOADS;
 
-const REQUESTS_IN_FLIGHT_PER_NODE = 22;
+/** Per system, whatever its size. */
+const REQUESTS_IN_FLIGHT = 66;
 const WARMUP_STEP_SECONDS = 2;
 
 export interface Plan {
@@ -75,11 +76,7 @@ export async function compare(
   const onAll = <T>(work: (system: SystemUnderTest) => Promise<T>): Promise<T[]> =>
     Promise.all(systems.map(work));
   const generate = (system: SystemUnderTest, load: Load): Promise<string> =>
-    runGenerator(
-      system,
-      { ...load, connections: REQUESTS_IN_FLIGHT_PER_NODE * system.pids.length },
-      interrupted,
-    );
+    runGenerator(system, { ...load, connections: REQUESTS_IN_FLIGHT }, interrupted);
 
   await onAll(async (system) => {
     if (system.preloadedKeys !== undefined) return;

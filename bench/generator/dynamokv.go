@@ -5,6 +5,8 @@ import (
 	"net/http"
 )
 
+const bucketPath = "/v1/kv/bench/"
+
 // There is no client library for Go, so programs use plain HTTP.
 type dynamokv struct{ httpNode }
 
@@ -13,16 +15,18 @@ func openDynamoKV(endpoint string, connections int) (store, error) {
 }
 
 func (s dynamokv) put(ctx context.Context, key string, value []byte) error {
-	_, err := s.call(ctx, http.MethodPut, key, value)
+	request, err := s.request(ctx, http.MethodPut, bucketPath+key, value)
+	if err != nil {
+		return err
+	}
+	// Each key is written once. Without a request ID, a retry could store the value again as a sibling.
+	request.Header.Set("X-Dynamo-Request-Id", key)
+	_, err = s.send(request)
 	return err
 }
 
 func (s dynamokv) get(ctx context.Context, key string) ([]byte, error) {
-	return s.call(ctx, http.MethodGet, key, nil)
-}
-
-func (s dynamokv) call(ctx context.Context, method, key string, body []byte) ([]byte, error) {
-	request, err := s.request(ctx, method, "/v1/kv/bench/"+key, body)
+	request, err := s.request(ctx, http.MethodGet, bucketPath+key, nil)
 	if err != nil {
 		return nil, err
 	}

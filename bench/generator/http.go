@@ -32,7 +32,7 @@ func (n httpNode) send(request *http.Request) ([]byte, error) {
 	defer response.Body.Close()
 	body, err := io.ReadAll(response.Body)
 	if err == nil && response.StatusCode >= 300 {
-		err = fmt.Errorf("%s: %s", response.Status, body)
+		err = fmt.Errorf("%s: %.300s", response.Status, body)
 	}
 	return body, err
 }
