@@ -472,7 +472,7 @@ function createRedisServer({
     node: {
       service: node,
       conditionalWrite: (request) => node.conditionalWrite(request),
-      checkQuota: (name) => node.quotas.check(name),
+      checkQuota: (bucket) => node.quotas.check({ bucket, key: new Uint8Array(0) }),
       admission,
       ownerQuorums: () => ownerQuorums(node, settings),
       maxValueBytes,

@@ -9,10 +9,11 @@ import {
   commandGroup,
   isShortWrite,
   extractKeys,
+  mayAddData,
   metricLabel,
   UNSUPPORTED_COMMANDS,
 } from "./commands/table.ts";
-import { Keyspace, ReplySizeLimit, type RedisBackend } from "./keyspace.ts";
+import { BUCKETS, Keyspace, ReplySizeLimit, type RedisBackend } from "./keyspace.ts";
 import { type ParsedCommand, KeyCommands, Transaction } from "./pipeline.ts";
 import {
   BUFFER_OVERHEAD_BYTES,
@@ -325,6 +326,9 @@ export class RedisConnection {
     const { database } = this.session;
     const principal = this.session.principal();
     checkPermissions(command, args, { principal, database });
+    // The coordinator checks too, but it would also reject the deletes that share a batch with this command.
+    const overQuota = mayAddData(name) ? this.#deps.node.checkQuota(BUCKETS[database]!) : undefined;
+    if (overQuota !== undefined) throw new RedisError("OOM", overQuota.message);
     const keyspace = new Keyspace(this.#deps.node, database, principal?.name ?? "");
     reservations.push(keyspace);
     const keyArgs = extractKeys(command, args);
@@ -363,6 +367,7 @@ export class RedisConnection {
       throw error;
     }
     transaction.add(request);
+    if (mayAddData(name)) transaction.growingDatabases.add(database);
     if (name === "SELECT") transaction.database = parseDatabase(args[0]!) ?? database;
     return "QUEUED";
   }
@@ -381,10 +386,15 @@ export class RedisConnection {
     const transaction = this.#transaction;
     this.#transaction = undefined;
     if (transaction === undefined) throw new RedisError("ERR", "EXEC without MULTI");
+    const commands = transaction.commands();
+    // Otherwise a transaction that moves a value would delete the old key and fail to write the new one.
+    for (const database of transaction.growingDatabases) {
+      const overQuota = this.#deps.node.checkQuota(BUCKETS[database]!);
+      if (overQuota !== undefined)
+        throw new RedisError("EXECABORT", `Transaction discarded because of: OOM ${overQuota.message}`);
+    }
     const execReplySize = new ReplySizeLimit();
-    const replies = transaction
-      .commands()
-      .map(async (request) => this.#runCommand(request, reservations, execReplySize));
+    const replies = commands.map(async (request) => this.#runCommand(request, reservations, execReplySize));
     return Promise.all(
       replies.map((reply) => reply.catch((error: unknown) => this.#toRedisError(error, "EXEC"))),
     );

@@ -9,7 +9,6 @@ import {
 } from "../core/coordinator/conditional-write.ts";
 import { NO_EFFECT } from "../core/coordinator/key-operations.ts";
 import type {
-  BucketKey,
   RequestedTimeToLive,
   RequestError,
   RequestErrorCode,
@@ -34,7 +33,7 @@ export interface RedisBackend {
     request: ConditionalWriteRequest<ClientKeyOperation>,
   ) => Promise<ConditionalWriteResult>;
   /** See `Quotas.check`. */
-  readonly checkQuota: (name: BucketKey) => RequestError | undefined;
+  readonly checkQuota: (bucket: Uint8Array) => RequestError | undefined;
   /** Shared with the HTTP ports. */
   readonly admission: Admission;
   /** The number of a key's owners that must respond to a read (PR) and acknowledge a write (PW). */
@@ -136,12 +135,6 @@ export class Keyspace {
       throw new RedisError("TOOLARGE", `key length must be from 1 to ${MAX_KEY_BYTES} bytes`);
     if (value.length > this.node.maxValueBytes)
       throw new RedisError("TOOLARGE", `value exceeds the limit of ${this.node.maxValueBytes} bytes`);
-  }
-
-  /** Throws if the database has reached its quota. */
-  checkQuota(key: Uint8Array): void {
-    const error = this.node.checkQuota({ bucket: this.#bucket, key });
-    if (error !== undefined) throw new RedisError("OOM", error.message);
   }
 
   async read(key: Uint8Array): Promise<KeyState> {

@@ -151,8 +151,6 @@ class Batcher {
     for (const { key, operation } of steps) {
       if (!addsData(operation)) continue;
       keyspace.checkWrite(key, operation.kind === "put" ? operation.value : undefined);
-      // A batch over quota fails as a whole. A transaction needs that, but a pipelined delete must not suffer.
-      if (!isInTransaction) keyspace.checkQuota(key);
       this.awaitsExpire = operation.kind !== "put" || operation.timeToLive === undefined;
     }
     const entries = steps.map((step) => this.#add(keyspace.qualify(step.key), step, isInTransaction));
@@ -302,6 +300,8 @@ export class Transaction {
   #isAborted = false;
   /** The database in which the next queued command will run, if a SELECT has been queued. */
   database: number | undefined;
+  /** The databases to which the queued commands may add data. */
+  readonly growingDatabases = new Set<number>();
 
   /** The memory used by the queued commands. */
   get bufferedBytes(): number {

@@ -93,8 +93,10 @@ describe("cluster: bucket quotas on three nodes", function () {
       await awaitUsage("redis.0", { keys: 3 }, [first]);
       const adding = redis.pipeline().set("new", "v").incr("n").sadd("set", "b").rename("set", "renamed");
       expect(await replies(adding)).to.deep.equal(["OOM", "OOM", "OOM", "OOM"]);
-      const replacing = redis.multi().del("hash").hset("hash", "c", "3");
-      expect(await replies(replacing)).to.deep.equal(["OOM", "OOM"]);
+      const moving = redis.multi().hset("moved", "a", "1").del("hash").exec();
+      expect(String(await errorOf(moving))).to.match(/EXECABORT .* OOM bucket "redis.0" has reached/);
+      const removing = redis.multi().hget("hash", "a").getex("large", "PERSIST").getdel("absent");
+      expect(await replies(removing.unlink("absent"))).to.deep.equal(["1", "x".repeat(10_000), null, 0]);
       const mixed = redis.pipeline().hset("hash", "c", "3").hdel("hash", "a").expire("hash", 600);
       expect(await replies(mixed.srem("set", "a").del("large"))).to.deep.equal(["OOM", 1, 1, 1, 1]);
       await awaitUsage("redis.0", { keys: 1 }, [first]);

@@ -76,6 +76,16 @@ export function isShortWrite(
   return keys !== "all" && keys.length === 1 && !permissions.includes("read") && alsoReads?.(args) !== true;
 }
 
+const WRITES_THAT_ADD_NOTHING: ReadonlySet<string> = new Set([
+  ..."DEL UNLINK GETDEL HDEL SREM FLUSHDB FLUSHALL".split(" "),
+  ...Object.keys(EXPIRY_COMMANDS),
+]);
+
+/** Whether the command is rejected in a database that has reached its quota. */
+export function mayAddData(name: string): boolean {
+  return COMMANDS.get(name)?.permissions.includes("write") === true && !WRITES_THAT_ADD_NOTHING.has(name);
+}
+
 /** The command's metric label. Unknown names share one label, because clients can send any name. */
 export function metricLabel(name: string): string {
   return COMMANDS.has(name) || UNSUPPORTED_COMMANDS.has(name) || isSessionCommand(name)
