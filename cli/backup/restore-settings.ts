@@ -26,39 +26,58 @@ interface Target {
  * Applies the backup's settings to buckets that have none. This must precede the keys, because a bucket's
  * conflict policy determines how they are written. Counts the buckets whose settings were applied, and
  * those that still differ from the backup.
+ *
+ * Call `restoreQuotas` after the keys are written. A full bucket holds more than its quota, so it would reject
+ * some of its own keys.
  */
 export async function restoreBucketSettings(
   backedUp: readonly BucketSettings[],
   current: readonly BucketSettings[],
   { admins, hasCredentials, bucket: selected, bucketSettings, dryRun }: Target,
   io: CliIo,
-): Promise<{ bucketsConfigured: number; bucketsDiffering: number }> {
+): Promise<{ bucketsConfigured: number; bucketsDiffering: number; restoreQuotas: () => Promise<void> }> {
+  const unlimited = withoutQuotas(backedUp);
+  // The operator, which passes --no-bucket-settings, also sets quotas only after the restore.
+  const [wanted, actual] = bucketSettings ? [backedUp, current] : [unlimited, withoutQuotas(current)];
   const differing = [...new Set([...backedUp, ...current].map(({ name }) => name))].filter(
-    (name) => selected?.includes(name) !== false && settingsOf(backedUp, name) !== settingsOf(current, name),
+    (name) => selected?.includes(name) !== false && settingsOf(wanted, name) !== settingsOf(actual, name),
   );
+  // An interrupted restore has applied everything but the quotas.
   const hasNone = (buckets: readonly BucketSettings[], name: string): boolean =>
-    settingsOf(buckets, name) === settingsOf([], name);
+    [settingsOf([], name), settingsOf(unlimited, name)].includes(settingsOf(buckets, name));
   const missing = bucketSettings ? differing.filter((name) => hasNone(current, name)) : [];
   if (missing.length > 0 && !hasCredentials)
     throw new UsageError(
       `restoring the settings of bucket ${missing.join(", ")} requires the cluster secret or an administrator; pass --secret-file or --user, ` +
         "or --no-bucket-settings to restore only the keys",
     );
-  if (missing.length > 0 && !dryRun) {
+  const apply = async (settings: readonly BucketSettings[]): Promise<void> => {
+    if (missing.length === 0 || dryRun) return;
     const addMissing = (buckets: readonly BucketSettings[]): BucketSettings[] => {
-      const added = backedUp.filter(({ name }) => missing.includes(name) && hasNone(buckets, name));
+      const added = settings.filter(({ name }) => missing.includes(name) && hasNone(buckets, name));
       return [...buckets.filter(({ name }) => !added.some((each) => each.name === name)), ...added];
     };
     await withRetries(() => updateBuckets(admins, addMissing));
     await awaitLatestRing(admins);
-  }
+  };
+  await apply(unlimited);
   for (const name of differing)
     io.err(
       missing.includes(name)
         ? `${dryRun ? "Would restore" : "Restored"} the settings of bucket ${name}.\n`
         : `Bucket ${name} has different settings than in the backup; see \`dynamokv bucket\`.\n`,
     );
-  return { bucketsConfigured: missing.length, bucketsDiffering: differing.length - missing.length };
+  return {
+    bucketsConfigured: missing.length,
+    bucketsDiffering: differing.length - missing.length,
+    restoreQuotas: async () => {
+      if (!isDeepStrictEqual(backedUp, unlimited)) await apply(backedUp);
+    },
+  };
+}
+
+function withoutQuotas(buckets: readonly BucketSettings[]): BucketSettings[] {
+  return buckets.map(({ quotaBytes: _bytes, quotaKeys: _keys, ...settings }) => settings);
 }
 
 /** Serializes a bucket's settings for comparison. A bucket that is not in the list has none. */

@@ -74,7 +74,12 @@ export function addRestoreCommand(program: Command, io: CliIo, exit: (code: Exit
         if (manifest.encryption !== undefined && cipher === undefined) throw missingKeyError(manifest);
         const target = { ...flags, admins, hasCredentials };
         const users = await restoreUsers(readAccess(manifest, cipher), target, io);
-        const buckets = await restoreBucketSettings(manifest.buckets, ring.buckets, target, io);
+        const { restoreQuotas, ...buckets } = await restoreBucketSettings(
+          manifest.buckets,
+          ring.buckets,
+          target,
+          io,
+        );
         const { lines, progress } = linesToRestore(storage, { manifest, cipher, bucket: flags.bucket }, io);
         const summary = { backup: manifest.id, complete: manifest.complete, ...users, ...buckets };
         const job = {
@@ -88,6 +93,7 @@ export function addRestoreCommand(program: Command, io: CliIo, exit: (code: Exit
           dryRun: flags.dryRun,
         };
         const code = await runImport({ ...job, verb: "restore" }, options, io);
+        await restoreQuotas();
         exit(code === EXIT.ok && !manifest.complete ? EXIT.incomplete : code);
       } finally {
         client.close();
@@ -151,7 +157,7 @@ that \`dynamokv backup\` printed with --signed-by. If the latest backup is incom
 half the size of another, you must choose one with --backup. Restoring an incomplete backup exits with code 7.
 
 The cluster stays online and can have any number of nodes. Values keep their expiry times and maximum ages. Buckets
-without settings get those of the backup; other buckets keep theirs.
+without settings get those of the backup, and its quotas once the keys are written; other buckets keep theirs.
 It is safe to interrupt and repeat: each run checks every key and writes those that are missing.
 
 Examples:

@@ -226,10 +226,18 @@ export function findRingConflict(nodes: readonly NodeView[]): string | undefined
  * Applies the spec's bucket settings to the ring. Returns undefined if they already match or cannot be
  * applied now, either because a membership change is in progress or because too few members serve this ring
  * to reach consensus. No other step depends on this one, so it is simply retried in a later reconcile.
+ *
+ * Quotas wait for the initial restore, because a bucket that was full holds more than its quota.
  */
-export function bucketStep({ cluster }: ObservedState, nodes: readonly NodeView[]): Step | undefined {
+export function bucketStep(
+  { cluster, areClientsBlocked }: ObservedState,
+  nodes: readonly NodeView[],
+): Step | undefined {
   const ring = latestRing(nodes);
-  const { buckets = [] } = cluster.spec;
+  const { buckets: specified = [] } = cluster.spec;
+  const buckets = areClientsBlocked
+    ? specified.map(({ quotaBytes: _bytes, quotaKeys: _keys, ...settings }) => settings)
+    : specified;
   if (ring === undefined || ring.change !== null || areSettingsEqual(ring.buckets, buckets)) return undefined;
   const members = new Set(ring.members.map(({ id }) => id));
   const eligible = nodes.filter(

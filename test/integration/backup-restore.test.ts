@@ -75,6 +75,7 @@ describe("cluster: disaster recovery from a backup", () => {
     await client.putBlind("sessions", "forever", "f", { ttlSeconds: 0 });
     await client.putBlind("plain", "session", "s", { ttlSeconds: 1_800, maxAgeSeconds: 43_200 });
     await client.putBlind("plain", "large", large, { ttlSeconds: 1_800, maxAgeSeconds: 7_200 });
+    expectCode(await onLost(["bucket", "set", "plain", "--quota-keys", "1"]), 0);
     original = await scanAll(client);
     const user = await onLost(["user", "add", "shop", "--write", "carts", "-o", "json"]);
     ({ password } = JSON.parse(expectCode(user, 0).out) as { password: string });
@@ -95,14 +96,22 @@ describe("cluster: disaster recovery from a backup", () => {
     expect(err).to.include("is empty").and.to.include(backup.id);
   });
 
+  it("sets no quota before all keys are written, because a full bucket exceeds it", async () => {
+    const restore = ["restore", "--from", location, "--signed-by", backup.signedBy];
+    // The misspelled bucket ends the restore with an error, after the keys of the other one.
+    expectCode(await onFresh([...restore, "--bucket", "plain", "misspelled"]), 2);
+    expect(expectCode(await onFresh(["bucket", "list"]), 0).out).to.match(/^plain .* none$/m);
+  });
+
   it("restores bucket settings, expiry times and maximum ages, whatever the machine's clock says", async () => {
     const restore = ["restore", "--from", location, "--signed-by", backup.signedBy];
     const { out, err } = expectCode(await onFresh(restore, withClockOffset(1)), 0);
-    expect(out).to.equal("restored 4 keys\n");
+    expect(out).to.equal("restored 2 keys\n2 already present\n");
     expect(err).to.match(/--users: user shop, anonymous access "none"/);
-    expect(expectCode(await onFresh(["bucket", "list"]), 0).out).to.match(
-      /^sessions +30m +12h +last-write-wins +none$/m,
-    );
+    expect(expectCode(await onFresh(["bucket", "list"]), 0).out)
+      .to.match(/^sessions +30m +12h +last-write-wins +none$/m)
+      .and.match(/^plain .* 1 keys$/m);
+    expectCode(await onFresh(["bucket", "set", "plain", "--quota-keys", "100"]), 0);
     const restored = await scanAll(connect(fresh));
     for (const [key, before] of original) {
       const after = restored.get(key)!;

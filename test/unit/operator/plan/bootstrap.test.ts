@@ -32,6 +32,13 @@ describe("operator: bucket settings", () => {
     expect(shorterTtl).to.include({ kind: "set_buckets" });
   });
 
+  it("include quotas only once the initial restore is over", () => {
+    const buckets = [{ ...SESSIONS, quotaBytes: 4_096, quotaKeys: 10 }];
+    const observed = makeObservedState(makeCluster({ buckets }));
+    expect(nextStep({ ...observed, areClientsBlocked: true })).to.deep.include({ buckets: [SESSIONS] });
+    expect(nextStep(withRing(observed, { buckets: [SESSIONS] }))).to.deep.include({ buckets });
+  });
+
   it("are removed if the spec has none", () => {
     const step = nextStep(withRing(makeObservedState(), { buckets: [SESSIONS] }));
     expect(step).to.deep.include({ kind: "set_buckets", buckets: [] });
