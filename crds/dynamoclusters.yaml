@@ -352,6 +352,9 @@ spec:
                         minLength: 1
                         maxLength: 255
                         pattern: ^[ -~]+$
+                        x-kubernetes-validations:
+                          - rule: '!self.endsWith(''*'')'
+                            message: settings apply to one bucket; patterns are not supported. List each bucket
                       ttlSeconds:
                         type: integer
                         description: TTL of values, in seconds. If unset, values never expire.

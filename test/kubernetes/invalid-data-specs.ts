@@ -8,6 +8,16 @@ export const INVALID_DATA_SPECS: readonly (readonly [string, object, string])[] 
     "maxAgeSeconds requires ttlSeconds and must be at least ttlSeconds",
   ],
   [
+    "a quota for a pattern of buckets",
+    { size: 3, buckets: [{ name: "carts-*", quotaKeys: 1_000 }] },
+    "patterns are not supported",
+  ],
+  [
+    "a quota of zero",
+    { size: 3, buckets: [{ name: "carts", quotaBytes: 0 }] },
+    "spec.buckets[0].quotaBytes in body should be greater than or equal to 1",
+  ],
+  [
     "duplicate settings for one bucket",
     { size: 3, buckets: [{ name: "a" }, { name: "a" }] },
     "Duplicate value",

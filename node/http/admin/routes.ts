@@ -281,6 +281,10 @@ export function addBucketRoutes(app: Express, { changes, ring }: BucketRouteDeps
 /** The core validates constraints between fields, such as `maxAgeSeconds` and `ttlSeconds`. */
 function parseBucketList(body: unknown): SubmittedSettings {
   const { epoch, buckets } = checkBody(BucketList, body);
+  // Permissions accept such a pattern, but here it would set a quota that limits nothing.
+  const pattern = buckets.findIndex(({ name }) => name.endsWith("*"));
+  if (pattern >= 0)
+    throw invalidBody(`buckets[${pattern}].name: settings apply to one bucket; patterns are not supported`);
   try {
     return { epoch, buckets: buckets.length === 0 ? [] : checkBuckets(buckets) };
   } catch (error) {

@@ -56,6 +56,12 @@ const bucketsSchema = {
         minLength: 1,
         maxLength: 255,
         pattern: "^[ -~]+$",
+        "x-kubernetes-validations": [
+          {
+            rule: "!self.endsWith('*')",
+            message: "settings apply to one bucket; patterns are not supported. List each bucket",
+          },
+        ],
       },
       ttlSeconds: {
         type: "integer",

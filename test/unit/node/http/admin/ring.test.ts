@@ -355,6 +355,7 @@ describe("ring change routes", () => {
         /^buckets\[0\]\.ttlSeconds must be integer\. Description: Default `ttl_s`/,
       ],
       [[{ name: "b", maxAgeSeconds: 9 }], /^buckets\[0\]\.maxAgeSeconds: requires ttlSeconds/],
+      [[{ name: "carts-*", quotaKeys: 9 }], /^buckets\[0\]\.name: .* patterns are not supported/],
       [{}, /^buckets must be array/],
     ] as const) {
       const response = await put({ epoch: 7, buckets });
