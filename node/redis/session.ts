@@ -74,13 +74,18 @@ export class Session {
 
   /** Call this for each command that requires authentication. Throws NOAUTH if there is no principal. */
   requireAuth(): void {
+    this.requirePrincipal();
+    if (!this.hasUser) this.#deps.authenticator.recordAnonymousAccess();
+  }
+
+  /** Like `requireAuth`, but does not count as anonymous access. */
+  requirePrincipal(): void {
     try {
       if (this.principal() === undefined) throw AUTH_REQUIRED;
     } catch (error) {
       this.#deps.authenticator.recordFailure("redis", this.#remote, this.userName);
       throw error;
     }
-    if (!this.hasUser) this.#deps.authenticator.recordAnonymousAccess();
   }
 
   authenticate(name: string, password: string): void {
@@ -142,7 +147,7 @@ function hello(session: Session, args: readonly Buffer[]): Reply {
     else if (keyword === "SETNAME" && i + 1 < options.length) session.name = parseName(options[++i]);
     else throw syntaxError();
   }
-  if (session.principal() === undefined) throw AUTH_REQUIRED;
+  session.requirePrincipal();
   if (versionArg !== undefined) session.version = Number(versionArg.toString("latin1")) as ProtocolVersion;
   return new Map<string, Reply>([
     ["server", Buffer.from("redis")],

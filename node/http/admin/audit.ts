@@ -1,4 +1,5 @@
 import type { IncomingMessage, ServerResponse } from "node:http";
+import { CLUSTER_USER } from "../../../common/api/credentials.ts";
 import { LIVENESS_PATH, METRICS_PATH, READINESS_PATH } from "../../../common/api/deployment.ts";
 import { REQUEST_ID_HEADER } from "../../../common/api/http.ts";
 import type { AuditLog } from "../../server/audit-log.ts";
@@ -25,6 +26,7 @@ const ROUTINE_READS: ReadonlySet<string> = new Set([
   "/admin/v1/ring",
   "/admin/v1/ring/changes/current",
   "/admin/v1/buckets",
+  "/admin/v1/quotas",
 ]);
 const ROUTINE_PREFIXES = ["/console", "/admin/v1/preference-list"];
 
@@ -67,8 +69,9 @@ export function auditRequest(
       requestId: response.getHeader(REQUEST_ID_HEADER)?.toString(),
       details: detailsByResponse.get(response),
     } as const;
+    const isAdministrator = principal?.admin !== undefined || caller.user === CLUSTER_USER;
     if (status === 401 && principal === undefined) audit.authenticationFailed(entry);
-    else audit.adminRequest(entry, { isAdministrator: principal?.admin !== undefined });
+    else audit.adminRequest(entry, { isAdministrator });
   };
   // No event reports a response to a closed connection, and `end` does not call `writeHead` then.
   const { writeHead, end } = response;

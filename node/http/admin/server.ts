@@ -158,6 +158,9 @@ export class AdminServer {
   /** Serves the key-value API to an administrator, within their bucket permissions. */
   #handleKvRequest(request: IncomingMessage, response: ServerResponse): void {
     const ctx = new RequestContext(request, response, this.#requestDeps);
+    // Unlike the other routes, a scan names its bucket in the query.
+    const bucket = /^\/v1\/scan\?(?:[^&]*&)*bucket=([^&]{1,765})/.exec(request.url ?? "")?.[1];
+    if (bucket !== undefined) addAuditDetails(response, { bucket });
     let principal: Principal;
     try {
       principal = this.#auth.requireAdministrator(request);
@@ -227,6 +230,7 @@ function createAdminApp(options: AdminServerOptions, auth: AdminAuth): Express {
   );
   app.post("/admin/v1/anti-entropy", requireNoBody, async (request, response) => {
     if (request.url === ANTI_ENTROPY_ALL) {
+      addAuditDetails(response, { all: true });
       response.status(202).json({ nodes: await options.cluster.startAntiEntropy() });
       return;
     }

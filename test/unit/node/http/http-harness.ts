@@ -8,6 +8,7 @@ import { computeRoutes } from "../../../../node/core/ring/preference-list.ts";
 import { defaultHttpLimits, type HttpLimits, type HttpObserver } from "../../../../node/http/limits.ts";
 import { ClientServer } from "../../../../node/http/server.ts";
 import { Admission } from "../../../../node/server/admission.ts";
+import type { AuditSubject } from "../../../../node/server/audit-log.ts";
 import { Authenticator } from "../../../../node/server/authenticator.ts";
 import { HandshakeLimit, ServerTls } from "../../../../node/server/listener.ts";
 import type { TestCertificate } from "../../../certificates.ts";
@@ -58,6 +59,7 @@ export class HttpHarness {
   anonymousRequests = 0;
   access = new Access({ anonymous: "write", users: {} });
   clusterKeys: readonly Uint8Array[] = [CLUSTER_KEY];
+  readonly failedAuthentications: AuditSubject[] = [];
   nowMs = 1_700_000_000_000;
   routingTable: RoutingTable | undefined;
   /**
@@ -92,7 +94,7 @@ export class HttpHarness {
       clusterKeys: () => this.clusterKeys,
       nowMs: () => this.nowMs,
       observer,
-      audit: { authenticationFailed: () => undefined },
+      audit: { authenticationFailed: (entry) => void this.failedAuthentications.push(entry) },
     });
     this.limits = { ...defaultHttpLimits, ...GENEROUS_LIMITS, ...limits };
     this.admission = new Admission(maxRequests, new MemoryBudget(maxInflightBytes));

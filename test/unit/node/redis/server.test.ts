@@ -389,6 +389,16 @@ describe("RedisServer", () => {
     expect(client.text).to.match(/^-WRONGPASS/);
   });
 
+  it("audits every command that it rejects for missing or invalid credentials", async () => {
+    await start();
+    harness.http.access = new Access({ anonymous: "none", users: {} });
+    const client = await harness.connect();
+    client.send(["GET", "a"], ["HELLO", "3"], ["HELLO", "3", "AUTH", "eve", "wrong"], ["AUTH", "wrong"]);
+    await until("the replies", () => client.text.split("\r\n").length > 4);
+    const claimed = harness.http.failedAuthentications.map(({ claimedUser }) => claimedUser);
+    expect(claimed).to.deep.equal([undefined, undefined, "eve", "default"]);
+  });
+
   it("does not let unauthenticated connections evict a user's idle connection", async () => {
     await start({ maxConnections: 8 });
     harness.http.access = new Access({ anonymous: "none", users: {} });

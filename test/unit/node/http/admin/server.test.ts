@@ -3,7 +3,12 @@ import { connect } from "node:net";
 import { setTimeout as delay } from "node:timers/promises";
 import { expect } from "chai";
 import type { AdminCluster } from "../../../../../common/api/cluster.ts";
-import { adminToken, type Role, createConsoleToken } from "../../../../../common/api/credentials.ts";
+import {
+  adminToken,
+  type Role,
+  clusterPassword,
+  createConsoleToken,
+} from "../../../../../common/api/credentials.ts";
 import type { LogLine } from "../../../../../common/log.ts";
 import { Access } from "../../../../../node/core/auth/acl.ts";
 import { coreError } from "../../../../../node/core/errors.ts";
@@ -12,7 +17,7 @@ import type { RingAdmin } from "../../../../../node/http/admin/ring.ts";
 import { AdminServer } from "../../../../../node/http/admin/server.ts";
 import { adminHttpLimits } from "../../../../../node/http/limits.ts";
 import { Admission } from "../../../../../node/server/admission.ts";
-import { AuditLog } from "../../../../../node/server/audit-log.ts";
+import { AuditLog, MAX_ENTRIES_PER_SOURCE } from "../../../../../node/server/audit-log.ts";
 import { Authenticator } from "../../../../../node/server/authenticator.ts";
 import { PASSWORD, rulesFor, sha256, standaloneAccess } from "../../core/auth/acl-fixtures.ts";
 import { GENEROUS_LIMITS } from "../http-harness.ts";
@@ -186,6 +191,7 @@ describe("admin port", () => {
     const basic = (name: string): string => `Authorization: Basic ${btoa(`${name}:${PASSWORD}`)}`;
     for (const [method, path, header] of [
       ["GET", "/admin/v1/status", bearer(SECRET)],
+      ["GET", "/admin/v1/quotas", bearer(SECRET)],
       ["GET", "/admin/v1/future", bearer(SECRET)],
       ["GET", "/v1/kv/carts?prefix=private", viewer],
       ["DELETE", "/v1/items/carts/private/private", viewer],
@@ -203,6 +209,18 @@ describe("admin port", () => {
       ["authentication_failed", undefined, "password", "/admin/v1/replica/carts/*", "denied"],
     ]);
     expect(JSON.stringify(audited)).not.to.include("private");
+  });
+
+  it("audits which bucket was scanned", async () => {
+    await sendRequest(target, request("GET", "/v1/scan?prefix=private&bucket=carts", [bearer(SECRET)]));
+    expect(audited[0]).to.deep.include({ path: "/v1/scan", details: { bucket: "carts" } });
+  });
+
+  it("audits every use of the cluster user's password, without a rate limit", async () => {
+    const header = `Authorization: Basic ${btoa(`cluster:${clusterPassword(SECRET)}`)}`;
+    for (let i = 0; i <= MAX_ENTRIES_PER_SOURCE; i++)
+      await sendRequest(target, request("GET", "/admin/v1/replica/carts/ada", [header]));
+    expect(audited).to.have.length(MAX_ENTRIES_PER_SOURCE + 1);
   });
 
   it("closes a connection that pipelines more than two requests", async () => {
