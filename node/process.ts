@@ -24,6 +24,9 @@ export async function runNodeProcess(args: readonly string[]): Promise<void> {
   });
   if (!parsed.ok) return reportUsageError([...parsed.problems, "see dynamokv node --help"]);
   const { config, warnings } = parsed;
+  // An index rebuild sorts keys in temporary files, which belong on the data volume: it has room for them, and
+  // may be the only one that is encrypted. SQLite reads this variable once, when it opens its first database.
+  process.env["SQLITE_TMPDIR"] = config.dataDir;
   const { log, linesDropped, fatal } = openProcessLog({
     program: "dynamokv node",
     level: config.logLevel,
