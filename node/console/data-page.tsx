@@ -48,6 +48,7 @@ export function DataPage() {
   const open = (name: string): void => {
     setBucket(name);
     setSelected(undefined);
+    setListing(undefined);
     void loadMore({ bucket: name, prefix, keys: [], progress: 0, next: undefined });
   };
   const list = (event: Event): void => {

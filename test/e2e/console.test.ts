@@ -98,7 +98,7 @@ describe("cluster: the web console", function () {
 
   it("lets an administrator sign in with a name and password, and sign out", async () => {
     const { out } = expectCode(
-      await harness.command(1, ["user", "add", "ada", "--admin-permission", "read"]),
+      await harness.command(1, ["user", "add", "ada", "--admin-permission", "read", "--read", "own"]),
       0,
     );
     // A separate tab, because the browser reports the rejected password as an error.
@@ -113,7 +113,15 @@ describe("cluster: the web console", function () {
     await signIn("wrong");
     await tab.getByText("Invalid user name or password.").waitFor();
     await signIn(/PASSWORD=(\S+)/.exec(out)![1]!);
-    await tab.getByRole("heading", { name: "Browse a bucket" }).waitFor();
+    for (const [bucket, result] of [
+      ["own", "0 keys"],
+      ["foreign", "permission denied"],
+    ] as const) {
+      await tab.getByLabel("Bucket").fill(bucket);
+      await tab.keyboard.press("Enter");
+      await tab.getByText(result).waitFor();
+    }
+    expect(await tab.getByText("0 keys").count(), "the previous bucket's listing").to.equal(0);
     await tab.getByRole("button", { name: "Sign out" }).click();
     await tab.getByRole("heading", { name: "Sign in to view keys and values" }).waitFor();
     await tab.close();
