@@ -146,7 +146,8 @@ describe("kubernetes: the lifecycle of a cluster", function () {
 
   it("applies the bucket settings from its spec without a restart", async () => {
     const before = await podUids(NAME);
-    const sessions = { name: "sessions", ttlSeconds: 1_800, maxAgeSeconds: 43_200 };
+    const quotas = { quotaBytes: 10 * 2 ** 30, quotaKeys: 1_000_000 };
+    const sessions = { name: "sessions", ttlSeconds: 1_800, maxAgeSeconds: 43_200, ...quotas };
     const untilBuckets = (buckets: readonly object[]) =>
       until("the ring has the settings", 60_000, async () => {
         const list = ["exec", `${NAME}-0`, "--", "dynamokv", "bucket", "list", "--output", "json"];

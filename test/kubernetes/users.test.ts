@@ -18,7 +18,7 @@ const CLUSTER = `
 apiVersion: dynamokv.io/v1alpha1
 kind: DynamoCluster
 metadata: { name: demo }
-spec: { size: 3, redis: { enabled: true }, access: { namespaces: ["${shop.name}"] } }`;
+spec: { size: 3, redis: { enabled: true }, access: { namespaces: ["${shop.name}", "${data.name}"] } }`;
 
 const USER = `
 apiVersion: dynamokv.io/v1alpha1
@@ -72,8 +72,10 @@ describe("kubernetes: users", function () {
     return shell.runWithRetry("node", "--input-type=module", "--eval", `${prelude}${code};client.close();`);
   };
 
-  async function readPassword(secret: string): Promise<string> {
-    const found = await until(`Secret ${secret} exists`, 60_000, () => shop.get<V1Secret>("secret", secret));
+  async function readPassword(secret: string, namespace = shop): Promise<string> {
+    const found = await until(`Secret ${secret} exists`, 60_000, () =>
+      namespace.get<V1Secret>("secret", secret),
+    );
     return Buffer.from(found.data!["password"]!, "base64").toString();
   }
 
@@ -110,6 +112,27 @@ describe("kubernetes: users", function () {
       anonymous.close()`);
     expect(output.trim()).to.equal("forbidden unauthenticated");
     await data.untilCondition("demo", "Secured", "True", 10_000);
+  });
+
+  it("can be administrators, whom the audit log names, but only in the cluster's namespace", async () => {
+    const spec = { cluster: { name: "demo", namespace: data.name }, admin: "read" };
+    const ada = { apiVersion: "dynamokv.io/v1alpha1", kind: "DynamoUser", metadata: { name: "ada" }, spec };
+    await Promise.all([data.apply(ada), shop.apply(ada)]);
+    const name = `ada.${data.name}`;
+    const credentials = [`DYNAMOKV_USER=${name}`, `DYNAMOKV_PASSWORD=${await readPassword("ada", data)}`];
+    const asAda = (...args: string[]): Promise<string> =>
+      data.kubectl(["exec", "demo-0", "--", "env", ...credentials, "dynamokv", ...args]);
+    await until("the other namespace's administrator is rejected", 60_000, async () => {
+      const status = await shop.kubectl(["get", "dynamouser/ada", "--output=jsonpath={.status.conditions}"]);
+      return status.includes("allowed only in the namespace of the cluster") ? true : undefined;
+    });
+    expect(await asAda("user", "list"))
+      .to.match(new RegExp(`^${name} +read `, "m"))
+      .and.not.contain(`ada.${shop.name}`);
+    expect(await asAda("user", "anonymous", "write").catch(String)).to.contain("lacks the admin permission");
+    const logs = await Promise.all([0, 1, 2].map((i) => data.kubectl(["logs", `demo-${i}`])));
+    expect(logs.join("")).to.match(new RegExp(`"audit":true,"outcome":"denied".*"user":"${name}"`));
+    await Promise.all([data, shop].map((namespace) => namespace.kubectl(["delete", "dynamouser/ada"])));
   });
 
   it("get a new password on request while the old one keeps working", async () => {
