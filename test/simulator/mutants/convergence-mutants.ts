@@ -226,15 +226,4 @@ export const CONVERGENCE_MUTANTS: readonly Mutant[] = [
       },
     ],
   },
-  {
-    name: "deferred_peer_starves",
-    breaks: "a node that runs exchanges back to back never serves a recovering peer",
-    edits: [
-      {
-        file: "node/core/repair/anti-entropy/scheduler.ts",
-        search: "const MAX_DEFERRAL_MS = 60_000;",
-        replace: "const MAX_DEFERRAL_MS = Infinity;",
-      },
-    ],
-  },
 ];

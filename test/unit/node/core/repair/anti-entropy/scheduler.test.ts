@@ -50,6 +50,24 @@ describe("anti-entropy scheduler", () => {
     ]);
   });
 
+  it("defers a peer during its own exchanges, but not forever if they run back to back", async () => {
+    const { cluster, a, b } = await startReplicas(2);
+    await a.put("x", "value");
+    // Each exchange that `a` initiates finds the difference, and then waits until it times out.
+    cluster.drop(
+      ({ to, endpoint, isResponse }) => to === b && endpoint === "anti_entropy.leaves" && !isResponse,
+    );
+    const isRepaired = (): boolean => b.record("x") !== undefined;
+    const exchangeBackToBack = async (): Promise<void> => {
+      while (!isRepaired()) await a.core.antiEntropy.compareNow(10 * INTERVAL_MS);
+    };
+    void exchangeBackToBack();
+    await cluster.settle();
+    void b.core.antiEntropy.compareNow(10 * INTERVAL_MS);
+    expect(await cluster.until(isRepaired, INTERVAL_MS / 2), "deferred at first").to.equal(false);
+    expect(await cluster.until(isRepaired, 3 * INTERVAL_MS), "served eventually").to.equal(true);
+  });
+
   it("retries a failed exchange before the next interval, with backoff", async () => {
     const { cluster, a, b } = await startReplicas(2);
     const restore = cluster.drop(({ isResponse }) => !isResponse);
