@@ -205,6 +205,8 @@ export type CollectableRead =
       readonly status: "read";
       /** In ascending order of position. */
       readonly rows: readonly GcCandidateRow[];
+      /** The total size of the records that were read. */
+      readonly storedBytes: number;
       /** The `after` for the next call, or undefined if there are no more rows. */
       readonly next: Uint8Array | undefined;
     }

@@ -477,6 +477,8 @@ async function advanceAll(
 
 const ROWS_PER_STEP = 512;
 const BYTES_PER_GROUP = 512 * 1024;
+/** The writer reads and verifies the record of each candidate, which is large if it has expired values. */
+const STORED_BYTES_PER_GROUP = 4 * 1024 * 1024;
 /** Groups are smaller in a large cluster, so that one request from each member adds up to at most this. */
 const MAX_ROWS_IN_FLIGHT = 8_192;
 
@@ -520,7 +522,7 @@ export class CollectableScan {
       }
       if (read.next === undefined) this.#ranges.shift();
       else range.after = read.next;
-      for (const row of read.rows) this.#pending.add(row);
+      for (const row of read.rows) this.#pending.add(row, read.storedBytes / read.rows.length);
       await throttle.afterStep(startMs);
     }
     return groups.length > 0;
@@ -554,19 +556,27 @@ export class RowGroups {
   readonly groups: GcCandidateRow[][] = [];
   readonly #maxRows: number;
   #bytes = Infinity;
+  #storedBytes = 0;
 
   constructor(maxRows: number) {
     this.#maxRows = maxRows;
   }
 
-  add(row: GcCandidateRow): void {
+  /** @param storedBytes an estimate of the size of the row's record */
+  add(row: GcCandidateRow, storedBytes: number): void {
     const bytes = gcCandidateRowCodec.maxBytes(row);
     // A single row always fits in a new group, whatever its size.
-    if (this.#bytes + bytes > BYTES_PER_GROUP || this.groups.at(-1)!.length >= this.#maxRows) {
+    if (
+      this.#bytes + bytes > BYTES_PER_GROUP ||
+      this.#storedBytes + storedBytes > STORED_BYTES_PER_GROUP ||
+      this.groups.at(-1)!.length >= this.#maxRows
+    ) {
       this.groups.push([]);
       this.#bytes = 0;
+      this.#storedBytes = 0;
     }
     this.groups.at(-1)!.push(row);
     this.#bytes += bytes;
+    this.#storedBytes += storedBytes;
   }
 }

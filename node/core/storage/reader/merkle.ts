@@ -128,5 +128,5 @@ function readCollectableRows(
     if (candidate !== undefined) rows.push({ ...candidate, position });
   }
   const next = rowsRead < positions.length ? positions[rowsRead - 1] : undefined;
-  return { status: "read", rows, next };
+  return { status: "read", rows, storedBytes: bytes, next };
 }

@@ -188,10 +188,11 @@ describe("tombstone GC", () => {
   it("splits rows into groups of bounded count and size", async () => {
     const groups = new RowGroups(MAX_GC_BATCH_ROWS);
     const row = { ...keyNamed("a"), vectorClock: emptyVectorClock, dots: [], endedMs: 0 };
-    for (let n = 0; n <= MAX_GC_BATCH_ROWS; n++) groups.add(row);
-    groups.add({ ...row, key: new Uint8Array(600_000) });
-    groups.add(row);
-    expect(groups.groups.map(({ length }) => length)).to.deep.equal([MAX_GC_BATCH_ROWS, 1, 1, 1]);
+    for (let n = 0; n <= MAX_GC_BATCH_ROWS; n++) groups.add(row, 100);
+    groups.add({ ...row, key: new Uint8Array(600_000) }, 100);
+    groups.add(row, 100);
+    for (let n = 0; n < 5; n++) groups.add(row, 1024 * 1024);
+    expect(groups.groups.map(({ length }) => length)).to.deep.equal([MAX_GC_BATCH_ROWS, 1, 1, 4, 2]);
   });
 
   it("scans only the partitions for which the node is the first owner", async () => {

@@ -128,7 +128,7 @@ const responses: { readonly [K in BulkKind]: fc.Arbitrary<BulkResponses[K]> } = 
     misindexed: fc.array(bytes16),
     next: after,
   }),
-  collectable: fc.record({ status, rows: fc.array(gcCandidateRow), next: after }),
+  collectable: fc.record({ status, rows: fc.array(gcCandidateRow), storedBytes: fc.nat(), next: after }),
   page,
   range: page,
 };
