@@ -36,6 +36,9 @@ import {
  * grace period, so the size of a round determines the rate of collection. A round takes as many rows as memory
  * allows, one group per request, and the next round follows at once. No round starts while a member is down.
  *
+ * Collecting a key costs about as much as deleting it, so a throttled scan can fall behind the deletes. A scan
+ * is therefore throttled only for its first ten minutes.
+ *
  * A round persists nothing but its GC epoch. If it is aborted or its process dies, a later scan starts over,
  * and also collects the rows that only some members have purged.
  */
@@ -67,6 +70,7 @@ export interface LastRound {
 const MAX_ROUND_BYTES = 32 * 1024 * 1024;
 /** Extends the grace period to allow for clock drift. */
 const GRACE_MARGIN = 1.01;
+const THROTTLED_FOR_MS = 600_000;
 
 type RoundResult = Omit<LastRound, "ageMs">;
 
@@ -81,6 +85,7 @@ export class TombstoneGc {
   readonly #deps: TombstoneGcDeps;
   readonly #client: GcClient;
   #last: (RoundResult & { readonly endedMs: number }) | undefined;
+  #throttledUntilMs = 0;
 
   constructor(deps: TombstoneGcDeps) {
     this.#deps = deps;
@@ -113,7 +118,9 @@ export class TombstoneGc {
   async #scan(): Promise<void> {
     const { ring } = this.#deps;
     const digest = ring.hash();
-    const scan = new CollectableScan(this.#deps, this.#deps.expiredBeforeMs());
+    this.#throttledUntilMs = this.#nowMs() + THROTTLED_FOR_MS;
+    const throttle = { afterStep: (startMs: number) => this.#afterStep(startMs) };
+    const scan = new CollectableScan({ ...this.#deps, throttle }, this.#deps.expiredBeforeMs());
     while (ring.hash() === digest && (await scan.hasNext())) {
       const obstacle = this.#findObstacle();
       if (obstacle !== undefined) return this.#recordResult({ ...obstacle, candidates: 0, collected: 0 });
@@ -248,7 +255,7 @@ export class TombstoneGc {
       marks.set(id, response.addHintMarker);
     };
     await Promise.all(this.#participants().map(({ id }) => call(id)));
-    await this.#deps.throttle.afterStep(startMs);
+    await this.#afterStep(startMs);
     return { responses, marks, rejectedBy };
   }
 
@@ -257,7 +264,13 @@ export class TombstoneGc {
     if (rows.length === 0) return;
     const startMs = this.#nowMs();
     await Promise.all(this.#participants().map(({ id }) => this.#client.call(id, { kind: "purge", rows })));
-    await this.#deps.throttle.afterStep(startMs);
+    await this.#afterStep(startMs);
+  }
+
+  #afterStep(startMs: number): Promise<void> {
+    return this.#nowMs() < this.#throttledUntilMs
+      ? this.#deps.throttle.afterStep(startMs)
+      : Promise.resolve();
   }
 
   #recordResult(result: RoundResult): void {
@@ -485,7 +498,7 @@ const MAX_ROWS_IN_FLIGHT = 8_192;
 interface CollectableScanDeps extends Pick<Runtime, "self" | "clock"> {
   readonly store: Pick<TombstoneGcStore, "collectableRows">;
   readonly ring: RingView;
-  readonly throttle: Throttle;
+  readonly throttle: Pick<Throttle, "afterStep">;
 }
 
 /**

@@ -328,7 +328,12 @@ export const bulkResponseCodecs: { readonly [K in BulkKind]: Codec<BulkResponses
     }),
   ),
   collectable: orFailed(
-    struct({ status: literal("read"), rows: list(gcCandidateRowCodec, Infinity), storedBytes: varint, next: after }),
+    struct({
+      status: literal("read"),
+      rows: list(gcCandidateRowCodec, Infinity),
+      storedBytes: varint,
+      next: after,
+    }),
   ),
   page: pageReadCodec,
   range: pageReadCodec,

@@ -234,6 +234,39 @@ describe("tombstone GC with a backlog", () => {
     await cluster.advance(ROUND_MS);
     expect(node.disk.data.rows.size).to.equal(0);
   }).timeout(30_000);
+
+  it("stops pausing for clients once a scan has lasted ten minutes", async () => {
+    const single = makeRing({ members: makeMembers(1), replicas: 1, partitions: 8 });
+    const longGrace = { ...settings, tombstoneGcGraceMs: 600_000 };
+    const cluster = await startCluster({
+      nodes: 1,
+      ring: single,
+      settings: longGrace,
+      tasks: ["membership"],
+    });
+    const node = cluster.nodes[0]!;
+    await node.put("x", "value");
+    await node.put("x", "", {
+      seen: seenBytes(decodeRecord(node.record("x")!).vectorClock),
+      tombstone: true,
+    });
+    let throttledSteps = 0;
+    const { afterStep } = Object.getOwnPropertyDescriptors(Throttle.prototype);
+    Throttle.prototype.afterStep = async () => void (throttledSteps += 1);
+    try {
+      node.enable("tombstoneGc");
+      await cluster.advance(2 * INTERVAL_MS);
+      expect(throttledSteps, "in the first pass").to.be.greaterThan(0);
+      await cluster.advance(603_000);
+      throttledSteps = 0;
+      expect(await cluster.until(() => node.core.tombstoneGc.lastRound()?.collected === 1, 10_000)).to.equal(
+        true,
+      );
+      expect(throttledSteps, "in the second pass and the purge").to.equal(0);
+    } finally {
+      Object.defineProperty(Throttle.prototype, "afterStep", afterStep);
+    }
+  });
 });
 
 describe("GC epochs", () => {
