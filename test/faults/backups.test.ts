@@ -2,15 +2,13 @@ import { existsSync, readdirSync, rmSync } from "node:fs";
 import path from "node:path";
 import { expect } from "chai";
 import { listBackups, type Manifest } from "../../cli/backup/manifest.ts";
-import { readFileLines } from "../../cli/backup/read.ts";
 import { BackupSigner } from "../../cli/backup/signature.ts";
 import { DirectoryStorage } from "../../cli/backup/storage.ts";
 import { readSecretKeys } from "../../cli/secrets.ts";
-import { parseEntry } from "../../client/entry.ts";
-import { parseJson } from "../../client/http.ts";
 import { dynamokv, expectCode } from "../integration/local-cluster-harness.ts";
 import { cli, type CliRun } from "../unit/cli/run-cli.ts";
-import { acknowledged, checkObservation, type Observation } from "./harness/checker.ts";
+import { readBackup } from "./harness/backup-load.ts";
+import { checkBackedUp } from "./harness/checker.ts";
 import { FaultCluster } from "./harness/fault-cluster.ts";
 import { toObservation, Workload } from "./harness/workload.ts";
 
@@ -62,21 +60,13 @@ describe("faults: backups of five nodes under load", function () {
     const manifests = backups.map(({ id, manifest, problem }) =>
       problem === undefined ? manifest! : expect.fail(`${id}: ${problem}`),
     );
-    for (const { files, startedAt, warnings } of manifests) {
-      expect(warnings).to.deep.equal([]);
-      const reads = new Map<string, Observation>();
-      for (const file of files)
-        for await (const { bytes } of readFileLines(storage, file, undefined)) {
-          const entry = parseEntry(parseJson(bytes))!;
-          const key = String(entry.key);
-          expect(reads.has(key), `${key} appears twice`).to.equal(false);
-          reads.set(key, toObservation(key, entry));
-        }
-      const startedMs = Date.parse(startedAt) - Date.now() + performance.now();
+    for (const manifest of manifests) {
+      expect(manifest.warnings).to.deep.equal([]);
+      const contents = await readBackup(directory, manifest);
       const violations = load.history.keys().flatMap((key) => {
-        const writes = load.history.writesOf(key);
-        const required = acknowledged(writes).filter(({ endedMs }) => endedMs < startedMs);
-        return checkObservation(reads.get(key) ?? { key, ids: [], corrupt: 0 }, writes, required);
+        const [entry] = contents.entries("faults", key);
+        const observation = entry === undefined ? { key, ids: [], corrupt: 0 } : toObservation(key, entry);
+        return checkBackedUp(observation, load.history.writesOf(key), contents);
       });
       expect(violations).to.deep.equal([]);
     }

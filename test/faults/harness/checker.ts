@@ -12,6 +12,8 @@ import type { Write } from "./history.ts";
  * - duplicate: one write is returned twice.
  * - corrupt: a value does not match its checksum.
  * - stale: a read missed an acknowledged write where that is not allowed (see workloads/workload.ts).
+ * - unordered: a range read returned items out of order (see elements.ts).
+ * - error: a call failed with an error that no fault explains (see feature-load.ts).
  */
 export interface Observation {
   readonly key: string;
@@ -22,7 +24,16 @@ export interface Observation {
 }
 
 export interface Violation {
-  readonly kind: "lost" | "resurrected" | "rejected" | "unknown" | "duplicate" | "corrupt" | "stale";
+  readonly kind:
+    | "lost"
+    | "resurrected"
+    | "rejected"
+    | "unknown"
+    | "duplicate"
+    | "corrupt"
+    | "stale"
+    | "unordered"
+    | "error";
   readonly key: string;
   readonly detail: string;
 }
@@ -67,6 +78,19 @@ export function checkObservation(
     }
   }
   return violations;
+}
+
+/** Checks a key of a backup, which reflects all writes acknowledged before it started and none after it ended. */
+export function checkBackedUp(
+  observation: Observation,
+  writes: readonly Write[],
+  { startedMs, endedMs }: Pick<Write, "startedMs" | "endedMs">,
+): Violation[] {
+  return checkObservation(
+    observation,
+    writes.filter((write) => write.startedMs < endedMs),
+    acknowledged(writes).filter((write) => write.endedMs < startedMs),
+  );
 }
 
 export function acknowledged(writes: readonly Write[]): Write[] {

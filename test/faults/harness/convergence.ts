@@ -98,7 +98,7 @@ async function fetchPartitions(cluster: FaultCluster, node: FaultNode): Promise<
  * Returns why the ring has not settled. If it has, updates the cluster's member list and returns an empty
  * string.
  */
-async function checkRingSettled(cluster: FaultCluster): Promise<string> {
+export async function checkRingSettled(cluster: FaultCluster): Promise<string> {
   const rings = await Promise.all(cluster.nodes.map(fetchRing));
   const [latest] = rings
     .filter((ring) => ring !== undefined)
@@ -142,12 +142,17 @@ export async function compareReplicas(
   const corrupt: string[] = [];
   const work = async (): Promise<void> => {
     for (let key = pending.pop(); key !== undefined; key = pending.pop()) {
-      const replicas = await fetchReplicas(cluster, bucket, key);
+      let replicas = await fetchReplicas(cluster, bucket, key);
+      // Tombstone GC does not purge or prune a key on all owners at the same instant.
+      if (ownerVersions(replicas).size > 1) {
+        await new Promise((resolve) => setTimeout(resolve, STABLE_MS));
+        replicas = await fetchReplicas(cluster, bucket, key);
+      }
       if (replicas.some(({ version }) => version === CORRUPT)) {
         corrupt.push(key);
         continue;
       }
-      const versions = new Set(replicas.filter(({ isOwner }) => isOwner).map(({ version }) => version));
+      const versions = ownerVersions(replicas);
       if (versions.size > 1) differing.push(`${key}: the owners hold ${[...versions].join(" and ")}`);
       const misplaced = replicas.filter(({ isOwner, version }) => !isOwner && version !== NOTHING);
       for (const { node } of misplaced)
@@ -162,6 +167,10 @@ interface ReplicaVersion {
   readonly node: number;
   readonly isOwner: boolean;
   readonly version: string;
+}
+
+function ownerVersions(replicas: readonly ReplicaVersion[]): Set<string> {
+  return new Set(replicas.filter(({ isOwner }) => isOwner).map(({ version }) => version));
 }
 
 const NOTHING = "nothing";

@@ -6,6 +6,7 @@ import { adminTokenFrom, ensureClusterSecret } from "../../../cli/secrets.ts";
 import { AdminClient } from "../../../client/admin.ts";
 import type { AdminPreferenceList, AdminStatus } from "../../../common/api/admin.ts";
 import type { AdminReplica } from "../../../common/api/replicas.ts";
+import { cli } from "../../unit/cli/run-cli.ts";
 import { FaultNode } from "./fault-node.ts";
 import { makeDiskSmall, removeSmallDisk, slowDiskEnvironment } from "./node-disks.ts";
 import { PacketFilter } from "./packet-filter.ts";
@@ -36,6 +37,8 @@ export interface ClusterSize {
   readonly unjoined: number;
   /** The number of partitions (Q), if it differs from the default. */
   readonly partitions?: number;
+  /** The third byte of the addresses, for a second cluster in the same namespace. Defaults to 1. */
+  readonly subnet?: number;
 }
 
 export class FaultCluster {
@@ -54,7 +57,7 @@ export class FaultCluster {
     this.size = size;
     this.#disks = disks;
     const count = size.members + size.unjoined;
-    const hosts = Array.from({ length: count }, (_, i) => `127.0.1.${i + 1}`);
+    const hosts = Array.from({ length: count }, (_, i) => `127.0.${size.subnet ?? 1}.${i + 1}`);
     this.network = new PacketFilter(hosts);
     const peers = hosts.map((host) => `${host}:7080`);
     this.#nodes = hosts.map((host, i) => {
@@ -206,6 +209,20 @@ export class FaultCluster {
     return JSON.parse(text) as T;
   }
 
+  /**
+   * Runs the CLI with all nodes as endpoints, including those that are down or not members. Returns its output,
+   * and throws unless it exits with 0.
+   */
+  async command(args: readonly string[]): Promise<string> {
+    const urls = (port: "client" | "admin"): string =>
+      this.nodes.map((node) => `http://${node[port]}`).join();
+    const flags = ["--endpoint", urls("client"), "--admin", urls("admin"), "--secret-file", this.secretFile];
+    const { code, out, err } = await cli([...args, ...flags]);
+    if (code !== 0)
+      throw new Error(`dynamokv ${args.slice(0, 2).join(" ")} exited with ${code}: ${err.trim()}`);
+    return out;
+  }
+
   /** Counts the pending hints on these nodes, by owner. All of the nodes must be running. */
   async hintsPending(nodes: readonly FaultNode[] = this.nodes): Promise<Record<string, number>> {
     const sums: Record<string, number> = {};
@@ -226,7 +243,7 @@ export class FaultCluster {
   async remove({ keepFiles = false } = {}): Promise<void> {
     await Promise.all(this.nodes.map((node) => node.terminate("SIGKILL")));
     await this.network.close();
-    if (this.#disks === "small") for (const node of this.nodes) removeSmallDisk(node);
+    if (this.#disks === "small") for (const node of this.nodes) removeSmallDisk(node, { keepFiles });
     this.#volatile?.remove();
     if (!keepFiles) rmSync(this.directory, { recursive: true, force: true });
   }

@@ -1,7 +1,10 @@
 import { setTimeout as pause } from "node:timers/promises";
+import type { LocalNode } from "../../../cli/local/layout.ts";
 import { DynamoClient } from "../../../client/client.ts";
 import { DynamoError } from "../../../client/errors.ts";
-import type { Violation } from "./checker.ts";
+import { mapConcurrently } from "../../../node/redis/commands/command.ts";
+import type { Backup } from "./backup-load.ts";
+import { checkBackedUp, type Violation } from "./checker.ts";
 import { ClientSession, type SessionRead, toSessionRead } from "./client-session.ts";
 import type { FaultNode } from "./fault-node.ts";
 import { OperationLog } from "./operation-log.ts";
@@ -27,11 +30,12 @@ export interface FaultLoadOptions {
   readonly sides: readonly Side[];
   readonly quorums: { readonly r: number; readonly w: number };
   readonly mayBeNonMember: boolean;
+  /** The number of clients per workload and side. */
+  readonly sessions: number;
+  /** The maximum pause between two operations of a client. */
+  readonly maxThinkMs: number;
 }
 
-/** The number of clients per workload and side. */
-const SESSIONS = 2;
-const MAX_THINK_MS = 15;
 const TIMEOUT_MS = 5_000;
 const READ_BACK_CONCURRENCY = 16;
 const MAX_READ_BACK_MS = 30_000;
@@ -70,7 +74,7 @@ export class FaultLoad {
     const { sides } = this.#options;
     const sessions = sides.flatMap((side, i) =>
       this.workloads.flatMap((workload) =>
-        Array.from({ length: SESSIONS }, (_, n) =>
+        Array.from({ length: this.#options.sessions }, (_, n) =>
           this.#work(workload, this.#createSession(workload, { side, client: this.#clients[i]!, n })),
         ),
       ),
@@ -119,6 +123,29 @@ export class FaultLoad {
     }
   }
 
+  checkBackup(backup: Backup): Violation[] {
+    return this.workloads.flatMap(({ history }) =>
+      history.keys().flatMap((key) => {
+        const [entry] = backup.entries(this.bucket, key);
+        const { seenIds: ids = [], corrupt = 0 } = entry === undefined ? {} : toSessionRead(key, entry);
+        return checkBackedUp({ key, ids, corrupt }, history.writesOf(key), backup);
+      }),
+    );
+  }
+
+  /** Reads every key from a cluster that was restored from this backup. Throws if a key cannot be read. */
+  async checkRestored(node: LocalNode, backup: Backup): Promise<Violation[]> {
+    const client = new DynamoClient({ endpoints: urlsOf([node]), timeoutMs: MAX_READ_BACK_MS });
+    try {
+      const keys = this.workloads.flatMap(({ history }) => history.keys());
+      const entries = await mapConcurrently(keys, (key) => client.get(this.bucket, key));
+      const byKey = new Map(entries.map((entry) => [entry.key, [entry]]));
+      return this.checkBackup({ ...backup, entries: (_, key) => byKey.get(key)! });
+    } finally {
+      client.close();
+    }
+  }
+
   async #readFinalValues(
     { history }: Workload,
     client: DynamoClient,
@@ -153,7 +180,7 @@ export class FaultLoad {
   async #work(workload: Workload, session: ClientSession): Promise<void> {
     while (!this.#stopping) {
       await workload.step(session);
-      await new Promise((resolve) => setTimeout(resolve, Math.random() * MAX_THINK_MS));
+      await new Promise((resolve) => setTimeout(resolve, Math.random() * this.#options.maxThinkMs));
     }
   }
 }
@@ -175,6 +202,6 @@ async function readOne(client: DynamoClient, bucket: string, key: string): Promi
   }
 }
 
-function urlsOf(nodes: readonly FaultNode[]): string[] {
+function urlsOf(nodes: readonly LocalNode[]): string[] {
   return nodes.map((node) => `http://${node.client}`);
 }

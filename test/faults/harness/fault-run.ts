@@ -8,7 +8,7 @@ import type { FaultCluster } from "./fault-cluster.ts";
 import { FaultLoad } from "./fault-load.ts";
 import type { SideSummary } from "./operation-log.ts";
 import { RingChangeLoad, type RingChangeResult } from "./ring-change-load.ts";
-import type { Workload } from "./workloads/workload.ts";
+import type { ReadChecker } from "./workloads/workload.ts";
 
 /**
  * Runs one scenario once. The load runs before, during and after the fault and then stops. Keys are read back
@@ -51,13 +51,15 @@ export async function runScenario(
     sides: fault.sides(cluster),
     quorums: { r: R, w },
     mayBeNonMember: scenario.changes,
+    sessions: 2,
+    maxThinkMs: 15,
   });
   const changes = scenario.changes ? new RingChangeLoad(cluster) : undefined;
   const { fromMs, toMs, faultError } = await runUnderFault(cluster, { load, changes }, { scenario, options });
   const analysis: Analysis = { convergeMs: null, violations: new Map(), failures: [] };
   try {
     if (faultError !== undefined) throw faultError;
-    await analyze(cluster, load, { bucket, maxConvergeMs: options.maxConvergeMs, analysis });
+    await analyze(cluster, load, { maxConvergeMs: options.maxConvergeMs, analysis });
   } catch (error) {
     analysis.failures.push(String(error));
   }
@@ -119,19 +121,21 @@ async function runUnderFault(
   return { fromMs, toMs, faultError };
 }
 
-interface Analysis {
+export interface Analysis {
   convergeMs: number | null;
   /** The violations by workload name. */
   violations: ReadonlyMap<string, readonly Violation[]>;
   readonly failures: string[];
 }
 
-async function analyze(
+/** Waits for convergence, compares the replicas and reads every key back. The load must have stopped. */
+export async function analyze(
   cluster: FaultCluster,
   load: FaultLoad,
-  options: { bucket: string; maxConvergeMs: number; analysis: Analysis },
+  options: { maxConvergeMs: number; analysis: Analysis },
 ): Promise<void> {
-  const { bucket, maxConvergeMs, analysis } = options;
+  const { maxConvergeMs, analysis } = options;
+  const { bucket } = load;
   const { failures } = analysis;
   if (load.acknowledged < MIN_ACKS) {
     failures.push(`invalid run: only ${load.acknowledged} acknowledged writes, but ${MIN_ACKS} are required`);
@@ -147,9 +151,11 @@ async function analyze(
   failures.push(...differing);
   analysis.violations = await load.readBack(cluster.members);
   failures.push(...(await waitForRepairs(cluster, bucket, corrupt)));
-  failures.push(
-    ...[...analysis.violations.values()].flat().map(({ kind, key, detail }) => `${kind}: ${key}: ${detail}`),
-  );
+  failures.push(...[...analysis.violations.values()].flat().map(formatViolation));
+}
+
+export function formatViolation({ kind, key, detail }: Violation): string {
+  return `${kind}: ${key}: ${detail}`;
 }
 
 /**
@@ -172,8 +178,11 @@ async function waitForRepairs(
   }
 }
 
-function summarizeWorkload(
-  { name, readChecker }: Workload,
+export function summarizeWorkload(
+  {
+    name,
+    readChecker,
+  }: { name: string; readChecker: Pick<ReadChecker, "reads" | "staleReads" | "maxSiblings"> },
   load: FaultLoad,
   violations: readonly Violation[],
 ): WorkloadResult {
@@ -200,17 +209,21 @@ function summarizeWorkload(
 }
 
 /** Saves the histories next to the nodes' logs for debugging. */
-function saveHistories(
+export function saveHistories(
   cluster: FaultCluster,
   load: FaultLoad,
-  { name, failures }: { name: string; failures: readonly string[] },
+  { name, failures, others = [] }: { name: string; failures: readonly string[]; others?: readonly object[] },
 ): void {
   const histories = load.workloads.map((workload) => ({
     workload: workload.name,
     writes: workload.history.writes(),
     errors: workload.history.errors,
   }));
-  const text = JSON.stringify({ scenario: name, failures, histories }, null, 1);
+  const text = JSON.stringify(
+    { scenario: name, failures, timeOriginMs: performance.timeOrigin, histories: [...histories, ...others] },
+    null,
+    1,
+  );
   writeFileSync(path.join(cluster.directory, `failed-run-${runs}.json`), text);
 }
 
@@ -234,9 +247,14 @@ export interface RunResult {
   readonly convergeMs: number | null;
   /** Present only in scenarios with ring changes. */
   readonly changes?: RingChangeResult;
+  /** Present only in a mixed run: how much of each kind was acknowledged and checked. A zero fails the run. */
+  readonly coverage?: Coverage;
   /** Violations and other errors. Empty if the run passed. */
   readonly failures: readonly string[];
 }
+
+/** Counts by subject, such as `{ "Redis set": { adds: 310, removes: 204 } }`. */
+export type Coverage = Readonly<Record<string, Readonly<Record<string, number>>>>;
 
 export interface WorkloadResult {
   readonly operations: number;
@@ -253,6 +271,6 @@ export interface WorkloadResult {
   readonly lost: number;
   readonly resurrected: number;
   readonly corrupt: number;
-  /** All other violations: the kinds unknown, rejected, duplicate and stale in checker.ts. */
+  /** All other violations: see checker.ts. */
   readonly wrong: number;
 }

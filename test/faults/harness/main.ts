@@ -10,17 +10,20 @@ import { treeCommit } from "../../tree-commit.ts";
 import { allScenarios, allFaults, type Scenario, scenarioName } from "./catalog/all-faults.ts";
 import { ClusterPool } from "./cluster-pool.ts";
 import { runScenario } from "./fault-run.ts";
+import { runMixed } from "./mixed-run.ts";
 import { quantileMs } from "./operation-log.ts";
 import { ResultsFile, type StoredResult, totals, updateResultsTable } from "./results.ts";
 import { SeededRandom } from "./seeded-random.ts";
 
-const HELP = `usage: node test/faults/harness/main.ts [--hours 1] [--scenarios REGEXP] [--seed N] [--fresh] [--page-only] [--output json]
+const HELP = `usage: node test/faults/harness/main.ts [--hours 1] [--scenarios REGEXP | --mixed] [--seed N] [--fresh] [--page-only] [--output json]
 
 Runs the fault tests repeatedly in a private network namespace, then updates the table in docs/concepts/reliability.md
 from all stored results. Requires Linux, nft, cc, and either root or user namespaces.
 
   --hours N           how long to run; the last run is completed (default 1)
   --scenarios REGEXP  run only the matching scenarios, such as 'kill.*W=2' or 'ring changes'
+  --mixed             instead, make one long run that uses all features at once on one cluster, under all faults
+                      except power loss; the final checks take a few more minutes
   --seed N            determines the order of the runs and the fault durations (default: from the clock)
   --fresh             archive the stored results first
   --page-only         only update the table
@@ -46,6 +49,7 @@ const BATCHES_PER_ROUND = 3;
 interface Options {
   readonly hours: number;
   readonly scenarios: RegExp;
+  readonly mixed: boolean;
   readonly seed: number;
   readonly json: boolean;
   readonly fresh: boolean;
@@ -59,6 +63,7 @@ function parseOptions(args: readonly string[]): Options {
     options: {
       hours: { type: "string", default: "1" },
       scenarios: { type: "string", default: "" },
+      mixed: { type: "boolean", default: false },
       seed: { type: "string", default: String(Date.now() % 1_000_000) },
       output: { type: "string", default: "text" },
       fresh: { type: "boolean", default: false },
@@ -72,14 +77,15 @@ function parseOptions(args: readonly string[]): Options {
   if (!Number.isSafeInteger(seed)) throw new Error(`invalid --seed ${values.seed}: expected an integer`);
   if (!["text", "json"].includes(values.output))
     throw new Error(`invalid --output ${values.output}: expected text or json`);
+  if (values.mixed && values.scenarios !== "") throw new Error("--mixed and --scenarios exclude each other");
   const scenarios = new RegExp(values.scenarios);
   if (!allScenarios.some((scenario) => scenarios.test(scenarioName(scenario)))) {
     throw new Error(
       `--scenarios ${values.scenarios} matches none of:\n  ${allScenarios.map(scenarioName).join("\n  ")}`,
     );
   }
-  const { fresh, "page-only": pageOnly, help } = values;
-  return { hours, scenarios, seed, json: values.output === "json", fresh, pageOnly, help };
+  const { mixed, fresh, "page-only": pageOnly, help } = values;
+  return { hours, scenarios, mixed, seed, json: values.output === "json", fresh, pageOnly, help };
 }
 
 async function main(args: readonly string[]): Promise<void> {
@@ -93,13 +99,13 @@ async function main(args: readonly string[]): Promise<void> {
     await enterPrivateNetwork();
     const archivePath = options.fresh ? file.archive() : undefined;
     if (archivePath !== undefined) print(options, `archived the earlier results in ${archivePath}`);
-    const failed = await runFor(options, file);
+    const failed = await (options.mixed ? runMixedOnce : runFor)(options, file);
     process.exitCode = failed === 0 ? 0 : 1;
   }
   const results = file.read();
   writePage(results);
   if (results.length === 0) {
-    print(options, `no results in ${file.path}: the fault test row of the table is unchanged`);
+    print(options, `no results in ${file.path}: the rows of the fault tests are unchanged`);
     return;
   }
   const counts = totals(results);
@@ -121,16 +127,14 @@ async function runFor(options: Options, file: ResultsFile): Promise<number> {
   const commit = treeCommit(ROOT);
   const pool = new ClusterPool();
   let [runCount, failed] = [0, 0];
-  const stop = new AbortController();
-  // The first signal lets the current run finish, and a second one exits immediately.
-  for (const signal of ["SIGINT", "SIGTERM"] as const) process.once(signal, () => stop.abort());
+  const stop = stopSignal();
   print(
     options,
     `${scenarios.length} scenarios, seed ${options.seed}, ${options.hours} h, commit ${commit}, results in ` +
       file.path,
   );
   try {
-    const shouldStop = (): boolean => performance.now() >= deadlineMs || stop.signal.aborted;
+    const shouldStop = (): boolean => performance.now() >= deadlineMs || stop.aborted;
     while (!shouldStop()) {
       for (const scenario of orderScenarios(scenarios, random)) {
         if (shouldStop()) break;
@@ -146,6 +150,38 @@ async function runFor(options: Options, file: ResultsFile): Promise<number> {
     await pool.close();
   }
   return failed;
+}
+
+/** Returns the number of failed runs, like `runFor`. */
+async function runMixedOnce(options: Options, file: ResultsFile): Promise<number> {
+  const commit = treeCommit(ROOT);
+  print(
+    options,
+    `mixed run, seed ${options.seed}, ${options.hours} h, commit ${commit}, results in ${file.path}`,
+  );
+  const result = await runMixed({
+    durationMs: options.hours * HOUR_MS,
+    signal: stopSignal(),
+    random: new SeededRandom(options.seed),
+    progress: (line) => print(options, line),
+  });
+  file.append({ ...result, commit });
+  for (const [subject, counts] of Object.entries(result.coverage ?? {}))
+    print(
+      options,
+      `${subject}: ${Object.entries(counts)
+        .map(([name, count]) => `${count} ${name}`)
+        .join(", ")}`,
+    );
+  printResult(options, "1", { ...result, commit });
+  return result.failures.length === 0 ? 0 : 1;
+}
+
+/** The first signal lets the current run finish, and a second one exits immediately. */
+function stopSignal(): AbortSignal {
+  const stop = new AbortController();
+  for (const signal of ["SIGINT", "SIGTERM"] as const) process.once(signal, () => stop.abort());
+  return stop.signal;
 }
 
 /**

@@ -36,7 +36,10 @@ export function makeDiskSmall(node: NodeDisk): void {
   execFileSync("mount", ["-t", "tmpfs", "-o", `size=${SMALL_DISK_MIB}m`, "tmpfs", node.dataDir]);
 }
 
-export function removeSmallDisk(node: NodeDisk): void {
+/** With `keepFiles`, first copies the files to a directory next to the mount point. */
+export function removeSmallDisk(node: NodeDisk, { keepFiles = false } = {}): void {
+  freeDisk(node);
+  if (keepFiles) cpSync(node.dataDir, `${node.dataDir}-copy`, { recursive: true });
   execFileSync("umount", ["--lazy", node.dataDir]);
 }
 

@@ -64,7 +64,7 @@ export function totals(results: readonly RunResult[]) {
 
 /**
  * Returns the page with an updated results table. Fault results exist only on the machine that produced them,
- * so the existing fault test row is kept if `results` is empty. Throws if the page has no section for the
+ * so an existing row is kept if `results` has no run of its kind. Throws if the page has no section for the
  * table.
  */
 export function updateResultsTable(
@@ -73,26 +73,44 @@ export function updateResultsTable(
   exploration: ExplorationSummary,
   detections: readonly Detection[],
 ): string {
+  const rowOf = (title: string, runs: readonly StoredResult[]): string[] =>
+    runs.length > 0 ? [faultsRow(title, runs)] : (page.match(new RegExp(`^\\| ${title} .*`, "m")) ?? []);
   const rows = [
     "| Test | Measured on | Size | Result |",
     "| --- | --- | --- | --- |",
-    ...(results.length > 0 ? [faultsRow(results)] : (page.match(/^\| Fault tests .*/m) ?? [])),
+    ...rowOf(
+      "Fault tests",
+      results.filter(({ coverage }) => coverage === undefined),
+    ),
+    ...rowOf(
+      "Mixed run",
+      results.filter(({ coverage }) => coverage !== undefined),
+    ),
     simulatorRow(exploration),
     mutantsRow(detections),
   ];
   return replaceGeneratedSection(page, "results", rows.join("\n"));
 }
 
-function faultsRow(results: readonly StoredResult[]): string {
+function faultsRow(title: string, results: readonly StoredResult[]): string {
   const { runs, failedRuns, operations, lost, resurrected, corrupt, wrong } = totals(results);
   const versions = distinct(results.map(({ nodeVersion }) => nodeVersion));
   const minutes = Math.round(results.reduce((sum, { wallMs }) => sum + wallMs, 0) / 60_000);
+  const size = runs === 1 ? "1 run" : `${runs} runs`;
   return markdownRow([
-    "Fault tests",
+    title,
     `${commits(results)}, ${results.at(-1)!.at.slice(0, 10)}, Node.js ${versions}`,
-    `${runs} runs, ${minutes} minutes, ${operations} operations`,
+    `${size}, ${minutes} minutes, ${operations} operations${summarizeCoverage(results)}`,
     `${failedRuns} runs failed; ${lost} lost, ${resurrected} resurrected, ${corrupt} corrupt, ${wrong} wrong`,
   ]);
+}
+
+function summarizeCoverage(results: readonly StoredResult[]): string {
+  const sum = (subject: string, name: string): number =>
+    results.reduce((total, { coverage }) => total + (coverage?.[subject]?.[name] ?? 0), 0);
+  if (results[0]!.coverage === undefined) return "";
+  const [faults, changes] = [sum("faults", "injected"), sum("ring", "changes completed")];
+  return `, ${faults} faults, ${changes} ring changes, ${sum("backups", "checked")} backups`;
 }
 
 function simulatorRow(exploration: ExplorationSummary): string {

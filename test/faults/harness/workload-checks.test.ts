@@ -1,29 +1,122 @@
 import { expect } from "chai";
-import type { Violation } from "./checker.ts";
+import { DynamoError } from "../../../client/errors.ts";
+import { checkBackedUp, type Violation } from "./checker.ts";
 import type { SessionRead } from "./client-session.ts";
+import { type Call, checkElements, checkOrder, type ElementsRead, type Interval } from "./elements.ts";
 import { decodeFaultValue, encodeFaultValue } from "./fault-value.ts";
-import { History } from "./history.ts";
+import { isUnavailability } from "./feature-load.ts";
+import { History, type Write } from "./history.ts";
+import { findGaps } from "./mixed-run.ts";
 import { checkCounter } from "./workloads/counter.ts";
-import { checkSet } from "./workloads/set.ts";
+import { counterElements, elementName } from "./workloads/features.ts";
 import { HotKeys, ReadChecker } from "./workloads/workload.ts";
 
 function kinds(violations: readonly Violation[]): string[] {
   return violations.map(({ kind }) => kind);
 }
 
+function call(status: Call["status"], startedMs: number): Call {
+  return { status, startedMs, endedMs: startedMs + 1 };
+}
+
+function readAt(startedMs: number, names: readonly string[]): ElementsRead {
+  return { key: "k", names, startedMs, endedMs: startedMs + 1 };
+}
+
+/** Returns the violations of two reads, one with and one without an element that was added at time 0. */
+function verdicts(remove: Call, readMs: number, backup?: Interval): string[] {
+  const elements = [{ name: "a", add: call("ok", 0), removes: [remove] }];
+  return [["a"], []].flatMap((names) => kinds(checkElements({ ...readAt(readMs, names), backup }, elements)));
+}
+
 describe("cluster: the workload checkers", () => {
-  it("a set must contain every acknowledged element, and none that failed or was never added", () => {
-    const adds = [
-      { element: "a", status: "ok" },
-      { element: "b", status: "info" },
-      { element: "c", status: "fail" },
-    ] as const;
-    const check = (...elements: string[]): string[] => kinds(checkSet({ key: "k", elements }, adds));
-    expect(check("a")).to.deep.equal([]);
-    expect(check("a", "b")).to.deep.equal([]);
-    expect(check("b")).to.deep.equal(["lost"]);
-    expect(check("a", "c")).to.deep.equal(["rejected"]);
-    expect(check("a", "z")).to.deep.equal(["unknown"]);
+  it("an acknowledged element must be present once, and none that failed or was never added", () => {
+    const elements = (["ok", "info", "fail"] as const).map((status) => ({
+      name: status,
+      add: call(status, 0),
+      removes: [],
+    }));
+    const check = (...names: string[]): string[] => kinds(checkElements(readAt(10, names), elements));
+    expect(check("ok")).to.deep.equal([]);
+    expect(check("ok", "info")).to.deep.equal([]);
+    expect(check("info")).to.deep.equal(["lost"]);
+    expect(check("ok", "fail")).to.deep.equal(["rejected"]);
+    expect(check("ok", "z")).to.deep.equal(["unknown"]);
+    expect(check("ok", "ok")).to.deep.equal(["duplicate"]);
+  });
+
+  it("an element must be present before its remove starts, and absent once that is acknowledged", () => {
+    expect(verdicts(call("ok", 20), 0.5)).to.deep.equal([]);
+    expect(verdicts(call("ok", 20), 10)).to.deep.equal(["lost"]);
+    expect(verdicts(call("ok", 20), 20.5)).to.deep.equal([]);
+    expect(verdicts(call("ok", 20), 30)).to.deep.equal(["resurrected"]);
+    expect(verdicts(call("info", 20), 30)).to.deep.equal([]);
+    expect(verdicts(call("fail", 20), 30)).to.deep.equal(["lost"]);
+  });
+
+  it("an element must be present until its TTL ends, and absent from then on", () => {
+    const expire = { ...call("ok", 20), ttlMs: 5_000 };
+    expect(verdicts(expire, 3_000)).to.deep.equal(["lost"]);
+    expect(verdicts(expire, 5_020)).to.deep.equal([]);
+    expect(verdicts(expire, 7_000)).to.deep.equal(["resurrected"]);
+  });
+
+  it("a restored element must reflect the calls before its backup and no later ones, but still expire", () => {
+    const backup = { startedMs: 100, endedMs: 200 };
+    expect(verdicts(call("ok", 20), 7_000, backup)).to.deep.equal(["resurrected"]);
+    expect(verdicts(call("ok", 150), 7_000, backup)).to.deep.equal([]);
+    expect(verdicts(call("ok", 300), 7_000, backup)).to.deep.equal(["lost"]);
+    expect(verdicts({ ...call("ok", 20), ttlMs: 5_000 }, 3_000, backup)).to.deep.equal(["lost"]);
+    expect(verdicts({ ...call("ok", 20), ttlMs: 5_000 }, 7_000, backup)).to.deep.equal(["resurrected"]);
+  });
+
+  it("a backup must reflect the puts and deletes before it, and a later delete excuses nothing", () => {
+    const put: Write = { ...call("ok", 0), kind: "put", id: "a", key: "k", seenIds: [], attempts: 1 };
+    const check = (deletedMs: number, ...ids: string[]): string[] => {
+      const writes: Write[] = [
+        put,
+        { ...put, ...call("ok", deletedMs), kind: "delete", id: "b", seenIds: ["a"] },
+      ];
+      return kinds(checkBackedUp({ key: "k", ids, corrupt: 0 }, writes, { startedMs: 100, endedMs: 200 }));
+    };
+    expect([check(20), check(20, "a")]).to.deep.equal([[], ["resurrected"]]);
+    expect([check(150), check(150, "a")]).to.deep.equal([[], []]);
+    expect([check(300), check(300, "a")]).to.deep.equal([["lost"], []]);
+  });
+
+  it("the total of a counter shows which increments were lost or counted twice", () => {
+    const elements = [0, 1, 2].map((i) => ({ name: elementName("k", i), add: call("ok", 0), removes: [] }));
+    const check = (total: unknown): string[] =>
+      kinds(checkElements(readAt(10, counterElements(total, "k")), elements));
+    expect(check(1 + 4 + 16)).to.deep.equal([]);
+    expect(check(1 + 16)).to.deep.equal(["lost"]);
+    expect(check(1 + 4 + 4 + 16)).to.deep.equal(["duplicate"]);
+    expect(check(1 + 4 + 16 + 64)).to.deep.equal(["unknown"]);
+    expect(check("21")).to.include("unknown");
+  });
+
+  it("a range must be in order", () => {
+    expect(kinds(checkOrder({ key: "k", names: ["1", "10", "2"] }))).to.deep.equal([]);
+    expect(kinds(checkOrder({ key: "k", names: ["1", "2", "10"] }))).to.deep.equal(["unordered"]);
+  });
+
+  it("a fault explains unavailability, but not a wrong type or an exceeded quota", () => {
+    const httpError = (code: string, status: number): Error => new DynamoError(code, { code, status });
+    const explained = [
+      httpError("quorum_unreachable", 503),
+      new Error("LOADING"),
+      new Error("OOM disk full"),
+    ];
+    const others = [
+      httpError("quota_exceeded", 403),
+      new Error("WRONGTYPE"),
+      new Error("OOM over its quota"),
+    ];
+    expect([...explained, ...others].filter(isUnavailability)).to.deep.equal(explained);
+  });
+
+  it("a mixed run is invalid if some kind of operation or check never happened", () => {
+    expect(findGaps({ items: { adds: 3, removes: 0 } })).to.deep.equal(["invalid run: items: 0 removes"]);
   });
 
   it("a counter must include every acknowledged increment, and none that was not attempted", () => {

@@ -1,11 +1,12 @@
 import { writeFileSync } from "node:fs";
 import { setTimeout as pause } from "node:timers/promises";
-import { Redis } from "ioredis";
+import type { Redis } from "ioredis";
 import { retryUntilSuccess } from "../../../bench/servers.ts";
 import { ENV } from "../../../common/api/deployment.ts";
 import { FaultCluster } from "../../faults/harness/fault-cluster.ts";
 import { type FaultNode, PORTS } from "../../faults/harness/fault-node.ts";
 import { between, type CutMode } from "../../faults/harness/packet-filter.ts";
+import { openRedis } from "../../faults/harness/redis-client.ts";
 import { type Command, Program } from "./programs.ts";
 
 const BALANCER = "127.0.0.1:6379";
@@ -62,13 +63,8 @@ export class BalancedCluster {
 
   /** Connects a client that neither follows redirects nor retries. */
   async connect(address = BALANCER, db = 0): Promise<Redis> {
-    const client = new Redis(`redis://${address}/${db}`, {
-      maintNotifications: "disabled",
-      maxRetriesPerRequest: 0,
-      enableOfflineQueue: false,
-      retryStrategy: () => 200,
-    });
-    this.#clients.push(client.on("error", () => undefined));
+    const client = openRedis(`redis://${address}/${db}`);
+    this.#clients.push(client);
     await retryUntilSuccess(() => client.ping());
     return client;
   }

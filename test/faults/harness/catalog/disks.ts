@@ -58,10 +58,17 @@ async function startOrWipe(node: FaultNode): Promise<void> {
     await node.start();
   } catch (error) {
     await node.terminate("SIGKILL");
-    if (!/its header is corrupt|second time within an hour/.test(logTail(node, 1))) throw error;
-    deleteDatabases(node);
-    await node.start();
+    if (!(await wipeIfCorrupt(node))) throw error;
   }
+}
+
+/** Restarts a node without its databases if it has exited because of them. Returns whether it did. */
+export async function wipeIfCorrupt(node: FaultNode): Promise<boolean> {
+  if (node.isRunning || !/its header is corrupt|second time within an hour/.test(logTail(node, 1)))
+    return false;
+  deleteDatabases(node);
+  await node.start();
+  return true;
 }
 
 const slow: Fault = {
