@@ -67,9 +67,12 @@ python3 -m pip wheel --quiet --disable-pip-version-check --no-deps --wheel-dir "
 
 # Nothing is pushed until everything has been built.
 step "pushing $image:$version and $chart:$version"
-buildah manifest push --all --quiet --digestfile image-digest "$image_list" "docker://$image:$version"
+case $registry in localhost:*) is_local=true verify_tls=false ;; *) is_local=false verify_tls=true ;; esac
+push_image() { buildah manifest push --all --quiet --tls-verify=$verify_tls "$@" "$image_list" "docker://$image:$version"; }
+push_image --digestfile image-digest
+# With --digestfile, buildah 1.28 discards the error of a failed push. Repeating the push without it shows the error.
+[ -s image-digest ] || { push_image && fail "could not push $image:$version; try again"; } || exit
 image=$image@$(cat image-digest)
-case $registry in localhost:*) is_local=true ;; *) is_local=false ;; esac
 helm push --plain-http=$is_local "$out/dynamokv-chart-$version.tgz" "oci://${chart%/*}" >pushed 2>&1 ||
   fail "$(cat pushed)"
 chart=$chart@$(sed -n 's/^Digest: //p' pushed)
@@ -79,7 +82,7 @@ cd "$out"
 signing=(--yes)
 [ -z "${COSIGN_KEY:-}" ] || signing+=(--key "$COSIGN_KEY" --use-signing-config=false --tlog-upload=false)
 for platform in ${platforms//,/ }; do
-  SYFT_CHECK_FOR_APP_UPDATE=false syft scan "registry:$image" --quiet --platform "$platform" \
+  SYFT_CHECK_FOR_APP_UPDATE=false syft scan "registry:$image" --platform "$platform" \
     --output "spdx-json=sbom-${platform/\//-}.spdx.json"
 done
 printf '%s\n' "$image" "$chart" >digests.txt

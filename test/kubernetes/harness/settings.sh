@@ -52,7 +52,7 @@ start() {
   echo "$! $(start_time_of $!)" >"$DIR/pid/$name"
 }
 
-# Prints a process's start time in clock ticks start_time boot. Used to detect a PID that was reused, as after a reboot.
+# Prints a process's start time in clock ticks since boot. Used to detect a PID that was reused, as after a reboot.
 start_time_of() { sed 's/.*) //' "/proc/$1/stat" 2>/dev/null | cut -d ' ' -f 20; }
 
 # pid_of NAME: prints the program's PID. Fails if it is not running.
