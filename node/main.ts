@@ -9,6 +9,15 @@ type ProcessWithExecve = NodeJS.Process & {
   execve(file: string, args: string[], env: NodeJS.ProcessEnv): never;
 };
 
+// npm only warns about `engines`, and on Node.js 20 better-sqlite3 crashes without a message.
+const [major = 0, minor = 0] = process.versions.node.split(".").map(Number);
+if (major < 24 && !(major === 22 && minor >= 18)) {
+  process.stderr.write(
+    `dynamokv node: cannot run on Node.js ${process.versions.node}; install Node.js 24 or later\n`,
+  );
+  process.exit(1);
+}
+
 const flags = heapFlags(process.execArgv);
 // Windows has no execve, so V8's defaults apply there.
 if (flags.length > 0 && process.platform !== "win32") {
