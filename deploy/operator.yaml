@@ -1,4 +1,4 @@
-# Generated from charts/dynamokv by deploy/render.sh; do not edit. Install: kubectl apply --server-side -f deploy/operator.yaml
+# Generated from charts/dynamokv by deploy/render.sh; do not edit. Install it with kubectl apply --server-side.
 apiVersion: v1
 kind: Namespace
 metadata:

@@ -7,7 +7,7 @@ cd "$(dirname "$0")/.."
 rendered=$(mktemp)
 trap 'rm -f "$rendered"' EXIT
 {
-  echo "# Generated from charts/dynamokv by deploy/render.sh; do not edit. Install: kubectl apply --server-side -f deploy/operator.yaml"
+  echo "# Generated from charts/dynamokv by deploy/render.sh; do not edit. Install it with kubectl apply --server-side."
   # Disable pruning, because deleting the namespace with the operator would also delete any clusters in it.
   cat <<'END'
 apiVersion: v1

@@ -46,6 +46,7 @@ buildah build --layers --quiet --platform "$platforms" --manifest "$image_list" 
 step "building the chart and the operator manifest"
 deploy/render.sh "$out/operator.yaml" "$image" "$version"
 echo "$image" >charts/dynamokv/release-repository
+cp LICENSE charts/dynamokv/
 helm package charts/dynamokv >/dev/null
 # npm gives the client's tarball the name that Helm gives the chart's.
 mv "dynamokv-$version.tgz" "$out/dynamokv-chart-$version.tgz"
@@ -57,12 +58,15 @@ find dist \( -name '*.map' -o -name '*.d.ts' -o -name '*.tsbuildinfo' \) -delete
 # The CLI is the repository's package, including the node, so that `npx dynamokv-cli dev` can run a cluster.
 npm pkg set name=dynamokv-cli
 npm pkg delete private scripts devDependencies
+cp cli/README.md README.md
 for package in . ./client; do
   # npm accepts provenance only from the repository that the package names.
   [ -z "${SOURCE_URL:-}" ] || npm pkg set --prefix $package repository.type=git "repository.url=git+$SOURCE_URL.git"
   npm pack --loglevel=error --pack-destination "$out" $package >/dev/null
 done
 cp LICENSE client/python/
+# PyPI does not resolve relative links.
+[ -z "${SOURCE_URL:-}" ] || sed -i "s|](\.\./\.\./|]($SOURCE_URL/blob/v$version/|g" client/python/README.md
 python3 -m pip wheel --quiet --disable-pip-version-check --no-deps --wheel-dir "$out" ./client/python
 
 # Nothing is pushed until everything has been built.
