@@ -9,7 +9,9 @@ new=${1:-}
 npm version --no-git-tag-version --allow-same-version "$new" >/dev/null
 npm pkg set --prefix client "version=$new"
 npm pkg set --prefix examples/shop "dependencies.dynamokv=$new"
-perl -pi -e "s/^((?:app[Vv]|v)ersion(?:: | = \")|demo .* Ready +)\d+\.\d+\.\d+/\${1}$new/" \
-  charts/dynamokv/Chart.yaml client/python/pyproject.toml README.md
+perl -pi -e "s/^((?:app[Vv]|v)ersion(?:: | = \"))\d+\.\d+\.\d+/\${1}$new/" \
+  charts/dynamokv/Chart.yaml client/python/pyproject.toml
+# A test compares this table with kubectl's, including the width of the columns.
+perl -pi -e "s/^(demo .* Ready +)\d+\.\d+\.\d+ +/\${1}$(printf %-10s "$new")/" README.md
 deploy/render.sh
 git status --short
