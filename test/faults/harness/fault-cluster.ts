@@ -96,11 +96,12 @@ export class FaultCluster {
 
   /**
    * Shuffles the nodes if the ring can change, so that faults also hit unjoined, joining and leaving nodes.
+   * With `membersFirst`, a fault with few victims hits only nodes that hold data.
    */
-  shuffle(): void {
+  shuffle({ membersFirst = false } = {}): void {
     if (!this.canChange) return;
     this.#nodes = this.#nodes
-      .map((node) => ({ node, at: Math.random() }))
+      .map((node) => ({ node, at: Math.random() - Number(membersFirst && this.#members.includes(node)) }))
       .toSorted((a, b) => a.at - b.at)
       .map(({ node }) => node);
   }

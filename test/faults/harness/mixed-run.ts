@@ -167,7 +167,7 @@ class MixedRun {
   async #inject(fault: Fault, durationMs: number): Promise<void> {
     const cluster = this.#cluster;
     const { faults, ring } = this.#counts;
-    cluster.shuffle();
+    cluster.shuffle({ membersFirst: true });
     const [before, order] = [cluster.members, cluster.nodes.map(({ index }) => index)];
     const changes = faults.injected % 2 === 0 ? new RingChangeLoad(cluster) : undefined;
     faults.injected += 1;
