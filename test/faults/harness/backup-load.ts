@@ -58,7 +58,7 @@ export class BackupLoad {
   /** Starts a backup, unless the previous one is still running. */
   start(): void {
     this.#running ??= this.#create()
-      .catch((error: unknown) => void this.errors.push(String(error)))
+      .catch((error: unknown) => void this.errors.push(String(error).replaceAll(/backing up: .*\n/g, "")))
       .finally(() => (this.#running = undefined));
   }
 

@@ -220,7 +220,9 @@ export class FaultCluster {
     const flags = ["--endpoint", urls("client"), "--admin", urls("admin"), "--secret-file", this.secretFile];
     const { code, out, err } = await cli([...args, ...flags]);
     if (code !== 0)
-      throw new Error(`dynamokv ${args.slice(0, 2).join(" ")} exited with ${code}: ${err.trim()}`);
+      throw new Error(
+        `dynamokv ${args.slice(0, 2).join(" ")} exited with ${code}: ${err.trim()}\n${out.trim()}`,
+      );
     return out;
   }
 

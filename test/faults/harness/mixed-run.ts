@@ -29,8 +29,9 @@ import { BUCKET, REDIS_BUCKET } from "./workloads/features.ts";
 /**
  * Tests the features against each other. One cluster serves plain keys, documents, items, expiring values and
  * Redis clients under a quota, without a break, while it goes through the faults of the catalog. A backup starts
- * with each fault, the ring changes during every other one, and tombstones are collected in between. At the
- * end, the cluster, every complete backup and a restored cluster are checked against the entire history.
+ * with each fault unless one is running, the ring changes during every other fault, and tombstones are collected
+ * in between. At the end, the cluster, every complete backup and a restored cluster are checked against the
+ * entire history.
  */
 export interface MixedRunOptions {
   /** For how long faults are injected. The run takes longer if it still lacks a backup, a join or a leave. */
