@@ -26,6 +26,11 @@ jobs:
       volumes: [/var/lib/containers, /tmp/dynamokv-kubernetes]
     steps:
       - uses: actions/checkout@v5
+        with:
+          # The upgrade test builds the previous release.
+          fetch-depth: 0
+      # The checkout does not belong to the container's user.
+      - run: git config --global --add safe.directory '*'
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none

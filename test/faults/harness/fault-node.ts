@@ -25,7 +25,7 @@ export interface FaultNodeOptions {
   readonly mayBeNonMember: boolean;
 }
 
-const NODE_MAIN = fileURLToPath(new URL("../../../dist/node/main.js", import.meta.url));
+export const NODE_MAIN = fileURLToPath(new URL("../../../dist/node/main.js", import.meta.url));
 const MAX_READY_MS = 60_000;
 const MAX_EXIT_MS = 30_000;
 const POLL_MS = 50;
@@ -45,6 +45,8 @@ export class FaultNode implements LocalNode {
   readonly redis: string;
   /** Additional environment variables for subsequent starts. */
   env: Readonly<Record<string, string>> = {};
+  /** The entry point for subsequent starts. */
+  program = NODE_MAIN;
   readonly #flags: readonly string[];
   readonly #mayBeNonMember: boolean;
   #child: ChildProcess | undefined;
@@ -86,7 +88,7 @@ export class FaultNode implements LocalNode {
     const log = openSync(this.logFile, "a");
     try {
       // Without the flags the node re-executes itself, and its command line is briefly empty, like a zombie's.
-      this.#child = spawn(process.execPath, [...heapFlags(), NODE_MAIN, ...this.#flags], {
+      this.#child = spawn(process.execPath, [...heapFlags(), this.program, ...this.#flags], {
         env: { ...process.env, [ENV.shutdownDelayMs]: "0", ...this.env },
         stdio: ["ignore", log, log],
       });
