@@ -9,12 +9,7 @@ import type { V1Pod, V1Secret } from "@kubernetes/client-node";
 import { expect } from "chai";
 import type { AdminPartitions } from "../../common/api/replicas.ts";
 import { isPodReady } from "../../operator/observe/state.ts";
-import {
-  faultProgram,
-  installOperator,
-  killOperator,
-  OPERATOR_NAMESPACE,
-} from "./harness/installed-operator.ts";
+import { faultProgram, installOperator, OPERATOR_NAMESPACE } from "./harness/installed-operator.ts";
 import { kubectl, run } from "./harness/kubectl.ts";
 import { QUICK_STOP } from "./harness/quick-stop.ts";
 import { TestNamespace } from "./harness/test-namespace.ts";
@@ -92,8 +87,10 @@ describe("kubernetes: infrastructure failures", function () {
   it("does not generate a new key if the old one is unknown, and explains how to restore it", async () => {
     const name = `${NAME}-secret`;
     const member = { id: await getNodeId(`${NAME}-0`), oldUid: await getPodUid(`${NAME}-0`) };
+    // A running operator would recreate the Secret from memory.
+    await scaleOperator(0);
     await namespace.kubectl(["delete", "secret", name]);
-    await killOperator();
+    await scaleOperator(1);
     const { status } = await namespace.untilCondition(NAME, "Reconciled", "False", 60_000);
     const condition = status?.conditions?.find(({ type }) => type === "Reconciled");
     expect(condition?.reason).to.equal("SecretMissing");
@@ -161,17 +158,22 @@ describe("kubernetes: infrastructure failures", function () {
 
     it("keeps serving without the operator and the API server", async () => {
       await load.start(NAME);
-      await kubectl(["scale", "deployment", "--namespace", OPERATOR_NAMESPACE, "--all", "--replicas=0"]);
-      await kubectl(["wait", "pods", "--namespace", OPERATOR_NAMESPACE, "--all", "--for=delete"]);
+      await scaleOperator(0);
       await fault("kill", "api-server");
       await new Promise((resolve) => setTimeout(resolve, 10_000));
       await fault("start", "api-server");
       const report = await load.stop();
       expect(report.failures).to.deep.equal([]);
       expect(report.lost).to.deep.equal([]);
-      await kubectl(["scale", "deployment", "--namespace", OPERATOR_NAMESPACE, "--all", "--replicas=1"]);
+      await scaleOperator(1);
       await namespace.untilSettled(NAME, 120_000);
     });
+  }
+
+  async function scaleOperator(replicas: 0 | 1): Promise<void> {
+    const all = ["--namespace", OPERATOR_NAMESPACE, "--all"];
+    await kubectl(["scale", "deployment", ...all, `--replicas=${replicas}`]);
+    if (replicas === 0) await kubectl(["wait", "pods", ...all, "--for=delete"]);
   }
 
   async function getNodeId(pod: string): Promise<string> {
