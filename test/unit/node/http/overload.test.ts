@@ -178,10 +178,14 @@ describe("client port: overload and slow clients", () => {
     const node = await start({ maxValueBytes: valueBytes }, 2 * valueBytes);
     for (let i = 0; i < 2; i++)
       await sendRequest(node, request("PUT", "/v1/kv/b/long", [], "v".repeat(valueBytes)));
+    await until(() => node.admission.load().inflightBytes === 0);
+    // The first response exhausts the budget, after which a request would be rejected before its read.
+    const open = blockStore(node);
     const stalled = new RawConnection(node);
     stalled.socket.pause();
     stalled.write(request("GET", "/v1/kv/b/long").repeat(20));
     await until(() => node.service.gets.length === 20);
+    open();
     await until(() => node.admission.load().requests === 0);
     expect(node.admission.load().inflightBytes).to.equal(2 * valueBytes);
     stalled.destroy();
