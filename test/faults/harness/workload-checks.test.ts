@@ -24,7 +24,7 @@ function readAt(startedMs: number, names: readonly string[]): ElementsRead {
 }
 
 /** Returns the violations of two reads, one with and one without an element that was added at time 0. */
-function verdicts(remove: Call, readMs: number, backup?: Interval): string[] {
+function violationKinds(remove: Call, readMs: number, backup?: Interval): string[] {
   const elements = [{ name: "a", add: call("ok", 0), removes: [remove] }];
   return [["a"], []].flatMap((names) => kinds(checkElements({ ...readAt(readMs, names), backup }, elements)));
 }
@@ -46,28 +46,28 @@ describe("cluster: the workload checkers", () => {
   });
 
   it("an element must be present before its remove starts, and absent once that is acknowledged", () => {
-    expect(verdicts(call("ok", 20), 0.5)).to.deep.equal([]);
-    expect(verdicts(call("ok", 20), 10)).to.deep.equal(["lost"]);
-    expect(verdicts(call("ok", 20), 20.5)).to.deep.equal([]);
-    expect(verdicts(call("ok", 20), 30)).to.deep.equal(["resurrected"]);
-    expect(verdicts(call("info", 20), 30)).to.deep.equal([]);
-    expect(verdicts(call("fail", 20), 30)).to.deep.equal(["lost"]);
+    expect(violationKinds(call("ok", 20), 0.5)).to.deep.equal([]);
+    expect(violationKinds(call("ok", 20), 10)).to.deep.equal(["lost"]);
+    expect(violationKinds(call("ok", 20), 20.5)).to.deep.equal([]);
+    expect(violationKinds(call("ok", 20), 30)).to.deep.equal(["resurrected"]);
+    expect(violationKinds(call("info", 20), 30)).to.deep.equal([]);
+    expect(violationKinds(call("fail", 20), 30)).to.deep.equal(["lost"]);
   });
 
   it("an element must be present until its TTL ends, and absent from then on", () => {
     const expire = { ...call("ok", 20), ttlMs: 5_000 };
-    expect(verdicts(expire, 3_000)).to.deep.equal(["lost"]);
-    expect(verdicts(expire, 5_020)).to.deep.equal([]);
-    expect(verdicts(expire, 7_000)).to.deep.equal(["resurrected"]);
+    expect(violationKinds(expire, 3_000)).to.deep.equal(["lost"]);
+    expect(violationKinds(expire, 5_020)).to.deep.equal([]);
+    expect(violationKinds(expire, 7_000)).to.deep.equal(["resurrected"]);
   });
 
   it("a restored element must reflect the calls before its backup and no later ones, but still expire", () => {
     const backup = { startedMs: 100, endedMs: 200 };
-    expect(verdicts(call("ok", 20), 7_000, backup)).to.deep.equal(["resurrected"]);
-    expect(verdicts(call("ok", 150), 7_000, backup)).to.deep.equal([]);
-    expect(verdicts(call("ok", 300), 7_000, backup)).to.deep.equal(["lost"]);
-    expect(verdicts({ ...call("ok", 20), ttlMs: 5_000 }, 3_000, backup)).to.deep.equal(["lost"]);
-    expect(verdicts({ ...call("ok", 20), ttlMs: 5_000 }, 7_000, backup)).to.deep.equal(["resurrected"]);
+    expect(violationKinds(call("ok", 20), 7_000, backup)).to.deep.equal(["resurrected"]);
+    expect(violationKinds(call("ok", 150), 7_000, backup)).to.deep.equal([]);
+    expect(violationKinds(call("ok", 300), 7_000, backup)).to.deep.equal(["lost"]);
+    expect(violationKinds({ ...call("ok", 20), ttlMs: 5_000 }, 3_000, backup)).to.deep.equal(["lost"]);
+    expect(violationKinds({ ...call("ok", 20), ttlMs: 5_000 }, 7_000, backup)).to.deep.equal(["resurrected"]);
   });
 
   it("a backup must reflect the puts and deletes before it, and a later delete excuses nothing", () => {
