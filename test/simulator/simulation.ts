@@ -9,6 +9,7 @@ import {
   checkConditionalDeletes,
   checkConditionalWrites,
   checkContestedCounter,
+  checkContestedIntegers,
 } from "./phases/conditional-writes.ts";
 import { checkCorruptDatabase } from "./phases/corrupt-database.ts";
 import { checkDocumentAging, checkDocuments } from "./phases/document-aging.ts";
@@ -148,6 +149,7 @@ async function run(
   if (cluster.violations.length === 0) await checkAcl(cluster);
   if (cluster.violations.length === 0) await checkCorruptDatabase(cluster);
   if (cluster.violations.length === 0) await checkContestedCounter(cluster);
+  if (cluster.violations.length === 0) await checkContestedIntegers(cluster);
   return convergedMs;
 }
 

@@ -27,10 +27,12 @@ import {
   type Sibling,
   timeCodec,
 } from "../version/record.ts";
-import { emptyVectorClock, withDot } from "../version/vector-clock.ts";
+import { type Dot, emptyVectorClock, sameDot, withDot } from "../version/vector-clock.ts";
 import { canFailOver, type Forwarder, responseAllowanceMs } from "./forward.ts";
 import {
   applyOperations,
+  isCreate,
+  isIncrement,
   isRead,
   type KeyOperation,
   keyOperationCodec,
@@ -103,7 +105,8 @@ interface QueuedWrite extends ConditionalWriteRequest {
  * During a network partition, two nodes may each act as that owner. Their changes to counters, hashes and sets
  * merge, because those are stored as documents. Otherwise one may overwrite the other's result. Only a put
  * "ifAbsent" is protected against that, because locks depend on it: the owner reads the key again after writing
- * it, so at least one of two concurrent writers sees the other, withdraws its value and retries.
+ * it, so at least one of two concurrent writers sees the other, withdraws its value and retries. If the value
+ * has been incremented already, it stays and the put fails instead, so that every increment counts once.
  */
 export class ConditionalWrites {
   readonly #deps: UpdateDeps;
@@ -215,13 +218,18 @@ export class ConditionalWrites {
       const { maxDocumentBytes } = this.#deps.settings;
       const state = new KeyState(found, nowMs, maxDocumentBytes);
       const executions: Execution[] = [];
-      for (const { operations, deadlineMs } of writes) {
-        const isLate = readAtMs >= deadlineMs;
+      const creators = new Set<QueuedWrite>();
+      for (const write of writes) {
+        const isLate = readAtMs >= write.deadlineMs;
         executions.push(
           isLate ? fail(timedOut) : { kind: "executed", nowMs, maxDocumentBytes, found: state.stored },
         );
         if (isLate) continue;
-        for (const operation of operations) if (state.apply(operation).isApplied) applied.push(operation);
+        for (const operation of write.operations) {
+          if (!state.apply(operation).isApplied) continue;
+          applied.push(operation);
+          if (isCreate(operation)) creators.add(write);
+        }
       }
       if (applied.length === 0) return executions;
 
@@ -233,33 +241,44 @@ export class ConditionalWrites {
       // tombstone GC.
       const seenUntilMs = isRemoval && this.#mayHaveMissedWrites(plan) ? Infinity : seen.untilMs;
 
+      const requestId = `${request.requestId}.${attempt}`;
       const changes = state.toDocumentOperations();
+      let findOwn: (record: KeyRecord) => Sibling | undefined;
       // Without changes, the operations have only set the expiry of the value that was found.
       if (changes !== undefined && (changes.length > 0 || isDocumentOrInteger(record!, found!, nowMs))) {
         // An emptied hash or set is no tombstone, which would also hide elements that were added concurrently.
         const value = current ?? found;
         if (value === undefined) return executions;
         const head = { ...toValue(value, applied, found, seen, nowMs), seenUntilMs };
-        const error = await this.#writeDocument({ ...request, ...read }, changes, head, nowMs);
-        return error === undefined ? executions : writes.map(() => fail(error));
+        const dot = await this.#writeDocument({ ...request, ...read }, changes, head, nowMs);
+        if (isError(dot)) return writes.map(() => fail(dot));
+        findOwn = ({ siblings }) => siblings.find((each) => sameDot(each.dot, dot));
+      } else {
+        const version = {
+          requestId,
+          seen: seen.vectorClock,
+          seenUntilMs,
+          ...(current === undefined
+            ? toTombstone(applied, seen, nowMs)
+            : toValue(current, applied, found, seen, nowMs)),
+        };
+        const written = await this.#write(request, version, plan);
+        if (written.kind === "failed") return writes.map(() => fail(written));
+        findOwn = (stored) => findAttempt(stored, version);
       }
+      if (creators.size === 0 || current === undefined) return executions;
 
-      const version = {
-        requestId: `${request.requestId}.${attempt}`,
-        seen: seen.vectorClock,
-        seenUntilMs,
-        ...(current === undefined
-          ? toTombstone(applied, seen, nowMs)
-          : toValue(current, applied, found, seen, nowMs)),
-      };
-      const written = await this.#write(request, version, plan);
-      if (written.kind === "failed") return writes.map(() => fail(written));
-
-      const isCreate = applied.some((each) => each.kind === "put" && each.condition === "ifAbsent");
-      if (!isCreate || current === undefined) return executions;
-      const isConfirmed = await this.#confirmOrWithdraw(request, version, nowMs);
-      if (isError(isConfirmed)) return writes.map(() => ({ ...isConfirmed, maybeApplied: true }));
-      if (isConfirmed) return executions;
+      const failCreate = (error: RequestError): Execution[] =>
+        writes.map(() => ({ ...error, maybeApplied: true }));
+      const reread = await this.#read(request);
+      if (isError(reread)) return failCreate(reread);
+      const own = reread.record && findOwn(reread.record);
+      if (own !== undefined && isOnlyValue(own, reread.record!, nowMs)) return executions;
+      // Another owner may have built on these increments, so they can be neither withdrawn nor repeated.
+      if (applied.some(isIncrement))
+        return writes.map((write, i) => (creators.has(write) ? createContested : executions[i]!));
+      const withdrawn = own && (await this.#write(request, toWithdrawal(own, requestId), reread.plan));
+      if (withdrawn?.kind === "failed") return failCreate(withdrawn);
       await sleep(1 + this.#deps.random.below(MAX_BACKOFF_MS), this.#deps.timers);
     }
   }
@@ -293,13 +312,13 @@ export class ConditionalWrites {
     return quorum.r + settings.writeQuorum <= quorum.n || owners[0] !== self || !owners.every(isHealthy);
   }
 
-  /** Applies the operations to the document that was read, and stores it under the head `version`. */
+  /** Applies the operations to the document that was read, stores it under the head `version`, and returns its dot. */
   async #writeDocument(
     read: UpdateRead & BucketKey,
     operations: readonly DocumentOperation[],
     version: Pick<NewVersion, "seenUntilMs"> & ValueVersion,
     nowMs: number,
-  ): Promise<RequestError | undefined> {
+  ): Promise<Dot | RequestError> {
     const { dots, settings } = this.#deps;
     const overloaded = checkDiskQueue(read.plan, this.#deps);
     if (overloaded !== undefined) return overloaded;
@@ -317,43 +336,13 @@ export class ConditionalWrites {
     dots.take(dot);
     const { timestampMs: modifiedMs, timeToLive: expiry, originMs, seenUntilMs } = version;
     const head = { dot, nowMs, modifiedMs, originMs, expiry, seenUntilMs, isLww: true, settings };
-    return storeDocument(writeDocument(record, { ...head, cells: applied.cells }), read.plan, this.#deps);
+    const updated = writeDocument(record, { ...head, cells: applied.cells });
+    return (await storeDocument(updated, read.plan, this.#deps)) ?? dot;
   }
 
   #write({ bucket, key }: BucketKey, version: NewVersion, plan: RequestPlan): Promise<WriteResult> {
     const write = { ...version, bucket, key, options: plan.options, keepsUnseen: !version.tombstone };
     return coordinatePut(write, plan, this.#deps);
-  }
-
-  /**
-   * Returns true if a majority read finds this value and no other one that is live at `nowMs`, the time of
-   * the write. Otherwise it withdraws the value by superseding it with one that expired long ago. A tombstone
-   * would also hide the competing value.
-   */
-  async #confirmOrWithdraw(
-    request: QueuedWrite,
-    own: NewVersion,
-    nowMs: number,
-  ): Promise<boolean | RequestError> {
-    const read = await this.#read(request);
-    if (isError(read)) return read;
-    const { record, plan } = read;
-    const ownSibling = record && findAttempt(record, own);
-    if (record === undefined || ownSibling === undefined) return false;
-    const hasRival = record.siblings.some((each) => each !== ownSibling && each.lifetime.expiresAtMs > nowMs);
-    if (!hasRival && resolveLww(record, nowMs)[0] === ownSibling) return true;
-    const withdrawal = {
-      requestId: `${own.requestId}.withdrawn`,
-      tombstone: false,
-      value: EMPTY,
-      contentType: STRING_CONTENT_TYPE,
-      timeToLive: { expiresAtMs: 1, renewableUntilMs: 1 },
-      timestampMs: 1,
-      seen: withDot(emptyVectorClock, ownSibling.dot),
-      seenUntilMs: ownSibling.lifetime.retainUntilMs,
-    };
-    const written = await this.#write(request, withdrawal, plan);
-    return written.kind === "failed" ? written : false;
   }
 }
 
@@ -437,6 +426,26 @@ function toTombstone(applied: readonly KeyOperation[], seen: CausalContext, nowM
   };
 }
 
+/** Whether `own` is visible, and the record has no other value that is live at `nowMs`. */
+function isOnlyValue(own: Sibling, record: KeyRecord, nowMs: number): boolean {
+  const hasRival = record.siblings.some((each) => each !== own && each.lifetime.expiresAtMs > nowMs);
+  return !hasRival && resolveLww(record, nowMs)[0] === own;
+}
+
+/** Supersedes `own` with a value that expired long ago. A tombstone would also hide the competing value. */
+function toWithdrawal(own: Sibling, requestId: string): NewVersion {
+  return {
+    requestId: `${requestId}.withdrawn`,
+    tombstone: false,
+    value: EMPTY,
+    contentType: STRING_CONTENT_TYPE,
+    timeToLive: { expiresAtMs: 1, renewableUntilMs: 1 },
+    timestampMs: 1,
+    seen: withDot(emptyVectorClock, own.dot),
+    seenUntilMs: own.lifetime.retainUntilMs,
+  };
+}
+
 /**
  * How long a write waits for its batch after its deadline. The batch may run under a later deadline, but its
  * error is more precise if it has the same one.
@@ -468,6 +477,14 @@ const resultUnknown: RequestError = {
     "coordinator_lost",
     "the owner that executes conditional writes for this key did not respond: the write may have been " +
       "applied",
+  ),
+  maybeApplied: true,
+};
+
+const createContested: RequestError = {
+  ...requestError(
+    "overloaded",
+    "another node wrote this key at the same time: the write was applied, but may not have created the key",
   ),
   maybeApplied: true,
 };

@@ -139,6 +139,14 @@ export function isRead(operation: KeyOperation<unknown>): operation is ReadOpera
   return operation.kind === "read" || operation.kind === "readElements";
 }
 
+export function isCreate(operation: KeyOperation): boolean {
+  return operation.kind === "put" && operation.condition === "ifAbsent";
+}
+
+export function isIncrement({ kind }: KeyOperation): boolean {
+  return kind === "increment" || kind === "incrementField";
+}
+
 /** Whether the operation can create a key or add to its value. */
 export function addsData({ kind }: KeyOperation<unknown>): boolean {
   return kind === "put" || kind === "increment" || kind === "putElements" || kind === "incrementField";
@@ -172,6 +180,8 @@ export class KeyState {
   #content: Omit<StoredValue, "lifetime"> | undefined;
   /** The type of the document that the changes apply to. */
   #documentType: KeyType | undefined;
+  /** The integer with which a create has started a counter. */
+  #initialCount: bigint | undefined;
   /** What was added to the whole value, if it is a counter. */
   #increment: bigint | undefined;
   /** The elements that were written or removed, and the amounts added to those that were only incremented. */
@@ -207,8 +217,13 @@ export class KeyState {
    */
   toDocumentOperations(): DocumentOperation[] | undefined {
     if (this.#isReplaced) return undefined;
-    if (this.#increment !== undefined) return [{ op: "increment", path: [], by: this.#increment }];
-    if (this.#changes.size === 0) return [];
+    if (this.#changes.size === 0) {
+      const [initial, by] = [this.#initialCount, this.#increment];
+      return [
+        ...(initial === undefined ? [] : [{ op: "set", path: [], value: String(initial) } as const]),
+        ...(by === undefined ? [] : [{ op: "increment", path: [], by } as const]),
+      ];
+    }
     if (this.#documentType === "set") {
       const members = [...this.#changes.keys()];
       return [
@@ -256,6 +271,13 @@ export class KeyState {
       case "put": {
         const { value, condition, timeToLive, keepsExpiry } = operation;
         if (condition === (current === undefined ? "ifPresent" : "ifAbsent")) return "unchanged";
+        // A new integer is a counter from the start. As a plain value, it would hide the increments of another
+        // owner that has created the same counter.
+        const count = condition === "ifAbsent" ? parseInt64(value) : undefined;
+        if (count !== undefined) {
+          this.#initialCount = count;
+          return this.#update("string", value, timeToLive);
+        }
         const lifetime = (keepsExpiry ? current?.lifetime : undefined) ?? this.#toLifetime(timeToLive);
         return this.#replace({ type: "string", value, size: 0, lifetime });
       }

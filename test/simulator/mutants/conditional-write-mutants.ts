@@ -19,8 +19,8 @@ export const CONDITIONAL_WRITE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/coordinator/conditional-write.ts",
-        search: "if (!isCreate || current === undefined) return executions;",
-        replace: "if (!isCreate || nowMs !== 0) return executions;",
+        search: "if (creators.size === 0 || current === undefined) return executions;",
+        replace: "if (creators.size === 0 || nowMs !== 0) return executions;",
       },
     ],
   },
@@ -109,6 +109,28 @@ export const CONDITIONAL_WRITE_MUTANTS: readonly Mutant[] = [
         file: "node/core/coordinator/conditional-write.ts",
         search: "isDocumentOrInteger(record!, found!, nowMs)",
         replace: "(isDocumentOrInteger(record!, found!, nowMs) && nowMs < 0)",
+      },
+    ],
+  },
+  {
+    name: "created_counter_is_plain_value",
+    breaks: "a create stores an integer as a plain value, which hides the increments of another owner",
+    edits: [
+      {
+        file: "node/core/coordinator/key-operations.ts",
+        search: "if (count !== undefined) {",
+        replace: "if (count !== undefined && value.length === 0) {",
+      },
+    ],
+  },
+  {
+    name: "incremented_create_repeated",
+    breaks: "a create that met a rival starts over, although its increments have been applied",
+    edits: [
+      {
+        file: "node/core/coordinator/conditional-write.ts",
+        search: "if (applied.some(isIncrement))",
+        replace: "if (applied.some(isIncrement) && nowMs < 0)",
       },
     ],
   },

@@ -76,9 +76,7 @@ async function checkCreateRace(cluster: Cluster, key: string, rng: SeededRandom)
       return sendConditionalWrite(cluster, `${key}.${i}`, key, put(`holder ${i}`, "ifAbsent"), clientRng);
     }),
   );
-  const winners = results.filter(
-    (result) => result?.kind === "applied" && result.outcomes[0]!.isApplied,
-  ).length;
+  const winners = results.filter(hasCreated).length;
   if (winners > 0) cluster.marks.hit("key created during link failures");
   if (winners > 1) cluster.reportViolation("key_created_twice", `${winners} clients created ${key}`);
   cluster.network.heal();
@@ -168,7 +166,6 @@ async function contestCounter(cluster: Cluster, rng: SeededRandom): Promise<void
     sendConditionalWrite(cluster, `views.${id}`, "views", operation, rng.fork(id), hosts);
   const isAcknowledged = async (id: string, operation: ClientKeyOperation, hosts?: SimulatedHost[]) =>
     (await send(id, operation, hosts))?.kind === "applied";
-  // Each write has its own digit of the total in base 4, which shows how often it counted.
   const startsAtOne = rng.below(2) === 0;
   if (startsAtOne && !(await isAcknowledged("set", put("1", "always")))) return;
   const acknowledged = [Promise.resolve(startsAtOne)];
@@ -191,18 +188,122 @@ async function contestCounter(cluster: Cluster, rng: SeededRandom): Promise<void
   }
   const results = await Promise.all(acknowledged);
   cluster.network.heal();
-  const read = await send("read", { kind: "read", type: "string" });
-  if (read?.kind !== "applied") return;
+  await checkTotal(cluster, "views", results, rng.fork("read"));
+}
+
+/**
+ * The contested integer phase. Two owners that are cut off from each other both create a key with an integer,
+ * which is stored as a counter. At most one create may succeed.
+ */
+export function checkContestedIntegers(cluster: Cluster): Promise<void> {
+  return whenHealthy(cluster, async () => {
+    for (const [race, contest] of [
+      contestRateLimit,
+      contestRateLimit,
+      contestRateLimit,
+      contestLock,
+    ].entries()) {
+      const key = `integer-${race}`;
+      const owners = ownersOf(cluster, key).map((owner) => cluster.hosts.find(({ id }) => id === owner)!);
+      if (owners.length < 3) return;
+      cluster.network.block(owners[0]!.id, owners[1]!.id);
+      cluster.network.block(owners[1]!.id, owners[0]!.id);
+      await sleep(cluster, 2 * TIMEOUT_MS);
+      const created = await contest(cluster, key, owners, cluster.random.fork("contested integers", race));
+      const winners = created.filter(hasCreated).length;
+      if (winners > 1) cluster.reportViolation("key_created_twice", `${winners} clients created ${key}`);
+    }
+  });
+}
+
+type Results = (ConditionalWriteResult | undefined)[];
+
+/** Clients create a counter and increment it, in one write or in two. Returns the results of the creates. */
+async function contestRateLimit(
+  cluster: Cluster,
+  key: string,
+  owners: readonly SimulatedHost[],
+  rng: SeededRandom,
+): Promise<Results> {
+  const clients = 12;
+  const windowMs = rng.skewed(1, WINDOW_MS);
+  const transactionShare = rng.pick([0, 0.5, 1]);
+  // A create that is withdrawn takes its value with it, even if another client has incremented it since.
+  const initial = transactionShare === 1 ? 4n ** BigInt(clients) : 0n;
+  const created: Results = [];
+  const acknowledged = await Promise.all(
+    Array.from({ length: clients }, async (_, digit) => {
+      const clientRng = rng.fork("client", digit);
+      const send = (id: string, operations: ClientKeyOperation[]) =>
+        sendConditionalWrite(cluster, `${key}.${digit}.${id}`, key, operations, clientRng.fork(id), [
+          owners[digit % 2]!,
+        ]);
+      const [create, add] = [put(String(initial), "ifAbsent"), increment(4n ** BigInt(digit))];
+      await sleep(cluster, clientRng.between(0, windowMs));
+      const isTransaction = clientRng.chance(transactionShare);
+      const result = await send("create", isTransaction ? [create, add] : [create]);
+      created.push(result);
+      return (isTransaction ? result : await send("add", [add]))?.kind === "applied";
+    }),
+  );
+  cluster.network.heal();
+  const hasInitial = initial > 0n && acknowledged.includes(true);
+  await checkTotal(cluster, key, [...acknowledged, hasInitial], rng.fork("read"));
+  return created;
+}
+
+/** Each owner tries to take a lock with its own number. Unless a create failed, the winner's must remain. */
+async function contestLock(
+  cluster: Cluster,
+  key: string,
+  owners: readonly SimulatedHost[],
+  rng: SeededRandom,
+): Promise<Results> {
+  const windowMs = rng.skewed(1, WINDOW_MS);
+  const created = await Promise.all(
+    owners.slice(0, 2).map(async (host, i) => {
+      const clientRng = rng.fork("client", i);
+      await sleep(cluster, clientRng.between(0, windowMs));
+      return sendConditionalWrite(cluster, `${key}.${i}`, key, put(String(i), "ifAbsent"), clientRng, [host]);
+    }),
+  );
+  cluster.network.heal();
+  const winner = created.findIndex(hasCreated);
+  if (winner === -1 || created.some((result) => result?.kind !== "applied")) return created;
+  const value = await readText(cluster, key, rng.fork("read"));
+  if (value !== undefined && value !== String(winner))
+    cluster.reportViolation(
+      "key_created_twice",
+      `client ${winner} created ${key}, but its value is "${value}"`,
+    );
+  return created;
+}
+
+/** Each write has its own digit of the total in base 4, which shows how often it counted. */
+async function checkTotal(
+  cluster: Cluster,
+  key: string,
+  acknowledged: readonly boolean[],
+  rng: SeededRandom,
+): Promise<void> {
+  const value = await readText(cluster, key, rng);
+  if (value === undefined) return;
   cluster.marks.hit("counter incremented by two owners");
-  const total = BigInt(new TextDecoder().decode(read.outcomes[0]!.before?.value));
-  for (const [digit, wasAcknowledged] of results.entries()) {
+  const total = BigInt(value);
+  for (const [digit, wasAcknowledged] of acknowledged.entries()) {
     const count = Number((total >> BigInt(2 * digit)) & 3n);
     if (count > 1 || (count === 0 && wasAcknowledged))
       cluster.reportViolation(
         "increment_lost",
-        `write ${digit} to a contested counter counted ${count} times`,
+        `write ${digit} to the counter ${key} counted ${count} times`,
       );
   }
+}
+
+/** Returns undefined if the read failed, and an empty string if the key has no value. */
+async function readText(cluster: Cluster, key: string, rng: SeededRandom): Promise<string | undefined> {
+  const read = await sendConditionalWrite(cluster, `${key}.read`, key, { kind: "read", type: "string" }, rng);
+  return read?.kind === "applied" ? new TextDecoder().decode(read.outcomes[0]!.before?.value) : undefined;
 }
 
 function ownersOf(cluster: Cluster, key: string): readonly NodeId[] {
@@ -226,6 +327,10 @@ function put(text: string, condition: "always" | "ifAbsent"): ClientKeyOperation
   };
 }
 
+function hasCreated(result: ConditionalWriteResult | undefined): boolean {
+  return result?.kind === "applied" && result.outcomes[0]!.isApplied;
+}
+
 function hasFoundValue(result: ConditionalWriteResult | undefined): boolean {
   return result?.kind === "applied" && result.outcomes[0]!.before !== undefined;
 }
@@ -246,7 +351,7 @@ async function sendConditionalWrite(
   cluster: Cluster,
   requestId: string,
   key: string,
-  operation: ClientKeyOperation,
+  operations: ClientKeyOperation | ClientKeyOperation[],
   rng: SeededRandom,
   hosts = members(cluster),
 ): Promise<ConditionalWriteResult | undefined> {
@@ -264,7 +369,7 @@ async function sendConditionalWrite(
       label: "change",
       timeoutMs: TIMEOUT_MS,
       clientTimeoutMs: 3 * TIMEOUT_MS,
-      invoke: (node) => node.conditionalWrite({ ...request, operations: [operation] }),
+      invoke: (node) => node.conditionalWrite({ ...request, operations: [operations].flat() }),
     },
     rng.fork("link"),
   );
