@@ -458,7 +458,7 @@ function createRedisServer({
   node,
   admission,
   authenticator,
-  config: { settings, redisAddress: address, maxValueBytes, maxConnections },
+  config: { settings, redisAddress: address, redisTimeoutMs, maxValueBytes, maxConnections },
   observer,
 }: {
   readonly node: DynamoNode;
@@ -476,6 +476,7 @@ function createRedisServer({
       admission,
       ownerQuorums: () => ownerQuorums(node, settings),
       maxValueBytes,
+      keyTimeoutMs: redisTimeoutMs,
       scanTimeoutMs: settings.maxRequestTimeoutMs,
       nowMs,
     },

@@ -52,6 +52,7 @@ const SETTINGS = [
   "plaintextClientListen",
   "redisListen",
   "redisAddress",
+  "redisTimeoutMs",
   "probeListen",
   "consoleListen",
   "logLevel",

@@ -28,6 +28,7 @@ export interface NodeConfig {
   readonly redisListen: HostAndPort | undefined;
   /** The address to which Redis clients are redirected before the node stops, if any. */
   readonly redisAddress: string | undefined;
+  readonly redisTimeoutMs: number;
   readonly probeListen: HostAndPort | undefined;
   readonly consoleListen: HostAndPort | undefined;
   /** Port 0 stands for the port that the listener is assigned. */
@@ -118,6 +119,7 @@ function readAll(reader: SettingReader, limits: MemoryLimits): NodeConfig {
     plaintextClientListen,
     redisListen,
     redisAddress: reader.optionalAdvertised("redisAddress"),
+    redisTimeoutMs: reader.count("redisTimeoutMs"),
     probeListen: reader.plaintextAddress("probeListen", usesTls),
     consoleListen: reader.plaintextAddress("consoleListen", usesTls),
     advertise,
@@ -158,6 +160,8 @@ function crossCheck(config: NodeConfig, reader: SettingReader): void {
   if (settings.requestTimeoutMs > settings.maxRequestTimeoutMs) {
     reader.conflict("requestTimeoutMs", "exceeds", "maxRequestTimeoutMs");
   }
+  if (config.redisListen !== undefined && config.redisTimeoutMs > settings.maxRequestTimeoutMs)
+    reader.conflict("redisTimeoutMs", "exceeds", "maxRequestTimeoutMs");
   if (maxValueBytes > settings.maxInflightBytes)
     reader.conflict("maxValueBytes", "exceeds", "maxInflightBytes");
   if (maxValueBytes > settings.maxRecordBytes) reader.conflict("maxValueBytes", "exceeds", "maxRecordBytes");

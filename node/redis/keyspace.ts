@@ -39,6 +39,8 @@ export interface RedisBackend {
   /** The number of a key's owners that must respond to a read (PR) and acknowledge a write (PW). */
   readonly ownerQuorums: () => Pick<RequestOptions, "pr" | "pw">;
   readonly maxValueBytes: number;
+  /** The time limit for each key of a command. */
+  readonly keyTimeoutMs: number;
   /** The time limit for KEYS and DBSIZE, and for one page of SCAN. */
   readonly scanTimeoutMs: number;
   /** Cluster time, in milliseconds since the Unix epoch. */
@@ -69,8 +71,6 @@ export const BUCKETS: readonly Buffer[] = Array.from({ length: REDIS_DATABASES }
   Buffer.from(redisBucket(database)),
 );
 
-/** The timeout for each key of a command. Rails times out after one second. */
-const KEY_TIMEOUT_MS = 800;
 const ADMISSION_RETRY_MS = 20;
 const RETRY_MS = 100;
 /** Redis clients cannot send a context, so their writes replace whatever is stored. */
@@ -139,7 +139,7 @@ export class Keyspace {
 
   async read(key: Uint8Array): Promise<KeyState> {
     if (!isStorable(key)) return { value: undefined, context: EMPTY };
-    const { siblings, context } = await retryTransient(KEY_TIMEOUT_MS, (deadlineMs) =>
+    const { siblings, context } = await retryTransient(this.node.keyTimeoutMs, (deadlineMs) =>
       this.#call("read", { key, deadlineMs }, (request) => this.node.service.get(request)),
     );
     return { value: siblings[0], context };
@@ -153,7 +153,7 @@ export class Keyspace {
     contentType = DEFAULT_CONTENT_TYPE,
   ): Promise<void> {
     this.checkWrite(key, value);
-    await this.#call("write", { key, deadlineMs: performance.now() + KEY_TIMEOUT_MS }, (request) =>
+    await this.#call("write", { key, deadlineMs: performance.now() + this.node.keyTimeoutMs }, (request) =>
       this.node.service.put({
         value,
         contentType,
@@ -169,7 +169,7 @@ export class Keyspace {
   async remove(
     key: Uint8Array,
     { context }: Pick<KeyState, "context">,
-    timeoutMs = KEY_TIMEOUT_MS,
+    timeoutMs = this.node.keyTimeoutMs,
   ): Promise<void> {
     await this.#call("write", { key, deadlineMs: performance.now() + timeoutMs }, (request) =>
       this.node.service.delete({ context, attempt: 1, ...request }),
@@ -189,7 +189,7 @@ export class Keyspace {
       return { kind: "applied", nowMs: this.node.nowMs(), outcomes: operations.map(() => NO_EFFECT) };
     }
     // A write that fails over from an unresponsive owner needs as much time again for the next.
-    const timeoutMs = KEY_TIMEOUT_MS * (isRepeatable(operations) ? 2 : 1);
+    const timeoutMs = this.node.keyTimeoutMs * (isRepeatable(operations) ? 2 : 1);
     return retryTransient(timeoutMs, (deadlineMs) =>
       this.#call("write", { key, deadlineMs }, async ({ options, ...request }) => {
         const result = await this.node.conditionalWrite({

@@ -32,6 +32,7 @@ export class RedisHarness {
         admission: this.http.admission,
         ownerQuorums: () => ({ pr: 2, pw: 2 }),
         maxValueBytes: 1024 * 1024,
+        keyTimeoutMs: 800,
         scanTimeoutMs: 10_000,
         nowMs,
       },
