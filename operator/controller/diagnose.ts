@@ -149,9 +149,8 @@ export class EventReader {
     const warnings = new Map<string, string>();
     for (const { metadata } of oldEnough(pending, now)) {
       const events = await this.#listEvents(metadata!.namespace!, `regarding.uid=${metadata!.uid}`);
-      // A later normal event, such as the start of an image pull, means that the problem is over.
-      const last = latestEvent(events.filter(({ reason = "" }) => !reason.includes("Schedul")));
-      if (last?.type === "Warning" && last.note !== undefined) warnings.set(metadata!.uid!, last.note);
+      const warning = lastingWarning(events, now);
+      if (warning !== undefined) warnings.set(metadata!.uid!, warning);
     }
     return warnings;
   }
@@ -168,9 +167,25 @@ export class EventReader {
 
 function oldEnough(objects: readonly KubernetesObject[], now: string): readonly KubernetesObject[] {
   return objects
-    .filter((object) => isPastSettling(object, now))
+    .filter(({ metadata }) => isPastSettling(metadata?.creationTimestamp, now))
     .toSorted((a, b) => (a.metadata!.name! < b.metadata!.name! ? -1 : 1))
     .slice(0, MAX_DIAGNOSED);
+}
+
+/**
+ * The warning that keeps a scheduled pod from starting, if any. The kubelet retries what fails, and on a busy host
+ * its first attempt often does, so a warning counts only if the pod has had one for a while. `now` is RFC 3339.
+ */
+export function lastingWarning(events: readonly EventsV1Event[], now: string): string | undefined {
+  // A probe runs only once the container has started, although the pod's phase may still be Pending.
+  const relevant = events.filter(({ reason = "" }) => !reason.includes("Schedul") && reason !== "Unhealthy");
+  const hasLasted = relevant.some(
+    ({ type, deprecatedFirstTimestamp, eventTime }) =>
+      type === "Warning" && isPastSettling(deprecatedFirstTimestamp ?? eventTime, now),
+  );
+  // A later normal event, such as the start of an image pull, means that the problem is over.
+  const last = latestEvent(relevant);
+  return hasLasted && last?.type === "Warning" ? last.note : undefined;
 }
 
 /** The API server's error for the latest attempt to create the pod. Undefined if that attempt succeeded. */

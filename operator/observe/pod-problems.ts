@@ -1,4 +1,4 @@
-import type { KubernetesObject, V1ContainerStatus, V1Pod } from "@kubernetes/client-node";
+import type { V1ContainerStatus, V1Pod } from "@kubernetes/client-node";
 import { NODE_CONTAINER } from "../api/v1alpha1/pod.ts";
 import { BACKUP_CONTAINER, RESTORE_CONTAINER } from "../resources/metadata.ts";
 
@@ -16,9 +16,9 @@ export type Warnings = ReadonlyMap<string, string>;
 /** A normal start can be unschedulable or pending for this long, while its volume is provisioned. */
 const SETTLING_MS = 15_000;
 
-/** Whether the object is old enough that waiting for it deserves an explanation. `now` is RFC 3339. */
-export function isPastSettling({ metadata }: KubernetesObject, now: string): boolean {
-  return Date.parse(now) - Date.parse(String(metadata?.creationTimestamp ?? 0)) >= SETTLING_MS;
+/** Whether a wait that began at `since` has lasted long enough to deserve an explanation. `now` is RFC 3339. */
+export function isPastSettling(since: Date | undefined, now: string): boolean {
+  return Date.parse(now) - Date.parse(String(since ?? 0)) >= SETTLING_MS;
 }
 
 /** Why the pod is not running right now. `claimWarning` is the latest warning of its PVC. */

@@ -373,7 +373,9 @@ export function activePod(
   const summaries = active.map((pod) => ({
     pod: pod.metadata?.name ?? "",
     since: String(pod.metadata?.creationTimestamp ?? ""),
-    problem: isPastSettling(pod, now) ? explainNotRunning(pod, warnings) : undefined,
+    problem: isPastSettling(pod.metadata?.creationTimestamp, now)
+      ? explainNotRunning(pod, warnings)
+      : undefined,
   }));
   return summaries.toSorted((a, b) => (a.since < b.since ? -1 : 1))[0];
 }

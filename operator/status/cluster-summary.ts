@@ -123,7 +123,9 @@ function isNew(node: NodeView, observed: ObservedState): boolean {
 
 /** The pod's problem, unless it is a wait that a normal start can also have. */
 export function lastingProblem({ problem, object }: NodeView, { now }: ObservedState): NodeView["problem"] {
-  return problem?.reason === "Unschedulable" && !isPastSettling(object!, now) ? undefined : problem;
+  return problem?.reason === "Unschedulable" && !isPastSettling(object!.metadata?.creationTimestamp, now)
+    ? undefined
+    : problem;
 }
 
 function mayServeReads(

@@ -1,6 +1,10 @@
 import type { EventsV1Event } from "@kubernetes/client-node";
 import { expect } from "chai";
-import { getPinnedHosts, lastCreationError } from "../../../../operator/controller/diagnose.ts";
+import {
+  getPinnedHosts,
+  lastCreationError,
+  lastingWarning,
+} from "../../../../operator/controller/diagnose.ts";
 
 describe("operator: getPinnedHosts", () => {
   const volumeWith = (...terms: { key: string; operator: string; values?: string[] }[][]) => ({
@@ -57,5 +61,28 @@ describe("operator: lastCreationError", () => {
       lastCreationError([createdEvent, failedEvent("demo-1", "2026-01-01T00:00:05Z")], "demo-1"),
     ).to.equal(undefined);
     expect(lastCreationError([], "demo-1")).to.equal(undefined);
+  });
+});
+
+describe("operator: lastingWarning", () => {
+  const at = (second: number): string => `2026-01-01T00:00:${second}Z`;
+  const podEvent = (type: string, reason: string, first: number, last = first): EventsV1Event =>
+    ({
+      ...event(reason, at(last)),
+      type,
+      reason,
+      deprecatedFirstTimestamp: at(first),
+    }) as unknown as EventsV1Event;
+
+  it("reports a warning only after the kubelet has had time to retry", () => {
+    const events = [podEvent("Warning", "FailedScheduling", 10), podEvent("Warning", "FailedMount", 30, 38)];
+    expect(lastingWarning(events, at(40))).to.equal(undefined);
+    expect(lastingWarning(events, at(45))).to.equal("FailedMount");
+    expect(lastingWarning([...events, podEvent("Normal", "Pulling", 41)], at(45))).to.equal(undefined);
+  });
+
+  it("ignores failed probes, which show that the container has started", () => {
+    const events = [podEvent("Normal", "Started", 10), podEvent("Warning", "Unhealthy", 11, 40)];
+    expect(lastingWarning(events, at(45))).to.equal(undefined);
   });
 });
