@@ -4,12 +4,15 @@ import { expect } from "chai";
 import { DynamoClient, type DynamoError } from "../../client/client.ts";
 import type { AdminReplica } from "../../common/api/replicas.ts";
 import { fetchAdmin } from "./fetch-admin.ts";
-import { type CommandRun, expectCode, LocalClusterHarness } from "./local-cluster-harness.ts";
+import { type CommandRun, expectCode, LocalClusterHarness, LONG_TIMEOUTS } from "./local-cluster-harness.ts";
 
 /** Where documents meet the other features. The merge rules are tested in version/document.test.ts. */
 describe("cluster: documents on four nodes", function () {
   this.timeout(180_000);
-  const [harness, restored] = [new LocalClusterHarness(), new LocalClusterHarness()];
+  const [harness, restored] = [
+    new LocalClusterHarness(LONG_TIMEOUTS),
+    new LocalClusterHarness(LONG_TIMEOUTS),
+  ];
   const nodes = harness.nodes(4);
   const connect = (endpoints: string[]): DynamoClient => new DynamoClient({ endpoints, timeoutMs: 20_000 });
   const client = connect(nodes.map((node) => node.client));
@@ -17,7 +20,7 @@ describe("cluster: documents on four nodes", function () {
     harness.command(4, [...args, "--timeout-ms", "20000"]);
 
   function post(target: string, operations: object[], headers = {}, node = nodes[0]!): Promise<Response> {
-    const url = `http://${node.client}/v1/kv/${target}${target.includes("?") ? "&" : "?"}timeout_ms=20000`;
+    const url = `http://${node.client}/v1/kv/${target}`;
     return fetch(url, { method: "POST", headers, body: JSON.stringify({ operations }) });
   }
 
@@ -121,9 +124,9 @@ describe("cluster: documents on four nodes", function () {
     await doc("remove", "tags", "x");
     expect(await doc("set", "city", '"Rome"')).to.equal('{"city":"Rome","items":{"a/b":-2},"tags":["y"]}\n');
     const { owners } = await fetchAdmin<{ owners: { id: string }[] }>(nodes[0]!, "preference-list/carts/cli");
-    expect(await fetchAdmin<AdminReplica>(nodes[0]!, `replica/carts/cli?node=${owners[0]!.id}`)).to.include({
-      cells: 3,
-    });
+    const { cells } = await fetchAdmin<AdminReplica>(nodes[0]!, `replica/carts/cli?node=${owners[0]!.id}`);
+    // An update that has failed over to a second coordinator leaves a cell for each execution.
+    expect(cells).to.be.at.least(3);
     expectCode(await run("doc", "remove", "carts", "cli", ""), 2);
     expect(await doc("remove", "/")).to.equal("");
   });

@@ -61,12 +61,21 @@ export function dynamokv(
   );
 }
 
+/** Node settings for tests in which no request should time out, however busy the machine is. */
+export const LONG_TIMEOUTS = { DYNAMOKV_REQUEST_TIMEOUT_MS: "20000", DYNAMOKV_REDIS_TIMEOUT_MS: "20000" };
+
 export class LocalClusterHarness {
   readonly directory = mkdtempSync(path.join(os.tmpdir(), "dynamokv-cluster-"));
   readonly portOffset = reservePorts(PORT_BASES);
+  readonly #env: Readonly<Record<string, string>>;
+
+  /** `env` is added to the environment of the nodes that `up` starts. */
+  constructor(env: Readonly<Record<string, string>> = {}) {
+    this.#env = env;
+  }
 
   up(...extraArgs: string[]): Promise<CommandRun> {
-    return this.upWith({}, ...extraArgs);
+    return this.upWith(this.#env, ...extraArgs);
   }
 
   upWith(env: Readonly<Record<string, string>>, ...extraArgs: string[]): Promise<CommandRun> {
