@@ -10,7 +10,7 @@ import { ENV } from "../../../common/api/deployment.ts";
 
 /**
  * One real node process with its own IP address, so that the packet filter can tell nodes apart. It is a
- * child of the test and dies with the test's process group. Signals are sent through the child process
+ * child of the test and does not outlive it. Signals are sent through the child process
  * handle, never to a PID read from a file.
  */
 export interface FaultNodeOptions {
@@ -30,6 +30,10 @@ const MAX_READY_MS = 60_000;
 const MAX_EXIT_MS = 30_000;
 const POLL_MS = 50;
 export const PORTS = { client: 8_080, admin: 9_080, peer: 7_080, redis: 6_380 } as const;
+
+/** A test whose hooks fail does not get to stop its nodes. */
+const children = new Set<ChildProcess>();
+process.once("exit", () => children.forEach((child) => child.kill("SIGKILL")));
 
 export class FaultNode implements LocalNode {
   readonly index: number;
@@ -95,6 +99,8 @@ export class FaultNode implements LocalNode {
     } finally {
       closeSync(log);
     }
+    const child = this.#child;
+    children.add(child.once("exit", () => children.delete(child)));
     writeFileSync(this.pidFile, `${this.#child.pid}\n`);
   }
 
