@@ -19,7 +19,7 @@ RUN npm run --silent compile && npm prune --omit=dev --ignore-scripts --no-audit
 FROM ${NODE_IMAGE}
 ENV NODE_ENV=production PATH=/app/bin:$PATH
 WORKDIR /app
-COPY --from=build /app/package.json ./
+COPY LICENSE package.json ./
 COPY --from=build /app/node_modules node_modules
 COPY --from=build /app/dist dist
 RUN mkdir bin && ln -s ../dist/cli/main.js bin/dynamokv && chmod +x dist/cli/main.js \

@@ -68,6 +68,7 @@ cp LICENSE client/python/
 # PyPI does not resolve relative links.
 [ -z "${SOURCE_URL:-}" ] || sed -i "s|](\.\./\.\./|]($SOURCE_URL/blob/v$version/|g" client/python/README.md
 python3 -m pip wheel --quiet --disable-pip-version-check --no-deps --wheel-dir "$out" ./client/python
+chmod a+r "$out"/*.whl
 
 # Nothing is pushed until everything has been built.
 step "pushing $image:$version and $chart:$version"
