@@ -177,15 +177,21 @@ function oldEnough(objects: readonly KubernetesObject[], now: string): readonly 
  * its first attempt often does, so a warning counts only if the pod has had one for a while. `now` is RFC 3339.
  */
 export function lastingWarning(events: readonly EventsV1Event[], now: string): string | undefined {
-  // A probe runs only once the container has started, although the pod's phase may still be Pending.
-  const relevant = events.filter(({ reason = "" }) => !reason.includes("Schedul") && reason !== "Unhealthy");
-  const hasLasted = relevant.some(
-    ({ type, deprecatedFirstTimestamp, eventTime }) =>
-      type === "Warning" && isPastSettling(deprecatedFirstTimestamp ?? eventTime, now),
+  const relevant = events.filter(({ reason = "", regarding }) =>
+    // Once the main container is probed, it has started, although the pod's phase may still be Pending.
+    reason === "Unhealthy"
+      ? regarding?.fieldPath?.startsWith("spec.initContainers")
+      : !reason.includes("Schedul"),
   );
-  // A later normal event, such as the start of an image pull, means that the problem is over.
-  const last = latestEvent(relevant);
-  return hasLasted && last?.type === "Warning" ? last.note : undefined;
+  // A later normal event, such as the start of an image pull, means that a problem is over.
+  const progress = latestEvent(relevant.filter(({ type }) => type !== "Warning"));
+  const warnings = relevant.filter(
+    (event) => event.type === "Warning" && (!progress || eventTimestamp(event) >= eventTimestamp(progress)),
+  );
+  const hasLasted = warnings.some(({ deprecatedFirstTimestamp, eventTime }) =>
+    isPastSettling(deprecatedFirstTimestamp ?? eventTime, now),
+  );
+  return hasLasted ? latestEvent(warnings)!.note : undefined;
 }
 
 /** The API server's error for the latest attempt to create the pod. Undefined if that attempt succeeded. */

@@ -79,10 +79,14 @@ describe("operator: lastingWarning", () => {
     expect(lastingWarning(events, at(40))).to.equal(undefined);
     expect(lastingWarning(events, at(45))).to.equal("FailedMount");
     expect(lastingWarning([...events, podEvent("Normal", "Pulling", 41)], at(45))).to.equal(undefined);
+    const recent = [podEvent("Normal", "Pulling", 41), podEvent("Warning", "Failed", 44)];
+    expect(lastingWarning([...events, ...recent], at(45))).to.equal(undefined);
   });
 
-  it("ignores failed probes, which show that the container has started", () => {
-    const events = [podEvent("Normal", "Started", 10), podEvent("Warning", "Unhealthy", 11, 40)];
-    expect(lastingWarning(events, at(45))).to.equal(undefined);
+  it("reports the failed probes of a sidecar, which block the pod, but not those of a main container", () => {
+    const probed = (fieldPath: string) =>
+      lastingWarning([{ ...podEvent("Warning", "Unhealthy", 11, 40), regarding: { fieldPath } }], at(45));
+    expect(probed("spec.initContainers{proxy}")).to.equal("Unhealthy");
+    expect(probed("spec.containers{node}")).to.equal(undefined);
   });
 });
