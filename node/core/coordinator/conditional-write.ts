@@ -52,10 +52,10 @@ import {
   remainingMs,
   type RequestPlan,
 } from "./plan.ts";
-import { checkDiskQueue, coordinatePut, type Write } from "./put.ts";
+import { coordinatePut, type Write } from "./put.ts";
 import { majorityQuorum } from "./quorum.ts";
 import type { RequestedTimeToLive, RequestError, RequestErrorCode, BucketKey, WriteResult } from "./types.ts";
-import { readForUpdate, storeDocument, type UpdateDeps, type UpdateRead } from "./update.ts";
+import { checkDisk, readForUpdate, storeDocument, type UpdateDeps, type UpdateRead } from "./update.ts";
 
 export interface ConditionalWriteRequest<Operation = KeyOperation> extends BucketKey {
   readonly requestId: string;
@@ -136,17 +136,18 @@ export class ConditionalWrites {
    * fails over. It gives each owner half of the timeout.
    */
   async submit(request: ConditionalWriteRequest, plan: RequestPlan): Promise<ConditionalWriteResult> {
-    const { self, isHealthy, rpc, clock, timers } = this.#deps;
+    const { self, isHealthy, rpc, clock, timers, settings } = this.#deps;
     const { operations } = request;
     const canRepeat = isRepeatable(operations);
     const owners = plan.routes.read.owners.filter(
       (owner) => owner === self || (isHealthy(owner) && rpc.isOpen(owner, CONDITIONAL_WRITE)),
     );
+    const ownerTimeoutMs = canRepeat
+      ? Math.min(request.timeoutMs, settings.maxRequestTimeoutMs) / 2
+      : Infinity;
     let error = noOwner;
     for (const owner of owners) {
-      const timeoutMs = Math.floor(
-        Math.min(remainingMs(plan, this.#deps), canRepeat ? request.timeoutMs / 2 : Infinity),
-      );
+      const timeoutMs = Math.floor(Math.min(remainingMs(plan, this.#deps), ownerTimeoutMs));
       if (timeoutMs <= 0) break;
       const deadlineMs = clock.monotonicMs() + timeoutMs;
       // Each owner may add other writes to the version, so the store must not take it for an earlier attempt.
@@ -250,9 +251,11 @@ export class ConditionalWrites {
         const value = current ?? found;
         if (value === undefined) return executions;
         const head = { ...toValue(value, applied, found, seen, nowMs), seenUntilMs };
-        const dot = await this.#writeDocument({ ...request, ...read }, changes, head, nowMs);
-        if (isError(dot)) return writes.map(() => fail(dot));
-        findOwn = ({ siblings }) => siblings.find((each) => sameDot(each.dot, dot));
+        const written = await this.#writeDocument({ ...request, ...read }, changes, head, nowMs);
+        if (isError(written)) return writes.map(() => fail(written));
+        findOwn = (stored) =>
+          stored.siblings.find(({ dot }) => sameDot(dot, written.dot)) ??
+          (hasRivalRegister(stored, written.dot) ? written : undefined);
       } else {
         const version = {
           requestId,
@@ -312,16 +315,16 @@ export class ConditionalWrites {
     return quorum.r + settings.writeQuorum <= quorum.n || owners[0] !== self || !owners.every(isHealthy);
   }
 
-  /** Applies the operations to the document that was read, stores it under the head `version`, and returns its dot. */
+  /** Applies the operations to the document that was read, stores it under the head `version`, and returns that. */
   async #writeDocument(
     read: UpdateRead & BucketKey,
     operations: readonly DocumentOperation[],
     version: Pick<NewVersion, "seenUntilMs"> & ValueVersion,
     nowMs: number,
-  ): Promise<Dot | RequestError> {
+  ): Promise<Sibling | RequestError> {
     const { dots, settings } = this.#deps;
-    const overloaded = checkDiskQueue(read.plan, this.#deps);
-    if (overloaded !== undefined) return overloaded;
+    const diskError = checkDisk(read.plan, this.#deps);
+    if (diskError !== undefined) return diskError;
     const record = read.record ?? emptyRecord(read);
     const { cells, others } = readDocument(record, nowMs, true);
     if (others.length > 0) return notConvertible;
@@ -337,7 +340,10 @@ export class ConditionalWrites {
     const { timestampMs: modifiedMs, timeToLive: expiry, originMs, seenUntilMs } = version;
     const head = { dot, nowMs, modifiedMs, originMs, expiry, seenUntilMs, isLww: true, settings };
     const updated = writeDocument(record, { ...head, cells: applied.cells });
-    return (await storeDocument(updated, read.plan, this.#deps)) ?? dot;
+    return (
+      (await storeDocument(updated, read.plan, this.#deps)) ??
+      updated.siblings.find((each) => sameDot(each.dot, dot))!
+    );
   }
 
   #write({ bucket, key }: BucketKey, version: NewVersion, plan: RequestPlan): Promise<WriteResult> {
@@ -430,6 +436,16 @@ function toTombstone(applied: readonly KeyOperation[], seen: CausalContext, nowM
 function isOnlyValue(own: Sibling, record: KeyRecord, nowMs: number): boolean {
   const hasRival = record.siblings.some((each) => each !== own && each.lifetime.expiresAtMs > nowMs);
   return !hasRival && resolveLww(record, nowMs)[0] === own;
+}
+
+/**
+ * Whether a counter holds the integer of the create `own` and also a different one. Both survive a later change,
+ * such as a new expiry, that supersedes their heads.
+ */
+function hasRivalRegister({ document }: KeyRecord, own: Dot): boolean {
+  const registers = document?.cells.filter((cell) => cell.kind === "register") ?? [];
+  const created = registers.find(({ dot }) => sameDot(dot, own));
+  return created !== undefined && registers.some(({ value }) => value !== created.value);
 }
 
 /** Supersedes `own` with a value that expired long ago. A tombstone would also hide the competing value. */

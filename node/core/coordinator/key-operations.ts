@@ -13,7 +13,12 @@ import {
 } from "../codec/codec.ts";
 import { isExactNumber, parseBoundedJson, parseExactJson } from "../codec/json.ts";
 import type { DocumentOperation } from "../version/document-update.ts";
-import { DOCUMENT_CONTENT_TYPE, MAX_DOCUMENT_ELEMENTS, MAX_JSON_ELEMENTS } from "../version/document.ts";
+import {
+  DOCUMENT_CONTENT_TYPE,
+  formatInteger,
+  MAX_DOCUMENT_ELEMENTS,
+  MAX_JSON_ELEMENTS,
+} from "../version/document.ts";
 import { type Expiry, NO_EXPIRY } from "../version/record.ts";
 import { timeToLiveCodec, toExpiry } from "./plan.ts";
 import type { TimeToLive } from "./types.ts";
@@ -184,8 +189,10 @@ export class KeyState {
   #initialCount: bigint | undefined;
   /** What was added to the whole value, if it is a counter. */
   #increment: bigint | undefined;
-  /** The elements that were written or removed, and the amounts added to those that were only incremented. */
-  readonly #changes = new Map<string, "overwritten" | bigint>();
+  /** The last value that each element was given, or undefined if it was removed. */
+  readonly #written = new Map<string, string | undefined>();
+  /** The amounts added to fields since then. They are kept apart so that they merge with those of other owners. */
+  readonly #added = new Map<string, bigint>();
   #isReplaced = false;
 
   /**
@@ -217,26 +224,25 @@ export class KeyState {
    */
   toDocumentOperations(): DocumentOperation[] | undefined {
     if (this.#isReplaced) return undefined;
-    if (this.#changes.size === 0) {
-      const [initial, by] = [this.#initialCount, this.#increment];
-      return [
-        ...(initial === undefined ? [] : [{ op: "set", path: [], value: String(initial) } as const]),
-        ...(by === undefined ? [] : [{ op: "increment", path: [], by } as const]),
-      ];
-    }
-    if (this.#documentType === "set") {
-      const members = [...this.#changes.keys()];
+    const operations: DocumentOperation[] = [];
+    if (this.#initialCount !== undefined)
+      operations.push({ op: "set", path: [], value: formatInteger(this.#initialCount) });
+    if (this.#increment !== undefined) operations.push({ op: "increment", path: [], by: this.#increment });
+    if (this.#documentType === "set" && this.#written.size > 0) {
+      const members = [...this.#written.keys()];
       return [
         { op: "remove", path: [], members },
         { op: "add", path: [], members: members.filter((member) => this.#elements.has(member)) },
       ];
     }
-    return [...this.#changes].map(([name, change]): DocumentOperation => {
-      const value = this.#elements.get(name);
-      if (value === undefined) return { op: "remove", path: [name], members: undefined };
-      if (change === "overwritten") return { op: "set", path: [name], value: JSON.stringify(value) };
-      return { op: "increment", path: [name], by: change };
-    });
+    for (const [name, value] of this.#written)
+      operations.push(
+        value === undefined
+          ? { op: "remove", path: [name], members: undefined }
+          : { op: "set", path: [name], value: JSON.stringify(value) },
+      );
+    for (const [name, by] of this.#added) operations.push({ op: "increment", path: [name], by });
+    return operations;
   }
 
   apply(operation: KeyOperation): Outcome {
@@ -304,7 +310,7 @@ export class KeyState {
         if (operation.isIfAbsent && found.size > 0) return "unchanged";
         const elements = new Map(operation.elements.map(({ name, value }) => [name, value]));
         if (!this.#putIfFits(elements, found)) return "too_large";
-        for (const name of elements.keys()) this.#changes.set(name, "overwritten");
+        for (const [name, value] of elements) this.#overwrite(name, value);
         return this.#update(operation.type, EMPTY, operation.timeToLive);
       }
       case "removeElements":
@@ -312,7 +318,7 @@ export class KeyState {
         if (this.#elementBytes !== undefined) this.#elementBytes -= countBytes(found);
         for (const name of found.keys()) {
           this.#elements.delete(name);
-          this.#changes.set(name, "overwritten");
+          this.#overwrite(name, undefined);
         }
         return this.#update(operation.type, EMPTY, undefined);
       case "incrementField": {
@@ -320,11 +326,15 @@ export class KeyState {
         const sum = addInt64(found.has(name) ? encodeUtf8(found.get(name)!) : undefined, amount);
         if (typeof sum !== "bigint") return sum === "overflow" ? sum : "field_not_an_integer";
         if (!this.#putIfFits(new Map([[name, String(sum)]]), found)) return "too_large";
-        const earlier = this.#changes.get(name) ?? 0n;
-        if (earlier !== "overwritten") this.#changes.set(name, earlier + BigInt(amount));
+        this.#added.set(name, (this.#added.get(name) ?? 0n) + BigInt(amount));
         return this.#update("hash", EMPTY, timeToLive);
       }
     }
+  }
+
+  #overwrite(name: string, value: string | undefined): void {
+    this.#written.set(name, value);
+    this.#added.delete(name);
   }
 
   /** A merge can exceed the limits, so a write fails only if it also grows the value. */

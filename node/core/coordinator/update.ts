@@ -75,8 +75,8 @@ export class Updates {
 
   /** Returns what a get would return directly after the update. */
   async coordinate(update: Update, plan: RequestPlan): Promise<ReadResult> {
-    const overloaded = checkDiskQueue(plan, this.#deps);
-    if (overloaded !== undefined) return overloaded;
+    const diskError = checkDisk(plan, this.#deps);
+    if (diskError !== undefined) return diskError;
     // The batch may run under a later deadline, and its own error is more precise if it has the same one.
     const limit = { deadlineMs: plan.deadlineMs + 1 };
     return (
@@ -173,6 +173,15 @@ export async function readForUpdate(
       return { record: all.found?.decode(), plan, ownersResponded: n, canCompact: true };
   }
   return { record, plan, ownersResponded, canCompact: false };
+}
+
+/**
+ * Returns an error if this node should not store a document now. `storeDocument` sends it to all replicas at once,
+ * after which a full disk could no longer be reported as a definite failure.
+ */
+export function checkDisk(plan: RequestPlan, deps: WriteDeps): RequestError | undefined {
+  const error = deps.store.writeError();
+  return error?.code === "read_only" ? requestError(error.code, error.message) : checkDiskQueue(plan, deps);
 }
 
 /** Returns an error unless W replicas have stored the record. */

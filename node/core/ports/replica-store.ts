@@ -27,6 +27,8 @@ export interface ReplicaStore {
   read(query: ReplicaQuery): Promise<ReplicaRead>;
   /** The age of the oldest pending write in milliseconds, which indicates whether the disk is overloaded. */
   oldestWriteAgeMs(): number;
+  /** The error with which the store currently rejects all new values, for example because the disk is full. */
+  writeError(): StoreError | undefined;
 }
 
 /** A store whose reads can be cached (storage/cache.ts). */

@@ -17,6 +17,7 @@ import type {
   ReplicaQuery,
   ReplicaRead,
   ReplicaStore,
+  StoreError,
   StoreResult,
 } from "../ports/replica-store.ts";
 import { EncodedRecord } from "../version/context.ts";
@@ -151,6 +152,10 @@ export class RecordCache implements ReplicaStore, MisplacedRowStore, SweepStore 
 
   oldestWriteAgeMs(): number {
     return this.#store.oldestWriteAgeMs();
+  }
+
+  writeError(): StoreError | undefined {
+    return this.#store.writeError();
   }
 
   /** For metrics. */

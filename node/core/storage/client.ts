@@ -311,6 +311,10 @@ export class StoreClient implements NodeStore, UsageStore {
     return this.#writes.oldestAgeMs();
   }
 
+  writeError(): StoreError | undefined {
+    return this.#writeError;
+  }
+
   /** The number of pending writes and reads. */
   get pending(): number {
     return this.#writes.pending + this.#reads.pending;

@@ -257,6 +257,6 @@ const INTEGER = /^(?:0|-?[1-9]\d*)$/;
 const MAX_INTEGER_LENGTH = 24;
 
 /** JSON parsers round integers beyond 2^53, so those become strings. */
-function formatInteger(number: bigint): string {
+export function formatInteger(number: bigint): string {
   return Number.isSafeInteger(Number(number)) ? String(number) : `"${number}"`;
 }

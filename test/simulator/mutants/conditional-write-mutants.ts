@@ -134,4 +134,29 @@ export const CONDITIONAL_WRITE_MUTANTS: readonly Mutant[] = [
       },
     ],
   },
+  {
+    name: "field_increment_folded_into_value",
+    breaks:
+      "an increment of a field that the same write has set is stored as its value, which another owner's hides",
+    edits: [
+      {
+        file: "node/core/coordinator/key-operations.ts",
+        search: "this.#added.set(name, (this.#added.get(name) ?? 0n) + BigInt(amount));",
+        replace:
+          "if (this.#written.has(name)) this.#written.set(name, String(sum)); " +
+          "else this.#added.set(name, (this.#added.get(name) ?? 0n) + BigInt(amount));",
+      },
+    ],
+  },
+  {
+    name: "superseded_create_not_withdrawn",
+    breaks: "a create that lost leaves its integer in place if the winner has changed the expiry since",
+    edits: [
+      {
+        file: "node/core/coordinator/conditional-write.ts",
+        search: "return created !== undefined && registers",
+        replace: "return created !== undefined && registers.length === 0 && registers",
+      },
+    ],
+  },
 ];

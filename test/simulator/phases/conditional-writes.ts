@@ -202,6 +202,7 @@ export function checkContestedIntegers(cluster: Cluster): Promise<void> {
       contestRateLimit,
       contestRateLimit,
       contestLock,
+      contestField,
     ].entries()) {
       const key = `integer-${race}`;
       const owners = ownersOf(cluster, key).map((owner) => cluster.hosts.find(({ id }) => id === owner)!);
@@ -252,19 +253,34 @@ async function contestRateLimit(
   return created;
 }
 
-/** Each owner tries to take a lock with its own number. Unless a create failed, the winner's must remain. */
+/** Each owner tries to take a lock with its own number, and then extends it. Unless a create failed, the winner's must remain. */
 async function contestLock(
   cluster: Cluster,
   key: string,
   owners: readonly SimulatedHost[],
   rng: SeededRandom,
 ): Promise<Results> {
-  const windowMs = rng.skewed(1, WINDOW_MS);
+  const runMs = rng.skewed(0.1, 5);
+  // The second owner is slow, so that the winner can extend the lock between the other's write and second read.
+  for (let step = 0; step < 16; step++)
+    cluster.loop.after(step * (WINDOW_MS + runMs), () => owners[1]!.pause(WINDOW_MS));
   const created = await Promise.all(
     owners.slice(0, 2).map(async (host, i) => {
       const clientRng = rng.fork("client", i);
-      await sleep(cluster, clientRng.between(0, windowMs));
-      return sendConditionalWrite(cluster, `${key}.${i}`, key, put(String(i), "ifAbsent"), clientRng, [host]);
+      if (i === 0) await sleep(cluster, clientRng.between(0, 4 * WINDOW_MS));
+      const send = (id: string, operation: ClientKeyOperation) =>
+        sendConditionalWrite(cluster, `${key}.${i}.${id}`, key, operation, clientRng.fork(id), [host]);
+      const result = await send("create", put(String(i), "ifAbsent"));
+      for (let extension = 0; hasCreated(result) && extension < 16; extension++) {
+        await sleep(cluster, clientRng.between(0, WINDOW_MS));
+        await send(`extend.${extension}`, {
+          kind: "expire",
+          type: undefined,
+          timeToLive: { ttlMs: MAX_PHASE_MS },
+          conditions: [],
+        });
+      }
+      return result;
     }),
   );
   cluster.network.heal();
@@ -277,6 +293,29 @@ async function contestLock(
       `client ${winner} created ${key}, but its value is "${value}"`,
     );
   return created;
+}
+
+/** Like `contestRateLimit` with `HSETNX` and `HINCRBY` in one write. Both owners may create a field. */
+async function contestField(
+  cluster: Cluster,
+  key: string,
+  owners: readonly SimulatedHost[],
+  rng: SeededRandom,
+): Promise<Results> {
+  const send = (id: string, operations: ClientKeyOperation[], hosts?: SimulatedHost[]) =>
+    sendConditionalWrite(cluster, `${key}.${id}`, key, operations, rng.fork(id), hosts);
+  const field = { type: "hash", timeToLive: undefined } as const;
+  const operations: ClientKeyOperation[] = [
+    { ...field, kind: "putElements", elements: [{ name: "hits", value: "0" }], isIfAbsent: true },
+    { ...field, kind: "incrementField", name: "hits", amount: "1" },
+  ];
+  const results = await Promise.all(owners.slice(0, 2).map((host) => send(host.id, operations, [host])));
+  cluster.network.heal();
+  const read = await send("read", [{ kind: "readElements", type: "hash", names: ["hits"] }]);
+  if (read?.kind !== "applied" || results.some((result) => result?.kind !== "applied")) return [];
+  const total = read.outcomes[0]!.elements.get("hits");
+  if (total !== "2") cluster.reportViolation("increment_lost", `a field is ${total} after 2 increments`);
+  return [];
 }
 
 /** Each write has its own digit of the total in base 4, which shows how often it counted. */

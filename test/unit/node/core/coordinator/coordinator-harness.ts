@@ -19,6 +19,7 @@ import type {
   ReplicaQuery,
   ReplicaRead,
   ReplicaStore,
+  StoreError,
   StoreResult,
 } from "../../../../../node/core/ports/replica-store.ts";
 import type { PageQuery, PageRead, RangeQuery } from "../../../../../node/core/ports/scan.ts";
@@ -116,6 +117,7 @@ export class CoordinatorHarness implements ReplicaStore, PageStore {
   readonly hintMarkers: HintMarker[] = [];
   readonly probed: NodeId[] = [];
   oldestWriteMs = 0;
+  diskError: StoreError | undefined;
   mayAcknowledge = true;
   nowMs = 0;
   #ring: Ring;
@@ -291,6 +293,10 @@ export class CoordinatorHarness implements ReplicaStore, PageStore {
 
   read(query: ReplicaQuery): Promise<ReplicaRead> {
     return this.localRead(query);
+  }
+
+  writeError(): StoreError | undefined {
+    return this.diskError;
   }
 
   oldestWriteAgeMs(): number {

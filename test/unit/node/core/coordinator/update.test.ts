@@ -1,5 +1,6 @@
 import { expect } from "chai";
 import { decodeUtf8 } from "../../../../../node/core/codec/bytes.ts";
+import { requestError } from "../../../../../node/core/coordinator/plan.ts";
 import type { ReadResult, RequestOptions } from "../../../../../node/core/coordinator/types.ts";
 import type { DocumentOperation } from "../../../../../node/core/version/document-update.ts";
 import { makeMembers } from "../reconfig/ring-fixtures.ts";
@@ -49,6 +50,17 @@ describe("update", () => {
       "2",
       "2",
     ]);
+  });
+
+  it("fails as a put does, without writing anything, if the disks are full", async () => {
+    const harness = new CoordinatorHarness({ at: 0, members: makeMembers(3) });
+    harness.diskError = { ok: false, code: "read_only", message: "the disk is full" };
+    const result = update(harness, "a");
+    for (const _ of [1, 2]) {
+      const [forward] = await harness.sent();
+      await harness.respondToForward(forward!, requestError("read_only", "the disk is full"));
+    }
+    expect(summary(await result)).to.equal("read_only, maybe applied: false");
   });
 
   it("does not apply an update whose timeout passes before the read returns", async () => {

@@ -64,6 +64,8 @@ class ManualStore implements CacheableStore, MisplacedRowStore, SweepStore {
     this.rowsRestored = listener;
   }
 
+  writeError(): undefined {}
+
   oldestWriteAgeMs(): number {
     return 0;
   }
