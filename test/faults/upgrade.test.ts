@@ -124,7 +124,7 @@ describe("faults: a rolling upgrade from the previous release", function () {
 
     const redis = openRedis(`redis://${node.redis}`);
     await once(redis, "ready");
-    // The timeout of Redis commands is fixed and under a second, so a busy machine can exceed it.
+    // The previous release cannot raise its Redis timeout of 800 ms, which a busy machine can exceed.
     await redis
       .incr("counter")
       .catch((error: Error) => expect(error.message).to.match(/^(?:UNCERTAIN|LOADING) /))
