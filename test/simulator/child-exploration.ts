@@ -6,6 +6,7 @@ import {
   type Exploration,
   type ExplorationProgress,
   type ExplorationRange,
+  listSeeds,
 } from "./exploration.ts";
 
 /** Runs ranges of seeds in child processes. */
@@ -49,14 +50,12 @@ export async function exploreInChildren(
   const abortOnCrash = new AbortController();
   const signal =
     range.signal === undefined ? abortOnCrash.signal : AbortSignal.any([range.signal, abortOnCrash.signal]);
-  let next = range.from;
-  const end = range.from + range.count;
+  const seeds = listSeeds(range);
   const seedsPerChild = Math.min(MAX_SEEDS_PER_CHILD, Math.ceil(range.count / jobs));
   const runWorker = async (): Promise<void> => {
-    while (next < end && !signal.aborted && !(range.stopAtFirst && totals.failed.length > 0)) {
-      const from = next;
-      next = Math.min(end, from + seedsPerChild);
-      const childRange = { from, count: next - from, stopAtFirst: range.stopAtFirst, signal };
+    while (seeds.length > 0 && !signal.aborted && !(range.stopAtFirst && totals.failed.length > 0)) {
+      const from = seeds[0]!;
+      const childRange = { ...range, from, count: seeds.splice(0, seedsPerChild).length, signal };
       const childProgress = (snapshot: ExplorationProgress): void => {
         running.set(from, snapshot);
         reportProgress();
@@ -81,8 +80,10 @@ export async function exploreInChild(
   main: string,
   range: Omit<ExplorationRange, "progress"> & Progress,
 ): Promise<Exploration> {
-  const { from, count, stopAtFirst, signal, progress } = range;
+  const { from, count, features = [], workloads, stopAtFirst, signal, progress } = range;
   const seeds = ["--json", "--seeds", String(count), "--from", String(from)];
+  if (features.length > 0) seeds.push("--with", features.join());
+  if (workloads !== undefined) seeds.push("--only-workloads", workloads.join());
   const args = [...NODE_OPTIONS, main, ...seeds, ...(stopAtFirst ? ["--stop-at-first"] : [])];
   const child = spawn(process.execPath, args, { stdio: ["ignore", "pipe", "inherit", "ipc"] });
   let output = "";

@@ -28,11 +28,12 @@ import { RingChangeChecker } from "./checkers/ring-changes.ts";
 import { RingChecker } from "./checkers/rings.ts";
 import { TombstoneGcChecker } from "./checkers/tombstone-gc.ts";
 import { decodeValidRecord } from "./checkers/valid-record.ts";
+import { Combinations } from "./combinations.ts";
 import type { CoverageMarks } from "./coverage-marks.ts";
 import { ChangeRoleTracker, markEvent, markHintMarkers } from "./event-marks.ts";
 import { RingObserver } from "./ring-observer.ts";
 import type { Scenario } from "./scenario.ts";
-import type { Violation } from "./violation.ts";
+import { KNOWN_VIOLATIONS, type Violation } from "./violation.ts";
 import { bucketAndKey } from "./workload/bucket.ts";
 import { DotRegistry } from "./workload/dot-registry.ts";
 import { History } from "./workload/history.ts";
@@ -43,6 +44,8 @@ import { simulatedHash } from "./world/simulated-hash.ts";
 import { SimulatedHost } from "./world/simulated-host.ts";
 import { SimulatedNetwork } from "./world/simulated-network.ts";
 import type { Trace } from "./world/trace.ts";
+
+const HANG_LIMIT_MS = 600_000;
 
 /**
  * A simulated cluster: its hosts, network and checkers. It is passive; the nemesis injects faults, clients
@@ -58,6 +61,9 @@ export class Cluster {
   readonly hosts: readonly SimulatedHost[];
   readonly registry: DotRegistry;
   readonly history = new History();
+  readonly combinations = new Combinations();
+  /** The keys whose replicas must converge, named as in workload/bucket.ts. Each workload adds its own. */
+  readonly keys: Set<string>;
   /** By row key: called when a process passes an encoded record to its store. */
   readonly storeObservers = new Map<string, (record: Uint8Array, process: object) => void>();
   readonly hints = new HintChecker({
@@ -128,6 +134,7 @@ export class Cluster {
    */
   readonly corruptTrees = new Set<NodeId>();
   readonly violations: Violation[] = [];
+  readonly knownViolations: Violation[] = [];
   readonly #changeRoles = new ChangeRoleTracker();
   readonly #purgeDelayer = new PurgeDelayer(this);
   readonly #ringObserver: RingObserver = new RingObserver(this);
@@ -143,6 +150,7 @@ export class Cluster {
 
   constructor(scenario: Scenario, trace: Trace, marks: CoverageMarks) {
     this.scenario = scenario;
+    this.keys = new Set(scenario.keys);
     this.#ids = scenario.nodes.map(({ id }) => id);
     this.random = SeededRandom.fromSeed(scenario.seed);
     this.trace = trace;
@@ -179,17 +187,9 @@ export class Cluster {
     this.hosts = scenario.nodes.map((node) => this.#createHost(node));
   }
 
-  /** The keys of all workloads that run during fault injection. */
-  get keys(): readonly string[] {
-    const {
-      keys,
-      lwwKeys = [],
-      outageKeys = [],
-      documentKeys = [],
-      agingKeys = [],
-      counterKey = [],
-    } = this.scenario;
-    return [...keys, ...lwwKeys, ...outageKeys, ...documentKeys, ...agingKeys].concat(counterKey);
+  /** The running hosts that are members of their own active ring. */
+  get members(): SimulatedHost[] {
+    return this.hosts.filter(({ node }) => node?.ring.isMember() === true);
   }
 
   /** All nodes have the same settings. */
@@ -202,7 +202,22 @@ export class Cluster {
   }
 
   get hasTombstoneGc(): boolean {
-    return this.scenario.idleMs !== undefined;
+    return this.scenario.settings.tombstoneGcIntervalMs !== undefined;
+  }
+
+  sleep(durationMs: number): Promise<void> {
+    return new Promise((resolve) => this.loop.after(durationMs, resolve));
+  }
+
+  /** Drives the event loop until `work` is done. If it hangs, reports a violation and resolves to undefined. */
+  async complete<T>(description: string, work: Promise<T>): Promise<T | undefined> {
+    let isDone = false;
+    const done = (): void => void (isDone = true);
+    work.then(done, done);
+    await this.loop.runUntil(this.loop.nowMs + HANG_LIMIT_MS, () => isDone);
+    if (isDone) return work;
+    this.reportViolation("deadline_missed", `${description} did not finish in ${HANG_LIMIT_MS} ms`);
+    return undefined;
   }
 
   /** Records that a node received a request and may work on it until `untilMs`. */
@@ -222,7 +237,8 @@ export class Cluster {
 
   reportViolation(kind: Violation["kind"], detail: string): void {
     this.trace.line(this.loop.nowMs, `VIOLATION ${kind}: ${detail}`);
-    if (this.violations.length < 20) this.violations.push({ kind, atMs: this.loop.nowMs, detail });
+    const list = KNOWN_VIOLATIONS.includes(kind) ? this.knownViolations : this.violations;
+    if (list.length < 20) list.push({ kind, atMs: this.loop.nowMs, detail });
   }
 
   /** Records an event that may cause these nodes to lose a message or miss a response. */
@@ -341,7 +357,7 @@ export class Cluster {
   }
 
   #ownerSetsForRow(rowKey: string): (readonly NodeId[])[] {
-    const key = this.keys.find((each) => rowKeyFor(each) === rowKey);
+    const key = [...this.keys].find((each) => rowKeyFor(each) === rowKey);
     return key === undefined ? [] : this.ownerSets(key);
   }
 
@@ -415,7 +431,19 @@ export class Cluster {
       this.storeObservers.get(toRowKey(incoming.position))?.(incoming.record, ports);
       return store(incoming);
     };
-    return new DynamoNode(ports);
+    const quarantineData: NodePorts["quarantineData"] = (parts, reason) => {
+      if (reason === "corrupt")
+        this.#onCorruptDatabaseReplaced(this.host(ports.self), parts.includes("data"));
+      ports.quarantineData(parts, reason);
+    };
+    return new DynamoNode({ ...ports, quarantineData });
+  }
+
+  #onCorruptDatabaseReplaced(host: SimulatedHost, isData: boolean): void {
+    this.marks.hit("corrupt database replaced");
+    if (isData) this.losses.onDatabaseLoss(host.id, "emptied");
+    this.recordDataLoss(host);
+    this.claims.markPossiblyStale(host.id);
   }
 
   #onSend(from: NodeId, to: NodeId, message: Uint8Array): void {
@@ -442,6 +470,9 @@ export class Cluster {
     this.trace.line(this.loop.nowMs, `${id.slice(-2)} ${event.kind}`);
     this.expiry.poll();
     markEvent(event, this.marks, this.scenario);
+    if (event.kind === "rows_expired") this.combinations.record("expiry_sweep");
+    if (event.kind === "tombstone_gc_round_finished" && event.collected > 0)
+      this.combinations.record("tombstone_gc");
     if (event.kind === "fallback_used" && event.fallbackId === id)
       this.marks.hit("fallback node coordinated");
     if (event.kind === "peer_down") this.#onMarkedDown(id, event.peerId as NodeId, event.reason);

@@ -1,4 +1,5 @@
 import { expect } from "chai";
+import { ALL_PAIRS } from "./combinations.ts";
 import { type Mark, RARE_MARKS, REQUIRED_MARKS } from "./coverage-marks.ts";
 import { emptyExploration, explore, type Exploration } from "./exploration.ts";
 import {
@@ -14,11 +15,10 @@ describe("simulator: exploration summary", () => {
   const ALL: readonly Mark[] = [...REQUIRED_MARKS, ...RARE_MARKS];
   const summary = (fields: Partial<Exploration>, count: number): ReturnType<typeof summarize> =>
     summarize(
-      { ...emptyExploration(), seeds: count, ...fields },
+      { ...emptyExploration(), seeds: count, pairs: hits(ALL_PAIRS), ...fields },
       { from: 1, count, at: "2026-01-02T03:04:05.000Z", commit: "abc1234" },
     );
-  const hits = (marks: readonly Mark[]): Exploration["marks"] =>
-    Object.fromEntries(marks.map((mark) => [mark, 1]));
+  const hits = (names: readonly string[]) => Object.fromEntries(names.map((name) => [name, 1]));
 
   it("fails a run of 1,000 seeds that misses a mark and names it, but only reports the mark for a shorter run", () => {
     const marks = hits(ALL.filter((mark) => mark !== "network partition"));
@@ -29,6 +29,13 @@ describe("simulator: exploration summary", () => {
     expect(listFailures(shortRun)).to.deep.equal([]);
     expect(summaryLine(shortRun)).to.match(/marks never hit: network partition$/);
     expect(listFailures(summary({ marks: hits(ALL) }, SEEDS_FOR_MARKS))).to.deep.equal([]);
+  });
+
+  it("fails a run of 1,000 seeds that never combines a pair, and names it", () => {
+    const pairs = hits(ALL_PAIRS.filter((pair) => pair !== "expiry + tombstone_gc"));
+    expect(listFailures(summary({ marks: hits(ALL), pairs }, SEEDS_FOR_MARKS))).to.deep.equal([
+      "never combined: expiry + tombstone_gc",
+    ]);
   });
 
   it("requires the rare marks only from 10,000 seeds", () => {

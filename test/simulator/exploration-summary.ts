@@ -1,10 +1,11 @@
 import { readFileSync, writeFileSync } from "node:fs";
+import { ALL_PAIRS, type Pair } from "./combinations.ts";
 import { type Mark, RARE_MARKS, REQUIRED_MARKS } from "./coverage-marks.ts";
 import { type Exploration, missingMarks } from "./exploration.ts";
 
 /** Summarizes an exploration, decides whether it passed, and stores the summary in exploration.json. */
 
-/** An exploration of this many seeds must hit every mark that is not rare. */
+/** An exploration of this many seeds must hit every mark that is not rare, and combine every pair. */
 export const SEEDS_FOR_MARKS = 1_000;
 /**
  * An exploration of this many seeds must also hit the rare marks. The rarest occurs about once in a thousand
@@ -28,7 +29,10 @@ export interface ExplorationSummary {
   readonly events: number;
   /** The seeds that violated an invariant. */
   readonly violated: readonly number[];
+  /** The number of seeds that showed each kind in `KNOWN_VIOLATIONS`. */
+  readonly known: Readonly<Record<string, number>>;
   readonly marksNeverHit: readonly Mark[];
+  readonly pairsNeverCombined: readonly Pair[];
 }
 
 export function summarize(
@@ -46,7 +50,9 @@ export function summarize(
     acknowledgedWrites: result.acknowledged,
     events: result.events,
     violated: result.failed.map(({ seed }) => seed).toSorted((a, b) => a - b),
+    known: Object.fromEntries(Object.entries(result.known).map(([kind, seeds]) => [kind, seeds.length])),
     marksNeverHit: missingMarks(result, [...REQUIRED_MARKS, ...RARE_MARKS]),
+    pairsNeverCombined: ALL_PAIRS.filter((pair) => result.pairs[pair] === undefined),
   };
 }
 
@@ -68,6 +74,8 @@ export function listFailures(summary: ExplorationSummary): string[] {
       `missed ${missedMarks.length} of the required coverage marks (coverage-marks.ts): ${missedMarks.join(", ")}`,
     );
   }
+  if (seeds >= SEEDS_FOR_MARKS && summary.pairsNeverCombined.length > 0)
+    lines.push(`never combined: ${summary.pairsNeverCombined.join(", ")}`);
   return lines;
 }
 

@@ -1,6 +1,8 @@
+import type { Pair } from "./combinations.ts";
 import type { Mark } from "./coverage-marks.ts";
+import { generateScenario, hasFeature, type WorkloadName } from "./scenario.ts";
 import { simulate } from "./simulation.ts";
-import type { Violation } from "./violation.ts";
+import type { Violation, ViolationKind } from "./violation.ts";
 
 /** Runs a range of seeds in this process and aggregates the results. */
 
@@ -16,12 +18,20 @@ export interface Exploration {
   /** For each seed that converged, the time from the last fault to convergence. */
   readonly convergedMs: number[];
   readonly failed: { readonly seed: number; readonly violations: readonly Violation[] }[];
+  /** The seeds that showed each kind of known violation. */
+  readonly known: Partial<Record<ViolationKind, number[]>>;
   readonly marks: Partial<Record<Mark, number>>;
+  /** The number of seeds in which each pair occurred. */
+  readonly pairs: Partial<Record<Pair, number>>;
 }
 
 export interface ExplorationRange {
   readonly from: number;
   readonly count: number;
+  /** Skips the seeds that lack one of these features (`hasFeature`). They do not count. */
+  readonly features?: readonly string[] | undefined;
+  /** Replaces the workloads of every seed. */
+  readonly workloads?: readonly WorkloadName[] | undefined;
   readonly stopAtFirst: boolean;
   /** Stops the exploration after the current seed. The result covers the seeds that ran until then. */
   readonly signal?: AbortSignal | undefined;
@@ -45,20 +55,35 @@ export function emptyExploration(): Exploration {
     staleReads: 0,
     convergedMs: [],
     failed: [],
+    known: {},
     marks: {},
+    pairs: {},
   };
 }
 
-export async function explore({
+/** Stops looking for a combination of features that no seed has. */
+const MAX_SKIPPED_SEEDS = 100_000;
+
+export function listSeeds({
   from,
   count,
-  stopAtFirst,
-  signal,
-  progress,
-}: ExplorationRange): Promise<Exploration> {
+  features = [],
+  workloads,
+}: Omit<ExplorationRange, "progress">): number[] {
+  const seeds: number[] = [];
+  for (let seed = from; seeds.length < count; seed++) {
+    if (seed - (seeds.at(-1) ?? from) > MAX_SKIPPED_SEEDS)
+      throw new Error(`no seed has ${features.join(" and ")}`);
+    if (features.every((name) => hasFeature(generateScenario(seed, workloads), name))) seeds.push(seed);
+  }
+  return seeds;
+}
+
+export async function explore(range: ExplorationRange): Promise<Exploration> {
+  const { workloads, stopAtFirst, signal, progress } = range;
   const totals = emptyExploration();
-  for (let seed = from; seed < from + count; seed++) {
-    const report = await simulate(seed);
+  for (const seed of listSeeds(range)) {
+    const report = await simulate(generateScenario(seed, workloads));
     totals.seeds += 1;
     totals.operations += report.operations;
     totals.acknowledged += report.acknowledged;
@@ -67,7 +92,10 @@ export async function explore({
     totals.reads += report.reads;
     totals.staleReads += report.staleReads;
     if (report.convergedMs !== undefined) totals.convergedMs.push(Math.round(report.convergedMs));
-    addMarks(totals.marks, report.marks.counts());
+    addCounts(totals.marks, report.marks.counts());
+    for (const pair of report.pairs) addCounts(totals.pairs, { [pair]: 1 });
+    for (const kind of new Set(report.knownViolations.map((each) => each.kind)))
+      (totals.known[kind] ??= []).push(seed);
     if (report.violations.length > 0) totals.failed.push({ seed, violations: report.violations });
     progress(totals);
     if (stopAtFirst && totals.failed.length > 0) break;
@@ -89,12 +117,14 @@ export function addExploration(totals: Exploration, part: Exploration): void {
   totals.staleReads += part.staleReads;
   totals.convergedMs.push(...part.convergedMs);
   totals.failed.push(...part.failed);
-  addMarks(totals.marks, part.marks);
+  addCounts(totals.marks, part.marks);
+  addCounts(totals.pairs, part.pairs);
+  for (const [kind, seeds] of Object.entries(part.known))
+    (totals.known[kind as ViolationKind] ??= []).push(...seeds);
 }
 
-function addMarks(totals: Partial<Record<Mark, number>>, part: Partial<Record<Mark, number>>): void {
-  for (const [mark, count] of Object.entries(part) as [Mark, number][])
-    totals[mark] = (totals[mark] ?? 0) + count;
+function addCounts(totals: Partial<Record<string, number>>, part: Partial<Record<string, number>>): void {
+  for (const [name, count = 0] of Object.entries(part)) totals[name] = (totals[name] ?? 0) + count;
 }
 
 /** Returns the required marks that the exploration never hit. */

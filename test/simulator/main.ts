@@ -2,6 +2,7 @@ import { join } from "node:path";
 import { parseArgs } from "node:util";
 import { treeCommit } from "../tree-commit.ts";
 import { exploreInChildren } from "./child-exploration.ts";
+import { ALL_PAIRS, type Pair } from "./combinations.ts";
 import { type Exploration, type ExplorationProgress, explore } from "./exploration.ts";
 import {
   type ExplorationSummary,
@@ -15,7 +16,7 @@ import {
 import { runMutants } from "./mutants/runner.ts";
 import { ROOT } from "./mutants/mutated-build.ts";
 import { shrinkMutant } from "./mutants/shrink-mutant.ts";
-import { describe, generateScenario } from "./scenario.ts";
+import { describe, FEATURE_NAMES, generateScenario, type Scenario, WORKLOAD_NAMES } from "./scenario.ts";
 import { describeRegression, readRegression, writeRegression } from "./regression.ts";
 import type { Schedule } from "./schedule.ts";
 import { shrink } from "./shrink.ts";
@@ -28,6 +29,8 @@ const HELP = `DynamoKV's deterministic simulator: runs the core with simulated t
   npm run sim -- --seed N             replay one seed and print its trace and violations
   npm run sim -- --seeds COUNT        explore seeds; exit with 1 if a seed fails, the run is interrupted,
                                       or a run of ${SEEDS_FOR_MARKS} seeds or more misses a required coverage mark
+                                      or never combines some workload with another or with a fault
+      [--with A,B]                      only seeds that have these workloads, phases or faults, or "idle"
       [--from N] [--jobs J]             first seed (1), number of processes (1)
       [--write]                         save the summary in test/simulator/exploration.json
   npm run sim -- --mutants            apply each mutant to a copy of the sources; all must be detected
@@ -36,11 +39,15 @@ const HELP = `DynamoKV's deterministic simulator: runs the core with simulated t
       [--write]                         save the results in test/simulator/mutants/detections.json
   npm run sim -- --shrink N           minimize the failing seed N
       [--out FILE] [--only NAME]        save it as a regression, apply this mutant first
+      [--violation KIND]                the violation to preserve (the first)
   npm run sim -- --replay FILE        replay a regression
+  --only-workloads A,B                with --seed, --seeds or --shrink: replace the seed's workloads
   --quiet                             with --seed: do not print the trace
   --json                              print the result as one line of JSON
 
 On SIGINT or SIGTERM, --seeds and --mutants finish the running seeds and report the results so far.
+
+Workloads: ${WORKLOAD_NAMES.join(", ")}
 `;
 
 /** The maximum number of failed seeds that are listed individually. */
@@ -61,6 +68,9 @@ const { values } = parseArgs({
     from: { type: "string" },
     jobs: { type: "string" },
     only: { type: "string" },
+    with: { type: "string" },
+    "only-workloads": { type: "string" },
+    violation: { type: "string" },
     shrink: { type: "string" },
     out: { type: "string" },
     replay: { type: "string" },
@@ -73,6 +83,8 @@ const { values } = parseArgs({
     help: { type: "boolean" },
   },
 });
+
+const workloads = namesOption("only-workloads", WORKLOAD_NAMES);
 
 process.exitCode = await main();
 
@@ -87,7 +99,7 @@ async function main(): Promise<number> {
     });
   if (values.shrink !== undefined) return shrinkSeed(integerOption("shrink", 1));
   if (values.replay !== undefined) return replay(readRegression(values.replay).schedule);
-  if (values.seed !== undefined) return replay(integerOption("seed", 1));
+  if (values.seed !== undefined) return replay(generateScenario(integerOption("seed", 1), workloads));
   if (values.seeds !== undefined) return runExploration();
   process.stdout.write(HELP);
   return values.help === true ? 0 : 2;
@@ -97,7 +109,11 @@ async function shrinkSeed(seed: number): Promise<number> {
   if (values.only !== undefined) return shrinkMutant(values.only, seed, values.out);
   const progress = (steps: number, runs: number): void =>
     void process.stderr.write(`${steps} operations and faults remain after ${runs} runs\n`);
-  const shrunk = await shrink(seed, { maxRuns: MAX_SHRINK_RUNS, progress });
+  const shrunk = await shrink(generateScenario(seed, workloads), {
+    kind: values.violation,
+    maxRuns: MAX_SHRINK_RUNS,
+    progress,
+  });
   if (shrunk === undefined) process.stderr.write(`cannot shrink seed ${seed}: it has no violation\n`);
   else {
     const regression = { seed, mutant: undefined, ...shrunk };
@@ -107,14 +123,19 @@ async function shrinkSeed(seed: number): Promise<number> {
   return shrunk === undefined ? 1 : 0;
 }
 
-async function replay(source: number | Schedule): Promise<number> {
+async function replay(source: Scenario | Schedule): Promise<number> {
   const print = (line: string): void => void process.stdout.write(`${line}\n`);
-  const name = typeof source === "number" ? `seed ${source}` : "schedule";
-  print(`${name}: ${describe(typeof source === "number" ? generateScenario(source) : source.scenario)}`);
+  print(
+    "scenario" in source
+      ? `schedule: ${describe(source.scenario)}`
+      : `seed ${source.seed}: ${describe(source)}`,
+  );
   const report = await simulate(source, values.quiet === true ? undefined : print);
   print(`trace ${report.traceHash}, ${report.events} events, ${report.operations} operations`);
   for (const { kind, atMs, detail } of report.violations)
     print(`VIOLATED at ${atMs.toFixed(3)} ms ${kind}: ${detail}`);
+  for (const { kind, atMs, detail } of report.knownViolations)
+    print(`KNOWN at ${atMs.toFixed(3)} ms ${kind}: ${detail}`);
   print(report.violations.length === 0 ? "no violation" : `${report.violations.length} violations`);
   return report.violations.length === 0 ? 0 : 1;
 }
@@ -135,11 +156,18 @@ async function runExploration(): Promise<number> {
   const range = {
     from: integerOption("from", 1),
     count: integerOption("seeds", 100),
+    features: namesOption("with", FEATURE_NAMES),
+    workloads,
     stopAtFirst: values["stop-at-first"] === true,
     signal: stopSignal(),
   };
-  if (values.write === true && range.count < SEEDS_FOR_MARKS) {
-    process.stderr.write(`--write requires --seeds ${SEEDS_FOR_MARKS} or more\n`);
+  if (
+    values.write === true &&
+    (range.count < SEEDS_FOR_MARKS || (range.features ?? workloads) !== undefined)
+  ) {
+    process.stderr.write(
+      `--write requires --seeds ${SEEDS_FOR_MARKS} or more, without --with or --only-workloads\n`,
+    );
     return 2;
   }
   const jobs = integerOption("jobs", 1);
@@ -194,6 +222,9 @@ function printReport(result: Exploration, summary: ExplorationSummary, elapsedMs
   for (const [mark, hits] of Object.entries(marks).sort(([a], [b]) => (a < b ? -1 : 1)))
     print(`  sometimes ${mark}: ${hits}`);
   for (const mark of summary.marksNeverHit) print(`  NEVER ${mark}`);
+  print(formatPairs(summary.pairsNeverCombined));
+  for (const [kind, seeds] of Object.entries(result.known))
+    print(`known violation ${kind} in ${seeds.length} seeds, such as ${seeds.slice(0, 5).join(" ")}`);
   print(`stale reads: ${result.staleReads} of ${result.reads}; ${formatConvergence(result.convergedMs)}`);
   for (const { seed, violations } of failed.slice(0, MAX_LISTED_FAILURES)) {
     const first = violations[0]!;
@@ -205,6 +236,19 @@ function printReport(result: Exploration, summary: ExplorationSummary, elapsedMs
   print(failures.length === 0 ? "no violation" : failures.join("\n"));
 }
 
+function formatPairs(missing: readonly Pair[]): string {
+  const lines = WORKLOAD_NAMES.flatMap((name) => {
+    const others = missing
+      .filter((pair) => pair.startsWith(`${name} + `))
+      .map((pair) => pair.split(" + ")[1]);
+    return others.length === 0 ? [] : `  NEVER ${name} with ${others.join(", ")}`;
+  });
+  const count = `${ALL_PAIRS.length - missing.length} of ${ALL_PAIRS.length}`;
+  return [`combined ${count} pairs of a workload with a workload, fault or background task`, ...lines].join(
+    "\n",
+  );
+}
+
 function formatConvergence(timesMs: readonly number[]): string {
   const sorted = [...timesMs].sort((a, b) => a - b);
   const percentile = (fraction: number): number =>
@@ -213,6 +257,18 @@ function formatConvergence(timesMs: readonly number[]): string {
     `time to converge after the last fault: ${percentile(0.5)} ms (median), ${percentile(0.99)} ms (p99), ${percentile(1)} ms ` +
     "(maximum)"
   );
+}
+
+/** Returns the names in a comma-separated option, in the order of `known`. */
+function namesOption<Name extends string>(
+  option: "with" | "only-workloads",
+  known: readonly Name[],
+): Name[] | undefined {
+  const names = values[option]?.split(",");
+  const unknown = names?.find((name) => !known.includes(name as Name));
+  if (unknown === undefined) return names && known.filter((name) => names.includes(name));
+  process.stderr.write(`--${option}: ${JSON.stringify(unknown)} is not one of ${known.join(", ")}\n`);
+  return process.exit(2);
 }
 
 function integerOption(name: "seed" | "seeds" | "from" | "jobs" | "shrink", defaultValue: number): number {

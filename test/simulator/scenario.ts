@@ -1,14 +1,53 @@
 import { type NodeId, parseNodeId } from "../../node/core/node-id.ts";
 import type { NodeSettings } from "../../node/core/settings.ts";
-import { DOCUMENT_PREFIX, LWW_PREFIX } from "./workload/bucket.ts";
 import { SeededRandom } from "./world/seeded-random.ts";
 import type { NetworkConditions } from "./world/simulated-network.ts";
 
 /**
- * Generates a scenario from a seed: the cluster, the network conditions, the clients and the enabled fault
- * kinds. This is swarm testing (Groce et al. 2012): each fault kind is disabled in about half of the seeds,
- * because a fault that always occurs would mask the bugs that appear only without it.
+ * Generates a scenario from a seed: the cluster, the network conditions, the workloads and the enabled fault
+ * kinds. This is swarm testing (Groce et al. 2012): each workload and fault kind is disabled in about half of the
+ * seeds, because one that always occurs would mask the bugs that appear only without it.
  */
+
+/** The probability of each workload (simulation.ts). They are chosen independently. */
+const WORKLOAD_ODDS = {
+  registers: 0.6,
+  items: 0.3,
+  expiry: 0.35,
+  scans: 0.3,
+  last_write_wins: 0.3,
+  documents: 0.3,
+  counters: 0.3,
+  locks: 0.3,
+  watches: 0.3,
+  acl: 0.3,
+  quotas: 0.25,
+} as const;
+export type WorkloadName = keyof typeof WORKLOAD_ODDS;
+export const WORKLOAD_NAMES = Object.keys(WORKLOAD_ODDS) as readonly WorkloadName[];
+
+/**
+ * The phases that follow the workloads because they need a quiet cluster, in their order (simulation.ts). Each has the
+ * workload that a seed must have for it, if any, and its probability in those seeds.
+ */
+const PHASE_ODDS = {
+  stability: [undefined, 0.12],
+  sweep: ["expiry", 0.12],
+  lww_contention: ["last_write_wins", 0.5],
+  create_races: ["locks", 0.5],
+  long_outage: ["last_write_wins", 0.1],
+  late_retries: ["registers", 0.1],
+  availability: [undefined, 0.35],
+  delete_failover: ["locks", 0.3],
+  watch_latency: ["watches", 0.3],
+  document_aging: ["documents", 0.2],
+  acl_merge: ["acl", 0.2],
+  contested_counters: ["counters", 0.25],
+  unconfirmed_quarantine: [undefined, 0.1],
+} as const satisfies Record<string, readonly [WorkloadName | undefined, number]>;
+export type PhaseName = keyof typeof PHASE_ODDS;
+export const PHASE_NAMES = Object.keys(PHASE_ODDS) as readonly PhaseName[];
+
 export const FAULT_KINDS = [
   "network_partition",
   "one_way_partition",
@@ -31,18 +70,25 @@ export const FAULT_KINDS = [
   "old_snapshot",
   "ring_state_lost",
   "wall_jump",
+  "corrupt_database",
 ] as const;
 
 /**
- * Four more kinds occur only in certain seeds:
+ * These kinds occur only in certain seeds:
  * - ring_change, with unjoined nodes: nodes join, leave or replace others, or a change is canceled.
  * - lost_majority, with unjoined nodes: at least half of the voters go down once, and the survivors recover
  *   the ring. The others restart when the faults are healed.
- * - pre_gc_restore, with tombstone GC: a disk is restored from a snapshot taken before the last GC round.
+ * - pre_gc_restore, with an idle period: a disk is restored from a snapshot taken before the last GC round.
  * - corrupt_metadata: a node restarts with a corrupt identity row or corrupt acknowledgments.
  */
-export type FaultKind =
-  (typeof FAULT_KINDS)[number] | "ring_change" | "lost_majority" | "pre_gc_restore" | "corrupt_metadata";
+export const RARE_FAULT_KINDS = [
+  "ring_change",
+  "lost_majority",
+  "pre_gc_restore",
+  "corrupt_metadata",
+] as const;
+
+export type FaultKind = (typeof FAULT_KINDS)[number] | (typeof RARE_FAULT_KINDS)[number];
 
 /**
  * Faults that permanently destroy durable data. They target only `Scenario.dataLossNodes`, so that a copy of
@@ -55,6 +101,7 @@ export const DESTRUCTIVE_FAULTS: ReadonlySet<FaultKind> = new Set([
   "old_snapshot",
   "pre_gc_restore",
   "ring_state_lost",
+  "corrupt_database",
 ]);
 
 /**
@@ -100,7 +147,6 @@ export type ScenarioSettings = Pick<
 > &
   /** Set only if tombstone GC is enabled. */
   Partial<Pick<NodeSettings, "tombstoneGcIntervalMs" | "tombstoneGcGraceMs" | "maxRequestTimeoutMs">> &
-  /** Set only if there are documents. */
   Partial<Pick<NodeSettings, "busyCounterIncrements" | "maxDocumentRequests">>;
 
 export interface Scenario {
@@ -115,30 +161,17 @@ export interface Scenario {
   readonly readQuorum: number;
   readonly writeQuorum: number;
   readonly requestTimeoutMs: number;
-  /** "key/sort" is an item. If there are items, clients also read and delete ranges. */
+  readonly workloads: readonly WorkloadName[];
+  readonly phases: readonly PhaseName[];
+  /** The keys that the clients of workload/client.ts share. "key/sort" is an item. */
   readonly keys: readonly string[];
   readonly clients: number;
   readonly operationsPerClient: number;
   readonly maxThinkMs: number;
-  /**
-   * How long all clients are idle halfway through the run, so that GC rounds can succeed. Set only if
-   * tombstone GC is enabled.
-   */
+  /** How long all clients are idle halfway through the run, so that GC rounds and the expiry sweep can complete. */
   readonly idleMs?: number;
-  /** Last-write-wins keys that additional clients write concurrently (workload/lww-clients.ts). */
-  readonly lwwKeys?: readonly string[];
-  /** Last-write-wins keys that are written around a long outage at the end of the run (phases/long-outage.ts). */
-  readonly outageKeys?: readonly string[];
-  /** Documents that additional clients update concurrently (workload/document-clients.ts). */
-  readonly documentKeys?: readonly string[];
-  /** Documents that are updated over several days at the end of the run (phases/document-aging.ts). */
-  readonly agingKeys?: readonly string[];
-  /** A Redis counter that additional clients increment (workload/redis-counter.ts). */
-  readonly counterKey?: string;
-  /** Whether clients also run scans. */
-  readonly scans?: boolean;
-  /** Whether the run includes the watch phase (phases/watches.ts). */
-  readonly watches?: boolean;
+  /** Whether the healed cluster must collect its tombstones before the final checks, which takes a minute. */
+  readonly awaitsGc: boolean;
   /** If set, some values have a TTL, and clients renew them. */
   readonly expiry?: ExpiryScenario;
   /** If set, the maximum delay of purge requests and of later messages on the same link. */
@@ -177,8 +210,6 @@ export interface Scenario {
 export interface ExpiryScenario {
   /** The maximum TTL of a value, excluding renewals. */
   readonly maxTtlMs: number;
-  /** How long all clients are idle halfway through the run, so that nodes purge expired records. */
-  readonly idleMs: number;
 }
 
 export interface BootstrapCrash {
@@ -190,44 +221,45 @@ export interface BootstrapCrash {
   readonly losesRing: boolean;
 }
 
-export function generateScenario(seed: number): Scenario {
+/** `workloads` replaces the seed's own choice. */
+export function generateScenario(seed: number, workloads = generateWorkloads(seed)): Scenario {
   const random = SeededRandom.fromSeed(seed).fork("scenario");
   const baseCluster = generateCluster(random.fork("cluster"));
-  const tombstoneGc = generateTombstoneGc(random.fork("seals"));
-  // With N=1, a change could leave a single node, which purges without sending messages (checkers/tombstone-gc.ts).
-  const extraNodes =
-    baseCluster.replicas === 1 ? [] : generateUnjoinedNodes(random.fork("spares"), baseCluster.nodes);
-  const changes =
-    extraNodes.length === 0
-      ? undefined
-      : generateRingChanges(random.fork("changes"), tombstoneGc !== undefined);
-  const expiry = tombstoneGc === undefined ? generateExpiry(random.fork("expiry")) : undefined;
+  const expiry = workloads.includes("expiry") ? generateExpiry(random.fork("expiry")) : undefined;
+  const idle = generateIdlePeriod(random.fork("idle"), expiry);
+  const hasTombstoneGc = idle !== undefined || random.fork("tombstone GC").chance(0.75);
+  const extraNodes = generateUnjoinedNodes(random.fork("spares"), baseCluster.nodes);
+  const changes = extraNodes.length === 0 ? undefined : generateRingChanges(random.fork("changes"));
   const overrides =
     extraNodes.length > 0
       ? targetLongRequests(random.fork("patience"))
-      : tombstoneGc &&
-        (targetGcRaces(random.fork("forgetting")) ?? targetPreGcRestore(random.fork("restoring")));
+      : idle && (targetGcRaces(random.fork("forgetting")) ?? targetPreGcRestore(random.fork("restoring")));
   const unjoinedNodes = overrides?.unjoinedNodes ?? extraNodes;
   const cluster = { ...baseCluster, ...overrides?.cluster };
   const { nodes, writeQuorum } = cluster;
   const faults = overrides?.faults ?? generateFaultKinds(random.fork("faults"));
   const hasLossyFaults = overrides === undefined && [...faults].some((kind) => !LOSSLESS_FAULTS.has(kind));
-  // More likely with tombstone GC, because only then does a corrupt identity row lead to a quarantine.
-  const corruptsMetadata =
-    hasLossyFaults && random.fork("metadata").chance(tombstoneGc === undefined ? 0.35 : 0.7);
+  // More likely with an idle period, because a corrupt identity row leads to a quarantine only after a GC round.
+  const corruptsMetadata = hasLossyFaults && random.fork("metadata").chance(idle === undefined ? 0.35 : 0.7);
   const clients = random.fork("clients");
   // A recovered ring may have fewer than W owners. A write is then stored only on those, so none of them may
   // lose data.
   const losesMajority = changes?.faults.includes("lost_majority") === true;
   const dataLossCount = losesMajority ? 0 : Math.min(writeQuorum - 1, nodes.length);
-  const documents = generateDocuments(random.fork("documents"));
   return {
     seed,
     ...cluster,
     nodes: [...nodes, ...unjoinedNodes],
     ...(unjoinedNodes.length > 0 && { unjoinedNodes: unjoinedNodes.map(({ id }) => id) }),
     ...generateBootstrapCrash(random.fork("formation"), nodes),
-    keys: generateKeys(random.fork("items"), overrides?.keys ?? clients.pick([1, 1, 2, 3, 5])),
+    workloads,
+    phases: PHASE_NAMES.filter((name) => {
+      const [workload, odds] = PHASE_ODDS[name];
+      return (
+        (workload === undefined || workloads.includes(workload)) && random.fork("phase", name).chance(odds)
+      );
+    }),
+    keys: generateKeys(overrides?.keys ?? clients.pick([1, 1, 2, 3, 5]), workloads.includes("items")),
     clients: overrides?.clients ?? clients.pick([2, 3, 4, 6]),
     operationsPerClient: overrides?.operationsPerClient ?? 15 + clients.below(45),
     maxThinkMs: overrides?.maxThinkMs ?? clients.pick([5, 40, 150, 400]),
@@ -239,34 +271,25 @@ export function generateScenario(seed: number): Scenario {
       ...overrides?.networkConditions,
     },
     maxPipeDelayMs: random.fork("pipes").pick([0.05, 0.5, 5]),
-    ...(tombstoneGc && { idleMs: tombstoneGc.idleMs }),
+    ...(idle && { idleMs: idle.idleMs }),
     ...overrides?.tombstoneGc,
+    awaitsGc: hasTombstoneGc && random.fork("awaits GC").chance(idle === undefined ? 0.2 : 0.7),
     ...(expiry && { expiry }),
-    ...(random.fork("scans").chance(0.25) && { scans: true }),
-    ...(random.fork("watches").chance(0.2) && { watches: true }),
-    ...(!losesMajority &&
-      Math.min(cluster.replicas, nodes.length) > 1 &&
-      generateLwwKeys(random.fork("lww"))),
-    ...(documents?.keys ?? (random.fork("counter").chance(0.3) && { counterKey: `${LWW_PREFIX}-counter` })),
     settings: {
       ...generateSettings(random.fork("settings")),
-      ...documents?.settings,
       ...changes?.settings,
-      ...tombstoneGc?.settings,
+      ...(hasTombstoneGc && generateGcSettings(random.fork("GC settings"))),
+      ...idle?.settings,
     },
     changesPerFold: random.fork("folds").pick([undefined, 1, 3]),
     clockDrift: random.fork("drift").pick([0.0001, 0.001, 0.003]),
-    // No GC round succeeds if disks are frequently rolled back by a few seconds, so only "pre_gc_restore"
-    // rolls them back here.
     faults: new Set([
       ...(changes?.faults ?? []),
-      ...(tombstoneGc === undefined ? faults : without(faults, "old_snapshot")),
+      ...faults,
       ...(corruptsMetadata ? (["corrupt_metadata"] as const) : []),
     ]),
     faultEveryMs:
-      overrides?.faultEveryMs ??
-      tombstoneGc?.faultEveryMs ??
-      generateFaultInterval(random.fork("pace"), expiry),
+      overrides?.faultEveryMs ?? idle?.faultEveryMs ?? random.fork("pace").pick([150, 400, 1_000]),
     dataLossNodes: new Set(
       random
         .fork("fragile")
@@ -276,46 +299,32 @@ export function generateScenario(seed: number): Scenario {
   };
 }
 
-/**
- * In one in three seeds with several keys, the keys after the first are replaced by items: a collection under
- * the first key, and one item under another key, which no range of the first may return.
- */
-function generateKeys(random: SeededRandom, count: number): string[] {
-  if (count === 1 || !random.chance(1 / 3)) return Array.from({ length: count }, (_, i) => `k${i}`);
-  return ["k0", ...["a", "b", "ba", "c"].slice(0, count + 1).map((sort) => `k0/${sort}`), "k1/a"];
+/** Whether the scenario has the workload, phase or fault kind of this name, or `idle` for an idle period. */
+export function hasFeature({ workloads, phases, faults, idleMs }: Scenario, name: string): boolean {
+  return [...workloads, ...phases, ...faults, idleMs !== undefined && "idle"].includes(name);
 }
 
-/**
- * Of the seeds with several replicas, three in ten write these keys during fault injection, and one in twelve
- * ends with a long outage.
- */
-function generateLwwKeys(random: SeededRandom): Pick<Scenario, "lwwKeys" | "outageKeys"> {
-  const keys = (name: string, length: number): string[] =>
-    Array.from({ length }, (_, i) => `${LWW_PREFIX}-${name}${i}`);
-  return {
-    ...(random.chance(0.3) && { lwwKeys: keys("k", 24) }),
-    ...(random.chance(0.08) && { outageKeys: keys("outage", 40) }),
-  };
+export const FEATURE_NAMES = [
+  ...WORKLOAD_NAMES,
+  ...PHASE_NAMES,
+  ...FAULT_KINDS,
+  ...RARE_FAULT_KINDS,
+  "idle",
+] as const;
+export type FeatureName = (typeof FEATURE_NAMES)[number];
+
+/** Scans, watches and quotas observe the keys of others, so a seed that would write no key gets registers. */
+function generateWorkloads(seed: number): readonly WorkloadName[] {
+  const random = SeededRandom.fromSeed(seed).fork("workloads");
+  const chosen = WORKLOAD_NAMES.filter((name) => random.fork(name).chance(WORKLOAD_ODDS[name]));
+  const writesKeys = chosen.some((name) => !["scans", "watches", "acl", "quotas"].includes(name));
+  return writesKeys ? chosen : ["registers", ...chosen];
 }
 
-/**
- * Adds documents to one in three seeds, of which two in five also let some age. Small limits make counters busy
- * and requests forgotten within a short run.
- */
-function generateDocuments(random: SeededRandom) {
-  if (!random.chance(1 / 3)) return undefined;
-  const names = (...kinds: string[]): string[] => kinds.map((kind) => `${DOCUMENT_PREFIX}-${kind}`);
-  const optional = [...names("counting", "removing"), `${LWW_PREFIX}-replaced`];
-  return {
-    keys: {
-      documentKeys: [...names("replaced", "expiring"), random.pick(optional)],
-      ...(random.chance(0.4) && { agingKeys: names("aging-counting", "aging-removing") }),
-    },
-    settings: {
-      busyCounterIncrements: random.pick([2, 4, 16]),
-      maxDocumentRequests: random.pick([8, 128, 128]),
-    },
-  };
+/** The items are a collection under the first key, and one item under another key, which no range of the first may return. */
+function generateKeys(count: number, hasItems: boolean): string[] {
+  const items = [...["a", "b", "ba", "c"].slice(0, count + 1).map((sort) => `k0/${sort}`), "k1/a"];
+  return [...Array.from({ length: count }, (_, i) => `k${i}`), ...(hasItems ? items : [])];
 }
 
 /**
@@ -346,51 +355,43 @@ function generateUnjoinedNodes(random: SeededRandom, nodes: Scenario["nodes"]): 
  * Generates the additional faults and settings of a seed with ring changes. A few of these seeds lose a
  * majority.
  */
-function generateRingChanges(random: SeededRandom, hasTombstoneGc: boolean) {
-  // GC rounds do not consult a node that a ring recovery removed, so it could resurrect purged values.
-  const losesMajority = !hasTombstoneGc && random.chance(0.12);
+function generateRingChanges(random: SeededRandom) {
+  const losesMajority = random.chance(0.12);
   const faults: readonly FaultKind[] = losesMajority ? ["ring_change", "lost_majority"] : ["ring_change"];
   // Delays handoff so that hints outlive the ownership that they were written for.
   const settings = random.chance(0.15) ? { handoffIntervalMs: 60_000 } : {};
   return { faults, settings };
 }
 
-/** Enables tombstone GC in one in five seeds. */
-function generateTombstoneGc(random: SeededRandom) {
-  if (!random.chance(0.2)) return undefined;
-  const tombstoneGcIntervalMs = random.pick([1_000, 5_000]);
-  const settings = {
-    tombstoneGcIntervalMs,
+function generateGcSettings(random: SeededRandom) {
+  return {
+    tombstoneGcIntervalMs: random.pick([1_000, 5_000]),
     tombstoneGcGraceMs: TOMBSTONE_GC_GRACE_MS,
     maxRequestTimeoutMs: TOMBSTONE_GC_GRACE_MS / 4,
-    // The long intervals make hints outlive GC rounds. Otherwise no hints would remain once all members are
-    // up.
-    handoffIntervalMs: random.pick([2_000, 150_000, 300_000]),
   };
+}
+
+/** In one in five seeds the clients pause for longer than a GC round, and faults are rare enough for some to succeed. */
+function generateIdlePeriod(random: SeededRandom, expiry: ExpiryScenario | undefined) {
+  if (!random.chance(0.2)) return undefined;
+  // The long intervals make hints outlive GC rounds. Otherwise no hints would remain once all members are up.
+  const settings = { handoffIntervalMs: random.pick([2_000, 150_000, 300_000]) };
+  // Ends while a GC round is purging, so that clients write deleted keys at that moment.
+  const untilPurgeMs = random.between(TOMBSTONE_GC_GRACE_MS, TOMBSTONE_GC_GRACE_MS + 6_000);
   return {
     settings,
-    // The last option ends while a GC round is purging, so that clients write deleted keys at that moment.
-    idleMs: random.pick([
-      70_000,
-      110_000,
-      random.fork("rest").between(TOMBSTONE_GC_GRACE_MS, TOMBSTONE_GC_GRACE_MS + 6_000),
-    ]),
-    faultEveryMs: random.pick([400, 5_000, 20_000]),
+    idleMs: random.pick(
+      expiry === undefined ? [untilPurgeMs, 70_000] : [untilPurgeMs, 70_000, UNTIL_SWEEP_MS],
+    ),
+    faultEveryMs: random.pick([1_000, 5_000, 20_000]),
   };
 }
 
-/** Enables TTLs in one in five seeds without tombstone GC. */
-function generateExpiry(random: SeededRandom): ExpiryScenario | undefined {
-  if (!random.chance(0.2)) return undefined;
-  return { maxTtlMs: random.pick([2_000, 10_000, 30_000]), idleMs: random.pick([0, 150_000]) };
-}
+/** The sweep runs every minute, and purges what expired a minute earlier. */
+const UNTIL_SWEEP_MS = 150_000;
 
-function generateFaultInterval(random: SeededRandom, expiry: ExpiryScenario | undefined): number {
-  return random.pick((expiry?.idleMs ?? 0) > 0 ? [5_000, 10_000, 20_000] : [150, 400, 1_000]);
-}
-
-function without(faults: ReadonlySet<FaultKind>, kind: FaultKind): ReadonlySet<FaultKind> {
-  return new Set([...faults].filter((each) => each !== kind));
+function generateExpiry(random: SeededRandom): ExpiryScenario {
+  return { maxTtlMs: random.pick([2_000, 10_000, 30_000]) };
 }
 
 function generateSettings(random: SeededRandom): ScenarioSettings {
@@ -404,6 +405,9 @@ function generateSettings(random: SeededRandom): ScenarioSettings {
     scrubIntervalMs: random.fork("scrub").pick([2_000, 5_000, 15_000]),
     maxSiblings: random.fork("siblings").pick([100, 100, 100, 4]),
     readCacheBytes: random.fork("cache").pick([0, 10_000, 2 ** 20]),
+    // Small limits make counters busy and requests forgotten within a short run.
+    busyCounterIncrements: random.fork("busy").pick([2, 4, 16]),
+    maxDocumentRequests: random.fork("requests").pick([8, 128, 128]),
   };
 }
 
@@ -436,21 +440,11 @@ function generateCluster(random: SeededRandom) {
   };
 }
 
-/** The random stream of a fault kind, if it differs from its name. Changing one invalidates the recorded seeds. */
-const STREAMS: Partial<Record<FaultKind, string>> = {
-  network_partition: "netsplit",
-  one_way_partition: "one_way_netsplit",
-  corrupt_row: "rotten_row",
-  corrupt_leaf: "rotten_leaf",
-  corrupt_root: "rotten_root",
-  ring_state_lost: "lost_ring",
-};
-
 function generateFaultKinds(random: SeededRandom): ReadonlySet<FaultKind> {
   if (random.chance(0.1)) return new Set();
   const selector = random.fork("focus").unit();
   const kinds = selector < 0.1 ? LOSSLESS_FAULTS : selector < 0.2 ? RECOVERY_FAULTS : FAULT_KINDS;
-  return new Set([...kinds].filter((kind) => random.fork(STREAMS[kind] ?? kind).chance(0.45)));
+  return new Set([...kinds].filter((kind) => random.fork(kind).chance(0.45)));
 }
 
 function generateNetworkConditions(random: SeededRandom): NetworkConditions {
@@ -474,7 +468,9 @@ export function describe(scenario: Scenario): string {
   return (
     `${nodes.length} nodes in ${zones} zones, N=${replicas} R=${readQuorum} W=${writeQuorum}, ` +
     `${networkConditions.kind} up to ${networkConditions.maxLatencyMs} ms, ${clients} clients x ${operationsPerClient} ` +
-    `operations on ${scenario.keys.length} keys, faults: ${[...scenario.faults].join(" ") || "none"}, ` +
+    `operations on ${scenario.keys.length} keys, ` +
+    `workloads: ${scenario.workloads.join(" ")}, phases: ${scenario.phases.join(" ") || "none"}, ` +
+    `tombstone GC ${scenario.settings.tombstoneGcIntervalMs === undefined ? "off" : "on"}, faults: ${[...scenario.faults].join(" ") || "none"}, ` +
     `may lose data: ${[...scenario.dataLossNodes].map((id) => id.slice(-2)).join(" ") || "none"}`
   );
 }
@@ -527,7 +523,7 @@ function targetLongRequests(random: SeededRandom): ScenarioOverrides | undefined
 }
 
 /**
- * Some seeds with tombstone GC target one of two races. In the first, a member is down for longer than a GC
+ * Some seeds with an idle period target one of two races. In the first, a member is down for longer than a GC
  * round and has missed the deletes when the clients go idle, so the round must not succeed. In the second,
  * deleted keys are written again while their purge requests are in flight.
  */
@@ -561,7 +557,7 @@ function targetGcRaces(random: SeededRandom): ScenarioOverrides | undefined {
 }
 
 /**
- * In some seeds with tombstone GC, a disk is restored once or twice from a snapshot taken before a GC round,
+ * In some seeds with an idle period, a disk is restored once or twice from a snapshot taken before a GC round,
  * after all other nodes have purged the keys that were deleted since.
  */
 function targetPreGcRestore(random: SeededRandom): ScenarioOverrides | undefined {

@@ -1,12 +1,13 @@
+import type { Scenario } from "./scenario.ts";
 import type { Schedule, ScheduledFaults } from "./schedule.ts";
-import { simulate } from "./simulation.ts";
+import { type RunReport, simulate } from "./simulation.ts";
 import type { ScheduledOperation } from "./workload/history.ts";
 import type { NetworkConditions } from "./world/simulated-network.ts";
 import type { ViolationKind } from "./violation.ts";
 
 /**
- * Minimizes a failing run with delta debugging (ddmin: Zeller and Hildebrandt 2002). It removes operations
- * and faults, first in halves and quarters and finally one at a time, as long as the same violation still
+ * Minimizes a failing run with delta debugging (ddmin: Zeller and Hildebrandt 2002). It removes phases, workloads,
+ * operations and faults, first in halves and quarters and finally one at a time, as long as the same violation still
  * occurs, and then simplifies the network conditions. What remains is mostly what the failure requires.
  */
 export interface ShrinkResult {
@@ -21,27 +22,51 @@ type Step =
   | { readonly kind: "fault"; readonly fault: ScheduledFaults["timed"][number] }
   | { readonly kind: "commit"; readonly crash: ScheduledFaults["commits"][number] };
 
-/** Returns undefined if the seed has no violation. */
+/** Preserves the first violation of this kind, or of any. Returns undefined if the scenario has none. */
 export async function shrink(
-  seed: number,
-  { maxRuns, progress }: { maxRuns: number; progress: (steps: number, runs: number) => void },
+  scenario: Scenario,
+  options: { kind: string | undefined; maxRuns: number; progress: (steps: number, runs: number) => void },
 ): Promise<ShrinkResult | undefined> {
-  const first = await simulate(seed);
-  const violation = first.violations[0]?.kind;
+  const { maxRuns, progress } = options;
+  const first = await simulate(scenario);
+  const violation = listKinds(first).find((kind) => kind === (options.kind ?? kind));
   if (violation === undefined) return undefined;
   let runs = 1;
   const stillFails = async (schedule: Schedule): Promise<boolean> => {
     if (runs >= maxRuns) return false;
     runs += 1;
-    return (await simulate(schedule)).violations.some(({ kind }) => kind === violation);
+    return listKinds(await simulate(schedule)).includes(violation);
   };
-  const steps = await ddmin(listSteps(first.schedule), async (remaining) => {
-    const fails = await stillFails(buildSchedule(first.schedule, remaining));
+  const base = await removeFeatures(first.schedule, stillFails);
+  const steps = await ddmin(listSteps(base), async (remaining) => {
+    const fails = await stillFails(buildSchedule(base, remaining));
     if (fails) progress(remaining.length, runs);
     return fails;
   });
-  const schedule = await simplifyScenario(buildSchedule(first.schedule, steps), stillFails);
-  return { violation, schedule, runs };
+  const reduced = await removeFeatures(buildSchedule(base, steps), stillFails);
+  return { violation, schedule: await simplifyScenario(reduced, stillFails), runs };
+}
+
+function listKinds({ violations, knownViolations }: RunReport): ViolationKind[] {
+  return [...violations, ...knownViolations].map(({ kind }) => kind);
+}
+
+/** Removes the phases and workloads that the failure does not need. */
+async function removeFeatures(
+  schedule: Schedule,
+  stillFails: (schedule: Schedule) => Promise<boolean>,
+): Promise<Schedule> {
+  const { phases, workloads } = schedule.scenario;
+  const keeping = (names: readonly string[]): Schedule => ({
+    ...schedule,
+    scenario: {
+      ...schedule.scenario,
+      phases: phases.filter((name) => names.includes(name)),
+      workloads: workloads.filter((name) => names.includes(name)),
+      awaitsGc: schedule.scenario.awaitsGc && names.includes("GC"),
+    },
+  });
+  return keeping(await ddmin(["GC", ...phases, ...workloads], (names) => stillFails(keeping(names))));
 }
 
 /** Returns a sublist for which `fails` is true and from which no single item can be removed. */

@@ -1,45 +1,80 @@
-import { checkFinalStates } from "./checkers/final-state.ts";
 import { Cluster } from "./cluster.ts";
+import type { Pair } from "./combinations.ts";
 import { CoverageMarks } from "./coverage-marks.ts";
 import { Nemesis } from "./faults/nemesis.ts";
 import { checkAcl } from "./phases/acl.ts";
 import { checkAvailability } from "./phases/availability.ts";
-import { converge } from "./phases/converge.ts";
+import { bootstrapRing } from "./phases/bootstrap.ts";
 import {
   checkConditionalDeletes,
   checkConditionalWrites,
-  checkContestedCounter,
-  checkContestedIntegers,
+  checkContestedCounters,
 } from "./phases/conditional-writes.ts";
+import { checkStable, converge } from "./phases/converge.ts";
 import { checkCorruptDatabase } from "./phases/corrupt-database.ts";
-import { checkDocumentAging, checkDocuments } from "./phases/document-aging.ts";
-import { bootstrapRing } from "./phases/bootstrap.ts";
+import { checkDocumentAging } from "./phases/document-aging.ts";
+import { checkExpiry } from "./phases/expire.ts";
+import { checkLateRetries } from "./phases/late-retry.ts";
+import { checkLongOutage } from "./phases/long-outage.ts";
 import { checkLwwContention } from "./phases/lww-contention.ts";
-import { checkLwwKeys, checkLongOutage } from "./phases/long-outage.ts";
 import { checkServes } from "./phases/serve.ts";
-import { settle } from "./phases/settle.ts";
+import { reconnect, settle } from "./phases/settle.ts";
 import { checkWatches } from "./phases/watches.ts";
-import { type Scenario, generateScenario } from "./scenario.ts";
+import { generateScenario, type PhaseName, type Scenario, type WorkloadName } from "./scenario.ts";
 import type { Schedule } from "./schedule.ts";
 import type { Violation } from "./violation.ts";
-import { Client } from "./workload/client.ts";
-import { DocumentClients } from "./workload/document-clients.ts";
+import { AclChanges, Quotas } from "./workload/administrators.ts";
+import { keyClients } from "./workload/client.ts";
+import { documentClients } from "./workload/document-clients.ts";
 import type { ScheduledOperation } from "./workload/history.ts";
-import { LwwClients } from "./workload/lww-clients.ts";
-import { RedisCounter } from "./workload/redis-counter.ts";
+import { lwwClients } from "./workload/lww-clients.ts";
+import { RedisCounter, RedisLocks } from "./workload/redis-clients.ts";
+import { Watchers } from "./workload/watchers.ts";
+import { allOf, type Workload } from "./workload/workload.ts";
 import { Trace } from "./world/trace.ts";
 
-/** Runs one simulation through all of its phases. */
+/** Runs one simulation: the workloads of a scenario together under its faults, and then its phases one by one. */
 
-/** A workload that has not finished by this time is considered hung, which is a violation. */
-const VIRTUAL_LIMIT_MS = 600_000;
-/** Operations on last-write-wins keys start within this time. */
-const LWW_SPAN_MS = 6_000;
+type Recorded = readonly ScheduledOperation[] | undefined;
+
+const WORKLOADS: Record<WorkloadName, (cluster: Cluster, recorded: Recorded) => Workload> = {
+  registers: (cluster, recorded) => keyClients(cluster, "registers", recorded),
+  items: (cluster, recorded) => keyClients(cluster, "items", recorded),
+  expiry: (cluster, recorded) => keyClients(cluster, "expiry", recorded),
+  scans: (cluster, recorded) => keyClients(cluster, "scans", recorded),
+  last_write_wins: lwwClients,
+  documents: documentClients,
+  counters: (cluster) => new RedisCounter(cluster),
+  locks: (cluster) => new RedisLocks(cluster),
+  watches: (cluster) => new Watchers(cluster),
+  acl: (cluster) => new AclChanges(cluster),
+  quotas: (cluster) => new Quotas(cluster),
+};
+
+/** Each starts on a healed cluster and drives the event loop itself, because its check must know every fault. */
+const PHASES: Record<PhaseName, (cluster: Cluster) => Promise<void>> = {
+  stability: checkStable,
+  sweep: checkExpiry,
+  lww_contention: checkLwwContention,
+  create_races: checkConditionalWrites,
+  long_outage: checkLongOutage,
+  late_retries: checkLateRetries,
+  availability: checkAvailability,
+  delete_failover: checkConditionalDeletes,
+  watch_latency: checkWatches,
+  document_aging: checkDocumentAging,
+  acl_merge: checkAcl,
+  contested_counters: checkContestedCounters,
+  unconfirmed_quarantine: checkCorruptDatabase,
+};
 
 export interface RunReport {
   readonly scenario: Scenario;
   readonly violations: readonly Violation[];
+  /** The violations of the kinds in `KNOWN_VIOLATIONS`, which `violations` omits. */
+  readonly knownViolations: readonly Violation[];
   readonly marks: CoverageMarks;
+  readonly pairs: ReadonlySet<Pair>;
   /** Identical for every run of the same seed. */
   readonly traceHash: string;
   readonly events: number;
@@ -57,14 +92,14 @@ export interface RunReport {
 
 /**
  * Runs one simulation: bootstraps the ring, injects faults while clients send requests, heals the cluster and
- * checks the final state. `source` is either a seed, which determines everything, or a recorded schedule.
+ * checks the final state. `source` is a seed, which determines everything, its scenario, or a recorded schedule.
  */
 export async function simulate(
-  source: Schedule | number,
+  source: Schedule | Scenario | number,
   listener?: (line: string) => void,
 ): Promise<RunReport> {
-  const recorded = typeof source === "number" ? undefined : source;
-  const scenario = typeof source === "number" ? generateScenario(source) : source.scenario;
+  if (typeof source === "number") return simulate(generateScenario(source), listener);
+  const [scenario, recorded] = "scenario" in source ? [source.scenario, source] : [source, undefined];
   const trace = new Trace(listener);
   const marks = new CoverageMarks();
   const cluster = new Cluster(scenario, trace, marks);
@@ -84,7 +119,9 @@ export async function simulate(
   return {
     scenario,
     violations: cluster.violations,
+    knownViolations: cluster.knownViolations,
     marks,
+    pairs: cluster.combinations.pairs,
     traceHash: trace.hash(),
     events: cluster.loop.events,
     operations: cluster.history.reads + cluster.history.writeCount,
@@ -97,12 +134,9 @@ export async function simulate(
   };
 }
 
-async function run(
-  cluster: Cluster,
-  nemesis: Nemesis,
-  recorded: readonly ScheduledOperation[] | undefined,
-): Promise<number | undefined> {
+async function run(cluster: Cluster, nemesis: Nemesis, recorded: Recorded): Promise<number | undefined> {
   const { loop, hosts, scenario } = cluster;
+  const workloads = scenario.workloads.map((name) => WORKLOADS[name](cluster, recorded));
   for (const host of hosts)
     loop.after(cluster.random.fork("boot", host.id).between(0, 100), () => host.start());
   if (!(await bootstrapRing(cluster))) {
@@ -111,45 +145,17 @@ async function run(
   }
   cluster.onCommitting((host, durationMs) => nemesis.onCommitStart(host, durationMs));
   nemesis.start();
-  const startedMs = loop.nowMs;
-  let activeClients = scenario.clients;
-  const clients = Array.from({ length: scenario.clients }, (_, i) => new Client(cluster, i, recorded));
-  for (const client of clients) void client.run().finally(() => (activeClients -= 1));
-  const lwwClients = (scenario.lwwKeys ?? []).map((key) => new LwwClients(cluster, key));
-  activeClients += lwwClients.length;
-  for (const each of lwwClients)
-    void each.run((random) => random.between(0, LWW_SPAN_MS)).finally(() => (activeClients -= 1));
-  const documents = [
-    ...(scenario.documentKeys ?? []).map((key) => new DocumentClients(cluster, key)),
-    ...(scenario.counterKey === undefined ? [] : [new RedisCounter(cluster, scenario.counterKey)]),
-  ];
-  activeClients += documents.length;
-  for (const each of documents) void each.run().finally(() => (activeClients -= 1));
-  await loop.runUntil(startedMs + VIRTUAL_LIMIT_MS, () => activeClients === 0);
-  if (activeClients > 0)
-    cluster.reportViolation(
-      "deadline_missed",
-      `${activeClients} clients are still waiting after ${VIRTUAL_LIMIT_MS} ms`,
-    );
+  const runs = workloads.map((each, i) =>
+    cluster.combinations.during(scenario.workloads[i]!, () => each.run()),
+  );
+  await cluster.complete("the workloads", Promise.all(runs));
   nemesis.stop();
   await settle(cluster);
   const convergedMs = await converge(cluster);
-  checkFinalStates(cluster);
-  await checkLwwKeys(cluster, lwwClients);
-  await checkDocuments(cluster, documents);
-  await checkServes(cluster, clients);
-  await checkLwwContention(cluster);
-  await checkConditionalWrites(cluster);
-  if (scenario.outageKeys !== undefined) await checkLongOutage(cluster, scenario.outageKeys);
-  await checkAvailability(cluster);
-  await checkConditionalDeletes(cluster);
-  if (scenario.watches === true && cluster.violations.length === 0) await checkWatches(cluster);
-  if (cluster.violations.length === 0 && scenario.agingKeys !== undefined)
-    await checkDocumentAging(cluster, scenario.agingKeys);
-  if (cluster.violations.length === 0) await checkAcl(cluster);
-  if (cluster.violations.length === 0) await checkCorruptDatabase(cluster);
-  if (cluster.violations.length === 0) await checkContestedCounter(cluster);
-  if (cluster.violations.length === 0) await checkContestedIntegers(cluster);
+  await reconnect(cluster);
+  await cluster.complete("the final checks", allOf(workloads).check());
+  await checkServes(cluster);
+  for (const name of scenario.phases) if (cluster.violations.length === 0) await PHASES[name](cluster);
   return convergedMs;
 }
 

@@ -6,6 +6,12 @@ export interface Violation {
   readonly detail: string;
 }
 
+/**
+ * What the product is known to violate. A run counts these instead of failing, and each has a schedule in
+ * regressions/ that a test expects to show it. Both are the limits of conditional writes in docs/reference/redis.md.
+ */
+export const KNOWN_VIOLATIONS: readonly ViolationKind[] = ["lock_held_twice", "count_returned_twice"];
+
 export type ViolationKind =
   /**
    * I1: an acknowledged write is not among the siblings and was not superseded by a write that observed it.
@@ -106,6 +112,12 @@ export type ViolationKind =
   | "counter_not_compacted"
   /** Two clients both created the same key without a delete in between. */
   | "key_created_twice"
+  /** A client acquired a lock that another one held, after an earlier holder had released it. */
+  | "lock_held_twice"
+  /** Two increments of a Redis counter were added to the same total. */
+  | "count_returned_twice"
+  /** Long after healing, a bucket's usage differs from the number of keys that clients can read. */
+  | "usage_miscounted"
   /** Two concurrent deletes both reported that they had removed the same value. */
   | "key_deleted_twice"
   /**

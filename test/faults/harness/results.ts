@@ -115,17 +115,24 @@ function summarizeCoverage(results: readonly StoredResult[]): string {
 
 function simulatorRow(exploration: ExplorationSummary): string {
   const { at, seeds, operations } = exploration;
+  const known = Object.entries(exploration.known)
+    .map(([kind, count]) => `\`${kind}\` in ${count} seeds`)
+    .join(", ");
   return markdownRow([
     "Simulator",
     `${commits([exploration])}, ${at.slice(0, 10)}`,
     `${seeds} seeds, ${operations} operations`,
-    listFailures(exploration).join("; ") || "no violations",
+    listFailures(exploration).join("; ") || `no violations${known === "" ? "" : ` except ${known}`}`,
   ]);
 }
 
 function mutantsRow(detections: readonly Detection[]): string {
-  const missed = detections.filter(({ seed }) => seed === null).map(({ name }) => `\`${name}\``);
-  const result = missed.length === 0 ? "all caught" : `not caught: ${missed.join(", ")}`;
+  const missed = detections.filter(({ caughtBy }) => caughtBy === "").map(({ name }) => `\`${name}\``);
+  const bySeed = detections.filter(({ seed }) => seed !== null).length;
+  const bySchedule = detections.length - bySeed - missed.length;
+  const result =
+    `${bySeed} caught by a seed, ${bySchedule} by a saved schedule` +
+    (missed.length === 0 ? "" : `; not caught: ${missed.join(", ")}`);
   return markdownRow(["Mutants", commits(detections), `${detections.length} mutants`, result]);
 }
 

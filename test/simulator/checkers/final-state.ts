@@ -25,9 +25,9 @@ export interface FinalState {
 
 type UntimedViolation = Omit<Violation, "atMs">;
 
-export function checkFinalStates(cluster: Cluster): void {
+export function checkFinalStates(cluster: Cluster, keys: readonly string[]): void {
   const { history, registry, expiry } = cluster;
-  for (const key of history.keys()) {
+  for (const key of keys) {
     const { writes: purgedIds } = cluster.purgedWrites(key);
     for (const { id } of history.writesOf(key)) if (expiry.mayHaveExpired(id)) purgedIds.add(id);
     const record = mergeAllReplicas(cluster.hosts, key);

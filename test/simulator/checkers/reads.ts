@@ -138,7 +138,8 @@ function checkExpiries(
   );
 }
 
-function checkGuarantee(
+/** Checks that a read returned everything that it was guaranteed to observe. */
+export function checkGuarantee(
   cluster: Cluster,
   { key, r, result, guarantee }: { key: string; r: number; result: Read; guarantee: ReadGuarantee },
 ): void {

@@ -43,6 +43,8 @@ export type FaultAction =
       readonly database: Database;
       readonly reads: number;
     }
+  /** The node finds a database corrupt beyond repair, and replaces it when that is safe. */
+  | { readonly kind: "corrupt_database"; readonly node: NodeId; readonly database: Database }
   | { readonly kind: "ring_state_lost"; readonly node: NodeId; readonly downMs: number }
   | { readonly kind: "wall_jump"; readonly node: NodeId; readonly byMs: number }
   /** Requests a ring change on this node, and a competing one on `second` if that is set. */
@@ -184,6 +186,8 @@ export function generateFault(scenario: Scenario, random: SeededRandom): FaultAc
       return { kind, node, commits: 1 + random.below(3) };
     case "failing_read":
       return { kind, node, database: random.chance(0.8) ? "data" : "hints", reads: 1 + random.below(5) };
+    case "corrupt_database":
+      return { kind, node, database: random.chance(0.8) ? "data" : "hints" };
     case "ring_state_lost":
       return { kind, node, downMs: random.skewed(20, 2_000) };
     case "wall_jump":
@@ -221,7 +225,7 @@ export function generatePreGcRestore({ dataLossNodes, nodes }: Scenario, random:
 }
 
 /**
- * Long downtimes are used only with tombstone GC and infrequent faults, since no GC round succeeds under
+ * Long downtimes are used only with an idle period and infrequent faults, since no GC round succeeds under
  * frequent ones.
  */
 function isLongDowntime({ idleMs, faultEveryMs }: Scenario, random: SeededRandom): boolean {

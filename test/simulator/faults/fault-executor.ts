@@ -51,6 +51,7 @@ export class FaultExecutor {
     const { loop, trace } = this.#cluster;
     const location = "node" in fault ? ` on ${fault.node.slice(-2)}` : "";
     trace.line(loop.nowMs, `fault ${fault.kind}${location}`);
+    this.#cluster.combinations.record(fault.kind);
     const mark = MARKS[fault.kind];
     if (mark !== undefined) this.#cluster.marks.hit(mark);
     switch (fault.kind) {
@@ -88,6 +89,11 @@ export class FaultExecutor {
         return this.#changeRing(fault);
       case "lost_majority":
         return this.#loseMajority(fault);
+      case "corrupt_database":
+        return this.#host(fault.node).node?.recovery.corruptDatabases.found(
+          fault.database,
+          "unreadable page",
+        );
       case "ring_state_lost":
         return this.#loseRing(fault);
       case "corrupt_row":
@@ -112,6 +118,7 @@ export class FaultExecutor {
     this.#cluster.loop.after(durationMs * fault.progress, () => {
       if (this.#stopped) return;
       this.#cluster.marks.hit("crash in commit");
+      this.#cluster.combinations.record(fault.kind);
       if (fault.downMs.length > 1) this.#powerLossEverywhere(fault.downMs);
       else this.#crash(this.#host(fault.node), fault.how, fault.downMs[0]!);
     });

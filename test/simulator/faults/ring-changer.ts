@@ -23,7 +23,8 @@ export class RingChanger {
     const random = SeededRandom.fromSeed(choice).fork("change", nodeId);
     const settingsRandom = random.fork("bucket settings");
     if (settingsRandom.chance(CONFIGURE_PROBABILITY)) {
-      const buckets = [{ name: "some", ttlSeconds: 1 + settingsRandom.below(1_000) }];
+      const others = (ring.buckets ?? []).filter(({ name }) => name !== "some");
+      const buckets = [...others, { name: "some", ttlSeconds: 1 + settingsRandom.below(1_000) }];
       void node.ringChanges.configure({ epoch: ring.epoch, buckets });
     }
     if (ring.change !== null) {

@@ -5,6 +5,7 @@ export const CONDITIONAL_WRITE_MUTANTS: readonly Mutant[] = [
   {
     name: "increment_on_any_node",
     breaks: "every receiving node applies an increment itself instead of forwarding it to the first owner",
+    needs: ["create_races"],
     edits: [
       {
         file: "node/core/coordinator/conditional-write.ts",
@@ -38,6 +39,7 @@ export const CONDITIONAL_WRITE_MUTANTS: readonly Mutant[] = [
   {
     name: "delete_on_any_node",
     breaks: "every receiving node applies a delete itself",
+    needs: ["delete_failover"],
     edits: [
       {
         file: "node/core/coordinator/conditional-write.ts",
@@ -49,6 +51,7 @@ export const CONDITIONAL_WRITE_MUTANTS: readonly Mutant[] = [
   {
     name: "delete_never_fails_over",
     breaks: "a delete fails if the first owner does not respond",
+    needs: ["delete_failover"],
     edits: [
       {
         file: "node/core/coordinator/conditional-write.ts",
@@ -60,6 +63,7 @@ export const CONDITIONAL_WRITE_MUTANTS: readonly Mutant[] = [
   {
     name: "late_delete_applied",
     breaks: "an owner that was paused applies a delete that has since failed over",
+    needs: ["delete_failover"],
     edits: [
       {
         file: "node/core/coordinator/conditional-write.ts",
@@ -71,6 +75,7 @@ export const CONDITIONAL_WRITE_MUTANTS: readonly Mutant[] = [
   {
     name: "touch_never_fails_over",
     breaks: "a new TTL fails if the first owner does not respond",
+    needs: ["delete_failover"],
     edits: [
       {
         file: "node/core/coordinator/conditional-write.ts",
@@ -82,6 +87,7 @@ export const CONDITIONAL_WRITE_MUTANTS: readonly Mutant[] = [
   {
     name: "batched_writes_share_result",
     breaks: "every write of a batch gets the result of the first",
+    needs: ["create_races"],
     edits: [
       {
         file: "node/core/coordinator/conditional-write.ts",

@@ -93,6 +93,7 @@ export const CONVERGENCE_MUTANTS: readonly Mutant[] = [
   {
     name: "corrupt_row_not_repaired",
     breaks: "the scrub finds a corrupt row but does not fetch a valid one from a peer replica",
+    needs: ["registers", "corrupt_row"],
     edits: [
       {
         file: "node/core/repair/scrub.ts",
@@ -178,6 +179,7 @@ export const CONVERGENCE_MUTANTS: readonly Mutant[] = [
   {
     name: "recovering_replica_counts_for_r",
     breaks: 'a "not found" from a node that lost its data counts toward R',
+    needs: ["registers", "lost_database"],
     edits: [
       {
         file: "node/core/replica.ts",
@@ -195,6 +197,7 @@ export const CONVERGENCE_MUTANTS: readonly Mutant[] = [
   {
     name: "recovered_after_one_exchange",
     breaks: "a node that lost its data finishes recovery after syncing with only one peer replica",
+    needs: ["registers", "lost_database"],
     edits: [
       {
         file: "node/core/repair/recovery/data-loss.ts",
@@ -206,6 +209,7 @@ export const CONVERGENCE_MUTANTS: readonly Mutant[] = [
   {
     name: "restart_ends_recovery",
     breaks: "a restart ends the recovery of a node that lost its data",
+    needs: ["registers", "lost_database"],
     edits: [
       {
         file: "node/core/repair/recovery/data-loss.ts",

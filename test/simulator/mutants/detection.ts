@@ -9,7 +9,7 @@ export interface Detection {
   readonly name: string;
   /** A seed that detects the mutant, or null if none did. */
   readonly seed: number | null;
-  /** The kind of the reported violation, or empty if there was none. */
+  /** The kind of the reported violation, or empty if there was none. Without a seed, a saved schedule showed it. */
   readonly caughtBy: string;
   /** The number of seeds that ran. */
   readonly seedsTried: number;

@@ -37,11 +37,13 @@ export const DOCUMENT_MUTANTS: readonly Mutant[] = [
   {
     name: "compaction_during_partition",
     breaks: "counters are compacted while members are down and replicas differ",
+    needs: ["document_aging"],
     edits: [{ file: UPDATE, search: "canCompact: false", replace: "canCompact: true" }],
   },
   {
     name: "idle_cell_continued",
     breaks: "an actor adds to a cell that another node may be compacting",
+    needs: ["document_aging"],
     edits: [
       {
         file: OPERATIONS,
@@ -115,6 +117,7 @@ export const DOCUMENT_MUTANTS: readonly Mutant[] = [
   {
     name: "compaction_takes_new_dot",
     breaks: "a compacted cell gets the dot of the update that compacts it",
+    needs: ["document_aging"],
     edits: [
       {
         file: UPDATE,
@@ -128,6 +131,7 @@ export const DOCUMENT_MUTANTS: readonly Mutant[] = [
   {
     name: "counters_never_compacted",
     breaks: "idle counter cells accumulate",
+    needs: ["document_aging"],
     edits: [{ file: UPDATE, search: "canCompact: true", replace: "canCompact: false" }],
   },
   {
@@ -147,6 +151,7 @@ export const DOCUMENT_MUTANTS: readonly Mutant[] = [
   {
     name: "empty_document_kept",
     breaks: "tombstone GC takes a document without cells for a live value",
+    needs: ["documents", "idle"],
     edits: [{ file: RECORD, search: "return !hasLiveCell(head, cells);", replace: "return false;" }],
   },
 ];

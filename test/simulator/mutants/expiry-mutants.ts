@@ -5,6 +5,7 @@ export const EXPIRY_MUTANTS: readonly Mutant[] = [
   {
     name: "time_from_one_clock",
     breaks: "a node expires values by its own wall clock instead of the median of all clocks",
+    needs: ["expiry", "wall_jump"],
     edits: [
       {
         file: "node/core/membership/cluster-clock.ts",
@@ -63,11 +64,13 @@ export const EXPIRY_MUTANTS: readonly Mutant[] = [
   {
     name: "no_sweep_while_read_only",
     breaks: "a node with a full disk purges no expired rows, so the disk stays full",
+    needs: ["sweep"],
     edits: [{ file: "node/core/storage/queues.ts", search: '  "sweep",\n', replace: "" }],
   },
   {
     name: "renewed_row_not_reindexed",
     breaks: "a sweep that finds a renewed row removes it from the expiry index and never revisits it",
+    needs: ["sweep"],
     edits: [
       {
         file: "node/core/storage/writer/gc.ts",
@@ -86,6 +89,7 @@ export const EXPIRY_MUTANTS: readonly Mutant[] = [
   {
     name: "renewal_allocates_dot",
     breaks: "a renewal allocates a new dot, so a delete that observed the value does not cover it",
+    needs: ["sweep"],
     edits: [
       {
         file: "node/core/version/record.ts",

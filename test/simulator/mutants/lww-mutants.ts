@@ -16,6 +16,7 @@ export const LWW_MUTANTS: readonly Mutant[] = [
   {
     name: "lww_drops_only_read_siblings",
     breaks: "a last-write-wins put discards only the siblings that it has read",
+    needs: ["lww_contention"],
     edits: [
       {
         file: "node/core/version/record.ts",
@@ -27,6 +28,7 @@ export const LWW_MUTANTS: readonly Mutant[] = [
   {
     name: "lww_drops_only_older_siblings",
     breaks: "a last-write-wins put discards only older siblings, although requests arrive out of order",
+    needs: ["lww_contention"],
     edits: [
       {
         file: "node/core/version/record.ts",
@@ -83,6 +85,7 @@ export const LWW_MUTANTS: readonly Mutant[] = [
   {
     name: "sloppy_tombstone_swept",
     breaks: "a last-write-wins tombstone expires although its delete may have missed an earlier put",
+    needs: ["long_outage"],
     edits: [
       {
         file: "node/core/coordinator/put.ts",
@@ -105,6 +108,7 @@ export const LWW_MUTANTS: readonly Mutant[] = [
   {
     name: "superseded_tombstone_ignored",
     breaks: "after a new put, a put with a context from before the delete wins again",
+    needs: ["lww_contention"],
     edits: [{ file: "node/core/version/record.ts", search: " && originOf(each) >= deletedMs", replace: "" }],
   },
 ];

@@ -12,6 +12,7 @@ export const METADATA_MUTANTS: readonly Mutant[] = [
   {
     name: "one_peer_outvotes",
     breaks: "a node stops serving because a single peer is behind it",
+    needs: ["registers", "pre_gc_restore"],
     edits: [
       {
         file: STALE_DATA_FILE,
@@ -23,6 +24,7 @@ export const METADATA_MUTANTS: readonly Mutant[] = [
   {
     name: "rows_exchanged_in_gc_conflict",
     breaks: "a restored node exchanges rows with a peer that is ahead until a second one confirms",
+    needs: ["registers", "pre_gc_restore"],
     edits: [
       {
         file: STALE_DATA_FILE,
@@ -57,6 +59,7 @@ export const METADATA_MUTANTS: readonly Mutant[] = [
   {
     name: "quarantine_unconfirmed",
     breaks: "a running node quarantines a corrupt database without waiting for the other replicas",
+    needs: ["unconfirmed_quarantine"],
     edits: [
       {
         file: "node/core/repair/recovery/corrupt-databases.ts",
@@ -68,6 +71,7 @@ export const METADATA_MUTANTS: readonly Mutant[] = [
   {
     name: "corrupt_replica_confirms",
     breaks: "a node whose data.db is corrupt confirms that it can refill another",
+    needs: ["unconfirmed_quarantine"],
     edits: [{ file: STALE_DATA_FILE, search: "!this.#deps.isDataCorrupt() &&", replace: "" }],
   },
 ];

@@ -1,3 +1,5 @@
+import type { FeatureName } from "../scenario.ts";
+
 /**
  * A deliberate bug, expressed as exact text edits to the sources. A checker that has never failed proves
  * nothing, so every mutant must make one fail. The search text of an edit must occur exactly once in its
@@ -7,7 +9,14 @@ export interface Mutant {
   readonly name: string;
   /** A description of the faulty behavior. */
   readonly breaks: string;
+  /** What a seed must have to detect it. The search skips other seeds. */
+  readonly needs?: readonly FeatureName[];
   readonly edits: readonly Edit[];
+}
+
+/** Gives these needs to the mutants that state none of their own. */
+export function needing(needs: readonly FeatureName[], mutants: readonly Mutant[]): Mutant[] {
+  return mutants.map((mutant) => ({ needs, ...mutant }));
 }
 
 export interface Edit {

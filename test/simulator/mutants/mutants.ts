@@ -3,7 +3,7 @@ import { CONDITIONAL_WRITE_MUTANTS } from "./conditional-write-mutants.ts";
 import { CONVERGENCE_MUTANTS } from "./convergence-mutants.ts";
 import { DOCUMENT_MUTANTS } from "./document-mutants.ts";
 import { EXPIRY_MUTANTS } from "./expiry-mutants.ts";
-import type { Mutant } from "./mutant.ts";
+import { type Mutant, needing } from "./mutant.ts";
 import { LWW_MUTANTS } from "./lww-mutants.ts";
 import { RING_MUTANTS } from "./ring-mutants.ts";
 import { SCAN_MUTANTS } from "./scan-mutants.ts";
@@ -32,6 +32,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "dot_reused_after_lost_row",
     breaks: "a dot's counter is derived from the row alone, so dots are reused after a row is lost",
+    needs: ["registers", "lost_row"],
     edits: [
       {
         file: "node/core/version/vector-clock.ts",
@@ -47,6 +48,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "dot_reused_after_failed_commit",
     breaks: "the writer keeps its actor after a failed commit",
+    needs: ["registers", "failing_commit"],
     edits: [
       {
         file: "node/core/storage/writer/group-commit.ts",
@@ -112,6 +114,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "leftover_replica_counted_early",
     breaks: "a previous owner's leftover replica counts before all healthy owners have responded",
+    needs: ["registers", "ring_change"],
     edits: [
       {
         file: "node/core/coordinator/quorum.ts",
@@ -123,6 +126,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "merge_ignores_dot_cloud",
     breaks: "a merge ignores the dot clouds of both records",
+    needs: ["registers"],
     edits: [
       {
         file: "node/core/version/record.ts",
@@ -187,6 +191,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "superseded_writes_not_tracked",
     breaks: "a node does not recognize a retry whose first attempt was superseded",
+    needs: ["late_retries"],
     edits: [
       {
         file: "node/core/version/superseded.ts",
@@ -198,6 +203,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "superseded_writes_not_persisted",
     breaks: "an owner remembers a superseded write only during the batch that supersedes it",
+    needs: ["late_retries"],
     edits: [
       {
         file: "node/core/storage/writer/batch.ts",
@@ -209,6 +215,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "retried_delete_treated_as_superseded",
     breaks: "a node drops a retried delete that superseded its own first attempt",
+    needs: ["registers"],
     edits: [
       {
         file: "node/core/version/superseded.ts",
@@ -264,6 +271,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "delete_acked_on_fallback_misses",
     breaks: "a delete is acknowledged because fallback nodes do not have the key",
+    needs: ["registers"],
     edits: [
       {
         file: "node/core/coordinator/put.ts",
@@ -342,14 +350,14 @@ export const MUTANTS: readonly Mutant[] = [
     ],
   },
   ...CONVERGENCE_MUTANTS,
-  ...TOMBSTONE_GC_MUTANTS,
-  ...METADATA_MUTANTS,
-  ...ACL_MUTANTS,
-  ...EXPIRY_MUTANTS,
-  ...SCAN_MUTANTS,
-  ...WATCH_MUTANTS,
-  ...RING_MUTANTS,
-  ...LWW_MUTANTS,
-  ...DOCUMENT_MUTANTS,
-  ...CONDITIONAL_WRITE_MUTANTS,
+  ...needing(["registers", "idle"], TOMBSTONE_GC_MUTANTS),
+  ...needing(["corrupt_metadata"], METADATA_MUTANTS),
+  ...needing(["acl_merge"], ACL_MUTANTS),
+  ...needing(["expiry"], EXPIRY_MUTANTS),
+  ...needing(["registers", "scans"], SCAN_MUTANTS),
+  ...needing(["watch_latency"], WATCH_MUTANTS),
+  ...needing(["registers", "ring_change"], RING_MUTANTS),
+  ...needing(["last_write_wins"], LWW_MUTANTS),
+  ...needing(["documents"], DOCUMENT_MUTANTS),
+  ...needing(["contested_counters"], CONDITIONAL_WRITE_MUTANTS),
 ];

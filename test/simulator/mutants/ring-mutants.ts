@@ -5,6 +5,7 @@ export const RING_MUTANTS: readonly Mutant[] = [
   {
     name: "accepted_bootstrap_ring_ignored",
     breaks: "a retried bootstrap request ignores the ring that a member has already accepted",
+    needs: [],
     edits: [
       {
         file: "node/core/reconfig/bootstrap.ts",
@@ -66,6 +67,7 @@ export const RING_MUTANTS: readonly Mutant[] = [
   {
     name: "no_fallback_from_other_set",
     breaks: "during a ring change, an owner of one replica set is not a fallback node for the other",
+    needs: ["ring_change", "availability"],
     edits: [
       {
         file: "node/core/ring/preference-list.ts",
@@ -77,6 +79,7 @@ export const RING_MUTANTS: readonly Mutant[] = [
   {
     name: "no_fallback_while_joining_or_leaving",
     breaks: "a node that joins or leaves is not a fallback node for partitions that it does not own",
+    needs: ["ring_change", "availability"],
     edits: [
       {
         file: "node/core/ring/preference-list.ts",

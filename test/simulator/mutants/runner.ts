@@ -1,8 +1,12 @@
+import { spawn } from "node:child_process";
+import { existsSync } from "node:fs";
+import { join } from "node:path";
+import { text as readText } from "node:stream/consumers";
 import { fileURLToPath } from "node:url";
 import { treeCommit } from "../../tree-commit.ts";
 import { exploreInChild } from "../child-exploration.ts";
 import { type Detection, mergeDetections, readDetections, writeDetections } from "./detection.ts";
-import { buildMutant, ROOT } from "./mutated-build.ts";
+import { buildMutant, type MutatedBuild, ROOT } from "./mutated-build.ts";
 import type { Mutant } from "./mutant.ts";
 import { MUTANTS } from "./mutants.ts";
 
@@ -11,18 +15,13 @@ import { MUTANTS } from "./mutants.ts";
 /** The entry point of the unmodified simulator. */
 const UNMODIFIED_MAIN = fileURLToPath(new URL("../main.ts", import.meta.url));
 
-export interface MutantResult {
-  /** The seed that detected the mutant, or undefined if none did. */
-  readonly seed: number | undefined;
-  readonly seedsTried: number;
-  readonly caughtBy: string;
-  readonly detail: string;
-}
+export type MutantResult = Omit<Detection, "name" | "commit">;
 
 /**
  * Applies a mutant to a copy of the sources and runs seeds until one fails. The seed that detected it last
- * time is tried first because it usually does so again, followed by seeds 1, 2, … The failing seed must pass
- * without the mutant, or it would prove nothing.
+ * time is tried first because it usually does so again, followed by those of the seeds 1, 2, … that have what the
+ * mutant needs, and finally by its saved schedule. The failing seed must pass without the mutant, or it would
+ * prove nothing.
  */
 export async function runMutant(
   mutant: Mutant,
@@ -31,23 +30,32 @@ export async function runMutant(
 ): Promise<MutantResult> {
   const build = await buildMutant(mutant);
   try {
-    const run = (from: number, count: number): ReturnType<typeof exploreInChild> =>
-      exploreInChild(build.main, { from, count, stopAtFirst: true, signal });
+    const run = (
+      from: number,
+      count: number,
+      features?: Mutant["needs"],
+    ): ReturnType<typeof exploreInChild> =>
+      exploreInChild(build.main, { from, count, features, stopAtFirst: true, signal });
     const previousSeed = readDetections().find(({ name }) => name === mutant.name)?.seed ?? undefined;
-    let result = await run(previousSeed ?? 1, previousSeed === undefined ? maxSeeds : 1);
-    if (previousSeed !== undefined && result.failed.length === 0) result = await run(1, maxSeeds);
-    const failed = result.failed[0];
-    const first = failed?.violations[0];
+    let result = previousSeed === undefined ? undefined : await run(previousSeed, 1);
+    if (result === undefined || result.failed.length === 0) result = await run(1, maxSeeds, mutant.needs);
+    const [failed] = result.failed;
     if (failed !== undefined) await assertPassesUnmodified(failed.seed, mutant);
-    return {
-      seed: failed?.seed,
-      seedsTried: result.seeds,
-      caughtBy: first?.kind ?? "",
-      detail: first?.detail ?? "",
-    };
+    const caughtBy = failed?.violations[0]!.kind ?? (await replaySchedule(mutant.name, build)) ?? "";
+    return { seed: failed?.seed ?? null, caughtBy, seedsTried: result.seeds };
   } finally {
     build.remove();
   }
+}
+
+/** Returns the first violation that the mutant's saved schedule shows, or undefined if it has none or shows none. */
+export async function replaySchedule(name: string, build: MutatedBuild): Promise<string | undefined> {
+  const file = join(ROOT, "test/simulator/regressions", `${name}.json`);
+  if (!existsSync(file)) return undefined;
+  const child = spawn(process.execPath, [build.main, "--replay", file, "--quiet"], {
+    stdio: ["ignore", "pipe", "inherit"],
+  });
+  return /^VIOLATED at \S+ ms (\w+)/m.exec(await readText(child.stdout))?.[1];
 }
 
 async function assertPassesUnmodified(seed: number, { name }: Mutant): Promise<void> {
@@ -92,15 +100,15 @@ export async function runMutants({ seeds, only, jobs, write, signal }: MutantRun
     for (let mutant = queue.shift(); mutant !== undefined && !signal.aborted; mutant = queue.shift()) {
       const result = await runMutant(mutant, seeds, signal).catch((error: unknown) => String(error));
       // An interrupted run says nothing about the mutant unless it was already detected.
-      if (signal.aborted && (typeof result === "string" || result.seed === undefined)) return;
+      if (signal.aborted && (typeof result === "string" || result.seed === null)) return;
       if (typeof result === "string") {
         printResult(mutant.name, `NOT RUN: ${result}`);
         continue;
       }
-      if (result.seed !== undefined) detectedCount += 1;
+      if (result.caughtBy !== "") detectedCount += 1;
       printResult(mutant.name, formatResult(result));
       if (write) {
-        const detection = toDetection(mutant, result, commit);
+        const detection = { name: mutant.name, ...result, commit };
         writeDetections(mergeDetections(readDetections(), [detection], MUTANTS));
       }
     }
@@ -112,10 +120,8 @@ export async function runMutants({ seeds, only, jobs, write, signal }: MutantRun
 }
 
 function formatResult({ seed, seedsTried, caughtBy }: MutantResult): string {
-  return seed === undefined ? `SURVIVED ${seedsTried} seeds` : `seed ${seed}, ${caughtBy}`;
-}
-
-function toDetection({ name }: Mutant, result: MutantResult, commit: string): Detection {
-  const { seed, caughtBy, seedsTried } = result;
-  return { name, seed: seed ?? null, caughtBy, seedsTried, commit };
+  if (seed !== null) return `seed ${seed}, ${caughtBy}`;
+  return caughtBy === ""
+    ? `SURVIVED ${seedsTried} seeds`
+    : `saved schedule after ${seedsTried} seeds, ${caughtBy}`;
 }

@@ -29,6 +29,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
   {
     name: "scan_reads_joining_owners",
     breaks: "a scan counts responses from joining owners that have not received their data yet",
+    needs: ["registers", "scans", "ring_change"],
     edits: [
       {
         file: "node/core/coordinator/scan.ts",
@@ -40,6 +41,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
   {
     name: "range_ends_at_furthest_owner",
     breaks: "a page of a range extends beyond the point at which one owner's list stopped",
+    needs: ["items"],
     edits: [
       {
         file: "node/core/coordinator/page.ts",
@@ -54,6 +56,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
     name: "range_trusts_one_list",
     breaks:
       "a range returns an item that only one owner lists without reading it, although the others deleted it",
+    needs: ["items"],
     edits: [
       {
         file: "node/core/coordinator/page.ts",
@@ -65,6 +68,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
   {
     name: "range_reads_joining_owners",
     breaks: "a range counts the lists of joining owners that have not received their data yet",
+    needs: ["items", "ring_change"],
     edits: [
       {
         file: "node/core/coordinator/range.ts",
@@ -76,6 +80,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
   {
     name: "range_delete_without_context",
     breaks: "a range delete removes an item's current versions instead of those that it read",
+    needs: ["items"],
     edits: [
       {
         file: "node/core/coordinator/range.ts",

@@ -78,6 +78,7 @@ export const TOMBSTONE_GC_MUTANTS: readonly Mutant[] = [
   {
     name: "stale_data_not_detected",
     breaks: "a node serves data from a restored disk that predates the last GC round",
+    needs: ["registers", "pre_gc_restore"],
     edits: [
       {
         file: "node/core/repair/recovery/stale-data.ts",

@@ -31,8 +31,8 @@ const EXPIRY_YEARS = [2030, 2031];
  */
 export async function checkAcl(cluster: Cluster): Promise<void> {
   const random = cluster.random.fork("acl");
-  const members = cluster.hosts.filter(({ node }) => node?.ring.isMember() === true);
-  if (members.length < 2 || !random.chance(0.25)) return;
+  const { members } = cluster;
+  if (members.length < 2) return;
   const users = Object.fromEntries(USERS.map((name) => [name, generateUser(random)]));
   let base = checkAccessRules({ anonymous: "write", users });
   await submit(cluster, members[0]!, base);

@@ -105,14 +105,10 @@ function latestRing(cluster: Cluster): Ring | undefined {
   return cluster.hostsByActiveRing()[0]?.node?.ring.current();
 }
 
-function members({ hosts }: Cluster): SimulatedHost[] {
-  return hosts.filter(({ node }) => node?.ring.isMember() === true);
-}
-
 /** Starts a ring change and runs it to a random step. Sometimes only some nodes have learned of that step. */
 async function advanceRingChange(cluster: Cluster, changeId: string, random: SeededRandom): Promise<void> {
   const { loop, hosts } = cluster;
-  const node = random.pick(members(cluster)).node!;
+  const node = random.pick(cluster.members).node!;
   const change = generateChange(cluster, node.ring.current()!, random);
   if (change === undefined) return;
   let isRejected = false;
@@ -135,7 +131,7 @@ async function advanceRingChange(cluster: Cluster, changeId: string, random: See
 }
 
 function cancelChange(cluster: Cluster): void {
-  for (const { node } of members(cluster)) {
+  for (const { node } of cluster.members) {
     const change = node!.ring.current()!.change;
     if (change?.phase === "transfer") void node!.ringChanges.cancel(change.changeId);
   }
@@ -147,7 +143,7 @@ async function exerciseKey(
   { key, outage, acknowledged }: { key: string; outage: Outage; acknowledged: AcknowledgedPut[] },
   random: SeededRandom,
 ): Promise<void> {
-  const candidates = members(cluster);
+  const candidates = cluster.members;
   if (candidates.length === 0) return;
   const host = random.pick(candidates);
   const { readQuorum: r, writeQuorum: w } = cluster.scenario;

@@ -25,11 +25,7 @@ const BUCKET = utf8.encode(redisBucket(0));
  * most one may succeed for each key.
  */
 export async function checkConditionalWrites(cluster: Cluster): Promise<void> {
-  const { loop, random } = cluster;
-  const rng = random.fork("decide");
-  let isDone = false;
-  void run(cluster, rng).finally(() => (isDone = true));
-  await loop.runUntil(loop.nowMs + MAX_PHASE_MS, () => isDone);
+  await cluster.complete("the conditional writes", run(cluster, cluster.random.fork("decide")));
 }
 
 async function run(cluster: Cluster, rng: SeededRandom): Promise<void> {
@@ -43,7 +39,7 @@ async function checkIncrements(cluster: Cluster, rng: SeededRandom): Promise<voi
   const results = await Promise.all(
     Array.from({ length: 4 + rng.below(6) }, async (_, i) => {
       const clientRng = rng.fork("client", i);
-      await sleep(cluster, clientRng.between(0, WINDOW_MS));
+      await cluster.sleep(clientRng.between(0, WINDOW_MS));
       return sendConditionalWrite(cluster, `count.${i}`, "counter", increment(1n), clientRng);
     }),
   );
@@ -72,7 +68,7 @@ async function checkCreateRace(cluster: Cluster, key: string, rng: SeededRandom)
   const results = await Promise.all(
     Array.from({ length: RACERS }, async (_, i) => {
       const clientRng = rng.fork("client", i);
-      await sleep(cluster, clientRng.between(0, WINDOW_MS));
+      await cluster.sleep(clientRng.between(0, WINDOW_MS));
       return sendConditionalWrite(cluster, `${key}.${i}`, key, put(`holder ${i}`, "ifAbsent"), clientRng);
     }),
   );
@@ -99,10 +95,7 @@ async function whenHealthy(cluster: Cluster, check: () => Promise<void>): Promis
   const { loop } = cluster;
   await reconnect(cluster);
   await loop.runUntil(loop.nowMs + MAX_PHASE_MS, () => isHealthy(cluster));
-  if (!isHealthy(cluster)) return;
-  let isDone = false;
-  void check().finally(() => (isDone = true));
-  await loop.runUntil(loop.nowMs + MAX_PHASE_MS, () => isDone);
+  if (isHealthy(cluster)) await cluster.complete("the conditional writes", check());
 }
 
 async function checkDeleteRace(cluster: Cluster, rng: SeededRandom): Promise<void> {
@@ -117,17 +110,17 @@ async function checkDeleteRace(cluster: Cluster, rng: SeededRandom): Promise<voi
 }
 
 async function checkDeleteFailover(cluster: Cluster, rng: SeededRandom): Promise<void> {
-  const { ring } = members(cluster)[0]!.node!;
+  const { ring } = cluster.members[0]!.node!;
   const owners = ownersOf(cluster, "session");
   const { readQuorum, writeQuorum } = cluster.scenario;
   if (owners.length <= Math.max(2, readQuorum, writeQuorum) || ring.current()!.change !== null) return;
-  const others = members(cluster).filter(({ id }) => id !== owners[0]);
+  const others = cluster.members.filter(({ id }) => id !== owners[0]);
   const send = (id: string, operation: ClientKeyOperation) =>
     sendConditionalWrite(cluster, `session.${id}`, "session", operation, rng.fork(id), others);
   if ((await send("login", put("old", "always")))?.kind !== "applied") return;
   const pauseMs = rng.between(0.6 * TIMEOUT_MS, 2 * TIMEOUT_MS);
   cluster.hosts.find(({ id }) => id === owners[0])!.pause(pauseMs);
-  const resumed = sleep(cluster, pauseMs + TIMEOUT_MS);
+  const resumed = cluster.sleep(pauseMs + TIMEOUT_MS);
   const [deleted, touched] = await Promise.all([
     send("logout", { kind: "delete" }),
     send("touch", { kind: "expire", type: undefined, timeToLive: { ttlMs: MAX_PHASE_MS }, conditions: [] }),
@@ -154,8 +147,9 @@ async function checkDeleteFailover(cluster: Cluster, rng: SeededRandom): Promise
  * The contested counter phase. The first owner of a counter is paused or cut off from the second, so that both
  * execute its increments. Each acknowledged increment must count once, and any other at most once.
  */
-export function checkContestedCounter(cluster: Cluster): Promise<void> {
-  return whenHealthy(cluster, () => contestCounter(cluster, cluster.random.fork("contested counter")));
+export async function checkContestedCounters(cluster: Cluster): Promise<void> {
+  await whenHealthy(cluster, () => contestCounter(cluster, cluster.random.fork("contested counter")));
+  await checkContestedIntegers(cluster);
 }
 
 async function contestCounter(cluster: Cluster, rng: SeededRandom): Promise<void> {
@@ -175,7 +169,7 @@ async function contestCounter(cluster: Cluster, rng: SeededRandom): Promise<void
   if (rng.below(2) === 0) {
     cluster.network.block(first.id, second.id);
     cluster.network.block(second.id, first.id);
-    await sleep(cluster, rng.between(0, 2 * TIMEOUT_MS));
+    await cluster.sleep(rng.between(0, 2 * TIMEOUT_MS));
   } else cluster.loop.after(rng.between(0, WINDOW_MS), () => first.pause(rng.between(2, bursts) * burstMs));
   const touch = { kind: "expire", type: undefined, timeToLive: { ttlMs: 0 }, conditions: [] } as const;
   for (let burst = 0; burst < bursts; burst++) {
@@ -184,7 +178,7 @@ async function contestCounter(cluster: Cluster, rng: SeededRandom): Promise<void
       if (rng.below(4) === 0) void send(`touch.${burst}.${host.id}`, touch, [host]);
       else acknowledged.push(isAcknowledged(`add.${digit}`, increment(4n ** BigInt(digit)), [host]));
     }
-    await sleep(cluster, burstMs);
+    await cluster.sleep(burstMs);
   }
   const results = await Promise.all(acknowledged);
   cluster.network.heal();
@@ -192,10 +186,10 @@ async function contestCounter(cluster: Cluster, rng: SeededRandom): Promise<void
 }
 
 /**
- * The contested integer phase. Two owners that are cut off from each other both create a key with an integer,
+ * Two owners that are cut off from each other both create a key with an integer,
  * which is stored as a counter. At most one create may succeed.
  */
-export function checkContestedIntegers(cluster: Cluster): Promise<void> {
+function checkContestedIntegers(cluster: Cluster): Promise<void> {
   return whenHealthy(cluster, async () => {
     for (const [race, contest] of [
       contestRateLimit,
@@ -209,7 +203,7 @@ export function checkContestedIntegers(cluster: Cluster): Promise<void> {
       if (owners.length < 3) return;
       cluster.network.block(owners[0]!.id, owners[1]!.id);
       cluster.network.block(owners[1]!.id, owners[0]!.id);
-      await sleep(cluster, 2 * TIMEOUT_MS);
+      await cluster.sleep(2 * TIMEOUT_MS);
       const created = await contest(cluster, key, owners, cluster.random.fork("contested integers", race));
       const winners = created.filter(hasCreated).length;
       if (winners > 1) cluster.reportViolation("key_created_twice", `${winners} clients created ${key}`);
@@ -240,7 +234,7 @@ async function contestRateLimit(
           owners[digit % 2]!,
         ]);
       const [create, add] = [put(String(initial), "ifAbsent"), increment(4n ** BigInt(digit))];
-      await sleep(cluster, clientRng.between(0, windowMs));
+      await cluster.sleep(clientRng.between(0, windowMs));
       const isTransaction = clientRng.chance(transactionShare);
       const result = await send("create", isTransaction ? [create, add] : [create]);
       created.push(result);
@@ -267,12 +261,12 @@ async function contestLock(
   const created = await Promise.all(
     owners.slice(0, 2).map(async (host, i) => {
       const clientRng = rng.fork("client", i);
-      if (i === 0) await sleep(cluster, clientRng.between(0, 4 * WINDOW_MS));
+      if (i === 0) await cluster.sleep(clientRng.between(0, 4 * WINDOW_MS));
       const send = (id: string, operation: ClientKeyOperation) =>
         sendConditionalWrite(cluster, `${key}.${i}.${id}`, key, operation, clientRng.fork(id), [host]);
       const result = await send("create", put(String(i), "ifAbsent"));
       for (let extension = 0; hasCreated(result) && extension < 16; extension++) {
-        await sleep(cluster, clientRng.between(0, WINDOW_MS));
+        await cluster.sleep(clientRng.between(0, WINDOW_MS));
         await send(`extend.${extension}`, {
           kind: "expire",
           type: undefined,
@@ -346,7 +340,7 @@ async function readText(cluster: Cluster, key: string, rng: SeededRandom): Promi
 }
 
 function ownersOf(cluster: Cluster, key: string): readonly NodeId[] {
-  const { ring } = members(cluster)[0]!.node!;
+  const { ring } = cluster.members[0]!.node!;
   const position = positionOf({ bucket: BUCKET, key: utf8.encode(key) }, simulatedHash);
   return ring.routes(partitionOf(position, ring.current()!.parameters.partitions)).read.owners;
 }
@@ -374,13 +368,9 @@ function hasFoundValue(result: ConditionalWriteResult | undefined): boolean {
   return result?.kind === "applied" && result.outcomes[0]!.before !== undefined;
 }
 
-function members({ hosts }: Cluster): SimulatedHost[] {
-  return hosts.filter(({ node }) => node?.ring.isMember() === true);
-}
-
 /** Whether every member is running and considers all others up. */
 function isHealthy(cluster: Cluster): boolean {
-  return members(cluster).every(({ node }) =>
+  return cluster.members.every(({ node }) =>
     node!.ring.current()!.members.every(({ id }) => node!.membership.isHealthy(id)),
   );
 }
@@ -392,7 +382,7 @@ async function sendConditionalWrite(
   key: string,
   operations: ClientKeyOperation | ClientKeyOperation[],
   rng: SeededRandom,
-  hosts = members(cluster),
+  hosts = cluster.members,
 ): Promise<ConditionalWriteResult | undefined> {
   const host = rng.pick(hosts);
   const request = {
@@ -413,8 +403,4 @@ async function sendConditionalWrite(
     rng.fork("link"),
   );
   return response.kind === "response" ? response.result : undefined;
-}
-
-function sleep({ loop }: Cluster, durationMs: number): Promise<void> {
-  return new Promise((resolve) => loop.after(durationMs, resolve));
 }

@@ -9,7 +9,8 @@ import { findRemainingTombstone } from "../checkers/tombstone-gc.ts";
 import { decodeValidRecord } from "../checkers/valid-record.ts";
 import type { Cluster } from "../cluster.ts";
 import { LOSSLESS_FAULTS, type Scenario } from "../scenario.ts";
-import { checkExpiry, findUnindexedRow } from "./expire.ts";
+import { findUnindexedRow } from "./expire.ts";
+import { settle } from "./settle.ts";
 
 /**
  * The convergence phase: after faults stop, checks that replicas converge, tombstones are purged and the data
@@ -20,10 +21,6 @@ import { checkExpiry, findUnindexedRow } from "./expire.ts";
 const POLL_INTERVAL_MS = 50;
 /** Enough gossip rounds for an update to reach seven nodes, with a margin. */
 const GOSSIP_ROUNDS = 12;
-/** One in this many seeds keeps running after convergence to check that nothing changes. */
-const STABILITY_CHECK_EVERY = 5;
-/** One in this many seeds with TTLs keeps running until all values have expired, which takes minutes. */
-const EXPIRY_CHECK_EVERY = 3;
 const UNLIMITED_HINT_BYTES = 2 ** 30;
 
 const GC_POLL_INTERVAL_MS = 500;
@@ -88,12 +85,18 @@ export async function converge(cluster: Cluster): Promise<number> {
   const elapsedMs = loop.nowMs - startedMs;
   if (problem !== undefined)
     cluster.reportViolation("not_converged", `${problem}, ${elapsedMs.toFixed(0)} ms after the last fault`);
-  else {
-    if (cluster.hasTombstoneGc) await checkTombstonesPurged(cluster);
-    if (scenario.seed % STABILITY_CHECK_EVERY === 0) await checkStable(cluster);
-    if (scenario.expiry !== undefined && scenario.seed % EXPIRY_CHECK_EVERY === 0) await checkExpiry(cluster);
-  }
+  else if (scenario.awaitsGc) await checkTombstonesPurged(cluster);
   return elapsedMs;
+}
+
+/** Waits until the replicas have converged after the faults of a phase. `when` completes the violation's message. */
+export async function awaitConvergence(cluster: Cluster, when: string): Promise<void> {
+  const { loop, scenario } = cluster;
+  await settle(cluster);
+  const untilMs = loop.nowMs + convergenceLimitMs(scenario);
+  while (findDivergence(cluster) !== undefined && loop.nowMs < untilMs) await loop.runUntil(loop.nowMs + 500);
+  const problem = findDivergence(cluster);
+  if (problem !== undefined) cluster.reportViolation("not_converged", `${problem}, ${when}`);
 }
 
 /**
@@ -135,9 +138,10 @@ async function checkTombstonesPurged(cluster: Cluster): Promise<void> {
  * Checks that converged replicas do not change while anti-entropy and the scrub keep running. The only change
  * allowed is that a GC round prunes a record's vector clock.
  */
-async function checkStable(cluster: Cluster): Promise<void> {
+export async function checkStable(cluster: Cluster): Promise<void> {
   const { loop, hosts, scenario } = cluster;
   const { antiEntropyIntervalMs, scrubIntervalMs, gossipIntervalMs } = scenario.settings;
+  await awaitConvergence(cluster, "after the final requests");
   // If the valid replicas of a corrupt row have expired, the owners count as equal but the row has yet to be
   // repaired.
   if (

@@ -12,7 +12,6 @@ const OBSERVED_MS = 6_000;
 export async function checkCorruptDatabase(cluster: Cluster): Promise<void> {
   const { loop, scenario } = cluster;
   const random = cluster.random.fork("corrupt database");
-  if (!random.chance(0.25)) return;
   await reconnect(cluster);
   const { owners } = cluster.preferenceList(random.pick(scenario.keys));
   const holders = random.shuffled(owners).slice(0, Math.max(2, scenario.writeQuorum));

@@ -48,7 +48,7 @@ const HEAL_WAIT_MS = 30_000;
 export async function checkExpiry(cluster: Cluster): Promise<void> {
   const { hosts, loop, expiry, scenario } = cluster;
   if (!expiry.isClusterTimeReliable) return;
-  if (scenario.expiry?.idleMs === 0) {
+  if (scenario.idleMs === undefined) {
     await checkDeleteAfterRenewal(cluster);
     await checkRenewal(cluster);
     await checkRenewalDuringPartition(cluster);

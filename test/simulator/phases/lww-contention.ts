@@ -6,12 +6,7 @@ import { decodeValue, encodeValue } from "../workload/written-value.ts";
 import type { SeededRandom } from "../world/seeded-random.ts";
 
 const TIMEOUT_MS = 10_000;
-const MAX_PHASE_MS = 120_000;
 const WINDOW_MS = 400;
-/** One in this many seeds also runs an import. */
-const IMPORT_EVERY = 50;
-/** One in this many seeds also saves a session after a logout and a new login. */
-const RELOGIN_EVERY = 10;
 const IMPORTED_VALUES = 16;
 const KEY = "hot";
 const utf8 = new TextEncoder();
@@ -22,11 +17,7 @@ const utf8 = new TextEncoder();
  * stay bounded (checkers/sibling-limit.ts).
  */
 export async function checkLwwContention(cluster: Cluster): Promise<void> {
-  const { loop, random } = cluster;
-  const rng = random.fork("latest");
-  let isDone = false;
-  void run(cluster, rng).finally(() => (isDone = true));
-  await loop.runUntil(loop.nowMs + MAX_PHASE_MS, () => isDone);
+  await cluster.complete("the contended writes", run(cluster, cluster.random.fork("latest")));
 }
 
 async function run(cluster: Cluster, rng: SeededRandom): Promise<void> {
@@ -35,12 +26,12 @@ async function run(cluster: Cluster, rng: SeededRandom): Promise<void> {
   await Promise.all(
     Array.from({ length: count }, async (_, i) => {
       const clientRng = rng.fork("client", i);
-      await sleep(cluster, clientRng.between(0, WINDOW_MS));
+      await cluster.sleep(clientRng.between(0, WINDOW_MS));
       const hasRead = clientRng.chance(0.4);
       const read = hasRead
         ? await call(cluster, clientRng.fork("read"), (node) => node.get(baseRequest("")))
         : undefined;
-      if (hasRead) await sleep(cluster, clientRng.between(0, WINDOW_MS / 2));
+      if (hasRead) await cluster.sleep(clientRng.between(0, WINDOW_MS / 2));
       const id = `latest.${i}`;
       const request = { ...baseRequest(id), attempt: 1 };
       const context = read?.kind === "read" ? read.context : new Uint8Array(0);
@@ -54,8 +45,8 @@ async function run(cluster: Cluster, rng: SeededRandom): Promise<void> {
     }),
   );
   cluster.marks.hit("last-write-wins key written concurrently");
-  if (cluster.scenario.seed % RELOGIN_EVERY === 0) await saveAfterNewLogin(cluster, rng.fork("relogin"));
-  if (cluster.scenario.seed % IMPORT_EVERY === 0) await importOldValues(cluster, rng.fork("import"));
+  if (rng.chance(0.5)) await saveAfterNewLogin(cluster, rng.fork("relogin"));
+  if (rng.chance(0.3)) await importOldValues(cluster, rng.fork("import"));
 }
 
 /**
@@ -129,7 +120,7 @@ async function configureBucket(cluster: Cluster): Promise<boolean> {
   const untilMs = cluster.loop.nowMs + TIMEOUT_MS;
   const hasSetting = (node: DynamoNode): boolean =>
     node.ring.current()?.buckets?.[0]?.name === CONFIGURED_LWW_BUCKET;
-  while (!nodes().every(hasSetting) && cluster.loop.nowMs < untilMs) await sleep(cluster, 100);
+  while (!nodes().every(hasSetting) && cluster.loop.nowMs < untilMs) await cluster.sleep(100);
   return nodes().every(hasSetting);
 }
 
@@ -138,7 +129,7 @@ async function call<T>(
   rng: SeededRandom,
   invoke: (node: DynamoNode) => Promise<T>,
 ): Promise<T | undefined> {
-  const host = rng.pick(cluster.hosts.filter(({ node }) => node?.ring.isMember() === true));
+  const host = rng.pick(cluster.members);
   const request = { label: "latest", timeoutMs: TIMEOUT_MS, clientTimeoutMs: 3 * TIMEOUT_MS, invoke };
   const response = await callNode(cluster, host, request, rng.fork("link"));
   return response.kind === "response" ? response.result : undefined;
@@ -147,8 +138,4 @@ async function call<T>(
 function baseRequest(requestId: string) {
   const options = { r: undefined, w: undefined, pr: undefined, pw: undefined, timeoutMs: TIMEOUT_MS };
   return { bucket: utf8.encode(CONFIGURED_LWW_BUCKET), key: utf8.encode(KEY), requestId, options };
-}
-
-function sleep({ loop }: Cluster, durationMs: number): Promise<void> {
-  return new Promise((resolve) => loop.after(durationMs, resolve));
 }

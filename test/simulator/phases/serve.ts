@@ -1,16 +1,15 @@
 import type { Cluster } from "../cluster.ts";
 import { bucketAndKey } from "../workload/bucket.ts";
-import type { Client } from "../workload/client.ts";
+import { Client } from "../workload/client.ts";
 import { callNode } from "../workload/client-link.ts";
 import { reconnect } from "./settle.ts";
 
-const SERVE_LIMIT_MS = 600_000;
 const MAX_ATTEMPTS = 5;
 /** An administrator resolves a false GC epoch some seconds after the fault (faults/corrupt-metadata.ts). */
 const ADMINISTRATOR_LIMIT_MS = 10_000;
 
-/** Checks that a healed cluster serves requests: every key can be read, and written through every member. */
-export async function checkServes(cluster: Cluster, clients: readonly Client[]): Promise<void> {
+/** Checks that a healed cluster serves requests: every key can be read, and every member accepts a write. */
+export async function checkServes(cluster: Cluster): Promise<void> {
   const { loop, hosts, scenario } = cluster;
   const random = cluster.random.fork("last reads");
   await reconnect(cluster);
@@ -20,18 +19,15 @@ export async function checkServes(cluster: Cluster, clients: readonly Client[]):
     !node.recovery.staleData.isStale;
   if (hosts.some(isOutvoted))
     await loop.runUntil(loop.nowMs + ADMINISTRATOR_LIMIT_MS, () => !hosts.some(isOutvoted));
-  let isDone = false;
+  const client = new Client(cluster, 0);
   // Requests are sent sequentially so that a small send window does not cause rejections.
   const serve = async (): Promise<void> => {
     for (const key of scenario.keys) {
-      await clients[0]!.get(key, random.fork("get", key));
-      for (const host of hosts)
-        if (host.node?.ring.isMember() === true) await checkWrite(cluster, { host, key });
+      await client.get(key, random.fork("get", key));
     }
+    for (const host of cluster.members) await checkWrite(cluster, { host, key: random.pick(scenario.keys) });
   };
-  void serve().finally(() => (isDone = true));
-  await loop.runUntil(loop.nowMs + SERVE_LIMIT_MS, () => isDone);
-  if (!isDone) cluster.reportViolation("deadline_missed", "the final requests never completed");
+  await cluster.complete("the final requests", serve());
 }
 
 async function checkWrite(

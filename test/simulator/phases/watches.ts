@@ -71,7 +71,7 @@ class WatchPhase {
     this.#cluster = cluster;
     this.#random = cluster.random.fork("watches");
     this.#name = this.#random.fork("name").pick([KEY, `${KEY}/item`]);
-    this.#members = cluster.hosts.filter(({ node }) => node?.ring.isMember() === true);
+    this.#members = cluster.members;
   }
 
   async run(): Promise<void> {
@@ -188,7 +188,7 @@ class WatchPhase {
     while (!this.#isStopped) {
       const state = await this.#watch(host, this.#received.get(host)!, WAIT_MS, random);
       if (state !== undefined) this.#received.set(host, state);
-      await this.#sleep(state === undefined ? MAX_READ_DELAY_MS : random.skewed(0.1, 20));
+      await this.#cluster.sleep(state === undefined ? MAX_READ_DELAY_MS : random.skewed(0.1, 20));
     }
   }
 
@@ -206,7 +206,7 @@ class WatchPhase {
       const result = await (isRange
         ? node!.readRange(RANGE)
         : node!.get({ ...target, requestId: "", options: OPTIONS }));
-      if (random.chance(0.5)) await this.#sleep(random.between(0, MAX_READ_DELAY_MS));
+      if (random.chance(0.5)) await this.#cluster.sleep(random.between(0, MAX_READ_DELAY_MS));
       if (result.kind === "failed") return { result: undefined, tag: undefined, siblings: [] };
       const siblings =
         result.kind === "read" ? result.siblings : result.items.flatMap((item) => item.siblings);
@@ -227,10 +227,6 @@ class WatchPhase {
       this.#cluster.reportViolation("watch_went_back", detail);
     }
     return tag;
-  }
-
-  #sleep(durationMs: number): Promise<void> {
-    return new Promise((resolve) => this.#cluster.loop.after(durationMs, resolve));
   }
 }
 

@@ -20,7 +20,8 @@ export type CallResult<T> =
 
 export interface Call<T> {
   readonly label: string;
-  readonly timeoutMs: number;
+  /** The deadline of the request. Undefined for one that has none, or waits by design. */
+  readonly timeoutMs: number | undefined;
   /** How long the client waits. The node may keep working on the request after that. */
   readonly clientTimeoutMs: number;
   invoke(node: DynamoNode): Promise<T>;
@@ -76,6 +77,7 @@ export function callNode<T>(
           `${call.label} on ${host.id.slice(-2)}: no response after ${elapsedMs} ms`,
         );
       };
+      if (call.timeoutMs === undefined) return;
       const limitMs = call.timeoutMs * 1.01 + DEADLINE_GRACE_MS;
       cluster.recordRequest(loop.nowMs + limitMs);
       loop.after(limitMs, checkDeadline, incarnation);

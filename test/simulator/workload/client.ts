@@ -16,6 +16,7 @@ import { toStoredName } from "../../../node/core/version/item-name.ts";
 import { includes } from "../../../node/core/version/vector-clock.ts";
 import { checkAcknowledgment } from "../checkers/acknowledgments.ts";
 import { decodeContextClock } from "../checkers/contexts.ts";
+import { checkFinalStates } from "../checkers/final-state.ts";
 import { type Page, type PageOrder, ScanChecker, scanOrder } from "../checkers/scans.ts";
 import { checkRead, captureReadGuarantee } from "../checkers/reads.ts";
 import type { Cluster } from "../cluster.ts";
@@ -24,25 +25,60 @@ import type { SeededRandom } from "../world/seeded-random.ts";
 import { BUCKET, bucketAndKey, keyText, splitItem } from "./bucket.ts";
 import { type CallResult, callNode } from "./client-link.ts";
 import type { ReceivedContext, WriteOperation, ScheduledOperation } from "./history.ts";
+import type { Workload } from "./workload.ts";
 import { encodeValue } from "./written-value.ts";
 
 type Attempt = Pick<PutRequest, "attempt" | "previousAttemptContext">;
 
 const MAX_ATTEMPTS = 3;
 const KINDS = ["get", "get", "get", "put", "put", "put", "put", "delete"] as const;
-/** The fraction of operations that are renewals, in seeds with TTLs. */
-const RENEW_RATIO = 0.2;
-/** The fraction of operations that are scans, in seeds with scans. */
-const SCAN_RATIO = 0.08;
-/** The fraction of the operations on an item that apply to a range of its collection instead. */
-const RANGE_RATIO = 0.2;
-const RANGE_KINDS = ["range", "range", "range", "deleteRange"] as const;
+
+/** What the clients of each workload do, and to which of the scenario's keys. */
+const ROLES = {
+  registers: { kinds: KINDS, uses: (key: string) => !isItem(key) },
+  items: { kinds: [...KINDS, ...KINDS, "range", "range", "range", "deleteRange"], uses: isItem },
+  expiry: { kinds: ["renew", "renew", "put"], uses: () => true },
+  scans: { kinds: ["scan"], uses: () => true },
+} as const;
+type Role = keyof typeof ROLES;
+/** A scan takes several requests, so its client pauses this many times as long as the others. */
+const SCAN_PACE = 4;
 const MAX_PAGES = 20;
 const TTL_RATIOS = [1 / 3, 1] as const;
 const NO_OPTIONS = { r: undefined, w: undefined, pr: undefined, pw: undefined, timeoutMs: undefined };
 const utf8 = new TextEncoder();
 
 const BOUNDS = [{}, {}, {}, { from: "b" }, { to: "ba" }, { prefix: "b" }];
+
+/**
+ * The workloads of keys and items with siblings. They share their keys and one history, so one key is put, renewed,
+ * deleted and scanned at the same time. With the expiry workload, the puts of all of them can have a TTL.
+ *
+ * `recorded` contains the operations of all clients. If it is undefined, the clients generate their own.
+ */
+export function keyClients(
+  cluster: Cluster,
+  role: Role,
+  recorded: readonly ScheduledOperation[] | undefined,
+): Workload {
+  const { clients, keys } = cluster.scenario;
+  const count = { registers: clients, items: Math.min(clients, 3), expiry: 1, scans: 1 }[role];
+  const first = 10 * Object.keys(ROLES).indexOf(role);
+  const all = Array.from({ length: count }, (_, i) => new Client(cluster, first + i));
+  return {
+    run: async () => {
+      await Promise.all(all.map((each) => (recorded === undefined ? each.run(role) : each.replay(recorded))));
+    },
+    check: async () => {
+      if (role === "scans") await all[0]!.scan(cluster.random.fork("last scan"));
+      else checkFinalStates(cluster, keys.filter(ROLES[role].uses));
+    },
+  };
+}
+
+function isItem(key: string): boolean {
+  return splitItem(key).sort !== undefined;
+}
 
 function toPage(
   collection: { bucket: Uint8Array; key: Uint8Array },
@@ -66,60 +102,46 @@ export class Client {
   readonly #cluster: Cluster;
   readonly #index: number;
   readonly #name: string;
-  readonly #recorded: readonly ScheduledOperation[] | undefined;
   readonly #random: SeededRandom;
   /** The latest context for each key. */
   readonly #contexts = new Map<string, ReceivedContext>();
 
-  /** `recorded` contains the operations of all clients. If it is undefined, the client generates its own. */
-  constructor(cluster: Cluster, index: number, recorded: readonly ScheduledOperation[] | undefined) {
+  constructor(cluster: Cluster, index: number) {
     this.#cluster = cluster;
     this.#index = index;
-    this.#recorded = recorded?.filter(({ client }) => client === index);
     this.#name = `c${index}`;
     this.#random = cluster.random.fork("client", index);
   }
 
-  async run(): Promise<void> {
-    if (this.#recorded !== undefined) {
-      for (const operation of this.#recorded) {
-        await new Promise<void>((resolve) => this.#cluster.loop.at(operation.atMs, resolve));
-        await this.#execute(operation.n, operation);
-      }
-      return;
-    }
-    const { operationsPerClient, maxThinkMs, keys, expiry, scans } = this.#cluster.scenario;
-    const { idleMs } = this.#cluster.scenario;
-    const pauseMs = idleMs ?? expiry?.idleMs;
-    const half = Math.ceil(operationsPerClient / 2);
-    for (let n = 1; n <= operationsPerClient; n++) {
-      const random = this.#random.fork(n);
-      if (pauseMs !== undefined && n === half) await this.#sleep(pauseMs);
-      await this.#sleep(random.between(0, maxThinkMs));
-      const remaining = (n < half ? half - 1 : operationsPerClient) - n;
-      if (idleMs !== undefined && remaining < 2 * keys.length)
-        await this.#execute(n, this.#cleanupOperation(remaining));
-      else {
-        const renews = expiry !== undefined && random.fork("renews").chance(RENEW_RATIO);
-        const operation = { kind: renews ? "renew" : random.pick(KINDS), key: random.pick(keys) } as const;
-        const ranges = random.fork("ranges");
-        if (scans === true && random.fork("scans").chance(SCAN_RATIO))
-          await this.#execute(n, { ...operation, kind: "scan" });
-        else if (splitItem(operation.key).sort !== undefined && ranges.chance(RANGE_RATIO))
-          await this.#execute(n, { ...operation, kind: ranges.pick(RANGE_KINDS) });
-        else await this.#execute(n, operation);
-      }
+  async replay(recorded: readonly ScheduledOperation[]): Promise<void> {
+    for (const operation of recorded.filter(({ client }) => client === this.#index)) {
+      await new Promise<void>((resolve) => this.#cluster.loop.at(operation.atMs, resolve));
+      await this.#execute(operation.n, operation);
     }
   }
 
-  /**
-   * Generates the last operations before the idle period and before the end: each key is read and then
-   * deleted with the context of that read.
-   */
-  #cleanupOperation(remaining: number): Pick<ScheduledOperation, "kind" | "key"> {
-    const { keys } = this.#cluster.scenario;
-    const key = keys[(this.#index + (remaining >> 1)) % keys.length]!;
-    return { kind: remaining % 2 === 1 ? "get" : "delete", key };
+  async run(role: Role): Promise<void> {
+    const { operationsPerClient, maxThinkMs, idleMs, expiry } = this.#cluster.scenario;
+    const keys = this.#cluster.scenario.keys.filter(ROLES[role].uses);
+    const pace = role === "scans" ? SCAN_PACE : 1;
+    const count = Math.ceil(operationsPerClient / pace);
+    const half = Math.ceil(count / 2);
+    // Before an idle period and before the end, each key is read and then deleted with the context of that read, so
+    // that there are tombstones to collect. Some seeds leave the values to expire instead.
+    const cleansUp =
+      idleMs !== undefined &&
+      role !== "scans" &&
+      (expiry === undefined || this.#cluster.random.fork("cleanup").chance(0.5));
+    for (let n = 1; n <= count; n++) {
+      const random = this.#random.fork(n);
+      if (idleMs !== undefined && n === half) await this.#cluster.sleep(idleMs);
+      await this.#cluster.sleep(random.between(0, maxThinkMs * pace));
+      const remaining = (n < half ? half - 1 : count) - n;
+      if (cleansUp && remaining < Math.min(2 * keys.length, half - 4)) {
+        const key = keys[(this.#index + (remaining >> 1)) % keys.length]!;
+        await this.#execute(n, { kind: remaining % 2 === 1 ? "get" : "delete", key });
+      } else await this.#execute(n, { kind: random.pick(ROLES[role].kinds), key: random.pick(keys) });
+    }
   }
 
   async #execute(n: number, { kind, key }: Pick<ScheduledOperation, "kind" | "key">): Promise<void> {
@@ -128,7 +150,7 @@ export class Client {
     const random = this.#random.fork(n, "does");
     if (kind === "get") await this.get(key, random);
     else if (kind === "renew") await this.#renew(key, random);
-    else if (kind === "scan") await this.#scan(random);
+    else if (kind === "scan") await this.scan(random);
     else if (kind === "range") await this.#readRange(key, random);
     else if (kind === "deleteRange") await this.#deleteRange(key, random, `${this.#name}.${n}`);
     else await this.#write(kind, key, { random, id: `${this.#name}.${n}` });
@@ -191,7 +213,7 @@ export class Client {
   }
 
   /** Scans the whole bucket. */
-  #scan(random: SeededRandom): Promise<void> {
+  scan(random: SeededRandom): Promise<void> {
     const query = { bucket: BUCKET, prefix: new Uint8Array(0), projection: "records" } as const;
     return this.#readPages(random, scanOrder(this.#cluster), (node, page) =>
       node.scanPage({ ...query, ...page }),
@@ -245,7 +267,7 @@ export class Client {
       trace.line(loop.nowMs, `${this.#name} page ${pageNumber}: ${page?.kind ?? response.kind}`);
       if (page?.kind !== "page") {
         if (page !== undefined) this.#checkErrorCode(page.code, "page");
-        await this.#sleep(pageRandom.skewed(10, 500));
+        await this.#cluster.sleep(pageRandom.skewed(10, 500));
         continue;
       }
       checker.checkPage(page, guarantee);
@@ -407,7 +429,7 @@ export class Client {
       if (result !== undefined && result.context.length > 0 && random.chance(0.3))
         this.#saveContext(operation, result.context);
       if (random.chance(0.3)) break;
-      await this.#sleep(random.skewed(1, 300));
+      await this.#cluster.sleep(random.skewed(1, 300));
     }
     operation.settledMs = loop.nowMs + scenario.requestTimeoutMs;
     operation.status = maybeApplied ? "unknown" : "rejected";
@@ -486,9 +508,5 @@ export class Client {
     if (!rings.wasAnyStoreLost && !changesRing) unexpectedCodes.push("no_ring");
     if (unexpectedCodes.includes(code))
       this.#cluster.reportViolation("wrongly_rejected", `${label}: ${code}`);
-  }
-
-  #sleep(durationMs: number): Promise<void> {
-    return new Promise((resolve) => this.#cluster.loop.after(durationMs, resolve));
   }
 }

@@ -8,10 +8,11 @@ import { rowKeyFor } from "../checkers/durable-records.ts";
 import { hasClockJumped, MAX_TIME_ERROR_MS } from "../checkers/expiry.ts";
 import type { Cluster } from "../cluster.ts";
 import type { SeededRandom } from "../world/seeded-random.ts";
-import { bucketAndKey, LWW_PREFIX } from "./bucket.ts";
+import { bucketAndKey, DOCUMENT_PREFIX, LWW_PREFIX } from "./bucket.ts";
 import { type CallResult, callNode } from "./client-link.ts";
 import { DocumentHistory } from "./document-history.ts";
 import { DocumentRequests, remove } from "./document-requests.ts";
+import { allOf, inBursts, type Workload } from "./workload.ts";
 
 /** The mix of requests for each kind of document, which is the last word of its key. */
 const MIXES: Readonly<Record<string, { removes: number; replacements: number; ttls: number }>> = {
@@ -29,11 +30,18 @@ const FINAL_TIMEOUT_MS = 8_000;
 const DEFAULTS = { r: undefined, w: undefined, pr: undefined, pw: undefined, timeoutMs: undefined };
 const NO_CONTEXT = new Uint8Array(0);
 
+/** The documents workload: two of the kinds of document. */
+export function documentClients(cluster: Cluster): Workload {
+  const keys = [...Object.keys(MIXES).map((kind) => `${DOCUMENT_PREFIX}-${kind}`), `${LWW_PREFIX}-replaced`];
+  const chosen = cluster.random.fork("documents").shuffled(keys).slice(0, 2);
+  return allOf(chosen.map((key) => new DocumentClients(cluster, key)));
+}
+
 /**
  * The clients of one document. They update, read, put and delete it through random nodes, and often retry before
  * the first attempt has finished. Every response is checked against its causal past (checkers/documents.ts).
  */
-export class DocumentClients {
+export class DocumentClients implements Workload {
   readonly key: string;
   readonly #cluster: Cluster;
   readonly #random: SeededRandom;
@@ -51,20 +59,19 @@ export class DocumentClients {
   constructor(cluster: Cluster, key: string) {
     this.key = key;
     this.#cluster = cluster;
+    cluster.keys.add(key);
     this.#random = cluster.random.fork("document", key);
     this.#mix = MIXES[key.split("-").at(-1)!]!;
     this.#history = new DocumentHistory(cluster);
     cluster.storeObservers.set(rowKeyFor(key), (record, process) => this.#history.onStore(record, process));
   }
 
-  /** Runs for about as long as the main workload, and is idle at the same time. */
-  async run(): Promise<void> {
-    const { operationsPerClient, maxThinkMs, idleMs, expiry } = this.#cluster.scenario;
-    for (const pauseMs of [idleMs ?? expiry?.idleMs ?? 0, 0]) {
-      await this.burst(REQUESTS_PER_HALF, (maxThinkMs * operationsPerClient) / (2 * REQUESTS_PER_HALF));
-      if (this.#cluster.hasTombstoneGc && this.#mix.removes > 0) await this.#empty();
-      await this.#sleep(pauseMs);
-    }
+  run(): Promise<void> {
+    return inBursts(this.#cluster, async (burstMs) => {
+      await this.burst(REQUESTS_PER_HALF, burstMs / REQUESTS_PER_HALF);
+      const isEmptied = this.#mix.removes > 0 && this.#random.fork("emptied", this.#count).chance(0.5);
+      if (isEmptied) await this.#empty();
+    });
   }
 
   /** Each client sends `count` requests. */
@@ -73,7 +80,7 @@ export class DocumentClients {
     const runClient = async (): Promise<void> => {
       for (let n = 0; n < count; n++) {
         const [id, random] = this.#nextRequest();
-        await this.#sleep(random.between(0, maxThinkMs));
+        await this.#cluster.sleep(random.between(0, maxThinkMs));
         if (random.chance(0.15)) await this.#get(random);
         else if (random.chance(this.#mix.replacements)) await this.#replace(id, random);
         else await this.#update(id, this.#requests.generateOperations(id, this.#mix.removes, random), random);
@@ -92,7 +99,7 @@ export class DocumentClients {
    * Reads the document from all of its owners, and checks it against everything that was acknowledged. The
    * cluster must have converged.
    */
-  async checkFinalState(): Promise<void> {
+  async check(): Promise<void> {
     const { hosts, marks, tombstoneGc } = this.#cluster;
     const law = this.#history.findBrokenMergeLaw();
     if (law !== undefined)
@@ -193,7 +200,7 @@ export class DocumentClients {
       }
       if (result !== undefined && result.context.length > 0) previousAttemptContext = result.context;
       maybeApplied ||= result?.maybeApplied ?? response.kind === "no_response";
-      await this.#sleep(random.skewed(0.1, 300));
+      await this.#cluster.sleep(random.skewed(0.1, 300));
     }
     if (!maybeApplied) this.#rejected.push(request);
     return false;
@@ -259,9 +266,5 @@ export class DocumentClients {
   #nextRequest(): [id: string, random: SeededRandom] {
     this.#count += 1;
     return [`${this.key}.${this.#count}`, this.#random.fork(this.#count)];
-  }
-
-  #sleep(durationMs: number): Promise<void> {
-    return new Promise((resolve) => this.#cluster.loop.after(durationMs, resolve));
   }
 }

@@ -4,8 +4,9 @@ import { checkLwwKey, type LwwContext, type LwwHistory, type LwwWrite } from "..
 import type { Cluster } from "../cluster.ts";
 import { DESTRUCTIVE_FAULTS } from "../scenario.ts";
 import type { SeededRandom } from "../world/seeded-random.ts";
-import { bucketAndKey } from "./bucket.ts";
+import { bucketAndKey, LWW_PREFIX } from "./bucket.ts";
 import { type CallResult, callNode } from "./client-link.ts";
+import { allOf, inBursts, type Workload } from "./workload.ts";
 import { decodeValue, encodeValue } from "./written-value.ts";
 
 const OPERATIONS = [
@@ -17,10 +18,28 @@ const OPERATIONS = [
   "read and put",
   "read and delete",
 ] as const;
+const KEYS = 15;
 const MAX_ATTEMPTS = 3;
 const MAX_DELAY_MS = 3_000;
 const FINAL_READ_TIMEOUT_MS = 2_000;
 const DEFAULTS = { r: undefined, w: undefined, pr: undefined, pw: undefined, timeoutMs: undefined };
+
+/** The last-write-wins workload. Some keys are written in both bursts, so that writes meet what GC has left. */
+export function lwwClients(cluster: Cluster): Workload {
+  const keys = Array.from({ length: KEYS }, (_, i) => new LwwClients(cluster, `${LWW_PREFIX}-k${i}`));
+  return allOf(
+    keys.map((each, i) => {
+      // Bit 0 selects the first burst, and bit 1 the second.
+      let bursts = 1 + (i % 3);
+      const burst = (burstMs: number): Promise<void> => {
+        const isActive = bursts % 2 === 1;
+        bursts >>= 1;
+        return isActive ? each.run((random) => random.between(0, burstMs)) : cluster.sleep(burstMs);
+      };
+      return { run: () => inBursts(cluster, burst), check: () => each.check() };
+    }),
+  );
+}
 
 /**
  * The clients of one key in a last-write-wins bucket. They put and delete through random nodes, with or
@@ -32,10 +51,12 @@ export class LwwClients {
   readonly #random: SeededRandom;
   readonly #options: RequestOptions;
   readonly #history: LwwHistory;
+  #count = 0;
 
   constructor(cluster: Cluster, key: string) {
     const { faults, nodes, replicas } = cluster.scenario;
     this.#cluster = cluster;
+    cluster.keys.add(key);
     this.#random = cluster.random.fork("lww", key);
     // Like the Redis listener, some clients require a majority of the owners for a quorum.
     const isStrict = !cluster.changesRing && this.#random.fork("strict").chance(0.4);
@@ -47,11 +68,12 @@ export class LwwClients {
 
   /** Runs 2 to 5 possibly overlapping operations, each after a delay chosen by `delayMs`. */
   async run(delayMs: (random: SeededRandom) => number): Promise<void> {
-    const count = 2 + this.#random.fork("count").below(4);
+    const count = 2 + this.#random.fork("count", this.#count).below(4);
     await Promise.all(
-      Array.from({ length: count }, async (_, i) => {
+      Array.from({ length: count }, async () => {
+        const i = this.#count++;
         const random = this.#random.fork("operation", i);
-        await this.#sleep(delayMs(random));
+        await this.#cluster.sleep(delayMs(random));
         await this.#operate(`${this.#history.key}.${i}`, random);
       }),
     );
@@ -59,12 +81,11 @@ export class LwwClients {
 
   /** Reads the key from all of its owners and checks the result. The cluster must have converged. */
   async check(): Promise<void> {
-    const { hosts, loop, marks, expiry } = this.#cluster;
+    const { members, loop, marks, expiry } = this.#cluster;
     const { key } = this.#history;
     const r = this.#cluster.preferenceList(key).owners.length;
     const options = { ...DEFAULTS, r, pr: r, timeoutMs: FINAL_READ_TIMEOUT_MS };
-    const node = hosts.find((host) => host.node?.ring.isMember() === true)!.node!;
-    const result = await node.get({ ...bucketAndKey(key), requestId: "", options });
+    const result = await members[0]!.node!.get({ ...bucketAndKey(key), requestId: "", options });
     if (result.kind !== "read" || !expiry.areClocksValid) return;
     marks.hit("last-write-wins key checked");
     const valueId = result.siblings[0] && decodeValue(result.siblings[0].value)?.id;
@@ -78,7 +99,7 @@ export class LwwClients {
     if (operation === kind) return this.#write({ id, kind, context: undefined }, random);
     const context = await this.#read(random.fork("read"));
     if (context === undefined) return;
-    await this.#sleep(random.skewed(1, 2_000));
+    await this.#cluster.sleep(random.skewed(1, 2_000));
     return this.#write({ id, kind, context }, random);
   }
 
@@ -135,7 +156,7 @@ export class LwwClients {
     // Some first attempts are delayed in transit, for example by a proxy, and arrive after the client's
     // retry.
     const isDelayed = random.fork("delayed").chance(0.25);
-    const delayed = isDelayed && this.#sleep(random.between(0, MAX_DELAY_MS)).then(() => send(1));
+    const delayed = isDelayed && this.#cluster.sleep(random.between(0, MAX_DELAY_MS)).then(() => send(1));
     let previousAttemptContext: Uint8Array | undefined;
     for (let attempt = isDelayed ? 2 : 1; attempt <= MAX_ATTEMPTS; attempt++) {
       const result = await send(attempt, previousAttemptContext);
@@ -144,7 +165,7 @@ export class LwwClients {
         break;
       }
       if (result !== undefined && result.context.length > 0) previousAttemptContext = result.context;
-      await this.#sleep(random.skewed(1, 300));
+      await this.#cluster.sleep(random.skewed(1, 300));
     }
     await delayed;
   }
@@ -166,9 +187,5 @@ export class LwwClients {
       return send(node).finally(recordClock);
     };
     return callNode(this.#cluster, random.pick(hosts), { label, timeoutMs, clientTimeoutMs, invoke }, random);
-  }
-
-  #sleep(durationMs: number): Promise<void> {
-    return new Promise((resolve) => this.#cluster.loop.after(durationMs, resolve));
   }
 }
