@@ -3,6 +3,7 @@ import { type AdminClient, callAnyNode } from "../client/admin.ts";
 import { DynamoError } from "../client/errors.ts";
 import type { AdminMember, AdminStatus } from "../common/api/admin.ts";
 import type { AccessRules, AccessVersion } from "../common/api/auth.ts";
+import { scaled } from "./timeout-scale.ts";
 
 export interface AclUpdate {
   readonly rules: AccessRules;
@@ -12,7 +13,7 @@ export interface AclUpdate {
 
 const MAX_ATTEMPTS = 5;
 const RETRY_DELAY_MS = 200;
-/** How long to wait for a change to propagate. Members get it almost immediately unless they are down. */
+/** How long to wait for one more member to get a change. They do almost immediately unless they are down. */
 const PROPAGATION_TIMEOUT_MS = 5_000;
 
 /**
@@ -47,7 +48,7 @@ async function awaitPropagation(
   members: readonly AdminMember[],
   admin: AdminClient,
 ): Promise<readonly string[]> {
-  const deadlineMs = performance.now() + PROPAGATION_TIMEOUT_MS;
+  let deadlineMs = performance.now() + scaled(PROPAGATION_TIMEOUT_MS);
   let pendingMembers = members.filter(({ state, self }) => state !== "none" && !self);
   // Every later document of the node that accepted the update includes it.
   const hashes = new Set([aclVersion.hash]);
@@ -56,7 +57,10 @@ async function awaitPropagation(
       [admin.status(), ...pendingMembers.map(({ id }) => admin.nodeStatus(id))].map(readAclHash),
     );
     if (own !== undefined) hashes.add(own);
-    pendingMembers = pendingMembers.filter((_, i) => others[i] === undefined || !hashes.has(others[i]));
+    const remaining = pendingMembers.filter((_, i) => others[i] === undefined || !hashes.has(others[i]));
+    if (remaining.length < pendingMembers.length)
+      deadlineMs = performance.now() + scaled(PROPAGATION_TIMEOUT_MS);
+    pendingMembers = remaining;
     if (pendingMembers.length > 0) await delay(RETRY_DELAY_MS);
   }
   return pendingMembers.map(({ name, id }) => name || id);

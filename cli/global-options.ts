@@ -13,6 +13,7 @@ import {
   readStoredCluster,
 } from "./local/layout.ts";
 import { adminTokenFrom, clusterPasswordFrom } from "./secrets.ts";
+import { scaled } from "./timeout-scale.ts";
 
 /**
  * The options shared by all commands, and the clients built from them. Without endpoints, commands use the
@@ -73,7 +74,9 @@ export function addGlobalOptions(program: Command): Command {
 }
 
 export function globalOptions(command: Command): GlobalOptions {
-  return command.optsWithGlobals<GlobalOptions>();
+  const options = command.optsWithGlobals<GlobalOptions>();
+  const isDefault = command.getOptionValueSourceWithGlobals("timeoutMs") === "default";
+  return isDefault ? { ...options, timeoutMs: scaled(options.timeoutMs) } : options;
 }
 
 export function openClient(

@@ -11,6 +11,7 @@ import type {
   RingPlan,
 } from "../common/api/ring.ts";
 import { NodeNames, sortByName } from "../common/format.ts";
+import { scaled } from "./timeout-scale.ts";
 
 /**
  * Ring operations through the admin API: finding the latest ring, updating bucket settings, and starting,
@@ -81,7 +82,7 @@ const MAX_OTHERS_MS = 2_000;
  */
 export async function latestRing(
   admins: readonly AdminClient[],
-  maxOthersMs = MAX_OTHERS_MS,
+  maxOthersMs = scaled(MAX_OTHERS_MS),
 ): Promise<RingSource> {
   const found: RingSource[] = [];
   const errors: DynamoError[] = [];
@@ -208,7 +209,7 @@ async function propose(
   admins: readonly AdminClient[],
   { send, isStale, isPendingIn, isAppliedIn, changeId, baseRing }: Proposal,
 ): Promise<RingChangeResult> {
-  const deadlineMs = performance.now() + PROPOSAL_TIMEOUT_MS;
+  const deadlineMs = performance.now() + scaled(PROPOSAL_TIMEOUT_MS);
   let maybeApplied = false;
   const attempt = async (admin: AdminClient): Promise<RingChangeResult> => {
     try {

@@ -33,7 +33,14 @@ interface AdminHooks {
   readonly requestRestart: () => void;
 }
 
-export function createRingAdmin({ self, node, transport, storage, timers }: NodeComponents): RingAdmin {
+export function createRingAdmin({
+  self,
+  settings,
+  node,
+  transport,
+  storage,
+  timers,
+}: NodeComponents): RingAdmin {
   const { ring, membership, ringChanges, transfers } = node;
   return new RingAdmin({
     self,
@@ -45,6 +52,7 @@ export function createRingAdmin({ self, node, transport, storage, timers }: Node
     store: storage.store,
     storage: () => storageStatus(storage),
     timers,
+    timeoutScale: settings.timeoutScale,
   });
 }
 
@@ -78,6 +86,7 @@ export function createNodeStatus(
     store: storage.store,
     antiEntropy: node.antiEntropy,
     timers,
+    timeoutScale: settings.timeoutScale,
     hash,
     isReadOnly: () => storage.mode() === "read_only",
     readOnlyReason: () => storage.readOnlyReason(),
@@ -122,12 +131,13 @@ export function createClusterView(
     settings,
     queries: node.adminQueries,
     handleQuery,
+    timeoutScale: settings.timeoutScale,
     nowMs: () => performance.now(),
   });
 }
 
 export function createNodeAdmin(
-  { self, node, transport, storage }: NodeComponents,
+  { self, settings, node, transport, storage }: NodeComponents,
   { dataDir }: Pick<NodeConfig, "dataDir">,
   { log, requestRestart }: AdminHooks,
 ): NodeAdmin {
@@ -139,6 +149,7 @@ export function createNodeAdmin(
     antiEntropy: node.antiEntropy,
     staleData: node.recovery.staleData,
     quotas: node.quotas,
+    timeoutScale: settings.timeoutScale,
     rows: () => storage.stats().dataRows + storage.stats().hintRows,
     adopt: (id) => {
       writeIdentity(dataDir, id);

@@ -5,6 +5,7 @@ import { createRegistry, cachedMetrics } from "../common/metrics.ts";
 import { type NodeCertificates, openCertificates } from "./adapters/certificates.ts";
 import { FileAccessStore, FileAcknowledgmentStore } from "./adapters/files.ts";
 import type { NodeIdentity } from "./adapters/node-identity.ts";
+import { scaledPeerTimeouts } from "./adapters/peers/connection.ts";
 import { startPeerTransport } from "./adapters/peers/transport.ts";
 import { CryptoRandom, KeyedHash, ScopedTimers, wallClock } from "./adapters/runtime.ts";
 import { ClusterSecret, readSecretFile, watchSecretFile } from "./adapters/secret.ts";
@@ -225,7 +226,7 @@ async function openMember(config: NodeConfig, environment: MemberEnvironment): P
     advertise: self.address,
     clientAddress: self.clientAddress,
     seeds: config.seeds,
-    limits: { maxUnauthenticated: config.maxPeerHandshakes },
+    limits: { ...scaledPeerTimeouts(settings.timeoutScale), maxUnauthenticated: config.maxPeerHandshakes },
     secret,
     clusterId: () => ring()?.clusterId ?? "",
     isMember: (id) => ring()?.members.some((member) => member.id === id) ?? false,
@@ -365,7 +366,7 @@ function createServers(
   const { membership, ring, budget } = node;
   const observer = httpEvents(registry, log, config.logLevel);
   const redisObserver = redisEvents(registry, log, member.unsupportedCommands);
-  const { requestTimeoutMs, maxRequestTimeoutMs } = config.settings;
+  const { requestTimeoutMs, maxRequestTimeoutMs, timeoutScale } = config.settings;
   const routingTable = new RoutingTableCache({ self, directory: transport, membership, ring });
   const ringChanges = createRingAdmin(member);
   // Use every key that is still accepted, so that a rotation does not lock out clients.
@@ -379,7 +380,7 @@ function createServers(
     observer,
     audit,
   });
-  const admission = new Admission(config.maxRequests, budget);
+  const admission = new Admission(config.maxRequests, budget, timeoutScale);
   const service = withRedisWriteQuorum(node, () => ownerQuorums(node, config.settings).pw);
   const kv = { service, admission, maxValueBytes, requestTimeoutMs, maxRequestTimeoutMs, nowMs };
   const adminOptions = {
@@ -478,6 +479,7 @@ function createRedisServer({
       maxValueBytes,
       keyTimeoutMs: redisTimeoutMs,
       scanTimeoutMs: settings.maxRequestTimeoutMs,
+      timeoutScale: settings.timeoutScale,
       nowMs,
     },
     authenticator,

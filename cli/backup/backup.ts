@@ -271,7 +271,7 @@ const PAUSE_MS = 1_000;
 /**
  * Waits until all hints that were written before this call for members that are up have been delivered. A
  * scan reads only owners, so it would miss a write that only fallback nodes have. Returns a warning for each
- * pair of nodes that still has hints after a minute.
+ * pair of nodes that still has hints after a minute without progress.
  *
  * @param fetchCluster fetches the cluster view from a node
  */
@@ -279,25 +279,36 @@ export async function awaitHints(
   fetchCluster: () => Promise<AdminCluster>,
   { maxWaitMs = MAX_WAIT_MS, pauseMs = PAUSE_MS } = {},
 ): Promise<string[]> {
-  const deadlineMs = performance.now() + maxWaitMs;
-  let pending = undeliveredHints(await fetchCluster());
-  while (pending.length > 0 && performance.now() < deadlineMs) {
+  let deadlineMs = performance.now() + maxWaitMs;
+  /** The fewest hints that each pair has had so far. */
+  const pending = undeliveredHints(await fetchCluster());
+  while (pending.size > 0 && performance.now() < deadlineMs) {
     await pause(pauseMs);
-    const current = new Set(undeliveredHints(await fetchCluster()));
-    // Once a pair has been seen without hints, any that it has now were written after this call started.
-    pending = pending.filter((each) => current.has(each));
+    const current = undeliveredHints(await fetchCluster());
+    for (const [pair, fewest] of pending) {
+      const count = current.get(pair) ?? 0;
+      if (count >= fewest) continue;
+      deadlineMs = performance.now() + maxWaitMs;
+      // Once a pair has been seen without hints, any that it gets were written after this call started.
+      if (count === 0) pending.delete(pair);
+      else pending.set(pair, count);
+    }
   }
-  return pending;
+  return [...pending.keys()];
 }
 
-/** Ignores hints for members that are down, because the other owners have those writes too. */
-export function undeliveredHints({ nodes }: AdminCluster): string[] {
+/**
+ * The number of hints of each pair of nodes, keyed by its warning. Ignores hints for members that are down,
+ * because the other owners have those writes too.
+ */
+export function undeliveredHints({ nodes }: AdminCluster): Map<string, number> {
   const up = new Map(nodes.filter(({ responded }) => responded).map(({ id, name }) => [id, name]));
-  return nodes.flatMap(({ name, report }) =>
+  const pairs = nodes.flatMap(({ name, report }) =>
     Object.entries(report?.hintsByOwner ?? {})
       .filter(([owner, count]) => count > 0 && up.has(owner))
-      .map(([owner]) => `${name} holds hints for ${up.get(owner)}`),
+      .map(([owner, count]) => [`${name} holds hints for ${up.get(owner)}`, count] as const),
   );
+  return new Map(pairs);
 }
 
 /** A file is written out once it reaches this size, which it may exceed by one page. */

@@ -9,6 +9,7 @@ import { globalOptions, openAdmins } from "../global-options.ts";
 import type { CliIo, ExitCode } from "../io.ts";
 import { formatTable } from "../output.ts";
 import { fetchClusterView, EXIT_BY_HEALTH, fetchAllViews } from "./status.ts";
+import { scaled } from "../timeout-scale.ts";
 
 /**
  * `dynamokv doctor`: lists a cluster's health issues with suggested actions, and the state of background
@@ -65,7 +66,7 @@ async function findPartitionedNodes(
   );
   return downNodes.filter(({ id, downSince }) => {
     const downMs = downSince === null ? 0 : Date.now() - Date.parse(downSince);
-    return (uptimes.get(id) ?? 0) > Math.max(downMs, STARTUP_GRACE_MS);
+    return (uptimes.get(id) ?? 0) > Math.max(downMs, scaled(STARTUP_GRACE_MS));
   });
 }
 

@@ -13,6 +13,7 @@ import {
 } from "../global-options.ts";
 import { type CliIo, EXIT, type ExitCode } from "../io.ts";
 import { knownNodes, type NodeRow, nodeTable } from "../output.ts";
+import { scaled } from "../timeout-scale.ts";
 
 /**
  * `dynamokv repair`: runs anti-entropy between each --admin node and all its peer replicas. The nodes run one
@@ -44,7 +45,7 @@ export function addRepairCommand(program: Command, io: CliIo, exit: (code: ExitC
       const token = await readAdminToken(options);
       const admins = await openAdmins(options, token);
       const repairAdmins = await openAdmins(
-        { ...options, timeoutMs: repairTimeoutMs + RESPONSE_MARGIN_MS },
+        { ...options, timeoutMs: repairTimeoutMs + scaled(RESPONSE_MARGIN_MS) },
         token,
       );
       const nodes: NodeRepair[] = [];

@@ -20,6 +20,7 @@ import {
   resolveNode,
   watchChange,
 } from "../ring.ts";
+import { scaled } from "../timeout-scale.ts";
 
 /** `dynamokv ring plan|join|leave|replace|cancel`: previews, runs or cancels a membership change. */
 
@@ -265,7 +266,7 @@ async function withAdmins(
   action: (context: CommandContext) => Promise<void>,
 ): Promise<void> {
   const options = globalOptions(command);
-  const adminOptions = { ...options, timeoutMs: Math.max(options.timeoutMs, MIN_TIMEOUT_MS) };
+  const adminOptions = { ...options, timeoutMs: Math.max(options.timeoutMs, scaled(MIN_TIMEOUT_MS)) };
   const admins = await openAdmins(adminOptions, await readAdminToken(options));
   try {
     await action({ options, admins, io });

@@ -4,6 +4,7 @@ import { NodeNames } from "../../common/format.ts";
 import { collectList, globalOptions, openAdmins, readAdminToken } from "../global-options.ts";
 import { type CliIo, EXIT, type ExitCode, UsageError } from "../io.ts";
 import { latestRing, resolveNode } from "../ring.ts";
+import { scaled } from "../timeout-scale.ts";
 
 /**
  * `dynamokv ring recover`: rebuilds the ring from the survivors after a majority of the members is
@@ -33,7 +34,7 @@ export function addRingRecoverCommand(ring: Command, io: CliIo, exit: (code: Exi
     )
     .action(async (_: unknown, command: Command) => {
       const options = { ...globalOptions(command), ...command.opts<RecoverOptions>() };
-      const adminOptions = { ...options, timeoutMs: Math.max(options.timeoutMs, MIN_TIMEOUT_MS) };
+      const adminOptions = { ...options, timeoutMs: Math.max(options.timeoutMs, scaled(MIN_TIMEOUT_MS)) };
       const admins = await openAdmins(adminOptions, await readAdminToken(options));
       try {
         const { ring: latest, admin } = await latestRing(admins, adminOptions.timeoutMs);

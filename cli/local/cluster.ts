@@ -22,6 +22,7 @@ import { withDirectoryLock } from "./lock.ts";
 import { isPortFree, portHolder } from "./ports.ts";
 import { clearStale, runningPid, startNode, stopNode } from "./process.ts";
 import { awaitServing, BoundedWait, NotReadyError, localQuorum } from "./ring.ts";
+import { scaled } from "../timeout-scale.ts";
 
 /**
  * Runs a cluster on one machine, without Kubernetes. Every command is safe to repeat:
@@ -239,7 +240,7 @@ export function localStart(options: SingleNodeOptions): Promise<void> {
     const { node, cluster } = findNode(options);
     const [dead] = await clearStale([node]);
     if (dead !== undefined) startMember(directory, node, cluster);
-    const admin = new AdminClient({ endpoint: `http://${node.admin}`, timeoutMs: 1_000 });
+    const admin = new AdminClient({ endpoint: `http://${node.admin}`, timeoutMs: scaled(1_000) });
     try {
       await new BoundedWait([node], progress).until(`for ${node.name} to become ready`, async () => {
         const { ready, reason } = await admin.readiness();

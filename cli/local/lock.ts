@@ -1,4 +1,4 @@
-import { existsSync, mkdirSync, readFileSync, rmSync } from "node:fs";
+import { existsSync, mkdirSync, readFileSync, rmSync, statSync, utimes } from "node:fs";
 import path from "node:path";
 import { createAtomic } from "../atomic-file.ts";
 import { commandLine } from "./process.ts";
@@ -8,7 +8,10 @@ import { commandLine } from "./process.ts";
  * for foreign listeners and overwrite each other's PID files.
  *
  * The lock file holds the owner's PID and command line, because after a reboot the PID alone may belong to
- * another process. A lock whose owner has exited is taken over. The wait is bounded.
+ * another process. A lock whose owner has exited is taken over.
+ *
+ * The owner gives up when it makes no progress, so others wait for as long as it runs. It keeps touching the file,
+ * which tells them that it is not suspended.
  */
 export async function withDirectoryLock<T>(
   directory: string,
@@ -18,9 +21,11 @@ export async function withDirectoryLock<T>(
   mkdirSync(directory, { recursive: true });
   const file = path.resolve(directory, "lock");
   await acquire(file, progress);
+  const heartbeat = setInterval(() => utimes(file, new Date(), new Date(), () => {}), HEARTBEAT_MS);
   try {
     return await action();
   } finally {
+    clearInterval(heartbeat);
     rmSync(file, { force: true });
   }
 }
@@ -36,7 +41,7 @@ export function removeLockWithOwnPid(directory: string): void {
 }
 
 async function acquire(file: string, progress: (line: string) => void): Promise<void> {
-  const deadlineMs = performance.now() + MAX_WAIT_MS;
+  let lastBeat = { modifiedMs: 0, seenMs: performance.now() };
   const ownContent = `${process.pid}\n${await commandLine(process.pid)}`;
   for (let attempt = 0; ; attempt++) {
     if (await createAtomic(file, ownContent)) return;
@@ -49,9 +54,11 @@ async function acquire(file: string, progress: (line: string) => void): Promise<
     }
     if (attempt === 0)
       progress(`waiting for process ${pid}, which is starting or stopping nodes in this directory`);
-    if (performance.now() >= deadlineMs)
+    const modifiedMs = statSync(file, { throwIfNoEntry: false })?.mtimeMs ?? 0;
+    if (modifiedMs !== lastBeat.modifiedMs) lastBeat = { modifiedMs, seenMs: performance.now() };
+    if (performance.now() - lastBeat.seenMs >= MAX_SILENCE_MS)
       throw new Error(
-        `process ${pid} is still starting or stopping nodes in this directory; wait for it or kill it`,
+        `process ${pid} has locked this directory but is suspended or hung; resume it or kill it`,
       );
     await new Promise((resolve) => setTimeout(resolve, POLL_MS));
   }
@@ -67,5 +74,6 @@ function readLock(file: string): string | undefined {
   }
 }
 
-const MAX_WAIT_MS = 90_000;
+const HEARTBEAT_MS = 1_000;
+const MAX_SILENCE_MS = 90_000;
 const POLL_MS = 100;

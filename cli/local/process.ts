@@ -16,6 +16,7 @@ import { promisify } from "node:util";
 import { ENV } from "../../common/api/deployment.ts";
 import { heapFlags } from "../../common/heap.ts";
 import type { LocalNode } from "./layout.ts";
+import { scaled } from "../timeout-scale.ts";
 
 /** Starts, finds and stops the background processes of a local cluster. */
 
@@ -75,10 +76,10 @@ export async function stopNode(node: LocalNode): Promise<"stopped" | "killed" | 
     return "not_running";
   }
   signal(pid, "SIGTERM");
-  const graceful = await waitForExit(node, pid, STOP_TIMEOUT_MS);
+  const graceful = await waitForExit(node, pid, scaled(STOP_TIMEOUT_MS));
   if (!graceful) {
     signal(pid, "SIGKILL");
-    if (!(await waitForExit(node, pid, KILL_TIMEOUT_MS)))
+    if (!(await waitForExit(node, pid, scaled(KILL_TIMEOUT_MS))))
       throw new Error(`process ${pid} of ${node.name} is still running after SIGKILL`);
   }
   rmSync(node.pidFile, { force: true });

@@ -1,11 +1,12 @@
 import { AdminClient, callAnyMember, callAnyProposer } from "../../client/admin.ts";
 import { DynamoError } from "../../client/errors.ts";
-import type { AdminRing } from "../../common/api/admin.ts";
+import type { AdminRing, AdminStatus } from "../../common/api/admin.ts";
 import type { PlanRingChangeRequest, RingChangeProgress } from "../../common/api/ring.ts";
 import { NodeNames } from "../../common/format.ts";
 import { generateChangeId, MonotonicProgress, latestRing } from "../ring.ts";
 import type { LocalNode, StoredCluster } from "./layout.ts";
 import { logTail, runningPid } from "./process.ts";
+import { scaled } from "../timeout-scale.ts";
 
 /**
  * Brings a set of started processes to a serving cluster:
@@ -28,13 +29,15 @@ export interface AwaitServingOptions {
 export async function awaitServing({ nodes, cluster, token, progress }: AwaitServingOptions): Promise<void> {
   const { clusterId, replicas, nodes: size } = cluster;
   const admins = nodes.map(
-    (node) => new AdminClient({ endpoint: `http://${node.admin}`, token, timeoutMs: ADMIN_TIMEOUT_MS }),
+    (node) =>
+      new AdminClient({ endpoint: `http://${node.admin}`, token, timeoutMs: scaled(ADMIN_TIMEOUT_MS) }),
   );
   const wait = new BoundedWait(nodes, progress);
   try {
-    const statuses = await wait.until("for the nodes to respond", () =>
-      Promise.all(admins.map((admin) => admin.status())),
-    );
+    // One wait per node, so that each node that comes up counts as progress.
+    const statuses: AdminStatus[] = [];
+    for (const admin of admins)
+      statuses.push(await wait.until("for the nodes to respond", () => admin.status()));
     const ids = statuses.map((status) => status.node.id);
     // If even one node has the ring, the others learn it from that node.
     if (statuses.every(({ ring }) => ring.epoch === 0)) {
@@ -47,9 +50,8 @@ export async function awaitServing({ nodes, cluster, token, progress }: AwaitSer
     const resize = { admins, nodes, ids, size, wait, progress };
     await joinMissing(resize);
     await leaveSurplus(resize);
-    await wait.until("for every node to become ready", () =>
-      Promise.all(admins.slice(0, size).map((admin, i) => assertServing(admin, nodes[i]!))),
-    );
+    for (const [i, admin] of admins.slice(0, size).entries())
+      await wait.until("for every node to become ready", () => assertServing(admin, nodes[i]!));
     let minRemaining = Infinity;
     await wait.until("for keys to be readable", async () => {
       const remaining = await countUnreadablePartitions(admins.slice(0, size), replicas);
@@ -276,8 +278,8 @@ export class NotReadyError extends Error {
 }
 
 /**
- * Polls until a condition holds, for up to a minute since the start or the last progress. If a node exits
- * meanwhile, it fails immediately with the tail of that node's log.
+ * Polls until a condition holds, for up to a minute since the last progress. Every condition that is met counts
+ * as progress. If a node exits meanwhile, it fails immediately with the tail of that node's log.
  */
 export class BoundedWait {
   readonly #nodes: readonly LocalNode[];
@@ -298,16 +300,18 @@ export class BoundedWait {
   async until<T>(goal: string, attempt: () => Promise<T>): Promise<T> {
     for (;;) {
       try {
-        return await attempt();
+        const result = await attempt();
+        this.noteProgress();
+        return result;
       } catch (error) {
         if (!(error instanceof NotReadyError) && !(error instanceof DynamoError && error.retriable))
           throw error;
         await this.#assertAlive();
         const waitedMs = performance.now() - this.#lastProgressMs;
-        if (waitedMs >= MAX_WAIT_MS) {
+        if (waitedMs >= scaled(MAX_WAIT_MS)) {
           const logs = this.#nodes.map((node) => node.logFile).join("\n  ");
           throw new Error(
-            `timed out after ${MAX_WAIT_MS / 1_000} s waiting ${goal}: ${error.message}\nSee the ` +
+            `timed out after ${scaled(MAX_WAIT_MS) / 1_000} s waiting ${goal}: ${error.message}\nSee the ` +
               `logs:\n  ${logs}`,
             {
               cause: error,

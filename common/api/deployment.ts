@@ -58,6 +58,7 @@ const SETTINGS = [
   "logLevel",
   "readQuorum",
   "writeQuorum",
+  "timeoutScale",
   "requestTimeoutMs",
   "maxRequestTimeoutMs",
   "maxValueBytes",
@@ -83,6 +84,9 @@ export type SettingName = (typeof SETTINGS)[number];
 export const ENV = Object.fromEntries(
   SETTINGS.map((name) => [name, `DYNAMOKV_${name.replace(/[A-Z]/g, "_$&").toUpperCase()}`]),
 ) as Readonly<Record<SettingName, string>>;
+
+/** The largest `timeoutScale`. The default request timeout must stay below the default maximum. */
+export const MAX_TIMEOUT_SCALE = 20;
 
 /** Environment variables of the CLI. They may also be set in a node's environment, where they are ignored. */
 export const CLI_ENV = {

@@ -2,7 +2,12 @@ import { isIP } from "node:net";
 import { CLI_ENV, isLoopback, type SettingName, LOOPBACK_NAMES } from "../../common/api/deployment.ts";
 import { invariant } from "../core/errors.ts";
 import { isNodeName } from "../core/node-id.ts";
-import { defaultSettings, type NodeSettings, SAFE_TOMBSTONE_GC_GRACE_MS } from "../core/settings.ts";
+import {
+  defaultSettings,
+  type NodeSettings,
+  SAFE_TOMBSTONE_GC_GRACE_MS,
+  scaledDefaults,
+} from "../core/settings.ts";
 import { MAX_DOCUMENT_BYTES } from "../core/version/document.ts";
 import { MIN_MEMORY_BYTES, type MemoryLimits, computeMemoryLimits } from "./memory.ts";
 import { type SettingDescription, settingsTable } from "./settings.ts";
@@ -130,7 +135,7 @@ function readAll(reader: SettingReader, limits: MemoryLimits): NodeConfig {
     zone: reader.value("zone", parseZone, ""),
     logLevel: reader.value("logLevel", parseLogLevel, "info"),
     settings: {
-      ...defaultSettings,
+      ...scaledDefaults(reader.timeoutScale),
       ...reader.coreCounts(),
       // Half, so that a restore can write the union of two sides of a network partition as one value.
       maxDocumentBytes: Math.min(MAX_DOCUMENT_BYTES, Math.floor(maxValueBytes / 2)),
@@ -162,6 +167,14 @@ function crossCheck(config: NodeConfig, reader: SettingReader): void {
   }
   if (config.redisListen !== undefined && config.redisTimeoutMs > settings.maxRequestTimeoutMs)
     reader.conflict("redisTimeoutMs", "exceeds", "maxRequestTimeoutMs");
+  // At scale 1 this is only a warning, because tests of tombstone GC cannot wait that long.
+  const safeGraceMs = SAFE_TOMBSTONE_GC_GRACE_MS * settings.timeoutScale;
+  if (settings.timeoutScale > 1 && settings.tombstoneGcGraceMs < safeGraceMs)
+    reader.conflict(
+      "tombstoneGcGraceMs",
+      `must be at least ${safeGraceMs}, or deleted values can reappear with`,
+      "timeoutScale",
+    );
   if (maxValueBytes > settings.maxInflightBytes)
     reader.conflict("maxValueBytes", "exceeds", "maxInflightBytes");
   if (maxValueBytes > settings.maxRecordBytes) reader.conflict("maxValueBytes", "exceeds", "maxRecordBytes");
@@ -170,11 +183,13 @@ function crossCheck(config: NodeConfig, reader: SettingReader): void {
 /** Reads settings and collects problems. It continues after a problem, so that all of them are reported. */
 class SettingReader {
   readonly problems: string[] = [];
+  readonly timeoutScale: number;
   readonly #source: ConfigSource;
   readonly #rows = new Map(settingsTable.map((row) => [row.name, row]));
 
   constructor(source: ConfigSource) {
     this.#source = source;
+    this.timeoutScale = this.count("timeoutScale");
   }
 
   required(name: SettingName): string {
@@ -238,10 +253,10 @@ class SettingReader {
   }
 
   count(name: SettingName): number {
-    const { defaultText, bounds } = this.#row(name);
+    const { bounds } = this.#row(name);
     invariant(bounds !== undefined, `${name} has no bounds in settings.ts`);
     const [min, max] = bounds;
-    return this.value(name, (text) => parseCount(text, { min, max }), Number(defaultText));
+    return this.value(name, (text) => parseCount(text, { min, max }), Number(this.#defaultText(name)));
   }
 
   /** Returns undefined if the setting is not set. */
@@ -249,10 +264,10 @@ class SettingReader {
     return this.#lookUp(name).text === "" ? undefined : this.count(name);
   }
 
-  /** Reads the core settings that have a default in the settings table. */
+  /** Reads the core settings that have a default in the settings table, except the one already read. */
   coreCounts(): Partial<NodeSettings> {
     const names = settingsTable.flatMap(({ name, defaultText }) =>
-      name in defaultSettings && defaultText !== "" ? [name] : [],
+      name in defaultSettings && defaultText !== "" && name !== "timeoutScale" ? [name] : [],
     );
     return Object.fromEntries(names.map((name) => [name, this.count(name)]));
   }
@@ -288,10 +303,15 @@ class SettingReader {
   }
 
   #lookUp(name: SettingName): { text: string; label: string } {
-    const { env, flag, defaultText } = this.#row(name);
+    const { env, flag } = this.#row(name);
     const flagValue = this.#source.flags[flag];
-    const text = (flagValue ?? this.#source.env[env] ?? "").trim() || (defaultText ?? "");
+    const text = (flagValue ?? this.#source.env[env] ?? "").trim() || this.#defaultText(name);
     return { text, label: `${flagValue === undefined ? env : flag}=${text}` };
+  }
+
+  #defaultText(name: SettingName): string {
+    const { defaultText = "", isDefaultScaled } = this.#row(name);
+    return isDefaultScaled ? String(Number(defaultText) * this.timeoutScale) : defaultText;
   }
 
   #row(name: SettingName): SettingDescription {

@@ -1,4 +1,11 @@
-import { ADMIN_PORT, CLIENT_PORT, ENV, PEER_PORT, type SettingName } from "../../common/api/deployment.ts";
+import {
+  ADMIN_PORT,
+  CLIENT_PORT,
+  ENV,
+  MAX_TIMEOUT_SCALE,
+  PEER_PORT,
+  type SettingName,
+} from "../../common/api/deployment.ts";
 import { defaultSettings } from "../core/settings.ts";
 
 /**
@@ -15,6 +22,8 @@ export interface SettingDescription {
   readonly placeholder: string;
   /** Undefined if the setting is required. */
   readonly defaultText: string | undefined;
+  /** Whether `timeoutScale` multiplies the default. It never changes a value that is set explicitly. */
+  readonly isDefaultScaled: boolean;
   readonly description: string;
   /** The minimum and maximum. Undefined if the value is not a number. */
   readonly bounds: Bounds | undefined;
@@ -114,6 +123,12 @@ const ROWS: Readonly<Record<SettingName, Row>> = {
     "default write quorum W; must be the same on all members during a ring change",
     [1, 7],
   ],
+  timeoutScale: [
+    "factor",
+    String(defaultSettings.timeoutScale),
+    "for slow or throttled CPUs: multiplies the built-in and default timeouts",
+    [1, MAX_TIMEOUT_SCALE],
+  ],
   requestTimeoutMs: ["ms", String(defaultSettings.requestTimeoutMs), "default request timeout", [1, DAY_MS]],
   maxRequestTimeoutMs: [
     "ms",
@@ -203,10 +218,13 @@ const ROWS: Readonly<Record<SettingName, Row>> = {
   ],
 };
 
+const SCALED_DEFAULTS: readonly SettingName[] = ["requestTimeoutMs", "redisTimeoutMs", "tombstoneGcGraceMs"];
+
 export const settingsTable: readonly SettingDescription[] = Object.entries(ROWS).map(([key, row]) => {
   const name = key as SettingName;
   const [placeholder, defaultText, description, bounds] = row;
-  return { name, env: ENV[name], flag: toFlagName(ENV[name]), placeholder, defaultText, description, bounds };
+  const [env, isDefaultScaled] = [ENV[name], SCALED_DEFAULTS.includes(name)];
+  return { name, env, flag: toFlagName(env), placeholder, defaultText, isDefaultScaled, description, bounds };
 });
 
 /** DYNAMOKV_DATA_DIR → --data-dir */

@@ -57,7 +57,7 @@ import { ThrottledPageStore, type StoreClient } from "./storage/client.ts";
 import { withWriteTimeout } from "./storage/timeouts.ts";
 
 /** The ports through which a node reaches the outside world. */
-export interface NodePorts extends Runtime {
+export interface NodePorts extends Omit<Runtime, "timeoutScale"> {
   /** The node's failure domain, or empty if it has none. */
   readonly zone: string;
   /** The node's configured name, addresses (host:port) and software version. */
@@ -121,7 +121,15 @@ export class DynamoNode {
     this.#ports = ports;
     const { self, clock, timers, random, hash, observer, zone, settings, transport, directory, store } =
       ports;
-    const runtime: Runtime = { self, clock, timers, random, hash, observer };
+    const runtime: Runtime = {
+      self,
+      clock,
+      timers,
+      random,
+      hash,
+      observer,
+      timeoutScale: settings.timeoutScale,
+    };
 
     const isConnected = (peer: NodeId): boolean => transport.isConnected(peer);
     const isHealthy = (node: NodeId): boolean => this.membership.isHealthy(node);

@@ -3,6 +3,15 @@
  * the cluster are in the ring document (ring/ring.ts).
  */
 export interface NodeSettings {
+  /**
+   * For slow hosts: an integer that multiplies how long this node waits for a peer or for its own disk before it
+   * gives up, fails over or suspects a fault. Components apply it to their constants, and `scaledDefaults` to
+   * the settings below.
+   *
+   * It does not apply to the intervals of background work, to limits on clients, to times that all nodes must
+   * agree on, or to timeouts of 30 s and more, which only catch hangs.
+   */
+  readonly timeoutScale: number;
   /** R and W for requests that do not specify them. */
   readonly readQuorum: number;
   readonly writeQuorum: number;
@@ -84,10 +93,14 @@ export interface NodeSettings {
  * With a shorter `tombstoneGcGraceMs`, a deleted value could reappear, because an old version can be in
  * flight for almost this long: a connection is closed after 5 s without traffic, and a record is resent for
  * up to 22 s (repair/anti-entropy/sync.ts). Only tests may use less.
+ *
+ * Those times, and the longest stall that goes undetected, are proportional to `timeoutScale`, so this limit is
+ * too. Members may have different scales, because a round uses the longest grace period of any of them.
  */
 export const SAFE_TOMBSTONE_GC_GRACE_MS = 40_000;
 
 export const defaultSettings: NodeSettings = {
+  timeoutScale: 1,
   readQuorum: 2,
   writeQuorum: 2,
   requestTimeoutMs: 2_000,
@@ -117,3 +130,17 @@ export const defaultSettings: NodeSettings = {
   maxInflightBytes: 64 * 1024 * 1024,
   readCacheBytes: 32 * 1024 * 1024,
 };
+
+/** The default settings of a node with this `timeoutScale`. */
+export function scaledDefaults(timeoutScale: number): NodeSettings {
+  return {
+    ...defaultSettings,
+    timeoutScale,
+    requestTimeoutMs: defaultSettings.requestTimeoutMs * timeoutScale,
+    minHedgeDelayMs: defaultSettings.minHedgeDelayMs * timeoutScale,
+    maxHedgeDelayMs: defaultSettings.maxHedgeDelayMs * timeoutScale,
+    maxFailoverDelayMs: defaultSettings.maxFailoverDelayMs * timeoutScale,
+    maxStoreQueueAgeMs: defaultSettings.maxStoreQueueAgeMs * timeoutScale,
+    tombstoneGcGraceMs: defaultSettings.tombstoneGcGraceMs * timeoutScale,
+  };
+}

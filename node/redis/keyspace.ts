@@ -43,6 +43,8 @@ export interface RedisBackend {
   readonly keyTimeoutMs: number;
   /** The time limit for KEYS and DBSIZE, and for one page of SCAN. */
   readonly scanTimeoutMs: number;
+  /** Multiplies the fixed timeouts of commands. */
+  readonly timeoutScale: number;
   /** Cluster time, in milliseconds since the Unix epoch. */
   readonly nowMs: () => number;
 }

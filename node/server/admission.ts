@@ -54,15 +54,25 @@ const PRESSURE_THRESHOLD = 0.75;
  * Storage reads one page at a time, so a higher limit would only add latency. A parallel scan keeps this
  * queue occupied by design, so its wait is never shortened.
  */
-const SCAN_LIMITS: QueueLimits = { maxRunning: 2, maxQueued: 64, overloadWaitMs: Infinity };
+const SCAN_LIMITS: QueueLimits = {
+  maxRunning: 2,
+  maxQueued: 64,
+  maxBurstMs: Infinity,
+  overloadWaitMs: Infinity,
+};
 
 export class Admission {
   readonly #budget: MemoryBudget;
   readonly #queues: Readonly<Record<RequestClass, RequestQueue>>;
 
   /** `maxRunning` is the concurrency limit for reads and, separately, for writes. */
-  constructor(maxRunning: number, budget: MemoryBudget) {
-    const limits = { maxRunning, maxQueued: QUEUE_FACTOR * maxRunning, overloadWaitMs: OVERLOAD_WAIT_MS };
+  constructor(maxRunning: number, budget: MemoryBudget, timeoutScale = 1) {
+    const limits = {
+      maxRunning,
+      maxQueued: QUEUE_FACTOR * maxRunning,
+      maxBurstMs: MAX_BURST_MS * timeoutScale,
+      overloadWaitMs: OVERLOAD_WAIT_MS * timeoutScale,
+    };
     this.#budget = budget;
     this.#queues = {
       read: new RequestQueue(limits),
@@ -112,6 +122,7 @@ export class Admission {
 interface QueueLimits {
   readonly maxRunning: number;
   readonly maxQueued: number;
+  readonly maxBurstMs: number;
   readonly overloadWaitMs: number;
 }
 
@@ -153,7 +164,7 @@ class RequestQueue {
 
     const enqueuedMs = performance.now();
     if (this.queued === 0) this.#lastEmptyMs = enqueuedMs;
-    const isOverloaded = enqueuedMs - this.#lastEmptyMs > MAX_BURST_MS;
+    const isOverloaded = enqueuedMs - this.#lastEmptyMs > this.#limits.maxBurstMs;
     const maxWaitMs = Math.min(timeoutMs / 2, isOverloaded ? this.#limits.overloadWaitMs : Infinity);
 
     return new Promise((resolve, reject) => {

@@ -103,7 +103,8 @@ export class ClusterSecrets {
   /** The credentials from the last valid Secrets. Undefined unless both have been read. */
   credentials(cluster: DynamoCluster): NodeCredentials | undefined {
     const [secret, ca] = [this.#secret.lastValid(cluster), this.caSecret(cluster)];
-    return secret && ca && { token: readToken(secret)!, ca: readSecretField(ca, CA_FIELD) };
+    const { timeoutScale } = cluster.spec.settings;
+    return secret && ca && { token: readToken(secret)!, ca: readSecretField(ca, CA_FIELD), timeoutScale };
   }
 
   /** The last valid version of the CA's Secret. */

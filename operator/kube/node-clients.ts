@@ -12,6 +12,8 @@ export interface NodeCredentials {
   readonly token: string;
   /** The CA of the node certificates, as PEM. */
   readonly ca: string;
+  /** The cluster's `timeoutScale`, which multiplies the timeout of requests. Default: 1. */
+  readonly timeoutScale?: number | undefined;
 }
 
 /**
@@ -102,13 +104,19 @@ export class NodeClients {
     for (const cluster of this.#clients.keys()) this.forget(cluster);
   }
 
-  #clientKey(pod: V1Pod, { token, ca }: NodeCredentials): string {
-    return `${this.#endpointOf(pod)} ${podDnsName(pod)} ${token} ${ca}`;
+  #clientKey(pod: V1Pod, { token, ca, timeoutScale }: NodeCredentials): string {
+    return `${this.#endpointOf(pod)} ${podDnsName(pod)} ${token} ${ca} ${timeoutScale}`;
   }
 
-  #connect(pod: V1Pod, credentials: NodeCredentials): AdminClient {
+  #connect(pod: V1Pod, { token, ca, timeoutScale = 1 }: NodeCredentials): AdminClient {
     const endpoint = this.#endpointOf(pod);
-    return new AdminClient({ endpoint, ...credentials, servername: podDnsName(pod), timeoutMs: TIMEOUT_MS });
+    return new AdminClient({
+      endpoint,
+      token,
+      ca,
+      servername: podDnsName(pod),
+      timeoutMs: TIMEOUT_MS * timeoutScale,
+    });
   }
 
   async #fetchReport(client: AdminClient, pod: string): Promise<NodeReport> {

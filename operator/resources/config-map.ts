@@ -46,7 +46,9 @@ export function nodeUrls(cluster: DynamoCluster, port: number): string {
 
 /** Environment of the dynamokv CLI in node pods and backup pods. */
 export function cliSettings(cluster: DynamoCluster): Readonly<Record<string, string>> {
+  const { timeoutScale } = cluster.spec.settings;
   return {
+    ...(timeoutScale !== undefined && { [ENV.timeoutScale]: String(timeoutScale) }),
     [CLI_ENV.endpoints]: clientEndpoint(cluster),
     [CLI_ENV.adminEndpoints]: nodeUrls(cluster, TLS_ADMIN_PORT),
     [CLI_ENV.caFile]: `${CONTAINER_SECRET_DIRECTORY}/${CA_FIELD}`,

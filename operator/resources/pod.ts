@@ -140,6 +140,7 @@ export function podTemplate(cluster: DynamoCluster, input: PodTemplateInput): V1
 
 function container(cluster: DynamoCluster, { zone, image }: PodTemplateInput): V1Container {
   const { imagePullPolicy, resources } = cluster.spec;
+  const scale = cluster.spec.settings.timeoutScale ?? 1;
   const overrides = podOverrides(cluster);
   return {
     name: NODE_CONTAINER,
@@ -164,9 +165,21 @@ function container(cluster: DynamoCluster, { zone, image }: PodTemplateInput): V
       readOnlyRootFilesystem: true,
       capabilities: { drop: ["ALL"] },
     },
-    startupProbe: probe(LIVENESS_PATH, { periodSeconds: 1, failureThreshold: 300 }),
-    livenessProbe: probe(LIVENESS_PATH, { periodSeconds: 10, failureThreshold: 6, timeoutSeconds: 5 }),
-    readinessProbe: probe(READINESS_PATH, { periodSeconds: 2, failureThreshold: 2, timeoutSeconds: 2 }),
+    startupProbe: probe(LIVENESS_PATH, {
+      periodSeconds: 1,
+      failureThreshold: 300,
+      ...(scale > 1 && { timeoutSeconds: scale }),
+    }),
+    livenessProbe: probe(LIVENESS_PATH, {
+      periodSeconds: 10,
+      failureThreshold: 6,
+      timeoutSeconds: 5 * scale,
+    }),
+    readinessProbe: probe(READINESS_PATH, {
+      periodSeconds: 2,
+      failureThreshold: 2,
+      timeoutSeconds: 2 * scale,
+    }),
     volumeMounts: [
       { name: DATA_VOLUME, mountPath: CONTAINER_DATA_DIRECTORY },
       { name: SECRET_VOLUME, mountPath: CONTAINER_SECRET_DIRECTORY, readOnly: true },

@@ -18,7 +18,8 @@ const AXE = createRequire(import.meta.url).resolve("axe-core/axe.min.js");
 
 describe("cluster: the web console", function () {
   this.timeout(120_000);
-  const harness = new LocalClusterHarness();
+  // One test waits for a frozen node to be marked down.
+  const harness = new LocalClusterHarness({ DYNAMOKV_TIMEOUT_SCALE: "1" });
   const nodes = harness.nodes(4);
   const fifth = harness.nodes(5)[4]!;
   const address = `http://${nodes[0]!.admin}`;

@@ -1,3 +1,4 @@
+import "./harness/default-timeouts.ts";
 import { cpSync, readdirSync, rmSync } from "node:fs";
 import path from "node:path";
 import { expect } from "chai";

@@ -1,3 +1,4 @@
+import "./harness/default-timeouts.ts";
 import { mkdtempSync, rmSync } from "node:fs";
 import os from "node:os";
 import path from "node:path";

@@ -1,3 +1,4 @@
+import "./harness/default-timeouts.ts";
 import { execFile } from "node:child_process";
 import { readFileSync } from "node:fs";
 import { promisify } from "node:util";

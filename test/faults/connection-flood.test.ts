@@ -1,3 +1,4 @@
+import "./harness/default-timeouts.ts";
 import { once } from "node:events";
 import { readFileSync } from "node:fs";
 import net from "node:net";

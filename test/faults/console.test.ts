@@ -1,3 +1,4 @@
+import "./harness/default-timeouts.ts";
 import { setTimeout as sleep } from "node:timers/promises";
 import { expect } from "chai";
 import { type Browser, chromium, type Page } from "playwright-core";

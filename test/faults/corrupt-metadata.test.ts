@@ -1,3 +1,4 @@
+import "./harness/default-timeouts.ts";
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { setTimeout as delay } from "node:timers/promises";

@@ -1,3 +1,4 @@
+import "./harness/default-timeouts.ts";
 import { execFileSync } from "node:child_process";
 import {
   cpSync,

@@ -1,3 +1,4 @@
+import "./harness/default-timeouts.ts";
 import { cpSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync } from "node:fs";
 import path from "node:path";
 import { expect } from "chai";

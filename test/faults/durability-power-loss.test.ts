@@ -1,3 +1,4 @@
+import "./harness/default-timeouts.ts";
 import { randomInt } from "node:crypto";
 import { expect } from "chai";
 import type { History } from "./harness/history.ts";

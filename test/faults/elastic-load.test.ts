@@ -1,3 +1,4 @@
+import "./harness/default-timeouts.ts";
 import { setTimeout as delay } from "node:timers/promises";
 import { expect } from "chai";
 import type { LocalNode } from "../../cli/local/layout.ts";

@@ -1,3 +1,4 @@
+import "./harness/default-timeouts.ts";
 import { expect } from "chai";
 import type { LocalNode } from "../../cli/local/layout.ts";
 import { DynamoClient } from "../../client/client.ts";

@@ -1,3 +1,4 @@
+import "./harness/default-timeouts.ts";
 import { expect } from "chai";
 import { chromium } from "playwright-core";
 import { DynamoClient } from "../../client/client.ts";

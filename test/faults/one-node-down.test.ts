@@ -1,3 +1,4 @@
+import "./harness/default-timeouts.ts";
 import { expect } from "chai";
 import type { AdminCluster } from "../../common/api/cluster.ts";
 import { fetchAdmin } from "../integration/fetch-admin.ts";

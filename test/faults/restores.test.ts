@@ -1,3 +1,4 @@
+import "./harness/default-timeouts.ts";
 import { once } from "node:events";
 import http from "node:http";
 import type { AddressInfo } from "node:net";

@@ -1,3 +1,4 @@
+import "./harness/default-timeouts.ts";
 import { existsSync } from "node:fs";
 import { connect } from "node:net";
 import { setTimeout as delay } from "node:timers/promises";

@@ -1,3 +1,4 @@
+import "./harness/default-timeouts.ts";
 import { randomBytes } from "node:crypto";
 import { once } from "node:events";
 import { readFileSync, renameSync, writeFileSync } from "node:fs";

@@ -1,3 +1,4 @@
+import "./harness/default-timeouts.ts";
 import { appendFileSync, cpSync, mkdirSync, readdirSync, rmSync } from "node:fs";
 import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";

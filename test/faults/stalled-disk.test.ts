@@ -1,3 +1,4 @@
+import "./harness/default-timeouts.ts";
 import path from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import Sqlite from "better-sqlite3";

@@ -1,3 +1,4 @@
+import "./harness/default-timeouts.ts";
 import path from "node:path";
 import { expect } from "chai";
 import type { LocalNode } from "../../cli/local/layout.ts";

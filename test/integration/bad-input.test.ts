@@ -5,10 +5,10 @@ import { describeBadInput } from "../unit/node/http/bad-input-catalog.ts";
 import type { RawTarget } from "../unit/node/http/raw-http.ts";
 import { ValidatingClient } from "./validating-client.ts";
 import { exerciseAdminApi, exerciseClientApi } from "./openapi-requests.ts";
-import { expectCode, LocalClusterHarness, LONG_TIMEOUTS } from "./local-cluster-harness.ts";
+import { expectCode, LocalClusterHarness } from "./local-cluster-harness.ts";
 
 describe("cluster: bad input: N=3 W=2 R=2, three real nodes", () => {
-  const harness = new LocalClusterHarness(LONG_TIMEOUTS);
+  const harness = new LocalClusterHarness();
   let target: RawTarget;
   let admin: RawTarget;
   let token: string;

@@ -2,16 +2,10 @@ import { writeFileSync } from "node:fs";
 import path from "node:path";
 import { expect } from "chai";
 import type { RecordJson } from "../../client/entry.ts";
-import {
-  type CommandRun,
-  dynamokv,
-  expectCode,
-  LocalClusterHarness,
-  LONG_TIMEOUTS,
-} from "./local-cluster-harness.ts";
+import { type CommandRun, dynamokv, expectCode, LocalClusterHarness } from "./local-cluster-harness.ts";
 
 describe("dynamokv on a real cluster", () => {
-  const harness = new LocalClusterHarness(LONG_TIMEOUTS);
+  const harness = new LocalClusterHarness();
   const run = (...args: string[]): Promise<CommandRun> => harness.command(3, args);
 
   before(async () => {

@@ -4,15 +4,12 @@ import { expect } from "chai";
 import { DynamoClient, type DynamoError } from "../../client/client.ts";
 import type { AdminReplica } from "../../common/api/replicas.ts";
 import { fetchAdmin } from "./fetch-admin.ts";
-import { type CommandRun, expectCode, LocalClusterHarness, LONG_TIMEOUTS } from "./local-cluster-harness.ts";
+import { type CommandRun, expectCode, LocalClusterHarness } from "./local-cluster-harness.ts";
 
 /** Where documents meet the other features. The merge rules are tested in version/document.test.ts. */
 describe("cluster: documents on four nodes", function () {
   this.timeout(180_000);
-  const [harness, restored] = [
-    new LocalClusterHarness(LONG_TIMEOUTS),
-    new LocalClusterHarness(LONG_TIMEOUTS),
-  ];
+  const [harness, restored] = [new LocalClusterHarness(), new LocalClusterHarness()];
   const nodes = harness.nodes(4);
   const connect = (endpoints: string[]): DynamoClient => new DynamoClient({ endpoints, timeoutMs: 20_000 });
   const client = connect(nodes.map((node) => node.client));

@@ -1,11 +1,11 @@
 import { expect } from "chai";
 import { setTimeout as pause } from "node:timers/promises";
 import { terminateNodes } from "../faults/harness/node-signals.ts";
-import { expectCode, LocalClusterHarness, LONG_TIMEOUTS } from "./local-cluster-harness.ts";
+import { expectCode, LocalClusterHarness } from "./local-cluster-harness.ts";
 
 /** Expiry on real nodes with real clocks. The simulator checks that no fault resurrects an expired value. */
 describe("cluster: values with a TTL: N=3 W=2 R=2, three real nodes", () => {
-  const harness = new LocalClusterHarness(LONG_TIMEOUTS);
+  const harness = new LocalClusterHarness();
   const nodes = harness.nodes(3);
 
   before(async () => void expectCode(await harness.up("--nodes", "3"), 0));

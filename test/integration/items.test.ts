@@ -1,6 +1,6 @@
 import path from "node:path";
 import { expect } from "chai";
-import { expectCode, LocalClusterHarness, LONG_TIMEOUTS } from "./local-cluster-harness.ts";
+import { expectCode, LocalClusterHarness } from "./local-cluster-harness.ts";
 
 interface Body {
   readonly items: readonly {
@@ -14,7 +14,7 @@ interface Body {
 
 /** Four nodes, so that each collection has a node that is not an owner. */
 describe("cluster: items on four real nodes", () => {
-  const harness = new LocalClusterHarness(LONG_TIMEOUTS);
+  const harness = new LocalClusterHarness();
   const nodes = harness.nodes(4);
   const run = async (...args: string[]): Promise<string> => expectCode(await harness.command(4, args), 0).out;
   let requests = 0;

@@ -6,6 +6,7 @@ import { fileURLToPath } from "node:url";
 import { type LocalNode, localNodes } from "../../cli/local/layout.ts";
 import type * as NodeProcess from "../../cli/local/process.ts";
 import "./response-validation.ts";
+import "./long-timeouts.ts";
 import { reservePorts } from "./free-ports.ts";
 
 /**
@@ -60,9 +61,6 @@ export function dynamokv(
     }),
   );
 }
-
-/** Node settings for tests in which no request should time out, however busy the machine is. */
-export const LONG_TIMEOUTS = { DYNAMOKV_REQUEST_TIMEOUT_MS: "20000", DYNAMOKV_REDIS_TIMEOUT_MS: "20000" };
 
 export class LocalClusterHarness {
   readonly directory = mkdtempSync(path.join(os.tmpdir(), "dynamokv-cluster-"));

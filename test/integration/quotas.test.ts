@@ -6,12 +6,12 @@ import { Redis } from "ioredis";
 import { DynamoClient, type DynamoError } from "../../client/client.ts";
 import type { AdminQuotas } from "../../common/api/admin.ts";
 import { fetchAdmin } from "./fetch-admin.ts";
-import { type CommandRun, expectCode, LocalClusterHarness, LONG_TIMEOUTS } from "./local-cluster-harness.ts";
+import { type CommandRun, expectCode, LocalClusterHarness } from "./local-cluster-harness.ts";
 
 /** What the writer counts is tested in usage-meter.test.ts. */
 describe("cluster: bucket quotas on three nodes", function () {
   this.timeout(180_000);
-  const harness = new LocalClusterHarness(LONG_TIMEOUTS);
+  const harness = new LocalClusterHarness();
   const nodes = harness.nodes(3);
   const first = nodes[0]!;
   const client = new DynamoClient({ endpoints: nodes.map((node) => node.client), timeoutMs: 20_000 });

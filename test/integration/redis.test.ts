@@ -13,7 +13,7 @@ import { Redis } from "ioredis";
 import { createClient } from "redis";
 
 import { retryUntilSuccess } from "../../bench/servers.ts";
-import { expectCode, LocalClusterHarness, LONG_TIMEOUTS } from "./local-cluster-harness.ts";
+import { expectCode, LocalClusterHarness } from "./local-cluster-harness.ts";
 
 interface ClientOptions {
   readonly db?: number;
@@ -22,7 +22,7 @@ interface ClientOptions {
 }
 
 describe("Redis clients", () => {
-  const harness = new LocalClusterHarness(LONG_TIMEOUTS);
+  const harness = new LocalClusterHarness();
   const open: Redis[] = [];
 
   before(async () => {

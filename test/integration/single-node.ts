@@ -9,6 +9,7 @@ import { AdminClient } from "../../client/admin.ts";
 import { DynamoClient } from "../../client/client.ts";
 import { ENV } from "../../common/api/deployment.ts";
 import "./response-validation.ts";
+import "./long-timeouts.ts";
 import { reservePorts } from "./free-ports.ts";
 
 /**

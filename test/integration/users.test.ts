@@ -6,13 +6,13 @@ import { AdminClient } from "../../client/admin.ts";
 import { DynamoClient } from "../../client/client.ts";
 import type { DynamoError } from "../../client/errors.ts";
 import type { AdminMembers } from "../../common/api/admin.ts";
-import { type CommandRun, expectCode, LocalClusterHarness, LONG_TIMEOUTS } from "./local-cluster-harness.ts";
+import { type CommandRun, expectCode, LocalClusterHarness } from "./local-cluster-harness.ts";
 
 /** How long an ACL change may take to propagate to all reachable nodes. */
 const PROPAGATION_MS = 60_000;
 
 describe("cluster: users on three nodes", () => {
-  const harness = new LocalClusterHarness(LONG_TIMEOUTS);
+  const harness = new LocalClusterHarness();
   const nodes = harness.nodes(3);
   const [first, second, third] = nodes as [LocalNode, LocalNode, LocalNode];
   let password = "";

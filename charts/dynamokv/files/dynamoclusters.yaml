@@ -308,6 +308,13 @@ spec:
                         - info
                         - debug
                       default: info
+                    timeoutScale:
+                      type: integer
+                      description: >-
+                        Multiplies the timeouts of the nodes, of their probes and of the operator's requests to them.
+                        Raise it if the pods' CPUs are slow or throttled. Failures then take that much longer to detect.
+                      minimum: 1
+                      maximum: 20
                     requestTimeoutMs:
                       type: integer
                       description: Default request timeout, in milliseconds.
@@ -921,9 +928,9 @@ spec:
                         'DYNAMOKV_TLS_KEY_FILE', 'DYNAMOKV_TLS_ISSUER_FILE', 'DYNAMOKV_TLS_NAMES',
                         'DYNAMOKV_PLAINTEXT_CLIENT_LISTEN', 'DYNAMOKV_REDIS_LISTEN', 'DYNAMOKV_PROBE_LISTEN',
                         'DYNAMOKV_CONSOLE_LISTEN', 'DYNAMOKV_ANONYMOUS', 'DYNAMOKV_READ_QUORUM',
-                        'DYNAMOKV_WRITE_QUORUM', 'DYNAMOKV_LOG_LEVEL', 'DYNAMOKV_REQUEST_TIMEOUT_MS',
-                        'DYNAMOKV_MAX_VALUE_BYTES', 'DYNAMOKV_MAX_SIBLINGS', 'DYNAMOKV_READ_CACHE_BYTES',
-                        'DYNAMOKV_MAX_REQUESTS']))
+                        'DYNAMOKV_WRITE_QUORUM', 'DYNAMOKV_LOG_LEVEL', 'DYNAMOKV_TIMEOUT_SCALE',
+                        'DYNAMOKV_REQUEST_TIMEOUT_MS', 'DYNAMOKV_MAX_VALUE_BYTES', 'DYNAMOKV_MAX_SIBLINGS',
+                        'DYNAMOKV_READ_CACHE_BYTES', 'DYNAMOKV_MAX_REQUESTS']))
                       message: >-
                         pod.env contains a variable that the operator sets. Use the matching field in spec.settings or
                         spec.replication if there is one; otherwise it cannot be changed
@@ -1070,9 +1077,9 @@ spec:
                         'DYNAMOKV_TLS_KEY_FILE', 'DYNAMOKV_TLS_ISSUER_FILE', 'DYNAMOKV_TLS_NAMES',
                         'DYNAMOKV_PLAINTEXT_CLIENT_LISTEN', 'DYNAMOKV_REDIS_LISTEN', 'DYNAMOKV_PROBE_LISTEN',
                         'DYNAMOKV_CONSOLE_LISTEN', 'DYNAMOKV_ANONYMOUS', 'DYNAMOKV_READ_QUORUM',
-                        'DYNAMOKV_WRITE_QUORUM', 'DYNAMOKV_LOG_LEVEL', 'DYNAMOKV_REQUEST_TIMEOUT_MS',
-                        'DYNAMOKV_MAX_VALUE_BYTES', 'DYNAMOKV_MAX_SIBLINGS', 'DYNAMOKV_READ_CACHE_BYTES',
-                        'DYNAMOKV_MAX_REQUESTS']))
+                        'DYNAMOKV_WRITE_QUORUM', 'DYNAMOKV_LOG_LEVEL', 'DYNAMOKV_TIMEOUT_SCALE',
+                        'DYNAMOKV_REQUEST_TIMEOUT_MS', 'DYNAMOKV_MAX_VALUE_BYTES', 'DYNAMOKV_MAX_SIBLINGS',
+                        'DYNAMOKV_READ_CACHE_BYTES', 'DYNAMOKV_MAX_REQUESTS']))
                       message: >-
                         jobPod.env contains a variable that the operator sets. Use the matching field in spec.settings
                         or spec.replication if there is one; otherwise it cannot be changed

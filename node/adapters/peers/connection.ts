@@ -296,3 +296,17 @@ export const defaultPeerLimits: PeerLimits = {
   maxBackoffMs: 5_000,
   resolveIntervalMs: 5_000,
 };
+
+/**
+ * The timeouts of a node with this `timeoutScale`. The ping interval is among them, so that the idle timeout has
+ * the same number of ticks, each of which a short stall can delay. A peer with a shorter idle timeout still gets
+ * responses to its own pings.
+ */
+export function scaledPeerTimeouts(timeoutScale: number): Partial<PeerLimits> {
+  return {
+    handshakeMs: defaultPeerLimits.handshakeMs * timeoutScale,
+    firstByteMs: defaultPeerLimits.firstByteMs * timeoutScale,
+    pingIntervalMs: defaultPeerLimits.pingIntervalMs * timeoutScale,
+    idleTimeoutMs: defaultPeerLimits.idleTimeoutMs * timeoutScale,
+  };
+}

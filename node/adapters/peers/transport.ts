@@ -104,7 +104,7 @@ export class PeerTransport implements Transport, PeerDirectory {
   readonly #dialer: PeerDialer;
   readonly #connector: PeerConnector;
   readonly #advertised: string;
-  readonly #ticker: NodeJS.Timeout;
+  readonly #tickers: readonly NodeJS.Timeout[];
   /** The latest address of each peer according to gossip. */
   readonly #gossipedAddresses = new Map<NodeId, PeerAddress>();
   #onMessage: MessageHandler = () => {};
@@ -144,7 +144,11 @@ export class PeerTransport implements Transport, PeerDirectory {
       },
       seeds,
     );
-    this.#ticker = setInterval(() => this.#tick(), this.#limits.pingIntervalMs / TICKS_PER_PING);
+    const linkTickMs = this.#limits.pingIntervalMs / TICKS_PER_PING;
+    this.#tickers = [
+      setInterval(() => this.#tick(), Math.min(linkTickMs, MAX_TICK_MS)),
+      setInterval(() => this.#tickLinks(), linkTickMs),
+    ];
   }
 
   /** The bound address, with the actual port if port 0 was requested. */
@@ -228,7 +232,7 @@ export class PeerTransport implements Transport, PeerDirectory {
   async close(): Promise<void> {
     if (this.#closed) return;
     this.#closed = true;
-    clearInterval(this.#ticker);
+    for (const ticker of this.#tickers) clearInterval(ticker);
     this.#dialer.close();
     const listenerClosed = this.listener.close();
     for (const peer of this.#registry.all()) {
@@ -255,8 +259,12 @@ export class PeerTransport implements Transport, PeerDirectory {
     this.#announcedClusterId = clusterId;
     this.#registry.evictStale(this.#limits.evictAfterMs, this.#options.isMember);
     this.#connector.tick();
+    if (clusterChanged && clusterId !== "")
+      for (const peer of this.#registry.all()) peer.foreground?.announceCluster(clusterId);
+  }
+
+  #tickLinks(): void {
     for (const peer of this.#registry.all()) {
-      if (clusterChanged && clusterId !== "") peer.foreground?.announceCluster(clusterId);
       peer.bulk?.tick();
       peer.foreground?.tick();
     }
@@ -420,3 +428,6 @@ export class PeerTransport implements Transport, PeerDirectory {
     link.close(`cluster mismatch: this node belongs to ${localClusterId}, you belong to ${clusterId}`);
   }
 }
+
+/** Oversized handshakes are dropped, and a new cluster ID is announced, this soon at any ping interval. */
+const MAX_TICK_MS = 250;

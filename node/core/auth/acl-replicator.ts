@@ -186,7 +186,7 @@ export class AclReplicator {
     try {
       const { node, version } = unknown[this.#deps.random.below(unknown.length)]!;
       const { response } = await this.#deps.rpc.call(node, GET_ACCESS, undefined, {
-        timeoutMs: FETCH_TIMEOUT_MS,
+        timeoutMs: FETCH_TIMEOUT_MS * this.#deps.timeoutScale,
       });
       if (response !== undefined && response.document !== null)
         this.#applyFetched(response.document, node, version);

@@ -97,7 +97,7 @@ export class Forwarder {
     if (isError(plan)) return plan;
     const deadlineMs = plan.deadlineMs - waitedMs;
     if (isWrite(forwarded)) {
-      const startDeadlineMs = Math.floor(nowMs - ageMs + MAX_START_DELAY_MS);
+      const startDeadlineMs = Math.floor(nowMs - ageMs + MAX_START_DELAY_MS * this.#deps.timeoutScale);
       return this.#coordinate(forwarded, { ...plan, deadlineMs, startDeadlineMs });
     }
     // Gets and renewals may run twice, so they are rejected only if their client has stopped waiting.
@@ -321,7 +321,7 @@ class FailoverRequest {
     const check = (): void => {
       if (isSuperseded()) return;
       const isBusy = rpc.hasRespondedSince(node, checkedAtMs);
-      if (isBusy && clock.monotonicMs() - timing.sentAtMs < MAX_BUSY_MS)
+      if (isBusy && clock.monotonicMs() - timing.sentAtMs < MAX_BUSY_MS * this.#deps.timeoutScale)
         return this.#scheduleFailover(node, attempt, timing);
       this.#unresponsive.add(node);
       if (this.#candidates.length === 0) return;
@@ -405,7 +405,7 @@ const PROBE_AFTER = 0.6;
  * The writer thread must start a forwarded write within this time after it was sent. Unlike
  * `failoverAfterMs`, which limits the time in transit, it allows for the queue of a slow disk.
  */
-export const MAX_START_DELAY_MS = 600;
+const MAX_START_DELAY_MS = 600;
 /**
  * How long a busy node, one that responds to other calls, gets before the request fails over. By then it has
  * either missed the start deadline, or has had time for a hedge delay and a commit on a slow disk.

@@ -16,7 +16,7 @@ import { sleep, type Throttle, withTimeout } from "../scheduling.ts";
 import { requestError } from "./plan.ts";
 import type { BucketKey, RequestError } from "./types.ts";
 
-interface QuotasDeps extends Pick<Runtime, "self" | "clock" | "timers"> {
+interface QuotasDeps extends Pick<Runtime, "self" | "clock" | "timers" | "timeoutScale"> {
   readonly rpc: Rpc;
   readonly ring: RingView;
   readonly store: UsageStore;
@@ -201,7 +201,10 @@ export class Quotas {
   async #ask(owner: NodeId, query: UsageQuery): Promise<UsageReport> {
     const { self, rpc } = this.#deps;
     if (owner === self) return this.#report(query);
-    return (await rpc.call(owner, USAGE, query, { timeoutMs: REPORT_TIMEOUT_MS })).response ?? [];
+    return (
+      (await rpc.call(owner, USAGE, query, { timeoutMs: REPORT_TIMEOUT_MS * this.#deps.timeoutScale }))
+        .response ?? []
+    );
   }
 
   async #report(query: UsageQuery): Promise<UsageReport> {
@@ -211,7 +214,7 @@ export class Quotas {
       (partition) => partition < total && ring.preferenceList(partition).owners.includes(self),
     );
     if (!isOwner || !hasCurrentData()) return [];
-    return withTimeout(store.readUsage(query), REPORT_TIMEOUT_MS, timers, []);
+    return withTimeout(store.readUsage(query), REPORT_TIMEOUT_MS * this.#deps.timeoutScale, timers, []);
   }
 }
 

@@ -52,7 +52,7 @@ export class ReadRepair {
   ): Promise<boolean> {
     const body = { position, record: bytes, hintFor };
     if (node === this.#deps.self) return (await this.#deps.store.store(body)).ok;
-    const options = { timeoutMs: REPAIR_TIMEOUT_MS, priority: "bulk" } as const;
+    const options = { timeoutMs: REPAIR_TIMEOUT_MS * this.#deps.timeoutScale, priority: "bulk" } as const;
     const { response } = await this.#deps.rpc.call(node, REPLICATE, { ringVersion: ring, body }, options);
     return response !== undefined && !isStale(response) && response.ok;
   }

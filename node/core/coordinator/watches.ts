@@ -241,7 +241,7 @@ export class Watches {
     const sent = writeTargets(writeSets, { isHealthy }).map(({ node }) =>
       this.#subscriptions.send(node, position),
     );
-    await withTimeout(Promise.all(sent), MAX_SUBSCRIBE_WAIT_MS, timers, undefined);
+    await withTimeout(Promise.all(sent), MAX_SUBSCRIBE_WAIT_MS * this.#deps.timeoutScale, timers, undefined);
   }
 }
 
@@ -334,7 +334,8 @@ class Batcher {
       const positions = new Set<PositionKey>();
       const done = new Promise<void>((resolve) => timers.soon(resolve)).then(() => {
         this.#batches.delete(node);
-        return rpc.call(node, this.#endpoint, [...positions].map(fromLatin1), { timeoutMs: CALL_TIMEOUT_MS });
+        const timeoutMs = CALL_TIMEOUT_MS * this.#deps.timeoutScale;
+        return rpc.call(node, this.#endpoint, [...positions].map(fromLatin1), { timeoutMs });
       });
       this.#batches.set(node, (batch = { positions, done }));
     }

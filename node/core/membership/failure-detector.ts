@@ -23,6 +23,10 @@ import { CALL_LATE_MS, type CallObserver } from "../rpc/rpc.ts";
  * marks it up again.
  */
 
+/**
+ * `timeoutScale` multiplies `stallMs`, `silentTicks` and `oneWayTicks`. Probes are sent just as often at any scale,
+ * so a peer that recovers is marked up just as soon.
+ */
 export const DETECTOR = {
   tickMs: 200,
   /** A tick that is later than this means that the local node has stalled. */
@@ -103,6 +107,7 @@ const NONE = -1;
 interface DetectorDeps {
   /** Monotonic. */
   readonly nowMs: () => number;
+  readonly timeoutScale: number;
   /** Called synchronously by the event that changed the status. */
   readonly onChange: (change: PeerStatusChange) => void;
 }
@@ -168,7 +173,7 @@ export class FailureDetector implements CallObserver {
     peer.awaitingResponseSince = NONE;
     peer.onProbation = false;
     if (peer.health.reason === "one_way_link") this.#setStatus(id, peer, "up", "responsive");
-    if (measuredKind === undefined || waitedMs > CALL_LATE_MS) return;
+    if (measuredKind === undefined || waitedMs > CALL_LATE_MS * this.#deps.timeoutScale) return;
     peer.late[measuredKind] = 0;
     if (peer.health.status === "slow" && !isSlow(peer)) this.#setStatus(id, peer, "up", "responsive");
   }
@@ -197,7 +202,7 @@ export class FailureDetector implements CallObserver {
     const nowMs = this.#deps.nowMs();
     const lateMs = nowMs - (this.#lastTickMs ?? nowMs) - DETECTOR.tickMs;
     this.#lastTickMs = nowMs;
-    if (lateMs > DETECTOR.stallMs) {
+    if (lateMs > DETECTOR.stallMs * this.#deps.timeoutScale) {
       this.#stallEndMs = nowMs;
       return { probe: [], stalledMs: lateMs };
     }
@@ -219,7 +224,7 @@ export class FailureDetector implements CallObserver {
   stallFreeMs(): number {
     const nowMs = this.#deps.nowMs();
     if (this.#startedMs === undefined || this.#lastTickMs === undefined) return 0;
-    if (nowMs - this.#lastTickMs - DETECTOR.tickMs > DETECTOR.stallMs) return 0;
+    if (nowMs - this.#lastTickMs - DETECTOR.tickMs > DETECTOR.stallMs * this.#deps.timeoutScale) return 0;
     return nowMs - Math.max(this.#startedMs, this.#stallEndMs);
   }
 
@@ -278,11 +283,11 @@ export class FailureDetector implements CallObserver {
 
   #updateStatus(id: NodeId, peer: Peer): void {
     if (peer.health.status === "down") return;
-    if (this.#ticksSince(peer.awaitingMessageSince) >= DETECTOR.silentTicks) {
+    if (this.#ticksSince(peer.awaitingMessageSince) >= DETECTOR.silentTicks * this.#deps.timeoutScale) {
       this.#setStatus(id, peer, "down", "timeout");
     } else if (
       this.#ticksSince(peer.awaitingResponseSince) >=
-      (peer.onProbation ? DETECTOR.silentTicks : DETECTOR.oneWayTicks)
+      (peer.onProbation ? DETECTOR.silentTicks : DETECTOR.oneWayTicks) * this.#deps.timeoutScale
     ) {
       this.#setStatus(id, peer, "down", "one_way_link");
     } else if (peer.health.status === "slow" && this.#ticksSince(peer.lateTick) >= DETECTOR.slowTicks) {

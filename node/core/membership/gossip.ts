@@ -45,7 +45,7 @@ interface GossipDeps extends Runtime {
 const JITTER = 0.2;
 /** Once in this many rounds, an extra exchange goes to a peer that is marked down. */
 const ROUNDS_PER_DOWN_PEER = 10;
-const CALL_OPTIONS = { timeoutMs: 1_000 };
+const CALL_TIMEOUT_MS = 1_000;
 /** Keeps a message, including the wanted IDs, within one 64 KiB frame. The rest follows in later rounds. */
 const MAX_ENTRIES_BYTES = 40 * 1024;
 const MAX_WANTED = 400;
@@ -147,7 +147,8 @@ export class Gossip {
     table.describeSelf(this.#deps.describeSelf());
     const ring = this.#ringSummary();
     const digest = { ...(ring && { ring }), versions: table.versions() };
-    const { status, response: delta } = await rpc.call(peer, GOSSIP_DIGEST, digest, CALL_OPTIONS);
+    const options = { timeoutMs: CALL_TIMEOUT_MS * this.#deps.timeoutScale };
+    const { status, response: delta } = await rpc.call(peer, GOSSIP_DIGEST, digest, options);
     if (delta === undefined)
       return observer.event({
         kind: "gossip_finished",
@@ -161,8 +162,7 @@ export class Gossip {
     this.#compareRings(peer, delta.ring);
     this.#mergeEntries(delta.entries);
     const wanted = delta.wanted.flatMap((id) => table.get(id) ?? []);
-    if (wanted.length > 0)
-      await rpc.call(peer, GOSSIP_PUSH, { entries: truncateToFit(wanted) }, CALL_OPTIONS);
+    if (wanted.length > 0) await rpc.call(peer, GOSSIP_PUSH, { entries: truncateToFit(wanted) }, options);
     observer.event({ kind: "gossip_finished", result: "ok" });
   }
 

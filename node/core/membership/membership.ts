@@ -252,6 +252,7 @@ export class HealthMonitor {
     this.#deps = deps;
     this.detector = new FailureDetector({
       nowMs: () => deps.clock.monotonicMs(),
+      timeoutScale: deps.timeoutScale,
       onChange: (change) => this.#onStatusChange(change),
     });
   }
@@ -273,7 +274,7 @@ export class HealthMonitor {
   }
 
   probe(peer: NodeId, rpc: Rpc): void {
-    void rpc.call(peer, PING, undefined, { timeoutMs: PROBE_TIMEOUT_MS });
+    void rpc.call(peer, PING, undefined, { timeoutMs: PROBE_TIMEOUT_MS * this.#deps.timeoutScale });
   }
 
   /** Calls `handler` for each peer that was marked down and recovers without having disconnected. */

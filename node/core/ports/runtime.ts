@@ -66,6 +66,8 @@ export interface Runtime {
   readonly random: Random;
   readonly hash: Hash;
   readonly observer: Observer;
+  /** Multiplies the fixed timeouts of every component; see `NodeSettings.timeoutScale`. */
+  readonly timeoutScale: number;
 }
 
 /**

@@ -110,7 +110,9 @@ export class ForcedRecovery {
   #callOthers(endpoint: typeof RING_PROPOSE, proposal: RingWithDigest): Promise<NodeResult[]> {
     const { self, rpc } = this.#deps;
     const others = proposal.ring.members.map(({ id }) => id).filter((id) => id !== self);
-    return callAll(rpc, others, endpoint, proposal, { timeoutMs: PHASE_TIMEOUT_MS });
+    return callAll(rpc, others, endpoint, proposal, {
+      timeoutMs: PHASE_TIMEOUT_MS * this.#deps.timeoutScale,
+    });
   }
 
   #resolveSurvivors(survivors: readonly NodeId[]): Survivor[] | CoreError<"members_unreachable"> {

@@ -56,7 +56,7 @@ export class EpochProposer {
   }
 
   /** Never rejects. May exceed `timeoutMs` by slightly more than one ballot. */
-  async propose(step: Step, timeoutMs = PROPOSAL_TIMEOUT_MS): Promise<Decision> {
+  async propose(step: Step, timeoutMs = PROPOSAL_TIMEOUT_MS * this.#deps.timeoutScale): Promise<Decision> {
     const { self, hash, serving } = this.#deps;
     const active = serving();
     if (active === undefined) return { kind: "ineligible", message: `${nodeName(self)} has no ring` };
@@ -166,7 +166,7 @@ export class EpochProposer {
       return isRingError(vote) ? undefined : vote;
     }
     const { response } = await rpc.call(voter, RING_VOTE, toVoteRequest(message), {
-      timeoutMs: RESPONSE_TIMEOUT_MS,
+      timeoutMs: RESPONSE_TIMEOUT_MS * this.#deps.timeoutScale,
     });
     return response && fromVoteResponse(response, hash);
   }
@@ -176,7 +176,12 @@ export class EpochProposer {
     const { self, rpc } = this.#deps;
     for (const id of new Set([...decided.ring.members, ...before.members].map((member) => member.id)))
       if (id !== self)
-        void rpc.call(id, RING_DECIDED, { ring: decided.ring }, { timeoutMs: RESPONSE_TIMEOUT_MS });
+        void rpc.call(
+          id,
+          RING_DECIDED,
+          { ring: decided.ring },
+          { timeoutMs: RESPONSE_TIMEOUT_MS * this.#deps.timeoutScale },
+        );
   }
 }
 

@@ -324,7 +324,7 @@ interface PeerWithRing {
   readonly ring: Pick<Ring, "clusterId" | keyof RingVersion>;
 }
 
-const EXCHANGE_CALL = { timeoutMs: 2_000, retries: 2 };
+const EXCHANGE_TIMEOUT_MS = 2_000;
 
 class RingExchange {
   readonly #deps: RingExchangeDeps;
@@ -398,12 +398,10 @@ class RingExchange {
 
   async #fetchRing(peer: NodeId): Promise<void> {
     const { ringState, rpc, hash, activate } = this.#deps;
-    const { response } = await rpc.call(
-      peer,
-      RING_STATE,
-      toReport(ringState(), { withRing: false }),
-      EXCHANGE_CALL,
-    );
+    const { response } = await rpc.call(peer, RING_STATE, toReport(ringState(), { withRing: false }), {
+      timeoutMs: EXCHANGE_TIMEOUT_MS * this.#deps.timeoutScale,
+      retries: 2,
+    });
     if (response === undefined) return;
     const peerRing = fromReport(response, hash);
     this.#recordPeerRing(peer, peerRing);

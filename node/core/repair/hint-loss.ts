@@ -109,7 +109,7 @@ export class HintLosses {
 
   async #notify(peer: NodeId): Promise<void> {
     const { status } = await this.#deps.rpc.call(peer, COMPARE, undefined, {
-      timeoutMs: RESPONSE_TIMEOUT_MS,
+      timeoutMs: RESPONSE_TIMEOUT_MS * this.#deps.timeoutScale,
     });
     if (status === "ok") this.#pendingPeers.delete(peer);
   }

@@ -404,7 +404,10 @@ export class HintDelivery {
     // Checked synchronously with the send. After an eviction, members may have purged this key's tombstone.
     if (current === undefined || isEvicted(current, self)) return "failed";
     if (recipient === self) return toSendStatus(await storeLocally({ position, record, hintFor: [] }));
-    const options = { timeoutMs: HANDOFF.acknowledgeTimeoutMs, priority: "bulk" } as const;
+    const options = {
+      timeoutMs: HANDOFF.acknowledgeTimeoutMs * this.#deps.timeoutScale,
+      priority: "bulk",
+    } as const;
     const body = { position, record, hintFor: [], isHandoff: true } as const;
     const { status, response } = await rpc.call(
       recipient,

@@ -412,7 +412,7 @@ export class GcClient {
     this.#deps = deps;
   }
 
-  /** Resolves to undefined if the member did not respond. Takes about half a minute at most. */
+  /** Resolves to undefined if the member did not respond. Takes about three response timeouts at most. */
   async call(member: NodeId, request: GcRequest): Promise<GcResponse | undefined> {
     let response: GcResponse | undefined;
     for (let attempt = 1; attempt <= MAX_ATTEMPTS; attempt++) {
@@ -426,7 +426,8 @@ export class GcClient {
   async #callOnce(member: NodeId, request: GcRequest): Promise<GcResponse | undefined> {
     const { self, server, rpc } = this.#deps;
     if (member === self) return server.respond(request);
-    return (await rpc.call(member, TOMBSTONE_GC, request, { timeoutMs: RESPONSE_TIMEOUT_MS })).response;
+    const timeoutMs = RESPONSE_TIMEOUT_MS * this.#deps.timeoutScale;
+    return (await rpc.call(member, TOMBSTONE_GC, request, { timeoutMs })).response;
   }
 }
 

@@ -304,7 +304,7 @@ export class Rpc {
     const nowMs = clock.monotonicMs();
     for (const [call, pending] of this.#pending) {
       const { to, measuredKind, sentAtMs } = pending;
-      if (!pending.isLate && nowMs - sentAtMs > CALL_LATE_MS) {
+      if (!pending.isLate && nowMs - sentAtMs > CALL_LATE_MS * this.#deps.timeoutScale) {
         pending.isLate = true;
         if (measuredKind === "replicate" || measuredKind === "read")
           callObserver?.late(to, sentAtMs, measuredKind);

@@ -37,6 +37,7 @@ interface ClusterViewDeps {
   /** Handles a query that is addressed to this node. */
   readonly handleQuery: AdminQueryHandler;
   readonly nowMs: () => number;
+  readonly timeoutScale: number;
 }
 
 /** Nodes build their reports from memory, so one that takes longer than this is failing or very busy. */
@@ -65,7 +66,11 @@ export class ClusterView {
     if (target === undefined) return coreError("unknown_node", `unknown node ${node}: see /admin/v1/members`);
     const response = target.self
       ? await this.#deps.handleQuery(query)
-      : await this.#deps.queries.query(target.id as NodeId, query, FORWARD_TIMEOUT_MS);
+      : await this.#deps.queries.query(
+          target.id as NodeId,
+          query,
+          FORWARD_TIMEOUT_MS * this.#deps.timeoutScale,
+        );
     return (
       response ?? coreError("members_unreachable", `${names.of(target.id)} did not respond to this node`)
     );
@@ -80,7 +85,7 @@ export class ClusterView {
     return targets.filter((_, i) => responses[i] !== undefined).map(({ id }) => names.of(id));
   }
 
-  /** Takes at most 800 ms. With `owners`, the result includes the owners of each partition. */
+  /** Takes at most the timeout of a report. With `owners`, the result includes the owners of each partition. */
   async read({ owners }: { readonly owners: boolean }): Promise<AdminCluster> {
     const snapshot = await this.#getSnapshot();
     const { cluster, ring } = snapshot;
@@ -159,7 +164,7 @@ export class ClusterView {
   #send({ id, self }: AdminMember, query: string): Promise<object | undefined> {
     return self
       ? this.#deps.handleQuery(query)
-      : this.#deps.queries.query(id as NodeId, query, REPORT_TIMEOUT_MS);
+      : this.#deps.queries.query(id as NodeId, query, REPORT_TIMEOUT_MS * this.#deps.timeoutScale);
   }
 
   async #fetchReport(member: AdminMember): Promise<SelfReport | undefined> {

@@ -3,17 +3,18 @@ import type { Timers } from "../../core/ports/runtime.ts";
 import { withTimeout } from "../../core/scheduling.ts";
 
 const READ_TIMEOUT_MS = 10_000;
-const READ_TIMED_OUT =
-  `storage read timed out after ${READ_TIMEOUT_MS / 1_000} s: check whether this node's disk is hung, ` +
-  "then retry";
 
 /**
  * Resolves with the read's result, or with `failed` after READ_TIMEOUT_MS, so that a hung disk cannot block
  * an admin request.
  */
-export function withReadTimeout<T>(read: Promise<T>, timers: Pick<Timers, "after">): Promise<T | ReadError> {
-  return withTimeout(read, READ_TIMEOUT_MS, timers, {
+export function withReadTimeout<T>(
+  read: Promise<T>,
+  { timers, timeoutScale }: { readonly timers: Pick<Timers, "after">; readonly timeoutScale: number },
+): Promise<T | ReadError> {
+  const timeoutMs = READ_TIMEOUT_MS * timeoutScale;
+  return withTimeout(read, timeoutMs, timers, {
     status: "failed",
-    message: READ_TIMED_OUT,
+    message: `storage read timed out after ${timeoutMs / 1_000} s: check whether this node's disk is hung, then retry`,
   } as const);
 }

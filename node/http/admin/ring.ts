@@ -56,6 +56,7 @@ export interface RingAdminDeps extends PeerSources {
   readonly store: Pick<MerkleStore, "partitionRoots">;
   readonly storage: () => { readonly keys: number; readonly bytes: number };
   readonly timers: Pick<Timers, "after">;
+  readonly timeoutScale: number;
 }
 
 export class RingAdmin {
@@ -110,8 +111,8 @@ export class RingAdmin {
   }
 
   async #partitionBytes(partitions: number): Promise<number[] | undefined> {
-    const { store, storage, timers } = this.#deps;
-    const read = await withReadTimeout(store.partitionRoots(partitions), timers);
+    const { store, storage } = this.#deps;
+    const read = await withReadTimeout(store.partitionRoots(partitions), this.#deps);
     return read.status === "read" ? partitionBytes(read.partitions, storage()) : undefined;
   }
 }

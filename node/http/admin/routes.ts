@@ -41,6 +41,7 @@ import {
 
 interface AdminDeps extends PeerSources {
   readonly ring: RingManager;
+  readonly timeoutScale: number;
   readonly antiEntropy: Pick<AntiEntropy, "compareNow">;
   readonly staleData: Pick<Recovery["staleData"], "acceptStaleData">;
   readonly quotas: Pick<Quotas, "status">;
@@ -100,7 +101,7 @@ export class NodeAdmin {
         members: members.map((id) => ({ id, zone: known.get(id)!.zone })),
         parameters: { partitions, replicas, hash: "md5", leafFormat: 1 },
       },
-      BOOTSTRAP_TIMEOUT_MS,
+      BOOTSTRAP_TIMEOUT_MS * this.#deps.timeoutScale,
     );
     if (result.kind === "bootstrapped")
       return { clusterId, epoch: result.ring.epoch, hash: this.#deps.ring.hash() };

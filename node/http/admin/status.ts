@@ -70,6 +70,7 @@ export interface StatusDeps extends PeerSources {
   readonly secret: () => AdminStatus["secret"];
   readonly storage: () => AdminStatus["storage"];
   readonly timers: Pick<Timers, "after">;
+  readonly timeoutScale: number;
   readonly startedMs: number;
   readonly nowMs: () => number;
 }
@@ -206,7 +207,7 @@ export class NodeStatus {
     const position = positionOf(key, this.#deps.hash);
     const read = await withReadTimeout(
       this.#deps.store.read({ ...key, position, want: "record" }),
-      this.#deps.timers,
+      this.#deps,
     );
     if (read.status === "not_found") return coreError("no_replica", "this node has no replica of this key");
     if (read.status !== "found" || read.record === undefined) {
@@ -218,10 +219,10 @@ export class NodeStatus {
   }
 
   async partitions(): Promise<AdminPartitions | AdminError<"no_ring" | "storage_failed">> {
-    const { self, ring, store, timers } = this.#deps;
+    const { self, ring, store } = this.#deps;
     const current = ring.current();
     if (current === undefined) return NO_RING_ERROR;
-    const read = await withReadTimeout(store.partitionRoots(current.parameters.partitions), timers);
+    const read = await withReadTimeout(store.partitionRoots(current.parameters.partitions), this.#deps);
     if (read.status === "failed") return coreError("storage_failed", read.message);
     return { partitions: describePartitions(read.partitions, self.id, ring) };
   }

@@ -123,7 +123,12 @@ async function scanAll(
 ): Promise<void> {
   const read = (after: Uint8Array | undefined): Promise<KeyPage> =>
     keyspace.withScope((scoped) =>
-      scoped.scanPage(after, PAGE_KEYS, performance.now() + STEP_TIMEOUT_MS, scope),
+      scoped.scanPage(
+        after,
+        PAGE_KEYS,
+        performance.now() + STEP_TIMEOUT_MS * keyspace.node.timeoutScale,
+        scope,
+      ),
     );
   let page = await read(undefined);
   while (page.next !== undefined) {
@@ -184,7 +189,10 @@ function flush(scope: ScanScope): (keyspace: Keyspace, args: readonly Buffer[]) 
     const remove = async (record: KeyPage["records"][number]): Promise<void> => {
       const database = BUCKETS.findIndex((each) => each.equals(record.bucket));
       if (database === -1) return;
-      await keyspace.withScope((scoped) => scoped.remove(record.key, record, STEP_TIMEOUT_MS), database);
+      await keyspace.withScope(
+        (scoped) => scoped.remove(record.key, record, STEP_TIMEOUT_MS * keyspace.node.timeoutScale),
+        database,
+      );
     };
     await scanAll(
       keyspace,

@@ -4,6 +4,7 @@ import {
   CONTAINER_SECRET_DIRECTORY,
   CONTAINER_TEMPORARY_DIRECTORY,
   ENV,
+  MAX_TIMEOUT_SCALE,
   type SettingName,
 } from "../../../common/api/deployment.ts";
 import type { Schema, ValidationRule } from "./schema-type.ts";
@@ -28,6 +29,13 @@ export const settingsSchema = {
       description: "Log level of the nodes.",
       enum: ["error", "warn", "info", "debug"],
       default: "info",
+    },
+    timeoutScale: {
+      type: "integer",
+      description:
+        "Multiplies the timeouts of the nodes, of their probes and of the operator's requests to them. Raise it if the pods' CPUs are slow or throttled. Failures then take that much longer to detect.",
+      minimum: 1,
+      maximum: MAX_TIMEOUT_SCALE,
     },
     requestTimeoutMs: {
       type: "integer",

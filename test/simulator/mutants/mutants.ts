@@ -333,7 +333,7 @@ export const MUTANTS: readonly Mutant[] = [
       {
         file: "node/core/membership/failure-detector.ts",
         search:
-          "    if (lateMs > DETECTOR.stallMs) {\n      this.#stallEndMs = nowMs;\n      return { probe: [], stalledMs: lateMs };\n    }\n    this.#tick += 1;",
+          "    if (lateMs > DETECTOR.stallMs * this.#deps.timeoutScale) {\n      this.#stallEndMs = nowMs;\n      return { probe: [], stalledMs: lateMs };\n    }\n    this.#tick += 1;",
         replace: "    this.#tick += 1 + Math.max(0, Math.round(lateMs / DETECTOR.tickMs));",
       },
     ],
@@ -344,7 +344,8 @@ export const MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/membership/failure-detector.ts",
-        search: "if (this.#ticksSince(peer.awaitingMessageSince) >= DETECTOR.silentTicks) {",
+        search:
+          "if (this.#ticksSince(peer.awaitingMessageSince) >= DETECTOR.silentTicks * this.#deps.timeoutScale) {",
         replace: "if (this.#ticksSince(peer.awaitingMessageSince) >= Infinity) {",
       },
     ],

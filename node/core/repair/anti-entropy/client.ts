@@ -143,7 +143,8 @@ export class ExchangeClient {
         "failed",
         "the exchange timed out; the next exchange will continue the repair",
       );
-    return Math.min(backoffMs(attempt, RESPONSE_TIMEOUT_MS, MAX_RESPONSE_TIMEOUT_MS), remainingMs);
+    const timeoutMs = backoffMs(attempt, RESPONSE_TIMEOUT_MS, MAX_RESPONSE_TIMEOUT_MS);
+    return Math.min(timeoutMs * this.#deps.timeoutScale, remainingMs);
   }
 
   /**

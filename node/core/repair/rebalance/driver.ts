@@ -178,7 +178,11 @@ export class ChangeDriver {
         ? undefined
         : node === self
           ? this.#ownReport()
-          : (await rpc.call(node, REPORT, undefined, { timeoutMs: RESPONSE_TIMEOUT_MS })).response;
+          : (
+              await rpc.call(node, REPORT, undefined, {
+                timeoutMs: RESPONSE_TIMEOUT_MS * this.#deps.timeoutScale,
+              })
+            ).response;
       return [node, parseReport(response, digest, movesOfNode.get(node) ?? [])] as const;
     });
     return new Map(await Promise.all(reports));

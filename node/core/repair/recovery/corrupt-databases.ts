@@ -19,7 +19,7 @@ import {
  */
 export interface CorruptDatabasesDeps extends Pick<
   StaleDataDetectorDeps,
-  "self" | "ring" | "rpc" | "timers" | "observer" | "writeQuorum" | "quarantineData"
+  "self" | "ring" | "rpc" | "timers" | "timeoutScale" | "observer" | "writeQuorum" | "quarantineData"
 > {
   readonly store: Pick<NodeStore, "hintOwners"> & Pick<IdentityStore, "rows">;
   readonly isConnected: (peer: NodeId) => boolean;
@@ -64,7 +64,7 @@ export class CorruptDatabases {
   async #quarantine(database: DatabaseName): Promise<void> {
     const { store, timers, quarantineData } = this.#deps;
     let fewestHints = Infinity;
-    for (let stalledMs = 0; fewestHints > 0 && stalledMs < HANDOFF_STALL_MS;) {
+    for (let stalledMs = 0; fewestHints > 0 && stalledMs < HANDOFF_STALL_MS * this.#deps.timeoutScale;) {
       await sleep(CONFIRM_RETRY_MS, timers);
       const confirmation = database === "data" ? await confirmRefill(this.#deps, 0) : this.#confirmHints();
       this.#corrupt.set(database, confirmation);

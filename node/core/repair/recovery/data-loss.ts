@@ -77,7 +77,9 @@ export class LocalRecovery {
         this.#waiting.delete(settle);
         resolve(isPersisted);
       };
-      const cancel = this.#deps.timers.after(PERSIST_TIMEOUT_MS, () => settle(false));
+      const cancel = this.#deps.timers.after(PERSIST_TIMEOUT_MS * this.#deps.timeoutScale, () =>
+        settle(false),
+      );
       this.#waiting.add(settle);
     });
   }

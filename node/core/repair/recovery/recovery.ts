@@ -300,7 +300,7 @@ export class PeerStores {
     const sent = this.#deps.ackLog().pointsOf(peer);
     const request = { points: sent, gc: this.#deps.reportTo(peer) };
     const { response } = await this.#deps.rpc.call(peer, CHECK_ACKS, request, {
-      timeoutMs: RESPONSE_TIMEOUT_MS,
+      timeoutMs: RESPONSE_TIMEOUT_MS * this.#deps.timeoutScale,
     });
     if (this.#connections.get(peer) !== connection) return;
     if (response === undefined) return this.#scheduleCheck(peer, connection, RETRY_MS);

@@ -394,7 +394,13 @@ export interface RefillConfirmation {
  * GC round `round`. Never confirmed for a node without a ring, or for the only replica of a partition.
  */
 export async function confirmRefill(
-  { self, ring, rpc, writeQuorum }: Pick<StaleDataDetectorDeps, "self" | "ring" | "rpc" | "writeQuorum">,
+  {
+    self,
+    ring,
+    rpc,
+    writeQuorum,
+    timeoutScale,
+  }: Pick<StaleDataDetectorDeps, "self" | "ring" | "rpc" | "writeQuorum" | "timeoutScale">,
   round: number,
 ): Promise<RefillConfirmation> {
   const partitions = [...Array(ring.current()?.parameters.partitions ?? 0).keys()];
@@ -407,7 +413,9 @@ export async function confirmRefill(
   const request = { round, ring: ring.hash() };
   const confirmed = new Set<NodeId>();
   const requestConfirmation = async (peer: NodeId): Promise<void> => {
-    const { response } = await rpc.call(peer, CONFIRM_REFILL, request, { timeoutMs: CONFIRM_TIMEOUT_MS });
+    const { response } = await rpc.call(peer, CONFIRM_REFILL, request, {
+      timeoutMs: CONFIRM_TIMEOUT_MS * timeoutScale,
+    });
     if (response?.isConfirmed === true) confirmed.add(peer);
   };
   await Promise.all([...new Set(replicaSets.flat())].map(requestConfirmation));

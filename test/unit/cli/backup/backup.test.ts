@@ -70,7 +70,7 @@ function fakeCluster(hints: Readonly<Record<string, Readonly<Record<string, numb
 describe("pending hints during a backup", () => {
   it("ignores hints for an owner that is down", () => {
     const cluster = fakeCluster({ a: { "id-b": 2, "id-c": 5 }, b: { "id-a": 0 }, c: null });
-    expect(undeliveredHints(cluster)).to.deep.equal(["a holds hints for b"]);
+    expect([...undeliveredHints(cluster).keys()]).to.deep.equal(["a holds hints for b"]);
   });
 
   it("warns if W members are unresponsive", () => {
@@ -102,6 +102,13 @@ describe("pending hints during a backup", () => {
     ];
     expect(await awaitHints(async () => views.shift()!, { pauseMs: 0 })).to.deep.equal([]);
     expect(views).to.have.length(0);
+  });
+
+  it("keeps waiting for as long as the hints get fewer", async () => {
+    const counts = [4, 3, 2, 1, 0];
+    const fetchCluster = async (): Promise<AdminCluster> =>
+      fakeCluster({ a: { "id-b": counts.shift()! }, b: {} });
+    expect(await awaitHints(fetchCluster, { maxWaitMs: 200, pauseMs: 201 })).to.deep.equal([]);
   });
 
   it("reports hints that are still pending at the timeout", async () => {

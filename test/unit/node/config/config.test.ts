@@ -269,6 +269,29 @@ describe("node config", () => {
     ]);
   });
 
+  it("multiplies default timeouts by the timeout scale, but not those that are set", () => {
+    const { settings, redisTimeoutMs } = parse({ DYNAMOKV_TIMEOUT_SCALE: "20" });
+    expect(redisTimeoutMs).to.equal(16_000);
+    expect(settings).to.include({
+      timeoutScale: 20,
+      requestTimeoutMs: 40_000,
+      maxRequestTimeoutMs: 60_000,
+      maxFailoverDelayMs: 1_500,
+      tombstoneGcGraceMs: 2_400_000,
+    });
+    const explicit = parse({ DYNAMOKV_TIMEOUT_SCALE: "20", DYNAMOKV_REQUEST_TIMEOUT_MS: "2000" });
+    expect(explicit.settings.requestTimeoutMs).to.equal(2_000);
+  });
+
+  it("refuses a tombstone GC grace period that is too short for the timeout scale", () => {
+    const env = { ...REQUIRED, DYNAMOKV_TIMEOUT_SCALE: "4", DYNAMOKV_TOMBSTONE_GC_GRACE_MS: "120000" };
+    const result = parseNodeConfig({ env, flags: {}, hostName: "box" });
+    expect(!result.ok && result.problems).to.deep.equal([
+      "DYNAMOKV_TOMBSTONE_GC_GRACE_MS=120000 must be at least 160000, or deleted values can reappear with " +
+        "DYNAMOKV_TIMEOUT_SCALE=4",
+    ]);
+  });
+
   it("is frozen", () => {
     const config = parse({});
     expect(

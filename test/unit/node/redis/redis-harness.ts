@@ -34,6 +34,7 @@ export class RedisHarness {
         maxValueBytes: 1024 * 1024,
         keyTimeoutMs: 800,
         scanTimeoutMs: 10_000,
+        timeoutScale: 1,
         nowMs,
       },
       authenticator: this.http.authenticator,

@@ -183,6 +183,14 @@ describe("operator: pod templates", () => {
     expect(hash(makeCluster({ size: 5 }))).to.equal(before);
   });
 
+  it("multiply the timeouts of the probes by the timeout scale", () => {
+    const cluster = makeCluster({ settings: { logLevel: "info", timeoutScale: 3 } });
+    const [node] = statefulSet(cluster, { share, image: IMAGE, live }).spec!.template.spec!.containers;
+    expect([node!.livenessProbe!.timeoutSeconds, node!.readinessProbe!.timeoutSeconds]).to.deep.equal([
+      15, 6,
+    ]);
+  });
+
   it("are unchanged by an operator upgrade unless updatePolicy is Automatic or the spec changes", () => {
     const newer = { zone: "", image: "example/dynamokv:2", live };
     expect(resolveTemplate(makeCluster(), newer)).to.include({

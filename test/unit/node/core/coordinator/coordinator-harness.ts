@@ -149,6 +149,7 @@ export class CoordinatorHarness implements ReplicaStore, PageStore {
       self: this.self,
       random,
       settings: defaultSettings,
+      timeoutScale: 1,
       ring: {
         current: () => this.#ring,
         hash: () => "",

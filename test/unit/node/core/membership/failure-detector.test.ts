@@ -23,8 +23,9 @@ class DetectorHarness {
    */
   responds: (peer: string) => boolean = () => false;
 
-  constructor() {
+  constructor(timeoutScale = 1) {
     this.detector = new FailureDetector({
+      timeoutScale,
       nowMs: () => this.nowMs,
       onChange: (change) => void this.changes.push(change),
     });
@@ -71,7 +72,7 @@ class DetectorHarness {
 
 describe("failure detector", () => {
   it("treats a peer as down until it first connects, and again after it disconnects", () => {
-    const detector = new FailureDetector({ nowMs: () => 7, onChange: () => undefined });
+    const detector = new FailureDetector({ nowMs: () => 7, timeoutScale: 1, onChange: () => undefined });
     expect(detector.health(peer)).to.deep.equal({ status: "down", reason: "never_connected", sinceMs: 0 });
     detector.connected(peer);
     expect(detector.health(peer)).to.deep.equal({ status: "up", reason: "responsive", sinceMs: 7 });
@@ -94,6 +95,20 @@ describe("failure detector", () => {
       expect(harness.reasons()).to.deep.equal(["down timeout"]);
       expect(harness.changes[0]!.sinceMs - sentMs).to.be.within(600, 800);
     }
+  });
+
+  it("multiplies its patience with peers and with its own stalls by the timeout scale", () => {
+    const harness = new DetectorHarness(10);
+    harness.responds = (each) => each === other;
+    harness.detector.sent(peer);
+    harness.run(7_800);
+    expect(harness.changes).to.deep.equal([]);
+    harness.run(200);
+    expect(harness.reasons()).to.deep.equal(["down timeout"]);
+    harness.stall(5_200);
+    expect(harness.detector.stallFreeMs()).to.equal(13_200);
+    harness.stall(5_400);
+    expect(harness.detector.stallFreeMs()).to.equal(0);
   });
 
   it("keeps a peer up while its responses wait for its disk, as long as it responds to probes", () => {

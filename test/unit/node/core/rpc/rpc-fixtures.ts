@@ -10,6 +10,7 @@ import { nodeId } from "../reconfig/ring-fixtures.ts";
 
 /** A runtime with a frozen clock. Tests override the ports that they observe. */
 export const idleRuntime: Runtime = {
+  timeoutScale: 1,
   self: nodeId(0),
   clock: { monotonicMs: () => 0, wallMs: () => 0 },
   timers: { after: () => () => undefined, soon: (run) => run() },

@@ -39,6 +39,7 @@ describe("ClusterView", () => {
     responses: Readonly<Record<string, object>>,
   ): ClusterView {
     return new ClusterView({
+      timeoutScale: 1,
       status: { members: () => ({ members }) },
       ring: {
         current: () => (ringMembers === 0 ? undefined : makeRing({ members: makeMembers(ringMembers) })),

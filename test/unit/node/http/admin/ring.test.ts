@@ -41,6 +41,7 @@ function createAdmin(
   const peers = [1, 2, 3, 4].map((n) => ({ id: nodeId(n), address: `10.0.0.${n}:7080`, zone: "" }));
   const summaries = Array.from({ length: PARTITIONS }, () => ({ root: new Uint8Array(16), keys }));
   return new RingAdmin({
+    timeoutScale: 1,
     self: { id: nodeId(0), address: "10.0.0.0:7080", zone: "" },
     directory: { peers: () => peers },
     membership: {

@@ -16,6 +16,7 @@ describe("NodeStatus with a hung disk", () => {
   it("fails replica and partition reads after ten seconds", async () => {
     const timers: (() => void)[] = [];
     const admin = new NodeStatus({
+      timeoutScale: 1,
       self: { id: nodeId(0) },
       ring: { current: () => makeRing({ members: makeMembers(3) }) },
       store: { read: never, partitionRoots: never },
