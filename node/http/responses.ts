@@ -195,7 +195,7 @@ export function sendRange(
     return;
   }
   const { items, next } = result;
-  const etag = rangeEtag(items);
+  const etag = rangeEtag(result);
   const headers = [REQUEST_ID_HEADER, ctx.requestId, "Cache-Control", "no-store", "ETag", etag];
   if (matchesEtag(ctx.request.headers, etag)) {
     ctx.end(304, headers);
@@ -212,13 +212,13 @@ export function sendRange(
 /** Describes a range read to a watch. */
 export function toRangeSnapshot(result: RangeResult): Snapshot<RangeResult> {
   if (result.kind === "failed") return { result, tag: undefined, siblings: [] };
-  return { result, tag: rangeEtag(result.items), siblings: result.items.flatMap(({ siblings }) => siblings) };
+  return { result, tag: rangeEtag(result), siblings: result.items.flatMap(({ siblings }) => siblings) };
 }
 
-/** An entity tag that changes exactly when the page's items or their visible versions change. */
-function rangeEtag(items: readonly RangeItem[]): string {
+/** An entity tag that changes with the page's items, their visible versions, and the presence of `next`. */
+function rangeEtag({ items, next }: Extract<RangeResult, { kind: "range" }>): string {
   const tags = items.map(({ sort, siblings }) => `${base64url(sort)} ${computeEtag(siblings)}`);
-  return `W/"${hash("md5", tags.join(), "base64url")}"`;
+  return `W/"${hash("md5", [...tags, next === undefined].join(), "base64url")}"`;
 }
 
 export function sendRangeDeleteResult(ctx: RequestContext, result: RangeDeleteResult): void {

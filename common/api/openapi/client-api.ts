@@ -409,7 +409,10 @@ const RANGE = [
   stringQuery("prefix", "Select only sort keys that start with these bytes."),
   stringQuery("after", "Start behind this sort key, such as the `next` of the previous page."),
 ];
-const PAGE_ETAG = responseHeader("ETag", "Changes if and only if the returned items change.");
+const PAGE_ETAG = responseHeader(
+  "ETag",
+  "Changes with the returned items, and when `next` appears or disappears.",
+);
 
 export const READ_RANGE: Operation = {
   operationId: "readRange",

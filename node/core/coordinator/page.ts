@@ -43,6 +43,8 @@ export interface PageSource {
   readonly through: Uint8Array;
   /** The key whose plan `list` receives. */
   readonly planKey: BucketKey;
+  /** The most calls of `list` for one page. A page also ends after half of its timeout. */
+  readonly maxRounds: number;
   /**
    * Queries R owners for the rows that follow `after`. Fallback nodes do not count, because they hold only
    * hints and a page must not silently miss keys. `complete` is the cursor up to which R owners responded,
@@ -61,12 +63,13 @@ export interface RowOrder {
   readonly compare: (a: Uint8Array, b: Uint8Array) => number;
 }
 
-const MAX_ROUNDS = 4;
 /**
  * Limits the size of a page's records, or of their buckets and keys in a key listing. The last one may exceed
  * it.
  */
 const MAX_PAGE_BYTES = 1024 * 1024;
+/** Limits the memory that a page reserves for listed records, including those that turn out to be deleted. */
+const MAX_LISTED_BYTES = 16 * MAX_PAGE_BYTES;
 const MAX_CONCURRENT_GETS = 16;
 /** A page yields to the event loop after running for this long. */
 const TIME_SLICE_MS = 2;
@@ -80,6 +83,7 @@ class PageScan {
   /** The page is complete up to this cursor. */
   #after: Uint8Array;
   #bytes = 0;
+  #listedBytes = 0;
   #sliceStartMs = 0;
 
   constructor(source: PageSource, request: PageOptions, deps: ReadDeps) {
@@ -97,9 +101,9 @@ class PageScan {
     );
     const startedMs = clock.monotonicMs();
     let error: RequestError | undefined;
-    for (let round = 1; round <= MAX_ROUNDS && !this.#isFull; round++) {
+    for (let round = 1; round <= this.#source.maxRounds && !this.#isFull; round++) {
       const timeLeftMs = timeoutMs - (clock.monotonicMs() - startedMs);
-      if (round > 1 && timeLeftMs < timeoutMs / 2) break;
+      if (round > 1 && (timeLeftMs < timeoutMs / 2 || this.#listedBytes >= MAX_LISTED_BYTES)) break;
       const initialRing = ring.current();
       error = await this.#round(timeLeftMs);
       if (error === memoryBudgetExceeded) return memoryBudgetExceeded;
@@ -128,7 +132,11 @@ class PageScan {
     const { limit, reservation } = this.#request;
     const span = { after: this.#after, maxRows: limit - this.#records.length };
     const { lists, complete } = await this.#source.list(span, plan);
-    for (const { rows } of lists) for (const { record } of rows) reservation?.grow(record?.length ?? 0);
+    const bytes = lists
+      .flatMap(({ rows }) => rows)
+      .reduce((sum, { record }) => sum + (record?.length ?? 0), 0);
+    this.#listedBytes += bytes;
+    reservation?.grow(bytes);
     if (reservation?.isExceeded === true) return memoryBudgetExceeded;
     const end = findPageEnd(lists, complete, order);
     const error = await this.#appendRows(mergeLists(lists, { end, r: plan.quorum.r, order }), plan);

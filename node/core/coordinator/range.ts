@@ -1,6 +1,7 @@
 import type { ItemRange } from "../ports/database.ts";
 import type { CancelTimer, Clock } from "../ports/runtime.ts";
 import type { PageContent, RangeQuery } from "../ports/scan.ts";
+import { BucketTable } from "../ring/ring.ts";
 import { RANGE } from "../rpc/replica-endpoints.ts";
 import type { NodeSettings } from "../settings.ts";
 import { successorOf, toStoredName } from "../version/item-name.ts";
@@ -22,7 +23,7 @@ import type {
  * Reads one page (page.ts) of a collection, in sort key order. The cursor is an item's stored key
  * (version/item-name.ts), and all rows are in the partition of the collection's key.
  *
- * Owners do not list deleted or expired items. If one owner has missed a delete, only it lists the item, so the
+ * Owners do not list items without a visible value. If one owner has missed a delete, only it lists the item, so the
  * item is read with a get, which finds the tombstone.
  */
 export async function readRange(request: RangeRequest, deps: PageDeps & ReadDeps): Promise<RangeResult> {
@@ -37,15 +38,19 @@ export async function readRange(request: RangeRequest, deps: PageDeps & ReadDeps
     isReverse,
   };
   const [start, through] = isReverse ? [highest, lowest] : [lowest, highest];
+  const buckets = new BucketTable();
   let minRows = 0;
   const source: PageSource = {
     order: { cursor: "key", compare: isReverse ? (a, b) => compareBytes(b, a) : compareBytes },
     after: request.after === undefined ? start : storedKey(request.after),
     through,
     planKey: request,
+    // A watch covers one page, which therefore must not end within a run of items that nobody can see.
+    maxRounds: Infinity,
     list: async ({ after, maxRows }, plan) => {
       const nowMs = Math.floor(deps.clusterTimeMs());
-      const query = { ...behind(after, range), nowMs, content, maxRows: Math.max(maxRows, minRows) };
+      const isLww = buckets.find(request, plan.ring.buckets)?.conflicts === "last-write-wins";
+      const query = { ...behind(after, range), nowMs, isLww, content, maxRows: Math.max(maxRows, minRows) };
       minRows = MIN_ROWS_AFTER_SHORT_ROUND;
       const lists = await queryOwners(query, plan, deps);
       return lists === undefined ? { lists: [], complete: after } : { lists, complete: through };

@@ -26,6 +26,7 @@ export function readScanPage(request: PageRequest, deps: PageDeps & ReadDeps): P
     after: request.after ?? endOfShard(segment.index - 1, segment.of),
     through,
     planKey: anyKey,
+    maxRounds: 4,
     list: (span, plan) => queryOwners({ ...span, ...filter, through, content }, plan, deps),
   };
   return readPage(source, request, deps);

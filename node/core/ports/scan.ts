@@ -53,8 +53,9 @@ export const rangeQueryCodec = struct({
   from: name,
   to: name,
   isReverse: bool,
-  // The coordinator's cluster time. Items that have expired by then are omitted.
+  // The coordinator's cluster time and the bucket's policy. Items that a get would not return are omitted.
   nowMs: varint,
+  isLww: bool,
   content,
   maxRows: varint,
 });

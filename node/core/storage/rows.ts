@@ -4,6 +4,7 @@ import type { HintMarker } from "../ports/replica-store.ts";
 import type { Digester } from "../ports/runtime.ts";
 import { positionOf } from "../ring/ring.ts";
 import { decodeRecord, encodeRecord, RECORD_VERSION } from "../version/codec.ts";
+import { visibleVersions } from "../version/document.ts";
 import { compareBytes, isTombstone, type KeyRecord, merge } from "../version/record.ts";
 import { attachSuperseded } from "../version/superseded.ts";
 
@@ -44,15 +45,14 @@ export function isTombstoneRecord(record: Uint8Array): boolean {
 }
 
 /**
- * The key under which the item index lists an encoded record. Undefined for a plain key, a deleted item, a
- * hint marker and undecodable bytes.
+ * The key under which the item index lists an encoded record. Undefined for a plain key, a deleted item, an
+ * emptied document, a hint marker and undecodable bytes.
  */
 export function itemIndexKey(record: Uint8Array): Uint8Array | undefined {
   if (record.length === 0) return undefined;
   return tryDecode(() => {
     const { bucket, key } = decodeRecordKey(record);
-    const isLiveItem =
-      bucket.length === 0 && decodeRecord(record).siblings.some(({ tombstone }) => !tombstone);
+    const isLiveItem = bucket.length === 0 && visibleVersions(decodeRecord(record), 0, false).length > 0;
     return isLiveItem ? key : undefined;
   });
 }

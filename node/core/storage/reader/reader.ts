@@ -13,8 +13,9 @@ import type { Clock, Digester, MessagePipe } from "../../ports/runtime.ts";
 import type { PageContent, PageQuery, PageRange, PageRead, PageRow, RangeQuery } from "../../ports/scan.ts";
 import { positionOf } from "../../ring/ring.ts";
 import { decodeRecord, encodeRecord } from "../../version/codec.ts";
+import { visibleVersions } from "../../version/document.ts";
 import { type ClientName, ITEM_BUCKET, successorOf, toClientName } from "../../version/item-name.ts";
-import { compareBytes, merge, visibleSiblings } from "../../version/record.ts";
+import { compareBytes, merge } from "../../version/record.ts";
 import { stripSuperseded } from "../../version/superseded.ts";
 import {
   type BulkResponses,
@@ -117,9 +118,9 @@ export class ReplicaReader {
    * Reads each item that the index lists as a get would. Like a message of gets, it is bounded by size but not
    * by time, so that a busy node returns the same page as an idle one.
    *
-   * Expired items stay in the index until they are swept, so a collection with a TTL always has some. They are
-   * omitted like deleted ones, so that they do not take the place of the items that follow them. If another
-   * owner has a renewal or a newer value, it lists the item and the coordinator reads it with a get.
+   * The index also has items that have expired, or whose value lost against a delete. They are omitted, so that
+   * they do not take the place of the items that follow them. If another owner has a renewal or a newer value,
+   * it lists the item and the coordinator reads it with a get.
    */
   #readRange(query: RangeQuery): PageRead {
     const { hints, hash } = this.#deps;
@@ -142,7 +143,7 @@ export class ReplicaReader {
       if (read.status === "corrupt") corrupt.push(position);
       // An unreadable item is still listed, so that the coordinator reads it from other replicas.
       const { digest, record } = read.status === "found" ? read : { digest: NO_DIGEST, record: undefined };
-      if (record !== undefined && hasNoValue(record, query.nowMs)) continue;
+      if (record !== undefined && hasNoValue(record, query)) continue;
       bytes += record?.length ?? 0;
       rows.push({ ...name, position, digest, record: record && projectRecord(record, query.content) });
     }
@@ -410,8 +411,8 @@ function listItemKeys(range: ItemRange, limit: number, { data, hints }: Tables):
 }
 
 /** False for undecodable bytes. */
-function hasNoValue(record: Uint8Array, nowMs: number): boolean {
-  return tryDecode(() => visibleSiblings(decodeRecord(record), nowMs).length) === 0;
+function hasNoValue(record: Uint8Array, { nowMs, isLww }: RangeQuery): boolean {
+  return tryDecode(() => visibleVersions(decodeRecord(record), nowMs, isLww).length) === 0;
 }
 
 const EMPTY = new Uint8Array(0);

@@ -33,9 +33,9 @@ const numbered = (from: number, to: number): string[] =>
 const bytesOf = (text: string): Uint8Array => Buffer.from(text, "latin1");
 const textOf = (bytes: Uint8Array): string => Buffer.from(bytes).toString("latin1");
 
-type ItemState = "live" | "expired" | "deleted";
+type ItemState = "live" | "expired" | "deleted" | "emptied";
 
-/** The record of an item after its put, or after the delete that follows it. */
+/** The record of an item after its put, or after the delete or update that follows it. */
 function itemRecord(sort: string, state: ItemState, key: Uint8Array = CART.key): IncomingRecord {
   const name = toStoredName({ ...CART, key, sort: bytesOf(sort) });
   const value = {
@@ -47,6 +47,10 @@ function itemRecord(sort: string, state: ItemState, key: Uint8Array = CART.key):
     expiry: state === "expired" ? { expiresAtMs: NOW_MS, renewableUntilMs: NOW_MS } : undefined,
   };
   let record = put(emptyRecord(name), { seen: emptyVectorClock, dot: { actor: ACTOR, n: 1 }, value });
+  if (state === "emptied") {
+    const head = { ...value, value: new Uint8Array(0), head: emptyVectorClock };
+    record = put(record, { seen: record.vectorClock, dot: { actor: ACTOR, n: 2 }, value: head });
+  }
   if (state === "deleted") {
     const tombstone = { ...value, tombstone: true, value: new Uint8Array(0) };
     record = put(record, { seen: record.vectorClock, dot: { actor: ACTOR, n: 2 }, value: tombstone });
@@ -237,27 +241,22 @@ describe("a range read", () => {
       return { sorts, rows: cluster.rowsRead };
     }
 
-    it("reads no more rows as deleted items pile up", async () => {
+    it("reads no more rows as deleted items and emptied documents pile up", async () => {
       await plant(numbered(0, 1_100), "live");
       const { rows } = await readHead();
-      await plant(numbered(0, 1_000), "deleted");
+      await plant(numbered(0, 500), "deleted");
+      await plant(numbered(500, 1_000), "emptied");
       expect(await readHead()).to.deep.equal({ sorts: numbered(1_000, 1_010), rows });
     });
 
     for (const behind of EVERYWHERE)
-      it(`reads a bounded number of rows if owner ${behind} has missed the deletes, and repairs it`, async () => {
+      it(`fills the page if owner ${behind} has missed many deletes, and repairs it`, async () => {
         const others = EVERYWHERE.filter((at) => at !== behind);
-        await plant(numbered(0, 1_500), "live");
+        await plant(numbered(0, 700), "live");
         const { rows } = await readHead();
-        await plant(numbered(0, 400), "deleted", others);
-        const first = await readHead();
-        // The backlog is now more than twice as long as it was.
-        await plant(numbered(400, 1_400), "deleted", others);
-        const reads = [];
-        for (let request = 0; request < 6; request++) reads.push(await readHead());
-        expect(Math.max(...reads.map((read) => read.rows))).to.be.at.most(first.rows);
-        expect(reads.flatMap(({ sorts }) => sorts).every((sort) => sort >= "01400")).to.equal(true);
-        expect(reads.at(-1)).to.deep.equal({ sorts: numbered(1_400, 1_410), rows });
+        await plant(numbered(0, 600), "deleted", others);
+        expect((await readHead()).sorts).to.deep.equal(numbered(600, 610));
+        expect(await readHead()).to.deep.equal({ sorts: numbered(600, 610), rows });
       });
   });
 
