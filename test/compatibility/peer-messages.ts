@@ -30,7 +30,10 @@ export async function servedEndpoints(): Promise<Map<number, Endpoint<unknown, u
 const EXAMPLES: Partial<Record<EndpointName, readonly [request: unknown, response: unknown]>> = {
   "admin.query": [{ query: "status" }, { result: { state: "serving" } }],
   "handoff.compare": [undefined, undefined],
-  "quota.usage": [{ buckets: ["carts", "mail"], partitions: [0, 200] }, [{ keys: 3, bytes: 900 }, undefined]],
+  "quota.usage": [
+    { buckets: ["carts", "mail"], partitions: [0, 200], nowMs: 1_700_000_000_000 },
+    [{ keys: 3, bytes: 900 }, undefined],
+  ],
   "recovery.confirm_refill": [{ round: 7, ring: "0".repeat(32) }, { isConfirmed: true }],
 };
 

@@ -2,6 +2,7 @@ import type { NodeId } from "../node-id.ts";
 import type { Runtime } from "../ports/runtime.ts";
 import {
   type Usage,
+  type UsageCount,
   type UsageQuery,
   usageQueryCodec,
   type UsageReport,
@@ -115,16 +116,22 @@ export class Quotas {
     return buckets.filter(({ quotaBytes, quotaKeys }) => (quotaBytes ?? quotaKeys) !== undefined);
   }
 
-  /** Counts when a bucket gets a quota, and again from time to time. Ends when no quota is left. */
+  /** Counts when a bucket gets a quota or changes its policy, and from time to time. Ends with the last quota. */
   async #keepCounting(): Promise<void> {
     const { clock, timers } = this.#deps;
     this.#isCounting = true;
-    let counted: readonly string[] = [];
+    let counted: UsageCount["buckets"] = [];
     let recountAtMs = 0;
     do {
-      const buckets = this.#limited().map(({ name }) => name);
+      const buckets = this.#limited().map(({ name, conflicts }) => ({
+        name,
+        isLww: conflicts === "last-write-wins",
+      }));
+      const isCounted = buckets.every(({ name, isLww }) =>
+        counted.some((each) => each.name === name && each.isLww === isLww),
+      );
       const startMs = clock.monotonicMs();
-      if (buckets.length === 0 || startMs >= recountAtMs || buckets.some((name) => !counted.includes(name))) {
+      if (buckets.length === 0 || startMs >= recountAtMs || !isCounted) {
         await this.#count(buckets);
         const endMs = clock.monotonicMs();
         counted = buckets;
@@ -136,7 +143,7 @@ export class Quotas {
   }
 
   /** Retries failed steps until the count is done. The store reports their errors. */
-  async #count(buckets: readonly string[]): Promise<void> {
+  async #count(buckets: UsageCount["buckets"]): Promise<void> {
     const { ring, store, clock, timers, throttle, clusterTimeMs } = this.#deps;
     const partitions = ring.current()?.parameters.partitions ?? 0;
     for (let isStarted = false; ;) {
@@ -167,7 +174,7 @@ export class Quotas {
 
   /** Asks the first owner of each partition, and the next owner if that one has nothing to report. */
   async #refresh(buckets: readonly string[]): Promise<void> {
-    const { ring, isHealthy } = this.#deps;
+    const { ring, isHealthy, clusterTimeMs } = this.#deps;
     const { partitions: total = 0, replicas = 0 } = ring.current()?.parameters ?? {};
     const sums = buckets.map(() => ({ keys: 0, bytes: 0, partitions: 0 }));
     // A snapshot, because the ring can change while reports are awaited.
@@ -180,7 +187,7 @@ export class Quotas {
           if (owner === undefined || !isHealthy(owner)) return;
           const lists = remaining.filter((list) => list.owners[rank] === owner);
           const partitions = lists.map(({ partition }) => partition);
-          const report = await this.#ask(owner, { buckets, partitions });
+          const report = await this.#ask(owner, { buckets, partitions, nowMs: Math.floor(clusterTimeMs()) });
           if (report.every((usage) => usage === undefined)) return;
           for (const list of lists) unreported.delete(list);
           for (const [i, sum] of sums.entries()) {

@@ -1,4 +1,4 @@
-import { list, optional, struct, text, type TypeOf, varint } from "../codec/codec.ts";
+import { bool, list, optional, struct, text, type TypeOf, varint } from "../codec/codec.ts";
 import { MAX_BUCKET_BYTES, MAX_BUCKETS, MAX_PARTITIONS } from "../ring/ring.ts";
 import type { ReadError } from "./replica-store.ts";
 
@@ -7,10 +7,10 @@ import type { ReadError } from "./replica-store.ts";
  * threads.
  */
 
-const bucketNames = list(text(MAX_BUCKET_BYTES), MAX_BUCKETS);
+const bucketName = text(MAX_BUCKET_BYTES);
 
 export const usageCountCodec = struct({
-  buckets: bucketNames,
+  buckets: list(struct({ name: bucketName, isLww: bool }), MAX_BUCKETS),
   // The number of partitions of the ring.
   partitions: varint,
   // The cluster time. Values that have expired by then are not counted.
@@ -18,10 +18,15 @@ export const usageCountCodec = struct({
 });
 export type UsageCount = TypeOf<typeof usageCountCodec>;
 
-export const usageQueryCodec = struct({ buckets: bucketNames, partitions: list(varint, MAX_PARTITIONS) });
+export const usageQueryCodec = struct({
+  buckets: list(bucketName, MAX_BUCKETS),
+  partitions: list(varint, MAX_PARTITIONS),
+  // The cluster time. Values that have expired by then are not reported.
+  nowMs: varint,
+});
 export type UsageQuery = TypeOf<typeof usageQueryCodec>;
 
-/** The keys and items that have a value, and the total size of their encoded records. */
+/** The keys and items that a get would return, and the size of their records without the hidden values. */
 export interface Usage {
   readonly keys: number;
   readonly bytes: number;

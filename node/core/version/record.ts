@@ -468,15 +468,6 @@ export function finalExpiry(record: Pick<KeyRecord, "siblings" | "document">): n
   return latest;
 }
 
-/** When the last of the record's values expires unless it is renewed. 0 if it has none. */
-export function valuesExpireAt(record: Pick<KeyRecord, "siblings" | "document">): number {
-  let latest = 0;
-  for (const sibling of record.siblings)
-    if (!sibling.tombstone && !isEmptyHead(sibling, record))
-      latest = Math.max(latest, sibling.lifetime.expiresAtMs);
-  return latest;
-}
-
 /** The head of a document from which everything has been removed is collected like a tombstone. */
 function isEmptyHead(
   sibling: Sibling,

@@ -4,9 +4,10 @@ import { LEAF_COUNT } from "../../ports/replica-store.ts";
 import type { Clock } from "../../ports/runtime.ts";
 import type { UsageCount, UsageQuery, UsageReport } from "../../ports/usage.ts";
 import { MAX_BUCKET_BYTES, partitionOf } from "../../ring/ring.ts";
-import { decodeRecord } from "../../version/codec.ts";
+import { decodeRecord, encodeRecord } from "../../version/codec.ts";
+import { visibleVersions } from "../../version/document.ts";
 import { toClientName } from "../../version/item-name.ts";
-import { compareBytes, valuesExpireAt } from "../../version/record.ts";
+import { compareBytes, type KeyRecord } from "../../version/record.ts";
 import { leafLowerBound } from "../merkle/leaves.ts";
 import { decodeRecordKey } from "../rows.ts";
 
@@ -15,7 +16,7 @@ import { decodeRecordKey } from "../rows.ts";
  * walks through data.db in short steps between writes, and every change to a row that it has passed is added as
  * a delta. A finished count therefore stays exact, whether a client, repair or garbage collection changes a row.
  *
- * Only the next count accounts for a row that was corrupt, or whose value has expired while it stays on disk.
+ * Only the next count accounts for a row that was corrupt.
  */
 export class UsageMeter {
   readonly #data: Database;
@@ -85,44 +86,87 @@ const MAX_STEP_MS = 2;
 const MAX_STEP_ROWS = 256;
 const END = leafLowerBound(LEAF_COUNT);
 
+/** A bucket's usage in one partition, by the time at which it expires (`Tally.#slotOf`). */
+type Slots = Map<number, { keys: number; bytes: number }>;
+
 /** The totals of one count. */
 class Tally {
   /** The totals include exactly the rows up to this position. */
   through: Uint8Array = new Uint8Array(0);
   readonly #count: UsageCount;
-  /** By the bytes of the bucket's name, and then by partition. */
-  readonly #totals: ReadonlyMap<string, { readonly keys: Float64Array; readonly bytes: Float64Array }>;
+  /** By the bytes of the bucket's name. */
+  readonly #buckets: ReadonlyMap<
+    string,
+    { readonly isLww: boolean; readonly partitions: Map<number, Slots> }
+  >;
 
   constructor(count: UsageCount) {
     this.#count = count;
-    const zeros = (): Float64Array => new Float64Array(count.partitions);
-    this.#totals = new Map(
-      count.buckets.map((name) => [toLatin1(encodeUtf8(name)), { keys: zeros(), bytes: zeros() }]),
+    this.#buckets = new Map(
+      count.buckets.map(({ name, isLww }) => [toLatin1(encodeUtf8(name)), { isLww, partitions: new Map() }]),
     );
   }
 
-  /** Expiry is judged at the start of the count, so that a row is subtracted exactly as it was added. */
+  /** Visibility is judged at the start of the count, so that a row is subtracted exactly as it was added. */
   add(row: StoredRow | undefined, sign: 1 | -1): void {
     if (row === undefined || compareBytes(row.position, this.through) > 0) return;
-    const { record, position } = row;
     tryDecode(() => {
-      const { bucket } = toClientName(decodeRecordKey(record));
+      const name = toClientName(decodeRecordKey(row.record)).bucket;
       // The name in a corrupt row can have any length.
-      const totals = bucket.length > MAX_BUCKET_BYTES ? undefined : this.#totals.get(toLatin1(bucket));
-      if (totals === undefined || valuesExpireAt(decodeRecord(record)) <= this.#count.nowMs) return;
-      const partition = partitionOf(position, this.#count.partitions);
-      totals.keys[partition]! += sign;
-      totals.bytes[partition]! += sign * record.length;
+      const bucket = name.length > MAX_BUCKET_BYTES ? undefined : this.#buckets.get(toLatin1(name));
+      if (bucket === undefined) return;
+      const record = decodeRecord(row.record);
+      const visible = visibleVersions(record, this.#count.nowMs, bucket.isLww);
+      if (visible.length === 0) return;
+      const partition = partitionOf(row.position, this.#count.partitions);
+      const slots: Slots = bucket.partitions.get(partition) ?? new Map();
+      bucket.partitions.set(partition, slots);
+      const addUntil = (expiresAtMs: number, keys: number, bytes: number): void => {
+        const slot = this.#slotOf(expiresAtMs);
+        const usage = slots.get(slot) ?? { keys: 0, bytes: 0 };
+        slots.set(slot, { keys: usage.keys + sign * keys, bytes: usage.bytes + sign * bytes });
+      };
+      for (const { lifetime, value } of visible) addUntil(lifetime.expiresAtMs, 0, value.length);
+      const isDocumentHidden = record.document !== undefined && visible.every(({ head }) => !head);
+      const size = isDocumentHidden ? encodeRecord(withoutDocument(record)).length : row.record.length;
+      addUntil(
+        visible.reduce((latest, { lifetime }) => Math.max(latest, lifetime.expiresAtMs), 0),
+        1,
+        record.siblings.reduce((rest, { value }) => rest - value.length, size),
+      );
     });
   }
 
-  sum({ buckets, partitions }: UsageQuery): UsageReport {
-    // Deleting a row that was corrupt when it was counted can make a total negative.
-    const sum = (values: Float64Array): number =>
-      partitions.reduce((total, partition) => total + Math.max(0, values[partition] ?? 0), 0);
+  sum({ buckets, partitions, nowMs }: UsageQuery): UsageReport {
     return buckets.map((name) => {
-      const totals = this.#totals.get(toLatin1(encodeUtf8(name)));
-      return totals && { keys: sum(totals.keys), bytes: sum(totals.bytes) };
+      const bucket = this.#buckets.get(toLatin1(encodeUtf8(name)));
+      if (bucket === undefined) return undefined;
+      const total = { keys: 0, bytes: 0 };
+      for (const partition of partitions)
+        for (const [untilMs, { keys, bytes }] of bucket.partitions.get(partition) ?? []) {
+          if (untilMs <= nowMs) continue;
+          // Deleting a row that was corrupt when it was counted can make a slot negative.
+          total.keys += Math.max(0, keys);
+          total.bytes += Math.max(0, bytes);
+        }
+      return total;
     });
   }
+
+  /**
+   * Rounds an expiry time up by at most a second, or an eighth of its distance from the start of the count. That
+   * leaves a few hundred slots at most, and a distant expiry gets a finer slot in a later count.
+   */
+  #slotOf(expiresAtMs: number): number {
+    if (expiresAtMs === Infinity) return Infinity;
+    const distanceMs = expiresAtMs - this.#count.nowMs;
+    let stepMs = 1_000;
+    while (16 * stepMs <= distanceMs) stepMs *= 2;
+    return this.#count.nowMs + Math.ceil(distanceMs / stepMs) * stepMs;
+  }
+}
+
+function withoutDocument(record: KeyRecord): KeyRecord {
+  const { document: _, ...rest } = record;
+  return rest;
 }

@@ -5,9 +5,19 @@ import { DatabaseError } from "../../../../../../node/core/ports/database.ts";
 import type { CoordinatedWrite } from "../../../../../../node/core/ports/replica-store.ts";
 import type { Usage } from "../../../../../../node/core/ports/usage.ts";
 import { partitionOf, positionOf } from "../../../../../../node/core/ring/ring.ts";
-import { decodeRecord } from "../../../../../../node/core/version/codec.ts";
+import { defaultSettings } from "../../../../../../node/core/settings.ts";
+import { decodeRecord, encodeRecord } from "../../../../../../node/core/version/codec.ts";
 import { toStoredName } from "../../../../../../node/core/version/item-name.ts";
-import { isTombstone } from "../../../../../../node/core/version/record.ts";
+import { writeDocument } from "../../../../../../node/core/version/document-update.ts";
+import {
+  emptyRecord,
+  isTombstone,
+  type KeyRecord,
+  merge,
+  type NewValue,
+  put,
+} from "../../../../../../node/core/version/record.ts";
+import { emptyVectorClock, parseActorId } from "../../../../../../node/core/version/vector-clock.ts";
 import { MemoryDatabase } from "../memory-database.ts";
 import { keyNamed, OWNER_A, seenBytes, writeOf } from "../sample-writes.ts";
 import { StoreHarness } from "../store-harness.ts";
@@ -15,13 +25,17 @@ import { StoreHarness } from "../store-harness.ts";
 const PARTITIONS = [0, 1, 2, 3, 4, 5, 6, 7];
 const NOW_MS = 1_700_000_000_000;
 
+const expiringAt = (expiresAtMs: number) => ({ expiresAtMs, renewableUntilMs: expiresAtMs });
+
 describe("bucket usage in the writer", () => {
   let data: MemoryDatabase;
   let harness: StoreHarness;
+  let isLww: boolean;
 
   beforeEach(() => {
     data = new MemoryDatabase();
     harness = new StoreHarness({ data });
+    isLww = false;
   });
 
   /** Replaces the key's value, or deletes it if `text` is empty. */
@@ -32,7 +46,7 @@ describe("bucket usage in the writer", () => {
   }
 
   async function count(nowMs = NOW_MS, betweenSteps = async (): Promise<void> => {}): Promise<void> {
-    const start = { buckets: ["carts"], partitions: PARTITIONS.length, nowMs };
+    const start = { buckets: [{ name: "carts", isLww }], partitions: PARTITIONS.length, nowMs };
     let step = await harness.until(harness.store.countUsage(start));
     while (step.status === "failed" || !step.isDone) {
       await betweenSteps();
@@ -40,8 +54,8 @@ describe("bucket usage in the writer", () => {
     }
   }
 
-  async function measured(partitions = PARTITIONS): Promise<Usage | undefined> {
-    return (await harness.until(harness.store.readUsage({ buckets: ["carts"], partitions })))[0];
+  async function measured(partitions = PARTITIONS, nowMs = NOW_MS): Promise<Usage | undefined> {
+    return (await harness.until(harness.store.readUsage({ buckets: ["carts"], partitions, nowMs })))[0];
   }
 
   function stored(partitions = PARTITIONS): Usage {
@@ -92,20 +106,90 @@ describe("bucket usage in the writer", () => {
     expect(await measured()).to.include({ keys: 1 });
   });
 
-  it("stops counting an expired value when it is swept, or at the next count if it stays on disk", async () => {
-    const expiry = { expiresAtMs: NOW_MS + 1_000, renewableUntilMs: NOW_MS + 1_000 };
-    write("swept", "value", { expiry, seenUntilMs: 0 });
-    write("retained", "value");
+  it("stops counting a value when it expires, even if it stays on disk", async () => {
+    write("a", "value");
     await count();
-    write("retained", "value", { expiry, seenUntilMs: Infinity });
-    expect(await measured()).to.include({ keys: 2 });
-    await harness.until(harness.store.sweep({ expiredBeforeMs: NOW_MS + 600_000, maxRows: 10 }));
-    expect(await measured()).to.include({ keys: 1 });
-    await count(NOW_MS + 600_000);
-    expect(await measured()).to.include({ keys: 0 });
-    await harness.until(harness.store.dropRows([data.read(keyNamed("retained").position)!]));
-    write("retained", "value");
-    expect(await measured()).to.deep.equal(stored());
+    write("a", "value", { expiry: expiringAt(NOW_MS + 5_000), seenUntilMs: Infinity });
+    write("b", "value", { expiry: expiringAt(NOW_MS + 80_000) });
+    for (const [afterMs, keys] of [
+      [4_999, 2],
+      [5_000, 1],
+      [79_999, 1],
+      [90_000, 0],
+    ] as const)
+      expect(await measured(PARTITIONS, NOW_MS + afterMs)).to.include({ keys });
+    write("a", "renewed");
+    write("b", "");
+    for (const afterMs of [0, 90_000])
+      expect(await measured(PARTITIONS, NOW_MS + afterMs)).to.deep.equal(stored());
+  });
+
+  describe("of concurrent versions", () => {
+    const LARGE = "x".repeat(10_000);
+    let actors = 0;
+    const newDot = () => ({ actor: parseActorId(`00000000000000aa#${++actors}`), n: 1 });
+
+    function version(text: string, afterMs: number, fields: Partial<NewValue> = {}): KeyRecord {
+      const { value, contentType, requestId } = writeOf("k", text);
+      return put(emptyRecord(keyNamed("k")), {
+        seen: emptyVectorClock,
+        dot: newDot(),
+        value: {
+          tombstone: text === "",
+          value,
+          contentType,
+          requestId,
+          modifiedMs: NOW_MS + afterMs,
+          ...fields,
+        },
+        isLww,
+      });
+    }
+
+    /** Without `text`, it is an emptied document. */
+    function document(text: string | undefined, afterMs: number): KeyRecord {
+      const [dot, modifiedMs] = [newDot(), NOW_MS + afterMs];
+      const cells = text === undefined ? [] : [{ kind: "member", path: "", dot, value: text } as const];
+      const times = { nowMs: modifiedMs, modifiedMs, expiry: undefined };
+      return writeDocument(emptyRecord(keyNamed("k")), {
+        cells,
+        dot,
+        ...times,
+        isLww,
+        settings: defaultSettings,
+      });
+    }
+
+    const expired = { expiry: expiringAt(NOW_MS) };
+    const cases: [name: string, isLww: boolean, keys: number, versions: () => KeyRecord[]][] = [
+      [
+        "a value that was saved after its delete",
+        true,
+        0,
+        () => [version("", -2), version(LARGE, -1, { originMs: NOW_MS - 3 })],
+      ],
+      ["a document that lost against a delete", true, 0, () => [document(LARGE, -2), version("", -1)]],
+      [
+        "a value that lost against an expired one",
+        true,
+        0,
+        () => [version(LARGE, -2), version("v", -1, expired)],
+      ],
+      ["a value that lost against a newer one", true, 1, () => [version(LARGE, -2), version("v", -1)]],
+      ["a document that lost against a newer value", true, 1, () => [document(LARGE, -2), version("v", -1)]],
+      ["an emptied document", false, 0, () => [document(undefined, -1)]],
+      ["an expired sibling", false, 1, () => [version(LARGE, -2, expired), version("v", -1)]],
+    ];
+    for (const [name, policy, keys, versions] of cases)
+      it(`does not count ${name}`, async () => {
+        isLww = policy;
+        await count();
+        const record = encodeRecord(versions().reduce(merge));
+        await harness.until(harness.store.store({ position: keyNamed("k").position, record, hintFor: [] }));
+        const usage = (await measured())!;
+        expect(usage.keys).to.equal(keys);
+        expect(usage.bytes).to.be.within(keys, keys * 500);
+      });
   });
 
   it("skips a row that it cannot read", async () => {
