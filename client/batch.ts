@@ -3,7 +3,7 @@ import { EMPTY_CONTEXT_TOKEN, REQUEST_ID_HEADER } from "../common/api/http.ts";
 import { Entry, type OwnersResponded, Sibling } from "./entry.ts";
 import { DynamoError } from "./errors.ts";
 import { type RequestMeta, isObject, parseJson, pathSegment } from "./http.ts";
-import type { BucketKey, ReadOptions, WriteOptions } from "./options.ts";
+import { assertDefined, type BucketKey, type ReadOptions, type WriteOptions } from "./options.ts";
 import type { Call, CallResult } from "./retry.ts";
 import { encodeValue, type Value } from "./value.ts";
 
@@ -35,6 +35,9 @@ export function buildBatchCall(
 /** Throws DynamoError invalid_argument if a name or value cannot be stored. */
 function encodeBody(operations: readonly BatchOperation[]): Uint8Array {
   const encoded = operations.map((operation) => {
+    // A context is valid only for its own key or item. Without one, nothing else limits a delete.
+    if (operation.op === "delete" && typeof operation.context !== "string")
+      assertDefined("a delete in a batch", operation, ["context", "sort"]);
     const names = {
       bucket: pathSegment(operation.bucket, "bucket"),
       key: pathSegment(operation.key, "key"),

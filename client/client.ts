@@ -15,7 +15,13 @@ import {
   parseBatchResults,
 } from "./batch.ts";
 import { findBinding } from "./binding.ts";
-import { DocumentHandle, type DocumentOperation, type Path } from "./document.ts";
+import {
+  DocumentHandle,
+  type DocumentOperation,
+  type DocumentSnapshot,
+  type Path,
+  type Untyped,
+} from "./document.ts";
 import { parseDate, Entry, type EntryFields, latestExpiry, withKeyInErrors, Sibling } from "./entry.ts";
 import { DynamoError } from "./errors.ts";
 import {
@@ -52,7 +58,7 @@ import {
   withDefaults,
   type WriteOptions,
 } from "./options.ts";
-import { Ranges, type SendRange, type WatchRange } from "./ranges.ts";
+import { Ranges, type SendRange, type WatchedRange, type WatchRange } from "./ranges.ts";
 import { parseReadResponse, Scanner } from "./responses.ts";
 import {
   backoffMs,
@@ -68,7 +74,7 @@ import {
 } from "./retry.ts";
 import { EndpointPool, RoutingTableCache } from "./routing.ts";
 import { encodeValue, keptContentType, type Value } from "./value.ts";
-import { watchResponses } from "./watch.ts";
+import { type Watch, Watcher } from "./watch.ts";
 
 /**
  * The DynamoKV client (Dynamo §4.4, §4.5): get, put, delete, renew and update over HTTP. This is the entry
@@ -93,6 +99,7 @@ export type {
   DocumentHandle,
   DocumentOperation,
   DocumentOptions,
+  DocumentSnapshot,
   Items,
   Key,
   KeysOptions,
@@ -104,6 +111,8 @@ export type {
   ScanOptions,
   Sibling,
   Value,
+  Watch,
+  WatchedRange,
   WatchOptions,
   WatchRangeOptions,
 };
@@ -176,9 +185,9 @@ export class DynamoClient {
   readonly #options: DynamoClientOptions;
   readonly #connections: HttpConnections;
   readonly #caller: RetryingCaller;
-  /** Watches bypass the queue and have their own connections, so that they cannot block other calls. */
+  /** Watches bypass the queue and have their own connections and retry budget, to take nothing from other calls. */
   readonly #watchConnections: HttpConnections;
-  readonly #watchCaller: RetryingCaller;
+  readonly #watcher: Watcher;
   readonly #queue: CallQueue;
   readonly #budget = new RetryBudget(defaultRetryLimits);
   readonly #routes: RoutingTableCache | undefined;
@@ -207,12 +216,16 @@ export class DynamoClient {
     this.#watchConnections = new HttpConnections(Number.MAX_SAFE_INTEGER, options);
     const deps = {
       pool,
-      budget: this.#budget,
       getHeaders: createHeaderSource(options),
       onEndpointDown: () => this.#routes?.invalidate(performance.now()),
     };
-    this.#caller = new RetryingCaller({ ...deps, connections: this.#connections }, limits);
-    this.#watchCaller = new RetryingCaller({ ...deps, connections: this.#watchConnections }, limits);
+    this.#caller = new RetryingCaller(
+      { ...deps, budget: this.#budget, connections: this.#connections },
+      limits,
+    );
+    const watchDeps = { ...deps, budget: new RetryBudget(limits), connections: this.#watchConnections };
+    const watchCaller = new RetryingCaller(watchDeps, limits);
+    this.#watcher = new Watcher((call) => watchCaller.call(call));
     const urls = pool.configured.map((endpoint) => new URL(endpoint));
     const routing = options.routing === true && urls.every(({ pathname }) => pathname === "/");
     this.#routes = routing ? new RoutingTableCache(() => this.ring(), urls[0]!.protocol) : undefined;
@@ -228,16 +241,15 @@ export class DynamoClient {
 
   /**
    * Yields the current entry, and then the latest one after each change, including a delete or an expiry.
-   * Intermediate states may be skipped. It ends when `options.signal` is aborted or the client is closed.
+   * Intermediate states may be skipped. It ends when `options.signal` is aborted, its `return` is called, or
+   * the client is closed.
    *
    * The first read fails like `get`. After that, the watch retries on any node for as long as an error is
    * retriable.
    */
-  async *watch(bucket: Name, key: Key, options: WatchOptions = {}): AsyncGenerator<Entry, void, undefined> {
+  watch(bucket: Name, key: Key, options: WatchOptions = {}): Watch<Entry> {
     assertOptions("watch", options);
-    const name = toBucketKey(bucket, key);
-    for await (const result of this.#watch(() => this.#getCall(name, options), options))
-      yield this.#toEntry(name, result);
+    return this.#watch(toBucketKey(bucket, key), (entry) => entry, options);
   }
 
   /**
@@ -298,7 +310,7 @@ export class DynamoClient {
   delete(target: Target, options?: WriteOptions): Promise<Entry>;
   delete(bucket: Name, key: Key, options?: WriteOptions): Promise<Entry>;
   async delete(first: Target | Name, second?: Key | WriteOptions, third?: WriteOptions): Promise<Entry> {
-    const isByName = typeof first === "string" || first instanceof Uint8Array;
+    const isByName = isName(first);
     const { bucket, key, sort } = isByName ? toBucketKey(first, second as Key) : first;
     // The entry of a missing key has seen nothing, whereas a delete without a context removes everything.
     const context = isByName ? undefined : contextOf(first) || EMPTY_CONTEXT_TOKEN;
@@ -340,19 +352,37 @@ export class DynamoClient {
     }
   }
 
-  /** Returns a handle to the document at a key, with `options` as the defaults for every call. */
-  document(bucket: Name, key: Key, options: DocumentOptions = {}): DocumentHandle {
+  /**
+   * Returns a handle to the document at a key, with `options` as the defaults for every call. `T` is the
+   * document's shape.
+   */
+  document<T = Untyped>(bucket: Name, key: Key, options: DocumentOptions = {}): DocumentHandle<T> {
     assertOptions("document", options);
     const name = toBucketKey(bucket, key);
-    const post = async (operations: Value, callOptions: ApplyOptions): Promise<Entry> => {
+    const post = async (operations: Value, callOptions: ApplyOptions) => {
       const { bytes: body, contentType } = encodeValue(operations, undefined);
       const write = { method: "POST", ...name, context: undefined, contentType, body } as const;
       const call = { ...this.#write(write, callOptions), expected: [200, 204, 300] };
+      const { requestId } = call;
       const result = await this.#send(call);
-      if (result.response.status === 204) return new Entry({ ...name, siblings: [], context: "" });
-      return this.#toEntry(name, { ...result, requestId: call.requestId });
+      const isEmpty = result.response.status === 204;
+      const entry = isEmpty
+        ? new Entry({ ...name, siblings: [], context: "" })
+        : this.#toEntry(name, { ...result, requestId });
+      return { entry, requestId };
     };
-    return new DocumentHandle({ get: (callOptions) => this.get(bucket, key, callOptions), post }, options);
+    return new DocumentHandle(
+      {
+        get: (callOptions) => this.get(bucket, key, callOptions),
+        watch: (parse, callOptions) => this.#watch(name, parse, callOptions),
+        delete: (context, callOptions) =>
+          context === undefined
+            ? this.delete(bucket, key, callOptions)
+            : this.delete({ ...name, context }, callOptions),
+        post,
+      },
+      options,
+    );
   }
 
   /**
@@ -414,9 +444,13 @@ export class DynamoClient {
       const call = this.#keyCall({ method, ...collection, query, expected: [200] }, callOptions);
       return { ...(await this.#send({ ...call, path, writes })), requestId: call.requestId, writes };
     };
-    const watch: WatchRange = (query, watchOptions) => {
+    const watch: WatchRange = (query, parse, watchOptions) => {
       const fields = { method: "GET", ...collection, query, expected: [200] } as const;
-      return this.#watch(() => ({ ...this.#keyCall(fields, watchOptions), path }), watchOptions);
+      return this.#watcher.watch(
+        () => ({ ...this.#keyCall(fields, watchOptions), path }),
+        parse,
+        watchOptions,
+      );
     };
     const ranges = new Ranges(collection, send, watch, (fields) => this.#resolvedEntry(fields));
     return new Items(this, collection, ranges, options);
@@ -470,10 +504,11 @@ export class DynamoClient {
     });
   }
 
-  /** Closes all connections. In-flight and later calls fail with the code aborted. */
+  /** Closes all connections and ends all watches. In-flight and later calls fail with the code aborted. */
   close(): void {
     this.#connections.close();
     this.#watchConnections.close();
+    this.#watcher.close();
   }
 
   /**
@@ -486,11 +521,9 @@ export class DynamoClient {
     return this.#queue.run(() => this.#caller.call(call), call.signal);
   }
 
-  #watch(createCall: () => Call, options: WatchOptions): ReturnType<typeof watchResponses> {
-    if (options.signal !== undefined) setMaxListeners(0, options.signal);
-    const send = (call: Call): Promise<CallResult> =>
-      call.waitMs === undefined ? this.#send(call) : this.#watchCaller.call(call);
-    return watchResponses(createCall, send, options);
+  #watch<T>(name: BucketKey, parse: (entry: Entry) => T, options: WatchOptions): Watch<T> {
+    const createCall = (): Call => this.#getCall(name, options);
+    return this.#watcher.watch(createCall, (result) => parse(this.#toEntry(name, result)), options);
   }
 
   #getCall(name: BucketKey, options: ReadOptions): Call {
@@ -588,7 +621,7 @@ abstract class View {
     return this.#client.get(this.#bucket, this.resolveKey(key), withDefaults("get", this.#options, options));
   }
 
-  watch(key: Name, options?: WatchOptions): AsyncGenerator<Entry, void, undefined> {
+  watch(key: Name, options?: WatchOptions): Watch<Entry> {
     return this.#client.watch(
       this.#bucket,
       this.resolveKey(key),
@@ -617,16 +650,14 @@ abstract class View {
     );
   }
 
-  delete(key: Name, options?: WriteOptions): Promise<Entry> {
-    return this.#client.delete(
-      this.#bucket,
-      this.resolveKey(key),
-      withDefaults("delete", this.#options, options),
-    );
+  delete(target: Target | Name, options?: WriteOptions): Promise<Entry> {
+    const all = withDefaults("delete", this.#options, options);
+    if (!isName(target)) return this.#client.delete(target, all);
+    return this.#client.delete(this.#bucket, this.resolveKey(target), all);
   }
 
-  document(key: Name, options?: DocumentOptions): DocumentHandle {
-    return this.#client.document(
+  document<T = Untyped>(key: Name, options?: DocumentOptions): DocumentHandle<T> {
+    return this.#client.document<T>(
       this.#bucket,
       this.resolveKey(key),
       withDefaults("document", this.#options, options),
@@ -687,10 +718,10 @@ class Items extends View {
   }
 
   /**
-   * Yields the first page of a range, and then again after each change to that page. It fails, retries and
-   * ends like `DynamoClient.watch`. A page ends early at 1 MiB, and items beyond it are not watched.
+   * Yields the first `limit` items of a range, and then again after each change to them. It fails, retries and
+   * ends like `DynamoClient.watch`.
    */
-  watchRange(options?: WatchRangeOptions): AsyncGenerator<Entry[], void, undefined> {
+  watchRange(options?: WatchRangeOptions): Watch<WatchedRange> {
     return this.#ranges.watch(withDefaults("watchRange", this.#options, options));
   }
 
@@ -708,8 +739,6 @@ class Items extends View {
   }
 
   protected resolveKey(sort: Name): Key {
-    // An undefined sort key would name the plain key.
-    nameBytes(sort, "sort key");
     return { key: this.#key, sort };
   }
 }
@@ -745,6 +774,11 @@ type Write = BucketKey &
     readonly context: string | undefined;
     readonly contentType?: string;
   };
+
+/** True for undefined too, which is then reported as an invalid name. */
+function isName(target: Target | Name): target is Name {
+  return typeof target !== "object" || target === null || target instanceof Uint8Array;
+}
 
 function contextOf({ context }: Target): string {
   if (typeof context === "string") return context;

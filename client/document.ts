@@ -1,31 +1,56 @@
 import type { Entry } from "./entry.ts";
 import { DynamoError } from "./errors.ts";
-import { type ApplyOptions, type DocumentOptions, type ReadOptions, withDefaults } from "./options.ts";
+import {
+  type ApplyOptions,
+  type DeleteDocumentOptions,
+  type DocumentOptions,
+  type ReadOptions,
+  type WatchOptions,
+  withDefaults,
+  type WriteOptions,
+} from "./options.ts";
+import type { Watch } from "./watch.ts";
 
 /** One name, or up to eight that lead from the root of the document to a field. `[]` is the whole document. */
 export type Path = string | readonly string[];
 
 export type DocumentOperation =
   | { readonly op: "set"; readonly path: Path; readonly value: unknown }
+  | { readonly op: "unset"; readonly path: Path }
   | { readonly op: "increment"; readonly path: Path; readonly by?: number | undefined }
-  | { readonly op: "add"; readonly path: Path; readonly members: readonly string[] }
-  | { readonly op: "remove"; readonly path: Path; readonly members?: readonly string[] | undefined };
+  | { readonly op: "add" | "remove"; readonly path: Path; readonly members: readonly string[] };
+
+/** The type of a document for which the application has declared none. As with JSON.parse, any use compiles. */
+// oxlint-disable-next-line typescript/no-explicit-any
+export type Untyped = any;
+
+/** A document as one read has shown it. */
+export interface DocumentSnapshot<T> {
+  /** Undefined if there is no document. */
+  readonly value: T | undefined;
+  readonly context: string;
+}
 
 /** The requests for one key. */
 interface DocumentRequests {
   readonly get: (options: ReadOptions) => Promise<Entry>;
-  readonly post: (body: { readonly operations: readonly object[] }, options: ApplyOptions) => Promise<Entry>;
+  readonly watch: <T>(parse: (entry: Entry) => T, options: WatchOptions) => Watch<T>;
+  readonly delete: (context: string | undefined, options: WriteOptions) => Promise<unknown>;
+  readonly post: (
+    body: { readonly operations: readonly object[] },
+    options: ApplyOptions,
+  ) => Promise<{ readonly entry: Entry; readonly requestId: string }>;
 }
 
 /**
  * A handle to a document: a JSON value whose counters, sets and maps merge automatically
- * (docs/concepts/documents.md). A retried update is applied once.
+ * (docs/concepts/documents.md). `T` is its shape, which the client does not check. A retried update is applied once.
  *
- * Each method resolves with the entire document, or with undefined if there is none. It rejects with
+ * An update resolves with the entire document, or with undefined if nothing is left. It rejects with
  * DynamoError wrong_type if the path holds another type, and with siblings_unresolved if the key also has a
  * value that is not JSON.
  */
-export class DocumentHandle {
+export class DocumentHandle<T = Untyped> {
   readonly #requests: DocumentRequests;
   readonly #options: DocumentOptions;
 
@@ -34,44 +59,75 @@ export class DocumentHandle {
     this.#options = options;
   }
 
-  async get(options?: ReadOptions): Promise<unknown> {
-    return (await this.#requests.get(withDefaults("get", this.#options, options))).json();
+  /** Resolves with undefined if there is no document. */
+  async get(options?: ReadOptions): Promise<T | undefined> {
+    return (await this.read(options)).value;
+  }
+
+  /** Like `get`, but also returns the context of the read. */
+  async read(options?: ReadOptions): Promise<DocumentSnapshot<T>> {
+    return toSnapshot(await this.#requests.get(withDefaults("get", this.#options, options)));
+  }
+
+  /** Yields what `read` returns, and again after each change. It retries and ends like `DynamoClient.watch`. */
+  watch(options?: WatchOptions): Watch<DocumentSnapshot<T>> {
+    return this.#requests.watch(toSnapshot<T>, withDefaults("watch", this.#options, options));
+  }
+
+  /** Deletes the document, or with `options.context` only what that read has shown. */
+  async delete(options?: DeleteDocumentOptions): Promise<void> {
+    const { context, ...rest } = withDefaults("document.delete", this.#options, options);
+    await this.#requests.delete(context, rest);
   }
 
   /** Replaces everything at the path with a JSON value. */
-  set(path: Path, value: unknown, options?: ApplyOptions): Promise<unknown> {
-    return this.apply([{ op: "set", path, value }], options);
+  set(path: Path, value: unknown, options?: ApplyOptions): Promise<T> {
+    return this.apply([{ op: "set", path, value }], options) as Promise<T>;
+  }
+
+  /** Removes everything at the path. A missing field is not an error. */
+  unset(path: Path, options?: ApplyOptions): Promise<T | undefined> {
+    return this.apply([{ op: "unset", path }], options);
   }
 
   /** Adds an integer, which may be negative, to a counter. A missing counter starts at 0. */
-  increment(path: Path, by = 1, options?: ApplyOptions): Promise<unknown> {
-    return this.apply([{ op: "increment", path, by }], options);
+  increment(path: Path, by = 1, options?: ApplyOptions): Promise<T> {
+    return this.apply([{ op: "increment", path, by }], options) as Promise<T>;
   }
 
-  /** Adds one or more strings to a set. */
-  add(path: Path, members: readonly string[], options?: ApplyOptions): Promise<unknown> {
+  /** Adds strings to a set. An empty list changes nothing, so it does not create the document either. */
+  add(path: Path, members: readonly [string, ...string[]], options?: ApplyOptions): Promise<T>;
+  add(path: Path, members: readonly string[], options?: ApplyOptions): Promise<T | undefined>;
+  add(path: Path, members: readonly string[], options?: ApplyOptions): Promise<T | undefined> {
     return this.apply([{ op: "add", path, members }], options);
   }
 
-  /** Removes these members from a set, or everything at the path. A missing element is not an error. */
-  remove(path: Path, members?: readonly string[], options?: ApplyOptions): Promise<unknown> {
+  /** Removes strings from a set. A missing member is not an error, and an empty list changes nothing. */
+  remove(path: Path, members: readonly string[], options?: ApplyOptions): Promise<T | undefined> {
     return this.apply([{ op: "remove", path, members }], options);
   }
 
   /** Applies 1 to 100 operations together or not at all. No path may be a prefix of another. */
-  async apply(operations: readonly DocumentOperation[], options?: ApplyOptions): Promise<unknown> {
+  async apply(operations: readonly DocumentOperation[], options?: ApplyOptions): Promise<T | undefined> {
     const body = {
       operations: operations.map((each) =>
         typeof each.path === "string" ? { ...each, path: [each.path] } : each,
       ),
     };
-    const entry = await this.#requests.post(body, withDefaults("apply", this.#options, options));
+    const { entry, requestId } = await this.#requests.post(
+      body,
+      withDefaults("apply", this.#options, options),
+    );
     try {
-      return entry.json();
+      return entry.json() as T | undefined;
     } catch (cause) {
       if (!(cause instanceof DynamoError)) throw cause;
       const message = `the update was applied, but its result cannot be returned: ${cause.message}`;
-      throw new DynamoError(message, { code: cause.code, maybeApplied: true, cause });
+      throw new DynamoError(message, { code: cause.code, maybeApplied: true, requestId, cause });
     }
   }
+}
+
+function toSnapshot<T>(entry: Entry): DocumentSnapshot<T> {
+  return { value: entry.json() as T | undefined, context: entry.context };
 }

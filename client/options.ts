@@ -5,8 +5,8 @@ import { DynamoError } from "./errors.ts";
 /** A bucket or key name. A string stands for its UTF-8 bytes. */
 export type Name = string | Uint8Array;
 
-/** A key, or with `sort` one of its items. */
-export type Key = Name | { readonly key: Name; readonly sort?: Name | undefined };
+/** A key, or one of its items. */
+export type Key = Name | { readonly key: Name; readonly sort: Name };
 
 export interface CallOptions {
   readonly timeoutMs?: number;
@@ -77,6 +77,11 @@ export type DocumentOptions = Omit<UpdateOptions, "contentType" | "modified">;
 
 export type ApplyOptions = DocumentOptions & Pick<WriteOptions, "requestId" | "attempt">;
 
+export interface DeleteDocumentOptions extends WriteOptions {
+  /** Deletes only what the read with this context has shown. It may be omitted, but not undefined. */
+  readonly context?: string;
+}
+
 /** One page of a scan. */
 export interface Page<T> {
   readonly items: readonly T[];
@@ -91,9 +96,19 @@ export interface BucketKey {
   readonly sort?: Name | undefined;
 }
 
+/** Throws DynamoError invalid_argument for an item without a sort key, which would name the plain key. */
 export function toBucketKey(bucket: Name, key: Key): BucketKey {
-  const isObject = typeof key === "object" && key !== null && "key" in key;
-  return isObject ? { bucket, key: key.key, sort: key.sort } : { bucket, key };
+  if (typeof key !== "object" || key === null || !("key" in key)) return { bucket, key };
+  if (key.sort === undefined)
+    throw new DynamoError("the sort key is undefined; to name the key itself, pass it without an object", {
+      code: "invalid_argument",
+    });
+  return { bucket, key: key.key, sort: key.sort };
+}
+
+/** The key of a name whose sort key may be absent, such as that of an entry. */
+export function keyOf({ key, sort }: Omit<BucketKey, "bucket">): Key {
+  return sort === undefined ? key : { key, sort };
 }
 
 /** Sort keys are compared as unsigned bytes. The bounds apply together. `timeoutMs` applies to each page. */
@@ -119,7 +134,11 @@ export interface RangeOptions extends Bounds {
 /** `limit` is 1 to 1,000, and defaults to 100. */
 export type WatchRangeOptions = RangeOptions & Pick<WatchOptions, "onError">;
 
+/** A bound may be omitted, but not undefined. */
 export interface DeleteRangeOptions extends Bounds, Pick<WriteOptions, "w" | "pw"> {
+  readonly from?: Name;
+  readonly to?: Name;
+  readonly prefix?: Name;
   /** Deletes every item. Required if there is no bound. */
   readonly all?: boolean;
 }
@@ -175,6 +194,7 @@ const OPTIONS = {
   update: [...CALL, ...READ, ...WRITE, ...VALUE],
   document: [...CALL, ...READ, ...WRITE, ...EXPIRY],
   apply: [...CALL, ...READ, ...WRITE, ...EXPIRY, ...RETRY],
+  "document.delete": [...CALL, ...WRITE, ...RETRY, "context"],
   batch: [...CALL, ...READ, ...WRITE, ...RETRY],
   keys: [...CALL, "r", "prefix", "onProgress"],
   range: [...CALL, "r", "from", "to", "prefix", "reverse", "after", "limit"],
@@ -184,6 +204,12 @@ const OPTIONS = {
 } satisfies Record<string, readonly string[]>;
 
 type CallKind = keyof typeof OPTIONS;
+
+/** The options that limit what a call destroys. An undefined one is a mistake, and must not lift the limit. */
+const LIMITS: Partial<Record<CallKind, readonly string[]>> = {
+  "document.delete": ["context"],
+  deleteRange: ["from", "to", "prefix"],
+};
 
 /**
  * Throws DynamoError invalid_argument for an option that the call would ignore. Plain JavaScript would not
@@ -196,6 +222,20 @@ export function assertOptions(call: CallKind, options: object): void {
   if (typeof options !== "object" || options === null) throw invalid("takes its options as an object");
   for (const [name, value] of Object.entries(options))
     if (value !== undefined && !valid.includes(name)) throw invalid(`has no option ${JSON.stringify(name)}`);
+  assertDefined(call, options, LIMITS[call] ?? []);
+  // Under a new request ID, the retry would be applied again. The puts of a batch can have their own IDs.
+  const { attempt = 1, requestId } = options as WriteOptions;
+  if (attempt > 1 && !requestId && call !== "batch")
+    throw invalid("needs the requestId of the first attempt");
+}
+
+/** Throws DynamoError invalid_argument if one of these fields is present, but undefined or null. */
+export function assertDefined(call: string, fields: object, names: readonly string[]): void {
+  for (const [name, value] of Object.entries(fields))
+    if ((value === undefined || value === null) && names.includes(name))
+      throw new DynamoError(`${call} got ${String(value)} for ${name}; pass a value, or omit it`, {
+        code: "invalid_argument",
+      });
 }
 
 /** Fills in what `options` leaves undefined from those of the `defaults` that apply to the call. */

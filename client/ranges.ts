@@ -13,6 +13,7 @@ import type {
 } from "./options.ts";
 import { invalidResponse, parsePage } from "./responses.ts";
 import type { CallResult } from "./retry.ts";
+import type { Watch, WatchResult } from "./watch.ts";
 
 /** Sends one request to /v1/items/{bucket}/{key}. */
 export type SendRange = (
@@ -24,8 +25,19 @@ export type SendRange = (
 /** Watches one page of /v1/items/{bucket}/{key}. */
 export type WatchRange = (
   query: string,
+  parse: (result: WatchResult) => WatchedRange,
   options: WatchOptions,
-) => AsyncIterable<CallResult & Pick<RequestMeta, "requestId">>;
+) => Watch<WatchedRange>;
+
+/** The first `limit` items of a range. */
+export interface WatchedRange {
+  readonly items: readonly Entry[];
+  /**
+   * Whether the node has stopped short of both `limit` and the end of the range, at 1 MiB of values or after
+   * half of the timeout. Further items may exist, and are not watched.
+   */
+  readonly truncated: boolean;
+}
 
 const DEFAULT_PAGE_ITEMS = 100;
 const MAX_PAGE_ITEMS = 1_000;
@@ -55,12 +67,16 @@ export class Ranges {
       yield entry.conflicted ? this.#resolve(entry) : entry;
   }
 
-  async *watch(options: WatchRangeOptions): AsyncGenerator<Entry[], void, undefined> {
-    const query = buildQuery({ ...rangeParameters(options), limit: options.limit });
-    for await (const result of this.#watch(query, options)) {
-      const { items } = parseRangePage(this.#collection, { ...result, writes: false });
-      yield items.map((entry) => (entry.conflicted ? this.#resolve(entry) : entry));
-    }
+  watch(options: WatchRangeOptions): Watch<WatchedRange> {
+    const { limit = DEFAULT_PAGE_ITEMS } = options;
+    const parse = (result: WatchResult): WatchedRange => {
+      const { items, next } = parseRangePage(this.#collection, { ...result, writes: false });
+      return {
+        items: items.map((entry) => (entry.conflicted ? this.#resolve(entry) : entry)),
+        truncated: next !== undefined && items.length < limit,
+      };
+    };
+    return this.#watch(buildQuery({ ...rangeParameters(options), limit }), parse, options);
   }
 
   sortKeys(options: RangeOptions): AsyncGenerator<Name, void, undefined> {

@@ -1,3 +1,4 @@
+import { setMaxListeners } from "node:events";
 import { DynamoError } from "./errors.ts";
 import { getHeader } from "./http.ts";
 import type { WatchOptions } from "./options.ts";
@@ -9,17 +10,69 @@ import { backoffMs, type Call, type CallResult, defaultRetryLimits, pause } from
  */
 const WAIT_MS = 10_000;
 
+export type Watch<T> = AsyncGenerator<T, void, undefined>;
+
+export type WatchResult = CallResult & Pick<Call, "requestId">;
+
+/** Runs the watches of one client. */
+export class Watcher {
+  readonly #send: (call: Call) => Promise<CallResult>;
+  readonly #running = new Set<() => void>();
+
+  constructor(send: (call: Call) => Promise<CallResult>) {
+    this.#send = send;
+  }
+
+  /**
+   * Yields what `parse` makes of each changed response. It ends on `options.signal`, on `close`, and on its own
+   * `return`, which in a plain generator would wait for the next change.
+   *
+   * @param createCall Returns the plain read, with a new request ID.
+   */
+  watch<T>(createCall: () => Call, parse: (result: WatchResult) => T, options: WatchOptions): Watch<T> {
+    const controller = new AbortController();
+    const stop = (): void => controller.abort();
+    const [send, running] = [this.#send, this.#running];
+    const { signal } = controller;
+    const watch = (async function* (): Watch<T> {
+      if (options.signal?.aborted) return;
+      // Many watches can share one signal, and Node.js warns about a leak above ten listeners.
+      if (options.signal !== undefined) setMaxListeners(0, options.signal);
+      options.signal?.addEventListener("abort", stop);
+      running.add(stop);
+      try {
+        for await (const result of poll(createCall, (call) => send({ ...call, signal }), {
+          ...options,
+          signal,
+        }))
+          yield parse(result);
+      } finally {
+        options.signal?.removeEventListener("abort", stop);
+        running.delete(stop);
+      }
+    })();
+    const finish = watch.return.bind(watch);
+    watch.return = (value) => {
+      stop();
+      return finish(value);
+    };
+    return watch;
+  }
+
+  close(): void {
+    for (const stop of this.#running) stop();
+  }
+}
+
 /**
  * Long polling: yields the response to a read, and then each response whose ETag differs from the previous
  * one. Once the first read has succeeded, it retries every retriable error. It returns when it is aborted.
- *
- * @param createCall Returns the plain read, with a new request ID.
  */
-export async function* watchResponses(
+async function* poll(
   createCall: () => Call,
   send: (call: Call) => Promise<CallResult>,
   { signal, onError }: WatchOptions,
-): AsyncGenerator<CallResult & Pick<Call, "requestId">, void, undefined> {
+): Watch<WatchResult> {
   let etag: string | undefined;
   // One node keeps reading the same replicas. Another could miss a write that is still in flight, and the
   // watch would go back to the previous value for a moment.

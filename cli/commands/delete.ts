@@ -1,6 +1,7 @@
 import { type Command, Option } from "commander";
 import type { Entry } from "../../client/entry.ts";
 import { DynamoError } from "../../client/errors.ts";
+import { keyOf } from "../../client/options.ts";
 import { globalOptions, openClient } from "../global-options.ts";
 import { type CliIo, EXIT, type ExitCode, UsageError } from "../io.ts";
 import { parseQuorum, sortOption } from "./get.ts";
@@ -48,7 +49,8 @@ Example:
       const client = openClient(options);
       // A delete succeeds whether or not it removes anything, so only a read can tell. The read must not
       // need more replicas than the delete does.
-      const read = (): Promise<Entry> => client.get(bucket, { key, sort }, w === undefined ? {} : { r: w });
+      const read = (): Promise<Entry> =>
+        client.get(bucket, keyOf({ key, sort }), w === undefined ? {} : { r: w });
       try {
         const before = await read();
         const quorums = { ...(w === undefined ? {} : { w }), ...(pw === undefined ? {} : { pw }) };

@@ -1,5 +1,6 @@
 import { type Command, InvalidArgumentError, Option } from "commander";
 import type { DocumentOperation } from "../../client/client.ts";
+import { keyOf } from "../../client/options.ts";
 import { findRoundedNumber } from "../../client/value.ts";
 import { parseTtl } from "../duration.ts";
 import { globalOptions, openClient } from "../global-options.ts";
@@ -19,7 +20,7 @@ export function addDocCommand(program: Command, io: CliIo, exit: (code: ExitCode
     .description("change a document: JSON with counters, sets and maps")
     .addHelpText("after", HELP);
 
-  /** The caller adds the last argument. */
+  /** The caller adds the last argument, if there is one. */
   const addOperation = <Argument>(
     op: DocumentOperation["op"],
     description: string,
@@ -39,40 +40,38 @@ export function addDocCommand(program: Command, io: CliIo, exit: (code: ExitCode
         new Option("--w <n>", "replicas that must respond to the read and the write").argParser(parseQuorum),
       )
       .addHelpText("after", HELP)
-      .action(
-        async (
-          bucket: string,
-          key: string,
-          path: string[],
-          argument: Argument,
-          _: unknown,
-          command: Command,
-        ) => {
-          const { sort, ttl, w } = command.opts<DocOptions>();
-          const options = globalOptions(command);
-          const client = openClient(options);
-          try {
-            const callOptions = {
-              ...(ttl !== undefined && { ttlSeconds: ttl }),
-              ...(w !== undefined && { r: w, w }),
-            };
-            const document = await client
-              .document(bucket, { key, sort }, callOptions)
-              .apply([toOperation(path, argument)]);
-            if (document !== undefined || options.output === "json")
-              io.out(`${JSON.stringify(document ?? null)}\n`);
-            exit(EXIT.ok);
-          } finally {
-            client.close();
-          }
-        },
-      );
+      .action(async function (
+        this: Command,
+        bucket: string,
+        key: string,
+        path: string[],
+        argument: Argument,
+      ) {
+        const { sort, ttl, w } = this.opts<DocOptions>();
+        const options = globalOptions(this);
+        const client = openClient(options);
+        try {
+          const callOptions = {
+            ...(ttl !== undefined && { ttlSeconds: ttl }),
+            ...(w !== undefined && { r: w, w }),
+          };
+          const document: unknown = await client
+            .document(bucket, keyOf({ key, sort }), callOptions)
+            .apply([toOperation(path, argument)]);
+          if (document !== undefined || options.output === "json")
+            io.out(`${JSON.stringify(document ?? null)}\n`);
+          exit(EXIT.ok);
+        } finally {
+          client.close();
+        }
+      });
 
   addOperation("set", "replace everything at a path", (path, json: string) => ({
     op: "set",
     path,
     value: JSON.parse(json),
   })).argument("<json>", "the new value", checkJson);
+  addOperation("unset", "remove everything at a path", (path) => ({ op: "unset", path }));
   addOperation("increment", "add to a counter", (path, by: number) => ({
     op: "increment",
     path,
@@ -83,11 +82,11 @@ export function addDocCommand(program: Command, io: CliIo, exit: (code: ExitCode
     path,
     members,
   })).argument("<members...>");
-  addOperation("remove", "remove members from a set, or everything at a path", (path, members: string[]) => ({
+  addOperation("remove", "remove members from a set", (path, members: string[]) => ({
     op: "remove",
     path,
-    members: members.length > 0 ? members : undefined,
-  })).argument("[members...]");
+    members,
+  })).argument("<members...>");
 }
 
 const HELP = `
@@ -100,6 +99,7 @@ Examples:
   dynamokv doc set carts bob address/city '"Rome"' --ttl 30d
   dynamokv doc add carts bob coupons WELCOME SPRING
   dynamokv doc remove carts bob coupons SPRING
+  dynamokv doc unset carts bob items/milk
   dynamokv doc increment views home /`;
 
 function parsePath(text: string): string[] {

@@ -1,6 +1,7 @@
 import { type Command, Option } from "commander";
 import type { Entry, Sibling } from "../../client/entry.ts";
 import { formatBytes } from "../../common/format.ts";
+import { keyOf } from "../../client/options.ts";
 import { globalOptions, openClient, parseCount } from "../global-options.ts";
 import { type CliIo, EXIT, type ExitCode, reportError, UsageError } from "../io.ts";
 
@@ -62,7 +63,7 @@ Examples:
       try {
         const show = (entry: Entry): ExitCode =>
           options.output === "json" ? showJson(entry, io) : showText(entry, options, io);
-        const name = { key, sort: options.sort };
+        const name = keyOf({ key, sort: options.sort });
         if (options.watch !== true) return exit(show(await client.get(bucket, name, readQuorums(options))));
         const onError = (error: unknown): void => void reportError(error, io, options.output);
         for await (const entry of client.watch(bucket, name, { ...readQuorums(options), onError }))

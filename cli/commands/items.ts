@@ -1,7 +1,7 @@
 import { type Command, Option } from "commander";
 import type { Entry, Items } from "../../client/client.ts";
 import { nameBytes, pathSegment } from "../../client/http.ts";
-import type { RangeOptions } from "../../client/options.ts";
+import type { DeleteRangeOptions, RangeOptions } from "../../client/options.ts";
 import { globalOptions, openClient, parseCount } from "../global-options.ts";
 import { type CliIo, EXIT, type ExitCode, reportError, UsageError } from "../io.ts";
 import { parseQuorum, siblingJson } from "./get.ts";
@@ -9,7 +9,8 @@ import { textOutput } from "./list.ts";
 
 /** `dynamokv items`: lists or deletes a range of the items of a key. */
 
-interface ItemsOptions extends Pick<RangeOptions, "from" | "to" | "prefix" | "reverse" | "limit" | "r"> {
+interface ItemsOptions
+  extends Pick<DeleteRangeOptions, "from" | "to" | "prefix" | "r">, Pick<RangeOptions, "reverse" | "limit"> {
   readonly delete?: boolean;
   readonly all?: boolean;
   readonly watch?: boolean;
@@ -48,8 +49,9 @@ Prints one sort key a line. To read or write one item, pass --sort to get, put, 
 With --output json, each line is an item: {"sort" (percent-encoded), "siblings" (as in get), "context"}.
 With --delete and --output json: {"deleted": 42}.
 
---watch covers one page: the first --limit items (100 by default, at most 1,000), or 1 MiB. An empty line follows
-each listing. With --output json, each listing is one line: {"items": [...]}.
+--watch covers the first --limit items (100 by default, at most 1,000), and warns if a listing ends early, as it
+does at 1 MiB. An empty line follows each listing. With --output json, each listing is one line:
+{"items": [...], "truncated": false}.
 
 Examples:
   dynamokv items mail ada --reverse --limit 20
@@ -97,10 +99,12 @@ async function watchItems(
   io: CliIo,
 ): Promise<void> {
   const onError = (error: unknown): void => void reportError(error, io, output);
-  for await (const entries of items.watchRange({ ...range, onError })) {
-    if (output === "json") io.out(JSON.stringify({ items: entries.map(itemJson) }));
+  for await (const { items: entries, truncated } of items.watchRange({ ...range, onError })) {
+    if (output === "json") io.out(JSON.stringify({ items: entries.map(itemJson), truncated }));
     else textOutput(io).write(entries.map(({ sort }) => nameBytes(sort!, "sort key")));
     io.out("\n");
+    if (truncated && output === "text")
+      io.err("dynamokv: the listing ends early, and later items are not watched; narrow the range\n");
   }
 }
 

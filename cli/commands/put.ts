@@ -1,5 +1,6 @@
 import { readFile } from "node:fs/promises";
 import { type Command, Option } from "commander";
+import { keyOf } from "../../client/options.ts";
 import { parseTtl, parseSeconds } from "../duration.ts";
 import { globalOptions, openClient } from "../global-options.ts";
 import { type CliIo, EXIT, type ExitCode, UsageError } from "../io.ts";
@@ -83,7 +84,7 @@ Examples:
         const readOptions = options.w === undefined ? {} : { r: options.w };
         const name = { key, sort: options.sort };
         const result = options.resolve
-          ? await client.update(bucket, name, () => content, { ...readOptions, ...putOptions })
+          ? await client.update(bucket, keyOf(name), () => content, { ...readOptions, ...putOptions })
           : await client.put({ bucket, ...name, context: options.context ?? "" }, content, putOptions);
         io.out(formatWriteResult("stored", result.context, options.output));
         exit(EXIT.ok);
@@ -116,5 +117,9 @@ async function readValue(
     throw new UsageError("no value given; pass it as an argument, with --file, or on stdin");
   const chunks: Uint8Array[] = [];
   for await (const chunk of io.stdin) chunks.push(chunk);
-  return Buffer.concat(chunks);
+  const bytes = Buffer.concat(chunks);
+  // Probably an unset shell variable or a command that has failed, which must not replace a value.
+  if (bytes.length === 0)
+    throw new UsageError("no value given, and stdin is empty; to store an empty value, pass ''");
+  return bytes;
 }

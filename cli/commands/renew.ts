@@ -1,4 +1,5 @@
 import { type Command, Option } from "commander";
+import { keyOf } from "../../client/options.ts";
 import { parseSeconds } from "../duration.ts";
 import { globalOptions, openClient } from "../global-options.ts";
 import { type CliIo, EXIT, type ExitCode } from "../io.ts";
@@ -31,7 +32,9 @@ Example:
       const options = { ...globalOptions(command), ...command.opts<{ sort?: string; ttl?: number }>() };
       const client = openClient(options);
       try {
-        const expires = await client.renew(bucket, { key, sort: options.sort }, { ttlSeconds: options.ttl });
+        const expires = await client.renew(bucket, keyOf({ key, sort: options.sort }), {
+          ttlSeconds: options.ttl,
+        });
         const text = expires === undefined ? "never expires" : `expires ${expires.toISOString()}`;
         io.out(options.output === "json" ? `${JSON.stringify({ expires })}\n` : `${text}\n`);
         exit(EXIT.ok);

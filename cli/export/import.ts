@@ -4,6 +4,7 @@ import type { BatchOperation, BatchOptions, BatchResult, DynamoClient } from "..
 import { type Entry, latestExpiry, parseEntry, type RecordJson, type Sibling } from "../../client/entry.ts";
 import { DynamoError } from "../../client/errors.ts";
 import { keyPath, parseJson, pathSegment } from "../../client/http.ts";
+import { keyOf } from "../../client/options.ts";
 import { withRetries } from "../retry.ts";
 
 /**
@@ -475,7 +476,7 @@ async function replicasHaveWrite(
   const { owners } = await callAnyNode(admins, (admin) => admin.preferenceList(bucket, key));
   for (const { id } of owners) {
     try {
-      const { dots } = await callAnyNode(admins, (admin) => admin.replica(id, bucket, { key, sort }));
+      const { dots } = await callAnyNode(admins, (admin) => admin.replica(id, bucket, keyOf({ key, sort })));
       if (dots.some(({ requestId }) => requestIds.has(requestId))) return true;
     } catch (error) {
       // Another owner may have a replica and be reachable.

@@ -25,7 +25,7 @@ export class Carts {
   }
 
   async remove(user, product) {
-    await this.#client.document(BUCKET, user).remove(product);
+    await this.#client.document(BUCKET, user).unset(product);
   }
 
   /** Removes what the buyer has seen. Whatever another device has added since stays in the cart. */

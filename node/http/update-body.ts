@@ -14,8 +14,9 @@ const MAX_OPERATIONS = 100;
 /** Enough to replace every member of a full document. */
 const MAX_MEMBERS = 2 * MAX_DOCUMENT_ELEMENTS;
 
-const FIELDS: Readonly<Record<DocumentOperation["op"], readonly string[]>> = {
+const FIELDS = {
   set: ["op", "path", "value"],
+  unset: ["op", "path"],
   increment: ["op", "path", "by"],
   add: ["op", "path", "members"],
   remove: ["op", "path", "members"],
@@ -51,7 +52,7 @@ export function parseUpdateBody(bytes: Uint8Array): DocumentOperation[] {
 function parseOperation(fields: unknown, name: string): DocumentOperation {
   if (!isObject(fields) || typeof fields["op"] !== "string" || !Object.hasOwn(FIELDS, fields["op"]))
     throw invalid(`${name}.op must be one of ${Object.keys(FIELDS).join(", ")}`);
-  const op = fields["op"] as DocumentOperation["op"];
+  const op = fields["op"] as keyof typeof FIELDS;
   const unknown = Object.keys(fields).find((field) => !FIELDS[op].includes(field));
   if (unknown !== undefined)
     throw invalid(`${name} has the unknown field ${quote(unknown)}; ${op} takes ${FIELDS[op].join(", ")}`);
@@ -70,9 +71,10 @@ function parseOperation(fields: unknown, name: string): DocumentOperation {
       throw invalid(`${name}.by must be an integer between -(2^53-1) and 2^53-1`);
     return { op, path, by: BigInt(by as number) };
   }
-  if (op === "remove" && members === undefined) return { op, path, members };
-  if (!isNameList(members) || members.length === 0)
-    throw invalid(`${name}.members must be an array of one or more Unicode strings`);
+  if (op === "unset") return { op: "remove", path, members: undefined };
+  if (op === "remove" && members === undefined)
+    throw invalid(`${name}.members is missing; to remove everything at the path, use "unset"`);
+  if (!isNameList(members)) throw invalid(`${name}.members must be an array of Unicode strings`);
   return { op, path, members };
 }
 

@@ -4,6 +4,7 @@ import os from "node:os";
 import path from "node:path";
 import { ensureClusterSecret } from "../../cli/secrets.ts";
 import type { DynamoClient, Entry } from "../../client/client.ts";
+import { keyOf } from "../../client/options.ts";
 import type { BucketSettings } from "../../common/api/admin.ts";
 import { recordCalls } from "./peer-messages.ts";
 import {
@@ -112,8 +113,7 @@ async function writeEntries(client: DynamoClient): Promise<RecordedEntry[]> {
   written.push(await client.delete(await inbox.putBlind("2", "deleted")));
 
   const entries: RecordedEntry[] = [];
-  for (const { bucket, key, sort } of written)
-    entries.push(describeEntry(await client.get(bucket, { key, sort })));
+  for (const entry of written) entries.push(describeEntry(await client.get(entry.bucket, keyOf(entry))));
   await client.putBlind("plain", "expired", "after a day", { ttlSeconds: 86_400 });
   return [...entries, { bucket: "plain", key: "expired", values: [] }];
 }

@@ -48,9 +48,9 @@ from dynamokv import DynamoClient
 inbox = DynamoClient(sys.argv[1], timeout=20).items("mail", "watched")
 inbox.put_blind("1", "old")
 pages = inbox.watch_range(reverse=True, limit=1)
-print(next(pages)[0].sort)
+print(next(pages).items[0].sort)
 threading.Timer(0.2, inbox.put_blind, ["2", "new"]).start()
-print([entry.sort for entry in next(pages)])`;
+print([entry.sort for entry in next(pages).items])`;
     const endpoint = `http://${harness.nodes(1)[0]!.client}`;
     const env = { ...process.env, PYTHONPATH: PYTHON_CLIENT };
     const { stdout, stderr } = spawnSync("python3", ["-B", "-c", program, endpoint], {

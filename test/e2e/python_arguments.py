@@ -27,6 +27,13 @@ for options in [{"ttl": timedelta(0)}, {"ttl": timedelta(seconds=-5)}, {"content
 expect_rejected(client.update, "arguments", "k", lambda siblings: None)
 expect_rejected(client.batch, [Operation("put", "arguments", "k")])
 expect_rejected(client.delete, client.get("arguments", "k"), "k")
+expect_rejected(client.delete, "arguments", ("k", None))
+expect_rejected(client.batch, [Operation("delete", "arguments", "k", context=None)])
+expect_rejected(client.batch, [Operation("delete", "arguments", "k", sort=None)])
+expect_rejected(client.document("arguments", "k").delete, context=None)
+expect_rejected(client.document("arguments", "k").remove, "tags", None, code="invalid_operation")
+expect_rejected(client.document("arguments", "k").increment, "n", attempt=2)
+expect_rejected(client.items("arguments", "k").delete_range, start=None, stop="z")
 assert not client.update("arguments", "k", lambda siblings: NO_CHANGE)
 assert not client.get("arguments", "k")
 

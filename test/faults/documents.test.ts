@@ -124,7 +124,7 @@ describe("faults: documents on five nodes", function () {
   });
 
   it("removes an emptied document from every disk", async () => {
-    const remove = (key: string, name: string) => update(key, { op: "remove", path: name }, { pr: 2 });
+    const remove = (key: string, name: string) => update(key, { op: "unset", path: name }, { pr: 2 });
     await Promise.all(KEYS.flatMap((key) => [remove(key, "total"), remove(key, "members")]));
     const files = cluster.nodes.flatMap(({ dataDir }) =>
       ["data.db", "hints.db"].map((name) => path.join(dataDir, name)),

@@ -6,6 +6,7 @@ import Sqlite from "better-sqlite3";
 import { expect } from "chai";
 import { clusterPasswordFrom } from "../../cli/secrets.ts";
 import type { DynamoError } from "../../client/client.ts";
+import { keyOf } from "../../client/options.ts";
 import { CLUSTER_USER } from "../../common/api/credentials.ts";
 import { FileRingStore } from "../../node/adapters/files.ts";
 import {
@@ -45,8 +46,7 @@ for (const version of recordedVersions())
     async function expectContents(of: RecordedCluster): Promise<void> {
       const client = of.connect({ user: CLUSTER_USER, password: clusterPasswordFrom(secretFile) });
       for (const entry of entries) {
-        const { bucket, key, sort } = entry;
-        expect(describeEntry(await client.get(bucket, { key, sort }))).to.deep.equal(entry);
+        expect(describeEntry(await client.get(entry.bucket, keyOf(entry)))).to.deep.equal(entry);
       }
       const items = [];
       for await (const item of client.items("mail", "inbox").range()) items.push(describeEntry(item));

@@ -37,7 +37,7 @@ describe("cluster: documents on four nodes", function () {
     expect(read.headers.get("Content-Type")).to.equal("application/vnd.dynamokv.document+json");
     for (const name of ["Content-Type", "ETag", "X-Dynamo-Context", "X-Dynamo-Expires"])
       expect(updated.headers.get(name), name).to.equal(read.headers.get(name)!);
-    expect((await post("carts/http", [{ op: "remove", path: ["milk"] }])).status).to.equal(204);
+    expect((await post("carts/http", [{ op: "unset", path: ["milk"] }])).status).to.equal(204);
     expect((await client.get("carts", "http")).exists).to.equal(false);
   });
 
@@ -93,7 +93,7 @@ describe("cluster: documents on four nodes", function () {
   it("lists, reads and deletes items that are documents, but not emptied ones", async () => {
     const items = client.items("orders", "ada");
     for (const sort of ["1", "2", "3"]) await items.document(sort).increment("n", Number(sort));
-    await items.document("2").remove("n");
+    await items.document("2").unset("n");
     const found: unknown[] = [];
     for await (const entry of items.range()) found.push(entry.json());
     for await (const sort of items.keys()) found.push(sort);
@@ -104,7 +104,7 @@ describe("cluster: documents on four nodes", function () {
 
   it("wakes a watch when the document changes or is emptied", async () => {
     const cart = client.document("carts", "watched");
-    const changes = [() => cart.increment("n"), () => cart.increment("n"), () => cart.remove("n")];
+    const changes = [() => cart.increment("n"), () => cart.increment("n"), () => cart.unset("n")];
     const seen: unknown[] = [];
     for await (const entry of client.watch("carts", "watched")) {
       if (seen.push(entry.json()) > changes.length) break;
@@ -124,8 +124,9 @@ describe("cluster: documents on four nodes", function () {
     const { cells } = await fetchAdmin<AdminReplica>(nodes[0]!, `replica/carts/cli?node=${owners[0]!.id}`);
     // An update that has failed over to a second coordinator leaves a cell for each execution.
     expect(cells).to.be.at.least(3);
-    expectCode(await run("doc", "remove", "carts", "cli", ""), 2);
-    expect(await doc("remove", "/")).to.equal("");
+    expectCode(await run("doc", "unset", "carts", "cli", ""), 2);
+    expectCode(await run("doc", "remove", "carts", "cli", "tags"), 2);
+    expect(await doc("unset", "/")).to.equal("");
   });
 
   it("survives a backup and a restore, also over its later self", async () => {
@@ -133,7 +134,7 @@ describe("cluster: documents on four nodes", function () {
     await cart.add("tags", ["a", "b"]);
     for (let i = 0; i < 20; i++) await cart.increment(["items", "milk"]);
     await client.document("saved", "emptied").set("a", 1);
-    await client.document("saved", "emptied").remove("a");
+    await client.document("saved", "emptied").unset("a");
     const { expires } = (await client.get("saved", "cart")).current!;
     const location = path.join(harness.directory, "backups");
     const { signedBy } = JSON.parse(

@@ -33,7 +33,7 @@ export async function exerciseClientApi(api: ValidatingClient): Promise<void> {
     status: 200,
     body: operation("increment"),
   });
-  await api.request(["post", ITEM], { target: `${range}/n`, status: 204, body: operation("remove") });
+  await api.request(["post", ITEM], { target: `${range}/n`, status: 204, body: operation("unset") });
   await api.request(["put", ITEM], { target: `${item}?ttl_s=600&max_age_s=6000`, status: 204, body: "one" });
   await api.request(["put", ITEM], { target: `${range}/2`, status: 204, body: "two" });
   await api.request(["get", ITEM], { target: item, status: 200 });

@@ -108,7 +108,7 @@ describe("cluster: bucket quotas on three nodes", function () {
 
   it("allows deletes while a node is down, accepts writes after them, and counts again after a restart", async () => {
     expectCode(await harness.local("stop", "node-3"), 0);
-    await client.document("small", "cart").remove("milk");
+    await client.document("small", "cart").unset("milk");
     await client.delete("small", "key");
     await awaitUsage("small", { keys: 2 }, nodes.slice(0, 2));
     await client.putBlind("small", "more", "value");

@@ -17,21 +17,27 @@ import itertools
 import json
 import math
 import random
+import threading
 import time
 import uuid
+import weakref
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
-from typing import Any, Final, Literal, overload
+from types import EllipsisType
+from typing import Any, Final, Generic, Literal, TypeVar, cast, overload
 
 from ._binding import find_binding
 from ._endpoint import CaFile, Endpoint, Response
 from ._error import DynamoError
 from ._names import Key, Name, decode_name, key_path, encode_segment, range_path
 from ._value import Value, decode_json, decode_text, encode_value, kept_content_type
+from ._watch import Stop, Watch
 
-__all__ = ["NO_CHANGE", "Document", "DynamoClient", "DynamoError", "Entry", "Items", "Key", "Name", "Operation", "Sibling",
-           "Value"]
+__all__ = ["NO_CHANGE", "Document", "DocumentSnapshot", "DynamoClient", "DynamoError", "Entry", "Items", "Key", "Name",
+           "Operation", "Sibling", "Value", "Watch", "WatchedRange"]
+
+T = TypeVar("T")
 
 
 class _NoChange(enum.Enum):
@@ -104,13 +110,32 @@ class Operation:
     bucket: Name
     key: Name
     value: Value | None = None
-    context: str | None = None
-    """The context of the entry to replace or delete. Without it, a put replaces nothing."""
+    context: str | EllipsisType = ...
+    """The context of the entry to replace or delete. Without it, a put replaces nothing and a delete everything."""
     content_type: str | None = None
     ttl: int | timedelta | None = None
     max_age: int | timedelta | None = None
-    sort: Name | None = None
-    """Selects an item of the key."""
+    sort: Name | EllipsisType | None = ...
+    """Selects an item of the key. None stands for the key itself, except in a delete without a context."""
+
+
+@dataclass(frozen=True)
+class DocumentSnapshot(Generic[T]):
+    """A document as one read has shown it."""
+
+    value: T | None
+    """None if there is no document."""
+    context: str
+
+
+@dataclass(frozen=True)
+class WatchedRange:
+    """The first `limit` items of a range."""
+
+    items: Sequence[Entry]
+    truncated: bool
+    """Whether the node has stopped short of both `limit` and the end of the range, at 1 MiB of values or after half
+    of the timeout. Further items may exist, and are not watched."""
 
 
 class DynamoClient:
@@ -129,6 +154,8 @@ class DynamoClient:
     a write. Of those, `pr` and `pw` must be owners of the key. A value expires after `ttl`, if one applies. Renewals
     can extend it up to `max_age` after the put. Both default to the bucket's settings, and are integer seconds or a
     positive `timedelta`, which is rounded up to whole seconds. A `ttl` of 0 means no expiry.
+
+    To retry a write yourself, repeat it with the `request_id` of its error and a higher `attempt`, which starts at 1.
     """
 
     def __init__(self, endpoints: str | Iterable[str], *, timeout: float = 5, retries: int = 4,
@@ -146,7 +173,11 @@ class DynamoClient:
         # The Authorization headers with the current and the previous password.
         self._credentials: list[dict[str, str]] = []
         self._round_robin = itertools.count(random.randrange(len(self._endpoints)))
-        self._retry_tokens = _MAX_RETRY_TOKENS
+        # When a node fails, all its watches retry at once, which must not cost the writes their retries.
+        self._budget, self._watch_budget = _RetryBudget(), _RetryBudget()
+        self._watches: weakref.WeakSet[Stop] = weakref.WeakSet()
+        self._watches_lock = threading.RLock()
+        self._is_closed = False
 
     @classmethod
     def from_binding(cls, name: str | None = None, **options: Any) -> DynamoClient:
@@ -161,32 +192,35 @@ class DynamoClient:
         return _parse_entry(bucket, key, response)
 
     def watch(self, bucket: Name, key: Key, *, on_error: Callable[[DynamoError], object] | None = None,
-              r: int | None = None, pr: int | None = None, timeout: float | None = None) -> Iterator[Entry]:
+              r: int | None = None, pr: int | None = None, timeout: float | None = None) -> Watch[Entry]:
         """Yields the current entry, and then the latest one after each change, including a delete or an expiry.
 
         Intermediate states may be skipped. The first read fails like `get`. After that, the watch passes each
         retriable error to `on_error` and retries on any node. `timeout` applies to each read, not to the wait.
+        It ends when the watch or the client is closed.
         """
-        for response in self._watch(key_path(bucket, key), {"r": r, "pr": pr}, on_error, timeout):
-            yield _parse_entry(bucket, key, response)
+        return self._watch(key_path(bucket, key), {"r": r, "pr": pr},
+                           lambda response: _parse_entry(bucket, key, response), on_error, timeout)
 
     def put(self, entry: Entry, value: Value, *, content_type: str | None = None,
             ttl: int | timedelta | None = None, max_age: int | timedelta | None = None,
-            w: int | None = None, pw: int | None = None, timeout: float | None = None) -> Entry:
+            w: int | None = None, pw: int | None = None, timeout: float | None = None,
+            request_id: str | None = None, attempt: int = 1) -> Entry:
         """Replaces the siblings in `entry`. Values written since it was read remain as siblings of the new one.
 
         Returns the new entry, which can be used for another put without reading the key again.
         """
         query = {"w": w, "pw": pw, "ttl_s": _to_seconds(ttl), "max_age_s": _to_seconds(max_age)}
-        return self._put(entry, value, content_type, query, timeout)
+        return self._put(entry, value, content_type, query, timeout, request_id, attempt)
 
     def put_blind(self, bucket: Name, key: Key, value: Value, *, content_type: str | None = None,
                   ttl: int | timedelta | None = None, max_age: int | timedelta | None = None,
-                  w: int | None = None, pw: int | None = None, timeout: float | None = None) -> Entry:
+                  w: int | None = None, pw: int | None = None, timeout: float | None = None,
+                  request_id: str | None = None, attempt: int = 1) -> Entry:
         """Writes without a context, so existing values remain as siblings. Use it for keys known to be new."""
         empty = _entry(bucket, key, (), _EMPTY_CONTEXT)
         return self.put(empty, value, content_type=content_type, ttl=ttl, max_age=max_age, w=w, pw=pw,
-                        timeout=timeout)
+                        timeout=timeout, request_id=request_id, attempt=attempt)
 
     def renew(self, bucket: Name, key: Key, *, ttl: int | timedelta | None = None,
               r: int | None = None, pr: int | None = None,
@@ -201,20 +235,21 @@ class DynamoClient:
         return _parse_time(response.headers.get("X-Dynamo-Expires"))
 
     @overload
-    def delete(self, entry: Entry, /, *,
-               w: int | None = None, pw: int | None = None, timeout: float | None = None) -> Entry: ...
+    def delete(self, entry: Entry, /, *, w: int | None = None, pw: int | None = None, timeout: float | None = None,
+               request_id: str | None = None, attempt: int = 1) -> Entry: ...
     @overload
-    def delete(self, bucket: Name, key: Key, /, *,
-               w: int | None = None, pw: int | None = None, timeout: float | None = None) -> Entry: ...
+    def delete(self, bucket: Name, key: Key, /, *, w: int | None = None, pw: int | None = None,
+               timeout: float | None = None, request_id: str | None = None, attempt: int = 1) -> Entry: ...
 
-    def delete(self, target: Entry | Name, key: Key = "", /, *,
-               w: int | None = None, pw: int | None = None, timeout: float | None = None) -> Entry:
+    def delete(self, target: Entry | Name, key: Key = "", /, *, w: int | None = None, pw: int | None = None,
+               timeout: float | None = None, request_id: str | None = None, attempt: int = 1) -> Entry:
         """Given an entry, deletes only its siblings. Given a bucket and key, deletes all current values."""
         if isinstance(target, Entry) and key != "":
             raise DynamoError("delete takes either an entry, or a bucket and a key", "invalid_argument")
         headers = {"X-Dynamo-Context": target.context} if isinstance(target, Entry) else {}
         bucket, key = (target.bucket, _key_of(target)) if isinstance(target, Entry) else (target, key)
-        response = self._call("DELETE", key_path(bucket, key), {"w": w, "pw": pw}, headers, None, timeout)
+        response = self._call("DELETE", key_path(bucket, key), {"w": w, "pw": pw}, headers, None, timeout,
+                              request_id=request_id, attempt=attempt)
         return _entry(bucket, key, (), response.headers.get("X-Dynamo-Context", _EMPTY_CONTEXT))
 
     def update(self, bucket: Name, key: Key, merge: Callable[[Sequence[Sibling]], Value | _NoChange], *,
@@ -273,7 +308,7 @@ class DynamoClient:
 
     def document(self, bucket: Name, key: Key, *, ttl: int | timedelta | None = None,
                  max_age: int | timedelta | None = None, r: int | None = None, pr: int | None = None,
-                 w: int | None = None, pw: int | None = None, timeout: float | None = None) -> Document:
+                 w: int | None = None, pw: int | None = None, timeout: float | None = None) -> Document[Any]:
         """Returns a handle to the document at a key. Without a `ttl` here or in the bucket, updates keep its expiry."""
         query = {"r": r, "pr": pr, "w": w, "pw": pw, "ttl_s": _to_seconds(ttl), "max_age_s": _to_seconds(max_age)}
         return Document(self, bucket, key, query, timeout)
@@ -283,20 +318,22 @@ class DynamoClient:
         return Items(self, bucket, key)
 
     def batch(self, operations: Sequence[Operation], *, r: int | None = None, w: int | None = None,
-              timeout: float | None = None) -> list[Entry | datetime | DynamoError | None]:
+              timeout: float | None = None, request_id: str | None = None,
+              attempt: int = 1) -> list[Entry | datetime | DynamoError | None]:
         """Sends up to 100 operations in one request. A key may appear only once.
 
         A batch is not a transaction, so its operations succeed or fail independently. For each operation, in
         order, the result is what the corresponding method would return, or the DynamoError it would raise.
-        Operations that an overloaded node has rejected are retried.
+        Operations that an overloaded node has rejected are retried. That needs a new request ID, so a caller that
+        passes its own must retry them itself.
         """
         deadline = time.monotonic() + (self._timeout if timeout is None else timeout)
-        results = self._send_batch(operations, {"r": r, "w": w}, timeout)
-        for retry in range(self._retries):
+        results = self._send_batch(operations, {"r": r, "w": w}, timeout, request_id, attempt)
+        for retry in range(self._retries if request_id is None else 0):
             rejected = [i for i, result in enumerate(results)
                         if isinstance(result, DynamoError) and result.status == 429 and not result.maybe_applied]
             delay = _backoff(retry)
-            if not rejected or time.monotonic() + delay + _MIN_ATTEMPT_S >= deadline or not self._take_retry_token():
+            if not rejected or time.monotonic() + delay + _MIN_ATTEMPT_S >= deadline or not self._budget.take():
                 break
             time.sleep(delay)
             try:
@@ -310,34 +347,48 @@ class DynamoClient:
         return results
 
     def close(self) -> None:
-        """Closes idle connections. The client remains usable."""
+        """Ends all watches and closes idle connections. Calls in flight finish, and later ones raise `aborted`."""
+        self._is_closed = True
+        with self._watches_lock:
+            for stop in self._watches:
+                stop.set()
         for endpoint in self._endpoints:
             endpoint.close_idle()
 
     def _put(self, entry: Entry, value: Value, content_type: str | None, query: Mapping[str, int | None],
-             timeout: float | None) -> Entry:
+             timeout: float | None, request_id: str | None = None, attempt: int = 1) -> Entry:
         body, content_type = encode_value(value, content_type)
         headers = {"X-Dynamo-Context": entry.context, "Content-Type": content_type}
-        response = self._call("PUT", key_path(entry.bucket, _key_of(entry)), query, headers, body, timeout)
+        response = self._call("PUT", key_path(entry.bucket, _key_of(entry)), query, headers, body, timeout,
+                              request_id=request_id, attempt=attempt)
         written = Sibling(body, content_type, expires=_parse_time(response.headers.get("X-Dynamo-Expires")))
         context = response.headers.get("X-Dynamo-Context", _EMPTY_CONTEXT)
         return _entry(entry.bucket, _key_of(entry), (written,), context)
 
-    def _send_batch(self, operations: Sequence[Operation], query: Mapping[str, int | None],
-                    timeout: float | None) -> list[Entry | datetime | DynamoError | None]:
+    def _send_batch(self, operations: Sequence[Operation], query: Mapping[str, int | None], timeout: float | None,
+                    request_id: str | None = None, attempt: int = 1) -> list[Entry | datetime | DynamoError | None]:
         body = json.dumps({"operations": [_operation_to_json(operation) for operation in operations]}).encode()
-        response = self._call("POST", "/v1/batch", query, {"Content-Type": "application/json"}, body, timeout)
+        response = self._call("POST", "/v1/batch", query, {"Content-Type": "application/json"}, body, timeout,
+                              request_id=request_id, attempt=attempt)
         try:
             pairs = zip(operations, json.loads(response.body)["results"], strict=True)
             return [_parse_result(operation, result, response.maybe_applied_before) for operation, result in pairs]
         except (ValueError, LookupError, TypeError, AttributeError) as error:
             raise DynamoError(f"not a valid DynamoKV response: {error!r}", "invalid_response") from error
 
-    def _watch(self, path: str, query: Mapping[str, int | str | None],
-               on_error: Callable[[DynamoError], object] | None, timeout: float | None) -> Iterator[Response]:
+    def _watch(self, path: str, query: Mapping[str, int | str | None], parse: Callable[[Response], T],
+               on_error: Callable[[DynamoError], object] | None, timeout: float | None) -> Watch[T]:
+        stop = Stop()
+        with self._watches_lock:
+            self._watches.add(stop)
+        return Watch(map(parse, self._poll(path, query, on_error, timeout, stop)), stop)
+
+    def _poll(self, path: str, query: Mapping[str, int | str | None],
+              on_error: Callable[[DynamoError], object] | None, timeout: float | None,
+              stop: Stop) -> Iterator[Response]:
         """Long polling: yields the response to a read, and then each response with a different ETag."""
         headers = {"Accept": _SIBLINGS_MEDIA_TYPE}
-        response = self._call("GET", path, query, headers, None, timeout)
+        response = self._call("GET", path, query, headers, None, timeout, stop=stop)
         while True:
             if response.status != 304:
                 etag = response.headers.get("ETag")
@@ -351,36 +402,48 @@ class DynamoClient:
                     # One node keeps reading the same replicas. Another could miss a write that is still in flight,
                     # and the watch would go back to the previous value for a moment.
                     response = self._call("GET", path, {**query, "wait_ms": 1000 * _WAIT_S}, headers, None, timeout,
-                                          wait=_WAIT_S, preferred=None if failures else response.endpoint)
+                                          wait=_WAIT_S, preferred=None if failures else response.endpoint, stop=stop)
                     break
                 except DynamoError as error:
                     if not error.retriable:
                         raise
                     if on_error is not None:
                         on_error(error)
-                    time.sleep(error.retry_after or _backoff(min(failures, 10)))
+                    stop.sleep(error.retry_after or _backoff(min(failures, 10)))
 
     def _call(self, method: str, path: str, query: Mapping[str, int | str | None],
               headers: Mapping[str, str], body: bytes | None, timeout: float | None, *,
-              wait: float = 0, preferred: Endpoint | None = None) -> Response:
+              request_id: str | None = None, attempt: int = 1,
+              wait: float = 0, preferred: Endpoint | None = None, stop: Stop | None = None) -> Response:
         """Sends a request with retries. All attempts share one request ID, so a write is applied only once.
 
-        Each attempt gets `wait` more seconds. The first one goes to `preferred`.
+        Each attempt gets `wait` more seconds. The first one goes to `preferred`. Only a watch has a `stop`.
         """
+        if self._is_closed:
+            raise DynamoError("the client is closed", "aborted")
+        if attempt > 1 and not request_id:
+            # Under a new request ID, the retry would be applied again.
+            raise DynamoError("attempt needs the request_id of the first attempt", "invalid_argument")
+        request_id = request_id or str(uuid.uuid4())
         timeout = self._timeout if timeout is None else timeout
         deadline = time.monotonic() + timeout
         # An attempt with less time would only replace the last real error with a timeout.
         last_start = deadline - min(_MIN_ATTEMPT_S, timeout / 10)
         path += "?" + "".join(f"{name}={value}&" for name, value in query.items() if value is not None)
         credentials = self._auth_headers()
-        all_headers = {**self._headers, **headers, "X-Dynamo-Request-Id": str(uuid.uuid4())}
+        all_headers = {**self._headers, **headers, "X-Dynamo-Request-Id": request_id}
         is_write = method in ("PUT", "DELETE", "POST")
         tried: list[Endpoint] = []
         response_error: DynamoError | None = None
         maybe_applied = False
         context: str | None = None
-        self._retry_tokens = min(_MAX_RETRY_TOKENS, self._retry_tokens + 0.1)
+        budget = self._budget if stop is None else self._watch_budget
+        budget.call_started()
         while True:
+            if is_write and attempt + len(tried) > 1:
+                all_headers["X-Dynamo-Attempt"] = str(attempt + len(tried))
+                if context is not None and len(context + all_headers.get("X-Dynamo-Context", "")) <= _MAX_CONTEXT_CHARS:
+                    all_headers["X-Dynamo-Failed-Context"] = context
             endpoint = preferred if preferred and not tried else self._pick_endpoint(tried)
             attempt_timeout = max(0.001, deadline - time.monotonic())
             if len(tried) < self._retries:
@@ -391,22 +454,23 @@ class DynamoClient:
                 target = f"{path}timeout_ms={max(1, int(950 * attempt_timeout))}"
                 try:
                     response = endpoint.request(method, target, credentials[0] | all_headers, body,
-                                                attempt_timeout + wait)
+                                                attempt_timeout, wait, stop)
                 except DynamoError as error:
                     if error.status != 401 or len(credentials) == 1:
                         raise
                     remaining = max(0.001, min(attempt_timeout, deadline - time.monotonic()))
-                    response = endpoint.request(method, target, credentials[1] | all_headers, body, remaining + wait)
-                return replace(response, maybe_applied_before=True) if maybe_applied else response
+                    response = endpoint.request(method, target, credentials[1] | all_headers, body,
+                                                remaining, wait, stop)
+                return replace(response, maybe_applied_before=maybe_applied, request_id=request_id)
             except DynamoError as error:
                 maybe_applied = maybe_applied or (error.maybe_applied and is_write)
                 context = error.context or context
                 error.maybe_applied, error.context = maybe_applied, context
-                error.request_id = all_headers["X-Dynamo-Request-Id"]
+                error.request_id = request_id
                 tried.append(endpoint)
                 if error.status is not None:
                     response_error = error
-                delay = self._retry_delay(error, tried)
+                delay = self._retry_delay(error, tried, budget)
                 if delay is None or time.monotonic() + delay >= last_start:
                     if error.code != "unreachable" or response_error is None:
                         if len(set(tried)) > 1:
@@ -415,11 +479,7 @@ class DynamoClient:
                     # An error response from one node is more informative than another node being unreachable.
                     response_error.maybe_applied, response_error.context = maybe_applied, context
                     raise response_error from error
-            if is_write:
-                all_headers["X-Dynamo-Attempt"] = str(len(tried) + 1)
-                if context is not None and len(context + all_headers.get("X-Dynamo-Context", "")) <= _MAX_CONTEXT_CHARS:
-                    all_headers["X-Dynamo-Failed-Context"] = context
-            time.sleep(delay)
+            (time if stop is None else stop).sleep(delay)
 
     def _auth_headers(self) -> list[dict[str, str]]:
         """Returns the headers with the current password, followed by those with the previous one, if any."""
@@ -443,13 +503,13 @@ class DynamoClient:
             picked.backoff_until = max(picked.backoff_until, now + 0.5)
         return picked
 
-    def _retry_delay(self, error: DynamoError, tried: Sequence[Endpoint]) -> float | None:
+    def _retry_delay(self, error: DynamoError, tried: Sequence[Endpoint], budget: _RetryBudget) -> float | None:
         """Returns the delay in seconds before the next attempt, or None if the call should not be retried."""
         if not error.retriable or len(tried) > self._retries:
             return None
         has_untried = len(set(tried)) < len(self._endpoints)
         if error.code not in ("unreachable", "no_ring"):
-            if not self._take_retry_token():
+            if not budget.take():
                 return None
         elif has_untried:
             return 0
@@ -457,62 +517,100 @@ class DynamoClient:
         may_reach_other_node = has_untried or (error.code == "no_ring" and len(tried) <= _QUICK_RETRIES)
         return backoff if may_reach_other_node else max(backoff, error.retry_after)
 
-    def _take_retry_token(self) -> bool:
-        """All calls share one retry budget, which prevents a retry storm when the whole cluster is failing."""
-        if self._retry_tokens < 1:
+
+class _RetryBudget:
+    """A token bucket, which prevents a retry storm when the whole cluster is failing."""
+
+    def __init__(self) -> None:
+        self._tokens = _MAX_RETRY_TOKENS
+
+    def call_started(self) -> None:
+        self._tokens = min(_MAX_RETRY_TOKENS, self._tokens + 0.1)
+
+    def take(self) -> bool:
+        if self._tokens < 1:
             return False
-        self._retry_tokens -= 1
+        self._tokens -= 1
         return True
 
 
-class Document:
+class Document(Generic[T]):
     """A JSON value whose counters, sets and maps merge automatically. A retried update is applied once.
 
-    A path is one name, or up to eight that lead from the root to a field; `[]` is the whole document. Each method
-    returns the entire document, or None if there is none. It raises `wrong_type` if the path holds another type, and
-    `siblings_unresolved` if the key also has a value that is not JSON.
+    `T` is the document's shape, which the client does not check. A path is one name, or up to eight that lead from the
+    root to a field; `[]` is the whole document.
+
+    An update takes the options of `apply`, and returns the entire document, or None if nothing is left. It raises
+    `wrong_type` if the path holds another type, and `siblings_unresolved` if the key also has a value that is not JSON.
     """
 
     def __init__(self, client: DynamoClient, bucket: Name, key: Key, query: Mapping[str, int | None],
                  timeout: float | None) -> None:
         self._client, self._bucket, self._key, self._query, self._timeout = client, bucket, key, query, timeout
+        self._path = key_path(bucket, key)
 
-    def get(self) -> Any:
+    def get(self) -> T | None:
+        """Returns None if there is no document."""
+        return self.read().value
+
+    def read(self) -> DocumentSnapshot[T]:
+        """Like `get`, but also returns the context of the read."""
         r, pr = self._query["r"], self._query["pr"]
-        current = self._client.get(self._bucket, self._key, r=r, pr=pr, timeout=self._timeout).current
-        return None if current is None else current.json()
+        return self._snapshot(self._client.get(self._bucket, self._key, r=r, pr=pr, timeout=self._timeout))
 
-    def set(self, path: str | Sequence[str], value: Any) -> Any:
+    def watch(self, *, on_error: Callable[[DynamoError], object] | None = None) -> Watch[DocumentSnapshot[T]]:
+        """Yields what `read` returns, and again after each change. It retries and ends like `DynamoClient.watch`."""
+        query = {name: self._query[name] for name in ("r", "pr")}
+        return self._client._watch(self._path, query, self._parse, on_error, self._timeout)
+
+    def delete(self, *, context: str | EllipsisType = ..., request_id: str | None = None, attempt: int = 1) -> None:
+        """Deletes the document, or with `context` only what that read has shown."""
+        seen = _limit(context, "context")
+        query = {name: self._query[name] for name in ("w", "pw")}
+        self._client._call("DELETE", self._path, query, {} if seen is None else {"X-Dynamo-Context": seen}, None,
+                           self._timeout, request_id=request_id, attempt=attempt)
+
+    def set(self, path: str | Sequence[str], value: Any, **options: Any) -> T:
         """Replaces everything at the path with a JSON value."""
-        return self.apply([{"op": "set", "path": path, "value": value}])
+        return cast(T, self.apply([{"op": "set", "path": path, "value": value}], **options))
 
-    def increment(self, path: str | Sequence[str], by: int = 1) -> Any:
+    def unset(self, path: str | Sequence[str], **options: Any) -> T | None:
+        """Removes everything at the path. A missing field is not an error."""
+        return self.apply([{"op": "unset", "path": path}], **options)
+
+    def increment(self, path: str | Sequence[str], by: int = 1, **options: Any) -> T:
         """Adds an integer, which may be negative, to a counter. A missing counter starts at 0."""
-        return self.apply([{"op": "increment", "path": path, "by": by}])
+        return cast(T, self.apply([{"op": "increment", "path": path, "by": by}], **options))
 
-    def add(self, path: str | Sequence[str], members: Collection[str]) -> Any:
-        """Adds one or more strings to a set."""
-        return self.apply([{"op": "add", "path": path, "members": members}])
+    def add(self, path: str | Sequence[str], members: Collection[str], **options: Any) -> T | None:
+        """Adds strings to a set. An empty list changes nothing, so it does not create the document either."""
+        return self.apply([{"op": "add", "path": path, "members": members}], **options)
 
-    def remove(self, path: str | Sequence[str], members: Collection[str] | None = None) -> Any:
-        """Removes these members from a set, or everything at the path. A missing element is not an error."""
-        return self.apply([{"op": "remove", "path": path, **({} if members is None else {"members": members})}])
+    def remove(self, path: str | Sequence[str], members: Collection[str], **options: Any) -> T | None:
+        """Removes strings from a set. A missing member is not an error, and an empty list changes nothing."""
+        return self.apply([{"op": "remove", "path": path, "members": members}], **options)
 
-    def apply(self, operations: Iterable[Mapping[str, Any]]) -> Any:
+    def apply(self, operations: Iterable[Mapping[str, Any]], *,
+              request_id: str | None = None, attempt: int = 1) -> T | None:
         """Applies 1 to 100 operations, such as `{"op": "increment", "path": "milk", "by": 2}`, together or not at all.
 
         No path may be a prefix of another.
         """
         body, content_type = encode_value({"operations": [_document_operation(each) for each in operations]}, None)
         headers = {"Accept": _SIBLINGS_MEDIA_TYPE, "Content-Type": content_type}
-        path = key_path(self._bucket, self._key)
-        response = self._client._call("POST", path, self._query, headers, body, self._timeout)
+        response = self._client._call("POST", self._path, self._query, headers, body, self._timeout,
+                                      request_id=request_id, attempt=attempt)
         try:
-            current = _parse_entry(self._bucket, self._key, response).current
-            return None if current is None else current.json()
+            return self._parse(response).value
         except DynamoError as error:
             message = f"the update was applied, but its result cannot be returned: {error.message}"
-            raise DynamoError(message, error.code, maybe_applied=True) from error
+            raise DynamoError(message, error.code, maybe_applied=True, request_id=response.request_id) from error
+
+    def _parse(self, response: Response) -> DocumentSnapshot[T]:
+        return self._snapshot(_parse_entry(self._bucket, self._key, response))
+
+    def _snapshot(self, entry: Entry) -> DocumentSnapshot[T]:
+        return DocumentSnapshot(None if entry.current is None else entry.current.json(), entry.context)
 
 
 def _document_operation(operation: Mapping[str, Any]) -> dict[str, Any]:
@@ -540,7 +638,7 @@ class Items:
     def get(self, sort: Name, **options: Any) -> Entry:
         return self._client.get(self._bucket, (self._key, sort), **options)
 
-    def watch(self, sort: Name, **options: Any) -> Iterator[Entry]:
+    def watch(self, sort: Name, **options: Any) -> Watch[Entry]:
         return self._client.watch(self._bucket, (self._key, sort), **options)
 
     def put_blind(self, sort: Name, value: Value, **options: Any) -> Entry:
@@ -555,7 +653,7 @@ class Items:
     def update(self, sort: Name, merge: Callable[[Sequence[Sibling]], Value | _NoChange], **options: Any) -> Entry:
         return self._client.update(self._bucket, (self._key, sort), merge, **options)
 
-    def document(self, sort: Name, **options: Any) -> Document:
+    def document(self, sort: Name, **options: Any) -> Document[Any]:
         return self._client.document(self._bucket, (self._key, sort), **options)
 
     def range(self, *, start: Name | None = None, stop: Name | None = None, prefix: Name | None = None,
@@ -577,26 +675,29 @@ class Items:
     def watch_range(self, *, start: Name | None = None, stop: Name | None = None, prefix: Name | None = None,
                     after: Name | None = None, reverse: bool = False, limit: int = 100,
                     on_error: Callable[[DynamoError], object] | None = None,
-                    r: int | None = None, timeout: float | None = None) -> Iterator[list[Entry]]:
-        """Yields the first page of a range, and then again after each change to that page.
+                    r: int | None = None, timeout: float | None = None) -> Watch[WatchedRange]:
+        """Yields the first `limit` items of a range (at most 1,000), and then again after each change to them.
 
-        It fails and retries like `DynamoClient.watch`. A page has up to `limit` items (at most 1,000) and ends early
-        at 1 MiB. Items beyond it are not watched.
+        It fails, retries and ends like `DynamoClient.watch`.
         """
+        def parse(response: Response) -> WatchedRange:
+            entries, after = self._parse_page(response)
+            return WatchedRange(entries, truncated=after is not None and len(entries) < limit)
+
         query = {**_range_query(start, stop, prefix, after), "reverse": "true" if reverse else None,
                  "limit": limit, "r": r}
-        for response in self._client._watch(self._path, query, on_error, timeout):
-            yield self._parse_page(response)[0]
+        return self._client._watch(self._path, query, parse, on_error, timeout)
 
-    def delete_range(self, *, start: Name | None = None, stop: Name | None = None, prefix: Name | None = None,
-                     all: bool = False, r: int | None = None, w: int | None = None, pw: int | None = None,
-                     timeout: float | None = None) -> int:
+    def delete_range(self, *, start: Name | EllipsisType = ..., stop: Name | EllipsisType = ...,
+                     prefix: Name | EllipsisType = ..., all: bool = False, r: int | None = None,
+                     w: int | None = None, pw: int | None = None, timeout: float | None = None) -> int:
         """Deletes the items in the range as it reads them. Without a bound, it requires `all=True`.
 
         Returns their number, without those that a failed attempt has deleted. It is not atomic: if it raises an
         error with `maybe_applied`, some items may be gone.
         """
-        query = {**_range_query(start, stop, prefix, None), "all": "true" if all else None, "r": r, "w": w, "pw": pw}
+        bounds = _range_query(_limit(start, "start"), _limit(stop, "stop"), _limit(prefix, "prefix"), None)
+        query = {**bounds, "all": "true" if all else None, "r": r, "w": w, "pw": pw}
         count = 0
         while True:
             try:
@@ -638,7 +739,14 @@ def _entry(bucket: Name, key: Key, siblings: tuple[Sibling, ...], context: str,
 
 
 def _key_of(target: Entry | Operation) -> Key:
-    return target.key if target.sort is None else (target.key, target.sort)
+    return target.key if target.sort is None or isinstance(target.sort, EllipsisType) else (target.key, target.sort)
+
+
+def _limit(argument: Name | EllipsisType | None, name: str) -> Any:
+    """Returns None for an omitted argument that limits what a call destroys. Passing None must not lift the limit."""
+    if argument is None:
+        raise DynamoError(f"{name} is None; pass a value, or omit it", "invalid_argument")
+    return None if isinstance(argument, EllipsisType) else argument
 
 
 def _range_query(start: Name | None, stop: Name | None, prefix: Name | None,
@@ -672,14 +780,17 @@ def _operation_to_json(operation: Operation) -> dict[str, Any]:
     body, content_type = None, operation.content_type
     if operation.op == "put" or operation.value is not None:
         body, content_type = encode_value(operation.value, content_type)
+    context, key = _limit(operation.context, "context"), _key_of(operation)
+    if operation.op == "delete" and context is None:
+        _limit(operation.sort, "sort")
     fields = {
         "op": operation.op,
         "bucket": encode_segment(operation.bucket, "bucket"),
         "key": encode_segment(operation.key, "key"),
-        "sort": None if operation.sort is None else encode_segment(operation.sort, "sort key"),
+        "sort": encode_segment(key[1], "sort key") if isinstance(key, tuple) else None,
         "value": None if body is None else base64.b64encode(body).decode(),
         "contentType": content_type,
-        "context": operation.context,
+        "context": context,
         "ttlSeconds": _to_seconds(operation.ttl),
         "maxAgeSeconds": _to_seconds(operation.max_age),
     }

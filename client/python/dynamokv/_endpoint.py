@@ -6,10 +6,12 @@ import os
 import ssl
 import time
 from collections.abc import Mapping
+from contextlib import nullcontext
 from dataclasses import dataclass
 from urllib.parse import urlsplit
 
 from ._error import DynamoError
+from ._watch import Stop
 
 
 @dataclass(frozen=True)
@@ -20,6 +22,7 @@ class Response:
     endpoint: Endpoint
     maybe_applied_before: bool = False
     """Whether an earlier attempt of the same call may have been applied."""
+    request_id: str = ""
 
 
 class CaFile:
@@ -55,11 +58,18 @@ class Endpoint:
         self.backoff_until = 0.0
 
     def request(self, method: str, path: str, headers: Mapping[str, str], body: bytes | None,
-                timeout: float) -> Response:
-        """Raises DynamoError if there is no response or the response is an error."""
+                timeout: float, wait: float, stop: Stop | None) -> Response:
+        """Raises DynamoError if there is no response or the response is an error.
+
+        For a watch, the response may take `wait` more seconds. `stop` interrupts everything but connecting.
+        """
         try:
-            response = self._round_trip(method, self._path + path, headers, body, time.monotonic() + timeout)
-        except DynamoError:
+            deadline = time.monotonic() + timeout + wait
+            connection = self._take_idle() or self._connect(timeout)
+            response = self._round_trip(connection, method, self._path + path, headers, body, deadline, stop)
+        except DynamoError as failure:
+            if failure.code == "aborted":
+                raise
             # The idle connections are probably dead too, for example after a restart or a firewall timeout.
             self.close_idle()
             self._back_off()
@@ -102,24 +112,24 @@ class Endpoint:
             raise DynamoError(f"cannot connect to {self._address}: {error}", code, retriable=True) from error
         return connection
 
-    def _round_trip(self, method: str, path: str, headers: Mapping[str, str], body: bytes | None,
-                    deadline: float) -> Response:
-        connection = self._take_idle() or self._connect(max(0.001, deadline - time.monotonic()))
+    def _round_trip(self, connection: http.client.HTTPConnection, method: str, path: str, headers: Mapping[str, str],
+                    body: bytes | None, deadline: float, stop: Stop | None) -> Response:
         socket = connection.sock
         is_complete = False
         try:
-            socket.settimeout(max(0.001, deadline - time.monotonic()))
-            try:
-                connection.request(method, path, body, headers)
-            except (BrokenPipeError, ConnectionResetError):
-                pass  # The node may have rejected the request before reading the body, so read its response.
-            response = connection.getresponse()
-            chunks = []
-            while not response.isclosed():
+            with nullcontext() if stop is None else stop.interrupting(socket):
                 socket.settimeout(max(0.001, deadline - time.monotonic()))
-                chunks.append(response.read(65536))
-            if response.length:
-                raise ConnectionResetError("the response was truncated")
+                try:
+                    connection.request(method, path, body, headers)
+                except (BrokenPipeError, ConnectionResetError):
+                    pass  # The node may have rejected the request before reading the body, so read its response.
+                response = connection.getresponse()
+                chunks = []
+                while not response.isclosed():
+                    socket.settimeout(max(0.001, deadline - time.monotonic()))
+                    chunks.append(response.read(65536))
+                if response.length:
+                    raise ConnectionResetError("the response was truncated")
             is_complete = True
         except (OSError, http.client.HTTPException) as error:
             code = "timeout" if isinstance(error, TimeoutError) else "connection_lost"

@@ -18,7 +18,7 @@ class DynamoError(Exception):
     retry_after: float = 0
     """The delay in seconds from the Retry-After header."""
     request_id: str = ""
-    """Identifies the request in the nodes' logs."""
+    """Identifies the request in the nodes' logs. Pass it when you retry a write yourself."""
     context: str | None = None
     """If set, a put with this context also replaces the value that the failed write may have stored."""
 

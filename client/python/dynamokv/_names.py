@@ -32,6 +32,8 @@ def decode_name(escaped: str) -> Name:
 
 def encode_segment(name: Name, label: str) -> str:
     """Percent-encodes a path segment, including `.` and `..`, which proxies would otherwise resolve."""
+    if not isinstance(name, (str, bytes)):
+        raise DynamoError(f"the {label} must be str or bytes, got {type(name).__name__}", "invalid_argument")
     try:
         escaped = quote(name if isinstance(name, bytes) else name.encode(), safe="")
     except UnicodeEncodeError as error:

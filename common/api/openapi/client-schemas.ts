@@ -174,7 +174,7 @@ const documentPath = Type.Array(Type.String(), {
   maxItems: 8,
   description: "The names that lead from the root to a field. Empty for the whole document.",
 });
-const members = Type.Array(Type.String(), { minItems: 1 });
+const members = Type.Array(Type.String(), { description: "An empty list changes nothing." });
 const operation = <Fields extends Type.TProperties>(
   op: string,
   title: string,
@@ -189,15 +189,14 @@ export const UpdateRequest = Type.Object(
         operation("set", "SetOperation", "Replaces everything at the path.", {
           value: Type.Unknown({ description: "Any JSON value." }),
         }),
+        operation("unset", "UnsetOperation", "Removes everything at the path.", {}),
         operation("increment", "IncrementOperation", "Adds to an integer, or to 0 if nothing is there.", {
           by: Type.Optional(
             Type.Integer({ format: "int64", description: "At most ±(2^53−1). Defaults to 1." }),
           ),
         }),
         operation("add", "AddOperation", "Adds members to a set.", { members }),
-        operation("remove", "RemoveOperation", "Removes these members, or everything at the path.", {
-          members: Type.Optional(members),
-        }),
+        operation("remove", "RemoveOperation", "Removes members from a set.", { members }),
       ]),
       { minItems: 1, maxItems: 100, description: "No path may be a prefix of another." },
     ),

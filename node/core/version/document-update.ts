@@ -100,6 +100,7 @@ function applyOperation(
   execution: Execution,
 ): bigint | number | DocumentError {
   const { op, path: names } = operation;
+  if ("members" in operation && operation.members?.length === 0) return 0;
   for (let depth = 0; depth < names.length; depth++) {
     const error = checkParent(cells, names.slice(0, depth), op);
     if (error !== undefined) return error;

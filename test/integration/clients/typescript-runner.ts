@@ -2,6 +2,7 @@ import { expect } from "chai";
 import { DynamoClient } from "../../../client/client.ts";
 import { Entry, Sibling } from "../../../client/entry.ts";
 import { DynamoError } from "../../../client/errors.ts";
+import { keyOf } from "../../../client/options.ts";
 import { encodeValue, type Value } from "../../../client/value.ts";
 import type { CaseJob, ClientRunner, Content, Step } from "./client-case.ts";
 
@@ -62,6 +63,7 @@ async function runStep(
     ...(step.contentType === undefined ? {} : { contentType: step.contentType }),
   };
   const sort = step.sort === undefined ? undefined : (valueOf(step.sort) as string | Uint8Array);
+  const name = keyOf({ key, sort });
   switch (step.do) {
     case "range": {
       const entries: Entry[] = [];
@@ -75,27 +77,23 @@ async function runStep(
       expect(await client.items(bucket, key).deleteRange(step.range!)).to.equal(step.count);
       return target!;
     case "document": {
-      const document = client.document(
-        bucket,
-        { key, sort },
-        step.ttl === undefined ? {} : { ttlSeconds: step.ttl },
-      );
+      const document = client.document(bucket, name, step.ttl === undefined ? {} : { ttlSeconds: step.ttl });
       const [method, ...args] = step.call!;
       expect(await (document[method] as (...args: unknown[]) => Promise<unknown>)(...args)).to.deep.equal(
         step.returns,
       );
-      return client.get(bucket, { key, sort });
+      return client.get(bucket, name);
     }
     case "get":
       return sort === undefined ? client.get(bucket, key) : client.items(bucket, key).get(sort);
     case "put":
       return client.put(target!, value, options);
     case "putBlind":
-      return client.putBlind(bucket, { key, sort }, value, options);
+      return client.putBlind(bucket, name, value, options);
     case "delete":
       return client.delete(target!);
     case "deleteKey":
-      return client.delete(bucket, { key, sort });
+      return client.delete(bucket, name);
     case "renew":
       expect(await client.renew(bucket, key, { ttlSeconds: step.ttl! })).to.be.greaterThan(new Date());
       return client.get(bucket, key);
@@ -123,8 +121,8 @@ async function runStep(
       return new Entry({ bucket, key, context: "", siblings: read.flatMap(({ entry }) => entry!.siblings) });
     }
     case "replace":
-      await client.update(bucket, { key, sort }, () => value, options);
-      return client.get(bucket, { key, sort });
+      await client.update(bucket, name, () => value, options);
+      return client.get(bucket, name);
     case "update": {
       const add = (item: string): Promise<Entry> =>
         client.update(bucket, key, (siblings) => mergeItems(siblings, item));

@@ -193,6 +193,7 @@ describe("dynamokv", () => {
       );
       await cli(["put", "b", "k", "--file", file, "--content-type", "text/css", ...to]);
       await cli(["put", "b", "k", ...to], { stdin: "from stdin" });
+      expect((await cli(["put", "b", "k", ...to], { stdin: "" })).err).to.include("stdin is empty");
       expect(server.requests.map((request) => request.body.toString())).to.deep.equal([
         "from argument",
         "from file",

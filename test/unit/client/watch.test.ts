@@ -66,17 +66,23 @@ describe("DynamoClient: watch", () => {
       expect(await codeOf(client.watch("config", "flags").next())).to.equal(code);
   });
 
-  it("does not block other calls, and ends on an abort or when the client is closed", async () => {
+  it("does not block other calls, and ends on an abort, on return, or when the client is closed", async () => {
     const first = tagged("a", oneValue("1"));
-    await start([first, first, "no_response", "no_response", oneValue("2")]);
+    await start([first, first, first, "no_response", "no_response", "no_response", oneValue("2")]);
     const controller = new AbortController();
-    const watches = [client.watch("config", "a", { signal: controller.signal }), client.watch("config", "b")];
+    const watches = [
+      client.watch("config", "a", { signal: controller.signal }),
+      client.document("config", "b").watch(),
+      client.watch("config", "c"),
+    ];
     for (const watch of watches) await watch.next();
-    const [aborted, closed] = watches.map((watch) => watch.next());
-    await until(() => servers[0]!.requests.length === 4);
+    const [aborted, returned, closed] = watches.map((watch) => watch.next());
+    await until(() => servers[0]!.requests.length === 6);
     expect((await client.get("config", "c")).json()).to.equal(2);
     controller.abort();
     expect(await aborted).to.include({ done: true });
+    await watches[1]!.return();
+    expect(await returned).to.include({ done: true });
     client.close();
     expect(await closed).to.include({ done: true });
   });

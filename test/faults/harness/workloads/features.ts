@@ -134,7 +134,7 @@ export const features: readonly Feature[] = [
     name: "document map",
     size: SET_SIZE,
     add: ({ http }, { key, name }) => document(http, key).set(name, name),
-    remove: ({ http }, { key, name }) => document(http, key).remove(name),
+    remove: ({ http }, { key, name }) => document(http, key).unset(name),
     ...readOverHttp(decodeJson(mapElements)),
   },
   {
@@ -150,7 +150,7 @@ export const features: readonly Feature[] = [
     },
     read: readItems,
     async *watch(client, key) {
-      for await (const page of client.items(BUCKET, key).watchRange()) yield page.flatMap(decodeItem);
+      for await (const { items } of client.items(BUCKET, key).watchRange()) yield items.flatMap(decodeItem);
     },
     decode: decodeItem,
   },

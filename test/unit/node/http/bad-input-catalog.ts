@@ -64,7 +64,8 @@ function describeUpdates(expectRejected: ExpectRejected): void {
       [{ op: "constructor", path: [] }],
       [{ op: "remove" }],
       [{ op: "remove", path: ["a"], member: ["x"] }],
-      [{ op: "remove", path: ["a"], members: [] }],
+      [{ op: "remove", path: ["a"] }],
+      [{ op: "unset", path: ["a"], members: ["x"] }],
       [{ op: "remove", path: ["a"], members: null }],
       [{ op: "add", path: [], members: [1] }],
       [{ op: "add", path: [], members: ["\ud800"] }],
@@ -79,7 +80,7 @@ function describeUpdates(expectRejected: ExpectRejected): void {
       ],
       ...[1.5, "1", null, 2 ** 53].map((by) => [{ ...increment, by }]),
       [increment, increment],
-      [increment, { op: "remove", path: [] }],
+      [increment, { op: "unset", path: [] }],
       [{ op: "add", path: [], members: ["a"] }, increment],
       ["add", "remove"].map((op) => ({ op, path: [], members: [op, "a"] })),
     ];
@@ -89,7 +90,7 @@ function describeUpdates(expectRejected: ExpectRejected): void {
 
   it("rejects an update that a page of another site could have sent", async () => {
     const headers = ["Origin: https://evil.example", "Content-Type: text/plain"];
-    await expectRejected(post('{"operations":[{"op":"remove","path":[]}]}', headers), 403, "forbidden");
+    await expectRejected(post('{"operations":[{"op":"unset","path":[]}]}', headers), 403, "forbidden");
   });
 }
 

@@ -86,7 +86,7 @@ describe("HTTP authentication", () => {
   });
 
   it("requires both permissions for an update, because its response is the document", async () => {
-    const update = request("POST", "/v1/kv/carts/a", [SHOP], '{"operations":[{"op":"remove","path":["a"]}]}');
+    const update = request("POST", "/v1/kv/carts/a", [SHOP], '{"operations":[{"op":"unset","path":["a"]}]}');
     const statuses: number[] = [];
     for (const permissions of [["read"], ["write"], ["read", "write"]] as const) {
       harness.access = new Access(rulesFor([{ name: "carts", permissions: [...permissions] }]));
