@@ -11,6 +11,7 @@ COPY common common
 COPY client client
 COPY cli cli
 COPY operator operator
+COPY release/bundle.ts release/
 RUN npm run --silent compile && npm prune --omit=dev --ignore-scripts --no-audit --no-fund \
  && find dist node_modules -type f \( -name '*.map' -o -name '*.d.ts' -o -name '*.d.mts' -o -name '*.tsbuildinfo' \) -delete \
  && rm -rf node_modules/better-sqlite3/deps node_modules/better-sqlite3/src \

@@ -3,6 +3,7 @@
  * with them, before loading anything else. It keeps its PID and standard streams.
  */
 import { heapFlags } from "../common/heap.ts";
+import type * as NodeProcess from "./process.ts";
 
 /** `execve` exists since Node.js 22.15, but not in our version of @types/node. */
 type ProcessWithExecve = NodeJS.Process & {
@@ -25,5 +26,6 @@ if (flags.length > 0 && process.platform !== "win32") {
   execve(execPath, [execPath, ...execArgv, ...flags, ...argv.slice(1)], env);
 }
 
-const { runNodeProcess } = await import("./process.ts");
+// process.ts and everything that it imports, as one file (release/bundle.ts).
+const { runNodeProcess } = (await import(new URL("bundle.js", import.meta.url).href)) as typeof NodeProcess;
 await runNodeProcess(process.argv.slice(2));

@@ -1,0 +1,67 @@
+/**
+ * The last step of `npm run compile`. Bundles the compiled main thread of a node, with its packages, into
+ * dist/node/bundle.js. Loading over a thousand modules one by one would take half of a node's start.
+ */
+import { readdirSync, readFileSync, renameSync, statSync, writeFileSync } from "node:fs";
+import path from "node:path";
+import { fileURLToPath } from "node:url";
+import { build, type Plugin } from "esbuild";
+
+const ROOT = fileURLToPath(new URL("..", import.meta.url));
+const BUNDLE = path.join(ROOT, "dist/node/bundle.js");
+/** One of these changes whenever the bundle would. */
+const INPUTS = ["dist/tsconfig.compile.tsbuildinfo", "package-lock.json", "release/bundle.ts"];
+
+/** Keeps each module's own URL, from which it finds the storage threads, the console and package.json. */
+const keepModuleUrls: Plugin = {
+  name: "keep-module-urls",
+  setup(bundler) {
+    bundler.onLoad({ filter: /\.js$/ }, ({ path: file }) => {
+      if (!file.startsWith(path.join(ROOT, "dist/"))) return undefined;
+      const url = `new URL(${JSON.stringify(path.relative(path.dirname(BUNDLE), file))}, import.meta.url).href`;
+      return { contents: readFileSync(file, "utf8").replaceAll("import.meta.url", url) };
+    });
+  },
+};
+
+async function bundle(): Promise<void> {
+  const { outputFiles, metafile } = await build({
+    absWorkingDir: ROOT,
+    entryPoints: ["dist/node/process.js"],
+    bundle: true,
+    platform: "node",
+    format: "esm",
+    // It finds its native library relative to its own files.
+    external: ["better-sqlite3"],
+    // CommonJS packages load Node.js's built-in modules with `require`.
+    banner: { js: 'const require = process.getBuiltinModule("node:module").createRequire(import.meta.url);' },
+    plugins: [keepModuleUrls],
+    legalComments: "none",
+    metafile: true,
+    write: false,
+  });
+  writeFileSync(`${BUNDLE}.LICENSES.txt`, licenses(Object.keys(metafile.inputs)));
+  // A node may be starting at this moment.
+  const temporary = `${BUNDLE}.${process.pid}`;
+  writeFileSync(temporary, outputFiles[0]!.contents);
+  renameSync(temporary, BUNDLE);
+}
+
+/** The licenses of the packages that these files belong to, which must accompany copies of their code. */
+function licenses(files: readonly string[]): string {
+  const packages = new Set(files.flatMap((file) => /^.*node_modules\/(?:@[^/]+\/)?[^/]+/.exec(file) ?? []));
+  const sections = [...packages].sort().map((directory) => {
+    const names = readdirSync(path.join(ROOT, directory)).filter((name) =>
+      /^(licen[cs]e|notice)/i.test(name),
+    );
+    const texts = names.map((name) => readFileSync(path.join(ROOT, directory, name), "utf8"));
+    return [`===== ${directory.split("node_modules/").at(-1)} =====`, ...texts].join("\n\n");
+  });
+  return sections.join("\n\n");
+}
+
+function modifiedMs(file: string): number {
+  return statSync(path.resolve(ROOT, file), { throwIfNoEntry: false })?.mtimeMs ?? 0;
+}
+
+if (Math.max(...INPUTS.map(modifiedMs)) >= modifiedMs(BUNDLE)) await bundle();
