@@ -10,12 +10,12 @@ import { recordCalls } from "./peer-messages.ts";
 import {
   type Contents,
   describeEntry,
-  eventually,
   RecordedCluster,
   type RecordedEntry,
   RELEASES,
   YEAR_SECONDS,
 } from "./recorded-cluster.ts";
+import { eventually } from "../unit/until.ts";
 
 const BUCKETS: BucketSettings[] = [
   { name: "limited", quotaBytes: 1_000_000, quotaKeys: 1 },

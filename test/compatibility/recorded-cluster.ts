@@ -1,6 +1,5 @@
 import { cpSync, mkdirSync, readdirSync, readFileSync } from "node:fs";
 import path from "node:path";
-import { setTimeout as sleep } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 import { adminTokenFrom } from "../../cli/secrets.ts";
 import { AdminClient } from "../../client/admin.ts";
@@ -8,6 +7,7 @@ import { DynamoClient, type Entry } from "../../client/client.ts";
 import type { BucketSettings } from "../../common/api/admin.ts";
 import { dynamokv, expectCode } from "../integration/local-cluster-harness.ts";
 import { SingleNode } from "../integration/single-node.ts";
+import { eventually } from "../unit/until.ts";
 
 /**
  * The fixtures of each release, in a directory named after its version. record.ts writes them, and they never
@@ -140,18 +140,5 @@ export class RecordedCluster {
   async remove(): Promise<void> {
     for (const client of this.#clients) client.close();
     for (const node of this.nodes) await node.remove();
-  }
-}
-
-/** Repeats `attempt` until it resolves. Rejects with its last error after two minutes. */
-export async function eventually<T>(attempt: () => Promise<T>): Promise<T> {
-  const deadlineMs = performance.now() + 120_000;
-  for (;;) {
-    try {
-      return await attempt();
-    } catch (error) {
-      if (performance.now() > deadlineMs) throw error;
-      await sleep(250);
-    }
   }
 }

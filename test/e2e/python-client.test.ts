@@ -3,7 +3,7 @@ import { mkdirSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { fileURLToPath } from "node:url";
 import { expect } from "chai";
-import { describeClientCases } from "../integration/clients/client-suite.ts";
+import { describeClientCases, describeClientFailover } from "../integration/clients/client-suite.ts";
 import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
 import { PythonRunner } from "./python-runner.ts";
 
@@ -61,6 +61,7 @@ print([entry.sort for entry in next(pages).items])`;
   });
 
   describeClientCases(harness, () => new PythonRunner());
+  describeClientFailover(harness, () => new PythonRunner());
 
   describe("with users", () => {
     it("reads the endpoint and credentials from a service binding", async () => {

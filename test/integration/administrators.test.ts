@@ -3,11 +3,11 @@ import { once } from "node:events";
 import { readFileSync } from "node:fs";
 import { connect } from "node:net";
 import path from "node:path";
-import { setTimeout as delay } from "node:timers/promises";
 import { expect } from "chai";
 import { adminTokenFrom, ensureClusterSecret } from "../../cli/secrets.ts";
 import { ENV } from "../../common/api/deployment.ts";
 import { type CommandRun, dynamokv, expectCode, LocalClusterHarness } from "./local-cluster-harness.ts";
+import { until } from "../unit/until.ts";
 
 describe("cluster: named administrators and the audit log", () => {
   const harness = new LocalClusterHarness();
@@ -26,21 +26,17 @@ describe("cluster: named administrators and the audit log", () => {
       .split("\n")
       .filter((line) => line.includes('"audit":true'))
       .map((line) => JSON.parse(line) as Record<string, unknown>);
-  async function awaitEntry(fields: Record<string, unknown>): Promise<Record<string, unknown>> {
-    for (;;) {
-      const found = entries().find((entry) =>
-        Object.entries(fields).every(([name, value]) => entry[name] === value),
-      );
-      if (found !== undefined) return found;
-      await delay(50);
-    }
+  function awaitEntry(fields: Record<string, unknown>): Promise<Record<string, unknown>> {
+    const matches = (entry: Record<string, unknown>): boolean =>
+      Object.entries(fields).every(([name, value]) => entry[name] === value);
+    return until(`the audit entry ${JSON.stringify(fields)}`, () => entries().find(matches) ?? false);
   }
 
   before(async () => {
     expectCode(await harness.upWith({ [ENV.logLevel]: "error" }, "--nodes", "1"), 0);
     remember(
       "ada",
-      await harness.command(1, ["user", "add", "ada", "--admin-permission", "write", "--write", "*"]),
+      await harness.cli(1, ["user", "add", "ada", "--admin-permission", "write", "--write", "*"]),
     );
     remember("bob", await as("ada", "user", "add", "bob", "--admin-permission", "read", "--read", "*"));
   });

@@ -2,30 +2,19 @@ import { writeFileSync } from "node:fs";
 import path from "node:path";
 import { expect } from "chai";
 import type { RecordJson } from "../../client/entry.ts";
-import { type CommandRun, dynamokv, expectCode, LocalClusterHarness } from "./local-cluster-harness.ts";
+import { cli } from "../unit/cli/run-cli.ts";
+import { type CommandRun, dynamokv, expectCode } from "./local-cluster-harness.ts";
+import { useSharedCluster } from "./shared-cluster.ts";
 
 describe("dynamokv on a real cluster", () => {
-  const harness = new LocalClusterHarness();
-  const run = (...args: string[]): Promise<CommandRun> => harness.command(3, args);
-
-  before(async () => {
-    expectCode(await harness.up("--nodes", "3"), 0);
-  });
-  after(() => harness.remove());
+  const harness = useSharedCluster();
+  const run = (...args: string[]): Promise<CommandRun> => harness.cli(4, args);
 
   it("puts and gets through each node", async () => {
-    for (const node of harness.nodes(3)) {
-      const at = ["--endpoint", `http://${node.client}`];
-      expectCode(await dynamokv(["put", "carts", `c-${node.index}`, '["book"]', ...at]), 0);
-    }
-    for (const node of harness.nodes(3)) {
-      const result = await dynamokv([
-        "get",
-        "carts",
-        `c-${node.index}`,
-        "--endpoint",
-        `http://${node.client}`,
-      ]);
+    for (const node of harness.nodes(4)) {
+      const at = ["--endpoint", `http://${node.client}`, "--timeout-ms", "30000"];
+      expectCode(await cli(["put", "baskets", `c-${node.index}`, '["book"]', ...at]), 0);
+      const result = await cli(["get", "baskets", `c-${node.index}`, ...at]);
       expect(result).to.deep.equal({ code: 0, out: '["book"]', err: "" });
     }
   });
@@ -37,63 +26,64 @@ describe("dynamokv on a real cluster", () => {
       if (out !== "") change ??= run("put", "config", "flags", "on", "--resolve");
       return out.endsWith("on\n");
     };
-    const watched = await harness.command(3, ["get", "config", "flags", "--watch"], { killWhen });
+    const watched = await harness.command(4, ["get", "config", "flags", "--watch"], { killWhen });
     expect(watched).to.include({ out: "off\non\n", err: "" });
     expectCode(await change!, 0);
   });
 
   it("lists the newest items and then their change with --watch", async () => {
     let changes: Promise<CommandRun> | undefined;
-    for (const sort of ["a", "b"]) expectCode(await run("put", "mail", "watched", "hi", "--sort", sort), 0);
+    for (const sort of ["a", "b"])
+      expectCode(await run("put", "inboxes", "watched", "hi", "--sort", sort), 0);
     const killWhen = (out: string): boolean => {
       // The first write is outside the watched page.
       if (out !== "")
-        changes ??= run("delete", "mail", "watched", "--sort", "a").then(() =>
-          run("put", "mail", "watched", "hi", "--sort", "c"),
+        changes ??= run("delete", "inboxes", "watched", "--sort", "a").then(() =>
+          run("put", "inboxes", "watched", "hi", "--sort", "c"),
         );
       return out.endsWith("c\n\n");
     };
-    const args = ["items", "mail", "watched", "--reverse", "--limit", "1", "--watch"];
-    expect(await harness.command(3, args, { killWhen })).to.include({ out: "b\n\nc\n\n", err: "" });
+    const args = ["items", "inboxes", "watched", "--reverse", "--limit", "1", "--watch"];
+    expect(await harness.command(4, args, { killWhen })).to.include({ out: "b\n\nc\n\n", err: "" });
     expectCode(await changes!, 0);
   });
 
   it("shows siblings and resolves them with a context", async () => {
-    expectCode(await run("put", "carts", "bob", "pen"), 0);
-    expectCode(await run("put", "carts", "bob", "ink"), 0);
-    const conflict = expectCode(await run("get", "carts", "bob"), 4);
+    expectCode(await run("put", "baskets", "bob", "pen"), 0);
+    expectCode(await run("put", "baskets", "bob", "ink"), 0);
+    const conflict = expectCode(await run("get", "baskets", "bob"), 4);
     expect(conflict.err).to.include('"pen"').and.include('"ink"').and.include("--resolve");
-    const { siblings, context } = JSON.parse((await run("get", "carts", "bob", "-o", "json")).out) as {
+    const { siblings, context } = JSON.parse((await run("get", "baskets", "bob", "-o", "json")).out) as {
       siblings: { text: string }[];
       context: string;
     };
     expect(siblings.map(({ text }) => text).sort()).to.deep.equal(["ink", "pen"]);
-    expectCode(await run("put", "carts", "bob", "pen and ink", "--context", context), 0);
-    expect((await run("get", "carts", "bob")).out).to.equal("pen and ink");
+    expectCode(await run("put", "baskets", "bob", "pen and ink", "--context", context), 0);
+    expect((await run("get", "baskets", "bob")).out).to.equal("pen and ink");
   });
 
   it("put --resolve keeps the expiry, the maximum age and the content type", async () => {
     const read = async () =>
-      (JSON.parse((await run("get", "logins", "s", "-o", "json")).out) as RecordJson).siblings;
+      (JSON.parse((await run("get", "tickets", "s", "-o", "json")).out) as RecordJson).siblings;
     const flags = ["--ttl", "10m", "--max-age", "1h", "--content-type", "application/json"];
-    expectCode(await run("put", "logins", "s", "1", ...flags), 0);
+    expectCode(await run("put", "tickets", "s", "1", ...flags), 0);
     const { expires, renewableUntil, contentType } = (await read())[0]!;
     expect(Date.parse(renewableUntil!) - Date.parse(expires!)).to.equal(50 * 60_000);
-    expectCode(await run("put", "logins", "s", "2", "--resolve"), 0);
+    expectCode(await run("put", "tickets", "s", "2", "--resolve"), 0);
     expect((await read())[0]).to.include({ json: 2, expires, renewableUntil, contentType });
   });
 
   it("delete --context reports a value that was written after the context was read", async () => {
     const put = async (value: string): Promise<string> =>
       (
-        JSON.parse((await run("put", "carts", "eve", value, "--resolve", "-o", "json")).out) as {
+        JSON.parse((await run("put", "baskets", "eve", value, "--resolve", "-o", "json")).out) as {
           context: string;
         }
       ).context;
     const [stale, current] = [await put("old"), await put("new")];
-    expectCode(await run("delete", "carts", "eve", "--context", stale), 4);
-    expect((await run("get", "carts", "eve")).out).to.equal("new");
-    expectCode(await run("delete", "carts", "eve", "--context", current), 0);
+    expectCode(await run("delete", "baskets", "eve", "--context", stale), 4);
+    expect((await run("get", "baskets", "eve")).out).to.equal("new");
+    expectCode(await run("delete", "baskets", "eve", "--context", current), 0);
   });
 
   it("ring bootstrap does not claim to have created a ring that already exists", async () => {
@@ -103,27 +93,27 @@ describe("dynamokv on a real cluster", () => {
   it("stores bytes from stdin unchanged, including under keys that look like paths", async () => {
     const value = "line 1\nline 2 \u0000 ü\n";
     for (const key of ["..", "a/b?c#d%", "schlüssel"]) {
-      expectCode(await harness.command(3, ["put", "blobs", key], { stdin: value }), 0);
+      expectCode(await harness.command(4, ["put", "blobs", key], { stdin: value }), 0);
       expect((await run("get", "blobs", key)).out, key).to.equal(value);
     }
   });
 
   it("a get of a deleted key exits with code 3", async () => {
-    expectCode(await run("put", "carts", "gone", "x"), 0);
-    expectCode(await run("delete", "carts", "gone"), 0);
-    expectCode(await run("get", "carts", "gone"), 3);
-    expectCode(await run("delete", "carts", "never-there"), 3);
-    expectCode(await run("delete", "carts", "gone"), 3);
+    expectCode(await run("put", "baskets", "gone", "x"), 0);
+    expectCode(await run("delete", "baskets", "gone"), 0);
+    expectCode(await run("get", "baskets", "gone"), 3);
+    expectCode(await run("delete", "baskets", "never-there"), 3);
+    expectCode(await run("delete", "baskets", "gone"), 3);
   });
 
   it("rejects an invalid context with exit code 1 and the reason", async () => {
     expect(
-      expectCode(await run("put", "carts", "bob", "x", "--context", "bm90LWEtY29udGV4dA"), 1).err,
+      expectCode(await run("put", "baskets", "bob", "x", "--context", "bm90LWEtY29udGV4dA"), 1).err,
     ).to.match(/invalid_context|context_mismatch/);
   });
 
   it("locate, ring, members and status agree on the nodes", async () => {
-    const list = JSON.parse(expectCode(await run("locate", "carts", "bob", "-o", "json"), 0).out) as {
+    const list = JSON.parse(expectCode(await run("locate", "baskets", "bob", "-o", "json"), 0).out) as {
       owners: { id: string; address: string }[];
     };
     const ring = JSON.parse(expectCode(await run("ring", "-o", "json"), 0).out) as {
@@ -136,20 +126,23 @@ describe("dynamokv on a real cluster", () => {
       nodes: { id: string; state: string }[];
     };
     const ids = ring.members.map(({ id }) => id);
-    expect(new Set(list.owners.map(({ id }) => id))).to.deep.equal(new Set(ids));
-    expect(list.owners.map(({ address }) => address).sort()).to.deep.equal(
-      harness
-        .nodes(3)
-        .map(({ peer }) => peer)
-        .sort(),
+    expect(new Set(list.owners.map(({ id }) => id)).size).to.equal(3);
+    expect(ids).to.include.members(list.owners.map(({ id }) => id));
+    expect(harness.nodes(4).map(({ peer }) => peer)).to.include.members(
+      list.owners.map(({ address }) => address),
     );
     expect(members.map(({ id, reachable }) => [id, reachable])).to.deep.equal(ids.map((id) => [id, true]));
     expect(new Set(nodes.map(({ id }) => id))).to.deep.equal(new Set(ids));
     expect(nodes.every(({ state }) => state === "serving")).to.equal(true);
-    for (const command of [["locate", "carts", "bob"], ["ring"], ["members"], ["status"]]) {
-      const { out } = expectCode(await run(...command, "--verbose"), 0);
-      for (const identifier of [...ids, "node-1", "node-2", "node-3"])
-        expect(out, command.join(" ")).to.include(identifier);
+    const located = expectCode(await run("locate", "baskets", "bob", "--verbose"), 0).out;
+    for (const { id, address } of list.owners)
+      expect(located)
+        .to.include(id)
+        .and.include(harness.nodes(4).find(({ peer }) => peer === address)!.name);
+    for (const command of ["ring", "members", "status"]) {
+      const { out } = expectCode(await run(command, "--verbose"), 0);
+      for (const identifier of [...ids, ...harness.nodes(4).map(({ name }) => name)])
+        expect(out, command).to.include(identifier);
     }
   });
 
@@ -161,7 +154,7 @@ describe("dynamokv on a real cluster", () => {
     );
     const [first] = harness.nodes(1);
     const wrong = ["ring", "bootstrap", "--cluster-id", clusterId, "--admin", `http://${first!.admin}`];
-    expectCode(await dynamokv([...wrong, "--secret-file", "/dev/null"]), 2);
+    expectCode(await cli([...wrong, "--secret-file", "/dev/null"]), 2);
   });
 
   it("a node with an invalid secret file prints the cause and the fix in one line", async () => {

@@ -5,18 +5,15 @@ import { RawConnection, request } from "../unit/node/http/raw-http.ts";
 import { validatedCounts } from "./response-validation.ts";
 import { describeClientCases } from "./clients/client-suite.ts";
 import { TypeScriptRunner } from "./clients/typescript-runner.ts";
-import { expectCode, LocalClusterHarness } from "./local-cluster-harness.ts";
+import { useSharedCluster } from "./shared-cluster.ts";
 
 const POLLS = 1_000;
 const PIPELINE_DEPTH = 50;
 
-describe("cluster: clients: N=3 W=2 R=2, three real nodes", () => {
-  const harness = new LocalClusterHarness();
+describe("cluster: clients", () => {
+  const harness = useSharedCluster();
   const nodes = harness.nodes(3);
   const [first, second] = nodes.map(({ client }) => `http://${client}/v1/kv`);
-
-  before(async () => void expectCode(await harness.up(), 0));
-  after(() => harness.remove());
 
   interface SiblingsDocument {
     readonly siblings: readonly { readonly text: string }[];

@@ -8,9 +8,9 @@ import { projectRoot } from "../architecture/source-tree.ts";
 import { terminateNodes, signalNodes } from "../faults/harness/node-signals.ts";
 import { fetchAdmin } from "./fetch-admin.ts";
 import { expectCode, LocalClusterHarness } from "./local-cluster-harness.ts";
+import { until } from "../unit/until.ts";
 
 /** Any single node reports the health of the entire cluster, and its report is accurate. */
-const MAX_WAIT_MS = 60_000;
 const CONCURRENT_REQUESTS = 100;
 const GET_CONCURRENCY = 16;
 
@@ -24,7 +24,7 @@ describe("cluster: one node reports on all four, N=3 R=2 W=2", function () {
   after(() => harness.remove());
 
   it("lists all nodes to a client that can reach only one", async () => {
-    const { out } = expectCode(await harness.command(1, ["status"]), 0);
+    const { out } = expectCode(await harness.cli(1, ["status"]), 0);
     for (const { name } of nodes) expect(out).to.match(new RegExp(`^${name} +Up +Serving`, "m"));
   });
 
@@ -102,10 +102,4 @@ function findKeyPerPartition(partitions: number): ReadonlyMap<number, string> {
     found.set(partitionOf(position, partitions), `key-${i}`);
   }
   return found;
-}
-
-async function until(condition: () => Promise<boolean>): Promise<void> {
-  const deadlineMs = performance.now() + MAX_WAIT_MS;
-  while (!(await condition()))
-    if (performance.now() > deadlineMs) throw new Error(`the condition was not met within ${MAX_WAIT_MS} ms`);
 }

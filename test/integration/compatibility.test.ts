@@ -20,7 +20,6 @@ import { type RecordedCall, servedEndpoints, toBase64 } from "../compatibility/p
 import {
   type Contents,
   describeEntry,
-  eventually,
   readFixture,
   RecordedCluster,
   recordedVersions,
@@ -28,6 +27,7 @@ import {
   YEAR_SECONDS,
 } from "../compatibility/recorded-cluster.ts";
 import { SingleNode } from "./single-node.ts";
+import { eventually } from "../unit/until.ts";
 
 /** See docs/reference/compatibility.md. */
 for (const version of recordedVersions())

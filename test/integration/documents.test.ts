@@ -5,16 +5,17 @@ import { DynamoClient, type DynamoError } from "../../client/client.ts";
 import type { AdminReplica } from "../../common/api/replicas.ts";
 import { fetchAdmin } from "./fetch-admin.ts";
 import { type CommandRun, expectCode, LocalClusterHarness } from "./local-cluster-harness.ts";
+import { useSharedCluster } from "./shared-cluster.ts";
 
 /** Where documents meet the other features. The merge rules are tested in version/document.test.ts. */
 describe("cluster: documents on four nodes", function () {
   this.timeout(180_000);
-  const [harness, restored] = [new LocalClusterHarness(), new LocalClusterHarness()];
+  const harness = useSharedCluster();
+  const restored = new LocalClusterHarness();
   const nodes = harness.nodes(4);
   const connect = (endpoints: string[]): DynamoClient => new DynamoClient({ endpoints, timeoutMs: 20_000 });
   const client = connect(nodes.map((node) => node.client));
-  const run = (...args: string[]): Promise<CommandRun> =>
-    harness.command(4, [...args, "--timeout-ms", "20000"]);
+  const run = (...args: string[]): Promise<CommandRun> => harness.cli(4, args);
 
   function post(target: string, operations: object[], headers = {}, node = nodes[0]!): Promise<Response> {
     const url = `http://${node.client}/v1/kv/${target}`;
@@ -22,12 +23,11 @@ describe("cluster: documents on four nodes", function () {
   }
 
   before(async () => {
-    expectCode(await harness.up("--nodes", "4"), 0);
     expectCode(await run("bucket", "set", "latest", "--conflicts", "last-write-wins"), 0);
   });
   after(async () => {
     client.close();
-    await Promise.all([harness.remove(), restored.remove()]);
+    await restored.remove();
   });
 
   it("responds to an update as to a get, and with 204 if nothing is left", async () => {
@@ -136,15 +136,15 @@ describe("cluster: documents on four nodes", function () {
     await client.document("saved", "emptied").set("a", 1);
     await client.document("saved", "emptied").unset("a");
     const { expires } = (await client.get("saved", "cart")).current!;
-    const location = path.join(harness.directory, "backups");
+    const location = path.join(restored.directory, "backups");
     const { signedBy } = JSON.parse(
       expectCode(await run("backup", "--to", location, "-o", "json"), 0).out,
     ) as { signedBy: string };
-    const restore = ["restore", "--from", location, "--signed-by", signedBy];
+    const restore = ["restore", "--from", location, "--signed-by", signedBy, "--bucket", "saved"];
     await cart.increment(["items", "milk"], 100);
     expectCode(await run(...restore, "--replace"), 0);
     expectCode(await restored.up("--nodes", "1"), 0);
-    expectCode(await restored.command(1, [...restore, "--timeout-ms", "20000"]), 0);
+    expectCode(await restored.cli(1, restore), 0);
     const fresh = connect([restored.nodes(1)[0]!.client]);
     try {
       for (const each of [client, fresh]) {

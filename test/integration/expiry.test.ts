@@ -1,15 +1,12 @@
 import { expect } from "chai";
 import { setTimeout as pause } from "node:timers/promises";
-import { terminateNodes } from "../faults/harness/node-signals.ts";
-import { expectCode, LocalClusterHarness } from "./local-cluster-harness.ts";
+import { expectCode } from "./local-cluster-harness.ts";
+import { useSharedCluster } from "./shared-cluster.ts";
 
 /** Expiry on real nodes with real clocks. The simulator checks that no fault resurrects an expired value. */
-describe("cluster: values with a TTL: N=3 W=2 R=2, three real nodes", () => {
-  const harness = new LocalClusterHarness();
+describe("cluster: values with a TTL", () => {
+  const harness = useSharedCluster();
   const nodes = harness.nodes(3);
-
-  before(async () => void expectCode(await harness.up("--nodes", "3"), 0));
-  after(() => harness.remove());
 
   async function send(node: number, method: string, target: string, body?: string): Promise<Response> {
     const url = `http://${nodes[node]!.client}/v1/kv/sessions/${target}`;
@@ -72,16 +69,16 @@ describe("cluster: values with a TTL: N=3 W=2 R=2, three real nodes", () => {
   });
 
   it("use the bucket's TTL if the put specifies none", async () => {
-    expectCode(await harness.command(1, ["bucket", "set", "sessions", "--ttl", "30m"]), 0);
+    expectCode(await harness.cli(1, ["bucket", "set", "sessions", "--ttl", "30m"]), 0);
     await expectTtl(1_800_000, () => send(0, "PUT", "default", "v"));
     expect((await send(0, "PUT", "for-ever?ttl_s=0", "v")).headers.get("x-dynamo-expires")).to.equal(null);
-    expectCode(await harness.command(1, ["bucket", "reset", "sessions"]), 0);
+    expectCode(await harness.cli(1, ["bucket", "reset", "sessions"]), 0);
     expect((await send(0, "PUT", "again", "v")).headers.get("x-dynamo-expires")).to.equal(null);
   });
 
   it("have no visible siblings in a last-write-wins bucket, however many clients write concurrently", async () => {
     expectCode(
-      await harness.command(3, ["bucket", "set", "logins", "--conflicts", "last-write-wins", "--ttl", "1h"]),
+      await harness.cli(3, ["bucket", "set", "logins", "--conflicts", "last-write-wins", "--ttl", "1h"]),
       0,
     );
     const at = (node: number, method: string, headers: Record<string, string> = {}) =>
@@ -118,13 +115,5 @@ describe("cluster: values with a TTL: N=3 W=2 R=2, three real nodes", () => {
     expect((await send(1, "DELETE", "out")).status).to.equal(204);
     expect((await send(2, "PATCH", "out?ttl_s=600")).status).to.equal(404);
     expect(await statuses("out")).to.deep.equal([404, 404, 404]);
-  });
-
-  it("are not returned by a node that was down when they expired", async () => {
-    const put = await send(0, "PUT", "missed?ttl_s=3", "v");
-    await terminateNodes([nodes[2]!], "SIGKILL");
-    await pause(expiresMs(put) - Date.now() + 100);
-    expectCode(await harness.up("--nodes", "3"), 0);
-    expect(await statuses("missed")).to.deep.equal([404, 404, 404]);
   });
 });

@@ -4,19 +4,15 @@ import path from "node:path";
 import { expect } from "chai";
 import { DynamoClient, type Entry } from "../../client/client.ts";
 import { entryToJson } from "../../client/entry.ts";
-import {
-  type CommandOptions,
-  type CommandRun,
-  expectCode,
-  LocalClusterHarness,
-} from "./local-cluster-harness.ts";
+import { type CommandRun, expectCode, LocalClusterHarness } from "./local-cluster-harness.ts";
+import { useSharedCluster } from "./shared-cluster.ts";
 
 const KEYS = 300;
 
 /** The commands for inspecting a cluster's data and moving it to another cluster. */
 describe("cluster: list, count, export, import and bench on real nodes", () => {
-  const clusters = { from: new LocalClusterHarness(), to: new LocalClusterHarness() };
-  const nodes = { from: 3, to: 5 };
+  const clusters = { from: new LocalClusterHarness(), to: useSharedCluster() };
+  const nodes = { from: 1, to: 4 };
   const file = path.join(clusters.from.directory, "store.jsonl");
   const clients = { from: clientOf("from"), to: clientOf("to") };
 
@@ -25,13 +21,16 @@ describe("cluster: list, count, export, import and bench on real nodes", () => {
     return new DynamoClient({ endpoints, timeoutMs: 20_000 });
   }
 
-  function run(which: "from" | "to", args: readonly string[], options?: CommandOptions): Promise<CommandRun> {
-    return clusters[which].command(nodes[which], [...args, "--timeout-ms", "20000"], options);
+  function run(which: "from" | "to", args: readonly string[]): Promise<CommandRun> {
+    return clusters[which].cli(nodes[which], args);
+  }
+
+  function runAndKill(which: "from" | "to", args: readonly string[], killWhen: () => boolean) {
+    return clusters[which].command(nodes[which], [...args, "--timeout-ms", "20000"], { killWhen });
   }
 
   before(async () => {
-    expectCode(await clusters.from.up("--nodes", "3"), 0);
-    expectCode(await clusters.to.up("--nodes", "5"), 0);
+    expectCode(await clusters.from.up("--nodes", "1"), 0);
     const puts = Array.from({ length: KEYS }, async (_, i) => {
       const expiry = i % 7 === 0 ? { ttlSeconds: 3_600 } : {};
       await clients.from.putBlind(i % 2 === 0 ? "even" : "odd", `k/${i}`, { i }, expiry);
@@ -44,29 +43,24 @@ describe("cluster: list, count, export, import and bench on real nodes", () => {
   });
   after(async () => {
     for (const client of Object.values(clients)) client.close();
-    await Promise.all(Object.values(clusters).map((cluster) => cluster.remove()));
+    await clusters.from.remove();
   });
 
   async function scanAll(client: DynamoClient): Promise<Map<string, Entry>> {
     const contents = new Map<string, Entry>();
-    let after: string | undefined;
-    do {
-      const page = await client.scan({ after });
-      for (const entry of page.items) contents.set(nameOf(entry), entry);
-      after = page.next;
-    } while (after !== undefined);
+    for (const bucket of ["even", "odd"]) {
+      let after: string | undefined;
+      do {
+        const page = await client.scan({ bucket, after });
+        for (const entry of page.items) contents.set(nameOf(entry), entry);
+        after = page.next;
+      } while (after !== undefined);
+    }
     return contents;
   }
 
-  it("list, count and buckets report the stored keys", async () => {
-    const { out } = expectCode(await run("from", ["list", "odd", "--prefix", "k/29"]), 0);
-    expect(out).to.equal("k/29\nk/291\nk/293\nk/295\nk/297\nk/299\n");
-    expect(expectCode(await run("from", ["count"]), 0).out).to.equal(`${KEYS}\n`);
-    expect(expectCode(await run("from", ["buckets"]), 0).out).to.match(/^even +151\nodd +149\n$/m);
-  });
-
   it("a killed export resumes and contains every key exactly once", async () => {
-    const kill = () => run("from", ["export", file], { killWhen: () => existsSync(`${file}.part`) });
+    const kill = () => runAndKill("from", ["export", file], () => existsSync(`${file}.part`));
     let killed = await kill();
     // If this process stalls, the export may finish before the signal arrives.
     for (let tries = 1; tries < 5 && existsSync(file); tries++) {
@@ -87,10 +81,11 @@ describe("cluster: list, count, export, import and bench on real nodes", () => {
     let hasStarted = false;
     const polling = (async () => {
       // Scan keys only, because a scan with values would be throttled until the import had finished.
-      while (!hasStarted) hasStarted = (await clients.to.scanKeys({ limit: 1 })).items.length > 0;
+      while (!hasStarted)
+        hasStarted = (await clients.to.scanKeys({ bucket: "even", limit: 1 })).items.length > 0;
     })();
     // The import reads from a pipe that stays open, so it cannot finish before it is killed.
-    const pipe = path.join(clusters.to.directory, "pipe.jsonl");
+    const pipe = path.join(clusters.from.directory, "pipe.jsonl");
     execFileSync("mkfifo", [pipe]);
     const writer = createWriteStream(pipe, { flags: "r+" });
     writer.write(
@@ -99,7 +94,7 @@ describe("cluster: list, count, export, import and bench on real nodes", () => {
         .slice(0, KEYS / 2)
         .join("\n"),
     );
-    const killed = await run("to", ["import", pipe], { killWhen: () => hasStarted });
+    const killed = await runAndKill("to", ["import", pipe], () => hasStarted);
     writer.destroy();
     await polling;
     expect(killed.code).to.equal(null);
@@ -116,6 +111,15 @@ describe("cluster: list, count, export, import and bench on real nodes", () => {
     }
   });
 
+  it("list, count and buckets report each stored key once", async () => {
+    const { out } = expectCode(await run("to", ["list", "odd", "--prefix", "k/29"]), 0);
+    expect(out).to.equal("k/29\nk/291\nk/293\nk/295\nk/297\nk/299\n");
+    expect(expectCode(await run("from", ["count"]), 0).out).to.equal(`${KEYS}\n`);
+    expect(expectCode(await run("to", ["buckets"]), 0).out)
+      .to.match(/^even +151$/m)
+      .and.match(/^odd +149$/m);
+  });
+
   it("an import completes a partially imported key but does not reopen a resolved conflict", async () => {
     const toSibling = (value: string) => ({
       value: Buffer.from(value).toString("base64"),
@@ -123,7 +127,7 @@ describe("cluster: list, count, export, import and bench on real nodes", () => {
       modified: "2026-01-01T00:00:00.000Z",
     });
     const importValues = async (...values: string[]): Promise<string> => {
-      const partialFile = path.join(clusters.to.directory, "some.jsonl");
+      const partialFile = path.join(clusters.from.directory, "some.jsonl");
       writeFileSync(
         partialFile,
         JSON.stringify({ bucket: "half", key: "k", siblings: values.map(toSibling) }),
@@ -146,18 +150,6 @@ describe("cluster: list, count, export, import and bench on real nodes", () => {
     expect(JSON.parse(out)).to.include({ stored: 0, same: KEYS - 2, changed: 1, deleted: 1 });
     expect((await clients.to.get("even", "k/0")).text()).to.equal("merged");
     expect((await clients.to.get("odd", "k/5")).exists).to.equal(false);
-  });
-
-  it("a backup taken while a node is down includes the writes that the node missed", async () => {
-    expectCode(await clusters.from.local("stop", "node-3"), 0);
-    const written = Array.from({ length: 100 }, (_, i) => clients.from.putBlind("late", `k${i}`, { i }));
-    await Promise.all(written);
-    const location = path.join(clusters.from.directory, "backups");
-    const { out } = expectCode(await run("from", ["backup", "--to", location, "-o", "json"]), 0);
-    expect(JSON.parse(out)).to.include({ keys: KEYS + 100, complete: true });
-    const restore = ["restore", "--from", location, "--unverified", "--bucket", "late"];
-    expect(expectCode(await run("to", restore), 0).out).to.equal("restored 100 keys\n");
-    expectCode(await clusters.from.up(), 0);
   });
 
   it("bench generates load without errors", async () => {

@@ -1,6 +1,7 @@
 import path from "node:path";
 import { expect } from "chai";
-import { expectCode, LocalClusterHarness } from "./local-cluster-harness.ts";
+import { expectCode } from "./local-cluster-harness.ts";
+import { useSharedCluster } from "./shared-cluster.ts";
 
 interface Body {
   readonly items: readonly {
@@ -14,13 +15,10 @@ interface Body {
 
 /** Four nodes, so that each collection has a node that is not an owner. */
 describe("cluster: items on four real nodes", () => {
-  const harness = new LocalClusterHarness();
+  const harness = useSharedCluster();
   const nodes = harness.nodes(4);
-  const run = async (...args: string[]): Promise<string> => expectCode(await harness.command(4, args), 0).out;
+  const run = async (...args: string[]): Promise<string> => expectCode(await harness.cli(4, args), 0).out;
   let requests = 0;
-
-  before(async () => void expectCode(await harness.up("--nodes", "4"), 0));
-  after(() => harness.remove());
 
   /** Each request goes to the next node. */
   async function send(
@@ -135,14 +133,14 @@ describe("cluster: items on four real nodes", () => {
       ]);
     const original = await contents();
     const [file, backups] = [
-      path.join(harness.directory, "export.jsonl"),
-      path.join(harness.directory, "backups"),
+      path.join(harness.directory, "items.jsonl"),
+      path.join(harness.directory, "items-backups"),
     ];
     await run("export", file, "--bucket", "cli");
     await run("backup", "create", "--to", backups);
 
     await run("delete", ...item("a"));
-    expectCode(await harness.command(4, ["items", "cli", "k", "--delete"]), 2);
+    expectCode(await harness.cli(4, ["items", "cli", "k", "--delete"]), 2);
     expect(await run("items", "cli", "k", "--delete", "--prefix", "b")).to.equal("deleted 1 items\n");
     expect(JSON.parse(await run("import", file, "-o", "json"))).to.include({
       stored: 0,
@@ -157,23 +155,23 @@ describe("cluster: items on four real nodes", () => {
     });
 
     await run("items", "cli", "k", "--delete", "--all");
-    await run("restore", "--from", backups, "--replace");
+    await run("restore", "--from", backups, "--bucket", "cli", "--replace");
     expect(await contents()).to.deep.equal(original);
     expect(await run("get", "cli", "k")).to.equal("plain");
   });
 
   it("follow the settings of their bucket", async () => {
-    await run("bucket", "set", "latest", "--conflicts", "last-write-wins", "--ttl", "1h");
+    await run("bucket", "set", "newest", "--conflicts", "last-write-wins", "--ttl", "1h");
     const hasSettings = async (): Promise<boolean> =>
-      (await send("GET", "items/latest/k/a")).headers.has("x-dynamo-context");
+      (await send("GET", "items/newest/k/a")).headers.has("x-dynamo-context");
     for (let confirmed = 0; confirmed < nodes.length;) confirmed = (await hasSettings()) ? confirmed + 1 : 0;
-    await fill("latest/k", ["a", "a"]);
-    const { siblings } = (await send("GET", "items/latest/k")).body.items[0]!;
+    await fill("newest/k", ["a", "a"]);
+    const { siblings } = (await send("GET", "items/newest/k")).body.items[0]!;
     expect(siblings.map(({ expires }) => typeof expires)).to.deep.equal(["string"]);
   });
 
   it("need the permissions of their bucket, and a range delete needs both", async () => {
-    const out = await run("user", "add", "shop", "--write", "carts", "--read", "prices");
+    const out = await run("user", "add", "shop", "--write", "wishes", "--read", "prices");
     const headers = { Authorization: `Basic ${btoa(`shop:${/PASSWORD=(\S+)/.exec(out)![1]}`)}` };
     const status = async (method: string, target: string): Promise<number> => {
       for (;;) {
@@ -188,7 +186,7 @@ describe("cluster: items on four real nodes", () => {
       await status("GET", `${bucket}/k`),
       await status("DELETE", `${bucket}/k?all=true`),
     ];
-    expect(await statuses("carts")).to.deep.equal([204, 404, 200, 200]);
+    expect(await statuses("wishes")).to.deep.equal([204, 404, 200, 200]);
     expect(await statuses("prices")).to.deep.equal([403, 404, 200, 403]);
     expect(await statuses("other")).to.deep.equal([403, 403, 403, 403]);
   });

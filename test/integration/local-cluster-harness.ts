@@ -5,6 +5,7 @@ import path from "node:path";
 import { fileURLToPath } from "node:url";
 import { type LocalNode, localNodes } from "../../cli/local/layout.ts";
 import type * as NodeProcess from "../../cli/local/process.ts";
+import { cli } from "../unit/cli/run-cli.ts";
 import "./response-validation.ts";
 import "./long-timeouts.ts";
 import { reservePorts } from "./free-ports.ts";
@@ -13,7 +14,7 @@ import { reservePorts } from "./free-ports.ts";
  * Runs a real local cluster through the real CLI, in its own directory and on its own ports, so that it does
  * not interfere with other programs on the machine.
  */
-const MAIN = fileURLToPath(new URL("../../dist/cli/main.js", import.meta.url));
+export const CLI_MAIN = fileURLToPath(new URL("../../dist/cli/main.js", import.meta.url));
 /** Imports the compiled module, because it locates the node program relative to its own path. */
 const { startNode } = (await import(
   new URL("../../dist/cli/local/process.js", import.meta.url).href
@@ -44,7 +45,7 @@ export function dynamokv(
   args: readonly string[],
   { stdin = "", env = {}, killWhen }: CommandOptions = {},
 ): Promise<CommandRun> {
-  const child = spawn(process.execPath, [MAIN, ...args], {
+  const child = spawn(process.execPath, [CLI_MAIN, ...args], {
     stdio: ["pipe", "pipe", "pipe"],
     env: { ...process.env, ...env },
   });
@@ -85,15 +86,21 @@ export class LocalClusterHarness {
     return dynamokv(["local", command, "--dir", this.directory, ...extraArgs]);
   }
 
-  /** Runs a CLI command against the first `count` nodes. */
+  /** Runs a CLI command in this process, against the first `count` nodes. */
+  cli(count: number, args: readonly string[], { stdin = "" } = {}): Promise<CommandRun> {
+    return cli([...args, ...this.#connectionFlags(count), "--timeout-ms", "30000"], { stdin });
+  }
+
+  /** Like `cli`, but in a child process, which is slower and can be killed or given an environment. */
   command(count: number, args: readonly string[], options: CommandOptions = {}): Promise<CommandRun> {
+    return dynamokv([...args, ...this.#connectionFlags(count)], options);
+  }
+
+  #connectionFlags(count: number): string[] {
     const nodes = this.nodes(count);
     const urls = (port: "client" | "admin"): string => nodes.map((node) => `http://${node[port]}`).join(",");
-    const connectionFlags = ["--endpoint", urls("client"), "--admin", urls("admin")];
-    return dynamokv(
-      [...args, ...connectionFlags, "--secret-file", path.join(this.directory, "cluster-secret")],
-      options,
-    );
+    const secretFile = path.join(this.directory, "cluster-secret");
+    return ["--endpoint", urls("client"), "--admin", urls("admin"), "--secret-file", secretFile];
   }
 
   nodes(count: number): LocalNode[] {

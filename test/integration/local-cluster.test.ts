@@ -156,9 +156,9 @@ describe("local cluster of three nodes", () => {
   it("puts and deletes with --w 1 while two nodes are stopped", async () => {
     for (const name of ["node-2", "node-3"]) expectCode(await harness.local("stop", name), 0);
     try {
-      expectCode(await harness.command(1, ["put", "carts", "alone", "x", "--resolve", "--w", "1"]), 0);
-      expectCode(await harness.command(1, ["delete", "carts", "alone", "--w", "1"]), 0);
-      expectCode(await harness.command(1, ["get", "carts", "alone", "--r", "1"]), 3);
+      expectCode(await harness.cli(1, ["put", "carts", "alone", "x", "--resolve", "--w", "1"]), 0);
+      expectCode(await harness.cli(1, ["delete", "carts", "alone", "--w", "1"]), 0);
+      expectCode(await harness.cli(1, ["get", "carts", "alone", "--r", "1"]), 3);
     } finally {
       expectCode(await harness.up(), 0);
     }

@@ -1,6 +1,8 @@
 /** Helpers for sending requests to the nodes of a local cluster and for inspecting their processes. */
 import { readFileSync } from "node:fs";
+import { expect } from "chai";
 import type { LocalNode } from "../../cli/local/layout.ts";
+import { eventually } from "../unit/until.ts";
 
 interface KeyResponse {
   readonly status: number;
@@ -27,6 +29,23 @@ export async function sendRequest(
     context: response.headers.get("x-dynamo-context"),
     body: await response.text(),
   };
+}
+
+/** The status of a request for a key. `as` is "user:password", or empty for an anonymous request. */
+export async function statusAt(
+  { client }: LocalNode,
+  { method = "GET", bucket = "carts-1", as = "" } = {},
+): Promise<number> {
+  const headers: Record<string, string> = as === "" ? {} : { Authorization: `Basic ${btoa(as)}` };
+  const body = method === "PUT" ? "v" : null;
+  const response = await fetch(`http://${client}/v1/kv/${bucket}/a`, { method, headers, body });
+  await response.arrayBuffer();
+  return response.status;
+}
+
+export async function untilStatus(nodes: readonly LocalNode[], expected: number, as = ""): Promise<void> {
+  for (const node of nodes)
+    await eventually(async () => expect(await statusAt(node, { as }), node.name).to.equal(expected));
 }
 
 export function pidOf(node: LocalNode): number {

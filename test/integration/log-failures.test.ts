@@ -5,6 +5,7 @@ import type { Readable } from "node:stream";
 import { expect } from "chai";
 import { ENV } from "../../common/api/deployment.ts";
 import { SingleNode } from "./single-node.ts";
+import { until } from "../unit/until.ts";
 
 /** A node must keep serving even if its log reader has exited or the log's disk is full. */
 describe("cluster: a node that cannot write its log", () => {
@@ -68,10 +69,6 @@ describe("cluster: a node at log level debug", () => {
     expect(JSON.stringify(line)).to.not.include("confidential");
   });
 });
-
-async function until(condition: () => Promise<boolean>): Promise<void> {
-  while (!(await condition())) await new Promise((resolve) => setTimeout(resolve, 100));
-}
 
 async function waitForEvent(stream: Readable, event: string): Promise<Record<string, unknown>> {
   for await (const line of createInterface({ input: stream })) {

@@ -93,9 +93,13 @@ export async function exerciseAdminApi(api: ValidatingClient): Promise<void> {
         ...(body !== undefined && { body }),
       });
     }
-  await get(`/admin/v1/preference-list/{bucket}/{key}`, "/admin/v1/preference-list/documented/c");
-  await get(`/admin/v1/replica/{bucket}/{key}`, "/admin/v1/replica/documented/c");
-  await get(`/admin/v1/replica/{bucket}/{key}/{sort}`, "/admin/v1/replica/documented/c/1");
+  const { owners } = (await get(
+    "/admin/v1/preference-list/{bucket}/{key}",
+    "/admin/v1/preference-list/documented/c",
+  )) as { owners: { id: string }[] };
+  const onOwner = `?node=${owners[0]!.id}`;
+  await get("/admin/v1/replica/{bucket}/{key}", `/admin/v1/replica/documented/c${onOwner}`);
+  await get("/admin/v1/replica/{bucket}/{key}/{sort}", `/admin/v1/replica/documented/c/1${onOwner}`);
   const post = (path: string, status: number, body?: object): Promise<unknown> =>
     api.request(["post", path], { status, ...(body === undefined ? {} : { body: JSON.stringify(body) }) });
   await post("/admin/v1/anti-entropy", 200);
@@ -109,8 +113,10 @@ export async function exerciseAdminApi(api: ValidatingClient): Promise<void> {
     members: members.map((member) => member.id),
   });
   const { epoch, generation } = ring;
-  await post("/admin/v1/ring/plan", 409, { type: "leave", leaving: [id] });
-  await post("/admin/v1/ring/changes", 409, { changeId: "c", epoch, type: "leave", leaving: [id] });
+  // Too few members would remain.
+  const leave = { type: "leave", leaving: members.slice(2).map((member) => member.id) };
+  await post("/admin/v1/ring/plan", 409, leave);
+  await post("/admin/v1/ring/changes", 409, { changeId: "c", epoch, ...leave });
   await post("/admin/v1/ring/changes/cancel", 409, { changeId: "c" });
   await post("/admin/v1/ring/recover", 409, {
     survivors: members.map((member) => member.id),
@@ -122,8 +128,11 @@ export async function exerciseAdminApi(api: ValidatingClient): Promise<void> {
   await get("/admin/v1/buckets");
   await get("/admin/v1/quotas");
   await get("/admin/v1/ring");
-  const access = ["/admin/v1/access", { "If-Match": '"0"' }] as const;
-  const rules = (await get(access[0])) as object;
-  await api.request(["put", access[0]], { status: 200, body: JSON.stringify(rules), headers: access[1] });
+  const rules = await get("/admin/v1/access");
+  await api.request(["put", "/admin/v1/access"], {
+    status: 200,
+    body: JSON.stringify(rules),
+    headers: { "If-Match": api.lastEtag! },
+  });
   expect([...api.calledOperations]).to.have.members(api.operations);
 }

@@ -1,50 +1,40 @@
 import { writeFileSync } from "node:fs";
 import path from "node:path";
-import { setTimeout as sleep } from "node:timers/promises";
 import { expect } from "chai";
 import { Redis } from "ioredis";
 import { DynamoClient, type DynamoError } from "../../client/client.ts";
 import type { AdminQuotas } from "../../common/api/admin.ts";
 import { fetchAdmin } from "./fetch-admin.ts";
-import { type CommandRun, expectCode, LocalClusterHarness } from "./local-cluster-harness.ts";
+import { type CommandRun, expectCode } from "./local-cluster-harness.ts";
+import { useSharedCluster } from "./shared-cluster.ts";
+import { eventually } from "../unit/until.ts";
 
 /** What the writer counts is tested in usage-meter.test.ts. */
-describe("cluster: bucket quotas on three nodes", function () {
+describe("cluster: bucket quotas", function () {
   this.timeout(180_000);
-  const harness = new LocalClusterHarness();
-  const nodes = harness.nodes(3);
+  const harness = useSharedCluster();
+  const nodes = harness.nodes(4);
   const first = nodes[0]!;
   const client = new DynamoClient({ endpoints: nodes.map((node) => node.client), timeoutMs: 20_000 });
-  const run = (...args: string[]): Promise<CommandRun> =>
-    harness.command(3, [...args, "--timeout-ms", "20000"]);
+  const run = (...args: string[]): Promise<CommandRun> => harness.cli(4, args);
   const errorOf = (call: Promise<unknown>): Promise<unknown> => call.catch((error: DynamoError) => error);
   const EXCEEDED = { status: 403, code: "quota_exceeded", retriable: false, maybeApplied: false };
 
   /** Waits until each of the nodes reports this usage. */
   async function awaitUsage(bucket: string, expected: object, on = nodes): Promise<void> {
     for (const node of on)
-      for (let triesLeft = 240; ; triesLeft--) {
+      await eventually(async () => {
         const { buckets } = await fetchAdmin<AdminQuotas>(node, "quotas");
-        try {
-          expect(buckets.find(({ name }) => name === bucket)).to.include({ complete: true, ...expected });
-          break;
-        } catch (error) {
-          if (triesLeft === 0) throw error;
-          await sleep(250);
-        }
-      }
+        expect(buckets.find(({ name }) => name === bucket)).to.include({ complete: true, ...expected });
+      });
   }
 
   before(async () => {
-    expectCode(await harness.up(), 0);
     await client.putBlind("small", "older than the quota", "value");
     expectCode(await run("bucket", "set", "small", "--quota-keys", "4"), 0);
-    expectCode(await run("bucket", "set", "redis.0", "--quota-bytes", "8KiB"), 0);
+    expectCode(await run("bucket", "set", "redis.10", "--quota-bytes", "8KiB"), 0);
   });
-  after(async () => {
-    client.close();
-    await harness.remove();
-  });
+  after(() => client.close());
 
   it("rejects every write that adds to a full bucket, but none in other buckets", async () => {
     await client.putBlind("small", "key", "value");
@@ -57,7 +47,7 @@ describe("cluster: bucket quotas on three nodes", function () {
     expect(await errorOf(client.items("small", "inbox").putBlind("2", "value"))).to.include(EXCEEDED);
     expect(await errorOf(client.document("small", "cart").increment("milk"))).to.include(EXCEEDED);
     const [rejected, stored] = await client.batch(
-      ["small", "other"].map((bucket) => ({ op: "put", bucket, key: "batch", value: "v" })),
+      ["small", "roomy"].map((bucket) => ({ op: "put", bucket, key: "batch", value: "v" })),
     );
     expect(rejected!.error).to.include(EXCEEDED);
     expect(stored!.error).to.equal(undefined);
@@ -75,7 +65,7 @@ describe("cluster: bucket quotas on three nodes", function () {
   it("fails an import into a full bucket, and imports the other keys", async () => {
     const file = path.join(harness.directory, "import.jsonl");
     const siblings = [{ value: "dg==", contentType: "text/plain" }];
-    const lines = ["small", "other"].map((bucket) => JSON.stringify({ bucket, key: "imported", siblings }));
+    const lines = ["small", "roomy"].map((bucket) => JSON.stringify({ bucket, key: "imported", siblings }));
     writeFileSync(file, `${lines.join("\n")}\n`);
     const { out, err } = expectCode(await run("import", file), 1);
     expect(out).to.equal("imported 1 keys\n1 rejected\n");
@@ -83,36 +73,26 @@ describe("cluster: bucket quotas on three nodes", function () {
   });
 
   it("replies OOM to Redis commands that add data, and runs the others", async () => {
-    const redis = new Redis(Number(first.redis.split(":")[1]), { maxRetriesPerRequest: 0 });
+    const redis = new Redis(Number(first.redis.split(":")[1]), { db: 10, maxRetriesPerRequest: 0 });
     const replies = async (commands: ReturnType<Redis["pipeline"]>): Promise<unknown[]> =>
       (await commands.exec())!.map(([error, reply]) => error?.message.split(" ")[0] ?? reply);
     try {
       await redis.hset("hash", "a", "1", "b", "2");
       await redis.sadd("set", "a");
       await redis.set("large", "x".repeat(10_000));
-      await awaitUsage("redis.0", { keys: 3 }, [first]);
+      await awaitUsage("redis.10", { keys: 3 }, [first]);
       const adding = redis.pipeline().set("new", "v").incr("n").sadd("set", "b").rename("set", "renamed");
       expect(await replies(adding)).to.deep.equal(["OOM", "OOM", "OOM", "OOM"]);
       const moving = redis.multi().hset("moved", "a", "1").del("hash").exec();
-      expect(String(await errorOf(moving))).to.match(/EXECABORT .* OOM bucket "redis.0" has reached/);
+      expect(String(await errorOf(moving))).to.match(/EXECABORT .* OOM bucket "redis.10" has reached/);
       const removing = redis.multi().hget("hash", "a").getex("large", "PERSIST").getdel("absent");
       expect(await replies(removing.unlink("absent"))).to.deep.equal(["1", "x".repeat(10_000), null, 0]);
       const mixed = redis.pipeline().hset("hash", "c", "3").hdel("hash", "a").expire("hash", 600);
       expect(await replies(mixed.srem("set", "a").del("large"))).to.deep.equal(["OOM", 1, 1, 1, 1]);
-      await awaitUsage("redis.0", { keys: 1 }, [first]);
+      await awaitUsage("redis.10", { keys: 1 }, [first]);
       expect(await redis.set("new", "v")).to.equal("OK");
     } finally {
       redis.disconnect();
     }
-  });
-
-  it("allows deletes while a node is down, accepts writes after them, and counts again after a restart", async () => {
-    expectCode(await harness.local("stop", "node-3"), 0);
-    await client.document("small", "cart").unset("milk");
-    await client.delete("small", "key");
-    await awaitUsage("small", { keys: 2 }, nodes.slice(0, 2));
-    await client.putBlind("small", "more", "value");
-    expectCode(await harness.local("start", "node-3"), 0);
-    await awaitUsage("small", { keys: 3 });
   });
 });

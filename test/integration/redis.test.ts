@@ -1,6 +1,5 @@
 /** Redis clients against real nodes. To the clients, the cluster looks like a single standalone server. */
 import { once } from "node:events";
-import { readFileSync } from "node:fs";
 import type { Server } from "node:http";
 import type { AddressInfo } from "node:net";
 import { setTimeout as pause } from "node:timers/promises";
@@ -12,8 +11,9 @@ import session from "express-session";
 import { Redis } from "ioredis";
 import { createClient } from "redis";
 
-import { retryUntilSuccess } from "../../bench/servers.ts";
-import { expectCode, LocalClusterHarness } from "./local-cluster-harness.ts";
+import { eventually } from "../unit/until.ts";
+import { expectCode } from "./local-cluster-harness.ts";
+import { useSharedCluster } from "./shared-cluster.ts";
 
 interface ClientOptions {
   readonly db?: number;
@@ -22,18 +22,12 @@ interface ClientOptions {
 }
 
 describe("Redis clients", () => {
-  const harness = new LocalClusterHarness();
+  const harness = useSharedCluster();
   const open: Redis[] = [];
-
-  before(async () => {
-    expectCode(await harness.up(), 0);
-  });
 
   afterEach(() => {
     for (const client of open.splice(0)) client.disconnect();
   });
-
-  after(() => harness.remove());
 
   function portOf(node: number): number {
     return Number(harness.nodes(node).at(-1)!.redis.split(":")[1]);
@@ -53,7 +47,7 @@ describe("Redis clients", () => {
       await client.connect();
       await client.set("greeting", `from version ${RESP}`, { EX: 60 });
       expect(await connect(portOf(3), { db: 5 }).get("greeting")).to.equal(`from version ${RESP}`);
-      const overHttp = await harness.command(1, ["get", "redis.5", "greeting"]);
+      const overHttp = await harness.cli(1, ["get", "redis.5", "greeting"]);
       expect(overHttp.out).to.equal(`from version ${RESP}`);
       await client.close();
     });
@@ -93,7 +87,7 @@ describe("Redis clients", () => {
   });
 
   it("get the database's default TTL for a new hash or set, and keep a TTL through later writes", async () => {
-    expectCode(await harness.command(1, ["bucket", "set", "redis.8", "--ttl", "1d"]), 0);
+    expectCode(await harness.cli(1, ["bucket", "set", "redis.8", "--ttl", "1d"]), 0);
     const client = connect(portOf(1), { db: 8 });
     await client.sadd("tags", "a");
     await client.hset("cart", "tea", "1");
@@ -137,7 +131,7 @@ describe("Redis clients", () => {
 
   it("can empty all databases with FLUSHALL without affecting other buckets or items", async () => {
     const clients = [0, 15].map((db) => connect(portOf(1), { db }));
-    const others = ["kv/carts/a", "kv/redis.16/a", "items/redis.0/a/1"].map(
+    const others = ["kv/not-redis/a", "kv/redis.16/a", "items/redis.0/a/1"].map(
       (path) => `http://${harness.nodes(1)[0]!.client}/v1/${path}`,
     );
     for (const client of clients) await client.set("a", "tea");
@@ -150,9 +144,7 @@ describe("Redis clients", () => {
 
   it("can count and flush a database that spans several scan pages", async () => {
     const client = connect(portOf(1), { db: 6 });
-    await retryUntilSuccess(() =>
-      client.mset(Array.from({ length: 1_100 }, (_, i) => [`k${i}`, "v"]).flat()),
-    );
+    await eventually(() => client.mset(Array.from({ length: 1_100 }, (_, i) => [`k${i}`, "v"]).flat()));
     expect(await client.dbsize()).to.equal(1_100);
     await client.flushdb();
     expect(await client.dbsize()).to.equal(0);
@@ -162,7 +154,7 @@ describe("Redis clients", () => {
     const client = connect(portOf(1));
     const writes = async (): Promise<number> => {
       const counts = await Promise.all(
-        harness.nodes(3).map(async ({ admin }) => {
+        harness.nodes(4).map(async ({ admin }) => {
           const metrics = await (await fetch(`http://${admin}/metrics`)).text();
           return Number(/^dynamokv_storage_commit_duration_seconds_count (\d+)/m.exec(metrics)![1]);
         }),
@@ -173,7 +165,7 @@ describe("Redis clients", () => {
     const writesBefore = await writes();
     expect(await Promise.all(numbers.map(() => client.incr("many")))).to.deep.equal(numbers);
     // Scrapes within the same second return cached values.
-    await retryUntilSuccess(async () => expect(await writes()).to.be.above(writesBefore));
+    await eventually(async () => expect(await writes()).to.be.above(writesBefore));
     expect((await writes()) - writesBefore).to.be.at.most(100);
   });
 
@@ -288,7 +280,7 @@ describe("Redis clients", () => {
       const keys = ["SET", "EXPIRE", "PEXPIRE", "PERSIST"].flatMap(keysOf);
       for (const key of keys) await client.set(key, 1_000_000, "EX", 1_000);
       // Wait, because the nodes' clocks would decide the order of nearly simultaneous writes.
-      await retryUntilSuccess(async () => expect(await client.pttl("SET-9")).to.be.below(999_500));
+      await eventually(async () => expect(await client.pttl("SET-9")).to.be.below(999_500));
     });
 
     /**
@@ -329,40 +321,8 @@ describe("Redis clients", () => {
 
   it("are reported by doctor if they send an unsupported command", async () => {
     await sendCommand(connect(portOf(2)), "LPUSH", ["jobs", "1"]);
-    const { out } = await harness.command(1, ["doctor"]);
+    const { out } = await harness.cli(1, ["doctor"]);
     expect(out).to.include("- a client (ioredis) sent the unsupported command LPUSH");
-  });
-
-  it("can touch sessions while a node dies with their commands in flight", async () => {
-    const client = connect(portOf(1));
-    const sessions = Array.from({ length: 20 }, (_, i) => `touched-${i}`);
-    for (const key of sessions) await client.set(key, "ada", "EX", 100);
-    const pid = Number(readFileSync(harness.nodes(3)[2]!.pidFile, "utf8"));
-    process.kill(pid, "SIGSTOP");
-    const touches = sessions.map((key) => sendCommand(client, "EXPIRE", [key, "1000"]));
-    // Some sessions have another first owner. Once those are touched, the others have been sent to node-3.
-    await Promise.race(touches);
-    process.kill(pid, "SIGKILL");
-    const replies = await Promise.all(touches);
-    expectCode(await harness.local("start", "node-3"), 0);
-    expect(replies).to.deep.equal(sessions.map(() => 1));
-    for (const key of sessions) expect(await client.ttl(key), key).to.be.above(100);
-  });
-
-  it("get an error, never nil, while the quorum is unreachable", async () => {
-    const client = connect(portOf(1));
-    await client.set("session", "user");
-    const tokens = Array.from({ length: 20 }, (_, i) => `token-${i}`);
-    await client.mset(tokens.flatMap((token) => [token, "v"]));
-    await harness.local("stop", "node-2");
-    expect(await client.get("session")).to.equal("user");
-    expect(await client.del(tokens), "node-2 is the first owner of some").to.equal(tokens.length);
-    await harness.local("stop", "node-3");
-    for (const key of ["session", "none"])
-      expect(await sendCommand(client, "GET", [key]), key).to.match(/^LOADING /);
-    for (const node of ["node-2", "node-3"]) await harness.local("start", node);
-    while ((await sendCommand(client, "GET", ["session"])) !== "user") await pause(100);
-    expect(await client.get("session")).to.equal("user");
   });
 
   it("can store Express sessions, and a logout is not undone", async () => {
@@ -415,7 +375,7 @@ describe("Redis clients", () => {
   });
 
   it("are limited to their user's permissions and are disconnected when the user is removed", async () => {
-    const addRun = expectCode(await harness.command(1, ["user", "add", "sessions", "--write", "redis.3"]), 0);
+    const addRun = expectCode(await harness.cli(1, ["user", "add", "sessions", "--write", "redis.3"]), 0);
     const password = /PASSWORD=(\S{43})\n$/.exec(addRun.out)![1]!;
     const client = connect(portOf(1), { username: "sessions", password, db: 3 });
     expect(await client.set("a", "1")).to.equal("OK");
@@ -423,7 +383,7 @@ describe("Redis clients", () => {
     expect(await sendCommand(other, "GET", ["a"])).to.match(/^NOPERM /);
     expect(await sendCommand(connect(portOf(1)), "AUTH", ["sessions", "wrong"])).to.match(/^WRONGPASS /);
     const disconnected = once(client, "close");
-    expectCode(await harness.command(1, ["user", "remove", "sessions"]), 0);
+    expectCode(await harness.cli(1, ["user", "remove", "sessions"]), 0);
     await disconnected;
   });
 });

@@ -1,6 +1,7 @@
 import { expect } from "chai";
 import { ENV } from "../../common/api/deployment.ts";
 import { SingleNode } from "./single-node.ts";
+import { eventually } from "../unit/until.ts";
 
 describe("cluster: a node that receives SIGTERM", () => {
   const node = new SingleNode();
@@ -8,8 +9,7 @@ describe("cluster: a node that receives SIGTERM", () => {
 
   it("skips the shutdown delay if it has no ring, because no client can be routed to it", async () => {
     await node.spawn({ env: { [ENV.shutdownDelayMs]: "600000" } });
-    while (Number.isNaN(await node.metric("dynamokv_ring_epoch").catch(() => Number.NaN)))
-      await new Promise((resolve) => setTimeout(resolve, 50));
+    await eventually(async () => !Number.isNaN(await node.metric("dynamokv_ring_epoch")));
     expect(await node.terminate("SIGTERM")).to.equal(0);
   });
 });

@@ -1,6 +1,7 @@
 import { expect } from "chai";
 import { createInterface } from "node:readline";
 import { SingleNode } from "./single-node.ts";
+import { until } from "../unit/until.ts";
 
 /** Scripts that rotate logs or reload daemons send signals that a node does not use. */
 describe("cluster: a node that receives unrelated signals", () => {
@@ -18,7 +19,7 @@ describe("cluster: a node that receives unrelated signals", () => {
     });
     await node.waitUntilServing();
     for (const signal of ["SIGHUP", "SIGUSR1", "SIGUSR2", "SIGPIPE"] as const) node.child!.kill(signal);
-    while (node.isRunning && ignored.size < 3) await new Promise((resolve) => setTimeout(resolve, 20));
+    await until(() => !node.isRunning || ignored.size === 3);
     expect(await node.roundTrips("signals")).to.equal(true);
     expect([...ignored]).to.have.members(["SIGHUP", "SIGUSR1", "SIGUSR2"]);
     expect(errors).to.equal("");

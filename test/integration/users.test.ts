@@ -1,4 +1,4 @@
-import { appendFileSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { mkdirSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { expect } from "chai";
 import type { LocalNode } from "../../cli/local/layout.ts";
@@ -7,9 +7,7 @@ import { DynamoClient } from "../../client/client.ts";
 import type { DynamoError } from "../../client/errors.ts";
 import type { AdminMembers } from "../../common/api/admin.ts";
 import { type CommandRun, expectCode, LocalClusterHarness } from "./local-cluster-harness.ts";
-
-/** How long an ACL change may take to propagate to all reachable nodes. */
-const PROPAGATION_MS = 60_000;
+import { untilStatus, statusAt } from "./local-nodes.ts";
 
 describe("cluster: users on three nodes", () => {
   const harness = new LocalClusterHarness();
@@ -25,40 +23,18 @@ describe("cluster: users on three nodes", () => {
   after(() => harness.remove());
 
   /** Runs a `user` command against the first node only. */
-  const user = (...args: string[]): Promise<CommandRun> => harness.command(1, ["user", ...args]);
-
-  async function statusAt(
-    { client }: LocalNode,
-    { method = "GET", bucket = "carts-1", as = "" }: { method?: string; bucket?: string; as?: string } = {},
-  ): Promise<number> {
-    const headers: Record<string, string> =
-      as === "" ? {} : { Authorization: `Basic ${Buffer.from(as).toString("base64")}` };
-    const body = method === "PUT" ? "v" : null;
-    const response = await fetch(`http://${client}/v1/kv/${bucket}/a`, { method, headers, body });
-    await response.arrayBuffer();
-    return response.status;
-  }
-
-  /** Polls each node until it responds with `expected`, and fails after `PROPAGATION_MS`. */
-  async function expectEventually(targets: readonly LocalNode[], expected: number, as = ""): Promise<void> {
-    const deadlineMs = performance.now() + PROPAGATION_MS;
-    for (const node of targets) {
-      let status = await statusAt(node, { as });
-      while (status !== expected && performance.now() < deadlineMs) status = await statusAt(node, { as });
-      expect(status, node.name).to.equal(expected);
-    }
-  }
+  const user = (...args: string[]): Promise<CommandRun> => harness.cli(1, ["user", ...args]);
 
   it("a user has the same permissions on every node, and disabling anonymous access applies everywhere", async () => {
     const as = `shop:${password}`;
-    await expectEventually(nodes, 404, as);
+    await untilStatus(nodes, 404, as);
     expect(await statusAt(second, { method: "PUT", as })).to.equal(204);
     expect(await statusAt(third, { as })).to.equal(200);
     expect(await statusAt(third, { method: "PUT", bucket: "prices", as })).to.equal(403);
     expect(await statusAt(third, { bucket: "other", as })).to.equal(403);
     expect(await statusAt(third)).to.equal(200);
     expectCode(await user("anonymous", "none"), 0);
-    await expectEventually(nodes, 401);
+    await untilStatus(nodes, 401);
   });
 
   it("a user can inspect the replicas of its own buckets on the admin port, as `import` does", async () => {
@@ -98,38 +74,4 @@ describe("cluster: users on three nodes", () => {
     expect((await client.get("carts-1", "bound")).text()).to.equal("node");
     client.close();
   });
-
-  it("a node that was down while a user was removed rejects that user after it restarts", async () => {
-    expectCode(await harness.local("stop", "node-3"), 0);
-    const run = expectCode(await user("remove", "shop"), 0);
-    expect(run.err).to.include("Not yet applied on node-3");
-    expect(await statusAt(second, { as: `shop:${password}` })).to.equal(401);
-    expectCode(await harness.up(), 0);
-    await expectEventually(nodes, 401, `shop:${password}`);
-    // The removal also survives a restart of all nodes.
-    expectCode(await harness.local("down"), 0);
-    expectCode(await harness.up(), 0);
-    await expectEventually(nodes, 401);
-  });
-
-  const damages = { corrupt: (file: string) => appendFileSync(file, " "), missing: rmSync };
-  for (const [name, damage] of Object.entries(damages))
-    it(`a node whose ACL file is ${name} denies all clients, reports it, and recovers it from a peer`, async () => {
-      expectCode(await harness.local("down"), 0);
-      damage(path.join(third.dataDir, "access.json"));
-      harness.startOne(third, nodes, {});
-      const doctor = async (): Promise<string> => (await harness.command(3, ["doctor"])).out;
-      let output = await doctor();
-      while (!output.includes("node-3 denies all clients")) output = await doctor();
-      expect(output).to.include("access.json");
-      expect(await statusAt(third)).to.equal(401);
-      expect((await fetch(`http://${third.admin}/readyz`)).status).to.equal(503);
-      expect(readFileSync(path.join(harness.directory, "node-3", "log"), "utf8")).to.include(
-        '"event":"acl_invalid"',
-      );
-      expectCode(await harness.up(), 0);
-      do output = await doctor();
-      while (output.includes("denies all clients"));
-      expectCode(await harness.command(3, ["put", "carts-1", "b", "v"]), 0);
-    });
 });

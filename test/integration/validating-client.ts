@@ -8,6 +8,8 @@ import { OpenApiValidator } from "./openapi-validator.ts";
 export class ValidatingClient {
   /** The IDs of the operations that have been called. */
   readonly calledOperations = new Set<string>();
+  /** The ETag of the latest response. */
+  lastEtag: string | null = null;
   readonly #url: string;
   readonly #validator: OpenApiValidator;
   readonly #headers: Readonly<Record<string, string>>;
@@ -43,6 +45,7 @@ export class ValidatingClient {
     const contentType = response.headers.get("content-type") ?? "";
     const received = { method, target, status, contentType, text };
     expect(this.#validator.differences(received), description).to.deep.equal([]);
+    this.lastEtag = response.headers.get("etag");
     this.calledOperations.add(this.#validator.operationOf(received)!.operationId);
     return contentType.includes("json") ? (JSON.parse(text) as unknown) : text;
   }

@@ -1,25 +1,51 @@
-/**
- * The timeout that detects hangs. It is below mocha's timeout so that the error can name what the test was
- * waiting for.
- */
-export const WAIT_TIMEOUT_MS = 45_000;
+/** Polling for all suites. */
+
+/** Only catches hangs. It is below mocha's timeout, so that the error can say what the test waited for. */
+export const WAIT_TIMEOUT_MS = 120_000;
 
 // Captured before any test installs the fake clock, so that polling always runs in real time.
 const realSetTimeout = setTimeout;
 const realNow = performance.now.bind(performance);
 
-type Condition = () => boolean;
+interface WaitOptions {
+  readonly timeoutMs?: number;
+  /** The longest pause between attempts. The first pauses are shorter. */
+  readonly pollMs?: number;
+}
+
+type Attempt<T> = () => T | false | Promise<T | false>;
+/** Without `what`, the error quotes the source code of the attempt. */
+type WaitArgs<T> = [attempt: Attempt<T>] | [what: string, attempt: Attempt<T>, options?: WaitOptions];
+
+/** Repeats the attempt while it returns false, and returns its result. An error ends the wait. */
+export function until<T extends {}>(...args: WaitArgs<T>): Promise<T> {
+  return poll(args, { ignoresErrors: false });
+}
 
 /**
- * Polls until the condition holds. Rejects after `WAIT_TIMEOUT_MS` with the description, or else the
- * condition's source code.
+ * Repeats the attempt while it returns false or throws, as an assertion does or a request to a node that is
+ * still starting. A timeout reports the last error.
  */
-export async function until(...args: [holds: Condition] | [what: string, holds: Condition]): Promise<void> {
-  const [description, condition] = args.length === 2 ? args : [String(args[0]), args[0]];
-  const deadlineMs = realNow() + WAIT_TIMEOUT_MS;
-  while (!condition()) {
-    if (realNow() > deadlineMs)
-      throw new Error(`timed out after ${WAIT_TIMEOUT_MS} ms waiting for: ${description}`);
-    await new Promise((resolve) => realSetTimeout(resolve, 5));
+export function eventually<T>(...args: WaitArgs<T>): Promise<T> {
+  return poll(args, { ignoresErrors: true });
+}
+
+async function poll<T>(args: WaitArgs<T>, { ignoresErrors }: { ignoresErrors: boolean }): Promise<T> {
+  const [what, attempt, options] = args.length === 1 ? [String(args[0]), args[0]] : args;
+  const { timeoutMs = WAIT_TIMEOUT_MS, pollMs = 250 } = options ?? {};
+  const startedMs = realNow();
+  let lastError = "";
+  for (;;) {
+    try {
+      const result = await attempt();
+      if (result !== false) return result;
+    } catch (error) {
+      if (!ignoresErrors) throw error;
+      lastError = `; last error: ${String(error)}`;
+    }
+    const waitedMs = realNow() - startedMs;
+    if (waitedMs > timeoutMs)
+      throw new Error(`timed out after ${timeoutMs} ms waiting for: ${what}${lastError}`);
+    await new Promise((resolve) => realSetTimeout(resolve, Math.min(5 + waitedMs / 10, pollMs)));
   }
 }

@@ -5,7 +5,7 @@ import { expect } from "chai";
 import { terminateNodes } from "../../faults/harness/node-signals.ts";
 import { ScriptedServer } from "../../unit/client/scripted-server.ts";
 import { reservePorts } from "../free-ports.ts";
-import type { LocalClusterHarness } from "../local-cluster-harness.ts";
+import { expectCode, type LocalClusterHarness } from "../local-cluster-harness.ts";
 import { type Addresses, loadClientCases, type ClientRunner } from "./client-case.ts";
 
 const CASE_TIMEOUT_MS = 20_000;
@@ -13,10 +13,7 @@ const UNRESPONSIVE_TIMEOUT_MS = 300;
 /** Long enough for the first updates, so that the client has open connections to the node that is killed. */
 const KILL_AFTER_MS = 100;
 
-/**
- * Declares the conformance tests that every client must pass. `harness` runs three nodes, and the last test
- * kills one.
- */
+/** Declares the conformance tests that every client must pass. `harness` runs at least three nodes. */
 export function describeClientCases(harness: LocalClusterHarness, startRunner: () => ClientRunner): void {
   describe("client conformance cases", () => {
     const nodes = harness.nodes(3);
@@ -55,7 +52,7 @@ export function describeClientCases(harness: LocalClusterHarness, startRunner: (
     });
 
     it("an update applies the bucket's TTL to a new key, but not to a value without expiry", async () => {
-      const { code } = await harness.command(1, ["bucket", "set", "expiring", "--ttl", "10m"]);
+      const { code } = await harness.cli(1, ["bucket", "set", "expiring", "--ttl", "10m"]);
       expect(code).to.equal(0);
       const steps = [
         { do: "replace", key: "new", expires: true },
@@ -87,15 +84,34 @@ export function describeClientCases(harness: LocalClusterHarness, startRunner: (
       expect(node.requests[1]!.body.toString()).to.include("k%2F1").and.not.include("k%2F0");
     });
 
-    for (const { name, at = "cluster", killsANode, steps } of loadClientCases())
+    for (const { name, at = "cluster", steps } of loadClientCases().filter((each) => !each.killsANode))
       it(name, async () => {
         const timeoutMs = at === "silent" ? UNRESPONSIVE_TIMEOUT_MS : CASE_TIMEOUT_MS;
-        await Promise.all([
-          runner.run({ bucket: runner.language, endpoints: addresses[at], timeoutMs, steps }),
-          killsANode === true
-            ? pause(KILL_AFTER_MS).then(() => terminateNodes(nodes.slice(2), "SIGKILL"))
-            : undefined,
-        ]);
+        await runner.run({ bucket: runner.language, endpoints: addresses[at], timeoutMs, steps });
+      });
+  });
+}
+
+/** Declares the conformance tests that kill the third of the three nodes of `harness`, and leave it down. */
+export function describeClientFailover(harness: LocalClusterHarness, startRunner: () => ClientRunner): void {
+  describe("client conformance cases with a failing node", () => {
+    const nodes = harness.nodes(3);
+    const endpoints = nodes.map(({ client }) => `http://${client}`);
+    for (const { name, steps } of loadClientCases().filter((each) => each.killsANode))
+      it(name, async () => {
+        expectCode(await harness.up(), 0);
+        const runner = startRunner();
+        const run = { bucket: runner.language, endpoints, timeoutMs: CASE_TIMEOUT_MS };
+        try {
+          // A runner in another process must have started before the pause begins.
+          await runner.run({ ...run, steps: [] });
+          await Promise.all([
+            runner.run({ ...run, steps }),
+            pause(KILL_AFTER_MS).then(() => terminateNodes(nodes.slice(2), "SIGKILL")),
+          ]);
+        } finally {
+          runner.close();
+        }
       });
   });
 }
