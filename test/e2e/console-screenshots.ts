@@ -13,6 +13,7 @@ import { DynamoClient } from "../../client/client.ts";
 import { terminateNodes } from "../faults/harness/node-signals.ts";
 import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
 import { serveFakeCluster } from "./fake-cluster.ts";
+import { until } from "../unit/until.ts";
 
 const WIDTHS = { wide: 1_360, narrow: 390 };
 const MAX_WAIT_MS = 60_000;
@@ -138,13 +139,4 @@ async function takeScreenshots(page: Page, state: string): Promise<void> {
 async function generateLoad(): Promise<void> {
   for (let i = 0; !shutdown.signal.aborted; i++)
     await Promise.allSettled([client.update("sessions", `user-${i}`, () => i), sleep(PAUSE_MS)]);
-}
-
-async function until(condition: () => Promise<boolean>): Promise<void> {
-  const deadlineMs = performance.now() + MAX_WAIT_MS;
-  while (!(await condition())) {
-    if (performance.now() > deadlineMs)
-      throw new Error(`the nodes did not bootstrap a ring within ${MAX_WAIT_MS} ms`);
-    await sleep(PAUSE_MS);
-  }
 }

@@ -9,13 +9,12 @@ import type { AdminPartitions, AdminRepair, AdminReplica } from "../../common/ap
 import { fetchAdmin } from "../integration/fetch-admin.ts";
 import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
 import { terminateNodes } from "./harness/node-signals.ts";
+import { eventually, until } from "../unit/until.ts";
 
 /**
  * Replicas converge without reads or hints after a node restarts with missing or rolled-back databases. Equal
  * Merkle roots prove convergence, and the metrics show how much data was transferred.
  */
-const MAX_SYNC_MS = 120_000;
-const POLL_MS = 200;
 const PUT_CONCURRENCY = 32;
 
 describe("cluster: anti-entropy: N=3 on three nodes", function () {
@@ -123,9 +122,8 @@ describe("cluster: anti-entropy: N=3 on three nodes", function () {
 });
 
 /** Waits until all nodes have the same key counts and Merkle roots. Returns the first node's partitions. */
-async function untilInSync(nodes: readonly LocalNode[]): Promise<AdminPartitions["partitions"]> {
-  const deadlineMs = performance.now() + MAX_SYNC_MS;
-  for (;;) {
+function untilInSync(nodes: readonly LocalNode[]): Promise<AdminPartitions["partitions"]> {
+  return eventually("the replicas are in sync", async () => {
     const [one, ...others] = await Promise.all(
       nodes.map((node) => fetchAdmin<AdminPartitions>(node, "partitions")),
     );
@@ -134,25 +132,20 @@ async function untilInSync(nodes: readonly LocalNode[]): Promise<AdminPartitions
         ({ root, keys }, i) => root !== one!.partitions[i]!.root || keys !== one!.partitions[i]!.keys,
       ),
     );
-    if (differing.length === 0) return one!.partitions;
-    if (performance.now() > deadlineMs)
-      throw new Error(`${differing.length} partitions still differ after ${MAX_SYNC_MS} ms`);
-    await new Promise((resolve) => setTimeout(resolve, POLL_MS));
-  }
+    expect(differing.length, "partitions that differ").to.equal(0);
+    return one!.partitions;
+  });
 }
 
 /**
  * Waits until the metric reaches `expected` and returns its value. An exchange is counted when it finishes,
  * slightly after its last row has made the roots equal.
  */
-async function waitForMovedRecords(nodes: readonly LocalNode[], expected: number): Promise<number> {
-  const deadlineMs = performance.now() + MAX_SYNC_MS;
-  let moved = await sumMetric(nodes, "dynamokv_anti_entropy_records_total");
-  while (moved < expected && performance.now() < deadlineMs) {
-    await new Promise((resolve) => setTimeout(resolve, POLL_MS));
-    moved = await sumMetric(nodes, "dynamokv_anti_entropy_records_total");
-  }
-  return moved;
+function waitForMovedRecords(nodes: readonly LocalNode[], expected: number): Promise<number> {
+  return until(`${expected} records have moved`, async () => {
+    const moved = await sumMetric(nodes, "dynamokv_anti_entropy_records_total");
+    return moved >= expected && moved;
+  });
 }
 
 async function sumMetric(nodes: readonly LocalNode[], metric: string): Promise<number> {

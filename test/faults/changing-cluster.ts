@@ -9,6 +9,7 @@ import { FaultCluster } from "./harness/fault-cluster.ts";
 import type { FaultNode } from "./harness/fault-node.ts";
 import { fetchRing } from "./harness/ring-change-load.ts";
 import { readBack, Workload } from "./harness/workload.ts";
+import { eventually } from "../unit/until.ts";
 
 /**
  * A fixture for ring change tests: three members and two unjoined nodes, each on its own address. Clients
@@ -24,8 +25,6 @@ const PARTITIONS = 128;
 const ACKS_PER_STEP = 40;
 const MAX_ADMIN_MS = 30_000;
 const MAX_WAIT_MS = 120_000;
-/** Each poll costs CPU time on every node, which other tests need. */
-const POLL_MS = 200;
 /** Shorter, because a stage of a change can be brief. */
 const STAGE_POLL_MS = 20;
 /** Less than the duration of a transfer. */
@@ -125,17 +124,11 @@ export class ChangingCluster {
    * thrown as a DynamoError.
    */
   async submit(node: FaultNode, change: ChangeSpec): Promise<RingChangeResult> {
-    const endMs = performance.now() + MAX_WAIT_MS;
-    for (;;) {
-      try {
-        const { epoch } = await this.ring();
-        return await this.submitAtEpoch(node, change, epoch);
-      } catch (error) {
-        const isTransient = error instanceof DynamoError && TRANSIENT_ERRORS.includes(error.code);
-        if (!isTransient || performance.now() > endMs) throw error;
-      }
-      await new Promise((resolve) => setTimeout(resolve, POLL_MS));
-    }
+    return eventually(
+      "the change is accepted",
+      async () => this.submitAtEpoch(node, change, (await this.ring()).epoch),
+      { isFatal: (error) => !(error instanceof DynamoError && TRANSIENT_ERRORS.includes(error.code)) },
+    );
   }
 
   submitAtEpoch(
@@ -167,7 +160,7 @@ export class ChangingCluster {
       if (stage === "moving") return phase === "transfer" && moved < total;
       return phase === "cutover" || (stage === "moved" && moved === total);
     };
-    const result = await this.until(`the change reaches the stage ${stage}`, poll, STAGE_POLL_MS);
+    const result = await eventually(`the change reaches the stage ${stage}`, poll, { pollMs: STAGE_POLL_MS });
     if (result === "finished") throw new Error(`the change finished before the stage ${stage} was observed`);
     if (stage === "moving") await new Promise((resolve) => setTimeout(resolve, randomInt(MAX_MOVING_MS)));
   }
@@ -178,7 +171,7 @@ export class ChangingCluster {
    */
   async untilRingStable(members: readonly FaultNode[]): Promise<void> {
     const ids = this.idsOf(members).toSorted();
-    await this.until(`the ring has settled on ${ids.join(", ")}`, async () => {
+    await eventually(`the ring has settled on ${ids.join(", ")}`, async () => {
       const rings = await Promise.all(members.filter((node) => node.isRunning).map(fetchRing));
       return rings.every(
         (ring) =>
@@ -197,7 +190,7 @@ export class ChangingCluster {
 
   /** Resolves when a departed node holds no keys or hints, after which it can rejoin. */
   async untilEmpty(node: FaultNode): Promise<void> {
-    await this.until(`node ${node.index} holds no data`, async () => {
+    await eventually(`node ${node.index} holds no data`, async () => {
       const { storage, hints } = await this.cluster.status(node);
       return storage.keys === 0 && Object.keys(hints.pending).length === 0;
     });
@@ -212,17 +205,5 @@ export class ChangingCluster {
     await waitForConvergence(this.cluster, MAX_WAIT_MS);
     const endpoints = this.cluster.members.map(({ client }) => `http://${client}`);
     expect(await readBack(this.load.history, endpoints)).to.deep.equal([]);
-  }
-
-  /** Polls until the result is not false and returns it. An error counts as false. */
-  async until<T>(what: string, poll: () => Promise<T | false>, pollMs = POLL_MS): Promise<T> {
-    const endMs = performance.now() + MAX_WAIT_MS;
-    for (;;) {
-      const result = await poll().catch((): false => false);
-      if (result !== false) return result;
-      if (performance.now() > endMs)
-        throw new Error(`timed out after ${MAX_WAIT_MS} ms waiting until ${what}`);
-      await new Promise((resolve) => setTimeout(resolve, pollMs));
-    }
   }
 }

@@ -1,7 +1,6 @@
 import "./harness/default-timeouts.ts";
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
-import { setTimeout as delay } from "node:timers/promises";
 import Sqlite from "better-sqlite3";
 import { expect } from "chai";
 import type { LocalNode } from "../../cli/local/layout.ts";
@@ -16,9 +15,9 @@ import { fetchAdmin } from "../integration/fetch-admin.ts";
 import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
 import { assertRecommends } from "./harness/firing-alerts.ts";
 import { countTombstones } from "./tombstones.ts";
+import { eventually, until } from "../unit/until.ts";
 
 const KEYS = Array.from({ length: 20 }, (_, i) => `key-${i}`);
-const MAX_WAIT_MS = 120_000;
 
 /** A local cluster that holds `KEYS` and has finished one tombstone GC round. */
 class Fixture {
@@ -47,7 +46,7 @@ class Fixture {
 
   async collectTombstone(key: string): Promise<void> {
     await withClient(this.nodes[0]!, (client) => client.delete("carts", key));
-    await until("tombstone GC", async () => countTombstones(this.nodes) === 0);
+    await eventually("tombstone GC", async () => countTombstones(this.nodes) === 0);
   }
 
   async restart(nodes: readonly LocalNode[], whileDown: () => void): Promise<void> {
@@ -72,9 +71,14 @@ for (const writeQuorum of [2, 3]) {
       }
     }
 
-    /** Like `until`, but fails as soon as a healthy node is affected. */
+    /** Like `eventually`, but fails as soon as a healthy node is affected. */
     async function untilWithoutImpact(what: string, condition: () => Promise<boolean>): Promise<void> {
-      await until(what, condition, expectUnaffected);
+      await until(what, async () => {
+        // The damaged node may be restarting.
+        const holds = await condition().catch(() => false);
+        expectUnaffected();
+        return holds;
+      });
     }
 
     it("ignores ack-log.json with a flipped bit in each store ID", async () => {
@@ -145,7 +149,7 @@ describe("cluster: the only node has a corrupt identity row", function () {
 
   it("keeps its data, fails reads instead of returning 404, and serves after accept-stale-data", async () => {
     await cluster.restart([node], () => editIdentity(node, (row) => row.fill(0, 20, 21)));
-    await until("it to stop serving", async () => (await status(node)).state === "stale");
+    await eventually("it to stop serving", async () => (await status(node)).state === "stale");
     expect((await fetch(`http://${node.client}/v1/kv/carts/${KEYS[0]}`)).status).to.equal(503);
     const doctor = await cluster.harness.command(1, ["doctor", "--output", "json"]);
     const issue = (JSON.parse(doctor.out) as ClusterHealth).issues.find(({ code }) => code === "stale_data")!;
@@ -197,16 +201,4 @@ function quarantines(node: LocalNode): string[] {
 
 function countEvents(node: LocalNode, event: string): number {
   return readFileSync(node.logFile, "utf8").split(`"event":"${event}"`).length - 1;
-}
-
-/** A condition that throws counts as false, because the node may be restarting. `invariant` must not throw. */
-async function until(what: string, condition: () => Promise<boolean>, invariant?: () => void): Promise<void> {
-  const deadlineMs = performance.now() + MAX_WAIT_MS;
-  while (!(await condition().catch(() => false))) {
-    invariant?.();
-    if (performance.now() > deadlineMs)
-      throw new Error(`timed out after ${MAX_WAIT_MS} ms waiting for ${what}`);
-    await delay(100);
-  }
-  invariant?.();
 }

@@ -13,7 +13,6 @@ import {
   writeFileSync,
 } from "node:fs";
 import path from "node:path";
-import { setTimeout as delay } from "node:timers/promises";
 import Sqlite from "better-sqlite3";
 import { expect } from "chai";
 import type { LocalNode } from "../../cli/local/layout.ts";
@@ -31,6 +30,7 @@ import { assertRecommends } from "./harness/firing-alerts.ts";
 import { fillDisk, freeDisk, makeDiskSmall, removeSmallDisk } from "./harness/node-disks.ts";
 import { terminateNodes } from "./harness/node-signals.ts";
 import { compileShim } from "./harness/preloaded-library.ts";
+import { eventually } from "../unit/until.ts";
 
 /**
  * Injects one storage fault at a time into one of three nodes, after Ganesan et al., "Redundancy Does Not
@@ -42,7 +42,6 @@ const ENV = {
   DYNAMOKV_SCRUB_INTERVAL_MS: "1000",
   DYNAMOKV_SHUTDOWN_DELAY_MS: "0",
 };
-const MAX_WAIT_MS = 60_000;
 /** Enough keys for an index with an internal page, and one value that needs overflow pages. */
 const VALUES = new Map(
   Array.from({ length: 200 }, (_, i) => [`key-${i}`, `value-${i} `.repeat(i === 7 ? 2_000 : 8)]),
@@ -311,18 +310,22 @@ describe("cluster: storage faults on one of three nodes, N=3 R=2 W=2", function 
 
   async function expectHealed(): Promise<void> {
     let unread = [...VALUES.keys(), DELETED];
-    await eventually(async () => {
-      expect((await status(victim)).state).to.equal("serving");
-      unread = await readAll(victimClient, unread, { r: 3, pr: 3 });
-      expect(unread, "keys that not all replicas return").to.deep.equal([]);
-      // A put, an overwrite and a delete change every table and index.
-      const written = await victimClient.putBlind("scratch", `key-${writes++}`, "v", { w: 3, pw: 3 });
-      await victimClient.delete(await victimClient.put(written, "w", { w: 3, pw: 3 }), { w: 3, pw: 3 });
-      const { state, storage, hints } = await status(victim);
-      expect([state, hints.count]).to.deep.equal(["serving", 0]);
-      expect(storage.error).to.not.match(/^\w+\.db is corrupt/);
-      expect(await merkleRoots(victim), "Merkle roots").to.deep.equal(await merkleRoots(first));
-    });
+    await eventually(
+      "the node has healed",
+      async () => {
+        expect((await status(victim)).state).to.equal("serving");
+        unread = await readAll(victimClient, unread, { r: 3, pr: 3 });
+        expect(unread, "keys that not all replicas return").to.deep.equal([]);
+        // A put, an overwrite and a delete change every table and index.
+        const written = await victimClient.putBlind("scratch", `key-${writes++}`, "v", { w: 3, pw: 3 });
+        await victimClient.delete(await victimClient.put(written, "w", { w: 3, pw: 3 }), { w: 3, pw: 3 });
+        const { state, storage, hints } = await status(victim);
+        expect([state, hints.count]).to.deep.equal(["serving", 0]);
+        expect(storage.error).to.not.match(/^\w+\.db is corrupt/);
+        expect(await merkleRoots(victim), "Merkle roots").to.deep.equal(await merkleRoots(first));
+      },
+      { isFatal: (error) => error instanceof WrongValue },
+    );
     for (const node of [first, second])
       expect(
         readFileSync(node.logFile, "utf8").match(
@@ -364,20 +367,6 @@ async function readAll(
   };
   await Promise.all(Array.from({ length: 8 }, work));
   return failed;
-}
-
-/** Repeats `check` until it succeeds. A wrong value fails at once. */
-async function eventually(check: () => Promise<unknown>): Promise<void> {
-  const deadlineMs = performance.now() + MAX_WAIT_MS;
-  for (;;) {
-    try {
-      await check();
-      return;
-    } catch (error) {
-      if (error instanceof WrongValue || performance.now() > deadlineMs) throw error;
-    }
-    await delay(100);
-  }
 }
 
 function status(node: LocalNode): Promise<AdminStatus> {

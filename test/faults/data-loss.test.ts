@@ -7,14 +7,13 @@ import { DynamoClient } from "../../client/client.ts";
 import type { AdminStatus } from "../../common/api/admin.ts";
 import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
 import { terminateNodes } from "./harness/node-signals.ts";
+import { eventually } from "../unit/until.ts";
 
 /**
  * A node keeps its identity but loses its databases or has them rolled back. The node or its peers must
  * detect this. Until it has synchronized with every peer replica, the node must not count toward read
  * quorums, but it keeps accepting writes.
  */
-const MAX_STATE_MS = 60_000;
-const POLL_MS = 50;
 const keys = Array.from({ length: 200 }, (_, i) => `key-${i}`);
 
 describe("cluster: amnesia: N=3 R=2 W=2 on three nodes", function () {
@@ -47,7 +46,7 @@ describe("cluster: amnesia: N=3 R=2 W=2 on three nodes", function () {
     await terminateNodes([second, third], "SIGKILL");
     for (const name of listDatabases(third)) rmSync(path.join(third.dataDir, name));
     harness.startOne(third, nodes, {});
-    await until("node 3 is recovering", async () => (await fetchStatus(third)).state === "recovering");
+    await eventually("node 3 is recovering", async () => (await fetchStatus(third)).state === "recovering");
     expect(await fetchReadiness(third)).to.equal(200);
     const { recovery, stateReason } = await fetchStatus(third);
     expect(recovery.partitionsRemaining).to.be.greaterThan(0);
@@ -65,17 +64,20 @@ describe("cluster: amnesia: N=3 R=2 W=2 on three nodes", function () {
 
     await terminateNodes([third], "SIGKILL");
     harness.startOne(third, nodes, {});
-    await until("node 3 resumes its recovery", async () => (await fetchStatus(third)).state === "recovering");
+    await eventually(
+      "node 3 resumes its recovery",
+      async () => (await fetchStatus(third)).state === "recovering",
+    );
 
     harness.startOne(second, nodes, {});
-    await until("node 3 has recovered", async () => (await fetchStatus(third)).state === "serving");
+    await eventually("node 3 has recovered", async () => (await fetchStatus(third)).state === "serving");
     expect(readLog(third)).to.include("recovery_finished");
     expect(await fetchMetric(third, "dynamokv_recovering")).to.equal(0);
     await expectAll([third], "new");
   });
 
   it("detects rolled-back databases even if its ack log was rolled back too", async () => {
-    await until("all nodes are serving", async () =>
+    await eventually("all nodes are serving", async () =>
       (await fetchStatuses()).every(({ state }) => state === "serving"),
     );
     const backup = mkdtempSync(path.join(harness.directory, "backup-"));
@@ -90,11 +92,11 @@ describe("cluster: amnesia: N=3 R=2 W=2 on three nodes", function () {
     mkdirSync(third.dataDir, { recursive: true });
     cpSync(backup, third.dataDir, { recursive: true });
     expectCode(await harness.up(), 0);
-    await until(
+    await eventually(
       "its peers report the rollback",
       async () => countOccurrences(readLog(third), "rolled_back") > earlierRollbacks,
     );
-    await until("node 3 has recovered", async () => (await fetchStatus(third)).state === "serving");
+    await eventually("node 3 has recovered", async () => (await fetchStatus(third)).state === "serving");
     await expectAll([third], "newest");
 
     const { length } = readLog(third);
@@ -137,18 +139,6 @@ async function fetchReadiness(node: LocalNode): Promise<number> {
 async function fetchMetric(node: LocalNode, name: string): Promise<number> {
   const text = await (await fetch(`http://${node.admin}/metrics`)).text();
   return Number(new RegExp(`^${name} (\\d+)$`, "m").exec(text)?.[1]);
-}
-
-/** Polls until `condition` is true. An error counts as false, because the node may still be starting. */
-async function until(what: string, condition: () => Promise<boolean>): Promise<void> {
-  const deadlineMs = performance.now() + MAX_STATE_MS;
-  for (;;) {
-    const isMet = await condition().catch(() => false);
-    if (isMet) return;
-    if (performance.now() > deadlineMs)
-      throw new Error(`timed out after ${MAX_STATE_MS} ms waiting until ${what}`);
-    await new Promise((resolve) => setTimeout(resolve, POLL_MS));
-  }
 }
 
 function listDatabases(node: LocalNode): string[] {

@@ -4,6 +4,7 @@ import type { LocalNode } from "../../cli/local/layout.ts";
 import type { AdminStatus } from "../../common/api/admin.ts";
 import type { AdminPartitions } from "../../common/api/replicas.ts";
 import { fetchAdmin } from "../integration/fetch-admin.ts";
+import { eventually } from "../unit/until.ts";
 
 /** Measures how many partition replicas and bytes a ring change moves between real nodes. */
 
@@ -25,15 +26,12 @@ const MAX_CLEANUP_MS = 300_000;
 
 /** Resolves when no node holds keys that it does not own. */
 export async function untilNoMisplacedKeys(nodes: readonly LocalNode[]): Promise<void> {
-  const deadlineMs = performance.now() + MAX_CLEANUP_MS;
-  for (;;) {
+  const attempt = async (): Promise<void> => {
     const statuses = await Promise.all(nodes.map((node) => fetchAdmin<AdminStatus>(node, "status")));
     const keys = statuses.map(({ misplaced }) => misplaced.keys);
-    if (keys.every((count) => count === 0)) return;
-    if (performance.now() > deadlineMs)
-      throw new Error(`timed out with misplaced keys remaining: ${keys.join()}`);
-    await new Promise((resolve) => setTimeout(resolve, 100));
-  }
+    if (keys.some((count) => count !== 0)) throw new Error(`misplaced keys remain: ${keys.join()}`);
+  };
+  await eventually("no key is misplaced", attempt, { timeoutMs: MAX_CLEANUP_MS });
 }
 
 /** Returns the partitions that nodes have gained, once per gaining node. */

@@ -1,7 +1,6 @@
 import "./harness/default-timeouts.ts";
 import { readdirSync } from "node:fs";
 import path from "node:path";
-import { setTimeout as delay } from "node:timers/promises";
 import { expect } from "chai";
 import type { LocalNode } from "../../cli/local/layout.ts";
 import { DynamoClient } from "../../client/client.ts";
@@ -11,6 +10,7 @@ import { expectCode, LocalClusterHarness } from "../integration/local-cluster-ha
 import { terminateNodes } from "./harness/node-signals.ts";
 import { countStoredRows } from "./stored-rows.ts";
 import { countTombstones } from "./tombstones.ts";
+import { until } from "../unit/until.ts";
 
 /**
  * A dead node is removed from the ring. The remaining members delete the keys that it still holds and purge
@@ -26,7 +26,7 @@ const ENV = {
   DYNAMOKV_DEPARTED_NODE_TIMEOUT_MS: "40000",
 };
 const KEYS = Array.from({ length: 200 }, (_, i) => `key-${i}`);
-const MAX_WAIT_MS = 240_000;
+const SLOW = { timeoutMs: 240_000 };
 
 describe("cluster: a node that was removed while down returns after its eviction", function () {
   this.timeout(600_000);
@@ -53,8 +53,8 @@ describe("cluster: a node that was removed while down returns after its eviction
     expectCode(await harness.command(3, ["ring", "leave", id, "--yes"]), 0);
     expect((await ring()).departed).to.deep.equal([id]);
     for (const key of KEYS) await client.delete("carts", key);
-    await until("the departed node to be evicted", async () => (await ring()).departed.length === 0);
-    await until("the tombstones to be purged", async () => countTombstones(members) === 0);
+    await until("the departed node to be evicted", async () => (await ring()).departed.length === 0, SLOW);
+    await until("the tombstones to be purged", async () => countTombstones(members) === 0, SLOW);
     expect(members.map(countRows)).to.deep.equal([0, 0, 0]);
 
     harness.startOne(evicted, nodes, ENV);
@@ -79,15 +79,6 @@ describe("cluster: a node that was removed while down returns after its eviction
 
   const ring = (): Promise<AdminRing> => fetchAdmin<AdminRing>(nodes[0]!, "ring");
 });
-
-async function until(what: string, condition: () => Promise<boolean>): Promise<void> {
-  const deadlineMs = performance.now() + MAX_WAIT_MS;
-  while (!(await condition())) {
-    if (performance.now() > deadlineMs)
-      throw new Error(`timed out after ${MAX_WAIT_MS} ms waiting for ${what}`);
-    await delay(500);
-  }
-}
 
 /** Counts the rows directly in data.db, bypassing the node. Returns 0 if the file does not exist. */
 function countRows(node: LocalNode): number {

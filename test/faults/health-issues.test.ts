@@ -10,14 +10,13 @@ import { expectCode, LocalClusterHarness } from "../integration/local-cluster-ha
 import { assertRecommends, assertFiring } from "./harness/firing-alerts.ts";
 import { fillDisk, freeDisk, makeDiskSmall, removeSmallDisk } from "./harness/node-disks.ts";
 import { terminateNodes } from "./harness/node-signals.ts";
+import { eventually, until } from "../unit/until.ts";
 
 /**
  * Provokes each health issue on real nodes. `dynamokv doctor` must report it, the matching alert must fire,
  * and the recommended action must fix it. Issues that take longer to appear are in
  * slow-health-issues.test.ts.
  */
-const MAX_WAIT_MS = 60_000;
-const POLL_MS = 200;
 
 describe("cluster: health issues that doctor reports, and their remedies: three real nodes, N=3 R=2 W=2", function () {
   this.timeout(240_000);
@@ -101,32 +100,18 @@ describe("cluster: health issues that doctor reports, and their remedies: three 
     return (await runDoctor())?.issues ?? [];
   }
 
-  async function untilIssue(code: HealthIssueCode): Promise<HealthIssue> {
-    let found: HealthIssue | undefined;
-    await until(`doctor reports ${code}`, async () => {
-      found = (await listIssues()).find((issue) => issue.code === code);
-      return found !== undefined;
+  function untilIssue(code: HealthIssueCode): Promise<HealthIssue> {
+    return eventually(`doctor reports ${code}`, async () => {
+      const issues = await listIssues();
+      return issues.find((issue) => issue.code === code) ?? expect.fail(JSON.stringify(issues));
     });
-    return found!;
   }
 
   async function untilHealthy(): Promise<void> {
-    await until("doctor reports no issues", async () => {
+    await eventually("doctor reports no issues", async () => {
       const health = await runDoctor();
-      return health?.status === "ok" && health.issues.length === 0;
+      expect(health, JSON.stringify(health)).to.deep.include({ status: "ok", issues: [] });
     });
-  }
-
-  async function until(what: string, condition: () => Promise<boolean>): Promise<void> {
-    const deadlineMs = performance.now() + MAX_WAIT_MS;
-    while (!(await condition())) {
-      if (performance.now() > deadlineMs)
-        throw new Error(
-          `timed out after ${MAX_WAIT_MS} ms waiting until ${what}; doctor: ` +
-            JSON.stringify(await runDoctor()),
-        );
-      await new Promise((resolve) => setTimeout(resolve, POLL_MS));
-    }
   }
 
   async function writeKeys(): Promise<void> {

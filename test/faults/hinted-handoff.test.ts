@@ -7,6 +7,7 @@ import type { AdminReplica } from "../../common/api/replicas.ts";
 import { fetchAdmin } from "../integration/fetch-admin.ts";
 import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
 import { terminateNodes } from "./harness/node-signals.ts";
+import { eventually } from "../unit/until.ts";
 
 /**
  * Two of a key's three owners are killed, writes continue, and the owners restart. The test reads no key
@@ -17,8 +18,6 @@ const KEYS = 300;
 const keys = ["ada", ...Array.from({ length: KEYS }, (_, i) => `key-${i}`)];
 /** Keys that are written before the kill. */
 const earlierKeys = Array.from({ length: 100 }, (_, i) => `earlier-${i}`);
-const MAX_DRAIN_MS = 60_000;
-const POLL_MS = 100;
 
 describe("cluster: hinted handoff: N=3 W=2 on five nodes", function () {
   this.timeout(180_000);
@@ -94,11 +93,7 @@ describe("cluster: hinted handoff: N=3 W=2 on five nodes", function () {
 
   it("delivers and deletes all hints when the two owners restart", async () => {
     expectCode(await harness.up(), 0);
-    const deadline = performance.now() + MAX_DRAIN_MS;
-    while (Object.keys(await countHints(nodes)).length > 0 && performance.now() < deadline) {
-      await new Promise((resolve) => setTimeout(resolve, POLL_MS));
-    }
-    expect(await countHints(nodes)).to.deep.equal({});
+    await eventually(async () => expect(await countHints(nodes)).to.deep.equal({}));
   });
 
   it("leaves each key on exactly its three owners, without any read", async () => {

@@ -7,6 +7,7 @@ import { adminTokenFrom, ensureClusterSecret } from "../../cli/secrets.ts";
 import type { AdminMember, AdminMembers, AdminStatus } from "../../common/api/admin.ts";
 import { fetchAdmin } from "../integration/fetch-admin.ts";
 import { FaultNode } from "./harness/fault-node.ts";
+import { eventually, until } from "../unit/until.ts";
 
 /** Gossip and failure detection between real processes. */
 const MIN_STOPPED_MS = 1_500;
@@ -145,39 +146,28 @@ describe("cluster: membership", function () {
 });
 
 async function waitForNodeId(node: FaultNode): Promise<string> {
-  for (let attempt = 0; ; attempt++) {
-    try {
-      return (await fetchAdmin<AdminStatus>(node, "status")).node.id;
-    } catch (error) {
-      if (attempt >= 1_200 || !node.isRunning) throw error;
-      await pause();
-    }
-  }
+  const attempt = async (): Promise<string> => (await fetchAdmin<AdminStatus>(node, "status")).node.id;
+  return eventually(`node ${node.index} responds`, attempt, { isFatal: () => !node.isRunning });
 }
 
 async function fetchMember(node: FaultNode, id: string): Promise<AdminMember | undefined> {
   return (await fetchAdmin<AdminMembers>(node, "members")).members.find((member) => member.id === id);
 }
 
-/**
- * Polls `node` until its view of the member satisfies the condition, and returns that view. Throws after 60
- * s.
- */
-async function waitForMember(
+/** Polls `node` until its view of the member satisfies the condition, and returns that view. */
+function waitForMember(
   node: FaultNode,
   id: string,
   condition: (member: AdminMember) => boolean,
 ): Promise<AdminMember> {
-  const deadlineMs = performance.now() + 60_000;
-  for (;;) {
-    const member = await fetchMember(node, id);
-    if (member !== undefined && condition(member)) return member;
-    if (performance.now() > deadlineMs)
-      throw new Error(
-        `timed out after 60 s; node ${node.index} reports ${JSON.stringify(member ?? "nothing")}`,
-      );
-    await pause();
-  }
+  return until(
+    `${String(condition)} on node ${node.index}`,
+    async () => {
+      const member = await fetchMember(node, id);
+      return member !== undefined && condition(member) && member;
+    },
+    { pollMs: 50 },
+  );
 }
 
 function pause(durationMs = 50): Promise<void> {

@@ -7,10 +7,10 @@ import { dynamokv } from "../integration/local-cluster-harness.ts";
 import { FaultCluster } from "./harness/fault-cluster.ts";
 import { assertRecommends, assertFiring } from "./harness/firing-alerts.ts";
 import { between } from "./harness/packet-filter.ts";
+import { eventually } from "../unit/until.ts";
 
 /** How a network partition is reported on both sides. health-issues.test.ts covers node and disk problems. */
 const MAX_WAIT_MS = 60_000;
-const POLL_MS = 200;
 const CHROMIUM = "/usr/bin/chromium";
 
 describe("cluster: doctor and alerts distinguish a network partition from a dead node: four real nodes, N=3", function () {
@@ -105,15 +105,11 @@ describe("cluster: doctor and alerts distinguish a network partition from a dead
     return JSON.parse(out) as ClusterHealth;
   }
 
-  async function untilHealth(condition: (health: ClusterHealth) => boolean): Promise<ClusterHealth> {
-    const deadlineMs = performance.now() + MAX_WAIT_MS;
-    for (;;) {
+  function untilHealth(condition: (health: ClusterHealth) => boolean): Promise<ClusterHealth> {
+    return eventually(String(condition), async () => {
       const health = await doctor(...cluster.nodes.map(({ admin }) => admin));
-      if (condition(health)) return health;
-      if (performance.now() > deadlineMs)
-        throw new Error(`timed out after ${MAX_WAIT_MS} ms; doctor reports ${JSON.stringify(health)}`);
-      await new Promise((resolve) => setTimeout(resolve, POLL_MS));
-    }
+      return condition(health) ? health : expect.fail(`doctor reports ${JSON.stringify(health)}`);
+    });
   }
 });
 

@@ -7,6 +7,7 @@ import { deleteRing } from "./harness/node-disks.ts";
 import { between } from "./harness/packet-filter.ts";
 import { fetchRing } from "./harness/ring-change-load.ts";
 import { readBack } from "./harness/workload.ts";
+import { eventually } from "../unit/until.ts";
 
 /**
  * All members must always agree on one ring. These tests cover a network partition during a change, two
@@ -48,7 +49,7 @@ describe("cluster: ring agreement under network partitions, concurrent changes a
 
   async function expectOneRing(members: readonly FaultNode[]): Promise<void> {
     await changing.untilRingStable(members);
-    await changing.until("all members have the same ring", async () => {
+    await eventually("all members have the same ring", async () => {
       const hashes = await Promise.all(members.map(async (node) => (await fetchRing(node))?.hash));
       return new Set(hashes).size === 1 && hashes[0] !== undefined;
     });
@@ -125,7 +126,7 @@ describe("cluster: ring agreement under network partitions, concurrent changes a
     expect((await changing.ring()).members.length).to.equal(listed.length);
     const leaving = members.at(-1)!;
     const leave = (): Promise<unknown> => changing.submit(victim, { type: "leave", leaving: [leaving] });
-    await changing.until("the ring lists its new store, so that it can propose", async () => {
+    await eventually("the ring lists its new store, so that it can propose", async () => {
       const error = await catchError(leave());
       if (error !== undefined) expect([error.status, error.code]).to.deep.equal([503, "consensus_timeout"]);
       return error === undefined;
@@ -156,7 +157,7 @@ describe("cluster: ring agreement under network partitions, concurrent changes a
     await changing.submit(survivor, { type: "join", joining: unjoined });
     await expectOneRing([survivor, ...unjoined]);
     await returning.start();
-    await changing.until(
+    await eventually(
       "it reports that it is not a member",
       async () => (await cluster.status(returning)).state === "left",
     );

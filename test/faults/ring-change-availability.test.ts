@@ -5,6 +5,7 @@ import { waitForConvergence } from "./harness/convergence.ts";
 import type { FaultNode } from "./harness/fault-node.ts";
 import { between, type Cut } from "./harness/packet-filter.ts";
 import { fetchRing } from "./harness/ring-change-load.ts";
+import { eventually } from "../unit/until.ts";
 
 const KEYS = 100;
 const CONCURRENCY = 4;
@@ -67,7 +68,7 @@ describe("cluster: any W members accept writes during a ring change: N=3 W=2 R=2
    * rest down.
    */
   async function measure(name: string, side: readonly FaultNode[]): Promise<{ puts: number; gets: number }> {
-    await changing.until("exactly the other nodes are marked down", async () => {
+    await eventually("exactly the other nodes are marked down", async () => {
       const ids = changing.idsOf(side);
       const views = await Promise.all(side.map((node) => cluster.admin<AdminCluster>(node, "cluster")));
       return views.every((view) =>
@@ -89,14 +90,14 @@ describe("cluster: any W members accept writes during a ring change: N=3 W=2 R=2
     await cluster.network.cut([...links([first], sides[1]), ...links([second], [fourth, fifth])], "drop");
     await changing.submit(third, change);
     const members = await changing.members();
-    await changing.until("all members know of the change", async () => {
+    await eventually("all members know of the change", async () => {
       const rings = await Promise.all(members.map(fetchRing));
       return rings.every((ring) => ring?.change?.phase === "transfer");
     });
   }
 
   async function cancel(): Promise<void> {
-    await changing.until("the change is canceled", async () => {
+    await eventually("the change is canceled", async () => {
       const { change } = await changing.ring();
       if (change !== null) await changing.admin(first).cancelRingChange(change.changeId);
       return change === null;

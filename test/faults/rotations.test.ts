@@ -5,7 +5,6 @@ import { readFileSync, renameSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { connect } from "node:tls";
-import { isDeepStrictEqual } from "node:util";
 import { expect } from "chai";
 import type { LocalNode } from "../../cli/local/layout.ts";
 import { adminTokenFrom } from "../../cli/secrets.ts";
@@ -15,8 +14,7 @@ import type { DynamoError } from "../../client/errors.ts";
 import type { AdminStatus } from "../../common/api/admin.ts";
 import { certificate } from "../certificates.ts";
 import { dynamokv, expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
-
-const MAX_WAIT_MS = 90_000;
+import { eventually } from "../unit/until.ts";
 
 /** A cluster with TLS and mandatory authentication. Clients do not retry, so every failure is visible. */
 describe("faults: no request fails under load while", function () {
@@ -58,12 +56,8 @@ describe("faults: no request fails under load while", function () {
     expected: unknown,
     query: (node: LocalNode) => Promise<unknown>,
   ): Promise<void> {
-    const endMs = performance.now() + MAX_WAIT_MS;
     for (const node of nodes)
-      for (let actual = await query(node); !isDeepStrictEqual(actual, expected); actual = await query(node)) {
-        expect(performance.now(), `${node.name}: ${JSON.stringify(actual)}`).to.be.below(endMs);
-        await pause(250);
-      }
+      await eventually(async () => expect(await query(node), node.name).to.deep.equal(expected));
   }
 
   const readsWith =

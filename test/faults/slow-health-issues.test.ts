@@ -3,7 +3,6 @@ import { appendFileSync, cpSync, mkdirSync, readdirSync, rmSync } from "node:fs"
 import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { expect } from "chai";
-import { retryUntilSuccess } from "../../bench/servers.ts";
 import type { LocalNode } from "../../cli/local/layout.ts";
 import type { AdminStatus } from "../../common/api/admin.ts";
 import type { AdminCluster, ClusterHealth, HealthIssue, HealthIssueCode } from "../../common/api/cluster.ts";
@@ -12,6 +11,7 @@ import { dynamokv, expectCode, LocalClusterHarness } from "../integration/local-
 import { assertRecommends, assertFiring } from "./harness/firing-alerts.ts";
 import { makeDiskSmall, removeSmallDisk } from "./harness/node-disks.ts";
 import { terminateNodes, signalNodes } from "./harness/node-signals.ts";
+import { eventually } from "../unit/until.ts";
 
 /** Like health-issues.test.ts, but for issues that take longer to appear. */
 const ENV = {
@@ -21,7 +21,6 @@ const ENV = {
   DYNAMOKV_ANTI_ENTROPY_INTERVAL_MS: "3000",
   DYNAMOKV_SHUTDOWN_DELAY_MS: "0",
 };
-const MAX_WAIT_MS = 90_000;
 const POLL_MS = 1_000;
 /** Longer than the `for` duration of the `rebalancing` alert. */
 const STUCK_MINUTES = 70;
@@ -54,7 +53,7 @@ describe("cluster: slow health issues that doctor reports, and their remedies: t
     await up({ NODE_OPTIONS: `--import=${CLOCK_JUMP}`, DYNAMOKV_ANTI_ENTROPY_INTERVAL_MS: "86400000" });
     const filler = path.join(first.dataDir, "filler");
     let polls = 0;
-    await until(async ({ health }) => {
+    await untilCluster(async ({ health }) => {
       appendFileSync(filler, Buffer.alloc(1_000_000));
       // A node samples its free space every ten seconds.
       if ([15, 25].includes(++polls)) await signalNodes(nodes, "SIGWINCH");
@@ -65,7 +64,7 @@ describe("cluster: slow health issues that doctor reports, and their remedies: t
     assertRecommends(getIssue("replicas_out_of_sync"), /`dynamokv repair`/);
     rmSync(filler);
     expectCode(await harness.command(3, ["repair"]), 0);
-    await until(({ health }) => health.issues.length === 0);
+    await untilCluster(({ health }) => health.issues.length === 0);
     await terminateNodes(nodes, "SIGTERM");
     await up();
   });
@@ -77,7 +76,7 @@ describe("cluster: slow health issues that doctor reports, and their remedies: t
     cpSync(third.dataDir, snapshot, { recursive: true });
     await up();
     await send(first, "DELETE", "gone?w=3");
-    await until(async () => {
+    await untilCluster(async () => {
       const statuses = await Promise.all(nodes.map((node) => fetchAdmin<AdminStatus>(node, "status")));
       return statuses.every(({ storage }) => storage.keys === 0);
     });
@@ -89,7 +88,7 @@ describe("cluster: slow health issues that doctor reports, and their remedies: t
     assertRecommends(await untilIssue("gc_clock_conflict"), /start all members/i);
     await up();
     assertRecommends(await untilIssue("data_quarantined"), /delete the directory/);
-    await until(({ health }) => health.issues.every(({ code }) => code === "data_quarantined"));
+    await untilCluster(({ health }) => health.issues.every(({ code }) => code === "data_quarantined"));
     for (const name of readdirSync(third.dataDir))
       if (name.startsWith("quarantine-")) rmSync(path.join(third.dataDir, name), { recursive: true });
     await restoreHealth();
@@ -110,7 +109,7 @@ describe("cluster: slow health issues that doctor reports, and their remedies: t
     harness.startOne(second, nodes, { ...ENV, DYNAMOKV_READ_QUORUM: "3" });
     await up({ DYNAMOKV_MAX_REQUESTS: "1", NODE_OPTIONS: MINUTE_AHEAD });
     for (let i = 0; i < 20; i++) await send(first, "PUT", "pile");
-    await until(async ({ health }) => {
+    await untilCluster(async ({ health }) => {
       await Promise.all(Array.from({ length: 10 }, () => send(third, "GET", "pile")));
       return health.summary.includes("node-3 shed");
     });
@@ -129,9 +128,9 @@ describe("cluster: slow health issues that doctor reports, and their remedies: t
     // instead.
     for (let i = 0; i < 40; i++) await send(first, "PUT", `large-${i}`, "x".repeat(200_000));
     harness.startOne(fourth, nodes, ENV);
-    await until((cluster) => cluster.nodes.filter(({ responded }) => responded).length === 4);
+    await untilCluster((cluster) => cluster.nodes.filter(({ responded }) => responded).length === 4);
     const join = harness.command(3, ["ring", "join", "node-4", "--yes"]);
-    await until(async () => "phase" in (await fetchAdmin<object>(first, "ring/changes/current")), 20);
+    await untilCluster(async () => "phase" in (await fetchAdmin<object>(first, "ring/changes/current")), 20);
     await terminateNodes([fourth], "SIGKILL");
     await untilIssue("node_down");
     const change = await untilIssue("rebalancing");
@@ -144,7 +143,7 @@ describe("cluster: slow health issues that doctor reports, and their remedies: t
     );
     expectCode(await harness.command(3, ["ring", "cancel"]), 0);
     expectCode(await join, 1);
-    await until((cluster) => cluster.health.status === "ok" && cluster.change === null);
+    await untilCluster((cluster) => cluster.health.status === "ok" && cluster.change === null);
     await assertFiring(nodes, [], STUCK_MINUTES);
   });
 
@@ -178,9 +177,9 @@ describe("cluster: slow health issues that doctor reports, and their remedies: t
       rmSync(node.dataDir, { recursive: true });
       harness.startOne(node, nodes, ENV);
     }
-    await until((cluster) => cluster.nodes.filter(({ state }) => state === "no_ring").length === 2);
+    await untilCluster((cluster) => cluster.nodes.filter(({ state }) => state === "no_ring").length === 2);
     expectCode(await harness.command(1, ["ring", "join", "node-2", "node-3", "--yes"]), 0);
-    await until(({ health }) => health.status === "ok");
+    await untilCluster(({ health }) => health.status === "ok");
   });
 
   async function up(env: Readonly<Record<string, string>> = {}): Promise<void> {
@@ -189,7 +188,7 @@ describe("cluster: slow health issues that doctor reports, and their remedies: t
 
   async function restoreHealth(): Promise<void> {
     await up();
-    await until(({ health }) => health.issues.length === 0);
+    await untilCluster(({ health }) => health.issues.length === 0);
   }
 
   async function doctor(): Promise<(code: HealthIssueCode) => HealthIssue> {
@@ -199,27 +198,30 @@ describe("cluster: slow health issues that doctor reports, and their remedies: t
   }
 
   async function untilIssue(code: HealthIssueCode): Promise<HealthIssue> {
-    await until(({ health }) => health.issues.some((issue) => issue.code === code));
+    await untilCluster(({ health }) => health.issues.some((issue) => issue.code === code));
     return (await doctor())(code);
   }
 
-  async function until(
+  async function untilCluster(
     condition: (cluster: AdminCluster) => boolean | Promise<boolean>,
     pollMs = POLL_MS,
   ): Promise<void> {
-    const deadlineMs = performance.now() + MAX_WAIT_MS;
-    for (;;) {
+    const attempt = async (): Promise<void> => {
       await sleep(pollMs);
       const cluster = await fetchAdmin<AdminCluster>(first, "cluster");
-      if (await condition(cluster)) return;
-      if (performance.now() > deadlineMs)
-        throw new Error(`timed out after ${MAX_WAIT_MS} ms; health: ${JSON.stringify(cluster.health)}`);
-    }
+      if (!(await condition(cluster))) throw new NotYet(JSON.stringify(cluster.health));
+    };
+    await eventually(String(condition), attempt, {
+      pollMs: 0,
+      isFatal: (error) => !(error instanceof NotYet),
+    });
   }
 });
 
+class NotYet extends Error {}
+
 function untilUp(node: LocalNode): Promise<unknown> {
-  return retryUntilSuccess(() => fetchAdmin(node, "status"));
+  return eventually(() => fetchAdmin(node, "status"));
 }
 
 async function send(node: LocalNode, method: string, key: string, body = "x"): Promise<void> {

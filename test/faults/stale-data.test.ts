@@ -11,6 +11,7 @@ import { fetchAdmin } from "../integration/fetch-admin.ts";
 import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
 import { terminateNodes } from "./harness/node-signals.ts";
 import { countTombstones } from "./tombstones.ts";
+import { eventually } from "../unit/until.ts";
 
 /**
  * Restores data directories from snapshots older than the last GC round, in which the members purged the
@@ -24,8 +25,6 @@ const ENV = {
   DYNAMOKV_ANTI_ENTROPY_INTERVAL_MS: "1000",
   DYNAMOKV_SHUTDOWN_DELAY_MS: "0",
 };
-const MAX_WAIT_MS = 120_000;
-const POLL_MS = 100;
 
 describe("cluster: restoring a snapshot from before the last GC round, N=3 R=2 W=2 on four nodes", function () {
   this.timeout(600_000);
@@ -54,8 +53,8 @@ describe("cluster: restoring a snapshot from before the last GC round, N=3 R=2 W
     for (const key of recreated) await client.putBlind("carts", key, "new");
     await restoreSnapshot(first, backup);
 
-    await until("its data to be quarantined", async () => listQuarantines(first).length === 1);
-    await until("it to be refilled", async () => (await fetchStatus(first)).state === "serving");
+    await eventually("its data to be quarantined", async () => listQuarantines(first).length === 1);
+    await eventually("it to be refilled", async () => (await fetchStatus(first)).state === "serving");
     for (const each of clients) {
       for (const key of deleted) expect((await each.get("carts", key)).exists, key).to.equal(false);
       for (const key of [...overwritten, ...recreated])
@@ -76,12 +75,12 @@ describe("cluster: restoring a snapshot from before the last GC round, N=3 R=2 W
     const other = clients[ids.indexOf(owners[1]!.id)]!;
     await stopNode(owner);
     await other.putBlind("carts", key, "old");
-    await until(
+    await eventually(
       "the fallback node to store the hint",
       async () => Object.values((await fetchStatus(fallback)).hints.pending).length > 0,
     );
     const backup = await takeSnapshot(fallback);
-    await until(
+    await eventually(
       "the hint to be delivered",
       async () => Object.values((await fetchStatus(fallback)).hints.pending).length === 0,
     );
@@ -94,8 +93,11 @@ describe("cluster: restoring a snapshot from before the last GC round, N=3 R=2 W
       cpSync(path.join(backup, name), path.join(fallback.dataDir, name));
     await up();
 
-    await until("its hints to be quarantined", async () => listQuarantines(fallback).length === length + 1);
-    await until("it to serve", async () => (await fetchStatus(fallback)).state === "serving");
+    await eventually(
+      "its hints to be quarantined",
+      async () => listQuarantines(fallback).length === length + 1,
+    );
+    await eventually("it to serve", async () => (await fetchStatus(fallback)).state === "serving");
     await delay(3_000);
     for (const each of clients) expect((await each.get("carts", key)).exists).to.equal(false);
     const quarantinedFiles = readdirSync(path.join(fallback.dataDir, listQuarantines(fallback).at(-1)!));
@@ -114,7 +116,7 @@ describe("cluster: restoring a snapshot from before the last GC round, N=3 R=2 W
     const after = keyGenerator("kept")("after");
     for (const key of after) await client.putBlind("carts", key, "v");
     await restoreSnapshot(first, backup);
-    await until(
+    await eventually(
       "it to recover the missing keys",
       async () => (await fetchStatus(first)).state === "serving" && readLog(first).includes("rolled_back"),
     );
@@ -148,7 +150,7 @@ describe("cluster: restoring a snapshot from before the last GC round, N=3 R=2 W
   }
 
   async function untilPurged(): Promise<void> {
-    await until("the tombstones to be purged", async () => countTombstones(nodes) === 0);
+    await eventually("the tombstones to be purged", async () => countTombstones(nodes) === 0);
   }
 });
 
@@ -175,14 +177,4 @@ function readLog(node: LocalNode): string {
 
 function fetchStatus(node: LocalNode): Promise<AdminStatus> {
   return fetchAdmin<AdminStatus>(node, "status");
-}
-
-/** Polls until `condition` is true. An error counts as false, because the node may still be starting. */
-async function until(what: string, condition: () => Promise<boolean>): Promise<void> {
-  const deadlineMs = performance.now() + MAX_WAIT_MS;
-  while (!(await condition().catch(() => false))) {
-    if (performance.now() > deadlineMs)
-      throw new Error(`timed out after ${MAX_WAIT_MS} ms waiting for ${what}`);
-    await delay(POLL_MS);
-  }
 }

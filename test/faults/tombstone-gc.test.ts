@@ -9,6 +9,7 @@ import { expectCode, LocalClusterHarness } from "../integration/local-cluster-ha
 import { terminateNodes } from "./harness/node-signals.ts";
 import { countStoredRows } from "./stored-rows.ts";
 import { countTombstones } from "./tombstones.ts";
+import { eventually } from "../unit/until.ts";
 
 /**
  * Tombstone GC needs all members. It must not purge anything while a fallback node is down that still holds
@@ -25,8 +26,6 @@ const ENV = {
 const MAX_GC_MS = 240_000;
 /** Many GC intervals plus one grace period, during which no tombstone may be purged. */
 const DOWNTIME_MS = 12_000;
-const MAX_START_MS = 120_000;
-const POLL_MS = 500;
 
 describe("cluster: tombstone GC: N=3 W=2 on five nodes", function () {
   this.timeout(600_000);
@@ -86,11 +85,10 @@ describe("cluster: tombstone GC: N=3 W=2 on five nodes", function () {
   /** Starts only this node and waits until it is connected to its running peers. */
   async function startOne(node: LocalNode): Promise<void> {
     harness.startOne(node, nodes, ENV);
-    const deadlineMs = performance.now() + MAX_START_MS;
-    while ((await fetchStatus(node).catch(() => undefined))?.peers.up !== nodes.length - 2) {
-      if (performance.now() > deadlineMs) throw new Error(`node ${node.index} did not start in time`);
-      await new Promise((resolve) => setTimeout(resolve, POLL_MS));
-    }
+    await eventually(
+      `${node.name} has started`,
+      async () => (await fetchStatus(node)).peers.up === nodes.length - 2,
+    );
   }
 
   function without(absent: LocalNode): LocalNode[] {
@@ -117,18 +115,12 @@ async function forEachKey(
 }
 
 async function untilPurged(nodes: readonly LocalNode[]): Promise<void> {
-  const deadlineMs = performance.now() + MAX_GC_MS;
-  for (;;) {
-    const tombstones = countTombstones(nodes);
-    const hints = await countHints(nodes);
-    if (tombstones + hints === 0) return;
-    if (performance.now() > deadlineMs)
-      throw new Error(
-        `timed out with ${tombstones} tombstones and ${hints} hints remaining; last GC rounds: ` +
-          (await lastGcStatuses(nodes)).join(", "),
-      );
-    await new Promise((resolve) => setTimeout(resolve, POLL_MS));
-  }
+  const attempt = async (): Promise<void> => {
+    const remaining = { tombstones: countTombstones(nodes), hints: await countHints(nodes) };
+    const rounds = `last GC rounds: ${(await lastGcStatuses(nodes)).join(", ")}`;
+    expect(remaining, rounds).to.deep.equal({ tombstones: 0, hints: 0 });
+  };
+  await eventually("the tombstones are purged", attempt, { timeoutMs: MAX_GC_MS, pollMs: 500 });
 }
 
 async function countHints(nodes: readonly LocalNode[]): Promise<number> {

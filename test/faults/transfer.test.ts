@@ -10,13 +10,15 @@ import type { RingChangeProgress } from "../../common/api/ring.ts";
 import { fetchAdmin } from "../integration/fetch-admin.ts";
 import { type CommandRun, expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
 import { terminateNodes, signalNodes } from "./harness/node-signals.ts";
+import { eventually } from "../unit/until.ts";
 
 /**
  * Kills and pauses nodes during partition transfers. No acknowledged write may be lost, and the replicas must
  * converge.
  */
 const KEYS = 2_000;
-const MAX_WAIT_MS = 120_000;
+/** For stages of a transfer that pass quickly. */
+const OFTEN = { pollMs: 20 };
 
 describe("cluster: node failures during transfers: N=3 R=2 W=2", function () {
   this.timeout(400_000);
@@ -58,31 +60,26 @@ describe("cluster: node failures during transfers: N=3 R=2 W=2", function () {
     }
   }
 
-  async function until(what: string, condition: () => Promise<boolean>): Promise<void> {
-    const endMs = performance.now() + MAX_WAIT_MS;
-    while (!(await condition().catch(() => false))) {
-      if (performance.now() > endMs)
-        throw new Error(`timed out after ${MAX_WAIT_MS} ms waiting until ${what}`);
-      await delay(20);
-    }
-  }
-
   /**
    * Nodes check the progress once a second, and the entire transfer may finish within that time. A test that
    * needs longer pauses a node.
    */
-  function untilTransfer(): Promise<void> {
-    return until("a transfer is in progress and incomplete", async () => {
-      const { phase, moved, total } = await progress();
-      return phase === "transfer" && moved < total;
-    });
+  async function untilTransfer(): Promise<void> {
+    await eventually(
+      "a transfer is in progress and incomplete",
+      async () => {
+        const { phase, moved, total } = await progress();
+        return phase === "transfer" && moved < total;
+      },
+      OFTEN,
+    );
   }
 
   const progress = (): Promise<RingChangeProgress> =>
     fetchAdmin<RingChangeProgress>(first, "ring/changes/current");
 
-  const untilSettled = (node: LocalNode, members: number): Promise<void> =>
-    until(`the ring has settled with ${members} members`, async () => {
+  const untilSettled = (node: LocalNode, members: number): Promise<unknown> =>
+    eventually(`the ring has settled with ${members} members`, async () => {
       const ring = await fetchAdmin<AdminRing>(node, "ring");
       return ring.change === null && ring.members.length === members;
     });
@@ -91,7 +88,7 @@ describe("cluster: node failures during transfers: N=3 R=2 W=2", function () {
   async function expectConverged(owners: readonly LocalNode[]): Promise<void> {
     for (const [key, value] of acknowledged)
       expect((await client.get("demo", key)).text(), key).to.equal(value);
-    await until("the replicas are in sync and none is misplaced", async () => {
+    await eventually("the replicas are in sync and none is misplaced", async () => {
       const roots = new Map<number, Set<string>>();
       for (const node of owners) {
         for (const { partition, role, root } of (await fetchAdmin<AdminPartitions>(node, "partitions"))
@@ -117,10 +114,14 @@ describe("cluster: node failures during transfers: N=3 R=2 W=2", function () {
   it("a joining node that is killed during the transfer resumes it after a restart", async () => {
     const up = harness.up("--nodes", "4");
     await untilTransfer();
-    await until("it has received some keys", async () => {
-      const { storage } = await fetchAdmin<AdminStatus>(fourth, "status");
-      return storage.keys > 0;
-    });
+    await eventually(
+      "it has received some keys",
+      async () => {
+        const { storage } = await fetchAdmin<AdminStatus>(fourth, "status");
+        return storage.keys > 0;
+      },
+      OFTEN,
+    );
     await terminateNodes([fourth], "SIGKILL");
     await delay(1_000);
     harness.startOne(fourth, nodes.slice(0, 4), {});
@@ -140,14 +141,14 @@ describe("cluster: node failures during transfers: N=3 R=2 W=2", function () {
     expectCode(await leave, 0);
     await signalNodes([third], "SIGSTOP");
     const status = () => fetchAdmin<AdminStatus>(fourth, "status");
-    await until("it waits for the unresponsive owner", async () => {
+    await eventually("it waits for the unresponsive owner", async () => {
       const { misplaced } = await status();
       return misplaced.waitingFor.length > 0;
     });
     const { storage } = await status();
     expect(storage.keys).to.be.above(0);
     await signalNodes([third], "SIGCONT");
-    await until("it holds no keys", async () => (await status()).storage.keys === 0);
+    await eventually("it holds no keys", async () => (await status()).storage.keys === 0);
     await stopWrites();
     await expectConverged(nodes.slice(0, 3));
     resumeWrites();
@@ -161,11 +162,15 @@ describe("cluster: node failures during transfers: N=3 R=2 W=2", function () {
     await untilTransfer();
     // This node receives data, so the change cannot reach its cutover while the node is paused.
     await signalNodes([third], "SIGSTOP");
-    await until("the transfer is partially complete", async () => {
-      const { moved, total } = await progress();
-      return moved > 0 && moved < total;
-    });
-    await until("the health issue names the node that the change is waiting for", async () => {
+    await eventually(
+      "the transfer is partially complete",
+      async () => {
+        const { moved, total } = await progress();
+        return moved > 0 && moved < total;
+      },
+      OFTEN,
+    );
+    await eventually("the health issue names the node that the change is waiting for", async () => {
       const { health } = await fetchAdmin<AdminCluster>(first, "cluster");
       const change = health.issues.find(({ code }) => code === "rebalancing");
       return change?.message.includes("Waiting: ") === true && change.message.includes(third.name);

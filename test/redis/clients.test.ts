@@ -2,13 +2,13 @@ import { setTimeout as pause } from "node:timers/promises";
 import { expect } from "chai";
 import { Redis } from "ioredis";
 import { createClient } from "redis";
-import { retryUntilSuccess } from "../../bench/servers.ts";
 import { REDIS_CASES } from "../e2e/redis-cases.ts";
 import { slowDown } from "../faults/harness/node-disks.ts";
 import { BalancedCluster, REDIS_URL } from "./harness/balanced-cluster.ts";
 import { CACHE_MANAGER, CACHES, SPRING_SHOP } from "./harness/frameworks.ts";
 import { type Command, INSTALLED, PYTHON } from "./harness/programs.ts";
 import { report, sized } from "./harness/run-size.ts";
+import { eventually } from "../unit/until.ts";
 
 const REAL_REDIS = "127.0.0.1:16379";
 const CACHED_KEYS = sized(1_000, 100_000);
@@ -148,7 +148,7 @@ describe("redis: libraries and frameworks", () => {
 
   async function fill(client: Redis, count: number): Promise<void> {
     for (let first = 0; first < count; first += 1_000)
-      await retryUntilSuccess(() =>
+      await eventually(() =>
         Promise.all(Array.from({ length: 1_000 }, (_, i) => client.set(`k${first + i}`, "v", "EX", 3_600))),
       );
   }

@@ -3,7 +3,6 @@ import { writeFileSync } from "node:fs";
 import { setTimeout as pause } from "node:timers/promises";
 import { expect } from "chai";
 import type { Redis } from "ioredis";
-import { retryUntilSuccess } from "../../bench/servers.ts";
 import { mapConcurrently } from "../../node/redis/commands/command.ts";
 import { waitForConvergence } from "../faults/harness/convergence.ts";
 import type { FaultNode } from "../faults/harness/fault-node.ts";
@@ -12,6 +11,7 @@ import { between } from "../faults/harness/packet-filter.ts";
 import { BalancedCluster } from "./harness/balanced-cluster.ts";
 import type { Mutant } from "./harness/mutants.ts";
 import { report, sized } from "./harness/run-size.ts";
+import { eventually } from "../unit/until.ts";
 
 const LOGOUTS = sized(200, 10_000);
 
@@ -60,18 +60,18 @@ describe("redis: guarantees on five nodes, and mutants that violate them", () =>
   async function logOutDuringTouches(count: number): Promise<number> {
     const keys = Array.from({ length: count }, () => randomUUID());
     const logOut = async (key: string): Promise<void> => {
-      await retryUntilSuccess(() => clients[0]!.set(key, "ada", "EX", 1_800));
+      await eventually(() => clients[0]!.set(key, "ada", "EX", 1_800));
       const touch = (i: number): Promise<unknown> =>
         replyOrErrorCode(clients[i % 5]!.expire(key, i === 3 ? 7_200 : 1_800));
       const touches = Array.from({ length: 10 }, (_, i) => pause(Math.random() * 40).then(() => touch(i)));
-      await Promise.all([...touches, retryUntilSuccess(() => clients[1]!.del(key))]);
+      await Promise.all([...touches, eventually(() => clients[1]!.del(key))]);
     };
     await mapConcurrently(keys, logOut);
     await waitForConvergence(cluster.faults, 120_000);
     let found = 0;
     // Check in batches, because a timeout on one key fails the entire command.
     for (let first = 0; first < count; first += 100)
-      await retryUntilSuccess(() =>
+      await eventually(() =>
         clients[2]!.exists(keys.slice(first, first + 100)).then((some) => (found += some)),
       );
     return found;
@@ -89,16 +89,16 @@ describe("redis: guarantees on five nodes, and mutants that violate them", () =>
     const [first, second] = await cluster.faults.ownersOf("redis.0", "views");
     await at(first!).incr("views");
     await first!.terminate("SIGKILL");
-    await retryUntilSuccess(() => at(second!).incrby("views", 0));
+    await eventually(() => at(second!).incrby("views", 0));
     for (let i = 0; i < 20; i++) await at(second!).incr("views");
     // The first owner cannot catch up, because it reaches no peer before the INCR is sent.
     await cluster.partition([first!], "reject");
     await first!.start();
-    await retryUntilSuccess(() => at(first!).ping());
+    await eventually(() => at(first!).ping());
     expect(await replyOrErrorCode(at(first!).incr("views"))).to.equal("LOADING");
     await cluster.faults.network.heal();
     let counted = 0;
-    await retryUntilSuccess(async () => (counted = await at(first!).incr("views")));
+    await eventually(async () => (counted = await at(first!).incr("views")));
     expect(counted).to.equal(22);
   });
 
@@ -214,10 +214,10 @@ describe("redis: guarantees on five nodes, and mutants that violate them", () =>
         if (minorityOwners.length === 1) sharedKey = `s${i}`;
       }
       minorityClient = at(minority[0]!);
-      await retryUntilSuccess(() => minorityClient.mset(unownedKey, "ada", sharedKey, "bob"));
+      await eventually(() => minorityClient.mset(unownedKey, "ada", sharedKey, "bob"));
       await waitForConvergence(cluster.faults, 120_000);
       await cluster.partition(minority);
-      await retryUntilSuccess(() => at(owners[0]!).del(sharedKey));
+      await eventually(() => at(owners[0]!).del(sharedKey));
     });
 
     async function expectErrorUnless(
@@ -226,7 +226,7 @@ describe("redis: guarantees on five nodes, and mutants that violate them", () =>
       send: () => Promise<unknown>,
     ): Promise<void> {
       activate(mutant);
-      await retryUntilSuccess(async () => expect(await replyOrErrorCode(send())).to.equal(mutantReply));
+      await eventually(async () => expect(await replyOrErrorCode(send())).to.equal(mutantReply));
       activate("");
       for (let i = 0; i < 3; i++) expect(await replyOrErrorCode(send())).to.equal("LOADING");
     }

@@ -11,6 +11,8 @@ interface WaitOptions {
   readonly timeoutMs?: number;
   /** The longest pause between attempts. The first pauses are shorter. */
   readonly pollMs?: number;
+  /** Whether an error of the attempt ends the wait. */
+  readonly isFatal?: (error: unknown) => boolean;
 }
 
 type Attempt<T> = () => T | false | Promise<T | false>;
@@ -19,7 +21,7 @@ type WaitArgs<T> = [attempt: Attempt<T>] | [what: string, attempt: Attempt<T>, o
 
 /** Repeats the attempt while it returns false, and returns its result. An error ends the wait. */
 export function until<T extends {}>(...args: WaitArgs<T>): Promise<T> {
-  return poll(args, { ignoresErrors: false });
+  return poll(args, () => true);
 }
 
 /**
@@ -27,12 +29,12 @@ export function until<T extends {}>(...args: WaitArgs<T>): Promise<T> {
  * still starting. A timeout reports the last error.
  */
 export function eventually<T>(...args: WaitArgs<T>): Promise<T> {
-  return poll(args, { ignoresErrors: true });
+  return poll(args, () => false);
 }
 
-async function poll<T>(args: WaitArgs<T>, { ignoresErrors }: { ignoresErrors: boolean }): Promise<T> {
+async function poll<T>(args: WaitArgs<T>, isFatalByDefault: () => boolean): Promise<T> {
   const [what, attempt, options] = args.length === 1 ? [String(args[0]), args[0]] : args;
-  const { timeoutMs = WAIT_TIMEOUT_MS, pollMs = 250 } = options ?? {};
+  const { timeoutMs = WAIT_TIMEOUT_MS, pollMs = 250, isFatal = isFatalByDefault } = options ?? {};
   const startedMs = realNow();
   let lastError = "";
   for (;;) {
@@ -40,7 +42,7 @@ async function poll<T>(args: WaitArgs<T>, { ignoresErrors }: { ignoresErrors: bo
       const result = await attempt();
       if (result !== false) return result;
     } catch (error) {
-      if (!ignoresErrors) throw error;
+      if (isFatal(error)) throw error;
       lastError = `; last error: ${String(error)}`;
     }
     const waitedMs = realNow() - startedMs;

@@ -6,6 +6,7 @@ import { DynamoClient } from "../../client/client.ts";
 import { ChangingCluster } from "../faults/changing-cluster.ts";
 import type { FaultNode } from "../faults/harness/fault-node.ts";
 import { BulkClient } from "./bulk-client.ts";
+import { eventually } from "../unit/until.ts";
 
 const ITEMS = 100_000;
 const FEW_ITEMS = 1_000;
@@ -42,7 +43,7 @@ describe(`volume: a collection of ${ITEMS} items`, () => {
 
   async function findKeyThatMoves(): Promise<string> {
     const admin = fixture.admin(cluster.nodes[0]!);
-    const plan = await fixture.until("the join can be planned", () =>
+    const plan = await eventually("the join can be planned", () =>
       admin.planRingChange({ type: "join", joining: fixture.idsOf([joining]) }),
     );
     for (let n = 0; ; n++) {
@@ -99,7 +100,7 @@ describe(`volume: a collection of ${ITEMS} items`, () => {
     const client = new DynamoClient({ endpoints, timeoutMs: 60_000, retries: 20 });
     const progress = { ascending: 0, descending: 0 };
     const reached = (items: number): Promise<boolean> =>
-      fixture.until(
+      eventually(
         `both readers have ${items} items`,
         async () => Math.min(progress.ascending, progress.descending) >= items,
       );

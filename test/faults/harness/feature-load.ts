@@ -1,6 +1,5 @@
 import { randomInt } from "node:crypto";
 import { setTimeout as pause } from "node:timers/promises";
-import { retryUntilSuccess } from "../../../bench/servers.ts";
 import type { LocalNode } from "../../../cli/local/layout.ts";
 import { DynamoClient } from "../../../client/client.ts";
 import { DynamoError } from "../../../client/errors.ts";
@@ -19,6 +18,7 @@ import {
 import type { Operation, OperationLog } from "./operation-log.ts";
 import { openRedis } from "./redis-client.ts";
 import { type Connection, elementName, type Feature, features, REDIS_BUCKET } from "./workloads/features.ts";
+import { eventually } from "../../unit/until.ts";
 
 /**
  * The clients of the mixed run that use documents, items, expiry and Redis. Each node has its own clients, so
@@ -81,7 +81,7 @@ export class FeatureLoad {
       for (const history of this.histories) {
         const source = backup === undefined ? "final read" : "restored cluster";
         await mapConcurrently(history.keys, (key) =>
-          retryUntilSuccess(() => history.read(connection, key, { source, backup })),
+          eventually(() => history.read(connection, key, { source, backup })),
         );
       }
     });

@@ -25,6 +25,7 @@ import { FeatureLoad } from "./feature-load.ts";
 import { RingChangeLoad } from "./ring-change-load.ts";
 import type { SeededRandom } from "./seeded-random.ts";
 import { BUCKET, REDIS_BUCKET } from "./workloads/features.ts";
+import { eventually } from "../../unit/until.ts";
 
 /**
  * Tests the features against each other. One cluster serves plain keys, documents, items, expiring values and
@@ -202,21 +203,33 @@ class MixedRun {
   /** W=2 tolerates the loss of only one disk, so each fault must be repaired before the next. */
   async #waitForRecovery(): Promise<void> {
     const cluster = this.#cluster;
-    await waitUntil("the ring has settled", async () => {
-      for (const node of cluster.nodes) await wipeIfCorrupt(node);
-      const unsettled = await checkRingSettled(cluster);
-      if (unsettled !== "") throw new Error(unsettled);
-    });
+    await eventually(
+      "the ring has settled",
+      async () => {
+        for (const node of cluster.nodes) await wipeIfCorrupt(node);
+        const unsettled = await checkRingSettled(cluster);
+        if (unsettled !== "") throw new Error(unsettled);
+      },
+      { timeoutMs: MAX_WAIT_MS },
+    );
     for (const node of cluster.members)
-      await waitUntil(`node ${node.index} is serving`, async () => {
-        await wipeIfCorrupt(node);
-        const { state, stateReason } = await cluster.status(node);
-        if (state !== "serving") throw new Error(`it is ${state}: ${stateReason}`);
-      });
-    await waitUntil("the hints are delivered", async () => {
-      const pending = await awaitHints(() => cluster.admin<AdminCluster>(cluster.members[0]!, "cluster"));
-      if (pending.length > 0) throw new Error(pending.join(", "));
-    });
+      await eventually(
+        `node ${node.index} is serving`,
+        async () => {
+          await wipeIfCorrupt(node);
+          const { state, stateReason } = await cluster.status(node);
+          if (state !== "serving") throw new Error(`it is ${state}: ${stateReason}`);
+        },
+        { timeoutMs: MAX_WAIT_MS },
+      );
+    await eventually(
+      "the hints are delivered",
+      async () => {
+        const pending = await awaitHints(() => cluster.admin<AdminCluster>(cluster.members[0]!, "cluster"));
+        if (pending.length > 0) throw new Error(pending.join(", "));
+      },
+      { timeoutMs: MAX_WAIT_MS },
+    );
   }
 
   /**
@@ -347,19 +360,5 @@ async function countPurgedRows({ admin }: FaultNode): Promise<number> {
     return Number(sample?.[1] ?? 0);
   } catch {
     return Number.NaN;
-  }
-}
-
-/** Repeats `check` until it does not throw. */
-async function waitUntil(what: string, check: () => Promise<void>): Promise<void> {
-  const deadlineMs = performance.now() + MAX_WAIT_MS;
-  for (;;) {
-    try {
-      return await check();
-    } catch (cause) {
-      if (performance.now() > deadlineMs)
-        throw new Error(`timed out waiting until ${what}: ${String(cause)}`, { cause });
-    }
-    await pause(POLL_MS);
   }
 }

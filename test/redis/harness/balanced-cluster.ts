@@ -1,13 +1,13 @@
 import { writeFileSync } from "node:fs";
 import { setTimeout as pause } from "node:timers/promises";
 import type { Redis } from "ioredis";
-import { retryUntilSuccess } from "../../../bench/servers.ts";
 import { ENV } from "../../../common/api/deployment.ts";
 import { FaultCluster } from "../../faults/harness/fault-cluster.ts";
 import { type FaultNode, PORTS } from "../../faults/harness/fault-node.ts";
 import { between, type CutMode } from "../../faults/harness/packet-filter.ts";
 import { openRedis } from "../../faults/harness/redis-client.ts";
 import { type Command, Program } from "./programs.ts";
+import { eventually } from "../../unit/until.ts";
 
 const BALANCER = "127.0.0.1:6379";
 export const REDIS_URL = `redis://${BALANCER}`;
@@ -55,7 +55,7 @@ export class BalancedCluster {
     const port = 3_000 + this.#programs.length;
     const program = this.run(shop, { PORT: String(port) });
     const url = `http://127.0.0.1:${port}`;
-    await retryUntilSuccess(async () => (await fetch(`${url}/name`)).text()).catch((cause: unknown) => {
+    await eventually(async () => (await fetch(`${url}/name`)).text()).catch((cause: unknown) => {
       throw new Error(`the shop did not start: ${program.errors}`, { cause });
     });
     return url;
@@ -65,7 +65,7 @@ export class BalancedCluster {
   async connect(address = BALANCER, db = 0): Promise<Redis> {
     const client = openRedis(`redis://${address}/${db}`);
     this.#clients.push(client);
-    await retryUntilSuccess(() => client.ping());
+    await eventually(() => client.ping());
     return client;
   }
 

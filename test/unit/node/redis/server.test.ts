@@ -27,7 +27,7 @@ describe("RedisServer", () => {
     expect(client.text).to.equal(text);
   }
 
-  function expectMemoryReleased(): Promise<void> {
+  function expectMemoryReleased(): Promise<unknown> {
     return until("all bytes are released", () => harness.inflightBytes === 0);
   }
 
