@@ -1,7 +1,7 @@
 # `make help` lists the targets. Try `make up` first.
 
 .DEFAULT_GOAL := help
-.PHONY: help up shop down wipe status build lint check test test-unit test-integration test-e2e test-faults \
+.PHONY: help up shop down wipe status build lint test test-unit test-integration test-long test-e2e test-faults \
   test-faults-smoke test-redis test-volume test-kubernetes test-kubernetes-smoke test-release test-all coverage image \
   fixtures release demo demo-down sim faults bench bench-bulk bench-overload docs docs-build fmt clean node
 
@@ -27,6 +27,8 @@ MOCHA := node_modules/.bin/mocha
 # With --parallel and one job, mocha loads files with require(), which fails on top-level await.
 PARALLEL = $(if $(filter 1,$(JOBS)),,--parallel --jobs $(JOBS))
 UNIT := test/unit test/paper test/architecture test/simulator
+# These files in $(UNIT) and test/integration belong to test-long.
+LONG := *.long.test.ts
 # The test files in a directory, or FILE if it is set.
 files = $(or $(FILE),$(shell find test/$(1) -name '*.test.ts' | sort))
 IN_NAMESPACES = test/run-parallel.sh $(JOBS) 'node test/private-network.ts'
@@ -69,9 +71,6 @@ lint: $(PACKAGES) ## Check format, types and lint rules
 	@echo "checking format, types and lint rules"
 	@npm run --silent format:check & npm run --silent typecheck && npm run --silent lint; status=$$?; wait $$! && exit $$status
 
-check: lint ## Run lint and the unit tests, except the slow *.long.test.ts
-	@$(MOCHA) $(PARALLEL) --reporter dot --ignore '**/*.long.test.ts' $(ARGS) $(UNIT)
-
 test: $(PACKAGES) ## Run lint, test-unit and test-integration, or only FILE=path/to/file.test.ts
 ifdef FILE
 	@$(MOCHA) $(ARGS) $(FILE)
@@ -79,11 +78,17 @@ else
 	@$(MAKE) --no-print-directory -j1 lint test-unit test-integration
 endif
 
-test-unit: $(PACKAGES) ## Run the unit tests, and the simulator with fixed seeds
-	@$(MOCHA) $(PARALLEL) --reporter dot $(ARGS) $(or $(FILE),$(UNIT))
+test-unit: $(PACKAGES) ## Run the unit tests, and the simulator with a few seeds
+	@$(MOCHA) $(PARALLEL) --reporter dot $(ARGS) $(or $(FILE),--ignore '**/$(LONG)' $(UNIT))
 
 test-integration: $(PACKAGES) ## Run real nodes on free loopback ports
-	@$(MOCHA) $(PARALLEL) $(ARGS) $(or $(FILE),test/integration)
+	@$(MOCHA) $(PARALLEL) $(ARGS) $(or $(FILE),--ignore '**/$(LONG)' test/integration)
+
+# Two runs, because the integration harness changes `fetch` and the environment of its process.
+test-long: $(PACKAGES) ## Run the slow unit, simulator and integration tests, which `make test` leaves out
+	@failed=0; for directories in "$(UNIT)" test/integration; do \
+	  $(MOCHA) $(PARALLEL) --reporter dot $(ARGS) $$(find $$directories -name '$(LONG)' | sort) || failed=1; \
+	done; exit $$failed
 
 test-e2e: build ## Test the console, the Python client, S3, examples and docs (needs: sudo ./install.sh e2e)
 	@./install.sh --check e2e
@@ -126,9 +131,9 @@ test-release: build ## Rehearse a release of HEAD with a local registry and key 
 	@./install.sh --check release
 	@DYNAMOKV_TEST_FIXTURES= $(WITH_KUBERNETES) $(MOCHA) $(ARGS) test/release
 
-SUITES ?= test test-e2e test-faults test-redis test-kubernetes
+SUITES ?= test test-long test-e2e test-faults test-redis test-kubernetes
 test-all: export PROPERTY_SCALE ?= 4
-test-all: ## Run test, test-e2e, test-faults, test-redis and test-kubernetes (needs: root, sudo ./install.sh all)
+test-all: ## Run test, test-long, test-e2e, test-faults, test-redis and test-kubernetes (needs: root, sudo ./install.sh all)
 	@summary=; for suite in $(SUITES); do \
 	  SECONDS=0; echo "### make $$suite"; \
 	  if $(MAKE) --no-print-directory $$suite; then result=passed; else result=FAILED; fi; \

@@ -27,6 +27,8 @@ jobs:
           node-version: ${{ matrix.node }}
           cache: npm
       - run: make test
+      - if: ${{ !cancelled() }}
+        run: make test-long
 
   smoke:
     uses: ./.github/workflows/suites.yaml

@@ -20,7 +20,7 @@ jobs:
         with:
           node-version: 24
           package-manager-cache: false
-      - run: make test
+      - run: make test test-long
 
   build:
     needs: test
