@@ -1,3 +1,4 @@
+import type { StoredRow } from "../../../node/core/ports/database.ts";
 import { removableAt, type KeyRecord } from "../../../node/core/version/record.ts";
 import {
   type VectorClock,
@@ -9,7 +10,9 @@ import {
 } from "../../../node/core/version/vector-clock.ts";
 import { formatDot } from "../workload/dot-registry.ts";
 import type { WriteOperation } from "../workload/history.ts";
+import type { DatabaseFile } from "../world/simulated-disk.ts";
 import type { SimulatedHost } from "../world/simulated-host.ts";
+import { treeOnDisk } from "../world/simulated-tree.ts";
 import { WALL_ORIGIN_MS } from "../world/skewed-clock.ts";
 import { decodeValidRecord } from "./valid-record.ts";
 
@@ -174,4 +177,33 @@ export function markPurged(hosts: readonly SimulatedHost[], rowKey: string, vect
 function medianTimeMs(hosts: readonly SimulatedHost[], nowMs: number): number {
   const offsets = hosts.map(({ hardwareClock }) => hardwareClock.wallOffsetMs).sort((a, b) => a - b);
   return WALL_ORIGIN_MS + nowMs + offsets[(offsets.length - 1) >> 1]!;
+}
+
+const MINUTE_MS = 60_000;
+
+/** Checks that every row that can expire is in the expiry index, at its expiry minute or earlier. */
+export function findUnindexedRow({ rows, tree }: DatabaseFile): string | undefined {
+  const indexedMinutes = new Map<string, number>();
+  for (const [, part] of treeOnDisk({ tree }).merged()) {
+    if (part.kind !== "expiry" || part.entry.minute === 0) continue;
+    const rowKey = part.entry.position.join();
+    indexedMinutes.set(rowKey, Math.min(part.entry.minute, indexedMinutes.get(rowKey) ?? Infinity));
+  }
+  for (const row of rows.values()) {
+    const purgeAtMs = purgeTimeMs(row);
+    if (
+      purgeAtMs === 0 ||
+      (indexedMinutes.get(row.position.join()) ?? Infinity) * MINUTE_MS < purgeAtMs + MINUTE_MS
+    )
+      continue;
+    return "has a row that is missing from the expiry index";
+  }
+  return undefined;
+}
+
+/** When the row becomes purgeable, or 0 if the expiry sweep never purges it. */
+export function purgeTimeMs(row: StoredRow): number {
+  const record = decodeValidRecord(row);
+  const purgeAtMs = record === undefined ? Infinity : removableAt(record);
+  return purgeAtMs === Infinity ? 0 : purgeAtMs;
 }

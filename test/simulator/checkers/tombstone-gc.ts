@@ -9,7 +9,6 @@ import {
   isRemovedByExpiry,
   isTombstone,
   type KeyRecord,
-  removableAt,
 } from "../../../node/core/version/record.ts";
 import {
   type VectorClock,
@@ -18,6 +17,7 @@ import {
   includes,
   join,
 } from "../../../node/core/version/vector-clock.ts";
+import { keyText } from "../workload/bucket.ts";
 import { formatDot } from "../workload/dot-registry.ts";
 import { type Changes, toRowKey } from "../world/simulated-disk.ts";
 import type { SimulatedHost } from "../world/simulated-host.ts";
@@ -176,20 +176,21 @@ function listDeleteIds(record: KeyRecord | undefined): string[] {
 }
 
 /**
- * Finds a tombstone that has not been purged. Corrupt rows are ignored because they remain if no other
- * replica exists. After a wall clock jump, tombstones that wait for their expiry time are ignored too.
+ * Finds a record that tombstone GC has yet to purge: one whose values were all deleted, or had expired at
+ * `expiredBeforeMs`, and that the expiry sweep will not remove. Corrupt rows are ignored because they remain if no
+ * other replica exists. After a wall clock jump, only deleted values count.
  */
-export function findRemainingTombstone(hosts: readonly SimulatedHost[]): string | undefined {
-  const isTimeTrusted = !hosts.some(hasClockJumped);
+export function findRemainingTombstone(hosts: readonly SimulatedHost[], expiredBeforeMs: number): string | undefined {
+  const endedBeforeMs = hosts.some(hasClockJumped) ? 0 : expiredBeforeMs;
   for (const { id, disk } of hosts) {
     for (const { rows } of [disk.data, disk.hints])
       for (const row of rows.values()) {
         const record = decodeValidRecord(row);
-        if (record === undefined || !isDeletedOrEmpty(record)) continue;
-        // The expiry sweep removes an empty document that has a TTL.
-        if (!isTombstone(record) && removableAt(record) < Infinity) continue;
-        if (!isTimeTrusted && (finalExpiry(record) > 0 || isRemovedByExpiry(record))) continue;
-        return `${id.slice(-2)} still has a tombstone for ${new TextDecoder().decode(record.key)}`;
+        if (record === undefined) continue;
+        const isDeleted = isTombstone(record) || (isDeletedOrEmpty(record) && finalExpiry(record) === Infinity);
+        if (!isDeleted && finalExpiry(record) > endedBeforeMs) continue;
+        if (isRemovedByExpiry(record)) continue;
+        return `${id.slice(-2)} still has a record without a value for ${keyText(record)}`;
       }
   }
   return undefined;

@@ -3,13 +3,13 @@ import { decodeRecord } from "../../../node/core/version/codec.ts";
 import { compareBytes, finalExpiry } from "../../../node/core/version/record.ts";
 import { compareDots, includes } from "../../../node/core/version/vector-clock.ts";
 import { findReplicaDifference, findDivergence, findInconsistentLeaf } from "../checkers/convergence.ts";
+import { findUnindexedRow } from "../checkers/expiry.ts";
 import { findOutdatedEntry } from "../checkers/gossip.ts";
 import { countPendingHints } from "../checkers/hints.ts";
 import { findRemainingTombstone } from "../checkers/tombstone-gc.ts";
 import { decodeValidRecord } from "../checkers/valid-record.ts";
 import type { Cluster } from "../cluster.ts";
 import { LOSSLESS_FAULTS, type Scenario } from "../scenario.ts";
-import { findUnindexedRow } from "./expire.ts";
 import { settle } from "./settle.ts";
 
 /**
@@ -24,6 +24,8 @@ const GOSSIP_ROUNDS = 12;
 const UNLIMITED_HINT_BYTES = 2 ** 30;
 
 const GC_POLL_INTERVAL_MS = 500;
+/** GC takes a value for expired after the sweep that follows its expiry by a minute. */
+const SWEEP_LAG_MS = 120_000;
 /**
  * One GC round may be in progress when the last fault ends, one succeeds, and one resends lost purge
  * requests.
@@ -121,16 +123,17 @@ function checkHandoffComplete(cluster: Cluster): void {
     cluster.reportViolation("owner_missed_by_handoff", `all hints were delivered, but ${difference}`);
 }
 
-/** I4: all nodes are up, so a few GC rounds must purge every deleted key on every node. */
-async function checkTombstonesPurged(cluster: Cluster): Promise<void> {
+/** I4: all nodes are up, so a few GC rounds must purge every deleted or expired key on every node. */
+export async function checkTombstonesPurged(cluster: Cluster): Promise<void> {
   const { loop, hosts, scenario } = cluster;
   const { tombstoneGcIntervalMs = 0, tombstoneGcGraceMs = 0 } = scenario.settings;
   const untilMs =
     loop.nowMs + MAX_GC_ROUNDS * (2 * tombstoneGcIntervalMs + 1.1 * tombstoneGcGraceMs + MAX_ROUND_MS);
+  const expiredBeforeMs = cluster.expiry.timeMs - SWEEP_LAG_MS;
   const isCollected = (): boolean =>
-    findRemainingTombstone(hosts) === undefined && findDivergence(cluster) === undefined;
+    findRemainingTombstone(hosts, expiredBeforeMs) === undefined && findDivergence(cluster) === undefined;
   while (!isCollected() && loop.nowMs < untilMs) await loop.runUntil(loop.nowMs + GC_POLL_INTERVAL_MS);
-  const problem = findRemainingTombstone(hosts) ?? findDivergence(cluster);
+  const problem = findRemainingTombstone(hosts, expiredBeforeMs) ?? findDivergence(cluster);
   if (problem !== undefined) cluster.reportViolation("tombstone_not_collected", problem);
 }
 

@@ -1,12 +1,10 @@
 import type { StoredRow } from "../../../node/core/ports/database.ts";
-import { removableAt } from "../../../node/core/version/record.ts";
-import { MAX_TIME_ERROR_MS } from "../checkers/expiry.ts";
+import { MAX_TIME_ERROR_MS, purgeTimeMs } from "../checkers/expiry.ts";
 import { decodeValidRecord } from "../checkers/valid-record.ts";
 import type { Cluster } from "../cluster.ts";
 import { BUCKET } from "../workload/bucket.ts";
 import { encodeValue } from "../workload/written-value.ts";
-import type { DatabaseFile } from "../world/simulated-disk.ts";
-import { treeOnDisk } from "../world/simulated-tree.ts";
+import { checkTombstonesPurged } from "./converge.ts";
 
 /** The expiry phase: checks TTLs, renewals and the expiry sweep on a healthy cluster. */
 
@@ -71,6 +69,8 @@ export async function checkExpiry(cluster: Cluster): Promise<void> {
       cluster.reportViolation("expired_row_not_purged", `${id.slice(-2)} has not purged an expired row`);
   }
   cluster.marks.hit("expired rows purged in time");
+  // An expired value that superseded one without a TTL is left to tombstone GC.
+  if (cluster.hasTombstoneGc) await checkTombstonesPurged(cluster);
 }
 
 /**
@@ -154,33 +154,6 @@ async function checkRenewalDuringPartition(cluster: Cluster): Promise<void> {
   await loop.runUntil(loop.nowMs + HEAL_WAIT_MS);
 }
 
-/** Checks that every row that can expire is in the expiry index, at its expiry minute or earlier. */
-export function findUnindexedRow({ rows, tree }: DatabaseFile): string | undefined {
-  const indexedMinutes = new Map<string, number>();
-  for (const [, part] of treeOnDisk({ tree }).merged()) {
-    if (part.kind !== "expiry" || part.entry.minute === 0) continue;
-    const rowKey = part.entry.position.join();
-    indexedMinutes.set(rowKey, Math.min(part.entry.minute, indexedMinutes.get(rowKey) ?? Infinity));
-  }
-  for (const row of rows.values()) {
-    const purgeAtMs = purgeTimeMs(row);
-    if (
-      purgeAtMs === 0 ||
-      (indexedMinutes.get(row.position.join()) ?? Infinity) * MINUTE_MS < purgeAtMs + MINUTE_MS
-    )
-      continue;
-    return "has a row that is missing from the expiry index";
-  }
-  return undefined;
-}
-
 function allRows({ data, hints }: Cluster["hosts"][number]["disk"]): StoredRow[] {
   return [...data.rows.values(), ...hints.rows.values()];
-}
-
-/** When the row becomes purgeable, or 0 if the expiry sweep never purges it. */
-function purgeTimeMs(row: StoredRow): number {
-  const record = decodeValidRecord(row);
-  const purgeAtMs = record === undefined ? Infinity : removableAt(record);
-  return purgeAtMs === Infinity ? 0 : purgeAtMs;
 }
