@@ -187,7 +187,7 @@ export function findRemainingTombstone(hosts: readonly SimulatedHost[], expiredB
       for (const row of rows.values()) {
         const record = decodeValidRecord(row);
         if (record === undefined) continue;
-        const isDeleted = isTombstone(record) || (isDeletedOrEmpty(record) && finalExpiry(record) === Infinity);
+        const isDeleted = isDeletedOrEmpty(record) && finalExpiry(record) === Infinity;
         if (!isDeleted && finalExpiry(record) > endedBeforeMs) continue;
         if (isRemovedByExpiry(record)) continue;
         return `${id.slice(-2)} still has a record without a value for ${keyText(record)}`;

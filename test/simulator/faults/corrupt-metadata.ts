@@ -95,7 +95,9 @@ function falsifyGcEpoch(cluster: Cluster, host: SimulatedHost, random: SeededRan
     for (const { node } of cluster.hosts) void node?.recovery.staleData.acceptStaleData();
     cluster.loop.after(ADMINISTRATOR_RETRY_MS, resolve);
   };
-  cluster.loop.after(random.between(2_000, 5_000), resolve);
+  const delayMs = random.between(2_000, 5_000);
+  cluster.loop.after(delayMs, resolve);
+  cluster.recordRequest(cluster.loop.nowMs + delayMs + ADMINISTRATOR_RETRY_MS);
 }
 
 const ADMINISTRATOR_RETRY_MS = 1_000;

@@ -15,7 +15,7 @@ import { type DatabaseFile, toRowKey } from "../world/simulated-disk.ts";
 import { simulatedHash } from "../world/simulated-hash.ts";
 import type { SimulatedHost } from "../world/simulated-host.ts";
 import { convergenceLimitMs } from "./converge.ts";
-import { reconnect } from "./settle.ts";
+import { reconnect, removeLimits } from "./settle.ts";
 
 /**
  * The availability phase: checks that requests succeed during a stable outage whenever a quorum is reachable.
@@ -23,7 +23,6 @@ import { reconnect } from "./settle.ts";
 
 /** Exceeds the documented 3 s that it takes to detect an unresponsive node. */
 const DETECTION_MS = 4_000;
-const MAX_LATENCY_MS = 10;
 const MAX_STEP_MS = 20_000;
 const POLL_MS = 250;
 const KEYS_PER_OUTAGE = 16;
@@ -82,23 +81,6 @@ export async function checkAvailability(cluster: Cluster): Promise<void> {
     if (random.fork("cancel").chance(0.5)) cancelChange(cluster);
     await checkHandoff(cluster, acknowledged);
   }
-}
-
-/**
- * Restores default limits, because the invariant assumes them and some seeds have tiny hint limits or long
- * delays.
- */
-async function removeLimits(cluster: Cluster): Promise<void> {
-  const { maxHintBytes } = defaultSettings;
-  cluster.network.limitLatency(MAX_LATENCY_MS);
-  if (cluster.scenario.settings.maxHintBytes >= 2 ** 20) return;
-  for (const host of cluster.hosts) {
-    cluster.recordDisruption("crash", [host.id]);
-    host.crash("kill");
-    host.settings = { ...host.settings, maxHintBytes };
-    host.start();
-  }
-  await cluster.loop.runUntil(cluster.loop.nowMs + DETECTION_MS);
 }
 
 function latestRing(cluster: Cluster): Ring | undefined {

@@ -9,7 +9,7 @@ import { callNode } from "../workload/client-link.ts";
 import type { SeededRandom } from "../world/seeded-random.ts";
 import { simulatedHash } from "../world/simulated-hash.ts";
 import type { SimulatedHost } from "../world/simulated-host.ts";
-import { reconnect } from "./settle.ts";
+import { reconnect, removeLimits } from "./settle.ts";
 
 const TIMEOUT_MS = 2_000;
 const MAX_PHASE_MS = 120_000;
@@ -93,6 +93,7 @@ export function checkConditionalDeletes(cluster: Cluster): Promise<void> {
 
 async function whenHealthy(cluster: Cluster, check: () => Promise<void>): Promise<void> {
   const { loop } = cluster;
+  await removeLimits(cluster);
   await reconnect(cluster);
   await loop.runUntil(loop.nowMs + MAX_PHASE_MS, () => isHealthy(cluster));
   if (isHealthy(cluster)) await cluster.complete("the conditional writes", check());

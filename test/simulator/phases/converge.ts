@@ -156,6 +156,8 @@ export async function checkStable(cluster: Cluster): Promise<void> {
   await loop.runUntil(loop.nowMs + idleMs);
   const outdatedEntry = findOutdatedEntry(hosts);
   if (outdatedEntry !== undefined) cluster.reportViolation("gossip_not_propagated", outdatedEntry);
+  // The owners differ while a GC round purges, and until the next round if one of them missed the request.
+  if (cluster.hasTombstoneGc) await awaitConvergence(cluster, "after a GC round");
   const problem = findDivergence(cluster);
   if (problem !== undefined) cluster.reportViolation("changed_after_convergence", problem);
   const isStillRetained = (row: StoredRow): boolean => isRetained(cluster, row);

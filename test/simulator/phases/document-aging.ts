@@ -6,7 +6,7 @@ import { DocumentClients } from "../workload/document-clients.ts";
 import { allOf } from "../workload/workload.ts";
 import type { SeededRandom } from "../world/seeded-random.ts";
 import { awaitConvergence } from "./converge.ts";
-import { reconnect } from "./settle.ts";
+import { reconnect, removeLimits } from "./settle.ts";
 
 /** The nodes' `documentIdleMs` in this phase. Half of it is well above the clock skew. */
 const DAY_MS = 120_000;
@@ -26,6 +26,7 @@ const KEYS = [`${DOCUMENT_PREFIX}-aging-counting`, `${DOCUMENT_PREFIX}-aging-rem
 export async function checkDocumentAging(cluster: Cluster): Promise<void> {
   const { hosts, network } = cluster;
   const random = cluster.random.fork("document aging");
+  await removeLimits(cluster);
   for (const host of hosts) {
     host.settings = { ...host.settings, documentIdleMs: DAY_MS };
     cluster.recordDisruption("crash", [host.id]);

@@ -1,3 +1,4 @@
+import { defaultSettings } from "../../../node/core/settings.ts";
 import type { Cluster } from "../cluster.ts";
 
 /** Waits for the cluster to quiesce between phases. */
@@ -5,6 +6,8 @@ import type { Cluster } from "../cluster.ts";
 /** The time for a node to finish the work started by the last request or message. */
 const SETTLE_MS = 250;
 const RECONNECT_LIMIT_MS = 15_000;
+const MAX_LATENCY_MS = 10;
+const RESTART_MS = 4_000;
 
 /** Waits until in-flight requests finish, delayed messages arrive and all nodes are reconnected. */
 export async function settle({ loop, hosts, network, settledAtMs }: Cluster): Promise<void> {
@@ -22,4 +25,18 @@ export async function reconnect({ loop, hosts, network }: Cluster): Promise<void
   const isReconnected = (): boolean =>
     !network.hasUnnoticedLoss && hosts.every(({ id }) => network.isReachable(id));
   if (!isReconnected()) await loop.runUntil(loop.nowMs + RECONNECT_LIMIT_MS, isReconnected);
+}
+
+/** Restores default limits, for a phase that assumes them. Some seeds have tiny hint limits or long delays. */
+export async function removeLimits(cluster: Cluster): Promise<void> {
+  const { maxHintBytes } = defaultSettings;
+  cluster.network.limitLatency(MAX_LATENCY_MS);
+  if (cluster.settings.maxHintBytes >= 2 ** 20) return settle(cluster);
+  for (const host of cluster.hosts) {
+    cluster.recordDisruption("crash", [host.id]);
+    host.crash("kill");
+    host.settings = { ...host.settings, maxHintBytes };
+    host.start();
+  }
+  await cluster.loop.runUntil(cluster.loop.nowMs + RESTART_MS);
 }

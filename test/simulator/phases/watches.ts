@@ -12,7 +12,7 @@ import { toRowKey } from "../world/simulated-disk.ts";
 import { simulatedHash } from "../world/simulated-hash.ts";
 import type { SimulatedHost } from "../world/simulated-host.ts";
 import { convergenceLimitMs } from "./converge.ts";
-import { reconnect } from "./settle.ts";
+import { reconnect, removeLimits } from "./settle.ts";
 
 /** How soon every watcher must have a change on a healthy cluster, and after notifications were lost. */
 const [HEALTHY_LIMIT_MS, HEALED_LIMIT_MS] = [1_000, 20_000];
@@ -43,6 +43,7 @@ const MISSING = "";
 export async function checkWatches(cluster: Cluster): Promise<void> {
   const { loop } = cluster;
   const isHealthy = (): boolean => cluster.isStableFor(HEALTHY_LIMIT_MS);
+  await removeLimits(cluster);
   await reconnect(cluster);
   if (!isHealthy()) await loop.runUntil(loop.nowMs + HEALED_LIMIT_MS, isHealthy);
   if (!isHealthy()) return;
