@@ -83,6 +83,12 @@ function isRare(mark: Mark): boolean {
   return RARE_MARKS.some((rare) => rare === mark);
 }
 
+/** Describes a failed seed, and ends with the command that replays it. */
+export function formatFailure({ seed, violations }: Exploration["failed"][number]): string {
+  const { kind, detail } = violations[0]!;
+  return `seed ${seed} VIOLATED ${kind}: ${detail}\n  replay: npm run sim -- --seed ${seed}`;
+}
+
 /** Formats the summary as one line. */
 export function summaryLine(summary: ExplorationSummary): string {
   const { seeds, firstSeed, lastSeed, commit, operations, acknowledgedWrites, events } = summary;

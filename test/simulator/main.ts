@@ -6,6 +6,7 @@ import { ALL_PAIRS, type Pair } from "./combinations.ts";
 import { type Exploration, type ExplorationProgress, explore } from "./exploration.ts";
 import {
   type ExplorationSummary,
+  formatFailure,
   wasInterrupted,
   SEEDS_FOR_MARKS,
   listFailures,
@@ -226,11 +227,8 @@ function printReport(result: Exploration, summary: ExplorationSummary, elapsedMs
   for (const [kind, seeds] of Object.entries(result.known))
     print(`known violation ${kind} in ${seeds.length} seeds, such as ${seeds.slice(0, 5).join(" ")}`);
   print(`stale reads: ${result.staleReads} of ${result.reads}; ${formatConvergence(result.convergedMs)}`);
-  for (const { seed, violations } of failed.slice(0, MAX_LISTED_FAILURES)) {
-    const first = violations[0]!;
-    print(`seed ${seed} VIOLATED ${first.kind}: ${first.detail}`);
-    print(`  replay: npm run sim -- --seed ${seed}`);
-  }
+  const option = workloads === undefined ? "" : ` --only-workloads ${workloads.join()}`;
+  for (const each of failed.slice(0, MAX_LISTED_FAILURES)) print(formatFailure(each) + option);
   print(summaryLine(summary));
   const failures = listFailures(summary);
   print(failures.length === 0 ? "no violation" : failures.join("\n"));

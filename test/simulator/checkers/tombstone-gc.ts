@@ -180,7 +180,10 @@ function listDeleteIds(record: KeyRecord | undefined): string[] {
  * `expiredBeforeMs`, and that the expiry sweep will not remove. Corrupt rows are ignored because they remain if no
  * other replica exists. After a wall clock jump, only deleted values count.
  */
-export function findRemainingTombstone(hosts: readonly SimulatedHost[], expiredBeforeMs: number): string | undefined {
+export function findRemainingTombstone(
+  hosts: readonly SimulatedHost[],
+  expiredBeforeMs: number,
+): string | undefined {
   const endedBeforeMs = hosts.some(hasClockJumped) ? 0 : expiredBeforeMs;
   for (const { id, disk } of hosts) {
     for (const { rows } of [disk.data, disk.hints])
