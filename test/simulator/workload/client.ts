@@ -134,8 +134,8 @@ export class Client {
       (expiry === undefined || this.#cluster.random.fork("cleanup").chance(0.5));
     for (let n = 1; n <= count; n++) {
       const random = this.#random.fork(n);
-      if (idleMs !== undefined && n === half) await this.#cluster.sleep(idleMs);
-      await this.#cluster.sleep(random.between(0, maxThinkMs * pace));
+      // One event per operation, as in a replay.
+      await this.#cluster.sleep((n === half ? (idleMs ?? 0) : 0) + random.between(0, maxThinkMs * pace));
       const remaining = (n < half ? half - 1 : count) - n;
       if (cleansUp && remaining < Math.min(2 * keys.length, half - 4)) {
         const key = keys[(this.#index + (remaining >> 1)) % keys.length]!;
