@@ -212,8 +212,7 @@ export class Cluster {
   /** Drives the event loop until `work` is done. If it hangs, reports a violation and resolves to undefined. */
   async complete<T>(description: string, work: Promise<T>): Promise<T | undefined> {
     let isDone = false;
-    const done = (): void => void (isDone = true);
-    work.then(done, done);
+    void Promise.allSettled([work]).then(() => (isDone = true));
     await this.loop.runUntil(this.loop.nowMs + HANG_LIMIT_MS, () => isDone);
     if (isDone) return work;
     this.reportViolation("deadline_missed", `${description} did not finish in ${HANG_LIMIT_MS} ms`);
