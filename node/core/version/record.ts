@@ -110,14 +110,16 @@ export function emptyRecord({ bucket, key }: { bucket: Uint8Array; key: Uint8Arr
  * not seen it yet. If the other replica covers its dot but lacks the sibling, it has been superseded.
  *
  * The merge is commutative, associative and idempotent, so replicas converge regardless of delivery order.
+ * The one exception to associativity, `newestOfCycle`, converges too, because it takes a maximum.
  */
 export function merge(left: KeyRecord, right: KeyRecord): KeyRecord {
   const vectorClock = join(left.vectorClock, right.vectorClock);
+  const survivors = withoutSupersededAttempts(mergeSiblings(left, right), vectorClock);
   const merged = {
     bucket: left.bucket,
     key: left.key,
     vectorClock,
-    siblings: withoutSupersededAttempts(mergeSiblings(left, right), vectorClock),
+    siblings: survivors.length > 0 ? survivors : newestOfCycle(left, right, vectorClock),
     unknownFields: joinUnknownFields(left.unknownFields, right.unknownFields),
   };
   if (left.document === undefined && right.document === undefined) return merged;
@@ -127,6 +129,19 @@ export function merge(left: KeyRecord, right: KeyRecord): KeyRecord {
 /** Adds a document to a record that has none, unless it is empty, so that a record has one encoding. */
 export function withDocument(record: KeyRecord, document: StoredDocument): KeyRecord {
   return document.cells.length + document.requests.length === 0 ? record : { ...record, document };
+}
+
+/**
+ * The sibling that remains if each record has superseded all siblings of the other. That takes two writes that each
+ * ran on two nodes, in opposite orders, and superseded what they found there, as retried puts do if the last write
+ * wins. Either may have been acknowledged, so the key must not be left without a value.
+ */
+function newestOfCycle(left: KeyRecord, right: KeyRecord, vectorClock: VectorClock): Sibling[] {
+  if (left.siblings.length === 0 || right.siblings.length === 0) return [];
+  return [...left.siblings, ...right.siblings]
+    .flatMap((sibling) => withoutSupersededAttempts([sibling], vectorClock))
+    .sort((a, b) => b.modifiedMs - a.modifiedMs || compareDots(b.dot, a.dot))
+    .slice(0, 1);
 }
 
 /** A merge join of the two sorted sibling lists. */

@@ -95,6 +95,17 @@ export const LWW_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
+    name: "retried_puts_cancel_out",
+    breaks: "two retried puts that supersede each other on different nodes leave no value",
+    edits: [
+      {
+        file: "node/core/version/record.ts",
+        search: "if (left.siblings.length === 0 || right.siblings.length === 0) return [];",
+        replace: "if (left.siblings.length >= 0) return [];",
+      },
+    ],
+  },
+  {
     name: "delayed_first_attempt_applied",
     breaks: "a first attempt that arrives after its retry overwrites later writes",
     edits: [

@@ -121,6 +121,16 @@ describe("a last-write-wins bucket", () => {
     expect(visible(put(withWrite(retried, 20), late))).to.deep.equal([20]);
   });
 
+  it("keeps the later of two retried puts that have superseded each other on different nodes", () => {
+    const retry = (record: KeyRecord, requestId: string, modifiedMs: number): KeyRecord => {
+      const value = { tombstone: false, value: new Uint8Array(), contentType: "", requestId, modifiedMs };
+      return put(record, { seen: record.vectorClock, dot: retryDot(value), value });
+    };
+    const [left, right] = [retry(retry(empty, "a", 10), "b", 20), retry(retry(empty, "b", 15), "a", 30)];
+    const merged = [merge(left, right), merge(right, left), merge(left, merge(left, right))];
+    expect(merged.map(timestamps)).to.deep.equal([[30], [30], [30]]);
+  });
+
   it("keeps a delete whose two attempts are both stored", () => {
     const write = { tombstone: true, value: new Uint8Array(), contentType: "", requestId: "twice" };
     const attempt = (dot: Dot, modifiedMs: number): KeyRecord =>
