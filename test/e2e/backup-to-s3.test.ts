@@ -1,15 +1,15 @@
 import { randomBytes } from "node:crypto";
 import { expect } from "chai";
-import { FakeStores } from "../unit/cli/fake-stores.ts";
+import { TestStores } from "../unit/cli/test-stores.ts";
 import { S3Server } from "./s3-server.ts";
 
 describe("cluster: backups to a real S3 server", function () {
   this.timeout(120_000);
   const s3 = new S3Server();
-  const stores = new FakeStores();
+  const stores = new TestStores();
   const originalCwd = process.cwd();
   const location = `s3://${s3.bucket}/a/prefix/`;
-  let source: Awaited<ReturnType<FakeStores["start"]>>;
+  let source: Awaited<ReturnType<TestStores["start"]>>;
 
   before(async () => {
     await s3.start();

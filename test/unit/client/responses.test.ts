@@ -3,19 +3,19 @@ import { DynamoClient } from "../../../client/client.ts";
 import { DynamoError } from "../../../client/errors.ts";
 import type { Name } from "../../../client/options.ts";
 import { ScriptedServer } from "./scripted-server.ts";
-import { FakeStore } from "./fake-store.ts";
+import { TestStore } from "./test-store.ts";
 
 describe("scans and key listings", () => {
-  let store: FakeStore;
+  let store: TestStore;
   let client: DynamoClient;
 
   beforeEach(async () => {
-    store = await FakeStore.start();
+    store = await TestStore.start();
     client = new DynamoClient({ endpoints: [store.server.endpoint] });
   });
   afterEach(async () => {
     client.close();
-    await store.server.stop();
+    await store.stop();
   });
 
   async function keysOf(...args: Parameters<DynamoClient["keys"]>): Promise<Name[]> {

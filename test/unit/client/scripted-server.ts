@@ -20,7 +20,7 @@ export interface ScriptedResponse {
 export type Script = (
   request: RecordedRequest,
   count: number,
-) => ScriptedResponse | "no_response" | "hang_up";
+) => ScriptedResponse | Promise<ScriptedResponse> | "no_response" | "hang_up";
 
 export class ScriptedServer {
   readonly requests: RecordedRequest[] = [];
@@ -60,7 +60,7 @@ export class ScriptedServer {
     const { method = "", url: target = "", headers } = request;
     const recorded = { method, target, headers, body: Buffer.concat(chunks) };
     this.requests.push(recorded);
-    const scriptedResponse = script(recorded, this.requests.length);
+    const scriptedResponse = await script(recorded, this.requests.length);
     if (scriptedResponse === "no_response") return;
     if (scriptedResponse === "hang_up") {
       request.socket.destroy();

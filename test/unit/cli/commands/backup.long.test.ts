@@ -9,15 +9,15 @@ import { DirectoryStorage } from "../../../../cli/backup/storage.ts";
 import { readSecretKeys } from "../../../../cli/secrets.ts";
 import { errorResponse } from "../../client/scripted-server.ts";
 import { cli } from "../run-cli.ts";
-import { FakeStores } from "../fake-stores.ts";
+import { TestStores } from "../test-stores.ts";
 
 describe("dynamokv backup and restore", () => {
   const originalCwd = process.cwd();
-  let stores: FakeStores;
+  let stores: TestStores;
   let location = "";
 
   beforeEach(() => {
-    stores = new FakeStores();
+    stores = new TestStores();
     location = path.join(stores.directory, "backups");
     // Key files are created in the current directory, and nothing else may appear there.
     process.chdir(stores.directory);
@@ -27,8 +27,8 @@ describe("dynamokv backup and restore", () => {
     await stores.close();
   });
 
-  async function storeWithKeys(): ReturnType<FakeStores["start"]> {
-    const instance = await stores.start();
+  async function storeWithKeys(options?: { members: number }): ReturnType<TestStores["start"]> {
+    const instance = await stores.start(options);
     for (let i = 0; i < 20; i++)
       await instance.client.putBlind(i % 4 === 0 ? "carts" : "a b", `k${i}`, { i });
     await instance.client.putBlind("carts", "k0", Buffer.from([0, 255]));
@@ -86,11 +86,10 @@ describe("dynamokv backup and restore", () => {
     const { store, client, run } = await storeWithKeys();
     await run("backup", "--to", location);
     await client.update("carts", "k4", () => "newer");
-    store.rows.delete("carts/k8");
-    store.rows.delete("a%20b/k1");
+    await store.lose("carts/k8", "a b/k1");
     const { out } = await run("restore", "--from", location, "--bucket", "carts");
     expect(out).to.match(/^restored 1 keys\n3 already present\n1 skipped: different values/);
-    expect(store.liveValues()).to.include.keys("carts/k8").and.not.to.include.keys("a%20b/k1");
+    expect(store.liveValues()).to.include.keys("carts/k8").and.not.to.include.keys("a b/k1");
     expect(store.liveValues()["carts/k4"]).to.deep.equal(["newer"]);
     const both = await run("restore", "--from", location, "--bucket=carts", "--bucket=a b");
     expect(both.out).to.match(/^restored 1 keys\n18 already present/);
@@ -124,10 +123,13 @@ describe("dynamokv backup and restore", () => {
     const { store, client, run } = await storeWithKeys();
     await run("backup", "--to", location);
     await client.delete(await client.get("carts", "k4"));
-    store.intercept = ({ method, target }) =>
-      method === "GET" && target.startsWith("/v1/kv/carts/k4?") && !target.includes("pr=2")
-        ? errorResponse(404, { code: "key_not_found" }, { "X-Dynamo-Owners": "1/3" })
-        : undefined;
+    const { service } = store.node;
+    const { get } = service;
+    const unknown = { siblings: [], context: new Uint8Array(0), ownersResponded: 1, ownersTotal: 3 };
+    service.get = async (request) =>
+      Buffer.from(request.key).toString() === "k4" && request.options.pr !== 2
+        ? { kind: "read", ...unknown }
+        : get(request);
     expect((await run("restore", "--from", location)).out).to.include("1 skipped: deleted");
   });
 
@@ -154,7 +156,7 @@ describe("dynamokv backup and restore", () => {
     const [from, to] = [await storeWithKeys(), await stores.start()];
     await from.run("backup", "--to", location);
     await rewriteLatest({ completedAt: "2026-01-01T03:00:00.500Z" });
-    from.store.rows.delete("carts/k4");
+    await from.store.lose("carts/k4");
     await from.run("backup", "--to", location);
     const restore = (before: string) =>
       to.run("restore", "--from", location, "--dry-run", "--before", before);
@@ -196,9 +198,9 @@ describe("dynamokv backup and restore", () => {
 
   it("warns about buckets whose settings differ from the backup's", async () => {
     const { store, run } = await storeWithKeys();
-    store.buckets = [{ name: "sessions", ttlSeconds: 60 }, { name: "same" }];
+    await store.setBuckets([{ name: "sessions", ttlSeconds: 60 }, { name: "same" }]);
     await run("backup", "--to", location);
-    store.buckets = [{ name: "same" }, { name: "sessions", ttlSeconds: 5 }];
+    await store.setBuckets([{ name: "same" }, { name: "sessions", ttlSeconds: 5 }]);
     const { err } = await run("restore", "--from", location);
     expect(err).to.include("Bucket sessions has different settings").and.not.to.include("same");
   });
@@ -210,7 +212,7 @@ describe("dynamokv backup and restore", () => {
       method === "POST" && body.includes('"AP8="') ? { status: 404, body: "not a node" } : undefined;
     expect(await to.run("restore", "--from", location)).to.include({ code: 1 });
     to.store.intercept = () => undefined;
-    to.store.rows.clear();
+    await to.store.lose();
     expect((await to.run("restore", "--from", location)).out).to.equal("restored 20 keys\n");
     expect(to.store.liveValues()).to.deep.equal(from.store.liveValues());
     expect(readdirSync(stores.directory), "no checkpoint file is left behind").to.have.members([
@@ -223,7 +225,7 @@ describe("dynamokv backup and restore", () => {
     const { store, client, run } = await storeWithKeys();
     await run("backup", "--to", location);
     await client.update("carts", "k4", () => "newer");
-    store.rows.delete("carts/k8");
+    await store.lose("carts/k8");
     const before = store.liveValues();
     const { code, out } = await run("restore", "--from", location, "--dry-run");
     expect([code, out]).to.satisfy(
@@ -325,8 +327,7 @@ describe("dynamokv backup and restore", () => {
   });
 
   it("backs up a cluster that has lost members", async () => {
-    const { store, run } = await storeWithKeys();
-    store.members = 1;
+    const { run } = await storeWithKeys({ members: 1 });
     const { code, out } = await run("backup", "--to", location, "-o", "json");
     expect(code).to.equal(0);
     expect(JSON.parse(out)).to.include({ keys: 20, complete: true });
@@ -406,7 +407,7 @@ describe("dynamokv backup and restore", () => {
     const file = path.join(stores.directory, "all.jsonl");
     writeFileSync(file, Buffer.concat(files("data").map((name) => gunzipSync(readFileSync(name)))));
     const before = store.liveValues();
-    store.rows.clear();
+    await store.lose();
     await run("import", file);
     expect(store.liveValues()).to.deep.equal(before);
   });
@@ -465,7 +466,7 @@ describe("dynamokv backup and restore", () => {
   it("a backup that was made after most of the data was lost neither is chosen nor displaces the last good one", async () => {
     const { store, client, run } = await storeWithKeys();
     const { id } = JSON.parse((await run("backup", "--to", location, "-o", "json")).out) as Manifest;
-    store.rows.clear();
+    await store.lose();
     await client.putBlind("health", "check", "ok");
     expect((await run("backup", "--to", location, "--keep", "1")).err).to.include(`kept: ${id}`);
     const { code, err } = await run("restore", "--from", location);

@@ -1,15 +1,15 @@
 import { expect } from "chai";
-import { FakeStores } from "../fake-stores.ts";
+import { TestStores } from "../test-stores.ts";
 
 describe("dynamokv count and buckets", () => {
-  let stores: FakeStores;
+  let stores: TestStores;
 
   beforeEach(() => {
-    stores = new FakeStores();
+    stores = new TestStores();
   });
   afterEach(() => stores.close());
 
-  async function twoBuckets(): ReturnType<FakeStores["start"]> {
+  async function twoBuckets(): ReturnType<TestStores["start"]> {
     const instance = await stores.start();
     for (let i = 0; i < 20; i++) await instance.client.putBlind(i % 4 === 0 ? "carts" : "a b", `k${i}`, "v");
     await instance.client.delete("carts", "k0");

@@ -2,12 +2,12 @@ import { readdirSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { expect } from "chai";
-import type { FakeStore } from "../../client/fake-store.ts";
-import { errorResponse } from "../../client/scripted-server.ts";
-import { FakeStores } from "../fake-stores.ts";
+import type { TestStore } from "../../client/test-store.ts";
+import { failed } from "../../node/http/cluster-service.ts";
+import { TestStores } from "../test-stores.ts";
 
 /** The put operations in all batches that a store has received. */
-function putsTo({ server }: FakeStore): Record<string, unknown>[] {
+function putsTo({ server }: TestStore): Record<string, unknown>[] {
   return server.requests
     .filter(({ method }) => method === "POST")
     .flatMap(
@@ -17,11 +17,11 @@ function putsTo({ server }: FakeStore): Record<string, unknown>[] {
 }
 
 describe("dynamokv export and import", () => {
-  let stores: FakeStores;
+  let stores: TestStores;
   let file = "";
 
   beforeEach(() => {
-    stores = new FakeStores();
+    stores = new TestStores();
     file = path.join(stores.directory, "store.jsonl");
   });
   afterEach(() => stores.close());
@@ -77,16 +77,17 @@ describe("dynamokv export and import", () => {
     await pause(2);
     await from.client.putBlind("sessions", "in", "second");
     await from.run("export", file);
-    to.store.alwaysHasContext = true;
+    await to.store.setBuckets([{ name: "sessions", conflicts: "last-write-wins" }]);
     await to.client.delete(await to.client.putBlind("sessions", "out", "here"));
     expect((await to.run("import", file)).out).to.match(
       /^imported 1 keys\n1 skipped: deleted.*\n1 older siblings dropped/,
     );
     expect(to.store.liveValues()).to.deep.equal({ "sessions/in": ["second"] });
     const put = putsTo(to.store).at(-1)!;
-    expect(put["context"], "a concurrent delete wins").to.equal("nothing");
-    const { modified } = from.store.rows.get("sessions/in")!.siblings[1]!;
-    expect(put["modified"], "a concurrent put wins").to.equal(modified);
+    expect(put["context"], "a concurrent delete wins").to.be.a("string").that.is.not.empty;
+    const { siblings } = await from.client.get("sessions", "in");
+    const { modified } = siblings.find((sibling) => sibling.text() === "second")!;
+    expect(put["modified"], "a concurrent put wins").to.equal(modified!.toISOString());
     expect((await to.run("import", file)).out).to.match(/^imported 0 keys\n1 already present/);
   });
 
@@ -112,15 +113,16 @@ describe("dynamokv export and import", () => {
     const keys = [...Array.from({ length: 200 }, (_, i) => `k${i}`), "k199"];
     writeFileSync(file, keys.map((key) => `${JSON.stringify({ bucket: "b", key, siblings })}\n`).join(""));
     const failures = new Map([
-      ["GET k1", 429],
-      ["GET k2", 503],
-      ["PUT k3", 429],
-      ["PUT k4", 504],
+      ["get k1", failed("overloaded", "injected")],
+      ["get k2", failed("quorum_unreachable", "injected")],
+      ["put k3", failed("overloaded", "injected")],
+      ["put k4", failed("coordinator_lost", "injected", true)],
     ]);
-    store.intercept = ({ method, target }) => {
-      const name = `${method} ${/k\d+/.exec(target)?.[0]}`;
-      const status = failures.get(name);
-      return failures.delete(name) ? errorResponse(status!, { code: "overloaded" }) : undefined;
+    store.node.service.failure = (method, { key }) => {
+      const name = `${method} ${Buffer.from(key!).toString()}`;
+      const failure = failures.get(name);
+      failures.delete(name);
+      return failure;
     };
     expect((await run("import", file)).code).to.equal(0);
     expect(Object.values(store.liveValues())).to.deep.equal(Array.from({ length: 200 }, () => ["v"]));
@@ -149,9 +151,9 @@ describe("dynamokv export and import", () => {
     const line = (key: string): string =>
       JSON.stringify({ bucket: "b", key, siblings: [{ value: "dg==", contentType: "text/plain" }] });
     writeFileSync(file, `${line("one")}\n${line("large")}\n{"bucket": "b"}\n`);
-    store.intercept = ({ method, target }) =>
-      method === "PUT" && target.includes("large")
-        ? errorResponse(413, { code: "value_too_large" })
+    store.node.service.failure = (method, { key }) =>
+      method === "put" && Buffer.from(key!).toString() === "large"
+        ? failed("record_too_large", "injected")
         : undefined;
     const broken = await run("import", file);
     expect(broken.code).to.equal(2);
@@ -162,6 +164,6 @@ describe("dynamokv export and import", () => {
       1,
       "imported 1 keys\n1 already present\n1 rejected\n",
     ]);
-    expect(rejected.err).to.include("rejected: /v1/kv/b/large: scripted value_too_large");
+    expect(rejected.err).to.include("rejected: /v1/kv/b/large: injected");
   });
 });

@@ -1,12 +1,12 @@
 import { expect } from "chai";
 import { cli } from "../run-cli.ts";
-import { FakeStores } from "../fake-stores.ts";
+import { TestStores } from "../test-stores.ts";
 
 describe("dynamokv list", () => {
-  let stores: FakeStores;
+  let stores: TestStores;
 
   beforeEach(() => {
-    stores = new FakeStores();
+    stores = new TestStores();
   });
   afterEach(() => stores.close());
 

@@ -1,10 +1,10 @@
 import { expect } from "chai";
 import { importLines, ImportProgress } from "../../../../cli/export/import.ts";
-import { FakeStores } from "../fake-stores.ts";
+import { TestStores } from "../test-stores.ts";
 
 describe("importLines", () => {
   it("limits read-ahead when the lines are large", async () => {
-    const stores = new FakeStores();
+    const stores = new TestStores();
     const { client } = await stores.start();
     const siblings = [{ value: "A".repeat(3_000_000), contentType: "text/plain" }];
     const progress = new ImportProgress(6);

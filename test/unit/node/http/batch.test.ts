@@ -2,7 +2,7 @@ import { expect } from "chai";
 import { FakeClock } from "../../fake-clock.ts";
 import { until } from "../../until.ts";
 import { HttpHarness } from "./http-harness.ts";
-import { failed } from "./memory-key-value-service.ts";
+import { failed } from "./cluster-service.ts";
 import { errorCode, sendRequest, RawConnection, type RawResponse, request } from "./raw-http.ts";
 
 interface Result {

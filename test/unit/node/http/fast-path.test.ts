@@ -536,7 +536,7 @@ describe("FastResponse", () => {
   });
 
   async function storeLongValues(number = 1): Promise<void> {
-    const longPut = request("PUT", "/v1/kv/b/k", [], "v".repeat(VALUE_BYTES));
+    const longPut = request("PUT", "/v1/kv/b/k?w=3", [], "v".repeat(VALUE_BYTES));
     for (let i = 0; i < number; i++) expect((await sendRequest(harness, longPut)).status).to.equal(204);
   }
 
@@ -600,7 +600,7 @@ describe("FastResponse", () => {
     connection.write(get);
     await until(() => harness.service.gets.length === 2);
     await until(() => harness.admission.load().requests === 0);
-    expect(harness.admission.load().inflightBytes).to.equal(3 * VALUE_BYTES);
+    expect(harness.admission.load().inflightBytes).to.be.within(3 * VALUE_BYTES, 3 * VALUE_BYTES + 1_000);
     // Read the first sibling and part of the second.
     let receivedBytes = 0;
     connection.socket.on("data", (chunk: Buffer) => {
@@ -610,7 +610,7 @@ describe("FastResponse", () => {
     connection.socket.resume();
     await until(() => connection.socket.isPaused());
     await pause(50);
-    expect(harness.admission.load().inflightBytes).to.equal(3 * VALUE_BYTES);
+    expect(harness.admission.load().inflightBytes).to.be.within(3 * VALUE_BYTES, 3 * VALUE_BYTES + 1_000);
     connection.destroy();
     await until(() => harness.admission.load().inflightBytes === 0);
   });

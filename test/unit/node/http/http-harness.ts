@@ -5,6 +5,7 @@ import { Access } from "../../../../node/core/auth/acl.ts";
 import { Watches } from "../../../../node/core/coordinator/watches.ts";
 import { MemoryBudget } from "../../../../node/core/memory-budget.ts";
 import { computeRoutes } from "../../../../node/core/ring/preference-list.ts";
+import { positionOf, type Ring } from "../../../../node/core/ring/ring.ts";
 import { defaultHttpLimits, type HttpLimits, type HttpObserver } from "../../../../node/http/limits.ts";
 import { ClientServer } from "../../../../node/http/server.ts";
 import { Admission } from "../../../../node/server/admission.ts";
@@ -14,7 +15,7 @@ import { HandshakeLimit, ServerTls } from "../../../../node/server/listener.ts";
 import type { TestCertificate } from "../../../certificates.ts";
 import { makeMembers, makeRing } from "../core/reconfig/ring-fixtures.ts";
 import { createRpc, idleRuntime } from "../core/rpc/rpc-fixtures.ts";
-import { MemoryKeyValueService } from "./memory-key-value-service.ts";
+import { ClusterService } from "./cluster-service.ts";
 
 export const CLUSTER_KEY = new Uint8Array(32).fill(9);
 
@@ -43,9 +44,9 @@ export type HarnessLimits = Partial<HttpLimits & { maxValueBytes: number; maxReq
 
 const RING = makeRing({ members: makeMembers(1), replicas: 1, partitions: 8 });
 
-/** A ClientServer on a free loopback port, backed by an in-memory store. */
+/** A ClientServer on a free loopback port, backed by an in-memory cluster. */
 export class HttpHarness {
-  readonly service = new MemoryKeyValueService();
+  readonly service: ClusterService;
   readonly watches = new Watches({
     ...idleRuntime,
     clock: wallClock,
@@ -60,7 +61,7 @@ export class HttpHarness {
   access = new Access({ anonymous: "write", users: {} });
   clusterKeys: readonly Uint8Array[] = [CLUSTER_KEY];
   readonly failedAuthentications: AuditSubject[] = [];
-  nowMs = 1_700_000_000_000;
+  nowMs = 1_700_000_000_123;
   routingTable: RoutingTable | undefined;
   /**
    * Mutable, so that a test can tighten the limits that the server reads on each use once its setup is
@@ -78,8 +79,12 @@ export class HttpHarness {
 
   constructor(
     { maxValueBytes = 1024 * 1024, maxRequests = 256, ...limits }: HarnessLimits = {},
-    { maxInflightBytes = 64 * 1024 * 1024 }: { maxInflightBytes?: number | undefined } = {},
+    {
+      maxInflightBytes = 64 * 1024 * 1024,
+      ring,
+    }: { maxInflightBytes?: number | undefined; ring?: Ring } = {},
   ) {
+    this.service = new ClusterService(() => this.nowMs, ring);
     const observer: HttpObserver = {
       responded: (method, status) => this.observed.push(`${method} ${status}`),
       shed: (reason) => this.observed.push(`shed ${reason}`),
@@ -98,7 +103,12 @@ export class HttpHarness {
     });
     this.limits = { ...defaultHttpLimits, ...GENEROUS_LIMITS, ...limits };
     this.admission = new Admission(maxRequests, new MemoryBudget(maxInflightBytes));
-    this.service.onWritten = (write) => this.watches.subscribers.written(write);
+    this.service.onWritten = ({ bucket, key }) =>
+      this.watches.subscribers.written({
+        bucket,
+        key,
+        position: positionOf({ bucket, key }, idleRuntime.hash),
+      });
     this.server = new ClientServer({
       kv: {
         service: this.service,

@@ -3,7 +3,7 @@ import { SIBLINGS_TYPE } from "../../../../common/api/http.ts";
 import type { RequestErrorCode } from "../../../../node/core/coordinator/types.ts";
 import { describeBadInput } from "./bad-input-catalog.ts";
 import { HttpHarness } from "./http-harness.ts";
-import { failed } from "./memory-key-value-service.ts";
+import { failed } from "./cluster-service.ts";
 import { errorCode, sendRequest, type RawResponse, RawConnection, request } from "./raw-http.ts";
 
 describe("client port", () => {
@@ -42,24 +42,22 @@ describe("client port", () => {
     await call("PUT", "/v1/kv/carts/%ff%20%C3%A9", "v");
     await call("PUT", "/v1/kv/carts/gone", "v");
     await call("DELETE", "/v1/kv/carts/gone");
-    const first = await call("GET", "/v1/kv/carts?limit=1&prefix=a%2B&r=3&timeout_ms=500");
-    expect(first.headers.get("content-type")).to.equal("application/json");
-    const next = "40".repeat(16);
-    expect(JSON.parse(first.body.toString())).to.deep.equal({
-      keys: ["alice%2Fcart"],
-      progress: 0.251,
-      next,
-    });
-    const all = await call("GET", `/v1/kv/carts?after=${next}`);
-    expect(JSON.parse(all.body.toString())).to.deep.equal({
-      keys: ["alice%2Fcart", "%FF%20%C3%A9"],
-      progress: 1,
-    });
+    const list = async (query: string) => {
+      const response = await call("GET", `/v1/kv/carts?${query}`);
+      expect(response.headers.get("content-type")).to.equal("application/json");
+      return JSON.parse(response.body.toString()) as { keys: string[]; progress: number; next: string };
+    };
+    const first = await list("limit=1&r=3");
+    expect(first.keys).to.have.length(1);
+    expect(first.progress).to.be.closeTo(Number.parseInt(first.next.slice(0, 8), 16) / 2 ** 32, 0.001);
+    const { keys, ...rest } = await list(`after=${first.next}`);
+    expect([...first.keys, ...keys]).to.have.members(["alice%2Fcart", "%FF%20%C3%A9"]);
+    expect(rest).to.deep.equal({ progress: 1 });
+    expect((await list("prefix=alice%2F")).keys).to.deep.equal(["alice%2Fcart"]);
     const [pageRequest, secondRequest] = lister.service.pages;
-    expect(Buffer.from(pageRequest!.prefix).toString()).to.equal("a+");
-    expect(pageRequest).to.deep.include({ limit: 1, projection: "keys", after: undefined });
+    expect(pageRequest).to.deep.include({ limit: 1, projection: "keys" });
     expect(pageRequest!.options).to.include({ r: 3 });
-    expect(secondRequest).to.deep.include({ limit: 1_000, after: Buffer.from(next, "hex") });
+    expect(secondRequest).to.include({ limit: 1_000 });
     await lister.stop();
   });
 

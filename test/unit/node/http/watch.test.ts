@@ -3,7 +3,7 @@ import { Access } from "../../../../node/core/auth/acl.ts";
 import { until } from "../../until.ts";
 import { PASSWORD, rulesFor } from "../core/auth/acl-fixtures.ts";
 import { type HarnessLimits, HttpHarness } from "./http-harness.ts";
-import { failed } from "./memory-key-value-service.ts";
+import { failed } from "./cluster-service.ts";
 import { errorCode, RawConnection, request, sendRequest } from "./raw-http.ts";
 
 const KEY = "/v1/kv/config/flags";

@@ -1,7 +1,7 @@
 import { setTimeout as pause } from "node:timers/promises";
 import { expect } from "chai";
 import { until } from "../../until.ts";
-import { failed } from "../http/memory-key-value-service.ts";
+import { failed } from "../http/cluster-service.ts";
 import { RedisHarness, type RedisSocket } from "./redis-harness.ts";
 import { FakeClock } from "../../fake-clock.ts";
 

@@ -1,15 +1,11 @@
 import { once } from "node:events";
 import net from "node:net";
 import type { Socket } from "node:net";
-import { type KeyOperation, KeyState } from "../../../../node/core/coordinator/key-operations.ts";
-import { resolveTimeToLive } from "../../../../node/core/coordinator/plan.ts";
-import { NO_EXPIRY } from "../../../../node/core/version/record.ts";
-import type { RedisBackend } from "../../../../node/redis/keyspace.ts";
 import { RedisServer } from "../../../../node/redis/server.ts";
 import type { TestCertificate } from "../../../certificates.ts";
 import { HttpHarness, serverTls } from "../http/http-harness.ts";
 
-/** A Redis listener and an HTTP client port on the loopback address, which share one in-memory store. */
+/** A Redis listener and an HTTP client port on the loopback address, which share one in-memory cluster. */
 export class RedisHarness {
   readonly http: HttpHarness;
   readonly server: RedisServer;
@@ -27,7 +23,10 @@ export class RedisHarness {
     this.server = new RedisServer({
       node: {
         service: this.http.service,
-        conditionalWrite: (request) => this.#conditionalWrite(request),
+        conditionalWrite: (request) => {
+          this.conditionalWrites.push(request.operations.map(({ kind }) => kind).join(" "));
+          return this.http.service.conditionalWrite(request);
+        },
         checkQuota: () => undefined,
         admission: this.http.admission,
         ownerQuorums: () => ({ pr: 2, pw: 2 }),
@@ -53,29 +52,6 @@ export class RedisHarness {
       },
       maxConnections: options.maxConnections ?? 100,
     });
-  }
-
-  /** Applies the operations to the in-memory store, ignoring concurrency and the expiry of stored values. */
-  async #conditionalWrite(
-    request: Parameters<RedisBackend["conditionalWrite"]>[0],
-  ): ReturnType<RedisBackend["conditionalWrite"]> {
-    const { service, nowMs } = this.http;
-    this.conditionalWrites.push(request.operations.map(({ kind }) => kind).join(" "));
-    const common = { ...request, attempt: 1, options: { r: 2, w: 2, pr: 2, pw: 2, timeoutMs: undefined } };
-    const read = await service.get(common);
-    if (read.kind === "failed") return read;
-    const operations = request.operations.map((each) =>
-      "timeToLive" in each ? { ...each, timeToLive: resolveTimeToLive(each.timeToLive, undefined) } : each,
-    ) as KeyOperation[];
-    const found = read.siblings[0] && { ...read.siblings[0], lifetime: NO_EXPIRY };
-    const state = new KeyState(found, nowMs, 512 * 1024);
-    const outcomes = operations.map((operation) => state.apply(operation));
-    const after = state.stored;
-    const { context } = read;
-    if (after === undefined) await service.delete({ ...common, context });
-    else if (outcomes.some(({ isApplied }) => isApplied))
-      await service.put({ ...common, context, value: after.value, contentType: after.contentType });
-    return { kind: "applied", nowMs, outcomes };
   }
 
   get port(): number {

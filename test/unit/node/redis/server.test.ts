@@ -9,7 +9,7 @@ import { certificate } from "../../../certificates.ts";
 import { FakeClock } from "../../fake-clock.ts";
 import { until } from "../../until.ts";
 import { CLUSTER_KEY } from "../http/http-harness.ts";
-import { failed } from "../http/memory-key-value-service.ts";
+import { failed } from "../http/cluster-service.ts";
 import { encodeCommand, RedisHarness, type RedisSocket } from "./redis-harness.ts";
 
 describe("RedisServer", () => {

@@ -1,10 +1,10 @@
 import { expect } from "chai";
 import { withRedisWriteQuorum } from "../../../../node/server/service.ts";
-import { MemoryKeyValueService } from "../http/memory-key-value-service.ts";
+import { ClusterService } from "../http/cluster-service.ts";
 
 describe("withRedisWriteQuorum", () => {
   it("raises the PW of a put only in a Redis database", async () => {
-    const store = new MemoryKeyValueService();
+    const store = new ClusterService();
     const service = withRedisWriteQuorum(store, () => 2);
     const empty = new Uint8Array(0);
     const common = {

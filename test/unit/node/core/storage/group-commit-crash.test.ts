@@ -6,8 +6,9 @@ import { StoreClient } from "../../../../../node/core/storage/client.ts";
 import { GroupCommit } from "../../../../../node/core/storage/writer/group-commit.ts";
 import { decodeRecord } from "../../../../../node/core/version/codec.ts";
 import { covers, type Dot, emptyVectorClock } from "../../../../../node/core/version/vector-clock.ts";
+import { emptyFile } from "../../../../simulator/world/simulated-disk.ts";
 import { scaled } from "../../../../property-defaults.ts";
-import { emptyImage, MemoryDatabase } from "./memory-database.ts";
+import { MemoryDatabase } from "./memory-database.ts";
 import { PipePair } from "./pipe-pair.ts";
 import { countingRandom, keyNamed, seenBytes, writeOf } from "./sample-writes.ts";
 
@@ -114,7 +115,7 @@ class Scenario {
    */
   writesBeforeLoss = 0;
   #process = new Process(this.data);
-  #snapshot = emptyImage;
+  #snapshot = emptyFile;
 
   async execute(action: Step): Promise<void> {
     switch (action.kind) {
@@ -127,19 +128,19 @@ class Scenario {
       case "crash":
         return this.#crash();
       case "take_snapshot":
-        this.#snapshot = this.data.snapshot();
+        this.#snapshot = this.data.file.snapshot();
         return;
       case "fail_commit":
         this.data.failNext = { at: "commit", error: new DatabaseError("disk_full", "no space") };
         return;
       case "lose_row":
-        this.data.remove(keyNamed(`key-${action.key}`).position);
+        this.data.loseRow(keyNamed(`key-${action.key}`).position);
         this.writesBeforeLoss = this.writes.length;
         return;
       case "lose_database":
       case "restore":
         this.#crash();
-        this.data.restore(action.kind === "restore" ? this.#snapshot : emptyImage);
+        this.data.file.restore(action.kind === "restore" ? this.#snapshot : emptyFile);
         this.writesBeforeLoss = this.writes.length;
     }
   }
@@ -150,7 +151,7 @@ class Scenario {
   }
 
   #crash(): void {
-    this.data.crash();
+    this.data.rollback();
     this.#process = new Process(this.data);
   }
 

@@ -21,7 +21,7 @@ import { AuditLog, MAX_ENTRIES_PER_SOURCE } from "../../../../../node/server/aud
 import { Authenticator } from "../../../../../node/server/authenticator.ts";
 import { PASSWORD, rulesFor, sha256, standaloneAccess } from "../../core/auth/acl-fixtures.ts";
 import { GENEROUS_LIMITS } from "../http-harness.ts";
-import { failed, MemoryKeyValueService } from "../memory-key-value-service.ts";
+import { failed, ClusterService } from "../cluster-service.ts";
 import { errorCode, sendRequest, type RawResponse, RawConnection, request } from "../raw-http.ts";
 import { describeBadAdminInput } from "./admin-input.ts";
 import { describeReadLimits } from "./read-limits.ts";
@@ -32,7 +32,7 @@ const RETIRED = new Uint8Array(32).fill(8);
 
 describe("admin port", () => {
   const admin = new ScriptedAdmin();
-  const service = new MemoryKeyValueService();
+  const service = new ClusterService();
   const target = { host: "127.0.0.1", port: 0 };
   const failures: string[] = [];
   const metrics = { scrape: (): Promise<void> => Promise.resolve() };

@@ -5,8 +5,9 @@ import { AckLog } from "../../../../../../node/core/repair/recovery/ack-log.ts";
 import { afterLoss, detectLoss } from "../../../../../../node/core/repair/recovery/data-loss.ts";
 import { DataDbIdentity } from "../../../../../../node/core/storage/writer/identity.ts";
 import { scaled } from "../../../../../property-defaults.ts";
+import { emptyFile, type FileImage } from "../../../../../simulator/world/simulated-disk.ts";
 import { nodeId } from "../../reconfig/ring-fixtures.ts";
-import { emptyImage, MemoryDatabase, type MemoryImage } from "../../storage/memory-database.ts";
+import { MemoryDatabase } from "../../storage/memory-database.ts";
 import { countingRandom } from "../../storage/sample-writes.ts";
 
 /**
@@ -25,7 +26,7 @@ class Schedule {
   readonly #random = countingRandom();
   /** The number of commits that were acked to the peer. */
   #acked = 0;
-  #snapshot: { image: MemoryImage; acked: number } = { image: emptyImage, acked: 0 };
+  #snapshot: { image: FileImage; acked: number } = { image: emptyFile, acked: 0 };
   readonly #hints = new MemoryDatabase();
   #identity = new DataDbIdentity(this.#database, this.#random, this.#hints);
 
@@ -42,15 +43,15 @@ class Schedule {
       case "crash during commit":
         this.#database.begin();
         this.#identity.advance();
-        this.#database.crash();
+        this.#database.rollback();
         return this.#restart("same disk");
       case "snapshot":
-        this.#snapshot = { image: this.#database.snapshot(), acked: this.#acked };
+        this.#snapshot = { image: this.#database.file.snapshot(), acked: this.#acked };
         return;
       case "restore":
       case "lose": {
-        const { image, acked } = action === "lose" ? { image: emptyImage, acked: 0 } : this.#snapshot;
-        this.#database.restore(image);
+        const { image, acked } = action === "lose" ? { image: emptyFile, acked: 0 } : this.#snapshot;
+        this.#database.file.restore(image);
         return this.#restart(acked < this.#acked ? "lost acked commits" : "other disk");
       }
     }

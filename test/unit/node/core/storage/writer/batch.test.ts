@@ -96,7 +96,7 @@ class Scenario {
   }
 
   #crash(): void {
-    this.data.crash();
+    this.data.rollback();
     this.harness = this.#start();
   }
 

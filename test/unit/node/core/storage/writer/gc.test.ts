@@ -94,7 +94,7 @@ describe("tombstone GC in the writer", () => {
     void harness.store.addHintMarker({ position: row.position, owners: [OWNER_A] });
     await harness.run();
     expect(await check([row])).to.deep.equal([true]);
-    data.remove(row.position);
+    data.loseRow(row.position);
     expect(await check([row])).to.deep.equal([true]);
   });
 
@@ -121,7 +121,7 @@ describe("tombstone GC in the writer", () => {
     const mark = await beginWatch([row, other]);
     expect(await check([row, other], mark)).to.deep.equal([true, true]);
     await storeHint("a", value);
-    hints.remove(row.position);
+    hints.loseRow(row.position);
     expect(await check([row, other], mark)).to.deep.equal([false, true]);
   });
 

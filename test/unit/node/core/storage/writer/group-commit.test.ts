@@ -498,7 +498,7 @@ describe("dropping rows", () => {
     const cart = await put("cart");
     const drop = harness.store.dropRows([{ position: cart.position, digest: cart.digest }]);
     await harness.run("applied");
-    data.crash();
+    data.rollback();
     void drop;
     expect(rowOf("cart")?.digest).to.deep.equal(md5Digester.md5(cart.record));
   });

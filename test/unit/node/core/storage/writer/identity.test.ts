@@ -1,7 +1,8 @@
 import { expect } from "chai";
 import { DatabaseError } from "../../../../../../node/core/ports/database.ts";
 import { DataDbIdentity } from "../../../../../../node/core/storage/writer/identity.ts";
-import { emptyImage, MemoryDatabase } from "../memory-database.ts";
+import { emptyFile } from "../../../../../simulator/world/simulated-disk.ts";
+import { MemoryDatabase } from "../memory-database.ts";
 import { countingRandom } from "../sample-writes.ts";
 
 const random = countingRandom();
@@ -34,7 +35,7 @@ describe("DataDbIdentity", () => {
     const reopened = new DataDbIdentity(database, random, hints).opened;
     expect(reopened).to.deep.equal({ ...opened, hintsLost: "missing", runId: reopened.runId });
     expect(reopened.runId).not.to.equal(opened.runId);
-    database.restore(emptyImage);
+    database.file.restore(emptyFile);
     expect(new DataDbIdentity(database, random, hints).opened.storeId).not.to.equal(opened.storeId);
   });
 
@@ -62,7 +63,7 @@ describe("DataDbIdentity", () => {
     dbIdentity.hints.committed();
     commitOnce(database, dbIdentity);
     expect(gcEpochs()).to.deep.equal({ data: { reached: 7, passed: 6 }, hints: { reached: 7, passed: 6 } });
-    hints.restore(emptyImage);
+    hints.file.restore(emptyFile);
     expect(gcEpochs().hints, "a new file contains no stale data").to.deep.equal({ reached: 7, passed: 6 });
   });
 
@@ -160,12 +161,12 @@ describe("HintsDbIdentity", () => {
 
   it("detects a missing file, another node's file, and an older snapshot", () => {
     const dbIdentity = startNode();
-    const older = hints.snapshot();
+    const older = hints.file.snapshot();
     commitHints(dbIdentity);
     commitData(dbIdentity);
-    hints.restore(emptyImage);
+    hints.file.restore(emptyFile);
     expect(open().opened.hintsLost).to.equal("missing");
-    hints.restore(older);
+    hints.file.restore(older);
     expect(open().opened.hintsLost).to.equal("rolled_back");
     const other = new MemoryDatabase();
     new DataDbIdentity(new MemoryDatabase(), random, other);
@@ -175,7 +176,7 @@ describe("HintsDbIdentity", () => {
 
   it("detects the loss again after every restart, regardless of later writes, until it is accepted", () => {
     startNode();
-    hints.restore(emptyImage);
+    hints.file.restore(emptyFile);
     for (let n = 1; n <= 3; n++) {
       const dbIdentity = open();
       expect(dbIdentity.opened.hintsLost).not.to.equal(undefined);

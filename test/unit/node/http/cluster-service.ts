@@ -1,0 +1,119 @@
+import type {
+  BucketKey,
+  DeleteRequest,
+  GetRequest,
+  PageRequest,
+  PutRequest,
+  RequestError,
+} from "../../../../node/core/coordinator/types.ts";
+import type { DynamoNode } from "../../../../node/core/node.ts";
+import type { Ring } from "../../../../node/core/ring/ring.ts";
+import type { KeyValueService } from "../../../../node/server/service.ts";
+import { ClusterHarness } from "../core/cluster-harness.ts";
+import { makeMembers, makeRing } from "../core/reconfig/ring-fixtures.ts";
+
+type Method = keyof KeyValueService | "conditionalWrite";
+type Request<M extends Method> = Parameters<DynamoNode[M]>[0];
+type Result<M extends Method> = Awaited<ReturnType<DynamoNode[M]>>;
+
+/**
+ * The coordinator of an in-memory cluster (cluster-harness.ts), for tests of the servers that run in real time.
+ * It records requests, and can hold them back or fail them. The cluster starts with the first request, and its
+ * timers advance only while there is one.
+ */
+export class ClusterService implements KeyValueService {
+  /** The requests so far, in order. */
+  readonly puts: PutRequest[] = [];
+  readonly gets: GetRequest[] = [];
+  readonly pages: PageRequest[] = [];
+  readonly deletes: DeleteRequest[] = [];
+  /** If set, requests wait for this promise. */
+  gate: Promise<void> | undefined;
+  /** If set, requests fail with this error, or with the one that this function returns for them. */
+  failure:
+    RequestError | ((method: Method, request: { key?: Uint8Array }) => RequestError | undefined) | undefined;
+  onWritten: (name: BucketKey) => void = () => undefined;
+  readonly #nowMs: () => number;
+  readonly #ring: Ring;
+  #cluster: Promise<ClusterHarness> | undefined;
+  #pending = 0;
+  #isAdvancing = false;
+
+  /** `nowMs` is the cluster time, which dates values and decides when they expire. */
+  constructor(nowMs: () => number = Date.now, ring = makeRing({ members: makeMembers(3), partitions: 8 })) {
+    this.#nowMs = nowMs;
+    this.#ring = ring;
+  }
+
+  put = (request: PutRequest) => this.#call("put", request, this.puts);
+  get = (request: GetRequest) => this.#call("get", request, this.gets);
+  delete = (request: DeleteRequest) => this.#call("delete", request, this.deletes);
+  scanPage = (request: PageRequest) => this.#call("scanPage", request, this.pages);
+  update = (request: Request<"update">) => this.#call("update", request);
+  renew = (request: Request<"renew">) => this.#call("renew", request);
+  readRange = (request: Request<"readRange">) => this.#call("readRange", request);
+  deleteRange = (request: Request<"deleteRange">) => this.#call("deleteRange", request);
+  conditionalWrite = (request: Request<"conditionalWrite">) => this.#call("conditionalWrite", request);
+
+  /** Starts the cluster if necessary. Its time may be advanced only between requests. */
+  cluster(): Promise<ClusterHarness> {
+    return (this.#cluster ??= this.#start());
+  }
+
+  async #start(): Promise<ClusterHarness> {
+    const nodes = this.#ring.members.length;
+    const quorum = Math.min(2, nodes);
+    // The sizes are generous, so that only the limits of the server under test apply.
+    const settings = {
+      readQuorum: quorum,
+      writeQuorum: quorum,
+      maxRecordBytes: 2 ** 27,
+      maxInflightBytes: 2 ** 30,
+    };
+    const cluster = new ClusterHarness({ nodes, ring: this.#ring, settings });
+    for (const node of cluster.nodes) node.beforeStart = (core) => (core.clusterClock.nowMs = this.#nowMs);
+    await cluster.start();
+    await untilAllCount(cluster);
+    return cluster;
+  }
+
+  async #call<M extends Method>(method: M, request: Request<M>, log: Request<M>[] = []): Promise<Result<M>> {
+    log.push(request);
+    await this.gate;
+    const failure =
+      typeof this.failure === "function" ? this.failure(method, request as BucketKey) : this.failure;
+    if (failure !== undefined) return failure as Result<M>;
+    const cluster = await this.cluster();
+    const { core } = cluster.nodes[0]!;
+    this.#pending += 1;
+    try {
+      const result = Reflect.apply(core[method], core, [request]) as Promise<Result<M>>;
+      void this.#advance(cluster);
+      await result;
+      if (method === "put" || method === "update" || method === "delete")
+        this.onWritten(request as BucketKey);
+      return await result;
+    } finally {
+      this.#pending -= 1;
+    }
+  }
+
+  /** Only one caller at a time may run the virtual event loop. */
+  async #advance(cluster: ClusterHarness): Promise<void> {
+    if (this.#isAdvancing) return;
+    this.#isAdvancing = true;
+    while (this.#pending > 0) await cluster.until(() => this.#pending === 0, 1_000);
+    this.#isAdvancing = false;
+  }
+}
+
+/** A node that has just started counts for a read quorum only after its peers have checked it. */
+export async function untilAllCount(cluster: ClusterHarness): Promise<void> {
+  const { recovery } = cluster.nodes[0]!.core;
+  if (!(await cluster.until(() => cluster.nodes.every(({ id }) => recovery.countsForQuorum(id)), 60_000)))
+    throw new Error("a node is still recovering");
+}
+
+export function failed(code: RequestError["code"], message: string, maybeApplied = false): RequestError {
+  return { kind: "failed", code, message, maybeApplied, context: new Uint8Array(0) };
+}
