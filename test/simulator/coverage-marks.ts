@@ -140,6 +140,7 @@ export const REQUIRED_MARKS = [
   "last-write-wins key written concurrently",
   "old values imported",
   "last-write-wins key checked",
+  "mixed writes checked",
   "counter incremented concurrently",
   "counter incremented by two owners",
   "key created during link failures",

@@ -17,6 +17,7 @@ const WORKLOAD_ODDS = {
   scans: 0.3,
   last_write_wins: 0.3,
   documents: 0.3,
+  mixed_writes: 0.3,
   counters: 0.3,
   locks: 0.3,
   watches: 0.3,

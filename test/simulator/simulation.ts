@@ -28,6 +28,7 @@ import { keyClients } from "./workload/client.ts";
 import { documentClients } from "./workload/document-clients.ts";
 import type { ScheduledOperation } from "./workload/history.ts";
 import { lwwClients } from "./workload/lww-clients.ts";
+import { MixedWrites } from "./workload/mixed-writes.ts";
 import { RedisCounter, RedisLocks } from "./workload/redis-clients.ts";
 import { Watchers } from "./workload/watchers.ts";
 import { allOf, type Workload } from "./workload/workload.ts";
@@ -44,6 +45,7 @@ const WORKLOADS: Record<WorkloadName, (cluster: Cluster, recorded: Recorded) => 
   scans: (cluster, recorded) => keyClients(cluster, "scans", recorded),
   last_write_wins: lwwClients,
   documents: documentClients,
+  mixed_writes: (cluster) => new MixedWrites(cluster),
   counters: (cluster) => new RedisCounter(cluster),
   locks: (cluster) => new RedisLocks(cluster),
   watches: (cluster) => new Watchers(cluster),

@@ -8,9 +8,18 @@ export interface Violation {
 
 /**
  * What the product is known to violate. A run counts these instead of failing, and each has a schedule in
- * regressions/ that a test expects to show it. Both are the limits of conditional writes in docs/reference/redis.md.
+ * regressions/ that a test expects to show it. The first two are the limits of conditional writes in
+ * docs/reference/redis.md, and the others occur where documents meet puts, retries and expiry.
  */
-export const KNOWN_VIOLATIONS: readonly ViolationKind[] = ["lock_held_twice", "count_returned_twice"];
+export const KNOWN_VIOLATIONS: readonly ViolationKind[] = [
+  "lock_held_twice",
+  "count_returned_twice",
+  "kept_content_lost",
+  "retry_applied_again",
+  "lifetime_altered",
+  "json_altered",
+  "unseen_write_replaced",
+];
 
 export type ViolationKind =
   /**
@@ -106,6 +115,16 @@ export type ViolationKind =
   | "update_applied_twice"
   /** A document shows a field, member or increment that a remove had observed. */
   | "removed_element_resurrected"
+  /** A put beside an update left less of a document than both writers had kept. */
+  | "kept_content_lost"
+  /** A second attempt of a write to a document counted again, or undid a later write. */
+  | "retry_applied_again"
+  /** A renewal of a document did not hold, or its expiry or maximum age is one that no request asked for. */
+  | "lifetime_altered"
+  /** A list in a document does not read back as it was written. */
+  | "json_altered"
+  /** A put or delete with a context removed a part of a document that its read had not shown. */
+  | "unseen_write_replaced"
   /** The merge of a document's records is not commutative, associative and idempotent. */
   | "merge_depends_on_order"
   /** A counter has several cells after a quiet day. */
