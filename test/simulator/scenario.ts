@@ -274,6 +274,7 @@ export function generateScenario(seed: number, workloads = generateWorkloads(see
     maxPipeDelayMs: random.fork("pipes").pick([0.05, 0.5, 5]),
     ...(idle && { idleMs: idle.idleMs }),
     ...overrides?.tombstoneGc,
+    ...(idle?.idleMs === UNTIL_SWEEP_MS && { idleMs: UNTIL_SWEEP_MS }),
     awaitsGc: hasTombstoneGc && random.fork("awaits GC").chance(idle === undefined ? 0.2 : 0.7),
     ...(expiry && { expiry }),
     settings: {
@@ -381,9 +382,7 @@ function generateIdlePeriod(random: SeededRandom, expiry: ExpiryScenario | undef
   const untilPurgeMs = random.between(TOMBSTONE_GC_GRACE_MS, TOMBSTONE_GC_GRACE_MS + 6_000);
   return {
     settings,
-    idleMs: random.pick(
-      expiry === undefined ? [untilPurgeMs, 70_000] : [untilPurgeMs, 70_000, UNTIL_SWEEP_MS],
-    ),
+    idleMs: expiry !== undefined && random.chance(0.5) ? UNTIL_SWEEP_MS : random.pick([untilPurgeMs, 70_000]),
     faultEveryMs: random.pick([1_000, 5_000, 20_000]),
   };
 }

@@ -108,9 +108,9 @@ function mayWrite({ buckets }: AccessUser): boolean {
   return buckets.some(({ permissions }) => permissions.includes("write"));
 }
 
-/** Values that have expired count until the next recount, which begins a minute after the previous one. */
-const USAGE_LIMIT_MS = 80_000;
-const USAGE_POLL_MS = 4_000;
+/** A count skips an unreadable row, and the next one follows after 50 times its duration, which faults lengthen. */
+const USAGE_LIMIT_MS = 500_000;
+const USAGE_POLL_MS = 5_000;
 const CONFIGURE_ATTEMPTS = 5;
 const QUOTA_KEYS = 1_000_000;
 
