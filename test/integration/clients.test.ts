@@ -22,7 +22,10 @@ describe("cluster: clients", () => {
 
   it("the harness validates responses against the OpenAPI documents", async () => {
     const before = { ...validatedCounts };
-    const client = new DynamoClient({ endpoints: nodes.map((node) => `http://${node.client}`) });
+    const client = new DynamoClient({
+      endpoints: nodes.map((node) => `http://${node.client}`),
+      timeoutMs: 30_000,
+    });
     await client.putBlind("http", "compared", ["milk"]);
     await client.get("http", "compared");
     await (await fetch(`${first}/http/compared`)).text();

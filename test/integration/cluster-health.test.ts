@@ -14,8 +14,7 @@ import { until } from "../unit/until.ts";
 const CONCURRENT_REQUESTS = 100;
 const GET_CONCURRENCY = 16;
 
-describe("cluster: one node reports on all four, N=3 R=2 W=2", function () {
-  this.timeout(180_000);
+describe("cluster: one node reports on all four, N=3 R=2 W=2", () => {
   const harness = new LocalClusterHarness();
   const nodes = harness.nodes(4);
   const [first, , third, fourth] = nodes;

@@ -8,8 +8,7 @@ import { type CommandRun, expectCode, LocalClusterHarness } from "./local-cluste
 import { useSharedCluster } from "./shared-cluster.ts";
 
 /** Where documents meet the other features. The merge rules are tested in version/document.test.ts. */
-describe("cluster: documents on four nodes", function () {
-  this.timeout(180_000);
+describe("cluster: documents on four nodes", () => {
   const harness = useSharedCluster();
   const restored = new LocalClusterHarness();
   const nodes = harness.nodes(4);

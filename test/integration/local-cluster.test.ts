@@ -75,7 +75,11 @@ describe("local cluster of three nodes", () => {
   });
 
   it("the routing table directs a client to the owners' client ports", async () => {
-    const client = new DynamoClient({ endpoints: [`http://${first.client}`], routing: true });
+    const client = new DynamoClient({
+      endpoints: [`http://${first.client}`],
+      routing: true,
+      timeoutMs: 30_000,
+    });
     try {
       const table = await client.ring();
       expect(table.members.map(({ address }) => address).sort()).to.deep.equal(
@@ -91,7 +95,7 @@ describe("local cluster of three nodes", () => {
   });
 
   it("a batch returns a result for each operation, including those that other nodes coordinate", async () => {
-    const client = new DynamoClient({ endpoints: [second.client] });
+    const client = new DynamoClient({ endpoints: [second.client], timeoutMs: 30_000 });
     try {
       const at = (i: number) => ({ bucket: "demo", key: `batch/${i}` });
       const numbers = Array.from({ length: 99 }, (_, i) => i);
@@ -114,7 +118,10 @@ describe("local cluster of three nodes", () => {
   });
 
   it("the client sees no error when a node is killed, and up restarts only that node", async () => {
-    const client = new DynamoClient({ endpoints: nodes.map((node) => `http://${node.client}`) });
+    const client = new DynamoClient({
+      endpoints: nodes.map((node) => `http://${node.client}`),
+      timeoutMs: 30_000,
+    });
     try {
       const keys = Array.from({ length: 60 }, (_, i) => `k-${i}`);
       const work = keys.map(async (key, i) => {

@@ -9,8 +9,7 @@ const CLIENTS = 1_000;
 const PROBES = 10;
 
 /** test/unit/node/http/overload.test.ts covers the individual limits. */
-describe("cluster: a node with more clients than it admits", function () {
-  this.timeout(180_000);
+describe("cluster: a node with more clients than it admits", () => {
   const harness = new LocalClusterHarness();
   before(async () => expectCode(await harness.up(), 0));
   after(() => harness.remove());

@@ -10,8 +10,7 @@ import { useSharedCluster } from "./shared-cluster.ts";
 import { eventually } from "../unit/until.ts";
 
 /** What the writer counts is tested in usage-meter.test.ts. */
-describe("cluster: bucket quotas", function () {
-  this.timeout(180_000);
+describe("cluster: bucket quotas", () => {
   const harness = useSharedCluster();
   const nodes = harness.nodes(4);
   const first = nodes[0]!;

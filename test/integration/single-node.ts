@@ -35,7 +35,11 @@ export class SingleNode {
   readonly directory = mkdtempSync(path.join(os.tmpdir(), "dynamokv-single-"));
   readonly dataDir = path.join(this.directory, "data");
   readonly #port = reservePorts([0]);
-  readonly client = new DynamoClient({ endpoints: [`http://127.0.0.1:${this.#port}`], retries: 0 });
+  readonly client = new DynamoClient({
+    endpoints: [`http://127.0.0.1:${this.#port}`],
+    retries: 0,
+    timeoutMs: 30_000,
+  });
   readonly admin = `http://127.0.0.1:${this.#port + 1}`;
   child: ChildProcess | undefined;
 

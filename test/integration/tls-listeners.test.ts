@@ -51,7 +51,7 @@ describe("cluster: TLS and plaintext listeners", () => {
   };
 
   it("serve clients over TLS, and in plaintext where that is enabled", async () => {
-    const client = new DynamoClient({ endpoints: [`https://${at(3)}`], ca, retries: 0 });
+    const client = new DynamoClient({ endpoints: [`https://${at(3)}`], ca, retries: 0, timeoutMs: 30_000 });
     await client.putBlind("carts", "ada", "apples");
     expect((await client.get("carts", "ada")).text()).to.equal("apples");
     expect((await node.client.get("carts", "ada")).text()).to.equal("apples");
