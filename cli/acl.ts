@@ -18,8 +18,8 @@ const PROPAGATION_TIMEOUT_MS = 5_000;
 
 /**
  * Updates the ACL with a read-modify-write, retrying on a version conflict. Concurrent updates through
- * different nodes are merged (node/core/auth/acl-document.ts). Resolves once all members have the update, or
- * after a timeout. Rejects with DynamoError.
+ * different nodes are merged (node/core/auth/acl-document.ts). Resolves once all reachable members have the
+ * update, or after a timeout. Rejects with DynamoError.
  */
 export function updateAcl(
   admins: readonly AdminClient[],
@@ -52,7 +52,9 @@ async function awaitPropagation(
   let pendingMembers = members.filter(({ state, self }) => state !== "none" && !self);
   // Every later document of the node that accepted the update includes it.
   const hashes = new Set([aclVersion.hash]);
-  while (pendingMembers.length > 0 && performance.now() < deadlineMs) {
+  // This node cannot ask a member that it has marked down, so there is no point in waiting for one.
+  const isWaiting = (): boolean => pendingMembers.some(({ reachable }) => reachable);
+  while (isWaiting() && performance.now() < deadlineMs) {
     const [own, ...others] = await Promise.all(
       [admin.status(), ...pendingMembers.map(({ id }) => admin.nodeStatus(id))].map(readAclHash),
     );
@@ -61,7 +63,7 @@ async function awaitPropagation(
     if (remaining.length < pendingMembers.length)
       deadlineMs = performance.now() + scaled(PROPAGATION_TIMEOUT_MS);
     pendingMembers = remaining;
-    if (pendingMembers.length > 0) await delay(RETRY_DELAY_MS);
+    if (isWaiting()) await delay(RETRY_DELAY_MS);
   }
   return pendingMembers.map(({ name, id }) => name || id);
 }
