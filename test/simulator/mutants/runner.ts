@@ -58,8 +58,13 @@ export async function replaySchedule(name: string, build: MutatedBuild): Promise
   return /^VIOLATED at \S+ ms (\w+)/m.exec(await readText(child.stdout))?.[1];
 }
 
+/** By seed. Many mutants are detected by the same few. */
+const unmodifiedRuns = new Map<number, ReturnType<typeof exploreInChild>>();
+
 async function assertPassesUnmodified(seed: number, { name }: Mutant): Promise<void> {
-  const { failed } = await exploreInChild(UNMODIFIED_MAIN, { from: seed, count: 1, stopAtFirst: true });
+  if (!unmodifiedRuns.has(seed))
+    unmodifiedRuns.set(seed, exploreInChild(UNMODIFIED_MAIN, { from: seed, count: 1, stopAtFirst: true }));
+  const { failed } = await unmodifiedRuns.get(seed)!;
   const violation = failed[0]?.violations[0];
   if (violation !== undefined) {
     throw new Error(`seed ${seed} also fails without the mutant ${name}: ${violation.detail}`);
