@@ -23,6 +23,18 @@ describe("the Python client on three nodes", () => {
     expect(status, stderr).to.equal(0);
   });
 
+  it("ends a waiting watch when it is closed, its task is canceled, or the client is closed", () => {
+    const program = fileURLToPath(new URL("python_watches.py", import.meta.url));
+    const endpoint = `http://${harness.nodes(1)[0]!.client}`;
+    const options = {
+      env: { ...process.env, PYTHONPATH: PYTHON_CLIENT },
+      encoding: "utf8",
+      timeout: 45_000,
+    } as const;
+    const { status, stderr } = spawnSync("python3", ["-B", program, endpoint], options);
+    expect(status, stderr).to.equal(0);
+  });
+
   it("watches a key through a put and a delete", () => {
     const program = `import sys, threading
 from dynamokv import DynamoClient

@@ -5,6 +5,7 @@ on success, or the traceback. The argument is the directory that contains the cl
 """
 
 import json
+import re
 import sys
 import traceback
 from concurrent.futures import ThreadPoolExecutor
@@ -53,7 +54,8 @@ def run(job):
 def run_step(step, client, bucket, target):
     key = to_value(step.get("key", ""))
     value = to_value(step.get("value", ""))
-    options = {"ttl": step.get("ttl"), "max_age": step.get("maxAge"), "content_type": step.get("contentType")}
+    extra = {re.sub("[A-Z]", r"_\g<0>", name).lower(): each for name, each in step.get("options", {}).items()}
+    options = {"ttl": step.get("ttl"), "max_age": step.get("maxAge"), "content_type": step.get("contentType"), **extra}
     sort = to_value(step["sort"]) if "sort" in step else None
     name = key if sort is None else (key, sort)
     bounds = {{"from": "start", "to": "stop"}.get(field, field): each for field, each in step.get("range", {}).items()}
@@ -62,13 +64,32 @@ def run_step(step, client, bucket, target):
         sorts = [entry.sort for entry in entries]
         assert len(sorts) == step["count"] if "count" in step else sorts == list(map(to_value, step["sorts"])), sorts
         return entries[-1] if entries else target
+    if step["do"] == "watchRange":
+        page = next(client.items(bucket, key).watch_range(**bounds))
+        assert [entry.sort for entry in page.items] == list(map(to_value, step["sorts"])), page
+        assert page.truncated == step.get("truncated", False)
+        return target
+    if step["do"] == "failWatches":
+        def follow(_):
+            watch = client.watch(bucket, key, on_error=lambda error: watch.close())
+            return list(watch)
+
+        with ThreadPoolExecutor(step["count"]) as threads:
+            list(threads.map(follow, range(step["count"])))
+        return target
     if step["do"] == "deleteRange":
         assert client.items(bucket, key).delete_range(**bounds) == step["count"]
         return target
     if step["do"] == "document":
         document = client.document(bucket, name, ttl=step.get("ttl"))
         method, *arguments = step["call"]
-        result = getattr(document, method)(*arguments)
+        if method in ("read", "watch"):
+            snapshot = document.read() if method == "read" else next(document.watch())
+            assert snapshot.value == step.get("returns"), snapshot
+            return Entry(bucket, key, (), snapshot.context, sort=sort)
+        if "from" in step:
+            extra["context"] = target.context
+        result = getattr(document, method)(*arguments, **extra)
         assert result == step.get("returns"), result
         return client.get(bucket, name)
     if step["do"] == "get":
@@ -80,7 +101,7 @@ def run_step(step, client, bucket, target):
     if step["do"] == "delete":
         return client.delete(target)
     if step["do"] == "deleteKey":
-        return client.delete(bucket, name)
+        return client.delete(bucket, name, **extra)
     if step["do"] == "renew":
         assert client.renew(bucket, key, ttl=timedelta(seconds=step["ttl"])) > datetime.now(timezone.utc)
         return client.get(bucket, key)

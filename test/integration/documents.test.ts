@@ -101,6 +101,17 @@ describe("cluster: documents on four nodes", () => {
     expect(await items.document("3").increment("n")).to.deep.equal({ n: 1 });
   });
 
+  it("shows a range watch the item behind hundreds of emptied documents", async () => {
+    const queue = client.items("approvals", "queue");
+    const sorts = Array.from({ length: 400 }, (_, i) => String(i).padStart(4, "0"));
+    await Promise.all(sorts.map((sort) => queue.document(sort).add("waitingFor", ["ada"])));
+    await Promise.all(sorts.map((sort) => queue.document(sort).remove("waitingFor", ["ada"])));
+    const watch = queue.watchRange({ limit: 20 });
+    expect((await watch.next()).value).to.deep.equal({ items: [], truncated: false });
+    await queue.putBlind("9999", "new");
+    expect((await watch.next()).value?.items.map(({ sort }) => sort)).to.deep.equal(["9999"]);
+  });
+
   it("wakes a watch when the document changes or is emptied", async () => {
     const cart = client.document("carts", "watched");
     const changes = [() => cart.increment("n"), () => cart.increment("n"), () => cart.unset("n")];

@@ -53,6 +53,24 @@ describe("cluster: bucket quotas", () => {
     expect((await client.get("small", "more")).exists).to.equal(false);
   });
 
+  it("counts neither a save after a logout nor an expired value, under the bucket's current policy", async () => {
+    expectCode(
+      await run("bucket", "set", "logouts", "--quota-keys", "100", "--conflicts", "last-write-wins"),
+      0,
+    );
+    await awaitUsage("logouts", { keys: 0 });
+    for (let i = 0; i < 10; i++) {
+      const session = await client.putBlind("logouts", `user-${i}`, "login");
+      await client.delete("logouts", `user-${i}`);
+      await client.put(session, "saved");
+    }
+    await client.putBlind("logouts", "expired", "login", { ttlSeconds: 1, maxAgeSeconds: 3_600 });
+    await client.putBlind("logouts", "live", "login");
+    await awaitUsage("logouts", { keys: 1 }, [first]);
+    expectCode(await run("bucket", "set", "logouts", "--conflicts", "siblings"), 0);
+    await awaitUsage("logouts", { keys: 11 }, [first]);
+  });
+
   it("shows the usage in the CLI and in the metrics", async () => {
     expect(expectCode(await run("bucket", "usage"), 0).out).to.match(/^small +\d+ B +4 +4 keys +100%$/m);
     const pages = nodes.map(async ({ admin }) => (await fetch(`http://${admin}/metrics`)).text());

@@ -35,6 +35,8 @@ export interface Step {
     | "keys"
     | "batch"
     | "range"
+    | "watchRange"
+    | "failWatches"
     | "deleteRange";
   /** For a `keys` step, this is the prefix. */
   readonly key?: Content;
@@ -46,15 +48,22 @@ export interface Step {
   >;
   /** The sort keys that a range is expected to return, in order. The step's entry is the last of them. */
   readonly sorts?: readonly Content[];
-  /** How many items a range is expected to return or delete. */
+  /** How many items a range is expected to return or delete, or how many watches run until their first error. */
   readonly count?: number;
+  /** Whether the first result of a range watch is expected to be cut short. */
+  readonly truncated?: true;
   readonly value?: Content;
-  /** A method of a document with its arguments, and the expected result. */
+  /**
+   * A method of a document with its arguments, and the expected result. For `read` and `watch` that is the first
+   * value, whose context becomes the step's entry. With `from`, the method gets the context of that entry.
+   */
   readonly call?: readonly [
-    method: "get" | "set" | "increment" | "add" | "remove" | "apply",
+    method: "get" | "read" | "watch" | "delete" | "set" | "unset" | "increment" | "add" | "remove" | "apply",
     ...args: unknown[],
   ];
   readonly returns?: unknown;
+  /** Further options of a put, a delete or the method of a document, by their names in Node.js. */
+  readonly options?: Readonly<Record<string, unknown>>;
   /** The TTL of a put or a renewal, in seconds. */
   readonly ttl?: number;
   readonly maxAge?: number;

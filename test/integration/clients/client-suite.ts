@@ -2,6 +2,7 @@ import { once } from "node:events";
 import { type AddressInfo, createServer, type Server } from "node:net";
 import { setTimeout as pause } from "node:timers/promises";
 import { expect } from "chai";
+import { SIBLINGS_TYPE } from "../../../common/api/http.ts";
 import { terminateNodes } from "../../faults/harness/node-signals.ts";
 import { ScriptedServer } from "../../unit/client/scripted-server.ts";
 import { reservePorts } from "../free-ports.ts";
@@ -49,6 +50,27 @@ export function describeClientCases(harness: LocalClusterHarness, startRunner: (
       expect(sentHeader("x-dynamo-attempt")).to.deep.equal([undefined, "2", "3"]);
       expect(sentHeader("x-dynamo-failed-context")).to.deep.equal([undefined, "begun", "begun"]);
       expect(new Set(sentHeader("x-dynamo-request-id")).size).to.equal(1);
+    });
+
+    it("watches that have used up their retries leave those of a write", async () => {
+      const document = {
+        siblings: [{ value: btoa("1"), contentType: "application/json" }],
+        context: "c",
+        owners: { responded: 2, total: 3 },
+      };
+      const node = await ScriptedServer.start(({ method, headers }) => {
+        const fails = method === "GET" ? "if-none-match" in headers : !("x-dynamo-attempt" in headers);
+        if (fails) return "hang_up";
+        const body = headers.accept === SIBLINGS_TYPE ? JSON.stringify(document) : "1";
+        return { status: 200, headers: { ETag: '"1"', "X-Dynamo-Context": "c" }, body };
+      });
+      const steps = [
+        { do: "failWatches", key: "k", count: 70 },
+        { do: "document", key: "k", call: ["increment", []], returns: 1 },
+      ] as const;
+      await runner
+        .run({ bucket: "b", endpoints: [node.endpoint], timeoutMs: CASE_TIMEOUT_MS, steps })
+        .finally(() => void node.stop());
     });
 
     it("an update applies the bucket's TTL to a new key, but not to a value without expiry", async () => {

@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import { DynamoClient } from "../../../client/client.ts";
+import { DynamoClient, type Watch } from "../../../client/client.ts";
 import { Entry, Sibling } from "../../../client/entry.ts";
 import { DynamoError } from "../../../client/errors.ts";
 import { keyOf } from "../../../client/options.ts";
@@ -61,6 +61,7 @@ async function runStep(
     ...(step.ttl === undefined ? {} : { ttlSeconds: step.ttl }),
     ...(step.maxAge === undefined ? {} : { maxAgeSeconds: step.maxAge }),
     ...(step.contentType === undefined ? {} : { contentType: step.contentType }),
+    ...step.options,
   };
   const sort = step.sort === undefined ? undefined : (valueOf(step.sort) as string | Uint8Array);
   const name = keyOf({ key, sort });
@@ -73,15 +74,36 @@ async function runStep(
         expect(entries.map((entry) => entry.sort)).to.deep.equal(step.sorts.map(valueOf));
       return entries.at(-1) ?? target!;
     }
+    case "watchRange": {
+      const { items, truncated } = await firstOf(client.items(bucket, key).watchRange(step.range));
+      expect(items.map((entry) => entry.sort)).to.deep.equal(step.sorts!.map(valueOf));
+      expect(truncated).to.equal(step.truncated ?? false);
+      return target!;
+    }
+    case "failWatches": {
+      const follow = async (): Promise<void> => {
+        const watch = client.watch(bucket, key, { onError: () => void watch.return() });
+        while ((await watch.next()).done !== true);
+      };
+      await Promise.all(Array.from({ length: step.count! }, follow));
+      return new Entry({ bucket, key, context: "", siblings: [] });
+    }
     case "deleteRange":
       expect(await client.items(bucket, key).deleteRange(step.range!)).to.equal(step.count);
       return target!;
     case "document": {
       const document = client.document(bucket, name, step.ttl === undefined ? {} : { ttlSeconds: step.ttl });
       const [method, ...args] = step.call!;
-      expect(await (document[method] as (...args: unknown[]) => Promise<unknown>)(...args)).to.deep.equal(
-        step.returns,
-      );
+      if (method === "read" || method === "watch") {
+        const { value: shown, context } =
+          method === "read" ? await document.read() : await firstOf(document.watch());
+        expect(shown).to.deep.equal(step.returns);
+        return new Entry({ bucket, key, sort, context, siblings: [] });
+      }
+      const callOptions = { ...step.options, ...(step.from !== undefined && { context: target!.context }) };
+      if (Object.keys(callOptions).length > 0) args.push(callOptions);
+      const result = await (document[method] as (...args: unknown[]) => Promise<unknown>)(...args);
+      expect(result).to.deep.equal(step.returns);
       return client.get(bucket, name);
     }
     case "get":
@@ -93,7 +115,7 @@ async function runStep(
     case "delete":
       return client.delete(target!);
     case "deleteKey":
-      return client.delete(bucket, name);
+      return client.delete(bucket, name, step.options);
     case "renew":
       expect(await client.renew(bucket, key, { ttlSeconds: step.ttl! })).to.be.greaterThan(new Date());
       return client.get(bucket, key);
@@ -133,6 +155,11 @@ async function runStep(
       return entry!;
     }
   }
+}
+
+async function firstOf<T>(watch: Watch<T>): Promise<T> {
+  for await (const state of watch) return state;
+  throw new Error("the watch has ended without a result");
 }
 
 function mergeItems(siblings: readonly Sibling[], item: string): string[] {

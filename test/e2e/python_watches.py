@@ -1,0 +1,40 @@
+"""Stops watches that are waiting for a change. Takes a node's URL, and hangs if one does not stop."""
+
+import asyncio
+import sys
+import threading
+
+import dynamokv
+from dynamokv import DynamoClient
+
+# Otherwise a watch would also notice at the end of its request that it was closed.
+dynamokv._WAIT_S = 60
+client = DynamoClient(sys.argv[1], timeout=20)
+
+watch = client.watch("config", "idle")
+next(watch)
+threading.Timer(0.2, watch.close).start()
+assert list(watch) == []
+assert not client.get("config", "idle")
+
+
+async def follow():
+    async for snapshot in client.document("config", "followed").watch():
+        if snapshot.value is None:
+            await asyncio.to_thread(client.document("config", "followed").increment, "n")
+        else:
+            asyncio.get_running_loop().call_later(0.2, asyncio.current_task().cancel)
+
+
+async def main():
+    task = asyncio.create_task(follow())
+    await asyncio.wait([task])
+    assert task.cancelled()
+    pages = client.items("config", "idle").watch_range()
+    next(pages)
+    asyncio.get_running_loop().call_later(0.2, client.close)
+    assert await asyncio.to_thread(list, pages) == []
+
+
+asyncio.run(main())
+assert list(client.watch("config", "idle")) == []
